@@ -82,6 +82,7 @@ func newWorld(t *testing.T) *world {
 	}
 	w.srv = NewServer(Config{
 		Store: w.store, CA: ca, SealPath: path, Hub: w.reg.Journal.Hub(), Verify: w.reg.Journal.VerifyLeader, Local: admin,
+		Former: func(string) string { return "" },
 		Commit: w.commit, Log: slog.New(slog.DiscardHandler), Now: w.clock.now,
 	})
 	w.address = serve(t, w.srv, w.store.Listener("h2"))

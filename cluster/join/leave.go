@@ -18,7 +18,6 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/rights"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -32,6 +31,7 @@ type leaving struct {
 	author command.Author
 	node   api.Key
 	id     string // of its server of the journal; "": none
+	gone   bool   // the caller is a server whose Node is deleted: it asks how far the journal is
 	send   func(*messages.Leaving) error
 }
 
@@ -41,6 +41,12 @@ func (s *Server) Leave(m *messages.Leave, to grpc.ServerStreamingServer[messages
 	l := &leaving{server: s, node: api.Key{Resource: "nodes", Name: m.GetNode()}, send: to.Send}
 	if err := l.allowed(ctx); err != nil {
 		return err
+	}
+	if l.gone {
+		if err := l.unseat(ctx); err != nil {
+			return status.FromContextError(err).Err()
+		}
+		return l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_LEFT})
 	}
 	if err := s.c.Verify(ctx); err != nil {
 		return s.answer("leave", m.GetNode(), unavailable(err))
@@ -77,6 +83,12 @@ func (l *leaving) allowed(ctx context.Context) error {
 		return err
 	}
 	l.author = authorName(who.Machine)
+	if who.Server && who.Node == l.node.Name {
+		l.id = s.c.Former(who.Machine)
+		if l.gone = l.id != ""; l.gone {
+			return nil
+		}
+	}
 	if err := rights.Known(s.c.Hub, who); err != nil {
 		return status.Error(codes.PermissionDenied, err.Error())
 	}
@@ -182,14 +194,22 @@ func (l *leaving) cordon(ctx context.Context) error {
 	})
 }
 
-// empty ends the machine's pods, and returns when there are none.
+// empty ends the machine's pods, and returns when there are none. Those of daemon
+// sets would be made again at once: they end with the Node.
 func (l *leaving) empty(ctx context.Context) error {
 	var told []string
 	for {
 		var left []string
 		for _, r := range l.server.c.Hub.Index(api.OnNode(l.node.Name), "pods") {
+			pod, err := r.Object()
+			if err != nil {
+				return fmt.Errorf("read %s: %w", r.Key, err)
+			}
+			if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == "DaemonSet" {
+				continue
+			}
 			left = append(left, r.Key.Namespace+"/"+r.Key.Name)
-			if err := l.end(ctx, r); err != nil {
+			if err := l.end(ctx, pod); err != nil {
 				return err
 			}
 		}
@@ -210,15 +230,11 @@ func (l *leaving) empty(ctx context.Context) error {
 }
 
 // end begins a pod's end, if that has not begun.
-func (l *leaving) end(ctx context.Context, r *journal.Record) error {
-	o, err := r.Object()
-	if err != nil {
-		return fmt.Errorf("read %s: %w", r.Key, err)
-	}
+func (l *leaving) end(ctx context.Context, o api.Object) error {
 	if o.GetDeletionTimestamp() != nil {
 		return nil
 	}
-	_, err = l.server.write(ctx, l.author, command.BeginDelete(o, l.server.c.Now()))
+	_, err := l.server.write(ctx, l.author, command.BeginDelete(o, l.server.c.Now()))
 	if apierrors.IsConflict(err) || apierrors.IsNotFound(err) {
 		return nil // it is looked at again
 	}
@@ -230,7 +246,8 @@ func (l *leaving) delete(ctx context.Context) error {
 }
 
 // unseat returns when the journal goes on without the machine, which the control
-// tree sees to.
+// tree sees to. Raft tells a server of its own removal once, and that may be lost:
+// so one that leaves itself asks the others too.
 func (l *leaving) unseat(ctx context.Context) error {
 	if l.id == "" {
 		return nil
@@ -238,7 +255,9 @@ func (l *leaving) unseat(ctx context.Context) error {
 	if err := l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_JOURNAL}); err != nil {
 		return err
 	}
-	for slices.Contains(l.server.c.Servers(), l.id) {
+	c := l.server.c
+	itself := l.node.Name == c.Store.Identity().Node
+	for slices.Contains(c.Servers(), l.id) && !(itself && c.Unseated(ctx)) {
 		if err := l.wait(ctx); err != nil {
 			return err
 		}

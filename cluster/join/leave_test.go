@@ -121,6 +121,50 @@ func TestAServerLeavesTheJournal(t *testing.T) {
 	}
 }
 
+func TestAServerThatNeverHearsOfItsRemovalAsksAnother(t *testing.T) {
+	w := newWorld(t)
+	o := w.machine(t, "s2", w.token(t, "server"))
+	if err := Join(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	w.ready(t, "s2", corev1.ConditionTrue)
+	both, looks := []string{"1", o.Store.Machine()}, 0
+	own := w.srv.c
+	w.srv.c.Former = func(machine string) string { return machine }
+	w.srv.c.Servers = func() []string {
+		if looks++; looks > 2 {
+			return both[:1]
+		}
+		return both
+	}
+	leave := func(at *world) bool {
+		stages, err := at.leave(t, o.Store.ToServer("h2"), &messages.Leave{Node: "s2"}, func(*messages.Leaving) {})
+		return err == nil && slices.Contains(stages, messages.Leaving_STAGE_LEFT)
+	}
+	own.Store, own.Servers = o.Store, func() []string { return both }
+	own.Unseated = func(context.Context) bool { return leave(w) }
+	if left := leave(&world{address: serve(t, NewServer(own), o.Store.Listener("h2"))}); !left || looks != 3 {
+		t.Errorf("left: %v, after the other has looked %d times", left, looks)
+	}
+}
+
+func TestDaemonsDoNotHoldAMachineBack(t *testing.T) {
+	w := newWorld(t)
+	w.srv.c.Servers = func() []string { return []string{"other"} }
+	o := w.member(t, "n1")
+	w.ready(t, "n1", corev1.ConditionTrue)
+	w.reg.Must(&corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: "logs", Namespace: "default", OwnerReferences: []metav1.OwnerReference{
+			{APIVersion: "apps/v1", Kind: "DaemonSet", Name: "logs", UID: "1", Controller: new(true)},
+		}},
+		Spec: corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
+	})
+	stages, err := w.leave(t, o.Store.ToServer("h2"), &messages.Leave{Node: "n1"}, func(*messages.Leaving) {})
+	if err != nil || !slices.Equal(stages, []messages.Leaving_Stage{messages.Leaving_STAGE_LEFT}) {
+		t.Errorf("%v, %v", stages, err)
+	}
+}
+
 func TestWhoCannotLeave(t *testing.T) {
 	w := newWorld(t)
 	server := w.machine(t, "s2", w.token(t, "server"))

@@ -46,6 +46,11 @@ type Config struct {
 	Verify func(context.Context) error
 	// Servers are the ids of the journal's servers.
 	Servers func() []string
+	// Former is the id in the journal of a machine whose Node was a server's and is
+	// deleted; "" for any other.
+	Former func(machine string) string
+	// Unseated asks the other servers whether the journal goes on without this one.
+	Unseated func(context.Context) bool
 	// Local is who calls without TLS, by the unix socket; the zero value may nothing.
 	Local pki.Identity
 	Log   *slog.Logger

@@ -23,8 +23,8 @@ func newLeave(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		Long: templates.LongDesc(`
 			Take this machine, or the node that is named, out of the cluster in order: it gets no
 			new pods, those that it has end, each in its grace, while controllers make others
-			elsewhere; then its Node object goes, and the journal goes on without it if it is a
-			server. Its certificate is worth nothing from then on.
+			elsewhere; then its Node object goes, with the pods of daemon sets, and the journal goes
+			on without it if it is a server. Its certificate is worth nothing from then on.
 
 			On the machine itself the agent is stopped then. To join again it begins anew: with
 			--purge all that the agent left is removed at once.

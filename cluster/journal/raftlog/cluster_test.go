@@ -156,6 +156,7 @@ func (l *link) Close() error {
 // cluster is some servers in one process.
 type cluster struct {
 	t       testing.TB
+	dir     string // made first, so that it goes after the servers have ended
 	network *network
 	log     *slog.Logger
 	change  func(*Options)
@@ -178,7 +179,7 @@ type server struct {
 func newCluster(t testing.TB, change func(*Options)) *cluster {
 	t.Helper()
 	c := &cluster{
-		t: t, network: newNetwork(), log: testLog(t), change: change, where: make(map[string]string),
+		t: t, dir: t.TempDir(), network: newNetwork(), log: testLog(t), change: change, where: make(map[string]string),
 	}
 	t.Cleanup(func() {
 		for _, s := range c.all() {
@@ -225,7 +226,7 @@ func (c *cluster) server() *server {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	name := fmt.Sprint("s", len(c.servers)+1)
-	s := &server{name: name, dir: filepath.Join(c.t.TempDir(), name), disk: &disk{}}
+	s := &server{name: name, dir: filepath.Join(c.dir, name), disk: &disk{}}
 	c.servers = append(c.servers, s)
 	return s
 }

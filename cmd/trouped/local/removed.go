@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -95,7 +96,13 @@ func (c *cluster) tellRemoved() {
 
 // removed asks the other servers whether this one was deleted while it was away:
 // what it ran is not wanted then, and its own replica cannot know.
-func (c *cluster) removed(ctx context.Context) bool {
+func (c *cluster) removed(ctx context.Context) bool { return c.anotherSays(ctx, c.removedAt) }
+
+// unseated asks them whether the journal goes on without this one, whose Node is deleted.
+func (c *cluster) unseated(ctx context.Context) bool { return c.anotherSays(ctx, c.unseatedAt) }
+
+// anotherSays asks all other servers at once, and tells whether one says yes.
+func (c *cluster) anotherSays(ctx context.Context, ask func(context.Context, *grpc.ClientConn) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, majorityWait)
 	defer cancel()
 	var said atomic.Bool
@@ -103,7 +110,12 @@ func (c *cluster) removed(ctx context.Context) bool {
 	for _, address := range c.serverAddresses() {
 		if address != c.at(c.process.settings.Port) {
 			asking.Go(func() {
-				if c.removedAt(ctx, address) {
+				conn, err := c.dial(address)
+				if err != nil {
+					return
+				}
+				defer conn.Close()
+				if ask(ctx, conn) {
 					said.Store(true)
 					cancel() // one that knows is enough
 				}
@@ -114,12 +126,18 @@ func (c *cluster) removed(ctx context.Context) bool {
 	return said.Load()
 }
 
-func (c *cluster) removedAt(ctx context.Context, address string) bool {
-	conn, err := c.dial(address)
-	if err != nil {
-		return false
+func (c *cluster) unseatedAt(ctx context.Context, conn *grpc.ClientConn) bool {
+	steps, err := messages.NewClusterClient(conn).Leave(ctx, &messages.Leave{Node: c.process.settings.Name})
+	for err == nil {
+		var step *messages.Leaving
+		if step, err = steps.Recv(); step.GetStage() == messages.Leaving_STAGE_LEFT {
+			return true
+		}
 	}
-	defer conn.Close()
+	return false
+}
+
+func (c *cluster) removedAt(ctx context.Context, conn *grpc.ClientConn) bool {
 	stream, err := messages.NewFeedsClient(conn).FollowFeed(ctx, &messages.FollowFeed{Node: c.process.settings.Name})
 	if err != nil {
 		return false

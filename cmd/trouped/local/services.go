@@ -44,6 +44,7 @@ func (c *cluster) services(r grpc.ServiceRegistrar) {
 			}
 			return ids
 		},
+		Former: c.removedServers.Journal, Unseated: c.unseated,
 		Local: pki.Identity{User: "root", Groups: []string{pki.MastersGroup}}, Log: p.log,
 	})
 	messages.RegisterClusterServer(r, c.service)
