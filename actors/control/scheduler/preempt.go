@@ -11,12 +11,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/api/fit"
 )
 
 // A pod that fits nowhere takes the place of pods with a lower priority, as in
@@ -27,7 +25,7 @@ import (
 type nomination struct {
 	node     string
 	priority int32
-	demand   fit.Demand
+	*tenant
 }
 
 // nominate notes what a pod waits for; nil is gone.
@@ -36,33 +34,39 @@ func (s *state) nominate(key api.Key, pod *corev1.Pod) {
 		s.forgo(key)
 		return
 	}
-	s.nominated[key] = nomination{pod.Status.NominatedNodeName, schedulingv1.PodPriority(pod), fit.Of(pod)}
+	if was, ok := s.nominated[key]; ok {
+		s.unwish(was.tenant)
+	}
+	s.nominated[key] = nomination{pod.Status.NominatedNodeName, schedulingv1.PodPriority(pod), s.tenant(pod)}
 }
 
 // forgo lets others have the place that was kept for a pod.
 func (s *state) forgo(key api.Key) {
-	if _, ok := s.nominated[key]; ok {
+	if was, ok := s.nominated[key]; ok {
+		s.unwish(was.tenant)
 		delete(s.nominated, key)
 		s.retry()
 	}
 }
 
-// hold counts the pods that wait for a place on a machine as if they had it already,
-// for one that may not take it from them. It returns what ends that.
-func (s *state) hold(node string, pod *corev1.Pod) (release func()) {
+// against lists why a pod cannot go to a machine. It must fit beside those that wait for
+// a place there, unless it outranks them, and without them: they may never come.
+func (s *state) against(m *machine, p *seeker) (all []obstacle) {
 	var held []api.Key
-	used := s.machines[node].used
 	for key, n := range s.nominated {
-		if n.node == node && key != api.KeyOf(pod) && n.priority >= schedulingv1.PodPriority(pod) {
-			used.Add(key, n.demand)
+		if n.node == m.node.Name && m.tenants[key] == nil && key != api.KeyOf(p.pod) && n.priority >= schedulingv1.PodPriority(p.pod) {
+			s.enter(m, key, n.tenant)
 			held = append(held, key)
 		}
 	}
-	return func() {
-		for _, key := range held {
-			used.Remove(key)
-		}
+	all = m.against(p)
+	for _, key := range held {
+		s.vacate(m, key)
 	}
+	if len(held) > 0 && all == nil {
+		return m.against(p)
+	}
+	return all
 }
 
 // loss is what it costs to place a pod on a machine.
@@ -94,12 +98,12 @@ func started(pod *corev1.Pod) time.Time {
 
 // preempt asks pods to end for one that fits nowhere, and says on which node; "": nobody
 // has to, or that would not help.
-func (s *state) preempt(pod *corev1.Pod, now time.Time) (node string, changes []command.Change) {
+func (s *state) preempt(seeker *seeker, now time.Time) (node string, changes []command.Change) {
+	pod := seeker.pod
 	if p := pod.Spec.PreemptionPolicy; p != nil && *p == corev1.PreemptNever || missing(pod) != "" || !s.outranks(pod) {
 		return "", nil
 	}
-	d, affinity := fit.Of(pod), nodeaffinity.GetRequiredNodeAffinity(pod)
-	if at := s.machines[pod.Status.NominatedNodeName]; at != nil && at.takes(pod, d, affinity) && s.leaves(at.node.Name, pod) {
+	if at := s.machines[pod.Status.NominatedNodeName]; at != nil && at.takes(seeker) && s.leaves(at.node.Name, pod) {
 		return at.node.Name, nil // its turn comes
 	}
 	var best *loss
@@ -108,7 +112,7 @@ func (s *state) preempt(pod *corev1.Pod, now time.Time) (node string, changes []
 		if found == enough {
 			break
 		}
-		if l := s.yields(name, pod, d, affinity); l != nil {
+		if l := s.yields(name, seeker); l != nil {
 			found++
 			if best == nil || l.compare(*best) < 0 {
 				best = l
@@ -154,32 +158,36 @@ func (s *state) on(node string, than *corev1.Pod) (lower []*corev1.Pod) {
 	return lower
 }
 
-// leaves tells whether a pod of lower priority is about to leave a node.
+// leaves tells whether a pod of lower priority has been made to leave a node, and is still there.
 func (s *state) leaves(node string, pod *corev1.Pod) bool {
-	return slices.ContainsFunc(s.on(node, pod), func(p *corev1.Pod) bool { return p.DeletionTimestamp != nil })
+	return slices.ContainsFunc(s.on(node, pod), func(p *corev1.Pod) bool {
+		return p.DeletionTimestamp != nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+			return c.Type == corev1.DisruptionTarget && c.Reason == corev1.PodReasonPreemptionByScheduler
+		})
+	})
 }
 
 // takes tells whether nothing but other pods keeps one away from a machine.
-func (m *machine) takes(pod *corev1.Pod, d fit.Demand, affinity nodeaffinity.RequiredNodeAffinity) bool {
-	return m.node != nil && !slices.ContainsFunc(m.against(pod, d, affinity), func(o obstacle) bool { return o.kind != occupied && o.kind != short })
+func (m *machine) takes(seeker *seeker) bool {
+	return m.node != nil && !slices.ContainsFunc(m.against(seeker), func(o obstacle) bool { return o.kind < occupied })
 }
 
 // yields is what would have to go from a machine so that the pod fits; nil: it would
 // not fit even so.
-func (s *state) yields(node string, pod *corev1.Pod, d fit.Demand, affinity nodeaffinity.RequiredNodeAffinity) *loss {
+func (s *state) yields(node string, seeker *seeker) *loss {
 	m := s.machines[node]
-	if !m.takes(pod, d, affinity) {
+	if !m.takes(seeker) {
 		return nil
 	}
-	lower := s.on(node, pod)
+	lower := s.on(node, seeker.pod)
 	if len(lower) == 0 {
 		return nil
 	}
-	defer s.hold(node, pod)()
-	fits := func() bool { return len(m.against(pod, d, affinity)) == 0 }
+	fits := func() bool { return len(s.against(m, seeker)) == 0 }
 	against := s.unwilling(lower)
+	out := map[*corev1.Pod]*tenant{}
 	for _, p := range lower {
-		m.used.Remove(api.KeyOf(p))
+		out[p] = s.vacate(m, api.KeyOf(p))
 	}
 	l := &loss{node: node}
 	helps := fits()
@@ -195,9 +203,9 @@ func (s *state) yields(node string, pod *corev1.Pod, d fit.Demand, affinity node
 			started(a).Compare(started(b)), cmp.Compare(a.UID, b.UID))
 	})
 	for _, p := range lower {
-		m.used.Add(api.KeyOf(p), fit.Of(p))
+		s.enter(m, api.KeyOf(p), out[p])
 		if helps && !fits() {
-			m.used.Remove(api.KeyOf(p))
+			s.vacate(m, api.KeyOf(p))
 			l.victims = append(l.victims, p)
 			if against[p] {
 				l.against++
@@ -205,7 +213,7 @@ func (s *state) yields(node string, pod *corev1.Pod, d fit.Demand, affinity node
 		}
 	}
 	for _, p := range l.victims {
-		m.used.Add(api.KeyOf(p), fit.Of(p))
+		s.enter(m, api.KeyOf(p), out[p])
 	}
 	if !helps || len(l.victims) == 0 {
 		return nil

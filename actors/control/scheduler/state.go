@@ -1,6 +1,6 @@
 // Package scheduler places pods that have no node yet: on a machine that fits,
-// has room and is not tainted against them; among those, where the fewest taints
-// ask them to stay away, and then where the requests leave most room. What fits
+// has room, is not tainted against them and has the neighbours that they ask for;
+// among those, where their preferences and the room left count most. What fits
 // nowhere stays Pending with an event that says why, and is looked at again when
 // something changes
 // (https://kubernetes.io/docs/concepts/scheduling-eviction/kube-scheduler/).
@@ -12,15 +12,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
-	"k8s.io/klog/v2"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
@@ -39,7 +37,7 @@ const (
 type quantity = apiresource.Quantity
 
 // Resources are what the scheduler follows.
-var Resources = []string{"pods", "nodes"}
+var Resources = []string{"namespaces", "nodes", "pods"}
 
 // New returns what decides where pods go; node is the machine that it runs on.
 func New(hub *journal.Hub, node string) func(mailbox.Work) reconcile.Decider {
@@ -58,6 +56,11 @@ type state struct {
 	pending   map[api.Key]rank       // to be looked at
 	waiting   map[api.Key]unfit      // fit nowhere
 	nominated map[api.Key]nomination // wait for others to leave
+
+	namespaces map[string]labels.Set
+	counts     map[string]*count
+	wishes     map[string]*wish
+	stirred    bool // pods have come, or count otherwise, since those that wait were looked at
 }
 
 // rank is who is placed first: by priority, then by age. Neither ever changes.
@@ -72,10 +75,10 @@ func rankOf(pod *corev1.Pod) rank {
 
 // unfit is a pod that fits nowhere.
 type unfit struct {
-	rank       rank
-	generation int64     // of what it asks for
-	why        string    // the reason that was said
-	said       time.Time // when
+	rank rank
+	pod  *corev1.Pod // as it was then
+	why  string      // the reason that was said
+	said time.Time   // when
 }
 
 // spot is where a pod is, and with what priority.
@@ -86,8 +89,9 @@ type spot struct {
 
 // machine is a node and what is taken of it.
 type machine struct {
-	node *corev1.Node
-	used fit.Used[api.Key]
+	node    *corev1.Node
+	used    fit.Used[api.Key]
+	tenants map[api.Key]*tenant
 }
 
 // Reset implements [reconcile.Follower].
@@ -95,6 +99,7 @@ func (s *state) Reset() {
 	s.machines, s.names = map[string]*machine{}, nil
 	s.where, s.ranks = map[api.Key]spot{}, map[int32]int{}
 	s.pending, s.waiting, s.nominated = map[api.Key]rank{}, map[api.Key]unfit{}, map[api.Key]nomination{}
+	s.namespaces, s.counts, s.wishes = map[string]labels.Set{}, map[string]*count{}, map[string]*wish{}
 	for _, resource := range Resources {
 		for _, record := range s.hub.List(resource, "") {
 			s.see(record.Key, reconcile.Object(record))
@@ -115,16 +120,31 @@ func (s *state) Changed(changes []journal.Changed) {
 
 // see takes in how an object stands now; nil is gone.
 func (s *state) see(key api.Key, object api.Object) {
-	if key.Resource == "nodes" {
+	switch key.Resource {
+	case "namespaces":
+		was := s.namespaces[key.Name]
+		if delete(s.namespaces, key.Name); object != nil {
+			s.namespaces[key.Name] = object.GetLabels()
+		}
+		if !maps.Equal(was, s.namespaces[key.Name]) {
+			clear(s.counts)
+			s.retry()
+		}
+	case "nodes":
 		node, _ := object.(*corev1.Node)
 		m := s.machine(key.Name)
 		if node == nil || m.node == nil || roomier(m.node, node) {
+			s.relabel(m, node)
 			s.retry()
 		}
 		m.node = node
-		return
+	default:
+		pod, _ := object.(*corev1.Pod)
+		s.seePod(key, pod)
 	}
-	pod, _ := object.(*corev1.Pod)
+}
+
+func (s *state) seePod(key api.Key, pod *corev1.Pod) {
 	s.nominate(key, pod)
 	if pod == nil || pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil || api.Ended(pod.Status.Phase) {
 		delete(s.pending, key)
@@ -139,7 +159,7 @@ func (s *state) see(key api.Key, object api.Object) {
 		return
 	}
 	u, waits := s.waiting[key]
-	if waits && u.generation != pod.Generation { // it asks for something else now
+	if waits && (u.pod.Generation != pod.Generation || !maps.Equal(u.pod.Labels, pod.Labels)) { // it asks for something else now
 		delete(s.waiting, key)
 		waits = false
 	}
@@ -158,7 +178,7 @@ func roomier(was, is *corev1.Node) bool {
 func (s *state) machine(name string) *machine {
 	m := s.machines[name]
 	if m == nil {
-		m = &machine{used: fit.New[api.Key]()}
+		m = &machine{used: fit.New[api.Key](), tenants: map[api.Key]*tenant{}}
 		s.machines[name] = m
 		i, _ := slices.BinarySearch(s.names, name)
 		s.names = slices.Insert(s.names, i, name)
@@ -169,14 +189,24 @@ func (s *state) machine(name string) *machine {
 // use counts a pod on a node.
 func (s *state) use(key api.Key, pod *corev1.Pod, node string) {
 	at := spot{node, schedulingv1.PodPriority(pod)}
-	if s.where[key] == at {
-		if pod.Generation > 1 && s.machines[node].used.Change(key, fit.Of(pod)) { // it was resized
-			s.retry()
+	m := s.machine(node)
+	if t := m.tenants[key]; t != nil && t.pod.UID == pod.UID {
+		if pod.Generation > 1 { // it may have been resized
+			if t.demand = fit.Of(pod); m.used.Change(key, t.demand) {
+				s.retry()
+			}
 		}
+		if !maps.Equal(t.pod.Labels, pod.Labels) || !t.pod.DeletionTimestamp.Equal(pod.DeletionTimestamp) {
+			s.tally(m, t, -1)
+			t.pod, s.stirred = pod, true
+			s.tally(m, t, 1)
+		}
+		t.pod = pod
 		return
 	}
 	s.free(key)
-	s.machine(node).used.Add(key, fit.Of(pod))
+	s.enter(m, key, s.tenant(pod))
+	s.stirred = true
 	s.where[key] = at
 	s.ranks[at.priority]++
 }
@@ -187,7 +217,7 @@ func (s *state) free(key api.Key) {
 	if !ok {
 		return
 	}
-	s.machines[at.node].used.Remove(key)
+	s.unwish(s.vacate(s.machines[at.node], key))
 	delete(s.where, key)
 	if s.ranks[at.priority]--; s.ranks[at.priority] == 0 {
 		delete(s.ranks, at.priority)
@@ -205,6 +235,7 @@ func (s *state) retry() {
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	d := reconcile.Decision{Again: s.remind(now)}
+	s.stir()
 	keys := slices.SortedFunc(maps.Keys(s.pending), s.order)
 	for _, key := range keys[:min(len(keys), batchPods)] {
 		delete(s.pending, key)
@@ -216,9 +247,10 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		if pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil {
 			continue
 		}
-		node, why := s.place(pod)
+		seeker := s.seeker(pod)
+		node, why := s.place(seeker)
 		if node == "" {
-			place, ends := s.preempt(pod, now)
+			place, ends := s.preempt(seeker, now)
 			d.Changes = append(append(d.Changes, ends...), s.cannot(pod, record, why, place, now)...)
 			continue
 		}
@@ -236,6 +268,19 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		d.Again = time.Millisecond // more than one batch, and nothing to say of this one
 	}
 	return d
+}
+
+// stir looks again at those whom it may help that other pods have come or changed.
+func (s *state) stir() {
+	if !s.stirred {
+		return
+	}
+	s.stirred = false
+	for key, u := range s.waiting {
+		if len(termsOf(u.pod))+len(u.pod.Spec.TopologySpreadConstraints) > 0 {
+			s.pending[key] = u.rank
+		}
+	}
 }
 
 // remind looks again at those whose reason was said long ago, and tells when
@@ -276,7 +321,7 @@ func (s *state) cannot(pod *corev1.Pod, record *journal.Record, why, place strin
 	if u := s.waiting[record.Key]; u.why == why && place == pod.Status.NominatedNodeName && now.Sub(u.said) < reconcile.Reminder {
 		return nil
 	}
-	s.waiting[record.Key] = unfit{rankOf(pod), pod.Generation, why, now}
+	s.waiting[record.Key] = unfit{rankOf(pod), pod, why, now}
 	told := pod.DeepCopy()
 	told.Status.NominatedNodeName = place
 	s.nominate(record.Key, told)
@@ -300,160 +345,4 @@ func condition(pod *corev1.Pod, c corev1.PodCondition, now time.Time) {
 		}
 	}
 	pod.Status.Conditions = append(pod.Status.Conditions, c)
-}
-
-// enough is among how many nodes that a pod fits on the best is chosen, as in
-// Kubernetes (https://kubernetes.io/docs/concepts/scheduling-eviction/scheduler-perf-tuning/):
-// in a large cluster it takes too long to look at all for each pod.
-const enough = 100
-
-// place finds the best node for a pod, or says why there is none.
-func (s *state) place(pod *corev1.Pod) (node, why string) {
-	if volume := missing(pod); volume != "" {
-		return "", fmt.Sprintf("Troupe has no volume for %s yet", volume)
-	}
-	d := fit.Of(pod)
-	affinity := nodeaffinity.GetRequiredNodeAffinity(pod)
-	reasons := map[string]int{}
-	total, fits := 0, 0
-	var least int // taints that ask it to stay away if it can
-	var best float64
-	for i := range s.names {
-		if fits == enough { // the next pod begins behind these
-			s.first = (s.first + i) % len(s.names)
-			break
-		}
-		name := s.names[(s.first+i)%len(s.names)]
-		m := s.machines[name]
-		if m.node == nil {
-			continue
-		}
-		total++
-		release := func() {}
-		if len(s.nominated) > 0 {
-			release = s.hold(name, pod)
-		}
-		against := m.against(pod, d, affinity)
-		release()
-		if len(against) > 0 {
-			for _, o := range against {
-				reasons[o.String()]++
-			}
-			continue
-		}
-		fits++
-		asks, score := m.asks(pod), m.room(d)
-		if node == "" || asks < least || asks == least && score > best {
-			node, least, best = name, asks, score
-		}
-	}
-	if node != "" {
-		return node, ""
-	}
-	var parts []string
-	for r, n := range reasons {
-		parts = append(parts, fmt.Sprintf("%d %s", n, r))
-	}
-	slices.Sort(parts)
-	if total == 0 {
-		return "", "no nodes available to schedule pods"
-	}
-	return "", fmt.Sprintf("0/%d nodes are available: %s.", total, strings.Join(parts, ", "))
-}
-
-// missing is the first volume of a pod that no machine can give it; "": there is none.
-func missing(pod *corev1.Pod) string {
-	for i := range pod.Spec.Volumes {
-		switch v := &pod.Spec.Volumes[i]; {
-		case v.PersistentVolumeClaim != nil:
-			return "its claim " + v.PersistentVolumeClaim.ClaimName
-		case v.Ephemeral != nil:
-			return "the claim that would be made for " + v.Name
-		case v.CSI != nil:
-			return v.Name + ", which driver " + v.CSI.Driver + " would bring"
-		}
-	}
-	return ""
-}
-
-// obstacle is why a pod cannot go to a machine.
-type obstacle struct {
-	kind  obstacleKind
-	taint *corev1.Taint
-	lack  fit.Lack
-}
-
-type obstacleKind uint8
-
-const (
-	cordoned obstacleKind = iota
-	tainted
-	elsewhere // it is to go to others by its node selector or affinity
-	occupied  // another pod has a port of the machine that it asks for
-	short     // of a resource
-)
-
-// String is the obstacle in Kubernetes' words.
-func (o obstacle) String() string {
-	switch o.kind {
-	case cordoned:
-		return "node(s) were unschedulable"
-	case tainted:
-		return fmt.Sprintf("node(s) had untolerated taint {%s: %s}", o.taint.Key, o.taint.Value)
-	case elsewhere:
-		return fit.Affinity
-	case occupied:
-		return fit.Ports
-	}
-	if o.lack.Name == corev1.ResourcePods {
-		return "Too many pods"
-	}
-	return "Insufficient " + string(o.lack.Name)
-}
-
-// against lists why a pod cannot go to this machine.
-func (m *machine) against(pod *corev1.Pod, d fit.Demand, affinity nodeaffinity.RequiredNodeAffinity) (all []obstacle) {
-	if m.node.Spec.Unschedulable && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}, false) {
-		return []obstacle{{kind: cordoned}}
-	}
-	if taint, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), m.node.Spec.Taints, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
-		if t.Key == corev1.TaintNodeMemoryPressure && pod.Status.QOSClass != corev1.PodQOSBestEffort {
-			return false // what it asks for is kept for it
-		}
-		return t.Effect == corev1.TaintEffectNoSchedule || t.Effect == corev1.TaintEffectNoExecute
-	}, false); found {
-		against := taint // of its own, so that the other one needs no memory
-		return []obstacle{{kind: tainted, taint: &against}}
-	}
-	if ok, err := affinity.Match(m.node); err != nil || !ok {
-		return []obstacle{{kind: elsewhere}}
-	}
-	if m.used.Occupied(d) {
-		all = append(all, obstacle{kind: occupied})
-	}
-	for _, lack := range m.used.Lacks(d, m.node.Status.Allocatable) {
-		all = append(all, obstacle{kind: short, lack: lack})
-	}
-	return all
-}
-
-// asks counts the taints by which a machine would rather not have the pod.
-func (m *machine) asks(pod *corev1.Pod) (n int) {
-	for i := range m.node.Spec.Taints {
-		t := &m.node.Spec.Taints[i]
-		if t.Effect == corev1.TaintEffectPreferNoSchedule && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, t, false) {
-			n++
-		}
-	}
-	return n
-}
-
-// room is the share of cpu, memory and pods that stays free with the pod there.
-func (m *machine) room(d fit.Demand) (score float64) {
-	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods} {
-		if all := fit.Amount(name, m.node.Status.Allocatable[name]); all > 0 {
-			score += float64(all-m.used.Taken[name]-d.Requests[name]) / float64(all)
-		}
-	}
-	return score
 }

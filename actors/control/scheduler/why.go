@@ -8,7 +8,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
@@ -60,16 +59,14 @@ type hurdles []*hurdle
 
 // survey finds out what keeps a pod from every machine.
 func (s *state) survey(pod *corev1.Pod) (fits bool, all hurdles) {
-	d, affinity := fit.Of(pod), nodeaffinity.GetRequiredNodeAffinity(pod)
+	seeker := s.seeker(pod)
 	known := map[string]*hurdle{}
 	for _, name := range s.names {
 		m := s.machines[name]
 		if m.node == nil {
 			continue
 		}
-		release := s.hold(name, pod)
-		against := m.against(pod, d, affinity)
-		release()
+		against := s.against(m, seeker)
 		if len(against) == 0 {
 			return true, nil
 		}
@@ -95,6 +92,8 @@ func (h *hurdle) add(node string, l fit.Lack) {
 	h.whole = max(h.whole, l.Capacity)
 }
 
+func having(what string) hurdle { return hurdle{text: "have " + what, one: "has " + what} }
+
 func (o obstacle) hurdle() hurdle {
 	switch o.kind {
 	case cordoned:
@@ -115,6 +114,16 @@ func (o obstacle) hurdle() hurdle {
 		return hurdle{text: "are not those of its node selector or affinity", one: "is not one of its node selector or affinity"}
 	case occupied:
 		return hurdle{text: "have its host port in use", one: "has its host port in use"}
+	case unlabeled:
+		return having("no label " + o.label + ", by which it is to be spread")
+	case skewed:
+		return having("too many of its like already, by " + o.label)
+	case lonely:
+		return having("no pod of its affinity in the same " + o.label)
+	case shunning:
+		return having("a pod of its anti-affinity in the same " + o.label)
+	case banned:
+		return having("a pod nearby whose anti-affinity keeps it away")
 	}
 	name := string(o.lack.Name)
 	switch o.lack.Name {

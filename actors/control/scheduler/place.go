@@ -1,0 +1,185 @@
+package scheduler
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/klog/v2"
+
+	"github.com/troupe-sh/troupe/api/fit"
+)
+
+// enough is among how many nodes that a pod fits on the best is chosen, as in
+// Kubernetes (https://kubernetes.io/docs/concepts/scheduling-eviction/scheduler-perf-tuning/):
+// in a large cluster it takes too long to look at all for each pod.
+const enough = 100
+
+// seeker is a pod that looks for a place, with all that it asks of one. It holds until
+// the next one is made.
+type seeker struct {
+	pod      *corev1.Pod
+	demand   fit.Demand
+	affinity nodeaffinity.RequiredNodeAffinity
+	company  company
+	must     spreads
+	should   spreads
+}
+
+func (s *state) seeker(pod *corev1.Pod) *seeker {
+	if len(s.counts) > mostCounts {
+		clear(s.counts)
+	}
+	return &seeker{
+		pod: pod, demand: fit.Of(pod), affinity: nodeaffinity.GetRequiredNodeAffinity(pod), company: s.companyOf(pod),
+		must: s.spreadsOf(pod, corev1.DoNotSchedule), should: s.spreadsOf(pod, corev1.ScheduleAnyway),
+	}
+}
+
+// place finds the best node for a pod, or says why there is none.
+func (s *state) place(p *seeker) (node, why string) {
+	if volume := missing(p.pod); volume != "" {
+		return "", fmt.Sprintf("Troupe has no volume for %s yet", volume)
+	}
+	reasons := map[string]int{}
+	total, fits := 0, make([]*machine, 0, enough)
+	for i := range s.names {
+		if len(fits) == enough { // the next pod begins behind these
+			s.first = (s.first + i) % len(s.names)
+			break
+		}
+		m := s.machines[s.names[(s.first+i)%len(s.names)]]
+		if m.node == nil {
+			continue
+		}
+		total++
+		if against := s.against(m, p); len(against) == 0 {
+			fits = append(fits, m)
+		} else if len(fits) == 0 {
+			for _, o := range against {
+				reasons[o.String()]++
+			}
+		}
+	}
+	if len(fits) > 0 {
+		return p.best(fits).node.Name, ""
+	}
+	var parts []string
+	for r, n := range reasons {
+		parts = append(parts, fmt.Sprintf("%d %s", n, r))
+	}
+	slices.Sort(parts)
+	if total == 0 {
+		return "", "no nodes available to schedule pods"
+	}
+	return "", fmt.Sprintf("0/%d nodes are available: %s.", total, strings.Join(parts, ", "))
+}
+
+// missing is the first volume of a pod that no machine can give it; "": there is none.
+func missing(pod *corev1.Pod) string {
+	for i := range pod.Spec.Volumes {
+		switch v := &pod.Spec.Volumes[i]; {
+		case v.PersistentVolumeClaim != nil:
+			return "its claim " + v.PersistentVolumeClaim.ClaimName
+		case v.Ephemeral != nil:
+			return "the claim that would be made for " + v.Name
+		case v.CSI != nil:
+			return v.Name + ", which driver " + v.CSI.Driver + " would bring"
+		}
+	}
+	return ""
+}
+
+// obstacle is why a pod cannot go to a machine.
+type obstacle struct {
+	kind  obstacleKind
+	taint *corev1.Taint
+	lack  fit.Lack
+	label string // of the domains that it is about
+}
+
+type obstacleKind uint8
+
+const (
+	cordoned obstacleKind = iota
+	tainted
+	elsewhere // it is to go to others by its node selector or affinity
+	unlabeled // it is in no domain that the pod is to be spread over
+	lonely    // no pod is near that it has to be with
+
+	// Those that follow may go when pods do.
+
+	occupied // another pod has a port of the machine that it asks for
+	short    // of a resource
+	skewed   // its like would be spread too unevenly
+	shunning // a pod is near that it has to keep away from
+	banned   // or that has to keep away from it
+)
+
+// String is the obstacle in Kubernetes' words.
+func (o obstacle) String() string {
+	switch o.kind {
+	case cordoned:
+		return "node(s) were unschedulable"
+	case tainted:
+		return fmt.Sprintf("node(s) had untolerated taint {%s: %s}", o.taint.Key, o.taint.Value)
+	case elsewhere:
+		return fit.Affinity
+	case occupied:
+		return fit.Ports
+	case unlabeled:
+		return "node(s) didn't match pod topology spread constraints (missing required label)"
+	case skewed:
+		return "node(s) didn't match pod topology spread constraints"
+	case lonely:
+		return "node(s) didn't match pod affinity rules"
+	case shunning:
+		return "node(s) didn't match pod anti-affinity rules"
+	case banned:
+		return "node(s) didn't satisfy existing pods anti-affinity rules"
+	}
+	if o.lack.Name == corev1.ResourcePods {
+		return "Too many pods"
+	}
+	return "Insufficient " + string(o.lack.Name)
+}
+
+// against lists why a pod cannot go to this machine.
+func (m *machine) against(p *seeker) (all []obstacle) {
+	pod, d := p.pod, p.demand
+	if m.node.Spec.Unschedulable && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}, false) {
+		return []obstacle{{kind: cordoned}}
+	}
+	if taint, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), m.node.Spec.Taints, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
+		if t.Key == corev1.TaintNodeMemoryPressure && pod.Status.QOSClass != corev1.PodQOSBestEffort {
+			return false // what it asks for is kept for it
+		}
+		return keepsAway(t)
+	}, false); found {
+		against := taint // of its own, so that the other one needs no memory
+		return []obstacle{{kind: tainted, taint: &against}}
+	}
+	if ok, err := p.affinity.Match(m.node); err != nil || !ok {
+		return []obstacle{{kind: elsewhere}}
+	}
+	if m.used.Occupied(d) {
+		all = append(all, obstacle{kind: occupied})
+	}
+	for _, lack := range m.used.Lacks(d, m.node.Status.Allocatable) {
+		all = append(all, obstacle{kind: short, lack: lack})
+	}
+	if all == nil {
+		all = p.must.against(m.node)
+	}
+	if all == nil {
+		all = p.company.against(m.node)
+	}
+	return all
+}
+
+func keepsAway(t *corev1.Taint) bool {
+	return t.Effect == corev1.TaintEffectNoSchedule || t.Effect == corev1.TaintEffectNoExecute
+}

@@ -1,0 +1,115 @@
+package scheduler
+
+import (
+	"math"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/klog/v2"
+
+	"github.com/troupe-sh/troupe/api/fit"
+)
+
+// Each sort of preference gives a machine up to full points, times the weight that
+// Kubernetes' default profile has for it. Room has the weight 1.
+const (
+	full           = 100
+	taintWeight    = 3
+	affinityWeight = 2 // to nodes, and to pods
+	spreadWeight   = 2
+)
+
+// best is the machine with most points, among those that the pod fits on.
+func (p *seeker) best(among []*machine) (best *machine) {
+	most := math.Inf(-1)
+	for i, points := range p.points(among) {
+		if sum := float64(points) + full*among[i].room(p.demand); sum > most {
+			best, most = among[i], sum
+		}
+	}
+	return best
+}
+
+// points are what taints, affinity and spreading give to each of them.
+func (p *seeker) points(among []*machine) []int {
+	points, values := make([]int, len(among)), make([]int, len(among))
+	measure := func(of func(*machine) int) (least, most int) {
+		for i, m := range among {
+			values[i] = of(m)
+		}
+		return slices.Min(values), slices.Max(values)
+	}
+	award := func(weight int, worth func(value int) int) {
+		for i, v := range values {
+			points[i] += weight * worth(v)
+		}
+	}
+	if _, most := measure(func(m *machine) int { return m.asks(p.pod) }); most > 0 {
+		award(taintWeight, func(v int) int { return full - full*v/most })
+	}
+	if preferred := preferredNodes(p.pod); preferred != nil {
+		if _, most := measure(func(m *machine) int { return int(preferred.Score(m.node)) }); most > 0 {
+			award(affinityWeight, func(v int) int { return full * v / most })
+		}
+	}
+	if least, most := measure(func(m *machine) int { return p.company.pull(m.node) }); most > least {
+		award(affinityWeight, func(v int) int { return int(full * (float64(v-least) / float64(most-least))) })
+	}
+	if len(p.should) > 0 {
+		values = p.should.crowds(among)
+		award(spreadWeight, emptier(values))
+	}
+	return points
+}
+
+func preferredNodes(pod *corev1.Pod) *nodeaffinity.PreferredSchedulingTerms {
+	a := pod.Spec.Affinity
+	if a == nil || a.NodeAffinity == nil {
+		return nil
+	}
+	terms, _ := nodeaffinity.NewPreferredSchedulingTerms(a.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution)
+	return terms // nil if one cannot be read: nothing is preferred then
+}
+
+// emptier gives full points to the smallest of the crowds, and none where there is no telling.
+func emptier(crowds []int) func(int) int {
+	most := slices.Max(crowds)
+	least := most
+	for _, c := range crowds {
+		if c >= 0 {
+			least = min(least, c)
+		}
+	}
+	return func(crowd int) int {
+		switch {
+		case crowd < 0:
+			return 0
+		case most == 0:
+			return full
+		}
+		return full * (most + least - crowd) / most
+	}
+}
+
+// asks counts the taints by which a machine would rather not have the pod.
+func (m *machine) asks(pod *corev1.Pod) (n int) {
+	for i := range m.node.Spec.Taints {
+		t := &m.node.Spec.Taints[i]
+		if t.Effect == corev1.TaintEffectPreferNoSchedule && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, t, false) {
+			n++
+		}
+	}
+	return n
+}
+
+// room is the share of cpu, memory and pods that stays free with the pod there.
+func (m *machine) room(d fit.Demand) (score float64) {
+	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods} {
+		if all := fit.Amount(name, m.node.Status.Allocatable[name]); all > 0 {
+			score += float64(all-m.used.Taken[name]-d.Requests[name]) / float64(all)
+		}
+	}
+	return score / 3
+}

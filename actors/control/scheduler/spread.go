@@ -1,0 +1,119 @@
+package scheduler
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
+)
+
+// spread is one of a pod's topology spread constraints
+// (https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/).
+// The API has merged its matchLabelKeys into its selector.
+type spread struct {
+	*count
+	skew, domains int
+	own           int // 1 if the pod is one of those that are counted
+}
+
+type spreads []spread
+
+// spreadsOf are those of a pod that say the same of what to do when they cannot be met.
+func (s *state) spreadsOf(pod *corev1.Pod, unmet corev1.UnsatisfiableConstraintAction) (all spreads) {
+	var needs []string // a node without one of these labels counts for none of them
+	for _, c := range pod.Spec.TopologySpreadConstraints {
+		if c.WhenUnsatisfiable == unmet {
+			needs = append(needs, c.TopologyKey)
+		}
+	}
+	for _, c := range pod.Spec.TopologySpreadConstraints {
+		if c.WhenUnsatisfiable != unmet {
+			continue
+		}
+		key, err := json.Marshal([]any{pod.Namespace, c, needs, pod.Spec.NodeSelector, pod.Spec.Affinity, pod.Spec.Tolerations})
+		if err != nil {
+			panic(fmt.Errorf("encode a part of pod %s: %w", pod.Name, err))
+		}
+		one := spread{count: s.count(string(key), func() count { return countOf(pod, c, needs) }), skew: int(c.MaxSkew), domains: int(ptr.Deref(c.MinDomains, 1))}
+		if one.pods(pod) {
+			one.own = 1
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+func countOf(pod *corev1.Pod, c corev1.TopologySpreadConstraint, needs []string) count {
+	like, affinity := selector(c.LabelSelector), nodeaffinity.GetRequiredNodeAffinity(pod)
+	const honor = corev1.NodeInclusionPolicyHonor
+	return count{
+		label: c.TopologyKey,
+		pods: func(p *corev1.Pod) bool {
+			return p.Namespace == pod.Namespace && p.DeletionTimestamp == nil && !like.Empty() && like.Matches(labels.Set(p.Labels))
+		},
+		nodes: func(n *corev1.Node) bool {
+			if slices.ContainsFunc(needs, func(label string) bool { return !labels.Set(n.Labels).Has(label) }) {
+				return false
+			}
+			if ok, _ := affinity.Match(n); !ok && ptr.Deref(c.NodeAffinityPolicy, honor) == honor {
+				return false
+			}
+			_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, pod.Spec.Tolerations, keepsAway, false)
+			return !tainted || ptr.Deref(c.NodeTaintsPolicy, "") != honor
+		},
+	}
+}
+
+// against is what of them keeps the pod from a node.
+func (all spreads) against(node *corev1.Node) []obstacle {
+	for _, s := range all {
+		n, ok := s.at(node)
+		if !ok {
+			return []obstacle{{kind: unlabeled, label: s.label}}
+		}
+		if len(s.in) >= s.domains { // else there are some to come, which have none
+			n -= s.least
+		}
+		if n+s.own > s.skew {
+			return []obstacle{{kind: skewed, label: s.label}}
+		}
+	}
+	return nil
+}
+
+// crowds tells of each machine how many of the pod's like are near; -1: it lacks a label.
+// A constraint weighs the more, the more domains there are to choose from.
+func (all spreads) crowds(among []*machine) []int {
+	crowds, sums := make([]int, len(among)), make([]float64, len(among))
+	for i, m := range among {
+		if slices.ContainsFunc(all, func(s spread) bool { return !labels.Set(m.node.Labels).Has(s.label) }) {
+			crowds[i] = -1
+		}
+	}
+	for _, s := range all {
+		domains := make(map[string]bool, len(among))
+		for i, m := range among {
+			if crowds[i] == 0 {
+				domains[m.node.Labels[s.label]] = true
+			}
+		}
+		weight := math.Log(float64(len(domains) + 2))
+		for i, m := range among {
+			n, _ := s.at(m.node)
+			sums[i] += float64(n)*weight + float64(s.skew-1)
+		}
+	}
+	for i := range crowds {
+		if crowds[i] == 0 {
+			crowds[i] = int(math.Round(sums[i]))
+		}
+	}
+	return crowds
+}
