@@ -39,13 +39,14 @@ import (
 // closed, with all handlers that it was ever given: who comes and goes takes a
 // factory of his own. The objects are everybody's: copy one before changing it.
 func New(hub *journal.Hub) informers.SharedInformerFactory {
-	return &factory{informers.NewSharedInformerFactory(nil, 0), hub, nil}
+	return &factory{SharedInformerFactory: informers.NewSharedInformerFactory(nil, 0), hub: hub}
 }
 
 type factory struct {
 	informers.SharedInformerFactory // runs them
 	hub                             *journal.Hub
 	reads                           func(*api.Kind) cache.SharedIndexInformer // nil: informers keep what they read
+	customs                         customs
 }
 
 // InformerFor implements [informers.SharedInformerFactory].
@@ -54,17 +55,26 @@ func (f *factory) InformerFor(o runtime.Object, _ internalinterfaces.NewInformer
 	if kind == nil { // a mistake of who was compiled in, and the interface has no error
 		panic(fmt.Errorf("an informer of %T: objects are not stored in this version", o))
 	}
+	return f.informer(f.SharedInformerFactory, kind)
+}
+
+func (f *factory) informer(runs informers.SharedInformerFactory, kind *api.Kind) cache.SharedIndexInformer {
 	if f.reads != nil {
 		return f.reads(kind)
 	}
-	return f.SharedInformerFactory.InformerFor(o, func(kubernetes.Interface, time.Duration) cache.SharedIndexInformer {
+	o := kind.New()
+	return runs.InformerFor(o, func(kubernetes.Interface, time.Duration) cache.SharedIndexInformer {
 		return cache.NewSharedIndexInformer(&source{f.hub, kind}, o, 0, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
 	})
 }
 
 // ForResource implements [informers.SharedInformerFactory].
 func (f *factory) ForResource(r schema.GroupVersionResource) (informers.GenericInformer, error) {
-	kind := api.KindFor(r.GroupResource().String())
+	resource := r.GroupResource().String()
+	kind := f.hub.Snapshot().KindFor(resource)
+	if kind != nil && api.IsCustom(resource) { // whatever the version: who asks so goes by metadata
+		return generic{f.informer(f.customs.of(kind), kind), r.GroupResource()}, nil
+	}
 	if kind == nil || kind.Version != r.Version {
 		return nil, fmt.Errorf("an informer of %s: objects are not stored in this version", r)
 	}

@@ -17,7 +17,7 @@ import (
 // are asked, so they are never behind it, nothing runs and nothing is kept. Nobody can
 // be told of changes.
 func Listers(hub *journal.Hub) informers.SharedInformerFactory {
-	return &factory{informers.NewSharedInformerFactory(nil, 0), hub, func(k *api.Kind) cache.SharedIndexInformer {
+	return &factory{SharedInformerFactory: informers.NewSharedInformerFactory(nil, 0), hub: hub, reads: func(k *api.Kind) cache.SharedIndexInformer {
 		return &reader{indexer: indexer{hub: hub, kind: k}}
 	}}
 }

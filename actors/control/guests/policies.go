@@ -6,10 +6,6 @@ import (
 	"time"
 
 	"k8s.io/apiserver/pkg/quota/v1/generic"
-	"k8s.io/client-go/discovery/cached/memory"
-	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/restmapper"
-	"k8s.io/client-go/scale"
 	"k8s.io/kubernetes/pkg/controller"
 	"k8s.io/kubernetes/pkg/controller/disruption"
 	"k8s.io/kubernetes/pkg/controller/resourcequota"
@@ -24,15 +20,13 @@ var policies = []Guest{
 		Name: "disruption", Why: "counts how many pods may be evicted", Kinds: []string{"poddisruptionbudgets.policy"},
 		Account: "disruption-controller", Package: controllers + "disruption",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
-			found := memory.NewMemCacheClient(h.Client.Discovery())
-			mapper := restmapper.NewDeferredDiscoveryRESTMapper(found)
-			scales, err := scale.NewForConfig(h.Config, mapper, dynamic.LegacyAPIPathResolverFunc, scale.NewDiscoveryScaleKindResolver(found))
+			scales, err := newScales(h)
 			if err != nil {
 				return nil, err
 			}
 			core, apps := h.Informers.Core().V1(), h.Informers.Apps().V1()
-			return disruption.NewDisruptionController(ctx, core.Pods(), h.Informers.Policy().V1().PodDisruptionBudgets(), core.ReplicationControllers(),
-				apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), h.Client, mapper, scales, found).Run, nil
+			return scales.beside(disruption.NewDisruptionController(ctx, core.Pods(), h.Informers.Policy().V1().PodDisruptionBudgets(), core.ReplicationControllers(),
+				apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), h.Client, scales.mapper, scales, scales.found).Run), nil
 		},
 	},
 	{

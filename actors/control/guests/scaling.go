@@ -5,10 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"k8s.io/client-go/discovery/cached/memory"
-	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/restmapper"
-	"k8s.io/client-go/scale"
 	"k8s.io/kubernetes/pkg/controller/podautoscaler"
 	"k8s.io/kubernetes/pkg/controller/podautoscaler/metrics"
 	resourceclient "k8s.io/metrics/pkg/client/clientset/versioned/typed/metrics/v1beta1"
@@ -33,9 +29,7 @@ const (
 )
 
 func newAutoscaler(ctx context.Context, h Host) (func(context.Context), error) {
-	found := memory.NewMemCacheClient(h.Client.Discovery())
-	mapper := restmapper.NewDeferredDiscoveryRESTMapper(found)
-	scales, err := scale.NewForConfig(h.Config, mapper, dynamic.LegacyAPIPathResolverFunc, scale.NewDiscoveryScaleKindResolver(found))
+	scales, err := newScales(h)
 	if err != nil {
 		return nil, err
 	}
@@ -48,14 +42,14 @@ func newAutoscaler(ctx context.Context, h Host) (func(context.Context), error) {
 		return nil, err
 	}
 	versions := custom_metrics.NewAvailableAPIsGetter(h.Client.Discovery())
-	c := podautoscaler.NewHorizontalController(ctx, h.Client.CoreV1(), scales, h.Client.AutoscalingV2(), mapper,
-		metrics.NewRESTMetricsClient(usage, custom_metrics.NewForConfig(h.Config, mapper, versions), external),
+	c := podautoscaler.NewHorizontalController(ctx, h.Client.CoreV1(), scales, h.Client.AutoscalingV2(), scales.mapper,
+		metrics.NewRESTMetricsClient(usage, custom_metrics.NewForConfig(h.Config, scales.mapper, versions), external),
 		h.Informers.Autoscaling().V2().HorizontalPodAutoscalers(), h.Informers.Core().V1().Pods(),
 		scaleEvery, scaleDown, tolerance, cpuStarts, readyFirst)
-	return func(ctx context.Context) {
+	return scales.beside(func(ctx context.Context) {
 		var both sync.WaitGroup
 		both.Go(func() { custom_metrics.PeriodicallyInvalidate(versions, time.Minute, ctx.Done()) })
 		c.Run(ctx, 5)
 		both.Wait()
-	}, nil
+	}), nil
 }
