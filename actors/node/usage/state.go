@@ -15,7 +15,7 @@ import (
 const (
 	// resolution is how old an answer may be, and how often is looked while
 	// somebody asks.
-	resolution = 15 * time.Second
+	resolution = 5 * time.Second
 	// interest is how long after a question another one is expected.
 	interest = time.Minute
 	// idleEvery is how often is looked while nobody asks, so that the first

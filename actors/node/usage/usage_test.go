@@ -77,7 +77,7 @@ func TestItAnswersWithRates(t *testing.T) {
 		if len(p.Containers) != 1 || p.Containers[0].Name != "c" || p.Containers[0].CPU != 250_000_000 || p.Containers[0].Memory != 5<<20 {
 			t.Errorf("pod: %+v", p)
 		}
-		if age := time.Since(p.At); age < 0 || age >= 15*time.Second {
+		if age := time.Since(p.At); age < 0 || age >= 5*time.Second {
 			t.Errorf("the answer is %s old", age)
 		}
 	})
@@ -125,7 +125,7 @@ func TestItLooksMoreOftenWhileSomebodyAsks(t *testing.T) {
 			t.Errorf("%d looks for a question right after another", n)
 		}
 		k.Advance(time.Minute)
-		if n := looks(); n != 4 {
+		if n := looks(); n != 12 {
 			t.Errorf("%d looks in the minute after a question", n)
 		}
 		k.Advance(5 * time.Minute)
