@@ -21,6 +21,7 @@ type (
 		Number  uint64
 		Service *corev1.Service
 		Slices  []*discoveryv1.EndpointSlice
+		Zone    string // of this machine
 	}
 
 	// Computed answers Work.

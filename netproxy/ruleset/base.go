@@ -50,7 +50,7 @@ type Env struct {
 func (e Env) fronts(port Port) []Front {
 	port.Fronts = slices.DeleteFunc(slices.Clone(port.Fronts), func(f Front) bool {
 		return f.Way != Inside && f.Way != InsideLocal && slices.ContainsFunc(e.Agents, func(a corev1.ServicePort) bool {
-			proto, _ := protoOf(a.Protocol)
+			proto, _ := ProtoOf(a.Protocol)
 			return proto == port.Proto && a.Port == int32(f.Port)
 		})
 	})

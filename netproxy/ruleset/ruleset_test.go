@@ -117,7 +117,7 @@ func planOf(t *testing.T, s *corev1.Service, endpoints ...discoveryv1.Endpoint) 
 
 func set(t *testing.T, p *Plan, s *corev1.Service, endpoints ...discoveryv1.Endpoint) Change {
 	t.Helper()
-	c, _, err := p.Set(s.Namespace+"/"+s.Name, Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoints...)}, env.Node))
+	c, _, err := p.Set(s.Namespace+"/"+s.Name, Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoints...)}, env.Node, ""))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -421,13 +421,13 @@ func TestAnOlderServiceKeepsItsFront(t *testing.T) {
 	}
 	young, old := at("a", 20), at("b", 10)
 	p := planOf(t, young, endpoint("10.64.0.2", "n1"))
-	c, lost, err := p.Set("default/b", Compute(old, []*discoveryv1.EndpointSlice{slice(old, endpoint("10.64.0.3", "n1"))}, env.Node))
+	c, lost, err := p.Set("default/b", Compute(old, []*discoveryv1.EndpointSlice{slice(old, endpoint("10.64.0.3", "n1"))}, env.Node, ""))
 	front := Key{Map: Services, Addr: Addr{203, 0, 113, 9}, Proto: TCP, Port: 80}
 	if d := cmp.Diff([]Lost{{"default/a", front, "default/b"}}, lost); d != "" || err != nil {
 		t.Error(d, err)
 	}
 	for s, addr := range map[*corev1.Service]string{old: "10.64.0.3", young: "10.64.0.2"} {
-		if _, again, err := p.Set("default/"+s.Name, Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoint(addr, "n1"))}, env.Node)); again != nil || err != nil {
+		if _, again, err := p.Set("default/"+s.Name, Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoint(addr, "n1"))}, env.Node, "")); again != nil || err != nil {
 			t.Errorf("once more: %v, error %v", again, err)
 		}
 	}
@@ -574,7 +574,7 @@ func (w *world) step(t *testing.T) {
 		}
 		endpoints = append(endpoints, e)
 	}
-	computed := Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoints...)}, env.Node)
+	computed := Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoints...)}, env.Node, "")
 	if w.r.IntN(5) == 0 {
 		computed = Service{}
 	}
@@ -607,7 +607,7 @@ func TestNoMoreSlots(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := service("web")
-	computed := Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoint("10.64.0.2", "n1"))}, env.Node)
+	computed := Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoint("10.64.0.2", "n1"))}, env.Node, "")
 	if _, _, err := p.Set("default/web", computed); err == nil || !strings.Contains(err.Error(), "port 80 of service default/web") {
 		t.Errorf("error %v", err)
 	}
@@ -720,7 +720,7 @@ func TestThePodsBehindAService(t *testing.T) {
 		slice(s, endpoint("10.64.0.2", "n1", ending)),
 		slice(s, endpoint("10.64.0.2", "n1", unready), endpoint("10.64.0.5", "n1", unready)),
 		{AddressType: discoveryv1.AddressTypeIPv6, Ports: slice(s).Ports, Endpoints: []discoveryv1.Endpoint{endpoint("2001:db8::1", "n1")}},
-	}, env.Node)
+	}, env.Node, "")
 	want := []Endpoint{{Backend: Backend{Addr{10, 64, 0, 2}, 8080}, Local: true, Self: true, Pod: "uid-10.64.0.2", Leaving: true}}
 	if d := cmp.Diff(want, got.Ports[0].Any); d != "" {
 		t.Error(d)

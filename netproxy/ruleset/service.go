@@ -80,9 +80,9 @@ const (
 )
 
 // Compute turns a service and its EndpointSlices into what it asks of the table
-// of the machine named node. Services that nobody can connect to, headless ones
+// of the machine named node, in that zone. Services that nobody can connect to, headless ones
 // among them, ask for nothing.
-func Compute(s *corev1.Service, slicesOf []*discoveryv1.EndpointSlice, node string) Service {
+func Compute(s *corev1.Service, slicesOf []*discoveryv1.EndpointSlice, node, zone string) Service {
 	out := Service{Since: s.CreationTimestamp.Time}
 	if _, others := s.Labels[proxyNameLabel]; others || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return out
@@ -96,7 +96,7 @@ func Compute(s *corev1.Service, slicesOf []*discoveryv1.EndpointSlice, node stri
 	insideLocal := s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal
 	outsideLocal := s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	for _, sp := range s.Spec.Ports {
-		proto, ok := protoOf(sp.Protocol)
+		proto, ok := ProtoOf(sp.Protocol)
 		if !ok {
 			continue
 		}
@@ -111,7 +111,7 @@ func Compute(s *corev1.Service, slicesOf []*discoveryv1.EndpointSlice, node stri
 		if sp.NodePort != 0 {
 			p.add([]Addr{{}}, sp.NodePort, pick(outsideLocal, OutsideLocal, Outside))
 		}
-		p.serve(endpoints(sp, slicesOf, node), insideLocal || outsideLocal)
+		p.serve(endpoints(sp, slicesOf, node, zone), insideLocal || outsideLocal)
 		out.Ports = append(out.Ports, p)
 	}
 	return out
@@ -138,12 +138,13 @@ func (p *Port) add(at []Addr, port int32, way Way) {
 type candidate struct {
 	Endpoint
 	ready, serving bool
+	hints          [2]hint
 }
 
 // serve chooses who serve: those that are ready, and where there is none of
 // them those that serve still while they end, as in Kubernetes (KEP-1669).
 func (p *Port) serve(all []candidate, local bool) {
-	p.Any = serving(all)
+	p.Any = serving(nearest(all))
 	if local {
 		p.Local = serving(slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return !c.Local }))
 	}
@@ -161,7 +162,7 @@ func serving(all []candidate) (out []Endpoint) {
 
 // endpoints are those of a service's port, each once, sorted: this machine's
 // come first.
-func endpoints(sp corev1.ServicePort, slicesOf []*discoveryv1.EndpointSlice, node string) []candidate {
+func endpoints(sp corev1.ServicePort, slicesOf []*discoveryv1.EndpointSlice, node, zone string) []candidate {
 	byBackend := map[Backend]candidate{}
 	for _, s := range slicesOf {
 		if _, headless := s.Labels[headlessLabel]; headless || s.AddressType != discoveryv1.AddressTypeIPv4 {
@@ -176,6 +177,7 @@ func endpoints(sp corev1.ServicePort, slicesOf []*discoveryv1.EndpointSlice, nod
 				if !ok {
 					continue
 				}
+				c.hints = hintsOf(e, node, zone)
 				c.Port = uint16(*port.Port)
 				if old, twice := byBackend[c.Backend]; !twice || !old.ready && c.ready {
 					byBackend[c.Backend] = c
@@ -236,7 +238,8 @@ func value[T any](p *T) (v T) {
 	return v
 }
 
-func protoOf(p corev1.Protocol) (uint8, bool) {
+// ProtoOf is the number of a protocol; false: Kubernetes has no such one.
+func ProtoOf(p corev1.Protocol) (uint8, bool) {
 	switch p {
 	case corev1.ProtocolTCP, "":
 		return TCP, true

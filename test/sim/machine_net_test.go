@@ -201,7 +201,7 @@ func (m *machine) misrouted() error {
 		of := slices.DeleteFunc(slices.Clone(slicesOf), func(e *discoveryv1.EndpointSlice) bool {
 			return e.Namespace != s.Namespace || e.Labels[discoveryv1.LabelServiceName] != s.Name
 		})
-		for _, p := range ruleset.Compute(s, of, m.name).Ports {
+		for _, p := range ruleset.Compute(s, of, m.name, "").Ports {
 			var to []string
 			for _, e := range p.Any {
 				to = append(to, e.Addr.String())

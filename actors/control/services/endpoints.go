@@ -11,6 +11,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/endpointslice"
+	"k8s.io/endpointslice/trafficdist"
 	endpointsutil "k8s.io/endpointslice/util"
 	kubeendpoints "k8s.io/kubernetes/pkg/api/v1/endpoints"
 	"k8s.io/utils/ptr"
@@ -169,6 +170,7 @@ func (s *state) groups(svc *corev1.Service, pods []*corev1.Pod) map[endpointsuti
 	}
 	all := map[endpointsutil.PortMapKey]*group{}
 	for _, g := range same {
+		trafficdist.ReconcileHints(svc.Spec.TrafficDistribution, []*discoveryv1.EndpointSlice{{Endpoints: g.endpoints}}, nil, nil)
 		add(all, g.ports, g.endpoints...)
 	}
 	return all

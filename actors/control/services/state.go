@@ -104,7 +104,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		case *corev1.Node:
 			a, _ := was.(*corev1.Node)
 			b, _ := is.(*corev1.Node)
-			if a == nil || b == nil { // its pods serve no more, or again
+			if a == nil || b == nil || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone] { // its pods serve no more, again, or elsewhere
 				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods"))
 			}
 			if slices.Equal(reachableAt(a), reachableAt(b)) {

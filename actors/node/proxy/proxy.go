@@ -51,7 +51,7 @@ func New(c Config) actor.Producer {
 		p.services = follow.Objects(c.Feed, "services",
 			func(ctx actor.Context, all []api.Object, _ uint64) { p.apply(ctx, p.state.all(all)) },
 			func(ctx actor.Context, changes []feed.ObjectChange) { p.apply(ctx, p.state.follow(changes)) },
-			services, endpointSlices)
+			nodes, services, endpointSlices)
 		return p
 	}
 }

@@ -132,7 +132,7 @@ func (o *objects) wanted() []string {
 				of = append(of, e)
 			}
 		}
-		for _, p := range ruleset.Compute(s, of, env.Node).Ports {
+		for _, p := range ruleset.Compute(s, of, env.Node, "").Ports {
 			var backends []string
 			for _, e := range p.Any {
 				backends = append(backends, e.Addr.String())
@@ -515,7 +515,7 @@ func TestAServiceThatCannotBeComputedHoldsNobodyUp(t *testing.T) {
 				ctx.Request(ctx.Parent(), netproxy.Hello{})
 			case netproxy.Work:
 				if m.Service.Name != "s1" {
-					ctx.Request(ctx.Parent(), netproxy.Computed{Number: m.Number, Rules: ruleset.Compute(m.Service, m.Slices, env.Node)})
+					ctx.Request(ctx.Parent(), netproxy.Computed{Number: m.Number, Rules: ruleset.Compute(m.Service, m.Slices, env.Node, "")})
 				}
 			}
 		})

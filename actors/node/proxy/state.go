@@ -22,6 +22,7 @@ import (
 // The resources that rules come from.
 const (
 	services       = "services"
+	nodes          = "nodes" // this machine's says in which zone it is
 	endpointSlices = "endpointslices.discovery.k8s.io"
 )
 
@@ -48,6 +49,7 @@ const (
 // they return what must happen next.
 type state struct {
 	env      ruleset.Env
+	zone     string
 	others   time.Duration
 	services map[string]*service        // by namespace/name; those gone are here until their actor is
 	owners   map[api.Key]string         // of slices, the service's name
@@ -145,7 +147,7 @@ func (s *state) all(objects []api.Object) []effect {
 	changes := make([]feed.ObjectChange, 0, len(objects))
 	there := map[api.Key]bool{}
 	for _, o := range objects {
-		key := keyOf(o)
+		key := api.KeyOf(o)
 		there[key] = true
 		changes = append(changes, feed.ObjectChange{Key: key, Object: o})
 	}
@@ -165,19 +167,20 @@ func (s *state) all(objects []api.Object) []effect {
 	return append(s.follow(changes), s.proceed()...)
 }
 
-func keyOf(o api.Object) api.Key {
-	resource := services
-	if _, ok := o.(*discoveryv1.EndpointSlice); ok {
-		resource = endpointSlices
-	}
-	return api.Key{Resource: resource, Namespace: o.GetNamespace(), Name: o.GetName()}
-}
-
 // follow takes changes in their order, and asks the actors of the services
 // that they concern.
 func (s *state) follow(changes []feed.ObjectChange) []effect {
 	touched := map[string]bool{}
 	for _, c := range changes {
+		if c.Key.Resource == nodes {
+			if c.Key.Name == s.env.Node && c.Object != nil && c.Object.GetLabels()[corev1.LabelTopologyZone] != s.zone {
+				s.zone = c.Object.GetLabels()[corev1.LabelTopologyZone]
+				for name := range s.services {
+					touched[name] = true
+				}
+			}
+			continue
+		}
 		if c.Key.Resource == services {
 			name := c.Key.Namespace + "/" + c.Key.Name
 			s.service(name).object, _ = c.Object.(*corev1.Service)
@@ -252,7 +255,7 @@ func (s *state) tell(name string) []effect {
 	}
 	s.number++
 	v.number = s.number
-	work := netproxy.Work{Number: v.number, Service: v.object}
+	work := netproxy.Work{Number: v.number, Service: v.object, Zone: s.zone}
 	for _, name := range slices.Sorted(maps.Keys(v.slices)) {
 		work.Slices = append(work.Slices, v.slices[name])
 	}

@@ -1,0 +1,33 @@
+package ruleset
+
+import (
+	"slices"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+)
+
+// hint is whose clients an endpoint is meant for, by a service's trafficDistribution.
+type hint struct{ given, ours bool }
+
+// hintsOf are an endpoint's for nodes, and for zones.
+func hintsOf(e discoveryv1.Endpoint, node, zone string) [2]hint {
+	h := value(e.Hints)
+	return [2]hint{
+		{len(h.ForNodes) > 0, slices.Contains(h.ForNodes, discoveryv1.ForNode{Name: node})},
+		{len(h.ForZones) > 0, slices.Contains(h.ForZones, discoveryv1.ForZone{Name: zone})},
+	}
+}
+
+// nearest are the endpoints that are meant for this machine, else those for its zone,
+// else all. As with kube-proxy, hints count only if every ready endpoint has them.
+func nearest(all []candidate) []candidate {
+	for level := range 2 {
+		if slices.ContainsFunc(all, func(c candidate) bool { return c.ready && !c.hints[level].given }) {
+			continue
+		}
+		if near := slices.DeleteFunc(slices.Clone(all), func(c candidate) bool { return !c.ready || !c.hints[level].ours }); len(near) > 0 {
+			return near
+		}
+	}
+	return all
+}
