@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/nftables"
 	"github.com/mdlayher/netlink"
 	vnl "github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -78,7 +79,7 @@ func change(b *testing.B, p *ruleset.Plan, turn int) ruleset.Change {
 // the limit of what can be had. It returns the time that this took.
 func raw(b *testing.B, c ruleset.Change) time.Duration {
 	b.Helper()
-	batch, err := messages(c)
+	batch, err := messages(func(conn *nftables.Conn) error { return encode(conn, c) })
 	if err != nil {
 		b.Fatal(err)
 	}

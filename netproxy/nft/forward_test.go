@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 	"github.com/troupe-sh/troupe/netproxy/suite"
+	"github.com/troupe-sh/troupe/runtime/container"
 )
 
 // lab is a machine with pods as package sandbox makes them, somebody outside,
@@ -63,7 +64,7 @@ func newLab(t testing.TB, pods ...string) *lab {
 	l.sh(l.others, "ip addr add 198.51.100.2/24 dev eth0; ip addr add %s/32 dev lo; ip route add default via 198.51.100.1", otherPod)
 	for i, p := range pods {
 		ns := suite.NewNS(t)
-		link := fmt.Sprint("pod", i)
+		link := fmt.Sprint(container.LinkPrefix, i)
 		l.join(ns, link)
 		l.sh(ns, `ip addr add %s/32 dev eth0
 			ip route add 169.254.1.1 dev eth0 scope link

@@ -10,27 +10,27 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/heard"
 )
 
-// Watch implements [netproxy.Table]. It starts a goroutine, which stop ends.
-func (t *Table) Watch(changed func()) (stop func(), err error) {
-	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: t.ns})
+// Watch implements [netproxy.Table] and [netproxy.Filter]. It starts a goroutine, which stop ends.
+func (s *socket) Watch(changed func()) (stop func(), err error) {
+	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: s.ns})
 	if err != nil {
 		return nil, fmt.Errorf("watch nftables: %w", err)
 	}
 	if err := errors.Join(buffers(conn), conn.JoinGroup(unix.NFNLGRP_NFTABLES)); err != nil {
 		return nil, fmt.Errorf("watch nftables: %w", errors.Join(err, conn.Close()))
 	}
-	return heard.Follow(conn, t.foreign, changed), nil
+	return heard.Follow(conn, s.foreign, changed), nil
 }
 
 // foreign tells whether a message says that somebody else has changed the
 // table. The first attribute of all that are about one is its name.
-func (t *Table) foreign(m netlink.Message) bool {
+func (s *socket) foreign(m netlink.Message) bool {
 	if m.Header.Type>>8 != unix.NFNL_SUBSYS_NFTABLES || m.Header.Type&0xff == unix.NFT_MSG_NEWGEN || len(m.Data) < header || m.Data[0] != unix.NFPROTO_IPV4 {
 		return false
 	}
 	ad, err := netlink.NewAttributeDecoder(m.Data[header:])
-	if err != nil || !ad.Next() || ad.Type() != unix.NFTA_TABLE_NAME || ad.String() != TableName {
+	if err != nil || !ad.Next() || ad.Type() != unix.NFTA_TABLE_NAME || ad.String() != s.name {
 		return false
 	}
-	return !t.ours(m.Header.PID)
+	return !s.ours(m.Header.PID)
 }

@@ -1,0 +1,65 @@
+package fake
+
+import (
+	"context"
+	"sync"
+
+	"github.com/troupe-sh/troupe/netproxy"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
+)
+
+// Filter implements [netproxy.Filter]. The zero value holds nothing.
+type Filter struct {
+	mu      sync.Mutex
+	rules   *policyset.Rules
+	err     error
+	changed func()
+}
+
+// Change implements [netproxy.Filter].
+func (f *Filter) Change(_ context.Context, was, is *policyset.Rules) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case f.err != nil:
+		return f.err
+	case was != nil && is != nil && was != f.rules:
+		return netproxy.ErrDiffers
+	}
+	f.rules = is
+	return nil
+}
+
+// Watch implements [netproxy.Filter].
+func (f *Filter) Watch(changed func()) (stop func(), err error) {
+	set := func(to func()) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.changed = to
+	}
+	set(changed)
+	return func() { set(nil) }, nil
+}
+
+// Rules are what it holds.
+func (f *Filter) Rules() *policyset.Rules {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.rules
+}
+
+// Fail has all changes fail from now on; nil ends that.
+func (f *Filter) Fail(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.err = err
+}
+
+// Flush is somebody else who removes it.
+func (f *Filter) Flush() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.rules = nil; f.changed != nil {
+		f.changed()
+	}
+}

@@ -1,0 +1,170 @@
+package nft
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+
+	"github.com/troupe-sh/troupe/netproxy/policyset"
+)
+
+var filterTable = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: "troupe-policies"}
+
+// Filter implements [netproxy.Filter].
+type Filter struct{ socket }
+
+// NewFilter returns the filter of a network namespace, given as with [New].
+func NewFilter(ns int) *Filter { return &Filter{socket{ns: ns, name: filterTable.Name}} }
+
+// Change implements [netproxy.Filter].
+func (f *Filter) Change(_ context.Context, was, is *policyset.Rules) error {
+	return f.transact(func(conn *nftables.Conn) error {
+		if was == nil || is == nil {
+			conn.AddTable(filterTable) // so that there is one to remove
+			conn.DelTable(filterTable)
+		}
+		if is == nil {
+			return nil
+		}
+		if was == nil {
+			if err := encodeHooks(conn); err != nil {
+				return err
+			}
+			was = &policyset.Rules{}
+		}
+		return encodeFilter(conn, was, is)
+	})
+}
+
+// isolatedOf is the map that leads from a pod's address to its chain.
+func isolatedOf(d policyset.Direction) *nftables.Set {
+	return &nftables.Set{Table: filterTable, Name: "pods-" + d.String(), IsMap: true, KeyType: nftables.TypeIPAddr, DataType: nftables.TypeVerdict}
+}
+
+// selfOf is the set that has the address of each of those pods twice: what a pod sends
+// to itself by a service always passes.
+func selfOf(d policyset.Direction) *nftables.Set {
+	return &nftables.Set{Table: filterTable, Name: "self-" + d.String(), KeyType: concat(nftables.TypeIPAddr, nftables.TypeIPAddr)}
+}
+
+func peersOf(name string, s policyset.Set) *nftables.Set {
+	set := &nftables.Set{Table: filterTable, Name: name, KeyType: nftables.TypeIPAddr}
+	if s.WithPorts {
+		set.KeyType = concat(nftables.TypeIPAddr, nftables.TypeInetService)
+	}
+	return set
+}
+
+// encodeHooks adds what no policy changes. Each direction has a hook of its own: what
+// the one accepts the other still judges. Services are translated by then.
+func encodeHooks(conn *nftables.Conn) error {
+	conn.AddTable(filterTable)
+	for _, d := range policyset.Directions {
+		if err := errors.Join(conn.AddSet(isolatedOf(d), nil), conn.AddSet(selfOf(d), nil)); err != nil {
+			return err
+		}
+		chain := conn.AddChain(&nftables.Chain{
+			Table: filterTable, Name: "forward-" + d.String(),
+			Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter,
+		})
+		for _, exprs := range hookRules(d) {
+			conn.AddRule(&nftables.Rule{Table: filterTable, Chain: chain, Exprs: exprs})
+		}
+	}
+	return nil
+}
+
+// encodeFilter adds the difference. What others refer to comes before them and goes
+// after them.
+func encodeFilter(conn *nftables.Conn, was, is *policyset.Rules) error {
+	var errs []error
+	for name, s := range is.Sets {
+		old, there := was.Sets[name]
+		if !there {
+			errs = append(errs, conn.AddSet(peersOf(name, s), nil))
+		}
+		if gone, come := policyset.Difference(old, s); len(gone)+len(come) > 0 {
+			errs = append(errs, exchange(conn, peersOf(name, s), members(s, gone), members(s, come)))
+		}
+	}
+	come, gone := chainsOnlyOf(is, was), chainsOnlyOf(was, is)
+	for _, chain := range come {
+		conn.AddChain(chain)
+	}
+	for _, chain := range come {
+		for _, r := range is.Chains[chain.Name] {
+			conn.AddRule(&nftables.Rule{Table: filterTable, Chain: chain, Exprs: filterExprs(r)})
+		}
+	}
+	for _, d := range policyset.Directions {
+		errs = append(errs, encodeIsolated(conn, d, was.Isolated[d], is.Isolated[d]))
+	}
+	for _, chain := range gone {
+		conn.FlushChain(chain)
+	}
+	for _, chain := range gone {
+		conn.DelChain(chain)
+	}
+	for name, s := range was.Sets {
+		if _, stays := is.Sets[name]; !stays {
+			conn.DelSet(peersOf(name, s))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func chainsOnlyOf(one, other *policyset.Rules) (chains []*nftables.Chain) {
+	for name := range one.Chains {
+		if _, both := other.Chains[name]; !both {
+			chains = append(chains, &nftables.Chain{Table: filterTable, Name: name})
+		}
+	}
+	return chains
+}
+
+func encodeIsolated(conn *nftables.Conn, d policyset.Direction, was, is map[netip.Addr]string) error {
+	var gone, come, selfGone, selfCome []nftables.SetElement
+	for addr, chain := range was {
+		if is[addr] != chain {
+			gone = append(gone, nftables.SetElement{Key: addr.AsSlice()})
+		}
+		if is[addr] == "" {
+			selfGone = append(selfGone, nftables.SetElement{Key: slices.Repeat(addr.AsSlice(), 2)})
+		}
+	}
+	for addr, chain := range is {
+		if was[addr] != chain {
+			come = append(come, nftables.SetElement{Key: addr.AsSlice(), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}})
+		}
+		if was[addr] == "" {
+			selfCome = append(selfCome, nftables.SetElement{Key: slices.Repeat(addr.AsSlice(), 2)})
+		}
+	}
+	return errors.Join(exchange(conn, isolatedOf(d), gone, come), exchange(conn, selfOf(d), selfGone, selfCome))
+}
+
+func members(of policyset.Set, all []netip.AddrPort) []nftables.SetElement {
+	elements := make([]nftables.SetElement, len(all))
+	for i, m := range all {
+		if elements[i].Key = m.Addr().AsSlice(); of.WithPorts {
+			elements[i].Key = append(elements[i].Key, padded(m.Port())...)
+		}
+	}
+	return elements
+}
+
+// exchange takes elements out of a set, and puts others in.
+func exchange(conn *nftables.Conn, set *nftables.Set, gone, come []nftables.SetElement) error {
+	var errs []error
+	for part := range slices.Chunk(gone, chunk) {
+		errs = append(errs, conn.SetDeleteElements(set, part))
+	}
+	for part := range slices.Chunk(come, chunk) {
+		errs = append(errs, conn.SetAddElements(set, part))
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,74 @@
+package nft_test
+
+import (
+	"bufio"
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+)
+
+// BenchmarkPolicies changes one of 1,000 policies on 1,000 pods of one machine, from the
+// object to the kernel. Beside it: a round trip on an established connection between two
+// of those pods, as a ratio to one without any policy.
+func BenchmarkPolicies(b *testing.B) {
+	const pods = 1000
+	p := newPoliced(b)
+	app := func(n int) map[string]string { return map[string]string{"app": fmt.Sprint(n % pods)} }
+	policy := func(n int, port int32) *networkingv1.NetworkPolicy {
+		return &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: fmt.Sprint("p", n)}, Spec: networkingv1.NetworkPolicySpec{
+			PodSelector: metav1.LabelSelector{MatchLabels: app(n)}, PolicyTypes: both[:1],
+			Ingress: []networkingv1.NetworkPolicyIngressRule{{
+				From:  []networkingv1.NetworkPolicyPeer{{PodSelector: &metav1.LabelSelector{MatchLabels: app(n + 1)}}},
+				Ports: []networkingv1.NetworkPolicyPort{{Port: new(intstr.FromInt32(port))}},
+			}},
+		}}
+	}
+	for n, addr := 0, netip.MustParseAddr(residents[0]); n < pods; n, addr = n+1, addr.Next() {
+		pod := p.pod(addr.String())
+		pod.Labels = app(n)
+		p.put(pod, policy(n, 8080))
+		p.wanted.Arrive(pod, addr)
+	}
+	ratio, port := p.roundTrips(), int32(0)
+	for b.Loop() {
+		port = port%1000 + 1
+		p.put(policy(7, port))
+		p.write()
+	}
+	b.ReportMetric(ratio, "established/none")
+}
+
+// roundTrips compares the medians with the rules and without, which take turns.
+func (p *policed) roundTrips() float64 {
+	p.servePods()
+	c, err := p.dial(p.pods[residents[1]], "tcp4", residents[0]+":8080")
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	var took [2][]time.Duration
+	for turn, r := 0, bufio.NewReader(c); turn < 20; turn++ {
+		if err := p.filter.Change(p.t.Context(), nil, nil); err != nil {
+			p.t.Fatal(err)
+		}
+		if p.held = nil; turn%2 == 1 {
+			p.write()
+		}
+		for range 5000 {
+			begun := time.Now()
+			fmt.Fprint(c, "!")
+			if _, err := r.ReadString('!'); err != nil {
+				p.t.Fatal(err)
+			}
+			took[turn%2] = append(took[turn%2], time.Since(begun))
+		}
+	}
+	slices.Sort(took[0])
+	slices.Sort(took[1])
+	return float64(took[1][len(took[1])/2]) / float64(took[0][len(took[0])/2])
+}

@@ -1,0 +1,333 @@
+package nft_test
+
+import (
+	"bufio"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netns"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/netproxy/nft"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
+)
+
+var (
+	residents = []string{"10.64.0.2", "10.64.0.3", "10.64.0.4"}
+	udpPorts  = []int32{80, 81, 90}
+	both      = []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress}
+)
+
+// policed is a lab with network policies. Pods have their addresses as names.
+type policed struct {
+	*lab
+	*rand.Rand
+	filter  *nft.Filter
+	wanted  *policyset.Plan
+	held    *policyset.Rules
+	objects map[api.Key]api.Object
+	senders map[string]net.PacketConn
+	arrived chan string
+}
+
+func newPoliced(t testing.TB) *policed {
+	p := &policed{
+		lab: newLab(t, residents...), Rand: rand.New(rand.NewPCG(1, 0)), wanted: policyset.NewPlan(),
+		objects: map[api.Key]api.Object{}, senders: map[string]net.PacketConn{}, arrived: make(chan string, 1000),
+	}
+	p.filter = nft.NewFilter(int(p.host))
+	p.plug(p.others, otherPod)
+	p.plug(p.outside, outsideIP)
+	p.put(p.namespace("a"), p.namespace("b"), p.pod(otherPod))
+	for _, ip := range residents {
+		p.plug(p.pods[ip], ip)
+		pod := p.pod(ip)
+		p.wanted.Arrive(pod, netip.MustParseAddr(ip))
+		p.put(pod)
+	}
+	return p
+}
+
+// plug lets an address send, and tell what it gets.
+func (p *policed) plug(ns netns.NsHandle, ip string) {
+	inside(p.t, ns, func() {
+		for _, port := range append(udpPorts, 0) {
+			c, err := net.ListenPacket("udp4", fmt.Sprint(ip, ":", port))
+			if err != nil {
+				p.t.Error(err)
+				return
+			}
+			p.t.Cleanup(func() { c.Close() })
+			p.senders[ip] = c
+			go func() {
+				for text := make([]byte, 100); ; {
+					n, _, err := c.ReadFrom(text)
+					if err != nil {
+						return
+					}
+					p.arrived <- string(text[:n])
+				}
+			}()
+		}
+	})
+}
+
+func (p *policed) put(all ...api.Object) {
+	for _, o := range all {
+		p.objects[api.KeyOf(o)] = o
+		p.wanted.See(api.KeyOf(o), o)
+	}
+}
+
+func (p *policed) write() {
+	p.t.Helper()
+	if err := p.filter.Change(p.t.Context(), p.held, p.wanted.Rules()); err != nil {
+		p.t.Fatal(err)
+	}
+	p.held = p.wanted.Rules()
+}
+
+func (p *policed) send(step int, from, to string, port int32) string {
+	text := fmt.Sprintf("step %d: %s to %s:%d", step, from, to, port)
+	if _, err := p.senders[from].WriteTo([]byte(text), &net.UDPAddr{IP: net.ParseIP(to), Port: int(port)}); err != nil {
+		p.t.Fatal(err)
+	}
+	return text
+}
+
+// expect waits for these. What should not have passed is found now, or the next time.
+func (p *policed) expect(want ...string) {
+	p.t.Helper()
+	for late := time.After(patience); len(want) > 0; {
+		select {
+		case got := <-p.arrived:
+			i := slices.Index(want, got)
+			if i < 0 {
+				p.t.Fatalf("%s has passed\n%s", got, p.listed())
+			}
+			want = slices.Delete(want, i, i+1)
+		case <-late:
+			p.t.Fatalf("%q have not passed\n%s", want, p.listed())
+		}
+	}
+}
+
+func (p *policed) listed() string {
+	out, err := in(p.host, "nft", "list", "ruleset")
+	if err != nil {
+		p.t.Errorf("nft cannot list it: %v: %s", err, out)
+	}
+	return string(out)
+}
+
+// TestPacketsPassAsPoliciesSay changes random policies and labels, and sends from
+// everybody to everybody after each change.
+func TestPacketsPassAsPoliciesSay(t *testing.T) {
+	p := newPoliced(t)
+	all := append(slices.Clone(residents), otherPod, outsideIP)
+	verdicts := map[bool]int{}
+	for step := range 300 {
+		o := oneOf[api.Object](p, p.policy(), p.policy(), p.pod(all[p.IntN(4)]), p.namespace(oneOf(p, "a", "b")))
+		if key := api.KeyOf(o); p.IntN(3) == 0 && (key.Resource == api.NetworkPolicies || key.Name == otherPod) {
+			delete(p.objects, key)
+			p.wanted.See(key, nil)
+		} else {
+			p.put(o)
+		}
+		if step%50 == 49 { // as after a restart
+			p.listed()
+			p.held = nil
+		}
+		p.write()
+		var want []string
+		for _, from := range all {
+			for _, to := range all {
+				for _, port := range udpPorts {
+					passes := from == to || p.allows(networkingv1.PolicyTypeEgress, from, to, to, port) && p.allows(networkingv1.PolicyTypeIngress, to, from, to, port)
+					if text := p.send(step, from, to, port); passes {
+						want = append(want, text)
+					}
+					verdicts[passes]++
+				}
+			}
+		}
+		p.expect(want...)
+	}
+	if verdicts[false] < verdicts[true]/10 {
+		t.Errorf("too little was to be dropped: %v", verdicts)
+	}
+}
+
+func TestWhatNoPolicyStops(t *testing.T) {
+	p := newPoliced(t)
+	shut, free := residents[0], residents[2]
+	p.servePods()
+	p.set("self", at(serviceIP, 80), shut)
+	c, err := p.dial(p.pods[free], "tcp4", shut+":8080")
+	if err != nil {
+		t.Fatal(err)
+	}
+	deny := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: strings.Repeat("n", 253)}, Spec: networkingv1.NetworkPolicySpec{PolicyTypes: both}}
+	p.put(deny)
+	p.write()
+	fmt.Fprint(c, "still!")
+	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := bufio.NewReader(c).ReadString('!'); err != nil {
+		t.Errorf("a connection of before: %v", err)
+	}
+	p.ask(p.host, shut+":8080")
+	p.ask(p.pods[shut], serviceIP+":80")
+
+	const borrowed = "10.64.0.77"
+	p.sh(p.pods[shut], "ip addr add %s/32 dev lo", borrowed)
+	p.plug(p.pods[shut], borrowed)
+	p.send(0, borrowed, free, 80)
+	p.expect(p.send(0, otherPod, free, 80))
+
+	p.wanted.See(api.KeyOf(deny), nil)
+	p.write()
+	if p.expect(p.send(1, shut, free, 80)); strings.Contains(p.listed(), "troupe-policies") {
+		t.Error("the table outlasts the last policy")
+	}
+}
+
+// allows reads the policies as their documentation does.
+func (p *policed) allows(way networkingv1.PolicyType, own, other, receiver string, port int32) bool {
+	isolated := false
+	for _, o := range p.objects {
+		np, ok := o.(*networkingv1.NetworkPolicy)
+		if !ok || !slices.Contains(residents, own) || np.Namespace != namespaceOf(own) || !matches(&np.Spec.PodSelector, p.podAt(own)) || !slices.Contains(np.Spec.PolicyTypes, way) {
+			continue
+		}
+		isolated = true
+		rules := np.Spec.Ingress
+		if way == networkingv1.PolicyTypeEgress {
+			rules = nil
+			for _, r := range np.Spec.Egress {
+				rules = append(rules, networkingv1.NetworkPolicyIngressRule{From: r.To, Ports: r.Ports})
+			}
+		}
+		for _, r := range rules {
+			if (r.From == nil || slices.ContainsFunc(r.From, func(peer networkingv1.NetworkPolicyPeer) bool { return p.is(peer, np.Namespace, other) })) &&
+				(r.Ports == nil || slices.ContainsFunc(r.Ports, func(to networkingv1.NetworkPolicyPort) bool { return opens(to, p.podAt(receiver), port) })) {
+				return true
+			}
+		}
+	}
+	return !isolated
+}
+
+func (p *policed) is(peer networkingv1.NetworkPolicyPeer, namespace, ip string) bool {
+	if b := peer.IPBlock; b != nil {
+		has := func(cidr string) bool { return netip.MustParsePrefix(cidr).Contains(netip.MustParseAddr(ip)) }
+		return has(b.CIDR) && !slices.ContainsFunc(b.Except, has)
+	}
+	pod := p.podAt(ip)
+	return pod != nil && matches(peer.PodSelector, pod) && (peer.NamespaceSelector != nil || pod.Namespace == namespace) &&
+		matches(peer.NamespaceSelector, p.objects[api.Key{Resource: "namespaces", Name: pod.Namespace}])
+}
+
+func opens(to networkingv1.NetworkPolicyPort, receiver *corev1.Pod, port int32) bool {
+	switch {
+	case *to.Protocol != corev1.ProtocolUDP:
+		return false
+	case to.Port == nil:
+		return true
+	case to.Port.Type == intstr.String:
+		return receiver != nil && receiver.Spec.Containers[0].Ports[0].ContainerPort == port
+	}
+	return port == to.Port.IntVal || to.EndPort != nil && port > to.Port.IntVal && port <= *to.EndPort
+}
+
+func matches(s *metav1.LabelSelector, o api.Object) bool {
+	return s == nil || labels.SelectorFromSet(s.MatchLabels).Matches(labels.Set(o.GetLabels()))
+}
+
+func (p *policed) podAt(ip string) *corev1.Pod {
+	pod, _ := p.objects[api.Key{Resource: "pods", Namespace: namespaceOf(ip), Name: ip}].(*corev1.Pod)
+	return pod
+}
+
+func namespaceOf(ip string) string {
+	if ip == residents[2] {
+		return "b"
+	}
+	return "a"
+}
+
+// Random objects.
+
+func oneOf[T any](p *policed, all ...T) T { return all[p.IntN(len(all))] }
+
+func few[T any](p *policed, one func() T) (all []T) {
+	for range p.IntN(3) {
+		all = append(all, one())
+	}
+	return all
+}
+
+func (p *policed) labels() map[string]string { return map[string]string{"l": oneOf(p, "x", "y")} }
+
+func (p *policed) selector() *metav1.LabelSelector {
+	return &metav1.LabelSelector{MatchLabels: oneOf(p, nil, p.labels())}
+}
+
+func (p *policed) namespace(name string) *corev1.Namespace {
+	return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: p.labels()}}
+}
+
+func (p *policed) pod(ip string) *corev1.Pod {
+	return &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespaceOf(ip), Name: ip, UID: types.UID(ip), Labels: p.labels()},
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{
+			Ports: []corev1.ContainerPort{{Name: "named", Protocol: corev1.ProtocolUDP, ContainerPort: udpPorts[ip[len(ip)-1]%3]}},
+		}}},
+		Status: corev1.PodStatus{PodIP: ip},
+	}
+}
+
+func (p *policed) peer() networkingv1.NetworkPolicyPeer {
+	except := few(p, func() string { return oneOf(p, "10.64.0.2/31", "10.64.0.3/32", "10.64.0.0/24", "10.64.1.0/24") })
+	return oneOf(p, []networkingv1.NetworkPolicyPeer{
+		{PodSelector: p.selector()},
+		{NamespaceSelector: p.selector(), PodSelector: oneOf(p, nil, p.selector())},
+		{IPBlock: &networkingv1.IPBlock{CIDR: oneOf(p, "0.0.0.0/0", "10.64.0.0/23", "::/0"), Except: except}},
+	}...)
+}
+
+func (p *policed) port() networkingv1.NetworkPolicyPort {
+	port := oneOf(p, []networkingv1.NetworkPolicyPort{
+		{}, {Port: new(intstr.FromString("named"))}, {Port: new(intstr.FromInt32(oneOf(p, udpPorts...))), EndPort: oneOf(p, nil, new(int32(300)))},
+	}...)
+	port.Protocol = new(oneOf(p, corev1.ProtocolUDP, corev1.ProtocolUDP, corev1.ProtocolTCP))
+	return port
+}
+
+func (p *policed) policy() *networkingv1.NetworkPolicy {
+	return &networkingv1.NetworkPolicy{
+		ObjectMeta: metav1.ObjectMeta{Namespace: oneOf(p, "a", "b"), Name: oneOf(p, "one", "two")},
+		Spec: networkingv1.NetworkPolicySpec{
+			PodSelector: *p.selector(), PolicyTypes: oneOf(p, both, both[:1], both[1:]),
+			Ingress: few(p, func() networkingv1.NetworkPolicyIngressRule {
+				return networkingv1.NetworkPolicyIngressRule{From: few(p, p.peer), Ports: few(p, p.port)}
+			}),
+			Egress: few(p, func() networkingv1.NetworkPolicyEgressRule {
+				return networkingv1.NetworkPolicyEgressRule{To: few(p, p.peer), Ports: few(p, p.port)}
+			}),
+		},
+	}
+}

@@ -1,0 +1,255 @@
+package policyset
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+// Resources are what a [Plan] is made of.
+var Resources = []string{api.NetworkPolicies, "namespaces", "pods"}
+
+// Plan follows policies, namespaces and pods, and knows what they mean for one machine.
+type Plan struct {
+	policies   map[string]map[string]*policy // by namespace and name
+	namespaces map[string]labels.Set
+	uids       map[api.Key]types.UID
+	peers      map[types.UID]*peer
+	own        map[types.UID]*resident
+	groups     map[string]*group // that the last rules have
+	rules      *Rules            // nil: to be made anew
+}
+
+// resident is a pod of this machine, for as long as it has its sandbox: that begins
+// before its status says so, and may outlast its object.
+type resident struct {
+	policies []*policy // that select it
+	chains   [2]string // "": to be found out
+}
+
+// NewPlan returns one that knows nothing.
+func NewPlan() *Plan {
+	return &Plan{
+		policies: map[string]map[string]*policy{}, namespaces: map[string]labels.Set{}, uids: map[api.Key]types.UID{},
+		peers: map[types.UID]*peer{}, own: map[types.UID]*resident{},
+	}
+}
+
+// Reset forgets all objects; this machine's pods stay.
+func (p *Plan) Reset() {
+	fresh := NewPlan()
+	for uid := range p.own {
+		fresh.own[uid], fresh.peers[uid] = &resident{}, p.peers[uid]
+	}
+	*p = *fresh
+}
+
+// Any tells whether there is a policy at all.
+func (p *Plan) Any() bool { return len(p.policies) > 0 }
+
+// Selected tells whether a policy isolates this pod of the machine.
+func (p *Plan) Selected(uid types.UID) bool { return p.own[uid] != nil && len(p.own[uid].policies) > 0 }
+
+// See takes how an object of [Resources] now stands; nil is gone.
+func (p *Plan) See(key api.Key, o api.Object) {
+	switch key.Resource {
+	case api.NetworkPolicies:
+		np, _ := o.(*networkingv1.NetworkPolicy)
+		p.seePolicy(key, np)
+	case "namespaces":
+		p.seeNamespace(key.Name, o)
+	default:
+		pod, _ := o.(*corev1.Pod)
+		p.seePod(key, pod)
+	}
+}
+
+// Arrive says that a pod has a sandbox on this machine.
+func (p *Plan) Arrive(pod *corev1.Pod, addr netip.Addr) {
+	for uid := range p.own {
+		if uid != pod.UID && p.peers[uid].addr == addr { // word of its end was lost
+			p.Depart(uid)
+		}
+	}
+	is := peerOf(pod, addr)
+	if known := p.peers[pod.UID]; known != nil && p.uids[api.KeyOf(pod)] == pod.UID {
+		is.labels = known.labels // changes that were seen do not come again
+	}
+	if p.own[pod.UID] == nil {
+		p.own[pod.UID] = &resident{}
+		delete(p.peers, pod.UID)
+	}
+	p.setPeer(pod.UID, is)
+}
+
+// Depart says that it has none any more.
+func (p *Plan) Depart(uid types.UID) {
+	if p.Selected(uid) {
+		p.rules = nil
+	}
+	delete(p.own, uid)
+	p.setPeer(uid, nil)
+}
+
+func (p *Plan) seePolicy(key api.Key, np *networkingv1.NetworkPolicy) {
+	in := p.policies[key.Namespace]
+	if in == nil {
+		in = map[string]*policy{}
+		p.policies[key.Namespace] = in
+	}
+	was := in[key.Name]
+	if np != nil {
+		in[key.Name] = compile(np)
+	} else if delete(in, key.Name); len(in) == 0 {
+		delete(p.policies, key.Namespace)
+	}
+	is := in[key.Name]
+	for uid, r := range p.own {
+		if i := slices.Index(r.policies, was); i >= 0 {
+			*r, p.rules = resident{policies: slices.Delete(r.policies, i, i+1)}, nil
+		}
+		if pod := p.peers[uid]; is != nil && pod.namespace == key.Namespace && is.selects.Matches(pod.labels) {
+			*r, p.rules = resident{policies: append(r.policies, is)}, nil
+		}
+	}
+}
+
+func (p *Plan) seeNamespace(name string, o api.Object) {
+	was := p.namespaces[name]
+	if delete(p.namespaces, name); o != nil {
+		p.namespaces[name] = o.GetLabels()
+	}
+	if len(p.groups) == 0 || maps.Equal(was, p.namespaces[name]) {
+		return
+	}
+	for uid, pod := range p.peers {
+		if pod.namespace == name {
+			p.regroup(uid, pod)
+		}
+	}
+}
+
+func (p *Plan) seePod(key api.Key, pod *corev1.Pod) {
+	if was, ok := p.uids[key]; ok && (pod == nil || pod.UID != was) {
+		if delete(p.uids, key); p.own[was] == nil {
+			p.setPeer(was, nil)
+		}
+	}
+	if pod == nil {
+		return
+	}
+	p.uids[key] = pod.UID
+	addr := api.PeerAddress(pod)
+	if p.own[pod.UID] != nil {
+		addr = p.peers[pod.UID].addr
+	}
+	p.setPeer(pod.UID, peerOf(pod, addr))
+}
+
+func (p *Plan) setPeer(uid types.UID, is *peer) {
+	if is.equal(p.peers[uid]) {
+		return
+	}
+	if p.peers[uid] = is; is == nil {
+		delete(p.peers, uid)
+	}
+	p.regroup(uid, is)
+	r := p.own[uid]
+	if r == nil {
+		return
+	}
+	was := len(r.policies)
+	*r = resident{}
+	for _, policy := range p.policies[is.namespace] {
+		if policy.selects.Matches(is.labels) {
+			r.policies = append(r.policies, policy)
+		}
+	}
+	if was+len(r.policies) > 0 {
+		p.rules = nil
+	}
+}
+
+func (p *Plan) regroup(uid types.UID, pod *peer) {
+	for _, g := range p.groups {
+		if g.see(uid, pod, p.namespaces) {
+			p.rules = nil
+		}
+	}
+}
+
+// Rules are what the filter is to hold: the very same as long as nothing that matters
+// has changed, and nil while the cluster has no policy.
+func (p *Plan) Rules() *Rules {
+	if !p.Any() {
+		return nil
+	}
+	if p.rules != nil {
+		return p.rules
+	}
+	all := &Rules{Isolated: [2]map[netip.Addr]string{{}, {}}, Chains: map[string][]Rule{}, Sets: map[string]Set{}}
+	used := map[*policy]bool{}
+	for uid, r := range p.own {
+		for _, d := range Directions {
+			if all.Chains[r.chains[d]] == nil && !r.chain(d, all, used) {
+				continue
+			}
+			all.Isolated[d][p.peers[uid].addr] = r.chains[d]
+		}
+	}
+	groups := map[string]*group{}
+	for policy := range used {
+		maps.Copy(all.Chains, policy.chains)
+		for name, q := range policy.sets {
+			if groups[name] == nil {
+				groups[name] = p.group(name, q)
+				all.Sets[name] = groups[name].set()
+			}
+		}
+	}
+	p.rules, p.groups = all, groups
+	return all
+}
+
+// chain puts the pod's chain into the rules, if it is isolated in that direction. Pods
+// that the same policies select share one.
+func (r *resident) chain(d Direction, all *Rules, used map[*policy]bool) (isolated bool) {
+	var entries []string
+	for _, policy := range r.policies {
+		if policy.entry[d] != "" {
+			entries, used[policy] = append(entries, policy.entry[d]), true
+		}
+	}
+	if len(entries) == 0 {
+		return false
+	}
+	slices.Sort(entries)
+	if r.chains[d] == "" {
+		r.chains[d] = nameOf("isolated", strings.Join(entries, " "))
+	}
+	rules := make([]Rule, 0, len(entries)+1)
+	for _, entry := range entries {
+		rules = append(rules, Rule{Jump: entry})
+	}
+	all.Chains[r.chains[d]] = append(rules, Rule{Drop: true})
+	return true
+}
+
+func (p *Plan) group(name string, q query) *group {
+	if g := p.groups[name]; g != nil {
+		return g
+	}
+	g := &group{query: q, members: map[types.UID]netip.AddrPort{}}
+	for uid, pod := range p.peers {
+		g.see(uid, pod, p.namespaces)
+	}
+	return g
+}

@@ -1,0 +1,152 @@
+package policyset
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
+
+	"github.com/troupe-sh/troupe/netproxy/ruleset"
+)
+
+// policy is a NetworkPolicy as chains.
+type policy struct {
+	selects labels.Selector
+	entry   [2]string // its chain for each direction in which it isolates
+	chains  map[string][]Rule
+	sets    map[string]query
+}
+
+func compile(np *networkingv1.NetworkPolicy) *policy {
+	p := &policy{selects: selector(&np.Spec.PodSelector), chains: map[string][]Rule{}, sets: map[string]query{}}
+	if slices.Contains(np.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
+		var rules []Rule
+		for _, r := range np.Spec.Ingress {
+			rules = append(rules, p.allow(Ingress, np.Namespace, r.From, r.Ports)...)
+		}
+		p.entry[Ingress] = p.chain("ingress/"+np.Namespace+"/"+np.Name, rules)
+	}
+	if slices.Contains(np.Spec.PolicyTypes, networkingv1.PolicyTypeEgress) {
+		var rules []Rule
+		for _, r := range np.Spec.Egress {
+			rules = append(rules, p.allow(Egress, np.Namespace, r.To, r.Ports)...)
+		}
+		p.entry[Egress] = p.chain("egress/"+np.Namespace+"/"+np.Name, rules)
+	}
+	return p
+}
+
+func (p *policy) chain(what string, rules []Rule) string {
+	name := nameOf(what, fmt.Sprint(rules))
+	p.chains[name] = rules
+	return name
+}
+
+func (p *policy) set(q query) string {
+	name := q.name()
+	p.sets[name] = q
+	return name
+}
+
+// allow is one rule of a policy. No peers are all peers, no ports all ports.
+func (p *policy) allow(d Direction, namespace string, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) (rules []Rule) {
+	jump := ""
+	if len(ports) > 0 {
+		jump = p.ports(ports)
+	}
+	if len(peers) == 0 {
+		return []Rule{{Jump: jump}}
+	}
+	for _, peer := range peers {
+		if peer.IPBlock != nil {
+			for _, r := range ranges(peer.IPBlock) {
+				rules = append(rules, Rule{Direction: d, Block: r, Jump: jump})
+			}
+			continue
+		}
+		q := query{namespaces: selector(peer.NamespaceSelector), pods: selector(peer.PodSelector)}
+		if peer.NamespaceSelector == nil {
+			q.namespace = namespace
+		}
+		rules = append(rules, Rule{Direction: d, Peers: p.set(q), Jump: jump})
+	}
+	return rules
+}
+
+// ports makes the chain that accepts what goes to one of them.
+func (p *policy) ports(ports []networkingv1.NetworkPolicyPort) string {
+	var rules []Rule
+	for _, port := range ports {
+		protocol := ptr.Deref(port.Protocol, corev1.ProtocolTCP)
+		proto, known := ruleset.ProtoOf(protocol)
+		r := Rule{Proto: proto}
+		switch {
+		case !known:
+			continue
+		case port.Port == nil:
+		case port.Port.Type == intstr.String:
+			r.Named = p.set(query{namespaces: labels.Everything(), pods: labels.Everything(), port: port.Port.StrVal, protocol: protocol})
+		default:
+			r.Ports = [2]uint16{uint16(port.Port.IntVal), uint16(ptr.Deref(port.EndPort, port.Port.IntVal))}
+		}
+		rules = append(rules, r)
+	}
+	return p.chain("ports", rules)
+}
+
+// selector matches all if there is none, and nothing if the API should not have taken it.
+func selector(s *metav1.LabelSelector) labels.Selector {
+	compiled, err := metav1.LabelSelectorAsSelector(cmp.Or(s, &metav1.LabelSelector{}))
+	if err != nil {
+		return labels.Nothing()
+	}
+	return compiled
+}
+
+// ranges are the IPv4 addresses of a block, without its exceptions.
+func ranges(b *networkingv1.IPBlock) (all []Range) {
+	rest, ok := rangeOf(b.CIDR)
+	if !ok {
+		return nil
+	}
+	var holes []Range
+	for _, text := range b.Except {
+		hole, ok := rangeOf(text)
+		if !ok {
+			return nil // better too little than what was to be kept out
+		}
+		holes = append(holes, hole)
+	}
+	slices.SortFunc(holes, func(a, b Range) int { return a.First.Compare(b.First) })
+	for _, hole := range holes {
+		if rest.First.Less(hole.First) {
+			all = append(all, Range{rest.First, hole.First.Prev()})
+		}
+		if !hole.Last.Less(rest.Last) {
+			return all
+		}
+		if !hole.Last.Less(rest.First) {
+			rest.First = hole.Last.Next()
+		}
+	}
+	return append(all, rest)
+}
+
+func rangeOf(cidr string) (Range, bool) {
+	p, err := netip.ParsePrefix(cidr)
+	if err != nil || !p.Addr().Is4() {
+		return Range{}, false
+	}
+	last := p.Addr().As4()
+	for bit := p.Bits(); bit < 32; bit++ {
+		last[bit/8] |= 0x80 >> (bit % 8)
+	}
+	return Range{p.Masked().Addr(), netip.AddrFrom4(last)}, true
+}
