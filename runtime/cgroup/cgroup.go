@@ -65,7 +65,7 @@ func Make(group string, r container.Resources) error {
 			return err
 		}
 	}
-	return apply(group, r)
+	return errors.Join(apply(group, r), Weigh(group))
 }
 
 func apply(group string, r container.Resources) error {

@@ -39,5 +39,5 @@ func Resize(group string, r container.Resources) error {
 	if err := Spare(group, r.Memory); err != nil {
 		return err
 	}
-	return apply(group, r)
+	return errors.Join(apply(group, r), Weigh(group))
 }

@@ -358,7 +358,7 @@ func (s *Store) remove(id string) error {
 		}
 	}
 	if group, ok := groups[id]; ok {
-		if err := cgroup.Remove(group); err != nil {
+		if err := errors.Join(cgroup.Remove(group), cgroup.Weigh(group)); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,22 @@
+package cgroup
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/fstest"
+)
+
+func TestAClassWeighsAsMuchAsItsPods(t *testing.T) {
+	for file, unified := range map[string]bool{"cpu/p/burstable/cpu.shares": false, "p/burstable/cpu.weight": true} {
+		root := t.TempDir()
+		dir, name := filepath.Split(file)
+		if err := os.CopyFS(root, fstest.MapFS{file: {}, dir + "pod1/" + name: {Data: []byte("300\n")}, dir + "pod2/" + name: {Data: []byte("20\n")}}); err != nil {
+			t.Fatal(err)
+		}
+		err := weigh(root, unified, "/p/burstable")
+		if n, _ := number(filepath.Join(root, file)); err != nil || n != 320 {
+			t.Errorf("%s: %d, %v", file, n, err)
+		}
+	}
+}
