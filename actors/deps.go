@@ -26,6 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/machine"
 	"github.com/troupe-sh/troupe/actors/node/pods"
 	"github.com/troupe-sh/troupe/actors/node/podworker"
+	"github.com/troupe-sh/troupe/actors/node/policies"
 	"github.com/troupe-sh/troupe/actors/node/probe"
 	"github.com/troupe-sh/troupe/actors/node/proxy"
 	"github.com/troupe-sh/troupe/actors/node/resolver"
@@ -58,6 +59,7 @@ const (
 	volumesPath  = "node/volumes"
 	routesPath   = "node/routes"
 	machinePath  = "node/machine"
+	policiesPath = "node/policies"
 	podsPath     = "node/pods"
 )
 
@@ -129,6 +131,7 @@ type MachineDeps struct {
 	Public      netip.Addr         // the machine's address to others
 	Private     netip.Addr         // its own, if others translate the public one to it (NAT)
 	Table       netproxy.Table     // by which this machine forwards to services
+	Filter      netproxy.Filter    // by which it keeps pods apart
 	Routes      netproxy.Routes    // to the pods of other machines
 	Firewalls   netproxy.Firewalls // that others have on this machine
 	History     history.Store      // nil on a machine that is no server
@@ -138,6 +141,7 @@ type MachineDeps struct {
 	Version     string
 	Backoff     time.Duration // before a container's second restart; 0: 10 s
 	ImageGC     func() images.GC
+	Devices     func() map[string]container.Offer
 	ImageKeys   func() *pod.Keyring
 }
 
@@ -177,7 +181,7 @@ func (d MachineDeps) machine() machine.Config {
 	return machine.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime, Host: d.Host,
 		Version: d.Version, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
-		Routes: at(d.System, routesPath), Annotations: d.Annotations, Joined: d.Joined,
+		Routes: at(d.System, routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices,
 	}
 }
 
@@ -198,6 +202,10 @@ func (d MachineDeps) proxy() proxy.Config {
 		c.Others = others
 	}
 	return c
+}
+
+func (d MachineDeps) policies() policies.Config {
+	return policies.Config{Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Runtime: d.Runtime, Filter: d.Filter}
 }
 
 func (d MachineDeps) history() history.Config {
@@ -229,7 +237,7 @@ func (d MachineDeps) workers(worker actor.Producer) pods.Config {
 func (d MachineDeps) podWorker(container, probe actor.Producer) podworker.Config {
 	return podworker.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Volumes: at(d.System, volumesPath), Proxy: at(d.System, ProxyPath),
-		Container: container, Probe: probe, Machine: d.Machine,
+		Policies: at(d.System, policiesPath), Container: container, Probe: probe, Machine: d.Machine,
 	}
 }
 

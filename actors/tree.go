@@ -44,6 +44,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/machine"
 	nodepods "github.com/troupe-sh/troupe/actors/node/pods"
 	"github.com/troupe-sh/troupe/actors/node/podworker"
+	"github.com/troupe-sh/troupe/actors/node/policies"
 	"github.com/troupe-sh/troupe/actors/node/probe"
 	"github.com/troupe-sh/troupe/actors/node/proxy"
 	"github.com/troupe-sh/troupe/actors/node/resolver"
@@ -127,6 +128,7 @@ func Machine(d MachineDeps) supervise.Node {
 		supervise.Leaf("eviction", "makes room on the disk before it is full", eviction.New(d.eviction())),
 		supervise.Leaf("usage", "what this machine and its pods use", usage.New(usage.Config{Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Host: d.Host})),
 		supervise.Leaf("resolver", "the names of services and their endpoints", resolver.New(d.resolver())),
+		supervise.Leaf("policies", "who may connect to this machine's pods, and they to whom", policies.New(d.policies())),
 		supervise.Family("proxy", "the table by which this machine forwards to services", many, proxy.New(d.proxy())),
 		supervise.Family("pods", "a worker for each pod bound here", many, nodepods.New(d.workers(podworker.New(d.podWorker(containerworker.New(d.containerWorker()), probe.New(d.probe())))))),
 	}

@@ -1,5 +1,5 @@
 package api
 
-// ReasonEvicted is that of a pod that its machine ended to get room on its disk,
+// ReasonEvicted is that of a pod that its machine ended to get room, or for its own limits,
 // and of the event that says so.
 const ReasonEvicted = "Evicted"

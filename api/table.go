@@ -95,12 +95,12 @@ var kinds = []*Kind{
 	theirs[batchv1.CronJob](batchv1.SchemeGroupVersion, "cronjobs", namespaced, ""),
 	theirs[autoscalingv2.HorizontalPodAutoscaler](autoscalingv2.SchemeGroupVersion, "horizontalpodautoscalers", namespaced, ""),
 	theirs[policyv1.PodDisruptionBudget](policyv1.SchemeGroupVersion, "poddisruptionbudgets", namespaced, ""),
-	theirs[networkingv1.NetworkPolicy](networkingv1.SchemeGroupVersion, "networkpolicies", namespaced, "all traffic passes"),
+	theirs[networkingv1.NetworkPolicy](networkingv1.SchemeGroupVersion, "networkpolicies", namespaced, ""),
 	theirs[networkingv1.Ingress](networkingv1.SchemeGroupVersion, "ingresses", namespaced, ""), // for controllers that users install
 	theirs[networkingv1.IngressClass](networkingv1.SchemeGroupVersion, "ingressclasses", cluster, ""),
 	theirs[networkingv1.IPAddress](networkingv1.SchemeGroupVersion, "ipaddresses", cluster, "services get their addresses without it"),
 	made(theirs[networkingv1.ServiceCIDR](networkingv1.SchemeGroupVersion, "servicecidrs", cluster, "services get no addresses of it"), servicecidr.Strategy),
-	theirs[nodev1.RuntimeClass](nodev1.SchemeGroupVersion, "runtimeclasses", cluster, "no machine has another runtime than its own"),
+	theirs[nodev1.RuntimeClass](nodev1.SchemeGroupVersion, "runtimeclasses", cluster, ""),
 	made(theirs[schedulingv1.PriorityClass](schedulingv1.SchemeGroupVersion, "priorityclasses", cluster, ""), priorityclass.Strategy),
 	theirs[coordinationv1.Lease](coordinationv1.SchemeGroupVersion, "leases", namespaced, ""),
 	made(theirs[rbacv1.Role](rbacv1.SchemeGroupVersion, "roles", namespaced, ""), role.Strategy),
@@ -129,6 +129,9 @@ var kinds = []*Kind{
 	theirs[resourcev1.ResourceClaimTemplate](resourcev1.SchemeGroupVersion, "resourceclaimtemplates", namespaced, "no device is given out"),
 	theirs[resourcev1.ResourceSlice](resourcev1.SchemeGroupVersion, "resourceslices", cluster, "no device is given out"),
 }
+
+// RuntimeClasses is their resource.
+const RuntimeClasses = "runtimeclasses.node.k8s.io"
 
 // Where objects stand.
 const (

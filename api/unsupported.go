@@ -35,8 +35,6 @@ const (
 	noBundle  = "put it into a ConfigMap or Secret and project that"
 	noSELinux = "the container runs without it"
 	onlyIPv4  = "endpoints have IPv4 addresses"
-	storage   = string(corev1.ResourceEphemeralStorage)
-	oneChoice = "pods are placed by requests, required node affinity, host ports and taints"
 )
 
 // rules is every field of the specs of the kinds, by its path. A field that is
@@ -89,16 +87,17 @@ var rules = map[string]rule{
 	"Service.ports[].name":                  {verdict: acts},
 	"Service.ports[].nodePort":              {verdict: acts},
 	"Service.ports[].port":                  {verdict: acts},
-	"Service.ports[].protocol":              {refuses, "use TCP or UDP", []string{"TCP", "UDP"}},
+	"Service.ports[].protocol":              {verdict: acts},
 	"Service.ports[].targetPort":            {verdict: acts},
 	"Service.publishNotReadyAddresses":      {verdict: acts},
 	"Service.selector":                      {verdict: acts},
 	"Service.sessionAffinity":               {verdict: acts},
 	"Service.sessionAffinityConfig":         {verdict: acts},
-	"Service.trafficDistribution":           {ignores, "all endpoints are taken in turn, near and far", nil},
+	"Service.trafficDistribution":           {verdict: acts},
 	"Service.type":                          {verdict: acts},
 
 	"Pod.activeDeadlineSeconds":         {verdict: acts},
+	"Pod.affinity":                      {verdict: acts},
 	"Pod.automountServiceAccountToken":  {verdict: acts},
 	"Pod.dnsConfig":                     {verdict: acts},
 	"Pod.dnsPolicy":                     {verdict: acts},
@@ -125,7 +124,7 @@ var rules = map[string]rule{
 	"Pod.runtimeClassName":              {verdict: acts},
 	"Pod.schedulerName":                 {verdict: acts},
 	"Pod.schedulingGates":               {verdict: acts},
-	"Pod.schedulingGroup":               {ignores, oneChoice, nil},
+	"Pod.schedulingGroup":               {ignores, "each pod is placed by itself", nil},
 	"Pod.serviceAccount":                {verdict: acts},
 	"Pod.serviceAccountName":            {verdict: acts},
 	"Pod.setHostnameAsFQDN":             {verdict: acts},
@@ -133,12 +132,7 @@ var rules = map[string]rule{
 	"Pod.subdomain":                     {verdict: acts},
 	"Pod.terminationGracePeriodSeconds": {verdict: acts},
 	"Pod.tolerations":                   {verdict: acts},
-	"Pod.topologySpreadConstraints":     {ignores, oneChoice, nil},
-
-	"Pod.affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution": {ignores, oneChoice, nil},
-	"Pod.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution":  {verdict: acts},
-	"Pod.affinity.podAffinity":     {ignores, oneChoice, nil},
-	"Pod.affinity.podAntiAffinity": {ignores, oneChoice, nil},
+	"Pod.topologySpreadConstraints":     {verdict: acts},
 
 	"Pod.securityContext.appArmorProfile":          {ignores, "the runtime's own profile stands", nil},
 	"Pod.securityContext.fsGroup":                  {verdict: acts},
@@ -176,7 +170,6 @@ var rules = map[string]rule{
 	"Pod.containers[].resizePolicy":                     {verdict: acts},
 	"Pod.containers[].resources.claims":                 {refuses, "there is no dynamic resource allocation", nil},
 	"Pod.containers[].resources.limits":                 {verdict: acts},
-	"Pod.containers[].resources.limits." + storage:      {ignores, "a container may write as much as the disk holds", nil},
 	"Pod.containers[].resources.requests":               {verdict: acts},
 	"Pod.containers[].restartPolicy":                    {verdict: acts},
 	"Pod.containers[].restartPolicyRules[].action":      {refuses, "the container that ended is restarted, no others: say Restart", []string{"Restart"}},
@@ -221,8 +214,7 @@ var rules = map[string]rule{
 	"Pod.volumes[].configMap":             {verdict: acts},
 	"Pod.volumes[].csi":                   {ignores, "the pod stays Pending, since there are no drivers yet", nil},
 	"Pod.volumes[].downwardAPI":           {verdict: acts},
-	"Pod.volumes[].emptyDir.medium":       {verdict: acts},
-	"Pod.volumes[].emptyDir.sizeLimit":    {ignores, "only a volume in memory is held to it", nil},
+	"Pod.volumes[].emptyDir":              {verdict: acts},
 	"Pod.volumes[].ephemeral":             {ignores, "the pod stays Pending, since no claim gets a volume", nil},
 	"Pod.volumes[].fc":                    {refuses, noVolume, nil},
 	"Pod.volumes[].flexVolume":            {refuses, noVolume, nil},
@@ -322,7 +314,6 @@ type step struct {
 	index int
 	name  string // in JSON; empty if the field's own stand in its place
 	rule  *rule  // nil: look inside
-	part  bool   // the rule is about the storage in a list of resources
 	below plan
 }
 
@@ -352,13 +343,6 @@ func planOf(t reflect.Type, path string, found func(path string, r *rule)) plan 
 			}
 			if r.verdict != acts {
 				s.rule = &r
-				p = append(p, s)
-			}
-			if r, ok := rules[at+"."+storage]; ok {
-				if found != nil {
-					found(at+"."+storage, &r)
-				}
-				s.rule, s.part = &r, true
 				p = append(p, s)
 			}
 			continue
@@ -413,17 +397,8 @@ func (p plan) walk(v reflect.Value, at *field.Path, visit func(*field.Path, rule
 			s.below.walk(f, under, visit)
 			continue
 		}
-		if s.part {
-			if _, ok := f.Interface().(corev1.ResourceList)[corev1.ResourceEphemeralStorage]; ok {
-				visit(under.Key(storage), *s.rule)
-			}
-			continue
-		}
 		if f.Kind() == reflect.Slice && f.Len() == 0 || len(s.rule.unless) > 0 && slices.Contains(s.rule.unless, fmt.Sprint(reflect.Indirect(f))) {
 			continue
-		}
-		if e, ok := v.Interface().(corev1.EmptyDirVolumeSource); ok && e.Medium == corev1.StorageMediumMemory {
-			continue // the one that is held to its size
 		}
 		visit(under, *s.rule)
 	}

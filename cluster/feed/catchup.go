@@ -47,7 +47,7 @@ func (c *session) differ(to stage) error {
 		return c.base(to)
 	}
 	changes, err := to.state.Since(c.at.Seq, fed...)
-	if errors.Is(err, journal.ErrGone) {
+	if errors.Is(err, journal.ErrGone) || turnsPeers(to.state, changes) {
 		return c.base(to)
 	}
 	if err != nil {
@@ -75,7 +75,7 @@ func (c *session) lacks(state *journal.State, changes []journal.Changed) ([]piec
 	w := newWindow(state, changes)
 	var pieces []piece
 	for _, changed := range changes {
-		if p, ok := c.server.encode.common(changed); ok && p.not != c.node {
+		if p, ok := c.server.encode.common(changed, w); ok && p.not != c.node {
 			pieces = append(pieces, p)
 		}
 		own, err := c.server.encode.own(c.view, changed, w)

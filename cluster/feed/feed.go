@@ -1,6 +1,6 @@
 // Package feed tells a machine what is wanted of it: its Node object, the pods
 // bound to it, and the ConfigMaps and Secrets that those refer to; and what all
-// machines need alike: services and their endpoints.
+// machines need alike: services and their endpoints, network policies, runtime classes.
 package feed
 
 import (

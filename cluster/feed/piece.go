@@ -52,13 +52,15 @@ func (e encoder) unreadable(err error) {
 }
 
 // common is what all machines see of a change, if they see anything.
-func (e encoder) common(c journal.Changed) (piece, bool) {
+func (e encoder) common(c journal.Changed, w window) (piece, bool) {
 	key := keyOf(c)
 	var p piece
 	var err error
 	switch {
 	case isShared(key.Resource):
 		p, err = e.piece(seen{at: c.Seq, key: key, record: c.New, because: c.Because()})
+	case key.Resource == podResource && showsPeers(w.state):
+		p, err = peerPiece(c)
 	case key.Resource == nodeResource:
 		var was, is []byte
 		if was, err = neighbour(c.Old); err != nil {
@@ -112,6 +114,16 @@ func (e encoder) base(v *view, from stage) iter.Seq2[[]byte, error] {
 		for _, resource := range shared {
 			for _, r := range from.state.List(resource, "") {
 				if p, err := e.piece(seen{key: r.Key, record: r}); !yield(p.data, err) {
+					return
+				}
+			}
+		}
+		if showsPeers(from.state) {
+			for _, r := range from.state.List(podResource, "") {
+				p, err := peerPiece(journal.Changed{New: r})
+				if err != nil {
+					e.unreadable(err)
+				} else if p.data != nil && p.not != v.node && !yield(p.data, nil) {
 					return
 				}
 			}

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -107,7 +108,7 @@ func (h *history) restore(to *journal.State, past uint64) {
 }
 
 func everything(s *journal.State) (all []*journal.Record) {
-	for _, resource := range []string{"configmaps", "endpointslices.discovery.k8s.io", "events", "namespaces", "nodes", "pods", "secrets", "services"} {
+	for _, resource := range []string{"configmaps", "endpointslices.discovery.k8s.io", "events", "namespaces", api.NetworkPolicies, "nodes", "pods", "secrets", "services"} {
 		all = append(all, s.List(resource, "")...)
 	}
 	return all
@@ -314,11 +315,21 @@ func visible(t testing.TB, s *journal.State, node string) []*journal.Record {
 	}
 	for _, r := range everything(s) {
 		switch r.Key.Resource {
-		case "services", "endpointslices.discovery.k8s.io", "namespaces", "nodes":
+		case "services", "endpointslices.discovery.k8s.io", "namespaces", api.NetworkPolicies, "nodes":
 			all = append(all, r)
 		case "pods":
-			if object(t, r).(*corev1.Pod).Spec.NodeName == node {
+			if p := object(t, r).(*corev1.Pod); p.Spec.NodeName == node {
 				all = append(all, r)
+			} else if p.Status.PodIP != "" && s.Count(api.NetworkPolicies) > 0 {
+				p = p.DeepCopy()
+				p.Annotations, p.Spec = nil, corev1.PodSpec{NodeName: p.Spec.NodeName, Containers: []corev1.Container{{}}}
+				value, err := api.Encode(p)
+				if err != nil {
+					t.Fatal(err)
+				}
+				peer := foreign(t, r.Key, value)
+				peer.Index = r.Index
+				all = append(all, peer)
 			}
 		case "configmaps", "secrets":
 			if refs[r.Key] {
@@ -366,7 +377,7 @@ func shown(t testing.TB, records []*journal.Record) string {
 	var b strings.Builder
 	for _, r := range records {
 		o := object(t, r).DeepCopyObject().(api.Object)
-		if r.Key.Resource == "nodes" {
+		if p, ok := o.(*corev1.Pod); r.Key.Resource == "nodes" || ok && p.Status.PodIP != "" && p.Annotations == nil {
 			o.SetResourceVersion("") // that of a neighbour may be older than it is
 		}
 		fmt.Fprintf(&b, "%s %s %v %.500v\n", r.Key, o.GetResourceVersion(), r.Index, strings.ReplaceAll(fmt.Sprint(o), "\n", " "))
@@ -1019,7 +1030,14 @@ func randomChanges(h *history, r *rand.Rand, uid *int) (changes []journal.Change
 	for range 1 + r.IntN(5) {
 		n := r.IntN(4)
 		var o api.Object
-		switch r.IntN(8) {
+		switch r.IntN(11) {
+		case 8:
+			o = &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprint("policy", n/3)}}
+		case 9, 10:
+			p := reading(fmt.Sprint("peer", n), fmt.Sprint("n", n), -n, "s0")
+			p.Labels, p.Annotations = map[string]string{"app": fmt.Sprint(r.IntN(2))}, map[string]string{"private": fmt.Sprint(r.IntN(9))}
+			p.Status.PodIP = []string{"", "10.1.0.2", "10.1.0.3"}[r.IntN(3)]
+			o = p
 		case 0, 1, 2:
 			*uid++
 			var sources []string

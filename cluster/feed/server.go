@@ -124,7 +124,7 @@ func (s *Server) advance() uint64 {
 		return s.led.at.Seq
 	}
 	changes, err := state.Since(s.led.state.Seq(), fed...)
-	if err != nil || state.Incarnation() != s.led.state.Incarnation() { // gone, or restored
+	if err != nil || state.Incarnation() != s.led.state.Incarnation() || turnsPeers(state, changes) { // gone, restored, or seen otherwise
 		for _, c := range s.sessions.of {
 			c.lose()
 		}
@@ -134,7 +134,7 @@ func (s *Server) advance() uint64 {
 	w := newWindow(state, changes)
 	var common []piece
 	for _, c := range changes {
-		if p, ok := s.encode.common(c); ok {
+		if p, ok := s.encode.common(c, w); ok {
 			common = append(common, p)
 			s.led.neighbours.follow(c)
 		}

@@ -14,11 +14,11 @@ import (
 
 // viewVersion is raised when machines get to see other objects than before, or
 // otherwise than before: one that was fed by another rule gets a new base.
-const viewVersion = 1
+const viewVersion = 2
 
 // shared are the resources that all machines see alike. Of the other machines'
-// Nodes they see what neighbour leaves.
-var shared = []string{"endpointslices.discovery.k8s.io", "namespaces", serviceResource}
+// Nodes they see what neighbour leaves, of their pods what peer does.
+var shared = []string{"endpointslices.discovery.k8s.io", "namespaces", api.NetworkPolicies, api.RuntimeClasses, serviceResource}
 
 // fed are the resources that a feed carries something of.
 var fed = append([]string{api.ConfigMaps, nodeResource, podResource, api.Secrets}, shared...)

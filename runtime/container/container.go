@@ -47,7 +47,7 @@ type SandboxSpec struct {
 	HostPorts    []HostPort
 	Resources    Resources // of the pod as a whole: limits its cgroup
 	QOS          string    // Guaranteed, Burstable, BestEffort: where its cgroup stands
-	RuntimeClass string
+	RuntimeClass string    // its handler
 }
 
 // DNS is a resolver configuration. Zero means the machine's own.
@@ -129,7 +129,6 @@ type Spec struct {
 	WorkingDir             string
 	Env                    []string // NAME=value, after the image's
 	Mounts                 []Mount
-	Devices                []string
 	Resources              Resources
 	Stdin                  bool
 	StdinOnce              bool
@@ -145,6 +144,13 @@ type Spec struct {
 	// Target names the container of the sandbox whose processes it sees as its
 	// own; with it, it ends. Empty, or with SharePID or HostPID: as all others.
 	Target string
+
+	// Wants is how much it asks for of extended resources; [Devices] add what follows.
+	Wants       map[string]int64
+	Init        bool // it has ended before those after it begin, which may have its devices
+	Devices     []Device
+	CDI         []string // devices by their names in the Container Device Interface
+	Annotations map[string]string
 }
 
 // Security is a container's confinement.

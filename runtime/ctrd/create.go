@@ -22,7 +22,7 @@ type plan struct {
 	dir     stateDir
 	from    *image
 	mounted []string // IDs of the images that it mounts
-	runtime string
+	runtime containers.RuntimeInfo
 }
 
 // Create implements [container.Runtime].
@@ -48,7 +48,7 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 	}
 	record := containers.Container{
 		ID: s.ID, Image: p.from.names[0], Spec: spec, Snapshotter: r.snapshotter, SnapshotKey: s.ID,
-		Runtime: containers.RuntimeInfo{Name: p.runtime},
+		Runtime: p.runtime,
 		Labels:  p.labels(),
 	}
 	if err := r.record(ctx, p, record); err != nil {
@@ -85,12 +85,17 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.c.Devices != nil {
+		if s, err = r.c.Devices.Equip(ctx, s); err != nil {
+			return nil, err
+		}
+	}
 	dir := r.stateDir(s.Sandbox, s.ID)
 	if err := os.MkdirAll(string(dir), 0o755); err != nil {
 		return nil, err
 	}
 	p := &plan{dir: dir, from: img, runtime: runtime, specInput: specInput{
-		Spec: s, box: box, paths: r.boxes.Paths(box), image: img.config, user: who, oomFloor: r.oomFloor,
+		Spec: s, box: box, paths: r.boxes.Paths(box), image: img.config, user: who, oomFloor: r.oomFloor, cdiDirs: r.c.CDIDirs,
 		group: r.groups.of(s.Sandbox, s.ID), profiles: filepath.Join(r.c.DataDir, "seccomp"), volumes: dir.volumes(),
 	}}
 	if p.mounted, err = r.mountImages(ctx, &p.specInput, dir.images()); err != nil {

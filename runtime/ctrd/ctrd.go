@@ -51,15 +51,15 @@ type Config struct {
 	CgroupParent string // /troupe if empty
 	Logs         Logs
 	KeeperPath   string // troupe-keeper: process 1 of pods that share process IDs
-	// Runtimes are containerd's names of the runtime classes, such as
-	// io.containerd.kata.v2. The class "" is io.containerd.runc.v2 if not named.
+	// Runtimes are, by the handlers of runtime classes, containerd's names of shims, such
+	// as io.containerd.kata.v2, or paths of programs that are called as runc is.
 	Runtimes  map[string]string
+	Devices   container.Devices // nil: there are none
+	CDIDirs   []string          // where devices are described; a later one counts
 	HostPorts container.HostPorts
 	CertsDir  string // how to reach registries: HOST/hosts.toml, as containerd reads it
 	Log       *slog.Logger
 }
-
-const defaultRuntime = "io.containerd.runc.v2"
 
 // Runtime is a [container.Runtime]. Connect makes one.
 type Runtime struct {

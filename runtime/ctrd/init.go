@@ -89,7 +89,7 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 		return err
 	}
 	record := containers.Container{
-		ID: id, Spec: spec, Runtime: containers.RuntimeInfo{Name: runtime},
+		ID: id, Spec: spec, Runtime: runtime,
 		Labels: map[string]string{
 			labelSandbox: s.ID, labelInternal: "true", labelGroup: in.group, labelCgroup: in.cgroup(),
 		},

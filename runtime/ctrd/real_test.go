@@ -165,7 +165,7 @@ func TestWhatAContainerSees(t *testing.T) {
 		}, "from the machine\n"},
 		{"a terminal", "tty; echo err >&2", func(s *container.Spec) { s.TTY = true }, "/dev/pts/0\r\nerr\r\n"},
 		{"both streams", "echo out; echo err >&2", nil, "out\nerr\n"},
-		{"a device", "test -c /dev/fuse && echo yes; test -c /dev/null && echo yes", func(s *container.Spec) { s.Devices = []string{"/dev/fuse"} }, "yes\nyes\n"},
+		{"a device", "test -c /dev/fuse && echo yes; test -c /dev/null && echo yes", func(s *container.Spec) { s.Devices = []container.Device{{HostPath: "/dev/fuse"}} }, "yes\nyes\n"},
 		{
 			"privileges", "grep ^Seccomp: /proc/self/status; grep ' /sys' /proc/mounts | grep -c ' ro,'; mkdir /tmp/m; mount -t tmpfs none /tmp/m && echo mounted; test -c /dev/fuse && echo devices",
 			func(s *container.Spec) { s.Security.Privileged = true }, "Seccomp:\t0\n0\nmounted\ndevices\n",

@@ -45,16 +45,6 @@ func (r *Runtime) alive(ctx context.Context, id string) uint32 {
 	return 0
 }
 
-func (r *Runtime) runtimeOf(class string) (string, error) {
-	if name, ok := r.c.Runtimes[class]; ok {
-		return name, nil
-	}
-	if class == "" {
-		return defaultRuntime, nil
-	}
-	return "", fmt.Errorf("runtime class handler %q: %w: this machine does not have it", class, container.ErrInvalid)
-}
-
 // RemoveSandbox implements [container.Runtime].
 func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 	if !validID.MatchString(id) {
@@ -95,6 +85,11 @@ func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 	}
 	if err := os.RemoveAll(dir); err != nil {
 		return fmt.Errorf("remove sandbox %s: %w", id, err)
+	}
+	if r.c.Devices != nil {
+		if err := r.c.Devices.Release(id); err != nil {
+			return fmt.Errorf("remove sandbox %s: %w", id, err)
+		}
 	}
 	if err := r.boxes.Remove(ctx, id); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/containerd/containerd/v2/contrib/seccomp"
 	"github.com/containerd/containerd/v2/pkg/cap"
-	"github.com/containerd/containerd/v2/pkg/oci"
 	"github.com/moby/sys/user"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"github.com/opencontainers/runtime-spec/specs-go"
@@ -36,6 +36,7 @@ type specInput struct {
 	group    string
 	oomFloor int
 	profiles string // directory of seccomp profiles
+	cdiDirs  []string
 	volumes  string // directory for what the image declares as its volumes
 }
 
@@ -82,13 +83,15 @@ func (in *specInput) oci() (*specs.Spec, error) {
 			OOMScoreAdj:     &score,
 			Capabilities:    &specs.LinuxCapabilities{Bounding: caps, Effective: caps, Permitted: caps},
 		},
-		Annotations: map[string]string{groupAnnotation: in.group},
+		Annotations: map[string]string{},
 		Linux: &specs.Linux{
 			CgroupsPath: in.cgroup(),
 			Namespaces:  in.namespaces(),
 			Resources:   cgroup.OCI(in.paths.Cgroup, in.Resources),
 		},
 	}
+	maps.Copy(s.Annotations, in.Annotations)
+	s.Annotations[groupAnnotation] = in.group
 	if err := in.mounts(s); err != nil {
 		return nil, err
 	}
@@ -224,31 +227,6 @@ func (in *specInput) mounts(s *specs.Spec) error {
 			options = append(options, "rw")
 		}
 		s.Mounts = append(s.Mounts, specs.Mount{Destination: path.Clean(m.ContainerPath), Type: "bind", Source: m.HostPath, Options: options})
-	}
-	return nil
-}
-
-// devices allows those asked for; all with privileges. The runtime adds /dev/null and its like.
-func (in *specInput) devices(s *specs.Spec) error {
-	if in.Security.Privileged {
-		all, err := oci.HostDevices()
-		if err != nil {
-			return fmt.Errorf("devices of the machine: %w", err)
-		}
-		s.Linux.Devices = all
-		s.Linux.Resources.Devices = []specs.LinuxDeviceCgroup{{Allow: true, Access: "rwm"}}
-		return nil
-	}
-	s.Linux.Resources.Devices = []specs.LinuxDeviceCgroup{{Allow: false, Access: "rwm"}}
-	for _, name := range in.Devices {
-		d, err := oci.DeviceFromPath(name)
-		if err != nil {
-			return fmt.Errorf("device %s: %w: %w", name, err, container.ErrInvalid)
-		}
-		s.Linux.Devices = append(s.Linux.Devices, *d)
-		s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, specs.LinuxDeviceCgroup{
-			Allow: true, Type: d.Type, Major: &d.Major, Minor: &d.Minor, Access: "rwm",
-		})
 	}
 	return nil
 }

@@ -54,6 +54,13 @@ const (
 // evicted, long before the journal takes nothing new.
 func StorageLeast(all int64) int64 { return min(all/100*StorageReserved, 10<<30) }
 
+// MemoryLeast is how much of so much memory stays free, PIDsLeast of so many process
+// ids. Below it pods are evicted.
+func MemoryLeast(all int64) int64 { return min(all, MemoryReserved) }
+
+// PIDsLeast is 5 %; see MemoryLeast.
+func PIDsLeast(all int64) int64 { return all / 20 }
+
 // Capacity is what the machine has, and what of it pods can have.
 func (f Facts) Capacity() (all, allocatable corev1.ResourceList) {
 	all = corev1.ResourceList{
@@ -69,6 +76,10 @@ func (f Facts) Capacity() (all, allocatable corev1.ResourceList) {
 
 // Host reads them.
 type Host struct {
+	// Cgroup is that of all pods. Where an operator has limited its memory or its
+	// processes, the machine has no more than that.
+	Cgroup string
+
 	dataDir string
 	addr    netip.Addr
 	seen    atomic.Pointer[netip.Addr] // by the last Facts
@@ -101,6 +112,7 @@ func (h *Host) Facts(context.Context) (Facts, error) {
 	if f.PIDs, f.PIDsMax, err = processes(); err != nil {
 		return Facts{}, err
 	}
+	h.confine(&f)
 	if !f.Addr.IsValid() {
 		if f.Addr, err = address(); err != nil {
 			return Facts{}, err
@@ -108,6 +120,18 @@ func (h *Host) Facts(context.Context) (Facts, error) {
 	}
 	h.seen.Store(&f.Addr)
 	return f, nil
+}
+
+func (h *Host) confine(f *Facts) {
+	if h.Cgroup == "" {
+		return
+	}
+	if limit, used, ok := cgroup.MemoryRoom(h.Cgroup, f.Memory); ok {
+		f.Memory, f.MemoryFree = limit, min(f.MemoryFree, limit-used)
+	}
+	if limit, used, ok := cgroup.ProcessRoom(h.Cgroup); ok && limit-used < f.PIDsMax-f.PIDs {
+		f.PIDsMax, f.PIDs = limit, used
+	}
 }
 
 // Addrs are the machine's as Facts last saw it: one, or none. It may be called
@@ -188,6 +212,9 @@ func memory() (total, free int64, err error) {
 func processes() (now, most int64, err error) {
 	if most, err = strconv.ParseInt(line("/proc/sys/kernel/pid_max"), 10, 64); err != nil {
 		return 0, 0, fmt.Errorf("/proc/sys/kernel/pid_max: %w", err)
+	}
+	if threads, err := strconv.ParseInt(line("/proc/sys/kernel/threads-max"), 10, 64); err == nil {
+		most = min(most, threads)
 	}
 	fields := strings.Fields(line("/proc/loadavg"))
 	if len(fields) < 4 {

@@ -1,10 +1,16 @@
 package pod
 
 import (
+	"fmt"
 	"net/netip"
+	"path"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	nodev1 "k8s.io/api/node/v1"
+	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -22,6 +28,35 @@ type Machine struct {
 
 	// Services are those of a namespace, as they are now; nil: none.
 	Services func(namespace string) ([]*corev1.Service, error)
+	// Shared are the objects of resources that every machine may read; nil: none.
+	Shared func(resources ...string) ([]api.Object, uint64, error)
+	// DevicePlugins is the folder where they register; empty: kubelet's.
+	DevicePlugins string
+}
+
+// handler is that of a RuntimeClass.
+func (m Machine) handler(class string) (string, error) {
+	if m.Shared != nil {
+		all, _, err := m.Shared(api.RuntimeClasses)
+		if err != nil {
+			return "", err
+		}
+		for _, o := range all {
+			if c, ok := o.(*nodev1.RuntimeClass); ok && c.Name == class {
+				return c.Handler, nil
+			}
+		}
+	}
+	return "", fmt.Errorf("RuntimeClass %q not found: create it, or make the pod without runtimeClassName", class)
+}
+
+// HostPath is where a path that a pod mounts is on this machine: the same, but for
+// kubelet's folder of device plugins, which all their manifests name.
+func (m Machine) HostPath(asked string) string {
+	if rest, ok := strings.CutPrefix(path.Clean(asked)+"/", pluginapi.DevicePluginPath); ok && m.DevicePlugins != "" {
+		return path.Join(m.DevicePlugins, rest)
+	}
+	return asked
 }
 
 func (m Machine) addrs() []netip.Addr {

@@ -8,6 +8,7 @@ import (
 	v1qos "k8s.io/kubernetes/pkg/apis/core/v1/helper/qos"
 	"k8s.io/kubernetes/pkg/kubelet/qos"
 
+	"github.com/troupe-sh/troupe/api/fit"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -110,4 +111,19 @@ func hugePages(list corev1.ResourceList) map[string]int64 {
 		pages[strings.ReplaceAll(size, "i", "B")] += q.Value()
 	}
 	return pages
+}
+
+// extended are the resources of a list that may be devices.
+func extended(list corev1.ResourceList) map[string]int64 {
+	var all map[string]int64
+	for name, q := range list {
+		if !fit.Extended(name) || q.IsZero() {
+			continue
+		}
+		if all == nil {
+			all = map[string]int64{}
+		}
+		all[string(name)] = q.Value()
+	}
+	return all
 }

@@ -52,8 +52,11 @@ func SandboxSpec(p *corev1.Pod, m Machine) (container.SandboxSpec, error) {
 			s.Sysctls[v.Name] = v.Value
 		}
 	}
-	if p.Spec.RuntimeClassName != nil {
-		s.RuntimeClass = *p.Spec.RuntimeClassName
+	if name := p.Spec.RuntimeClassName; name != nil && *name != "" {
+		var err error
+		if s.RuntimeClass, err = m.handler(*name); err != nil {
+			return s, err
+		}
 	}
 	if !p.Spec.HostNetwork {
 		var err error
@@ -179,6 +182,8 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		StopSignal:             stopSignal(c),
 		Lease:                  api.AtMostOnce(p),
 		Target:                 PartOf(p, c.Name).Target,
+		Wants:                  extended(c.Resources.Limits),
+		Init:                   PartOf(p, c.Name).Role == Init,
 	}, nil
 }
 

@@ -201,6 +201,25 @@ type (
 	Withdrawn struct{ UID types.UID }
 )
 
+// With the actor policies.
+type (
+	// Isolate asks for word once the network policies that select a pod are in force
+	// for the address of its sandbox. The reply is Isolated.
+	Isolate struct {
+		Pod  *corev1.Pod
+		Addr netip.Addr
+	}
+
+	// Isolated answers Isolate. With Err they are not: ask again.
+	Isolated struct {
+		Addr netip.Addr
+		Err  error
+	}
+
+	// Release says that a pod's sandbox is gone.
+	Release struct{ UID types.UID }
+)
+
 // With the actor images.
 type (
 	// FindImage asks for an image of a pod by its policy. Whoever asks for

@@ -29,7 +29,7 @@ func TestWhatAPodUses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return n
+		return n.All
 	}
 	if n := used("none"); n != 0 {
 		t.Errorf("a pod that is not there uses %d bytes", n)
@@ -59,6 +59,13 @@ func TestWhatAPodUses(t *testing.T) {
 		}()
 	}
 	write(4<<20, "pods", "a", "volumes", "memory", "file")
+	file := filepath.Join(data, "pods", "a", "volumes", "kubernetes.io~empty-dir", "v", "file")
+	if err := os.Link(file, file+"-again"); err != nil {
+		t.Fatal(err)
+	}
+	if f, err := d.Used(t.Context(), "a"); err != nil || f.Volumes["v"]>>20 != 3 || f.Logs["c"]>>20 != 2 {
+		t.Errorf("its parts: %+v, %v", f, err)
+	}
 	if n := used("a"); n < 5<<20 || n > 6<<20 {
 		t.Errorf("it uses %d bytes, not 5 MiB and its directories", n)
 	}

@@ -115,7 +115,8 @@ func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s
 		path := filepath.Join(v.dir, string(p.UID), volumesDir, emptyDirPlugin, vol.Name)
 		return path, v.emptyDir(p, vol, path)
 	case vol.HostPath != nil:
-		return vol.HostPath.Path, hostPath(vol.HostPath)
+		here := corev1.HostPathVolumeSource{Path: v.machine.HostPath(vol.HostPath.Path), Type: vol.HostPath.Type}
+		return here.Path, hostPath(&here)
 	case vol.Image != nil:
 		return "", nil // the runtime mounts it for each container
 	case vol.VolumeSource == corev1.VolumeSource{}:

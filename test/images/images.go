@@ -111,6 +111,13 @@ var images = []image{
 		programs: map[string]string{"bin/troupe-test": "test/images/troupe-test"},
 		config:   v1.Config{Env: []string{searchPath}, Entrypoint: []string{"troupe-test"}, ExposedPorts: map[string]struct{}{"8080/tcp": {}}},
 	},
+	{
+		name:     "sample-device-plugin",
+		tags:     []string{"sample-device-plugin:1"},
+		base:     "busybox",
+		programs: map[string]string{"bin/plugin": "k8s.io/kubernetes/test/images/sample-device-plugin"},
+		config:   v1.Config{Env: []string{searchPath}, Entrypoint: []string{"plugin"}},
+	},
 	standIn("stress", 0, "", "vish/stress:latest"),
 	{
 		name:   "liveness",

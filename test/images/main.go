@@ -121,7 +121,10 @@ func compile(source string) ([]byte, error) {
 	}
 	defer os.RemoveAll(dir)
 	bin := filepath.Join(dir, "program")
-	c := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w -buildid=", "-o", bin, "github.com/troupe-sh/troupe/"+source)
+	if host, _, _ := strings.Cut(source, "/"); !strings.Contains(host, ".") { // a folder of ours
+		source = "github.com/troupe-sh/troupe/" + source
+	}
+	c := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w -buildid=", "-o", bin, source)
 	c.Env = append(os.Environ(), "CGO_ENABLED=0")
 	c.Stderr = os.Stderr
 	if err := c.Run(); err != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 )
@@ -148,6 +149,11 @@ func makeNetwork(path string) error {
 
 // In runs f in the host's network namespace.
 func (h *Host) In(f func() error) error { return inNetwork(h.ns, f) }
+
+// InPod is In for the network namespace of one of the host's pods.
+func (h *Host) InPod(uid types.UID) func(func() error) error {
+	return func(f func() error) error { return inNetwork(filepath.Join(h.Run, "netns", string(uid), "net"), f) }
+}
 
 // Dial connects from the host.
 func (h *Host) Dial(ctx context.Context, network, address string) (c net.Conn, err error) {

@@ -161,7 +161,7 @@ func foreign(s Source) (wrong []string) {
 }
 
 // purePackages read and decide; they reach nothing.
-var purePackages = []string{"api", "messages", "netproxy/ruleset", "dns/zone", "runtime/pod", "cluster/rights"}
+var purePackages = []string{"api", "messages", "netproxy/ruleset", "netproxy/policyset", "dns/zone", "runtime/pod", "cluster/rights"}
 
 var reaching = []string{"os", "os/exec", "os/signal", "net", "net/http", "syscall", "golang.org/x/sys/unix", "log"}
 

@@ -286,7 +286,7 @@ func (d *disk) Remove(ctx context.Context, uid types.UID) error {
 }
 
 // Used implements actors.Disk.
-func (d *disk) Used(ctx context.Context, uid types.UID) (n int64, err error) {
+func (d *disk) Used(ctx context.Context, uid types.UID) (n pod.Files, err error) {
 	err = d.call("measure files "+string(uid), func() (err error) { n, err = d.Dir.Used(ctx, uid); return err })
 	return n, err
 }

@@ -1,6 +1,6 @@
-// Package eviction makes room on this machine's disk before it is full: images
-// go that no container uses, and while that is not enough the pod is evicted that
-// uses most, one at a time
+// Package eviction makes room on this machine before its memory, disk or process ids
+// run out. For the disk, images go first that no container uses; then pods are evicted,
+// one at a time. So is a pod that writes more than its own limits allow
 // (https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/).
 //
 //	Supervisor  node: 5 restarts in 10m
@@ -11,9 +11,9 @@ package eviction
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
@@ -47,21 +47,21 @@ type Feed interface {
 	Pods() ([]*corev1.Pod, uint64, error)
 }
 
-// Host tells how full the disk is. runtime/host implements it.
+// Host tells how much is left. runtime/host implements it.
 type Host interface {
 	Facts(ctx context.Context) (host.Facts, error)
 }
 
 // Disk tells what a pod's files take. runtime/poddir implements it.
 type Disk interface {
-	Used(ctx context.Context, uid types.UID) (int64, error)
+	Used(ctx context.Context, uid types.UID) (pod.Files, error)
 }
 
 // New returns what spawns the actor.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
-		return &eviction{config: c, work: work, writer: writer.New(c.Registry, work)}
+		return &eviction{config: c, work: work, writer: writer.New(c.Registry, work), state: newState()}
 	}
 }
 
@@ -70,18 +70,21 @@ type eviction struct {
 	work   mailbox.Work
 	writer *writer.Writer
 	state  state
+	again  context.CancelFunc // of the next look
 }
 
 // What the actor tells itself.
 type (
 	due    struct{} // it is time to look
 	looked struct {
-		room room
-		err  error
+		facts host.Facts
+		err   error
 	}
 	measured struct {
-		used map[types.UID]use
-		err  error
+		what  corev1.ResourceName
+		whole bool // all pods were
+		used  map[types.UID]use
+		err   error
 	}
 )
 
@@ -89,9 +92,8 @@ type (
 func (e *eviction) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
-		e.work.After(ctx, lookEvery, due{})
+		e.later(ctx, lookEvery)
 	case due:
-		e.work.After(ctx, lookEvery, due{})
 		e.look(ctx)
 	case looked:
 		e.looked(ctx, m)
@@ -117,53 +119,40 @@ func (e *eviction) look(ctx actor.Context) {
 	h := e.config.Host
 	e.work.Go(ctx, func(c context.Context) any {
 		f, err := h.Facts(c)
-		return looked{room{free: f.StorageFree, least: host.StorageLeast(f.Storage)}, err}
+		return looked{f, err}
 	})
+}
+
+func (e *eviction) later(ctx actor.Context, d time.Duration) {
+	if e.again != nil {
+		e.again()
+	}
+	e.again = e.work.After(ctx, d, due{})
 }
 
 func (e *eviction) looked(ctx actor.Context, m looked) {
-	if m.err != nil || e.writer.Busy() {
-		return // the actor machine tells of the first
+	if m.err != nil { // the actor machine tells of it
+		e.later(ctx, lookEvery)
+		return
 	}
-	switch e.state.looked(m.room, e.work.Now()) {
-	case collect:
-		e.config.Log.Warn("the disk is nearly full: images that no container uses are removed",
-			slog.Int64("free_bytes", m.room.free), slog.Int64("needed_bytes", m.room.least))
-		ctx.Request(e.config.Images(), pod.CollectImages{})
-	case measure:
-		e.measure(ctx)
+	e.later(ctx, e.state.looked(m.facts))
+	if e.writer.Busy() {
+		return
 	}
-}
-
-// measure looks at what each pod has on the disk.
-func (e *eviction) measure(ctx actor.Context) {
-	runtime, disk := e.config.Runtime, e.config.Disk
-	pods := e.pods()
-	e.work.Go(ctx, func(c context.Context) any {
-		all, err := runtime.Containers(c)
-		if err != nil {
-			return measured{err: err}
+	c, pods, now := e.config, e.pods(), e.work.Now()
+	if e.state.collect(now) {
+		c.Log.Warn("the disk is nearly full: images that no container uses are removed",
+			slog.Int64("free_bytes", m.facts.StorageFree), slog.Int64("needed_bytes", host.StorageLeast(m.facts.Storage)))
+		ctx.Request(c.Images(), pod.CollectImages{})
+	}
+	for _, what := range []corev1.ResourceName{memory, processes, disk} {
+		if suspects := e.state.suspects(what, pods, now); len(suspects) > 0 {
+			e.work.Go(ctx, func(ctx context.Context) any {
+				used, err := c.measure(ctx, what, suspects)
+				return measured{what, len(suspects) == len(pods), used, err}
+			})
 		}
-		used := map[types.UID]use{}
-		for _, p := range pods {
-			u := use{containers: map[string]int64{}}
-			if u.files, err = disk.Used(c, p.UID); err != nil {
-				return measured{err: err}
-			}
-			for _, has := range all {
-				if types.UID(has.Pod.UID) != p.UID {
-					continue
-				}
-				n, err := runtime.Written(c, has.ID)
-				if err != nil && !errors.Is(err, container.ErrNotFound) {
-					return measured{err: err}
-				}
-				u.containers[has.Name] += n
-			}
-			used[p.UID] = u
-		}
-		return measured{used: used}
-	})
+	}
 }
 
 func (e *eviction) pods() []*corev1.Pod {
@@ -175,34 +164,40 @@ func (e *eviction) pods() []*corev1.Pod {
 }
 
 func (e *eviction) measured(ctx actor.Context, m measured) {
+	e.state.supplies[m.what].measuring = false
 	if m.err != nil {
-		e.config.Log.Warn("find out what pods have on the disk", slog.Any("error", m.err))
+		e.config.Log.Warn("find out what pods use", slog.Any("resource", m.what), slog.Any("error", m.err))
 	}
-	now := e.work.Now()
-	victim := e.state.choose(e.pods(), m.used, now)
-	if victim == nil || e.writer.Busy() {
+	if e.writer.Busy() {
 		return
 	}
-	failed := evicted(victim, e.state.why(victim, m.used[victim.UID]), now)
-	e.config.Log.Warn("a pod is evicted", slog.String("namespace", victim.Namespace), slog.String("pod", victim.Name), slog.String("why", failed.Status.Message))
-	e.writer.Commit(ctx, command.Change{Op: command.Status, Key: api.KeyOf(victim), UID: victim.UID, Object: failed})
+	var changes []command.Change
+	for _, p := range e.state.judge(m, e.pods(), e.work.Now()) {
+		e.config.Log.Warn("a pod is evicted", slog.String("namespace", p.Namespace), slog.String("pod", p.Name), slog.String("why", p.Status.Message))
+		changes = append(changes, command.Change{Op: command.Status, Key: api.KeyOf(p), UID: p.UID, Object: p})
+	}
+	if len(changes) > 0 {
+		e.writer.Commit(ctx, changes...)
+	}
 }
 
 func (e *eviction) committed(ctx actor.Context, c *command.Committed) {
-	done, results, err, ok := e.writer.Committed(ctx, c)
+	done, results, refused, ok := e.writer.Committed(ctx, c)
 	if !ok {
 		return
 	}
-	if err == nil && len(results) > 0 {
-		err = results[0].Err
+	for i, change := range done.Changes {
+		err := refused
+		if err == nil {
+			err = results[i].Err
+		}
+		if err != nil {
+			e.config.Log.Warn("evict a pod", slog.Any("error", err)) // a later look decides anew
+			continue
+		}
+		victim := change.Object.(*corev1.Pod)
+		ctx.Send(e.config.Pods(), pod.Note{
+			Type: corev1.EventTypeWarning, Reason: api.ReasonEvicted, Message: victim.Status.Message, Pod: victim, At: e.work.Now(),
+		})
 	}
-	if err != nil {
-		e.config.Log.Warn("evict a pod", slog.Any("error", err)) // the next look decides anew
-		return
-	}
-	victim := done.Changes[0].Object.(*corev1.Pod)
-	e.state.evicted, e.state.at = victim.UID, e.work.Now()
-	ctx.Send(e.config.Pods(), pod.Note{
-		Type: corev1.EventTypeWarning, Reason: api.ReasonEvicted, Message: victim.Status.Message, Pod: victim, At: e.work.Now(),
-	})
 }

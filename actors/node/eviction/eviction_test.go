@@ -38,7 +38,7 @@ type world struct {
 func (w *world) Facts(context.Context) (host.Facts, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return host.Facts{Storage: 100 * gib, StorageFree: w.free}, nil
+	return host.Facts{Storage: 100 * gib, StorageFree: w.free, Memory: 16 * gib, MemoryFree: 15 * gib, PIDsMax: 1 << 22}, nil
 }
 
 func (w *world) Pods() ([]*corev1.Pod, uint64, error) {
@@ -47,10 +47,10 @@ func (w *world) Pods() ([]*corev1.Pod, uint64, error) {
 	return w.pods, 1, nil
 }
 
-func (w *world) Used(_ context.Context, uid types.UID) (int64, error) {
+func (w *world) Used(_ context.Context, uid types.UID) (pod.Files, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.used[uid], nil
+	return pod.Files{All: w.used[uid]}, nil
 }
 
 func (w *world) add(name string, used int64) {

@@ -24,6 +24,7 @@ type Config struct {
 	Feed     Feed
 	Runtime  container.Runtime
 	Host     Host
+	Devices  func() map[string]container.Offer // of plugins; nil: none
 
 	Labels      map[string]string // further ones of the Node object
 	Annotations map[string]string // the same

@@ -61,6 +61,7 @@ type (
 	checked struct {
 		facts   host.Facts
 		err     error // of facts
+		devices map[string]container.Offer
 		runtime string
 		down    error // of the runtime
 	}
@@ -149,13 +150,16 @@ func (m *machine) check(ctx actor.Context) {
 		return
 	}
 	m.checking = true
-	host, runtime := m.config.Host, m.config.Runtime
+	host, runtime, devices := m.config.Host, m.config.Runtime, m.config.Devices
 	m.work.Go(ctx, func(c context.Context) any {
 		c, cancel := context.WithTimeout(c, patience)
 		defer cancel()
 		var r checked
 		r.facts, r.err = host.Facts(c)
 		r.runtime, r.down = runtime.Version(c)
+		if devices != nil {
+			r.devices = devices()
+		}
 		return r
 	})
 }
@@ -168,7 +172,7 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	if c.err == nil { // else the last ones stand, and the next check tries again
 		m.state.facts, m.state.checked = c.facts, true
 	}
-	m.state.factsErr = c.err
+	m.state.factsErr, m.state.devices = c.err, c.devices
 	if c.down != nil && m.state.runtimeErr == nil {
 		m.config.Log.Warn("the container runtime does not answer", slog.Any("error", c.down))
 	}

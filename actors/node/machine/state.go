@@ -25,8 +25,7 @@ const (
 	checkEvery  = 5 * time.Second
 	reportEvery = 5 * time.Minute
 
-	podsMax      = 110
-	pidsReserved = 5 // per cent, likewise what Kubernetes' agent keeps free
+	podsMax = 110
 )
 
 // state is what the actor knows of its machine. Its methods read no clock and
@@ -34,13 +33,14 @@ const (
 type state struct {
 	config     Config
 	facts      host.Facts
-	factsErr   error              // they could not be read again
-	runtime    string             // its version, as last heard
-	runtimeErr error              // it does not answer
-	checked    bool               // facts are known
-	mtu        int                // of pods, as the routes to other machines need it; 0: of the machine's default route
-	barred     []netproxy.Barrier // that people are still to be told of
-	podNetwork string             // the label's value, if it is to be another
+	devices    map[string]container.Offer // by resource
+	factsErr   error                      // they could not be read again
+	runtime    string                     // its version, as last heard
+	runtimeErr error                      // it does not answer
+	checked    bool                       // facts are known
+	mtu        int                        // of pods, as the routes to other machines need it; 0: of the machine's default route
+	barred     []netproxy.Barrier         // that people are still to be told of
+	podNetwork string                     // the label's value, if it is to be another
 	network    container.Network
 	networkErr error
 	configured bool // the runtime has network
@@ -143,6 +143,10 @@ func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 			st.Capacity[name], st.Allocatable[name] = all, all
 		}
 	}
+	for name, offer := range s.devices {
+		st.Capacity[corev1.ResourceName(name)] = *resource.NewQuantity(offer.All, resource.DecimalSI)
+		st.Allocatable[corev1.ResourceName(name)] = *resource.NewQuantity(offer.Healthy, resource.DecimalSI)
+	}
 	st.Addresses = nil
 	if s.facts.Addr.IsValid() {
 		st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: s.facts.Addr.String()})
@@ -196,13 +200,13 @@ func (s *state) conditions(n *corev1.Node) []corev1.NodeCondition {
 		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", strings.Join(why, ", ")
 	}
 	return []corev1.NodeCondition{
-		pressure(corev1.NodeMemoryPressure, f.MemoryFree, min(f.Memory, host.MemoryReserved),
+		pressure(corev1.NodeMemoryPressure, f.MemoryFree, host.MemoryLeast(f.Memory),
 			[2]string{"KubeletHasInsufficientMemory", "kubelet has insufficient memory available"},
 			[2]string{"KubeletHasSufficientMemory", "kubelet has sufficient memory available"}),
 		pressure(corev1.NodeDiskPressure, f.StorageFree, host.StorageLeast(f.Storage),
 			[2]string{"KubeletHasDiskPressure", "kubelet has disk pressure"},
 			[2]string{"KubeletHasNoDiskPressure", "kubelet has no disk pressure"}),
-		pressure(corev1.NodePIDPressure, f.PIDsMax-f.PIDs, f.PIDsMax/100*pidsReserved,
+		pressure(corev1.NodePIDPressure, f.PIDsMax-f.PIDs, host.PIDsLeast(f.PIDsMax),
 			[2]string{"KubeletHasInsufficientPID", "kubelet has insufficient PID available"},
 			[2]string{"KubeletHasSufficientPID", "kubelet has sufficient PID available"}),
 		ready,

@@ -51,6 +51,7 @@ type World struct {
 	Disk    *dirfake.Dir
 	Volumes *volumefake.Volumes
 	Table   *netfake.Table
+	Filter  netfake.Filter
 	Routes  *netfake.Routes
 	Lease   Lease
 	Probes  *Probes
@@ -102,7 +103,7 @@ func (w *World) StartAgent() {
 	err := w.agent.StartMachine(actors.MachineDeps{
 		Registry: func() *actor.PID { return w.gate }, Liveness: w.liveness, Lease: &w.Lease,
 		Feed: wanted{feed.FromHub(w.Journal.Hub(), Node), w}, Runtime: w.Runtime, Volumes: w.Volumes, Probes: w.Probes, Disk: w.Disk, Host: facts{w},
-		Table: w.Table, Routes: w.Routes, Machine: w.machine(), DNS: &w.DNS, Version: "v1.36.3+troupe",
+		Table: w.Table, Filter: &w.Filter, Routes: w.Routes, Machine: w.machine(), DNS: &w.DNS, Version: "v1.36.3+troupe",
 	})
 	if err != nil {
 		w.T.Fatal(err)

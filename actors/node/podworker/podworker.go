@@ -3,8 +3,8 @@
 // its status, and its end.
 //
 //	Supervisor  workers: 5 restarts in 10m
-//	Accepts     pod.Keep pod.Desired pod.Look pod.Written pod.Hello pod.ContainerReport pod.Health pod.Note pod.Mounted pod.Unmounted pod.Withdrawn container.Event
-//	Emits       pod.Hello pod.Report pod.Note pod.Ended to its parent; pod.Mount pod.Unmount to volumes; pod.Withdraw to proxy; to its children pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health container.Event, and to probes pod.Examine pod.Rest
+//	Accepts     pod.Keep pod.Desired pod.Look pod.Written pod.Hello pod.ContainerReport pod.Health pod.Note pod.Mounted pod.Unmounted pod.Withdrawn pod.Isolated container.Event
+//	Emits       pod.Hello pod.Report pod.Note pod.Ended to its parent; pod.Mount pod.Unmount to volumes; pod.Withdraw to proxy; pod.Isolate pod.Release to policies; to its children pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health container.Event, and to probes pod.Examine pod.Rest
 //	On restart  its children stop; it asks its parent, who sends pod.Keep with what the runtime has, and adopts that
 package podworker
 
@@ -111,6 +111,10 @@ func (w *worker) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.withdrawn(w.work.Now()))
 	case withdrawLate:
 		w.apply(ctx, w.state.withdrawLate(m.turn, w.work.Now()))
+	case pod.Isolated:
+		w.apply(ctx, w.state.isolated(m, w.work.Now()))
+	case isolateAgain:
+		w.apply(ctx, w.state.isolateAgain(m))
 	case container.Event:
 		w.apply(ctx, w.state.happened(m))
 	case searched:
@@ -215,7 +219,10 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			})
 		case mount:
 			ctx.Request(w.config.Volumes(), pod.Mount{Pod: w.state.addressed(), Sources: w.state.sources})
-		case unmount:
+		case isolate:
+			ctx.Request(w.config.Policies(), pod.Isolate{Pod: w.state.pod, Addr: w.state.sandbox.last.Addr})
+		case unmount: // its sandbox is gone by now
+			ctx.Send(w.config.Policies(), pod.Release{UID: w.state.pod.UID})
 			ctx.Request(w.config.Volumes(), pod.Unmount{UID: w.state.pod.UID})
 		case withdraw:
 			ctx.Request(w.config.Proxy(), pod.Withdraw{UID: w.state.pod.UID})

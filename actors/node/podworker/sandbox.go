@@ -101,6 +101,9 @@ func (s *state) enter(now time.Time) []effect {
 	if s.phase != preparing || s.sandbox.phase != ready || !s.volumes.known {
 		return nil
 	}
+	if s.exposed() {
+		return s.isolate()
+	}
 	s.turned(active)
 	s.sandbox.number++
 	todo := s.limit()

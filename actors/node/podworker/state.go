@@ -48,6 +48,7 @@ func (p phase) String() string {
 //	           stopping   it is deleted                                  begin.go
 //	           removing   it has ended, or nothing of it is here         begin.go
 //	preparing  active     its sandbox is ready and its volumes mounted   sandbox.go
+//	                      and its network policies are in force          isolation.go
 //	active     remaking   its sandbox is broken                          sandbox.go
 //	remaking   preparing  all containers have left it                    sandbox.go
 //	these      finishing  all containers have ended by themselves        ending.go
@@ -78,13 +79,14 @@ type state struct {
 	names    []string // of the children, in the pod's order
 	probes   []*prober
 
-	sandbox sandbox
-	volumes volumes
-	ending  ending
-	record  record
-	removal removal
-	resize  resize
-	due     time.Time // the deadline that a timer is set to
+	sandbox   sandbox
+	isolation isolation
+	volumes   volumes
+	ending    ending
+	record    record
+	removal   removal
+	resize    resize
+	due       time.Time // the deadline that a timer is set to
 
 	old     *corev1.PodStatus // as last reported
 	sent    uint64            // reports

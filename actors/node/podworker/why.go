@@ -51,6 +51,8 @@ func (s *state) reason() *messages.Reason {
 		switch {
 		case s.sandbox.phase != ready && s.sandbox.failures > 0:
 			return why.Stuck("is Pending: it gets no network and sandbox: %v", s.sandbox.why)
+		case s.isolation.why != nil:
+			return why.Stuck("is Pending: its network policies cannot be put in force: %v", s.isolation.why)
 		case !s.volumes.known && s.volumes.failures > 0:
 			return why.Stuck("is Pending: %s", lacks(s.volumes.why))
 		case !s.volumes.known:

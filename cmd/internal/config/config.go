@@ -59,6 +59,8 @@ type Config struct {
 	OTLPEndpoint        string   `json:"otlpEndpoint,omitempty" flag:"otlp-endpoint" format:"http" doc:"Where traces are sent by OpenTelemetry's protocol over gRPC, such as http://collector:4317 (default nowhere; \"troupe trace\" needs none)"`
 	RestartBackoff      Duration `json:"restartBackoff,omitempty" flag:"restart-backoff" min:"1ms" max:"5m" default:"10s" doc:"How long a container that ended again waits before its second restart; doubles up to 5m"`
 	PodPidsLimit        int      `json:"podPidsLimit,omitempty" flag:"pod-pids-limit" min:"16" max:"4194304" default:"4096" doc:"How many processes and threads a pod may have at once"`
+	Runtimes            string   `json:"runtimes,omitempty" flag:"runtimes" format:"runtimes" doc:"The handlers that a RuntimeClass may name beside runc, each a shim of containerd or a program like runc: kata=io.containerd.kata.v2,crun=/usr/bin/crun"`
+	CDIDirs             string   `json:"cdiDirs,omitempty" flag:"cdi-dirs" format:"path" default:"/etc/cdi:/var/run/cdi" doc:"The folders whose files describe devices by the Container Device Interface, with colons between them"`
 	CertsDir            string   `json:"certsDir,omitempty" flag:"certs-dir" format:"path" default:"/etc/troupe/certs.d" doc:"How to reach image registries: HOST/hosts.toml with certificates, mirrors and plain HTTP, as containerd reads it"`
 	RegistryAuth        string   `json:"registryAuth,omitempty" flag:"registry-auth" format:"path" reload:"true" doc:"A file in the format of docker's config.json: what every pod's images may be pulled with, after its imagePullSecrets. Read again at each reload"`
 	HistoryAge          Duration `json:"historyAge,omitempty" flag:"history-age" min:"1h" max:"87600h" default:"168h" reload:"true" doc:"How far back a server knows what changed, and who asked for it"`
@@ -236,6 +238,10 @@ var formats = map[string]func(string) error{
 		return nil
 	},
 	"consul": consulAddress,
+	"runtimes": func(s string) error {
+		_, err := Handlers(s)
+		return err
+	},
 	"http": func(s string) error {
 		if u, err := url.Parse(s); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
 			return fmt.Errorf("%q is no address: write http://HOST:PORT or https://HOST:PORT", s)

@@ -37,6 +37,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/internal/tracing/otlp"
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/devices"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -60,6 +61,7 @@ type process struct {
 	history *history.Store   // of the same
 	sealer  *seal.Sealer
 
+	devices *devices.Plugins
 	keeper  *keeper.Client
 	runtime interface {
 		container.Runtime
@@ -328,6 +330,9 @@ func (p *process) close() error {
 	p.audit.Close()
 	if p.runtime != nil {
 		p.runtime.Close()
+	}
+	if p.devices != nil {
+		p.devices.Close()
 	}
 	if p.keeper != nil {
 		p.keeper.Close()

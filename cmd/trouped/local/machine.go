@@ -34,6 +34,7 @@ func (p *process) startMachine(ctx context.Context) error {
 		address, annotations = p.cluster.address, p.cluster.annotations()
 	}
 	machine := host.New(p.settings.DataDir, address)
+	machine.Cgroup = p.settings.CgroupParent
 	facts, err := machine.Facts(ctx)
 	if err != nil {
 		return fmt.Errorf("look at this machine: %w", err)
@@ -61,6 +62,7 @@ func (p *process) startMachine(ctx context.Context) error {
 	m := pod.Machine{
 		Name: p.settings.Name, Addrs: machine.Addrs, Memory: facts.Memory, PIDs: int64(p.settings.PodPidsLimit), Allocatable: allocatable, LogDir: poddir.LogDir(p.settings.DataDir),
 		ClusterDomain: p.settings.ClusterDomain, ClusterDNS: p.settings.Services.DNS(), Services: wanted.Services,
+		Shared: wanted.All, DevicePlugins: p.devicePlugins(),
 		DNS: func() container.DNS { return *p.dns.Load() },
 	}
 	p.names = server.New(server.Config{
@@ -81,9 +83,9 @@ func (p *process) startMachine(ctx context.Context) error {
 	return p.agent.StartMachine(actors.MachineDeps{
 		Lease: p.keeper, Feed: wanted, Runtime: p.runtime, Volumes: volume.New(p.settings.DataDir, m, tokens), Probes: probe.New(p.runtime),
 		Host: machine, Disk: poddir.New(p.settings.DataDir, p.log), Machine: m, DNS: p.names,
-		Table: table, Routes: paths, Firewalls: firewall.New(0),
+		Table: table, Filter: nft.NewFilter(0), Routes: paths, Firewalls: firewall.New(0),
 		Annotations: annotations, Public: facts.Addr, Private: private, Version: build.Served(),
-		Backoff: p.settings.RestartBackoff.Duration,
+		Backoff: p.settings.RestartBackoff.Duration, Devices: p.devices.Offers,
 		ImageGC: func() images.GC { return *p.gc.Load() }, ImageKeys: p.keys.Load,
 	})
 }

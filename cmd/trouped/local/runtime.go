@@ -8,9 +8,11 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/troupe-sh/troupe/cmd/internal/config"
 	"github.com/troupe-sh/troupe/cmd/internal/place"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/runtime/ctrd"
+	"github.com/troupe-sh/troupe/runtime/devices"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
@@ -39,9 +41,20 @@ func (p *process) openRuntime(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	handlers, err := config.Handlers(o.Runtimes)
+	if err != nil {
+		return err
+	}
+	if p.devices, err = devices.Open(filepath.Join(o.DataDir, "devices.json"), p.log); err != nil {
+		return err
+	}
+	if err := p.devices.Listen(p.devicePlugins()); err != nil {
+		p.log.Warn("device plugins cannot register", "error", err)
+	}
 	connected, err := ctrd.Connect(ctx, ctrd.Config{
 		Address: address, Namespace: o.ContainerdNamespace, RunDir: o.RunDir, DataDir: o.DataDir,
 		CgroupParent: o.CgroupParent, Logs: p.keeper, KeeperPath: keeperPath, CertsDir: o.CertsDir, HostPorts: nft.NewHostPorts(0), Log: p.log,
+		Runtimes: handlers, Devices: p.devices, CDIDirs: filepath.SplitList(o.CDIDirs),
 	})
 	if err != nil {
 		return err
@@ -49,6 +62,8 @@ func (p *process) openRuntime(ctx context.Context) error {
 	p.runtime = connected
 	return nil
 }
+
+func (p *process) devicePlugins() string { return filepath.Join(p.settings.RunDir, "device-plugins") }
 
 // findContainerd starts or finds containerd, and notes for others where it is.
 func (p *process) findContainerd(ctx context.Context) (address string, err error) {

@@ -101,7 +101,7 @@ func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 }
 
 // Used is poddir's: pods write little.
-func (d *Dir) Used(context.Context, types.UID) (int64, error) { return 4096, nil }
+func (d *Dir) Used(context.Context, types.UID) (pod.Files, error) { return pod.Files{All: 4096}, nil }
 
 // RemoveLog is poddir's.
 func (d *Dir) RemoveLog(_ context.Context, path string) error {

@@ -1,0 +1,48 @@
+package eviction
+
+import (
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	helpers "k8s.io/component-helpers/resource"
+
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+// limited tells whether a pod says how much of the disk it may have.
+func limited(p *corev1.Pod) bool {
+	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return sizeLimit(v) != nil }) ||
+		slices.ContainsFunc(pod.Parts(p), func(c pod.Part) bool { return !c.Resources.Limits.StorageEphemeral().IsZero() })
+}
+
+// sizeLimit is nil unless the volume is on the disk and has one: in memory the kernel holds it.
+func sizeLimit(v corev1.Volume) *resource.Quantity {
+	if e := v.EmptyDir; e != nil && e.Medium == corev1.StorageMediumDefault && e.SizeLimit != nil && e.SizeLimit.Sign() > 0 {
+		return e.SizeLimit
+	}
+	return nil
+}
+
+// excess says in Kubernetes' words which of those limits a pod is past; "": none.
+func excess(p *corev1.Pod, u use) string {
+	for _, v := range p.Spec.Volumes {
+		if limit := sizeLimit(v); limit != nil && u.files.Volumes[v.Name] > limit.Value() {
+			return fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q. ", v.Name, limit)
+		}
+	}
+	all := u.files.All
+	for _, n := range u.containers {
+		all += n
+	}
+	if limit := helpers.PodLimits(p, helpers.PodResourcesOptions{})[disk]; !limit.IsZero() && all > limit.Value() {
+		return fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. ", &limit)
+	}
+	for _, c := range pod.Parts(p) {
+		if limit := c.Resources.Limits.StorageEphemeral(); !limit.IsZero() && u.containers[c.Name]+u.files.Logs[c.Name] > limit.Value() {
+			return fmt.Sprintf("Container %s exceeded its local ephemeral storage limit %q. ", c.Name, limit)
+		}
+	}
+	return ""
+}

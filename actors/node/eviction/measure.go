@@ -1,0 +1,70 @@
+package eviction
+
+import (
+	"context"
+	"errors"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+// use is what a pod has of one resource.
+type use struct {
+	all        int64
+	containers map[string]int64 // of those that run
+	files      pod.Files        // on the disk
+}
+
+// measure runs off the mailbox. A pod that cannot be measured hides no other.
+func (c Config) measure(ctx context.Context, what corev1.ResourceName, pods []*corev1.Pod) (map[types.UID]use, error) {
+	if what != disk {
+		return c.count(ctx, what)
+	}
+	all, err := c.Runtime.Containers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	used := map[types.UID]use{}
+	var errs []error
+	for _, p := range pods {
+		files, err := c.Disk.Used(ctx, p.UID)
+		errs = append(errs, err)
+		used[p.UID] = use{all: files.All, containers: map[string]int64{}, files: files}
+	}
+	for _, has := range all {
+		u, asked := used[types.UID(has.Pod.UID)]
+		if !asked {
+			continue
+		}
+		n, err := c.Runtime.Written(ctx, has.ID)
+		if !errors.Is(err, container.ErrNotFound) {
+			errs = append(errs, err)
+		}
+		if u.all += n; has.State == container.Running {
+			u.containers[has.Name] = n
+		}
+		used[types.UID(has.Pod.UID)] = u
+	}
+	return used, errors.Join(errs...)
+}
+
+// count reads what the kernel counts.
+func (c Config) count(ctx context.Context, what corev1.ResourceName) (map[types.UID]use, error) {
+	all, err := c.Runtime.Stats(ctx)
+	used := map[types.UID]use{}
+	for _, s := range all {
+		uid, n := types.UID(s.Pod.UID), int64(s.WorkingSet)
+		if what == processes {
+			n = int64(s.Processes)
+		}
+		if u, ok := used[uid]; ok {
+			u.containers[s.Name] = n
+		} else if uid != "" && s.Name == "" {
+			used[uid] = use{all: n, containers: map[string]int64{}}
+		}
+	}
+	return used, err
+}

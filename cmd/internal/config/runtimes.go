@@ -1,0 +1,26 @@
+package config
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+)
+
+// Handlers reads the value of the key runtimes.
+func Handlers(text string) (map[string]string, error) {
+	all := map[string]string{}
+	for pair := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' }) {
+		handler, runtime, _ := strings.Cut(pair, "=")
+		handler, runtime = strings.TrimSpace(handler), strings.TrimSpace(runtime)
+		switch {
+		case len(validation.IsDNS1123Label(handler)) > 0 || !filepath.IsAbs(runtime) && strings.Count(runtime, ".") < 2:
+			return nil, fmt.Errorf("%q: write HANDLER=/path/of/a/program or HANDLER=io.containerd.NAME.v2", pair)
+		case all[handler] != "":
+			return nil, fmt.Errorf("handler %s is named twice", handler)
+		}
+		all[handler] = runtime
+	}
+	return all, nil
+}

@@ -1,0 +1,70 @@
+package ctrd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/containerd/containerd/v2/pkg/oci"
+	"github.com/opencontainers/runtime-spec/specs-go"
+	"tags.cncf.io/container-device-interface/pkg/cdi"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+// devices allows those asked for; all with privileges. The runtime adds /dev/null and its like.
+func (in *specInput) devices(s *specs.Spec) error {
+	s.Linux.Resources.Devices = []specs.LinuxDeviceCgroup{{Allow: in.Security.Privileged, Access: "rwm"}}
+	if in.Security.Privileged {
+		all, err := oci.HostDevices()
+		if err != nil {
+			return fmt.Errorf("devices of the machine: %w", err)
+		}
+		s.Linux.Devices = all
+	}
+	for _, asked := range in.Devices {
+		d, err := deviceAt(asked.HostPath)
+		if err != nil {
+			return fmt.Errorf("device %s: %w: %w", asked.HostPath, err, container.ErrInvalid)
+		}
+		d.Path = cmp.Or(asked.ContainerPath, asked.HostPath)
+		s.Linux.Devices = append(slices.DeleteFunc(s.Linux.Devices, func(o specs.LinuxDevice) bool { return o.Path == d.Path }), *d)
+		s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, specs.LinuxDeviceCgroup{
+			Allow: true, Type: d.Type, Major: &d.Major, Minor: &d.Minor, Access: cmp.Or(asked.Access, "rwm"),
+		})
+	}
+	return in.described(s)
+}
+
+// deviceAt follows links, such as those that udev makes.
+func deviceAt(path string) (*specs.LinuxDevice, error) {
+	target, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return nil, err
+	}
+	return oci.DeviceFromPath(target)
+}
+
+// described adds the devices that files of the Container Device Interface describe.
+// They are read each time: plugins write them just before.
+func (in *specInput) described(s *specs.Spec) error {
+	_, names, err := cdi.ParseAnnotations(in.Annotations)
+	if err != nil {
+		return fmt.Errorf("CDI devices: %w", err)
+	}
+	names = slices.Compact(slices.Sorted(slices.Values(append(names, in.CDI...))))
+	if len(names) == 0 {
+		return nil
+	}
+	known, err := cdi.NewCache(cdi.WithSpecDirs(in.cdiDirs...), cdi.WithAutoRefresh(false))
+	if err == nil {
+		_, err = known.InjectDevices(s, names...)
+	}
+	if err != nil {
+		return fmt.Errorf("by the files in %s: %w", strings.Join(in.cdiDirs, " and "), errors.Join(err, known.Refresh()))
+	}
+	return nil
+}

@@ -1,0 +1,139 @@
+package devices_test
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"k8s.io/apimachinery/pkg/util/wait"
+	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/devices"
+)
+
+const cards = "example.com/card"
+
+// plugin has the cards a to c and a broken one, and prefers the last that it is shown.
+type plugin struct {
+	pluginapi.UnimplementedDevicePluginServer
+	prepared atomic.Int32
+}
+
+func (*plugin) GetDevicePluginOptions(context.Context, *pluginapi.Empty) (*pluginapi.DevicePluginOptions, error) {
+	return &pluginapi.DevicePluginOptions{PreStartRequired: true, GetPreferredAllocationAvailable: true}, nil
+}
+
+func (*plugin) ListAndWatch(_ *pluginapi.Empty, to grpc.ServerStreamingServer[pluginapi.ListAndWatchResponse]) error {
+	err := to.Send(&pluginapi.ListAndWatchResponse{Devices: []*pluginapi.Device{
+		{ID: "a", Health: pluginapi.Healthy}, {ID: "b", Health: pluginapi.Healthy}, {ID: "c", Health: pluginapi.Healthy}, {ID: "d", Health: pluginapi.Unhealthy},
+	}})
+	<-to.Context().Done()
+	return err
+}
+
+func (*plugin) GetPreferredAllocation(_ context.Context, r *pluginapi.PreferredAllocationRequest) (*pluginapi.PreferredAllocationResponse, error) {
+	all := r.ContainerRequests[0].AvailableDeviceIDs
+	return &pluginapi.PreferredAllocationResponse{ContainerResponses: []*pluginapi.ContainerPreferredAllocationResponse{{DeviceIDs: all[len(all)-1:]}}}, nil
+}
+
+func (*plugin) Allocate(_ context.Context, r *pluginapi.AllocateRequest) (*pluginapi.AllocateResponse, error) {
+	return &pluginapi.AllocateResponse{ContainerResponses: []*pluginapi.ContainerAllocateResponse{
+		{Envs: map[string]string{"CARDS": strings.Join(r.ContainerRequests[0].DevicesIds, "")}},
+	}}, nil
+}
+
+func (p *plugin) PreStartContainer(context.Context, *pluginapi.PreStartContainerRequest) (*pluginapi.PreStartContainerResponse, error) {
+	p.prepared.Add(1)
+	return &pluginapi.PreStartContainerResponse{}, nil
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func open(t *testing.T, dir string) *devices.Plugins {
+	p, err := devices.Open(filepath.Join(dir, "devices.json"), slog.New(slog.DiscardHandler))
+	must(t, err)
+	must(t, p.Listen(dir))
+	t.Cleanup(p.Close)
+	return p
+}
+
+func offers(t *testing.T, p *devices.Plugins, want container.Offer) {
+	t.Helper()
+	must(t, wait.PollUntilContextTimeout(t.Context(), time.Millisecond, time.Minute, true, func(context.Context) (bool, error) {
+		got, ok := p.Offers()[cards]
+		return ok && got == want, nil
+	}))
+}
+
+func (p *plugin) start(t *testing.T, at *devices.Plugins, dir string) (stop func()) {
+	l, err := net.Listen("unix", filepath.Join(dir, "cards"))
+	must(t, err)
+	s := grpc.NewServer()
+	pluginapi.RegisterDevicePluginServer(s, p)
+	go func() { _ = s.Serve(l) }()
+	t.Cleanup(s.Stop)
+	_, err = at.Register(t.Context(), &pluginapi.RegisterRequest{Version: pluginapi.Version, ResourceName: cards, Endpoint: "cards"})
+	must(t, err)
+	offers(t, at, container.Offer{All: 4, Healthy: 3})
+	return s.Stop
+}
+
+func TestWhoGetsWhich(t *testing.T) {
+	dir, theirs := t.TempDir(), &plugin{}
+	p := open(t, dir)
+	gets := func(pod, name string, n int64, want string) {
+		t.Helper()
+		s, err := p.Equip(t.Context(), container.Spec{Sandbox: pod, Name: name, Init: name == "init", Wants: map[string]int64{cards: n, "example.com/counted": 1}})
+		got := strings.Join(s.Env, " ")
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.HasSuffix(got, want) {
+			t.Errorf("%s/%s: %s, not %s", pod, name, got, want)
+		}
+	}
+	stop := theirs.start(t, p, dir)
+	gets("p", "init", 1, "=c")
+	gets("p", "one", 1, "=c")
+	gets("p", "two", 1, "=b")
+	gets("q", "one", 2, "it asks for 2, and 1 are healthy and free")
+	stop()
+	offers(t, p, container.Offer{})
+	p.Close()
+
+	p = open(t, dir)
+	gets("p", "two", 1, "start it again")
+	theirs.start(t, p, dir)
+	gets("q", "one", 1, "=a")
+	gets("p", "two", 1, "=b")
+	must(t, p.Release("p"))
+	gets("r", "one", 2, "=bc")
+	if n := theirs.prepared.Load(); n != 6 {
+		t.Errorf("%d starts were prepared", n)
+	}
+}
+
+func TestWhoIsRefused(t *testing.T) {
+	p := open(t, t.TempDir())
+	for want, r := range map[string]*pluginapi.RegisterRequest{
+		"use v1beta1":         {Version: "v0", ResourceName: cards, Endpoint: "e"},
+		"name it DOMAIN/NAME": {Version: pluginapi.Version, ResourceName: "cpu", Endpoint: "e"},
+		"a socket within":     {Version: pluginapi.Version, ResourceName: cards, Endpoint: "../e"},
+	} {
+		if _, err := p.Register(t.Context(), r); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v: %v", r, err)
+		}
+	}
+}

@@ -1,0 +1,131 @@
+package devices
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+// Equip implements [container.Devices].
+func (p *Plugins) Equip(ctx context.Context, s container.Spec) (container.Spec, error) {
+	for _, resource := range slices.Sorted(maps.Keys(s.Wants)) {
+		if err := p.equip(ctx, resource, &s); err != nil {
+			return s, fmt.Errorf("devices of %s: %w", resource, err)
+		}
+	}
+	return s, nil
+}
+
+// Release implements [container.Devices].
+func (p *Plugins) Release(sandbox string) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.ledger.release(sandbox)
+}
+
+func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec) error {
+	p.mu.Lock()
+	_, known := p.ledger.grants[resource]
+	one := p.plugins[resource]
+	p.mu.Unlock()
+	switch {
+	case !known: // one that is only counted
+		return nil
+	case one == nil:
+		return errors.New("its plugin does not run on this machine: start it again")
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	ids, err := p.choose(ctx, one, resource, *s)
+	if err != nil {
+		return err
+	}
+	answer, err := one.Allocate(ctx, &pluginapi.AllocateRequest{ContainerRequests: []*pluginapi.ContainerAllocateRequest{{DevicesIds: ids}}})
+	if err != nil {
+		return fmt.Errorf("ask its plugin for %v: %w", ids, err)
+	}
+	if len(answer.GetContainerResponses()) == 0 {
+		return fmt.Errorf("ask its plugin for %v: the answer is empty", ids)
+	}
+	needs := answer.GetContainerResponses()[0]
+	add(s, needs)
+	if one.options.GetPreStartRequired() {
+		if _, err := one.PreStartContainer(ctx, &pluginapi.PreStartContainerRequest{DevicesIds: ids}); err != nil {
+			return fmt.Errorf("have its plugin prepare %v: %w", ids, err)
+		}
+	}
+	for _, m := range needs.GetMounts() { // plugins count on that, since containerd does it for kubelet
+		if _, err := os.Stat(m.GetHostPath()); errors.Is(err, fs.ErrNotExist) && filepath.IsAbs(m.GetHostPath()) {
+			if err := os.MkdirAll(m.GetHostPath(), 0o755); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// choose grants a container its devices. No lock is held while the plugin is asked
+// which it prefers: of those it gets what is still free then.
+func (p *Plugins) choose(ctx context.Context, one *plugin, resource string, s container.Spec) ([]string, error) {
+	n := int(s.Wants[resource])
+	p.mu.Lock()
+	held, free := p.ledger.open(resource, s, one.healthy)
+	p.mu.Unlock()
+	var preferred []string
+	if one.options.GetGetPreferredAllocationAvailable() && len(held) < n && n < len(held)+len(free) {
+		answer, err := one.GetPreferredAllocation(ctx, &pluginapi.PreferredAllocationRequest{ContainerRequests: []*pluginapi.ContainerPreferredAllocationRequest{
+			{AvailableDeviceIDs: slices.Concat(held, free), MustIncludeDeviceIDs: held, AllocationSize: int32(n)},
+		}})
+		if err != nil {
+			return nil, fmt.Errorf("ask its plugin which it prefers: %w", err)
+		}
+		for _, r := range answer.GetContainerResponses() {
+			preferred = r.GetDeviceIDs()
+		}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	ids, free := p.ledger.open(resource, s, one.healthy)
+	var others []string
+	for _, id := range free {
+		if slices.Contains(preferred, id) {
+			ids = append(ids, id)
+		} else {
+			others = append(others, id)
+		}
+	}
+	if ids = append(ids, others...); len(ids) < n {
+		return nil, fmt.Errorf("it asks for %d, and %d are healthy and free", n, len(ids))
+	}
+	return ids[:n], p.ledger.grant(resource, s, ids[:n])
+}
+
+// add puts a plugin's answer into a spec, whose lists others may hold. The container's
+// own variables come last, and so they count.
+func add(s *container.Spec, r *pluginapi.ContainerAllocateResponse) {
+	for _, name := range slices.Sorted(maps.Keys(r.GetEnvs())) {
+		s.Env = append([]string{name + "=" + r.GetEnvs()[name]}, s.Env...)
+	}
+	for _, m := range r.GetMounts() {
+		s.Mounts = append(slices.Clip(s.Mounts), container.Mount{HostPath: m.GetHostPath(), ContainerPath: m.GetContainerPath(), ReadOnly: m.GetReadOnly()})
+	}
+	for _, d := range r.GetDevices() {
+		s.Devices = append(slices.Clip(s.Devices), container.Device{HostPath: d.GetHostPath(), ContainerPath: d.GetContainerPath(), Access: d.GetPermissions()})
+	}
+	for _, d := range r.GetCdiDevices() {
+		s.CDI = append(slices.Clip(s.CDI), d.GetName())
+	}
+	all := map[string]string{}
+	maps.Copy(all, r.GetAnnotations())
+	maps.Copy(all, s.Annotations)
+	s.Annotations = all
+}

@@ -1,0 +1,112 @@
+package devices
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+// ledger is who has which device. It outlives the agent, as containers do.
+type ledger struct {
+	file   string
+	grants map[string][]grant // by resource
+}
+
+// grant is what one container has of one resource.
+type grant struct {
+	Sandbox   string   `json:"sandbox"`
+	Container string   `json:"container"`
+	Init      bool     `json:"init,omitempty"` // those after it in its pod may have the same
+	Devices   []string `json:"devices"`
+}
+
+func (g grant) of(s container.Spec) bool { return g.Sandbox == s.Sandbox && g.Container == s.Name }
+
+func openLedger(file string) (*ledger, error) {
+	var grants map[string][]grant
+	text, err := os.ReadFile(file)
+	if err == nil {
+		err = json.Unmarshal(text, &grants)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("who has which device, %s: %w: remove the file, then delete the pods that have devices", file, err)
+	}
+	l := &ledger{file: file, grants: map[string][]grant{}}
+	maps.Copy(l.grants, grants)
+	return l, nil
+}
+
+// set changes the grants of a resource, if that can be written down.
+func (l *ledger) set(resource string, grants []grant) error {
+	next := maps.Clone(l.grants)
+	next[resource] = grants
+	text, err := json.Marshal(next)
+	if err == nil {
+		err = atomicfile.WriteSync(l.file, text, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("note who has which device: %w", err)
+	}
+	l.grants = next
+	return nil
+}
+
+func (l *ledger) know(resource string) error {
+	if _, known := l.grants[resource]; known {
+		return nil
+	}
+	return l.set(resource, nil)
+}
+
+// open are the healthy devices that a container may have: those that its pod holds for
+// it, and those that nobody has.
+func (l *ledger) open(resource string, s container.Spec, healthy map[string]bool) (held, free []string) {
+	var own, passed []string
+	taken := map[string]bool{}
+	for _, g := range l.grants[resource] {
+		switch {
+		case g.of(s):
+			own = g.Devices
+		case g.Sandbox == s.Sandbox && g.Init:
+			passed = append(passed, g.Devices...)
+		default:
+			for _, id := range g.Devices {
+				taken[id] = true
+			}
+		}
+	}
+	held = slices.DeleteFunc(slices.Clone(own), func(id string) bool { return !healthy[id] })
+	for _, id := range slices.Sorted(maps.Keys(healthy)) {
+		switch {
+		case !healthy[id] || taken[id] || slices.Contains(own, id):
+		case slices.Contains(passed, id):
+			held = append(held, id)
+		default:
+			free = append(free, id)
+		}
+	}
+	return held, free
+}
+
+func (l *ledger) grant(resource string, s container.Spec, ids []string) error {
+	others := slices.DeleteFunc(slices.Clone(l.grants[resource]), func(g grant) bool { return g.of(s) })
+	return l.set(resource, append(others, grant{s.Sandbox, s.Name, s.Init, ids}))
+}
+
+func (l *ledger) release(sandbox string) error {
+	for resource, all := range l.grants {
+		if rest := slices.DeleteFunc(slices.Clone(all), func(g grant) bool { return g.Sandbox == sandbox }); len(rest) < len(all) {
+			if err := l.set(resource, rest); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

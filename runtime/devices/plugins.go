@@ -1,0 +1,194 @@
+// Package devices is kubelet's side of device plugins
+// (https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/):
+// they register at a socket and say which devices they have; it is decided here which
+// container gets which, and they say what it needs for them.
+package devices
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	corev1 "k8s.io/api/core/v1"
+	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+
+	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+// patience is for a plugin's answer: what kubelet gives it before a container's start.
+const patience = pluginapi.KubeletPreStartContainerRPCTimeoutInSecs * time.Second
+
+// Plugins are those of a machine. It implements [container.Devices].
+type Plugins struct {
+	pluginapi.UnimplementedRegistrationServer
+	log    *slog.Logger
+	dir    string
+	server *grpc.Server
+
+	mu      sync.Mutex
+	plugins map[string]*plugin // by resource
+	ledger  *ledger
+}
+
+// plugin is one that has registered, and has not gone since.
+type plugin struct {
+	pluginapi.DevicePluginClient
+	conn    *grpc.ClientConn
+	options *pluginapi.DevicePluginOptions
+	healthy map[string]bool // of each device; replaced as a whole, under the mutex of Plugins
+}
+
+// Open reads from file who has which device.
+func Open(file string, log *slog.Logger) (*Plugins, error) {
+	l, err := openLedger(file)
+	if err != nil {
+		return nil, err
+	}
+	return &Plugins{log: log, plugins: map[string]*plugin{}, ledger: l}, nil
+}
+
+// Listen lets plugins register in dir. Their sockets there are removed first, by which
+// those of an earlier agent know that they have to do it again.
+func (p *Plugins) Listen(dir string) error {
+	if err := os.MkdirAll(dir, 0o750); err != nil {
+		return err
+	}
+	old, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range old {
+		if e.Type()&fs.ModeSocket == 0 {
+			continue
+		}
+		if err := os.Remove(filepath.Join(dir, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	l, err := net.Listen("unix", filepath.Join(dir, filepath.Base(pluginapi.KubeletSocket)))
+	if err != nil {
+		return err
+	}
+	p.dir, p.server = dir, grpc.NewServer(grpc.WaitForHandlers(true))
+	pluginapi.RegisterRegistrationServer(p.server, p)
+	go func() {
+		if err := p.server.Serve(l); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+			p.log.Error("device plugins cannot register any more", "error", err)
+		}
+	}()
+	return nil
+}
+
+// Close lets all of them go. Containers keep their devices.
+func (p *Plugins) Close() {
+	if p.server != nil {
+		p.server.Stop()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, one := range p.plugins {
+		one.conn.Close()
+	}
+	clear(p.plugins)
+}
+
+// Register implements [pluginapi.RegistrationServer].
+func (p *Plugins) Register(ctx context.Context, r *pluginapi.RegisterRequest) (*pluginapi.Empty, error) {
+	resource := r.GetResourceName()
+	switch {
+	case r.GetVersion() != pluginapi.Version:
+		return nil, status.Errorf(codes.InvalidArgument, "version %q of device plugins is not supported: use %s", r.GetVersion(), pluginapi.Version)
+	case !fit.Extended(corev1.ResourceName(resource)):
+		return nil, status.Errorf(codes.InvalidArgument, "resource %q: name it DOMAIN/NAME, outside of kubernetes.io", resource)
+	case !filepath.IsLocal(r.GetEndpoint()):
+		return nil, status.Errorf(codes.InvalidArgument, "endpoint %q of %s: name a socket within %s", r.GetEndpoint(), resource, pluginapi.DevicePluginPath)
+	}
+	one, err := connect(ctx, filepath.Join(p.dir, r.GetEndpoint()))
+	if err != nil {
+		return nil, status.Errorf(codes.Unavailable, "endpoint %q of %s: %v: serve there before registering", r.GetEndpoint(), resource, err)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.ledger.know(resource); err != nil {
+		return nil, errors.Join(err, one.conn.Close())
+	}
+	if before := p.plugins[resource]; before != nil {
+		before.conn.Close()
+	}
+	p.plugins[resource] = one
+	p.log.Info("a device plugin has registered", "resource", resource)
+	go p.watch(resource, one)
+	return &pluginapi.Empty{}, nil
+}
+
+func connect(ctx context.Context, socket string) (*plugin, error) {
+	conn, err := grpc.NewClient("passthrough:///localhost", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", socket)
+		}))
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	one := &plugin{DevicePluginClient: pluginapi.NewDevicePluginClient(conn), conn: conn}
+	if one.options, err = one.GetDevicePluginOptions(ctx, &pluginapi.Empty{}, grpc.WaitForReady(true)); err != nil {
+		return nil, errors.Join(fmt.Errorf("ask for its options: %w", err), conn.Close())
+	}
+	return one, nil
+}
+
+// watch follows a plugin's devices until its connection ends.
+func (p *Plugins) watch(resource string, one *plugin) {
+	defer one.conn.Close()
+	lists, err := one.ListAndWatch(context.Background(), &pluginapi.Empty{})
+	for err == nil {
+		var list *pluginapi.ListAndWatchResponse
+		list, err = lists.Recv()
+		healthy := map[string]bool{}
+		for _, d := range list.GetDevices() {
+			healthy[d.GetID()] = d.GetHealth() == pluginapi.Healthy
+		}
+		p.mu.Lock()
+		one.healthy = healthy
+		p.mu.Unlock()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.plugins[resource] == one {
+		delete(p.plugins, resource)
+		p.log.Warn("a device plugin has gone", "resource", resource, "error", err)
+	}
+}
+
+// Offers are the devices of each resource that a plugin has ever registered here: none
+// while it is away.
+func (p *Plugins) Offers() map[string]container.Offer {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all := map[string]container.Offer{}
+	for resource := range p.ledger.grants {
+		var o container.Offer
+		if one := p.plugins[resource]; one != nil {
+			for _, healthy := range one.healthy {
+				if o.All++; healthy {
+					o.Healthy++
+				}
+			}
+		}
+		all[resource] = o
+	}
+	return all
+}
