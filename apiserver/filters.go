@@ -97,7 +97,7 @@ func withTimeout(h http.Handler) http.Handler {
 		if text := r.URL.Query().Get("timeout"); text != "" {
 			asked, err := time.ParseDuration(text)
 			if err != nil {
-				writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("timeout %q is no duration: write 30s or 1m", text)).Status())
+				writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("invalid timeout specified in the request URL: timeout %q is no duration: write 30s or 1m", text)).Status())
 				return
 			}
 			if asked > 0 { // 0 is none, and none is ours

@@ -50,6 +50,7 @@ func (s *Server) install() error {
 	maps.Copy(core, proxies(s.config.Store, s.config.Pods))
 	relay, _ := s.config.Streams.(*Relay)
 	core["nodes/proxy"] = &nodeProxy{store: s.config.Store, metrics: s.config.Metrics, relay: relay}
+	core["componentstatuses"] = components(s.config.Store)
 	maps.Copy(storages, s.reviews())
 	groups := map[string]map[schema.GroupVersion]map[string]rest.Storage{}
 	for gv, of := range storages {

@@ -3,10 +3,12 @@ package apiserver
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
@@ -21,7 +23,7 @@ import (
 const kubeletPort = "10250"
 
 // nodeProxy is the sub-resource by which clients ask a machine's agent what they would
-// ask kubelet: its metrics.
+// ask kubelet: its metrics, its pods.
 type nodeProxy struct {
 	store   *storage.Store
 	metrics map[string]http.Handler
@@ -43,7 +45,7 @@ func (p *nodeProxy) NewConnectOptions() (runtime.Object, bool, string) {
 func (p *nodeProxy) ConnectMethods() []string { return []string{http.MethodGet} }
 
 // Connect implements [rest.Connecter]. The id is NAME, perhaps with kubelet's port.
-func (p *nodeProxy) Connect(ctx context.Context, id string, in runtime.Object, _ rest.Responder) (http.Handler, error) {
+func (p *nodeProxy) Connect(ctx context.Context, id string, in runtime.Object, answer rest.Responder) (http.Handler, error) {
 	_, name, port, ok := utilnet.SplitSchemeNamePort(id)
 	if !ok || port != "" && port != kubeletPort {
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("%q: a node is asked by its name alone: nodes/NAME/proxy/metrics", id))
@@ -52,6 +54,10 @@ func (p *nodeProxy) Connect(ctx context.Context, id string, in runtime.Object, _
 		return nil, err
 	}
 	path := "/" + strings.TrimPrefix(in.(*core.NodeProxyOptions).Path, "/")
+	if which := podLists[strings.TrimSuffix(path, "/")]; which != nil {
+		pods, err := p.pods(ctx, name, which)
+		return http.HandlerFunc(func(http.ResponseWriter, *http.Request) { answer.Object(http.StatusOK, pods) }), err
+	}
 	page := p.metrics[path]
 	if page == nil {
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("%s: an agent does not answer that for kubelet; there are %s", path, strings.Join(p.paths(), ", ")))
@@ -63,7 +69,33 @@ func (p *nodeProxy) Connect(ctx context.Context, id string, in runtime.Object, _
 	}), nil
 }
 
-func (p *nodeProxy) paths() (all []string) {
+// podLists say by their paths which pods they have.
+var podLists = map[string]func(*corev1.Pod) bool{
+	"/pods":        func(*corev1.Pod) bool { return true },
+	"/runningpods": func(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning },
+}
+
+// pods are those that are bound to a node.
+func (p *nodeProxy) pods(ctx context.Context, node string, which func(*corev1.Pod) bool) (*corev1.PodList, error) {
+	state, err := p.store.State(ctx)
+	if err != nil {
+		return nil, err
+	}
+	list := &corev1.PodList{Items: []corev1.Pod{}}
+	for _, r := range state.Index(api.OnNode(node), "pods") {
+		o, err := r.Object()
+		if err != nil {
+			return nil, err
+		}
+		if pod := o.(*corev1.Pod); which(pod) {
+			list.Items = append(list.Items, *pod)
+		}
+	}
+	return list, nil
+}
+
+func (p *nodeProxy) paths() []string {
+	all := slices.Collect(maps.Keys(podLists))
 	for path := range p.metrics {
 		all = append(all, path)
 	}
