@@ -175,7 +175,7 @@ func (s *kindStorage) Delete(ctx context.Context, path string, out runtime.Objec
 			if was := written(ctx, key); was != nil && was.GetUID() != uid(current) {
 				return s.internal(was, out) // it was gone when this request came again: this is another one
 			}
-			if err := preconditions.Check(path, current); err != nil {
+			if err := unlessDone(preconditions, current).Check(path, current); err != nil {
 				return err
 			}
 			if err := validate(ctx, current); err != nil {
@@ -406,3 +406,14 @@ func (s *kindStorage) EnableResourceSizeEstimation(storage.KeysFunc) error { ret
 
 // CompactRevision implements [storage.Interface].
 func (s *kindStorage) CompactRevision() int64 { return 0 }
+
+// unlessDone leaves the version out of the preconditions of a deletion that is decided.
+// One without grace is two writes, and actors are quick enough to come between them: the
+// client would hear of a conflict, and its object be gone all the same.
+func unlessDone(p *storage.Preconditions, current runtime.Object) *storage.Preconditions {
+	o, ok := current.(metav1.Object)
+	if p == nil || !ok || o.GetDeletionGracePeriodSeconds() == nil || *o.GetDeletionGracePeriodSeconds() > 0 || len(o.GetFinalizers()) > 0 {
+		return p
+	}
+	return &storage.Preconditions{UID: p.UID}
+}
