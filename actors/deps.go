@@ -128,16 +128,17 @@ type MachineDeps struct {
 	Disk        Disk
 	Machine     pod.Machine
 	DNS         resolver.DNS
-	Public      netip.Addr         // the machine's address to others
-	Private     netip.Addr         // its own, if others translate the public one to it (NAT)
-	Table       netproxy.Table     // by which this machine forwards to services
-	Filter      netproxy.Filter    // by which it keeps pods apart
-	Routes      netproxy.Routes    // to the pods of other machines
-	Firewalls   netproxy.Firewalls // that others have on this machine
-	History     history.Store      // nil on a machine that is no server
-	Hub         *journal.Hub       // what it is the history of
-	Annotations map[string]string  // of the Node object
-	Joined      bool               // to a cluster, which made the Node object
+	Public      netip.Addr            // the machine's address to others
+	Private     netip.Addr            // its own, if others translate the public one to it (NAT)
+	Table       netproxy.Table        // by which this machine forwards to services
+	Checks      netproxy.HealthChecks // of load balancers
+	Filter      netproxy.Filter       // by which it keeps pods apart
+	Routes      netproxy.Routes       // to the pods of other machines
+	Firewalls   netproxy.Firewalls    // that others have on this machine
+	History     history.Store         // nil on a machine that is no server
+	Hub         *journal.Hub          // what it is the history of
+	Annotations map[string]string     // of the Node object
+	Joined      bool                  // to a cluster, which made the Node object
 	Version     string
 	Backoff     time.Duration // before a container's second restart; 0: 10 s
 	ImageGC     func() images.GC
@@ -191,7 +192,7 @@ const others = 250 * time.Millisecond
 
 func (d MachineDeps) proxy() proxy.Config {
 	c := proxy.Config{
-		Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Table: d.Table,
+		Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Table: d.Table, Checks: d.Checks,
 		Env: ruleset.Env{
 			Node: d.Node, ServiceCIDR: d.Services.Prefix, ClusterCIDR: d.Pods, Agents: api.AgentPorts(d.Annotations[api.AddressAnnotation]),
 			Public: d.Public, Private: d.Private,

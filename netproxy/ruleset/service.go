@@ -19,6 +19,13 @@ import (
 type Service struct {
 	Since time.Time // the older one wins what two want
 	Ports []Port
+	Check HealthCheck
+}
+
+// HealthCheck is what load balancers are told of a service.
+type HealthCheck struct {
+	Port  uint16 // where they ask; 0: nowhere
+	Local int    // endpoints on this machine that are ready
 }
 
 // Port is one port of it.
@@ -113,6 +120,9 @@ func Compute(s *corev1.Service, slicesOf []*discoveryv1.EndpointSlice, node, zon
 		}
 		p.serve(endpoints(sp, slicesOf, node, zone), insideLocal || outsideLocal)
 		out.Ports = append(out.Ports, p)
+		if out.Check.Port = uint16(s.Spec.HealthCheckNodePort); out.Check.Port != 0 && slices.ContainsFunc(p.Local, func(e Endpoint) bool { return !e.Leaving }) {
+			out.Check.Local = max(out.Check.Local, len(p.Local))
+		}
 	}
 	return out
 }

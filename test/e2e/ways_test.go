@@ -125,11 +125,13 @@ func TestWaysBetweenMachines(t *testing.T) {
 		}
 	})
 	t.Run("local traffic", func(t *testing.T) {
-		at := service(t, "local", "port: 80, nodePort: 30080", "type: NodePort, internalTrafficPolicy: Local, externalTrafficPolicy: Local") + ":80"
+		at := service(t, "local", "port: 80, nodePort: 30080", "type: LoadBalancer, healthCheckNodePort: 30081, internalTrafficPolicy: Local, externalTrafficPolicy: Local") + ":80"
 		leads(t, m2.In, at, on["m2"].Name)
 		drops(t, client, at)
 		leads(t, outside.In, m2.Addr.String()+":30080", on["m2"].Name, "from: "+outside.Addr.String())
 		drops(t, outside.In, m3.Addr.String()+":30080")
+		leads(t, outside.In, m2.Addr.String()+":30081", "200 OK", `"localEndpoints":1`)
+		leads(t, outside.In, m3.Addr.String()+":30081", "503 Service Unavailable")
 	})
 	t.Run("a client keeps its server", func(t *testing.T) {
 		at := service(t, "sticky", "port: 80", "sessionAffinity: ClientIP") + ":80"

@@ -33,7 +33,7 @@ func height(dir string) (layer int, roof string) {
 
 // adapters are known to commands and tests alone: who else needs one needs its port.
 var adapters = []string{
-	"cluster/journal/raftlog", "cluster/consul", "runtime/ctrd", "netproxy/firewall", "netproxy/nft", "netproxy/route", "dns/server",
+	"cluster/journal/raftlog", "cluster/consul", "runtime/ctrd", "netproxy/firewall", "netproxy/healthcheck", "netproxy/nft", "netproxy/route", "dns/server",
 }
 
 // shownPorts are those that an adapter under another roof may stand behind.

@@ -34,6 +34,7 @@ type Config struct {
 	Log     *slog.Logger
 	Feed    follow.Feed
 	Table   netproxy.Table
+	Checks  netproxy.HealthChecks // nil: nobody asks
 	Env     ruleset.Env
 	Service actor.Producer // servicerules.New(…)
 	// Others is how long other machines have to let go of a pod as well, before who
@@ -120,7 +121,7 @@ func (p *proxy) Receive(ctx actor.Context) {
 	case *actor.Terminated:
 		p.ended(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
-		p.close()
+		p.close(ctx)
 	default:
 		supervise.Unknown(ctx)
 	}
@@ -153,7 +154,10 @@ func (p *proxy) count(ctx actor.Context, services []string) {
 	})
 }
 
-func (p *proxy) close() {
+func (p *proxy) close(ctx actor.Context) {
+	for name := range p.state.services { // the next life would not know of those that go meanwhile
+		p.apply(ctx, p.state.check(name, ruleset.HealthCheck{}))
+	}
 	p.names = nil // children that stop now stop with their parent
 	p.work.Cancel()
 	p.services.Close()
@@ -206,6 +210,10 @@ func (p *proxy) apply(ctx actor.Context, todo []effect) {
 			ctx.Stop(p.children[e.name])
 		case tell:
 			ctx.Request(p.children[e.name], e.work)
+		case check:
+			if p.config.Checks != nil {
+				p.config.Checks.Set(e.name, e.is)
+			}
 		case read:
 			p.work.Go(ctx, func(c context.Context) any {
 				r, err := table.Read(c)

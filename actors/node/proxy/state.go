@@ -82,6 +82,7 @@ type service struct {
 	actor  bool // there is one
 	ready  bool // it has said hello
 	number uint64
+	check  ruleset.HealthCheck // as it is answered
 }
 
 // effect is something to do.
@@ -93,6 +94,10 @@ type (
 	tell  struct {
 		name string
 		work netproxy.Work
+	}
+	check struct {
+		name string
+		is   ruleset.HealthCheck
 	}
 	read   struct{}
 	write  struct{ change ruleset.Change }
@@ -114,6 +119,7 @@ type (
 func (spawn) effect()    {}
 func (end) effect()      {}
 func (tell) effect()     {}
+func (check) effect()    {}
 func (read) effect()     {}
 func (write) effect()    {}
 func (answer) effect()   {}
@@ -226,7 +232,7 @@ func (s *state) ask(name string) []effect {
 	if v.object == nil {
 		s.number++
 		v.number = s.number // an answer that is under way means nothing
-		todo := s.take(name, ruleset.Service{})
+		todo := append(s.take(name, ruleset.Service{}), s.check(name, ruleset.HealthCheck{})...)
 		if v.actor {
 			return append(todo, end{name})
 		}
@@ -239,6 +245,15 @@ func (s *state) ask(name string) []effect {
 		return []effect{spawn{name}}
 	}
 	return s.tell(name)
+}
+
+// check has load balancers told something else of a service, if it is that.
+func (s *state) check(name string, is ruleset.HealthCheck) []effect {
+	if s.services[name].check == is {
+		return nil
+	}
+	s.services[name].check = is
+	return []effect{check{name, is}}
 }
 
 // forget drops what nothing is known of any more.
@@ -293,7 +308,7 @@ func (s *state) computed(name string, m netproxy.Computed) []effect {
 	if v == nil || v.object == nil || m.Number != v.number {
 		return nil
 	}
-	return append(s.take(name, m.Rules), s.proceed()...)
+	return append(append(s.take(name, m.Rules), s.check(name, m.Rules.Check)...), s.proceed()...)
 }
 
 // take puts a service's rules into the plan.

@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/firewall"
+	"github.com/troupe-sh/troupe/netproxy/healthcheck"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/netproxy/route"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -83,7 +84,7 @@ func (p *process) startMachine(ctx context.Context) error {
 	return p.agent.StartMachine(actors.MachineDeps{
 		Lease: p.keeper, Feed: wanted, Runtime: p.runtime, Volumes: volume.New(p.settings.DataDir, m, tokens), Probes: probe.New(p.runtime),
 		Host: machine, Disk: poddir.New(p.settings.DataDir, p.log), Machine: m, DNS: p.names,
-		Table: table, Filter: nft.NewFilter(0), Routes: paths, Firewalls: firewall.New(0),
+		Table: table, Checks: healthcheck.New(p.log), Filter: nft.NewFilter(0), Routes: paths, Firewalls: firewall.New(0),
 		Annotations: annotations, Public: facts.Addr, Private: private, Version: build.Served(),
 		Backoff: p.settings.RestartBackoff.Duration, Devices: p.devices.Offers,
 		ImageGC: func() images.GC { return *p.gc.Load() }, ImageKeys: p.keys.Load,

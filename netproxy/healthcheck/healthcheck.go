@@ -1,0 +1,90 @@
+// Package healthcheck tells load balancers outside whether this machine has endpoints of
+// a service whose external traffic policy is Local: at its healthCheckNodePort, with
+// kube-proxy's answers.
+package healthcheck
+
+import (
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/troupe-sh/troupe/netproxy/ruleset"
+)
+
+const (
+	patience = 10 * time.Second // with a client
+	retryMin = 100 * time.Millisecond
+	retryMax = 10 * time.Second // while somebody else has the port
+)
+
+// Ports implements netproxy.HealthChecks.
+type Ports struct {
+	log  *slog.Logger
+	mu   sync.Mutex
+	open map[string]*port // by service
+}
+
+type port struct {
+	service string
+	number  uint16
+	local   atomic.Int64
+	server  *http.Server
+}
+
+// New returns ports of which none is open.
+func New(log *slog.Logger) *Ports { return &Ports{log: log, open: map[string]*port{}} }
+
+// Set implements netproxy.HealthChecks.
+func (all *Ports) Set(service string, c ruleset.HealthCheck) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if p := all.open[service]; p != nil {
+		if p.number == c.Port {
+			p.local.Store(int64(c.Local))
+			return
+		}
+		p.server.Close()
+		delete(all.open, service)
+	}
+	if c.Port == 0 {
+		return
+	}
+	p := &port{service: service, number: c.Port}
+	p.local.Store(int64(c.Local))
+	p.server = &http.Server{Addr: ":" + strconv.Itoa(int(c.Port)), Handler: p, ReadTimeout: patience, WriteTimeout: patience}
+	all.open[service] = p
+	go p.serve(all.log)
+}
+
+func (p *port) serve(log *slog.Logger) {
+	for pause := retryMin; ; pause = min(2*pause, retryMax) {
+		err := p.server.ListenAndServe()
+		if errors.Is(err, http.ErrServerClosed) {
+			return
+		}
+		if pause == retryMin {
+			log.Warn("the health check of a service is not answered until its port is free", "service", p.service, "error", err)
+		}
+		time.Sleep(pause)
+	}
+}
+
+// ServeHTTP implements [http.Handler].
+func (p *port) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	local := p.local.Load()
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("X-Load-Balancing-Endpoint-Weight", strconv.FormatInt(local, 10))
+	if local == 0 {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	namespace, name, _ := strings.Cut(p.service, "/")
+	_ = json.NewEncoder(w).Encode(map[string]any{ // who has gone needs no answer
+		"service": map[string]string{"namespace": namespace, "name": name}, "localEndpoints": local, "serviceProxyHealthy": true,
+	})
+}
