@@ -40,6 +40,8 @@ var measures = []struct {
 	{"endpoints", freshNames},
 	{"idle", idle},
 	{"machines", machines},
+	{"scaling", scaling},
+	{"neighbours", neighbours},
 }
 
 // figure is one line of the table.
