@@ -78,6 +78,9 @@ const (
 )
 
 func hostname(p *corev1.Pod) string {
+	if p.Spec.HostnameOverride != nil {
+		return *p.Spec.HostnameOverride
+	}
 	if p.Spec.Hostname != "" {
 		return p.Spec.Hostname
 	}
@@ -89,7 +92,7 @@ func hostname(p *corev1.Pod) string {
 
 // domain is what stands behind the host name of a pod that is in a subdomain.
 func domain(p *corev1.Pod, m Machine) string {
-	if p.Spec.Subdomain == "" {
+	if p.Spec.Subdomain == "" || p.Spec.HostnameOverride != nil {
 		return ""
 	}
 	return p.Spec.Subdomain + "." + p.Namespace + ".svc." + m.ClusterDomain

@@ -121,6 +121,12 @@ func Restarts(p *corev1.Pod, c *corev1.Container, code int32) bool {
 	return podutil.ContainerShouldRestart(*c, p.Spec, code)
 }
 
+// RestartsAll tells whether its whole pod starts again then.
+func RestartsAll(c *corev1.Container, code int32) bool {
+	rule, ok := podutil.FindMatchingContainerRestartRule(*c, code)
+	return ok && rule.Action == corev1.ContainerRestartRuleActionRestartAllContainers
+}
+
 // ContainerStatus is the status of a container of p before anything is known of
 // it but what the registry has.
 func ContainerStatus(p *corev1.Pod, c *corev1.Container, old *corev1.ContainerStatus) corev1.ContainerStatus {

@@ -134,6 +134,7 @@ type (
 	Leave struct {
 		Number uint64
 		Grace  time.Duration
+		Again  bool // it runs again whatever its policy says, also if it has ended
 	}
 
 	// Stop ends the container for good after Grace at the latest; nothing is
@@ -153,6 +154,7 @@ type (
 		Over     bool   // it has ended and by its policy will not run again
 		Lost     uint64 // the sandbox of the Enter of this number is not there
 		Left     uint64 // nothing of it runs since the Leave of this number
+		All      bool   // it has ended so that all containers have to start again; until a Leave
 		Stopped  bool   // nothing of it runs nor ever will
 		Hooked   bool   // its hook has begun for Stop
 		Signaled bool   // it has had the signal of Stop, or needs none

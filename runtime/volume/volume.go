@@ -172,6 +172,9 @@ func (v *Volumes) emptyDir(p *corev1.Pod, vol corev1.Volume, path string) error 
 		return nil
 	}
 	mode := uint32(0o777)
+	if vol.EmptyDir.Medium == corev1.StorageMediumMemory {
+		mode |= unix.S_ISVTX // as kubelet leaves it
+	}
 	if c := p.Spec.SecurityContext; c != nil && c.FSGroup != nil {
 		mode |= unix.S_ISGID
 		if err := os.Chown(path, -1, int(*c.FSGroup)); err != nil {

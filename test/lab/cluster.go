@@ -79,7 +79,7 @@ func (c *Cluster) For(t TB) *Cluster {
 // cluster.
 func (c *Cluster) Host(name string) *Host {
 	c.t.Helper()
-	h := NewHost(c.t, Options{Name: name, Switch: c.Net, Containerd: c.Containerd})
+	h := NewHost(c.t, Options{Name: name, Switch: c.Net, Containerd: c.Containerd, Hostname: c.Containerd == nil})
 	h.Options.Flags = append([]string{"--cluster", ClusterName, "--consul", c.Consul.Address, "--advertise", h.Addr.String()}, c.flags...)
 	return h
 }

@@ -37,6 +37,7 @@ type Options struct {
 	Restart    bool        // by the keeper, of an agent that is killed; else Up does it
 	DataDir    string      // if not the host's own
 	Switch     *Switch     // that it is on, as Addr; nil: it has lo alone
+	Hostname   bool        // its name is its host name, also for its pods if it runs its own containerd
 	Resolvers  []string    // of the host, instead of the machine's own; it runs its own containerd then
 }
 
@@ -189,6 +190,9 @@ func (h *Host) HTTP() *http.Client {
 // Command is a command on the host.
 func (h *Host) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	line := []string{"--net=" + h.ns, "--"}
+	if h.Options.Hostname {
+		line = append(line, "unshare", "--uts", "--", "sh", "-ec", `hostname "$0"; exec "$@"`, h.Name)
+	}
 	if len(h.seen) > 0 { // by this command and what it starts, by nobody else
 		script := `exec "$@"`
 		for file, own := range h.seen {

@@ -44,10 +44,3 @@ spec:
     projected:
       sources:
       - serviceAccountToken: {path: token, audience: foyer}
----
-apiVersion: v1
-kind: Service
-metadata: {name: speaking-tube}
-spec:
-  selector: {app: tickets}
-  ports: [{port: 9, protocol: SCTP}]

@@ -50,6 +50,7 @@ func (p endPhase) String() string {
 type ending struct {
 	goal   goal
 	phase  endPhase
+	again  bool   // it leaves, and runs again whatever its policy says
 	hooked bool   // its hook before the end has begun
 	why    string // it has to end
 	killAt time.Time
@@ -87,7 +88,9 @@ func (s *state) leave(m pod.Leave, now time.Time) []effect {
 		return []effect{report{}}
 	}
 	s.sandbox.entered, s.sandbox.left = 0, m.Number
-	if s.role == pod.Init && s.phase == ended && completed(s.status.State.Terminated) {
+	s.ending.again = m.Again && s.role != pod.Ephemeral
+	s.restarts.all = s.restarts.all && !m.Again
+	if s.phase == ended && (s.ending.again || s.role == pod.Init && completed(s.status.State.Terminated)) {
 		s.ending.goal = leave
 		return s.restart() // when it is its turn in the next sandbox
 	}

@@ -19,6 +19,7 @@ const (
 // restarts is what matters to the next one.
 type restarts struct {
 	streak int  // restarts in a row
+	all    bool // it waits until all of its pod start again
 	heals  bool // a probe ended it, and it runs again whatever its exit code says
 }
 
@@ -55,11 +56,12 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first 
 		if s.sandbox.entered <= s.sandbox.left {
 			s.ending.goal = leave // until it is in the next
 		}
-		if again || s.role == pod.Init && completed(t) {
+		if again || was.again || s.role == pod.Init && completed(t) {
 			return s.restart()
 		}
 	}
-	if !again {
+	s.restarts.all = was.goal != leave && pod.RestartsAll(s.spec, t.ExitCode)
+	if !again && !s.restarts.all {
 		return s.rest()
 	}
 	return s.backOff(t, ran, ago, first)

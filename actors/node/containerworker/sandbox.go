@@ -33,6 +33,9 @@ func (s *state) enter(m pod.Enter) []effect {
 	if s.ending.goal == leave && !s.phase.live() {
 		s.ending = ending{goal: keep, turn: s.ending.turn + 1, armed: s.ending.armed} // the next is not killed for it
 	}
+	if s.restarts.all { // which it could not ask for before
+		return []effect{report{}}
+	}
 	return s.try()
 }
 

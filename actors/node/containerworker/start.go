@@ -22,7 +22,7 @@ type start struct {
 
 // try makes the container once nothing is missing.
 func (s *state) try() []effect {
-	if s.phase != waiting || s.sandbox.entered == 0 || !s.images.here() || s.ending.goal != keep {
+	if s.phase != waiting || s.sandbox.entered == 0 || !s.images.here() || s.ending.goal != keep || s.restarts.all {
 		return nil
 	}
 	if s.sandbox.barred != nil { // whoever says so says when it is another way

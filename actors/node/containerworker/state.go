@@ -151,6 +151,7 @@ func (s *state) view() pod.ContainerReport {
 		Status:   *s.status.DeepCopy(),
 		Over:     s.phase == ended && !stopping,
 		Lost:     s.sandbox.lost,
+		All:      s.restarts.all,
 		Stopped:  stopping && !live,
 		Hooked:   stopping && s.ending.hooked,
 		Signaled: stopping && (s.ending.phase == notified || !live),

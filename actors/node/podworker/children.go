@@ -140,6 +140,9 @@ func (s *state) reported(name string, r pod.ContainerReport, now time.Time) []ef
 	if s.phase == active && r.Lost == s.sandbox.number {
 		return s.remake(now)
 	}
+	if s.phase == active && r.All {
+		return s.restartAll(name, now)
+	}
 	s.pass(c)
 	if s.phase == active && (r.Status.State.Running != nil || r.Over) {
 		s.sandbox.remakes = 0

@@ -30,6 +30,7 @@ type sandbox struct {
 	number   uint64             // of the last Enter or Leave
 	failures int                // times in a row that it could not be made
 	why      error              // it could not the last time
+	again    bool               // it is whole, and was left so that all start again
 	remakes  int                // sandboxes in a row in which nothing has run
 }
 
@@ -138,6 +139,18 @@ var sandboxChanged = note{corev1.EventTypeNormal, "SandboxChanged", "Pod sandbox
 // remake lets the containers leave a sandbox that is broken. In the next one
 // init containers run again.
 func (s *state) remake(now time.Time) []effect {
+	s.sandbox.again = false
+	return s.vacate(sandboxChanged, now)
+}
+
+// restartAll is the same for a container whose rule asks for it: all are killed, and begin
+// again in the sandbox that they had.
+func (s *state) restartAll(name string, now time.Time) []effect {
+	s.sandbox.again = true
+	return s.vacate(note{corev1.EventTypeNormal, "RestartingAllContainers", "Container " + name + " has ended with a code that restarts all containers"}, now)
+}
+
+func (s *state) vacate(why note, now time.Time) []effect {
 	s.turned(remaking)
 	s.sandbox.take(nil)
 	s.sandbox.number++
@@ -145,11 +158,16 @@ func (s *state) remake(now time.Time) []effect {
 	for _, c := range s.children {
 		c.passed = false
 	}
-	todo := append([]effect{sandboxChanged}, s.tellAll(s.leave())...)
+	todo := append([]effect{why}, s.tellAll(s.leave())...)
 	return append(todo, s.publish(now)...)
 }
 
-func (s *state) leave() pod.Leave { return pod.Leave{Number: s.sandbox.number, Grace: s.grace()} }
+func (s *state) leave() pod.Leave {
+	if s.sandbox.again {
+		return pod.Leave{Number: s.sandbox.number, Again: true}
+	}
+	return pod.Leave{Number: s.sandbox.number, Grace: s.grace()}
+}
 
 // remade: all have left, so the next sandbox can be made: at once, unless
 // nothing has run in the last one either.

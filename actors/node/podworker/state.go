@@ -49,7 +49,7 @@ func (p phase) String() string {
 //	           removing   it has ended, or nothing of it is here         begin.go
 //	preparing  active     its sandbox is ready and its volumes mounted   sandbox.go
 //	                      and its network policies are in force          isolation.go
-//	active     remaking   its sandbox is broken                          sandbox.go
+//	active     remaking   its sandbox is broken, or all start again      sandbox.go
 //	remaking   preparing  all containers have left it                    sandbox.go
 //	these      finishing  all containers have ended by themselves        ending.go
 //	           stopping   the main ones have, or it is deleted           ending.go

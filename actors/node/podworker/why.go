@@ -71,6 +71,9 @@ func (s *state) reason() *messages.Reason {
 		}
 		return why.Waiting("is not ready")
 	case remaking:
+		if s.sandbox.again {
+			return why.Waiting("is being started again, by the rule of a container that ended")
+		}
 		return why.Waiting("is being started again: its sandbox broke")
 	case finishing:
 		return why.Waiting("has ended, and the leader is being told")

@@ -1,0 +1,49 @@
+package nodetest_test
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors/node/nodetest"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+func TestAnExitRestartsAllContainers(t *testing.T) {
+	for _, away := range []bool{false, true} {
+		nodetest.Run(t, func(w *nodetest.World) {
+			p := w.Make(nodetest.Pod("p", nodetest.Policy(corev1.RestartPolicyNever), func(p *corev1.Pod) {
+				p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: "done", Image: nodetest.Image}, corev1.Container{Name: "runs", Image: nodetest.Image})
+				p.Spec.InitContainers = []corev1.Container{{Name: "init", Image: nodetest.Image}}
+				p.Spec.Containers[0].RestartPolicy = new(corev1.ContainerRestartPolicyNever)
+				p.Spec.Containers[0].RestartPolicyRules = []corev1.ContainerRestartRule{{
+					Action:    corev1.ContainerRestartRuleActionRestartAllContainers,
+					ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpIn, Values: []int32{9}},
+				}}
+			}))
+			exit := func(name string, attempt, code uint32) {
+				w.Advance(5 * time.Second)
+				w.Runtime.Exit(pod.ContainerID(p.UID, name, attempt), code)
+				w.Advance(5 * time.Second)
+			}
+			exit("init", 0, 0)
+			exit("done", 0, 0)
+			address := w.Pod("p").Status.PodIP
+			if away {
+				w.StopAgent()
+			}
+			exit("c", 0, 9)
+			if away {
+				w.StartAgent()
+			}
+			exit("init", 1, 0)
+			w.Want("p", "Running, c#1 running ready (9 Error), done#1 running ready (0 Completed), runs#1 running ready (137 Error)")
+			if s := w.Pod("p").Status; s.PodIP != address || s.InitContainerStatuses[0].RestartCount != 1 {
+				t.Errorf("it had %s: %+v", address, s)
+			}
+			exit("runs", 1, 9)
+			w.Want("p", "Running, c#1 running ready (9 Error), done#1 running ready (0 Completed), runs#1 9 Error (137 Error)")
+		})
+	}
+}
