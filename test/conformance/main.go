@@ -71,6 +71,9 @@ func run(ctx context.Context, t lab.TB, o options) {
 			"e2e-nonewprivs", "e2e-pause", "e2e-sample-apiserver", "e2e-etcd")
 	}
 	host := cluster.Hosts[0]
+	for _, h := range cluster.Hosts { // some specs want zones
+		host.Troupe("label", "node", h.Name, "topology.kubernetes.io/zone="+h.Name)
+	}
 	credential := filepath.Join(host.Dir, "kubeconfig")
 	host.Troupe("credential", "create", "--user", "conformance", "--group", "system:masters", credential)
 

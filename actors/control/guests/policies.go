@@ -5,12 +5,16 @@ import (
 	"sync"
 	"time"
 
+	"k8s.io/apiserver/pkg/admission/plugin/policy/validating"
+	"k8s.io/apiserver/pkg/cel/openapi/resolver"
 	"k8s.io/apiserver/pkg/quota/v1/generic"
+	"k8s.io/client-go/discovery/cached/memory"
+	"k8s.io/client-go/restmapper"
 	"k8s.io/kubernetes/pkg/controller"
 	"k8s.io/kubernetes/pkg/controller/disruption"
 	"k8s.io/kubernetes/pkg/controller/resourcequota"
 	"k8s.io/kubernetes/pkg/controller/ttlafterfinished"
-
+	"k8s.io/kubernetes/pkg/controller/validatingadmissionpolicystatus"
 	"k8s.io/kubernetes/pkg/quota/v1/install"
 )
 
@@ -41,6 +45,19 @@ var policies = []Guest{
 		Name: "quota", Why: "counts what a namespace has of its quota", Kinds: []string{"resourcequotas"},
 		Account: "resourcequota-controller", Package: controllers + "resourcequota",
 		New: newQuota,
+	},
+	{
+		Name: "typecheck", Why: "warns of expressions in admission policies that do not fit their objects",
+		Kinds:   []string{"validatingadmissionpolicies.admissionregistration.k8s.io"},
+		Account: "validatingadmissionpolicy-status-controller", Package: controllers + "validatingadmissionpolicystatus",
+		New: func(_ context.Context, h Host) (func(context.Context), error) {
+			c, err := validatingadmissionpolicystatus.NewController(h.Informers.Admissionregistration().V1().ValidatingAdmissionPolicies(),
+				h.Client.AdmissionregistrationV1().ValidatingAdmissionPolicies(), &validating.TypeChecker{
+					SchemaResolver: &resolver.ClientDiscoveryResolver{Discovery: h.Client.Discovery()},
+					RestMapper:     restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(h.Client.Discovery())),
+				})
+			return func(ctx context.Context) { c.Run(ctx, 5) }, err
+		},
 	},
 }
 
