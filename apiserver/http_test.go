@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/discovery"
@@ -317,9 +318,25 @@ func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
 	for name, spec := range map[string]corev1.ServiceSpec{
 		"one":  {ClusterIP: "10.96.0.21", Ports: []corev1.ServicePort{{Name: "web", Port: 80}}},
 		"two":  {ClusterIP: "10.96.0.22", Ports: []corev1.ServicePort{{Name: "web", Port: 80}, {Name: "more", Port: 81}}},
-		"none": {ClusterIP: corev1.ClusterIPNone},
+		"none": {ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{{Name: "web", Port: 80}}},
+		"pods": {ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{{Name: "web", Port: 80}}},
 	} {
 		must[*corev1.Service](t)(c.CoreV1().Services("default").Create(t.Context(), &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}, none))
+	}
+	a := &corev1.ObjectReference{Kind: "Pod", Name: "a"}
+	for service, endpoints := range map[string][]discoveryv1.Endpoint{
+		"pods": {{Addresses: []string{"10.244.0.7"}, TargetRef: a}},
+		"none": { // not ready, no pod, a pod that is gone
+			{Addresses: []string{"10.244.0.7"}, TargetRef: a, Conditions: discoveryv1.EndpointConditions{Ready: new(false)}},
+			{Addresses: []string{"10.244.0.8"}},
+			{Addresses: []string{"10.244.0.9"}, TargetRef: &corev1.ObjectReference{Kind: "Pod", Name: "b"}},
+		},
+	} {
+		must[*discoveryv1.EndpointSlice](t)(c.DiscoveryV1().EndpointSlices("default").Create(t.Context(), &discoveryv1.EndpointSlice{
+			ObjectMeta:  metav1.ObjectMeta{Name: service, Labels: map[string]string{discoveryv1.LabelServiceName: service}},
+			AddressType: discoveryv1.AddressTypeIPv4, Endpoints: endpoints,
+			Ports: []discoveryv1.EndpointPort{{Name: new("more"), Port: new(int32(8081))}, {Name: new("web"), Port: new(int32(8082))}},
+		}, none))
 	}
 	for _, q := range []struct{ method, path, want string }{
 		{http.MethodGet, "pods/a/proxy/", "GET http://10.244.0.7:8080/\n"},
@@ -330,7 +347,9 @@ func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
 		{http.MethodGet, "services/two:more/proxy/x", "GET http://10.96.0.22:81/x\n"},
 		{http.MethodGet, "services/http:two:80/proxy/x", "GET http://10.96.0.22:80/x\n"},
 		{http.MethodGet, "services/two/proxy/", `service two has no port`},
-		{http.MethodGet, "services/none/proxy/", "service none has no address of its own: ask one of its pods"},
+		{http.MethodGet, "services/none/proxy/", "service none has no address of its own, and no pod that is ready"},
+		{http.MethodGet, "services/pods:web/proxy/x", "GET http://10.244.0.7:8082/x\n"},
+		{http.MethodGet, "services/pods:80/proxy/x", "GET http://10.244.0.7:8082/x\n"},
 	} {
 		if _, text, _ := send(t, s.HTTP(), q.method, base+q.path, nil, nil); !strings.Contains(text, q.want) {
 			t.Errorf("%s %s: %s", q.method, q.path, text)

@@ -4,23 +4,29 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/util/proxy"
 	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/apiserver/pkg/registry/rest"
 	"k8s.io/kubernetes/pkg/apis/core"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/informers"
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
@@ -53,7 +59,7 @@ func proxies(d *storage.Store, to http.RoundTripper) map[string]rest.Storage {
 				if err != nil {
 					return "", err
 				}
-				return serviceHost(o.(*corev1.Service), port)
+				return serviceHost(ctx, d, o.(*corev1.Service), port)
 			},
 		},
 	}
@@ -77,17 +83,47 @@ func podHost(pod *corev1.Pod, port string) (string, error) {
 }
 
 // serviceHost is where clients find a port of a service, by its name or number.
-func serviceHost(s *corev1.Service, port string) (string, error) {
-	if _, err := netip.ParseAddr(s.Spec.ClusterIP); err != nil {
-		return "", apierrors.NewBadRequest(fmt.Sprintf("service %s has no address of its own: ask one of its pods", s.Name))
-	}
+func serviceHost(ctx context.Context, d *storage.Store, s *corev1.Service, port string) (string, error) {
 	for _, p := range s.Spec.Ports {
 		number := strconv.Itoa(int(p.Port))
 		if p.Protocol == corev1.ProtocolTCP && (port == p.Name || port == number || port == "" && len(s.Spec.Ports) == 1) {
+			if _, err := netip.ParseAddr(s.Spec.ClusterIP); err != nil {
+				return endpointHost(ctx, d, s, p.Name)
+			}
 			return net.JoinHostPort(s.Spec.ClusterIP, number), nil
 		}
 	}
 	return "", apierrors.NewBadRequest(fmt.Sprintf("service %s has no port %q: say services/%s:PORT/proxy, with the name or number of one that it has", s.Name, port, s.Name))
+}
+
+// endpointHost is where any ready pod serves a port of a service that has no address.
+// As in Kubernetes, an endpoint that is no pod is not asked.
+func endpointHost(ctx context.Context, d *storage.Store, s *corev1.Service, portName string) (string, error) {
+	all, err := informers.Listers(d.Hub()).Discovery().V1().EndpointSlices().Lister().EndpointSlices(s.Namespace).
+		List(labels.SelectorFromSet(labels.Set{discoveryv1.LabelServiceName: s.Name}))
+	if err != nil {
+		return "", err
+	}
+	type backend struct{ pod, port string }
+	var ready []backend
+	for _, slice := range all {
+		at := slices.IndexFunc(slice.Ports, func(p discoveryv1.EndpointPort) bool { return p.Port != nil && ptr.Deref(p.Name, "") == portName })
+		for _, e := range slice.Endpoints {
+			if at >= 0 && ptr.Deref(e.Conditions.Ready, true) && e.TargetRef != nil && e.TargetRef.Kind == "Pod" {
+				ready = append(ready, backend{e.TargetRef.Name, strconv.Itoa(int(*slice.Ports[at].Port))})
+			}
+		}
+	}
+	for _, i := range rand.Perm(len(ready)) {
+		o, err := d.Get(ctx, api.Key{Resource: "pods", Namespace: s.Namespace, Name: ready[i].pod})
+		if err == nil {
+			return podHost(o.(*corev1.Pod), ready[i].port)
+		}
+		if !apierrors.IsNotFound(err) {
+			return "", err
+		}
+	}
+	return "", apierrors.NewServiceUnavailable(fmt.Sprintf("service %s has no address of its own, and no pod that is ready", s.Name))
 }
 
 // proxied is one of them.
