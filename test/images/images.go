@@ -15,7 +15,7 @@ type image struct {
 	packages []string          // of Debian, or patterns of such: their files, and the libraries that their programs load
 	busybox  bool              // Debian's busybox-static with a link for each applet
 	programs map[string]string // path → Go package of this module
-	built    map[string]string // path → program or file in the folder that -conformance names
+	built    map[string]string // path → program or file in the folder that -conformance or -programs names
 	setuid   bool              // those programs run as their owner, root
 	dirs     []string          // empty directories; those named tmp for everybody
 	files    map[string]string // path → text; executable if it starts with #!

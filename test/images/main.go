@@ -33,9 +33,13 @@ func main() {
 	out := flag.String("out", "bin/images", "where the archives go")
 	cache := flag.String("cache", ".cache/debs", "where Debian packages are kept")
 	theirs := flag.String("conformance", "", "build the images of Kubernetes' own tests too, with the programs in that folder")
+	known := flag.String("programs", "", "build the images of test/programs instead, with the programs in that folder")
 	flag.Parse()
 	if *theirs != "" {
 		images = append(images, conformance(*theirs)...)
+	}
+	if *known != "" {
+		images = wellKnown(*known)
 	}
 	if err := run(*out, *cache); err != nil {
 		fmt.Fprintln(os.Stderr, "images:", err)
