@@ -44,7 +44,7 @@ if [ $$# -gt 0 ]; then \
 fi
 endef
 
-.PHONY: all help build deb up demo down check test units containers e2e images consul alerts clients conformance conformance-suite lab bench sim docs generate clean
+.PHONY: all help build deb up demo down check test units containers e2e images consul alerts clients conformance conformance-suite programs lab bench sim docs generate clean
 
 all: test ## check everything and run every test (the default)
 
@@ -156,6 +156,17 @@ bin/conformance/e2e.test: $(CONFORMANCE)/go.mod $(CONFORMANCE)/go.sum $(CONFORMA
 	go build -ldflags "$$flags" -o $(CURDIR)/$(@D)/ tool && \
 	install -m 644 "$$(go list -m -f '{{.Dir}}' k8s.io/kubernetes)"/test/images/agnhost/porter/localhost.* $(CURDIR)/$(@D) && \
 	go test -c -vet=off -ldflags "$$flags" -o $(CURDIR)/$@ .
+
+programs: build images consul bin/clients/helm3 bin/programs/.current bin/programs/.certmanager ## install well-known programs of others and see them work (FOCUS=pattern for some)
+	$(call install,$(TEST_NEEDS))
+	@go run ./test/images -programs bin/programs >/dev/null
+	@go run ./test/programs -focus '$(FOCUS)'
+
+# The tags are Prometheus' own: it finds targets in Kubernetes, and in no cloud.
+bin/programs/.%: test/programs/%/go.mod test/programs/%/go.sum
+	@echo "building the programs of $(<D) (minutes, the first time)"
+	@cd $(<D) && go build -tags remove_all_sd,enable_kubernetes_sd -ldflags '-s -w' -o $(CURDIR)/$(@D)/ tool
+	@touch $@
 
 lab: build images consul ## three machines that are one cluster, to play with, and a shell on each; Ctrl-C ends it
 	$(call install,$(TEST_NEEDS))

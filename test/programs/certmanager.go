@@ -1,0 +1,102 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// certificates are a CA that signs itself and a certificate that it signs.
+const certificates = `
+apiVersion: cert-manager.io/v1
+kind: ClusterIssuer
+metadata: {name: self}
+spec: {selfSigned: {}}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {name: ca}
+spec: {isCA: true, commonName: ca, secretName: ca, issuerRef: {kind: ClusterIssuer, name: self}}
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata: {name: ca}
+spec: {ca: {secretName: ca}}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {name: shop}
+spec: {dnsNames: [shop.test], secretName: shop, issuerRef: {name: ca}}
+`
+
+// forNobody passes the schema; only the webhook knows that it needs a name.
+const forNobody = `
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {name: nobody}
+spec: {secretName: nobody, issuerRef: {name: ca}}
+`
+
+// certManager sees cert-manager issue a certificate, and again when it is lost.
+func certManager(s site) {
+	// The chart's job that waits for the webhook is a further program; the same is done here.
+	s.install("cert-manager", certManagerChart(s), "startupapicheck.enabled=false")
+	s.eventually("the webhook takes certificates", func() error {
+		if _, said, code := s.TryTroupe(certificates, "apply", "-f", "-"); code != 0 {
+			return errors.New(said)
+		}
+		return nil
+	})
+	if out, said, _ := s.TryTroupe(forNobody, "apply", "-f", "-"); !strings.Contains(said, `"webhook.cert-manager.io" denied`) {
+		s.t.Errorf("the webhook does not refuse a certificate for nobody: %s%s", out, said)
+	}
+
+	s.await("certificate/shop", `{.status.conditions[?(@.type=="Ready")].status}`, "True")
+	first := issued(s)
+	s.Troupe("delete", "secret", "shop")
+	if issued(s).Equal(first) {
+		s.t.Errorf("the certificate is the same after its secret was deleted")
+	}
+}
+
+// issued waits for a certificate that fits its key, its name and the CA.
+func issued(s site) (leaf *x509.Certificate) {
+	secrets := s.Client().CoreV1().Secrets("default")
+	ca, err := secrets.Get(context.Background(), "ca", metav1.GetOptions{})
+	s.must(err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca.Data["tls.crt"])
+	s.eventually("a certificate is issued", func() error {
+		shop, err := secrets.Get(context.Background(), "shop", metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		pair, err := tls.X509KeyPair(shop.Data["tls.crt"], shop.Data["tls.key"])
+		if err != nil {
+			return err
+		}
+		leaf = pair.Leaf
+		_, err = leaf.Verify(x509.VerifyOptions{DNSName: "shop.test", Roots: roots})
+		return err
+	})
+	return leaf
+}
+
+// certManagerChart packs the chart from its parts, as cert-manager's Makefile does for a
+// release: the definitions go among the templates.
+func certManagerChart(s site) string {
+	m := s.module("certmanager", "github.com/cert-manager/cert-manager")
+	dir := filepath.Join(s.Dir, "cert-manager")
+	s.must(os.CopyFS(dir, os.DirFS(m.file("deploy/charts/cert-manager"))))
+	s.must(os.CopyFS(filepath.Join(dir, "templates"), os.DirFS(m.file("deploy/crds"))))
+	s.must(os.Remove(filepath.Join(dir, "templates", "README.md")))
+	s.must(os.Rename(filepath.Join(dir, "Chart.template.yaml"), filepath.Join(dir, "Chart.yaml")))
+	s.helm("package", dir, "--version", m.Version, "--app-version", m.Version, "--destination", s.Dir)
+	return dir + "-" + m.Version + ".tgz"
+}

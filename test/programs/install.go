@@ -1,0 +1,74 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// module is a Go module of others, as downloaded.
+type module struct{ Dir, Version string }
+
+// module finds the version from which a folder beside this file builds, so that
+// manifests and programs cannot drift apart.
+func (s site) module(folder, path string) (m module) {
+	root, err := lab.Root()
+	s.must(err)
+	c := exec.Command("go", "mod", "download", "-json", path)
+	c.Dir, c.Stderr = filepath.Join(root, "test", "programs", folder), os.Stderr
+	out, err := c.Output()
+	if err != nil {
+		s.t.Fatalf("download %s: %v: %s", path, err, out)
+	}
+	s.must(json.Unmarshal(out, &m))
+	return m
+}
+
+func (m module) file(name string) string { return filepath.Join(m.Dir, name) }
+
+// install installs a chart into a namespace of the release's name, and waits for it.
+func (s site) install(release, chart, values string) {
+	s.helm("install", release, chart, "--namespace", release, "--create-namespace", "--wait", "--timeout", patience.String(), "--set", values)
+}
+
+func (s site) helm(args ...string) {
+	s.Exec(lab.Client(s.t, "helm3"), append(args, "--kubeconfig", s.kubeconfig)...)
+}
+
+func (s site) apply(manifest string) { s.TroupeIn(manifest, "apply", "-f", "-") }
+
+func (s site) rolledOut(namespace, workload string) {
+	s.Troupe("rollout", "status", workload, "-n", namespace, "--timeout", patience.String())
+}
+
+// web runs something for a program to act on: a deployment and a service of that name.
+// Its pods answer with their names, and at /env with the ConfigMap of that name.
+func (s site) web(name string, replicas int) {
+	s.apply(fmt.Sprintf(`
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: %[1]s}
+spec:
+  replicas: %[2]d
+  selector: {matchLabels: {app: %[1]s}}
+  template:
+    metadata: {labels: {app: %[1]s}}
+    spec:
+      containers:
+      - name: web
+        image: troupe-test:1
+        envFrom: [{configMapRef: {name: %[1]s, optional: true}}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: %[1]s}
+spec:
+  selector: {app: %[1]s}
+  ports: [{port: 80, targetPort: 8080}]
+`, name, replicas))
+	s.rolledOut("default", "deployment/"+name)
+}

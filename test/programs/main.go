@@ -1,0 +1,90 @@
+// Command programs installs well-known programs of others by their own charts and
+// manifests, on one machine of the lab and on three, and sees each do its job. It
+// needs root and what "make programs" builds.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"regexp"
+	"syscall"
+
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// program is one that is tried.
+type program struct {
+	name   string
+	images []string // of test/images
+	try    func(site)
+}
+
+// programs are installed one after another and stay, as in a cluster that is used.
+var programs = []program{
+	{"kube-state-metrics", []string{"kube-state-metrics"}, stateMetrics},
+	{"reloader", []string{"reloader"}, reloader},
+	{"external-dns", []string{"external-dns", "bind"}, externalDNS},
+	{"cert-manager", []string{"cert-manager-controller", "cert-manager-webhook", "cert-manager-cainjector"}, certManager},
+	{"skipper", []string{"skipper"}, skipper},
+	{"prometheus-operator", []string{"prometheus-operator", "prometheus-config-reloader", "prometheus"}, prometheusOperator},
+	{"vpa-recommender", []string{"vpa-recommender"}, recommender},
+	{"metrics-adapter", []string{"metrics-adapter"}, adapter},
+}
+
+// layouts are the machines on which each is tried. Commands go to the first.
+var layouts = []struct {
+	name  string
+	start func(lab.TB) []*lab.Host
+}{
+	{"one", func(t lab.TB) []*lab.Host {
+		return []*lab.Host{lab.Start(t, lab.Options{Name: "m1", Switch: lab.NewSwitch(t)})}
+	}},
+	{"three", func(t lab.TB) []*lab.Host {
+		c := lab.NewCluster(t)
+		c.Containerd = nil // with one of its own, a machine's network is that of its pods in it too
+		c.Start(2, 1)      // one that leads, one that follows, one that is no server
+		return c.Hosts
+	}},
+}
+
+func main() {
+	focus := regexp.MustCompile("")
+	flag.TextVar(focus, "focus", focus, "only what matches this `pattern`, of names like three/reloader")
+	logs := flag.String("logs", "", "a folder for what the pods have logged")
+	flag.Parse()
+	// Who interrupts it gets what ran so far, and the machines go.
+	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer cancel()
+
+	wanted, passed, sound := 0, 0, true
+	for _, l := range layouts {
+		var chosen []program
+		for _, p := range programs {
+			if focus.MatchString(l.name + "/" + p.name) {
+				chosen = append(chosen, p)
+			}
+		}
+		wanted += len(chosen)
+		if len(chosen) == 0 || ctx.Err() != nil {
+			continue
+		}
+		sound = lab.Outside(os.Stderr, func(t lab.TB) {
+			s := newSite(t, l.name, l.start(t), ctx.Err)
+			for _, p := range chosen {
+				if ctx.Err() == nil && s.passes(p) {
+					passed++
+				}
+			}
+			if *logs != "" {
+				s.keepLogs(*logs)
+			}
+		}) && sound
+	}
+	fmt.Printf("%d passed, %d failed\n", passed, wanted-passed)
+	if !sound || passed == 0 || passed < wanted {
+		os.Exit(1)
+	}
+}

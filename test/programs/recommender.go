@@ -1,0 +1,58 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+)
+
+// hungry holds memory, asks for none, and is to get a recommendation.
+const hungry = `
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: hungry}
+spec:
+  selector: {matchLabels: {app: hungry}}
+  template:
+    metadata: {labels: {app: hungry}}
+    spec:
+      nodeSelector: {kubernetes.io/hostname: %s}
+      containers: [{name: hungry, image: "troupe-test:1", args: [memory, %s]}]
+---
+apiVersion: autoscaling.k8s.io/v1
+kind: VerticalPodAutoscaler
+metadata: {name: hungry}
+spec:
+  targetRef: {apiVersion: apps/v1, kind: Deployment, name: hungry}
+  updatePolicy: {updateMode: "Off"}
+`
+
+// recommender sees VerticalPodAutoscaler's recommender learn what a pod uses from
+// the agents' own metrics.
+func recommender(s site) {
+	held := resource.MustParse("400Mi") // well above the 250Mi that it recommends without any figures
+	m := s.module("current", "k8s.io/autoscaler/vertical-pod-autoscaler")
+	s.Troupe("apply", "-f", m.file("deploy/vpa-v1-crd-gen.yaml"), "-f", m.file("deploy/vpa-rbac.yaml"), "-f", m.file("deploy/recommender-deployment.yaml"))
+	s.rolledOut("kube-system", "deployment/vpa-recommender")
+	s.apply(fmt.Sprintf(hungry, s.hosts[len(s.hosts)-1].Name, &held))
+	s.rolledOut("default", "deployment/hungry")
+
+	s.page("what the pod holds is recommended", "/apis/autoscaling.k8s.io/v1/namespaces/default/verticalpodautoscalers/hungry", func(body []byte) error {
+		var vpa struct {
+			Status struct {
+				Recommendation struct {
+					ContainerRecommendations []struct{ Target corev1.ResourceList }
+				}
+			}
+		}
+		s.must(json.Unmarshal(body, &vpa))
+		for _, c := range vpa.Status.Recommendation.ContainerRecommendations {
+			if got := c.Target.Memory().Value(); got >= held.Value() && got < 2*held.Value() {
+				return nil
+			}
+		}
+		return fmt.Errorf("want %s and a margin: %s", &held, body)
+	})
+}

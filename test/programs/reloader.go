@@ -1,0 +1,31 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+)
+
+// reloader sees Reloader replace pods whose ConfigMap has changed: nothing else
+// changes the environment of a deployment's pods.
+func reloader(s site) {
+	m := s.module("current", "github.com/stakater/Reloader")
+	s.install("reloader", m.file("deployments/kubernetes/chart/reloader"), "image.tag="+m.Version)
+
+	env := proxy("default", "reloaded", "80", "/env")
+	s.Troupe("create", "configmap", "reloaded", "--from-literal", "SEASON=winter")
+	s.web("reloaded", len(s.hosts))
+	s.Troupe("annotate", "deployment", "reloaded", "reloader.stakater.com/auto=true")
+	s.page("the pods have the first value", env, has("SEASON=winter"))
+	// It is ready before it watches, and what changes until then is no change to it.
+	before, changes := s.field("{.spec.template}", "deployment/reloaded"), 0
+	s.eventually("a change is noticed", func() error {
+		changes++
+		s.Troupe("patch", "configmap", "reloaded", "-p", fmt.Sprintf(`{"data": {"SEASON": "spring", "DAY": "%d"}}`, changes))
+		if s.field("{.spec.template}", "deployment/reloaded") == before {
+			return errors.New("the deployment is as it was")
+		}
+		return nil
+	})
+	s.page("the pods have the second value", env, has("SEASON=spring"))
+	s.rolledOut("default", "deployment/reloaded")
+}

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// site is the machines on which programs are tried.
+type site struct {
+	*lab.Host   // to which commands go
+	t           lab.TB
+	layout      string
+	hosts       []*lab.Host
+	kubeconfig  string
+	interrupted func() error
+}
+
+func newSite(t lab.TB, layout string, hosts []*lab.Host, interrupted func() error) site {
+	s := site{Host: hosts[0], t: t, layout: layout, hosts: hosts, interrupted: interrupted}
+	s.kubeconfig = filepath.Join(s.Dir, "kubeconfig")
+	s.must(os.WriteFile(s.kubeconfig, []byte(s.Troupe("kubeconfig")), 0o600))
+	s.load("troupe-test")
+	return s
+}
+
+// passes tries a program and prints the outcome. One that fails does not end the others.
+func (s site) passes(p program) bool {
+	ok := lab.Outside(os.Stderr, func(t lab.TB) {
+		s.t, s.Host = t, s.For(t)
+		t.Cleanup(func() {
+			if t.Failed() {
+				t.Logf("%s", s.Troupe("get", "pods", "-A", "-o", "wide"))
+				t.Logf("%s", s.Troupe("get", "events", "-A", "--field-selector", "type=Warning"))
+			}
+		})
+		s.load(p.images...)
+		p.try(s)
+	})
+	outcome := "ok"
+	if !ok {
+		outcome = "FAIL"
+	}
+	fmt.Printf("%-4s %s/%s\n", outcome, s.layout, p.name)
+	return ok
+}
+
+func (s site) load(images ...string) {
+	for _, h := range s.hosts {
+		h.For(s.t).LoadImages(images...)
+	}
+}
+
+// keepLogs writes a file for each pod.
+func (s site) keepLogs(dir string) {
+	dir = filepath.Join(dir, s.layout)
+	s.must(os.MkdirAll(dir, 0o755))
+	for pod := range strings.FieldsSeq(s.field("{range .items[*]}{.metadata.namespace}.{.metadata.name} {end}", "pods", "-A")) {
+		namespace, name, _ := strings.Cut(pod, ".")
+		out, said, _ := s.TryTroupe("", "logs", name, "-n", namespace, "--all-containers")
+		s.must(os.WriteFile(filepath.Join(dir, pod), []byte(out+said), 0o644))
+	}
+}
+
+func (s site) must(err error) {
+	if err != nil {
+		s.t.Fatalf("%v", err)
+	}
+}
