@@ -26,7 +26,7 @@ spec:
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
-metadata: {name: work}
+metadata: {name: %s}
 spec:
   scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: work}
   maxReplicas: 2
@@ -37,9 +37,10 @@ spec:
 func scaling(b *bench) {
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b)})
 	h.LoadImages("troupe-test")
+	name := "" // another in each round: what was recommended is remembered by it
 	until := func(what string, so func(autoscalingv2.HorizontalPodAutoscalerStatus) bool) {
 		lab.Eventually(b, patience, what, func() error {
-			a, err := h.Client().AutoscalingV2().HorizontalPodAutoscalers("default").Get(context.Background(), "work", metav1.GetOptions{})
+			a, err := h.Client().AutoscalingV2().HorizontalPodAutoscalers("default").Get(context.Background(), name, metav1.GetOptions{})
 			if err == nil && !so(a.Status) {
 				err = fmt.Errorf("%+v", a.Status)
 			}
@@ -48,7 +49,8 @@ func scaling(b *bench) {
 	}
 	var worst time.Duration
 	for round := range 3 {
-		h.TroupeIn(scaled, "apply", "-f", "-")
+		name = fmt.Sprint("round", round)
+		h.TroupeIn(fmt.Sprintf(scaled, name), "apply", "-f", "-")
 		until("one pod is enough", func(s autoscalingv2.HorizontalPodAutoscalerStatus) bool { return s.DesiredReplicas == 1 })
 		pod := strings.TrimSpace(h.Troupe("get", "pods", "-o", "name"))
 		time.Sleep(time.Duration(round) * 2 * time.Second) // at another moment between two of its looks
@@ -56,7 +58,7 @@ func scaling(b *bench) {
 		h.Troupe("patch", pod, "--subresource=resize", "-p", `{"spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": "200m"}}}]}}`)
 		until("two are wanted", func(s autoscalingv2.HorizontalPodAutoscalerStatus) bool { return s.DesiredReplicas == 2 })
 		worst = max(worst, time.Since(from))
-		h.TroupeIn(scaled, "delete", "--cascade=foreground", "-f", "-")
+		h.TroupeIn(fmt.Sprintf(scaled, name), "delete", "--cascade=foreground", "-f", "-")
 	}
 	b.within("load doubles → scaled, worst of 3", worst, 15*time.Second)
 }

@@ -65,13 +65,13 @@ func (s *state) means(namespace string, terms ...term) func(*corev1.Pod) bool {
 
 // wish is a term that pods have which have a place: it binds those that come later, too.
 type wish struct {
+	*topology
 	key     string
-	label   string
 	means   func(*corev1.Pod) bool
 	bans    bool
 	weight  int
 	holders int
-	from    map[string]int // how many of them each domain has
+	from    map[int]int // how many of them each domain has
 }
 
 // wishesOf are a pod's, until they are given to unwish.
@@ -80,7 +80,7 @@ func (s *state) wishesOf(pod *corev1.Pod) (all []*wish) {
 		key := fmt.Sprint(t.required, t.weight, " ", pod.Namespace, t.String())
 		w := s.wishes[key]
 		if w == nil {
-			w = &wish{key: key, label: t.TopologyKey, means: s.means(pod.Namespace, t), bans: t.required && t.weight < 0, weight: t.weight, from: map[string]int{}}
+			w = &wish{key: key, topology: s.topology(t.TopologyKey), means: s.means(pod.Namespace, t), bans: t.required && t.weight < 0, weight: t.weight, from: map[int]int{}}
 			s.wishes[key] = w
 		}
 		w.holders++
@@ -97,12 +97,7 @@ func (s *state) unwish(t *tenant) {
 	}
 }
 
-func (w *wish) at(node *corev1.Node) int {
-	if domain, ok := node.Labels[w.label]; ok {
-		return w.from[domain]
-	}
-	return 0
-}
+func (w *wish) at(m *machine) int { return w.from[w.of[m.number]] }
 
 // company is what a pod that looks for a place asks of other pods, and they of it.
 type company struct {
@@ -121,7 +116,7 @@ type liking struct {
 func (s *state) companyOf(pod *corev1.Pod) (c company) {
 	of := func(label string, terms ...term) *count {
 		return s.count(fmt.Sprint(label, " ", pod.Namespace, terms), func() count {
-			return count{label: label, pods: s.means(pod.Namespace, terms...)}
+			return count{topology: s.topology(label), pods: s.means(pod.Namespace, terms...)}
 		})
 	}
 	var needed []term
@@ -152,32 +147,32 @@ func (s *state) companyOf(pod *corev1.Pod) (c company) {
 }
 
 // against is what of it keeps the pod from a node.
-func (c *company) against(node *corev1.Node) []obstacle {
+func (c *company) against(m *machine) []obstacle {
 	first := c.founder && !slices.ContainsFunc(c.needs, func(n *count) bool { return n.all > 0 })
 	for _, need := range c.needs {
-		if n, ok := need.at(node); !ok || n == 0 && !first {
+		if n, ok := need.at(m); !ok || n == 0 && !first {
 			return []obstacle{{kind: lonely, label: need.label}}
 		}
 	}
 	for _, shun := range c.shuns {
-		if n, _ := shun.at(node); n > 0 {
+		if n, _ := shun.at(m); n > 0 {
 			return []obstacle{{kind: shunning, label: shun.label}}
 		}
 	}
-	if slices.ContainsFunc(c.banned, func(w *wish) bool { return w.at(node) > 0 }) {
+	if slices.ContainsFunc(c.banned, func(w *wish) bool { return w.at(m) > 0 }) {
 		return []obstacle{{kind: banned}}
 	}
 	return nil
 }
 
 // pull is how much speaks for a node.
-func (c *company) pull(node *corev1.Node) (sum int) {
+func (c *company) pull(m *machine) (sum int) {
 	for _, l := range c.likes {
-		n, _ := l.at(node)
+		n, _ := l.at(m)
 		sum += n * l.weight
 	}
 	for _, w := range c.wanted {
-		sum += w.at(node) * w.weight
+		sum += w.at(m) * w.weight
 	}
 	return sum
 }

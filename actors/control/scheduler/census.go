@@ -28,6 +28,7 @@ func (s *state) tenant(pod *corev1.Pod) *tenant { return &tenant{pod, fit.Of(pod
 func (s *state) enter(m *machine, key api.Key, t *tenant) {
 	m.tenants[key] = t
 	m.used.Add(key, t.demand)
+	m.sum()
 	s.tally(m, t, 1)
 }
 
@@ -35,6 +36,7 @@ func (s *state) vacate(m *machine, key api.Key) *tenant {
 	t := m.tenants[key]
 	delete(m.tenants, key)
 	m.used.Remove(key)
+	m.sum()
 	s.tally(m, t, -1)
 	return t
 }
@@ -44,7 +46,7 @@ func (s *state) tally(m *machine, t *tenant, by int) {
 		return
 	}
 	for _, w := range t.wishes {
-		if domain, ok := m.node.Labels[w.label]; ok {
+		if domain := w.of[m.number]; domain != nowhere {
 			if w.from[domain] += by; w.from[domain] == 0 {
 				delete(w.from, domain)
 			}
@@ -52,7 +54,7 @@ func (s *state) tally(m *machine, t *tenant, by int) {
 	}
 	for _, c := range s.counts {
 		if c.pods(t.pod) {
-			if domain, ok := c.domain(m.node); ok {
+			if domain, ok := c.domain(m); ok {
 				c.add(domain, by)
 			}
 		}
@@ -66,6 +68,10 @@ func (s *state) relabel(m *machine, node *corev1.Node) {
 		s.tally(m, t, -1)
 	}
 	m.node = node
+	m.sum()
+	for _, t := range s.topologies {
+		t.see(m)
+	}
 	for _, t := range m.tenants {
 		s.tally(m, t, 1)
 	}
@@ -73,32 +79,32 @@ func (s *state) relabel(m *machine, node *corev1.Node) {
 
 // count is how many of some pods each domain has.
 type count struct {
-	label string
+	*topology
 	pods  func(*corev1.Pod) bool
 	nodes func(*corev1.Node) bool // on which they count; nil: all
 
-	in     map[string]int // by domain, also where there is none
-	all    int
-	least  int         // in any domain
-	levels map[int]int // how many domains have so many
+	in      []int // by domain
+	domains int   // that have one of those nodes
+	all     int
+	least   int         // in any domain
+	levels  map[int]int // how many domains have so many
 }
 
-func (c *count) domain(node *corev1.Node) (string, bool) {
-	domain, ok := node.Labels[c.label]
-	return domain, ok && (c.nodes == nil || c.nodes(node))
+func (c *count) domain(m *machine) (int, bool) {
+	domain := c.of[m.number]
+	return domain, domain != nowhere && (c.nodes == nil || c.nodes(m.node))
 }
 
-// at is the count of a node's domain; false: it is in none.
-func (c *count) at(node *corev1.Node) (int, bool) {
-	domain, ok := node.Labels[c.label]
-	if !ok {
-		return 0, false
+// at is the count of a machine's domain; false: it is in none.
+func (c *count) at(m *machine) (int, bool) {
+	if domain := c.of[m.number]; domain != nowhere {
+		return c.in[domain], true
 	}
-	return c.in[domain], true
+	return 0, false
 }
 
 // add counts one more, or one less.
-func (c *count) add(domain string, by int) {
+func (c *count) add(domain, by int) {
 	was := c.in[domain]
 	c.in[domain], c.all = was+by, c.all+by
 	c.levels[was]--
@@ -114,12 +120,13 @@ func (s *state) count(key string, define func() count) *count {
 		return c
 	}
 	c := define()
-	c.in, c.levels = map[string]int{}, map[int]int{}
-	for _, m := range s.machines {
+	c.in, c.levels = make([]int, len(c.numbers)), map[int]int{}
+	counted := make([]bool, len(c.in))
+	for _, m := range s.sorted {
 		if m.node == nil {
 			continue
 		}
-		domain, ok := c.domain(m.node)
+		domain, ok := c.domain(m)
 		if !ok {
 			continue
 		}
@@ -129,12 +136,14 @@ func (s *state) count(key string, define func() count) *count {
 				n++
 			}
 		}
-		c.in[domain], c.all = c.in[domain]+n, c.all+n
+		c.in[domain], c.all, counted[domain] = c.in[domain]+n, c.all+n, true
 	}
 	c.least = c.all
-	for _, n := range c.in {
-		c.levels[n]++
-		c.least = min(c.least, n)
+	for domain, n := range c.in {
+		if counted[domain] {
+			c.levels[n]++
+			c.least, c.domains = min(c.least, n), c.domains+1
+		}
 	}
 	s.counts[key] = &c
 	return &c

@@ -23,6 +23,8 @@ const enough = 100
 type seeker struct {
 	pod      *corev1.Pod
 	demand   fit.Demand
+	basics   basics
+	modest   bool // it asks for no other resources
 	affinity nodeaffinity.RequiredNodeAffinity
 	company  company
 	must     spreads
@@ -30,13 +32,15 @@ type seeker struct {
 }
 
 func (s *state) seeker(pod *corev1.Pod) *seeker {
-	if len(s.counts) > mostCounts {
-		clear(s.counts)
+	if len(s.counts) > mostCounts || len(s.topologies) > mostCounts+len(s.wishes) {
+		s.forget()
 	}
-	return &seeker{
+	p := &seeker{
 		pod: pod, demand: fit.Of(pod), affinity: nodeaffinity.GetRequiredNodeAffinity(pod), company: s.companyOf(pod),
 		must: s.spreadsOf(pod, corev1.DoNotSchedule), should: s.spreadsOf(pod, corev1.ScheduleAnyway),
 	}
+	p.basics, p.modest = basicsOf(p.demand)
+	return p
 }
 
 // place finds the best node for a pod, or says why there is none.
@@ -46,12 +50,12 @@ func (s *state) place(p *seeker) (node, why string) {
 	}
 	reasons := map[string]int{}
 	total, fits := 0, make([]*machine, 0, enough)
-	for i := range s.names {
+	for i := range s.sorted {
 		if len(fits) == enough { // the next pod begins behind these
-			s.first = (s.first + i) % len(s.names)
+			s.first = (s.first + i) % len(s.sorted)
 			break
 		}
-		m := s.machines[s.names[(s.first+i)%len(s.names)]]
+		m := s.sorted[(s.first+i)%len(s.sorted)]
 		if m.node == nil {
 			continue
 		}
@@ -65,7 +69,7 @@ func (s *state) place(p *seeker) (node, why string) {
 		}
 	}
 	if len(fits) > 0 {
-		return p.best(fits).node.Name, ""
+		return p.best(fits).name, ""
 	}
 	var parts []string
 	for r, n := range reasons {
@@ -149,7 +153,33 @@ func (o obstacle) String() string {
 
 // against lists why a pod cannot go to this machine.
 func (m *machine) against(p *seeker) (all []obstacle) {
-	pod, d := p.pod, p.demand
+	if !m.open {
+		if all = m.closedTo(p.pod); all != nil {
+			return all
+		}
+	}
+	if ok, err := p.affinity.Match(m.node); err != nil || !ok {
+		return []obstacle{{kind: elsewhere}}
+	}
+	if m.used.Occupied(p.demand) {
+		all = append(all, obstacle{kind: occupied})
+	}
+	if !p.modest || !m.free.cover(p.basics) {
+		for _, lack := range m.used.Lacks(p.demand, m.node.Status.Allocatable) {
+			all = append(all, obstacle{kind: short, lack: lack})
+		}
+	}
+	if all == nil {
+		all = p.must.against(m)
+	}
+	if all == nil {
+		all = p.company.against(m)
+	}
+	return all
+}
+
+// closedTo is the cordon or taint that keeps a pod away.
+func (m *machine) closedTo(pod *corev1.Pod) []obstacle {
 	if m.node.Spec.Unschedulable && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}, false) {
 		return []obstacle{{kind: cordoned}}
 	}
@@ -162,22 +192,7 @@ func (m *machine) against(p *seeker) (all []obstacle) {
 		against := taint // of its own, so that the other one needs no memory
 		return []obstacle{{kind: tainted, taint: &against}}
 	}
-	if ok, err := p.affinity.Match(m.node); err != nil || !ok {
-		return []obstacle{{kind: elsewhere}}
-	}
-	if m.used.Occupied(d) {
-		all = append(all, obstacle{kind: occupied})
-	}
-	for _, lack := range m.used.Lacks(d, m.node.Status.Allocatable) {
-		all = append(all, obstacle{kind: short, lack: lack})
-	}
-	if all == nil {
-		all = p.must.against(m.node)
-	}
-	if all == nil {
-		all = p.company.against(m.node)
-	}
-	return all
+	return nil
 }
 
 func keepsAway(t *corev1.Taint) bool {

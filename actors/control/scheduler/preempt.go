@@ -52,6 +52,9 @@ func (s *state) forgo(key api.Key) {
 // against lists why a pod cannot go to a machine. It must fit beside those that wait for
 // a place there, unless it outranks them, and without them: they may never come.
 func (s *state) against(m *machine, p *seeker) (all []obstacle) {
+	if len(s.nominated) == 0 {
+		return m.against(p)
+	}
 	var held []api.Key
 	for key, n := range s.nominated {
 		if n.node == m.node.Name && m.tenants[key] == nil && key != api.KeyOf(p.pod) && n.priority >= schedulingv1.PodPriority(p.pod) {
@@ -108,11 +111,11 @@ func (s *state) preempt(seeker *seeker, now time.Time) (node string, changes []c
 	}
 	var best *loss
 	found := 0
-	for _, name := range s.names {
+	for _, m := range s.sorted {
 		if found == enough {
 			break
 		}
-		if l := s.yields(name, seeker); l != nil {
+		if l := s.yields(m.name, seeker); l != nil {
 			found++
 			if best == nil || l.compare(*best) < 0 {
 				best = l

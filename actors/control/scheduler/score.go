@@ -8,8 +8,6 @@ import (
 	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
-
-	"github.com/troupe-sh/troupe/api/fit"
 )
 
 // Each sort of preference gives a machine up to full points, times the weight that
@@ -25,7 +23,7 @@ const (
 func (p *seeker) best(among []*machine) (best *machine) {
 	most := math.Inf(-1)
 	for i, points := range p.points(among) {
-		if sum := float64(points) + full*among[i].room(p.demand); sum > most {
+		if sum := float64(points) + full*among[i].room(p.basics); sum > most {
 			best, most = among[i], sum
 		}
 	}
@@ -54,7 +52,7 @@ func (p *seeker) points(among []*machine) []int {
 			award(affinityWeight, func(v int) int { return full * v / most })
 		}
 	}
-	if least, most := measure(func(m *machine) int { return p.company.pull(m.node) }); most > least {
+	if least, most := measure(func(m *machine) int { return p.company.pull(m) }); most > least {
 		award(affinityWeight, func(v int) int { return int(full * (float64(v-least) / float64(most-least))) })
 	}
 	if len(p.should) > 0 {
@@ -95,6 +93,9 @@ func emptier(crowds []int) func(int) int {
 
 // asks counts the taints by which a machine would rather not have the pod.
 func (m *machine) asks(pod *corev1.Pod) (n int) {
+	if m.open {
+		return 0
+	}
 	for i := range m.node.Spec.Taints {
 		t := &m.node.Spec.Taints[i]
 		if t.Effect == corev1.TaintEffectPreferNoSchedule && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, t, false) {
@@ -102,14 +103,4 @@ func (m *machine) asks(pod *corev1.Pod) (n int) {
 		}
 	}
 	return n
-}
-
-// room is the share of cpu, memory and pods that stays free with the pod there.
-func (m *machine) room(d fit.Demand) (score float64) {
-	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods} {
-		if all := fit.Amount(name, m.node.Status.Allocatable[name]); all > 0 {
-			score += float64(all-m.used.Taken[name]-d.Requests[name]) / float64(all)
-		}
-	}
-	return score / 3
 }

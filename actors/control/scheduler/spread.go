@@ -19,8 +19,8 @@ import (
 // The API has merged its matchLabelKeys into its selector.
 type spread struct {
 	*count
-	skew, domains int
-	own           int // 1 if the pod is one of those that are counted
+	skew, minDomains int
+	own              int // 1 if the pod is one of those that are counted
 }
 
 type spreads []spread
@@ -41,7 +41,7 @@ func (s *state) spreadsOf(pod *corev1.Pod, unmet corev1.UnsatisfiableConstraintA
 		if err != nil {
 			panic(fmt.Errorf("encode a part of pod %s: %w", pod.Name, err))
 		}
-		one := spread{count: s.count(string(key), func() count { return countOf(pod, c, needs) }), skew: int(c.MaxSkew), domains: int(ptr.Deref(c.MinDomains, 1))}
+		one := spread{count: s.count(string(key), func() count { return s.countOf(pod, c, needs) }), skew: int(c.MaxSkew), minDomains: int(ptr.Deref(c.MinDomains, 1))}
 		if one.pods(pod) {
 			one.own = 1
 		}
@@ -50,11 +50,11 @@ func (s *state) spreadsOf(pod *corev1.Pod, unmet corev1.UnsatisfiableConstraintA
 	return all
 }
 
-func countOf(pod *corev1.Pod, c corev1.TopologySpreadConstraint, needs []string) count {
+func (s *state) countOf(pod *corev1.Pod, c corev1.TopologySpreadConstraint, needs []string) count {
 	like, affinity := selector(c.LabelSelector), nodeaffinity.GetRequiredNodeAffinity(pod)
 	const honor = corev1.NodeInclusionPolicyHonor
 	return count{
-		label: c.TopologyKey,
+		topology: s.topology(c.TopologyKey),
 		pods: func(p *corev1.Pod) bool {
 			return p.Namespace == pod.Namespace && p.DeletionTimestamp == nil && !like.Empty() && like.Matches(labels.Set(p.Labels))
 		},
@@ -65,20 +65,23 @@ func countOf(pod *corev1.Pod, c corev1.TopologySpreadConstraint, needs []string)
 			if ok, _ := affinity.Match(n); !ok && ptr.Deref(c.NodeAffinityPolicy, honor) == honor {
 				return false
 			}
+			if ptr.Deref(c.NodeTaintsPolicy, "") != honor {
+				return true
+			}
 			_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, pod.Spec.Tolerations, keepsAway, false)
-			return !tainted || ptr.Deref(c.NodeTaintsPolicy, "") != honor
+			return !tainted
 		},
 	}
 }
 
 // against is what of them keeps the pod from a node.
-func (all spreads) against(node *corev1.Node) []obstacle {
+func (all spreads) against(m *machine) []obstacle {
 	for _, s := range all {
-		n, ok := s.at(node)
+		n, ok := s.at(m)
 		if !ok {
 			return []obstacle{{kind: unlabeled, label: s.label}}
 		}
-		if len(s.in) >= s.domains { // else there are some to come, which have none
+		if s.domains >= s.minDomains { // else there are some to come, which have none
 			n -= s.least
 		}
 		if n+s.own > s.skew {
@@ -93,20 +96,21 @@ func (all spreads) against(node *corev1.Node) []obstacle {
 func (all spreads) crowds(among []*machine) []int {
 	crowds, sums := make([]int, len(among)), make([]float64, len(among))
 	for i, m := range among {
-		if slices.ContainsFunc(all, func(s spread) bool { return !labels.Set(m.node.Labels).Has(s.label) }) {
+		if slices.ContainsFunc(all, func(s spread) bool { return s.of[m.number] == nowhere }) {
 			crowds[i] = -1
 		}
 	}
 	for _, s := range all {
-		domains := make(map[string]bool, len(among))
+		domains := make([]int, 0, len(among))
 		for i, m := range among {
 			if crowds[i] == 0 {
-				domains[m.node.Labels[s.label]] = true
+				domains = append(domains, s.of[m.number])
 			}
 		}
-		weight := math.Log(float64(len(domains) + 2))
+		slices.Sort(domains)
+		weight := math.Log(float64(len(slices.Compact(domains)) + 2))
 		for i, m := range among {
-			n, _ := s.at(m.node)
+			n, _ := s.at(m)
 			sums[i] += float64(n)*weight + float64(s.skew-1)
 		}
 	}

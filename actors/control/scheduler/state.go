@@ -49,8 +49,8 @@ type state struct {
 	hub       *journal.Hub
 	instance  string // in events
 	machines  map[string]*machine
-	names     []string               // of machines, sorted
-	first     int                    // of names, where the next pod begins to look
+	sorted    []*machine             // by name
+	first     int                    // of those, where the next pod begins to look
 	where     map[api.Key]spot       // bound pods that use room
 	ranks     map[int32]int          // how many those are, by priority
 	pending   map[api.Key]rank       // to be looked at
@@ -58,6 +58,7 @@ type state struct {
 	nominated map[api.Key]nomination // wait for others to leave
 
 	namespaces map[string]labels.Set
+	topologies map[string]*topology
 	counts     map[string]*count
 	wishes     map[string]*wish
 	stirred    bool // pods have come, or count otherwise, since those that wait were looked at
@@ -87,19 +88,13 @@ type spot struct {
 	priority int32
 }
 
-// machine is a node and what is taken of it.
-type machine struct {
-	node    *corev1.Node
-	used    fit.Used[api.Key]
-	tenants map[api.Key]*tenant
-}
-
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
-	s.machines, s.names = map[string]*machine{}, nil
+	s.machines, s.sorted = map[string]*machine{}, nil
 	s.where, s.ranks = map[api.Key]spot{}, map[int32]int{}
 	s.pending, s.waiting, s.nominated = map[api.Key]rank{}, map[api.Key]unfit{}, map[api.Key]nomination{}
 	s.namespaces, s.counts, s.wishes = map[string]labels.Set{}, map[string]*count{}, map[string]*wish{}
+	s.topologies = map[string]*topology{}
 	for _, resource := range Resources {
 		for _, record := range s.hub.List(resource, "") {
 			s.see(record.Key, reconcile.Object(record))
@@ -175,17 +170,6 @@ func roomier(was, is *corev1.Node) bool {
 		!maps.EqualFunc(was.Status.Allocatable, is.Status.Allocatable, func(a, b quantity) bool { return a.Cmp(b) == 0 })
 }
 
-func (s *state) machine(name string) *machine {
-	m := s.machines[name]
-	if m == nil {
-		m = &machine{used: fit.New[api.Key](), tenants: map[api.Key]*tenant{}}
-		s.machines[name] = m
-		i, _ := slices.BinarySearch(s.names, name)
-		s.names = slices.Insert(s.names, i, name)
-	}
-	return m
-}
-
 // use counts a pod on a node.
 func (s *state) use(key api.Key, pod *corev1.Pod, node string) {
 	at := spot{node, schedulingv1.PodPriority(pod)}
@@ -195,6 +179,7 @@ func (s *state) use(key api.Key, pod *corev1.Pod, node string) {
 			if t.demand = fit.Of(pod); m.used.Change(key, t.demand) {
 				s.retry()
 			}
+			m.sum()
 		}
 		if !maps.Equal(t.pod.Labels, pod.Labels) || !t.pod.DeletionTimestamp.Equal(pod.DeletionTimestamp) {
 			s.tally(m, t, -1)

@@ -61,8 +61,7 @@ type hurdles []*hurdle
 func (s *state) survey(pod *corev1.Pod) (fits bool, all hurdles) {
 	seeker := s.seeker(pod)
 	known := map[string]*hurdle{}
-	for _, name := range s.names {
-		m := s.machines[name]
+	for _, m := range s.sorted {
 		if m.node == nil {
 			continue
 		}
@@ -77,7 +76,7 @@ func (s *state) survey(pod *corev1.Pod) (fits bool, all hurdles) {
 				h = &is
 				known[is.text], all = h, append(all, h)
 			}
-			h.add(name, o.lack)
+			h.add(m.name, o.lack)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b *hurdle) int { return cmp.Compare(b.nodes, a.nodes) })

@@ -1,0 +1,48 @@
+package scheduler
+
+// topology numbers the domains of one label, so that a pod's look at hundreds of machines
+// reads none of their labels.
+type topology struct {
+	label   string
+	numbers map[string]int // of its values
+	of      []int          // by machine.number; nowhere: it lacks the label
+}
+
+const nowhere = -1
+
+func (s *state) topology(label string) *topology {
+	t := s.topologies[label]
+	if t == nil {
+		t = &topology{label: label, numbers: map[string]int{}}
+		for _, m := range s.sorted {
+			t.see(m)
+		}
+		s.topologies[label] = t
+	}
+	return t
+}
+
+// see takes the labels that a machine has now.
+func (t *topology) see(m *machine) {
+	for len(t.of) <= m.number {
+		t.of = append(t.of, nowhere)
+	}
+	if t.of[m.number] = nowhere; m.node == nil {
+		return
+	}
+	if value, ok := m.node.Labels[t.label]; ok {
+		if _, known := t.numbers[value]; !known {
+			t.numbers[value] = len(t.numbers)
+		}
+		t.of[m.number] = t.numbers[value]
+	}
+}
+
+// forget drops the counts, and the topologies that were theirs alone.
+func (s *state) forget() {
+	clear(s.counts)
+	clear(s.topologies)
+	for _, w := range s.wishes {
+		s.topologies[w.label] = w.topology
+	}
+}
