@@ -1,10 +1,8 @@
 package main
 
 import (
-	"context"
 	"fmt"
-	"io"
-	"net/http"
+	"strings"
 	"time"
 
 	"github.com/troupe-sh/troupe/test/lab"
@@ -37,13 +35,11 @@ func neighbours(b *bench) {
 		h.Troupe("wait", "pod", name, "--for=condition=Ready", "--timeout=2m")
 	}
 	run("server", "exec troupe-test serve", "limits: {cpu: 1, memory: 100Mi}")
-	url := "http://" + h.Troupe("get", "pod", "server", "-o", "jsonpath={.status.podIP}") + ":8080/"
-	client := &http.Client{Timeout: patience, Transport: &http.Transport{DialContext: h.Dial}}
-	defer client.CloseIdleConnections()
 	for _, n := range nuisances {
-		alone := latencies(b, client, url)
+		alone := latencies(b, h)
 		run(n.name, n.script, "requests: {cpu: 10m}, limits: {memory: 200Mi}")
-		beside := latencies(b, client, url)
+		latencies(b, h) // until it is in full swing
+		beside := latencies(b, h)
 		h.Troupe("delete", "pod", n.name)
 		for _, p := range []int{50, 99} {
 			is, was := percentile(beside, p), percentile(alone, p)
@@ -56,19 +52,12 @@ func neighbours(b *bench) {
 	}
 }
 
-// latencies are those of requests with a millisecond between them.
-func latencies(b *bench, client *http.Client, url string) (took []time.Duration) {
-	for range 2000 {
-		time.Sleep(time.Millisecond)
-		r, err := http.NewRequestWithContext(context.Background(), http.MethodGet, url, nil)
+// latencies are measured within the server's pod: a client outside would have no share of its own.
+func latencies(b *bench, h *lab.Host) (took []time.Duration) {
+	for text := range strings.FieldsSeq(h.Troupe("exec", "server", "--", "troupe-test", "latency", "http://127.0.0.1:8080/")) {
+		d, err := time.ParseDuration(text)
 		b.must(err)
-		from := time.Now()
-		answer, err := client.Do(r)
-		b.must(err)
-		_, err = io.Copy(io.Discard, answer.Body)
-		b.must(err)
-		b.must(answer.Body.Close())
-		took = append(took, time.Since(from))
+		took = append(took, d)
 	}
 	return took
 }

@@ -93,6 +93,7 @@ func TestTenThousandObjectsAtOnce(t *testing.T) {
 }
 
 func TestAFloodOfLogs(t *testing.T) {
+	t.Parallel()
 	h := start(t, "troupe-test")
 	check := unharmed(t, h)
 	h.TroupeIn(pod("slow", "troupe-test", []string{"count", "--rate", "50"}), "apply", "-f", "-")
@@ -102,7 +103,7 @@ func TestAFloodOfLogs(t *testing.T) {
 	h.TroupeIn(flood, "apply", "-f", "-")
 	const bound = 6 * 10 << 20 // five files of ten megabytes, and one that is being changed
 	var most int64
-	lab.Eventually(t, 5*time.Minute, "the flood is over", func() error {
+	lab.Eventually(t, 10*time.Minute, "the flood is over", func() error {
 		size := sizeOf(t, h, "flood")
 		if most = max(most, size); size > bound {
 			t.Fatalf("its log takes %d bytes", size)

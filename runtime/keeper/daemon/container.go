@@ -234,6 +234,7 @@ func (s *stream) wake() {
 func (s *stream) run() {
 	defer close(s.done)
 	s.work(inLines) // what the last keeper left
+	var flood pace
 	for {
 		var looks []chan<- struct{}
 		s.mu.Lock()
@@ -243,19 +244,21 @@ func (s *stream) run() {
 		if stop {
 			return
 		}
-		s.await(looks)
+		n := s.await(looks)
 		s.work(inLines)
+		time.Sleep(flood.after(n, time.Now()))
 	}
 }
 
 // await waits for data and moves it into the journal, or until it is woken.
 // looks are closed when the FIFO's end is seen, else put back.
-func (s *stream) await(looks []chan<- struct{}) {
+func (s *stream) await(looks []chan<- struct{}) (moved int) {
 	err := s.raw.Read(func(fd uintptr) bool {
 		for {
 			n, err := s.journal.fill(int(fd))
 			switch {
 			case n > 0:
+				moved = int(n)
 				return true
 			case err == unix.EAGAIN:
 				s.idle()
@@ -282,13 +285,14 @@ func (s *stream) await(looks []chan<- struct{}) {
 		s.mu.Unlock()
 	}
 	if err == nil {
-		return
+		return moved
 	}
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		// The poller refuses what it took before: the keeper cannot do its work.
 		panic(fmt.Errorf("wait for %s of container %s: %w", s.name, s.c.want.ContainerID, err))
 	}
 	_ = s.fifo.SetReadDeadline(time.Time{}) // cannot fail: run alone closes nothing
+	return 0
 }
 
 // work writes what is in the journal to the log.

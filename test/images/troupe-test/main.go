@@ -33,6 +33,7 @@ var verbs = map[string]func(args []string) error{
 	"stress":  stress,
 	"signals": signals,
 	"count":   count,
+	"latency": latency,
 	"check":   check,
 	"sicken":  sicken,
 	"resolve": resolve,
