@@ -56,8 +56,11 @@ var (
 
 const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// cgroup is the container's control group, below its pod's.
-func (in *specInput) cgroup() string { return path.Join(in.paths.Cgroup, in.ID) }
+// cgroup is the container's control group, below its pod's. That one alone has the pod's UID
+// in its name: programs made for Kubernetes search by it.
+func (in *specInput) cgroup() string {
+	return path.Join(in.paths.Cgroup, "container"+strings.TrimPrefix(in.ID, in.Sandbox))
+}
 
 // oci is the specification.
 func (in *specInput) oci() (*specs.Spec, error) {
