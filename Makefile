@@ -44,7 +44,7 @@ if [ $$# -gt 0 ]; then \
 fi
 endef
 
-.PHONY: all help build deb up demo down check test units containers e2e images consul alerts clients conformance conformance-suite programs lab bench sim docs generate clean
+.PHONY: all help build deb up demo down check test units containers e2e images consul alerts clients conformance specs conformance-suite programs lab bench sim docs generate clean
 
 all: test ## check everything and run every test (the default)
 
@@ -143,7 +143,11 @@ FOCUS ?=
 LABELS ?= Conformance
 conformance: build images consul conformance-suite ## run Kubernetes' own conformance tests (FOCUS=pattern for some; LABELS='…' for others), and write docs/conformance.md
 	$(call install,$(TEST_NEEDS))
-	@go run ./test/conformance -labels '$(LABELS)' -focus '$(FOCUS)' -page docs/conformance.md
+	@go run ./test/conformance -others 1 -labels '$(LABELS)' -focus '$(FOCUS)' -page docs/conformance.md
+
+specs: build images consul conformance-suite ## run Kubernetes' tests beyond conformance (FOCUS=pattern for some), and write docs/specs.md
+	$(call install,$(TEST_NEEDS))
+	@go run ./test/conformance -more -focus '$(FOCUS)' -page docs/specs.md
 
 conformance-suite: images bin/conformance/e2e.test
 	@go run ./test/images -conformance bin/conformance >/dev/null

@@ -125,7 +125,7 @@ func Machine(d MachineDeps) supervise.Node {
 		supervise.Leaf("routes", "to the pods of other machines", routes.New(d.routes())),
 		supervise.Leaf("firewall", "room for pods in the machine's own firewalls", firewall.New(d.firewall())),
 		supervise.Leaf("machine", "the Node object: what this machine is and how it fares", machine.New(d.machine())),
-		supervise.Leaf("eviction", "makes room on the disk before it is full", eviction.New(d.eviction())),
+		supervise.Leaf("eviction", "makes room before memory, disk or process ids run out", eviction.New(d.eviction())),
 		supervise.Leaf("usage", "what this machine and its pods use", usage.New(usage.Config{Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Host: d.Host})),
 		supervise.Leaf("resolver", "the names of services and their endpoints", resolver.New(d.resolver())),
 		supervise.Leaf("policies", "who may connect to this machine's pods, and they to whom", policies.New(d.policies())),

@@ -24,18 +24,22 @@ type options struct {
 	focus, skip     string
 	procs           int
 	time            time.Duration
-	page            string
+	page, head      string
 	keep            string
 }
 
 func main() {
-	var o options
+	o := options{head: conformanceHead}
 	flag.IntVar(&o.servers, "servers", 1, "machines that are servers")
 	flag.IntVar(&o.others, "others", 0, "machines that are none")
 	flag.StringVar(&o.labels, "labels", "Conformance", "ginkgo's filter of labels")
 	flag.StringVar(&o.focus, "focus", "", "only specs whose names match this pattern")
 	flag.BoolFunc("quick", "only some from every part, which take seconds", func(string) error { o.focus = quick; return nil })
 	flag.StringVar(&o.skip, "skip", "", "no specs whose names match this pattern")
+	flag.BoolFunc("more", "those beyond conformance, on three machines", func(string) error {
+		o.labels, o.skip, o.head, o.others = moreLabels, moreSkip, moreHead, 2
+		return nil
+	})
 	flag.IntVar(&o.procs, "procs", 6, "specs at once")
 	flag.DurationVar(&o.time, "time", 90*time.Minute, "after which it ends")
 	flag.StringVar(&o.page, "page", "", "write the results there too, beside what it has of other specs")
@@ -108,12 +112,12 @@ func run(ctx context.Context, t lab.TB, o options) {
 	}
 	fmt.Print(summary(results))
 	if o.page != "" {
-		if err := write(filepath.Join(root, o.page), results); err != nil {
+		if err := write(filepath.Join(root, o.page), o.head, results); err != nil {
 			t.Fatalf("%v", err)
 		}
 	}
 	for _, r := range results {
-		if !r.passed && reasonOf(r.name) == "" {
+		if !r.passed && reasonOf(r) == "" {
 			t.Errorf("%s\n    %s", r.name, r.message)
 		}
 	}

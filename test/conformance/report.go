@@ -17,7 +17,9 @@ import (
 type result struct {
 	name    string
 	passed  bool
+	skipped bool   // by itself
 	message string // why it failed
+	why     string // as the page says it
 }
 
 // read takes the specs that ran, or could not, out of ginkgo's report.
@@ -45,7 +47,7 @@ func read(file string) (results []result, err error) {
 			}
 			results = append(results, result{
 				name:   strings.Join(append(s.ContainerHierarchyTexts, s.LeafNodeText), " "),
-				passed: s.State == "passed", message: cmp.Or(s.Failure.Message, s.State),
+				passed: s.State == "passed", skipped: s.State == "skipped", message: cmp.Or(s.Failure.Message, s.State),
 			})
 		}
 	}
@@ -91,7 +93,7 @@ func summary(results []result) string {
 }
 
 const (
-	head = `# Kubernetes' own tests
+	conformanceHead = `# Kubernetes' own tests
 
 Written by ` + "`make conformance`" + `, which runs the conformance tests of Kubernetes 1.36 against machines of the lab:
 all specs that every cluster must pass. ` + "`make conformance FOCUS=pattern`" + ` runs some of them, and changes their lines here alone.
@@ -104,18 +106,21 @@ all specs that every cluster must pass. ` + "`make conformance FOCUS=pattern`" +
 // line finds a spec in the page's table: its name, mark and reason.
 var line = regexp.MustCompile("(?m)^\\| `(.*)` \\| (" + passedMark + "|" + failedMark + ") \\| (.*) \\|$")
 
+// cell is a text that can stand in a table.
+var cell = strings.NewReplacer("`", "'", "|", "/", "\n", " ").Replace
+
 // write brings the page up to date with results.
-func write(page string, results []result) error {
+func write(page, head string, results []result) error {
 	all := map[string]result{}
 	old, err := os.ReadFile(page)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	for _, m := range line.FindAllStringSubmatch(string(old), -1) {
-		all[m[1]] = result{name: m[1], passed: m[2] == passedMark}
+		all[m[1]] = result{name: m[1], passed: m[2] == passedMark, why: m[3]}
 	}
 	for _, r := range results {
-		r.name = strings.ReplaceAll(strings.ReplaceAll(r.name, "`", "'"), "|", "/")
+		r.name, r.why = cell(r.name), reasonOf(r)
 		all[r.name] = r
 	}
 	results = slices.SortedFunc(maps.Values(all), func(a, b result) int { return strings.Compare(a.name, b.name) })
@@ -136,7 +141,7 @@ func write(page string, results []result) error {
 			if r.passed == passed {
 				why := ""
 				if !passed {
-					why = cmp.Or(reasonOf(r.name), "not looked into yet")
+					why = cmp.Or(r.why, "not looked into yet")
 				}
 				fmt.Fprintf(&b, "| `%s` | %s | %s |\n", r.name, mark, why)
 			}

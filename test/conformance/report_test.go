@@ -24,7 +24,7 @@ func TestThePageKeepsWhatDidNotRunAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := write(page, r); err != nil {
+		if err := write(page, conformanceHead, r); err != nil {
 			t.Fatal(err)
 		}
 		return r
