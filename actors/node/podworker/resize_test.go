@@ -139,3 +139,15 @@ func TestAnAgentThatDiedInAResize(t *testing.T) {
 		t.Errorf("%s, %s", line(todo), resizing(s))
 	}
 }
+
+func TestAResizeThatSetsNothingIsDoneAtOnce(t *testing.T) {
+	asks := func(generation int64, memory string) *corev1.Pod {
+		p := sized(generation, "100m", "100m")
+		p.Spec.Resources = &corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(memory)}}
+		return p
+	}
+	s := activeWith(asks(1, "100Mi"))
+	if todo := s.desired(pod.Desired{Pod: asks(2, "200Mi")}, noon); !strings.Contains(line(todo), "ResizeCompleted") || resizing(s) != "" {
+		t.Errorf("%s; %s", line(todo), resizing(s))
+	}
+}

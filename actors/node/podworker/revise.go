@@ -40,6 +40,7 @@ func (s *state) desired(m pod.Desired, now time.Time) []effect {
 	if s.phase < finishing && pushed && (pod.Follows(s.pod) || len(s.volumes.wrong) > 0) {
 		todo = append(todo, s.remount()...)
 	}
+	todo = append(todo, s.resized()...) // there may be nothing to set, and then nobody answers
 	return append(todo, s.publish(now)...)
 }
 
