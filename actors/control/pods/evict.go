@@ -2,6 +2,7 @@ package pods
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -118,8 +119,15 @@ func (s *state) evict(pod *corev1.Pod, node *corev1.Node, version uint64, now ti
 	case pod.DeletionTimestamp != nil:
 		return reconcile.Decision{} // the machine sees to it
 	}
+	told := pod.DeepCopy() // a Job's podFailurePolicy goes by this
+	others := slices.DeleteFunc(told.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.DisruptionTarget })
+	told.Status.Conditions = slices.Concat(others, []corev1.PodCondition{{
+		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: "DeletionByTaintManager",
+		Message:            "its node has a taint with the effect NoExecute",
+		ObservedGeneration: pod.Generation, LastTransitionTime: metav1.NewTime(now.Truncate(time.Second)),
+	}})
 	return reconcile.Decision{Changes: []command.Change{
-		command.BeginDelete(pod, now),
+		command.BeginDelete(told, now),
 		command.Event(pod, reconcile.Lookup(s.hub), "taint-eviction-controller", "", corev1.EventTypeNormal, "TaintManagerEviction", "Marking for deletion Pod "+pod.Namespace+"/"+pod.Name, now),
 	}}
 }

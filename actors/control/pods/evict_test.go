@@ -243,6 +243,9 @@ func TestPodsLeaveAMachineThatIsNotReadyInOrder(t *testing.T) {
 			if p.Spec.NodeName == "n1" && p.Name != "bare" && (p.DeletionTimestamp == nil || *p.DeletionGracePeriodSeconds != 30) {
 				t.Errorf("the machine lives, and its pod is to end in order: deleted %v within %v", p.DeletionTimestamp, p.DeletionGracePeriodSeconds)
 			}
+			if c := condition(w, p, corev1.DisruptionTarget); (c.Reason == "DeletionByTaintManager") != (p.DeletionTimestamp != nil) {
+				t.Errorf("%s, deleted %v, has the condition %+v", p.Name, p.DeletionTimestamp, c)
+			}
 		}
 		if p := w.Get(api.KeyOf(bare)).(*corev1.Pod); p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed {
 			t.Errorf("a bare pod is nowhere else: deleted %v, %s", p.DeletionTimestamp, p.Status.Phase)
