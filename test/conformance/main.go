@@ -34,7 +34,10 @@ func main() {
 	flag.IntVar(&o.others, "others", 0, "machines that are none")
 	flag.StringVar(&o.labels, "labels", "Conformance", "ginkgo's filter of labels")
 	flag.StringVar(&o.focus, "focus", "", "only specs whose names match this pattern")
-	flag.BoolFunc("quick", "only some from every part, which take seconds", func(string) error { o.focus = quick; return nil })
+	flag.BoolFunc("quick", "only some from every part, which take seconds", func(string) error {
+		o.labels, o.focus, o.time = "", `(`+quick+`).*\[Conformance\]|`+quickMore, 15*time.Minute
+		return nil
+	})
 	flag.StringVar(&o.skip, "skip", "", "no specs whose names match this pattern")
 	flag.BoolFunc("more", "those beyond conformance, on three machines", func(string) error {
 		o.labels, o.skip, o.head, o.others = moreLabels, moreSkip, moreHead, 2

@@ -26,3 +26,16 @@ var quick = strings.Join([]string{
 	`Watchers should`,
 	`works for CRD`,
 }, "|")
+
+// quickMore are such ones beyond conformance.
+var quickMore = strings.Join([]string{
+	`Delete Grace Period`,
+	`Netpol .*allow ingress access on one named port`,
+	`Override hostname`,
+	`PodOSRejection`,
+	`capture the life of a (ResourceClaim|custom resource)`,
+	`componentstatuses`,
+	`evict unready pods with AlwaysAllow`,
+	`nonexistent volume subPath`,
+	`should type check validation`,
+}, "|")

@@ -14,6 +14,7 @@ metadata: {name: diva}
 spec:
   serviceAccountName: star
   priorityClassName: first-class
+  securityContext: {fsGroupChangePolicy: OnRootMismatch}
   affinity:
     podAntiAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
