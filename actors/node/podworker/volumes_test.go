@@ -80,8 +80,11 @@ func TestMountsThatAreWrongConcernTheirContainerAlone(t *testing.T) {
 	}
 	// What is wrong may be that there was no address yet.
 	made := sandboxMade{sandbox: container.Sandbox{ID: "u1", Addr: netip.MustParseAddr("10.0.0.7"), Ready: true}}
-	if got := line(s.sandboxMade(made, noon)); got != "mount, wait 1m0s mountRetry, enter a, report" {
+	if got := line(s.sandboxMade(made, noon)); got != "isolate, wait 1s isolateAgain" {
 		t.Errorf("with a sandbox: %s", got)
+	}
+	if got := line(s.isolated(pod.Isolated{Addr: made.sandbox.Addr}, noon)); got != "mount, wait 1m0s mountRetry, enter a, report" {
+		t.Errorf("with its policies in force: %s", got)
 	}
 	if got := s.addressed().Status.PodIP; got != "10.0.0.7" {
 		t.Errorf("the volumes hear of address %q", got)
