@@ -190,7 +190,7 @@ var masks = []struct {
 	{regexp.MustCompile(`/tmp/(LIVE|MERGED)-\d+`), "/tmp/$1"},
 	{regexp.MustCompile(`(debugger|debugger-n1)-[a-z0-9]{5}`), "$1-RANDOM"},
 	{regexp.MustCompile(`it has namespaces, nodes, [a-z, ]*`), "it has KINDS"},
-	{regexp.MustCompile(`10\.96\.(\d*[0-689]|\d+7)\.\d+ *`), "10.96.N.N "}, // a service's, but for one that is asked for
+	{regexp.MustCompile(`10\.96\.((\d*[0-689]|\d+7)\.\d+|7\.(\d\d+|[0-689])) *`), "10.96.N.N "}, // a service's, but for one that is asked for
 	{regexp.MustCompile(`\b(3008[6-9]|3009\d|30[1-9]\d\d|3[12]\d{3})\b`), "NPORT"},
 	{regexp.MustCompile(`[ \t]+(?m:$)`), ""},
 }

@@ -103,8 +103,8 @@ func TestEmptyDir(t *testing.T) {
 	if fmt.Sprint(mounts) != fmt.Sprint(want) {
 		t.Errorf("got %v, want %v", mounts, want)
 	}
-	for _, path := range []string{disk, memory} {
-		if m, st := mode(t, path); m != os.ModeDir|os.ModeSetgid|0o777 || st.Gid != 4711 {
+	for path, sticky := range map[string]os.FileMode{disk: 0, memory: os.ModeSticky} { // as in Kubernetes
+		if m, st := mode(t, path); m != os.ModeDir|os.ModeSetgid|sticky|0o777 || st.Gid != 4711 {
 			t.Errorf("%s: %v of group %d", path, m, st.Gid)
 		}
 	}
@@ -137,7 +137,7 @@ func TestEmptyDir(t *testing.T) {
 		t.Fatal(err)
 	}
 	setup(t, v, p)
-	if m, _ := mode(t, memory); m != os.ModeDir|os.ModeSetgid|0o777 {
+	if m, _ := mode(t, memory); m != os.ModeDir|os.ModeSetgid|os.ModeSticky|0o777 {
 		t.Errorf("after a reboot: %v", m)
 	}
 
