@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -326,14 +327,27 @@ func (m *machine) step() {
 	}
 }
 
+// unwell counts the containers that run although a probe or a hook has spoken for their end.
+func (c *cluster) unwell() (n int) {
+	for _, has := range c.audit.containers() {
+		if has.State == container.Running && slices.ContainsFunc(c.machines, func(m *machine) bool { return m.probes.unwell[has.ID] }) {
+			n++
+		}
+	}
+	return n
+}
+
 // settle waits until all is as the user wants it, and stays so while it is quiet.
 func (c *cluster) settle(quiet time.Duration, unsettled func() error, trees func() []*supervise.Running) {
 	c.reach(unsettled)
 	calm := !c.user.restless()
 	seq, starts := c.hub().Seq(), c.audit.starts
+	unwell := c.unwell()
 	c.w.Run(quiet)
 	if !calm {
 		c.reach(unsettled)
+	} else if c.audit.starts != starts && c.unwell() < unwell {
+		c.settle(quiet, unsettled, trees) // one was in its grace period: the quiet begins now
 	} else if err := unsettled(); err != nil {
 		c.w.Failf("it did not stay as wanted: %w", err)
 	} else if c.audit.starts != starts || c.audit.busy(seq) {
