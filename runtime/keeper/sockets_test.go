@@ -73,7 +73,7 @@ func TestWhoConnectsWhileTheAgentIsAwayWaits(t *testing.T) {
 	}
 	said := len(g.read("keeper.log"))
 	g.kill(old)
-	g.until("another keeper guards it", func() bool { return strings.Contains(g.read("keeper.log")[said:], "agent is guarded") })
+	g.until("another keeper holds them", func() bool { return strings.Contains(g.read("keeper.log")[said:], "sockets are held") })
 	g.whoAnswers()
 	g.kill(pid)
 	g.gone(pid)

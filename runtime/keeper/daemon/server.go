@@ -228,6 +228,9 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 			detach, err = s.attach(q.ContainerID)
 		case q.Op == keeper.OpHold:
 			err, came = s.sockets.hold(q.Sockets, came), nil
+			if err == nil {
+				s.guard.log.Info("sockets are held", "names", q.Sockets)
+			}
 		case q.Op == keeper.OpTake:
 			a.Sockets, given = s.sockets.take()
 		default:
