@@ -12,7 +12,7 @@ SHELL := /bin/bash
 export CGO_ENABLED := 0
 export GOFLAGS := -trimpath -ldflags=-w
 
-PROGRAMS := trouped troupe-keeper troupe
+PROGRAMS := trouped troupe-keeper troupe-backup troupe
 UP ?=
 PURGE ?=
 SEEDS ?= 2000
@@ -24,9 +24,9 @@ export PUBLISHED_MANIFESTS
 published = @[ -d "$$PUBLISHED_MANIFESTS" ] || echo "published manifests are not tried: no folder $$PUBLISHED_MANIFESTS; PUBLISHED_MANIFESTS names another"
 
 # command:package pairs, and those whose command is not there.
-RUN_NEEDS  := containerd:containerd runc:runc nft:nftables ip:iproute2
+RUN_NEEDS  := containerd:containerd runc:runc nft:nftables ip:iproute2 mkfs.ext4:e2fsprogs
 TEST_NEEDS := $(RUN_NEEDS) busybox:busybox-static gcc:gcc nsenter:util-linux unshare:util-linux dig:bind9-dnsutils musl-gcc:musl-tools chromium:chromium \
-	iptables:iptables ufw:ufw firewall-cmd:firewalld dbus-daemon:dbus systemctl:systemd
+	rsync:rsync iptables:iptables ufw:ufw firewall-cmd:firewalld dbus-daemon:dbus systemctl:systemd
 missing = $(sort $(foreach n,$(1),$(if $(shell command -v $(firstword $(subst :, ,$(n)))),,$(lastword $(subst :, ,$(n))))))
 
 # Installs the packages of the commands that are missing. Of firewalld the tests
@@ -44,14 +44,14 @@ if [ $$# -gt 0 ]; then \
 fi
 endef
 
-.PHONY: all help build deb up demo down check test units containers e2e images consul alerts clients conformance specs conformance-suite programs lab bench sim docs generate clean
+.PHONY: all help build deb up demo down check test units containers e2e images consul alerts clients conformance specs storage kernel conformance-suite programs lab bench sim docs generate clean
 
 all: test ## check everything and run every test (the default)
 
 help: ## list what make does
 	@sed -nE 's/^([a-z0-9]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r name what; do printf '  make %-10s %s\n' "$$name" "$$what"; done
 
-build: ## build bin/troupe, bin/trouped and bin/troupe-keeper
+build: ## build bin/troupe, bin/trouped, bin/troupe-keeper and bin/troupe-backup
 	@go build -ldflags '-s -w' -o bin/ $(PROGRAMS:%=./cmd/%)
 
 deb: build ## build a Debian package into bin (VERSION=1.2.3; else that of git)
@@ -148,6 +148,11 @@ conformance: build images consul conformance-suite ## run Kubernetes' own confor
 specs: build images consul conformance-suite ## run Kubernetes' tests beyond conformance (FOCUS=pattern for some), and write docs/specs.md
 	$(call install,$(TEST_NEEDS))
 	@go run ./test/conformance -more -focus '$(FOCUS)' -page docs/specs.md
+
+storage: build images consul conformance-suite ## run Kubernetes' tests of storage (CSI=folder with the programs of the hostpath driver), and write docs/storagespecs.md
+	$(call install,$(TEST_NEEDS))
+	@go run ./test/images -csi '$(or $(CSI),$(error name by CSI= a folder with the programs that test/images/csi.go lists))' >/dev/null
+	@go run ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page docs/storagespecs.md
 
 conformance-suite: images bin/conformance/e2e.test
 	@go run ./test/images -conformance bin/conformance >/dev/null

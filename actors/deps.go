@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/between/link"
 	"github.com/troupe-sh/troupe/actors/control/guests"
 	heartbeats "github.com/troupe-sh/troupe/actors/control/liveness"
+	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
 	"github.com/troupe-sh/troupe/actors/control/registry"
 	"github.com/troupe-sh/troupe/actors/control/servers"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
@@ -85,13 +86,14 @@ type ControlDeps struct {
 	Journal  journal.Journal
 	Epoch    journal.Epoch // the term of leadership that this tree serves
 	Seal     func(key api.Key, value []byte) []byte
-	API      netip.AddrPort    // where a machine that is in no cluster serves it to its pods
-	Servers  servers.Port      // of the journal; nil where there is one alone
-	Patience liveness.Patience // with machines that say nothing
-	Admit    reconcile.Admit   // what users' rules say of pods that actors make; nil: there are none
-	Guests   []guests.Guest    // Kubernetes' own controllers that run here
-	CA       func() []byte     // by which clients know the API, in PEM; nil: there is none
-	Signer   *pki.CA           // which certifies users; nil: there is none
+	API      netip.AddrPort          // where a machine that is in no cluster serves it to its pods
+	Servers  servers.Port            // of the journal; nil where there is one alone
+	Patience liveness.Patience       // with machines that say nothing
+	Admit    reconcile.Admit         // what users' rules say of pods that actors make; nil: there are none
+	Guests   []guests.Guest          // Kubernetes' own controllers that run here
+	CA       func() []byte           // by which clients know the API, in PEM; nil: there is none
+	Signer   *pki.CA                 // which certifies users; nil: there is none
+	Disks    persistentvolumes.Disks // of the machines; nil: there are none
 	// Client is what they ask the API with; see [guests.Config].
 	Client func(life context.Context, account string) *rest.Config
 }

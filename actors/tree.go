@@ -25,6 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/liveness"
 	"github.com/troupe-sh/troupe/actors/control/namespaces"
 	"github.com/troupe-sh/troupe/actors/control/nodes"
+	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
 	"github.com/troupe-sh/troupe/actors/control/pods"
 	"github.com/troupe-sh/troupe/actors/control/registry"
 	"github.com/troupe-sh/troupe/actors/control/replicasets"
@@ -97,6 +98,16 @@ func Control(d ControlDeps) supervise.Node {
 		controllers = append(controllers, supervise.Leaf("servers", "the journal's servers", servers.New(servers.Config{
 			Hub: hub, Port: d.Servers, Kernel: d.Kernel, Log: d.Log,
 		})))
+	}
+	if d.Disks != nil {
+		controllers = append(controllers,
+			supervise.Leaf("storageclass", "the class of claims that name none", reconcile.New(shell, persistentvolumes.NewClass(hub))),
+			d.family(api.Claims, "has its disk made", []string{api.StorageClasses}, persistentvolumes.RouteClaims(hub), func(key api.Key) actor.Producer {
+				return reconcile.New(shell, persistentvolumes.NewClaim(hub, key, d.Disks))
+			}),
+			d.family(api.Volumes, "grows, copies, backs up, moves and removes its data", []string{api.Claims, "nodes", "pods"}, persistentvolumes.Route(hub), func(key api.Key) actor.Producer {
+				return reconcile.New(shell, persistentvolumes.New(hub, key, d.Disks))
+			}))
 	}
 	if len(d.Guests) > 0 { // with Kubernetes' API whole
 		controllers = append(controllers,

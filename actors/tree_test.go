@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/journal/model"
+	"github.com/troupe-sh/troupe/messages"
 )
 
 var update = flag.Bool("update", false, "write docs/actors.md anew")
@@ -51,7 +52,7 @@ func draw(t *testing.T) string {
 		title string
 		node  supervise.Node
 	}{
-		{"The control tree, on the leader", actors.Control(actors.ControlDeps{Shared: shared, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All})},
+		{"The control tree, on the leader", actors.Control(actors.ControlDeps{Shared: shared, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All, Disks: func(string, func(messages.DisksClient) error) error { return nil }})},
 		{"The node tree, on every machine", actors.Machine(actors.MachineDeps{Shared: shared, History: &history.Store{}})},
 		{"The tree between machines, on every machine of a cluster", actors.Between(actors.BetweenDeps{Shared: shared})},
 	} {

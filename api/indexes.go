@@ -8,7 +8,7 @@ import (
 )
 
 // Indexes are the terms by which the journal finds an object: [OnNode] for a
-// bound pod, [Orphans] for a pod or replica set without a controller, [ServiceTerms] for what a
+// bound pod, [Claiming] for its claims, [Orphans] for a pod or replica set without a controller, [ServiceTerms] for what a
 // service has alone, [OutsideTerms] for what others may want too, [OwnedBy] for each of an object's owners.
 func Indexes(o Object) []string {
 	var terms []string
@@ -17,7 +17,7 @@ func Indexes(o Object) []string {
 		if o.Spec.NodeName != "" {
 			terms = append(terms, OnNode(o.Spec.NodeName))
 		}
-		terms = append(terms, orphan(o)...)
+		terms = append(append(terms, orphan(o)...), storageTerms(o)...)
 	case *appsv1.ReplicaSet:
 		terms = append(terms, orphan(o)...)
 	case *corev1.Service:

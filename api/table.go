@@ -51,6 +51,7 @@ import (
 	"k8s.io/kubernetes/pkg/registry/core/event"
 	"k8s.io/kubernetes/pkg/registry/core/namespace"
 	"k8s.io/kubernetes/pkg/registry/core/node"
+	"k8s.io/kubernetes/pkg/registry/core/persistentvolume"
 	"k8s.io/kubernetes/pkg/registry/core/pod"
 	"k8s.io/kubernetes/pkg/registry/core/replicationcontroller"
 	"k8s.io/kubernetes/pkg/registry/core/secret"
@@ -63,6 +64,7 @@ import (
 	"k8s.io/kubernetes/pkg/registry/rbac/role"
 	"k8s.io/kubernetes/pkg/registry/rbac/rolebinding"
 	"k8s.io/kubernetes/pkg/registry/scheduling/priorityclass"
+	"k8s.io/kubernetes/pkg/registry/storage/storageclass"
 )
 
 // kinds is every built-in kind that Kubernetes stores and serves by default. Those
@@ -86,8 +88,8 @@ var kinds = []*Kind{
 	theirs[corev1.LimitRange](corev1.SchemeGroupVersion, "limitranges", namespaced, ""),
 	theirs[corev1.ResourceQuota](corev1.SchemeGroupVersion, "resourcequotas", namespaced, ""),
 	made(theirs[corev1.ServiceAccount](corev1.SchemeGroupVersion, "serviceaccounts", namespaced, ""), serviceaccount.Strategy),
-	theirs[corev1.PersistentVolume](corev1.SchemeGroupVersion, "persistentvolumes", cluster, "no claim is bound to it"),
-	theirs[corev1.PersistentVolumeClaim](corev1.SchemeGroupVersion, "persistentvolumeclaims", namespaced, "it gets no volume"),
+	made(theirs[corev1.PersistentVolume](corev1.SchemeGroupVersion, "persistentvolumes", cluster, ""), persistentvolume.Strategy),
+	theirs[corev1.PersistentVolumeClaim](corev1.SchemeGroupVersion, "persistentvolumeclaims", namespaced, ""),
 	theirs[appsv1.ControllerRevision](appsv1.SchemeGroupVersion, "controllerrevisions", namespaced, ""),
 	theirs[appsv1.DaemonSet](appsv1.SchemeGroupVersion, "daemonsets", namespaced, ""),
 	theirs[appsv1.StatefulSet](appsv1.SchemeGroupVersion, "statefulsets", namespaced, ""),
@@ -108,12 +110,12 @@ var kinds = []*Kind{
 	made(theirs[rbacv1.ClusterRole](rbacv1.SchemeGroupVersion, "clusterroles", cluster, ""), clusterrole.Strategy),
 	made(theirs[rbacv1.ClusterRoleBinding](rbacv1.SchemeGroupVersion, "clusterrolebindings", cluster, ""), clusterrolebinding.Strategy),
 	theirs[certificatesv1.CertificateSigningRequest](certificatesv1.SchemeGroupVersion, "certificatesigningrequests", cluster, ""),
-	theirs[storagev1.StorageClass](storagev1.SchemeGroupVersion, "storageclasses", cluster, "no volume is made of it"),
-	theirs[storagev1.VolumeAttachment](storagev1.SchemeGroupVersion, "volumeattachments", cluster, "nothing is attached"),
-	theirs[storagev1.VolumeAttributesClass](storagev1.SchemeGroupVersion, "volumeattributesclasses", cluster, "no volume is changed by it"),
-	theirs[storagev1.CSIDriver](storagev1.SchemeGroupVersion, "csidrivers", cluster, "the driver is not used"),
-	theirs[storagev1.CSINode](storagev1.SchemeGroupVersion, "csinodes", cluster, "the driver is not used"),
-	theirs[storagev1.CSIStorageCapacity](storagev1.SchemeGroupVersion, "csistoragecapacities", namespaced, "pods are placed without it"),
+	made(theirs[storagev1.StorageClass](storagev1.SchemeGroupVersion, "storageclasses", cluster, ""), storageclass.Strategy),
+	theirs[storagev1.VolumeAttachment](storagev1.SchemeGroupVersion, "volumeattachments", cluster, ""),
+	theirs[storagev1.VolumeAttributesClass](storagev1.SchemeGroupVersion, "volumeattributesclasses", cluster, ""),
+	theirs[storagev1.CSIDriver](storagev1.SchemeGroupVersion, "csidrivers", cluster, ""),
+	theirs[storagev1.CSINode](storagev1.SchemeGroupVersion, "csinodes", cluster, ""),
+	theirs[storagev1.CSIStorageCapacity](storagev1.SchemeGroupVersion, "csistoragecapacities", namespaced, ""),
 	theirs[admissionv1.ValidatingWebhookConfiguration](admissionv1.SchemeGroupVersion, "validatingwebhookconfigurations", cluster, ""),
 	theirs[admissionv1.MutatingWebhookConfiguration](admissionv1.SchemeGroupVersion, "mutatingwebhookconfigurations", cluster, ""),
 	theirs[admissionv1.ValidatingAdmissionPolicy](admissionv1.SchemeGroupVersion, "validatingadmissionpolicies", cluster, ""),

@@ -31,7 +31,7 @@ type rule struct {
 }
 
 const (
-	noVolume  = "use emptyDir, hostPath, image, configMap, secret, downwardAPI or projected until this kind of volume exists"
+	noVolume  = "use a persistentVolumeClaim: of the default class, or of this storage's CSI driver"
 	noBundle  = "put it into a ConfigMap or Secret and project that"
 	noSELinux = "the container runs without it"
 	onlyIPv4  = "endpoints have IPv4 addresses"
@@ -136,7 +136,7 @@ var rules = map[string]rule{
 
 	"Pod.securityContext.appArmorProfile":          {ignores, "the runtime's own profile stands", nil},
 	"Pod.securityContext.fsGroup":                  {verdict: acts},
-	"Pod.securityContext.fsGroupChangePolicy":      {ignores, "the group of a volume is set each time", nil},
+	"Pod.securityContext.fsGroupChangePolicy":      {verdict: acts},
 	"Pod.securityContext.runAsGroup":               {verdict: acts},
 	"Pod.securityContext.runAsNonRoot":             {verdict: acts},
 	"Pod.securityContext.runAsUser":                {verdict: acts},
@@ -179,7 +179,7 @@ var rules = map[string]rule{
 	"Pod.containers[].terminationMessagePath":           {verdict: acts},
 	"Pod.containers[].terminationMessagePolicy":         {verdict: acts},
 	"Pod.containers[].tty":                              {verdict: acts},
-	"Pod.containers[].volumeDevices":                    {refuses, "mount a volume with files instead", nil},
+	"Pod.containers[].volumeDevices":                    {verdict: acts},
 	"Pod.containers[].workingDir":                       {verdict: acts},
 
 	"Pod.containers[].securityContext.allowPrivilegeEscalation": {verdict: acts},
@@ -211,10 +211,10 @@ var rules = map[string]rule{
 	"Pod.volumes[].cephfs":                {refuses, noVolume, nil},
 	"Pod.volumes[].cinder":                {refuses, noVolume, nil},
 	"Pod.volumes[].configMap":             {verdict: acts},
-	"Pod.volumes[].csi":                   {ignores, "the pod stays Pending, since there are no drivers yet", nil},
+	"Pod.volumes[].csi":                   {verdict: acts},
 	"Pod.volumes[].downwardAPI":           {verdict: acts},
 	"Pod.volumes[].emptyDir":              {verdict: acts},
-	"Pod.volumes[].ephemeral":             {ignores, "the pod stays Pending, since no claim gets a volume", nil},
+	"Pod.volumes[].ephemeral":             {verdict: acts},
 	"Pod.volumes[].fc":                    {refuses, noVolume, nil},
 	"Pod.volumes[].flexVolume":            {refuses, noVolume, nil},
 	"Pod.volumes[].flocker":               {refuses, noVolume, nil},
@@ -223,10 +223,10 @@ var rules = map[string]rule{
 	"Pod.volumes[].glusterfs":             {refuses, noVolume, nil},
 	"Pod.volumes[].hostPath":              {verdict: acts},
 	"Pod.volumes[].image":                 {verdict: acts},
-	"Pod.volumes[].iscsi":                 {refuses, noVolume, nil},
+	"Pod.volumes[].iscsi":                 {verdict: acts},
 	"Pod.volumes[].name":                  {verdict: acts},
-	"Pod.volumes[].nfs":                   {refuses, noVolume, nil},
-	"Pod.volumes[].persistentVolumeClaim": {ignores, "the pod stays Pending, since no claim gets a volume", nil},
+	"Pod.volumes[].nfs":                   {verdict: acts},
+	"Pod.volumes[].persistentVolumeClaim": {verdict: acts},
 	"Pod.volumes[].photonPersistentDisk":  {refuses, noVolume, nil},
 	"Pod.volumes[].portworxVolume":        {refuses, noVolume, nil},
 	"Pod.volumes[].quobyte":               {refuses, noVolume, nil},

@@ -1,6 +1,7 @@
 package apiserver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
 	rules "github.com/troupe-sh/troupe/apiserver/admission"
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
@@ -105,7 +107,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) error {
 		err = a.mayHaveToken(ctx, req)
 	}
 	if err == nil {
-		err = mayCertify(req)
+		err = cmp.Or(mayCertify(req), mayMount(req))
 	}
 	if err == nil && o != nil {
 		err = a.secure(ctx, req, o, in)
@@ -120,7 +122,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) error {
 		p.Spec = corev1.PodSpec{EphemeralContainers: p.Spec.EphemeralContainers} // the rest was looked at when it came
 	}
 	warnings, errs := api.Unsupported(o)
-	if len(errs) > 0 {
+	if errs = append(errs, persistent.Check(o)...); len(errs) > 0 {
 		return apierrors.NewInvalid(kind.GroupKind(), req.GetName(), errs)
 	}
 	if creates && kind.Idle != "" && req.GetSubresource() == "" {

@@ -2,11 +2,14 @@ package apiserver
 
 import (
 	"context"
+	"slices"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	kadmission "k8s.io/apiserver/pkg/admission"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/kubernetes/pkg/apis/certificates"
 	"k8s.io/kubernetes/pkg/auth/nodeidentifier"
 
@@ -30,6 +33,41 @@ func (a admission) mayHaveToken(ctx context.Context, req kadmission.Attributes) 
 		return err
 	}
 	if why := rights.Token(state, node, req.GetNamespace(), asked.Spec, a.audiences); why != nil {
+		return kadmission.NewForbidden(req, why)
+	}
+	return nil
+}
+
+// mounts tells the requests by which a machine of the cluster mounts its pods' volumes.
+func (s *Server) mounts(a authorizer.Attributes) bool {
+	node, machine := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(a.GetUser())
+	hub := s.config.Store.Hub()
+	// A certificate that somebody requested may have the name, but not the id.
+	if !machine || rights.Known(hub, pki.Identity{Node: node, Machine: a.GetUser().GetUID()}) != nil {
+		return false
+	}
+	resource := schema.GroupResource{Group: a.GetAPIGroup(), Resource: a.GetResource()}.String()
+	return rights.Mounts(hub, node, a.GetVerb(), api.Key{Resource: resource, Namespace: a.GetNamespace(), Name: a.GetName()}, a.GetSubresource())
+}
+
+// mayMount says why a machine may not write what it does by such a request.
+func mayMount(req kadmission.Attributes) error {
+	node, machine := nodeidentifier.NewDefaultNodeIdentifier().NodeIdentity(req.GetUserInfo())
+	resource := req.GetResource().GroupResource().String()
+	if !machine || slices.Contains(req.GetUserInfo().GetGroups(), pki.MastersGroup) || !slices.Contains([]string{"nodes", api.CSINodes, api.Claims}, resource) {
+		return nil
+	}
+	var was api.Object
+	is := api.KindFor(resource).New()
+	err := api.Scheme.Convert(req.GetObject(), is, nil)
+	if err == nil && req.GetOldObject() != nil {
+		was = api.KindFor(resource).New()
+		err = api.Scheme.Convert(req.GetOldObject(), was, nil)
+	}
+	if err != nil {
+		return apierrors.NewInternalError(err)
+	}
+	if why := rights.Mounted(node, was, is); why != nil {
 		return kadmission.NewForbidden(req, why)
 	}
 	return nil

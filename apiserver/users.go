@@ -127,7 +127,7 @@ func (s *Server) judge() *rights.Judge {
 		return are, s.open.Load()
 	}}
 	if s.config.Store != nil {
-		c.Objects = s.config.Store.Hub()
+		c.Objects, c.Mounts = s.config.Store.Hub(), s.mounts
 	}
 	return rights.New(c)
 }

@@ -61,6 +61,7 @@ type Client struct {
 	call    func(context.Context) (net.Conn, error)
 	conn    *grpc.ClientConn
 	agent   messages.AgentClient
+	disks   messages.DisksClient
 	usages  messages.UsagesClient
 	objects messages.ObjectsClient
 }
@@ -92,7 +93,7 @@ func dial(where string, call func(context.Context) (net.Conn, error), trust cred
 		return nil, fmt.Errorf("agent at %s: %w", where, err)
 	}
 	c.conn, c.agent, c.objects = conn, messages.NewAgentClient(conn), messages.NewObjectsClient(conn)
-	c.usages = messages.NewUsagesClient(conn)
+	c.usages, c.disks = messages.NewUsagesClient(conn), messages.NewDisksClient(conn)
 	return c, nil
 }
 
@@ -146,6 +147,7 @@ func (c *Client) On(node string) *Client {
 	on := *c
 	there := toNode{c.conn, node}
 	on.agent, on.usages = messages.NewAgentClient(there), messages.NewUsagesClient(there)
+	on.disks = messages.NewDisksClient(there)
 	return &on
 }
 

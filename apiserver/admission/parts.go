@@ -20,6 +20,7 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/admission/serviceaccount"
 	"k8s.io/kubernetes/plugin/pkg/admission/storage/persistentvolume/resize"
 	"k8s.io/kubernetes/plugin/pkg/admission/storage/storageclass/setdefault"
+	"k8s.io/kubernetes/plugin/pkg/admission/storage/storageobjectinuseprotection"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -64,6 +65,7 @@ var parts = []part{
 	{name: serviceaccount.PluginName, from: serviceaccount.Register, on: []string{"pods"}, once: accountsAreMade, waits: account},
 	{name: priority.PluginName, from: priority.Register, on: []string{"pods", "priorityclasses.scheduling.k8s.io"}},
 	{name: setdefault.PluginName, from: setdefault.Register, on: []string{claims}, by: []string{storageClasses}},
+	{name: storageobjectinuseprotection.PluginName, from: storageobjectinuseprotection.Register, on: []string{claims, "persistentvolumes", "volumeattributesclasses.storage.k8s.io"}},
 	{name: resize.PluginName, from: resize.Register, on: []string{claims}},
 	{name: runtimeclass.PluginName, from: runtimeclass.Register, on: []string{"pods"}},
 	{name: podresize.PluginName, from: podresize.Register, on: []string{"pods"}},

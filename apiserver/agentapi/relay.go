@@ -29,7 +29,7 @@ type Relay struct {
 	// Transport speaks HTTP/2 with other machines, and shows them what this one is.
 	Transport http.RoundTripper
 	// Connect is a connection to another node's agent, for whoever closes it.
-	Connect func(node string) (*grpc.ClientConn, error)
+	Connect func(node string, options ...grpc.DialOption) (*grpc.ClientConn, error)
 }
 
 // here tells whether a call is for this agent; if not it has been answered, by

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -122,6 +123,9 @@ func waits(hub *journal.State, o api.Object) bool {
 	if o.GetDeletionTimestamp() != nil {
 		return true
 	}
+	if claim, ok := o.(*corev1.PersistentVolumeClaim); ok { // its owner knows nothing of backups
+		return troubled(hub, claim)
+	}
 	if owner := metav1.GetControllerOfNoCopy(o); owner != nil {
 		return false
 	}
@@ -155,6 +159,17 @@ func waits(hub *journal.State, o api.Object) bool {
 		return len(o.Spec.Selector) > 0 && o.Spec.Type != corev1.ServiceTypeExternalName && !served(hub, o)
 	}
 	return false
+}
+
+// troubled tells a claim that has no volume, or one that is busy or fails at something.
+func troubled(hub *journal.State, c *corev1.PersistentVolumeClaim) bool {
+	record, _ := hub.Get(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName})
+	v, ok := reconcile.Object(record).(*corev1.PersistentVolume)
+	if !ok || c.Status.Phase != corev1.ClaimBound || len(c.Status.Conditions) > 0 {
+		return true
+	}
+	s, _ := persistent.StatusOf(v) // what cannot be read has no disk
+	return persistent.Ours(v) && (s.Disk == "" || s.Job != nil || s.Trouble != "")
 }
 
 // served tells whether a service has an endpoint that is ready.

@@ -28,6 +28,8 @@ type Config struct {
 	// MayGet says that who has no role for it may read that object all the same;
 	// nil: nobody may.
 	MayGet func(who user.Info, key api.Key) bool
+	// Mounts tells the requests by which a machine mounts volumes; nil: there are none.
+	Mounts func(authorizer.Attributes) bool
 	// Metrics tells the paths that monitors read, and whether everybody may.
 	Metrics func(path string) (are, public bool)
 }
@@ -93,6 +95,8 @@ func (j *Judge) anyway(a authorizer.Attributes) string {
 		return "about the user"
 	case wantsToken(a):
 		return "a pod's token"
+	case j.config.Mounts != nil && j.config.Mounts(a):
+		return "a pod's volume"
 	case j.config.MayGet == nil || !gets || a.GetName() == "" || a.GetSubresource() != "":
 		return ""
 	}

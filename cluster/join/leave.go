@@ -18,6 +18,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/rights"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -133,6 +134,25 @@ func (l *leaving) fit(force bool) error {
 	}
 	if len(bare) > 0 {
 		return status.Errorf(codes.FailedPrecondition, "pods of node %q that no controller would replace: %s; delete them, or say --force to lose them", n.Name, strings.Join(bare, ", "))
+	}
+	return l.keepsData()
+}
+
+// keepsData names the claims whose data would leave with the machine.
+func (l *leaving) keepsData() error {
+	var claims []string
+	for _, r := range l.server.c.Hub.List(api.Volumes, "") {
+		o, err := r.Object()
+		if err != nil {
+			return fmt.Errorf("read %s: %w", r.Key, err)
+		}
+		v := o.(*corev1.PersistentVolume)
+		if s, err := persistent.StatusOf(v); err == nil && s.Node == l.node.Name && v.Status.Phase == corev1.VolumeBound {
+			claims = append(claims, persistent.ClaimOf(v))
+		}
+	}
+	if len(claims) > 0 {
+		return status.Errorf(codes.FailedPrecondition, "node %q has the data of claims: %s; \"troupe volume move\" them, or say --force to lose them", l.node.Name, strings.Join(claims, ", "))
 	}
 	return nil
 }

@@ -25,13 +25,22 @@ func Token(o Objects, node, namespace string, spec authenticationv1.TokenRequest
 	if pod == nil || pod.UID != ref.UID || pod.Spec.NodeName != node {
 		return errors.New("the pod is not bound to it")
 	}
+	asked := driversAsk(o, pod)
+	for _, v := range pod.Spec.Volumes {
+		if v.Projected == nil {
+			continue
+		}
+		for _, s := range v.Projected.Sources {
+			if s.ServiceAccountToken != nil {
+				asked = append(asked, s.ServiceAccountToken.Audience)
+			}
+		}
+	}
+	if slices.Contains(asked, "") {
+		asked = append(asked, own...)
+	}
 	for _, wanted := range spec.Audiences {
-		if !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-			return v.Projected != nil && slices.ContainsFunc(v.Projected.Sources, func(s corev1.VolumeProjection) bool {
-				return s.ServiceAccountToken != nil &&
-					(s.ServiceAccountToken.Audience == wanted || s.ServiceAccountToken.Audience == "" && slices.Contains(own, wanted))
-			})
-		}) {
+		if !slices.Contains(asked, wanted) {
 			return errors.New("no volume of the pod asks for a token for that audience")
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,7 +21,7 @@ const endGrace = 10 * time.Second
 
 func newDown(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var f *agentFlags
-	var purge bool
+	var purge, confirmed bool
 	var grace time.Duration
 	cmd := &cobra.Command{
 		Use:   "down",
@@ -31,13 +32,17 @@ func newDown(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			What the agent knows stays in its data directory: "troupe up" starts the pods again,
 			as after a reboot. With --purge nothing is left: containers, images, mounts, network
 			namespaces, cgroups, nftables tables and all files of the agent are removed, also
-			when the agent itself is dead.
+			when the agent itself is dead. If the machine has the data of claims, it names them and
+			changes nothing until --delete-volumes is said too.
 
 			Of several agents on a machine it is the one whose socket --socket or TROUPE_SOCKET names,
 			or whose directories are given.`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			d, err := newTakedown(f, socketNamed(cmd, a), streams.Out)
+			if err == nil && purge && !confirmed {
+				err = d.keepsData()
+			}
 			if err != nil {
 				return err
 			}
@@ -46,6 +51,7 @@ func newDown(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	}
 	f = addAgentFlags(cmd.Flags(), "data-dir", "run-dir")
 	cmd.Flags().BoolVar(&purge, "purge", false, "Also remove all that the agent made, its data included")
+	cmd.Flags().BoolVar(&confirmed, "delete-volumes", false, deleteVolumes)
 	cmd.Flags().DurationVar(&grace, "grace", endGrace, "How long containers have to end after SIGTERM")
 	return cmd
 }
@@ -71,6 +77,20 @@ func newTakedown(f *agentFlags, socket string, out io.Writer) (*takedown, error)
 		return nil, err
 	}
 	return &takedown{out: out, agent: a, socket: f.config.Socket}, nil
+}
+
+const deleteVolumes = "With --purge: also if the machine has the data of claims"
+
+// keepsData names the volumes that a purge would remove.
+func (d *takedown) keepsData() error {
+	var list strings.Builder
+	for _, v := range d.agent.Volumes() {
+		fmt.Fprintf(&list, "  %s (%s)\n", v.Claim, binary(v.Size))
+	}
+	if list.Len() == 0 {
+		return nil
+	}
+	return fmt.Errorf("nothing was done: a purge would remove the data of these claims for good:\n%smove or back up what you need (\"troupe volume\"), then add --delete-volumes", &list)
 }
 
 func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) error {

@@ -153,11 +153,10 @@ func mappingOf(f cmdutil.Factory, kind string) (*meta.RESTMapping, error) {
 		return nil, err
 	}
 	full, group := schema.ParseResourceArg(strings.ToLower(kind))
-	resource := group.WithVersion("")
-	if full != nil {
-		resource = *full
+	gvk, err := mapper.KindFor(group.WithVersion(""))
+	if err != nil && full != nil { // what follows the first dot may be a version
+		gvk, err = mapper.KindFor(*full)
 	}
-	gvk, err := mapper.KindFor(resource)
 	if err != nil {
 		return nil, fmt.Errorf("the server doesn't have a resource type %q; \"troupe api-resources\" lists them", kind)
 	}

@@ -97,6 +97,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			newLeave(a, streams),
 			newSnapshot(a, streams),
 			newRecover(a, streams),
+			newVolume(a, streams),
 		}},
 		{Message: "Objects, as with kubectl:", Commands: []*cobra.Command{
 			newApply(f, streams),

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/troupe-sh/troupe/cmd/internal/place"
 	"github.com/troupe-sh/troupe/cmd/trouped/local"
+	"github.com/troupe-sh/troupe/runtime/volume/external"
+	"github.com/troupe-sh/troupe/runtime/volume/mounter"
 )
 
 // Ends after which it does not help to start again before somebody has done something.
@@ -27,6 +30,9 @@ const (
 func main() { os.Exit(run(os.Args[1:])) }
 
 func run(args []string) (code int) {
+	if len(args) == 2 && args[0] == external.Command {
+		return mount(args[1])
+	}
 	o, err := parse(args)
 	if errors.Is(err, pflag.ErrHelp) {
 		return 0
@@ -51,6 +57,20 @@ func run(args []string) (code int) {
 	}
 	service.Rest(ctx, o.Dirs(), time.Since(began), err)
 	if err != nil {
+		return 1
+	}
+	return 0
+}
+
+// mount is the process that an agent starts for the volumes of other storage systems.
+func mount(settings string) (code int) {
+	var s external.Settings
+	err := json.Unmarshal([]byte(settings), &s)
+	if err == nil {
+		err = mounter.Serve(context.Background(), s, os.Stdin)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "trouped mounter:", err)
 		return 1
 	}
 	return 0

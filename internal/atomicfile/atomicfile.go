@@ -29,7 +29,7 @@ func WriteSync(path string, text []byte, mode os.FileMode) error {
 	}
 	err := replace(path, text, mode, (*os.File).Sync)
 	if err == nil {
-		return syncDir(filepath.Dir(path))
+		return SyncDir(filepath.Dir(path))
 	}
 	return orOverwrite(path, text, err)
 }
@@ -50,7 +50,8 @@ func replace(path string, text []byte, mode os.FileMode, settle func(*os.File) e
 	return err
 }
 
-func syncDir(name string) error {
+// SyncDir returns when the names in a folder are on the disk.
+func SyncDir(name string) error {
 	dir, err := os.Open(name)
 	if err != nil {
 		return err

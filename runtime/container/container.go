@@ -110,6 +110,7 @@ type Mount struct {
 	HostPath, ContainerPath string
 	ReadOnly                bool
 	Propagation             string // "", rslave, rshared
+	Device                  bool   // a block volume, which becomes one of [Spec.Devices]
 
 	// Image is mounted instead of a path, by its ID or a name, and cannot be
 	// written to. SubPath is the part of it; empty: all.

@@ -161,6 +161,7 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		}
 		return out
 	}
+	mounts, devices := apart(in.Mounts)
 	return container.Spec{
 		ID:                     ContainerID(p.UID, c.Name, attempt),
 		Sandbox:                string(p.UID),
@@ -172,7 +173,8 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		Args:                   expand(c.Args),
 		WorkingDir:             c.WorkingDir,
 		Env:                    env,
-		Mounts:                 in.Mounts,
+		Mounts:                 mounts,
+		Devices:                devices,
 		Resources:              ContainerResources(p, c, in.Machine),
 		Stdin:                  c.Stdin,
 		StdinOnce:              c.StdinOnce,
@@ -188,6 +190,21 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		Wants:                  extended(c.Resources.Limits),
 		Init:                   PartOf(p, c.Name).Role == Init,
 	}, nil
+}
+
+// apart tells folders from block volumes.
+func apart(all []container.Mount) (mounts []container.Mount, devices []container.Device) {
+	for _, m := range all {
+		switch {
+		case !m.Device:
+			mounts = append(mounts, m)
+		case m.ReadOnly:
+			devices = append(devices, container.Device{HostPath: m.HostPath, ContainerPath: m.ContainerPath, Access: "r"})
+		default:
+			devices = append(devices, container.Device{HostPath: m.HostPath, ContainerPath: m.ContainerPath})
+		}
+	}
+	return mounts, devices
 }
 
 // stopSignal is what a container asks to be stopped with; 0: what its image says.

@@ -26,13 +26,8 @@ func (p *Prober) Hook(ctx context.Context, t pod.Target, h *corev1.LifecycleHand
 	}
 	switch {
 	case h.Exec != nil:
-		var out output
-		code, err := p.runtime.Exec(ctx, t.ID, container.ExecSpec{Command: h.Exec.Command, Stdout: &out, Stderr: &out})
-		if err == nil && code != 0 {
-			err = fmt.Errorf("command '%s' exited with %d: %s", strings.Join(h.Exec.Command, " "), code, out.String())
-		}
-		if err != nil {
-			return fmt.Errorf("%w, message: %q", failed(fmt.Sprintf("Exec lifecycle hook (%v)", h.Exec.Command), err), out.String())
+		if said, err := p.Command(ctx, t.ID, h.Exec.Command); err != nil {
+			return fmt.Errorf("%w, message: %q", failed(fmt.Sprintf("Exec lifecycle hook (%v)", h.Exec.Command), err), said)
 		}
 		return nil
 	case h.HTTPGet != nil:
@@ -50,6 +45,17 @@ func (p *Prober) Hook(ctx context.Context, t pod.Target, h *corev1.LifecycleHand
 	}
 	// Kubernetes takes a tcpSocket here and can do nothing with it either.
 	return fmt.Errorf("cannot run handler: invalid handler: %v", h)
+}
+
+// Command runs one in a container, and returns the beginning of what it said. An exit
+// code other than 0 is an error.
+func (p *Prober) Command(ctx context.Context, id string, words []string) (string, error) {
+	var out output
+	code, err := p.runtime.Exec(ctx, id, container.ExecSpec{Command: words, Stdout: &out, Stderr: &out})
+	if err == nil && code != 0 {
+		err = fmt.Errorf("command '%s' exited with %d: %s", strings.Join(words, " "), code, out.String())
+	}
+	return out.String(), err
 }
 
 // hooks is the client of HTTP hooks. It takes any certificate, and any answer.

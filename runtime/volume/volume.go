@@ -1,7 +1,8 @@
 // Package volume sets up what pods mount: emptyDir, on disk and in memory,
 // hostPath, and files made of ConfigMaps, Secrets and what the pod says of
 // itself, which Kubernetes' AtomicWriter writes and replaces. Images are the
-// runtime's to mount. Everything that is made here stands under DATA/pods/UID, so
+// runtime's to mount; what outlives a pod comes from a [Storage].
+// Everything that is made here stands under DATA/pods/UID, so
 // that it is found again by whoever comes after a crash:
 //
 //	volumes/PLUGIN/NAME                    the volume: kubernetes.io~empty-dir, kubernetes.io~secret …
@@ -31,6 +32,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
+	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
 // ErrUnsupported is a kind of volume, or a setting of one, that Troupe does not
@@ -39,6 +41,8 @@ var ErrUnsupported = errors.New("not supported")
 
 // Volumes of the pods of a machine.
 type Volumes struct {
+	Storage *Storage // nil: there is none
+
 	dir     string // DATA/pods
 	machine pod.Machine
 	tokens  held
@@ -66,24 +70,17 @@ var ours = []string{volumesDir, pluginsDir, subpathsDir}
 // is wrong with the mounts of one container is a [pod.MountError], and the others
 // have theirs.
 func (v *Volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error) {
-	paths := map[string]string{}
+	paths, err := v.setupAll(ctx, p, s)
+	if err != nil {
+		return nil, err
+	}
 	var errs []error
-	for _, vol := range p.Spec.Volumes {
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
-		path, err := v.setup(ctx, p, vol, s)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", vol.Name, err))
-		}
-		paths[vol.Name] = path
-	}
-	if len(errs) > 0 {
-		return nil, errors.Join(errs...)
-	}
 	mounts := map[string][]container.Mount{}
 	for _, c := range containers(p) {
 		var all []container.Mount
+		for _, d := range c.VolumeDevices {
+			all = append(all, container.Mount{HostPath: paths[d.Name].Path, ContainerPath: filepath.Join("/", d.DevicePath), ReadOnly: paths[d.Name].ReadOnly, Device: true})
+		}
 		for i, m := range c.VolumeMounts {
 			mount, err := v.mount(p, c, i, paths, s)
 			if err != nil {
@@ -98,6 +95,34 @@ func (v *Volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[
 		}
 	}
 	return mounts, errors.Join(errs...)
+}
+
+// setupAll makes the volumes of a pod, and says by their names where they are.
+func (v *Volumes) setupAll(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string]external.Mount, error) {
+	paths := map[string]external.Mount{}
+	var errs []error
+	if v.Storage != nil {
+		errs = append(v.Storage.setup(ctx, p, paths), v.Storage.External.Expect(p))
+	}
+	for _, vol := range p.Spec.Volumes {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if stored(vol) && v.Storage != nil {
+			continue
+		}
+		path, err := v.setup(ctx, p, vol, s)
+		if err != nil {
+			errs = append(errs, setupFailed(vol, err))
+		}
+		paths[vol.Name] = external.Mount{Path: path}
+	}
+	return paths, errors.Join(errs...)
+}
+
+// setupFailed is in kubelet's words.
+func setupFailed(vol corev1.Volume, err error) error {
+	return fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", vol.Name, err)
 }
 
 func containers(p *corev1.Pod) []corev1.Container {
@@ -122,7 +147,7 @@ func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s
 	case vol.VolumeSource == corev1.VolumeSource{}:
 		return "", errors.New("no kind of volume is given")
 	case plugin(vol) == "":
-		return "", fmt.Errorf("this kind of volume is %w; emptyDir, hostPath, image, configMap, secret, downwardAPI and projected are", ErrUnsupported)
+		return "", fmt.Errorf("this kind of volume is %w: use a persistentVolumeClaim", ErrUnsupported)
 	}
 	files, err := Files(p, vol, s, v.machine)
 	if err != nil {
@@ -268,11 +293,11 @@ func hostPath(h *corev1.HostPathVolumeSource) error {
 }
 
 // mount is the ith of container c.
-func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[string]string, s api.Sources) (container.Mount, error) {
+func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[string]external.Mount, s api.Sources) (container.Mount, error) {
 	m := c.VolumeMounts[i]
-	out := container.Mount{ContainerPath: filepath.Join("/", m.MountPath), ReadOnly: m.ReadOnly}
-	var ok bool
-	if out.HostPath, ok = paths[m.Name]; !ok {
+	from, ok := paths[m.Name]
+	out := container.Mount{HostPath: from.Path, ContainerPath: filepath.Join("/", m.MountPath), ReadOnly: m.ReadOnly || from.ReadOnly}
+	if !ok {
 		return out, fmt.Errorf("the pod has no volume %q", m.Name)
 	}
 	// Files that follow their sources are nobody else's to change.
@@ -355,6 +380,13 @@ func (v *Volumes) Teardown(ctx context.Context, uid types.UID) error {
 		return fmt.Errorf("invalid pod UID %q", uid)
 	}
 	v.tokens.forget(uid)
+	if err := v.removeOwn(ctx, uid); err != nil || v.Storage == nil { // first: parts of the others are bound there
+		return err
+	}
+	return errors.Join(v.Storage.Disks.Release(uid), v.Storage.External.Unmount(ctx, uid))
+}
+
+func (v *Volumes) removeOwn(ctx context.Context, uid types.UID) error {
 	dir, err := filepath.EvalSymlinks(filepath.Join(v.dir, string(uid)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -421,7 +453,11 @@ func (v *Volumes) Pods(context.Context) ([]types.UID, error) {
 			}
 		}
 	}
-	return uids, nil
+	if v.Storage != nil {
+		uids = slices.Concat(uids, v.Storage.Disks.Pods(), v.Storage.External.Pods())
+	}
+	slices.Sort(uids)
+	return slices.Compact(uids), nil
 }
 
 func exists(path string) (bool, error) {

@@ -43,6 +43,10 @@ func main() {
 		o.labels, o.skip, o.head, o.others = moreLabels, moreSkip, moreHead, 2
 		return nil
 	})
+	flag.BoolFunc("storage", "those of storage, with the CSI hostpath driver", func(string) error {
+		o.labels, o.focus, o.skip, o.head, o.others = storageLabels, storageFocus, storageSkip, storageHead, 1
+		return nil
+	})
 	flag.IntVar(&o.procs, "procs", 6, "specs at once")
 	flag.DurationVar(&o.time, "time", 90*time.Minute, "after which it ends")
 	flag.StringVar(&o.page, "page", "", "write the results there too, beside what it has of other specs")
@@ -81,6 +85,10 @@ func run(ctx context.Context, t lab.TB, o options) {
 	for _, h := range cluster.Hosts { // some specs want zones
 		host.Troupe("label", "node", h.Name, "topology.kubernetes.io/zone="+h.Name)
 	}
+	host.TroupeIn(forgetfulClass, "replace", "--force", "-f", "-")
+	if o.head == storageHead {
+		prepareStorage(t, cluster)
+	}
 	credential := filepath.Join(host.Dir, "kubeconfig")
 	host.Troupe("credential", "create", "--user", "conformance", "--group", "system:masters", credential)
 
@@ -96,7 +104,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	}
 	args = append(args, filepath.Join(bin, "e2e.test"), "--", "--kubeconfig="+credential, "--kubectl-path="+filepath.Join(bin, "kubectl"),
 		"--provider=skeleton", "--allowed-not-ready-nodes=-1", "--num-nodes="+strconv.Itoa(len(cluster.Hosts)),
-		"--disable-log-dump", "--dump-logs-on-failure=false")
+		"--kubelet-root-dir="+cluster.Hosts[len(cluster.Hosts)-1].KubeletDir(), "--disable-log-dump", "--dump-logs-on-failure=false")
 	log, err := os.Create(filepath.Join(o.keep, "log"))
 	if err != nil {
 		t.Fatalf("%v", err)

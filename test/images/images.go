@@ -94,6 +94,25 @@ var images = []image{
 			Volumes:      map[string]struct{}{"/data": {}},
 		},
 	},
+	{
+		name:     "postgres",
+		tags:     []string{"postgres:15"},
+		base:     "debian",
+		packages: []string{"postgresql-15", "postgresql-client-15"},
+		dirs:     []string{"usr/share/zoneinfo"},
+		files:    map[string]string{"entrypoint": postgresEntrypoint},
+		config: v1.Config{
+			Env:        []string{searchPath + ":/usr/lib/postgresql/15/bin", "PGDATA=/var/lib/postgresql/data", "PGHOST=/tmp"},
+			Entrypoint: []string{"/entrypoint"}, Cmd: []string{"postgres"}, StopSignal: "SIGINT",
+		},
+	},
+	{
+		name:     "csi-driver",
+		tags:     []string{"csi-driver:1"},
+		base:     "busybox",
+		programs: map[string]string{"bin/csi-driver": "test/images/csi-driver"},
+		config:   v1.Config{Env: []string{searchPath}, Entrypoint: []string{"csi-driver"}},
+	},
 	redisFollower("gb-redisslave", "redis-master", "gcr.io/google_samples/gb-redisslave:v1"),
 	redisFollower("gb-redis-follower", "redis-leader", "us-docker.pkg.dev/google-samples/containers/gke/gb-redis-follower:v2"),
 	{
@@ -218,6 +237,20 @@ nogroup:x:65534:
 `,
 	"etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\nservices: files\nprotocols: files\n",
 }
+
+// postgresEntrypoint does what manifests expect of PostgreSQL's published image.
+const postgresEntrypoint = `#!/bin/bash -e
+run() { exec chroot --userspec=999:999 / "$@"; }
+mkdir -p "$PGDATA"
+chown 999 "$PGDATA"
+chmod 700 "$PGDATA"
+if [ ! -s "$PGDATA/PG_VERSION" ]; then
+	echo "${POSTGRES_PASSWORD:?}" >/tmp/password
+	(run initdb --username postgres --pwfile /tmp/password --auth-local trust --auth-host scram-sha-256)
+	echo "host all all all scram-sha-256" >>"$PGDATA/pg_hba.conf"
+fi
+run "$@" -h '*' -k /tmp
+`
 
 // printenv is left out of Debian's busybox.
 const printenv = `#!/bin/sh

@@ -34,7 +34,11 @@ func main() {
 	cache := flag.String("cache", ".cache/debs", "where Debian packages are kept")
 	theirs := flag.String("conformance", "", "build the images of Kubernetes' own tests too, with the programs in that folder")
 	known := flag.String("programs", "", "build the images of test/programs instead, with the programs in that folder")
+	csi := flag.String("csi", "", "build the images of the CSI hostpath driver instead, with the programs in that folder")
 	flag.Parse()
+	if *csi != "" {
+		images = hostpathDriver(*csi)
+	}
 	if *theirs != "" {
 		images = append(images, conformance(*theirs)...)
 	}

@@ -22,6 +22,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+
+	"github.com/troupe-sh/troupe/runtime/cgroup"
 )
 
 const (
@@ -215,6 +217,9 @@ func (h *Host) Exec(name string, args ...string) string {
 	return out
 }
 
+// KubeletDir is where CSI drivers register on the host.
+func (h *Host) KubeletDir() string { return filepath.Join(h.Dir, "kubelet") }
+
 // dirFlags lead a command to the host's agent.
 func (h *Host) dirFlags() []string {
 	return []string{"--data-dir", h.Data, "--run-dir", h.Run}
@@ -288,7 +293,7 @@ func (h *Host) TryUp(flags ...string) (out, said string, code int) {
 	}
 	args := append([]string{
 		"up", "--detach", "--wait=3m", "--name", h.Name, "--config", settings,
-		"--containerd-namespace", h.ID, "--cgroup-parent", h.Cgroup, fmt.Sprintf("--restart=%t", h.Options.Restart),
+		"--kubelet-dir", h.KubeletDir(), "--containerd-namespace", h.ID, "--cgroup-parent", h.Cgroup, fmt.Sprintf("--restart=%t", h.Options.Restart),
 	}, h.dirFlags()...)
 	if h.Options.Containerd != nil {
 		args = append(args, "--containerd", h.Options.Containerd.Address)
@@ -433,6 +438,7 @@ func (h *Host) Reboot() {
 		for _, p := range all {
 			_ = unix.Kill(p.pid, unix.SIGKILL)
 		}
+		_ = cgroup.ThawPods(h.Cgroup) // or they would not die
 	}
 	for _, m := range slices.Backward(mounts(h.Dir)) {
 		if m == h.ns || m == h.Options.DataDir {

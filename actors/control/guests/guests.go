@@ -11,6 +11,7 @@ package guests
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -34,6 +35,8 @@ type Guest struct {
 	Package string   // where its code stands: what panics there is its own fault
 	// Left tells whether there is something to do for it all the same; nil: never.
 	Left func(*journal.State) bool
+	// Looks are the kinds whose new objects may make Left true, beside Kinds.
+	Looks []string
 	// New makes what runs until its context is done.
 	New func(context.Context, Host) (run func(context.Context), err error)
 }
@@ -67,7 +70,7 @@ func New(c Config) actor.Producer {
 		f := &family{config: c, work: c.Kernel.New(), running: map[string]*actor.PID{}}
 		var kinds []string
 		for _, g := range c.Guests {
-			kinds = append(kinds, g.Kinds...)
+			kinds = append(append(kinds, g.Kinds...), g.Looks...)
 		}
 		f.changes = follow.Changes[journal.Changed]{What: "what guests are for", Apply: f.changed, Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
 			return follow.Hub(c.Hub, wake, kinds...), f.fit
@@ -135,18 +138,19 @@ func (f *family) fit(ctx actor.Context) {
 }
 
 func (f *family) changed(ctx actor.Context, changes []journal.Changed) {
-	come, gone := false, false
+	come, gone := map[string]bool{}, false
 	for _, c := range changes {
-		come, gone = come || c.Old == nil, gone || c.New == nil
-	}
-	if come {
-		for i := range f.config.Guests {
-			if g := &f.config.Guests[i]; f.running[g.Name] == nil && f.needed(g) {
-				f.begin(ctx, g)
-			}
+		if gone = gone || c.New == nil; c.Old == nil && c.New != nil {
+			come[c.New.Key.Resource] = true
 		}
 	}
-	if gone && !f.looks {
+	came := func(kind string) bool { return come[kind] }
+	for i := range f.config.Guests {
+		if g := &f.config.Guests[i]; f.running[g.Name] == nil && (slices.ContainsFunc(g.Kinds, came) || slices.ContainsFunc(g.Looks, came)) && f.needed(g) {
+			f.begin(ctx, g)
+		}
+	}
+	if gone && len(f.running) > 0 && !f.looks {
 		f.looks = true
 		f.work.After(ctx, linger, lingered{})
 	}

@@ -20,7 +20,7 @@ import (
 const controllers = "k8s.io/kubernetes/pkg/controller/"
 
 // All are the guests that an agent has. The numbers of workers are Kubernetes' own.
-var All = slices.Concat(workloads, policies, certificates, scaling)
+var All = slices.Concat(workloads, policies, certificates, scaling, storage)
 
 // workloads make pods.
 var workloads = []Guest{

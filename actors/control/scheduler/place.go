@@ -29,6 +29,15 @@ type seeker struct {
 	company  company
 	must     spreads
 	should   spreads
+	claims   *claims
+}
+
+// waits says what its claims wait for, before any machine will do.
+func (p *seeker) waits() string {
+	if p.claims == nil {
+		return ""
+	}
+	return p.claims.waits
 }
 
 func (s *state) seeker(pod *corev1.Pod) *seeker {
@@ -37,7 +46,7 @@ func (s *state) seeker(pod *corev1.Pod) *seeker {
 	}
 	p := &seeker{
 		pod: pod, demand: fit.Of(pod), affinity: nodeaffinity.GetRequiredNodeAffinity(pod), company: s.companyOf(pod),
-		must: s.spreadsOf(pod, corev1.DoNotSchedule), should: s.spreadsOf(pod, corev1.ScheduleAnyway),
+		must: s.spreadsOf(pod, corev1.DoNotSchedule), should: s.spreadsOf(pod, corev1.ScheduleAnyway), claims: s.claimsOf(pod),
 	}
 	p.basics, p.modest = basicsOf(p.demand)
 	return p
@@ -45,8 +54,8 @@ func (s *state) seeker(pod *corev1.Pod) *seeker {
 
 // place finds the best node for a pod, or says why there is none.
 func (s *state) place(p *seeker) (node, why string) {
-	if volume := missing(p.pod); volume != "" {
-		return "", fmt.Sprintf("Troupe has no volume for %s yet", volume)
+	if why := p.waits(); why != "" {
+		return "", why
 	}
 	reasons := map[string]int{}
 	total, fits := 0, make([]*machine, 0, enough)
@@ -82,21 +91,6 @@ func (s *state) place(p *seeker) (node, why string) {
 	return "", fmt.Sprintf("0/%d nodes are available: %s.", total, strings.Join(parts, ", "))
 }
 
-// missing is the first volume of a pod that no machine can give it; "": there is none.
-func missing(pod *corev1.Pod) string {
-	for i := range pod.Spec.Volumes {
-		switch v := &pod.Spec.Volumes[i]; {
-		case v.PersistentVolumeClaim != nil:
-			return "its claim " + v.PersistentVolumeClaim.ClaimName
-		case v.Ephemeral != nil:
-			return "the claim that would be made for " + v.Name
-		case v.CSI != nil:
-			return v.Name + ", which driver " + v.CSI.Driver + " would bring"
-		}
-	}
-	return ""
-}
-
 // obstacle is why a pod cannot go to a machine.
 type obstacle struct {
 	kind  obstacleKind
@@ -110,9 +104,12 @@ type obstacleKind uint8
 const (
 	cordoned obstacleKind = iota
 	tainted
-	elsewhere // it is to go to others by its node selector or affinity
-	unlabeled // it is in no domain that the pod is to be spread over
-	lonely    // no pod is near that it has to be with
+	elsewhere  // it is to go to others by its node selector or affinity
+	unlabeled  // it is in no domain that the pod is to be spread over
+	lonely     // no pod is near that it has to be with
+	distant    // from a volume of the pod
+	unbindable // a claim can have no volume there
+	cramped    // there is no room for a new one
 
 	// Those that follow may go when pods do.
 
@@ -121,6 +118,8 @@ const (
 	skewed   // its like would be spread too unevenly
 	shunning // a pod is near that it has to keep away from
 	banned   // or that has to keep away from it
+	claimed  // another pod has a claim that is for one alone
+	attached // as many volumes are as may be
 )
 
 // String is the obstacle in Kubernetes' words.
@@ -134,6 +133,16 @@ func (o obstacle) String() string {
 		return fit.Affinity
 	case occupied:
 		return fit.Ports
+	case distant:
+		return "node(s) didn't match PersistentVolume's node affinity"
+	case unbindable:
+		return "node(s) didn't find available persistent volumes to bind"
+	case cramped:
+		return "node(s) did not have enough free storage"
+	case claimed:
+		return "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
+	case attached:
+		return "node(s) exceed max volume count"
 	case unlabeled:
 		return "node(s) didn't match pod topology spread constraints (missing required label)"
 	case skewed:
@@ -161,6 +170,10 @@ func (m *machine) against(p *seeker) (all []obstacle) {
 	if ok, err := p.affinity.Match(m.node); err != nil || !ok {
 		return []obstacle{{kind: elsewhere}}
 	}
+	if all = p.claims.against(m); all != nil {
+		return all
+	}
+	all = p.claims.crowded(m)
 	if m.used.Occupied(p.demand) {
 		all = append(all, obstacle{kind: occupied})
 	}

@@ -103,7 +103,7 @@ func started(pod *corev1.Pod) time.Time {
 // has to, or that would not help.
 func (s *state) preempt(seeker *seeker, now time.Time) (node string, changes []command.Change) {
 	pod := seeker.pod
-	if p := pod.Spec.PreemptionPolicy; p != nil && *p == corev1.PreemptNever || missing(pod) != "" || !s.outranks(pod) {
+	if p := pod.Spec.PreemptionPolicy; p != nil && *p == corev1.PreemptNever || seeker.waits() != "" || !s.outranks(pod) {
 		return "", nil
 	}
 	if at := s.machines[pod.Status.NominatedNodeName]; at != nil && at.takes(seeker) && s.leaves(at.node.Name, pod) {

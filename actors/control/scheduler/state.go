@@ -37,7 +37,7 @@ const (
 type quantity = apiresource.Quantity
 
 // Resources are what the scheduler follows.
-var Resources = []string{"namespaces", "nodes", "pods"}
+var Resources = []string{"namespaces", "nodes", "pods", api.Claims, api.Volumes, api.StorageClasses, api.CSIDrivers, api.CSINodes, api.Capacities}
 
 // New returns what decides where pods go; node is the machine that it runs on.
 func New(hub *journal.Hub, node string) func(mailbox.Work) reconcile.Decider {
@@ -62,6 +62,9 @@ type state struct {
 	counts     map[string]*count
 	wishes     map[string]*wish
 	stirred    bool // pods have come, or count otherwise, since those that wait were looked at
+
+	volumes   map[string]*corev1.PersistentVolume // that a claim may get
+	restocked bool                                // as stirred, of claims and volumes
 }
 
 // rank is who is placed first: by priority, then by age. Neither ever changes.
@@ -94,7 +97,7 @@ func (s *state) Reset() {
 	s.where, s.ranks = map[api.Key]spot{}, map[int32]int{}
 	s.pending, s.waiting, s.nominated = map[api.Key]rank{}, map[api.Key]unfit{}, map[api.Key]nomination{}
 	s.namespaces, s.counts, s.wishes = map[string]labels.Set{}, map[string]*count{}, map[string]*wish{}
-	s.topologies = map[string]*topology{}
+	s.topologies, s.volumes = map[string]*topology{}, map[string]*corev1.PersistentVolume{}
 	for _, resource := range Resources {
 		for _, record := range s.hub.List(resource, "") {
 			s.see(record.Key, reconcile.Object(record))
@@ -133,9 +136,11 @@ func (s *state) see(key api.Key, object api.Object) {
 			s.retry()
 		}
 		m.node = node
-	default:
+	case "pods":
 		pod, _ := object.(*corev1.Pod)
 		s.seePod(key, pod)
+	default:
+		s.seeStorage(key, object)
 	}
 }
 
@@ -198,16 +203,23 @@ func (s *state) use(key api.Key, pod *corev1.Pod, node string) {
 
 // free takes a pod off its node; those that wait may fit now.
 func (s *state) free(key api.Key) {
+	if s.lift(key) != "" {
+		s.retry()
+	}
+}
+
+// lift takes a pod off its node, and says which that was.
+func (s *state) lift(key api.Key) string {
 	at, ok := s.where[key]
 	if !ok {
-		return
+		return ""
 	}
 	s.unwish(s.vacate(s.machines[at.node], key))
 	delete(s.where, key)
 	if s.ranks[at.priority]--; s.ranks[at.priority] == 0 {
 		delete(s.ranks, at.priority)
 	}
-	s.retry()
+	return at.node
 }
 
 // retry looks again at everything that fitted nowhere.
@@ -232,22 +244,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		if pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil {
 			continue
 		}
-		seeker := s.seeker(pod)
-		node, why := s.place(seeker)
-		if node == "" {
-			place, ends := s.preempt(seeker, now)
-			d.Changes = append(append(d.Changes, ends...), s.cannot(pod, record, why, place, now)...)
-			continue
-		}
-		delete(s.waiting, key)
-		s.forgo(key) // else it would be counted twice
-		s.use(key, pod, node)
-		bound := pod.DeepCopy()
-		bound.Spec.NodeName, bound.Status.NominatedNodeName = node, ""
-		condition(bound, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}, now)
-		d.Changes = append(d.Changes,
-			command.Change{Op: command.Update, Key: key, Object: bound, UID: pod.UID, Version: record.Seq},
-			command.Event(pod, reconcile.Lookup(s.hub), name, s.instance, corev1.EventTypeNormal, "Scheduled", fmt.Sprintf("Successfully assigned %s/%s to %s", pod.Namespace, pod.Name, node), now))
+		d.Changes = append(d.Changes, s.schedule(pod, record, now)...)
 	}
 	if len(d.Changes) == 0 && len(s.pending) > 0 {
 		d.Again = time.Millisecond // more than one batch, and nothing to say of this one
@@ -255,14 +252,48 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	return d
 }
 
-// stir looks again at those whom it may help that other pods have come or changed.
+// schedule binds a pod, or does what brings that nearer.
+func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time) []command.Change {
+	key := record.Key
+	kept := s.lift(key) // for it, while its claims get their volumes
+	seeker := s.seeker(pod)
+	node, why := kept, ""
+	if m := s.machines[kept]; m == nil || m.node == nil || seeker.waits() != "" || len(s.against(m, seeker)) > 0 {
+		if node, why = s.place(seeker); kept != "" {
+			s.retry()
+		}
+	}
+	if node == "" {
+		place, ends := s.preempt(seeker, now)
+		return append(ends, s.cannot(pod, record, why, place, now)...)
+	}
+	s.forgo(key) // else it would be counted twice
+	s.use(key, pod, node)
+	if c := seeker.claims; c != nil && len(c.unbound) > 0 {
+		s.waiting[key] = unfit{rank: rankOf(pod), pod: pod, said: now}
+		return c.bind(s.machines[node].node)
+	}
+	delete(s.waiting, key)
+	bound := pod.DeepCopy()
+	bound.Spec.NodeName, bound.Status.NominatedNodeName = node, ""
+	if c := seeker.claims; c != nil && c.once {
+		metav1.SetMetaDataAnnotation(&bound.ObjectMeta, api.AtMostOnceAnnotation, "true")
+	}
+	condition(bound, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}, now)
+	return []command.Change{
+		{Op: command.Update, Key: key, Object: bound, UID: pod.UID, Version: record.Seq},
+		command.Event(pod, reconcile.Lookup(s.hub), name, s.instance, corev1.EventTypeNormal, "Scheduled", fmt.Sprintf("Successfully assigned %s/%s to %s", pod.Namespace, pod.Name, node), now),
+	}
+}
+
+// stir looks again at those whom it may help that other pods, or volumes, have come or changed.
 func (s *state) stir() {
-	if !s.stirred {
+	pods, volumes := s.stirred, s.restocked
+	if s.stirred, s.restocked = false, false; !pods && !volumes {
 		return
 	}
-	s.stirred = false
 	for key, u := range s.waiting {
-		if len(termsOf(u.pod))+len(u.pod.Spec.TopologySpreadConstraints) > 0 {
+		if pods && len(termsOf(u.pod))+len(u.pod.Spec.TopologySpreadConstraints) > 0 || volumes && len(api.ClaimsOf(u.pod)) > 0 {
 			s.pending[key] = u.rank
 		}
 	}
@@ -291,7 +322,7 @@ func (s *state) order(a, b api.Key) int {
 // reason that could not be told, is decided anew.
 func (s *state) Answered(done []command.Change, results []command.Result, err error) {
 	for i, c := range done {
-		if c.Key.Resource == "pods" && (err != nil || results[i].Err != nil) {
+		if c.Key.Resource != "events" && (err != nil || results[i].Err != nil) {
 			s.free(c.Key)
 			delete(s.waiting, c.Key) // before see, which takes what waits for said
 			record, _ := s.hub.Get(c.Key)

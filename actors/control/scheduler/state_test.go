@@ -82,7 +82,7 @@ func TestPlacement(t *testing.T) {
 		}), "small"},
 		"a claim for a volume": {pod("p", "", func(s *corev1.PodSpec) {
 			s.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data-p"}}}}
-		}), "no volume for its claim data-p"},
+		}), `persistentvolumeclaim "data-p" not found`},
 		"a taint that it does not tolerate": {pod("p", "", func(s *corev1.PodSpec) { s.NodeSelector = map[string]string{"kubernetes.io/hostname": "tainted"} }), "1 node(s) had untolerated taint {only: gpu}"},
 	}
 	for name, test := range tests {

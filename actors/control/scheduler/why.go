@@ -29,19 +29,33 @@ func (s *state) Explain(about api.Key, now time.Time) *messages.Reason {
 			since = c.LastTransitionTime.Time
 		}
 	}
-	if volume := missing(pod); volume != "" {
-		return why.Since(why.Stuck("is Pending: Troupe has no volume for %s yet", volume), since, time.Time{})
+	r := why.Since(s.pendingFor(pod), since, time.Time{})
+	for _, claim := range api.ClaimsOf(pod) {
+		if _, ok := s.hub.Get(claim); ok {
+			r.Causes = append(r.Causes, why.Object(claim))
+		}
 	}
-	fits, obstacles := s.survey(pod)
+	return r
+}
+
+func (s *state) pendingFor(pod *corev1.Pod) *messages.Reason {
+	if at, kept := s.where[api.KeyOf(pod)]; kept && len(api.ClaimsOf(pod)) > 0 {
+		return why.Waiting("is Pending: it goes to node %s once its claims have their volumes", at.node)
+	}
+	seeker := s.seeker(pod)
+	if waits := seeker.waits(); waits != "" {
+		return why.Stuck("is Pending: %s", waits)
+	}
+	fits, obstacles := s.survey(seeker)
 	switch {
 	case !fits && pod.Status.NominatedNodeName != "":
-		return why.Since(why.Waiting("is Pending: pods of lower priority leave node %s for it", pod.Status.NominatedNodeName), since, time.Time{})
+		return why.Waiting("is Pending: pods of lower priority leave node %s for it", pod.Status.NominatedNodeName)
 	case fits:
-		return why.Since(why.Waiting("is Pending: it is about to be placed"), since, time.Time{})
+		return why.Waiting("is Pending: it is about to be placed")
 	case len(obstacles) == 0:
-		return why.Since(why.Stuck("is Pending: there is no node"), since, time.Time{})
+		return why.Stuck("is Pending: there is no node")
 	}
-	return why.Since(why.Stuck("is Pending: %s", obstacles), since, time.Time{})
+	return why.Stuck("is Pending: %s", obstacles)
 }
 
 // hurdle is what keeps a pod away from some machines.
@@ -58,8 +72,7 @@ type hurdle struct {
 type hurdles []*hurdle
 
 // survey finds out what keeps a pod from every machine.
-func (s *state) survey(pod *corev1.Pod) (fits bool, all hurdles) {
-	seeker := s.seeker(pod)
+func (s *state) survey(seeker *seeker) (fits bool, all hurdles) {
 	known := map[string]*hurdle{}
 	for _, m := range s.sorted {
 		if m.node == nil {
@@ -113,6 +126,16 @@ func (o obstacle) hurdle() hurdle {
 		return hurdle{text: "are not those of its node selector or affinity", one: "is not one of its node selector or affinity"}
 	case occupied:
 		return hurdle{text: "have its host port in use", one: "has its host port in use"}
+	case distant:
+		return hurdle{text: "are not where its volume is", one: "is not where its volume is"}
+	case unbindable:
+		return having("no volume for its claim")
+	case cramped:
+		return having("no room for its volume")
+	case claimed:
+		return having("to wait for another pod, which has its ReadWriteOncePod claim")
+	case attached:
+		return having("as many volumes of its driver as can be attached")
 	case unlabeled:
 		return having("no label " + o.label + ", by which it is to be spread")
 	case skewed:

@@ -48,6 +48,7 @@ type Reviewer interface {
 type Decision struct {
 	Changes []command.Change
 	Again   time.Duration // look again after this time, if not 0
+	Task    *Task         // to be under way, if there are no changes
 }
 
 // Reminder is how long after an event it is said again if it still holds: events
@@ -126,6 +127,8 @@ type reconciler struct {
 	failing time.Time // since when no commit has been written whole; zero if the last one was
 	refusal error     // what was said of the last one then
 
+	task running
+
 	admitting bool     // what was decided is held to the rules
 	refused   admitted // what they refused of the commit under way
 }
@@ -164,6 +167,8 @@ func (r *reconciler) Receive(ctx actor.Context) {
 		} else {
 			r.settled(ctx, nil, nil, nil)
 		}
+	case taskDone:
+		r.ran(ctx, m)
 	case *command.Committed:
 		r.answered(ctx, m)
 	case writer.Retry:
@@ -190,6 +195,7 @@ func (r *reconciler) look(ctx actor.Context) {
 		r.write(ctx, d.Changes)
 		return
 	}
+	r.run(ctx, d.Task)
 	r.later(ctx, d.Again)
 }
 

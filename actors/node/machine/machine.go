@@ -255,7 +255,11 @@ func (m *machine) report(ctx actor.Context) {
 	status := m.state.status(node, now)
 	if worth(node.Status, status) || m.reported.IsZero() || now.Sub(m.reported) >= reportEvery {
 		m.reported = now
-		changes = append(changes, command.Change{Op: command.Status, Key: key, UID: node.UID, Object: &corev1.Node{
+		var version uint64
+		if node.Annotations[api.AttachAnnotation] != "" { // others write its volumes there, and only once
+			version = api.VersionOf(node)
+		}
+		changes = append(changes, command.Change{Op: command.Status, Key: key, UID: node.UID, Version: version, Object: &corev1.Node{
 			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Node"},
 			ObjectMeta: metav1.ObjectMeta{Name: node.Name, UID: node.UID},
 			Status:     status,

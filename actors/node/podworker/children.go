@@ -37,7 +37,7 @@ type child struct {
 func (s *state) add(part pod.Part, found []container.Container) *child {
 	c := &child{role: part.Role, found: found}
 	if part.Role == pod.Ephemeral {
-		c.needs = len(part.VolumeMounts)
+		c.needs = len(part.VolumeMounts) + len(part.VolumeDevices)
 	}
 	s.names = append(s.names, part.Name)
 	s.children[part.Name] = c

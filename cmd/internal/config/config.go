@@ -60,6 +60,7 @@ type Config struct {
 	RestartBackoff      Duration `json:"restartBackoff,omitempty" flag:"restart-backoff" min:"1ms" max:"5m" default:"10s" doc:"How long a container that ended again waits before its second restart; doubles up to 5m"`
 	PodPidsLimit        int      `json:"podPidsLimit,omitempty" flag:"pod-pids-limit" min:"16" max:"4194304" default:"4096" doc:"How many processes and threads a pod may have at once"`
 	Runtimes            string   `json:"runtimes,omitempty" flag:"runtimes" format:"runtimes" doc:"The handlers that a RuntimeClass may name beside runc, each a shim of containerd or a program like runc: kata=io.containerd.kata.v2,crun=/usr/bin/crun"`
+	KubeletDir          string   `json:"kubeletDir,omitempty" flag:"kubelet-dir" format:"absolute" default:"/var/lib/kubelet" doc:"Where CSI drivers register, and where their volumes and those of NFS and iSCSI are mounted. The drivers' manifests have to name the same"`
 	CDIDirs             string   `json:"cdiDirs,omitempty" flag:"cdi-dirs" format:"path" default:"/etc/cdi:/var/run/cdi" doc:"The folders whose files describe devices by the Container Device Interface, with colons between them"`
 	CertsDir            string   `json:"certsDir,omitempty" flag:"certs-dir" format:"path" default:"/etc/troupe/certs.d" doc:"How to reach image registries: HOST/hosts.toml with certificates, mirrors and plain HTTP, as containerd reads it"`
 	RegistryAuth        string   `json:"registryAuth,omitempty" flag:"registry-auth" format:"path" reload:"true" doc:"A file in the format of docker's config.json: what every pod's images may be pulled with, after its imagePullSecrets. Read again at each reload"`
@@ -263,6 +264,12 @@ var formats = map[string]func(string) error{
 	"path": func(s string) error {
 		if s == "" || strings.ContainsRune(s, 0) {
 			return fmt.Errorf("%q is no path", s)
+		}
+		return nil
+	},
+	"absolute": func(s string) error {
+		if !strings.HasPrefix(s, "/") || strings.Trim(s, "/.") == "" || strings.ContainsRune(s, 0) {
+			return fmt.Errorf("%q: name a folder by its whole path, as /var/lib/kubelet", s)
 		}
 		return nil
 	},

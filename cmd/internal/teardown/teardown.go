@@ -22,11 +22,14 @@ var things = []struct {
 	goes   occasion
 	remove func(*removal, context.Context) error
 }{
+	{stop, (*removal).pauses},
 	{stop, (*removal).containers},
 	{purge, (*removal).namespace}, // containerd's, with images and layers
 	{stop, (*removal).processes},
 	{stop, (*removal).podProcesses},
 	{stop, (*removal).volumes},
+	{stop, (*removal).storage},
+	{purge, (*removal).kubeletDir},
 	{stop, (*removal).runDir},
 	{purge, (*removal).cgroups},
 	{purge, (*removal).runcState},

@@ -68,6 +68,8 @@ func (p *process) serve(ctx context.Context, listener net.Listener) error {
 	}
 	p.api = served.REST
 	p.apply()
+	disks := p.diskService(ctx)
+	messages.RegisterDisksServer(served.GRPC, disks)
 	switch {
 	case p.cluster == nil:
 		messages.RegisterMembersServer(served.GRPC, members.New(p.members()))
@@ -84,8 +86,10 @@ func (p *process) serve(ctx context.Context, listener net.Listener) error {
 		p.alone.run(ctx, served.Server, p.apiAddress, p.settings.Address)
 	}
 	if p.cluster != nil {
+		others := served.Server()
+		others.Handler = disks.Before(others.Handler, p.cluster.sender)
 		go func() {
-			if err := p.cluster.listener.Serve(served.Server()); err != nil {
+			if err := p.cluster.listener.Serve(others); err != nil {
 				p.fall("TLS listener", err)
 			}
 		}()

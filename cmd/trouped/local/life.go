@@ -38,6 +38,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing/otlp"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/devices"
+	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -61,6 +62,7 @@ type process struct {
 	history *history.Store   // of the same
 	sealer  *seal.Sealer
 
+	disks   *disk.Store
 	devices *devices.Plugins
 	keeper  *keeper.Client
 	runtime interface {
@@ -219,6 +221,7 @@ func (p *process) live(ctx context.Context, listener *net.UnixListener, hangups 
 // journal, the keeper and containerd.
 func (p *process) open(ctx context.Context) error {
 	p.forgetAll() // until there is a replica
+	p.openDisks() // first: pods may be paused
 	if p.settings.Cluster != "" {
 		if err := p.enter(ctx); err != nil {
 			return err
@@ -290,7 +293,7 @@ func (p *process) assemble() {
 
 // lead runs the control tree whenever this machine leads.
 func (p *process) lead() {
-	deps := actors.ControlDeps{Seal: p.sealer.Seal, Patience: p.settings.patience(), API: p.aloneAt(), Guests: guests.All, CA: p.ca, Signer: p.signer(), Admit: p.agent.Admit}
+	deps := actors.ControlDeps{Seal: p.sealer.Seal, Patience: p.settings.patience(), API: p.aloneAt(), Guests: guests.All, CA: p.ca, Signer: p.signer(), Admit: p.agent.Admit, Disks: p.disksOf}
 	if p.cluster != nil {
 		deps.Servers = raftServers{p.raft}
 	}
@@ -328,6 +331,9 @@ func (p *process) close() error {
 		p.clients.Close()
 	}
 	p.audit.Close()
+	if p.disks != nil {
+		p.disks.Close()
+	}
 	if p.runtime != nil {
 		p.runtime.Close()
 	}

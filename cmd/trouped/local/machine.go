@@ -79,10 +79,14 @@ func (p *process) startMachine(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	volumes := volume.New(p.settings.DataDir, m, tokens)
+	if volumes.Storage, err = p.storage(ctx); err != nil {
+		return err
+	}
 	table := netproxy.Measure(nft.New(0))
-	p.agent.Metrics.MustRegister(p.names, table)
+	p.agent.Metrics.MustRegister(p.names, table, p.disks)
 	return p.agent.StartMachine(actors.MachineDeps{
-		Lease: p.keeper, Feed: wanted, Runtime: p.runtime, Volumes: volume.New(p.settings.DataDir, m, tokens), Probes: probe.New(p.runtime),
+		Lease: p.keeper, Feed: wanted, Runtime: p.runtime, Volumes: volumes, Probes: probe.New(p.runtime),
 		Host: machine, Disk: poddir.New(p.settings.DataDir, p.log), Machine: m, DNS: p.names,
 		Table: table, Checks: healthcheck.New(p.log), Filter: nft.NewFilter(0), Routes: paths, Firewalls: firewall.New(0),
 		Annotations: annotations, Public: facts.Addr, Private: private, Version: build.Served(),

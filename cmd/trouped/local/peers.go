@@ -124,12 +124,12 @@ func (c *cluster) relay() *agentapi.Relay {
 }
 
 // toAgent is a connection to the agent of another node, for whoever closes it.
-func (c *cluster) toAgent(node string) (*grpc.ClientConn, error) {
+func (c *cluster) toAgent(node string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	address, err := c.addressOf(node)
 	if err != nil {
 		return nil, err
 	}
-	return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(credentials.NewTLS(listener.ToMachine(c.store, node, "h2"))))
+	return grpc.NewClient("passthrough:///"+address, append(options, grpc.WithTransportCredentials(credentials.NewTLS(listener.ToMachine(c.store, node, "h2"))))...)
 }
 
 // usage asks another machine what it uses.

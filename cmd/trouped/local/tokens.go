@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/authentication/user"
 	clientcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	clientrest "k8s.io/client-go/rest"
 
 	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cluster/pki"
@@ -49,13 +50,18 @@ func (p *process) issuer() (*tokens.Issuer, error) {
 type podTokens struct{ api clientcorev1.CoreV1Interface }
 
 func (p *process) podTokens() (podTokens, error) {
-	own := &user.DefaultInfo{Name: pki.NodeUserPrefix + p.settings.Name, Groups: []string{pki.NodesGroup, user.AllAuthenticated}}
+	api, err := clientcorev1.NewForConfig(p.asMachine())
+	return podTokens{api}, err
+}
+
+// asMachine is for asking the API as this machine: a server's, or its own with further groups.
+func (p *process) asMachine(groups ...string) *clientrest.Config {
+	own := &user.DefaultInfo{Name: pki.NodeUserPrefix + p.settings.Name, Groups: append([]string{pki.NodesGroup, user.AllAuthenticated}, groups...)}
 	config := loopback.Config(func() http.Handler { return p.api.Handles() }, own, "trouped")
 	if p.cluster != nil && !p.cluster.server() {
 		config.Host, config.Transport = "https://"+pki.ServerName, p.cluster.toAnyServer()
 	}
-	api, err := clientcorev1.NewForConfig(config)
-	return podTokens{api}, err
+	return config
 }
 
 // toAnyServer asks the first server that answers.

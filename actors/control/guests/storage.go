@@ -1,0 +1,83 @@
+package guests
+
+import (
+	"context"
+	"time"
+
+	"k8s.io/klog/v2"
+	"k8s.io/kubernetes/pkg/controller/volume/attachdetach"
+	"k8s.io/kubernetes/pkg/controller/volume/ephemeral"
+	"k8s.io/kubernetes/pkg/controller/volume/persistentvolume"
+	"k8s.io/kubernetes/pkg/controller/volume/pvcprotection"
+	"k8s.io/kubernetes/pkg/controller/volume/pvprotection"
+	"k8s.io/kubernetes/pkg/controller/volume/vacprotection"
+	"k8s.io/kubernetes/pkg/volume/csi"
+	"k8s.io/kubernetes/pkg/volume/iscsi"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// storage binds, protects and attaches volumes. Kubernetes' expander is not among them:
+// it has no plugin left, since each driver grows its own volumes.
+var storage = []Guest{
+	{
+		Name: "binder", Why: "binds claims to volumes", Kinds: []string{api.Claims, api.Volumes},
+		Account: "persistent-volume-binder", Package: controllers + "volume/persistentvolume",
+		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			core := h.Informers.Core().V1()
+			c, err := persistentvolume.NewController(ctx, persistentvolume.ControllerParameters{
+				KubeClient: h.Client, SyncPeriod: 15 * time.Second, EnableDynamicProvisioning: true,
+				VolumeInformer: core.PersistentVolumes(), ClaimInformer: core.PersistentVolumeClaims(), PodInformer: core.Pods(), NodeInformer: core.Nodes(),
+				ClassInformer: h.Informers.Storage().V1().StorageClasses(),
+			})
+			return func(ctx context.Context) { c.Run(ctx) }, err
+		},
+	},
+	{
+		Name: "pvcprotection", Why: "keeps a claim while a pod has it", Kinds: []string{api.Claims},
+		Account: "pvc-protection-controller", Package: controllers + "volume/pvcprotection",
+		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			c, err := pvcprotection.NewPVCProtectionController(klog.FromContext(ctx), h.Informers.Core().V1().PersistentVolumeClaims(), h.Informers.Core().V1().Pods(), h.Client)
+			return func(ctx context.Context) { c.Run(ctx, 1) }, err
+		},
+	},
+	{
+		Name: "pvprotection", Why: "keeps a volume while a claim has it", Kinds: []string{api.Volumes},
+		Account: "pv-protection-controller", Package: controllers + "volume/pvprotection",
+		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			c := pvprotection.NewPVProtectionController(klog.FromContext(ctx), h.Informers.Core().V1().PersistentVolumes(), h.Client)
+			return func(ctx context.Context) { c.Run(ctx, 1) }, nil
+		},
+	},
+	{
+		Name: "vacprotection", Why: "keeps a class of attributes while a volume has it", Kinds: []string{"volumeattributesclasses.storage.k8s.io"},
+		Account: "volumeattributesclass-protection-controller", Package: controllers + "volume/vacprotection",
+		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			c, err := vacprotection.NewVACProtectionController(klog.FromContext(ctx), h.Client, h.Informers.Core().V1().PersistentVolumeClaims(),
+				h.Informers.Core().V1().PersistentVolumes(), h.Informers.Storage().V1().VolumeAttributesClasses())
+			return func(ctx context.Context) { c.Run(ctx, 1) }, err
+		},
+	},
+	{
+		Name: "ephemeral", Why: "makes the claims that live as long as their pod", Looks: []string{"pods"},
+		Left:    func(now *journal.State) bool { return len(now.Index(api.MakesClaims, "pods")) > 0 },
+		Account: "ephemeral-volume-controller", Package: controllers + "volume/ephemeral",
+		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			c, err := ephemeral.NewController(ctx, h.Client, h.Informers.Core().V1().Pods(), h.Informers.Core().V1().PersistentVolumeClaims())
+			return func(ctx context.Context) { c.Run(ctx, 5) }, err
+		},
+	},
+	{
+		Name: "attachdetach", Why: "attaches the volumes of drivers to machines", Kinds: []string{api.CSINodes, api.Attachments},
+		Account: "attachdetach-controller", Package: controllers + "volume/attachdetach",
+		New: func(ctx context.Context, h Host) (func(context.Context), error) {
+			core, own, timers := h.Informers.Core().V1(), h.Informers.Storage().V1(), attachdetach.DefaultTimerConfig
+			// A machine says that it takes volumes when its first pod has one: that pod is found by looking.
+			timers.DesiredStateOfWorldPopulatorLoopSleepPeriod, timers.DesiredStateOfWorldPopulatorListPodsRetryDuration = 15*time.Second, time.Second
+			c, err := attachdetach.NewAttachDetachController(ctx, h.Client, core.Pods(), core.Nodes(), core.PersistentVolumeClaims(), core.PersistentVolumes(),
+				own.CSINodes(), own.CSIDrivers(), own.VolumeAttachments(), append(csi.ProbeVolumePlugins(), iscsi.ProbeVolumePlugins()...), nil, false, time.Minute, false, timers)
+			return func(ctx context.Context) { c.Run(ctx) }, err
+		},
+	},
+}

@@ -1,0 +1,174 @@
+package persistentvolumes
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/klog/v2"
+
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
+)
+
+func get[T api.Object](hub *journal.Hub, resource, namespace, name string) T {
+	o, _ := reconcile.Lookup(hub)(api.Key{Resource: resource, Namespace: namespace, Name: name}).(T)
+	return o
+}
+
+// volumeOf is the volume that a claim names; nil: none.
+func volumeOf(hub *journal.Hub, claim api.Key) *corev1.PersistentVolume {
+	if c := get[*corev1.PersistentVolumeClaim](hub, api.Claims, claim.Namespace, claim.Name); c != nil {
+		return get[*corev1.PersistentVolume](hub, api.Volumes, "", c.Spec.VolumeName)
+	}
+	return nil
+}
+
+// podsOf are those that name a claim and have not ended.
+func podsOf(hub *journal.Hub, claim api.Key) (pods []*corev1.Pod) {
+	for _, r := range hub.Index(api.Claiming(claim), "pods") {
+		if p := reconcile.Object(r).(*corev1.Pod); !api.Ended(p.Status.Phase) {
+			pods = append(pods, p)
+		}
+	}
+	return pods
+}
+
+func event(hub *journal.Hub, about api.Object, kind, reason, message string, now time.Time) command.Change {
+	return command.Event(about, reconcile.Lookup(hub), persistent.Provisioner, "", kind, reason, message, now)
+}
+
+func create(o api.Object) command.Change {
+	prepared, err := api.Prepare(o)
+	if err != nil { // it is made of objects that the API has taken
+		panic(fmt.Errorf("make %s: %w", api.KeyOf(o), err))
+	}
+	return command.Change{Op: command.Create, Key: api.KeyOf(prepared), Object: prepared}
+}
+
+// release takes our finalizer from an object, and with the last one the object, if it is deleted.
+func release(was, is api.Object) command.Change {
+	is.SetFinalizers(slices.DeleteFunc(is.GetFinalizers(), func(f string) bool { return f == persistent.Finalizer }))
+	c := command.Replace(was, is)
+	if is.GetDeletionTimestamp() != nil && len(is.GetFinalizers()) == 0 {
+		c.Op, c.Object = command.Purge, nil
+	}
+	return c
+}
+
+// presence is what is known of a machine.
+type presence uint8
+
+const (
+	heard   presence = iota
+	silent           // anything may run there
+	expired          // its lease has: no pod that needs one runs there
+	off              // says the operator
+	removed          // from the cluster
+)
+
+func presenceOf(n *corev1.Node) presence {
+	switch {
+	case n == nil:
+		return removed
+	case silentSince(n) == nil:
+		return heard
+	case slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
+		return t.Key == corev1.TaintNodeOutOfService && t.Effect == corev1.TaintEffectNoExecute
+	}):
+		return off
+	case n.Annotations[liveness.LeaseEnded] != "":
+		return expired
+	}
+	return silent
+}
+
+func silentSince(n *corev1.Node) *time.Time {
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown {
+			return &c.LastTransitionTime.Time
+		}
+	}
+	return nil
+}
+
+// shuns says why a pod could not follow its volume to a node; empty: as far as can be
+// seen here, it could.
+func shuns(n *corev1.Node, p *corev1.Pod) string {
+	if n.Spec.Unschedulable {
+		return "the node is cordoned"
+	}
+	if taint, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, p.Spec.Tolerations, func(t *corev1.Taint) bool {
+		return t.Effect != corev1.TaintEffectPreferNoSchedule
+	}, false); found {
+		return "it does not tolerate the taint " + taint.Key
+	}
+	if ok, _ := nodeaffinity.GetRequiredNodeAffinity(p).Match(n); !ok {
+		return "its node selector or affinity does not allow that"
+	}
+	return ""
+}
+
+// lacks is a resource of which a node has too little left for a pod.
+func lacks(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
+	used := fit.New[api.Key]()
+	for _, r := range hub.Index(api.OnNode(n.Name), "pods") {
+		if other := reconcile.Object(r).(*corev1.Pod); !api.Ended(other.Status.Phase) && other.UID != p.UID {
+			used.Add(r.Key, fit.Of(other))
+		}
+	}
+	for _, l := range used.Lacks(fit.Of(p), n.Status.Allocatable) {
+		return "the node lacks " + string(l.Name)
+	}
+	return ""
+}
+
+func keysOf(hub *journal.Hub, resource string) (keys []api.Key) {
+	for _, r := range hub.List(resource, "") {
+		keys = append(keys, r.Key)
+	}
+	return keys
+}
+
+// Route tells which volumes a change of a claim, a pod or a node concerns.
+func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
+	return func(c journal.Changed) (keys []api.Key) {
+		if !hub.Snapshot().Any(api.Volumes) {
+			return nil
+		}
+		switch o := reconcile.Object(cmp.Or(c.New, c.Old)).(type) {
+		case *corev1.PersistentVolumeClaim:
+			return []api.Key{{Resource: api.Volumes, Name: o.Spec.VolumeName}}
+		case *corev1.Pod:
+			for _, claim := range api.ClaimsOf(o) {
+				if v := volumeOf(hub, claim); v != nil {
+					keys = append(keys, api.KeyOf(v))
+				}
+			}
+		case *corev1.Node:
+			if was, _ := reconcile.Object(c.Old).(*corev1.Node); c.New == nil || presenceOf(was) != presenceOf(o) {
+				return keysOf(hub, api.Volumes)
+			}
+		}
+		return keys
+	}
+}
+
+// RouteClaims tells which claims a change of a class concerns.
+func RouteClaims(hub *journal.Hub) func(journal.Changed) []api.Key {
+	return func(c journal.Changed) []api.Key {
+		if cmp.Or(c.New, c.Old).Key.Resource != api.StorageClasses {
+			return nil
+		}
+		return keysOf(hub, api.Claims)
+	}
+}

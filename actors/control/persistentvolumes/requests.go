@@ -1,0 +1,222 @@
+package persistentvolumes
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+const (
+	// stopMargin is how long after its grace period a pod may take to go.
+	stopMargin = 2 * time.Minute
+	// siblingsWait is how long the other volumes of a pod may take to be asked the same.
+	siblingsWait = 30 * time.Second
+	siblingsLook = 200 * time.Millisecond
+)
+
+// accept makes a job of what the volume is asked.
+func (v *volume) accept() []command.Change {
+	s, j := &v.status, &persistent.Job{Request: *persistent.RequestOf(v.object), Began: v.now}
+	switch s.Job = j; {
+	case s.Disk == "" && j.Verb != persistent.Restore:
+		return v.finish(errors.New("it has no data yet: restore it"))
+	case j.Verb == persistent.BackUp:
+	case j.Verb == persistent.Move && j.Node == s.Node:
+		return v.finish(fmt.Errorf("it is on node %s already", s.Node))
+	case j.Verb == persistent.Move && j.Node == s.Copy.Node && !s.Copied.IsZero():
+		j.Next = s.Copy
+	case j.Verb == persistent.Move, j.Verb == persistent.Restore:
+		j.Next = v.newPlace(cmp.Or(j.Node, s.Node))
+	case j.Verb == persistent.FailOver && s.Copied.IsZero():
+		return v.finish(errors.New(`it has no warm copy: "troupe volume restore --to MACHINE" brings a backup instead`))
+	case j.Verb == persistent.FailOver:
+		j.Next, j.Filled, j.Figures.Moment = s.Copy, true, s.Copied
+	default:
+		return v.finish(fmt.Errorf("the annotation %s asks for nothing that is known: use \"troupe volume\"", persistent.RequestAnnotation))
+	}
+	return v.save()
+}
+
+// work does the next step of the job.
+func (v *volume) work() []command.Change {
+	j := v.status.Job
+	if r := persistent.RequestOf(v.object); r == nil || r.ID != j.ID {
+		return v.finish(errors.New("it was called off"))
+	}
+	if err := v.obstacle(j); err != nil {
+		return v.finish(err)
+	}
+	switch {
+	case j.Verb == persistent.BackUp:
+		return v.carry(j, "backup", v.backUp(cmp.Or(j.Repository, v.options.BackupTo), &messages.BackUpDisk{Keep: j.Keep}), func() []command.Change {
+			v.status.BackedUp = j.Began
+			return v.finish(nil)
+		})
+	case j.Next.Path == "":
+		made, e := want(&v.errands, requesting, j.ID+"make", v.makeDisk(j.Next))
+		if made == nil {
+			return v.unless(e)
+		}
+		j.Next.Path = made.Path
+		return v.save()
+	case !j.Filled:
+		return v.carry(j, "fill", v.filling(j), func() []command.Change { j.Filled = true; return v.save() })
+	case j.Stopped.IsZero():
+		return v.hold(j)
+	case len(v.placed()) > 0:
+		return v.stop(j)
+	case j.Verb == persistent.Move:
+		return v.carry(j, "rest", v.copyTo(j.Next, messages.CopyMode_COPY_MODE_FINAL), v.turn)
+	}
+	return v.turn()
+}
+
+// obstacle says why a job cannot go on.
+func (v *volume) obstacle(j *persistent.Job) error {
+	from := v.status.Node
+	switch gone := v.away(from); {
+	case j.Verb == persistent.BackUp, j.Verb == persistent.Move && gone != nil:
+		return gone
+	case j.Verb == persistent.FailOver && gone == nil:
+		return fmt.Errorf("node %s answers, and has newer data than the copy: \"troupe volume move\" loses nothing", from)
+	case gone != nil && j.Next.Node == from:
+		return fmt.Errorf("%w: name another with --to", gone)
+	case gone != nil && v.status.Disk != "" && !v.fenced():
+		return fmt.Errorf("%w, and its pods may still run: %s", gone, fencing(from))
+	}
+	if err := v.away(j.Next.Node); err != nil || !j.Stopped.IsZero() {
+		return err
+	}
+	for _, p := range v.placed() {
+		if metav1.GetControllerOf(p) == nil && p.DeletionTimestamp == nil {
+			return fmt.Errorf("pod %s has to end for that, and has no controller that would make it again: delete it first", p.Name)
+		}
+		if to := v.node(j.Next.Node); j.Verb == persistent.Move {
+			if why := cmp.Or(shuns(to, p), lacks(v.hub, to, p)); why != "" {
+				return fmt.Errorf("pod %s could not run on node %s: %s", p.Name, to.Name, why)
+			}
+		}
+	}
+	return nil
+}
+
+// fenced tells whether it is certain that no pod has the volume on its silent machine.
+// Where it fails over by itself, each such pod needs the machine's lease.
+func (v *volume) fenced() bool {
+	p := presenceOf(v.node(v.status.Node))
+	return p >= off || p == expired && v.options.FailOver
+}
+
+func fencing(node string) string {
+	return fmt.Sprintf("once it is off for sure, say so by \"troupe taint nodes %s %s=nodeshutdown:NoExecute\"", node, corev1.TaintNodeOutOfService)
+}
+
+func (v *volume) filling(j *persistent.Job) transfer {
+	switch {
+	case j.Verb == persistent.Restore:
+		return v.restore(*j)
+	case j.Next == v.status.Copy: // which stays good for a failover
+		return v.copyTo(j.Next, messages.CopyMode_COPY_MODE_PAUSED)
+	}
+	return v.copyTo(j.Next, messages.CopyMode_COPY_MODE_ROUGH)
+}
+
+// carry has a transfer of a job done, and then goes on.
+func (v *volume) carry(j *persistent.Job, which string, do transfer, then step) []command.Change {
+	done, e := want(&v.errands, requesting, j.ID+which, do)
+	if done == nil {
+		return v.unless(e)
+	}
+	count(&j.Figures, done)
+	return then()
+}
+
+// unless waits for an errand, or gives the job up.
+func (v *volume) unless(e *errand) []command.Change {
+	if e.hopeless() {
+		return v.finish(e.err)
+	}
+	return nil
+}
+
+// hold keeps pods away from now on. Those with several volumes stop once, when all are ready.
+func (v *volume) hold(j *persistent.Job) []command.Change {
+	for _, other := range v.siblings() {
+		follows := other.Job != nil && other.Job.Next.Node == j.Next.Node
+		switch {
+		case j.Verb != persistent.Move, other.Node == j.Next.Node, follows && other.Job.Filled:
+			continue
+		case !follows && v.reached(j.Began.Add(siblingsWait)):
+			return v.finish(fmt.Errorf("its pod has another volume, which stays on node %s", other.Node))
+		}
+		v.reached(v.now.Add(siblingsLook))
+		return nil
+	}
+	j.Stopped = v.now
+	return v.save()
+}
+
+// stop ends the pods that have the volume.
+func (v *volume) stop(j *persistent.Job) (changes []command.Change) {
+	for _, p := range v.placed() {
+		if v.reached(j.Stopped.Add(time.Duration(*p.Spec.TerminationGracePeriodSeconds)*time.Second + stopMargin)) {
+			return v.finish(fmt.Errorf("pod %s does not end: \"troupe why pod %[1]s\" says why", p.Name))
+		}
+		if p.DeletionTimestamp == nil {
+			changes = append(changes, command.BeginDelete(p, v.now))
+		}
+	}
+	return changes
+}
+
+// turn makes the job's disk the one that counts.
+func (v *volume) turn() []command.Change {
+	s, j := &v.status, v.status.Job
+	if j.Verb == persistent.Move {
+		v.discard(s.Place)
+	} else if s.Disk != "" {
+		s.Former = s.Place // it has what the other has not
+	}
+	if j.Next == s.Copy {
+		s.Copy, s.Copied = persistent.Place{}, time.Time{}
+	} else if j.Verb == persistent.Restore || j.Next.Node == s.Copy.Node {
+		v.discardCopy()
+	}
+	s.Place, j.Figures.Paused = j.Next, v.now.Sub(j.Stopped)
+	return v.finish(nil)
+}
+
+// finish ends the job, and says how.
+func (v *volume) finish(failed error) []command.Change {
+	s, j := &v.status, v.status.Job
+	s.Job, s.Outcome = nil, &persistent.Outcome{ID: j.ID, Figures: j.Figures}
+	var said command.Change
+	switch at := j.Figures.Moment.UTC().Format(time.RFC3339); {
+	case failed != nil:
+		if s.Outcome.Error = failed.Error(); j.Next != s.Copy {
+			v.discard(j.Next)
+		}
+		said = v.event(corev1.EventTypeWarning, "RequestFailed", "The %s failed, and the volume is as it was: %v", cmp.Or(j.Verb, "request"), failed)
+	case j.Verb == persistent.BackUp:
+		said = v.event(corev1.EventTypeNormal, "BackedUp", "Backup %s is written and read back", j.Figures.Backup)
+	case j.Verb == persistent.Move:
+		said = v.event(corev1.EventTypeNormal, "Moved", "The volume is on node %s now", s.Node)
+	case j.Verb == persistent.Restore:
+		said = v.event(corev1.EventTypeNormal, "Restored", "The volume is as it was at %s, by backup %s", at, j.Figures.Backup)
+	default:
+		said = v.event(corev1.EventTypeWarning, "FailedOver", "The copy on node %s counts now: what was written after %s may be missing", s.Node, at)
+	}
+	is := persistent.With(v.object, *s)
+	if r := persistent.RequestOf(is); r != nil && r.ID == j.ID {
+		delete(is.Annotations, persistent.RequestAnnotation)
+	}
+	return []command.Change{command.Replace(v.object, is), said}
+}

@@ -1,0 +1,194 @@
+// Package persistentvolumes looks after Troupe's own volumes: an actor for each claim
+// has its disk made, and one for each volume does all the rest. Both are Deciders in the
+// shell of package reconcile, and ask the machines for the work.
+//
+// Whatever replaces a volume's data (a move, a restore, a failover) fills another disk
+// and then names that one, in one write. Until then the old one is untouched and counts.
+package persistentvolumes
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// New returns what decides for the volume named key.
+func New(hub *journal.Hub, key api.Key, disks Disks) func(mailbox.Work) reconcile.Decider {
+	return func(w mailbox.Work) reconcile.Decider {
+		return &state{hub: hub, key: key, disks: disks, newID: w.NewUID, full: map[string]time.Time{}}
+	}
+}
+
+// state is what a volume's actor knows beside the hub.
+type state struct {
+	hub   *journal.Hub
+	key   api.Key
+	disks Disks
+	newID func() types.UID
+	errands
+	lost time.Time            // since when its machine is silent, by this one's clock
+	full map[string]time.Time // machines that had no room for a copy, and when
+}
+
+// volume is one of ours as a decision finds it. A step changes its status and saves it.
+// Errands read nothing of that: they run beside the actor.
+type volume struct {
+	*state
+	object  *corev1.PersistentVolume
+	status  persistent.Status
+	claim   *corev1.PersistentVolumeClaim // nil: it has none
+	options persistent.Options
+	pods    []*corev1.Pod // that name the claim and have not ended
+}
+
+// read is nil for a volume that is gone, or not ours.
+func (s *state) read() (*volume, error) {
+	o := get[*corev1.PersistentVolume](s.hub, api.Volumes, "", s.key.Name)
+	if o == nil || !persistent.Ours(o) {
+		return nil, nil
+	}
+	status, err := persistent.StatusOf(o)
+	if err != nil {
+		return nil, err
+	}
+	v := &volume{state: s, object: o, status: status}
+	var annotations map[string]string
+	if ref := o.Spec.ClaimRef; ref != nil {
+		if c := get[*corev1.PersistentVolumeClaim](s.hub, api.Claims, ref.Namespace, ref.Name); c != nil && c.UID == ref.UID {
+			v.claim, v.pods, annotations = c, podsOf(s.hub, api.KeyOf(c)), c.Annotations
+		}
+	}
+	v.options, err = persistent.OptionsOf(status.Parameters, annotations)
+	return v, err
+}
+
+// Decide implements [reconcile.Decider].
+func (s *state) Decide(now time.Time) reconcile.Decision {
+	s.begin(now)
+	if v, err := s.read(); v != nil && err == nil {
+		for _, step := range append(v.steps(), v.complain) {
+			if changes := step(); changes != nil {
+				return reconcile.Decision{Changes: changes}
+			}
+		}
+	}
+	return s.decision()
+}
+
+// step is what it has to write now; else it may want an errand.
+type step func() []command.Change
+
+func (v *volume) steps() []step {
+	switch {
+	case v.status.Former.Disk != "":
+		return []step{v.shelve}
+	case v.status.Job != nil:
+		return []step{v.work}
+	case persistent.RequestOf(v.object) != nil:
+		return []step{v.accept}
+	case v.claim != nil:
+		return []step{v.remember, v.failOver, v.grow, v.keepWarm, v.backUpOnTime, v.sweep}
+	case v.object.DeletionTimestamp != nil:
+		return []step{v.end, v.sweep}
+	case v.object.Status.Phase == corev1.VolumeReleased:
+		return []step{v.expire, v.dropCopy, v.trim, v.sweep}
+	}
+	return []step{v.sweep}
+}
+
+func (v *volume) save(more ...command.Change) []command.Change {
+	return append([]command.Change{command.Replace(v.object, persistent.With(v.object, v.status))}, more...)
+}
+
+// event is about the claim, where people look, while there is one.
+func (v *volume) event(kind, reason, format string, args ...any) command.Change {
+	about := api.Object(v.object)
+	if v.claim != nil {
+		about = v.claim
+	}
+	return event(v.hub, about, kind, reason, fmt.Sprintf(format, args...), v.now)
+}
+
+// complain tells of chores that fail.
+func (v *volume) complain() (events []command.Change) {
+	trouble := ""
+	for _, c := range v.chores() {
+		e := v.all[c]
+		if !e.wanted || e.err == nil || reasons[c] == "" {
+			continue
+		}
+		if trouble = max(trouble, reasons[c]); !e.said {
+			e.said = true
+			events = append(events, v.failed(c, e.err))
+		}
+	}
+	if s := v.status; trouble == "" && v.claim != nil && v.options.CopySchedule != nil && v.away(s.Copy.Node) != nil && s.Job == nil {
+		trouble = "NoCopy"
+	}
+	if trouble != v.status.Trouble {
+		v.status.Trouble = trouble
+		return v.save(events...)
+	}
+	return events
+}
+
+func (v *volume) failed(c chore, err error) command.Change {
+	return v.event(corev1.EventTypeWarning, reasons[c], "The volume cannot be %s: %v", c, err)
+}
+
+// remember keeps what an undelete needs of the claim.
+func (v *volume) remember() []command.Change {
+	s, options := &v.status, persistent.OptionsIn(v.claim.Annotations)
+	if maps.Equal(s.Labels, v.claim.Labels) && maps.Equal(s.Annotations, options) && !s.Trimmed {
+		return nil
+	}
+	s.Labels, s.Annotations, s.Trimmed = v.claim.Labels, options, false
+	return v.save()
+}
+
+func (v *volume) node(name string) *corev1.Node { return get[*corev1.Node](v.hub, "nodes", "", name) }
+
+// away says which of these machines cannot be asked.
+func (v *volume) away(nodes ...string) error {
+	for _, name := range nodes {
+		if p := presenceOf(v.node(name)); p == removed {
+			return fmt.Errorf("there is no node %q: \"troupe get nodes\" lists them", name)
+		} else if p != heard {
+			return fmt.Errorf("node %s is silent", name)
+		}
+	}
+	return nil
+}
+
+// placed are the pods that have a machine.
+func (v *volume) placed() []*corev1.Pod {
+	return slices.DeleteFunc(slices.Clone(v.pods), func(p *corev1.Pod) bool { return p.Spec.NodeName == "" })
+}
+
+// siblings are the other volumes of ours that its pods have.
+func (v *volume) siblings() (all []persistent.Status) {
+	for _, p := range v.pods {
+		for _, claim := range api.LastingClaimsOf(p) {
+			if other := volumeOf(v.hub, claim); other != nil && other.Name != v.object.Name && persistent.Ours(other) {
+				s, _ := persistent.StatusOf(other) // its own actor says so
+				all = append(all, s)
+			}
+		}
+	}
+	return all
+}
+
+func (v *volume) newPlace(node string) persistent.Place {
+	return persistent.Place{Node: node, Disk: "disk-" + string(v.newID())}
+}

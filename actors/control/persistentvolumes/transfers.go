@@ -1,0 +1,102 @@
+package persistentvolumes
+
+import (
+	"context"
+	"errors"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// transfer is an errand that carries data.
+type transfer func(context.Context) (*messages.Transfer, error)
+
+// disk is what the one at a place is to be.
+func (v *volume) disk(at persistent.Place) *messages.Disk {
+	return &messages.Disk{Id: at.Disk, Claim: persistent.ClaimOf(v.object), Size: v.object.Spec.Capacity.Storage().Value(), Thin: v.options.Thin, Live: at.Live}
+}
+
+func (v *volume) makeDisk(at persistent.Place) func(context.Context) (*messages.Disk, error) {
+	return func(ctx context.Context) (*messages.Disk, error) {
+		return call(ctx, v.disks, at.Node, messages.DisksClient.MakeDisk, v.disk(at))
+	}
+}
+
+var errTargetGone = errors.New("the disk that it is copied to is gone from its machine")
+
+func (v *volume) copyTo(to persistent.Place, mode messages.CopyMode) transfer {
+	from := v.status.Place
+	return func(ctx context.Context) (*messages.Transfer, error) {
+		switch _, err := call(ctx, v.disks, to.Node, messages.DisksClient.GrowDisk, v.disk(to)); {
+		case status.Code(err) == codes.NotFound:
+			return nil, errTargetGone
+		case err != nil:
+			return nil, err
+		}
+		ticket, err := call(ctx, v.disks, to.Node, messages.DisksClient.CreateTicket, &messages.CreateTicket{Holder: from.Node, To: &messages.CreateTicket_Disk{Disk: to.Disk}})
+		if err != nil {
+			return nil, err
+		}
+		return call(ctx, v.disks, from.Node, messages.DisksClient.CopyDisk, &messages.CopyDisk{
+			Disk: from.Disk, To: ticket, Mode: mode, LongestPause: durationpb.New(v.options.LongestPause),
+		})
+	}
+}
+
+// repository is how a node reaches the backups of a claim.
+func (v *volume) repository(ctx context.Context, name, claim, node string) (*messages.Repository, error) {
+	secret := get[*corev1.Secret](v.hub, api.Secrets, metav1.NamespaceSystem, persistent.RepositoryPrefix+name)
+	if secret == nil {
+		return nil, persistent.NoRepository(name)
+	}
+	r, host, err := persistent.RepositoryOf(secret, claim)
+	if err != nil || host == "" || host == node {
+		return r, err
+	}
+	if err := v.away(host); err != nil {
+		return nil, err
+	}
+	ticket, err := call(ctx, v.disks, host, messages.DisksClient.CreateTicket, &messages.CreateTicket{Holder: node, To: &messages.CreateTicket_Folder{Folder: r.GetFolder()}})
+	r.Place = &messages.Repository_Ticket{Ticket: ticket}
+	return r, err
+}
+
+// backUp fills in the rest of m.
+func (v *volume) backUp(repository string, m *messages.BackUpDisk) transfer {
+	node := v.status.Node
+	m.Disk, m.Volume, m.LongestPause = v.status.Disk, v.object.Name, durationpb.New(v.options.LongestPause)
+	for _, p := range v.placed() {
+		if hook, _ := persistent.HookOf(p); hook != nil {
+			m.Hooks = append(m.Hooks, hook)
+		}
+	}
+	return func(ctx context.Context) (_ *messages.Transfer, err error) {
+		if m.To, err = v.repository(ctx, repository, persistent.ClaimOf(v.object), node); err != nil {
+			return nil, err
+		}
+		return call(ctx, v.disks, node, messages.DisksClient.BackUpDisk, m)
+	}
+}
+
+func (v *volume) restore(j persistent.Job) transfer {
+	return func(ctx context.Context) (*messages.Transfer, error) {
+		from, err := v.repository(ctx, j.Repository, j.Of, j.Next.Node)
+		if err != nil {
+			return nil, err
+		}
+		return call(ctx, v.disks, j.Next.Node, messages.DisksClient.RestoreDisk, &messages.RestoreDisk{Disk: j.Next.Disk, From: from, Backup: j.Backup})
+	}
+}
+
+// count adds a transfer to the figures of a request.
+func count(f *persistent.Figures, t *messages.Transfer) {
+	f.Backup, f.Moment, f.Bytes = t.Backup, t.Moment.AsTime(), t.Bytes
+	f.Sent, f.Took, f.Paused = f.Sent+t.Sent, f.Took+t.Took.AsDuration(), t.Paused.AsDuration()
+}

@@ -1,0 +1,163 @@
+package persistentvolumes
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
+
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// Explain implements [reconcile.Explainer], of claims of any class.
+func (c *claim) Explain(api.Key, time.Time) *messages.Reason {
+	o, class := c.read()
+	if o == nil {
+		return nil
+	}
+	if pods := c.hub.Index(api.Claiming(c.key), "pods"); o.DeletionTimestamp != nil && len(pods) > 0 {
+		return why.Since(why.Stuck("stays until pod %s is deleted, which has it", pods[0].Key.Name), o.DeletionTimestamp.Time, time.Time{})
+	}
+	if r := reconcile.Leaving(c.hub.Snapshot(), o); r != nil {
+		return r
+	}
+	switch {
+	case o.Spec.VolumeName != "" && volumeOf(c.hub, c.key) == nil:
+		return why.Stuck("names the volume %s, which is not there", o.Spec.VolumeName)
+	case o.Status.Phase == corev1.ClaimBound:
+		return why.Actor(why.Volumes+"/"+o.Spec.VolumeName, c.key)
+	}
+	return why.Since(c.pending(o, class), o.CreationTimestamp.Time, time.Time{})
+}
+
+func (c *claim) pending(o *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) *messages.Reason {
+	node, ours := o.Annotations[storagehelpers.AnnSelectedNode], class != nil && class.Provisioner == persistent.Provisioner
+	switch pods := podsOf(c.hub, c.key); {
+	case o.Spec.VolumeName != "":
+		return why.Waiting("is not bound to the volume %s yet, which has to be free and to fit it", o.Spec.VolumeName)
+	case class == nil:
+		return why.Stuck("has no volume: none fits it, and there is no StorageClass %q that would make one", storagehelpers.GetPersistentVolumeClaimClass(o))
+	case ours && node != "":
+		return why.Waiting("gets its volume on node %s", node)
+	case ours && c.refusal != "":
+		return why.Stuck("gets no volume: %s", c.refusal)
+	case node != "" || !ours && *class.VolumeBindingMode == storagev1.VolumeBindingImmediate:
+		return why.Waiting("waits for a volume of the provisioner %s, which has to run", class.Provisioner)
+	case len(pods) > 0 && pods[0].Spec.NodeName != "":
+		return why.Stuck("gets its volume where the scheduler places its first pod, and pod %s has a nodeName: use a nodeSelector instead", pods[0].Name)
+	}
+	return why.Done("gets its volume where its first pod is placed")
+}
+
+// Explain implements [reconcile.Explainer], about a volume or its claim.
+func (s *state) Explain(api.Key, time.Time) *messages.Reason {
+	v, err := s.read()
+	if err != nil {
+		return why.Stuck("is left alone: %v", err)
+	}
+	if v != nil {
+		return v.why()
+	}
+	o := get[*corev1.PersistentVolume](s.hub, api.Volumes, "", s.key.Name)
+	switch {
+	case o == nil:
+		return nil
+	case o.DeletionTimestamp != nil:
+		return reconcile.Leaving(s.hub.Snapshot(), o)
+	case o.Status.Phase == corev1.VolumeFailed:
+		return why.Stuck("cannot be reclaimed: %s", o.Status.Message)
+	}
+	return why.Done("is %s", o.Status.Phase)
+}
+
+func (v *volume) why() *messages.Reason {
+	s := v.status
+	for _, c := range v.chores() {
+		if e := v.all[c]; e.err != nil && c != requesting {
+			return why.Since(why.Stuck("cannot be %s: %v", c, e.err), time.Time{}, e.next)
+		}
+	}
+	switch until := persistent.KeptUntil(v.object, s); {
+	case s.Job != nil:
+		return why.Since(v.whyBusy(s.Job), s.Job.Began, time.Time{})
+	case v.object.DeletionTimestamp != nil && len(s.Waste) > 0:
+		return why.For(why.Waiting("stays until node %s has removed its data", s.Waste[0].Node), why.Object(api.Key{Resource: "nodes", Name: s.Waste[0].Node}))
+	case v.object.DeletionTimestamp != nil && v.claim != nil:
+		return why.Stuck("goes with its data as soon as its claim is deleted, since the volume %s was", v.object.Name)
+	case !until.IsZero():
+		return why.Done("has no claim, and is kept until %s: \"troupe volume undelete\" brings it back", stamp(until))
+	case v.claim == nil:
+		return why.Done("has no claim, and is kept until it is deleted")
+	case s.Disk == "":
+		return why.Stuck("has no data, since its restore failed: restore it again, or delete the claim")
+	case !v.usable():
+		return v.whyLost()
+	case slices.ContainsFunc(v.claim.Status.Conditions, awaitsRestart):
+		return why.Stuck("grows when its pod is made anew: its machine cannot grow a mounted file system")
+	}
+	return v.whyWarm()
+}
+
+func (v *volume) whyBusy(j *persistent.Job) *messages.Reason {
+	switch pods := v.placed(); {
+	case j.Verb == persistent.BackUp:
+		return why.Waiting("is being backed up")
+	case j.Stopped.IsZero() || len(pods) == 0:
+		return why.Waiting("has a %s under way: its data is copied to node %s", j.Verb, j.Next.Node)
+	default:
+		return why.For(why.Waiting("has a %s under way, for which its pods end", j.Verb), why.Object(api.KeyOf(pods[0])))
+	}
+}
+
+func (v *volume) whyWarm() *messages.Reason {
+	switch s := v.status; {
+	case v.options.CopySchedule == nil:
+		return why.Done("is on node %s", s.Node)
+	case s.Copy.Disk == "":
+		return why.Stuck("has no warm copy: no other machine is there that has room for it and would take its pod")
+	case v.away(s.Copy.Node) != nil:
+		return why.Stuck("has a copy that grows old: %v; the annotation troupe.sh/copy-to names another", v.away(s.Copy.Node))
+	case s.Copied.IsZero():
+		return why.Waiting("gets its first copy on node %s", s.Copy.Node)
+	default:
+		return why.Done("is on node %s, with a copy as of %s on node %s", s.Node, stamp(s.Copied), s.Copy.Node)
+	}
+}
+
+func (v *volume) whyLost() *messages.Reason {
+	s, since := v.status, time.Time{}
+	text := fmt.Sprintf("is on node %s, which is not in the cluster any more", s.Node)
+	if n := v.node(s.Node); n != nil && silentSince(n) != nil {
+		text, since = fmt.Sprintf("is on node %s, which is silent", s.Node), *silentSince(n)
+	}
+	lacks := func(at time.Time) string {
+		if since.After(at) {
+			return fmt.Sprintf("lacks what was written after %s, %s before the silence", stamp(at), since.Sub(at).Round(time.Second))
+		}
+		return "lacks what was written after " + stamp(at)
+	}
+	first := ""
+	if !v.fenced() {
+		first = fencing(s.Node) + "; then "
+	}
+	named := "-n " + v.claim.Namespace + " " + v.claim.Name
+	r := why.Stuck("%s, and has neither a copy nor a backup: that machine has to come back", text)
+	switch {
+	case !s.Copied.IsZero() && v.options.FailOver && v.away(s.Copy.Node) == nil:
+		r = why.Waiting("%s; the copy on node %s %s, and takes over after %s, once no pod can run there", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter)
+	case !s.Copied.IsZero():
+		r = why.Stuck("%s; the copy on node %s %s. Wait for the machine, or %s\"troupe volume failover %s\"", text, s.Copy.Node, lacks(s.Copied), first, named)
+	case !s.BackedUp.IsZero():
+		r = why.Stuck("%s; the last backup %s. Wait for the machine, or %s\"troupe volume restore %s --to MACHINE\"", text, lacks(s.BackedUp), first, named)
+	}
+	return why.Since(r, since, time.Time{})
+}
+
+func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -1,0 +1,263 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/component-helpers/storage/ephemeral"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
+	v1helper "k8s.io/kubernetes/pkg/apis/core/v1/helper"
+
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+// claims is what those of a pod ask of its machine, by the rules of Kubernetes' volume
+// binder. Nil: it has none.
+type claims struct {
+	state   *state
+	waits   string // why no machine will do for now
+	bound   []*corev1.PersistentVolume
+	unbound []unbound // the smallest first
+	free    []*corev1.PersistentVolume
+	rivals  []api.Key // pods that have a claim which is for one pod alone
+	once    bool      // a volume fails over by itself
+	drivers map[api.Key]string
+}
+
+// unbound is a claim that gets its volume where the pod goes.
+type unbound struct {
+	*corev1.PersistentVolumeClaim
+	class   *storagev1.StorageClass
+	counted bool              // its driver says where it has room
+	rooms   []labels.Selector // for this claim
+}
+
+func lookup[T api.Object](s *state, resource, namespace, name string) T {
+	o, _ := reconcile.Lookup(s.hub)(api.Key{Resource: resource, Namespace: namespace, Name: name}).(T)
+	return o
+}
+
+func (s *state) claimsOf(pod *corev1.Pod) *claims {
+	if len(api.ClaimsOf(pod)) == 0 {
+		return nil
+	}
+	c := &claims{state: s, drivers: map[api.Key]string{}}
+	for i := range pod.Spec.Volumes {
+		if c.waits = c.add(pod, &pod.Spec.Volumes[i]); c.waits != "" {
+			return c
+		}
+	}
+	if len(c.unbound) > 0 {
+		for _, v := range s.volumes {
+			c.free = append(c.free, v)
+		}
+	}
+	slices.SortFunc(c.free, func(a, b *corev1.PersistentVolume) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(c.unbound, func(a, b unbound) int {
+		return a.Spec.Resources.Requests.Storage().Cmp(*b.Spec.Resources.Requests.Storage())
+	})
+	return c
+}
+
+// add takes in the claim of a volume, or says what it waits for.
+func (c *claims) add(pod *corev1.Pod, v *corev1.Volume) string {
+	key := api.Key{Resource: api.Claims, Namespace: pod.Namespace, Name: api.ClaimOf(pod, v)}
+	if _, twice := c.drivers[key]; twice || key.Name == "" {
+		return ""
+	}
+	claim := lookup[*corev1.PersistentVolumeClaim](c.state, api.Claims, key.Namespace, key.Name)
+	switch {
+	case claim == nil:
+		return fmt.Sprintf("persistentvolumeclaim %q not found", key.Name)
+	case claim.DeletionTimestamp != nil:
+		return fmt.Sprintf("persistentvolumeclaim %q is being deleted", key.Name)
+	case v.Ephemeral != nil && ephemeral.VolumeIsForPod(pod, claim) != nil:
+		return fmt.Sprintf("persistentvolumeclaim %q was not created for this pod", key.Name)
+	}
+	c.drivers[key] = c.state.driverOf(key)
+	if slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod) {
+		for _, r := range c.state.hub.Index(api.Claiming(key), "pods") {
+			if _, placed := c.state.where[r.Key]; placed && r.Key != api.KeyOf(pod) {
+				c.rivals = append(c.rivals, r.Key)
+			}
+		}
+	}
+	if claim.Spec.VolumeName != "" && metav1.HasAnnotation(claim.ObjectMeta, storagehelpers.AnnBindCompleted) {
+		return c.addBound(claim)
+	}
+	class := lookup[*storagev1.StorageClass](c.state, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(claim))
+	if claim.Spec.VolumeName != "" || class == nil || *class.VolumeBindingMode == storagev1.VolumeBindingImmediate && class.Provisioner != persistent.Provisioner {
+		return "pod has unbound immediate PersistentVolumeClaims"
+	}
+	c.unbound = append(c.unbound, c.state.unbound(claim, class))
+	return ""
+}
+
+func (c *claims) addBound(claim *corev1.PersistentVolumeClaim) string {
+	v := lookup[*corev1.PersistentVolume](c.state, api.Volumes, "", claim.Spec.VolumeName)
+	if v == nil {
+		return fmt.Sprintf("persistentvolumeclaim %q bound to non-existent persistentvolume %q", claim.Name, claim.Spec.VolumeName)
+	}
+	if c.bound = append(c.bound, v); !persistent.Ours(v) {
+		return ""
+	}
+	switch status, err := persistent.StatusOf(v); {
+	case err != nil:
+		return err.Error()
+	case status.Held():
+		return fmt.Sprintf("persistentvolumeclaim %q is being moved or restored", claim.Name)
+	default:
+		options, _ := persistent.OptionsOf(status.Parameters, nil) // the class was checked
+		c.once = c.once || options.FailOver
+		return ""
+	}
+}
+
+func (s *state) unbound(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) unbound {
+	u := unbound{PersistentVolumeClaim: claim, class: class}
+	driver := lookup[*storagev1.CSIDriver](s, api.CSIDrivers, "", class.Provisioner)
+	if u.counted = driver != nil && driver.Spec.StorageCapacity != nil && *driver.Spec.StorageCapacity; !u.counted {
+		return u
+	}
+	for _, r := range s.hub.List(api.Capacities, "") {
+		room := reconcile.Object(r).(*storagev1.CSIStorageCapacity)
+		most := cmp.Or(room.MaximumVolumeSize, room.Capacity)
+		if room.StorageClassName != class.Name || most == nil || most.Cmp(*claim.Spec.Resources.Requests.Storage()) < 0 {
+			continue
+		}
+		if where, err := metav1.LabelSelectorAsSelector(room.NodeTopology); err == nil {
+			u.rooms = append(u.rooms, where)
+		}
+	}
+	return u
+}
+
+// against is what the volumes have against a machine, whatever pods it has.
+func (c *claims) against(m *machine) []obstacle {
+	if c == nil {
+		return nil
+	}
+	for _, v := range c.bound {
+		if storagehelpers.CheckNodeAffinity(v, m.node.Labels) != nil {
+			return []obstacle{{kind: distant}}
+		}
+	}
+	_, against := c.match(m.node)
+	return against
+}
+
+// match is the volume that each unbound claim would get on a node; nil: a new one.
+func (c *claims) match(node *corev1.Node) (volumes []*corev1.PersistentVolume, against []obstacle) {
+	taken := map[string]*corev1.PersistentVolume{}
+	for _, u := range c.unbound {
+		var v *corev1.PersistentVolume
+		chosen, begun := u.Annotations[storagehelpers.AnnSelectedNode]
+		if !begun {
+			v, _ = storagehelpers.FindMatchingVolume(u.PersistentVolumeClaim, c.free, node, taken, true, true) // the API has checked the selector
+		}
+		switch volumes = append(volumes, v); {
+		case v != nil:
+			taken[v.Name] = v
+		case begun && chosen == node.Name:
+		case begun || u.class.Provisioner == storagehelpers.NotSupportedProvisioner || !v1helper.MatchTopologySelectorTerms(u.class.AllowedTopologies, node.Labels),
+			u.class.Provisioner == persistent.Provisioner && persistent.Unfit(u.PersistentVolumeClaim) != "":
+			return nil, []obstacle{{kind: unbindable}}
+		case slices.Contains(strings.Split(u.Annotations[persistent.RefusedAnnotation], ","), node.Name),
+			u.counted && !slices.ContainsFunc(u.rooms, func(s labels.Selector) bool { return s.Matches(labels.Set(node.Labels)) }):
+			return nil, []obstacle{{kind: cramped}}
+		}
+	}
+	return volumes, nil
+}
+
+// bind is what is still to be written for the claims to get their volumes on a node.
+func (c *claims) bind(node *corev1.Node) (changes []command.Change) {
+	volumes, _ := c.match(node)
+	for i, v := range volumes {
+		claim := c.unbound[i].PersistentVolumeClaim
+		if v != nil {
+			if given, changed, err := storagehelpers.GetBindVolumeToClaim(v, claim); changed && err == nil {
+				c.state.volumes[v.Name] = given
+				changes = append(changes, command.Replace(v, given))
+			}
+		} else if !storagehelpers.IsDelayBindingProvisioning(claim) {
+			told := claim.DeepCopy()
+			metav1.SetMetaDataAnnotation(&told.ObjectMeta, storagehelpers.AnnSelectedNode, node.Name)
+			changes = append(changes, command.Replace(claim, told))
+		}
+	}
+	return changes
+}
+
+// crowded is what the volumes of other pods have against a machine.
+func (c *claims) crowded(m *machine) []obstacle {
+	if c == nil {
+		return nil
+	}
+	if slices.ContainsFunc(c.rivals, func(rival api.Key) bool { return c.state.where[rival].node != m.name || m.tenants[rival] != nil }) {
+		return []obstacle{{kind: claimed}}
+	}
+	if node := lookup[*storagev1.CSINode](c.state, api.CSINodes, "", m.name); node != nil {
+		for _, d := range node.Spec.Drivers {
+			if d.Allocatable != nil && d.Allocatable.Count != nil && c.exceeds(m, d.Name, int(*d.Allocatable.Count)) {
+				return []obstacle{{kind: attached}}
+			}
+		}
+	}
+	return nil
+}
+
+// exceeds tells whether the pod would bring a machine more volumes of a driver than it takes.
+func (c *claims) exceeds(m *machine, driver string, most int) bool {
+	there := map[api.Key]bool{}
+	for _, t := range m.tenants {
+		for _, key := range api.ClaimsOf(t.pod) {
+			if c.state.driverOf(key) == driver {
+				there[key] = true
+			}
+		}
+	}
+	before := len(there)
+	for key, of := range c.drivers {
+		if of == driver {
+			there[key] = true
+		}
+	}
+	return len(there) > max(before, most)
+}
+
+// driverOf is the CSI driver that a claim's volume has or will have.
+func (s *state) driverOf(key api.Key) string {
+	claim := lookup[*corev1.PersistentVolumeClaim](s, api.Claims, key.Namespace, key.Name)
+	if claim == nil {
+		return ""
+	}
+	if v := lookup[*corev1.PersistentVolume](s, api.Volumes, "", claim.Spec.VolumeName); v != nil && v.Spec.CSI != nil {
+		return v.Spec.CSI.Driver
+	}
+	if class := lookup[*storagev1.StorageClass](s, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(claim)); class != nil {
+		return class.Provisioner
+	}
+	return ""
+}
+
+// seeStorage takes in a change of what claims depend on.
+func (s *state) seeStorage(key api.Key, object api.Object) {
+	if s.restocked = true; key.Resource != api.Volumes {
+		return
+	}
+	delete(s.volumes, key.Name)
+	// One that was made by hand stays in view when it is bound: its claim may not say so yet.
+	if v, ok := object.(*corev1.PersistentVolume); ok && (v.Annotations[storagehelpers.AnnDynamicallyProvisioned] == "" || v.Status.Phase != corev1.VolumeBound) {
+		s.volumes[key.Name] = v
+	}
+}

@@ -1,0 +1,48 @@
+package persistent
+
+import (
+	"encoding/json"
+	"regexp"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// The annotations by which a pod names commands around a backup.
+const (
+	beforeBackup    = "troupe.sh/before-backup"
+	afterBackup     = "troupe.sh/after-backup"
+	backupContainer = "troupe.sh/backup-container"
+)
+
+// list tells words in JSON from a line for the shell, which may begin with "[ " too.
+var list = regexp.MustCompile(`^\s*\[(\S|\s*"[^"]*"\s*,)`)
+
+// HookOf is what a pod wants run around a backup; nil: nothing.
+func HookOf(p *corev1.Pod) (h *messages.BackupHook, errs field.ErrorList) {
+	if p.Annotations[beforeBackup] == "" && p.Annotations[afterBackup] == "" || len(p.Spec.Containers) == 0 {
+		return nil, nil
+	}
+	at := field.NewPath("metadata", "annotations")
+	command := func(key string) (words []string) {
+		text := p.Annotations[key]
+		if text != "" && !list.MatchString(text) {
+			return []string{"sh", "-c", text}
+		}
+		if text != "" && json.Unmarshal([]byte(text), &words) != nil {
+			errs = append(errs, field.Invalid(at.Key(key), text, `say a line for sh, or words in JSON: ["redis-cli", "save"]`))
+		}
+		return words
+	}
+	h = &messages.BackupHook{PodUid: string(p.UID), Container: p.Spec.Containers[0].Name, Before: command(beforeBackup), After: command(afterBackup)}
+	if named, ok := p.Annotations[backupContainer]; ok {
+		h.Container = named
+		if !slices.ContainsFunc(slices.Concat(p.Spec.Containers, p.Spec.InitContainers), func(c corev1.Container) bool { return c.Name == named }) {
+			errs = append(errs, field.Invalid(at.Key(backupContainer), named, "name a container of the pod"))
+		}
+	}
+	return h, errs
+}

@@ -1,0 +1,136 @@
+package persistent
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+	"github.com/robfig/cron/v3"
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/kubernetes/pkg/util/parsers"
+)
+
+// Options are what a class, and then a claim, say of a volume.
+type Options struct {
+	Thin           bool          // no room is reserved
+	KeepDeleted    time.Duration // after its claim
+	FailOver       bool          // to the warm copy, by itself
+	FailOverAfter  time.Duration
+	CopySchedule   cron.Schedule // nil: there is no warm copy
+	CopyTo         string        // a node; empty: any
+	BackupSchedule cron.Schedule // nil: by request alone
+	BackupTo       string        // a repository
+	BackupKeep     int32
+	LongestPause   time.Duration
+}
+
+// KeepDeleted is the parameter for [Options.KeepDeleted].
+const KeepDeleted = "keepDeleted"
+
+// option is a parameter of a class; with an annotation a claim may say it too.
+type option struct {
+	parameter, annotation string
+	read                  func(o *Options, text string) error
+}
+
+var options = []option{
+	{"thin", "", func(o *Options, text string) (err error) {
+		if o.Thin, err = strconv.ParseBool(text); err != nil {
+			return errors.New(`say "true" or "false"`)
+		}
+		return nil
+	}},
+	{KeepDeleted, "", func(o *Options, text string) error { return duration(&o.KeepDeleted, text) }},
+	{"failoverAfter", "", func(o *Options, text string) error { o.FailOver = true; return duration(&o.FailOverAfter, text) }},
+	{"copySchedule", "troupe.sh/copy-schedule", func(o *Options, text string) error { return schedule(&o.CopySchedule, text) }},
+	{"copyTo", "troupe.sh/copy-to", func(o *Options, text string) error { return name(&o.CopyTo, text, "a node") }},
+	{"backupSchedule", "troupe.sh/backup-schedule", func(o *Options, text string) error { return schedule(&o.BackupSchedule, text) }},
+	{"backupTo", "troupe.sh/backup-to", func(o *Options, text string) error {
+		return name(&o.BackupTo, text, `a repository: "troupe volume repository" lists and makes them`)
+	}},
+	{"backupKeep", "troupe.sh/backup-keep", func(o *Options, text string) error {
+		n, err := strconv.ParseInt(text, 10, 32)
+		if err != nil || n < 1 {
+			return errors.New("say how many backups stay: 1 or more")
+		}
+		o.BackupKeep = int32(n)
+		return nil
+	}},
+	{"longestPause", "troupe.sh/longest-pause", func(o *Options, text string) error { return duration(&o.LongestPause, text) }},
+}
+
+// OptionsOf reads the parameters of a class and the annotations of a claim.
+func OptionsOf(parameters, annotations map[string]string) (Options, error) {
+	o, errs := readOptions(parameters, annotations)
+	return o, errs.ToAggregate()
+}
+
+func readOptions(parameters, annotations map[string]string) (o Options, errs field.ErrorList) {
+	o = Options{KeepDeleted: 7 * 24 * time.Hour, BackupTo: DefaultRepository, BackupKeep: 7, LongestPause: 20 * time.Second}
+	var known []string
+	for _, each := range options {
+		known = append(known, each.parameter)
+		text, said := parameters[each.parameter]
+		at := field.NewPath("parameters").Key(each.parameter)
+		if own, ok := annotations[each.annotation]; ok {
+			text, said, at = own, true, field.NewPath("metadata", "annotations").Key(each.annotation)
+		}
+		if !said {
+			continue
+		}
+		if err := each.read(&o, strings.TrimSpace(text)); err != nil {
+			errs = append(errs, field.Invalid(at, text, err.Error()))
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(parameters)) {
+		if !slices.Contains(known, key) {
+			errs = append(errs, field.NotSupported(field.NewPath("parameters"), key, known))
+		}
+	}
+	return o, errs
+}
+
+// OptionsIn are those of a claim's annotations that are options.
+func OptionsIn(annotations map[string]string) map[string]string {
+	own := map[string]string{}
+	for _, each := range options {
+		if text, ok := annotations[each.annotation]; ok {
+			own[each.annotation] = text
+		}
+	}
+	return own
+}
+
+func duration(to *time.Duration, text string) error {
+	d, err := model.ParseDuration(text)
+	if err != nil {
+		return errors.New("say a time such as 30s, 5m or 7d")
+	}
+	*to = time.Duration(d)
+	return nil
+}
+
+func schedule(to *cron.Schedule, text string) error {
+	if text == "never" {
+		return nil
+	}
+	s, err := parsers.ParseCronScheduleWithPanicRecovery(text)
+	if err != nil || s.Next(time.Unix(0, 0)).IsZero() {
+		return errors.New(`say when, as to a CronJob: "30 2 * * *", "@daily", "@every 5m"; or "never"`)
+	}
+	*to = s
+	return nil
+}
+
+func name(to *string, text, of string) error {
+	if len(validation.IsDNS1123Subdomain(text)) > 0 {
+		return errors.New("say the name of " + of)
+	}
+	*to = text
+	return nil
+}

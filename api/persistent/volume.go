@@ -1,0 +1,199 @@
+// Package persistent is what objects say of Troupe's own volumes: the options of a
+// class and a claim, where the data is, what is asked for, and where backups go.
+// docs/volumes.md is the manual.
+package persistent
+
+import (
+	"encoding/json"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
+)
+
+// The names by which Troupe's own volumes are known.
+const (
+	Provisioner  = "troupe.sh/local"
+	DefaultClass = "local"
+	// Finalizer holds a volume until its disks are gone, and a claim while its disk is made.
+	Finalizer = "troupe.sh/disks"
+	// StatusAnnotation has a volume's [Status], which its actor writes.
+	StatusAnnotation = "troupe.sh/volume"
+	// RequestAnnotation has the [Request] that a volume has not carried out yet.
+	RequestAnnotation = "troupe.sh/request"
+	// RefusedAnnotation names the machines, with commas, that could not make a claim's disk.
+	RefusedAnnotation = "troupe.sh/refused-by"
+)
+
+// Place is a disk: one instance of a volume's data. An ID is never used again, so
+// a disk that was left behind cannot be taken for the one that counts.
+type Place struct {
+	Node string `json:"node"`
+	Disk string `json:"disk"`
+	Path string `json:"path,omitempty"` // once it is made
+	Live bool   `json:"live,omitempty"` // of waste: it goes though a pod has had it
+}
+
+// Status is all that has to be known of a volume.
+type Status struct {
+	// Place is the disk that counts; it has no ID until a first restore has ended.
+	Place
+	Parameters map[string]string `json:"parameters,omitempty"` // of its class when it was made
+	// Labels and Annotations are its claim's, for the time after that.
+	Labels      map[string]string `json:"labels,omitempty"`
+	Annotations map[string]string `json:"annotations,omitempty"`
+
+	Copy      Place     `json:"copy,omitzero"`   // the warm one
+	Copied    time.Time `json:"copied,omitzero"` // the moment that it is of; zero: it is not whole yet
+	BackedUp  time.Time `json:"backedUp,omitzero"`
+	Scheduled time.Time `json:"scheduled,omitzero"` // when the last backup by schedule ended
+
+	Job     *Job     `json:"job,omitempty"`     // the request under way
+	Outcome *Outcome `json:"outcome,omitempty"` // of the one before
+	Former  Place    `json:"former,omitzero"`   // counted before, and is to become a released volume
+	Waste   []Place  `json:"waste,omitempty"`   // to be removed
+	Trouble string   `json:"trouble,omitempty"` // the reason of the event about what keeps failing
+	Trimmed bool     `json:"trimmed,omitempty"` // since it was released
+}
+
+// Held tells whether no pod may use the volume now.
+func (s Status) Held() bool { return s.Disk == "" || s.Job != nil && !s.Job.Stopped.IsZero() }
+
+// Verb is what can be asked of a volume.
+type Verb string
+
+// The verbs.
+const (
+	BackUp   Verb = "backup"
+	Restore  Verb = "restore"
+	Move     Verb = "move"
+	FailOver Verb = "failover"
+)
+
+// Request is what an operator asks of a volume.
+type Request struct {
+	ID         string `json:"id"`
+	Verb       Verb   `json:"verb"`
+	Node       string `json:"node,omitempty"` // to move or restore it to
+	Repository string `json:"repository,omitempty"`
+	Of         string `json:"of,omitempty"` // NAMESPACE/NAME, whose backup is restored
+	Backup     string `json:"backup,omitempty"`
+	Keep       int32  `json:"keep,omitempty"`
+}
+
+// Job is how far a request has come.
+type Job struct {
+	Request
+	Began   time.Time `json:"began"`
+	Next    Place     `json:"next,omitzero"`    // is to count afterwards
+	Filled  bool      `json:"filled,omitempty"` // as far as that can be done while pods run
+	Stopped time.Time `json:"stopped,omitzero"` // when they were told to end
+	Figures Figures   `json:"figures,omitzero"`
+}
+
+// Figures are what was measured of a request.
+type Figures struct {
+	Backup string        `json:"backup,omitempty"`
+	Moment time.Time     `json:"moment,omitzero"` // that the data is of
+	Bytes  int64         `json:"bytes,omitempty"`
+	Sent   int64         `json:"sent,omitempty"`
+	Took   time.Duration `json:"took,omitempty"`
+	Paused time.Duration `json:"paused,omitempty"` // no pod could write for so long
+}
+
+// Outcome is how a request ended.
+type Outcome struct {
+	ID    string `json:"id"`
+	Error string `json:"error,omitempty"`
+	Figures
+}
+
+// Ours tells a volume that Troupe itself has made.
+func Ours(v *corev1.PersistentVolume) bool {
+	return v.Annotations[storagehelpers.AnnDynamicallyProvisioned] == Provisioner
+}
+
+// StatusOf reads that of one of ours.
+func StatusOf(v *corev1.PersistentVolume) (s Status, err error) {
+	if err := json.Unmarshal([]byte(v.Annotations[StatusAnnotation]), &s); err != nil {
+		return Status{}, fmt.Errorf("the annotation %s of volume %s cannot be read (%w): put back what \"troupe history pv %s\" shows", StatusAnnotation, v.Name, err, v.Name)
+	}
+	return s, nil
+}
+
+// RequestOf is what a volume is asked; nil: nothing. What cannot be read has no verb.
+func RequestOf(v *corev1.PersistentVolume) *Request {
+	text, ok := v.Annotations[RequestAnnotation]
+	if !ok {
+		return nil
+	}
+	r := &Request{}
+	if json.Unmarshal([]byte(text), r) != nil {
+		return &Request{}
+	}
+	return r
+}
+
+// Ask puts a request into v.
+func Ask(v *corev1.PersistentVolume, r Request) { annotate(v, RequestAnnotation, r) }
+
+// With is v with another status.
+func With(v *corev1.PersistentVolume, s Status) *corev1.PersistentVolume {
+	v = v.DeepCopy()
+	annotate(v, StatusAnnotation, s)
+	if s.Path != "" {
+		v.Spec.Local = &corev1.LocalVolumeSource{Path: s.Path}
+	}
+	v.Spec.NodeAffinity = &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
+		MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{s.Node}}},
+	}}}}
+	return v
+}
+
+func annotate(v *corev1.PersistentVolume, key string, value any) {
+	text, _ := json.Marshal(value) // texts, numbers and times
+	metav1.SetMetaDataAnnotation(&v.ObjectMeta, key, string(text))
+}
+
+// New is the volume for a claim.
+func New(name string, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, s Status) *corev1.PersistentVolume {
+	v := &corev1.PersistentVolume{
+		ObjectMeta: Meta(name),
+		Spec: corev1.PersistentVolumeSpec{
+			Capacity:    corev1.ResourceList{corev1.ResourceStorage: *claim.Spec.Resources.Requests.Storage()},
+			AccessModes: claim.Spec.AccessModes, StorageClassName: class.Name, PersistentVolumeReclaimPolicy: *class.ReclaimPolicy,
+			ClaimRef: &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID},
+		},
+	}
+	v.Spec.Local = &corev1.LocalVolumeSource{Path: "/nonexistent"} // until its disk is made
+	return With(v, s)
+}
+
+// Meta is that of a new volume of ours.
+func Meta(name string) metav1.ObjectMeta {
+	return metav1.ObjectMeta{
+		Name: name, Annotations: map[string]string{storagehelpers.AnnDynamicallyProvisioned: Provisioner},
+		Finalizers: []string{"kubernetes.io/pv-protection", Finalizer},
+	}
+}
+
+// ClaimOf is NAMESPACE/NAME of the claim that a volume has or had.
+func ClaimOf(v *corev1.PersistentVolume) string {
+	if v.Spec.ClaimRef == nil {
+		return ""
+	}
+	return v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name
+}
+
+// KeptUntil is when a volume whose claim is gone is removed; zero: never by itself.
+func KeptUntil(v *corev1.PersistentVolume, s Status) time.Time {
+	o, err := OptionsOf(s.Parameters, nil)
+	if err != nil || v.Status.Phase != corev1.VolumeReleased || v.Status.LastPhaseTransitionTime == nil ||
+		v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == "" || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
+		return time.Time{}
+	}
+	return v.Status.LastPhaseTransitionTime.Add(o.KeepDeleted)
+}

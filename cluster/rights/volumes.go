@@ -1,0 +1,131 @@
+package rights
+
+import (
+	"errors"
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	pvutil "k8s.io/kubernetes/pkg/api/v1/persistentvolume"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// Mounts tells the requests by which the machine of a node mounts the volumes of its
+// pods. What those write is for [Mounted] to judge.
+func Mounts(o Objects, node, verb string, key api.Key, subresource string) bool {
+	switch what := verb + " " + key.Resource + "/" + subresource; what {
+	case "get " + nodes + "/", "patch " + nodes + "/status", "get " + api.CSINodes + "/", "update " + api.CSINodes + "/", "delete " + api.CSINodes + "/":
+		return key.Name == node
+	case "create " + api.CSINodes + "/", "list " + api.CSIDrivers + "/", "watch " + api.CSIDrivers + "/":
+		return true
+	case "get " + api.Claims + "/", "patch " + api.Claims + "/status":
+		return slices.ContainsFunc(o.Index(api.Claiming(key), pods), func(r *journal.Record) bool { return slices.Contains(r.Index, api.OnNode(node)) })
+	case "get " + api.Attachments + "/":
+		a, _ := get[*storagev1.VolumeAttachment](o, key)
+		return a != nil && a.Spec.NodeName == node
+	case "get " + api.Volumes + "/", "get " + api.Secrets + "/":
+		return slices.ContainsFunc(o.Index(api.OnNode(node), pods), func(r *journal.Record) bool {
+			pod, err := decode[*corev1.Pod](r)
+			return err == nil && slices.Contains(behind(o, pod), key)
+		})
+	}
+	return false
+}
+
+// behind are the volumes of a pod, and the Secrets that a machine needs for it.
+func behind(o Objects, pod *corev1.Pod) []api.Key {
+	keys := api.SourcesOf(pod)
+	for _, v := range volumesOf(o, pod) {
+		keys = append(keys, api.KeyOf(v))
+		pvutil.VisitPVSecretNames(v, func(namespace, name string, forMachines bool) bool {
+			if forMachines {
+				keys = append(keys, api.Key{Resource: api.Secrets, Namespace: namespace, Name: name})
+			}
+			return true
+		})
+	}
+	return keys
+}
+
+// volumesOf are those that are bound to a pod's claims; a claim alone may name any.
+func volumesOf(o Objects, pod *corev1.Pod) (all []*corev1.PersistentVolume) {
+	for _, key := range api.ClaimsOf(pod) {
+		claim, _ := get[*corev1.PersistentVolumeClaim](o, key)
+		if claim == nil {
+			continue
+		}
+		v, _ := get[*corev1.PersistentVolume](o, api.Key{Resource: api.Volumes, Name: claim.Spec.VolumeName})
+		if v != nil && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == claim.UID {
+			all = append(all, v)
+		}
+	}
+	return all
+}
+
+// driversAsk are the audiences for which the CSI drivers of a pod want its tokens.
+func driversAsk(o Objects, pod *corev1.Pod) (audiences []string) {
+	var names []string
+	for _, v := range pod.Spec.Volumes {
+		if v.CSI != nil {
+			names = append(names, v.CSI.Driver)
+		}
+	}
+	for _, v := range volumesOf(o, pod) {
+		if v.Spec.CSI != nil {
+			names = append(names, v.Spec.CSI.Driver)
+		}
+	}
+	for _, name := range names {
+		if d, _ := get[*storagev1.CSIDriver](o, api.Key{Resource: api.CSIDrivers, Name: name}); d != nil {
+			for _, r := range d.Spec.TokenRequests {
+				audiences = append(audiences, r.Audience)
+			}
+		}
+	}
+	return audiences
+}
+
+// Mounted says why the machine of a node may not change an object so; was is nil of a
+// new one.
+func Mounted(node string, was, is api.Object) error {
+	rest := is.DeepCopyObject().(api.Object)
+	switch o := rest.(type) {
+	case *storagev1.CSINode:
+		if o.Name != node {
+			return errors.New("that is another machine's")
+		}
+		return nil
+	case *corev1.PersistentVolumeClaim:
+		if old, ok := was.(*corev1.PersistentVolumeClaim); ok {
+			o.Status.Capacity, o.Status.Conditions, o.Status.AllocatedResourceStatuses = old.Status.Capacity, old.Status.Conditions, old.Status.AllocatedResourceStatuses
+		}
+	case *corev1.Node:
+		if old, ok := was.(*corev1.Node); ok {
+			if err := MayLabel(old.Labels, o.Labels); err != nil {
+				return err
+			}
+			if o.Labels, o.Status.VolumesInUse = old.Labels, old.Status.VolumesInUse; maps.Equal(notOfVolumes(o.Annotations), notOfVolumes(old.Annotations)) {
+				o.Annotations = old.Annotations
+			}
+		}
+	}
+	if was != nil {
+		rest.SetManagedFields(was.GetManagedFields())
+		rest.SetResourceVersion(was.GetResourceVersion())
+	}
+	if !equality.Semantic.DeepEqual(rest, was) {
+		return errors.New("this way a machine says which drivers it has, which volumes it uses and how far they have grown, and no more")
+	}
+	return nil
+}
+
+func notOfVolumes(annotations map[string]string) map[string]string {
+	rest := maps.Clone(annotations)
+	delete(rest, api.AttachAnnotation)
+	delete(rest, "csi.volume.kubernetes.io/nodeid")
+	return rest
+}

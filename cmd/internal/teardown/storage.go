@@ -1,0 +1,67 @@
+package teardown
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/cgroup"
+	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/volume/external"
+)
+
+// Volume is data that a purge would remove.
+type Volume struct {
+	Claim string
+	Size  int64
+}
+
+// Volumes are those on the agent's machine, copies and deleted ones too.
+func (a *Agent) Volumes() (all []Volume) {
+	records, _ := disk.Records(disk.Dir(a.Dirs.Data)) // one that cannot be read is named all the same
+	for _, r := range records {
+		all = append(all, Volume{cmp.Or(r.Claim, r.ID), r.Size})
+	}
+	return all
+}
+
+// pauses ends those that a dead agent has left.
+func (r *removal) pauses(context.Context) error { return cgroup.ThawPods(r.Settings.CgroupParent) }
+
+// storage unmounts the volumes that outlive pods. The folder of disks may be a mount of
+// the operator's, which stays.
+func (r *removal) storage(context.Context) (err error) {
+	dir := disk.Dir(r.Dirs.Data)
+	disks, _ := os.ReadDir(dir) // mostly there is none
+	for _, d := range disks {
+		err = errors.Join(err, unmountUnder(filepath.Join(dir, d.Name())))
+	}
+	if dir := external.DirOf(r.Dirs.Data); dir != "" {
+		err = errors.Join(err, unmountUnder(filepath.Join(dir, external.PodsDir)), unmountUnder(filepath.Join(dir, external.PluginsDir)))
+	}
+	return err
+}
+
+// kubeletDir removes what the agent has there.
+func (r *removal) kubeletDir(context.Context) error {
+	dir := external.DirOf(r.Dirs.Data)
+	if dir == "" {
+		return nil
+	}
+	for _, sub := range []string{external.PodsDir, external.PluginsDir, external.RegistryDir, external.OwnerLink} {
+		if err := removeTree(filepath.Join(dir, sub)); err != nil {
+			return err
+		}
+	}
+	mounts, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(dir))
+	if len(mounts) > 0 && filepath.Base(mounts[0].Root) == filepath.Base(dir) { // bound onto itself, to be shared
+		err = unix.Unmount(dir, unix.MNT_DETACH)
+	}
+	_ = os.Remove(dir) // unless others have something there
+	return err
+}

@@ -1,0 +1,187 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+func newVolume(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "volume",
+		Aliases: []string{"volumes"},
+		Short:   "See, back up, restore and move the data of claims",
+		Long: templates.LongDesc(`
+			See, back up, restore and move the data of persistent volume claims.
+
+			The cluster does the work: it goes on when the command is interrupted, and when an agent
+			is restarted. "troupe volume cancel" calls it off.`),
+	}
+	v := &volumes{agent: a, IOStreams: streams}
+	cmd.AddCommand(v.newList(), v.newRepository(), v.newBackup(), v.newBackups(), v.newRestore(), v.newMove(), v.newFailover(), v.newUndelete(), v.newCancel())
+	return cmd
+}
+
+// volumes is what those commands work with.
+type volumes struct {
+	genericiooptions.IOStreams
+	agent     *agent
+	client    *sdk.Client
+	namespace string
+}
+
+func (v *volumes) run(f func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) (err error) {
+		if v.namespace, _, err = v.agent.ToRawKubeConfigLoader().Namespace(); err != nil {
+			return err
+		}
+		if v.client, err = v.agent.client(); err != nil {
+			return err
+		}
+		defer v.client.Close()
+		return f(cmd.Context(), args)
+	}
+}
+
+// onClaim makes cmd one that is about the claim that it is given.
+func (v *volumes) onClaim(cmd *cobra.Command, f func(ctx context.Context, claim string) error) *cobra.Command {
+	cmd.RunE = v.run(func(ctx context.Context, args []string) error {
+		if len(args) != 1 || args[0] == "" {
+			return fmt.Errorf("name one claim: troupe volume %s; \"troupe volume ls\" lists them", cmd.Use)
+		}
+		return f(ctx, strings.TrimPrefix(strings.TrimPrefix(args[0], "pvc/"), "persistentvolumeclaim/"))
+	})
+	return cmd
+}
+
+func (v *volumes) claims() sdk.Objects[*corev1.PersistentVolumeClaim] {
+	return sdk.For[*corev1.PersistentVolumeClaim](v.client).Namespace(v.namespace)
+}
+
+func (v *volumes) all() sdk.Objects[*corev1.PersistentVolume] {
+	return sdk.For[*corev1.PersistentVolume](v.client)
+}
+
+// owned is one of Troupe's own volumes.
+type owned struct {
+	*corev1.PersistentVolume
+	status persistent.Status
+}
+
+var errNotOwned = errors.New("no volume of Troupe's own")
+
+// of is the volume of a claim.
+func (v *volumes) of(ctx context.Context, name string) (o owned, err error) {
+	claim, err := v.claims().Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return o, err
+	}
+	if claim.Status.Phase != corev1.ClaimBound {
+		return o, fmt.Errorf("claim %s has %w yet: \"troupe why pvc %[1]s\" says why", name, errNotOwned)
+	}
+	if o.PersistentVolume, err = v.all().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{}); err != nil {
+		return o, err
+	}
+	if !persistent.Ours(o.PersistentVolume) {
+		return o, fmt.Errorf("claim %s has %w: this is for classes of the provisioner %s", name, errNotOwned, persistent.Provisioner)
+	}
+	o.status, err = persistent.StatusOf(o.PersistentVolume)
+	return o, err
+}
+
+// ownedVolumes are all that there are.
+func ownedVolumes(ctx context.Context, c *sdk.Client) (all []owned, err error) {
+	for pv, err := range sdk.For[*corev1.PersistentVolume](c).All(ctx, metav1.ListOptions{}) {
+		if err != nil {
+			return nil, err
+		}
+		if s, err := persistent.StatusOf(pv); err == nil && persistent.Ours(pv) {
+			all = append(all, owned{pv, s})
+		}
+	}
+	return all, nil
+}
+
+const lookEvery = 100 * time.Millisecond
+
+// ask has a volume carry out a request, and returns when it has.
+func (v *volumes) ask(ctx context.Context, volume *corev1.PersistentVolume, r persistent.Request) (s persistent.Status, err error) {
+	r.ID = rand.Text()
+	if _, err := v.all().Modify(ctx, volume.Name, func(pv *corev1.PersistentVolume) error {
+		if busy := persistent.RequestOf(pv); busy != nil && busy.ID != r.ID {
+			return fmt.Errorf("claim %s has a %s under way: wait for it, or \"troupe volume cancel\" it", persistent.ClaimOf(pv), busy.Verb)
+		}
+		persistent.Ask(pv, r)
+		return nil
+	}); err != nil {
+		return s, err
+	}
+	seen := time.Now()
+	err = wait.PollUntilContextCancel(ctx, lookEvery, false, func(ctx context.Context) (bool, error) {
+		pv, err := v.all().Get(ctx, volume.Name, metav1.GetOptions{})
+		if err != nil && !apierrors.IsNotFound(err) && time.Since(seen) < time.Minute { // an agent or a leader is on its way
+			return false, nil
+		}
+		if seen = time.Now(); err != nil {
+			return false, err
+		}
+		s, err = persistent.StatusOf(pv)
+		asked := persistent.RequestOf(pv)
+		return (asked == nil || asked.ID != r.ID) && (s.Job == nil || s.Job.ID != r.ID), err
+	})
+	switch claim := persistent.ClaimOf(volume); {
+	case err != nil:
+		return s, fmt.Errorf("the %s of claim %s may go on, and \"troupe volume ls\" says so: %w", r.Verb, claim, err)
+	case s.Outcome == nil || s.Outcome.ID != r.ID:
+		return s, fmt.Errorf("another request came after the %s of claim %s: its events say how that ended", r.Verb, claim)
+	case s.Outcome.Error != "":
+		return s, fmt.Errorf("the %s of claim %s failed, and it is as it was: %s", r.Verb, claim, s.Outcome.Error)
+	}
+	return s, nil
+}
+
+func (v *volumes) newCancel() *cobra.Command {
+	return v.onClaim(&cobra.Command{Use: "cancel CLAIM", Short: "Call off the backup, restore or move under way"}, func(ctx context.Context, claim string) error {
+		o, err := v.of(ctx, claim)
+		if err != nil {
+			return err
+		}
+		var was *persistent.Request
+		if _, err := v.all().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
+			if was = persistent.RequestOf(pv); was == nil {
+				return fmt.Errorf("claim %s has nothing under way", claim)
+			}
+			delete(pv.Annotations, persistent.RequestAnnotation)
+			return nil
+		}); err != nil {
+			return err
+		}
+		fmt.Fprintf(v.Out, "%s: the %s is called off\n", claim, was.Verb)
+		return nil
+	})
+}
+
+// speed is "120 MB in 1.2s, 100 MB/s".
+func speed(n int64, took time.Duration) string {
+	return fmt.Sprintf("%s in %s, %s/s", humanize.Bytes(uint64(n)), took.Round(time.Millisecond), humanize.Bytes(uint64(float64(n)/max(took.Seconds(), 0.001))))
+}
+
+// binary is a size as claims write it, about: 1.2Gi.
+func binary(n int64) string {
+	return strings.NewReplacer(".0 ", "", " ", "", "B", "").Replace(humanize.IBytes(uint64(n)))
+}

@@ -1,0 +1,204 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// volumeRow is a claim, or data that had one.
+type volumeRow struct {
+	Namespace string    `json:"namespace"`
+	Claim     string    `json:"claim"`
+	Status    string    `json:"status"`
+	Volume    string    `json:"volume,omitempty"`
+	Node      string    `json:"node,omitempty"`
+	Path      string    `json:"path,omitempty"`
+	Size      int64     `json:"size"`
+	Used      *int64    `json:"used,omitempty"`
+	Pods      []string  `json:"pods,omitempty"`
+	BackedUp  time.Time `json:"backedUp,omitzero"`
+	CopyOn    string    `json:"copyOn,omitempty"`
+	Copied    time.Time `json:"copied,omitzero"`
+	KeptUntil time.Time `json:"keptUntil,omitzero"`
+}
+
+func (v *volumes) newList() *cobra.Command {
+	var format string
+	var everywhere bool
+	cmd := &cobra.Command{
+		Use: "ls", Aliases: []string{"list"}, Short: "List claims with their use, pods and last backup, and the data of deleted ones", Args: cobra.NoArgs,
+		RunE: v.run(func(ctx context.Context, _ []string) error {
+			if everywhere {
+				v.namespace = metav1.NamespaceAll
+			}
+			rows, err := v.rows(ctx)
+			switch {
+			case err != nil:
+				return err
+			case format != "" && format != "wide":
+				return printValue(v.Out, format, map[string]any{"items": append([]volumeRow{}, rows...)})
+			case len(rows) == 0:
+				fmt.Fprintln(v.ErrOut, "No claims found in "+cmp.Or(v.namespace, "any")+" namespace.")
+				return nil
+			}
+			table := [][]string{{"NAMESPACE", "CLAIM", "STATUS", "NODE", "SIZE", "USED", "PODS", "BACKUP", "COPY", "VOLUME", "PATH"}}
+			for _, r := range rows {
+				table = append(table, r.cells())
+			}
+			for i := range table {
+				if format != "wide" {
+					table[i] = table[i][:len(table[i])-2]
+				}
+				if !everywhere {
+					table[i] = table[i][1:]
+				}
+			}
+			return printTable(v.Out, table)
+		}),
+	}
+	cmd.Flags().StringVarP(&format, "output", "o", "", "wide, json or yaml")
+	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "Those of all namespaces")
+	return cmd
+}
+
+func (r volumeRow) cells() []string {
+	var used, backup, warm string
+	if r.Used != nil {
+		used = fmt.Sprintf("%s (%d%%)", binary(*r.Used), *r.Used*100/max(r.Size, 1))
+	}
+	if !r.BackedUp.IsZero() {
+		backup = duration.HumanDuration(time.Since(r.BackedUp)) + " ago"
+	}
+	if !r.Copied.IsZero() {
+		warm = duration.HumanDuration(time.Since(r.Copied)) + " ago on " + r.CopyOn
+	}
+	if !r.KeptUntil.IsZero() {
+		r.Status += ", kept " + duration.HumanDuration(max(time.Until(r.KeptUntil), 0))
+	}
+	cells := []string{r.Namespace, r.Claim, r.Status, r.Node, binary(r.Size), used, strings.Join(r.Pods, ","), backup, warm, r.Volume, r.Path}
+	for i := range cells {
+		cells[i] = cmp.Or(cells[i], "-")
+	}
+	return cells
+}
+
+func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
+	data, err := v.data(ctx)
+	if err != nil {
+		return nil, err
+	}
+	pods, err := v.users(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for c, err := range v.claims().All(ctx, metav1.ListOptions{}) {
+		if err != nil {
+			return nil, err
+		}
+		r, ours := data[c.Spec.VolumeName]
+		if ours && c.Status.Phase == corev1.ClaimBound {
+			delete(data, r.Volume)
+		} else {
+			r = volumeRow{
+				Namespace: c.Namespace, Claim: c.Name, Status: string(c.Status.Phase), Volume: c.Spec.VolumeName,
+				Size: cmp.Or(c.Status.Capacity.Storage().Value(), c.Spec.Resources.Requests.Storage().Value()),
+			}
+		}
+		for _, p := range pods[c.Namespace+"/"+c.Name] {
+			r.Pods = append(r.Pods, p.Name)
+		}
+		rows = append(rows, r)
+	}
+	for _, r := range data {
+		if v.namespace == metav1.NamespaceAll || r.Namespace == v.namespace {
+			rows = append(rows, r)
+		}
+	}
+	slices.SortFunc(rows, func(a, b volumeRow) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Claim, b.Claim), a.KeptUntil.Compare(b.KeptUntil), cmp.Compare(a.Path, b.Path))
+	})
+	return rows, nil
+}
+
+// busy is the status of a volume that carries out a request.
+var busy = map[persistent.Verb]string{persistent.BackUp: "BackingUp", persistent.Restore: "Restoring", persistent.Move: "Moving", persistent.FailOver: "FailingOver"}
+
+// data has a row for each of Troupe's own volumes, by its name, and for each disk that none names.
+func (v *volumes) data(ctx context.Context) (map[string]volumeRow, error) {
+	rows, err := v.disks(ctx)
+	if err != nil {
+		return nil, err
+	}
+	volumes, err := ownedVolumes(ctx, v.client)
+	for _, o := range volumes {
+		s := o.status
+		r := volumeRow{
+			Status: cmp.Or(s.Trouble, string(o.Status.Phase)), Volume: o.Name, Node: s.Node, Path: s.Path, Size: o.Spec.Capacity.Storage().Value(), Used: rows[s.Node+"/"+s.Disk].Used,
+			BackedUp: s.BackedUp, CopyOn: s.Copy.Node, Copied: s.Copied, KeptUntil: persistent.KeptUntil(o.PersistentVolume, s),
+		}
+		r.Namespace, r.Claim, _ = strings.Cut(persistent.ClaimOf(o.PersistentVolume), "/")
+		places := append([]persistent.Place{s.Place, s.Copy, s.Former}, s.Waste...)
+		if s.Job != nil {
+			r.Status, places = busy[s.Job.Verb], append(places, s.Job.Next)
+		} else if o.Status.Phase == corev1.VolumeReleased {
+			r.Status = "Deleted"
+		}
+		for _, at := range places {
+			delete(rows, at.Node+"/"+at.Disk)
+		}
+		rows[o.Name] = r
+	}
+	return rows, err
+}
+
+// disks are those of all machines that answer, by NODE/ID.
+func (v *volumes) disks(ctx context.Context) (map[string]volumeRow, error) {
+	type found struct {
+		node string
+		*messages.Disk
+	}
+	all, err := ofAll(ctx, v.client, v.ErrOut, "how full its volumes are", func(c *sdk.Client, node string) (there []found, err error) {
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+		disks, err := c.Disks(ctx)
+		for _, d := range disks {
+			there = append(there, found{node, d})
+		}
+		return there, err
+	})
+	rows := map[string]volumeRow{}
+	for _, d := range all {
+		r := volumeRow{Status: "Orphaned", Node: d.node, Path: d.Path, Size: d.Size, Used: &d.Used}
+		r.Namespace, r.Claim, _ = strings.Cut(d.Claim, "/")
+		rows[d.node+"/"+d.Id] = r
+	}
+	return rows, err
+}
+
+// users are the pods that have not ended, by NAMESPACE/NAME of their claims.
+func (v *volumes) users(ctx context.Context) (map[string][]*corev1.Pod, error) {
+	all := map[string][]*corev1.Pod{}
+	for p, err := range sdk.For[*corev1.Pod](v.client).Namespace(v.namespace).All(ctx, metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed"}) {
+		if err != nil {
+			return nil, err
+		}
+		for _, claim := range api.ClaimsOf(p) {
+			all[p.Namespace+"/"+claim.Name] = append(all[p.Namespace+"/"+claim.Name], p)
+		}
+	}
+	return all, nil
+}

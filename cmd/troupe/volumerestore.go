@@ -1,0 +1,133 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/uuid"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+func (v *volumes) newRestore() *cobra.Command {
+	r, class := persistent.Request{Verb: persistent.Restore}, ""
+	cmd := v.onClaim(&cobra.Command{
+		Use:   "restore CLAIM",
+		Short: "Put a backup in the place of a claim's data, or make a claim of one",
+		Long: templates.LongDesc(`
+			Put a backup in the place of a claim's data. Its pod runs until all of it is there, and is then
+			made anew. What the claim had is kept like the data of a deleted one.
+
+			A claim that is not there is made.`),
+		Example: templates.Examples(`
+			# Back to the last backup
+			troupe volume restore data-db-0
+
+			# Look into an older one, in a claim of its own
+			troupe volume restore monday --of data-db-0 --backup 3f9a`),
+	}, func(ctx context.Context, claim string) error {
+		b, err := v.choose(ctx, claim, &r)
+		if err != nil {
+			return err
+		}
+		volume, err := v.target(ctx, claim, class, r.Node, b)
+		if err != nil {
+			return err
+		}
+		s, err := v.ask(ctx, volume, r)
+		if err == nil {
+			fmt.Fprintf(v.Out, "%s is on %s as it was at %s: %s\n", claim, s.Node, b.Moment.AsTime().Local().Format(time.DateTime), speed(b.Bytes, s.Outcome.Took))
+		}
+		return err
+	})
+	cmd.Flags().StringVar(&r.Backup, "backup", "", "Which one, by the beginning of its name; else the last")
+	cmd.Flags().StringVar(&r.Of, "of", "", "Whose backup it is, as [NAMESPACE/]CLAIM; else the claim's own")
+	cmd.Flags().StringVar(&r.Repository, "from", "", repositoryFlag)
+	cmd.Flags().StringVar(&r.Node, "to", "", "The node that is to have it; else the one that has, or this one")
+	cmd.Flags().StringVar(&class, "class", persistent.DefaultClass, "The storage class of a claim that is made")
+	return cmd
+}
+
+// choose finds the backup that is meant, and says it in full in r.
+func (v *volumes) choose(ctx context.Context, claim string, r *persistent.Request) (*messages.Backup, error) {
+	r.Of = cmp.Or(r.Of, claim)
+	if r.Repository = cmp.Or(r.Repository, v.repositoryOf(ctx, r.Of)); !strings.Contains(r.Of, "/") {
+		r.Of = v.namespace + "/" + r.Of
+	}
+	all, err := v.backups(ctx, r.Repository, r.Of)
+	all = slices.DeleteFunc(all, func(b *messages.Backup) bool { return !strings.HasPrefix(b.Id, r.Backup) })
+	switch {
+	case err != nil:
+		return nil, err
+	case len(all) == 0:
+		return nil, fmt.Errorf("repository %s has no %s of claim %s: \"troupe volume backups\" lists them", r.Repository, strings.TrimSpace("backup "+r.Backup), r.Of)
+	case len(all) > 1 && r.Backup != "":
+		return nil, fmt.Errorf("--backup: %d begin with %s; say more of its name", len(all), r.Backup)
+	}
+	last := all[len(all)-1]
+	r.Backup = last.Id
+	return last, nil
+}
+
+// target is the volume of a claim. Where there is none it is made without a disk, so
+// that no pod starts on an empty one.
+func (v *volumes) target(ctx context.Context, name, className, node string, b *messages.Backup) (*corev1.PersistentVolume, error) {
+	claim, err := v.claims().Get(ctx, name, metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err):
+		claim = &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: v.namespace, Name: name}, Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, StorageClassName: &className,
+			Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(b.Size, resource.BinarySI)}},
+		}}
+	case err != nil:
+		return nil, err
+	case claim.Spec.VolumeName != "" || claim.Spec.StorageClassName == nil:
+		o, err := v.of(ctx, name)
+		return o.PersistentVolume, err
+	}
+	class, err := sdk.For[*storagev1.StorageClass](v.client).Get(ctx, *claim.Spec.StorageClassName, metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	if class.Provisioner != persistent.Provisioner {
+		return nil, fmt.Errorf("class %s gives %w: name one of the provisioner %s", class.Name, errNotOwned, persistent.Provisioner)
+	}
+	there, err := v.client.On(node).Version(ctx)
+	if err != nil {
+		return nil, err
+	}
+	volume := persistent.New("restored-"+string(uuid.NewUUID()), claim, class, persistent.Status{Place: persistent.Place{Node: there.Node}, Parameters: class.Parameters})
+	return volume, v.bind(ctx, claim, volume.Name, func() error {
+		_, err := v.all().Create(ctx, volume, metav1.CreateOptions{})
+		return err
+	})
+}
+
+// bind writes a claim that names a volume, after offer has made the volume name the claim.
+// Nothing is offered to one that would be refused.
+func (v *volumes) bind(ctx context.Context, claim *corev1.PersistentVolumeClaim, volume string, offer func() error) (err error) {
+	if claim.UID != "" { // the binder does the rest
+		return offer()
+	}
+	claim.Spec.VolumeName = volume
+	if _, err = v.claims().Create(ctx, claim, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err == nil {
+		err = offer()
+	}
+	if err == nil {
+		_, err = v.claims().Create(ctx, claim, metav1.CreateOptions{})
+	}
+	return err
+}

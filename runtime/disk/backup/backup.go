@@ -1,0 +1,153 @@
+// Package backup writes and reads backups of volumes, in repositories of Kopia
+// (https://kopia.io), which deduplicates, compresses and seals them and whose own
+// program restores them without Troupe.
+//
+// A snapshot has the folder data and the file listing. Troupe restores by the listing,
+// which has what Kopia does not keep: hard links, extended attributes, special files
+// and names that are no UTF-8.
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/kopia/kopia/repo"
+	"github.com/kopia/kopia/repo/blob"
+	"github.com/kopia/kopia/repo/blob/s3"
+	"github.com/kopia/kopia/repo/blob/webdav"
+	"github.com/kopia/kopia/repo/format"
+	"github.com/kopia/kopia/snapshot"
+
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
+)
+
+// Serve carries out the order that in has, and reports to out.
+func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
+	hear, say := json.NewDecoder(in), json.NewEncoder(out)
+	var o order.Order
+	if err := hear.Decode(&o); err != nil {
+		return fmt.Errorf("read the order: %w", err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan struct{}, 1)
+	go func() {
+		defer cancel()
+		for yes := false; hear.Decode(&yes) == nil && yes; {
+			answers <- struct{}{}
+		}
+	}()
+	report, err := do(ctx, o, func(question order.Report) error {
+		if err := say.Encode(question); err != nil {
+			return err
+		}
+		select {
+		case <-answers:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	})
+	if err != nil {
+		report = order.Report{Error: err.Error()}
+	}
+	return say.Encode(report)
+}
+
+func do(ctx context.Context, o order.Order, ask func(order.Report) error) (report order.Report, err error) {
+	r, err := open(ctx, o)
+	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Verb == order.List {
+		return report, nil
+	}
+	if errors.Is(err, repo.ErrInvalidPassword) {
+		return report, errors.New("the backups there are sealed with another key: make the repository with that one, by --key-file")
+	}
+	if err != nil {
+		return report, fmt.Errorf("open the repository: %w", err)
+	}
+	defer func() { err = errors.Join(err, r.Close(ctx)) }()
+	all, err := snapshots(ctx, r)
+	switch {
+	case err != nil:
+		return report, fmt.Errorf("list the backups: %w", err)
+	case o.Verb == order.BackUp:
+		return backUp(ctx, r, o, all, ask)
+	case o.Verb == order.Restore:
+		return restore(ctx, r, o, all)
+	}
+	for _, m := range all {
+		report.Backups = append(report.Backups, described(m))
+	}
+	return report, nil
+}
+
+// owner is who Kopia says has made the snapshots.
+const owner = "troupe"
+
+func open(ctx context.Context, o order.Order) (repo.Repository, error) {
+	storage, err := storageOf(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	config := filepath.Join(o.Private, "kopia.config")
+	options := &repo.ConnectOptions{ClientOptions: repo.ClientOptions{Hostname: owner, Username: owner, ReadOnly: o.Verb != order.BackUp}}
+	err = repo.Connect(ctx, config, storage, o.Key, options) // without a cache: what is read back comes from there
+	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Verb == order.BackUp {
+		// Smaller pieces than Kopia's own, since databases change a page here and there.
+		fresh := &repo.NewRepositoryOptions{BlockFormat: format.ContentFormat{Hash: "BLAKE3-256-128"}, ObjectFormat: format.ObjectFormat{Splitter: "DYNAMIC-1M-BUZHASH"}}
+		if err = repo.Initialize(ctx, storage, fresh, o.Key); err == nil {
+			err = repo.Connect(ctx, config, storage, o.Key, options)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return repo.Open(ctx, config, o.Key, &repo.Options{DisableRepositoryLog: true})
+}
+
+func storageOf(ctx context.Context, o order.Order) (blob.Storage, error) {
+	if b := o.Bucket; b != nil {
+		return s3.New(ctx, &s3.Options{
+			Endpoint: b.Endpoint, DoNotUseTLS: b.Plain, BucketName: b.Name, Prefix: b.Prefix, Region: b.Region,
+			AccessKeyID: b.AccessKey, SecretAccessKey: b.SecretKey,
+		}, true)
+	}
+	return webdav.New(ctx, &webdav.Options{URL: o.URL}, true)
+}
+
+// The tags of a snapshot.
+const (
+	volumeTag    = "tag:volume"
+	diskTag      = "tag:disk"
+	sizeTag      = "tag:size"
+	scheduledTag = "tag:scheduled"
+)
+
+// snapshots are Troupe's, the oldest first.
+func snapshots(ctx context.Context, r repo.Repository) (all []*snapshot.Manifest, err error) {
+	ids, err := snapshot.ListSnapshotManifests(ctx, r, nil, nil)
+	for _, id := range ids {
+		m, err := snapshot.LoadSnapshot(ctx, r, id)
+		if err != nil {
+			return nil, err
+		}
+		if m.Tags[diskTag] != "" {
+			all = append(all, m)
+		}
+	}
+	slices.SortFunc(all, func(a, b *snapshot.Manifest) int { return a.StartTime.ToTime().Compare(b.StartTime.ToTime()) })
+	return all, err
+}
+
+func described(m *snapshot.Manifest) order.Backup {
+	size, _ := strconv.ParseInt(m.Tags[sizeTag], 10, 64) // 0: not known
+	return order.Backup{
+		ID: fmt.Sprintf("%.12s", m.ID), Moment: m.StartTime.ToTime(), Bytes: m.Stats.TotalFileSize, Size: size, Scheduled: m.Tags[scheduledTag] == "true",
+	}
+}

@@ -1,0 +1,144 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"time"
+
+	"github.com/kopia/kopia/repo"
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+)
+
+// capture stores the files of one moment. Those at rest are read while pods run. The
+// others are put aside on this machine during a pause, and stored afterwards.
+type capture struct {
+	to      repo.RepositoryWriter
+	tree    *tree.Tree
+	scratch tree.Scratch
+	ask     func(order.Report) error
+
+	items  []item
+	moment time.Time
+}
+
+func (c *capture) run(ctx context.Context) error {
+	for range 2 { // the second for what came to rest during the first
+		if err := c.atRest(ctx); err != nil {
+			return err
+		}
+	}
+	aside, err := c.scratch.Temp()
+	if err != nil {
+		return err
+	}
+	defer aside.Close()
+	if err := c.ask(order.Report{Pause: true}); err != nil {
+		return err
+	}
+	c.moment = time.Now()
+	offsets, err := c.putAside(ctx, aside)
+	if err := errors.Join(err, c.ask(order.Report{Resume: true})); err != nil {
+		return err
+	}
+	return each(ctx, c.items, func(ctx context.Context, it *item) error {
+		if it.Object != "" {
+			return nil
+		}
+		return c.store(ctx, it, aside, offsets[it.Entry.Path])
+	})
+}
+
+// scan lists the files anew. Those that have changed have no object.
+func (c *capture) scan(ctx context.Context) error {
+	stored := make(map[tree.Stamp]item, len(c.items))
+	for _, it := range c.items {
+		if it.Object != "" {
+			stored[it.Entry.Stamp] = it
+		}
+	}
+	entries, err := c.tree.Scan(ctx)
+	c.items = make([]item, len(entries))
+	for i, e := range entries {
+		if was := stored[e.Stamp]; e.HasContent() && e.Unchanged(was.Entry) {
+			c.items[i] = was
+		}
+		c.items[i].Entry = e
+	}
+	return err
+}
+
+func (c *capture) atRest(ctx context.Context) error {
+	if err := errors.Join(c.tree.Settle(), c.scan(ctx)); err != nil {
+		return err
+	}
+	return each(ctx, c.items, func(ctx context.Context, it *item) error {
+		if it.Object != "" || !it.Entry.Settled() {
+			return nil
+		}
+		f, err := c.tree.File(it.Entry.Path, os.O_RDONLY)
+		if err == nil {
+			defer f.Close()
+			_, _, _ = tree.Data(f, 0) // for a write that is under way
+			err = tree.Still(f, it.Entry)
+		}
+		if tree.Vanished(err) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		return c.store(ctx, it, f, 0)
+	})
+}
+
+func (c *capture) store(ctx context.Context, it *item, from io.ReaderAt, offset int64) error {
+	id, _, err := store(ctx, c.to, io.NewSectionReader(from, offset, it.Entry.Size))
+	it.Object, it.fresh = id.String(), true
+	return err
+}
+
+// putAside copies the files that are not stored into one, and says where each begins.
+func (c *capture) putAside(ctx context.Context, aside *os.File) (map[string]int64, error) {
+	if err := c.scan(ctx); err != nil {
+		return nil, err
+	}
+	const page = 4096
+	offsets, end := map[string]int64{}, int64(0)
+	for _, it := range c.items {
+		if !it.Entry.HasContent() || it.Object != "" {
+			continue
+		}
+		if err := c.copy(it.Entry, aside, end); err != nil {
+			return nil, err
+		}
+		offsets[it.Entry.Path], end = end, end+(it.Entry.Size+page-1)/page*page
+	}
+	return offsets, aside.Truncate(end)
+}
+
+func (c *capture) copy(e tree.Entry, to *os.File, offset int64) error {
+	f, err := c.tree.File(e.Path, os.O_RDONLY)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if unix.IoctlFileCloneRange(int(to.Fd()), &unix.FileCloneRange{Src_fd: int64(f.Fd()), Dest_offset: uint64(offset)}) == nil {
+		return nil // XFS shares the blocks, however many
+	}
+	for start, end := int64(0), int64(0); ; {
+		if start, end, err = tree.Data(f, end); errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err := errors.Join(err, c.scratch.Room(end-start)); err != nil {
+			return err
+		}
+		if _, err := io.Copy(io.NewOffsetWriter(to, offset+start), io.NewSectionReader(f, start, end-start)); err != nil {
+			return err
+		}
+	}
+}

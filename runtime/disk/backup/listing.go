@@ -1,0 +1,188 @@
+package backup
+
+import (
+	"bufio"
+	"context"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/kopia/kopia/fs"
+	"github.com/kopia/kopia/repo"
+	"github.com/kopia/kopia/repo/object"
+	"github.com/kopia/kopia/snapshot"
+	"github.com/kopia/kopia/snapshot/snapshotfs"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+)
+
+const (
+	listingFile = "listing" // items in gob, each folder before what is in it
+	dataDir     = "data"
+	compressor  = "zstd-fastest"
+	atOnce      = 4 // files
+)
+
+// item is a file of a backup. Fields may come, none may change.
+type item struct {
+	Entry  tree.Entry
+	Object string // with its content
+
+	fresh bool // it was written by this backup
+}
+
+// each calls f with the items that have content, several at once.
+func each(ctx context.Context, items []item, f func(context.Context, *item) error) error {
+	all, going := errgroup.WithContext(ctx)
+	all.SetLimit(atOnce)
+	for i := range items {
+		if it := &items[i]; it.Entry.HasContent() && going.Err() == nil {
+			all.Go(func() error {
+				if err := f(going, it); err != nil {
+					return fmt.Errorf("file %q: %w", it.Entry.Path, err)
+				}
+				return nil
+			})
+		}
+	}
+	return errors.Join(all.Wait(), ctx.Err())
+}
+
+func store(ctx context.Context, w repo.RepositoryWriter, content io.Reader) (object.ID, int64, error) {
+	out := w.NewObjectWriter(ctx, object.WriterOptions{Compressor: compressor, MetadataCompressor: compressor, AsyncWrites: 2})
+	defer out.Close()
+	n, err := io.Copy(out, content)
+	if err != nil {
+		return object.EmptyID, 0, err
+	}
+	id, err := out.Result()
+	return id, n, err
+}
+
+// read gives to the content of an item. What was damaged does not pass its seal.
+func (it *item) read(ctx context.Context, r repo.Repository, to func(data []byte, offset int64) error) error {
+	id, err := object.ParseID(it.Object)
+	if err != nil {
+		return err
+	}
+	in, err := r.OpenObject(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	const most = 1 << 20
+	data := make([]byte, min(most, it.Entry.Size))
+	for at := int64(0); at < it.Entry.Size; at += most {
+		part := data[:min(most, it.Entry.Size-at)]
+		if _, err := io.ReadFull(in, part); err != nil {
+			return err
+		}
+		if err := errors.Join(to(part, at), ctx.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func readListing(ctx context.Context, r repo.Repository, root *snapshot.DirEntry) (items []item, err error) {
+	file, err := snapshotfs.DirectoryEntry(r, root.ObjectID, nil).Child(ctx, listingFile)
+	if err != nil {
+		return nil, err
+	}
+	in, err := r.OpenObject(ctx, file.(object.HasObjectID).ObjectID())
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	for decoder := gob.NewDecoder(bufio.NewReader(in)); ; {
+		var it item
+		switch err := decoder.Decode(&it); {
+		case err == io.EOF: //nolint:errorlint // one that is wrapped is a connection's
+			return items, nil
+		case err != nil:
+			return nil, err
+		}
+		items = append(items, it)
+	}
+}
+
+// writeRoot writes the listing and the folders, and returns what has them.
+func writeRoot(ctx context.Context, w repo.RepositoryWriter, items []item) (*snapshot.DirEntry, error) {
+	listing, out := io.Pipe()
+	defer listing.Close()
+	go func() {
+		var err error
+		for i, encoder := 0, gob.NewEncoder(out); i < len(items) && err == nil; i++ {
+			err = encoder.Encode(items[i])
+		}
+		out.CloseWithError(err)
+	}()
+	id, size, err := store(ctx, w, listing)
+	if err != nil {
+		return nil, err
+	}
+	data, err := writeFolders(ctx, w, items)
+	if err != nil {
+		return nil, err
+	}
+	data.Name = dataDir
+	root := &snapshot.DirEntry{Name: "volume", Permissions: 0o700, ModTime: data.ModTime}
+	return root, writeFolder(ctx, w, root, []*snapshot.DirEntry{
+		data, {Name: listingFile, Type: snapshot.EntryTypeFile, Permissions: 0o600, FileSize: size, ModTime: data.ModTime, ObjectID: id},
+	})
+}
+
+// writeFolders says the items as Kopia does, which keeps only what it finds by them.
+func writeFolders(ctx context.Context, w repo.RepositoryWriter, items []item) (last *snapshot.DirEntry, err error) {
+	objects, within := map[string]string{}, map[string][]*snapshot.DirEntry{}
+	for _, it := range items {
+		objects[it.Entry.Path] = it.Object + objects[it.Entry.SameAs]
+	}
+	for _, it := range slices.Backward(items) {
+		e := it.Entry
+		last = &snapshot.DirEntry{
+			Name: path.Base(e.Path), Permissions: snapshot.Permissions(e.Mode & 0o777), FileSize: e.Size,
+			ModTime: fs.UTCTimestamp(e.Modified), UserID: e.UID, GroupID: e.GID,
+		}
+		if !utf8.ValidString(last.Name) { // in JSON two such names could become one
+			last.Name = strconv.QuoteToASCII(last.Name)
+		}
+		switch e.Type() {
+		case unix.S_IFREG:
+			last.Type = snapshot.EntryTypeFile
+			last.ObjectID, err = object.ParseID(objects[e.Path])
+		case unix.S_IFLNK:
+			last.Type = snapshot.EntryTypeSymlink
+			last.ObjectID, last.FileSize, err = store(ctx, w, strings.NewReader(e.Target))
+		case unix.S_IFDIR:
+			err = writeFolder(ctx, w, last, within[e.Path])
+			delete(within, e.Path)
+		default:
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		within[path.Dir(e.Path)] = append(within[path.Dir(e.Path)], last)
+	}
+	return last, nil
+}
+
+func writeFolder(ctx context.Context, w repo.RepositoryWriter, folder *snapshot.DirEntry, within []*snapshot.DirEntry) (err error) {
+	var b snapshotfs.DirManifestBuilder
+	for _, e := range within {
+		b.AddEntry(e)
+	}
+	m := b.Build(folder.ModTime, "")
+	folder.Type, folder.DirSummary = snapshot.EntryTypeDirectory, m.Summary
+	folder.ObjectID, err = snapshotfs.WriteDirManifest(ctx, w, folder.Name, m, compressor)
+	return err
+}

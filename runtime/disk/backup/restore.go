@@ -1,0 +1,61 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/kopia/kopia/repo"
+	"github.com/kopia/kopia/snapshot"
+
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+)
+
+// restore fills a folder that is empty, or has a part of the same backup.
+func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snapshot.Manifest) (order.Report, error) {
+	i := slices.IndexFunc(all, func(m *snapshot.Manifest) bool { return described(m).ID == o.Backup })
+	if i < 0 {
+		return order.Report{}, fmt.Errorf("there is no backup %q: \"troupe volume backups\" lists them", o.Backup)
+	}
+	items, err := readListing(ctx, r, all[i].RootEntry)
+	if err == nil {
+		err = fill(ctx, r, o.Path, items)
+	}
+	if err != nil {
+		return order.Report{}, fmt.Errorf("restore backup %s: %w", o.Backup, err)
+	}
+	b := described(all[i])
+	return order.Report{Backups: []order.Backup{b}, Sent: b.Bytes}, nil
+}
+
+func fill(ctx context.Context, r repo.Repository, dir string, items []item) error {
+	t, err := tree.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	for _, it := range items {
+		if err := t.Make(it.Entry); err != nil {
+			return err
+		}
+	}
+	if err := each(ctx, items, func(ctx context.Context, it *item) error {
+		f, err := t.File(it.Entry.Path, os.O_WRONLY)
+		if err != nil {
+			return err
+		}
+		err = it.read(ctx, r, func(data []byte, offset int64) error { return tree.WriteSparse(f, data, offset) })
+		return errors.Join(err, f.Truncate(it.Entry.Size), f.Close())
+	}); err != nil {
+		return err
+	}
+	for _, it := range slices.Backward(items) {
+		if err := t.Finish(it.Entry); err != nil {
+			return err
+		}
+	}
+	return t.Sync()
+}

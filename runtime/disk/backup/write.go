@@ -1,0 +1,112 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/kopia/kopia/fs"
+	"github.com/kopia/kopia/repo"
+	"github.com/kopia/kopia/repo/maintenance"
+	"github.com/kopia/kopia/snapshot"
+	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
+
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+)
+
+// backUp adds one to those that there are. It is listed, and older ones go, only once
+// it has been read back.
+func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snapshot.Manifest, ask func(order.Report) error) (order.Report, error) {
+	t, err := tree.Open(o.Path)
+	if err != nil {
+		return order.Report{}, err
+	}
+	defer t.Close()
+	c := &capture{tree: t, scratch: o.Scratch, ask: ask}
+	if n := len(older); n > 0 && older[n-1].Tags[diskTag] == o.Disk { // stamps are those of one disk
+		c.items, _ = readListing(ctx, r, older[n-1].RootEntry) // without them all files are read
+	}
+	var m *snapshot.Manifest
+	var sent atomic.Int64
+	session := repo.WriteSessionOptions{Purpose: "backup", OnUpload: func(n int64) { sent.Add(n) }}
+	if err := repo.WriteSession(ctx, r, session, func(ctx context.Context, w repo.RepositoryWriter) (err error) {
+		c.to = w
+		if m, err = write(ctx, c, o); err != nil {
+			return err
+		}
+		if _, err := snapshot.SaveSnapshot(ctx, w, m); err != nil {
+			return err
+		}
+		return expire(ctx, w, o, older)
+	}); err != nil {
+		return order.Report{}, err
+	}
+	if err := repo.DirectWriteSession(ctx, r.(repo.DirectRepository), repo.WriteSessionOptions{Purpose: "maintenance"}, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
+		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, true, maintenance.SafetyFull)
+	}); err != nil {
+		return order.Report{}, fmt.Errorf("backup %s is whole, but the room of older ones cannot be freed: %w", described(m).ID, err)
+	}
+	return order.Report{Backups: []order.Backup{described(m)}, Sent: sent.Load()}, nil
+}
+
+func write(ctx context.Context, c *capture, o order.Order) (*snapshot.Manifest, error) {
+	if err := c.run(ctx); err != nil {
+		return nil, err
+	}
+	root, err := writeRoot(ctx, c.to, c.items)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.to.Flush(ctx); err != nil {
+		return nil, err
+	}
+	if err := readBack(ctx, c, root, o); err != nil {
+		return nil, fmt.Errorf("the backup cannot be read back, so the repository may be damaged: back up to another one: %w", err)
+	}
+	m := &snapshot.Manifest{
+		Source: snapshot.SourceInfo{Host: owner, UserName: owner, Path: "/" + o.Claim}, RootEntry: root,
+		StartTime: fs.UTCTimestampFromTime(c.moment), EndTime: fs.UTCTimestampFromTime(time.Now()),
+		Tags: map[string]string{volumeTag: o.Volume, diskTag: o.Disk, sizeTag: strconv.FormatInt(o.Size, 10), scheduledTag: strconv.FormatBool(o.Scheduled)},
+	}
+	for _, it := range c.items {
+		if it.Entry.HasContent() {
+			m.Stats.TotalFileSize += it.Entry.Size
+			m.Stats.TotalFileCount++
+		}
+	}
+	return m, nil
+}
+
+// sample is of how many unchanged files a scheduled backup reads one back.
+const sample = 16
+
+func readBack(ctx context.Context, c *capture, root *snapshot.DirEntry, o order.Order) error {
+	if _, err := readListing(ctx, c.to, root); err != nil {
+		return err
+	}
+	return each(ctx, c.items, func(ctx context.Context, it *item) error {
+		if o.Scheduled && !it.fresh && rand.N(sample) != 0 {
+			return nil
+		}
+		return it.read(ctx, c.to, func([]byte, int64) error { return nil })
+	})
+}
+
+// expire leaves so many that the new one makes o.Keep. A schedule touches only its own:
+// a claim that was made anew, empty, does not push out the backups of the old one.
+func expire(ctx context.Context, w repo.RepositoryWriter, o order.Order, older []*snapshot.Manifest) error {
+	older = slices.DeleteFunc(older, func(m *snapshot.Manifest) bool {
+		return o.Scheduled && (!described(m).Scheduled || m.Tags[volumeTag] != o.Volume)
+	})
+	for ; o.Keep > 0 && len(older) >= o.Keep; older = older[1:] {
+		if err := w.DeleteManifest(ctx, older[0].ID); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,140 @@
+// Package disk keeps the data of Troupe's own volumes on a machine. A disk is a folder
+// with a limit: a project quota where the file system enforces those, else a file
+// system in a file. All of it stands in DATA/volumes/ID:
+//
+//	disk.json   its [Record]; written last, and removed first
+//	image       the file system, if it has one
+//	root/data   what pods see; root is where the image is mounted
+//	pods/UID    a pod that uses it; the file has the name of its claim
+//	transit     changes on their way from or to another machine
+package disk
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/runtime/disk/mirror"
+)
+
+const (
+	recordFile = "disk.json"
+	imageFile  = "image"
+	rootDir    = "root"
+	dataDir    = "root/data" // one below, so that databases find no lost+found
+	podsDir    = "pods"
+	transitDir = "transit"
+)
+
+// Record is what is known of a disk.
+type Record struct {
+	ID      string `json:"id"`
+	Claim   string `json:"claim"` // NAMESPACE/NAME
+	Size    int64  `json:"size"`
+	Wanted  int64  `json:"wanted,omitempty"` // the size that it gets once no pod uses it
+	Used    int64  `json:"used"`
+	Thin    bool   `json:"thin,omitempty"`    // no room is ever reserved for it
+	Trimmed bool   `json:"trimmed,omitempty"` // none is until it is used again
+	Project uint32 `json:"project,omitempty"` // of its quota; 0: it has an image
+	// Live says that a pod has had it: no copy or backup is written over it any more.
+	Live bool `json:"live,omitempty"`
+}
+
+// Dir is where the disks of an agent are.
+func Dir(agentData string) string { return filepath.Join(agentData, "volumes") }
+
+// Records are those in a folder of disks. One that cannot be read is an error and has
+// its ID alone.
+func Records(dir string) (all []Record, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		file := filepath.Join(dir, e.Name(), recordFile)
+		text, failed := os.ReadFile(file)
+		if !e.IsDir() || errors.Is(failed, fs.ErrNotExist) {
+			continue
+		}
+		var r Record
+		if failed == nil {
+			failed = json.Unmarshal(text, &r)
+		}
+		if failed != nil {
+			r, err = Record{}, errors.Join(err, fmt.Errorf("read %s: %w", file, failed))
+		}
+		r.ID = e.Name()
+		all = append(all, r)
+	}
+	return all, err
+}
+
+// disk is one of a Store.
+type disk struct {
+	dir    string
+	record atomic.Pointer[Record]
+
+	mu      sync.Mutex // over all that changes it, and while its pods are paused
+	job     *job       // nil: there is none
+	removed bool
+
+	// Of the job that has it.
+	sent     mirror.Memory
+	received string
+}
+
+func (d *disk) path(name string) string { return filepath.Join(d.dir, name) }
+
+// change writes the record anew.
+func (d *disk) change(f func(*Record)) error {
+	r := *d.record.Load()
+	f(&r)
+	text, err := json.Marshal(r)
+	if err == nil {
+		err = atomicfile.WriteSync(d.path(recordFile), text, 0o600)
+	}
+	if err == nil {
+		d.record.Store(&r)
+	}
+	return err
+}
+
+// limit is how a disk is kept to its size.
+type limit interface {
+	create(size int64) error
+	mount() error
+	unmount() error
+	// grow returns errMounted if it cannot while the disk is.
+	grow(size int64) error
+	// used is not known of an image that is not mounted.
+	used() (n int64, known bool)
+	// taken is how much of the machine's file system is the disk's already.
+	taken() int64
+	reserve(size int64) error
+	trim() error
+	remove() error
+}
+
+var errMounted = errors.New("it is mounted")
+
+func (d *disk) limit() limit {
+	if id := d.record.Load().Project; id != 0 {
+		return project{d.path(rootDir), id}
+	}
+	return image{d.path(imageFile), d.path(rootDir)}
+}
+
+// now is its record, with what is used at this moment.
+func (d *disk) now() Record {
+	r := *d.record.Load()
+	if n, known := d.limit().used(); known {
+		r.Used = n
+	}
+	return r
+}

@@ -1,0 +1,175 @@
+package disk
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"time"
+	"unsafe"
+
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+)
+
+// image is ext4 in a file.
+type image struct{ file, root string }
+
+const (
+	blockSize = 4096
+	// smallest has room for ext4's journal and more.
+	smallest = 16 << 20
+
+	ioctlResize = 0x40086610 // EXT4_IOC_RESIZE_FS
+	ioctlTrim   = 0xc0185879 // FITRIM
+)
+
+func (i image) create(size int64) error {
+	if err := errors.Join(os.WriteFile(i.file, nil, 0o600), os.Truncate(i.file, size)); err != nil {
+		return err
+	}
+	// A new file reads as zeros, so nothing has to be cleared; and a small volume that
+	// grows is not to have the proportions of a floppy disk.
+	return e2fs("mkfs.ext4", "-q", "-F", "-T", "default", "-b", strconv.Itoa(blockSize), "-I", "256", "-m", "0",
+		"-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", i.file)
+}
+
+func e2fs(program string, args ...string) error {
+	for _, name := range []string{program, "/usr/sbin/" + program, "/sbin/" + program} {
+		if path, err := exec.LookPath(name); err == nil {
+			if out, err := exec.Command(path, args...).CombinedOutput(); err != nil {
+				return fmt.Errorf("%s: %w: %s", program, err, bytes.TrimSpace(out))
+			}
+			return nil
+		}
+	}
+	return fmt.Errorf("there is no %s: install e2fsprogs", program)
+}
+
+func (i image) mounted() bool {
+	is, err := mountinfo.Mounted(i.root)
+	return is && err == nil
+}
+
+func (i image) mount() error {
+	if i.mounted() {
+		return nil
+	}
+	if err := os.MkdirAll(i.root, 0o700); err != nil {
+		return err
+	}
+	device, err := attach(i.file)
+	if err != nil {
+		return fmt.Errorf("a loop device for %s: %w", i.file, err)
+	}
+	defer device.Close() // it goes with the last mount
+	// To clear the tables of inodes would punch holes into what is reserved.
+	if err := unix.Mount(device.Name(), i.root, "ext4", unix.MS_NODEV, "noinit_itable,errors=remount-ro"); err != nil {
+		return fmt.Errorf("mount %s: %w: \"dmesg\" says why, and \"e2fsck %s\" may mend it", i.file, err, i.file)
+	}
+	return nil
+}
+
+func (i image) unmount() error {
+	if i.mounted() {
+		if err := unix.Unmount(i.root, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
+			return fmt.Errorf("unmount %s: %w", i.root, err)
+		}
+	}
+	// With the folder the mount goes from other namespaces too, which have copied it.
+	if err := os.Remove(i.root); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+func (i image) grow(size int64) error {
+	if is, err := os.Stat(i.file); err != nil || is.Size() < size {
+		if err := os.Truncate(i.file, size); err != nil {
+			return err
+		}
+	}
+	if i.mounted() {
+		return i.growMounted(size)
+	}
+	for began := time.Now(); attached(i.file); time.Sleep(10 * time.Millisecond) { // the device goes a moment after its mount
+		if time.Since(began) > 5*time.Second {
+			return errMounted
+		}
+	}
+	var exit *exec.ExitError
+	if err := e2fs("e2fsck", "-f", "-p", i.file); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) { // 1: mended
+		return err
+	}
+	return e2fs("resize2fs", i.file)
+}
+
+func (i image) growMounted(size int64) error {
+	device, err := attach(i.file)
+	if err != nil {
+		return err
+	}
+	defer device.Close()
+	if err := unix.IoctlSetInt(int(device.Fd()), unix.LOOP_SET_CAPACITY, 0); err != nil {
+		return fmt.Errorf("grow %s: %w", device.Name(), err)
+	}
+	blocks := uint64(size / blockSize)
+	if err := ioctl(i.root, ioctlResize, unsafe.Pointer(&blocks)); !errors.Is(err, unix.EPERM) { // it takes CAP_SYS_RESOURCE
+		return err
+	}
+	return errMounted
+}
+
+func (i image) used() (int64, bool) {
+	var own, around unix.Statfs_t
+	if unix.Statfs(i.root, &own) != nil || unix.Statfs(filepath.Dir(i.root), &around) != nil || own.Fsid == around.Fsid {
+		return 0, false
+	}
+	return int64(own.Blocks-own.Bfree) * own.Bsize, true
+}
+
+func (i image) taken() int64 {
+	var is unix.Stat_t
+	_ = unix.Stat(i.file, &is) // what is not there has nothing
+	return is.Blocks * 512
+}
+
+func (i image) reserve(size int64) error {
+	f, err := os.OpenFile(i.file, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := unix.Fallocate(int(f.Fd()), 0, 0, size); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
+		return fmt.Errorf("reserve room for %s: %w", i.file, err)
+	}
+	return nil
+}
+
+func (i image) trim() error {
+	all := struct{ start, length, least uint64 }{length: math.MaxUint64}
+	if err := ioctl(i.root, ioctlTrim, unsafe.Pointer(&all)); !errors.Is(err, unix.EOPNOTSUPP) {
+		return err
+	}
+	return nil
+}
+
+func (i image) remove() error { return i.unmount() }
+
+// ioctl asks the file system of a folder.
+func ioctl(dir string, request uintptr, argument unsafe.Pointer) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), request, uintptr(argument)); errno != 0 {
+		return &fs.PathError{Op: fmt.Sprintf("ioctl %#x on", request), Path: dir, Err: errno}
+	}
+	return nil
+}

@@ -1,0 +1,177 @@
+package disk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/troupe-sh/troupe/runtime/cgroup"
+	"github.com/troupe-sh/troupe/runtime/disk/mirror"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+)
+
+// Access is what a job does to a disk.
+type Access uint8
+
+// The kinds of it.
+const (
+	Read     Access = iota // while pods write
+	ReadIdle               // while no pod has it
+	Fill                   // before any pod has had it
+)
+
+// ErrInterrupted ends a job that another one, or a pod, came between.
+var ErrInterrupted = errors.New("something else came between")
+
+// job is the one that a disk has at a time: who comes later knows better.
+type job struct {
+	cancel context.CancelCauseFunc
+	done   chan struct{}
+}
+
+// interrupt returns when the disk has no job. It is not locked meanwhile.
+func (d *disk) interrupt() {
+	for j := d.job; j != nil; j = d.job {
+		j.cancel(ErrInterrupted)
+		d.mu.Unlock()
+		<-j.done
+		d.mu.Lock()
+	}
+}
+
+// Work is a mounted disk in the hands of a job.
+type Work struct {
+	Record
+	Path     string
+	Scratch  tree.Scratch
+	Sent     *mirror.Memory
+	Received *string
+
+	Moment time.Time     // of the pause; without one, when the job began
+	Paused time.Duration // for how long
+
+	store *Store
+	disk  *disk
+}
+
+// Work calls f as the job of a disk.
+func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Context, *Work) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var d *disk
+	if err := s.with(id, func(found *disk) error { d = found; return s.begin(d, a, cancel) }); err != nil {
+		return err
+	}
+	defer s.end(d)
+	_, spare, err := s.free()
+	if err != nil {
+		return err
+	}
+	err = f(ctx, &Work{
+		Record: d.now(), Path: d.path(dataDir), Scratch: tree.Scratch{Dir: d.path(transitDir), Spare: spare},
+		Sent: &d.sent, Received: &d.received, Moment: time.Now(), store: s, disk: d,
+	})
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if a == ReadIdle && len(s.podsOf(d)) > 0 {
+		return ErrInUse
+	}
+	return err
+}
+
+func (s *Store) begin(d *disk, a Access, cancel context.CancelCauseFunc) error {
+	if a != Fill || !d.record.Load().Live {
+		d.interrupt()
+	}
+	switch {
+	case d.removed:
+		return ErrNotFound
+	case a == Fill && d.record.Load().Live:
+		return errors.New("it counts by now, and is not written over")
+	case a == ReadIdle && len(s.podsOf(d)) > 0:
+		return ErrInUse
+	}
+	err := s.mount(d)
+	if err == nil {
+		err = d.recover()
+	}
+	if err != nil {
+		return errors.Join(err, s.rest(d))
+	}
+	d.job = &job{cancel, make(chan struct{})}
+	return nil
+}
+
+func (s *Store) end(d *disk) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	close(d.job.done)
+	d.job = nil
+	if err := s.rest(d); err != nil {
+		s.log.Warn("a volume stays mounted", "error", err)
+	}
+}
+
+// Pause calls f while no pod that has the disk runs, for so long at most.
+func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.Context) error) (err error) {
+	w.store.pause.Lock() // a pod may have two disks
+	defer w.store.pause.Unlock()
+	if w.store.closed {
+		return ErrInterrupted
+	}
+	w.disk.mu.Lock()
+	defer w.disk.mu.Unlock()
+	groups, err := w.groups()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, longest, fmt.Errorf(
+		"what its pods have just changed cannot be read within %s, for which they may be paused: allow more by the claim's annotation troupe.sh/longest-pause", longest))
+	defer cancel()
+	thawed := make(chan error, 1)
+	w.Moment = time.Now()
+	for _, group := range groups {
+		err = errors.Join(err, cgroup.Freeze(ctx, group))
+	}
+	context.AfterFunc(ctx, func() { // also if f hangs
+		var err error
+		for _, group := range groups {
+			err = errors.Join(err, cgroup.Thaw(group))
+		}
+		thawed <- err
+	})
+	if err == nil {
+		err = f(ctx)
+	}
+	if now, _ := w.groups(); ctx.Err() != nil {
+		err = context.Cause(ctx)
+	} else if !slices.Equal(now, groups) { // a pod has begun or ended
+		err = ErrInterrupted
+	}
+	cancel()
+	if len(groups) > 0 {
+		w.Paused = time.Since(w.Moment)
+	}
+	return errors.Join(err, <-thawed)
+}
+
+func (w *Work) groups() (groups []string, err error) {
+	all, err := cgroup.Pods(w.store.cgroups)
+	for _, pod := range w.store.podsOf(w.disk) {
+		if group, ok := all[string(pod)]; ok {
+			groups = append(groups, group)
+		}
+	}
+	slices.Sort(groups)
+	return groups, err
+}
+
+// Close returns when no pod is paused, and none will be. The disks stay as they are.
+func (s *Store) Close() {
+	s.pause.Lock()
+	defer s.pause.Unlock()
+	s.closed = true
+}

@@ -1,0 +1,88 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// attach opens the one loop device of a file: by two of them its file system would be
+// mounted twice, and ruined. The device holds the file locked, whoever made it.
+func attach(file string) (*os.File, error) {
+	f, err := os.OpenFile(file, os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(10 * time.Millisecond) {
+		switch err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); {
+		case err == nil:
+			if device, err := newLoop(f); !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.ENXIO) { // else another was quicker
+				return device, err
+			}
+		case !errors.Is(err, unix.EWOULDBLOCK):
+			return nil, err
+		default:
+			if device := loopOf(f); device != nil { // else it is about to go
+				return device, nil
+			}
+		}
+	}
+	return nil, errors.New("another program holds the file locked: end it")
+}
+
+// attached tells whether a file may have a loop device.
+func attached(file string) bool {
+	f, err := os.Open(file)
+	if err != nil {
+		return true
+	}
+	defer f.Close()
+	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil
+}
+
+func newLoop(f *os.File) (*os.File, error) {
+	control, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
+	if err != nil {
+		return nil, fmt.Errorf("%w: run \"modprobe loop\", or put the data directory on a file system with prjquota", err)
+	}
+	defer control.Close()
+	n, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
+	if err != nil {
+		return nil, err
+	}
+	device, err := os.OpenFile(fmt.Sprintf("/dev/loop%d", n), os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.IoctlLoopConfigure(int(device.Fd()), &unix.LoopConfig{Fd: uint32(f.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}}); err != nil {
+		return nil, errors.Join(err, device.Close())
+	}
+	_ = unix.IoctlSetInt(int(device.Fd()), unix.LOOP_SET_DIRECT_IO, 1) // where that cannot be, pages are cached twice
+	return device, nil
+}
+
+// loopOf goes by the inode: the path is that of whatever namespace attached it.
+func loopOf(f *os.File) *os.File {
+	var own unix.Stat_t
+	if unix.Fstat(int(f.Fd()), &own) != nil {
+		return nil
+	}
+	inUse, _ := filepath.Glob("/sys/block/loop*/loop") // the pattern is right
+	for _, at := range inUse {
+		device, err := os.Open("/dev/" + strings.Split(at, "/")[3])
+		if err != nil {
+			continue
+		}
+		if is, err := unix.IoctlLoopGetStatus64(int(device.Fd())); err == nil && is.Inode == own.Ino && is.Device == own.Dev {
+			return device
+		}
+		_ = device.Close()
+	}
+	return nil
+}

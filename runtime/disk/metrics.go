@@ -1,0 +1,49 @@
+package disk
+
+import (
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sys/unix"
+)
+
+// gauges have kubelet's names, which dashboards and alerts go by.
+var gauges = []struct {
+	desc  *prometheus.Desc
+	value func(*unix.Statfs_t) uint64
+}{
+	{gauge("capacity_bytes", "What a volume holds."), func(s *unix.Statfs_t) uint64 { return s.Blocks * uint64(s.Bsize) }},
+	{gauge("used_bytes", "What is used of a volume."), func(s *unix.Statfs_t) uint64 { return (s.Blocks - s.Bfree) * uint64(s.Bsize) }},
+	{gauge("available_bytes", "What can still be written to a volume."), func(s *unix.Statfs_t) uint64 { return s.Bavail * uint64(s.Bsize) }},
+	{gauge("inodes", "How many files a volume holds."), func(s *unix.Statfs_t) uint64 { return s.Files }},
+	{gauge("inodes_used", "How many files a volume has."), func(s *unix.Statfs_t) uint64 { return s.Files - s.Ffree }},
+	{gauge("inodes_free", "How many more files a volume takes."), func(s *unix.Statfs_t) uint64 { return s.Ffree }},
+}
+
+func gauge(name, help string) *prometheus.Desc {
+	return prometheus.NewDesc("kubelet_volume_stats_"+name, help, []string{"namespace", "persistentvolumeclaim"}, nil)
+}
+
+// Describe implements [prometheus.Collector].
+func (*Store) Describe(to chan<- *prometheus.Desc) {
+	for _, g := range gauges {
+		to <- g.desc
+	}
+}
+
+// Collect implements [prometheus.Collector], of the disks that pods have.
+func (s *Store) Collect(to chan<- prometheus.Metric) {
+	said := map[string]bool{}
+	for _, d := range s.all() {
+		var is unix.Statfs_t
+		claim := d.record.Load().Claim
+		if said[claim] || len(s.podsOf(d)) == 0 || unix.Statfs(d.path(dataDir), &is) != nil {
+			continue
+		}
+		said[claim] = true
+		namespace, name, _ := strings.Cut(claim, "/")
+		for _, g := range gauges {
+			to <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, float64(g.value(&is)), namespace, name)
+		}
+	}
+}

@@ -1,0 +1,121 @@
+package mirror
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+)
+
+// steps writes those of one pass, which can be read without any other. It keeps its
+// first error.
+type steps struct {
+	to      *bufio.Writer
+	encoder *gob.Encoder
+	err     error
+}
+
+func newSteps(w io.Writer) *steps {
+	to := bufio.NewWriterSize(w, buffer)
+	return &steps{to: to, encoder: gob.NewEncoder(to)}
+}
+
+func (s *steps) say(what step, data []byte) {
+	if what.Length = len(data); s.err == nil {
+		s.err = s.encoder.Encode(what)
+	}
+	if s.err == nil {
+		_, s.err = s.to.Write(data)
+	}
+}
+
+func (s *steps) flush() error { return cmp.Or(s.err, s.to.Flush()) }
+
+// readPass calls each with the steps of one pass, its end too, and returns that.
+func readPass(in *bufio.Reader, each func(step, []byte) error) (op, error) {
+	decoder, data := gob.NewDecoder(in), make([]byte, block)
+	for {
+		var s step
+		if err := decoder.Decode(&s); err != nil {
+			return 0, err
+		}
+		named := s.Op == remove || s.Op == create || s.Op == finish
+		if s.Op < remove || s.Op > endWhole || s.Length < 0 || s.Length > block || named != (s.Entry != nil) {
+			return 0, fmt.Errorf("step %d is none of %s", s.Op, Protocol)
+		}
+		if _, err := io.ReadFull(in, data[:s.Length]); err != nil {
+			return 0, err
+		}
+		if err := each(s, data[:s.Length]); err != nil || s.Op >= endPass {
+			return s.Op, err
+		}
+	}
+}
+
+// applyPass reads one pass and does what it says.
+func applyPass(in *bufio.Reader, t *tree.Tree) (op, error) {
+	a := &applier{tree: t}
+	end, err := readPass(in, a.apply)
+	return end, errors.Join(err, a.close())
+}
+
+type applier struct {
+	tree    *tree.Tree
+	file    *os.File
+	written int // since the last flush
+}
+
+func (a *applier) apply(s step, data []byte) error {
+	switch s.Op {
+	case remove:
+		return a.tree.Remove(s.Entry.Path)
+	case create:
+		return a.create(*s.Entry)
+	case finish:
+		return a.tree.Finish(*s.Entry)
+	case overwrite:
+		if tree.Dense(data) {
+			return a.write(data, s.Offset)
+		}
+		if err := unix.Fallocate(int(a.file.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, s.Offset, block); err != nil {
+			return fmt.Errorf("make a hole: %w", err)
+		}
+		return a.write(data, s.Offset)
+	case write:
+		return a.write(data, s.Offset)
+	}
+	return nil
+}
+
+func (a *applier) create(e tree.Entry) (err error) {
+	if err := errors.Join(a.close(), a.tree.Make(e)); err != nil || !e.HasContent() {
+		return err
+	}
+	if a.file, err = a.tree.File(e.Path, os.O_WRONLY); err != nil {
+		return err
+	}
+	return a.file.Truncate(e.Size)
+}
+
+func (a *applier) write(data []byte, offset int64) error {
+	if a.written += len(data); a.written > 8*buffer {
+		a.written = 0
+		tree.Flush(a.file)
+	}
+	return tree.WriteSparse(a.file, data, offset)
+}
+
+func (a *applier) close() error {
+	f := a.file
+	if a.file, a.written = nil, 0; f == nil {
+		return nil
+	}
+	return f.Close()
+}

@@ -1,0 +1,172 @@
+package disk
+
+import (
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/runtime/disk/mirror"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+)
+
+// User is a pod, and the claim by which it has a disk.
+type User struct {
+	Pod              types.UID
+	Namespace, Claim string
+}
+
+// Of is the disk that a pod was given for a claim: it keeps it without anybody's word,
+// also after a reboot.
+func (s *Store) Of(u User) (id string, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if d := s.pods[u.Pod][u.Claim]; d != nil {
+		return d.record.Load().ID, true
+	}
+	return "", false
+}
+
+// Use mounts a disk for a pod, at [Store.Path]. first is called once for each pod,
+// before that has it.
+func (s *Store) Use(id string, u User, first func() error) error {
+	return s.with(id, func(d *disk) error {
+		if _, has := s.Of(u); has {
+			return s.mount(d)
+		}
+		if err := s.give(d, u, first); err != nil {
+			return errors.Join(err, s.rest(d))
+		}
+		s.note(u.Pod, u.Claim, d)
+		return nil
+	})
+}
+
+func (s *Store) give(d *disk, u User, first func() error) error {
+	if !d.record.Load().Live {
+		d.interrupt() // a copy that comes too late
+	}
+	if err := s.mount(d); err != nil {
+		return err
+	}
+	if err := d.recover(); err != nil {
+		return err
+	}
+	if err := d.change(func(r *Record) { r.Live, r.Trimmed, r.Claim = true, false, u.Namespace+"/"+u.Claim }); err != nil {
+		return err
+	}
+	if err := s.reserve(d, d.record.Load().Size); err != nil { // better to have the data than not
+		s.log.Warn("a volume is used without the room to fill it", "claim", d.record.Load().Claim, "error", err)
+	}
+	if err := first(); err != nil {
+		return err
+	}
+	return atomicfile.WriteSync(filepath.Join(d.path(podsDir), string(u.Pod)), []byte(u.Claim), 0o600)
+}
+
+func (s *Store) mount(d *disk) error {
+	if err := d.grow(); err != nil {
+		s.log.Warn("a volume is used at its old size", "claim", d.record.Load().Claim, "error", err)
+	}
+	return d.limit().mount()
+}
+
+// recover finishes the last copy that a disk got.
+func (d *disk) recover() error {
+	t, err := tree.Open(d.path(dataDir))
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	return mirror.Receiver{Tree: t, Scratch: tree.Scratch{Dir: d.path(transitDir)}}.Recover()
+}
+
+// Release takes a pod's disks from it.
+func (s *Store) Release(pod types.UID) error {
+	s.mu.Lock()
+	had := maps.Clone(s.pods[pod])
+	s.mu.Unlock()
+	for claim, d := range had {
+		if err := s.with(d.record.Load().ID, func(d *disk) error {
+			if err := os.RemoveAll(filepath.Join(d.path(podsDir), string(pod))); err != nil {
+				return err
+			}
+			s.note(pod, claim, nil)
+			return s.rest(d)
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rest unmounts a disk that nobody has.
+func (s *Store) rest(d *disk) error {
+	if d.job != nil || len(s.podsOf(d)) > 0 {
+		return nil
+	}
+	if used := d.now().Used; used != d.record.Load().Used {
+		_ = d.change(func(r *Record) { r.Used = used }) // a figure, which is not to hold up a pod's end
+	}
+	return d.limit().unmount()
+}
+
+// Pods are those that have a disk.
+func (s *Store) Pods() []types.UID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Sorted(maps.Keys(s.pods))
+}
+
+// Users are those that have one disk.
+func (s *Store) Users(id string) []types.UID {
+	s.mu.Lock()
+	d := s.disks[id]
+	s.mu.Unlock()
+	return s.podsOf(d)
+}
+
+func (s *Store) podsOf(d *disk) (pods []types.UID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for pod, claims := range s.pods {
+		for _, has := range claims {
+			if has == d {
+				pods = append(pods, pod)
+			}
+		}
+	}
+	return pods
+}
+
+// note says which disk a pod has for a claim; nil: none.
+func (s *Store) note(pod types.UID, claim string, d *disk) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.pods[pod] == nil {
+		s.pods[pod] = map[string]*disk{}
+	}
+	if s.pods[pod][claim] = d; d == nil {
+		delete(s.pods[pod], claim)
+	}
+	if len(s.pods[pod]) == 0 {
+		delete(s.pods, pod)
+	}
+}
+
+func (s *Store) findPods(d *disk) error {
+	files, err := os.ReadDir(d.path(podsDir))
+	for _, f := range files {
+		if filepath.Ext(f.Name()) != "" { // half written
+			continue
+		}
+		claim, failed := os.ReadFile(filepath.Join(d.path(podsDir), f.Name()))
+		s.note(types.UID(f.Name()), string(claim), d)
+		err = errors.Join(err, failed)
+	}
+	return err
+}

@@ -1,0 +1,115 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// project is a folder under a project quota, which XFS and ext4 have. The numbers and
+// structures are those of quotactl(2) and ioctl_xfs_fsgetxattr(2).
+type project struct {
+	root string
+	id   uint32
+}
+
+const (
+	quotaGet   = 0x800007 // Q_GETQUOTA
+	quotaSet   = 0x800008 // Q_SETQUOTA
+	quotaState = 0x5808   // Q_XGETQSTATV
+	ofProjects = 2        // PRJQUOTA
+	enforced   = 1 << 5   // FS_QUOTA_PDQ_ENFD
+	limitsSet  = 1 | 4    // QIF_LIMITS
+
+	ioctlGetAttrs = 0x801c581f // FS_IOC_FSGETXATTR
+	ioctlSetAttrs = 0x401c5820 // FS_IOC_FSSETXATTR
+	inherited     = 0x200      // FS_XFLAG_PROJINHERIT
+
+	// bytesPerInode is as in an image, to which the volume may be moved.
+	bytesPerInode = 16 << 10
+)
+
+// quota is struct if_dqblk.
+type quota struct {
+	kibibytes, _, used  uint64
+	mostFiles, _, files uint64
+	_, _                uint64
+	valid               uint32
+}
+
+func quotactl(dir string, command uintptr, id uint32, argument unsafe.Pointer) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if _, _, errno := unix.Syscall6(unix.SYS_QUOTACTL_FD, f.Fd(), command<<8|ofProjects, uintptr(id), uintptr(argument), 0, 0); errno != 0 {
+		return fmt.Errorf("quota of project %d in %s: %w", id, dir, errno)
+	}
+	return nil
+}
+
+// freeProject is one that nobody has; 0 if the file system of dir enforces none.
+func freeProject(dir string) uint32 {
+	state := struct {
+		version, _ int8
+		flags      uint16
+		_          [156]byte
+	}{version: 1}
+	if quotactl(dir, quotaState, 0, unsafe.Pointer(&state)) != nil || state.flags&enforced == 0 {
+		return 0
+	}
+	for range 100 {
+		id := 1<<30 + rand.Uint32N(1<<30) // far from those that people number by hand
+		var q quota
+		if err := quotactl(dir, quotaGet, id, unsafe.Pointer(&q)); errors.Is(err, unix.ENOENT) || err == nil && q.kibibytes+q.files == 0 {
+			return id
+		}
+	}
+	return 0
+}
+
+func (p project) create(size int64) error {
+	var attrs struct {
+		flags, _, _, project uint32
+		_                    [12]byte
+	}
+	if err := errors.Join(os.Mkdir(p.root, 0o700), ioctl(p.root, ioctlGetAttrs, unsafe.Pointer(&attrs))); err != nil {
+		return err
+	}
+	attrs.flags, attrs.project = attrs.flags|inherited, p.id
+	return errors.Join(ioctl(p.root, ioctlSetAttrs, unsafe.Pointer(&attrs)), p.grow(size))
+}
+
+func (p project) grow(size int64) error {
+	q := quota{kibibytes: uint64(size >> 10), mostFiles: uint64(size / bytesPerInode), valid: limitsSet}
+	return quotactl(filepath.Dir(p.root), quotaSet, p.id, unsafe.Pointer(&q))
+}
+
+func (p project) used() (int64, bool) {
+	var q quota
+	err := quotactl(p.root, quotaGet, p.id, unsafe.Pointer(&q))
+	return int64(q.used), err == nil
+}
+
+func (p project) taken() int64 {
+	n, _ := p.used()
+	return n
+}
+
+func (p project) remove() error {
+	_ = p.grow(0) // quotas may have been switched off since
+	return nil
+}
+
+func (project) mount() error   { return nil }
+func (project) unmount() error { return nil }
+
+// The kernel keeps no room for a project: the Store gives it to no other disk.
+func (project) reserve(int64) error { return nil }
+func (project) trim() error         { return nil }

@@ -1,0 +1,136 @@
+package service
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
+)
+
+// ListBackups implements [messages.DisksServer].
+func (s *Server) ListBackups(ctx context.Context, r *messages.Repository) (*messages.BackupList, error) {
+	list := &messages.BackupList{}
+	if _, err := os.Stat(r.GetFolder()); r.GetFolder() != "" && errors.Is(err, os.ErrNotExist) {
+		return list, nil
+	}
+	report, err := s.run(ctx, r, order.Order{Verb: order.List}, nil)
+	for _, b := range report.Backups {
+		list.Backups = append(list.Backups, &messages.Backup{Id: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Size: b.Size, Scheduled: b.Scheduled})
+	}
+	return list, said(err)
+}
+
+// BackUpDisk implements [messages.DisksServer].
+func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messages.Transfer, error) {
+	return s.transfer(ctx, m.Disk, disk.Read, func(ctx context.Context, w *disk.Work) (order.Report, error) {
+		return s.run(ctx, m.To, order.Order{
+			Verb: order.BackUp, Path: w.Path, Scratch: w.Scratch,
+			Claim: w.Claim, Volume: m.Volume, Disk: w.ID, Size: w.Size, Scheduled: m.Scheduled, Keep: int(m.Keep),
+		}, func(f func(context.Context) error) error {
+			return s.hooked(ctx, m.Hooks, func() error { return w.Pause(ctx, m.LongestPause.AsDuration(), f) })
+		})
+	})
+}
+
+// RestoreDisk implements [messages.DisksServer].
+func (s *Server) RestoreDisk(ctx context.Context, m *messages.RestoreDisk) (*messages.Transfer, error) {
+	return s.transfer(ctx, m.Disk, disk.Fill, func(ctx context.Context, w *disk.Work) (order.Report, error) {
+		return s.run(ctx, m.From, order.Order{Verb: order.Restore, Path: w.Path, Backup: m.Backup}, nil)
+	})
+}
+
+func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(context.Context, *disk.Work) (order.Report, error)) (done *messages.Transfer, err error) {
+	select {
+	case s.turns <- struct{}{}:
+		defer func() { <-s.turns }()
+	case <-ctx.Done():
+		return nil, said(ctx.Err())
+	}
+	began := time.Now()
+	err = s.config.Store.Work(ctx, id, a, func(ctx context.Context, w *disk.Work) error {
+		report, err := f(ctx, w)
+		for _, b := range report.Backups {
+			done = &messages.Transfer{
+				Backup: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Sent: report.Sent, Took: durationpb.New(time.Since(began)), Paused: durationpb.New(w.Paused),
+			}
+		}
+		return err
+	})
+	return done, said(err)
+}
+
+// pause calls its argument while the pods of a disk are paused.
+type pause func(func(context.Context) error) error
+
+// run has troupe-backup carry out an order.
+func (s *Server) run(ctx context.Context, r *messages.Repository, o order.Order, p pause) (report order.Report, err error) {
+	program, err := s.config.Program()
+	if err := errors.Join(err, os.MkdirAll(s.config.RunDir, 0o700)); err != nil {
+		return report, err
+	}
+	if o.Private, err = os.MkdirTemp(s.config.RunDir, "kopia"); err != nil {
+		return report, err
+	}
+	defer os.RemoveAll(o.Private)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if o.Key, o.Bucket = r.GetKey(), r.GetBucket(); o.Bucket == nil {
+		if o.URL, err = s.offer(ctx, r, cancel); err != nil {
+			return report, err
+		}
+	}
+	var complaint bytes.Buffer
+	c := exec.CommandContext(ctx, program, "serve")
+	c.Stderr = &complaint
+	in, inErr := c.StdinPipe()
+	out, outErr := c.StdoutPipe()
+	if err := errors.Join(inErr, outErr, c.Start()); err != nil {
+		return report, err
+	}
+	report, err = converse(json.NewEncoder(in), json.NewDecoder(out), o, p, cancel)
+	cancel(err)
+	ended := c.Wait()
+	switch cause := context.Cause(ctx); {
+	case err == nil:
+		return report, nil
+	case errors.Is(cause, errSilent):
+		return report, fmt.Errorf("%w (%w): %.500s", errSilent, ended, complaint.String())
+	default:
+		return report, cause
+	}
+}
+
+var errSilent = errors.New("troupe-backup has ended without a word")
+
+func converse(say *json.Encoder, hear *json.Decoder, o order.Order, p pause, fail func(error)) (report order.Report, err error) {
+	exchange := func(word any) error {
+		if report = (order.Report{}); say.Encode(word) != nil || hear.Decode(&report) != nil {
+			return errSilent
+		}
+		if report.Error != "" {
+			return errors.New(report.Error)
+		}
+		return nil
+	}
+	if err := exchange(o); err != nil || !report.Pause {
+		return report, err
+	}
+	if err = p(func(paused context.Context) error {
+		defer context.AfterFunc(paused, func() { fail(context.Cause(paused)) })()
+		return exchange(true)
+	}); err == nil {
+		err = exchange(true)
+	}
+	return report, err
+}

@@ -1,0 +1,104 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/disk/mirror"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+)
+
+// CopyDisk implements [messages.DisksServer].
+func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *messages.Transfer, err error) {
+	began, access := time.Now(), disk.Read
+	if m.Mode == messages.CopyMode_COPY_MODE_FINAL {
+		access = disk.ReadIdle
+	}
+	err = s.config.Store.Work(ctx, m.Disk, access, func(ctx context.Context, w *disk.Work) error {
+		t, err := tree.Open(w.Path)
+		if err != nil {
+			return err
+		}
+		defer t.Close()
+		conn, err := s.connect(ctx, m.To)
+		if err != nil {
+			return err
+		}
+		sender := &mirror.Sender{Tree: t, Memory: w.Sent, Scratch: w.Scratch, Idle: access == disk.ReadIdle}
+		if m.Mode == messages.CopyMode_COPY_MODE_PAUSED {
+			sender.Pause = func(ctx context.Context, f func(context.Context) error) error {
+				return w.Pause(ctx, m.LongestPause.AsDuration(), f)
+			}
+		}
+		err = sender.Send(ctx, conn)
+		done = &messages.Transfer{
+			Moment: timestamppb.New(w.Moment), Bytes: sender.Bytes, Sent: sender.Sent, Took: durationpb.New(time.Since(began)), Paused: durationpb.New(w.Paused),
+		}
+		return err
+	})
+	return done, said(err)
+}
+
+// connect is a connection to the receiver that a ticket is for.
+func (s *Server) connect(ctx context.Context, to *messages.Ticket) (io.ReadWriteCloser, error) {
+	transport, err := s.config.To(to.GetNode())
+	if err != nil {
+		return nil, err
+	}
+	defer transport.CloseIdleConnections()
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+to.GetNode()+ticketPath+to.GetSecret(), nil)
+	if err != nil {
+		return nil, err
+	}
+	r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {mirror.Protocol}}
+	answer, err := transport.RoundTrip(r)
+	if err != nil {
+		return nil, fmt.Errorf("node %s %w: %w", to.GetNode(), errAway, err)
+	}
+	if conn, ok := answer.Body.(io.ReadWriteCloser); ok {
+		return conn, nil
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode == http.StatusGone {
+		return nil, fmt.Errorf("node %s %w to its ticket any more", to.GetNode(), errAway)
+	}
+	why, _ := io.ReadAll(io.LimitReader(answer.Body, 1024)) // as much as there is
+	return nil, fmt.Errorf("node %s: %s", to.GetNode(), strings.TrimSpace(string(why)))
+}
+
+// receiver takes copies into a disk.
+func (s *Server) receiver(id string) http.HandlerFunc {
+	return func(answer http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Upgrade") != mirror.Protocol {
+			http.Error(answer, "it speaks "+mirror.Protocol+": bring both machines to one version of Troupe", http.StatusUpgradeRequired)
+			return
+		}
+		if err := s.config.Store.Work(r.Context(), id, disk.Fill, func(ctx context.Context, w *disk.Work) error {
+			t, err := tree.Open(w.Path)
+			if err != nil {
+				return err
+			}
+			defer t.Close()
+			conn, _, err := http.NewResponseController(answer).Hijack()
+			if err != nil {
+				return err
+			}
+			_, _ = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", mirror.Protocol) // else reading fails too
+			if err := (mirror.Receiver{Tree: t, Scratch: w.Scratch, Version: w.Received}).Receive(ctx, conn); err != nil {
+				s.config.Log.Warn("a copy of a volume did not arrive", "claim", w.Claim, "error", err)
+			}
+			return nil
+		}); err != nil {
+			http.Error(answer, err.Error(), http.StatusConflict)
+		}
+	}
+}

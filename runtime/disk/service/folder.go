@@ -1,0 +1,137 @@
+package service
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/net/webdav"
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+	"github.com/troupe-sh/troupe/runtime/host"
+)
+
+// folder serves a repository by WebDAV, below prefix. The machine's own backups come
+// this way too: into a folder Kopia itself syncs nothing.
+func folder(dir, prefix string) (http.Handler, error) {
+	var is unix.Statfs_t
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("the repository's folder: %w", err)
+	}
+	if err := unix.Statfs(dir, &is); err != nil {
+		return nil, fmt.Errorf("look at %s: %w", dir, err)
+	}
+	room := tree.Scratch{Dir: dir, Spare: host.StorageLeast(int64(is.Blocks) * is.Bsize)}
+	files := &webdav.Handler{Prefix: prefix, FileSystem: durable{webdav.Dir(dir)}, LockSystem: webdav.NewMemLS()}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPut && room.Room(max(r.ContentLength, 0)) != nil {
+			_, _ = io.Copy(io.Discard, r.Body) // so that the answer is heard
+			w.WriteHeader(http.StatusInsufficientStorage)
+			return
+		}
+		files.ServeHTTP(w, r)
+	}), nil
+}
+
+// durable has on the disk what it says it has.
+type durable struct{ webdav.Dir }
+
+// Rename implements [webdav.FileSystem]. By it every file gets its name.
+func (d durable) Rename(ctx context.Context, from, to string) error {
+	at := func(name string) string { return filepath.Join(string(d.Dir), path.Clean("/"+name)) }
+	f, err := os.Open(at(from))
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := d.Dir.Rename(ctx, from, to); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(filepath.Dir(at(to)))
+}
+
+// offer serves a repository's folder on loopback, at a secret URL, until ctx ends. fail
+// hears what is no use trying again: Kopia would, for a long time.
+func (s *Server) offer(ctx context.Context, r *messages.Repository, fail func(error)) (string, error) {
+	var h http.Handler
+	var err error
+	prefix := "/" + rand.Text()
+	if t := r.GetTicket(); t != nil {
+		prefix = ticketPath + t.Secret
+		h, err = s.proxy(ctx, t.Node, fail)
+	} else {
+		h, err = folder(r.GetFolder(), prefix)
+	}
+	if err != nil {
+		return "", err
+	}
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", err
+	}
+	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasPrefix(r.URL.Path, prefix+"/") {
+			http.NotFound(w, r)
+			return
+		}
+		h.ServeHTTP(watched{w, fail}, r)
+	})}
+	context.AfterFunc(ctx, func() { _ = server.Close() })
+	go func() { fail(server.Serve(l)) }()
+	return "http://" + l.Addr().String() + prefix, nil
+}
+
+func (s *Server) proxy(ctx context.Context, node string, fail func(error)) (http.Handler, error) {
+	transport, err := s.config.To(node)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, transport.CloseIdleConnections)
+	return &httputil.ReverseProxy{
+		Transport: transport,
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(&url.URL{Scheme: "https", Host: node})
+			r.Out.Host = r.In.Host // which MOVE names in its destination
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			var dial *net.OpError
+			if errors.As(err, &dial) && dial.Op == "dial" {
+				fail(fmt.Errorf("node %s %w: %w", node, errAway, err))
+			}
+			w.WriteHeader(http.StatusBadGateway)
+		},
+	}, nil
+}
+
+// watched is an answer to Kopia.
+type watched struct {
+	http.ResponseWriter
+	fail func(error)
+}
+
+// WriteHeader implements [http.ResponseWriter].
+func (w watched) WriteHeader(code int) {
+	switch code {
+	case http.StatusInsufficientStorage:
+		w.fail(fmt.Errorf("%w in the repository's folder: free some there, or back up to another", tree.ErrNoRoom))
+	case http.StatusGone:
+		w.fail(fmt.Errorf("the repository's machine %w to its ticket any more", errAway))
+	}
+	w.ResponseWriter.WriteHeader(code)
+}

@@ -1,0 +1,77 @@
+package service
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/probe"
+)
+
+const hookTimeout = 5 * time.Minute
+
+// owed ends the names of files with a hook whose second command is still to be run.
+const owed = ".hook"
+
+// hooked calls f between the commands of pods. That after it is run whatever happens,
+// if need be by the next agent: a database may be locked until then.
+func (s *Server) hooked(ctx context.Context, hooks []*messages.BackupHook, f func() error) error {
+	if len(hooks) == 0 {
+		return f()
+	}
+	h, note := hooks[0], filepath.Join(s.config.RunDir, rand.Text()+owed)
+	text, err := proto.Marshal(h)
+	if err := errors.Join(err, os.WriteFile(note, text, 0o600)); err != nil {
+		return err
+	}
+	if err = s.command(ctx, h, "before", h.Before); err == nil {
+		err = s.hooked(ctx, hooks[1:], f)
+	}
+	return errors.Join(err, s.command(context.WithoutCancel(ctx), h, "after", h.After), os.Remove(note))
+}
+
+// Recover clears away what the last agent left of backups, and begins the commands that
+// it owed. It is called before the first request.
+func (s *Server) Recover(ctx context.Context) {
+	left, _ := os.ReadDir(s.config.RunDir) // mostly there is none
+	for _, f := range left {
+		file, h := filepath.Join(s.config.RunDir, f.Name()), &messages.BackupHook{}
+		go func() {
+			var err error
+			if text, _ := os.ReadFile(file); filepath.Ext(file) == owed && proto.Unmarshal(text, h) == nil {
+				err = s.command(ctx, h, "after", h.After)
+			}
+			if err := errors.Join(err, os.RemoveAll(file)); err != nil {
+				s.config.Log.Warn("a backup was cut short", "error", err)
+			}
+		}()
+	}
+}
+
+// command runs one in the hook's container. One that does not run has nothing to prepare.
+func (s *Server) command(ctx context.Context, h *messages.BackupHook, when string, words []string) error {
+	if len(words) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, hookTimeout)
+	defer cancel()
+	all, err := s.config.Runtime.Containers(ctx)
+	if i := slices.IndexFunc(all, func(c container.Container) bool {
+		return c.Sandbox == h.PodUid && c.Name == h.Container && c.State == container.Running
+	}); i >= 0 {
+		_, err = probe.New(s.config.Runtime).Command(ctx, all[i].ID, words)
+	}
+	if err != nil {
+		return fmt.Errorf("troupe.sh/%s-backup in container %s: %w", when, h.Container, err)
+	}
+	return nil
+}

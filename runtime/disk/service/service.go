@@ -1,0 +1,103 @@
+// Package service is how a machine's disks are reached from outside: by the leader
+// and by clients as the gRPC service Disks, by other machines with a ticket.
+package service
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/disk/mirror"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+)
+
+// Config is what a Server works with.
+type Config struct {
+	Node    string
+	Store   *disk.Store
+	Runtime container.Runtime      // runs the commands around a backup
+	Program func() (string, error) // where troupe-backup is
+	RunDir  string                 // its own, in memory
+	// To leads every request to the agent of another node, by HTTP/1.1.
+	To  func(node string) (*http.Transport, error)
+	Log *slog.Logger
+}
+
+// Server implements [messages.DisksServer].
+type Server struct {
+	messages.UnimplementedDisksServer
+	config  Config
+	tickets tickets
+	turns   chan struct{} // of backups and restores
+}
+
+// atOnce is how many backups and restores a machine does at a time: schedules tend to
+// name the same hour.
+const atOnce = 2
+
+// New returns a Server.
+func New(c Config) *Server {
+	return &Server{config: c, tickets: tickets{all: map[string]*ticket{}}, turns: make(chan struct{}, atOnce)}
+}
+
+// errAway is another machine that does not answer.
+var errAway = errors.New("does not answer")
+
+// said gives an error its code. UNAVAILABLE is what may well pass by itself.
+func said(err error) error {
+	code := codes.FailedPrecondition
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, tree.ErrNoRoom):
+		code = codes.ResourceExhausted
+	case errors.Is(err, disk.ErrNotFound):
+		code = codes.NotFound
+	case errors.Is(err, disk.ErrInUse), errors.Is(err, disk.ErrInterrupted), errors.Is(err, mirror.ErrBroken), errors.Is(err, errAway), errors.Is(err, context.Canceled):
+		code = codes.Unavailable
+	}
+	return status.Error(code, err.Error())
+}
+
+func (s *Server) disk(r disk.Record) *messages.Disk {
+	return &messages.Disk{Id: r.ID, Claim: r.Claim, Size: r.Size, Thin: r.Thin, Used: r.Used, Live: r.Live, Path: s.config.Store.Path(r.ID)}
+}
+
+// ListDisks implements [messages.DisksServer].
+func (s *Server) ListDisks(context.Context, *emptypb.Empty) (*messages.DiskList, error) {
+	list := &messages.DiskList{}
+	for _, r := range s.config.Store.List() {
+		list.Disks = append(list.Disks, s.disk(r))
+	}
+	return list, nil
+}
+
+// MakeDisk implements [messages.DisksServer].
+func (s *Server) MakeDisk(_ context.Context, m *messages.Disk) (*messages.Disk, error) {
+	r, err := s.config.Store.Make(disk.Record{ID: m.Id, Claim: m.Claim, Size: m.Size, Thin: m.Thin})
+	return s.disk(r), said(err)
+}
+
+// GrowDisk implements [messages.DisksServer].
+func (s *Server) GrowDisk(_ context.Context, m *messages.Disk) (*messages.Disk, error) {
+	r, err := s.config.Store.Grow(m.Id, m.Size)
+	return s.disk(r), said(err)
+}
+
+// TrimDisk implements [messages.DisksServer].
+func (s *Server) TrimDisk(_ context.Context, m *messages.Disk) (*emptypb.Empty, error) {
+	return &emptypb.Empty{}, said(s.config.Store.Trim(m.Id))
+}
+
+// RemoveDisk implements [messages.DisksServer].
+func (s *Server) RemoveDisk(_ context.Context, m *messages.Disk) (*emptypb.Empty, error) {
+	return &emptypb.Empty{}, said(s.config.Store.Remove(disk.Record{ID: m.Id, Live: m.Live}))
+}

@@ -1,0 +1,77 @@
+package service
+
+import (
+	"context"
+	"crypto/rand"
+	"maps"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// ticketPath is where the paths begin that other machines ask for; the secret follows.
+const ticketPath = "/troupe/disks/"
+
+const ticketIdle = time.Hour
+
+// ticket lets one machine reach one disk or folder.
+type ticket struct {
+	holder  string
+	handler http.Handler
+	used    time.Time
+}
+
+type tickets struct {
+	mu  sync.Mutex
+	all map[string]*ticket // by secret
+}
+
+// CreateTicket implements [messages.DisksServer].
+func (s *Server) CreateTicket(_ context.Context, m *messages.CreateTicket) (*messages.Ticket, error) {
+	secret := rand.Text()
+	t := &ticket{holder: m.Holder, used: time.Now(), handler: s.receiver(m.GetDisk())}
+	if m.GetFolder() != "" {
+		var err error
+		if t.handler, err = folder(m.GetFolder(), ticketPath+secret); err != nil {
+			return nil, said(err)
+		}
+	}
+	s.tickets.mu.Lock()
+	defer s.tickets.mu.Unlock()
+	maps.DeleteFunc(s.tickets.all, func(_ string, t *ticket) bool { return time.Since(t.used) > ticketIdle })
+	s.tickets.all[secret] = t
+	return &messages.Ticket{Node: s.config.Node, Secret: secret}, nil
+}
+
+func (all *tickets) find(secret, holder string) http.Handler {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	t := all.all[secret]
+	if t == nil || holder == "" || t.holder != holder || time.Since(t.used) > ticketIdle {
+		return nil
+	}
+	t.used = time.Now()
+	return t.handler
+}
+
+// Before answers the requests that come with a ticket, and leaves all others to next.
+// machine says which node a request comes from; empty: from none.
+func (s *Server) Before(next http.Handler, machine func(*http.Request) string) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		rest, ours := strings.CutPrefix(r.URL.Path, ticketPath)
+		if !ours {
+			next.ServeHTTP(w, r)
+			return
+		}
+		secret, _, _ := strings.Cut(rest, "/")
+		if h := s.tickets.find(secret, machine(r)); h != nil {
+			h.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Connection", "close")
+		http.Error(w, "there is no such ticket", http.StatusGone)
+	})
+}

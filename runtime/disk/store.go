@@ -1,0 +1,294 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/runtime/cgroup"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+	"github.com/troupe-sh/troupe/runtime/host"
+)
+
+// What a Store refuses for, beside [tree.ErrNoRoom].
+var (
+	ErrNotFound = errors.New("it is not on this machine")
+	ErrInUse    = errors.New("a pod uses it")
+)
+
+// Store is the disks of a machine. Each method may be called again after a crash at
+// any point.
+type Store struct {
+	dir     string
+	cgroups string // under which those of pods stand
+	log     *slog.Logger
+
+	pause  sync.Mutex // while pods are; before a disk's own
+	closed bool
+
+	room sync.Mutex // from finding that there is some to taking it; after a disk's own
+
+	mu    sync.Mutex // after all others
+	disks map[string]*disk
+	pods  map[types.UID]map[string]*disk // by the claim's name
+}
+
+// Open finds the disks in dir. It mounts none.
+func Open(dir, cgroups string, log *slog.Logger) *Store {
+	s := &Store{dir: dir, cgroups: cgroups, log: log, disks: map[string]*disk{}, pods: map[types.UID]map[string]*disk{}}
+	records, err := Records(dir)
+	for _, r := range records {
+		if r.Size > 0 {
+			d := &disk{dir: filepath.Join(dir, r.ID)}
+			d.record.Store(&r)
+			s.disks[r.ID] = d
+			err = errors.Join(err, s.findPods(d))
+		}
+	}
+	if len(s.pods) > 0 { // the last agent may have died in a pause
+		err = errors.Join(err, cgroup.ThawPods(cgroups))
+	}
+	if err != nil {
+		log.Error("some volumes cannot be used", "error", err)
+	}
+	return s
+}
+
+// Path is the folder that pods see of a disk.
+func (s *Store) Path(id string) string { return filepath.Join(s.dir, id, dataDir) }
+
+func (s *Store) all() []*disk {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.disks))
+}
+
+// List says how they are now, by ID.
+func (s *Store) List() (all []Record) {
+	for _, d := range s.all() {
+		all = append(all, d.now())
+	}
+	slices.SortFunc(all, func(a, b Record) int { return strings.Compare(a.ID, b.ID) })
+	return all
+}
+
+// with calls f with a disk that is locked.
+func (s *Store) with(id string, f func(*disk) error) error {
+	s.mu.Lock()
+	d := s.disks[id]
+	s.mu.Unlock()
+	err := ErrNotFound
+	if d != nil {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if !d.removed {
+			err = f(d)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("disk %s: %w", id, err)
+	}
+	return nil
+}
+
+func checkID(id string) error {
+	if why := validation.IsDNS1123Subdomain(id); len(why) > 0 {
+		return fmt.Errorf("disk %q: %s", id, why[0])
+	}
+	return nil
+}
+
+func rounded(size int64) int64 { return (max(size, smallest) + blockSize - 1) / blockSize * blockSize }
+
+// Make makes an empty disk, unless it is there.
+func (s *Store) Make(r Record) (Record, error) {
+	if err := errors.Join(checkID(r.ID), os.MkdirAll(s.dir, 0o700)); err != nil {
+		return r, err
+	}
+	s.room.Lock()
+	defer s.room.Unlock()
+	s.mu.Lock()
+	d := s.disks[r.ID]
+	s.mu.Unlock()
+	if d != nil {
+		return d.now(), nil
+	}
+	r.Size, r.Project = rounded(r.Size), freeProject(s.dir)
+	d = &disk{dir: filepath.Join(s.dir, r.ID)}
+	d.record.Store(&r)
+	if _, err := os.Lstat(d.path(recordFile)); !errors.Is(err, fs.ErrNotExist) {
+		return r, fmt.Errorf("%s is there and cannot be read: mend it, or remove its folder", d.path(recordFile))
+	}
+	if err := errors.Join(erase(d.dir), s.fits(d, r.Size)); err != nil {
+		return r, err
+	}
+	if err := d.create(); err != nil {
+		return r, errors.Join(err, d.limit().remove(), erase(d.dir))
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.disks[r.ID] = d
+	return r, nil
+}
+
+func (d *disk) create() error {
+	r, l := d.record.Load(), d.limit()
+	if err := errors.Join(os.MkdirAll(d.path(podsDir), 0o700), os.Mkdir(d.path(transitDir), 0o700)); err != nil {
+		return err
+	}
+	if err := l.create(r.Size); err != nil {
+		return err
+	}
+	if err := errors.Join(d.reserve(r.Size), l.mount()); err != nil {
+		return err
+	}
+	data := d.path(dataDir)
+	if err := errors.Join(os.Mkdir(data, 0o700), os.Chmod(data, 0o777), atomicfile.SyncDir(data), l.unmount(), atomicfile.SyncDir(filepath.Dir(d.dir))); err != nil {
+		return err
+	}
+	return d.change(func(*Record) {})
+}
+
+func (d *disk) reserve(size int64) error {
+	if d.record.Load().Thin {
+		return nil
+	}
+	return d.limit().reserve(size)
+}
+
+// fits says why a disk cannot have that size.
+func (s *Store) fits(d *disk, size int64) error {
+	free, spare, err := s.free()
+	need := size - d.limit().taken()
+	if err != nil || need <= 0 || d.record.Load().Thin {
+		return err
+	}
+	free -= spare + spare/5 // so much ends DiskPressure
+	for _, other := range s.all() {
+		if r := other.record.Load(); other != d && !r.Thin && !r.Trimmed {
+			free -= max(r.Size-other.limit().taken(), 0)
+		}
+	}
+	if need > free {
+		return fmt.Errorf("%w for %dMi in %s, where %dMi are left for volumes: free some, ask for less, or use a class with thin: \"true\"",
+			tree.ErrNoRoom, need>>20, s.dir, max(free, 0)>>20)
+	}
+	return nil
+}
+
+// free is what the file system has, and spare what the machine needs of that.
+func (s *Store) free() (free, spare int64, err error) {
+	var is unix.Statfs_t
+	if err := unix.Statfs(s.dir, &is); err != nil {
+		return 0, 0, fmt.Errorf("look at %s: %w", s.dir, err)
+	}
+	return int64(is.Bavail) * is.Bsize, host.StorageLeast(int64(is.Blocks) * is.Bsize), nil
+}
+
+func (s *Store) reserve(d *disk, size int64) error {
+	s.room.Lock()
+	defer s.room.Unlock()
+	if err := s.fits(d, size); err != nil {
+		return err
+	}
+	return d.reserve(size)
+}
+
+// Grow makes a disk larger: now, or else before it is mounted again.
+func (s *Store) Grow(id string, size int64) (r Record, err error) {
+	size = rounded(size)
+	err = s.with(id, func(d *disk) error {
+		defer func() { r = d.now() }()
+		if size <= d.record.Load().Size {
+			return nil
+		}
+		if err := s.reserve(d, size); err != nil {
+			return err
+		}
+		if err := d.change(func(r *Record) { r.Wanted = size }); err != nil {
+			return err
+		}
+		return d.grow()
+	})
+	return r, err
+}
+
+func (d *disk) grow() error {
+	size := d.record.Load().Wanted
+	if size == 0 {
+		return nil
+	}
+	switch err := d.limit().grow(size); {
+	case errors.Is(err, errMounted):
+		return nil
+	case err != nil:
+		return err
+	}
+	return errors.Join(d.reserve(size), d.change(func(r *Record) { r.Size, r.Wanted = size, 0 }))
+}
+
+// Trim gives back the room that a disk does not use, until a pod has it again.
+func (s *Store) Trim(id string) error {
+	return s.with(id, func(d *disk) error {
+		if len(s.podsOf(d)) > 0 {
+			return ErrInUse
+		}
+		if err := d.limit().mount(); err != nil {
+			return err
+		}
+		return errors.Join(d.limit().trim(), d.change(func(r *Record) { r.Trimmed = true }), s.rest(d))
+	})
+}
+
+// Remove removes a disk with its data, if it is there. A live one stays unless who
+// asks knows that it is.
+func (s *Store) Remove(known Record) error {
+	id, stays := known.ID, false
+	if err := checkID(id); err != nil {
+		return err
+	}
+	err := s.with(id, func(d *disk) error {
+		if stays = d.record.Load().Live && !known.Live; stays {
+			return nil
+		}
+		if d.interrupt(); len(s.podsOf(d)) > 0 {
+			return ErrInUse
+		}
+		if err := errors.Join(d.limit().remove(), os.RemoveAll(d.path(recordFile))); err != nil {
+			return err
+		}
+		d.removed = true
+		return nil
+	})
+	if stays || err != nil && !errors.Is(err, ErrNotFound) {
+		return err
+	}
+	s.room.Lock() // it may be in the making
+	defer s.room.Unlock()
+	s.mu.Lock()
+	delete(s.disks, id)
+	s.mu.Unlock()
+	return erase(filepath.Join(s.dir, id))
+}
+
+// erase removes a folder that is no disk, or none any more.
+func erase(dir string) error {
+	if half := (image{root: filepath.Join(dir, rootDir)}); half.mounted() {
+		if err := half.unmount(); err != nil {
+			return err
+		}
+	}
+	return os.RemoveAll(dir)
+}

@@ -1,0 +1,56 @@
+package tree
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// ErrNoRoom says that the machine would keep too little for itself.
+var ErrNoRoom = errors.New("no room")
+
+// Scratch is a folder for data on its way.
+type Scratch struct {
+	Dir   string
+	Spare int64 // bytes of its file system that stay free
+}
+
+// Room says why so many more bytes cannot be written there.
+func (s Scratch) Room(n int64) error {
+	var is unix.Statfs_t
+	if err := unix.Statfs(s.Dir, &is); err != nil {
+		return failed("look at", s.Dir, err)
+	}
+	if int64(is.Bavail)*is.Bsize-n < s.Spare {
+		return fmt.Errorf("%w in %s for the changes on their way: free some there", ErrNoRoom, s.Dir)
+	}
+	return nil
+}
+
+// Spool is a file there that takes what there is room for.
+type Spool struct {
+	File *os.File
+	In   Scratch
+}
+
+// Write implements [io.Writer].
+func (s Spool) Write(b []byte) (int, error) {
+	if err := s.In.Room(int64(len(b))); err != nil {
+		return 0, err
+	}
+	return s.File.Write(b)
+}
+
+// Temp is a file there without a name: it goes when it is closed, also by a crash.
+func (s Scratch) Temp() (*os.File, error) {
+	f, err := os.CreateTemp(s.Dir, "spool")
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}

@@ -1,0 +1,183 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
+	clientcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/component-helpers/storage/ephemeral"
+	kvolume "k8s.io/kubernetes/pkg/volume"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/volume/external"
+)
+
+// Storage is where the volumes come from that outlive pods.
+type Storage struct {
+	API      clientcorev1.CoreV1Interface // as this machine: the present, not a replica
+	Disks    *disk.Store
+	External *external.Volumes
+	// Counts tells whether the cluster takes a pod to be on this machine.
+	Counts func(types.UID) bool
+}
+
+// claimWait is how long one try waits for the API, and for pods that are ending.
+const claimWait = 10 * time.Second
+
+// stored tells the volumes that a Storage gives.
+func stored(v corev1.Volume) bool {
+	return v.PersistentVolumeClaim != nil || v.Ephemeral != nil || v.CSI != nil || v.NFS != nil || v.ISCSI != nil
+}
+
+// setup puts into all those of a pod that a container uses.
+func (s *Storage) setup(ctx context.Context, p *corev1.Pod, all map[string]external.Mount) (errs []error) {
+	var others []corev1.Volume
+	for _, v := range p.Spec.Volumes {
+		if mounts, devices := uses(p, v); !stored(v) || len(mounts)+len(devices) == 0 {
+			continue
+		}
+		path, err := s.own(ctx, p, v)
+		switch {
+		case err != nil:
+			errs = append(errs, setupFailed(v, err))
+		case path == "":
+			others = append(others, v)
+		default:
+			all[v.Name] = external.Mount{Path: path, ReadOnly: claimedReadOnly(v)}
+		}
+	}
+	if len(others) == 0 || len(errs) > 0 {
+		return errs
+	}
+	mounts, err := s.External.Mount(ctx, only(p, others))
+	if err != nil {
+		return []error{err}
+	}
+	for _, v := range others {
+		m, ok := mounts[v.Name]
+		if !ok {
+			errs = append(errs, setupFailed(v, errors.New("it is not mounted yet")))
+		}
+		all[v.Name] = external.Mount{Path: m.Path, ReadOnly: m.ReadOnly || claimedReadOnly(v)}
+	}
+	return errs
+}
+
+func claimedReadOnly(v corev1.Volume) bool {
+	return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
+}
+
+func uses(p *corev1.Pod, v corev1.Volume) (mounts []corev1.VolumeMount, devices []corev1.VolumeDevice) {
+	for _, c := range containers(p) {
+		mounts, devices = append(mounts, c.VolumeMounts...), append(devices, c.VolumeDevices...)
+	}
+	return slices.DeleteFunc(mounts, func(m corev1.VolumeMount) bool { return m.Name != v.Name }),
+		slices.DeleteFunc(devices, func(d corev1.VolumeDevice) bool { return d.Name != v.Name })
+}
+
+// only is a pod as the mounter is to see it: with these volumes and no others.
+func only(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
+	var c corev1.Container
+	for _, v := range volumes {
+		mounts, devices := uses(p, v)
+		c.VolumeMounts, c.VolumeDevices = append(c.VolumeMounts, mounts...), append(c.VolumeDevices, devices...)
+	}
+	return &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID},
+		Spec: corev1.PodSpec{
+			NodeName: p.Spec.NodeName, ServiceAccountName: p.Spec.ServiceAccountName, SecurityContext: p.Spec.SecurityContext,
+			Volumes: volumes, Containers: []corev1.Container{c},
+		},
+	}
+}
+
+// own mounts a volume if it is one of Troupe's; if not there is no path.
+func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path string, err error) {
+	user := disk.User{Pod: p.UID, Namespace: p.Namespace, Claim: api.ClaimOf(p, &v)}
+	id, known := s.Disks.Of(user)
+	if !known {
+		if user.Claim == "" || s.External.Has(p.UID, v.Name) {
+			return "", nil
+		}
+		if id, err = s.find(ctx, p, v); id == "" || err != nil {
+			return "", err
+		}
+	}
+	path = s.Disks.Path(id)
+	err = s.Disks.Use(id, user, func() error {
+		c := p.Spec.SecurityContext
+		if c == nil || claimedReadOnly(v) {
+			return nil
+		}
+		return kvolume.NewVolumeOwnership(writable{}, path, c.FSGroup, c.FSGroupChangePolicy, nil).ChangePermissions()
+	})
+	if errors.Is(err, disk.ErrNotFound) {
+		err = fmt.Errorf("%w, and no empty one takes its place: \"troupe volume restore %s\" brings a backup", err, user.Claim)
+	}
+	return path, err
+}
+
+// writable is all that Kubernetes asks of a volume whose group it sets.
+type writable struct{ kvolume.Mounter }
+
+// GetAttributes implements [kvolume.Mounter].
+func (writable) GetAttributes() kvolume.Attributes { return kvolume.Attributes{Managed: true} }
+
+// find is the disk that a pod may have for a claim; empty if the volume is not Troupe's.
+func (s *Storage) find(ctx context.Context, p *corev1.Pod, v corev1.Volume) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, claimWait)
+	defer cancel()
+	bound, err := s.volumeOf(ctx, p, v)
+	if err != nil || !persistent.Ours(bound) {
+		return "", err
+	}
+	status, err := persistent.StatusOf(bound)
+	options, _ := persistent.OptionsOf(status.Parameters, nil) // the class was checked
+	switch _, devices := uses(p, v); {
+	case err != nil:
+		return "", err
+	case len(devices) > 0:
+		return "", errors.New("it is a folder: name it in volumeMounts, not in volumeDevices")
+	case status.Node != p.Spec.NodeName:
+		return "", fmt.Errorf("its data is on node %s: make the pod without nodeName", status.Node)
+	case status.Held():
+		return "", errors.New("it is being moved or restored")
+	case options.FailOver && !api.AtMostOnce(p):
+		return "", fmt.Errorf("its class fails over by itself: give the pod the annotation %s: \"true\", or let Troupe place it", api.AtMostOnceAnnotation)
+	}
+	// A machine that is back may still run the pod that this one replaces.
+	alone := slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)
+	if wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(context.Context) (bool, error) {
+		return !slices.ContainsFunc(s.Disks.Users(status.Disk), func(other types.UID) bool { return alone || !s.Counts(other) }), nil
+	}) != nil {
+		return "", errors.New("another pod still has it, and has to end first")
+	}
+	return status.Disk, nil
+}
+
+func (s *Storage) volumeOf(ctx context.Context, p *corev1.Pod, v corev1.Volume) (*corev1.PersistentVolume, error) {
+	claim, err := s.API.PersistentVolumeClaims(p.Namespace).Get(ctx, api.ClaimOf(p, &v), metav1.GetOptions{})
+	if err == nil && v.Ephemeral != nil {
+		err = ephemeral.VolumeIsForPod(p, claim)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if claim.Spec.VolumeName == "" {
+		return nil, fmt.Errorf("claim %s has no volume yet: \"troupe why pvc %[1]s\" says why", claim.Name)
+	}
+	bound, err := s.API.PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
+	if err == nil && (bound.Spec.ClaimRef == nil || bound.Spec.ClaimRef.UID != claim.UID) {
+		err = fmt.Errorf("claim %s names volume %s, which is not bound to it", claim.Name, bound.Name)
+	}
+	return bound, err
+}

@@ -1,0 +1,106 @@
+package external
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/rpc"
+	"net/rpc/jsonrpc"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const againMax = time.Minute // before a mounter that does not stay is started again
+
+// running is the mounter, which is started if it has never been.
+func (v *Volumes) running() (*rpc.Client, error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.mounter != nil {
+		return v.mounter, nil
+	}
+	c := v.config
+	if err := errors.Join(take(c.Dir, c.DataDir), os.MkdirAll(c.RunDir, 0o700), os.RemoveAll(c.Settings.API())); err != nil {
+		return nil, err
+	}
+	l, err := new(net.ListenConfig).Listen(v.life, "unix", c.Settings.API())
+	if err != nil {
+		return nil, err
+	}
+	wait, err := v.start()
+	if err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	server := &http.Server{Handler: c.API, ReadHeaderTimeout: time.Minute}
+	context.AfterFunc(v.life, func() { _ = server.Close() })
+	go func() { _ = server.Serve(l) }() // until it is closed
+	go v.supervise(wait)
+	return v.mounter, nil
+}
+
+func (v *Volumes) supervise(wait func() error) {
+	for pause := time.Duration(0); ; {
+		began, ended := time.Now(), wait()
+		if pause = min(max(2*pause, time.Second), againMax); time.Since(began) > againMax {
+			pause = time.Second
+		}
+		select {
+		case <-v.life.Done():
+			return
+		case <-time.After(pause):
+		}
+		v.config.Log.Warn("the mounter has ended, and is started again", "error", ended)
+		v.mu.Lock()
+		next, err := v.start()
+		v.mu.Unlock()
+		if wait = next; err != nil {
+			wait = func() error { return err }
+		}
+	}
+}
+
+// start starts a mounter, and returns what logs for it until it ends.
+func (v *Volumes) start() (wait func() error, err error) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	ours, theirs := os.NewFile(uintptr(pair[0]), "mounter"), os.NewFile(uintptr(pair[1]), "agent")
+	defer theirs.Close()
+	settings, _ := json.Marshal(v.config.Settings)                                // of texts
+	c := exec.CommandContext(v.life, "/proc/self/exe", Command, string(settings)) // this version, whatever was installed since
+	c.Args[0], c.Stdin = "troupe-mounter", theirs
+	said, err := c.StderrPipe()
+	if err := errors.Join(err, c.Start()); err != nil {
+		return nil, fmt.Errorf("start the mounter: %w", errors.Join(err, ours.Close()))
+	}
+	v.mounter = jsonrpc.NewClient(ours)
+	return func() error {
+		v.log(said)
+		return errors.Join(c.Wait(), ours.Close())
+	}, nil
+}
+
+func (v *Volumes) log(said io.Reader) {
+	for lines := bufio.NewReader(said); ; {
+		line, err := lines.ReadString('\n')
+		if err != nil {
+			return
+		}
+		level := slog.LevelWarn
+		if line[0] == 'I' { // klog's
+			level = slog.LevelDebug
+		}
+		v.config.Log.Log(v.life, level, "mounter", "said", strings.TrimSpace(line))
+	}
+}

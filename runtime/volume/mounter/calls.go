@@ -1,0 +1,137 @@
+package mounter
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/moby/sys/mountinfo"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/klog/v2"
+	"k8s.io/kubernetes/pkg/kubelet/volumemanager"
+	volumetypes "k8s.io/kubernetes/pkg/volume/util/types"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/runtime/volume/external"
+)
+
+const (
+	// patience is how long a call waits. The manager goes on after it, and the pod's
+	// worker asks again.
+	patience = 10 * time.Second
+	tick     = 100 * time.Millisecond // the manager's own
+	// refreshEvery so often it looks whether a volume has grown, or is to be published anew.
+	refreshEvery = 20 * time.Second
+)
+
+// mounter is what the agent calls.
+type mounter struct {
+	ctx     context.Context // calls have none
+	host    *host
+	pods    *pods
+	manager volumemanager.VolumeManager
+}
+
+// Mount returns when all volumes of a pod are mounted.
+func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err error) {
+	if *mounts, err = m.pods.want(p); err != nil || len(*mounts) == len(p.Spec.Volumes) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(m.ctx, patience)
+	defer cancel()
+	if err := m.manager.WaitForAttachAndMount(ctx, p); err != nil {
+		if said := m.pods.complaint(p.UID); said != "" {
+			return errors.New(said)
+		}
+		return fmt.Errorf("unable to attach or mount volumes: %w", err)
+	}
+	*mounts = map[string]external.Mount{}
+	for name, v := range m.manager.GetMountedVolumesForPod(volumetypes.UniquePodName(p.UID)) {
+		if v.BlockVolumeMapper != nil {
+			(*mounts)[name] = external.Mount{Path: filepath.Join(v.BlockVolumeMapper.GetPodDeviceMapPath()), ReadOnly: v.ReadOnly}
+		} else if v.Mounter != nil {
+			(*mounts)[name] = external.Mount{Path: v.Mounter.GetPath(), ReadOnly: v.Mounter.GetAttributes().ReadOnly}
+		}
+	}
+	return m.pods.keep(record{p, *mounts})
+}
+
+// Unmount returns when nothing is left of a pod.
+func (m *mounter) Unmount(uid types.UID, done *bool) error {
+	why := m.pods.drop(uid)
+	if why == nil {
+		*done = wait.PollUntilContextTimeout(m.ctx, tick, patience, false, func(context.Context) (bool, error) {
+			why = m.clear(uid)
+			return why == nil, nil
+		}) == nil
+	}
+	return why
+}
+
+// clear removes a pod's folder, but no file of a volume: the manager takes those away.
+func (m *mounter) clear(uid types.UID) error {
+	dir := m.host.podDir(uid)
+	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(dir))
+	if err != nil {
+		return err
+	}
+	if len(mounts) > 0 || !m.manager.ReconcilerStatesHasBeenSynced() || m.manager.HasPossiblyMountedVolumesForPod(volumetypes.UniquePodName(uid)) {
+		return fmt.Errorf("volumes in %s are not unmounted yet: does their driver run? The agent's log says more", dir)
+	}
+	var folders []string
+	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // what it misses keeps its folder from going
+		if err == nil && (e.IsDir() || e.Name() == "vol_data.json") {
+			folders = append(folders, path)
+		}
+		return nil
+	})
+	for _, folder := range slices.Backward(folders) {
+		if err := os.Remove(folder); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// report says in the Node which volumes must not be detached. The manager mounts none
+// of them before.
+func (m *mounter) report() {
+	said := []corev1.UniqueVolumeName{"nothing yet"}
+	wait.UntilWithContext(m.ctx, func(ctx context.Context) {
+		if !m.manager.ReconcilerStatesHasBeenSynced() {
+			return
+		}
+		if inUse := m.manager.GetVolumesInUse(); !slices.Equal(inUse, said) {
+			patch, _ := json.Marshal(map[string]any{ // of texts
+				"metadata": map[string]any{"annotations": map[string]string{api.AttachAnnotation: "true"}},
+				"status":   map[string]any{"volumesInUse": inUse},
+			})
+			if _, err := m.host.client.CoreV1().Nodes().PatchStatus(ctx, m.host.Node, patch); err != nil {
+				klog.ErrorS(err, "the volumes in use are not reported")
+				said = []corev1.UniqueVolumeName{"not known"}
+				time.Sleep(2 * time.Second)
+				return
+			}
+			said = inUse
+		}
+		m.manager.MarkVolumesAsReportedInUse(said)
+	}, tick)
+}
+
+func (m *mounter) refresh() {
+	now, cancel := context.WithCancel(m.ctx)
+	cancel()
+	wait.Until(func() {
+		for _, p := range m.pods.GetPods() {
+			_ = m.manager.WaitForAttachAndMount(now, p) // the one way to have it read a pod's claims again
+		}
+	}, refreshEvery, m.ctx.Done())
+}

@@ -1,0 +1,98 @@
+// Package mounter is kubelet's own volume manager, with its plugins for CSI, NFS, iSCSI,
+// hostPath and local volumes and its registry of CSI drivers.
+//
+// It runs in a process of its own, on the machines that need it (package external): it
+// polls, it ends the process when the API refuses it, and its CSI plugin keeps variables
+// that the attach controller of a leader would write over.
+package mounter
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/rpc"
+	"net/rpc/jsonrpc"
+	"path/filepath"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
+	"k8s.io/kubernetes/pkg/kubelet/config"
+	"k8s.io/kubernetes/pkg/kubelet/pluginmanager"
+	"k8s.io/kubernetes/pkg/kubelet/token"
+	"k8s.io/kubernetes/pkg/kubelet/volumemanager"
+	"k8s.io/kubernetes/pkg/volume"
+	"k8s.io/kubernetes/pkg/volume/csi"
+	"k8s.io/kubernetes/pkg/volume/hostpath"
+	"k8s.io/kubernetes/pkg/volume/iscsi"
+	"k8s.io/kubernetes/pkg/volume/local"
+	"k8s.io/kubernetes/pkg/volume/nfs"
+	"k8s.io/kubernetes/pkg/volume/util/volumepathhandler"
+	"k8s.io/mount-utils"
+
+	"github.com/troupe-sh/troupe/runtime/volume/external"
+)
+
+// Serve answers the agent at the other end of conn until that is gone.
+func Serve(ctx context.Context, s external.Settings, conn io.ReadWriteCloser) error {
+	client, err := kubernetes.NewForConfig(&rest.Config{Host: "http://troupe", QPS: 50, Burst: 100, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", s.API())
+	}})
+	if err != nil {
+		return err
+	}
+	pods, err := openPods(s)
+	if err != nil {
+		return err
+	}
+	h := &host{
+		Settings: s, client: client, informers: informers.NewSharedInformerFactory(client, 0), tokens: token.NewManager(client),
+		mounter: mount.New(""), events: events{pods}, registered: make(chan struct{}),
+	}
+	plugins := &volume.VolumePluginMgr{}
+	if err := plugins.InitPlugins(slices.Concat(
+		csi.ProbeVolumePlugins(), nfs.ProbeVolumePlugins(volume.VolumeConfig{}), iscsi.ProbeVolumePlugins(),
+		hostpath.ProbeVolumePlugins(volume.VolumeConfig{}), local.ProbeVolumePlugins(),
+	), nil, h); err != nil {
+		return err
+	}
+	manager := volumemanager.NewVolumeManager(true, types.NodeName(s.Node), pods, pods, client, plugins, h.mounter, h.GetHostUtil(),
+		h.GetPodsDir(), h.events, volumepathhandler.NewBlockVolumePathHandler())
+	drivers := pluginmanager.NewPluginManager(filepath.Join(s.Dir, external.RegistryDir), h.events)
+	drivers.AddHandler(registration.CSIPlugin, csi.PluginHandler)
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	known := config.NewSourcesReady(func(sets.Set[string]) bool { return true })
+	m := &mounter{ctx: ctx, host: h, pods: pods, manager: manager}
+	go manager.Run(ctx, known)
+	go func() { <-h.registered; drivers.Run(ctx, known, ctx.Done()) }()
+	go m.report()
+	go m.refresh()
+	server := rpc.NewServer()
+	if err := server.RegisterName(external.Service, m); err != nil {
+		return err
+	}
+	go server.ServeCodec(jsonrpc.NewServerCodec(ending{conn, cancel}))
+	<-ctx.Done()
+	return nil
+}
+
+// ending says at once when the agent is gone: the next one starts another mounter.
+type ending struct {
+	io.ReadWriteCloser
+	end func()
+}
+
+// Read implements [io.Reader].
+func (e ending) Read(b []byte) (int, error) {
+	n, err := e.ReadWriteCloser.Read(b)
+	if err != nil {
+		e.end()
+	}
+	return n, err
+}

@@ -1,0 +1,134 @@
+package mounter
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/runtime/volume/external"
+)
+
+// pods are those that want volumes. They are kept in files for as long as mounts last:
+// a manager that starts unmounts whatever no pod wants.
+type pods struct {
+	settings external.Settings
+
+	mu         sync.Mutex
+	all        map[types.UID]record
+	complaints map[types.UID]string
+}
+
+type record struct {
+	Pod    *corev1.Pod
+	Mounts map[string]external.Mount
+}
+
+func openPods(s external.Settings) (*pods, error) {
+	p := &pods{settings: s, all: map[types.UID]record{}, complaints: map[types.UID]string{}}
+	files, err := os.ReadDir(s.RunDir)
+	for _, f := range files {
+		if filepath.Ext(f.Name()) != ".json" {
+			continue
+		}
+		var r record
+		text, err := os.ReadFile(filepath.Join(s.RunDir, f.Name()))
+		if err := errors.Join(err, json.Unmarshal(text, &r)); err != nil {
+			return nil, fmt.Errorf("read %s in %s: %w", f.Name(), s.RunDir, err)
+		}
+		p.all[r.Pod.UID] = r
+	}
+	return p, err
+}
+
+// want returns what a pod has been given so far.
+func (p *pods) want(pod *corev1.Pod) (map[string]external.Mount, error) {
+	p.mu.Lock()
+	r := p.all[pod.UID]
+	p.mu.Unlock()
+	return r.Mounts, errors.Join(os.MkdirAll(filepath.Join(p.settings.Dir, external.PodsDir, string(pod.UID)), 0o750), p.keep(record{pod, r.Mounts}))
+}
+
+func (p *pods) keep(r record) error {
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.all[r.Pod.UID] = r
+	return atomicfile.Write(p.settings.Record(r.Pod.UID), text, 0o600)
+}
+
+func (p *pods) drop(uid types.UID) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.all, uid)
+	delete(p.complaints, uid)
+	return os.RemoveAll(p.settings.Record(uid))
+}
+
+func (p *pods) complaint(uid types.UID) string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.complaints[uid]
+}
+
+// GetPodByUID implements volumemanager.PodManager.
+func (p *pods) GetPodByUID(uid types.UID) (*corev1.Pod, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r, ok := p.all[uid]
+	return r.Pod, ok
+}
+
+// GetPods implements volumemanager.PodManager.
+func (p *pods) GetPods() (all []*corev1.Pod) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, r := range p.all {
+		all = append(all, r.Pod)
+	}
+	return all
+}
+
+// ShouldPodRuntimeBeRemoved implements volumemanager.PodStateProvider. A pod is dropped
+// once its containers are gone.
+func (p *pods) ShouldPodRuntimeBeRemoved(uid types.UID) bool {
+	_, wanted := p.GetPodByUID(uid)
+	return !wanted
+}
+
+// ShouldPodContainersBeTerminating implements volumemanager.PodStateProvider.
+func (p *pods) ShouldPodContainersBeTerminating(uid types.UID) bool {
+	return p.ShouldPodRuntimeBeRemoved(uid)
+}
+
+// events keeps the last warning about each pod, of which its worker makes an event.
+type events struct{ pods *pods }
+
+// Event implements record.EventRecorder.
+func (e events) Event(about runtime.Object, kind, _, message string) {
+	e.pods.mu.Lock()
+	defer e.pods.mu.Unlock()
+	if p, ok := about.(*corev1.Pod); ok && kind == corev1.EventTypeWarning && e.pods.all[p.UID].Pod != nil {
+		e.pods.complaints[p.UID] = message
+	}
+}
+
+// Eventf implements record.EventRecorder.
+func (e events) Eventf(about runtime.Object, kind, reason, format string, args ...any) {
+	e.Event(about, kind, reason, fmt.Sprintf(format, args...))
+}
+
+// AnnotatedEventf implements record.EventRecorder.
+func (e events) AnnotatedEventf(about runtime.Object, _ map[string]string, kind, reason, format string, args ...any) {
+	e.Eventf(about, kind, reason, format, args...)
+}

@@ -1,0 +1,26 @@
+package main
+
+import (
+	"path/filepath"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+)
+
+// hostpathDriver is the CSI hostpath driver with its sidecars, of their programs in a
+// folder, under the names that Kubernetes' tests ask for.
+func hostpathDriver(dir string) []image {
+	of := func(program, version string) image {
+		return image{
+			name: program, tags: []string{"registry.k8s.io/sig-storage/" + program + ":" + version},
+			built: map[string]string{program: filepath.Join(dir, program)}, dirs: []string{"tmp"},
+			config: v1.Config{Env: []string{searchPath}, Entrypoint: []string{"/" + program}},
+		}
+	}
+	driver := of("hostpathplugin", "v1.17.1")
+	driver.packages = []string{"bash", "coreutils", "gzip", "mount", "tar", "util-linux"}
+	driver.links = map[string]string{"bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr/lib64", "usr/bin/sh": "bash"}
+	return []image{
+		driver, of("csi-attacher", "v4.11.0"), of("csi-node-driver-registrar", "v2.16.0"), of("csi-provisioner", "v6.1.1"),
+		of("csi-resizer", "v2.1.0"), of("csi-snapshotter", "v8.5.0"), of("livenessprobe", "v2.18.0"), of("snapshot-controller", "v8.5.0"),
+	}
+}
