@@ -78,8 +78,8 @@ down: build ## stop the agent and its pods; PURGE=1 also removes everything that
 
 check: ## go vet, staticcheck, gofumpt
 	$(call install,$(TEST_NEEDS))
-	@go vet ./...
-	@go tool -modfile=tools/go.mod staticcheck ./...
+	@go vet -tags kernel ./...
+	@go tool -modfile=tools/go.mod staticcheck -tags kernel ./...
 	@badly=$$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$' | xargs go tool -modfile=tools/go.mod gofumpt -l); \
 	if [ -n "$$badly" ]; then echo "not formatted (go tool -modfile=tools/go.mod gofumpt -w FILE):"; echo "$$badly"; exit 1; fi
 
@@ -153,6 +153,10 @@ storage: build images consul conformance-suite ## run Kubernetes' tests of stora
 	$(call install,$(TEST_NEEDS))
 	@go run ./test/images -csi '$(or $(CSI),$(error name by CSI= a folder with the programs that test/images/csi.go lists))' >/dev/null
 	@go run ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page docs/storagespecs.md
+
+kernel: build images ## run the tests that need NFS, iSCSI, project quotas or cgroup v2, on Debian's kernel in an emulated machine
+	$(call install,mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs)
+	@test/kernel/run
 
 conformance-suite: images bin/conformance/e2e.test
 	@go run ./test/images -conformance bin/conformance >/dev/null

@@ -141,7 +141,7 @@ func (d databases) restored() {
 
 func (d databases) unplugged() {
 	m2 := d.cluster.Hosts[1]
-	m2.Reboot()
+	m2.Unplug()
 	d.says("the last backup lacks what was written after", "why", "pod", "postgres-0")
 	d.refuses("no warm copy", "volume", "failover", "data-postgres-0")
 	m2.Up()
@@ -166,7 +166,7 @@ func (d databases) lost() {
 	}
 	d.says("the copy on node m3 lacks what was written after", "why", "pod", "postgres-0")
 	d.refuses("its pods may still run", "volume", "failover", "data-postgres-0")
-	m2.Reboot()
+	m2.Unplug()
 	d.Troupe("taint", "nodes", "m2", "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
 	d.t.Log(d.Troupe("volume", "failover", "data-postgres-0"))
 	for _, w := range d.writers {

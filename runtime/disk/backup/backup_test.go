@@ -1,0 +1,158 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"math/rand/v2"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+	"github.com/kopia/kopia/repo"
+	"github.com/kopia/kopia/repo/maintenance"
+	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
+	"golang.org/x/net/webdav"
+
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
+)
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// shelf is a volume and its repository, which is opened once: to try a key takes long.
+type shelf struct {
+	t *testing.T
+	order.Order
+	repo repo.Repository
+	ask  func(order.Report) error
+}
+
+func newShelf(t *testing.T, o order.Order) *shelf {
+	t.Helper()
+	o.Verb, o.Key, o.Private, o.Scratch, o.Disk, o.Volume = order.BackUp, "key", t.TempDir(), tree.Scratch{Dir: t.TempDir()}, "disk", "one"
+	r, err := open(t.Context(), o)
+	must(t, err)
+	return &shelf{t, o, r, func(order.Report) error { return nil }}
+}
+
+func inFolder(t *testing.T, dir string) string {
+	server := httptest.NewServer(&webdav.Handler{FileSystem: webdav.Dir(dir), LockSystem: webdav.NewMemLS()})
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+func (s *shelf) backUp() (order.Report, error) {
+	all, err := snapshots(s.t.Context(), s.repo)
+	must(s.t, err)
+	return backUp(s.t.Context(), s.repo, s.Order, all, s.ask)
+}
+
+// restored describes all backups that there are.
+func (s *shelf) restored() (trees []string) {
+	all, err := snapshots(s.t.Context(), s.repo)
+	must(s.t, err)
+	for _, m := range all {
+		o := order.Order{Path: treetest.Dir(s.t), Backup: described(m).ID}
+		for range 2 { // as after a crash
+			_, err := restore(s.t.Context(), s.repo, o, all)
+			must(s.t, err)
+		}
+		trees = append(trees, treetest.Describe(s.t, o.Path))
+	}
+	return trees
+}
+
+func TestABackupIsOfOneMoment(t *testing.T) {
+	buckets := s3mem.New()
+	must(t, buckets.CreateBucket("backups"))
+	server := httptest.NewServer(gofakes3.New(buckets).Server())
+	defer server.Close()
+	s := newShelf(t, order.Order{Path: t.TempDir(), Keep: 3, Bucket: &messages.Bucket{
+		Endpoint: server.Listener.Addr().String(), Plain: true, Name: "backups", Prefix: "default/data/", Region: "here", AccessKey: "a", SecretKey: "b",
+	}})
+	var moments []string
+	r := rand.New(rand.NewPCG(5, 6))
+	s.ask = func(q order.Report) error { // pods write until they are paused, and as soon as they are not
+		if treetest.Stir(r, s.Path, 30); q.Pause {
+			moments = append(moments, treetest.Describe(t, s.Path))
+		}
+		return nil
+	}
+	for range 6 {
+		_, err := s.backUp()
+		must(t, err)
+	}
+	// What Kopia removes in the course of days, at once.
+	ctx, w, err := s.repo.(repo.DirectRepository).NewDirectWriter(t.Context(), repo.WriteSessionOptions{})
+	must(t, err)
+	must(t, snapshotmaintenance.Run(ctx, w, maintenance.ModeFull, true, maintenance.SafetyNone), w.Flush(ctx), s.repo.Refresh(ctx))
+	if got, want := strings.Join(s.restored(), "\n"), strings.Join(moments[3:], "\n"); got != want {
+		t.Errorf("restored are\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestAScheduleRemovesOnlyItsOwn(t *testing.T) {
+	s := newShelf(t, order.Order{Path: treetest.Dir(t), URL: inFolder(t, treetest.Dir(t))})
+	for i, step := range []struct {
+		volume     string
+		scheduled  bool
+		keep, want int
+	}{{"one", false, 0, 1}, {"one", true, 1, 2}, {"one", true, 1, 2}, {"anew", true, 1, 3}, {"anew", true, 1, 3}, {"anew", false, 2, 2}} {
+		s.Volume, s.Scheduled, s.Keep = step.volume, step.scheduled, step.keep
+		_, err := s.backUp()
+		all, unlisted := snapshots(t.Context(), s.repo)
+		if must(t, err, unlisted); len(all) != step.want {
+			t.Errorf("step %d: there are %d, want %d", i, len(all), step.want)
+		}
+	}
+}
+
+func TestWhatIsStoredIsSmallSealedAndChecked(t *testing.T) {
+	dir := t.TempDir()
+	s := newShelf(t, order.Order{Path: treetest.Dir(t), URL: inFolder(t, dir), Keep: 1})
+	noise := make([]byte, 1<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
+	for name, content := range map[string][]byte{"noise": noise, "again": noise, "salaries": bytes.Repeat([]byte("salaries "), 100_000)} {
+		must(t, os.WriteFile(filepath.Join(s.Path, name), content, 0o600))
+	}
+	first, err := s.backUp()
+	if must(t, err); first.Sent < 1<<20 || first.Sent > 2<<20+100_000 { // both may be read at the same time
+		t.Errorf("%d bytes are stored", first.Sent)
+	}
+	must(t, os.WriteFile(filepath.Join(s.Path, "once more"), noise, 0o600))
+	second, err := s.backUp()
+	if must(t, err); second.Sent > 100_000 {
+		t.Errorf("%d bytes are stored of what was there", second.Sent)
+	}
+	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		content, _ := os.ReadFile(path)
+		if bytes.Contains(content, []byte("salaries")) || bytes.Contains(content, noise[:32]) {
+			t.Errorf("%s is not sealed", path)
+		}
+		if len(content) < 100_000 {
+			return err
+		}
+		for i := 0; i < len(content); i += 50_000 {
+			content[i]++
+		}
+		return os.WriteFile(path, content, 0o600)
+	}))
+	if _, err := s.backUp(); err == nil || !strings.Contains(err.Error(), "cannot be read back") {
+		t.Errorf("of a damaged repository: %v", err)
+	}
+	if all, err := snapshots(t.Context(), s.repo); err != nil || len(all) != 1 || described(all[0]).ID != second.Backups[0].ID {
+		t.Errorf("a backup that failed has changed the list: %v, %v", all, err)
+	}
+}

@@ -1,0 +1,165 @@
+package mirror
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
+)
+
+type pair struct {
+	t        *testing.T
+	from, to string
+	sender   Sender
+	receiver Receiver
+}
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newPair(t *testing.T) *pair {
+	t.Helper()
+	dir := treetest.Dir(t)
+	open := func(name string) *tree.Tree {
+		must(t, os.Mkdir(name, 0o755))
+		root, err := tree.Open(name)
+		must(t, err)
+		t.Cleanup(func() { must(t, root.Close()) })
+		return root
+	}
+	p := &pair{t: t, from: dir + "/from", to: dir + "/to"}
+	p.sender = Sender{Tree: open(p.from), Memory: &Memory{}, Scratch: tree.Scratch{Dir: dir}, Idle: true}
+	p.receiver = Receiver{Tree: open(p.to), Scratch: tree.Scratch{Dir: dir}, Version: new("")}
+	return p
+}
+
+// copy makes one over a connection that breaks after so many bytes.
+func (p *pair) copy(bytes int64) error {
+	near, far := net.Pipe()
+	received := make(chan error)
+	go func() {
+		received <- p.receiver.Receive(p.t.Context(), struct {
+			io.Reader
+			io.WriteCloser
+		}{io.LimitReader(far, bytes), far})
+	}()
+	p.sender.Sent = 0
+	err := p.sender.Send(p.t.Context(), near)
+	<-received
+	return err
+}
+
+const unbroken = 1 << 40
+
+func (p *pair) has(want string) {
+	p.t.Helper()
+	if got := treetest.Describe(p.t, p.to); got != want {
+		p.t.Fatalf("the copy has\n%swant\n%s", got, want)
+	}
+}
+
+// Files change during all passes but the paused one, and connections break.
+func TestACopyIsAlwaysOfOneMoment(t *testing.T) {
+	p, r := newPair(t), rand.New(rand.NewPCG(1, 2))
+	must(t, p.copy(unbroken))
+	whole, broke := treetest.Describe(t, p.from), 0
+	for round := range 120 {
+		stirred, moment := make(chan struct{}), ""
+		limit := []int64{unbroken, unbroken, 200 + r.Int64N(100_000)}[round%3]
+		go func() {
+			defer close(stirred)
+			for range 30 {
+				treetest.Stir(r, p.from, 1)
+				_ = unix.Nanosleep(&unix.Timespec{Nsec: 1e6}, nil)
+			}
+		}()
+		p.sender.Idle, p.sender.Pause = false, func(ctx context.Context, f func(context.Context) error) error {
+			<-stirred
+			moment = treetest.Describe(t, p.from)
+			defer treetest.Stir(r, p.from, 5)
+			return f(ctx)
+		}
+		if err := p.copy(limit); err == nil {
+			whole = moment
+		} else if broke++; limit == unbroken {
+			t.Fatal(err)
+		}
+		<-stirred
+		must(t, p.receiver.Recover())
+		p.has(whole)
+	}
+	if broke == 0 {
+		t.Error("no connection broke")
+	}
+}
+
+func TestAPassThatWasCutShortIsAppliedAgain(t *testing.T) {
+	p, r := newPair(t), rand.New(rand.NewPCG(3, 4))
+	must(t, p.copy(unbroken))
+	for range 300 {
+		var log bytes.Buffer
+		treetest.Stir(r, p.from, 25)
+		must(t, p.sender.pass(t.Context(), &log))
+		_, _ = applyPass(bufio.NewReader(bytes.NewReader(log.Bytes()[:r.IntN(log.Len()+1)])), p.receiver.Tree)
+		for range 2 {
+			must(t, os.Mkdir(p.receiver.path(committedDir), 0o700), os.WriteFile(p.receiver.path(committedDir+"/0000"), log.Bytes(), 0o600), p.receiver.Recover())
+			p.has(treetest.Describe(t, p.from))
+		}
+	}
+}
+
+func TestOnlyWhatDiffersIsSent(t *testing.T) {
+	p := newPair(t)
+	f, err := os.Create(filepath.Join(p.from, "table"))
+	must(t, err)
+	defer f.Close()
+	_, err = f.Write(bytes.Repeat([]byte("row "), 1<<20))
+	must(t, err)
+	mapped, err := unix.Mmap(int(f.Fd()), 0, 4<<20, unix.PROT_WRITE, unix.MAP_SHARED)
+	must(t, err, p.copy(unbroken))
+	defer func() { must(t, unix.Munmap(mapped)) }()
+	for round := range 4 {
+		if round == 3 { // an agent has started anew
+			*p.sender.Memory = Memory{}
+		}
+		mapped[1<<20]++ // the same page, again and again
+		if must(t, p.copy(unbroken)); p.sender.Sent != block {
+			t.Errorf("round %d: %d bytes are sent for one", round, p.sender.Sent)
+		}
+		p.has(treetest.Describe(t, p.from))
+	}
+	if must(t, f.Truncate(1<<40), p.copy(unbroken)); p.sender.Sent != 0 {
+		t.Errorf("%d bytes are sent for a hole", p.sender.Sent)
+	}
+}
+
+func TestTheReceiverSaysWhyItRefuses(t *testing.T) {
+	p := newPair(t)
+	must(t, p.copy(unbroken))
+	whole := treetest.Describe(t, p.from)
+	must(t, os.WriteFile(filepath.Join(p.from, "file"), bytes.Repeat([]byte("x"), 8<<20), 0o600))
+	p.sender.Idle = false
+	for want, spare := range map[string]int64{"no room": 1 << 40, "is not given up": 0} {
+		p.receiver.Scratch.Spare = spare
+		if err := p.copy(unbroken); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v; want %q", err, want)
+		}
+		p.has(whole)
+	}
+}

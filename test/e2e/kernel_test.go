@@ -1,0 +1,60 @@
+//go:build kernel
+
+package e2e_test
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// TestOnDebiansKernel is for the machine of test/kernel, which serves NFS and iSCSI itself.
+func TestOnDebiansKernel(t *testing.T) {
+	h := lab.NewHost(t, lab.Options{})
+	h.Exec("sh", "-ec", `ip link add eth0 type veth peer name lab netns 1; ip addr add 192.0.2.2/24 dev eth0; ip link set eth0 up
+		nsenter --net=/proc/1/ns/net sh -ec 'ip addr add 192.0.2.1/24 dev lab; ip link set lab up'`)
+	h.Up()
+	h.LoadImages("busybox")
+	s := stores{h, t}
+	for name, source := range map[string]string{
+		"nfs":   "nfs: {server: 192.0.2.1, path: /srv/shared}",
+		"iscsi": `iscsi: {targetPortal: "127.0.0.1:3260", iqn: "iqn.2026-01.test.troupe:one", lun: 1, fsType: ext4}`,
+	} {
+		s.part(name+", in a pod and by a claim", func(s stores) {
+			s.apply(mounting(name, source))
+			s.finds("kept", name, "echo kept | tee /data/file")
+			s.Troupe("delete", "pod", name)
+			s.apply(strings.Replace(volumeOf(name, "Filesystem", source), "m2", h.Name, 1), mounting(name, claiming(name)))
+			s.finds("kept", name, "cat /data/file")
+			s.Troupe("delete", "pod", name)
+		})
+	}
+	if sessions, _ := os.ReadDir("/sys/class/iscsi_session"); len(sessions) > 0 {
+		t.Errorf("sessions of iSCSI are left: %v", sessions)
+	}
+	s.part("a volume grows while its pod runs", func(s stores) {
+		s.apply(claim("own", "32Mi"), mounting("own", claiming("own")))
+		s.finds("No space left", "own", "dd if=/dev/zero of=/data/full bs=1M count=60 2>&1; true")
+		s.Troupe("patch", "pvc", "own", "-p", `{"spec": {"resources": {"requests": {"storage": "200Mi"}}}}`)
+		s.says("200Mi", "get", "pvc", "own")
+		s.finds("written", "own", "dd if=/dev/zero of=/data/full bs=1M count=60 && echo written")
+	})
+	s.part("classes of quality have their weights in cgroup v2", func(s stores) {
+		for _, name := range []string{"one", "two"} {
+			s.apply(strings.Replace(mounting(name, "emptyDir: {}"), "args:", "resources: {requests: {cpu: 500m}}, args:", 1))
+			waitReady(s.t, s.Host, name, 1)
+		}
+		weight := func(group string) int {
+			text, _ := os.ReadFile(filepath.Join("/sys/fs/cgroup", h.Cgroup, group, "cpu.weight"))
+			n, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+			return n
+		}
+		if one := weight("burstable/pod" + string(podOf(s.t, s.Host, "one").UID)); one < 2 || weight("burstable") != 2*one || weight("besteffort") != 1 {
+			s.t.Errorf("one of two pods weighs %d, their class %d, best effort %d", one, weight("burstable"), weight("besteffort"))
+		}
+	})
+}

@@ -1,0 +1,42 @@
+package lab
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// Unplug is Reboot by which volumes also lose all that was not synced. Those that are
+// folders with a quota keep it: their file system is the lab's own.
+func (h *Host) Unplug() {
+	h.t.Helper()
+	const (
+		loopMajor = 7
+		shutDown  = 0x8004587d // EXT4_IOC_SHUTDOWN
+		atOnce    = 2          // EXT4_GOING_FLAGS_NOLOGFLUSH
+	)
+	roots, _ := filepath.Glob(filepath.Join(h.Data, "volumes/*/root")) // the pattern is right
+	var images []*os.File
+	for _, root := range roots {
+		var own, around unix.Stat_t
+		f, err := os.Open(fmt.Sprintf("/proc/%d/root%s", h.PID(), root))
+		if err != nil {
+			continue
+		}
+		defer f.Close()
+		if unix.Fstat(int(f.Fd()), &own) == nil && unix.Stat(h.Data, &around) == nil && own.Dev != around.Dev && unix.Major(own.Dev) == loopMajor {
+			images = append(images, f)
+		}
+	}
+	h.Reboot()
+	for _, f := range images {
+		if err := unix.IoctlSetPointerInt(int(f.Fd()), shutDown, atOnce); err != nil {
+			h.t.Fatalf("shut %s down: %v", f.Name(), err)
+		}
+	}
+	for _, root := range roots {
+		_ = os.Remove(root) // with it go the mounts that other hosts' namespaces have copied
+	}
+}
