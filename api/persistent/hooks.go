@@ -19,7 +19,7 @@ const (
 )
 
 // list tells words in JSON from a line for the shell, which may begin with "[ " too.
-var list = regexp.MustCompile(`^\s*\[(\S|\s*"[^"]*"\s*,)`)
+var list = regexp.MustCompile(`^\s*\[([^\s[]|\s*"[^"]*"\s*(,|]\s*$))`)
 
 // HookOf is what a pod wants run around a backup; nil: nothing.
 func HookOf(p *corev1.Pod) (h *messages.BackupHook, errs field.ErrorList) {

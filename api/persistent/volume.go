@@ -51,12 +51,12 @@ type Status struct {
 	BackedUp  time.Time `json:"backedUp,omitzero"`
 	Scheduled time.Time `json:"scheduled,omitzero"` // when the last backup by schedule ended
 
-	Job     *Job     `json:"job,omitempty"`     // the request under way
-	Outcome *Outcome `json:"outcome,omitempty"` // of the one before
-	Former  Place    `json:"former,omitzero"`   // counted before, and is to become a released volume
-	Waste   []Place  `json:"waste,omitempty"`   // to be removed
-	Trouble string   `json:"trouble,omitempty"` // the reason of the event about what keeps failing
-	Trimmed bool     `json:"trimmed,omitempty"` // since it was released
+	Job     *Job      `json:"job,omitempty"`     // the request under way
+	Outcome *Outcome  `json:"outcome,omitempty"` // of the one before
+	Former  []Place   `json:"former,omitempty"`  // may have what the disk that counts has not: to become released volumes
+	Waste   []Place   `json:"waste,omitempty"`   // to be removed
+	Trouble string    `json:"trouble,omitempty"` // the reason of the event about what keeps failing
+	Trimmed time.Time `json:"trimmed,omitzero"`  // after its release; so its machine was there then
 }
 
 // Held tells whether no pod may use the volume now.
@@ -82,6 +82,7 @@ type Request struct {
 	Of         string `json:"of,omitempty"` // NAMESPACE/NAME, whose backup is restored
 	Backup     string `json:"backup,omitempty"`
 	Keep       int32  `json:"keep,omitempty"`
+	Force      bool   `json:"force,omitempty"` // fail over though the machine answers
 }
 
 // Job is how far a request has come.
@@ -188,12 +189,16 @@ func ClaimOf(v *corev1.PersistentVolume) string {
 	return v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name
 }
 
-// KeptUntil is when a volume whose claim is gone is removed; zero: never by itself.
+// KeptUntil is when a volume whose claim is gone is removed at the earliest; zero: never
+// by itself. The time begins when its machine is there.
 func KeptUntil(v *corev1.PersistentVolume, s Status) time.Time {
 	o, err := OptionsOf(s.Parameters, nil)
 	if err != nil || v.Status.Phase != corev1.VolumeReleased || v.Status.LastPhaseTransitionTime == nil ||
 		v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == "" || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
 		return time.Time{}
+	}
+	if s.Trimmed.After(v.Status.LastPhaseTransitionTime.Time) {
+		return s.Trimmed.Add(o.KeepDeleted)
 	}
 	return v.Status.LastPhaseTransitionTime.Add(o.KeepDeleted)
 }

@@ -151,7 +151,7 @@ func (v *volumes) data(ctx context.Context) (map[string]volumeRow, error) {
 			BackedUp: s.BackedUp, CopyOn: s.Copy.Node, Copied: s.Copied, KeptUntil: persistent.KeptUntil(o.PersistentVolume, s),
 		}
 		r.Namespace, r.Claim, _ = strings.Cut(persistent.ClaimOf(o.PersistentVolume), "/")
-		places := append([]persistent.Place{s.Place, s.Copy, s.Former}, s.Waste...)
+		places := slices.Concat([]persistent.Place{s.Place, s.Copy}, s.Former, s.Waste)
 		if s.Job != nil {
 			r.Status, places = busy[s.Job.Verb], append(places, s.Job.Next)
 		} else if o.Status.Phase == corev1.VolumeReleased {

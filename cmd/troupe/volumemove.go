@@ -65,7 +65,8 @@ func (v *volumes) awaitPod(ctx context.Context, claim string, stopped time.Time,
 }
 
 func (v *volumes) newFailover() *cobra.Command {
-	return v.onClaim(&cobra.Command{
+	var force bool
+	cmd := v.onClaim(&cobra.Command{
 		Use:   "failover CLAIM",
 		Short: "Go on with the warm copy of a claim whose machine is lost",
 		Long: templates.LongDesc(`
@@ -74,11 +75,13 @@ func (v *volumes) newFailover() *cobra.Command {
 
 			The data on the lost machine is kept like that of a deleted claim.`),
 	}, func(ctx context.Context, claim string) error {
-		_, err := v.together(ctx, claim, persistent.Request{Verb: persistent.FailOver}, func(name string, s persistent.Status) {
+		_, err := v.together(ctx, claim, persistent.Request{Verb: persistent.FailOver, Force: force}, func(name string, s persistent.Status) {
 			fmt.Fprintf(v.Out, "%s is on %s, as of %s\n", name, s.Node, s.Outcome.Moment.Local().Format(time.DateTime))
 		})
 		return err
 	})
+	cmd.Flags().BoolVar(&force, "force", false, "Also if its machine answers, as when a disk there is broken")
+	return cmd
 }
 
 // together asks the same of a claim and of all that its pods have beside it on its

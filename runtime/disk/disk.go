@@ -121,7 +121,10 @@ type limit interface {
 	remove() error
 }
 
-var errMounted = errors.New("it is mounted")
+var (
+	errMounted = errors.New("it is mounted")
+	errDamaged = errors.New("its file system has to be mended")
+)
 
 func (d *disk) limit() limit {
 	if id := d.record.Load().Project; id != 0 {

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"syscall"
 	"time"
 	"unsafe"
 
@@ -35,14 +36,17 @@ func (i image) create(size int64) error {
 	}
 	// A new file reads as zeros, so nothing has to be cleared; and a small volume that
 	// grows is not to have the proportions of a floppy disk.
-	return e2fs("mkfs.ext4", "-q", "-F", "-T", "default", "-b", strconv.Itoa(blockSize), "-I", "256", "-m", "0",
+	return e2fs(nil, "mkfs.ext4", "-q", "-F", "-T", "default", "-b", strconv.Itoa(blockSize), "-I", "256", "-m", "0",
 		"-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", i.file)
 }
 
-func e2fs(program string, args ...string) error {
+// e2fs runs a program, which keeps a lock that it is given also when the agent dies.
+func e2fs(lock *os.File, program string, args ...string) error {
 	for _, name := range []string{program, "/usr/sbin/" + program, "/sbin/" + program} {
 		if path, err := exec.LookPath(name); err == nil {
-			if out, err := exec.Command(path, args...).CombinedOutput(); err != nil {
+			c := exec.Command(path, args...)
+			c.ExtraFiles, c.SysProcAttr = []*os.File{lock}, &syscall.SysProcAttr{Setsid: true}
+			if out, err := c.CombinedOutput(); err != nil {
 				return fmt.Errorf("%s: %w: %s", program, err, bytes.TrimSpace(out))
 			}
 			return nil
@@ -97,16 +101,30 @@ func (i image) grow(size int64) error {
 	if i.mounted() {
 		return i.growMounted(size)
 	}
-	for began := time.Now(); attached(i.file); time.Sleep(10 * time.Millisecond) { // the device goes a moment after its mount
+	lock, err := os.Open(i.file)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	for began := time.Now(); unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil; time.Sleep(10 * time.Millisecond) { // the device goes a moment after its mount
 		if time.Since(began) > 5*time.Second {
 			return errMounted
 		}
 	}
-	var exit *exec.ExitError
-	if err := e2fs("e2fsck", "-f", "-p", i.file); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) { // 1: mended
+	check := func() error {
+		var exit *exec.ExitError
+		if err := e2fs(lock, "e2fsck", "-f", "-p", i.file); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) { // 1: mended
+			return fmt.Errorf("%w: %w", errDamaged, err)
+		}
+		return nil
+	}
+	if err := check(); err != nil {
 		return err
 	}
-	return e2fs("resize2fs", i.file)
+	if err := e2fs(lock, "resize2fs", i.file); err != nil {
+		return errors.Join(err, check())
+	}
+	return nil
 }
 
 func (i image) growMounted(size int64) error {

@@ -33,17 +33,7 @@ func attach(file string) (*os.File, error) {
 			}
 		}
 	}
-	return nil, errors.New("another program holds the file locked: end it")
-}
-
-// attached tells whether a file may have a loop device.
-func attached(file string) bool {
-	f, err := os.Open(file)
-	if err != nil {
-		return true
-	}
-	defer f.Close()
-	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil
+	return nil, errors.New("another program holds the file locked, as resize2fs does until it has ended")
 }
 
 func newLoop(f *os.File) (*os.File, error) {

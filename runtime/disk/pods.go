@@ -2,11 +2,13 @@ package disk
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 
+	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/internal/atomicfile"
@@ -20,8 +22,7 @@ type User struct {
 	Namespace, Claim string
 }
 
-// Of is the disk that a pod was given for a claim: it keeps it without anybody's word,
-// also after a reboot.
+// Of is the disk that a pod was given for a claim.
 func (s *Store) Of(u User) (id string, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,7 +70,9 @@ func (s *Store) give(d *disk, u User, first func() error) error {
 }
 
 func (s *Store) mount(d *disk) error {
-	if err := d.grow(); err != nil {
+	if err := d.grow(); errors.Is(err, errDamaged) {
+		return err
+	} else if err != nil {
 		s.log.Warn("a volume is used at its old size", "claim", d.record.Load().Claim, "error", err)
 	}
 	return d.limit().mount()
@@ -82,7 +85,11 @@ func (d *disk) recover() error {
 		return err
 	}
 	defer t.Close()
-	return mirror.Receiver{Tree: t, Scratch: tree.Scratch{Dir: d.path(transitDir)}}.Recover()
+	err = mirror.Receiver{Tree: t, Scratch: tree.Scratch{Dir: d.path(transitDir)}}.Recover()
+	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+		return fmt.Errorf("the last copy is safe, but does not fit into the volume: raise the claim's request: %w", err)
+	}
+	return err
 }
 
 // Release takes a pod's disks from it.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -26,6 +28,9 @@ type Storage struct {
 	API      clientcorev1.CoreV1Interface // as this machine: the present, not a replica
 	Disks    *disk.Store
 	External *external.Volumes
+	// RunDir has a file UID/CLAIM for each disk that the API has granted since the machine was
+	// switched on. While it was off, the volume may have gone on elsewhere.
+	RunDir string
 	// Counts tells whether the cluster takes a pod to be on this machine.
 	Counts func(types.UID) bool
 }
@@ -104,16 +109,27 @@ func only(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
 func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path string, err error) {
 	user := disk.User{Pod: p.UID, Namespace: p.Namespace, Claim: api.ClaimOf(p, &v)}
 	id, known := s.Disks.Of(user)
-	if !known {
-		if user.Claim == "" || s.External.Has(p.UID, v.Name) {
-			return "", nil
+	if !known && (user.Claim == "" || s.External.Has(p.UID, v.Name)) {
+		return "", nil
+	}
+	granted := filepath.Join(s.RunDir, string(p.UID), user.Claim)
+	g := grant{disk: id, busy: func() bool { return false }}
+	if _, err := os.Stat(granted); err != nil || !known {
+		if g, err = s.find(ctx, p, v); g.disk == "" || err != nil {
+			return "", err
 		}
-		if id, err = s.find(ctx, p, v); id == "" || err != nil {
+		if known && g.disk != id {
+			return "", errors.New("its data was replaced since this pod had it")
+		}
+		if err := errors.Join(os.MkdirAll(filepath.Dir(granted), 0o700), os.WriteFile(granted, nil, 0o600)); err != nil {
 			return "", err
 		}
 	}
-	path = s.Disks.Path(id)
-	err = s.Disks.Use(id, user, func() error {
+	path = s.Disks.Path(g.disk)
+	err = s.Disks.Use(g.disk, user, func() error {
+		if g.busy() { // since it was looked at
+			return errBusy
+		}
 		c := p.Spec.SecurityContext
 		if c == nil || claimedReadOnly(v) {
 			return nil
@@ -121,7 +137,7 @@ func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path
 		return kvolume.NewVolumeOwnership(writable{}, path, c.FSGroup, c.FSGroupChangePolicy, nil).ChangePermissions()
 	})
 	if errors.Is(err, disk.ErrNotFound) {
-		err = fmt.Errorf("%w, and no empty one takes its place: \"troupe volume restore %s\" brings a backup", err, user.Claim)
+		err = fmt.Errorf("%w, and no empty one takes its place: \"troupe volume failover --force %s\" goes on with a warm copy, \"restore\" with a backup", err, user.Claim)
 	}
 	return path, err
 }
@@ -132,36 +148,50 @@ type writable struct{ kvolume.Mounter }
 // GetAttributes implements [kvolume.Mounter].
 func (writable) GetAttributes() kvolume.Attributes { return kvolume.Attributes{Managed: true} }
 
-// find is the disk that a pod may have for a claim; empty if the volume is not Troupe's.
-func (s *Storage) find(ctx context.Context, p *corev1.Pod, v corev1.Volume) (string, error) {
+// grant is the disk that a pod may have, once no other pod is in the way.
+type grant struct {
+	disk string
+	busy func() bool
+}
+
+var errBusy = errors.New("another pod still has it, and has to end first")
+
+// release takes a pod's volumes from it.
+func (s *Storage) release(ctx context.Context, uid types.UID) error {
+	return errors.Join(s.Disks.Release(uid), os.RemoveAll(filepath.Join(s.RunDir, string(uid))), s.External.Unmount(ctx, uid))
+}
+
+// find asks the API for the grant of a claim; it has no disk if the volume is not Troupe's.
+func (s *Storage) find(ctx context.Context, p *corev1.Pod, v corev1.Volume) (g grant, err error) {
 	ctx, cancel := context.WithTimeout(ctx, claimWait)
 	defer cancel()
 	bound, err := s.volumeOf(ctx, p, v)
 	if err != nil || !persistent.Ours(bound) {
-		return "", err
+		return g, err
 	}
 	status, err := persistent.StatusOf(bound)
 	options, _ := persistent.OptionsOf(status.Parameters, nil) // the class was checked
 	switch _, devices := uses(p, v); {
 	case err != nil:
-		return "", err
+		return g, err
 	case len(devices) > 0:
-		return "", errors.New("it is a folder: name it in volumeMounts, not in volumeDevices")
+		return g, errors.New("it is a folder: name it in volumeMounts, not in volumeDevices")
 	case status.Node != p.Spec.NodeName:
-		return "", fmt.Errorf("its data is on node %s: make the pod without nodeName", status.Node)
+		return g, fmt.Errorf("its data is on node %s: make the pod without nodeName", status.Node)
 	case status.Held():
-		return "", errors.New("it is being moved or restored")
+		return g, errors.New("it is being moved or restored")
 	case options.FailOver && !api.AtMostOnce(p):
-		return "", fmt.Errorf("its class fails over by itself: give the pod the annotation %s: \"true\", or let Troupe place it", api.AtMostOnceAnnotation)
+		return g, fmt.Errorf("its class fails over by itself: give the pod the annotation %s: \"true\", or let Troupe place it", api.AtMostOnceAnnotation)
 	}
 	// A machine that is back may still run the pod that this one replaces.
 	alone := slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)
-	if wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(context.Context) (bool, error) {
-		return !slices.ContainsFunc(s.Disks.Users(status.Disk), func(other types.UID) bool { return alone || !s.Counts(other) }), nil
-	}) != nil {
-		return "", errors.New("another pod still has it, and has to end first")
+	g = grant{status.Disk, func() bool {
+		return slices.ContainsFunc(s.Disks.Users(status.Disk), func(other types.UID) bool { return other != p.UID && (alone || !s.Counts(other)) })
+	}}
+	if wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(context.Context) (bool, error) { return !g.busy(), nil }) != nil {
+		return g, errBusy
 	}
-	return status.Disk, nil
+	return g, nil
 }
 
 func (s *Storage) volumeOf(ctx context.Context, p *corev1.Pod, v corev1.Volume) (*corev1.PersistentVolume, error) {

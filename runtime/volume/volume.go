@@ -383,7 +383,7 @@ func (v *Volumes) Teardown(ctx context.Context, uid types.UID) error {
 	if err := v.removeOwn(ctx, uid); err != nil || v.Storage == nil { // first: parts of the others are bound there
 		return err
 	}
-	return errors.Join(v.Storage.Disks.Release(uid), v.Storage.External.Unmount(ctx, uid))
+	return v.Storage.release(ctx, uid)
 }
 
 func (v *Volumes) removeOwn(ctx context.Context, uid types.UID) error {

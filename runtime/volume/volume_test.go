@@ -264,15 +264,15 @@ func TestWhatCannotBe(t *testing.T) {
 	bad, enabled := corev1.MountPropagationMode("Some"), corev1.RecursiveReadOnlyEnabled
 	disk := []corev1.Volume{empty("d", corev1.EmptyDirVolumeSource{})}
 	for want, p := range map[string]*corev1.Pod{
-		"this kind of volume is not supported; emptyDir, hostPath,": aPod([]corev1.Volume{{Name: "s", VolumeSource: corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{}}}}),
-		"no kind of volume is given":                                aPod([]corev1.Volume{{Name: "s"}}),
-		`medium "HugePages" is not supported`:                       aPod([]corev1.Volume{empty("h", corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumHugePages})}),
-		`mount /x of container "c": the pod has`:                    aPod(nil, corev1.VolumeMount{Name: "d", MountPath: "/x"}),
-		`invalid mountPropagation "Some"`:                           aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", MountPropagation: &bad}),
-		"recursiveReadOnly: Enabled is not supported":               aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", RecursiveReadOnly: &enabled}),
-		`must not contain ".."`:                                     aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPath: "a/../b"}),
-		"must not be an absolute path":                              aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPath: "/a"}),
-		"no value for NONE":                                         aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPathExpr: "$(NONE)"}),
+		"this kind of volume is not supported: use a persistentVolumeClaim": aPod([]corev1.Volume{{Name: "s", VolumeSource: corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{}}}}),
+		"no kind of volume is given":                                        aPod([]corev1.Volume{{Name: "s"}}),
+		`medium "HugePages" is not supported`:                               aPod([]corev1.Volume{empty("h", corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumHugePages})}),
+		`mount /x of container "c": the pod has`:                            aPod(nil, corev1.VolumeMount{Name: "d", MountPath: "/x"}),
+		`invalid mountPropagation "Some"`:                                   aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", MountPropagation: &bad}),
+		"recursiveReadOnly: Enabled is not supported":                       aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", RecursiveReadOnly: &enabled}),
+		`must not contain ".."`:                                             aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPath: "a/../b"}),
+		"must not be an absolute path":                                      aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPath: "/a"}),
+		"no value for NONE":                                                 aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPathExpr: "$(NONE)"}),
 	} {
 		if _, err := v.Setup(t.Context(), p, api.Sources{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)

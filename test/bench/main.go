@@ -42,6 +42,7 @@ var measures = []struct {
 	{"machines", machines},
 	{"scaling", scaling},
 	{"neighbours", neighbours},
+	{"volumes", volumes},
 }
 
 // figure is one line of the table.

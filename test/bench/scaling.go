@@ -3,62 +3,84 @@ package main
 import (
 	"context"
 	"fmt"
-	"strings"
+	"slices"
 	"time"
 
-	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
 
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
 // Its pod uses all the CPU that its limit allows: with twice the limit, the load doubles.
-const scaled = `apiVersion: apps/v1
-kind: Deployment
-metadata: {name: work}
+const (
+	scaled = `metadata: {name: %[1]s}
 spec:
-  selector: {matchLabels: {app: work}}
+  selector: {matchLabels: {app: %[1]s}}
   template:
-    metadata: {labels: {app: work}}
+    metadata: {labels: {app: %[1]s}}
     spec:
+      nodeName: localhost
+      hostNetwork: true
+      automountServiceAccountToken: false
       terminationGracePeriodSeconds: 0
       containers: [{name: c, image: "troupe-test:1", args: [stress, --cpus, "1"], resources: {limits: {cpu: 100m}}}]
----
-apiVersion: autoscaling/v2
-kind: HorizontalPodAutoscaler
-metadata: {name: %s}
+`
+	scaler = `metadata: {name: %[1]s}
 spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: work}
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: %[1]s}
   maxReplicas: 2
   metrics: [{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: 120}}}]
 `
+)
 
 // scaling measures how soon a load that doubles gets a second pod.
 func scaling(b *bench) {
-	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b)})
+	k := startKubernetes(b, lab.Image(b, "troupe-test"))
+	k.serveMetrics(b)
+	theirs := doubled(b, k.client)
+	k.stop()
+	h := lab.Start(b, lab.Options{Name: "localhost", Containerd: lab.StartContainerd(b)})
 	h.LoadImages("troupe-test")
-	name := "" // another in each round: what was recommended is remembered by it
-	until := func(what string, so func(autoscalingv2.HorizontalPodAutoscalerStatus) bool) {
-		lab.Eventually(b, patience, what, func() error {
-			a, err := h.Client().AutoscalingV2().HorizontalPodAutoscalers("default").Get(context.Background(), name, metav1.GetOptions{})
-			if err == nil && !so(a.Status) {
+	ours := doubled(b, h.Client())
+	span := func(all []time.Duration) string {
+		return fmt.Sprintf("%.1f to %.1fs", slices.Min(all).Seconds(), slices.Max(all).Seconds())
+	}
+	b.add(figure{
+		what: "load doubles → scaled, 3 tries", ours: span(ours), beside: "Kubernetes " + span(theirs),
+		ratio: fmt.Sprintf("%.2f", slices.Max(ours).Seconds()/slices.Max(theirs).Seconds()), limit: "≤ 15s", missed: slices.Max(ours) > 15*time.Second,
+	})
+}
+
+func doubled(b *bench, c *kubernetes.Clientset) (took []time.Duration) {
+	ctx, names := context.Background(), []string{"one", "two", "three"}
+	wants := func(name string, pods int32) {
+		lab.Eventually(b, 2*patience, fmt.Sprintf("%d pods of %s are wanted", pods, name), func() error {
+			time.Sleep(50 * time.Millisecond)
+			a, err := c.AutoscalingV2().HorizontalPodAutoscalers("default").Get(ctx, name, metav1.GetOptions{})
+			if err == nil && a.Status.DesiredReplicas != pods {
 				err = fmt.Errorf("%+v", a.Status)
 			}
 			return err
 		})
 	}
-	var worst time.Duration
-	for round := range 3 {
-		name = fmt.Sprint("round", round)
-		h.TroupeIn(fmt.Sprintf(scaled, name), "apply", "-f", "-")
-		until("one pod is enough", func(s autoscalingv2.HorizontalPodAutoscalerStatus) bool { return s.DesiredReplicas == 1 })
-		pod := strings.TrimSpace(h.Troupe("get", "pods", "-o", "name"))
-		time.Sleep(time.Duration(round) * 2 * time.Second) // at another moment between two of its looks
-		from := time.Now()
-		h.Troupe("patch", pod, "--subresource=resize", "-p", `{"spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": "200m"}}}]}}`)
-		until("two are wanted", func(s autoscalingv2.HorizontalPodAutoscalerStatus) bool { return s.DesiredReplicas == 2 })
-		worst = max(worst, time.Since(from))
-		h.TroupeIn(fmt.Sprintf(scaled, name), "delete", "--cascade=foreground", "-f", "-")
+	for _, name := range names {
+		b.post(c, "/apis/apps/v1/namespaces/default/deployments", fmt.Sprintf(scaled, name))
+		b.post(c, "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers", fmt.Sprintf(scaler, name))
 	}
-	b.within("load doubles → scaled, worst of 3", worst, 15*time.Second)
+	for round, name := range names {
+		wants(name, 1)
+		pods, err := c.CoreV1().Pods("default").List(ctx, metav1.ListOptions{LabelSelector: "app=" + name})
+		b.must(err)
+		time.Sleep(time.Duration(round) * 7 * time.Second) // at another moment between two looks, of 5 s or of 15
+		from := time.Now()
+		_, err = c.CoreV1().Pods("default").Patch(ctx, pods.Items[0].Name, types.StrategicMergePatchType,
+			[]byte(`{"spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": "200m"}}}]}}`), metav1.PatchOptions{}, "resize")
+		b.must(err)
+		wants(name, 2)
+		took = append(took, time.Since(from))
+		b.must(c.AppsV1().Deployments("default").Delete(ctx, name, metav1.DeleteOptions{}))
+	}
+	return took
 }

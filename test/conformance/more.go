@@ -9,7 +9,7 @@ const (
 	moreHead = `# Kubernetes' own tests beyond conformance
 
 Written by ` + "`make specs`" + `, in about an hour: the end-to-end specs of Kubernetes 1.36 that are not marked as conformance, slow,
-disruptive or flaky, and need no special feature but network policies. Left out are those that need persistent volumes, a
+disruptive or flaky, and need no special feature but network policies. Left out are those that are [of storage](storagespecs.md), or need a
 public registry, AppArmor, a shell on the machine itself, an OOM score below zero, or the metrics of Kubernetes' own programs.
 
 `

@@ -19,7 +19,7 @@ var reasons = []struct {
 	{regexp.MustCompile(`should proxy logs on node`), "the machine's own /var/log is not served"},
 	{regexp.MustCompile(`health handlers`), "it wants the names of kube-apiserver's inner parts, etcd among them"},
 	{regexp.MustCompile(`NodeLease`), "heartbeats go to the leader's memory, not into Leases"},
-	{regexp.MustCompile(`requests can be classified|different Service CIDRs|volume attributes class scope`), "nothing acts on this kind yet, and who writes one is warned"},
+	{regexp.MustCompile(`requests can be classified|different Service CIDRs`), "nothing acts on this kind yet, and who writes one is warned"},
 	{regexp.MustCompile(`pod-level resize with requests and limits add`), "only a pod with resources of its own has them in its status; those of its containers are not summed up there"},
 	{regexp.MustCompile(`Topology Hints`), "the annotation topology-mode is not acted on; trafficDistribution is"},
 	{regexp.MustCompile(`should not launch unsafe`), "a pod may set every sysctl of its own namespaces, unless Pod Security forbids it"},

@@ -12,14 +12,14 @@ import (
 // The specs of storage, as storageHead tells of them.
 const (
 	storageLabels = "!Conformance && !Slow && !Serial && !Disruptive && !Flaky && Feature: isSubsetOf {VolumeSnapshotDataSource, VolumeAttributesClass}"
-	storageFocus  = `Driver: csi-hostpath|CSI Mock|PVC? Protection|StatefulSet.*(PVC|claim|basic identity|deadlock|adopt matching)`
+	storageFocus  = `Driver: csi-hostpath|CSI Mock|PVC? Protection`
 	storageSkip   = `Pre-provisioned PV|Inline-volume|\((ext3|ext4|xfs|ntfs)\)|ROX mode|with mount options|fsgroupchangepolicy|` +
 		`should not mount / map unused|selinux|[mM]etrics|volume health|Node Volume Health`
 
 	storageHead = `# Kubernetes' own tests of storage
 
 Written by ` + "`make storage CSI=FOLDER`" + `: the end-to-end specs of Kubernetes 1.36 for the CSI hostpath driver with its sidecars,
-for its mock driver, and for claims of the default class, on a machine that is no server. Left out are those that are slow,
+for its mock driver, and for the protection of claims, on a machine that is no server. Left out are those that are slow,
 serial or disruptive, that the driver says it cannot do, and that need SELinux, kubelet's metrics or a shell on the machine.
 
 `

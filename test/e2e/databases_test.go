@@ -174,9 +174,17 @@ func (d databases) lost() {
 		w.has(d.t, copied[w.name], w.dial)
 	}
 
+	// It is switched on, and knows nothing of that.
+	d.cluster.Net.Cut(m2)
+	m2.TryUp("--wait=15s")
+	lab.Never(d.t, 5*time.Second, "a database runs on its old data", func() error {
+		if running := tasks(m2); len(running) > 0 {
+			return fmt.Errorf("%v", running)
+		}
+		return nil
+	})
 	d.Troupe("taint", "nodes", "m2", "node.kubernetes.io/out-of-service-")
 	d.cluster.Net.Heal()
-	m2.Up()
 	for _, w := range d.writers {
 		d.listed(w.claim(), "stays, and is copied back", func(v listedVolume) bool { return v.Node == "m3" && v.CopyOn == "m2" && !v.Copied.IsZero() })
 	}

@@ -77,10 +77,10 @@ func TestOthersStorage(t *testing.T) {
 	defer m2.Exec("losetup", "--detach", device)
 	s.apply(fmt.Sprintf(csiDriver, m2.KubeletDir()),
 		volumeOf("local", "Filesystem", "local: {path: "+dir+"}"), mounting("local", claiming("local")),
-		volumeOf("path", "Filesystem", "hostPath: {path: "+dir+"}"), mounting("path", claiming("path, readOnly: true")),
+		volumeOf("path", "Filesystem", "hostPath: {path: "+dir+"/new}"), mounting("path", claiming("path, readOnly: true")),
 		volumeOf("block", "Block", "local: {path: "+device+"}"),
 		strings.NewReplacer("volumeMounts", "volumeDevices", "mountPath", "devicePath").Replace(mounting("block", claiming("block"))))
-	s.finds("kept", "local", "echo kept | tee /data/file")
+	s.finds("kept", "local", "echo kept >/data/new/file && echo kept")
 	s.finds("kept", "path", "! touch /data/file && cat /data/file")
 	s.finds("blocks.", "block", "test -b /data && head -1 /data")
 	s.refuses("no volume of Troupe's own", "volume", "backup", "local")
@@ -108,7 +108,7 @@ func TestOthersStorage(t *testing.T) {
 	if left, err := os.ReadDir(filepath.Join(m2.KubeletDir(), "pods")); len(left) > 0 || err != nil {
 		t.Errorf("pods have left %v (%v)", left, err)
 	}
-	if _, err := os.Stat(filepath.Join(dir, "file")); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, "new/file")); err != nil {
 		t.Error(err)
 	}
 }

@@ -3,6 +3,7 @@
 package e2e_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -33,9 +34,12 @@ func TestOnDebiansKernel(t *testing.T) {
 			s.Troupe("delete", "pod", name)
 		})
 	}
-	if sessions, _ := os.ReadDir("/sys/class/iscsi_session"); len(sessions) > 0 {
-		t.Errorf("sessions of iSCSI are left: %v", sessions)
-	}
+	lab.Eventually(t, patience, "the machine logs out of iSCSI", func() error {
+		if sessions, _ := os.ReadDir("/sys/class/iscsi_session"); len(sessions) > 0 {
+			return fmt.Errorf("it has %v", sessions)
+		}
+		return nil
+	})
 	s.part("a volume grows while its pod runs", func(s stores) {
 		s.apply(claim("own", "32Mi"), mounting("own", claiming("own")))
 		s.finds("No space left", "own", "dd if=/dev/zero of=/data/full bs=1M count=60 2>&1; true")

@@ -48,8 +48,8 @@ var published = map[string][]outcome{
 	"hpa-rs.yaml":                      {},
 	"pv-volume.yaml":                   {},
 	"pv-claim.yaml":                    {},
-	"pv-pod.yaml":                      {{becomes: homeless}}, // no claim gets a volume yet
-	"web.yaml":                         {{becomes: homeless}},
+	"pv-pod.yaml":                      {{becomes: homeless}}, // its claim's volume would be in /mnt of the machine
+	"web.yaml":                         {{n: 2}},
 	"cronjob.yaml":                     {{becomes: succeeded, log: "Hello from the Kubernetes cluster"}},
 	"job.yaml":                         {{becomes: succeeded, log: "3.14159265358979323846"}},
 	"replication.yaml":                 {{n: 3, port: 80, page: welcome}},

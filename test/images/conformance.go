@@ -29,7 +29,7 @@ func conformance(dir string) []image {
 	}
 	return []image{
 		{
-			name: "e2e-busybox", tags: []string{registry + "busybox:1.37.0-1"},
+			name: "e2e-busybox", tags: []string{registry + "busybox:1.37.0-1", registry + "busybox:1.36.1-1"},
 			busybox: true, packages: []string{"bash"},
 			dirs:   []string{"tmp", "root", "home", "var/tmp", "proc", "sys", "dev", "run"},
 			links:  map[string]string{"bin/sh": "/usr/bin/bash", "bin/bash": "/usr/bin/bash", "usr/bin/env": "../../bin/env", "lib": "usr/lib", "lib64": "usr/lib64", "var/run": "/run"},

@@ -1,18 +1,6 @@
 # Fields without which an object would be wrong; the refusal says what to use.
 apiVersion: v1
 kind: Pod
-metadata: {name: wardrobe}
-spec:
-  containers:
-  - name: rail
-    image: nginx
-    volumeMounts: [{name: costumes, mountPath: /costumes}]
-  volumes:
-  - name: costumes
-    persistentVolumeClaim: {claimName: old-costumes}
----
-apiVersion: v1
-kind: Pod
 metadata: {name: props}
 spec:
   containers:
@@ -21,7 +9,7 @@ spec:
     volumeMounts: [{name: swords, mountPath: /swords}]
   volumes:
   - name: swords
-    nfs: {server: armoury.example.com, path: /swords}
+    glusterfs: {endpoints: armoury, path: swords}
 ---
 apiVersion: v1
 kind: Pod

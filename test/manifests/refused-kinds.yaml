@@ -132,3 +132,17 @@ spec:
 apiVersion: example.com/v1
 kind: Umbrella
 metadata: {name: lost}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: wardrobe}
+spec:
+  containers:
+  - name: rail
+    image: nginx
+    volumeMounts: [{name: costumes, mountPath: /costumes}]
+  volumes:
+  - name: costumes
+    persistentVolumeClaim: {claimName: old-costumes}
+  - name: hats
+    nfs: {server: hatter.example.com, path: /hats}

@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -50,6 +51,13 @@ type World struct {
 // Run starts the tree inside a time bubble and hands it to body.
 func Run(t *testing.T, body func(w *World)) {
 	t.Helper()
+	RunWith(t, actors.ControlDeps{}, body)
+}
+
+// RunWith is Run for a tree that has more to work with.
+func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World)) {
+	t.Helper()
+	d.Seal = func(_ api.Key, value []byte) []byte { return value }
 	synctest.Test(t, func(t *testing.T) {
 		log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 		w := &World{T: t, Journal: model.New(model.Options{Decode: api.Decode}), System: supervise.NewSystem(log), silent: map[string]bool{}}
@@ -61,7 +69,7 @@ func Run(t *testing.T, body func(w *World)) {
 			Replica: w.Journal.Hub, Journal: oneTerm{w.Journal},
 			Fell: func(tree string, err error) { t.Errorf("the %s tree fell: %v", tree, err) },
 		})
-		w.Agent.Lead(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }})
+		w.Agent.Lead(d)
 		w.Tree = w.Agent.Control()
 		synctest.Wait()
 		done := make(chan struct{})
@@ -164,6 +172,13 @@ func (w *World) Create(object api.Object) api.Object {
 		w.T.Fatal(err)
 	}
 	return w.Must(command.Change{Op: command.Create, Key: api.KeyOf(prepared), Object: prepared})
+}
+
+// Put fills in and stores an object as it is, with its status.
+func (w *World) Put(object api.Object) api.Object {
+	w.T.Helper()
+	api.Scheme.Default(object)
+	return w.Must(command.Change{Op: command.Create, Key: api.KeyOf(object), Object: object})
 }
 
 // Update replaces the object under key by what change makes of a copy.
@@ -280,7 +295,7 @@ func (w *World) Why(key api.Key, besides ...*agent.Agent) string {
 func (w *World) sources() {
 	known := []string{
 		"", corev1.DefaultSchedulerName, "kubelet", "replication-controller", "replicaset-controller", "deployment-controller", "node-controller", "taint-eviction-controller",
-		"garbage-collector-controller", "pod-garbage-collector-controller", "endpoint-slice-controller", "service-controller", "namespace-controller", "kubelet",
+		"garbage-collector-controller", "pod-garbage-collector-controller", "endpoint-slice-controller", "service-controller", "namespace-controller", persistent.Provisioner,
 	}
 	for _, e := range List[*corev1.Event](w, "events", "") {
 		if !slices.Contains(known, e.Source.Component) || e.ReportingController != e.Source.Component {

@@ -70,9 +70,9 @@ func (c *claim) step(o *corev1.PersistentVolumeClaim, class *storagev1.StorageCl
 		delete(is.Annotations, persistent.RefusedAnnotation)
 		return []command.Change{release(o, is)}
 	case begun && !needed:
-		if done, e := want(&c.errands, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
+		if done, _ := want(&c.errands, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
 			return call(ctx, c.disks, place.Node, messages.DisksClient.RemoveDisk, &messages.Disk{Id: place.Disk})
-		}); done != nil || e.hopeless() {
+		}); done != nil || get[*corev1.Node](c.hub, "nodes", "", place.Node) == nil {
 			return []command.Change{release(o, is)}
 		}
 	case !needed, unfit != "" && unfit == c.refusal:
@@ -81,6 +81,7 @@ func (c *claim) step(o *corev1.PersistentVolumeClaim, class *storagev1.StorageCl
 		return []command.Change{event(c.hub, o, corev1.EventTypeWarning, reasons[making], unfit, c.now)}
 	case begun:
 		return c.provision(o, class, place)
+	case place.Node != "" && !metav1.HasAnnotation(o.ObjectMeta, storagehelpers.AnnStorageProvisioner): // the binder writes first, or it warns
 	case place.Node != "":
 		is.Finalizers = append(is.Finalizers, persistent.Finalizer)
 		return []command.Change{command.Replace(o, is)}
@@ -109,6 +110,11 @@ func (c *claim) provision(o *corev1.PersistentVolumeClaim, class *storagev1.Stor
 	}
 	place.Path = made.Path
 	s := persistent.Status{Place: place, Parameters: map[string]string{}, Labels: o.Labels, Annotations: persistent.OptionsIn(o.Annotations)}
+	for node := range strings.SplitSeq(o.Annotations[persistent.RefusedAnnotation], ",") {
+		if node != "" && node != place.Node { // it may have made one, and its answer was lost
+			s.Waste = append(s.Waste, persistent.Place{Node: node, Disk: place.Disk})
+		}
+	}
 	maps.Copy(s.Parameters, class.Parameters)
 	if owner := metav1.GetControllerOf(o); owner != nil && owner.Kind == "Pod" { // an ephemeral volume
 		s.Parameters[persistent.KeepDeleted] = "0"

@@ -59,22 +59,22 @@ func (v *volume) sweep() []command.Change {
 // been deleted.
 func (v *volume) shelve() []command.Change {
 	s := &v.status
-	_, id, _ := strings.Cut(s.Former.Disk, "-")
+	_, id, _ := strings.Cut(s.Former[0].Disk, "-")
 	if name := "former-" + id; get[*corev1.PersistentVolume](v.hub, api.Volumes, "", name) == nil {
 		former := &corev1.PersistentVolume{ObjectMeta: persistent.Meta(name), Spec: *v.object.Spec.DeepCopy()}
 		if former.Spec.ClaimRef == nil {
 			former.Spec.ClaimRef = &corev1.ObjectReference{Namespace: corev1.NamespaceDefault, Name: v.object.Name}
 		}
 		former.Spec.ClaimRef.UID = v.newID() // of no claim, ever
-		return []command.Change{create(persistent.With(former, persistent.Status{Place: s.Former, Parameters: s.Parameters, Labels: s.Labels, Annotations: s.Annotations}))}
+		return []command.Change{create(persistent.With(former, persistent.Status{Place: s.Former[0], Parameters: s.Parameters, Labels: s.Labels, Annotations: s.Annotations}))}
 	}
-	s.Former = persistent.Place{}
+	s.Former = s.Former[1:]
 	return v.save()
 }
 
 func (v *volume) trim() []command.Change {
 	at := v.status.Place
-	if v.status.Trimmed || !v.usable() {
+	if !v.status.Trimmed.IsZero() || !v.usable() {
 		return nil
 	}
 	if done, _ := want(&v.errands, trimming, at.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
@@ -82,12 +82,13 @@ func (v *volume) trim() []command.Change {
 	}); done == nil {
 		return nil
 	}
-	v.status.Trimmed = true
+	v.status.Trimmed = v.now
 	return v.save()
 }
 
 func (v *volume) expire() []command.Change {
-	if until := persistent.KeptUntil(v.object, v.status); until.IsZero() || !v.reached(until) {
+	unseen := v.status.Trimmed.IsZero() && v.status.Disk != "" && v.options.KeepDeleted > 0 && v.node(v.status.Node) != nil
+	if until := persistent.KeptUntil(v.object, v.status); unseen || until.IsZero() || !v.reached(until) {
 		return nil
 	}
 	return []command.Change{command.BeginDelete(v.object, v.now)}

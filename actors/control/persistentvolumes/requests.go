@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
@@ -38,7 +40,7 @@ func (v *volume) accept() []command.Change {
 	case j.Verb == persistent.FailOver && s.Copied.IsZero():
 		return v.finish(errors.New(`it has no warm copy: "troupe volume restore --to MACHINE" brings a backup instead`))
 	case j.Verb == persistent.FailOver:
-		j.Next, j.Filled, j.Figures.Moment = s.Copy, true, s.Copied
+		j.Next = s.Copy
 	default:
 		return v.finish(fmt.Errorf("the annotation %s asks for nothing that is known: use \"troupe volume\"", persistent.RequestAnnotation))
 	}
@@ -71,7 +73,7 @@ func (v *volume) work() []command.Change {
 		return v.carry(j, "fill", v.filling(j), func() []command.Change { j.Filled = true; return v.save() })
 	case j.Stopped.IsZero():
 		return v.hold(j)
-	case len(v.placed()) > 0:
+	case len(v.holders()) > 0:
 		return v.stop(j)
 	case j.Verb == persistent.Move:
 		return v.carry(j, "rest", v.copyTo(j.Next, messages.CopyMode_COPY_MODE_FINAL), v.turn)
@@ -85,8 +87,8 @@ func (v *volume) obstacle(j *persistent.Job) error {
 	switch gone := v.away(from); {
 	case j.Verb == persistent.BackUp, j.Verb == persistent.Move && gone != nil:
 		return gone
-	case j.Verb == persistent.FailOver && gone == nil:
-		return fmt.Errorf("node %s answers, and has newer data than the copy: \"troupe volume move\" loses nothing", from)
+	case j.Verb == persistent.FailOver && gone == nil && !j.Force:
+		return fmt.Errorf("node %s answers, and has newer data than the copy: \"troupe volume move\" loses nothing; if its disk is broken, add --force", from)
 	case gone != nil && j.Next.Node == from:
 		return fmt.Errorf("%w: name another with --to", gone)
 	case gone != nil && v.status.Disk != "" && !v.fenced():
@@ -123,6 +125,8 @@ func (v *volume) filling(j *persistent.Job) transfer {
 	switch {
 	case j.Verb == persistent.Restore:
 		return v.restore(*j)
+	case j.Verb == persistent.FailOver:
+		return v.findCopy()
 	case j.Next == v.status.Copy: // which stays good for a failover
 		return v.copyTo(j.Next, messages.CopyMode_COPY_MODE_PAUSED)
 	}
@@ -160,13 +164,25 @@ func (v *volume) hold(j *persistent.Job) []command.Change {
 		v.reached(v.now.Add(siblingsLook))
 		return nil
 	}
-	j.Stopped = v.now
+	j.Stopped, v.ending = v.now, nil
 	return v.save()
 }
 
-// stop ends the pods that have the volume.
+// holders are the pods that may have the volume. Those that come while it is held do not
+// get it from their machine: a controller whose pods name their node makes one after another.
+func (v *volume) holders() []*corev1.Pod {
+	if v.ending == nil {
+		v.ending = map[types.UID]bool{}
+		for _, p := range v.placed() {
+			v.ending[p.UID] = true
+		}
+	}
+	return slices.DeleteFunc(v.placed(), func(p *corev1.Pod) bool { return !v.ending[p.UID] })
+}
+
+// stop ends them.
 func (v *volume) stop(j *persistent.Job) (changes []command.Change) {
-	for _, p := range v.placed() {
+	for _, p := range v.holders() {
 		if v.reached(j.Stopped.Add(time.Duration(*p.Spec.TerminationGracePeriodSeconds)*time.Second + stopMargin)) {
 			return v.finish(fmt.Errorf("pod %s does not end: \"troupe why pod %[1]s\" says why", p.Name))
 		}
@@ -183,15 +199,25 @@ func (v *volume) turn() []command.Change {
 	if j.Verb == persistent.Move {
 		v.discard(s.Place)
 	} else if s.Disk != "" {
-		s.Former = s.Place // it has what the other has not
+		s.Former = append(s.Former, s.Place)
 	}
-	if j.Next == s.Copy {
+	switch {
+	case j.Verb == persistent.Restore && !s.Copied.IsZero(): // it may be all that is left of the time since the backup
+		s.Former = append(s.Former, s.Copy)
+		fallthrough
+	case j.Next == s.Copy:
 		s.Copy, s.Copied = persistent.Place{}, time.Time{}
-	} else if j.Verb == persistent.Restore || j.Next.Node == s.Copy.Node {
+	case j.Next.Node == s.Copy.Node:
 		v.discardCopy()
 	}
 	s.Place, j.Figures.Paused = j.Next, v.now.Sub(j.Stopped)
-	return v.finish(nil)
+	changes := v.finish(nil)
+	for _, p := range v.placed() { // by a scheduler that had not heard of the hold
+		if p.Spec.NodeName != s.Node && p.DeletionTimestamp == nil && metav1.GetControllerOf(p) != nil {
+			changes = append(changes, command.BeginDelete(p, v.now))
+		}
+	}
+	return changes
 }
 
 // finish ends the job, and says how.

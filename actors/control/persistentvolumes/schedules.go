@@ -110,11 +110,35 @@ func (v *volume) failOver() []command.Change {
 		return nil
 	}
 	v.lost = cmp.Or(v.lost, v.now)
-	// While a pod is there, it tolerates the silence, or its lease is still waited for.
-	if !v.options.FailOver || !v.reached(v.lost.Add(v.options.FailOverAfter)) || s.Copied.IsZero() || v.away(s.Copy.Node) != nil || !v.fenced() || len(v.placed()) > 0 {
+	// For a pod that waits, and no sooner: one that is still placed tolerates the silence,
+	// or its lease is waited for.
+	if !v.options.FailOver || !v.reached(v.lost.Add(v.options.FailOverAfter)) || s.Copied.IsZero() || v.away(s.Copy.Node) != nil ||
+		!v.fenced() || len(v.placed()) > 0 || len(v.pods) == 0 {
 		return nil
 	}
+	if v.split() || !v.reached(v.asked.Add(forgive/4)) {
+		return nil
+	}
+	v.asked = v.now
 	is := v.object.DeepCopy()
 	persistent.Ask(is, persistent.Request{ID: string(v.newID()), Verb: persistent.FailOver})
 	return []command.Change{command.Replace(v.object, is)}
+}
+
+// split tells whether a failover would part the volume from another of its pod, which
+// could then run nowhere.
+func (v *volume) split() bool {
+	return slices.ContainsFunc(v.siblings(), func(other persistent.Status) bool {
+		o, _ := persistent.OptionsOf(other.Parameters, nil)
+		return other.Node != v.status.Copy.Node && (!o.FailOver || other.Copied.IsZero() || other.Copy.Node != v.status.Copy.Node)
+	})
+}
+
+// late is how long a copy may be overdue before that is trouble.
+const late = 10 * time.Minute
+
+// cold tells a volume that is to have a warm copy, and gets none.
+func (v *volume) cold() bool {
+	s, schedule := v.status, v.options.CopySchedule
+	return v.claim != nil && schedule != nil && s.Job == nil && (v.away(s.Copy.Node) != nil || !s.Copied.IsZero() && v.reached(schedule.Next(s.Copied.UTC()).Add(late)))
 }

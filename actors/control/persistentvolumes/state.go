@@ -37,8 +37,10 @@ type state struct {
 	disks Disks
 	newID func() types.UID
 	errands
-	lost time.Time            // since when its machine is silent, by this one's clock
-	full map[string]time.Time // machines that had no room for a copy, and when
+	lost   time.Time            // since when its machine is silent, by this one's clock
+	asked  time.Time            // for a failover, the last time
+	ending map[types.UID]bool   // the pods that may have had the volume when it was held; nil: not known yet
+	full   map[string]time.Time // machines that had no room for a copy, and when
 }
 
 // volume is one of ours as a decision finds it. A step changes its status and saves it.
@@ -91,7 +93,7 @@ type step func() []command.Change
 
 func (v *volume) steps() []step {
 	switch {
-	case v.status.Former.Disk != "":
+	case len(v.status.Former) > 0:
 		return []step{v.shelve}
 	case v.status.Job != nil:
 		return []step{v.work}
@@ -133,8 +135,8 @@ func (v *volume) complain() (events []command.Change) {
 			events = append(events, v.failed(c, e.err))
 		}
 	}
-	if s := v.status; trouble == "" && v.claim != nil && v.options.CopySchedule != nil && v.away(s.Copy.Node) != nil && s.Job == nil {
-		trouble = "NoCopy"
+	if trouble == "" && v.cold() {
+		trouble = "NoRecentCopy"
 	}
 	if trouble != v.status.Trouble {
 		v.status.Trouble = trouble
@@ -150,10 +152,10 @@ func (v *volume) failed(c chore, err error) command.Change {
 // remember keeps what an undelete needs of the claim.
 func (v *volume) remember() []command.Change {
 	s, options := &v.status, persistent.OptionsIn(v.claim.Annotations)
-	if maps.Equal(s.Labels, v.claim.Labels) && maps.Equal(s.Annotations, options) && !s.Trimmed {
+	if maps.Equal(s.Labels, v.claim.Labels) && maps.Equal(s.Annotations, options) && s.Trimmed.IsZero() {
 		return nil
 	}
-	s.Labels, s.Annotations, s.Trimmed = v.claim.Labels, options, false
+	s.Labels, s.Annotations, s.Trimmed = v.claim.Labels, options, time.Time{}
 	return v.save()
 }
 

@@ -1,12 +1,14 @@
 package persistentvolumes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -50,6 +52,15 @@ func (v *volume) copyTo(to persistent.Place, mode messages.CopyMode) transfer {
 	}
 }
 
+// findCopy makes sure that the warm copy is there, at the volume's size.
+func (v *volume) findCopy() transfer {
+	at, moment := v.status.Copy, timestamppb.New(v.status.Copied)
+	return func(ctx context.Context) (*messages.Transfer, error) {
+		_, err := call(ctx, v.disks, at.Node, messages.DisksClient.GrowDisk, v.disk(at))
+		return &messages.Transfer{Moment: moment}, err
+	}
+}
+
 // repository is how a node reaches the backups of a claim.
 func (v *volume) repository(ctx context.Context, name, claim, node string) (*messages.Repository, error) {
 	secret := get[*corev1.Secret](v.hub, api.Secrets, metav1.NamespaceSystem, persistent.RepositoryPrefix+name)
@@ -87,7 +98,7 @@ func (v *volume) backUp(repository string, m *messages.BackUpDisk) transfer {
 
 func (v *volume) restore(j persistent.Job) transfer {
 	return func(ctx context.Context) (*messages.Transfer, error) {
-		from, err := v.repository(ctx, j.Repository, j.Of, j.Next.Node)
+		from, err := v.repository(ctx, cmp.Or(j.Repository, v.options.BackupTo), cmp.Or(j.Of, persistent.ClaimOf(v.object)), j.Next.Node)
 		if err != nil {
 			return nil, err
 		}

@@ -124,6 +124,8 @@ func (v *volume) whyWarm() *messages.Reason {
 		return why.Stuck("has no warm copy: no other machine is there that has room for it and would take its pod")
 	case v.away(s.Copy.Node) != nil:
 		return why.Stuck("has a copy that grows old: %v; the annotation troupe.sh/copy-to names another", v.away(s.Copy.Node))
+	case s.Trouble != "":
+		return why.Stuck("has a copy as of %s, which is overdue: a backup, or the copy itself, takes long", stamp(s.Copied))
 	case s.Copied.IsZero():
 		return why.Waiting("gets its first copy on node %s", s.Copy.Node)
 	default:
@@ -150,7 +152,7 @@ func (v *volume) whyLost() *messages.Reason {
 	named := "-n " + v.claim.Namespace + " " + v.claim.Name
 	r := why.Stuck("%s, and has neither a copy nor a backup: that machine has to come back", text)
 	switch {
-	case !s.Copied.IsZero() && v.options.FailOver && v.away(s.Copy.Node) == nil:
+	case !s.Copied.IsZero() && v.options.FailOver && v.away(s.Copy.Node) == nil && !v.split():
 		r = why.Waiting("%s; the copy on node %s %s, and takes over after %s, once no pod can run there", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter)
 	case !s.Copied.IsZero():
 		r = why.Stuck("%s; the copy on node %s %s. Wait for the machine, or %s\"troupe volume failover %s\"", text, s.Copy.Node, lacks(s.Copied), first, named)

@@ -99,7 +99,7 @@ func (p *process) storage(ctx context.Context) (*volume.Storage, error) {
 		return nil, err
 	}
 	o := p.settings
-	return &volume.Storage{API: client, Disks: p.disks, Counts: p.counts, External: external.New(ctx, external.Config{
+	return &volume.Storage{API: client, Disks: p.disks, RunDir: filepath.Join(o.RunDir, "claims"), Counts: p.counts, External: external.New(ctx, external.Config{
 		Settings: external.Settings{Node: o.Name, Dir: filepath.Clean(o.KubeletDir), RunDir: filepath.Join(o.RunDir, "mounts")}, DataDir: o.DataDir, Log: p.log,
 		API: &httputil.ReverseProxy{
 			Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(server) }, Transport: config.Transport, FlushInterval: -1,

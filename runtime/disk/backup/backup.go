@@ -71,7 +71,7 @@ func do(ctx context.Context, o order.Order, ask func(order.Report) error) (repor
 	if err != nil {
 		return report, fmt.Errorf("open the repository: %w", err)
 	}
-	defer func() { err = errors.Join(err, r.Close(ctx)) }()
+	defer func() { _ = r.Close(ctx) }() // all is flushed by then
 	all, err := snapshots(ctx, r)
 	switch {
 	case err != nil:

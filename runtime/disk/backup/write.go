@@ -46,12 +46,14 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 	}); err != nil {
 		return order.Report{}, err
 	}
+	report := order.Report{Backups: []order.Backup{described(m)}, Sent: sent.Load()}
+	// No error from here on: each further try would push out an older backup.
 	if err := repo.DirectWriteSession(ctx, r.(repo.DirectRepository), repo.WriteSessionOptions{Purpose: "maintenance"}, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, true, maintenance.SafetyFull)
 	}); err != nil {
-		return order.Report{}, fmt.Errorf("backup %s is whole, but the room of older ones cannot be freed: %w", described(m).ID, err)
+		report.Warning = "the room of removed backups cannot be freed: " + err.Error()
 	}
-	return order.Report{Backups: []order.Backup{described(m)}, Sent: sent.Load()}, nil
+	return report, nil
 }
 
 func write(ctx context.Context, c *capture, o order.Order) (*snapshot.Manifest, error) {

@@ -60,6 +60,9 @@ func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(
 	began := time.Now()
 	err = s.config.Store.Work(ctx, id, a, func(ctx context.Context, w *disk.Work) error {
 		report, err := f(ctx, w)
+		if report.Warning != "" {
+			s.config.Log.Warn("a backup is whole, but "+report.Warning, "claim", w.Claim)
+		}
 		for _, b := range report.Backups {
 			done = &messages.Transfer{
 				Backup: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Sent: report.Sent, Took: durationpb.New(time.Since(began)), Paused: durationpb.New(w.Paused),

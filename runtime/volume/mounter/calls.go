@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/sys/mountinfo"
@@ -58,6 +59,12 @@ func (m *mounter) Mount(p *corev1.Pod, mounts *map[string]external.Mount) (err e
 		if v.BlockVolumeMapper != nil {
 			(*mounts)[name] = external.Mount{Path: filepath.Join(v.BlockVolumeMapper.GetPodDeviceMapPath()), ReadOnly: v.ReadOnly}
 		} else if v.Mounter != nil {
+			// A hostPath that is not there kubelet leaves to the runtime.
+			if _, err := os.Lstat(v.Mounter.GetPath()); errors.Is(err, fs.ErrNotExist) && !strings.HasPrefix(v.Mounter.GetPath(), m.host.GetPodsDir()) {
+				if err := os.MkdirAll(v.Mounter.GetPath(), 0o755); err != nil {
+					return err
+				}
+			}
 			(*mounts)[name] = external.Mount{Path: v.Mounter.GetPath(), ReadOnly: v.Mounter.GetAttributes().ReadOnly}
 		}
 	}

@@ -43,6 +43,7 @@ type Report struct {
 	Pause  bool // are the pods paused?
 	Resume bool // they may go on: were they paused all the while?
 
+	Warning string
 	Error   string
 	Backups []Backup // all there are, or the one that was written or read
 	Sent    int64

@@ -1,0 +1,103 @@
+package persistentvolumes_test
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// machines are a model of their disks, whose data is a number.
+type machines struct {
+	mu      sync.Mutex
+	data    map[string]int // by NODE/ID
+	full    string         // a node
+	backups []int
+	faults  *rand.Rand // nil: there are none
+}
+
+func (m *machines) disks(node string, f func(messages.DisksClient) error) error {
+	time.Sleep(50 * time.Millisecond)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	err := f(machine{machines: m, node: node})
+	if m.faults != nil && m.faults.IntN(4) == 0 {
+		return status.Error([]codes.Code{codes.Unavailable, codes.Unavailable, codes.Unknown}[m.faults.IntN(3)], "the answer is lost")
+	}
+	return err
+}
+
+// with calls f while no machine does anything.
+func (m *machines) with(f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f()
+}
+
+type machine struct {
+	messages.DisksClient
+	*machines
+	node string
+}
+
+func (m machine) MakeDisk(ctx context.Context, d *messages.Disk, _ ...grpc.CallOption) (*messages.Disk, error) {
+	if m.node == m.full || ctx.Err() != nil {
+		return nil, status.Error(codes.ResourceExhausted, "no room")
+	}
+	m.data[m.node+"/"+d.Id] += 0
+	return &messages.Disk{Path: "/" + d.Id}, nil
+}
+
+func (m machine) has(disks ...string) error {
+	for _, d := range disks {
+		if _, ok := m.data[d]; !ok {
+			return status.Error(codes.NotFound, d)
+		}
+	}
+	return nil
+}
+
+func (m machine) GrowDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*messages.Disk, error) {
+	return d, m.has(m.node + "/" + d.Id)
+}
+
+func (m machine) TrimDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*emptypb.Empty, error) {
+	return &emptypb.Empty{}, m.has(m.node + "/" + d.Id)
+}
+
+func (m machine) RemoveDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*emptypb.Empty, error) {
+	delete(m.data, m.node+"/"+d.Id)
+	return &emptypb.Empty{}, nil
+}
+
+func (m machine) CreateTicket(_ context.Context, t *messages.CreateTicket, _ ...grpc.CallOption) (*messages.Ticket, error) {
+	return &messages.Ticket{Node: m.node, Secret: t.GetDisk()}, nil
+}
+
+func (m machine) CopyDisk(ctx context.Context, c *messages.CopyDisk, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	from, to := m.node+"/"+c.Disk, c.To.Node+"/"+c.To.Secret
+	if err := cmp.Or(ctx.Err(), m.has(from, to)); err != nil {
+		return nil, err
+	}
+	if m.data[to] = m.data[from]; c.Mode == messages.CopyMode_COPY_MODE_ROUGH {
+		m.data[to] = -1
+	}
+	return &messages.Transfer{}, nil
+}
+
+func (m machine) BackUpDisk(_ context.Context, b *messages.BackUpDisk, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	m.backups = append(m.backups, m.data[m.node+"/"+b.Disk])
+	return &messages.Transfer{}, nil
+}
+
+func (m machine) RestoreDisk(_ context.Context, r *messages.RestoreDisk, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	return &messages.Transfer{}, m.has(m.node + "/" + r.Disk)
+}
