@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -47,6 +48,9 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 	records := s.records(state, namespace, name, opts.Predicate)
 	if after != "" {
 		records = records[sort.Search(len(records), func(i int) bool { return s.position(records[i].Key) > after }):]
+	}
+	if n := len(records); opts.Predicate.Empty() {
+		v.Grow(int(min(int64(n), cmp.Or(max(opts.Predicate.Limit, 0), int64(n)))))
 	}
 	var token string
 	var remaining *int64

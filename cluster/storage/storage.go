@@ -28,6 +28,7 @@ type kindStorage struct {
 	kind  *api.Kind
 	new   func() runtime.Object // internal version
 	conversion
+	recent recent
 }
 
 var _ storage.Interface = (*kindStorage)(nil)

@@ -182,7 +182,7 @@ func (w *watcher) event(c journal.Changed) (watch.Event, error) {
 		}
 	}
 	if c.New != nil {
-		if is, wants, err = w.storage.selected(c.New, &w.predicate); err != nil {
+		if is, wants, err = w.storage.shown(c.New, &w.predicate); err != nil {
 			return watch.Event{}, err
 		}
 	}

@@ -43,6 +43,7 @@ var measures = []struct {
 	{"scaling", scaling},
 	{"neighbours", neighbours},
 	{"volumes", volumes},
+	{"lists", lists},
 }
 
 // figure is one line of the table.

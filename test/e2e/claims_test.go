@@ -150,6 +150,12 @@ func TestClaimsOnOneMachine(t *testing.T) {
 	s.part("a full one harms no other, and grows", stores.fullAndGrown)
 	s.part("backups", func(s stores) { s.backedUp(backups) })
 	s.part("deleted and undeleted", stores.undeleted)
+	s.part("a subPath is what an init container has made", func(s stores) {
+		s.apply(claim("settings", "16Mi"), strings.Replace(mounting("set", claiming("settings"),
+			`initContainers: [{name: i, image: "busybox:1.28", args: [sh, -c, "echo made >/all/file"], volumeMounts: [{name: data, mountPath: /all}]}]`),
+			"mountPath: /data", "mountPath: /data, subPath: file", 1))
+		s.finds("made", "set", "cat /data")
+	})
 	s.part("what gets no volume", stores.unprovided)
 	s.part("a purge is confirmed, and a reboot loses nothing", func(s stores) {
 		s.refuses("default/data-keeper-1 (32Mi)", "down", "--purge", "--data-dir", s.Data, "--run-dir", s.Run)

@@ -1,7 +1,10 @@
 package podworker
 
 import (
+	"slices"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -28,7 +31,8 @@ type child struct {
 	barred  bool                  // and that its mounts are wrong
 	killAt  time.Time             // of the last Stop
 
-	needs    int  // of an ephemeral one: so many mounts
+	needs    int  // of one whose mounts are made late: so many
+	deferred bool // they are not asked for yet: init containers may make what its subPaths name
 	hooked   bool // its hook before the end has begun, perhaps in an agent's earlier life
 	signaled bool // it has had the signal to end, in the same way
 }
@@ -36,7 +40,9 @@ type child struct {
 // add takes a part of the pod.
 func (s *state) add(part pod.Part, found []container.Container) *child {
 	c := &child{role: part.Role, found: found}
-	if part.Role == pod.Ephemeral {
+	c.deferred = part.Role != pod.Ephemeral && len(found) == 0 && len(s.names) > 0 && len(s.pod.Spec.InitContainers) > 0 &&
+		slices.ContainsFunc(part.VolumeMounts, func(m corev1.VolumeMount) bool { return m.SubPath+m.SubPathExpr != "" })
+	if part.Role == pod.Ephemeral || c.deferred {
 		c.needs = len(part.VolumeMounts) + len(part.VolumeDevices)
 	}
 	s.names = append(s.names, part.Name)

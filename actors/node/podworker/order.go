@@ -25,6 +25,9 @@ func (s *state) letIn() []effect {
 		case blocked && c.role != pod.Ephemeral:
 		case c.phase == awaited:
 			todo = append(todo, s.spawn(name))
+		case c.deferred:
+			c.deferred = false
+			todo = append(todo, s.remount()...)
 		case c.phase == working && s.phase == active && c.entered != s.sandbox.number && !(c.role == pod.Init && c.passed) && s.hasMounts(name):
 			wrong := s.volumes.wrong[name]
 			c.entered, c.barred = s.sandbox.number, wrong != nil

@@ -2,6 +2,7 @@ package podworker
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -57,13 +58,28 @@ func (s *state) mountRetry(turn uint64) []effect {
 }
 
 // addressed is the pod as its volumes are made for it: with its address as soon
-// as it is known here.
+// as it is known here, and without the mounts that are deferred.
 func (s *state) addressed() *corev1.Pod {
-	if s.sandbox.last == nil {
-		return s.pod
-	}
 	p := *s.pod
-	p.Status.PodIP = pod.AddrOf(s.pod, s.machine, s.sandbox.last.Addr)
+	if s.sandbox.last != nil {
+		p.Status.PodIP = pod.AddrOf(s.pod, s.machine, s.sandbox.last.Addr)
+	}
+	var nobody corev1.Container // mounts their volumes whole, so that those count as used
+	for _, all := range []*[]corev1.Container{&p.Spec.InitContainers, &p.Spec.Containers} {
+		*all = slices.Clone(*all)
+		for i, c := range *all {
+			if child := s.children[c.Name]; child == nil || !child.deferred {
+				continue
+			}
+			for _, m := range c.VolumeMounts {
+				nobody.VolumeMounts = append(nobody.VolumeMounts, corev1.VolumeMount{Name: m.Name, MountPath: m.MountPath})
+			}
+			(*all)[i].VolumeMounts = nil
+		}
+	}
+	if nobody.VolumeMounts != nil {
+		p.Spec.InitContainers = append(p.Spec.InitContainers, nobody)
+	}
 	return &p
 }
 

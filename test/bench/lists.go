@@ -1,0 +1,137 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/uuid"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+const (
+	listedPods = 50_000
+	watchers   = 1000
+	watched    = 500 // pods that come while they watch
+)
+
+// served is how an API fared with many pods.
+type served struct {
+	create, list, watch []time.Duration
+	memory              int64
+}
+
+// lists measures the API with many pods, which nobody places, beside kube-apiserver with
+// etcd. Both are asked by TLS and in protobuf, and clients decode no list and no event.
+func lists(b *bench) {
+	k := startKubernetes(b, "")
+	b.post(k.client, "/api/v1/namespaces/default/serviceaccounts", "metadata: {name: default}")
+	theirs := serve(b, k.config, append(k.Processes("kube-apiserver"), k.Processes("server")...))
+	k.stop()
+	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b), Switch: lab.NewSwitch(b)})
+	config, err := clientcmd.RESTConfigFromKubeConfig([]byte(h.Troupe("kubeconfig")))
+	b.must(err)
+	config.Dial, config.QPS = h.Dial, -1
+	ours := serve(b, config, []int{h.PID()})
+	compare := func(what string, ours, theirs []time.Duration) figure {
+		times := percentile(theirs, 50).Seconds() / percentile(ours, 50).Seconds()
+		return figure{what: what, ours: noisy(ours), beside: "Kubernetes " + noisy(theirs), ratio: fmt.Sprintf("%.2f", times), limit: "≥ 5 × as fast", missed: times < 5}
+	}
+	created := compare("10,000 pods are created, of 50,000", ours.create, theirs.create)
+	created.limit, created.missed = "", false
+	b.add(created)
+	b.add(compare("a list of 50,000 pods", ours.list, theirs.list))
+	b.add(compare("500 more reach 1,000 watchers", ours.watch, theirs.watch))
+	b.add(figure{
+		what: "most memory for that", ours: fmt.Sprintf("%d MiB", ours.memory>>20), beside: fmt.Sprintf("Kubernetes %d MiB", theirs.memory>>20),
+		ratio: fmt.Sprintf("%.2f", float64(ours.memory)/float64(theirs.memory)), limit: "≤ 0.20 ×", missed: 5*ours.memory > theirs.memory,
+	})
+}
+
+// noisy is the median, and half of the range around it.
+func noisy(all []time.Duration) string {
+	median := percentile(all, 50)
+	return fmt.Sprintf("%s ±%.0f%%", median.Round(time.Millisecond), 50*float64(slices.Max(all)-slices.Min(all))/float64(median))
+}
+
+func serve(b *bench, config *rest.Config, processes []int) (s served) {
+	config.ContentType = runtime.ContentTypeProtobuf
+	config.DisableCompression = true
+	c, err := kubernetes.NewForConfig(config)
+	b.must(err)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*patience)
+	defer cancel()
+	for range 5 {
+		from := time.Now()
+		b.must(createPods(ctx, c, listedPods/5))
+		s.create = append(s.create, time.Since(from))
+	}
+	for range 5 {
+		from := time.Now()
+		body, err := c.CoreV1().RESTClient().Get().Resource("pods").Stream(ctx)
+		b.must(err)
+		_, err = io.Copy(io.Discard, body)
+		b.must(err)
+		s.list = append(s.list, time.Since(from))
+	}
+	for range 3 {
+		s.watch = append(s.watch, fanOut(ctx, b, c))
+	}
+	for _, pid := range processes {
+		s.memory += residentOf(b, pid, "VmHWM")
+	}
+	return s
+}
+
+func createPods(ctx context.Context, c *kubernetes.Clientset, n int) error {
+	var all errgroup.Group
+	all.SetLimit(callers)
+	for range n {
+		all.Go(func() error {
+			p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: string(uuid.NewUUID()), Labels: map[string]string{"app": "many"}}, Spec: spec()}
+			p.Spec.SchedulerName = "nobody"
+			return c.CoreV1().RESTClient().Post().Namespace("default").Resource("pods").Body(p).Do(ctx).Error()
+		})
+	}
+	return all.Wait()
+}
+
+func fanOut(ctx context.Context, b *bench, c *kubernetes.Clientset) time.Duration {
+	now, err := c.CoreV1().Pods("").List(ctx, metav1.ListOptions{Limit: 1})
+	b.must(err)
+	var all errgroup.Group
+	for range watchers {
+		body, err := c.CoreV1().RESTClient().Get().Resource("pods").Param("watch", "true").Param("resourceVersion", now.ResourceVersion).Stream(ctx)
+		b.must(err)
+		all.Go(func() error {
+			defer body.Close()
+			events := bufio.NewReaderSize(body, 32<<10)
+			for range watched {
+				length, err := events.Peek(4)
+				if err == nil {
+					_, err = events.Discard(4 + int(binary.BigEndian.Uint32(length)))
+				}
+				if err != nil {
+					return fmt.Errorf("a watch has ended: %w", err)
+				}
+			}
+			return nil
+		})
+	}
+	from := time.Now()
+	b.must(createPods(ctx, c, watched))
+	b.must(all.Wait())
+	return time.Since(from)
+}
