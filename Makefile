@@ -26,7 +26,7 @@ published = @[ -d "$$PUBLISHED_MANIFESTS" ] || echo "published manifests are not
 # command:package pairs, and those whose command is not there.
 RUN_NEEDS  := containerd:containerd runc:runc nft:nftables ip:iproute2 mkfs.ext4:e2fsprogs
 TEST_NEEDS := $(RUN_NEEDS) busybox:busybox-static gcc:gcc nsenter:util-linux unshare:util-linux dig:bind9-dnsutils musl-gcc:musl-tools chromium:chromium \
-	rsync:rsync iptables:iptables ufw:ufw firewall-cmd:firewalld dbus-daemon:dbus systemctl:systemd
+	iptables:iptables ufw:ufw firewall-cmd:firewalld dbus-daemon:dbus systemctl:systemd
 missing = $(sort $(foreach n,$(1),$(if $(shell command -v $(firstword $(subst :, ,$(n)))),,$(lastword $(subst :, ,$(n))))))
 
 # Installs the packages of the commands that are missing. Of firewalld the tests
@@ -185,8 +185,8 @@ lab: build images consul ## three machines that are one cluster, to play with, a
 	$(call install,$(TEST_NEEDS))
 	@go run ./test/lab/play
 
-bench: build images consul ## print the figures, each beside its limit: raw containerd, raw netlink, …
-	$(call install,$(TEST_NEEDS))
+bench: build images consul ## print the figures, each beside its limit: raw containerd, rsync, Kubernetes (built the first time), …
+	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl)
 	@go run ./test/bench
 	@go test ./netproxy/nft -run '^$$' -bench . -benchtime 2s
 	@go test ./test/member -run '^$$' -bench . -benchtime 20x

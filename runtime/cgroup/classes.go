@@ -35,6 +35,9 @@ func weigh(root string, unified bool, class string) error {
 			sum += n
 		}
 	}
+	if idle, _ := number(filepath.Join(dir, "cpu.idle")); idle == 1 { // by an operator; it takes no weight then
+		return nil
+	}
 	if err := write(filepath.Join(dir, file), strconv.FormatInt(min(max(sum, least), most), 10)); err != nil {
 		return fmt.Errorf("weigh cgroup %s: %w", class, err)
 	}

@@ -1,6 +1,7 @@
 package cgroup
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -17,6 +18,10 @@ func TestAClassWeighsAsMuchAsItsPods(t *testing.T) {
 		err := weigh(root, unified, "/p/burstable")
 		if n, _ := number(filepath.Join(root, file)); err != nil || n != 320 {
 			t.Errorf("%s: %d, %v", file, n, err)
+		}
+		err = errors.Join(os.WriteFile(filepath.Join(root, dir, "cpu.idle"), []byte("1\n"), 0o644), os.RemoveAll(filepath.Join(root, dir, "pod2")), weigh(root, unified, "/p/burstable"))
+		if n, _ := number(filepath.Join(root, file)); err != nil || n != 320 {
+			t.Errorf("%s of an idle class, which the kernel refuses, is written: %d, %v", file, n, err)
 		}
 	}
 }

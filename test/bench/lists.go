@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -58,12 +57,6 @@ func lists(b *bench) {
 		what: "most memory for that", ours: fmt.Sprintf("%d MiB", ours.memory>>20), beside: fmt.Sprintf("Kubernetes %d MiB", theirs.memory>>20),
 		ratio: fmt.Sprintf("%.2f", float64(ours.memory)/float64(theirs.memory)), limit: "≤ 0.20 ×", missed: 5*ours.memory > theirs.memory,
 	})
-}
-
-// noisy is the median, and half of the range around it.
-func noisy(all []time.Duration) string {
-	median := percentile(all, 50)
-	return fmt.Sprintf("%s ±%.0f%%", median.Round(time.Millisecond), 50*float64(slices.Max(all)-slices.Min(all))/float64(median))
 }
 
 func serve(b *bench, config *rest.Config, processes []int) (s served) {

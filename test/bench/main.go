@@ -119,3 +119,12 @@ func percentile(all []time.Duration, p int) time.Duration {
 	all = slices.Sorted(slices.Values(all))
 	return all[min(len(all)-1, len(all)*p/100)]
 }
+
+// noisy is the median, to three digits, and half of the range around it.
+func noisy(all []time.Duration) string {
+	median, unit := percentile(all, 50), time.Duration(1)
+	for median/unit >= 1000 {
+		unit *= 10
+	}
+	return fmt.Sprintf("%s ±%.0f%%", median.Round(unit), 50*float64(slices.Max(all)-slices.Min(all))/float64(median))
+}

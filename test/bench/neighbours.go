@@ -5,6 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -36,17 +38,24 @@ func neighbours(b *bench) {
 	}
 	run("server", "exec troupe-test serve", "limits: {cpu: 1, memory: 100Mi}")
 	for _, n := range nuisances {
-		alone := latencies(b, h)
-		run(n.name, n.script, "requests: {cpu: 10m}, limits: {memory: 200Mi}")
-		latencies(b, h) // until it is in full swing
-		beside := latencies(b, h)
-		h.Troupe("delete", "pod", n.name)
+		alone, beside := map[int][]time.Duration{}, map[int][]time.Duration{} // of each round, by percentile
+		measure := func(into map[int][]time.Duration) {
+			took := latencies(b, h)
+			into[50], into[99] = append(into[50], percentile(took, 50)), append(into[99], percentile(took, 99))
+		}
+		for range 3 {
+			unix.Sync() // what the last one has left
+			measure(alone)
+			run(n.name, n.script, "requests: {cpu: 10m}, limits: {memory: 200Mi}")
+			time.Sleep(2 * time.Second) // until it is in full swing
+			measure(beside)
+			h.Troupe("delete", "pod", n.name)
+		}
 		for _, p := range []int{50, 99} {
-			is, was := percentile(beside, p), percentile(alone, p)
-			r := float64(is) / float64(was)
+			r := float64(percentile(beside[p], 50)) / float64(percentile(alone[p], 50))
 			b.add(figure{
-				what: fmt.Sprintf("an answer beside a pod that %s, p%d", n.name, p), ours: is.Round(time.Microsecond).String(),
-				beside: "alone " + was.Round(time.Microsecond).String(), ratio: fmt.Sprintf("%.2f", r), limit: "≤ 1.10 × alone", missed: r > 1.1,
+				what: fmt.Sprintf("an answer beside a pod that %s, p%d", n.name, p), ours: noisy(beside[p]),
+				beside: "alone " + noisy(alone[p]), ratio: fmt.Sprintf("%.2f", r), limit: "≤ 1.10 × alone", missed: r > 1.1,
 			})
 		}
 	}

@@ -21,6 +21,7 @@ const (
 Written by ` + "`make storage CSI=FOLDER`" + `: the end-to-end specs of Kubernetes 1.36 for the CSI hostpath driver with its sidecars,
 for its mock driver, and for the protection of claims, on a machine that is no server. Left out are those that are slow,
 serial or disruptive, that the driver says it cannot do, and that need SELinux, kubelet's metrics or a shell on the machine.
+The folder has the programs that ` + "`test/images/csi.go`" + ` lists, which this repository does not build.
 
 `
 )

@@ -99,15 +99,22 @@ func TestOthersStorage(t *testing.T) {
 
 	m2.Kill()
 	m2.Up()
-	s.Troupe("delete", "pods", "inline", "local", "path", "block")
+	s.Troupe("delete", "pods", "inline", "local", "path")
 	if log := s.Troupe("logs", "driver"); strings.Contains(log, "unpublished: one") || !strings.Contains(log, "unpublished: csi-") {
 		t.Errorf("after the agent's restart, and the end of the inline volume, the driver says:\n%s", log)
 	}
 	s.Troupe("delete", "pod", "csi")
 	s.says("No resources", "get", "volumeattachments")
-	if left, err := os.ReadDir(filepath.Join(m2.KubeletDir(), "pods")); len(left) > 0 || err != nil {
-		t.Errorf("pods have left %v (%v)", left, err)
+	if left, err := os.ReadDir(filepath.Join(m2.KubeletDir(), "pods")); len(left) != 1 || err != nil {
+		t.Errorf("of all pods but one there is %v (%v)", left, err)
 	}
+	m2.Down("--purge", "--grace=1s")
+	lab.Eventually(t, patience, "the purge lets go of the block volume", func() error {
+		if held := m2.Exec("losetup", "--associated", device); held != "" {
+			return fmt.Errorf("it is held by %s", held)
+		}
+		return nil
+	})
 	if _, err := os.Stat(filepath.Join(dir, "new/file")); err != nil {
 		t.Error(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
@@ -42,7 +43,23 @@ func (r *removal) storage(context.Context) (err error) {
 		err = errors.Join(err, unmountUnder(filepath.Join(dir, d.Name())))
 	}
 	if dir := external.DirOf(r.Dirs.Data); dir != "" {
-		err = errors.Join(err, unmountUnder(filepath.Join(dir, external.PodsDir)), unmountUnder(filepath.Join(dir, external.PluginsDir)))
+		err = errors.Join(err, detachLoops(filepath.Join(dir, external.PluginsDir)), unmountUnder(filepath.Join(dir, external.PodsDir)), unmountUnder(filepath.Join(dir, external.PluginsDir)))
+	}
+	return err
+}
+
+// detachLoops lets go of the loop devices by which the mounter holds block volumes open.
+func detachLoops(dir string) (err error) {
+	files, _ := filepath.Glob("/sys/block/loop*/loop/backing_file") // the pattern is right
+	for _, file := range files {
+		if backing, _ := os.ReadFile(file); !strings.HasPrefix(string(backing), dir+"/") {
+			continue
+		}
+		device, failed := os.Open("/dev/" + strings.Split(file, "/")[3])
+		if failed == nil {
+			failed = errors.Join(unix.IoctlSetInt(int(device.Fd()), unix.LOOP_CLR_FD, 0), device.Close())
+		}
+		err = errors.Join(err, failed)
 	}
 	return err
 }
