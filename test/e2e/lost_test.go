@@ -26,7 +26,7 @@ const unreachable = 5 * time.Second
 func failure(t *testing.T, settings string) []string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "agent.yaml")
-	if err := os.WriteFile(file, []byte("failure: {"+settings+"}\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("imageGC: {highPercent: 100}\nfailure: {"+settings+"}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return []string{"--config", file}

@@ -22,6 +22,7 @@ func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *mess
 	began, access := time.Now(), disk.Read
 	if m.Mode == messages.CopyMode_COPY_MODE_FINAL {
 		access = disk.ReadIdle
+		s.awaitIdle(ctx, m.Disk)
 	}
 	err = s.config.Store.Work(ctx, m.Disk, access, func(ctx context.Context, w *disk.Work) error {
 		t, err := tree.Open(w.Path)

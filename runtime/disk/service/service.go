@@ -7,10 +7,12 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -93,11 +95,20 @@ func (s *Server) GrowDisk(_ context.Context, m *messages.Disk) (*messages.Disk, 
 }
 
 // TrimDisk implements [messages.DisksServer].
-func (s *Server) TrimDisk(_ context.Context, m *messages.Disk) (*emptypb.Empty, error) {
+func (s *Server) TrimDisk(ctx context.Context, m *messages.Disk) (*emptypb.Empty, error) {
+	s.awaitIdle(ctx, m.Id)
 	return &emptypb.Empty{}, said(s.config.Store.Trim(m.Id))
 }
 
 // RemoveDisk implements [messages.DisksServer].
-func (s *Server) RemoveDisk(_ context.Context, m *messages.Disk) (*emptypb.Empty, error) {
+func (s *Server) RemoveDisk(ctx context.Context, m *messages.Disk) (*emptypb.Empty, error) {
+	s.awaitIdle(ctx, m.Id)
 	return &emptypb.Empty{}, said(s.config.Store.Remove(disk.Record{ID: m.Id, Live: m.Live}))
+}
+
+// awaitIdle gives pods a moment to let go of a disk: the leader hears of their end before that.
+func (s *Server) awaitIdle(ctx context.Context, id string) {
+	_ = wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, 5*time.Second, true, func(context.Context) (bool, error) { // else the store refuses
+		return len(s.config.Store.Users(id)) == 0, nil
+	})
 }
