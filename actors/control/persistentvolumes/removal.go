@@ -2,6 +2,7 @@ package persistentvolumes
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -60,7 +61,9 @@ func (v *volume) sweep() []command.Change {
 func (v *volume) shelve() []command.Change {
 	s := &v.status
 	_, id, _ := strings.Cut(s.Former[0].Disk, "-")
-	if name := "former-" + id; get[*corev1.PersistentVolume](v.hub, api.Volumes, "", name) == nil {
+	// With this volume's UID, since a disk that was undeleted can be shelved again.
+	name := fmt.Sprintf("former-%s-%.8s", id, v.object.UID)
+	if get[*corev1.PersistentVolume](v.hub, api.Volumes, "", name) == nil {
 		former := &corev1.PersistentVolume{ObjectMeta: persistent.Meta(name), Spec: *v.object.Spec.DeepCopy()}
 		if former.Spec.ClaimRef == nil {
 			former.Spec.ClaimRef = &corev1.ObjectReference{Namespace: corev1.NamespaceDefault, Name: v.object.Name}

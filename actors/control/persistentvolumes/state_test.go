@@ -254,3 +254,25 @@ func (w *world) addRepository() {
 		Data:       map[string][]byte{persistent.Key: []byte("key"), persistent.Location: []byte("a:/backups")},
 	})
 }
+
+// An undeleted volume keeps the name that it got from its disk.
+func TestARestoreKeepsADiskThatWasKeptBefore(t *testing.T) {
+	run(t, nil, func(w *world) {
+		w.addRepository()
+		before := w.status().Disk
+		_, id, _ := strings.Cut(before, "-")
+		other := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "former-" + id}}
+		other.APIVersion, other.Kind = "v1", "PersistentVolume"
+		w.change(func(v *corev1.PersistentVolume) {
+			other.Spec.Capacity, other.Spec.AccessModes = v.Spec.Capacity, v.Spec.AccessModes
+		})
+		other.Spec.HostPath = &corev1.HostPathVolumeSource{Path: "/data"}
+		w.Create(other)
+		w.ask(persistent.Restore, "")
+		w.work()
+		w.Advance(time.Second)
+		if names := w.Names(api.Volumes, ""); w.status().Disk == before || len(names) != 3 {
+			t.Errorf("no volume keeps %s: %v, %+v", before, names, w.status().Outcome)
+		}
+	})
+}
