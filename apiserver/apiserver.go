@@ -151,6 +151,7 @@ func New(c Config) (*Server, error) {
 	mux.HandleFunc("GET /healthz", g.ready)
 	mux.HandleFunc("GET /readyz", g.ready)
 	g.installOpenAPI(mux)
+	g.installProfiles(mux)
 	if err := g.installIssuer(); err != nil {
 		return nil, err
 	}
