@@ -9,15 +9,14 @@
 package messages
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	emptypb "google.golang.org/protobuf/types/known/emptypb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -1174,30 +1173,27 @@ func file_disks_proto_rawDescGZIP() []byte {
 	return file_disks_proto_rawDescData
 }
 
-var (
-	file_disks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-	file_disks_proto_msgTypes  = make([]protoimpl.MessageInfo, 13)
-	file_disks_proto_goTypes   = []any{
-		CopyMode(0),                   // 0: troupe.v1.CopyMode
-		(*Disk)(nil),                  // 1: troupe.v1.Disk
-		(*DiskList)(nil),              // 2: troupe.v1.DiskList
-		(*CreateTicket)(nil),          // 3: troupe.v1.CreateTicket
-		(*Ticket)(nil),                // 4: troupe.v1.Ticket
-		(*CopyDisk)(nil),              // 5: troupe.v1.CopyDisk
-		(*Repository)(nil),            // 6: troupe.v1.Repository
-		(*Bucket)(nil),                // 7: troupe.v1.Bucket
-		(*BackupHook)(nil),            // 8: troupe.v1.BackupHook
-		(*BackUpDisk)(nil),            // 9: troupe.v1.BackUpDisk
-		(*RestoreDisk)(nil),           // 10: troupe.v1.RestoreDisk
-		(*Transfer)(nil),              // 11: troupe.v1.Transfer
-		(*Backup)(nil),                // 12: troupe.v1.Backup
-		(*BackupList)(nil),            // 13: troupe.v1.BackupList
-		(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
-		(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-		(*emptypb.Empty)(nil),         // 16: google.protobuf.Empty
-	}
-)
-
+var file_disks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_disks_proto_goTypes = []any{
+	(CopyMode)(0),                 // 0: troupe.v1.CopyMode
+	(*Disk)(nil),                  // 1: troupe.v1.Disk
+	(*DiskList)(nil),              // 2: troupe.v1.DiskList
+	(*CreateTicket)(nil),          // 3: troupe.v1.CreateTicket
+	(*Ticket)(nil),                // 4: troupe.v1.Ticket
+	(*CopyDisk)(nil),              // 5: troupe.v1.CopyDisk
+	(*Repository)(nil),            // 6: troupe.v1.Repository
+	(*Bucket)(nil),                // 7: troupe.v1.Bucket
+	(*BackupHook)(nil),            // 8: troupe.v1.BackupHook
+	(*BackUpDisk)(nil),            // 9: troupe.v1.BackUpDisk
+	(*RestoreDisk)(nil),           // 10: troupe.v1.RestoreDisk
+	(*Transfer)(nil),              // 11: troupe.v1.Transfer
+	(*Backup)(nil),                // 12: troupe.v1.Backup
+	(*BackupList)(nil),            // 13: troupe.v1.BackupList
+	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*emptypb.Empty)(nil),         // 16: google.protobuf.Empty
+}
 var file_disks_proto_depIdxs = []int32{
 	1,  // 0: troupe.v1.DiskList.disks:type_name -> troupe.v1.Disk
 	4,  // 1: troupe.v1.CopyDisk.to:type_name -> troupe.v1.Ticket

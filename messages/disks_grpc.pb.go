@@ -10,7 +10,6 @@ package messages
 
 import (
 	context "context"
-
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -216,39 +215,30 @@ type UnimplementedDisksServer struct{}
 func (UnimplementedDisksServer) ListDisks(context.Context, *emptypb.Empty) (*DiskList, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListDisks not implemented")
 }
-
 func (UnimplementedDisksServer) ListBackups(context.Context, *Repository) (*BackupList, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListBackups not implemented")
 }
-
 func (UnimplementedDisksServer) MakeDisk(context.Context, *Disk) (*Disk, error) {
 	return nil, status.Error(codes.Unimplemented, "method MakeDisk not implemented")
 }
-
 func (UnimplementedDisksServer) GrowDisk(context.Context, *Disk) (*Disk, error) {
 	return nil, status.Error(codes.Unimplemented, "method GrowDisk not implemented")
 }
-
 func (UnimplementedDisksServer) TrimDisk(context.Context, *Disk) (*emptypb.Empty, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrimDisk not implemented")
 }
-
 func (UnimplementedDisksServer) RemoveDisk(context.Context, *Disk) (*emptypb.Empty, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveDisk not implemented")
 }
-
 func (UnimplementedDisksServer) CreateTicket(context.Context, *CreateTicket) (*Ticket, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateTicket not implemented")
 }
-
 func (UnimplementedDisksServer) CopyDisk(context.Context, *CopyDisk) (*Transfer, error) {
 	return nil, status.Error(codes.Unimplemented, "method CopyDisk not implemented")
 }
-
 func (UnimplementedDisksServer) BackUpDisk(context.Context, *BackUpDisk) (*Transfer, error) {
 	return nil, status.Error(codes.Unimplemented, "method BackUpDisk not implemented")
 }
-
 func (UnimplementedDisksServer) RestoreDisk(context.Context, *RestoreDisk) (*Transfer, error) {
 	return nil, status.Error(codes.Unimplemented, "method RestoreDisk not implemented")
 }

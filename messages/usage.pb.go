@@ -145,7 +145,8 @@ type PodGrowth struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	PodUid        string                 `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
 	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Over          *durationpb.Duration   `protobuf:"bytes,3,opt,name=over,proto3" json:"over,omitempty"` // in which time
+	Over          *durationpb.Duration   `protobuf:"bytes,3,opt,name=over,proto3" json:"over,omitempty"`      // in which time
+	Steady        bool                   `protobuf:"varint,4,opt,name=steady,proto3" json:"steady,omitempty"` // all the while, and it still does
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -199,6 +200,13 @@ func (x *PodGrowth) GetOver() *durationpb.Duration {
 		return x.Over
 	}
 	return nil
+}
+
+func (x *PodGrowth) GetSteady() bool {
+	if x != nil {
+		return x.Steady
+	}
+	return false
 }
 
 // ListConnections is answered by ConnectionsList.
@@ -364,11 +372,12 @@ const file_usage_proto_rawDesc = "" +
 	"\x05times\x18\x01 \x03(\x03R\x05times\x12\x1c\n" +
 	"\tnanocores\x18\x02 \x03(\x03R\tnanocores\x12\x16\n" +
 	"\x06memory\x18\x03 \x03(\x03R\x06memory\x12.\n" +
-	"\agrowing\x18\x04 \x03(\v2\x14.troupe.v1.PodGrowthR\agrowing\"i\n" +
+	"\agrowing\x18\x04 \x03(\v2\x14.troupe.v1.PodGrowthR\agrowing\"\x81\x01\n" +
 	"\tPodGrowth\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12-\n" +
-	"\x04over\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04over\"-\n" +
+	"\x04over\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04over\x12\x16\n" +
+	"\x06steady\x18\x04 \x01(\bR\x06steady\"-\n" +
 	"\x0fListConnections\x12\x1a\n" +
 	"\bservices\x18\x01 \x03(\tR\bservices\"E\n" +
 	"\x0fConnectionsList\x122\n" +

@@ -40,8 +40,18 @@ const (
 
 // Full tells when something is full of which there is so much, by points in the
 // order of their times; false if it does not grow, or so slowly that much can
-// happen before. What swings, or has grown and stands now, does not grow.
-func Full(points []Point, capacity int64) (f Filling, growing bool) {
+// happen before.
+func Full(points []Point, capacity int64) (Filling, bool) {
+	f, steady := Steady(points)
+	if !steady {
+		return f, false
+	}
+	return f.until(points[len(points)-1].Used, capacity)
+}
+
+// Steady tells by how much something has grown lately, and in which time. What
+// swings, or has grown and stands now, does not grow.
+func Steady(points []Point) (f Filling, growing bool) {
 	if len(points) == 0 {
 		return f, false
 	}
@@ -64,30 +74,46 @@ func Full(points []Point, capacity int64) (f Filling, growing bool) {
 	if len(slopes) == 0 {
 		return f, false
 	}
-	slope := median(slopes)
-	f.Grew = int64(slope * f.Over.Seconds())
-	f.Left = max(0, capacity-last.Used)
+	f.Grew = int64(median(slopes) * f.Over.Seconds())
 	third := len(points) / 3
-	begin, middle, end := used(points[:third+1]), used(points[third:len(points)-third]), used(points[len(points)-third-1:])
-	if slope <= 0 || f.Grew < capacity/slightly || middle <= begin || end-middle < (middle-begin)/2 {
-		return f, false
-	}
-	left := float64(f.Left) / slope
-	if left > farthest.Seconds() {
+	begin, middle, end := points[:third+1], points[third:len(points)-third], points[len(points)-third-1:]
+	before, now := rate(begin, middle), rate(middle, end)
+	return f, f.Grew > 0 && before > 0 && now >= before/2
+}
+
+// rate is the growth in a second between two runs of points: older ones stand further apart.
+func rate(from, to []Point) float64 {
+	return (used(to) - used(from)) / max(1, to[len(to)/2].At.Sub(from[len(from)/2].At).Seconds())
+}
+
+// until says when what is left is used up, if the growth is worth a word.
+func (f Filling) until(used, capacity int64) (Filling, bool) {
+	f.Left = max(0, capacity-used)
+	left := float64(f.Left) / float64(max(1, f.Grew)) * f.Over.Seconds()
+	if f.Grew < capacity/slightly || left > farthest.Seconds() {
 		return f, false
 	}
 	f.In = time.Duration(left * float64(time.Second))
 	return f, true
 }
 
-// Memory is Full for what a machine's agent remembers.
+// Memory is Full for what a machine's agent remembers. A pod that grows steadily
+// counts also where the ups and downs of all else hide it.
 func Memory(past *messages.UsagePast, capacity int64) (f Filling, growing bool) {
 	times, used := past.GetTimes(), past.GetMemory()
 	points := make([]Point, min(len(times), len(used)))
 	for i := range points {
 		points[i] = Point{At: time.Unix(times[i], 0), Used: used[i]}
 	}
-	return Full(points, capacity)
+	if f, growing = Full(points, capacity); growing || len(points) == 0 {
+		return f, growing
+	}
+	for _, g := range past.GetGrowing() {
+		if g.GetSteady() {
+			return Filling{Grew: g.GetBytes(), Over: g.GetOver().AsDuration()}.until(points[len(points)-1].Used, capacity)
+		}
+	}
+	return f, false
 }
 
 func used(points []Point) float64 {

@@ -6,7 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/troupe-sh/troupe/api/forecast"
+	"github.com/troupe-sh/troupe/messages"
 )
 
 const gi = 1 << 30
@@ -43,5 +46,30 @@ func TestFull(t *testing.T) {
 		if ok != (c.want != "") || ok && f.String() != c.want {
 			t.Errorf("%s: %v %s, want %q", name, ok, f, c.want)
 		}
+	}
+}
+
+func TestAPodThatGrowsIsSeenOnAMachineThatSwings(t *testing.T) {
+	pod := &messages.PodGrowth{Bytes: gi / 2, Over: durationpb.New(2 * time.Minute)}
+	past := &messages.UsagePast{Growing: []*messages.PodGrowth{pod}}
+	for _, p := range every(5*time.Second, 25, func(i int) float64 { return float64(4 + i%3) }) {
+		past.Times, past.Memory = append(past.Times, p.At.Unix()), append(past.Memory, p.Used)
+	}
+	if f, growing := forecast.Memory(past, 8*gi); growing {
+		t.Errorf("with a pod that has grown once: %s", f)
+	}
+	pod.Steady = true
+	if f, growing := forecast.Memory(past, 8*gi); !growing || f.In != 16*time.Minute {
+		t.Errorf("with one that goes on: %v, %s", growing, f)
+	}
+}
+
+func TestOlderPointsMayStandFurtherApart(t *testing.T) {
+	var points []forecast.Point
+	for ago := int64(512); ago > 0; ago /= 2 {
+		points = append(points, forecast.Point{At: time.Unix(1000-ago, 0), Used: 1000 - ago})
+	}
+	if f, growing := forecast.Steady(points); !growing || f.Grew != 511 {
+		t.Errorf("%v, %+v", growing, f)
 	}
 }

@@ -26,7 +26,7 @@ func (s *Server) GetUsagePast(ctx context.Context, m *messages.GetUsagePast) (*m
 		out.Memory = append(out.Memory, p.Memory)
 	}
 	for _, g := range p.Growing {
-		out.Growing = append(out.Growing, &messages.PodGrowth{PodUid: string(g.Pod), Bytes: g.By, Over: durationpb.New(g.Over)})
+		out.Growing = append(out.Growing, &messages.PodGrowth{PodUid: string(g.Pod), Bytes: g.By, Over: durationpb.New(g.Over), Steady: g.Steady})
 	}
 	return out, nil
 }

@@ -101,8 +101,8 @@ func (p *Page) room(m machine) state {
 // growing names the pod that has most to do with it.
 func (p *Page) growing(m machine) string {
 	for _, g := range m.past.GetGrowing() {
-		if g.Bytes < m.full.Grew/4 {
-			break
+		if g.Bytes < m.full.Grew/4 && (!g.Steady || g.Bytes < m.memory/100) {
+			continue
 		}
 		for _, o := range decoded[*corev1.Pod](p.Hub.Index(api.OnNode(m.node.Name), "pods")) {
 			if string(o.UID) == g.PodUid {

@@ -25,6 +25,7 @@ type Growth struct {
 	Pod  types.UID
 	By   int64
 	Over time.Duration
+	Steady bool // all the while, and it still does
 }
 
 // Between who shows usage and the actor that measures it.

@@ -7,6 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/api/forecast"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -115,5 +116,19 @@ func (p *past) growing() (all []pod.Growth) {
 		}
 	}
 	slices.SortFunc(all, func(a, b pod.Growth) int { return cmp.Or(cmp.Compare(b.By, a.By), cmp.Compare(a.Pod, b.Pod)) })
-	return all[:min(len(all), growing)]
+	all = all[:min(len(all), growing)]
+	for i, g := range all {
+		all[i].Steady = p.pods[g.Pod].steady(p.machine[len(p.machine)-1].at)
+	}
+	return all
+}
+
+// steady tells whether a pod's memory grows on and on. That of one that has ended does not.
+func (s series) steady(now int64) bool {
+	points := make([]forecast.Point, len(s))
+	for i, m := range s {
+		points[i] = forecast.Point{At: time.Unix(m.at, 0), Used: m.memory}
+	}
+	_, grows := forecast.Steady(points)
+	return grows && now-s[len(s)-1].at < int64(time.Minute.Seconds())
 }

@@ -38,7 +38,7 @@ func TestThePastIsBounded(t *testing.T) {
 	if age := last.At.Sub(stays.Points[len(stays.Points)-2].At); len(stays.Points) > podPoints || age != time.Minute {
 		t.Errorf("%d points of a pod, the last but one %s old", len(stays.Points), age)
 	}
-	if g := machine.Growing; len(g) != 1 || g[0] != (pod.Growth{Pod: "stays", By: 15, Over: 15 * time.Minute}) {
+	if g := machine.Growing; len(g) != 1 || g[0] != (pod.Growth{Pod: "stays", By: 15, Over: 15 * time.Minute, Steady: true}) {
 		t.Errorf("growing: %+v", g)
 	}
 	if n := len(p.of("nobody").Points); n != 0 {
