@@ -40,7 +40,7 @@ func (s *State) Follow(epoch Epoch, seq uint64, changes []Placed) (*State, error
 	next := s.follows(epoch, seq)
 	e := next.edit()
 	for _, c := range changes {
-		if old, ok := e.objects.Get(objectKey(c.Key)); ok && c.same(old) {
+		if old, ok := e.objects.get(objectKey(c.Key)); ok && c.same(old) {
 			continue
 		}
 		e.put(c.Change, c.At, c.Seq)
@@ -71,8 +71,8 @@ func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, erro
 			return nil, err
 		}
 		key := objectKey(r.Key)
-		kept[string(key)] = struct{}{}
-		old, ok := s.objects.Get(key)
+		kept[key] = struct{}{}
+		old, ok := s.objects.get(key)
 		if ok && r.same(old) {
 			continue
 		}
@@ -85,12 +85,11 @@ func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, erro
 		}
 		changes = append(changes, r)
 	}
-	s.objects.Root().Walk(func(key []byte, old *Record) bool {
-		if _, ok := kept[string(key)]; !ok {
+	for old := range s.All() {
+		if _, ok := kept[objectKey(old.Key)]; !ok {
 			changes = append(changes, Placed{Change: Change{Key: old.Key}, At: seq})
 		}
-		return false
-	})
+	}
 	if seq == s.seq && len(changes) > 0 {
 		return nil, fmt.Errorf("%w: all there is as of change %d, but not what this machine holds as of it (%s)", ErrRefused, seq, changes[0].Key)
 	}

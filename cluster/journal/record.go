@@ -3,6 +3,9 @@ package journal
 import (
 	"sync"
 	"unique"
+	"weak"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
@@ -23,6 +26,9 @@ type Record struct {
 	decode Decoder
 	mu     sync.Mutex
 	object api.Object // the decoded value, once somebody asked for it
+	// pod is one that was forgotten here. The scheduler keeps those that it has placed: they
+	// are not decoded a second time.
+	pod weak.Pointer[corev1.Pod]
 }
 
 // Object is the decoded value. It is decoded on first touch and shared by all
@@ -30,7 +36,7 @@ type Record struct {
 func (r *Record) Object() (api.Object, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.object == nil {
+	if r.object = r.decoded(); r.object == nil {
 		object, err := r.decode(r.Key, r.Value, r.Seq)
 		if err != nil {
 			return nil, err
@@ -43,7 +49,7 @@ func (r *Record) Object() (api.Object, error) {
 // Peek is Object for who looks at many, once: what had to be decoded is not kept.
 func (r *Record) Peek() (api.Object, error) {
 	r.mu.Lock()
-	o := r.object
+	o := r.decoded()
 	r.mu.Unlock()
 	if o != nil {
 		return o, nil
@@ -51,9 +57,21 @@ func (r *Record) Peek() (api.Object, error) {
 	return r.decode(r.Key, r.Value, r.Seq)
 }
 
+func (r *Record) decoded() api.Object {
+	if r.object == nil {
+		if p := r.pod.Value(); p != nil {
+			return p
+		}
+	}
+	return r.object
+}
+
 // forget drops the decoded object, which most likely nobody asks for again.
 func (r *Record) forget() {
 	r.mu.Lock()
+	if p, ok := r.object.(*corev1.Pod); ok {
+		r.pod = weak.Make(p)
+	}
 	r.object = nil
 	r.mu.Unlock()
 }

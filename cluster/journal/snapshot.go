@@ -31,10 +31,9 @@ func (s *State) Encode(w io.Writer) error {
 	e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Header{Header: &messages.SnapshotHeader{
 		Incarnation: s.incarnation, Sequence: s.seq, Time: toTimestamp(s.time), Term: s.term,
 	}}})
-	s.objects.Root().Walk(func(_ []byte, r *Record) bool {
+	for r := range s.All() {
 		e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Object{Object: toRecord(r)}})
-		return e.err != nil
-	})
+	}
 	s.pasts.Root().Walk(func(_ []byte, p past) bool {
 		authors := authorTable{}
 		numbers := make([]uint32, p.changes.length)
@@ -176,7 +175,7 @@ func (d *decoder) run() error {
 	d.state.seq = header.GetSequence()
 	d.state.time = fromTimestamp(header.GetTime())
 	d.state.term = header.GetTerm()
-	objects, terms := d.state.objects.Txn(), d.state.terms.Txn()
+	objects, terms := d.state.objects.copy(), d.state.terms.copy()
 	for {
 		f, sum, err := d.frame()
 		if err != nil {
@@ -189,9 +188,9 @@ func (d *decoder) run() error {
 				return err
 			}
 			key := objectKey(r.Key)
-			objects.Insert(key, r)
+			objects.set(key, r)
 			for _, term := range r.Index {
-				terms.Insert(termKey(term, key), r)
+				terms.set(termKey(term, key), r)
 			}
 		case *messages.SnapshotFrame_Past:
 			d.endPast()
@@ -213,7 +212,7 @@ func (d *decoder) run() error {
 			if _, err := d.r.ReadByte(); !errors.Is(err, io.EOF) {
 				return errors.New("damaged: goes on past its end")
 			}
-			d.state.objects, d.state.terms = objects.CommitOnly(), terms.CommitOnly()
+			d.state.objects, d.state.terms = objects, terms
 			d.endPast()
 			d.endCommands()
 			return nil
@@ -301,11 +300,11 @@ func (d *decoder) endPast() {
 }
 
 func (d *decoder) endCommands() {
-	commands := d.state.commands.Txn()
+	commands := d.state.commands.copy()
 	for _, c := range d.commands {
-		commands.Insert([]byte(c.id), c)
+		commands.set(c.id, c)
 	}
-	d.state.commands = commands.CommitOnly()
+	d.state.commands = commands
 	d.state.expiry = d.state.expiry.push(d.commands)
 }
 

@@ -31,6 +31,8 @@ const (
 	// warm is how many changes of each resource keep the decoded object that
 	// they replaced: watchers that keep up read no older ones.
 	warm = 256
+	// fresh is how many keep the one that they made: all who follow changes have seen it then.
+	fresh = 2048
 
 	// raise is how far the sequence moves on with the incarnation: further than
 	// anything that may have been numbered and is not known here.
@@ -47,10 +49,10 @@ type State struct {
 	term        uint64 // of the last entry
 	seq         uint64
 	time        int64 // the latest entry's
-	objects     *iradix.Tree[*Record]
-	terms       *iradix.Tree[*Record]
+	objects     tree[*Record]
+	terms       tree[*Record]
 	pasts       *iradix.Tree[past] // by resource
-	commands    *iradix.Tree[*remembered]
+	commands    tree[*remembered]
 	expiry      queue[*remembered] // oldest first
 	staged      []*Restore         // the parts so far of a state that is to replace this one
 	customs     *customs
@@ -75,10 +77,10 @@ func NewState(decode Decoder) *State {
 	return &State{
 		decode:      decode,
 		incarnation: 1,
-		objects:     iradix.New[*Record](),
-		terms:       iradix.New[*Record](),
+		objects:     newTree[*Record](),
+		terms:       newTree[*Record](),
 		pasts:       iradix.New[past](),
-		commands:    iradix.New[*remembered](),
+		commands:    newTree[*remembered](),
 		customs:     &customs{},
 	}
 }
@@ -97,11 +99,7 @@ func (s *State) Seq() uint64 { return s.seq }
 func (s *State) Time() int64 { return s.time }
 
 // All are the objects, sorted by key.
-func (s *State) All() iter.Seq[*Record] {
-	return func(yield func(*Record) bool) {
-		s.objects.Root().Walk(func(_ []byte, r *Record) bool { return !yield(r) })
-	}
-}
+func (s *State) All() iter.Seq[*Record] { return s.objects.below("") }
 
 // Remembered is the number past which all changes are remembered, with their times.
 func (s *State) Remembered() (from uint64) {
@@ -118,29 +116,27 @@ func (s *State) Remembered() (from uint64) {
 }
 
 // Len is how many objects there are.
-func (s *State) Len() int { return s.objects.Len() }
+func (s *State) Len() int { return s.objects.items.Len() }
 
 // Count is how many there are of a resource.
 func (s *State) Count(resource string) (n int) {
-	s.objects.Root().WalkPrefix([]byte(resource+sep), func([]byte, *Record) bool {
+	for range s.objects.below(resource + sep) {
 		n++
-		return false
-	})
+	}
 	return n
 }
 
 // Any tells whether there is one of a resource.
-func (s *State) Any(resource string) (found bool) {
-	s.objects.Root().WalkPrefix([]byte(resource+sep), func([]byte, *Record) bool {
-		found = true
+func (s *State) Any(resource string) bool {
+	for range s.objects.below(resource + sep) {
 		return true
-	})
-	return found
+	}
+	return false
 }
 
 // Get returns one object.
 func (s *State) Get(k api.Key) (*Record, bool) {
-	return s.objects.Get(objectKey(k))
+	return s.objects.get(objectKey(k))
 }
 
 // List returns the objects of a resource, sorted by key: those of one
@@ -150,31 +146,22 @@ func (s *State) List(resource, namespace string) []*Record {
 	if namespace != "" {
 		prefix += namespace + sep
 	}
-	return collect(s.objects, prefix)
+	return slices.Collect(s.objects.below(prefix))
 }
 
 // Index returns the objects of a resource that were stored with the index
 // term, sorted by key.
 func (s *State) Index(term, resource string) []*Record {
-	return collect(s.terms, term+sep+resource+sep)
+	return slices.Collect(s.terms.below(term + sep + resource + sep))
 }
 
 // Command returns the result of a command that was carried out.
 func (s *State) Command(id string) (result []byte, ok bool) {
-	c, ok := s.commands.Get([]byte(id))
+	c, ok := s.commands.get(id)
 	if !ok {
 		return nil, false
 	}
 	return c.result, true
-}
-
-func collect(t *iradix.Tree[*Record], prefix string) []*Record {
-	var found []*Record
-	t.Root().WalkPrefix([]byte(prefix), func(_ []byte, r *Record) bool {
-		found = append(found, r)
-		return false
-	})
-	return found
 }
 
 // Apply returns the state after e, which stands in the log under term. It
@@ -302,7 +289,7 @@ func (s *State) applyChanges(changes []Change) {
 // edit changes the objects of a state that nobody else sees yet.
 type edit struct {
 	state          *State
-	objects, terms *iradix.Txn[*Record]
+	objects, terms tree[*Record]
 	happened       map[string][]Changed // by resource
 	time           int64                // of all of them; 0: not known
 
@@ -311,30 +298,30 @@ type edit struct {
 }
 
 func (s *State) edit() *edit {
-	return &edit{state: s, objects: s.objects.Txn(), terms: s.terms.Txn(), happened: make(map[string][]Changed)}
+	return &edit{state: s, objects: s.objects.copy(), terms: s.terms.copy(), happened: make(map[string][]Changed)}
 }
 
 // put carries out c as the change number at; seq is what the record that it
 // makes is known by.
 func (e *edit) put(c Change, at, seq uint64) {
 	key := objectKey(c.Key)
-	old, _ := e.objects.Get(key)
+	old, _ := e.objects.get(key)
 	if old != nil {
 		for _, term := range old.Index {
-			e.terms.Delete(termKey(term, key))
+			e.terms.delete(termKey(term, key))
 		}
 	}
 	if c.Value == nil {
 		if old != nil {
-			e.objects.Delete(key)
+			e.objects.delete(key)
 			e.happened[c.Key.Resource] = append(e.happened[c.Key.Resource], e.changed(c, at, old, nil))
 		}
 		return
 	}
 	made := &Record{Key: canonical(c.Key, old), Seq: seq, Value: c.Value, Index: c.Index, decode: e.state.decode}
-	e.objects.Insert(key, made)
+	e.objects.set(key, made)
 	for _, term := range made.Index {
-		e.terms.Insert(termKey(term, key), made)
+		e.terms.set(termKey(term, key), made)
 	}
 	e.happened[c.Key.Resource] = append(e.happened[c.Key.Resource], e.changed(c, at, old, made))
 }
@@ -351,7 +338,7 @@ func (e *edit) changed(c Change, at uint64, old, made *Record) Changed {
 
 func (e *edit) done() {
 	s := e.state
-	s.objects, s.terms = e.objects.CommitOnly(), e.terms.CommitOnly()
+	s.objects, s.terms = e.objects, e.terms
 	pasts := s.pasts.Txn()
 	for resource, changed := range e.happened {
 		p, ok := pasts.Get([]byte(resource))
@@ -373,6 +360,11 @@ func (p past) with(changed []Changed) past {
 	for i := max(0, before-warm); i < p.changes.length-warm; i++ {
 		if old := p.changes.at(i).Old; old != nil {
 			old.forget()
+		}
+	}
+	for i := max(0, before-fresh); i < p.changes.length-fresh; i++ {
+		if made := p.changes.at(i).New; made != nil {
+			made.forget()
 		}
 	}
 	for _, c := range changed {
@@ -419,12 +411,12 @@ func (s *State) Last(resource string) uint64 {
 }
 
 func (s *State) applyCommands(done []Command) {
-	commands := s.commands.Txn()
+	commands := s.commands.copy()
 	if len(done) > 0 {
 		added := make([]*remembered, len(done))
 		for i, c := range done {
 			added[i] = &remembered{c.ID, c.Result, s.time}
-			commands.Insert([]byte(c.ID), added[i])
+			commands.set(c.ID, added[i])
 		}
 		s.expiry = s.expiry.push(added)
 	}
@@ -434,29 +426,24 @@ func (s *State) applyCommands(done []Command) {
 		if s.expiry.length-gone <= CommandLimit && s.time-oldest.time <= int64(CommandAge) {
 			break
 		}
-		if kept, _ := commands.Get([]byte(oldest.id)); kept == oldest {
-			commands.Delete([]byte(oldest.id))
+		if kept, _ := commands.get(oldest.id); kept == oldest {
+			commands.delete(oldest.id)
 		}
 		gone++
 	}
 	if gone > 0 {
 		s.expiry = s.expiry.drop(gone)
 	}
-	s.commands = commands.CommitOnly()
+	s.commands = commands
 }
 
 // The trees are keyed by strings joined with a byte that sorts before all
 // others, so that their order is the order of keys.
 const sep = "\x00"
 
-func objectKey(k api.Key) []byte {
-	return bytes.Join([][]byte{[]byte(k.Resource), []byte(k.Namespace), []byte(k.Name)}, []byte(sep))
-}
+func objectKey(k api.Key) string { return k.Resource + sep + k.Namespace + sep + k.Name }
 
-func termKey(term string, object []byte) []byte {
-	key := make([]byte, 0, len(term)+len(sep)+len(object))
-	return append(append(append(key, term...), sep...), object...)
-}
+func termKey(term, object string) string { return term + sep + object }
 
 // canonical shares the strings that many keys have in common.
 func canonical(k api.Key, old *Record) api.Key {

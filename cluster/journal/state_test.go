@@ -198,8 +198,8 @@ func TestCommandsHaveALimit(t *testing.T) {
 	}
 	_, first := s.Command("0.999")
 	_, second := s.Command("1.0")
-	if first || !second || s.commands.Len() != CommandLimit {
-		t.Errorf("first thousand kept: %t, second: %t, in all %d", first, second, s.commands.Len())
+	if first || !second || s.commands.items.Len() != CommandLimit {
+		t.Errorf("first thousand kept: %t, second: %t, in all %d", first, second, s.commands.items.Len())
 	}
 }
 

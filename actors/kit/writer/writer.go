@@ -69,7 +69,7 @@ func (w *Writer) Synced() bool {
 		return false
 	}
 	w.syncing, w.fails = false, 0
-	w.forget()
+	w.rest()
 	return true
 }
 
@@ -126,7 +126,7 @@ func (w *Writer) Committed(ctx actor.Context, m *command.Committed) (done *comma
 		return nil, nil, nil, false
 	}
 	done, w.pending, w.fails = w.pending, nil, 0
-	w.forget()
+	w.rest()
 	return done, m.Results, m.Err, true
 }
 
@@ -161,8 +161,14 @@ func (w *Writer) ask(ctx actor.Context) {
 }
 
 func (w *Writer) wait(ctx actor.Context, d time.Duration, id string) {
+	w.rest()
+	w.forget = w.work.After(ctx, d, Retry{id})
+}
+
+// rest lets go of the timer, too: there is a writer for each pod.
+func (w *Writer) rest() {
 	if w.forget != nil {
 		w.forget()
+		w.forget = nil
 	}
-	w.forget = w.work.After(ctx, d, Retry{id})
 }

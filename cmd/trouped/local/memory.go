@@ -61,7 +61,9 @@ func rest(ctx context.Context, log *slog.Logger) {
 				log.Debug("memory is kept", "error", err)
 			}
 		}
-		before = now
+		if before = now; pause == restAfter {
+			pace(ctx)
+		}
 	}
 }
 

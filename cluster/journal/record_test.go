@@ -1,0 +1,32 @@
+package journal
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+func TestAnOldPodStaysDecodedWhileSomebodyHasIt(t *testing.T) {
+	decoded := map[string]int{}
+	s := must(t, NewState(func(key api.Key, _ []byte, _ uint64) (api.Object, error) {
+		decoded[key.Name]++
+		return &corev1.Pod{}, nil
+	}), set(pod("held"), "1"), set(pod("seen"), "1"))
+	read := func(name string) api.Object {
+		r, _ := s.Get(pod(name))
+		o, _ := r.Object()
+		return o
+	}
+	held, _ := read("held"), read("seen")
+	for i := range fresh {
+		s = must(t, s, set(pod("busy"), fmt.Sprint(i)))
+	}
+	runtime.GC()
+	if read("seen"); read("held") != held || decoded["seen"] != 2 {
+		t.Errorf("decoded so often: %v", decoded)
+	}
+}
