@@ -192,6 +192,8 @@ func (s *Server) filtered(h http.Handler) http.Handler {
 	if s.may == nil {
 		s.may = s.judge()
 	}
+	h = withVerbatim(h)
+	h = withBatches(h)
 	h = s.withPatchesRefused(h)
 	h = withPatchesChecked(h)
 	h = withIdempotencyKey(h)

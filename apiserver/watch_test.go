@@ -230,3 +230,22 @@ func TestASlowWatcherIsCutOffAndHoldsNobodyUp(t *testing.T) {
 		t.Errorf("the watch ended with %.300s", body[max(0, len(body)-300):])
 	}
 }
+
+func TestACrowdOfWatchersHearsEverything(t *testing.T) {
+	s := start(t)
+	c := s.Client(runtime.ContentTypeProtobuf)
+	var all []watch.Interface
+	for range 120 {
+		all = append(all, watching(t, c, metav1.ListOptions{}))
+	}
+	for i := range 20 {
+		s.Must(configMap(fmt.Sprint("m", i)))
+	}
+	for _, w := range all {
+		for i, e := range heard(t, w, 20) {
+			if name := e.Object.(*corev1.ConfigMap).Name; name != fmt.Sprint("m", i) {
+				t.Fatalf("event %d is of %s", i, name)
+			}
+		}
+	}
+}

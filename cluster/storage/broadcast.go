@@ -11,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apiserver/pkg/storage"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -80,7 +79,7 @@ func (s *kindStorage) share(r *journal.Record) (*broadcast, error) {
 // shown is like selected, for watchers. Custom resources may take a webhook to convert,
 // and services and claims are filled in on their way out: those are not shared.
 func (s *kindStorage) shown(r *journal.Record, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
-	if _, plain := s.conversion.(builtIn); !plain || r.Key.Resource == "services" || r.Key.Resource == api.Claims {
+	if _, plain := s.conversion.(builtIn); !plain || filledIn(r.Key.Resource) {
 		return s.selected(r, p)
 	}
 	o, err := s.share(r)

@@ -49,32 +49,40 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 	if after != "" {
 		records = records[sort.Search(len(records), func(i int) bool { return s.position(records[i].Key) > after }):]
 	}
-	if n := len(records); opts.Predicate.Empty() {
+	verbatim, _ := ctx.Value(verbatimKey{s.kind}).(*Verbatim)
+	all, taken := opts.Predicate.Empty(), int64(0)
+	if n := len(records); all && verbatim == nil {
 		v.Grow(int(min(int64(n), cmp.Or(max(opts.Predicate.Limit, 0), int64(n)))))
 	}
 	var token string
 	var remaining *int64
 	for i, r := range records {
-		in, ok, err := s.selected(r, &opts.Predicate)
-		if err != nil {
-			return err
+		in, ok := runtime.Object(nil), true
+		if verbatim == nil || !all {
+			if in, ok, err = s.selected(r, &opts.Predicate); err != nil {
+				return err
+			}
 		}
 		if !ok {
 			continue
 		}
-		if limit := opts.Predicate.Limit; limit > 0 && int64(v.Len()) == limit {
+		if limit := opts.Predicate.Limit; limit > 0 && taken == limit {
 			token, err = storage.EncodeContinue(prefix+s.position(records[i-1].Key)+"\x00", prefix, int64(state.Seq()))
 			if err != nil {
 				return storage.NewInternalError(err)
 			}
-			if opts.Predicate.Empty() {
+			if all {
 				n := int64(len(records) - i)
 				remaining = &n
 			}
 			s.store.pins.hold(state)
 			break
 		}
-		v.Set(reflect.Append(v, reflect.ValueOf(in).Elem()))
+		if taken++; verbatim != nil {
+			verbatim.Records = append(verbatim.Records, r)
+		} else {
+			v.Set(reflect.Append(v, reflect.ValueOf(in).Elem()))
+		}
 	}
 	return s.Versioner().UpdateList(list, state.Seq(), token, remaining)
 }
@@ -156,7 +164,11 @@ func (s *kindStorage) records(state *journal.State, namespace, name string, p st
 // selected is a record's object, if the predicate wants it. Labels are looked
 // at first: they need no conversion.
 func (s *kindStorage) selected(r *journal.Record, p *storage.SelectionPredicate) (runtime.Object, bool, error) {
-	o, err := r.Object()
+	read := r.Object
+	if p.Empty() {
+		read = r.Peek // to decode it costs less than to send it
+	}
+	o, err := read()
 	if err != nil {
 		return nil, false, storage.NewCorruptObjError(r.Key.String(), err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	policyv1 "k8s.io/api/policy/v1"
@@ -28,7 +29,8 @@ type kindStorage struct {
 	kind  *api.Kind
 	new   func() runtime.Object // internal version
 	conversion
-	recent recent
+	recent   recent
+	watchers atomic.Int64
 }
 
 var _ storage.Interface = (*kindStorage)(nil)

@@ -20,10 +20,16 @@ import (
 
 const (
 	watchBatch    = 256         // changes taken from the hub at once
-	watchBuffer   = 16          // events ready for the client
+	watchBuffer   = 64          // events ready for the client
 	bookmarkEvery = time.Minute // how often a client hears how far it is
 	bookmarkAhead = 2 * time.Second
 	slowest       = time.Minute // a client that takes no event for so long is cut off
+
+	// Where very many watch a kind, each pauses after a change, and then gets
+	// what has come at once: a part costs as much as ten events.
+	crowd     = 100
+	crowdEach = 100 * time.Microsecond
+	crowdMost = 100 * time.Millisecond
 )
 
 // Watch implements [storage.Interface].
@@ -95,6 +101,8 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 	defer close(w.result)
 	defer w.cancel()
 	defer w.cursor.Close()
+	w.storage.watchers.Add(1)
+	defer w.storage.watchers.Add(-1)
 	w.slow = time.NewTimer(slowest)
 	defer w.slow.Stop()
 
@@ -145,6 +153,9 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 			}
 			seq = upTo
 			more = len(changes) == watchBatch
+		}
+		if n := w.storage.watchers.Load(); n > crowd {
+			time.Sleep(min(time.Duration(n-crowd)*crowdEach, crowdMost))
 		}
 	}
 }

@@ -1,0 +1,71 @@
+package api
+
+import (
+	"bytes"
+	"errors"
+	"strconv"
+
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// Numbers of fields in Kubernetes' protobuf, the same for all kinds.
+const (
+	envelopeObject  = 2
+	objectMetadata  = 1
+	metadataVersion = 6
+	listItems       = 2
+)
+
+// Magic is what an envelope of Kubernetes' protobuf begins with.
+const Magic = "k8s\x00"
+
+// AppendItem appends a value of [Encode] as an item of a list in protobuf, with seq as its
+// resourceVersion. Nothing is decoded.
+func AppendItem(list, value []byte, seq uint64) ([]byte, error) {
+	_, object, _, err := OpenEnvelope(value)
+	if err != nil {
+		return nil, err
+	}
+	first, metadata, rest, err := cutField(object, objectMetadata)
+	if err != nil {
+		return nil, err
+	}
+	before, _, after, err := cutField(metadata, metadataVersion)
+	if err != nil {
+		return nil, err
+	}
+	version := strconv.AppendUint(make([]byte, 0, 20), seq, 10)
+	size := len(before) + protowire.SizeBytes(len(version)) + len(after)
+	list = protowire.AppendTag(list, listItems, protowire.BytesType)
+	list = protowire.AppendVarint(list, uint64(len(first)+protowire.SizeBytes(size)+len(rest)))
+	list = protowire.AppendVarint(append(list, first...), uint64(size))
+	list = protowire.AppendBytes(append(list, before...), version)
+	return append(append(list, after...), rest...), nil
+}
+
+// OpenEnvelope cuts the object out of one. Between before and the object stood its length.
+func OpenEnvelope(value []byte) (before, object, after []byte, err error) {
+	if !bytes.HasPrefix(value, []byte(Magic)) {
+		return nil, nil, nil, errors.New("no protobuf of Kubernetes")
+	}
+	return cutField(value[len(Magic):], envelopeObject)
+}
+
+// cutField finds a field that has a length; before ends with its tag.
+func cutField(message []byte, wanted protowire.Number) (before, field, after []byte, err error) {
+	for at := 0; ; {
+		number, kind, n := protowire.ConsumeTag(message[at:])
+		if n < 0 {
+			return nil, nil, nil, protowire.ParseError(n)
+		}
+		at += n
+		if n = protowire.ConsumeFieldValue(number, kind, message[at:]); n < 0 {
+			return nil, nil, nil, protowire.ParseError(n)
+		}
+		if number == wanted && kind == protowire.BytesType {
+			field, _ = protowire.ConsumeBytes(message[at:])
+			return message[:at], field, message[at+n:], nil
+		}
+		at += n
+	}
+}

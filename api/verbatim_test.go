@@ -1,0 +1,57 @@
+package api_test
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"k8s.io/apimachinery/pkg/api/meta"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+func TestAnItemIsTheObjectWithItsVersion(t *testing.T) {
+	chance := rand.New(rand.NewPCG(1, 2))
+	for _, kind := range api.Kinds() {
+		for length := range 140 { // past where lengths take a second byte
+			o, seq := kind.New(), chance.Uint64()>>chance.IntN(64)
+			o.SetName(strings.Repeat("n", length))
+			o.SetLabels(map[string]string{"a": "b"})
+			value, err := api.Encode(o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			o.SetResourceVersion(strconv.FormatUint(seq, 10))
+			want, _ := o.(interface{ Marshal() ([]byte, error) }).Marshal()
+			want = protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), want)
+			if got, err := api.AppendItem(nil, value, seq); err != nil || !bytes.Equal(got, want) {
+				t.Fatalf("%s: %v\n%q, want\n%q", kind.Kind, err, got, want)
+			}
+			if cut := value[:chance.IntN(len(value)-4)]; taken(cut) {
+				t.Fatalf("%s: a part is taken: %q", kind.Kind, cut)
+			}
+		}
+	}
+}
+
+func taken(value []byte) bool {
+	_, err := api.AppendItem(nil, value, 1)
+	return err == nil
+}
+
+func TestAllListsHaveTheirItemsInTheSameField(t *testing.T) {
+	for _, kind := range api.Kinds() {
+		list, err := api.Scheme.New(kind.GroupVersion().WithKind(kind.Kind + "List"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		value, _ := api.Encode(kind.New())
+		item, _ := api.AppendItem(nil, value, 1)
+		if err := list.(interface{ Unmarshal([]byte) error }).Unmarshal(item); err != nil || meta.LenList(list) != 1 {
+			t.Errorf("%s: %v, %v", kind.Kind, list, err)
+		}
+	}
+}

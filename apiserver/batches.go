@@ -1,0 +1,65 @@
+package apiserver
+
+import (
+	"bufio"
+	"net/http"
+	"sync"
+
+	"k8s.io/apiserver/pkg/endpoints/request"
+	"k8s.io/apiserver/pkg/endpoints/responsewriter"
+)
+
+const batchBytes = 32 << 10
+
+var batches = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, batchBytes) }}
+
+// withBatches sends lists and watches in large parts. Go's server sends each 4 KiB by
+// itself, and that costs more than to encode them.
+func withBatches(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if info, _ := request.RequestInfoFrom(r.Context()); info.Verb != "list" && info.Verb != "watch" {
+			h.ServeHTTP(w, r)
+			return
+		}
+		b := &batched{ResponseWriter: w}
+		defer b.send()
+		h.ServeHTTP(responsewriter.WrapForHTTP1Or2(b), r)
+	})
+}
+
+// batched has no buffer while a watch is silent.
+type batched struct {
+	http.ResponseWriter
+	batch *bufio.Writer
+	err   error
+}
+
+// Write implements [http.ResponseWriter].
+func (b *batched) Write(p []byte) (int, error) {
+	if b.err != nil {
+		return 0, b.err
+	}
+	if b.batch == nil {
+		b.batch = batches.Get().(*bufio.Writer)
+		b.batch.Reset(b.ResponseWriter)
+	}
+	return b.batch.Write(p)
+}
+
+// Flush implements [http.Flusher].
+func (b *batched) Flush() {
+	b.send()
+	_ = http.NewResponseController(b.ResponseWriter).Flush() // the next write says so
+}
+
+func (b *batched) send() {
+	if b.batch != nil {
+		b.err = b.batch.Flush()
+		b.batch.Reset(nil)
+		batches.Put(b.batch)
+		b.batch = nil
+	}
+}
+
+// Unwrap is for [http.NewResponseController].
+func (b *batched) Unwrap() http.ResponseWriter { return b.ResponseWriter }

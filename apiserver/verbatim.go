@@ -1,0 +1,129 @@
+package apiserver
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	auditapi "k8s.io/apiserver/pkg/apis/audit"
+	"k8s.io/apiserver/pkg/audit"
+	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
+	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/storage"
+)
+
+// withVerbatim answers lists in protobuf with the bytes that are stored. Kubernetes' handler
+// still judges the request, and makes the list but for its items.
+func withVerbatim(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, found := r.Context(), (*storage.Verbatim)(nil)
+		if kind := listedAsStored(r); kind != nil {
+			ctx, found = storage.WithVerbatim(ctx, kind)
+		}
+		if found == nil {
+			h.ServeHTTP(w, r)
+			return
+		}
+		empty := &withheld{ResponseWriter: w, found: found}
+		h.ServeHTTP(empty, r.WithContext(ctx))
+		if !empty.holds {
+			return
+		}
+		list, err := fill(empty.body.Bytes(), found.Records)
+		if err != nil {
+			writeStatus(w, apierrors.NewInternalError(err).Status())
+			return
+		}
+		responsewriters.SerializeObject(runtime.ContentTypeProtobuf, list, w, r, http.StatusOK, nil)
+	})
+}
+
+// listedAsStored is the kind that a request lists, if it wants the version and form of the journal.
+func listedAsStored(r *http.Request) *api.Kind {
+	info, _ := request.RequestInfoFrom(r.Context())
+	accept := r.Header.Get("Accept")
+	first, _, _ := strings.Cut(accept, ",")
+	if info.Verb != "list" || first != runtime.ContentTypeProtobuf || strings.Contains(accept, ";") || r.Header.Get(pastHeader) != "" {
+		return nil
+	}
+	if a := audit.AuditContextFrom(r.Context()); a != nil && a.GetEventLevel() == auditapi.LevelRequestResponse {
+		return nil
+	}
+	kind := api.KindFor(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String())
+	if kind == nil || kind.Group != info.APIGroup || kind.Version != info.APIVersion {
+		return nil
+	}
+	return kind
+}
+
+// withheld keeps a list that lacks its items, and lets any other answer pass.
+type withheld struct {
+	http.ResponseWriter
+	found *storage.Verbatim
+	holds bool
+	body  bytes.Buffer
+}
+
+// WriteHeader implements [http.ResponseWriter].
+func (w *withheld) WriteHeader(code int) {
+	if w.holds = code == http.StatusOK && len(w.found.Records) > 0; !w.holds {
+		w.ResponseWriter.WriteHeader(code)
+	}
+}
+
+// Write implements [http.ResponseWriter].
+func (w *withheld) Write(p []byte) (int, error) {
+	if w.holds {
+		return w.body.Write(p)
+	}
+	return w.ResponseWriter.Write(p)
+}
+
+// filled is a list with its items.
+type filled struct {
+	head, tail []byte
+	records    []*journal.Record
+}
+
+func fill(empty []byte, records []*journal.Record) (*filled, error) {
+	before, list, after, err := api.OpenEnvelope(empty)
+	if err != nil {
+		return nil, fmt.Errorf("fill a list: %w", err)
+	}
+	size, item := len(list), []byte(nil)
+	for _, r := range records {
+		if item, err = api.AppendItem(item[:0], r.Value, r.Seq); err != nil {
+			return nil, fmt.Errorf("read %s: %w", r.Key, err)
+		}
+		size += len(item)
+	}
+	return &filled{head: append(protowire.AppendVarint(bytes.Clone(before), uint64(size)), list...), tail: after, records: records}, nil
+}
+
+// Identifier implements [runtime.Encoder].
+func (*filled) Identifier() runtime.Identifier { return "verbatim" }
+
+// Encode implements [runtime.Encoder]. What fails here is the client's going away, of
+// which nobody is told.
+func (f *filled) Encode(_ runtime.Object, w io.Writer) error {
+	_, gone := io.WriteString(w, api.Magic) // by itself, which lets what follows be compressed
+	part := f.head
+	for i := 0; i < len(f.records) && gone == nil; i++ {
+		part, _ = api.AppendItem(part, f.records[i].Value, f.records[i].Seq) // as it did in fill
+		if len(part) >= 8*batchBytes {
+			_, gone = w.Write(part)
+			part = part[:0]
+		}
+	}
+	_, _ = w.Write(append(part, f.tail...))
+	return nil
+}
