@@ -18,6 +18,8 @@ type state struct {
 	spec   *corev1.Probe // nil: there is nothing to ask
 	next   time.Time     // when it is, or was last, due
 	free   bool          // the next failure counts for nothing
+	soon   time.Duration // until it is asked again before its time; 0: it is not
+	early  bool          // the question under way is such a one
 	turn   uint64        // timers and answers of an earlier one mean nothing
 
 	last pod.Outcome // Passed or Failed
@@ -59,6 +61,10 @@ func (s *state) examine(m pod.Examine, now time.Time) []effect {
 	switch m.Kind {
 	case pod.Liveness:
 		first = max(first, period) // what starts needs a moment, and nobody waits for this
+	case pod.Readiness:
+		if spec.Exec == nil && spec.SuccessThreshold == 1 && !m.Adopted {
+			s.soon = soonest
+		}
 	case pod.Startup:
 		s.free = true // asked at once; still all of its periods are there to start in
 	}
@@ -69,6 +75,10 @@ func (s *state) examine(m pod.Examine, now time.Time) []effect {
 	s.next = now.Add(delay)
 	return append(todo, s.wait(now))
 }
+
+// soonest is when a container that was not ready at first is asked again. The pauses grow
+// by half until its period is over. Commands cost too much for that.
+const soonest = 20 * time.Millisecond
 
 func seconds(n int32) time.Duration { return time.Duration(n) * time.Second }
 
@@ -84,6 +94,7 @@ func share(name string, period time.Duration) time.Duration {
 func (s *state) rest() []effect {
 	s.turn++
 	s.spec, s.last, s.run, s.free = nil, "", 0, false
+	s.soon, s.early = 0, false
 	s.said, s.failing = "", time.Time{}
 	return []effect{forget{}}
 }
@@ -91,6 +102,18 @@ func (s *state) rest() []effect {
 func (s *state) wait(now time.Time) effect {
 	s.turn++
 	return wait{max(s.next.Sub(now), 0), s.turn}
+}
+
+// again waits for the next question after an answer.
+func (s *state) again(now time.Time) effect {
+	pause := s.soon
+	if s.early = pause > 0 && s.last != pod.Passed && now.Add(pause).Before(s.next); !s.early {
+		s.soon = 0
+		return s.wait(now)
+	}
+	s.soon += pause / 2
+	s.turn++
+	return wait{pause, s.turn}
 }
 
 func (s *state) due(turn uint64) []effect {
@@ -104,6 +127,9 @@ func (s *state) due(turn uint64) []effect {
 func (s *state) answered(m answered, now time.Time) []effect {
 	if m.turn != s.turn || s.spec == nil {
 		return nil
+	}
+	if outcome, _ := weigh(m.answer); s.early && outcome != pod.Passed {
+		return []effect{s.again(now)} // it neither counts nor is told of
 	}
 	todo := s.say(m.answer)
 	s.hear(m.answer, now)
@@ -120,11 +146,13 @@ func (s *state) answered(m answered, now time.Time) []effect {
 			}
 		}
 	}
-	// What took longer than the period is followed by the next at once.
-	if s.next = s.next.Add(seconds(s.spec.PeriodSeconds)); s.next.Before(now) {
+	if !s.early {
+		s.next = s.next.Add(seconds(s.spec.PeriodSeconds))
+	}
+	if s.next.Before(now) { // what took longer than the period is followed by the next at once
 		s.next = now
 	}
-	return append(todo, s.wait(now))
+	return append(todo, s.again(now))
 }
 
 // hear remembers what is not well, for who asks.

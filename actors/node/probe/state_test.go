@@ -16,6 +16,7 @@ var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
 func examine(kind pod.ProbeKind, change ...func(*corev1.Probe)) pod.Examine {
 	p := &corev1.Probe{PeriodSeconds: 10, TimeoutSeconds: 1, SuccessThreshold: 1, FailureThreshold: 3}
+	p.Exec = &corev1.ExecAction{}
 	for _, f := range change {
 		f(p)
 	}
@@ -191,4 +192,28 @@ func TestTheNextContainerBeginsAnew(t *testing.T) {
 	m.Target.ID = "u1.c.1"
 	s.examine(m, now)
 	expect(t, "its first failure", s.answered(answered{s.turn, answerOf('f')}, now), "Unhealthy, wait 10s")
+}
+
+func TestWhatIsNotReadyAtFirstIsAskedAgainSoon(t *testing.T) {
+	port := examine(pod.Readiness, func(p *corev1.Probe) { p.ProbeHandler = corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{}} })
+	s, now := begun(port)
+	answer := func(letter rune) []effect {
+		todo := s.answered(answered{s.turn, answerOf(letter)}, now)
+		now = now.Add(todo[len(todo)-1].(wait).delay)
+		return todo
+	}
+	expect(t, "the first", answer('f'), "Unhealthy, wait 20ms")
+	expect(t, "the second", answer('f'), "wait 30ms")
+	expect(t, "ready", answer('p'), "tell true, wait 9.95s")
+	expect(t, "and no longer", answer('f'), "Unhealthy, wait 10s")
+
+	s, now = begun(port)
+	for range 14 {
+		answer('f')
+	}
+	if now != noon.Add(10*time.Second) {
+		t.Errorf("its second period begins at %s", now)
+	}
+	expect(t, "one that never is", answer('f'), "Unhealthy, wait 10s")
+	expect(t, "in its third period", answer('f'), "Unhealthy, tell false, wait 10s")
 }
