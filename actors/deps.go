@@ -76,6 +76,7 @@ type Shared struct {
 // Network is what all machines of a cluster have in common.
 type Network struct {
 	Pods     netip.Prefix     // the addresses of all pods; each node gets a part
+	NodeBits int              // the length of such a part's prefix; 0: 24
 	Services api.ServiceRange // of all services
 	Domain   string           // of the services' names
 }
@@ -104,7 +105,7 @@ func (d ControlDeps) guests() guests.Config {
 
 func (d ControlDeps) registry() registry.Config {
 	return registry.Config{
-		Journal: d.Journal, Epoch: d.Epoch, Node: d.Node, Seal: d.Seal, PodCIDR: d.Pods, Services: d.Services, Kernel: d.Kernel,
+		Journal: d.Journal, Epoch: d.Epoch, Node: d.Node, Seal: d.Seal, PodCIDR: d.Pods, NodeBits: d.NodeBits, Services: d.Services, Kernel: d.Kernel,
 	}
 }
 
@@ -142,6 +143,7 @@ type MachineDeps struct {
 	Annotations map[string]string     // of the Node object
 	Joined      bool                  // to a cluster, which made the Node object
 	Version     string
+	MaxPods     int64         // 0: 110
 	Backoff     time.Duration // before a container's second restart; 0: 10 s
 	ImageGC     func() images.GC
 	Devices     func() map[string]container.Offer
@@ -183,7 +185,7 @@ func (d MachineDeps) eviction() eviction.Config {
 func (d MachineDeps) machine() machine.Config {
 	return machine.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime, Host: d.Host,
-		Version: d.Version, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
+		Version: d.Version, MaxPods: d.MaxPods, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
 		Routes: at(d.System, routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices,
 	}
 }

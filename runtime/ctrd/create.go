@@ -23,6 +23,7 @@ type plan struct {
 	from    *image
 	mounted []string // IDs of the images that it mounts
 	runtime containers.RuntimeInfo
+	root    []mount.Mount // once it is made
 }
 
 // Create implements [container.Runtime].
@@ -54,7 +55,9 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 	if err := r.record(ctx, p, record); err != nil {
 		return err
 	}
-	r.remember(record)
+	if k := r.remember(record); p.root != nil {
+		k.root.Store(&p.root)
+	}
 	if err := r.fillVolumes(ctx, &p.specInput, oci.Mounts); err != nil {
 		return fmt.Errorf("volumes of image %s: %w", s.Image, err)
 	}
@@ -156,7 +159,7 @@ func (r *Runtime) record(ctx context.Context, p *plan, record containers.Contain
 
 // makeRoot unpacks the image if that was not done. The root may be there already.
 func (r *Runtime) makeRoot(ctx context.Context, p *plan) (old bool, err error) {
-	_, err = r.images.onLayers(ctx, p.from, func() ([]mount.Mount, error) {
+	p.root, err = r.images.onLayers(ctx, p.from, func() ([]mount.Mount, error) {
 		return r.snapshots.Prepare(ctx, p.ID, p.from.chain, snapshots.WithLabels(map[string]string{
 			labelRoot: "true", labelKeep: "true",
 		}))

@@ -18,19 +18,24 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"time"
 
+	"github.com/containerd/containerd/api/services/diff/v1"
 	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/containers"
+	"github.com/containerd/containerd/v2/core/content"
 	contentproxy "github.com/containerd/containerd/v2/core/content/proxy"
 	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
+	"google.golang.org/grpc"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/keeper"
+	"github.com/troupe-sh/troupe/runtime/layers"
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 )
 
@@ -58,13 +63,16 @@ type Config struct {
 	CDIDirs   []string          // where devices are described; a later one counts
 	HostPorts container.HostPorts
 	CertsDir  string // how to reach registries: HOST/hosts.toml, as containerd reads it
-	Log       *slog.Logger
+	// Peers are the machines that a pull asks for layers, by name; nil: there are none.
+	Peers func() map[string]http.RoundTripper
+	Log   *slog.Logger
 }
 
 // Runtime is a [container.Runtime]. Connect makes one.
 type Runtime struct {
 	c           Config
 	client      *client.Client
+	blobs       content.Store // without what the client has around it
 	containers  containers.Store
 	tasks       tasks.TasksClient
 	snapshots   snapshots.Snapshotter
@@ -73,6 +81,7 @@ type Runtime struct {
 	images      *images
 	events      *events
 	groups      groups
+	turns       turns
 	known       memory
 	strays      strays
 	limits      cpuLimits
@@ -100,14 +109,15 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 			return nil, err
 		}
 	}
-	store := &bounded{}
+	store, differ := &bounded{}, &layers.Differ{}
 	cl, err := client.New(c.Address, client.WithDefaultNamespace(c.Namespace), client.WithTimeout(time.Second),
-		client.WithServices(client.WithContentStore(store)))
+		client.WithServices(client.WithContentStore(store), client.WithDiffService(differ)))
 	if err != nil {
 		return nil, err
 	}
-	store.Store = contentproxy.NewContentStore(cl.Conn())
-	r := &Runtime{c: c, client: cl}
+	r := &Runtime{c: c, client: cl, blobs: contentproxy.NewContentStore(cl.Conn())}
+	store.Store = layers.Store{Store: r.blobs}
+	differ.DiffService = client.NewDiffServiceFromClient(diff.NewDiffClient(cl.Conn().(grpc.ClientConnInterface)))
 	r.known.groups = &r.groups
 	defer func() {
 		if err != nil {

@@ -55,6 +55,7 @@ type image struct {
 	imported   map[string]bool // names and digests that were not pulled
 	config     ocispec.ImageConfig
 	chain      string // of its layers: the snapshot that roots stand on
+	layers     []digest.Digest
 	stopSignal string
 
 	once          sync.Once
@@ -134,7 +135,7 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 		}
 		at := fresh[img.ID]
 		if at == nil {
-			at = &image{Image: img.Image, config: img.config, chain: img.chain, stopSignal: img.stopSignal}
+			at = &image{Image: img.Image, config: img.config, chain: img.chain, layers: img.layers, stopSignal: img.stopSignal}
 			at.Names, at.Digests, at.At = nil, nil, time.Time{}
 			at.Pulled, at.imported = map[string][]string{}, map[string]bool{}
 			fresh[img.ID] = at
@@ -207,6 +208,7 @@ func (i *images) read(ctx context.Context, record coreimages.Image) (*image, err
 	}
 	for _, layer := range manifest.Layers {
 		img.Size += layer.Size
+		img.layers = append(img.layers, layer.Digest)
 	}
 	return img, nil
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/containerd/containerd/v2/core/containers"
+	"github.com/containerd/containerd/v2/core/mount"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/keeper"
@@ -26,6 +27,8 @@ type known struct {
 	tty     bool
 	// internal: part of the sandbox, no container of the pod.
 	internal bool
+	// root: as it was made, for the first try to start it.
+	root atomic.Pointer[[]mount.Mount]
 	// starting: between its mark and its task it is not lost, but begun.
 	starting atomic.Bool
 	// torn: nobody knows how far the making of its task came. Something may be left of it.

@@ -23,11 +23,11 @@ import (
 	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/log"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"github.com/sirupsen/logrus"
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/layers"
 )
 
 const (
@@ -104,19 +104,18 @@ func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p 
 			UpdateClient: m.measure,
 		}),
 	})
+	if r.snapshotter == "overlayfs" {
+		var end func()
+		ctx, end = layers.Ahead(ctx, r.snapshots, r.c.Log)
+		defer end()
+	}
 	pulled, err := r.client.Pull(ctx, full,
 		client.WithResolver(resolver),
 		client.WithPullUnpack,
 		client.WithPullSnapshotter(r.snapshotter),
 		client.WithMaxConcurrentDownloads(layersAtOnce),
 		client.WithPullLabel(labelPulled, auth.Fingerprint()),
-		client.WithImageHandler(coreimages.HandlerFunc(func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
-			if coreimages.IsLayerType(d.MediaType) {
-				_, err := r.client.ContentStore().Info(ctx, d.Digest)
-				p.Expect(d.Digest.String(), d.Size, err == nil)
-			}
-			return nil, nil
-		})),
+		client.WithImageHandler(r.beforeFetch(full, m)),
 	)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {

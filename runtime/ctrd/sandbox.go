@@ -23,7 +23,9 @@ func (r *Runtime) RunSandbox(ctx context.Context, s container.SandboxSpec) (cont
 	if _, err := r.runtimeOf(s.RuntimeClass); err != nil {
 		return container.Sandbox{}, fmt.Errorf("sandbox %s: %w", s.ID, err)
 	}
+	done := r.turns.take(ctx, forSandbox)
 	sb, err := r.boxes.Run(ctx, s, func() uint32 { return r.alive(ctx, s.ID) })
+	done()
 	if err != nil {
 		return container.Sandbox{}, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/containerd/containerd/api/types/task"
 	"github.com/containerd/errdefs"
 
+	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -36,6 +37,8 @@ func (r *Runtime) start(ctx context.Context, id string) error {
 	if _, err := os.Stat(string(r.stateDir(k.sandbox, id))); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("its state directory is gone: %w", container.ErrNotReady)
 	}
+	defer r.turns.take(ctx, forContainer)()
+	cgroup.ExpectMove()
 	release, err := r.makeIO(id, k)
 	if err != nil {
 		return err

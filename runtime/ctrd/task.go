@@ -33,7 +33,9 @@ func running(p *task.Process) bool {
 // createTask makes the task. The first of its group starts the shim.
 func (r *Runtime) createTask(ctx context.Context, id string, k *known) error {
 	var mounts []mount.Mount
-	if !k.internal {
+	if made := k.root.Swap(nil); made != nil {
+		mounts = *made
+	} else if !k.internal {
 		var err error
 		if mounts, err = r.snapshots.Mounts(ctx, id); err != nil {
 			return fmt.Errorf("its root: %w", kind(err))

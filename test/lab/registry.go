@@ -18,11 +18,22 @@ import (
 // a CA of its own, or over plain HTTP.
 func (h *Host) StartRegistry(certsDir, name, scheme string) *suite.Registry {
 	h.t.Helper()
+	return h.startRegistry(certsDir, name, scheme, "127.0.0.1")
+}
+
+// ShareRegistry is StartRegistry for all hosts on the same switch, over plain HTTP.
+func (h *Host) ShareRegistry(certsDir, name string) *suite.Registry {
+	h.t.Helper()
+	return h.startRegistry(certsDir, name, "http", h.Addr.String())
+}
+
+func (h *Host) startRegistry(certsDir, name, scheme, address string) *suite.Registry {
+	h.t.Helper()
 	r := suite.NewRegistry()
 	server := httptest.NewUnstartedServer(r)
 	server.Listener.Close()
 	if err := h.In(func() (err error) {
-		server.Listener, err = net.Listen("tcp", "127.0.0.1:0")
+		server.Listener, err = net.Listen("tcp", address+":0")
 		return err
 	}); err != nil {
 		h.t.Fatalf("a registry: %v", err)

@@ -1,6 +1,8 @@
 package registry
 
 import (
+	"cmp"
+	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -66,30 +68,38 @@ func (b *batch) taken(key api.Key) func(term string) bool {
 
 // podCIDR is the lowest part of the cluster's pod range that no node has.
 func (b *batch) podCIDR() (string, error) {
-	const bits = 24
-	taken := map[string]bool{}
+	all := b.config.PodCIDR.Masked()
+	bits := max(cmp.Or(b.config.NodeBits, 24), all.Bits())
+	// Parts of that size by their number. Older nodes may have larger or smaller ones.
+	taken := make([]bool, 1<<(bits-all.Bits()))
+	number := func(p netip.Prefix) uint32 { a := p.Masked().Addr().As4(); return binary.BigEndian.Uint32(a[:]) }
+	take := func(node *corev1.Node) {
+		p, err := netip.ParsePrefix(node.Spec.PodCIDR)
+		if err != nil || !p.Overlaps(all) {
+			return
+		}
+		if p.Bits() < all.Bits() {
+			p = all
+		}
+		for i := range uint32(1) << max(bits-p.Bits(), 0) {
+			taken[(number(p)-number(all))>>(32-bits)+i] = true
+		}
+	}
 	for _, record := range b.hub.List("nodes", "") {
 		object, err := record.Object()
 		if err != nil {
 			return "", apierrors.NewInternalError(err)
 		}
-		taken[object.(*corev1.Node).Spec.PodCIDR] = true
+		take(object.(*corev1.Node))
 	}
 	for _, s := range b.staged {
 		if node, ok := s.object.(*corev1.Node); ok {
-			taken[node.Spec.PodCIDR] = true
+			take(node)
 		}
 	}
-	all := b.config.PodCIDR.Masked()
-	base := all.Addr().As4()
-	for n := range 1 << max(bits-all.Bits(), 0) {
-		a := base
-		a[0] |= byte(n >> 16)
-		a[1] |= byte(n >> 8)
-		a[2] |= byte(n)
-		if cidr := netip.PrefixFrom(netip.AddrFrom4(a), bits).String(); !taken[cidr] {
-			return cidr, nil
-		}
+	if free := slices.Index(taken, false); free >= 0 {
+		first, _ := netip.AddrFromSlice(binary.BigEndian.AppendUint32(nil, number(all)+uint32(free)<<(32-bits)))
+		return netip.PrefixFrom(first, bits).String(), nil
 	}
 	return "", apierrors.NewForbidden(schema.GroupResource{Resource: "nodes"}, "", fmt.Errorf("no free /%d is left in the pod range %s; start the first agent with a larger --pod-cidr", bits, all))
 }

@@ -34,6 +34,7 @@ type Config struct {
 	Node     string        // this machine
 	Seal     func(key api.Key, value []byte) []byte
 	PodCIDR  netip.Prefix     // all pods of the cluster
+	NodeBits int              // the length of the prefix that a new node gets of it; 0: 24
 	Services api.ServiceRange // and its services
 	Kernel   mailbox.Kernel
 }

@@ -323,6 +323,12 @@ func TestNodesGetPartsOfThePodRange(t *testing.T) {
 		if node := w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}}).(*corev1.Node); node.Spec.PodCIDR != "10.244.1.0/24" {
 			t.Errorf("a freed part was not given again: %s", node.Spec.PodCIDR)
 		}
+		for name, part := range map[string]string{"small": "10.244.3.128/25", "large": "10.244.4.0/22", "outside": "10.9.8.0/24", "six": "fd00::/64"} {
+			w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{PodCIDR: part}})
+		}
+		if node := w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n4"}}).(*corev1.Node); node.Spec.PodCIDR != "10.244.8.0/24" {
+			t.Errorf("beside parts of other sizes: %s", node.Spec.PodCIDR)
+		}
 	})
 }
 

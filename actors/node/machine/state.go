@@ -137,7 +137,7 @@ func with(all, some map[string]string) map[string]string {
 // status is the machine's, on top of what its Node object has.
 func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 	st := *n.Status.DeepCopy()
-	st.Capacity, st.Allocatable = s.capacity()
+	st.Capacity, st.Allocatable = s.capacity(n)
 	for name, all := range n.Status.Capacity { // what others say that it has
 		if fit.Extended(name) {
 			st.Capacity[name], st.Allocatable[name] = all, all
@@ -169,10 +169,13 @@ func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 	return st
 }
 
-func (s *state) capacity() (all, allocatable corev1.ResourceList) {
+func (s *state) capacity(n *corev1.Node) (all, allocatable corev1.ResourceList) {
 	pods := s.config.MaxPods
 	if pods == 0 {
 		pods = podsMax
+	}
+	if part, err := netip.ParsePrefix(n.Spec.PodCIDR); err == nil && part.Addr().Is4() && pods > podsMax {
+		pods = min(pods, 1<<(32-part.Bits())-3) // the first, the last, and the machine's own
 	}
 	all, allocatable = s.facts.Capacity()
 	all[corev1.ResourcePods] = *resource.NewQuantity(pods, resource.DecimalSI)

@@ -42,7 +42,9 @@ type Config struct {
 	Containerd          string   `json:"containerd,omitempty" flag:"containerd" format:"path" doc:"The socket of the containerd to use (default the machine's own if it answers, else one that the agent runs itself)"`
 	ContainerdNamespace string   `json:"containerdNamespace,omitempty" flag:"containerd-namespace" format:"containerd-namespace" doc:"The containerd namespace, for this agent alone (default troupe, with another data directory named after it)"`
 	CgroupParent        string   `json:"cgroupParent,omitempty" flag:"cgroup-parent" format:"cgroup" doc:"The cgroup that the pods' cgroups stand in, for this agent alone (default like the containerd namespace)"`
-	PodCIDR             string   `json:"podCIDR,omitempty" flag:"pod-cidr" format:"pod-cidr" default:"10.244.0.0/16" doc:"The addresses of all pods of the cluster; each machine gets a /24 of it"`
+	PodCIDR             string   `json:"podCIDR,omitempty" flag:"pod-cidr" format:"pod-cidr" default:"10.244.0.0/16" doc:"The addresses of all pods of the cluster; each machine gets a part of it"`
+	NodeCIDRMaskSize    int      `json:"nodeCIDRMaskSize,omitempty" flag:"node-cidr-mask-size" min:"16" max:"24" default:"24" doc:"The size of that part for machines that are new: 24 has room for 253 pods, 23 for 509. The same on every server"`
+	MaxPods             int      `json:"maxPods,omitempty" flag:"max-pods" min:"1" max:"5000" default:"110" doc:"How many pods this machine takes, if its part has addresses for them"`
 	ServiceCIDR         string   `json:"serviceCIDR,omitempty" flag:"service-cidr" format:"service-cidr" default:"10.96.0.0/16" doc:"The addresses of all services of the cluster, outside the pods'; the tenth is the DNS server's"`
 	ClusterDomain       string   `json:"clusterDomain,omitempty" flag:"cluster-domain" format:"name" default:"cluster.local" doc:"The domain that the names of services end in: SERVICE.NAMESPACE.svc.DOMAIN"`
 	Cluster             string   `json:"cluster,omitempty" flag:"cluster" format:"name" doc:"The cluster's name: machines that name the same one, and the same Consul, find each other"`

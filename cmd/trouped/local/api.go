@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/rights"
 	"github.com/troupe-sh/troupe/cmd/internal/build"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/layers"
 	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/poddir"
 	"github.com/troupe-sh/troupe/runtime/stream"
@@ -88,6 +89,7 @@ func (p *process) serve(ctx context.Context, listener net.Listener) error {
 	if p.cluster != nil {
 		others := served.Server()
 		others.Handler = disks.Before(others.Handler, p.cluster.sender)
+		others.Handler = layers.Serve(others.Handler, p.cluster.sender, p.layer)
 		go func() {
 			if err := p.cluster.listener.Serve(others); err != nil {
 				p.fall("TLS listener", err)

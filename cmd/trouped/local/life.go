@@ -40,6 +40,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/devices"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/keeper"
+	"github.com/troupe-sh/troupe/runtime/layers"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -69,6 +70,7 @@ type process struct {
 		container.Runtime
 		io.Closer
 	}
+	layer layers.Open // of the runtime's images, for other machines
 	names *server.Server
 	dns   atomic.Pointer[container.DNS] // the machine's own resolvers
 	gc    atomic.Pointer[images.GC]
@@ -275,7 +277,7 @@ func (p *process) assemble() {
 	c := agent.Config{
 		Shared: actors.Shared{
 			System: p.system, Node: p.settings.Name, Kernel: mailbox.Real(), Log: p.log,
-			Network: actors.Network{Pods: p.settings.Pods, Services: p.settings.Services, Domain: p.settings.ClusterDomain},
+			Network: actors.Network{Pods: p.settings.Pods, NodeBits: p.settings.NodeCIDRMaskSize, Services: p.settings.Services, Domain: p.settings.ClusterDomain},
 		},
 		Replica: p.hub, Fell: p.fall, Spans: p.spans,
 	}

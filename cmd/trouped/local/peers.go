@@ -5,6 +5,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"net/http"
 	"time"
 
 	"google.golang.org/grpc"
@@ -146,4 +148,21 @@ func (c *cluster) usage(ctx context.Context, node string) (*pod.Usage, error) {
 		return nil, fmt.Errorf("node %s: %w", node, err)
 	}
 	return agentapi.DecodeUsage(m), nil
+}
+
+// imagePeers are some other machines, by chance: the more have an image, the likelier one of these does.
+func (p *process) imagePeers() map[string]http.RoundTripper {
+	const most = 8
+	if p.cluster == nil {
+		return nil
+	}
+	some, members := map[string]http.RoundTripper{}, p.cluster.members.Members()
+	for _, i := range rand.Perm(len(members)) {
+		if node := members[i].Node; node != p.settings.Name && len(some) < most {
+			if way, err := p.toMachine(node); err == nil {
+				some[node] = way
+			}
+		}
+	}
+	return some
 }

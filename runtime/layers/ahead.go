@@ -1,0 +1,176 @@
+// Package layers brings the layers of an image faster than containerd does alone: it
+// unpacks them side by side while they arrive, and takes them from other machines.
+// Whatever fails here is done in containerd's own way.
+package layers
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"log/slog"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/content"
+	"github.com/containerd/containerd/v2/core/diff"
+	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/containerd/containerd/v2/core/snapshots"
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sys/unix"
+)
+
+const removeWait = time.Minute
+
+// ahead are the layers of one pull. A layer gets its snapshot only when the one below is
+// complete, so it is unpacked into a spare snapshot, and the two swap their folders.
+type ahead struct {
+	snapshots snapshots.Snapshotter
+	log       *slog.Logger
+	ctx       context.Context //nolint:containedctx // the pull's: that of a download ends before its layer is unpacked
+	cores     chan struct{}
+	running   sync.WaitGroup
+
+	mu  sync.Mutex
+	all map[digest.Digest]*layer
+}
+
+type layer struct {
+	done chan struct{} // then the rest is there
+	dir  string
+	unpacked
+	err error
+}
+
+type aheadKey struct{}
+
+// Ahead has what is pulled with the returned context unpacked early, if the client has a
+// [Store] and a [Differ]. The snapshotter must be overlayfs, and ctx must have a lease,
+// which holds what a crash leaves.
+func Ahead(ctx context.Context, s snapshots.Snapshotter, log *slog.Logger) (_ context.Context, end func()) {
+	own, cancel := context.WithCancel(ctx)
+	a := &ahead{snapshots: s, log: log, ctx: own, cores: make(chan struct{}, runtime.GOMAXPROCS(0)), all: map[digest.Digest]*layer{}}
+	return context.WithValue(ctx, aheadKey{}, a), func() {
+		a.mu.Lock()
+		cancel()
+		a.mu.Unlock()
+		a.running.Wait()
+	}
+}
+
+func aheadOf(ctx context.Context) *ahead {
+	a, _ := ctx.Value(aheadKey{}).(*ahead)
+	return a
+}
+
+// Stored tells of a layer that need not be downloaded.
+func Stored(ctx context.Context, store content.Provider, d ocispec.Descriptor) {
+	a := aheadOf(ctx)
+	if a == nil {
+		return
+	}
+	a.begin(d, func() {}, func(dir string) (unpacked, error) {
+		a.cores <- struct{}{}
+		defer func() { <-a.cores }()
+		blob, err := store.ReaderAt(a.ctx, d)
+		if err != nil {
+			return unpacked{}, err
+		}
+		defer blob.Close()
+		return unpack(a.ctx, dir, io.NewSectionReader(blob, 0, blob.Size()))
+	})
+}
+
+// begin has a spare snapshot filled, and calls over when that is done or given up.
+func (a *ahead) begin(d ocispec.Descriptor, over func(), fill func(dir string) (unpacked, error)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.all[d.Digest] != nil || a.ctx.Err() != nil {
+		over()
+		return
+	}
+	l := &layer{done: make(chan struct{})}
+	a.all[d.Digest] = l
+	a.running.Go(func() {
+		key := "troupe-layer-" + rand.Text()
+		if l.dir, l.err = a.spare(key); l.err == nil {
+			l.unpacked, l.err = fill(l.dir)
+		}
+		over()
+		close(l.done)
+		if l.err == nil {
+			<-a.ctx.Done()
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), removeWait)
+		defer cancel()
+		_ = a.snapshots.Remove(ctx, key) // else it goes with the lease
+	})
+}
+
+func (a *ahead) spare(key string) (dir string, err error) {
+	mounts, err := a.snapshots.Prepare(a.ctx, key, "")
+	if err != nil {
+		return "", err
+	}
+	return folder(mounts)
+}
+
+// folder has what a snapshot adds to those below it.
+func folder(mounts []mount.Mount) (string, error) {
+	if len(mounts) == 1 && !slices.Contains(mounts[0].Options, "userxattr") {
+		if mounts[0].Type == "bind" {
+			return mounts[0].Source, nil
+		}
+		for _, option := range mounts[0].Options {
+			if dir, ok := strings.CutPrefix(option, "upperdir="); ok {
+				return dir, nil
+			}
+		}
+	}
+	return "", errors.New("its snapshot is no plain overlay")
+}
+
+// take hands a layer out once: an image may have the same one twice.
+func (a *ahead) take(d digest.Digest) *layer {
+	if a == nil {
+		return nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	l := a.all[d]
+	delete(a.all, d)
+	return l
+}
+
+// Differ is containerd's, but for layers that are unpacked already.
+type Differ struct{ client.DiffService }
+
+// Apply implements [diff.Applier]. Its caller compares the digest with the image's.
+func (s *Differ) Apply(ctx context.Context, d ocispec.Descriptor, mounts []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
+	a := aheadOf(ctx)
+	if l := a.take(d.Digest); l != nil {
+		err := l.into(mounts)
+		if err == nil {
+			return l.archive, nil
+		}
+		a.log.Debug("a layer is unpacked by containerd", "layer", d.Digest, "error", err)
+	}
+	return s.DiffService.Apply(ctx, d, mounts, opts...)
+}
+
+func (l *layer) into(mounts []mount.Mount) error {
+	<-l.done
+	dir, err := folder(mounts)
+	if err := errors.Join(l.err, err); err != nil {
+		return err
+	}
+	if l.whiteouts && mounts[0].Type == "bind" {
+		return errors.New("it is the lowest, where whiteouts would be seen")
+	}
+	return unix.Renameat2(unix.AT_FDCWD, l.dir, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE)
+}

@@ -1,0 +1,145 @@
+package layers
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/containerd/containerd/v2/core/content"
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+)
+
+const (
+	route    = "/troupe/layers/blobs/"
+	atOnce   = 3
+	askWait  = 2 * time.Second
+	sendWait = 10 * time.Second // for a layer, and a second more for each slowest
+	slowest  = 2 << 20          // bytes
+)
+
+// Open finds a layer of an image that was pulled from a repository.
+type Open func(ctx context.Context, repository string, layer digest.Digest) (content.ReaderAt, error)
+
+// Serve gives layers to the machines of the cluster, and leaves other requests to next.
+// Who knows a layer's digest has been given the manifest by the registry; manifests, whose
+// digests stand in pods, are not served.
+func Serve(next http.Handler, machine func(*http.Request) string, open Open) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		name, ours := strings.CutPrefix(r.URL.Path, route)
+		if !ours || machine(r) == "" {
+			next.ServeHTTP(w, r)
+			return
+		}
+		blob, err := open(r.Context(), r.URL.Query().Get("repository"), digest.Digest(name))
+		if err != nil {
+			http.NotFound(w, r)
+			return
+		}
+		defer blob.Close()
+		if r.Method == http.MethodGet {
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(patience(blob.Size())))
+			// Each read is a call to containerd, so they are large. The reader sees what is missing.
+			_, _ = io.CopyBuffer(struct{ io.Writer }{w}, io.NewSectionReader(blob, 0, blob.Size()), make([]byte, 1<<20))
+		}
+	})
+}
+
+func patience(size int64) time.Duration { return sendWait + time.Duration(size/slowest)*time.Second }
+
+// Peers are other machines, for the time of one pull.
+type Peers struct {
+	machines   map[string]http.RoundTripper
+	repository string
+	store      content.Store
+	log        *slog.Logger
+	turns      chan struct{}
+	failed     sync.Map // machines that are not asked again
+}
+
+// NewPeers asks those machines, by name, for layers of a repository.
+func NewPeers(machines map[string]http.RoundTripper, repository string, store content.Store, log *slog.Logger) *Peers {
+	return &Peers{machines: machines, repository: repository, store: store, log: log, turns: make(chan struct{}, atOnce)}
+}
+
+// Bring tells whether a machine had the layer, which is in the store then. No machine is
+// believed: the store takes only what has the digest.
+func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor) bool {
+	p.turns <- struct{}{}
+	defer func() { <-p.turns }()
+	node := p.nearest(ctx, d)
+	if node == "" {
+		return false
+	}
+	err := p.copy(ctx, node, d)
+	if err != nil && ctx.Err() == nil {
+		p.failed.Store(node, true)
+		p.log.Warn("another machine did not give a layer, so the registry is asked", "peer", node, "layer", d.Digest, "error", err)
+	}
+	return err == nil
+}
+
+// nearest is the machine that says first that it has a layer.
+func (p *Peers) nearest(ctx context.Context, d ocispec.Descriptor) string {
+	answers, asked := make(chan string, len(p.machines)), 0
+	for node := range p.machines {
+		if _, failed := p.failed.Load(node); !failed {
+			asked++
+			go func() { answers <- p.ifHas(ctx, node, d) }()
+		}
+	}
+	for range asked {
+		if node := <-answers; node != "" {
+			return node
+		}
+	}
+	return ""
+}
+
+func (p *Peers) ifHas(ctx context.Context, node string, d ocispec.Descriptor) string {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	answer, err := p.ask(ctx, http.MethodHead, node, d)
+	if err != nil {
+		p.failed.Store(node, true)
+		return ""
+	}
+	if answer.Body.Close(); answer.StatusCode != http.StatusOK {
+		return ""
+	}
+	return node
+}
+
+func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor) error {
+	within, cancel := context.WithTimeout(ctx, patience(d.Size))
+	defer cancel()
+	answer, err := p.ask(within, http.MethodGet, node, d)
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode != http.StatusOK {
+		return fmt.Errorf("it answers %s", answer.Status)
+	}
+	ref := "troupe-peer-" + rand.Text() // no download goes on with what is left of this one
+	if err = content.WriteBlob(ctx, p.store, ref, io.LimitReader(answer.Body, d.Size), d); err != nil {
+		_ = p.store.Abort(ctx, ref) // else it goes with the lease
+	}
+	return err
+}
+
+func (p *Peers) ask(ctx context.Context, method, node string, d ocispec.Descriptor) (*http.Response, error) {
+	at := url.URL{Scheme: "https", Host: node, Path: route + d.Digest.String(), RawQuery: url.Values{"repository": {p.repository}}.Encode()}
+	r, err := http.NewRequestWithContext(ctx, method, at.String(), nil)
+	if err != nil {
+		return nil, err
+	}
+	return p.machines[node].RoundTrip(r)
+}

@@ -1,0 +1,75 @@
+package layers
+
+import (
+	"context"
+	"io"
+
+	"github.com/containerd/containerd/v2/core/content"
+	"github.com/containerd/containerd/v2/core/images"
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+)
+
+// Store is containerd's, and unpacks the layers that are written to it: see [Ahead].
+type Store struct{ content.Store }
+
+// Writer implements [content.Ingester].
+func (s Store) Writer(ctx context.Context, opts ...content.WriterOpt) (content.Writer, error) {
+	var wanted content.WriterOpts
+	for _, opt := range opts {
+		if err := opt(&wanted); err != nil {
+			return nil, err
+		}
+	}
+	w, err := s.Store.Writer(ctx, opts...)
+	a := aheadOf(ctx)
+	if err != nil || a == nil || !images.IsLayerType(wanted.Desc.MediaType) {
+		return w, err
+	}
+	if status, err := w.Status(); err == nil && status.Offset == 0 { // else an earlier pull has brought its beginning
+		w = &tee{Writer: w, ahead: a, layer: wanted.Desc}
+	}
+	return w, nil
+}
+
+type tee struct {
+	content.Writer
+	ahead *ahead
+	layer ocispec.Descriptor
+	pipe  *io.PipeWriter // from the first byte on: most writers wait their turn
+}
+
+// Write implements [content.Writer].
+func (t *tee) Write(p []byte) (int, error) {
+	if t.pipe == nil {
+		var r *io.PipeReader
+		r, t.pipe = io.Pipe()
+		t.ahead.begin(t.layer, func() { r.Close() }, func(dir string) (unpacked, error) { return unpack(t.ahead.ctx, dir, r) })
+	}
+	_, _ = t.pipe.Write(p) // who has given up takes no more
+	n, err := t.Writer.Write(p)
+	if err != nil {
+		t.end(err)
+	}
+	return n, err
+}
+
+// Commit implements [content.Writer].
+func (t *tee) Commit(ctx context.Context, size int64, expected digest.Digest, opts ...content.Opt) error {
+	err := t.Writer.Commit(ctx, size, expected, opts...)
+	t.end(err)
+	return err
+}
+
+// Close implements [content.Writer].
+func (t *tee) Close() error {
+	t.end(io.ErrUnexpectedEOF)
+	return t.Writer.Close()
+}
+
+// end counts the first time.
+func (t *tee) end(err error) {
+	if t.pipe != nil {
+		t.pipe.CloseWithError(err)
+	}
+}
