@@ -30,12 +30,12 @@ func endpoint(b *bench) {
 		took = append(took, p.endpoint(address))
 		p.clear()
 	}
-	b.within("pod Ready → service forwards to it, p50", percentile(took, 50), 5*time.Millisecond)
+	b.within("pod Ready → service forwards to it, p50", took, 5*time.Millisecond)
 }
 
 // within adds a figure that has to stay below a limit of its own.
-func (b *bench) within(what string, ours, limit time.Duration) {
-	b.add(figure{what: what, ours: round(ours), limit: "≤ " + limit.String(), missed: ours > limit})
+func (b *bench) within(what string, ours []time.Duration, limit time.Duration) {
+	b.add(figure{what: what, ours: noisy(ours), limit: "≤ " + limit.String(), missed: percentile(ours, 50) > limit})
 }
 
 // service makes a service of all pods and returns where it is.

@@ -35,15 +35,16 @@ type served struct {
 // lists measures the API with many pods, which nobody places, beside kube-apiserver with
 // etcd. Both are asked by TLS and in protobuf, and clients decode no list and no event.
 func lists(b *bench) {
-	k := startKubernetes(b, "")
-	b.post(k.client, "/api/v1/namespaces/default/serviceaccounts", "metadata: {name: default}")
-	theirs := serve(b, k.config, append(k.Processes("kube-apiserver"), k.Processes("server")...))
-	k.stop()
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b), Switch: lab.NewSwitch(b)})
 	config, err := clientcmd.RESTConfigFromKubeConfig([]byte(h.Troupe("kubeconfig")))
 	b.must(err)
 	config.Dial, config.QPS = h.Dial, -1
-	ours := serve(b, config, []int{h.PID()})
+	ours := serve(b, config, []int{h.PID()}, func(name string) func() { return b.profile(h, name, "profile?seconds=3") })
+	b.profile(h, "lists-heap", "heap?gc=1")()
+	h.Kill()
+	k := startKubernetes(b, "")
+	b.post(k.client, "/api/v1/namespaces/default/serviceaccounts", "metadata: {name: default}")
+	theirs := serve(b, k.config, append(k.Processes("kube-apiserver"), k.Processes("server")...), func(string) func() { return func() {} })
 	compare := func(what string, ours, theirs []time.Duration) figure {
 		times := percentile(theirs, 50).Seconds() / percentile(ours, 50).Seconds()
 		return figure{what: what, ours: noisy(ours), beside: "Kubernetes " + noisy(theirs), ratio: fmt.Sprintf("%.2f", times), limit: "≥ 5 × as fast", missed: times < 5}
@@ -59,7 +60,7 @@ func lists(b *bench) {
 	})
 }
 
-func serve(b *bench, config *rest.Config, processes []int) (s served) {
+func serve(b *bench, config *rest.Config, processes []int, profile func(name string) (wait func())) (s served) {
 	config.ContentType = runtime.ContentTypeProtobuf
 	config.DisableCompression = true
 	c, err := kubernetes.NewForConfig(config)
@@ -71,14 +72,17 @@ func serve(b *bench, config *rest.Config, processes []int) (s served) {
 		b.must(createPods(ctx, c, listedPods/5))
 		s.create = append(s.create, time.Since(from))
 	}
+	profiled := profile("lists")
 	for range 5 {
 		from := time.Now()
 		body, err := c.CoreV1().RESTClient().Get().Resource("pods").Stream(ctx)
 		b.must(err)
-		_, err = io.Copy(io.Discard, body)
+		_, err = io.CopyBuffer(struct{ io.Writer }{io.Discard}, body, make([]byte, 1<<20)) // else the client is the slower one
 		b.must(err)
 		s.list = append(s.list, time.Since(from))
 	}
+	profiled()
+	defer profile("watchers")()
 	for range 3 {
 		s.watch = append(s.watch, fanOut(ctx, b, c))
 	}
@@ -110,7 +114,7 @@ func fanOut(ctx context.Context, b *bench, c *kubernetes.Clientset) time.Duratio
 		b.must(err)
 		all.Go(func() error {
 			defer body.Close()
-			events := bufio.NewReaderSize(body, 32<<10)
+			events := bufio.NewReaderSize(body, 64<<10)
 			for range watched {
 				length, err := events.Peek(4)
 				if err == nil {

@@ -50,7 +50,7 @@ func (c *machineBench) times(what string, f func() time.Duration, limit time.Dur
 		c.n++
 		took = append(took, f())
 	}
-	c.b.add(figure{what: what + ", p50", ours: round(percentile(took, 50))})
+	c.b.add(figure{what: what + ", p50", ours: noisy(took)})
 	worst := figure{what: what + ", worst", ours: round(percentile(took, 100))}
 	if limit > 0 {
 		worst.limit, worst.missed = "≤ "+limit.String(), percentile(took, 100) > limit

@@ -18,8 +18,9 @@ import (
 
 func main() {
 	only := flag.String("only", "", "measure only what has these letters in its name")
+	profiles := flag.String("profiles", "", "a folder for profiles of the agent under load, which slow it a little")
 	flag.Parse()
-	b := &bench{only: *only}
+	b := &bench{only: *only, profiles: *profiles}
 	ok := b.run()
 	b.print()
 	if !ok {
@@ -33,6 +34,9 @@ var measures = []struct {
 	f    func(*bench)
 }{
 	{"pods", pods},
+	{"rollout", rollout},
+	{"images", images},
+	{"services", services},
 	{"start", startToReady},
 	{"endpoint", endpoint},
 	{"writes", writes},
@@ -44,6 +48,8 @@ var measures = []struct {
 	{"neighbours", neighbours},
 	{"volumes", volumes},
 	{"lists", lists},
+	{"growth of a machine", crowded},
+	{"growth of a cluster", large},
 }
 
 // figure is one line of the table.
@@ -54,9 +60,10 @@ type figure struct {
 
 // bench collects figures.
 type bench struct {
-	lab.TB  // of the measure that runs
-	only    string
-	figures []figure
+	lab.TB   // of the measure that runs
+	only     string
+	profiles string
+	figures  []figure
 }
 
 // run measures, and says whether all could be measured.
@@ -75,12 +82,12 @@ func (b *bench) run() bool {
 	return ok
 }
 
-// ratio adds a figure that has to stay below limit × what stands beside it.
-func (b *bench) ratio(what string, ours, beside time.Duration, limit float64) {
-	r := float64(ours) / float64(beside)
-	b.figures = append(b.figures, figure{
-		what: what, ours: round(ours), beside: "raw " + round(beside),
-		ratio: fmt.Sprintf("%.2f", r), limit: fmt.Sprintf("≤ %.2f × raw", limit), missed: r > limit,
+// ratio adds a figure whose median has to stay below limit × that of what stands beside it.
+func (b *bench) ratio(what string, ours []time.Duration, name string, beside []time.Duration, limit float64) {
+	r := float64(percentile(ours, 50)) / float64(percentile(beside, 50))
+	b.add(figure{
+		what: what, ours: noisy(ours), beside: name + " " + noisy(beside),
+		ratio: fmt.Sprintf("%.2f", r), limit: fmt.Sprintf("≤ %.2f ×", limit), missed: r > limit,
 	})
 }
 
@@ -120,11 +127,11 @@ func percentile(all []time.Duration, p int) time.Duration {
 	return all[min(len(all)-1, len(all)*p/100)]
 }
 
-// noisy is the median, to three digits, and half of the range around it.
+// noisy is the median, to three digits, and half of the range in which the middle half lies.
 func noisy(all []time.Duration) string {
 	median, unit := percentile(all, 50), time.Duration(1)
 	for median/unit >= 1000 {
 		unit *= 10
 	}
-	return fmt.Sprintf("%s ±%.0f%%", median.Round(unit), 50*float64(slices.Max(all)-slices.Min(all))/float64(median))
+	return fmt.Sprintf("%s ±%.0f%%", median.Round(unit), 50*float64(percentile(all, 75)-percentile(all, 25))/float64(max(median, 1)))
 }

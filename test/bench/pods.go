@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/containerd/containerd/v2/contrib/seccomp"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
@@ -23,7 +24,7 @@ import (
 
 // What is measured how often.
 const (
-	sequential = 50
+	sequential = 40
 	restarts   = 10
 	patience   = 2 * time.Minute
 )
@@ -41,15 +42,30 @@ func pods(b *bench) {
 	r.one(1)
 	p.clear()
 
-	ours, beside := p.one(sequential), r.one(sequential)
-	b.ratio("one pod, created → Ready, p50", percentile(ours, 50), percentile(beside, 50), 1.4)
-	b.shown("one pod, created → Ready, p99", percentile(ours, 99), percentile(beside, 99))
-	for _, n := range []int{30, 100} {
-		b.ratio(fmt.Sprintf("%d pods at once", n), p.many(n), r.many(n), 1.25)
+	var ours, beside, filtered []time.Duration
+	for range sequential { // in turns: what else the machine does comes and goes
+		ours, beside = append(ours, p.one(1)...), append(beside, r.one(1)...)
+		filtered = append(filtered, r.one(1, seccomp.WithDefaultProfile())...)
 	}
-	b.ratio("container killed → running, p50", percentile(p.again(restarts), 50), percentile(r.again(restarts), 50), 2)
-	b.ratio("pod deleted → replacement Ready, p50", percentile(p.replaced(restarts), 50), percentile(beside, 50), 2)
+	b.ratio("one pod, created → Ready", ours, "raw", beside, 1.05)
+	b.shown("the same beside a container with a seccomp filter, as pods have", percentile(ours, 50), percentile(filtered, 50))
+	b.shown("one pod, created → Ready, p99", percentile(ours, 99), percentile(beside, 99))
+	b.ratio("container killed → running", p.again(restarts), "raw", r.again(restarts), 0.8)
+	b.ratio("pod deleted → replacement Ready", p.replaced(restarts), "raw", beside, 1.5)
+	var all, together []time.Duration
+	for range 3 {
+		profiled := b.profile(h, "pods", "profile?seconds=3")
+		all, together = append(all, p.many(100)), append(together, r.many(100, 100))
+		profiled()
+	}
+	if inTurn := r.many(100, 1); inTurn < percentile(together, 50) {
+		together = []time.Duration{inTurn, r.many(100, 1), r.many(100, 1)}
+	}
+	b.ratio("100 pods at once", all, "raw", together, 1)
 }
+
+// pause comes before what is timed by itself: the one before is cleared away by then.
+func pause() { time.Sleep(200 * time.Millisecond) }
 
 // podBench watches the pods of a host.
 type podBench struct {
@@ -111,6 +127,7 @@ func (p *podBench) create() (*corev1.Pod, time.Duration) {
 	defer stop()
 	p.n++
 	name := "p" + strconv.Itoa(p.n)
+	pause()
 	from := time.Now()
 	_, err := p.api.Create(context.Background(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec()}, metav1.CreateOptions{})
 	p.b.must(err)
@@ -192,6 +209,7 @@ func (p *podBench) again(n int) []time.Duration {
 		made, _ := p.create()
 		pid := p.pid(made)
 		until, stop := p.watching()
+		pause()
 		from := time.Now()
 		p.b.must(syscall.Kill(pid, syscall.SIGKILL))
 		at := until("the container runs again", func(o *corev1.Pod, _ bool) bool {
@@ -227,6 +245,7 @@ func (p *podBench) replaced(n int) []time.Duration {
 		p.b.must(err)
 		old := l.Items[slices.IndexFunc(l.Items, func(o corev1.Pod) bool { return ready(&o) })]
 		until, stop := p.watching()
+		pause()
 		from := time.Now()
 		p.b.must(p.api.Delete(context.Background(), old.Name, metav1.DeleteOptions{}))
 		gone, fresh := false, time.Time{}
@@ -285,7 +304,7 @@ func startToReady(b *bench) {
 		<-up
 	}
 	d := percentile(took, 50)
-	b.add(figure{what: "process start → first pod Ready, p50 of 5", ours: round(d), beside: "Kubernetes 10.8s", limit: "≤ 0.6s", missed: d > 600*time.Millisecond})
+	b.add(figure{what: "process start → first pod Ready, p50 of 5", ours: noisy(took), beside: "Kubernetes 10.8s", limit: "≤ 0.6s", missed: d > 600*time.Millisecond})
 }
 
 // idle measures what the agent uses with nothing to do.

@@ -55,10 +55,10 @@ type container struct {
 }
 
 // start makes a container and runs it.
-func (r *raw) start(name string) (container, error) {
+func (r *raw) start(name string, more ...oci.SpecOpts) (container, error) {
 	c, err := r.client.NewContainer(r.ctx, name,
 		containerd.WithNewSnapshot(name, r.image),
-		containerd.WithNewSpec(oci.WithImageConfig(r.image), oci.WithProcessArgs("troupe-test", "signals")))
+		containerd.WithNewSpec(oci.WithImageConfig(r.image), oci.WithProcessArgs("troupe-test", "signals"), oci.Compose(more...)))
 	if err != nil {
 		return container{}, err
 	}
@@ -87,11 +87,12 @@ func (r *raw) remove(c container) error {
 }
 
 // one is how long each of n containers takes to start, one after the other.
-func (r *raw) one(n int) []time.Duration {
+func (r *raw) one(n int, more ...oci.SpecOpts) []time.Duration {
 	var took []time.Duration
 	for range n {
+		pause()
 		from := time.Now()
-		c, err := r.start(r.name())
+		c, err := r.start(r.name(), more...)
 		r.b.must(err)
 		took = append(took, time.Since(from))
 		r.b.must(r.remove(c))
@@ -99,10 +100,11 @@ func (r *raw) one(n int) []time.Duration {
 	return took
 }
 
-// many is how long n containers take to start, all at once.
-func (r *raw) many(n int) time.Duration {
+// many is how long n containers take to start, so many at a time.
+func (r *raw) many(n, atOnce int) time.Duration {
 	all := make([]container, n)
 	var g errgroup.Group
+	g.SetLimit(atOnce)
 	from := time.Now()
 	for i := range all {
 		name := r.name()
@@ -128,6 +130,7 @@ func (r *raw) again(n int) []time.Duration {
 	for range n {
 		exit, err := c.Task.Wait(r.ctx)
 		r.b.must(err)
+		pause()
 		from := time.Now()
 		r.b.must(syscall.Kill(int(c.Task.Pid()), syscall.SIGKILL))
 		<-exit

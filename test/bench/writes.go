@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -56,15 +57,21 @@ func writes(b *bench) {
 		what: "CPU of a durable write with its history", ours: remembered.String(), beside: "without " + cpu.String(),
 		ratio: fmt.Sprintf("%.2f", float64(remembered)/float64(cpu)), limit: "≤ 1.10 × without", missed: float64(remembered) > 1.1*float64(cpu),
 	})
-	root, user := clientRates(b)
+	roots, users := clientRates(b)
+	root, user := middle(roots), middle(users)
 	b.add(figure{
-		what: fmt.Sprintf("durable writes, %d callers, over REST", callers), ours: fmt.Sprintf("%.0f/s", root),
-		beside: "Kubernetes 606/s", ratio: fmt.Sprintf("%.2f", root/606),
+		what: fmt.Sprintf("durable writes, %d callers, over REST", callers), ours: rates(roots),
+		beside: fmt.Sprintf("registry %.0f/s", ours), ratio: fmt.Sprintf("%.2f", root/ours), limit: "≥ 6000/s", missed: root < 6000,
 	})
 	b.add(figure{
-		what: "the same by a user with a role", ours: fmt.Sprintf("%.0f/s", user), beside: fmt.Sprintf("root %.0f/s", root),
+		what: "the same by a user with a role", ours: rates(users), beside: fmt.Sprintf("root %.0f/s", root),
 		ratio: fmt.Sprintf("%.2f", user/root), limit: "≥ 0.90 × root", missed: user < 0.9*root,
 	})
+}
+
+// rates is the median of a few, and half of their range.
+func rates(all []float64) string {
+	return fmt.Sprintf("%.0f/s ±%.0f%%", middle(all), 50*(slices.Max(all)-slices.Min(all))/middle(all))
 }
 
 // fsyncRate is how often a second the disk makes 4 KiB durable.
@@ -182,8 +189,8 @@ func used(b *bench) time.Duration {
 }
 
 // clientRates asks an agent with Kubernetes' own client: as root, who may do everything,
-// and as a user whose rights are looked up. The best of several runs counts.
-func clientRates(b *bench) (root, user float64) {
+// and as a user whose rights are looked up.
+func clientRates(b *bench) (root, user []float64) {
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b)})
 	h.Troupe("create", "rolebinding", "bench", "--clusterrole=edit", "--user=bench")
 	config := h.Config()
@@ -201,9 +208,10 @@ func clientRates(b *bench) (root, user float64) {
 			return err
 		})
 	}
+	defer b.profile(h, "writes", "profile?seconds=9")()
 	for run := range 3 {
-		root = max(root, once(fmt.Sprintf("r%d", run), rest.ImpersonationConfig{}))
-		user = max(user, once(fmt.Sprintf("u%d", run), rest.ImpersonationConfig{UserName: "bench"}))
+		root = append(root, once(fmt.Sprintf("r%d", run), rest.ImpersonationConfig{}))
+		user = append(user, once(fmt.Sprintf("u%d", run), rest.ImpersonationConfig{UserName: "bench"}))
 	}
 	return root, user
 }
