@@ -118,17 +118,19 @@ func (p *past) growing() (all []pod.Growth) {
 	slices.SortFunc(all, func(a, b pod.Growth) int { return cmp.Or(cmp.Compare(b.By, a.By), cmp.Compare(a.Pod, b.Pod)) })
 	all = all[:min(len(all), growing)]
 	for i, g := range all {
-		all[i].Steady = p.pods[g.Pod].steady(p.machine[len(p.machine)-1].at)
+		if f, steady := p.pods[g.Pod].steady(p.machine[len(p.machine)-1].at); steady && f.Grew > g.By/4 { // else it is a jump that it grew by
+			all[i] = pod.Growth{Pod: g.Pod, By: f.Grew, Over: f.Over, Steady: true}
+		}
 	}
 	return all
 }
 
 // steady tells whether a pod's memory grows on and on. That of one that has ended does not.
-func (s series) steady(now int64) bool {
+func (s series) steady(now int64) (forecast.Filling, bool) {
 	points := make([]forecast.Point, len(s))
 	for i, m := range s {
 		points[i] = forecast.Point{At: time.Unix(m.at, 0), Used: m.memory}
 	}
-	_, grows := forecast.Steady(points)
-	return grows && now-s[len(s)-1].at < int64(time.Minute.Seconds())
+	f, grows := forecast.Steady(points)
+	return f, grows && now-s[len(s)-1].at < int64(time.Minute.Seconds())
 }

@@ -45,3 +45,14 @@ func TestThePastIsBounded(t *testing.T) {
 		t.Errorf("%d points of nobody", n)
 	}
 }
+
+func TestWhatLoadsMuchAtItsStartIsNotSteady(t *testing.T) {
+	s := series{{}}
+	for i := int64(1); i < 10; i++ {
+		s = append(s, moment{at: 60 * i, memory: 2<<30 + 4096*i})
+	}
+	p := past{machine: s, pods: map[types.UID]series{"loads": s}}
+	if g := p.growing(); len(g) != 1 || g[0].Steady {
+		t.Errorf("%+v", g)
+	}
+}
