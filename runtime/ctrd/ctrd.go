@@ -65,6 +65,7 @@ type Config struct {
 	CertsDir  string // how to reach registries: HOST/hosts.toml, as containerd reads it
 	// Peers are the machines that a pull asks for layers, by name; nil: there are none.
 	Peers func() map[string]http.RoundTripper
+	Node  string // what they call this one
 	Log   *slog.Logger
 }
 

@@ -3,11 +3,13 @@ package ctrd
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 
 	"github.com/containerd/containerd/v2/core/content"
 	coreimages "github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/pkg/labels"
 	"github.com/distribution/reference"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -17,21 +19,20 @@ import (
 )
 
 // beforeFetch sees each layer of a pull before the registry is asked for it.
-func (r *Runtime) beforeFetch(image string, m *meter) coreimages.HandlerFunc {
-	machines := map[string]http.RoundTripper{}
+func (r *Runtime) beforeFetch(image string, p *container.Progress) coreimages.HandlerFunc {
+	var machines map[string]http.RoundTripper
 	if r.c.Peers != nil {
-		for node, way := range r.c.Peers() {
-			machines[node] = &measured{m, way}
-		}
+		machines = r.c.Peers()
 	}
-	peers := layers.NewPeers(machines, repositoryOf(image), r.blobs, r.c.Log)
+	peers := layers.NewPeers(r.c.Node, machines, repositoryOf(image), r.blobs, r.c.Log)
 	return func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if !coreimages.IsLayerType(d.MediaType) {
 			return nil, nil
 		}
 		_, err := r.blobs.Info(ctx, d.Digest)
-		m.progress.Expect(d.Digest.String(), d.Size, err == nil)
+		p.Expect(d.Digest.String(), d.Size, err == nil)
 		if err == nil || peers.Bring(ctx, d) {
+			p.Here(d.Digest.String(), d.Size)
 			layers.Stored(ctx, r.blobs, d)
 		}
 		return nil, nil
@@ -40,23 +41,24 @@ func (r *Runtime) beforeFetch(image string, m *meter) coreimages.HandlerFunc {
 
 // Layer implements [layers.Open]. The repository has to be the same, or a manifest in
 // anybody's registry would bring the layers of a private image.
-func (r *Runtime) Layer(ctx context.Context, repository string, layer digest.Digest) (content.ReaderAt, error) {
+func (r *Runtime) Layer(ctx context.Context, repository string, wanted func(digest.Digest) bool) (content.ReaderAt, error) {
 	ctx = r.in(ctx)
 	all, err := r.images.all(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, img := range all {
-		if !slices.Contains(img.layers, layer) {
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(img.Pulled)), func(name string) bool { return repositoryOf(name) == repository }) {
 			continue
 		}
-		for name := range img.Pulled {
-			if repositoryOf(name) == repository {
-				return r.blobs.ReaderAt(ctx, ocispec.Descriptor{Digest: layer})
+		if i := slices.IndexFunc(img.layers, wanted); i >= 0 {
+			// A manifest may call anything a layer, also another's manifest, whose digest stands in pods.
+			if info, err := r.blobs.Info(ctx, img.layers[i]); err == nil && info.Labels[labels.LabelUncompressed] != "" {
+				return r.blobs.ReaderAt(ctx, ocispec.Descriptor{Digest: info.Digest})
 			}
 		}
 	}
-	return nil, fmt.Errorf("layer %s of %s: %w", layer, repository, container.ErrNotFound)
+	return nil, fmt.Errorf("layer of %s: %w", repository, container.ErrNotFound)
 }
 
 func repositoryOf(image string) string {

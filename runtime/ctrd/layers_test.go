@@ -132,7 +132,7 @@ func TestLayersBetweenMachines(t *testing.T) {
 		"the manifest":              {repository, whole, container.ErrNotFound},
 		"the configuration":         {repository, manifest.Config.Digest, container.ErrNotFound},
 	} {
-		if _, err := m.Layer(t.Context(), c.repository, digest.Digest(c.blob.String())); !errors.Is(err, c.want) {
+		if _, err := m.Layer(t.Context(), c.repository, func(d digest.Digest) bool { return d.String() == c.blob.String() }); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", what, err, c.want)
 		}
 	}

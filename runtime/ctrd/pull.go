@@ -115,7 +115,7 @@ func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p 
 		client.WithPullSnapshotter(r.snapshotter),
 		client.WithMaxConcurrentDownloads(layersAtOnce),
 		client.WithPullLabel(labelPulled, auth.Fingerprint()),
-		client.WithImageHandler(r.beforeFetch(full, m)),
+		client.WithImageHandler(r.beforeFetch(full, p)),
 	)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {

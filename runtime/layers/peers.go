@@ -2,7 +2,10 @@ package layers
 
 import (
 	"context"
+	"crypto/hmac"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"io"
 	"log/slog"
@@ -18,7 +21,7 @@ import (
 )
 
 const (
-	route    = "/troupe/layers/blobs/"
+	route    = "/troupe/layers/"
 	atOnce   = 3
 	askWait  = 2 * time.Second
 	sendWait = 10 * time.Second // for a layer, and a second more for each slowest
@@ -26,11 +29,17 @@ const (
 )
 
 // Open finds a layer of an image that was pulled from a repository.
-type Open func(ctx context.Context, repository string, layer digest.Digest) (content.ReaderAt, error)
+type Open func(ctx context.Context, repository string, wanted func(digest.Digest) bool) (content.ReaderAt, error)
+
+// proof shows that a machine knows a layer's digest, and so was given the manifest by the
+// registry. It tells the digest to nobody, and serves no other machine.
+func proof(layer digest.Digest, asker string) string {
+	mac := hmac.New(sha256.New, []byte(layer))
+	mac.Write([]byte(asker))
+	return hex.EncodeToString(mac.Sum(nil))
+}
 
 // Serve gives layers to the machines of the cluster, and leaves other requests to next.
-// Who knows a layer's digest has been given the manifest by the registry; manifests, whose
-// digests stand in pods, are not served.
 func Serve(next http.Handler, machine func(*http.Request) string, open Open) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name, ours := strings.CutPrefix(r.URL.Path, route)
@@ -38,7 +47,10 @@ func Serve(next http.Handler, machine func(*http.Request) string, open Open) htt
 			next.ServeHTTP(w, r)
 			return
 		}
-		blob, err := open(r.Context(), r.URL.Query().Get("repository"), digest.Digest(name))
+		asker := machine(r)
+		blob, err := open(r.Context(), r.URL.Query().Get("repository"), func(layer digest.Digest) bool {
+			return hmac.Equal([]byte(name), []byte(proof(layer, asker)))
+		})
 		if err != nil {
 			http.NotFound(w, r)
 			return
@@ -57,6 +69,7 @@ func patience(size int64) time.Duration { return sendWait + time.Duration(size/s
 // Peers are other machines, for the time of one pull.
 type Peers struct {
 	machines   map[string]http.RoundTripper
+	self       string
 	repository string
 	store      content.Store
 	log        *slog.Logger
@@ -64,9 +77,9 @@ type Peers struct {
 	failed     sync.Map // machines that are not asked again
 }
 
-// NewPeers asks those machines, by name, for layers of a repository.
-func NewPeers(machines map[string]http.RoundTripper, repository string, store content.Store, log *slog.Logger) *Peers {
-	return &Peers{machines: machines, repository: repository, store: store, log: log, turns: make(chan struct{}, atOnce)}
+// NewPeers has the machine self ask those machines, by name, for layers of a repository.
+func NewPeers(self string, machines map[string]http.RoundTripper, repository string, store content.Store, log *slog.Logger) *Peers {
+	return &Peers{self: self, machines: machines, repository: repository, store: store, log: log, turns: make(chan struct{}, atOnce)}
 }
 
 // Bring tells whether a machine had the layer, which is in the store then. No machine is
@@ -136,7 +149,7 @@ func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor) err
 }
 
 func (p *Peers) ask(ctx context.Context, method, node string, d ocispec.Descriptor) (*http.Response, error) {
-	at := url.URL{Scheme: "https", Host: node, Path: route + d.Digest.String(), RawQuery: url.Values{"repository": {p.repository}}.Encode()}
+	at := url.URL{Scheme: "https", Host: node, Path: route + proof(d.Digest, p.self), RawQuery: url.Values{"repository": {p.repository}}.Encode()}
 	r, err := http.NewRequestWithContext(ctx, method, at.String(), nil)
 	if err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -12,9 +13,17 @@ import (
 
 	"github.com/containerd/containerd/v2/pkg/archive"
 	"github.com/containerd/containerd/v2/pkg/archive/compression"
-	"github.com/klauspost/pgzip"
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/zstd"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+)
+
+// An image's maker is nobody's friend, and this is the agent's memory.
+const (
+	chunk       = 1 << 20
+	headersMost = 64 << 20 // they are kept until a layer's end
+	windowMost  = 32 << 20
 )
 
 // unpacked is what was found on the way.
@@ -29,15 +38,18 @@ func unpack(ctx context.Context, dir string, packed io.Reader) (u unpacked, err 
 	if _, err := os.Stat(dir); err != nil { // containerd may see other folders than we do
 		return u, err
 	}
-	plain, err := decompress(bufio.NewReaderSize(packed, 1<<20))
-	if err != nil {
-		return u, err
-	}
+	plain, into := io.Pipe() // it is decompressed while files are written
 	defer plain.Close()
+	go func() {
+		into.CloseWithError(decompress(bufio.NewWriterSize(into, chunk), bufio.NewReaderSize(packed, chunk)))
+	}()
 	sum := digest.Canonical.Digester()
-	summed := io.TeeReader(plain, sum.Hash())
-	folders := map[string]bool{"/": true}
+	summed := io.TeeReader(bufio.NewReaderSize(plain, chunk), sum.Hash())
+	folders, kept := map[string]bool{"/": true}, 0
 	_, err = archive.Apply(ctx, dir, summed, archive.WithConvertWhiteout(archive.OverlayConvertWhiteout), archive.WithFilter(func(h *tar.Header) (bool, error) {
+		if kept += trim(h); kept > headersMost {
+			return false, errors.New("it has too many names")
+		}
 		name := path.Clean("/" + h.Name)
 		if !folders[path.Dir(name)] || folders[name] && h.Typeflag != tar.TypeDir {
 			return false, fmt.Errorf("%q depends on the layers below", name)
@@ -55,9 +67,41 @@ func unpack(ctx context.Context, dir string, packed io.Reader) (u unpacked, err 
 	return u, err
 }
 
-func decompress(r *bufio.Reader) (io.ReadCloser, error) {
-	if first, _ := r.Peek(10); compression.DetectCompression(first) == compression.Gzip {
-		return pgzip.NewReader(r) // reads ahead while files are written
+// trim leaves of a header what makes the file, and says how large that is. Its texts may
+// be parts of far longer ones.
+func trim(h *tar.Header) (size int) {
+	own := func(s string) string {
+		size += len(s) + 64
+		return strings.Clone(s)
 	}
-	return compression.DecompressStream(r)
+	records := map[string]string{}
+	for key, value := range h.PAXRecords {
+		records[own(key)] = own(value)
+	}
+	*h = tar.Header{
+		Typeflag: h.Typeflag, Name: own(h.Name), Linkname: own(h.Linkname), Size: h.Size, Mode: h.Mode, Uid: h.Uid, Gid: h.Gid,
+		ModTime: h.ModTime, AccessTime: h.AccessTime, Devmajor: h.Devmajor, Devminor: h.Devminor, PAXRecords: records,
+	}
+	return size
+}
+
+func decompress(to *bufio.Writer, from *bufio.Reader) (err error) {
+	var plain io.Reader = from
+	switch first, _ := from.Peek(10); compression.DetectCompression(first) {
+	case compression.Gzip:
+		if plain, err = gzip.NewReader(from); err != nil {
+			return err
+		}
+	case compression.Zstd:
+		z, err := zstd.NewReader(from, zstd.WithDecoderMaxWindow(windowMost), zstd.WithDecoderConcurrency(1))
+		if err != nil {
+			return err
+		}
+		defer z.Close()
+		plain = z
+	}
+	if _, err := to.ReadFrom(plain); err != nil {
+		return err
+	}
+	return to.Flush()
 }

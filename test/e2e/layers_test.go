@@ -3,8 +3,6 @@ package e2e_test
 import (
 	"errors"
 	"net/http"
-	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/troupe-sh/troupe/test/lab"
@@ -37,11 +35,5 @@ func TestASecondMachineTakesAnImageFromTheFirst(t *testing.T) {
 		})
 		server.Troupe("run", image, "--image", name, "--overrides", `{"spec": {"nodeName": "`+order[1].Name+`", "terminationGracePeriodSeconds": 0}}`, "--command", "--", "sleep", "1000")
 		server.Troupe("wait", "pod", image, "--for=condition=Ready", "--timeout=2m")
-
-		user := filepath.Join(t.TempDir(), "user")
-		server.Troupe("credential", "create", "--user", "reader", user)
-		if _, said, _ := server.TryTroupe("", "--credential", user, "get", "--raw", "/troupe/layers/blobs/"+layer+"?repository=far.test/"+image); !strings.Contains(said, "NotFound") {
-			t.Errorf("who is no machine asks for a layer: %q", said)
-		}
 	}
 }

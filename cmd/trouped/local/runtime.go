@@ -54,7 +54,7 @@ func (p *process) openRuntime(ctx context.Context) error {
 	connected, err := ctrd.Connect(ctx, ctrd.Config{
 		Address: address, Namespace: o.ContainerdNamespace, RunDir: o.RunDir, DataDir: o.DataDir,
 		CgroupParent: o.CgroupParent, Logs: p.keeper, KeeperPath: keeperPath, CertsDir: o.CertsDir, HostPorts: nft.NewHostPorts(0), Log: p.log,
-		Runtimes: handlers, Peers: p.imagePeers, Devices: p.devices, CDIDirs: filepath.SplitList(o.CDIDirs),
+		Runtimes: handlers, Peers: p.imagePeers, Node: o.Name, Devices: p.devices, CDIDirs: filepath.SplitList(o.CDIDirs),
 	})
 	if err != nil {
 		return err
