@@ -39,7 +39,7 @@ spec:
 // Two machines of a cloud, which drops what comes from the addresses of pods, with
 // a firewall each.
 func TestPodsInACloudBesideDocker(t *testing.T) {
-	c := lab.NewCluster(t)
+	c := lab.NewCluster(t, patient(t)...)
 	c.Net.Confine()
 	before := map[*lab.Host]string{}
 	for i := range 2 {

@@ -75,9 +75,12 @@ func TestAnOperator(t *testing.T) {
 	}
 
 	// What is written is checked, filled in and posted.
-	if said := write("empty", " "); !strings.Contains(said, "spec.text: Required value: a notice says something") {
-		t.Errorf("a notice without a text: %s", said)
-	}
+	lab.Eventually(t, patience, "a notice without a text is refused", func() error { // once the service leads to the webhook
+		if said := write("empty", " "); !strings.Contains(said, "spec.text: Required value: a notice says something") {
+			return fmt.Errorf("it is told %q", said)
+		}
+		return nil
+	})
 	if said := write("loud", "QUIET"); !strings.Contains(said, "Warning: nobody likes to be shouted at") {
 		t.Errorf("a notice that shouts: %s", said)
 	}

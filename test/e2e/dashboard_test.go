@@ -62,10 +62,13 @@ func TestTheDashboard(t *testing.T) {
 	shows("services", "2 of 2 ready", "/s</td>")
 	shows("actors?node="+h.Name+"&q=default.broken", "control/controllers/pods/default.broken", "node/pods/default.broken")
 
-	shown := h.Exec("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
-		"--disable-background-networking", "--disable-component-update", "--disable-sync",
-		"--user-data-dir="+t.TempDir(), "--virtual-time-budget=3000", "--dump-dom", at+"pods?q=broken")
-	if !strings.Contains(shown, "CrashLoopBackOff") || !strings.Contains(shown, ">Pause</button>") { // which its script has made
-		t.Errorf("the browser shows:\n%s", shown)
-	}
+	lab.Eventually(t, patience, "the browser shows it", func() error { // between its back-offs the pod runs
+		shown := h.Exec("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
+			"--disable-background-networking", "--disable-component-update", "--disable-sync",
+			"--user-data-dir="+t.TempDir(), "--virtual-time-budget=3000", "--dump-dom", at+"pods?q=broken")
+		if !strings.Contains(shown, "CrashLoopBackOff") || !strings.Contains(shown, ">Pause</button>") { // which its script has made
+			return fmt.Errorf("it shows:\n%s", shown)
+		}
+		return nil
+	})
 }

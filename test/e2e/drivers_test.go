@@ -66,7 +66,7 @@ spec:
 func TestOthersStorage(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	c := lab.StartCluster(t, 1, 1)
+	c := lab.StartCluster(t, 1, 1, patient(t)...)
 	s, m2 := stores{c.Hosts[0], t}, c.Hosts[1]
 	m2.LoadImages("busybox", "csi-driver")
 	image := filepath.Join(dir, "image")

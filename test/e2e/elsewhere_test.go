@@ -102,7 +102,7 @@ webhooks:
 // and are somebody there, and the API finds those that it has to ask.
 func TestPodsElsewhereAndTheAPI(t *testing.T) {
 	t.Parallel()
-	c := lab.StartCluster(t, 1, 1)
+	c := lab.StartCluster(t, 1, 1, patient(t)...)
 	server, other := c.Hosts[0], c.Hosts[1]
 	other.LoadImages("troupe-test")
 

@@ -70,7 +70,7 @@ func TestKindsOfServices(t *testing.T) {
 	}
 	both := func(t *testing.T, url string) {
 		t.Helper()
-		answers(t, h, url)
+		inTurn(t, h, url, 2) // both listen
 		by := map[string]int{}
 		for range 10 {
 			who, err := whoAnswers(h, url)

@@ -23,6 +23,7 @@ func TestTheGuestbook(t *testing.T) {
 	}
 	page := "http://" + service.Spec.ClusterIP + "/"
 
+	answers(t, h, page+"entries")
 	const entry = "Signed & <b>delivered</b>"
 	r, err := h.HTTP().Post(page+"entries", "text/plain", strings.NewReader(entry))
 	if err != nil {
@@ -56,7 +57,7 @@ func TestTheGuestbook(t *testing.T) {
 		t.Errorf("the browser shows:\n%s", shown)
 	}
 
-	h.Troupe("exec", "deploy/book-leader", "--", "sh", "-c", "kill 1")
+	h.TryTroupe("", "exec", "deploy/book-leader", "--", "sh", "-c", "kill 1") // which may end with the container
 	lab.Eventually(t, patience, "the leader is back with its entries", func() error {
 		if n := h.Troupe("get", "pods", "-l", "part=leader", "-o", "jsonpath={.items[*].status.containerStatuses[0].restartCount}"); n != "1" {
 			return fmt.Errorf("%s restarts", n)

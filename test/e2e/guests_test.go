@@ -69,7 +69,7 @@ spec:
 
 // TestKubernetesOwnControllers runs what they make on three machines.
 func TestKubernetesOwnControllers(t *testing.T) {
-	c := lab.StartCluster(t, 1, 2)
+	c := lab.StartCluster(t, 1, 2, patient(t)...)
 	for _, h := range c.Hosts {
 		h.LoadImages("busybox")
 	}

@@ -30,7 +30,7 @@ spec:
     restartPolicy: Always
     command: [sh, -c, "echo side >> /scratch/log; trap 'echo side ends >> /scratch/log; exit 0' TERM; sleep 3600 & wait"]
     volumeMounts: [{name: work, mountPath: /scratch}]
-    startupProbe: {exec: {command: [test, -e, /scratch/log]}, periodSeconds: 1, failureThreshold: 60}
+    startupProbe: {exec: {command: [grep, -q, side, /scratch/log]}, timeoutSeconds: 10, periodSeconds: 1, failureThreshold: 60}
   - name: second
     image: busybox
     command: [sh, -c, "echo second >> /scratch/log; cat /scratch/log"]
@@ -50,13 +50,14 @@ spec:
 	}
 	h.Kill()
 	h.Up()
-	h.Troupe("exec", "web", "-c", "first", "--", "touch", "/scratch/go")
+	h.TryTroupe("", "exec", "web", "-c", "first", "--", "touch", "/scratch/go") // which may end with the container
 	p := waitPod(t, h, "web", "is ready", func(p *corev1.Pod) bool { return isReady(p) })
 	for i, s := range p.Status.InitContainerStatuses {
 		if s.RestartCount != 0 || !s.Ready || (s.State.Terminated == nil) != (i == 1) {
 			t.Errorf("init container %s: %+v", s.Name, s)
 		}
 	}
+	prints(t, h, "main", "exec", "web", "-c", "c", "--", "cat", "/scratch/log")
 	const order = "first\nside\nsecond\nmain\n"
 	if out := h.Troupe("exec", "web", "-c", "c", "--", "cat", "/scratch/log"); out != order {
 		t.Errorf("the order is\n%s", out)
@@ -118,9 +119,7 @@ spec:
 		s := p.Status.InitContainerStatuses
 		return len(s) == 1 && s[0].State.Waiting != nil && s[0].State.Waiting.Reason == "CrashLoopBackOff"
 	})
-	if out := h.Troupe("get", "pod", "always"); !strings.Contains(out, "Init:CrashLoopBackOff") {
-		t.Errorf("get says:\n%s", out)
-	}
+	prints(t, h, "Init:CrashLoopBackOff", "get", "pod", "always")
 	waitPod(t, h, "job", "has succeeded", func(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodSucceeded })
 	p = waitPod(t, h, "late", "has failed", func(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodFailed })
 	if p.Status.Reason != "DeadlineExceeded" {

@@ -11,7 +11,7 @@ import (
 func TestASecondMachineTakesAnImageFromTheFirst(t *testing.T) {
 	t.Parallel()
 	certs := t.TempDir()
-	c := lab.NewCluster(t, "--certs-dir", certs)
+	c := lab.NewCluster(t, append(patient(t), "--certs-dir", certs)...)
 	c.Containerd = nil // one that is shared has the layers already
 	c.Start(1, 1)
 	server, worker := c.Hosts[0], c.Hosts[1]

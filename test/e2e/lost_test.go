@@ -32,6 +32,9 @@ func failure(t *testing.T, settings string) []string {
 	return []string{"--config", file}
 }
 
+// patient are those of a cluster that loses no machine: one that is busy, or slow to restart, keeps its pods.
+func patient(t *testing.T) []string { return failure(t, "silence: 2m") }
+
 func TestMachinesAreLost(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir() // pods write there until the cluster is gone
@@ -344,10 +347,9 @@ func (c *machines) minority() {
 // has ended meanwhile.
 func (c *machines) alone() {
 	t, servers := c.t, c.Hosts[:3]
-	first := pods(t, servers[0], "web")[0]
-	s := servers[0]
+	all, s := pods(t, servers[0], "web"), servers[0]
 	for _, h := range servers {
-		if h.Name == first.Spec.NodeName {
+		if slices.ContainsFunc(all, func(p corev1.Pod) bool { return p.Spec.NodeName == h.Name }) {
 			s = h
 		}
 	}

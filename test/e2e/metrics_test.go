@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"k8s.io/client-go/tools/clientcmd"
 
@@ -37,7 +38,7 @@ func TestPrometheusReadsACluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := lab.StartCluster(t, 1, 1)
+	c := lab.StartCluster(t, 1, 1, patient(t)...)
 	server := c.Hosts[0]
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
@@ -95,6 +96,7 @@ func TestPrometheusReadsACluster(t *testing.T) {
 			running = false
 		default:
 			server.TryTroupe("", "actors", "restart", "control/controllers/deployments/default.web")
+			time.Sleep(200 * time.Millisecond)
 		}
 	}
 	var found prometheus

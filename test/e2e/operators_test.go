@@ -33,7 +33,7 @@ spec:
 // only the commands and the page finds out what is wrong.
 func TestAnOperatorFindsOut(t *testing.T) {
 	t.Parallel()
-	c := lab.StartCluster(t, 3, 0)
+	c := lab.StartCluster(t, 3, 0, patient(t)...)
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
 	}

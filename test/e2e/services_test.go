@@ -272,10 +272,13 @@ func TestForwardingGoesOnWhateverFails(t *testing.T) {
 	h.Up()
 	h.Troupe("scale", "deployment", "web", "--replicas=4")
 	h.Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
-	r.goOn(t, 200)
-	by, _ := r.end()
-	if len(by) != 4 {
-		t.Errorf("the pod that came after the agent was killed gets nothing: %v", by)
-	}
+	lab.Eventually(t, patience, "the pod that came after the agent was killed is asked", func() error {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if len(r.by) != 4 {
+			return fmt.Errorf("%v", r.by)
+		}
+		return nil
+	})
 	r.none(t)
 }

@@ -94,7 +94,7 @@ func drops(t *testing.T, from where, address string) {
 
 func TestWaysBetweenMachines(t *testing.T) {
 	t.Parallel()
-	c := lab.StartCluster(t, 1, 2, failure(t, "silence: 2m")...)
+	c := lab.StartCluster(t, 1, 2, patient(t)...)
 	m1, m2, m3, outside := c.Hosts[0], c.Hosts[1], c.Hosts[2], lab.NewHost(t, lab.Options{Switch: c.Net})
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
