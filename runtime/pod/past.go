@@ -22,9 +22,9 @@ type UsagePoint struct {
 
 // Growth is by how much a pod's memory has grown, and in which time.
 type Growth struct {
-	Pod  types.UID
-	By   int64
-	Over time.Duration
+	Pod    types.UID
+	By     int64
+	Over   time.Duration
 	Steady bool // all the while, and it still does
 }
 
