@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rogpeppe/go-internal/txtar"
 	corev1 "k8s.io/api/core/v1"
@@ -61,9 +62,10 @@ func TestVerbs(t *testing.T) {
 
 // session is a shell.
 type session struct {
-	t   *testing.T
-	dir string
-	env []string
+	t        *testing.T
+	dir      string
+	env      []string
+	patience time.Duration // how long controllers get to make a look come true
 }
 
 // linked puts troupe into a directory, as users have it: hundreds of processes of
@@ -82,9 +84,9 @@ func linked(t *testing.T) (dir string) {
 
 func newSession(t *testing.T, bin string, files []txtar.File, controlled bool) *session {
 	t.Helper()
-	start := apiservertest.Start
+	start, patience := apiservertest.Start, time.Duration(0)
 	if controlled {
-		start = apiservertest.StartControl
+		start, patience = apiservertest.StartControl, time.Minute
 	}
 	s := start(t, containers(t))
 	if controlled {
@@ -108,7 +110,7 @@ func newSession(t *testing.T, bin string, files []txtar.File, controlled bool) *
 		}
 	}
 	return &session{t, dir, append(os.Environ(), "TROUPE_SOCKET="+s.Socket,
-		"PATH="+bin+":"+os.Getenv("PATH"), "HOME="+dir, "KUBECONFIG=", "LC_ALL=C", "TZ=UTC", "HTTP_PROXY=http://127.0.0.1:1")}
+		"PATH="+bin+":"+os.Getenv("PATH"), "HOME="+dir, "KUBECONFIG=", "LC_ALL=C", "TZ=UTC", "HTTP_PROXY=http://127.0.0.1:1"), patience}
 }
 
 // makeReady does to each new pod what a machine does, but to those of a broken
@@ -142,17 +144,41 @@ const ready = `{"status": {"phase": "Running", "conditions": [{"type": "Ready", 
 // replay types the lines of a transcript and returns it with what is said now.
 func (s *session) replay(transcript string) string {
 	var b strings.Builder
+	rest := transcript
 	for line := range strings.Lines(transcript) {
+		rest = rest[len(line):]
 		typed, ok := strings.CutPrefix(line, "$ ")
 		switch {
 		case ok:
 			b.WriteString(line)
-			b.WriteString(s.run(strings.TrimSuffix(typed, "\n")))
+			b.WriteString(s.settled(strings.TrimSuffix(typed, "\n"), rest[:answerEnd.FindStringIndex(rest)[0]]))
 		case strings.HasPrefix(line, "# "):
 			b.WriteString("\n" + line)
 		}
 	}
 	return strings.TrimPrefix(b.String(), "\n")
+}
+
+var (
+	answerEnd = regexp.MustCompile(`(?m)^\$ |^\n# |\z`)
+	onlyLooks = regexp.MustCompile(`^troupe (get|describe|why|history|rollout (history|status))\b`)
+)
+
+// settled types a line, and one that only looks again until it says what is
+// wanted: controllers act after the command before it has returned.
+func (s *session) settled(line, want string) string {
+	end := time.Now().Add(s.patience)
+	for {
+		got := s.run(line)
+		if got == want || !onlyLooks.MatchString(line) {
+			return got
+		}
+		if !time.Now().Before(end) {
+			s.patience = min(s.patience, 2*time.Second) // the test has failed, or writes anew
+			return got
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
 }
 
 func (s *session) run(line string) string {
