@@ -126,7 +126,7 @@ func New(c Config) (*Server, error) {
 		requests:   newRequests(),
 	}
 	g.may = g.judge()
-	g.container.Router(restful.CurlyRouter{})
+	g.container.Router(&router{})
 	g.container.DoNotRecover(true) // our own filter does
 	g.container.ServiceErrorHandler(func(e restful.ServiceError, req *restful.Request, resp *restful.Response) {
 		g.unknown(resp.ResponseWriter, req.Request, e.Code)

@@ -1,0 +1,62 @@
+package apiserver
+
+import (
+	"net/http"
+	"strings"
+	"sync"
+
+	"github.com/emicklei/go-restful/v3"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/lru"
+)
+
+const (
+	routesKept   = 256
+	longestShape = 1 << 10
+)
+
+// router remembers which route the library chose for requests of one shape: the library
+// tries hundreds for each. All routes are there before the first request.
+type router struct {
+	once   sync.Once
+	words  sets.Set[string] // that stand in the path of any route
+	chosen *lru.Cache
+}
+
+// shape is all of a request that decides about its route.
+type shape struct{ method, path, accept, content string }
+
+type chosenRoute struct {
+	service *restful.WebService
+	route   *restful.Route
+}
+
+// SelectRoute implements [restful.RouteSelector].
+func (r *router) SelectRoute(services []*restful.WebService, req *http.Request) (*restful.WebService, *restful.Route, error) {
+	r.once.Do(func() { r.learn(services) })
+	parts := strings.Split(req.URL.Path, "/")
+	for i, part := range parts {
+		if !r.words.Has(part) {
+			parts[i] = "*"
+		}
+	}
+	s := shape{strings.Clone(req.Method), strings.Join(parts, "/"), req.Header.Get("Accept"), req.Header.Get("Content-Type")}
+	if found, ok := r.chosen.Get(s); ok {
+		c := found.(chosenRoute)
+		return c.service, c.route, nil
+	}
+	service, route, err := restful.CurlyRouter{}.SelectRoute(services, req)
+	if err == nil && len(s.path)+len(s.accept)+len(s.content) <= longestShape {
+		r.chosen.Add(s, chosenRoute{service, route})
+	}
+	return service, route, err
+}
+
+func (r *router) learn(services []*restful.WebService) {
+	r.words, r.chosen = sets.New(""), lru.New(routesKept)
+	for _, service := range services {
+		for _, route := range service.Routes() {
+			r.words.Insert(strings.Split(route.Path, "/")...)
+		}
+	}
+}
