@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"sync/atomic"
 
@@ -98,6 +99,7 @@ func (r *Runtime) remember(c containers.Container) *known {
 	}
 	if path := c.Labels[labelLog]; path != "" && r.c.Logs != nil {
 		k.log = keeper.Log{ContainerID: c.ID, Stdout: filepath.Join(r.ioDir(c.ID), "stdout"), Path: path, TTY: k.tty}
+		k.log.Rate, _ = strconv.ParseInt(c.Labels[labelLogRate], 10, 64) // an older agent's has none
 		if !k.tty {
 			k.log.Stderr = filepath.Join(r.ioDir(c.ID), "stderr")
 		}

@@ -28,6 +28,7 @@ const (
 	labelImageID   = "troupe.sh/image-id"
 	labelImageRef  = "troupe.sh/image-ref"
 	labelLog       = "troupe.sh/log-path"
+	labelLogRate   = "troupe.sh/log-rate"
 	labelMessage   = "troupe.sh/message"
 	labelStop      = "troupe.sh/stop-signal"
 	labelGroup     = "troupe.sh/shim-group"
@@ -56,7 +57,7 @@ func (p *plan) labels() map[string]string {
 		labelSandbox: p.Sandbox, labelNamespace: p.Pod.Namespace, labelPod: p.Pod.Name, labelUID: p.Pod.UID,
 		labelName: p.Name, labelAttempt: strconv.FormatUint(uint64(p.Attempt), 10), labelHash: p.Hash,
 		labelGrant: p.Grant, labelImage: p.Image, labelImageID: p.from.ID, labelImageRef: p.from.Ref(p.Image), labelLog: p.LogPath, labelStop: p.stopSignal(),
-		labelGroup: p.group, labelCgroup: p.cgroup(),
+		labelGroup: p.group, labelCgroup: p.cgroup(), labelLogRate: strconv.FormatUint(logRate(p.Resources), 10),
 	}
 	for key, set := range map[string]bool{labelStdin: p.Stdin, labelTTY: p.TTY, labelLease: p.Lease, labelMessage: p.message != ""} {
 		if set {

@@ -24,6 +24,13 @@ func (r *Runtime) stdin(id string, k *known) string {
 	return filepath.Join(r.ioDir(id), "stdin")
 }
 
+// logRate is how many bytes a second are read of a stream that floods. To copy 50 MiB a second
+// takes about a core, outside the container's share: it gets as much again as it requested.
+func logRate(r container.Resources) uint64 {
+	const least, perCore, sharesPerCore = 2 << 20, 50 << 20, 1024
+	return least + r.CPUShares*perCore/sharesPerCore
+}
+
 // makeIO makes the FIFOs and holds those that are written to open: the shim
 // waits for a reader when it opens them, and must not wait for the keeper.
 func (r *Runtime) makeIO(id string, k *known) (release func(), err error) {

@@ -39,6 +39,7 @@ type Log struct {
 	TTY         bool   `json:"tty,omitempty"`
 	MaxSize     int64  `json:"maxSize,omitempty"`  // bytes before it is rotated
 	MaxFiles    int    `json:"maxFiles,omitempty"` // the current one included
+	Rate        int64  `json:"rate,omitempty"`     // bytes a second that are read of a stream that floods; 0: all
 	// Lease is the container's control group if it may run only under the
 	// machine's lease; its processes are killed when that has run out.
 	Lease string `json:"lease,omitempty"`

@@ -100,6 +100,7 @@ func TestAFloodOfLogs(t *testing.T) {
 	waitPod(t, h, "slow", "runs", isReady)
 	const lines, width = 1_050_000, 1023 // and a line break: over 1 GB
 	flood := pod("flood", "troupe-test", []string{"count", "--rate", "0", "--to", strconv.Itoa(lines), "--width", strconv.Itoa(width)}, "restartPolicy: Never")
+	flood = strings.Replace(flood, "name: c,", "name: c, resources: {requests: {cpu: 200m}},", 1) // for 12 MiB a second
 	h.TroupeIn(flood, "apply", "-f", "-")
 	const bound = 6 * 10 << 20 // five files of ten megabytes, and one that is being changed
 	var most int64

@@ -234,7 +234,7 @@ func (s *stream) wake() {
 func (s *stream) run() {
 	defer close(s.done)
 	s.work(inLines) // what the last keeper left
-	var flood pace
+	flood := pace{rate: s.c.want.Rate}
 	for {
 		var looks []chan<- struct{}
 		s.mu.Lock()

@@ -9,16 +9,17 @@ func TestOnlyAFloodWaits(t *testing.T) {
 	var p pace
 	now := time.Unix(1000, 0)
 	for _, c := range []struct {
-		mib  int
-		want time.Duration
-	}{{60, 0}, {160, 10 * time.Second}, {1, 0}} {
+		rate, mib int
+		want      time.Duration
+	}{{10, 60, 0}, {10, 160, 10 * time.Second}, {10, 1, 0}, {2, 60, 0}, {2, 160, 50 * time.Second}, {0, 160, 0}} {
+		p.rate = int64(c.rate) << 20
 		now = now.Add(time.Hour)
 		from := now
 		for range c.mib * 16 {
 			now = now.Add(p.after(64<<10, now))
 		}
 		if got := now.Sub(from).Round(100 * time.Millisecond); got != c.want {
-			t.Errorf("%d MiB at once wait for %s", c.mib, got)
+			t.Errorf("%d MiB at %d a second wait for %s", c.mib, c.rate, got)
 		}
 	}
 }
