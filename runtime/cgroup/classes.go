@@ -14,7 +14,8 @@ var weighing sync.Mutex
 
 // Weigh gives the quality class of a pod's group the weight of all of its pods together,
 // after that group has come, changed or gone. The kernel shares CPU among the classes
-// first: only so does a pod get what it asked for, whichever class its neighbours are of.
+// first: only so does a pod get what it asked for, whichever class its neighbours are of. Against
+// the rest of the machine, the parent is raised to the weight of its classes.
 func Weigh(group string) error { return weigh(mountpoint, Unified(), path.Dir(group)) }
 
 func weigh(root string, unified bool, class string) error {
@@ -27,19 +28,28 @@ func weigh(root string, unified bool, class string) error {
 	}
 	weighing.Lock()
 	defer weighing.Unlock()
-	pods, _ := os.ReadDir(dir) // what has gone weighs nothing
-	sum := int64(0)
-	for _, pod := range pods {
-		if pod.IsDir() {
-			n, _ := number(filepath.Join(dir, pod.Name(), file))
+	// An operator may have made either idle, which takes no weight, or the parent heavier.
+	for _, group := range []string{dir, filepath.Dir(dir)} {
+		want := min(max(weightBelow(group, file), least), most)
+		idle, _ := number(filepath.Join(group, "cpu.idle"))
+		has, _ := number(filepath.Join(group, file))
+		if idle == 1 || group != dir && (has >= want || path.Dir(class) == "/") {
+			continue
+		}
+		if err := write(filepath.Join(group, file), strconv.FormatInt(want, 10)); err != nil {
+			return fmt.Errorf("weigh cgroup %s: %w", class, err)
+		}
+	}
+	return nil
+}
+
+func weightBelow(dir, file string) (sum int64) {
+	groups, _ := os.ReadDir(dir) // what has gone weighs nothing
+	for _, group := range groups {
+		if group.IsDir() {
+			n, _ := number(filepath.Join(dir, group.Name(), file))
 			sum += n
 		}
 	}
-	if idle, _ := number(filepath.Join(dir, "cpu.idle")); idle == 1 { // by an operator; it takes no weight then
-		return nil
-	}
-	if err := write(filepath.Join(dir, file), strconv.FormatInt(min(max(sum, least), most), 10)); err != nil {
-		return fmt.Errorf("weigh cgroup %s: %w", class, err)
-	}
-	return nil
+	return sum
 }

@@ -25,3 +25,19 @@ func TestAClassWeighsAsMuchAsItsPods(t *testing.T) {
 		}
 	}
 }
+
+func TestTheParentWeighsNoLessThanItsPods(t *testing.T) {
+	for has, want := range map[string]int64{"1024": 8500, "9000": 9000} {
+		root := t.TempDir()
+		if err := os.CopyFS(root, fstest.MapFS{
+			"cpu/p/cpu.shares": {Data: []byte(has)}, "cpu/p/burstable/cpu.shares": {Data: []byte("500")},
+			"cpu/p/guaranteed/cpu.shares": {}, "cpu/p/guaranteed/pod1/cpu.shares": {Data: []byte("8000")},
+		}); err != nil {
+			t.Fatal(err)
+		}
+		err := weigh(root, false, "/p/guaranteed")
+		if n, _ := number(filepath.Join(root, "cpu/p/cpu.shares")); err != nil || n != want {
+			t.Errorf("from %s: %d, %v; want %d", has, n, err, want)
+		}
+	}
+}
