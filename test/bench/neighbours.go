@@ -1,12 +1,14 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
@@ -38,27 +40,39 @@ func neighbours(b *bench) {
 	}
 	run("server", "exec troupe-test serve", "limits: {cpu: 1, memory: 100Mi}")
 	for _, n := range nuisances {
-		alone, beside := map[int][]time.Duration{}, map[int][]time.Duration{} // of each round, by percentile
-		measure := func(into map[int][]time.Duration) {
-			took := latencies(b, h)
-			into[50], into[99] = append(into[50], percentile(took, 50)), append(into[99], percentile(took, 99))
+		run(n.name, n.script, "requests: {cpu: 10m}, limits: {memory: 200Mi}")
+		time.Sleep(2 * time.Second) // until it is in full swing
+		group := cgroup.Path(h.Cgroup, "burstable", strings.TrimSpace(h.Troupe("get", "pod", n.name, "-o", "jsonpath={.metadata.uid}")))
+		alone, beside := inTurns(b, h, group)
+		for _, p := range []int{50, 90, 99} {
+			b.ratio(fmt.Sprintf("an answer beside a pod that %s, p%d", n.name, p), ofEach(beside, p), "alone", ofEach(alone, p), 1.1)
 		}
-		for range 3 {
-			unix.Sync() // what the last one has left
-			measure(alone)
-			run(n.name, n.script, "requests: {cpu: 10m}, limits: {memory: 200Mi}")
-			time.Sleep(2 * time.Second) // until it is in full swing
-			measure(beside)
-			h.Troupe("delete", "pod", n.name)
-		}
-		for _, p := range []int{50, 99} {
-			r := float64(percentile(beside[p], 50)) / float64(percentile(alone[p], 50))
-			b.add(figure{
-				what: fmt.Sprintf("an answer beside a pod that %s, p%d", n.name, p), ours: noisy(beside[p]),
-				beside: "alone " + noisy(alone[p]), ratio: fmt.Sprintf("%.2f", r), limit: "≤ 1.10 × alone", missed: r > 1.1,
-			})
-		}
+		h.Troupe("delete", "pod", n.name)
 	}
+}
+
+// inTurns measures with a group frozen and thawed, in short rounds: a machine's own speed
+// changes by more than a tenth within seconds.
+func inTurns(b *bench, h *lab.Host, group string) (alone, beside [][]time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	defer func() { b.must(cgroup.Thaw(group)) }()
+	for range 9 {
+		b.must(cgroup.Freeze(ctx, group))
+		unix.Sync() // what it has left
+		alone = append(alone, latencies(b, h))
+		b.must(cgroup.Thaw(group))
+		time.Sleep(600 * time.Millisecond) // until it is in full swing again
+		beside = append(beside, latencies(b, h))
+	}
+	return alone, beside
+}
+
+func ofEach(rounds [][]time.Duration, p int) (all []time.Duration) {
+	for _, took := range rounds {
+		all = append(all, percentile(took, p))
+	}
+	return all
 }
 
 // latencies are measured within the server's pod: a client outside would have no share of its own.

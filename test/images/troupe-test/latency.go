@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// latency asks a URL 3,000 times, with a millisecond between, and then prints how long
+// latency asks a URL 1,000 times, with a millisecond between, and then prints how long
 // each took.
 func latency(args []string) error {
 	if len(args) != 1 {
@@ -16,7 +16,7 @@ func latency(args []string) error {
 	}
 	c := http.Client{Timeout: 10 * time.Second}
 	var took []any
-	for range 3000 {
+	for range 1000 {
 		time.Sleep(time.Millisecond)
 		from := time.Now()
 		r, err := c.Get(args[0])
