@@ -5,12 +5,14 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/warning"
+	"k8s.io/kubernetes/pkg/apis/core"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
@@ -107,7 +109,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) error {
 		err = a.mayHaveToken(ctx, req)
 	}
 	if err == nil {
-		err = cmp.Or(mayCertify(req), mayMount(req))
+		err = cmp.Or(mayCertify(req), mayMount(req), keepsLease(req))
 	}
 	if err == nil && o != nil {
 		err = a.secure(ctx, req, o, in)
@@ -145,6 +147,17 @@ func mayDelete(req kadmission.Attributes) error {
 		return apierrors.NewForbidden(req.GetResource().GroupResource(), req.GetName(), fmt.Errorf("this namespace may not be deleted"))
 	}
 	return nil
+}
+
+// keepsLease refuses to let a pod off its lease that may have been given a volume for having one.
+func keepsLease(req kadmission.Attributes) error {
+	was, _ := req.GetOldObject().(*core.Pod)
+	is, _ := req.GetObject().(*core.Pod)
+	if was == nil || is == nil || was.Spec.NodeName == "" || was.Annotations[api.AtMostOnceAnnotation] != "true" || is.Annotations[api.AtMostOnceAnnotation] == "true" ||
+		!slices.ContainsFunc(was.Spec.Volumes, func(v core.Volume) bool { return v.PersistentVolumeClaim != nil }) {
+		return nil
+	}
+	return kadmission.NewForbidden(req, fmt.Errorf("the annotation %s of a placed pod with claims has to stay \"true\", or it could run twice: make the pod anew instead", api.AtMostOnceAnnotation))
 }
 
 // mayCreate says it before the registry would, so that a dry run hears it too.

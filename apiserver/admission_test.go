@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
@@ -94,6 +95,23 @@ func TestAPodThatIsQuickerThanItsAccountGetsItsToken(t *testing.T) {
 		}
 		if v := got.pod.Spec.Volumes; got.pod.Spec.ServiceAccountName != "default" || len(v) != 1 || v[0].Projected == nil {
 			t.Errorf("%s/%s has the account %q, and volumes %+v", got.pod.Namespace, got.pod.Name, got.pod.Spec.ServiceAccountName, v)
+		}
+	}
+}
+
+func TestAPlacedPodWithClaimsKeepsItsLease(t *testing.T) {
+	pods := start(t).Client("").CoreV1().Pods("default")
+	data := []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
+	for name, c := range map[string]struct {
+		node    string
+		volumes []corev1.Volume
+	}{"refused": {"n1", data}, "waiting": {"", data}, "plain": {"n1", nil}} {
+		p := pod(name)
+		p.Annotations, p.Spec.NodeName, p.Spec.Volumes = map[string]string{api.AtMostOnceAnnotation: "true"}, c.node, c.volumes
+		p = must[*corev1.Pod](t)(pods.Create(t.Context(), p, none))
+		p.Annotations = nil
+		if _, err := pods.Update(t.Context(), p, metav1.UpdateOptions{}); apierrors.IsForbidden(err) != (name == "refused") {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -80,3 +80,8 @@ func (p Patience) Filled() Patience {
 // more: what may run once at most, and ran there, may run elsewhere. Its value
 // is when that was found, for people.
 const LeaseEnded = "troupe.sh/lease-ended"
+
+// Fencing tells an operator how to vouch that nothing runs on a silent machine.
+func Fencing(node string) string {
+	return "once it is off for sure, say so by \"troupe taint nodes " + node + " node.kubernetes.io/out-of-service=nodeshutdown:NoExecute\""
+}

@@ -65,6 +65,9 @@ func (s *state) outOfSight(pod *corev1.Pod, node *corev1.Node, now time.Time) *m
 	if gone && !off && api.AtMostOnce(pod) && node.Annotations[liveness.LeaseEnded] == "" {
 		return why.For(why.Waiting("may still run on node %s, which is silent: it is not replaced before its lease there has ended", node.Name), about)
 	}
+	if has := s.alone(pod); gone && !off && has != "" {
+		return why.For(why.Stuck("may still run on node %s, which is silent, and no second pod may have %s: wait for the machine, or %s", node.Name, has, liveness.Fencing(node.Name)), about)
+	}
 	var since, given time.Time
 	left := forever
 	for _, t := range node.Spec.Taints {
