@@ -80,7 +80,7 @@ func (v *volumes) newFailover() *cobra.Command {
 		})
 		return err
 	})
-	cmd.Flags().BoolVar(&force, "force", false, "Also if its machine answers, as when a disk there is broken")
+	cmd.Flags().BoolVar(&force, "force", false, "Also if its machine answers, as when a disk there is broken, or if its pod could not run at the copy")
 	return cmd
 }
 

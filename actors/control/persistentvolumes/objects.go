@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
 	"k8s.io/klog/v2"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
@@ -103,7 +104,7 @@ func silentSince(n *corev1.Node) *time.Time {
 
 // shuns says why a pod could not follow its volume to a node; empty: as far as can be
 // seen here, it could.
-func shuns(n *corev1.Node, p *corev1.Pod) string {
+func shuns(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 	if n.Spec.Unschedulable {
 		return "the node is cordoned"
 	}
@@ -114,6 +115,11 @@ func shuns(n *corev1.Node, p *corev1.Pod) string {
 	}
 	if ok, _ := nodeaffinity.GetRequiredNodeAffinity(p).Match(n); !ok {
 		return "its node selector or affinity does not allow that"
+	}
+	for _, claim := range api.LastingClaimsOf(p) {
+		if v := volumeOf(hub, claim); v != nil && !persistent.Ours(v) && storagehelpers.CheckNodeAffinity(v, n.Labels) != nil {
+			return "the volume of its claim " + claim.Name + " cannot be had there"
+		}
 	}
 	return ""
 }

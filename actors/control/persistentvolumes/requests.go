@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -92,7 +93,7 @@ func (v *volume) obstacle(j *persistent.Job) error {
 	case gone != nil && j.Next.Node == from:
 		return fmt.Errorf("%w: name another with --to", gone)
 	case gone != nil && v.status.Disk != "" && !v.fenced():
-		return fmt.Errorf("%w, and its pods may still run: %s", gone, fencing(from))
+		return fmt.Errorf("%w, and its pods may still run: %s", gone, liveness.Fencing(from))
 	}
 	if err := v.away(j.Next.Node); err != nil || !j.Stopped.IsZero() {
 		return err
@@ -102,9 +103,31 @@ func (v *volume) obstacle(j *persistent.Job) error {
 			return fmt.Errorf("pod %s has to end for that, and has no controller that would make it again: delete it first", p.Name)
 		}
 		if to := v.node(j.Next.Node); j.Verb == persistent.Move {
-			if why := cmp.Or(shuns(to, p), lacks(v.hub, to, p)); why != "" {
+			if why := cmp.Or(shuns(v.hub, to, p), lacks(v.hub, to, p)); why != "" {
 				return fmt.Errorf("pod %s could not run on node %s: %s", p.Name, to.Name, why)
 			}
+		}
+	}
+	if j.Verb == persistent.FailOver && !j.Force {
+		if err := v.stranded(); err != nil {
+			return fmt.Errorf("%w; mend that, or add --force", err)
+		}
+	}
+	return nil
+}
+
+// stranded says why its pods could not run at the warm copy: a failover would give up
+// the newest data for nothing.
+func (v *volume) stranded() error {
+	to := v.node(v.status.Copy.Node)
+	for _, p := range v.pods {
+		if why := shuns(v.hub, to, p); why != "" {
+			return fmt.Errorf("pod %s could not run on node %s: %s", p.Name, to.Name, why)
+		}
+	}
+	for _, other := range v.siblings() {
+		if other.Node != to.Name && (other.Copy.Node != to.Name || other.Copied.IsZero()) {
+			return fmt.Errorf("its pod has another volume on node %s, which has no copy on node %s", other.Node, to.Name)
 		}
 	}
 	return nil
@@ -115,10 +138,6 @@ func (v *volume) obstacle(j *persistent.Job) error {
 func (v *volume) fenced() bool {
 	p := presenceOf(v.node(v.status.Node))
 	return p >= off || p == expired && v.options.FailOver
-}
-
-func fencing(node string) string {
-	return fmt.Sprintf("once it is off for sure, say so by \"troupe taint nodes %s %s=nodeshutdown:NoExecute\"", node, corev1.TaintNodeOutOfService)
 }
 
 func (v *volume) filling(j *persistent.Job) transfer {

@@ -79,7 +79,7 @@ func (v *volume) placeCopy() []command.Change {
 	for _, name := range names {
 		n := v.node(name)
 		if name != v.status.Node && presenceOf(n) == heard && v.reached(v.full[name].Add(forgive)) &&
-			!slices.ContainsFunc(v.pods, func(p *corev1.Pod) bool { return shuns(n, p) != "" }) {
+			!slices.ContainsFunc(v.pods, func(p *corev1.Pod) bool { return shuns(v.hub, n, p) != "" }) {
 			v.status.Copy = v.newPlace(name)
 			return v.save()
 		}
@@ -119,7 +119,10 @@ func (v *volume) failOver() []command.Change {
 	if v.split() || !v.reached(v.asked.Add(forgive/4)) {
 		return nil
 	}
-	v.asked = v.now
+	if v.asked = v.now; v.stranded() != nil {
+		v.reached(v.now.Add(forgive / 4)) // taints and labels wake nobody
+		return nil
+	}
 	is := v.object.DeepCopy()
 	persistent.Ask(is, persistent.Request{ID: string(v.newID()), Verb: persistent.FailOver})
 	return []command.Change{command.Replace(v.object, is)}

@@ -183,6 +183,54 @@ func TestAClassFailsOverAfterItsTime(t *testing.T) {
 	})
 }
 
+func TestNoFailoverLeavesItsPodWithoutAPlace(t *testing.T) {
+	other := func(w *world, edit func(*corev1.PersistentVolume) *corev1.PersistentVolume) {
+		v := w.Get(w.volume).(*corev1.PersistentVolume)
+		second := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "log"}, Spec: *v.Spec.DeepCopy()}
+		second.Spec.ClaimRef = nil
+		w.Create(edit(second))
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "log"}, Spec: *w.Get(claimKey).(*corev1.PersistentVolumeClaim).Spec.DeepCopy()}
+		claim.Spec.VolumeName = "log"
+		w.Put(claim)
+		controltest.Update(w.World, api.Key{Resource: "replicationcontrollers", Namespace: "default", Name: "db"}, func(rc *corev1.ReplicationController) {
+			rc.Spec.Template.Spec.Volumes = append(rc.Spec.Template.Spec.Volumes,
+				corev1.Volume{Name: "log", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "log"}}})
+		})
+	}
+	cordon := func(w *world, is bool) {
+		controltest.Update(w.World, api.Key{Resource: "nodes", Name: "c"}, func(n *corev1.Node) { n.Spec.Unschedulable = is })
+	}
+	for reason, obstruct := range map[string]func(*world){
+		"the node is cordoned": func(w *world) { cordon(w, true) },
+		"its claim log cannot be had there": func(w *world) {
+			other(w, func(v *corev1.PersistentVolume) *corev1.PersistentVolume { return v })
+		},
+		"another volume on node b": func(w *world) {
+			other(w, func(v *corev1.PersistentVolume) *corev1.PersistentVolume {
+				v.ObjectMeta = persistent.Meta(v.Name)
+				return persistent.With(v, persistent.Status{Place: persistent.Place{Node: "b", Disk: "disk-log", Path: "/log"}})
+			})
+		},
+	} {
+		run(t, map[string]string{"copySchedule": "@every 10s", "failoverAfter": "1m"}, func(w *world) {
+			w.Advance(15 * time.Second)
+			obstruct(w)
+			w.Silence("b")
+			w.Advance(3 * time.Minute)
+			if said := w.Why(claimKey); w.status().Node != "b" || !strings.Contains(said, reason) {
+				w.T.Fatalf("by its class, want %q: %s", reason, said)
+			}
+			if w.ask(persistent.FailOver, ""); w.status().Outcome == nil || !strings.Contains(w.status().Outcome.Error, reason) {
+				t.Errorf("by request, want %q: %+v", reason, w.status())
+			}
+			cordon(w, false)
+			if w.Advance(3 * time.Minute); (w.status().Node == "c") != strings.Contains(reason, "cordoned") {
+				t.Errorf("%s: without a cordon it is on node %s", reason, w.status().Node)
+			}
+		})
+	}
+}
+
 func TestARestoreKeepsWhatALostMachineHasLeft(t *testing.T) {
 	run(t, map[string]string{"copySchedule": "@hourly", "keepDeleted": "5m"}, func(w *world) {
 		w.addRepository()

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -147,11 +148,13 @@ func (v *volume) whyLost() *messages.Reason {
 	}
 	first := ""
 	if !v.fenced() {
-		first = fencing(s.Node) + "; then "
+		first = liveness.Fencing(s.Node) + "; then "
 	}
 	named := "-n " + v.claim.Namespace + " " + v.claim.Name
 	r := why.Stuck("%s, and has neither a copy nor a backup: that machine has to come back", text)
 	switch {
+	case !s.Copied.IsZero() && v.away(s.Copy.Node) == nil && v.stranded() != nil:
+		r = why.Stuck("%s; the copy on node %s %s, and cannot take over: %v", text, s.Copy.Node, lacks(s.Copied), v.stranded())
 	case !s.Copied.IsZero() && v.options.FailOver && v.away(s.Copy.Node) == nil && !v.split():
 		r = why.Waiting("%s; the copy on node %s %s, and takes over after %s, once no pod can run there", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter)
 	case !s.Copied.IsZero():
