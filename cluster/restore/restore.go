@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
@@ -36,7 +37,7 @@ func (h Here) Amend(saved, now *journal.State) ([]journal.Change, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, f := range []func(saved, now *journal.State) ([]journal.Change, error){h.secrets, homeless} {
+	for _, f := range []func(saved, now *journal.State) ([]journal.Change, error){h.secrets, homeless, reprieved} {
 		more, err := f(saved, now)
 		if err != nil {
 			return nil, err
@@ -103,6 +104,30 @@ func homeless(saved, now *journal.State) (changes []journal.Change, err error) {
 			return nil, err
 		}
 		changes = append(changes, journal.Change{Key: r.Key, Value: value, Index: api.Indexes(p)})
+	}
+	return changes, nil
+}
+
+// reprieved lets the time for which the volumes of deleted claims are kept begin anew: one
+// may have been undeleted since, and have data that is in use.
+func reprieved(saved, _ *journal.State) (changes []journal.Change, err error) {
+	for _, r := range saved.List(api.Volumes, "") {
+		o, err := r.Object()
+		if err != nil {
+			return nil, err
+		}
+		v := o.(*corev1.PersistentVolume)
+		status, unreadable := persistent.StatusOf(v) // such a one is left alone by its actor too
+		if !persistent.Ours(v) || unreadable != nil || status.Trimmed.IsZero() {
+			continue
+		}
+		status.Trimmed = time.Time{}
+		v = persistent.With(v, status)
+		value, err := api.Encode(v)
+		if err != nil {
+			return nil, err
+		}
+		changes = append(changes, journal.Change{Key: r.Key, Value: value, Index: api.Indexes(v)})
 	}
 	return changes, nil
 }

@@ -5,11 +5,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 )
@@ -113,4 +115,21 @@ func TestASavedStateFitsAnotherMachine(t *testing.T) {
 	refused("without the keys", Here{Services: here.Services, Own: own}, "default/password", "--seal-key")
 	refused("with keys of somebody else", Here{Services: here.Services, Own: own, Theirs: keys(t)}, "default/password", "--seal-key")
 	refused("with other addresses of services", Here{Services: netip.MustParsePrefix("10.97.0.0/20"), Own: own, Theirs: theirs}, "default/web", "10.96.0.7", "--service-cidr")
+}
+
+func TestDeletedVolumesAreKeptAnew(t *testing.T) {
+	own := keys(t)
+	place := persistent.Place{Node: "here", Disk: "disk-1"}
+	deleted := persistent.With(&corev1.PersistentVolume{ObjectMeta: persistent.Meta("old")}, persistent.Status{Place: place, Trimmed: time.Unix(1000, 0)})
+	changes, err := Here{Own: own}.Amend(holding(t, own, deleted), holding(t, own))
+	if err != nil || len(changes) != 1 {
+		t.Fatalf("%d changes, %v", len(changes), err)
+	}
+	o, err := api.Decode(changes[0].Key, changes[0].Value, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s, err := persistent.StatusOf(o.(*corev1.PersistentVolume)); err != nil || !s.Trimmed.IsZero() || s.Place != place {
+		t.Errorf("%+v, %v", s, err)
+	}
 }

@@ -21,7 +21,8 @@ const endGrace = 10 * time.Second
 
 func newDown(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var f *agentFlags
-	var purge, confirmed bool
+	var purge bool
+	var volumes volumeFlags
 	var grace time.Duration
 	cmd := &cobra.Command{
 		Use:   "down",
@@ -33,15 +34,15 @@ func newDown(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			as after a reboot. With --purge nothing is left: containers, images, mounts, network
 			namespaces, cgroups, nftables tables and all files of the agent are removed, also
 			when the agent itself is dead. If the machine has the data of claims, it names them and
-			changes nothing until --delete-volumes is said too.
+			changes nothing until --delete-volumes or --keep-volumes is said too.
 
 			Of several agents on a machine it is the one whose socket --socket or TROUPE_SOCKET names,
 			or whose directories are given.`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			d, err := newTakedown(f, socketNamed(cmd, a), streams.Out)
-			if err == nil && purge && !confirmed {
-				err = d.keepsData()
+			if err == nil && purge {
+				err = d.decide(volumes)
 			}
 			if err != nil {
 				return err
@@ -51,7 +52,7 @@ func newDown(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	}
 	f = addAgentFlags(cmd.Flags(), "data-dir", "run-dir")
 	cmd.Flags().BoolVar(&purge, "purge", false, "Also remove all that the agent made, its data included")
-	cmd.Flags().BoolVar(&confirmed, "delete-volumes", false, deleteVolumes)
+	volumes.add(cmd)
 	cmd.Flags().DurationVar(&grace, "grace", endGrace, "How long containers have to end after SIGTERM")
 	return cmd
 }
@@ -79,10 +80,20 @@ func newTakedown(f *agentFlags, socket string, out io.Writer) (*takedown, error)
 	return &takedown{out: out, agent: a, socket: f.config.Socket}, nil
 }
 
-const deleteVolumes = "With --purge: also if the machine has the data of claims"
+// volumeFlags say what a purge does with the data of claims.
+type volumeFlags struct{ delete, keep bool }
 
-// keepsData names the volumes that a purge would remove.
-func (d *takedown) keepsData() error {
+func (f *volumeFlags) add(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.delete, "delete-volumes", false, "With --purge: also remove the data of claims")
+	cmd.Flags().BoolVar(&f.keep, "keep-volumes", false, "With --purge: leave the data of claims for the next agent, which needs the same --name")
+	cmd.MarkFlagsMutuallyExclusive("delete-volumes", "keep-volumes")
+}
+
+// decide names the volumes that a purge would remove, unless the flags say what becomes of them.
+func (d *takedown) decide(f volumeFlags) error {
+	if d.agent.KeepVolumes = f.keep; f.keep || f.delete {
+		return nil
+	}
 	var list strings.Builder
 	for _, v := range d.agent.Volumes() {
 		fmt.Fprintf(&list, "  %s (%s)\n", v.Claim, binary(v.Size))
@@ -90,7 +101,15 @@ func (d *takedown) keepsData() error {
 	if list.Len() == 0 {
 		return nil
 	}
-	return fmt.Errorf("nothing was done: a purge would remove the data of these claims for good:\n%smove or back up what you need (\"troupe volume\"), then add --delete-volumes", &list)
+	return fmt.Errorf("nothing was done: a purge would remove the data of these claims for good:\n%smove or back up what you need (\"troupe volume\"), then add --delete-volumes; or add --keep-volumes", &list)
+}
+
+// rest is what a purge has left on purpose, as the end of a sentence.
+func (d *takedown) rest() string {
+	if len(d.agent.Volumes()) > 0 {
+		return ", except the volumes in " + d.agent.Dirs.Data
+	}
+	return ""
 }
 
 func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) error {
@@ -123,7 +142,7 @@ func (d *takedown) early(purge bool) error {
 	if err := d.agent.PurgeEarly(); err != nil {
 		return err
 	}
-	fmt.Fprintln(d.out, "everything removed")
+	fmt.Fprintln(d.out, "everything removed"+d.rest())
 	return nil
 }
 
@@ -138,10 +157,10 @@ func (d *takedown) purge(ctx context.Context, grace time.Duration) error {
 		fmt.Fprintln(d.out, "containerd is no longer installed: images and layers that it kept stay in its own directory, /var/lib/containerd unless told otherwise")
 	}
 	if !d.agent.Here {
-		fmt.Fprintln(d.out, "everything removed, except what stands in the network namespace that the agent ran in, which is not this one")
+		fmt.Fprintln(d.out, "everything removed, except what stands in the network namespace that the agent ran in, which is not this one"+d.rest())
 		return nil
 	}
-	fmt.Fprintln(d.out, "everything removed")
+	fmt.Fprintln(d.out, "everything removed"+d.rest())
 	return nil
 }
 

@@ -16,7 +16,8 @@ import (
 
 func newLeave(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var f *agentFlags
-	var force, purge, confirmed bool
+	var force, purge bool
+	var volumes volumeFlags
 	cmd := &cobra.Command{
 		Use:   "leave [NODE]",
 		Short: "Take a machine out of the cluster in order",
@@ -55,8 +56,8 @@ func newLeave(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 				return errors.New("name the node that is to leave: a credential does not say on which machine this is")
 			}
 			d, err := newTakedown(f, socketNamed(cmd, a), streams.Out)
-			if err == nil && purge && !confirmed {
-				err = d.keepsData()
+			if err == nil && purge {
+				err = d.decide(volumes)
 			}
 			if err != nil {
 				return err
@@ -81,7 +82,7 @@ func newLeave(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	f = addAgentFlags(cmd.Flags(), "data-dir", "run-dir")
 	cmd.Flags().BoolVar(&force, "force", false, "Also end pods that no controller replaces, and leave the data of claims behind: they are lost")
 	cmd.Flags().BoolVar(&purge, "purge", false, "Also remove all that the agent made on this machine, its data included")
-	cmd.Flags().BoolVar(&confirmed, "delete-volumes", false, deleteVolumes)
+	volumes.add(cmd)
 	return cmd
 }
 

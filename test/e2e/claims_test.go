@@ -164,6 +164,21 @@ func TestClaimsOnOneMachine(t *testing.T) {
 		s.Up()
 		s.finds("keeper-1", "keeper-1", "cat /data/name")
 	})
+	s.part("a machine that begins anew keeps its volumes", stores.begunAnew)
+}
+
+func (s stores) begunAnew() {
+	saved, key := filepath.Join(s.t.TempDir(), "snapshot"), filepath.Join(s.t.TempDir(), "seal.key")
+	s.Troupe("snapshot", "save", saved)
+	s.Exec("cp", filepath.Join(s.Data, "seal.key"), key)
+	s.says("except the volumes in "+s.Data, "down", "--purge", "--keep-volumes", "--grace=1s", "--data-dir", s.Data, "--run-dir", s.Run)
+	if left, err := os.ReadDir(s.Data); err != nil || len(left) != 1 {
+		s.t.Errorf("a purge has left %v, %v", left, err)
+	}
+	s.Up()
+	s.LoadImages("busybox")
+	s.Troupe("snapshot", "restore", saved, "--seal-key", key)
+	s.finds("keeper-1", "keeper-1", "cat /data/name")
 }
 
 func (s stores) fullAndGrown() {

@@ -63,7 +63,7 @@ func (d Dirs) Resolve() (Dirs, error) {
 // there before: a log, seccomp profiles, the root of a file system.
 var (
 	inData = []string{
-		"addresses", "agent.json.new", "api", "audit", "containerd", "devices.json", "devices.json.new", "feed", "history", "journal", "keeper.log", "lock", "logs", "lost+found", "members.json", "members.json.new", "pki", "pods", "seal.key", "seccomp", "trouped.log", "trouped.log.1",
+		"addresses", "agent.json.new", "api", "audit", "containerd", "devices.json", "devices.json.new", "feed", "history", "journal", "keeper.log", "lock", "logs", "lost+found", "members.json", "members.json.new", "pki", "pods", "seal.key", "seccomp", "trouped.log", "trouped.log.1", "volumes",
 	}
 	inRun = []string{"containerd", "device-plugins", "io", "keeper", "keeper.sock", "netns", "removed", "removed.new", "failures", "troupe.pid", "troupe.pid.new", "troupe.sock", "troupe.sock.json", "troupe.sock.json.new"}
 )

@@ -18,6 +18,8 @@ type Agent struct {
 	CameUp   bool // so far as to write its settings: one that could not join its cluster has not
 	Here     bool // this is the network namespace that it ran in
 	Orphaned bool // containerd is no longer installed: what it kept of the agent stays on the disk
+
+	KeepVolumes bool // a purge leaves the data of claims
 }
 
 // Find is the agent with these directories. It refuses what would end one agent

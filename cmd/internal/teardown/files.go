@@ -11,6 +11,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/disk"
 )
 
 func (r *removal) runDir(context.Context) error { return removeMounted(r.Dirs.Run) }
@@ -20,7 +22,21 @@ func (r *removal) volumes(context.Context) error {
 	return unmountUnder(filepath.Join(r.Dirs.Data, "pods"))
 }
 
-func (r *removal) dataDir(context.Context) error { return removeMounted(r.Dirs.Data) }
+func (r *removal) dataDir(context.Context) error { return r.removeData() }
+
+func (a *Agent) removeData() error {
+	disks := disk.Dir(a.Dirs.Data)
+	if !a.KeepVolumes || len(a.Volumes()) == 0 {
+		return removeMounted(a.Dirs.Data)
+	}
+	entries, err := os.ReadDir(a.Dirs.Data)
+	for _, e := range entries {
+		if path := filepath.Join(a.Dirs.Data, e.Name()); path != disks {
+			err = errors.Join(err, removeMounted(path))
+		}
+	}
+	return err
+}
 
 // removeMounted removes one of the agent's directories with what is mounted in it.
 func removeMounted(dir string) error {

@@ -5,7 +5,6 @@ package teardown
 
 import (
 	"context"
-	"errors"
 	"time"
 )
 
@@ -77,10 +76,8 @@ func (a *Agent) PurgeEarly() error {
 	if err := a.Dirs.Own(); err != nil {
 		return err
 	}
-	for _, dir := range []string{a.Dirs.Run, a.Dirs.Data} {
-		if err := errors.Join(unmountUnder(dir), removeTree(dir)); err != nil {
-			return err
-		}
+	if err := removeMounted(a.Dirs.Run); err != nil {
+		return err
 	}
-	return nil
+	return a.removeData()
 }
