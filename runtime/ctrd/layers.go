@@ -31,7 +31,7 @@ func (r *Runtime) beforeFetch(image string, p *container.Progress) coreimages.Ha
 		}
 		_, err := r.blobs.Info(ctx, d.Digest)
 		p.Expect(d.Digest.String(), d.Size, err == nil)
-		if err == nil || peers.Bring(ctx, d) {
+		if err == nil || peers.Bring(ctx, d, func(bytes int64) { p.Here(d.Digest.String(), bytes) }) {
 			p.Here(d.Digest.String(), d.Size)
 			layers.Stored(ctx, r.blobs, d)
 		}

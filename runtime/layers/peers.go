@@ -24,7 +24,7 @@ const (
 	route    = "/troupe/layers/"
 	atOnce   = 3
 	askWait  = 2 * time.Second
-	sendWait = 10 * time.Second // for a layer, and a second more for each slowest
+	sendWait = 10 * time.Second // for the next byte; for a layer a second more for each slowest
 	slowest  = 2 << 20          // bytes
 )
 
@@ -83,15 +83,15 @@ func NewPeers(self string, machines map[string]http.RoundTripper, repository str
 }
 
 // Bring tells whether a machine had the layer, which is in the store then. No machine is
-// believed: the store takes only what has the digest.
-func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor) bool {
+// believed: the store takes only what has the digest. came hears how many bytes have.
+func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, came func(int64)) bool {
 	p.turns <- struct{}{}
 	defer func() { <-p.turns }()
 	node := p.nearest(ctx, d)
 	if node == "" {
 		return false
 	}
-	err := p.copy(ctx, node, d)
+	err := p.copy(ctx, node, d, came)
 	if err != nil && ctx.Err() == nil {
 		p.failed.Store(node, true)
 		p.log.Warn("another machine did not give a layer, so the registry is asked", "peer", node, "layer", d.Digest, "error", err)
@@ -130,9 +130,11 @@ func (p *Peers) ifHas(ctx context.Context, node string, d ocispec.Descriptor) st
 	return node
 }
 
-func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor) error {
+func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor, came func(int64)) error {
 	within, cancel := context.WithTimeout(ctx, patience(d.Size))
 	defer cancel()
+	silence := time.AfterFunc(sendWait, cancel)
+	defer silence.Stop()
 	answer, err := p.ask(within, http.MethodGet, node, d)
 	if err != nil {
 		return err
@@ -142,10 +144,26 @@ func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor) err
 		return fmt.Errorf("it answers %s", answer.Status)
 	}
 	ref := "troupe-peer-" + rand.Text() // no download goes on with what is left of this one
-	if err = content.WriteBlob(ctx, p.store, ref, io.LimitReader(answer.Body, d.Size), d); err != nil {
+	body := io.TeeReader(io.LimitReader(answer.Body, d.Size), &arrival{silence: silence, came: came})
+	if err = content.WriteBlob(ctx, p.store, ref, body, d); err != nil {
 		_ = p.store.Abort(ctx, ref) // else it goes with the lease
 	}
 	return err
+}
+
+// arrival counts what is written to it, and puts a timer off meanwhile.
+type arrival struct {
+	silence *time.Timer
+	came    func(int64)
+	bytes   int64
+}
+
+// Write implements [io.Writer].
+func (a *arrival) Write(p []byte) (int, error) {
+	a.silence.Reset(sendWait)
+	a.bytes += int64(len(p))
+	a.came(a.bytes)
+	return len(p), nil
 }
 
 func (p *Peers) ask(ctx context.Context, method, node string, d ocispec.Descriptor) (*http.Response, error) {

@@ -2,14 +2,20 @@ package layers
 
 import (
 	"context"
+	"io"
 	"io/fs"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/containerd/containerd/v2/core/content"
+	"github.com/containerd/containerd/v2/plugins/content/local"
 	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
 type blob struct{ *strings.Reader }
@@ -34,4 +40,31 @@ func TestWhoGetsALayer(t *testing.T) {
 			t.Errorf("%+v: %s", c, w.Body)
 		}
 	}
+}
+
+// frozen is a machine that begins to send, and stands still.
+type frozen struct{}
+
+func (frozen) RoundTrip(r *http.Request) (*http.Response, error) {
+	body, w := io.Pipe()
+	go func() {
+		_, _ = w.Write([]byte("begun"))
+		<-r.Context().Done()
+		w.CloseWithError(r.Context().Err())
+	}()
+	return &http.Response{StatusCode: http.StatusOK, Body: body}, nil
+}
+
+func TestAMachineThatFallsSilentIsNotWaitedFor(t *testing.T) {
+	store, err := local.NewStore(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		peers := NewPeers("m1", map[string]http.RoundTripper{"m2": frozen{}}, "large", store, slog.New(slog.DiscardHandler))
+		from, came := time.Now(), int64(0)
+		if peers.Bring(t.Context(), ocispec.Descriptor{Digest: digest.FromString("large"), Size: 2 << 30}, func(n int64) { came = n }) || time.Since(from) != sendWait || came != 5 {
+			t.Errorf("after %s and %d bytes", time.Since(from), came)
+		}
+	})
 }
