@@ -101,5 +101,5 @@ func (b *batch) podCIDR() (string, error) {
 		first, _ := netip.AddrFromSlice(binary.BigEndian.AppendUint32(nil, number(all)+uint32(free)<<(32-bits)))
 		return netip.PrefixFrom(first, bits).String(), nil
 	}
-	return "", apierrors.NewForbidden(schema.GroupResource{Resource: "nodes"}, "", fmt.Errorf("no free /%d is left in the pod range %s; start the first agent with a larger --pod-cidr", bits, all))
+	return "", apierrors.NewForbidden(schema.GroupResource{Resource: "nodes"}, "", fmt.Errorf("no free /%d is left in the pod range %s; start the first agent with a larger --pod-cidr, or raise --node-cidr-mask-size", bits, all))
 }

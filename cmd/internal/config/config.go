@@ -431,6 +431,9 @@ func (c *Config) Complete() error {
 	if pods, services := netip.MustParsePrefix(c.PodCIDR), netip.MustParsePrefix(c.ServiceCIDR); pods.Overlaps(services) {
 		return fmt.Errorf("serviceCIDR: %s and the pods' %s have addresses in common: choose another with --service-cidr or --pod-cidr", services, pods)
 	}
+	if pods := netip.MustParsePrefix(c.PodCIDR); c.NodeCIDRMaskSize != 0 && c.NodeCIDRMaskSize < pods.Bits() {
+		return fmt.Errorf("nodeCIDRMaskSize: a machine's /%d does not fit into the pods' %s: raise --node-cidr-mask-size, or choose a larger --pod-cidr", c.NodeCIDRMaskSize, pods)
+	}
 	if err := c.completeConsul(); err != nil {
 		return err
 	}

@@ -189,6 +189,7 @@ func TestCheckSeesWhatDoesNotGoTogether(t *testing.T) {
 		"runDir: /srv/" + strings.Repeat("x", 100): file + ":1: runDir: its socket /srv/x",
 		"name: [a]":     file + ":1: name: must be a text",
 		"cluster: main": file + ":1: cluster and consul belong together",
+		"podCIDR: 10.0.0.0/22\nnodeCIDRMaskSize: 20":         file + ":2: nodeCIDRMaskSize: a machine's /20 does not fit",
 		"cluster: main\nconsul: 10.0.0.9:8501\nconsulCA: /x": file + ":3: consulCA is for a Consul that speaks TLS",
 	} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
