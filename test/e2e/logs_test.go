@@ -38,7 +38,7 @@ func TestNoSecretIsInALog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c := lab.StartCluster(t, 1, 1, "--log-level", "debug", "--audit-policy-file", policy, "--registry-auth", keys, "--certs-dir", certs)
+	c := lab.StartCluster(t, 1, 1, append(patient(t), "--log-level", "debug", "--audit-policy-file", policy, "--registry-auth", keys, "--certs-dir", certs)...)
 	h := c.Hosts[0]
 	h.LoadImages("busybox")
 	c.Hosts[1].LoadImages("busybox")

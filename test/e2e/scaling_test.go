@@ -62,6 +62,9 @@ func TestPodsAreScaledByWhatTheyUse(t *testing.T) {
 		h.Troupe("exec", name, "--", "touch", "/tired")
 	}
 	replicas(1)
+	h.Troupe("patch", "hpa", "workshop", "--type=merge", "-p",
+		`{"spec": {"maxReplicas": 2, "metrics": [{"type": "Resource", "resource": {"name": "memory", "target": {"type": "AverageValue", "averageValue": "10Ki"}}}]}}`)
+	replicas(2)
 }
 
 func conditionsOf(a *autoscalingv2.HorizontalPodAutoscaler) (all []string) {

@@ -14,9 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestTop: what containers really use is what top shows.
+// TestTop: what containers really use is what top shows. No other test runs beside
+// it, from which its burner would take a whole core.
 func TestTop(t *testing.T) {
-	t.Parallel()
 	h := start(t, "troupe-test")
 	h.TroupeIn(pod("burner", "troupe-test", []string{"stress", "-cpus", "1"}), "apply", "-f", "-")
 	h.TroupeIn(pod("hog", "troupe-test", []string{"stress", "-mem-total", "64Mi", "-mem-alloc-size", "1Mi"}), "apply", "-f", "-")

@@ -119,9 +119,11 @@ func TestWaysBetweenMachines(t *testing.T) {
 		for _, zone := range []string{"m1", "m2"} {
 			m1.For(t).Troupe("label", "node", zone, corev1.LabelTopologyZone+"="+zone)
 		}
+		zonal := service(t, "zonal", "port: 80", "trafficDistribution: PreferSameZone") + ":80"
 		for _, zone := range []string{"m1", "m2"} {
 			m1.For(t).Troupe("label", "node", "m3", "--overwrite", corev1.LabelTopologyZone+"="+zone)
 			leads(t, client, at, on[zone].Name)
+			leads(t, client, zonal, on[zone].Name)
 		}
 	})
 	t.Run("local traffic", func(t *testing.T) {
@@ -149,12 +151,13 @@ func TestWaysBetweenMachines(t *testing.T) {
 		drops(t, outside.In, m3.Addr.String()+":81")
 	})
 	t.Run("UDP and SCTP", func(t *testing.T) {
-		udp, sctp := service(t, "udp", "port: 80, protocol: UDP", ""), service(t, "sctp", "port: 80, protocol: SCTP", "")
+		udp, sctp := service(t, "udp", "port: 80, protocol: UDP, nodePort: 30053", "type: NodePort"), service(t, "sctp", "port: 80, protocol: SCTP", "")
 		port := uint16(2000)
-		lab.Eventually(t, patience, "both arrive", func() error {
+		lab.Eventually(t, patience, "all arrive", func() error {
 			_, err := greet(client, "udp", udp+":80")
+			_, fromOutside := greet(outside.In, "udp", m3.Addr.String()+":30053")
 			port++
-			return errors.Join(err, associate(client, m2.InPod(on["m2"].UID), sctp, port))
+			return errors.Join(err, fromOutside, associate(client, m2.InPod(on["m2"].UID), sctp, port))
 		})
 	})
 	t.Run("a network policy", func(t *testing.T) {
