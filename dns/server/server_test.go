@@ -363,8 +363,11 @@ func TestOtherNamesAreAskedElsewhereOnceAndRemembered(t *testing.T) {
 func TestWhatWasSaidBeforeIsForgotten(t *testing.T) {
 	asked, say := make(chan bool), make(chan string)
 	up := other(t, func(m, _ *dns.Msg) {
-		asked <- true
-		m.Answer = []dns.RR{record(t, "www.example.com. 3600 IN A "+<-say)}
+		select {
+		case asked <- true:
+			m.Answer = []dns.RR{record(t, "www.example.com. 3600 IN A "+<-say)}
+		case <-t.Context().Done(): // nobody expected this question
+		}
 	})
 	s, addr := start(t, Config{Upstreams: upstreams(up)})
 	answers := make(chan []string, 1)

@@ -147,7 +147,7 @@ func (u *upstream) fly(q question, f *flight) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	f.answer, f.err = &response{m, q.name, now, now}, err
-	close(f.done)
+	defer close(f.done) // last: who is answered may ask again at once
 	if u.flights[q] != f {
 		return // forgotten meanwhile
 	}
