@@ -52,6 +52,7 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 		Runtime: p.runtime,
 		Labels:  p.labels(),
 	}
+	defer r.turns.take(ctx, forContainer)()
 	if err := r.record(ctx, p, record); err != nil {
 		return err
 	}

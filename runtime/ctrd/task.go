@@ -99,6 +99,7 @@ func (r *Runtime) removeTask(ctx context.Context, id string, k *known) error {
 			return fmt.Errorf("wait for its end: %w", kind(err))
 		}
 	}
+	r.turns.yield(ctx)
 	defer r.groups.leave(k.sandbox, id)()
 	return r.deleteTask(ctx, id)
 }

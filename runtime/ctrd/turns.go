@@ -11,6 +11,11 @@ import (
 // turnMost is after how long a turn no longer counts: what hangs holds nobody up.
 const turnMost = time.Second
 
+const (
+	yieldMost = 250 * time.Millisecond // how long a removal lets starts go first
+	lull      = 10 * time.Millisecond  // between two turns of one pod
+)
+
 // What waits for a turn, the more urgent first.
 const (
 	forContainer = iota
@@ -23,6 +28,21 @@ type turns struct {
 	mu      sync.Mutex
 	taken   int
 	waiting [2][]chan struct{}
+	given   time.Time // when one was last given back
+}
+
+// yield waits a moment for the starts under way: nobody waits for what is removed as much as
+// for its replacement, and both need containerd's database and the kernel's locks.
+func (t *turns) yield(ctx context.Context) {
+	for end := time.Now().Add(yieldMost); t.busy() && ctx.Err() == nil && time.Now().Before(end); {
+		time.Sleep(lull)
+	}
+}
+
+func (t *turns) busy() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.taken > 0 || time.Since(t.given) < lull
 }
 
 // take waits for a turn, or until ctx ends.
@@ -60,7 +80,7 @@ func (t *turns) leave(what int, mine chan struct{}) (waited bool) {
 func (t *turns) give(back int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.taken -= back
+	t.taken, t.given = t.taken-back, time.Now()
 	for what := range t.waiting {
 		for ; t.taken <= runtime.NumCPU() && len(t.waiting[what]) > 0; t.taken++ {
 			close(t.waiting[what][0])

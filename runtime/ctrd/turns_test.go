@@ -35,3 +35,19 @@ func TestTurns(t *testing.T) {
 		}
 	})
 }
+
+func TestRemovalsLetStartsGoFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var all turns
+		for start, want := range map[time.Duration]time.Duration{0: 0, lull + lull/2: 3 * lull, 2 * yieldMost: yieldMost} {
+			begun := time.Now()
+			if start > 0 {
+				time.AfterFunc(start, all.take(t.Context(), forContainer))
+			}
+			if all.yield(t.Context()); time.Since(begun) != want {
+				t.Errorf("beside a start of %s it waited for %s", start, time.Since(begun))
+			}
+			time.Sleep(turnMost)
+		}
+	})
+}

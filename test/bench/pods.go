@@ -25,7 +25,8 @@ import (
 // What is measured how often.
 const (
 	sequential = 40
-	restarts   = 10
+	restarts   = 21
+	few        = 3
 	patience   = 2 * time.Minute
 )
 
@@ -50,16 +51,23 @@ func pods(b *bench) {
 	b.ratio("one pod, created → Ready", ours, "raw", beside, 1.05)
 	b.shown("the same beside a container with a seccomp filter, as pods have", percentile(ours, 50), percentile(filtered, 50))
 	b.shown("one pod, created → Ready, p99", percentile(ours, 99), percentile(beside, 99))
-	b.ratio("container killed → running", p.again(restarts), "raw", r.again(restarts), 0.8)
-	b.ratio("pod deleted → replacement Ready", p.replaced(restarts), "raw", beside, 1.5)
+	inTurn := func(what string, ours, raw func(int) []time.Duration, limit float64) {
+		var took, beside []time.Duration
+		for range restarts / few {
+			took, beside = append(took, ours(few)...), append(beside, raw(few)...)
+		}
+		b.ratio(what, took, "raw", beside, limit)
+	}
+	inTurn("container killed → running", p.again, r.again, 0.8)
+	inTurn("pod deleted → replacement Ready", p.replaced, func(n int) []time.Duration { return r.one(n) }, 1.5)
 	var all, together []time.Duration
 	for range 3 {
 		profiled := b.profile(h, "pods", "profile?seconds=3")
 		all, together = append(all, p.many(100)), append(together, r.many(100, 100))
 		profiled()
 	}
-	if inTurn := r.many(100, 1); inTurn < percentile(together, 50) {
-		together = []time.Duration{inTurn, r.many(100, 1), r.many(100, 1)}
+	if serial := r.many(100, 1); serial < percentile(together, 50) {
+		together = []time.Duration{serial, r.many(100, 1), r.many(100, 1)}
 	}
 	b.ratio("100 pods at once", all, "raw", together, 1)
 }
