@@ -194,6 +194,30 @@ func TestWhoIsNotBelieved(t *testing.T) {
 	}
 }
 
+func TestACertificateThatIsKnownCountsForNoMore(t *testing.T) {
+	now, other := time.Now(), founder(t).held.Load()
+	ca, err := NewCA(other.trust.cluster, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	own, _ := newTrust(ca.Certificate())
+	key, _ := NewKey()
+	leaf, err := ca.User("ann", nil, key.Public(), time.Hour, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	shown := []*x509.Certificate{leaf}
+	for range 2 {
+		_, good := own.valid(shown, x509.ExtKeyUsageClientAuth, now)
+		_, late := own.valid(shown, x509.ExtKeyUsageClientAuth, now.Add(2*time.Hour))
+		_, serving := own.valid(shown, x509.ExtKeyUsageServerAuth, now)
+		_, elsewhere := other.valid(shown, x509.ExtKeyUsageClientAuth, now)
+		if good != nil || !errors.Is(late, ErrExpired) || !errors.Is(serving, ErrForeign) || !errors.Is(elsewhere, ErrForeign) {
+			t.Errorf("now: %v; later: %v; as a server: %v; in another cluster: %v", good, late, serving, elsewhere)
+		}
+	}
+}
+
 func TestWhoIsRefusedIsNotAskedButForTheJournal(t *testing.T) {
 	s := founder(t)
 	n := joined(t, s, Identity{Node: "n1"})

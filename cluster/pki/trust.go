@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"k8s.io/utils/lru"
 )
 
 // trust is a CA whose word counts.
@@ -14,13 +16,23 @@ type trust struct {
 	ca      *x509.Certificate
 	pool    *x509.CertPool
 	cluster string
+	// known are the certificates that it was seen to have signed: each request asks, and
+	// to check a signature takes as long as to store an object.
+	known *lru.Cache
 }
+
+type use struct {
+	certificate [sha256.Size]byte
+	usage       x509.ExtKeyUsage
+}
+
+const knownMost = 8192 // all machines, and their users
 
 func newTrust(ca *x509.Certificate) (trust, error) {
 	if len(ca.URIs) != 1 || ca.URIs[0].Scheme != scheme || ca.URIs[0].Host == "" || !ca.IsCA {
 		return trust{}, errors.New("it is not the certificate of a cluster's CA")
 	}
-	t := trust{ca: ca, pool: x509.NewCertPool(), cluster: ca.URIs[0].Host}
+	t := trust{ca: ca, pool: x509.NewCertPool(), cluster: ca.URIs[0].Host, known: lru.New(knownMost)}
 	t.pool.AddCert(ca)
 	return t, nil
 }
@@ -32,6 +44,10 @@ func (t trust) signed(shown []*x509.Certificate, usage x509.ExtKeyUsage) (Identi
 		return Identity{}, ErrNoCertificate
 	}
 	leaf := shown[0]
+	key := use{sha256.Sum256(leaf.Raw), usage}
+	if _, ok := t.known.Get(key); ok {
+		return identify(leaf, t.cluster)
+	}
 	at := leaf.NotBefore
 	if at.Before(t.ca.NotBefore) {
 		at = t.ca.NotBefore
@@ -42,6 +58,7 @@ func (t trust) signed(shown []*x509.Certificate, usage x509.ExtKeyUsage) (Identi
 	if _, err := leaf.Verify(x509.VerifyOptions{Roots: t.pool, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
 		return Identity{}, fmt.Errorf("%w: %w", ErrForeign, err)
 	}
+	t.known.Add(key, nil)
 	return identify(leaf, t.cluster)
 }
 

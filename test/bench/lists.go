@@ -67,11 +67,13 @@ func serve(b *bench, config *rest.Config, processes []int, profile func(name str
 	b.must(err)
 	ctx, cancel := context.WithTimeout(context.Background(), 10*patience)
 	defer cancel()
+	created := profile("creates")
 	for range 5 {
 		from := time.Now()
 		b.must(createPods(ctx, c, listedPods/5))
 		s.create = append(s.create, time.Since(from))
 	}
+	created()
 	profiled := profile("lists")
 	for range 5 {
 		from := time.Now()
