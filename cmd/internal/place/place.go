@@ -63,7 +63,7 @@ func (d Dirs) Resolve() (Dirs, error) {
 // there before: a log, seccomp profiles, the root of a file system.
 var (
 	inData = []string{
-		"addresses", "agent.json.new", "api", "audit", "containerd", "devices.json", "devices.json.new", "feed", "history", "journal", "keeper.log", "lock", "logs", "lost+found", "members.json", "members.json.new", "pki", "pods", "seal.key", "seccomp", "trouped.log", "trouped.log.1", "volumes",
+		"addresses", "agent.json.new", "api", "audit", "containerd", "devices.json", "devices.json.new", "feed", "history", "journal", "keeper.log", "lock", "logs", "lost+found", "members.json", "members.json.new", "pki", "pods", "seal.key", "seccomp", "trouped.log", "trouped.log.1",
 	}
 	inRun = []string{"containerd", "device-plugins", "io", "keeper", "keeper.sock", "netns", "removed", "removed.new", "failures", "troupe.pid", "troupe.pid.new", "troupe.sock", "troupe.sock.json", "troupe.sock.json.new"}
 )
@@ -92,12 +92,24 @@ func onlyHolds(flag, dir string, known []string) error {
 		return fmt.Errorf("%s: %w", flag, err)
 	}
 	for _, e := range entries {
-		if !slices.Contains(known, e.Name()) && !strings.HasPrefix(e.Name(), "seal.key.new-") {
+		if !slices.Contains(known, e.Name()) && !strings.HasPrefix(e.Name(), "seal.key.new-") && !onlyDisks(filepath.Join(dir, e.Name())) {
 			return fmt.Errorf("%s %s holds %q, which is not of an agent; \"troupe down\" removes the directory, so give the agent one of its own, such as %s",
 				flag, dir, e.Name(), filepath.Join(dir, "troupe"))
 		}
 	}
 	return nil
+}
+
+// onlyDisks tells the folder of volumes that a purge has kept, or where a disk is mounted for
+// them, from somebody's own of that name.
+func onlyDisks(dir string) bool {
+	if filepath.Base(dir) != "volumes" {
+		return false
+	}
+	entries, err := os.ReadDir(dir)
+	return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		return e.Name() != "lost+found" && !strings.HasPrefix(e.Name(), "pvc-") && !strings.HasPrefix(e.Name(), "disk-")
+	})
 }
 
 // resolve follows the links of the part of a path that is there.

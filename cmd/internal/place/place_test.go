@@ -227,6 +227,12 @@ func TestADirectoryWithOthersThingsIsRefused(t *testing.T) {
 			t.Errorf("%+v: %v", d, err)
 		}
 	}
+	for file, own := range map[string]bool{"kept/volumes/pvc-1/image": true, "mounted/volumes/lost+found/1": true, "library/volumes/first.txt": false} {
+		put(file)
+		if err := (place.Dirs{Data: data(strings.Split(file, "/")[0]), Run: data("run")}).Own(); (err == nil) != own {
+			t.Errorf("with %s: %v", file, err)
+		}
+	}
 	known := place.Dirs{Data: data("begun"), Run: data("left")}
 	if err := known.Write(place.Settings{RunDir: known.Run}); err != nil {
 		t.Fatal(err)
