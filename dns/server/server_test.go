@@ -133,7 +133,8 @@ func run(t testing.TB, s *Server) {
 
 func query(name string, qtype uint16) *dns.Msg { return new(dns.Msg).SetQuestion(name, qtype) }
 
-// ask sends m until it is answered: a server may not listen yet.
+// ask sends m until it is answered: a server may not listen yet. Its port is free then,
+// and a client that gets it hears its own question.
 func ask(t testing.TB, network, addr string, m *dns.Msg) *dns.Msg {
 	t.Helper()
 	c := dns.Client{Net: network, Timeout: deadline}
@@ -141,7 +142,7 @@ func ask(t testing.TB, network, addr string, m *dns.Msg) *dns.Msg {
 	eventually(t, "an answer of "+addr, func() bool {
 		var err error
 		answer, _, err = c.Exchange(m, addr)
-		return err == nil
+		return err == nil && answer.Response
 	})
 	return answer
 }
