@@ -28,7 +28,7 @@ type turns struct {
 	mu      sync.Mutex
 	taken   int
 	waiting [2][]chan struct{}
-	given   time.Time // when one was last given back
+	given   time.Time // when one was last asked for or given back
 }
 
 // yield waits a moment for the starts under way: nobody waits for what is removed as much as
