@@ -63,15 +63,27 @@ func (s *state) means(namespace string, terms ...term) func(*corev1.Pod) bool {
 	}
 }
 
+// markOf is one of all the pods that a term means.
+func (s *state) markOf(namespace string, t term) mark {
+	if len(t.Namespaces) > 1 || t.NamespaceSelector != nil {
+		return mark{}
+	}
+	if len(t.Namespaces) == 1 {
+		namespace = t.Namespaces[0]
+	}
+	return s.rarest(namespace, selector(t.LabelSelector))
+}
+
 // wish is a term that pods have which have a place: it binds those that come later, too.
 type wish struct {
 	*topology
 	key     string
+	mark    mark
 	means   func(*corev1.Pod) bool
 	bans    bool
 	weight  int
 	holders int
-	from    map[int]int // how many of them each domain has
+	from    byDomain // how many of them each domain has
 }
 
 // wishesOf are a pod's, until they are given to unwish.
@@ -80,8 +92,9 @@ func (s *state) wishesOf(pod *corev1.Pod) (all []*wish) {
 		key := fmt.Sprint(t.required, t.weight, " ", pod.Namespace, t.String())
 		w := s.wishes[key]
 		if w == nil {
-			w = &wish{key: key, topology: s.topology(t.TopologyKey), means: s.means(pod.Namespace, t), bans: t.required && t.weight < 0, weight: t.weight, from: map[int]int{}}
-			s.wishes[key] = w
+			w = &wish{key: key, topology: s.topology(t.TopologyKey), means: s.means(pod.Namespace, t), bans: t.required && t.weight < 0, weight: t.weight, from: byDomain{}}
+			w.mark, s.wishes[key] = s.markOf(pod.Namespace, t), w
+			s.wishing.add(w.mark, w)
 		}
 		w.holders++
 		all = append(all, w)
@@ -93,6 +106,7 @@ func (s *state) unwish(t *tenant) {
 	for _, w := range t.wishes {
 		if w.holders--; w.holders == 0 {
 			delete(s.wishes, w.key)
+			s.wishing.remove(w.mark, w)
 		}
 	}
 }
@@ -116,7 +130,7 @@ type liking struct {
 func (s *state) companyOf(pod *corev1.Pod) (c company) {
 	of := func(label string, terms ...term) *count {
 		return s.count(fmt.Sprint(label, " ", pod.Namespace, terms), func() count {
-			return count{topology: s.topology(label), pods: s.means(pod.Namespace, terms...)}
+			return count{topology: s.topology(label), mark: s.markOf(pod.Namespace, terms[0]), pods: s.means(pod.Namespace, terms...)}
 		})
 	}
 	var needed []term
@@ -134,7 +148,7 @@ func (s *state) companyOf(pod *corev1.Pod) (c company) {
 		c.needs = append(c.needs, of(t.TopologyKey, needed...))
 		c.founder = c.needs[0].pods(pod)
 	}
-	for _, w := range s.wishes {
+	for w := range s.wishing.about(pod) {
 		switch {
 		case !w.means(pod):
 		case w.bans:

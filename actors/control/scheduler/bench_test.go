@@ -1,10 +1,13 @@
 package scheduler
 
 import (
+	"cmp"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -18,30 +21,40 @@ const machines, pods = 5_000, 10_000
 
 // sorts are what the pods of a benchmark ask for; like selects a pod's own application.
 var sorts = []struct {
-	name string
-	ask  func(s *corev1.PodSpec, like *metav1.LabelSelector)
+	name         string
+	aim          float64 // binds a second
+	applications int     // each with a replica set; 0: 100 without
+	ask          func(s *corev1.PodSpec, like *metav1.LabelSelector)
 }{
-	{"plain", func(*corev1.PodSpec, *metav1.LabelSelector) {}},
-	{"anti-affinity", func(s *corev1.PodSpec, like *metav1.LabelSelector) {
-		s.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{
-			RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{TopologyKey: corev1.LabelHostname, LabelSelector: like}},
-		}}
-	}},
-	{"spread", func(s *corev1.PodSpec, like *metav1.LabelSelector) {
+	{"plain", 14_900, 0, nothing},
+	{"replicas", 1_500, 100, nothing},
+	{"replicas of 5,000", 1_500, 5_000, nothing},
+	{"anti-affinity", 1_500, 0, apart},
+	{"anti-affinity of 5,000", 1_500, 5_000, apart},
+	{"spread", 1_500, 0, func(s *corev1.PodSpec, like *metav1.LabelSelector) {
 		s.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{
-			{TopologyKey: "zone", MaxSkew: 1, WhenUnsatisfiable: corev1.DoNotSchedule, LabelSelector: like},
+			{TopologyKey: zone, MaxSkew: 1, WhenUnsatisfiable: corev1.DoNotSchedule, LabelSelector: like},
 			{TopologyKey: corev1.LabelHostname, MaxSkew: 1, WhenUnsatisfiable: corev1.ScheduleAnyway, LabelSelector: like},
 		}
 	}},
 }
 
-// BenchmarkDecide binds 10,000 pods of 100 applications on 5,000 machines in 3 zones.
+func nothing(*corev1.PodSpec, *metav1.LabelSelector) {}
+
+func apart(s *corev1.PodSpec, like *metav1.LabelSelector) {
+	s.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{
+		RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{TopologyKey: corev1.LabelHostname, LabelSelector: like}},
+	}}
+}
+
+// BenchmarkDecide binds 10,000 pods on 5,000 machines in 3 zones.
 // Beside it stands for how many pods a second Kubernetes' plugins can count the
 // cluster that comes of it, which is only their first step.
 func BenchmarkDecide(b *testing.B) {
+	withoutDynamicResources(b)
 	for _, sort := range sorts {
 		b.Run(sort.name, func(b *testing.B) {
-			s := &state{hub: pending(b, sort.ask)}
+			s := &state{hub: pending(b, sort.applications, sort.ask)}
 			for b.Loop() {
 				s.Reset()
 				for len(s.pending) > 0 {
@@ -51,8 +64,10 @@ func BenchmarkDecide(b *testing.B) {
 					b.Fatalf("%d bound", len(s.where))
 				}
 			}
-			b.ReportMetric(pods*float64(b.N)/b.Elapsed().Seconds(), "binds/s")
-			if sort.name != "plain" {
+			rate := pods * float64(b.N) / b.Elapsed().Seconds()
+			b.ReportMetric(rate, "binds/s")
+			b.ReportMetric(rate/sort.aim, fmt.Sprintf("×aim-of-%.0f", sort.aim))
+			if !strings.HasPrefix(sort.name, "plain") && sort.applications == 0 {
 				b.ReportMetric(counted(b, s), "plugins-pods/s")
 			}
 		})
@@ -77,20 +92,14 @@ func counted(b *testing.B, s *state) float64 {
 	return rounds / time.Since(begun).Seconds()
 }
 
-func pending(b *testing.B, ask func(*corev1.PodSpec, *metav1.LabelSelector)) *journal.Hub {
+func pending(b *testing.B, applications int, ask func(*corev1.PodSpec, *metav1.LabelSelector)) *journal.Hub {
 	hub := journal.NewHub(journal.NewState(api.Decode))
 	var changes []journal.Change
-	add := func(o api.Object) {
-		value, err := api.Encode(o)
-		if err != nil {
-			b.Fatal(err)
-		}
-		changes = append(changes, journal.Change{Key: api.KeyOf(o), Value: value, Index: api.Indexes(o)})
-	}
+	add := func(o api.Object) { changes = append(changes, changeTo(b, o)) }
 	for i := range machines {
 		add(&corev1.Node{
 			TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{
-				Name: fmt.Sprintf("n%d", i), Labels: map[string]string{corev1.LabelHostname: fmt.Sprint("n", i), "zone": fmt.Sprint(i % 3)},
+				Name: fmt.Sprintf("n%d", i), Labels: map[string]string{corev1.LabelHostname: fmt.Sprint("n", i), zone: fmt.Sprint(i % 3)},
 			},
 			Status: corev1.NodeStatus{Allocatable: corev1.ResourceList{
 				corev1.ResourceCPU: resource.MustParse("4"), corev1.ResourceMemory: resource.MustParse("16Gi"), corev1.ResourcePods: resource.MustParse("110"),
@@ -105,15 +114,17 @@ func pending(b *testing.B, ask func(*corev1.PodSpec, *metav1.LabelSelector)) *jo
 				Name: "c", Image: "i", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("100m")}},
 			}}},
 		}
-		p.Labels = map[string]string{"app": fmt.Sprint(i / 100)}
-		ask(&p.Spec, &metav1.LabelSelector{MatchLabels: p.Labels})
+		p.Labels = map[string]string{"app": fmt.Sprint("a", i*cmp.Or(applications, 100)/pods)}
+		like := &metav1.LabelSelector{MatchLabels: p.Labels}
+		if ask(&p.Spec, like); applications > 0 {
+			owner := &appsv1.ReplicaSet{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Labels["app"]}, Spec: appsv1.ReplicaSetSpec{Selector: like}}
+			p.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(owner, appsv1.SchemeGroupVersion.WithKind("ReplicaSet"))}
+			if i%(pods/applications) == 0 {
+				add(owner)
+			}
+		}
 		add(p)
 	}
-	was := hub.Snapshot()
-	next, err := was.Apply(1, journal.Entry{Epoch: journal.Epoch{Incarnation: was.Incarnation(), Term: 1}, Base: was.Seq(), Changes: changes})
-	if err != nil {
-		b.Fatal(err)
-	}
-	hub.Publish(next)
+	publish(b, hub, changes...)
 	return hub
 }

@@ -12,60 +12,69 @@ import (
 // to date, where Kubernetes counts the whole cluster again for each pod
 // (docs/adr/0003-counts-that-are-kept.md).
 
-// mostCounts are kept; each costs a little for every pod that comes or goes.
-const mostCounts = 256
+// So many counts are kept. One without a mark costs a little for every pod that comes or goes.
+const (
+	mostCounts   = 4096
+	mostUnmarked = 256
+)
 
 // tenant is a pod that has a place, or for which one is held.
 type tenant struct {
-	pod    *corev1.Pod
-	demand fit.Demand
-	wishes []*wish
+	pod     *corev1.Pod
+	at      *machine
+	demand  fit.Demand
+	nominal nominal
+	wishes  []*wish
 }
 
-func (s *state) tenant(pod *corev1.Pod) *tenant { return &tenant{pod, fit.Of(pod), s.wishesOf(pod)} }
+func (s *state) tenant(pod *corev1.Pod) *tenant {
+	return &tenant{pod: pod, demand: fit.Of(pod), nominal: nominalOf(pod), wishes: s.wishesOf(pod)}
+}
 
 // enter counts a tenant on a machine, vacate no more.
 func (s *state) enter(m *machine, key api.Key, t *tenant) {
-	m.tenants[key] = t
+	m.tenants[key], t.at = t, m
 	m.used.Add(key, t.demand)
+	m.nominal.add(t.nominal, 1)
 	m.sum()
-	s.tally(m, t, 1)
+	s.tally(t, 1)
 }
 
 func (s *state) vacate(m *machine, key api.Key) *tenant {
 	t := m.tenants[key]
 	delete(m.tenants, key)
 	m.used.Remove(key)
+	m.nominal.add(t.nominal, -1)
 	m.sum()
-	s.tally(m, t, -1)
+	s.tally(t, -1)
 	return t
 }
 
-func (s *state) tally(m *machine, t *tenant, by int) {
-	if m.node == nil {
+// tally counts a tenant once more, or once less.
+func (s *state) tally(t *tenant, by int) {
+	if t.at.node == nil {
 		return
 	}
-	for _, w := range t.wishes {
-		if domain := w.of[m.number]; domain != nowhere {
-			if w.from[domain] += by; w.from[domain] == 0 {
-				delete(w.from, domain)
-			}
+	for m := range marksOf(t.pod) {
+		if by > 0 {
+			s.tenants.add(m, t)
+		} else {
+			s.tenants.remove(m, t)
 		}
 	}
-	for _, c := range s.counts {
-		if c.pods(t.pod) {
-			if domain, ok := c.domain(m); ok {
-				c.add(domain, by)
-			}
-		}
+	for _, w := range t.wishes {
+		w.from.add(w.of[t.at.number], by)
+	}
+	for c := range s.counting.about(t.pod) {
+		c.tally(t, by)
 	}
 }
 
 // relabel gives a machine a Node with other labels or taints, or none.
 func (s *state) relabel(m *machine, node *corev1.Node) {
-	clear(s.counts)
+	s.dropCounts()
 	for _, t := range m.tenants {
-		s.tally(m, t, -1)
+		s.tally(t, -1)
 	}
 	m.node = node
 	m.sum()
@@ -73,21 +82,39 @@ func (s *state) relabel(m *machine, node *corev1.Node) {
 		t.see(m)
 	}
 	for _, t := range m.tenants {
-		s.tally(m, t, 1)
+		s.tally(t, 1)
+	}
+}
+
+func (s *state) dropCounts() {
+	clear(s.counts)
+	clear(s.counting)
+}
+
+// byDomain has a number for each domain, but no zero.
+type byDomain map[int]int
+
+func (b byDomain) add(domain, by int) {
+	if b[domain] += by; b[domain] == 0 || domain == nowhere {
+		delete(b, domain)
 	}
 }
 
 // count is how many of some pods each domain has.
 type count struct {
 	*topology
+	mark  mark // of all those pods
 	pods  func(*corev1.Pod) bool
 	nodes func(*corev1.Node) bool // on which they count; nil: all
+	even  bool                    // somebody asks which domain has least
 
-	in      []int // by domain
-	domains int   // that have one of those nodes
-	all     int
-	least   int         // in any domain
-	levels  map[int]int // how many domains have so many
+	in  byDomain
+	all int
+
+	// If even:
+	domains int         // that have one of those nodes
+	least   int         // in any of them
+	levels  map[int]int // how many of them have so many
 }
 
 func (c *count) domain(m *machine) (int, bool) {
@@ -97,16 +124,24 @@ func (c *count) domain(m *machine) (int, bool) {
 
 // at is the count of a machine's domain; false: it is in none.
 func (c *count) at(m *machine) (int, bool) {
-	if domain := c.of[m.number]; domain != nowhere {
-		return c.in[domain], true
-	}
-	return 0, false
+	domain := c.of[m.number]
+	return c.in[domain], domain != nowhere
 }
 
-// add counts one more, or one less.
-func (c *count) add(domain, by int) {
+// tally counts one more or one less, if the tenant is one of those pods.
+func (c *count) tally(t *tenant, by int) {
+	if !c.pods(t.pod) {
+		return
+	}
+	domain, ok := c.domain(t.at)
+	if !ok {
+		return
+	}
 	was := c.in[domain]
-	c.in[domain], c.all = was+by, c.all+by
+	c.in.add(domain, by)
+	if c.all += by; !c.even {
+		return
+	}
 	c.levels[was]--
 	c.levels[was+by]++
 	if was+by < c.least || c.levels[c.least] == 0 {
@@ -120,31 +155,20 @@ func (s *state) count(key string, define func() count) *count {
 		return c
 	}
 	c := define()
-	c.in, c.levels = make([]int, len(c.numbers)), map[int]int{}
-	counted := make([]bool, len(c.in))
-	for _, m := range s.sorted {
-		if m.node == nil {
-			continue
-		}
-		domain, ok := c.domain(m)
-		if !ok {
-			continue
-		}
-		n := 0
-		for _, t := range m.tenants {
-			if c.pods(t.pod) {
-				n++
+	if c.in = (byDomain{}); c.even {
+		counted := make([]bool, len(c.numbers))
+		for _, m := range s.sorted {
+			if domain, ok := c.domain(m); ok && !counted[domain] {
+				counted[domain] = true
+				c.domains++
 			}
 		}
-		c.in[domain], c.all, counted[domain] = c.in[domain]+n, c.all+n, true
+		c.levels = map[int]int{0: c.domains}
 	}
-	c.least = c.all
-	for domain, n := range c.in {
-		if counted[domain] {
-			c.levels[n]++
-			c.least, c.domains = min(c.least, n), c.domains+1
-		}
+	for t := range s.tenants[c.mark] {
+		c.tally(t, 1)
 	}
 	s.counts[key] = &c
+	s.counting.add(c.mark, &c)
 	return &c
 }

@@ -26,11 +26,13 @@ type claims struct {
 	state   *state
 	waits   string // why no machine will do for now
 	bound   []*corev1.PersistentVolume
-	unbound []unbound // the smallest first
+	unbound []unbound // those that have their node first, then the smallest
 	free    []*corev1.PersistentVolume
 	rivals  []api.Key // pods that have a claim which is for one pod alone
 	once    bool      // a volume fails over by itself
-	drivers map[api.Key]string
+
+	disks    map[api.Key]disk  // by claim
+	attached map[string][]disk // by node, once somebody has asked
 }
 
 // unbound is a claim that gets its volume where the pod goes.
@@ -50,7 +52,7 @@ func (s *state) claimsOf(pod *corev1.Pod) *claims {
 	if len(api.ClaimsOf(pod)) == 0 {
 		return nil
 	}
-	c := &claims{state: s, drivers: map[api.Key]string{}}
+	c := &claims{state: s, disks: map[api.Key]disk{}}
 	for i := range pod.Spec.Volumes {
 		if c.waits = c.add(pod, &pod.Spec.Volumes[i]); c.waits != "" {
 			return c
@@ -63,7 +65,8 @@ func (s *state) claimsOf(pod *corev1.Pod) *claims {
 	}
 	slices.SortFunc(c.free, func(a, b *corev1.PersistentVolume) int { return strings.Compare(a.Name, b.Name) })
 	slices.SortStableFunc(c.unbound, func(a, b unbound) int {
-		return a.Spec.Resources.Requests.Storage().Cmp(*b.Spec.Resources.Requests.Storage())
+		return cmp.Or(strings.Compare(b.Annotations[storagehelpers.AnnSelectedNode], a.Annotations[storagehelpers.AnnSelectedNode]),
+			a.Spec.Resources.Requests.Storage().Cmp(*b.Spec.Resources.Requests.Storage()))
 	})
 	return c
 }
@@ -71,7 +74,7 @@ func (s *state) claimsOf(pod *corev1.Pod) *claims {
 // add takes in the claim of a volume, or says what it waits for.
 func (c *claims) add(pod *corev1.Pod, v *corev1.Volume) string {
 	key := api.Key{Resource: api.Claims, Namespace: pod.Namespace, Name: api.ClaimOf(pod, v)}
-	if _, twice := c.drivers[key]; twice || key.Name == "" {
+	if _, twice := c.disks[key]; twice || key.Name == "" {
 		return ""
 	}
 	claim := lookup[*corev1.PersistentVolumeClaim](c.state, api.Claims, key.Namespace, key.Name)
@@ -83,7 +86,7 @@ func (c *claims) add(pod *corev1.Pod, v *corev1.Volume) string {
 	case v.Ephemeral != nil && ephemeral.VolumeIsForPod(pod, claim) != nil:
 		return fmt.Sprintf("persistentvolumeclaim %q was not created for this pod", key.Name)
 	}
-	c.drivers[key] = c.state.driverOf(key)
+	c.disks[key] = c.state.diskOf(key)
 	if slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod) {
 		for _, r := range c.state.hub.Index(api.Claiming(key), "pods") {
 			if _, placed := c.state.where[r.Key]; placed && r.Key != api.KeyOf(pod) {
@@ -150,6 +153,9 @@ func (c *claims) against(m *machine) []obstacle {
 		if storagehelpers.CheckNodeAffinity(v, m.node.Labels) != nil {
 			return []obstacle{{kind: distant}}
 		}
+		if abroad(v, m.node) {
+			return []obstacle{{kind: outOfZone}}
+		}
 	}
 	_, against := c.match(m.node)
 	return against
@@ -167,10 +173,10 @@ func (c *claims) match(node *corev1.Node) (volumes []*corev1.PersistentVolume, a
 		switch volumes = append(volumes, v); {
 		case v != nil:
 			taken[v.Name] = v
-		case begun && chosen == node.Name:
-		case begun || u.class.Provisioner == storagehelpers.NotSupportedProvisioner || !v1helper.MatchTopologySelectorTerms(u.class.AllowedTopologies, node.Labels),
+		case begun && chosen != node.Name || u.class.Provisioner == storagehelpers.NotSupportedProvisioner || !v1helper.MatchTopologySelectorTerms(u.class.AllowedTopologies, node.Labels),
 			u.class.Provisioner == persistent.Provisioner && persistent.Unfit(u.PersistentVolumeClaim) != "":
 			return nil, []obstacle{{kind: unbindable}}
+		case begun: // the room that it takes may have been reported as gone
 		case slices.Contains(strings.Split(u.Annotations[persistent.RefusedAnnotation], ","), node.Name),
 			u.counted && !slices.ContainsFunc(u.rooms, func(s labels.Selector) bool { return s.Matches(labels.Set(node.Labels)) }):
 			return nil, []obstacle{{kind: cramped}}
@@ -206,48 +212,10 @@ func (c *claims) crowded(m *machine) []obstacle {
 	if slices.ContainsFunc(c.rivals, func(rival api.Key) bool { return c.state.where[rival].node != m.name || m.tenants[rival] != nil }) {
 		return []obstacle{{kind: claimed}}
 	}
-	if node := lookup[*storagev1.CSINode](c.state, api.CSINodes, "", m.name); node != nil {
-		for _, d := range node.Spec.Drivers {
-			if d.Allocatable != nil && d.Allocatable.Count != nil && c.exceeds(m, d.Name, int(*d.Allocatable.Count)) {
-				return []obstacle{{kind: attached}}
-			}
-		}
+	if c.overloads(m) {
+		return []obstacle{{kind: attached}}
 	}
 	return nil
-}
-
-// exceeds tells whether the pod would bring a machine more volumes of a driver than it takes.
-func (c *claims) exceeds(m *machine, driver string, most int) bool {
-	there := map[api.Key]bool{}
-	for _, t := range m.tenants {
-		for _, key := range api.ClaimsOf(t.pod) {
-			if c.state.driverOf(key) == driver {
-				there[key] = true
-			}
-		}
-	}
-	before := len(there)
-	for key, of := range c.drivers {
-		if of == driver {
-			there[key] = true
-		}
-	}
-	return len(there) > max(before, most)
-}
-
-// driverOf is the CSI driver that a claim's volume has or will have.
-func (s *state) driverOf(key api.Key) string {
-	claim := lookup[*corev1.PersistentVolumeClaim](s, api.Claims, key.Namespace, key.Name)
-	if claim == nil {
-		return ""
-	}
-	if v := lookup[*corev1.PersistentVolume](s, api.Volumes, "", claim.Spec.VolumeName); v != nil && v.Spec.CSI != nil {
-		return v.Spec.CSI.Driver
-	}
-	if class := lookup[*storagev1.StorageClass](s, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(claim)); class != nil {
-		return class.Provisioner
-	}
-	return ""
 }
 
 // seeStorage takes in a change of what claims depend on.

@@ -25,8 +25,8 @@ func bound(name, mode string) stored {
 }
 
 func volume(name, size, node string) stored {
-	return stored{api.Volumes, fmt.Sprintf(`{metadata: {name: %s}, status: {phase: Available}, spec: {storageClassName: c, capacity: {storage: %s}, csi: {driver: d},
-  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%s]}]}]}}}}`, name, size, node)}
+	return stored{api.Volumes, fmt.Sprintf(`{metadata: {name: %s}, status: {phase: Available}, spec: {storageClassName: c, capacity: {storage: %s}, csi: {driver: d, volumeHandle: %[1]s},
+  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%[3]s]}]}]}}}}`, name, size, node)}
 }
 
 func class(provisioner, more string) stored {

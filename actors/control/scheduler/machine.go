@@ -20,7 +20,8 @@ type machine struct {
 
 	// What every pod asks of every machine, so that no map is read for it.
 	all, free basics
-	open      bool // it has no taint, and is not cordoned
+	nominal   nominal // of its tenants
+	open      bool    // it has no taint, and is not cordoned
 }
 
 // basics are amounts of basicNames.
@@ -62,14 +63,4 @@ func (m *machine) sum() {
 		m.all[i] = fit.Amount(name, m.node.Status.Allocatable[name])
 		m.free[i] = m.all[i] - m.used.Taken[name]
 	}
-}
-
-// room is the share of cpu, memory and pods that stays free with a pod there.
-func (m *machine) room(need basics) (share float64) {
-	for i, all := range m.all {
-		if all > 0 {
-			share += float64(m.free[i]-need[i]) / float64(all)
-		}
-	}
-	return share / float64(len(m.all))
 }

@@ -24,12 +24,15 @@ type seeker struct {
 	pod      *corev1.Pod
 	demand   fit.Demand
 	basics   basics
+	nominal  nominal
 	modest   bool // it asks for no other resources
 	affinity nodeaffinity.RequiredNodeAffinity
 	company  company
 	must     spreads
 	should   spreads
 	claims   *claims
+	targets  []*corev1.ISCSIVolumeSource
+	luggage  luggage
 }
 
 // waits says what its claims wait for, before any machine will do.
@@ -41,12 +44,16 @@ func (p *seeker) waits() string {
 }
 
 func (s *state) seeker(pod *corev1.Pod) *seeker {
-	if len(s.counts) > mostCounts || len(s.topologies) > mostCounts+len(s.wishes) {
+	if len(s.counts) > mostCounts || len(s.counting[mark{}]) > mostUnmarked || len(s.topologies) > mostUnmarked+len(s.wishes) {
 		s.forget()
 	}
 	p := &seeker{
 		pod: pod, demand: fit.Of(pod), affinity: nodeaffinity.GetRequiredNodeAffinity(pod), company: s.companyOf(pod),
 		must: s.spreadsOf(pod, corev1.DoNotSchedule), should: s.spreadsOf(pod, corev1.ScheduleAnyway), claims: s.claimsOf(pod),
+		nominal: nominalOf(pod), targets: targetsOf(pod), luggage: s.luggageOf(pod),
+	}
+	if len(pod.Spec.TopologySpreadConstraints) == 0 && s.nodes > 1 {
+		p.should = s.usualSpreads(pod)
 	}
 	p.basics, p.modest = basicsOf(p.demand)
 	return p
@@ -108,18 +115,20 @@ const (
 	unlabeled  // it is in no domain that the pod is to be spread over
 	lonely     // no pod is near that it has to be with
 	distant    // from a volume of the pod
+	outOfZone  // the same, by the volume's labels
 	unbindable // a claim can have no volume there
 	cramped    // there is no room for a new one
 
 	// Those that follow may go when pods do.
 
-	occupied // another pod has a port of the machine that it asks for
-	short    // of a resource
-	skewed   // its like would be spread too unevenly
-	shunning // a pod is near that it has to keep away from
-	banned   // or that has to keep away from it
-	claimed  // another pod has a claim that is for one alone
-	attached // as many volumes are as may be
+	occupied  // another pod has a port of the machine that it asks for
+	short     // of a resource
+	skewed    // its like would be spread too unevenly
+	shunning  // a pod is near that it has to keep away from
+	banned    // or that has to keep away from it
+	contested // another pod there has a disk that only one may write to
+	claimed   // another pod has a claim that is for one alone
+	attached  // as many volumes are as may be
 )
 
 // String is the obstacle in Kubernetes' words.
@@ -135,6 +144,10 @@ func (o obstacle) String() string {
 		return fit.Ports
 	case distant:
 		return "node(s) didn't match PersistentVolume's node affinity"
+	case outOfZone:
+		return "node(s) had no available volume zone"
+	case contested:
+		return "node(s) had no available disk"
 	case unbindable:
 		return "node(s) didn't find available persistent volumes to bind"
 	case cramped:
@@ -173,7 +186,9 @@ func (m *machine) against(p *seeker) (all []obstacle) {
 	if all = p.claims.against(m); all != nil {
 		return all
 	}
-	all = p.claims.crowded(m)
+	if all = p.claims.crowded(m); m.contests(p.targets) {
+		all = []obstacle{{kind: contested}}
+	}
 	if m.used.Occupied(p.demand) {
 		all = append(all, obstacle{kind: occupied})
 	}

@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
 
@@ -92,6 +91,11 @@ func (l loss) compare(than loss) int {
 		cmp.Compare(len(l.victims), len(than.victims)), started(than.victims[0]).Compare(started(l.victims[0])), cmp.Compare(l.node, than.node))
 }
 
+// importance puts the higher priority first, then who has run longer.
+func importance(a, b *corev1.Pod) int {
+	return cmp.Or(cmp.Compare(schedulingv1.PodPriority(b), schedulingv1.PodPriority(a)), started(a).Compare(started(b)), cmp.Compare(a.UID, b.UID))
+}
+
 func started(pod *corev1.Pod) time.Time {
 	if pod.Status.StartTime != nil {
 		return pod.Status.StartTime.Time
@@ -109,19 +113,7 @@ func (s *state) preempt(seeker *seeker, now time.Time) (node string, changes []c
 	if at := s.machines[pod.Status.NominatedNodeName]; at != nil && at.takes(seeker) && s.leaves(at.node.Name, pod) {
 		return at.node.Name, nil // its turn comes
 	}
-	var best *loss
-	found := 0
-	for _, m := range s.sorted {
-		if found == enough {
-			break
-		}
-		if l := s.yields(m.name, seeker); l != nil {
-			found++
-			if best == nil || l.compare(*best) < 0 {
-				best = l
-			}
-		}
-	}
+	best := s.leastLoss(seeker)
 	if best == nil {
 		return "", nil
 	}
@@ -138,6 +130,23 @@ func (s *state) preempt(seeker *seeker, now time.Time) (node string, changes []c
 			command.Event(victim, reconcile.Lookup(s.hub), name, s.instance, corev1.EventTypeNormal, "Preempted", fmt.Sprintf("Preempted by pod %s on node %s", pod.UID, best.node), now))
 	}
 	return best.node, changes
+}
+
+// leastLoss is that of the machine where it costs least to make room; nil: nowhere.
+func (s *state) leastLoss(seeker *seeker) (best *loss) {
+	found, budgets := 0, s.budgets()
+	for _, m := range s.sorted {
+		if found >= enough && best.against == 0 { // else one may still come that breaks no budget
+			break
+		}
+		if l := s.yields(m.name, seeker, budgets); l != nil {
+			found++
+			if best == nil || l.compare(*best) < 0 {
+				best = l
+			}
+		}
+	}
+	return best
 }
 
 // outranks tells whether any pod that has a place has a lower priority. Mostly none has, and
@@ -177,7 +186,7 @@ func (m *machine) takes(seeker *seeker) bool {
 
 // yields is what would have to go from a machine so that the pod fits; nil: it would
 // not fit even so.
-func (s *state) yields(node string, seeker *seeker) *loss {
+func (s *state) yields(node string, seeker *seeker, budgets budgets) *loss {
 	m := s.machines[node]
 	if !m.takes(seeker) {
 		return nil
@@ -187,7 +196,8 @@ func (s *state) yields(node string, seeker *seeker) *loss {
 		return nil
 	}
 	fits := func() bool { return len(s.against(m, seeker)) == 0 }
-	against := s.unwilling(lower)
+	slices.SortFunc(lower, importance)
+	against := budgets.unwilling(lower)
 	out := map[*corev1.Pod]*tenant{}
 	for _, p := range lower {
 		out[p] = s.vacate(m, api.KeyOf(p))
@@ -195,17 +205,8 @@ func (s *state) yields(node string, seeker *seeker) *loss {
 	l := &loss{node: node}
 	helps := fits()
 	// Those whose loss would be the worst stay first, if there is room for them too.
-	slices.SortFunc(lower, func(a, b *corev1.Pod) int {
-		bad := func(p *corev1.Pod) int {
-			if against[p] {
-				return 0
-			}
-			return 1
-		}
-		return cmp.Or(cmp.Compare(bad(a), bad(b)), cmp.Compare(schedulingv1.PodPriority(b), schedulingv1.PodPriority(a)),
-			started(a).Compare(started(b)), cmp.Compare(a.UID, b.UID))
-	})
-	for _, p := range lower {
+	guarded := slices.DeleteFunc(slices.Clone(lower), func(p *corev1.Pod) bool { return !against[p] })
+	for _, p := range append(guarded, slices.DeleteFunc(lower, func(p *corev1.Pod) bool { return against[p] })...) {
 		s.enter(m, api.KeyOf(p), out[p])
 		if helps && !fits() {
 			s.vacate(m, api.KeyOf(p))
@@ -221,30 +222,38 @@ func (s *state) yields(node string, seeker *seeker) *loss {
 	if !helps || len(l.victims) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(l.victims, func(a, b *corev1.Pod) int {
-		return cmp.Compare(schedulingv1.PodPriority(b), schedulingv1.PodPriority(a))
-	})
+	slices.SortFunc(l.victims, importance)
 	return l
 }
 
-// unwilling are the pods whose budgets do not allow that all of these end.
-func (s *state) unwilling(pods []*corev1.Pod) map[*corev1.Pod]bool {
-	against := map[*corev1.Pod]bool{}
+// budgets are those of disruption, by namespace.
+type budgets map[string][]budget
+
+type budget struct {
+	selector labels.Selector
+	*policyv1.PodDisruptionBudgetStatus
+}
+
+func (s *state) budgets() budgets {
+	all := budgets{}
 	for _, r := range s.hub.List("poddisruptionbudgets.policy", "") {
-		budget := reconcile.Object(r).(*policyv1.PodDisruptionBudget)
-		selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
-		if err != nil || selector.Empty() {
-			continue
+		b := reconcile.Object(r).(*policyv1.PodDisruptionBudget)
+		if like := selector(b.Spec.Selector); !like.Empty() {
+			all[b.Namespace] = append(all[b.Namespace], budget{like, &b.Status})
 		}
-		left := budget.Status.DisruptionsAllowed
-		for _, p := range pods {
-			if p.Namespace != budget.Namespace || !selector.Matches(labels.Set(p.Labels)) {
+	}
+	return all
+}
+
+// unwilling are the pods whose budgets do not allow that they end after those before them.
+func (all budgets) unwilling(pods []*corev1.Pod) map[*corev1.Pod]bool {
+	against, spent := map[*corev1.Pod]bool{}, map[*policyv1.PodDisruptionBudgetStatus]int32{}
+	for _, p := range pods {
+		for _, b := range all[p.Namespace] {
+			if _, counted := b.DisruptedPods[p.Name]; counted || !b.selector.Matches(labels.Set(p.Labels)) {
 				continue
 			}
-			if _, counted := budget.Status.DisruptedPods[p.Name]; counted {
-				continue
-			}
-			if left--; left < 0 {
+			if spent[b.PodDisruptionBudgetStatus]++; spent[b.PodDisruptionBudgetStatus] > b.DisruptionsAllowed {
 				against[p] = true
 			}
 		}

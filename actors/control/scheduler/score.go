@@ -11,7 +11,7 @@ import (
 )
 
 // Each sort of preference gives a machine up to full points, times the weight that
-// Kubernetes' default profile has for it. Room has the weight 1.
+// Kubernetes' default profile has for it. Room, its balance and images have the weight 1.
 const (
 	full           = 100
 	taintWeight    = 3
@@ -19,20 +19,33 @@ const (
 	spreadWeight   = 2
 )
 
-// best is the machine with most points, among those that the pod fits on.
+// best is the machine with most points, among those that the pod fits on. Where Kubernetes
+// would draw lots, it is the one with most room.
 func (p *seeker) best(among []*machine) (best *machine) {
-	most := math.Inf(-1)
-	for i, points := range p.points(among) {
-		if sum := float64(points) + full*among[i].room(p.basics); sum > most {
-			best, most = among[i], sum
+	if len(among) == 1 {
+		return among[0]
+	}
+	points, room := p.points(among), math.Inf(-1)
+	most := slices.Max(points)
+	for i, m := range among {
+		if points[i] < most {
+			continue
+		}
+		if has := m.room(p.basics); has > room {
+			best, room = m, has
 		}
 	}
 	return best
 }
 
-// points are what taints, affinity and spreading give to each of them.
+// points are those of each of them.
 func (p *seeker) points(among []*machine) []int {
 	points, values := make([]int, len(among)), make([]int, len(among))
+	for i, m := range among {
+		if points[i] = m.vacancy(p.nominal) + m.balance(p.basics); len(p.luggage.images) > 0 {
+			points[i] += p.luggage.points(m)
+		}
+	}
 	measure := func(of func(*machine) int) (least, most int) {
 		for i, m := range among {
 			values[i] = of(m)

@@ -20,7 +20,8 @@ import (
 type spread struct {
 	*count
 	skew, minDomains int
-	own              int // 1 if the pod is one of those that are counted
+	own              int  // 1 if the pod is one of those that are counted
+	optional         bool // a machine that lacks its label is judged by the others
 }
 
 type spreads []spread
@@ -37,11 +38,8 @@ func (s *state) spreadsOf(pod *corev1.Pod, unmet corev1.UnsatisfiableConstraintA
 		if c.WhenUnsatisfiable != unmet {
 			continue
 		}
-		key, err := json.Marshal([]any{pod.Namespace, c, needs, pod.Spec.NodeSelector, pod.Spec.Affinity, pod.Spec.Tolerations})
-		if err != nil {
-			panic(fmt.Errorf("encode a part of pod %s: %w", pod.Name, err))
-		}
-		one := spread{count: s.count(string(key), func() count { return s.countOf(pod, c, needs) }), skew: int(c.MaxSkew), minDomains: int(ptr.Deref(c.MinDomains, 1))}
+		key := keyOf(pod.Namespace, c, needs, pod.Spec.NodeSelector, pod.Spec.Affinity, pod.Spec.Tolerations)
+		one := spread{count: s.count(key, func() count { return s.countOf(pod, c, needs) }), skew: int(c.MaxSkew), minDomains: int(ptr.Deref(c.MinDomains, 1))}
 		if one.pods(pod) {
 			one.own = 1
 		}
@@ -50,11 +48,20 @@ func (s *state) spreadsOf(pod *corev1.Pod, unmet corev1.UnsatisfiableConstraintA
 	return all
 }
 
+// keyOf stands for parts of a pod.
+func keyOf(parts ...any) string {
+	key, err := json.Marshal(parts)
+	if err != nil {
+		panic(fmt.Errorf("encode parts of a pod: %w", err))
+	}
+	return string(key)
+}
+
 func (s *state) countOf(pod *corev1.Pod, c corev1.TopologySpreadConstraint, needs []string) count {
 	like, affinity := selector(c.LabelSelector), nodeaffinity.GetRequiredNodeAffinity(pod)
 	const honor = corev1.NodeInclusionPolicyHonor
 	return count{
-		topology: s.topology(c.TopologyKey),
+		topology: s.topology(c.TopologyKey), mark: s.rarest(pod.Namespace, like), even: c.WhenUnsatisfiable == corev1.DoNotSchedule,
 		pods: func(p *corev1.Pod) bool {
 			return p.Namespace == pod.Namespace && p.DeletionTimestamp == nil && !like.Empty() && like.Matches(labels.Set(p.Labels))
 		},
@@ -96,22 +103,22 @@ func (all spreads) against(m *machine) []obstacle {
 func (all spreads) crowds(among []*machine) []int {
 	crowds, sums := make([]int, len(among)), make([]float64, len(among))
 	for i, m := range among {
-		if slices.ContainsFunc(all, func(s spread) bool { return s.of[m.number] == nowhere }) {
+		if slices.ContainsFunc(all, func(s spread) bool { return !s.optional && s.of[m.number] == nowhere }) {
 			crowds[i] = -1
 		}
 	}
 	for _, s := range all {
-		domains := make([]int, 0, len(among))
+		seen, domains := make([]bool, len(s.numbers)+1), 0 // nowhere is one of them
 		for i, m := range among {
-			if crowds[i] == 0 {
-				domains = append(domains, s.of[m.number])
+			if at := s.of[m.number] - nowhere; crowds[i] == 0 && !seen[at] {
+				seen[at], domains = true, domains+1
 			}
 		}
-		slices.Sort(domains)
-		weight := math.Log(float64(len(slices.Compact(domains)) + 2))
+		weight := math.Log(float64(domains + 2))
 		for i, m := range among {
-			n, _ := s.at(m)
-			sums[i] += float64(n)*weight + float64(s.skew-1)
+			if n, ok := s.at(m); ok {
+				sums[i] += float64(n)*weight + float64(s.skew-1)
+			}
 		}
 	}
 	for i := range crowds {

@@ -37,7 +37,7 @@ const (
 type quantity = apiresource.Quantity
 
 // Resources are what the scheduler follows.
-var Resources = []string{"namespaces", "nodes", "pods", api.Claims, api.Volumes, api.StorageClasses, api.CSIDrivers, api.CSINodes, api.Capacities}
+var Resources = []string{"namespaces", "nodes", "pods", "services", api.Claims, api.Volumes, api.StorageClasses, api.CSIDrivers, api.CSINodes, api.Capacities, api.Attachments}
 
 // New returns what decides where pods go; node is the machine that it runs on.
 func New(hub *journal.Hub, node string) func(mailbox.Work) reconcile.Decider {
@@ -49,7 +49,9 @@ type state struct {
 	hub       *journal.Hub
 	instance  string // in events
 	machines  map[string]*machine
-	sorted    []*machine             // by name
+	sorted    []*machine // by name
+	nodes     int        // how many of them have a Node
+	images    map[string]holders
 	first     int                    // of those, where the next pod begins to look
 	where     map[api.Key]spot       // bound pods that use room
 	ranks     map[int32]int          // how many those are, by priority
@@ -59,8 +61,13 @@ type state struct {
 
 	namespaces map[string]labels.Set
 	topologies map[string]*topology
+	tenants    filed[*tenant] // of machines that have a Node
 	counts     map[string]*count
+	counting   filed[*count]
 	wishes     map[string]*wish
+	wishing    filed[*wish]
+	services   map[api.Key]*service
+	serving    filed[*service]
 	stirred    bool // pods have come, or count otherwise, since those that wait were looked at
 
 	volumes   map[string]*corev1.PersistentVolume // that a claim may get
@@ -93,7 +100,9 @@ type spot struct {
 
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
-	s.machines, s.sorted = map[string]*machine{}, nil
+	s.machines, s.sorted, s.nodes, s.images = map[string]*machine{}, nil, 0, map[string]holders{}
+	s.tenants, s.counting, s.wishing = filed[*tenant]{}, filed[*count]{}, filed[*wish]{}
+	s.services, s.serving = map[api.Key]*service{}, filed[*service]{}
 	s.where, s.ranks = map[api.Key]spot{}, map[int32]int{}
 	s.pending, s.waiting, s.nominated = map[api.Key]rank{}, map[api.Key]unfit{}, map[api.Key]nomination{}
 	s.namespaces, s.counts, s.wishes = map[string]labels.Set{}, map[string]*count{}, map[string]*wish{}
@@ -125,12 +134,13 @@ func (s *state) see(key api.Key, object api.Object) {
 			s.namespaces[key.Name] = object.GetLabels()
 		}
 		if !maps.Equal(was, s.namespaces[key.Name]) {
-			clear(s.counts)
+			s.dropCounts()
 			s.retry()
 		}
 	case "nodes":
 		node, _ := object.(*corev1.Node)
 		m := s.machine(key.Name)
+		s.seeImages(m, node)
 		if node == nil || m.node == nil || roomier(m.node, node) {
 			s.relabel(m, node)
 			s.retry()
@@ -139,6 +149,9 @@ func (s *state) see(key api.Key, object api.Object) {
 	case "pods":
 		pod, _ := object.(*corev1.Pod)
 		s.seePod(key, pod)
+	case "services":
+		service, _ := object.(*corev1.Service)
+		s.seeService(key, service)
 	default:
 		s.seeStorage(key, object)
 	}
@@ -184,12 +197,15 @@ func (s *state) use(key api.Key, pod *corev1.Pod, node string) {
 			if t.demand = fit.Of(pod); m.used.Change(key, t.demand) {
 				s.retry()
 			}
+			m.nominal.add(t.nominal, -1)
+			t.nominal = nominalOf(pod)
+			m.nominal.add(t.nominal, 1)
 			m.sum()
 		}
 		if !maps.Equal(t.pod.Labels, pod.Labels) || !t.pod.DeletionTimestamp.Equal(pod.DeletionTimestamp) {
-			s.tally(m, t, -1)
+			s.tally(t, -1)
 			t.pod, s.stirred = pod, true
-			s.tally(m, t, 1)
+			s.tally(t, 1)
 		}
 		t.pod = pod
 		return
@@ -233,8 +249,8 @@ func (s *state) retry() {
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	d := reconcile.Decision{Again: s.remind(now)}
 	s.stir()
-	keys := slices.SortedFunc(maps.Keys(s.pending), s.order)
-	for _, key := range keys[:min(len(keys), batchPods)] {
+	for _, next := range s.batch() {
+		key := next.key
 		delete(s.pending, key)
 		record, ok := s.hub.Get(key)
 		if !ok {
@@ -312,10 +328,36 @@ func (s *state) remind(now time.Time) (next time.Duration) {
 	return next
 }
 
-// order is who of those pending is placed first: by rank, then by name.
-func (s *state) order(a, b api.Key) int {
-	x, y := s.pending[a], s.pending[b]
-	return cmp.Or(cmp.Compare(y.priority, x.priority), x.created.Compare(y.created), a.Compare(b))
+// turn is a pod's among those pending.
+type turn struct {
+	rank
+	key api.Key
+}
+
+// compare puts first who is placed first: by rank, then by name.
+func (t turn) compare(than turn) int {
+	if by := cmp.Or(cmp.Compare(than.priority, t.priority), t.created.Compare(than.created)); by != 0 {
+		return by
+	}
+	return t.key.Compare(than.key)
+}
+
+// batch are the first of those pending, in their order. The others are not sorted.
+func (s *state) batch() (first []turn) {
+	cut := false
+	trim := func() {
+		slices.SortFunc(first, turn.compare)
+		first, cut = first[:min(len(first), batchPods)], true
+	}
+	for key, rank := range s.pending {
+		if t := (turn{rank, key}); !cut || t.compare(first[batchPods-1]) < 0 {
+			if first = append(first, t); len(first) == 2*batchPods {
+				trim()
+			}
+		}
+	}
+	trim()
+	return first
 }
 
 // Answered implements [reconcile.Reviewer]: a binding that was refused, or a

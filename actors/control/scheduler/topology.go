@@ -40,7 +40,7 @@ func (t *topology) see(m *machine) {
 
 // forget drops the counts, and the topologies that were theirs alone.
 func (s *state) forget() {
-	clear(s.counts)
+	s.dropCounts()
 	clear(s.topologies)
 	for _, w := range s.wishes {
 		s.topologies[w.label] = w.topology

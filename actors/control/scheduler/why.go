@@ -126,7 +126,7 @@ func (o obstacle) hurdle() hurdle {
 		return hurdle{text: "are not those of its node selector or affinity", one: "is not one of its node selector or affinity"}
 	case occupied:
 		return hurdle{text: "have its host port in use", one: "has its host port in use"}
-	case distant:
+	case distant, outOfZone:
 		return hurdle{text: "are not where its volume is", one: "is not where its volume is"}
 	case unbindable:
 		return having("no volume for its claim")
@@ -134,6 +134,8 @@ func (o obstacle) hurdle() hurdle {
 		return having("no room for its volume")
 	case claimed:
 		return having("to wait for another pod, which has its ReadWriteOncePod claim")
+	case contested:
+		return having("another pod with its iSCSI disk")
 	case attached:
 		return having("as many volumes of its driver as can be attached")
 	case unlabeled:

@@ -49,6 +49,7 @@ type machine struct {
 	watch       feed.NodeWatch
 	unsubscribe func()
 	checking    bool
+	listing     bool      // the runtime is asked for its images
 	reported    time.Time // when the status was last written
 	removed     bool      // from its cluster, and that was said
 }
@@ -64,6 +65,10 @@ type (
 		devices map[string]container.Offer
 		runtime string
 		down    error // of the runtime
+	}
+	listed struct {
+		images []container.Image
+		err    error
 	}
 	configured struct {
 		network container.Network
@@ -106,6 +111,11 @@ func (m *machine) Receive(ctx actor.Context) {
 		m.work.After(ctx, checkEvery, check{})
 	case checked:
 		m.checked(ctx, msg)
+	case listed:
+		if m.listing = false; msg.err == nil { // else the last ones stand
+			m.state.images, m.state.listed = largest(msg.images), true
+			m.look(ctx)
+		}
 	case configured:
 		m.configured(ctx, msg)
 	case *actor.Stopping, *actor.Restarting:
@@ -182,6 +192,13 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	}
 	m.state.runtime, m.state.runtimeErr = c.runtime, c.down
 	m.state.refused = false
+	if runtime := m.config.Runtime; c.down == nil && !m.listing { // by itself: it may wait for a pull
+		m.listing = true
+		m.work.Go(ctx, func(c context.Context) any {
+			images, err := runtime.Images(c)
+			return listed{images, err}
+		})
+	}
 	m.look(ctx)
 }
 

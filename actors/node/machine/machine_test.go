@@ -428,3 +428,26 @@ func TestAMachineThatCannotBeReadIsNotReady(t *testing.T) {
 		}
 	})
 }
+
+func TestTheNodeTellsOfItsLargestImages(t *testing.T) {
+	run(t, func(w *world) {
+		for i := range 60 {
+			name := fmt.Sprint("example.com/i:", i)
+			w.runtime.Offer(name, fake.Offer{Size: int64(i+1) << 20})
+			if _, err := w.runtime.Pull(t.Context(), name, container.Auth{}, &container.Progress{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.Start()
+		if all := w.node.Status.Images; len(all) != 50 || all[0].Names[0] != "example.com/i:59" || all[0].SizeBytes != 60<<20 {
+			t.Fatalf("%v", all)
+		}
+		if err := w.runtime.RemoveImage(t.Context(), "example.com/i:59"); err != nil {
+			t.Fatal(err)
+		}
+		w.Advance(10 * time.Second)
+		if first := w.node.Status.Images[0]; first.Names[0] != "example.com/i:58" {
+			t.Errorf("after the largest was removed: %v", first)
+		}
+	})
+}

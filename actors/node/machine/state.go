@@ -26,6 +26,10 @@ const (
 	reportEvery = 5 * time.Minute
 
 	podsMax = 110
+
+	// Of so many images, and of so many names of each, the Node tells, as with Kubernetes.
+	imagesMax = 50
+	namesMax  = 5
 )
 
 // state is what the actor knows of its machine. Its methods read no clock and
@@ -34,13 +38,15 @@ type state struct {
 	config     Config
 	facts      host.Facts
 	devices    map[string]container.Offer // by resource
-	factsErr   error                      // they could not be read again
-	runtime    string                     // its version, as last heard
-	runtimeErr error                      // it does not answer
-	checked    bool                       // facts are known
-	mtu        int                        // of pods, as the routes to other machines need it; 0: of the machine's default route
-	barred     []netproxy.Barrier         // that people are still to be told of
-	podNetwork string                     // the label's value, if it is to be another
+	images     []corev1.ContainerImage
+	listed     bool               // images are known
+	factsErr   error              // they could not be read again
+	runtime    string             // its version, as last heard
+	runtimeErr error              // it does not answer
+	checked    bool               // facts are known
+	mtu        int                // of pods, as the routes to other machines need it; 0: of the machine's default route
+	barred     []netproxy.Barrier // that people are still to be told of
+	podNetwork string             // the label's value, if it is to be another
 	network    container.Network
 	networkErr error
 	configured bool // the runtime has network
@@ -147,6 +153,9 @@ func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 		st.Capacity[corev1.ResourceName(name)] = *resource.NewQuantity(offer.All, resource.DecimalSI)
 		st.Allocatable[corev1.ResourceName(name)] = *resource.NewQuantity(offer.Healthy, resource.DecimalSI)
 	}
+	if s.listed {
+		st.Images = s.images
+	}
 	st.Addresses = nil
 	if s.facts.Addr.IsValid() {
 		st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: s.facts.Addr.String()})
@@ -167,6 +176,16 @@ func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 		set(&st, c, now)
 	}
 	return st
+}
+
+// largest are the images that the Node tells of: the scheduler prefers who need not pull them.
+func largest(images []container.Image) (told []corev1.ContainerImage) {
+	slices.SortStableFunc(images, func(a, b container.Image) int { return cmp.Compare(b.Size, a.Size) })
+	for _, i := range images[:min(len(images), imagesMax)] {
+		names := slices.Concat(i.Names, i.Digests)
+		told = append(told, corev1.ContainerImage{Names: names[:min(len(names), namesMax)], SizeBytes: i.Size})
+	}
+	return told
 }
 
 func (s *state) capacity(n *corev1.Node) (all, allocatable corev1.ResourceList) {

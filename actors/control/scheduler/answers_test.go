@@ -1,0 +1,199 @@
+package scheduler
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// verdict is all that a scheduler has to say of a pod.
+type verdict struct {
+	waits   bool                // for its claims, whatever the node
+	why     map[string][]string // not on a node
+	points  map[string]int      // of the others
+	victims victims
+}
+
+// victims are who would have to go on each node, and where they would.
+type victims struct {
+	on   map[string]string
+	best string
+}
+
+func (v *victims) add(node string, pods []*corev1.Pod, againstBudgets int) {
+	if v.on == nil {
+		v.on = map[string]string{}
+	}
+	v.on[node] = fmt.Sprint(againstBudgets, " against budgets:")
+	for _, p := range pods {
+		v.on[node] += " " + p.Namespace + "/" + p.Name
+	}
+}
+
+// agrees lets ours leave out reasons: like Kubernetes it stops at the first, but not in the same order.
+func (v verdict) agrees(theirs verdict) bool {
+	among := func(ours, theirs []string) bool {
+		return !slices.ContainsFunc(ours, func(why string) bool { return !slices.Contains(theirs, why) })
+	}
+	return v.waits == theirs.waits && maps.EqualFunc(v.why, theirs.why, among) && maps.Equal(v.points, theirs.points) &&
+		maps.Equal(v.victims.on, theirs.victims.on) && v.victims.best == theirs.victims.best
+}
+
+// above takes away what all have.
+func above(points map[string]int) map[string]int {
+	least := slices.Min(slices.Collect(maps.Values(points)))
+	for node := range points {
+		points[node] -= least
+	}
+	return points
+}
+
+func (s *state) judge(pod *corev1.Pod) (v verdict) {
+	p := s.seeker(pod)
+	if p.waits() != "" {
+		return verdict{waits: true}
+	}
+	v.why = map[string][]string{}
+	var fit []*machine
+	for _, m := range s.sorted {
+		if m.node == nil {
+			continue
+		}
+		against := s.against(m, p)
+		if against == nil {
+			fit = append(fit, m)
+		}
+		for _, o := range against {
+			if v.why[m.name] = append(v.why[m.name], o.String()); o.kind == tainted { // we say which
+				v.why[m.name] = []string{"node(s) had untolerated taint(s)"}
+			}
+		}
+		if l := s.yields(m.name, p, s.budgets()); l != nil {
+			v.victims.add(m.name, l.victims, l.against)
+		}
+	}
+	if best := s.leastLoss(p); best != nil {
+		v.victims.best = best.node
+	}
+	if len(fit) > 0 {
+		v.points = map[string]int{}
+		for i, n := range p.points(fit) {
+			v.points[fit[i].name] = n
+		}
+		above(v.points)
+	}
+	return v
+}
+
+// cluster is a scheduler and the objects that it has been told of.
+type cluster struct {
+	*state
+	t   testing.TB
+	all map[api.Key]api.Object
+}
+
+func newCluster(t testing.TB) cluster {
+	c := cluster{&state{hub: journal.NewHub(journal.NewState(api.Decode))}, t, map[api.Key]api.Object{}}
+	c.Reset()
+	return c
+}
+
+// set stores an object; nil removes it.
+func (c cluster) set(key api.Key, o api.Object) {
+	if o == nil && c.all[key] == nil {
+		return
+	}
+	change := journal.Change{Key: key}
+	if delete(c.all, key); o != nil {
+		change = changeTo(c.t, o)
+	}
+	publish(c.t, c.hub, change)
+	if record, ok := c.hub.Get(key); ok {
+		c.all[key] = reconcile.Object(record)
+	}
+	if slices.Contains(Resources, key.Resource) {
+		c.see(key, c.all[key])
+	}
+}
+
+func (c cluster) anyEnds() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(c.all)), func(o api.Object) bool { return o.GetDeletionTimestamp() != nil })
+}
+
+func changeTo(t testing.TB, o api.Object) journal.Change {
+	value, err := api.Encode(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return journal.Change{Key: api.KeyOf(o), Value: value, Index: api.Indexes(o)}
+}
+
+func publish(t testing.TB, hub *journal.Hub, changes ...journal.Change) {
+	was := hub.Snapshot()
+	next, err := was.Apply(1, journal.Entry{Epoch: journal.Epoch{Incarnation: was.Incarnation(), Term: 1}, Base: was.Seq(), Changes: changes})
+	if err != nil {
+		t.Fatal(err)
+	}
+	hub.Publish(next)
+}
+
+// TestTheAnswersAreThoseOfKubernetes changes random clusters step by step, so that
+// what is kept is compared with what is counted anew.
+func TestTheAnswersAreThoseOfKubernetes(t *testing.T) {
+	withoutDynamicResources(t)
+	met := map[string]int{}
+	for seed := range uint64(40) {
+		r := dice{Rand: rand.New(rand.NewPCG(seed, 0)), plain: seed%2 == 0, stores: seed%4 < 2}
+		c := newCluster(t)
+		for _, o := range r.cluster() {
+			c.set(api.KeyOf(o), o)
+		}
+		seekers := []*corev1.Pod{r.seeker(), r.seeker(), r.seeker(), r.seeker()}
+		for step := range 40 {
+			c.set(r.change(c.all))
+			k := newKubernetes(t, c.all)
+			for _, pod := range append(seekers, r.seeker()) {
+				ours, theirs := c.judge(pod), k.judge(pod)
+				if len(pod.Spec.TopologySpreadConstraints) > 0 && c.anyEnds() {
+					theirs.victims = ours.victims // Kubernetes takes a pod that ends from a count that never had it
+				}
+				if !ours.agrees(theirs) {
+					t.Fatalf("seed %d, step %d: %v\n%+v, and Kubernetes says\n%+v", seed, step, pod, ours, theirs)
+				}
+				ours.note(met)
+			}
+		}
+		for key := range c.all {
+			c.set(key, nil)
+		}
+		if left := len(c.wishes) + len(c.wishing) + len(c.tenants) + len(c.serving) + len(c.images) + c.nodes; left > 0 {
+			t.Errorf("seed %d: of an empty cluster it keeps %+v", seed, c.state)
+		}
+	}
+	if len(met) != 23 {
+		t.Errorf("not everything came up, but %d: %v", len(met), met)
+	}
+}
+
+// note counts what has come up.
+func (v verdict) note(met map[string]int) {
+	for _, all := range v.why {
+		for _, why := range all {
+			met[why]++
+		}
+	}
+	for _, who := range v.victims.on {
+		met[fmt.Sprint("victims within budgets: ", who[0] == '0')]++
+	}
+	if v.waits {
+		met["waits"]++
+	}
+}
