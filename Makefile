@@ -154,7 +154,7 @@ storage: build images consul conformance-suite ## run Kubernetes' tests of stora
 	@go run ./test/images -csi '$(or $(CSI),$(error name by CSI= a folder with the programs that test/images/csi.go lists))' >/dev/null
 	@go run ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page docs/storagespecs.md
 
-kernel: build images ## run the tests that need NFS, iSCSI, project quotas or cgroup v2, on Debian's kernel in an emulated machine
+kernel: build images ## run the tests that need NFS, iSCSI, SCTP, project quotas or cgroup v2, on Debian's kernel in an emulated machine
 	$(call install,mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs)
 	@test/kernel/run
 

@@ -37,6 +37,7 @@ var measures = []struct {
 	{"rollout", rollout},
 	{"images", images},
 	{"services", services},
+	{"policies", policies},
 	{"start", startToReady},
 	{"endpoint", endpoint},
 	{"writes", writes},

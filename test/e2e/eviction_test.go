@@ -1,6 +1,8 @@
 package e2e_test
 
 import (
+	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -34,4 +36,47 @@ func TestWhoTakesTooMuchIsEvicted(t *testing.T) {
 		h.Troupe("delete", "pod", c.name)
 	}
 	same(t, "their neighbour", before, livesOf(waitReady(t, h, "modest", 1)))
+	h.Troupe("delete", "pod", "modest")
+	evictsInOrder(t, h)
+}
+
+// evictsInOrder has a pod of system priority take more and more, of 500 MiB.
+func evictsInOrder(t *testing.T, h *lab.Host) {
+	h.Troupe("create", "priorityclass", "high", "--value=1000")
+	order := []struct{ name, class, takes, asks string }{
+		{"low", "", "70Mi", "10Mi"},
+		{"high", "high", "80Mi", "10Mi"},
+		{"within", "", "70Mi", "120Mi"},
+		{"system", "system-cluster-critical", "1Mi", "10Mi"},
+	}
+	for _, p := range order {
+		h.TroupeIn(shell(p.name, "exec troupe-test memory "+p.takes, "resources: {requests: {memory: "+p.asks+"}}")+"  priorityClassName: "+strconv.Quote(p.class), "apply", "-f", "-")
+	}
+	for _, p := range order {
+		waitReady(t, h, p.name, 1)
+	}
+	group := "/" + h.Cgroup
+	uses := func(what string, enough func(mib int64) bool) (mib int64) {
+		lab.Eventually(t, patience, what, func() error {
+			use, err := cgroup.Usage(group)
+			if mib = use.Memory >> 20; err == nil && !enough(mib) {
+				err = fmt.Errorf("all use %d MiB", mib)
+			}
+			return err
+		})
+		return mib
+	}
+	uses("all have their memory", func(mib int64) bool { return mib >= 220 })
+	for i, next := range order[:3] {
+		used := uses("there is room", func(mib int64) bool { return mib < 380 })
+		h.Troupe("exec", "system", "--", "sh", "-c", fmt.Sprintf("troupe-test memory %dMi >/dev/null 2>&1 &", 415-used))
+		if s := waitPod(t, h, next.name, "has failed", inPhase(corev1.PodFailed)).Status; s.Reason != "Evicted" {
+			t.Fatalf("%s: %s: %s", next.name, s.Reason, s.Message)
+		}
+		for _, later := range order[i+1:] {
+			if p := podOf(t, h, later.name); !isReady(p) {
+				t.Fatalf("%s has gone with %s: %s", later.name, next.name, p.Status.Message)
+			}
+		}
+	}
 }

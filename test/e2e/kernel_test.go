@@ -3,12 +3,16 @@
 package e2e_test
 
 import (
+	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -47,6 +51,7 @@ func TestOnDebiansKernel(t *testing.T) {
 		s.says("200Mi", "get", "pvc", "own")
 		s.finds("written", "own", "dd if=/dev/zero of=/data/full bs=1M count=60 && echo written")
 	})
+	s.part("an association of SCTP, through a service and a policy", func(s stores) { associates(s.t, s.Host) })
 	s.part("classes of quality have their weights in cgroup v2", func(s stores) {
 		for _, name := range []string{"one", "two"} {
 			s.apply(strings.Replace(mounting(name, "emptyDir: {}"), "args:", "resources: {requests: {cpu: 500m}}, args:", 1))
@@ -61,4 +66,59 @@ func TestOnDebiansKernel(t *testing.T) {
 			s.t.Errorf("one of two pods weighs %d, their class %d, best effort %d", one, weight("burstable"), weight("besteffort"))
 		}
 	})
+}
+
+const bySCTP = `---
+{apiVersion: v1, kind: Service, metadata: {name: sctp}, spec: {selector: {app: server}, ports: [{protocol: SCTP, port: 80, targetPort: 8080}]}}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: sctp}
+spec:
+  podSelector: {matchLabels: {app: server}}
+  ingress: [{from: [{podSelector: {matchLabels: {app: friend}}}], ports: [{protocol: SCTP, port: 8080}]}]
+`
+
+func associates(t *testing.T, h *lab.Host) {
+	h.LoadImages("troupe-test")
+	h.TroupeIn(shell("server", "true", "")+shell("friend", "true", "")+shell("stranger", "true", "")+bySCTP, "apply", "-f", "-")
+	socket := func(pod string) (fd int) {
+		err := h.InPod(waitReady(t, h, pod, 1)[0].UID)(func() (err error) {
+			if fd, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, unix.IPPROTO_SCTP); err != nil {
+				return err
+			}
+			t.Cleanup(func() { unix.Close(fd) })
+			wait := &unix.Timeval{Sec: 3}
+			return errors.Join(unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_SNDTIMEO, wait), unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, wait))
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return fd
+	}
+	listener := socket("server")
+	if err := errors.Join(unix.Bind(listener, &unix.SockaddrInet4{Port: 8080}), unix.Listen(listener, 8)); err != nil {
+		t.Fatal(err)
+	}
+	service := &unix.SockaddrInet4{Port: 80, Addr: netip.MustParseAddr(h.Troupe("get", "service", "sctp", "-o", "jsonpath={.spec.clusterIP}")).As4()}
+	lab.Eventually(t, patience, "the friend's words arrive", func() error {
+		client := socket("friend")
+		if err := unix.Connect(client, service); err != nil {
+			return err
+		}
+		server, _, err := unix.Accept(listener)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(server)
+		got := make([]byte, 5)
+		_, sent := unix.Write(client, []byte("hello"))
+		if _, err := unix.Read(server, got); string(got) != "hello" {
+			return fmt.Errorf("%q: %w", got, errors.Join(sent, err))
+		}
+		return nil
+	})
+	if err := unix.Connect(socket("stranger"), service); err == nil {
+		t.Error("the stranger is let in")
+	}
 }

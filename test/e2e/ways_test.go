@@ -157,7 +157,7 @@ func TestWaysBetweenMachines(t *testing.T) {
 			_, err := greet(client, "udp", udp+":80")
 			_, fromOutside := greet(outside.In, "udp", m3.Addr.String()+":30053")
 			port++
-			return errors.Join(err, fromOutside, associate(client, m2.InPod(on["m2"].UID), sctp, port))
+			return errors.Join(err, fromOutside, associate(client, m2.InPod(on["m2"].UID), sctp, port, 80))
 		})
 	})
 	t.Run("a network policy", func(t *testing.T) {
@@ -166,10 +166,23 @@ func TestWaysBetweenMachines(t *testing.T) {
 		for _, at := range all {
 			drops(t, client, at)
 		}
+		port, server := uint16(3000), m2.InPod(on["m2"].UID)
+		sctp := func(what string, passes bool) {
+			lab.Eventually(t, patience, what, func() error {
+				port++
+				if err := associate(client, server, on["m2"].Status.PodIP, port, 8080); passes != (err == nil) || err != nil && !os.IsTimeout(err) {
+					return fmt.Errorf("a packet of SCTP: %v", err)
+				}
+				return nil
+			})
+		}
 		h.Troupe("label", "pod", "client", "friend=yes")
 		for _, at := range all {
 			leads(t, client, at, "host: web-")
 		}
+		sctp("a port of TCP is none of SCTP", false)
+		h.TroupeIn(strings.Replace(friendsOnly, "{port: http}", "{port: http}, {protocol: SCTP, port: 8000, endPort: 8100}", 1), "apply", "-f", "-")
+		sctp("a range of SCTP lets it in", true)
 		m2.For(t).Exec("nft", "delete", "table", "ip", "troupe-policies")
 		drops(t, m1.InPod(on["m1"].UID), all[1])
 		m2.For(t).Kill()
@@ -180,9 +193,9 @@ func TestWaysBetweenMachines(t *testing.T) {
 	})
 }
 
-// associate sends the first packet of an SCTP association (RFC 9260) to port 80 of an
+// associate sends the first packet of an SCTP association (RFC 9260) from a port to one of an
 // address, and waits for it at port 8080. Raw sockets do also where the kernel has no SCTP.
-func associate(from, to where, address string, port uint16) error {
+func associate(from, to where, address string, port, target uint16) error {
 	var sender, receiver net.PacketConn
 	open := func(c *net.PacketConn) func() error {
 		return func() (err error) { *c, err = net.ListenPacket("ip4:132", "0.0.0.0"); return err }
@@ -195,8 +208,8 @@ func associate(from, to where, address string, port uint16) error {
 		return err
 	}
 	defer receiver.Close()
-	packet := binary.BigEndian.AppendUint16(nil, port)
-	packet = append(packet, 0, 80, 0, 0, 0, 0, 0, 0, 0, 0)                               // port, no tag yet, checksum
+	packet := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, port), target)
+	packet = append(packet, 0, 0, 0, 0, 0, 0, 0, 0)                                      // no tag yet, checksum
 	packet = append(packet, 1, 0, 0, 20, 0, 0, 0, 7, 0, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0, 1) // INIT: tag, window, streams, first number
 	binary.LittleEndian.PutUint32(packet[8:], crc32.Checksum(packet, crc32.MakeTable(crc32.Castagnoli)))
 	if _, err := sender.WriteTo(packet, &net.IPAddr{IP: net.ParseIP(address)}); err != nil {
