@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,6 +21,9 @@ spec:
   activeDeadlineSeconds: 600
   containers: [{name: c, image: "troupe-test:1", command: [sh, -c, %q], resources: {%s}}]
 `
+
+// The slowest answers of a single round tell of the moment, not of the neighbour.
+const stretches, turns = 5, 4
 
 // nuisances go on until their pod is deleted.
 var nuisances = []struct{ name, script string }{
@@ -54,10 +58,10 @@ func neighbours(b *bench) {
 // inTurns measures with a group frozen and thawed, in short rounds: a machine's own speed
 // changes by more than a tenth within seconds.
 func inTurns(b *bench, h *lab.Host, group string) (alone, beside [][]time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*patience)
 	defer cancel()
 	defer func() { b.must(cgroup.Thaw(group)) }()
-	for range 9 {
+	for range stretches * turns {
 		b.must(cgroup.Freeze(ctx, group))
 		unix.Sync() // what it has left
 		alone = append(alone, latencies(b, h))
@@ -68,9 +72,10 @@ func inTurns(b *bench, h *lab.Host, group string) (alone, beside [][]time.Durati
 	return alone, beside
 }
 
-func ofEach(rounds [][]time.Duration, p int) (all []time.Duration) {
-	for _, took := range rounds {
-		all = append(all, percentile(took, p))
+// ofEach is a percentile of each stretch.
+func ofEach(took [][]time.Duration, p int) (all []time.Duration) {
+	for stretch := range slices.Chunk(took, turns) {
+		all = append(all, percentile(slices.Concat(stretch...), p))
 	}
 	return all
 }
