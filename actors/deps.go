@@ -90,6 +90,7 @@ type ControlDeps struct {
 	API      netip.AddrPort          // where a machine that is in no cluster serves it to its pods
 	Servers  servers.Port            // of the journal; nil where there is one alone
 	Patience liveness.Patience       // with machines that say nothing
+	Awake    int                     // pods that have an actor here though it has nothing to do; 0: the usual number
 	Admit    reconcile.Admit         // what users' rules say of pods that actors make; nil: there are none
 	Guests   []guests.Guest          // Kubernetes' own controllers that run here
 	CA       func() []byte           // by which clients know the API, in PEM; nil: there is none

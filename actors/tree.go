@@ -74,8 +74,9 @@ func Control(d ControlDeps) supervise.Node {
 		d.family("nodes", "taints by condition", nil, nil, func(key api.Key) actor.Producer {
 			return reconcile.New(shell, nodes.New(hub, key))
 		}),
-		d.family("pods", "a pod's life, start to end", []string{"nodes"}, pods.Route(hub), func(key api.Key) actor.Producer {
-			return reconcile.New(shell, pods.New(hub, key, d.Patience))
+		d.familyOf(family.Config{
+			Resource: "pods", Why: "a pod's life, start to end", Also: []string{"nodes"}, Route: pods.Route(hub), Dormancy: pods.Dormancy(hub, d.Patience, d.Awake),
+			Child: func(key api.Key) actor.Producer { return reconcile.New(shell, pods.New(hub, key, d.Patience)) },
 		}),
 		d.family("replicationcontrollers", "keeps N pods", []string{"pods"}, replicationcontrollers.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, replicationcontrollers.New(hub, key))
@@ -158,8 +159,11 @@ func Between(d BetweenDeps) supervise.Node {
 }
 
 func (d ControlDeps) family(resource, why string, also []string, route family.Route, child func(api.Key) actor.Producer) supervise.Node {
-	name, _, _ := strings.Cut(resource, ".") // without its group
-	return supervise.Family(name, "an actor for each: "+why, many, family.New(family.Config{
-		Deps: d.shell(), Resource: resource, Why: why, Also: also, Route: route, Child: child,
-	}))
+	return d.familyOf(family.Config{Resource: resource, Why: why, Also: also, Route: route, Child: child})
+}
+
+func (d ControlDeps) familyOf(c family.Config) supervise.Node {
+	c.Deps = d.shell()
+	name, _, _ := strings.Cut(c.Resource, ".") // without its group
+	return supervise.Family(name, "an actor for each: "+c.Why, many, family.New(c))
 }

@@ -119,9 +119,12 @@ func (w *walk) answer(ctx context.Context, r *messages.Reason) *messages.Reason 
 	if a, err := w.agents.ask(ctx, own); !errors.Is(err, supervise.ErrUnknown) {
 		return said(a, err, own)
 	}
-	guests := question{leader, why.Guests, q.about}
-	if a, err := w.agents.ask(ctx, guests); a != nil && err == nil {
-		return said(a, nil, guests)
+	others := question{leader, why.Guests, q.about}
+	if q.about.Resource == "pods" {
+		others.actor = why.Dormant
+	}
+	if a, err := w.agents.ask(ctx, others); a != nil && err == nil {
+		return said(a, nil, others)
 	}
 	return w.told(ctx, question{leader, why.Garbage, q.about})
 }

@@ -229,7 +229,8 @@ func (j heard) Leadership(f func(journal.Leadership)) {
 
 // lead runs the control tree whenever the machine leads.
 func (m *machine) lead() {
-	m.agent.Lead(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }, Patience: m.patience})
+	awake := int(m.w.Seed() % 3) // 0: all, in so small a world
+	m.agent.Lead(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }, Patience: m.patience, Awake: awake})
 }
 
 // startNode starts the node tree on what the machine has.

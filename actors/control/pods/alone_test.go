@@ -33,7 +33,7 @@ func TestWhatMayNotRunTwiceWaitsForTheOperatorsWord(t *testing.T) {
 		"a member of a set":       {member, "its name"},
 		"one with a lease":        {func(p *corev1.Pod) { member(p); p.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"} }, ""},
 	} {
-		controltest.Run(t, func(w *controltest.World) {
+		awakeAndDormant(t, func(w *controltest.World) {
 			machines(w, "n1", "n2")
 			size := corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
 			for claim, modes := range map[string][]corev1.PersistentVolumeAccessMode{"one": {corev1.ReadWriteOnce}, "many": {corev1.ReadWriteMany}} {

@@ -76,7 +76,7 @@ func where(w *controltest.World, app string) string {
 }
 
 func TestPodsOfASilentMachineAreReplaced(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1")
 		w.Create(replicaSet("web", 2, nil))
 		bare := w.Create(bound("bare", "n1")).(*corev1.Pod)
@@ -146,7 +146,7 @@ func atMostOnce(p *corev1.PodTemplateSpec) {
 }
 
 func TestTolerationsSayHowLongAPodStays(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1")
 		w.Create(replicaSet("plain", 1, nil))
 		w.Create(replicaSet("minute", 1, tolerate(corev1.TaintNodeUnreachable, 60)))
@@ -175,7 +175,7 @@ func TestTolerationsSayHowLongAPodStays(t *testing.T) {
 }
 
 func TestWhatRunsOnceIsReplacedWhenItHasEnded(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1")
 		w.Create(replicaSet("web", 1, nil))
 		w.Create(replicaSet("once", 1, atMostOnce))
@@ -203,7 +203,7 @@ func TestWhatRunsOnceIsReplacedWhenItHasEnded(t *testing.T) {
 }
 
 func TestTheOperatorSaysThatAMachineIsOff(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1")
 		w.Create(replicaSet("ever", 1, tolerate(corev1.TaintNodeUnreachable, -1)))
 		w.Create(replicaSet("once", 1, atMostOnce))
@@ -225,7 +225,7 @@ func TestTheOperatorSaysThatAMachineIsOff(t *testing.T) {
 }
 
 func TestPodsLeaveAMachineThatIsNotReadyInOrder(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1")
 		w.Create(replicaSet("web", 1, nil))
 		bare := w.Create(bound("bare", "n1")).(*corev1.Pod)
@@ -254,7 +254,7 @@ func TestPodsLeaveAMachineThatIsNotReadyInOrder(t *testing.T) {
 }
 
 func TestATaintDrivesAwayWhoDoesNotTolerateIt(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1")
 		w.Create(replicaSet("web", 1, nil))
 		w.Create(replicaSet("short", 1, tolerate("maintenance", 20)))
@@ -274,7 +274,7 @@ func TestATaintDrivesAwayWhoDoesNotTolerateIt(t *testing.T) {
 }
 
 func TestATaintDrivesAwayWhoTakesNoTimeToEnd(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1")
 		at := bound("a", "n1")
 		at.Spec.TerminationGracePeriodSeconds = new(int64)
@@ -292,7 +292,7 @@ func TestATaintDrivesAwayWhoTakesNoTimeToEnd(t *testing.T) {
 }
 
 func TestManySilentMachinesKeepTheirPods(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1", "n2", "n3")
 		w.Create(replicaSet("web", 3, nil))
 		machines(w, "n4", "n5")
@@ -315,7 +315,7 @@ func TestManySilentMachinesKeepTheirPods(t *testing.T) {
 }
 
 func TestALeaderThatHasJustBegunCountsNoSilence(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1")
 		w.Create(replicaSet("web", 1, nil))
 		machines(w, "n2")

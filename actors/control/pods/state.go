@@ -4,10 +4,12 @@
 // or whose machine is gone or silent, and that of one that a taint drives away
 // (https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection,
 // https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/#taint-based-evictions).
-// One actor for each pod, in the shell of package reconcile.
+// One actor for each pod, in the shell of package reconcile; beyond 2,000 a pod gets
+// its own when there is something to do for it.
 package pods
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -15,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/actors/kit/family"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
@@ -32,6 +35,19 @@ func New(hub *journal.Hub, key api.Key, patience liveness.Patience) func(mailbox
 		return &state{hub: hub, key: key, patience: patience.Filled()}
 	}
 }
+
+// awake is for how many pods there is an actor though it has nothing to do.
+const awake = 2000
+
+// Dormancy is that of their family; beyond 0 is the usual number.
+func Dormancy(hub *journal.Hub, patience liveness.Patience, beyond int) family.Dormancy {
+	return family.Dormancy{Beyond: cmp.Or(beyond, awake), Decider: func(key api.Key) family.Sleeper {
+		return &state{hub: hub, key: key, patience: patience.Filled()}
+	}}
+}
+
+// Blank implements [family.Sleeper].
+func (s *state) Blank() bool { return s.lostAt.IsZero() && len(s.taints) == 0 && s.marked.IsZero() }
 
 // Route tells which pods it concerns that a node comes or goes, or what it says
 // that may drive pods away.

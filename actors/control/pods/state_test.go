@@ -1,12 +1,14 @@
 package pods_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/actors/control/pods"
 	"github.com/troupe-sh/troupe/api"
@@ -21,8 +23,43 @@ func bound(name, node string) *corev1.Pod {
 	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, Spec: corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "c", Image: "nginx"}}}}
 }
 
+// awakeAndDormant runs a test with an actor for each pod, and with one only where it is needed.
+func awakeAndDormant(t *testing.T, body func(*controltest.World)) {
+	t.Helper()
+	controltest.Run(t, body)
+	controltest.RunWith(t, actors.ControlDeps{Awake: -1}, body)
+}
+
+func TestOfManyPodsThoseHaveAnActorThatNeedOne(t *testing.T) {
+	controltest.RunWith(t, actors.ControlDeps{Awake: 2}, func(w *controltest.World) {
+		awake := func() (names string) {
+			for _, a := range w.Tree.Actors() {
+				if name, ok := strings.CutPrefix(a.Path, "control/controllers/pods/default."); ok {
+					names += name
+				}
+			}
+			return names
+		}
+		for _, node := range []string{"m", "n"} {
+			w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}})
+		}
+		foreign := bound("e", "")
+		foreign.Spec.SchedulerName = "other"
+		for _, p := range []*corev1.Pod{bound("a", "m"), bound("b", "m"), bound("c", "m"), bound("d", "n"), foreign} {
+			w.Create(p)
+		}
+		if why := w.Why(key("e")); awake() != "ab" || !strings.Contains(why, `the scheduler "other"`) {
+			t.Errorf("awake: %s; e %s", awake(), why)
+		}
+		w.Delete(api.Key{Resource: "nodes", Name: "n"})
+		if awake() != "abd" {
+			t.Errorf("awake when the node of d has gone: %s", awake())
+		}
+	})
+}
+
 func TestPodsOfANodeThatIsGone(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
 		w.Create(bound("bare", "n"))
 		w.Create(bound("going", "n"))
@@ -48,7 +85,7 @@ func TestPodsOfANodeThatIsGone(t *testing.T) {
 }
 
 func TestAMachineThatIsDeletedMayHaveALeaseStill(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		once := bound("once", "n")
 		once.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
 		w.Create(once)
@@ -60,7 +97,7 @@ func TestAMachineThatIsDeletedMayHaveALeaseStill(t *testing.T) {
 }
 
 func TestANodeThatComesBackKeepsItsPods(t *testing.T) {
-	controltest.Run(t, func(w *controltest.World) {
+	awakeAndDormant(t, func(w *controltest.World) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
 		w.Create(bound("bare", "n"))
 		w.Delete(api.Key{Resource: "nodes", Name: "n"})

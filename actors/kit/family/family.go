@@ -1,5 +1,6 @@
 // Package family keeps one child actor for each object of a kind and tells it
-// to look when something that concerns it changed.
+// to look when something that concerns it changed. With a [Dormancy], a large one
+// makes a child only when there is something for it to do.
 //
 //	Supervisor  control: one-for-one for the families
 //	Accepts     nothing but what it tells itself
@@ -33,6 +34,7 @@ type Config struct {
 	Also     []string                         // further resources whose changes matter to children
 	Route    Route                            // which children a change of those concerns
 	Child    func(key api.Key) actor.Producer // what spawns a child
+	Dormancy
 }
 
 // New returns what spawns a family.
@@ -135,6 +137,7 @@ func (f *family) look(ctx actor.Context, key api.Key) {
 		return
 	}
 	switch {
+	case c == nil && f.sleeps(key):
 	case c == nil:
 		f.spawn(ctx, key)
 	case !c.ending:

@@ -5,6 +5,7 @@ const (
 	Scheduler = "control/controllers/scheduler"         // of pods that have no node yet
 	Liveness  = "control/controllers/liveness"          // of nodes
 	Guests    = "control/controllers/guests"            // of those that Kubernetes' own controllers look after
+	Dormant   = "control/controllers/pods"              // of pods that have no actor there
 	Garbage   = "control/controllers/garbage"           // of objects that have no actor of their own
 	Volumes   = "control/controllers/persistentvolumes" // its children, of the claims that they are bound to
 	Pods      = "node/pods"                             // of the pods of its machine
