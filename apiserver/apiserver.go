@@ -242,7 +242,7 @@ func (s *Server) Handler(grpc http.Handler) http.Handler {
 	calls := s.called(s.identified(s.audited(answered(brief(grpc)))))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
-			calls.ServeHTTP(patient{w, http.NewResponseController(w), takeTimeout}, r)
+			calls.ServeHTTP(newPatient(w, takeTimeout), r)
 			return
 		}
 		s.handler.ServeHTTP(w, r)

@@ -3,10 +3,13 @@ package apiserver
 import (
 	"bufio"
 	"net/http"
+	"strings"
 	"sync"
 
 	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/apiserver/pkg/endpoints/responsewriter"
+
+	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
 const batchBytes = 32 << 10
@@ -17,9 +20,13 @@ var batches = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, batchB
 // itself, and that costs more than to encode them.
 func withBatches(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if info, _ := request.RequestInfoFrom(r.Context()); info.Verb != "list" && info.Verb != "watch" {
+		info, _ := request.RequestInfoFrom(r.Context())
+		if info.Verb != "list" && info.Verb != "watch" {
 			h.ServeHTTP(w, r)
 			return
+		}
+		if info.Verb == "watch" && !strings.Contains(r.Header.Get("Accept"), "Table") {
+			r = r.WithContext(storage.WithBundles(r.Context()))
 		}
 		b := &batched{ResponseWriter: w}
 		defer b.send()

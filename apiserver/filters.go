@@ -152,27 +152,6 @@ type again struct {
 	io.Closer
 }
 
-// withPatience gives up on a client that does not take its answer, so that it
-// holds neither a place among the requests nor what it asked for. A stream has
-// time for each part of it.
-func withPatience(h http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		info, ok := request.RequestInfoFrom(r.Context())
-		c := http.NewResponseController(w)
-		if ok && longRunning(r, info) {
-			_ = c.SetWriteDeadline(time.Time{}) // which the request before on this connection had
-			takes := takeTimeout
-			if info.Subresource == "log" {
-				takes = readTimeout
-			}
-			w = patient{w, c, takes}
-		} else {
-			_ = c.SetWriteDeadline(time.Now().Add(requestTimeout + takeTimeout))
-		}
-		h.ServeHTTP(w, r)
-	})
-}
-
 // brief does not wait for the question of who has not shown who he is: those that
 // he may ask by gRPC are short.
 func brief(h http.Handler) http.Handler {
@@ -183,42 +162,6 @@ func brief(h http.Handler) http.Handler {
 		h.ServeHTTP(w, r)
 	})
 }
-
-// patient is the answer of a stream, or of a gRPC call. Between its parts it has
-// no deadline: for HTTP/2 one that passes ends the stream.
-type patient struct {
-	http.ResponseWriter
-	*http.ResponseController
-	takes time.Duration // how long a part may be left untaken
-}
-
-// Write implements [http.ResponseWriter].
-func (p patient) Write(b []byte) (int, error) {
-	_ = p.SetWriteDeadline(time.Now().Add(p.takes))
-	n, err := p.ResponseWriter.Write(b)
-	if err == nil {
-		_ = p.SetWriteDeadline(time.Time{})
-	}
-	return n, err
-}
-
-// Flush implements [http.Flusher].
-func (p patient) Flush() {
-	_ = p.SetWriteDeadline(time.Now().Add(p.takes))
-	if p.ResponseController.Flush() == nil {
-		_ = p.SetWriteDeadline(time.Time{})
-	}
-}
-
-// CloseNotify is never called by Kubernetes' handlers, which stream only to a
-// writer that has it.
-func (p patient) CloseNotify() <-chan bool {
-	//lint:ignore SA1019 the interface has no other name
-	return p.ResponseWriter.(http.CloseNotifier).CloseNotify()
-}
-
-// Unwrap is for [http.NewResponseController].
-func (p patient) Unwrap() http.ResponseWriter { return p.ResponseWriter }
 
 // withRecovery counts each request, and keeps a handler's bug to its own. An answer
 // that has begun is broken off, so that nobody takes it for a whole one.

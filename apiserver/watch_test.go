@@ -1,6 +1,7 @@
 package apiserver_test
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -245,6 +246,34 @@ func TestACrowdOfWatchersHearsEverything(t *testing.T) {
 		for i, e := range heard(t, w, 20) {
 			if name := e.Object.(*corev1.ConfigMap).Name; name != fmt.Sprint("m", i) {
 				t.Fatalf("event %d is of %s", i, name)
+			}
+		}
+	}
+}
+
+// Events that wait go out together, but for those of a table, whose first alone has the columns.
+func TestAWatchThatIsBehindGetsEachEventByItself(t *testing.T) {
+	s := start(t)
+	maps := s.Client("").CoreV1().ConfigMaps("default")
+	from := must[*corev1.ConfigMap](t)(maps.Create(t.Context(), configMap("first"), none)).ResourceVersion
+	for _, name := range []string{"a", "b", "c"} {
+		s.Must(configMap(name))
+	}
+	for _, name := range []string{"a", "b"} {
+		must[*corev1.ConfigMap](t)(maps.Patch(t.Context(), name, types.MergePatchType, []byte(`{"data": {"more": "1"}}`), metav1.PatchOptions{}))
+	}
+	for _, accept := range []string{"application/json;as=Table;v=v1;g=meta.k8s.io", "application/json", "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io"} {
+		req := must[*http.Request](t)(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/api/v1/namespaces/default/configmaps?watch=1&resourceVersion="+from, nil))
+		req.Header.Set("Accept", accept)
+		resp := must[*http.Response](t)(s.HTTP().Do(req))
+		defer resp.Body.Close()
+		events := bufio.NewReader(resp.Body)
+		for i, want := range []string{"ADDED a", "ADDED b", "ADDED c", "MODIFIED a", "MODIFIED b"} {
+			kind, name, _ := strings.Cut(want, " ")
+			got := must[string](t)(events.ReadString('\n'))
+			if !strings.HasPrefix(got, `{"type":"`+kind) || !strings.Contains(got, `"name":"`+name+`"`) ||
+				strings.Contains(got, `"columnDefinitions":[`) != (i == 0 && strings.Contains(accept, "Table")) {
+				t.Errorf("as %s, for %s: %.300s", accept, want, got)
 			}
 		}
 	}

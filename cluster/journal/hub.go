@@ -76,7 +76,7 @@ func (h *Hub) Publish(s *State) {
 	}
 	var woken []*Cursor
 	for resource, cursors := range h.parked {
-		if resource != "" && s.Last(resource) == before.Last(resource) {
+		if len(cursors) == 0 || resource != "" && s.Last(resource) == before.Last(resource) {
 			continue
 		}
 		for c := range cursors {
@@ -179,7 +179,7 @@ func (h *Hub) park(c *Cursor) {
 func (h *Hub) unpark(c *Cursor) {
 	for _, resource := range c.places() {
 		delete(h.parked[resource], c)
-		if len(h.parked[resource]) == 0 {
+		if len(h.parked[resource]) == 0 && c.closed { // else it is about to come back
 			delete(h.parked, resource)
 		}
 	}
@@ -203,6 +203,11 @@ type Cursor struct {
 // one number, which only a partial replica has, come together, also past max.
 // An error is ErrGone: the cursor was too slow, or began too far back.
 func (c *Cursor) Next(max int) (changes []Changed, upTo uint64, err error) {
+	return c.AppendNext(nil, max)
+}
+
+// AppendNext is Next for who has room for the changes: an empty slice.
+func (c *Cursor) AppendNext(changes []Changed, max int) (_ []Changed, upTo uint64, err error) {
 	c.take()
 	for {
 		s := c.hub.Snapshot()
@@ -281,25 +286,30 @@ func (c *Cursor) read(s *State, changes []Changed, max int) ([]Changed, error) {
 
 // pending tells whether Next would return something, be it an error.
 func (c *Cursor) pending(s *State) bool {
-	for _, p := range c.pasts(s) {
-		if p.last() > c.upTo {
-			return true
-		}
+	if len(c.resources) > 0 {
+		return slices.ContainsFunc(c.resources, func(resource string) bool { return s.Last(resource) > c.upTo })
 	}
-	return false
+	found := false
+	s.pasts.Root().Walk(func(_ []byte, p past) bool {
+		found = p.last() > c.upTo
+		return found
+	})
+	return found
 }
 
-// pasts are those that c reads, sorted by resource.
+// pasts are those that have something for c, sorted by resource.
 func (c *Cursor) pasts(s *State) []past {
 	var found []past
 	if len(c.resources) == 0 {
 		s.pasts.Root().Walk(func(_ []byte, p past) bool {
-			found = append(found, p)
+			if p.last() > c.upTo {
+				found = append(found, p)
+			}
 			return false
 		})
 	}
 	for _, resource := range c.resources {
-		if p, ok := s.pasts.Get([]byte(resource)); ok {
+		if p, ok := s.pasts.Get([]byte(resource)); ok && p.last() > c.upTo {
 			found = append(found, p)
 		}
 	}

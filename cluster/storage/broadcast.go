@@ -19,12 +19,15 @@ import (
 type broadcast struct {
 	runtime.Object
 	record *journal.Record
-	forms  sync.Map // runtime.Identifier → *form
+
+	mu    sync.Mutex
+	forms []*form
 }
 
 var _ runtime.CacheableObject = (*broadcast)(nil)
 
 type form struct {
+	id    runtime.Identifier
 	once  sync.Once
 	bytes bytes.Buffer
 	err   error
@@ -35,17 +38,25 @@ func (s *broadcast) GetObject() runtime.Object { return s.DeepCopyObject() }
 
 // CacheEncode implements [runtime.CacheableObject].
 func (s *broadcast) CacheEncode(id runtime.Identifier, encode func(runtime.Object, io.Writer) error, w io.Writer) error {
-	found, ok := s.forms.Load(id)
-	if !ok {
-		found, _ = s.forms.LoadOrStore(id, &form{})
-	}
-	f := found.(*form)
+	f := s.form(id)
 	f.once.Do(func() { f.err = encode(s.GetObject(), &f.bytes) })
 	if f.err != nil {
 		return f.err
 	}
 	_, err := w.Write(f.bytes.Bytes())
 	return err
+}
+
+func (s *broadcast) form(id runtime.Identifier) *form {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.forms {
+		if f.id == id {
+			return f
+		}
+	}
+	s.forms = append(s.forms, &form{id: id})
+	return s.forms[len(s.forms)-1]
 }
 
 // recent finds those of the last changes, and keeps none alive that nobody watches.

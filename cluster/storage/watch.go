@@ -20,7 +20,7 @@ import (
 
 const (
 	watchBatch    = 256         // changes taken from the hub at once
-	watchBuffer   = 64          // events ready for the client
+	watchBuffer   = 16          // events, or bundles of them, ready for the client
 	bookmarkEvery = time.Minute // how often a client hears how far it is
 	bookmarkAhead = 2 * time.Second
 	slowest       = time.Minute // a client that takes no event for so long is cut off
@@ -46,7 +46,7 @@ func (s *kindStorage) Watch(ctx context.Context, path string, opts storage.ListO
 	}
 	w := &watcher{
 		storage: s, namespace: namespace, name: name, predicate: opts.Predicate,
-		result: make(chan watch.Event, watchBuffer),
+		result: make(chan watch.Event, watchBuffer), bundles: ctx.Value(bundlesKey{}) != nil,
 	}
 	var state *journal.State // to show first, if any
 	announce := false        // that all of it was shown
@@ -87,6 +87,7 @@ type watcher struct {
 	result          chan watch.Event
 	ctx             context.Context //nolint:containedctx // a watch is a request that goes on
 	cancel          context.CancelFunc
+	bundles         bool // its client takes them
 	slow            *time.Timer
 	once            sync.Once
 }
@@ -136,28 +137,45 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 		case <-woken:
 		}
 		for more := true; more; {
-			changes, upTo, err := w.cursor.Next(watchBatch)
-			if err != nil {
-				w.fail(err)
+			var ok bool
+			if seq, more, ok = w.next(); !ok {
 				return
 			}
-			for _, c := range changes {
-				event, err := w.event(c)
-				if err != nil {
-					w.fail(err)
-					return
-				}
-				if event.Object != nil && !w.send(event) {
-					return
-				}
-			}
-			seq = upTo
-			more = len(changes) == watchBatch
 		}
 		if n := w.storage.watchers.Load(); n > crowd {
 			time.Sleep(min(time.Duration(n-crowd)*crowdEach, crowdMost))
 		}
 	}
+}
+
+var batches = sync.Pool{New: func() any { return new([watchBatch]journal.Changed) }}
+
+// next sends the next changes, and says up to which number there are no others; not ok: the watch is over.
+func (w *watcher) next() (upTo uint64, more, ok bool) {
+	room := batches.Get().(*[watchBatch]journal.Changed)
+	changes, upTo, err := w.cursor.AppendNext(room[:0], watchBatch)
+	defer func() {
+		clear(changes)
+		batches.Put(room)
+	}()
+	var held watch.Event // that the next one may join
+	for i := 0; err == nil && i < len(changes); i++ {
+		var event watch.Event
+		if event, err = w.event(changes[i]); event.Object == nil || w.bundles && join(&held, event) {
+			continue
+		}
+		if held.Object != nil && !w.send(held) {
+			return upTo, false, false
+		}
+		held = event
+	}
+	if held.Object != nil && !w.send(held) {
+		return upTo, false, false
+	}
+	if err != nil {
+		w.fail(err)
+	}
+	return upTo, len(changes) >= watchBatch, err == nil
 }
 
 // nextBookmark is when the client is told next how far it is: now and then, and
