@@ -2,39 +2,37 @@ package journal
 
 import "slices"
 
-// queue is an immutable list that grows at its end and shrinks at its start.
-// All chunks but the last are full.
+// queue is an immutable list that grows at its end and shrinks at its start. Most
+// changes copy one of its ends and no more.
 type queue[T any] struct {
-	chunks [][]T
-	skip   int // items of the first chunk that are gone
+	head   []T   // what is left of a chunk
+	chunks [][]T // all full
+	tail   []T   // not yet one
 	length int
 }
 
-const chunkSize = 512
+const chunkSize = 64
 
 func (q queue[T]) at(i int) T {
-	i += q.skip
-	return q.chunks[i/chunkSize][i%chunkSize]
+	if i < len(q.head) {
+		return q.head[i]
+	}
+	if i -= len(q.head); i < len(q.chunks)*chunkSize {
+		return q.chunks[i/chunkSize][i%chunkSize]
+	}
+	return q.tail[i-len(q.chunks)*chunkSize]
 }
 
 // push returns q with items at its end.
 func (q queue[T]) push(items []T) queue[T] {
 	q.length += len(items)
-	chunks := make([][]T, len(q.chunks), len(q.chunks)+1+len(items)/chunkSize)
-	copy(chunks, q.chunks)
-	if n := len(chunks); n > 0 && len(chunks[n-1]) < chunkSize {
-		last := chunks[n-1]
-		take := min(chunkSize-len(last), len(items))
-		grown := make([]T, 0, len(last)+take)
-		chunks[n-1] = append(append(grown, last...), items[:take]...)
-		items = items[take:]
+	q.chunks = slices.Clip(q.chunks) // others share what is behind them
+	for len(q.tail)+len(items) >= chunkSize {
+		take := chunkSize - len(q.tail)
+		q.chunks = append(q.chunks, slices.Concat(q.tail, items[:take]))
+		q.tail, items = nil, items[take:]
 	}
-	for len(items) > 0 {
-		take := min(chunkSize, len(items))
-		chunks = append(chunks, append([]T(nil), items[:take]...))
-		items = items[take:]
-	}
-	q.chunks = chunks
+	q.tail = slices.Concat(q.tail, items)
 	return q
 }
 
@@ -43,15 +41,15 @@ func (q queue[T]) drop(n int) queue[T] {
 	if n >= q.length {
 		return queue[T]{}
 	}
-	q.length -= n
-	q.skip += n
-	q.chunks = q.chunks[q.skip/chunkSize:]
-	q.skip %= chunkSize
-	if q.skip > 0 {
-		q.chunks = slices.Clone(q.chunks)
-		first := make([]T, len(q.chunks[0]))
-		copy(first[q.skip:], q.chunks[0][q.skip:])
-		q.chunks[0] = first
+	if q.length -= n; n > len(q.head) {
+		n -= len(q.head)
+		whole := n / chunkSize
+		if n %= chunkSize; whole == len(q.chunks) {
+			q.head, q.chunks, q.tail = q.tail, nil, nil
+		} else {
+			q.head, q.chunks = q.chunks[whole], slices.Concat(q.chunks[whole+1:])
+		}
 	}
+	q.head = slices.Concat(q.head[n:])
 	return q
 }

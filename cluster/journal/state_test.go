@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/google/go-cmp/cmp"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -267,8 +269,24 @@ func TestThePastOfLargeObjectsIsShorter(t *testing.T) {
 			t.Errorf("%s, nodes: %d changes, %v", name, len(changes), err)
 		}
 	}
-	if p, _ := s.pasts.Get([]byte("pods")); p.changes.skip > 0 && p.changes.chunks[0][p.changes.skip-1] != (Changed{}) {
-		t.Error("what was forgotten is kept alive")
+}
+
+func TestAQueueKeepsNothingAliveThatItHasDropped(t *testing.T) {
+	items := make([]*[4]int, 5*chunkSize+3)
+	var all []weak.Pointer[[4]int]
+	for i := range items {
+		items[i] = new([4]int)
+		all = append(all, weak.Make(items[i]))
+	}
+	q := queue[*[4]int]{}.push(items)
+	clear(items)
+	for _, n := range []int{1, chunkSize - 1, 2*chunkSize + 1, 2 * chunkSize} {
+		q = q.drop(n)
+		runtime.GC()
+		if first := slices.IndexFunc(all, func(p weak.Pointer[[4]int]) bool { return p.Value() != nil }); first != len(all)-q.length {
+			t.Errorf("with %d left, item %d is alive", q.length, first)
+		}
+		runtime.KeepAlive(q)
 	}
 }
 
@@ -428,10 +446,10 @@ func TestQueue(t *testing.T) {
 	var versions []version
 	for i := range 400 {
 		if r.IntN(3) == 0 {
-			n := r.IntN(700)
+			n := r.IntN(1 + r.IntN(2)*700 + r.IntN(chunkSize))
 			q, want = q.drop(n), want[min(n, len(want)):]
 		} else {
-			items := make([]int, r.IntN(900))
+			items := make([]int, r.IntN(1+r.IntN(2)*400+r.IntN(chunkSize)))
 			for j := range items {
 				items[j] = i*1000 + j
 			}
