@@ -8,9 +8,9 @@ import (
 )
 
 // Real returns the Kernel of production: the time package and goroutines.
-func Real() Kernel { return On(real{}) }
+func Real() Kernel { return On(real{func(job func()) { go job() }}) }
 
-type real struct{}
+type real struct{ start func(job func()) }
 
 func (real) Now() time.Time { return time.Now() }
 
@@ -19,11 +19,11 @@ func (real) AfterFunc(d time.Duration, f func()) func() {
 	return func() { t.Stop() }
 }
 
-func (real) Go(f, then func()) {
-	go func() {
+func (r real) Go(f, then func()) {
+	r.start(func() {
 		f()
 		then()
-	}()
+	})
 }
 
 func (real) NewUID() types.UID { return uuid.NewUUID() }

@@ -29,15 +29,31 @@ func On(d Driver) Kernel { return kernel{d} }
 type kernel struct{ driver Driver }
 
 func (k kernel) New() Work {
-	return &work{driver: k.driver, flying: map[*flight]struct{}{}}
+	return &work{driver: k.driver}
 }
 
 // work is the one implementation of Work.
 type work struct {
 	driver Driver
 	mu     sync.Mutex
-	held   bool // somebody knows of it
-	flying map[*flight]struct{}
+	held   bool                 // somebody knows of it
+	flying map[*flight]struct{} // nil while there is none, as with most actors most of the time
+}
+
+// add and take need the lock; take tells whether f was alive.
+func (w *work) add(f *flight) {
+	if w.flying == nil {
+		w.flying = map[*flight]struct{}{}
+	}
+	w.flying[f] = struct{}{}
+}
+
+func (w *work) take(f *flight) (alive bool) {
+	_, alive = w.flying[f]
+	if delete(w.flying, f); len(w.flying) == 0 {
+		w.flying = nil
+	}
+	return alive
 }
 
 // flight is one message on its way to the actor. It is alive while it is in
@@ -63,7 +79,7 @@ func (w *work) After(ctx actor.Context, d time.Duration, message any) context.Ca
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.flying[f] = struct{}{}
+	w.add(f)
 	f.end = w.driver.AfterFunc(d, func() { w.land(f, root, self) })
 	return func() { w.forget(f) }
 }
@@ -75,7 +91,7 @@ func (w *work) Go(ctx actor.Context, run func(context.Context) any) context.Canc
 	f.track(ctx)
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	w.mu.Lock()
-	w.flying[f] = struct{}{}
+	w.add(f)
 	w.mu.Unlock()
 	w.driver.Go(func() {
 		defer cancel()
@@ -95,7 +111,7 @@ func (w *work) Go(ctx actor.Context, run func(context.Context) any) context.Canc
 func (w *work) Cancel() {
 	w.mu.Lock()
 	flying := w.flying
-	w.flying = map[*flight]struct{}{}
+	w.flying = nil
 	w.mu.Unlock()
 	for f := range flying {
 		f.end()
@@ -113,7 +129,7 @@ func (w *work) land(f *flight, root *actor.RootContext, self *actor.PID) {
 		root.Logger().Error("cancelled work panicked", slog.String("actor", self.Id),
 			slog.Any("error", f.failed), slog.String("stack", string(f.failed.Stack)))
 	case alive && f.message == nil && f.failed == nil:
-		delete(w.flying, f)
+		w.take(f)
 	case alive:
 		root.Send(self, f)
 	}
@@ -121,8 +137,7 @@ func (w *work) land(f *flight, root *actor.RootContext, self *actor.PID) {
 
 func (w *work) forget(f *flight) {
 	w.mu.Lock()
-	_, alive := w.flying[f]
-	delete(w.flying, f)
+	alive := w.take(f)
 	w.mu.Unlock()
 	if alive {
 		f.end()
@@ -139,8 +154,7 @@ func Open(e *actor.MessageEnvelope) *actor.MessageEnvelope {
 		return e
 	}
 	f.work.mu.Lock()
-	_, alive := f.work.flying[f]
-	delete(f.work.flying, f)
+	alive := f.work.take(f)
 	f.work.mu.Unlock()
 	switch {
 	case !alive:

@@ -274,12 +274,13 @@ func (p *process) settle(ctx context.Context, end removal) error {
 
 // assemble makes the agent that stands on the replica.
 func (p *process) assemble() {
+	crew := mailbox.NewCrew()
 	c := agent.Config{
 		Shared: actors.Shared{
-			System: p.system, Node: p.settings.Name, Kernel: mailbox.Real(), Log: p.log,
+			System: p.system, Node: p.settings.Name, Kernel: crew.Kernel(), Log: p.log,
 			Network: actors.Network{Pods: p.settings.Pods, NodeBits: p.settings.NodeCIDRMaskSize, Services: p.settings.Services, Domain: p.settings.ClusterDomain},
 		},
-		Replica: p.hub, Fell: p.fall, Spans: p.spans,
+		Replica: p.hub, Fell: p.fall, Spans: p.spans, Trees: supervise.Options{Dispatcher: crew},
 	}
 	if p.raft != nil {
 		c.Journal, c.History = p.raft, p.history

@@ -1,0 +1,27 @@
+package mailbox
+
+import (
+	"runtime"
+	"sync"
+	"testing"
+)
+
+func TestJobsOfACrewDoNotWaitForEachOther(t *testing.T) {
+	c := NewCrew()
+	for range 3 { // the later rounds find some idle
+		var begun, done sync.WaitGroup
+		begun.Add(3 * mostIdle)
+		done.Add(3 * mostIdle)
+		for range 3 * mostIdle {
+			c.Schedule(func() {
+				begun.Done()
+				begun.Wait()
+				done.Done()
+			})
+		}
+		done.Wait()
+		for c.idle.Load() != mostIdle { // the others end
+			runtime.Gosched()
+		}
+	}
+}
