@@ -15,12 +15,16 @@ func TestAClassWeighsAsMuchAsItsPods(t *testing.T) {
 		if err := os.CopyFS(root, fstest.MapFS{file: {}, dir + "pod1/" + name: {Data: []byte("300\n")}, dir + "pod2/" + name: {Data: []byte("20\n")}}); err != nil {
 			t.Fatal(err)
 		}
-		err := weigh(root, unified, "/p/burstable")
+		err := weigh(root, unified, "/p/burstable/pod1")
 		if n, _ := number(filepath.Join(root, file)); err != nil || n != 320 {
 			t.Errorf("%s: %d, %v", file, n, err)
 		}
-		err = errors.Join(os.WriteFile(filepath.Join(root, dir, "cpu.idle"), []byte("1\n"), 0o644), os.RemoveAll(filepath.Join(root, dir, "pod2")), weigh(root, unified, "/p/burstable"))
-		if n, _ := number(filepath.Join(root, file)); err != nil || n != 320 {
+		err = errors.Join(os.RemoveAll(filepath.Join(root, dir, "pod1")), os.Truncate(filepath.Join(root, file), 0), weigh(root, unified, "/p/burstable/pod1"))
+		if n, _ := number(filepath.Join(root, file)); err != nil || n != 20 {
+			t.Errorf("%s after a pod has gone: %d, %v", file, n, err)
+		}
+		err = errors.Join(os.WriteFile(filepath.Join(root, dir, "cpu.idle"), []byte("1\n"), 0o644), os.RemoveAll(filepath.Join(root, dir, "pod2")), weigh(root, unified, "/p/burstable/pod2"))
+		if n, _ := number(filepath.Join(root, file)); err != nil || n != 20 {
 			t.Errorf("%s of an idle class, which the kernel refuses, is written: %d, %v", file, n, err)
 		}
 	}
@@ -35,7 +39,7 @@ func TestTheParentWeighsNoLessThanItsPods(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		err := weigh(root, false, "/p/guaranteed")
+		err := weigh(root, false, "/p/guaranteed/pod1")
 		if n, _ := number(filepath.Join(root, "cpu/p/cpu.shares")); err != nil || n != want {
 			t.Errorf("from %s: %d, %v; want %d", has, n, err, want)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/api/types/task"
 	"github.com/containerd/containerd/v2/core/containers"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -17,13 +18,17 @@ import (
 // Container implements [container.Runtime].
 func (r *Runtime) Container(ctx context.Context, id string) (container.Container, error) {
 	ctx = r.in(ctx)
+	var p *task.Process
+	var asked errgroup.Group // at the same time: whoever has started it waits for this
+	asked.Go(func() (err error) {
+		p, err = r.task(ctx, id)
+		return err
+	})
 	c, err := r.containers.Get(ctx, id)
-	if err != nil {
+	if taskErr := asked.Wait(); err != nil {
 		return container.Container{}, fmt.Errorf("container %s: %w", id, kind(err))
-	}
-	p, err := r.task(ctx, id)
-	if err != nil && !errors.Is(err, container.ErrNotFound) {
-		return container.Container{}, fmt.Errorf("container %s: %w", id, err)
+	} else if taskErr != nil && !errors.Is(taskErr, container.ErrNotFound) {
+		return container.Container{}, fmt.Errorf("container %s: %w", id, taskErr)
 	}
 	return r.view(c, p), nil
 }

@@ -351,13 +351,12 @@ func (s *Store) remove(id string) error {
 	if err := s.unpin(id); err != nil {
 		return err
 	}
-	groups := map[string]string{id: cgroup.Path(s.c.CgroupParent, qos(rec.Spec), id)}
+	classes := []string{qos(rec.Spec)}
 	if err != nil {
-		if groups, err = cgroup.Pods(s.c.CgroupParent); err != nil {
-			return err
-		}
+		classes = cgroup.Classes
 	}
-	if group, ok := groups[id]; ok {
+	for _, class := range classes {
+		group := cgroup.Path(s.c.CgroupParent, class, id)
 		if err := errors.Join(cgroup.Remove(group), cgroup.Weigh(group)); err != nil {
 			return err
 		}

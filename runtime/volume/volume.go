@@ -408,29 +408,6 @@ func (v *Volumes) removeOwn(ctx context.Context, uid types.UID) error {
 	return nil
 }
 
-// remove unmounts everything below dir and removes it. Nothing is removed as
-// long as anything is mounted there: it may be the machine's own.
-func remove(dir string) error {
-	for {
-		mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(dir))
-		if err != nil {
-			return err
-		}
-		if len(mounts) == 0 {
-			return os.RemoveAll(dir)
-		}
-		for _, m := range slices.Backward(mounts) {
-			err := unix.Unmount(m.Mountpoint, unix.UMOUNT_NOFOLLOW)
-			if errors.Is(err, unix.EBUSY) {
-				err = unix.Unmount(m.Mountpoint, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH)
-			}
-			if err != nil {
-				return fmt.Errorf("unmount %s: %w", m.Mountpoint, err)
-			}
-		}
-	}
-}
-
 // Pods lists who has volumes here.
 func (v *Volumes) Pods(context.Context) ([]types.UID, error) {
 	entries, err := os.ReadDir(v.dir)

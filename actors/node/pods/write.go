@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -42,10 +43,14 @@ func (s *state) touch(uid types.UID) []effect {
 	return []effect{flush{}}
 }
 
+// linger is how long an event waits for a status to go with. One that follows it at once
+// would else wait until the event is written.
+const linger = 5 * time.Millisecond
+
 // noted takes what people should know.
 func (s *state) noted(n pod.Note, suffix string) []effect {
 	s.events.add(n, suffix)
-	return []effect{flush{}}
+	return []effect{wait{linger, flushAgain{}}}
 }
 
 // batch is what is to be written next.
