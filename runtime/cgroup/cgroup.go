@@ -304,7 +304,9 @@ func Pods(parent string) (map[string]string, error) {
 			return nil, fmt.Errorf("list cgroups under %s: %w", parent, err)
 		}
 		for _, m := range matches {
-			found[strings.TrimPrefix(filepath.Base(m), podPrefix)] = strings.TrimPrefix(m, root)
+			if slices.Contains(Classes, filepath.Base(filepath.Dir(m))) { // else it is somebody else's
+				found[strings.TrimPrefix(filepath.Base(m), podPrefix)] = strings.TrimPrefix(m, root)
+			}
 		}
 	}
 	return found, nil

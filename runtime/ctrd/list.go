@@ -25,10 +25,14 @@ func (r *Runtime) Container(ctx context.Context, id string) (container.Container
 		return err
 	})
 	c, err := r.containers.Get(ctx, id)
-	if taskErr := asked.Wait(); err != nil {
+	if err != nil {
 		return container.Container{}, fmt.Errorf("container %s: %w", id, kind(err))
-	} else if taskErr != nil && !errors.Is(taskErr, container.ErrNotFound) {
-		return container.Container{}, fmt.Errorf("container %s: %w", id, taskErr)
+	}
+	if err = asked.Wait(); errors.Is(err, container.ErrNotFound) { // it may have been started since
+		p, err = r.task(ctx, id)
+	}
+	if err != nil && !errors.Is(err, container.ErrNotFound) {
+		return container.Container{}, fmt.Errorf("container %s: %w", id, err)
 	}
 	return r.view(c, p), nil
 }

@@ -63,6 +63,7 @@ func (s *state) judge(pod *corev1.Pod) (v verdict) {
 	}
 	v.why = map[string][]string{}
 	var fit []*machine
+	var losses []loss
 	for _, m := range s.sorted {
 		if m.node == nil {
 			continue
@@ -70,6 +71,7 @@ func (s *state) judge(pod *corev1.Pod) (v verdict) {
 		against := s.against(m, p)
 		if against == nil {
 			fit = append(fit, m)
+			continue
 		}
 		for _, o := range against {
 			if v.why[m.name] = append(v.why[m.name], o.String()); o.kind == tainted { // we say which
@@ -78,14 +80,15 @@ func (s *state) judge(pod *corev1.Pod) (v verdict) {
 		}
 		if l := s.yields(m.name, p, s.budgets()); l != nil {
 			v.victims.add(m.name, l.victims, l.against)
+			losses = append(losses, *l)
 		}
 	}
-	if best := s.leastLoss(p); best != nil {
-		v.victims.best = best.node
+	if len(losses) > 0 {
+		v.victims.best = slices.MinFunc(losses, loss.compare).node
 	}
 	if len(fit) > 0 {
 		v.points = map[string]int{}
-		for i, n := range p.points(fit) {
+		for i, n := range s.points(p, fit) {
 			v.points[fit[i].name] = n
 		}
 		above(v.points)
@@ -174,7 +177,7 @@ func TestTheAnswersAreThoseOfKubernetes(t *testing.T) {
 		for key := range c.all {
 			c.set(key, nil)
 		}
-		if left := len(c.wishes) + len(c.wishing) + len(c.tenants) + len(c.serving) + len(c.images) + c.nodes; left > 0 {
+		if left := len(c.wishes) + len(c.wishing) + len(c.tenants) + len(c.serving) + len(c.images) + len(c.attachments) + c.nodes; left > 0 {
 			t.Errorf("seed %d: of an empty cluster it keeps %+v", seed, c.state)
 		}
 	}

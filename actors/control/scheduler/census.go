@@ -158,6 +158,9 @@ func (s *state) count(key string, define func() count) *count {
 	if c.in = (byDomain{}); c.even {
 		counted := make([]bool, len(c.numbers))
 		for _, m := range s.sorted {
+			if m.node == nil { // a pod names it, and no topology may know of it
+				continue
+			}
 			if domain, ok := c.domain(m); ok && !counted[domain] {
 				counted[domain] = true
 				c.domains++

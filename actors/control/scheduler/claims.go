@@ -28,11 +28,9 @@ type claims struct {
 	bound   []*corev1.PersistentVolume
 	unbound []unbound // those that have their node first, then the smallest
 	free    []*corev1.PersistentVolume
-	rivals  []api.Key // pods that have a claim which is for one pod alone
-	once    bool      // a volume fails over by itself
-
-	disks    map[api.Key]disk  // by claim
-	attached map[string][]disk // by node, once somebody has asked
+	rivals  []api.Key        // pods that have a claim which is for one pod alone
+	once    bool             // a volume fails over by itself
+	disks   map[api.Key]disk // by claim
 }
 
 // unbound is a claim that gets its volume where the pod goes.

@@ -284,6 +284,9 @@ func (r dice) placed() *corev1.Pod {
 	p := r.pod()
 	n := r.Int32N(24) // no two have the same port
 	p.Name, p.Spec.NodeName, p.Spec.Containers[0].Ports = fmt.Sprint("p", n), r.name("n", nodes), []corev1.ContainerPort{r.port(n)}
+	if r.IntN(20) == 0 {
+		p.Spec.NodeName = r.name("unheard", 1000)
+	}
 	if !r.stores && n%3 == 0 {
 		p.Namespace = "ns1"
 	}

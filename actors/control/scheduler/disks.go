@@ -8,7 +8,6 @@ import (
 	volumehelpers "k8s.io/cloud-provider/volume/helpers"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 )
 
@@ -88,28 +87,28 @@ func (c *claims) exceeds(m *machine, driver string, most int) bool {
 	if len(brought) == 0 {
 		return false
 	}
-	for _, d := range c.attachedTo(m.name) { // also those whose pods have gone
-		if d.driver == driver {
+	for _, volume := range m.attached { // also those whose pods have gone
+		if d, _ := c.state.volumesDisk(volume); d.driver == driver {
 			there[d] = true
 		}
 	}
 	return len(there)+len(brought) > most
 }
 
-func (c *claims) attachedTo(node string) []disk {
-	if c.attached == nil {
-		c.attached = map[string][]disk{}
-		for _, r := range c.state.hub.List(api.Attachments, "") {
-			a := reconcile.Object(r).(*storagev1.VolumeAttachment).Spec
-			if a.Source.PersistentVolumeName == nil {
-				continue
-			}
-			if d, ok := c.state.volumesDisk(*a.Source.PersistentVolumeName); ok {
-				c.attached[a.NodeName] = append(c.attached[a.NodeName], d)
-			}
-		}
+// seeAttachment takes one in; nil is gone, which may make room.
+func (s *state) seeAttachment(name string, a *storagev1.VolumeAttachment) {
+	if was := s.attachments[name]; was != nil {
+		delete(was.attached, name)
+		delete(s.attachments, name)
 	}
-	return c.attached[node]
+	if s.restocked = s.restocked || a == nil; a == nil || a.Spec.Source.PersistentVolumeName == nil {
+		return
+	}
+	m := s.machine(a.Spec.NodeName)
+	if m.attached == nil {
+		m.attached = map[string]string{}
+	}
+	m.attached[name], s.attachments[name] = *a.Spec.Source.PersistentVolumeName, m
 }
 
 // disk is a volume of a CSI driver: by its handle, or by the claim for which it will be made.

@@ -12,11 +12,12 @@ import (
 
 // machine is a node and what is taken of it.
 type machine struct {
-	name    string
-	number  int          // in the order in which they were heard of
-	node    *corev1.Node // nil: there is none
-	used    fit.Used[api.Key]
-	tenants map[api.Key]*tenant
+	name     string
+	number   int          // in the order in which they were heard of
+	node     *corev1.Node // nil: there is none
+	used     fit.Used[api.Key]
+	tenants  map[api.Key]*tenant
+	attached map[string]string // volumes, by their attachments
 
 	// What every pod asks of every machine, so that no map is read for it.
 	all, free basics

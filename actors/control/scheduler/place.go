@@ -29,7 +29,6 @@ type seeker struct {
 	affinity nodeaffinity.RequiredNodeAffinity
 	company  company
 	must     spreads
-	should   spreads
 	claims   *claims
 	targets  []*corev1.ISCSIVolumeSource
 	luggage  luggage
@@ -49,11 +48,8 @@ func (s *state) seeker(pod *corev1.Pod) *seeker {
 	}
 	p := &seeker{
 		pod: pod, demand: fit.Of(pod), affinity: nodeaffinity.GetRequiredNodeAffinity(pod), company: s.companyOf(pod),
-		must: s.spreadsOf(pod, corev1.DoNotSchedule), should: s.spreadsOf(pod, corev1.ScheduleAnyway), claims: s.claimsOf(pod),
+		must: s.spreadsOf(pod, corev1.DoNotSchedule), claims: s.claimsOf(pod),
 		nominal: nominalOf(pod), targets: targetsOf(pod), luggage: s.luggageOf(pod),
-	}
-	if len(pod.Spec.TopologySpreadConstraints) == 0 && s.nodes > 1 {
-		p.should = s.usualSpreads(pod)
 	}
 	p.basics, p.modest = basicsOf(p.demand)
 	return p
@@ -85,7 +81,7 @@ func (s *state) place(p *seeker) (node, why string) {
 		}
 	}
 	if len(fits) > 0 {
-		return p.best(fits).name, ""
+		return s.best(p, fits).name, ""
 	}
 	var parts []string
 	for r, n := range reasons {

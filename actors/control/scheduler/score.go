@@ -21,11 +21,11 @@ const (
 
 // best is the machine with most points, among those that the pod fits on. Where Kubernetes
 // would draw lots, it is the one with most room.
-func (p *seeker) best(among []*machine) (best *machine) {
+func (s *state) best(p *seeker, among []*machine) (best *machine) {
 	if len(among) == 1 {
 		return among[0]
 	}
-	points, room := p.points(among), math.Inf(-1)
+	points, room := s.points(p, among), math.Inf(-1)
 	most := slices.Max(points)
 	for i, m := range among {
 		if points[i] < most {
@@ -39,7 +39,7 @@ func (p *seeker) best(among []*machine) (best *machine) {
 }
 
 // points are those of each of them.
-func (p *seeker) points(among []*machine) []int {
+func (s *state) points(p *seeker, among []*machine) []int {
 	points, values := make([]int, len(among)), make([]int, len(among))
 	for i, m := range among {
 		if points[i] = m.vacancy(p.nominal) + m.balance(p.basics); len(p.luggage.images) > 0 {
@@ -68,8 +68,8 @@ func (p *seeker) points(among []*machine) []int {
 	if least, most := measure(func(m *machine) int { return p.company.pull(m) }); most > least {
 		award(affinityWeight, func(v int) int { return int(full * (float64(v-least) / float64(most-least))) })
 	}
-	if len(p.should) > 0 {
-		values = p.should.crowds(among)
+	if should := s.softSpreads(p.pod); len(should) > 0 {
+		values = should.crowds(among)
 		award(spreadWeight, emptier(values))
 	}
 	return points

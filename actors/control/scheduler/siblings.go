@@ -84,8 +84,12 @@ func (s *state) controllersSelector(pod *corev1.Pod) *metav1.LabelSelector {
 	return nil
 }
 
-// usualSpreads are those of a pod that has none of its own. A machine may lack their labels.
-func (s *state) usualSpreads(pod *corev1.Pod) (all spreads) {
+// softSpreads give points: a pod's own, else the usual ones, whose labels a machine may lack. They
+// are asked for only where there is a choice: each pod of a daemon set would have counts of its own.
+func (s *state) softSpreads(pod *corev1.Pod) (all spreads) {
+	if len(pod.Spec.TopologySpreadConstraints) > 0 {
+		return s.spreadsOf(pod, corev1.ScheduleAnyway)
+	}
 	like := s.siblings(pod)
 	if like == nil {
 		return nil

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -70,8 +71,9 @@ type state struct {
 	serving    filed[*service]
 	stirred    bool // pods have come, or count otherwise, since those that wait were looked at
 
-	volumes   map[string]*corev1.PersistentVolume // that a claim may get
-	restocked bool                                // as stirred, of claims and volumes
+	volumes     map[string]*corev1.PersistentVolume // that a claim may get
+	attachments map[string]*machine
+	restocked   bool // as stirred, of claims and volumes
 }
 
 // rank is who is placed first: by priority, then by age. Neither ever changes.
@@ -102,6 +104,7 @@ type spot struct {
 func (s *state) Reset() {
 	s.machines, s.sorted, s.nodes, s.images = map[string]*machine{}, nil, 0, map[string]holders{}
 	s.tenants, s.counting, s.wishing = filed[*tenant]{}, filed[*count]{}, filed[*wish]{}
+	s.attachments = map[string]*machine{}
 	s.services, s.serving = map[api.Key]*service{}, filed[*service]{}
 	s.where, s.ranks = map[api.Key]spot{}, map[int32]int{}
 	s.pending, s.waiting, s.nominated = map[api.Key]rank{}, map[api.Key]unfit{}, map[api.Key]nomination{}
@@ -149,6 +152,9 @@ func (s *state) see(key api.Key, object api.Object) {
 	case "pods":
 		pod, _ := object.(*corev1.Pod)
 		s.seePod(key, pod)
+	case api.Attachments:
+		attachment, _ := object.(*storagev1.VolumeAttachment)
+		s.seeAttachment(key.Name, attachment)
 	case "services":
 		service, _ := object.(*corev1.Service)
 		s.seeService(key, service)
