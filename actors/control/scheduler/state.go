@@ -51,9 +51,9 @@ type state struct {
 	instance  string // in events
 	machines  map[string]*machine
 	sorted    []*machine // by name
+	first     int        // of those, where the next pod begins to look
 	nodes     int        // how many of them have a Node
 	images    map[string]holders
-	first     int                    // of those, where the next pod begins to look
 	where     map[api.Key]spot       // bound pods that use room
 	ranks     map[int32]int          // how many those are, by priority
 	pending   map[api.Key]rank       // to be looked at
