@@ -169,8 +169,12 @@ func TestPodsOfControllersAreHeldToTheSameRules(t *testing.T) {
 	}, none))
 	limit := corev1.ResourceList{corev1.ResourcePods: resource.MustParse("2")}
 	q := must[*corev1.ResourceQuota](t)(c.CoreV1().ResourceQuotas("default").Create(t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q"}, Spec: corev1.ResourceQuotaSpec{Hard: limit}}, none))
-	q.Status = corev1.ResourceQuotaStatus{Hard: limit, Used: corev1.ResourceList{corev1.ResourcePods: resource.MustParse("0")}}
-	must[*corev1.ResourceQuota](t)(c.CoreV1().ResourceQuotas("default").UpdateStatus(t.Context(), q, metav1.UpdateOptions{}))
+	// Its controller counts first: a count between admission and commit forgets what was admitted.
+	for deadline := time.Now().Add(time.Minute); len(q.Status.Used) == 0; time.Sleep(50 * time.Millisecond) {
+		if q = must[*corev1.ResourceQuota](t)(c.CoreV1().ResourceQuotas("default").Get(t.Context(), "q", metav1.GetOptions{})); time.Now().After(deadline) {
+			t.Fatalf("the quota is not counted: %+v", q.Status)
+		}
+	}
 	p := pod("")
 	p.Labels = map[string]string{"app": "a"}
 	must[*corev1.ReplicationController](t)(c.CoreV1().ReplicationControllers("default").Create(t.Context(), &corev1.ReplicationController{
