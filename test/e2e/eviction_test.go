@@ -55,24 +55,30 @@ func evictsInOrder(t *testing.T, h *lab.Host) {
 	for _, p := range order {
 		waitReady(t, h, p.name, 1)
 	}
-	group := "/" + h.Cgroup
-	uses := func(what string, enough func(mib int64) bool) (mib int64) {
-		lab.Eventually(t, patience, what, func() error {
-			use, err := cgroup.Usage(group)
-			if mib = use.Memory >> 20; err == nil && !enough(mib) {
-				err = fmt.Errorf("all use %d MiB", mib)
-			}
-			return err
-		})
-		return mib
-	}
-	uses("all have their memory", func(mib int64) bool { return mib >= 220 })
-	for i, next := range order[:3] {
-		used := uses("there is room", func(mib int64) bool { return mib < 380 })
-		h.Troupe("exec", "system", "--", "sh", "-c", fmt.Sprintf("troupe-test memory %dMi >/dev/null 2>&1 &", 415-used))
-		if s := waitPod(t, h, next.name, "has failed", inPhase(corev1.PodFailed)).Status; s.Reason != "Evicted" {
-			t.Fatalf("%s: %s: %s", next.name, s.Reason, s.Message)
+	uses := func() int64 {
+		use, err := cgroup.Usage("/" + h.Cgroup)
+		if err != nil {
+			t.Fatal(err)
 		}
+		return use.Memory >> 20
+	}
+	for _, p := range order {
+		prints(t, h, "took", "logs", p.name)
+	}
+	for i, next := range order[:3] {
+		// What the last one had comes back by and by, so it is filled up again and again. A pod has
+		// failed before its memory goes: of one that still runs, all was counted.
+		lab.Eventually(t, patience, next.name+" is evicted", func() error {
+			used := uses()
+			s := podOf(t, h, next.name).Status
+			if s.Phase == corev1.PodFailed && s.Reason == "Evicted" {
+				return nil
+			}
+			if used < 405 {
+				h.Troupe("exec", "system", "--", "sh", "-c", fmt.Sprintf("(troupe-test memory %dMi 2>&1 &) | head -n 1", 415-used))
+			}
+			return fmt.Errorf("all use %d MiB, and it is %s: %s", used, s.Phase, s.Message)
+		})
 		for _, later := range order[i+1:] {
 			if p := podOf(t, h, later.name); !isReady(p) {
 				t.Fatalf("%s has gone with %s: %s", later.name, next.name, p.Status.Message)

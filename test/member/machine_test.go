@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
+	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/between/gate"
@@ -258,6 +259,15 @@ func (p *process) line() string {
 func (p *process) signal(s os.Signal) {
 	p.t.Helper()
 	if err := p.command.Process.Signal(s); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// freeze returns when all of its threads stand still: some go on for a moment after the signal.
+func (p *process) freeze() {
+	p.t.Helper()
+	p.signal(unix.SIGSTOP)
+	if err := unix.Waitid(unix.P_PID, p.command.Process.Pid, &unix.Siginfo{}, unix.WSTOPPED, nil); err != nil {
 		p.t.Fatal(err)
 	}
 }

@@ -116,7 +116,7 @@ func TestAFrozenMachineComesBack(t *testing.T) {
 	frozen := b.spawn(b.setup("v"))
 	for range 2 {
 		b.agree("a b c v", all...)
-		frozen.signal(syscall.SIGSTOP)
+		frozen.freeze()
 		b.agree("a b c", all...)
 		frozen.signal(syscall.SIGCONT)
 	}

@@ -111,7 +111,7 @@ func TestALeaderThatStalls(t *testing.T) {
 	leader := b.spawn(b.setup("z", membership.Server))
 	b.agree("a z", m)
 	write(t, m, "before")
-	leader.signal(syscall.SIGSTOP)
+	leader.freeze()
 	var busy, unknown, other atomic.Int64
 	var asking sync.WaitGroup
 	for i := range 3000 {
@@ -124,6 +124,7 @@ func TestALeaderThatStalls(t *testing.T) {
 				unknown.Add(1)
 			default:
 				other.Add(1)
+				t.Logf("commit %d: %v %v", i, done, err)
 			}
 		})
 	}
