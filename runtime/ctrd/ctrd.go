@@ -54,8 +54,10 @@ type Config struct {
 	RunDir       string
 	DataDir      string
 	CgroupParent string // /troupe if empty
-	Logs         Logs
-	KeeperPath   string // troupe-keeper: process 1 of pods that share process IDs
+	// ExclusiveCores gives Guaranteed pods their whole cores for themselves.
+	ExclusiveCores bool
+	Logs           Logs
+	KeeperPath     string // troupe-keeper: process 1 of pods that share process IDs
 	// Runtimes are, by the handlers of runtime classes, containerd's names of shims, such
 	// as io.containerd.kata.v2, or paths of programs that are called as runc is.
 	Runtimes  map[string]string
@@ -136,7 +138,9 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 		return nil, err
 	}
 	r.containers, r.tasks, r.snapshots = cl.ContainerService(), cl.TaskService(), cl.SnapshotService(r.snapshotter)
-	r.boxes, err = sandbox.Open(sandbox.Config{RunDir: c.RunDir, DataDir: c.DataDir, CgroupParent: c.CgroupParent, HostPorts: c.HostPorts, Log: c.Log})
+	r.boxes, err = sandbox.Open(sandbox.Config{
+		RunDir: c.RunDir, DataDir: c.DataDir, CgroupParent: c.CgroupParent, ExclusiveCores: c.ExclusiveCores, HostPorts: c.HostPorts, Log: c.Log,
+	})
 	if err != nil {
 		return nil, err
 	}

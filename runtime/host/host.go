@@ -36,6 +36,7 @@ type Facts struct {
 	SystemUUID    string
 	BootID        string
 	CPUs          int64
+	CPUReserved   int64 // thousandths of one, which pods cannot request
 	Memory        int64 // bytes
 	MemoryFree    int64 // bytes that could be given to processes
 	Storage       int64 // bytes of the file system that holds pods
@@ -69,6 +70,9 @@ func (f Facts) Capacity() (all, allocatable corev1.ResourceList) {
 		corev1.ResourceEphemeralStorage: *resource.NewQuantity(f.Storage, resource.BinarySI),
 	}
 	allocatable = all.DeepCopy()
+	if f.CPUReserved > 0 {
+		allocatable[corev1.ResourceCPU] = *resource.NewMilliQuantity(f.CPUs*1000-f.CPUReserved, resource.DecimalSI)
+	}
 	allocatable[corev1.ResourceMemory] = *resource.NewQuantity(max(f.Memory-MemoryReserved, 0), resource.BinarySI)
 	allocatable[corev1.ResourceEphemeralStorage] = *resource.NewQuantity(f.Storage-StorageLeast(f.Storage), resource.BinarySI)
 	return all, allocatable
@@ -79,6 +83,8 @@ type Host struct {
 	// Cgroup is that of all pods. Where an operator has limited its memory or its
 	// processes, the machine has no more than that.
 	Cgroup string
+	// ExclusiveCores keeps a part of one core from pods' requests, so that one is left to share.
+	ExclusiveCores bool
 
 	dataDir string
 	addr    netip.Addr
@@ -97,6 +103,9 @@ func (h *Host) Facts(context.Context) (Facts, error) {
 		MachineID:  line("/etc/machine-id"),
 		SystemUUID: cmp.Or(line("/sys/class/dmi/id/product_uuid"), line("/etc/machine-id")),
 		BootID:     line("/proc/sys/kernel/random/boot_id"),
+	}
+	if h.ExclusiveCores {
+		f.CPUReserved = 100
 	}
 	var u unix.Utsname
 	var fs unix.Statfs_t

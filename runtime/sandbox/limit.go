@@ -27,10 +27,12 @@ func (s *Store) Limit(_ context.Context, id string, r container.Resources) error
 	if err == nil {
 		err = cgroup.Resize(s.Paths(rec.Spec).Cgroup, r)
 	}
+	if rec.Spec.Resources = r; err == nil {
+		err = s.giveCores(rec.Spec)
+	}
 	if err != nil {
 		return fmt.Errorf("limit sandbox %s: %w", id, err)
 	}
-	rec.Spec.Resources = r
 	raw, err := json.Marshal(rec)
 	if err == nil {
 		err = atomicfile.Write(s.recordPath(id), raw, 0o600)

@@ -41,6 +41,7 @@ import (
 type Config struct {
 	RunDir, DataDir string
 	CgroupParent    string // /troupe if empty
+	ExclusiveCores  bool   // Guaranteed pods get their whole cores for themselves
 	HostPorts       container.HostPorts
 	Log             *slog.Logger
 }
@@ -52,7 +53,8 @@ type Store struct {
 	hostNS    int             // the same, as a file
 	busy      *locker.Locker  // by ID
 	addresses *addresses
-	strays    sync.Map // names that were warned of
+	cores     *cgroup.Cores // nil: all pods share all
+	strays    sync.Map      // names that were warned of
 
 	mu  sync.Mutex
 	net network
@@ -92,6 +94,11 @@ func Open(c Config) (*Store, error) {
 	var err error
 	if s.addresses, err = openAddresses(filepath.Join(c.DataDir, "addresses")); err != nil {
 		return nil, fmt.Errorf("open sandboxes: %w", err)
+	}
+	if c.ExclusiveCores {
+		if s.cores, err = s.openCores(); err != nil {
+			return nil, err
+		}
 	}
 	if s.host, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return nil, fmt.Errorf("open sandboxes: netlink: %w", err)
@@ -182,7 +189,7 @@ func (s *Store) run(spec container.SandboxSpec, alive func() uint32) (container.
 		if err := cgroup.LimitCPU(s.Paths(spec).Cgroup, spec.Resources.CPUQuota); err != nil {
 			s.c.Log.Warn("a pod goes on without its limit of CPU", "pod", spec.ID, "error", err)
 		}
-		return whole, ports()
+		return whole, errors.Join(s.giveCores(spec), ports())
 	}
 
 	if err := os.MkdirAll(s.podDir(spec.ID), 0o755); err != nil {
@@ -201,7 +208,7 @@ func (s *Store) run(spec container.SandboxSpec, alive func() uint32) (container.
 	if err := errors.Join(err, <-group); err != nil {
 		return container.Sandbox{}, err
 	}
-	return whole, ports()
+	return whole, errors.Join(s.giveCores(spec), ports())
 }
 
 // address is the sandbox's. One that the machine's present pod network does not
@@ -358,6 +365,9 @@ func (s *Store) remove(id string) error {
 	for _, class := range classes {
 		group := cgroup.Path(s.c.CgroupParent, class, id)
 		if err := errors.Join(cgroup.Remove(group), cgroup.Weigh(group)); err != nil {
+			return err
+		}
+		if err := s.cores.Release(group); err != nil {
 			return err
 		}
 	}

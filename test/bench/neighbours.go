@@ -3,7 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -22,8 +24,13 @@ spec:
   containers: [{name: c, image: "troupe-test:1", command: [sh, -c, %q], resources: {%s}}]
 `
 
-// The slowest answers of a single round tell of the moment, not of the neighbour.
-const stretches, turns = 5, 4
+const (
+	answers   = 10_000                 // that are wanted of each side
+	stretches = 5                      // into which they are cut, to tell the noise
+	runsMost  = 10                     // of the client
+	asking    = 15 * time.Second       // in each of them
+	turn      = 300 * time.Millisecond // a machine's own speed changes by more than a tenth within seconds
+)
 
 // nuisances go on until their pod is deleted.
 var nuisances = []struct{ name, script string }{
@@ -35,57 +42,103 @@ var nuisances = []struct{ name, script string }{
 
 // neighbours measures how fast a server answers beside a pod that asks for little,
 // has no limit of CPU, and takes what it gets.
-func neighbours(b *bench) {
-	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b)})
-	h.LoadImages("troupe-test")
-	run := func(name, script, resources string) {
-		h.TroupeIn(fmt.Sprintf(neighbour, name, script, resources), "apply", "-f", "-")
-		h.Troupe("wait", "pod", name, "--for=condition=Ready", "--timeout=2m")
-	}
-	run("server", "exec troupe-test serve", "limits: {cpu: 1, memory: 100Mi}")
-	for _, n := range nuisances {
-		run(n.name, n.script, "requests: {cpu: 10m}, limits: {memory: 200Mi}")
-		time.Sleep(2 * time.Second) // until it is in full swing
-		group := cgroup.Path(h.Cgroup, "burstable", strings.TrimSpace(h.Troupe("get", "pod", n.name, "-o", "jsonpath={.metadata.uid}")))
-		alone, beside := inTurns(b, h, group)
-		for _, p := range []int{50, 90, 99} {
-			b.ratio(fmt.Sprintf("an answer beside a pod that %s, p%d", n.name, p), ofEach(beside, p), "alone", ofEach(alone, p), 1.1)
+func neighbours(exclusive bool) func(*bench) {
+	return func(b *bench) {
+		h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b), Flags: []string{"--exclusive-cores=" + strconv.FormatBool(exclusive)}})
+		h.LoadImages("troupe-test")
+		run := func(name, script, resources string) {
+			h.TroupeIn(fmt.Sprintf(neighbour, name, script, resources), "apply", "-f", "-")
+			h.Troupe("wait", "pod", name, "--for=condition=Ready", "--timeout=2m")
 		}
-		h.Troupe("delete", "pod", n.name)
+		run("server", "exec troupe-test serve", "limits: {cpu: 1, memory: 100Mi}")
+		cores := map[bool]string{false: "shared cores", true: "its own core"}[exclusive]
+		for _, n := range nuisances {
+			run(n.name, n.script, "requests: {cpu: 10m}, limits: {memory: 200Mi}")
+			time.Sleep(2 * time.Second) // until it is in full swing
+			group := cgroup.Path(h.Cgroup, "burstable", strings.TrimSpace(h.Troupe("get", "pod", n.name, "-o", "jsonpath={.metadata.uid}")))
+			var alone, beside []time.Duration
+			for i := 0; i < runsMost && min(len(alone), len(beside)) < answers; i++ {
+				a, o := inTurns(b, h, group)
+				alone, beside = append(alone, a...), append(beside, o...)
+			}
+			what := fmt.Sprintf("an answer on %s, beside a pod that %s", cores, n.name)
+			if got := min(len(alone), len(beside)); got < answers/2 {
+				b.add(figure{what: what, ours: fmt.Sprintf("the host disturbed all but %d", got), limit: "≤ 1.10 ×", missed: true})
+			} else {
+				for _, p := range []int{50, 90, 99} {
+					b.ratio(fmt.Sprintf("%s, p%d", what, p), ofEach(beside, p), "alone", ofEach(alone, p), 1.1)
+				}
+			}
+			h.Troupe("delete", "pod", n.name)
+		}
 	}
 }
 
-// inTurns measures with a group frozen and thawed, in short rounds: a machine's own speed
-// changes by more than a tenth within seconds.
-func inTurns(b *bench, h *lab.Host, group string) (alone, beside [][]time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), 3*patience)
+// inTurns measures with a group frozen and thawed. The client is in the server's pod: one
+// outside would have no share of its own.
+func inTurns(b *bench, h *lab.Host, group string) (alone, beside []time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	defer func() { b.must(cgroup.Thaw(group)) }()
-	for range stretches * turns {
+	printed := make(chan string, 1)
+	go func() {
+		out, _, _ := h.TryTroupe("", "exec", "server", "--", "troupe-test", "latency", "http://127.0.0.1:8080/", asking.String())
+		printed <- out
+	}()
+	time.Sleep(turn)
+	var frozen, thawed spans
+	for end := time.Now().Add(asking - 4*turn); time.Now().Before(end); {
 		b.must(cgroup.Freeze(ctx, group))
 		unix.Sync() // what it has left
-		alone = append(alone, latencies(b, h))
+		frozen.pass(b)
 		b.must(cgroup.Thaw(group))
-		time.Sleep(600 * time.Millisecond) // until it is in full swing again
-		beside = append(beside, latencies(b, h))
+		thawed.pass(b)
+	}
+	for request := range slices.Chunk(strings.Fields(<-printed), 2) {
+		var began int64
+		var took time.Duration
+		_, err := fmt.Sscan(strings.Join(request, " "), &began, &took)
+		b.must(err)
+		if at := time.Unix(0, began); frozen.have(at) {
+			alone = append(alone, took)
+		} else if thawed.have(at) {
+			beside = append(beside, took)
+		}
 	}
 	return alone, beside
 }
 
-// ofEach is a percentile of each stretch.
-func ofEach(took [][]time.Duration, p int) (all []time.Duration) {
-	for stretch := range slices.Chunk(took, turns) {
-		all = append(all, percentile(slices.Concat(stretch...), p))
+// spans are times in which the host of a virtual machine left its cores to it. In others
+// the slowest answers tell of the host, not of the neighbour.
+type spans [][2]time.Time
+
+// pass lets a turn go by.
+func (s *spans) pass(b *bench) {
+	time.Sleep(turn / 3) // until it is at rest, or in full swing
+	from, before := time.Now(), stolen(b)
+	time.Sleep(turn)
+	if to := time.Now(); stolen(b)-before <= 1 {
+		*s = append(*s, [2]time.Time{from, to})
 	}
-	return all
 }
 
-// latencies are measured within the server's pod: a client outside would have no share of its own.
-func latencies(b *bench, h *lab.Host) (took []time.Duration) {
-	for text := range strings.FieldsSeq(h.Troupe("exec", "server", "--", "troupe-test", "latency", "http://127.0.0.1:8080/")) {
-		d, err := time.ParseDuration(text)
-		b.must(err)
-		took = append(took, d)
+func (s spans) have(at time.Time) bool {
+	return slices.ContainsFunc(s, func(span [2]time.Time) bool { return at.After(span[0]) && at.Before(span[1]) })
+}
+
+// stolen is what the host has taken so far, in hundredths of a second.
+func stolen(b *bench) int {
+	stat, err := os.ReadFile("/proc/stat")
+	b.must(err)
+	n, err := strconv.Atoi(strings.Fields(string(stat))[8])
+	b.must(err)
+	return n
+}
+
+// ofEach is a percentile of each stretch.
+func ofEach(took []time.Duration, p int) (all []time.Duration) {
+	for stretch := range slices.Chunk(took, len(took)/stretches+1) {
+		all = append(all, percentile(stretch, p))
 	}
-	return took
+	return all
 }

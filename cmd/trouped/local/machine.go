@@ -35,7 +35,7 @@ func (p *process) startMachine(ctx context.Context) error {
 		address, annotations = p.cluster.address, p.cluster.annotations()
 	}
 	machine := host.New(p.settings.DataDir, address)
-	machine.Cgroup = p.settings.CgroupParent
+	machine.Cgroup, machine.ExclusiveCores = p.settings.CgroupParent, p.settings.ExclusiveCores
 	facts, err := machine.Facts(ctx)
 	if err != nil {
 		return fmt.Errorf("look at this machine: %w", err)

@@ -52,7 +52,7 @@ func (p *process) openRuntime(ctx context.Context) error {
 		p.log.Warn("device plugins cannot register", "error", err)
 	}
 	connected, err := ctrd.Connect(ctx, ctrd.Config{
-		Address: address, Namespace: o.ContainerdNamespace, RunDir: o.RunDir, DataDir: o.DataDir,
+		Address: address, Namespace: o.ContainerdNamespace, RunDir: o.RunDir, DataDir: o.DataDir, ExclusiveCores: o.ExclusiveCores,
 		CgroupParent: o.CgroupParent, Logs: p.keeper, KeeperPath: keeperPath, CertsDir: o.CertsDir, HostPorts: nft.NewHostPorts(0), Log: p.log,
 		Runtimes: handlers, Peers: p.imagePeers, Node: o.Name, Devices: p.devices, CDIDirs: filepath.SplitList(o.CDIDirs),
 	})

@@ -8,15 +8,19 @@ import (
 	"time"
 )
 
-// latency asks a URL 1,000 times, with a millisecond between, and then prints how long
-// each took.
+// latency asks a URL for a while, with a millisecond between, and then prints when each
+// request began and how long it took, in nanoseconds.
 func latency(args []string) error {
-	if len(args) != 1 {
-		return errors.New("give one URL")
+	if len(args) != 2 {
+		return errors.New("give a URL and a duration")
+	}
+	span, err := time.ParseDuration(args[1])
+	if err != nil {
+		return err
 	}
 	c := http.Client{Timeout: 10 * time.Second}
 	var took []any
-	for range 1000 {
+	for end := time.Now().Add(span); time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 		from := time.Now()
 		r, err := c.Get(args[0])
@@ -27,7 +31,7 @@ func latency(args []string) error {
 		if err := errors.Join(err, r.Body.Close()); err != nil {
 			return err
 		}
-		took = append(took, time.Since(from))
+		took = append(took, from.UnixNano(), time.Since(from).Nanoseconds())
 	}
 	fmt.Println(took...)
 	return nil

@@ -1,0 +1,118 @@
+package cgroup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"k8s.io/utils/cpuset"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+// enableCPUSets makes the classes below parent, such that their pods can be confined.
+func enableCPUSets(parent string) error {
+	for _, class := range Classes {
+		group := path.Join("/", parent, class)
+		if err := apply(group, container.Resources{}); err != nil {
+			return err
+		}
+		if !Unified() {
+			continue
+		}
+		dir := mountpoint
+		for name := range strings.SplitSeq(group, "/") { // the first is the root's
+			dir = filepath.Join(dir, name)
+			if err := write(filepath.Join(dir, "cgroup.subtree_control"), "+cpuset"); err != nil {
+				return err
+			}
+		}
+	}
+	_, err := cpusOf(parent)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("cgroup %s has no controller cpuset", parent)
+	}
+	return err
+}
+
+func cpusetDir(group string) string {
+	if Unified() {
+		return filepath.Join(mountpoint, group)
+	}
+	return filepath.Join(mountpoint, "cpuset", group)
+}
+
+// cpusOf are those that a group runs on.
+func cpusOf(group string) (cpuset.CPUSet, error) {
+	if Unified() {
+		return readCPUs(filepath.Join(cpusetDir(group), "cpuset.cpus.effective"))
+	}
+	return readCPUs(filepath.Join(cpusetDir(group), "cpuset.effective_cpus"))
+}
+
+func readCPUs(file string) (cpuset.CPUSet, error) {
+	raw, err := read(file)
+	if err != nil {
+		return cpuset.New(), err
+	}
+	return cpuset.Parse(strings.TrimSpace(string(raw)))
+}
+
+// bySiblings orders CPUs such that the threads of one core stand together.
+func bySiblings(cpus cpuset.CPUSet) (all []int) {
+	for _, cpu := range cpus.List() {
+		siblings, _ := readCPUs(fmt.Sprintf("/sys/devices/system/cpu/cpu%d/topology/thread_siblings_list", cpu)) // unknown: it is alone
+		if !slices.Contains(all, cpu) {
+			all = append(all, siblings.Union(cpuset.New(cpu)).Intersection(cpus).List()...)
+		}
+	}
+	return all
+}
+
+// confine has all of a group run on these CPUs. One that has gone needs nothing.
+func confine(group string, cpus cpuset.CPUSet) (err error) {
+	dir := cpusetDir(group)
+	if Unified() {
+		err = write(filepath.Join(dir, "cpuset.cpus"), cpus.String())
+	} else {
+		for range 5 {
+			if err = confineTree(dir, cpus); !errors.Is(err, syscall.EBUSY) { // else a container has come meanwhile
+				break
+			}
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("confine cgroup %s to CPUs %s: %w", group, cpus, err)
+	}
+	return nil
+}
+
+// confineTree is for version 1, where each group has a list of its own, which has to be
+// within that of its parent at every moment.
+func confineTree(dir string, cpus cpuset.CPUSet) error {
+	file := filepath.Join(dir, "cpuset.cpus")
+	had, err := readCPUs(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil && !cpus.IsSubsetOf(had) {
+		had = had.Union(cpus)
+		err = write(file, had.String())
+	}
+	below, _ := os.ReadDir(dir) // it may have gone
+	for _, group := range below {
+		if err == nil && group.IsDir() {
+			err = confineTree(filepath.Join(dir, group.Name()), cpus)
+		}
+	}
+	if err != nil || had.Equals(cpus) {
+		return err
+	}
+	return write(file, cpus.String())
+}
