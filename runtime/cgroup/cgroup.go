@@ -218,6 +218,12 @@ func Busy(group string) bool {
 	return busy
 }
 
+// Holds tells whether a process is in that very group.
+func Holds(group string, pid int) bool {
+	all, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // one that has gone is in none
+	return group != "" && bytes.Contains(all, []byte(":"+group+"\n"))
+}
+
 // roots are the directories that a group may stand in.
 func roots() ([]string, error) {
 	if Unified() {

@@ -28,6 +28,10 @@ type known struct {
 	tty     bool
 	// internal: part of the sandbox, no container of the pod.
 	internal bool
+	// plain: runc runs it, so its process is one of this machine's.
+	plain bool
+	// pid: of its first process, if this agent has started it and not seen it end.
+	pid atomic.Uint32
 	// root: as it was made, for the first try to start it.
 	root atomic.Pointer[[]mount.Mount]
 	// starting: between its mark and its task it is not lost, but begun.
@@ -96,6 +100,7 @@ func (r *Runtime) remember(c containers.Container) *known {
 		pod:  container.Pod{Namespace: c.Labels[labelNamespace], Name: c.Labels[labelPod], UID: c.Labels[labelUID]},
 		name: c.Labels[labelName], sandbox: c.Labels[labelSandbox], group: c.Labels[labelGroup], cgroup: c.Labels[labelCgroup], image: c.Labels[labelImage],
 		stdin: c.Labels[labelStdin] != "", tty: c.Labels[labelTTY] != "", internal: c.Labels[labelInternal] != "",
+		plain: c.Runtime.Name == defaultRuntime && c.Runtime.Options == nil,
 	}
 	if path := c.Labels[labelLog]; path != "" && r.c.Logs != nil {
 		k.log = keeper.Log{ContainerID: c.ID, Stdout: filepath.Join(r.ioDir(c.ID), "stdout"), Path: path, TTY: k.tty}

@@ -87,7 +87,7 @@ func (r *Runtime) run(ctx context.Context, id string, k *known) error {
 	if err := errors.Join(removeIfThere(dir.started()), dir.mark()); err != nil { // its time is that of the start
 		return err
 	}
-	return r.startTask(ctx, id, dir)
+	return r.startTask(ctx, id, k)
 }
 
 // makeTask makes the task, or finds it made: an answer was lost.
@@ -107,9 +107,10 @@ func (r *Runtime) makeTask(ctx context.Context, id string, k *known) (made bool,
 }
 
 // startTask takes the task and its mark away again if it certainly does not run.
-func (r *Runtime) startTask(ctx context.Context, id string, dir stateDir) error {
-	_, err := r.tasks.Start(ctx, &tasks.StartRequest{ContainerID: id})
+func (r *Runtime) startTask(ctx context.Context, id string, k *known) error {
+	started, err := r.tasks.Start(ctx, &tasks.StartRequest{ContainerID: id})
 	if err == nil {
+		k.pid.Store(started.Pid)
 		return nil
 	}
 	err = kind(err)
@@ -123,7 +124,7 @@ func (r *Runtime) startTask(ctx context.Context, id string, dir stateDir) error 
 			return err // the shim was too slow to say so: its end must count
 		}
 	}
-	return errors.Join(commandError(err), removeIfThere(dir.started()))
+	return errors.Join(commandError(err), removeIfThere(r.stateDir(k.sandbox, id).started()))
 }
 
 // may tells why a container that needs the machine's lease has to wait for it.

@@ -90,6 +90,7 @@ func (r *Runtime) stateOf(id string, k *known) state {
 // too. The control group still counts whom the kernel killed.
 func (r *Runtime) exited(id string, k *known, code uint32, at time.Time) *exit {
 	e := &exit{Code: code, At: at}
+	k.pid.Store(0)
 	if k.sandbox == "" {
 		return e
 	}

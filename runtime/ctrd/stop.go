@@ -34,6 +34,9 @@ func (r *Runtime) Signal(ctx context.Context, id string, sig syscall.Signal) err
 // kill sends a signal to a container's first process, SIGKILL to all of them.
 func (r *Runtime) kill(ctx context.Context, id string, sig syscall.Signal) error {
 	if sig != syscall.SIGKILL {
+		if k := r.known.get(id); k != nil && k.signalDirectly(sig) {
+			return nil
+		}
 		_, err := r.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(sig)})
 		return native(err)
 	}

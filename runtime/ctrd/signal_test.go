@@ -1,0 +1,48 @@
+package ctrd
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"testing"
+
+	"github.com/troupe-sh/troupe/runtime/cgroup"
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+func TestOnlyAContainersOwnProcessIsSignaledDirectly(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	group := fmt.Sprintf("/troupe-signal-%d/c", os.Getpid())
+	t.Cleanup(func() { must(cgroup.Remove(path.Dir(group))) })
+	must(cgroup.Make(group, container.Resources{}))
+	sleep := exec.CommandContext(t.Context(), "sleep", "60")
+	must(sleep.Start())
+	k := &known{cgroup: group, plain: true}
+	k.pid.Store(uint32(sleep.Process.Pid))
+	if k.signalDirectly(syscall.SIGUSR1) {
+		t.Error("another process with its number got a signal")
+	}
+	controller := "pids"
+	if cgroup.Unified() {
+		controller = ""
+	}
+	must(os.WriteFile(filepath.Join("/sys/fs/cgroup", controller, group, "cgroup.procs"), []byte(strconv.Itoa(sleep.Process.Pid)), 0))
+	if k.plain = false; k.signalDirectly(syscall.SIGUSR1) {
+		t.Error("the process of another runtime got a signal")
+	}
+	if k.plain = true; !k.signalDirectly(syscall.SIGTERM) {
+		t.Fatal("it got no signal")
+	}
+	if err := sleep.Wait(); sleep.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {
+		t.Errorf("it ended so: %v", err)
+	}
+}
