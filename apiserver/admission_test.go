@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
@@ -197,5 +198,28 @@ func TestPodsOfControllersAreHeldToTheSameRules(t *testing.T) {
 		if got := p.Spec.Containers[0].Resources.Requests.Cpu().String(); got != "100m" || p.Status.QOSClass != corev1.PodQOSBurstable || p.Spec.Priority == nil {
 			t.Errorf("%s asks for %s, is %s, priority %v", p.Name, got, p.Status.QOSClass, p.Spec.Priority)
 		}
+	}
+}
+
+func TestUnderAQuotaOnePodIsAdmittedAtATime(t *testing.T) {
+	s := start(t)
+	batch := make([]command.Change, 3)
+	for i := range batch {
+		p := pod(fmt.Sprint("p", i))
+		p.Namespace = "default"
+		api.Scheme.Default(p)
+		batch[i] = command.Change{Op: command.Create, Key: api.KeyOf(p), Object: p}
+	}
+	if may, _, why := s.Admit(t.Context(), batch); len(may) != 3 {
+		t.Fatalf("without a quota %d pass: %v", len(may), why)
+	}
+	quotas, limit := s.Client("").CoreV1().ResourceQuotas("default"), corev1.ResourceList{corev1.ResourcePods: resource.MustParse("9")}
+	q := must[*corev1.ResourceQuota](t)(quotas.Create(t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q"}, Spec: corev1.ResourceQuotaSpec{Hard: limit}}, none))
+	q.Status = corev1.ResourceQuotaStatus{Hard: limit, Used: corev1.ResourceList{corev1.ResourcePods: resource.MustParse("0")}}
+	must[*corev1.ResourceQuota](t)(quotas.UpdateStatus(t.Context(), q, metav1.UpdateOptions{}))
+	may, refused, why := s.Admit(t.Context(), batch)
+	used := must[*corev1.ResourceQuota](t)(quotas.Get(t.Context(), "q", metav1.GetOptions{})).Status.Used
+	if len(may) != 1 || len(refused) != 0 || used.Pods().Value() != 1 {
+		t.Errorf("%d pass, %s are counted, refused: %v", len(may), used.Pods(), why)
 	}
 }

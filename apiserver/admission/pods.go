@@ -16,6 +16,9 @@ import (
 
 // Pods holds the pods that an actor makes to the rules. Those of one owner come from
 // one template: while no rule tells them apart, the first stands for all of them.
+//
+// Under a quota one passes at a time, and the actor asks again for the others: a recount
+// forgets what is admitted and not yet written.
 func (c *Chain) Pods(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result) {
 	now := c.config.Hub.Snapshot()
 	each := slices.ContainsFunc(c.members, func(m *member) bool { return m.each && m.concerns("pods", now) })
@@ -24,12 +27,17 @@ func (c *Chain) Pods(ctx context.Context, changes []command.Change) (may, refuse
 		is   *corev1.Pod
 		err  error
 	}
+	counted := map[string]bool{} // namespaces with a quota, in which one has had its turn
 	for _, change := range changes {
 		pod, ok := change.Object.(*corev1.Pod)
 		if !ok || change.Op != command.Create {
 			may = append(may, change)
 			continue
 		}
+		if counted[pod.Namespace] {
+			continue
+		}
+		counted[pod.Namespace] = each && len(now.List("resourcequotas", pod.Namespace)) > 0
 		if each || first.like == nil || !sameOwner(first.like, pod) {
 			first.like = pod
 			first.is, first.err = c.pod(ctx, pod)

@@ -250,6 +250,11 @@ func (s *Server) Actors() []supervise.Status {
 	return nil
 }
 
+// Admit asks the rules as a controller does.
+func (s *Server) Admit(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result) {
+	return s.agent.Admit(ctx, changes)
+}
+
 // Measure lets the node and its pods use that.
 func (s *Server) Measure(u *pod.Usage) { s.usage.Store(u) }
 

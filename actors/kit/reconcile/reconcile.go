@@ -82,7 +82,8 @@ type Deps struct {
 	Admit Admit
 }
 
-// Admit returns the changes that may be made, and those that are refused with why.
+// Admit returns the changes that may be made, and those that are refused with why. The rest
+// is left for the next decision.
 type Admit func(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result)
 
 // Look asks the actor to compare what is desired with what is again.
