@@ -17,7 +17,10 @@ type machine struct {
 	decode journal.Decoder
 	hub    *journal.Hub
 
-	every   int64 // bytes of log between two snapshots
+	// Between two snapshots lie so many bytes of log, or as many as the last one had: else each
+	// change would cost more, the more there is.
+	every   int64
+	size    atomic.Int64
 	logged  int64
 	taken   atomic.Int64  // bytes of log since the start
 	batches atomic.Uint64 // the entries among them
@@ -56,7 +59,7 @@ func (m *machine) take(log *raft.Log) any {
 	m.count++
 	m.batches.Add(1)
 	m.taken.Add(int64(len(log.Data)))
-	if m.logged += int64(len(log.Data)); m.logged >= m.every {
+	if m.logged += int64(len(log.Data)); m.logged >= max(m.every, m.size.Load()) {
 		m.between.Store(m.count)
 		m.logged, m.count = 0, 0
 		select {
@@ -97,9 +100,9 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 		return nil, raft.ErrNothingNewToSnapshot
 	}
 	if m.low != nil && m.low() {
-		return snapshot{m.hub.Snapshot().WithoutPast()}, nil // which is what room is kept for
+		return snapshot{m.hub.Snapshot().WithoutPast(), &m.size}, nil // which is what room is kept for
 	}
-	return snapshot{m.hub.Snapshot()}, nil
+	return snapshot{m.hub.Snapshot(), &m.size}, nil
 }
 
 // Restore implements [raft.FSM].
@@ -113,13 +116,18 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	return r.Close()
 }
 
-type snapshot struct{ state *journal.State }
+type snapshot struct {
+	state *journal.State
+	size  *atomic.Int64 // is told when it is written
+}
 
 // Persist implements [raft.FSMSnapshot].
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
-	if err := s.state.Encode(sink); err != nil {
+	var n counter
+	if err := s.state.Encode(io.MultiWriter(sink, &n)); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
+	s.size.Store(int64(n))
 	return sink.Close()
 }
 

@@ -195,5 +195,5 @@ type raising struct{ *machine }
 
 // Snapshot implements [raft.FSM].
 func (r raising) Snapshot() (raft.FSMSnapshot, error) {
-	return snapshot{r.hub.Snapshot().Raised()}, nil
+	return snapshot{r.hub.Snapshot().Raised(), &r.size}, nil
 }

@@ -117,7 +117,10 @@ func TestRestoreReplacesTheStateOnAllServers(t *testing.T) {
 	c.write("c", "after")
 	c.same()
 	// It holds through a restart of all, with and without a snapshot of raft's.
-	must(t, c.leader().raft.Snapshot().Error())
+	eventually(t, "a snapshot is taken", func() bool {
+		c.write("c", "after") // raft takes none right after a server was promoted
+		return c.leader().raft.Snapshot().Error() == nil
+	})
 	for _, s := range c.all() {
 		must(t, s.Close())
 		must(t, c.open(s, false))
