@@ -26,8 +26,9 @@ type Record struct {
 	decode Decoder
 	mu     sync.Mutex
 	object api.Object // the decoded value, once somebody asked for it
-	// pod is one that was forgotten here. The scheduler keeps those that it has placed: they
-	// are not decoded a second time.
+	asked  bool       // since the last [State.Tidy]
+	// pod is one that was forgotten here. While a worker or an informer has it, it is not
+	// decoded a second time.
 	pod weak.Pointer[corev1.Pod]
 }
 
@@ -36,6 +37,7 @@ type Record struct {
 func (r *Record) Object() (api.Object, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.asked = true
 	if r.object = r.decoded(); r.object == nil {
 		object, err := r.decode(r.Key, r.Value, r.Seq)
 		if err != nil {
@@ -74,6 +76,19 @@ func (r *Record) forget() {
 	}
 	r.object = nil
 	r.mu.Unlock()
+}
+
+// Tidy forgets the decoded objects of a resource that nobody has asked for since the last time.
+func (s *State) Tidy(resource string) {
+	for r := range s.objects.below(resource + sep) {
+		r.mu.Lock()
+		idle := !r.asked && r.object != nil
+		r.asked = false
+		r.mu.Unlock()
+		if idle {
+			r.forget()
+		}
+	}
 }
 
 // Changed is one change of an object: New is nil if it was deleted, Old if it

@@ -30,3 +30,22 @@ func TestAnOldPodStaysDecodedWhileSomebodyHasIt(t *testing.T) {
 		t.Errorf("decoded so often: %v", decoded)
 	}
 }
+
+func TestWhatNobodyAsksForIsDecodedAgain(t *testing.T) {
+	decoded := map[string]int{}
+	s := must(t, NewState(func(key api.Key, _ []byte, _ uint64) (api.Object, error) {
+		decoded[key.Name]++
+		return &corev1.Pod{}, nil
+	}), set(pod("busy"), "1"), set(pod("idle"), "1"))
+	for _, names := range [][]string{{"busy", "idle"}, {"busy"}, {"busy", "idle"}} {
+		for _, name := range names {
+			r, _ := s.Get(pod(name))
+			_, _ = r.Object()
+		}
+		s.Tidy("pods")
+		runtime.GC()
+	}
+	if decoded["busy"] != 1 || decoded["idle"] != 2 {
+		t.Errorf("decoded so often: %v", decoded)
+	}
+}

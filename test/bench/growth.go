@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	steps = 5
-	flat  = 1.25 // × what the first step cost
+	steps  = 5
+	flat   = 1.25             // × what the first step cost
+	atRest = 21 * time.Second // until an agent has let go of what it decoded
 )
 
 // curve is what each step of growth costs.
@@ -122,11 +123,10 @@ func large(b *bench) {
 		profiled()
 		some, err := c.CoreV1().Pods("").List(ctx, metav1.ListOptions{Limit: changes})
 		b.must(err)
-		waiting, err := c.CoreV1().Pods("").List(ctx, metav1.ListOptions{Limit: 1, FieldSelector: "spec.nodeName="})
-		b.must(err)
-		if n := changes + int(*some.RemainingItemCount); n != i*applications*replicas || len(waiting.Items) > 0 {
-			b.Fatalf("%s: there are %d, and %d wait", size, n, len(waiting.Items))
+		if n := changes + int(*some.RemainingItemCount); n != i*applications*replicas {
+			b.Fatalf("%s: there are %d", size, n)
 		}
+		time.Sleep(atRest)
 		costs.memory(size, applications*replicas)
 		for _, pod := range some.Items {
 			pod.Status.Message = size
@@ -139,6 +139,11 @@ func large(b *bench) {
 		costs.time(size, "a pod's status is written", changed)
 	}
 	b.profile(h, "large-heap", "heap?gc=1")()
+	waiting, err := c.CoreV1().Pods("").List(ctx, metav1.ListOptions{Limit: 1, FieldSelector: "spec.nodeName="})
+	if b.must(err); len(waiting.Items) > 0 {
+		b.Fatalf("%s has no place", waiting.Items[0].Name)
+	}
+	b.add(figure{what: "most memory, with a list that looks into each pod", ours: fmt.Sprintf("%d MiB", residentOf(b, h.PID(), "VmHWM")>>20)})
 }
 
 func simulated(name string) *corev1.Node {

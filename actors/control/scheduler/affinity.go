@@ -48,18 +48,18 @@ func selector(s *metav1.LabelSelector) labels.Selector {
 }
 
 // means tells which pods are meant by all of these terms, of a pod in that namespace.
-func (s *state) means(namespace string, terms ...term) func(*corev1.Pod) bool {
+func (s *state) means(namespace string, terms ...term) func(badge) bool {
 	if len(terms) == 0 {
-		return func(*corev1.Pod) bool { return true }
+		return func(badge) bool { return true }
 	}
 	t, others := terms[0], s.means(namespace, terms[1:]...)
 	named, selected, pods := t.Namespaces, selector(t.NamespaceSelector), selector(t.LabelSelector)
 	if len(named) == 0 && t.NamespaceSelector == nil {
 		named = []string{namespace}
 	}
-	return func(p *corev1.Pod) bool {
-		return (slices.Contains(named, p.Namespace) || t.NamespaceSelector != nil && selected.Matches(s.namespaces[p.Namespace])) &&
-			pods.Matches(labels.Set(p.Labels)) && others(p)
+	return func(p badge) bool {
+		return (slices.Contains(named, p.namespace) || t.NamespaceSelector != nil && selected.Matches(s.namespaces[p.namespace])) &&
+			pods.Matches(p.labels) && others(p)
 	}
 }
 
@@ -79,7 +79,7 @@ type wish struct {
 	*topology
 	key     string
 	mark    mark
-	means   func(*corev1.Pod) bool
+	means   func(badge) bool
 	bans    bool
 	weight  int
 	holders int
@@ -146,11 +146,11 @@ func (s *state) companyOf(pod *corev1.Pod) (c company) {
 	}
 	for _, t := range needed { // one and the same pod must meet all of them
 		c.needs = append(c.needs, of(t.TopologyKey, needed...))
-		c.founder = c.needs[0].pods(pod)
+		c.founder = c.needs[0].pods(badgeOf(pod))
 	}
-	for w := range s.wishing.about(pod) {
+	for w := range s.wishing.about(badgeOf(pod)) {
 		switch {
-		case !w.means(pod):
+		case !w.means(badgeOf(pod)):
 		case w.bans:
 			c.banned = append(c.banned, w)
 		default:

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -80,8 +81,9 @@ func counted(b *testing.B, s *state) float64 {
 	var last *corev1.Pod
 	for name, m := range s.machines {
 		all[api.KeyOf(m.node)] = m.node
-		for key, t := range m.tenants {
-			last = t.pod.DeepCopy()
+		for key := range m.tenants {
+			record, _ := s.hub.Get(key)
+			last = reconcile.Object(record).(*corev1.Pod).DeepCopy()
 			last.Spec.NodeName, all[key] = name, last
 		}
 	}

@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/fit"
@@ -18,9 +19,13 @@ const (
 	mostUnmarked = 256
 )
 
-// tenant is a pod that has a place, or for which one is held.
+// tenant is a pod that has a place, or for which one is held. It does not keep the pod: that
+// would be half of a large leader's memory.
 type tenant struct {
-	pod     *corev1.Pod
+	badge
+	uid     types.UID
+	claims  []api.Key
+	targets []*corev1.ISCSIVolumeSource
 	at      *machine
 	demand  fit.Demand
 	nominal nominal
@@ -28,7 +33,10 @@ type tenant struct {
 }
 
 func (s *state) tenant(pod *corev1.Pod) *tenant {
-	return &tenant{pod: pod, demand: fit.Of(pod), nominal: nominalOf(pod), wishes: s.wishesOf(pod)}
+	return &tenant{
+		badge: badgeOf(pod), uid: pod.UID, claims: api.ClaimsOf(pod), targets: targetsOf(pod),
+		demand: fit.Of(pod), nominal: nominalOf(pod), wishes: s.wishesOf(pod),
+	}
 }
 
 // enter counts a tenant on a machine, vacate no more.
@@ -55,7 +63,7 @@ func (s *state) tally(t *tenant, by int) {
 	if t.at.node == nil {
 		return
 	}
-	for m := range marksOf(t.pod) {
+	for m := range t.marks() {
 		if by > 0 {
 			s.tenants.add(m, t)
 		} else {
@@ -65,7 +73,7 @@ func (s *state) tally(t *tenant, by int) {
 	for _, w := range t.wishes {
 		w.from.add(w.of[t.at.number], by)
 	}
-	for c := range s.counting.about(t.pod) {
+	for c := range s.counting.about(t.badge) {
 		c.tally(t, by)
 	}
 }
@@ -104,7 +112,7 @@ func (b byDomain) add(domain, by int) {
 type count struct {
 	*topology
 	mark  mark // of all those pods
-	pods  func(*corev1.Pod) bool
+	pods  func(badge) bool
 	nodes func(*corev1.Node) bool // on which they count; nil: all
 	even  bool                    // somebody asks which domain has least
 
@@ -130,7 +138,7 @@ func (c *count) at(m *machine) (int, bool) {
 
 // tally counts one more or one less, if the tenant is one of those pods.
 func (c *count) tally(t *tenant, by int) {
-	if !c.pods(t.pod) {
+	if !c.pods(t.badge) {
 		return
 	}
 	domain, ok := c.domain(t.at)

@@ -51,7 +51,7 @@ func targetsOf(pod *corev1.Pod) (all []*corev1.ISCSIVolumeSource) {
 func (m *machine) contests(targets []*corev1.ISCSIVolumeSource) bool {
 	for _, own := range targets {
 		for _, t := range m.tenants {
-			if slices.ContainsFunc(targetsOf(t.pod), func(other *corev1.ISCSIVolumeSource) bool {
+			if slices.ContainsFunc(t.targets, func(other *corev1.ISCSIVolumeSource) bool {
 				return other.IQN == own.IQN && (!other.ReadOnly || !own.ReadOnly)
 			}) {
 				return true
@@ -72,7 +72,7 @@ func (c *claims) overloads(m *machine) bool {
 func (c *claims) exceeds(m *machine, driver string, most int) bool {
 	there := map[disk]bool{}
 	for _, t := range m.tenants {
-		for _, key := range api.ClaimsOf(t.pod) {
+		for _, key := range t.claims {
 			if d := c.state.diskOf(key); d.driver == driver {
 				there[d] = true
 			}

@@ -13,11 +13,22 @@ import (
 // is every pod's.
 type mark struct{ namespace, key, value string }
 
-// marksOf are all that a pod has, the zero one too.
-func marksOf(pod *corev1.Pod) iter.Seq[mark] {
+// badge is all that others select a pod by.
+type badge struct {
+	namespace string
+	labels    labels.Set
+	leaving   bool
+}
+
+func badgeOf(pod *corev1.Pod) badge {
+	return badge{pod.Namespace, pod.Labels, pod.DeletionTimestamp != nil}
+}
+
+// marks are all that it has, the zero one too.
+func (b badge) marks() iter.Seq[mark] {
 	return func(yield func(mark) bool) {
-		for key, value := range pod.Labels {
-			if !yield(mark{pod.Namespace, key, value}) {
+		for key, value := range b.labels {
+			if !yield(mark{b.namespace, key, value}) {
 				return
 			}
 		}
@@ -42,9 +53,9 @@ func (f filed[T]) remove(m mark, thing T) {
 }
 
 // about are those that may concern a pod.
-func (f filed[T]) about(pod *corev1.Pod) iter.Seq[T] {
+func (f filed[T]) about(pod badge) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		for m := range marksOf(pod) {
+		for m := range pod.marks() {
 			for thing := range f[m] {
 				if !yield(thing) {
 					return

@@ -48,7 +48,7 @@ func (s *state) seeService(key api.Key, is *corev1.Service) {
 // siblings selects those of a pod; nil: it has none.
 func (s *state) siblings(pod *corev1.Pod) *metav1.LabelSelector {
 	var like metav1.LabelSelector
-	for one := range s.serving.about(pod) {
+	for one := range s.serving.about(badgeOf(pod)) {
 		if one.match.AsSelectorPreValidated().Matches(labels.Set(pod.Labels)) {
 			like.MatchLabels = labels.Merge(like.MatchLabels, one.match)
 		}

@@ -40,7 +40,7 @@ func (s *state) spreadsOf(pod *corev1.Pod, unmet corev1.UnsatisfiableConstraintA
 		}
 		key := keyOf(pod.Namespace, c, needs, pod.Spec.NodeSelector, pod.Spec.Affinity, pod.Spec.Tolerations)
 		one := spread{count: s.count(key, func() count { return s.countOf(pod, c, needs) }), skew: int(c.MaxSkew), minDomains: int(ptr.Deref(c.MinDomains, 1))}
-		if one.pods(pod) {
+		if one.pods(badgeOf(pod)) {
 			one.own = 1
 		}
 		all = append(all, one)
@@ -62,8 +62,8 @@ func (s *state) countOf(pod *corev1.Pod, c corev1.TopologySpreadConstraint, need
 	const honor = corev1.NodeInclusionPolicyHonor
 	return count{
 		topology: s.topology(c.TopologyKey), mark: s.rarest(pod.Namespace, like), even: c.WhenUnsatisfiable == corev1.DoNotSchedule,
-		pods: func(p *corev1.Pod) bool {
-			return p.Namespace == pod.Namespace && p.DeletionTimestamp == nil && !like.Empty() && like.Matches(labels.Set(p.Labels))
+		pods: func(p badge) bool {
+			return p.namespace == pod.Namespace && !p.leaving && !like.Empty() && like.Matches(p.labels)
 		},
 		nodes: func(n *corev1.Node) bool {
 			if slices.ContainsFunc(needs, func(label string) bool { return !labels.Set(n.Labels).Has(label) }) {

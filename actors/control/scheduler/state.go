@@ -198,7 +198,7 @@ func roomier(was, is *corev1.Node) bool {
 func (s *state) use(key api.Key, pod *corev1.Pod, node string) {
 	at := spot{node, schedulingv1.PodPriority(pod)}
 	m := s.machine(node)
-	if t := m.tenants[key]; t != nil && t.pod.UID == pod.UID {
+	if t := m.tenants[key]; t != nil && t.uid == pod.UID {
 		if pod.Generation > 1 { // it may have been resized
 			if t.demand = fit.Of(pod); m.used.Change(key, t.demand) {
 				s.retry()
@@ -208,12 +208,11 @@ func (s *state) use(key api.Key, pod *corev1.Pod, node string) {
 			m.nominal.add(t.nominal, 1)
 			m.sum()
 		}
-		if !maps.Equal(t.pod.Labels, pod.Labels) || !t.pod.DeletionTimestamp.Equal(pod.DeletionTimestamp) {
+		if is := badgeOf(pod); !maps.Equal(t.labels, is.labels) || t.leaving != is.leaving {
 			s.tally(t, -1)
-			t.pod, s.stirred = pod, true
+			t.badge, s.stirred = is, true
 			s.tally(t, 1)
 		}
-		t.pod = pod
 		return
 	}
 	s.free(key)

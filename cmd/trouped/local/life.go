@@ -195,6 +195,7 @@ func (p *process) live(ctx context.Context, listener *net.UnixListener, hangups 
 		p.log.Debug("memory of the start is kept", "error", err)
 	}
 	go rest(ctx, p.log)
+	go p.tidy(ctx)
 	p.log.Info("agent is up", "version", build.Version(), "socket", p.settings.Socket)
 	if err := p.service.tell(nil, "READY=1", "STATUS=Node "+p.settings.Name+" is served"); err != nil {
 		return fmt.Errorf("tell systemd that the agent is up: %w", err)

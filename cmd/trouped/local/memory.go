@@ -67,6 +67,23 @@ func rest(ctx context.Context, log *slog.Logger) {
 	}
 }
 
+const tidyEvery = 10 * time.Second
+
+// tidy lets go of decoded objects that are many, and of which most are at rest. Each is
+// several times as large as what is stored of it.
+func (p *process) tidy(ctx context.Context) {
+	for tick := time.Tick(tidyEvery); ; {
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return
+		}
+		now := p.hub().Snapshot()
+		now.Tidy("pods")
+		now.Tidy("events")
+	}
+}
+
 // mapping is a part of the process's memory.
 type mapping struct{ from, to uintptr }
 
