@@ -2,6 +2,7 @@ package cgroup
 
 import (
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path"
@@ -15,9 +16,9 @@ import (
 )
 
 func TestNoCoreHasTwoOwners(t *testing.T) {
-	all := []int{0, 4, 1, 5, 2, 6, 3, 7}
-	if own, _ := divide(all, map[string]int{"a": 2}, nil); own["a"].String() != "3,7" {
-		t.Errorf("of one core's threads it got %s", own["a"])
+	all := []cpuset.CPUSet{cpuset.New(0, 4), cpuset.New(1, 5), cpuset.New(2, 6), cpuset.New(3, 7)}
+	if own, _ := divide(all, map[string]int{"a": 1, "b": 2}, nil); own["a"].String() != "4" || own["b"].String() != "3,7" {
+		t.Errorf("cores are split without need: %v", own)
 	}
 	dice := rand.New(rand.NewPCG(1, 2))
 	wants, own := map[string]int{}, map[string]cpuset.CPUSet{}
@@ -38,7 +39,7 @@ func TestNoCoreHasTwoOwners(t *testing.T) {
 				t.Fatalf("%s has moved from %s to %s", pod, had[pod], has)
 			}
 		}
-		if slices.Sort(seen); !slices.Equal(seen, cpuset.New(all...).List()) || !shared.Contains(all[0]) {
+		if slices.Sort(seen); !slices.Equal(seen, []int{0, 1, 2, 3, 4, 5, 6, 7}) || !shared.Contains(0) {
 			t.Fatalf("%v have %v, and %s are shared", wants, own, shared)
 		}
 	}
@@ -56,7 +57,8 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	}
 	parent := fmt.Sprintf("/troupe-cores-%d", os.Getpid())
 	t.Cleanup(func() { must(Remove(parent)) })
-	cores, err := OpenCores(parent, map[string]int{})
+	log := slog.New(slog.NewTextHandler(t.Output(), nil))
+	cores, err := OpenCores(parent, map[string]int{}, log)
 	must(err)
 	all, err := cpusOf(parent)
 	must(err)
@@ -64,8 +66,9 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 		pod := Path(parent, class, uid)
 		must(Make(pod, container.Resources{}))
 		must(cores.Give(pod, n))
-		must(Make(path.Join(pod, "c"), container.Resources{}))
+		must(cores.Expect(path.Join(pod, "c")))
 		if Unified() { // as runc does
+			must(Make(path.Join(pod, "c"), container.Resources{}))
 			must(write(cpusetDir(pod)+"/cgroup.subtree_control", "+cpuset"))
 		}
 		return pod
@@ -82,7 +85,7 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	greedy := run("Guaranteed", "z", all.Size()-1)
 	late := run("Guaranteed", "a", all.Size()-1)
 	after := run("BestEffort", "after", 0)
-	cores, err = OpenCores(parent, cores.wants) // the next agent
+	cores, err = OpenCores(parent, cores.wants, log) // the next agent
 	must(err)
 	runsOn(greedy, all.Difference(first))
 	for _, pod := range []string{before, late, after} {
@@ -92,6 +95,16 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	must(cores.Release(greedy))
 	runsOn(late, all.Difference(first))
 	must(cores.Give(late, 0))
+	for _, pod := range []string{before, late, after} {
+		runsOn(pod, all)
+	}
+
+	if !Unified() { // as when the parent has got more since
+		must(confine(path.Dir(late), first))
+	}
+	must(cores.Give(late, all.Size()-1))
+	runsOn(late, all.Difference(first))
+	must(ShareCores(parent)) // an agent without the setting
 	for _, pod := range []string{before, late, after} {
 		runsOn(pod, all)
 	}

@@ -7,9 +7,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
-	"syscall"
 
 	"k8s.io/utils/cpuset"
 
@@ -64,28 +62,56 @@ func readCPUs(file string) (cpuset.CPUSet, error) {
 	return cpuset.Parse(strings.TrimSpace(string(raw)))
 }
 
-// bySiblings orders CPUs such that the threads of one core stand together.
-func bySiblings(cpus cpuset.CPUSet) (all []int) {
-	for _, cpu := range cpus.List() {
+// bySiblings groups CPUs that are threads of one core.
+func bySiblings(cpus cpuset.CPUSet) (cores []cpuset.CPUSet) {
+	for !cpus.IsEmpty() {
+		cpu := cpus.List()[0]
 		siblings, _ := readCPUs(fmt.Sprintf("/sys/devices/system/cpu/cpu%d/topology/thread_siblings_list", cpu)) // unknown: it is alone
-		if !slices.Contains(all, cpu) {
-			all = append(all, siblings.Union(cpuset.New(cpu)).Intersection(cpus).List()...)
+		core := siblings.Union(cpuset.New(cpu)).Intersection(cpus)
+		cores, cpus = append(cores, core), cpus.Difference(core)
+	}
+	return cores
+}
+
+// widenClasses is for version 1, where they do not follow a parent that was given more CPUs.
+func widenClasses(parent string, all cpuset.CPUSet) (err error) {
+	if Unified() {
+		return nil
+	}
+	for _, class := range Classes {
+		err = errors.Join(err, write(filepath.Join(cpusetDir(parent), class, "cpuset.cpus"), all.String()))
+	}
+	return err
+}
+
+// inherit makes a group of version 1 with the lists of its parent. Where that has gone, the runtime says so.
+func inherit(group string) error {
+	dir := cpusetDir(group)
+	err := os.Mkdir(dir, 0o755)
+	if errors.Is(err, fs.ErrExist) {
+		err = nil
+	}
+	for _, file := range []string{"cpuset.mems", "cpuset.cpus"} {
+		var list []byte
+		if err == nil {
+			list, err = read(filepath.Join(filepath.Dir(dir), file))
+		}
+		if err == nil {
+			err = write(filepath.Join(dir, file), string(list))
 		}
 	}
-	return all
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("make cgroup %s: %w", group, err)
+	}
+	return nil
 }
 
 // confine has all of a group run on these CPUs. One that has gone needs nothing.
 func confine(group string, cpus cpuset.CPUSet) (err error) {
-	dir := cpusetDir(group)
-	if Unified() {
+	if dir := cpusetDir(group); Unified() {
 		err = write(filepath.Join(dir, "cpuset.cpus"), cpus.String())
 	} else {
-		for range 5 {
-			if err = confineTree(dir, cpus); !errors.Is(err, syscall.EBUSY) { // else a container has come meanwhile
-				break
-			}
-		}
+		err = confineTree(dir, cpus)
 	}
 	if err != nil {
 		return fmt.Errorf("confine cgroup %s to CPUs %s: %w", group, cpus, err)

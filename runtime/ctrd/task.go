@@ -53,6 +53,9 @@ func (r *Runtime) createTask(ctx context.Context, id string, k *known) error {
 	}
 	defer r.groups.enter(k.sandbox)()
 	for try := 0; ; try++ {
+		if err := r.boxes.Expect(k.cgroup); err != nil {
+			return err
+		}
 		_, err := r.tasks.Create(ctx, request)
 		err = native(err)
 		if err == nil {

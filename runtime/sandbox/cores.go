@@ -19,6 +19,12 @@ func wholeCores(s container.SandboxSpec) int {
 }
 
 func (s *Store) openCores() (*cgroup.Cores, error) {
+	if !s.c.ExclusiveCores {
+		if err := cgroup.ShareCores(s.c.CgroupParent); err != nil { // the last agent may have had it on
+			s.c.Log.Warn("pods stay on some of the cores until they end", "error", err)
+		}
+		return nil, nil
+	}
 	entries, err := os.ReadDir(s.podDir(""))
 	if err != nil {
 		return nil, err
@@ -29,9 +35,9 @@ func (s *Store) openCores() (*cgroup.Cores, error) {
 			wants[s.Paths(rec.Spec).Cgroup] = wholeCores(rec.Spec)
 		}
 	}
-	cores, err := cgroup.OpenCores(s.c.CgroupParent, wants)
+	cores, err := cgroup.OpenCores(s.c.CgroupParent, wants, s.c.Log)
 	if err != nil {
-		return nil, fmt.Errorf("exclusiveCores: %w; turn it off, or let the agent have that controller", err)
+		return nil, fmt.Errorf("exclusiveCores: %w; mend that cgroup, or turn the setting off", err)
 	}
 	return cores, nil
 }
@@ -39,3 +45,6 @@ func (s *Store) openCores() (*cgroup.Cores, error) {
 func (s *Store) giveCores(spec container.SandboxSpec) error {
 	return s.cores.Give(s.Paths(spec).Cgroup, wholeCores(spec))
 }
+
+// Expect is called before a runtime makes the control group of a container.
+func (s *Store) Expect(group string) error { return s.cores.Expect(group) }

@@ -95,10 +95,8 @@ func Open(c Config) (*Store, error) {
 	if s.addresses, err = openAddresses(filepath.Join(c.DataDir, "addresses")); err != nil {
 		return nil, fmt.Errorf("open sandboxes: %w", err)
 	}
-	if c.ExclusiveCores {
-		if s.cores, err = s.openCores(); err != nil {
-			return nil, err
-		}
+	if s.cores, err = s.openCores(); err != nil {
+		return nil, err
 	}
 	if s.host, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return nil, fmt.Errorf("open sandboxes: netlink: %w", err)
