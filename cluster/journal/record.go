@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"bytes"
 	"sync"
 	"unique"
 	"weak"
@@ -58,6 +59,10 @@ func (r *Record) Peek() (api.Object, error) {
 	}
 	return r.decode(r.Key, r.Value, r.Seq)
 }
+
+// Mentions tells without decoding whether a text may stand in the object: if not, no label, name
+// or other string of it is that text. It is not for Secrets, which are sealed.
+func (r *Record) Mentions(text string) bool { return bytes.Contains(r.Value, []byte(text)) }
 
 func (r *Record) decoded() api.Object {
 	if r.object == nil {

@@ -63,6 +63,6 @@ var workloads = []Guest{
 // tracked tells whether pods of jobs that are gone wait for the guest to let them go.
 func tracked(now *journal.State) bool {
 	return slices.ContainsFunc(now.List("pods", ""), func(r *journal.Record) bool {
-		return slices.Contains(reconcile.Object(r).GetFinalizers(), batchv1.JobTrackingFinalizer)
+		return r.Mentions(batchv1.JobTrackingFinalizer) && slices.Contains(reconcile.Object(r).GetFinalizers(), batchv1.JobTrackingFinalizer)
 	})
 }

@@ -31,9 +31,11 @@ const quarantine = 40 * time.Second
 
 // New returns what decides for the pod named key.
 func New(hub *journal.Hub, key api.Key, patience liveness.Patience) func(mailbox.Work) reconcile.Decider {
-	return func(mailbox.Work) reconcile.Decider {
-		return &state{hub: hub, key: key, patience: patience.Filled()}
-	}
+	return func(mailbox.Work) reconcile.Decider { return newState(hub, key, patience) }
+}
+
+func newState(hub *journal.Hub, key api.Key, patience liveness.Patience) *state {
+	return &state{hub: hub, key: key, patience: patience.Filled()}
 }
 
 // awake is for how many pods there is an actor though it has nothing to do.
@@ -42,7 +44,7 @@ const awake = 2000
 // Dormancy is that of their family; beyond 0 is the usual number.
 func Dormancy(hub *journal.Hub, patience liveness.Patience, beyond int) family.Dormancy {
 	return family.Dormancy{Beyond: cmp.Or(beyond, awake), Decider: func(key api.Key) family.Sleeper {
-		return &state{hub: hub, key: key, patience: patience.Filled()}
+		return newState(hub, key, patience)
 	}}
 }
 

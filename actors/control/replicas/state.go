@@ -7,6 +7,7 @@ package replicas
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -157,26 +158,11 @@ func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, mine []*corev1.P
 	if missing > 0 && (rest(mine, now) > 0 || reconcile.Closing(s.hub, rs.Namespace)) {
 		return nil // or nothing can be made there any more
 	}
-	size := 0
-	for range min(missing, batchPods) {
-		pod, err := api.NewPod(rs.Namespace, &rs.Spec.Template, controllerRef(object))
-		if err == nil && size == 0 { // they are alike
-			err = s.mayCreate(pod)
-		}
-		if err != nil {
-			s.refused("FailedCreate", "Error creating: "+err.Error())
-			break
-		}
-		if size == 0 { // that of all of them
-			size = encodedSize(pod)
-		}
-		if len(changes) > 0 && (len(changes)+1)*size > batchBytes {
-			break
-		}
-		changes = append(changes, command.Change{Op: command.Create, Key: api.KeyOf(pod), Object: pod})
+	if missing > 0 {
+		changes = s.create(object, rs, min(missing, batchPods))
 	}
 	if surplus := len(active) - wanted; surplus > 0 {
-		size = 0
+		size := 0
 		for i, pod := range victims(active, s.related(rs, active))[:min(surplus, batchPods)] {
 			if size += encodedSize(pod); i > 0 && size > batchBytes {
 				break
@@ -185,6 +171,20 @@ func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, mine []*corev1.P
 		}
 	}
 	return changes
+}
+
+// create makes up to n pods. All are of one object, which the registry copies and names.
+func (s *state) create(object api.Object, rs *appsv1.ReplicaSet, n int) []command.Change {
+	pod, err := api.NewPod(rs.Namespace, &rs.Spec.Template, controllerRef(object))
+	if err == nil {
+		err = s.mayCreate(pod)
+	}
+	if err != nil {
+		s.refused("FailedCreate", "Error creating: "+err.Error())
+		return nil
+	}
+	n = min(n, max(batchBytes/max(encodedSize(pod), 1), 1))
+	return slices.Repeat([]command.Change{{Op: command.Create, Key: api.KeyOf(pod), Object: pod}}, n)
 }
 
 // mayCreate says why the namespace does not take such a pod. One that is not there

@@ -10,6 +10,7 @@ package services
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -286,7 +287,11 @@ func (s *state) slices(owner types.UID, managedBy string) (all []*discoveryv1.En
 // machine has not been deleted.
 func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 	hub := s.hub.Snapshot()
+	values := slices.Collect(maps.Values(svc.Spec.Selector))
 	for _, record := range hub.List("pods", svc.Namespace) {
+		if slices.ContainsFunc(values, func(v string) bool { return !record.Mentions(v) }) {
+			continue // as most: it need not be decoded
+		}
 		p := reconcile.Object(record).(*corev1.Pod)
 		if selects(svc, p) && !api.Ended(p.Status.Phase) && !lost(hub, p.Spec.NodeName) {
 			pods = append(pods, p)

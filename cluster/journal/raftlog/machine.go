@@ -18,7 +18,7 @@ type machine struct {
 	hub    *journal.Hub
 
 	// Between two snapshots lie so many bytes of log, or as many as the last one had: else each
-	// change would cost more, the more there is.
+	// change would cost more, the more there is. raft takes others, of small entries, twice a minute at most.
 	every   int64
 	size    atomic.Int64
 	logged  int64

@@ -49,7 +49,7 @@ type Options struct {
 	Room Room // without figures: those of DefaultRoom
 	// SegmentSize is the size of the log's files; 0: 16 MB.
 	SegmentSize int64
-	// SnapshotBytes is how much is logged between two snapshots, at least; 0: 64 MB.
+	// SnapshotBytes is after how much log a snapshot is due, unless the last was larger; 0: 64 MB.
 	SnapshotBytes int64
 }
 
