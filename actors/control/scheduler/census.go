@@ -20,7 +20,7 @@ const (
 )
 
 // tenant is a pod that has a place, or for which one is held. It does not keep the pod: that
-// would be half of a large leader's memory.
+// would be two fifths of a large leader's heap.
 type tenant struct {
 	badge
 	uid     types.UID
