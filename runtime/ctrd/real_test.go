@@ -355,6 +355,14 @@ func TestAShimThatStalls(t *testing.T) {
 	if c, err := m.Container(t.Context(), "c1"); err != nil || c.State != container.Running {
 		t.Errorf("%+v, %v", c, err)
 	}
+	// A signal needs no shim. Process 1 cannot ignore this one.
+	if err := m.Signal(t.Context(), "c1", syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "its process stands still", func() bool {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.PID))
+		return strings.Contains(string(status), "(stopped)")
+	})
 }
 
 func TestTerminationMessage(t *testing.T) {

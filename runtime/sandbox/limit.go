@@ -27,7 +27,8 @@ func (s *Store) Limit(_ context.Context, id string, r container.Resources) error
 	if err == nil {
 		err = cgroup.Resize(s.Paths(rec.Spec).Cgroup, r)
 	}
-	if rec.Spec.Resources = r; err == nil {
+	rec.Spec.Resources = r
+	if err == nil {
 		err = s.giveCores(rec.Spec)
 	}
 	if err != nil {

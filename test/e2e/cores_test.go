@@ -39,4 +39,13 @@ func TestAGuaranteedPodHasItsCoresForItself(t *testing.T) {
 	has("later", all-1)
 	h.Troupe("delete", "pod", "whole")
 	has("other", all)
+
+	h.TroupeIn(shell("last", "true", "resources: {limits: {cpu: 1, memory: 50Mi}}"), "apply", "-f", "-")
+	has("last", 1)
+	h.Kill()
+	if _, said, code := h.TryUp("--exclusive-cores=false"); code != 0 {
+		t.Fatal(said)
+	}
+	has("last", all)
+	has("other", all)
 }
