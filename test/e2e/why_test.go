@@ -90,7 +90,10 @@ func TestWhy(t *testing.T) {
 
 	h.Troupe("patch", "deployment", "web", "-p", `{"spec":{"template":{"spec":{"containers":[{"name":"c","readinessProbe":{"httpGet":{"port":8081}}}]}}}}`)
 	why(t, h, "deploy/web", "deployment web is rolling out: ", "replica set web-", "pod web-", "container c fails its readiness probe: ")
-	why(t, h, "-A", "pod/large", "deployment/web", "container c fails its readiness probe", "namespace/shop")
+	// Each by itself: their order goes by how bad it is, which changes with time.
+	why(t, h, "-A", "pod/large")
+	why(t, h, "-A", "deployment/web", "container c fails its readiness probe")
+	why(t, h, "-A", "namespace/shop")
 }
 
 // A machine that is not the one that is asked tells of its pods, and its silence is

@@ -101,7 +101,9 @@ func (v *volumes) Receive(ctx actor.Context) {
 	case pod.Unmount:
 		v.add(ctx, m.UID, step{asker: ctx.Sender()})
 	case aged:
-		if a, ok := v.aging[m.uid]; ok && a.round == m.round {
+		// Behind another step this one would undo it: bring back older files, or volumes that
+		// were taken down. A setup sets the timer anew.
+		if a, ok := v.aging[m.uid]; ok && a.round == m.round && len(v.queues[m.uid]) == 0 {
 			v.add(ctx, m.uid, step{pod: a.pod, sources: a.sources})
 		}
 	case mounted:

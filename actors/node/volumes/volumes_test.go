@@ -150,3 +150,18 @@ func TestFilesThatGrowOldAreWrittenAnewUntilThePodHasGone(t *testing.T) {
 		}
 	})
 }
+
+func TestFilesThatGrowOldDuringAStepDoNotUndoIt(t *testing.T) {
+	for want, step := range map[string]any{"down old": pod.Unmount{UID: "old"}, "up old": pod.Mount{Pod: object("old")}} {
+		run(t, func(k *actortest.Kit, p *port) {
+			k.TellFrom("asker", pod.Mount{Pod: object("old")})
+			k.Advance(time.Minute + time.Second/2)
+			p.done()
+			k.TellFrom("asker", step)
+			k.Advance(10 * time.Second)
+			if got := p.done(); !slices.Equal(got, []string{want}) {
+				t.Errorf("want %q alone, got %q", want, got)
+			}
+		})
+	}
+}
