@@ -12,7 +12,7 @@ SHELL := /bin/bash
 export CGO_ENABLED := 0
 export GOFLAGS := -trimpath -ldflags=-w
 
-PROGRAMS := trouped troupe-keeper troupe-backup troupe
+PROGRAMS := trouped troupe-keeper troupe-backup containerd-shim-troupe-v2 troupe
 UP ?=
 PURGE ?=
 SEEDS ?= 2000
@@ -51,7 +51,7 @@ all: test ## check everything and run every test (the default)
 help: ## list what make does
 	@sed -nE 's/^([a-z0-9]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r name what; do printf '  make %-10s %s\n' "$$name" "$$what"; done
 
-build: ## build bin/troupe, bin/trouped, bin/troupe-keeper and bin/troupe-backup
+build: ## build bin/troupe, the agent bin/trouped, and the programs that it needs beside it
 	@go build -ldflags '-s -w' -o bin/ $(PROGRAMS:%=./cmd/%)
 
 deb: build ## build a Debian package into bin (VERSION=1.2.3; else that of git)

@@ -220,7 +220,6 @@ type EventKind uint8
 const (
 	_               EventKind = iota
 	ContainerExited           // its first process ended
-	ContainerOOM              // the kernel killed in it for memory
 	Gap                       // events may have been missed (connection lost and found): list again
 	Removed                   // a container or sandbox was removed, by whomever
 )

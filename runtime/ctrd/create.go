@@ -85,7 +85,7 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	runtime, err := r.runtimeOf(box.RuntimeClass)
+	runtime, err := r.runtimeOf(box.RuntimeClass, s.Lease)
 	if err != nil {
 		return nil, err
 	}

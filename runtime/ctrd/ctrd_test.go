@@ -10,6 +10,7 @@ import (
 	"math/rand"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -56,6 +57,28 @@ var daemon = sync.OnceValues(func() (*ctrd.Daemon, error) {
 		RunDir: filepath.Join(base, "run"), DataDir: filepath.Join(base, "data"), Log: slog.New(slog.DiscardHandler),
 	})
 })
+
+// build makes one of our programs.
+func build(name string) (string, error) {
+	path := filepath.Join(base, name)
+	c := exec.Command("go", "build", "-o", path, "github.com/troupe-sh/troupe/cmd/"+name)
+	c.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := c.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build %s: %w: %s", name, err, out)
+	}
+	return path, nil
+}
+
+var builtShim = sync.OnceValues(func() (string, error) { return build(ctrd.Shim) })
+
+func ourShim(t testing.TB) string {
+	t.Helper()
+	path, err := builtShim()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
 
 // reader is a keeper for tests: it keeps what containers print in memory.
 type reader struct {
@@ -154,7 +177,7 @@ func fresh(t testing.TB) *machine {
 	m := &machine{logs: newReader(t)}
 	m.config = ctrd.Config{
 		Address: d.Address, Namespace: name, RunDir: filepath.Join(dir, "run"), DataDir: filepath.Join(dir, "data"),
-		CgroupParent: suite.CgroupParent(), Logs: m.logs, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		CgroupParent: suite.CgroupParent(), ShimPath: ourShim(t), Logs: m.logs, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	}
 	m.Runtime = m.connect(t)
 	archive, err := busybox()
@@ -189,6 +212,19 @@ func (m *machine) connect(t testing.TB) *ctrd.Runtime {
 		t.Fatal(err)
 	}
 	return r
+}
+
+// restart has another agent go on, with these settings.
+func (m *machine) restart(t testing.TB, change func(*ctrd.Config)) {
+	t.Helper()
+	if err := m.Close(); err != nil {
+		t.Fatal(err)
+	}
+	change(&m.config)
+	m.Runtime = m.connect(t)
+	if err := m.Configure(t.Context(), suite.Network); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // wipe removes everything and checks that nothing is left.
@@ -233,9 +269,15 @@ func (m *machine) wipe(t testing.TB) {
 	}
 }
 
-func TestSuite(t *testing.T) {
+func TestSuite(t *testing.T) { runSuite(t, ourShim(t)) }
+
+func TestSuiteWithContainerdsShim(t *testing.T) { runSuite(t, "") }
+
+func runSuite(t *testing.T, shim string) {
+	t.Helper()
 	suite.Run(t, func(t *testing.T) suite.Subject {
 		m := fresh(t)
+		m.restart(t, func(c *ctrd.Config) { c.ShimPath = shim })
 		return suite.Subject{
 			Runtime: m.Runtime, Image: image,
 			Again: func(t *testing.T) container.Runtime { return m.connect(t) },

@@ -76,7 +76,7 @@ func (e *events) open(ctx, life context.Context) (stream, error) {
 	filter := func(topic string) string { return fmt.Sprintf("namespace==%q,topic==%q", ns, topic) }
 	s := stream{cancel: cancel}
 	s.events, s.errs = service.Subscribe(streamCtx,
-		filter("/tasks/exit"), filter("/tasks/oom"), filter("/containers/delete"),
+		filter("/tasks/exit"), filter("/containers/delete"),
 		filter("/images/create"), filter("/images/update"), filter("/images/delete"), filter(topicHello))
 	nonce := rand.Text()
 	tick := time.NewTicker(helloEvery)
@@ -176,8 +176,6 @@ func (e *events) handle(got *coreevents.Envelope) {
 			}
 		}
 		e.emit(container.Event{Kind: container.ContainerExited, ContainerID: v.ContainerID, ExitCode: v.ExitStatus, At: at})
-	case *apievents.TaskOOM:
-		e.emit(container.Event{Kind: container.ContainerOOM, ContainerID: v.ContainerID, At: got.Timestamp})
 	case *apievents.ContainerDelete:
 		k := e.r.known.get(v.ID)
 		e.r.known.forget(v.ID)

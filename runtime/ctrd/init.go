@@ -66,7 +66,7 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return err
 	}
-	runtime, err := r.runtimeOf(s.RuntimeClass)
+	runtime, err := r.runtimeOf(s.RuntimeClass, false)
 	if err != nil {
 		return err
 	}

@@ -100,7 +100,7 @@ func (r *Runtime) remember(c containers.Container) *known {
 		pod:  container.Pod{Namespace: c.Labels[labelNamespace], Name: c.Labels[labelPod], UID: c.Labels[labelUID]},
 		name: c.Labels[labelName], sandbox: c.Labels[labelSandbox], group: c.Labels[labelGroup], cgroup: c.Labels[labelCgroup], image: c.Labels[labelImage],
 		stdin: c.Labels[labelStdin] != "", tty: c.Labels[labelTTY] != "", internal: c.Labels[labelInternal] != "",
-		plain: c.Runtime.Name == defaultRuntime && (c.Runtime.Options == nil || c.Runtime.Options.GetTypeUrl() == ""),
+		plain: plain(c.Runtime),
 	}
 	if path := c.Labels[labelLog]; path != "" && r.c.Logs != nil {
 		k.log = keeper.Log{ContainerID: c.ID, Stdout: filepath.Join(r.ioDir(c.ID), "stdout"), Path: path, TTY: k.tty}

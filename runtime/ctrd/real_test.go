@@ -216,7 +216,7 @@ func TestContainersOfAPodShareEverything(t *testing.T) {
 		wg.Go(func() { m.start(t, m.spec("p1", id, "sleep 1000")) })
 	}
 	wg.Wait()
-	shims, err := exec.Command("pgrep", "-f", "containerd-shim-runc-v2 -namespace "+m.config.Namespace+" ").Output()
+	shims, err := exec.Command("pgrep", "-f", ctrd.Shim+" -namespace "+m.config.Namespace+" ").Output()
 	if err != nil || bytes.Count(shims, []byte("\n")) != 1 {
 		t.Errorf("shims of one pod: %q, %v", shims, err)
 	}
@@ -258,25 +258,11 @@ func TestContainersOfAPodShareEverything(t *testing.T) {
 func TestMemoryLimit(t *testing.T) {
 	m := fresh(t)
 	m.sandbox(t, box("p1"))
-	oom := make(chan string, 10)
-	defer m.Subscribe(func(e container.Event) {
-		if e.Kind == container.ContainerOOM {
-			oom <- e.ContainerID
-		}
-	})()
 	s := m.spec("p1", "c1", "x=a; while :; do x=$x$x; done")
 	s.Resources.Memory = 20 << 20
 	m.start(t, s)
 	if c := m.ended(t, "c1"); !c.OOMKilled || c.ExitCode != 137 {
 		t.Errorf("%+v", c)
-	}
-	select {
-	case id := <-oom:
-		if id != "c1" {
-			t.Errorf("OOM of %s", id)
-		}
-	case <-time.After(bound):
-		t.Error("no OOM event")
 	}
 }
 
@@ -337,17 +323,7 @@ func TestAShimThatStalls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.PID))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var shim int
-	for line := range strings.Lines(string(raw)) {
-		_, _ = fmt.Sscanf(line, "PPid: %d", &shim)
-	}
-	if shim <= 1 {
-		t.Fatalf("its parent is %d", shim)
-	}
+	shim, _ := m.shimOf(t, "c1")
 	if err := syscall.Kill(shim, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
@@ -572,6 +548,7 @@ func TestContainerdKilledAndStarted(t *testing.T) {
 	m := &machine{logs: newReader(t)}
 	m.config = ctrd.Config{
 		Address: d.Address, RunDir: private.RunDir, DataDir: private.DataDir, CgroupParent: suite.CgroupParent(), Logs: m.logs, Log: private.Log,
+		ShimPath: ourShim(t),
 	}
 	m.Runtime = m.connect(t)
 	defer func() {
@@ -760,21 +737,12 @@ func TestShimsComeAndGo(t *testing.T) {
 }
 
 func TestSharedProcessIDs(t *testing.T) {
-	keeper := filepath.Join(base, "troupe-keeper")
-	build := exec.Command("go", "build", "-o", keeper, "github.com/troupe-sh/troupe/cmd/troupe-keeper")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the keeper: %v: %s", err, out)
+	keeper, err := build("troupe-keeper")
+	if err != nil {
+		t.Fatal(err)
 	}
 	m := fresh(t)
-	if err := m.Runtime.Close(); err != nil {
-		t.Fatal(err)
-	}
-	m.config.KeeperPath = keeper
-	m.Runtime = m.connect(t)
-	if err := m.Configure(t.Context(), suite.Network); err != nil {
-		t.Fatal(err)
-	}
+	m.restart(t, func(c *ctrd.Config) { c.KeeperPath = keeper })
 	spec := box("p1")
 	spec.SharePID = true
 	for range 2 {

@@ -20,7 +20,7 @@ func (r *Runtime) Configure(ctx context.Context, n container.Network) error {
 
 // RunSandbox implements [container.Runtime].
 func (r *Runtime) RunSandbox(ctx context.Context, s container.SandboxSpec) (container.Sandbox, error) {
-	if _, err := r.runtimeOf(s.RuntimeClass); err != nil {
+	if _, err := r.runtimeOf(s.RuntimeClass, false); err != nil {
 		return container.Sandbox{}, fmt.Errorf("sandbox %s: %w", s.ID, err)
 	}
 	done := r.turns.take(ctx, forSandbox)

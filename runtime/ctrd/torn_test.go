@@ -34,6 +34,7 @@ func own(t *testing.T, name string) (*machine, *ctrd.Daemon, ctrd.PrivateConfig)
 	m := &machine{logs: newReader(t)}
 	m.config = ctrd.Config{
 		Address: d.Address, Namespace: name, RunDir: private.RunDir, DataDir: private.DataDir, CgroupParent: suite.CgroupParent(), Logs: m.logs, Log: private.Log,
+		ShimPath: ourShim(t),
 	}
 	m.Runtime = m.connect(t)
 	archive, err := busybox()
@@ -88,7 +89,7 @@ func TestStartsThatWereCutShort(t *testing.T) {
 		if err := errors.Join(directory(id), unix.Mkfifo(filepath.Join(bundle(id), "log"), 0o700)); err != nil {
 			return err
 		}
-		c := exec.Command("containerd-shim-runc-v2", "-namespace", m.config.Namespace, "-address", d.Address, "-publish-binary", "containerd", "-id", id, "start")
+		c := exec.Command(m.config.ShimPath, "-namespace", m.config.Namespace, "-address", d.Address, "-publish-binary", "containerd", "-id", id, "start")
 		c.Dir, c.Env = bundle(id), append(os.Environ(), "GRPC_ADDRESS="+d.Address, "TTRPC_ADDRESS="+d.Address+".ttrpc", "NAMESPACE="+m.config.Namespace)
 		if out, err := c.CombinedOutput(); err != nil {
 			return fmt.Errorf("start of a shim: %w: %s", err, out)
@@ -209,15 +210,8 @@ func (r *refusing) May(context.Context, string) error {
 // would be ended by the keeper, and count as a start that failed.
 func TestWithoutALeaseNothingIsBegun(t *testing.T) {
 	m := fresh(t)
-	if err := m.Runtime.Close(); err != nil {
-		t.Fatal(err)
-	}
 	logs := &refusing{reader: m.logs, refuses: true}
-	m.config.Logs = logs
-	m.Runtime = m.connect(t)
-	if err := m.Configure(t.Context(), suite.Network); err != nil {
-		t.Fatal(err)
-	}
+	m.restart(t, func(c *ctrd.Config) { c.Logs = logs })
 	m.sandbox(t, box("p1"))
 	s := m.spec("p1", "c1", "sleep 1000")
 	s.Lease = true
@@ -238,6 +232,9 @@ func TestWithoutALeaseNothingIsBegun(t *testing.T) {
 	}
 	logs.refuses = false
 	if err := m.Start(t.Context(), "c1"); err != nil {
-		t.Error(err)
+		t.Fatal(err)
+	}
+	if _, name := m.shimOf(t, "c1"); name != "containerd-shim-runc-v2" {
+		t.Errorf("it is run by %s, which makes no process before the start", name)
 	}
 }

@@ -214,7 +214,7 @@ func TestContainerdIsKilledWhilePodsStart(t *testing.T) {
 	h := startWith(t, lab.Options{Containerd: c}, "troupe-test")
 	h.TroupeIn(rc("web", 16, "troupe-test"), "apply", "-f", "-")
 	lab.Eventually(t, patience, "some have their shim", func() error {
-		if n := len(h.Processes("containerd-shim-runc-v2")); n < 4 {
+		if n := len(h.Processes("containerd-shim-troupe-v2")); n < 4 {
 			return fmt.Errorf("%d shims", n)
 		}
 		return nil
@@ -223,12 +223,12 @@ func TestContainerdIsKilledWhilePodsStart(t *testing.T) {
 	c.Start()
 	waitReady(t, h, "web", 16)
 	// Each pod has one shim, and none outlives its pod.
-	if n := len(h.Processes("containerd-shim-runc-v2")); n != 16 {
+	if n := len(h.Processes("containerd-shim-troupe-v2")); n != 16 {
 		t.Errorf("%d shims for 16 pods", n)
 	}
 	h.Troupe("delete", "rc", "web")
 	lab.Eventually(t, patience, "all shims end with their pods", func() error {
-		if left := h.Processes("containerd-shim-runc-v2"); len(left) > 0 {
+		if left := h.Processes("containerd-shim-troupe-v2"); len(left) > 0 {
 			return fmt.Errorf("processes %v", left)
 		}
 		return nil

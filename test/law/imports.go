@@ -45,6 +45,8 @@ var clients = map[string][]string{
 	"messages":          {"messages"},
 	"cmd/troupe":        {"cmd/internal", "sdk", "messages", "api"},
 	"cmd/troupe-keeper": {"cmd/internal", "runtime/keeper"},
+
+	"cmd/containerd-shim-troupe-v2": {"runtime/shim"},
 }
 
 // directions finds imports of the module's own packages that point up or aside.

@@ -23,7 +23,6 @@ func TestEventsOfOthersMeanNothing(t *testing.T) {
 	for _, e := range []container.Event{
 		{Kind: container.ContainerExited, ContainerID: "u1.c.1"},
 		{Kind: container.ContainerExited, ContainerID: "u1.b.0"},
-		{Kind: container.ContainerOOM, ContainerID: "u1.c.0"},
 		{Kind: container.Gap},
 	} {
 		expect(t, fmt.Sprint(e), s.happened(e), "")

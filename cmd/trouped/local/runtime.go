@@ -51,10 +51,14 @@ func (p *process) openRuntime(ctx context.Context) error {
 	if err := p.devices.Listen(p.devicePlugins()); err != nil {
 		p.log.Warn("device plugins cannot register", "error", err)
 	}
+	shimPath, err := beside(ctrd.Shim)
+	if err != nil {
+		p.log.Warn("containers start more slowly, by containerd's own shim", "error", err)
+	}
 	connected, err := ctrd.Connect(ctx, ctrd.Config{
 		Address: address, Namespace: o.ContainerdNamespace, RunDir: o.RunDir, DataDir: o.DataDir, ExclusiveCores: o.ExclusiveCores,
 		CgroupParent: o.CgroupParent, Logs: p.keeper, KeeperPath: keeperPath, CertsDir: o.CertsDir, HostPorts: nft.NewHostPorts(0), Log: p.log,
-		Runtimes: handlers, Peers: p.imagePeers, Node: o.Name, Devices: p.devices, CDIDirs: filepath.SplitList(o.CDIDirs),
+		ShimPath: shimPath, Runtimes: handlers, Peers: p.imagePeers, Node: o.Name, Devices: p.devices, CDIDirs: filepath.SplitList(o.CDIDirs),
 	})
 	if err != nil {
 		return err

@@ -475,7 +475,6 @@ func (r *Runtime) exit(c *process, code uint32, oom bool) {
 	}
 	if oom {
 		code = 137
-		r.emit(container.Event{Kind: container.ContainerOOM, ContainerID: c.ID})
 	}
 	r.halt(c)
 	c.State, c.ExitCode, c.ExitKnown, c.OOMKilled, c.PID = container.Exited, code, true, oom, 0

@@ -52,7 +52,7 @@ func TestProcessesEndOnTheClock(t *testing.T) {
 		if err != nil || c.ExitCode != 137 || !c.OOMKilled || c.FinishedAt.Sub(c.StartedAt) != 5*time.Second {
 			t.Errorf("container %+v, %v", c, err)
 		}
-		if want := []container.EventKind{container.ContainerOOM, container.ContainerExited}; !cmp.Equal(heard, want) {
+		if want := []container.EventKind{container.ContainerExited}; !cmp.Equal(heard, want) {
 			t.Errorf("heard %v", heard)
 		}
 	})

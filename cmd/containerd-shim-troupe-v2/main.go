@@ -1,0 +1,16 @@
+// Command containerd-shim-troupe-v2 runs the containers of one pod by runc. containerd starts it.
+package main
+
+import (
+	"fmt"
+	"os"
+
+	"github.com/troupe-sh/troupe/runtime/shim"
+)
+
+func main() {
+	if err := shim.Run(os.Args[1:], os.Stdout); err != nil {
+		fmt.Fprintln(os.Stderr, "containerd-shim-troupe-v2:", err)
+		os.Exit(1)
+	}
+}

@@ -1,0 +1,181 @@
+package ctrd_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/ctrd"
+)
+
+// shimOf is the parent of a container that runs.
+func (m *machine) shimOf(t *testing.T, id string) (pid int, name string) {
+	t.Helper()
+	c, err := m.Container(t.Context(), id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.PID)) // then it has no parent
+	for line := range strings.Lines(string(status)) {
+		_, _ = fmt.Sscanf(line, "PPid: %d", &pid)
+	}
+	program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
+	if err != nil || pid <= 1 {
+		t.Fatalf("the parent of %+v is %d: %v", c, pid, err)
+	}
+	return pid, filepath.Base(program)
+}
+
+// run executes a script in a container.
+func (m *machine) run(t *testing.T, id, script string, e container.ExecSpec) (said string, code int) {
+	t.Helper()
+	var out bytes.Buffer
+	e.Command, e.Stdout = []string{"sh", "-c", script}, &out
+	code, err := m.Exec(t.Context(), id, e)
+	if err != nil {
+		t.Errorf("%s: %v", script, err)
+	}
+	return out.String(), code
+}
+
+func TestAPodOfContainerdsShimGoesOnWithOurs(t *testing.T) {
+	m := fresh(t)
+	m.restart(t, func(c *ctrd.Config) { c.ShimPath = "" })
+	m.sandbox(t, box("p1"))
+	m.start(t, m.spec("p1", "old", "sleep 1000"))
+	m.restart(t, func(c *ctrd.Config) { c.ShimPath = ourShim(t) })
+	var all sync.WaitGroup
+	for _, id := range []string{"a", "b", "c"} { // each would begin the shim
+		all.Go(func() { m.start(t, m.spec("p1", id, "sleep 1000")) })
+	}
+	all.Wait()
+	shims := map[int]string{}
+	for _, id := range []string{"old", "a", "b", "c"} {
+		pid, name := m.shimOf(t, id)
+		if shims[pid] = name; (name == ctrd.Shim) == (id == "old") {
+			t.Errorf("%s is run by %s", id, name)
+		}
+		if said, _ := m.run(t, id, "hostname", container.ExecSpec{}); said != "host-p1\n" {
+			t.Errorf("%s says %q", id, said)
+		}
+	}
+	if len(shims) != 2 {
+		t.Errorf("shims: %v", shims)
+	}
+}
+
+func TestAShimThatIsKilledLeavesNothing(t *testing.T) {
+	m := fresh(t)
+	m.sandbox(t, box("p1"))
+	sockets := func() int {
+		all, _ := filepath.Glob("/run/containerd/s/*") // the pattern is right
+		return len(all)
+	}
+	before := sockets()
+	m.start(t, m.spec("p1", "c1", "sleep 1000"))
+	c, err := m.Container(t.Context(), "c1")
+	shim, _ := m.shimOf(t, "c1")
+	if err := errors.Join(err, syscall.Kill(shim, syscall.SIGKILL)); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "its process, what runc has of it and the socket are gone", func() bool {
+		arguments, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", c.PID)) // a zombie has none
+		_, kept := os.Stat(filepath.Join("/run/containerd/runc", m.config.Namespace, "c1"))
+		return len(arguments) == 0 && kept != nil && sockets() <= before
+	})
+	eventually(t, "it has ended", func() bool {
+		c, err := m.Container(t.Context(), "c1") // fails until containerd has noticed
+		return err == nil && c.State == container.Exited
+	})
+	if out := m.output(t, m.spec("p1", "c2", "echo again")); out != "again\n" {
+		t.Errorf("the pod's next container says %q", out)
+	}
+}
+
+// They end before runc does, at the same time, and their shim is the parent of all.
+func TestShortProcessesKeepTheirCodeAndOutput(t *testing.T) {
+	m := fresh(t)
+	m.sandbox(t, box("p1"))
+	m.start(t, m.spec("p1", "long", "sleep 1000"))
+	var all sync.WaitGroup
+	for n := 1; n <= 12; n++ {
+		script, want := fmt.Sprintf("echo %d; exit %[1]d", n), fmt.Sprintln(n)
+		all.Go(func() {
+			said, code := m.run(t, "long", script, container.ExecSpec{TTY: n%2 == 0})
+			if code != n || strings.ReplaceAll(said, "\r", "") != want {
+				t.Errorf("%s has said %q and ended with %d", script, said, code)
+			}
+		})
+		all.Go(func() {
+			id := fmt.Sprint("c", n)
+			m.start(t, m.spec("p1", id, script))
+			if c := m.ended(t, id); int(c.ExitCode) != n {
+				t.Errorf("%s has ended with %d", id, c.ExitCode)
+			}
+			eventually(t, "the output of "+id, func() bool { return m.logs.of(id) == want })
+		})
+	}
+	all.Wait()
+}
+
+func TestWhatAShimGivesAProcess(t *testing.T) {
+	m := fresh(t)
+	m.sandbox(t, box("p1"))
+	s := m.spec("p1", "c1", "sleep 1000")
+	s.Security.User = "app"
+	m.start(t, s)
+	shim, _ := m.shimOf(t, "c1")
+	files := func() int {
+		all, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", shim))
+		return len(all)
+	}
+	before := files()
+	noise := make([]byte, 3<<20)
+	_, _ = rand.NewChaCha8([32]byte{1}).Read(noise)
+	open, keep := io.Pipe()
+	defer keep.Close()
+	for _, c := range []struct {
+		name, script string
+		with         container.ExecSpec
+		want         string
+	}{
+		{"no file, signal or variable of its own", `ls /proc/1/fd; grep SigBlk /proc/self/status; grep -c GOMAXPROCS /proc/1/environ; env | grep -c GOMAXPROCS`, container.ExecSpec{}, "0\n1\n2\nSigBlk:\t0000000000000000\n0\n0\n"},
+		{"a pipe that breaks ends it", `(yes; echo $? >&3) 3>/dev/shm/code | true; cat /dev/shm/code`, container.ExecSpec{}, "141\n"},
+		{"more than pipes hold, to its end", "cat", container.ExecSpec{Stdin: bytes.NewReader(noise)}, string(noise)},
+		{"files that it can open again", "sleep 0.1; cat /dev/stdin >/dev/stdout", container.ExecSpec{Stdin: strings.NewReader("again")}, "again"},
+		{"an end though its child has the output open", "sleep 1000 & echo left", container.ExecSpec{}, "left\n"},
+		{"an end though its input has none", "echo done", container.ExecSpec{Stdin: open}, "done\n"},
+		{"a terminal that it closes and opens again", `t=$(tty); exec </dev/null >/dev/null 2>&1; sleep 0.3; echo back >$t`, container.ExecSpec{TTY: true}, "back\r\n"},
+	} {
+		if said, _ := m.run(t, "c1", c.script, c.with); said != c.want {
+			t.Errorf("%s: %d bytes: %.200q", c.name, len(said), said)
+		}
+	}
+	if _, err := m.Exec(t.Context(), "c1", container.ExecSpec{Command: []string{"no-such"}, Stdin: strings.NewReader(""), TTY: true}); !errors.Is(err, container.ErrInvalid) {
+		t.Errorf("a command that is not there: %v", err)
+	}
+	eventually(t, "the shim has closed their files", func() bool { return files() <= before+1 }) // its connection for events may be new
+}
+
+func TestProcessesAmongTheMachinesEndWithTheFirst(t *testing.T) {
+	m := fresh(t)
+	spec := box("p1")
+	spec.HostPID = true
+	m.sandbox(t, spec)
+	m.start(t, m.spec("p1", "c1", "sleep 1000 & echo $!"))
+	m.ended(t, "c1")
+	eventually(t, "the child has ended", func() bool {
+		var pid int
+		_, err := fmt.Sscan(m.logs.of("c1"), &pid)
+		return err == nil && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
+	})
+}

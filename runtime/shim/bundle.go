@@ -1,0 +1,64 @@
+package shim
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/containerd/containerd/api/types"
+	"github.com/containerd/containerd/v2/core/mount"
+)
+
+// bundle is the directory that containerd makes for a container, and removes.
+type bundle string
+
+func (b bundle) file(name string) string { return filepath.Join(string(b), name) }
+
+// config is what the shim needs of a container's OCI specification.
+type config struct {
+	Annotations map[string]string
+	Linux       struct{ Namespaces []namespace }
+}
+
+type namespace struct{ Type, Path string }
+
+func (b bundle) config() (c config, err error) {
+	text, err := os.ReadFile(b.file("config.json"))
+	if err == nil {
+		err = json.Unmarshal(text, &c)
+	}
+	if err != nil {
+		return c, fmt.Errorf("specification of the container: %w", err)
+	}
+	return c, nil
+}
+
+// ownPIDs tells whether all processes of the container end with its first.
+func (c config) ownPIDs() bool { return slices.Contains(c.Linux.Namespaces, namespace{Type: "pid"}) }
+
+func (b bundle) mountRoot(mounts []*types.Mount) error {
+	if err := os.MkdirAll(b.file("rootfs"), 0o711); err != nil {
+		return err
+	}
+	if err := mount.All(mount.FromProto(mounts), b.file("rootfs")); err != nil {
+		return errors.Join(fmt.Errorf("mount the container's root: %w", err), mount.UnmountAll(b.file("rootfs"), 0))
+	}
+	return nil
+}
+
+// remove ends what runs of the container, and leaves nothing of it but the bundle.
+func (b bundle) remove(r runc) error {
+	if err := errors.Join(r.delete(), mount.UnmountAll(b.file("rootfs"), 0)); err != nil {
+		return err
+	}
+	_ = os.WriteFile(b.file("removed"), nil, 0o600) // or it is done once more
+	return nil
+}
+
+func (b bundle) removed() bool {
+	_, err := os.Stat(b.file("removed"))
+	return err == nil
+}

@@ -1,0 +1,174 @@
+package shim
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"runtime/debug"
+	"syscall"
+
+	task "github.com/containerd/containerd/api/runtime/task/v2"
+	"github.com/containerd/ttrpc"
+	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+)
+
+const (
+	socketDir = "/run/containerd/s" // where all shims have theirs
+	// groupAnnotation has containers share a shim.
+	groupAnnotation = "io.containerd.runc.v2.group"
+)
+
+// start finds the shim of the container's group or begins it, and says where it listens.
+func (c call) start(out io.Writer) error {
+	b := bundle(c.bundle)
+	socket, err := c.socket()
+	if err != nil {
+		return err
+	}
+	listener := -1
+	if err := ifDead(socket, func() (err error) {
+		listener, err = listen(socket)
+		return err
+	}); err != nil {
+		return fmt.Errorf("socket %s: %w", socket, err)
+	}
+	// By this file a containerd that starts finds the shim.
+	if err := atomicfile.Write(b.file("address"), []byte("unix://"+socket), 0o600); err != nil {
+		return err
+	}
+	if listener >= 0 {
+		if err := c.spawn(listener); err != nil {
+			return errors.Join(err, os.Remove(socket))
+		}
+	}
+	_, err = io.WriteString(out, "unix://"+socket)
+	return err
+}
+
+// socket is that of the container's group. It is not the one that containerd's own shim
+// would choose: a pod that was begun with that goes on with this.
+func (c call) socket() (string, error) {
+	config, err := bundle(c.bundle).config()
+	name := filepath.Join("troupe", c.address, c.namespace, cmp.Or(config.Annotations[groupAnnotation], c.id))
+	return fmt.Sprintf("%s/%x", socketDir, sha256.Sum256([]byte(name))), err
+}
+
+// ifDead removes a socket at which nobody listens, and then calls f. Nobody else does so meanwhile.
+func ifDead(socket string, f func() error) error {
+	if err := os.MkdirAll(socketDir, 0o700); err != nil {
+		return err
+	}
+	dir, err := os.Open(socketDir)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil {
+		return err
+	}
+	switch conn, err := new(net.Dialer).Dial("unix", socket); {
+	case err == nil:
+		return conn.Close()
+	case errors.Is(err, unix.ECONNREFUSED):
+		_ = os.Remove(socket) // if it stays, who listens next says so
+	case !errors.Is(err, unix.ENOENT):
+		return err
+	}
+	return f()
+}
+
+func listen(socket string) (int, error) {
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return -1, err
+	}
+	return fd, errors.Join(unix.Bind(fd, &unix.SockaddrUnix{Name: socket}), unix.Listen(fd, unix.SOMAXCONN))
+}
+
+// spawn runs this program again, to serve. What it has to say containerd writes into its log.
+func (c call) spawn(listener int) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	null, err := unix.Open(os.DevNull, unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	log, err := unix.Open(bundle(c.bundle).file("log"), unix.O_WRONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		log = null
+	}
+	_, err = syscall.ForkExec(self, []string{self, "-namespace", c.namespace, "-id", c.id, "-address", c.address}, &syscall.ProcAttr{
+		Dir: "/", Env: environment(), Files: []uintptr{uintptr(null), uintptr(null), uintptr(log), uintptr(listener)},
+		Sys: &syscall.SysProcAttr{Setpgid: true},
+	})
+	return err
+}
+
+// serve answers containerd until that has no more use for the shim.
+func (c call) serve() error {
+	debug.SetGCPercent(25) // there is one for each pod
+	inherited := os.NewFile(3, "listener")
+	listener, err := net.FileListener(inherited)
+	if err := errors.Join(err, inherited.Close()); err != nil {
+		return err
+	}
+	server, err := ttrpc.NewServer(ttrpc.WithServerHandshaker(ttrpc.UnixSocketRequireSameUser()))
+	if err != nil {
+		return err
+	}
+	children, err := reap()
+	if err != nil {
+		return err
+	}
+	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) // of the log, which goes with its container
+	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
+	defer stop()
+	s := newService(c.namespace, children, publish(cmp.Or(os.Getenv("TTRPC_ADDRESS"), c.address+".ttrpc"), c.namespace), listener.Addr().String())
+	task.RegisterTaskService(server, s)
+	failed := make(chan error, 1)
+	go func() { failed <- server.Serve(context.Background(), listener) }()
+	select {
+	case err = <-failed:
+	case <-ctx.Done():
+	case <-s.done:
+	}
+	s.close()
+	s.events.flush()
+	return err
+}
+
+// delete removes what a shim has left of a container. containerd asks for that whenever
+// it is done with one, so mostly there is nothing.
+func (c call) delete(out io.Writer) error {
+	if b := bundle(c.bundle); !b.removed() {
+		children, err := reap()
+		if err != nil {
+			return err
+		}
+		if err := b.remove(runc{children, c.namespace, b, c.id}); err != nil {
+			fmt.Fprintln(os.Stderr, err) // containerd goes on all the same
+		}
+		if socket, err := c.socket(); err == nil {
+			_ = ifDead(socket, func() error { return nil }) // or the next one of the group does
+		}
+	}
+	answer, err := proto.Marshal(&task.DeleteResponse{ExitStatus: bySignal(unix.SIGKILL), ExitedAt: timestamppb.Now()})
+	if err != nil {
+		return err
+	}
+	_, err = out.Write(answer)
+	return err
+}

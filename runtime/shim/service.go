@@ -1,0 +1,306 @@
+package shim
+
+import (
+	"context"
+	"os"
+	"sync"
+
+	"github.com/containerd/containerd/api/events"
+	task "github.com/containerd/containerd/api/runtime/task/v2"
+	states "github.com/containerd/containerd/api/types/task"
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// service is containerd's Task service for the containers of one group. Nothing slow is done
+// under its lock: a container whose start hangs holds up no other.
+type service struct {
+	namespace string
+	children  *children
+	events    *publisher
+	socket    string
+	done      chan struct{} // closed when the shim takes no more containers
+
+	mu        sync.Mutex
+	processes map[name]*process
+}
+
+var _ task.TaskService = (*service)(nil)
+
+// name is that of a process; the first of a container has no exec ID.
+type name struct{ id, execID string }
+
+func newService(namespace string, c *children, e *publisher, socket string) *service {
+	return &service{namespace: namespace, children: c, events: e, socket: socket, done: make(chan struct{}), processes: map[name]*process{}}
+}
+
+func (s *service) find(id, execID string) (*process, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if p := s.processes[name{id, execID}]; p != nil {
+		return p, nil
+	}
+	return nil, status.Errorf(codes.NotFound, "container %s has no process %q", id, execID)
+}
+
+func (s *service) add(p *process) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch n := (name{p.runc.id, p.execID}); {
+	case s.closed():
+		return status.Error(codes.Aborted, "the shim is ending")
+	case s.processes[n] != nil:
+		return status.Errorf(codes.AlreadyExists, "container %s has a process %q", n.id, n.execID)
+	default:
+		p.events, p.ended, s.processes[n] = s.events, make(chan struct{}), p
+		return nil
+	}
+}
+
+// forget takes a process away, and with the first of a container those that were executed in it.
+func (s *service) forget(id, execID string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for n, p := range s.processes {
+		if n.id == id && (execID == "" || n.execID == execID) {
+			delete(s.processes, n)
+			if n.execID != execID {
+				go func() { // it ends with the container
+					if p.settled() == states.Status_RUNNING {
+						<-p.ended
+					}
+					_ = p.delete()
+				}()
+			}
+		}
+	}
+}
+
+// Create implements [task.TaskService]. It mounts the root; all else is left to Start.
+func (s *service) Create(_ context.Context, r *task.CreateTaskRequest) (*task.CreateTaskResponse, error) {
+	b := bundle(r.Bundle)
+	config, err := b.config()
+	if err != nil {
+		return nil, err
+	}
+	p := &process{runc: runc{s.children, s.namespace, b, r.ID}, streams: streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal}, ownPIDs: config.ownPIDs()}
+	p.turn.Lock()
+	defer p.turn.Unlock()
+	if err := s.add(p); err != nil {
+		return nil, err
+	}
+	if err := b.mountRoot(r.Rootfs); err != nil {
+		s.forget(r.ID, "")
+		p.exit.code = codeUnknown // for who has found it meanwhile
+		close(p.ended)
+		return nil, err
+	}
+	s.events.send("/tasks/create", &events.TaskCreate{ContainerID: r.ID, Bundle: r.Bundle, Rootfs: r.Rootfs})
+	return &task.CreateTaskResponse{}, nil
+}
+
+// Exec implements [task.TaskService].
+func (s *service) Exec(_ context.Context, r *task.ExecProcessRequest) (*emptypb.Empty, error) {
+	first, err := s.running(r.ID)
+	if err != nil {
+		return nil, err
+	}
+	if r.ExecID == "" || len(r.Spec.GetValue()) == 0 {
+		return nil, status.Error(codes.InvalidArgument, "a process needs an ID and a specification")
+	}
+	return &emptypb.Empty{}, s.add(&process{runc: first.runc, execID: r.ExecID, spec: r.Spec.Value, streams: streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal}})
+}
+
+// running is the first process of a container that runs.
+func (s *service) running(id string) (*process, error) {
+	p, err := s.find(id, "")
+	if err == nil && p.settled() != states.Status_RUNNING {
+		return nil, status.Errorf(codes.NotFound, "container %s does not run", id)
+	}
+	return p, err
+}
+
+// Start implements [task.TaskService].
+func (s *service) Start(ctx context.Context, r *task.StartRequest) (*task.StartResponse, error) {
+	p, err := s.find(r.ID, r.ExecID)
+	if err == nil {
+		err = p.start(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &task.StartResponse{Pid: p.pid()}, nil
+}
+
+// State implements [task.TaskService].
+func (s *service) State(_ context.Context, r *task.StateRequest) (*task.StateResponse, error) {
+	p, err := s.find(r.ID, r.ExecID)
+	if err != nil {
+		return nil, err
+	}
+	state := &task.StateResponse{
+		ID: r.ID, ExecID: r.ExecID, Bundle: string(p.runc.bundle), Status: p.status(), Pid: p.pid(),
+		Stdin: p.streams.in, Stdout: p.streams.out, Stderr: p.streams.err, Terminal: p.streams.terminal,
+	}
+	if r.ExecID != "" {
+		state.ID = r.ExecID
+	}
+	if state.Status == states.Status_STOPPED {
+		state.ExitStatus, state.ExitedAt = p.exit.code, timestamppb.New(p.exit.at)
+	}
+	return state, nil
+}
+
+// Wait implements [task.TaskService].
+func (s *service) Wait(ctx context.Context, r *task.WaitRequest) (*task.WaitResponse, error) {
+	p, err := s.find(r.ID, r.ExecID)
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-p.ended:
+		return &task.WaitResponse{ExitStatus: p.exit.code, ExitedAt: timestamppb.New(p.exit.at)}, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// Kill implements [task.TaskService].
+func (s *service) Kill(_ context.Context, r *task.KillRequest) (*emptypb.Empty, error) {
+	p, err := s.find(r.ID, r.ExecID)
+	if err != nil {
+		return nil, err
+	}
+	return &emptypb.Empty{}, p.kill(unix.Signal(r.Signal), r.All)
+}
+
+// Delete implements [task.TaskService].
+func (s *service) Delete(_ context.Context, r *task.DeleteRequest) (*task.DeleteResponse, error) {
+	p, err := s.find(r.ID, r.ExecID)
+	if err == nil {
+		err = p.delete()
+	}
+	if err != nil {
+		return nil, err
+	}
+	gone := &task.DeleteResponse{Pid: p.pid(), ExitStatus: p.exit.code, ExitedAt: timestamppb.New(p.exit.at)}
+	if r.ExecID == "" {
+		if err := p.runc.bundle.remove(p.runc); err != nil {
+			return nil, err
+		}
+		s.events.send("/tasks/delete", &events.TaskDelete{ContainerID: r.ID, Pid: gone.Pid, ExitStatus: gone.ExitStatus, ExitedAt: gone.ExitedAt})
+	}
+	s.forget(r.ID, r.ExecID)
+	return gone, nil
+}
+
+// ResizePty implements [task.TaskService].
+func (s *service) ResizePty(_ context.Context, r *task.ResizePtyRequest) (*emptypb.Empty, error) {
+	p, err := s.find(r.ID, r.ExecID)
+	if err == nil && p.settled() == states.Status_RUNNING {
+		err = p.running.Load().resize(r.Width, r.Height)
+	}
+	return &emptypb.Empty{}, err
+}
+
+// CloseIO implements [task.TaskService].
+func (s *service) CloseIO(_ context.Context, r *task.CloseIORequest) (*emptypb.Empty, error) {
+	p, err := s.find(r.ID, r.ExecID)
+	if err == nil && r.Stdin && p.settled() == states.Status_RUNNING {
+		p.running.Load().endInput()
+	}
+	return &emptypb.Empty{}, err
+}
+
+// Update implements [task.TaskService].
+func (s *service) Update(_ context.Context, r *task.UpdateTaskRequest) (*emptypb.Empty, error) {
+	p, err := s.running(r.ID)
+	if err != nil {
+		return nil, err
+	}
+	return &emptypb.Empty{}, p.runc.update(r.Resources.GetValue())
+}
+
+// Pids implements [task.TaskService]. By it a containerd that starts tells whether the shim is of use.
+func (s *service) Pids(_ context.Context, r *task.PidsRequest) (*task.PidsResponse, error) {
+	p, err := s.find(r.ID, "")
+	if err != nil {
+		return nil, err
+	}
+	all := &task.PidsResponse{}
+	if p.settled() != states.Status_RUNNING {
+		return all, nil
+	}
+	pids, err := p.runc.pids()
+	for _, pid := range pids {
+		all.Processes = append(all.Processes, &states.ProcessInfo{Pid: pid})
+	}
+	return all, err
+}
+
+// Connect implements [task.TaskService].
+func (s *service) Connect(_ context.Context, r *task.ConnectRequest) (*task.ConnectResponse, error) {
+	answer := &task.ConnectResponse{ShimPid: uint32(os.Getpid())}
+	if p, err := s.find(r.ID, ""); err == nil {
+		answer.TaskPid = p.pid()
+	}
+	return answer, nil
+}
+
+// Shutdown implements [task.TaskService]. containerd asks for it after each container.
+func (s *service) Shutdown(context.Context, *task.ShutdownRequest) (*emptypb.Empty, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.processes) == 0 {
+		s.closeLocked()
+	}
+	return &emptypb.Empty{}, nil
+}
+
+// close takes the socket away at once: the group's next container gets another shim.
+func (s *service) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closeLocked()
+}
+
+func (s *service) closeLocked() {
+	if !s.closed() {
+		_ = os.Remove(s.socket) // or the next one finds it dead
+		close(s.done)
+	}
+}
+
+func (s *service) closed() bool {
+	select {
+	case <-s.done:
+		return true
+	default:
+		return false
+	}
+}
+
+var errNotHere = status.Error(codes.Unimplemented, `Troupe's shim does not do that; containerd's own does: start the agent with "--runtimes runc=io.containerd.runc.v2"`)
+
+// Pause implements [task.TaskService].
+func (*service) Pause(context.Context, *task.PauseRequest) (*emptypb.Empty, error) {
+	return nil, errNotHere
+}
+
+// Resume implements [task.TaskService].
+func (*service) Resume(context.Context, *task.ResumeRequest) (*emptypb.Empty, error) {
+	return nil, errNotHere
+}
+
+// Checkpoint implements [task.TaskService].
+func (*service) Checkpoint(context.Context, *task.CheckpointTaskRequest) (*emptypb.Empty, error) {
+	return nil, errNotHere
+}
+
+// Stats implements [task.TaskService].
+func (*service) Stats(context.Context, *task.StatsRequest) (*task.StatsResponse, error) {
+	return nil, errNotHere
+}

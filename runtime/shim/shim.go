@@ -1,0 +1,48 @@
+// Package shim stands between containerd and runc, and is the parent of a pod's processes.
+// It speaks containerd's Runtime v2 protocol as containerd's own shim does, and has what
+// Troupe asks for: no pause, checkpoint or statistics, and no word of memory that ran out.
+//
+// What it is for: a container is made and started by one run of runc, not by two. Until its
+// start a task has no process. docs/adr/0005-a-shim-of-our-own.md has the figures.
+package shim
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+)
+
+// call is what containerd says on the command line.
+type call struct {
+	namespace string
+	address   string // containerd's socket
+	id        string // of a container
+	bundle    string // its directory
+}
+
+// Run does what containerd asks for by args, and answers on out.
+func Run(args []string, out io.Writer) error {
+	var c call
+	flags := flag.NewFlagSet("shim", flag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	flags.StringVar(&c.namespace, "namespace", "", "")
+	flags.StringVar(&c.address, "address", "", "")
+	flags.StringVar(&c.id, "id", "", "")
+	flags.StringVar(&c.bundle, "bundle", ".", "")
+	flags.String("publish-binary", "", "")
+	flags.Bool("debug", false, "")
+	if err := flags.Parse(args); err != nil || c.namespace == "" || c.address == "" || c.id == "" {
+		return errors.Join(err, errors.New(`containerd starts this program, with -namespace, -address and -id: see "troupe up --help"`))
+	}
+	switch action := flags.Arg(0); action {
+	case "start":
+		return c.start(out)
+	case "delete":
+		return c.delete(out)
+	case "":
+		return c.serve()
+	default:
+		return fmt.Errorf("%q is neither start nor delete", action)
+	}
+}

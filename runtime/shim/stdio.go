@@ -1,0 +1,170 @@
+package shim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// drainFor so long the output of a process that has ended is waited for: one that it
+	// left behind may hold it open.
+	drainFor    = 2 * time.Second
+	readerWait  = time.Minute            // for somebody to open a FIFO
+	reopenEvery = 100 * time.Millisecond // a terminal that nobody has open is looked at
+)
+
+// streams are the FIFOs that containerd names for a process; empty: none.
+type streams struct {
+	in, out, err string
+	terminal     bool
+}
+
+// stdio copies between those and the process, which has pipes or a terminal: a FIFO that
+// it opened again, as /dev/stdin, would wait for somebody at the other end.
+type stdio struct {
+	terminal bool
+	fifos    [3]*os.File
+	writer   *os.File    // keeps the input from ending when a client leaves
+	readers  []*os.File  // keep output waiting while nobody reads it
+	theirs   [3]*os.File // ends of the pipes
+	ours     [3]*os.File // the other ends, or the terminal
+	copying  sync.WaitGroup
+}
+
+func (s streams) open(ctx context.Context) (_ *stdio, err error) {
+	files := &stdio{terminal: s.terminal}
+	defer func() {
+		if err != nil {
+			files.close()
+		}
+	}()
+	for i, path := range []string{s.in, s.out, s.err} {
+		if path == "" || s.terminal && i == unix.Stderr {
+			continue
+		}
+		if err := files.openFIFO(ctx, i, path); err != nil {
+			return nil, err
+		}
+		if s.terminal {
+			continue
+		}
+		var pipe [2]int
+		if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
+			return nil, fmt.Errorf("make a pipe: %w", err)
+		}
+		if i == unix.Stdin {
+			pipe[0], pipe[1] = pipe[1], pipe[0]
+		}
+		files.ours[i], files.theirs[i] = pollable(pipe[0], "pipe"), os.NewFile(uintptr(pipe[1]), "pipe")
+	}
+	return files, nil
+}
+
+func (s *stdio) openFIFO(ctx context.Context, i int, path string) (err error) {
+	if i == unix.Stdin {
+		if s.fifos[i], err = os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0); err == nil {
+			s.writer, err = os.OpenFile(path, os.O_WRONLY|unix.O_NONBLOCK, 0)
+		}
+		return err
+	}
+	// Its reader comes first: one that came after the end of a short process would wait for ever.
+	for late := time.Now().Add(readerWait); ; time.Sleep(time.Millisecond) {
+		s.fifos[i], err = os.OpenFile(path, os.O_WRONLY|unix.O_NONBLOCK, 0)
+		if !errors.Is(err, unix.ENXIO) || ctx.Err() != nil || time.Now().After(late) {
+			break
+		}
+	}
+	if err != nil {
+		return err
+	}
+	reader, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
+	s.readers = append(s.readers, reader)
+	return err
+}
+
+// pollable is a file that takes no thread to wait for, and whose Close ends the wait.
+func pollable(fd int, name string) *os.File {
+	_ = unix.SetNonblock(fd, true) // fails for no file that is open
+	return os.NewFile(uintptr(fd), name)
+}
+
+func (s *stdio) attach(console *os.File) { s.ours[unix.Stdin], s.ours[unix.Stdout] = console, console }
+
+// copy begins once the process runs. The end of its input hangs a terminal up.
+func (s *stdio) copy(ended <-chan struct{}) {
+	closeAll(s.theirs[:]...)
+	if from, to := s.fifos[unix.Stdin], s.ours[unix.Stdin]; from != nil {
+		go func() {
+			_, _ = io.Copy(to, from) // fails when the process reads no more
+			to.Close()
+		}()
+	}
+	for i := unix.Stdout; i <= unix.Stderr; i++ {
+		if s.ours[i] != nil {
+			s.copying.Go(func() { forward(s.fifos[i], s.ours[i], ended) })
+		}
+	}
+}
+
+// forward copies output until there is no more; without a FIFO it is dropped.
+func forward(fifo, from *os.File, ended <-chan struct{}) {
+	var to io.Writer = fifo
+	if fifo == nil {
+		to = io.Discard
+	}
+	defer closeAll(fifo)
+	for last := false; ; {
+		// A terminal fails so while nobody has it open, which somebody may again.
+		if _, err := io.Copy(to, from); last || !errors.Is(err, unix.EIO) {
+			return
+		}
+		select {
+		case <-ended:
+			last = true
+		case <-time.After(reopenEvery):
+		}
+	}
+}
+
+func (s *stdio) resize(width, height uint32) error {
+	if !s.terminal {
+		return nil
+	}
+	return resize(s.ours[unix.Stdout], width, height)
+}
+
+// endInput lets it end once its clients have left.
+func (s *stdio) endInput() { closeAll(s.writer) }
+
+// drain waits for what a process that has ended has written.
+func (s *stdio) drain() {
+	done := make(chan struct{})
+	go func() {
+		s.copying.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-time.After(drainFor):
+	}
+}
+
+func (s *stdio) close() {
+	for _, files := range [][]*os.File{s.theirs[:], s.ours[:], s.fifos[:], s.readers, {s.writer}} {
+		closeAll(files...)
+	}
+}
+
+// closeAll takes those that are nil or closed too.
+func closeAll(files ...*os.File) {
+	for _, f := range files {
+		_ = f.Close()
+	}
+}
