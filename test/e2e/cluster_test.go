@@ -36,7 +36,7 @@ func TestACluster(t *testing.T) {
 	for _, h := range c.Hosts {
 		h.LoadImages("troupe-test")
 	}
-	server.TroupeIn(web(10, "troupe-test"), "apply", "-f", "-")
+	server.TroupeIn(lingering(web(10, "troupe-test")), "apply", "-f", "-")
 	server.Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
 	service, err := server.Client().CoreV1().Services("default").Get(t.Context(), "web", metav1.GetOptions{})
 	if err != nil {
@@ -322,7 +322,8 @@ func TestAStateIsRestoredAndALostMajorityIsRecoveredFrom(t *testing.T) {
 	}
 
 	second.Kill()
-	if _, said, code := first.TryTroupe("", "create", "configmap", "refused", "--request-timeout=2s"); code == 0 {
+	// No config map: it may be in the log all the same, and a recovery keeps it.
+	if _, said, code := first.TryTroupe("", "create", "secret", "generic", "refused", "--request-timeout=2s"); code == 0 {
 		t.Errorf("one server of two took a write: %s", said)
 	}
 	flags := []string{"recover", "--data-dir", first.Data, "--run-dir", first.Run}

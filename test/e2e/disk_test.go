@@ -72,7 +72,7 @@ func TestTheDiskIsFull(t *testing.T) {
 	h.TroupeIn(pod("hog", "busybox", []string{"sh", "-c", "dd if=/dev/zero of=/big bs=1M count=150 && exec sleep 1000000"}), "apply", "-f", "-")
 	h.TroupeIn(pod("bare", "troupe-test", nil), "apply", "-f", "-")
 	web := waitReady(t, h, "web", 2)
-	waitPod(t, h, "hog", "runs", inPhase(corev1.PodRunning))
+	prints(t, h, "150+0 records out", "logs", "hog")
 	waitPod(t, h, "bare", "runs", inPhase(corev1.PodRunning))
 	big := filepath.Join(disk, "big")
 	pressure := func(want corev1.ConditionStatus) {

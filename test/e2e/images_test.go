@@ -240,13 +240,20 @@ spec:
 func TestAFullDiskCostsImagesThatNobodyUses(t *testing.T) {
 	dir := t.TempDir()
 	config := filepath.Join(dir, "config.yaml")
-	// Full at once, so that everything goes that may.
-	if err := os.WriteFile(config, []byte("imageGC: {highPercent: 1, lowPercent: 0, minAge: 1s}\n"), 0o644); err != nil {
-		t.Fatal(err)
+	configure := func(text string) {
+		if err := os.WriteFile(config, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
 	}
+	configure("imageGC: {highPercent: 100}\n")
 	h := startWith(t, lab.Options{Containerd: lab.StartContainerd(t), Flags: []string{"--config", config}}, "troupe-test")
 	h.TroupeIn(pod("user", "troupe-test:latest", nil), "apply", "-f", "-")
 	waitPod(t, h, "user", "runs", isReady)
+	// Full from now on, so that everything goes that may.
+	configure("imageGC: {highPercent: 1, lowPercent: 0, minAge: 1s}\n")
+	if err := unix.Kill(h.PID(), unix.SIGHUP); err != nil {
+		t.Fatal(err)
+	}
 	h.LoadImages("busybox")
 	lab.Eventually(t, patience, "the image that nobody uses is gone", func() error {
 		h.LoadImages("redis") // each look is made when an image comes

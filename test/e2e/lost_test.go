@@ -132,6 +132,7 @@ func (c *machines) machinesAreLost(dir string) {
 		server.Troupe("label", "node", server.Name, at)
 	}
 
+	lost := time.Now()
 	thaw := c.freeze(stays)
 	dead.Kill()
 	c.Net.Cut(stays, dead)
@@ -168,8 +169,8 @@ func (c *machines) machinesAreLost(dir string) {
 		}
 	}
 	// Both are stamped by the leader, in whole seconds.
-	if d := is["default"].CreationTimestamp.Sub(is["soon-b"].CreationTimestamp.Time); d < unreachable-2*time.Second {
-		t.Errorf("what tolerates nothing was replaced %s before what has the cluster's %s", d, unreachable)
+	if soon, late := is["soon-b"].CreationTimestamp.Time, is["default"].CreationTimestamp.Time; late.Sub(lost) < unreachable || !soon.Before(late) {
+		t.Errorf("what tolerates nothing was replaced after %s, what has the cluster's %s after %s", soon.Sub(lost), unreachable, late.Sub(lost))
 	}
 	bare := podOf(t, server, "bare")
 	if bare.Status.Phase != corev1.PodFailed || bare.Status.Reason != "NodeLost" || bare.Spec.NodeName != dead.Name {
@@ -305,12 +306,16 @@ func (c *machines) minority() {
 	t, servers := c.t, c.Hosts[:3]
 	leader := c.Leader(servers[0])
 	rest := without(servers, leader)
-	var own []corev1.Pod
-	for _, p := range pods(t, leader, "web") {
-		if p.Spec.NodeName == leader.Name {
-			own = append(own, p)
+	ofLeader := func() []corev1.Pod {
+		return slices.DeleteFunc(pods(t, leader, "web"), func(p corev1.Pod) bool { return p.Spec.NodeName != leader.Name })
+	}
+	if n := len(pods(t, leader, "web")); len(ofLeader()) == 0 { // they have moved while it was cut off before: spread them anew
+		for _, replicas := range []int{0, n} {
+			leader.Troupe("scale", "deployment", "web", fmt.Sprint("--replicas=", replicas))
+			waitReady(t, leader, "web", replicas)
 		}
 	}
+	own := ofLeader()
 	if len(own) == 0 {
 		t.Fatalf("nothing of web is on %s", leader.Name)
 	}

@@ -41,7 +41,7 @@ func TestAnOperatorFindsOut(t *testing.T) {
 	m1.TroupeIn(leaky, "apply", "-f", "-") // it takes a while until that can be seen
 	ann := filepath.Join(t.TempDir(), "ann")
 	m1.Troupe("credential", "create", "--user", "ann", "--group", "system:masters", ann)
-	m1.TroupeIn(web(6, "troupe-test"), "apply", "-f", "-")
+	m1.TroupeIn(lingering(web(6, "troupe-test")), "apply", "-f", "-")
 	m1.Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
 	load := ask(t, m1, "http://"+m1.Troupe("get", "service", "web", "-o", "jsonpath={.spec.clusterIP}")+"/")
 	load.goOn(t, 50)
@@ -65,15 +65,18 @@ spec:
 		}
 	})
 	t.Run("which actor is slow", func(t *testing.T) {
-		out := m1.For(t).Troupe("actors", "--hot")
-		_, slow, _ := strings.Cut(out, "\nSlowest:\n")
-		first := regexp.MustCompile(`(?m)^(m\d:\S+) .* (\S+) \S+$`).FindStringSubmatch(slow)
-		if first == nil {
-			t.Fatalf("no actor is slow: %s", out)
-		}
-		if told := m1.For(t).Troupe("actors", "describe", first[1]); !strings.Contains(told, "Slowest:       "+first[2]) {
-			t.Errorf("%s is the slowest: %s\nby itself: %s", first[1], out, told)
-		}
+		lab.Eventually(t, patience, "the slowest says so itself", func() error { // it may be slower still when it is asked
+			out, said, _ := m1.For(t).TryTroupe("", "actors", "--hot")
+			_, slow, _ := strings.Cut(out, "\nSlowest:\n")
+			first := regexp.MustCompile(`(?m)^(m\d:\S+) .* (\S+) \S+$`).FindStringSubmatch(slow)
+			if first == nil {
+				return fmt.Errorf("no actor is slow: %s%s", out, said)
+			}
+			if told, said, _ := m1.For(t).TryTroupe("", "actors", "describe", first[1]); !strings.Contains(told, "Slowest:       "+first[2]) {
+				return fmt.Errorf("%s is the slowest: %s\nby itself: %s%s", first[1], out, told, said)
+			}
+			return nil
+		})
 		for range 3 { // one that does not stay up stands out
 			m1.For(t).Troupe("actors", "restart", "m3:node/resolver")
 		}
@@ -93,11 +96,8 @@ spec:
 			}
 			return nil
 		})
-		out := m1.For(t).Troupe("trace", "deployment/web")
 		for _, step := range []string{"deployments.apps/default/web", "by ann", "writes replicasets.apps/default/web-"} {
-			if !strings.Contains(out, step) {
-				t.Errorf("its way lacks %q: %s", step, out)
-			}
+			prints(t, m1.For(t), step, "trace", "deployment/web")
 		}
 	})
 	t.Run("which machine will run out of memory", func(t *testing.T) {

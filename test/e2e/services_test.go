@@ -49,6 +49,10 @@ spec:
 `, n, image)
 }
 
+// lingering has the pods of web serve longer after their signal: a pod waits for the rules of its
+// own machine, and those of a busy other one may be late.
+func lingering(web string) string { return strings.Replace(web, "1500ms", "6s", 1) }
+
 // serve starts web and returns the address of its Service once it answers.
 func serve(t *testing.T, h *lab.Host, n int) string {
 	t.Helper()

@@ -26,6 +26,8 @@ func TestPortForwardToALoopback(t *testing.T) {
 	h := start(t, "busybox")
 	h.TroupeIn(pod("local", "busybox", []string{"httpd", "-f", "-p", "127.0.0.1:80", "-h", "/etc"}), "apply", "-f", "-")
 	waitPod(t, h, "local", "runs", isReady)
+	// A connection that is refused would end the session.
+	prints(t, h, "localhost", "exec", "local", "--", "wget", "-qO-", "http://127.0.0.1/hosts")
 	c := h.TroupeCommand(t.Context(), "port-forward", "local", ":80", "--address", "127.0.0.1")
 	out, err := c.StdoutPipe()
 	if err != nil {
@@ -203,7 +205,7 @@ func TestAttachToATerminal(t *testing.T) {
 	s.types("echo $((6*7))\r")
 	s.sees("\r\n42\r\n")
 	s.sees("# ")
-	s.types("stty size\r")
+	s.types("until stty size | grep -q 33; do sleep 1; done; stty size\r") // keys may overtake the size
 	s.sees("\r\n33 99\r\n")
 	s.sees("# ")
 	s.types("exit 3\r")

@@ -137,7 +137,7 @@ func (c *trusted) For(t *testing.T) *trusted {
 
 func newTrusted(t *testing.T) *trusted {
 	t.Helper()
-	c := &trusted{t: t, Cluster: lab.NewCluster(t)}
+	c := &trusted{t: t, Cluster: lab.NewCluster(t, patient(t)...)}
 	c.foreign, c.x = c.Host("foreign"), c.Host("x")
 	c.foreign.Up()
 	c.foreign.Down() // so that another of its name can begin
@@ -586,7 +586,7 @@ func rootedWorker(t *testing.T, c *trusted) {
 		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}, ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "by-hand"},
 		Spec: corev1.PodSpec{NodeName: "m1", Containers: []corev1.Container{{Name: "c", Image: "troupe-test"}}},
 	}
-	i, err := hello(t, c.node, leader, s)
+	i, err := hello(t, c.node, c.Leader(c.Hosts[0]), s) // another may lead by now
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -293,7 +293,7 @@ func TestHowPodsEnd(t *testing.T) {
 func TestAGracefulEnd(t *testing.T) {
 	t.Parallel()
 	h := start(t, "troupe-test")
-	m := strings.Replace(pod("slow", "troupe-test", []string{"signals", "--linger", "8s"}), "Seconds: 2", "Seconds: 30", 1)
+	m := strings.Replace(pod("slow", "troupe-test", []string{"signals", "--linger", "15s"}), "Seconds: 2", "Seconds: 30", 1)
 	h.TroupeIn(m, "apply", "-f", "-")
 	waitPod(t, h, "slow", "runs", isReady)
 	h.TroupeIn(pod("deaf", "troupe-test", []string{"signals", "--ignore-term"}), "apply", "-f", "-")

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net"
@@ -186,11 +187,17 @@ func (s *Switch) Move(h *Host) {
 	}
 }
 
-// Cut takes hosts off the switch: nothing gets to them or from them.
+// Cut takes hosts off the switch, all at once: nothing gets to them or from them.
 func (s *Switch) Cut(hosts ...*Host) {
 	s.t.Helper()
+	var lines bytes.Buffer
 	for _, h := range hosts {
-		s.ip("link", "set", s.ports[h.ID], "down")
+		fmt.Fprintf(&lines, "link set %s down\n", s.ports[h.ID])
+	}
+	c := s.Command("ip", "-batch", "-")
+	c.Stdin = &lines
+	if _, err := output(c); err != nil {
+		s.t.Fatalf("%v", err)
 	}
 }
 

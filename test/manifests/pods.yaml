@@ -72,7 +72,7 @@ spec:
   - name: clock
     image: busybox
     restartPolicy: Always # beside the others from here on
-    command: [sh, -c, 'while :; do date > /paper/now.txt; sleep 1; done']
+    command: [sh, -c, 'while :; do date > /paper/next.txt; mv /paper/next.txt /paper/now.txt; sleep 1; done']
     volumeMounts:
     - name: paper
       mountPath: /paper
