@@ -12,6 +12,7 @@
 //	DATA/pods/<sandbox>/containers/<id>/volumes    what its image declares as volumes
 //	DATA/pods/<sandbox>/containers/<id>/images     other images that it mounts
 //	RUN/io/<id>/{stdin,stdout,stderr}              FIFOs, read by the keeper
+//	RUN/blank-mounts                               see [view.Blank]
 package ctrd
 
 import (
@@ -37,6 +38,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/layers"
 	"github.com/troupe-sh/troupe/runtime/sandbox"
+	"github.com/troupe-sh/troupe/runtime/shim/view"
 )
 
 // Logs reads what containers print. [keeper.Client] does.
@@ -89,7 +91,8 @@ type Runtime struct {
 	known       memory
 	strays      strays
 	limits      cpuLimits
-	oomFloor    int // oom_score_adj cannot go below
+	oomFloor    int      // oom_score_adj cannot go below
+	blank       *os.File // the mount namespace of which our shim makes views; nil: there is none
 }
 
 var _ container.Runtime = (*Runtime)(nil)
@@ -145,6 +148,11 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.ShimPath != "" {
+		if r.blank, err = view.Blank(r.blankLink()); err != nil {
+			c.Log.Warn("the more pods there are, the more slowly one starts", "error", err)
+		}
+	}
 	r.limits = cpuLimits{boxes: r.boxes, known: &r.known, log: c.Log}
 	r.images = newImages(cl, r.snapshotter, r.snapshots)
 	// Events first: what happens while the rest is read is not missed.
@@ -165,8 +173,11 @@ func (r *Runtime) Close() error {
 	if r.boxes != nil {
 		r.boxes.Close()
 	}
+	r.blank.Close()
 	return r.client.Close()
 }
+
+func (r *Runtime) blankLink() string { return filepath.Join(r.c.RunDir, "blank-mounts") }
 
 func (r *Runtime) in(ctx context.Context) context.Context {
 	return namespaces.WithNamespace(ctx, r.c.Namespace)

@@ -76,7 +76,7 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 			Mounts:   []container.Mount{{HostPath: r.c.KeeperPath, ContainerPath: initBinary, ReadOnly: true}},
 			Security: container.Security{ReadOnlyRoot: true, NoNewPrivs: true, MaskedPaths: true},
 		},
-		box: s, paths: r.boxes.Paths(s), oomFloor: r.oomFloor, group: r.groups.of(s.ID, id),
+		box: s, paths: r.boxes.Paths(s), oomFloor: r.oomFloor, group: r.groups.of(s.ID, id), blank: r.blankLink(),
 		user: specs.User{AdditionalGids: []uint32{0}},
 	}
 	oci, err := in.oci()

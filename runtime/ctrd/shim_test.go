@@ -12,6 +12,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/ctrd"
@@ -178,4 +179,88 @@ func TestProcessesAmongTheMachinesEndWithTheFirst(t *testing.T) {
 		_, err := fmt.Sscan(m.logs.of("c1"), &pid)
 		return err == nil && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
 	})
+}
+
+// late takes nothing until it is told to.
+type late struct {
+	bytes.Buffer
+	from <-chan struct{}
+}
+
+func (l *late) Write(p []byte) (int, error) {
+	<-l.from
+	return l.Buffer.Write(p)
+}
+
+func TestASlowReaderGetsAllOfAProcessThatHasEnded(t *testing.T) {
+	m := fresh(t)
+	m.sandbox(t, box("p1"))
+	m.start(t, m.spec("p1", "c1", "sleep 1000"))
+	const size = 120_000 // more than its FIFO holds, less than that and its pipe
+	takes := make(chan struct{})
+	out := &late{from: takes}
+	defer time.AfterFunc(4*time.Second, func() { close(takes) }).Stop() // the shim waits two
+	_, err := m.Exec(t.Context(), "c1", container.ExecSpec{
+		Command: []string{"sh", "-c", fmt.Sprint("sleep 1000 & head /dev/zero -c ", size)}, Stdout: struct{ io.Writer }{out},
+	})
+	if err != nil || out.Len() != size {
+		t.Errorf("%d bytes, %v", out.Len(), err)
+	}
+}
+
+// runcs are those that run for a container: their directories in /proc.
+func runcs(m *machine, id string) (all []string) {
+	files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is right
+	for _, file := range files {
+		line, _ := os.ReadFile(file) // or it has ended
+		if bytes.Contains(line, []byte("/runc/"+m.config.Namespace+"\x00")) && bytes.HasSuffix(line, []byte("\x00"+id+"\x00")) {
+			all = append(all, filepath.Dir(file))
+		}
+	}
+	return all
+}
+
+// runc reads the container's users, here from a FIFO. So it can be looked at.
+func TestAStartThatHangs(t *testing.T) {
+	m := fresh(t)
+	m.sandbox(t, box("p1"))
+	fifo := filepath.Join(t.TempDir(), "passwd")
+	if err := syscall.Mkfifo(fifo, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for id, propagation := range map[string]string{"plain": "", "follows": "rslave"} {
+		s := m.spec("p1", id, "sleep 1000")
+		s.Mounts = []container.Mount{{HostPath: fifo, ContainerPath: "/etc/passwd", Propagation: propagation}}
+		if err := m.Create(t.Context(), s); err != nil {
+			t.Fatal(err)
+		}
+		failed := make(chan error)
+		go func() { failed <- m.Start(t.Context(), id) }()
+		var writer *os.File
+		eventually(t, "runc opens the file", func() bool {
+			writer, _ = os.OpenFile(fifo, os.O_WRONLY|syscall.O_NONBLOCK, 0)
+			return writer != nil
+		})
+		defer writer.Close()
+		found := runcs(m, id)
+		if len(found) != 1 {
+			t.Fatalf("%s: runc is %v", id, found)
+		}
+		if _, err := os.Stat(found[0] + "/root/var"); (err == nil) != (propagation != "") {
+			t.Errorf("%s: what runc sees of /var: %v", id, err)
+		}
+		if out := m.output(t, m.spec("p1", id+"-beside", "echo runs")); out != "runs\n" {
+			t.Errorf("another of its pod says %q", out)
+		}
+		if err := m.Remove(t.Context(), id); err != nil {
+			t.Error(err)
+		}
+		if err := <-failed; err == nil {
+			t.Errorf("%s has started", id)
+		}
+		eventually(t, "nobody reads the file", func() bool {
+			_, err := writer.WriteString("#")
+			return errors.Is(err, syscall.EPIPE)
+		})
+	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/sandbox"
+	"github.com/troupe-sh/troupe/runtime/shim/view"
 )
 
 // specInput is everything that a container's OCI specification is made of.
@@ -34,6 +35,7 @@ type specInput struct {
 	message  string // file on the machine for TerminationMessagePath
 	pidNS    string // of the pod's process 1, or of the container's target; empty: its own
 	group    string
+	blank    string // see [view.Annotation]
 	oomFloor int
 	profiles string // directory of seccomp profiles
 	cdiDirs  []string
@@ -94,7 +96,7 @@ func (in *specInput) oci() (*specs.Spec, error) {
 		},
 	}
 	maps.Copy(s.Annotations, in.Annotations)
-	s.Annotations[groupAnnotation] = in.group
+	s.Annotations[groupAnnotation], s.Annotations[view.Annotation] = in.group, in.blank
 	if err := in.mounts(s); err != nil {
 		return nil, err
 	}

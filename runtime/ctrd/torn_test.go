@@ -99,6 +99,9 @@ func TestStartsThatWereCutShort(t *testing.T) {
 	left := map[string]func(id string) error{
 		"dir":  directory,
 		"shim": shim,
+		"runc": func(id string) error {
+			return os.MkdirAll(filepath.Join("/run/containerd/runc", m.config.Namespace, id), 0o711)
+		},
 		"lost": func(id string) error { return errors.Join(shim(id), os.Remove(filepath.Join(bundle(id), "address"))) },
 	}
 	for what := range left {

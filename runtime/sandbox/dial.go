@@ -7,6 +7,8 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/thread"
 )
 
 // Dial connects to a port on the loopback of a sandbox: IPv4's, or where
@@ -33,7 +35,7 @@ func (s *Store) Dial(ctx context.Context, id string, port uint16) (conn net.Conn
 	if p := s.Paths(spec); p.Net == "" {
 		err = dial()
 	} else {
-		err = inThread(func() error {
+		err = thread.Apart(func() error {
 			if err := join(p.Net, unix.CLONE_NEWNET); err != nil {
 				return err
 			}

@@ -7,12 +7,12 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -49,7 +49,7 @@ func (s *Store) pin(r record, alive func() uint32) error {
 	if p.Net != "" && !n.PodCIDR.IsValid() {
 		return fmt.Errorf("no pod network: Configure comes first: %w", container.ErrNotReady)
 	}
-	if err := inThread(func() error { return s.enter(r, p, n) }); err != nil || p.Net == "" {
+	if err := thread.Apart(func() error { return s.enter(r, p, n) }); err != nil || p.Net == "" {
 		return err
 	}
 	return s.wireHost(r, n)
@@ -131,23 +131,6 @@ func join(path string, flag int) error {
 		return fmt.Errorf("join %s: %w", path, err)
 	}
 	return nil
-}
-
-// inThread runs f on an operating system thread that ends with it.
-func inThread(f func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() {
-			// The process's first thread never ends, and /proc/<pid>/ns shows
-			// its namespaces: leave it alone. Held here, it is not taken again.
-			done <- inThread(f)
-			runtime.UnlockOSThread()
-			return
-		}
-		done <- f() // not unlocked: the thread dies with this goroutine
-	}()
-	return <-done
 }
 
 // bind pins from under path.

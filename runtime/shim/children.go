@@ -1,10 +1,14 @@
 package shim
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
+	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -76,19 +80,39 @@ type child struct {
 	ended chan exit
 }
 
-// run returns when a program has ended.
-func (c *children) run(path string, args []string, attr *syscall.ProcAttr) (exit, error) {
-	ended := make(chan exit, 1)
+// run returns when a program has ended. When ctx does, it is killed with its children.
+func (c *children) run(ctx context.Context, path string, args []string, attr *syscall.ProcAttr) (_ exit, err error) {
+	if ctx.Err() != nil {
+		return exit{}, context.Cause(ctx)
+	}
+	program := &child{ended: make(chan exit, 1)}
 	c.mu.Lock()
-	pid, err := syscall.ForkExec(path, append([]string{path}, args...), attr)
-	if err == nil {
-		c.awaited[pid] = ended
+	if program.pid, err = syscall.ForkExec(path, append([]string{path}, args...), attr); err == nil {
+		c.awaited[program.pid] = program.ended
 	}
 	c.mu.Unlock()
 	if err != nil {
 		return exit{}, fmt.Errorf("run %s: %w", path, err)
 	}
-	return <-ended, nil
+	defer context.AfterFunc(ctx, func() { c.killFamily(program) })()
+	return <-program.ended, nil
+}
+
+func (c *children) killFamily(parent *child) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.awaited[parent.pid] != parent.ended {
+		return
+	}
+	_ = unix.Kill(parent.pid, unix.SIGSTOP) // it gets no more, and leaves none to another
+	all, _ := filepath.Glob("/proc/[0-9]*/status")
+	for _, file := range all {
+		status, _ := os.ReadFile(file) // or it has ended
+		if pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file))); bytes.Contains(status, fmt.Appendf(nil, "\nPPid:\t%d\n", parent.pid)) {
+			_ = unix.Kill(pid, unix.SIGKILL)
+		}
+	}
+	_ = unix.Kill(parent.pid, unix.SIGKILL)
 }
 
 // adopt awaits the process that leave names. It may have ended before leave returns.

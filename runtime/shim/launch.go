@@ -17,7 +17,6 @@ import (
 	task "github.com/containerd/containerd/api/runtime/task/v2"
 	"github.com/containerd/ttrpc"
 	"golang.org/x/sys/unix"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/troupe-sh/troupe/internal/atomicfile"
@@ -158,17 +157,12 @@ func (c call) delete(out io.Writer) error {
 		if err != nil {
 			return err
 		}
-		if err := b.remove(runc{children, c.namespace, b, c.id}); err != nil {
+		if err := b.remove(runc{children: children, namespace: c.namespace, bundle: b, id: c.id}, false); err != nil {
 			fmt.Fprintln(os.Stderr, err) // containerd goes on all the same
 		}
 		if socket, err := c.socket(); err == nil {
 			_ = ifDead(socket, func() error { return nil }) // or the next one of the group does
 		}
 	}
-	answer, err := proto.Marshal(&task.DeleteResponse{ExitStatus: bySignal(unix.SIGKILL), ExitedAt: timestamppb.Now()})
-	if err != nil {
-		return err
-	}
-	_, err = out.Write(answer)
-	return err
+	return answer(out, &task.DeleteResponse{ExitStatus: bySignal(unix.SIGKILL), ExitedAt: timestamppb.Now()})
 }

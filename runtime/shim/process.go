@@ -26,10 +26,29 @@ type process struct {
 	streams streams
 	ownPIDs bool // the container's other processes end with this one
 
-	turn    sync.Mutex // of what must not overtake its start; who only looks does not wait
-	running atomic.Pointer[running]
-	ended   chan struct{}
-	exit    exit // once it has ended
+	turn      sync.Mutex      // of what must not overtake its start; who only looks does not wait
+	starting  context.Context //nolint:containedctx // a start outlives who asks for it: cut short, it may have run or not
+	giveUp    context.CancelFunc
+	abandoned bool // it is being deleted, and will not be started
+	running   atomic.Pointer[running]
+	ending    sync.Once
+	ended     chan struct{}
+	exit      exit // once it has ended
+}
+
+// startFor so long who wants a process gone waits for its start, which may hang.
+const startFor = 5 * time.Second
+
+func newProcess(r runc, e *publisher, execID string, s streams) *process {
+	p := &process{runc: r, events: e, execID: execID, streams: s, ended: make(chan struct{})}
+	p.starting, p.giveUp = context.WithCancel(context.Background())
+	return p
+}
+
+// overtake takes the turn; a start that keeps it for longer is given up.
+func (p *process) overtake(after time.Duration) {
+	defer time.AfterFunc(after, p.giveUp).Stop()
+	p.turn.Lock()
 }
 
 // running is what a process has from its start on.
@@ -61,20 +80,20 @@ func (p *process) status() states.Status {
 
 // start may be asked for again by who has not heard the answer. After a failure the process
 // is as it was before.
-func (p *process) start(ctx context.Context) error {
+func (p *process) start() error {
 	p.turn.Lock()
 	defer p.turn.Unlock()
 	if p.running.Load() != nil {
 		return nil
 	}
-	if p.status() == states.Status_STOPPED {
+	if p.abandoned || p.status() == states.Status_STOPPED {
 		return status.Error(codes.FailedPrecondition, "it was ended before its start")
 	}
-	files, err := p.streams.open(ctx)
+	files, err := p.streams.open(p.starting)
 	if err != nil {
 		return err
 	}
-	started, err := p.runc.start(p.spec, files)
+	started, err := p.runc.start(p.starting, p.spec, files)
 	if err != nil {
 		files.close()
 		if p.execID != "" {
@@ -101,21 +120,26 @@ func (p *process) await(started *child) {
 	p.end(e)
 }
 
-// end is called once. Of a process that was executed only who waits for it hears: probes
-// make many.
+// end counts once. Of a process that was executed only who waits for it hears: probes make many.
 func (p *process) end(e exit) {
-	p.exit = e
-	if p.execID == "" {
-		p.events.send("/tasks/exit", &events.TaskExit{
-			ContainerID: p.runc.id, ID: p.runc.id, Pid: p.pid(), ExitStatus: e.code, ExitedAt: timestamppb.New(e.at),
-		})
-	}
-	close(p.ended)
+	p.ending.Do(func() {
+		p.exit = e
+		if p.execID == "" && p.pid() != 0 {
+			p.events.send("/tasks/exit", &events.TaskExit{
+				ContainerID: p.runc.id, ID: p.runc.id, Pid: p.pid(), ExitStatus: e.code, ExitedAt: timestamppb.New(e.at),
+			})
+		}
+		close(p.ended)
+	})
 }
 
 // kill signals the process, or all of its container. One that was not started ends by any signal.
 func (p *process) kill(s unix.Signal, all bool) error {
-	p.turn.Lock()
+	if s == unix.SIGKILL {
+		p.overtake(0)
+	} else {
+		p.overtake(startFor)
+	}
 	defer p.turn.Unlock()
 	switch p.status() {
 	case states.Status_STOPPED:
@@ -138,27 +162,24 @@ func (p *process) kill(s unix.Signal, all bool) error {
 	return err
 }
 
-// delete lets go of a process that does not run, once its output has been passed on.
-func (p *process) delete() error {
-	p.turn.Lock()
+// release lets go of a process that does not run, once its output has been passed on. One that was
+// not started has not ended by that: whoever looks meanwhile would take it to have run.
+func (p *process) release() error {
+	p.overtake(startFor)
 	defer p.turn.Unlock()
-	switch p.status() {
-	case states.Status_RUNNING:
+	if p.status() == states.Status_RUNNING {
 		return status.Error(codes.FailedPrecondition, "cannot delete a running process")
-	case states.Status_CREATED: // no end that anybody has to hear of
-		p.exit = exit{bySignal(unix.SIGKILL), time.Now()}
-		close(p.ended)
 	}
+	p.abandoned = true
 	if r := p.running.Load(); r != nil {
-		r.drain()
-		r.close()
+		r.finish()
 	}
 	return nil
 }
 
-// settled is the status once a start that is under way is over.
-func (p *process) settled() states.Status {
-	p.turn.Lock()
-	defer p.turn.Unlock()
-	return p.status()
+// discard ends a process that nobody will ask for again.
+func (p *process) discard() {
+	_ = p.kill(unix.SIGKILL, false) // mostly it has ended
+	<-p.ended
+	_ = p.release() // it does not run
 }

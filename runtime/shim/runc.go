@@ -2,6 +2,7 @@ package shim
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/troupe-sh/troupe/runtime/shim/view"
 )
 
 // runcRoot is where runc keeps containers, as with containerd's own shim.
@@ -23,6 +26,7 @@ type runc struct {
 	namespace string
 	bundle    bundle
 	id        string
+	sight     sight
 }
 
 // environment is that of the shim and of runc. Neither has work for a second core, to
@@ -44,7 +48,7 @@ func (r runc) withFiles(f func(dir string) error) error {
 }
 
 // call runs runc. Of its standard files those that are nil lead nowhere.
-func (r runc) call(dir string, standard [3]*os.File, args ...string) error {
+func (r runc) call(ctx context.Context, dir string, standard [3]*os.File, args ...string) error {
 	path, err := exec.LookPath("runc")
 	if err != nil {
 		return err
@@ -54,18 +58,29 @@ func (r runc) call(dir string, standard [3]*os.File, args ...string) error {
 		return err
 	}
 	defer null.Close()
-	attr := &syscall.ProcAttr{Dir: string(r.bundle), Env: environment()}
+	attr := &syscall.ProcAttr{Dir: dir, Env: environment()}
 	for _, f := range standard {
 		if f == nil {
 			f = null
 		}
 		attr.Files = append(attr.Files, f.Fd())
 	}
-	log, err := filepath.Abs(filepath.Join(dir, "log"))
-	if err != nil {
+	root, log := filepath.Join(runcRoot, r.namespace), filepath.Join(dir, "log")
+	if err := os.MkdirAll(root, 0o700); err != nil {
 		return err
 	}
-	end, err := r.children.run(path, append([]string{"--root", filepath.Join(runcRoot, r.namespace), "--log", log, "--log-format", "json"}, args...), attr)
+	var end exit
+	run := func() {
+		end, err = r.children.run(ctx, path, append([]string{"--root", root, "--log", log, "--log-format", "json"}, args...), attr)
+	}
+	needs := append([]string{root}, r.sight.own...)
+	if args[0] == "run" {
+		needs = append(needs, r.sight.paths...)
+	}
+	// A view saves time and no more: where there can be none, runc sees everything.
+	if r.sight.blank == "" || !view.Runs(path) || view.In(ctx, r.sight.blank, needs, run) != nil {
+		run()
+	}
 	if err != nil || end.code == 0 {
 		return err
 	}
@@ -85,7 +100,12 @@ func lastError(log string, otherwise error) error {
 }
 
 // start runs the container, or with a specification one more process in it.
-func (r runc) start(process []byte, files *stdio) (started *child, err error) {
+func (r runc) start(ctx context.Context, process []byte, files *stdio) (started *child, err error) {
+	if _, err := os.Stat(filepath.Join(runcRoot, r.namespace, r.id)); err == nil && process == nil {
+		if err := r.delete(false); err != nil { // what a shim has left that was killed
+			return nil, err
+		}
+	}
 	err = r.withFiles(func(dir string) error {
 		args := []string{"run", "--bundle", string(r.bundle)}
 		if process != nil {
@@ -104,7 +124,7 @@ func (r runc) start(process []byte, files *stdio) (started *child, err error) {
 			args = append(args, "--console-socket", terminal.path)
 		}
 		started, err = r.children.adopt(func() (int, error) {
-			if err := r.call(dir, files.theirs, append(args, r.id)...); err != nil {
+			if err := r.call(ctx, dir, files.theirs, append(args, r.id)...); err != nil {
 				return 0, err
 			}
 			pid, err := os.ReadFile(filepath.Join(dir, "pid"))
@@ -128,42 +148,28 @@ func (r runc) start(process []byte, files *stdio) (started *child, err error) {
 }
 
 func (r runc) do(args ...string) error {
-	return r.withFiles(func(dir string) error { return r.call(dir, [3]*os.File{}, args...) })
+	return r.withFiles(func(dir string) error { return r.call(context.Background(), dir, [3]*os.File{}, args...) })
 }
 
-// delete is no error where runc knows of no such container.
-func (r runc) delete() error { return r.do("delete", "--force", r.id) }
+// delete is no error where runc knows of no such container. By force it takes a tenth of a second.
+func (r runc) delete(ended bool) error {
+	if ended && r.do("delete", r.id) == nil {
+		return nil
+	}
+	return r.do("delete", "--force", r.id)
+}
 
 func (r runc) killAll(s syscall.Signal) error {
 	return r.do("kill", "--all", r.id, strconv.Itoa(int(s)))
 }
 
 // update takes the resources of an OCI specification.
-func (r runc) update(resources []byte) error {
+func (r runc) update(ctx context.Context, resources []byte) error {
 	return r.withFiles(func(dir string) error {
 		file := filepath.Join(dir, "resources")
 		if err := os.WriteFile(file, resources, 0o600); err != nil {
 			return err
 		}
-		return r.call(dir, [3]*os.File{}, "update", "--resources", file, r.id)
+		return r.call(ctx, dir, [3]*os.File{}, "update", "--resources", file, r.id)
 	})
-}
-
-// pids are those of all processes in the container.
-func (r runc) pids() (all []uint32, err error) {
-	err = r.withFiles(func(dir string) error {
-		out, err := os.Create(filepath.Join(dir, "out"))
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(r.call(dir, [3]*os.File{1: out}, "ps", "--format", "json", r.id), out.Close()); err != nil {
-			return err
-		}
-		text, err := os.ReadFile(out.Name())
-		if err != nil {
-			return err
-		}
-		return json.Unmarshal(text, &all)
-	})
-	return all, err
 }

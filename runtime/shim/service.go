@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"sync"
+	"time"
 
 	"github.com/containerd/containerd/api/events"
 	task "github.com/containerd/containerd/api/runtime/task/v2"
@@ -55,7 +56,7 @@ func (s *service) add(p *process) error {
 	case s.processes[n] != nil:
 		return status.Errorf(codes.AlreadyExists, "container %s has a process %q", n.id, n.execID)
 	default:
-		p.events, p.ended, s.processes[n] = s.events, make(chan struct{}), p
+		s.processes[n] = p
 		return nil
 	}
 }
@@ -68,12 +69,7 @@ func (s *service) forget(id, execID string) {
 		if n.id == id && (execID == "" || n.execID == execID) {
 			delete(s.processes, n)
 			if n.execID != execID {
-				go func() { // it ends with the container
-					if p.settled() == states.Status_RUNNING {
-						<-p.ended
-					}
-					_ = p.delete()
-				}()
+				go p.discard()
 			}
 		}
 	}
@@ -86,7 +82,8 @@ func (s *service) Create(_ context.Context, r *task.CreateTaskRequest) (*task.Cr
 	if err != nil {
 		return nil, err
 	}
-	p := &process{runc: runc{s.children, s.namespace, b, r.ID}, streams: streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal}, ownPIDs: config.ownPIDs()}
+	p := newProcess(runc{s.children, s.namespace, b, r.ID, config.sight(b)}, s.events, "", streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal})
+	p.ownPIDs = config.ownPIDs()
 	p.turn.Lock()
 	defer p.turn.Unlock()
 	if err := s.add(p); err != nil {
@@ -94,8 +91,7 @@ func (s *service) Create(_ context.Context, r *task.CreateTaskRequest) (*task.Cr
 	}
 	if err := b.mountRoot(r.Rootfs); err != nil {
 		s.forget(r.ID, "")
-		p.exit.code = codeUnknown // for who has found it meanwhile
-		close(p.ended)
+		p.end(exit{codeUnknown, time.Now()}) // for who has found it meanwhile
 		return nil, err
 	}
 	s.events.send("/tasks/create", &events.TaskCreate{ContainerID: r.ID, Bundle: r.Bundle, Rootfs: r.Rootfs})
@@ -111,23 +107,25 @@ func (s *service) Exec(_ context.Context, r *task.ExecProcessRequest) (*emptypb.
 	if r.ExecID == "" || len(r.Spec.GetValue()) == 0 {
 		return nil, status.Error(codes.InvalidArgument, "a process needs an ID and a specification")
 	}
-	return &emptypb.Empty{}, s.add(&process{runc: first.runc, execID: r.ExecID, spec: r.Spec.Value, streams: streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal}})
+	p := newProcess(first.runc, s.events, r.ExecID, streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal})
+	p.spec = r.Spec.Value
+	return &emptypb.Empty{}, s.add(p)
 }
 
 // running is the first process of a container that runs.
 func (s *service) running(id string) (*process, error) {
 	p, err := s.find(id, "")
-	if err == nil && p.settled() != states.Status_RUNNING {
+	if err == nil && p.status() != states.Status_RUNNING {
 		return nil, status.Errorf(codes.NotFound, "container %s does not run", id)
 	}
 	return p, err
 }
 
 // Start implements [task.TaskService].
-func (s *service) Start(ctx context.Context, r *task.StartRequest) (*task.StartResponse, error) {
+func (s *service) Start(_ context.Context, r *task.StartRequest) (*task.StartResponse, error) {
 	p, err := s.find(r.ID, r.ExecID)
 	if err == nil {
-		err = p.start(ctx)
+		err = p.start()
 	}
 	if err != nil {
 		return nil, err
@@ -181,26 +179,27 @@ func (s *service) Kill(_ context.Context, r *task.KillRequest) (*emptypb.Empty, 
 func (s *service) Delete(_ context.Context, r *task.DeleteRequest) (*task.DeleteResponse, error) {
 	p, err := s.find(r.ID, r.ExecID)
 	if err == nil {
-		err = p.delete()
+		err = p.release()
+	}
+	if err == nil && r.ExecID == "" {
+		err = p.runc.bundle.remove(p.runc, p.pid() != 0)
 	}
 	if err != nil {
 		return nil, err
 	}
+	s.forget(r.ID, r.ExecID)
+	p.end(exit{bySignal(unix.SIGKILL), time.Now()}) // if it was never started
 	gone := &task.DeleteResponse{Pid: p.pid(), ExitStatus: p.exit.code, ExitedAt: timestamppb.New(p.exit.at)}
 	if r.ExecID == "" {
-		if err := p.runc.bundle.remove(p.runc); err != nil {
-			return nil, err
-		}
 		s.events.send("/tasks/delete", &events.TaskDelete{ContainerID: r.ID, Pid: gone.Pid, ExitStatus: gone.ExitStatus, ExitedAt: gone.ExitedAt})
 	}
-	s.forget(r.ID, r.ExecID)
 	return gone, nil
 }
 
 // ResizePty implements [task.TaskService].
 func (s *service) ResizePty(_ context.Context, r *task.ResizePtyRequest) (*emptypb.Empty, error) {
 	p, err := s.find(r.ID, r.ExecID)
-	if err == nil && p.settled() == states.Status_RUNNING {
+	if err == nil && p.status() == states.Status_RUNNING {
 		err = p.running.Load().resize(r.Width, r.Height)
 	}
 	return &emptypb.Empty{}, err
@@ -209,36 +208,29 @@ func (s *service) ResizePty(_ context.Context, r *task.ResizePtyRequest) (*empty
 // CloseIO implements [task.TaskService].
 func (s *service) CloseIO(_ context.Context, r *task.CloseIORequest) (*emptypb.Empty, error) {
 	p, err := s.find(r.ID, r.ExecID)
-	if err == nil && r.Stdin && p.settled() == states.Status_RUNNING {
+	if err == nil && r.Stdin && p.status() == states.Status_RUNNING {
 		p.running.Load().endInput()
 	}
 	return &emptypb.Empty{}, err
 }
 
 // Update implements [task.TaskService].
-func (s *service) Update(_ context.Context, r *task.UpdateTaskRequest) (*emptypb.Empty, error) {
+func (s *service) Update(ctx context.Context, r *task.UpdateTaskRequest) (*emptypb.Empty, error) {
 	p, err := s.running(r.ID)
 	if err != nil {
 		return nil, err
 	}
-	return &emptypb.Empty{}, p.runc.update(r.Resources.GetValue())
+	return &emptypb.Empty{}, p.runc.update(ctx, r.Resources.GetValue())
 }
 
-// Pids implements [task.TaskService]. By it a containerd that starts tells whether the shim is of use.
+// Pids implements [task.TaskService], with the first process alone, in whatever state. A containerd
+// that starts waits for this answer, and deletes a task that has none.
 func (s *service) Pids(_ context.Context, r *task.PidsRequest) (*task.PidsResponse, error) {
 	p, err := s.find(r.ID, "")
 	if err != nil {
 		return nil, err
 	}
-	all := &task.PidsResponse{}
-	if p.settled() != states.Status_RUNNING {
-		return all, nil
-	}
-	pids, err := p.runc.pids()
-	for _, pid := range pids {
-		all.Processes = append(all.Processes, &states.ProcessInfo{Pid: pid})
-	}
-	return all, err
+	return &task.PidsResponse{Processes: []*states.ProcessInfo{{Pid: p.pid()}}}, nil
 }
 
 // Connect implements [task.TaskService].

@@ -11,6 +11,10 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"path/filepath"
+
+	"github.com/containerd/containerd/api/types"
+	"google.golang.org/protobuf/proto"
 )
 
 // call is what containerd says on the command line.
@@ -32,8 +36,16 @@ func Run(args []string, out io.Writer) error {
 	flags.StringVar(&c.bundle, "bundle", ".", "")
 	flags.String("publish-binary", "", "")
 	flags.Bool("debug", false, "")
-	if err := flags.Parse(args); err != nil || c.namespace == "" || c.address == "" || c.id == "" {
+	info := flags.Bool("info", false, "")
+	err := flags.Parse(args)
+	if *info {
+		return answer(out, &types.RuntimeInfo{Name: "io.containerd.troupe.v2"})
+	}
+	if err != nil || c.namespace == "" || c.address == "" || c.id == "" {
 		return errors.Join(err, errors.New(`containerd starts this program, with -namespace, -address and -id: see "troupe up --help"`))
+	}
+	if c.bundle, err = filepath.Abs(c.bundle); err != nil {
+		return err
 	}
 	switch action := flags.Arg(0); action {
 	case "start":
@@ -45,4 +57,12 @@ func Run(args []string, out io.Writer) error {
 	default:
 		return fmt.Errorf("%q is neither start nor delete", action)
 	}
+}
+
+func answer(out io.Writer, m proto.Message) error {
+	text, err := proto.Marshal(m)
+	if err == nil {
+		_, err = out.Write(text)
+	}
+	return err
 }

@@ -102,8 +102,9 @@ func (s *stdio) copy(ended <-chan struct{}) {
 	closeAll(s.theirs[:]...)
 	if from, to := s.fifos[unix.Stdin], s.ours[unix.Stdin]; from != nil {
 		go func() {
-			_, _ = io.Copy(to, from) // fails when the process reads no more
-			to.Close()
+			if _, err := io.Copy(to, from); err == nil || !s.terminal { // it fails when the process reads no more
+				to.Close()
+			}
 		}()
 	}
 	for i := unix.Stdout; i <= unix.Stderr; i++ {
@@ -119,10 +120,14 @@ func forward(fifo, from *os.File, ended <-chan struct{}) {
 	if fifo == nil {
 		to = io.Discard
 	}
-	defer closeAll(fifo)
+	defer closeAll(fifo, from)
 	for last := false; ; {
+		_, err := io.Copy(to, from)
+		if errors.Is(err, os.ErrDeadlineExceeded) && from.SetReadDeadline(time.Time{}) == nil {
+			_, _ = io.CopyN(to, from, unread(from)) // fails when its reader has left
+		}
 		// A terminal fails so while nobody has it open, which somebody may again.
-		if _, err := io.Copy(to, from); last || !errors.Is(err, unix.EIO) {
+		if last || !errors.Is(err, unix.EIO) {
 			return
 		}
 		select {
@@ -131,6 +136,15 @@ func forward(fifo, from *os.File, ended <-chan struct{}) {
 		case <-time.After(reopenEvery):
 		}
 	}
+}
+
+// unread is how many bytes wait in a pipe or terminal.
+func unread(f *os.File) int64 {
+	var n int
+	if raw, err := f.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.TIOCINQ) }) // none in one that is closed
+	}
+	return int64(n)
 }
 
 func (s *stdio) resize(width, height uint32) error {
@@ -143,8 +157,9 @@ func (s *stdio) resize(width, height uint32) error {
 // endInput lets it end once its clients have left.
 func (s *stdio) endInput() { closeAll(s.writer) }
 
-// drain waits for what a process that has ended has written.
-func (s *stdio) drain() {
+// finish waits a moment for the end of the output of a process that has ended. What it has
+// written by then still goes to a reader who is slow.
+func (s *stdio) finish() {
 	done := make(chan struct{})
 	go func() {
 		s.copying.Wait()
@@ -154,8 +169,16 @@ func (s *stdio) drain() {
 	case <-done:
 	case <-time.After(drainFor):
 	}
+	for _, f := range s.ours[unix.Stdout:] {
+		_ = f.SetReadDeadline(time.Now()) // unless it is closed, or there is none
+	}
+	closeAll(append(s.readers, s.writer, s.fifos[unix.Stdin])...)
+	if !s.terminal {
+		closeAll(s.ours[unix.Stdin])
+	}
 }
 
+// close is for a process that did not start.
 func (s *stdio) close() {
 	for _, files := range [][]*os.File{s.theirs[:], s.ours[:], s.fifos[:], s.readers, {s.writer}} {
 		closeAll(files...)

@@ -1,0 +1,218 @@
+// Package view lets a program see no more of the machine's mounts than it needs. runc reads and
+// copies all that it sees, several times for each start, and each pod adds six.
+//
+// A view is a mount namespace with an empty root, into which some of the machine's paths
+// are bound where they are. It begins as a copy of a blank one: to copy the machine's
+// own would cost what is to be saved.
+package view
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/thread"
+)
+
+// Annotation tells the shim of a container where the link to a blank namespace is.
+const Annotation = "troupe.sh/blank-mounts"
+
+// stage is where a view's root is put together, the one directory of a blank namespace.
+const stage = "/stage"
+
+// system is what every view has, as far as the machine does.
+var system = []string{"/bin", "/dev", "/etc", "/lib", "/lib64", "/proc", "/sbin", "/sys", "/usr"}
+
+// Runs tells whether a program will find what it needs in a view: it is the system's, and
+// no script, which may call another.
+func Runs(program string) bool {
+	target, err := filepath.EvalSymlinks(program)
+	if err != nil || !ofSystem(program) || !ofSystem(target) {
+		return false
+	}
+	f, err := os.Open(program)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	var magic [4]byte
+	_, err = f.Read(magic[:])
+	return err == nil && string(magic[:]) == "\x7fELF"
+}
+
+func ofSystem(path string) bool {
+	return slices.ContainsFunc(system, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })
+}
+
+// Blank makes a namespace with nothing in it, and a link by which others find it for as long
+// as the file is open.
+func Blank(link string) (blank *os.File, err error) {
+	err = thread.Apart(func() (err error) {
+		if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
+			return err
+		}
+		if blank, err = os.Open("/proc/thread-self/ns/mnt"); err != nil {
+			return err
+		}
+		return inTurn(
+			func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
+			func() error { return unix.Mount("blank", "/proc", "tmpfs", 0, "mode=755") }, // any directory would do
+			func() error { return unix.Chdir("/proc") },
+			func() error { return unix.Mkdir("."+stage, 0o755) },
+			func() error { return unix.PivotRoot(".", ".") },
+			func() error { return unix.Unmount(".", unix.MNT_DETACH) },
+		)
+	})
+	if err == nil {
+		_ = os.Remove(link) // if it stays, the next call says so
+		err = os.Symlink(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), blank.Fd()), link)
+	}
+	if err != nil {
+		blank.Close()
+		return nil, fmt.Errorf("make a blank mount namespace: %w", err)
+	}
+	return blank, nil
+}
+
+// In calls f on a thread that sees the system's directories and paths, with all that is mounted
+// below them. Nothing that it mounts reaches the machine. After an error f was not called.
+func In(ctx context.Context, link string, paths []string, f func()) error {
+	var kind unix.Statfs_t
+	if err := unix.Statfs(link, &kind); err != nil || kind.Type != unix.NSFS_MAGIC { // its maker has ended
+		return fmt.Errorf("%s leads to no namespace", link)
+	}
+	blank, err := os.Open(link)
+	if err != nil {
+		return err
+	}
+	defer blank.Close()
+	var parts []part
+	taken, over := make(chan error, 1), make(chan struct{})
+	defer close(over)
+	go func() { // a file system may hang
+		var err error
+		parts, err = take(paths)
+		taken <- err
+		<-over
+		for _, p := range parts {
+			p.tree.Close()
+		}
+	}()
+	select {
+	case err = <-taken:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		return err
+	}
+	return thread.Apart(func() error {
+		err := enter(blank, parts)
+		if err == nil {
+			f()
+		}
+		return err
+	})
+}
+
+// part is what is at a path: a symbolic link, or a copy of the mounts there.
+type part struct {
+	path string
+	link string
+	tree *os.File
+	dir  bool
+}
+
+func take(paths []string) (parts []part, err error) {
+	for _, path := range paths {
+		// Where a link leads, a view has nothing, or an empty directory.
+		if real, err := filepath.EvalSymlinks(path); err != nil || real != path || !filepath.IsAbs(path) || path == "/" {
+			return nil, fmt.Errorf("%s cannot be in a view", path)
+		}
+	}
+	for _, path := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(system, paths)))) {
+		if slices.ContainsFunc(parts, func(above part) bool { return strings.HasPrefix(path, above.path+"/") }) {
+			continue
+		}
+		info, err := os.Lstat(path)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			continue
+		case err != nil:
+			return parts, err
+		}
+		p := part{path: path, dir: info.IsDir()}
+		if info.Mode()&fs.ModeSymlink != 0 {
+			p.link, err = os.Readlink(path)
+		} else {
+			p.tree, err = cloneTree(path)
+		}
+		if err != nil {
+			return parts, err
+		}
+		parts = append(parts, p)
+	}
+	return parts, nil
+}
+
+func cloneTree(path string) (*os.File, error) {
+	fd, err := unix.OpenTree(unix.AT_FDCWD, path, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
+	if err != nil {
+		return nil, fmt.Errorf("copy the mounts at %s: %w", path, err)
+	}
+	return os.NewFile(uintptr(fd), path), nil
+}
+
+func enter(blank *os.File, parts []part) error {
+	steps := []func() error{
+		func() error { return unix.Unshare(unix.CLONE_FS) }, // or other threads would have to come along
+		func() error { return unix.Setns(int(blank.Fd()), unix.CLONE_NEWNS) },
+		func() error { return unix.Unshare(unix.CLONE_NEWNS) },
+		func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
+		func() error { return unix.Mount("view", stage, "tmpfs", 0, "mode=755") },
+	}
+	for _, p := range parts {
+		steps = append(steps, p.place)
+	}
+	// On top of the root, not by pivot_root, which looks at every thread of the machine.
+	return inTurn(append(steps,
+		func() error { return unix.Mount("", stage, "", unix.MS_REC|unix.MS_SLAVE, "") },
+		func() error { return unix.Chdir(stage) },
+		func() error { return unix.Mount(".", "/", "", unix.MS_MOVE, "") },
+		func() error { return unix.Chroot(".") },
+	)...)
+}
+
+func (p part) place() error {
+	at := stage + p.path
+	switch {
+	case p.tree == nil:
+		return os.Symlink(p.link, at)
+	case p.dir:
+		if err := os.MkdirAll(at, 0o755); err != nil {
+			return err
+		}
+	default:
+		if err := errors.Join(os.MkdirAll(filepath.Dir(at), 0o755), unix.Mknod(at, unix.S_IFREG, 0)); err != nil {
+			return err
+		}
+	}
+	return unix.MoveMount(int(p.tree.Fd()), "", unix.AT_FDCWD, at, unix.MOVE_MOUNT_F_EMPTY_PATH)
+}
+
+// inTurn stops at the first step that fails: the next might be done to the machine.
+func inTurn(steps ...func() error) error {
+	for i, step := range steps {
+		if err := step(); err != nil {
+			return fmt.Errorf("step %d: %w", i+1, err)
+		}
+	}
+	return nil
+}

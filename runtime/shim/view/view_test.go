@@ -1,0 +1,95 @@
+package view_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/container/suite"
+	"github.com/troupe-sh/troupe/runtime/shim/view"
+)
+
+func TestMain(m *testing.M) { os.Exit(suite.Isolate(m)) }
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// machine is a directory whose mounts propagate, and a link to a blank namespace.
+func machine(t *testing.T) (dir, link string, blank *os.File) {
+	t.Helper()
+	dir = t.TempDir()
+	must(t, unix.Mount("machine", dir, "tmpfs", 0, ""))
+	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	must(t, unix.Mount("", dir, "", unix.MS_SHARED, ""))
+	link = filepath.Join(dir, "blank")
+	blank, err := view.Blank(link)
+	must(t, err)
+	t.Cleanup(func() { blank.Close() })
+	return dir, link, blank
+}
+
+func mounts() string {
+	text, _ := os.ReadFile("/proc/thread-self/mountinfo") // then nothing is found in it
+	return string(text)
+}
+
+func TestAViewHasWhatIsAskedForAndChangesNothing(t *testing.T) {
+	dir, link, _ := machine(t)
+	for _, name := range []string{"own", "own/below", "own-not", "another"} {
+		must(t, os.Mkdir(dir+"/"+name, 0o755))
+		must(t, unix.Mount("of-"+name+".", dir+"/"+name, "tmpfs", 0, ""))
+	}
+	must(t, os.WriteFile(dir+"/another/file", []byte("text"), 0o600), os.WriteFile(dir+"/another/secret", nil, 0o600))
+	var seen string
+	var text []byte
+	var read, secret, mounted error
+	must(t, view.In(t.Context(), link, []string{dir + "/own/below", dir + "/own", dir + "/another/file"}, func() {
+		seen = mounts()
+		text, read = os.ReadFile(dir + "/another/file")
+		_, secret = os.Stat(dir + "/another/secret")
+		mounted = errors.Join(unix.Unmount(dir+"/own/below", 0), unix.Mount("in-the-view", dir+"/own", "tmpfs", 0, ""))
+	}))
+	must(t, read, mounted)
+	if string(text) != "text" || secret == nil || strings.Count(seen, "of-own/below.") != 1 || strings.Contains(seen, "of-own-not.") {
+		t.Errorf("%q, %v, among:\n%s", text, secret, seen)
+	}
+	if now := mounts(); !strings.Contains(now, "of-own/below.") || strings.Contains(now, "in-the-view") {
+		t.Errorf("the machine has:\n%s", now)
+	}
+}
+
+func TestWhereThereCanBeNoView(t *testing.T) {
+	dir, link, blank := machine(t)
+	must(t, os.Mkdir(dir+"/real", 0o755), os.Symlink("real", dir+"/link"), unix.Mkfifo(dir+"/fifo", 0o600))
+	refused := func(link, path string) {
+		t.Helper()
+		if err := view.In(t.Context(), link, []string{path}, func() { t.Errorf("there is one of %s by %s", path, link) }); err == nil {
+			t.Errorf("%s by %s: no error", path, link)
+		}
+	}
+	for _, path := range []string{"/", ".", dir + "/link", dir + "/none"} {
+		refused(link, path)
+	}
+	refused(dir+"/fifo", dir)
+	refused("/proc/self/ns/net", dir)
+	must(t, blank.Close())
+	refused(link, dir)
+}
+
+func TestWhichProgramsRun(t *testing.T) {
+	self, err := os.Executable()
+	must(t, err)
+	for program, want := range map[string]bool{"/bin/sh": true, "/usr/bin/ldd": false, self: false, "/usr/bin/no-such": false} {
+		if view.Runs(program) != want {
+			t.Errorf("%s: want %t", program, want)
+		}
+	}
+}
