@@ -93,7 +93,9 @@ E2E   := go test -count=1 -timeout 70m -parallel 3
 
 test: check build images consul alerts clients conformance-suite ## every test there is: check, unit tests with -race, simulation, real containers and Consul
 	$(published)
-	@$(MAKE) --no-print-directory -j2 units containers
+	@mkdir -p .cache
+	@$(MAKE) --no-print-directory -j2 units containers 2>&1 | tee .cache/test.log || \
+	{ echo "What has failed; all of it is in .cache/test.log:"; grep -A4 -E '^ *--- FAIL|^panic:' .cache/test.log | cut -c1-400; exit 1; }
 
 # Two run without the race detector, because libraries race in their own code:
 # test/member drives protoactor's cluster (its member list), raftlog several of

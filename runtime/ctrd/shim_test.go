@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -262,5 +263,36 @@ func TestAStartThatHangs(t *testing.T) {
 			_, err := writer.WriteString("#")
 			return errors.Is(err, syscall.EPIPE)
 		})
+	}
+}
+
+// One of conda has its libraries elsewhere. This one calls the real one, which lies elsewhere.
+func TestARuncThatNeedsMoreThanAView(t *testing.T) {
+	runc, err := exec.LookPath("runc")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	source := fmt.Sprintf(`#include <stdio.h>
+#include <unistd.h>
+int main(int n, char **args) { execv(%q, args); perror("runc"); return 127; }`, dir+"/runc")
+	compile := exec.Command("sh", "-ec", `cp "$0" runc; gcc -o front -x c -`, runc)
+	compile.Dir, compile.Stdin = dir, strings.NewReader(source)
+	if out, err := compile.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if err := syscall.Mount(dir+"/front", runc, "", syscall.MS_BIND, ""); err != nil { // for these tests alone
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = syscall.Unmount(runc, syscall.MNT_DETACH) })
+	m := fresh(t)
+	m.sandbox(t, box("p1"))
+	m.start(t, m.spec("p1", "c1", "echo runs; echo well >&2"))
+	m.ended(t, "c1")
+	eventually(t, "it has said both", func() bool {
+		return strings.Contains(m.logs.of("c1"), "runs") && strings.Contains(m.logs.of("c1"), "well")
+	})
+	if said := m.logs.of("c1"); strings.Contains(said, "runc") {
+		t.Errorf("its log: %q", said)
 	}
 }

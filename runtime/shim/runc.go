@@ -47,8 +47,8 @@ func (r runc) withFiles(f func(dir string) error) error {
 	return f(dir)
 }
 
-// call runs runc. Of its standard files those that are nil lead nowhere.
-func (r runc) call(ctx context.Context, dir string, standard [3]*os.File, args ...string) error {
+// call runs runc. Of its standard files those that are missing lead nowhere.
+func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string) error {
 	path, err := exec.LookPath("runc")
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func (r runc) call(ctx context.Context, dir string, standard [3]*os.File, args .
 	}
 	defer null.Close()
 	attr := &syscall.ProcAttr{Dir: dir, Env: environment()}
-	for _, f := range standard {
+	for _, f := range files.theirs {
 		if f == nil {
 			f = null
 		}
@@ -77,8 +77,11 @@ func (r runc) call(ctx context.Context, dir string, standard [3]*os.File, args .
 	if args[0] == "run" {
 		needs = append(needs, r.sight.paths...)
 	}
-	// A view saves time and no more: where there can be none, runc sees everything.
-	if r.sight.blank == "" || !view.Runs(path) || view.In(ctx, r.sight.blank, needs, run) != nil {
+	// A view saves time and no more. Where there can be none runc sees everything, and so it
+	// does where it has not come as far as to open its log: its libraries may lie anywhere.
+	viewed := r.sight.blank != "" && view.Runs(path) && view.In(ctx, r.sight.blank, needs, run) == nil
+	if _, unopened := os.Stat(log); !viewed || unopened != nil && (err != nil || end.code != 0) {
+		files.dropOutput()
 		run()
 	}
 	if err != nil || end.code == 0 {
@@ -124,7 +127,7 @@ func (r runc) start(ctx context.Context, process []byte, files *stdio) (started 
 			args = append(args, "--console-socket", terminal.path)
 		}
 		started, err = r.children.adopt(func() (int, error) {
-			if err := r.call(ctx, dir, files.theirs, append(args, r.id)...); err != nil {
+			if err := r.call(ctx, dir, files, append(args, r.id)...); err != nil {
 				return 0, err
 			}
 			pid, err := os.ReadFile(filepath.Join(dir, "pid"))
@@ -148,7 +151,7 @@ func (r runc) start(ctx context.Context, process []byte, files *stdio) (started 
 }
 
 func (r runc) do(args ...string) error {
-	return r.withFiles(func(dir string) error { return r.call(context.Background(), dir, [3]*os.File{}, args...) })
+	return r.withFiles(func(dir string) error { return r.call(context.Background(), dir, &stdio{}, args...) })
 }
 
 // delete is no error where runc knows of no such container. By force it takes a tenth of a second.
@@ -170,6 +173,6 @@ func (r runc) update(ctx context.Context, resources []byte) error {
 		if err := os.WriteFile(file, resources, 0o600); err != nil {
 			return err
 		}
-		return r.call(ctx, dir, [3]*os.File{}, "update", "--resources", file, r.id)
+		return r.call(ctx, dir, &stdio{}, "update", "--resources", file, r.id)
 	})
 }

@@ -97,6 +97,13 @@ func pollable(fd int, name string) *os.File {
 
 func (s *stdio) attach(console *os.File) { s.ours[unix.Stdin], s.ours[unix.Stdout] = console, console }
 
+// dropOutput is for that of a process that did not start.
+func (s *stdio) dropOutput() {
+	for _, f := range s.ours[unix.Stdout:] {
+		_, _ = io.CopyN(io.Discard, f, unread(f)) // or it comes before the next one's
+	}
+}
+
 // copy begins once the process runs. The end of its input hangs a terminal up.
 func (s *stdio) copy(ended <-chan struct{}) {
 	closeAll(s.theirs[:]...)
