@@ -235,7 +235,7 @@ func TestAStartThatHangs(t *testing.T) {
 		if err := m.Create(t.Context(), s); err != nil {
 			t.Fatal(err)
 		}
-		failed := make(chan error)
+		failed := make(chan error, 1)
 		go func() { failed <- m.Start(t.Context(), id) }()
 		var writer *os.File
 		eventually(t, "runc opens the file", func() bool {
@@ -253,11 +253,17 @@ func TestAStartThatHangs(t *testing.T) {
 		if out := m.output(t, m.spec("p1", id+"-beside", "echo runs")); out != "runs\n" {
 			t.Errorf("another of its pod says %q", out)
 		}
+		if propagation == "" {
+			err := m.Signal(t.Context(), id, syscall.SIGKILL)
+			if c := m.ended(t, id); err != nil || c.ExitCode != 137 { // and so it is not started again
+				t.Errorf("%+v, %v", c, err)
+			}
+		}
 		if err := m.Remove(t.Context(), id); err != nil {
 			t.Error(err)
 		}
-		if err := <-failed; err == nil {
-			t.Errorf("%s has started", id)
+		if err := <-failed; !errors.Is(err, container.ErrNotReady) {
+			t.Errorf("start of %s: %v", id, err)
 		}
 		eventually(t, "nobody reads the file", func() bool {
 			_, err := writer.WriteString("#")

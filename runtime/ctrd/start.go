@@ -114,12 +114,17 @@ func (r *Runtime) startTask(ctx context.Context, id string, k *known) error {
 		return nil
 	}
 	err = kind(err)
+	if errdefs.IsFailedPrecondition(err) {
+		return fmt.Errorf("%w: %w", container.ErrNotReady, err) // it was killed, and perhaps it ran
+	}
 	if errors.Is(err, container.ErrGone) || ctx.Err() != nil {
 		return err // perhaps it runs: the next Start or Remove sees what there is
 	}
 	clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
 	defer cancel()
-	if r.deleteTask(clean, id) != nil {
+	left := r.groups.leave(k.sandbox, id)
+	failed := r.deleteTask(clean, id)
+	if left(); failed != nil {
 		if p, gone := r.task(clean, id); gone == nil && running(p) {
 			return err // the shim was too slow to say so: its end must count
 		}

@@ -32,6 +32,7 @@ type config struct {
 	Linux struct {
 		Namespaces        []namespace
 		RootfsPropagation string
+		Seccomp           struct{ ListenerPath string }
 	}
 }
 
@@ -58,7 +59,7 @@ type sight struct {
 	paths []string // what it joins and mounts, at its start
 }
 
-// sight is everything where hooks run, which may need anything, and where mounts propagate.
+// sight is everything where runc has to do with others (hooks, an agent of seccomp), and where mounts propagate.
 func (c config) sight(b bundle) sight {
 	s := sight{blank: c.Annotations[view.Annotation], own: []string{string(b)}}
 	for _, hooks := range c.Hooks {
@@ -66,7 +67,7 @@ func (c config) sight(b bundle) sight {
 			return sight{}
 		}
 	}
-	if c.Linux.RootfsPropagation != "" {
+	if c.Linux.RootfsPropagation != "" || c.Linux.Seccomp.ListenerPath != "" {
 		return sight{}
 	}
 	if filepath.IsAbs(c.Root.Path) {

@@ -79,7 +79,7 @@ func (p *process) status() states.Status {
 }
 
 // start may be asked for again by who has not heard the answer. After a failure the process
-// is as it was before.
+// is as it was before, unless it was given up.
 func (p *process) start() error {
 	p.turn.Lock()
 	defer p.turn.Unlock()
@@ -96,6 +96,10 @@ func (p *process) start() error {
 	started, err := p.runc.start(p.starting, p.spec, files)
 	if err != nil {
 		files.close()
+		if p.starting.Err() != nil { // it may have begun to run
+			p.tell(exit{bySignal(unix.SIGKILL), time.Now()})
+			return status.Error(codes.FailedPrecondition, "it was ended amid its start")
+		}
 		if p.execID != "" {
 			return fmt.Errorf("OCI runtime exec failed: %w", err)
 		}
@@ -117,20 +121,25 @@ func (p *process) await(started *child) {
 			log.Printf("container %s: end its other processes: %v", p.runc.id, err)
 		}
 	}
-	p.end(e)
+	p.tell(e)
 }
 
-// end counts once. Of a process that was executed only who waits for it hears: probes make many.
+// end counts once.
 func (p *process) end(e exit) {
 	p.ending.Do(func() {
 		p.exit = e
-		if p.execID == "" && p.pid() != 0 {
-			p.events.send("/tasks/exit", &events.TaskExit{
-				ContainerID: p.runc.id, ID: p.runc.id, Pid: p.pid(), ExitStatus: e.code, ExitedAt: timestamppb.New(e.at),
-			})
-		}
 		close(p.ended)
 	})
+}
+
+// tell is end with an event. Of a process that was executed only who waits for it hears: probes make many.
+func (p *process) tell(e exit) {
+	if p.execID == "" {
+		p.events.send("/tasks/exit", &events.TaskExit{
+			ContainerID: p.runc.id, ID: p.runc.id, Pid: p.pid(), ExitStatus: e.code, ExitedAt: timestamppb.New(e.at),
+		})
+	}
+	p.end(e)
 }
 
 // kill signals the process, or all of its container. One that was not started ends by any signal.
@@ -145,7 +154,7 @@ func (p *process) kill(s unix.Signal, all bool) error {
 	case states.Status_STOPPED:
 		return errFinished
 	case states.Status_CREATED:
-		p.end(exit{bySignal(s), time.Now()})
+		p.tell(exit{bySignal(s), time.Now()})
 		return nil
 	}
 	if all && p.execID == "" && (s != unix.SIGKILL || !p.ownPIDs) {

@@ -1,0 +1,28 @@
+package shim
+
+import (
+	"os"
+	"slices"
+	"testing"
+)
+
+func TestWhatRuncHasToSee(t *testing.T) {
+	for rest, want := range map[string][]string{
+		`"mounts": [{"type": "proc", "source": "proc"}, {"type": "bind", "source": "/a"}, {"source": "/b", "options": ["rbind"]}],
+		 "linux": {"namespaces": [{"type": "pid"}, {"type": "network", "path": "/net"}]}, "hooks": {"prestart": []}`: {"/a", "/b", "/net"},
+		`"hooks": {"createContainer": [{"path": "/hook"}]}`:                    nil,
+		`"linux": {"rootfsPropagation": "rshared"}`:                            nil,
+		`"linux": {"seccomp": {"listenerPath": "/agent"}}`:                     nil,
+		`"mounts": [{"type": "bind", "source": "/a", "options": ["rslave"]}]`:  nil,
+		`"mounts": [{"type": "overlay", "options": ["lowerdir=/one:/other"]}]`: nil,
+	} {
+		b := bundle(t.TempDir())
+		if err := os.WriteFile(b.file("config.json"), []byte(`{"annotations": {"troupe.sh/blank-mounts": "/blank"}, `+rest+`}`), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c, err := b.config()
+		if s := c.sight(b); err != nil || !slices.Equal(s.paths, want) || (s.blank == "") != (want == nil) {
+			t.Errorf("%s: %+v, %v", rest, s, err)
+		}
+	}
+}
