@@ -274,7 +274,8 @@ func TestAnApprovedRequestIsSigned(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.Status.Conditions = []capi.CertificateSigningRequestCondition{{Type: capi.CertificateApproved, Status: corev1.ConditionTrue, Reason: "Test"}}
-		if _, err := requests.UpdateApproval(t.Context(), name, r, metav1.UpdateOptions{}); err != nil {
+		// A kubelet's the controller approves by itself, and it may come first.
+		if _, err := requests.UpdateApproval(t.Context(), name, r, metav1.UpdateOptions{}); err != nil && !apierrors.IsConflict(err) {
 			t.Fatal(err)
 		}
 		until(t, "it is signed", func() bool {
