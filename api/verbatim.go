@@ -10,7 +10,10 @@ import (
 
 // Numbers of fields in Kubernetes' protobuf, the same for all kinds.
 const (
+	envelopeType    = 1
 	envelopeObject  = 2
+	typeVersion     = 1
+	typeKind        = 2
 	objectMetadata  = 1
 	metadataVersion = 6
 	listItems       = 2

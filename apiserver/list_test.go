@@ -182,3 +182,32 @@ func TestTables(t *testing.T) {
 		}
 	}
 }
+
+func TestPodsAreSelectedByLabels(t *testing.T) {
+	s := start(t)
+	for name, labels := range map[string]map[string]string{"a": {"app": "web", "tier": "x"}, "b": {"app": "web"}, "c": {"app": "db", "tier": ""}, "d": nil} {
+		p := pod(name)
+		p.Labels = labels
+		s.Must(p)
+	}
+	for selector, want := range map[string]string{
+		"app=web": "ab", "app in (web)": "ab", "app in (web,db)": "abc", "app=web,tier=x": "a", "app=web,tier!=x": "b",
+		"app=web,app=db": "", "app in (web,db),app=db": "c", "tier=": "c", "tier": "ac", "!app": "d", "app!=web": "cd",
+	} {
+		for _, namespace := range []string{"default", ""} {
+			got := ""
+			for o := (metav1.ListOptions{LabelSelector: selector, Limit: 1}); ; {
+				page := must[*corev1.PodList](t)(s.Client("").CoreV1().Pods(namespace).List(t.Context(), o))
+				for _, p := range page.Items {
+					got += p.Name
+				}
+				if o.Continue = page.Continue; o.Continue == "" {
+					break
+				}
+			}
+			if got != want {
+				t.Errorf("%s in %q: %q, want %q", selector, namespace, got, want)
+			}
+		}
+	}
+}

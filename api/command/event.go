@@ -48,3 +48,13 @@ func Event(about api.Object, last func(api.Key) api.Object, component, instance,
 		FirstTimestamp: stamp, LastTimestamp: stamp, Count: 1,
 	}}
 }
+
+// Combined is one [Event] for many of one reason, in Kubernetes' words: it counts them, and has
+// the message of the last.
+func Combined(about api.Object, last func(api.Key) api.Object, component, kind, reason, message string, times int32, now time.Time) Change {
+	const combined = "(combined from similar events): "
+	c := Event(about, last, component, "", kind, reason, combined, now)
+	e := c.Object.(*corev1.Event)
+	e.Message, e.Count = combined+message, e.Count+times-1
+	return c
+}

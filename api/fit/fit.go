@@ -39,20 +39,28 @@ func Of(pod *corev1.Pod) Demand {
 	d.names = slices.SortedFunc(maps.Keys(d.Requests), func(a, b corev1.ResourceName) int {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b))
 	})
-	lasting := slices.Clone(pod.Spec.Containers)
+	for i := range pod.Spec.Containers {
+		d.takePorts(&pod.Spec.Containers[i])
+	}
 	for i := range pod.Spec.InitContainers {
 		if c := &pod.Spec.InitContainers[i]; podutil.IsRestartableInitContainer(c) {
-			lasting = append(lasting, *c)
-		}
-	}
-	for _, c := range lasting {
-		for _, p := range c.Ports {
-			if p.HostPort > 0 {
-				d.ports = append(d.ports, p)
-			}
+			d.takePorts(c)
 		}
 	}
 	return d
+}
+
+func (d *Demand) takePorts(c *corev1.Container) {
+	for _, p := range c.Ports {
+		if p.HostPort > 0 {
+			d.ports = append(d.ports, p)
+		}
+	}
+}
+
+// Equal tells whether one can stand for the other.
+func (d Demand) Equal(other Demand) bool {
+	return maps.Equal(d.Requests, other.Requests) && slices.Equal(d.ports, other.ports)
 }
 
 // first are the resources that Kubernetes looks at before all others.

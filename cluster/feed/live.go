@@ -20,11 +20,11 @@ func (c *session) goLive() {
 func (c *session) heed(source api.Key, seen bool) { c.server.sessions.heed(c, source, seen) }
 
 // push leads on to c what an advance of the server brought, if it did.
-func (c *session) push(common []piece) {
+func (c *session) push(common []piece, size int) {
 	if len(common) == 0 && len(c.queue.arriving) == 0 {
 		return
 	}
-	if !c.queue.push(common) {
+	if !c.queue.push(common, size) {
 		c.lose()
 		return
 	}

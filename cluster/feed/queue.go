@@ -17,14 +17,16 @@ type arrival struct{ common, own []piece }
 
 func (q *queue) add(own []piece) { q.arriving = append(q.arriving, own...) }
 
-// push ends an advance. fits is false if that is too much.
-func (q *queue) push(common []piece) (fits bool) {
-	for _, pieces := range [][]piece{common, q.arriving} {
-		for _, p := range pieces {
-			q.size += len(p.data)
-		}
+func sizeOf(pieces []piece) (bytes int) {
+	for _, p := range pieces {
+		bytes += len(p.data)
 	}
-	if q.size > queueLimit {
+	return bytes
+}
+
+// push ends an advance, of which all machines get size bytes. fits is false if that is too much.
+func (q *queue) push(common []piece, size int) (fits bool) {
+	if q.size += size + sizeOf(q.arriving); q.size > queueLimit {
 		return false
 	}
 	q.waiting = append(q.waiting, arrival{common, q.arriving})

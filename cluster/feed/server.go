@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -133,33 +135,40 @@ func (s *Server) advance() uint64 {
 	}
 	w := newWindow(state, changes)
 	var common []piece
+	var reached []*session
 	for _, c := range changes {
 		if p, ok := s.encode.common(c, w); ok {
 			common = append(common, p)
 			s.led.neighbours.follow(c)
 		}
-		s.deliver(c, w)
+		reached = append(reached, s.deliver(c, w)...)
 	}
 	s.led.state, s.led.at = state, positionOf(state)
-	for _, c := range s.sessions.of {
+	concerned, size := slices.Values(reached), sizeOf(common)
+	if len(common) > 0 {
+		concerned = maps.Values(s.sessions.of)
+	}
+	for c := range concerned {
 		if c.live {
-			c.push(common)
+			c.push(common, size)
 		}
 	}
 	return s.led.at.Seq
 }
 
-// deliver gives a change to those who alone see it. The mutex is held.
-func (s *Server) deliver(c journal.Changed, w window) {
+// deliver gives a change to those who alone see it, and returns them. The mutex is held.
+func (s *Server) deliver(c journal.Changed, w window) []*session {
 	key := keyOf(c)
 	if own := s.sessions.of[key.Name]; own != nil && key.Resource == nodeResource && c.New == nil {
 		own.end(status.Errorf(codes.Aborted, "machine %s was removed", own.node)) // it hears the rest when it asks again
 	}
-	for _, to := range s.sessions.concerned(c) {
+	concerned := s.sessions.concerned(c)
+	for _, to := range concerned {
 		own, err := s.encode.own(to.view, c, w)
 		if err != nil {
 			to.end(status.Error(codes.Internal, err.Error()))
 		}
 		to.queue.add(own)
 	}
+	return concerned
 }

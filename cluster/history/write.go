@@ -162,13 +162,10 @@ func (s *Store) finish() error {
 // write appends a block. It is not synced: the journal is, and remembers it.
 func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, several bool) error {
 	f := s.files[len(s.files)-1]
-	body, err := proto.Marshal(s.encode(head, changes, several))
+	packed, err := pack(s.encode(head, changes, several))
 	if err != nil {
 		return err
 	}
-	z := encoders.Get().(*zstd.Encoder)
-	packed := z.EncodeAll(body, make([]byte, 0, len(body)/8))
-	encoders.Put(z)
 	block, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, prefixSize, prefixSize+5*len(head.Marks)+len(packed)+64), head)
 	if err != nil {
 		return err
@@ -189,21 +186,34 @@ func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, sev
 	return nil
 }
 
-var encoders = sync.Pool{New: func() any {
+func pack(block *messages.HistoryBlock) (_ []byte, err error) {
+	p := packers.Get().(*packer)
+	defer packers.Put(p)
+	if p.plain, err = (proto.MarshalOptions{}).MarshalAppend(p.plain[:0], block); err != nil {
+		return nil, err
+	}
+	return p.EncodeAll(p.plain, make([]byte, 0, len(p.plain)/8)), nil
+}
+
+type packer struct {
+	*zstd.Encoder
+	plain []byte
+}
+
+var packers = sync.Pool{New: func() any {
 	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(blockBytes), zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
 	if err != nil {
 		panic(err) // the options are constants
 	}
-	return z
+	return &packer{Encoder: z}
 }}
 
 var seed = maphash.MakeSeed()
 
 // encode makes a block of changes, and fills in what the head says of it.
 func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, several bool) *messages.HistoryBlock {
-	b := &messages.HistoryBlock{}
-	keys, authors := map[api.Key]uint32{}, map[command.Author]uint32{}
-	marks := map[uint32]struct{}{}
+	b := &messages.HistoryBlock{Records: make([]*messages.HistoryRecord, 0, len(changes))}
+	keys, authors := make(map[api.Key]uint32, len(changes)), map[command.Author]uint32{}
 	version, at := head.After, head.Since
 	records := make([]messages.HistoryRecord, len(changes))
 	for i, c := range changes {
@@ -217,9 +227,8 @@ func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, se
 			number = uint32(len(keys))
 			keys[one.Key] = number
 			b.Keys = append(b.Keys, &messages.ObjectKey{Resource: one.Key.Resource, Namespace: one.Key.Namespace, Name: one.Key.Name})
-			for _, m := range marksOf(one.Key) {
-				marks[m] = struct{}{}
-			}
+			marks := marksOf(one.Key)
+			head.Marks = append(head.Marks, marks[:]...)
 		}
 		if a, known := c.Author(); known {
 			if authors[a] == 0 {
@@ -233,10 +242,8 @@ func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, se
 		s.encodeValues(r, c, maphash.Comparable(seed, one.Key))
 		b.Records = append(b.Records, r)
 	}
-	for m := range marks {
-		head.Marks = append(head.Marks, m)
-	}
 	slices.Sort(head.Marks)
+	head.Marks = slices.Compact(head.Marks)
 	return b
 }
 

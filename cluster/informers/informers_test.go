@@ -6,6 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	eventsv1 "k8s.io/api/events/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/troupe-sh/troupe/api"
@@ -74,5 +76,36 @@ func TestAnInformerHasTheReplicasOwnObjects(t *testing.T) {
 	}
 	if _, err := f.ForResource(eventsv1.SchemeGroupVersion.WithResource("events")); err == nil {
 		t.Error("an informer of a version in which nothing is stored")
+	}
+}
+
+func TestPodsAreListedByLabelsAsClientGoListsThem(t *testing.T) {
+	s := apiservertest.Start(t, nil)
+	for name, has := range map[string]labels.Set{"a": {"app": "web", "tier": "x"}, "b": {"app": "web"}, "c": {"app": "db"}, "d": nil} {
+		s.Must(&corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, Labels: has},
+			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "nginx"}}},
+		})
+	}
+	theirs := informers.Listers(s.Journal.Hub()).Core().V1().Pods()
+	ours := informers.ByLabels(s.Journal.Hub(), theirs)
+	names := func(of coreinformers.PodInformer, selector labels.Selector) (all string) {
+		pods, err := of.Lister().Pods("default").List(selector)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range pods {
+			all += p.Name
+		}
+		return all
+	}
+	for text, want := range map[string]string{"": "abcd", "app=web": "ab", "app=web,tier!=x": "b", "app in (web,db)": "abc"} {
+		selector, _ := labels.Parse(text)
+		if got := names(ours, selector); got != want || got != names(theirs, selector) {
+			t.Errorf("%q selects %q, want %q", text, got, want)
+		}
+	}
+	if got := names(ours, labels.Nothing()); got != "" {
+		t.Errorf("nothing is %q", got)
 	}
 }

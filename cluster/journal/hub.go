@@ -252,14 +252,16 @@ func (c *Cursor) parkAt(s *State) bool {
 // read appends what s has for c and moves c on.
 func (c *Cursor) read(s *State, changes []Changed, max int) ([]Changed, error) {
 	pasts := c.pasts(s)
-	next := make([]int, len(pasts))
+	next, there := make([]int, len(pasts)), 0
 	for i, p := range pasts {
 		if c.upTo < p.floor {
 			return nil, fmt.Errorf("%w: the changes of %s between %d and %d are forgotten: list again",
 				ErrGone, p.resource, c.upTo, p.floor)
 		}
 		next[i] = p.after(c.upTo)
+		there += p.changes.length - next[i]
 	}
+	changes = slices.Grow(changes, min(there, max-len(changes)))
 	for {
 		first := -1
 		for i, p := range pasts {

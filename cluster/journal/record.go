@@ -2,6 +2,7 @@ package journal
 
 import (
 	"bytes"
+	"slices"
 	"sync"
 	"unique"
 	"weak"
@@ -121,6 +122,18 @@ func (c Changed) Author() (a command.Author, known bool) {
 func (c Changed) Because() tracing.Context {
 	a, _ := c.Author()
 	return tracing.FromBinary(a.Trace)
+}
+
+// Differ tells whether by these changes an object has come or gone, or differs in one aspect.
+func Differ[T comparable](changes []Changed, aspect func(api.Object) T) bool {
+	return slices.ContainsFunc(changes, func(c Changed) bool {
+		if c.Old == nil || c.New == nil {
+			return true
+		}
+		was, err := c.Old.Object()
+		is, also := c.New.Object()
+		return err != nil || also != nil || aspect(was) != aspect(is)
+	})
 }
 
 // replaced is the size of the value that c took out of the present: what its

@@ -31,8 +31,11 @@ func (s *State) Encode(w io.Writer) error {
 	e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Header{Header: &messages.SnapshotHeader{
 		Incarnation: s.incarnation, Sequence: s.seq, Time: toTimestamp(s.time), Term: s.term,
 	}}})
+	object := &messages.SnapshotRecord{Key: &messages.ObjectKey{}} // one for all of them
+	frame := &messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Object{Object: object}}
 	for r := range s.All() {
-		e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Object{Object: toRecord(r)}})
+		fill(object, r)
+		e.frame(frame)
 	}
 	s.pasts.Root().Walk(func(_ []byte, p past) bool {
 		authors := authorTable{}
@@ -118,13 +121,21 @@ func (e *encoder) frame(m *messages.SnapshotFrame) {
 	}
 	options := proto.MarshalOptions{Deterministic: true}
 	e.buf = protowire.AppendVarint(e.buf[:0], uint64(options.Size(m)))
+	options.UseCachedSize = true
 	if e.buf, e.err = options.MarshalAppend(e.buf, m); e.err == nil {
 		e.write(e.buf)
 	}
 }
 
 func toRecord(r *Record) *messages.SnapshotRecord {
-	return &messages.SnapshotRecord{Key: toKey(r.Key), Sequence: r.Seq, Value: r.Value, Index: r.Index}
+	m := &messages.SnapshotRecord{Key: &messages.ObjectKey{}}
+	fill(m, r)
+	return m
+}
+
+func fill(m *messages.SnapshotRecord, r *Record) {
+	m.Key.Resource, m.Key.Namespace, m.Key.Name = r.Key.Resource, r.Key.Namespace, r.Key.Name
+	m.Sequence, m.Value, m.Index = r.Seq, r.Value, r.Index
 }
 
 func (e *encoder) end() {
@@ -189,6 +200,7 @@ func (d *decoder) run() error {
 			}
 			key := objectKey(r.Key)
 			objects.set(key, r)
+			d.state.selection.put(r.Key, nil, r.Value)
 			for _, term := range r.Index {
 				terms.set(termKey(term, key), r)
 			}

@@ -51,6 +51,7 @@ type State struct {
 	time        int64 // the latest entry's
 	objects     tree[*Record]
 	terms       tree[*Record]
+	selection   selection
 	pasts       *iradix.Tree[past] // by resource
 	commands    tree[*remembered]
 	expiry      queue[*remembered] // oldest first
@@ -79,6 +80,7 @@ func NewState(decode Decoder) *State {
 		incarnation: 1,
 		objects:     newTree[*Record](),
 		terms:       newTree[*Record](),
+		selection:   newSelection(),
 		pasts:       iradix.New[past](),
 		commands:    newTree[*remembered](),
 		customs:     &customs{},
@@ -290,6 +292,7 @@ func (s *State) applyChanges(changes []Change) {
 type edit struct {
 	state          *State
 	objects, terms tree[*Record]
+	selection      selection
 	happened       map[string][]Changed // by resource
 	time           int64                // of all of them; 0: not known
 
@@ -298,7 +301,7 @@ type edit struct {
 }
 
 func (s *State) edit() *edit {
-	return &edit{state: s, objects: s.objects.copy(), terms: s.terms.copy(), happened: make(map[string][]Changed)}
+	return &edit{state: s, objects: s.objects.copy(), terms: s.terms.copy(), selection: s.selection.copy(), happened: make(map[string][]Changed)}
 }
 
 // put carries out c as the change number at; seq is what the record that it
@@ -306,11 +309,14 @@ func (s *State) edit() *edit {
 func (e *edit) put(c Change, at, seq uint64) {
 	key := objectKey(c.Key)
 	old, _ := e.objects.get(key)
+	var was []byte
 	if old != nil {
+		was = old.Value
 		for _, term := range old.Index {
 			e.terms.delete(termKey(term, key))
 		}
 	}
+	e.selection.put(c.Key, was, c.Value)
 	if c.Value == nil {
 		if old != nil {
 			e.objects.delete(key)
@@ -338,7 +344,7 @@ func (e *edit) changed(c Change, at uint64, old, made *Record) Changed {
 
 func (e *edit) done() {
 	s := e.state
-	s.objects, s.terms = e.objects, e.terms
+	s.objects, s.terms, s.selection = e.objects, e.terms, e.selection
 	pasts := s.pasts.Txn()
 	for resource, changed := range e.happened {
 		p, ok := pasts.Get([]byte(resource))
@@ -439,7 +445,10 @@ func (s *State) applyCommands(done []Command) {
 
 // The trees are keyed by strings joined with a byte that sorts before all
 // others, so that their order is the order of keys.
-const sep = "\x00"
+const (
+	sep      = "\x00"
+	afterSep = "\x01"
+)
 
 func objectKey(k api.Key) string { return k.Resource + sep + k.Namespace + sep + k.Name }
 

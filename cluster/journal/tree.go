@@ -43,3 +43,29 @@ func (t tree[V]) below(prefix string) iter.Seq[V] {
 		t.items.AscendGreaterOrEqual(item[V]{key: prefix}, func(i item[V]) bool { return strings.HasPrefix(i.key, prefix) && yield(i.value) })
 	}
 }
+
+// keys are those that begin so, in their order.
+func (t tree[V]) keys(prefix string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		t.items.AscendGreaterOrEqual(item[V]{key: prefix}, func(i item[V]) bool { return strings.HasPrefix(i.key, prefix) && yield(i.key) })
+	}
+}
+
+// fewer tells whether fewer than n keys begin so.
+func (t tree[V]) fewer(prefix string, n int) bool {
+	for range t.keys(prefix) {
+		if n--; n == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// from is the first key that is not less than this one; empty: there is none.
+func (t tree[V]) from(key string) (first string) {
+	t.items.AscendGreaterOrEqual(item[V]{key: key}, func(i item[V]) bool {
+		first = i.key
+		return false
+	})
+	return first
+}

@@ -47,6 +47,7 @@ func Sort(members []Member) {
 type Provider interface {
 	cluster.ClusterProvider
 	// Members are those of the last topology, this machine among them, sorted. A
-	// machine that is registered twice stands there once.
+	// machine that is registered twice stands there once. A list that was returned
+	// never changes.
 	Members() []Member
 }

@@ -63,6 +63,7 @@ type Membership struct {
 	ended   chan struct{}   // by tell
 	up      map[string]bool // the state of connections that was logged last; tell's
 	leave   sync.Once
+	roster  atomic.Pointer[Roster]
 	leaving atomic.Bool // who asks whether this machine is there is refused
 
 	mu       sync.Mutex
@@ -177,8 +178,8 @@ func (m *Membership) Watch(f func([]Member)) (stop func()) {
 // Servers are the nodes of members with the server role, sorted, without those
 // that are connected and have proved to be none.
 func (m *Membership) Servers() (nodes []string) {
-	for _, member := range m.Members() {
-		if who, ok := m.connected(m.address(member.Node)); member.Is(Server) && (!ok || who.Server) {
+	for _, member := range m.Roster().Servers() {
+		if who, ok := m.connected(m.address(member.Node)); !ok || who.Server {
 			nodes = append(nodes, member.Node)
 		}
 	}
@@ -219,7 +220,7 @@ func (m *Membership) note(l linked) {
 // tell brings what has happened to watchers until the machine leaves.
 func (m *Membership) tell() {
 	defer close(m.ended)
-	var last []Member
+	last := newRoster(nil)
 	for {
 		select {
 		case <-m.done:
@@ -231,19 +232,19 @@ func (m *Membership) tell() {
 }
 
 // news tells what is new since last, and returns what is so now.
-func (m *Membership) news(last []Member) []Member {
+func (m *Membership) news(last *Roster) *Roster {
 	m.noted.Lock()
 	links := m.links
 	m.links = nil
 	m.noted.Unlock()
-	now := m.Members()
+	now := m.Roster()
 	broken := m.connections(links, now)
 	if m.config.Lost != nil {
 		for _, node := range lost(last, now, broken) {
 			m.config.Lost(node)
 		}
 	}
-	if equal(last, now) {
+	if slices.EqualFunc(last.all, now.all, Member.Equal) {
 		return now
 	}
 	m.report(last, now)
@@ -251,23 +252,21 @@ func (m *Membership) news(last []Member) []Member {
 	defer m.mu.Unlock()
 	for id := range m.next {
 		if f := m.watchers[id]; f != nil {
-			f(now)
+			f(now.all)
 		}
 	}
 	return now
 }
 
 // report logs who has come and gone.
-func (m *Membership) report(last, now []Member) {
-	for _, member := range now {
-		if !slices.ContainsFunc(last, member.Equal) {
+func (m *Membership) report(last, now *Roster) {
+	for _, member := range now.all {
+		if was, _ := last.Named(member.Node); !was.Equal(member) && !slices.ContainsFunc(last.all, member.Equal) {
 			m.config.Log.Info("a machine is a member", "peer", member.Node, "address", member.Address)
 		}
 	}
-	for _, member := range last {
-		if !slices.ContainsFunc(now, func(m Member) bool { return m.Node == member.Node }) {
-			m.config.Log.Info("a machine is no member any more", "peer", member.Node)
-		}
+	for _, node := range lost(last, now, nil) {
+		m.config.Log.Info("a machine is no member any more", "peer", node)
 	}
 }
 
@@ -291,10 +290,8 @@ func (m *Membership) hungUp(s *screened) {
 
 // at is the member that is found at an address, or that says so of itself.
 func (m *Membership) at(address string) (Member, bool) {
-	for _, member := range m.Members() {
-		if member.Address == address {
-			return member, true
-		}
+	if member, ok := m.Roster().foundAt(address); ok {
+		return member, true
 	}
 	m.noted.Lock()
 	defer m.noted.Unlock()
@@ -315,34 +312,30 @@ func (m *Membership) address(node string) string {
 	if ok {
 		return c.address
 	}
-	for _, member := range m.Members() {
-		if member.Node == node {
-			return member.Address
-		}
-	}
-	return ""
+	member, _ := m.Roster().Named(node)
+	return member.Address
 }
 
 // connections logs what has become of connections, each change once, and
 // returns the addresses of those that broke.
-func (m *Membership) connections(links []linked, members []Member) (broken []string) {
+func (m *Membership) connections(links []linked, members *Roster) (broken []string) {
 	for _, l := range links {
 		if !l.up {
 			broken = append(broken, l.address)
 		}
-		i := slices.IndexFunc(members, func(m Member) bool { return m.Address == l.address })
-		if was, known := m.up[l.address]; i < 0 || known && was == l.up {
+		member, is := members.foundAt(l.address)
+		if was, known := m.up[l.address]; !is || known && was == l.up {
 			continue // an end that everybody expects, or known
 		}
 		m.up[l.address] = l.up
 		if l.up {
-			m.config.Log.Info("another machine is connected", "peer", members[i].Node, "address", l.address)
+			m.config.Log.Info("another machine is connected", "peer", member.Node, "address", l.address)
 		} else {
-			m.config.Log.Warn("another machine cannot be reached, and is tried again when there is something for it", "peer", members[i].Node, "address", l.address)
+			m.config.Log.Warn("another machine cannot be reached, and is tried again when there is something for it", "peer", member.Node, "address", l.address)
 		}
 	}
 	for address := range m.up {
-		if !slices.ContainsFunc(members, func(m Member) bool { return m.Address == address }) {
+		if _, is := members.foundAt(address); !is {
 			delete(m.up, address)
 		}
 	}
@@ -350,22 +343,21 @@ func (m *Membership) connections(links []linked, members []Member) (broken []str
 }
 
 // lost are the nodes that are no longer members, and those whose connections broke.
-func lost(last, now []Member, broken []string) (nodes []string) {
-	for _, member := range last {
-		if !slices.ContainsFunc(now, func(m Member) bool { return m.Node == member.Node }) {
+func lost(last, now *Roster, broken []string) (nodes []string) {
+	for _, member := range last.all {
+		if _, is := now.Named(member.Node); !is {
 			nodes = append(nodes, member.Node)
 		}
 	}
-	for _, member := range slices.Concat(last, now) {
-		if slices.Contains(broken, member.Address) {
+	slices.Sort(broken)
+	for _, member := range slices.Concat(last.all, now.all) {
+		if _, is := slices.BinarySearch(broken, member.Address); is {
 			nodes = append(nodes, member.Node)
 		}
 	}
 	slices.Sort(nodes)
 	return slices.Compact(nodes)
 }
-
-func equal(a, b []Member) bool { return slices.EqualFunc(a, b, Member.Equal) }
 
 // shutdownWait bounds how long peers may take to close their connections; the
 // library would wait 10 s for one that is stalled.

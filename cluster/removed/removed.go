@@ -15,8 +15,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
@@ -108,15 +106,18 @@ func (s *Servers) Follow(ctx context.Context, hub *journal.Hub) {
 	}
 	cursor := subscribe()
 	defer func() { cursor.Close() }()
-	for {
-		s.look(hub.Snapshot())
+	for news := true; ; {
+		if news {
+			s.look(hub.Snapshot())
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-wake:
 		}
-		for { // what changed does not matter: all is looked at
+		for news = false; ; {
 			changes, _, err := cursor.Next(most)
+			news = news || err != nil || journal.Differ(changes, idsOf)
 			if err != nil { // the state was restored
 				cursor.Close()
 				cursor = subscribe()
@@ -128,6 +129,13 @@ func (s *Servers) Follow(ctx context.Context, hub *journal.Hub) {
 	}
 }
 
+// ids are those that a Node names; a server's has both.
+type ids struct{ machine, journal string }
+
+func idsOf(node api.Object) ids {
+	return ids{node.GetAnnotations()[pki.MachineAnnotation], node.GetAnnotations()[api.JournalAnnotation]}
+}
+
 func (s *Servers) look(state *journal.State) {
 	servers := map[string]server{}
 	for _, r := range state.List("nodes", "") {
@@ -136,9 +144,8 @@ func (s *Servers) look(state *journal.State) {
 			s.log.Warn("a node cannot be read", "node", r.Key.Name, "error", err)
 			return
 		}
-		n := o.(*corev1.Node)
-		if machine, id := n.Annotations[pki.MachineAnnotation], n.Annotations[api.JournalAnnotation]; machine != "" && id != "" {
-			servers[machine] = server{n.Name, id}
+		if has := idsOf(o); has.machine != "" && has.journal != "" {
+			servers[has.machine] = server{o.GetName(), has.journal}
 		}
 	}
 	next, gone := s.kept.next(state.Seq(), servers)

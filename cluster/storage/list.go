@@ -158,6 +158,9 @@ func (s *kindStorage) records(state *journal.State, namespace, name string, p st
 			return in
 		}
 	}
+	if resource == "pods" && p.Label != nil {
+		return state.Labelled(namespace, api.Exact(p.Label))
+	}
 	return state.List(resource, namespace)
 }
 

@@ -48,7 +48,9 @@ func (p *peer) equal(o *peer) bool {
 type group struct {
 	query
 	members map[types.UID]netip.AddrPort
-	sorted  []netip.AddrPort // nil: to be made anew
+	holders map[netip.AddrPort]int // an address may be given again before its last pod is gone
+	sorted  []netip.AddrPort       // as of the last set; it never changes
+	touched []netip.AddrPort       // since
 }
 
 // see takes how a pod now stands, nil if it is gone, and tells whether that matters.
@@ -57,13 +59,26 @@ func (g *group) see(uid types.UID, p *peer, namespaces map[string]labels.Set) bo
 	if p != nil && p.addr.IsValid() && (g.namespace == "" || g.namespace == p.namespace) && g.pods.Matches(p.labels) && g.namespaces.Matches(namespaces[p.namespace]) {
 		is = g.member(p)
 	}
-	if is == g.members[uid] {
+	was := g.members[uid]
+	if is == was {
 		return false
 	}
-	if g.members[uid], g.sorted = is, nil; !is.IsValid() {
+	if g.members[uid] = is; !is.IsValid() {
 		delete(g.members, uid)
 	}
+	g.hold(was, -1)
+	g.hold(is, 1)
 	return true
+}
+
+func (g *group) hold(member netip.AddrPort, more int) {
+	if !member.IsValid() {
+		return
+	}
+	if g.holders[member] += more; g.holders[member] == 0 {
+		delete(g.holders, member)
+	}
+	g.touched = append(g.touched, member)
 }
 
 func (g *group) member(p *peer) netip.AddrPort {
@@ -78,9 +93,21 @@ func (g *group) member(p *peer) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
+// set sorts only what has changed, and copies the rest.
 func (g *group) set() Set {
-	if g.sorted == nil {
-		g.sorted = slices.Compact(slices.SortedFunc(maps.Values(g.members), netip.AddrPort.Compare))
+	if len(g.touched) > 0 {
+		slices.SortFunc(g.touched, netip.AddrPort.Compare)
+		next, rest := make([]netip.AddrPort, 0, len(g.holders)), g.sorted
+		for _, member := range slices.Compact(g.touched) {
+			i, was := slices.BinarySearchFunc(rest, member, netip.AddrPort.Compare)
+			if next, rest = append(next, rest[:i]...), rest[i:]; was {
+				rest = rest[1:]
+			}
+			if g.holders[member] > 0 {
+				next = append(next, member)
+			}
+		}
+		g.sorted, g.touched = append(next, rest...), nil
 	}
 	return Set{WithPorts: g.port != "", Members: g.sorted}
 }

@@ -190,6 +190,7 @@ func (p *Plan) regroup(uid types.UID, pod *peer) {
 // has changed, and nil while the cluster has no policy.
 func (p *Plan) Rules() *Rules {
 	if !p.Any() {
+		p.groups = nil
 		return nil
 	}
 	if p.rules != nil {
@@ -247,7 +248,7 @@ func (p *Plan) group(name string, q query) *group {
 	if g := p.groups[name]; g != nil {
 		return g
 	}
-	g := &group{query: q, members: map[types.UID]netip.AddrPort{}}
+	g := &group{query: q, members: map[types.UID]netip.AddrPort{}, holders: map[netip.AddrPort]int{}}
 	for uid, pod := range p.peers {
 		g.see(uid, pod, p.namespaces)
 	}

@@ -85,8 +85,8 @@ func crowded(b *bench) {
 	}
 }
 
-// large fills a real leader with 5,000 machines and 150,000 pods of deployments. The
-// machines are objects alone: they neither follow a feed nor say that they live.
+// large fills a real leader with 5,000 machines and 150,000 pods of deployments, each with its
+// service. The machines are objects alone: they neither follow a feed nor say that they live.
 func large(b *bench) {
 	const nodes, applications, replicas, changes = 1000, 300, 100, 1000
 	h := lab.NewHost(b, lab.Options{Containerd: lab.StartContainerd(b)})
@@ -114,8 +114,7 @@ func large(b *bench) {
 		for third := range 3 {
 			before := cpu(b, agent)
 			b.must(each(applications/3, func(n int) error {
-				_, err := c.AppsV1().Deployments("default").Create(ctx, deployment(fmt.Sprintf("d%d-%d-%d", i, third, n), replicas, spec()), metav1.CreateOptions{})
-				return err
+				return application(ctx, c, fmt.Sprintf("d%d-%d-%d", i, third, n), replicas)
 			}))
 			b.settle(h)
 			placed = append(placed, (cpu(b, agent)-before)/(applications/3*replicas))
@@ -137,6 +136,7 @@ func large(b *bench) {
 		}
 		costs.time(size, "CPU to make and place a pod", placed)
 		costs.time(size, "a pod's status is written", changed)
+		costs.time(size, "CPU when a machine reports", reports(b, h, c, i))
 	}
 	b.profile(h, "large-heap", "heap?gc=1")()
 	waiting, err := c.CoreV1().Pods("").List(ctx, metav1.ListOptions{Limit: 1, FieldSelector: "spec.nodeName="})
@@ -144,6 +144,35 @@ func large(b *bench) {
 		b.Fatalf("%s has no place", waiting.Items[0].Name)
 	}
 	b.add(figure{what: "most memory, with a list that looks into each pod", ours: fmt.Sprintf("%d MiB", residentOf(b, h.PID(), "VmHWM")>>20)})
+}
+
+func application(ctx context.Context, c *kubernetes.Clientset, name string, replicas int32) error {
+	d := deployment(name, replicas, spec())
+	if _, err := c.AppsV1().Deployments("default").Create(ctx, d, metav1.CreateOptions{}); err != nil {
+		return err
+	}
+	_, err := c.CoreV1().Services("default").Create(ctx, &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Spec:       corev1.ServiceSpec{Selector: d.Spec.Selector.MatchLabels, Ports: []corev1.ServicePort{{Port: 80}}},
+	}, metav1.CreateOptions{})
+	return err
+}
+
+// reports has machines of a step write their status, so far apart that no two are looked at together.
+func reports(b *bench, h *lab.Host, c *kubernetes.Clientset, step int) (took []time.Duration) {
+	const machines, apart = 100, 10 * time.Millisecond
+	ctx, agent := context.Background(), []int{h.PID()}
+	defer b.profile(h, "reports", "profile?seconds=3")()
+	for third := range 3 {
+		before := cpu(b, agent)
+		for n := range machines {
+			_, err := c.CoreV1().Nodes().PatchStatus(ctx, fmt.Sprintf("n%d-%d", step, n), fmt.Appendf(nil, `{"status":{"nodeInfo":{"bootID":"%d"}}}`, third))
+			b.must(err)
+			time.Sleep(apart)
+		}
+		took = append(took, (cpu(b, agent)-before)/machines)
+	}
+	return took
 }
 
 func simulated(name string) *corev1.Node {

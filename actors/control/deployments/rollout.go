@@ -17,6 +17,8 @@ import (
 	"k8s.io/kubernetes/pkg/controller"
 	"k8s.io/kubernetes/pkg/controller/deployment/util"
 	labelsutil "k8s.io/kubernetes/pkg/util/labels"
+
+	"github.com/troupe-sh/troupe/api"
 )
 
 const historyChars = 2000 // of the revisions that a replica set had before, as in Kubernetes
@@ -56,7 +58,7 @@ func newRollout(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, now time.Time) 
 func (r *rollout) changed(call func(was, is *appsv1.ReplicaSet)) {
 	for _, was := range r.were {
 		is := r.sets[slices.IndexFunc(r.sets, func(set *appsv1.ReplicaSet) bool { return set.UID == was.UID })]
-		if equality.Semantic.DeepEqual(was, is) {
+		if api.Same(was, is) {
 			continue
 		}
 		if !equality.Semantic.DeepEqual(was.Spec, is.Spec) {

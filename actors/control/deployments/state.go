@@ -183,7 +183,7 @@ func (s *state) scaled(key api.Key, was, is int32) {
 func (s *state) own(r *rollout, stored *appsv1.Deployment, version uint64) []command.Change {
 	is := r.deployment
 	is.Status = r.status
-	if equality.Semantic.DeepEqual(stored, is) {
+	if api.Same(stored, is) {
 		return nil
 	}
 	if equality.Semantic.DeepEqual(stored.Annotations, is.Annotations) {

@@ -106,7 +106,7 @@ var errEnded = errors.New("it ended by itself")
 // run returns when nothing of the guest is left.
 func (g *guest) run(ctx context.Context, l *life, queue queues.Meter) error {
 	defer l.begin()()
-	host := Host{Informers: informers.New(g.config.Hub), Config: g.config.Client(ctx, g.Account), CA: g.config.CA}
+	host := Host{Hub: g.config.Hub, Informers: informers.New(g.config.Hub), Config: g.config.Client(ctx, g.Account), CA: g.config.CA}
 	var err error
 	if host.Client, err = kubernetes.NewForConfig(host.Config); err != nil {
 		return fmt.Errorf("the client of guest %s: %w", g.Name, err)

@@ -43,6 +43,7 @@ type Guest struct {
 
 // Host is what a guest finds here.
 type Host struct {
+	Hub       *journal.Hub
 	Informers informers.SharedInformerFactory // over this machine's replica
 	Client    kubernetes.Interface
 	Config    *rest.Config // of that client, for others

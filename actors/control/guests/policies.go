@@ -16,6 +16,8 @@ import (
 	"k8s.io/kubernetes/pkg/controller/ttlafterfinished"
 	"k8s.io/kubernetes/pkg/controller/validatingadmissionpolicystatus"
 	"k8s.io/kubernetes/pkg/quota/v1/install"
+
+	"github.com/troupe-sh/troupe/cluster/informers"
 )
 
 // policies keep what others are held to.
@@ -29,7 +31,7 @@ var policies = []Guest{
 				return nil, err
 			}
 			core, apps := h.Informers.Core().V1(), h.Informers.Apps().V1()
-			return scales.beside(disruption.NewDisruptionController(ctx, core.Pods(), h.Informers.Policy().V1().PodDisruptionBudgets(), core.ReplicationControllers(),
+			return scales.beside(disruption.NewDisruptionController(ctx, informers.ByLabels(h.Hub, core.Pods()), h.Informers.Policy().V1().PodDisruptionBudgets(), core.ReplicationControllers(),
 				apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), h.Client, scales.mapper, scales, scales.found).Run), nil
 		},
 	},

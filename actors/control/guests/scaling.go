@@ -10,6 +10,8 @@ import (
 	resourceclient "k8s.io/metrics/pkg/client/clientset/versioned/typed/metrics/v1beta1"
 	"k8s.io/metrics/pkg/client/custom_metrics"
 	"k8s.io/metrics/pkg/client/external_metrics"
+
+	"github.com/troupe-sh/troupe/cluster/informers"
 )
 
 // scaling changes how many pods there are by what they use.
@@ -42,9 +44,10 @@ func newAutoscaler(ctx context.Context, h Host) (func(context.Context), error) {
 		return nil, err
 	}
 	versions := custom_metrics.NewAvailableAPIsGetter(h.Client.Discovery())
+	pods := informers.ByLabels(h.Hub, informers.Listers(h.Hub).Core().V1().Pods()) // it wants to hear of none
 	c := podautoscaler.NewHorizontalController(ctx, h.Client.CoreV1(), scales, h.Client.AutoscalingV2(), scales.mapper,
 		metrics.NewRESTMetricsClient(usage, custom_metrics.NewForConfig(h.Config, scales.mapper, versions), external),
-		h.Informers.Autoscaling().V2().HorizontalPodAutoscalers(), h.Informers.Core().V1().Pods(),
+		h.Informers.Autoscaling().V2().HorizontalPodAutoscalers(), pods,
 		scaleEvery, scaleDown, tolerance, cpuStarts, readyFirst)
 	return scales.beside(func(ctx context.Context) {
 		var both sync.WaitGroup

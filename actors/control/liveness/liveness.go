@@ -44,7 +44,9 @@ type Config struct {
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
-		return &monitor{config: c, work: work, writer: writer.New(c.Registry, work), state: newState(c.Patience), changes: follow.Wakes(c.Hub, nodes, nodes)}
+		e := &monitor{config: c, work: work, writer: writer.New(c.Registry, work), state: newState(c.Patience)}
+		e.changes = follow.Aspect(c.Hub, nodes, standingOf, e.changed)
+		return e
 	}
 }
 
@@ -102,8 +104,6 @@ func (e *monitor) Receive(ctx actor.Context) {
 		e.work.After(ctx, e.state.next, tick{})
 	case follow.Woken:
 		e.changes.Read(ctx, m)
-		e.state.know(e.nodes(), e.work.Now())
-		e.look(ctx)
 	case *command.Committed:
 		e.committed(ctx, m)
 	case writer.Retry:
@@ -197,6 +197,10 @@ func (e *monitor) committed(ctx actor.Context, m *command.Committed) {
 	for _, r := range results {
 		e.resting = e.resting || r.Err != nil
 	}
-	e.state.know(e.nodes(), e.work.Now()) // what was decided may not have come to be
+	e.changed(ctx) // what was decided may not have come to be
+}
+
+func (e *monitor) changed(ctx actor.Context) {
+	e.state.know(e.nodes(), e.work.Now())
 	e.look(ctx)
 }

@@ -101,6 +101,16 @@ func (s *state) know(nodes []*corev1.Node, now time.Time) {
 	}
 }
 
+// standing is all that matters here of what a Node says.
+type standing struct {
+	away, ended, unknown bool
+}
+
+func standingOf(o api.Object) standing {
+	n := o.(*corev1.Node)
+	return standing{taintedAway(n), n.Annotations[liveness.LeaseEnded] != "", statusOf(n, corev1.NodeReady) == corev1.ConditionUnknown}
+}
+
 // taintedAway tells whether pods are being given up.
 func taintedAway(n *corev1.Node) bool { return slices.ContainsFunc(n.Spec.Taints, isAway) }
 

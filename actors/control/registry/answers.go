@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -32,6 +33,7 @@ func (b *batch) carryOut(c *command.Commit) *command.Committed {
 	answer := &command.Committed{ID: c.ID, Results: make([]command.Result, len(c.Changes))}
 	notes := make([]remembered, len(c.Changes))
 	before := len(b.entry.Changes)
+	b.entry.Changes = slices.Grow(b.entry.Changes, len(c.Changes))
 	author := c.Author.Within()
 	author.Node = cmp.Or(author.Node, b.config.Node)
 	if because := tracing.FromBinary(author.Trace); because.Traced() {

@@ -5,7 +5,7 @@ import (
 )
 
 // name completes a generateName as Kubernetes does: five characters without vowels.
-func (b *batch) name(key api.Key, object api.Object) (api.Object, string) {
+func (b *batch) name(key api.Key, base string) string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	const tries = 8
 	for range tries {
@@ -14,14 +14,12 @@ func (b *batch) name(key api.Key, object api.Object) (api.Object, string) {
 		for i, c := range []byte(uid[:5]) {
 			suffix[i] = letters[(hex(suffix[i])<<4|hex(c))%len(letters)]
 		}
-		key.Name = api.GeneratedName(object.GetGenerateName(), string(suffix))
+		key.Name = api.GeneratedName(base, string(suffix))
 		if was, err := b.current(key); err == nil && was.object == nil {
 			break
 		}
 	}
-	object = object.DeepCopyObject().(api.Object)
-	object.SetName(key.Name)
-	return object, key.Name
+	return key.Name
 }
 
 func hex(c byte) int {

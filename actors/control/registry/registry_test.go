@@ -570,3 +570,25 @@ func TestACommandThatIsTooLongToBeRemembered(t *testing.T) {
 		}
 	})
 }
+
+func TestWhatIsHandedInOrStoredIsNotChanged(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		given := &corev1.Node{ObjectMeta: metav1.ObjectMeta{GenerateName: "n-"}}
+		kept := given.DeepCopy()
+		made := api.KeyOf(w.Must(command.Change{Op: command.Create, Key: api.KeyOf(given), Object: given}))
+		for _, op := range []command.Op{command.Update, command.Status} {
+			if !api.Same(given, kept) {
+				t.Fatalf("it has become %v", given)
+			}
+			stored := w.Get(made)
+			was := stored.DeepCopyObject().(api.Object)
+			given = stored.DeepCopyObject().(*corev1.Node)
+			given.Status.NodeInfo.BootID = fmt.Sprint(op)
+			kept = given.DeepCopy()
+			w.Must(command.Change{Op: op, Key: made, Object: given})
+			if !api.Same(stored, was) || !api.Same(given, kept) {
+				t.Errorf("what was stored has become %v, what was handed in %v", stored, given)
+			}
+		}
+	})
+}

@@ -34,14 +34,22 @@ func (b *batch) current(key api.Key) (staged, error) {
 		return staged{}, nil
 	}
 	object, err := record.Object()
-	return staged{object: object, version: record.Seq}, err
+	s := staged{object: object, version: record.Seq}
+	if bytes.HasPrefix(record.Value, []byte(api.Magic)) { // not sealed
+		s.value = record.Value
+	}
+	return s, err
 }
 
-// stage applies one change to the batch, or says why not.
+// stage applies one change to the batch, or says why not. The change's object stays as it
+// is; the one that is returned shares its parts.
 func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 	key := c.Key
-	if c.Op == command.Create && key.Name == "" && c.Object.GetGenerateName() != "" {
-		c.Object, key.Name = b.name(key, c.Object)
+	if c.Op == command.Create {
+		if c.Object = api.Shallow(c.Object); key.Name == "" && c.Object.GetGenerateName() != "" {
+			key.Name = b.name(key, c.Object.GetGenerateName())
+			c.Object.SetName(key.Name)
+		}
 	}
 	was, err := b.current(key)
 	if err != nil {
@@ -65,13 +73,13 @@ func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 		if c.Object == nil { // it asks what the same command did, and that is no longer known
 			return key, nil, conflict(key, "what this command did before is not remembered any more; look at the object")
 		}
-		object, err := b.put(key, was, c.Object)
+		object, err := b.put(key, was, api.Shallow(c.Object))
 		return key, object, err
 	case command.Status:
 		if err := api.MayFollow(was.object, c.Object); err != nil {
 			return key, nil, conflict(key, err.Error())
 		}
-		object := was.object.DeepCopyObject().(api.Object)
+		object := api.Shallow(was.object)
 		reflect.ValueOf(object).Elem().FieldByName("Status").Set(reflect.ValueOf(c.Object).Elem().FieldByName("Status"))
 		object, err := b.put(key, was, object)
 		return key, object, err
@@ -101,7 +109,6 @@ func (b *batch) create(key api.Key, was staged, object api.Object) (api.Object, 
 			return nil, err
 		}
 	}
-	object = object.DeepCopyObject().(api.Object)
 	if object.GetUID() == "" {
 		object.SetUID(b.work.NewUID())
 	}
@@ -118,7 +125,7 @@ func (b *batch) create(key api.Key, was staged, object api.Object) (api.Object, 
 	return b.put(key, was, object)
 }
 
-// put stages object as the new state of key.
+// put stages object as the new state of key. Its first level is the batch's own.
 func (b *batch) put(key api.Key, was staged, object api.Object) (api.Object, error) {
 	if s, ok := object.(*corev1.Service); ok {
 		s = s.DeepCopy()
@@ -127,6 +134,7 @@ func (b *batch) put(key api.Key, was staged, object api.Object) (api.Object, err
 		}
 		object = s
 	}
+	object.SetResourceVersion("")
 	value, err := api.Encode(object)
 	if err != nil {
 		return nil, apierrors.NewInternalError(fmt.Errorf("encode %s: %w", key, err))
@@ -155,7 +163,6 @@ func (b *batch) put(key api.Key, was staged, object api.Object) (api.Object, err
 		return nil, apierrors.NewTooManyRequests(fmt.Sprintf("%s: the writes asked for with it are too large to be stored at once; try again", key), retryAfter)
 	}
 	version := b.add(change)
-	object = object.DeepCopyObject().(api.Object)
 	object.SetResourceVersion(strconv.FormatUint(version, 10))
 	b.staged[key] = staged{object, value, version}
 	if s, ok := object.(*corev1.Service); ok {

@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"maps"
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -16,24 +17,24 @@ import (
 // written so that their ownerReferences say so. It takes one state of the
 // journal: an object must not be in neither list, nor in both.
 func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.Selector, resource string) (mine []T, changes []command.Change) {
-	records := slices.Concat(hub.Index(api.OwnedBy(owner.GetUID()), resource), hub.Index(api.Orphans(owner.GetNamespace()), resource))
+	records := slices.Concat(hub.Index(api.OwnedBy(owner.GetUID()), resource), orphans(hub, owner.GetNamespace(), selector, resource))
 	slices.SortFunc(records, func(a, b *journal.Record) int { return a.Key.Compare(b.Key) })
 	for _, record := range slices.Compact(records) {
 		object := reconcile.Object(record).(T)
 		if object.GetNamespace() != owner.GetNamespace() {
 			continue
 		}
-		matches := selector.Matches(labels.Set(object.GetLabels()))
+		selected := selector.Matches(labels.Set(object.GetLabels()))
 		controller := metav1.GetControllerOfNoCopy(object)
 		owned := controller != nil && controller.UID == owner.GetUID()
 		switch {
-		case owned && matches:
+		case owned && selected:
 			mine = append(mine, object)
 		case owned && object.GetDeletionTimestamp() == nil && owner.GetDeletionTimestamp() == nil: // else they go together
 			freed := object.DeepCopyObject().(T)
 			freed.SetOwnerReferences(slices.DeleteFunc(freed.GetOwnerReferences(), func(o metav1.OwnerReference) bool { return o.UID == owner.GetUID() }))
 			changes = append(changes, command.Replace(object, freed))
-		case controller == nil && matches && object.GetDeletionTimestamp() == nil && owner.GetDeletionTimestamp() == nil:
+		case controller == nil && selected && object.GetDeletionTimestamp() == nil && owner.GetDeletionTimestamp() == nil:
 			adopted := object.DeepCopyObject().(T)
 			adopted.SetOwnerReferences(append(adopted.GetOwnerReferences(), *controllerRef(owner)))
 			changes = append(changes, command.Replace(object, adopted))
@@ -42,31 +43,47 @@ func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.S
 	return mine, changes
 }
 
+// orphans have no controller; among them are all that the selector matches.
+func orphans(hub *journal.State, namespace string, selector labels.Selector, resource string) []*journal.Record {
+	term, exact := api.Orphans(namespace), api.Exact(selector)
+	if resource != "pods" || len(exact) == 0 {
+		return hub.Index(term, resource)
+	}
+	return slices.DeleteFunc(hub.Labelled(namespace, exact), func(r *journal.Record) bool { return !slices.Contains(r.Index, term) })
+}
+
 func controllerRef(owner api.Object) *metav1.OwnerReference {
 	return metav1.NewControllerRef(owner, api.KindOf(owner).GroupVersionKind)
 }
 
 // Concerned are the owners of a resource that a change of what they may own
-// concerns: who has or had it, and of an orphan whoever selects it.
+// concerns: who has or had it, and whoever selects an orphan that is new or has other labels.
 func Concerned(hub *journal.Hub, c journal.Changed, resource string, selector func(owner api.Object) *metav1.LabelSelector) (keys []api.Key) {
-	for _, record := range []*journal.Record{c.Old, c.New} {
-		object := reconcile.Object(record)
-		if object == nil {
+	was, is := reconcile.Object(c.Old), reconcile.Object(c.New)
+	for _, object := range []api.Object{was, is} {
+		if object == nil || orphaned(object) {
 			continue
 		}
-		if controller := metav1.GetControllerOfNoCopy(object); controller != nil {
-			if key, ok := OwnerKey(resource, object.GetNamespace(), controller); ok {
-				keys = append(keys, key)
-			}
-			continue
+		if key, ok := OwnerKey(resource, object.GetNamespace(), metav1.GetControllerOfNoCopy(object)); ok {
+			keys = append(keys, key)
 		}
-		for _, owner := range hub.List(resource, object.GetNamespace()) {
-			if Selector(selector(reconcile.Object(owner))).Matches(labels.Set(object.GetLabels())) {
-				keys = append(keys, owner.Key)
-			}
+	}
+	if !orphaned(is) || orphaned(was) && maps.Equal(was.GetLabels(), is.GetLabels()) {
+		return keys
+	}
+	for _, owner := range hub.List(resource, is.GetNamespace()) {
+		if matches(selector(reconcile.Object(owner)), is.GetLabels()) {
+			keys = append(keys, owner.Key)
 		}
 	}
 	return keys
+}
+
+func orphaned(o api.Object) bool { return o != nil && metav1.GetControllerOfNoCopy(o) == nil }
+
+func matches(s *metav1.LabelSelector, has labels.Set) bool {
+	// Most fail the first test, and the second takes microseconds.
+	return s != nil && labels.ValidatedSetSelector(s.MatchLabels).Matches(has) && Selector(s).Matches(has)
 }
 
 // OwnerKey is the key of an owner in namespace, if it is of that resource.

@@ -12,7 +12,6 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -62,7 +61,9 @@ type state struct {
 	failure *appsv1.ReplicaSetCondition // the last create or delete that was refused
 	notes   []note                      // events to write with the next commit
 	said    time.Time                   // when the last were
-	held    bool                        // a refusal was answered: wait before trying again
+	made    series
+	deleted series
+	held    bool // a refusal was answered: wait before trying again
 }
 
 type note struct{ kind, reason, message string }
@@ -84,6 +85,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		d.Changes = append(d.Changes, command.Event(object, reconcile.Lookup(s.hub), s.kind.Component, "", n.kind, n.reason, n.message, now))
 	}
 	s.notes = nil
+	d.Changes = append(d.Changes, s.made.events(s, object, "SuccessfulCreate", now)...)
+	d.Changes = append(d.Changes, s.deleted.events(s, object, "SuccessfulDelete", now)...)
 	mine, claims := Claim[*corev1.Pod](s.hub.Snapshot(), object, Selector(rs.Spec.Selector), "pods")
 	d.Changes = append(d.Changes, claims...)
 	if len(claims) == 0 && rs.DeletionTimestamp == nil && !s.held {
@@ -93,7 +96,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		s.held, d.Again = false, retryAfter
 	}
 	status, soon := s.status(rs, mine, now)
-	if told := s.kind.Tell(object, status); !equality.Semantic.DeepEqual(told, object) {
+	if told := s.kind.Tell(object, status); !api.Same(told, object) {
 		d.Changes = append(d.Changes, command.Change{Op: command.Status, Key: s.key, Object: told, UID: rs.UID})
 	}
 	d.Again = cmp.Or(d.Again, soon)
@@ -120,12 +123,12 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 		switch {
 		case c.Op == command.Create && failed == nil:
 			s.failure = nil
-			s.notes = append(s.notes, note{corev1.EventTypeNormal, "SuccessfulCreate", "Created pod: " + name})
+			s.made.untold = append(s.made.untold, "Created pod: "+name)
 		case c.Op == command.Create:
 			s.refused("FailedCreate", "Error creating: "+failed.Error())
 		case deletes(c) && failed == nil:
 			s.failure = nil
-			s.notes = append(s.notes, note{corev1.EventTypeNormal, "SuccessfulDelete", "Deleted pod: " + name})
+			s.deleted.untold = append(s.deleted.untold, "Deleted pod: "+name)
 		case deletes(c) && !apierrors.IsConflict(failed) && !apierrors.IsNotFound(failed):
 			s.refused("FailedDelete", "Error deleting: "+failed.Error())
 		}
@@ -164,7 +167,7 @@ func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, mine []*corev1.P
 	if surplus := len(active) - wanted; surplus > 0 {
 		size := 0
 		for i, pod := range victims(active, s.related(rs, active))[:min(surplus, batchPods)] {
-			if size += encodedSize(pod); i > 0 && size > batchBytes {
+			if size += pod.Size(); i > 0 && size > batchBytes {
 				break
 			}
 			changes = append(changes, command.BeginDelete(pod, now))
@@ -183,7 +186,7 @@ func (s *state) create(object api.Object, rs *appsv1.ReplicaSet, n int) []comman
 		s.refused("FailedCreate", "Error creating: "+err.Error())
 		return nil
 	}
-	n = min(n, max(batchBytes/max(encodedSize(pod), 1), 1))
+	n = min(n, max(batchBytes/pod.Size(), 1))
 	return slices.Repeat([]command.Change{{Op: command.Create, Key: api.KeyOf(pod), Object: pod}}, n)
 }
 
@@ -211,16 +214,6 @@ func (s *state) related(rs *appsv1.ReplicaSet, own []*corev1.Pod) (pods []*corev
 		}
 	}
 	return active(pods)
-}
-
-// encodedSize is about what the journal stores of a pod; 0 of one that cannot
-// be encoded, which the registry says.
-func encodedSize(pod *corev1.Pod) int {
-	value, err := api.Encode(pod)
-	if err != nil {
-		return 0
-	}
-	return len(value)
 }
 
 // status is what the object's status should say, and when it will change by itself.

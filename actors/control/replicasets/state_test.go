@@ -2,6 +2,7 @@ package replicasets_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -193,6 +194,60 @@ func TestARefusalIsACondition(t *testing.T) {
 		w.Advance(2 * time.Second)
 		if s := w.Get(key("web")).(*appsv1.ReplicaSet).Status; len(s.Conditions) != 0 || s.Replicas != 2 {
 			t.Errorf("status: %+v", s)
+		}
+	})
+}
+
+func TestEventsOfManyPodsAreCombined(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		told := func(wantOwn int, wantCombined int32) {
+			t.Helper()
+			own, combined := 0, int32(0)
+			for _, e := range controltest.List[*corev1.Event](w, "events", "default") {
+				if strings.HasPrefix(e.Message, "Created pod: web-") {
+					own++
+				} else if strings.HasPrefix(e.Message, "(combined from similar events): Created pod: web-") && e.Reason == "SuccessfulCreate" {
+					combined += e.Count
+				}
+			}
+			if own != wantOwn || combined != wantCombined {
+				t.Errorf("%d events of their own and %d combined, want %d and %d", own, combined, wantOwn, wantCombined)
+			}
+		}
+		scale := func(n int32) {
+			controltest.Update(w, key("web"), func(rs *appsv1.ReplicaSet) { rs.Spec.Replicas = &n })
+		}
+		w.Create(set("web", 5, among("web")))
+		told(5, 0)
+		scale(20)
+		told(9, 11)
+		scale(21)
+		told(9, 12)
+		w.Advance(11 * time.Minute)
+		scale(23)
+		told(11, 12)
+	})
+}
+
+func TestAPodIsAdoptedWhenItComesOrGetsTheLabels(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		rs := set("web", 1, among("web"))
+		w.Create(rs)
+		orphan := func(name string, labels map[string]string) {
+			w.Create(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, Labels: labels}, Spec: rs.Spec.Template.Spec})
+		}
+		free := func(name string) bool {
+			p := w.Get(podKey(name))
+			return p != nil && metav1.GetControllerOf(p) == nil
+		}
+		orphan("early", rs.Spec.Template.Labels)
+		orphan("late", map[string]string{"app": "web"})
+		if free("early") || !free("late") {
+			t.Fatalf("free: the one that it selects %t, the other %t", free("early"), free("late"))
+		}
+		controltest.Update(w, podKey("late"), func(p *corev1.Pod) { p.Labels["set"] = "web" })
+		if free("late") {
+			t.Error("it has the labels, and is nobody's")
 		}
 	})
 }

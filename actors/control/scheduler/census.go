@@ -1,6 +1,8 @@
 package scheduler
 
 import (
+	"maps"
+
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -33,10 +35,36 @@ type tenant struct {
 }
 
 func (s *state) tenant(pod *corev1.Pod) *tenant {
+	like := s.likeness(pod)
 	return &tenant{
-		badge: badgeOf(pod), uid: pod.UID, claims: api.ClaimsOf(pod), targets: targetsOf(pod),
-		demand: fit.Of(pod), nominal: nominalOf(pod), wishes: s.wishesOf(pod),
+		badge: like.badge, uid: pod.UID, claims: api.ClaimsOf(pod), targets: targetsOf(pod),
+		demand: like.demand, nominal: like.nominal, wishes: s.wishesOf(pod),
 	}
+}
+
+// likeness is what the pods of one template have in common.
+type likeness struct {
+	of      *corev1.Pod
+	badge   badge
+	demand  fit.Demand
+	nominal nominal
+}
+
+// likeness shares its maps with that of the pod before, where they are equal. Pods of one
+// template mostly come in a row, and maps of their own would be a tenth of a large leader's heap.
+func (s *state) likeness(pod *corev1.Pod) likeness {
+	if s.last.of == pod {
+		return s.last
+	}
+	next := likeness{pod, badgeOf(pod), fit.Of(pod), nominalOf(pod)}
+	if maps.Equal(next.badge.labels, s.last.badge.labels) {
+		next.badge.labels = s.last.badge.labels
+	}
+	if next.demand.Equal(s.last.demand) {
+		next.demand = s.last.demand
+	}
+	s.last = next
+	return next
 }
 
 // enter counts a tenant on a machine, vacate no more.

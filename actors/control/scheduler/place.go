@@ -46,10 +46,11 @@ func (s *state) seeker(pod *corev1.Pod) *seeker {
 	if len(s.counts) > mostCounts || len(s.counting[mark{}]) > mostUnmarked || len(s.topologies) > mostUnmarked+len(s.wishes) {
 		s.forget()
 	}
+	like := s.likeness(pod)
 	p := &seeker{
-		pod: pod, demand: fit.Of(pod), affinity: nodeaffinity.GetRequiredNodeAffinity(pod), company: s.companyOf(pod),
+		pod: pod, demand: like.demand, affinity: nodeaffinity.GetRequiredNodeAffinity(pod), company: s.companyOf(pod),
 		must: s.spreadsOf(pod, corev1.DoNotSchedule), claims: s.claimsOf(pod),
-		nominal: nominalOf(pod), targets: targetsOf(pod), luggage: s.luggageOf(pod),
+		nominal: like.nominal, targets: targetsOf(pod), luggage: s.luggageOf(pod),
 	}
 	p.basics, p.modest = basicsOf(p.demand)
 	return p

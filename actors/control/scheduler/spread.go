@@ -108,12 +108,7 @@ func (all spreads) crowds(among []*machine) []int {
 		}
 	}
 	for _, s := range all {
-		seen, domains := make([]bool, len(s.numbers)+1), 0 // nowhere is one of them
-		for i, m := range among {
-			if at := s.of[m.number] - nowhere; crowds[i] == 0 && !seen[at] {
-				seen[at], domains = true, domains+1
-			}
-		}
+		domains := s.distinct(among, func(i int) bool { return crowds[i] == 0 })
 		weight := math.Log(float64(domains + 2))
 		for i, m := range among {
 			if n, ok := s.at(m); ok {

@@ -59,6 +59,7 @@ type state struct {
 	pending   map[api.Key]rank       // to be looked at
 	waiting   map[api.Key]unfit      // fit nowhere
 	nominated map[api.Key]nomination // wait for others to leave
+	last      likeness
 
 	namespaces map[string]labels.Set
 	topologies map[string]*topology
@@ -295,9 +296,11 @@ func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time)
 		return c.bind(s.machines[node].node)
 	}
 	delete(s.waiting, key)
-	bound := pod.DeepCopy()
+	bound := new(*pod) // which shares all that it does not change
+	bound.Status.Conditions = slices.Clone(pod.Status.Conditions)
 	bound.Spec.NodeName, bound.Status.NominatedNodeName = node, ""
 	if c := seeker.claims; c != nil && c.once {
+		bound.Annotations = maps.Clone(pod.Annotations)
 		metav1.SetMetaDataAnnotation(&bound.ObjectMeta, api.AtMostOnceAnnotation, "true")
 	}
 	condition(bound, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}, now)

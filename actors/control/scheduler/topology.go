@@ -6,6 +6,7 @@ type topology struct {
 	label   string
 	numbers map[string]int // of its values
 	of      []int          // by machine.number; nowhere: it lacks the label
+	seen    []bool         // by domain; all false between calls of distinct
 }
 
 const nowhere = -1
@@ -36,6 +37,23 @@ func (t *topology) see(m *machine) {
 		}
 		t.of[m.number] = t.numbers[value]
 	}
+}
+
+// distinct counts the domains of those machines that count; nowhere is one. It takes no
+// longer in a larger cluster.
+func (t *topology) distinct(among []*machine, counts func(i int) bool) (domains int) {
+	for len(t.seen) <= len(t.numbers) {
+		t.seen = append(t.seen, false)
+	}
+	for i, m := range among {
+		if at := t.of[m.number] - nowhere; !t.seen[at] && counts(i) {
+			t.seen[at], domains = true, domains+1
+		}
+	}
+	for _, m := range among {
+		t.seen[t.of[m.number]-nowhere] = false
+	}
+	return domains
 }
 
 // forget drops the counts, and the topologies that were theirs alone.

@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -48,10 +49,9 @@ type Config struct {
 // New returns what spawns the actor.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		return &servers{
-			config: c, work: c.Kernel.New(), said: map[step]string{}, state: state{self: c.Port.Self(), failed: map[step]bool{}},
-			nodes: follow.Wakes(c.Hub, "nodes", "nodes"),
-		}
+		s := &servers{config: c, work: c.Kernel.New(), said: map[step]string{}, state: state{self: c.Port.Self(), failed: map[step]bool{}}}
+		s.nodes = follow.Aspect(c.Hub, "nodes", func(o api.Object) step { return addition(o.(*corev1.Node)) }, s.look)
+		return s
 	}
 }
 
@@ -84,10 +84,8 @@ func (s *servers) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
 		s.nodes.Follow(ctx)
-		s.look(ctx)
 	case follow.Woken:
-		s.nodes.Read(ctx, m) // what changed does not matter, all is looked at
-		s.look(ctx)
+		s.nodes.Read(ctx, m)
 	case timed:
 		s.look(ctx)
 	case done:

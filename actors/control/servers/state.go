@@ -21,6 +21,11 @@ type step struct {
 	remove      bool
 }
 
+// addition is the step that a node asks for, if it is a server's.
+func addition(n *corev1.Node) step {
+	return step{id: n.Annotations[api.JournalAnnotation], address: api.AddressOf(n)}
+}
+
 // state remembers since when servers have had no node.
 type state struct {
 	self     string
@@ -49,9 +54,8 @@ func (s *state) next(nodes []*corev1.Node, servers map[string]string, now time.T
 func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.Time) (steps []step, again time.Duration) {
 	wanted := map[string]string{}
 	for _, n := range nodes {
-		id, address := n.Annotations[api.JournalAnnotation], api.AddressOf(n)
-		if id != "" && address != "" {
-			wanted[id] = address
+		if add := addition(n); add.id != "" && add.address != "" {
+			wanted[add.id] = add.address
 		}
 	}
 	if _, ok := wanted[s.self]; ok {

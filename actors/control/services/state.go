@@ -10,7 +10,6 @@ package services
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -75,11 +74,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 			if a != nil && b != nil && sameEndpoint(a, b) {
 				return nil
 			}
-			for _, record := range hub.List("services", one.Namespace) {
-				if s := reconcile.Object(record).(*corev1.Service); a != nil && selects(s, a) || b != nil && selects(s, b) {
-					keys = append(keys, record.Key)
-				}
-			}
+			keys = selecting(hub, c.Old, c.New)
 		case *corev1.Service: // others may get what it had, or lose what it has
 			a, _ := was.(*corev1.Service)
 			b, _ := is.(*corev1.Service)
@@ -106,7 +101,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 			a, _ := was.(*corev1.Node)
 			b, _ := is.(*corev1.Node)
 			if a == nil || b == nil || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone] { // its pods serve no more, again, or elsewhere
-				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods"))
+				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods")...)
 			}
 			if slices.Equal(reachableAt(a), reachableAt(b)) {
 				return keys
@@ -121,11 +116,14 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	}
 }
 
-// selecting are the services that select one of the pods.
-func selecting(hub *journal.Hub, pods []*journal.Record) (keys []api.Key) {
+// selecting are the services that select one of the pods; nil is none.
+func selecting(hub *journal.Hub, pods ...*journal.Record) (keys []api.Key) {
 	for _, record := range pods {
-		pod := reconcile.Object(record).(*corev1.Pod)
-		for _, service := range hub.List("services", pod.Namespace) {
+		pod, ok := reconcile.Object(record).(*corev1.Pod)
+		if !ok {
+			continue
+		}
+		for _, service := range hub.Snapshot().Selecting(pod.Namespace, pod.Labels) {
 			if !slices.Contains(keys, service.Key) && selects(reconcile.Object(service).(*corev1.Service), pod) {
 				keys = append(keys, service.Key)
 			}
@@ -287,11 +285,7 @@ func (s *state) slices(owner types.UID, managedBy string) (all []*discoveryv1.En
 // machine has not been deleted.
 func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 	hub := s.hub.Snapshot()
-	values := slices.Collect(maps.Values(svc.Spec.Selector))
-	for _, record := range hub.List("pods", svc.Namespace) {
-		if slices.ContainsFunc(values, func(v string) bool { return !record.Mentions(v) }) {
-			continue // as most: it need not be decoded
-		}
+	for _, record := range hub.Labelled(svc.Namespace, svc.Spec.Selector) {
 		p := reconcile.Object(record).(*corev1.Pod)
 		if selects(svc, p) && !api.Ended(p.Status.Phase) && !lost(hub, p.Spec.NodeName) {
 			pods = append(pods, p)
@@ -304,7 +298,7 @@ func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 // alone makes its Node object anew at once, and nobody could serve instead of it.
 func lost(hub *journal.State, node string) bool {
 	_, there := hub.Get(api.Key{Resource: "nodes", Name: node})
-	return node != "" && !there && len(hub.List("nodes", "")) > 0
+	return node != "" && !there && hub.Any("nodes")
 }
 
 // lonely is how long to wait until it is strange that there are no pods.
@@ -322,25 +316,22 @@ func (s *state) lonely(pods []*corev1.Pod, now time.Time) time.Duration {
 // meant tells whether somebody makes pods that the service selects, or has made
 // some: there may be none because none are wanted, or because all have finished.
 func (s *state) meant(svc *corev1.Service) bool {
-	for _, resource := range []string{"replicasets.apps", "replicationcontrollers", "pods"} {
-		for _, record := range s.hub.List(resource, svc.Namespace) {
-			var pod corev1.Pod
-			switch o := reconcile.Object(record).(type) {
-			case *appsv1.ReplicaSet:
+	hub, in := s.hub.Snapshot(), svc.Namespace
+	all := slices.Concat(hub.Labelled(in, svc.Spec.Selector), hub.List("replicasets.apps", in), hub.List("replicationcontrollers", in))
+	return slices.ContainsFunc(all, func(record *journal.Record) bool {
+		var pod corev1.Pod
+		switch o := reconcile.Object(record).(type) {
+		case *appsv1.ReplicaSet:
+			pod.Labels = o.Spec.Template.Labels
+		case *corev1.ReplicationController:
+			if o.Spec.Template != nil {
 				pod.Labels = o.Spec.Template.Labels
-			case *corev1.ReplicationController:
-				if o.Spec.Template != nil {
-					pod.Labels = o.Spec.Template.Labels
-				}
-			default:
-				pod.Labels = o.GetLabels()
 			}
-			if selects(svc, &pod) {
-				return true
-			}
+		default:
+			pod.Labels = o.GetLabels()
 		}
-	}
-	return false
+		return selects(svc, &pod)
+	})
 }
 
 // portsMissing are the target ports by name that no pod has.

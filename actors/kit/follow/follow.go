@@ -100,11 +100,21 @@ func (c *Changes[C]) Close() {
 	}
 }
 
-// Wakes only wakes the actor when resources change, which looks at the hub itself.
-func Wakes(hub *journal.Hub, what string, resources ...string) *Changes[journal.Changed] {
-	return &Changes[journal.Changed]{What: what, Begin: func(wake func()) (Source[journal.Changed], func(actor.Context)) {
-		return Hub(hub, wake, resources...), func(actor.Context) {}
-	}}
+// Aspect is for an actor that looks at all objects of a resource, and at one aspect of each. It
+// calls look at the beginning, and when one comes, goes or differs in that: most changes
+// then cost the same however many there are.
+func Aspect[T comparable](hub *journal.Hub, resource string, of func(api.Object) T, look func(actor.Context)) *Changes[journal.Changed] {
+	return &Changes[journal.Changed]{
+		What: resource,
+		Begin: func(wake func()) (Source[journal.Changed], func(actor.Context)) {
+			return Hub(hub, wake, resource), look
+		},
+		Apply: func(ctx actor.Context, changes []journal.Changed) {
+			if journal.Differ(changes, of) {
+				look(ctx)
+			}
+		},
+	}
 }
 
 // Hub is the source of the changes of resources from now on.

@@ -97,16 +97,18 @@ func (s *state) all(objects []api.Object) []effect {
 
 // follow takes what has changed. Most changes of nodes are none of machines'.
 func (s *state) follow(changes []feed.ObjectChange) []effect {
-	before := maps.Clone(s.nodes)
+	same := true
 	for _, c := range changes {
+		was := s.nodes[c.Key.Name]
 		delete(s.nodes, c.Key.Name)
 		if n, ok := c.Object.(*corev1.Node); ok {
 			if m, ok := machineOf(n); ok {
 				s.nodes[m.Name] = m
 			}
 		}
+		same = same && was == s.nodes[c.Key.Name]
 	}
-	if maps.Equal(before, s.nodes) {
+	if same {
 		return nil
 	}
 	return s.wanted()

@@ -342,12 +342,19 @@ func (l *diskLog) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
+var buffers = sync.Pool{New: func() any { return new([]byte) }}
+
 func (l *diskLog) store(logs []*raft.Log) error {
 	first := logs[0].Index
 	if l.last != 0 && first != l.last+1 {
 		return fmt.Errorf("does not follow %d", l.last)
 	}
-	var data []byte
+	buffer := buffers.Get().(*[]byte)
+	data := (*buffer)[:0]
+	defer func() {
+		*buffer = data
+		buffers.Put(buffer)
+	}()
 	var places []int64
 	for i, log := range logs {
 		if log.Index != first+uint64(i) {

@@ -17,13 +17,7 @@ func (c *cluster) leader() string {
 		return ""
 	}
 	if c.raft == nil {
-		at := c.remote.Status().Leader
-		for _, m := range c.members.Members() {
-			if at != "" && m.TLS == at {
-				return m.Node
-			}
-		}
-		return ""
+		return c.nodeAt(c.remote.Status().Leader)
 	}
 	id, _ := c.raft.Leader()
 	if last := c.keeps.Load(); last != nil && last.id == id { // asked for each message, and a server stays where it is

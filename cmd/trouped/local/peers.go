@@ -26,8 +26,8 @@ const usageWait = 3 * time.Second // for one machine's answer
 
 // serverAddresses are where servers listen by TLS, those that are known now.
 func (c *cluster) serverAddresses() (addresses []string) {
-	for _, m := range c.members.Members() {
-		if m.Is(membership.Server) && m.TLS != "" {
+	for _, m := range c.members.Roster().Servers() {
+		if m.TLS != "" {
 			addresses = append(addresses, m.TLS)
 		}
 	}
@@ -36,10 +36,8 @@ func (c *cluster) serverAddresses() (addresses []string) {
 
 // addressOf is where the agent of a node listens by TLS.
 func (c *cluster) addressOf(node string) (string, error) {
-	for _, m := range c.members.Members() {
-		if m.Node == node && m.TLS != "" {
-			return m.TLS, nil
-		}
+	if m, _ := c.members.Roster().Named(node); m.TLS != "" {
+		return m.TLS, nil
 	}
 	if r, ok := c.process.hub().Get(api.Key{Resource: "nodes", Name: node}); ok {
 		if o, err := r.Object(); err == nil {
@@ -53,12 +51,8 @@ func (c *cluster) addressOf(node string) (string, error) {
 
 // nodeAt is addressOf the other way round.
 func (c *cluster) nodeAt(address string) string {
-	for _, m := range c.members.Members() {
-		if m.TLS == address {
-			return m.Node
-		}
-	}
-	return ""
+	m, _ := c.members.Roster().Serving(address)
+	return m.Node
 }
 
 // toMember is for connections to a member.
@@ -81,8 +75,8 @@ func (c *cluster) connection(address string) (*grpc.ClientConn, error) {
 // histories are those of the other servers, by node.
 func (c *cluster) histories() map[string]messages.HistoryClient {
 	all := map[string]messages.HistoryClient{}
-	for _, m := range c.members.Members() {
-		if !m.Is(membership.Server) || m.TLS == "" || m.Node == c.process.settings.Name {
+	for _, m := range c.members.Roster().Servers() {
+		if m.TLS == "" || m.Node == c.process.settings.Name {
 			continue
 		}
 		if conn, err := c.connection(m.TLS); err == nil { // else it cannot be asked

@@ -1,0 +1,56 @@
+package follow_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/asynkron/protoactor-go/actor"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/kit/actortest"
+	"github.com/troupe-sh/troupe/actors/kit/follow"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+func TestWhoFollowsAnAspectLooksOnlyWhenThatDiffers(t *testing.T) {
+	hub, looks := journal.NewHub(journal.NewState(api.Decode)), 0
+	cordons := follow.Aspect(hub, "nodes", func(o api.Object) bool { return o.(*corev1.Node).Spec.Unschedulable }, func(actor.Context) { looks++ })
+	receive := actor.ReceiveFunc(func(ctx actor.Context) {
+		switch m := ctx.Message().(type) {
+		case *actor.Started:
+			cordons.Follow(ctx)
+		case follow.Woken:
+			cordons.Read(ctx, m)
+		}
+	})
+	node := func(spec corev1.NodeSpec) []byte {
+		value, _ := api.Encode(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}, Spec: spec})
+		return value
+	}
+	actortest.Run(t, func() actor.Actor { return receive }, func(k *actortest.Kit) {
+		k.Start()
+		for _, step := range []struct {
+			what  string
+			value []byte
+			looks int
+		}{
+			{"comes", node(corev1.NodeSpec{}), 2},
+			{"says something else", node(corev1.NodeSpec{ProviderID: "p"}), 2},
+			{"is cordoned", node(corev1.NodeSpec{Unschedulable: true}), 3},
+			{"goes", nil, 4},
+		} {
+			next, err := hub.Snapshot().Apply(1, journal.Entry{
+				Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Base: hub.Seq(), Changes: []journal.Change{{Key: api.Key{Resource: "nodes", Name: "n"}, Value: step.value}},
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			hub.Publish(next)
+			if synctest.Wait(); looks != step.looks {
+				t.Errorf("%d looks when it %s, want %d", looks, step.what, step.looks)
+			}
+		}
+	})
+}

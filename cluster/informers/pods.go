@@ -1,0 +1,58 @@
+package informers
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	coreinformers "k8s.io/client-go/informers/core/v1"
+	corelisters "k8s.io/client-go/listers/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// ByLabels is an informer of pods whose lister finds those of a namespace by the journal's
+// index of labels, where client-go's looks at each. That list may be ahead of what the informer has told.
+func ByLabels(hub *journal.Hub, pods coreinformers.PodInformer) coreinformers.PodInformer {
+	return podInformer{pods, hub}
+}
+
+type podInformer struct {
+	coreinformers.PodInformer
+	hub *journal.Hub
+}
+
+// Lister implements [coreinformers.PodInformer].
+func (i podInformer) Lister() corelisters.PodLister { return podLister{i.PodInformer.Lister(), i.hub} }
+
+type podLister struct {
+	corelisters.PodLister
+	hub *journal.Hub
+}
+
+// Pods implements [corelisters.PodLister].
+func (l podLister) Pods(namespace string) corelisters.PodNamespaceLister {
+	return podsIn{l.PodLister.Pods(namespace), l.hub, namespace}
+}
+
+type podsIn struct {
+	corelisters.PodNamespaceLister
+	hub       *journal.Hub
+	namespace string
+}
+
+// List implements [corelisters.PodNamespaceLister].
+func (l podsIn) List(selector labels.Selector) (pods []*corev1.Pod, _ error) {
+	if labels.MatchesNothing(selector) {
+		return nil, nil
+	}
+	for _, r := range l.hub.Snapshot().Labelled(l.namespace, api.Exact(selector)) {
+		o, err := r.Object()
+		if err != nil {
+			return nil, err
+		}
+		if selector.Matches(labels.Set(o.GetLabels())) {
+			pods = append(pods, o.(*corev1.Pod))
+		}
+	}
+	return pods, nil
+}

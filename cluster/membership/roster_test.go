@@ -1,0 +1,35 @@
+package membership
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestTheRosterFollowsTheMembers(t *testing.T) {
+	a := Member{Node: "a", Address: "a:1", TLS: "a:2", Roles: []string{Server}}
+	b, twin := Member{Node: "b", Address: "b:1"}, Member{Node: "b", Address: "c:1", TLS: "a:2"}
+	m, d, _ := answering(a, b, twin)
+	before := m.Roster()
+	if m.Roster() != before {
+		t.Error("it is made anew for each question")
+	}
+	if got, _ := before.Named("b"); !got.Equal(b) {
+		t.Errorf("b is %+v", got)
+	}
+	if got, _ := before.Serving("a:2"); !got.Equal(a) {
+		t.Errorf("at a's address is %+v", got)
+	}
+	if got, is := before.Serving(""); is {
+		t.Errorf("at no address is %+v", got)
+	}
+	if got := m.Servers(); !slices.Equal(got, []string{"a"}) {
+		t.Errorf("the servers are %v", got)
+	}
+	d.members = []Member{b, twin, {Node: "d", Address: "d:1"}}
+	if got := m.Servers(); len(got) > 0 {
+		t.Errorf("the servers are still %v", got)
+	}
+	if got := lost(before, m.Roster(), []string{"x:1", "d:1"}); !slices.Equal(got, []string{"a", "d"}) {
+		t.Errorf("lost are %v", got)
+	}
+}
