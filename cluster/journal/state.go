@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -52,6 +53,7 @@ type State struct {
 	objects     tree[*Record]
 	terms       tree[*Record]
 	selection   selection
+	counts      map[string]int // of objects, by resource
 	pasts       *iradix.Tree[past] // by resource
 	commands    tree[*remembered]
 	expiry      queue[*remembered] // oldest first
@@ -81,6 +83,7 @@ func NewState(decode Decoder) *State {
 		objects:     newTree[*Record](),
 		terms:       newTree[*Record](),
 		selection:   newSelection(),
+		counts:      map[string]int{},
 		pasts:       iradix.New[past](),
 		commands:    newTree[*remembered](),
 		customs:     &customs{},
@@ -121,20 +124,10 @@ func (s *State) Remembered() (from uint64) {
 func (s *State) Len() int { return s.objects.items.Len() }
 
 // Count is how many there are of a resource.
-func (s *State) Count(resource string) (n int) {
-	for range s.objects.below(resource + sep) {
-		n++
-	}
-	return n
-}
+func (s *State) Count(resource string) int { return s.counts[resource] }
 
 // Any tells whether there is one of a resource.
-func (s *State) Any(resource string) bool {
-	for range s.objects.below(resource + sep) {
-		return true
-	}
-	return false
-}
+func (s *State) Any(resource string) bool { return s.counts[resource] > 0 }
 
 // Get returns one object.
 func (s *State) Get(k api.Key) (*Record, bool) {
@@ -345,6 +338,7 @@ func (e *edit) changed(c Change, at uint64, old, made *Record) Changed {
 func (e *edit) done() {
 	s := e.state
 	s.objects, s.terms, s.selection = e.objects, e.terms, e.selection
+	s.count(e.happened)
 	pasts := s.pasts.Txn()
 	for resource, changed := range e.happened {
 		p, ok := pasts.Get([]byte(resource))
@@ -357,6 +351,30 @@ func (e *edit) done() {
 		pasts.Insert([]byte(resource), p.with(changed))
 	}
 	s.pasts = pasts.CommitOnly()
+}
+
+// count takes note of the objects that have come and gone.
+func (s *State) count(happened map[string][]Changed) {
+	own := false // whether counts are no longer those of the state before
+	for resource, changed := range happened {
+		more := 0
+		for _, c := range changed {
+			if c.Old == nil {
+				more++
+			} else if c.New == nil {
+				more--
+			}
+		}
+		if more == 0 {
+			continue
+		}
+		if !own {
+			s.counts, own = maps.Clone(s.counts), true
+		}
+		if s.counts[resource] += more; s.counts[resource] == 0 {
+			delete(s.counts, resource)
+		}
+	}
 }
 
 // with returns p after changed happened.

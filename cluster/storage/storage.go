@@ -398,7 +398,7 @@ func (s *kindStorage) GetCurrentResourceVersion(ctx context.Context) (uint64, er
 
 // Stats implements [storage.Interface].
 func (s *kindStorage) Stats(context.Context) (storage.Stats, error) {
-	return storage.Stats{ObjectCount: int64(len(s.store.hub.List(s.kind.GroupResource().String(), "")))}, nil
+	return storage.Stats{ObjectCount: int64(s.store.hub.Snapshot().Count(s.kind.GroupResource().String()))}, nil
 }
 
 // RequestWatchProgress implements [storage.Interface]: watches here are never behind.
