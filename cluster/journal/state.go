@@ -53,7 +53,7 @@ type State struct {
 	objects     tree[*Record]
 	terms       tree[*Record]
 	selection   selection
-	counts      map[string]int // of objects, by resource
+	counts      map[string]int     // of objects, by resource
 	pasts       *iradix.Tree[past] // by resource
 	commands    tree[*remembered]
 	expiry      queue[*remembered] // oldest first

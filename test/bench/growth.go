@@ -3,15 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/kubernetes"
 
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -82,103 +76,5 @@ func crowded(b *bench) {
 		costs.time(size, "one more, created → Ready", took)
 		b.shown(size+": the same beside containerd", percentile(took, 50), percentile(r.one(single), 50))
 		costs.memory(size, step)
-	}
-}
-
-// large fills a real leader with 5,000 machines and 150,000 pods of deployments, each with its
-// service. The machines are objects alone: they neither follow a feed nor say that they live.
-func large(b *bench) {
-	const nodes, applications, replicas, changes = 1000, 300, 100, 1000
-	h := lab.NewHost(b, lab.Options{Containerd: lab.StartContainerd(b)})
-	file := filepath.Join(h.Dir, "large.yaml")
-	b.must(os.WriteFile(file, []byte("podCIDR: 10.128.0.0/10\nfailure: {silence: 10m}\n"), 0o600))
-	if _, said, code := h.TryUp("--config", file); code != 0 {
-		b.Fatalf("%s", said)
-	}
-	defer h.Kill()
-	h.Troupe("cordon", h.Name)
-	config := h.Config()
-	config.ContentType = runtime.ContentTypeProtobuf
-	c, err := kubernetes.NewForConfig(config)
-	b.must(err)
-	ctx, costs, agent := context.Background(), newCurve(b, h), []int{h.PID()}
-	for i := 1; i <= steps; i++ {
-		size := fmt.Sprintf("%d machines, %d pods", i*nodes, i*applications*replicas)
-		b.must(each(nodes, func(n int) error {
-			_, err := c.CoreV1().Nodes().Create(ctx, simulated(fmt.Sprintf("n%d-%d", i, n)), metav1.CreateOptions{})
-			return err
-		}))
-		b.settle(h)
-		profiled := b.profile(h, "large", "profile?seconds=8")
-		var placed, changed []time.Duration
-		for third := range 3 {
-			before := cpu(b, agent)
-			b.must(each(applications/3, func(n int) error {
-				return application(ctx, c, fmt.Sprintf("d%d-%d-%d", i, third, n), replicas)
-			}))
-			b.settle(h)
-			placed = append(placed, (cpu(b, agent)-before)/(applications/3*replicas))
-		}
-		profiled()
-		some, err := c.CoreV1().Pods("").List(ctx, metav1.ListOptions{Limit: changes})
-		b.must(err)
-		if n := changes + int(*some.RemainingItemCount); n != i*applications*replicas {
-			b.Fatalf("%s: there are %d", size, n)
-		}
-		time.Sleep(atRest)
-		costs.memory(size, applications*replicas)
-		for _, pod := range some.Items {
-			pod.Status.Message = size
-			from := time.Now()
-			_, err := c.CoreV1().Pods("default").UpdateStatus(ctx, &pod, metav1.UpdateOptions{})
-			b.must(err)
-			changed = append(changed, time.Since(from))
-		}
-		costs.time(size, "CPU to make and place a pod", placed)
-		costs.time(size, "a pod's status is written", changed)
-		costs.time(size, "CPU when a machine reports", reports(b, h, c, i))
-	}
-	b.profile(h, "large-heap", "heap?gc=1")()
-	waiting, err := c.CoreV1().Pods("").List(ctx, metav1.ListOptions{Limit: 1, FieldSelector: "spec.nodeName="})
-	if b.must(err); len(waiting.Items) > 0 {
-		b.Fatalf("%s has no place", waiting.Items[0].Name)
-	}
-	b.add(figure{what: "most memory, with a list that looks into each pod", ours: fmt.Sprintf("%d MiB", residentOf(b, h.PID(), "VmHWM")>>20)})
-}
-
-func application(ctx context.Context, c *kubernetes.Clientset, name string, replicas int32) error {
-	d := deployment(name, replicas, spec())
-	if _, err := c.AppsV1().Deployments("default").Create(ctx, d, metav1.CreateOptions{}); err != nil {
-		return err
-	}
-	_, err := c.CoreV1().Services("default").Create(ctx, &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec:       corev1.ServiceSpec{Selector: d.Spec.Selector.MatchLabels, Ports: []corev1.ServicePort{{Port: 80}}},
-	}, metav1.CreateOptions{})
-	return err
-}
-
-// reports has machines of a step write their status, so far apart that no two are looked at together.
-func reports(b *bench, h *lab.Host, c *kubernetes.Clientset, step int) (took []time.Duration) {
-	const machines, apart = 100, 10 * time.Millisecond
-	ctx, agent := context.Background(), []int{h.PID()}
-	defer b.profile(h, "reports", "profile?seconds=3")()
-	for third := range 3 {
-		before := cpu(b, agent)
-		for n := range machines {
-			_, err := c.CoreV1().Nodes().PatchStatus(ctx, fmt.Sprintf("n%d-%d", step, n), fmt.Appendf(nil, `{"status":{"nodeInfo":{"bootID":"%d"}}}`, third))
-			b.must(err)
-			time.Sleep(apart)
-		}
-		took = append(took, (cpu(b, agent)-before)/machines)
-	}
-	return took
-}
-
-func simulated(name string) *corev1.Node {
-	room := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("8"), corev1.ResourceMemory: resource.MustParse("32Gi"), corev1.ResourcePods: resource.MustParse("110")}
-	return &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}},
-		Status:     corev1.NodeStatus{Capacity: room, Allocatable: room, Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
 	}
 }

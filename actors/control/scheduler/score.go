@@ -38,9 +38,20 @@ func (s *state) best(p *seeker, among []*machine) (best *machine) {
 	return best
 }
 
-// points are those of each of them.
+// scratch is room for the points of one pod after the other.
+type scratch struct {
+	points, values []int
+	sums           []float64
+}
+
+func zeroed[T any](room *[]T, n int) []T {
+	*room = append((*room)[:0], make([]T, n)...)
+	return *room
+}
+
+// points are those of each of them, until the next call.
 func (s *state) points(p *seeker, among []*machine) []int {
-	points, values := make([]int, len(among)), make([]int, len(among))
+	points, values := zeroed(&s.scratch.points, len(among)), zeroed(&s.scratch.values, len(among))
 	for i, m := range among {
 		if points[i] = m.vacancy(p.nominal) + m.balance(p.basics); len(p.luggage.images) > 0 {
 			points[i] += p.luggage.points(m)
@@ -69,7 +80,7 @@ func (s *state) points(p *seeker, among []*machine) []int {
 		award(affinityWeight, func(v int) int { return int(full * (float64(v-least) / float64(most-least))) })
 	}
 	if should := s.softSpreads(p.pod); len(should) > 0 {
-		values = should.crowds(among)
+		should.crowds(among, values, zeroed(&s.scratch.sums, len(among)))
 		award(spreadWeight, emptier(values))
 	}
 	return points

@@ -98,10 +98,10 @@ func (all spreads) against(m *machine) []obstacle {
 	return nil
 }
 
-// crowds tells of each machine how many of the pod's like are near; -1: it lacks a label.
+// crowds tells in crowds of each machine how many of the pod's like are near; -1: it lacks a label.
 // A constraint weighs the more, the more domains there are to choose from.
-func (all spreads) crowds(among []*machine) []int {
-	crowds, sums := make([]int, len(among)), make([]float64, len(among))
+func (all spreads) crowds(among []*machine, crowds []int, sums []float64) {
+	clear(crowds)
 	for i, m := range among {
 		if slices.ContainsFunc(all, func(s spread) bool { return !s.optional && s.of[m.number] == nowhere }) {
 			crowds[i] = -1
@@ -121,5 +121,4 @@ func (all spreads) crowds(among []*machine) []int {
 			crowds[i] = int(math.Round(sums[i]))
 		}
 	}
-	return crowds
 }

@@ -60,6 +60,7 @@ type state struct {
 	waiting   map[api.Key]unfit      // fit nowhere
 	nominated map[api.Key]nomination // wait for others to leave
 	last      likeness
+	scratch   scratch
 
 	namespaces map[string]labels.Set
 	topologies map[string]*topology
