@@ -78,9 +78,6 @@ func TestPodsAndServicesAreFoundAsByALookAtEach(t *testing.T) {
 				t.Fatalf("round %d: %v is selected by %v, want %v", round, set, got, want)
 			}
 			found += len(want)
-			if got, want := s.Count(pods), len(s.List(pods, "")); got != want || s.Any(pods) != (want > 0) {
-				t.Fatalf("round %d: %d pods are counted, of %d", round, got, want)
-			}
 		}
 	}
 	if found < 100 {

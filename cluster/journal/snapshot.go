@@ -201,6 +201,7 @@ func (d *decoder) run() error {
 			key := objectKey(r.Key)
 			objects.set(key, r)
 			d.state.counts[r.Key.Resource]++
+			d.state.bytes += r.size()
 			d.state.selection.put(r.Key, nil, r.Value)
 			for _, term := range r.Index {
 				terms.set(termKey(term, key), r)

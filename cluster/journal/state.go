@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -54,6 +53,7 @@ type State struct {
 	terms       tree[*Record]
 	selection   selection
 	counts      map[string]int     // of objects, by resource
+	bytes       int64              // that they take in a snapshot, at most
 	pasts       *iradix.Tree[past] // by resource
 	commands    tree[*remembered]
 	expiry      queue[*remembered] // oldest first
@@ -122,12 +122,6 @@ func (s *State) Remembered() (from uint64) {
 
 // Len is how many objects there are.
 func (s *State) Len() int { return s.objects.items.Len() }
-
-// Count is how many there are of a resource.
-func (s *State) Count(resource string) int { return s.counts[resource] }
-
-// Any tells whether there is one of a resource.
-func (s *State) Any(resource string) bool { return s.counts[resource] > 0 }
 
 // Get returns one object.
 func (s *State) Get(k api.Key) (*Record, bool) {
@@ -351,30 +345,6 @@ func (e *edit) done() {
 		pasts.Insert([]byte(resource), p.with(changed))
 	}
 	s.pasts = pasts.CommitOnly()
-}
-
-// count takes note of the objects that have come and gone.
-func (s *State) count(happened map[string][]Changed) {
-	own := false // whether counts are no longer those of the state before
-	for resource, changed := range happened {
-		more := 0
-		for _, c := range changed {
-			if c.Old == nil {
-				more++
-			} else if c.New == nil {
-				more--
-			}
-		}
-		if more == 0 {
-			continue
-		}
-		if !own {
-			s.counts, own = maps.Clone(s.counts), true
-		}
-		if s.counts[resource] += more; s.counts[resource] == 0 {
-			delete(s.counts, resource)
-		}
-	}
 }
 
 // with returns p after changed happened.

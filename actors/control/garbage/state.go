@@ -39,13 +39,15 @@ func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 type state struct {
 	hub    *journal.Hub
 	check  map[api.Key]struct{} // may have lost an owner, or waits for its dependents
+	order  []api.Key            // the next of those: they are not sorted again for each batch
+	strays map[types.UID]string // where owners stand that were missed in this batch; empty: nowhere
 	events []api.Key            // about in the order of their age
 	due    time.Time            // before this none of them has to go
 }
 
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
-	s.check, s.events, s.due = map[api.Key]struct{}{}, nil, time.Time{}
+	*s = state{hub: s.hub, check: map[api.Key]struct{}{}, strays: map[types.UID]string{}}
 	born := map[api.Key]time.Time{}
 	now := s.hub.Snapshot()
 	for _, k := range now.Kinds() {
@@ -174,29 +176,44 @@ func (s *state) strayed(object api.Object, ref metav1.OwnerReference) bool {
 	if k == nil || !k.Namespaced || k.GroupVersionKind != gvk {
 		return false
 	}
-	for _, ns := range s.hub.List("namespaces", "") {
-		owner := reconcile.Lookup(s.hub)(k.Key(ns.Key.Name, ref.Name))
-		if owner != nil && owner.GetUID() == ref.UID && owner.GetNamespace() != object.GetNamespace() {
-			return true
+	in, known := s.strays[ref.UID]
+	if !known {
+		for _, ns := range s.hub.List("namespaces", "") {
+			if owner := reconcile.Lookup(s.hub)(k.Key(ns.Key.Name, ref.Name)); owner != nil && owner.GetUID() == ref.UID {
+				in = ns.Key.Name
+			}
 		}
+		s.strays[ref.UID] = in
 	}
-	return false
+	return in != "" && in != object.GetNamespace()
 }
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	var d reconcile.Decision
-	for _, key := range slices.SortedFunc(maps.Keys(s.check), api.Key.Compare) {
-		if len(d.Changes) >= batchObjects {
-			break
-		}
-		delete(s.check, key)
-		if record, ok := s.hub.Get(key); ok {
-			d.Changes = append(d.Changes, s.look(record, now)...)
-		}
+	if d.Changes = s.next(now); len(d.Changes) == 0 {
+		s.order = slices.SortedFunc(maps.Keys(s.check), api.Key.Compare)
+		d.Changes = s.next(now)
 	}
 	s.expire(now, &d)
 	return d
+}
+
+// next looks at those whose turn it is, until there is a batch to write.
+func (s *state) next(now time.Time) (changes []command.Change) {
+	clear(s.strays)
+	for len(s.order) > 0 && len(changes) < batchObjects {
+		key := s.order[0]
+		s.order = s.order[1:]
+		delete(s.check, key)
+		if record, ok := s.hub.Get(key); ok {
+			changes = append(changes, s.look(record, now)...)
+		}
+	}
+	if len(s.order) == 0 {
+		s.order = nil
+	}
+	return changes
 }
 
 // expire deletes the events that are old enough, and says when the next one is.

@@ -29,7 +29,7 @@ const addressesMax = 1000
 func endpointsOf(svc *corev1.Service, was *corev1.Endpoints, pods []*corev1.Pod) *corev1.Endpoints {
 	e := &corev1.Endpoints{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Endpoints"}, ObjectMeta: metav1.ObjectMeta{Namespace: svc.Namespace, Name: svc.Name}}
 	if was != nil {
-		e = was.DeepCopy()
+		e.ObjectMeta = *was.ObjectMeta.DeepCopy()
 	}
 	e.Labels = maps.Clone(svc.Labels)
 	if e.Labels == nil {
@@ -74,22 +74,27 @@ func subsets(svc *corev1.Service, pods []*corev1.Pod) (all []corev1.EndpointSubs
 		if endpointsutil.ShouldSetHostname(p, svc) {
 			address.Hostname = p.Spec.Hostname
 		}
-		one := corev1.EndpointSubset{NotReadyAddresses: []corev1.EndpointAddress{address}}
-		if svc.Spec.PublishNotReadyAddresses || endpointsutil.IsPodReady(p) {
-			one = corev1.EndpointSubset{Addresses: one.NotReadyAddresses}
-		}
-		if len(svc.Spec.Ports) == 0 && headless(svc) {
-			all = append(all, one)
-		}
+		var ports []corev1.EndpointPort
 		for i := range svc.Spec.Ports {
 			port := &svc.Spec.Ports[i]
-			number, err := endpointslice.FindPort(p, port)
-			if err != nil {
-				continue // it has no such port; see portsMissing
+			if number, err := endpointslice.FindPort(p, port); err == nil { // else it has no such port; see portsMissing
+				ports = append(ports, corev1.EndpointPort{Name: port.Name, Port: int32(number), Protocol: port.Protocol, AppProtocol: port.AppProtocol})
 			}
-			one.Ports = []corev1.EndpointPort{{Name: port.Name, Port: int32(number), Protocol: port.Protocol, AppProtocol: port.AppProtocol}}
-			all = append(all, one)
 		}
+		if len(ports) == 0 && (len(svc.Spec.Ports) > 0 || !headless(svc)) {
+			continue
+		}
+		if len(all) == 0 || !slices.Equal(all[len(all)-1].Ports, ports) {
+			all = append(all, corev1.EndpointSubset{Ports: ports})
+		}
+		if one := &all[len(all)-1]; svc.Spec.PublishNotReadyAddresses || endpointsutil.IsPodReady(p) {
+			one.Addresses = append(one.Addresses, address)
+		} else {
+			one.NotReadyAddresses = append(one.NotReadyAddresses, address)
+		}
+	}
+	if len(all) == 1 { // as nearly always; to repack takes a millisecond for a hundred
+		return kubeendpoints.SortSubsets(all)
 	}
 	return kubeendpoints.RepackSubsets(all)
 }

@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	endpointsutil "k8s.io/endpointslice/util"
 
@@ -88,16 +87,16 @@ func spread(have []*discoveryv1.EndpointSlice, want map[endpointsutil.PortMapKey
 
 // fill is the same for endpoints with the same ports.
 func fill(have []*discoveryv1.EndpointSlice, want *group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
-	left := map[string]discoveryv1.Endpoint{}
+	left := make(map[string]discoveryv1.Endpoint, len(want.endpoints))
 	for _, e := range want.endpoints {
 		left[identity(e)] = e
 	}
 	slices.SortFunc(have, func(a, b *discoveryv1.EndpointSlice) int { return cmp.Compare(a.Name, b.Name) })
 	is := make([]*discoveryv1.EndpointSlice, len(have))
 	for i, was := range have {
-		is[i] = was.DeepCopy()
+		is[i] = new(*was)
 		is[i].Labels, is[i].OwnerReferences = blank().Labels, blank().OwnerReferences
-		is[i].Endpoints = []discoveryv1.Endpoint{}
+		is[i].Endpoints = make([]discoveryv1.Endpoint, 0, len(was.Endpoints))
 		for _, e := range was.Endpoints {
 			if now, ok := left[identity(e)]; ok && len(is[i].Endpoints) < sliceMax {
 				is[i].Endpoints = append(is[i].Endpoints, now)
@@ -114,7 +113,7 @@ func fill(have []*discoveryv1.EndpointSlice, want *group, blank func() *discover
 	}
 	for _, changed := range []bool{true, false} {
 		for i, was := range have {
-			if equality.Semantic.DeepEqual(was, is[i]) != changed {
+			if api.Same(was, is[i]) != changed {
 				n := min(len(fresh), sliceMax-len(is[i].Endpoints))
 				is[i].Endpoints, fresh = append(is[i].Endpoints, fresh[:n]...), fresh[n:]
 			}
@@ -126,7 +125,7 @@ func fill(have []*discoveryv1.EndpointSlice, want *group, blank func() *discover
 		case len(is[i].Endpoints) == 0 && (len(want.endpoints) > 0 || kept > 0):
 			changes = append(changes, remove([]*discoveryv1.EndpointSlice{was})...)
 			continue
-		case !equality.Semantic.DeepEqual(was, is[i]):
+		case !api.Same(was, is[i]):
 			is[i].Generation++
 			changes = append(changes, command.Replace(was, is[i]))
 		}

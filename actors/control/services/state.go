@@ -10,6 +10,7 @@ package services
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -157,7 +158,7 @@ func selects(s *corev1.Service, p *corev1.Pod) bool {
 func sameEndpoint(a, b *corev1.Pod) bool {
 	return a.UID == b.UID && a.Status.PodIP == b.Status.PodIP && a.Status.Phase == b.Status.Phase &&
 		(a.DeletionTimestamp == nil) == (b.DeletionTimestamp == nil) && endpointsutil.IsPodReady(a) == endpointsutil.IsPodReady(b) &&
-		a.Spec.NodeName == b.Spec.NodeName && equality.Semantic.DeepEqual(a.Labels, b.Labels)
+		a.Spec.NodeName == b.Spec.NodeName && maps.Equal(a.Labels, b.Labels)
 }
 
 // reachableAt are the addresses of a machine at which those outside reach it now:
@@ -248,7 +249,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		changes = remove(mirrored)
 		if want := endpointsOf(svc, endpoints, pods); endpoints == nil {
 			changes = append(changes, command.Change{Op: command.Create, Key: api.KeyOf(want), Object: want})
-		} else if !equality.Semantic.DeepEqual(endpoints, want) {
+		} else if !api.Same(endpoints, want) {
 			changes = append(changes, command.Replace(endpoints, want))
 		}
 		changes = append(changes, spread(own, s.groups(svc, pods), func() *discoveryv1.EndpointSlice { return newSlice(svc) })...)

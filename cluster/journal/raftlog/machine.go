@@ -133,3 +133,12 @@ func (s snapshot) Persist(sink raft.SnapshotSink) error {
 
 // Release implements [raft.FSMSnapshot].
 func (s snapshot) Release() {}
+
+// counter counts what is written to it.
+type counter int64
+
+// Write implements [io.Writer].
+func (c *counter) Write(b []byte) (int, error) {
+	*c += counter(len(b))
+	return len(b), nil
+}

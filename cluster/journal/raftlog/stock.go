@@ -18,7 +18,7 @@ const (
 // parts and the next snapshot.
 func (j *Journal) stock() {
 	growth := j.options.SnapshotBytes / 8 // for which the next snapshot has room as well
-	size, at := int64(0), -growth         // of the last look at the state, which takes long for a large one
+	size, at := int64(0), -growth         // of the last look at the state
 	var failed, handed time.Time
 	low := false
 	for wait := time.Duration(0); ; wait = lookEvery {
@@ -40,11 +40,8 @@ func (j *Journal) stock() {
 			continue // who writes is told of the first
 		}
 		if logged := j.machine.taken.Load(); logged-at >= growth/2 {
-			var n counter
-			if err := j.Hub().Snapshot().WithoutPast().Encode(&n); err == nil { // which writes nowhere
-				size, at = int64(n), logged
-				growth = max(j.options.SnapshotBytes/8, size/2)
-			}
+			size, at = j.Hub().Snapshot().Size(), logged
+			growth = max(j.options.SnapshotBytes/8, size/2)
 		}
 		err = errors.Join(j.disk.stock(), j.kept.prepare(size+growth))
 		if err != nil && failed.IsZero() && !j.isClosed() {
@@ -55,15 +52,6 @@ func (j *Journal) stock() {
 			failed = time.Now()
 		}
 	}
-}
-
-// counter counts what is written to it.
-type counter int64
-
-// Write implements [io.Writer].
-func (c *counter) Write(b []byte) (int, error) {
-	*c += counter(len(b))
-	return len(b), nil
 }
 
 // handOn lets another server lead, which may have room for what is new.

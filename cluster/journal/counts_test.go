@@ -1,0 +1,46 @@
+package journal
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+)
+
+func TestCountsAndSizeFollowTheObjects(t *testing.T) {
+	chance, s := rand.New(rand.NewPCG(1, 2)), NewState(decode)
+	some := func(most int) string { return strings.Repeat("x", chance.IntN(most)) }
+	for round := range 300 {
+		e := Entry{Epoch: Epoch{1, 1}, Base: s.Seq(), Time: int64(round) * int64(CommandAge) / 10, Commands: []Command{{ID: fmt.Sprint(round), Result: []byte(some(500))}}}
+		for range chance.IntN(4) {
+			c := set(pod(fmt.Sprint(chance.IntN(6))), some(20_000), "a"+some(200), "b")
+			if chance.IntN(2) == 0 {
+				c = del(c.Key)
+			}
+			e.Changes = append(e.Changes, c)
+		}
+		next, err := s.Apply(1, e)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var saved bytes.Buffer
+		if err := next.WithoutPast().Encode(&saved); err != nil {
+			t.Fatal(err)
+		}
+		size := int64(saved.Len())
+		read, err := DecodeState(&saved, decode)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, s := range []*State{s, next, read} {
+			if got, want := s.Count(pods), len(s.List(pods, "")); got != want || s.Any(pods) != (want > 0) {
+				t.Fatalf("round %d: %d pods are counted, of %d", round, got, want)
+			}
+		}
+		if got := next.Size(); got < size || got > size+20*framing || got != read.Size() {
+			t.Fatalf("round %d: the size is %d, and %d when it is read again; the snapshot has %d", round, got, read.Size(), size)
+		}
+		s = next
+	}
+}
