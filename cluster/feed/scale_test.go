@@ -230,36 +230,45 @@ func TestTwoHundredMachines(t *testing.T) {
 	}
 }
 
-// BenchmarkFanOut is one change of a service on its way to 200 machines.
+// BenchmarkFanOut is one change on its way to all machines (a service's) and to one of them
+// (a pod's). The machines' side is in this process too; nothing is sent but changes.
 func BenchmarkFanOut(b *testing.B) {
-	h := newHistory(b)
-	h.set(namespace("default"))
-	s := h.serve("s1", time.Second)
-	heard := make(chan struct{}, 1000)
-	const machines = 200
-	for i := range machines {
-		parts := stream(b, s, &messages.FollowFeed{Node: fmt.Sprint("n", i)})
-		go func() {
-			for {
-				p, err := parts.Recv()
-				if err != nil {
-					return
-				}
-				for range p.GetChanges() {
-					heard <- struct{}{}
+	for _, machines := range []int{200, 5000} {
+		b.Run(fmt.Sprint(machines, " machines"), func(b *testing.B) {
+			h := newHistory(b)
+			h.set(namespace("default"))
+			s := h.serve("s1", time.Hour)
+			heard := make(chan struct{}, machines)
+			for i := range machines {
+				parts := stream(b, s, &messages.FollowFeed{Node: fmt.Sprint("n", i)})
+				go func() {
+					for p, err := parts.Recv(); err == nil; p, err = parts.Recv() {
+						for range p.GetChanges() {
+							heard <- struct{}{}
+						}
+					}
+				}()
+			}
+			reaches := func(n int) {
+				publish(h, s)
+				for range n {
+					<-heard
 				}
 			}
-		}()
-	}
-	for range machines {
-		<-heard
-	}
-	for i := 0; b.Loop(); i++ {
-		h.set(slice("web-1", "10.0.0.1", fmt.Sprint("10.0.1.", i%250)))
-		publish(h, s)
-		for range machines {
-			<-heard
-		}
+			reaches(machines)
+			b.Run("to all", func(b *testing.B) {
+				for i := 0; b.Loop(); i++ {
+					h.set(slice("web-1", "10.0.0.1", fmt.Sprint("10.0.1.", i%250)))
+					reaches(machines)
+				}
+			})
+			b.Run("to one", func(b *testing.B) {
+				for b.Loop() {
+					h.set(reading("a", "n1", 1))
+					reaches(1)
+				}
+			})
+		})
 	}
 }
 
