@@ -191,6 +191,7 @@ bench: build images consul ## print the figures, each beside its limit: raw cont
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl)
 	@go run ./test/bench
 	@go test ./netproxy/nft -run '^$$' -bench . -benchtime 2s
+	@go test ./cluster/feed -run '^$$' -bench FanOut
 	@go test ./test/member -run '^$$' -bench . -benchtime 20x
 	@go test ./actors/control/scheduler -run '^$$' -bench . -benchtime 5x
 

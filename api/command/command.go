@@ -106,6 +106,8 @@ type Committed struct {
 
 // Result is the answer to one Change: the object as it now stands (for a
 // Delete, as it last stood), or an API status error (k8s.io/apimachinery/pkg/api/errors).
+// The object shares its parts with the one that was handed in, or with the stored one: copy
+// it before changing it.
 type Result struct {
 	Object api.Object
 	Err    error

@@ -46,7 +46,7 @@ func (c *Chain) Pods(ctx context.Context, changes []command.Change) (may, refuse
 			refused, why = append(refused, change), append(why, command.Result{Err: first.err})
 			continue
 		}
-		change.Object = first.is // the registry copies it
+		change.Object = first.is // which the registry does not change
 		may = append(may, change)
 	}
 	return may, refused, why

@@ -6,10 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/reasons"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -66,5 +70,34 @@ func TestWhomIsAsked(t *testing.T) {
 		if got := asked(c.says, away); got != c.want {
 			t.Errorf("%s: %s\nwant %s", c.name, got, c.want)
 		}
+	}
+}
+
+func TestAListHasTheWorstFirstAndThenTheOldest(t *testing.T) {
+	says := map[string]*messages.Reason{"a": why.Waiting("begins"), "b": why.Stuck("is stuck"), "c": why.Done("is ready"), "d": why.Waiting("begins")}
+	e := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}
+	for age, name := range []string{"a", "b", "c", "d"} {
+		value, err := api.Encode(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, CreationTimestamp: metav1.Unix(int64(100-age), 0)}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		e.Changes = append(e.Changes, journal.Change{Key: key(name), Value: value})
+	}
+	state, err := journal.NewState(api.Decode).Apply(1, e)
+	if err != nil {
+		t.Fatal(err)
+	}
+	list, err := reasons.New(reasons.Deps{
+		Node: "n1", Leader: func() string { return "n1" }, Hub: func() *journal.Hub { return journal.NewHub(state) },
+		Actor: func(_ context.Context, _ string, about api.Key) (*messages.Reason, error) {
+			return says[about.Name], nil
+		},
+	}).ListReasons(t.Context(), &messages.ListReasons{})
+	got := ""
+	for _, r := range list.GetReasons() {
+		got += r.Name
+	}
+	if got != "bda" || err != nil {
+		t.Errorf("the order is %q: %v", got, err)
 	}
 }

@@ -14,6 +14,9 @@ import (
 	"time"
 )
 
+// Shim is the program of package shim, which stands beside the agent.
+const Shim = "containerd-shim-troupe-v2"
+
 // What can go wrong. Anything else is the runtime's own failure.
 var (
 	ErrNotFound = errors.New("not found")

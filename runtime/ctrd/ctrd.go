@@ -60,7 +60,7 @@ type Config struct {
 	ExclusiveCores bool
 	Logs           Logs
 	KeeperPath     string // troupe-keeper: process 1 of pods that share process IDs
-	ShimPath       string // of [Shim]; empty: containerd's own runs all containers
+	ShimPath       string // of [container.Shim]; empty: containerd's own runs all containers
 	// Runtimes are, by the handlers of runtime classes, containerd's names of shims, such
 	// as io.containerd.kata.v2, or paths of programs that are called as runc is.
 	Runtimes  map[string]string

@@ -69,7 +69,7 @@ func build(name string) (string, error) {
 	return path, nil
 }
 
-var builtShim = sync.OnceValues(func() (string, error) { return build(ctrd.Shim) })
+var builtShim = sync.OnceValues(func() (string, error) { return build(container.Shim) })
 
 func ourShim(t testing.TB) string {
 	t.Helper()

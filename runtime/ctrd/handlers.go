@@ -11,9 +11,6 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Shim is the program of package shim.
-const Shim = "containerd-shim-troupe-v2"
-
 // defaultRuntime is containerd's own shim for runc.
 const defaultRuntime = "io.containerd.runc.v2"
 
@@ -40,5 +37,5 @@ func (r *Runtime) runtimeOf(handler string, leased bool) (containers.RuntimeInfo
 
 // plain tells whether runc itself is what runs a container.
 func plain(runtime containers.RuntimeInfo) bool {
-	return filepath.Base(runtime.Name) == Shim || runtime.Name == defaultRuntime && (runtime.Options == nil || runtime.Options.GetTypeUrl() == "")
+	return filepath.Base(runtime.Name) == container.Shim || runtime.Name == defaultRuntime && (runtime.Options == nil || runtime.Options.GetTypeUrl() == "")
 }

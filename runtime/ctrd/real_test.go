@@ -216,7 +216,7 @@ func TestContainersOfAPodShareEverything(t *testing.T) {
 		wg.Go(func() { m.start(t, m.spec("p1", id, "sleep 1000")) })
 	}
 	wg.Wait()
-	shims, err := exec.Command("pgrep", "-f", ctrd.Shim+" -namespace "+m.config.Namespace+" ").Output()
+	shims, err := exec.Command("pgrep", "-f", container.Shim+" -namespace "+m.config.Namespace+" ").Output()
 	if err != nil || bytes.Count(shims, []byte("\n")) != 1 {
 		t.Errorf("shims of one pod: %q, %v", shims, err)
 	}

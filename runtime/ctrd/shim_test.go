@@ -63,7 +63,7 @@ func TestAPodOfContainerdsShimGoesOnWithOurs(t *testing.T) {
 	shims := map[int]string{}
 	for _, id := range []string{"old", "a", "b", "c"} {
 		pid, name := m.shimOf(t, id)
-		if shims[pid] = name; (name == ctrd.Shim) == (id == "old") {
+		if shims[pid] = name; (name == container.Shim) == (id == "old") {
 			t.Errorf("%s is run by %s", id, name)
 		}
 		if said, _ := m.run(t, id, "hostname", container.ExecSpec{}); said != "host-p1\n" {

@@ -40,14 +40,20 @@ type state struct {
 	hub    *journal.Hub
 	check  map[api.Key]struct{} // may have lost an owner, or waits for its dependents
 	order  []api.Key            // the next of those: they are not sorted again for each batch
-	strays map[types.UID]string // where owners stand that were missed in this batch; empty: nowhere
+	strays map[reference]string // where owners stand that were missed in this batch; empty: nowhere
 	events []api.Key            // about in the order of their age
 	due    time.Time            // before this none of them has to go
 }
 
+type reference struct {
+	kind *api.Kind
+	name string
+	uid  types.UID
+}
+
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
-	*s = state{hub: s.hub, check: map[api.Key]struct{}{}, strays: map[types.UID]string{}}
+	*s = state{hub: s.hub, check: map[api.Key]struct{}{}, strays: map[reference]string{}}
 	born := map[api.Key]time.Time{}
 	now := s.hub.Snapshot()
 	for _, k := range now.Kinds() {
@@ -176,14 +182,15 @@ func (s *state) strayed(object api.Object, ref metav1.OwnerReference) bool {
 	if k == nil || !k.Namespaced || k.GroupVersionKind != gvk {
 		return false
 	}
-	in, known := s.strays[ref.UID]
+	named := reference{k, ref.Name, ref.UID}
+	in, known := s.strays[named]
 	if !known {
 		for _, ns := range s.hub.List("namespaces", "") {
 			if owner := reconcile.Lookup(s.hub)(k.Key(ns.Key.Name, ref.Name)); owner != nil && owner.GetUID() == ref.UID {
 				in = ns.Key.Name
 			}
 		}
-		s.strays[ref.UID] = in
+		s.strays[named] = in
 	}
 	return in != "" && in != object.GetNamespace()
 }

@@ -42,7 +42,7 @@ func (b *batch) current(key api.Key) (staged, error) {
 }
 
 // stage applies one change to the batch, or says why not. The change's object stays as it
-// is; the one that is returned shares its parts.
+// is, but that its quantities remember their texts; the one that is returned shares its parts.
 func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 	key := c.Key
 	if c.Op == command.Create {

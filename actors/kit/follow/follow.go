@@ -39,7 +39,7 @@ type Changes[C any] struct {
 	// Begin returns the source of what comes from now on, and what takes over all
 	// that there is. wake may be called from anywhere.
 	Begin func(wake func()) (source Source[C], take func(ctx actor.Context))
-	// Apply takes over changes. nil: it does not matter what has changed.
+	// Apply takes over changes.
 	Apply func(ctx actor.Context, changes []C)
 
 	source Source[C]
@@ -73,7 +73,7 @@ func (c *Changes[C]) Read(ctx actor.Context, w Woken) {
 		if err != nil {
 			panic(fmt.Errorf("follow %s: %w", c.What, err))
 		}
-		if len(changes) > 0 && c.Apply != nil {
+		if len(changes) > 0 {
 			for _, change := range changes {
 				if t := because(change); t.Traced() {
 					tracing.Follow(ctx, t)

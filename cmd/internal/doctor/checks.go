@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/netproxy"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
@@ -237,6 +238,10 @@ func programs(_ context.Context, e *examination) Finding {
 		if _, err := e.Program(p); err != nil {
 			return fail(fmt.Sprintf("%s: %v", p, err), "put trouped and troupe-keeper into the directory of troupe, or on the PATH")
 		}
+	}
+	agent, _ := e.Program("trouped")
+	if shim, _ := e.Program(container.Shim); shim != filepath.Join(filepath.Dir(agent), container.Shim) {
+		return warn(container.Shim+" does not stand beside "+agent+": containers start more slowly, by containerd's own shim", "put it there")
 	}
 	return ok("trouped and troupe-keeper")
 }

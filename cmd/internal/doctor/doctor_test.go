@@ -52,6 +52,7 @@ func well() *fit {
 		},
 		programs: map[string]string{
 			"trouped": "/bin/trouped", "troupe-keeper": "/bin/troupe-keeper", "containerd": "/bin/containerd", "runc": "/bin/runc",
+			"containerd-shim-troupe-v2": "/bin/containerd-shim-troupe-v2",
 		},
 		output: "runc version 1.1.5+ds1\ncommit: 1\n",
 		rooms: map[string]Room{
@@ -175,6 +176,7 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 			f.firewalls.Made, f.agent, f.listens, f.free = []string{"chain FORWARD"}, Agent{}, ErrNotFound, nil
 		}},
 		"a firewall beside an agent": {"firewall", Warn, "no room for pods in chain FORWARD", "log", func(f *fit, _ *Subject) { f.firewalls.Made = []string{"chain FORWARD"} }},
+		"no shim":                    {"programs", Warn, "does not stand beside /bin/trouped", "put it there", func(f *fit, _ *Subject) { delete(f.programs, "containerd-shim-troupe-v2") }},
 		"no keeper":                  {"programs", Fail, "troupe-keeper: not there", "PATH", func(f *fit, _ *Subject) { delete(f.programs, "troupe-keeper") }},
 		"an old containerd":          {"containerd", Fail, "1.5.9", "newer containerd", func(f *fit, _ *Subject) { f.containerd = "v1.5.9" }},
 		"containerd of no version":   {"containerd", Warn, "unknown", "by hand", func(f *fit, _ *Subject) { f.containerd = "unknown" }},

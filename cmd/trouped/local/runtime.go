@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/internal/config"
 	"github.com/troupe-sh/troupe/cmd/internal/place"
 	"github.com/troupe-sh/troupe/netproxy/nft"
+	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 	"github.com/troupe-sh/troupe/runtime/devices"
 	"github.com/troupe-sh/troupe/runtime/keeper"
@@ -51,7 +52,7 @@ func (p *process) openRuntime(ctx context.Context) error {
 	if err := p.devices.Listen(p.devicePlugins()); err != nil {
 		p.log.Warn("device plugins cannot register", "error", err)
 	}
-	shimPath, err := beside(ctrd.Shim)
+	shimPath, err := beside(container.Shim)
 	if err != nil {
 		p.log.Warn("containers start more slowly, by containerd's own shim", "error", err)
 	}
