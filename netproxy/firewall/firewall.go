@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"runtime"
 	"slices"
 	"strings"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/heard"
 )
@@ -90,16 +90,12 @@ func (f *Firewalls) within(do func() error) error {
 	if f.ns == 0 {
 		return do()
 	}
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread() // and never unlocked: the thread ends with the goroutine
-		err := netns.Set(netns.NsHandle(f.ns))
-		if err == nil {
-			err = do()
+	return thread.Apart(func() error {
+		if err := netns.Set(netns.NsHandle(f.ns)); err != nil {
+			return err
 		}
-		done <- err
-	}()
-	return <-done
+		return do()
+	})
 }
 
 // changes calls change for each base chain that is not as it is wanted.

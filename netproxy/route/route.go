@@ -13,7 +13,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -22,6 +21,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -364,16 +364,12 @@ func (r *Routes) within(f func() error) error {
 	if r.ns == 0 {
 		return f()
 	}
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread() // and never unlocked: the thread ends with the goroutine
-		err := netns.Set(netns.NsHandle(r.ns))
-		if err == nil {
-			err = f()
+	return thread.Apart(func() error {
+		if err := netns.Set(netns.NsHandle(r.ns)); err != nil {
+			return err
 		}
-		done <- err
-	}()
-	return <-done
+		return f()
+	})
 }
 
 func (r *Routes) changeEnds(c pathset.Change) error {

@@ -302,3 +302,16 @@ int main(int n, char **args) { execv(%q, args); perror("runc"); return 127; }`, 
 		t.Errorf("its log: %q", said)
 	}
 }
+
+func TestWhatTheShimDoesNotDoItSays(t *testing.T) {
+	m := fresh(t)
+	m.sandbox(t, box("p1"))
+	m.start(t, m.spec("p1", "c1", "sleep 1000"))
+	said, err := exec.CommandContext(t.Context(), "ctr", "-a", m.config.Address, "-n", m.config.Namespace, "tasks", "pause", "c1").CombinedOutput()
+	if err == nil || !strings.Contains(string(said), "--runtimes runc=io.containerd.runc.v2") {
+		t.Errorf("a pause: %s, %v", said, err)
+	}
+	if said, _ := m.run(t, "c1", "echo on", container.ExecSpec{}); said != "on\n" {
+		t.Errorf("afterwards the container says %q", said)
+	}
+}

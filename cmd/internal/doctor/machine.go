@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/dns/server"
+	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/firewall"
 	"github.com/troupe-sh/troupe/netproxy/nft"
@@ -158,16 +158,12 @@ func apart(flags int, f func() error) error {
 	if os.Geteuid() != 0 {
 		return ErrNotRoot
 	}
-	failed := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with its namespaces
+	return thread.Apart(func() error {
 		if err := unix.Unshare(flags); err != nil {
-			failed <- fmt.Errorf("make namespaces: %w", err)
-			return
+			return fmt.Errorf("make namespaces: %w", err)
 		}
-		failed <- f()
-	}()
-	return <-failed
+		return f()
+	})
 }
 
 // Addrs implements [Probe].

@@ -1,0 +1,21 @@
+package shim
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/containerd/containerd/api/types"
+	"google.golang.org/protobuf/proto"
+)
+
+func TestItSaysWhatItIs(t *testing.T) {
+	var out bytes.Buffer
+	var info types.RuntimeInfo
+	if err := Run([]string{"-info"}, &out); err != nil || proto.Unmarshal(out.Bytes(), &info) != nil || info.GetName() != "io.containerd.troupe.v2" {
+		t.Errorf("to containerd: %q, %v", out.Bytes(), err)
+	}
+	if err := Run(nil, &out); err == nil || !strings.Contains(err.Error(), "containerd starts this program") {
+		t.Errorf("to who calls it by hand: %v", err)
+	}
+}
