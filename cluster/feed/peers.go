@@ -2,6 +2,9 @@ package feed
 
 import (
 	"bytes"
+	"sync"
+	"sync/atomic"
+	"weak"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -62,4 +65,42 @@ func peerPiece(c journal.Changed) (piece, error) {
 	}
 	data, err := encodeChange(c.Seq, keyOf(c), record, is, c.Because())
 	return piece{at: c.Seq, data: data, not: node}, err
+}
+
+// peerPieces lets bases that are sent at about the same time encode each pod once: with the
+// first policy all machines need one. Nothing is kept when none is sent.
+type peerPieces struct {
+	mu   sync.Mutex
+	last weak.Pointer[encodedPeers]
+}
+
+func (p *peerPieces) shared(pods int) *encodedPeers {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	known := p.last.Value()
+	if known == nil || known.size.Load() > 2*int64(pods) { // most are of pods as they no longer are
+		known = &encodedPeers{}
+		p.last = weak.Make(known)
+	}
+	return known
+}
+
+type encodedPeers struct {
+	pieces sync.Map // by *journal.Record
+	size   atomic.Int64
+}
+
+// of is what a base says of a pod.
+func (e *encodedPeers) of(r *journal.Record) (piece, error) {
+	if p, ok := e.pieces.Load(r); ok {
+		return p.(piece), nil
+	}
+	p, err := peerPiece(journal.Changed{New: r})
+	if err != nil {
+		return p, err
+	}
+	if _, there := e.pieces.LoadOrStore(r, p); !there {
+		e.size.Add(1)
+	}
+	return p, nil
 }

@@ -30,8 +30,9 @@ func positionOf(state *journal.State) Position { return Position{state.Epoch(), 
 
 // encoder makes pieces of what machines see.
 type encoder struct {
-	open func(key api.Key, sealed []byte) ([]byte, error)
-	log  *slog.Logger
+	open  func(key api.Key, sealed []byte) ([]byte, error)
+	log   *slog.Logger
+	peers *peerPieces
 }
 
 func (e encoder) stage(state *journal.State) stage {
@@ -119,8 +120,9 @@ func (e encoder) base(v *view, from stage) iter.Seq2[[]byte, error] {
 			}
 		}
 		if showsPeers(from.state) {
+			known := e.peers.shared(from.state.Count(podResource))
 			for _, r := range from.state.List(podResource, "") {
-				p, err := peerPiece(journal.Changed{New: r})
+				p, err := known.of(r)
 				if err != nil {
 					e.unreadable(err)
 				} else if p.data != nil && p.not != v.node && !yield(p.data, nil) {

@@ -68,7 +68,7 @@ func NewServer(c ServerConfig) *Server {
 		c.Patience = 30 * time.Second
 	}
 	s := &Server{
-		config: c, encode: encoder{open: c.Open, log: c.Log}, stop: make(chan struct{}), done: make(chan struct{}),
+		config: c, encode: encoder{open: c.Open, log: c.Log, peers: &peerPieces{}}, stop: make(chan struct{}), done: make(chan struct{}),
 		sessions: sessions{of: map[string]*session{}, readers: map[api.Key]map[*session]struct{}{}},
 	}
 	s.led = s.encode.stage(c.Hub.Snapshot())

@@ -1,0 +1,48 @@
+package feed
+
+import (
+	"bytes"
+	"fmt"
+	"runtime"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+func TestBasesShareWhatTheySayOfAPodForAsLongAsItHolds(t *testing.T) {
+	state := journal.NewState(api.Decode)
+	var peers peerPieces
+	first := peers.shared(1)
+	for round := range 3 {
+		pod := &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a"},
+			Spec:       corev1.PodSpec{NodeName: "n1"}, Status: corev1.PodStatus{PodIP: fmt.Sprint("10.0.0.", round+1)},
+		}
+		value, err := api.Encode(pod)
+		if err == nil {
+			state, err = state.Apply(1, journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Base: state.Seq(), Changes: []journal.Change{{Key: api.KeyOf(pod), Value: value}}})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, _ := state.Get(api.KeyOf(pod))
+		known := peers.shared(1)
+		one, err := known.of(r)
+		if err != nil || !bytes.Contains(one.data, []byte(pod.Status.PodIP)) || one.not != "n1" {
+			t.Fatalf("round %d: %q, not for %q: %v", round, one.data, one.not, err)
+		}
+		if again, _ := first.of(r); &again.data[0] != &one.data[0] {
+			t.Errorf("round %d: it is encoded twice", round)
+		}
+	}
+	if peers.shared(1) == first {
+		t.Error("bases that overlap keep all that a pod ever was")
+	}
+	if runtime.GC(); peers.last.Value() != nil {
+		t.Error("something is kept while no base is sent")
+	}
+}
