@@ -76,7 +76,7 @@ func Decode(key Key, value []byte, seq uint64) (Object, error) {
 }
 
 // Same tells whether two objects of a built-in kind are stored alike, and have one version. It
-// takes a tenth of the time of a comparison by reflection.
+// is far quicker than a comparison by reflection.
 func Same(a, b Object) bool {
 	if a.(message).Size() != b.(message).Size() {
 		return false

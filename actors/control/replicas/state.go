@@ -176,7 +176,7 @@ func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, mine []*corev1.P
 	return changes
 }
 
-// create makes up to n pods. All are of one object, to which the registry gives a name for each.
+// create makes up to n pods. All are of one object; the registry names each.
 func (s *state) create(object api.Object, rs *appsv1.ReplicaSet, n int) []command.Change {
 	pod, err := api.NewPod(rs.Namespace, &rs.Spec.Template, controllerRef(object))
 	if err == nil {

@@ -98,7 +98,7 @@ func (all spreads) against(m *machine) []obstacle {
 	return nil
 }
 
-// crowds tells in crowds of each machine how many of the pod's like are near; -1: it lacks a label.
+// crowds fills in for each machine how many of the pod's like are near; -1: it lacks a label.
 // A constraint weighs the more, the more domains there are to choose from.
 func (all spreads) crowds(among []*machine, crowds []int, sums []float64) {
 	clear(crowds)
