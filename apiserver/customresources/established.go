@@ -14,7 +14,7 @@ const pause = 2 * time.Second
 // definition it was established that much earlier.
 func (c *Config) noPause(o any) (any, error) {
 	d, ok := o.(*apiextensionsv1.CustomResourceDefinition)
-	if !ok || len(c.Hub.List("nodes", "")) > 1 {
+	if !ok || c.Hub.Snapshot().Count("nodes") > 1 {
 		return o, nil
 	}
 	for i, is := range d.Status.Conditions {

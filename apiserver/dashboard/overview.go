@@ -203,7 +203,7 @@ func (p *Page) totals(pods []*corev1.Pod, now time.Time) (all []total) {
 	all = append(all, t)
 	for _, k := range p.Hub.Snapshot().Kinds() {
 		resource := k.GroupResource().String()
-		if n := len(p.Hub.List(resource, "")); n > 0 && resource != "pods" && resource != "nodes" {
+		if n := p.Hub.Snapshot().Count(resource); n > 0 && resource != "pods" && resource != "nodes" {
 			all = append(all, total{Count: n, What: plural(k), Link: resource})
 		}
 	}
