@@ -15,7 +15,14 @@ export GOFLAGS := -trimpath -ldflags=-w
 PROGRAMS := trouped troupe-keeper troupe-backup containerd-shim-troupe-v2 troupe
 UP ?=
 PURGE ?=
-SEEDS ?= 2000
+SEEDS ?= 200
+
+# Third-party test programs and images are kept here, so that a new clone builds none of them.
+export TROUPE_TEST_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/troupe
+
+# The compiler and the linker run about a sixth faster with less garbage collection.
+GO   := GOGC=400 go
+TOOL := $(GO) tool -modfile=tools/go.mod
 
 # A folder of published manifests, which are not ours to keep here. Tests try them
 # too where it is, and make says so where it is not.
@@ -44,15 +51,18 @@ if [ $$# -gt 0 ]; then \
 fi
 endef
 
-.PHONY: all help build deb up demo down check test units containers e2e images consul alerts clients conformance specs storage kernel conformance-suite programs lab bench sim docs generate clean
+.PHONY: all help build deb up demo down lab bench docs generate clean clean-cache
+.PHONY: unit test test-all slowest format vet check race norace integration sim e2e
+.PHONY: soak stress e2e-clients addons programs published conformance specs storage kernel
+.PHONY: test-packages images consul operator kubectl alerts clients conformance-suite
 
-all: test ## check everything and run every test (the default)
+all: test
 
 help: ## list what make does
-	@sed -nE 's/^([a-z0-9]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r name what; do printf '  make %-10s %s\n' "$$name" "$$what"; done
+	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r name what; do printf '  make %-12s %s\n' "$$name" "$$what"; done
 
 build: ## build bin/troupe, the agent bin/trouped, and the programs that it needs beside it
-	@go build -ldflags '-s -w' -o bin/ $(PROGRAMS:%=./cmd/%)
+	@$(GO) build -ldflags '-s -w' -o bin/ $(PROGRAMS:%=./cmd/%)
 
 deb: build ## build a Debian package into bin (VERSION=1.2.3; else that of git)
 	@deploy/deb/build
@@ -76,112 +86,165 @@ demo: up images ## the guestbook, from nothing: examples/guestbook on this machi
 down: build ## stop the agent and its pods; PURGE=1 also removes everything that they left
 	@bin/troupe down $(if $(PURGE),--purge)
 
-check: ## go vet, staticcheck, gofumpt
-	$(call install,$(TEST_NEEDS))
-	@go vet -tags kernel ./...
-	@go tool -modfile=tools/go.mod staticcheck -tags kernel ./...
-	@badly=$$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$' | xargs go tool -modfile=tools/go.mod gofumpt -l); \
-	if [ -n "$$badly" ]; then echo "not formatted (go tool -modfile=tools/go.mod gofumpt -w FILE):"; echo "$$badly"; exit 1; fi
+# The three test commands. CONTRIBUTING.md describes them.
 
-# "make check" has vetted everything: no test does it again (NOVET), which the race
-# detector's configuration would take all dependencies for.
-#
-# Tests on real containers mostly wait. Those that call t.Parallel run three at a time,
-# however few cores there are, and the unit tests run beside them all.
-NOVET := -vet=off
-E2E   := go test -count=1 -timeout 70m -parallel 3
-
-test: check build images consul alerts clients conformance-suite ## every test there is: check, unit tests with -race, simulation, real containers and Consul
+unit: format vet ## quick checks without root: formatting, vet, architecture rules, unit tests, 50 simulation seeds
 	$(published)
-	@mkdir -p .cache
-	@$(MAKE) --no-print-directory -j2 units containers 2>&1 | tee .cache/test.log || \
-	{ echo "What has failed; all of it is in .cache/test.log:"; grep -A4 -E '^ *--- FAIL|^panic:' .cache/test.log | cut -c1-400; exit 1; }
+	@$(call gotest,unit) -p 4 ./...
 
-# Two run without the race detector, because libraries race in their own code:
-# test/member drives protoactor's cluster (its member list), raftlog several of
-# raft (a peer's address changes under its replication).
-units:
-	@go list ./... | grep -v -e /test/e2e -e '/test/member$$' -e '/raftlog$$' | CGO_ENABLED=1 xargs nice -n 5 go test $(NOVET) -race -timeout 40m
-	@go test $(NOVET) -count=1 -timeout 30m ./test/member ./cluster/journal/raftlog
-	@go test $(NOVET) -count=1 -timeout 30m ./test/sim -args -seeds=$(SEEDS)
+# The CPU-bound parts finish before any real cluster starts, because they would delay its timers.
+test: test-packages ## the gate (default): linters, race tests, privileged tests, 200 seeds, end-to-end tests
+	@$(MAKE) --no-print-directory -j2 --output-sync integration check norace race sim
+	@$(MAKE) --no-print-directory e2e
 
-containers:
-	@$(E2E) $(NOVET) ./test/e2e/...
-	@go run ./test/conformance -quick
+ALL := test soak stress e2e-clients published addons conformance specs storage kernel
+test-all: ## the gate and every long suite; continues after a failure (ALL='stress kernel' selects parts)
+	@results=; for part in $(ALL); do \
+		began=$$SECONDS; result=passed; \
+		if [ $$part = storage ] && [ -z '$(CSI)' ]; then result='NOT RUN: set CSI=DIRECTORY, see docs/storagespecs.md'; \
+		elif [ $$part = published ] && [ ! -d "$$PUBLISHED_MANIFESTS" ]; then result='NOT RUN: set PUBLISHED_MANIFESTS=DIRECTORY'; \
+		else $(MAKE) --no-print-directory $$part || result=FAILED; fi; \
+		results+=$$(printf '\n%-12s %5d s  %s' $$part $$((SECONDS - began)) "$$result"); \
+	done; echo "$$results"; [[ $$results != *FAILED* ]]
 
-e2e: build images alerts clients ## only the tests on real containers (RUN=name for one of them)
-	$(published)
+# $(call gotest,NAME) is "go test" with a summary of failures and skips. It records each
+# test's duration in RESULTS. Vet has run before, and tests get the default GOGC.
+RESULTS := .cache/results
+gotest = mkdir -p $(RESULTS) && $(TOOL) gotestsum --format pkgname --format-hide-empty-pkg --jsonfile $(RESULTS)/$(1).json -- \
+	-vet=off -exec 'env -u GOGC' -timeout 30m $(if $(RUN),-run '$(RUN)') $(TESTFLAGS)
+
+slowest: ## list the slowest tests of the last runs
+	@cat $(RESULTS)/*.json | grep -v '"Test":"[^"]*/' | $(TOOL) gotestsum tool slowest --num 20
+
+# The parts of "make test".
+
+format:
+	@files=$$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$' | xargs env $(TOOL) gofumpt -l); \
+	if [ -n "$$files" ]; then echo "not formatted (go tool -modfile=tools/go.mod gofumpt -w FILE):"; echo "$$files"; exit 1; fi
+
+vet:
+	@$(GO) vet ./...
+	@$(GO) vet -tags integration,kernel,published ./...
+
+check: format vet ## gofumpt, go vet, staticcheck and actionlint
+	@$(TOOL) staticcheck -tags integration,kernel,published ./...
+	@$(TOOL) actionlint .github/workflows/*.yml
+
+test-packages:
 	$(call install,$(TEST_NEEDS))
-	@$(E2E) ./test/e2e/... $(if $(RUN),-run '$(RUN)' -v)
 
-images: ## build the images of tests and examples into bin/images
-	@apt-cache show nginx >/dev/null 2>&1 || apt-get -qq update >/dev/null || true # a fresh machine knows no packages
-	@go run ./test/images
+# A race-enabled process sleeps for a second when it exits, and tests start many.
+RACE := export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0;
 
-# One on the PATH is used instead. The first build takes minutes; Go keeps what it compiled.
-consul: $(if $(shell command -v consul),,bin/consul) ## build bin/consul, the Consul server for tests and labs, if there is none on the PATH
+# RAFT and MEMBER never run with the race detector, which reports races inside
+# hashicorp/raft and protoactor's member list.
+RAFT     := ./cluster/journal/raftlog
+MEMBER   := ./test/member
+PACKAGES  = $(patsubst github.com/troupe-sh/troupe/%,./%,$(shell go list ./...))
 
-bin/consul: test/consul/go.mod test/consul/go.sum
-	@echo "building Consul (minutes, the first time)"
-	@cd test/consul && go build -ldflags '-s -w' -o $(CURDIR)/$@ github.com/hashicorp/consul
+# $(call tagged,CONSTRAINT) is the test files whose build constraint starts with CONSTRAINT.
+tagged = $(addprefix ./,$(shell git grep --untracked -l '^//go:build $(1)' -- '*_test.go'))
+dirs   = $(sort $(patsubst %/,%,$(dir $(1))))
 
-alerts: bin/alerts ## build bin/alerts, which reads a cluster in a test as a Prometheus server does
+race: ## unit tests with the race detector
+	$(published)
+	@$(RACE) $(call gotest,race) -race -p 3 $(filter-out $(RAFT) ./test/sim,$(PACKAGES))
 
-bin/alerts: test/alerts/main.go test/alerts/go.mod test/alerts/go.sum
-	@echo "building Prometheus' parts (minutes, the first time)"
-	@cd test/alerts && go build -ldflags '-s -w' -o $(CURDIR)/$@ .
+norace: ## the packages that have tests which do not run with the race detector
+	@$(call gotest,norace) -tags integration -count=1 $(RAFT) $(call dirs,$(call tagged,!race))
 
-CLIENTS := helm3:helm.sh/helm/v3/cmd/helm helm4:helm.sh/helm/v4/cmd/helm k9s:github.com/derailed/k9s operator:./operator
-clients: $(foreach c,$(CLIENTS),bin/clients/$(firstword $(subst :, ,$(c)))) ## build clients of others into bin/clients, for tests: Helm 3 and 4, k9s, an operator
+# Go's test cache cannot see the kernel or installed programs, so these tests always run.
+# They are selected by name, because "make race" runs the other tests of their packages.
+PRIVILEGED = $(filter-out ./test/e2e/% $(RAFT)/% $(MEMBER)/%,$(call tagged,integration))
+integration: test-packages ## privileged tests of single packages: nftables, cgroups, mounts, containerd, a browser
+	@names=$$(grep -ohP '^func \K(Test|Fuzz|Example)\w*' $(PRIVILEGED) | paste -sd'|'); \
+	$(RACE) $(call gotest,integration) -race -tags integration -count=1 -p 3 $(if $(RUN),,-run "^($$names)$$") \
+		./runtime/ctrd $(filter-out ./runtime/ctrd,$(call dirs,$(PRIVILEGED)))
 
-bin/clients/operator: $(wildcard test/clients/operator/*.go)
-bin/clients/%: test/clients/go.mod test/clients/go.sum
-	@echo "building $* (minutes, the first time)"
-	@cd test/clients && go build -ldflags '-s -w' -o $(CURDIR)/$@ $(patsubst $*:%,%,$(filter $*:%,$(CLIENTS)))
+sim: ## simulate clusters with faults: SEEDS=n seeds from FROM=n on, or SEED=n alone with its trace
+	@$(call gotest,sim) -count=1 ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -from=$(or $(FROM),1))
 
-# Kubernetes' own tests; the first build takes a quarter of an hour.
-CONFORMANCE := test/conformance/suite
+# End-to-end tests mostly wait, so more of them run at a time than there are cores.
+# The packages that take longest start first.
+E2E_LONG  := $(addprefix ./test/e2e/,addons clients stress)
+E2E_FIRST := $(addprefix ./test/e2e/,cluster observability storage install) $(MEMBER)
+E2E        = $(E2E_FIRST) $(filter-out $(E2E_FIRST) $(E2E_LONG),$(filter ./test/e2e/%,$(call dirs,$(call tagged,integration))))
+e2etest    = $(call gotest,$(1)) -tags integration -count=1
+
+e2e: test-packages build images consul operator kubectl ## end-to-end tests on real containers (RUN=pattern selects tests, PKG=network one package)
+	@$(call e2etest,e2e) -p 3 -parallel 4 $(if $(PKG),./test/e2e/$(PKG),$(E2E))
+
+# The other parts of "make test-all".
+
+soak: ## 2,000 simulation seeds that are new for each run, and 100 with the race detector
+	@from=$$(date +%s)0000; echo "seeds from $$from on"; $(MAKE) --no-print-directory sim SEEDS=2000 FROM=$$from
+	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100
+
+stress: test-packages build images ## floods of objects, requests, logs and processes
+	@$(call e2etest,stress) -parallel 2 ./test/e2e/stress
+
+e2e-clients: test-packages build images clients kubectl ## Helm 3, Helm 4 and k9s
+	@$(call e2etest,clients) ./test/e2e/clients
+
+published: test-packages build images ## run published example manifests (PUBLISHED_MANIFESTS=directory)
+	$(published)
+	@$(call gotest,published) -tags integration,published -count=1 -run Published ./test/e2e/manifests
+
+addons: test-packages build images consul alerts ## Prometheus with Troupe's alerts and dashboard, then "make programs"
+	@$(call e2etest,addons) ./test/e2e/addons
+	@$(MAKE) --no-print-directory programs
+
 FOCUS ?=
-LABELS ?= Conformance
-conformance: build images consul conformance-suite ## run Kubernetes' own conformance tests (FOCUS=pattern for some; LABELS='…' for others), and write docs/conformance.md
-	$(call install,$(TEST_NEEDS))
-	@go run ./test/conformance -others 1 -labels '$(LABELS)' -focus '$(FOCUS)' -page docs/conformance.md
-
-specs: build images consul conformance-suite ## run Kubernetes' tests beyond conformance (FOCUS=pattern for some), and write docs/specs.md
-	$(call install,$(TEST_NEEDS))
-	@go run ./test/conformance -more -focus '$(FOCUS)' -page docs/specs.md
-
-storage: build images consul conformance-suite ## run Kubernetes' tests of storage (CSI=folder with the programs of the hostpath driver), and write docs/storagespecs.md
-	$(call install,$(TEST_NEEDS))
-	@go run ./test/images -csi '$(or $(CSI),$(error name by CSI= a folder with the programs that test/images/csi.go lists))' >/dev/null
-	@go run ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page docs/storagespecs.md
-
-kernel: build images ## run the tests that need NFS, iSCSI, SCTP, project quotas or cgroup v2, on Debian's kernel in an emulated machine
-	$(call install,mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs)
-	@test/kernel/run
-
-conformance-suite: images bin/conformance/e2e.test
-	@go run ./test/images -conformance bin/conformance >/dev/null
-
-bin/conformance/e2e.test: $(CONFORMANCE)/go.mod $(CONFORMANCE)/go.sum $(CONFORMANCE)/suite_test.go
-	@echo "building Kubernetes' tests (a quarter of an hour, the first time)"
-	@mkdir -p $(@D)
-	@cd $(CONFORMANCE) && version=$$(go list -m -f '{{.Version}}' k8s.io/kubernetes) && \
-	flags="-s -w -X k8s.io/component-base/version.gitVersion=$$version" && \
-	go build -ldflags "$$flags" -o $(CURDIR)/$(@D)/ tool && \
-	install -m 644 "$$(go list -m -f '{{.Dir}}' k8s.io/kubernetes)"/test/images/agnhost/porter/localhost.* $(CURDIR)/$(@D) && \
-	go test -c -vet=off -ldflags "$$flags" -o $(CURDIR)/$@ .
-
-programs: build images consul bin/clients/helm3 bin/programs/.current bin/programs/.certmanager ## install well-known programs of others and see them work (FOCUS=pattern for some)
-	$(call install,$(TEST_NEEDS))
+programs: test-packages build images consul clients ## install well-known add-ons and check that they work (FOCUS=pattern selects some)
+	@test/cached test/programs/current bin/programs '$(BUILD_ADDONS)'
+	@test/cached test/programs/certmanager bin/programs '$(BUILD_ADDONS)'
 	@go run ./test/images -programs bin/programs >/dev/null
 	@go run ./test/programs -focus '$(FOCUS)'
 
-# The tags are Prometheus' own: it finds targets in Kubernetes, and in no cloud.
-bin/programs/.%: test/programs/%/go.mod test/programs/%/go.sum
-	@echo "building the programs of $(<D) (minutes, the first time)"
-	@cd $(<D) && go build -tags remove_all_sd,enable_kubernetes_sd -ldflags '-s -w' -o $(CURDIR)/$(@D)/ tool
-	@touch $@
+LABELS ?= Conformance
+conformance: test-packages build consul conformance-suite ## Kubernetes' conformance tests; writes docs/conformance.md (FOCUS=pattern or LABELS='…' selects some)
+	@go run ./test/conformance -others 1 -labels '$(LABELS)' -focus '$(FOCUS)' -page docs/conformance.md
+
+specs: test-packages build consul conformance-suite ## Kubernetes' tests beyond conformance; writes docs/specs.md (FOCUS=pattern selects some)
+	@go run ./test/conformance -more -focus '$(FOCUS)' -page docs/specs.md
+
+storage: test-packages build consul conformance-suite ## Kubernetes' storage tests; writes docs/storagespecs.md (CSI=directory with the hostpath driver's programs)
+	@go run ./test/images -csi '$(or $(CSI),$(error set CSI to a directory with the programs that test/images/csi.go lists))' >/dev/null
+	@go run ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page docs/storagespecs.md
+
+kernel: build images ## tests that need NFS, iSCSI, SCTP, project quotas or cgroup v2, on Debian's kernel in QEMU
+	$(call install,mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs)
+	@test/kernel/run
+
+# What the tests run. test/cached builds each program once and links it into bin.
+
+BUILD := $(GO) build -buildvcs=false -ldflags "-s -w"
+# With these tags Prometheus discovers targets in Kubernetes and in no cloud.
+BUILD_ADDONS := $(BUILD) -tags remove_all_sd,enable_kubernetes_sd -o "$$OUT/" tool
+
+images: ## build the images of tests and examples into bin/images
+	@apt-cache show nginx >/dev/null 2>&1 || apt-get -qq update >/dev/null || true # a fresh host has no package lists
+	@$(GO) run ./test/images
+
+consul: ## build bin/consul for tests and labs, unless there is a consul on the PATH
+	@command -v consul >/dev/null || test/cached test/consul bin '$(BUILD) -o "$$OUT/" tool'
+
+kubectl:
+	@command -v kubectl >/dev/null || $(BUILD) -o bin/clients/ k8s.io/kubernetes/cmd/kubectl
+
+operator:
+	@test/cached test/clients bin/clients '$(BUILD) -o "$$OUT/" ./operator'
+
+clients: operator ## build Helm 3, Helm 4, k9s and a test operator into bin/clients
+	@test/cached test/clients bin/clients 'for v in 3 4; do $(BUILD) -o "$$OUT/helm$$v" helm.sh/helm/v$$v/cmd/helm; done'
+	@test/cached test/clients bin/clients '$(BUILD) -o "$$OUT/" github.com/derailed/k9s'
+
+alerts: ## build bin/alerts, which scrapes a cluster and evaluates alerts with Prometheus' own code
+	@test/cached test/alerts bin '$(BUILD) -o "$$OUT/" .'
+
+conformance-suite:
+	@test/cached test/conformance/suite bin/conformance ./build
+	@$(GO) run ./test/images -conformance bin/conformance >/dev/null
 
 lab: build images consul ## three machines that are one cluster, to play with, and a shell on each; Ctrl-C ends it
 	$(call install,$(TEST_NEEDS))
@@ -190,13 +253,10 @@ lab: build images consul ## three machines that are one cluster, to play with, a
 bench: build images consul ## print the figures, each beside its limit: raw containerd, rsync, Kubernetes (built the first time), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl)
 	@go run ./test/bench
-	@go test ./netproxy/nft -run '^$$' -bench . -benchtime 2s
+	@go test -tags integration ./netproxy/nft -run '^$$' -bench . -benchtime 2s
 	@go test ./cluster/feed -run '^$$' -bench FanOut
-	@go test ./test/member -run '^$$' -bench . -benchtime 20x
+	@go test -tags integration ./test/member -run '^$$' -bench . -benchtime 20x
 	@go test ./actors/control/scheduler -run '^$$' -bench . -benchtime 5x
-
-sim: ## simulate machines with faults: SEED=n one seed with its trace, SEEDS=n that many
-	@go test -count=1 ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS))
 
 docs: ## write the generated pages of docs/ and the API's own description anew
 	@go test -count=1 ./actors ./api ./apiserver ./cmd/internal/config -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
@@ -209,3 +269,6 @@ generate: ## write the generated code anew from messages/*.proto
 
 clean: ## remove what was built
 	@rm -rf bin .cache
+
+clean-cache: clean ## also remove the cached third-party programs and images
+	@rm -rf $(addprefix '$(TROUPE_TEST_CACHE)'/,programs images debs)

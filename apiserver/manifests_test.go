@@ -1,3 +1,7 @@
+//go:build !race
+
+// The race detector makes these sequential document comparisons about eight times slower.
+
 package apiserver_test
 
 import (

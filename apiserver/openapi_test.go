@@ -1,3 +1,7 @@
+//go:build !race
+
+// The race detector makes these sequential document comparisons about eight times slower.
+
 package apiserver
 
 //lint:file-ignore SA1019 the apiserver's own names of operations come in the older form alone

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"embed"
 	"flag"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,6 +27,12 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files")
 
+// transcripts are embedded so that Go's test cache tracks them by content. It tracks a
+// file that a test opens by path and modification time, which differ in every clone.
+//
+//go:embed testdata/verbs/*.txtar
+var transcripts embed.FS
+
 // TestVerbs runs the transcripts in testdata/verbs. Each is a shell session
 // against an API of its own: lines that begin with "$ " are typed, and what
 // stands between them is what is printed (standard output, then with "! " what
@@ -32,7 +40,7 @@ var update = flag.Bool("update", false, "write the golden files")
 // follow in the archive are there when it begins. Controllers act in those whose
 // names begin with roll, and a machine makes pods ready there; in no others.
 func TestVerbs(t *testing.T) {
-	files, err := filepath.Glob("testdata/verbs/*.txtar")
+	files, err := fs.Glob(transcripts, "testdata/verbs/*.txtar")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no transcripts: %v", err)
 	}
@@ -40,10 +48,11 @@ func TestVerbs(t *testing.T) {
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txtar"), func(t *testing.T) {
 			t.Parallel()
-			a, err := txtar.ParseFile(file)
+			text, err := transcripts.ReadFile(file)
 			if err != nil {
 				t.Fatal(err)
 			}
+			a := txtar.Parse(text)
 			said := newSession(t, bin, a.Files, strings.HasPrefix(filepath.Base(file), "roll")).replay(string(a.Comment))
 			if said == string(a.Comment) {
 				return

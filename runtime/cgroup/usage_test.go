@@ -1,9 +1,6 @@
 package cgroup
 
 import (
-	"errors"
-	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
@@ -38,33 +35,6 @@ func TestUsageInBothVersions(t *testing.T) {
 		if got, err := usage(root, unified, "/p"); err != nil || got != want {
 			t.Errorf("unified %v: %+v, %v, want %+v", unified, got, err, want)
 		}
-	}
-}
-
-// TestAGroupThatGoesWhileItIsRead is one that is not there.
-func TestAGroupThatGoesWhileItIsRead(t *testing.T) {
-	group := fmt.Sprintf("/troupe-test-%d-read", os.Getpid())
-	if err := Make(group, container.Resources{}); err != nil {
-		t.Fatal(err)
-	}
-	dir := filepath.Join(mountpoint, group)
-	if !Unified() {
-		dir = filepath.Join(mountpoint, "memory", group)
-	}
-	f, err := os.Open(filepath.Join(dir, "memory.stat"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	if err := Remove(group); err != nil {
-		t.Fatal(err)
-	}
-	file := fmt.Sprintf("/proc/self/fd/%d", f.Fd())
-	if _, err := keyed(file, "inactive_file"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("by key: %v", err)
-	}
-	if _, err := number(file); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("alone: %v", err)
 	}
 }
 

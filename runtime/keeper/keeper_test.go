@@ -22,9 +22,10 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/keeper/daemon"
-	"golang.org/x/sys/unix"
 )
 
 // The test binary is also the keeper and the agent.
@@ -589,56 +590,6 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-func TestDiskFull(t *testing.T) {
-	dir := runDir(t)
-	logs := filepath.Join(dir, "logs")
-	if err := os.Mkdir(logs, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.Mount("tmpfs", logs, "tmpfs", 0, "size=128k"); err != nil {
-		t.Fatalf("this test mounts a small file system and needs root: %v", err)
-	}
-	t.Cleanup(func() {
-		if err := unix.Unmount(logs, unix.MNT_DETACH); err != nil {
-			t.Error(err)
-		}
-	})
-	c := start(t, config(dir, quiet()))
-	l := logOf(dir, "c0")
-	if err := c.Follow(t.Context(), l); err != nil {
-		t.Fatal(err)
-	}
-	out, errs := openShim(t, l.Stdout), openShim(t, l.Stderr)
-	ballast := filepath.Join(logs, "ballast")
-	f, err := os.Create(ballast)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if n, err := io.Copy(f, io.LimitReader(zeros{}, 1<<20)); !errors.Is(err, unix.ENOSPC) {
-		t.Fatalf("wrote %d, %v", n, err)
-	}
-	f.Close()
-	// The container goes on.
-	if _, err := out.w.Write(bytes.Repeat([]byte("lost in a full disk\n"), 20_000)); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Remove(ballast); err != nil {
-		t.Fatal(err)
-	}
-	errs.close()
-	fmt.Fprint(out.w, "after\n")
-	out.close()
-	if err := c.Forget(t.Context(), "c0"); err != nil {
-		t.Fatal(err)
-	}
-	if got := logged(t, l.Path, "stdout"); !bytes.HasSuffix(got, []byte("after\n")) {
-		t.Errorf("log ends with %q", got[max(0, len(got)-100):])
-	}
-	if got := logged(t, l.Path, "stderr"); !bytes.Contains(got, []byte("bytes of output lost: write")) {
-		t.Errorf("the loss is not said: %q", got)
-	}
-}
-
 type zeros struct{}
 
 func (zeros) Read(b []byte) (int, error) { return len(b), nil }
@@ -783,59 +734,5 @@ func TestStartSaysWhy(t *testing.T) {
 	cfg.Path = filepath.Join(dir, "nothing")
 	if _, err := keeper.Start(t.Context(), cfg); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("no such program: %v", err)
-	}
-}
-
-func TestInitReaps(t *testing.T) {
-	exe, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.Command(exe, "init")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID}
-	begin, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatalf("this test makes a process namespace and needs root: %v", err)
-	}
-	defer func() { _ = cmd.Process.Kill() }()
-	pid := strconv.Itoa(cmd.Process.Pid)
-	// orphan ends in that namespace: nsenter's shell leaves it behind.
-	orphan := func() {
-		t.Helper()
-		if b, err := exec.Command("nsenter", "--target", pid, "--pid", "sh", "-c", "true &").CombinedOutput(); err != nil {
-			t.Fatalf("nsenter: %v: %s", err, b)
-		}
-	}
-	children := func() string {
-		var all string
-		tasks, _ := filepath.Glob("/proc/" + pid + "/task/*/children")
-		for _, p := range tasks {
-			b, _ := os.ReadFile(p)
-			all += string(b)
-		}
-		return strings.TrimSpace(all)
-	}
-	reaped := func(which string) {
-		t.Helper()
-		until(t, func() bool { return children() == "" }, func() string { return which + " is not reaped: " + children() })
-	}
-	orphan()
-	if children() == "" {
-		t.Fatal("there is no orphan")
-	}
-	if err := begin.Close(); err != nil {
-		t.Fatal(err)
-	}
-	reaped("one that was there")
-	orphan()
-	reaped("another")
-	if err := cmd.Process.Signal(unix.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Wait(); err != nil {
-		t.Errorf("init ended with %v", err)
 	}
 }

@@ -301,7 +301,7 @@ func startToReady(b *bench) {
 				b.Fatalf("no pod is taken: %v", err)
 			}
 		}
-		lab.Eventually(b, patience, "the first pod is Ready", func() error {
+		lab.Promptly(b, patience, "the first pod is Ready", func() error {
 			o, err := api.Get(context.Background(), "first", metav1.GetOptions{})
 			if err == nil && !ready(o) {
 				err = fmt.Errorf("phase %s", o.Status.Phase)

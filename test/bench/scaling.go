@@ -56,7 +56,7 @@ func scaling(b *bench) {
 func doubled(b *bench, c *kubernetes.Clientset) (took []time.Duration) {
 	ctx, names := context.Background(), []string{"one", "two", "three"}
 	wants := func(name string, pods int32) {
-		lab.Eventually(b, 2*patience, fmt.Sprintf("%d pods of %s are wanted", pods, name), func() error {
+		lab.Promptly(b, 2*patience, fmt.Sprintf("%d pods of %s are wanted", pods, name), func() error {
 			time.Sleep(50 * time.Millisecond)
 			a, err := c.AutoscalingV2().HorizontalPodAutoscalers("default").Get(ctx, name, metav1.GetOptions{})
 			if err == nil && a.Status.DesiredReplicas != pods {

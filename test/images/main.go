@@ -1,12 +1,13 @@
 // Command images builds the images that tests, examples and manifests use, as
 // archives in the format of docker save: real ones from Debian's packages, the
-// others from a small program of our own. No registry is needed. An archive
-// that is built already from the same things is left alone.
+// others from a small program of our own. No registry is needed. Archives are
+// kept in a cache that checkouts share, and linked into the output directory.
 package main
 
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -31,7 +32,7 @@ import (
 
 func main() {
 	out := flag.String("out", "bin/images", "where the archives go")
-	cache := flag.String("cache", ".cache/debs", "where Debian packages are kept")
+	cache := flag.String("cache", cmp.Or(os.Getenv("TROUPE_TEST_CACHE"), ".cache"), "directory that keeps Debian packages and built archives")
 	theirs := flag.String("conformance", "", "build the images of Kubernetes' own tests too, with the programs in that folder")
 	known := flag.String("programs", "", "build the images of test/programs instead, with the programs in that folder")
 	csi := flag.String("csi", "", "build the images of the CSI hostpath driver instead, with the programs in that folder")
@@ -54,8 +55,9 @@ func main() {
 // builder builds the images in their order.
 type builder struct {
 	out, cache string
+	recipe     [sha256.Size]byte // hash of this program, which holds the table of images
 	programs   map[string][]byte // Go package → the program
-	keys       map[string]string // image → what it is made from
+	keys       map[string]string // image → its cache key
 	layers     map[string][]tree // image → its layers, once somebody asked
 }
 
@@ -63,37 +65,35 @@ func run(out, cache string) error {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
+	cache, err := filepath.Abs(cache) // links point there
+	if err != nil {
+		return err
+	}
 	programs := map[string][]byte{}
-	parts := [][]byte{nil}
 	for _, source := range sources() {
-		program, err := compile(source)
-		if err != nil {
+		if programs[source], err = compile(source); err != nil {
 			return err
 		}
-		programs[source], parts = program, append(parts, program)
 	}
 	for _, i := range images {
 		for _, file := range i.built {
-			program, err := os.ReadFile(file)
-			if err != nil {
+			if programs[file], err = os.ReadFile(file); err != nil {
 				return fmt.Errorf("%s: %w", i.name, err)
 			}
-			programs[file], parts = program, append(parts, program)
 		}
 	}
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	how, err := os.ReadFile(self)
+	recipe, err := os.ReadFile(self)
 	if err != nil {
 		return err
 	}
-	parts[0] = how
-	b := builder{out: out, cache: cache, programs: programs, keys: map[string]string{}, layers: map[string][]tree{}}
+	b := builder{out: out, cache: cache, recipe: sha256.Sum256(recipe), programs: programs, keys: map[string]string{}, layers: map[string][]tree{}}
 	for _, i := range images {
-		b.keys[i.name] = key(parts...)
-		if err := b.build(i); err != nil {
+		b.keys[i.name] = b.key(i)
+		if err := b.provide(i); err != nil {
 			return fmt.Errorf("%s: %w", i.name, err)
 		}
 	}
@@ -110,15 +110,16 @@ func sources() []string {
 	return slices.Compact(all)
 }
 
-// key names what an image is made from: this program, which holds the table,
-// and the programs.
-func key(parts ...[]byte) string {
+// key hashes an image's inputs: the recipe, its base image and its programs.
+func (b *builder) key(i image) string {
 	h := sha256.New()
-	for _, p := range parts {
-		fmt.Fprintf(h, "%d:", len(p))
-		h.Write(p)
+	fmt.Fprintf(h, "%x %s", b.recipe, b.keys[i.base])
+	for _, files := range []map[string]string{i.programs, i.built} {
+		for _, p := range slices.Sorted(maps.Keys(files)) {
+			fmt.Fprintf(h, " %x", sha256.Sum256(b.programs[files[p]]))
+		}
 	}
-	return fmt.Sprintf("%x", h.Sum(nil))
+	return fmt.Sprintf("%.8x", h.Sum(nil))
 }
 
 // compile builds the program of a package of this module.
@@ -141,14 +142,28 @@ func compile(source string) ([]byte, error) {
 	return os.ReadFile(bin)
 }
 
-func (b *builder) build(i image) error {
-	file := filepath.Join(b.out, i.name+".tar")
-	mark := filepath.Join(b.out, "."+i.name+".key")
-	if made, err := os.ReadFile(mark); err == nil && string(made) == b.keys[i.name] {
-		if _, err := os.Stat(file); err == nil {
-			return nil
+// provide links the image's archive into the output directory. It builds the archive
+// unless the cache has it.
+func (b *builder) provide(i image) error {
+	cached := filepath.Join(b.cache, "images", i.name+"-"+b.keys[i.name]+".tar")
+	link := filepath.Join(b.out, i.name+".tar")
+	if _, err := os.Stat(cached); err != nil {
+		if err := b.build(i, cached); err != nil {
+			return err
 		}
+		fmt.Println(link)
 	}
+	if target, err := os.Readlink(link); err == nil && target == cached {
+		return nil
+	}
+	if err := os.Remove(link); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return os.Symlink(cached, link)
+}
+
+// build writes the image's archive to file.
+func (b *builder) build(i image, file string) error {
 	trees, err := b.trees(i.name)
 	if err != nil {
 		return err
@@ -176,17 +191,14 @@ func (b *builder) build(i image) error {
 	if img, err = mutate.ConfigFile(img, cf); err != nil {
 		return err
 	}
-	if err := os.Remove(mark); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return err
 	}
-	if err := save(file+".new", img, i.tags); err != nil {
+	partial := fmt.Sprintf("%s.%d.partial", file, os.Getpid()) // another checkout may be building it too
+	if err := save(partial, img, i.tags); err != nil {
 		return err
 	}
-	if err := os.Rename(file+".new", file); err != nil {
-		return err
-	}
-	fmt.Println(file)
-	return os.WriteFile(mark, []byte(b.keys[i.name]), 0o644)
+	return os.Rename(partial, file)
 }
 
 // save writes what docker save would. (The library's own writer puts the tags
@@ -267,7 +279,7 @@ func (b *builder) trees(name string) ([]tree, error) {
 	own := tree{}
 	if len(i.packages) > 0 {
 		var err error
-		if own, err = debian(b.cache, i.packages, below); err != nil {
+		if own, err = debian(filepath.Join(b.cache, "debs"), i.packages, below); err != nil {
 			return nil, err
 		}
 	}
@@ -311,7 +323,7 @@ func (b *builder) trees(name string) ([]tree, error) {
 
 // busybox adds Debian's static busybox with a link for each applet.
 func (b *builder) busybox(t tree) error {
-	all, err := debian(b.cache, []string{"busybox-static"}, nil)
+	all, err := debian(filepath.Join(b.cache, "debs"), []string{"busybox-static"}, nil)
 	if err != nil {
 		return err
 	}

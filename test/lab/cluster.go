@@ -18,6 +18,7 @@ type Cluster struct {
 	Consul     *Consul
 	Containerd *Containerd // that its machines share; nil: each runs its own
 	Hosts      []*Host     // m1, m2, …
+	Settings   string      // [Options.Settings] of the hosts that are created from now on
 	flags      []string
 }
 
@@ -79,7 +80,7 @@ func (c *Cluster) For(t TB) *Cluster {
 // cluster.
 func (c *Cluster) Host(name string) *Host {
 	c.t.Helper()
-	h := NewHost(c.t, Options{Name: name, Switch: c.Net, Containerd: c.Containerd, Hostname: c.Containerd == nil})
+	h := NewHost(c.t, Options{Name: name, Switch: c.Net, Containerd: c.Containerd, Hostname: c.Containerd == nil, Settings: c.Settings})
 	h.Options.Flags = append([]string{"--cluster", ClusterName, "--consul", c.Consul.Address, "--advertise", h.Addr.String()}, c.flags...)
 	return h
 }

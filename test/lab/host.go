@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,10 +18,12 @@ import (
 	"github.com/google/uuid"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 )
 
@@ -36,6 +37,7 @@ type Options struct {
 	Name       string      // of the node; empty: made up
 	Containerd *Containerd // shared; nil: the agent runs its own
 	Flags      []string    // further ones of "troupe up"
+	Settings   string      // further lines of the agent's configuration file
 	Restart    bool        // by the keeper, of an agent that is killed; else Up does it
 	DataDir    string      // if not the host's own
 	Switch     *Switch     // that it is on, as Addr; nil: it has lo alone
@@ -45,18 +47,19 @@ type Options struct {
 
 // Host is one machine of the lab.
 type Host struct {
-	t       TB
-	Options Options
-	Name    string
-	Dir     string // everything that is the host's own stands below
-	Data    string
-	Run     string
-	Socket  string
-	Addr    netip.Addr        // on its switch
-	Cgroup  string            // under which its pods' stand
-	ID      string            // its containerd namespace
-	ns      string            // its network namespace, pinned
-	seen    map[string]string // files of the machine → what stands in their place on the host
+	t         TB
+	Options   Options
+	Name      string
+	Namespace string // the default namespace of CLI commands
+	Dir       string // everything that is the host's own stands below
+	Data      string
+	Run       string
+	Socket    string
+	Addr      netip.Addr        // on its switch
+	Cgroup    string            // under which its pods' stand
+	ID        string            // its containerd namespace
+	ns        string            // its network namespace, pinned
+	seen      map[string]string // files of the machine → what stands in their place on the host
 }
 
 // NewHost makes a host without an agent. It goes when the test ends, and the
@@ -65,7 +68,7 @@ func NewHost(t TB, o Options) *Host {
 	t.Helper()
 	needs(t)
 	id := unique("lab")
-	h := &Host{t: t, Options: o, Name: o.Name, Dir: shortDir(t), ID: id, Cgroup: id, seen: map[string]string{}}
+	h := &Host{t: t, Options: o, Name: o.Name, Namespace: metav1.NamespaceDefault, Dir: shortDir(t), ID: id, Cgroup: id, seen: map[string]string{}}
 	if h.Name == "" {
 		h.Name = id
 	}
@@ -130,24 +133,19 @@ func makeNetwork(path string) error {
 	if err := os.WriteFile(path, nil, 0o444); err != nil {
 		return err
 	}
-	failed := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with its namespace
-		failed <- func() error {
-			if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-				return err
-			}
-			lo, err := netlink.LinkByName("lo")
-			if err != nil {
-				return err
-			}
-			if err := netlink.LinkSetUp(lo); err != nil {
-				return err
-			}
-			return unix.Mount(fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid()), path, "", unix.MS_BIND, "")
-		}()
-	}()
-	return <-failed
+	return thread.Apart(func() error {
+		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+			return err
+		}
+		lo, err := netlink.LinkByName("lo")
+		if err != nil {
+			return err
+		}
+		if err := netlink.LinkSetUp(lo); err != nil {
+			return err
+		}
+		return unix.Mount(fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid()), path, "", unix.MS_BIND, "")
+	})
 }
 
 // In runs f in the host's network namespace.
@@ -229,7 +227,7 @@ func (h *Host) dirFlags() []string {
 func (h *Host) TroupeCommand(ctx context.Context, args ...string) *exec.Cmd {
 	h.t.Helper()
 	c := h.Command(ctx, program(h.t, "troupe"), args...)
-	c.Env = append(os.Environ(), "TROUPE_SOCKET="+h.Socket)
+	c.Env = append(os.Environ(), "TROUPE_SOCKET="+h.Socket, "TROUPE_NAMESPACE="+h.Namespace)
 	return c
 }
 
@@ -288,7 +286,7 @@ func (h *Host) TryUp(flags ...string) (out, said string, code int) {
 	// However full this machine's disk is, the images of the tests stay. A test that
 	// is about that has a file of its own: the last one counts.
 	settings := filepath.Join(h.Dir, "lab.yaml")
-	if err := os.WriteFile(settings, []byte("imageGC: {highPercent: 100}\n"), 0o600); err != nil {
+	if err := os.WriteFile(settings, []byte("imageGC: {highPercent: 100}\n"+h.Options.Settings), 0o600); err != nil {
 		h.t.Fatalf("%v", err)
 	}
 	args := append([]string{

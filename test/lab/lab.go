@@ -31,42 +31,6 @@ type TB interface {
 	Cleanup(f func())
 }
 
-// How long a lab rests between looks for what it waits for.
-const (
-	pollInterval = 20 * time.Millisecond
-	pollPauseMax = 500 * time.Millisecond
-)
-
-// Eventually returns once f returns nil, and fails the test if it still does
-// not at the deadline. A look that takes long, such as a command, is made less
-// often: what is waited for needs the machine too.
-func Eventually(t TB, within time.Duration, what string, f func() error) {
-	t.Helper()
-	deadline := time.Now().Add(within)
-	for {
-		began := time.Now()
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within %s: %v", what, within, err)
-		}
-		time.Sleep(min(max(pollInterval, 2*time.Since(began)), pollPauseMax))
-	}
-}
-
-// Never fails the test if f returns an error at any time within d: what must
-// stay as it is.
-func Never(t TB, d time.Duration, what string, f func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(d); time.Now().Before(deadline); time.Sleep(pollInterval) {
-		if err := f(); err != nil {
-			t.Fatalf("%s: %v", what, err)
-		}
-	}
-}
-
 // Root is the top of the repository.
 func Root() (string, error) {
 	dir, err := os.Getwd()
@@ -107,6 +71,15 @@ func program(t TB, name string) string {
 func Client(t TB, name string) string {
 	t.Helper()
 	return built(t, "clients", "clients", name)
+}
+
+// Kubectl is the path of kubectl: the one on the PATH, or else the one that make built.
+func Kubectl(t TB) string {
+	t.Helper()
+	if p, err := exec.LookPath("kubectl"); err == nil {
+		return p
+	}
+	return built(t, "kubectl", "clients", "kubectl")
 }
 
 // Image is the path of an image archive.

@@ -9,11 +9,12 @@ import (
 	"net/netip"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+
+	"github.com/troupe-sh/troupe/internal/thread"
 )
 
 // Switch is a link that hosts share: a bridge in a network namespace of its
@@ -259,20 +260,15 @@ func (s *Switch) ip(args ...string) {
 
 // inNetwork runs f in a network namespace.
 func inNetwork(path string, f func() error) error {
-	failed := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with its namespace
+	return thread.Apart(func() error {
 		ns, err := netns.GetFromPath(path)
 		if err != nil {
-			failed <- err
-			return
+			return err
 		}
 		defer ns.Close()
 		if err := netns.Set(ns); err != nil {
-			failed <- err
-			return
+			return err
 		}
-		failed <- f()
-	}()
-	return <-failed
+		return f()
+	})
 }

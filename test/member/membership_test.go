@@ -1,3 +1,5 @@
+//go:build integration
+
 package member
 
 import (
@@ -64,6 +66,7 @@ func (b *bench) registered(want string) {
 }
 
 func TestMachinesFindEachOther(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	all := b.start("a", "b", "c")
 	worker := b.run(b.setup("d"))
@@ -101,6 +104,7 @@ func TestMachinesFindEachOther(t *testing.T) {
 }
 
 func TestAKilledMachineIsGone(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	all := b.start("a", "b", "c")
 	victim := b.spawn(b.setup("v"))
@@ -111,6 +115,7 @@ func TestAKilledMachineIsGone(t *testing.T) {
 
 // A machine that was lost and comes back, in the same life, is a member again.
 func TestAFrozenMachineComesBack(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	all := b.start("a", "b", "c")
 	frozen := b.spawn(b.setup("v"))
@@ -126,6 +131,7 @@ func TestAFrozenMachineComesBack(t *testing.T) {
 // What happens to Consul changes nothing meanwhile, and membership afterwards is
 // right: whoever comes and goes then is noticed.
 func TestConsulFails(t *testing.T) {
+	t.Parallel()
 	for name, fail := range map[string]func(c *consulServer, while func()){
 		"stopped": func(c *consulServer, while func()) { c.Stop(); while(); c.Start() },
 		"wiped":   func(c *consulServer, while func()) { c.Stop(); while(); c.Wipe(); c.Start() },
@@ -172,6 +178,7 @@ func TestConsulFails(t *testing.T) {
 }
 
 func TestConsulIsAbsentAtStart(t *testing.T) {
+	t.Parallel()
 	c := newConsul(t, "")
 	b := newBench(t, c)
 	known := filepath.Join(t.TempDir(), "known.json")
@@ -206,6 +213,7 @@ func TestConsulIsAbsentAtStart(t *testing.T) {
 
 // What Consul's absence costs is printed, and not judged: machines differ.
 func TestWhatConsulsAbsenceCosts(t *testing.T) {
+	t.Parallel()
 	c := newConsul(t, "")
 	b := newBench(t, c)
 	b.ttl = consul.DefaultTTL
@@ -237,6 +245,7 @@ func cpu(t *testing.T, pid int) time.Duration {
 }
 
 func TestTwoClustersOfOneName(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	ours := b.start("a", "b")
 	s := b.setup("x")
@@ -259,6 +268,7 @@ func TestTwoClustersOfOneName(t *testing.T) {
 	}
 }
 
+// Not parallel: it reads the goroutines of the whole process.
 func TestNothingRunsOnAfterItsEnd(t *testing.T) {
 	b := newBench(t, startConsul(t, ""))
 	m := b.run(b.setup("a"))
@@ -281,6 +291,7 @@ func TestNothingRunsOnAfterItsEnd(t *testing.T) {
 }
 
 func TestAnAddressInUse(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, newConsul(t, ""))
 	m := b.run(b.setup("a"))
 	_, err := membership.Start(m.system, membership.Config{

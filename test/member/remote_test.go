@@ -1,3 +1,5 @@
+//go:build integration
+
 package member
 
 import (
@@ -54,6 +56,7 @@ func write(t testing.TB, m *machine, id string) {
 }
 
 func TestRequestsReachTheLeader(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	all := b.start("a", "b", "c")
 	for _, m := range all[1:] {
@@ -105,6 +108,7 @@ func TestBigMessages(t *testing.T) {
 }
 
 func TestALeaderThatStalls(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	b.leader = "z"
 	m := b.run(b.setup("a", membership.Server))
@@ -137,6 +141,7 @@ func TestALeaderThatStalls(t *testing.T) {
 }
 
 func TestALeaderThatIsKilled(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	b.leader = "z"
 	m := b.run(b.setup("a", membership.Server))
@@ -154,6 +159,7 @@ func TestALeaderThatIsKilled(t *testing.T) {
 
 // A machine that stands in Consul under the leader's name is not spoken to.
 func TestAnImpostor(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	s := b.setup("a", membership.Server)
 	s.CertifiedAs = "evil"
@@ -169,6 +175,7 @@ func TestAnImpostor(t *testing.T) {
 // A machine may tell Consul what it likes. What clients write, Secrets too, is for
 // servers alone, and so is the word that it is written.
 func TestAWorkerThatCallsItselfAServer(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	s := b.setup("worker", membership.Server)
 	s.Leader = "worker"
@@ -184,6 +191,7 @@ func TestAWorkerThatCallsItselfAServer(t *testing.T) {
 }
 
 func TestWhoSaysNothingIsNotWaitedFor(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	m := b.run(b.setup("a", membership.Server))
 	conn, err := net.Dial("tcp", m.membership.Members()[0].Address)
@@ -201,6 +209,7 @@ func TestWhoSaysNothingIsNotWaitedFor(t *testing.T) {
 }
 
 func TestAForeignCertificateIsRefused(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	m := b.run(b.setup("a", membership.Server))
 	address := m.membership.Members()[0].Address
@@ -244,6 +253,7 @@ func TestAForeignCertificateIsRefused(t *testing.T) {
 // What a machine with a good certificate sends that is none of our envelopes
 // does no harm: not to the process, not to an actor, not to third machines.
 func TestWhatTheLibraryWouldTake(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
 	all := b.start("a", "b")
 	leader := all[0]

@@ -1,3 +1,5 @@
+//go:build integration
+
 package member
 
 import (
@@ -72,6 +74,7 @@ func (g guarded) file(token string) string {
 // Consul answers a token without rights with an empty list, which is not taken
 // for an empty cluster.
 func TestRightsInConsul(t *testing.T) {
+	t.Parallel()
 	g := newGuarded(t)
 	b := newBench(t, g.consulServer)
 	as := func(machine, token string) consul.Config {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package member
 
 import (
@@ -12,6 +14,7 @@ import (
 )
 
 func TestConsulThatSpeaksTLS(t *testing.T) {
+	t.Parallel()
 	ca, err := newAuthority()
 	if err != nil {
 		t.Fatal(err)
@@ -80,6 +83,7 @@ func TestConsulThatSpeaksTLS(t *testing.T) {
 // A machine's own Consul agent that starts again takes the machine out of Consul
 // for a while, and not out of the cluster.
 func TestAConsulAgentStartsAgain(t *testing.T) {
+	t.Parallel()
 	c := startConsul(t, "")
 	b := newBench(t, c)
 	agent := c.newClient()

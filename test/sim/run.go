@@ -15,7 +15,7 @@ var (
 	oneSeed   = flag.Uint64("seed", 0, "run the simulation's scenarios with this seed alone, and print the trace's end")
 	allTrace  = flag.Bool("trace", false, "with -seed, print the whole trace")
 	fromSeed  = flag.Uint64("from", 1, "the first of -seeds")
-	manySeeds = flag.Uint64("seeds", 100, "run the simulation's scenarios with this number of seeds")
+	manySeeds = flag.Uint64("seeds", 50, "run the simulation's scenarios with this number of seeds")
 )
 
 // Run runs scenario in a world of its own for each seed. A failing seed is

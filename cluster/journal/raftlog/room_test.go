@@ -2,7 +2,6 @@ package raftlog
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -12,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cluster/journal/suite"
 )
 
 func TestRoom(t *testing.T) {
@@ -170,106 +168,4 @@ func outrun(j *Journal) {
 			<-tick
 		}
 	}()
-}
-
-// A real disk that somebody fills to its last byte, again and again: what needs
-// no more room is written for as long as it takes, also after a restart, and
-// nothing is lost.
-func TestADiskThatFillsUp(t *testing.T) {
-	mount := mountSmall(t, "32m")
-	options := Options{
-		Dir: filepath.Join(mount, "journal"), Decode: suite.Decode, Log: testLog(t),
-		SegmentSize: 256 << 10, SnapshotBytes: 1 << 20,
-		Room: Room{Percent: 20, Reserve: 4 << 20},
-	}
-	// An earlier release held room back in a file of its own.
-	old := filepath.Join(options.Dir, "reserve")
-	if err := errors.Join(os.MkdirAll(options.Dir, 0o700), os.WriteFile(old, make([]byte, 4<<20), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	j, err := Open(options)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(old); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the old reserve is there: %v", err)
-	}
-	epoch := suite.Led(t, j)
-	value := make([]byte, 10_000)
-	written := 0
-	set := func(n int) error {
-		return suite.Propose(t, j, epoch, journal.Change{Key: suite.Pod(fmt.Sprint(n)), Value: value})
-	}
-	for ; written < 200; written++ {
-		if err := set(written); err != nil {
-			t.Fatal(err)
-		}
-	}
-	stocked := func() {
-		t.Helper()
-		eventually(t, "room is kept for a full disk", func() bool {
-			j.kept.mu.Lock()
-			defer j.kept.mu.Unlock()
-			return j.disk.left() >= 4<<20 && j.kept.room > int64(written*len(value))
-		})
-	}
-	stocked()
-
-	big := fillUp(t, mount)
-	if err := set(written); !errors.Is(err, journal.ErrNoRoom) {
-		t.Fatalf("full: got %v, want %v", err, journal.ErrNoRoom)
-	}
-	// Far more than is kept for it: the log is compacted on the full disk.
-	status := journal.Change{Key: suite.Pod("status"), Vital: true}
-	churn := func() {
-		t.Helper()
-		for n := range 1500 {
-			status.Value = fmt.Appendf(value[:9000:9000], "%d", n)
-			if err := suite.Propose(t, j, epoch, status); err != nil {
-				t.Fatalf("full: write %d that needs no more room: %v", n, err)
-			}
-			if n%100 == 0 {
-				fillUp(t, mount)
-			}
-		}
-	}
-	outrun(j)
-	churn()
-	if err := suite.Propose(t, j, epoch, suite.Delete("0")); err != nil {
-		t.Fatalf("full: delete: %v", err)
-	}
-	if err := j.VerifyLeader(t.Context()); err != nil {
-		t.Fatalf("leadership: %v", err)
-	}
-	// A restart on the full disk.
-	if err := j.Close(); err != nil {
-		t.Fatal(err)
-	}
-	fillUp(t, mount)
-	if j, err = Open(options); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := j.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
-	epoch = suite.Led(t, j)
-	if n := len(j.Hub().List("pods", "")); n != written {
-		t.Errorf("%d objects, want %d", n, written)
-	}
-	churn()
-
-	if err := os.Remove(big); err != nil {
-		t.Fatal(err)
-	}
-	for end := written + 100; written < end; written++ {
-		if err := set(written); err != nil {
-			t.Fatalf("with room again: %v", err)
-		}
-	}
-	if n := len(j.Hub().List("pods", "")); n != written {
-		t.Errorf("%d objects, want %d", n, written)
-	}
-	stocked()
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"testing"
@@ -16,59 +15,6 @@ import (
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/dns/zone"
 )
-
-func TestTheMachineIsLookedAtAndLeftAsItWas(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Fatal("namespaces need root: run the tests as root")
-	}
-	before := links(t)
-	m := Machine{}
-	for what, err := range map[string]error{"namespaces": m.Namespaces(), "links": m.Links(), "nftables": m.Nftables()} {
-		if err != nil {
-			t.Errorf("%s: %v", what, err)
-		}
-	}
-	if after := links(t); after != before {
-		t.Errorf("%d links, %d before", after, before)
-	}
-	if _, err := m.ReadFile("/none"); !errors.Is(err, ErrNotFound) {
-		t.Errorf("a file that is not there: %v", err)
-	}
-	if _, err := m.Program("no-such-program"); !errors.Is(err, ErrNotFound) {
-		t.Errorf("a program that is not there: %v", err)
-	}
-	r, err := m.Room(filepath.Join(t.TempDir(), "not", "yet"))
-	if err != nil || r.Total == 0 || r.Free > r.Total {
-		t.Errorf("room %+v, %v", r, err)
-	}
-	fixed := t.TempDir()
-	if err := unix.Mount("tmpfs", fixed, "tmpfs", unix.MS_RDONLY, ""); err != nil {
-		t.Fatalf("mount a tmpfs: %v (this test needs root)", err)
-	}
-	defer func() {
-		if err := unix.Unmount(fixed, 0); err != nil {
-			t.Error(err)
-		}
-	}()
-	if is, err := m.Room(fixed); err != nil || !is.ReadOnly || r.ReadOnly {
-		t.Errorf("a read-only file system: %+v, %v", is, err)
-	}
-	if n, err := m.OpenFiles(); err != nil || n == 0 {
-		t.Errorf("open files %d, %v", n, err)
-	}
-	if _, _, err := m.Now(); err != nil {
-		t.Errorf("clock: %v", err)
-	}
-	all, err := m.Addrs()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, a := range all {
-		if a.Overlaps(netip.MustParsePrefix("127.0.0.0/8")) {
-			t.Errorf("an address of lo: %s", a)
-		}
-	}
-}
 
 func links(t *testing.T) int {
 	t.Helper()

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"sync"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -35,13 +36,9 @@ func Busybox(tag string, config v1.Config) ([]byte, error) {
 
 // BusyboxImage is the image of Busybox, for a registry.
 func BusyboxImage(config v1.Config) (v1.Image, error) {
-	layer, err := busyboxLayer()
+	l, err := busyboxLayer()
 	if err != nil {
 		return nil, fmt.Errorf("image from busybox (Debian's busybox-static): %w", err)
-	}
-	l, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(layer)), nil })
-	if err != nil {
-		return nil, err
 	}
 	img, err := mutate.AppendLayers(empty.Image, l)
 	if err != nil {
@@ -56,7 +53,16 @@ func BusyboxImage(config v1.Config) (v1.Image, error) {
 	return mutate.ConfigFile(img, file)
 }
 
-func busyboxLayer() ([]byte, error) {
+// busyboxLayer compresses the layer once, which takes a second with the race detector.
+var busyboxLayer = sync.OnceValues(func() (v1.Layer, error) {
+	archive, err := busyboxTar()
+	if err != nil {
+		return nil, err
+	}
+	return tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(archive)), nil }, tarball.WithCompressedCaching)
+})
+
+func busyboxTar() ([]byte, error) {
 	path, err := exec.LookPath("busybox")
 	if err != nil {
 		return nil, err

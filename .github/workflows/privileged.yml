@@ -1,0 +1,48 @@
+# Runs make as root on Debian, whose packages the tests and their images use.
+name: privileged
+
+on:
+  workflow_call:
+    inputs:
+      name:
+        description: Name of the job's cache and artifact
+        type: string
+        required: true
+      make:
+        description: Arguments of make
+        type: string
+        required: true
+
+permissions:
+  contents: read
+
+jobs:
+  make:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --cgroupns=host --init
+      volumes:
+        - /tmp # containerd cannot keep overlay snapshots on an overlay
+        - /dev:/dev # new loop devices appear only in the host's /dev
+    env:
+      GOCACHE: /var/cache/tests/build
+      GOMODCACHE: /var/cache/tests/modules
+      TROUPE_TEST_CACHE: /var/cache/tests/troupe
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/cache@v4
+        with:
+          path: /var/cache/tests
+          key: ${{ inputs.name }}-${{ hashFiles('**/go.sum') }}
+          restore-keys: ${{ inputs.name }}-
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: make ${{ inputs.make }}
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: results-${{ inputs.name }}
+          path: .cache/results
+          include-hidden-files: true
+          if-no-files-found: ignore

@@ -1,0 +1,52 @@
+//go:build integration
+
+package feed
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// A machine goes on with its pods when its disk is full, and knows them at its
+// next start.
+func TestTheCheckpointHasRoomOnAFullDisk(t *testing.T) {
+	k := keep(t)
+	dir := filepath.Dir(k.c.path)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=8m"); err != nil {
+		t.Fatalf("mount a tmpfs: %v (this test needs root)", err)
+	}
+	t.Cleanup(func() {
+		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := k.take(baseOf(1)); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "big"), make([]byte, 16<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatal(err)
+	}
+	value := strings.Repeat("x", 1000)
+	for n := uint64(1); n < 1000; n++ {
+		if err := k.take(after(n, n+1, changed(n+1, "pods", fmt.Sprint(n%10), value))); err != nil {
+			t.Fatal(err)
+		}
+		if n == 500 {
+			k.c.closeFile()
+			if _, _, err := k.c.load(nothing()); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if r, err := k.loaded(); err != nil || r.at.Seq != 1000 || len(r.state.List("pods", "")) != 10 {
+		t.Errorf("loaded at %s: %v", r.at, err)
+	}
+}

@@ -1,0 +1,29 @@
+//go:build integration
+
+package place_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/cmd/internal/place"
+)
+
+// TestTheWordOfAnotherUserDoesNotCount: it leads to what is removed.
+func TestTheWordOfAnotherUserDoesNotCount(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Fatal("run it as root: it gives a file to another user")
+	}
+	d := place.Dirs{Data: filepath.Join(t.TempDir(), "data"), Run: filepath.Join(t.TempDir(), "run")}
+	if err := d.Tell(d.Socket()); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Chown(d.Socket()+".json", 4242, 4242); err != nil {
+		t.Fatal(err)
+	}
+	if _, known, err := place.At(d.Socket()); known || err == nil || !strings.Contains(err.Error(), "user 4242") {
+		t.Errorf("known %v, %v", known, err)
+	}
+}

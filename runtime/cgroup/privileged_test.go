@@ -1,0 +1,111 @@
+//go:build integration
+
+package cgroup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path"
+	"path/filepath"
+	"runtime"
+	"testing"
+
+	"k8s.io/utils/cpuset"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
+	if runtime.NumCPU() < 2 {
+		t.Fatal("it takes two cores to give one away")
+	}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	parent := fmt.Sprintf("/troupe-cores-%d", os.Getpid())
+	t.Cleanup(func() { must(Remove(parent)) })
+	log := slog.New(slog.NewTextHandler(t.Output(), nil))
+	cores, err := OpenCores(parent, map[string]int{}, log)
+	must(err)
+	all, err := cpusOf(parent)
+	must(err)
+	run := func(class, uid string, n int) string {
+		pod := Path(parent, class, uid)
+		must(Make(pod, container.Resources{}))
+		must(cores.Give(pod, n))
+		must(cores.Expect(path.Join(pod, "c")))
+		if Unified() { // as runc does
+			must(Make(path.Join(pod, "c"), container.Resources{}))
+			must(write(cpusetDir(pod)+"/cgroup.subtree_control", "+cpuset"))
+		}
+		return pod
+	}
+	runsOn := func(pod string, want cpuset.CPUSet) {
+		t.Helper()
+		if got, err := cpusOf(path.Join(pod, "c")); err != nil || !got.Equals(want) {
+			t.Errorf("%s runs on %s, not on %s: %v", pod, got, want, err)
+		}
+	}
+	first := cpuset.New(all.List()[0])
+	before := run("Burstable", "before", 0)
+	runsOn(before, all)
+	greedy := run("Guaranteed", "z", all.Size()-1)
+	late := run("Guaranteed", "a", all.Size()-1)
+	after := run("BestEffort", "after", 0)
+	cores, err = OpenCores(parent, cores.wants, log) // the next agent
+	must(err)
+	runsOn(greedy, all.Difference(first))
+	for _, pod := range []string{before, late, after} {
+		runsOn(pod, first)
+	}
+	must(Remove(greedy))
+	must(cores.Release(greedy))
+	runsOn(late, all.Difference(first))
+	must(cores.Give(late, 0))
+	for _, pod := range []string{before, late, after} {
+		runsOn(pod, all)
+	}
+
+	if !Unified() { // as when the parent has got more since
+		must(confine(path.Dir(late), first))
+	}
+	must(cores.Give(late, all.Size()-1))
+	runsOn(late, all.Difference(first))
+	must(ShareCores(parent)) // an agent without the setting
+	for _, pod := range []string{before, late, after} {
+		runsOn(pod, all)
+	}
+}
+
+// TestAGroupThatGoesWhileItIsRead is one that is not there.
+func TestAGroupThatGoesWhileItIsRead(t *testing.T) {
+	group := fmt.Sprintf("/troupe-test-%d-read", os.Getpid())
+	if err := Make(group, container.Resources{}); err != nil {
+		t.Fatal(err)
+	}
+	dir := filepath.Join(mountpoint, group)
+	if !Unified() {
+		dir = filepath.Join(mountpoint, "memory", group)
+	}
+	f, err := os.Open(filepath.Join(dir, "memory.stat"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if err := Remove(group); err != nil {
+		t.Fatal(err)
+	}
+	file := fmt.Sprintf("/proc/self/fd/%d", f.Fd())
+	if _, err := keyed(file, "inactive_file"); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("by key: %v", err)
+	}
+	if _, err := number(file); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("alone: %v", err)
+	}
+}

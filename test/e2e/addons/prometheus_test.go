@@ -1,0 +1,115 @@
+//go:build integration
+
+package addons_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"encoding/pem"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// prometheus is what the program of test/alerts prints.
+type prometheus struct {
+	Panels, Alerts []struct {
+		Of, Expr string
+		Series   int
+	}
+	Firing []string
+}
+
+// TestPrometheusReadsACluster has a Prometheus server's own parts read a cluster by
+// the configuration of deploy, with a credential that may do nothing else.
+func TestPrometheusReadsACluster(t *testing.T) {
+	t.Parallel()
+	root, err := lab.Root()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := e2e.StartCluster(t, 1, 1)
+	server := c.Hosts[0]
+	for _, h := range c.Hosts {
+		h.LoadImages("troupe-test")
+	}
+	server.TroupeIn(e2e.WebManifest(4, "troupe-test"), "apply", "-f", "-")
+	server.Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
+
+	dir := t.TempDir()
+	credential := filepath.Join(dir, "prometheus.kubeconfig")
+	server.Troupe("credential", "create", "--user", "prometheus", "--group", "system:monitoring", credential)
+	if out, said, code := server.TryTroupe("", "--credential", credential, "get", "pods"); code == 0 || !strings.Contains(said, "system:monitoring") && !strings.Contains(said, "orbidden") {
+		t.Errorf("it reads pods: %s%s", out, said)
+	}
+	k, err := clientcmd.LoadFromFile(credential)
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := k.Contexts[k.CurrentContext]
+	settings, err := os.ReadFile(filepath.Join(root, "deploy", "prometheus.yml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	alerts, err := os.ReadFile(filepath.Join(root, "deploy", "troupe-alerts.yml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string][]byte{
+		"troupe-ca.crt": k.Clusters[at.Cluster].CertificateAuthorityData, "troupe-client.crt": k.AuthInfos[at.AuthInfo].ClientCertificateData,
+		"troupe-client.key": k.AuthInfos[at.AuthInfo].ClientKeyData, "troupe-alerts.yml": alerts,
+		"prometheus.yml": bytes.ReplaceAll(settings, []byte("10.0.0.1"), []byte(server.Addr.String())),
+	} {
+		if block, _ := pem.Decode(text); block == nil && !strings.HasSuffix(name, ".yml") {
+			t.Fatalf("%s: %s", name, text)
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	var out bytes.Buffer
+	program := server.Command(t.Context(), filepath.Join(root, "bin", "alerts"), "--config", filepath.Join(dir, "prometheus.yml"),
+		"--dashboard", filepath.Join(root, "deploy", "grafana-dashboard.json"), "--fires", "TroupeActorFails", "--wait", e2e.Timeout.String())
+	program.Stdout, program.Stderr = &out, t.Output()
+	if err := program.Start(); err != nil {
+		t.Fatalf("%v: \"make alerts\" builds it", err)
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- program.Wait() }()
+	for running := true; running; { // an actor fails again and again
+		select {
+		case err := <-ended:
+			if err != nil {
+				t.Fatal(err)
+			}
+			running = false
+		default:
+			server.TryTroupe("", "actors", "restart", "control/controllers/deployments/default.web")
+			time.Sleep(200 * time.Millisecond)
+		}
+	}
+	var found prometheus
+	if err := json.Unmarshal(out.Bytes(), &found); err != nil {
+		t.Fatalf("%v: %s", err, &out)
+	}
+	if len(found.Panels) < 20 || len(found.Alerts) < 20 {
+		t.Errorf("only %d queries of panels and %d of alerts", len(found.Panels), len(found.Alerts))
+	}
+	for _, q := range append(found.Panels, found.Alerts...) {
+		if q.Series == 0 {
+			t.Errorf("%s finds nothing: %s", q.Of, q.Expr)
+		}
+	}
+	if !slices.Contains(found.Firing, "TroupeActorFails") || slices.Contains(found.Firing, "TroupeAgentDown") || slices.Contains(found.Firing, "TroupeNoLeader") {
+		t.Errorf("alerts that fire: %v", found.Firing)
+	}
+}

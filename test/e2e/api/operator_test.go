@@ -1,0 +1,230 @@
+//go:build integration
+
+package api_test
+
+import (
+	"archive/tar"
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/dynamic/dynamicinformer"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/tools/clientcmd"
+	certutil "k8s.io/client-go/util/cert"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// TestAnOperator installs an operator of controller-runtime (test/clients/operator) as
+// people do: two of it in pods, with a kind, an account and webhooks of its own.
+func TestAnOperator(t *testing.T) {
+	t.Parallel()
+	h := e2e.Start(t)
+	h.Troupe("image", "load", archiveOf(t, "notices-operator:1", lab.Client(t, "operator")))
+	root, err := lab.Root()
+	if err != nil {
+		t.Fatal(err)
+	}
+	installation, err := os.ReadFile(filepath.Join(root, "test", "clients", "operator", "operator.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	certificate, key, err := certutil.GenerateSelfSignedCertKey("webhook.notices.svc", nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	manifest := os.Expand(string(installation), func(name string) string {
+		if name == "KEY" {
+			return base64.StdEncoding.EncodeToString(key)
+		}
+		return base64.StdEncoding.EncodeToString(certificate) // with its CA
+	})
+	h.TroupeIn(manifest, "apply", "-f", "-")
+	h.Troupe("rollout", "status", "deployment/operator", "-n", "notices", "--timeout=3m")
+	seen := follow(t, h, schema.GroupVersionResource{Group: "example.com", Version: "v1", Resource: "notices"})
+
+	write := func(name, text string) (said string) {
+		t.Helper()
+		_, said, code := h.TryTroupe(fmt.Sprintf("{apiVersion: example.com/v1, kind: Notice, metadata: {name: %s}, spec: {text: %q}}", name, text), "apply", "-f", "-")
+		if code != 0 {
+			return said
+		}
+		h.Troupe("wait", "--for=jsonpath={.status.observedGeneration}="+h.Troupe("get", "notice", name, "-o", "jsonpath={.metadata.generation}"), "notice/"+name, "--timeout=3m")
+		if out := h.Troupe("get", "configmap", name, "-o", "jsonpath={.data.text}, {.data.readers}"); out != text+", everybody" {
+			t.Errorf("what is posted of %s: %s", name, out)
+		}
+		return said
+	}
+	leader := func() string {
+		t.Helper()
+		holder, _, _ := strings.Cut(h.Troupe("get", "lease", "notices", "-n", "notices", "-o", "jsonpath={.spec.holderIdentity}"), "_")
+		return holder
+	}
+
+	// What is written is checked, filled in and posted.
+	lab.Eventually(t, e2e.Timeout, "a notice without a text is refused", func() error { // once the service leads to the webhook
+		if said := write("empty", " "); !strings.Contains(said, "spec.text: Required value: a notice says something") {
+			return fmt.Errorf("it is told %q", said)
+		}
+		return nil
+	})
+	if said := write("loud", "QUIET"); !strings.Contains(said, "Warning: nobody likes to be shouted at") {
+		t.Errorf("a notice that shouts: %s", said)
+	}
+	lab.Eventually(t, e2e.Timeout, "the operator's event", func() error {
+		if out := h.Troupe("get", "events", "--field-selector", "involvedObject.name=loud", "-o", "jsonpath={.items[*].reason}"); out != "Posted" {
+			return errors.New(out)
+		}
+		return nil
+	})
+	h.Troupe("delete", "configmap", "loud")
+	lab.Eventually(t, e2e.Timeout, "a ConfigMap that is deleted comes again", func() error {
+		_, said, code := h.TryTroupe("", "get", "configmap", "loud")
+		if code != 0 {
+			return errors.New(said)
+		}
+		return nil
+	})
+
+	// An informer sees every change.
+	var versions []string
+	for i := range 30 {
+		versions = append(versions, h.Troupe("patch", "notice", "loud", "--type=merge", "-p", fmt.Sprintf(`{"spec":{"text":"edition %d"}}`, i), "-o", "jsonpath={.metadata.resourceVersion}"))
+	}
+	for _, v := range versions {
+		seen.waitFor(t, v)
+	}
+	write("loud", "the last edition")
+
+	// When one ends another leads.
+	first := leader()
+	if by := h.Troupe("get", "notice", "loud", "-o", "jsonpath={.status.postedBy}"); by != first {
+		t.Errorf("posted by %q, and %q leads", by, first)
+	}
+	h.Troupe("delete", "pod", first, "-n", "notices")
+	write("later", "there is another")
+	if by := h.Troupe("get", "notice", "later", "-o", "jsonpath={.status.postedBy}"); by == first || by != leader() {
+		t.Errorf("posted by %q after %q, and %q leads", by, first, leader())
+	}
+
+	// The finalizer runs before a notice goes.
+	h.Troupe("delete", "notice", "later", "loud", "--timeout=3m")
+	if out := h.Troupe("get", "configmap", "archive", "-o", "jsonpath={.data}"); out != `{"later":"there is another","loud":"the last edition"}` {
+		t.Errorf("the archive: %s", out)
+	}
+	lab.Eventually(t, e2e.Timeout, "what belonged to them goes", func() error {
+		if out := h.Troupe("get", "configmap", "later", "loud", "--ignore-not-found", "-o", "name"); out != "" {
+			return errors.New(out)
+		}
+		return nil
+	})
+	seen.waitFor(t, "later is gone")
+	h.TroupeIn(manifest, "delete", "-f", "-")
+}
+
+// archiveOf is an archive with an image of one program, which runs as nobody.
+func archiveOf(t *testing.T, tag, program string) string {
+	t.Helper()
+	body, err := os.ReadFile(program)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var files bytes.Buffer
+	w := tar.NewWriter(&files)
+	err = w.WriteHeader(&tar.Header{Name: "program", Mode: 0o755, Size: int64(len(body))})
+	if err == nil {
+		_, err = w.Write(body)
+	}
+	if err := errors.Join(err, w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(files.Bytes())), nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+	image, err := mutate.AppendLayers(lab.ImageOf(t, "busybox"), layer)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if image, err = mutate.Config(image, v1.Config{Entrypoint: []string{"/program"}, User: "65532"}); err != nil {
+		t.Fatal(err)
+	}
+	ref, err := name.NewTag(tag)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "image.tar")
+	if err := tarball.WriteToFile(file, ref, image); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+// follower is what an informer has told: the versions of objects, and who is gone.
+type follower struct {
+	sync.Mutex
+	told map[string]bool
+}
+
+func follow(t *testing.T, h *lab.Host, kind schema.GroupVersionResource) *follower {
+	t.Helper()
+	config, err := clientcmd.BuildConfigFromFlags("", e2e.Kubeconfig(t, h))
+	if err != nil {
+		t.Fatal(err)
+	}
+	config.Dial = h.Dial
+	client, err := dynamic.NewForConfig(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &follower{told: map[string]bool{}}
+	tell := func(what string) {
+		f.Lock()
+		defer f.Unlock()
+		f.told[what] = true
+	}
+	informers := dynamicinformer.NewDynamicSharedInformerFactory(client, 0)
+	if _, err := informers.ForResource(kind).Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc:    func(o any) { tell(o.(*unstructured.Unstructured).GetResourceVersion()) },
+		UpdateFunc: func(_, o any) { tell(o.(*unstructured.Unstructured).GetResourceVersion()) },
+		DeleteFunc: func(o any) {
+			if o, ok := o.(*unstructured.Unstructured); ok { // not one whose end it missed
+				tell(o.GetName() + " is gone")
+			}
+		},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	informers.Start(t.Context().Done())
+	t.Cleanup(informers.Shutdown)
+	informers.WaitForCacheSync(t.Context().Done())
+	return f
+}
+
+func (f *follower) waitFor(t *testing.T, what string) {
+	t.Helper()
+	lab.Eventually(t, e2e.Timeout, "the informer tells "+what, func() error {
+		f.Lock()
+		defer f.Unlock()
+		if !f.told[what] {
+			return fmt.Errorf("it has told of %d changes", len(f.told))
+		}
+		return nil
+	})
+}

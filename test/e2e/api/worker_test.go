@@ -1,0 +1,226 @@
+//go:build integration
+
+package api_test
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/util/cert"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// account is where a program in a pod finds who it is.
+const account = "/var/run/secrets/kubernetes.io/serviceaccount/"
+
+// quick is a namespace and its first pod, for m2.
+const quick = `apiVersion: v1
+kind: Namespace
+metadata: {name: new}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: quick, namespace: new}
+spec:
+  nodeName: m2
+  terminationGracePeriodSeconds: 0
+  containers: [{name: c, image: troupe-test, imagePullPolicy: Never, args: [serve]}]
+`
+
+// hook is a webhook that runs on m2, and asks to be asked about ConfigMaps; what it is
+// asked follows from their names. It takes the CA by which it is known.
+const hook = `apiVersion: v1
+kind: Service
+metadata: {name: hook}
+spec: {selector: {app: hook}, ports: [{port: 443, targetPort: 8443}]}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: hook}
+spec:
+  selector: {matchLabels: {app: hook}}
+  template:
+    metadata: {labels: {app: hook}}
+    spec:
+      nodeName: m2
+      terminationGracePeriodSeconds: 0
+      volumes: [{name: certs, secret: {secretName: hook}}]
+      containers:
+      - name: c
+        image: troupe-test
+        imagePullPolicy: Never
+        args: [webhook]
+        volumeMounts: [{name: certs, mountPath: /certs}]
+        readinessProbe: {tcpSocket: {port: 8443}, periodSeconds: 1}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata: {name: hook}
+webhooks:
+- name: label.example.com
+  clientConfig: {caBundle: %[1]s, service: {namespace: default, name: hook, path: /label}}
+  rules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [configmaps]}]
+  matchConditions: [{name: name, expression: 'object.metadata.name.startsWith("asked")'}]
+  failurePolicy: Fail
+  sideEffects: None
+  admissionReviewVersions: [v1]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata: {name: hook}
+webhooks:
+- name: refuse.example.com
+  clientConfig: {caBundle: %[1]s, service: {namespace: default, name: hook, path: /refuse}}
+  rules: &maps [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [configmaps]}]
+  matchConditions: [{name: name, expression: 'object.metadata.name == "asked-refused"'}]
+  sideEffects: None
+  admissionReviewVersions: [v1]
+- name: late.example.com
+  clientConfig: &sleep {caBundle: %[1]s, service: {namespace: default, name: hook, path: /sleep}}
+  rules: *maps
+  matchConditions: [{name: name, expression: 'object.metadata.name == "late"'}]
+  timeoutSeconds: 1
+  failurePolicy: Fail
+  sideEffects: None
+  admissionReviewVersions: [v1]
+- name: ignored.example.com
+  clientConfig: *sleep
+  rules: *maps
+  matchConditions: [{name: name, expression: 'object.metadata.name.startsWith("ignored")'}]
+  timeoutSeconds: 1
+  failurePolicy: Ignore
+  sideEffects: None
+  admissionReviewVersions: [v1]
+`
+
+// TestPodsElsewhereAndTheAPI is about a machine that is no server: its pods find the API
+// and are somebody there, and the API finds those that it has to ask.
+func TestPodsElsewhereAndTheAPI(t *testing.T) {
+	t.Parallel()
+	c := e2e.StartCluster(t, 1, 1)
+	server, other := c.Hosts[0], c.Hosts[1]
+	other.LoadImages("troupe-test")
+
+	t.Run("the first pod of a namespace", func(t *testing.T) {
+		h := server.For(t)
+		h.TroupeIn(quick, "apply", "-f", "-")
+		h.Troupe("wait", "--for=condition=Ready", "pod/quick", "-n", "new", "--timeout=3m")
+		out := h.Troupe("exec", "quick", "-n", "new", "--", "sh", "-c", "troupe-test api /api/v1/pods 2>&1; true")
+		if !strings.Contains(out, `system:serviceaccount:new:default\" cannot list`) {
+			t.Errorf("who it is: %s", out)
+		}
+	})
+
+	t.Run("an account with rights", func(t *testing.T) {
+		h := server.For(t)
+		h.TroupeIn(strings.Replace(reader, "serviceAccountName: reader", "serviceAccountName: reader\n      nodeName: m2", 1), "apply", "-f", "-")
+		h.Troupe("rollout", "status", "deployment/reader", "--timeout=3m")
+		lists := func() {
+			t.Helper()
+			if out := h.Troupe("exec", "deployment/reader", "--", "troupe-test", "api", "/api/v1/namespaces/default/pods"); !strings.Contains(out, `"kind":"PodList"`) {
+				t.Errorf("it lists pods: %.300s", out)
+			}
+		}
+		lists()
+		if out := h.Troupe("exec", "deployment/reader", "--", "sh", "-c", "SSL_CERT_FILE="+account+"ca.crt troupe-test check https://kubernetes.default.svc/version"); !strings.Contains(out, `"major":"1"`) {
+			t.Errorf("by the service's name: %s", out)
+		}
+		pod := strings.TrimSpace(h.Troupe("get", "pods", "-l", "app=reader", "-o", "jsonpath={.items[0].metadata.name}"))
+		token := func() string { return h.Troupe("exec", pod, "--", "cat", account+"token") }
+		before := token()
+		if claims := boundTo(t, before); claims.Pod.Name != pod || claims.Node.Name != other.Name {
+			t.Errorf("the token is bound to %+v", claims)
+		}
+		was := e2e.Identities(e2e.Pods(t, h, "reader"))
+		other.End() // an agent that starts renews the tokens that it finds
+		other.Up()
+		lab.Eventually(t, e2e.Timeout, "the token is renewed", func() error {
+			if token() == before {
+				return errors.New("it is that of before")
+			}
+			return nil
+		})
+		lists()
+		e2e.CheckUnchanged(t, "a restart of the agent", was, e2e.Identities(e2e.Pods(t, h, "reader")))
+	})
+
+	t.Run("webhooks that are pods", func(t *testing.T) {
+		h := server.For(t)
+		certificate, key, err := cert.GenerateSelfSignedCertKey("hook.default.svc", nil, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := h.Client().CoreV1().Secrets("default").Create(t.Context(), &corev1.Secret{
+			ObjectMeta: metav1.ObjectMeta{Name: "hook"}, Type: corev1.SecretTypeTLS, Data: map[string][]byte{corev1.TLSCertKey: certificate, corev1.TLSPrivateKeyKey: key},
+		}, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		h.TroupeIn(fmt.Sprintf(hook, base64.StdEncoding.EncodeToString(certificate)), "apply", "-f", "-")
+		h.Troupe("rollout", "status", "deployment/hook", "--timeout=3m")
+		create := func(name string) (by string, err error) {
+			m, err := h.Client().CoreV1().ConfigMaps("default").Create(e2e.RequestContext(t), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
+			if err != nil {
+				return "", err
+			}
+			return m.Labels["by"], nil
+		}
+		refused := func(name, want string) {
+			t.Helper()
+			if _, err := create(name); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: %v, want %s", name, err, want)
+			}
+		}
+		lab.Eventually(t, e2e.Timeout, "the webhook is asked", func() error { // as soon as the service leads to it
+			by, err := create("asked")
+			if err == nil && by != "webhook" {
+				t.Fatalf("nobody asked it: %q", by)
+			}
+			return err
+		})
+		refused("asked-refused", `admission webhook "refuse.example.com" denied the request: the webhook's pod says no`)
+		refused("late", `failed calling webhook "late.example.com"`)
+		if _, err := create("ignored"); err != nil {
+			t.Errorf("one that says nothing in time, and may be ignored: %v", err)
+		}
+
+		h.Troupe("scale", "deployment/hook", "--replicas=0")
+		h.Troupe("wait", "--for=delete", "pod", "-l", "app=hook", "--timeout=3m")
+		refused("asked-nobody", `failed calling webhook "label.example.com"`)
+		if _, err := create("ignored-nobody"); err != nil {
+			t.Errorf("one that is away, and may be ignored: %v", err)
+		}
+	})
+}
+
+// claims are what a token says of whose it is.
+type claims struct {
+	Pod, Node struct{ Name string }
+}
+
+// boundTo reads them without a look at the signature.
+func boundTo(t *testing.T, token string) claims {
+	t.Helper()
+	parts := strings.Split(token, ".")
+	if len(parts) != 3 {
+		t.Fatalf("no token: %q", token)
+	}
+	text, err := base64.RawURLEncoding.DecodeString(parts[1])
+	var all struct {
+		Bound claims `json:"kubernetes.io"`
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &all)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all.Bound
+}

@@ -1,0 +1,83 @@
+//go:build integration
+
+package cli_test
+
+import (
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+)
+
+// TestDebug: a person looks into a pod from a terminal, sees the processes of
+// its container and its network, comes back after the agent has died, and the
+// pod does not notice.
+func TestDebug(t *testing.T) {
+	t.Parallel()
+	h := e2e.Start(t, "busybox")
+	h.TroupeIn(e2e.PodManifest("web", "busybox", []string{"sh", "-c", "echo inside > /tmp/secret; exec sleep 7777"}), "apply", "-f", "-")
+	before := e2e.WaitPod(t, h, "web", "runs", e2e.IsReady)
+	shows := func(what string, f func(corev1.ContainerState) bool) *corev1.Pod {
+		t.Helper()
+		p := e2e.WaitPod(t, h, "web", what, func(p *corev1.Pod) bool {
+			s := p.Status.EphemeralContainerStatuses
+			return len(s) == 1 && f(s[0].State)
+		})
+		if got := e2e.ContainerStates(p); got != e2e.ContainerStates(before) || e2e.ContainerID(p) != e2e.ContainerID(before) {
+			t.Errorf("the pod is %s, was %s", got, e2e.ContainerStates(before))
+		}
+		return p
+	}
+
+	s := sit(t, h, "debug", "-it", "web", "--image=busybox", "--image-pull-policy=Never", "--target=c", "--profile=general")
+	s.Expect("Defaulting debug container name to debugger-")
+	s.Type("\r")
+	s.Expect("# ")
+	s.Type("tr '\\0' ' ' </proc/1/cmdline; echo; cat /proc/1/root/tmp/secret; hostname\r")
+	s.Expect("\r\nsleep 7777 \r\n")
+	s.Expect("inside\r\n")
+	s.Expect("web\r\n")
+	p := shows("is looked into", func(c corev1.ContainerState) bool { return c.Running != nil })
+	look := p.Status.EphemeralContainerStatuses[0]
+	if e := p.Spec.EphemeralContainers[0]; !strings.HasPrefix(look.Name, "debugger-") || e.TargetContainerName != "c" || look.Ready {
+		t.Errorf("%+v: %+v", e, look)
+	}
+	if out := h.Troupe("exec", "web", "-c", look.Name, "--", "cat", "/proc/1/comm"); out != "sleep\n" {
+		t.Errorf("exec sees %q as process 1", out)
+	}
+	if out := h.Troupe("describe", "pod", "web"); !strings.Contains(out, "Ephemeral Containers:\n  "+look.Name+":") {
+		t.Errorf("describe says:\n%s", out)
+	}
+
+	h.Kill()
+	h.Up()
+	after := shows("is looked into still", func(c corev1.ContainerState) bool { return c.Running != nil }).Status.EphemeralContainerStatuses[0]
+	if after.ContainerID != look.ContainerID || after.RestartCount != 0 {
+		t.Errorf("it is %s after the agent's restart, was %s", after.ContainerID, look.ContainerID)
+	}
+	s = sit(t, h, "attach", "-it", "--quiet", "web", "-c", look.Name)
+	s.Type("\r")
+	s.Expect("# ")
+	s.Type("exit 3\r")
+	p = shows("is left", func(c corev1.ContainerState) bool { return c.Terminated != nil })
+	if end := p.Status.EphemeralContainerStatuses[0].State.Terminated; end.ExitCode != 3 {
+		t.Errorf("it ended with %+v", end)
+	}
+	if log := h.Troupe("logs", "web", "-c", look.Name); !strings.Contains(log, "sleep 7777") {
+		t.Errorf("its log:\n%s", log)
+	}
+
+	// What still runs ends with the pod.
+	h.Troupe("debug", "web", "--image=busybox", "--image-pull-policy=Never", "--container=stays", "--", "sleep", "3600")
+	e2e.WaitPod(t, h, "web", "has another", func(p *corev1.Pod) bool {
+		s := p.Status.EphemeralContainerStatuses
+		return len(s) == 2 && s[1].State.Running != nil
+	})
+	h.Troupe("delete", "pod", "web", "--grace-period=1")
+	e2e.WaitDeleted(t, h, "web")
+	if left := e2e.Tasks(h); len(left) > 0 {
+		t.Errorf("left: %v", left)
+	}
+}

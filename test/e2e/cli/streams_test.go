@@ -1,0 +1,148 @@
+//go:build integration
+
+package cli_test
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func TestPortForwardToALoopback(t *testing.T) {
+	t.Parallel()
+	h := e2e.Shared(t)
+	h.TroupeIn(e2e.PodManifest("local", "busybox", []string{"httpd", "-f", "-p", "127.0.0.1:80", "-h", "/etc"}), "apply", "-f", "-")
+	e2e.WaitPod(t, h, "local", "runs", e2e.IsReady)
+	// A connection that is refused would end the session.
+	e2e.WaitOutput(t, h, "localhost", "exec", "local", "--", "wget", "-qO-", "http://127.0.0.1/hosts")
+	c := h.TroupeCommand(t.Context(), "port-forward", "local", ":80", "--address", "127.0.0.1")
+	out, err := c.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var said bytes.Buffer
+	c.Stderr = &said
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = c.Process.Kill() }()
+	lines := bufio.NewReader(out)
+	line, err := lines.ReadString('\n')
+	at := regexp.MustCompile(`^Forwarding from (127\.0\.0\.1:\d+) -> 80\n$`).FindStringSubmatch(line)
+	if at == nil {
+		t.Fatalf("%q, %v; %s", line, err, &said)
+	}
+	go func() { _, _ = io.Copy(io.Discard, lines) }()
+	for range 3 {
+		if page := e2e.WaitHTTP(t, h, "http://"+at[1]+"/hostname"); strings.TrimSpace(page) != "local" {
+			t.Errorf("page %q", page)
+		}
+	}
+	// The session ends with the pod, when a connection tells it.
+	h.Troupe("delete", "pod", "local")
+	ended := make(chan error, 1)
+	go func() { ended <- c.Wait() }()
+	lab.Eventually(t, e2e.Timeout, "the session ends", func() error {
+		if r, err := h.HTTP().Get("http://" + at[1] + "/hostname"); err == nil {
+			r.Body.Close()
+			t.Errorf("a pod that is gone answers: %s", r.Status)
+		}
+		select {
+		case err := <-ended:
+			if err == nil || !strings.Contains(said.String(), "lost connection to pod") {
+				t.Errorf("%v: %s", err, &said)
+			}
+			return nil
+		default:
+			return errors.New("it goes on")
+		}
+	})
+}
+
+func TestCopy(t *testing.T) {
+	t.Parallel()
+	h := e2e.Shared(t)
+	h.TroupeIn(e2e.PodManifest("box", "busybox", []string{"sleep", "1000"}), "apply", "-f", "-")
+	e2e.WaitPod(t, h, "box", "runs", e2e.IsReady)
+	dir := t.TempDir()
+	much := strings.Repeat("0123456789abcdef", 1<<18) // 4 MiB
+	for name, text := range map[string]string{"tree/much": much, "tree/sub/leaf": "green"} {
+		path := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(text), 0o640); err != nil {
+			t.Fatal(err)
+		}
+	}
+	h.Troupe("cp", filepath.Join(dir, "tree"), "box:/tmp")
+	if out := h.Troupe("exec", "box", "--", "cat", "/tmp/tree/sub/leaf"); out != "green" {
+		t.Errorf("in the container: %q", out)
+	}
+	h.Troupe("cp", "box:/tmp/tree", filepath.Join(dir, "back"))
+	for name, want := range map[string]string{"much": much, "sub/leaf": "green"} {
+		got, err := os.ReadFile(filepath.Join(dir, "back", name))
+		if err != nil || string(got) != want {
+			t.Errorf("%s: %d bytes of %d came back, %v", name, len(got), len(want), err)
+		}
+	}
+	if _, said, code := h.TryTroupe("", "cp", "box:/nosuch", filepath.Join(dir, "none")); code == 0 || !strings.Contains(said, "nosuch") {
+		t.Errorf("a file that is not there: code %d, %s", code, said)
+	}
+}
+
+func TestRunInteractively(t *testing.T) {
+	t.Parallel()
+	h := e2e.Shared(t)
+	run := []string{"run", "-i", "--rm", "--quiet", "--restart=Never", "--image=busybox", "--image-pull-policy=Never"}
+	if out := h.TroupeIn("one\ntwo\n", append(run, "upper", "--", "tr", "a-z", "A-Z")...); out != "ONE\nTWO\n" {
+		t.Errorf("%q", out)
+	}
+	if out, said, code := h.TryTroupe("7\n", append(run, "seven", "--", "sh", "-c", "read code; exit $code")...); code != 7 {
+		t.Errorf("code %d, %s%s", code, out, said)
+	}
+	e2e.WaitDeleted(t, h, "upper")
+	e2e.WaitDeleted(t, h, "seven")
+}
+
+func sit(t *testing.T, h *lab.Host, args ...string) *e2e.Terminal {
+	t.Helper()
+	return e2e.StartTerminal(t, h.TroupeCommand(t.Context(), args...))
+}
+
+func TestAttachToATerminal(t *testing.T) {
+	t.Parallel()
+	h := e2e.Shared(t)
+	m := strings.Replace(e2e.PodManifest("shell", "busybox", []string{"sh"}, "restartPolicy: Never"), "args:", "stdin: true, tty: true, args:", 1)
+	h.TroupeIn(m, "apply", "-f", "-")
+	e2e.WaitPod(t, h, "shell", "runs", e2e.IsReady)
+	s := sit(t, h, "attach", "-it", "--quiet", "shell")
+	s.Expect("# ") // the prompt was there before anybody came
+	s.Type("echo $((6*7))\r")
+	s.Expect("\r\n42\r\n")
+	s.Expect("# ")
+	s.Type("until stty size | grep -q 33; do sleep 1; done; stty size\r") // keys may overtake the size
+	s.Expect("\r\n33 99\r\n")
+	s.Expect("# ")
+	s.Type("exit 3\r")
+	p := e2e.WaitPod(t, h, "shell", "has failed", e2e.InPhase(corev1.PodFailed))
+	if end := p.Status.ContainerStatuses[0].State.Terminated; end == nil || end.ExitCode != 3 {
+		t.Errorf("%+v", p.Status.ContainerStatuses[0].State)
+	}
+	s.ExpectSuccess()
+	// What was typed stands there as the shell echoed it, perhaps redrawn in the middle of a line.
+	if log := h.Troupe("logs", "shell"); !strings.Contains(log, "42\r\n") || !strings.Contains(log, "33 99\r\n") {
+		t.Errorf("log:\n%s", log)
+	}
+}

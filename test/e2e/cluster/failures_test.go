@@ -1,0 +1,568 @@
+//go:build integration
+
+package cluster_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/sdk"
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// writes are one writer through each of some servers, which counts in an object of
+// its own, and a watch through each, which sees every number of all, once. A
+// number that was acknowledged and is lost makes the next one a conflict.
+type writes struct {
+	t       *testing.T
+	writers []*writer
+	cancel  context.CancelFunc
+	stop    atomic.Bool
+	writing sync.WaitGroup
+	watches sync.WaitGroup
+}
+
+type writer struct {
+	host  *lab.Host
+	name  string
+	acked atomic.Int64 // the last number
+	seen  atomic.Int64 // how many numbers of all writers the watch saw
+
+	mu  sync.Mutex
+	gap time.Duration // the longest between two acknowledgements
+}
+
+const (
+	writeEvery = 20 * time.Millisecond
+	writeMost  = 20_000 // of one writer
+)
+
+// write begins to write; its objects have the label load=name.
+func write(t *testing.T, name string, hosts ...*lab.Host) *writes {
+	t.Helper()
+	ctx, cancel := context.WithCancel(context.Background())
+	l := &writes{t: t, cancel: cancel}
+	t.Cleanup(func() { // also when the test has failed
+		cancel()
+		l.writing.Wait()
+		l.watches.Wait()
+	})
+	before, err := sdk.For[*corev1.ConfigMap](e2e.DialSDK(t, hosts[0])).List(t.Context(), metav1.ListOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, h := range hosts {
+		w := &writer{host: h, name: fmt.Sprintf("%s-%d", name, i)}
+		objects := sdk.For[*corev1.ConfigMap](e2e.DialSDK(t, h)).Namespace("default")
+		counts := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: w.name, Labels: map[string]string{"load": name}}, Data: map[string]string{"n": "0"}}
+		l.writers = append(l.writers, w)
+		l.watches.Go(func() {
+			l.watch(ctx, w, objects, metav1.ListOptions{LabelSelector: "load=" + name, ResourceVersion: before.Version})
+		})
+		l.writing.Go(func() { l.count(ctx, w, objects, counts) })
+	}
+	return l
+}
+
+func (l *writes) count(ctx context.Context, w *writer, objects sdk.Objects[*corev1.ConfigMap], now *corev1.ConfigMap) {
+	tick := time.NewTicker(writeEvery)
+	defer tick.Stop()
+	last := time.Now()
+	for n := int64(0); n < writeMost && !l.stop.Load(); {
+		id := sdk.WithID(ctx, fmt.Sprintf("%s-%d-%s", w.name, n, now.UID)) // however often it is tried
+		var written *corev1.ConfigMap
+		var err error
+		if n == 0 {
+			written, err = objects.Create(id, now, metav1.CreateOptions{})
+		} else {
+			now.Data["n"] = strconv.FormatInt(n, 10)
+			written, err = objects.Update(id, now, metav1.UpdateOptions{})
+		}
+		switch {
+		case err == nil:
+			w.mu.Lock()
+			w.gap = max(w.gap, time.Since(last))
+			w.mu.Unlock()
+			now, last = written, time.Now()
+			w.acked.Store(n)
+			n++
+		case ctx.Err() != nil:
+			return
+		case errors.Is(err, sdk.ErrNoAgent), errors.Is(err, sdk.ErrUnavailable), errors.Is(err, sdk.ErrTooManyRequests), errors.Is(err, sdk.ErrOutcomeUnknown):
+		default:
+			l.t.Errorf("%s through %s: write %d: %v", w.name, w.host.Name, n, err)
+			return
+		}
+		<-tick.C
+	}
+}
+
+func (l *writes) watch(ctx context.Context, w *writer, objects sdk.Objects[*corev1.ConfigMap], o metav1.ListOptions) {
+	last := map[string]int64{}
+	for e, err := range objects.Watch(ctx, o) {
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			l.t.Errorf("the watch through %s: %v", w.host.Name, err)
+			return
+		}
+		n, err := strconv.ParseInt(e.Object.Data["n"], 10, 64)
+		if before, ok := last[e.Object.Name]; err != nil || ok && n != before+1 || !ok && n != 0 {
+			l.t.Errorf("the watch through %s: %s of %s: %d after %d (known: %t)", w.host.Name, e.Type, e.Object.Name, n, before, ok)
+		}
+		last[e.Object.Name] = n
+		w.seen.Add(1)
+	}
+}
+
+// goOn returns when the writers through these hosts have written on.
+func (l *writes) goOn(what string, through ...*lab.Host) {
+	l.t.Helper()
+	const on = 20
+	from := map[*writer]int64{}
+	for _, w := range l.writers {
+		from[w] = w.acked.Load()
+	}
+	lab.Eventually(l.t, e2e.Timeout, "writes go on: "+what, func() error {
+		for _, h := range through {
+			for _, w := range l.writers {
+				if got := w.acked.Load() - from[w]; w.host.Name == h.Name && got < on {
+					return fmt.Errorf("%d through %s", got, h.Name)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// end stops the writers. All that they wrote is on every server, and every
+// watch has seen it.
+func (l *writes) end() {
+	t := l.t
+	t.Helper()
+	l.stop.Store(true)
+	l.writing.Wait() // for at most as long as the SDK asks what became of a write
+	sum := int64(0)
+	for _, w := range l.writers {
+		sum += w.acked.Load() + 1
+	}
+	lab.Eventually(t, e2e.Timeout, "every write is seen by every watch", func() error {
+		for _, w := range l.writers {
+			if got := w.seen.Load(); got != sum {
+				return fmt.Errorf("%d of %d through %s", got, sum, w.host.Name)
+			}
+		}
+		return nil
+	})
+	l.cancel()
+	l.watches.Wait()
+	for _, w := range l.writers {
+		for _, at := range l.writers {
+			found, err := at.host.Client().CoreV1().ConfigMaps("default").Get(t.Context(), w.name, metav1.GetOptions{})
+			if want := strconv.FormatInt(w.acked.Load(), 10); err != nil || found.Data["n"] != want {
+				t.Errorf("%s on %s: %v %v, want %s", w.name, at.host.Name, found.Data, err, want)
+			}
+		}
+		t.Logf("through %s: %d writes, %s at most between two", w.host.Name, w.acked.Load()+1, w.gap.Round(time.Millisecond))
+	}
+}
+
+// machines are a cluster in a test.
+type machines struct {
+	*lab.Cluster
+	t *testing.T
+}
+
+func startCluster(t *testing.T, servers, workers int, timeouts string) *machines {
+	t.Helper()
+	return &machines{e2e.StartDetectingCluster(t, servers, workers, timeouts), t}
+}
+
+// part is the cluster in a part of the test.
+func (c *machines) part(t *testing.T) *machines { return &machines{c.For(t), t} }
+
+func TestServersAndConsulFail(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 3, 2, "unreachable: 15s") // pods stay on a node while its agent restarts
+	for _, h := range c.Hosts {
+		h.LoadImages("troupe-test")
+	}
+	c.Hosts[0].TroupeIn(e2e.WebManifest(5, "troupe-test"), "apply", "-f", "-")
+	e2e.WaitReady(t, c.Hosts[0], "web", 5)
+	t.Run("servers are restarted one after the other", func(t *testing.T) { c.part(t).serversRestart() })
+	t.Run("a leader is frozen, and leads again", func(t *testing.T) { c.part(t).leaderFreezes() })
+	t.Run("Consul stalls, is away and forgets all", func(t *testing.T) { c.part(t).consulFails() })
+	t.Run("machines are elsewhere", func(t *testing.T) { c.part(t).elsewhere() })
+}
+
+func (c *machines) serversRestart() {
+	t, servers := c.t, c.Hosts[:3]
+	lives := e2e.Identities(e2e.WaitReady(t, servers[0], "web", 5))
+	l := write(t, "rolling", servers...)
+	l.goOn("at first", servers...)
+	for _, h := range servers {
+		began := time.Now()
+		h.End()
+		ended := time.Now()
+		l.goOn(h.Name+" is away", without(servers, h)...)
+		h.Up()
+		lab.Eventually(t, e2e.Timeout, "all servers vote", func() error { return c.Voters(h, 3) })
+		l.goOn(h.Name+" is back", servers...)
+		t.Logf("%s: ended in %s, whole again after %s", h.Name, ended.Sub(began), time.Since(began))
+	}
+	l.end()
+	e2e.CheckUnchanged(t, "after all servers were restarted", lives, e2e.Identities(e2e.WaitReady(t, servers[0], "web", 5)))
+}
+
+// frozen is how long a leader, or Consul, stands still.
+const frozen = 30 * time.Second
+
+// A leader that stands still leads no more. What it remembers when it goes on
+// is old: the scale of web, who runs where, an object. Then it is made to lead
+// again: it alone knows all that the third server must know to elect it.
+func (c *machines) leaderFreezes() {
+	t, servers := c.t, c.Hosts[:3]
+	old := c.Leader(servers[0])
+	rest := without(servers, old)
+	l := write(t, "frozen", servers...)
+	l.goOn("at first", servers...)
+
+	maps := sdk.For[*corev1.ConfigMap](e2e.DialSDK(t, old)).Namespace("default")
+	stale, err := maps.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "stale"}, Data: map[string]string{"by": "the first leader"}}, metav1.CreateOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	began := time.Now()
+	thaw := c.freeze(old)
+	refused, read := make(chan error, 1), make(chan error, 1) // by the frozen one, once it goes on
+	l.goOn("the leader is frozen", rest...)
+	t.Logf("written on %s after the leader was frozen", time.Since(began))
+	rest[0].Troupe("patch", "configmap", "stale", "-p", `{"data":{"by":"the second leader"}}`)
+	go func() {
+		stale.Data["by"] = "a stale memory"
+		_, err := maps.Update(context.WithoutCancel(t.Context()), stale, metav1.UpdateOptions{})
+		for late := began.Add(2 * e2e.Timeout); errors.Is(err, sdk.ErrUnavailable) && time.Now().Before(late); { // nobody leads at that moment
+			time.Sleep(100 * time.Millisecond)
+			_, err = maps.Update(context.WithoutCancel(t.Context()), stale, metav1.UpdateOptions{})
+		}
+		refused <- err
+	}()
+	go func() {
+		now, err := maps.Get(context.WithoutCancel(t.Context()), "stale", metav1.GetOptions{})
+		if err == nil && now.Data["by"] != "the second leader" {
+			err = fmt.Errorf("by %s", now.Data["by"])
+		}
+		read <- err
+	}()
+	second := c.Leader(rest[0])
+	if second.Name == old.Name {
+		t.Errorf("%s leads, frozen", old.Name)
+	}
+	rest[0].Troupe("scale", "deployment", "web", "--replicas=3")
+	lab.Eventually(t, e2e.Timeout, "web is scaled, and none of it on the frozen machine", func() error {
+		all := e2e.WaitReady(t, rest[0], "web", 3)
+		for i := range all {
+			if all[i].Spec.NodeName == old.Name {
+				return fmt.Errorf("%s is on %s", all[i].Name, old.Name)
+			}
+		}
+		return nil
+	})
+	lives := e2e.Identities(e2e.Pods(t, rest[0], "web"))
+	for time.Now().Before(began.Add(frozen)) {
+		l.goOn("the leader is still frozen", rest...)
+	}
+
+	thaw()
+	lab.Eventually(t, e2e.Timeout, "all servers vote", func() error { return c.Voters(old, 3) })
+	l.goOn("the old leader is back", servers...)
+	if err := <-refused; !errors.Is(err, sdk.ErrConflict) {
+		t.Errorf("a write of stale memory: %v", err)
+	}
+	lab.Eventually(t, e2e.Timeout, "what the second leader wrote stands", func() error {
+		now, err := maps.Get(t.Context(), "stale", metav1.GetOptions{})
+		if err == nil && now.Data["by"] != "the second leader" {
+			err = fmt.Errorf("by %s", now.Data["by"])
+		}
+		return err
+	})
+	if err := <-read; err != nil && !errors.Is(err, sdk.ErrUnavailable) {
+		t.Errorf("a read through the old leader: %v", err)
+	}
+	lab.Eventually(t, e2e.Timeout, "what runs is what shall run", func() error { return c.runs() })
+	e2e.CheckUnchanged(t, "after the leader was frozen", lives, e2e.Identities(e2e.WaitReady(t, old, "web", 3)))
+
+	behind := without(without(servers, old), second)[0]
+	thaw = c.freeze(behind)
+	l.goOn("one server is left behind", old, second)
+	second.End()
+	thaw()
+	lab.Eventually(t, e2e.Timeout, "the old leader leads again", func() error {
+		if name := lab.MembersOf(t, old).Leader; name != old.Name {
+			return fmt.Errorf("%q does", name)
+		}
+		return nil
+	})
+	l.goOn("the old leader leads again", old, behind)
+	second.Up()
+	lab.Eventually(t, e2e.Timeout, "all servers vote", func() error { return c.Voters(old, 3) })
+	l.end()
+	e2e.CheckUnchanged(t, "after the old leader led again", lives, e2e.Identities(e2e.WaitReady(t, old, "web", 3)))
+	old.Troupe("scale", "deployment", "web", "--replicas=5")
+	e2e.WaitReady(t, old, "web", 5)
+	lab.Eventually(t, e2e.Timeout, "what runs is what shall run", func() error { return c.runs() })
+}
+
+// A server and a machine that is none start again at other addresses.
+func (c *machines) elsewhere() {
+	t, servers := c.t, c.Hosts[:3]
+	leader := c.Leader(servers[0])
+	for _, h := range []*lab.Host{without(servers, leader)[0], c.Hosts[3]} {
+		h.End()
+		c.Net.Move(h)
+		h.Up()
+	}
+	lab.Eventually(t, e2e.Timeout, "all are members", func() error { return c.Voters(leader, 3) })
+	lab.Eventually(t, e2e.Timeout, "the Node objects say so", func() error {
+		for _, h := range c.Hosts {
+			n, err := leader.Client().CoreV1().Nodes().Get(t.Context(), h.Name, metav1.GetOptions{})
+			if err != nil {
+				return err
+			}
+			if at := api.AddressOf(n); !strings.HasPrefix(at, h.Addr.String()+":") || n.Status.Addresses[0].Address != h.Addr.String() {
+				return fmt.Errorf("%s is at %s, not at %s %v", h.Name, h.Addr, at, n.Status.Addresses)
+			}
+		}
+		return nil
+	})
+	c.reachable()
+}
+
+// Consul stands still for a while, during which a machine is drained; then it is
+// away, when agents start, and comes back empty.
+func (c *machines) consulFails() {
+	t, servers := c.t, c.Hosts[:3]
+	l := write(t, "consul", servers...)
+	l.goOn("at first", servers...)
+	c.Consul.Freeze()
+	began, thaw := time.Now(), sync.OnceFunc(c.Consul.Thaw)
+	t.Cleanup(thaw)
+	l.goOn("Consul is stalled", servers...)
+	c.drain(c.Hosts[3])
+	lives := e2e.Identities(e2e.WaitReady(t, servers[0], "web", 5))
+	for time.Now().Before(began.Add(frozen)) {
+		l.goOn("Consul is still stalled", servers...)
+	}
+	lab.Eventually(t, e2e.Timeout, "all vote while Consul is stalled", func() error { return c.Voters(servers[0], 3) })
+	thaw()
+	l.goOn("Consul goes on", servers...)
+
+	c.Consul.Kill()
+	l.goOn("Consul is away", servers...)
+	leader := c.Leader(servers[0])
+	follower := without(servers, leader)[0]
+	follower.End()
+	c.Hosts[4].Kill()
+	l.goOn("a server is away beside Consul", without(servers, follower)...)
+	follower.Up()
+	c.Hosts[4].Up()
+	lab.Eventually(t, e2e.Timeout, "all are there without Consul", func() error { return c.Voters(follower, 3) })
+	l.goOn("a server was started without Consul", servers...)
+	c.Consul.Wipe()
+	c.Consul.Start()
+	began = time.Now()
+	lab.Eventually(t, e2e.Timeout, "all machines are in Consul", func() error {
+		page, err := e2e.Get(c.Hosts[4], "http://"+c.Consul.Address+"/v1/health/service/troupe-lab?passing")
+		if err != nil {
+			return err
+		}
+		var known []struct{ Service struct{ Address string } }
+		if err := json.Unmarshal([]byte(page), &known); err != nil {
+			return err
+		}
+		at := map[string]bool{}
+		for _, k := range known {
+			at[k.Service.Address] = true
+		}
+		for _, h := range c.Hosts {
+			if !at[h.Addr.String()] {
+				return fmt.Errorf("%s is not: %v", h.Name, at)
+			}
+		}
+		return nil
+	})
+	t.Logf("all registered %s after an empty Consul was there", time.Since(began))
+	l.goOn("Consul is back", servers...)
+	lab.Eventually(t, e2e.Timeout, "all vote after Consul was wiped", func() error { return c.Voters(servers[0], 3) })
+	l.end()
+	e2e.CheckUnchanged(t, "while Consul failed", lives, e2e.Identities(e2e.WaitReady(t, servers[0], "web", 5)))
+	c.reachable()
+}
+
+// reachable fails unless every machine reaches each pod of web, and all of them
+// by their service.
+func (c *machines) reachable() {
+	service, err := c.Hosts[0].Client().CoreV1().Services("default").Get(c.t.Context(), "web", metav1.GetOptions{})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	all := e2e.Pods(c.t, c.Hosts[0], "web")
+	for _, h := range c.Hosts {
+		for _, p := range all {
+			e2e.WaitHTTP(c.t, h, "http://"+p.Status.PodIP+":8080/")
+		}
+		lab.Eventually(c.t, e2e.Timeout, h.Name+" reaches all pods of the service", func() error {
+			by := map[string]bool{}
+			for range all {
+				host, err := e2e.Backend(h, "http://"+service.Spec.ClusterIP+"/")
+				if err != nil {
+					return err
+				}
+				by[host] = true
+			}
+			if len(by) != len(all) {
+				return fmt.Errorf("%d of %d answer: %v", len(by), len(all), by)
+			}
+			return nil
+		})
+	}
+}
+
+// slow is a Deployment of n pods that take a while to end.
+func slow(n int) string {
+	return fmt.Sprintf(`apiVersion: apps/v1
+kind: Deployment
+metadata: {name: slow}
+spec:
+  replicas: %d
+  selector: {matchLabels: {app: slow}}
+  template:
+    metadata: {labels: {app: slow}}
+    spec:
+      terminationGracePeriodSeconds: 20
+      containers: [{name: c, image: troupe-test, imagePullPolicy: IfNotPresent, args: [serve, --grace, %s]}]
+`, n, slowly)
+}
+
+const slowly = 3 * time.Second
+
+// drain cordons a machine, drains it and gives it back.
+func (c *machines) drain(h *lab.Host) {
+	t, server := c.t, c.Hosts[0]
+	on := func(name string) (there []string) {
+		for _, p := range e2e.WaitReady(t, server, name, 5) {
+			if p.Spec.NodeName == h.Name {
+				there = append(there, p.Name)
+			}
+		}
+		return there
+	}
+	server.TroupeIn(slow(5), "apply", "-f", "-")
+	before := append(on("slow"), on("web")...)
+	if len(before) != 2 {
+		t.Fatalf("on %s: %v", h.Name, before)
+	}
+	server.Troupe("cordon", h.Name)
+	server.Troupe("delete", "pod", before[1], "--wait=false")
+	e2e.WaitDeleted(t, server, before[1])
+	if there := on("web"); len(there) > 0 {
+		t.Errorf("on %s, which is cordoned: %v", h.Name, there)
+	}
+	server.TroupeIn(e2e.PodManifest("bare", "troupe-test", nil, "nodeName: "+h.Name), "apply", "-f", "-")
+	e2e.WaitPod(t, server, "bare", "is ready", e2e.IsReady)
+	if _, said, code := server.TryTroupe("", "drain", h.Name); code == 0 || !strings.Contains(said, "default/bare") {
+		t.Errorf("drained a pod that nobody replaces: %d, %s", code, said)
+	}
+	log := make(chan string, 1)
+	go func() {
+		out, said, _ := server.TryTroupe("", "logs", "-f", before[0])
+		log <- out + said
+	}()
+	began := time.Now()
+	out := server.Troupe("drain", h.Name, "--force")
+	took := time.Since(began)
+	for _, want := range []string{"evicting pod default/" + before[0], "pod/" + before[0] + " evicted", "pod/bare evicted", "node/" + h.Name + " drained"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("drain did not say %q: %s", want, out)
+		}
+	}
+	if took < slowly {
+		t.Errorf("drained in %s: %s takes %s to end", took, before[0], slowly)
+	}
+	if said := <-log; !strings.Contains(said, "got terminated") {
+		t.Errorf("the log of %s: %s", before[0], said)
+	}
+	if running := e2e.Tasks(h); len(running) > 0 {
+		t.Errorf("on %s, which is drained: %v", h.Name, running)
+	}
+	if there := append(on("slow"), on("web")...); len(there) > 0 {
+		t.Errorf("on %s, which is drained: %v", h.Name, there)
+	}
+	t.Logf("drained in %s", took)
+	server.Troupe("uncordon", h.Name)
+	server.Troupe("delete", "deployment", "slow", "--wait=false")
+	server.TroupeIn(e2e.PodManifest("bare", "troupe-test", nil), "apply", "-f", "-")
+	if p := e2e.WaitPod(t, server, "bare", "is ready", e2e.IsReady); p.Spec.NodeName != h.Name {
+		t.Errorf("%s has nothing, and a new pod is on %s", h.Name, p.Spec.NodeName)
+	}
+	server.Troupe("delete", "pod", "bare", "--wait=false")
+}
+
+// freeze stops a host's agent until thaw is called, or the test ends.
+func (c *machines) freeze(h *lab.Host) (thaw func()) {
+	h.Freeze()
+	thaw = sync.OnceFunc(h.Thaw)
+	c.t.Cleanup(thaw)
+	return thaw
+}
+
+// runs is nil if on all machines just those containers run that pods have, and
+// each where its pod is bound.
+func (c *machines) runs() error {
+	all, err := c.Hosts[0].Client().CoreV1().Pods("").List(c.t.Context(), metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	want := map[string]string{}
+	for _, p := range all.Items {
+		if p.Status.Phase == corev1.PodRunning {
+			want[e2e.ContainerID(&p)] = p.Spec.NodeName
+		}
+	}
+	for _, h := range c.Hosts {
+		for id := range e2e.Tasks(h) {
+			if want[id] != h.Name {
+				return fmt.Errorf("%s runs %s, which is to run on %q", h.Name, id, want[id])
+			}
+			delete(want, id)
+		}
+	}
+	if len(want) > 0 {
+		return fmt.Errorf("these do not run: %v", want)
+	}
+	return nil
+}
+
+// without are the hosts but one.
+func without(all []*lab.Host, h *lab.Host) (rest []*lab.Host) {
+	for _, o := range all {
+		if o.Name != h.Name {
+			rest = append(rest, o)
+		}
+	}
+	return rest
+}

@@ -1,0 +1,427 @@
+//go:build integration
+
+package cluster_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// unreachable is how long the cluster of [TestMachinesAreLost] lets pods stay on
+// silent machines.
+const unreachable = 5 * time.Second
+
+func TestMachinesAreLost(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir() // pods write there until the cluster is gone
+	c := startCluster(t, 3, 2, fmt.Sprintf("silence: 3s, unreachable: %s, lease: 5s", unreachable))
+	for _, h := range c.Hosts {
+		h.LoadImages("troupe-test", "busybox")
+	}
+	t.Run("two machines, with pods of all kinds", func(t *testing.T) { c.part(t).machinesAreLost(dir) })
+	c.Hosts[0].TroupeIn(e2e.WebManifest(5, "troupe-test"), "apply", "-f", "-")
+	e2e.WaitReady(t, c.Hosts[0], "web", 5)
+	t.Run("one way only", func(t *testing.T) { c.part(t).oneWay() })
+	t.Run("the leader is alone", func(t *testing.T) { c.part(t).minority() })
+	t.Run("one server comes back", func(t *testing.T) { c.part(t).alone() })
+	t.Run("many at once", func(t *testing.T) { c.part(t).manyAtOnce() })
+}
+
+// stamping is a Deployment of one pod, on a machine with the label at. The pod
+// writes the machine's clock to a file of its name in dir again and again.
+func stamping(name, at, dir, annotations, tolerations string) string {
+	return fmt.Sprintf(`---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: %[1]s}
+spec:
+  replicas: 1
+  selector: {matchLabels: {app: %[1]s}}
+  template:
+    metadata: {labels: {app: %[1]s}, annotations: {%[4]s}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      nodeSelector: {%[2]s: here}
+      tolerations: [%[5]s]
+      volumes: [{name: stamps, hostPath: {path: %[3]q}}]
+      containers:
+      - name: c
+        image: busybox
+        imagePullPolicy: IfNotPresent
+        command: [sh, -c, 'while true; do cat /proc/uptime >> /stamps/$HOSTNAME; sleep 0.05; done']
+        volumeMounts: [{name: stamps, mountPath: /stamps}]
+`, name, at, dir, annotations, tolerations)
+}
+
+// lived is when a stamping pod wrote first and last, in seconds of the one
+// kernel that all hosts of the lab share.
+func lived(dir, pod string) (first, last float64, err error) {
+	b, err := os.ReadFile(filepath.Join(dir, pod))
+	if err != nil {
+		return 0, 0, err
+	}
+	for line := range strings.Lines(string(b)) {
+		up, _, ok := strings.Cut(line, " ")
+		at, err := strconv.ParseFloat(up, 64)
+		if !ok || err != nil {
+			continue // cut off in the midst
+		}
+		if first == 0 {
+			first = at
+		}
+		last = at
+	}
+	if first == 0 {
+		return 0, 0, fmt.Errorf("%s wrote nothing", pod)
+	}
+	return first, last, nil
+}
+
+// One machine's agent is frozen, another one's killed, and both are cut off. On
+// each runs a pod that may run once only, and one that may not; on one also
+// those that stay for other times than the cluster's, and a bare one.
+func (c *machines) machinesAreLost(dir string) {
+	t, server := c.t, c.Hosts[0]
+	stays, dead := c.Hosts[3], c.Hosts[4]
+	const (
+		once  = `troupe.sh/at-most-once: "true"`
+		soon  = "{key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 0}"
+		later = "{key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 3600}"
+	)
+	server.Troupe("label", "node", stays.Name, "a=here")
+	server.Troupe("label", "node", dead.Name, "b=here")
+	server.TroupeIn(stamping("once-a", "a", dir, once, soon)+stamping("once-b", "b", dir, once, soon)+
+		stamping("soon-a", "a", dir, "", soon)+stamping("soon-b", "b", dir, "", soon)+
+		stamping("default", "b", dir, "", "")+stamping("late", "b", dir, "", later)+
+		"---\n"+e2e.PodManifest("bare", "troupe-test", nil, "nodeName: "+dead.Name), "apply", "-f", "-")
+	replaced := []string{"once-a", "once-b", "soon-a", "soon-b", "default"}
+	was := map[string]corev1.Pod{}
+	for _, name := range append(slices.Clone(replaced), "late") {
+		was[name] = e2e.WaitReady(t, server, name, 1)[0]
+		lab.Eventually(t, e2e.Timeout, name+" writes", func() error {
+			_, err := os.Stat(filepath.Join(dir, was[name].Name))
+			return err
+		})
+	}
+	e2e.WaitPod(t, server, "bare", "is ready", e2e.IsReady)
+	for _, at := range []string{"a=here", "b=here"} {
+		server.Troupe("label", "node", server.Name, at)
+	}
+
+	lost := time.Now()
+	thaw := c.freeze(stays)
+	dead.Kill()
+	c.Net.Cut(stays, dead)
+	began := time.Now()
+	is := map[string]corev1.Pod{}
+	for _, name := range replaced {
+		lab.Eventually(t, e2e.Timeout, name+" is replaced", func() error {
+			all, err := e2e.TryPods(t, server, name)
+			if err != nil {
+				return err
+			}
+			if len(all) != 1 || all[0].UID == was[name].UID || !e2e.IsReady(&all[0]) {
+				return fmt.Errorf("%d pods", len(all))
+			}
+			is[name] = all[0]
+			return nil
+		})
+	}
+	t.Logf("all replaced %s after the machines were lost", time.Since(began))
+	for _, name := range replaced {
+		var begin, end float64
+		lab.Eventually(t, e2e.Timeout, name+" writes", func() (err error) {
+			if begin, _, err = lived(dir, is[name].Name); err == nil {
+				_, end, err = lived(dir, was[name].Name)
+			}
+			if err == nil && end < begin && !strings.HasPrefix(name, "once") {
+				err = errors.New("it is stopped on a machine that nobody reaches")
+			}
+			return err
+		})
+		t.Logf("%s: on %s until %.2f, on %s from %.2f", name, was[name].Spec.NodeName, end, is[name].Spec.NodeName, begin)
+		if strings.HasPrefix(name, "once") && end >= begin {
+			t.Errorf("%s ran twice for %.2f s", name, end-begin)
+		}
+	}
+	// Both are stamped by the leader, in whole seconds.
+	if soon, late := is["soon-b"].CreationTimestamp.Time, is["default"].CreationTimestamp.Time; late.Sub(lost) < unreachable || !soon.Before(late) {
+		t.Errorf("what tolerates nothing was replaced after %s, what has the cluster's %s after %s", soon.Sub(lost), unreachable, late.Sub(lost))
+	}
+	bare := e2e.Pod(t, server, "bare")
+	if bare.Status.Phase != corev1.PodFailed || bare.Status.Reason != "NodeLost" || bare.Spec.NodeName != dead.Name {
+		t.Errorf("the bare pod: %s %s on %s", bare.Status.Phase, bare.Status.Reason, bare.Spec.NodeName)
+	}
+	if all := e2e.Pods(t, server, "late"); len(all) != 1 || all[0].UID != was["late"].UID || all[0].DeletionTimestamp != nil || e2e.IsReady(&all[0]) {
+		t.Errorf("what tolerates its machine's silence: %+v", all)
+	}
+
+	c.Net.Heal()
+	thaw()
+	dead.Up()
+	lab.Eventually(t, e2e.Timeout, "all are back", func() error { return c.Voters(server, 3) })
+	if late := e2e.WaitReady(t, server, "late", 1)[0]; late.UID != was["late"].UID || late.Status.ContainerStatuses[0].RestartCount != 0 {
+		t.Errorf("what tolerated its machine's silence: %s %s", late.Name, e2e.ContainerStates(&late))
+	}
+	lab.Eventually(t, e2e.Timeout, "what runs is what shall run", func() error { return c.runs() })
+	for _, name := range replaced {
+		if now := e2e.WaitReady(t, server, name, 1)[0]; now.UID != is[name].UID {
+			t.Errorf("%s was replaced again", name)
+		}
+	}
+	if p := e2e.Pod(t, server, "bare"); p.Status.Phase != corev1.PodFailed || p.UID != bare.UID {
+		t.Errorf("the bare pod, when its machine is back: %s on %s", p.Status.Phase, p.Spec.NodeName)
+	}
+	c.leavesInOrder(server, dir, "once-a")
+	server.Troupe("delete", "deployments", "--all")
+	server.Troupe("delete", "pod", "bare")
+}
+
+// leavesInOrder has a pod that may run once only make room for another, elsewhere.
+func (c *machines) leavesInOrder(server *lab.Host, dir, name string) {
+	t := c.t
+	old := e2e.WaitReady(t, server, name, 1)[0]
+	server.Troupe("cordon", old.Spec.NodeName)
+	server.Troupe("delete", "pod", old.Name, "--wait=false")
+	var next corev1.Pod
+	lab.Eventually(t, e2e.Timeout, name+" runs elsewhere", func() error {
+		all, err := e2e.TryPods(t, server, name)
+		if err == nil && (len(all) != 1 || all[0].UID == old.UID || !e2e.IsReady(&all[0])) {
+			err = fmt.Errorf("%d pods", len(all))
+		}
+		if err == nil {
+			next = all[0]
+		}
+		return err
+	})
+	_, end, err := lived(dir, old.Name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	lab.Eventually(t, e2e.Timeout, name+" writes", func() error {
+		begin, _, err := lived(dir, next.Name)
+		if err == nil && begin <= end {
+			t.Errorf("%s ran on %s and %s for %.2f s", name, old.Spec.NodeName, next.Spec.NodeName, end-begin)
+		}
+		return err
+	})
+	server.Troupe("uncordon", old.Spec.NodeName)
+}
+
+// away returns when all of web is ready, and none of it on these machines.
+func (c *machines) away(server *lab.Host, machines ...*lab.Host) {
+	c.t.Helper()
+	lab.Eventually(c.t, e2e.Timeout, "web runs elsewhere", func() error {
+		all, err := e2e.TryPods(c.t, server, "web")
+		if err != nil {
+			return err
+		}
+		if len(all) != 5 {
+			return fmt.Errorf("%d pods", len(all))
+		}
+		for i := range all {
+			p := &all[i]
+			if !e2e.IsReady(p) || slices.ContainsFunc(machines, func(h *lab.Host) bool { return h.Name == p.Spec.NodeName }) {
+				return fmt.Errorf("%s on %s: %s", p.Name, p.Spec.NodeName, e2e.ContainerStates(p))
+			}
+		}
+		return nil
+	})
+}
+
+// whole heals the network and returns when everything is as it should be.
+func (c *machines) whole(server *lab.Host) {
+	c.t.Helper()
+	c.Net.Heal()
+	lab.Eventually(c.t, e2e.Timeout, "all are back", func() error { return c.Voters(server, 3) })
+	e2e.WaitReady(c.t, server, "web", 5)
+	lab.Eventually(c.t, e2e.Timeout, "what runs is what shall run", func() error { return c.runs() })
+}
+
+// What one machine sends is lost, and what another one is sent; then so with
+// leaders.
+func (c *machines) oneWay() {
+	t, servers := c.t, c.Hosts[:3]
+	l := write(t, "one-way", servers...)
+	l.goOn("at first", servers...)
+	for _, s := range servers {
+		c.Net.Drop(c.Hosts[3], s)
+		c.Net.Drop(s, c.Hosts[4])
+	}
+	began := time.Now()
+	c.away(servers[0], c.Hosts[3], c.Hosts[4])
+	t.Logf("replaced and ready after %s", time.Since(began))
+	c.whole(servers[0])
+	l.goOn("machines were cut one way", servers...)
+
+	for _, what := range []string{"sends to nobody", "hears nobody"} {
+		leader := c.Leader(servers[0])
+		rest := without(servers, leader)
+		for _, s := range rest {
+			if what == "hears nobody" {
+				c.Net.Drop(s, leader)
+			} else {
+				c.Net.Drop(leader, s)
+			}
+		}
+		began := time.Now()
+		l.goOn("the leader "+what, rest...)
+		t.Logf("the leader %s: written again after %s", what, time.Since(began))
+		if now := c.Leader(rest[0]); now.Name == leader.Name {
+			t.Errorf("the leader %s, and leads", what)
+		}
+		c.whole(rest[0])
+		l.goOn("it is healed", servers...)
+	}
+	l.end()
+	c.reachable()
+}
+
+// A leader that is cut off serves its pods, and writes nothing.
+func (c *machines) minority() {
+	t, servers := c.t, c.Hosts[:3]
+	leader := c.Leader(servers[0])
+	rest := without(servers, leader)
+	ofLeader := func() []corev1.Pod {
+		return slices.DeleteFunc(e2e.Pods(t, leader, "web"), func(p corev1.Pod) bool { return p.Spec.NodeName != leader.Name })
+	}
+	if n := len(e2e.Pods(t, leader, "web")); len(ofLeader()) == 0 { // they have moved while it was cut off before: spread them anew
+		for _, replicas := range []int{0, n} {
+			leader.Troupe("scale", "deployment", "web", fmt.Sprint("--replicas=", replicas))
+			e2e.WaitReady(t, leader, "web", replicas)
+		}
+	}
+	own := ofLeader()
+	if len(own) == 0 {
+		t.Fatalf("nothing of web is on %s", leader.Name)
+	}
+	ran := e2e.Tasks(leader)
+	l := write(t, "minority", servers...)
+	l.goOn("at first", servers...)
+	c.Net.Cut(leader)
+	l.goOn("the leader is cut off", rest...)
+	if _, said, code := leader.TryTroupe("", "create", "configmap", "minority", "--from-literal=a=1", "--request-timeout=2s"); code == 0 {
+		t.Errorf("a leader that is alone took a write: %s", said)
+	}
+	c.away(rest[0], leader)
+	for _, p := range own {
+		if host, err := e2e.Backend(leader, "http://"+p.Status.PodIP+":8080/"); err != nil || host != p.Name {
+			t.Errorf("%s on the machine that is cut off: %q, %v", p.Name, host, err)
+		}
+	}
+	for id := range ran {
+		if e2e.Tasks(leader)[id] != ran[id] {
+			t.Errorf("%s does not run any more on the machine that is cut off", id)
+		}
+	}
+	c.whole(rest[0])
+	l.goOn("it is healed", servers...)
+	l.end()
+	for _, h := range servers {
+		if out := h.Troupe("get", "configmap", "minority", "--ignore-not-found", "-o", "name"); out != "" {
+			t.Errorf("what the minority was to write is on %s", h.Name)
+		}
+	}
+}
+
+// All servers go down, and one comes back: it runs what it ran before, also what
+// has ended meanwhile.
+func (c *machines) alone() {
+	t, servers := c.t, c.Hosts[:3]
+	all, s := e2e.Pods(t, servers[0], "web"), servers[0]
+	for _, h := range servers {
+		if slices.ContainsFunc(all, func(p corev1.Pod) bool { return p.Spec.NodeName == h.Name }) {
+			s = h
+		}
+	}
+	own := slices.DeleteFunc(e2e.Pods(t, s, "web"), func(p corev1.Pod) bool { return p.Spec.NodeName != s.Name })
+	if len(own) == 0 {
+		t.Fatalf("nothing of web is on %s", s.Name)
+	}
+	for _, h := range servers {
+		h.Kill()
+	}
+	for i := range own {
+		s.Ctr("tasks", "kill", "--signal", "SIGKILL", e2e.ContainerID(&own[i]))
+	}
+	if out, _, code := s.TryUp("--wait=1s"); code == 0 {
+		t.Errorf("one of three servers is up without the others: %s", out)
+	}
+	for _, p := range own {
+		lab.Eventually(t, e2e.Timeout, p.Name+" answers on a server that is alone", func() error {
+			host, err := e2e.Backend(s, "http://"+p.Status.PodIP+":8080/")
+			if err == nil && host != p.Name {
+				err = errors.New(host)
+			}
+			return err
+		})
+	}
+	for _, h := range without(servers, s) {
+		h.Up()
+	}
+	c.whole(s)
+	for _, p := range own {
+		if now := e2e.Pod(t, s, p.Name); now.UID != p.UID {
+			t.Errorf("%s was replaced", p.Name)
+		}
+	}
+}
+
+// When many machines are silent at once, nothing is replaced, not even what
+// tolerates no silence.
+func (c *machines) manyAtOnce() {
+	t, servers := c.t, c.Hosts[:3]
+	leader := c.Leader(servers[0])
+	cut := []*lab.Host{without(servers, leader)[0], c.Hosts[3], c.Hosts[4]}
+	leader.Troupe("patch", "deployment", "web", "-p",
+		`{"spec":{"template":{"spec":{"tolerations":[{"key":"node.kubernetes.io/unreachable","operator":"Exists","effect":"NoExecute","tolerationSeconds":0}]}}}}`)
+	leader.Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
+	before := e2e.Identities(e2e.WaitReady(t, leader, "web", 5))
+	c.Net.Cut(cut...)
+	lab.Eventually(t, e2e.Timeout, "all of them are not ready", func() error {
+		for _, h := range cut {
+			n, err := leader.Client().CoreV1().Nodes().Get(t.Context(), h.Name, metav1.GetOptions{})
+			if err != nil {
+				return err
+			}
+			if !slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+				return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
+			}) {
+				return errors.New(h.Name + " is ready")
+			}
+		}
+		return nil
+	})
+	lab.Never(t, 6*time.Second, "nothing is replaced", func() error {
+		all, err := e2e.TryPods(t, leader, "web")
+		if err != nil && !apierrors.IsServiceUnavailable(err) { // a leader of two servers may change
+			return err
+		}
+		for i := range all {
+			if _, ok := before[all[i].Name]; !ok || all[i].DeletionTimestamp != nil {
+				return fmt.Errorf("%s of %s", all[i].Name, all[i].Spec.NodeName)
+			}
+		}
+		return nil
+	})
+	c.whole(leader)
+	if out := leader.Troupe("get", "events", "-A"); !strings.Contains(out, "many fell silent at once") {
+		t.Errorf("the events do not say why: %s", out)
+	}
+	e2e.CheckUnchanged(t, "many machines were silent", before, e2e.Identities(e2e.WaitReady(t, leader, "web", 5)))
+	c.reachable()
+}

@@ -1,0 +1,4 @@
+//go:build integration
+
+// Package images_test tests loading, pulling, sharing and garbage collection of images.
+package images_test

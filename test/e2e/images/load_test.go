@@ -1,0 +1,77 @@
+//go:build integration
+
+package images_test
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func TestArchivesThatAreNoImages(t *testing.T) {
+	t.Parallel()
+	h := e2e.Start(t, "troupe-test")
+	check := e2e.StartCanary(t, h)
+	before := h.Troupe("image", "ls")
+	right, err := os.ReadFile(lab.Image(t, "debian")) // of which no layer is there yet
+	if err != nil {
+		t.Fatal(err)
+	}
+	noise := make([]byte, 1<<20)
+	_, _ = rand.NewChaCha8([32]byte{7}).Read(noise)
+	broken := append([]byte(nil), right...)
+	copy(broken[len(broken)/2:], noise[:4096])
+	broken = bytes.ReplaceAll(broken, []byte("debian:latest"), []byte("troupe-test:1")) // a name that is in use
+	for name, content := range map[string][]byte{
+		"nothing": nil, "noise": noise, "text": []byte("FROM scratch\n"), "cut short": right[:len(right)/3], "bytes changed": broken,
+		"zeros": make([]byte, 1<<20), "gzip of nothing": []byte("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff\x03\x00\x00\x00\x00\x00\x00\x00\x00\x00"),
+	} {
+		file := filepath.Join(t.TempDir(), "image.tar")
+		if err := os.WriteFile(file, content, 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if out, said, code := h.TryTroupe("", "image", "load", file); code == 0 || strings.TrimSpace(said) == "" {
+			t.Errorf("%s was loaded: %s%s", name, out, said)
+		}
+	}
+	if after := h.Troupe("image", "ls"); after != before {
+		t.Errorf("images before:\n%safter:\n%s", before, after)
+	}
+	check(t)
+	h.LoadImages("debian") // what was refused is in nobody's way
+}
+
+func TestImages(t *testing.T) {
+	t.Parallel()
+	h := e2e.Start(t)
+	if out := h.Troupe("image", "load", lab.Image(t, "busybox")); !strings.Contains(out, "docker.io/library/busybox:latest") {
+		t.Errorf("load: %s", out)
+	}
+	if out := h.Troupe("image", "ls"); !strings.Contains(out, "docker.io/library/busybox:1.28") {
+		t.Errorf("ls:\n%s", out)
+	}
+	h.Troupe("image", "rm", "busybox:1.28")
+	if out := h.Troupe("image", "ls"); strings.Contains(out, "busybox:1.28") {
+		t.Errorf("ls after rm:\n%s", out)
+	}
+	if _, said, code := h.TryTroupe("", "image", "rm", "nosuch"); code != 1 || !strings.Contains(said, `image "nosuch": not found`) {
+		t.Errorf("rm of none: code %d, %s", code, said)
+	}
+
+	// A pod whose image is missing says so, and runs once it is there.
+	h.TroupeIn(e2e.PodManifest("p", "troupe-test", nil), "apply", "-f", "-")
+	e2e.WaitPod(t, h, "p", "waits for its image", func(p *corev1.Pod) bool {
+		s := p.Status.ContainerStatuses
+		return len(s) == 1 && s[0].State.Waiting != nil && strings.Contains(s[0].State.Waiting.Reason, "Image")
+	})
+	h.LoadImages("troupe-test")
+	e2e.WaitPod(t, h, "p", "runs", e2e.InPhase(corev1.PodRunning))
+}

@@ -1,0 +1,42 @@
+//go:build integration
+
+package images_test
+
+import (
+	"errors"
+	"net/http"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func TestASecondMachineTakesAnImageFromTheFirst(t *testing.T) {
+	t.Parallel()
+	certs := t.TempDir()
+	c := e2e.NewCluster(t, "--certs-dir", certs)
+	c.Containerd = nil // one that is shared has the layers already
+	c.Start(1, 1)
+	server, worker := c.Hosts[0], c.Hosts[1]
+	far := server.ShareRegistry(certs, "far.test")
+	for image, order := range map[string][]*lab.Host{"busybox": {server, worker}, "troupe-test": {worker, server}} {
+		e2e.PushImage(t, far, image+":1", image)
+		manifest, err := lab.ImageOf(t, image).Manifest()
+		if err != nil {
+			t.Fatal(err)
+		}
+		name, layer := "far.test/"+image+":1", manifest.Layers[len(manifest.Layers)-1].Digest.String()
+		order[0].Troupe("image", "pull", name)
+		lab.Eventually(t, e2e.Timeout, "the registry is not asked again", func() error { // a busy machine is not waited for
+			before := far.Asked(http.MethodGet, layer)
+			order[1].Troupe("image", "pull", name)
+			if far.Asked(http.MethodGet, layer) == before {
+				return nil
+			}
+			order[1].Ctr("images", "rm", "--sync", name)
+			return errors.New("it was")
+		})
+		server.Troupe("run", image, "--image", name, "--overrides", `{"spec": {"nodeName": "`+order[1].Name+`", "terminationGracePeriodSeconds": 0}}`, "--command", "--", "sleep", "1000")
+		server.Troupe("wait", "pod", image, "--for=condition=Ready", "--timeout=2m")
+	}
+}

@@ -1,0 +1,54 @@
+//go:build integration
+
+package install_test
+
+import (
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var link = regexp.MustCompile(`\]\(([^)#]+)[^)]*\)`)
+
+// TestTheManualOfThePackage follows each link that its pages have to each other and to
+// files.
+func TestTheManualOfThePackage(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t)
+	m.build("0~1")
+	root := t.TempDir()
+	packed, err := filepath.Glob(filepath.Join(m.dir, "media", "*.deb"))
+	if err != nil || len(packed) != 1 {
+		t.Fatal(packed, err)
+	}
+	if out, err := exec.Command("dpkg-deb", "-x", packed[0], root).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	links := 0
+	err = filepath.WalkDir(filepath.Join(root, "usr/share/doc/troupe"), func(page string, _ fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(page) != ".md" {
+			return err
+		}
+		text, err := os.ReadFile(page)
+		if err != nil {
+			return err
+		}
+		for _, l := range link.FindAllStringSubmatch(string(text), -1) {
+			if strings.Contains(l[1], "://") || strings.Contains(l[1], "*") { // a pattern in code is none
+				continue
+			}
+			links++
+			if _, err := os.Stat(filepath.Join(filepath.Dir(page), l[1])); err != nil {
+				t.Errorf("%s: %v", strings.TrimPrefix(page, root), err)
+			}
+		}
+		return nil
+	})
+	if err != nil || links < 20 {
+		t.Fatalf("%d links, %v", links, err)
+	}
+}

@@ -1,0 +1,301 @@
+//go:build integration
+
+package install_test
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// TestThePackage is its life on a machine of its own, with systemd: installed, upgraded
+// under containers that do not notice, switched off and on, removed, installed again.
+func TestThePackage(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t)
+	one, two := m.build("0~1"), m.build("0~2")
+	m.boot()
+	const all = `find /etc /usr /var /run /lib /opt -iname '*troupe*'
+nft list tables; ctr namespaces ls -q; find /sys/fs/cgroup -name 'troupe*'; ps -eo comm= | grep -E '^(troupe|containerd-shim)'; ip -o link; ip route; true`
+	before := m.run("sh", "-c", all)
+	m.run("dpkg", "-i", one)
+	m.active("active")
+	image, err := os.ReadFile(lab.Image(t, "busybox"))
+	if err == nil {
+		err = os.WriteFile(filepath.Join(m.dir, "media", "busybox.tar"), image, 0o644)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.run("troupe", "image", "load", "/media/busybox.tar")
+	m.run("sh", "-c", `echo '{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {terminationGracePeriodSeconds: 1,
+  containers: [{name: c, image: busybox, imagePullPolicy: Never, args: [sleep, "54321"]}]}}' | troupe apply -f -`)
+	m.run("troupe", "wait", "--for=condition=Ready", "pod/p", "--timeout=2m")
+	var sleeps string
+	lab.Eventually(t, e2e.Timeout, "the container's process has become its program", func() (err error) { // runc has let it go, and no more
+		sleeps, err = m.try("pgrep", "-xf", "sleep 54321")
+		return err
+	})
+
+	agent := m.agent()
+	m.run("dpkg", "-i", two)
+	m.active("active")
+	if now := m.agent(); now == agent {
+		t.Error("after the upgrade the old agent runs")
+	}
+	m.run("systemctl", "kill", "--kill-who=main", "--signal=KILL", "troupe")
+	m.run("troupe", "wait", "--for=condition=Ready", "node", "--all", "--timeout=2m") // who connects waits for the next agent
+	m.active("active")
+	m.run("systemctl", "reload", "troupe")
+	m.run("systemctl", "stop", "troupe")
+	if said, err := m.try("troupe", "get", "pods"); err == nil || !strings.Contains(said, "no agent answers") {
+		t.Errorf("after systemctl stop: %v: %s", err, said)
+	}
+	m.run("systemctl", "start", "troupe")
+	if now := m.run("pgrep", "-xf", "sleep 54321"); now != sleeps {
+		t.Errorf("the container's process was %s and is %s", sleeps, now)
+	}
+
+	m.unfit()
+	if now := m.run("pgrep", "-xf", "sleep 54321"); now != sleeps {
+		t.Errorf("the container's process was %s and is %s", sleeps, now)
+	}
+
+	m.run("troupe", "down")
+	m.active("inactive")
+	m.gone("sleep 54321")
+	m.run("troupe", "up", "--detach")
+	m.active("active")
+	m.run("troupe", "wait", "--for=condition=Ready", "pod/p", "--timeout=2m")
+
+	m.off()
+	m.boot()
+	m.active("active")
+	m.run("troupe", "wait", "--for=condition=Ready", "pod/p", "--timeout=2m")
+
+	m.run("dpkg", "--remove", "troupe")
+	m.gone("sleep 54321")
+	if _, err := m.try("test", "-e", "/etc/troupe/agent.yaml"); err != nil {
+		t.Error("remove took the settings")
+	}
+	m.run("dpkg", "-i", two)
+	m.active("active")
+	m.run("troupe", "wait", "--for=condition=Ready", "pod/p", "--timeout=2m")
+
+	m.run("sh", "-c", "mkdir /media/own && cp /usr/bin/troupe* /media/own")
+	m.run("dpkg", "--remove", "troupe")
+	m.run("/media/own/troupe", "up", "--detach")
+	if said := m.run("dpkg", "-i", two); !strings.Contains(said, `"troupe down", then "systemctl start troupe"`) {
+		t.Errorf("the package beside an agent that is no service: %s", said)
+	}
+	m.active("inactive")
+	if said, err := m.try("systemctl", "start", "troupe"); err == nil {
+		t.Errorf("a second agent starts: %s", said)
+	}
+	m.active("failed")
+	m.run("troupe", "down")
+	m.run("systemctl", "start", "troupe")
+	m.run("troupe", "wait", "--for=condition=Ready", "pod/p", "--timeout=2m")
+
+	m.run("rm", "/etc/troupe/agent.yaml")
+	m.run("dpkg", "--remove", "troupe")
+	m.gone("sleep 54321")
+	m.run("dpkg", "--purge", "troupe")
+	if left := m.run("sh", "-c", all); left != before {
+		t.Errorf("before there was\n%s\nand a purge leaves\n%s", before, left)
+	}
+}
+
+// longRest is what a service says of itself that has failed several times in a row.
+var longRest = regexp.MustCompile(`^Tried again in (4|8|16|30)s: registryAuth: `)
+
+// unfit has the service start with settings that are wrong, and with some that name a
+// file which may come yet.
+func (m *machine) unfit() {
+	m.t.Helper()
+	const settings = "/etc/troupe/agent.yaml"
+	m.run("cp", settings, "/media/agent.yaml")
+	m.run("sh", "-c", "echo 'nmae: x' >>"+settings)
+	if said, err := m.try("systemctl", "restart", "troupe"); err == nil {
+		m.t.Errorf("it starts with a key that there is not: %s", said)
+	}
+	m.active("failed") // and nobody tries it again
+	if log := m.run("journalctl", "-u", "troupe", "-n", "20", "--no-pager"); !strings.Contains(log, "did you mean name?") {
+		m.t.Errorf("the log does not say why: %s", log)
+	}
+
+	m.run("sh", "-c", "cp /media/agent.yaml "+settings+"; echo 'registryAuth: /etc/troupe/none.json' >>"+settings)
+	m.run("systemctl", "start", "--no-block", "troupe")
+	lab.Eventually(m.t, e2e.Timeout, "the service rests between its tries", func() error {
+		if said := m.run("systemctl", "show", "--value", "--property=StatusText", "troupe"); !longRest.MatchString(said) {
+			return errors.New(said)
+		}
+		return nil
+	})
+	if said, err := m.try("troupe", "get", "pods"); err == nil || !strings.Contains(said, "no agent answers") {
+		m.t.Errorf("who asks meanwhile: %v: %s", err, said)
+	}
+	m.run("cp", "/media/agent.yaml", settings)
+	m.run("systemctl", "restart", "troupe")
+	m.active("active")
+}
+
+// machine is one with systemd as its process 1, in namespaces.
+type machine struct {
+	t      *testing.T
+	dir    string
+	cgroup string
+	off    func()
+	init   string // the process id of its process 1 here
+}
+
+func newMachine(t *testing.T) *machine {
+	t.Helper()
+	m := &machine{t: t, dir: t.TempDir(), off: func() {}}
+	m.cgroup = "troupe-" + strings.ReplaceAll(filepath.Base(filepath.Dir(m.dir)), "/", "")
+	t.Cleanup(func() {
+		m.off()
+		if err := unix.Unmount(filepath.Join(m.dir, "upper"), unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, fs.ErrNotExist) { // or it was never booted
+			t.Error(err)
+		}
+	})
+	return m
+}
+
+// build makes a package of that version, and says where the machine has it.
+func (m *machine) build(version string) string {
+	m.t.Helper()
+	root, err := lab.Root()
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	media := filepath.Join(m.dir, "media")
+	if err := os.MkdirAll(media, 0o755); err != nil {
+		m.t.Fatal(err)
+	}
+	c := exec.Command(filepath.Join(root, "deploy/deb/build"), media)
+	c.Env = append(os.Environ(), "VERSION="+version, "COMPRESS=none")
+	if out, err := c.CombinedOutput(); err != nil {
+		m.t.Fatalf("%v: %s", err, out)
+	}
+	all, err := filepath.Glob(filepath.Join(media, "troupe_"+version+"_*.deb"))
+	if err != nil || len(all) != 1 {
+		m.t.Fatalf("%v, %v", all, err)
+	}
+	return "/media/" + filepath.Base(all[0])
+}
+
+// boot switches the machine on, and returns when its services run.
+func (m *machine) boot() {
+	m.t.Helper()
+	c := exec.Command("testdata/boot", m.dir, m.cgroup)
+	said := &strings.Builder{}
+	c.Stdout, c.Stderr = said, said
+	if err := c.Start(); err != nil {
+		m.t.Fatal(err)
+	}
+	ended := make(chan struct{})
+	go func() {
+		_ = c.Wait()
+		close(ended)
+	}()
+	m.off = func() {
+		m.off = func() {}
+		_ = c.Process.Signal(syscall.SIGKILL) // its process 1 goes with it, and all others with that
+		<-ended
+		lab.Eventually(m.t, e2e.Timeout, "the machine's cgroups are removed", m.removeCgroups)
+	}
+	lab.Eventually(m.t, e2e.Timeout, "systemd runs", func() error {
+		select {
+		case <-ended: // what it said is whole
+			m.t.Fatalf("the machine does not boot: %s", said)
+		default:
+		}
+		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", c.Process.Pid))
+		if err != nil {
+			return err
+		}
+		m.init = strings.TrimSpace(string(b))
+		if state, err := m.try("systemctl", "is-system-running"); state != "running" && state != "degraded" {
+			return fmt.Errorf("%s %w", state, err)
+		}
+		return nil
+	})
+}
+
+func (m *machine) removeCgroups() error {
+	all, err := filepath.Glob("/sys/fs/cgroup/*/" + m.cgroup)
+	if err != nil {
+		return err
+	}
+	for _, dir := range append(all, filepath.Join("/sys/fs/cgroup", m.cgroup)) {
+		var found []string
+		_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+			if err == nil && e.IsDir() {
+				found = append(found, path)
+			}
+			return nil
+		})
+		for _, d := range slices.Backward(found) {
+			if err := unix.Rmdir(d); err != nil && !errors.Is(err, unix.ENOENT) {
+				return fmt.Errorf("%s: %w", d, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (m *machine) try(command ...string) (string, error) {
+	c := exec.Command("nsenter", append([]string{"--all", "--target", m.init, "--"}, command...)...)
+	c.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "DEBIAN_FRONTEND=noninteractive"}
+	out, err := c.CombinedOutput()
+	return strings.TrimSpace(string(out)), err
+}
+
+// run runs a command on the machine, and returns what it printed.
+func (m *machine) run(command ...string) string {
+	m.t.Helper()
+	out, err := m.try(command...)
+	if err != nil {
+		log, _ := m.try("journalctl", "-u", "troupe", "-n", "30", "--no-pager")
+		m.t.Fatalf("%s: %v: %s\n%s", strings.Join(command, " "), err, out, log)
+	}
+	return out
+}
+
+// active returns when the service is that.
+func (m *machine) active(want string) {
+	m.t.Helper()
+	lab.Eventually(m.t, e2e.Timeout, "the service is "+want, func() error {
+		if got, _ := m.try("systemctl", "is-active", "troupe"); got != want {
+			return fmt.Errorf("it is %s", got)
+		}
+		return nil
+	})
+}
+
+// agent is the process id of the service.
+func (m *machine) agent() string {
+	m.t.Helper()
+	return m.run("systemctl", "show", "--value", "--property=MainPID", "troupe")
+}
+
+func (m *machine) gone(process string) {
+	m.t.Helper()
+	if out, err := m.try("pgrep", "-xf", process); err == nil {
+		m.t.Errorf("%s runs: %s", process, out)
+	}
+}

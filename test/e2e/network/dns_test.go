@@ -1,0 +1,378 @@
+//go:build integration
+
+package network_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/miekg/dns"
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// outside is the resolver that the host of the test has, and later the one that
+// it has then; nobody else answers for names outside of the cluster.
+const (
+	outside = "127.0.0.99"
+	later   = "127.0.0.98"
+)
+
+// answerOutside answers at an address of the host until the test ends: its name
+// at.example.com is the address itself.
+func answerOutside(t *testing.T, h *lab.Host, addr string) {
+	t.Helper()
+	record := func(text string) dns.RR {
+		r, err := dns.NewRR(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return r
+	}
+	soa := record("example.com. 60 IN SOA ns.example.com. root.example.com. 1 2 3 4 30")
+	handler := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
+		m := new(dns.Msg).SetReply(q)
+		m.RecursionAvailable = true
+		switch asked := q.Question[0]; {
+		case asked.Name == "www.example.com." && asked.Qtype == dns.TypeA:
+			m.Answer = []dns.RR{record("www.example.com. 60 IN A 192.0.2.1")}
+		case asked.Name == "at.example.com." && asked.Qtype == dns.TypeA:
+			m.Answer = []dns.RR{record("at.example.com. 0 IN A " + addr)}
+		case asked.Name == "www.example.com.", asked.Name == "at.example.com.":
+			m.Ns = []dns.RR{soa}
+		default:
+			m.Rcode, m.Ns = dns.RcodeNameError, []dns.RR{soa}
+		}
+		_ = w.WriteMsg(m)
+	})
+	var servers []*dns.Server
+	err := h.In(func() error {
+		p, err := net.ListenPacket("udp4", addr+":53")
+		if err != nil {
+			return err
+		}
+		l, err := net.Listen("tcp4", addr+":53")
+		if err != nil {
+			return err
+		}
+		servers = []*dns.Server{{PacketConn: p, Handler: handler}, {Listener: l, Handler: handler}}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range servers {
+		up := make(chan struct{})
+		s.NotifyStartedFunc = func() { close(up) }
+		go func() { _ = s.ActivateAndServe() }()
+		<-up
+		t.Cleanup(func() { _ = s.Shutdown() })
+	}
+}
+
+// muslLookup builds a program that asks as musl's resolver does.
+func muslLookup(t *testing.T, path string) {
+	t.Helper()
+	const source = `
+#include <arpa/inet.h>
+#include <netdb.h>
+#include <stdio.h>
+int main(int argc, char **argv) {
+	struct addrinfo hints = {.ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM}, *found;
+	int err = getaddrinfo(argv[1], 0, &hints, &found);
+	if (err) return fprintf(stderr, "%s: %s\n", argv[1], gai_strerror(err)), 1;
+	for (; found; found = found->ai_next) {
+		char text[INET6_ADDRSTRLEN];
+		getnameinfo(found->ai_addr, found->ai_addrlen, text, sizeof text, 0, 0, NI_NUMERICHOST);
+		puts(text);
+	}
+	return 0;
+}
+`
+	if err := os.WriteFile(path+".c", []byte(source), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command("musl-gcc", "-static", "-o", path, path+".c").CombinedOutput(); err != nil {
+		t.Fatalf("musl-gcc: %v: %s", err, out)
+	}
+}
+
+// take has the port of an address, which need not stand on the host.
+func take(t *testing.T, h *lab.Host, addr string) (held net.PacketConn) {
+	t.Helper()
+	free := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
+		return errors.Join(c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) }), err)
+	}}
+	if err := h.In(func() (err error) {
+		held, err = free.ListenPacket(e2e.RequestContext(t), "udp4", addr)
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return held
+}
+
+const namesManifest = `apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec:
+  clusterIP: 10.96.7.7
+  selector: {app: web}
+  ports: [{name: http, port: 80, targetPort: 8080}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: db}
+spec:
+  clusterIP: None
+  selector: {app: db}
+  ports: [{name: sql, port: 5432, targetPort: 8080}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: site}
+spec: {type: ExternalName, externalName: www.example.com}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: ring}
+spec: {type: ExternalName, externalName: ring.default.svc.cluster.local}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: many}
+spec: {clusterIP: None, ports: [{port: 80}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: db-0, labels: {app: db}}
+spec:
+  hostname: db-0
+  subdomain: db
+  terminationGracePeriodSeconds: 1
+  containers: [{name: c, image: troupe-test, imagePullPolicy: IfNotPresent}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: ask}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+  - name: c
+    image: dnsutils:1
+    imagePullPolicy: IfNotPresent
+    command: [sleep, infinity]
+    volumeMounts: [{name: tools, mountPath: /tools}]
+  volumes: [{name: tools, hostPath: {path: %s}}]
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: many-1, labels: {kubernetes.io/service-name: many}}
+addressType: IPv4
+ports: [{port: 80}]
+endpoints:
+`
+
+// TestNames: pods and the machine itself find services by their names, with the
+// resolvers that there are.
+func TestNames(t *testing.T) {
+	t.Parallel()
+	h := e2e.NewHost(t, lab.Options{Resolvers: []string{outside}, Restart: true})
+	answerOutside(t, h, outside)
+	answerOutside(t, h, later)
+	held := take(t, h, "10.96.0.10:53")
+	h.Up()
+	lab.Eventually(t, e2e.Timeout, "the log says who keeps the DNS from answering", func() error {
+		log, err := os.ReadFile(filepath.Join(h.Data, "trouped.log"))
+		if err != nil || strings.Contains(string(log), "another program has the port") {
+			return err
+		}
+		return fmt.Errorf("it does not")
+	})
+	held.Close()
+	h.LoadImages("dnsutils", "troupe-test")
+	tools := filepath.Join(h.Dir, "tools")
+	if err := os.Mkdir(tools, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	muslLookup(t, filepath.Join(tools, "musl"))
+	manifest := fmt.Sprintf(namesManifest, tools)
+	var many []string
+	for i := range 60 {
+		addr := fmt.Sprintf("198.51.100.%d", i)
+		many = append(many, addr)
+		manifest += fmt.Sprintf("- {addresses: [%s]}\n", addr)
+	}
+	h.TroupeIn(manifest, "apply", "-f", "-")
+	e2e.WaitPod(t, h, "ask", "is Ready", e2e.IsReady)
+	db := e2e.WaitPod(t, h, "db-0", "is Ready", e2e.IsReady).Status.PodIP
+	reverse, err := dns.ReverseAddr(db)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// in runs a command in a pod: what it printed, word by word, or its failure.
+	in := func(pod string, command ...string) string {
+		out, said, code := h.TryTroupe("", append([]string{"exec", pod, "--"}, command...)...)
+		if code != 0 {
+			return fmt.Sprintf("code %d %s", code, said)
+		}
+		return strings.Join(strings.Fields(out), " ")
+	}
+	want := func(what, got, want string) {
+		t.Helper()
+		if got != want {
+			t.Errorf("%s:\n got %q\nwant %q", what, got, want)
+		}
+	}
+	resolves := func() {
+		t.Helper()
+		lab.Eventually(t, e2e.Timeout, "the pod of db is found by its name", func() error {
+			if got := in("ask", "dig", "+short", "+search", "+tries=1", "+timeout=1", "db-0.db"); got != db {
+				return fmt.Errorf("%q", got)
+			}
+			return nil
+		})
+	}
+	resolves()
+
+	t.Run("files", func(t *testing.T) {
+		want("resolv.conf", in("ask", "cat", "/etc/resolv.conf"), "search default.svc.cluster.local svc.cluster.local cluster.local nameserver 10.96.0.10 options ndots:5")
+		if hosts := h.Troupe("exec", "db-0", "--", "cat", "/etc/hosts"); !strings.Contains(hosts, db+"\tdb-0.db.default.svc.cluster.local\tdb-0\n") {
+			t.Errorf("/etc/hosts of db-0: %s", hosts)
+		}
+		want("variables", in("ask", "printenv", "WEB_SERVICE_HOST", "WEB_SERVICE_PORT_HTTP", "WEB_PORT"), "10.96.7.7 80 tcp://10.96.7.7:80")
+	})
+	t.Run("glibc", func(t *testing.T) {
+		glibc := func(names ...string) string {
+			words := strings.Fields(in("ask", append([]string{"getent", "ahostsv4"}, names...)...))
+			slices.Sort(words)
+			return strings.Join(slices.Compact(words), " ")
+		}
+		for name, addr := range map[string]string{
+			"web": "10.96.7.7", "WEB.default": "10.96.7.7", "web.default.svc": "10.96.7.7", "web.default.svc.cluster.local.": "10.96.7.7",
+			"db": db, "db-0.db": db, "www.example.com": "192.0.2.1", "site": "192.0.2.1",
+		} {
+			if got := glibc(name); !strings.Contains(got, addr+" DGRAM RAW STREAM") {
+				t.Errorf("%s: %q lacks %s", name, got, addr)
+			}
+		}
+		// The answer does not fit into a packet: it is asked for again over TCP.
+		got := glibc("many")
+		for _, addr := range many {
+			if !strings.Contains(got, addr+" ") {
+				t.Errorf("many: %q lacks %s", got, addr)
+			}
+		}
+		want("an address", in("ask", "getent", "hosts", db), db+" db-0.db.default.svc.cluster.local")
+		for _, name := range []string{"none", "none.default.svc.cluster.local", "none.example.com", "ring"} {
+			if got := in("ask", "getent", "ahosts", name); !strings.HasPrefix(got, "code 2 ") {
+				t.Errorf("%s: %q", name, got)
+			}
+		}
+	})
+	t.Run("musl", func(t *testing.T) {
+		for name, addr := range map[string]string{"web": "10.96.7.7", "db-0.db": db, "www.example.com": "192.0.2.1", "site": "192.0.2.1"} {
+			want(name, in("ask", "/tools/musl", name), addr)
+		}
+		if got := strings.Fields(in("ask", "/tools/musl", "many")); len(got) < 10 || !slices.Contains(many, got[0]) { // it asks over UDP alone
+			t.Errorf("many: %q", got)
+		}
+		if got := in("ask", "/tools/musl", "none"); !strings.HasPrefix(got, "code 1 ") {
+			t.Errorf("none: %q", got)
+		}
+	})
+	t.Run("go", func(t *testing.T) {
+		want("all", in("db-0", "troupe-test", "resolve", "web", "web.default.svc.cluster.local", "www.example.com", "site"), "10.96.7.7 10.96.7.7 192.0.2.1 192.0.2.1")
+		if got := in("db-0", "troupe-test", "resolve", "none"); !strings.Contains(got, "no such host") {
+			t.Errorf("none: %q", got)
+		}
+	})
+	t.Run("busybox", func(t *testing.T) {
+		for name, addr := range map[string]string{"web.default.svc.cluster.local": "10.96.7.7", "www.example.com": "192.0.2.1"} {
+			if got := in("db-0", "nslookup", name); !strings.Contains(got, addr) {
+				t.Errorf("%s: %q", name, got)
+			}
+		}
+	})
+	t.Run("dig", func(t *testing.T) {
+		asks := map[string]func(args ...string) string{
+			"pod": func(args ...string) string { return in("ask", append([]string{"dig"}, args...)...) },
+			"host": func(args ...string) string {
+				return strings.Join(strings.Fields(h.Exec("dig", append([]string{"@10.96.0.10"}, args...)...)), " ")
+			},
+		}
+		for who, dig := range asks {
+			for _, network := range []string{"+notcp", "+tcp"} {
+				for question, answer := range map[string]string{
+					"web.default.svc.cluster.local A":              "10.96.7.7",
+					"web.default.svc.cluster.local AAAA":           "",
+					"_http._tcp.web.default.svc.cluster.local SRV": "0 100 80 web.default.svc.cluster.local.",
+					"_sql._tcp.db.default.svc.cluster.local SRV":   "0 100 8080 db-0.db.default.svc.cluster.local.",
+					reverse + " PTR":                               "db-0.db.default.svc.cluster.local.",
+					"7.7.96.10.in-addr.arpa PTR":                   "web.default.svc.cluster.local.",
+					"dns-version.cluster.local TXT":                `"1.1.0"`,
+					"10-244-0-99.default.pod.cluster.local A":      "10.244.0.99",
+					"site.default.svc.cluster.local A":             "www.example.com. 192.0.2.1",
+					"www.example.com A":                            "192.0.2.1",
+				} {
+					want(who+" "+network+" "+question, dig(append(strings.Fields(question), "+short", network)...), answer)
+				}
+			}
+			for question, status := range map[string]string{
+				"web.default.svc.cluster.local AAAA": "status: NOERROR", "none.default.svc.cluster.local A": "status: NXDOMAIN",
+				"ring.default.svc.cluster.local A": "status: SERVFAIL", "none.example.com A": "status: NXDOMAIN", "cluster.local AXFR": "Transfer failed",
+			} {
+				if got := dig(strings.Fields(question)...); !strings.Contains(got, status) {
+					t.Errorf("%s: %s: %q", who, question, got)
+				}
+			}
+			if got := dig("many.default.svc.cluster.local", "+notcp", "+ignore", "+noedns"); !strings.Contains(got, "flags: qr aa tc rd ra") {
+				t.Errorf("%s: cut off: %q", who, got)
+			}
+		}
+	})
+
+	t.Run("with other resolvers", func(t *testing.T) {
+		at := func() string { return in("ask", "dig", "+short", "at.example.com") }
+		want("before", at(), outside)
+		h.SetResolvers(later)
+		if err := unix.Kill(h.PID(), unix.SIGHUP); err != nil {
+			t.Fatal(err)
+		}
+		lab.Eventually(t, e2e.Timeout, "the other one is asked", func() error {
+			if got := at(); got != later {
+				return fmt.Errorf("%q", got)
+			}
+			return nil
+		})
+	})
+	t.Run("without the agent and with another one", func(t *testing.T) {
+		before := e2e.Identities([]corev1.Pod{*e2e.Pod(t, h, "ask"), *e2e.Pod(t, h, "db-0")})
+		h.Kill()
+		if lo := h.Exec("ip", "-4", "addr", "show", "dev", "lo"); !strings.Contains(lo, "inet 10.96.0.10/32") {
+			t.Errorf("the address has gone with the agent: %s", lo)
+		}
+		resolves()
+		r := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return h.Dial(ctx, network, "10.96.0.10:53")
+		}}
+		addrs, err := r.LookupHost(e2e.RequestContext(t), "db-0.db.default.svc.cluster.local")
+		if err != nil || !slices.Equal(addrs, []string{db}) {
+			t.Errorf("the machine itself: %v, %v", addrs, err)
+		}
+		e2e.CheckUnchanged(t, "the agent was killed", before, e2e.Identities([]corev1.Pod{*e2e.Pod(t, h, "ask"), *e2e.Pod(t, h, "db-0")}))
+	})
+}

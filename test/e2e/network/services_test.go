@@ -1,0 +1,105 @@
+//go:build integration
+
+package network_test
+
+import (
+	"bufio"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func TestConnectionsGoToEachPodInTurn(t *testing.T) {
+	t.Parallel()
+	h := e2e.Shared(t)
+	url := e2e.DeployWeb(t, h, 3)
+	e2e.WaitRoundRobin(t, h, url, 3) // from now on nothing changes
+	by := map[string]int{}
+	for range 300 {
+		host, err := e2e.Backend(h, url)
+		if err != nil {
+			t.Fatal(err)
+		}
+		by[host]++
+	}
+	if got := slices.Collect(maps.Values(by)); !slices.Equal(got, []int{100, 100, 100}) {
+		t.Errorf("300 connections from the machine went to %v", by)
+	}
+
+	// The same from a pod, by the service's name.
+	h.TroupeIn(e2e.PodManifest("client", "busybox", []string{"sleep", "1000"}), "apply", "-f", "-")
+	e2e.WaitPod(t, h, "client", "is ready", e2e.IsReady)
+	out := h.Troupe("exec", "client", "--", "sh", "-c", "for i in $(seq 30); do wget -q -O - http://web/; done")
+	by = map[string]int{}
+	for s := bufio.NewScanner(strings.NewReader(out)); s.Scan(); {
+		if host, ok := strings.CutPrefix(s.Text(), "host: "); ok {
+			by[host]++
+		}
+	}
+	if got := slices.Collect(maps.Values(by)); !slices.Equal(got, []int{10, 10, 10}) {
+		t.Errorf("30 connections from a pod went to %v", by)
+	}
+}
+
+func TestARolloutLosesNothing(t *testing.T) {
+	t.Parallel()
+	h := e2e.Shared(t)
+	url := e2e.DeployWeb(t, h, 3)
+	r := e2e.StartTraffic(t, h, url)
+	r.WaitResponses(t, 50)
+	rollout := func(args ...string) {
+		t.Helper()
+		h.Troupe(args...)
+		h.Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
+		r.WaitResponses(t, 50)
+	}
+	rollout("set", "image", "deployment/web", "c=troupe-test:1")
+	rollout("rollout", "undo", "deployment", "web")
+	rollout("scale", "deployment", "web", "--replicas=6")
+	h.Troupe("set", "env", "deployment/web", "ROUND=2") // and scaled in the midst of it
+	rollout("scale", "deployment", "web", "--replicas=2")
+	rollout("delete", "pod", e2e.WaitReady(t, h, "web", 2)[0].Name, "--wait=false") // all at once would leave nobody
+
+	// An image that does not exist stops at its budget, and takes nobody away.
+	h.Troupe("set", "image", "deployment/web", "c=none.invalid/none:1")
+	lab.Eventually(t, e2e.Timeout, "the broken image is seen", func() error {
+		if out := h.Troupe("get", "pods", "-l", "app=web"); !strings.Contains(out, "ImagePullBackOff") && !strings.Contains(out, "ErrImagePull") {
+			return fmt.Errorf("%s", out)
+		}
+		return nil
+	})
+	r.WaitResponses(t, 100)
+	rollout("rollout", "undo", "deployment", "web")
+	r.StopAndCheck(t)
+}
+
+func TestForwardingGoesOnWhateverFails(t *testing.T) {
+	t.Parallel()
+	h := e2e.Start(t, "troupe-test")
+	url := e2e.DeployWeb(t, h, 3)
+	r := e2e.StartTraffic(t, h, url)
+	r.WaitResponses(t, 50)
+	for _, actor := range []string{
+		"control/controllers/services/default.web", "control/controllers/services", "node/proxy/default.web", "node/proxy", "node/resolver",
+	} {
+		h.Troupe("actors", "restart", actor)
+		r.WaitResponses(t, 50)
+	}
+	h.Kill()
+	r.WaitResponses(t, 50) // with no agent at all
+	h.Up()
+	h.Troupe("scale", "deployment", "web", "--replicas=4")
+	h.Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
+	lab.Eventually(t, e2e.Timeout, "the pod that came after the agent was killed is asked", func() error {
+		if by := r.Responses(); len(by) != 4 {
+			return fmt.Errorf("%v", by)
+		}
+		return nil
+	})
+	r.StopAndCheck(t)
+}

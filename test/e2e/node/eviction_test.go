@@ -1,0 +1,91 @@
+//go:build integration
+
+package node_test
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/runtime/cgroup"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// The machine is as small as the cgroup of its pods.
+func TestWhoTakesTooMuchIsEvicted(t *testing.T) {
+	t.Parallel()
+	h := e2e.NewHost(t, lab.Options{Containerd: lab.StartContainerd(t)})
+	if err := cgroup.Make("/"+h.Cgroup, container.Resources{Memory: 500 << 20, PIDs: 1000}); err != nil {
+		t.Fatal(err)
+	}
+	h.Up()
+	h.LoadImages("troupe-test")
+	h.TroupeIn(e2e.ShellPodManifest("modest", "true", "resources: {requests: {memory: 50Mi}, limits: {ephemeral-storage: 5Mi}}"), "apply", "-f", "-")
+	before := e2e.Identities(e2e.WaitReady(t, h, "modest", 1))
+	for _, c := range []struct{ name, script, more, why string }{
+		{"writes", "head -c 9000000 /dev/zero >/file", "resources: {limits: {ephemeral-storage: 5Mi}}", "exceeds the total limit of containers 5Mi"},
+		{"forks", "for i in $(seq 950); do sleep 600 & done; wait", "", "The node was low on resource: pids."},
+		{"allocates", "troupe-test memory 420Mi", "", "The node was low on resource: memory."},
+	} {
+		h.TroupeIn(e2e.ShellPodManifest(c.name, c.script, c.more), "apply", "-f", "-")
+		if s := e2e.WaitPod(t, h, c.name, "has failed", e2e.InPhase(corev1.PodFailed)).Status; s.Reason != "Evicted" || !strings.Contains(s.Message, c.why) {
+			t.Errorf("who %s: %s: %s", c.name, s.Reason, s.Message)
+		}
+		h.Troupe("delete", "pod", c.name)
+	}
+	e2e.CheckUnchanged(t, "their neighbour", before, e2e.Identities(e2e.WaitReady(t, h, "modest", 1)))
+	h.Troupe("delete", "pod", "modest")
+	evictsInOrder(t, h)
+}
+
+// evictsInOrder has a pod of system priority take more and more, of 500 MiB.
+func evictsInOrder(t *testing.T, h *lab.Host) {
+	h.Troupe("create", "priorityclass", "high", "--value=1000")
+	order := []struct{ name, class, takes, asks string }{
+		{"low", "", "70Mi", "10Mi"},
+		{"high", "high", "80Mi", "10Mi"},
+		{"within", "", "70Mi", "120Mi"},
+		{"system", "system-cluster-critical", "1Mi", "10Mi"},
+	}
+	for _, p := range order {
+		h.TroupeIn(e2e.ShellPodManifest(p.name, "exec troupe-test memory "+p.takes, "resources: {requests: {memory: "+p.asks+"}}")+"  priorityClassName: "+strconv.Quote(p.class), "apply", "-f", "-")
+	}
+	for _, p := range order {
+		e2e.WaitReady(t, h, p.name, 1)
+	}
+	uses := func() int64 {
+		use, err := cgroup.Usage("/" + h.Cgroup)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return use.Memory >> 20
+	}
+	for _, p := range order {
+		e2e.WaitOutput(t, h, "took", "logs", p.name)
+	}
+	for i, next := range order[:3] {
+		// What the last one had comes back by and by, so it is filled up again and again. A pod has
+		// failed before its memory goes: of one that still runs, all was counted.
+		lab.Eventually(t, e2e.Timeout, next.name+" is evicted", func() error {
+			used := uses()
+			s := e2e.Pod(t, h, next.name).Status
+			if s.Phase == corev1.PodFailed && s.Reason == "Evicted" {
+				return nil
+			}
+			if used < 405 {
+				h.Troupe("exec", "system", "--", "sh", "-c", fmt.Sprintf("(troupe-test memory %dMi 2>&1 &) | head -n 1", 415-used))
+			}
+			return fmt.Errorf("all use %d MiB, and it is %s: %s", used, s.Phase, s.Message)
+		})
+		for _, later := range order[i+1:] {
+			if p := e2e.Pod(t, h, later.name); !e2e.IsReady(p) {
+				t.Fatalf("%s has gone with %s: %s", later.name, next.name, p.Status.Message)
+			}
+		}
+	}
+}

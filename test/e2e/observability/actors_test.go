@@ -1,0 +1,28 @@
+//go:build integration
+
+package observability_test
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+)
+
+func TestActorsAreShown(t *testing.T) {
+	t.Parallel()
+	h := e2e.Shared(t)
+	h.TroupeIn(e2e.RCManifest("web", 1, "troupe-test"), "apply", "-f", "-")
+	p := e2e.WaitReady(t, h, "web", 1)[0]
+	out := h.Troupe("actors")
+	for _, want := range []string{"control", "registry", "scheduler", "node", h.Namespace + ".web", h.Namespace + "." + p.Name} {
+		if !strings.Contains(out, want) {
+			t.Errorf("no %s in:\n%s", want, out)
+		}
+	}
+	var all struct{ Items []e2e.Actor }
+	if err := json.Unmarshal([]byte(h.Troupe("actors", "-o", "json")), &all); err != nil || len(all.Items) < 10 {
+		t.Errorf("-o json: %d actors, %v", len(all.Items), err)
+	}
+}

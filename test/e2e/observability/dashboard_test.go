@@ -1,0 +1,79 @@
+//go:build integration
+
+package observability_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// TestTheDashboard: an operator finds on the page what is wrong on a real machine,
+// what the machine uses, and how busy a service is.
+func TestTheDashboard(t *testing.T) {
+	t.Parallel()
+	h := e2e.Shared(t)
+	url := e2e.DeployWeb(t, h, 2)
+	h.TroupeIn(e2e.PodManifest("broken", "troupe-test", []string{"exit", "3"}), "apply", "-f", "-")
+	ctx, cancel := context.WithCancel(t.Context())
+	cmd := h.TroupeCommand(ctx, "dashboard")
+	said, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		cancel()
+		_ = cmd.Wait()
+	}()
+	line, err := bufio.NewReader(said).ReadString('\n')
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := strings.TrimSpace(line)
+	shows := func(page string, words ...string) {
+		t.Helper()
+		lab.Eventually(t, e2e.Timeout, fmt.Sprintf("/%s shows %q", page, words), func() error {
+			e2e.WaitHTTP(t, h, url) // one more connection
+			r, err := h.HTTP().Get(at + page)
+			if err != nil {
+				return err
+			}
+			defer r.Body.Close()
+			text, err := io.ReadAll(r.Body)
+			if err != nil || r.StatusCode != http.StatusOK {
+				return fmt.Errorf("%s, %v: %s", r.Status, err, text)
+			}
+			for _, w := range words {
+				if !strings.Contains(string(text), w) {
+					return fmt.Errorf("no %q in %s", w, text)
+				}
+			}
+			return nil
+		})
+	}
+	shows("", "CrashLoopBackOff", "broken", "exit code 3", " GiB of ")
+	shows("object?of=nodes/"+h.Name, "Memory in the last", "broken")
+	shows("services", "2 of 2 ready", "/s</td>")
+	broken := h.Namespace + ".broken"
+	shows("actors?node="+h.Name+"&q="+broken, "control/controllers/pods/"+broken, "node/pods/"+broken)
+
+	lab.Eventually(t, e2e.Timeout, "the browser shows it", func() error { // between its back-offs the pod runs
+		shown := h.Exec("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
+			"--disable-background-networking", "--disable-component-update", "--disable-sync",
+			"--user-data-dir="+t.TempDir(), "--virtual-time-budget=3000", "--dump-dom", at+"pods?q=broken")
+		if !strings.Contains(shown, "CrashLoopBackOff") || !strings.Contains(shown, ">Pause</button>") { // which its script has made
+			return fmt.Errorf("it shows:\n%s", shown)
+		}
+		return nil
+	})
+}

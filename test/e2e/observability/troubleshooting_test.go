@@ -1,0 +1,120 @@
+//go:build integration
+
+package observability_test
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// leaky takes 5 MiB of memory a second, up to 1.5 GiB. The machines of the lab are one
+// in truth, so all of them fill up, but one has this pod.
+const leaky = `apiVersion: v1
+kind: Pod
+metadata: {name: leaky}
+spec:
+  nodeName: m2
+  terminationGracePeriodSeconds: 0
+  containers:
+  - name: c
+    image: troupe-test
+    imagePullPolicy: IfNotPresent
+    command: [sh, -c, "for i in $(seq 300); do dd if=/dev/zero bs=1M count=5 >>/leak/all; sleep 1; done; sleep 1000"]
+    volumeMounts: [{name: leak, mountPath: /leak}]
+  volumes: [{name: leak, emptyDir: {medium: Memory}}]
+`
+
+// TestAnOperatorFindsOut is about three machines with a load on them: whoever knows
+// only the commands and the page finds out what is wrong.
+func TestAnOperatorFindsOut(t *testing.T) {
+	t.Parallel()
+	c := e2e.StartCluster(t, 3, 0)
+	for _, h := range c.Hosts {
+		h.LoadImages("troupe-test")
+	}
+	m1, m2 := c.Hosts[0], c.Hosts[1]
+	m1.TroupeIn(leaky, "apply", "-f", "-") // it takes a while until that can be seen
+	ann := filepath.Join(t.TempDir(), "ann")
+	m1.Troupe("credential", "create", "--user", "ann", "--group", "system:masters", ann)
+	m1.TroupeIn(e2e.WithLongShutdown(e2e.WebManifest(6, "troupe-test")), "apply", "-f", "-")
+	m1.Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
+	load := e2e.StartTraffic(t, m1, "http://"+m1.Troupe("get", "service", "web", "-o", "jsonpath={.spec.clusterIP}")+"/")
+	load.WaitResponses(t, 50)
+
+	t.Run("why a pod does not start", func(t *testing.T) {
+		m1.For(t).TroupeIn(`apiVersion: v1
+kind: Pod
+metadata: {name: large}
+spec:
+  containers: [{name: c, image: troupe-test, resources: {requests: {memory: 900Gi}}}]
+`, "apply", "-f", "-")
+		lab.Eventually(t, e2e.Timeout, "it is told", func() error {
+			out, said, _ := m1.For(t).TryTroupe("", "why", "pod", "large")
+			if !strings.Contains(out, "3 nodes lack memory") || !strings.Contains(out, "900Gi") {
+				return errors.New(out + said)
+			}
+			return nil
+		})
+		if out := m1.For(t).Troupe("why"); !strings.Contains(out, "pod/large") || strings.Contains(out, "web") {
+			t.Errorf("what waits: %s", out)
+		}
+	})
+	t.Run("which actor is slow", func(t *testing.T) {
+		lab.Eventually(t, e2e.Timeout, "the slowest says so itself", func() error { // it may be slower still when it is asked
+			out, said, _ := m1.For(t).TryTroupe("", "actors", "--hot")
+			_, slow, _ := strings.Cut(out, "\nSlowest:\n")
+			first := regexp.MustCompile(`(?m)^(m\d:\S+) .* (\S+) \S+$`).FindStringSubmatch(slow)
+			if first == nil {
+				return fmt.Errorf("no actor is slow: %s%s", out, said)
+			}
+			if told, said, _ := m1.For(t).TryTroupe("", "actors", "describe", first[1]); !strings.Contains(told, "Slowest:       "+first[2]) {
+				return fmt.Errorf("%s is the slowest: %s\nby itself: %s%s", first[1], out, told, said)
+			}
+			return nil
+		})
+		for range 3 { // one that does not stay up stands out
+			m1.For(t).Troupe("actors", "restart", "m3:node/resolver")
+		}
+		lab.Eventually(t, e2e.Timeout, "it is seen", func() error {
+			if out := m1.For(t).Troupe("actors", "--hot"); !regexp.MustCompile(`m3:node/resolver .* made to fail on purpose`).MatchString(out) {
+				return errors.New(out)
+			}
+			return nil
+		})
+	})
+	t.Run("who scaled a deployment down", func(t *testing.T) {
+		m2.For(t).Troupe("--credential", ann, "scale", "deployment", "web", "--replicas=2")
+		lab.Eventually(t, e2e.Timeout, "it is told", func() error {
+			out, said, _ := m1.For(t).TryTroupe("", "history", "deployments", "--spec", "--since", "10m")
+			if !regexp.MustCompile(`ann .*spec\.replicas: 6 → 2`).MatchString(out) {
+				return errors.New(out + said)
+			}
+			return nil
+		})
+		for _, step := range []string{"deployments.apps/default/web", "by ann", "writes replicasets.apps/default/web-"} {
+			e2e.WaitOutput(t, m1.For(t), step, "trace", "deployment/web")
+		}
+	})
+	load.StopAndCheck(t) // what follows changes nothing, and waits for minutes
+	t.Run("which machine will run out of memory", func(t *testing.T) {
+		lab.Eventually(t, 5*time.Minute, "the page says it", func() error {
+			page, err := m1.Client().CoreV1().RESTClient().Get().AbsPath("/dashboard/").DoRaw(t.Context())
+			if err != nil {
+				return err
+			}
+			text := regexp.MustCompile(`(<[^>]*>|\s)+`).ReplaceAllString(string(page), " ")
+			if !regexp.MustCompile(`full in about [^;]*; pod leaky in default has taken`).MatchString(text) {
+				return fmt.Errorf("%.2000s", text)
+			}
+			return nil
+		})
+	})
+}

@@ -1,0 +1,116 @@
+//go:build integration
+
+package pods_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/runtime/cgroup"
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// limitsOf are a container's CPU quota and limit of memory, as it reads them itself.
+func limitsOf(h *lab.Host, pod, container string) string {
+	files := "/sys/fs/cgroup/cpu/cpu.cfs_quota_us /sys/fs/cgroup/memory/memory.limit_in_bytes"
+	if cgroup.Unified() {
+		files = "/sys/fs/cgroup/cpu.max /sys/fs/cgroup/memory.max"
+	}
+	out := strings.Fields(h.Troupe("exec", pod, "-c", container, "--", "sh", "-c", "for f in "+files+"; do head -n1 $f | cut -d' ' -f1; done"))
+	return strings.Join(out, " ")
+}
+
+func TestCPUAndMemoryChangeWithoutARestart(t *testing.T) {
+	t.Parallel()
+	h := e2e.Shared(t)
+	h.TroupeIn(`apiVersion: v1
+kind: Pod
+metadata: {name: sized}
+spec:
+  terminationGracePeriodSeconds: 0
+  containers:
+  - {name: calm, image: busybox, imagePullPolicy: IfNotPresent, command: [sleep, 1d], resources: {limits: {cpu: 100m, memory: 64Mi}}}
+  - name: anew
+    image: busybox
+    imagePullPolicy: IfNotPresent
+    command: [sleep, 1d]
+    resources: {limits: {cpu: 100m, memory: 64Mi}}
+    resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}]
+`, "apply", "-f", "-")
+	e2e.WaitPod(t, h, "sized", "is ready", e2e.IsReady)
+	before := e2e.Tasks(h)
+	pods := h.Client().CoreV1().Pods(h.Namespace)
+	resize := func(container, cpu, memory string) error {
+		patch := fmt.Sprintf(`{"spec":{"containers":[{"name":%q,"resources":{"limits":{"cpu":%[2]q,"memory":%[3]q},"requests":{"cpu":%[2]q,"memory":%[3]q}}}]}}`, container, cpu, memory)
+		_, err := pods.Patch(t.Context(), "sized", types.StrategicMergePatchType, []byte(patch), metav1.PatchOptions{}, "resize")
+		return err
+	}
+	settled := func(p *corev1.Pod) bool {
+		for _, c := range p.Status.Conditions {
+			if c.Type == corev1.PodResizePending || c.Type == corev1.PodResizeInProgress {
+				return false
+			}
+		}
+		return e2e.IsReady(p) && p.Status.ObservedGeneration == p.Generation
+	}
+	for _, step := range []struct{ container, cpu, memory, limits string }{
+		{"calm", "200m", "96Mi", "20000 100663296"},
+		{"calm", "50m", "32Mi", "5000 33554432"},
+		{"anew", "150m", "64Mi", "15000 67108864"},
+	} {
+		if err := resize(step.container, step.cpu, step.memory); err != nil {
+			t.Fatal(err)
+		}
+		p := e2e.WaitPod(t, h, "sized", "has its resources", settled)
+		for _, c := range p.Status.ContainerStatuses {
+			if got := c.Resources.Limits; c.Name == step.container && (got.Cpu().String() != step.cpu || got.Memory().String() != step.memory) {
+				t.Errorf("the status of %s says %v", c.Name, got)
+			}
+		}
+		if got := limitsOf(h, "sized", step.container); got != step.limits {
+			t.Errorf("%s has %s, not %s", step.container, got, step.limits)
+		}
+	}
+	now := e2e.Tasks(h)
+	for _, c := range e2e.Pod(t, h, "sized").Status.ContainerStatuses {
+		if _, id, _ := strings.Cut(c.ContainerID, "://"); now[id] == 0 || now[id] != before[id] {
+			t.Errorf("container %s was process %d, is %d", id, before[id], now[id])
+		}
+	}
+
+	if err := resize("anew", "150m", "96Mi"); err != nil {
+		t.Fatal(err)
+	}
+	p := e2e.WaitPod(t, h, "sized", "has started a container again", func(p *corev1.Pod) bool {
+		return settled(p) && p.Status.ContainerStatuses[0].RestartCount == 1 // sorted by name: anew
+	})
+	if got := limitsOf(h, "sized", "anew"); got != "15000 100663296" || p.Status.ContainerStatuses[1].RestartCount != 0 {
+		t.Errorf("it has %s; %s", got, e2e.ContainerStates(p))
+	}
+
+	if err := resize("calm", "50m", "4Ki"); err != nil {
+		t.Fatal(err)
+	}
+	lab.Eventually(t, e2e.Timeout, "less memory than is in use is refused", func() error {
+		if out := h.Troupe("get", "pod", "sized", "-o", "yaml"); !strings.Contains(out, "below current usage") {
+			return fmt.Errorf("status:\n%s", out)
+		}
+		return nil
+	})
+	if got := limitsOf(h, "sized", "calm"); got != "5000 33554432" {
+		t.Errorf("after that it has %s", got)
+	}
+	if err := resize("calm", "900", "32Mi"); !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "allocatable") {
+		t.Errorf("more than the machine has: %v", err)
+	}
+	if out, said, code := h.TryTroupe("", "patch", "pod", "sized", "-p", `{"spec":{"containers":[{"name":"calm","resources":{"limits":{"cpu":"60m"}}}]}}`); code == 0 {
+		t.Errorf("an ordinary update changes resources: %s%s", out, said)
+	}
+}

@@ -1,0 +1,878 @@
+//go:build integration
+
+package security_test
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	protoactor "github.com/asynkron/protoactor-go/actor"
+	"github.com/asynkron/protoactor-go/remote"
+	"github.com/google/uuid"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	trees "github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/envelope"
+	"github.com/troupe-sh/troupe/cluster/journal/seal"
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// The ports of an agent, and the protocol of the journal on the first.
+const (
+	agentPort       = "7420"
+	actorsPort      = "7421"
+	journalProtocol = "troupe-journal"
+)
+
+func ago(d time.Duration) func() time.Time { return func() time.Time { return time.Now().Add(-d) } }
+
+func pkiOf(h *lab.Host) string { return filepath.Join(h.Data, "pki") }
+
+// storeOf is what a host proves itself with, as somebody who is root there has it.
+func storeOf(t *testing.T, dir string) *pki.Store {
+	t.Helper()
+	s, err := pki.Open(dir, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// stolen is a copy of it.
+func stolen(t *testing.T, h *lab.Host) *pki.Store {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), h.Name)
+	if err := os.CopyFS(dir, os.DirFS(pkiOf(h))); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Chmod(filepath.Join(dir, "machine.key"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return storeOf(t, dir)
+}
+
+// aged gives a machine the certificate that the CA would have issued then.
+func aged(t *testing.T, s *pki.Store, ca *pki.CA, h *lab.Host, then time.Time) {
+	t.Helper()
+	request, err := s.Request()
+	if err != nil {
+		t.Fatal(err)
+	}
+	key, err := pki.ParseRequest(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := ca.Machine(s.Identity(), key, then, h.Addr)
+	if err == nil {
+		err = s.Renewed(c)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// aCA puts a CA where a host that begins a cluster looks for one, so that the
+// cluster's is older than the cluster.
+func aCA(t *testing.T, h *lab.Host, old time.Duration) *pki.CA {
+	t.Helper()
+	store, err := pki.Open(pkiOf(h), ago(old))
+	if err != nil {
+		t.Fatal(err)
+	}
+	sealer, err := seal.Load(filepath.Join(h.Data, "seal.key"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca, err := pki.NewCA("lab", time.Now().Add(-old))
+	if err == nil {
+		err = store.KeepCA(sealer, ca)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ca
+}
+
+// trusted is a cluster beside which there are others who want in.
+type trusted struct {
+	*lab.Cluster
+	t       *testing.T
+	ca      *pki.CA
+	node    *lab.Host // a member that is no server
+	foreign *lab.Host // the only one of another cluster of the same name, in the same Consul
+	x       *lab.Host // never a member
+	used    string    // the token that the node joined with
+}
+
+// For is the same for a part of the test.
+func (c *trusted) For(t *testing.T) *trusted {
+	part := *c
+	part.t, part.Cluster = t, c.Cluster.For(t)
+	part.node, part.foreign, part.x = c.node.For(t), c.foreign.For(t), c.x.For(t)
+	return &part
+}
+
+func newTrusted(t *testing.T) *trusted {
+	t.Helper()
+	c := &trusted{t: t, Cluster: e2e.NewCluster(t)}
+	c.foreign, c.x = c.Host("foreign"), c.Host("x")
+	c.foreign.Up()
+	c.foreign.Down() // so that another of its name can begin
+	for i, role := range []string{"server", "server", "server", "node"} {
+		h := c.Host(fmt.Sprintf("m%d", i+1))
+		if i == 0 {
+			c.ca = aCA(t, h, 4*24*time.Hour)
+		} else {
+			c.used = strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", role))
+			h.Options.Flags = append(h.Options.Flags, "--join", c.used)
+		}
+		h.Up()
+		c.Hosts = append(c.Hosts, h)
+	}
+	c.node = c.Hosts[3]
+	c.foreign.Up()
+	lab.Eventually(t, e2e.Timeout, "all servers vote", func() error { return c.Voters(c.Hosts[0], 3) })
+	return c
+}
+
+// nodes are the cluster's Node objects, with their machines.
+func (c *trusted) nodes() string {
+	c.t.Helper()
+	return c.Hosts[0].Troupe("get", "nodes", "-o", `jsonpath={range .items[*]}{.metadata.name} {.metadata.UID} {.metadata.annotations.troupe\.sh/machine-id}{"\n"}{end}`)
+}
+
+// refused says that "troupe up" on a host that is no member must fail, and say why.
+func (c *trusted) refused(t *testing.T, h *lab.Host, says []string, flags ...string) {
+	t.Helper()
+	out, said, code := h.TryUp(flags...)
+	if code == 0 {
+		t.Errorf("it is up: %s", out)
+	}
+	for _, want := range says {
+		if !strings.Contains(said, want) {
+			t.Errorf("it does not say %q: %s", want, said)
+		}
+	}
+	if left := h.Processes("trouped"); len(left) > 0 {
+		t.Errorf("agents are left: %v", left)
+		h.Down()
+	}
+}
+
+func TestTrust(t *testing.T) {
+	t.Parallel()
+	c := newTrusted(t)
+	for _, h := range c.Hosts {
+		h.LoadImages("troupe-test")
+	}
+	c.Hosts[0].TroupeIn(e2e.WebManifest(4, "troupe-test"), "apply", "-f", "-")
+	c.Hosts[0].Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
+	for _, part := range []struct {
+		name string
+		run  func(*testing.T, *trusted)
+	}{
+		{"tokens", tokens},
+		{"what people give wrong", wrongMachines},
+		{"a rooted worker", rootedWorker},
+		{"strangers", strangers},
+		{"the leader is lost to clients", leaderLostToClients},
+		{"everything was off for three days", threeDaysOff},
+		{"a removed node", removedNode},
+		{"a server removed while it is away", removedServer},
+		{"a removed leader", removedLeader},
+	} {
+		t.Run(part.name, func(t *testing.T) { part.run(t, c.For(t)) })
+	}
+}
+
+// tokens that are none, or none any more, let nobody in.
+func tokens(t *testing.T, c *trusted) {
+	before := c.nodes()
+	fresh := strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", "node"))
+	good, err := pki.ParseToken(fresh)
+	if err != nil {
+		t.Fatal(err)
+	}
+	raised := good
+	raised.Role = pki.RoleServer
+	short := strings.TrimSpace(c.Hosts[1].Troupe("token", "create", "--role", "node", "--ttl", "1s"))
+	lab.Eventually(t, e2e.Timeout, "the short token has expired", func() error {
+		if out := c.Hosts[1].Troupe("token", "list"); strings.Contains(out, strings.Split(short, "_")[2]) {
+			return errors.New(out)
+		}
+		return nil
+	})
+	notValid := []string{"the join token is not valid: it is wrong, has expired or was used", "troupe token create"}
+	for name, q := range map[string]struct {
+		token string
+		says  []string
+	}{
+		"garbage":           {"letmein", []string{"--join", "no whole join token", "troupe token create"}},
+		"cut":               {fresh[:len(fresh)-2], []string{"--join", "cut or mistyped"}},
+		"wrong":             {pki.NewToken(pki.RoleNode, good.CA).Text(), notValid},
+		"expired":           {short, notValid},
+		"used":              {c.used, notValid},
+		"for another role":  {raised.Text(), notValid},
+		"another cluster's": {pki.NewToken(pki.RoleNode, [32]byte{1}).Text(), []string{"the token is of another cluster", "--cluster and --consul"}},
+	} {
+		t.Run(name, func(t *testing.T) { c.refused(t, c.x.For(t), q.says, "--join", q.token) })
+	}
+	if _, said, code := c.Hosts[0].TryTroupe("", "token", "create", "--role", "node", "--ttl", "721h"); code == 0 || !strings.Contains(said, "from 1s to 720h") {
+		t.Errorf("a token for no time: %s", said)
+	}
+	if now := c.nodes(); now != before {
+		t.Errorf("nodes are %s, were %s", now, before)
+	}
+	if out := c.Hosts[2].Troupe("token", "list"); !strings.Contains(out, good.ID) {
+		t.Errorf("the good one is gone: %s", out)
+	}
+}
+
+// wrongMachines are started with what cannot be.
+func wrongMachines(t *testing.T, c *trusted) {
+	before := c.nodes()
+	token := strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", "node"))
+	for name, q := range map[string]struct {
+		host  *lab.Host
+		flags []string
+		says  []string
+	}{
+		"a name that another has":          {c.x, []string{"--name", "m2", "--join", token}, []string{`node "m2" is another machine`, "choose another --name", "delete that node first"}},
+		"no Consul there":                  {c.x, []string{"--consul", c.Net.Addr().String() + ":1"}, []string{"Consul", c.Net.Addr().String() + ":1", "start Consul, or correct --consul"}},
+		"an address that is not its own":   {c.x, []string{"--advertise", "203.0.113.7", "--join", token}, []string{"--advertise 203.0.113.7", "no link of this machine has that address"}},
+		"no address of a Consul":           {c.x, []string{"--consul", "nowhere"}, []string{`"nowhere" for "--consul"`, "write HOST:PORT"}},
+		"a cluster that is there":          {c.x, nil, []string{"cluster lab is there already", "give --join a token", "choose another --cluster"}},
+		"no server of that cluster":        {c.x, []string{"--cluster", "other", "--join", token, "--wait", "3s"}, []string{"no server of cluster other is known to Consul", "is --consul right?"}},
+		"the directory of another cluster": {c.foreign, []string{"--join", token}, []string{"--join", "belongs to the cluster", "troupe down --purge"}},
+		"a directory, and another cluster": {c.foreign, []string{"--cluster", "other"}, []string{"--cluster other", "belongs to cluster lab"}},
+		"a directory, and another name":    {c.foreign, []string{"--name", "other"}, []string{"--name other", "node foreign of cluster lab"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := q.host.For(t)
+			if q.host == c.foreign {
+				h.Down()
+				defer h.Up()
+			}
+			out, said, code := h.TryUp(q.flags...)
+			for _, want := range q.says {
+				if code == 0 || !strings.Contains(said, want) {
+					t.Errorf("exit code %d, it does not say %q: %s%s", code, want, out, said)
+				}
+			}
+			if len(h.Processes("trouped")) > 0 { // it tries for longer than the command waited
+				h.Down()
+			}
+		})
+	}
+	t.Run("a token on a member", func(t *testing.T) {
+		h := c.node.For(t)
+		out, _, _ := h.TryUp("--join", token)
+		if !strings.Contains(out, "runs already") {
+			t.Errorf("beside its agent: %s", out)
+		}
+	})
+	t.Run("a clock that is apart", func(t *testing.T) {
+		parsed, err := pki.ParseToken(token)
+		if err != nil {
+			t.Fatal(err)
+		}
+		store := storeOf(t, t.TempDir())
+		request, err := store.Request()
+		if err != nil {
+			t.Fatal(err)
+		}
+		config := pki.Joining(parsed.CA, time.Now)
+		config.NextProtos = []string{"h2"}
+		_, err = messages.NewClusterClient(connect(t, c.x, at(c.Hosts[1], agentPort), config)).Join(t.Context(), &messages.Join{
+			Token: token, Node: "x", Address: c.x.Addr.String(), Port: 7420, CertificateRequest: request, Now: timestamppb.New(ago(time.Hour)()),
+		})
+		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "set the clocks of both machines (NTP)") {
+			t.Errorf("%v", err)
+		}
+	})
+	t.Run("two clusters of one name", func(t *testing.T) {
+		for _, h := range []*lab.Host{c.Hosts[0], c.foreign} {
+			lab.Eventually(t, e2e.Timeout, h.Name+" says so", func() error {
+				if text, err := os.ReadFile(filepath.Join(h.Data, "trouped.log")); err != nil || !strings.Contains(string(text), "another cluster of this name is in Consul") || !strings.Contains(string(text), "--cluster") {
+					return fmt.Errorf("it says nothing of it: %w", err)
+				}
+				return nil
+			})
+		}
+		if m := lab.MembersOf(t, c.foreign); len(m.Members) != 1 {
+			t.Errorf("the other one's members: %+v", m)
+		}
+	})
+	if now := c.nodes(); now != before {
+		t.Errorf("nodes are %s, were %s", now, before)
+	}
+	lab.Eventually(t, e2e.Timeout, "all servers vote", func() error { return c.Voters(c.Hosts[0], 3) })
+	if out := c.Hosts[0].Troupe("token", "list"); !strings.Contains(out, strings.Split(token, "_")[2]) {
+		t.Errorf("a token that nobody used is gone: %s", out)
+	}
+}
+
+// threeDaysOff stops all, and starts all at once with the certificates of three
+// days ago.
+func threeDaysOff(t *testing.T, c *trusted) {
+	all := func(do func(*lab.Host)) {
+		var each sync.WaitGroup
+		for _, h := range c.Hosts {
+			each.Go(func() { do(h) })
+		}
+		each.Wait()
+	}
+	all(func(h *lab.Host) {
+		if out, said, code := h.TryTroupe("", "down", "--data-dir", h.Data, "--run-dir", h.Run); code != 0 {
+			t.Errorf("%s: %s%s", h.Name, out, said)
+		}
+	})
+	for _, h := range c.Hosts {
+		s := storeOf(t, pkiOf(h))
+		aged(t, s, c.ca, h, time.Now().Add(-3*24*time.Hour))
+		if !s.Certificate().NotAfter.Before(time.Now().Add(-24 * time.Hour)) {
+			t.Fatalf("the certificate of %s is good until %s", h.Name, s.Certificate().NotAfter)
+		}
+	}
+	all(func(h *lab.Host) {
+		if out, said, code := h.TryUp(); code != 0 {
+			t.Errorf("%s: %s%s", h.Name, out, said)
+		}
+	})
+	lab.Eventually(t, e2e.Timeout, "three servers vote", func() error { return c.Voters(c.Hosts[0], 3) })
+	c.Hosts[1].Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
+	lab.Eventually(t, e2e.Timeout, "all pods answer", func() error {
+		on, at := e2e.WebPlacement(t, c.Hosts[1])
+		if len(on) != 4 {
+			return fmt.Errorf("pods on %v", on)
+		}
+		for name, address := range at {
+			if _, err := e2e.Get(c.Hosts[0], "http://"+address+":8080/"); err != nil {
+				return fmt.Errorf("%s on %s: %w", name, on[name], err)
+			}
+		}
+		return nil
+	})
+	for _, h := range c.Hosts {
+		if end := storeOf(t, pkiOf(h)).Certificate().NotAfter; !end.After(time.Now()) {
+			t.Errorf("the certificate of %s is good until %s", h.Name, end)
+		}
+	}
+}
+
+func at(h *lab.Host, port string) string { return net.JoinHostPort(h.Addr.String(), port) }
+
+// connect is a connection from a host, for calls.
+func connect(t *testing.T, from *lab.Host, address string, config *tls.Config) *grpc.ClientConn {
+	t.Helper()
+	c, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(credentials.NewTLS(config)),
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return from.Dial(ctx, "tcp", address) }))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+// showing is for connections by who has a store's key and believes anybody; nil
+// has none.
+func showing(s *pki.Store, protocols ...string) *tls.Config {
+	c := &tls.Config{InsecureSkipVerify: true, NextProtos: protocols}
+	if s != nil {
+		c.GetClientCertificate = s.ToServer().GetClientCertificate
+	}
+	return c
+}
+
+// hello opens a stream to the port for actors, as another agent does.
+func hello(t *testing.T, from, to *lab.Host, s *pki.Store) (*intruder, error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*e2e.Timeout)
+	t.Cleanup(cancel)
+	stream, err := remote.NewRemotingClient(connect(t, from, at(to, actorsPort), showing(s, "h2"))).Receive(ctx)
+	return &intruder{t: t, stream: stream, to: at(to, actorsPort)}, err
+}
+
+// intruder speaks to the actors of another machine by hand.
+type intruder struct {
+	t      *testing.T
+	stream remote.Remoting_ReceiveClient
+	to     string
+	asked  uint64
+}
+
+// commit asks for one change, in the name of a server.
+func (i *intruder) commit(c command.Change) {
+	i.t.Helper()
+	body, err := envelope.EncodeCommit(&command.Commit{ID: uuid.NewString(), Author: command.Author{User: "intruder"}, Changes: []command.Change{c}})
+	if err != nil {
+		i.t.Fatal(err)
+	}
+	i.asked++
+	e := envelope.Request(messages.EnvelopeKind_ENVELOPE_KIND_COMMIT_CHANGES, 1<<62+i.asked, body)
+	envelope.Sign(e, pki.Identity{Node: "m1", Machine: uuid.NewString(), Server: true}) // a lie
+	data, err := proto.Marshal(e)
+	if err != nil {
+		i.t.Fatal(err)
+	}
+	_ = i.stream.Send(&remote.RemoteMessage{MessageType: &remote.RemoteMessage_MessageBatch{MessageBatch: &remote.MessageBatch{ // what came of it is looked at
+		TypeNames: []string{string(e.ProtoReflect().Descriptor().FullName())}, Targets: []*protoactor.PID{protoactor.NewPID(i.to, trees.GatePath)},
+		Envelopes: []*remote.MessageEnvelope{{MessageData: data}},
+	}}})
+}
+
+// create is the change that creates an object.
+func create[T api.Object](t *testing.T, o T) command.Change {
+	t.Helper()
+	prepared, err := api.Prepare(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return command.Change{Op: command.Create, Key: api.KeyOf(prepared), Object: prepared}
+}
+
+// event is one that a machine may write: about itself.
+func eventOf(node, name string) *corev1.Event {
+	now := metav1.Now()
+	return &corev1.Event{
+		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Event"}, ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
+		InvolvedObject: corev1.ObjectReference{Kind: "Node", Name: node}, Reason: "Tried", Message: "by hand", Type: corev1.EventTypeNormal,
+		Source: corev1.EventSource{Component: "by-hand", Host: node}, ReportingController: "by-hand", ReportingInstance: node,
+		FirstTimestamp: now, LastTimestamp: now, Count: 1,
+	}
+}
+
+// byTLS gets a path of the API by TLS.
+func byTLS(t *testing.T, from, to *lab.Host, s *pki.Store, path string) (code int, err error) {
+	t.Helper()
+	client := &http.Client{Timeout: e2e.Timeout, Transport: &http.Transport{DialContext: from.Dial, TLSClientConfig: showing(s), DisableKeepAlives: true}}
+	r, err := client.Get("https://" + at(to, agentPort) + path)
+	if err != nil {
+		return 0, err
+	}
+	defer r.Body.Close()
+	_, err = io.Copy(io.Discard, r.Body)
+	return r.StatusCode, err
+}
+
+// followed are the objects of a node's feed, as one asks for it.
+func followed(t *testing.T, from, to *lab.Host, s *pki.Store, node string) (keys []string, err error) {
+	t.Helper()
+	stream, err := messages.NewFeedsClient(connect(t, from, at(to, agentPort), showing(s, "h2"))).FollowFeed(t.Context(), &messages.FollowFeed{Node: node})
+	for err == nil {
+		var part *messages.FeedPart
+		if part, err = stream.Recv(); err != nil {
+			break
+		}
+		for _, data := range part.GetChanges() {
+			var c messages.FeedChange
+			if err := proto.Unmarshal(data, &c); err != nil {
+				t.Fatal(err)
+			}
+			keys = append(keys, c.GetKey().GetResource()+"/"+c.GetKey().GetNamespace()+"/"+c.GetKey().GetName())
+		}
+		if !part.GetMore() {
+			return keys, nil
+		}
+	}
+	return nil, err
+}
+
+// noJournal says that a port does not take who shows that for a server of the
+// journal.
+func noJournal(t *testing.T, from, to *lab.Host, s *pki.Store) {
+	t.Helper()
+	raw, err := from.Dial(t.Context(), "tcp", at(to, agentPort))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer raw.Close()
+	c := tls.Client(raw, showing(s, journalProtocol))
+	_ = c.SetDeadline(time.Now().Add(e2e.Timeout))
+	if _, err = c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("the journal of %s: %v", to.Name, err)
+	}
+}
+
+// refuses returns once a server knows that somebody was removed.
+func refuses(t *testing.T, from, to *lab.Host, s *pki.Store) {
+	t.Helper()
+	lab.Eventually(t, e2e.Timeout, to.Name+" refuses who was removed", func() error {
+		if code, err := byTLS(t, from, to, s, "/api/v1/nodes"); err == nil && code == http.StatusOK {
+			return errors.New("it answers")
+		}
+		return nil
+	})
+}
+
+// nothing says that a server gives somebody nothing, on any port.
+func (c *trusted) nothing(t *testing.T, from, to *lab.Host, s *pki.Store, node string) {
+	t.Helper()
+	noJournal(t, from, to, s)
+	if i, err := hello(t, from, to, s); err == nil { // else the handshake has failed
+		i.commit(create(t, eventOf(node, "of-nobody")))
+		if heard, err := i.stream.Recv(); err == nil || status.Code(err) == codes.DeadlineExceeded {
+			t.Errorf("actors: %v, %v", heard, err)
+		}
+	}
+	for _, path := range []string{"/api/v1/namespaces/default/secrets", "/api/v1/nodes"} {
+		if code, err := byTLS(t, from, to, s, path); err == nil && code != http.StatusUnauthorized && code != http.StatusForbidden {
+			t.Errorf("%s: %d", path, code)
+		}
+	}
+	if keys, _ := followed(t, from, to, s, node); len(keys) > 0 { // who was removed is told to hold nothing
+		t.Errorf("the feed: %v", keys)
+	}
+	conn := connect(t, from, at(to, agentPort), showing(s, "h2"))
+	if made, err := messages.NewClusterClient(conn).CreateToken(t.Context(), &messages.CreateToken{Role: "server"}); err == nil {
+		t.Errorf("a token: %v", made)
+	}
+	if _, err := messages.NewMembersClient(conn).ListMembers(t.Context(), &messages.ListMembers{}); err == nil {
+		t.Error("the members")
+	}
+	if _, err := to.Client().CoreV1().Events("default").Get(t.Context(), "of-nobody", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
+		t.Errorf("its event: %v", err)
+	}
+}
+
+// rootedWorker has what a worker has, and asks for more.
+func rootedWorker(t *testing.T, c *trusted) {
+	leader, s := c.Leader(c.Hosts[0]), stolen(t, c.node)
+	client := leader.Client().CoreV1()
+	for name, node := range map[string]string{"mine": c.node.Name, "theirs": "m1"} {
+		leader.Troupe("create", "secret", "generic", name, "--from-literal=k=v")
+		leader.TroupeIn(e2e.PodManifest(name, "troupe-test", []string{"serve"}, "nodeName: "+node, "volumes: [{name: v, secret: {secretName: "+name+"}}]"), "apply", "-f", "-")
+	}
+	for _, name := range []string{"mine", "theirs"} {
+		e2e.WaitPod(t, leader, name, "runs", func(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning })
+	}
+	node, err := client.Nodes().Get(t.Context(), "m1", metav1.GetOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	node.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}
+	node.Status.NodeInfo.KernelVersion = "by hand"
+	theirs, err := client.Pods("default").Get(t.Context(), "theirs", metav1.GetOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	theirs.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}
+	theirs.Status.Message = "by hand"
+	secret := &corev1.Secret{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"}, ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "by-hand"}}
+	bound := &corev1.Pod{
+		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}, ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "by-hand"},
+		Spec: corev1.PodSpec{NodeName: "m1", Containers: []corev1.Container{{Name: "c", Image: "troupe-test"}}},
+	}
+	i, err := hello(t, c.node, c.Leader(c.Hosts[0]), s) // another may lead by now
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, change := range []command.Change{
+		{Op: command.Status, Key: api.KeyOf(node), Object: node, UID: node.UID},
+		{Op: command.Status, Key: api.KeyOf(theirs), Object: theirs, UID: theirs.UID},
+		{Op: command.Delete, Key: api.KeyOf(theirs), UID: theirs.UID},
+		{Op: command.Delete, Key: api.Key{Resource: "nodes", Name: "m1"}, UID: node.UID},
+		{Op: command.Delete, Key: api.Key{Resource: api.Secrets, Namespace: "default", Name: "theirs"}},
+		create(t, secret), create(t, bound), create(t, eventOf("m1", "of-another")),
+	} {
+		i.commit(change)
+	}
+	i.commit(create(t, eventOf(c.node.Name, "its-own"))) // which it may, and comes after all that
+	lab.Eventually(t, e2e.Timeout, "its own event is there", func() error {
+		_, err := client.Events("default").Get(t.Context(), "its-own", metav1.GetOptions{})
+		return err
+	})
+	if now, err := client.Nodes().Get(t.Context(), "m1", metav1.GetOptions{}); err != nil || now.UID != node.UID || now.Status.NodeInfo.KernelVersion == "by hand" {
+		t.Errorf("node m1: %v, %+v", err, now.Status)
+	}
+	if now, err := client.Pods("default").Get(t.Context(), "theirs", metav1.GetOptions{}); err != nil || now.UID != theirs.UID || now.Status.Message == "by hand" || now.DeletionTimestamp != nil {
+		t.Errorf("the pod: %v, %+v", err, now.Status)
+	}
+	if _, err := client.Secrets("default").Get(t.Context(), "theirs", metav1.GetOptions{}); err != nil {
+		t.Errorf("the secret: %v", err)
+	}
+	for what, get := range map[string]func() error{
+		"a secret": func() error {
+			_, err := client.Secrets("default").Get(t.Context(), "by-hand", metav1.GetOptions{})
+			return err
+		},
+		"a pod": func() error {
+			_, err := client.Pods("default").Get(t.Context(), "by-hand", metav1.GetOptions{})
+			return err
+		},
+		"another's event": func() error {
+			_, err := client.Events("default").Get(t.Context(), "of-another", metav1.GetOptions{})
+			return err
+		},
+	} {
+		if err := get(); !apierrors.IsNotFound(err) {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+
+	keys, err := followed(t, c.node, leader, s, c.node.Name)
+	if err != nil || !slices.Contains(keys, "secrets/default/mine") || !slices.Contains(keys, "pods/default/mine") {
+		t.Errorf("its own feed: %v, %v", keys, err)
+	}
+	for _, key := range keys {
+		if strings.HasPrefix(key, "secrets/") && key != "secrets/default/mine" || key == "pods/default/theirs" {
+			t.Errorf("its feed holds %s", key)
+		}
+	}
+	if keys, err := followed(t, c.node, leader, s, "m1"); status.Code(err) != codes.PermissionDenied {
+		t.Errorf("another's feed: %v, %v", keys, err)
+	}
+	if code, err := byTLS(t, c.node, leader, s, "/api/v1/namespaces/default/secrets/theirs"); err != nil || code != http.StatusForbidden {
+		t.Errorf("a secret by the API: %d, %v", code, err)
+	}
+	conn := connect(t, c.node, at(leader, agentPort), showing(s, "h2"))
+	if _, err := messages.NewClusterClient(conn).CreateToken(t.Context(), &messages.CreateToken{Role: "server"}); status.Code(err) != codes.PermissionDenied {
+		t.Errorf("a token: %v", err)
+	}
+	noJournal(t, c.node, leader, s)
+}
+
+// strangers are of another cluster, late, or nobody.
+func strangers(t *testing.T, c *trusted) {
+	old := stolen(t, c.node)
+	aged(t, old, c.ca, c.node, time.Now().Add(-3*24*time.Hour))
+	for name, q := range map[string]struct {
+		store *pki.Store
+		node  string
+	}{
+		"a server of another cluster": {stolen(t, c.foreign), "m4"},
+		"an old certificate":          {old, "m4"},
+		"no certificate":              {nil, "m4"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			part := c.For(t)
+			part.nothing(t, part.x, part.Hosts[1], q.store, q.node)
+		})
+	}
+	t.Run("an old certificate is renewed", func(t *testing.T) {
+		conn := connect(t, c.x, at(c.Hosts[1], agentPort), showing(old, "h2"))
+		if _, err := messages.NewClusterClient(conn).Renew(t.Context(), &messages.Renew{}); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// leaderLostToClients has the CLI and the SDK go on through a change of leader,
+// at any member.
+func leaderLostToClients(t *testing.T, c *trusted) {
+	leader := c.Leader(c.Hosts[0])
+	file := filepath.Join(t.TempDir(), "ann")
+	leader.Troupe("credential", "create", "--user", "ann", "--group", "system:masters", file)
+	for _, h := range c.Hosts {
+		for _, args := range [][]string{{"get", "deployment", "web", "-o", "name"}, {"members"}} {
+			if out := h.Troupe(append([]string{"--credential", file}, args...)...); !strings.Contains(out, "web") && !strings.Contains(out, leader.Name+" leads") {
+				t.Errorf("%v by a credential on %s: %s", args, h.Name, out)
+			}
+			if h.Name != c.node.Name {
+				h.Troupe(args...)
+			}
+		}
+	}
+	var at *lab.Host
+	for _, h := range c.Hosts[:3] {
+		if h.Name != leader.Name {
+			at = h
+		}
+	}
+	maps := sdk.For[*corev1.ConfigMap](e2e.DialSDK(t, at)).Namespace("default")
+	written := map[string]bool{}
+	write := func(name string) error {
+		_, err := maps.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
+		if err == nil || errors.Is(err, sdk.ErrAlreadyExists) {
+			written[name], err = true, nil
+		}
+		return err
+	}
+	for n := range 3 {
+		if err := write(fmt.Sprintf("before-%d", n)); err != nil {
+			t.Error(err)
+		}
+	}
+	leader.Kill()
+	lab.Eventually(t, e2e.Timeout, "the SDK writes at a member", func() error { return write("after") })
+	lab.Eventually(t, e2e.Timeout, "the CLI writes by a credential, from a machine that is no server", func() error {
+		_, said, code := c.node.TryTroupe("", "--credential", file, "label", "configmap", "after", "by=ann", "--overwrite", "--request-timeout=2s")
+		if code != 0 {
+			return errors.New(said)
+		}
+		return nil
+	})
+	leader.Up()
+	lab.Eventually(t, e2e.Timeout, "three servers vote", func() error { return c.Voters(at, 3) })
+	for name := range written {
+		if _, err := sdk.For[*corev1.ConfigMap](e2e.DialSDK(t, leader)).Namespace("default").Get(t.Context(), name, metav1.GetOptions{}); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// removedNode goes on with what it had, while another machine has its name.
+func removedNode(t *testing.T, c *trusted) {
+	leader, s := c.Leader(c.Hosts[0]), stolen(t, c.node)
+	open, err := hello(t, c.node, leader, s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	open.commit(create(t, eventOf(c.node.Name, "before")))
+	events := leader.Client().CoreV1().Events("default")
+	lab.Eventually(t, e2e.Timeout, "its event is there", func() error {
+		_, err := events.Get(t.Context(), "before", metav1.GetOptions{})
+		return err
+	})
+	leader.Troupe("delete", "node", c.node.Name)
+	c.Hosts[1].Troupe("get", "nodes") // from then on it knows that too
+	c.nothing(t, c.node, c.Hosts[1], s, c.node.Name)
+	lab.Eventually(t, e2e.Timeout, "the machine says that it was removed", func() error {
+		text, err := os.ReadFile(filepath.Join(c.node.Data, "trouped.log"))
+		if err == nil && !strings.Contains(string(text), "this machine was removed from its cluster") {
+			err = errors.New("it says nothing")
+		}
+		return err
+	})
+	saysFarewell(t, c.node) // which runs
+	c.node.Down()
+	saysFarewell(t, c.node)
+	c.node.Down("--purge")
+	if out, said, code := c.node.TryUp("--join", strings.TrimSpace(leader.Troupe("token", "create", "--role", "node"))); code != 0 {
+		t.Fatalf("join again: %s%s", out, said)
+	}
+	if storeOf(t, pkiOf(c.node)).Machine() == s.Machine() {
+		t.Error("it is the same machine")
+	}
+	open.commit(create(t, eventOf(c.node.Name, "after"))) // over the connection of before
+	if _, err := open.stream.Recv(); status.Code(err) != codes.Unauthenticated {
+		t.Errorf("it hears %v", err)
+	}
+	c.nothing(t, c.x, leader, s, c.node.Name)
+	if _, err := events.Get(t.Context(), "after", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
+		t.Errorf("what it wrote: %v", err)
+	}
+	conn := connect(t, c.x, at(leader, agentPort), showing(s, "h2"))
+	if _, err := messages.NewClusterClient(conn).Renew(t.Context(), &messages.Renew{}); status.Code(err) != codes.PermissionDenied {
+		t.Errorf("its certificate is renewed: %v", err)
+	}
+}
+
+// saysFarewell starts the agent of a machine that was removed: who does so is told
+// what happened, and what to do.
+func saysFarewell(t *testing.T, h *lab.Host) {
+	t.Helper()
+	_, said, code := h.TryUp()
+	for _, want := range []string{"is no member of cluster lab any more", "troupe down --purge", "--join TOKEN"} {
+		if code == 0 || !strings.Contains(said, want) {
+			t.Errorf("up on %s: %d, %s; want %q", h.Name, code, said, want)
+		}
+	}
+}
+
+// everywhere has each machine run a pod of the deployment.
+func (c *trusted) everywhere(at *lab.Host) {
+	c.t.Helper()
+	for _, h := range c.Hosts {
+		h.LoadImages("troupe-test")
+	}
+	at.Troupe("scale", "deployment", "web", "--replicas=12")
+	at.Troupe("rollout", "status", "deployment", "web", "--timeout=3m")
+}
+
+// endsAll waits until a machine runs no container any more.
+func endsAll(t *testing.T, h *lab.Host) {
+	t.Helper()
+	lab.Eventually(t, e2e.Timeout, h.Name+" runs nothing", func() error {
+		running, err := h.TryCtr("tasks", "ls", "-q")
+		if err == nil && running != "" {
+			err = fmt.Errorf("still there: %s", running)
+		}
+		return err
+	})
+}
+
+// removedServer has containers that run on while its agent is away. It comes back
+// with a journal that knows nothing of its end.
+func removedServer(t *testing.T, c *trusted) {
+	leader := c.Leader(c.Hosts[0])
+	gone := c.Hosts[1]
+	if gone == leader {
+		gone = c.Hosts[2]
+	}
+	c.everywhere(leader)
+	if gone.Ctr("tasks", "ls", "-q") == "" {
+		t.Fatal("it runs no pod")
+	}
+	gone.Kill()
+	leader.Troupe("delete", "node", gone.Name)
+	lab.Eventually(t, e2e.Timeout, "two vote", func() error { return c.Voters(leader, 2) })
+	saysFarewell(t, gone)
+	endsAll(t, gone)
+	gone.Down("--purge")
+	i := slices.Index(gone.Options.Flags, "--join")
+	gone.Options.Flags = slices.Delete(gone.Options.Flags, i, i+2) // the token was used
+	c.Invite(gone, "server")
+	gone.Up()
+	lab.Eventually(t, e2e.Timeout, "three vote", func() error { return c.Voters(leader, 3) })
+}
+
+// removedLeader is a server that leads, and is taken out.
+func removedLeader(t *testing.T, c *trusted) {
+	leader := c.Leader(c.Hosts[0])
+	c.everywhere(leader)
+	s := stolen(t, leader)
+	var rest []*lab.Host
+	for _, h := range c.Hosts[:3] {
+		if h.Name != leader.Name {
+			rest = append(rest, h)
+		}
+	}
+	rest[0].Troupe("delete", "node", leader.Name, "--wait=false") // to look whether it is gone, a leader is needed
+	lab.Eventually(t, e2e.Timeout, "another one leads, two vote, and take writes", func() error {
+		m := lab.MembersOf(t, rest[1])
+		if m.Leader == "" || m.Leader == leader.Name {
+			return fmt.Errorf("%+v", m)
+		}
+		if err := c.Voters(rest[1], 2); err != nil {
+			return err
+		}
+		_, said, code := rest[0].TryTroupe("", "label", "deployment", "web", "without="+leader.Name, "--overwrite", "--request-timeout=2s")
+		if code != 0 {
+			return errors.New(said)
+		}
+		return nil
+	})
+	for _, h := range rest {
+		refuses(t, leader, h, s)
+		c.nothing(t, leader, h, s, leader.Name)
+	}
+	lab.Eventually(t, e2e.Timeout, "those that are left vote", func() error { return c.Voters(rest[0], 2) })
+	endsAll(t, leader)
+}

@@ -1,0 +1,197 @@
+//go:build integration
+
+package storage_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// databases are those of examples/databases under load. Their clients are on m1, the
+// server, which has the backups too; they run on m2 and m3.
+type databases struct {
+	stores
+	cluster *lab.Cluster
+	writers []*dbWriter
+}
+
+var dialers = map[string]func(context.Context, *lab.Host, string) (database, error){"postgres": dialPostgres, "redis": dialRedis}
+
+func databaseManifest(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile("../../../examples/databases/" + name + ".yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return "---\n" + string(text)
+}
+
+const failingOver = `apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: failing-over}
+provisioner: troupe.sh/local
+parameters: {failoverAfter: 1s}
+`
+
+func TestDatabasesKeepWhatTheyAcknowledge(t *testing.T) {
+	t.Parallel()
+	backups := t.TempDir()
+	c := e2e.NewDetectingCluster(t, "silence: 8s, unreachable: 2s, lease: 10s")
+	c.Containerd = nil // machines are switched off
+	c.Start(1, 2)
+	d := databases{stores: stores{c.Hosts[0], t}, cluster: c}
+	for _, h := range c.Hosts[1:] {
+		h.LoadImages("postgres", "redis")
+	}
+	d.Troupe("cordon", "m1", "m3")
+	d.Troupe("volume", "repository", "default", backups)
+	d.apply(failingOver, databaseManifest(t, "postgres"),
+		strings.Replace(databaseManifest(t, "redis"), "accessModes:", "storageClassName: failing-over\n      accessModes:", 1))
+	d.writers = []*dbWriter{startWriter(t, d.Host, "postgres", dialPostgres), startWriter(t, d.Host, "redis", dialRedis)}
+	d.whole()
+	d.refuses("cordoned", "volume", "move", "data-redis-0", "--to", "m3")
+	d.Troupe("uncordon", "m3")
+	for _, part := range []struct {
+		name string
+		f    func(databases)
+	}{
+		{"moved", databases.moved},
+		{"agents are killed in a move", databases.killedInAMove},
+		{"backed up and restored", databases.restored},
+		{"their machine is unplugged", databases.unplugged},
+		{"their machine is lost", databases.lost},
+	} {
+		if d.part(part.name, func(s stores) { part.f(databases{s, c.For(s.t), d.writers}) }); t.Failed() {
+			t.Fatal(d.Troupe("why"), d.Troupe("volume", "ls"), d.Troupe("events"))
+		}
+	}
+}
+
+func (w *dbWriter) claim() string { return "data-" + w.name + "-0" }
+
+// whole fails unless both take writes, and have all that they ever acknowledged.
+func (d databases) whole() {
+	d.t.Helper()
+	for _, w := range d.writers {
+		w.goesOn(d.t)
+		w.has(d.t, time.Now(), w.dial)
+	}
+}
+
+func (d databases) moved() {
+	for _, w := range d.writers {
+		was := d.is(w.claim(), "Bound")
+		out := d.Troupe("volume", "move", w.claim(), "--to", "m3")
+		if d.t.Log(out); !strings.Contains(out, "is ready on m3, after a stop of") {
+			d.t.Error("it does not say that the pod went on")
+		}
+		d.removed(was)
+	}
+	d.whole()
+	d.refuses("default/data-postgres-0", "leave", "m3")
+}
+
+// Each of the three dies once while a move is asked for: who takes, who gives, who leads.
+// A move may be given up for that, and is asked for again.
+func (d databases) killedInAMove() {
+	hosts := d.cluster.Hosts
+	for i, victim := range []*lab.Host{hosts[1], hosts[1], hosts[0]} {
+		to := hosts[1+i%2].Name
+		for _, w := range d.writers {
+			d.Troupe("annotate", "pv", d.is(w.claim(), "Bound").Volume, fmt.Sprintf(`troupe.sh/request={"id": "%d", "verb": "move", "node": %q}`, i, to))
+		}
+		victim.Kill()
+		victim.Up()
+		for _, w := range d.writers {
+			d.listed(w.claim(), "is on "+to, func(v listedVolume) bool {
+				if v.Status == "Bound" && v.Node != to {
+					d.t.Log(d.TryTroupe("", "volume", "move", w.claim(), "--to", to))
+				}
+				return v.Status == "Bound" && v.Node == to
+			})
+		}
+		d.whole()
+	}
+}
+
+func (d databases) restored() {
+	for _, w := range d.writers {
+		// Under load, and then into a second database.
+		began, twin := time.Now(), w.name+"-twin"
+		d.t.Log(d.Troupe("volume", "backup", w.claim()))
+		d.t.Log(d.Troupe("volume", "restore", "data-"+twin+"-0", "--of", w.claim(), "--to", "m3"))
+		d.apply(strings.NewReplacer("name: "+w.name, "name: "+twin, "app: "+w.name, "app: "+twin).Replace(databaseManifest(d.t, w.name)))
+		address := e2e.WaitReady(d.t, d.Host, twin, 1)[0].Status.PodIP
+		w.has(d.t, began, func(ctx context.Context) (database, error) { return dialers[w.name](ctx, d.Host, address) })
+		d.Troupe("delete", "statefulset", twin)
+
+		// In its own place, with nothing written between the two.
+		func() {
+			w.writing.Lock()
+			defer w.writing.Unlock()
+			d.t.Log(d.Troupe("volume", "backup", w.claim()), d.Troupe("volume", "restore", w.claim()))
+		}()
+	}
+	d.whole()
+}
+
+func (d databases) unplugged() {
+	m2 := d.cluster.Hosts[1]
+	m2.Unplug()
+	d.says("the last backup lacks what was written after", "why", "pod", "postgres-0")
+	d.refuses("no warm copy", "volume", "failover", "data-postgres-0")
+	m2.Up()
+	d.whole()
+}
+
+// m2 is cut off and goes on running. Redis' class fails over by itself, PostgreSQL's
+// by the operator's word.
+func (d databases) lost() {
+	m2, began := d.cluster.Hosts[1], time.Now()
+	copied := map[string]time.Time{}
+	d.Troupe("annotate", "pvc", "data-postgres-0", "data-redis-0", "troupe.sh/copy-schedule=@every 2s")
+	for _, w := range d.writers {
+		first := d.listed(w.claim(), "has a copy", func(v listedVolume) bool { return v.Copied.After(began) && v.CopyOn == "m3" })
+		copied[w.name] = d.listed(w.claim(), "has another", func(v listedVolume) bool { return v.Copied.After(first.Copied) }).Copied
+	}
+	old := e2e.ContainerID(e2e.Pod(d.t, d.Host, "redis-0"))
+	d.cluster.Net.Cut(m2)
+	d.says("m3", "get", "pod", "redis-0", "-o", "jsonpath={.spec.nodeName}")
+	if _, runs := e2e.Tasks(m2)[old]; runs {
+		d.t.Error("Redis is placed anew, and still runs on the machine that is lost")
+	}
+	d.says("the copy on node m3 lacks what was written after", "why", "pod", "postgres-0")
+	d.refuses("its pods may still run", "volume", "failover", "data-postgres-0")
+	m2.Unplug()
+	d.Troupe("taint", "nodes", "m2", "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
+	d.t.Log(d.Troupe("volume", "failover", "data-postgres-0"))
+	for _, w := range d.writers {
+		w.goesOn(d.t)
+		w.has(d.t, copied[w.name], w.dial)
+	}
+
+	// It is switched on, and knows nothing of that.
+	d.cluster.Net.Cut(m2)
+	m2.TryUp("--wait=15s")
+	lab.Never(d.t, 5*time.Second, "a database runs on its old data", func() error {
+		if running := e2e.Tasks(m2); len(running) > 0 {
+			return fmt.Errorf("%v", running)
+		}
+		return nil
+	})
+	d.Troupe("taint", "nodes", "m2", "node.kubernetes.io/out-of-service-")
+	d.cluster.Net.Heal()
+	for _, w := range d.writers {
+		d.listed(w.claim(), "stays, and is copied back", func(v listedVolume) bool { return v.Node == "m3" && v.CopyOn == "m2" && !v.Copied.IsZero() })
+	}
+	if n := strings.Count(d.Troupe("get", "pv"), "Released"); n != 4 {
+		d.t.Errorf("%d volumes are kept, want those from before the restores and the failovers", n)
+	}
+}

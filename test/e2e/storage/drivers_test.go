@@ -1,0 +1,124 @@
+//go:build integration
+
+package storage_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// volumeOf is a PersistentVolume on m2 with its claim.
+func volumeOf(name, mode, source string) string {
+	return fmt.Sprintf(`---
+apiVersion: v1
+kind: PersistentVolume
+metadata: {name: %[1]s, labels: {is: %[1]s}}
+spec:
+  capacity: {storage: 1Gi}
+  accessModes: [ReadWriteOnce]
+  storageClassName: by-hand
+  volumeMode: %s
+  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [m2]}]}]}}
+  %s
+`, name, mode, source) + claim(name, "1Gi", "storageClassName: by-hand", "volumeMode: "+mode, "selector: {matchLabels: {is: "+name+"}}")
+}
+
+const csiDriver = `apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: by-hand}
+provisioner: kubernetes.io/no-provisioner
+volumeBindingMode: WaitForFirstConsumer
+---
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata: {name: folders.troupe.test}
+spec: {attachRequired: true, podInfoOnMount: true, volumeLifecycleModes: [Persistent, Ephemeral], tokenRequests: [{audience: vault}]}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: shelf, namespace: kube-system}
+stringData: {word: sesame}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: driver}
+spec:
+  nodeName: m2
+  containers:
+  - name: c
+    image: csi-driver:1
+    args: [%[1]s]
+    securityContext: {privileged: true}
+    volumeMounts:
+    - {name: registry, mountPath: %[1]s/plugins_registry}
+    - {name: pods, mountPath: %[1]s/pods, mountPropagation: Bidirectional}
+    - {name: volumes, mountPath: /volumes}
+  volumes:
+  - {name: registry, hostPath: {path: %[1]s/plugins_registry, type: Directory}}
+  - {name: pods, hostPath: {path: %[1]s/pods}}
+  - {name: volumes, emptyDir: {}}
+`
+
+// The volumes are on a machine that is no server: it has the least rights.
+func TestOthersStorage(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	c := e2e.StartCluster(t, 1, 1)
+	s, m2 := stores{c.Hosts[0], t}, c.Hosts[1]
+	m2.LoadImages("busybox", "csi-driver")
+	image := filepath.Join(dir, "image")
+	if err := os.WriteFile(image, []byte(strings.Repeat("blocks.\n", 512)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	device := strings.TrimSpace(m2.Exec("losetup", "--find", "--show", image))
+	defer m2.Exec("losetup", "--detach", device)
+	s.apply(fmt.Sprintf(csiDriver, m2.KubeletDir()),
+		volumeOf("local", "Filesystem", "local: {path: "+dir+"}"), mounting("local", claiming("local")),
+		volumeOf("path", "Filesystem", "hostPath: {path: "+dir+"/new}"), mounting("path", claiming("path, readOnly: true")),
+		volumeOf("block", "Block", "local: {path: "+device+"}"),
+		strings.NewReplacer("volumeMounts", "volumeDevices", "mountPath", "devicePath").Replace(mounting("block", claiming("block"))))
+	s.finds("kept", "local", "echo kept >/data/new/file && echo kept")
+	s.finds("kept", "path", "! touch /data/file && cat /data/file")
+	s.finds("blocks.", "block", "test -b /data && head -1 /data")
+	s.refuses("no volume of Troupe's own", "volume", "backup", "local")
+
+	s.says("m2", "get", "nodes", "-l", "folders.troupe.test/shelf=top")
+	s.apply(volumeOf("csi", "Filesystem", "csi: {driver: folders.troupe.test, volumeHandle: one, nodePublishSecretRef: {namespace: kube-system, name: shelf}}"),
+		mounting("csi", claiming("csi")), mounting("inline", "csi: {driver: folders.troupe.test}", "nodeName: m2"))
+	s.finds("csi.storage.k8s.io/pod.name:inline", "inline", "cat /data/told")
+	s.says("m2", "get", "volumeattachments")
+	attachment := strings.TrimSpace(s.Troupe("get", "volumeattachments", "-o", "name"))
+	s.Troupe("patch", attachment, "--subresource=status", // as the driver's attacher does
+		"-p", `{"status": {"attached": true, "attachmentMetadata": {"lun": "7"}}}`)
+	s.finds("map[word:sesame] map[lun:7]", "csi", `grep '"vault":{"token"' /data/told`)
+
+	s.says("attached", "history", attachment)
+
+	m2.Kill()
+	m2.Up()
+	s.Troupe("delete", "pods", "inline", "local", "path")
+	if log := s.Troupe("logs", "driver"); strings.Contains(log, "unpublished: one") || !strings.Contains(log, "unpublished: csi-") {
+		t.Errorf("after the agent's restart, and the end of the inline volume, the driver says:\n%s", log)
+	}
+	s.Troupe("delete", "pod", "csi")
+	s.says("No resources", "get", "volumeattachments")
+	if left, err := os.ReadDir(filepath.Join(m2.KubeletDir(), "pods")); len(left) != 1 || err != nil {
+		t.Errorf("of all pods but one there is %v (%v)", left, err)
+	}
+	m2.Down("--purge", "--grace=1s")
+	lab.Eventually(t, e2e.Timeout, "the purge lets go of the block volume", func() error {
+		if held := m2.Exec("losetup", "--associated", device); held != "" {
+			return fmt.Errorf("it is held by %s", held)
+		}
+		return nil
+	})
+	if _, err := os.Stat(filepath.Join(dir, "new/file")); err != nil {
+		t.Error(err)
+	}
+}

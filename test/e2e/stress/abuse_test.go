@@ -1,0 +1,169 @@
+//go:build integration
+
+package stress_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func TestClientsThatMisbehave(t *testing.T) {
+	t.Parallel()
+	h := e2e.Start(t, "troupe-test")
+	check := e2e.StartCanary(t, h)
+	agent := h.PID()
+	open := func() net.Conn {
+		c, err := h.Dial(t.Context(), "unix", h.Socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = c.Close() })
+		return c
+	}
+	noise := make([]byte, 1<<20)
+	_, _ = rand.NewChaCha8([32]byte{3}).Read(noise)
+	for _, garbage := range []string{string(noise), "GET / HTTP/1.1\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + string(noise), "POST /api/v1/namespaces HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{", strings.Repeat("GET / HTTP/1.1\r\nHost: x\r\n\r\n", 10_000)} {
+		for range 10 {
+			_, _ = io.WriteString(deadlined(open()), garbage) // and stays open
+		}
+	}
+	for range 300 { // watch all there is, and read nothing of it
+		fmt.Fprintf(open(), "GET /api/v1/pods?watch=1 HTTP/1.1\r\nHost: x\r\n\r\n")
+		fmt.Fprintf(open(), "GET /api/v1/namespaces/default/pods HTTP/1.1\r\nHost: x\r\n\r\n")
+	}
+	check(t)
+	h.TroupeIn(e2e.RCManifest("more", 2, "troupe-test"), "apply", "-f", "-")
+	e2e.WaitReady(t, h, "more", 2)
+	if h.PID() != agent {
+		t.Error("the agent is another")
+	}
+}
+
+// deadlined is a connection on which nothing takes long.
+func deadlined(c net.Conn) net.Conn {
+	_ = c.SetDeadline(time.Now().Add(100 * time.Millisecond))
+	return c
+}
+
+// The bomb's processes sleep, so that those that live do not eat up the little
+// time that the pod has to make more.
+func TestAForkBomb(t *testing.T) {
+	t.Parallel()
+	h := e2e.StartWith(t, lab.Options{Containerd: lab.StartContainerd(t), Flags: []string{"--pod-pids-limit", "1000"}}, "troupe-test", "busybox")
+	check := e2e.StartCanary(t, h)
+	bomb := strings.Replace(e2e.PodManifest("bomb", "busybox", nil), "args: []", `command: [sh, -c, "b() { while :; do sleep 1000 & done; }; b & b & b & b & while :; do sleep 1; done"], resources: {limits: {cpu: 500m, memory: 1Gi}}`, 1)
+	explode := func() {
+		t.Helper()
+		before := refusedForks(h)
+		h.TroupeIn(bomb, "apply", "-f", "-")
+		lab.Eventually(t, e2e.Timeout, "the pod is at its limit of processes", func() error {
+			if refusedForks(h) == before {
+				return errors.New("no fork was refused yet")
+			}
+			return nil
+		})
+	}
+	explode()
+	check(t)
+	h.TroupeIn(e2e.RCManifest("more", 1, "troupe-test"), "apply", "-f", "-")
+	e2e.WaitReady(t, h, "more", 1)
+	h.Troupe("delete", "pod", "bomb") // waits
+	check(t)
+	explode()
+	h.Troupe("down", "--grace", "1s")
+}
+
+// refusedForks is how often a pod of the host was refused a process.
+func refusedForks(h *lab.Host) (n int) {
+	for _, root := range []string{filepath.Join("/sys/fs/cgroup/pids", h.Cgroup), filepath.Join("/sys/fs/cgroup", h.Cgroup)} {
+		_ = filepath.WalkDir(root, func(path string, e os.DirEntry, err error) error {
+			if err != nil || e.Name() != "pids.events" {
+				return nil // cgroups come and go
+			}
+			var refused int
+			if b, err := os.ReadFile(path); err == nil {
+				_, _ = fmt.Sscanf(string(b), "max %d", &refused)
+			}
+			n += refused
+			return nil
+		})
+	}
+	return n
+}
+
+func TestNamespaceUnderLoad(t *testing.T) {
+	t.Parallel()
+	h := e2e.Start(t, "troupe-test")
+	check := e2e.StartCanary(t, h)
+	h.Troupe("create", "namespace", "busy")
+	h.TroupeIn(e2e.RCManifest("web", 3, "troupe-test"), "apply", "-n", "busy", "-f", "-")
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	said := map[string]int{}
+	for w := range 20 {
+		wg.Go(func() {
+			client := h.Client().CoreV1().ConfigMaps("busy")
+			for i := 0; ctx.Err() == nil; i++ {
+				_, err := client.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("m-%d-%d", w, i)}}, metav1.CreateOptions{})
+				what := "written"
+				switch {
+				case err == nil:
+				case ctx.Err() != nil:
+					return
+				case apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
+					what = "terminating"
+				case apierrors.IsNotFound(err):
+					what = "gone"
+				default:
+					what = err.Error()
+				}
+				mu.Lock()
+				said[what]++
+				mu.Unlock()
+			}
+		})
+	}
+	heard := func(what string) func() error {
+		return func() error {
+			mu.Lock()
+			defer mu.Unlock()
+			if said[what] == 0 {
+				return fmt.Errorf("%v", said)
+			}
+			return nil
+		}
+	}
+	lab.Eventually(t, e2e.Timeout, "objects are written", heard("written"))
+	h.Troupe("delete", "namespace", "busy") // waits until it is gone
+	lab.Eventually(t, e2e.Timeout, "writers hear that it is gone", heard("gone"))
+	stop()
+	wg.Wait()
+	for what := range said {
+		if what != "written" && what != "terminating" && what != "gone" {
+			t.Errorf("a writer heard: %s", what)
+		}
+	}
+	t.Logf("the writers heard %v", said)
+	if out := h.Troupe("get", "all,configmaps,events", "-A", "-o", "name", "--field-selector", "metadata.namespace=busy"); strings.TrimSpace(out) != "" {
+		t.Errorf("left of it: %s", out)
+	}
+	check(t)
+}
