@@ -53,13 +53,13 @@ endef
 
 .PHONY: all help build deb up demo down lab bench docs generate clean clean-cache
 .PHONY: unit test test-all slowest format vet check race norace integration sim e2e
-.PHONY: soak stress e2e-clients addons programs published conformance specs storage kernel
+.PHONY: soak stress e2e-clients addons programs published conformance conformance-quick specs storage kernel
 .PHONY: test-packages images consul operator kubectl alerts clients conformance-suite
 
 all: test
 
 help: ## list what make does
-	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r name what; do printf '  make %-12s %s\n' "$$name" "$$what"; done
+	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r name what; do printf '  make %-18s %s\n' "$$name" "$$what"; done
 
 build: ## build bin/troupe, the agent bin/trouped, and the programs that it needs beside it
 	@$(GO) build -ldflags '-s -w' -o bin/ $(PROGRAMS:%=./cmd/%)
@@ -93,8 +93,10 @@ unit: format vet ## quick checks without root: formatting, vet, architecture rul
 	@$(call gotest,unit) -p 4 ./...
 
 # The CPU-bound parts finish before any real cluster starts, because they would delay its timers.
-test: test-packages ## the gate (default): linters, race tests, privileged tests, 200 seeds, end-to-end tests
-	@$(MAKE) --no-print-directory -j2 --output-sync integration check norace race sim
+# They run two at a time, so what they share is compiled first.
+test: test-packages build ## the gate (default): linters, race tests, privileged tests, 200 seeds, end-to-end tests
+	@$(RACE) $(GO) list -race -export ./... >/dev/null
+	@$(MAKE) --no-print-directory -j2 --output-sync integration norace race check sim
 	@$(MAKE) --no-print-directory e2e
 
 ALL := test soak stress e2e-clients published addons conformance specs storage kernel
@@ -108,10 +110,11 @@ test-all: ## the gate and every long suite; continues after a failure (ALL='stre
 	done; echo "$$results"; [[ $$results != *FAILED* ]]
 
 # $(call gotest,NAME) is "go test" with a summary of failures and skips. It records each
-# test's duration in RESULTS. Vet has run before, and tests get the default GOGC.
-RESULTS := .cache/results
-gotest = mkdir -p $(RESULTS) && $(TOOL) gotestsum --format pkgname --format-hide-empty-pkg --jsonfile $(RESULTS)/$(1).json -- \
-	-vet=off -exec 'env -u GOGC' -timeout 30m $(if $(RUN),-run '$(RUN)') $(TESTFLAGS)
+# test's duration in RESULTS. Vet has run before. Only the toolchain gets the higher GOGC.
+RESULTS  := .cache/results
+UNCACHED := $(if $(findstring -count,$(TESTFLAGS)),,-count=1)
+gotest = mkdir -p $(RESULTS) && go tool -modfile=tools/go.mod gotestsum --format pkgname --format-hide-empty-pkg --jsonfile $(RESULTS)/$(1).json -- \
+	-vet=off -toolexec 'env GOGC=400' -timeout 30m $(if $(RUN),-run '$(RUN)') $(TESTFLAGS)
 
 slowest: ## list the slowest tests of the last runs
 	@cat $(RESULTS)/*.json | grep -v '"Test":"[^"]*/' | $(TOOL) gotestsum tool slowest --num 20
@@ -151,25 +154,26 @@ race: ## unit tests with the race detector
 	@$(RACE) $(call gotest,race) -race -p 3 $(filter-out $(RAFT) ./test/sim,$(PACKAGES))
 
 norace: ## the packages that have tests which do not run with the race detector
-	@$(call gotest,norace) -tags integration -count=1 $(RAFT) $(call dirs,$(call tagged,!race))
+	@$(call gotest,norace) -tags integration $(UNCACHED) $(RAFT) $(call dirs,$(call tagged,!race))
 
 # Go's test cache cannot see the kernel or installed programs, so these tests always run.
 # They are selected by name, because "make race" runs the other tests of their packages.
 PRIVILEGED = $(filter-out ./test/e2e/% $(RAFT)/% $(MEMBER)/%,$(call tagged,integration))
-integration: test-packages ## privileged tests of single packages: nftables, cgroups, mounts, containerd, a browser
+integration: ## privileged tests of single packages: nftables, cgroups, mounts, containerd, a browser
+	$(call install,$(TEST_NEEDS))
 	@names=$$(grep -ohP '^func \K(Test|Fuzz|Example)\w*' $(PRIVILEGED) | paste -sd'|'); \
-	$(RACE) $(call gotest,integration) -race -tags integration -count=1 -p 3 $(if $(RUN),,-run "^($$names)$$") \
+	$(RACE) $(call gotest,integration) -race -tags integration $(UNCACHED) -p 3 $(if $(RUN),,-run "^($$names)$$") \
 		./runtime/ctrd $(filter-out ./runtime/ctrd,$(call dirs,$(PRIVILEGED)))
 
 sim: ## simulate clusters with faults: SEEDS=n seeds from FROM=n on, or SEED=n alone with its trace
-	@$(call gotest,sim) -count=1 ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -from=$(or $(FROM),1))
+	@$(call gotest,sim) $(UNCACHED) ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -from=$(or $(FROM),1))
 
 # End-to-end tests mostly wait, so more of them run at a time than there are cores.
 # The packages that take longest start first.
 E2E_LONG  := $(addprefix ./test/e2e/,addons clients stress)
-E2E_FIRST := $(addprefix ./test/e2e/,cluster observability storage install) $(MEMBER)
+E2E_FIRST := $(addprefix ./test/e2e/,cluster observability) $(MEMBER) $(addprefix ./test/e2e/,storage install security recovery)
 E2E        = $(E2E_FIRST) $(filter-out $(E2E_FIRST) $(E2E_LONG),$(filter ./test/e2e/%,$(call dirs,$(call tagged,integration))))
-e2etest    = $(call gotest,$(1)) -tags integration -count=1
+e2etest    = $(call gotest,$(1)) -tags integration $(UNCACHED)
 
 e2e: test-packages build images consul operator kubectl ## end-to-end tests on real containers (RUN=pattern selects tests, PKG=network one package)
 	@$(call e2etest,e2e) -p 3 -parallel 4 $(if $(PKG),./test/e2e/$(PKG),$(E2E))
@@ -188,7 +192,7 @@ e2e-clients: test-packages build images clients kubectl ## Helm 3, Helm 4 and k9
 
 published: test-packages build images ## run published example manifests (PUBLISHED_MANIFESTS=directory)
 	$(published)
-	@$(call gotest,published) -tags integration,published -count=1 -run Published ./test/e2e/manifests
+	@$(call gotest,published) -tags integration,published $(UNCACHED) -run Published ./test/e2e/manifests
 
 addons: test-packages build images consul alerts ## Prometheus with Troupe's alerts and dashboard, then "make programs"
 	@$(call e2etest,addons) ./test/e2e/addons
@@ -204,6 +208,9 @@ programs: test-packages build images consul clients ## install well-known add-on
 LABELS ?= Conformance
 conformance: test-packages build consul conformance-suite ## Kubernetes' conformance tests; writes docs/conformance.md (FOCUS=pattern or LABELS='…' selects some)
 	@go run ./test/conformance -others 1 -labels '$(LABELS)' -focus '$(FOCUS)' -page docs/conformance.md
+
+conformance-quick: test-packages build consul conformance-suite ## about a hundred short tests from conformance and specs
+	@go run ./test/conformance -quick
 
 specs: test-packages build consul conformance-suite ## Kubernetes' tests beyond conformance; writes docs/specs.md (FOCUS=pattern selects some)
 	@go run ./test/conformance -more -focus '$(FOCUS)' -page docs/specs.md
@@ -271,4 +278,4 @@ clean: ## remove what was built
 	@rm -rf bin .cache
 
 clean-cache: clean ## also remove the cached third-party programs and images
-	@rm -rf $(addprefix '$(TROUPE_TEST_CACHE)'/,programs images debs)
+	@rm -rf --one-file-system $(addprefix '$(TROUPE_TEST_CACHE)'/,programs images debs kernel)

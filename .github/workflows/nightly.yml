@@ -9,8 +9,8 @@ permissions:
   contents: read
 
 jobs:
-  # The parts of "make test-all", one job each. "storage" is missing because it needs
-  # CSI programs that this repository does not build.
+  # The parts of "make test-all", one job each. "storage" and "published" are missing
+  # because their inputs are not in this repository.
   test-all:
     strategy:
       fail-fast: false

@@ -76,6 +76,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	bin := filepath.Join(root, "bin", "conformance")
 	cluster := lab.NewCluster(t, "--runtimes", "test-handler=io.containerd.runc.v2") // which specs take for granted
 	cluster.Containerd = nil                                                         // with one of its own, a machine's network is that of its pods in it too
+	cluster.Settings = lab.SlowFailureDetection
 	cluster.Start(o.servers, o.others)
 	for _, h := range cluster.Hosts {
 		h.LoadImages("e2e-busybox", "e2e-nonroot", "e2e-tools", "e2e-agnhost", "e2e-nautilus", "e2e-kitten", "e2e-nginx",

@@ -2,7 +2,7 @@ package main
 
 import "strings"
 
-// quick are specs from every part that take seconds: every change is tried with them.
+// quick are specs from every part that take seconds; "make conformance-quick" runs them.
 var quick = strings.Join([]string{
 	`AdmissionWebhook .*should (mutate|deny|honor)`,
 	`ConfigMap should be consumable from pods in volume`,

@@ -11,13 +11,10 @@ import (
 // condition should take; test/bench measures speed.
 const Timeout = 3 * time.Minute
 
-// slowDetection is the agent setting for tests that are not about node failure.
-const slowDetection = "failure: {silence: 2m}"
-
 // NewHost creates a host whose agent is not started yet.
 func NewHost(t lab.TB, o lab.Options) *lab.Host {
 	t.Helper()
-	o.Settings = slowDetection
+	o.Settings = lab.SlowFailureDetection
 	return lab.NewHost(t, o)
 }
 
@@ -42,7 +39,7 @@ func StartWith(t lab.TB, o lab.Options, images ...string) *lab.Host {
 func NewCluster(t *testing.T, flags ...string) *lab.Cluster {
 	t.Helper()
 	c := lab.NewCluster(t, flags...)
-	c.Settings = slowDetection
+	c.Settings = lab.SlowFailureDetection
 	return c
 }
 

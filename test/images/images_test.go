@@ -66,3 +66,30 @@ func TestPathsMoveIntoUsr(t *testing.T) {
 		}
 	}
 }
+
+func TestAnImageIsRebuiltWhenItsInputsChange(t *testing.T) {
+	base := image{name: "base", programs: map[string]string{"bin/a": "a"}}
+	top := image{name: "top", base: "base", built: map[string]string{"bin/b": "b"}}
+	keys := func(recipe byte, a, b string) (baseKey, topKey string) {
+		builder := builder{recipe: [32]byte{recipe}, programs: map[string][]byte{"a": []byte(a), "b": []byte(b)}, keys: map[string]string{}}
+		builder.keys["base"] = builder.key(base)
+		return builder.keys["base"], builder.key(top)
+	}
+	baseBefore, topBefore := keys(1, "a", "b")
+	for _, c := range []struct {
+		change          string
+		recipe          byte
+		a, b            string
+		newBase, newTop bool
+	}{
+		{"nothing", 1, "a", "b", false, false},
+		{"the recipe", 2, "a", "b", true, true},
+		{"the base's program", 1, "A", "b", true, true},
+		{"the top's program", 1, "a", "B", false, true},
+	} {
+		baseKey, topKey := keys(c.recipe, c.a, c.b)
+		if (baseKey != baseBefore) != c.newBase || (topKey != topBefore) != c.newTop {
+			t.Errorf("%s changed: keys %s and %s, were %s and %s", c.change, baseKey, topKey, baseBefore, topBefore)
+		}
+	}
+}

@@ -32,6 +32,10 @@ const (
 	patience       = 3 * time.Minute // for what must happen, on a machine that is busy with everything else
 )
 
+// SlowFailureDetection is [Options.Settings] for tests that are not about node failure:
+// with it, a node that is only busy stays Ready and keeps its pods.
+const SlowFailureDetection = "failure: {silence: 2m}"
+
 // Options of a host.
 type Options struct {
 	Name       string      // of the node; empty: made up

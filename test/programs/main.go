@@ -44,6 +44,7 @@ var layouts = []struct {
 	}},
 	{"three", func(t lab.TB) []*lab.Host {
 		c := lab.NewCluster(t)
+		c.Settings = lab.SlowFailureDetection
 		c.Containerd = nil // with one of its own, a machine's network is that of its pods in it too
 		c.Start(2, 1)      // one that leads, one that follows, one that is no server
 		return c.Hosts

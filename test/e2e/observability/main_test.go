@@ -1,6 +1,6 @@
 //go:build integration
 
-// Package observability_test tests why, history, top, actors, metrics and the dashboard.
+// Package observability_test tests why, history, actors, metrics and the dashboard.
 package observability_test
 
 import (

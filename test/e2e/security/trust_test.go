@@ -690,13 +690,19 @@ func leaderLostToClients(t *testing.T, c *trusted) {
 	file := filepath.Join(t.TempDir(), "ann")
 	leader.Troupe("credential", "create", "--user", "ann", "--group", "system:masters", file)
 	for _, h := range c.Hosts {
-		for _, args := range [][]string{{"get", "deployment", "web", "-o", "name"}, {"members"}} {
-			if out := h.Troupe(append([]string{"--credential", file}, args...)...); !strings.Contains(out, "web") && !strings.Contains(out, leader.Name+" leads") {
-				t.Errorf("%v by a credential on %s: %s", args, h.Name, out)
-			}
-			if h.Name != c.node.Name {
-				h.Troupe(args...)
-			}
+		logins := [][]string{{"--credential", file}}
+		if h.Name != c.node.Name {
+			logins = append(logins, nil) // a server's own socket
+		}
+		for _, login := range logins {
+			e2e.WaitOutput(t, h, "web", append(login, "get", "deployment", "web", "-o", "name")...)
+			lab.Eventually(t, e2e.Timeout, fmt.Sprintf("members %v on %s names the leader", login, h.Name), func() error {
+				leader = c.Leader(c.Hosts[0]) // a busy cluster may hold an election at any time
+				if out, stderr, _ := h.TryTroupe("", append(login, "members")...); !strings.Contains(out, leader.Name+" leads") {
+					return errors.New(out + stderr)
+				}
+				return nil
+			})
 		}
 	}
 	var at *lab.Host

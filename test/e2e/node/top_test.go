@@ -1,6 +1,6 @@
 //go:build integration
 
-package observability_test
+package node_test
 
 import (
 	"fmt"
@@ -17,8 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestTop: what containers really use is what top shows. No other test runs beside
-// it, from which its burner would take a whole core.
+// TestTop checks that top shows what containers really use. Its burner takes a whole
+// core from other tests, so it is not in a package that starts beside the cluster tests.
 func TestTop(t *testing.T) {
 	t.Parallel()
 	h := e2e.Start(t, "troupe-test")
