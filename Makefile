@@ -127,10 +127,10 @@ format:
 
 vet:
 	@$(GO) vet ./...
-	@$(GO) vet -tags integration,kernel,published ./...
+	@$(GO) vet -tags integration,kernel,long,published ./...
 
 check: format vet ## gofumpt, go vet, staticcheck and actionlint
-	@$(TOOL) staticcheck -tags integration,kernel,published ./...
+	@$(TOOL) staticcheck -tags integration,kernel,long,published ./...
 	@$(TOOL) actionlint .github/workflows/*.yml
 
 test-packages:
@@ -153,16 +153,20 @@ race: ## unit tests with the race detector
 	$(published)
 	@$(RACE) $(call gotest,race) -race -p 3 $(filter-out $(RAFT) ./test/sim,$(PACKAGES))
 
-norace: ## the packages that have tests which do not run with the race detector
-	@$(call gotest,norace) -tags integration $(UNCACHED) $(RAFT) $(call dirs,$(call tagged,!race))
+# $(call only,FILES) is the flag that selects the tests of FILES, unless RUN selects some.
+only = $(if $(RUN),,-run "^($$(grep -ohP '^func \K(Test|Fuzz|Example)\w*' $(1) | paste -sd'|'))$$")
+
+NORACE = $(call tagged,!race)
+norace: ## the unit tests that do not run with the race detector
+	@$(call gotest,raft) -tags integration $(UNCACHED) $(RAFT)
+	@$(call gotest,norace) $(call only,$(NORACE)) $(call dirs,$(NORACE))
 
 # Go's test cache cannot see the kernel or installed programs, so these tests always run.
-# They are selected by name, because "make race" runs the other tests of their packages.
+# "make race" runs the other tests of their packages. The slowest package starts first.
 PRIVILEGED = $(filter-out ./test/e2e/% $(RAFT)/% $(MEMBER)/%,$(call tagged,integration))
 integration: ## privileged tests of single packages: nftables, cgroups, mounts, containerd, a browser
 	$(call install,$(TEST_NEEDS))
-	@names=$$(grep -ohP '^func \K(Test|Fuzz|Example)\w*' $(PRIVILEGED) | paste -sd'|'); \
-	$(RACE) $(call gotest,integration) -race -tags integration $(UNCACHED) -p 3 $(if $(RUN),,-run "^($$names)$$") \
+	@$(RACE) $(call gotest,integration) -race -tags integration $(UNCACHED) -p 3 $(call only,$(PRIVILEGED)) \
 		./runtime/ctrd $(filter-out ./runtime/ctrd,$(call dirs,$(PRIVILEGED)))
 
 sim: ## simulate clusters with faults: SEEDS=n seeds from FROM=n on, or SEED=n alone with its trace
@@ -171,7 +175,7 @@ sim: ## simulate clusters with faults: SEEDS=n seeds from FROM=n on, or SEED=n a
 # End-to-end tests mostly wait, so more of them run at a time than there are cores.
 # The packages that take longest start first.
 E2E_LONG  := $(addprefix ./test/e2e/,addons clients stress)
-E2E_FIRST := $(addprefix ./test/e2e/,cluster observability) $(MEMBER) $(addprefix ./test/e2e/,storage install security recovery)
+E2E_FIRST := $(addprefix ./test/e2e/,cluster storage) $(MEMBER) $(addprefix ./test/e2e/,install security workloads manifests images network)
 E2E        = $(E2E_FIRST) $(filter-out $(E2E_FIRST) $(E2E_LONG),$(filter ./test/e2e/%,$(call dirs,$(call tagged,integration))))
 e2etest    = $(call gotest,$(1)) -tags integration $(UNCACHED)
 
@@ -184,8 +188,10 @@ soak: ## 2,000 simulation seeds that are new for each run, and 100 with the race
 	@from=$$(date +%s)0000; echo "seeds from $$from on"; $(MAKE) --no-print-directory sim SEEDS=2000 FROM=$$from
 	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100
 
-stress: test-packages build images ## floods of objects, requests, logs and processes
-	@$(call e2etest,stress) -parallel 2 ./test/e2e/stress
+LONG = $(call tagged,integration && long)
+stress: test-packages build images consul ## long fault-injection tests; floods of objects, requests, logs and processes
+	@$(call gotest,long) -tags integration,long $(UNCACHED) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
+	@$(call e2etest,stress) -parallel 3 ./test/e2e/stress
 
 e2e-clients: test-packages build images clients kubectl ## Helm 3, Helm 4 and k9s
 	@$(call e2etest,clients) ./test/e2e/clients

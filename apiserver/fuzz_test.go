@@ -1,59 +1,20 @@
+//go:build !race
+
+// A fuzz target looks for its corpus by absolute path, so Go's test cache would run the
+// whole package again in every clone, which takes minutes with the race detector.
+
 package apiserver_test
 
 import (
 	"bytes"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
 
-	"k8s.io/apimachinery/pkg/types"
-
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
-
-// served is what a request is answered, without a socket between.
-func served(h http.Handler, method, path, contentType string, body []byte) (code int, text string) {
-	r := httptest.NewRequest(method, path, bytes.NewReader(body))
-	r.Header.Set("Content-Type", contentType)
-	w := httptest.NewRecorder()
-	h.ServeHTTP(w, r)
-	data, _ := io.ReadAll(w.Body)
-	return w.Code, string(data)
-}
-
-var patchTypes = []types.PatchType{types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType, types.ApplyYAMLPatchType}
-
-// senseless are patches that Kubernetes' code panics at, or blames itself for.
-var senseless = []struct {
-	kind  byte // in patchTypes
-	patch string
-	says  string
-}{
-	{0, `[{"op":"replace","path":""}]`, "Kubernetes' own code fails at it"},
-	{2, `{"spec":{"containers":[{"name":{},"image":"x"}]}}`, "the patch cannot be applied"},
-	{2, `{"spec":{"containers":[["x"]]}}`, "the patch cannot be applied"},
-	{3, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"p"},"spec":{"dnsPolicy":[],"x":1}}`, ".spec.x: field not declared in schema"},
-	{3, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"p"},"spec":{"containers":[{"name":"main"},{"name":"main"}]}}`, `duplicate entries for key [name=\"main\"]`},
-	{3, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"p","resourceVersion":"x"}}`, "the patch cannot be applied"},
-	{3, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"p","creationTimestamp":"2020"}}`, "cannot parse"},
-}
-
-func TestAPatchThatMakesNoSenseIsTheClientsFault(t *testing.T) {
-	s := apiservertest.Start(t, echo{})
-	s.Must(pod("p"))
-	h := s.API.Handler(nil)
-	for _, c := range senseless {
-		for _, dry := range []string{"", "&dryRun=All"} {
-			code, text := served(h, http.MethodPatch, "/api/v1/namespaces/default/pods/p?fieldManager=test"+dry, string(patchTypes[c.kind]), []byte(c.patch))
-			if code != http.StatusBadRequest || !strings.Contains(text, "the patch cannot be applied: ") || !strings.Contains(text, c.says) {
-				t.Errorf("%s: %d %s", c.patch, code, text)
-			}
-		}
-	}
-}
 
 // Whatever a patch says, the fault is not the agent's.
 func FuzzPatches(f *testing.F) {
@@ -143,6 +104,30 @@ func FuzzPaths(f *testing.F) {
 		h.ServeHTTP(w, r)
 		if strings.Contains(w.Body.String(), "hit a bug") {
 			t.Errorf("%s %s: %d %s", method, path, w.Code, w.Body)
+		}
+	})
+}
+
+func FuzzBodies(f *testing.F) {
+	s := apiservertest.Start(f, echo{})
+	c := s.HTTP()
+	f.Add("pods", "application/json", []byte(`{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"containers":[{"name":"a","image":"b"}]}}`))
+	f.Add("configmaps", "application/yaml", []byte("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {a: &x b, c: *x}\n"))
+	f.Add("replicationcontrollers", "application/vnd.kubernetes.protobuf", []byte("k8s\x00\n\x0f\n\x02v1\x12\tConfigMap\x12\x00"))
+	f.Add("events", "application/json", []byte(`{"kind":"Event"}`))
+	f.Add("secrets", "application/json", []byte(`[[[[`))
+	f.Fuzz(func(t *testing.T, resource, contentType string, body []byte) {
+		switch resource {
+		case "pods", "configmaps", "replicationcontrollers", "events", "secrets":
+		default:
+			return
+		}
+		if !strings.HasPrefix(contentType, "application/") || strings.ContainsFunc(contentType, func(r rune) bool { return r < ' ' || r > '~' }) {
+			return
+		}
+		resp, text, _ := send(t, c, http.MethodPost, "/api/v1/namespaces/default/"+resource+"?dryRun=All", map[string]string{"Content-Type": contentType}, bytes.NewReader(body))
+		if resp.StatusCode >= http.StatusInternalServerError {
+			t.Errorf("%d %s", resp.StatusCode, text)
 		}
 	})
 }

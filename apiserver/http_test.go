@@ -20,7 +20,6 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
 // send sends a body and returns the answer, as a Status if it is one.
@@ -377,28 +376,4 @@ func TestOneSocketSpeaksHTTP2AndLeavesGRPCToItsHandler(t *testing.T) {
 			t.Errorf("%s over %s: %s", contentType, resp.Proto, text)
 		}
 	}
-}
-
-func FuzzBodies(f *testing.F) {
-	s := apiservertest.Start(f, echo{})
-	c := s.HTTP()
-	f.Add("pods", "application/json", []byte(`{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"containers":[{"name":"a","image":"b"}]}}`))
-	f.Add("configmaps", "application/yaml", []byte("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {a: &x b, c: *x}\n"))
-	f.Add("replicationcontrollers", "application/vnd.kubernetes.protobuf", []byte("k8s\x00\n\x0f\n\x02v1\x12\tConfigMap\x12\x00"))
-	f.Add("events", "application/json", []byte(`{"kind":"Event"}`))
-	f.Add("secrets", "application/json", []byte(`[[[[`))
-	f.Fuzz(func(t *testing.T, resource, contentType string, body []byte) {
-		switch resource {
-		case "pods", "configmaps", "replicationcontrollers", "events", "secrets":
-		default:
-			return
-		}
-		if !strings.HasPrefix(contentType, "application/") || strings.ContainsFunc(contentType, func(r rune) bool { return r < ' ' || r > '~' }) {
-			return
-		}
-		resp, text, _ := send(t, c, http.MethodPost, "/api/v1/namespaces/default/"+resource+"?dryRun=All", map[string]string{"Content-Type": contentType}, bytes.NewReader(body))
-		if resp.StatusCode >= http.StatusInternalServerError {
-			t.Errorf("%d %s", resp.StatusCode, text)
-		}
-	})
 }

@@ -13,8 +13,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/troupe-sh/troupe/runtime/keeper"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
 // guardedRole is an agent that wants to be started again, also after SIGTERM. Who
@@ -119,19 +120,25 @@ func startGuarded(t *testing.T) guarded {
 	}
 	ended := make(chan struct{})
 	go func() { defer close(ended); _ = first.Wait() }()
-	t.Cleanup(func() { // nothing stays: no agent in its place, then no keeper
-		pid, _ := strconv.Atoi(g.read("pid"))
-		_ = os.Remove(filepath.Join(g.dir, "pid"))
-		if pid > 0 {
-			_ = unix.Kill(pid, unix.SIGKILL)
-		}
-		if keeper, err := keeperPID(g.dir); err == nil {
-			_ = unix.Kill(keeper, unix.SIGKILL)
-		}
-		_ = first.Process.Kill()
+	t.Cleanup(func() {
+		// The keeper and the agent restart each other, so one round of kills may not be enough.
+		until(t, func() bool { return killUsersOf(g.dir) == 0 }, func() string { return "processes of " + g.dir + " keep starting" })
 		<-ended
 	})
 	return g
+}
+
+// killUsersOf kills the processes that have dir as an argument, and returns their number.
+func killUsersOf(dir string) (killed int) {
+	commands, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
+	for _, file := range commands {
+		if command, _ := os.ReadFile(file); strings.Contains(string(command), "\x00"+dir+"\x00") {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+			_ = unix.Kill(pid, unix.SIGKILL)
+			killed++
+		}
+	}
+	return killed
 }
 
 func (g guarded) read(name string) string {

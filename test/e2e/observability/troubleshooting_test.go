@@ -9,28 +9,10 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
-
-// leaky takes 5 MiB of memory a second, up to 1.5 GiB. The machines of the lab are one
-// in truth, so all of them fill up, but one has this pod.
-const leaky = `apiVersion: v1
-kind: Pod
-metadata: {name: leaky}
-spec:
-  nodeName: m2
-  terminationGracePeriodSeconds: 0
-  containers:
-  - name: c
-    image: troupe-test
-    imagePullPolicy: IfNotPresent
-    command: [sh, -c, "for i in $(seq 300); do dd if=/dev/zero bs=1M count=5 >>/leak/all; sleep 1; done; sleep 1000"]
-    volumeMounts: [{name: leak, mountPath: /leak}]
-  volumes: [{name: leak, emptyDir: {medium: Memory}}]
-`
 
 // TestAnOperatorFindsOut is about three machines with a load on them: whoever knows
 // only the commands and the page finds out what is wrong.
@@ -41,7 +23,6 @@ func TestAnOperatorFindsOut(t *testing.T) {
 		h.LoadImages("troupe-test")
 	}
 	m1, m2 := c.Hosts[0], c.Hosts[1]
-	m1.TroupeIn(leaky, "apply", "-f", "-") // it takes a while until that can be seen
 	ann := filepath.Join(t.TempDir(), "ann")
 	m1.Troupe("credential", "create", "--user", "ann", "--group", "system:masters", ann)
 	m1.TroupeIn(e2e.WithLongShutdown(e2e.WebManifest(6, "troupe-test")), "apply", "-f", "-")
@@ -103,18 +84,5 @@ spec:
 			e2e.WaitOutput(t, m1.For(t), step, "trace", "deployment/web")
 		}
 	})
-	load.StopAndCheck(t) // what follows changes nothing, and waits for minutes
-	t.Run("which machine will run out of memory", func(t *testing.T) {
-		lab.Eventually(t, 5*time.Minute, "the page says it", func() error {
-			page, err := m1.Client().CoreV1().RESTClient().Get().AbsPath("/dashboard/").DoRaw(t.Context())
-			if err != nil {
-				return err
-			}
-			text := regexp.MustCompile(`(<[^>]*>|\s)+`).ReplaceAllString(string(page), " ")
-			if !regexp.MustCompile(`full in about [^;]*; pod leaky in default has taken`).MatchString(text) {
-				return fmt.Errorf("%.2000s", text)
-			}
-			return nil
-		})
-	})
+	load.StopAndCheck(t)
 }

@@ -1,0 +1,103 @@
+//go:build integration
+
+package cluster_test
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// machines are a cluster in a test.
+type machines struct {
+	*lab.Cluster
+	t *testing.T
+}
+
+func startCluster(t *testing.T, servers, workers int, timeouts string) *machines {
+	t.Helper()
+	return &machines{e2e.StartDetectingCluster(t, servers, workers, timeouts), t}
+}
+
+// part is the cluster in a part of the test.
+func (c *machines) part(t *testing.T) *machines { return &machines{c.For(t), t} }
+
+// reachable fails unless every machine reaches each pod of web, and all of them
+// by their service.
+func (c *machines) reachable() {
+	service, err := c.Hosts[0].Client().CoreV1().Services("default").Get(c.t.Context(), "web", metav1.GetOptions{})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	all := e2e.Pods(c.t, c.Hosts[0], "web")
+	for _, h := range c.Hosts {
+		for _, p := range all {
+			e2e.WaitHTTP(c.t, h, "http://"+p.Status.PodIP+":8080/")
+		}
+		lab.Eventually(c.t, e2e.Timeout, h.Name+" reaches all pods of the service", func() error {
+			by := map[string]bool{}
+			for range all {
+				host, err := e2e.Backend(h, "http://"+service.Spec.ClusterIP+"/")
+				if err != nil {
+					return err
+				}
+				by[host] = true
+			}
+			if len(by) != len(all) {
+				return fmt.Errorf("%d of %d answer: %v", len(by), len(all), by)
+			}
+			return nil
+		})
+	}
+}
+
+// freeze stops a host's agent until thaw is called, or the test ends.
+func (c *machines) freeze(h *lab.Host) (thaw func()) {
+	h.Freeze()
+	thaw = sync.OnceFunc(h.Thaw)
+	c.t.Cleanup(thaw)
+	return thaw
+}
+
+// runs is nil if on all machines just those containers run that pods have, and
+// each where its pod is bound.
+func (c *machines) runs() error {
+	all, err := c.Hosts[0].Client().CoreV1().Pods("").List(c.t.Context(), metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	want := map[string]string{}
+	for _, p := range all.Items {
+		if p.Status.Phase == corev1.PodRunning {
+			want[e2e.ContainerID(&p)] = p.Spec.NodeName
+		}
+	}
+	for _, h := range c.Hosts {
+		for id := range e2e.Tasks(h) {
+			if want[id] != h.Name {
+				return fmt.Errorf("%s runs %s, which is to run on %q", h.Name, id, want[id])
+			}
+			delete(want, id)
+		}
+	}
+	if len(want) > 0 {
+		return fmt.Errorf("these do not run: %v", want)
+	}
+	return nil
+}
+
+// without are the hosts but one.
+func without(all []*lab.Host, h *lab.Host) (rest []*lab.Host) {
+	for _, o := range all {
+		if o.Name != h.Name {
+			rest = append(rest, o)
+		}
+	}
+	return rest
+}
