@@ -126,7 +126,6 @@ format:
 	if [ -n "$$files" ]; then echo "not formatted (go tool -modfile=tools/go.mod gofumpt -w FILE):"; echo "$$files"; exit 1; fi
 
 vet:
-	@$(GO) vet ./...
 	@$(GO) vet -tags integration,kernel,long,published ./...
 
 check: format vet ## gofumpt, go vet, staticcheck and actionlint
