@@ -260,6 +260,8 @@ func config(t testing.TB, node, dir string, servers ...*server) (feed.RemoteConf
 func follow(t testing.TB, node, dir string, servers ...*server) *machine {
 	t.Helper()
 	c, log := config(t, node, dir, servers...)
+	_, err := os.Stat(filepath.Join(dir, "checkpoint")) // before Open, which may write one at any moment
+	hadCheckpoint := err == nil
 	r, err := feed.Open(c)
 	if err != nil {
 		t.Fatal(err)
@@ -268,7 +270,7 @@ func follow(t testing.TB, node, dir string, servers ...*server) *machine {
 	select {
 	case <-r.Settled(): // by its checkpoint
 	default:
-		if _, err := os.Stat(filepath.Join(dir, "checkpoint")); err == nil && !damaged(t) {
+		if hadCheckpoint && !damaged(t) {
 			t.Errorf("the checkpoint is of no use: %s", log)
 		}
 	}
