@@ -62,3 +62,5 @@ func network(t *testing.T) string {
 	}
 	return here
 }
+
+func TestVerbsAsRoot(t *testing.T) { replayTranscripts(t, "testdata/verbs/root") }

@@ -30,7 +30,7 @@ var update = flag.Bool("update", false, "write the golden files")
 // transcripts are embedded so that Go's test cache tracks them by content. It tracks a
 // file that a test opens by path and modification time, which differ in every clone.
 //
-//go:embed testdata/verbs/*.txtar
+//go:embed testdata/verbs
 var transcripts embed.FS
 
 // TestVerbs runs the transcripts in testdata/verbs. Each is a shell session
@@ -39,8 +39,10 @@ var transcripts embed.FS
 // goes to standard error, then the exit code if it is not 0). The files that
 // follow in the archive are there when it begins. Controllers act in those whose
 // names begin with roll, and a machine makes pods ready there; in no others.
-func TestVerbs(t *testing.T) {
-	files, err := fs.Glob(transcripts, "testdata/verbs/*.txtar")
+func TestVerbs(t *testing.T) { replayTranscripts(t, "testdata/verbs") }
+
+func replayTranscripts(t *testing.T, dir string) {
+	files, err := fs.Glob(transcripts, dir+"/*.txtar")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no transcripts: %v", err)
 	}
