@@ -144,13 +144,3 @@ func TestWhatSomebodyMay(t *testing.T) {
 		t.Errorf("all she may: %+v", rules.Status)
 	}
 }
-
-func TestProfilesAreForAdministrators(t *testing.T) {
-	s := start(t)
-	if raw, err := s.Client("").RESTClient().Get().AbsPath("/debug/pprof/heap").DoRaw(t.Context()); err != nil || len(raw) == 0 {
-		t.Errorf("for root: %d bytes, %v", len(raw), err)
-	}
-	if _, err := as(t, s, "reader").RESTClient().Get().AbsPath("/debug/pprof/heap").DoRaw(t.Context()); !apierrors.IsForbidden(err) {
-		t.Errorf("for another: %v", err)
-	}
-}

@@ -1,0 +1,22 @@
+//go:build !race
+
+// A profile opens "[vdso]" relative to the package's directory, so Go's test cache would
+// run the whole package again in every clone, which takes minutes with the race detector.
+
+package apiserver_test
+
+import (
+	"testing"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+)
+
+func TestProfilesAreForAdministrators(t *testing.T) {
+	s := start(t)
+	if raw, err := s.Client("").RESTClient().Get().AbsPath("/debug/pprof/heap").DoRaw(t.Context()); err != nil || len(raw) == 0 {
+		t.Errorf("for root: %d bytes, %v", len(raw), err)
+	}
+	if _, err := as(t, s, "reader").RESTClient().Get().AbsPath("/debug/pprof/heap").DoRaw(t.Context()); !apierrors.IsForbidden(err) {
+		t.Errorf("for another: %v", err)
+	}
+}
