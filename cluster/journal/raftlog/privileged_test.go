@@ -13,9 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
 )
 
-// A real disk that somebody fills to its last byte, again and again: what needs
-// no more room is written for as long as it takes, also after a restart, and
-// nothing is lost.
+// Another process repeatedly fills a real file system. Writes that need no more space
+// keep succeeding, also after a restart, and nothing is lost.
 func TestADiskThatFillsUp(t *testing.T) {
 	mount := mountSmall(t, "32m")
 	options := Options{

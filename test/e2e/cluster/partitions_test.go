@@ -299,7 +299,7 @@ func (c *machines) minority() {
 	ofLeader := func() []corev1.Pod {
 		return slices.DeleteFunc(e2e.Pods(t, leader, "web"), func(p corev1.Pod) bool { return p.Spec.NodeName != leader.Name })
 	}
-	if n := len(e2e.Pods(t, leader, "web")); len(ofLeader()) == 0 { // they have moved while it was cut off before: spread them anew
+	if n := len(e2e.Pods(t, leader, "web")); len(ofLeader()) == 0 { // an earlier partition moved the pods away: spread them again
 		for _, replicas := range []int{0, n} {
 			leader.Troupe("scale", "deployment", "web", fmt.Sprint("--replicas=", replicas))
 			e2e.WaitReady(t, leader, "web", replicas)
