@@ -135,7 +135,13 @@ func TestAnOperator(t *testing.T) {
 		return nil
 	})
 	seen.waitFor(t, "later is gone")
-	h.TroupeIn(manifest, "delete", "-f", "-")
+
+	// The manifest begins with the namespace, so the namespace controller may delete an
+	// object before the client does.
+	h.TroupeIn(manifest, "delete", "-f", "-", "--ignore-not-found")
+	if out := h.Troupe("get", "namespace/notices", "crd/notices.example.com", "--ignore-not-found", "-o", "name"); out != "" {
+		t.Errorf("left after the operator was deleted: %s", out)
+	}
 }
 
 // archiveOf is an archive with an image of one program, which runs as nobody.
