@@ -18,6 +18,10 @@ import (
 // forever is longer than any toleration.
 const forever = time.Duration(1<<63 - 1)
 
+// jobToleration is the toleration that Kubernetes adds to every pod for a node that is
+// unreachable or not ready.
+const jobToleration = 300 * time.Second
+
 // gaveUp tells whether nothing more is expected of a machine: it is silent for
 // sure, or it is silent and the operator says that it is off
 // (https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#non-graceful-node-shutdown).
@@ -61,13 +65,24 @@ func tolerated(pod *corev1.Pod, t corev1.Taint, p liveness.Patience) time.Durati
 	case found:
 		return shortest
 	case t.Key == corev1.TaintNodeUnreachable:
-		return p.Unreachable
+		return max(p.Unreachable, minToleration(pod))
 	case t.Key == corev1.TaintNodeNotReady && metav1.GetControllerOf(pod) == nil:
 		return forever // it would be nowhere else, and this machine lives
 	case t.Key == corev1.TaintNodeNotReady:
-		return p.NotReady
+		return max(p.NotReady, minToleration(pod))
 	}
 	return 0
+}
+
+// minToleration is the lower bound of a pod's default toleration. Replacing a Job's pod
+// repeats its work, so it waits out short outages. An at-most-once pod does not wait: its
+// node kills it when the lease expires.
+func minToleration(pod *corev1.Pod) time.Duration {
+	owner := metav1.GetControllerOf(pod)
+	if owner == nil || owner.APIVersion != "batch/v1" || owner.Kind != "Job" || api.AtMostOnce(pod) || api.Ended(pod.Status.Phase) {
+		return 0
+	}
+	return jobToleration
 }
 
 // stays is how long the pod may stay where it is: forever if nothing speaks

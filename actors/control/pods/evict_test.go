@@ -8,6 +8,7 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -174,6 +175,61 @@ func TestTolerationsSayHowLongAPodStays(t *testing.T) {
 	})
 }
 
+// jobPod creates a pod of a Job on node n1.
+func jobPod(w *controltest.World, name string, edit func(*corev1.PodTemplateSpec)) {
+	job := w.Put(&batchv1.Job{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
+		Spec: batchv1.JobSpec{Template: corev1.PodTemplateSpec{Spec: corev1.PodSpec{
+			RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "c", Image: "app"}},
+		}}},
+	})
+	pod := bound(name, "n1")
+	template := corev1.PodTemplateSpec{Spec: pod.Spec}
+	if edit != nil {
+		edit(&template)
+	}
+	pod.Spec, pod.Annotations = template.Spec, template.Annotations
+	pod.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(job, batchv1.SchemeGroupVersion.WithKind("Job"))}
+	w.Create(pod)
+}
+
+// notEvicted lists the pods that exist and are not terminating.
+func notEvicted(w *controltest.World) string {
+	var names []string
+	for _, p := range controltest.List[*corev1.Pod](w, "pods", "default") {
+		if p.DeletionTimestamp == nil {
+			names = append(names, p.Name)
+		}
+	}
+	return strings.Join(names, " ")
+}
+
+func TestJobPodsWaitFiveMinutesForTheirNode(t *testing.T) {
+	for taint, fail := range map[string]func(*controltest.World){
+		corev1.TaintNodeUnreachable: func(w *controltest.World) { w.Silence("n1") },
+		corev1.TaintNodeNotReady:    func(w *controltest.World) { says(w, "n1", corev1.ConditionFalse) },
+	} {
+		t.Run(taint, func(t *testing.T) {
+			awakeAndDormant(t, func(w *controltest.World) {
+				machines(w, "n1", "n2")
+				jobPod(w, "plain", nil)
+				jobPod(w, "impatient", tolerate(taint, 10))
+				jobPod(w, "once", atMostOnce)
+				w.Advance(time.Second)
+				fail(w)
+				w.Advance(295 * time.Second)
+				if got := notEvicted(w); got != "plain" {
+					t.Errorf("after 295 s: pods %q remain, want only plain", got)
+				}
+				w.Advance(15 * time.Second)
+				if got := notEvicted(w); got != "" {
+					t.Errorf("after 310 s: pods %q remain, want none", got)
+				}
+			})
+		})
+	}
+}
+
 func TestWhatRunsOnceIsReplacedWhenItHasEnded(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1")
@@ -207,6 +263,7 @@ func TestTheOperatorSaysThatAMachineIsOff(t *testing.T) {
 		machines(w, "n1")
 		w.Create(replicaSet("ever", 1, tolerate(corev1.TaintNodeUnreachable, -1)))
 		w.Create(replicaSet("once", 1, atMostOnce))
+		jobPod(w, "job", nil)
 		machines(w, "n2")
 		off := func(n *corev1.Node) {
 			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: corev1.TaintNodeOutOfService, Value: "nodeshutdown", Effect: corev1.TaintEffectNoExecute})
@@ -220,6 +277,9 @@ func TestTheOperatorSaysThatAMachineIsOff(t *testing.T) {
 		w.Advance(time.Second)
 		if got := where(w, "ever") + " " + where(w, "once"); got != "n2 n2" {
 			t.Errorf("after it: %q", got)
+		}
+		if w.Get(key("job")) != nil {
+			t.Error("a Job's pod still waits for a node that is out of service")
 		}
 	})
 }
