@@ -345,13 +345,18 @@ type Runtime interface {
 	// Images lists them by ID.
 	Images(ctx context.Context) ([]Image, error)
 	// Import reads an image archive (docker save or OCI layout, tar, also packed
-	// with gzip, bzip2, xz or zstd) and returns what it held.
+	// with gzip, bzip2, xz or zstd) and returns what it held. It restores damaged files
+	// of an image that was unpacked before. After Import or Pull has returned, the image
+	// survives a power failure.
 	Import(ctx context.Context, archive io.Reader) ([]Image, error)
 	// Pull asks the registry of a name what it now stands for and brings what is
 	// not here yet. What an earlier call brought is used, also one that failed or
 	// whose agent died. p, which may be nil, tells how far it is. ErrInvalid: no
 	// name of an image. ErrNotFound, ErrDenied, ErrUnreachable: the registry's answer.
 	Pull(ctx context.Context, name string, auth Auth, p *Progress) (Image, error)
+	// PullAndRepair is Pull, and restores damaged files of an image that was unpacked
+	// before. It reads the whole image, so it is too slow for each start of a container.
+	PullAndRepair(ctx context.Context, name string, auth Auth, p *Progress) (Image, error)
 	// ImageDisk is the room that images have.
 	ImageDisk(ctx context.Context) (Disk, error)
 	// RemoveImage removes a name, or with an ID all names of that image.

@@ -123,7 +123,8 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 		return nil, err
 	}
 	r := &Runtime{c: c, client: cl, blobs: contentproxy.NewContentStore(cl.Conn())}
-	store.Store = layers.Store{Store: r.blobs}
+	blobs := &durableBlobs{Store: r.blobs, leases: cl.LeasesService(), log: c.Log}
+	store.Store = layers.Store{Store: blobs}
 	differ.DiffService = client.NewDiffServiceFromClient(diff.NewDiffClient(cl.Conn().(grpc.ClientConnInterface)))
 	r.known.groups = &r.groups
 	defer func() {
@@ -136,6 +137,9 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 		return nil, kind(err)
 	}
 	if r.snapshotter, err = chooseSnapshotter(ctx, cl); err != nil {
+		return nil, err
+	}
+	if blobs.root, err = contentRoot(ctx, cl); err != nil {
 		return nil, err
 	}
 	if r.oomFloor, err = oomFloor(); err != nil {

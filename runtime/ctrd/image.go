@@ -127,8 +127,8 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 		img := old[record.Target.Digest]
 		if img == nil {
 			if img, err = i.read(ctx, record); err != nil {
-				if errdefs.IsNotFound(err) {
-					continue // of another platform, or half pulled: not present
+				if errdefs.IsNotFound(err) || errors.Is(err, errDamaged) {
+					continue // of another platform, half pulled or damaged: not present
 				}
 				return nil, fmt.Errorf("image %s: %w", record.Name, kind(err))
 			}
@@ -187,7 +187,7 @@ func union(a, b []string) []string {
 
 // read reads what an image is from the content store.
 func (i *images) read(ctx context.Context, record coreimages.Image) (*image, error) {
-	store := i.client.ContentStore()
+	store := verifiedReads{i.client.ContentStore()}
 	manifest, err := coreimages.Manifest(ctx, store, record.Target, platforms.Default())
 	if err != nil {
 		return nil, err
@@ -358,6 +358,7 @@ func (r *Runtime) Import(ctx context.Context, archive io.Reader) ([]container.Im
 }
 
 func (r *Runtime) importImages(ctx context.Context, archive io.Reader) ([]container.Image, error) {
+	began := time.Now()
 	plain, err := unpacked(archive)
 	if err != nil {
 		return nil, err
@@ -414,7 +415,7 @@ func (r *Runtime) importImages(ctx context.Context, archive io.Reader) ([]contai
 	if len(records) == 0 {
 		return nil, fmt.Errorf("the archive names no image: %w: save it with a name", container.ErrInvalid)
 	}
-	held, err := r.hold(ctx, records)
+	held, err := r.hold(ctx, records, began)
 	if err != nil {
 		return nil, errors.Join(err, r.takeBack(ctx, records, had))
 	}
@@ -432,13 +433,20 @@ func (r *Runtime) keep(ctx context.Context, record coreimages.Image) {
 }
 
 // hold makes images ready for containers: unpacked and their users read, so
-// that the first container need not wait.
-func (r *Runtime) hold(ctx context.Context, records []coreimages.Image) ([]container.Image, error) {
+// that the first container need not wait. Images that were unpacked before the
+// import began are repaired.
+func (r *Runtime) hold(ctx context.Context, records []coreimages.Image, began time.Time) ([]container.Image, error) {
 	held := map[string]container.Image{}
 	for _, record := range records {
 		img, err := r.images.find(ctx, record.Name)
 		if err != nil {
 			return nil, err
+		}
+		if _, seen := held[img.ID]; seen {
+			continue
+		}
+		if err := r.repair(ctx, record, began, nil); err != nil {
+			return nil, kind(err)
 		}
 		if _, err := r.images.user(ctx, img, container.Security{User: "0"}); err != nil {
 			return nil, err

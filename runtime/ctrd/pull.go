@@ -18,11 +18,13 @@ import (
 	"github.com/containerd/containerd/v2/client"
 	coreimages "github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/leases"
+	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 	"github.com/containerd/containerd/v2/core/remotes/docker/config"
 	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/log"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"github.com/sirupsen/logrus"
 	"golang.org/x/sys/unix"
 
@@ -44,12 +46,21 @@ const (
 // that is named after the image: one that an agent's death leaves behind is the
 // next pull's, with everything that is in it.
 func (r *Runtime) Pull(ctx context.Context, name string, auth container.Auth, p *container.Progress) (container.Image, error) {
+	return r.pullImage(ctx, name, auth, p, false)
+}
+
+// PullAndRepair implements [container.Runtime].
+func (r *Runtime) PullAndRepair(ctx context.Context, name string, auth container.Auth, p *container.Progress) (container.Image, error) {
+	return r.pullImage(ctx, name, auth, p, true)
+}
+
+func (r *Runtime) pullImage(ctx context.Context, name string, auth container.Auth, p *container.Progress, repair bool) (container.Image, error) {
 	full, err := container.ImageName(name)
 	if err != nil {
 		return container.Image{}, err
 	}
 	ctx = quiet(r.in(ctx))
-	if err := r.pull(ctx, full, auth, p); err != nil {
+	if err := r.pull(ctx, full, auth, p, repair); err != nil {
 		return container.Image{}, fmt.Errorf("pull %s: %w", full, err)
 	}
 	r.images.invalidate()
@@ -71,7 +82,8 @@ func quiet(ctx context.Context) context.Context {
 	return log.WithLogger(ctx, logrus.NewEntry(l))
 }
 
-func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p *container.Progress) error {
+func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p *container.Progress, repair bool) error {
+	began := time.Now()
 	lease := fmt.Sprintf("troupe-pull-%x", sha256.Sum256([]byte(full)))
 	_, err := r.client.LeasesService().Create(ctx, leases.WithID(lease), leases.WithExpiration(leaseFor))
 	if err != nil && !errdefs.IsAlreadyExists(native(err)) {
@@ -104,12 +116,13 @@ func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p 
 			UpdateClient: m.measure,
 		}),
 	})
+	unpacking := ctx
 	if r.snapshotter == "overlayfs" {
 		var end func()
-		ctx, end = layers.Ahead(ctx, r.snapshots, r.c.Log)
+		unpacking, end = layers.Ahead(ctx, r.snapshots, r.c.Log)
 		defer end()
 	}
-	pulled, err := r.client.Pull(ctx, full,
+	pulled, err := r.client.Pull(unpacking, full,
 		client.WithResolver(resolver),
 		client.WithPullUnpack,
 		client.WithPullSnapshotter(r.snapshotter),
@@ -117,6 +130,15 @@ func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p 
 		client.WithPullLabel(labelPulled, auth.Fingerprint()),
 		client.WithImageHandler(r.beforeFetch(full, p)),
 	)
+	if err == nil && repair {
+		err = r.repair(ctx, pulled.Metadata(), began, func(layer ocispec.Descriptor) error {
+			fetcher, err := resolver.Fetcher(ctx, full)
+			if err == nil {
+				_, err = remotes.FetchHandler(r.client.ContentStore(), fetcher)(ctx, layer)
+			}
+			return err
+		})
+	}
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			err = cause

@@ -122,7 +122,15 @@ func (a *ahead) spare(key string) (dir string, err error) {
 
 // folder has what a snapshot adds to those below it.
 func folder(mounts []mount.Mount) (string, error) {
-	if len(mounts) == 1 && !slices.Contains(mounts[0].Options, "userxattr") {
+	if len(mounts) == 1 && slices.Contains(mounts[0].Options, "userxattr") {
+		return "", errors.New("its snapshot keeps whiteouts in user attributes")
+	}
+	return writableDir(mounts)
+}
+
+// writableDir is the directory that receives the writes to an active snapshot.
+func writableDir(mounts []mount.Mount) (string, error) {
+	if len(mounts) == 1 {
 		if mounts[0].Type == "bind" {
 			return mounts[0].Source, nil
 		}
@@ -147,11 +155,25 @@ func (a *ahead) take(d digest.Digest) *layer {
 	return l
 }
 
-// Differ is containerd's, but for layers that are unpacked already.
+// Differ is containerd's, but for layers that are unpacked already. It also flushes each
+// layer to disk: containerd commits the snapshot durably without doing so, and a power
+// failure would leave a committed layer with empty files.
 type Differ struct{ client.DiffService }
 
 // Apply implements [diff.Applier]. Its caller compares the digest with the image's.
 func (s *Differ) Apply(ctx context.Context, d ocispec.Descriptor, mounts []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
+	applied, err := s.apply(ctx, d, mounts, opts...)
+	if err != nil {
+		return applied, err
+	}
+	dir, err := writableDir(mounts)
+	if err != nil {
+		return applied, err
+	}
+	return applied, syncFileSystem(dir)
+}
+
+func (s *Differ) apply(ctx context.Context, d ocispec.Descriptor, mounts []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
 	a := aheadOf(ctx)
 	if l := a.take(d.Digest); l != nil {
 		err := l.into(mounts)

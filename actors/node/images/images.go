@@ -195,9 +195,13 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 
 // pullAs tries the credentials in turn.
 func pullAs(ctx context.Context, r container.Runtime, p *pull) (container.Image, error) {
+	pull := r.Pull
+	if p.repair {
+		pull = r.PullAndRepair
+	}
 	var failed []error
 	for _, auth := range p.auths {
-		found, err := r.Pull(ctx, p.name, auth, p.progress)
+		found, err := pull(ctx, p.name, auth, p.progress)
 		if err == nil {
 			return found, nil
 		}

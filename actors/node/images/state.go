@@ -34,6 +34,7 @@ type asker struct {
 	name    string
 	policy  corev1.PullPolicy
 	insists bool             // that it is pulled now, and wants to hear how far that is
+	repairs bool             // insists on an image that is present: a pod's pull would not repair it
 	auths   []container.Auth // to be tried in turn
 	lacking []string         // secrets that there are none of
 	wrong   error            // about secrets
@@ -42,6 +43,13 @@ type asker struct {
 
 // key tells whether two askers may share a pull.
 func (a *asker) key() string {
+	if a.repairs {
+		return a.credentials() + " repair"
+	}
+	return a.credentials()
+}
+
+func (a *asker) credentials() string {
 	var all []string
 	for _, auth := range a.auths {
 		all = append(all, auth.Fingerprint())
@@ -63,6 +71,7 @@ type pull struct {
 	name     string
 	key      string
 	auths    []container.Auth
+	repair   bool
 	running  bool
 	begun    time.Time
 	progress *container.Progress
@@ -121,7 +130,7 @@ func (remove) effect()  {}
 func (s *state) find(a *asker) []effect {
 	var todo []effect
 	if old := s.askers[a.who.String()]; old != nil {
-		if old.stage == pulling && old.name == a.name && old.insists == a.insists && old.key() == a.key() {
+		if old.stage == pulling && old.name == a.name && old.insists == a.insists && old.credentials() == a.credentials() {
 			return nil // asked again because a pull takes its time
 		}
 		todo = s.leave(old)
@@ -259,7 +268,7 @@ func (s *state) judge(a *asker, m looked, now time.Time) []effect {
 			tell{a.who, pod.ImageFound{Name: a.name, Asked: true, Err: a.wrong}},
 		}
 	}
-	a.stage = pulling
+	a.stage, a.repairs = pulling, a.insists && m.err == nil
 	todo := []effect{tell{a.who, pod.ImagePulling{Name: a.name, Lacking: a.lacking}}}
 	if a.insists && !s.ticking {
 		s.ticking = true
@@ -268,7 +277,7 @@ func (s *state) judge(a *asker, m looked, now time.Time) []effect {
 	n := s.images[a.name]
 	if !slices.ContainsFunc(n.pulls, func(p *pull) bool { return p.key == a.key() }) {
 		s.last++
-		p := &pull{number: s.last, name: a.name, key: a.key(), auths: a.auths, progress: &container.Progress{}}
+		p := &pull{number: s.last, name: a.name, key: a.key(), auths: a.auths, repair: a.insists, progress: &container.Progress{}}
 		n.pulls, s.queue = append(n.pulls, p), append(s.queue, p)
 	}
 	return todo

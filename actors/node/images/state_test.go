@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -37,5 +38,21 @@ func TestAnImageThatAContainerMountsIsInUse(t *testing.T) {
 	}, noon)
 	if !slices.Equal(got.ids, []string{"unused"}) {
 		t.Errorf("removed: %v", got.ids)
+	}
+}
+
+func TestOnlyAManualPullRepairs(t *testing.T) {
+	const name = "docker.io/library/app:1"
+	s, now := newState(GC{}), time.Unix(0, 0)
+	present := container.Image{ID: "sha256:1", Pulled: map[string][]string{name: {container.Anyone}}}
+	auths := []container.Auth{{}}
+	s.find(&asker{who: actor.NewPID("", "pod"), name: name, policy: corev1.PullAlways, auths: auths})
+	s.looked(looked{name: name, image: present}, now)
+	for range 2 { // the client repeats its request while it waits
+		s.find(&asker{who: actor.NewPID("", "user"), name: name, insists: true, auths: auths})
+		s.looked(looked{name: name, image: present}, now)
+	}
+	if pulls := s.images[name].pulls; len(pulls) != 2 || pulls[0].repair || !pulls[1].repair || pulls[1].number != 2 {
+		t.Errorf("want the pod's pull and then one that repairs, got %+v", pulls)
 	}
 }

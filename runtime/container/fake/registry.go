@@ -135,3 +135,8 @@ func (r *Runtime) wait(ctx context.Context, d time.Duration) error {
 		return ctx.Err()
 	}
 }
+
+// PullAndRepair implements [container.Runtime]. The fake's images are never damaged.
+func (r *Runtime) PullAndRepair(ctx context.Context, name string, auth container.Auth, p *container.Progress) (container.Image, error) {
+	return r.Pull(ctx, name, auth, p)
+}
