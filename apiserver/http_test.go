@@ -300,7 +300,7 @@ func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
 	s := start(t)
 	c := s.Client("")
 	p := pod("a")
-	p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 8080}}
+	p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 8080}, {Name: "http", ContainerPort: 8088}}
 	must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), p, none))
 	base := "/api/v1/namespaces/default/"
 	if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no address to ask") {
@@ -341,6 +341,11 @@ func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
 		{http.MethodGet, "pods/a/proxy/", "GET http://10.244.0.7:8080/\n"},
 		{http.MethodPost, "pods/a:9090/proxy/x/y/?z=1", "POST http://10.244.0.7:9090/x/y/?z=1\n"},
 		{http.MethodGet, "pods/https:a:443/proxy/x", "GET https://10.244.0.7:443/x\n"},
+		{http.MethodGet, "pods/a:http/proxy/", "GET http://10.244.0.7:8088/\n"},
+		{http.MethodGet, "pods/a:grpc/proxy/", "pod a has no port"},
+		{http.MethodGet, "pods/a:0/proxy/", "pod a has no port"},
+		{http.MethodGet, "pods/a:65536/proxy/", "pod a has no port"},
+		{http.MethodGet, "pods/a:80@other/proxy/", "pod a has no port"},
 		{http.MethodGet, "pods/b/proxy/", "not found"},
 		{http.MethodGet, "services/one/proxy/x", "GET http://10.96.0.21:80/x\n"},
 		{http.MethodGet, "services/two:more/proxy/x", "GET http://10.96.0.22:81/x\n"},

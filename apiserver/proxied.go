@@ -65,21 +65,27 @@ func proxies(d *storage.Store, to http.RoundTripper) map[string]rest.Storage {
 	}
 }
 
-// podHost is where a pod serves a port, by default the first that it names.
+// podHost returns the address of a pod's port, given by number or name. The default is the
+// first declared port.
 func podHost(pod *corev1.Pod, port string) (string, error) {
 	a, err := netip.ParseAddr(pod.Status.PodIP)
 	if err != nil || !a.IsGlobalUnicast() { // its machine says so, and might mean this one's loopback
 		return "", apierrors.NewServiceUnavailable(fmt.Sprintf("pod %s has no address to ask", pod.Name))
 	}
+	if n, err := strconv.ParseUint(port, 10, 16); err == nil && n > 0 {
+		return netip.AddrPortFrom(a, uint16(n)).String(), nil
+	}
 	for _, c := range pod.Spec.Containers {
-		if port == "" && len(c.Ports) > 0 {
-			port = strconv.Itoa(int(c.Ports[0].ContainerPort))
+		for _, p := range c.Ports {
+			if port == "" || port == p.Name {
+				return netip.AddrPortFrom(a, uint16(p.ContainerPort)).String(), nil
+			}
 		}
 	}
 	if port == "" {
 		return a.String(), nil
 	}
-	return net.JoinHostPort(a.String(), port), nil
+	return "", apierrors.NewBadRequest(fmt.Sprintf("pod %s has no port %q: use a number from 1 to 65535 or the name of a container port", pod.Name, port))
 }
 
 // serviceHost is where clients find a port of a service, by its name or number.
