@@ -72,6 +72,13 @@ func TestWhoReadsMetrics(t *testing.T) {
 		{nobody, "/metrics", http.StatusForbidden, http.StatusOK},
 		{nobody, "/metrics/", http.StatusForbidden, http.StatusForbidden},
 		{monitor, "/api/v1/nodes/n1/proxy/metrics", http.StatusOK, http.StatusOK},
+		{monitor, "/api/v1/nodes/n1:10250/proxy/metrics", http.StatusOK, http.StatusOK},
+		{monitor, "/api/v1/nodes/n1/proxy/pods", http.StatusForbidden, http.StatusForbidden}, // has every pod's environment
+		{monitor, "/api/v1/nodes/n1/proxy/runningpods/", http.StatusForbidden, http.StatusForbidden},
+		{monitor, "/api/v1/nodes/n1/proxy/metrics/../pods", http.StatusForbidden, http.StatusForbidden},
+		{monitor, "/api/v1/nodes/n1/proxy?path=/pods", http.StatusForbidden, http.StatusForbidden},
+		{monitor, "/apis/example.com/v1/nodes/n1/proxy/metrics", http.StatusForbidden, http.StatusForbidden},
+		{monitor, "/apis/example.com/v1/selfsubjectreviews", http.StatusForbidden, http.StatusForbidden},
 		{machine, "/api/v1/nodes/n1/proxy/metrics", http.StatusForbidden, http.StatusForbidden},
 		{nobody, "/api/v1/nodes/n1/proxy/metrics", http.StatusForbidden, http.StatusForbidden}, // another operator's machine
 		{nobody, "/api/v1/pods", http.StatusForbidden, http.StatusForbidden},

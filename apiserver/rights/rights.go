@@ -87,11 +87,11 @@ func (j *Judge) anyway(a authorizer.Attributes) string {
 		return when(gets && (nameOf(who) != user.Anonymous || slices.Contains(public, a.GetPath())), "public")
 	}
 	switch {
-	case monitor && a.GetResource() == "nodes" && a.GetSubresource() == "proxy": // the metrics of other machines
+	case monitor && j.readsNodeMetrics(a):
 		return "metrics"
 	case nameOf(who) == user.Anonymous:
 		return ""
-	case strings.HasPrefix(a.GetResource(), "selfsubject"):
+	case IsSelfReview(a.GetAPIGroup(), a.GetResource()):
 		return "about the user"
 	case wantsToken(a):
 		return "a pod's token"
@@ -102,6 +102,24 @@ func (j *Judge) anyway(a authorizer.Attributes) string {
 	}
 	resource := schema.GroupResource{Group: a.GetAPIGroup(), Resource: a.GetResource()}.String()
 	return when(j.config.MayGet(who, api.Key{Resource: resource, Namespace: a.GetNamespace(), Name: a.GetName()}), "the machine's own")
+}
+
+// readsNodeMetrics reports whether a requests a metrics page through nodes/proxy. The other
+// paths of that subresource expose pod specs.
+func (j *Judge) readsNodeMetrics(a authorizer.Attributes) bool {
+	page, ok := strings.CutPrefix(a.GetPath(), "/api/v1/nodes/"+a.GetName()+"/proxy")
+	if !ok || a.GetResource() != "nodes" || a.GetSubresource() != "proxy" || j.config.Metrics == nil {
+		return false
+	}
+	are, _ := j.config.Metrics(page)
+	return are
+}
+
+// IsSelfReview reports whether a resource is one of the reviews that every authenticated user
+// can create about themselves.
+func IsSelfReview(group, resource string) bool {
+	return group == "authentication.k8s.io" && resource == "selfsubjectreviews" ||
+		group == "authorization.k8s.io" && (resource == "selfsubjectaccessreviews" || resource == "selfsubjectrulesreviews")
 }
 
 // wantsToken tells the one request by which a machine creates something here: a token
