@@ -60,10 +60,19 @@ func GeneratedName(base, suffix string) string {
 	return base[:min(len(base), longest-len(suffix))] + suffix
 }
 
-// NewPod makes a pod from a controller's template, complete but for the name,
-// which the registry generates from the owner's. Without an owner the
-// template's own name or generateName stands.
+// NewPod is [PodFromTemplate] followed by [Prepare].
 func NewPod(namespace string, t *corev1.PodTemplateSpec, owner *metav1.OwnerReference) (*corev1.Pod, error) {
+	o, err := Prepare(PodFromTemplate(namespace, t, owner))
+	if err != nil {
+		return nil, err
+	}
+	return o.(*corev1.Pod), nil
+}
+
+// PodFromTemplate returns the pod that a controller submits for admission: defaulted, but not
+// validated. With an owner, its generateName derives from the owner's name. Without one, the
+// template's name or generateName is used.
+func PodFromTemplate(namespace string, t *corev1.PodTemplateSpec, owner *metav1.OwnerReference) *corev1.Pod {
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace:    namespace,
@@ -73,7 +82,7 @@ func NewPod(namespace string, t *corev1.PodTemplateSpec, owner *metav1.OwnerRefe
 			Annotations:  maps.Clone(t.Annotations),
 			Finalizers:   slices.Clone(t.Finalizers),
 		},
-		Spec: t.Spec, // Prepare copies
+		Spec: *t.Spec.DeepCopy(),
 	}
 	if owner != nil {
 		p.OwnerReferences = []metav1.OwnerReference{*owner}
@@ -82,9 +91,6 @@ func NewPod(namespace string, t *corev1.PodTemplateSpec, owner *metav1.OwnerRefe
 			p.GenerateName = owner.Name // one with the dash would be too long, or no name
 		}
 	}
-	o, err := Prepare(p)
-	if err != nil {
-		return nil, err
-	}
-	return o.(*corev1.Pod), nil
+	Scheme.Default(p)
+	return p
 }

@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/apiserver/pkg/warning"
 	"k8s.io/kubernetes/pkg/apis/core"
 
@@ -28,6 +29,7 @@ type admission struct {
 	store     *storage.Store
 	rules     *rules.Chain
 	log       *slog.Logger
+	authorizer authorizer.Authorizer
 	audiences []string // of tokens for this API
 }
 
@@ -52,12 +54,13 @@ func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmi
 	return a.rules.Admit(ctx, req, o)
 }
 
-// again tells a request that was carried out before, and gets the first one's answer:
-// it is not held to rules, nor counted, twice.
+// again reports whether req repeats a create that was committed under the same
+// Idempotency-Key. Such a request skips admission, so that quotas do not count it twice.
+// The store then returns the first result and never writes the request's object.
 func (a admission) again(ctx context.Context, req kadmission.Attributes) bool {
 	o, ok := req.GetObject().(api.Object)
 	kind := api.KindFor(req.GetResource().GroupResource().String())
-	return ok && kind != nil && req.GetOperation() == kadmission.Create && req.GetSubresource() == "" &&
+	return ok && kind != nil && req.GetOperation() == kadmission.Create && req.GetSubresource() == "" && !req.IsDryRun() &&
 		a.store.CarriedOut(ctx, o, kind.Key(req.GetNamespace(), req.GetName()))
 }
 
@@ -77,7 +80,9 @@ func (a admission) open(namespace string) bool {
 
 // Validate implements [kadmission.ValidationInterface].
 func (a admission) Validate(ctx context.Context, req kadmission.Attributes, o kadmission.ObjectInterfaces) error {
-	if err := a.own(ctx, req); err != nil || a.again(ctx, req) {
+	if err := a.own(ctx, req); a.again(ctx, req) { // own comes first: it brings a stale replica up to date
+		return nil
+	} else if err != nil {
 		return err
 	}
 	return a.rules.Validate(ctx, req, o)
@@ -109,16 +114,13 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) error {
 		err = a.mayHaveToken(ctx, req)
 	}
 	if err == nil {
-		err = cmp.Or(mayCertify(req), mayMount(req), keepsLease(req))
+		err = cmp.Or(mayCertify(req), mayMount(req), keepsLease(req), a.authorizeBackupHooks(ctx, req))
 	}
 	if err == nil && o != nil {
 		err = a.secure(ctx, req, o, in)
 	}
-	if err != nil && (o == nil || !creates || !a.store.CarriedOut(ctx, o, kind.Key(req.GetNamespace(), req.GetName()))) {
+	if err != nil || o == nil {
 		return err
-	}
-	if o == nil {
-		return nil
 	}
 	if p, ok := o.(*corev1.Pod); ok && req.GetSubresource() == ephemeralContainers {
 		p.Spec = corev1.PodSpec{EphemeralContainers: p.Spec.EphemeralContainers} // the rest was looked at when it came
@@ -180,8 +182,8 @@ func (a admission) mayCreate(ctx context.Context, req kadmission.Attributes) (*c
 	return in, refused
 }
 
-// AdmitPods holds pods that actors are about to make to the rules of the cluster's
-// users. What every cluster holds them to the actors know.
+// AdmitPods runs the pods that actors are about to create through the same admission as a
+// client's pods.
 func (s *Server) AdmitPods(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result) {
 	return s.admission.rules.Pods(ctx, changes)
 }

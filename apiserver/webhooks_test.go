@@ -31,6 +31,9 @@ func hooks(t *testing.T) (url string, ca []byte) {
 		case "/label":
 			review.Response.PatchType = new(admissionv1.PatchTypeJSONPatch)
 			review.Response.Patch = []byte(`[{"op":"add","path":"/metadata/labels","value":{"by":"webhook"}}]`)
+		case "/privileged":
+			review.Response.PatchType = new(admissionv1.PatchTypeJSONPatch)
+			review.Response.Patch = []byte(`[{"op":"add","path":"/spec/containers/0/securityContext","value":{"privileged":true}}]`)
 		case "/refuse":
 			review.Response.Allowed = false
 			review.Response.Result = &metav1.Status{Message: review.Request.UserInfo.Username + " may not"}

@@ -37,6 +37,9 @@ type Config struct {
 	API        *rest.Config // of the API that it stands in
 	Authorizer authorizer.Authorizer
 	Done       <-chan struct{} // ends what follows changes; nil: the process does
+	// BuiltIn is the API server's own validation, such as Pod Security. [Chain.Pods] calls it
+	// after mutation and before the validating plugins.
+	BuiltIn func(context.Context, kadmission.Attributes) error
 }
 
 // Chain is the plugins. It serves any number of requests at once.

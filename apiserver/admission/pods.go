@@ -2,20 +2,28 @@ package admission
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/authentication/serviceaccount"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/endpoints/request"
+	"k8s.io/apiserver/pkg/registry/rest"
 	"k8s.io/kubernetes/pkg/apis/core"
+	podregistry "k8s.io/kubernetes/pkg/registry/core/pod"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// Pods holds the pods that an actor makes to the rules. Those of one owner come from
-// one template: while no rule tells them apart, the first stands for all of them.
+// Pods admits the pods that an actor creates, with the same steps as a client's create request.
+// Pods of one owner come from one template, so the first result is reused for all of them
+// unless a webhook, policy or quota could tell them apart.
 //
 // Under a quota one passes at a time, and the actor asks again for the others: a recount
 // forgets what is admitted and not yet written.
@@ -38,15 +46,18 @@ func (c *Chain) Pods(ctx context.Context, changes []command.Change) (may, refuse
 			continue
 		}
 		counted[pod.Namespace] = each && len(now.List("resourcequotas", pod.Namespace)) > 0
-		if each || first.like == nil || !sameOwner(first.like, pod) {
+		if each || first.like == nil || pod.Name != "" || !sameOwner(first.like, pod) {
 			first.like = pod
 			first.is, first.err = c.pod(ctx, pod)
+			if !each && first.err == nil && pod.Name == "" { // the registry gives each copy its identity
+				first.is.Name, first.is.UID = "", ""
+			}
 		}
 		if first.err != nil {
 			refused, why = append(refused, change), append(why, command.Result{Err: first.err})
 			continue
 		}
-		change.Object = first.is // which the registry does not change
+		change.Key, change.Object = api.KeyOf(first.is), first.is // which the registry does not change
 		may = append(may, change)
 	}
 	return may, refused, why
@@ -60,34 +71,70 @@ func sameOwner(a, b *corev1.Pod) bool {
 // objects are the kinds, for plugins that convert them.
 var objects = kadmission.NewObjectInterfacesFromScheme(api.Scheme)
 
-// pod is what the rules make of one.
+// pod returns the pod to store. It follows Kubernetes' create handler: mutating admission,
+// name generation, the pod strategy, then validating admission.
 func (c *Chain) pod(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
 	in := &core.Pod{}
 	if err := api.Scheme.Convert(pod.DeepCopy(), in, nil); err != nil {
 		return nil, err
 	}
-	who := "replicaset-controller"
-	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == "ReplicationController" {
-		who = "replication-controller"
+	ctx = request.WithRequestInfo(request.WithNamespace(ctx, pod.Namespace), &request.RequestInfo{
+		IsResourceRequest: true, Verb: "create", APIVersion: "v1", Resource: "pods", Namespace: pod.Namespace,
+	})
+	attributes := func() kadmission.Attributes {
+		return kadmission.NewAttributesRecord(in, nil, corev1.SchemeGroupVersion.WithKind("Pod"), pod.Namespace, in.Name,
+			corev1.SchemeGroupVersion.WithResource("pods"), "", kadmission.Create, &metav1.CreateOptions{}, false, controllerOf(pod))
 	}
-	a := kadmission.NewAttributesRecord(in, nil, corev1.SchemeGroupVersion.WithKind("Pod"), pod.Namespace, pod.Name,
-		corev1.SchemeGroupVersion.WithResource("pods"), "", kadmission.Create, &metav1.CreateOptions{}, false,
-		// The rules know them by the names that they have in Kubernetes.
-		serviceaccount.UserInfo(metav1.NamespaceSystem, who, ""))
-	if err := c.Admit(ctx, a, objects); err != nil {
+	if err := c.Admit(ctx, attributes(), objects); err != nil {
 		return nil, err
 	}
-	if err := c.Validate(ctx, a, objects); err != nil {
+	rest.FillObjectMetaSystemFields(in)
+	generated := in.Name == "" && in.GenerateName != ""
+	if generated {
+		in.Name = podregistry.Strategy.GenerateName(in.GenerateName)
+	}
+	err := rest.BeforeCreate(podregistry.Strategy, ctx, in)
+	if err == nil {
+		err = c.config.BuiltIn(ctx, attributes())
+	}
+	if err == nil {
+		err = c.Validate(ctx, attributes(), objects)
+	}
+	if err != nil && generated {
+		return nil, withoutGeneratedName(err, in)
+	} else if err != nil {
 		return nil, err
 	}
-	in.Status = core.PodStatus{} // its class of service follows from what it asks for now
 	out := &corev1.Pod{}
 	if err := api.Scheme.Convert(in, out, nil); err != nil {
 		return nil, err
 	}
-	o, err := api.Prepare(out)
-	if err != nil {
-		return nil, err
+	api.Scheme.Default(out)
+	out.SetGroupVersionKind(corev1.SchemeGroupVersion.WithKind("Pod"))
+	out.CreationTimestamp = metav1.Time{} // the registry sets it, in whole seconds
+	return out, nil
+}
+
+// controllerOf returns the user that would create pod in Kubernetes.
+func controllerOf(pod *corev1.Pod) user.Info {
+	account := "replicaset-controller"
+	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == "ReplicationController" {
+		account = "replication-controller"
 	}
-	return o.(*corev1.Pod), nil
+	return &user.DefaultInfo{
+		Name:   serviceaccount.MakeUsername(metav1.NamespaceSystem, account),
+		Groups: append(serviceaccount.MakeGroupNames(metav1.NamespaceSystem), user.AllAuthenticated),
+	}
+}
+
+// withoutGeneratedName replaces pod's random name in err with its generateName. A controller
+// writes its status and an event whenever the message changes, so retries must get the same one.
+func withoutGeneratedName(err error, pod *core.Pod) error {
+	var refusal apierrors.APIStatus
+	if !errors.As(err, &refusal) {
+		return err
+	}
+	status := refusal.Status()
+	status.Message = strings.ReplaceAll(status.Message, pod.Name, pod.GenerateName)
+	return &apierrors.StatusError{ErrStatus: status}
 }

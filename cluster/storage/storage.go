@@ -137,7 +137,7 @@ func (s *kindStorage) Get(ctx context.Context, path string, opts storage.GetOpti
 	if !ok {
 		if r, known := request.RequestInfoFrom(ctx); known && r.Verb == "delete" {
 			// The same request again looks for what the first has deleted.
-			if first := (command.Change{Op: command.Purge, Key: key}); s.store.carriedOut(ctx, "delete", first) {
+			if first := lookup(key); s.store.carriedOut(ctx, "delete", first) {
 				deleted, err := s.store.ask(ctx, "delete", first)
 				if err != nil {
 					return err
@@ -185,7 +185,9 @@ func (s *kindStorage) Delete(ctx context.Context, path string, out runtime.Objec
 				return err
 			}
 			change.UID, change.Version = uid(current), record.Seq
-		case !s.store.carriedOut(ctx, "delete", change):
+		case s.store.carriedOut(ctx, "delete", change):
+			change = lookup(key)
+		default:
 			return storage.NewKeyNotFoundError(path, 0)
 		}
 		deleted, err := s.store.write(ctx, "delete", change)
@@ -223,7 +225,7 @@ func (s *kindStorage) GuaranteedUpdate(ctx context.Context, path string, out run
 		}
 		// The same request again may fail at what the first has changed: it gets the
 		// first one's answer.
-		if first := (command.Change{Op: command.Update, Key: key}); s.store.carriedOut(ctx, "update", first) {
+		if first := lookup(key); s.store.carriedOut(ctx, "update", first) {
 			written, err := s.store.write(ctx, "update", first)
 			if err != nil {
 				return err

@@ -8,13 +8,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/uuid"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/troupe-sh/troupe/api"
@@ -59,31 +57,6 @@ func New(c Config) *Store {
 // Hub is this machine's replica.
 func (s *Store) Hub() *journal.Hub { return s.hub }
 
-type idempotencyKey struct{}
-
-// idempotency is a client's key, and what its request has written so far: an
-// eviction writes its pod twice.
-type idempotency struct {
-	key string
-
-	mu      sync.Mutex
-	written map[api.Key][]api.Object // as each write left the object
-}
-
-// WithIdempotencyKey makes the writes of a request carry the client's key, so
-// that the same request sent again within ten minutes gets the first one's answer.
-func WithIdempotencyKey(ctx context.Context, key string) context.Context {
-	return context.WithValue(ctx, idempotencyKey{}, &idempotency{key: key, written: map[api.Key][]api.Object{}})
-}
-
-func idempotencyOf(ctx context.Context) *idempotency {
-	i, ok := ctx.Value(idempotencyKey{}).(*idempotency)
-	if !ok || i.key == "" {
-		return nil
-	}
-	return i
-}
-
 const (
 	unknownAgain    = 50 * time.Millisecond // before an unknown outcome is asked again, doubling
 	unknownAgainMax = time.Second
@@ -100,11 +73,24 @@ func (s *Store) write(ctx context.Context, verb string, c command.Change) (api.O
 	return o, err
 }
 
-// ask does so, but the request's next write of the object has the same ID. An
-// unknown outcome is asked for again, with the same ID, until it is known or
-// the request's time is over.
+// ask is like write, but does not record the write, so the request's next write of the
+// object has the same ID. In a replay it only looks up the first result.
 func (s *Store) ask(ctx context.Context, verb string, c command.Change) (api.Object, error) {
-	commit := &command.Commit{ID: commandID(ctx, verb, c), Author: author(ctx), Changes: []command.Change{c}}
+	id := replayID(ctx)
+	if id == "" {
+		return s.send(ctx, commandID(ctx, verb, c), verb, c)
+	}
+	o, err := s.send(ctx, id, verb, lookup(c.Key))
+	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
+		return nil, keyExpired(verb, c.Key)
+	}
+	return o, err
+}
+
+// send commits c under id. It retries an unknown outcome with the same id until the outcome
+// is known or ctx ends.
+func (s *Store) send(ctx context.Context, id, verb string, c command.Change) (api.Object, error) {
+	commit := &command.Commit{ID: id, Author: author(ctx), Changes: []command.Change{c}}
 	unknown := false
 	for wait := unknownAgain; ; wait = min(2*wait, unknownAgainMax) {
 		done, err := s.commit(ctx, commit)
@@ -139,63 +125,6 @@ func outcomeUnknown(verb string, key api.Key) error {
 	err := apierrors.NewTimeoutError(fmt.Sprintf("%s %s: whether it was written is not known; look, or send it again with the same Idempotency-Key", verb, key), 1)
 	err.ErrStatus.Details.Causes = []metav1.StatusCause{{Type: OutcomeUnknown, Message: "the write was handed in, and no answer came"}}
 	return err
-}
-
-// carriedOut tells whether this write was carried out before under the client's key.
-func (s *Store) carriedOut(ctx context.Context, verb string, c command.Change) bool {
-	if idempotencyOf(ctx) == nil {
-		return false
-	}
-	_, done := s.hub.Command(commandID(ctx, verb, c))
-	return done
-}
-
-// CarriedOut tells whether the request, one that creates o, was carried out
-// before under the client's key: then nothing that has changed since stands
-// against it.
-func (s *Store) CarriedOut(ctx context.Context, o api.Object, key api.Key) bool {
-	return s.carriedOut(ctx, "create", command.Change{Op: command.Create, Key: key, Object: o})
-}
-
-// commandID is unique to an attempt, or the same for the same write of the same
-// request of the same user under the same Idempotency-Key. What the request
-// makes of an object may be another change the second time, for the object is.
-func commandID(ctx context.Context, verb string, c command.Change) string {
-	i := idempotencyOf(ctx)
-	if i == nil {
-		return string(uuid.NewUUID())
-	}
-	if r, ok := request.RequestInfoFrom(ctx); ok {
-		verb = r.Verb + "/" + r.Subresource
-	}
-	name := nameOf(c)
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	return fmt.Sprintf("%s %s %s %s %d", userName(ctx), i.key, verb, name, len(i.written[name]))
-}
-
-// written is an object as the request under way has last written it; nil if it
-// has not, or has no key.
-func written(ctx context.Context, key api.Key) api.Object {
-	i := idempotencyOf(ctx)
-	if i == nil {
-		return nil
-	}
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if n := len(i.written[key]); n > 0 {
-		return i.written[key][n-1]
-	}
-	return nil
-}
-
-// nameOf is what a client knows an object by before it is written.
-func nameOf(c command.Change) api.Key {
-	name := c.Key
-	if c.Op == command.Create && c.Object.GetGenerateName() != "" {
-		name.Name = c.Object.GetGenerateName() // the name itself is another each time
-	}
-	return name
 }
 
 type clientKey struct{}

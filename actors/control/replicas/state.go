@@ -20,7 +20,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/api/podsecurity"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -176,28 +175,12 @@ func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, mine []*corev1.P
 	return changes
 }
 
-// create makes up to n pods. All are of one object; the registry names each.
+// create requests up to n pods, which share one object. The reconcile shell runs them
+// through admission.
 func (s *state) create(object api.Object, rs *appsv1.ReplicaSet, n int) []command.Change {
-	pod, err := api.NewPod(rs.Namespace, &rs.Spec.Template, controllerRef(object))
-	if err == nil {
-		err = s.mayCreate(pod)
-	}
-	if err != nil {
-		s.refused("FailedCreate", "Error creating: "+err.Error())
-		return nil
-	}
+	pod := api.PodFromTemplate(rs.Namespace, &rs.Spec.Template, controllerRef(object))
 	n = min(n, max(batchBytes/pod.Size(), 1))
 	return slices.Repeat([]command.Change{{Op: command.Create, Key: api.KeyOf(pod), Object: pod}}, n)
-}
-
-// mayCreate says why the namespace does not take such a pod. One that is not there
-// is the registry's to tell.
-func (s *state) mayCreate(pod *corev1.Pod) error {
-	record, ok := s.hub.Get(api.Key{Resource: "namespaces", Name: pod.Namespace})
-	if !ok {
-		return nil
-	}
-	return podsecurity.MayCreate(reconcile.Object(record).(*corev1.Namespace), pod)
 }
 
 // related are the pods with which an object's own must not crowd a machine: of

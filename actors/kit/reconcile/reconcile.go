@@ -77,8 +77,8 @@ type Deps struct {
 	Hub      *journal.Hub
 	Registry func() *actor.PID
 	Kernel   mailbox.Kernel
-	// Admit holds pods that are to be made to the rules of the cluster's users, off
-	// the mailbox. Nil: there are none.
+	// Admit runs new pods through admission, outside the mailbox. Nil means that there is no
+	// API server, as in the simulation: pods get only validation and Pod Security.
 	Admit Admit
 }
 
@@ -161,13 +161,7 @@ func (r *reconciler) Receive(ctx actor.Context) {
 		r.changes.Read(ctx, m)
 		r.look(ctx)
 	case admitted:
-		r.admitting = false
-		r.refused = m
-		if len(m.may) > 0 {
-			r.writer.Commit(ctx, m.may...)
-		} else {
-			r.settled(ctx, nil, nil, nil)
-		}
+		r.admitted(ctx, m)
 	case taskDone:
 		r.ran(ctx, m)
 	case *command.Committed:
@@ -202,8 +196,12 @@ func (r *reconciler) look(ctx actor.Context) {
 
 // write commits changes, once rules that concern them have been heard.
 func (r *reconciler) write(ctx actor.Context, changes []command.Change) {
-	if r.deps.Admit == nil || !slices.ContainsFunc(changes, makesPod) {
+	if !slices.ContainsFunc(changes, makesPod) {
 		r.writer.Commit(ctx, changes...)
+		return
+	}
+	if r.deps.Admit == nil {
+		r.admitted(ctx, admitWithoutServer(r.deps.Hub, changes))
 		return
 	}
 	r.admitting = true
@@ -211,6 +209,17 @@ func (r *reconciler) write(ctx actor.Context, changes []command.Change) {
 		may, refused, why := r.deps.Admit(c, changes)
 		return admitted{may, refused, why}
 	})
+}
+
+// admitted commits the changes that passed admission.
+func (r *reconciler) admitted(ctx actor.Context, m admitted) {
+	r.admitting = false
+	r.refused = m
+	if len(m.may) > 0 {
+		r.writer.Commit(ctx, m.may...)
+	} else {
+		r.settled(ctx, nil, nil, nil)
+	}
 }
 
 func makesPod(c command.Change) bool { return c.Op == command.Create && c.Key.Resource == "pods" }

@@ -1,0 +1,63 @@
+package apiserver_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+func TestAddingABackupHookNeedsExecPermission(t *testing.T) {
+	s := start(t)
+	for name, resources := range map[string][]string{
+		"writer":   {"pods", "pods/status", "pods/binding", "bindings"},
+		"operator": {"pods", "pods/status", "pods/binding", "bindings", "pods/exec"},
+	} {
+		s.Must(&rbacv1.Role{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
+			Rules:      []rbacv1.PolicyRule{{Verbs: []string{"create", "patch"}, APIGroups: []string{""}, Resources: resources}},
+		})
+		s.Must(bound("Role", name, name))
+	}
+	const (
+		patch   = `{"metadata":{"annotations":{%s}}}`
+		binding = `{"metadata":{"name":"NAME","annotations":{%s}},"target":{"name":"n1"}}`
+	)
+	ask := asking(t, s.HTTP())
+	for i, c := range []struct {
+		path, body, annotations string
+		needsExec               bool
+	}{
+		{"pods/NAME", patch, `"troupe.sh/before-backup":"env"`, true},
+		{"pods/NAME", patch, `"troupe.sh/after-backup":"env"`, true},
+		{"pods/NAME", patch, `"troupe.sh/backup-container":"c"`, true},
+		{"pods/NAME/status", patch, `"troupe.sh/after-backup":"env"`, true},
+		{"pods/NAME/binding", binding, `"troupe.sh/after-backup":"env"`, true},
+		{"bindings", binding, `"troupe.sh/after-backup":"env"`, true},
+		{"pods/NAME/binding", binding, `"other":"x"`, false},
+		{"pods/NAME", patch, `"other":"x"`, false},
+		{"pods/NAME", patch, `"troupe.sh/before-backup":null`, false},
+	} {
+		for _, user := range []string{"writer", "operator"} {
+			const namespace = "/api/v1/namespaces/default/"
+			name := fmt.Sprint(user, i)
+			hooked := strings.Replace(podOf(name, ""), `"metadata":{`, `"metadata":{"annotations":{"troupe.sh/before-backup":"sync"},`, 1)
+			if code, text := ask(http.MethodPost, namespace+"pods", hooked, "Impersonate-User", user); code != http.StatusCreated {
+				t.Fatalf("%s creates a pod with a hook: %d %s", user, code, text)
+			}
+			method, contentType := http.MethodPatch, mergePatch
+			if c.body == binding {
+				method, contentType = http.MethodPost, "application/json"
+			}
+			named := strings.NewReplacer("NAME", name).Replace
+			code, text := ask(method, namespace+named(c.path), named(fmt.Sprintf(c.body, c.annotations)), "Impersonate-User", user, "Content-Type", contentType)
+			forbidden := code == http.StatusForbidden && strings.Contains(text, "cannot create pods/exec")
+			if want := c.needsExec && user == "writer"; forbidden != want || !want && code > http.StatusCreated {
+				t.Errorf("%s writes %s to %s: %d %s", user, c.annotations, c.path, code, text)
+			}
+		}
+	}
+}
