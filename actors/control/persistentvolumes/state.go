@@ -104,7 +104,7 @@ func (v *volume) steps() []step {
 	case v.object.DeletionTimestamp != nil:
 		return []step{v.end, v.sweep}
 	case v.object.Status.Phase == corev1.VolumeReleased:
-		return []step{v.expire, v.dropCopy, v.trim, v.sweep}
+		return []step{v.expire, v.dropCopy, v.trim, v.enforceQuota, v.sweep}
 	}
 	return []step{v.sweep}
 }

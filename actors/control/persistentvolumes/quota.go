@@ -1,0 +1,36 @@
+package persistentvolumes
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+// enforceQuota deletes the oldest volume kept for a deleted PVC of this volume's namespace, if
+// the kept volumes together exceed a ResourceQuota there. Every released volume runs this step,
+// because a release does not wake the actors of the older volumes.
+func (v *volume) enforceQuota() []command.Change {
+	if persistent.KeptUntil(v.object, v.status).IsZero() {
+		return nil
+	}
+	for _, record := range v.hub.List("resourcequotas", v.object.Spec.ClaimRef.Namespace) {
+		var volumes []*corev1.PersistentVolume
+		for _, r := range v.hub.List(api.Volumes, "") {
+			volumes = append(volumes, reconcile.Object(r).(*corev1.PersistentVolume))
+		}
+		quota := reconcile.Object(record).(*corev1.ResourceQuota)
+		if oldest := persistent.OverQuota(quota, volumes); oldest != nil {
+			message := fmt.Sprintf("Removing volume %s of deleted PVC %s early: the volumes kept for deleted PVCs exceed this quota", oldest.Name, oldest.Spec.ClaimRef.Name)
+			return []command.Change{
+				command.BeginDelete(oldest, v.now),
+				event(v.hub, quota, corev1.EventTypeWarning, "DeletedVolumeRemoved", message, v.now),
+			}
+		}
+	}
+	return nil
+}

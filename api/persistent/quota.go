@@ -1,0 +1,63 @@
+package persistent
+
+import (
+	"cmp"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	quota "k8s.io/apiserver/pkg/quota/v1"
+)
+
+// OverQuota returns the oldest volume to remove so that the volumes kept for deleted PVCs of q's
+// namespace fit into q's limits on storage and PVC count, or nil. Existing PVCs are not counted, so
+// re-creating a PVC never displaces the one that was just deleted.
+//
+// OverQuota never returns the newest volume, a volume with a pending request, or one whose node
+// has not been reachable since the release.
+func OverQuota(q *corev1.ResourceQuota, volumes []*corev1.PersistentVolume) (oldest *corev1.PersistentVolume) {
+	if len(q.Spec.Scopes) > 0 || q.Spec.ScopeSelector != nil { // no scope selects Troupe's volumes
+		return nil
+	}
+	var used corev1.ResourceList
+	for _, v := range keptVolumes(q.Namespace, volumes) {
+		usage := quota.Mask(usageOf(v), quota.ResourceNames(q.Spec.Hard))
+		first := len(used) == 0
+		used = quota.Add(used, usage)
+		fits, _ := quota.LessThanOrEqual(quota.Mask(used, quota.ResourceNames(usage)), q.Spec.Hard)
+		if s, _ := StatusOf(v); !fits && !first && !s.Trimmed.IsZero() && s.Job == nil && RequestOf(v) == nil {
+			oldest = v
+		}
+	}
+	return oldest
+}
+
+// keptVolumes returns the volumes that are kept for deleted PVCs of a namespace, newest first.
+func keptVolumes(namespace string, volumes []*corev1.PersistentVolume) (kept []*corev1.PersistentVolume) {
+	for _, v := range volumes {
+		if !Ours(v) || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || v.Spec.ClaimRef.Namespace != namespace {
+			continue
+		}
+		if s, err := StatusOf(v); err == nil && !KeptUntil(v, s).IsZero() {
+			kept = append(kept, v)
+		}
+	}
+	slices.SortFunc(kept, func(a, b *corev1.PersistentVolume) int {
+		return cmp.Or(b.Status.LastPhaseTransitionTime.Compare(a.Status.LastPhaseTransitionTime.Time),
+			b.CreationTimestamp.Compare(a.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
+	})
+	return kept
+}
+
+// usageOf returns what v's PVC was charged by a ResourceQuota.
+func usageOf(v *corev1.PersistentVolume) corev1.ResourceList {
+	size, one := *v.Spec.Capacity.Storage(), *resource.NewQuantity(1, resource.DecimalSI)
+	class := corev1.ResourceName(v.Spec.StorageClassName + ".storageclass.storage.k8s.io/")
+	return corev1.ResourceList{
+		corev1.ResourceRequestsStorage:                   size,
+		class + corev1.ResourceRequestsStorage:           size,
+		corev1.ResourcePersistentVolumeClaims:            one,
+		class + corev1.ResourcePersistentVolumeClaims:    one,
+		"count/" + corev1.ResourcePersistentVolumeClaims: one,
+	}
+}
