@@ -85,6 +85,7 @@ type Config struct {
 const (
 	maxReads       = 400              // requests at once, watches and streams not counted; see Limit
 	maxWrites      = 200              // the same, of those that write
+	maxWatches     = 1000             // watches and streams of one user; see LimitWatches
 	maxBody        = 3 << 20          // bytes of a request's body
 	requestTimeout = 60 * time.Second // of anything but watches and streams
 	takeTimeout    = 60 * time.Second // how long a client may leave an answer, or a part of a stream, untaken
@@ -100,14 +101,14 @@ type Server struct {
 	handler   http.Handler
 	codecs    serializer.CodecFactory
 	container *restful.Container
+	mux       routeMux
 	// equivalent finds a resource under its other groups and versions.
 	equivalent runtime.EquivalentResourceRegistry
 	requests   *requests
 	directory  *directory
 	custom     *ondemand.Part                       // the server of custom resources
 	aggregator *aggregation.Server                  // of other API servers
-	limited    func(reads, writes int) http.Handler // what stands behind the limit on requests at once
-	limit      atomic.Pointer[http.Handler]
+	limiter    limiter
 	open       atomic.Bool // metrics are for everybody
 	may        *rights.Judge
 	tokens     authenticator.Request // nil: there is nobody to check them
@@ -135,7 +136,7 @@ func New(c Config) (*Server, error) {
 		return nil, fmt.Errorf("install the API: %w", err)
 	}
 	unknown := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { g.unknown(w, r, http.StatusNotFound) })
-	mux := http.NewServeMux()
+	mux := &g.mux
 	mux.Handle("/api", g.container)
 	mux.Handle("/api/", g.container)
 	mux.Handle("/apis", g.complete(g.reads(g.directory.serve())))
@@ -183,7 +184,7 @@ var requestInfos = &request.RequestInfoFactory{
 	GrouplessAPIPrefixes: sets.NewString("api"),
 }
 
-// longRunning tells the requests that have no time-out and count for no limit.
+// longRunning reports whether a request is a watch or a stream, which has no timeout.
 var longRunning = genericfilters.BasicLongRunningRequestCheck(
 	sets.NewString("watch", "proxy"), sets.NewString("attach", "exec", "log", "portforward", "proxy"))
 
@@ -195,19 +196,19 @@ func (s *Server) filtered(h http.Handler) http.Handler {
 	h = withVerbatim(h)
 	h = withBatches(h)
 	h = s.withPatchesRefused(h)
-	h = withPatchesChecked(h)
+	h = withBodyChecks(h)
 	h = withIdempotencyKey(h)
 	h = s.withTrace(h)
 	h = withClient(h)
 	h = s.withPast(h)
 	h = s.allowed(h)
+	h = s.withLimit(h)
 	h = s.impersonated(h)
 	h = s.audited(h)
 	h = s.identified(h)
 	h = filters.WithWarningRecorder(h)
 	h = withTimeout(h)
 	h = withPatience(h)
-	h = s.withLimit(h)
 	h = filters.WithCacheControl(h)
 	h = s.withRecovery(h)
 	h = filters.WithRequestInfo(h, requestInfos)
@@ -215,31 +216,16 @@ func (s *Server) filtered(h http.Handler) http.Handler {
 	return filters.WithAuditInit(h) // the handlers of patches rely on it
 }
 
-// withLimit answers 429 to the requests past the limit.
-func (s *Server) withLimit(h http.Handler) http.Handler {
-	s.limited = func(reads, writes int) http.Handler {
-		return genericfilters.WithMaxInFlightLimit(h, reads, writes, longRunning)
-	}
-	s.Limit(maxReads, maxWrites)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*s.limit.Load()).ServeHTTP(w, r) })
-}
-
-// Limit sets how many requests that read, and that write, are served at once.
-// Those under way go on, and do not count any more.
-func (s *Server) Limit(reads, writes int) {
-	h := s.limited(reads, writes)
-	s.limit.Store(&h)
-}
-
-// Handles answers REST requests of clients within the process.
-func (s *Server) Handles() http.Handler { return s.handler }
+// Handles returns the REST handler for clients within the process, which are exempt from
+// the concurrency limits.
+func (s *Server) Handles() http.Handler { return withoutLimits(s.handler) }
 
 // Handler answers REST requests itself and leaves gRPC calls to grpc; nil: there are none.
 func (s *Server) Handler(grpc http.Handler) http.Handler {
 	if grpc == nil {
 		return s.handler
 	}
-	calls := s.called(s.identified(s.audited(answered(brief(grpc)))))
+	calls := s.called(s.identified(s.audited(answered(s.withCallLimit(brief(grpc))))))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 			calls.ServeHTTP(newPatient(w, takeTimeout), r)

@@ -3,15 +3,12 @@ package apiserver
 import (
 	"net/http"
 	"strconv"
-	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/audit"
 	"k8s.io/apiserver/pkg/endpoints/filters"
 
 	"google.golang.org/grpc/codes"
-
-	"github.com/troupe-sh/troupe/messages"
 )
 
 // audited tells the audit log of requests and their answers, if there is one.
@@ -37,7 +34,7 @@ func (s *Server) called(h http.Handler) http.Handler {
 	request = filters.WithRequestReceivedTimestamp(request)
 	request = filters.WithAuditInit(request)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if s.config.Audit.On() && !strings.HasPrefix(r.URL.Path, "/"+messages.Objects_ServiceDesc.ServiceName+"/") {
+		if s.config.Audit.On() && !isObjectsCall(r) {
 			request.ServeHTTP(w, r)
 		} else {
 			h.ServeHTTP(w, r)

@@ -1,14 +1,11 @@
 package apiserver
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
-	"reflect"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -26,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/quantity"
 	"github.com/troupe-sh/troupe/cluster/storage"
+	"github.com/troupe-sh/troupe/messages"
 )
 
 func withIdempotencyKey(h http.Handler) http.Handler {
@@ -112,31 +110,6 @@ func withTimeout(h http.Handler) http.Handler {
 	})
 }
 
-// withPatchesChecked refuses numbers that would take the merge of a patch hours.
-// All else passes the decoder of [codecs].
-func withPatchesChecked(h http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		info, _ := request.RequestInfoFrom(r.Context())
-		kind := api.KindFor(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String())
-		if r.Method != http.MethodPatch || kind == nil || longRunning(r, info) {
-			h.ServeHTTP(w, r)
-			return
-		}
-		body, err := io.ReadAll(io.LimitReader(r.Body, maxBody+1))
-		if err != nil {
-			err = fmt.Errorf("the request's body broke off: %w", err)
-		} else { // what is too long is refused by who reads it again
-			err = quantity.JSON(reflect.TypeOf(kind.New()), body)
-		}
-		if err != nil {
-			writeStatus(w, apierrors.NewBadRequest(err.Error()).Status())
-			return
-		}
-		r.Body = &again{io.MultiReader(bytes.NewReader(body), r.Body), r.Body}
-		h.ServeHTTP(w, r)
-	})
-}
-
 // codecs are Kubernetes', but for quantities that must not be parsed.
 type codecs struct{ serializer.CodecFactory }
 
@@ -146,21 +119,22 @@ func (c codecs) DecoderToVersion(d runtime.Decoder, v runtime.GroupVersioner) ru
 	return c.CodecFactory.DecoderToVersion(quantity.Decoder(d), v)
 }
 
-// again is a body whose beginning is read a second time.
-type again struct {
-	io.Reader
-	io.Closer
-}
-
-// brief does not wait for the question of who has not shown who he is: those that
-// he may ask by gRPC are short.
+// brief bounds how long a gRPC call can take to send its request: briefly for anonymous
+// clients, and as long as a REST body for calls about objects.
 func brief(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if who, _ := request.UserFrom(r.Context()); nameOf(who) == user.Anonymous {
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(headerTimeout))
+		} else if isObjectsCall(r) && r.URL.Path != messages.Objects_WatchObjects_FullMethodName {
+			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(requestTimeout))
 		}
 		h.ServeHTTP(w, r)
 	})
+}
+
+// isObjectsCall reports whether r calls the gRPC service that forwards to the REST handlers.
+func isObjectsCall(r *http.Request) bool {
+	return strings.HasPrefix(r.URL.Path, "/"+messages.Objects_ServiceDesc.ServiceName+"/")
 }
 
 // withRecovery counts each request, and keeps a handler's bug to its own. An answer

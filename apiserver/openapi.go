@@ -62,7 +62,7 @@ type place struct {
 	URL string `json:"serverRelativeURL"`
 }
 
-func (s *Server) installOpenAPI(mux *http.ServeMux) {
+func (s *Server) installOpenAPI(mux *routeMux) {
 	mux.Handle("GET /openapi/v2", s.complete(&whole{built: document("v2", read("v2.json.gz"), read("v2.pb.gz")), extensions: s.extensions}))
 	places := places{}
 	for _, group := range described() {

@@ -6,7 +6,7 @@ import (
 )
 
 // installProfiles serves Go's profiles where Kubernetes does, to who may do everything.
-func (s *Server) installProfiles(mux *http.ServeMux) {
+func (s *Server) installProfiles(mux *routeMux) {
 	for name, serve := range map[string]http.HandlerFunc{"": pprof.Index, "profile": pprof.Profile, "trace": pprof.Trace} {
 		mux.HandleFunc("GET /debug/pprof/"+name, func(w http.ResponseWriter, r *http.Request) {
 			if err := s.Everything(r.Context()); err != nil {

@@ -60,3 +60,19 @@ func (r *router) learn(services []*restful.WebService) {
 		}
 	}
 }
+
+// routeMux is an [http.ServeMux] that lists its patterns, so that a test can check the
+// authorization of every one.
+type routeMux struct {
+	mux      http.ServeMux
+	patterns []string
+}
+
+func (m *routeMux) Handle(pattern string, h http.Handler) {
+	m.patterns = append(m.patterns, pattern)
+	m.mux.Handle(pattern, h)
+}
+
+func (m *routeMux) HandleFunc(pattern string, f http.HandlerFunc) { m.Handle(pattern, f) }
+
+func (m *routeMux) ServeHTTP(w http.ResponseWriter, r *http.Request) { m.mux.ServeHTTP(w, r) }

@@ -90,7 +90,8 @@ func suspicious(text []byte) bool {
 	return false
 }
 
-// JSON checks text, JSON or YAML, that is to be a t or a patch of one.
+// JSON checks text, JSON or YAML, that is to be a t or a patch of one. It expands YAML
+// aliases, so untrusted text must pass yamlsize.Check first.
 func JSON(t reflect.Type, text []byte) error {
 	if !json.Valid(text) {
 		var err error

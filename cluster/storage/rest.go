@@ -110,6 +110,10 @@ var served = func() *serverstorage.ResourceConfig {
 	return c
 }()
 
+// DeleteCollectionWorkers is how many objects one deletecollection request deletes
+// concurrently, so that the deletes share commits.
+const DeleteCollectionWorkers = 16
+
 // options gives Kubernetes' stores this store as their storage.
 type options struct{ store *Store }
 
@@ -131,7 +135,7 @@ func (o options) GetRESTOptions(resource schema.GroupResource, _ runtime.Object)
 	return generic.RESTOptions{
 		StorageConfig:           config,
 		EnableGarbageCollection: true,
-		DeleteCollectionWorkers: 16, // whose deletes share commits
+		DeleteCollectionWorkers: DeleteCollectionWorkers,
 		ResourcePrefix:          resource.String(),
 		Decorator: func(config *storagebackend.ConfigForResource, _ string, _ func(runtime.Object) (string, error),
 			newFunc, _ func() runtime.Object, _ storage.AttrFunc, _ storage.IndexerFuncs, _ *cache.Indexers,

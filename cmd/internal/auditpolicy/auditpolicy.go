@@ -20,6 +20,7 @@ import (
 	auditv1 "k8s.io/apiserver/pkg/apis/audit/v1"
 	"k8s.io/apiserver/pkg/audit/policy"
 
+	"github.com/troupe-sh/troupe/api/yamlsize"
 	"github.com/troupe-sh/troupe/cmd/internal/config"
 )
 
@@ -42,8 +43,11 @@ func parse(file string, text []byte) (*audit.Policy, error) {
 		return nil, r.problems
 	}
 	var root yaml.Node
-	var whole any // which fails where aliases would make too much of a small file
+	var whole any
 	err := yaml.Unmarshal(text, &root)
+	if err == nil {
+		err = yamlsize.Check(text, largest)
+	}
 	if err == nil {
 		err = root.Decode(&whole)
 	}

@@ -91,10 +91,11 @@ type Failure struct {
 	Lease       Duration `json:"lease,omitempty" min:"5s" max:"1h" default:"15s" doc:"How long a machine that is not heard may run at-most-once pods; their replacements wait for as long, and a little more"`
 }
 
-// Limits are on what clients ask. Watches and streams do not count.
+// Limits bound the concurrent requests of clients; docs/limits.md has the rules.
 type Limits struct {
-	Reads  int `json:"reads,omitempty" min:"1" max:"100000" default:"400" reload:"true" doc:"Requests that read, at once; to further ones the answer is 429"`
-	Writes int `json:"writes,omitempty" min:"1" max:"100000" default:"200" reload:"true" doc:"Requests that write, at once; to further ones the answer is 429"`
+	Reads   int `json:"reads,omitempty" min:"1" max:"100000" default:"400" reload:"true" doc:"Concurrent read requests, of which one user gets at most half; further ones get 429. The group system:masters is exempt"`
+	Writes  int `json:"writes,omitempty" min:"1" max:"100000" default:"200" reload:"true" doc:"Concurrent write requests, shared in the same way"`
+	Watches int `json:"watches,omitempty" min:"1" max:"1000000" default:"1000" reload:"true" doc:"Open watches and streams of one user; the service accounts of a namespace together get twice as many"`
 }
 
 // Audit has kube-apiserver's flags.

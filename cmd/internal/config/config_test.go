@@ -55,7 +55,7 @@ historyAge: 24h
 historySize: 100
 imageGC: {highPercent: 70, lowPercent: 60, minAge: 5m}
 failure: {silence: 5s, unreachable: 2s, notReady: 20s, hold: 4m, lease: 25s}
-limits: {reads: 4, writes: 2}
+limits: {reads: 4, writes: 2, watches: 9}
 audit: {policyFile: /etc/policy.yaml, logPath: /var/log/audit.log, maxSize: 1, maxBackups: 2, maxAge: 3}
 `
 
@@ -77,7 +77,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 			Silence: Duration{5 * time.Second}, Unreachable: Duration{2 * time.Second}, NotReady: Duration{20 * time.Second},
 			Hold: Duration{4 * time.Minute}, Lease: Duration{25 * time.Second},
 		},
-		Limits: Limits{Reads: 4, Writes: 2},
+		Limits: Limits{Reads: 4, Writes: 2, Watches: 9},
 		Audit:  Audit{PolicyFile: "/etc/policy.yaml", LogPath: "/var/log/audit.log", MaxSize: 1, MaxBackups: 2, MaxAge: 3},
 	}
 	if d := cmp.Diff(want, c); d != "" {
@@ -102,7 +102,7 @@ func TestWhatIsNotSaidHasItsDefault(t *testing.T) {
 		}
 	}
 	c := Default()
-	if err := Parse(c, "f", []byte("limits: {reads: 7}")); err != nil || c.Limits != (Limits{Reads: 7, Writes: 200}) {
+	if err := Parse(c, "f", []byte("limits: {reads: 7}")); err != nil || c.Limits != (Limits{Reads: 7, Writes: 200, Watches: 1000}) {
 		t.Errorf("%+v, %v", c.Limits, err)
 	}
 	if err := Parse(c, "f", []byte("x: &a {reads: 7}\nlimits: *a")); err == nil {
@@ -116,7 +116,7 @@ func TestProblems(t *testing.T) {
 		"\nDataDir: /x":                          `f:2: unknown key "DataDir": did you mean dataDir?`,
 		"restart-backoff: 1s":                    `f:1: unknown key "restart-backoff": did you mean restartBackoff?`,
 		"limits:\n  read: 1":                     `f:2: unknown key "limits.read": did you mean limits.reads?`,
-		"limits:\n  bananas: 1":                  `f:2: unknown key "limits.bananas": there are limits.reads, limits.writes`,
+		"limits:\n  bananas: 1":                  `f:2: unknown key "limits.bananas": there are limits.reads, limits.writes, limits.watches`,
 		"name: a\nname: b":                       `f:2: name: given twice, first in line 1`,
 		"name: [a]":                              `f:1: name: must be a text, and is a list`,
 		"name: 12":                               `f:1: name: must be a text: write "12", in quotes`,

@@ -80,6 +80,7 @@ func (p *process) reload() {
 func (p *process) apply() {
 	p.level.Set(p.settings.Level)
 	p.api.Limit(p.settings.Limits.Reads, p.settings.Limits.Writes)
+	p.api.LimitWatches(p.settings.Limits.Watches)
 	p.api.PublicMetrics(p.settings.PublicMetrics)
 }
 

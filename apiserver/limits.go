@@ -1,0 +1,196 @@
+package apiserver
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"sync"
+
+	"google.golang.org/grpc/codes"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apiserver/pkg/authentication/serviceaccount"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"github.com/troupe-sh/troupe/cluster/storage"
+)
+
+// retryAfterSeconds is sent with a 429 response.
+const retryAfterSeconds = 1
+
+// level is a group of clients with its own seats, like a priority level in Kubernetes.
+type level uint8
+
+const (
+	tenantLevel    level = iota
+	systemLevel          // nodes, and the service accounts of kube-system
+	anonymousLevel       // health checks, public metrics and joining
+)
+
+// client identifies the sender of a request for the limits.
+type client struct {
+	level level
+	user  string
+	// flow is the unit of fairness. It is the user, except that the service accounts of a
+	// namespace share one flow, because a tenant can create any number of them.
+	flow string
+}
+
+type exemptKey struct{}
+
+// withoutLimits exempts the requests that h serves from all concurrency limits.
+func withoutLimits(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), exemptKey{}, true)))
+	})
+}
+
+// clientOf classifies an authenticated request. As in Kubernetes, the group system:masters is
+// exempt, so that an administrator can always stop a flood.
+func clientOf(r *http.Request) (c client, exempt bool) {
+	who, _ := request.UserFrom(r.Context())
+	if r.Context().Value(exemptKey{}) != nil || who != nil && slices.Contains(who.GetGroups(), user.SystemPrivilegedGroup) {
+		return client{}, true
+	}
+	c.user = fmt.Sprintf("user %q", nameOf(who))
+	namespace, _, err := serviceaccount.SplitUsername(nameOf(who))
+	switch {
+	case nameOf(who) == user.Anonymous:
+		host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for the unix socket
+		c.level, c.user = anonymousLevel, "anonymous clients at "+host
+	case namespace == metav1.NamespaceSystem || slices.Contains(who.GetGroups(), user.NodesGroup):
+		c.level = systemLevel
+	case err == nil:
+		c.flow = fmt.Sprintf("the service accounts of namespace %q", namespace)
+	}
+	c.flow = cmp.Or(c.flow, c.user)
+	return c, false
+}
+
+// calling is the kind of an open gRPC call, beside [reading], [mutating] and [lasting].
+const calling = lasting + 1
+
+// counter names one count of seats in use.
+type counter struct {
+	level level
+	kind  int
+	owner string // a user or flow; empty for the whole level
+}
+
+// limiter counts the requests in progress. It keeps no state for idle clients, and its zero
+// value has the default limits.
+type limiter struct {
+	mu                     sync.Mutex
+	reads, writes, watches int
+	used                   map[counter]int
+}
+
+// acquire takes seats for a request, or returns why it cannot. Call release when the request ends.
+func (l *limiter) acquire(c client, kind, seats int) (release func(), err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.check(c, kind); err != nil {
+		return nil, err
+	}
+	counters := slices.Compact([]counter{{c.level, kind, ""}, {c.level, kind, c.flow}, {c.level, kind, c.user}})
+	l.add(counters, seats)
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.add(counters, -seats)
+	}, nil
+}
+
+// check returns why c cannot start another request of this kind.
+func (l *limiter) check(c client, kind int) error {
+	reads, writes, watches := cmp.Or(l.reads, maxReads), cmp.Or(l.writes, maxWrites), cmp.Or(l.watches, maxWatches)
+	byLevel, byFlow, byUser := l.used[counter{c.level, kind, ""}], l.used[counter{c.level, kind, c.flow}], l.used[counter{c.level, kind, c.user}]
+	// A flow gets a read or write seat only while it holds fewer than are free. One flow can
+	// thus take half of the seats, the next one half of the rest, and so on.
+	switch {
+	case kind == reading && byFlow >= reads-byLevel:
+		return fmt.Errorf("too many concurrent read requests for %s: retry later, or raise limits.reads", c.flow)
+	case kind == mutating && byFlow >= writes-byLevel:
+		return fmt.Errorf("too many concurrent write requests for %s: retry later, or raise limits.writes", c.flow)
+	case kind == lasting && byUser >= watches:
+		return fmt.Errorf("%d watches and streams are open for %s: close some, or raise limits.watches", byUser, c.user)
+	case kind == lasting && byFlow >= 2*watches:
+		return fmt.Errorf("%d watches and streams are open for %s: close some, or raise limits.watches", byFlow, c.flow)
+	case kind == calling && byFlow >= reads+writes+2*watches:
+		return fmt.Errorf("%d gRPC calls are open for %s: close some, or raise limits.watches", byFlow, c.flow)
+	}
+	return nil
+}
+
+func (l *limiter) add(counters []counter, seats int) {
+	if l.used == nil {
+		l.used = map[counter]int{}
+	}
+	for _, c := range counters {
+		if l.used[c] += seats; l.used[c] == 0 {
+			delete(l.used, c)
+		}
+	}
+}
+
+// Limit sets how many read and write requests are served concurrently. Requests in progress
+// continue and count toward the new limits.
+func (s *Server) Limit(reads, writes int) {
+	s.limiter.mu.Lock()
+	defer s.limiter.mu.Unlock()
+	s.limiter.reads, s.limiter.writes = reads, writes
+}
+
+// LimitWatches sets how many watches and streams one user can have open.
+func (s *Server) LimitWatches(n int) {
+	s.limiter.mu.Lock()
+	defer s.limiter.mu.Unlock()
+	s.limiter.watches = n
+}
+
+// withLimit responds with 429 to a client that exceeds its share. It runs after authentication
+// and impersonation, like Kubernetes' API Priority and Fairness.
+func (s *Server) withLimit(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if c, exempt := clientOf(r); !exempt {
+			info, _ := request.RequestInfoFrom(r.Context())
+			seats := 1
+			if info.Verb == "deletecollection" {
+				seats = storage.DeleteCollectionWorkers // each has a write in the registry's queue
+			}
+			release, err := s.limiter.acquire(c, kindOf(r, info), seats)
+			if err != nil {
+				w.Header().Set("Retry-After", strconv.Itoa(retryAfterSeconds))
+				writeStatus(w, apierrors.NewTooManyRequests(err.Error(), retryAfterSeconds).Status())
+				return
+			}
+			defer release()
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+// withCallLimit bounds a client's open gRPC calls. A call about objects passes withLimit too,
+// but only after its message has arrived.
+func (s *Server) withCallLimit(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if c, exempt := clientOf(r); !exempt {
+			release, err := s.limiter.acquire(c, calling, 1)
+			if err != nil {
+				w.Header().Set("Content-Type", "application/grpc")
+				w.Header().Set("Grpc-Status", strconv.Itoa(int(codes.ResourceExhausted)))
+				w.Header().Set("Grpc-Message", url.PathEscape(err.Error()))
+				w.WriteHeader(http.StatusOK)
+				return
+			}
+			defer release()
+		}
+		h.ServeHTTP(w, r)
+	})
+}

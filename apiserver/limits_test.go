@@ -1,0 +1,165 @@
+package apiserver
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"k8s.io/apiserver/pkg/authentication/serviceaccount"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// Requests of each kind that every authenticated user is authorized for.
+const (
+	slowRead    = "GET /version"
+	slowWrite   = "POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
+	slowWatch   = "GET /apis/authorization.k8s.io/v1/selfsubjectaccessreviews?watch=1"
+	slowDeletes = "DELETE /apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
+	slowCall    = "POST " + messages.Objects_WatchObjects_FullMethodName
+)
+
+// flooded is a server whose requests stay open until drain.
+type flooded struct {
+	*Server
+	t       *testing.T
+	handler http.Handler
+	done    chan struct{}
+}
+
+func withFlooded(t *testing.T, test func(*flooded)) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &flooded{t: t, done: make(chan struct{}), Server: &Server{requests: newRequests(), config: Config{Log: slog.New(slog.DiscardHandler)}}}
+		block := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-f.done })
+		f.Server.handler = f.filtered(block)
+		f.handler = f.Handler(block)
+		defer f.drain()
+		test(f)
+	})
+}
+
+func (f *flooded) drain() {
+	close(f.done)
+	synctest.Wait()
+	f.done = make(chan struct{})
+}
+
+// open sends n requests, one after another, and checks that want of them are being served.
+func (f *flooded) open(who user.Info, line string, n, want int) {
+	f.t.Helper()
+	method, path, _ := strings.Cut(line, " ")
+	served := 0
+	for range n {
+		r := httptest.NewRequestWithContext(request.WithUser(context.Background(), who), method, path, nil)
+		if line == slowCall {
+			r.ProtoMajor = 2
+			r.Header.Set("Content-Type", "application/grpc")
+		}
+		response := make(chan *httptest.ResponseRecorder, 1)
+		go func() {
+			w := httptest.NewRecorder()
+			f.handler.ServeHTTP(w, r)
+			response <- w
+		}()
+		synctest.Wait()
+		select {
+		case w := <-response:
+			if h := w.Header(); (w.Code != http.StatusTooManyRequests || h.Get("Retry-After") == "") && h.Get("Grpc-Status") != "8" {
+				f.t.Fatalf("%s by %s: %d %v %s", line, who.GetName(), w.Code, h, w.Body)
+			}
+		default:
+			served++
+		}
+	}
+	if served != want {
+		f.t.Errorf("%s by %s: %d of %d are served, want %d", line, who.GetName(), served, n, want)
+	}
+}
+
+func person(name string, groups ...string) user.Info {
+	return &user.DefaultInfo{Name: name, Groups: append(groups, user.AllAuthenticated)}
+}
+
+func serviceAccount(namespace, name string) user.Info {
+	return serviceaccount.UserInfo(namespace, name, "")
+}
+
+func TestOneTenantCannotStarveOthers(t *testing.T) {
+	for line, seats := range map[string]int{slowRead: maxReads, slowWrite: maxWrites} {
+		withFlooded(t, func(f *flooded) {
+			f.open(serviceAccount("team", "a"), line, seats, seats/2)
+			f.open(serviceAccount("team", "b"), line, 1, 0)
+			f.open(serviceAccount("other", "a"), line, seats, seats/4)
+			f.open(person("ann"), line, 1, 1)
+			f.drain()
+			if len(f.limiter.used) > 0 {
+				t.Errorf("counters of idle clients: %v", f.limiter.used)
+			}
+			f.open(serviceAccount("team", "b"), line, 1, 1)
+		})
+	}
+}
+
+func TestTheClusterWorksWhileTenantsHoldEverySeat(t *testing.T) {
+	withFlooded(t, func(f *flooded) {
+		f.Limit(2, 2)
+		for _, line := range []string{slowRead, slowWrite} {
+			for i, served := range []int{1, 1, 0} {
+				f.open(person(fmt.Sprint("user", i)), line, 1, served)
+			}
+			f.open(root, line, 5, 5)
+			f.open(person("system:node:n2", user.NodesGroup), line, 2, 1)
+			f.open(serviceAccount("kube-system", "csi"), line, 2, 1)
+		}
+		f.open(nobody, "GET /readyz", 2, 1)
+		f.handler = f.Handles()
+		f.open(serviceAccount("kube-system", "job-controller"), slowWrite, 5, 5)
+	})
+}
+
+func TestDeleteCollectionTakesASeatForEachWorker(t *testing.T) {
+	withFlooded(t, func(f *flooded) { f.open(person("ann"), slowDeletes, 20, 7) })
+}
+
+func TestLimitsCanBeChanged(t *testing.T) {
+	withFlooded(t, func(f *flooded) {
+		f.Limit(2, 2)
+		f.open(person("ann"), slowRead, 5, 1)
+		f.Limit(8, 2)
+		f.open(person("ann"), slowRead, 5, 3)
+		f.Limit(2, 2)
+		f.open(person("bob"), slowRead, 1, 0)
+		f.drain()
+		f.open(person("bob"), slowRead, 1, 1)
+	})
+}
+
+func TestWatchesAreLimitedPerUserAndNamespace(t *testing.T) {
+	withFlooded(t, func(f *flooded) {
+		f.open(person("ann"), slowWatch, maxWatches+1, maxWatches)
+		f.open(person("ann"), slowWrite, 1, 1)
+		f.LimitWatches(3)
+		for i, served := range []int{3, 3, 0} {
+			f.open(serviceAccount("team", fmt.Sprint("a", i)), slowWatch, 4, served)
+		}
+		f.open(serviceAccount("other", "a"), slowWatch, 4, 3)
+		f.open(root, slowWatch, 10, 10)
+	})
+}
+
+func TestCallsThatSendNoMessageAreLimited(t *testing.T) {
+	withFlooded(t, func(f *flooded) {
+		f.Limit(1, 1)
+		f.LimitWatches(1)
+		f.open(serviceAccount("team", "a"), slowCall, 10, 4)
+		f.open(person("ann"), slowCall, 1, 1)
+		f.open(root, slowCall, 10, 10)
+	})
+}
