@@ -116,7 +116,7 @@ func (i *images) Receive(ctx actor.Context) {
 
 // asker is a container that needs an image, with what its pod may show a registry.
 func (i *images) asker(who *actor.PID, m pod.FindImage) *asker {
-	a := &asker{who: who, name: m.Name, policy: m.Policy}
+	a := &asker{who: who, name: m.Name, namespace: m.Pod.Namespace, policy: m.Policy}
 	var secrets []*corev1.Secret
 	if len(m.Pod.Spec.ImagePullSecrets) > 0 {
 		sources, err := i.config.Feed.Sources(m.Pod)

@@ -255,6 +255,26 @@ func TestSeveralPullsAtOnceAndTheOthersInTurn(t *testing.T) {
 	})
 }
 
+func TestSlowPullsOfOneNamespaceDoNotBlockAnother(t *testing.T) {
+	run(t, func(k *actortest.Kit, r *fake.Runtime) {
+		pull := func(who, namespace string, takes time.Duration) {
+			m := find(who+":1", "")
+			m.Pod.Namespace = namespace
+			r.Offer(m.Name, fake.Offer{Takes: takes})
+			k.Play(who, nil)
+			k.TellFrom(who, m)
+		}
+		for n := range 4 {
+			pull(fmt.Sprint("slow", n), "team", time.Hour)
+		}
+		pull("same", "team", time.Second)
+		pull("different", "other", time.Second)
+		k.Advance(time.Minute)
+		expect(t, k, "same", "pulling")
+		expect(t, k, "different", "pulling, pulled in 1s")
+	})
+}
+
 func TestWhatNobodyWantsIsNoLongerPulled(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		for n := range 6 {

@@ -30,15 +30,16 @@ const (
 
 // asker is one who wants an image.
 type asker struct {
-	who     *actor.PID
-	name    string
-	policy  corev1.PullPolicy
-	insists bool             // that it is pulled now, and wants to hear how far that is
-	repairs bool             // insists on an image that is present: a pod's pull would not repair it
-	auths   []container.Auth // to be tried in turn
-	lacking []string         // secrets that there are none of
-	wrong   error            // about secrets
-	stage   stage
+	who       *actor.PID
+	name      string
+	namespace string // of the pod; empty for a manual pull
+	policy    corev1.PullPolicy
+	insists   bool             // that it is pulled now, and wants to hear how far that is
+	repairs   bool             // insists on an image that is present: a pod's pull would not repair it
+	auths     []container.Auth // to be tried in turn
+	lacking   []string         // secrets that there are none of
+	wrong     error            // about secrets
+	stage     stage
 }
 
 // key tells whether two askers may share a pull.
@@ -67,14 +68,15 @@ type image struct {
 
 // pull is one that runs or waits for its turn.
 type pull struct {
-	number   uint64
-	name     string
-	key      string
-	auths    []container.Auth
-	repair   bool
-	running  bool
-	begun    time.Time
-	progress *container.Progress
+	number    uint64
+	name      string
+	namespace string // of the first asker
+	key       string
+	auths     []container.Auth
+	repair    bool
+	running   bool
+	begun     time.Time
+	progress  *container.Progress
 }
 
 // state is what the actor knows: who waits for what. What is here the runtime
@@ -277,7 +279,7 @@ func (s *state) judge(a *asker, m looked, now time.Time) []effect {
 	n := s.images[a.name]
 	if !slices.ContainsFunc(n.pulls, func(p *pull) bool { return p.key == a.key() }) {
 		s.last++
-		p := &pull{number: s.last, name: a.name, key: a.key(), auths: a.auths, repair: a.insists, progress: &container.Progress{}}
+		p := &pull{number: s.last, name: a.name, namespace: a.namespace, key: a.key(), auths: a.auths, repair: a.insists, progress: &container.Progress{}}
 		n.pulls, s.queue = append(n.pulls, p), append(s.queue, p)
 	}
 	return todo
@@ -288,7 +290,7 @@ func (s *state) begin(now time.Time) []effect {
 	var todo []effect
 	s.queue = slices.DeleteFunc(s.queue, func(p *pull) bool {
 		busy := slices.ContainsFunc(s.images[p.name].pulls, func(o *pull) bool { return o.running })
-		if busy || s.running == pullsMax {
+		if busy || !s.hasSlot(p.namespace) {
 			return false
 		}
 		p.running, p.begun = true, now
@@ -297,6 +299,20 @@ func (s *state) begin(now time.Time) []effect {
 		return true
 	})
 	return todo
+}
+
+// hasSlot reports whether a pull for namespace can start. A namespace with no running pull gets
+// one of pullsMax extra slots, so that slow pulls of one tenant do not block the others.
+func (s *state) hasSlot(namespace string) bool {
+	if s.running < pullsMax {
+		return true
+	}
+	for _, n := range s.images {
+		if slices.ContainsFunc(n.pulls, func(p *pull) bool { return p.running && p.namespace == namespace }) {
+			return false
+		}
+	}
+	return s.running < 2*pullsMax
 }
 
 // pulled takes how a pull ended.
