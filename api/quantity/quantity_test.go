@@ -95,3 +95,19 @@ func FuzzJSON(f *testing.F) {
 		}
 	})
 }
+
+// A message that passes must decode without parsing an endless quantity, which would hang.
+func FuzzProtobuf(f *testing.F) {
+	p := &corev1.Pod{Spec: corev1.PodSpec{Overhead: corev1.ResourceList{"cpu": resource.MustParse("1234567890123")}}}
+	seed, err := p.Marshal()
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(seed)
+	f.Add([]byte(strings.Replace(string(seed), "1234567890123", endless, 1)))
+	f.Fuzz(func(_ *testing.T, message []byte) {
+		if quantity.Protobuf(reflect.TypeFor[corev1.Pod](), message) == nil {
+			_ = new(corev1.Pod).Unmarshal(message)
+		}
+	})
+}

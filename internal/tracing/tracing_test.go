@@ -1,6 +1,7 @@
 package tracing_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -58,4 +59,15 @@ func TestARecorderIsBounded(t *testing.T) {
 	if all := r.Wrote("pods/a"); len(all) != 20000 || all[0].Context != last {
 		t.Errorf("%d spans are kept", len(all))
 	}
+}
+
+func FuzzFromHeader(f *testing.F) {
+	f.Add("00-" + strings.Repeat("1a", 16) + "-" + strings.Repeat("2b", 8) + "-01")
+	f.Add("01----")
+	f.Fuzz(func(t *testing.T, text string) {
+		c, _ := tracing.FromHeader(text)
+		if again, _ := tracing.FromHeader(c.Header()); again != c || tracing.FromBinary(c.Binary()) != c {
+			t.Errorf("%q does not round-trip: %v", text, c)
+		}
+	})
 }

@@ -23,3 +23,16 @@ func FuzzFieldPaths(f *testing.F) {
 		}
 	})
 }
+
+// Tenants write both the image name and the pull Secret.
+func FuzzPullSecrets(f *testing.F) {
+	f.Add("example.com/app:1", []byte(`{"auths":{"*.com/app":{"auth":"YTpi"},"https://example.com/v2/":{"username":"a","password":"b"}}}`))
+	f.Add("", []byte(`{"auths":{"[":null}}`))
+	f.Fuzz(func(t *testing.T, image string, config []byte) {
+		keys, _ := pod.ParseKeyring(config)
+		secret := &corev1.Secret{Type: corev1.SecretTypeDockerConfigJson, Data: map[string][]byte{corev1.DockerConfigJsonKey: config}}
+		if auths, _ := pod.Credentials(image, []*corev1.Secret{secret}, keys); len(auths) == 0 {
+			t.Error("there is nothing to try, not even an anonymous pull")
+		}
+	})
+}

@@ -80,3 +80,21 @@ func TestWhatIsWrongWithAPolicyIsListedByLine(t *testing.T) {
 		}
 	}
 }
+
+func TestAliasesCannotExceedTheSizeLimit(t *testing.T) {
+	text := "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n- level: None\n  users: [&u " + strings.Repeat("x", 10_000) + strings.Repeat(", *u", 200) + "]"
+	if _, err := parse("f", []byte(text)); err == nil || !strings.Contains(err.Error(), "aliases") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	for _, seed := range []string{"", "&a [*a]", "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n- &r {level: Metadata, resources: [{group: '', resources: [pods]}]}\n- <<: *r"} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		if p, err := parse("f", text); (p == nil) == (err == nil) || err != nil && err.Error() == "" {
+			t.Errorf("policy %v, error %q", p, err)
+		}
+	})
+}
