@@ -26,11 +26,11 @@ import (
 // takes new objects, and such pods, whether Troupe acts on every field, and what the
 // rules of the cluster's users say.
 type admission struct {
-	store     *storage.Store
-	rules     *rules.Chain
-	log       *slog.Logger
+	store      *storage.Store
+	rules      *rules.Chain
+	log        *slog.Logger
 	authorizer authorizer.Authorizer
-	audiences []string // of tokens for this API
+	audiences  []string // of tokens for this API
 }
 
 var (

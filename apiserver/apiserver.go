@@ -28,6 +28,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/aggregation"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
+	"github.com/troupe-sh/troupe/apiserver/oidc"
 	"github.com/troupe-sh/troupe/apiserver/ondemand"
 	"github.com/troupe-sh/troupe/apiserver/rights"
 	"github.com/troupe-sh/troupe/apiserver/tokens"
@@ -106,12 +107,13 @@ type Server struct {
 	equivalent runtime.EquivalentResourceRegistry
 	requests   *requests
 	directory  *directory
-	custom     *ondemand.Part                       // the server of custom resources
-	aggregator *aggregation.Server                  // of other API servers
+	custom     *ondemand.Part      // the server of custom resources
+	aggregator *aggregation.Server // of other API servers
 	limiter    limiter
 	open       atomic.Bool // metrics are for everybody
 	may        *rights.Judge
 	tokens     authenticator.Request // nil: there is nobody to check them
+	oidc       oidc.Authenticator
 	admission  admission
 }
 
@@ -177,7 +179,12 @@ func (s *Server) Start() {
 func (s *Server) Close() {
 	s.custom.Close()
 	s.aggregator.Close()
+	s.oidc.Close()
 }
+
+// SetOIDC replaces the OpenID Connect providers whose ID tokens are accepted. They are used only
+// if [Config.Tokens] is set.
+func (s *Server) SetOIDC(c oidc.Config) error { return s.oidc.Set(c) }
 
 var requestInfos = &request.RequestInfoFactory{
 	APIPrefixes:          sets.NewString("api", "apis"),

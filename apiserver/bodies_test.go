@@ -53,7 +53,7 @@ func TestBodiesOfEveryType(t *testing.T) {
 		"no UTF-8":               {"application/json", strings.Replace(asJSON, `"1"`, "\"\xff\xfe\"", 1), http.StatusCreated, ""},
 		"a wrong type":           {"application/json", strings.Replace(asJSON, `{"a":"1"}`, `["a"]`, 1), http.StatusBadRequest, "cannot unmarshal array into Go struct field ConfigMap.data"},
 		"YAML with a tab":        {"application/yaml", "apiVersion: v1\nkind:\tConfigMap\n\tmetadata: x\n", http.StatusBadRequest, "found a tab character"},
-		"YAML with a bomb":       {"application/yaml", bomb(), http.StatusBadRequest, "excessive aliasing"},
+		"YAML with a bomb":       {"application/yaml", bomb(), http.StatusRequestEntityTooLarge, "YAML aliases expand"},
 		"deep JSON":              {"application/json", strings.Replace(asJSON, `{"a":"1"}`, strings.Repeat(`{"a":`, 100000)+"1"+strings.Repeat("}", 100000), 1), http.StatusBadRequest, "exceeded max depth"},
 		"deep YAML":              {"application/yaml", "apiVersion: v1\nkind: ConfigMap\ndata: " + strings.Repeat("[", 20000), http.StatusBadRequest, ""},
 		"protobuf cut short":     {runtime.ContentTypeProtobuf, string(asProto[:len(asProto)-3]), http.StatusBadRequest, ""},

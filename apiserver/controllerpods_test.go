@@ -18,6 +18,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/yaml"
 
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
@@ -147,11 +149,12 @@ func (c admissionCase) install(t *testing.T, s *apiservertest.Server) {
 		namespace.Labels = map[string]string{"pod-security.kubernetes.io/enforce": c.enforce}
 	}
 	s.Must(namespace)
+	store := func(o api.Object) { s.Change(command.Change{Op: command.Create, Key: api.KeyOf(o), Object: o}) }
 	if c.limitRange {
-		s.Must(&corev1.LimitRange{ObjectMeta: meta, Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{{Type: corev1.LimitTypeContainer, DefaultRequest: amounts("100m")}}}})
+		store(&corev1.LimitRange{ObjectMeta: meta, Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{{Type: corev1.LimitTypeContainer, DefaultRequest: amounts("100m")}}}})
 	}
 	if c.quota != "" {
-		s.Must(&corev1.ResourceQuota{ObjectMeta: meta, Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsCPU: resource.MustParse(c.quota)}}})
+		store(&corev1.ResourceQuota{ObjectMeta: meta, Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsCPU: resource.MustParse(c.quota)}}})
 		eventually(t, "the quota has a status", func() error {
 			if q := must[*corev1.ResourceQuota](t)(s.Client("").CoreV1().ResourceQuotas(c.name).Get(t.Context(), c.name, metav1.GetOptions{})); len(q.Status.Used) == 0 {
 				return errors.New("not counted yet")

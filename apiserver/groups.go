@@ -36,7 +36,7 @@ func (s *Server) install() error {
 	around := storage.Around{Authorizer: s.may, Client: client}
 	if tokens := s.config.Tokens; tokens != nil {
 		around.Tokens, around.Audiences = tokens, tokens.Audiences()
-		if s.tokens, err = tokens.Authenticator(s.config.Store.Known, s.config.Store.Get, client.CoreV1()); err != nil {
+		if s.tokens, err = tokens.Authenticator(s.config.Store.Known, s.config.Store.Get, client.CoreV1(), &s.oidc); err != nil {
 			return err
 		}
 	}

@@ -73,8 +73,8 @@ func clientOf(r *http.Request) (c client, exempt bool) {
 	return c, false
 }
 
-// calling is the kind of an open gRPC call, beside [reading], [mutating] and [lasting].
-const calling = lasting + 1
+// grpcCall is the kind of an open gRPC call, beside [reading], [mutating] and [lasting].
+const grpcCall = lasting + 1
 
 // counter names one count of seats in use.
 type counter struct {
@@ -122,7 +122,7 @@ func (l *limiter) check(c client, kind int) error {
 		return fmt.Errorf("%d watches and streams are open for %s: close some, or raise limits.watches", byUser, c.user)
 	case kind == lasting && byFlow >= 2*watches:
 		return fmt.Errorf("%d watches and streams are open for %s: close some, or raise limits.watches", byFlow, c.flow)
-	case kind == calling && byFlow >= reads+writes+2*watches:
+	case kind == grpcCall && byFlow >= reads+writes+2*watches:
 		return fmt.Errorf("%d gRPC calls are open for %s: close some, or raise limits.watches", byFlow, c.flow)
 	}
 	return nil
@@ -181,7 +181,7 @@ func (s *Server) withLimit(h http.Handler) http.Handler {
 func (s *Server) withCallLimit(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, exempt := clientOf(r); !exempt {
-			release, err := s.limiter.acquire(c, calling, 1)
+			release, err := s.limiter.acquire(c, grpcCall, 1)
 			if err != nil {
 				w.Header().Set("Content-Type", "application/grpc")
 				w.Header().Set("Grpc-Status", strconv.Itoa(int(codes.ResourceExhausted)))

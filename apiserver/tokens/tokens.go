@@ -31,9 +31,16 @@ type Issuer struct {
 	keys serviceaccount.PublicKeysGetter
 }
 
+func issuerName(domain string) string { return "https://kubernetes.default.svc." + domain }
+
+// Issuers returns the issuer names of service account tokens in a cluster with that domain.
+func Issuers(domain string) []string {
+	return []string{issuerName(domain), serviceaccount.LegacyIssuer}
+}
+
 // New returns the issuer of a cluster whose services have that domain.
 func New(key *ecdsa.PrivateKey, domain string) (i *Issuer, err error) {
-	i = &Issuer{name: "https://kubernetes.default.svc." + domain}
+	i = &Issuer{name: issuerName(domain)}
 	if i.TokenGenerator, err = serviceaccount.JWTTokenGenerator(i.name, key); err != nil {
 		return nil, err
 	}
@@ -58,8 +65,9 @@ type Objects func(ctx context.Context, key api.Key) (api.Object, error)
 // Authenticator tells who shows a token. At first it looks at the objects as they are
 // on this machine, and only at the present ones before it refuses a good signature:
 // an account or pod may be so new that it is not known here. On old tokens, that a
-// Secret holds, it notes by secrets that they are used.
-func (i *Issuer) Authenticator(here, present Objects, secrets clientcorev1.SecretsGetter) (authenticator.Request, error) {
+// Secret holds, it notes by secrets that they are used. A token that is not a service
+// account's is passed to external.
+func (i *Issuer) Authenticator(here, present Objects, secrets clientcorev1.SecretsGetter, external ...authenticator.Token) (authenticator.Request, error) {
 	var all []authenticator.Token
 	for _, objects := range []Objects{here, present} {
 		old, err := serviceaccount.NewLegacyValidator(true, objects, secrets)
@@ -69,6 +77,9 @@ func (i *Issuer) Authenticator(here, present Objects, secrets clientcorev1.Secre
 		all = append(all,
 			serviceaccount.JWTTokenAuthenticator([]string{i.name}, i.keys, i.Audiences(), serviceaccount.NewValidator(objects)),
 			serviceaccount.JWTTokenAuthenticator([]string{serviceaccount.LegacyIssuer}, i.keys, i.Audiences(), old))
+	}
+	for _, e := range external {
+		all = append(all, authenticator.WrapAudienceAgnosticToken(i.Audiences(), e))
 	}
 	token := tokenunion.New(all...)
 	return group.NewAuthenticatedGroupAdder(union.New(bearertoken.New(token), websocket.NewProtocolAuthenticator(token))), nil

@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/troupe-sh/troupe/apiserver/oidc"
+	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cmd/internal/auditpolicy"
 	"github.com/troupe-sh/troupe/cmd/internal/config"
 	"github.com/troupe-sh/troupe/cmd/internal/place"
@@ -78,6 +80,11 @@ func complete(o *local.Settings) (err error) {
 	}
 	if o.Audit.PolicyFile != "" {
 		if o.AuditPolicy, err = auditpolicy.Load(o.Audit.PolicyFile); err != nil {
+			return err
+		}
+	}
+	if o.Authentication != "" {
+		if o.OIDC, err = oidc.Load(o.Authentication, tokens.Issuers(o.ClusterDomain)); err != nil {
 			return err
 		}
 	}

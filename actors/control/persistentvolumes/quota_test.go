@@ -39,7 +39,7 @@ func TestVolumesOfDeletedPVCsAreBoundedByTheQuota(t *testing.T) {
 		{"pods", "1", "v1 v2 v3"},
 	} {
 		run(t, nil, func(w *world) {
-			w.Create(&corev1.ResourceQuota{
+			w.Put(&corev1.ResourceQuota{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "q"},
 				Spec:       corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceName(c.resource): resource.MustParse(c.hard)}},
 			})

@@ -56,6 +56,7 @@ type Config struct {
 	ConsulServerName    string   `json:"consulServerName,omitempty" flag:"consul-server-name" env:"CONSUL_TLS_SERVER_NAME" format:"name" doc:"The name in Consul's certificate, if it is not the one in its address (default $CONSUL_TLS_SERVER_NAME)"`
 	Advertise           string   `json:"advertise,omitempty" flag:"advertise" format:"ip" doc:"The address at which other machines reach this one (default that of its default route)"`
 	Port                int      `json:"port,omitempty" flag:"port" min:"1" max:"65534" default:"7420" doc:"Where other machines, and clients, reach the agent by TLS; actors have the port after it"`
+	Authentication      string   `json:"authenticationConfig,omitempty" flag:"authentication-config" format:"path" reload:"true" doc:"A Kubernetes AuthenticationConfiguration file with the OpenID Connect providers that users log in with. Read again at each reload"`
 	PublicMetrics       bool     `json:"publicMetrics,omitempty" flag:"public-metrics" default:"false" reload:"true" doc:"Let everybody who reaches the agent read its metrics, also without a certificate"`
 	LogLevel            string   `json:"logLevel,omitempty" flag:"log-level" enum:"debug info warn error" default:"info" reload:"true" doc:"debug, info, warn or error"`
 	OTLPEndpoint        string   `json:"otlpEndpoint,omitempty" flag:"otlp-endpoint" format:"http" doc:"Where traces are sent by OpenTelemetry's protocol over gRPC, such as http://collector:4317 (default nowhere; \"troupe trace\" needs none)"`

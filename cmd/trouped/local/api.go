@@ -69,6 +69,9 @@ func (p *process) serve(ctx context.Context, listener net.Listener) error {
 	}
 	p.api = served.REST
 	p.apply()
+	if err := p.api.SetOIDC(p.settings.OIDC); err != nil {
+		return err
+	}
 	disks := p.diskService(ctx)
 	messages.RegisterDisksServer(served.GRPC, disks)
 	switch {

@@ -56,6 +56,9 @@ func (p *process) reload() {
 	if err == nil {
 		err = p.audit.Set(next.audit())
 	}
+	if err == nil {
+		err = p.api.SetOIDC(next.OIDC)
+	}
 	if err != nil {
 		p.log.Error("configuration not reloaded", "error", err)
 		return
@@ -67,6 +70,7 @@ func (p *process) reload() {
 	}
 	p.settings.LogLevel, p.settings.Level, p.settings.Limits, p.settings.ImageGC = next.LogLevel, next.Level, next.Limits, next.ImageGC
 	p.settings.RegistryAuth, p.settings.Audit, p.settings.PublicMetrics = next.RegistryAuth, next.Audit, next.PublicMetrics
+	p.settings.Authentication, p.settings.OIDC = next.Authentication, next.OIDC
 	p.settings.HistoryAge, p.settings.HistorySize = next.HistoryAge, next.HistorySize
 	if p.history != nil {
 		p.history.Limit(p.settings.kept())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
+	"github.com/troupe-sh/troupe/apiserver/oidc"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/cluster/pki"
@@ -31,6 +32,7 @@ type Settings struct {
 	Again    func() (*Settings, error) // reads them once more
 
 	AuditPolicy *audit.Policy // nil: there is no audit log
+	OIDC        oidc.Config
 }
 
 // patience is the configured one in the words of those who wait.
