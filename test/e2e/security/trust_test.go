@@ -201,6 +201,7 @@ func TestTrust(t *testing.T) {
 		{"what people give wrong", wrongMachines},
 		{"a rooted worker", rootedWorker},
 		{"strangers", strangers},
+		{"authorization of gRPC methods", grpcAuthorization},
 		{"the leader is lost to clients", leaderLostToClients},
 		{"everything was off for three days", threeDaysOff},
 		{"a removed node", removedNode},

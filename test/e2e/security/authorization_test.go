@@ -1,0 +1,211 @@
+//go:build integration
+
+package security_test
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/dynamicpb"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+const (
+	everyone = "anonymous pod view edit node admin"
+	readers  = "view edit admin"
+	writers  = "edit admin"
+)
+
+// grpcCallers lists, for every gRPC method, who is authorized to call it on a server's TLS port.
+// view and edit are bound in the namespace that the Objects calls name, and node is a worker.
+// apiserver/testdata/authorization.txt is the same table for REST.
+var grpcCallers = map[string]string{
+	"Agent/GetUsage":     "admin",
+	"Agent/GetVersion":   "admin",
+	"Agent/ListActors":   "admin",
+	"Agent/ListImages":   "admin",
+	"Agent/ListSpans":    "admin",
+	"Agent/LoadImage":    "admin",
+	"Agent/PullImage":    "admin",
+	"Agent/RemoveImage":  "admin",
+	"Agent/RestartActor": "admin",
+	"Agent/SetLogLevel":  "admin",
+
+	"Cluster/CreateCredential": "admin",
+	"Cluster/CreateToken":      "admin",
+	"Cluster/Join":             "anonymous view edit node admin", // the join token in the message authenticates
+	"Cluster/Leave":            "admin",                          // and a node for itself
+	"Cluster/ListTokens":       "admin",
+	"Cluster/Renew":            "node",
+
+	"Disks/BackUpDisk":   "admin",
+	"Disks/CopyDisk":     "admin",
+	"Disks/CreateTicket": "admin",
+	"Disks/GrowDisk":     "admin",
+	"Disks/ListBackups":  "admin",
+	"Disks/ListDisks":    "admin",
+	"Disks/MakeDisk":     "admin",
+	"Disks/RemoveDisk":   "admin",
+	"Disks/RestoreDisk":  "admin",
+	"Disks/TrimDisk":     "admin",
+
+	"Feeds/FollowFeed": "node",
+
+	"History/ListChanges": "admin",
+	"History/ReadPast":    "admin",
+
+	"Members/ListMembers":     "admin",
+	"Members/RestoreSnapshot": "admin",
+	"Members/SaveSnapshot":    "admin",
+
+	"Objects/CreateObject":  writers,
+	"Objects/DeleteObject":  writers,
+	"Objects/DeleteObjects": writers,
+	"Objects/GetObject":     readers,
+	"Objects/ListObjects":   readers,
+	"Objects/PatchObject":   writers,
+	"Objects/UpdateObject":  writers,
+	"Objects/WatchObjects":  readers,
+
+	"Usages/GetUsagePast":    "admin",
+	"Usages/ListConnections": "admin",
+
+	"Why/AskActor":    "admin",
+	"Why/GetReason":   "admin",
+	"Why/ListReasons": "admin",
+}
+
+const tenantNamespace = "tenant"
+
+// grpcMethods returns every method that Troupe's protobuf files declare, by SERVICE/METHOD.
+func grpcMethods() map[string]protoreflect.MethodDescriptor {
+	all := map[string]protoreflect.MethodDescriptor{}
+	protoregistry.GlobalFiles.RangeFilesByPackage("troupe.v1", func(f protoreflect.FileDescriptor) bool {
+		for i := range f.Services().Len() {
+			service := f.Services().Get(i)
+			for j := range service.Methods().Len() {
+				method := service.Methods().Get(j)
+				all[fmt.Sprintf("%s/%s", service.Name(), method.Name())] = method
+			}
+		}
+		return true
+	})
+	return all
+}
+
+// harmlessRequest returns a message that reaches the method's authorization and changes nothing.
+func harmlessRequest(name string, method protoreflect.MethodDescriptor, node string) proto.Message {
+	m := dynamicpb.NewMessage(method.Input())
+	switch {
+	case name == "Feeds/FollowFeed":
+		return &messages.FollowFeed{Node: node}
+	case name == "Disks/ListBackups":
+		return &messages.Repository{Place: &messages.Repository_Folder{Folder: "/nonexistent"}}
+	case strings.HasPrefix(name, "Objects/"):
+		place := &messages.ObjectPlace{Version: "v1", Kind: "ReplicationController", Namespace: tenantNamespace}
+		if !strings.HasSuffix(name, "Objects") && name != "Objects/CreateObject" {
+			place.Name = "none"
+		} else if name == "Objects/WatchObjects" { // has objects, so that the watch sends an event
+			place.Kind = "ServiceAccount"
+			return &messages.WatchObjects{Place: place, More: 1}
+		}
+		m.Set(method.Input().Fields().ByName("place"), protoreflect.ValueOfMessage(place.ProtoReflect()))
+	}
+	return m
+}
+
+// caller is a connection with one identity.
+type caller struct {
+	conn  *grpc.ClientConn
+	token string
+}
+
+// call sends request and returns the status of the first response.
+func (c caller) call(t *testing.T, name string, method protoreflect.MethodDescriptor, request proto.Message) error {
+	ctx, cancel := context.WithTimeout(t.Context(), e2e.Timeout)
+	defer cancel()
+	if c.token != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+c.token)
+	}
+	stream, err := c.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/troupe.v1."+name)
+	if err != nil {
+		return err
+	}
+	_ = stream.SendMsg(request) // RecvMsg returns the status
+	_ = stream.CloseSend()
+	return stream.RecvMsg(dynamicpb.NewMessage(method.Output()))
+}
+
+// callers connects to server as each identity in everyone.
+func callers(t *testing.T, c *trusted, server *lab.Host) map[string]caller {
+	dial := func(config *tls.Config) *grpc.ClientConn { return connect(t, c.x, at(server, agentPort), config) }
+	withCertificate := func(user string, flags ...string) caller {
+		file := filepath.Join(t.TempDir(), user)
+		server.Troupe(append([]string{"credential", "create", "--user", user, file}, flags...)...)
+		kubeconfig, err := clientcmd.BuildConfigFromFlags("", file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		certificate, err := tls.X509KeyPair(kubeconfig.CertData, kubeconfig.KeyData)
+		if err != nil {
+			t.Fatal(err)
+		}
+		config := showing(nil, "h2")
+		config.Certificates = []tls.Certificate{certificate}
+		return caller{conn: dial(config)}
+	}
+	server.Troupe("create", "namespace", tenantNamespace)
+	server.Troupe("-n", tenantNamespace, "create", "serviceaccount", "pod")
+	for _, role := range []string{"view", "edit"} {
+		server.Troupe("-n", tenantNamespace, "create", "rolebinding", role, "--clusterrole", role, "--user", role)
+	}
+	return map[string]caller{
+		"anonymous": {conn: dial(showing(nil, "h2"))},
+		"pod":       {dial(showing(nil, "h2")), strings.TrimSpace(server.Troupe("-n", tenantNamespace, "create", "token", "pod"))},
+		"view":      withCertificate("view"),
+		"edit":      withCertificate("edit"),
+		"node":      {conn: dial(showing(stolen(t, c.node), "h2"))},
+		"admin":     withCertificate("admin", "--group", "system:masters"),
+	}
+}
+
+// grpcAuthorization calls every gRPC method as every identity.
+func grpcAuthorization(t *testing.T, c *trusted) {
+	methods, identities := grpcMethods(), callers(t, c, c.Hosts[0])
+	for name := range grpcCallers {
+		if methods[name] == nil {
+			t.Errorf("grpcCallers has a row for %s, which does not exist", name)
+		}
+	}
+	for name, method := range methods {
+		allowed, ok := grpcCallers[name]
+		if !ok {
+			t.Errorf("%s has no row in grpcCallers", name)
+			continue
+		}
+		for who := range strings.FieldsSeq(everyone) {
+			err := identities[who].call(t, name, method, harmlessRequest(name, method, c.node.Name))
+			code := status.Code(err)
+			denied := code == codes.PermissionDenied || code == codes.Unauthenticated
+			if want := slices.Contains(strings.Fields(allowed), who); denied == want || code == codes.Unimplemented || code == codes.DeadlineExceeded {
+				t.Errorf("%s calls %s: %v; want authorized: %t", who, name, err, want)
+			}
+		}
+	}
+}
