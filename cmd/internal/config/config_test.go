@@ -287,7 +287,7 @@ func TestTheSchemaIsWhatIsChecked(t *testing.T) {
 			t.Errorf("%s: %+v", name(f), p)
 		}
 	}
-	if len(s.Properties["limits"].Properties) != 2 {
+	if len(s.Properties["limits"].Properties) != 3 {
 		t.Errorf("%+v", s.Properties["limits"])
 	}
 }
