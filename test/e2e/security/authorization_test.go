@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -49,8 +50,8 @@ var grpcCallers = map[string]string{
 
 	"Cluster/CreateCredential": "admin",
 	"Cluster/CreateToken":      "admin",
-	"Cluster/Join":             "anonymous view edit node admin", // the join token in the message authenticates
-	"Cluster/Leave":            "admin",                          // and a node for itself
+	"Cluster/Join":             "",      // only the join token in the message authenticates
+	"Cluster/Leave":            "admin", // and a node for itself
 	"Cluster/ListTokens":       "admin",
 	"Cluster/Renew":            "node",
 
@@ -117,13 +118,12 @@ func harmlessRequest(name string, method protoreflect.MethodDescriptor, node str
 		return &messages.FollowFeed{Node: node}
 	case name == "Disks/ListBackups":
 		return &messages.Repository{Place: &messages.Repository_Folder{Folder: "/nonexistent"}}
+	case name == "Objects/WatchObjects": // of a kind with objects, so that the watch sends an event
+		return &messages.WatchObjects{Place: &messages.ObjectPlace{Version: "v1", Kind: "ServiceAccount", Namespace: tenantNamespace}, More: 1}
 	case strings.HasPrefix(name, "Objects/"):
 		place := &messages.ObjectPlace{Version: "v1", Kind: "ReplicationController", Namespace: tenantNamespace}
-		if !strings.HasSuffix(name, "Objects") && name != "Objects/CreateObject" {
+		if strings.HasSuffix(name, "Object") && name != "Objects/CreateObject" {
 			place.Name = "none"
-		} else if name == "Objects/WatchObjects" { // has objects, so that the watch sends an event
-			place.Kind = "ServiceAccount"
-			return &messages.WatchObjects{Place: place, More: 1}
 		}
 		m.Set(method.Input().Fields().ByName("place"), protoreflect.ValueOfMessage(place.ProtoReflect()))
 	}
@@ -202,7 +202,7 @@ func grpcAuthorization(t *testing.T, c *trusted) {
 		for who := range strings.FieldsSeq(everyone) {
 			err := identities[who].call(t, name, method, harmlessRequest(name, method, c.node.Name))
 			code := status.Code(err)
-			denied := code == codes.PermissionDenied || code == codes.Unauthenticated
+			denied := code == codes.PermissionDenied || code == codes.Unauthenticated || status.Convert(err).Message() == pki.ErrNoCertificate.Error()
 			if want := slices.Contains(strings.Fields(allowed), who); denied == want || code == codes.Unimplemented || code == codes.DeadlineExceeded {
 				t.Errorf("%s calls %s: %v; want authorized: %t", who, name, err, want)
 			}
