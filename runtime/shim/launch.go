@@ -146,6 +146,7 @@ func (c call) serve() error {
 	}
 	s.close()
 	s.events.flush()
+	s.awaitDiscards()
 	return err
 }
 

@@ -27,6 +27,8 @@ type service struct {
 
 	mu        sync.Mutex
 	processes map[name]*process
+
+	discards sync.WaitGroup // of exec processes whose container was deleted
 }
 
 var _ task.TaskService = (*service)(nil)
@@ -69,9 +71,23 @@ func (s *service) forget(id, execID string) {
 		if n.id == id && (execID == "" || n.execID == execID) {
 			delete(s.processes, n)
 			if n.execID != execID {
-				go p.discard()
+				s.discards.Go(p.discard)
 			}
 		}
+	}
+}
+
+// awaitDiscards waits until the exec processes of deleted containers are gone, for at most
+// startFor. A shim that exited earlier would orphan a "runc exec" that is still starting.
+func (s *service) awaitDiscards() {
+	done := make(chan struct{})
+	go func() {
+		s.discards.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-time.After(startFor):
 	}
 }
 

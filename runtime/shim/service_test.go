@@ -1,0 +1,26 @@
+package shim
+
+import (
+	"sync/atomic"
+	"testing"
+)
+
+func TestTheShimOutlivesTheExecStartsOfADeletedContainer(t *testing.T) {
+	s := newService("test", nil, nil, "")
+	p := newProcess(runc{id: "container"}, nil, "probe", streams{})
+	if err := s.add(p); err != nil {
+		t.Fatal(err)
+	}
+	var killed atomic.Bool
+	p.turn.Lock() // as a start does while runc runs
+	go func() {
+		defer p.turn.Unlock()
+		<-p.starting.Done()
+		killed.Store(true)
+	}()
+	s.forget("container", "")
+	s.awaitDiscards()
+	if !killed.Load() {
+		t.Error("the shim would exit while runc runs")
+	}
+}
