@@ -53,7 +53,7 @@ endef
 
 .PHONY: all help build deb up demo down lab bench docs generate clean clean-cache
 .PHONY: unit test test-all slowest format vet check race norace integration sim e2e
-.PHONY: soak stress e2e-clients addons programs published conformance conformance-quick specs storage kernel
+.PHONY: soak stress faults e2e-clients addons programs published conformance conformance-quick specs storage kernel
 .PHONY: test-packages images consul operator kubectl alerts clients conformance-suite
 
 all: test
@@ -99,7 +99,7 @@ test: test-packages build ## the gate (default): linters, race tests, privileged
 	@$(MAKE) --no-print-directory -j2 --output-sync integration norace race check sim
 	@$(MAKE) --no-print-directory e2e
 
-ALL := test soak stress e2e-clients published addons conformance specs storage kernel
+ALL := test soak stress faults e2e-clients published addons conformance specs storage kernel
 test-all: ## the gate and every long suite; continues after a failure (ALL='stress kernel' selects parts)
 	@results=; for part in $(ALL); do \
 		began=$$SECONDS; result=passed; \
@@ -187,10 +187,15 @@ soak: ## 2,000 simulation seeds that are new for each run, and 100 with the race
 	@from=$$(date +%s)0000; echo "seeds from $$from on"; $(MAKE) --no-print-directory sim SEEDS=2000 FROM=$$from
 	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100
 
-LONG = $(call tagged,integration && long)
+LONG = $(filter-out ./test/e2e/faults/%,$(call tagged,integration && long))
 stress: test-packages build images consul ## long fault-injection tests; floods of objects, requests, logs and processes
 	@$(call gotest,long) -tags integration,long $(UNCACHED) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
 	@$(call e2etest,stress) -parallel 3 ./test/e2e/stress
+
+faults: test-packages build images consul ## outages, and damage to every file of the data directory (SEED=n; CASES=n or FOCUS=text select some)
+	@$(call gotest,faults) -tags integration,long $(UNCACHED) -timeout 3h -parallel 3 -run EveryFault ./test/e2e/faults \
+		-args -seed=$(or $(SEED),$$(date +%s)) -cases=$(or $(CASES),0) -focus='$(FOCUS)' || failed=1; \
+	grep -o 'seed [0-9]*: [0-9]* cases ran[^\\]*' $(RESULTS)/faults.json; exit $${failed:-0}
 
 e2e-clients: test-packages build images clients kubectl ## Helm 3, Helm 4 and k9s
 	@$(call e2etest,clients) ./test/e2e/clients

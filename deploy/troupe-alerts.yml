@@ -46,6 +46,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to write a change down.
+      - alert: TroupeReplicasDiffer
+        expr: troupe_journal_checksum_mismatch > 0 or time() - troupe_journal_last_rebuild_timestamp_seconds{reason="checksum"} < 3600
+        labels: {severity: critical}
+        annotations:
+          summary: The state on {{ $labels.instance }} had a different checksum than on another server.
+      - alert: TroupeReplicaRebuilt
+        expr: time() - troupe_journal_last_rebuild_timestamp_seconds{reason="damage"} < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} found its journal damaged and rebuilds it from the leader."
       - alert: TroupeReplicaBehind
         expr: scalar(max(troupe_replica_changes)) - troupe_replica_changes > 1000
         for: 2m

@@ -89,7 +89,7 @@ func Open(c RemoteConfig) (*Remote, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("keep the feed: %w", err)
 	}
-	sealer, err := seal.Load(filepath.Join(c.Dir, "key"))
+	sealer, err := seal.Load(filepath.Join(c.Dir, keyFile))
 	if err != nil {
 		return nil, fmt.Errorf("keep the feed: %w", err)
 	}
@@ -106,6 +106,17 @@ func Open(c RemoteConfig) (*Remote, error) {
 	r.cancel = cancel
 	go r.run(ctx)
 	return r, nil
+}
+
+// keyFile holds the key that encrypts Secrets in the checkpoint.
+const keyFile = "key"
+
+// CheckKey returns an error if [Open] would fail on the key file in dir.
+func CheckKey(dir string) error {
+	if _, err := seal.Read(filepath.Join(dir, keyFile)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 func (r *Remote) load() error {
@@ -265,6 +276,11 @@ func (r *Remote) follow(ctx context.Context, address string) (heard bool, err er
 		if u == nil {
 			silence.Reset(r.config.Silence) // it is busy sending
 			continue
+		}
+		if u.base && len(u.changes) == 0 {
+			if header, err := stream.Header(); err != nil || !ConfirmsRemoval(r.replica.state, header, part) {
+				return heard, errForeignRemoval
+			}
 		}
 		if u.leader != nil {
 			leader = *u.leader

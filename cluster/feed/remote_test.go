@@ -646,6 +646,29 @@ func TestAMachineThatWasRemovedHoldsNothing(t *testing.T) {
 	empty(m)
 }
 
+func TestASecondClusterCannotRemoveANode(t *testing.T) {
+	system := func(uid types.UID) *corev1.Namespace {
+		return &corev1.Namespace{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Namespace"}, ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem, UID: uid}}
+	}
+	own, second := newHistory(t), newHistory(t)
+	own.set(system("own"), node("n1", "10.0.0.0/24"), reading("a", "n1", 1))
+	for second.state.Seq() <= own.state.Seq() {
+		second.set(system("second"))
+	}
+	dir := t.TempDir()
+	m := follow(t, "n1", dir, own.serve("s1", mark))
+	m.reaches(own, "n1")
+	m.Close()
+
+	s := second.serve("s2", mark)
+	s.removed.Store(true)
+	m = follow(t, "n1", dir, s)
+	eventually(t, "the node ignores the report", func() bool { return strings.Contains(m.log.String(), "the report is ignored") })
+	if pods := m.Hub().List("pods", ""); len(pods) != 1 {
+		t.Errorf("the node has %d pods", len(pods))
+	}
+}
+
 func TestAServerThatIsBehindIsNotObeyed(t *testing.T) {
 	h := newHistory(t)
 	h.set(reading("a", "n1", 1), reading("b", "n1", 2))

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -76,7 +77,11 @@ func (s *Server) FollowFeed(m *messages.FollowFeed, stream grpc.ServerStreamingS
 // nothing is all that a machine which was removed may see: what it runs ends. One
 // that is as far as this server takes it with the cluster's next change.
 func (s *Server) nothing(stream grpc.ServerStreamingServer[messages.FeedPart]) error {
-	at := positionOf(s.config.Hub.Snapshot())
+	state := s.config.Hub.Snapshot()
+	if err := stream.SetHeader(metadata.Pairs(clusterUIDHeader, clusterUID(state))); err != nil {
+		return err
+	}
+	at := positionOf(state)
 	return stream.Send(&messages.FeedPart{Base: true, Incarnation: at.Incarnation, Term: at.Term, Sequence: at.Seq, View: viewVersion})
 }
 

@@ -45,6 +45,7 @@ func (s *State) count(happened map[string][]Changed) {
 	for resource, changed := range happened {
 		more := 0
 		for _, c := range changed {
+			s.objectSum += c.New.checksum() - c.Old.checksum()
 			if s.bytes += c.New.size() - c.Old.size(); c.Old == nil {
 				more++
 			} else if c.New == nil {

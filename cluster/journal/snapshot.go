@@ -202,6 +202,7 @@ func (d *decoder) run() error {
 			objects.set(key, r)
 			d.state.counts[r.Key.Resource]++
 			d.state.bytes += r.size()
+			d.state.objectSum += r.checksum()
 			d.state.selection.put(r.Key, nil, r.Value)
 			for _, term := range r.Index {
 				terms.set(termKey(term, key), r)

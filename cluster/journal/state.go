@@ -54,6 +54,7 @@ type State struct {
 	selection   selection
 	counts      map[string]int     // of objects, by resource
 	bytes       int64              // that they take in a snapshot, at most
+	objectSum   uint64             // sum of their checksums
 	pasts       *iradix.Tree[past] // by resource
 	commands    tree[*remembered]
 	expiry      queue[*remembered] // oldest first
@@ -225,6 +226,19 @@ func (s *State) WithoutPast() *State {
 // Raised is s in the next incarnation. No number up to there is given again,
 // and whoever watches is told that what it saw is gone.
 func (s *State) Raised() *State { return s.above(s) }
+
+// RaisedAbove is Raised for a state that replaces a lost one, of which only the
+// incarnation and the sequence number are known.
+func (s *State) RaisedAbove(incarnation, seq uint64) *State {
+	lost := *s
+	lost.incarnation, lost.seq = incarnation, seq
+	return s.above(&lost)
+}
+
+// Amended returns s with changes that stand in no log.
+func (s *State) Amended(changes []Change) (*State, error) {
+	return s.Apply(s.term, Entry{Epoch: s.Epoch(), Base: s.seq, Changes: changes})
+}
 
 // above is s in an incarnation above both its own and that of before, whose
 // watchers go on with it.

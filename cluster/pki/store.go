@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -22,6 +21,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
 // Store is a machine's own directory: its key, which it has for as long as the
@@ -79,11 +79,6 @@ func Open(dir string, now func() time.Time) (*Store, error) {
 	if err := s.loadKey(); err != nil {
 		return nil, fmt.Errorf("the key of this machine, %s: %w", s.path(keyFile), err)
 	}
-	public, err := x509.MarshalPKIXPublicKey(s.key.Public())
-	if err != nil {
-		return nil, err
-	}
-	s.id = MachineID(public)
 	h, err := s.load()
 	if errors.Is(err, os.ErrNotExist) {
 		return s, nil
@@ -97,29 +92,44 @@ func Open(dir string, now func() time.Time) (*Store, error) {
 
 func (s *Store) path(file string) string { return filepath.Join(s.dir, file) }
 
+// loadKey reads the node's key, or creates it if no certificate needs it yet.
 func (s *Store) loadKey() error {
+	err := s.readKey()
+	if !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	if exists(s.path(certificateFile)) {
+		return fmt.Errorf("it is missing, and %s is nothing without it: put it back, or join anew with \"troupe down --purge\"", certificateFile)
+	}
+	return s.createKey()
+}
+
+func (s *Store) createKey() error {
+	key, err := NewKey()
+	if err != nil {
+		return err
+	}
+	text, err := keyutil.MarshalPrivateKeyToPEM(key)
+	if err != nil {
+		return err
+	}
+	if err := s.write(keyFile, text); err != nil {
+		return err
+	}
+	return s.setKey(key)
+}
+
+// ErrKeyExposed reports a key file that other users can read.
+var ErrKeyExposed = errors.New("others can read it")
+
+func (s *Store) readKey() error {
 	path := s.path(keyFile)
 	info, err := os.Stat(path)
-	if errors.Is(err, os.ErrNotExist) {
-		if _, err := os.Stat(s.path(certificateFile)); !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("it is missing, and %s is nothing without it: put it back, or join anew with \"troupe down --purge\"", certificateFile)
-		}
-		key, err := NewKey()
-		if err != nil {
-			return err
-		}
-		text, err := keyutil.MarshalPrivateKeyToPEM(key)
-		if err != nil {
-			return err
-		}
-		s.key = key
-		return s.write(keyFile, text)
-	}
 	if err != nil {
 		return err
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return fmt.Errorf("others can read it (mode %04o): chmod 600 it, and join anew if somebody has", mode)
+		return fmt.Errorf("%w (mode %04o): chmod 600 it, and join anew if somebody has", ErrKeyExposed, mode)
 	}
 	key, err := keyutil.PrivateKeyFromFile(path)
 	if err != nil {
@@ -129,7 +139,15 @@ func (s *Store) loadKey() error {
 	if !ok || k.Curve != elliptic.P256() {
 		return fmt.Errorf("it is a %T, want ECDSA P-256", key)
 	}
-	s.key = k
+	return s.setKey(k)
+}
+
+func (s *Store) setKey(key *ecdsa.PrivateKey) error {
+	public, err := x509.MarshalPKIXPublicKey(key.Public())
+	if err != nil {
+		return err
+	}
+	s.key, s.id = key, MachineID(public)
 	return nil
 }
 
@@ -142,15 +160,25 @@ func (s *Store) load() (*held, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%v: it is missing", err) // not ErrNotExist: the first file is there
 	}
-	text, err := os.ReadFile(s.path(clusterFile))
-	if err != nil {
+	c, err := s.readCluster()
+	if errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("%v: it is missing", err)
 	}
-	var c Cluster
-	if err := json.Unmarshal(text, &c); err != nil {
-		return nil, fmt.Errorf("%s: %w", clusterFile, err)
+	if err != nil {
+		return nil, err
 	}
 	return s.hold(ca, certificate, c)
+}
+
+func (s *Store) readCluster() (c Cluster, err error) {
+	text, err := os.ReadFile(s.path(clusterFile))
+	if err != nil {
+		return c, err
+	}
+	if err := checkedjson.Unmarshal(text, &c); err != nil {
+		return Cluster{}, fmt.Errorf("%s: %w", clusterFile, err)
+	}
+	return c, nil
 }
 
 func (s *Store) read(file string) (*x509.Certificate, error) {
@@ -268,11 +296,11 @@ func (s *Store) keep(ca, certificate *x509.Certificate, c Cluster) error {
 		return fmt.Errorf("the certificate that was given to this machine: %w", err)
 	}
 	if was := s.held.Load(); was == nil || was.cluster != c || !was.ca.Equal(ca) {
-		text, err := json.MarshalIndent(c, "", "  ")
+		text, err := checkedjson.Marshal(c)
 		if err != nil {
 			return err
 		}
-		if err := s.write(clusterFile, append(text, '\n')); err != nil {
+		if err := s.write(clusterFile, text); err != nil {
 			return err
 		}
 		if err := s.writeCertificate(caFile, ca); err != nil {
@@ -308,17 +336,9 @@ func (s *Store) KeepCA(sealer *seal.Sealer, ca *CA) error {
 // OpenCA reads what KeepCA kept. A machine without the server role has none:
 // os.ErrNotExist. If the sealing key was rotated it is sealed anew.
 func (s *Store) OpenCA(sealer *seal.Sealer) (*CA, error) {
-	sealed, err := os.ReadFile(s.path(caKeyFile))
+	ca, sealed, err := s.readCA(sealer)
 	if err != nil {
 		return nil, err
-	}
-	text, err := sealer.OpenFile(caKeyFile, sealed)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", s.dir, err)
-	}
-	ca, err := ParseCA(text)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", s.path(caKeyFile), err)
 	}
 	if h := s.held.Load(); h != nil && !h.ca.Equal(ca.certificate) {
 		return nil, fmt.Errorf("%s and %s are of two clusters: put back the one that was there", s.path(caKeyFile), s.path(caFile))
@@ -327,6 +347,21 @@ func (s *Store) OpenCA(sealer *seal.Sealer) (*CA, error) {
 		return ca, nil
 	}
 	return ca, s.KeepCA(sealer, ca)
+}
+
+// readCA returns the CA and the encrypted content of its file.
+func (s *Store) readCA(sealer *seal.Sealer) (ca *CA, sealed []byte, err error) {
+	if sealed, err = os.ReadFile(s.path(caKeyFile)); err != nil {
+		return nil, nil, err
+	}
+	text, err := sealer.OpenFile(caKeyFile, sealed)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", s.dir, err)
+	}
+	if ca, err = ParseCA(text); err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", s.path(caKeyFile), err)
+	}
+	return ca, sealed, nil
 }
 
 // Found makes this machine the first server of a new cluster. After a crash it

@@ -5,7 +5,6 @@ package removed
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -20,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/cluster/rights"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
 // Servers are the cluster's, those that are and those that were. All methods may
@@ -34,8 +34,8 @@ type Servers struct {
 	kept kept
 }
 
-// server is one, under the id of its machine.
-type server struct {
+// Server is a present or former server.
+type Server struct {
 	Node    string `json:"node"`
 	Journal string `json:"journal"` // its id there
 }
@@ -43,8 +43,8 @@ type server struct {
 // kept is what the file holds.
 type kept struct {
 	Sequence uint64            `json:"sequence"` // at which it was so
-	Servers  map[string]server `json:"servers"`
-	Removed  map[string]server `json:"former"`
+	Servers  map[string]Server `json:"servers"`
+	Removed  map[string]Server `json:"former"`
 }
 
 // Open reads what file holds, if it is there.
@@ -55,10 +55,10 @@ func Open(file string, log *slog.Logger) (*Servers, error) {
 		return s, nil
 	}
 	if err == nil {
-		err = json.Unmarshal(text, &s.kept)
+		err = checkedjson.Unmarshal(text, &s.kept)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the servers that were known last, %s: %w", file, err)
+		return nil, fmt.Errorf("cannot read the list of servers %s: %w", file, err)
 	}
 	return s, nil
 }
@@ -82,6 +82,13 @@ func (s *Servers) Refuse(who pki.Identity) error {
 		return fmt.Errorf("%w: node %q was deleted, and this machine is no server any more: to have it back, \"troupe down --purge\" it and join it with a new token", rights.ErrRemoved, was.Node)
 	}
 	return nil
+}
+
+// Current returns the servers that were members last, by machine ID.
+func (s *Servers) Current() map[string]Server {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return maps.Clone(s.kept.Servers)
 }
 
 // Journal is the id that a removed server has in the journal.
@@ -137,7 +144,7 @@ func idsOf(node api.Object) ids {
 }
 
 func (s *Servers) look(state *journal.State) {
-	servers := map[string]server{}
+	servers := map[string]Server{}
 	for _, r := range state.List("nodes", "") {
 		o, err := r.Object()
 		if err != nil {
@@ -145,7 +152,7 @@ func (s *Servers) look(state *journal.State) {
 			return
 		}
 		if has := idsOf(o); has.machine != "" && has.journal != "" {
-			servers[has.machine] = server{o.GetName(), has.journal}
+			servers[has.machine] = Server{o.GetName(), has.journal}
 		}
 	}
 	next, gone := s.kept.next(state.Seq(), servers)
@@ -166,11 +173,11 @@ func (s *Servers) look(state *journal.State) {
 // next is what is kept when these are the servers, and who has gone. A state that
 // is older, which a replica shows while it starts, teaches nothing, nor does one
 // without any, which a machine sees whose Node was deleted.
-func (k kept) next(sequence uint64, servers map[string]server) (next kept, gone []string) {
+func (k kept) next(sequence uint64, servers map[string]Server) (next kept, gone []string) {
 	if sequence == 0 || sequence < k.Sequence || len(servers) == 0 {
 		return k, nil
 	}
-	next = kept{Sequence: sequence, Servers: servers, Removed: map[string]server{}}
+	next = kept{Sequence: sequence, Servers: servers, Removed: map[string]Server{}}
 	maps.Copy(next.Removed, k.Removed)
 	for machine, was := range k.Servers {
 		if _, ok := servers[machine]; !ok {
@@ -185,9 +192,9 @@ func (k kept) next(sequence uint64, servers map[string]server) (next kept, gone 
 }
 
 func write(file string, k kept) error {
-	text, err := json.MarshalIndent(k, "", "\t")
+	text, err := checkedjson.Marshal(k)
 	if err != nil {
 		return err
 	}
-	return atomicfile.WriteSync(file, append(text, '\n'), 0o600)
+	return atomicfile.WriteSync(file, text, 0o600)
 }

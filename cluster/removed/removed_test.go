@@ -20,10 +20,10 @@ import (
 )
 
 func TestWhoIsAServerNoMore(t *testing.T) {
-	all := func(names ...string) map[string]server {
-		m := map[string]server{}
+	all := func(names ...string) map[string]Server {
+		m := map[string]Server{}
 		for _, n := range names {
-			m[n] = server{"node " + n, "journal " + n}
+			m[n] = Server{"node " + n, "journal " + n}
 		}
 		return m
 	}

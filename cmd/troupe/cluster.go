@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -214,14 +213,17 @@ func newRecover(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var f *agentFlags
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Make this server the only one of a cluster whose majority is lost for good",
+		Short: "Continue from this server's data after losing quorum or part of the journal",
 		Long: templates.LongDesc(`
-			Make this server, whose agent is stopped, the only one of its cluster, when the majority
-			of the servers is lost for good. What this one has on disk is then the truth; what only
-			the others had is lost. They are refused if they come back: "troupe down --purge" them,
-			and join them again.
+			Make this server the only one of its cluster, with all the state that is readable on its
+			disk. Use it when a majority of the servers is permanently lost, or when a single node
+			refuses to start because its journal is damaged. The agent must be stopped.
 
-			Start the agent afterwards as always, with "troupe up".`),
+			Changes that only other servers have, or that follow a damaged log entry, are lost. The
+			old files are kept in the journal's directory. Servers that still have the old journal
+			are refused until you move their journal directory aside.
+
+			Afterwards, start the agent with "troupe up".`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := f.locate(socketNamed(cmd, a)); err != nil {
@@ -230,14 +232,8 @@ func newRecover(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			if taken, err := f.config.Dirs().Taken(); err != nil || taken {
 				return errors.Join(err, fmt.Errorf("an agent runs on %s: stop it first, and be sure that the others are lost for good", f.config.DataDir))
 			}
-			trouped, err := findAgent()
-			if err != nil {
+			if err := runOffline(cmd.Context(), f, streams, "--recover"); err != nil {
 				return err
-			}
-			c := exec.CommandContext(cmd.Context(), trouped, append(f.args(), "--recover")...)
-			c.Stdout, c.Stderr = streams.Out, streams.ErrOut
-			if err := c.Run(); err != nil {
-				return fmt.Errorf("recover: %w", err)
 			}
 			fmt.Fprintln(streams.Out, "this server is the only one of its cluster now: start its agent, then join others")
 			return nil

@@ -33,7 +33,8 @@ func newDoctor(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		Short: "Say whether this machine is fit, and what to do if not",
 		Long: templates.LongDesc(`
 			Say whether this machine is fit to run an agent: kernel, control groups, network,
-			containerd, room, limits, clock, and the agent itself if one runs.
+			containerd, free space, limits, clock, and the agent itself if one runs. While the
+			agent is stopped, it also verifies the journal, keys and certificates in the data directory.
 
 			A line for each check: OK, WARN or FAIL, what was found, and what to do. It changes
 			nothing, works without an agent and, as far as it can, without root. The exit code

@@ -50,21 +50,35 @@ func newSnapshot(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		},
 	}
 	var keyFile string
+	var forceNewCluster bool
+	var dirs *agentFlags
 	restore := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Put a saved state in the place of what there is, on the server that leads",
+		Short: "Restore cluster state from a snapshot",
 		Long: templates.LongDesc(`
-			Put a saved state in the place of what there is, on the server that leads, or on a machine
-			that is in no cluster. Which machines there are stays as it is; pods of others are placed
-			anew.`),
+			Replace all objects with those of a snapshot. Run it on a single node, or on the
+			cluster's leader. The cluster keeps its Nodes; pods of other nodes are scheduled again.
+
+			If the agent is stopped, the command replaces the journal on disk, even a damaged or
+			missing one, and keeps the old files in the journal's directory. Start the agent
+			afterwards. In a cluster with other servers this needs --force-new-cluster.`),
 		Example: templates.Examples(`
-			# What this machine, or its cluster, saved itself
+			# A snapshot of this node or its cluster
 			troupe snapshot restore monday.snapshot
 
-			# What another saved, on a machine that has just been set up
+			# A snapshot of another cluster, on a node that has just been set up
 			troupe snapshot restore monday.snapshot --seal-key saved-seal.key`),
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			stopped, err := isStopped(a, dirs, socketNamed(cmd, a))
+			switch {
+			case err != nil:
+				return err
+			case stopped:
+				return runOffline(cmd.Context(), dirs, streams, "--restore="+args[0], "--seal-key="+keyFile, fmt.Sprint("--force-new-cluster=", forceNewCluster))
+			case forceNewCluster:
+				return errors.New(`--force-new-cluster needs a stopped agent: run "troupe down" on the server first, and this command as root there`)
+			}
 			f, err := os.Open(args[0])
 			if err != nil {
 				return err
@@ -87,6 +101,8 @@ func newSnapshot(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		},
 	}
 	restore.Flags().StringVar(&keyFile, "seal-key", "", "the seal.key of the machine that saved the snapshot, if it is another")
+	restore.Flags().BoolVar(&forceNewCluster, "force-new-cluster", false, "With the agent stopped: make this server the only one of its cluster. Use it only if the other servers are lost")
+	dirs = addAgentFlags(restore.Flags(), "data-dir", "run-dir")
 	cmd.AddCommand(save, restore)
 	return cmd
 }

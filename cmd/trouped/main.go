@@ -41,6 +41,13 @@ func run(args []string) (code int) {
 		fmt.Fprintln(os.Stderr, "trouped:", err)
 		return exitSettings
 	}
+	if o.CheckData {
+		if err := json.NewEncoder(os.Stdout).Encode(local.CheckDataDir(o.Dirs())); err != nil {
+			fmt.Fprintln(os.Stderr, "trouped:", err)
+			return 1
+		}
+		return 0
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	service, began := local.UnderSystemd(), time.Now()

@@ -43,11 +43,18 @@ func parse(args []string) (*local.Settings, error) {
 	config.AddFlags(flags, &o.Config)
 	flags.BoolVar(&o.Restart, "restart", false, "Have the keeper start the agent again when it ends without having been told to")
 	flags.BoolVar(&o.Recover, "recover", false, "Make this server the only one of its cluster, whose majority is lost for good, and end")
+	flags.StringVar(&o.Restore.File, "restore", "", "Replace the journal with this snapshot file, and exit; \"troupe snapshot restore\" uses it")
+	flags.StringVar(&o.Restore.SealKey, "seal-key", "", "With --restore: the seal.key of the node that saved the snapshot, if that is another node")
+	flags.BoolVar(&o.Restore.ForceNewCluster, "force-new-cluster", false, "With --restore: make this server the only one of its cluster")
+	flags.BoolVar(&o.CheckData, "check-data", false, "Verify the data directory, print the result as JSON, and exit; \"troupe doctor\" uses it")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
 	}
 	if flags.NArg() > 0 {
 		return nil, fmt.Errorf("unexpected argument %q: trouped takes flags only", flags.Arg(0))
+	}
+	if o.CheckData || o.Restore.File != "" {
+		o.Name = "offline" // unused: the data directory has the name, and the host name may be invalid
 	}
 	if o.Name == "" {
 		return nil, fmt.Errorf("this machine's host name: %w; give one with --name", hostErr)

@@ -12,11 +12,7 @@ import (
 // folders with a quota keep it: their file system is the lab's own.
 func (h *Host) Unplug() {
 	h.t.Helper()
-	const (
-		loopMajor = 7
-		shutDown  = 0x8004587d // EXT4_IOC_SHUTDOWN
-		atOnce    = 2          // EXT4_GOING_FLAGS_NOLOGFLUSH
-	)
+	const loopMajor = 7
 	roots, _ := filepath.Glob(filepath.Join(h.Data, "volumes/*/root")) // the pattern is right
 	var images []*os.File
 	for _, root := range roots {
@@ -32,7 +28,7 @@ func (h *Host) Unplug() {
 	}
 	h.Reboot()
 	for _, f := range images {
-		if err := unix.IoctlSetPointerInt(int(f.Fd()), shutDown, atOnce); err != nil {
+		if err := shutDown(f); err != nil {
 			h.t.Fatalf("shut %s down: %v", f.Name(), err)
 		}
 	}

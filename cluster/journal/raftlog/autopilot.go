@@ -3,6 +3,7 @@ package raftlog
 import (
 	"context"
 	"maps"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -121,6 +122,16 @@ func (p *pilot) FilterFailedServerRemovals(_ *autopilot.Config, _ *autopilot.Sta
 	return &autopilot.FailedServers{
 		FailedNonVoters: keep(failed.FailedNonVoters), FailedVoters: keep(failed.FailedVoters),
 	}
+}
+
+// CalculatePromotionsAndDemotions implements [autopilot.Promoter]: a stable server is
+// promoted only when it reports that it has caught up.
+func (p *pilot) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) autopilot.RaftChanges {
+	changes := p.StablePromoter.CalculatePromotionsAndDemotions(c, s)
+	changes.Promotions = slices.DeleteFunc(changes.Promotions, func(id raft.ServerID) bool {
+		return !p.journal.caughtUp(raft.Server{ID: id, Address: s.Servers[id].Server.Address})
+	})
+	return changes
 }
 
 // FetchServerStats implements [autopilot.ApplicationIntegration]: from what the

@@ -29,6 +29,8 @@ type ballot struct {
 	fault  func() error // tests: makes writes fail
 	closed chan struct{}
 
+	written func(turn, term uint64) // called after each durable write; may be nil
+
 	mu     sync.Mutex
 	turn   uint64 // of the last write; its slot is turn modulo 2
 	values map[string][]byte
@@ -63,29 +65,57 @@ func openBallot(path string, log *slog.Logger) (*ballot, error) {
 }
 
 func (b *ballot) read() error {
-	data := make([]byte, 2*slotSize)
-	if _, err := b.f.ReadAt(data, 0); err != nil && !errors.Is(err, io.EOF) {
+	data, err := io.ReadAll(io.LimitReader(b.f, 2*slotSize))
+	if err != nil {
 		return err
 	}
+	slot, err := parseBallot(data)
+	if err != nil {
+		return err
+	}
+	if slot.turn > 0 {
+		b.turn, b.values = slot.turn, slot.values
+	}
+	return allocate(b.f, 2*slotSize)
+}
+
+// ballotSlot is the content of one write of the ballot.
+type ballotSlot struct {
+	turn   uint64
+	values map[string][]byte
+}
+
+func (s ballotSlot) text(key string) string { return string(s.values[key]) }
+
+func (s ballotSlot) term() uint64 {
+	if value := s.values[termKey]; len(value) == 8 {
+		return endian.Uint64(value)
+	}
+	return 0
+}
+
+// parseBallot returns the newest intact slot of a ballot file; the zero slot if none was written.
+func parseBallot(file []byte) (newest ballotSlot, err error) {
+	data := make([]byte, 2*slotSize)
+	copy(data, file)
 	for _, slot := range [][]byte{data[:slotSize], data[slotSize:]} {
 		length := endian.Uint32(slot)
 		if length == 0 || length > slotSize-16 || crc32.Checksum(slot[8:16+length], castagnoli) != endian.Uint32(slot[4:]) {
 			continue
 		}
-		if turn := endian.Uint64(slot[8:]); turn > b.turn {
-			values := make(map[string][]byte)
-			if err := json.Unmarshal(slot[16:16+length], &values); err != nil {
-				return err
+		if turn := endian.Uint64(slot[8:]); turn > newest.turn {
+			newest = ballotSlot{turn: turn}
+			if err := json.Unmarshal(slot[16:16+length], &newest.values); err != nil {
+				return ballotSlot{}, err
 			}
-			b.turn, b.values = turn, values
 		}
 	}
 	// The second turn's slot is empty until the second write: one bad slot is a
 	// crash, two are damage.
-	if b.turn == 0 && !allZero(data[:slotSize]) && !allZero(data[slotSize:]) {
-		return fmt.Errorf("%w: term and vote cannot be read: restore this server from a snapshot", errDamaged)
+	if newest.turn == 0 && !allZero(data[:slotSize]) && !allZero(data[slotSize:]) {
+		return newest, fmt.Errorf("%w: term and vote cannot be read", errDamaged)
 	}
-	return allocate(b.f, 2*slotSize)
+	return newest, nil
 }
 
 // write makes values durable.
@@ -124,6 +154,9 @@ func (b *ballot) Set(key, value []byte) error {
 		if err == nil {
 			b.turn++
 			b.values = values
+			if b.written != nil {
+				b.written(b.turn, ballotSlot{values: values}.term())
+			}
 			return nil
 		}
 		b.log.Error("journal: cannot write the term or vote, trying again", "file", b.f.Name(), "error", err)

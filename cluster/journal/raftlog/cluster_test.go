@@ -889,6 +889,7 @@ func TestAServerIsNotTakenForAnother(t *testing.T) {
 	ballot, err := os.ReadFile(filepath.Join(follower.dir, "ballot"))
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(twin.dir, "ballot"), ballot, 0o600))
+	c.change = func(o *Options) { o.HasPeers = true }
 	must(t, c.open(twin, true))
 	mustSay(t, c.join(twin.ID(), twin.address), "two servers have one id")
 	c.kill(twin)

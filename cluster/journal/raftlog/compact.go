@@ -21,12 +21,11 @@ func (j *Journal) compact() {
 		select {
 		case <-j.snapshots:
 			over := j.room.compacting()
-			config := j.raft.ReloadableConfig()
-			config.TrailingLogs = min(trailing, j.machine.between.Load())
+			keep := min(trailing, j.machine.between.Load())
 			if j.room.isLow() {
-				config.TrailingLogs = min(trailingLow, config.TrailingLogs)
+				keep = min(trailingLow, keep)
 			}
-			if err := j.raft.ReloadConfig(config); err != nil {
+			if err := j.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = keep }); err != nil {
 				j.log.Warn("journal: the log is kept longer than it need be", "error", err)
 			}
 			if err := j.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !j.isClosed() {

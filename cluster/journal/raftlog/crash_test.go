@@ -222,6 +222,9 @@ func TestATornLastRecordIsDropped(t *testing.T) {
 			if err := errors.Join(tear(f, ends[len(ends)-2], ends[len(ends)-1]), f.Close()); err != nil {
 				t.Fatal(err)
 			}
+			_, err = Open(small(dir, testLog(t)))
+			mustSay(t, err, "is missing or unreadable") // while the marks show that the write had finished
+			markBefore(t, dir, uint64(len(ends)))
 			for range 2 { // what was mended stays so
 				j, err := Open(small(dir, testLog(t)))
 				if err != nil {
@@ -242,6 +245,19 @@ func TestATornLastRecordIsDropped(t *testing.T) {
 			}
 		})
 	}
+}
+
+// markBefore sets the marks of the journal in dir to what they were before entry index was written.
+func markBefore(t *testing.T, dir string, index uint64) {
+	t.Helper()
+	path := filepath.Join(dir, "watermark")
+	w, err := readWatermark(path)
+	must(t, err)
+	w.Index = index - 1
+	must(t, os.WriteFile(path, w.encode(), 0o600))
+	applied, err := openMark(filepath.Join(dir, appliedFile))
+	must(t, err)
+	must(t, errors.Join(applied.set(index-1), applied.f.Close()))
 }
 
 func TestADamagedOlderRecordIsNoTornOne(t *testing.T) {

@@ -107,13 +107,12 @@ func (l *diskLog) open() error {
 		return err
 	}
 	for _, entry := range names {
-		base, ok := strings.CutSuffix(entry.Name(), suffix)
+		start, ok, err := segmentStart(entry.Name())
+		if err != nil {
+			return err
+		}
 		if !ok {
 			continue
-		}
-		start, err := strconv.ParseUint(base, 10, 64)
-		if err != nil {
-			return fmt.Errorf("%s: not a segment's name", entry.Name())
 		}
 		f, err := os.OpenFile(filepath.Join(l.dir, entry.Name()), os.O_RDWR, 0)
 		if err != nil {
@@ -139,6 +138,18 @@ func (l *diskLog) open() error {
 	return nil
 }
 
+// segmentStart returns the first index of the segment with that file name; ok is false for other files.
+func segmentStart(name string) (start uint64, ok bool, err error) {
+	base, ok := strings.CutSuffix(name, suffix)
+	if !ok {
+		return 0, false, nil
+	}
+	if start, err = strconv.ParseUint(base, 10, 64); err != nil || start == 0 {
+		return 0, false, fmt.Errorf("%s is not the name of a log segment: move the file out of the journal's directory", name)
+	}
+	return start, true, nil
+}
+
 // mend reads the last segment up to where its records end, and clears what
 // stands behind them.
 func (l *diskLog) mend(s *segment) error {
@@ -153,7 +164,7 @@ func (l *diskLog) mend(s *segment) error {
 	if garbage {
 		next := s.last() + 1
 		if index, ok := laterBatch(rest, next); ok {
-			return fmt.Errorf("%w: %s: record %d cannot be read, but %d can, which was written after it was safe: restore this server from a snapshot",
+			return fmt.Errorf("%w: %s: record %d cannot be read, but %d can, which was written after it was safe",
 				errDamaged, s.f.Name(), next, index)
 		}
 		l.log.Warn("journal: dropped an unfinished write", "file", s.f.Name(), "index", next)
@@ -267,6 +278,13 @@ func (l *diskLog) LastIndex() (uint64, error) {
 	return l.last, nil
 }
 
+// bounds returns the first and the last index; zeros if the log is empty.
+func (l *diskLog) bounds() (first, last uint64) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.first, l.last
+}
+
 // GetLog implements [raft.LogStore].
 func (l *diskLog) GetLog(index uint64, into *raft.Log) error {
 	l.mu.RLock()
@@ -289,23 +307,28 @@ func (l *diskLog) GetLog(index uint64, into *raft.Log) error {
 	if _, err := s.f.ReadAt(data, from); err != nil {
 		return fmt.Errorf("read log %d: %w", index, err)
 	}
-	if _, got, _, ok := parse(data); !ok || got != index {
+	if _, got, _, ok := parse(data); !ok || got != index || !decodeRecord(data, into) {
 		return fmt.Errorf("read log %d: %w: %s at %d", index, errDamaged, s.f.Name(), from)
 	}
+	return nil
+}
+
+// decodeRecord decodes a record that parse has accepted. The entry shares memory with data.
+func decodeRecord(data []byte, into *raft.Log) bool {
 	body := data[headSize:]
 	extra := int(endian.Uint32(body[metaSize-4:]))
 	if extra > len(body)-metaSize {
-		return fmt.Errorf("read log %d: %w: %s at %d", index, errDamaged, s.f.Name(), from)
+		return false
 	}
 	*into = raft.Log{
-		Index:      index,
+		Index:      endian.Uint64(body[8:]),
 		Term:       endian.Uint64(body[16:]),
 		AppendedAt: time.Unix(0, int64(endian.Uint64(body[24:]))),
 		Type:       raft.LogType(body[32]),
 		Extensions: body[metaSize : metaSize+extra : metaSize+extra],
 		Data:       body[metaSize+extra:],
 	}
-	return nil
+	return true
 }
 
 // find returns which segment holds index.

@@ -31,6 +31,10 @@ var (
 	bytesDesc   = figure("batch_bytes_total", "Bytes of those batches.")
 	logSizeDesc = figure("log_size_bytes", "What the log has of the disk.")
 	stateDesc   = figure("snapshot_size_bytes", "The size of the last snapshot.")
+	catchUpDesc = figure("catching_up", "1 while this server receives the journal from the leader and does not vote.")
+	differsDesc = figure("checksum_mismatch", "1 if the last comparison found a voter whose state has another checksum than this server's.")
+	rebuiltDesc = prometheus.NewDesc("troupe_journal_last_rebuild_timestamp_seconds",
+		"When this server last discarded its replica to rebuild it from the leader. The reason is damage or checksum.", []string{"reason"}, nil)
 )
 
 // Describe implements [prometheus.Collector].
@@ -62,6 +66,15 @@ func (j *Journal) Collect(to chan<- prometheus.Metric) {
 		if info, err := os.Stat(filepath.Join(j.kept.dir, taken[0].ID, stateFile)); err == nil {
 			put(stateDesc, prometheus.GaugeValue, float64(info.Size()))
 		}
+	}
+	put(catchUpDesc, prometheus.GaugeValue, truth(j.CatchingUp()))
+	put(differsDesc, prometheus.GaugeValue, truth(j.mismatch.Load()))
+	for _, reason := range []string{reasonDamage, reasonChecksum} {
+		var at int64
+		if j.rebuilt.reason == reason {
+			at = j.rebuilt.at
+		}
+		to <- prometheus.MustNewConstMetric(rebuiltDesc, prometheus.GaugeValue, float64(at), reason)
 	}
 	j.disk.syncs.Collect(to)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strconv"
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
@@ -17,7 +18,27 @@ const (
 	// the journal, and anew by Recover. A server that waits to be added has none.
 	historyKey = "History"
 	joinKey    = "Join" // this server waits to be added
+
+	catchUpKey    = "CatchingUp"    // set until the server has received the journal from a leader
+	divergedKey   = "Diverged"      // set when the replica's checksum differs from the majority's
+	rebuiltKey    = "Rebuilt"       // when the last rebuild began, in Unix seconds
+	rebuiltWhyKey = "RebuildReason" // reasonDamage or reasonChecksum
 )
+
+// Why a replica was rebuilt.
+const (
+	reasonDamage   = "damage"
+	reasonChecksum = "checksum"
+)
+
+// lastRebuild is the zero value if the replica was never rebuilt.
+type lastRebuild struct {
+	reason string
+	at     int64 // Unix seconds
+}
+
+// aloneAddress is the address of a server without a stream.
+const aloneAddress = "alone"
 
 // identify reads who this server is, and decides it for a new one.
 func (j *Journal) identify() error {
@@ -39,6 +60,8 @@ func (j *Journal) identify() error {
 		}
 	}
 	j.id = raft.ServerID(id)
+	j.rebuilt.reason = j.ballot.text(rebuiltWhyKey)
+	j.rebuilt.at, _ = strconv.ParseInt(j.ballot.text(rebuiltKey), 10, 64) // 0 if there was none
 	return nil
 }
 
@@ -53,20 +76,25 @@ func (j *Journal) bootstrap(c *raft.Config) error {
 		return err
 	}
 	if begun {
-		if j.ballot.text(historyKey) == "" { // made before there were histories
+		if j.ballot.text(historyKey) == "" { // created by an old release, or its ballot was regenerated
 			return j.ballot.Set([]byte(historyKey), []byte(uuid.NewString()))
 		}
 		return nil
 	}
 	waits := j.ballot.text(joinKey) != ""
-	if j.options.Join && !waits {
-		return j.ballot.Set([]byte(joinKey), []byte("true"))
+	if waits && !j.options.Join && !j.options.HasPeers {
+		return errors.New("this server was to join a cluster and has not been added to it: join again, or remove the directory to make a cluster of its own")
 	}
-	if waits {
-		if !j.options.Join {
-			return errors.New("this server was to join a cluster and has not been added to it: join again, or remove the directory to make a cluster of its own")
+	if j.options.Join && !waits {
+		if err := j.ballot.Set([]byte(joinKey), []byte("true")); err != nil {
+			return err
 		}
+	}
+	if j.ballot.text(catchUpKey) != "" {
 		return nil
+	}
+	if waits || j.options.Join {
+		return j.ballot.Set([]byte(catchUpKey), []byte("true"))
 	}
 	if err := j.ballot.SetUint64([]byte(termKey), 0); err != nil {
 		return err
@@ -74,12 +102,12 @@ func (j *Journal) bootstrap(c *raft.Config) error {
 	if err := j.ballot.Set([]byte(historyKey), []byte(uuid.NewString())); err != nil {
 		return err
 	}
-	_, alone := raft.NewInmemTransport("alone")
+	_, alone := raft.NewInmemTransport(aloneAddress)
 	address := alone.LocalAddr()
 	if j.options.Stream != nil {
 		address = raft.ServerAddress(j.options.Address)
 	}
-	return raft.BootstrapCluster(c, j.disk, j.ballot, j.kept, alone, raft.Configuration{
+	return raft.BootstrapCluster(c, j.logStore(), j.ballot, j.kept, alone, raft.Configuration{
 		Servers: []raft.Server{{Suffrage: raft.Voter, ID: c.LocalID, Address: address}},
 	})
 }
@@ -102,6 +130,8 @@ func (j *Journal) check(from greeting) error {
 		return fmt.Errorf("this is server %s, not %s", own.From, from.To)
 	case from.Cluster != "" && own.Cluster != "" && from.Cluster != own.Cluster:
 		return fmt.Errorf("server %s is of cluster %q, server %s of %q", own.From, own.Cluster, from.From, from.Cluster)
+	case from.Voter && j.CatchingUp():
+		return errCatchingUp
 	case from.History == own.History:
 		return nil
 	case from.History == "":
@@ -112,5 +142,5 @@ func (j *Journal) check(from greeting) error {
 		}
 		return j.ballot.Set([]byte(historyKey), []byte(from.History)) // it was added
 	}
-	return fmt.Errorf("the journals of server %s and server %s have different histories (the cluster was recovered without one of them, or they never belonged together): stop the one that is to follow, remove its journal's directory, and let it join anew", own.From, from.From)
+	return fmt.Errorf("the journals of server %s and server %s have different histories (the cluster was recovered without one of them, or they never belonged together): stop the one that is to follow, move its journal directory aside, and start it again", own.From, from.From)
 }

@@ -31,6 +31,9 @@ type machine struct {
 
 	low func() bool // the disk is nearly full; nil: never
 
+	watermark *watermarkFile
+	checksums *checksums // nil if there are no other servers to compare with
+
 	mark     *mark
 	reached  uint64 // the entry that raft applied last
 	recalled uint64 // the entries up to here are in the state since the start
@@ -68,11 +71,13 @@ func (m *machine) take(log *raft.Log) any {
 		}
 	}
 	next, err := m.hub.Snapshot().Apply(log.Term, e)
-	if err != nil {
-		return err
+	if err == nil {
+		m.publish(next)
 	}
-	m.publish(next)
-	return nil
+	if m.checksums != nil {
+		m.checksums.add(log.Index, m.hub.Snapshot().Checksum())
+	}
+	return err
 }
 
 // note writes down how far the state has come.
@@ -84,6 +89,7 @@ func (m *machine) note() {
 
 func (m *machine) publish(s *journal.State) {
 	before := m.hub.Snapshot().Incarnation()
+	m.watermark.stateApplied(s)
 	m.hub.Publish(s)
 	if s.Incarnation() != before {
 		select {

@@ -13,7 +13,7 @@ import (
 
 func TestSnapshotsGrowNoFasterThanTheLog(t *testing.T) {
 	asked := make(chan struct{}, 1)
-	m := &machine{hub: journal.NewHub(journal.NewState(suite.Decode)), every: 10 << 10, ask: asked}
+	m := &machine{hub: journal.NewHub(journal.NewState(suite.Decode)), every: 10 << 10, ask: asked, watermark: &watermarkFile{}}
 	var written int64
 	for i := range 2000 {
 		now := m.hub.Snapshot()

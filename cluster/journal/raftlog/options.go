@@ -1,8 +1,10 @@
 package raftlog
 
 import (
+	"cmp"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -30,6 +32,20 @@ type Options struct {
 	// (Journal.AddServer). Otherwise it makes a journal of its own, as its only
 	// voter. A directory that has a journal goes on with that.
 	Join bool
+	// HasPeers says that other servers may have the journal. A damaged journal is then
+	// set aside and rebuilt from the leader.
+	HasPeers bool
+	// Existed says that other files show that Dir has held a journal before. An empty
+	// Dir is then damage, not a new journal.
+	Existed bool
+	// Outdated, if not empty, says how the caller knows that Dir is an older copy.
+	Outdated string
+	// Watermark is the file that records how far the journal has come. Outside Dir it
+	// also reveals the loss or rollback of all of Dir. Empty: a file in Dir.
+	Watermark string
+	// CompareInterval is how often the server compares its state's checksum with the
+	// voters'; 0: 1 min.
+	CompareInterval time.Duration
 	// Known returns the servers that are known to be alive, or not to be, with
 	// the addresses that they were last seen at; it is asked often and must not
 	// block. Servers that it does not name are not judged. nil: nobody is ever
@@ -74,5 +90,10 @@ func (o *Options) complete() error {
 	if o.DeadTime == 0 {
 		o.DeadTime = time.Minute
 	}
+	if o.CompareInterval == 0 {
+		o.CompareInterval = time.Minute
+	}
 	return os.MkdirAll(o.Dir, 0o700)
 }
+
+func (o *Options) watermark() string { return cmp.Or(o.Watermark, filepath.Join(o.Dir, "watermark")) }

@@ -75,6 +75,13 @@ func (p *peers) hear(id raft.ServerID, ticket uint64, req *raft.AppendEntriesReq
 	p.tell()
 }
 
+// forget drops what a follower has acknowledged, because it has lost its log.
+func (p *peers) forget(id raft.ServerID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.known, id)
+}
+
 // poke lets those who wait in confirmed look again.
 func (p *peers) poke() {
 	p.mu.Lock()

@@ -11,7 +11,11 @@
 //	read.go        reads that are proved by a majority
 //	servers.go     the set of servers, and its autopilot
 //	compact.go     snapshots, and stock.go, room.go: what there is on a full disk
-//	restore.go     the ways back from a saved state and from a lost quorum
+//	restore.go     saving and restoring a state while the journal runs
+//	inspect.go     detection of lost data at the start, by watermark.go
+//	repair.go      what Open does about damage; catchup.go: catching up as a non-voter
+//	checksums.go   periodic comparison of the replicas
+//	offline.go     checking, recovering and replacing a journal that is not open
 package raftlog
 
 import (
@@ -39,7 +43,15 @@ type Journal struct {
 	layer    *layer // nil without Options.Stream
 	wire     raft.WithClose
 	recalled bool
+	started  chan struct{} // closed when raft is set
 	settled  chan struct{}
+
+	catchingUp atomic.Bool
+	demoting   atomic.Bool // a demotion is in progress
+	reloading  sync.Mutex  // guards changes of Raft's reloadable settings
+	mismatch   atomic.Bool // the last comparison found another checksum on a voter
+	diverged   chan error
+	rebuilt    lastRebuild
 
 	room      *room
 	snapshots chan struct{} // asks for one
@@ -63,7 +75,8 @@ type Journal struct {
 
 var _ journal.Journal = (*Journal)(nil)
 
-// Open opens the journal in o.Dir, or makes it there, unless o.Join.
+// Open opens the journal in o.Dir, or creates it there unless o.Join is set. If the journal
+// has lost data and o.HasPeers is not set, the error wraps a [*DamageError].
 func Open(o Options) (*Journal, error) {
 	j, err := open(o, nil)
 	if err != nil {
@@ -77,8 +90,8 @@ func open(o Options, prepare func(*Journal)) (_ *Journal, err error) {
 	switch {
 	case o.Stream != nil && o.Address == "":
 		return nil, errors.New("no address is given that other servers reach this one by")
-	case o.Stream == nil && (o.Join || o.Address != ""):
-		return nil, errors.New("an address and joining need a stream")
+	case o.Stream == nil && (o.Join || o.HasPeers || o.Address != ""):
+		return nil, errors.New("an address, peers and joining need a stream")
 	}
 	j, err := assemble(o)
 	if err != nil {
@@ -114,7 +127,9 @@ func assemble(o Options) (*Journal, error) {
 		stores:    disk,
 		options:   o,
 		log:       o.Log,
+		started:   make(chan struct{}),
 		settled:   make(chan struct{}),
+		diverged:  make(chan error, 1),
 		snapshots: make(chan struct{}, 1),
 		notify:    make(chan bool),
 		raised:    make(chan struct{}, 1),
@@ -125,7 +140,10 @@ func assemble(o Options) (*Journal, error) {
 	j.asks = rounds{ask: j.askLeader, spawn: j.spawn}
 	j.machine = &machine{
 		decode: o.Decode, hub: journal.NewHub(journal.NewState(o.Decode)),
-		every: o.SnapshotBytes, ask: j.snapshots, raised: j.raised, mark: j.mark, log: o.Log,
+		every: o.SnapshotBytes, ask: j.snapshots, raised: j.raised, mark: j.mark, watermark: j.watermark, log: o.Log,
+	}
+	if o.Stream != nil {
+		j.machine.checksums = &checksums{}
 	}
 	j.room = newRoom(o.Room, o.Dir, j.disk.left, j.machine.taken.Load, j.snapshots, o.Log)
 	j.machine.low = j.room.isLow

@@ -58,6 +58,9 @@ func (j *Journal) settle() {
 			err = j.Hub().Reached(j.stopped, seq)
 		}
 		if err == nil {
+			err = j.finishCatchUp()
+		}
+		if err == nil {
 			close(j.settled)
 			return
 		}
@@ -199,7 +202,7 @@ func (j *Journal) askServer(to leader) (uint64, error) {
 		}
 	}
 	if err != nil && !j.moved(to) {
-		if conn, err = j.layer.connect(to.id, to.address, purposeRead, dialTime); err == nil {
+		if conn, _, err = j.layer.connect(to.address, greeting{To: to.id, Purpose: purposeRead}, dialTime); err == nil {
 			if reply, err = j.ask(conn, to); err != nil {
 				conn.Close()
 			}

@@ -41,10 +41,15 @@ func (m *mark) get() (uint64, error) {
 	} else if err != nil {
 		return 0, err
 	}
-	if crc32.Checksum(data[:8], castagnoli) != endian.Uint32(data[8:]) {
-		return 0, nil
+	return parseMark(data), nil
+}
+
+// parseMark returns the index in a mark file, or 0 if the file is damaged.
+func parseMark(data []byte) uint64 {
+	if len(data) < markSize || crc32.Checksum(data[:8], castagnoli) != endian.Uint32(data[8:]) {
+		return 0
 	}
-	return endian.Uint64(data), nil
+	return endian.Uint64(data)
 }
 
 // recall brings the replica to where it was when this server last ran, so that
@@ -74,9 +79,7 @@ func (j *Journal) recall(snapshots raft.SnapshotStore) (bool, error) {
 	}
 	for index := from + 1; index <= until; index++ {
 		var log raft.Log
-		if err := j.disk.GetLog(index, &log); errors.Is(err, raft.ErrLogNotFound) {
-			break
-		} else if err != nil {
+		if err := j.disk.GetLog(index, &log); err != nil {
 			return false, fmt.Errorf("recall what was applied: %w", err)
 		}
 		if log.Type == raft.LogCommand {

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/hashicorp/raft"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -64,7 +63,7 @@ func (j *Journal) SaveSnapshot(w io.Writer) (Saved, error) {
 // epoch. r is read and checked before anything is changed. amend says what is to
 // be other than it was saved, seeing what there is now.
 func (j *Journal) Restore(ctx context.Context, r io.Reader, amend func(saved, now *journal.State) ([]journal.Change, error)) (Saved, error) {
-	saved, state, err := j.readSaved(r)
+	saved, state, err := ReadSaved(r, j.ballot.text(clusterKey), j.options.Decode)
 	if err != nil {
 		return Saved{}, fmt.Errorf("restore: %w: nothing was changed", err)
 	}
@@ -76,7 +75,7 @@ func (j *Journal) Restore(ctx context.Context, r io.Reader, amend func(saved, no
 	}
 	changes, err := amend(state, j.Hub().Snapshot())
 	if err == nil {
-		state, err = state.Apply(state.Epoch().Term, journal.Entry{Epoch: state.Epoch(), Base: state.Seq(), Changes: changes})
+		state, err = state.Amended(changes)
 	}
 	var b bytes.Buffer
 	if err == nil {
@@ -103,8 +102,9 @@ func (j *Journal) Restore(ctx context.Context, r io.Reader, amend func(saved, no
 	return saved, nil
 }
 
-// readSaved reads a saved state whole, and tells what is wrong with it.
-func (j *Journal) readSaved(r io.Reader) (Saved, *journal.State, error) {
+// ReadSaved reads and verifies a state that SaveSnapshot wrote. It refuses the state of
+// a cluster with another name, unless cluster is empty.
+func ReadSaved(r io.Reader, cluster string, decode journal.Decoder) (Saved, *journal.State, error) {
 	var saved Saved
 	b := bufio.NewReader(r)
 	magic := make([]byte, len(savedMagic))
@@ -126,10 +126,10 @@ func (j *Journal) readSaved(r io.Reader) (Saved, *journal.State, error) {
 	if err := json.Unmarshal([]byte(head), &saved); err != nil {
 		return saved, nil, fmt.Errorf("the snapshot's head: %w", err)
 	}
-	if own := j.ballot.text(clusterKey); saved.Cluster != "" && own != "" && saved.Cluster != own {
-		return saved, nil, fmt.Errorf("the snapshot is of cluster %q, this one is %q", saved.Cluster, own)
+	if saved.Cluster != "" && cluster != "" && saved.Cluster != cluster {
+		return saved, nil, fmt.Errorf("the snapshot is of cluster %q, this one is %q", saved.Cluster, cluster)
 	}
-	state, err := journal.DecodeState(b, j.options.Decode)
+	state, err := journal.DecodeState(b, decode)
 	if err != nil {
 		return saved, nil, err
 	}
@@ -145,55 +145,4 @@ func cutLast(s, sep string) (before, after string, found bool) {
 		return s[:i], s[i+len(sep):], true
 	}
 	return s, "", false
-}
-
-// Recover makes the server of o.Dir, which is not running, the only voter of
-// its cluster, reached at o.Address, when the majority is lost for good. What
-// this server has on disk is then the truth, also what was never acknowledged;
-// what only the others have is lost. It begins a new incarnation (numbers move
-// on as with Restore), and a new history: servers that were left behind are
-// refused when they come back, and have to join anew from empty directories.
-func Recover(o Options) error {
-	if err := recoverDir(o); err != nil {
-		return fmt.Errorf("recover journal %s: %w", o.Dir, err)
-	}
-	return nil
-}
-
-func recoverDir(o Options) (err error) {
-	j, err := assemble(o)
-	if err != nil {
-		return err
-	}
-	defer func() {
-		j.stop()
-		err = errors.Join(err, j.closeStores())
-	}()
-	begun, err := j.begun()
-	if err != nil {
-		return err
-	}
-	if !begun {
-		return errors.New("there is no journal in it")
-	}
-	// First, so that whatever happens now, the others are not talked to again.
-	if err := j.ballot.Set([]byte(historyKey), []byte(uuid.NewString())); err != nil {
-		return err
-	}
-	_, alone := raft.NewInmemTransport("alone")
-	address := alone.LocalAddr()
-	if o.Address != "" {
-		address = raft.ServerAddress(o.Address)
-	}
-	return raft.RecoverCluster(j.config(), raising{j.machine}, j.disk, j.ballot, j.kept, alone, raft.Configuration{
-		Servers: []raft.Server{{Suffrage: raft.Voter, ID: j.id, Address: address}},
-	})
-}
-
-// raising takes snapshots of the next incarnation.
-type raising struct{ *machine }
-
-// Snapshot implements [raft.FSM].
-func (r raising) Snapshot() (raft.FSMSnapshot, error) {
-	return snapshot{r.hub.Snapshot().Raised(), &r.size}, nil
 }

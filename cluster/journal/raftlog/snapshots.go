@@ -2,7 +2,6 @@ package raftlog
 
 import (
 	"bufio"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash"
@@ -19,6 +18,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
 // snapshotStore keeps raft's snapshots as raft's own store does, which reads them,
@@ -283,7 +284,7 @@ func (k *snapshotSink) finish() error {
 		return err
 	}
 	k.head.CRC = k.sum.Sum(nil)
-	text, err := json.Marshal(k.head)
+	text, err := checkedjson.Marshal(k.head)
 	if err != nil {
 		return err
 	}

@@ -16,15 +16,22 @@ func (j *Journal) start() error {
 	if err != nil {
 		return err
 	}
+	if j.catchingUp.Store(j.ballot.text(catchUpKey) != ""); j.CatchingUp() {
+		if j.options.Stream == nil {
+			return errors.New("this server has not caught up with its cluster yet: open it as a member of that cluster")
+		}
+		config.HeartbeatTimeout, config.ElectionTimeout = noElection, noElection
+	}
 	if config.NoSnapshotRestoreOnStart, err = j.recall(j.kept); err != nil {
 		return err
 	}
-	j.recalled = j.Hub().Seq() > 0
+	j.recalled = j.Hub().Seq() > 0 && !j.CatchingUp()
 	transport := j.transport()
 	j.wire = transport.(raft.WithClose)
-	if j.raft, err = raft.NewRaft(config, j.machine, j.disk, j.ballot, j.kept, transport); err != nil {
+	if j.raft, err = raft.NewRaft(config, j.machine, j.logStore(), j.ballot, j.kept, transport); err != nil {
 		return errors.Join(err, j.wire.Close())
 	}
+	close(j.started)
 	servers := j.raft.GetConfiguration().Configuration().Servers
 	if j.layer == nil && (len(servers) != 1 || servers[0].ID != j.id) {
 		return errors.Join(
@@ -45,8 +52,9 @@ func (j *Journal) start() error {
 	j.spawn(j.settle)
 	if j.layer != nil {
 		j.layer.running.Go(j.layer.listen) // not before there is a raft to answer with
+		j.spawn(j.compareChecksums)
 	}
-	if len(servers) == 1 && servers[0].ID == j.id {
+	if len(servers) == 1 && servers[0].ID == j.id && !j.CatchingUp() {
 		j.spawn(func() { j.elect(config, transport) })
 	}
 	return nil
@@ -90,15 +98,21 @@ func (j *Journal) config() *raft.Config {
 // transport is raft's way to the other servers.
 func (j *Journal) transport() raft.Transport {
 	if j.options.Stream == nil {
-		_, alone := raft.NewInmemTransport("alone")
+		_, alone := raft.NewInmemTransport(aloneAddress)
 		alone.Connect(alone.LocalAddr(), alone)
 		return alone
 	}
 	j.layer = (&layer{
 		stream: j.options.Stream, address: j.options.Address, log: j.log,
 		self: j.greeting, check: j.check, read: func() (uint64, error) { return j.verify.join(j.stopped, journal.ErrNotLeader) },
+		report: j.report, demote: j.demote,
 	}).make()
-	return newWire(j.layer, j.peers, j.where)
+	return newWire(j.layer, j.peers, j.where, j.isVoter)
+}
+
+// report answers a greeting of purposeWho.
+func (j *Journal) report(checksumAt uint64) answer {
+	return answer{CatchingUp: j.CatchingUp(), LastIndex: j.raft.LastIndex(), Checksum: j.machine.checksums.at(checksumAt)}
 }
 
 // where is the address that a server was last seen at.

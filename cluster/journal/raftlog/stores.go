@@ -16,7 +16,17 @@ type stores struct {
 	kept   *snapshotStore
 	ballot *ballot
 	mark   *mark
+
+	watermark *watermarkFile
 }
+
+// Names in the journal's directory.
+const (
+	lockName    = "lock"
+	logDir      = "log"
+	ballotFile  = "ballot"
+	appliedFile = "applied"
+)
 
 func openStores(o Options) (s stores, err error) {
 	defer func() {
@@ -24,25 +34,38 @@ func openStores(o Options) (s stores, err error) {
 			err = errors.Join(err, s.closeStores())
 		}
 	}()
-	if s.lock, err = lockFile(filepath.Join(o.Dir, "lock")); err != nil {
+	if s.lock, err = lockFile(filepath.Join(o.Dir, lockName)); err != nil {
+		return s, err
+	}
+	reached, err := verify(o)
+	if err != nil {
+		return s, err
+	}
+	if s.watermark, err = openWatermark(o.watermark(), reached, o.Log); err != nil {
 		return s, err
 	}
 	if err := dropReserve(o.Dir); err != nil {
 		return s, err
 	}
 	spares := int((o.Room.Reserve + uint64(o.SegmentSize) - 1) / uint64(o.SegmentSize))
-	if s.disk, err = openDiskLog(filepath.Join(o.Dir, "log"), o.SegmentSize, spares, o.Log); err != nil {
+	if s.disk, err = openDiskLog(filepath.Join(o.Dir, logDir), o.SegmentSize, spares, o.Log); err != nil {
 		return s, err
 	}
 	if s.kept, err = openSnapshots(o.Dir, o.Log); err != nil {
 		return s, err
 	}
-	if s.ballot, err = openBallot(filepath.Join(o.Dir, "ballot"), o.Log); err != nil {
+	if s.ballot, err = openBallot(filepath.Join(o.Dir, ballotFile), o.Log); err != nil {
 		return s, err
 	}
-	s.mark, err = openMark(filepath.Join(o.Dir, "applied"))
-	return s, err
+	s.ballot.written = s.watermark.ballotWritten
+	if s.mark, err = openMark(filepath.Join(o.Dir, appliedFile)); err != nil {
+		return s, err
+	}
+	return s, errors.Join(syncDir(o.Dir), syncDir(filepath.Dir(o.Dir))) // the names of new files
 }
+
+// logStore is the log for Raft.
+func (s *stores) logStore() watermarkedLog { return watermarkedLog{s.disk, s.watermark, s.kept} }
 
 func (s *stores) closeStores() error {
 	var errs []error
@@ -54,6 +77,9 @@ func (s *stores) closeStores() error {
 	}
 	if s.mark != nil {
 		errs = append(errs, s.mark.f.Close())
+	}
+	if s.watermark != nil {
+		errs = append(errs, s.watermark.close())
 	}
 	if s.lock != nil {
 		errs = append(errs, s.lock.Close())

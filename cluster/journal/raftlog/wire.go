@@ -34,12 +34,19 @@ type greeting struct {
 	History string // see ballot; empty: waits to be added
 	From    string // server ids
 	To      string
+
+	Voter      bool   `json:",omitempty"` // purposeRaft: From counts To as a voter
+	ChecksumAt uint64 `json:",omitempty"` // purposeWho: asks for the checksum after this entry
 }
 
 // answer follows a greeting, and each question of purposeRead.
 type answer struct {
 	Refused string // why; empty: welcome
 	Seq     uint64
+
+	CatchingUp bool   `json:",omitempty"` // purposeWho, and the reason for a refusal
+	LastIndex  uint64 `json:",omitempty"` // purposeWho
+	Checksum   uint64 `json:",omitempty"` // purposeWho; 0: unknown
 }
 
 const (
@@ -47,7 +54,7 @@ const (
 
 	purposeRaft = "raft"
 	purposeRead = "read" // the leader's read index, again and again
-	purposeWho  = "who"  // nothing but the greeting
+	purposeWho  = "who"  // the server's status
 
 	dialTime    = 2 * time.Second
 	rpcTime     = 5 * time.Second
@@ -62,6 +69,8 @@ type layer struct {
 	self    func() greeting                // what this server says of itself
 	check   func(greeting) error           // whether it talks to that one
 	read    func() (seq uint64, err error) // answers purposeRead
+	report  func(checksumAt uint64) answer // answers purposeWho
+	demote  func(id string)                // is told of a voter that is catching up
 	log     *slog.Logger
 
 	accepted chan net.Conn
@@ -144,9 +153,14 @@ func (l *layer) serve(conn net.Conn) {
 		return
 	}
 	var reply answer
-	if err := l.check(from); err != nil {
+	switch err := l.check(from); {
+	case errors.Is(err, errCatchingUp):
+		reply.Refused, reply.CatchingUp = err.Error(), true
+	case err != nil:
 		reply.Refused = err.Error()
 		l.log.Warn("journal: refused a server", "server", from.From, "error", err)
+	case from.Purpose == purposeWho:
+		reply = l.report(from.ChecksumAt)
 	}
 	err = send(conn, reply)
 	if err == nil {
@@ -184,19 +198,20 @@ func (l *layer) answerReads(conn net.Conn) {
 	}
 }
 
-// connect reaches server id at address, and no other.
-func (l *layer) connect(id, address, purpose string, within time.Duration) (net.Conn, error) {
+// connect reaches server hello.To at address, and no other. It adds this server's
+// identity to hello.
+func (l *layer) connect(address string, hello greeting, within time.Duration) (net.Conn, answer, error) {
+	var reply answer
 	within = min(within, dialTime)
 	conn, err := l.stream.Dial(address, within)
 	if err != nil {
-		return nil, err
+		return nil, reply, err
 	}
 	if !l.track(conn) {
-		return nil, raft.ErrTransportShutdown
+		return nil, reply, raft.ErrTransportShutdown
 	}
-	hello := l.self()
-	hello.Purpose, hello.To = purpose, id
-	var reply answer
+	self := l.self()
+	hello.Version, hello.From, hello.Cluster, hello.History = self.Version, self.From, self.Cluster, self.History
 	err = conn.SetDeadline(time.Now().Add(within))
 	if err == nil {
 		err = send(conn, hello)
@@ -212,18 +227,24 @@ func (l *layer) connect(id, address, purpose string, within time.Duration) (net.
 	}
 	if err != nil {
 		l.drop(conn)
-		return nil, err
+		return nil, reply, err
 	}
-	return tracked{conn, l}, nil
+	return tracked{conn, l}, reply, nil
+}
+
+// status asks server id at address for its status, with its checksum after entry checksumAt.
+func (l *layer) status(id, address string, checksumAt uint64) (answer, error) {
+	conn, reply, err := l.connect(address, greeting{To: id, Purpose: purposeWho, ChecksumAt: checksumAt}, dialTime)
+	if err != nil {
+		return reply, err
+	}
+	return reply, conn.Close()
 }
 
 // who returns nil if server id answers at address.
 func (l *layer) who(id, address string) error {
-	conn, err := l.connect(id, address, purposeWho, dialTime)
-	if err != nil {
-		return err
-	}
-	return conn.Close()
+	_, err := l.status(id, address, 0)
+	return err
 }
 
 // Accept implements [net.Listener].
@@ -238,14 +259,25 @@ func (l *layer) Accept() (net.Conn, error) {
 
 // Dial implements [raft.StreamLayer]; target is a place.
 func (l *layer) Dial(target raft.ServerAddress, within time.Duration) (net.Conn, error) {
-	id, address, _ := strings.Cut(string(target), "@")
-	return l.connect(id, address, purposeRaft, within)
+	server, voter := strings.CutPrefix(string(target), voterPrefix)
+	id, address, _ := strings.Cut(server, "@")
+	conn, reply, err := l.connect(address, greeting{To: id, Purpose: purposeRaft, Voter: voter}, within)
+	if reply.CatchingUp {
+		l.demote(id)
+	}
+	return conn, err
 }
 
-// place is what the transport takes for an address, so that it never mixes the
-// connections of two servers.
-func place(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
-	return raft.ServerAddress(string(id) + "@" + string(address))
+const voterPrefix = "voter:"
+
+// place is the address by which the transport pools connections. It keeps apart those to
+// two servers, and those that a server accepted as a voter and as a non-voter.
+func place(id raft.ServerID, address raft.ServerAddress, voter bool) raft.ServerAddress {
+	server := string(id) + "@" + string(address)
+	if voter {
+		server = voterPrefix + server
+	}
+	return raft.ServerAddress(server)
 }
 
 // Close implements [net.Listener].
@@ -311,6 +343,7 @@ type wire struct {
 	*raft.NetworkTransport
 	peers *peers
 	where func(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress
+	votes func(id raft.ServerID) bool
 }
 
 var (
@@ -318,7 +351,7 @@ var (
 	_ raft.WithPreVote = (*wire)(nil)
 )
 
-func newWire(l *layer, p *peers, where func(raft.ServerID, raft.ServerAddress) raft.ServerAddress) *wire {
+func newWire(l *layer, p *peers, where func(raft.ServerID, raft.ServerAddress) raft.ServerAddress, votes func(raft.ServerID) bool) *wire {
 	return &wire{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream: l, MaxPool: 3, Timeout: rpcTime, Logger: raftLogger(l.log),
@@ -326,12 +359,12 @@ func newWire(l *layer, p *peers, where func(raft.ServerID, raft.ServerAddress) r
 			// every answer passes AppendEntries below.
 			MaxRPCsInFlight: 1,
 		}),
-		peers: p, where: where,
+		peers: p, where: where, votes: votes,
 	}
 }
 
 func (w *wire) place(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress {
-	return place(id, w.where(id, configured))
+	return place(id, w.where(id, configured), w.votes(id))
 }
 
 // AppendEntries implements [raft.Transport].

@@ -41,13 +41,22 @@ const (
 // line for each key, its id and the key in hexadecimal: the first one seals,
 // all of them open. So a key is rotated by a new first line.
 func Load(path string) (*Sealer, error) {
-	s, err := load(path)
-	if errors.Is(err, os.ErrNotExist) {
-		if err := create(path); err != nil {
-			return nil, fmt.Errorf("make sealing key %s: %w", path, err)
-		}
-		s, err = load(path)
+	s, err := Read(path)
+	if !errors.Is(err, os.ErrNotExist) {
+		return s, err
 	}
+	if err := create(path); err != nil {
+		return nil, fmt.Errorf("make sealing key %s: %w", path, err)
+	}
+	return Read(path)
+}
+
+// ErrExposed reports a key file that other users can read.
+var ErrExposed = errors.New("others can read it")
+
+// Read is [Load] for a file that must exist.
+func Read(path string) (*Sealer, error) {
+	s, err := load(path)
 	if err != nil {
 		return nil, fmt.Errorf("read sealing keys %s: %w", path, err)
 	}
@@ -65,7 +74,7 @@ func load(path string) (*Sealer, error) {
 		return nil, err
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return nil, fmt.Errorf("others can read it (mode %04o): chmod 600 it", mode)
+		return nil, fmt.Errorf("%w (mode %04o): chmod 600 it", ErrExposed, mode)
 	}
 	return Parse(f)
 }

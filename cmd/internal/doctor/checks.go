@@ -43,6 +43,7 @@ var checks = []check{
 	{"addresses", addresses},
 	{"names", names},
 	{"socket", socket},
+	{"data", dataIntact},
 	{"agent", agentReady},
 }
 

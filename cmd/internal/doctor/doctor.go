@@ -106,6 +106,9 @@ type Probe interface {
 	// Containerd asks for the version of the one at a socket. ErrNotFound: none
 	// is there; ErrNotRoot: it is not open to this user.
 	Containerd(ctx context.Context, socket string) (string, error)
+	// CheckData verifies the data directory. ErrNotFound: it is empty; [place.ErrTaken]: an
+	// agent runs on it; ErrNotRoot.
+	CheckData(ctx context.Context, dirs place.Dirs) (place.DataCheck, error)
 	// Agent looks for the agent of these directories and asks how it fares; the
 	// error says why it does not answer.
 	Agent(ctx context.Context, s Subject) (Agent, error)

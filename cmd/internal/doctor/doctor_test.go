@@ -33,6 +33,8 @@ type fit struct {
 	listens    error
 	containerd string
 	connect    error
+	data       place.DataCheck
+	dataErr    error
 	agent      Agent
 	agentErr   error
 }
@@ -63,6 +65,7 @@ func well() *fit {
 		now:   time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), kept: true,
 		free:       ErrTaken, // by the agent
 		containerd: "1.6.20~ds1",
+		dataErr:    place.ErrTaken,
 		agent:      Agent{PID: 7, Version: "v1", Node: "n1", Ready: true},
 	}
 }
@@ -100,6 +103,10 @@ func (f *fit) Addrs() ([]netip.Prefix, error)                     { return f.add
 func (f *fit) Now() (time.Time, bool, error)                      { return f.now, f.kept, nil }
 func (f *fit) Listens(context.Context, string) error              { return f.listens }
 func (f *fit) Containerd(context.Context, string) (string, error) { return f.containerd, f.connect }
+
+func (f *fit) CheckData(context.Context, place.Dirs) (place.DataCheck, error) {
+	return f.data, f.dataErr
+}
 
 func (f *fit) Free(context.Context, netip.AddrPort) error { return f.free }
 
@@ -219,23 +226,29 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"systemd's resolver": {"resolver", OK, "192.0.2.9", "", func(f *fit, _ *Subject) {
 			f.files["/etc/resolv.conf"], f.files["/run/systemd/resolve/resolv.conf"] = "nameserver 127.0.0.53\n", "nameserver 192.0.2.9\n"
 		}},
-		"a free port for names":      {"names", OK, "10.96.0.10:53 is free", "", func(f *fit, _ *Subject) { f.agent, f.listens, f.free = Agent{}, ErrNotFound, nil }},
-		"somebody else's names":      {"names", Fail, "somebody else", "ss -lntup", func(f *fit, _ *Subject) { f.agent, f.listens, f.names = Agent{}, ErrNotFound, ErrNotFound }},
-		"another agent's names":      {"names", Fail, "an agent answers there", "--run-dir", func(f *fit, _ *Subject) { f.agent, f.listens = Agent{}, ErrNotFound }},
-		"names of another":           {"names", Fail, "does not know cluster.local", "--cluster-domain", func(f *fit, _ *Subject) { f.names = ErrNotFound }},
-		"names that come late":       {"names", Warn, "i/o timeout", "/data/trouped.log", func(f *fit, _ *Subject) { f.names = errors.New("i/o timeout") }},
-		"an agent without names":     {"names", Fail, "nobody answers", "/data/trouped.log", func(f *fit, _ *Subject) { f.free = nil }},
-		"a port of root":             {"names", Warn, "needs root", "as root", func(f *fit, _ *Subject) { f.free = ErrNotRoot }},
-		"no resolver":                {"resolver", Warn, "names no server", "add", func(f *fit, _ *Subject) { f.files["/etc/resolv.conf"] = "# none\n" }},
-		"no resolv.conf":             {"resolver", Warn, "no /etc/resolv.conf", "write one", func(f *fit, _ *Subject) { delete(f.files, "/etc/resolv.conf") }},
-		"an address in the way":      {"addresses", Fail, "10.244.7.1/24", "--pod-cidr", func(f *fit, _ *Subject) { f.addrs = append(f.addrs, netip.MustParsePrefix("10.244.7.1/24")) }},
-		"services within a link":     {"addresses", Fail, "10.96.5.1/20", "--service-cidr", func(f *fit, _ *Subject) { f.addrs = append(f.addrs, netip.MustParsePrefix("10.96.5.1/20")) }},
-		"pods within a link":         {"addresses", Fail, "10.0.0.1/8", "--pod-cidr", func(f *fit, _ *Subject) { f.addrs = append(f.addrs, netip.MustParsePrefix("10.0.0.1/8")) }},
-		"a long socket":              {"socket", Fail, "longer than 107", "--socket", func(_ *fit, s *Subject) { s.Socket = "/" + strings.Repeat("x", 107) }},
-		"a free socket":              {"socket", OK, "free", "", func(f *fit, _ *Subject) { f.listens = ErrNotFound }},
-		"a socket of another":        {"socket", Fail, "somebody else", "--socket", func(f *fit, _ *Subject) { f.agent, f.free = Agent{}, nil }},
-		"a socket that is none":      {"socket", Fail, "refused", "remove", func(f *fit, _ *Subject) { f.listens = errors.New("connection refused") }},
-		"a socket of root":           {"socket", Warn, "needs root", "as root", func(f *fit, _ *Subject) { f.listens = ErrNotRoot }},
+		"a free port for names":  {"names", OK, "10.96.0.10:53 is free", "", func(f *fit, _ *Subject) { f.agent, f.listens, f.free = Agent{}, ErrNotFound, nil }},
+		"somebody else's names":  {"names", Fail, "somebody else", "ss -lntup", func(f *fit, _ *Subject) { f.agent, f.listens, f.names = Agent{}, ErrNotFound, ErrNotFound }},
+		"another agent's names":  {"names", Fail, "an agent answers there", "--run-dir", func(f *fit, _ *Subject) { f.agent, f.listens = Agent{}, ErrNotFound }},
+		"names of another":       {"names", Fail, "does not know cluster.local", "--cluster-domain", func(f *fit, _ *Subject) { f.names = ErrNotFound }},
+		"names that come late":   {"names", Warn, "i/o timeout", "/data/trouped.log", func(f *fit, _ *Subject) { f.names = errors.New("i/o timeout") }},
+		"an agent without names": {"names", Fail, "nobody answers", "/data/trouped.log", func(f *fit, _ *Subject) { f.free = nil }},
+		"a port of root":         {"names", Warn, "needs root", "as root", func(f *fit, _ *Subject) { f.free = ErrNotRoot }},
+		"no resolver":            {"resolver", Warn, "names no server", "add", func(f *fit, _ *Subject) { f.files["/etc/resolv.conf"] = "# none\n" }},
+		"no resolv.conf":         {"resolver", Warn, "no /etc/resolv.conf", "write one", func(f *fit, _ *Subject) { delete(f.files, "/etc/resolv.conf") }},
+		"an address in the way":  {"addresses", Fail, "10.244.7.1/24", "--pod-cidr", func(f *fit, _ *Subject) { f.addrs = append(f.addrs, netip.MustParsePrefix("10.244.7.1/24")) }},
+		"services within a link": {"addresses", Fail, "10.96.5.1/20", "--service-cidr", func(f *fit, _ *Subject) { f.addrs = append(f.addrs, netip.MustParsePrefix("10.96.5.1/20")) }},
+		"pods within a link":     {"addresses", Fail, "10.0.0.1/8", "--pod-cidr", func(f *fit, _ *Subject) { f.addrs = append(f.addrs, netip.MustParsePrefix("10.0.0.1/8")) }},
+		"a long socket":          {"socket", Fail, "longer than 107", "--socket", func(_ *fit, s *Subject) { s.Socket = "/" + strings.Repeat("x", 107) }},
+		"a free socket":          {"socket", OK, "free", "", func(f *fit, _ *Subject) { f.listens = ErrNotFound }},
+		"a socket of another":    {"socket", Fail, "somebody else", "--socket", func(f *fit, _ *Subject) { f.agent, f.free = Agent{}, nil }},
+		"a socket that is none":  {"socket", Fail, "refused", "remove", func(f *fit, _ *Subject) { f.listens = errors.New("connection refused") }},
+		"a socket of root":       {"socket", Warn, "needs root", "as root", func(f *fit, _ *Subject) { f.listens = ErrNotRoot }},
+		"a damaged journal": {"data", Fail, "entry 7 is missing", "troupe recover", func(f *fit, _ *Subject) {
+			f.data, f.dataErr = place.DataCheck{Refused: true, Found: "entry 7 is missing", Remedy: "troupe recover"}, nil
+		}},
+		"damage that is repaired": {"data", Warn, "machine.crt", "start the agent", func(f *fit, _ *Subject) {
+			f.data, f.dataErr = place.DataCheck{Found: "machine.crt is missing", Remedy: "start the agent"}, nil
+		}},
 		"no agent":                   {"agent", Warn, "none runs", "troupe up", func(f *fit, _ *Subject) { f.agent, f.listens, f.free = Agent{}, ErrNotFound, nil }},
 		"an agent that is not Ready": {"agent", Fail, "containerd is away", "describe node n1", func(f *fit, _ *Subject) { f.agent.Ready, f.agent.NotReady = false, "containerd is away" }},
 		"an agent that is silent":    {"agent", Fail, "process 7 does not answer: deadline", "/data/trouped.log", func(f *fit, _ *Subject) { f.agentErr = errors.New("deadline") }},

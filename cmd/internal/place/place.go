@@ -5,7 +5,6 @@ package place
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,7 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/cmd/internal/advice"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
 // The directories of an agent that was told no others.
@@ -63,7 +64,7 @@ func (d Dirs) Resolve() (Dirs, error) {
 // there before: a log, seccomp profiles, the root of a file system.
 var (
 	inData = []string{
-		"addresses", "agent.json.new", "api", "audit", "containerd", "devices.json", "devices.json.new", "feed", "history", "journal", "keeper.log", "lock", "logs", "lost+found", "members.json", "members.json.new", "pki", "pods", "seal.key", "seccomp", "trouped.log", "trouped.log.1",
+		"addresses", "agent.json.new", "api", "audit", "containerd", "devices.json", "devices.json.new", "feed", "history", "journal", "journal.watermark", "keeper.log", "lock", "logs", "lost+found", "members.json", "members.json.new", "pki", "pods", "seal.key", "seccomp", "trouped.log", "trouped.log.1",
 	}
 	inRun = []string{"containerd", "device-plugins", "io", "keeper", "keeper.sock", "netns", "removed", "removed.new", "failures", "troupe.pid", "troupe.pid.new", "troupe.sock", "troupe.sock.json", "troupe.sock.json.new"}
 )
@@ -75,7 +76,7 @@ func (d Dirs) Own() error {
 	if err != nil {
 		return err
 	}
-	if !known {
+	if !known && !d.wasUsed() {
 		if err := onlyHolds("--data-dir", d.Data, inData); err != nil {
 			return err
 		}
@@ -84,6 +85,15 @@ func (d Dirs) Own() error {
 		return nil
 	}
 	return onlyHolds("--run-dir", d.Run, inRun)
+}
+
+// wasUsed reports whether an agent has run on the data directory, even if its settings are lost.
+func (d Dirs) wasUsed() bool {
+	exists := func(name string) bool {
+		_, err := os.Lstat(filepath.Join(d.Data, name))
+		return err == nil
+	}
+	return exists("lock") && exists("pki/machine.key")
 }
 
 func onlyHolds(flag, dir string, known []string) error {
@@ -347,11 +357,11 @@ func (d Dirs) Write(s Settings) error {
 			return err
 		}
 	}
-	b, err := json.MarshalIndent(s, "", "  ")
+	b, err := checkedjson.Marshal(s)
 	if err != nil {
 		return err
 	}
-	return replace(d.settings(), append(b, '\n'))
+	return replace(d.settings(), b)
 }
 
 // Read is what the last agent with this data directory wrote, and false if
@@ -365,8 +375,11 @@ func (d Dirs) Read() (Settings, bool, error) {
 	if err != nil {
 		return s, false, err
 	}
-	if err := json.Unmarshal(b, &s); err != nil {
-		return s, false, fmt.Errorf("%s: %w", d.settings(), err)
+	if err := checkedjson.Unmarshal(b, &s); err != nil {
+		return Settings{}, false, advice.New(fmt.Errorf("%s is damaged: %w", d.settings(), err), advice.Option{
+			Purpose:  "let the agent write it again, which loses nothing if you start the agent with the same flags as before",
+			Commands: []string{advice.MoveAside(d.settings())},
+		})
 	}
 	return s, true, nil
 }

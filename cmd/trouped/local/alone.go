@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -40,8 +39,8 @@ const (
 	maxAlone   = 4000             // connections at once, at each address
 )
 
-// openAlone makes the CA, or finds it. A machine that cannot write it down runs
-// without: pods are worth more than their way to the API.
+// openAlone creates the CA, or opens the one that prepareDataDir has verified. A node that
+// cannot write its certificates runs without the TLS API, so that its pods keep running.
 func (p *process) openAlone() {
 	o := p.settings
 	l := &alone{pods: p.aloneAt(), log: p.log}
@@ -50,15 +49,7 @@ func (p *process) openAlone() {
 			l.users = append(l.users, netip.AddrPortFrom(a, uint16(o.Port)))
 		}
 	}
-	dir := filepath.Join(o.DataDir, aloneDir)
-	err := l.open(p, dir)
-	if err != nil {
-		p.log.Warn("the API's certificates are made anew: kubeconfigs and tokens of before are worth nothing", "dir", dir, "error", err)
-		if err = os.RemoveAll(dir); err == nil {
-			err = l.open(p, dir)
-		}
-	}
-	if err != nil {
+	if err := l.open(p, filepath.Join(o.DataDir, aloneDir)); err != nil {
 		p.log.Warn("there is no API by TLS, neither for pods nor for kubeconfigs", "error", err)
 		return
 	}

@@ -45,6 +45,9 @@ func begin(t *testing.T, dir string) (*process, *kubernetes.Clientset) {
 		}
 		p.system.Shutdown()
 	})
+	if err := prepareDataDir(o, log); err != nil {
+		t.Fatal(err)
+	}
 	if err := p.openReplica(); err != nil {
 		t.Fatal(err)
 	}

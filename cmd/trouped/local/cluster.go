@@ -37,6 +37,7 @@ type cluster struct {
 	listener       *listener.Listener
 	members        *membership.Membership
 	raft           *raftlog.Journal // of a server
+	journal        raftlog.Options  // of a server, as its data directory determines them
 	remote         *feed.Remote     // of a machine that is none
 	feeds          *feed.Server
 	service        *join.Server
@@ -59,7 +60,7 @@ func (p *process) enter(ctx context.Context) (err error) {
 	if c.address, err = advertised(ctx, o); err != nil {
 		return err
 	}
-	if c.store, err = pki.Open(filepath.Join(o.DataDir, "pki"), nil); err != nil {
+	if c.store, err = pki.Open(filepath.Join(o.DataDir, pkiDir), nil); err != nil {
 		return err
 	}
 	p.cluster = c
@@ -72,10 +73,16 @@ func (p *process) enter(ctx context.Context) (err error) {
 	if o.Cluster != c.store.Cluster().Name {
 		return fmt.Errorf("--cluster %s: %s belongs to cluster %s; name that one, or give this agent another --data-dir", o.Cluster, o.DataDir, c.store.Cluster().Name)
 	}
-	if c.removedServers, err = removed.Open(filepath.Join(o.DataDir, "pki", "servers.json"), p.log); err != nil {
+	d, err := readDataDir(o.Dirs(), p.log)
+	if err != nil {
 		return err
 	}
+	c.removedServers = d.servers
 	c.store.Refuse(c.removedServers.Refuse)
+	if c.server() {
+		c.journal = d.journalOptions()
+		c.findPeers(ctx, d, &c.journal)
+	}
 	o.Pods, o.Services.Prefix, o.ClusterDomain = c.store.Cluster().Pods, c.store.Cluster().Services, c.store.Cluster().Domain
 	listen := listener.Config{Listen: c.at(o.Port), Store: c.store, Peer: c.peer, Limit: maxMembers, Log: p.log}
 	if !c.server() {
@@ -149,6 +156,7 @@ func (c *cluster) begin(ctx context.Context) error {
 	}
 	if c.raft != nil {
 		c.raft.WatchLeader(c.led())
+		go c.watchJournal(ctx)
 	}
 	go join.Renewer{Store: c.store, Address: c.address, CA: c.ca, Servers: c.serverAddresses, API: p.apiAddress, Log: p.log}.Run(ctx)
 	return nil

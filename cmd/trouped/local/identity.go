@@ -88,7 +88,7 @@ func (c *cluster) caller(ctx context.Context) (string, error) {
 		if err := c.process.agent.Verify(ctx); err != nil {
 			return "", status.Errorf(codes.Unavailable, "it cannot be seen now whether machine %s is a member: %v", who.Node, err)
 		}
-		if who, err = c.known(info.State); errors.Is(err, rights.ErrRemoved) {
+		if err = rights.Known(c.process.hub(), who); errors.Is(err, rights.ErrRemoved) { // by committed state, not by servers.json
 			return "", fmt.Errorf("%w: %w", feed.ErrRemoved, err)
 		}
 	}

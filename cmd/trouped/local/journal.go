@@ -18,19 +18,45 @@ import (
 const voteAfter = 2 * time.Second // a server that joins must have kept up for so long
 
 // openJournal opens the journal of a server, which others can reach.
-func (c *cluster) openJournal(o raftlog.Options) (*raftlog.Journal, error) {
+func (c *cluster) openJournal() (*raftlog.Journal, error) {
+	o := c.journal
 	o.Cluster, o.Stream, o.Address, o.Known = c.store.Cluster().Name, c.listener.Journal(), c.at(c.process.settings.Port), c.alive
-	o.ID = c.store.Machine()
-	o.Join, o.StableTime = c.joined(), voteAfter
+	o.Decode, o.Join, o.StableTime = c.process.sealer.Decoder(api.Decode), c.joined(), voteAfter
 	var err error
 	c.raft, err = raftlog.Open(o)
 	return c.raft, err
 }
 
+// watchJournal stops the agent when its replica has diverged, and explains a rebuild that
+// finds no leader.
+func (c *cluster) watchJournal(ctx context.Context) {
+	p := c.process
+	for wait := majorityWait; ; wait = time.Minute {
+		var remind <-chan time.Time
+		if c.raft.Rebuilding() {
+			remind = time.After(wait)
+		}
+		select {
+		case err := <-c.raft.Diverged():
+			p.stop(err)
+			return
+		case <-remind:
+		case <-ctx.Done():
+			return
+		}
+		if leader, _ := c.raft.Leader(); leader == "" && c.raft.Rebuilding() {
+			dirs := p.settings.Dirs()
+			p.log.Warn("this server has lost its journal and waits for a leader, which needs a majority of intact servers; its containers keep running. " +
+				"If there is no such majority, stop the agent of the server with the newest data and run 'troupe recover' there. " +
+				"If no server has data, stop this agent and run: " + dirs.Command("snapshot", "restore", "SNAPSHOT-FILE", "--force-new-cluster"))
+		}
+	}
+}
+
 // follow opens the partial replica of a machine that is no server.
 func (c *cluster) follow() (err error) {
 	c.remote, err = feed.Open(feed.RemoteConfig{
-		Log: c.process.log, Node: c.process.settings.Name, Cluster: c.store.Identity().Cluster, Dir: filepath.Join(c.process.settings.DataDir, "feed"),
+		Log: c.process.log, Node: c.process.settings.Name, Cluster: c.store.Identity().Cluster, Dir: filepath.Join(c.process.settings.DataDir, feedDir),
 		Servers: c.serverAddresses, Dial: c.dial, Decode: api.Decode,
 	})
 	return err

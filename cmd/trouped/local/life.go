@@ -56,7 +56,7 @@ type process struct {
 	sockets  sockets
 	cluster  *cluster   // nil on a machine that is alone
 	alone    *alone     // nil in a cluster
-	fell     chan error // a tree's budget is spent
+	fell     chan error // why the agent must exit
 
 	replica atomic.Pointer[journal.Hub]
 	raft    *raftlog.Journal // nil on a machine without a whole journal of its own
@@ -106,8 +106,14 @@ func Run(ctx context.Context, s *Settings, service *Systemd, hangups <-chan os.S
 		return err
 	}
 	defer unlock()
-	if s.Recover {
+	switch {
+	case s.Recover:
 		return recoverJournal(s, log)
+	case s.Restore.File != "":
+		return restoreJournal(s, log, os.Stdout)
+	}
+	if err := prepareDataDir(s, log); err != nil {
+		return err
 	}
 	if err := s.Unchanged(); err != nil {
 		return err
@@ -322,8 +328,13 @@ func (p *process) ca() []byte {
 // fall reports that a tree cannot go on; the process ends with it, and whoever
 // started it is the last supervisor.
 func (p *process) fall(tree string, err error) {
+	p.stop(fmt.Errorf("the %s tree gave up: %w", tree, err))
+}
+
+// stop makes the agent exit with err.
+func (p *process) stop(err error) {
 	select {
-	case p.fell <- fmt.Errorf("the %s tree gave up: %w", tree, err):
+	case p.fell <- err:
 	default:
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -94,8 +95,9 @@ func (c *cluster) tellRemoved() {
 	}
 }
 
-// removed asks the other servers whether this one was deleted while it was away:
-// what it ran is not wanted then, and its own replica cannot know.
+// removed asks the other servers whether this one was deleted while it was down, which
+// its own replica cannot show. A response counts only if a quorum has confirmed the state
+// that it comes from, and that state continues this server's.
 func (c *cluster) removed(ctx context.Context) bool { return c.anotherSays(ctx, c.removedAt) }
 
 // unseated asks them whether the journal goes on without this one, whose Node is deleted.
@@ -144,6 +146,9 @@ func (c *cluster) removedAt(ctx context.Context, conn *grpc.ClientConn) bool {
 	}
 	part, err := stream.Recv() // which holds nothing, and why is said then
 	if err != nil || !part.GetBase() {
+		return false
+	}
+	if header, err := stream.Header(); err != nil || !feed.ConfirmsRemoval(c.raft.Hub().Snapshot(), header, part) {
 		return false
 	}
 	_, err = stream.Recv()

@@ -1,10 +1,7 @@
 package local
 
 import (
-	"errors"
 	"fmt"
-	"log/slog"
-	"os"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
@@ -29,20 +26,20 @@ func (p *process) openReplica() error {
 	if err := p.openSealer(); err != nil { // before there is a journal: the key is never younger
 		return err
 	}
-	if p.cluster == nil {
-		p.openAlone()
-	}
-	o := raftlog.Options{Dir: p.journalDir(), Log: p.log, Decode: p.sealer.Decoder(api.Decode)}
-	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
+	d, err := readDataDir(p.settings.Dirs(), p.log)
+	if err != nil {
 		return err
 	}
-	open := raftlog.Open
 	if p.cluster != nil {
-		open = p.cluster.openJournal
+		p.raft, err = p.cluster.openJournal()
+	} else {
+		p.openAlone()
+		o := d.journalOptions()
+		o.Decode = p.sealer.Decoder(api.Decode)
+		p.raft, err = raftlog.Open(o)
 	}
-	var err error
-	if p.raft, err = open(o); err != nil {
-		return err
+	if err != nil {
+		return d.adviseOnJournal(err)
 	}
 	p.replica.Store(p.raft.Hub())
 	p.openHistory()
@@ -51,7 +48,7 @@ func (p *process) openReplica() error {
 
 // openHistory opens what this server keeps of the past. It runs without if it must.
 func (p *process) openHistory() {
-	o := history.Options{Dir: filepath.Join(p.settings.DataDir, "history"), Hub: p.hub, Settled: p.raft.Settled(), Limits: p.settings.kept(), Log: p.log}
+	o := history.Options{Dir: filepath.Join(p.settings.DataDir, historyDir), Hub: p.hub, Settled: p.raft.Settled(), Limits: p.settings.kept(), Log: p.log}
 	o.Room = func() error { return historyRoom(o.Dir) }
 	var err error
 	if p.history, err = history.Open(o); err != nil {
@@ -72,15 +69,6 @@ func historyRoom(dir string) error {
 	return nil
 }
 
-// recoverJournal makes this server the only one of its journal.
-func recoverJournal(o *Settings, log *slog.Logger) error {
-	p := &process{settings: o, log: log}
-	if err := p.openSealer(); err != nil {
-		return err
-	}
-	return raftlog.Recover(raftlog.Options{Dir: p.journalDir(), Log: log, Decode: p.sealer.Decoder(api.Decode)})
-}
-
 // forgetAll makes the replica an empty one, of which nothing is wanted.
 func (p *process) forgetAll() { p.replica.Store(journal.NewHub(journal.NewState(api.Decode))) }
 
@@ -95,31 +83,12 @@ func (p *process) settled() <-chan struct{} {
 	return p.cluster.remote.Settled()
 }
 
-// sealKey is the file of the keys that Secrets are sealed with.
-const sealKey = "seal.key"
+func (p *process) journalDir() string { return filepath.Join(p.settings.DataDir, journalName) }
 
-func (p *process) journalDir() string { return filepath.Join(p.settings.DataDir, "journal") }
-
+// openSealer creates the keys of a new node; prepareDataDir has refused a node that lost them.
 func (p *process) openSealer() (err error) {
-	if p.sealer != nil {
-		return nil
+	if p.sealer == nil {
+		p.sealer, err = seal.Load(filepath.Join(p.settings.DataDir, sealKey))
 	}
-	key := filepath.Join(p.settings.DataDir, sealKey)
-	if err := mayMakeKey(key, p.journalDir()); err != nil {
-		return err
-	}
-	p.sealer, err = seal.Load(key)
 	return err
-}
-
-// mayMakeKey refuses to go on with a new key where a journal was sealed with
-// another: its Secrets would be lost without a word.
-func mayMakeKey(key, journal string) error {
-	if _, err := os.Stat(key); !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	if _, err := os.Stat(journal); !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%s is missing, and %s holds Secrets that only it can open: put the file back, or begin anew with \"troupe down --purge\"", key, journal)
-	}
-	return nil
 }

@@ -20,6 +20,9 @@ func TestAJournalWithoutItsKeyIsNotOpened(t *testing.T) {
 			Services: api.ServiceRange{Prefix: netip.MustParsePrefix("10.96.0.0/20")},
 		}
 		p := &process{settings: o, log: slog.New(slog.DiscardHandler)}
+		if err := prepareDataDir(o, p.log); err != nil {
+			return err
+		}
 		if err := p.openReplica(); err != nil {
 			return err
 		}

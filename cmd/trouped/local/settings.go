@@ -25,6 +25,9 @@ type Settings struct {
 	Recover bool   // the journal from a lost quorum, and nothing else
 	Join    string // a token
 
+	Restore   OfflineRestore // a snapshot, and nothing else
+	CheckData bool           // verify the data directory, and nothing else
+
 	Pods     netip.Prefix
 	Services api.ServiceRange
 	Address  netip.Addr // where others reach this machine; invalid: that of the default route
@@ -63,7 +66,7 @@ type RefusedError struct{ error }
 // Unchanged refuses what the journal of a data directory rests on to be another
 // than the last time.
 func (s *Settings) Unchanged() error {
-	store, err := pki.Open(filepath.Join(s.DataDir, "pki"), nil)
+	store, err := pki.Open(filepath.Join(s.DataDir, pkiDir), nil)
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,7 @@ func (c *cluster) found(ctx context.Context) error {
 	if err := p.openSealer(); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(o.DataDir, "pki", founder), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(o.DataDir, pkiDir, founder), nil, 0o600); err != nil {
 		return err
 	}
 	ca, err := c.store.Found(p.sealer, pki.Cluster{Name: o.Cluster, Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain}, o.Name, c.address)
@@ -85,7 +85,7 @@ const founder = "founder"
 // joined tells whether the machine came to a cluster that was there: the first
 // one had a journal of its own, or no token.
 func (c *cluster) joined() bool {
-	_, err := os.Stat(filepath.Join(c.process.settings.DataDir, "pki", founder))
+	_, err := os.Stat(filepath.Join(c.process.settings.DataDir, pkiDir, founder))
 	return errors.Is(err, os.ErrNotExist)
 }
 

@@ -1,0 +1,44 @@
+package feed
+
+import (
+	"errors"
+	"slices"
+
+	"google.golang.org/grpc/metadata"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// clusterUIDHeader accompanies the empty base by which a server reports a node's removal.
+const clusterUIDHeader = "troupe-cluster-uid"
+
+var errForeignRemoval = errors.New("the server reports that this node was removed, but its state does not continue this node's; the report is ignored")
+
+// clusterUID is the UID of the kube-system namespace, which is created once in a cluster's
+// history; "" if the state has none.
+func clusterUID(s *journal.State) string {
+	r, ok := s.Get(api.Key{Resource: "namespaces", Name: metav1.NamespaceSystem})
+	if !ok {
+		return ""
+	}
+	o, err := r.Object()
+	if err != nil {
+		return ""
+	}
+	return string(o.GetUID())
+}
+
+// ConfirmsRemoval reports whether an empty base, sent with header, comes from a state that
+// continues own. A server that has started a second cluster knows none of the nodes, and
+// must not make them stop their pods. A higher incarnation is an administrator's restore or
+// recovery, which may replace the cluster's UID.
+func ConfirmsRemoval(own *journal.State, header metadata.MD, base *messages.FeedPart) bool {
+	if base.GetIncarnation() != own.Incarnation() {
+		return base.GetIncarnation() > own.Incarnation()
+	}
+	uid := clusterUID(own)
+	return base.GetSequence() >= own.Seq() && (uid == "" || slices.Contains(header.Get(clusterUIDHeader), uid))
+}

@@ -1,0 +1,106 @@
+package raftlog
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// A server that starts with an empty journal is catching up until it has everything that was
+// committed. It may have acknowledged entries or cast votes that it no longer remembers, so
+// it must not count towards any quorum meanwhile:
+//
+//   - It refuses Raft connections from servers that count it as a voter. A leader that is
+//     refused demotes it, which takes a quorum of the other servers, and connects again.
+//   - It starts no election, although old entries that it replays may name it as a voter.
+//   - The leader promotes it only after it reports that it has caught up.
+
+// noElection is the election timeout of a server that is catching up.
+const noElection = 100 * 365 * 24 * time.Hour
+
+var errCatchingUp = errors.New("the server is catching up and cannot vote")
+
+// CatchingUp reports whether this server has yet to receive the journal from a leader,
+// because it is new or because its replica is being rebuilt.
+func (j *Journal) CatchingUp() bool { return j.catchingUp.Load() }
+
+// Rebuilding reports whether this server is catching up after its journal was damaged.
+func (j *Journal) Rebuilding() bool { return j.CatchingUp() && j.rebuilt.at != 0 }
+
+// finishCatchUp lets this server vote again. Its replica must already show a read index.
+func (j *Journal) finishCatchUp() error {
+	if !j.CatchingUp() {
+		return nil
+	}
+	// A read index says nothing about changes of the configuration.
+	leader := j.leads()
+	status, err := j.layer.status(leader.id, leader.address, 0)
+	if err != nil {
+		return err
+	}
+	for j.raft.LastIndex() < status.LastIndex {
+		if j.leads() != leader {
+			return raft.ErrLeadershipLost
+		}
+		select {
+		case <-time.After(settlePause):
+		case <-j.closed:
+			return raft.ErrRaftShutdown
+		}
+	}
+	err = j.reconfigure(func(c *raft.ReloadableConfig) {
+		c.HeartbeatTimeout, c.ElectionTimeout = j.options.Heartbeat, j.options.Heartbeat
+	})
+	if err == nil {
+		err = j.ballot.Set([]byte(catchUpKey), nil)
+	}
+	if err != nil {
+		return err
+	}
+	j.catchingUp.Store(false)
+	j.log.Info("journal: this server has caught up with the leader")
+	return nil
+}
+
+// reconfigure changes Raft's reloadable settings.
+func (j *Journal) reconfigure(change func(*raft.ReloadableConfig)) error {
+	j.reloading.Lock()
+	defer j.reloading.Unlock()
+	config := j.raft.ReloadableConfig()
+	change(&config)
+	return j.raft.ReloadConfig(config)
+}
+
+// demote takes the vote from a server that has refused this one because it is catching up.
+// It does nothing unless this server leads.
+func (j *Journal) demote(id string) {
+	if j.term.Load() == 0 || !j.demoting.CompareAndSwap(false, true) {
+		return
+	}
+	j.spawn(func() {
+		defer j.demoting.Store(false)
+		if !j.isVoter(raft.ServerID(id)) {
+			return
+		}
+		j.peers.forget(raft.ServerID(id))
+		if err := j.change(j.stopped, j.raft.DemoteVoter(raft.ServerID(id), 0, enqueueTime)); err != nil {
+			j.log.Warn("journal: cannot demote a server that has lost its replica", "server", id, "error", err)
+			return
+		}
+		j.log.Warn("journal: a server has lost its replica and is a non-voter until it has caught up", "server", id)
+	})
+}
+
+// isVoter reports whether id votes in this server's latest configuration.
+func (j *Journal) isVoter(id raft.ServerID) bool {
+	<-j.started
+	return slices.Contains(j.voters(), id)
+}
+
+// caughtUp asks a non-voter whether it may be promoted.
+func (j *Journal) caughtUp(s raft.Server) bool {
+	status, err := j.layer.status(string(s.ID), string(j.where(s.ID, s.Address)), 0)
+	return err == nil && !status.CatchingUp
+}

@@ -1,0 +1,175 @@
+package raftlog
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/journal/suite"
+)
+
+// startRebuildable starts three servers that rebuild a damaged journal when they are opened again.
+func startRebuildable(t *testing.T, compare time.Duration) *cluster {
+	c := newCluster(t, nil)
+	c.change = func(o *Options) {
+		o.Watermark, o.CompareInterval, o.Heartbeat = o.Dir+".watermark", compare, 500*time.Millisecond
+		for _, s := range c.all() {
+			if s.dir == o.Dir && s.Journal != nil {
+				o.ID, o.HasPeers = s.ID(), true
+			}
+		}
+	}
+	c.start(3)
+	return c
+}
+
+func (c *cluster) awaitVote(s *server) {
+	c.t.Helper()
+	await(c.t, s.Settled(), "settled replica")
+	eventually(c.t, s.name+" votes again", func() bool { return slices.Contains(c.leader().voters(), s.id) })
+}
+
+func segments(t *testing.T, s *server) []string {
+	names, err := filepath.Glob(filepath.Join(s.dir, logDir, "*"+suffix))
+	if err != nil || len(names) == 0 {
+		t.Fatalf("segments of %s: %v, %v", s.name, names, err)
+	}
+	return names
+}
+
+func TestAFounderThatLostItsJournalRejoins(t *testing.T) {
+	t.Parallel()
+	c := startRebuildable(t, time.Hour)
+	founder := c.all()[0]
+	for name, fault := range map[string]func() error{
+		"directory": func() error { return os.RemoveAll(founder.dir) },
+		"log":       func() error { return os.Truncate(segments(t, founder)[0], 0) },
+		"ballot":    func() error { return os.Remove(filepath.Join(founder.dir, ballotFile)) },
+	} {
+		c.write("before "+name, "1")
+		c.kill(founder)
+		must(t, fault())
+		c.links(founder, true, true)
+		must(t, c.open(founder, false))
+		if !founder.Rebuilding() || founder.Recalled() || len(founder.voters()) > 0 {
+			t.Fatalf("lost %s: the server starts with the voters %v, rebuilding %t", name, founder.voters(), founder.Rebuilding())
+		}
+		c.write("after "+name, "1")
+		c.links(founder, false, false)
+		c.awaitVote(founder)
+		founder.mustShow(t, "before "+name, "1")
+		founder.mustShow(t, "after "+name, "1")
+	}
+}
+
+// The first entries of the log name the founder as the only voter.
+func TestAHalfRebuiltFounderStartsNoElection(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, func(o *Options) { o.Heartbeat = 20 * time.Millisecond })
+	founder := c.server()
+	must(t, c.open(founder, false))
+	c.write("a", "1")
+	must(t, founder.ballot.Set([]byte(catchUpKey), []byte("true")))
+	term := founder.raft.CurrentTerm()
+	c.kill(founder)
+	must(t, c.open(founder, false))
+	time.Sleep(20 * founder.options.Heartbeat)
+	if founder.raft.State() != raft.Follower || founder.raft.CurrentTerm() != term || founder.Recalled() {
+		t.Errorf("the server is %s in term %d after term %d; recalled %t", founder.raft.State(), founder.raft.CurrentTerm(), term, founder.Recalled())
+	}
+}
+
+func TestAServerWithAShortenedLogDoesNotElectOneThatIsBehind(t *testing.T) {
+	t.Parallel()
+	c := startRebuildable(t, time.Hour)
+	behind, shortened, complete := c.all()[0], c.all()[1], c.all()[2]
+	c.same()
+	c.kill(behind)
+	end := shortened.disk0().segments[0].end
+	for i := range 10 {
+		c.write(fmt.Sprint(i), "acknowledged")
+	}
+	c.kill(complete)
+	c.kill(shortened)
+	must(t, os.Truncate(segments(t, shortened)[0], end))
+
+	must(t, c.open(behind, false))
+	must(t, c.open(shortened, true))
+	eventually(t, "the server that is behind campaigns", func() bool { return behind.raft.State() != raft.Follower })
+	time.Sleep(4 * behind.options.Heartbeat)
+	for _, s := range []*server{behind, shortened} {
+		if id, _ := s.Leader(); id != "" {
+			t.Fatalf("%s follows a leader that lacks acknowledged writes", s.name)
+		}
+	}
+
+	must(t, c.open(complete, true))
+	c.awaitVote(shortened)
+	c.same()
+	for _, s := range c.all() {
+		for i := range 10 {
+			s.mustShow(t, fmt.Sprint(i), "acknowledged")
+		}
+	}
+}
+
+func TestADivergedReplicaIsRebuilt(t *testing.T) {
+	t.Parallel()
+	c := startRebuildable(t, 50*time.Millisecond)
+	for _, role := range []string{"follower", "leader"} {
+		before := c.leader().Hub().Snapshot()
+		c.write(role, "right")
+		c.same()
+		victim := c.leader()
+		if role == "follower" {
+			victim = c.followers(victim)[0]
+		}
+		wrong, err := before.Amended([]journal.Change{suite.Set(role, "wrong")})
+		must(t, err)
+		victim.Hub().Publish(wrong)
+		c.write("next", role)
+
+		mustSay(t, await(t, victim.Diverged(), "report of divergence"), "differs from that of a majority")
+		if !victim.mismatch.Load() {
+			t.Errorf("%s: the mismatch is in no metric", role)
+		}
+		c.kill(victim)
+		must(t, c.open(victim, true))
+		c.awaitVote(victim)
+		victim.mustShow(t, role, "right")
+		for _, s := range c.all() {
+			if len(s.diverged) > 0 || s == victim && s.rebuilt.reason != reasonChecksum {
+				t.Errorf("%s: %s has diverged %d times, and was rebuilt for %q", role, s.name, len(s.diverged), s.rebuilt.reason)
+			}
+		}
+	}
+}
+
+func TestRecoveryUsesFilesThatWereSetAside(t *testing.T) {
+	t.Parallel()
+	c := startRebuildable(t, time.Hour)
+	c.write("a", "1")
+	c.same()
+	for _, s := range c.all() {
+		c.kill(s)
+	}
+	for _, s := range c.all() {
+		must(t, os.Remove(filepath.Join(s.dir, ballotFile)))
+		must(t, c.open(s, true))
+	}
+	first := c.all()[0]
+	c.kill(first)
+	must(t, Recover(Options{Dir: first.dir, Watermark: first.dir + ".watermark", Address: first.address, Decode: suite.Decode, Log: c.log}))
+	must(t, c.open(first, false))
+	for _, s := range c.all()[1:] {
+		c.add(s)
+		c.awaitVote(s)
+		s.mustShow(t, "a", "1")
+	}
+}

@@ -1,0 +1,172 @@
+package raftlog
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/google/uuid"
+	"github.com/hashicorp/raft"
+
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// Report describes a journal on disk.
+type Report struct {
+	Entries    uint64   // how many log entries the snapshot and the log cover
+	Damage     error    // a [*DamageError], or nil
+	Repairable []string // damaged files that [Open] sets aside without losing data
+	CatchingUp bool     // the server has yet to receive the journal from a leader
+	SetAside   []string // directories with files from earlier repairs
+}
+
+// Check reads every file of a journal that is not open, and changes nothing.
+func Check(o Options) (Report, error) {
+	i, err := inspectOwn(o)
+	if err != nil {
+		return Report{}, err
+	}
+	r := Report{Entries: i.readable, Damage: i.damage(o), CatchingUp: i.catchingUp()}
+	if r.Damage == nil {
+		r.Repairable = slices.Concat(i.broken, i.obsolete)
+		if i.ballotLost() {
+			r.Repairable = append(r.Repairable, ballotFile)
+		}
+	}
+	r.SetAside, err = setAsideDirs(o.Dir)
+	return r, err
+}
+
+// ClusterOf returns the name of the cluster that the journal in dir belongs to; "" if the
+// journal is a single node's, or if its ballot is unreadable.
+func ClusterOf(dir string) (string, error) {
+	data, err := readOptional(filepath.Join(dir, ballotFile))
+	if err != nil {
+		return "", err
+	}
+	slot, _ := parseBallot(data) // Open reports damage
+	return slot.text(clusterKey), nil
+}
+
+// Readable returns the state that [Recover] would continue from; it is empty if nothing is
+// readable. The journal must not be open.
+func Readable(o Options) (*journal.State, error) {
+	i, err := inspectOwn(o)
+	if err != nil {
+		return nil, err
+	}
+	s, err := i.bestSalvage(o.Decode)
+	if err != nil {
+		return nil, err
+	}
+	return s.state, nil
+}
+
+// bestSalvage also considers the files that were set aside, if their replacement is incomplete.
+func (i *inspection) bestSalvage(decode journal.Decoder) (*salvage, error) {
+	best, err := i.salvage(decode)
+	if err != nil || best.index > 0 && !i.catchingUp() {
+		return best, err
+	}
+	dirs, err := setAsideDirs(i.dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, dir := range dirs {
+		old, err := inspect(dir, watermark{})
+		if err != nil {
+			return nil, err
+		}
+		s, err := old.salvage(decode)
+		if err != nil {
+			return nil, err
+		}
+		if s.state.Seq() > best.state.Seq() {
+			best = s
+		}
+	}
+	return best, nil
+}
+
+// ErrNothingReadable is the error of [Recover] for a directory without readable state.
+var ErrNothingReadable = errors.New("there is no journal in it")
+
+// Recover makes the server of o.Dir, which is not running, the only voter of its cluster,
+// with all the state that is readable on its disk. That includes entries that were never
+// acknowledged; entries that only other servers have are lost. See [Reset].
+func Recover(o Options) error {
+	return Reset(o, func(readable *journal.State) (*journal.State, error) {
+		if readable.Seq() == 0 {
+			return nil, ErrNothingReadable
+		}
+		return readable, nil
+	})
+}
+
+// Reset replaces the journal in o.Dir, which is not open and may be damaged, with one whose
+// only voter is this server, at o.Address. choose receives the readable state and returns the
+// new one. The old files are set aside.
+//
+// The state begins a new incarnation, above every sequence number that the server has seen.
+// The journal begins a new history, so servers that still have the old one are refused.
+func Reset(o Options, choose func(readable *journal.State) (*journal.State, error)) error {
+	if err := reset(o, choose); err != nil {
+		return fmt.Errorf("journal %s: %w", o.Dir, err)
+	}
+	return nil
+}
+
+func reset(o Options, choose func(*journal.State) (*journal.State, error)) error {
+	if err := o.complete(); err != nil {
+		return err
+	}
+	lock, err := lockFile(filepath.Join(o.Dir, lockName))
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	i, err := inspectOwn(o)
+	if err != nil {
+		return err
+	}
+	old, err := i.bestSalvage(o.Decode)
+	if err != nil {
+		return err
+	}
+	state, err := choose(old.state)
+	if err != nil {
+		return err
+	}
+	state = state.RaisedAbove(max(old.state.Incarnation(), i.watermark.Incarnation), max(old.state.Seq(), i.watermark.Seq))
+	index, term := max(old.index, i.required)+1, max(old.term, i.lastTerm(), 1)
+	self := raft.Server{
+		Suffrage: raft.Voter,
+		ID:       raft.ServerID(cmp.Or(i.ballot.text(serverKey), o.ID, uuid.NewString())),
+		Address:  raft.ServerAddress(cmp.Or(o.Address, aloneAddress)),
+	}
+	if _, err := setAsideAll(o.Dir); err != nil {
+		return err
+	}
+	// The ballot comes first, so that the old history is never used with the new state.
+	err = i.writeBallot(o, map[string][]byte{
+		serverKey: []byte(self.ID), clusterKey: []byte(o.Cluster), historyKey: []byte(uuid.NewString()),
+		termKey: endian.AppendUint64(nil, term+1),
+	})
+	if err != nil {
+		return err
+	}
+	store, err := openSnapshots(o.Dir, o.Log)
+	if err != nil {
+		return err
+	}
+	sink, err := store.Create(raft.SnapshotVersionMax, index, term, raft.Configuration{Servers: []raft.Server{self}}, index, nil)
+	if err != nil {
+		return err
+	}
+	if err := state.Encode(sink); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return errors.Join(sink.Close(), syncDir(o.Dir))
+}

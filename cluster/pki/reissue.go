@@ -1,0 +1,106 @@
+package pki
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/troupe-sh/troupe/cluster/journal/seal"
+)
+
+// Files is the condition of a [Store]'s directory, as [Inspect] finds it. A file that is
+// missing has an error that wraps [os.ErrNotExist].
+type Files struct {
+	Key         error // the node's key; also set if the node's certificate is for another key
+	Certificate error // the node's certificate, with the CA's certificate and cluster.json
+
+	Issued   bool     // a node certificate exists, whether or not it is intact
+	HasCAKey bool     // an encrypted CA key exists, whether or not it is intact
+	Identity Identity // zero unless the node's certificate is intact
+	Cluster  Cluster  // zero unless cluster.json is intact
+
+	store *Store
+}
+
+// Inspect reads the files in dir and changes none.
+func Inspect(dir string) *Files {
+	s := &Store{dir: dir, now: time.Now}
+	f := &Files{store: s, Issued: exists(s.path(certificateFile)), HasCAKey: exists(s.path(caKeyFile))}
+	if f.Key = s.readKey(); f.Key != nil {
+		f.Key = fmt.Errorf("%s: %w", s.path(keyFile), f.Key)
+	}
+	var errs [3]error
+	var ca, own *x509.Certificate
+	ca, errs[0] = s.read(caFile)
+	own, errs[1] = s.read(certificateFile)
+	f.Cluster, errs[2] = s.readCluster()
+	if errs[0] == nil && errs[1] == nil {
+		errs[1] = f.identify(ca, own)
+	}
+	for _, err := range errs {
+		if err != nil {
+			f.Certificate = fmt.Errorf("%s: %w", dir, err)
+		}
+	}
+	return f
+}
+
+// identify verifies the node's certificate and compares it with the node's key.
+func (f *Files) identify(ca, own *x509.Certificate) error {
+	t, err := newTrust(ca)
+	if err == nil {
+		err = ca.CheckSignatureFrom(ca)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", caFile, err)
+	}
+	i, err := t.signed([]*x509.Certificate{own}, x509.ExtKeyUsageServerAuth)
+	if err != nil {
+		return fmt.Errorf("%s: %w", certificateFile, err)
+	}
+	if f.Identity = i; f.Key == nil && i.Machine != f.store.id {
+		f.Key = fmt.Errorf("%s is not the key that %s certifies", f.store.path(keyFile), certificateFile)
+	}
+	return nil
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// KeyPath is the file of the node's key.
+func (f *Files) KeyPath() string { return f.store.path(keyFile) }
+
+// CAKeyPath is the file of the encrypted CA key.
+func (f *Files) CAKeyPath() string { return f.store.path(caKeyFile) }
+
+// Machine is the ID that follows from the node's key; "" if the key is unreadable.
+func (f *Files) Machine() string { return f.store.id }
+
+// CA decrypts the CA. It is an error if the node has an intact certificate from another CA.
+func (f *Files) CA(sealer *seal.Sealer) (*CA, error) {
+	ca, _, err := f.store.readCA(sealer)
+	if err == nil && f.Identity.Cluster != "" && f.Identity.Cluster != ca.cluster {
+		return nil, fmt.Errorf("%s and %s belong to different clusters", f.CAKeyPath(), caFile)
+	}
+	return ca, err
+}
+
+// Reissue writes the node's certificate, the CA's certificate and cluster.json again, for a
+// server. If the key is damaged it writes a new one, which changes the node's ID; the
+// caller moves the old file aside first.
+func (f *Files) Reissue(ca *CA, c Cluster, node string) error {
+	s := f.store
+	if f.Key != nil {
+		if exists(f.KeyPath()) {
+			return f.Key
+		}
+		if err := s.createKey(); err != nil {
+			return err
+		}
+	}
+	return s.Recertify(ca, c, node)
+}

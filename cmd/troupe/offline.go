@@ -1,0 +1,50 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+)
+
+// runOffline runs trouped with args on the data directory of a stopped agent.
+func runOffline(ctx context.Context, f *agentFlags, streams genericiooptions.IOStreams, args ...string) error {
+	trouped, err := findAgent()
+	if err != nil {
+		return err
+	}
+	c := exec.CommandContext(ctx, trouped, append(f.args(), args...)...)
+	c.Stdout, c.Stderr = streams.Out, streams.ErrOut
+	err = c.Run()
+	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.Exited() {
+		return cmdutil.ErrExit // trouped has printed the reason
+	}
+	return err
+}
+
+// isStopped reports whether the command addresses an agent of this host that has run before
+// and is stopped now. It locates the agent's directories in f.
+func isStopped(a *agent, f *agentFlags, socket string) (bool, error) {
+	named := f.file != "" || f.flags.Changed("data-dir") || f.flags.Changed("run-dir")
+	if a.credential != "" && named {
+		return false, errors.New("--credential names a remote server, and --config, --data-dir and --run-dir name an agent on this host: give only one of them")
+	}
+	if !named && (a.credential != "" || os.Geteuid() != 0) {
+		return false, nil
+	}
+	if err := f.locate(socket); err != nil {
+		if named {
+			return false, err
+		}
+		return false, nil // the socket alone identifies the agent
+	}
+	if named {
+		a.socket = f.config.Socket
+	}
+	dirs := f.config.Dirs()
+	taken, err := dirs.Taken()
+	return !taken && (named || exists(dirs.Lockfile())), err
+}
