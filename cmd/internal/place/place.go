@@ -76,24 +76,22 @@ func (d Dirs) Own() error {
 	if err != nil {
 		return err
 	}
-	if !known && !d.wasUsed() {
+	// An agent whose settings file is lost has left these.
+	used := !known && exists(d.Lockfile()) && exists(filepath.Join(d.Data, "pki", "machine.key"))
+	if !known && !used {
 		if err := onlyHolds("--data-dir", d.Data, inData); err != nil {
 			return err
 		}
 	}
-	if s.RunDir == d.Run {
+	if s.RunDir == d.Run || used && exists(filepath.Join(d.Run, "keeper.sock")) {
 		return nil
 	}
 	return onlyHolds("--run-dir", d.Run, inRun)
 }
 
-// wasUsed reports whether an agent has run on the data directory, even if its settings are lost.
-func (d Dirs) wasUsed() bool {
-	exists := func(name string) bool {
-		_, err := os.Lstat(filepath.Join(d.Data, name))
-		return err == nil
-	}
-	return exists("lock") && exists("pki/machine.key")
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
 }
 
 func onlyHolds(flag, dir string, known []string) error {
