@@ -24,6 +24,20 @@ func TestOneAgentIsNotStoppedWithTheSettingsOfAnother(t *testing.T) {
 	}
 }
 
+func TestAPurgeKeepsAVolumeWithoutARecord(t *testing.T) {
+	a := &Agent{Dirs: place.Dirs{Data: t.TempDir()}, KeepVolumes: true}
+	data := filepath.Join(a.Dirs.Data, "volumes", "pvc-1", "root", "data")
+	if err := os.MkdirAll(data, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := a.removeData(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(data); err != nil || len(a.Volumes()) != 1 {
+		t.Errorf("after the purge: %v, volumes %v", err, a.Volumes())
+	}
+}
+
 func TestTheNetworkOfAnotherIsLeftAlone(t *testing.T) {
 	here, err := place.Network()
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/moby/sys/mountinfo"
@@ -27,6 +28,13 @@ func (a *Agent) Volumes() (all []Volume) {
 	records, _ := disk.Records(disk.Dir(a.Dirs.Data)) // one that cannot be read is named all the same
 	for _, r := range records {
 		all = append(all, Volume{cmp.Or(r.Claim, r.ID), r.Size})
+	}
+	entries, _ := os.ReadDir(disk.Dir(a.Dirs.Data))
+	for _, e := range entries { // a volume that has lost its record still has its data
+		recorded := slices.ContainsFunc(records, func(r disk.Record) bool { return r.ID == e.Name() })
+		if e.IsDir() && e.Name() != "lost+found" && !recorded {
+			all = append(all, Volume{Claim: e.Name()})
+		}
 	}
 	return all
 }
