@@ -52,6 +52,12 @@ func (d *Disk) unmount() {
 	_ = os.Remove(d.Dir)
 }
 
+// Sync flushes the file system.
+func (d *Disk) Sync() {
+	d.t.Helper()
+	d.run("sync", "--file-system", d.Dir)
+}
+
 // CutPower discards everything that the file system has not flushed, reboots the host, which
 // must be the disk's only user, and mounts the file system again.
 func (d *Disk) CutPower(h *Host) {

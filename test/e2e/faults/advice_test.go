@@ -53,6 +53,7 @@ func (s *system) startOrFollowAdvice(n *node, what string, random *rand.Rand) (f
 			join = []string{"--join", strings.TrimSpace(out)}
 		}
 	}
+	n.disk.Sync()
 	if out, again, code := n.TryUp(join...); code != 0 {
 		s.t.Fatalf("%s: the node does not start after %q: %s%s\nIt had refused with: %s", what, o.commands, out, again, said)
 	}

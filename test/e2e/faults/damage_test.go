@@ -145,6 +145,7 @@ func (s *system) damage(n *node, pattern string, kind damageKind, random *rand.R
 	n.Kill()
 	result, began := started, time.Now()
 	s.inflict(n, name, kind, random)
+	n.disk.Sync() // or a later power cut would damage the file again
 	var followed []string
 	s.whileWriting(time.Second, func() { followed = s.startOrFollowAdvice(n, what, random) })
 	if len(followed) > 0 {
