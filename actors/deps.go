@@ -81,6 +81,9 @@ type Network struct {
 	Domain   string           // of the services' names
 }
 
+// Ranges are the addresses that the cluster allocates.
+func (n Network) Ranges() api.Ranges { return api.Ranges{Pods: n.Pods, Services: n.Services.Prefix} }
+
 // ControlDeps is what the control tree works with.
 type ControlDeps struct {
 	Shared
@@ -149,6 +152,7 @@ type MachineDeps struct {
 	ImageGC     func() images.GC
 	Devices     func() map[string]container.Offer
 	ImageKeys   func() *pod.Keyring
+	Reserved    func(context.Context) (api.Reserved, error) // what Services must not take from this node; nil: nothing
 }
 
 // Host is the machine itself. runtime/host implements it.
@@ -187,7 +191,7 @@ func (d MachineDeps) machine() machine.Config {
 	return machine.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime, Host: d.Host,
 		Version: d.Version, MaxPods: d.MaxPods, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
-		Routes: at(d.System, routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices,
+		Routes: at(d.System, routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices, Reserved: d.Reserved,
 	}
 }
 

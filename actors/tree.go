@@ -82,7 +82,7 @@ func Control(d ControlDeps) supervise.Node {
 			return reconcile.New(shell, replicationcontrollers.New(hub, key))
 		}),
 		d.family("services", "selector to endpoints", services.Also(), services.Route(hub), func(key api.Key) actor.Producer {
-			return reconcile.New(shell, services.New(hub, key, d.Domain))
+			return reconcile.New(shell, services.New(hub, key, d.Domain, d.Ranges()))
 		}),
 		d.family("replicasets.apps", "keeps N pods", []string{"pods"}, replicasets.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, replicasets.New(hub, key))

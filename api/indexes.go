@@ -9,7 +9,8 @@ import (
 
 // Indexes are the terms by which the journal finds an object: [OnNode] for a
 // bound pod, [Claiming] for its claims, [Orphans] for a pod or replica set without a controller, [ServiceTerms] for what a
-// service has alone, [OutsideTerms] for what others may want too, [OwnedBy] for each of an object's owners.
+// service has alone, [OutsideTerms] for what others may want too, [ReservedTerm] for a node's reserved ports,
+// [OwnedBy] for each of an object's owners.
 func Indexes(o Object) []string {
 	var terms []string
 	switch o := o.(type) {
@@ -18,6 +19,8 @@ func Indexes(o Object) []string {
 			terms = append(terms, OnNode(o.Spec.NodeName))
 		}
 		terms = append(append(terms, orphan(o)...), storageTerms(o)...)
+	case *corev1.Node:
+		terms = ReservedOf(o).terms()
 	case *appsv1.ReplicaSet:
 		terms = append(terms, orphan(o)...)
 	case *corev1.Service:

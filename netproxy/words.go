@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
@@ -22,6 +23,8 @@ type (
 		Service *corev1.Service
 		Slices  []*discoveryv1.EndpointSlice
 		Zone    string // of this machine
+		// Reserved are the endpoints that the Service must not take over, by node. The map is never modified.
+		Reserved map[string]api.Reserved
 	}
 
 	// Computed answers Work.

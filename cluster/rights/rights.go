@@ -244,8 +244,13 @@ func nodeLabels(o Objects, who pki.Identity, c command.Change) error {
 	if was, ok := node.Annotations[api.AddressAnnotation]; ok && api.AddressOf(want) != "" {
 		rest.Annotations[api.AddressAnnotation] = was // whoever answers there has to prove that it is this machine
 	}
+	if was, ok := node.Annotations[api.ReservedAnnotation]; ok {
+		metav1.SetMetaDataAnnotation(&rest.ObjectMeta, api.ReservedAnnotation, was)
+	} else {
+		delete(rest.Annotations, api.ReservedAnnotation)
+	}
 	if !equality.Semantic.DeepEqual(rest, node) {
-		return errors.New("it may change the labels and its address alone: taints, other annotations and spec are not its own")
+		return errors.New("it may change the labels, its address and its reserved endpoints alone: taints, other annotations and spec are not its own")
 	}
 	return nil
 }

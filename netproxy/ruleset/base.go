@@ -46,10 +46,15 @@ type Env struct {
 
 // fronts are a port's as this machine has them. Not those outside of the cluster by
 // whose port machines reach each other: they may be at an address of a machine,
-// which would be cut off.
+// which would be cut off. Nor external addresses in the pod or service range, which
+// belong to others.
 func (e Env) fronts(port Port) []Front {
 	port.Fronts = slices.DeleteFunc(slices.Clone(port.Fronts), func(f Front) bool {
-		return f.Way != Inside && f.Way != InsideLocal && slices.ContainsFunc(e.Agents, func(a corev1.ServicePort) bool {
+		if f.Way == Inside || f.Way == InsideLocal {
+			return false
+		}
+		addr := netip.AddrFrom4(f.Addr)
+		return e.ServiceCIDR.Contains(addr) || e.ClusterCIDR.Contains(addr) || slices.ContainsFunc(e.Agents, func(a corev1.ServicePort) bool {
 			proto, _ := ProtoOf(a.Protocol)
 			return proto == port.Proto && a.Port == int32(f.Port)
 		})

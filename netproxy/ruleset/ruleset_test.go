@@ -303,6 +303,20 @@ func TestBehindNAT(t *testing.T) {
 	}
 }
 
+func TestExternalAddressesInTheClustersRangesAreNotForwarded(t *testing.T) {
+	p := NewPlan(env, NewRules())
+	set(t, p, service("older", balanced, func(s *corev1.Service) {
+		s.Spec.ClusterIP, s.Spec.ExternalIPs = "10.96.0.30", []string{"10.96.0.20", "10.64.1.7"}
+		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "10.64.1.8"}}
+	}), endpoint("10.64.1.3", "n2"))
+	set(t, p, service("web"), endpoint("10.64.1.2", "n2"))
+	for to, want := range map[string]string{"10.96.0.20": "forwarded to 10.64.1.2:8080", "10.64.1.7": "passed", "10.64.1.8": "passed"} {
+		if got := newKernel(t, p.Wanted(), machine, gateway).send(tcp(pod, to, 80)).String(); got != want {
+			t.Errorf("to %s: %s, want %s", to, got, want)
+		}
+	}
+}
+
 // TestInTurn: every endpoint gets as many connections as any other, whoever
 // calls, and whatever else is called between.
 func TestInTurn(t *testing.T) {

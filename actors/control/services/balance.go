@@ -14,7 +14,7 @@ import (
 )
 
 // balance is where a load balancer is reached: at its addresses, by the ports that
-// no other one has there. While waits, an older one is about to take a port that
+// no other one and no host process has there. While waits, an older one is about to take a port that
 // nobody has. One with a class has somebody else to say so.
 func (s *state) balance(svc *corev1.Service) (status corev1.LoadBalancerStatus, lost []wrong, waits bool) {
 	if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
@@ -22,19 +22,6 @@ func (s *state) balance(svc *corev1.Service) (status corev1.LoadBalancerStatus, 
 	}
 	if svc.Spec.LoadBalancerClass != nil {
 		return svc.Status.LoadBalancer, nil, false
-	}
-	var ports []corev1.PortStatus
-	for _, p := range svc.Spec.Ports {
-		if why := s.taken(svc, p); why != nil {
-			lost = append(lost, *why)
-		} else if s.yields(svc, p) {
-			waits = true
-		} else {
-			ports = append(ports, corev1.PortStatus{Port: p.Port, Protocol: p.Protocol})
-		}
-	}
-	if len(ports) == 0 {
-		return status, lost, waits
 	}
 	at := s.addresses(svc)
 	if len(at) == 0 { // for a moment, perhaps: its ports stay its own
@@ -46,8 +33,25 @@ func (s *state) balance(svc *corev1.Service) (status corev1.LoadBalancerStatus, 
 			}
 		}
 	}
+	ports := map[string][]corev1.PortStatus{} // by address
+	for _, p := range svc.Spec.Ports {
+		if why := s.taken(svc, p); why != nil {
+			lost = append(lost, *why)
+		} else if s.yields(svc, p) {
+			waits = true
+		} else {
+			free, conflict := s.reservations(svc, p.Protocol, p.Port).free(at)
+			lost = append(lost, conflict...)
+			for _, a := range slices.Compact(slices.Sorted(slices.Values(free))) { // nodes behind one NAT share an address
+				ports[a] = append(ports[a], corev1.PortStatus{Port: p.Port, Protocol: p.Protocol})
+			}
+		}
+	}
 	for _, a := range at {
-		status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP), Ports: ports})
+		if len(ports[a]) > 0 { // an entry without ports would stand for all of them
+			status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP), Ports: ports[a]})
+			delete(ports, a)
+		}
 	}
 	return status, lost, waits
 }
@@ -95,7 +99,11 @@ func (s *state) taken(svc *corev1.Service, p corev1.ServicePort) *wrong {
 func (s *state) yields(svc *corev1.Service, p corev1.ServicePort) bool {
 	term := api.BalancerTerm(p)
 	return !holds(svc, term) && s.rival(svc, term, func(o *corev1.Service) bool {
-		return precedes(o, svc) && len(s.addresses(o)) > 0
+		if !precedes(o, svc) {
+			return false
+		}
+		free, _ := s.reservations(o, p.Protocol, p.Port).free(s.addresses(o))
+		return len(free) > 0
 	}) != ""
 }
 
@@ -103,11 +111,15 @@ func (s *state) yields(svc *corev1.Service, p corev1.ServicePort) bool {
 func holds(svc *corev1.Service, term string) bool { return slices.Contains(held(svc), term) }
 
 func held(svc *corev1.Service) (terms []string) {
-	if svc == nil || len(svc.Status.LoadBalancer.Ingress) == 0 {
+	if svc == nil {
 		return nil
 	}
-	for _, p := range svc.Status.LoadBalancer.Ingress[0].Ports {
-		terms = append(terms, api.BalancerTerm(corev1.ServicePort{Port: p.Port, Protocol: p.Protocol}))
+	for _, ingress := range svc.Status.LoadBalancer.Ingress {
+		for _, p := range ingress.Ports {
+			if term := api.BalancerTerm(corev1.ServicePort{Port: p.Port, Protocol: p.Protocol}); !slices.Contains(terms, term) {
+				terms = append(terms, term)
+			}
+		}
 	}
 	return terms
 }

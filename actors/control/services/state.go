@@ -56,9 +56,9 @@ const (
 func Also() []string { return []string{"pods", "endpoints", endpointSlices, "nodes"} }
 
 // New returns what decides for the service named key; domain is the cluster's.
-func New(hub *journal.Hub, key api.Key, domain string) func(mailbox.Work) reconcile.Decider {
+func New(hub *journal.Hub, key api.Key, domain string, ranges api.Ranges) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider {
-		return &state{hub: hub, key: key, domain: domain, said: map[wrong]bool{}}
+		return &state{hub: hub, key: key, domain: domain, ranges: ranges, said: map[wrong]bool{}}
 	}
 }
 
@@ -79,7 +79,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		case *corev1.Service: // others may get what it had, or lose what it has
 			a, _ := was.(*corev1.Service)
 			b, _ := is.(*corev1.Service)
-			before, after := api.OutsideTerms(a), api.OutsideTerms(b)
+			before, after := contested(a), contested(b)
 			if slices.Equal(before, after) && slices.Equal(held(a), held(b)) {
 				return nil
 			}
@@ -104,17 +104,27 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 			if a == nil || b == nil || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone] { // its pods serve no more, again, or elsewhere
 				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods")...)
 			}
-			if slices.Equal(reachableAt(a), reachableAt(b)) {
+			reserves := reservedText(a) != reservedText(b)
+			if !reserves && slices.Equal(reachableAt(a), reachableAt(b)) {
 				return keys
 			}
 			for _, record := range hub.List("services", "") {
-				if reconcile.Object(record).(*corev1.Service).Spec.Type == corev1.ServiceTypeLoadBalancer && !slices.Contains(keys, record.Key) {
+				spec := reconcile.Object(record).(*corev1.Service).Spec
+				exposed := spec.Type == corev1.ServiceTypeNodePort || len(spec.ExternalIPs) > 0
+				if (spec.Type == corev1.ServiceTypeLoadBalancer || reserves && exposed) && !slices.Contains(keys, record.Key) {
 					keys = append(keys, record.Key)
 				}
 			}
 		}
 		return keys
 	}
+}
+
+func reservedText(n *corev1.Node) string {
+	if n == nil {
+		return ""
+	}
+	return n.Annotations[api.ReservedAnnotation]
 }
 
 // selecting are the services that select one of the pods; nil is none.
@@ -199,6 +209,7 @@ type state struct {
 	hub    *journal.Hub
 	key    api.Key
 	domain string
+	ranges api.Ranges
 	said   map[wrong]bool // what the service's events say already
 	alone  time.Time      // since when it selects nobody; zero if it does
 }
@@ -262,7 +273,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if waits {
 		again = time.Second
 	}
-	all = append(append(all, lost...), s.external(svc)...)
+	all = slices.Concat(all, lost, s.external(svc), s.conflicts(svc, balanced))
 	if !equality.Semantic.DeepEqual(svc.Status.LoadBalancer, balanced) {
 		after := svc.DeepCopy()
 		after.Status.LoadBalancer = balanced
@@ -374,12 +385,12 @@ func (s *state) cycle(svc *corev1.Service) string {
 func (s *state) warn(svc *corev1.Service, all []wrong, now time.Time) (changes []command.Change) {
 	is := map[wrong]bool{}
 	for _, w := range all {
-		is[w] = true
-		if s.said[w] {
+		said := s.said[w] || is[w]
+		if is[w] = true; said {
 			continue
 		}
 		by := endpointer
-		if w.reason == portTaken {
+		if w.reason == portTaken || w.reason == addressReserved {
 			by = balancer
 		}
 		e := command.Event(svc, reconcile.Lookup(s.hub), by, "", corev1.EventTypeWarning, w.reason, w.message, now)

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -25,6 +26,8 @@ type Config struct {
 	Runtime  container.Runtime
 	Host     Host
 	Devices  func() map[string]container.Offer // of plugins; nil: none
+	// Reserved scans for the endpoints that Services must not take over; nil: there are none.
+	Reserved func(context.Context) (api.Reserved, error)
 
 	Labels      map[string]string // further ones of the Node object
 	Annotations map[string]string // the same

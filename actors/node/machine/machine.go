@@ -10,6 +10,7 @@ package machine
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -65,6 +66,9 @@ type (
 		devices map[string]container.Offer
 		runtime string
 		down    error // of the runtime
+
+		reserved []byte // the value of [api.ReservedAnnotation]
+		scanErr  error
 	}
 	listed struct {
 		images []container.Image
@@ -160,7 +164,7 @@ func (m *machine) check(ctx actor.Context) {
 		return
 	}
 	m.checking = true
-	host, runtime, devices := m.config.Host, m.config.Runtime, m.config.Devices
+	host, runtime, devices, scan := m.config.Host, m.config.Runtime, m.config.Devices, m.config.Reserved
 	m.work.Go(ctx, func(c context.Context) any {
 		c, cancel := context.WithTimeout(c, patience)
 		defer cancel()
@@ -169,6 +173,12 @@ func (m *machine) check(ctx actor.Context) {
 		r.runtime, r.down = runtime.Version(c)
 		if devices != nil {
 			r.devices = devices()
+		}
+		if scan != nil {
+			var reserved api.Reserved
+			if reserved, r.scanErr = scan(c); r.scanErr == nil {
+				r.reserved, r.scanErr = json.Marshal(reserved)
+			}
 		}
 		return r
 	})
@@ -183,6 +193,12 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 		m.state.facts, m.state.checked = c.facts, true
 	}
 	m.state.factsErr, m.state.devices = c.err, c.devices
+	if c.scanErr == nil {
+		m.state.reserved = string(c.reserved)
+	} else if m.state.scanErr == nil {
+		m.config.Log.Warn("list the host's listening ports, which Services must not take over", slog.Any("error", c.scanErr))
+	}
+	m.state.scanErr, m.state.reserveTried = c.scanErr, false
 	if c.down != nil && m.state.runtimeErr == nil {
 		m.config.Log.Warn("the container runtime does not answer", slog.Any("error", c.down))
 	}
@@ -263,6 +279,10 @@ func (m *machine) report(ctx actor.Context) {
 		m.reported = now
 		fresh := m.state.fresh(now)
 		m.writer.Commit(ctx, command.Change{Op: command.Create, Key: key, Object: fresh})
+		return
+	}
+	if annotated := m.state.reserve(node); annotated != nil {
+		m.writer.Commit(ctx, command.Replace(node, annotated))
 		return
 	}
 	var changes []command.Change

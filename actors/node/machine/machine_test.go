@@ -40,6 +40,8 @@ type world struct {
 	events  []string
 	sources []corev1.EventSource
 	wake    func()
+
+	reserved func(context.Context) (api.Reserved, error)
 }
 
 // set changes what the world is.
@@ -159,7 +161,7 @@ func runAs(t *testing.T, w *world, joined bool, body func(w *world)) {
 	var kit *actortest.Kit
 	producer := func() actor.Actor {
 		return machine.New(machine.Config{
-			Joined: joined,
+			Joined: joined, Reserved: w.reserved,
 			Kernel: mailbox.Real(), Log: kit.Log(), Node: "n1", Feed: w, Runtime: w.runtime, Host: w, Version: "v1", MaxPods: 50,
 			Registry: func() *actor.PID { return kit.PID("control/registry") }, Routes: func() *actor.PID { return kit.PID("node/routes") }, Labels: map[string]string{"zone": "a"},
 			Taints: []corev1.Taint{{Key: "k", Effect: corev1.TaintEffectNoSchedule}}, ClusterCIDR: netip.MustParsePrefix("10.1.0.0/16"),
@@ -170,6 +172,29 @@ func runAs(t *testing.T, w *world, joined bool, body func(w *world)) {
 		k.Play("control/registry", w.registry)
 		k.Play("node/routes", func(actor.Context) {})
 		body(w)
+	})
+}
+
+func TestReservedEndpointsAreReportedWhenTheyChange(t *testing.T) {
+	w, listener := newWorld(), netip.MustParseAddrPort("0.0.0.0:22")
+	w.reserved = func(context.Context) (api.Reserved, error) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return api.Reserved{TCP: []netip.AddrPort{listener}}, nil
+	}
+	runAs(t, w, false, func(w *world) {
+		w.Start()
+		w.written()
+		for _, want := range [][]string{nil, {"update"}} {
+			w.Advance(time.Minute)
+			if got := w.written(); !slices.Equal(got, want) {
+				t.Errorf("writes %v, want %v", got, want)
+			}
+			if got := api.ReservedOf(w.node).TCP; !slices.Equal(got, []netip.AddrPort{listener}) {
+				t.Errorf("the Node reserves %v, want %v", got, listener)
+			}
+			w.set(func() { listener = netip.MustParseAddrPort("0.0.0.0:25") })
+		}
 	})
 }
 

@@ -52,6 +52,10 @@ type state struct {
 	configured bool // the runtime has network
 	configures bool // and is being told
 	refused    bool // telling it failed; the next check tries again
+
+	reserved     string // the value of [api.ReservedAnnotation]; empty: not known
+	scanErr      error  // of the last scan for it
+	reserveTried bool   // it has been written, or refused, since that scan
 }
 
 // wanted is the network that the runtime should have; false while the Node has
@@ -106,7 +110,23 @@ func (s *state) fresh(now time.Time) *corev1.Node {
 		ObjectMeta: metav1.ObjectMeta{Name: s.config.Node, Labels: s.labels(nil), Annotations: maps.Clone(s.config.Annotations)},
 		Spec:       corev1.NodeSpec{Taints: s.config.Taints},
 	}
+	if annotated := s.reserve(n); annotated != nil {
+		n = annotated
+	}
 	n.Status = s.status(n, now)
+	return n
+}
+
+// reserve is n with the current reserved endpoints, or nil if there is nothing to write.
+// They are written before the status, so that no load balancer uses a Ready node's reserved
+// ports, but only once for each scan, so that a refusal does not hold the status back.
+func (s *state) reserve(n *corev1.Node) *corev1.Node {
+	if s.reserved == "" || s.reserveTried || n.Annotations[api.ReservedAnnotation] == s.reserved {
+		return nil
+	}
+	s.reserveTried = true
+	n = n.DeepCopy()
+	metav1.SetMetaDataAnnotation(&n.ObjectMeta, api.ReservedAnnotation, s.reserved)
 	return n
 }
 

@@ -92,12 +92,8 @@ func (f *follower) Close() {
 // put stores an object; one that is only named (kept false) is deleted.
 func (o *objects) put(object api.Object, kept bool) {
 	o.mu.Lock()
-	resource := "services"
-	if _, ok := object.(*discoveryv1.EndpointSlice); ok {
-		resource = "endpointslices.discovery.k8s.io"
-	}
 	o.seq++
-	c := feed.ObjectChange{Key: api.Key{Resource: resource, Namespace: object.GetNamespace(), Name: object.GetName()}, Seq: o.seq}
+	c := feed.ObjectChange{Key: api.KeyOf(object), Seq: o.seq}
 	if kept {
 		c.Object = object
 		o.all[c.Key] = object
@@ -619,4 +615,36 @@ func TestWhateverHappens(t *testing.T) {
 			w.is()
 		})
 	}
+}
+
+func TestReservedEndpointsAreNotForwarded(t *testing.T) {
+	node := func(name, reserved string) *corev1.Node {
+		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{api.ReservedAnnotation: reserved}}}
+	}
+	run(t, nil, func(w *world) {
+		expect := func(want string) {
+			t.Helper()
+			var fronts []string
+			for k := range w.table.Rules().Elements {
+				if k.Map == ruleset.Services || k.Map == ruleset.NodePorts {
+					fronts = append(fronts, netip.AddrPortFrom(netip.AddrFrom4(k.Addr), k.Port).String())
+				}
+			}
+			slices.Sort(fronts)
+			if got := strings.Join(fronts, " "); got != want {
+				t.Errorf("forwarded: %s, want %s", got, want)
+			}
+		}
+		s := service(1)
+		s.Spec.Type, s.Spec.Ports[0].NodePort, s.Spec.ExternalIPs = corev1.ServiceTypeNodePort, 30080, []string{"192.0.2.2", "192.0.2.9"}
+		other := node("n2", `{"addresses": ["192.0.2.2"], "tcp": ["0.0.0.0:80", "0.0.0.0:30080"]}`)
+		w.objects.put(s, true)
+		w.objects.put(other, true)
+		w.Start()
+		expect("0.0.0.0:30080 10.96.0.21:80 192.0.2.9:80")
+		w.put(node("n1", `{"tcp": ["0.0.0.0:30080"], "cluster": ["192.0.2.9:80"]}`))
+		expect("10.96.0.21:80")
+		w.remove(other)
+		expect("10.96.0.21:80 192.0.2.2:80")
+	})
 }

@@ -22,7 +22,7 @@ import (
 // The resources that rules come from.
 const (
 	services       = "services"
-	nodes          = "nodes" // this machine's says in which zone it is
+	nodes          = "nodes" // for this machine's zone, and the reserved endpoints of all
 	endpointSlices = "endpointslices.discovery.k8s.io"
 )
 
@@ -56,6 +56,8 @@ type state struct {
 	open     map[string]bool            // services that have not answered
 	asked    map[string]ruleset.Service // loading: what was computed before there was a plan
 	number   uint64                     // of the last Work
+	reserved map[string]api.Reserved    // by node; replaced, never modified, because children read it
+	reserves map[string]string          // the annotations that reserved was read from
 
 	phase   phase
 	kernel  ruleset.Rules  // loading: what it had
@@ -130,7 +132,7 @@ func (wait) effect()     {}
 func newState(env ruleset.Env, others time.Duration) *state {
 	return &state{
 		env: env, others: others, services: map[string]*service{}, owners: map[api.Key]string{}, open: map[string]bool{},
-		asked: map[string]ruleset.Service{}, patient: true,
+		asked: map[string]ruleset.Service{}, reserves: map[string]string{}, patient: true,
 		leads: map[types.UID]int{}, fading: map[types.UID]bool{}, flying: map[types.UID]bool{}, askers: map[types.UID][]*actor.PID{},
 	}
 }
@@ -170,13 +172,57 @@ func (s *state) all(objects []api.Object) []effect {
 			changes = append(changes, feed.ObjectChange{Key: key})
 		}
 	}
+	for _, name := range slices.Sorted(maps.Keys(s.reserves)) {
+		if key := (api.Key{Resource: nodes, Name: name}); !there[key] {
+			changes = append(changes, feed.ObjectChange{Key: key})
+		}
+	}
 	return append(s.follow(changes), s.proceed()...)
+}
+
+// reserve takes over the reserved endpoints of the changed nodes, and marks the services
+// that these may concern as touched.
+func (s *state) reserve(changes []feed.ObjectChange, touched map[string]bool) {
+	var next map[string]api.Reserved
+	own := false
+	for _, c := range changes {
+		if c.Key.Resource != nodes {
+			continue
+		}
+		node, text := &corev1.Node{}, ""
+		if n, ok := c.Object.(*corev1.Node); ok {
+			node, text = n, n.Annotations[api.ReservedAnnotation]
+		}
+		if text == s.reserves[c.Key.Name] {
+			continue
+		}
+		if next == nil {
+			next = map[string]api.Reserved{}
+			maps.Copy(next, s.reserved)
+		}
+		next[c.Key.Name], s.reserves[c.Key.Name] = api.ReservedOf(node), text
+		if text == "" {
+			delete(next, c.Key.Name)
+			delete(s.reserves, c.Key.Name)
+		}
+		own = own || c.Key.Name == s.env.Node
+	}
+	if next == nil {
+		return
+	}
+	s.reserved = next
+	for name, v := range s.services {
+		if v.object != nil && (len(v.object.Spec.ExternalIPs) > 0 || own && v.object.Spec.Type != corev1.ServiceTypeClusterIP) {
+			touched[name] = true
+		}
+	}
 }
 
 // follow takes changes in their order, and asks the actors of the services
 // that they concern.
 func (s *state) follow(changes []feed.ObjectChange) []effect {
 	touched := map[string]bool{}
+	s.reserve(changes, touched)
 	for _, c := range changes {
 		if c.Key.Resource == nodes {
 			if c.Key.Name == s.env.Node && c.Object != nil && c.Object.GetLabels()[corev1.LabelTopologyZone] != s.zone {
@@ -270,7 +316,7 @@ func (s *state) tell(name string) []effect {
 	}
 	s.number++
 	v.number = s.number
-	work := netproxy.Work{Number: v.number, Service: v.object, Zone: s.zone}
+	work := netproxy.Work{Number: v.number, Service: v.object, Zone: s.zone, Reserved: s.reserved}
 	for _, name := range slices.Sorted(maps.Keys(v.slices)) {
 		work.Slices = append(work.Slices, v.slices[name])
 	}

@@ -29,7 +29,9 @@ func (s *service) Receive(ctx actor.Context) {
 	case *actor.Started:
 		ctx.Request(ctx.Parent(), netproxy.Hello{})
 	case netproxy.Work:
-		ctx.Request(ctx.Parent(), netproxy.Computed{Number: m.Number, Rules: ruleset.Compute(m.Service, m.Slices, s.node, m.Zone)})
+		rules := ruleset.Compute(m.Service, m.Slices, s.node, m.Zone)
+		dropReserved(rules, m, s.node)
+		ctx.Request(ctx.Parent(), netproxy.Computed{Number: m.Number, Rules: rules})
 	default:
 		supervise.Unknown(ctx)
 	}

@@ -44,6 +44,26 @@ func consulAddress(s string) error {
 	return nil
 }
 
+// ConsulEndpoint is where Consul is reached by TCP. host is empty without Consul, or with a unix socket.
+func (c *Config) ConsulEndpoint() (host string, port uint16) {
+	address := c.Consul
+	if !strings.Contains(address, "://") {
+		address = "http://" + address
+	}
+	u, err := url.Parse(address)
+	if err != nil || u.Scheme == "unix" {
+		return "", 0
+	}
+	number, err := strconv.ParseUint(u.Port(), 10, 16)
+	switch {
+	case err == nil:
+		return u.Hostname(), uint16(number)
+	case u.Scheme == "https":
+		return u.Hostname(), 443
+	}
+	return u.Hostname(), 80
+}
+
 // completeConsul checks how Consul is reached, and fills in from the variables
 // what is not said. A machine that is alone has no use for them.
 func (c *Config) completeConsul() error {

@@ -111,3 +111,16 @@ func complete(t *testing.T, variables map[string]string, says Config) completed 
 	c.err = c.Complete()
 	return c
 }
+
+func TestConsulEndpoint(t *testing.T) {
+	for address, want := range map[string]struct {
+		host string
+		port uint16
+	}{
+		"192.0.2.9:8500": {"192.0.2.9", 8500}, "https://consul.test": {"consul.test", 443}, "unix:///run/consul.sock": {}, "": {"", 80},
+	} {
+		if host, port := (&Config{Consul: address}).ConsulEndpoint(); host != want.host || port != want.port {
+			t.Errorf("%q: got %s:%d, want %v", address, host, port, want)
+		}
+	}
+}

@@ -83,6 +83,8 @@ func (p *process) startMachine(ctx context.Context) error {
 	if volumes.Storage, err = p.storage(ctx); err != nil {
 		return err
 	}
+	reserved := &host.Reservations{Ranges: p.agent.Ranges(), APIPort: uint16(p.settings.Port), Public: facts.Addr, Private: private}
+	reserved.ConsulHost, reserved.ConsulPort = p.settings.ConsulEndpoint()
 	table := netproxy.Measure(nft.New(0))
 	p.agent.Metrics.MustRegister(p.names, table, p.disks)
 	return p.agent.StartMachine(actors.MachineDeps{
@@ -91,7 +93,7 @@ func (p *process) startMachine(ctx context.Context) error {
 		Table: table, Checks: healthcheck.New(p.log), Filter: nft.NewFilter(0), Routes: paths, Firewalls: firewall.New(0),
 		Annotations: annotations, Public: facts.Addr, Private: private, Version: build.Served(), MaxPods: int64(p.settings.MaxPods),
 		Backoff: p.settings.RestartBackoff.Duration, Devices: p.devices.Offers,
-		ImageGC: func() images.GC { return *p.gc.Load() }, ImageKeys: p.keys.Load,
+		ImageGC: func() images.GC { return *p.gc.Load() }, ImageKeys: p.keys.Load, Reserved: reserved.Scan,
 	})
 }
 

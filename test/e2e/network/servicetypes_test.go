@@ -139,6 +139,7 @@ func TestKindsOfServices(t *testing.T) {
 			t.Errorf("%s answers: %v", who, err)
 		}
 	})
+	t.Run("reserved endpoints", func(t *testing.T) { checkReservedEndpoints(t, h) })
 	t.Run("somebody removes the rules", func(t *testing.T) {
 		h.Exec("nft", "delete", "table", "ip", "troupe")
 		both(t, "http://192.0.2.7:8081/")

@@ -1,0 +1,141 @@
+package services
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+)
+
+// addressReserved is the reason of events about an external address inside the cluster's ranges.
+const addressReserved = "AddressReserved"
+
+// conflicts reports the external addresses and node ports that the nodes do not forward to
+// svc. status is the Service's load balancer status as it is about to be written.
+func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus) (all []wrong) {
+	addresses := slices.Clone(svc.Spec.ExternalIPs)
+	for _, ingress := range status.Ingress {
+		addresses = append(addresses, ingress.IP)
+	}
+	for _, ip := range addresses {
+		if in := s.ranges.Containing(ip); in != "" {
+			all = append(all, wrong{addressReserved, fmt.Sprintf("external address %s is not forwarded: it is in %s; use an address outside it", ip, in)})
+		}
+	}
+	for _, p := range svc.Spec.Ports {
+		for _, ip := range svc.Spec.ExternalIPs {
+			all = append(all, s.reservations(svc, p.Protocol, p.Port).conflict(ip)...)
+			if other := s.rival(svc, api.BalancerTerm(p), func(o *corev1.Service) bool { return precedes(o, svc) && serves(o.Status.LoadBalancer, ip, p) }); other != "" {
+				all = append(all, takenBy(ip, p, other))
+			}
+		}
+		for _, ingress := range status.Ingress {
+			if !serves(status, ingress.IP, p) {
+				continue
+			}
+			if other := s.rival(svc, api.ExternalTerm(ingress.IP, p), func(o *corev1.Service) bool { return precedes(o, svc) }); other != "" {
+				all = append(all, takenBy(ingress.IP, p, other))
+			}
+		}
+		if p.NodePort == 0 {
+			continue
+		}
+		all = append(all, s.reservations(svc, p.Protocol, p.NodePort).conflict("")...)
+		term := api.BalancerTerm(corev1.ServicePort{Protocol: p.Protocol, Port: p.NodePort})
+		if other := s.rival(svc, term, func(o *corev1.Service) bool { return holds(o, term) }); other != "" {
+			all = append(all, wrong{portTaken, fmt.Sprintf("node port %d/%s is not forwarded: the LoadBalancer Service %s uses that port; choose another node port", p.NodePort, p.Protocol, other)})
+		}
+	}
+	return all
+}
+
+func takenBy(ip string, p corev1.ServicePort, other string) wrong {
+	return wrong{portTaken, fmt.Sprintf("%s:%d/%s is not forwarded: the older Service %s uses it; give one of the two another port", ip, p.Port, p.Protocol, other)}
+}
+
+// serves reports whether the status of a built-in load balancer has a port at an address.
+func serves(status corev1.LoadBalancerStatus, ip string, p corev1.ServicePort) bool {
+	return slices.ContainsFunc(status.Ingress, func(i corev1.LoadBalancerIngress) bool {
+		return i.IP == ip && slices.ContainsFunc(i.Ports, func(has corev1.PortStatus) bool { return has.Port == p.Port && has.Protocol == p.Protocol })
+	})
+}
+
+// reservations are the nodes' reserved endpoints for one port of a Service.
+type reservations struct {
+	protocol corev1.Protocol
+	port     int32
+	nodes    []string
+	reserved []api.Reserved // of each of nodes
+	backends []*discoveryv1.EndpointSlice
+}
+
+func (s *state) reservations(svc *corev1.Service, protocol corev1.Protocol, port int32) reservations {
+	r := reservations{protocol: protocol, port: port}
+	for _, record := range s.hub.Index(api.ReservedTerm(protocol, port), "nodes") {
+		r.nodes = append(r.nodes, record.Key.Name)
+		r.reserved = append(r.reserved, api.ReservedOf(reconcile.Object(record).(*corev1.Node)))
+	}
+	if len(r.nodes) == 0 {
+		return r
+	}
+	for _, record := range s.hub.List(endpointSlices, svc.Namespace) {
+		if slice := reconcile.Object(record).(*discoveryv1.EndpointSlice); slice.Labels[discoveryv1.LabelServiceName] == svc.Name {
+			r.backends = append(r.backends, slice)
+		}
+	}
+	return r
+}
+
+// conflict returns at most one conflict at ip, naming the first node that has it. An empty
+// ip stands for a node port.
+func (r reservations) conflict(ip string) []wrong {
+	what := fmt.Sprintf("node port %d/%s", r.port, r.protocol)
+	addr, err := netip.ParseAddr(ip)
+	if err == nil {
+		what = fmt.Sprintf("%s:%d/%s", ip, r.port, r.protocol)
+	} else if ip != "" {
+		return nil
+	}
+	for i, reserved := range r.reserved {
+		switch reserved.Conflict(addr, r.protocol, r.port, r.backends) {
+		case api.HostListens:
+			return []wrong{{portTaken, fmt.Sprintf("%s is not forwarded: a host process on node %s listens there; give the Service another port or stop that process", what, r.nodes[i])}}
+		case api.ClusterEndpoint:
+			return []wrong{{portTaken, fmt.Sprintf("%s is not forwarded: the cluster's API or Consul is reached there; give the Service another port or address", what)}}
+		case api.NoConflict:
+		}
+	}
+	return nil
+}
+
+// free returns the addresses without a conflict, and the conflict of the first other one.
+func (r reservations) free(addresses []string) (free []string, first []wrong) {
+	for _, ip := range addresses {
+		if conflict := r.conflict(ip); len(conflict) == 0 {
+			free = append(free, ip)
+		} else if first == nil {
+			first = conflict
+		}
+	}
+	return free, first
+}
+
+// contested are the index terms of the Services whose conflicts depend on svc.
+func contested(svc *corev1.Service) []string {
+	terms := api.OutsideTerms(svc)
+	if len(terms) == 0 {
+		return nil
+	}
+	for _, p := range svc.Spec.Ports {
+		terms = append(terms, api.BalancerTerm(p), api.NodePortTerm(p.Port))
+		for _, ingress := range svc.Status.LoadBalancer.Ingress {
+			terms = append(terms, api.ExternalTerm(ingress.IP, p))
+		}
+	}
+	return terms
+}

@@ -1,0 +1,126 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+)
+
+// ReservedAnnotation of a Node holds its [Reserved] endpoints as JSON. The node's agent writes it.
+const ReservedAnnotation = "troupe.sh/reserved-endpoints"
+
+// Reserved lists the endpoints that no Service may take over from a node.
+type Reserved struct {
+	// Addresses are the node's IPv4 addresses.
+	Addresses []netip.Addr `json:"addresses,omitempty"`
+	// TCP and UDP are where host processes listen. 0.0.0.0 stands for all Addresses.
+	TCP []netip.AddrPort `json:"tcp,omitempty"`
+	UDP []netip.AddrPort `json:"udp,omitempty"`
+	// Cluster are TCP endpoints that the cluster depends on, such as Consul's.
+	Cluster []netip.AddrPort `json:"cluster,omitempty"`
+}
+
+// ReservedOf reads a Node's annotation. A missing or invalid one reserves nothing.
+func ReservedOf(n *corev1.Node) Reserved {
+	var r Reserved
+	if text := n.Annotations[ReservedAnnotation]; text == "" || json.Unmarshal([]byte(text), &r) != nil {
+		return Reserved{}
+	}
+	return r
+}
+
+// ReservedTerm is the index term that finds the nodes that reserve a port at some address.
+func ReservedTerm(protocol corev1.Protocol, port int32) string {
+	return fmt.Sprintf("reserved=%s/%d", protocol, port)
+}
+
+func (r Reserved) terms() (terms []string) {
+	for _, e := range slices.Concat(r.TCP, r.Cluster) {
+		terms = append(terms, ReservedTerm(corev1.ProtocolTCP, int32(e.Port())))
+	}
+	for _, e := range r.UDP {
+		terms = append(terms, ReservedTerm(corev1.ProtocolUDP, int32(e.Port())))
+	}
+	slices.Sort(terms)
+	return slices.Compact(terms)
+}
+
+// Conflict is why a Service cannot have an endpoint.
+type Conflict uint8
+
+// The conflicts with a node's reserved endpoints.
+const (
+	NoConflict      Conflict = iota
+	HostListens              // a host process listens there
+	ClusterEndpoint          // the cluster depends on it
+)
+
+// Conflict reports whether a Service with the given EndpointSlices may be reached at addr
+// and port. An invalid addr stands for a node port, which is on every address of the node.
+//
+// A listener that is itself an endpoint of the Service, such as a hostNetwork pod, is no conflict.
+func (r Reserved) Conflict(addr netip.Addr, protocol corev1.Protocol, port int32, backends []*discoveryv1.EndpointSlice) Conflict {
+	covers := func(e netip.AddrPort) bool {
+		switch {
+		case int32(e.Port()) != port:
+			return false
+		case e.Addr().IsUnspecified():
+			return !addr.IsValid() || slices.Contains(r.Addresses, addr)
+		case !addr.IsValid():
+			return slices.Contains(r.Addresses, e.Addr())
+		}
+		return e.Addr() == addr
+	}
+	var listeners []netip.AddrPort
+	switch protocol {
+	case corev1.ProtocolTCP:
+		if slices.ContainsFunc(r.Cluster, covers) {
+			return ClusterEndpoint
+		}
+		listeners = r.TCP
+	case corev1.ProtocolUDP:
+		listeners = r.UDP
+	}
+	if slices.ContainsFunc(listeners, covers) && !r.isBackend(protocol, port, backends) {
+		return HostListens
+	}
+	return NoConflict
+}
+
+// isBackend reports whether one of the slices has an endpoint at a port of this node.
+func (r Reserved) isBackend(protocol corev1.Protocol, port int32, backends []*discoveryv1.EndpointSlice) bool {
+	for _, slice := range backends {
+		if !slices.ContainsFunc(slice.Ports, func(p discoveryv1.EndpointPort) bool {
+			return p.Port != nil && *p.Port == port && p.Protocol != nil && *p.Protocol == protocol
+		}) {
+			continue
+		}
+		for _, e := range slice.Endpoints {
+			for _, text := range e.Addresses {
+				if addr, err := netip.ParseAddr(text); err == nil && slices.Contains(r.Addresses, addr) {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// Ranges are the addresses that the cluster allocates. No Service may use one as an external address.
+type Ranges struct{ Pods, Services netip.Prefix }
+
+// Containing names the range that contains ip; it is empty if none does.
+func (r Ranges) Containing(ip string) string {
+	addr, _ := netip.ParseAddr(ip) // no prefix contains the zero Addr
+	switch addr = addr.Unmap(); {
+	case r.Pods.Contains(addr):
+		return fmt.Sprintf("the pod range %s", r.Pods)
+	case r.Services.Contains(addr):
+		return fmt.Sprintf("the service range %s", r.Services)
+	}
+	return ""
+}

@@ -1,0 +1,48 @@
+package apiserver
+
+import (
+	"context"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+	kadmission "k8s.io/apiserver/pkg/admission"
+	"k8s.io/kubernetes/pkg/apis/core"
+	"k8s.io/kubernetes/plugin/pkg/admission/network/denyserviceexternalips"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+// ExternalIPs is the policy for the externalIPs of Services. It applies only to addresses
+// that a request adds, so a stored Service can always be updated.
+type ExternalIPs struct {
+	Ranges api.Ranges // addresses in them are invalid
+	Deny   bool       // enables Kubernetes' admission plugin DenyServiceExternalIPs
+}
+
+func (e ExternalIPs) validate(ctx context.Context, req kadmission.Attributes) error {
+	svc, ok := req.GetObject().(*core.Service)
+	if !ok || req.GetSubresource() != "" {
+		return nil
+	}
+	old, _ := req.GetOldObject().(*core.Service)
+	var errs field.ErrorList
+	for i, ip := range svc.Spec.ExternalIPs {
+		if in := e.Ranges.Containing(ip); in != "" && (old == nil || !slices.Contains(old.Spec.ExternalIPs, ip)) {
+			errs = append(errs, field.Invalid(field.NewPath("spec", "externalIPs").Index(i), ip, "must not be in "+in))
+		}
+	}
+	if len(errs) > 0 {
+		return apierrors.NewInvalid(core.Kind("Service"), svc.Name, errs)
+	}
+	if !e.Deny {
+		return nil
+	}
+	plugins := kadmission.NewPlugins()
+	denyserviceexternalips.Register(plugins)
+	plugin, err := plugins.InitPlugin(denyserviceexternalips.PluginName, nil, kadmission.PluginInitializers{})
+	if err != nil {
+		return apierrors.NewInternalError(err)
+	}
+	return plugin.(kadmission.ValidationInterface).Validate(ctx, req, nil)
+}

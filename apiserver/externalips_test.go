@@ -1,0 +1,48 @@
+package apiserver
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	kadmission "k8s.io/apiserver/pkg/admission"
+	"k8s.io/kubernetes/pkg/apis/core"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+func TestExternalIPsPolicy(t *testing.T) {
+	const allowed, invalid, forbidden = metav1.StatusReasonUnknown, metav1.StatusReasonInvalid, metav1.StatusReasonForbidden
+	service := func(ips string) *core.Service {
+		return &core.Service{Spec: core.ServiceSpec{ExternalIPs: strings.Fields(ips)}}
+	}
+	for _, c := range []struct {
+		deny        bool
+		stored, ips string // no stored addresses: a create
+		want        metav1.StatusReason
+	}{
+		{false, "", "192.0.2.7", allowed},
+		{false, "", "192.0.2.7 10.96.0.10", invalid},
+		{false, "192.0.2.7", "10.244.3.4", invalid},
+		{false, "10.96.0.10", "10.96.0.10 192.0.2.7", allowed},
+		{true, "", "", allowed},
+		{true, "", "192.0.2.7", forbidden},
+		{true, "192.0.2.7 10.96.0.10", "10.96.0.10", allowed},
+		{true, "192.0.2.7", "192.0.2.7 192.0.2.8", forbidden},
+	} {
+		policy := ExternalIPs{Deny: c.deny, Ranges: api.Ranges{Pods: netip.MustParsePrefix("10.244.0.0/16"), Services: netip.MustParsePrefix("10.96.0.0/16")}}
+		var old runtime.Object
+		operation := kadmission.Create
+		if c.stored != "" {
+			old, operation = service(c.stored), kadmission.Update
+		}
+		err := policy.validate(t.Context(), kadmission.NewAttributesRecord(service(c.ips), old, core.Kind("Service").WithVersion("v1"), "default", "web",
+			core.Resource("services").WithVersion("v1"), "", operation, nil, false, nil))
+		if apierrors.ReasonForError(err) != c.want || (err == nil) != (c.want == allowed) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

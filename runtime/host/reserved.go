@@ -1,0 +1,198 @@
+package host
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+const (
+	// maxListeners bounds the annotation for each protocol; the lowest ports are kept.
+	maxListeners = 1000
+	// resolveEvery is how long the addresses of a peer's host name are reused.
+	resolveEvery = time.Minute
+	resolveWait  = time.Second
+
+	// Socket states in /proc/net.
+	tcpListen   = "0A"
+	unconnected = "07"
+)
+
+// Reservations finds the endpoints that Services must not take over from this host.
+type Reservations struct {
+	Ranges  api.Ranges
+	APIPort uint16 // reserved on all addresses, also while nothing listens there
+	// Public is the host's address behind NAT and Private the one that it is translated to.
+	// Without NAT, Private is invalid.
+	Public, Private netip.Addr
+	// ConsulHost and ConsulPort are where the agent reaches Consul by TCP, if it does.
+	ConsulHost string
+	ConsulPort uint16
+
+	mu       sync.Mutex
+	udp      map[netip.AddrPort]bool // of the previous scan; nil before the first
+	consul   []netip.Addr
+	resolved time.Time
+}
+
+// Scan returns the endpoints as they are now, sorted.
+func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	links, err := netlink.AddrList(nil, netlink.FAMILY_V4)
+	if err != nil {
+		return api.Reserved{}, fmt.Errorf("list addresses: %w", err)
+	}
+	var out api.Reserved
+	for _, a := range links {
+		if addr, ok := netip.AddrFromSlice(a.IP.To4()); ok && r.external(addr) {
+			out.Addresses = append(out.Addresses, addr)
+		}
+	}
+	if r.Private.IsValid() {
+		out.Addresses = append(out.Addresses, r.Public)
+	}
+	slices.SortFunc(out.Addresses, netip.Addr.Compare)
+	out.Addresses = slices.Compact(out.Addresses)
+
+	tcp, err := sockets("tcp", tcpListen)
+	if err != nil {
+		return api.Reserved{}, err
+	}
+	udp, err := sockets("udp", unconnected)
+	if err != nil {
+		return api.Reserved{}, err
+	}
+	cluster := []netip.AddrPort{netip.AddrPortFrom(netip.IPv4Unspecified(), r.APIPort)}
+	for _, addr := range r.consulAddrs(ctx) {
+		cluster = append(cluster, netip.AddrPortFrom(addr, r.ConsulPort))
+	}
+	out.TCP, out.UDP, out.Cluster = r.reachable(tcp), r.reachable(r.lasting(udp)), r.reachable(cluster)
+	return out, nil
+}
+
+// external reports whether a Service could claim addr.
+func (r *Reservations) external(addr netip.Addr) bool {
+	return addr.Is4() && addr.IsGlobalUnicast() && r.Ranges.Containing(addr.String()) == ""
+}
+
+// reachable keeps the endpoints that a Service could take over, and sorts them by port.
+func (r *Reservations) reachable(all []netip.AddrPort) (out []netip.AddrPort) {
+	for _, e := range all {
+		switch addr := e.Addr().Unmap(); {
+		case addr.IsUnspecified(): // also [::], which accepts IPv4 by default
+			out = append(out, netip.AddrPortFrom(netip.IPv4Unspecified(), e.Port()))
+		case addr == r.Private:
+			out = append(out, netip.AddrPortFrom(addr, e.Port()), netip.AddrPortFrom(r.Public, e.Port()))
+		case r.external(addr):
+			out = append(out, netip.AddrPortFrom(addr, e.Port()))
+		}
+	}
+	slices.SortFunc(out, func(a, b netip.AddrPort) int {
+		if a.Port() != b.Port() {
+			return int(a.Port()) - int(b.Port())
+		}
+		return a.Compare(b)
+	})
+	out = slices.Compact(out)
+	return out[:min(len(out), maxListeners)]
+}
+
+// lasting drops the UDP sockets that the previous scan did not see. Clients use unconnected
+// sockets too, and each would otherwise cause two writes of the Node.
+func (r *Reservations) lasting(udp []netip.AddrPort) []netip.AddrPort {
+	before := r.udp
+	r.udp = map[netip.AddrPort]bool{}
+	for _, e := range udp {
+		r.udp[e] = true
+	}
+	return slices.DeleteFunc(udp, func(e netip.AddrPort) bool { return before != nil && !before[e] })
+}
+
+// consulAddrs resolves ConsulHost. While that fails, the last known addresses stay reserved.
+func (r *Reservations) consulAddrs(ctx context.Context) []netip.Addr {
+	if r.ConsulHost != "" && time.Since(r.resolved) >= resolveEvery {
+		ctx, cancel := context.WithTimeout(ctx, resolveWait)
+		defer cancel()
+		if addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip4", r.ConsulHost); err == nil {
+			r.consul = addrs
+		}
+		r.resolved = time.Now()
+	}
+	return r.consul
+}
+
+// sockets lists the local endpoints of a protocol's IPv4 and IPv6 sockets in a state.
+func sockets(protocol, state string) (all []netip.AddrPort, err error) {
+	for _, table := range []string{protocol, protocol + "6"} {
+		// Not /proc/net, which follows the main thread even into a pod's network namespace.
+		f, err := os.Open("/proc/thread-self/net/" + table)
+		if errors.Is(err, fs.ErrNotExist) { // a kernel without IPv6
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		found, err := parseSockets(f, state)
+		if err = errors.Join(err, f.Close()); err != nil {
+			return nil, fmt.Errorf("read %s: %w", f.Name(), err)
+		}
+		all = append(all, found...)
+	}
+	return all, nil
+}
+
+// parseSockets reads a socket table in the format of /proc/net/tcp.
+func parseSockets(table io.Reader, state string) (found []netip.AddrPort, err error) {
+	lines := bufio.NewScanner(table)
+	lines.Scan() // the header
+	for lines.Scan() {
+		fields := strings.Fields(lines.Text())
+		if len(fields) < 4 {
+			return nil, fmt.Errorf("unexpected line %q", lines.Text())
+		}
+		if fields[3] == state {
+			e, err := parseEndpoint(fields[1])
+			if err != nil {
+				return nil, err
+			}
+			found = append(found, e)
+		} else if state == tcpListen {
+			break // listeners come first, and there may be a great many connections
+		}
+	}
+	return found, lines.Err()
+}
+
+// parseEndpoint reads ADDRESS:PORT in hexadecimal. The address is 32-bit words in host byte order.
+func parseEndpoint(text string) (netip.AddrPort, error) {
+	words, portText, _ := strings.Cut(text, ":")
+	port, err := strconv.ParseUint(portText, 16, 16)
+	var raw []byte
+	for ; err == nil && len(words) >= 8; words = words[8:] {
+		var word uint64
+		word, err = strconv.ParseUint(words[:8], 16, 32)
+		raw = binary.NativeEndian.AppendUint32(raw, uint32(word))
+	}
+	addr, ok := netip.AddrFromSlice(raw)
+	if err != nil || !ok {
+		return netip.AddrPort{}, fmt.Errorf("unexpected socket address %q", text)
+	}
+	return netip.AddrPortFrom(addr, uint16(port)), nil
+}
