@@ -240,7 +240,7 @@ func (d MachineDeps) firewall() firewall.Config {
 func (d MachineDeps) workers(worker actor.Producer) pods.Config {
 	return pods.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Volumes: at(d.System, volumesPath),
-		Feed: d.Feed, Runtime: d.Runtime, Disk: d.Disk, Worker: worker,
+		Feed: d.Feed, Runtime: d.Runtime, Disk: d.Disk, Worker: worker, Confinement: d.Machine.Confinement,
 	}
 }
 

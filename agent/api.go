@@ -37,6 +37,7 @@ func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 	was := past.New(past.Config{Store: a.History, Node: a.Node, Others: a.Histories})
 	c.Store = storage.New(storage.Config{Hub: a.Replica(), Commit: a.commit, Verify: a.Verify, Past: was.State, Services: a.Services})
 	c.Ready, c.Done, c.Log, c.Spans, own.Spans = a.ready, a.done, a.Log, a.Spans, a.Spans
+	c.ExternalIPs.Ranges = a.Ranges()
 	api := &API{Store: c.Store}
 	calls, err := inside(func() http.Handler { return api.REST.Handler(api.GRPC) })
 	if err != nil {

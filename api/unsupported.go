@@ -31,10 +31,9 @@ type rule struct {
 }
 
 const (
-	noVolume  = "use a persistentVolumeClaim: of the default class, or of this storage's CSI driver"
-	noBundle  = "put it into a ConfigMap or Secret and project that"
-	noSELinux = "the container runs without it"
-	onlyIPv4  = "endpoints have IPv4 addresses"
+	noVolume = "use a persistentVolumeClaim: of the default class, or of this storage's CSI driver"
+	noBundle = "put it into a ConfigMap or Secret and project that"
+	onlyIPv4 = "endpoints have IPv4 addresses"
 )
 
 // rules is every field of the specs of the kinds, by its path. A field that is
@@ -134,14 +133,14 @@ var rules = map[string]rule{
 	"Pod.tolerations":                   {verdict: acts},
 	"Pod.topologySpreadConstraints":     {verdict: acts},
 
-	"Pod.securityContext.appArmorProfile":          {ignores, "the runtime's own profile stands", nil},
+	"Pod.securityContext.appArmorProfile":          {verdict: acts},
 	"Pod.securityContext.fsGroup":                  {verdict: acts},
 	"Pod.securityContext.fsGroupChangePolicy":      {verdict: acts},
 	"Pod.securityContext.runAsGroup":               {verdict: acts},
 	"Pod.securityContext.runAsNonRoot":             {verdict: acts},
 	"Pod.securityContext.runAsUser":                {verdict: acts},
-	"Pod.securityContext.seLinuxChangePolicy":      {ignores, noSELinux, nil},
-	"Pod.securityContext.seLinuxOptions":           {ignores, noSELinux, nil},
+	"Pod.securityContext.seLinuxChangePolicy":      {verdict: acts},
+	"Pod.securityContext.seLinuxOptions":           {verdict: acts},
 	"Pod.securityContext.seccompProfile":           {verdict: acts},
 	"Pod.securityContext.supplementalGroups":       {verdict: acts},
 	"Pod.securityContext.supplementalGroupsPolicy": {ignores, "groups are merged with the image's", []string{"Merge"}},
@@ -183,7 +182,7 @@ var rules = map[string]rule{
 	"Pod.containers[].workingDir":                       {verdict: acts},
 
 	"Pod.containers[].securityContext.allowPrivilegeEscalation": {verdict: acts},
-	"Pod.containers[].securityContext.appArmorProfile":          {ignores, "the runtime's own profile stands", nil},
+	"Pod.containers[].securityContext.appArmorProfile":          {verdict: acts},
 	"Pod.containers[].securityContext.capabilities":             {verdict: acts},
 	"Pod.containers[].securityContext.privileged":               {verdict: acts},
 	"Pod.containers[].securityContext.procMount":                {verdict: acts},
@@ -191,7 +190,7 @@ var rules = map[string]rule{
 	"Pod.containers[].securityContext.runAsGroup":               {verdict: acts},
 	"Pod.containers[].securityContext.runAsNonRoot":             {verdict: acts},
 	"Pod.containers[].securityContext.runAsUser":                {verdict: acts},
-	"Pod.containers[].securityContext.seLinuxOptions":           {ignores, noSELinux, nil},
+	"Pod.containers[].securityContext.seLinuxOptions":           {verdict: acts},
 	"Pod.containers[].securityContext.seccompProfile":           {verdict: acts},
 	"Pod.containers[].securityContext.windowsOptions":           {ignores, "the machines run linux", nil},
 

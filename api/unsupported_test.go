@@ -25,7 +25,7 @@ func TestUnsupported(t *testing.T) {
 	one := resource.NewQuantity(1, resource.BinarySI)
 	p := &corev1.Pod{Spec: corev1.PodSpec{
 		EphemeralContainers: []corev1.EphemeralContainer{{
-			EphemeralContainerCommon: corev1.EphemeralContainerCommon{VolumeDevices: []corev1.VolumeDevice{{}}, SecurityContext: &corev1.SecurityContext{SELinuxOptions: &corev1.SELinuxOptions{Level: "s0"}}},
+			EphemeralContainerCommon: corev1.EphemeralContainerCommon{VolumeDevices: []corev1.VolumeDevice{{}}, SecurityContext: &corev1.SecurityContext{SELinuxOptions: &corev1.SELinuxOptions{}, WindowsOptions: &corev1.WindowsSecurityContextOptions{RunAsUserName: new("u")}}},
 			TargetContainerName:      "x",
 		}},
 		InitContainers:        []corev1.Container{{Name: "init", RestartPolicy: ptr.To(corev1.ContainerRestartPolicyAlways), Resources: corev1.ResourceRequirements{Claims: []corev1.ResourceClaim{{Name: "r"}}}}},
@@ -47,7 +47,7 @@ func TestUnsupported(t *testing.T) {
 	}}
 	rc := &corev1.ReplicationController{Spec: corev1.ReplicationControllerSpec{Template: &corev1.PodTemplateSpec{Spec: p.Spec}}}
 
-	warned := []string{"ephemeralContainers[0].securityContext.seLinuxOptions"}
+	warned := []string{"ephemeralContainers[0].securityContext.windowsOptions"}
 	refused := []string{"containers[0].env[1].valueFrom.fileKeyRef", "initContainers[0].resources.claims"}
 	for o, prefix := range map[api.Object]string{
 		p: "spec.", rc: "spec.template.spec.",

@@ -31,6 +31,8 @@ type admission struct {
 	log        *slog.Logger
 	authorizer authorizer.Authorizer
 	audiences  []string // of tokens for this API
+
+	externalIPs ExternalIPs
 }
 
 var (
@@ -95,6 +97,9 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) error {
 		return mayDelete(req)
 	case kadmission.Connect:
 		return nil
+	}
+	if err := a.externalIPs.validate(ctx, req); err != nil {
+		return err
 	}
 	kind := api.KindFor(req.GetResource().GroupResource().String())
 	var o api.Object // nil: a sub-resource with nothing to look at, or nothing that is stored

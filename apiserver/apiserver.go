@@ -75,6 +75,8 @@ type Config struct {
 	// Also are handlers of further paths, by their [http.ServeMux] patterns: behind the
 	// same filters, for whoever may make requests at all.
 	Also map[string]http.Handler
+	// ExternalIPs restricts the externalIPs of Services.
+	ExternalIPs ExternalIPs
 	// Audit hears of all requests; nil: there is none.
 	Audit *auditlog.Log
 	// Done ends what runs beside requests; nil: the process does.

@@ -40,7 +40,7 @@ func (s *Server) install() error {
 			return err
 		}
 	}
-	s.admission = admission{store: s.config.Store, log: s.config.Log, authorizer: s.may, audiences: s.audiences()}
+	s.admission = admission{store: s.config.Store, log: s.config.Log, authorizer: s.may, audiences: s.audiences(), externalIPs: s.config.ExternalIPs}
 	s.admission.rules = rules.New(rules.Config{Hub: s.config.Store.Hub(), API: own, Authorizer: s.may, Done: s.config.Done, BuiltIn: s.admission.own})
 	storages, err := s.config.Store.Storages(around)
 	if err != nil {

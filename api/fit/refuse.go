@@ -23,11 +23,17 @@ const (
 	taints   = "TaintToleration"
 )
 
+// Reasons for pods that a node cannot confine as they ask.
+const (
+	SysctlForbidden = "SysctlForbidden"
+	AppArmor        = "AppArmor"
+)
+
 // Refused tells whether a pod has failed because its machine did not take it.
 func Refused(pod *corev1.Pod) bool {
 	reason := pod.Status.Reason
 	return pod.Status.Phase == corev1.PodFailed && pod.Status.StartTime == nil &&
-		(strings.HasPrefix(reason, outOf) || slices.Contains([]string{os, affinity, ports, taints}, reason))
+		(strings.HasPrefix(reason, outOf) || slices.Contains([]string{os, affinity, ports, taints, SysctlForbidden, AppArmor}, reason))
 }
 
 // Refusal is why a machine does not take a pod that it was given.

@@ -143,7 +143,7 @@ func TestWhatAMachineMayWrite(t *testing.T) {
 		"a label of the kubelet":        stored(t, s, "n1", label(corev1.LabelHostname)),
 		"a label less":                  stored(t, s, "n1", func(n *corev1.Node) { delete(n.Labels, "zone") }),
 		"its address":                   stored(t, s, "n1", func(n *corev1.Node) { n.Annotations[api.AddressAnnotation] = "10.0.0.10:7420" }),
-		"its reserved endpoints": stored(t, s, "n1", func(n *corev1.Node) { n.Annotations[api.ReservedAnnotation] = "{}" }),
+		"its reserved endpoints":        stored(t, s, "n1", func(n *corev1.Node) { n.Annotations[api.ReservedAnnotation] = "{}" }),
 		"its pod's status":              change(command.Status, pod("mine", "")),
 		"its pod's address":             change(command.Status, pod("mine", "", at("10.244.0.7"))),
 		"the end of its pod":            {Op: command.Delete, Key: api.KeyOf(pod("mine-ending", "")), UID: "mine-ending"},

@@ -113,6 +113,7 @@ type Mount struct {
 	HostPath, ContainerPath string
 	ReadOnly                bool
 	Propagation             string // "", rslave, rshared
+	Relabel                 bool   // its files get the container's SELinux label, if it has one
 	Device                  bool   // a block volume, which becomes one of [Spec.Devices]
 
 	// Image is mounted instead of a path, by its ID or a name, and cannot be
@@ -168,9 +169,14 @@ type Security struct {
 	ReadOnlyRoot bool
 	NoNewPrivs   bool
 	Seccomp      string // RuntimeDefault, Unconfined, localhost/<file in DATA/seccomp>
-	MaskedPaths  bool   // the usual masked and read-only paths of /proc
-	RunAsNonRoot bool   // refuse to start as user 0
+	AppArmor     string // RuntimeDefault (also if empty), Unconfined, localhost/<loaded profile>
+	SELinux      SELinux
+	MaskedPaths  bool // the usual masked and read-only paths of /proc
+	RunAsNonRoot bool // refuse to start as user 0
 }
+
+// SELinux are the parts of a container's label. If all are empty, it gets none.
+type SELinux struct{ User, Role, Type, Level string }
 
 // State of a container.
 type State string

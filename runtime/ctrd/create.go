@@ -52,6 +52,9 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 		Runtime: p.runtime,
 		Labels:  p.labels(),
 	}
+	if oci.Linux.MountLabel != "" {
+		record.Labels[labelMountLabel] = oci.Linux.MountLabel
+	}
 	defer r.turns.take(ctx, forContainer)()
 	if err := r.record(ctx, p, record); err != nil {
 		return err
@@ -62,7 +65,7 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 	if err := r.fillVolumes(ctx, &p.specInput, oci.Mounts); err != nil {
 		return fmt.Errorf("volumes of image %s: %w", s.Image, err)
 	}
-	return nil
+	return r.relabel(p, oci.Linux.MountLabel)
 }
 
 // plan finds everything that a container needs, and prepares its files.
@@ -101,6 +104,7 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	p := &plan{dir: dir, from: img, runtime: runtime, specInput: specInput{
 		Spec: s, box: box, paths: r.boxes.Paths(box), image: img.config, user: who, oomFloor: r.oomFloor, cdiDirs: r.c.CDIDirs,
 		group: r.groups.of(s.Sandbox, s.ID), blank: r.blankLink(), profiles: filepath.Join(r.c.DataDir, "seccomp"), volumes: dir.volumes(),
+		appArmor: r.appArmor, seLinux: hostLabels,
 	}}
 	if p.mounted, err = r.mountImages(ctx, &p.specInput, dir.images()); err != nil {
 		return nil, err

@@ -91,6 +91,7 @@ type Runtime struct {
 	known       memory
 	strays      strays
 	limits      cpuLimits
+	appArmor    appArmorHost
 	oomFloor    int      // oom_score_adj cannot go below
 	blank       *os.File // the mount namespace of which our shim makes views; nil: there is none
 }
@@ -122,7 +123,7 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Runtime{c: c, client: cl, blobs: contentproxy.NewContentStore(cl.Conn())}
+	r := &Runtime{c: c, client: cl, blobs: contentproxy.NewContentStore(cl.Conn()), appArmor: hostAppArmor()}
 	blobs := &durableBlobs{Store: r.blobs, leases: cl.LeasesService(), log: c.Log}
 	store.Store = layers.Store{Store: blobs}
 	differ.DiffService = client.NewDiffServiceFromClient(diff.NewDiffClient(cl.Conn().(grpc.ClientConnInterface)))

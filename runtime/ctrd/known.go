@@ -26,6 +26,8 @@ type known struct {
 	log     keeper.Log // Path empty: none
 	stdin   bool
 	tty     bool
+	// mountLabel: the SELinux label of its root; empty: none.
+	mountLabel string
 	// internal: part of the sandbox, no container of the pod.
 	internal bool
 	// plain: runc runs it, so its process is one of this machine's.
@@ -100,7 +102,7 @@ func (r *Runtime) remember(c containers.Container) *known {
 		pod:  container.Pod{Namespace: c.Labels[labelNamespace], Name: c.Labels[labelPod], UID: c.Labels[labelUID]},
 		name: c.Labels[labelName], sandbox: c.Labels[labelSandbox], group: c.Labels[labelGroup], cgroup: c.Labels[labelCgroup], image: c.Labels[labelImage],
 		stdin: c.Labels[labelStdin] != "", tty: c.Labels[labelTTY] != "", internal: c.Labels[labelInternal] != "",
-		plain: plain(c.Runtime),
+		plain: plain(c.Runtime), mountLabel: c.Labels[labelMountLabel],
 	}
 	if path := c.Labels[labelLog]; path != "" && r.c.Logs != nil {
 		k.log = keeper.Log{ContainerID: c.ID, Stdout: filepath.Join(r.ioDir(c.ID), "stdout"), Path: path, TTY: k.tty}

@@ -39,6 +39,8 @@ const (
 	labelInternal  = "troupe.sh/internal"
 	labelMounted   = "troupe.sh/mounted-image-" // and a number
 
+	labelMountLabel = "troupe.sh/selinux-mount-label"
+
 	// labelRoot marks snapshots of ours. They are removed with their container,
 	// and not by containerd's garbage collector before it is recorded.
 	labelRoot = "troupe.sh/root"

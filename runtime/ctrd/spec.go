@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -40,6 +41,8 @@ type specInput struct {
 	profiles string // directory of seccomp profiles
 	cdiDirs  []string
 	volumes  string // directory for what the image declares as its volumes
+	appArmor appArmorHost
+	seLinux  func(options []string) (process, files string, err error)
 }
 
 // defaultCaps are what Docker and Kubernetes leave to a container.
@@ -110,7 +113,7 @@ func (in *specInput) oci() (*specs.Spec, error) {
 	if in.Security.MaskedPaths && !in.Security.Privileged {
 		s.Linux.MaskedPaths, s.Linux.ReadonlyPaths = maskedPaths, readonlyPaths
 	}
-	return s, in.seccomp(s)
+	return s, errors.Join(in.seccomp(s), setAppArmor(s, in.Security, in.appArmor), setSELinux(s, in.Spec, in.seLinux))
 }
 
 // args are the command: the container's own replaces the image's entry point

@@ -42,7 +42,7 @@ func (r *Runtime) createTask(ctx context.Context, id string, k *known) error {
 		}
 	}
 	request := &tasks.CreateTaskRequest{
-		ContainerID: id, Rootfs: mount.ToProto(mounts), Terminal: k.tty,
+		ContainerID: id, Rootfs: mount.ToProto(withMountLabel(mounts, k.mountLabel)), Terminal: k.tty,
 		Stdin: r.stdin(id, k), Stdout: k.log.Stdout, Stderr: k.log.Stderr,
 	}
 	if k.stdin && request.Stdout == "" {

@@ -32,6 +32,7 @@ type Machine struct {
 	Shared func(resources ...string) ([]api.Object, uint64, error)
 	// DevicePlugins is the folder where they register; empty: kubelet's.
 	DevicePlugins string
+	Confinement   Confinement
 }
 
 // handler is that of a RuntimeClass.

@@ -146,7 +146,7 @@ type Setting struct {
 // ContainerSpec is one container of a pod, made for the runtime. The error is
 // what Kubernetes calls a CreateContainerConfigError.
 func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint32) (container.Spec, error) {
-	security, err := confinement(p, c, in.Image)
+	security, err := confinement(p, c, in.Image, in.Machine.Confinement)
 	if err != nil {
 		return container.Spec{}, err
 	}
@@ -245,7 +245,7 @@ func Hash(c *corev1.Container) string {
 }
 
 // confinement is a container's security context with its pod's.
-func confinement(p *corev1.Pod, c *corev1.Container, image container.Image) (container.Security, error) {
+func confinement(p *corev1.Pod, c *corev1.Container, image container.Image, node Confinement) (container.Security, error) {
 	sc := securitycontext.DetermineEffectiveSecurityContext(p, c)
 	if err := nonRoot(p, c, sc, image.User); err != nil {
 		return container.Security{}, err
@@ -270,7 +270,7 @@ func confinement(p *corev1.Pod, c *corev1.Container, image container.Image) (con
 		}
 		s.Groups = append(s.Groups, psc.SupplementalGroups...)
 	}
-	s.Seccomp = seccomp(p, c, s.Privileged)
+	s.Seccomp, s.AppArmor, s.SELinux = seccomp(p, c, s.Privileged, node), appArmor(p, c), SELinux(p, c)
 	return s, nil
 }
 
@@ -282,8 +282,8 @@ func capabilities(in []corev1.Capability) []string {
 	return out
 }
 
-// seccomp is RuntimeDefault unless something else is asked for.
-func seccomp(p *corev1.Pod, c *corev1.Container, privileged bool) string {
+// seccomp is RuntimeDefault unless the pod or the node's settings ask for something else.
+func seccomp(p *corev1.Pod, c *corev1.Container, privileged bool, node Confinement) string {
 	var profile *corev1.SeccompProfile
 	if p.Spec.SecurityContext != nil {
 		profile = p.Spec.SecurityContext.SeccompProfile
@@ -292,7 +292,7 @@ func seccomp(p *corev1.Pod, c *corev1.Container, privileged bool) string {
 		profile = c.SecurityContext.SeccompProfile
 	}
 	switch {
-	case privileged:
+	case privileged, profile == nil && node.SeccompUnconfined:
 		return string(corev1.SeccompProfileTypeUnconfined)
 	case profile == nil:
 		return string(corev1.SeccompProfileTypeRuntimeDefault)

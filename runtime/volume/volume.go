@@ -31,6 +31,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
@@ -305,6 +306,7 @@ func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[stri
 		return vol.Name == m.Name && plugin(vol) != ""
 	})
 	out.ReadOnly = out.ReadOnly || files
+	out.Relabel = pod.SELinux(p, &c) != container.SELinux{} && v.managed(p, m.Name, from.Path)
 	if m.RecursiveReadOnly != nil && *m.RecursiveReadOnly == corev1.RecursiveReadOnlyEnabled {
 		return out, fmt.Errorf("recursiveReadOnly: Enabled is %w", ErrUnsupported)
 	}
@@ -340,6 +342,13 @@ func (v *Volumes) mount(p *corev1.Pod, c corev1.Container, i int, paths map[stri
 	}
 	out.HostPath = at
 	return out, nil
+}
+
+// managed reports whether the agent created the volume at path, so that its files may be
+// relabeled. Those of hostPath volumes and of other storage systems belong to others.
+func (v *Volumes) managed(p *corev1.Pod, name, path string) bool {
+	hostPath := slices.ContainsFunc(p.Spec.Volumes, func(vol corev1.Volume) bool { return vol.Name == name && vol.HostPath != nil })
+	return !hostPath && (strings.HasPrefix(path, filepath.Join(v.dir, string(p.UID))+"/") || strings.HasPrefix(path, disk.Dir(filepath.Dir(v.dir))+"/"))
 }
 
 // subPath is the part of the volume that m wants; empty: all of it.

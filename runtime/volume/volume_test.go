@@ -428,3 +428,13 @@ func TestSubPathStaysInside(t *testing.T) {
 		t.Errorf("made outside: %v, %v", made, err)
 	}
 }
+
+func TestOnlyThePodsOwnVolumesAreRelabeled(t *testing.T) {
+	v, _ := volumes(t)
+	p := aPod([]corev1.Volume{empty("own", corev1.EmptyDirVolumeSource{}), host("host", t.TempDir(), "")},
+		corev1.VolumeMount{Name: "own", MountPath: "/own"}, corev1.VolumeMount{Name: "host", MountPath: "/host"})
+	p.Spec.SecurityContext = &corev1.PodSecurityContext{SELinuxOptions: &corev1.SELinuxOptions{Level: "s0:c1,c2"}}
+	if mounts := setup(t, v, p); !mounts[0].Relabel || mounts[1].Relabel {
+		t.Errorf("want only the emptyDir relabeled: %+v", mounts)
+	}
+}

@@ -22,7 +22,7 @@ var reasons = []struct {
 	{regexp.MustCompile(`requests can be classified|different Service CIDRs`), "nothing acts on this kind yet, and who writes one is warned"},
 	{regexp.MustCompile(`pod-level resize with requests and limits add`), "only a pod with resources of its own has them in its status; those of its containers are not summed up there"},
 	{regexp.MustCompile(`Topology Hints`), "the annotation topology-mode is not acted on; trafficDistribution is"},
-	{regexp.MustCompile(`should not launch unsafe`), "a pod may set every sysctl of its own namespaces, unless Pod Security forbids it"},
+	{regexp.MustCompile(`should not launch unsafe`), "by default a pod may set every sysctl of its own namespaces; `--allowed-unsafe-sysctls` restricts that"},
 	{regexp.MustCompile(`CLOSE_WAIT timeout|invalid conntrack state bug|configurable pod resolv.conf`), "its image, or a program in it, is not built for the lab"},
 	{regexp.MustCompile(`should enable privileged commands`), "it needs a kernel with dummy links"},
 }

@@ -53,7 +53,7 @@ func (s *state) judge() (todo []effect) {
 		if e.gone || ran(e.pod) {
 			continue
 		}
-		if e.refused = fit.Refuse(e.pod, s.node, used); e.refused == nil {
+		if e.refused = cmp.Or(s.confinement.Refuse(e.pod), fit.Refuse(e.pod, s.node, used)); e.refused == nil {
 			used.Add(e.pod.UID, fit.Of(e.pod))
 			continue
 		}

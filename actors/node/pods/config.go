@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // Config is what the actor needs.
@@ -25,6 +26,8 @@ type Config struct {
 	Disk     Disk
 	Worker   actor.Producer // podworker.New(…)
 	Sweep    time.Duration  // how often to look for what nobody wants. 0: 30 s
+
+	Confinement pod.Confinement
 }
 
 // Disk is what pods leave in files. runtime/poddir implements it.

@@ -42,6 +42,7 @@ func New(c Config) actor.Producer {
 			config: c, work: work, writer: writer.New(c.Registry, work), state: newState(c.Node),
 			children: map[types.UID]*actor.PID{}, uids: map[string]types.UID{},
 		}
+		w.state.confinement = c.Confinement
 		w.bound = follow.Changes[feed.Change]{What: "the pods of " + c.Node, Begin: w.follow, Apply: w.changed}
 		return w
 	}

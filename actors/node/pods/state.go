@@ -33,6 +33,8 @@ type state struct {
 	survey   survey
 	flight   []origin // of the changes of the commit in flight
 	refusals int      // commits in a row of which something was refused
+
+	confinement pod.Confinement
 }
 
 // phase is where a pod's worker stands. It may start again at any time, and asks

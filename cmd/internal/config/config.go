@@ -63,6 +63,9 @@ type Config struct {
 	RestartBackoff      Duration `json:"restartBackoff,omitempty" flag:"restart-backoff" min:"1ms" max:"5m" default:"10s" doc:"How long a container that ended again waits before its second restart; doubles up to 5m"`
 	PodPidsLimit        int      `json:"podPidsLimit,omitempty" flag:"pod-pids-limit" min:"16" max:"4194304" default:"4096" doc:"How many processes and threads a pod may have at once"`
 	ExclusiveCores      bool     `json:"exclusiveCores,omitempty" flag:"exclusive-cores" default:"false" doc:"Give each Guaranteed pod whose CPU is whole cores these for itself; all other pods share the rest"`
+	SeccompDefault      bool     `json:"seccompDefault,omitempty" flag:"seccomp-default" default:"true" doc:"Apply the RuntimeDefault seccomp profile to containers that specify none; false runs them unconfined, as Kubernetes does"`
+	UnsafeSysctls       string   `json:"allowedUnsafeSysctls,omitempty" flag:"allowed-unsafe-sysctls" format:"sysctls" default:"*" doc:"Comma-separated sysctls, or prefixes ending in *, that pods may set besides the safe ones; * allows all namespaced sysctls, and an empty value only the safe ones, as Kubernetes does"`
+	DenyExternalIPs     bool     `json:"denyServiceExternalIPs,omitempty" flag:"deny-service-external-ips" default:"false" doc:"Reject new externalIPs in Services, with Kubernetes' DenyServiceExternalIPs admission plugin. Set it on every server"`
 	Runtimes            string   `json:"runtimes,omitempty" flag:"runtimes" format:"runtimes" doc:"The handlers that a RuntimeClass may name beside runc, each a shim of containerd or a program like runc: kata=io.containerd.kata.v2,crun=/usr/bin/crun"`
 	KubeletDir          string   `json:"kubeletDir,omitempty" flag:"kubelet-dir" format:"absolute" default:"/var/lib/kubelet" doc:"Where CSI drivers register, and where their volumes and those of NFS and iSCSI are mounted. The drivers' manifests have to name the same"`
 	CDIDirs             string   `json:"cdiDirs,omitempty" flag:"cdi-dirs" format:"path" default:"/etc/cdi:/var/run/cdi" doc:"The folders whose files describe devices by the Container Device Interface, with colons between them"`
@@ -243,7 +246,8 @@ var formats = map[string]func(string) error{
 		}
 		return nil
 	},
-	"consul": consulAddress,
+	"consul":  consulAddress,
+	"sysctls": checkSysctls,
 	"runtimes": func(s string) error {
 		_, err := Handlers(s)
 		return err

@@ -47,6 +47,9 @@ certsDir: /etc/certs
 registryAuth: /etc/auth.json
 podPidsLimit: 100
 exclusiveCores: true
+seccompDefault: false
+allowedUnsafeSysctls: net.core.*
+denyServiceExternalIPs: true
 nodeCIDRMaskSize: 23
 maxPods: 500
 runtimes: crun=/usr/bin/crun
@@ -72,6 +75,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 		ConsulCA: "/etc/consul/ca.pem", ConsulCert: "/etc/consul/cert.pem", ConsulKey: "/etc/consul/key.pem", ConsulServerName: "server.dc1.consul", Advertise: "10.0.0.1", Port: 7500, PublicMetrics: true, Authentication: "/etc/oidc.yaml",
 		OTLPEndpoint: "http://collector:4317", RestartBackoff: Duration{time.Second}, PodPidsLimit: 100, NodeCIDRMaskSize: 23, MaxPods: 500, CertsDir: "/etc/certs", RegistryAuth: "/etc/auth.json",
 		ExclusiveCores: true, Runtimes: "crun=/usr/bin/crun", KubeletDir: "/opt/kubelet", CDIDirs: "/opt/cdi",
+		UnsafeSysctls: "net.core.*", DenyExternalIPs: true,
 		HistoryAge: Duration{24 * time.Hour}, HistorySize: 100,
 		ImageGC: ImageGC{HighPercent: 70, LowPercent: 60, MinAge: Duration{5 * time.Minute}},
 		Failure: Failure{
@@ -156,7 +160,7 @@ func TestProblems(t *testing.T) {
 		"name: a\n---\nname: b":                  `f:2: a second document: a configuration is one`,
 		"name: a\n  b: c":                        `f:2: no YAML: mapping values are not allowed in this context`,
 		"name: \"a":                              `f:1: no YAML: found unexpected end of stream`,
-		"<<: {name: a}":                          `f:1: unknown key "<<": there are name, dataDir, runDir, socket, containerd, containerdNamespace, cgroupParent, podCIDR, nodeCIDRMaskSize, maxPods, serviceCIDR, clusterDomain, cluster, consul, consulToken, consulCA, consulCert, consulKey, consulServerName, advertise, port, authenticationConfig, publicMetrics, logLevel, otlpEndpoint, restartBackoff, podPidsLimit, exclusiveCores, runtimes, kubeletDir, cdiDirs, certsDir, registryAuth, historyAge, historySize, imageGC, failure, limits, audit`,
+		"<<: {name: a}":                          `f:1: unknown key "<<": there are name, dataDir, runDir, socket, containerd, containerdNamespace, cgroupParent, podCIDR, nodeCIDRMaskSize, maxPods, serviceCIDR, clusterDomain, cluster, consul, consulToken, consulCA, consulCert, consulKey, consulServerName, advertise, port, authenticationConfig, publicMetrics, logLevel, otlpEndpoint, restartBackoff, podPidsLimit, exclusiveCores, seccompDefault, allowedUnsafeSysctls, denyServiceExternalIPs, runtimes, kubeletDir, cdiDirs, certsDir, registryAuth, historyAge, historySize, imageGC, failure, limits, audit`,
 		"limits: {writes: 0}\nname: _\nfoo: 1\n": "f:1: limits.writes: 0 is not between 1 and 100000\nf:2: name: \"_\": a lowercase",
 	} {
 		c := Default()

@@ -55,7 +55,7 @@ func (p *process) serve(ctx context.Context, listener net.Listener) error {
 	if p.alone != nil {
 		config.Identify = p.alone.identify
 	}
-	config.Streams = streams
+	config.Streams, config.ExternalIPs.Deny = streams, p.settings.DenyExternalIPs
 	var err error
 	if config.Tokens, err = p.issuer(); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/images"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cmd/internal/build"
+	"github.com/troupe-sh/troupe/cmd/internal/config"
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/firewall"
@@ -18,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/netproxy/route"
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/ctrd"
 	"github.com/troupe-sh/troupe/runtime/host"
 	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/poddir"
@@ -65,6 +67,10 @@ func (p *process) startMachine(ctx context.Context) error {
 		ClusterDomain: p.settings.ClusterDomain, ClusterDNS: p.settings.Services.DNS(), Services: wanted.Services,
 		Shared: wanted.All, DevicePlugins: p.devicePlugins(),
 		DNS: func() container.DNS { return *p.dns.Load() },
+		Confinement: pod.Confinement{
+			SeccompUnconfined: !p.settings.SeccompDefault, AppArmor: ctrd.AppArmorEnabled(),
+			RestrictSysctls: p.settings.UnsafeSysctls != "*", UnsafeSysctls: config.Sysctls(p.settings.UnsafeSysctls),
+		},
 	}
 	p.names = server.New(server.Config{
 		Addr: netip.AddrPortFrom(m.ClusterDNS, dnsPort), Upstreams: p.resolvers, Clients: p.settings.Pods, Log: p.log,

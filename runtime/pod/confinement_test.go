@@ -1,0 +1,80 @@
+package pod
+
+import (
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+func secured(p *corev1.PodSecurityContext, c *corev1.SecurityContext) *corev1.Pod {
+	return &corev1.Pod{Spec: corev1.PodSpec{SecurityContext: p, Containers: []corev1.Container{{Name: "c", SecurityContext: c}}}}
+}
+
+func TestWhichPodsANodeRejects(t *testing.T) {
+	sysctl := func(name string) *corev1.Pod {
+		return secured(&corev1.PodSecurityContext{Sysctls: []corev1.Sysctl{{Name: name, Value: "1"}}}, nil)
+	}
+	profile := func(kind corev1.AppArmorProfileType) *corev1.Pod {
+		return secured(nil, &corev1.SecurityContext{AppArmorProfile: &corev1.AppArmorProfile{Type: kind}})
+	}
+	restricted := Confinement{RestrictSysctls: true, UnsafeSysctls: []string{"kernel.msg*", "net.core.somaxconn"}}
+	for name, c := range map[string]struct {
+		node Confinement
+		pod  *corev1.Pod
+		want string
+	}{
+		"any sysctl by default":        {Confinement{}, sysctl("net.ipv4.ip_forward"), ""},
+		"a safe sysctl":                {restricted, sysctl("net/ipv4/tcp_syncookies"), ""},
+		"a listed sysctl":              {restricted, sysctl("net.core.somaxconn"), ""},
+		"a sysctl by prefix":           {restricted, sysctl("kernel.msgmax"), ""},
+		"a name is no prefix":          {restricted, sysctl("net.core.somaxconn2"), "SysctlForbidden"},
+		"an unsafe sysctl":             {restricted, sysctl("net.ipv4.ip_forward"), "SysctlForbidden"},
+		"a profile without AppArmor":   {Confinement{}, profile(corev1.AppArmorProfileTypeRuntimeDefault), "AppArmor"},
+		"Unconfined without AppArmor":  {Confinement{}, profile(corev1.AppArmorProfileTypeUnconfined), ""},
+		"a profile where there is one": {Confinement{AppArmor: true}, profile(corev1.AppArmorProfileTypeRuntimeDefault), ""},
+	} {
+		got := ""
+		if refusal := c.node.Refuse(c.pod); refusal != nil {
+			got = refusal.Reason
+		}
+		if got != c.want {
+			t.Errorf("%s: reason %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestProfilesAndLabelsReachTheRuntime(t *testing.T) {
+	type profiles struct {
+		seccomp, appArmor string
+		seLinux           container.SELinux
+	}
+	ofPod := &corev1.PodSecurityContext{
+		SeccompProfile:  &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
+		AppArmorProfile: &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeLocalhost, LocalhostProfile: new("web")},
+		SELinuxOptions:  &corev1.SELinuxOptions{Level: "s0:c1,c2"},
+	}
+	for name, c := range map[string]struct {
+		pod  *corev1.Pod
+		want profiles
+	}{
+		"none": {secured(nil, nil), profiles{seccomp: "Unconfined"}},
+		"the pod's": {
+			secured(ofPod, &corev1.SecurityContext{SELinuxOptions: &corev1.SELinuxOptions{}}),
+			profiles{"RuntimeDefault", "localhost/web", container.SELinux{Level: "s0:c1,c2"}},
+		},
+		"the container's": {
+			secured(ofPod, &corev1.SecurityContext{
+				AppArmorProfile: &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeUnconfined}, SELinuxOptions: &corev1.SELinuxOptions{Type: "spc_t"},
+			}),
+			profiles{"RuntimeDefault", "Unconfined", container.SELinux{Type: "spc_t"}},
+		},
+	} {
+		in := Setting{Machine: Machine{Memory: 1 << 30, Confinement: Confinement{SeccompUnconfined: true}}}
+		s, err := ContainerSpec(c.pod, &c.pod.Spec.Containers[0], in, 0)
+		if got := (profiles{s.Security.Seccomp, s.Security.AppArmor, s.Security.SELinux}); err != nil || got != c.want {
+			t.Errorf("%s: %+v, %v; want %+v", name, got, err, c.want)
+		}
+	}
+}

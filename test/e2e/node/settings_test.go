@@ -1,0 +1,37 @@
+//go:build integration
+
+package node_test
+
+import (
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func TestSecuritySettings(t *testing.T) {
+	t.Parallel()
+	h := e2e.StartWith(t, lab.Options{
+		Containerd: lab.StartContainerd(t),
+		Flags:      []string{"--seccomp-default=false", "--allowed-unsafe-sysctls=", "--deny-service-external-ips"},
+	}, "busybox")
+	for name, sysctl := range map[string]string{"safe": "net.ipv4.tcp_syncookies", "unsafe": "net.core.somaxconn"} {
+		h.TroupeIn(`{apiVersion: v1, kind: Pod, metadata: {name: `+name+`}, spec: {restartPolicy: Never,
+  securityContext: {sysctls: [{name: `+sysctl+`, value: "1"}]},
+  containers: [{name: c, image: busybox, command: [grep, "Seccomp:", /proc/self/status]}]}}`, "apply", "-f", "-")
+	}
+	if p := e2e.WaitPod(t, h, "unsafe", "is rejected", e2e.InPhase(corev1.PodFailed)); p.Status.Reason != "SysctlForbidden" {
+		t.Errorf("a pod with an unsafe sysctl failed with the reason %q", p.Status.Reason)
+	}
+	e2e.WaitPod(t, h, "safe", "succeeds", e2e.InPhase(corev1.PodSucceeded))
+	if got := strings.TrimSpace(h.Troupe("logs", "safe")); got != "Seccomp:\t0" {
+		t.Errorf("a container without seccompProfile has a filter: %q", got)
+	}
+	service := `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {externalIPs: [192.0.2.7], ports: [{port: 80}]}}`
+	if _, said, code := h.TryTroupe(service, "apply", "-f", "-"); code == 0 || !strings.Contains(said, "external IPs is denied") {
+		t.Errorf("a Service with an external IP: exit code %d, %s", code, said)
+	}
+}
