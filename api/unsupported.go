@@ -105,7 +105,7 @@ var rules = map[string]rule{
 	"Pod.hostIPC":                       {verdict: acts},
 	"Pod.hostNetwork":                   {verdict: acts},
 	"Pod.hostPID":                       {verdict: acts},
-	"Pod.hostUsers":                     {refuses, "pods share the machine's user namespace; leave it out or say true", []string{"true"}},
+	"Pod.hostUsers":                     {verdict: acts},
 	"Pod.hostname":                      {verdict: acts},
 	"Pod.hostnameOverride":              {verdict: acts},
 	"Pod.imagePullSecrets":              {verdict: acts},

@@ -159,14 +159,14 @@ func TestPodsAreFilledInAndChecked(t *testing.T) {
 		t.Errorf("a change of what may not change: %v", err)
 	}
 	unsupported := pod("apart")
-	unsupported.Spec.HostUsers = new(bool)
-	if _, err := pods.Create(ctx, unsupported, none); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.hostUsers: Forbidden: Troupe does not have this yet") {
-		t.Errorf("users of its own: %v", err)
+	unsupported.Spec.ResourceClaims = []corev1.PodResourceClaim{{Name: "gpu", ResourceClaimName: new("gpu")}}
+	if _, err := pods.Create(ctx, unsupported, none); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.resourceClaims: Forbidden: Troupe does not have this yet") {
+		t.Errorf("a pod with a resource claim: %v", err)
 	}
 	rc := controller("apart")
 	rc.Spec.Template.Spec = unsupported.Spec
-	if _, err := s.Client("").CoreV1().ReplicationControllers("default").Create(ctx, rc, none); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.template.spec.hostUsers") {
-		t.Errorf("users of a controller's own: %v", err)
+	if _, err := s.Client("").CoreV1().ReplicationControllers("default").Create(ctx, rc, none); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.template.spec.resourceClaims") {
+		t.Errorf("a template with a resource claim: %v", err)
 	}
 }
 

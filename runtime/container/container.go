@@ -51,6 +51,9 @@ type SandboxSpec struct {
 	Resources    Resources // of the pod as a whole: limits its cgroup
 	QOS          string    // Guaranteed, Burstable, BestEffort: where its cgroup stands
 	RuntimeClass string    // its handler
+
+	// UserNamespace maps its users to unprivileged ones of the host. It excludes HostNetwork, HostIPC and HostPID.
+	UserNamespace bool `json:",omitempty"`
 }
 
 // DNS is a resolver configuration. Zero means the machine's own.

@@ -43,6 +43,12 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 	if err != nil {
 		return err
 	}
+	mounts := oci.Mounts
+	if p.hostRoot != 0 {
+		if oci.Mounts, err = r.redirectBinds(p, mounts); err != nil {
+			return err
+		}
+	}
 	spec, err := typeurl.MarshalAny(oci)
 	if err != nil {
 		return err
@@ -62,7 +68,7 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 	if k := r.remember(record); p.root != nil {
 		k.root.Store(&p.root)
 	}
-	if err := r.fillVolumes(ctx, &p.specInput, oci.Mounts); err != nil {
+	if err := r.fillVolumes(ctx, &p.specInput, mounts); err != nil {
 		return fmt.Errorf("volumes of image %s: %w", s.Image, err)
 	}
 	return r.relabel(p, oci.Linux.MountLabel)
@@ -88,7 +94,7 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	runtime, err := r.runtimeOf(box.RuntimeClass, s.Lease)
+	runtime, hostRoot, err := r.runtimeFor(box, s.Lease)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +110,7 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	p := &plan{dir: dir, from: img, runtime: runtime, specInput: specInput{
 		Spec: s, box: box, paths: r.boxes.Paths(box), image: img.config, user: who, oomFloor: r.oomFloor, cdiDirs: r.c.CDIDirs,
 		group: r.groups.of(s.Sandbox, s.ID), blank: r.blankLink(), profiles: filepath.Join(r.c.DataDir, "seccomp"), volumes: dir.volumes(),
-		appArmor: r.appArmor, seLinux: hostLabels,
+		appArmor: r.appArmor, seLinux: hostLabels, hostRoot: hostRoot,
 	}}
 	if p.mounted, err = r.mountImages(ctx, &p.specInput, dir.images()); err != nil {
 		return nil, err

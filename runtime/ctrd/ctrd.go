@@ -11,6 +11,8 @@
 //	DATA/pods/<sandbox>/containers/<id>/message    the termination message
 //	DATA/pods/<sandbox>/containers/<id>/volumes    what its image declares as volumes
 //	DATA/pods/<sandbox>/containers/<id>/images     other images that it mounts
+//	DATA/pods/<sandbox>/containers/<id>/binds.json in a user namespace: the sources of its bind mounts
+//	RUN/idmapped/<id>                              in a user namespace: its mounts, while it is started
 //	RUN/io/<id>/{stdin,stdout,stderr}              FIFOs, read by the keeper
 //	RUN/blank-mounts                               see [view.Blank]
 package ctrd

@@ -1,6 +1,7 @@
 package ctrd
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 
@@ -33,6 +34,18 @@ func (r *Runtime) runtimeOf(handler string, leased bool) (containers.RuntimeInfo
 		return containers.RuntimeInfo{Name: defaultRuntime}, nil
 	}
 	return containers.RuntimeInfo{}, fmt.Errorf("runtime class handler %q: %w: this machine does not have it: name it in the agent's --runtimes", handler, container.ErrInvalid)
+}
+
+// runtimeFor is what runs a container of a sandbox, and the host ID of the container's root.
+func (r *Runtime) runtimeFor(box container.SandboxSpec, leased bool) (runtime containers.RuntimeInfo, hostRoot uint32, err error) {
+	if runtime, err = r.runtimeOf(box.RuntimeClass, leased); err != nil || !box.UserNamespace {
+		return runtime, 0, err
+	}
+	if hostRoot, err = r.boxes.HostRoot(box.ID); err != nil {
+		return runtime, 0, err
+	}
+	runtime, err = r.userRuntime(cmp.Or(box.RuntimeClass, "runc"), hostRoot)
+	return runtime, hostRoot, err
 }
 
 // plain tells whether runc itself is what runs a container.

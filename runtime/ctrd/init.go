@@ -66,8 +66,11 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return err
 	}
-	runtime, err := r.runtimeOf(s.RuntimeClass, false)
+	runtime, hostRoot, err := r.runtimeFor(s, false)
 	if err != nil {
+		return err
+	}
+	if err := os.Chown(root, int(hostRoot), int(hostRoot)); err != nil { // runc creates mount points there
 		return err
 	}
 	in := specInput{
@@ -77,7 +80,7 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 			Security: container.Security{ReadOnlyRoot: true, NoNewPrivs: true, MaskedPaths: true},
 		},
 		box: s, paths: r.boxes.Paths(s), oomFloor: r.oomFloor, group: r.groups.of(s.ID, id), blank: r.blankLink(),
-		user: specs.User{AdditionalGids: []uint32{0}},
+		user: specs.User{AdditionalGids: []uint32{0}}, hostRoot: hostRoot,
 	}
 	oci, err := in.oci()
 	if err != nil {

@@ -28,6 +28,8 @@ type known struct {
 	tty     bool
 	// mountLabel: the SELinux label of its root; empty: none.
 	mountLabel string
+	// hostRoot: the host ID of its root, if it needs ID-mapped mounts.
+	hostRoot uint32
 	// internal: part of the sandbox, no container of the pod.
 	internal bool
 	// plain: runc runs it, so its process is one of this machine's.
@@ -103,6 +105,9 @@ func (r *Runtime) remember(c containers.Container) *known {
 		name: c.Labels[labelName], sandbox: c.Labels[labelSandbox], group: c.Labels[labelGroup], cgroup: c.Labels[labelCgroup], image: c.Labels[labelImage],
 		stdin: c.Labels[labelStdin] != "", tty: c.Labels[labelTTY] != "", internal: c.Labels[labelInternal] != "",
 		plain: plain(c.Runtime), mountLabel: c.Labels[labelMountLabel],
+	}
+	if id, err := strconv.ParseUint(c.Labels[labelHostRoot], 10, 32); err == nil {
+		k.hostRoot = uint32(id)
 	}
 	if path := c.Labels[labelLog]; path != "" && r.c.Logs != nil {
 		k.log = keeper.Log{ContainerID: c.ID, Stdout: filepath.Join(r.ioDir(c.ID), "stdout"), Path: path, TTY: k.tty}

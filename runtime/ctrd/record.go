@@ -39,6 +39,7 @@ const (
 	labelInternal  = "troupe.sh/internal"
 	labelMounted   = "troupe.sh/mounted-image-" // and a number
 
+	labelHostRoot   = "troupe.sh/host-root" // the host ID of its root, in a user namespace
 	labelMountLabel = "troupe.sh/selinux-mount-label"
 
 	// labelRoot marks snapshots of ours. They are removed with their container,
@@ -65,6 +66,9 @@ func (p *plan) labels() map[string]string {
 		if set {
 			l[key] = "true"
 		}
+	}
+	if p.hostRoot != 0 {
+		l[labelHostRoot] = strconv.FormatUint(uint64(p.hostRoot), 10)
 	}
 	for i, id := range p.mounted {
 		l[labelMounted+strconv.Itoa(i)] = id

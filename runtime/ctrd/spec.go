@@ -41,6 +41,7 @@ type specInput struct {
 	profiles string // directory of seccomp profiles
 	cdiDirs  []string
 	volumes  string // directory for what the image declares as its volumes
+	hostRoot uint32 // the host ID of its root; 0: it has no user namespace
 	appArmor appArmorHost
 	seLinux  func(options []string) (process, files string, err error)
 }
@@ -100,6 +101,7 @@ func (in *specInput) oci() (*specs.Spec, error) {
 	}
 	maps.Copy(s.Annotations, in.Annotations)
 	s.Annotations[groupAnnotation], s.Annotations[view.Annotation] = in.group, in.blank
+	in.userNamespace(s)
 	if err := in.mounts(s); err != nil {
 		return nil, err
 	}

@@ -26,6 +26,7 @@ func (d stateDir) exit() string    { return d.file("exit.json") }
 func (d stateDir) message() string { return d.file("message") }
 func (d stateDir) volumes() string { return d.file("volumes") }
 func (d stateDir) images() string  { return d.file("images") }
+func (d stateDir) binds() string   { return d.file("binds.json") }
 
 // mark says that a container has been started, since now if nobody has said so before.
 func (d stateDir) mark() error {

@@ -82,7 +82,7 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 	if err := r.snapshots.Remove(ctx, id); err != nil && !errdefs.IsNotFound(err) {
 		return fmt.Errorf("its root: %w", kind(err))
 	}
-	if err := r.removeIO(ctx, id); err != nil {
+	if err := errors.Join(r.removeIO(ctx, id), r.unstage(id)); err != nil {
 		return err
 	}
 	if k.sandbox != "" {

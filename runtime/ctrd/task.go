@@ -41,6 +41,17 @@ func (r *Runtime) createTask(ctx context.Context, id string, k *known) error {
 			return fmt.Errorf("its root: %w", kind(err))
 		}
 	}
+	if k.hostRoot != 0 {
+		defer func() {
+			if err := r.unstage(id); err != nil { // tried again when the container is removed
+				r.c.Log.Warn("remove staged ID-mapped mounts", "container", id, "error", err)
+			}
+		}()
+		var err error
+		if mounts, err = r.stage(id, k, mounts); err != nil {
+			return err
+		}
+	}
 	request := &tasks.CreateTaskRequest{
 		ContainerID: id, Rootfs: mount.ToProto(withMountLabel(mounts, k.mountLabel)), Terminal: k.tty,
 		Stdin: r.stdin(id, k), Stdout: k.log.Stdout, Stderr: k.log.Stderr,

@@ -33,6 +33,7 @@ func SandboxSpec(p *corev1.Pod, m Machine) (container.SandboxSpec, error) {
 		Resources:   Limits(p, m),
 		QOS:         string(qosOf(p)),
 	}
+	s.UserNamespace = p.Spec.HostUsers != nil && !*p.Spec.HostUsers
 	s.DNS, _ = DNS(p, m)
 	if !p.Spec.HostNetwork {
 		if s.Hostname = kernelHostname(p, m); len(s.Hostname) > longestKernelHostname {

@@ -25,6 +25,7 @@ var pins = []struct {
 	{"net", unix.CLONE_NEWNET, func(p Paths) string { return p.Net }},
 	{"ipc", unix.CLONE_NEWIPC, func(p Paths) string { return p.IPC }},
 	{"uts", unix.CLONE_NEWUTS, func(p Paths) string { return p.UTS }},
+	{"user", unix.CLONE_NEWUSER, func(p Paths) string { return p.User }},
 }
 
 // pin makes the namespaces that are missing, sets them up and pins them.
@@ -34,6 +35,15 @@ func (s *Store) pin(r record, alive func() uint32) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+	if err := s.repin(p, alive); err != nil {
+		return err
+	}
+	// A user namespace and those that it owns can only be created together.
+	if p.User != "" && slices.ContainsFunc([]string{p.Net, p.IPC, p.UTS, p.User}, func(pin string) bool { return !pinned(pin) }) {
+		if err := errors.Join(s.unwire(r.Spec.ID), s.unpin(r.Spec.ID), os.MkdirAll(dir, 0o755)); err != nil {
+			return err
+		}
+	}
 	if !r.Spec.HostIPC && !mountedShm(p.Shm) {
 		if err := os.MkdirAll(p.Shm, 0o755); err != nil {
 			return err
@@ -41,9 +51,6 @@ func (s *Store) pin(r record, alive func() uint32) error {
 		if err := unix.Mount("shm", p.Shm, "tmpfs", unix.MS_NOEXEC|unix.MS_NOSUID|unix.MS_NODEV, "mode=1777,size=65536k"); err != nil {
 			return fmt.Errorf("mount /dev/shm: %w", err)
 		}
-	}
-	if err := s.repin(p, alive); err != nil {
-		return err
 	}
 	n := s.network()
 	if p.Net != "" && !n.PodCIDR.IsValid() {
@@ -89,13 +96,18 @@ func (s *Store) enter(r record, p Paths, n network) error {
 		case path == "":
 		case !pinned(path):
 			missing |= ns.flag
-		default:
+		case ns.flag != unix.CLONE_NEWUSER: // the thread keeps the host's privileges
 			if err := join(path, ns.flag); err != nil {
 				return err
 			}
 		}
 	}
-	if err := unix.Unshare(missing); err != nil {
+	if missing&unix.CLONE_NEWUSER != 0 {
+		missing &^= unix.CLONE_NEWUSER
+		if err := enterUserOwned(r.HostRoot, p.User); err != nil {
+			return err
+		}
+	} else if err := unix.Unshare(missing); err != nil {
 		return fmt.Errorf("make namespaces: %w", err)
 	}
 	if p.UTS != "" && r.Spec.Hostname != "" {
@@ -208,6 +220,9 @@ func setSysctls(spec container.SandboxSpec) error {
 		if err := namespaced(key, spec); err != nil {
 			return err
 		}
+		if spec.UserNamespace && IPCSysctl(key) {
+			continue // only the namespace's own root may write it, so runc does
+		}
 		path := filepath.Join("/proc/sys", strings.ReplaceAll(key, ".", "/"))
 		if err := os.WriteFile(path, []byte(all[key]), 0o644); err != nil {
 			return fmt.Errorf("sysctl %s=%s: %w", key, all[key], err)
@@ -216,13 +231,18 @@ func setSysctls(spec container.SandboxSpec) error {
 	return nil
 }
 
+// IPCSysctl reports whether a sysctl belongs to the IPC namespace.
+func IPCSysctl(key string) bool {
+	k := strings.ReplaceAll(key, "/", ".")
+	return k == "kernel.sem" || strings.HasPrefix(k, "kernel.shm") || strings.HasPrefix(k, "kernel.msg") || strings.HasPrefix(k, "fs.mqueue.")
+}
+
 // namespaced refuses what would change the machine and not the pod.
 func namespaced(key string, spec container.SandboxSpec) error {
 	k := strings.ReplaceAll(key, "/", ".")
-	ipc := k == "kernel.sem" || strings.HasPrefix(k, "kernel.shm") || strings.HasPrefix(k, "kernel.msg") || strings.HasPrefix(k, "fs.mqueue.")
 	switch {
 	case strings.Contains(key, ".."):
-	case ipc && !spec.HostIPC, strings.HasPrefix(k, "net.") && !spec.HostNetwork:
+	case IPCSysctl(k) && !spec.HostIPC, strings.HasPrefix(k, "net.") && !spec.HostNetwork:
 		return nil
 	}
 	return fmt.Errorf("sysctl %s would change the machine, not the pod: %w", key, container.ErrInvalid)

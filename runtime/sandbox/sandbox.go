@@ -9,6 +9,7 @@
 //	DATA/pods/<id>/{etc-hosts,resolv.conf,hostname}
 //	DATA/addresses/<address>       a symbolic link to the ID that has it
 //	RUN/netns/<id>/{net,ipc,uts}   pinned namespaces
+//	RUN/netns/<id>/user            likewise, with hostUsers: false
 //	RUN/netns/<id>/shm             the pod's /dev/shm
 package sandbox
 
@@ -56,13 +57,15 @@ type Store struct {
 	cores     *cgroup.Cores // nil: all pods share all
 	strays    sync.Map      // names that were warned of
 
+	allocating sync.Mutex // held from choosing a range of user IDs until it is recorded
+
 	mu  sync.Mutex
 	net network
 }
 
 // Paths is where a container of a sandbox finds what it joins. Empty: the machine's own.
 type Paths struct {
-	Net, IPC, UTS               string
+	Net, IPC, UTS, User         string
 	Shm                         string
 	Hosts, ResolvConf, Hostname string
 	Cgroup                      string // the pod's, as a control group's name
@@ -72,6 +75,8 @@ type Paths struct {
 type record struct {
 	Spec container.SandboxSpec
 	Addr netip.Addr
+	// HostRoot is the first of the host IDs that its user namespace maps; 0: it has none.
+	HostRoot uint32 `json:",omitempty"`
 }
 
 // An ID becomes the name of directories, links and control groups, and what
@@ -130,6 +135,9 @@ func (s *Store) Paths(spec container.SandboxSpec) Paths {
 		p.Net = filepath.Join(s.pinDir(spec.ID), "net")
 		p.UTS = filepath.Join(s.pinDir(spec.ID), "uts")
 	}
+	if spec.UserNamespace {
+		p.User = filepath.Join(s.pinDir(spec.ID), "user")
+	}
 	if !spec.HostIPC {
 		p.IPC = filepath.Join(s.pinDir(spec.ID), "ipc")
 		p.Shm = filepath.Join(s.pinDir(spec.ID), "shm")
@@ -165,7 +173,17 @@ func (s *Store) run(spec container.SandboxSpec, alive func() uint32) (container.
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.c.Log.Warn("sandbox record unreadable, made again", "sandbox", spec.ID, "error", err)
 	}
-	rec := record{Spec: spec, Addr: old.Addr}
+	rec := record{Spec: spec, Addr: old.Addr, HostRoot: old.HostRoot}
+	if spec.UserNamespace && (spec.HostNetwork || spec.HostIPC || spec.HostPID) {
+		return container.Sandbox{}, fmt.Errorf("hostUsers: false excludes hostNetwork, hostIPC and hostPID: %w", container.ErrInvalid)
+	}
+	if spec.UserNamespace && rec.HostRoot == 0 {
+		s.allocating.Lock()
+		defer s.allocating.Unlock()
+		if rec.HostRoot, err = s.freeIDs(); err != nil {
+			return container.Sandbox{}, err
+		}
+	}
 	if spec.HostNetwork {
 		rec.Addr = netip.Addr{}
 	} else if rec.Addr, err = s.address(rec, alive); err != nil {
@@ -256,7 +274,7 @@ func (s *Store) Spec(id string) (container.SandboxSpec, bool, error) {
 // ready tells whether everything of the sandbox stands that containers join.
 func (s *Store) ready(r record) bool {
 	p := s.Paths(r.Spec)
-	for _, pin := range []string{p.Net, p.IPC, p.UTS} {
+	for _, pin := range []string{p.Net, p.IPC, p.UTS, p.User} {
 		if pin != "" && !pinned(pin) {
 			return false
 		}

@@ -15,7 +15,7 @@ apiVersion: v1
 kind: Pod
 metadata: {name: double}
 spec:
-  hostUsers: false
+  resourceClaims: [{name: gpu, resourceClaimName: gpu}]
   containers: [{name: shadow, image: nginx}]
 ---
 apiVersion: v1
