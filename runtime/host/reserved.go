@@ -1,19 +1,11 @@
 package host
 
 import (
-	"bufio"
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -28,10 +20,6 @@ const (
 	// resolveEvery is how long the addresses of a peer's host name are reused.
 	resolveEvery = time.Minute
 	resolveWait  = time.Second
-
-	// Socket states in /proc/net.
-	tcpListen   = "0A"
-	unconnected = "07"
 )
 
 // Reservations finds the endpoints that Services must not take over from this host.
@@ -71,7 +59,7 @@ func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
 	slices.SortFunc(out.Addresses, netip.Addr.Compare)
 	out.Addresses = slices.Compact(out.Addresses)
 
-	tcp, err := sockets("tcp", tcpListen)
+	tcp, err := tcpListeners()
 	if err != nil {
 		return api.Reserved{}, err
 	}
@@ -136,63 +124,4 @@ func (r *Reservations) consulAddrs(ctx context.Context) []netip.Addr {
 		r.resolved = time.Now()
 	}
 	return r.consul
-}
-
-// sockets lists the local endpoints of a protocol's IPv4 and IPv6 sockets in a state.
-func sockets(protocol, state string) (all []netip.AddrPort, err error) {
-	for _, table := range []string{protocol, protocol + "6"} {
-		// Not /proc/net, which follows the main thread even into a pod's network namespace.
-		f, err := os.Open("/proc/thread-self/net/" + table)
-		if errors.Is(err, fs.ErrNotExist) { // a kernel without IPv6
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		found, err := parseSockets(f, state)
-		if err = errors.Join(err, f.Close()); err != nil {
-			return nil, fmt.Errorf("read %s: %w", f.Name(), err)
-		}
-		all = append(all, found...)
-	}
-	return all, nil
-}
-
-// parseSockets reads a socket table in the format of /proc/net/tcp.
-func parseSockets(table io.Reader, state string) (found []netip.AddrPort, err error) {
-	lines := bufio.NewScanner(table)
-	lines.Scan() // the header
-	for lines.Scan() {
-		fields := strings.Fields(lines.Text())
-		if len(fields) < 4 {
-			return nil, fmt.Errorf("unexpected line %q", lines.Text())
-		}
-		if fields[3] == state {
-			e, err := parseEndpoint(fields[1])
-			if err != nil {
-				return nil, err
-			}
-			found = append(found, e)
-		} else if state == tcpListen {
-			break // listeners come first, and there may be a great many connections
-		}
-	}
-	return found, lines.Err()
-}
-
-// parseEndpoint reads ADDRESS:PORT in hexadecimal. The address is 32-bit words in host byte order.
-func parseEndpoint(text string) (netip.AddrPort, error) {
-	words, portText, _ := strings.Cut(text, ":")
-	port, err := strconv.ParseUint(portText, 16, 16)
-	var raw []byte
-	for ; err == nil && len(words) >= 8; words = words[8:] {
-		var word uint64
-		word, err = strconv.ParseUint(words[:8], 16, 32)
-		raw = binary.NativeEndian.AppendUint32(raw, uint32(word))
-	}
-	addr, ok := netip.AddrFromSlice(raw)
-	if err != nil || !ok {
-		return netip.AddrPort{}, fmt.Errorf("unexpected socket address %q", text)
-	}
-	return netip.AddrPortFrom(addr, uint16(port)), nil
 }

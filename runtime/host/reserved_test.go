@@ -27,12 +27,17 @@ func TestSocketsFindsListeners(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	found, err := sockets("tcp", tcpListen)
-	if err != nil || !slices.Contains(found, netip.MustParseAddrPort(tcp.Addr().String())) {
-		t.Errorf("listener %s is not among %v: %v", tcp.Addr(), found, err)
-	}
-	if slices.Contains(found, netip.MustParseAddrPort(client.LocalAddr().String())) {
-		t.Errorf("client %s counts as a listener", client.LocalAddr())
+	for name, list := range map[string]func() ([]netip.AddrPort, error){
+		"sock_diag": tcpListeners,
+		"/proc":     func() ([]netip.AddrPort, error) { return sockets("tcp", tcpListen) },
+	} {
+		found, err := list()
+		if err != nil || !slices.Contains(found, netip.MustParseAddrPort(tcp.Addr().String())) {
+			t.Errorf("%s: listener %s is not among %v: %v", name, tcp.Addr(), found, err)
+		}
+		if slices.Contains(found, netip.MustParseAddrPort(client.LocalAddr().String())) {
+			t.Errorf("%s: client %s counts as a listener", name, client.LocalAddr())
+		}
 	}
 }
 
