@@ -42,6 +42,13 @@ func TestEveryFault(t *testing.T) {
 			if *limit > 0 {
 				cases = cases[:min(*limit, len(cases))]
 			}
+			// Power cuts come last: on a lab host that has rebooted, each agent has a mount
+			// namespace of its own, so restarting the agent restarts its containers.
+			isPowerCut := func(c faultCase) bool { return strings.HasPrefix(c.name, "power cut") }
+			cases = slices.Concat(
+				slices.DeleteFunc(slices.Clone(cases), isPowerCut),
+				slices.DeleteFunc(cases, func(c faultCase) bool { return !isPowerCut(c) }),
+			)
 			counts := map[outcome]int{}
 			defer func() {
 				t.Logf("seed %d: %d cases ran: %d %s, %d %s; %d more were %s; %d acknowledged writes are present",
