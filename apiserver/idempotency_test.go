@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -83,7 +84,7 @@ func TestAnExpiredIdempotencyKeyDoesNotDeleteANewObject(t *testing.T) {
 	if code, text := ask(http.MethodDelete, maps+"/a", "", "Idempotency-Key", "k"); code != http.StatusOK {
 		t.Fatalf("first request: %d %s", code, text)
 	}
-	expire(func() { s.Must(configMap("a")) })
+	expire(sync.OnceFunc(func() { s.Must(configMap("a")) }))
 	code, text := ask(http.MethodDelete, maps+"/a", "", "Idempotency-Key", "k")
 	if _, ok := s.Journal.Hub().Get(key); !ok {
 		t.Errorf("the new object was deleted without admission: %d %s", code, text)

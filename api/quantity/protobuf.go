@@ -1,18 +1,23 @@
 package quantity
 
 import (
+	"errors"
 	"reflect"
 	"strconv"
 	"strings"
 	"sync"
 )
 
+// errMapEntry refuses a map entry that Kubernetes' decoder would read differently: it ignores
+// the wire types of key and value, and lets them extend beyond the entry.
+var errMapEntry = errors.New("a map entry is not valid protobuf")
+
 // Protobuf checks a message that is to be a t. It reads it as Kubernetes' decoder
 // does, which takes numbers that the protobuf library refuses. Where that ends, so
 // does this.
-func Protobuf(t reflect.Type, message []byte) error {
-	for len(message) > 0 {
-		tag, rest, ok := varint(message)
+func Protobuf(t reflect.Type, data []byte) error {
+	for len(data) > 0 {
+		tag, rest, ok := varint(data)
 		length := uint64(0)
 		switch tag & 7 {
 		case 0:
@@ -31,11 +36,14 @@ func Protobuf(t reflect.Type, message []byte) error {
 		default:
 			ok = false
 		}
-		if !ok || length > uint64(len(rest)) {
+		ok = ok && length <= uint64(len(rest))
+		if t.Kind() == reflect.Map && message(t.Elem()) != nil && (!ok || tag&7 != 2) {
+			return errMapEntry
+		} else if !ok {
 			return nil
 		}
 		value, number := rest[:length], int32(tag>>3)
-		message = rest[length:]
+		data = rest[length:]
 		if tag&7 != 2 {
 			continue
 		}

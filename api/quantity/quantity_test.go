@@ -96,6 +96,27 @@ func FuzzJSON(f *testing.F) {
 	})
 }
 
+// Kubernetes' decoder ignores the wire types in a map entry, and lets its value extend beyond it.
+func TestMalformedMapEntriesAreRefused(t *testing.T) {
+	field := func(tag byte, value string) string { return string([]byte{tag, byte(len(value))}) + value }
+	const limits, unknown = 0x0a, 0x7a
+	key, value := field(0x0a, "cpu"), field(0x0a, "1e5000")
+	for name, message := range map[string]string{
+		"value as varint":    field(limits, key+field(0x10, value)),
+		"key as fixed64":     field(limits, field(0x09, "cpu")+field(0x12, value)),
+		"value beyond entry": field(limits, key+"\x12\x0a") + field(unknown, "") + value,
+	} {
+		var decoded corev1.ResourceRequirements
+		_ = decoded.Unmarshal([]byte(message)) // an error comes after the quantity is parsed
+		if decoded.Limits.Cpu().IsZero() {
+			t.Errorf("%s: the decoder does not parse the quantity", name)
+		}
+		if quantity.Protobuf(reflect.TypeOf(decoded), []byte(message)) == nil {
+			t.Errorf("%s passes", name)
+		}
+	}
+}
+
 // A message that passes must decode without parsing an endless quantity, which would hang.
 func FuzzProtobuf(f *testing.F) {
 	p := &corev1.Pod{Spec: corev1.PodSpec{Overhead: corev1.ResourceList{"cpu": resource.MustParse("1234567890123")}}}
