@@ -33,6 +33,11 @@ func (s *Server) ListBackups(ctx context.Context, r *messages.Repository) (*mess
 
 // BackUpDisk implements [messages.DisksServer].
 func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messages.Transfer, error) {
+	unlock, err := s.backups.lock(ctx, s.namespaceOf(m.Disk))
+	if err != nil {
+		return nil, said(err)
+	}
+	defer unlock()
 	return s.transfer(ctx, m.Disk, disk.Read, func(ctx context.Context, w *disk.Work) (order.Report, error) {
 		return s.run(ctx, m.To, order.Order{
 			Verb: order.BackUp, Path: w.Path, Scratch: w.Scratch,

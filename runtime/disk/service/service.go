@@ -38,6 +38,7 @@ type Server struct {
 	messages.UnimplementedDisksServer
 	config  Config
 	tickets tickets
+	backups namespaceLocks
 	turns   chan struct{} // of backups and restores
 }
 
