@@ -1,5 +1,5 @@
-// Command troupe-backup writes or reads one backup of a volume. The agent starts it;
-// people use "troupe volume".
+// Command troupe-backup writes or reads one backup, or is the watchdog of one pause.
+// The agent starts it; people use "troupe volume".
 package main
 
 import (
@@ -8,16 +8,23 @@ import (
 	"os"
 
 	"github.com/troupe-sh/troupe/runtime/disk/backup"
+	"github.com/troupe-sh/troupe/runtime/disk/watchdog"
 )
 
 func main() {
-	if len(os.Args) != 2 || os.Args[1] != "serve" {
+	var err error
+	switch {
+	case len(os.Args) == 2 && os.Args[1] == "serve":
+		// Where memory runs out, a backup is to end before a pod does.
+		_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
+		err = backup.Serve(context.Background(), os.Stdin, os.Stdout)
+	case len(os.Args) > 1 && os.Args[1] == watchdog.Command:
+		err = watchdog.Run(os.Args[2:])
+	default:
 		fmt.Fprintln(os.Stderr, `troupe-backup is started by the agent: see "troupe volume --help"`)
 		os.Exit(2)
 	}
-	// Where memory runs out, a backup is to end before a pod does.
-	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
-	if err := backup.Serve(context.Background(), os.Stdin, os.Stdout); err != nil {
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "troupe-backup:", err)
 		os.Exit(1)
 	}

@@ -84,6 +84,8 @@ type disk struct {
 	job     *job       // nil: there is none
 	removed bool
 
+	reservation reservation // under mu
+
 	// Of the job that has it.
 	sent     mirror.Memory
 	received string

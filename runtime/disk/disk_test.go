@@ -11,6 +11,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -22,9 +24,33 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
+	"github.com/troupe-sh/troupe/runtime/disk/watchdog"
 )
 
 var quotas = flag.Bool("quota", false, "TMPDIR enforces project quotas")
+
+// TestMain also serves as the watchdog, and as an agent that gets a signal during a pause.
+func TestMain(m *testing.M) {
+	var err error
+	switch {
+	case len(os.Args) > 1 && os.Args[1] == watchdog.Command:
+		err = watchdog.Run(os.Args[2:])
+	case len(os.Args) == 6 && os.Args[1] == "agent":
+		s := Open(os.Args[2], os.Args[3], slog.Default())
+		s.Watchdog = os.Executable
+		longest, _ := time.ParseDuration(os.Args[4])
+		signal, _ := strconv.Atoi(os.Args[5])
+		err = s.Work(context.Background(), "a", Read, func(ctx context.Context, w *Work) error {
+			return w.Pause(ctx, longest, func(context.Context) error {
+				runtime.LockOSThread() // the signal stops this thread before the call returns
+				return unix.Tgkill(os.Getpid(), unix.Gettid(), unix.Signal(signal))
+			})
+		})
+	default:
+		os.Exit(m.Run())
+	}
+	fmt.Fprint(os.Stderr, err)
+}
 
 func must(t *testing.T, errs ...error) {
 	t.Helper()
@@ -187,5 +213,45 @@ func TestAPodIsPausedAndAlwaysGoesOn(t *testing.T) {
 	}
 	must(t, cgroup.Freeze(t.Context(), group)) // and the agent dies
 	Open(s.dir, s.cgroups, s.log)
+	s.Watchdog = os.Executable
 	must(t, pause(time.Minute, func() {}))
+
+	self, err := os.Executable()
+	must(t, err)
+	for signal, longest := range map[unix.Signal]string{unix.SIGSTOP: "1s", unix.SIGKILL: "1h"} {
+		var output strings.Builder
+		agent := exec.Command(self, "agent", s.dir, s.cgroups, longest, strconv.Itoa(int(signal)))
+		agent.Stderr = &output
+		must(t, agent.Start())
+		for errors.Is(unix.Waitid(unix.P_PID, agent.Process.Pid, &unix.Siginfo{}, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR) {
+			continue
+		}
+		if !writes(time.Minute) {
+			t.Errorf("the pod stays frozen after the agent got %s", unix.SignalName(signal))
+		}
+		_ = agent.Process.Signal(unix.SIGCONT)
+		if _ = agent.Wait(); signal == unix.SIGSTOP && !strings.Contains(output.String(), "longest-pause") {
+			t.Errorf("a pause during which the pod ran ended with: %s", &output)
+		}
+	}
+}
+
+func TestSpaceIsReservedAgainAfterFstrim(t *testing.T) {
+	if *quotas {
+		t.Skip("a quota reserves no blocks")
+	}
+	s := newStore(t)
+	i := s.disks["a"].limit()
+	s.checkEvery = 10 * time.Millisecond
+	must(t, s.Use("a", user, nothing), i.trim()) // the ioctl of fstrim
+	for began := time.Now(); i.taken() < 32<<20; time.Sleep(s.checkEvery) {
+		if time.Since(began) > time.Minute {
+			t.Fatalf("%d bytes are reserved after fstrim", i.taken())
+		}
+	}
+	must(t, s.Release(user.Pod), s.Trim("a"))
+	s.restoreReservation(s.disks["a"])
+	if taken := i.taken(); taken > 16<<20 {
+		t.Errorf("%d bytes are reserved for a deleted volume", taken)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/disk/mirror"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
+	"github.com/troupe-sh/troupe/runtime/disk/watchdog"
 )
 
 // Access is what a job does to a disk.
@@ -128,8 +129,16 @@ func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, longest, fmt.Errorf(
-		"what its pods have just changed cannot be read within %s, for which they may be paused: allow more by the claim's annotation troupe.sh/longest-pause", longest))
+	tooLong := fmt.Errorf(
+		"what its pods have just changed cannot be read within %s, for which they may be paused: allow more by the claim's annotation troupe.sh/longest-pause", longest)
+	if dog := w.store.startWatchdog(longest, groups); dog != nil {
+		defer func() {
+			if dog.Stop() && err == nil { // the pods may have run during f
+				err = tooLong
+			}
+		}()
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, longest, tooLong)
 	defer cancel()
 	thawed := make(chan error, 1)
 	w.Moment = time.Now()
@@ -156,6 +165,22 @@ func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.
 		w.Paused = time.Since(w.Moment)
 	}
 	return errors.Join(err, <-thawed)
+}
+
+// startWatchdog returns nil if there is nothing to pause. It also does if the watchdog cannot
+// start: a backup is worth more than the protection against an agent that stops during it.
+func (s *Store) startWatchdog(longest time.Duration, groups []string) (dog *watchdog.Watchdog) {
+	if s.Watchdog == nil || len(groups) == 0 {
+		return nil
+	}
+	program, err := s.Watchdog()
+	if err == nil {
+		dog, err = watchdog.Start(program, longest, groups)
+	}
+	if err != nil {
+		s.log.Warn("pods are paused without a watchdog; if the agent stops, they stay paused until it restarts", "error", err)
+	}
+	return dog
 }
 
 func (w *Work) groups() (groups []string, err error) {

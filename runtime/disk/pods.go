@@ -35,6 +35,7 @@ func (s *Store) Of(u User) (id string, ok bool) {
 // Use mounts a disk for a pod, at [Store.Path]. first is called once for each pod,
 // before that has it.
 func (s *Store) Use(id string, u User, first func() error) error {
+	defer s.watchReservations()
 	return s.with(id, func(d *disk) error {
 		if _, has := s.Of(u); has {
 			return s.mount(d)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
@@ -31,6 +32,9 @@ var (
 // Store is the disks of a machine. Each method may be called again after a crash at
 // any point.
 type Store struct {
+	// Watchdog returns the path of the program that runs package watchdog. Set it before the first pause.
+	Watchdog func() (string, error)
+
 	dir     string
 	cgroups string // under which those of pods stand
 	log     *slog.Logger
@@ -43,11 +47,14 @@ type Store struct {
 	mu    sync.Mutex // after all others
 	disks map[string]*disk
 	pods  map[types.UID]map[string]*disk // by the claim's name
+
+	watching   bool // a check of the reservations is scheduled; under mu
+	checkEvery time.Duration
 }
 
 // Open finds the disks in dir. It mounts none.
 func Open(dir, cgroups string, log *slog.Logger) *Store {
-	s := &Store{dir: dir, cgroups: cgroups, log: log, disks: map[string]*disk{}, pods: map[types.UID]map[string]*disk{}}
+	s := &Store{dir: dir, cgroups: cgroups, log: log, disks: map[string]*disk{}, pods: map[types.UID]map[string]*disk{}, checkEvery: reservationInterval}
 	records, err := Records(dir)
 	for _, r := range records {
 		if r.Size > 0 {

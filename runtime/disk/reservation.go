@@ -1,0 +1,54 @@
+package disk
+
+import "time"
+
+// reservationInterval is how often the images in use are checked for released space.
+const reservationInterval = 10 * time.Second
+
+// reservation is the state of a disk's last check.
+type reservation struct {
+	taken  int64 // after space was last reserved; less than the size on a file system that compresses
+	failed bool
+}
+
+// watchReservations keeps the space of images reserved for as long as pods use disks. fstrim,
+// which most distributions run weekly on every mounted file system, punches holes into an image
+// through its loop device. Disabling discards on the device is no alternative: on some kernels
+// that cannot be undone, and it outlives the device's attachment to the image.
+func (s *Store) watchReservations() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.watching || len(s.pods) == 0 {
+		return
+	}
+	s.watching = true
+	time.AfterFunc(s.checkEvery, func() {
+		for _, d := range s.all() {
+			s.restoreReservation(d)
+		}
+		s.mu.Lock()
+		s.watching = false
+		s.mu.Unlock()
+		s.watchReservations()
+	})
+}
+
+func (s *Store) restoreReservation(d *disk) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	r := d.record.Load()
+	if r.Thin || r.Project != 0 || len(s.podsOf(d)) == 0 {
+		return
+	}
+	if taken := d.limit().taken(); taken >= r.Size || taken == d.reservation.taken {
+		return
+	}
+	if err := s.reserve(d, r.Size); err != nil {
+		if !d.reservation.failed {
+			s.log.Warn("cannot reserve the space of a volume again; writes to it fail if the node's disk fills up", "claim", r.Claim, "error", err)
+		}
+		d.reservation = reservation{failed: true}
+		return
+	}
+	d.reservation = reservation{taken: d.limit().taken()}
+}
