@@ -33,6 +33,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/resolver"
 	"github.com/troupe-sh/troupe/actors/node/routes"
 	"github.com/troupe-sh/troupe/actors/node/servicerules"
+	"github.com/troupe-sh/troupe/actors/node/snapshots"
 	"github.com/troupe-sh/troupe/actors/node/usage"
 	"github.com/troupe-sh/troupe/actors/node/volumes"
 	"github.com/troupe-sh/troupe/api"
@@ -99,6 +100,8 @@ type ControlDeps struct {
 	CA       func() []byte           // by which clients know the API, in PEM; nil: there is none
 	Signer   *pki.CA                 // which certifies users; nil: there is none
 	Disks    persistentvolumes.Disks // of the machines; nil: there are none
+	// StateBackups go to the repositories of the volumes, and need Disks.
+	StateBackups persistentvolumes.StateBackups
 	// Client is what they ask the API with; see [guests.Config].
 	Client func(life context.Context, account string) *rest.Config
 }
@@ -153,6 +156,9 @@ type MachineDeps struct {
 	Devices     func() map[string]container.Offer
 	ImageKeys   func() *pod.Keyring
 	Reserved    func(context.Context) (api.Reserved, error) // what Services must not take from this node; nil: nothing
+
+	Snapshots        snapshots.Store // nil on a worker node, and where they are turned off
+	SnapshotInterval time.Duration
 }
 
 // Host is the machine itself. runtime/host implements it.
@@ -220,6 +226,10 @@ func (d MachineDeps) policies() policies.Config {
 
 func (d MachineDeps) history() history.Config {
 	return history.Config{Kernel: d.Kernel, Hub: d.Hub, Store: d.History}
+}
+
+func (d MachineDeps) snapshots() snapshots.Config {
+	return snapshots.Config{Kernel: d.Kernel, Log: d.Log, Store: d.Snapshots, Interval: d.SnapshotInterval}
 }
 
 func (d MachineDeps) heartbeat() heartbeat.Config {

@@ -50,6 +50,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/proxy"
 	"github.com/troupe-sh/troupe/actors/node/resolver"
 	"github.com/troupe-sh/troupe/actors/node/routes"
+	"github.com/troupe-sh/troupe/actors/node/snapshots"
 	"github.com/troupe-sh/troupe/actors/node/usage"
 	"github.com/troupe-sh/troupe/actors/node/volumes"
 	"github.com/troupe-sh/troupe/api"
@@ -110,6 +111,10 @@ func Control(d ControlDeps) supervise.Node {
 				return reconcile.New(shell, persistentvolumes.New(hub, key, d.Disks))
 			}))
 	}
+	if d.StateBackups.Interval > 0 {
+		controllers = append(controllers, supervise.Leaf("statebackup", "backs up the cluster state to a repository",
+			reconcile.New(shell, persistentvolumes.NewStateBackup(hub, d.Node, d.StateBackups, d.Disks), api.Secrets)))
+	}
 	if len(d.Guests) > 0 { // with Kubernetes' API whole
 		controllers = append(controllers,
 			supervise.Leaf("accounts", "each namespace's own service account, and the API's certificate", reconcile.New(shell, accounts.New(hub, d.CA), accounts.Resources...)),
@@ -146,6 +151,9 @@ func Machine(d MachineDeps) supervise.Node {
 	}
 	if d.History != nil {
 		children = append(children, supervise.Leaf("history", "what changed, and who asked for it; on servers", history.New(d.history())))
+	}
+	if d.Snapshots != nil {
+		children = append(children, supervise.Leaf("snapshots", "saves the cluster state to disk on a schedule; on servers", snapshots.New(d.snapshots())))
 	}
 	return supervise.Group("node", supervise.OneForOne, few, children...)
 }

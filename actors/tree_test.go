@@ -13,11 +13,13 @@ import (
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/control/guests"
+	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/journal/model"
+	"github.com/troupe-sh/troupe/cluster/snapshots"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -52,8 +54,8 @@ func draw(t *testing.T) string {
 		title string
 		node  supervise.Node
 	}{
-		{"The control tree, on the leader", actors.Control(actors.ControlDeps{Shared: shared, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All, Disks: func(string, func(messages.DisksClient) error) error { return nil }})},
-		{"The node tree, on every machine", actors.Machine(actors.MachineDeps{Shared: shared, History: &history.Store{}})},
+		{"The control tree, on the leader", actors.Control(actors.ControlDeps{Shared: shared, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All, StateBackups: persistentvolumes.StateBackups{Interval: 1}, Disks: func(string, func(messages.DisksClient) error) error { return nil }})},
+		{"The node tree, on every machine", actors.Machine(actors.MachineDeps{Shared: shared, History: &history.Store{}, Snapshots: &snapshots.Store{}})},
 		{"The tree between machines, on every machine of a cluster", actors.Between(actors.BetweenDeps{Shared: shared})},
 	} {
 		b.WriteString("\n## " + tree.title + "\n\n```mermaid\n")

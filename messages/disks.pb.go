@@ -226,6 +226,7 @@ type CreateTicket struct {
 	//	*CreateTicket_Disk
 	//	*CreateTicket_Folder
 	To            isCreateTicket_To `protobuf_oneof:"to"`
+	Root          *RepositoryRoot   `protobuf:"bytes,4,opt,name=root,proto3" json:"root,omitempty"` // of the folder
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -290,6 +291,13 @@ func (x *CreateTicket) GetFolder() string {
 		}
 	}
 	return ""
+}
+
+func (x *CreateTicket) GetRoot() *RepositoryRoot {
+	if x != nil {
+		return x.Root
+	}
+	return nil
 }
 
 type isCreateTicket_To interface {
@@ -440,6 +448,7 @@ type Repository struct {
 	//	*Repository_Ticket
 	//	*Repository_Bucket
 	Place         isRepository_Place `protobuf_oneof:"place"`
+	Root          *RepositoryRoot    `protobuf:"bytes,5,opt,name=root,proto3" json:"root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -515,6 +524,13 @@ func (x *Repository) GetBucket() *Bucket {
 	return nil
 }
 
+func (x *Repository) GetRoot() *RepositoryRoot {
+	if x != nil {
+		return x.Root
+	}
+	return nil
+}
+
 type isRepository_Place interface {
 	isRepository_Place()
 }
@@ -537,6 +553,61 @@ func (*Repository_Ticket) isRepository_Place() {}
 
 func (*Repository_Bucket) isRepository_Place() {}
 
+// RepositoryRoot is the location that holds the repositories of all PVCs.
+type RepositoryRoot struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // a directory, or a prefix in the bucket
+	// The location is known to hold backups. If it is empty, its disk is not mounted or
+	// the backups are lost, and requests fail instead of starting a new repository.
+	Initialized   bool `protobuf:"varint,2,opt,name=initialized,proto3" json:"initialized,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepositoryRoot) Reset() {
+	*x = RepositoryRoot{}
+	mi := &file_disks_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepositoryRoot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepositoryRoot) ProtoMessage() {}
+
+func (x *RepositoryRoot) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepositoryRoot.ProtoReflect.Descriptor instead.
+func (*RepositoryRoot) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *RepositoryRoot) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *RepositoryRoot) GetInitialized() bool {
+	if x != nil {
+		return x.Initialized
+	}
+	return false
+}
+
 // Bucket is a place in a store that speaks S3.
 type Bucket struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -545,15 +616,16 @@ type Bucket struct {
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	Prefix        string                 `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	Region        string                 `protobuf:"bytes,5,opt,name=region,proto3" json:"region,omitempty"`
-	AccessKey     string                 `protobuf:"bytes,6,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
+	AccessKey     string                 `protobuf:"bytes,6,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"` // empty: the node uses the default AWS credential chain
 	SecretKey     string                 `protobuf:"bytes,7,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
+	SessionToken  string                 `protobuf:"bytes,8,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_disks_proto_msgTypes[6]
+	mi := &file_disks_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -565,7 +637,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[6]
+	mi := &file_disks_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -578,7 +650,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{6}
+	return file_disks_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Bucket) GetEndpoint() string {
@@ -630,6 +702,13 @@ func (x *Bucket) GetSecretKey() string {
 	return ""
 }
 
+func (x *Bucket) GetSessionToken() string {
+	if x != nil {
+		return x.SessionToken
+	}
+	return ""
+}
+
 // BackupHook is what a pod wants run around the moment of a backup.
 type BackupHook struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -643,7 +722,7 @@ type BackupHook struct {
 
 func (x *BackupHook) Reset() {
 	*x = BackupHook{}
-	mi := &file_disks_proto_msgTypes[7]
+	mi := &file_disks_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -655,7 +734,7 @@ func (x *BackupHook) String() string {
 func (*BackupHook) ProtoMessage() {}
 
 func (x *BackupHook) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[7]
+	mi := &file_disks_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -668,7 +747,7 @@ func (x *BackupHook) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupHook.ProtoReflect.Descriptor instead.
 func (*BackupHook) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{7}
+	return file_disks_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *BackupHook) GetPodUid() string {
@@ -717,7 +796,7 @@ type BackUpDisk struct {
 
 func (x *BackUpDisk) Reset() {
 	*x = BackUpDisk{}
-	mi := &file_disks_proto_msgTypes[8]
+	mi := &file_disks_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -729,7 +808,7 @@ func (x *BackUpDisk) String() string {
 func (*BackUpDisk) ProtoMessage() {}
 
 func (x *BackUpDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[8]
+	mi := &file_disks_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -742,7 +821,7 @@ func (x *BackUpDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackUpDisk.ProtoReflect.Descriptor instead.
 func (*BackUpDisk) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{8}
+	return file_disks_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BackUpDisk) GetDisk() string {
@@ -806,7 +885,7 @@ type RestoreDisk struct {
 
 func (x *RestoreDisk) Reset() {
 	*x = RestoreDisk{}
-	mi := &file_disks_proto_msgTypes[9]
+	mi := &file_disks_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -818,7 +897,7 @@ func (x *RestoreDisk) String() string {
 func (*RestoreDisk) ProtoMessage() {}
 
 func (x *RestoreDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[9]
+	mi := &file_disks_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -831,7 +910,7 @@ func (x *RestoreDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreDisk.ProtoReflect.Descriptor instead.
 func (*RestoreDisk) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{9}
+	return file_disks_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RestoreDisk) GetDisk() string {
@@ -870,7 +949,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_disks_proto_msgTypes[10]
+	mi := &file_disks_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +961,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[10]
+	mi := &file_disks_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +974,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{10}
+	return file_disks_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Transfer) GetMoment() *timestamppb.Timestamp {
@@ -948,13 +1027,14 @@ type Backup struct {
 	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // of all files
 	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`   // of the volume
 	Scheduled     bool                   `protobuf:"varint,5,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
+	ClusterUid    string                 `protobuf:"bytes,6,opt,name=cluster_uid,json=clusterUid,proto3" json:"cluster_uid,omitempty"` // of a state backup: the UID of the kube-system namespace
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_disks_proto_msgTypes[11]
+	mi := &file_disks_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -966,7 +1046,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[11]
+	mi := &file_disks_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -979,7 +1059,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{11}
+	return file_disks_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Backup) GetId() string {
@@ -1017,6 +1097,13 @@ func (x *Backup) GetScheduled() bool {
 	return false
 }
 
+func (x *Backup) GetClusterUid() string {
+	if x != nil {
+		return x.ClusterUid
+	}
+	return ""
+}
+
 // BackupList answers ListBackups.
 type BackupList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1027,7 +1114,7 @@ type BackupList struct {
 
 func (x *BackupList) Reset() {
 	*x = BackupList{}
-	mi := &file_disks_proto_msgTypes[12]
+	mi := &file_disks_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1039,7 +1126,7 @@ func (x *BackupList) String() string {
 func (*BackupList) ProtoMessage() {}
 
 func (x *BackupList) ProtoReflect() protoreflect.Message {
-	mi := &file_disks_proto_msgTypes[12]
+	mi := &file_disks_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1052,7 +1139,7 @@ func (x *BackupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupList.ProtoReflect.Descriptor instead.
 func (*BackupList) Descriptor() ([]byte, []int) {
-	return file_disks_proto_rawDescGZIP(), []int{12}
+	return file_disks_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BackupList) GetBackups() []*Backup {
@@ -1062,11 +1149,231 @@ func (x *BackupList) GetBackups() []*Backup {
 	return nil
 }
 
+// VerifyRepository is answered by RepositoryVerified.
+type VerifyRepository struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Repository    *Repository            `protobuf:"bytes,1,opt,name=repository,proto3" json:"repository,omitempty"`              // of the state backups
+	ReadOnly      bool                   `protobuf:"varint,2,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // write nothing; the location must hold backups
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyRepository) Reset() {
+	*x = VerifyRepository{}
+	mi := &file_disks_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyRepository) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyRepository) ProtoMessage() {}
+
+func (x *VerifyRepository) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyRepository.ProtoReflect.Descriptor instead.
+func (*VerifyRepository) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *VerifyRepository) GetRepository() *Repository {
+	if x != nil {
+		return x.Repository
+	}
+	return nil
+}
+
+func (x *VerifyRepository) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+// RepositoryVerified answers VerifyRepository.
+type RepositoryVerified struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Created       bool                   `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"` // the location held no backups
+	StateBackups  []*Backup              `protobuf:"bytes,2,rep,name=state_backups,json=stateBackups,proto3" json:"state_backups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepositoryVerified) Reset() {
+	*x = RepositoryVerified{}
+	mi := &file_disks_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepositoryVerified) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepositoryVerified) ProtoMessage() {}
+
+func (x *RepositoryVerified) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepositoryVerified.ProtoReflect.Descriptor instead.
+func (*RepositoryVerified) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *RepositoryVerified) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
+func (x *RepositoryVerified) GetStateBackups() []*Backup {
+	if x != nil {
+		return x.StateBackups
+	}
+	return nil
+}
+
+// BackUpState is answered by Transfer.
+type BackUpState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	To            *Repository            `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
+	ClusterUid    string                 `protobuf:"bytes,2,opt,name=cluster_uid,json=clusterUid,proto3" json:"cluster_uid,omitempty"`
+	Keep          int32                  `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"` // how many backups with this cluster_uid to keep
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackUpState) Reset() {
+	*x = BackUpState{}
+	mi := &file_disks_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackUpState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackUpState) ProtoMessage() {}
+
+func (x *BackUpState) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackUpState.ProtoReflect.Descriptor instead.
+func (*BackUpState) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *BackUpState) GetTo() *Repository {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *BackUpState) GetClusterUid() string {
+	if x != nil {
+		return x.ClusterUid
+	}
+	return ""
+}
+
+func (x *BackUpState) GetKeep() int32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+// FetchState is answered by a stream of SnapshotPart.
+type FetchState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          *Repository            `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	Backup        string                 `protobuf:"bytes,2,opt,name=backup,proto3" json:"backup,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchState) Reset() {
+	*x = FetchState{}
+	mi := &file_disks_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchState) ProtoMessage() {}
+
+func (x *FetchState) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
+func (*FetchState) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *FetchState) GetFrom() *Repository {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *FetchState) GetBackup() string {
+	if x != nil {
+		return x.Backup
+	}
+	return ""
+}
+
 var File_disks_proto protoreflect.FileDescriptor
 
 const file_disks_proto_rawDesc = "" +
 	"\n" +
-	"\vdisks.proto\x12\ttroupe.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1bgoogle/protobuf/empty.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x90\x01\n" +
+	"\vdisks.proto\x12\ttroupe.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1bgoogle/protobuf/empty.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\rmembers.proto\"\x90\x01\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -1076,11 +1383,12 @@ const file_disks_proto_rawDesc = "" +
 	"\x04path\x18\x06 \x01(\tR\x04path\x12\x12\n" +
 	"\x04live\x18\a \x01(\bR\x04live\"1\n" +
 	"\bDiskList\x12%\n" +
-	"\x05disks\x18\x01 \x03(\v2\x0f.troupe.v1.DiskR\x05disks\"\\\n" +
+	"\x05disks\x18\x01 \x03(\v2\x0f.troupe.v1.DiskR\x05disks\"\x8b\x01\n" +
 	"\fCreateTicket\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12\x14\n" +
 	"\x04disk\x18\x02 \x01(\tH\x00R\x04disk\x12\x18\n" +
-	"\x06folder\x18\x03 \x01(\tH\x00R\x06folderB\x04\n" +
+	"\x06folder\x18\x03 \x01(\tH\x00R\x06folder\x12-\n" +
+	"\x04root\x18\x04 \x01(\v2\x19.troupe.v1.RepositoryRootR\x04rootB\x04\n" +
 	"\x02to\"4\n" +
 	"\x06Ticket\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
@@ -1089,14 +1397,18 @@ const file_disks_proto_rawDesc = "" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12!\n" +
 	"\x02to\x18\x02 \x01(\v2\x11.troupe.v1.TicketR\x02to\x12'\n" +
 	"\x04mode\x18\x03 \x01(\x0e2\x13.troupe.v1.CopyModeR\x04mode\x12>\n" +
-	"\rlongest_pause\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\flongestPause\"\x9b\x01\n" +
+	"\rlongest_pause\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\flongestPause\"\xca\x01\n" +
 	"\n" +
 	"Repository\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x18\n" +
 	"\x06folder\x18\x02 \x01(\tH\x00R\x06folder\x12+\n" +
 	"\x06ticket\x18\x03 \x01(\v2\x11.troupe.v1.TicketH\x00R\x06ticket\x12+\n" +
-	"\x06bucket\x18\x04 \x01(\v2\x11.troupe.v1.BucketH\x00R\x06bucketB\a\n" +
-	"\x05place\"\xbc\x01\n" +
+	"\x06bucket\x18\x04 \x01(\v2\x11.troupe.v1.BucketH\x00R\x06bucket\x12-\n" +
+	"\x04root\x18\x05 \x01(\v2\x19.troupe.v1.RepositoryRootR\x04rootB\a\n" +
+	"\x05place\"F\n" +
+	"\x0eRepositoryRoot\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12 \n" +
+	"\vinitialized\x18\x02 \x01(\bR\vinitialized\"\xe1\x01\n" +
 	"\x06Bucket\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x14\n" +
 	"\x05plain\x18\x02 \x01(\bR\x05plain\x12\x12\n" +
@@ -1106,7 +1418,8 @@ const file_disks_proto_rawDesc = "" +
 	"\n" +
 	"access_key\x18\x06 \x01(\tR\taccessKey\x12\x1d\n" +
 	"\n" +
-	"secret_key\x18\a \x01(\tR\tsecretKey\"q\n" +
+	"secret_key\x18\a \x01(\tR\tsecretKey\x12#\n" +
+	"\rsession_token\x18\b \x01(\tR\fsessionToken\"q\n" +
 	"\n" +
 	"BackupHook\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x1c\n" +
@@ -1132,21 +1445,40 @@ const file_disks_proto_rawDesc = "" +
 	"\x04sent\x18\x03 \x01(\x03R\x04sent\x12-\n" +
 	"\x04took\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04took\x121\n" +
 	"\x06paused\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x06paused\x12\x16\n" +
-	"\x06backup\x18\x06 \x01(\tR\x06backup\"\x94\x01\n" +
+	"\x06backup\x18\x06 \x01(\tR\x06backup\"\xb5\x01\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x122\n" +
 	"\x06moment\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06moment\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x12\n" +
 	"\x04size\x18\x04 \x01(\x03R\x04size\x12\x1c\n" +
-	"\tscheduled\x18\x05 \x01(\bR\tscheduled\"9\n" +
+	"\tscheduled\x18\x05 \x01(\bR\tscheduled\x12\x1f\n" +
+	"\vcluster_uid\x18\x06 \x01(\tR\n" +
+	"clusterUid\"9\n" +
 	"\n" +
 	"BackupList\x12+\n" +
-	"\abackups\x18\x01 \x03(\v2\x11.troupe.v1.BackupR\abackups*e\n" +
+	"\abackups\x18\x01 \x03(\v2\x11.troupe.v1.BackupR\abackups\"f\n" +
+	"\x10VerifyRepository\x125\n" +
+	"\n" +
+	"repository\x18\x01 \x01(\v2\x15.troupe.v1.RepositoryR\n" +
+	"repository\x12\x1b\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\"f\n" +
+	"\x12RepositoryVerified\x12\x18\n" +
+	"\acreated\x18\x01 \x01(\bR\acreated\x126\n" +
+	"\rstate_backups\x18\x02 \x03(\v2\x11.troupe.v1.BackupR\fstateBackups\"i\n" +
+	"\vBackUpState\x12%\n" +
+	"\x02to\x18\x01 \x01(\v2\x15.troupe.v1.RepositoryR\x02to\x12\x1f\n" +
+	"\vcluster_uid\x18\x02 \x01(\tR\n" +
+	"clusterUid\x12\x12\n" +
+	"\x04keep\x18\x03 \x01(\x05R\x04keep\"O\n" +
+	"\n" +
+	"FetchState\x12)\n" +
+	"\x04from\x18\x01 \x01(\v2\x15.troupe.v1.RepositoryR\x04from\x12\x16\n" +
+	"\x06backup\x18\x02 \x01(\tR\x06backup*e\n" +
 	"\bCopyMode\x12\x19\n" +
 	"\x15COPY_MODE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCOPY_MODE_ROUGH\x10\x01\x12\x14\n" +
 	"\x10COPY_MODE_PAUSED\x10\x02\x12\x13\n" +
-	"\x0fCOPY_MODE_FINAL\x10\x032\xae\x04\n" +
+	"\x0fCOPY_MODE_FINAL\x10\x032\xfa\x05\n" +
 	"\x05Disks\x128\n" +
 	"\tListDisks\x12\x16.google.protobuf.Empty\x1a\x13.troupe.v1.DiskList\x12;\n" +
 	"\vListBackups\x12\x15.troupe.v1.Repository\x1a\x15.troupe.v1.BackupList\x12,\n" +
@@ -1159,7 +1491,11 @@ const file_disks_proto_rawDesc = "" +
 	"\bCopyDisk\x12\x13.troupe.v1.CopyDisk\x1a\x13.troupe.v1.Transfer\x128\n" +
 	"\n" +
 	"BackUpDisk\x12\x15.troupe.v1.BackUpDisk\x1a\x13.troupe.v1.Transfer\x12:\n" +
-	"\vRestoreDisk\x12\x16.troupe.v1.RestoreDisk\x1a\x13.troupe.v1.TransferB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"\vRestoreDisk\x12\x16.troupe.v1.RestoreDisk\x1a\x13.troupe.v1.Transfer\x12N\n" +
+	"\x10VerifyRepository\x12\x1b.troupe.v1.VerifyRepository\x1a\x1d.troupe.v1.RepositoryVerified\x12:\n" +
+	"\vBackUpState\x12\x16.troupe.v1.BackUpState\x1a\x13.troupe.v1.Transfer\x12>\n" +
+	"\n" +
+	"FetchState\x12\x15.troupe.v1.FetchState\x1a\x17.troupe.v1.SnapshotPart0\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_disks_proto_rawDescOnce sync.Once
@@ -1174,7 +1510,7 @@ func file_disks_proto_rawDescGZIP() []byte {
 }
 
 var file_disks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_disks_proto_goTypes = []any{
 	(CopyMode)(0),                 // 0: troupe.v1.CopyMode
 	(*Disk)(nil),                  // 1: troupe.v1.Disk
@@ -1183,58 +1519,76 @@ var file_disks_proto_goTypes = []any{
 	(*Ticket)(nil),                // 4: troupe.v1.Ticket
 	(*CopyDisk)(nil),              // 5: troupe.v1.CopyDisk
 	(*Repository)(nil),            // 6: troupe.v1.Repository
-	(*Bucket)(nil),                // 7: troupe.v1.Bucket
-	(*BackupHook)(nil),            // 8: troupe.v1.BackupHook
-	(*BackUpDisk)(nil),            // 9: troupe.v1.BackUpDisk
-	(*RestoreDisk)(nil),           // 10: troupe.v1.RestoreDisk
-	(*Transfer)(nil),              // 11: troupe.v1.Transfer
-	(*Backup)(nil),                // 12: troupe.v1.Backup
-	(*BackupList)(nil),            // 13: troupe.v1.BackupList
-	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-	(*emptypb.Empty)(nil),         // 16: google.protobuf.Empty
+	(*RepositoryRoot)(nil),        // 7: troupe.v1.RepositoryRoot
+	(*Bucket)(nil),                // 8: troupe.v1.Bucket
+	(*BackupHook)(nil),            // 9: troupe.v1.BackupHook
+	(*BackUpDisk)(nil),            // 10: troupe.v1.BackUpDisk
+	(*RestoreDisk)(nil),           // 11: troupe.v1.RestoreDisk
+	(*Transfer)(nil),              // 12: troupe.v1.Transfer
+	(*Backup)(nil),                // 13: troupe.v1.Backup
+	(*BackupList)(nil),            // 14: troupe.v1.BackupList
+	(*VerifyRepository)(nil),      // 15: troupe.v1.VerifyRepository
+	(*RepositoryVerified)(nil),    // 16: troupe.v1.RepositoryVerified
+	(*BackUpState)(nil),           // 17: troupe.v1.BackUpState
+	(*FetchState)(nil),            // 18: troupe.v1.FetchState
+	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
+	(*emptypb.Empty)(nil),         // 21: google.protobuf.Empty
+	(*SnapshotPart)(nil),          // 22: troupe.v1.SnapshotPart
 }
 var file_disks_proto_depIdxs = []int32{
 	1,  // 0: troupe.v1.DiskList.disks:type_name -> troupe.v1.Disk
-	4,  // 1: troupe.v1.CopyDisk.to:type_name -> troupe.v1.Ticket
-	0,  // 2: troupe.v1.CopyDisk.mode:type_name -> troupe.v1.CopyMode
-	14, // 3: troupe.v1.CopyDisk.longest_pause:type_name -> google.protobuf.Duration
-	4,  // 4: troupe.v1.Repository.ticket:type_name -> troupe.v1.Ticket
-	7,  // 5: troupe.v1.Repository.bucket:type_name -> troupe.v1.Bucket
-	6,  // 6: troupe.v1.BackUpDisk.to:type_name -> troupe.v1.Repository
-	8,  // 7: troupe.v1.BackUpDisk.hooks:type_name -> troupe.v1.BackupHook
-	14, // 8: troupe.v1.BackUpDisk.longest_pause:type_name -> google.protobuf.Duration
-	6,  // 9: troupe.v1.RestoreDisk.from:type_name -> troupe.v1.Repository
-	15, // 10: troupe.v1.Transfer.moment:type_name -> google.protobuf.Timestamp
-	14, // 11: troupe.v1.Transfer.took:type_name -> google.protobuf.Duration
-	14, // 12: troupe.v1.Transfer.paused:type_name -> google.protobuf.Duration
-	15, // 13: troupe.v1.Backup.moment:type_name -> google.protobuf.Timestamp
-	12, // 14: troupe.v1.BackupList.backups:type_name -> troupe.v1.Backup
-	16, // 15: troupe.v1.Disks.ListDisks:input_type -> google.protobuf.Empty
-	6,  // 16: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
-	1,  // 17: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
-	1,  // 18: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
-	1,  // 19: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
-	1,  // 20: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
-	3,  // 21: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
-	5,  // 22: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
-	9,  // 23: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
-	10, // 24: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
-	2,  // 25: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
-	13, // 26: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
-	1,  // 27: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
-	1,  // 28: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
-	16, // 29: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
-	16, // 30: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
-	4,  // 31: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
-	11, // 32: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
-	11, // 33: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
-	11, // 34: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
-	25, // [25:35] is the sub-list for method output_type
-	15, // [15:25] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	7,  // 1: troupe.v1.CreateTicket.root:type_name -> troupe.v1.RepositoryRoot
+	4,  // 2: troupe.v1.CopyDisk.to:type_name -> troupe.v1.Ticket
+	0,  // 3: troupe.v1.CopyDisk.mode:type_name -> troupe.v1.CopyMode
+	19, // 4: troupe.v1.CopyDisk.longest_pause:type_name -> google.protobuf.Duration
+	4,  // 5: troupe.v1.Repository.ticket:type_name -> troupe.v1.Ticket
+	8,  // 6: troupe.v1.Repository.bucket:type_name -> troupe.v1.Bucket
+	7,  // 7: troupe.v1.Repository.root:type_name -> troupe.v1.RepositoryRoot
+	6,  // 8: troupe.v1.BackUpDisk.to:type_name -> troupe.v1.Repository
+	9,  // 9: troupe.v1.BackUpDisk.hooks:type_name -> troupe.v1.BackupHook
+	19, // 10: troupe.v1.BackUpDisk.longest_pause:type_name -> google.protobuf.Duration
+	6,  // 11: troupe.v1.RestoreDisk.from:type_name -> troupe.v1.Repository
+	20, // 12: troupe.v1.Transfer.moment:type_name -> google.protobuf.Timestamp
+	19, // 13: troupe.v1.Transfer.took:type_name -> google.protobuf.Duration
+	19, // 14: troupe.v1.Transfer.paused:type_name -> google.protobuf.Duration
+	20, // 15: troupe.v1.Backup.moment:type_name -> google.protobuf.Timestamp
+	13, // 16: troupe.v1.BackupList.backups:type_name -> troupe.v1.Backup
+	6,  // 17: troupe.v1.VerifyRepository.repository:type_name -> troupe.v1.Repository
+	13, // 18: troupe.v1.RepositoryVerified.state_backups:type_name -> troupe.v1.Backup
+	6,  // 19: troupe.v1.BackUpState.to:type_name -> troupe.v1.Repository
+	6,  // 20: troupe.v1.FetchState.from:type_name -> troupe.v1.Repository
+	21, // 21: troupe.v1.Disks.ListDisks:input_type -> google.protobuf.Empty
+	6,  // 22: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
+	1,  // 23: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
+	1,  // 24: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
+	1,  // 25: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
+	1,  // 26: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
+	3,  // 27: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
+	5,  // 28: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
+	10, // 29: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
+	11, // 30: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
+	15, // 31: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
+	17, // 32: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
+	18, // 33: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
+	2,  // 34: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
+	14, // 35: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
+	1,  // 36: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
+	1,  // 37: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
+	21, // 38: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
+	21, // 39: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
+	4,  // 40: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
+	12, // 41: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
+	12, // 42: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
+	12, // 43: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
+	16, // 44: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
+	12, // 45: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
+	22, // 46: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
+	34, // [34:47] is the sub-list for method output_type
+	21, // [21:34] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_disks_proto_init() }
@@ -1242,6 +1596,7 @@ func file_disks_proto_init() {
 	if File_disks_proto != nil {
 		return
 	}
+	file_members_proto_init()
 	file_disks_proto_msgTypes[2].OneofWrappers = []any{
 		(*CreateTicket_Disk)(nil),
 		(*CreateTicket_Folder)(nil),
@@ -1257,7 +1612,7 @@ func file_disks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_disks_proto_rawDesc), len(file_disks_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,16 +22,19 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Disks_ListDisks_FullMethodName    = "/troupe.v1.Disks/ListDisks"
-	Disks_ListBackups_FullMethodName  = "/troupe.v1.Disks/ListBackups"
-	Disks_MakeDisk_FullMethodName     = "/troupe.v1.Disks/MakeDisk"
-	Disks_GrowDisk_FullMethodName     = "/troupe.v1.Disks/GrowDisk"
-	Disks_TrimDisk_FullMethodName     = "/troupe.v1.Disks/TrimDisk"
-	Disks_RemoveDisk_FullMethodName   = "/troupe.v1.Disks/RemoveDisk"
-	Disks_CreateTicket_FullMethodName = "/troupe.v1.Disks/CreateTicket"
-	Disks_CopyDisk_FullMethodName     = "/troupe.v1.Disks/CopyDisk"
-	Disks_BackUpDisk_FullMethodName   = "/troupe.v1.Disks/BackUpDisk"
-	Disks_RestoreDisk_FullMethodName  = "/troupe.v1.Disks/RestoreDisk"
+	Disks_ListDisks_FullMethodName        = "/troupe.v1.Disks/ListDisks"
+	Disks_ListBackups_FullMethodName      = "/troupe.v1.Disks/ListBackups"
+	Disks_MakeDisk_FullMethodName         = "/troupe.v1.Disks/MakeDisk"
+	Disks_GrowDisk_FullMethodName         = "/troupe.v1.Disks/GrowDisk"
+	Disks_TrimDisk_FullMethodName         = "/troupe.v1.Disks/TrimDisk"
+	Disks_RemoveDisk_FullMethodName       = "/troupe.v1.Disks/RemoveDisk"
+	Disks_CreateTicket_FullMethodName     = "/troupe.v1.Disks/CreateTicket"
+	Disks_CopyDisk_FullMethodName         = "/troupe.v1.Disks/CopyDisk"
+	Disks_BackUpDisk_FullMethodName       = "/troupe.v1.Disks/BackUpDisk"
+	Disks_RestoreDisk_FullMethodName      = "/troupe.v1.Disks/RestoreDisk"
+	Disks_VerifyRepository_FullMethodName = "/troupe.v1.Disks/VerifyRepository"
+	Disks_BackUpState_FullMethodName      = "/troupe.v1.Disks/BackUpState"
+	Disks_FetchState_FullMethodName       = "/troupe.v1.Disks/FetchState"
 )
 
 // DisksClient is the client API for Disks service.
@@ -63,6 +66,14 @@ type DisksClient interface {
 	BackUpDisk(ctx context.Context, in *BackUpDisk, opts ...grpc.CallOption) (*Transfer, error)
 	// RestoreDisk fills a disk that no pod has used.
 	RestoreDisk(ctx context.Context, in *RestoreDisk, opts ...grpc.CallOption) (*Transfer, error)
+	// VerifyRepository checks the key against the backups at a location, writes a file and
+	// reads it back, and initializes the location. It returns the state backups there.
+	VerifyRepository(ctx context.Context, in *VerifyRepository, opts ...grpc.CallOption) (*RepositoryVerified, error)
+	// BackUpState writes a state snapshot and the keys that encrypt its Secrets to a
+	// repository. Only server nodes implement it.
+	BackUpState(ctx context.Context, in *BackUpState, opts ...grpc.CallOption) (*Transfer, error)
+	// FetchState streams a state backup. The first part holds the keys.
+	FetchState(ctx context.Context, in *FetchState, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SnapshotPart], error)
 }
 
 type disksClient struct {
@@ -173,6 +184,45 @@ func (c *disksClient) RestoreDisk(ctx context.Context, in *RestoreDisk, opts ...
 	return out, nil
 }
 
+func (c *disksClient) VerifyRepository(ctx context.Context, in *VerifyRepository, opts ...grpc.CallOption) (*RepositoryVerified, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RepositoryVerified)
+	err := c.cc.Invoke(ctx, Disks_VerifyRepository_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *disksClient) BackUpState(ctx context.Context, in *BackUpState, opts ...grpc.CallOption) (*Transfer, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Transfer)
+	err := c.cc.Invoke(ctx, Disks_BackUpState_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *disksClient) FetchState(ctx context.Context, in *FetchState, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SnapshotPart], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Disks_ServiceDesc.Streams[0], Disks_FetchState_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[FetchState, SnapshotPart]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Disks_FetchStateClient = grpc.ServerStreamingClient[SnapshotPart]
+
 // DisksServer is the server API for Disks service.
 // All implementations must embed UnimplementedDisksServer
 // for forward compatibility.
@@ -202,6 +252,14 @@ type DisksServer interface {
 	BackUpDisk(context.Context, *BackUpDisk) (*Transfer, error)
 	// RestoreDisk fills a disk that no pod has used.
 	RestoreDisk(context.Context, *RestoreDisk) (*Transfer, error)
+	// VerifyRepository checks the key against the backups at a location, writes a file and
+	// reads it back, and initializes the location. It returns the state backups there.
+	VerifyRepository(context.Context, *VerifyRepository) (*RepositoryVerified, error)
+	// BackUpState writes a state snapshot and the keys that encrypt its Secrets to a
+	// repository. Only server nodes implement it.
+	BackUpState(context.Context, *BackUpState) (*Transfer, error)
+	// FetchState streams a state backup. The first part holds the keys.
+	FetchState(*FetchState, grpc.ServerStreamingServer[SnapshotPart]) error
 	mustEmbedUnimplementedDisksServer()
 }
 
@@ -241,6 +299,15 @@ func (UnimplementedDisksServer) BackUpDisk(context.Context, *BackUpDisk) (*Trans
 }
 func (UnimplementedDisksServer) RestoreDisk(context.Context, *RestoreDisk) (*Transfer, error) {
 	return nil, status.Error(codes.Unimplemented, "method RestoreDisk not implemented")
+}
+func (UnimplementedDisksServer) VerifyRepository(context.Context, *VerifyRepository) (*RepositoryVerified, error) {
+	return nil, status.Error(codes.Unimplemented, "method VerifyRepository not implemented")
+}
+func (UnimplementedDisksServer) BackUpState(context.Context, *BackUpState) (*Transfer, error) {
+	return nil, status.Error(codes.Unimplemented, "method BackUpState not implemented")
+}
+func (UnimplementedDisksServer) FetchState(*FetchState, grpc.ServerStreamingServer[SnapshotPart]) error {
+	return status.Error(codes.Unimplemented, "method FetchState not implemented")
 }
 func (UnimplementedDisksServer) mustEmbedUnimplementedDisksServer() {}
 func (UnimplementedDisksServer) testEmbeddedByValue()               {}
@@ -443,6 +510,53 @@ func _Disks_RestoreDisk_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Disks_VerifyRepository_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VerifyRepository)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DisksServer).VerifyRepository(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Disks_VerifyRepository_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DisksServer).VerifyRepository(ctx, req.(*VerifyRepository))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Disks_BackUpState_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BackUpState)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DisksServer).BackUpState(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Disks_BackUpState_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DisksServer).BackUpState(ctx, req.(*BackUpState))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Disks_FetchState_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FetchState)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(DisksServer).FetchState(m, &grpc.GenericServerStream[FetchState, SnapshotPart]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Disks_FetchStateServer = grpc.ServerStreamingServer[SnapshotPart]
+
 // Disks_ServiceDesc is the grpc.ServiceDesc for Disks service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -490,7 +604,21 @@ var Disks_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "RestoreDisk",
 			Handler:    _Disks_RestoreDisk_Handler,
 		},
+		{
+			MethodName: "VerifyRepository",
+			Handler:    _Disks_VerifyRepository_Handler,
+		},
+		{
+			MethodName: "BackUpState",
+			Handler:    _Disks_BackUpState_Handler,
+		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "FetchState",
+			Handler:       _Disks_FetchState_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "disks.proto",
 }

@@ -2,6 +2,8 @@ package sdk
 
 import (
 	"context"
+	"errors"
+	"io"
 
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -18,4 +20,30 @@ func (c *Client) Disks(ctx context.Context) ([]*messages.Disk, error) {
 func (c *Client) Backups(ctx context.Context, r *messages.Repository) ([]*messages.Backup, error) {
 	l, err := c.disks.ListBackups(ctx, r)
 	return l.GetBackups(), c.plain(ctx, err)
+}
+
+// VerifyRepository has the agent check a repository's location and key, and initialize an empty location.
+func (c *Client) VerifyRepository(ctx context.Context, m *messages.VerifyRepository) (*messages.RepositoryVerified, error) {
+	v, err := c.disks.VerifyRepository(ctx, m)
+	return v, c.plain(ctx, err)
+}
+
+// FetchState writes the snapshot of a state backup to w, and returns the keys for [Client.RestoreSealedSnapshot].
+func (c *Client) FetchState(ctx context.Context, from *messages.Repository, backup string, w io.Writer) (sealKeys []byte, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	parts, err := c.disks.FetchState(ctx, &messages.FetchState{From: from, Backup: backup})
+	for err == nil {
+		var part *messages.SnapshotPart
+		if part, err = parts.Recv(); err == nil {
+			sealKeys = append(sealKeys, part.GetSealKeys()...)
+			if _, err := w.Write(part.GetData()); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return sealKeys, nil
+	}
+	return nil, c.plain(ctx, err)
 }

@@ -1,13 +1,18 @@
 package persistent
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -27,7 +32,77 @@ const (
 	AccessKey = "accessKey"
 	SecretKey = "secretKey"
 	Region    = "region"
+
+	SessionToken = "sessionToken"
 )
+
+const (
+	// StatePath is where a repository holds the backups of the cluster state, in the place of a
+	// PVC's NAMESPACE/NAME. No namespace can have that name.
+	StatePath = "_cluster/state"
+	// RepositoryAnnotation on a repository's Secret holds its [RepositoryStatus].
+	RepositoryAnnotation = "troupe.sh/repository"
+)
+
+// RepositoryStatus is what is known about the location of a repository.
+type RepositoryStatus struct {
+	Location    string `json:"location"`
+	Initialized bool   `json:"initialized,omitempty"` // it holds backups, or was verified
+	ReadOnly    bool   `json:"readOnly,omitempty"`
+	// Attached is when a location that already held state backups was added. The next state
+	// backup waits a full interval, because the cluster is probably about to be restored.
+	Attached      time.Time `json:"attached,omitzero"`
+	StateBackedUp time.Time `json:"stateBackedUp,omitzero"`
+	StateError    string    `json:"stateError,omitempty"` // of the last attempt
+}
+
+// RepositoryStatusOf returns the status of a repository, which is empty after its location was edited.
+func RepositoryStatusOf(secret *corev1.Secret) (s RepositoryStatus) {
+	if json.Unmarshal([]byte(secret.Annotations[RepositoryAnnotation]), &s) != nil || s.Location != LocationOf(secret) {
+		return RepositoryStatus{Location: LocationOf(secret)}
+	}
+	return s
+}
+
+// SetRepositoryStatus stores s in secret.
+func SetRepositoryStatus(secret *corev1.Secret, s RepositoryStatus) {
+	s.Location = LocationOf(secret)
+	text, _ := json.Marshal(s) // strings, booleans and times
+	metav1.SetMetaDataAnnotation(&secret.ObjectMeta, RepositoryAnnotation, string(text))
+}
+
+// RepositoryName returns the name of the repository that secret defines.
+func RepositoryName(secret *corev1.Secret) string {
+	return strings.TrimPrefix(secret.Name, RepositoryPrefix)
+}
+
+// LocationOf returns the location of a repository.
+func LocationOf(secret *corev1.Secret) string {
+	return strings.TrimSpace(string(secret.Data[Location]))
+}
+
+// NodeOf returns the node of a location that is a directory, and "" for any other.
+func NodeOf(location string) string {
+	if node, dir, _ := strings.Cut(location, ":"); path.IsAbs(dir) && !strings.HasPrefix(dir, "//") {
+		return node
+	}
+	return ""
+}
+
+// StateRepository returns the repository for state backups if the configuration names none:
+// the default one, else the oldest that is writable, else nil.
+func StateRepository(all []*corev1.Secret) *corev1.Secret {
+	if i := slices.IndexFunc(all, func(s *corev1.Secret) bool { return RepositoryName(s) == DefaultRepository }); i >= 0 {
+		return all[i]
+	}
+	all = slices.DeleteFunc(slices.Clone(all), func(s *corev1.Secret) bool { return RepositoryStatusOf(s).ReadOnly })
+	if len(all) == 0 {
+		return nil
+	}
+	return slices.MinFunc(all, func(a, b *corev1.Secret) int {
+		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
+	})
+}
 
 // NoRepository says that there is none of a name.
 func NoRepository(name string) error {
@@ -41,29 +116,30 @@ var errLocation = errors.New("say /FOLDER, MACHINE:/FOLDER or s3:https://HOST/BU
 func RepositoryOf(s *corev1.Secret, claim string) (r *messages.Repository, node string, err error) {
 	value := func(key string) string { return strings.TrimSpace(string(s.Data[key])) }
 	wrong := func(key string, err error) error {
-		return fmt.Errorf("repository %s: %s: %w", strings.TrimPrefix(s.Name, RepositoryPrefix), key, err)
+		return fmt.Errorf("repository %s: %s: %w", RepositoryName(s), key, err)
 	}
-	r = &messages.Repository{Key: value(Key)}
+	r = &messages.Repository{Key: value(Key), Root: &messages.RepositoryRoot{Initialized: RepositoryStatusOf(s).Initialized}}
 	if r.Key == "" {
 		return nil, "", wrong(Key, errors.New("it is empty, and backups are sealed with it"))
 	}
 	claim = path.Clean("/" + claim)
 	node, rest, _ := strings.Cut(value(Location), ":")
-	if node != "" && path.IsAbs(rest) && !strings.HasPrefix(rest, "//") {
-		r.Place = &messages.Repository_Folder{Folder: path.Join(rest, claim)}
+	if NodeOf(value(Location)) != "" {
+		r.Place, r.Root.Path = &messages.Repository_Folder{Folder: path.Join(rest, claim)}, path.Clean(rest)
 		return r, node, nil
 	}
 	u, err := url.Parse(rest)
 	if err != nil || node != "s3" || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || strings.Trim(u.Path, "/") == "" {
 		return nil, "", wrong(Location, errLocation)
 	}
-	if value(AccessKey) == "" || value(SecretKey) == "" {
-		return nil, "", wrong(AccessKey, errors.New("S3 needs it and secretKey: make the repository with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY set"))
+	if (value(AccessKey) == "") != (value(SecretKey) == "") {
+		return nil, "", wrong(AccessKey, errors.New("it goes with secretKey: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither to use each node's own AWS credentials"))
 	}
 	bucket, prefix, _ := strings.Cut(strings.Trim(u.Path, "/"), "/")
 	r.Place = &messages.Repository_Bucket{Bucket: &messages.Bucket{
 		Endpoint: u.Host, Plain: u.Scheme == "http", Name: bucket, Prefix: path.Join("/", prefix, claim)[1:] + "/",
-		Region: value(Region), AccessKey: value(AccessKey), SecretKey: value(SecretKey),
+		Region: value(Region), AccessKey: value(AccessKey), SecretKey: value(SecretKey), SessionToken: value(SessionToken),
 	}}
+	r.Root.Path = strings.TrimPrefix(path.Join("/", prefix)[1:]+"/", "/")
 	return r, "", nil
 }

@@ -6,6 +6,7 @@ package persistent
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -51,6 +52,8 @@ type Status struct {
 	BackedUp  time.Time `json:"backedUp,omitzero"`
 	Scheduled time.Time `json:"scheduled,omitzero"` // when the last backup by schedule ended
 
+	Backups []BackupRecord `json:"backups,omitempty"` // read it by [Status.LastBackups]
+
 	Job     *Job      `json:"job,omitempty"`     // the request under way
 	Outcome *Outcome  `json:"outcome,omitempty"` // of the one before
 	Former  []Place   `json:"former,omitempty"`  // may have what the disk that counts has not: to become released volumes
@@ -62,6 +65,15 @@ type Status struct {
 // Held tells whether no pod may use the volume now.
 func (s Status) Held() bool { return s.Disk == "" || s.Job != nil && !s.Job.Stopped.IsZero() }
 
+// Places returns every disk that the volume refers to.
+func (s Status) Places() []Place {
+	all := slices.Concat([]Place{s.Place, s.Copy}, s.Former, s.Waste)
+	if s.Job != nil {
+		all = append(all, s.Job.Next)
+	}
+	return all
+}
+
 // Verb is what can be asked of a volume.
 type Verb string
 
@@ -71,6 +83,7 @@ const (
 	Restore  Verb = "restore"
 	Move     Verb = "move"
 	FailOver Verb = "failover"
+	Adopt    Verb = "adopt"
 )
 
 // Request is what an operator asks of a volume.
@@ -78,6 +91,7 @@ type Request struct {
 	ID         string `json:"id"`
 	Verb       Verb   `json:"verb"`
 	Node       string `json:"node,omitempty"` // to move or restore it to
+	Disk       string `json:"disk,omitempty"` // on Node, to adopt
 	Repository string `json:"repository,omitempty"`
 	Of         string `json:"of,omitempty"` // NAMESPACE/NAME, whose backup is restored
 	Backup     string `json:"backup,omitempty"`
@@ -93,6 +107,8 @@ type Job struct {
 	Filled  bool      `json:"filled,omitempty"` // as far as that can be done while pods run
 	Stopped time.Time `json:"stopped,omitzero"` // when they were told to end
 	Figures Figures   `json:"figures,omitzero"`
+	Checked bool      `json:"checked,omitempty"` // whether the current disk exists
+	Missing bool      `json:"missing,omitempty"` // its node does not have it
 }
 
 // Figures are what was measured of a request.

@@ -95,7 +95,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			newToken(a, streams),
 			newCredential(a, streams),
 			newLeave(a, streams),
-			newSnapshot(a, streams),
+			withStateBackups(newSnapshot(a, streams), a, streams),
 			newRecover(a, streams),
 			newVolume(a, streams),
 		}},

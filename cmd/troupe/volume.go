@@ -33,7 +33,7 @@ func newVolume(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			is restarted. "troupe volume cancel" calls it off.`),
 	}
 	v := &volumes{agent: a, IOStreams: streams}
-	cmd.AddCommand(v.newList(), v.newRepository(), v.newBackup(), v.newBackups(), v.newRestore(), v.newMove(), v.newFailover(), v.newUndelete(), v.newCancel())
+	cmd.AddCommand(v.newList(), v.newRepository(), v.newBackup(), v.newBackups(), v.newRestore(), v.newMove(), v.newFailover(), v.newUndelete(), v.newAdopt(), v.newCancel())
 	return cmd
 }
 
@@ -174,6 +174,13 @@ func (v *volumes) newCancel() *cobra.Command {
 		fmt.Fprintf(v.Out, "%s: the %s is called off\n", claim, was.Verb)
 		return nil
 	})
+}
+
+// warnOfClaim prints a warning about a PVC, unless it is empty.
+func (v *volumes) warnOfClaim(namespace, claim, warning string) {
+	if warning != "" {
+		fmt.Fprintf(v.ErrOut, "Warning: PVC %s/%s: %s\n", namespace, claim, warning)
+	}
 }
 
 // speed is "120 MB in 1.2s, 100 MB/s".

@@ -9,8 +9,6 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
@@ -46,6 +44,7 @@ func (v *volumes) newBackup() *cobra.Command {
 			f := s.Outcome.Figures
 			fmt.Fprintf(v.Out, "backup %s of %s is written and read back: %s; %s stored; paused for %s\n",
 				f.Backup, claim, speed(f.Bytes, f.Took), humanize.Bytes(uint64(f.Sent)), f.Paused.Round(time.Millisecond))
+			v.warnOfClaim(v.namespace, claim, s.BackupWarning(v.knownRepositories(ctx)))
 		}
 		return err
 	})
@@ -92,13 +91,7 @@ func (v *volumes) repositoryOf(ctx context.Context, claim string) string {
 
 // backups are those of a claim, NAMESPACE/NAME.
 func (v *volumes) backups(ctx context.Context, repository, claim string) ([]*messages.Backup, error) {
-	if err := checkRepository(repository); err != nil {
-		return nil, err
-	}
-	secret, err := v.repositories().Get(ctx, persistent.RepositoryPrefix+repository, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		err = persistent.NoRepository(repository)
-	}
+	secret, err := v.repository(ctx, repository)
 	if err != nil {
 		return nil, err
 	}

@@ -34,6 +34,9 @@ type volumeRow struct {
 	CopyOn    string    `json:"copyOn,omitempty"`
 	Copied    time.Time `json:"copied,omitzero"`
 	KeptUntil time.Time `json:"keptUntil,omitzero"`
+	Warning   string    `json:"warning,omitempty"`
+
+	disk *messages.Disk // of orphaned data
 }
 
 func (v *volumes) newList() *cobra.Command {
@@ -67,7 +70,11 @@ func (v *volumes) newList() *cobra.Command {
 					table[i] = table[i][1:]
 				}
 			}
-			return printTable(v.Out, table)
+			err = printTable(v.Out, table)
+			for _, r := range rows {
+				v.warnOfClaim(r.Namespace, r.Claim, r.Warning)
+			}
+			return err
 		}),
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "wide, json or yaml")
@@ -135,7 +142,7 @@ func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
 }
 
 // busy is the status of a volume that carries out a request.
-var busy = map[persistent.Verb]string{persistent.BackUp: "BackingUp", persistent.Restore: "Restoring", persistent.Move: "Moving", persistent.FailOver: "FailingOver"}
+var busy = map[persistent.Verb]string{persistent.BackUp: "BackingUp", persistent.Restore: "Restoring", persistent.Move: "Moving", persistent.FailOver: "FailingOver", persistent.Adopt: "Adopting"}
 
 // data has a row for each of Troupe's own volumes, by its name, and for each disk that none names.
 func (v *volumes) data(ctx context.Context) (map[string]volumeRow, error) {
@@ -151,19 +158,21 @@ func (v *volumes) data(ctx context.Context) (map[string]volumeRow, error) {
 			BackedUp: s.BackedUp, CopyOn: s.Copy.Node, Copied: s.Copied, KeptUntil: persistent.KeptUntil(o.PersistentVolume, s),
 		}
 		r.Namespace, r.Claim, _ = strings.Cut(persistent.ClaimOf(o.PersistentVolume), "/")
-		places := slices.Concat([]persistent.Place{s.Place, s.Copy}, s.Former, s.Waste)
+		r.Warning = s.BackupWarning(v.knownRepositories(ctx))
 		if s.Job != nil {
-			r.Status, places = busy[s.Job.Verb], append(places, s.Job.Next)
+			r.Status = busy[s.Job.Verb]
 		} else if o.Status.Phase == corev1.VolumeReleased {
-			r.Status = "Deleted"
+			r.Status, r.Warning = "Deleted", ""
 		}
-		for _, at := range places {
+		for _, at := range s.Places() {
 			delete(rows, at.Node+"/"+at.Disk)
 		}
 		rows[o.Name] = r
 	}
 	return rows, err
 }
+
+const disksTimeout = 5 * time.Second
 
 // disks are those of all machines that answer, by NODE/ID.
 func (v *volumes) disks(ctx context.Context) (map[string]volumeRow, error) {
@@ -172,7 +181,7 @@ func (v *volumes) disks(ctx context.Context) (map[string]volumeRow, error) {
 		*messages.Disk
 	}
 	all, err := ofAll(ctx, v.client, v.ErrOut, "how full its volumes are", func(c *sdk.Client, node string) (there []found, err error) {
-		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, disksTimeout)
 		defer cancel()
 		disks, err := c.Disks(ctx)
 		for _, d := range disks {
@@ -182,8 +191,9 @@ func (v *volumes) disks(ctx context.Context) (map[string]volumeRow, error) {
 	})
 	rows := map[string]volumeRow{}
 	for _, d := range all {
-		r := volumeRow{Status: "Orphaned", Node: d.node, Path: d.Path, Size: d.Size, Used: &d.Used}
+		r := volumeRow{Status: "Orphaned", Node: d.node, Path: d.Path, Size: d.Size, Used: &d.Used, disk: d.Disk}
 		r.Namespace, r.Claim, _ = strings.Cut(d.Claim, "/")
+		r.Warning = fmt.Sprintf("node %s has orphaned data of it: \"troupe volume adopt -n %s %s\" binds it again", d.node, r.Namespace, r.Claim)
 		rows[d.node+"/"+d.Id] = r
 	}
 	return rows, err

@@ -37,6 +37,7 @@ func (v *volumes) newMove() *cobra.Command {
 			f := s.Outcome.Figures
 			fmt.Fprintf(v.Out, "%s is on %s: %s; held for %s\n", name, s.Node, speed(f.Sent, f.Took), f.Paused.Round(time.Millisecond))
 			stopped = time.Now().Add(-f.Paused)
+			v.warnOfClaim(v.namespace, name, s.BackupWarning(v.knownRepositories(ctx)))
 		})
 		if err != nil || patience == 0 || !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return metav1.GetControllerOf(p) != nil && p.DeletionTimestamp == nil }) {
 			return err

@@ -2,11 +2,13 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -21,11 +23,17 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
+type repositoryOptions struct {
+	keyFile                string
+	readOnly, reinitialize bool
+}
+
 func (v *volumes) newRepository() *cobra.Command {
-	var keyFile string
+	var o repositoryOptions
 	cmd := &cobra.Command{
 		Use:     "repository [NAME LOCATION]",
 		Aliases: []string{"repositories"},
@@ -34,12 +42,16 @@ func (v *volumes) newRepository() *cobra.Command {
 			List the places for backups, or name one: a folder of this machine or of another, or a bucket.
 			Claims that name none use the one called default.
 
-			A new one gets a key, which is printed. One that is named again keeps its key.`),
+			A new one gets a key, which is printed. One that is named again keeps its key. The location is
+			verified first: a file is written and read back, and the key must open the backups there.
+
+			S3 keys are taken from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. If these
+			are not set, each node uses its own credentials from the default AWS credential chain.`),
 		Example: templates.Examples(`
 			troupe volume repository default /srv/backups
 			troupe volume repository cellar n3:/srv/backups
 
-			# With AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and perhaps AWS_REGION set
+			# An existing S3 bucket
 			troupe volume repository away s3:https://s3.example.com/bucket/troupe
 
 			# In a new cluster, to restore what the old one had
@@ -49,12 +61,14 @@ func (v *volumes) newRepository() *cobra.Command {
 			case 0:
 				return v.listRepositories(ctx)
 			case 2:
-				return v.setRepository(ctx, args[0], args[1], keyFile)
+				return v.setRepository(ctx, args[0], args[1], o)
 			}
 			return errors.New("say a name and a location: troupe volume repository default /srv/backups")
 		}),
 	}
-	cmd.Flags().StringVar(&keyFile, "key-file", "", "A file with the key that backups there are sealed with")
+	cmd.Flags().StringVar(&o.keyFile, "key-file", "", "A file with the key that encrypts the backups there")
+	cmd.Flags().BoolVar(&o.readOnly, "read-only", false, "Only restore from this repository; nothing is written to it")
+	cmd.Flags().BoolVar(&o.reinitialize, "reinitialize", false, "Start an empty repository at a location whose backups are gone")
 	return cmd
 }
 
@@ -69,22 +83,56 @@ func checkRepository(name string) error {
 	return nil
 }
 
-func (v *volumes) listRepositories(ctx context.Context) error {
-	rows := [][]string{{"NAME", "LOCATION"}}
+// repository returns the Secret of the named repository.
+func (v *volumes) repository(ctx context.Context, name string) (*corev1.Secret, error) {
+	if err := checkRepository(name); err != nil {
+		return nil, err
+	}
+	secret, err := v.repositories().Get(ctx, persistent.RepositoryPrefix+name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		err = persistent.NoRepository(name)
+	}
+	return secret, err
+}
+
+func (v *volumes) allRepositories(ctx context.Context) (all []*corev1.Secret, err error) {
 	for s, err := range v.repositories().All(ctx, metav1.ListOptions{}) {
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if name, ok := strings.CutPrefix(s.Name, persistent.RepositoryPrefix); ok {
-			rows = append(rows, []string{name, string(s.Data[persistent.Location])})
+		if strings.HasPrefix(s.Name, persistent.RepositoryPrefix) {
+			all = append(all, s)
 		}
+	}
+	return all, nil
+}
+
+// knownRepositories is for warnings, so a repository that cannot be read counts as absent.
+func (v *volumes) knownRepositories(ctx context.Context) persistent.Repositories {
+	return func(name string) *corev1.Secret {
+		if secret, err := v.repository(ctx, name); err == nil {
+			return secret
+		}
+		return nil
+	}
+}
+
+func (v *volumes) listRepositories(ctx context.Context) error {
+	all, err := v.allRepositories(ctx)
+	if err != nil {
+		return err
+	}
+	rows := [][]string{{"NAME", "LOCATION"}}
+	for _, s := range all {
+		v.warnOfStateError(s)
+		rows = append(rows, []string{persistent.RepositoryName(s), persistent.LocationOf(s)})
 	}
 	return printTable(v.Out, rows)
 }
 
-func (v *volumes) setRepository(ctx context.Context, name, location, keyFile string) error {
+func (v *volumes) setRepository(ctx context.Context, name, location string, o repositoryOptions) error {
 	here, err := v.client.Version(ctx)
-	key, unread := readKey(keyFile)
+	key, unread := readKey(o.keyFile)
 	if err := errors.Join(err, unread, checkRepository(name)); err != nil {
 		return err
 	}
@@ -95,45 +143,90 @@ func (v *volumes) setRepository(ctx context.Context, name, location, keyFile str
 		ObjectMeta: metav1.ObjectMeta{Name: persistent.RepositoryPrefix + name}, Type: persistent.RepositoryType,
 		Data: map[string][]byte{persistent.Location: []byte(location), persistent.Key: key},
 	}
-	for key, variable := range map[string]string{persistent.AccessKey: "AWS_ACCESS_KEY_ID", persistent.SecretKey: "AWS_SECRET_ACCESS_KEY", persistent.Region: "AWS_REGION"} {
-		if strings.HasPrefix(location, "s3:") {
-			s.Data[key] = []byte(os.Getenv(variable))
+	if persistent.NodeOf(location) == "" {
+		v.addS3Credentials(s)
+	}
+	was, err := v.repositories().Get(ctx, s.Name, metav1.GetOptions{})
+	isNew := apierrors.IsNotFound(err)
+	switch {
+	case isNew:
+	case err != nil:
+		return err
+	case o.keyFile != "" && !bytes.Equal(bytes.TrimSpace(was.Data[persistent.Key]), key):
+		return errOtherKey(was)
+	default:
+		s.Data[persistent.Key] = was.Data[persistent.Key]
+		if !o.reinitialize {
+			s.Annotations = was.Annotations
 		}
 	}
-	if err := v.tryRepository(ctx, s); err != nil {
+	status, err := v.verifyRepository(ctx, s, o, isNew)
+	if err != nil {
+		return fmt.Errorf("%s cannot be used: %w", location, err)
+	}
+	if err := v.saveRepository(ctx, s, status); err != nil {
 		return err
 	}
-	switch _, err = v.repositories().Create(ctx, s, metav1.CreateOptions{}); {
-	case apierrors.IsAlreadyExists(err):
+	fmt.Fprintf(v.Out, "repository %s is at %s\n", name, location)
+	if isNew && o.keyFile == "" {
+		fmt.Fprintf(v.Out, "Keep its key outside the cluster; no backup can be read without it: %s\n", key)
+	}
+	return nil
+}
+
+// addS3Credentials copies the AWS variables of this process into s.
+func (v *volumes) addS3Credentials(s *corev1.Secret) {
+	s.Data[persistent.Region] = []byte(cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")))
+	s.Data[persistent.AccessKey], s.Data[persistent.SecretKey] = []byte(os.Getenv("AWS_ACCESS_KEY_ID")), []byte(os.Getenv("AWS_SECRET_ACCESS_KEY"))
+	if token := os.Getenv("AWS_SESSION_TOKEN"); token != "" && len(s.Data[persistent.AccessKey]) > 0 {
+		s.Data[persistent.SessionToken] = []byte(token)
+		fmt.Fprintln(v.ErrOut, "Warning: backups fail once AWS_SESSION_TOKEN expires. For scheduled backups, give the nodes a role or profile and add the repository without keys.")
+	}
+}
+
+// verifyRepository has a node check the location and key of s, and returns the status to store.
+// Adding an existing repository again makes its state backup due.
+func (v *volumes) verifyRepository(ctx context.Context, s *corev1.Secret, o repositoryOptions, isNew bool) (status persistent.RepositoryStatus, err error) {
+	r, node, err := persistent.RepositoryOf(s, persistent.StatePath)
+	if err != nil {
+		return status, err
+	}
+	verifying, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	verified, err := v.client.On(node).VerifyRepository(verifying, &messages.VerifyRepository{Repository: r, ReadOnly: o.readOnly})
+	if err != nil {
+		return status, err
+	}
+	if verified.Created && (o.keyFile != "" || !isNew) {
+		fmt.Fprintf(v.ErrOut, "Warning: %s held no backups; an empty repository was created there.\n", persistent.LocationOf(s))
+	}
+	status = persistent.RepositoryStatus{Initialized: true, ReadOnly: o.readOnly}
+	own, err := v.clusterUID(ctx)
+	if all := verified.StateBackups; isNew && len(all) > 0 && !slices.ContainsFunc(all, func(b *messages.Backup) bool { return b.ClusterUid == own }) {
+		status.Attached = time.Now()
+	}
+	return status, err
+}
+
+// saveRepository creates s, or updates a repository that has the same key.
+func (v *volumes) saveRepository(ctx context.Context, s *corev1.Secret, status persistent.RepositoryStatus) error {
+	persistent.SetRepositoryStatus(s, status)
+	_, err := v.repositories().Create(ctx, s, metav1.CreateOptions{})
+	if apierrors.IsAlreadyExists(err) {
 		_, err = v.repositories().Modify(ctx, s.Name, func(was *corev1.Secret) error {
-			if keyFile != "" && !bytes.Equal(was.Data[persistent.Key], key) {
-				return fmt.Errorf("repository %s has another key, which would be lost: choose another name, or \"troupe delete secret -n kube-system %s\" first", name, s.Name)
+			if !bytes.Equal(bytes.TrimSpace(was.Data[persistent.Key]), bytes.TrimSpace(s.Data[persistent.Key])) {
+				return errOtherKey(was)
 			}
-			s.Data[persistent.Key] = was.Data[persistent.Key]
 			was.Data = s.Data
+			persistent.SetRepositoryStatus(was, status)
 			return nil
 		})
-	case err == nil && keyFile == "":
-		defer fmt.Fprintf(v.Out, "Keep its key outside the cluster; no backup can be read without it: %s\n", key)
-	}
-	if err == nil {
-		fmt.Fprintf(v.Out, "repository %s is at %s\n", name, location)
 	}
 	return err
 }
 
-// tryRepository finds a wrong address now, and not at night.
-func (v *volumes) tryRepository(ctx context.Context, s *corev1.Secret) error {
-	r, node, err := persistent.RepositoryOf(s, "_") // which no namespace is called
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	if _, err := v.client.On(node).Backups(ctx, r); err != nil {
-		return fmt.Errorf("%s cannot be used: %w", s.Data[persistent.Location], err)
-	}
-	return nil
+func errOtherKey(s *corev1.Secret) error {
+	return fmt.Errorf("repository %s has another key, which would be lost: choose another name, or \"troupe delete secret -n kube-system %s\" first", persistent.RepositoryName(s), s.Name)
 }
 
 // readKey reads one as any editor saves it; without a file it is a new one.

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -37,28 +38,45 @@ func (v *volumes) newRestore() *cobra.Command {
 			troupe volume restore data-db-0
 
 			# Look into an older one, in a claim of its own
-			troupe volume restore monday --of data-db-0 --backup 3f9a`),
+			troupe volume restore monday --of data-db-0 --backup 3f9a
+
+			# After the loss of a node or of the cluster: every PVC whose data is gone
+			troupe volume restore --missing`),
 	}, func(ctx context.Context, claim string) error {
 		b, err := v.choose(ctx, claim, &r)
 		if err != nil {
 			return err
 		}
-		volume, err := v.target(ctx, claim, class, r.Node, b)
+		volume, err := v.target(ctx, claim, class, r.Node, b.Size)
 		if err != nil {
 			return err
 		}
-		s, err := v.ask(ctx, volume, r)
-		if err == nil {
-			fmt.Fprintf(v.Out, "%s is on %s as it was at %s: %s\n", claim, s.Node, b.Moment.AsTime().Local().Format(time.DateTime), speed(b.Bytes, s.Outcome.Took))
-		}
-		return err
+		return v.restore(ctx, claim, volume, r, b)
 	})
+	missing, one := cmd.Flags().Bool("missing", false, "Restore every PVC, in all namespaces, whose node has left the cluster or no longer has its data"), cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !*missing {
+			return one(cmd, args)
+		}
+		if len(args) > 0 || r.Backup != "" || r.Of != "" {
+			return errors.New("--missing restores the newest backup of each PVC: it takes no PVC, --backup or --of")
+		}
+		return v.run(func(ctx context.Context, _ []string) error { return v.restoreMissing(ctx, r.Repository, r.Node) })(cmd, nil)
+	}
 	cmd.Flags().StringVar(&r.Backup, "backup", "", "Which one, by the beginning of its name; else the last")
 	cmd.Flags().StringVar(&r.Of, "of", "", "Whose backup it is, as [NAMESPACE/]CLAIM; else the claim's own")
 	cmd.Flags().StringVar(&r.Repository, "from", "", repositoryFlag)
 	cmd.Flags().StringVar(&r.Node, "to", "", "The node that is to have it; else the one that has, or this one")
 	cmd.Flags().StringVar(&class, "class", persistent.DefaultClass, "The storage class of a claim that is made")
 	return cmd
+}
+
+func (v *volumes) restore(ctx context.Context, claim string, volume *corev1.PersistentVolume, r persistent.Request, b *messages.Backup) error {
+	s, err := v.ask(ctx, volume, r)
+	if err == nil {
+		fmt.Fprintf(v.Out, "%s is on %s as it was at %s: %s\n", claim, s.Node, b.Moment.AsTime().Local().Format(time.DateTime), speed(b.Bytes, s.Outcome.Took))
+	}
+	return err
 }
 
 // choose finds the backup that is meant, and says it in full in r.
@@ -84,13 +102,13 @@ func (v *volumes) choose(ctx context.Context, claim string, r *persistent.Reques
 
 // target is the volume of a claim. Where there is none it is made without a disk, so
 // that no pod starts on an empty one.
-func (v *volumes) target(ctx context.Context, name, className, node string, b *messages.Backup) (*corev1.PersistentVolume, error) {
+func (v *volumes) target(ctx context.Context, name, className, node string, size int64) (*corev1.PersistentVolume, error) {
 	claim, err := v.claims().Get(ctx, name, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
 		claim = &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: v.namespace, Name: name}, Spec: corev1.PersistentVolumeClaimSpec{
 			AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, StorageClassName: &className,
-			Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(b.Size, resource.BinarySI)}},
+			Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(size, resource.BinarySI)}},
 		}}
 	case err != nil:
 		return nil, err

@@ -137,7 +137,7 @@ func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path
 		return kvolume.NewVolumeOwnership(writable{}, path, c.FSGroup, c.FSGroupChangePolicy, nil).ChangePermissions()
 	})
 	if errors.Is(err, disk.ErrNotFound) {
-		err = fmt.Errorf("%w, and no empty one takes its place: \"troupe volume failover --force %s\" goes on with a warm copy, \"restore\" with a backup", err, user.Claim)
+		err = fmt.Errorf("%w, and no empty one takes its place: \"troupe why pvc %s\" shows whether to adopt orphaned data, fail over or restore a backup", err, user.Claim)
 	}
 	return path, err
 }

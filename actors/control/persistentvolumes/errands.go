@@ -48,6 +48,7 @@ const (
 	removing   chore = "removed"
 	copying    chore = "copied"
 	backingUp  chore = "backed up"
+	searching  chore = "found"
 	requesting chore = "seen to"
 )
 

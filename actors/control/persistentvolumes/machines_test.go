@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,6 +23,9 @@ type machines struct {
 	full    string         // a node
 	backups []int
 	faults  *rand.Rand // nil: there are none
+
+	mustExist []bool   // for each backup, whether its repository had to exist
+	states    []string // the directories of the state backups
 }
 
 func (m *machines) disks(node string, f func(messages.DisksClient) error) error {
@@ -66,7 +70,7 @@ func (m machine) has(disks ...string) error {
 }
 
 func (m machine) GrowDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*messages.Disk, error) {
-	return d, m.has(m.node + "/" + d.Id)
+	return &messages.Disk{Size: d.Size, Path: "/" + d.Id}, m.has(m.node + "/" + d.Id)
 }
 
 func (m machine) TrimDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*emptypb.Empty, error) {
@@ -94,10 +98,29 @@ func (m machine) CopyDisk(ctx context.Context, c *messages.CopyDisk, _ ...grpc.C
 }
 
 func (m machine) BackUpDisk(_ context.Context, b *messages.BackUpDisk, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	m.mustExist = append(m.mustExist, b.To.Root.Initialized)
 	m.backups = append(m.backups, m.data[m.node+"/"+b.Disk])
 	return &messages.Transfer{}, nil
 }
 
 func (m machine) RestoreDisk(_ context.Context, r *messages.RestoreDisk, _ ...grpc.CallOption) (*messages.Transfer, error) {
 	return &messages.Transfer{}, m.has(m.node + "/" + r.Disk)
+}
+
+func (m machine) ListDisks(context.Context, *emptypb.Empty, ...grpc.CallOption) (*messages.DiskList, error) {
+	list := &messages.DiskList{}
+	for disk := range m.data {
+		if id, ok := strings.CutPrefix(disk, m.node+"/"); ok {
+			list.Disks = append(list.Disks, &messages.Disk{Id: id, Claim: "default/data"})
+		}
+	}
+	return list, nil
+}
+
+func (m machine) BackUpState(_ context.Context, b *messages.BackUpState, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	if m.node == m.full {
+		return nil, status.Error(codes.ResourceExhausted, "no room")
+	}
+	m.states = append(m.states, b.To.Root.Path)
+	return &messages.Transfer{}, nil
 }

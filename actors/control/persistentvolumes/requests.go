@@ -29,7 +29,7 @@ const (
 func (v *volume) accept() []command.Change {
 	s, j := &v.status, &persistent.Job{Request: *persistent.RequestOf(v.object), Began: v.now}
 	switch s.Job = j; {
-	case s.Disk == "" && j.Verb != persistent.Restore:
+	case s.Disk == "" && j.Verb != persistent.Restore && j.Verb != persistent.Adopt:
 		return v.finish(errors.New("it has no data yet: restore it"))
 	case j.Verb == persistent.BackUp:
 	case j.Verb == persistent.Move && j.Node == s.Node:
@@ -42,6 +42,10 @@ func (v *volume) accept() []command.Change {
 		return v.finish(errors.New(`it has no warm copy: "troupe volume restore --to MACHINE" brings a backup instead`))
 	case j.Verb == persistent.FailOver:
 		j.Next = s.Copy
+	case j.Verb == persistent.Adopt && v.referenced(persistent.Place{Node: j.Node, Disk: j.Disk}):
+		return v.finish(fmt.Errorf("disk %s on node %s belongs to a volume: only orphaned data can be adopted", j.Disk, j.Node))
+	case j.Verb == persistent.Adopt:
+		j.Next, j.Filled = persistent.Place{Node: j.Node, Disk: j.Disk}, true
 	default:
 		return v.finish(fmt.Errorf("the annotation %s asks for nothing that is known: use \"troupe volume\"", persistent.RequestAnnotation))
 	}
@@ -54,17 +58,25 @@ func (v *volume) work() []command.Change {
 	if r := persistent.RequestOf(v.object); r == nil || r.ID != j.ID {
 		return v.finish(errors.New("it was called off"))
 	}
+	if !j.Checked && (j.Verb == persistent.Restore || j.Verb == persistent.Adopt) && v.usable() {
+		return v.checkDisk(j)
+	}
 	if err := v.obstacle(j); err != nil {
 		return v.finish(err)
 	}
 	switch {
 	case j.Verb == persistent.BackUp:
-		return v.carry(j, "backup", v.backUp(cmp.Or(j.Repository, v.options.BackupTo), &messages.BackUpDisk{Keep: j.Keep}), func() []command.Change {
-			v.status.BackedUp = j.Began
-			return v.finish(nil)
+		repository := cmp.Or(j.Repository, v.options.BackupTo)
+		return v.carry(j, "backup", v.backUp(repository, &messages.BackUpDisk{Keep: j.Keep}), func() []command.Change {
+			warnings := v.recordBackup(repository, j.Began)
+			return append(v.finish(nil), warnings...)
 		})
 	case j.Next.Path == "":
-		made, e := want(&v.errands, requesting, j.ID+"make", v.makeDisk(j.Next))
+		prepare := v.makeDisk
+		if j.Verb == persistent.Adopt {
+			prepare = v.findOrphan
+		}
+		made, e := want(&v.errands, requesting, j.ID+"make", prepare(j.Next))
 		if made == nil {
 			return v.unless(e)
 		}
@@ -99,7 +111,7 @@ func (v *volume) obstacle(j *persistent.Job) error {
 		return err
 	}
 	for _, p := range v.placed() {
-		if metav1.GetControllerOf(p) == nil && p.DeletionTimestamp == nil {
+		if metav1.GetControllerOf(p) == nil && p.DeletionTimestamp == nil && !waitsInPlace(j, p) {
 			return fmt.Errorf("pod %s has to end for that, and has no controller that would make it again: delete it first", p.Name)
 		}
 		if to := v.node(j.Next.Node); j.Verb == persistent.Move {
@@ -114,6 +126,12 @@ func (v *volume) obstacle(j *persistent.Job) error {
 		}
 	}
 	return nil
+}
+
+// waitsInPlace reports whether p, which no controller would re-create, can keep waiting for its
+// volume: it cannot have the missing disk, and the new disk is on its node.
+func waitsInPlace(j *persistent.Job, p *corev1.Pod) bool {
+	return j.Missing && p.Spec.NodeName == j.Next.Node && metav1.GetControllerOf(p) == nil
 }
 
 // stranded says why its pods could not run at the warm copy: a failover would give up
@@ -193,7 +211,7 @@ func (v *volume) holders() []*corev1.Pod {
 	if v.ending == nil {
 		v.ending = map[types.UID]bool{}
 		for _, p := range v.placed() {
-			v.ending[p.UID] = true
+			v.ending[p.UID] = !waitsInPlace(v.status.Job, p)
 		}
 	}
 	return slices.DeleteFunc(v.placed(), func(p *corev1.Pod) bool { return !v.ending[p.UID] })
@@ -217,11 +235,11 @@ func (v *volume) turn() []command.Change {
 	s, j := &v.status, v.status.Job
 	if j.Verb == persistent.Move {
 		v.discard(s.Place)
-	} else if s.Disk != "" {
+	} else if s.Disk != "" && !j.Missing {
 		s.Former = append(s.Former, s.Place)
 	}
 	switch {
-	case j.Verb == persistent.Restore && !s.Copied.IsZero(): // it may be all that is left of the time since the backup
+	case (j.Verb == persistent.Restore || j.Verb == persistent.Adopt) && !s.Copied.IsZero(): // it may hold newer data
 		s.Former = append(s.Former, s.Copy)
 		fallthrough
 	case j.Next == s.Copy:
@@ -246,7 +264,7 @@ func (v *volume) finish(failed error) []command.Change {
 	var said command.Change
 	switch at := j.Figures.Moment.UTC().Format(time.RFC3339); {
 	case failed != nil:
-		if s.Outcome.Error = failed.Error(); j.Next != s.Copy {
+		if s.Outcome.Error = failed.Error(); j.Next != s.Copy && j.Verb != persistent.Adopt {
 			v.discard(j.Next)
 		}
 		said = v.event(corev1.EventTypeWarning, "RequestFailed", "The %s failed, and the volume is as it was: %v", cmp.Or(j.Verb, "request"), failed)
@@ -254,6 +272,8 @@ func (v *volume) finish(failed error) []command.Change {
 		said = v.event(corev1.EventTypeNormal, "BackedUp", "Backup %s is written and read back", j.Figures.Backup)
 	case j.Verb == persistent.Move:
 		said = v.event(corev1.EventTypeNormal, "Moved", "The volume is on node %s now", s.Node)
+	case j.Verb == persistent.Adopt:
+		said = v.event(corev1.EventTypeNormal, "Adopted", "The volume now uses disk %s on node %s", s.Disk, s.Node)
 	case j.Verb == persistent.Restore:
 		said = v.event(corev1.EventTypeNormal, "Restored", "The volume is as it was at %s, by backup %s", at, j.Figures.Backup)
 	default:

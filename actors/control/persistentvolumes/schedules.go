@@ -28,8 +28,9 @@ func (v *volume) backUpOnTime() []command.Change {
 	if done == nil {
 		return nil
 	}
-	s.BackedUp, s.Scheduled = e.began, v.now
-	return v.save(v.event(corev1.EventTypeNormal, "BackedUp", "A backup is written to repository %s and read back", o.BackupTo))
+	s.Scheduled = v.now
+	warnings := v.recordBackup(o.BackupTo, e.began)
+	return v.save(append(warnings, v.event(corev1.EventTypeNormal, "BackedUp", "A backup is written to repository %s and read back", o.BackupTo))...)
 }
 
 func (v *volume) keepWarm() []command.Change {

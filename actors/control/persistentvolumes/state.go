@@ -1,6 +1,7 @@
 // Package persistentvolumes looks after Troupe's own volumes: an actor for each claim
 // has its disk made, and one for each volume does all the rest. Both are Deciders in the
-// shell of package reconcile, and ask the machines for the work.
+// shell of package reconcile, and ask the machines for the work. A third Decider backs up the
+// cluster state to the same repositories as the volumes.
 //
 // Whatever replaces a volume's data (a move, a restore, a failover) fills another disk
 // and then names that one, in one write. Until then the old one is untouched and counts.
@@ -41,6 +42,8 @@ type state struct {
 	asked  time.Time            // for a failover, the last time
 	ending map[types.UID]bool   // the pods that may have had the volume when it was held; nil: not known yet
 	full   map[string]time.Time // machines that had no room for a copy, and when
+
+	searched search // the last result of findDisk
 }
 
 // volume is one of ours as a decision finds it. A step changes its status and saves it.
@@ -100,7 +103,7 @@ func (v *volume) steps() []step {
 	case persistent.RequestOf(v.object) != nil:
 		return []step{v.accept}
 	case v.claim != nil:
-		return []step{v.remember, v.failOver, v.grow, v.keepWarm, v.backUpOnTime, v.sweep}
+		return []step{v.remember, v.findDisk, v.failOver, v.grow, v.keepWarm, v.backUpOnTime, v.sweep}
 	case v.object.DeletionTimestamp != nil:
 		return []step{v.end, v.sweep}
 	case v.object.Status.Phase == corev1.VolumeReleased:
@@ -138,6 +141,9 @@ func (v *volume) complain() (events []command.Change) {
 	if trouble == "" && v.cold() {
 		trouble = "NoRecentCopy"
 	}
+	if v.claim != nil && v.missing() {
+		trouble = dataMissing
+	}
 	if trouble != v.status.Trouble {
 		v.status.Trouble = trouble
 		return v.save(events...)
@@ -162,9 +168,11 @@ func (v *volume) remember() []command.Change {
 func (v *volume) node(name string) *corev1.Node { return get[*corev1.Node](v.hub, "nodes", "", name) }
 
 // away says which of these machines cannot be asked.
-func (v *volume) away(nodes ...string) error {
+func (v *volume) away(nodes ...string) error { return unreachable(v.hub, nodes...) }
+
+func unreachable(hub *journal.Hub, nodes ...string) error {
 	for _, name := range nodes {
-		if p := presenceOf(v.node(name)); p == removed {
+		if p := presenceOf(get[*corev1.Node](hub, "nodes", "", name)); p == removed {
 			return fmt.Errorf("there is no node %q: \"troupe get nodes\" lists them", name)
 		} else if p != heard {
 			return fmt.Errorf("node %s is silent", name)

@@ -296,12 +296,7 @@ func TestBackupsKeepTheirScheduleBesideCopies(t *testing.T) {
 	})
 }
 
-func (w *world) addRepository() {
-	w.Create(&corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: persistent.RepositoryPrefix + "default"},
-		Data:       map[string][]byte{persistent.Key: []byte("key"), persistent.Location: []byte("a:/backups")},
-	})
-}
+func (w *world) addRepository() { w.Create(repository("default", "a:/backups")) }
 
 // An undeleted volume keeps the name that it got from its disk.
 func TestARestoreKeepsADiskThatWasKeptBefore(t *testing.T) {
@@ -317,6 +312,7 @@ func TestARestoreKeepsADiskThatWasKeptBefore(t *testing.T) {
 		other.Spec.HostPath = &corev1.HostPathVolumeSource{Path: "/data"}
 		w.Create(other)
 		w.ask(persistent.Restore, "")
+		w.Advance(time.Second)
 		w.work()
 		w.Advance(time.Second)
 		if names := w.Names(api.Volumes, ""); w.status().Disk == before || len(names) != 3 {

@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -61,24 +62,6 @@ func (v *volume) findCopy() transfer {
 	}
 }
 
-// repository is how a node reaches the backups of a claim.
-func (v *volume) repository(ctx context.Context, name, claim, node string) (*messages.Repository, error) {
-	secret := get[*corev1.Secret](v.hub, api.Secrets, metav1.NamespaceSystem, persistent.RepositoryPrefix+name)
-	if secret == nil {
-		return nil, persistent.NoRepository(name)
-	}
-	r, host, err := persistent.RepositoryOf(secret, claim)
-	if err != nil || host == "" || host == node {
-		return r, err
-	}
-	if err := v.away(host); err != nil {
-		return nil, err
-	}
-	ticket, err := call(ctx, v.disks, host, messages.DisksClient.CreateTicket, &messages.CreateTicket{Holder: node, To: &messages.CreateTicket_Folder{Folder: r.GetFolder()}})
-	r.Place = &messages.Repository_Ticket{Ticket: ticket}
-	return r, err
-}
-
 // backUp fills in the rest of m.
 func (v *volume) backUp(repository string, m *messages.BackUpDisk) transfer {
 	node := v.status.Node
@@ -89,16 +72,32 @@ func (v *volume) backUp(repository string, m *messages.BackUpDisk) transfer {
 		}
 	}
 	return func(ctx context.Context) (_ *messages.Transfer, err error) {
-		if m.To, err = v.repository(ctx, repository, persistent.ClaimOf(v.object), node); err != nil {
+		if secret := repositoriesIn(v.hub)(repository); secret != nil && persistent.RepositoryStatusOf(secret).ReadOnly {
+			return nil, fmt.Errorf("repository %s is read-only: add it again without --read-only, or back up to another", repository)
+		}
+		if m.To, err = openRepository(ctx, v.hub, v.disks, repository, persistent.ClaimOf(v.object), node); err != nil {
 			return nil, err
 		}
 		return call(ctx, v.disks, node, messages.DisksClient.BackUpDisk, m)
 	}
 }
 
+// recordBackup notes a backup in the status. It returns a warning event if the volume's node has all its backups.
+func (v *volume) recordBackup(repository string, began time.Time) []command.Change {
+	b, repositories := persistent.BackupRecord{Repository: repository, Time: began}, repositoriesIn(v.hub)
+	if secret := repositories(repository); secret != nil {
+		b.Location = persistent.LocationOf(secret)
+	}
+	v.status.RecordBackup(b, repositories)
+	if warning := v.status.BackupWarning(repositories); warning != "" {
+		return []command.Change{v.event(corev1.EventTypeWarning, "BackupOnSameNode", "The volume is backed up, but %s", warning)}
+	}
+	return nil
+}
+
 func (v *volume) restore(j persistent.Job) transfer {
 	return func(ctx context.Context) (*messages.Transfer, error) {
-		from, err := v.repository(ctx, cmp.Or(j.Repository, v.options.BackupTo), cmp.Or(j.Of, persistent.ClaimOf(v.object)), j.Next.Node)
+		from, err := openRepository(ctx, v.hub, v.disks, cmp.Or(j.Repository, v.options.BackupTo), cmp.Or(j.Of, persistent.ClaimOf(v.object)), j.Next.Node)
 		if err != nil {
 			return nil, err
 		}

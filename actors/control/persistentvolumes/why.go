@@ -80,8 +80,11 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 
 func (v *volume) why() *messages.Reason {
 	s := v.status
+	if v.claim != nil && s.Job == nil && v.missing() {
+		return why.Stuck("%s", v.missingAdvice())
+	}
 	for _, c := range v.chores() {
-		if e := v.all[c]; e.err != nil && c != requesting {
+		if e := v.all[c]; e.err != nil && c != requesting && c != searching {
 			return why.Since(why.Stuck("cannot be %s: %v", c, e.err), time.Time{}, e.next)
 		}
 	}
@@ -103,13 +106,19 @@ func (v *volume) why() *messages.Reason {
 	case slices.ContainsFunc(v.claim.Status.Conditions, awaitsRestart):
 		return why.Stuck("grows when its pod is made anew: its machine cannot grow a mounted file system")
 	}
-	return v.whyWarm()
+	r := v.whyWarm()
+	if warning := s.BackupWarning(repositoriesIn(v.hub)); warning != "" {
+		r.Text += "; " + warning
+	}
+	return r
 }
 
 func (v *volume) whyBusy(j *persistent.Job) *messages.Reason {
 	switch pods := v.placed(); {
 	case j.Verb == persistent.BackUp:
 		return why.Waiting("is being backed up")
+	case j.Verb == persistent.Adopt && (j.Stopped.IsZero() || len(pods) == 0):
+		return why.Waiting("is adopting disk %s on node %s", j.Disk, j.Node)
 	case j.Stopped.IsZero() || len(pods) == 0:
 		return why.Waiting("has a %s under way: its data is copied to node %s", j.Verb, j.Next.Node)
 	default:
@@ -152,6 +161,8 @@ func (v *volume) whyLost() *messages.Reason {
 	}
 	named := "-n " + v.claim.Namespace + " " + v.claim.Name
 	r := why.Stuck("%s, and has neither a copy nor a backup: that machine has to come back", text)
+	backups := s.LastBackups(repositoriesIn(v.hub))
+	reachable := slices.IndexFunc(backups, v.restorable)
 	switch {
 	case !s.Copied.IsZero() && v.away(s.Copy.Node) == nil && v.stranded() != nil:
 		r = why.Stuck("%s; the copy on node %s %s, and cannot take over: %v", text, s.Copy.Node, lacks(s.Copied), v.stranded())
@@ -159,10 +170,25 @@ func (v *volume) whyLost() *messages.Reason {
 		r = why.Waiting("%s; the copy on node %s %s, and takes over after %s, once no pod can run there", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter)
 	case !s.Copied.IsZero():
 		r = why.Stuck("%s; the copy on node %s %s. Wait for the machine, or %s\"troupe volume failover %s\"", text, s.Copy.Node, lacks(s.Copied), first, named)
-	case !s.BackedUp.IsZero():
-		r = why.Stuck("%s; the last backup %s. Wait for the machine, or %s\"troupe volume restore %s --to MACHINE\"", text, lacks(s.BackedUp), first, named)
+	case reachable >= 0:
+		b := backups[reachable]
+		r = why.Stuck("%s; the last backup %s. Wait for the node, or %s\"troupe volume restore %s --from %s --to NODE\"", text, lacks(b.Time), first, named, b.Repository)
+	case len(backups) > 0 && backups[0].Node() == s.Node:
+		r = why.Stuck("%s, and its backups are on that node too: bring the node back, or attach its backup disk to another node and run \"troupe volume repository %s NODE:/PATH\"", text, backups[0].Repository)
+	case len(backups) > 0:
+		r = why.Stuck("%s, and its backups in repository %s (%s) are unavailable too: bring back the node or the repository", text, backups[0].Repository, backups[0].Location)
 	}
 	return why.Since(r, since, time.Time{})
+}
+
+// restorable reports whether the repository of b exists and is in a bucket or on a reachable node.
+func (v *volume) restorable(b persistent.BackupRecord) bool {
+	secret := repositoriesIn(v.hub)(b.Repository)
+	if secret == nil {
+		return false
+	}
+	node := persistent.NodeOf(persistent.LocationOf(secret))
+	return node == "" || v.away(node) == nil
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -77,6 +77,15 @@ type Config struct {
 	Failure             Failure  `json:"failure,omitempty" doc:"How long a cluster waits for machines that say nothing: the same on every server"`
 	Limits              Limits   `json:"limits,omitempty" doc:"What clients may ask at once"`
 	Audit               Audit    `json:"audit,omitempty" doc:"The log of who asked for what"`
+
+	Snapshots Snapshots `json:"snapshots,omitempty" doc:"Scheduled snapshots of the cluster state; set the same on every server"`
+}
+
+// Snapshots configures the scheduled state snapshots; see docs/backup.md.
+type Snapshots struct {
+	Interval   Duration `json:"interval,omitempty" flag:"snapshot-interval" min:"0s" max:"8760h" default:"12h" doc:"Time between state snapshots, in DATA-DIR/snapshots on each server and in a backup repository; 0s turns them off"`
+	Keep       int      `json:"keep,omitempty" flag:"snapshot-keep" min:"1" max:"10000" default:"7" doc:"Number of scheduled state snapshots to keep on each server and in the repository"`
+	Repository string   `json:"repository,omitempty" flag:"snapshot-repository" format:"name" doc:"Backup repository for state snapshots, or none (default the repository named default, else the oldest)"`
 }
 
 // ImageGC are Kubernetes' thresholds.
@@ -434,6 +443,9 @@ func (c *Config) Complete() error {
 	}
 	if c.ImageGC.LowPercent >= c.ImageGC.HighPercent {
 		return fmt.Errorf("imageGC: lowPercent %d is not below highPercent %d", c.ImageGC.LowPercent, c.ImageGC.HighPercent)
+	}
+	if d := c.Snapshots.Interval.Duration; d > 0 && d < time.Second {
+		return fmt.Errorf("snapshots.interval: %s is too short: set at least 1s, or 0s to turn snapshots off", d)
 	}
 	if pods, services := netip.MustParsePrefix(c.PodCIDR), netip.MustParsePrefix(c.ServiceCIDR); pods.Overlaps(services) {
 		return fmt.Errorf("serviceCIDR: %s and the pods' %s have addresses in common: choose another with --service-cidr or --pod-cidr", services, pods)

@@ -57,6 +57,7 @@ kubeletDir: /opt/kubelet
 cdiDirs: /opt/cdi
 historyAge: 24h
 historySize: 100
+snapshots: {interval: 0s, keep: 3, repository: offsite}
 imageGC: {highPercent: 70, lowPercent: 60, minAge: 5m}
 failure: {silence: 5s, unreachable: 2s, notReady: 20s, hold: 4m, lease: 25s}
 limits: {reads: 4, writes: 2, watches: 9}
@@ -76,7 +77,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 		OTLPEndpoint: "http://collector:4317", RestartBackoff: Duration{time.Second}, PodPidsLimit: 100, NodeCIDRMaskSize: 23, MaxPods: 500, CertsDir: "/etc/certs", RegistryAuth: "/etc/auth.json",
 		ExclusiveCores: true, Runtimes: "crun=/usr/bin/crun", KubeletDir: "/opt/kubelet", CDIDirs: "/opt/cdi",
 		UnsafeSysctls: "net.core.*", DenyExternalIPs: true,
-		HistoryAge: Duration{24 * time.Hour}, HistorySize: 100,
+		HistoryAge: Duration{24 * time.Hour}, HistorySize: 100, Snapshots: Snapshots{Keep: 3, Repository: "offsite"},
 		ImageGC: ImageGC{HighPercent: 70, LowPercent: 60, MinAge: Duration{5 * time.Minute}},
 		Failure: Failure{
 			Silence: Duration{5 * time.Second}, Unreachable: Duration{2 * time.Second}, NotReady: Duration{20 * time.Second},

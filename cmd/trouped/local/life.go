@@ -304,6 +304,7 @@ func (p *process) assemble() {
 // lead runs the control tree whenever this machine leads.
 func (p *process) lead() {
 	deps := actors.ControlDeps{Seal: p.sealer.Seal, Patience: p.settings.patience(), API: p.aloneAt(), Guests: guests.All, CA: p.ca, Signer: p.signer(), Admit: p.agent.Admit, Disks: p.disksOf}
+	deps.StateBackups = p.settings.stateBackups()
 	if p.cluster != nil {
 		deps.Servers = raftServers{p.raft}
 	}

@@ -100,6 +100,7 @@ func (p *process) startMachine(ctx context.Context) error {
 		Annotations: annotations, Public: facts.Addr, Private: private, Version: build.Served(), MaxPods: int64(p.settings.MaxPods),
 		Backoff: p.settings.RestartBackoff.Duration, Devices: p.devices.Offers,
 		ImageGC: func() images.GC { return *p.gc.Load() }, ImageKeys: p.keys.Load, Reserved: reserved.Scan,
+		Snapshots: p.scheduledSnapshots(), SnapshotInterval: p.settings.Snapshots.Interval.Duration,
 	})
 }
 

@@ -36,7 +36,7 @@ var errAlone = errors.New("this machine is in no cluster, and knows no other")
 func (p *process) diskService(ctx context.Context) *service.Server {
 	s := service.New(service.Config{
 		Node: p.settings.Name, Store: p.disks, Runtime: p.runtime, RunDir: filepath.Join(p.settings.RunDir, "backups"), To: p.toMachine, Log: p.log,
-		Program: func() (string, error) { return beside("troupe-backup") },
+		Program: backupProgram, State: p.state(),
 	})
 	s.Recover(ctx)
 	return s
@@ -44,7 +44,10 @@ func (p *process) diskService(ctx context.Context) *service.Server {
 
 func (p *process) openDisks() {
 	p.disks = disk.Open(disk.Dir(p.settings.DataDir), p.settings.CgroupParent, p.log)
+	p.disks.Watchdog = backupProgram
 }
+
+func backupProgram() (string, error) { return beside("troupe-backup") }
 
 // toMachine leads all requests to the agent of a node, for the time of one transfer.
 func (p *process) toMachine(node string) (*http.Transport, error) {

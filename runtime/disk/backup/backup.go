@@ -61,12 +61,15 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 }
 
 func do(ctx context.Context, o order.Order, ask func(order.Report) error) (report order.Report, err error) {
+	if o.Verb == order.Verify {
+		return verify(ctx, o)
+	}
 	r, err := open(ctx, o)
 	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Verb == order.List {
 		return report, nil
 	}
 	if errors.Is(err, repo.ErrInvalidPassword) {
-		return report, errors.New("the backups there are sealed with another key: make the repository with that one, by --key-file")
+		return report, errWrongKey
 	}
 	if err != nil {
 		return report, fmt.Errorf("open the repository: %w", err)
@@ -96,9 +99,15 @@ func open(ctx context.Context, o order.Order) (repo.Repository, error) {
 		return nil, err
 	}
 	config := filepath.Join(o.Private, "kopia.config")
-	options := &repo.ConnectOptions{ClientOptions: repo.ClientOptions{Hostname: owner, Username: owner, ReadOnly: o.Verb != order.BackUp}}
+	writes := o.Verb == order.BackUp || o.Verb == order.Verify && !o.ReadOnly
+	options := &repo.ConnectOptions{ClientOptions: repo.ClientOptions{Hostname: owner, Username: owner, ReadOnly: !writes}}
 	err = repo.Connect(ctx, config, storage, o.Key, options) // without a cache: what is read back comes from there
-	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Verb == order.BackUp {
+	if errors.Is(err, repo.ErrRepositoryNotInitialized) && o.Bucket != nil {
+		if _, err := findInBucket(ctx, o, 1); err != nil {
+			return nil, err
+		}
+	}
+	if errors.Is(err, repo.ErrRepositoryNotInitialized) && writes {
 		// Smaller pieces than Kopia's own, since databases change a page here and there.
 		fresh := &repo.NewRepositoryOptions{BlockFormat: format.ContentFormat{Hash: "BLAKE3-256-128"}, ObjectFormat: format.ObjectFormat{Splitter: "DYNAMIC-1M-BUZHASH"}}
 		if err = repo.Initialize(ctx, storage, fresh, o.Key); err == nil {
@@ -113,9 +122,9 @@ func open(ctx context.Context, o order.Order) (repo.Repository, error) {
 
 func storageOf(ctx context.Context, o order.Order) (blob.Storage, error) {
 	if b := o.Bucket; b != nil {
-		return s3.New(ctx, &s3.Options{
+		return newBucket(ctx, &s3.Options{
 			Endpoint: b.Endpoint, DoNotUseTLS: b.Plain, BucketName: b.Name, Prefix: b.Prefix, Region: b.Region,
-			AccessKeyID: b.AccessKey, SecretAccessKey: b.SecretKey,
+			AccessKeyID: b.AccessKey, SecretAccessKey: b.SecretKey, SessionToken: b.SessionToken,
 		}, true)
 	}
 	return webdav.New(ctx, &webdav.Options{URL: o.URL}, true)
@@ -148,6 +157,7 @@ func snapshots(ctx context.Context, r repo.Repository) (all []*snapshot.Manifest
 func described(m *snapshot.Manifest) order.Backup {
 	size, _ := strconv.ParseInt(m.Tags[sizeTag], 10, 64) // 0: not known
 	return order.Backup{
-		ID: fmt.Sprintf("%.12s", m.ID), Moment: m.StartTime.ToTime(), Bytes: m.Stats.TotalFileSize, Size: size, Scheduled: m.Tags[scheduledTag] == "true",
+		ID: fmt.Sprintf("%.12s", m.ID), Volume: m.Tags[volumeTag], Moment: m.StartTime.ToTime(),
+		Bytes: m.Stats.TotalFileSize, Size: size, Scheduled: m.Tags[scheduledTag] == "true",
 	}
 }

@@ -20,15 +20,22 @@ import (
 
 // ListBackups implements [messages.DisksServer].
 func (s *Server) ListBackups(ctx context.Context, r *messages.Repository) (*messages.BackupList, error) {
-	list := &messages.BackupList{}
 	if _, err := os.Stat(r.GetFolder()); r.GetFolder() != "" && errors.Is(err, os.ErrNotExist) {
-		return list, nil
+		return &messages.BackupList{}, said(checkMounted(r.GetFolder(), r.GetRoot()))
 	}
 	report, err := s.run(ctx, r, order.Order{Verb: order.List}, nil)
+	return &messages.BackupList{Backups: backupsOf(report)}, said(err)
+}
+
+func backupsOf(report order.Report) (all []*messages.Backup) {
 	for _, b := range report.Backups {
-		list.Backups = append(list.Backups, &messages.Backup{Id: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Size: b.Size, Scheduled: b.Scheduled})
+		backup := &messages.Backup{Id: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Size: b.Size, Scheduled: b.Scheduled}
+		if b.Size == 0 { // the backup of a volume has its size
+			backup.ClusterUid = b.Volume
+		}
+		all = append(all, backup)
 	}
-	return list, said(err)
+	return all
 }
 
 // BackUpDisk implements [messages.DisksServer].
@@ -93,6 +100,7 @@ func (s *Server) run(ctx context.Context, r *messages.Repository, o order.Order,
 	defer os.RemoveAll(o.Private)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	o.Root, o.Initialized = r.GetRoot().GetPath(), r.GetRoot().GetInitialized()
 	if o.Key, o.Bucket = r.GetKey(), r.GetBucket(); o.Bucket == nil {
 		if o.URL, err = s.offer(ctx, r, cancel); err != nil {
 			return report, err

@@ -27,7 +27,10 @@ import (
 
 // folder serves a repository by WebDAV, below prefix. The machine's own backups come
 // this way too: into a folder Kopia itself syncs nothing.
-func folder(dir, prefix string) (http.Handler, error) {
+func folder(dir string, root *messages.RepositoryRoot, prefix string) (http.Handler, error) {
+	if err := checkMounted(dir, root); err != nil {
+		return nil, err
+	}
 	var is unix.Statfs_t
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("the repository's folder: %w", err)
@@ -76,7 +79,7 @@ func (s *Server) offer(ctx context.Context, r *messages.Repository, fail func(er
 		prefix = ticketPath + t.Secret
 		h, err = s.proxy(ctx, t.Node, fail)
 	} else {
-		h, err = folder(r.GetFolder(), prefix)
+		h, err = folder(r.GetFolder(), r.GetRoot(), prefix)
 	}
 	if err != nil {
 		return "", err

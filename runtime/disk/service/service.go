@@ -28,6 +28,7 @@ type Config struct {
 	Runtime container.Runtime      // runs the commands around a backup
 	Program func() (string, error) // where troupe-backup is
 	RunDir  string                 // its own, in memory
+	State   State                  // nil on a worker node
 	// To leads every request to the agent of another node, by HTTP/1.1.
 	To  func(node string) (*http.Transport, error)
 	Log *slog.Logger

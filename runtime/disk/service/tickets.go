@@ -35,7 +35,7 @@ func (s *Server) CreateTicket(_ context.Context, m *messages.CreateTicket) (*mes
 	t := &ticket{holder: m.Holder, used: time.Now(), handler: s.receiver(m.GetDisk())}
 	if m.GetFolder() != "" {
 		var err error
-		if t.handler, err = folder(m.GetFolder(), ticketPath+secret); err != nil {
+		if t.handler, err = folder(m.GetFolder(), m.GetRoot(), ticketPath+secret); err != nil {
 			return nil, said(err)
 		}
 	}

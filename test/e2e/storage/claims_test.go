@@ -174,6 +174,8 @@ func (s stores) begunAnew() {
 	saved, key := filepath.Join(s.t.TempDir(), "snapshot"), filepath.Join(s.t.TempDir(), "seal.key")
 	s.Troupe("snapshot", "save", saved)
 	s.Exec("cp", filepath.Join(s.Data, "seal.key"), key)
+	s.apply(claim("later", "16Mi"), mounting("later", claiming("later")))
+	s.finds("kept", "later", "echo kept | tee /data/file")
 	s.says("except the volumes in "+s.Data, "down", "--purge", "--keep-volumes", "--grace=1s", "--data-dir", s.Data, "--run-dir", s.Run)
 	if left, err := os.ReadDir(s.Data); err != nil || len(left) != 1 {
 		s.t.Errorf("a purge has left %v, %v", left, err)
@@ -182,6 +184,10 @@ func (s stores) begunAnew() {
 	s.LoadImages("busybox")
 	s.Troupe("snapshot", "restore", saved, "--seal-key", key)
 	s.finds("keeper-1", "keeper-1", "cat /data/name")
+	s.says("troupe volume adopt -n default later", "volume", "ls")
+	s.Troupe("volume", "adopt", "-n", "default", "later")
+	s.apply(mounting("later", claiming("later")))
+	s.finds("kept", "later", "cat /data/file")
 }
 
 func (s stores) fullAndGrown() {
@@ -222,8 +228,7 @@ func (s stores) backedUp(dir string) {
 	if err := os.WriteFile(key, []byte("\xef\xbb\xbf"+words[len(words)-1]+"\r\n"), 0o600); err != nil {
 		s.t.Fatal(err)
 	}
-	s.Troupe("volume", "repository", "guessed", dir)
-	s.refuses("another key", "volume", "backups", name, "--from", "guessed")
+	s.refuses("another key", "volume", "repository", "guessed", dir)
 	s.Troupe("volume", "repository", "old", dir, "--key-file", key)
 	s.Troupe("volume", "restore", "anew", "--of", name, "--from", "old")
 	s.finds("keeper-1", "anew", "cat /data/name")

@@ -1,0 +1,64 @@
+package persistentvolumes
+
+import (
+	"context"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+func repositoriesIn(hub *journal.Hub) persistent.Repositories {
+	return func(name string) *corev1.Secret {
+		return get[*corev1.Secret](hub, api.Secrets, metav1.NamespaceSystem, persistent.RepositoryPrefix+name)
+	}
+}
+
+// openRepository returns how node reaches the backups at path, NAMESPACE/NAME, in the named repository.
+func openRepository(ctx context.Context, hub *journal.Hub, disks Disks, name, path, node string) (*messages.Repository, error) {
+	secret := repositoriesIn(hub)(name)
+	if secret == nil {
+		return nil, persistent.NoRepository(name)
+	}
+	r, host, err := persistent.RepositoryOf(secret, path)
+	if err != nil {
+		return nil, err
+	}
+	r.Root.Initialized = r.Root.Initialized || holdsBackups(hub, persistent.LocationOf(secret))
+	if host == "" || host == node {
+		return r, nil
+	}
+	if err := unreachable(hub, host); err != nil {
+		return nil, err
+	}
+	ticket, err := call(ctx, disks, host, messages.DisksClient.CreateTicket, &messages.CreateTicket{
+		Holder: node, To: &messages.CreateTicket_Folder{Folder: r.GetFolder()}, Root: r.Root,
+	})
+	r.Place = &messages.Repository_Ticket{Ticket: ticket}
+	return r, err
+}
+
+// holdsBackups reports whether a volume was backed up to a location. It covers repositories that
+// were never verified, because a manifest or an earlier release created their Secret.
+func holdsBackups(hub *journal.Hub, location string) bool {
+	return slices.ContainsFunc(ownStatuses(hub), func(s persistent.Status) bool {
+		return slices.ContainsFunc(s.LastBackups(repositoriesIn(hub)), func(b persistent.BackupRecord) bool { return b.Location == location })
+	})
+}
+
+// ownStatuses returns the statuses of all of Troupe's own volumes.
+func ownStatuses(hub *journal.Hub) (all []persistent.Status) {
+	for _, r := range hub.List(api.Volumes, "") {
+		if v := reconcile.Object(r).(*corev1.PersistentVolume); persistent.Ours(v) {
+			s, _ := persistent.StatusOf(v) // the volume's actor reports the error
+			all = append(all, s)
+		}
+	}
+	return all
+}

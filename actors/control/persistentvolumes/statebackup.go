@@ -1,0 +1,104 @@
+package persistentvolumes
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// StateBackups configures the backups of the cluster state.
+type StateBackups struct {
+	Interval   time.Duration // 0 turns them off
+	Keep       int
+	Repository string // empty: see [persistent.StateRepository]
+}
+
+// NewStateBackup returns the Decider that backs up the cluster state from node, the leader.
+// It records each result on the repository's Secret, so the schedule survives a change of leader.
+func NewStateBackup(hub *journal.Hub, node string, c StateBackups, disks Disks) func(mailbox.Work) reconcile.Decider {
+	return func(mailbox.Work) reconcile.Decider {
+		return &stateBackup{hub: hub, node: node, config: c, disks: disks}
+	}
+}
+
+type stateBackup struct {
+	hub    *journal.Hub
+	node   string
+	config StateBackups
+	disks  Disks
+	errands
+}
+
+// Decide implements [reconcile.Decider].
+func (b *stateBackup) Decide(now time.Time) reconcile.Decision {
+	b.begin(now)
+	secret, cluster := b.repository(), get[*corev1.Namespace](b.hub, "namespaces", "", metav1.NamespaceSystem)
+	if secret != nil && cluster != nil {
+		if changes := b.step(secret, string(cluster.UID)); changes != nil {
+			return reconcile.Decision{Changes: changes}
+		}
+	}
+	return b.decision()
+}
+
+func (b *stateBackup) repository() *corev1.Secret {
+	if b.config.Repository != "" {
+		return repositoriesIn(b.hub)(b.config.Repository)
+	}
+	if secret := repositoriesIn(b.hub)(persistent.DefaultRepository); secret != nil {
+		return secret
+	}
+	var all []*corev1.Secret
+	for _, r := range b.hub.List(api.Secrets, metav1.NamespaceSystem) {
+		if strings.HasPrefix(r.Key.Name, persistent.RepositoryPrefix) {
+			all = append(all, reconcile.Object(r).(*corev1.Secret))
+		}
+	}
+	return persistent.StateRepository(all)
+}
+
+func (b *stateBackup) step(secret *corev1.Secret, cluster string) []command.Change {
+	s, name := persistent.RepositoryStatusOf(secret), persistent.RepositoryName(secret)
+	last := s.StateBackedUp
+	if s.Attached.After(last) {
+		last = s.Attached
+	}
+	if s.ReadOnly || !last.After(b.now.Add(b.config.Interval)) && !b.reached(last.Add(b.config.Interval)) { // a time far ahead is from a wrong clock
+		return nil
+	}
+	settings := sha256.Sum256(fmt.Append(nil, secret.Data)) // new credentials end the backoff
+	done, e := want(&b.errands, backingUp, fmt.Sprint(secret.UID, settings, last), func(ctx context.Context) (*messages.Transfer, error) {
+		to, err := openRepository(ctx, b.hub, b.disks, name, persistent.StatePath, b.node)
+		if err != nil {
+			return nil, err
+		}
+		return call(ctx, b.disks, b.node, messages.DisksClient.BackUpState, &messages.BackUpState{To: to, ClusterUid: cluster, Keep: int32(b.config.Keep)})
+	})
+	var report command.Change
+	switch {
+	case done != nil:
+		s.Initialized, s.Attached, s.StateBackedUp, s.StateError = true, time.Time{}, e.began, ""
+		report = event(b.hub, secret, corev1.EventTypeNormal, "StateBackedUp", "The cluster state is written to repository "+name+" and read back", b.now)
+	case e.err != nil && !e.said:
+		e.said, s.StateError = true, e.err.Error()
+		report = event(b.hub, secret, corev1.EventTypeWarning, "StateBackupFailed", fmt.Sprintf("The cluster state cannot be backed up to repository %s: %v", name, e.err), b.now)
+	default:
+		return nil
+	}
+	is := secret.DeepCopy()
+	persistent.SetRepositoryStatus(is, s)
+	return []command.Change{command.Replace(secret, is), report}
+}

@@ -1,0 +1,103 @@
+// Package snapshots saves the cluster state to a server node's disk on a schedule.
+//
+//	Supervisor  node: 5 restarts in 1m
+//	Accepts     nothing but what it tells itself
+//	Emits       nothing
+//	On restart  resumes the schedule from the newest snapshot on disk
+package snapshots
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/supervise"
+)
+
+// Store holds the snapshots. cluster/snapshots implements it.
+type Store interface {
+	// Latest returns the time of the newest snapshot up to now, or zero.
+	Latest(now time.Time) time.Time
+	// Take saves a snapshot and removes those beyond the retention count.
+	Take(ctx context.Context, now time.Time) (file string, err error)
+}
+
+// Config is what the actor needs.
+type Config struct {
+	Kernel   mailbox.Kernel
+	Log      *slog.Logger
+	Store    Store
+	Interval time.Duration
+}
+
+const (
+	// firstAfter delays the first snapshot, which on a new cluster would be empty.
+	firstAfter = 10 * time.Minute
+	retryMin   = 10 * time.Second
+	retryMax   = 10 * time.Minute
+)
+
+// New returns the actor's producer.
+func New(c Config) actor.Producer {
+	return func() actor.Actor { return &scheduler{config: c, work: c.Kernel.New()} }
+}
+
+type scheduler struct {
+	config  Config
+	work    mailbox.Work
+	backoff time.Duration // 0 unless the last attempt failed
+}
+
+// What the actor tells itself.
+type (
+	found struct{ latest time.Time }
+	due   struct{}
+	taken struct {
+		file string
+		err  error
+	}
+)
+
+// Receive implements [actor.Actor].
+func (s *scheduler) Receive(ctx actor.Context) {
+	store, interval, now := s.config.Store, s.config.Interval, s.work.Now()
+	switch m := ctx.Message().(type) {
+	case *actor.Started:
+		s.work.Go(ctx, func(context.Context) any { return found{store.Latest(now)} })
+	case found:
+		wait := min(firstAfter, interval)
+		if !m.latest.IsZero() {
+			wait = max(m.latest.Add(interval).Sub(now), 0)
+		}
+		s.work.After(ctx, wait, due{})
+	case due:
+		s.work.Go(ctx, func(c context.Context) any {
+			file, err := store.Take(c, now)
+			return taken{file, err}
+		})
+	case taken:
+		s.work.After(ctx, s.next(m), due{})
+	case *actor.Stopping, *actor.Restarting:
+		s.work.Cancel()
+	default:
+		supervise.Unknown(ctx)
+	}
+}
+
+// next logs the result of an attempt and returns the time until the next.
+func (s *scheduler) next(m taken) time.Duration {
+	if m.file == "" {
+		s.backoff = min(max(2*s.backoff, retryMin), retryMax, s.config.Interval)
+		s.config.Log.Error("scheduled state snapshot failed", "error", m.err, "retry_in", s.backoff)
+		return s.backoff
+	}
+	s.backoff = 0
+	s.config.Log.Info("saved state snapshot", "file", m.file)
+	if m.err != nil {
+		s.config.Log.Warn("cannot remove old state snapshots", "error", m.err)
+	}
+	return s.config.Interval
+}

@@ -1,0 +1,61 @@
+package snapshots_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/troupe-sh/troupe/actors/kit/actortest"
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/node/snapshots"
+)
+
+type store struct {
+	mu          sync.Mutex
+	brokenUntil time.Time
+	taken       []time.Time
+}
+
+func (s *store) Latest(time.Time) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.taken) == 0 {
+		return time.Time{}
+	}
+	return s.taken[len(s.taken)-1]
+}
+
+func (s *store) Take(_ context.Context, now time.Time) (string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if now.Before(s.brokenUntil) && len(s.taken) == 2 {
+		return "", errors.New("disk full")
+	}
+	s.taken = append(s.taken, now)
+	return "file", nil
+}
+
+func TestScheduleSurvivesRestartsAndFailures(t *testing.T) {
+	s := &store{}
+	config := snapshots.Config{Kernel: mailbox.Real(), Log: slog.New(slog.DiscardHandler), Store: s, Interval: 12 * time.Hour}
+	actortest.Run(t, snapshots.New(config), func(k *actortest.Kit) {
+		start := time.Now()
+		s.brokenUntil = start.Add(24*time.Hour + 11*time.Minute)
+		k.Advance(6 * time.Hour)
+		k.Crash()
+		k.Advance(31 * time.Hour)
+		var got []time.Duration
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for _, at := range s.taken {
+			got = append(got, at.Sub(start).Round(time.Second))
+		}
+		if want := "[10m0s 12h10m0s 24h11m10s 36h11m10s]"; fmt.Sprint(got) != want {
+			t.Errorf("snapshots were taken after %v, want %s", got, want)
+		}
+	})
+}

@@ -1,0 +1,78 @@
+package local
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
+	scheduled "github.com/troupe-sh/troupe/actors/node/snapshots"
+	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
+	"github.com/troupe-sh/troupe/cluster/journal/seal"
+	"github.com/troupe-sh/troupe/cluster/snapshots"
+	"github.com/troupe-sh/troupe/runtime/disk/service"
+)
+
+// noRepository as snapshots.repository keeps state snapshots out of all repositories.
+const noRepository = "none"
+
+func (s *Settings) stateBackups() persistentvolumes.StateBackups {
+	c := s.Snapshots
+	if c.Repository == noRepository {
+		return persistentvolumes.StateBackups{}
+	}
+	return persistentvolumes.StateBackups{Interval: c.Interval.Duration, Keep: c.Keep, Repository: c.Repository}
+}
+
+// scheduledSnapshots returns nil on a worker node, and if snapshots are turned off.
+func (p *process) scheduledSnapshots() scheduled.Store {
+	if p.raft == nil || p.settings.Snapshots.Interval.Duration == 0 {
+		return nil
+	}
+	dir := snapshots.Dir(p.settings.DataDir)
+	store := &snapshots.Store{Dir: dir, Keep: p.settings.Snapshots.Keep, Save: p.state().Save, CheckSpace: func() error { return checkSnapshotSpace(dir) }}
+	p.agent.Metrics.MustRegister(store.Metric())
+	return store
+}
+
+// checkSnapshotSpace leaves the journal twice the free space that it needs.
+func checkSnapshotSpace(dir string) error {
+	var s unix.Statfs_t
+	if err := unix.Statfs(dir, &s); err != nil {
+		return fmt.Errorf("statfs %s: %w", dir, err)
+	}
+	if free, need := s.Bavail*uint64(s.Bsize), 2*raftlog.DefaultRoom().Least(s.Blocks*uint64(s.Bsize)); free < need {
+		return fmt.Errorf("%s has %d MiB free, and %d MiB are left to the journal: free disk space", dir, free>>20, need>>20)
+	}
+	return nil
+}
+
+// state returns nil on a worker node.
+func (p *process) state() service.State {
+	if p.raft == nil {
+		return nil
+	}
+	return serverState{p}
+}
+
+// serverState implements [service.State].
+type serverState struct{ p *process }
+
+// Save fails without a leader, so that a stale replica never rotates out a newer snapshot.
+func (s serverState) Save(ctx context.Context, w io.Writer) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	if err := s.p.agent.Verify(ctx); err != nil {
+		return fmt.Errorf("cannot confirm that this server is up to date: %w", err)
+	}
+	_, err := s.p.raft.SaveSnapshot(w)
+	return err
+}
+
+func (s serverState) Keys() ([]byte, error) {
+	return seal.Export(filepath.Join(s.p.settings.DataDir, sealKey))
+}

@@ -1,0 +1,82 @@
+package service
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
+)
+
+// formatFile is the file that every Kopia repository in a directory has.
+const formatFile = "kopia.repository.f"
+
+// findRepositories returns the paths, NAMESPACE/NAME, of the repositories in a directory. An
+// initialized directory without any is an error: it is probably a bare mount point.
+func findRepositories(root *messages.RepositoryRoot) ([]string, error) {
+	found, _ := fs.Glob(os.DirFS(root.GetPath()), "*/*/"+formatFile) // fails only for a bad pattern
+	if len(found) == 0 && root.GetInitialized() {
+		return nil, fmt.Errorf("directory %s %w", root.GetPath(), order.ErrVanished)
+	}
+	for i, file := range found {
+		found[i] = path.Dir(file)
+	}
+	return found, nil
+}
+
+// checkMounted fails if the initialized location of the repository in dir has vanished.
+func checkMounted(dir string, root *messages.RepositoryRoot) error {
+	if _, err := os.Stat(filepath.Join(dir, formatFile)); err == nil || !root.GetInitialized() {
+		return nil
+	}
+	_, err := findRepositories(root)
+	return err
+}
+
+// VerifyRepository implements [messages.DisksServer].
+func (s *Server) VerifyRepository(ctx context.Context, m *messages.VerifyRepository) (_ *messages.RepositoryVerified, err error) {
+	r, root := m.GetRepository(), m.GetRepository().GetRoot()
+	o := order.Order{Verb: order.Verify, ReadOnly: m.ReadOnly}
+	o.Path = strings.Trim(strings.TrimPrefix(r.GetFolder()+r.GetBucket().GetPrefix(), root.GetPath()), "/")
+	if dir := r.GetFolder(); dir != "" {
+		if o.Found, err = findRepositories(root); err != nil {
+			return nil, said(err)
+		}
+		if m.ReadOnly && len(o.Found) == 0 {
+			return nil, said(order.ErrEmpty)
+		}
+		if !m.ReadOnly {
+			if err := probeDirectory(dir); err != nil {
+				return nil, said(fmt.Errorf("%w: %w", order.ErrNotWritable, err))
+			}
+		}
+		r = &messages.Repository{Key: r.Key, Place: &messages.Repository_Folder{Folder: root.GetPath()}}
+	}
+	report, err := s.run(ctx, r, o, nil)
+	return &messages.RepositoryVerified{Created: report.Created, StateBackups: backupsOf(report)}, said(err)
+}
+
+// probeDirectory creates dir, writes a file to its disk, reads it back and deletes it.
+func probeDirectory(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	file, written := filepath.Join(dir, "probe-"+rand.Text()), []byte(rand.Text())
+	if err := atomicfile.WriteSync(file, written, 0o600); err != nil {
+		return err
+	}
+	read, err := os.ReadFile(file)
+	if err == nil && !bytes.Equal(read, written) {
+		err = fmt.Errorf("%s reads back with different content", file)
+	}
+	return errors.Join(err, os.Remove(file))
+}
