@@ -1,0 +1,53 @@
+//go:build integration && long
+
+package storage_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// The repository is on a worker node, so the leader reaches it with a ticket.
+func TestClusterSurvivesOldSnapshotAndTotalLoss(t *testing.T) {
+	t.Parallel()
+	repository, snapshot := filepath.Join(t.TempDir(), "backups"), filepath.Join(t.TempDir(), "snapshot")
+	c := e2e.StartCluster(t, 1, 1)
+	for _, h := range c.Hosts {
+		h.LoadImages("busybox")
+	}
+	s := stores{c.Hosts[0], t}
+	s.Troupe("create", "secret", "generic", "password", "--from-literal=word=open")
+	s.Troupe("cordon", "m2")
+	s.apply(keepers(1), claim("notes", "16Mi"), mounting("bare", claiming("notes")))
+	s.finds("old", "keeper-0", "echo old | tee /data/file")
+	s.finds("two", "bare", "echo two | tee /data/file")
+	s.Troupe("uncordon", "m2")
+
+	s.Troupe("snapshot", "save", snapshot)
+	before := s.is("data-keeper-0", "Bound")
+	s.Troupe("volume", "move", "data-keeper-0", "--to", "m2")
+	s.removed(before)
+	s.finds("one", "keeper-0", "echo one | tee /data/file")
+	s.Troupe("snapshot", "restore", snapshot)
+	s.says(`"troupe volume adopt -n default data-keeper-0"`, "why", "pvc", "data-keeper-0")
+	s.refuses("node m2 has orphaned data", "volume", "restore", "--missing")
+	s.Troupe("volume", "adopt", "-n", "default", "data-keeper-0")
+	s.finds("one", "keeper-0", "cat /data/file")
+
+	words := strings.Fields(s.Troupe("volume", "repository", "default", "m2:"+repository))
+	s.says("(this cluster)", "snapshot", "backups")
+	s.Troupe("volume", "backup", "data-keeper-0")
+	s.Troupe("volume", "backup", "notes")
+	if err := os.Rename(repository, repository+"-found"); err != nil {
+		t.Fatal(err)
+	}
+	s.refuses("mount its disk", "volume", "backup", "notes")
+
+	fresh := e2e.NewHost(t, lab.Options{Containerd: c.Containerd})
+	recoverOn(t, fresh, repository+"-found", words[len(words)-1]).recovered(repository + "-found")
+}

@@ -1,0 +1,112 @@
+//go:build integration
+
+package storage_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+// recoveryProcedure returns the commands of the manual's section on disaster recovery.
+func recoveryProcedure(t *testing.T) (commands []string) {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/backup.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "\n## Recover on a fresh node\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	for line := range strings.Lines(section) {
+		if command, ok := strings.CutPrefix(line, "    troupe "); ok {
+			commands = append(commands, command)
+		}
+	}
+	if len(commands) == 0 {
+		t.Fatal("docs/backup.md has no recovery procedure")
+	}
+	return commands
+}
+
+// recoverOn runs the documented procedure on a host whose agent has never run.
+func recoverOn(t *testing.T, h *lab.Host, repository, key string) stores {
+	t.Helper()
+	keyFile := filepath.Join(t.TempDir(), "key.txt")
+	if err := os.WriteFile(keyFile, []byte(key+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, command := range recoveryProcedure(t) {
+		args := strings.Fields(strings.NewReplacer("/srv/backups", repository, "key.txt", keyFile).Replace(command))
+		if args[0] != "up" {
+			t.Log(h.Troupe(args...))
+			continue
+		}
+		if out, said, code := h.TryUp(args[1:]...); code != 0 {
+			t.Fatal(out, said)
+		}
+		h.LoadImages("busybox") // the lab has no registry
+	}
+	return stores{h, t}
+}
+
+// loseNode runs a StatefulSet and a bare pod with data on a node, backs both up, and destroys the node.
+func loseNode(t *testing.T, o lab.Options) (repository, key string) {
+	repository = filepath.Join(t.TempDir(), "backups")
+	s := stores{e2e.StartWith(t, o, "busybox"), t}
+	s.Troupe("create", "secret", "generic", "password", "--from-literal=word=open")
+	s.apply(keepers(1), claim("notes", "16Mi"), mounting("bare", claiming("notes")))
+	s.finds("one", "keeper-0", "echo one | tee /data/file")
+	s.finds("two", "bare", "echo two | tee /data/file")
+	words := strings.Fields(s.Troupe("volume", "repository", "default", repository))
+	s.Troupe("volume", "backup", "data-keeper-0")
+	s.says("its only backups are on its own node", "volume", "backup", "notes")
+	s.says("(this cluster)", "snapshot", "backups")
+	s.Down("--purge", "--delete-volumes", "--grace=1s")
+
+	// The disk is mounted somewhere else on the next node.
+	if err := os.Rename(repository, repository+"-found"); err != nil {
+		t.Fatal(err)
+	}
+	return repository + "-found", words[len(words)-1]
+}
+
+func (s stores) recovered(repository string) {
+	s.finds("one", "keeper-0", "cat /data/file")
+	s.finds("two", "bare", "cat /data/file")
+	s.says("b3Blbg==", "get", "secret", "password", "-o", "jsonpath={.data.word}")
+	s.says(s.Name+":"+repository, "volume", "repository")
+	s.says("No PVC is missing", "volume", "restore", "--missing")
+}
+
+func TestRecoveryOnFreshNode(t *testing.T) {
+	t.Parallel()
+	o := lab.Options{Name: "node", Containerd: lab.StartContainerd(t)}
+	repository, key := loseNode(t, o)
+	o.Flags = []string{"--snapshot-interval=1s", "--snapshot-keep=2", "--snapshot-repository=none"}
+	s := recoverOn(t, e2e.NewHost(t, o), repository, key)
+	s.recovered(repository)
+
+	s.part("a scheduled snapshot is an ordinary one", func(s stores) {
+		s.Troupe("create", "configmap", "marker")
+		saved := filepath.Join(s.t.TempDir(), "saved")
+		lab.Eventually(s.t, e2e.Timeout, "two snapshots are kept, and have the ConfigMap", func() error {
+			files, _ := filepath.Glob(filepath.Join(s.Data, "snapshots", "*.snapshot"))
+			if len(files) != 2 {
+				return fmt.Errorf("there are %v", files)
+			}
+			content, err := os.ReadFile(files[1])
+			if err != nil || !strings.Contains(string(content), "marker") {
+				return fmt.Errorf("%s is too old (%w)", files[1], err)
+			}
+			return os.WriteFile(saved, content, 0o600)
+		})
+		s.Troupe("delete", "configmap", "marker")
+		s.Troupe("snapshot", "restore", saved)
+		s.says("marker", "get", "configmap", "marker")
+	})
+}
