@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"path/filepath"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -17,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/cluster/restore"
 	"github.com/troupe-sh/troupe/cmd/internal/advice"
+	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
 // OfflineRestore asks for the journal to be replaced by a snapshot while no agent runs.
@@ -54,10 +56,7 @@ func recoverJournal(s *Settings, log *slog.Logger) error {
 		if readable.Seq() == 0 {
 			return nil, raftlog.ErrNothingReadable
 		}
-		if d.pki.Issued || d.pki.HasCAKey {
-			return readable, nil
-		}
-		return releaseNode(readable, d.node())
+		return d.prepareEnrolment(readable)
 	})
 	if errors.Is(err, raftlog.ErrNothingReadable) {
 		return advice.New(fmt.Errorf("no state is readable in %s", o.Dir), d.journalRecoveries()...)
@@ -65,15 +64,34 @@ func recoverJournal(s *Settings, log *slog.Logger) error {
 	return err
 }
 
-// releaseNode removes the machine ID from a Node, so that a server with a new key can claim it.
-func releaseNode(s *journal.State, name string) (*journal.State, error) {
-	r, ok := s.Get(api.Key{Resource: "nodes", Name: name})
+// hasOwnNode reports whether s has this node's Node; for a server, with its present key.
+func (d *dataDir) hasOwnNode(s *journal.State) bool {
+	r, ok := s.Get(api.Key{Resource: "nodes", Name: d.node()})
+	if !ok || !d.isServer() {
+		return ok
+	}
+	o, err := r.Object()
+	return err == nil && d.machine() != "" && o.GetAnnotations()[pki.MachineAnnotation] == d.machine()
+}
+
+// prepareEnrolment lets a server that s does not know register itself at its next start, as
+// a cluster's first server does. That happens if s predates the server or its key.
+func (d *dataDir) prepareEnrolment(s *journal.State) (*journal.State, error) {
+	if !d.isServer() || d.hasOwnNode(s) {
+		return s, nil
+	}
+	if d.pki.Issued {
+		if err := atomicfile.WriteSync(d.path(filepath.Join(pkiDir, founder)), nil, 0o600); err != nil {
+			return nil, err
+		}
+	}
+	r, ok := s.Get(api.Key{Resource: "nodes", Name: d.node()})
 	if !ok {
 		return s, nil
 	}
 	o, err := r.Object()
-	if err != nil || o.GetAnnotations()[pki.MachineAnnotation] == "" {
-		return s, err
+	if err != nil {
+		return nil, err
 	}
 	node := o.DeepCopyObject().(api.Object)
 	delete(node.GetAnnotations(), pki.MachineAnnotation)
@@ -118,15 +136,19 @@ func restoreJournal(s *Settings, log *slog.Logger, out io.Writer) error {
 		}
 	}
 	err = raftlog.Reset(o, func(readable *journal.State) (*journal.State, error) {
-		members, err := d.membership(saved, readable)
-		if err != nil {
-			return nil, err
+		members := readable // the state whose Nodes are kept: the newer of those that know this node
+		if d.hasOwnNode(saved) && (saved.Seq() > readable.Seq() || !d.hasOwnNode(readable)) {
+			members = saved
 		}
 		changes, err := here.Amend(saved, members)
 		if err != nil {
 			return nil, err
 		}
-		return saved.Amended(changes)
+		amended, err := saved.Amended(changes)
+		if err != nil {
+			return nil, err
+		}
+		return d.prepareEnrolment(amended)
 	})
 	if err != nil {
 		return err
@@ -136,27 +158,4 @@ func restoreJournal(s *Settings, log *slog.Logger, out io.Writer) error {
 		fmt.Fprintf(out, "%d objects restored, incarnation %d: start the agent with \"troupe up\"\n", restored.Len(), restored.Incarnation())
 	}
 	return err
-}
-
-// membership returns the state whose Nodes the restored cluster has: the newer of the two
-// that include this node.
-func (d *dataDir) membership(saved, readable *journal.State) (*journal.State, error) {
-	hasNode := func(s *journal.State) bool {
-		r, ok := s.Get(api.Key{Resource: "nodes", Name: d.node()})
-		if !ok || !d.isServer() {
-			return ok
-		}
-		o, err := r.Object()
-		return err == nil && o.GetAnnotations()[pki.MachineAnnotation] == d.machine()
-	}
-	switch {
-	case hasNode(saved) && (saved.Seq() > readable.Seq() || !hasNode(readable)):
-		return saved, nil
-	case hasNode(readable) || !d.isServer(): // a single node registers itself
-		return readable, nil
-	}
-	return nil, advice.New(fmt.Errorf("neither the snapshot nor the journal has this server's Node %q; nothing was changed", d.node()), advice.Option{
-		Purpose:  "restore it into a new cluster, save the snapshot and " + sealKey + " elsewhere, purge this node, start the agent and repeat the restore with --seal-key",
-		Commands: []string{d.purge()},
-	})
 }

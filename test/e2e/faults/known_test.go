@@ -36,6 +36,13 @@ func TestASingleNodeKeepsItsCAAndRefusesAShortenedLog(t *testing.T) {
 	s.expect(refused, n, "journal", deleted) // only a restore is left
 }
 
+func TestTheOnlyServerRestoresASnapshotFromBeforeItsNewCA(t *testing.T) {
+	t.Parallel()
+	s := start(t, 1, 0)
+	s.expect(refused, s.nodes[0], "pki/ca.key.sealed", deleted)
+	s.expect(refused, s.nodes[0], "journal", deleted)
+}
+
 func TestAFounderThatLostItsStateRejoinsItsCluster(t *testing.T) {
 	t.Parallel()
 	s := start(t, 3, 0)
