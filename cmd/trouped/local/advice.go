@@ -13,16 +13,14 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/cluster/snapshots"
 	"github.com/troupe-sh/troupe/cmd/internal/advice"
 )
 
 // Each function in this file adds to a problem with the data directory the commands that
 // resolve it. The fault test in test/e2e/faults runs these commands.
 
-const (
-	onAnotherServer = "  # on another server"
-	snapshotsDir    = "snapshots"
-)
+const onAnotherServer = "  # on another server"
 
 // exposedKey is the advice for a key file that other users can read.
 func exposedKey(problem error, path string) error {
@@ -141,9 +139,10 @@ func (d *dataDir) journalRecoveries() (options []advice.Option) {
 
 // newestSnapshot returns the newest scheduled snapshot that is intact; nil if there is none.
 func (d *dataDir) newestSnapshot() (file string, state *journal.State) {
-	entries, _ := os.ReadDir(d.path(snapshotsDir)) // names sort by time; an unreadable directory has nothing to offer
+	dir := snapshots.Dir(d.Data)
+	entries, _ := os.ReadDir(dir) // names sort by time; an unreadable directory has nothing to offer
 	for _, e := range slices.Backward(entries) {
-		file = filepath.Join(d.path(snapshotsDir), e.Name())
+		file = filepath.Join(dir, e.Name())
 		if filepath.Ext(file) != ".snapshot" {
 			continue
 		}

@@ -77,7 +77,10 @@ func start(t *testing.T, servers, workers int) *system {
 	first.Troupe("snapshot", "save", s.snapshot)
 	s.copyData(first)
 	for i := 1; i < servers+workers; i++ {
-		s.copyData(s.add(i < servers))
+		s.add(i < servers)
+	}
+	for _, n := range s.nodes[1:] { // only now, because freezing one of two servers would cost the quorum
+		s.copyData(n)
 	}
 	s.verify("the start")
 	return s
