@@ -316,13 +316,13 @@ func TestWarningsReachTheCaller(t *testing.T) {
 	ctx := sdk.WithWarnings(t.Context(), func(w string) { heard = append(heard, w) })
 	pods := sdk.For[*corev1.Pod](c).Namespace("default")
 	p := pod("a")
-	p.Spec.SecurityContext = &corev1.PodSecurityContext{SELinuxOptions: &corev1.SELinuxOptions{Level: "s0"}}
+	p.Spec.SecurityContext = &corev1.PodSecurityContext{SupplementalGroupsPolicy: new(corev1.SupplementalGroupsPolicyStrict)}
 	must[*corev1.Pod](t)(pods.Create(ctx, p, metav1.CreateOptions{}))
 	must[*corev1.Pod](t)(pods.Patch(ctx, "a", types.MergePatchType, []byte(`{"spoc":1}`), metav1.PatchOptions{}))
 	of := func(part string) bool {
 		return slices.ContainsFunc(heard, func(w string) bool { return strings.Contains(w, part) })
 	}
-	if !of("spec.securityContext.seLinuxOptions") || !of(`unknown field "spoc"`) {
+	if !of("spec.securityContext.supplementalGroupsPolicy") || !of(`unknown field "spoc"`) {
 		t.Errorf("heard %q", heard)
 	}
 }
