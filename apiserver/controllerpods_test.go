@@ -118,7 +118,8 @@ func admissionResult(t *testing.T, p *corev1.Pod) string {
 func resultsOfReplicaSet(t *testing.T, c *kubernetes.Clientset, namespace string, n int) (results []string) {
 	eventually(t, "the ReplicaSet creates pods or fails", func() error {
 		for _, rs := range must[*appsv1.ReplicaSetList](t)(c.AppsV1().ReplicaSets(namespace).List(t.Context(), metav1.ListOptions{})).Items {
-			for _, failure := range rs.Status.Conditions {
+			if len(rs.Status.Conditions) > 0 {
+				failure := rs.Status.Conditions[0]
 				results = []string{randomSuffix.ReplaceAllString(strings.TrimPrefix(failure.Message, "Error creating: "), "$1")}
 				if want := `"` + rs.Name + `-"`; strings.Contains(failure.Message, `"web-`) && !strings.Contains(failure.Message, want) {
 					t.Errorf("the message changes with every attempt: %s", failure.Message)

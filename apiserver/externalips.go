@@ -20,6 +20,14 @@ type ExternalIPs struct {
 	Deny   bool       // enables Kubernetes' admission plugin DenyServiceExternalIPs
 }
 
+func externalIPsOf(svc *core.Service) []string {
+	if svc == nil {
+		return nil
+	}
+	//lint:ignore SA1019 Services may still set the field
+	return svc.Spec.ExternalIPs
+}
+
 func (e ExternalIPs) validate(ctx context.Context, req kadmission.Attributes) error {
 	svc, ok := req.GetObject().(*core.Service)
 	if !ok || req.GetSubresource() != "" {
@@ -27,8 +35,8 @@ func (e ExternalIPs) validate(ctx context.Context, req kadmission.Attributes) er
 	}
 	old, _ := req.GetOldObject().(*core.Service)
 	var errs field.ErrorList
-	for i, ip := range svc.Spec.ExternalIPs {
-		if in := e.Ranges.Containing(ip); in != "" && (old == nil || !slices.Contains(old.Spec.ExternalIPs, ip)) {
+	for i, ip := range externalIPsOf(svc) {
+		if in := e.Ranges.Containing(ip); in != "" && !slices.Contains(externalIPsOf(old), ip) {
 			errs = append(errs, field.Invalid(field.NewPath("spec", "externalIPs").Index(i), ip, "must not be in "+in))
 		}
 	}

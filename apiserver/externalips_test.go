@@ -17,6 +17,7 @@ import (
 func TestExternalIPsPolicy(t *testing.T) {
 	const allowed, invalid, forbidden = metav1.StatusReasonUnknown, metav1.StatusReasonInvalid, metav1.StatusReasonForbidden
 	service := func(ips string) *core.Service {
+		//lint:ignore SA1019 the field is what is tested
 		return &core.Service{Spec: core.ServiceSpec{ExternalIPs: strings.Fields(ips)}}
 	}
 	for _, c := range []struct {
