@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/troupe-sh/troupe/cluster/consul"
@@ -98,6 +99,10 @@ func (c *cluster) first(ctx context.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("%w; a cluster is only begun where it can be seen that none of its name is there: start Consul, or correct --consul", err)
+	}
+	if _, err := os.Stat(c.process.journalDir()); err == nil {
+		// A server that gets a new CA may still be registered under its old key.
+		found = slices.DeleteFunc(found, func(m membership.Member) bool { return m.Node == o.Name && m.TLS == c.at(o.Port) })
 	}
 	if len(found) > 0 {
 		return fmt.Errorf("cluster %s is there already, with node %s at %s: to join it, give --join a token of \"troupe token create\" on one of its servers; to begin another, choose another --cluster", o.Cluster, found[0].Node, found[0].TLS)
