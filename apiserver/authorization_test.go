@@ -1,3 +1,8 @@
+//go:build !race
+
+// Go's test cache sees a new modification time of testdata in every clone, and would run
+// the whole package again, which takes minutes with the race detector.
+
 package apiserver_test
 
 import (

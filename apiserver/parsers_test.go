@@ -1,3 +1,7 @@
+//go:build !race
+
+// Without the race detector for the reason given in fuzz_test.go.
+
 package apiserver
 
 import (
