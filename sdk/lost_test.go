@@ -8,13 +8,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -103,31 +103,24 @@ func (w *wire) cut() {
 // written waits until a ConfigMap is in the journal as is says.
 func written(t *testing.T, s *apiservertest.Server, name string, is func(*corev1.ConfigMap) bool) *corev1.ConfigMap {
 	t.Helper()
-	hub := s.Journal.Hub()
-	woken := make(chan struct{}, 1)
-	cursor := hub.Subscribe(hub.Seq(), func() { woken <- struct{}{} })
-	defer cursor.Close()
-	for deadline := time.After(patience); ; {
-		var m *corev1.ConfigMap
-		if r, ok := hub.Get(api.Key{Resource: "configmaps", Namespace: "default", Name: name}); ok {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	var m *corev1.ConfigMap
+	err := s.Journal.Hub().Until(ctx, func(state *journal.State) bool {
+		m = nil
+		if r, ok := state.Get(api.Key{Resource: "configmaps", Namespace: "default", Name: name}); ok {
 			o, err := r.Object()
 			if err != nil {
 				t.Fatal(err)
 			}
 			m = o.(*corev1.ConfigMap)
 		}
-		if is(m) {
-			return m
-		}
-		if _, _, err := cursor.Next(1); err != nil {
-			t.Fatal(err)
-		}
-		select {
-		case <-woken:
-		case <-deadline:
-			t.Fatalf("%s is not written", name)
-		}
+		return is(m)
+	}, "configmaps")
+	if err != nil {
+		t.Fatalf("%s is not written: %v", name, err)
 	}
+	return m
 }
 
 func TestAWriteWhoseAnswerIsLostIsDoneOnce(t *testing.T) {
