@@ -410,7 +410,7 @@ func TestBadDirectoriesAreRefused(t *testing.T) {
 		says   string
 	}{
 		"the key is open to others": {func(m, _ *member) error { return os.Chmod(m.path(keyFile), 0o640) }, "chmod 600"},
-		"the key is missing":        {func(m, _ *member) error { return os.Remove(m.path(keyFile)) }, "put it back"},
+		"the key is missing":        {func(m, _ *member) error { return os.Remove(m.path(keyFile)) }, "restore the key"},
 		"the key is broken":         {func(m, _ *member) error { return os.WriteFile(m.path(keyFile), []byte("x"), 0o600) }, keyFile},
 		"the key is another's":      {func(m, f *member) error { return os.Rename(f.path(keyFile), m.path(keyFile)) }, "not for this machine's key"},
 		"the CA is another's":       {func(m, f *member) error { return os.Rename(f.path(caFile), m.path(caFile)) }, "not this cluster's"},

@@ -99,7 +99,7 @@ func (s *Store) loadKey() error {
 		return err
 	}
 	if exists(s.path(certificateFile)) {
-		return fmt.Errorf("it is missing, and %s is nothing without it: put it back, or join anew with \"troupe down --purge\"", certificateFile)
+		return fmt.Errorf("it is missing, and %s cannot be used without it: restore the key, or run \"troupe down --purge\" and join the cluster again", certificateFile)
 	}
 	return s.createKey()
 }
@@ -129,7 +129,7 @@ func (s *Store) readKey() error {
 		return err
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return fmt.Errorf("%w (mode %04o): chmod 600 it, and join anew if somebody has", ErrKeyExposed, mode)
+		return fmt.Errorf("%w (mode %04o): chmod 600 it, and join the cluster again if another user may have read it", ErrKeyExposed, mode)
 	}
 	key, err := keyutil.PrivateKeyFromFile(path)
 	if err != nil {

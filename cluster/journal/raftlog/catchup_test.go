@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -79,7 +80,7 @@ func TestAHalfRebuiltFounderStartsNoElection(t *testing.T) {
 	term := founder.raft.CurrentTerm()
 	c.kill(founder)
 	must(t, c.open(founder, false))
-	time.Sleep(20 * founder.options.Heartbeat)
+	time.Sleep(20 * founder.options.Heartbeat) // Raft has no virtual clock, and no event marks an election that does not start
 	if founder.raft.State() != raft.Follower || founder.raft.CurrentTerm() != term || founder.Recalled() {
 		t.Errorf("the server is %s in term %d after term %d; recalled %t", founder.raft.State(), founder.raft.CurrentTerm(), term, founder.Recalled())
 	}
@@ -102,7 +103,14 @@ func TestAServerWithAShortenedLogDoesNotElectOneThatIsBehind(t *testing.T) {
 	must(t, c.open(behind, false))
 	must(t, c.open(shortened, true))
 	eventually(t, "the server that is behind campaigns", func() bool { return behind.raft.State() != raft.Follower })
-	time.Sleep(4 * behind.options.Heartbeat)
+	vote := &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte(behind.id)}}
+	eventually(t, "the server with the shortened log refuses to vote", func() bool {
+		err := behind.wire.(*wire).RequestVote(shortened.id, raft.ServerAddress(shortened.address), vote, &raft.RequestVoteResponse{})
+		if err == nil {
+			t.Fatal("it accepts a request for its vote")
+		}
+		return strings.Contains(err.Error(), errCatchingUp.Error())
+	})
 	for _, s := range []*server{behind, shortened} {
 		if id, _ := s.Leader(); id != "" {
 			t.Fatalf("%s follows a leader that lacks acknowledged writes", s.name)

@@ -49,22 +49,23 @@ func (p *process) openReplica() error {
 // openHistory opens what this server keeps of the past. It runs without if it must.
 func (p *process) openHistory() {
 	o := history.Options{Dir: filepath.Join(p.settings.DataDir, historyDir), Hub: p.hub, Settled: p.raft.Settled(), Limits: p.settings.kept(), Log: p.log}
-	o.Room = func() error { return historyRoom(o.Dir) }
+	o.Room = func() error { return checkSpareSpace(o.Dir) }
 	var err error
 	if p.history, err = history.Open(o); err != nil {
 		p.log.Error("there is no history: \"troupe history\" is answered by other servers alone", "error", err)
 	}
 }
 
-// historyRoom leaves the journal twice what it needs: the history gives way first.
-func historyRoom(dir string) error {
+// checkSpareSpace fails if writing optional data to dir, such as history or snapshots, would
+// leave the journal less than twice the free space that it needs.
+func checkSpareSpace(dir string) error {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
-		return fmt.Errorf("look how full the disk is: %w", err)
+		return fmt.Errorf("statfs %s: %w", dir, err)
 	}
 	free, need := s.Bavail*uint64(s.Bsize), 2*raftlog.DefaultRoom().Least(s.Blocks*uint64(s.Bsize))
 	if free < need {
-		return fmt.Errorf("the disk is nearly full: %d MB are free, and below %d the history gives way to the journal", free>>20, need>>20)
+		return fmt.Errorf("the disk is nearly full: %d MB are free in %s, and the last %d are reserved for the journal; free disk space", free>>20, dir, need>>20)
 	}
 	return nil
 }

@@ -7,11 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
 	scheduled "github.com/troupe-sh/troupe/actors/node/snapshots"
-	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/snapshots"
 	"github.com/troupe-sh/troupe/runtime/disk/service"
@@ -34,21 +31,9 @@ func (p *process) scheduledSnapshots() scheduled.Store {
 		return nil
 	}
 	dir := snapshots.Dir(p.settings.DataDir)
-	store := &snapshots.Store{Dir: dir, Keep: p.settings.Snapshots.Keep, Save: p.state().Save, CheckSpace: func() error { return checkSnapshotSpace(dir) }}
+	store := &snapshots.Store{Dir: dir, Keep: p.settings.Snapshots.Keep, Save: p.state().Save, CheckSpace: func() error { return checkSpareSpace(dir) }}
 	p.agent.Metrics.MustRegister(store.Metric())
 	return store
-}
-
-// checkSnapshotSpace leaves the journal twice the free space that it needs.
-func checkSnapshotSpace(dir string) error {
-	var s unix.Statfs_t
-	if err := unix.Statfs(dir, &s); err != nil {
-		return fmt.Errorf("statfs %s: %w", dir, err)
-	}
-	if free, need := s.Bavail*uint64(s.Bsize), 2*raftlog.DefaultRoom().Least(s.Blocks*uint64(s.Bsize)); free < need {
-		return fmt.Errorf("%s has %d MiB free, and %d MiB are left to the journal: free disk space", dir, free>>20, need>>20)
-	}
-	return nil
 }
 
 // state returns nil on a worker node.
