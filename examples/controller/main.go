@@ -1,6 +1,6 @@
-// Controller is an example of a controller of one's own, written with the SDK:
-// beside every pod with the label example.com/card it keeps a ConfigMap that
-// says where the pod runs. The ConfigMap belongs to the pod, so it goes with it.
+// Command controller is an example controller written with the Go SDK. For every pod
+// with the label example.com/card it maintains a ConfigMap, the pod's card, that records
+// where the pod runs. The pod owns its card, so the card is garbage-collected with it.
 package main
 
 import (
@@ -25,12 +25,12 @@ import (
 )
 
 const (
-	wanted = "example.com/card"    // a pod with it gets a card
-	cardOf = "example.com/card-of" // a card has it: the pod's name
+	wanted = "example.com/card"    // label of the pods that get a card
+	cardOf = "example.com/card-of" // label of a card; its value is the pod's name
 )
 
 func main() {
-	socket := flag.String("socket", "/run/troupe/troupe.sock", "where the agent listens")
+	socket := flag.String("socket", "/run/troupe/troupe.sock", "path of the agent's unix socket")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -39,7 +39,7 @@ func main() {
 		err = run(ctx, client)
 	}
 	if err != nil && !errors.Is(err, context.Canceled) {
-		slog.Error("the controller ends", "error", err)
+		slog.Error("controller failed", "error", err)
 		os.Exit(1)
 	}
 }
@@ -51,7 +51,7 @@ type controller struct {
 	write sdk.Objects[*corev1.ConfigMap]
 
 	mu    sync.Mutex
-	due   map[types.NamespacedName]bool // pods to look at
+	due   map[types.NamespacedName]bool // pods to reconcile
 	woken chan struct{}
 }
 
@@ -62,8 +62,8 @@ func run(ctx context.Context, client *sdk.Client) error {
 		write: sdk.For[*corev1.ConfigMap](client),
 		due:   map[types.NamespacedName]bool{}, woken: make(chan struct{}, 1),
 	}
-	c.pods.OnChange(func(ch sdk.Change[*corev1.Pod]) { c.lookAt(ch.Object().Namespace, ch.Object().Name) })
-	c.cards.OnChange(func(ch sdk.Change[*corev1.ConfigMap]) { c.lookAt(ch.Object().Namespace, ch.Object().Labels[cardOf]) })
+	c.pods.OnChange(func(ch sdk.Change[*corev1.Pod]) { c.enqueue(ch.Object().Namespace, ch.Object().Name) })
+	c.cards.OnChange(func(ch sdk.Change[*corev1.ConfigMap]) { c.enqueue(ch.Object().Namespace, ch.Object().Labels[cardOf]) })
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() { cancel(c.pods.Run(ctx)) }()
 	go func() { cancel(c.cards.Run(ctx)) }()
@@ -78,16 +78,16 @@ func run(ctx context.Context, client *sdk.Client) error {
 		}
 		for _, pod := range c.take() {
 			if err := c.reconcile(ctx, pod); err != nil {
-				slog.Warn("will try again", "pod", pod, "error", err)
-				time.AfterFunc(time.Second, func() { c.lookAt(pod.Namespace, pod.Name) })
+				slog.Warn("reconcile failed, retrying", "pod", pod, "error", err)
+				time.AfterFunc(time.Second, func() { c.enqueue(pod.Namespace, pod.Name) })
 			}
 		}
 	}
 }
 
-// lookAt notes that something changed about a pod. However often it is called,
-// the pod is looked at once, as it stands then.
-func (c *controller) lookAt(namespace, name string) {
+// enqueue queues a pod for reconcile. A pod that is queued several times is
+// reconciled once, in its latest state.
+func (c *controller) enqueue(namespace, name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.due[types.NamespacedName{Namespace: namespace, Name: name}] = true
@@ -107,8 +107,8 @@ func (c *controller) take() (pods []types.NamespacedName) {
 	return pods
 }
 
-// reconcile writes a pod's card, unless it is right. Of a pod that is gone there
-// is nothing to do: its card belongs to it.
+// reconcile writes a pod's card unless it is up to date. The garbage collector
+// deletes the card of a deleted pod.
 func (c *controller) reconcile(ctx context.Context, key types.NamespacedName) error {
 	pod, ok := c.pods.Get(key.Namespace, key.Name)
 	if !ok || pod.DeletionTimestamp != nil {

@@ -25,7 +25,7 @@ spec:
     metadata:
       labels: {app: postgres}
       annotations:
-        # A backup is whole without it. With it, PostgreSQL starts sooner from one.
+        # Optional: a checkpoint shortens crash recovery after a restore.
         troupe.sh/before-backup: psql -U postgres -c checkpoint
     spec:
       containers:

@@ -21,7 +21,7 @@ spec:
       containers:
       - name: redis
         image: redis:7
-        # Each write is on the disk before it is answered.
+        # Sync each write to disk before acknowledging it.
         args: [redis-server, --protected-mode, "no", --appendonly, "yes", --appendfsync, always]
         volumeMounts: [{name: data, mountPath: /data}]
         readinessProbe:

@@ -1,5 +1,5 @@
-# Copies of the leader that answer whoever reads. A follower is ready once it has
-# all that the leader has, so nobody is shown an empty book.
+# Redis replicas that serve reads. A replica is ready only after it has synchronized
+# with the leader, so clients never see an empty guestbook.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# The web servers. They keep nothing themselves, so there may be any number.
+# The web servers. They are stateless, so you can run any number of them.
 apiVersion: v1
 kind: Service
 metadata:

@@ -4,8 +4,8 @@ resources:
 - leader.yaml
 - followers.yaml
 - frontend.yaml
-# The ConfigMap's name ends with a hash of the file: after a change of redis.conf
-# the next apply rolls new pods out.
+# The ConfigMap's name ends with a hash of the file, so applying a changed
+# redis.conf rolls out new pods.
 configMapGenerator:
 - name: book-settings
   files: [redis.conf]

@@ -1,5 +1,5 @@
-# The redis that takes every new entry. There is one, so a new pod starts only
-# after the old one has ended.
+# The Redis leader, which accepts all writes. There must be only one, so a new pod
+# starts only after the old one has terminated.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,11 +1,11 @@
-# Three nginx servers. Whichever goes is replaced by another one.
+# Three nginx servers. The controller replaces any pod that is deleted.
 apiVersion: v1
 kind: ReplicationController
 metadata: {name: nginx}
 spec:
   replicas: 3
   template:
-    metadata: {labels: {app: nginx}} # which is also what the controller counts
+    metadata: {labels: {app: nginx}} # also the controller's selector
     spec:
       containers:
       - name: web

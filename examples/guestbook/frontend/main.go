@@ -4,8 +4,8 @@
 //	GET /entries   the newest entries, the last one first: ["…", "…"]
 //	POST /entries  takes the body as a new entry
 //
-// Entries are read from any of the followers and written to the leader. While
-// these do not answer it is 502, with the reason.
+// Entries are read from any follower and written to the leader. If Redis is
+// unreachable, the response is 502 with the cause.
 package main
 
 import (
@@ -37,12 +37,12 @@ const (
 var page []byte
 
 func main() {
-	leader := flag.String("leader", "book-leader:6379", "the `address` of the redis that takes writes")
-	followers := flag.String("followers", "book-followers:6379", "the `address` of those that answer reads")
-	listen := flag.String("listen", ":80", "the `address` to serve")
+	leader := flag.String("leader", "book-leader:6379", "`address` of the Redis server for writes")
+	followers := flag.String("followers", "book-followers:6379", "`address` of the Redis servers for reads")
+	listen := flag.String("listen", ":80", "`address` to listen on")
 	flag.Parse()
 	if err := run(*listen, handler(*leader, *followers)); err != nil {
-		slog.Error("guestbook ended", "error", err)
+		slog.Error("guestbook failed", "error", err)
 		os.Exit(1)
 	}
 }
@@ -54,7 +54,7 @@ func run(listen string, h http.Handler) error {
 	s := &http.Server{Addr: listen, Handler: h, ReadHeaderTimeout: redisWait}
 	failed := make(chan error, 1)
 	go func() { failed <- s.ListenAndServe() }()
-	slog.Info("guestbook serves", "address", listen)
+	slog.Info("guestbook is listening", "address", listen)
 	select {
 	case err := <-failed:
 		return err
@@ -113,6 +113,6 @@ func do(ctx context.Context, address, command string, args ...any) (any, error) 
 }
 
 func unanswered(w http.ResponseWriter, err error) {
-	slog.Warn("redis does not answer", "error", err)
+	slog.Warn("Redis request failed", "error", err)
 	http.Error(w, "the book cannot be reached: "+err.Error(), http.StatusBadGateway)
 }
