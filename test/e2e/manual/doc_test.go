@@ -1,0 +1,9 @@
+//go:build integration
+
+// Package manual_test runs the commands of the quick start and the tutorial on a real node.
+//
+// It reads them from the pages in docs. Each "sh" block runs in bash, unless the comment
+// "<!-- not tested: REASON -->" precedes it. A "text" block that directly follows is the
+// expected output. Its lines must appear in that order, and other lines may be between them.
+// A word with a digit matches any word, and "..." matches any text.
+package manual_test

@@ -1,0 +1,88 @@
+//go:build integration
+
+package manual_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func TestQuickStart(t *testing.T) {
+	t.Parallel()
+	follow(t, "quickstart.md")
+}
+
+func TestTutorial(t *testing.T) {
+	t.Parallel()
+	follow(t, "tutorial.md")
+}
+
+// follow runs the steps of a page in docs on a new node.
+func follow(t *testing.T, name string) {
+	root, err := lab.Root()
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := os.ReadFile(filepath.Join(root, "docs", name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := steps(strings.ReplaceAll(string(page), "/srv/", t.TempDir()+"/"))
+	if len(all) == 0 {
+		t.Fatalf("docs/%s has no commands", name)
+	}
+	// The agent starts before the page's "make up", which then finds it by its socket. That
+	// keeps the commands away from the default directories of the host that runs the test.
+	h := e2e.StartWith(t, lab.Options{Name: "node-1", Containerd: lab.StartContainerd(t), Switch: lab.NewSwitch(t)})
+	sh := shell{host: h, dir: root, variables: filepath.Join(t.TempDir(), "variables")}
+	for _, s := range all {
+		var printed string
+		try := func() (err error) {
+			if printed, err = sh.run(t.Context(), s.commands); err != nil {
+				return fmt.Errorf("%w:\n%s", err, printed)
+			}
+			return s.check(printed)
+		}
+		if s.repeatable() {
+			lab.Eventually(t, e2e.Timeout, s.commands, try)
+		} else if err := try(); err != nil {
+			t.Fatalf("%s%v", s.commands, err)
+		}
+		t.Logf("\n%s\n%s", s.commands, printed)
+	}
+}
+
+// shell runs blocks of commands on a host as if they were typed into one bash session.
+type shell struct {
+	host      *lab.Host
+	dir       string
+	variables string // file that carries the variables from one block to the next
+}
+
+// session surrounds a block of commands. Make must not rebuild the programs and images,
+// because other tests are using them.
+const session = `set -aeo pipefail
+[ ! -e "$1" ] || source "$1"
+make() { MAKEFLAGS= command make --no-print-directory --old-file=build --old-file=images "$@"; }
+%s
+export -p >"$1"
+`
+
+// run returns the standard output and standard error of the commands.
+func (s shell) run(ctx context.Context, commands string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, e2e.Timeout)
+	defer cancel()
+	c := s.host.Command(ctx, "bash", "-c", fmt.Sprintf(session, commands), "bash", s.variables)
+	c.Dir = s.dir
+	c.Env = append(os.Environ(), "TROUPE_SOCKET="+s.host.Socket, "TROUPE_NAMESPACE="+s.host.Namespace)
+	c.WaitDelay = e2e.Timeout // for a child of bash that keeps the output open
+	out, err := c.CombinedOutput()
+	return string(out), err
+}
