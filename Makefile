@@ -1,4 +1,4 @@
-# What people do with this repository; "make help" lists it.
+# "make help" lists the targets.
 #
 # Everything works on a fresh Debian with Go and root: missing packages are
 # installed by apt-get.
@@ -28,7 +28,7 @@ TOOL := $(GO) tool -modfile=tools/go.mod
 # too where it is, and make says so where it is not.
 override PUBLISHED_MANIFESTS := $(abspath $(or $(PUBLISHED_MANIFESTS),../shared/manifests))
 export PUBLISHED_MANIFESTS
-published = @[ -d "$$PUBLISHED_MANIFESTS" ] || echo "published manifests are not tried: no folder $$PUBLISHED_MANIFESTS; PUBLISHED_MANIFESTS names another"
+published = @[ -d "$$PUBLISHED_MANIFESTS" ] || echo "skipping published manifests: directory $$PUBLISHED_MANIFESTS not found; set PUBLISHED_MANIFESTS to use another"
 
 # command:package pairs, and those whose command is not there.
 RUN_NEEDS  := containerd:containerd runc:runc nft:nftables ip:iproute2 mkfs.ext4:e2fsprogs
@@ -42,7 +42,7 @@ define install
 @set -- $(call missing,$(1)); \
 if [ $$# -gt 0 ]; then \
 	if [ "$$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then \
-		echo "missing: $$*: install them, or call make as root on Debian" >&2; exit 1; \
+		echo "missing: $$*: install them, or run make as root on Debian" >&2; exit 1; \
 	fi; \
 	echo "installing $$*"; \
 	if [[ " $$* " == *" firewalld "* && -d /run/systemd/system ]]; then systemctl --quiet mask firewalld; fi; \
@@ -58,32 +58,32 @@ endef
 
 all: test
 
-help: ## list what make does
+help: ## list the targets
 	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r name what; do printf '  make %-18s %s\n' "$$name" "$$what"; done
 
-build: ## build bin/troupe, the agent bin/trouped, and the programs that it needs beside it
+build: ## build bin/troupe, the agent bin/trouped, and its helper programs
 	@$(GO) build -ldflags '-s -w' -o bin/ $(PROGRAMS:%=./cmd/%)
 
-deb: build ## build a Debian package into bin (VERSION=1.2.3; else that of git)
+deb: build ## build a Debian package into bin (VERSION=1.2.3 overrides the version from git)
 	@deploy/deb/build
 
-up: build ## start the agent in the background and wait until the node is Ready (UP='--name n1 …' for more flags)
+up: build ## start the agent in the background and wait until the node is Ready (UP='--name n1 …' adds flags)
 	$(call install,$(RUN_NEEDS))
 	@bin/troupe up --detach $(UP)
 	@printf '%s\n' '' 'Now try:' \
-		'  make images                                  # images without a registry' \
+		'  make images                                  # build example images locally' \
 		'  bin/troupe image load bin/images/nginx.tar' \
 		'  bin/troupe apply -f examples/nginx/nginx.yaml' \
 		'  bin/troupe get pods -o wide -w' \
 		'  bin/troupe actors'
 
-demo: up images ## the guestbook, from nothing: examples/guestbook on this machine
+demo: up images ## start the agent and deploy examples/guestbook
 	@for image in redis guestbook; do bin/troupe image load bin/images/$$image.tar; done
 	@bin/troupe apply -k examples/guestbook
 	@for name in book-leader book-followers guestbook; do bin/troupe rollout status deployment $$name --timeout=2m; done
 	@echo "The guestbook is at http://$$(bin/troupe get service guestbook -o jsonpath='{.spec.clusterIP}')/"
 
-down: build ## stop the agent and its pods; PURGE=1 also removes everything that they left
+down: build ## stop the agent and its pods; PURGE=1 also deletes everything that they created
 	@bin/troupe down $(if $(PURGE),--purge)
 
 # The three test commands. CONTRIBUTING.md describes them.
@@ -168,7 +168,7 @@ integration: ## privileged tests of single packages: nftables, cgroups, mounts, 
 	@$(RACE) $(call gotest,integration) -race -tags integration $(UNCACHED) -p 3 $(call only,$(PRIVILEGED)) \
 		./runtime/ctrd $(filter-out ./runtime/ctrd,$(call dirs,$(PRIVILEGED)))
 
-sim: ## simulate clusters with faults: SEEDS=n seeds from FROM=n on, or SEED=n alone with its trace
+sim: ## simulate clusters with faults: SEEDS=n seeds starting at FROM=n, or one SEED=n with its trace
 	@$(call gotest,sim) $(UNCACHED) ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -from=$(or $(FROM),1))
 
 # End-to-end tests mostly wait, so more of them run at a time than there are cores.
@@ -184,7 +184,7 @@ e2e: test-packages build images consul operator kubectl ## end-to-end tests on r
 # The other parts of "make test-all".
 
 soak: ## 2,000 simulation seeds that are new for each run, and 100 with the race detector
-	@from=$$(date +%s)0000; echo "seeds from $$from on"; $(MAKE) --no-print-directory sim SEEDS=2000 FROM=$$from
+	@from=$$(date +%s)0000; echo "seeds start at $$from"; $(MAKE) --no-print-directory sim SEEDS=2000 FROM=$$from
 	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100
 
 LONG = $(filter-out ./test/e2e/faults/%,$(call tagged,integration && long))
@@ -243,7 +243,7 @@ images: ## build the images of tests and examples into bin/images
 	@apt-cache show nginx >/dev/null 2>&1 || apt-get -qq update >/dev/null || true # a fresh host has no package lists
 	@$(GO) run ./test/images
 
-consul: ## build bin/consul for tests and labs, unless there is a consul on the PATH
+consul: ## build bin/consul for tests and labs, unless consul is on the PATH
 	@command -v consul >/dev/null || test/cached test/consul bin '$(BUILD) -o "$$OUT/" tool'
 
 kubectl:
@@ -263,11 +263,11 @@ conformance-suite:
 	@test/cached test/conformance/suite bin/conformance ./build
 	@$(GO) run ./test/images -conformance bin/conformance >/dev/null
 
-lab: build images consul ## three machines that are one cluster, to play with, and a shell on each; Ctrl-C ends it
+lab: build images consul ## start a local three-node cluster with a shell for each node; Ctrl-C stops it
 	$(call install,$(TEST_NEEDS))
 	@go run ./test/lab/play
 
-bench: build images consul ## print the figures, each beside its limit: raw containerd, rsync, Kubernetes (built the first time), …
+bench: build images consul ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (built on first use), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl)
 	@go run ./test/bench
 	@go test -tags integration ./netproxy/nft -run '^$$' -bench . -benchtime 2s
@@ -275,16 +275,16 @@ bench: build images consul ## print the figures, each beside its limit: raw cont
 	@go test -tags integration ./test/member -run '^$$' -bench . -benchtime 20x
 	@go test ./actors/control/scheduler -run '^$$' -bench . -benchtime 5x
 
-docs: ## write the generated pages of docs/ and the API's own description anew
-	@go test -count=1 ./actors ./api ./apiserver ./cmd/internal/config -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
+docs: ## regenerate the generated pages in docs/ and the OpenAPI description
+	@go test -count=1 ./actors ./api ./apiserver ./cmd/internal/config ./cmd/troupe -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
 
-generate: ## write the generated code anew from messages/*.proto
+generate: ## regenerate the Go code from messages/*.proto
 	$(call install,protoc:protobuf-compiler protoc:libprotobuf-dev)
 	@mkdir -p .cache/tools
 	@go build -modfile=tools/go.mod -o .cache/tools/ google.golang.org/protobuf/cmd/protoc-gen-go google.golang.org/grpc/cmd/protoc-gen-go-grpc
 	@PATH=$(CURDIR)/.cache/tools:$$PATH protoc -I messages --go_out=messages --go_opt=paths=source_relative --go-grpc_out=messages --go-grpc_opt=paths=source_relative messages/*.proto
 
-clean: ## remove what was built
+clean: ## remove build output
 	@rm -rf bin .cache
 
 clean-cache: clean ## also remove the cached third-party programs and images

@@ -1,4 +1,4 @@
-// Command containerd-shim-troupe-v2 runs the containers of one pod by runc. containerd starts it.
+// Command containerd-shim-troupe-v2 runs the containers of one pod with runc. containerd starts it.
 package main
 
 import (

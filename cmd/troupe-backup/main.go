@@ -1,5 +1,5 @@
-// Command troupe-backup writes or reads one backup, or is the watchdog of one pause.
-// The agent starts it; people use "troupe volume".
+// Command troupe-backup writes or restores one backup, or acts as the watchdog of one paused
+// pod. The agent starts it; users run "troupe volume".
 package main
 
 import (

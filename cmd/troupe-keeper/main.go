@@ -1,8 +1,8 @@
-// Troupe-keeper writes the logs of containers, and goes on doing so while the
-// agent is away, which it starts again. The agent starts it; nobody else has to.
+// Command troupe-keeper writes the logs of containers, also while the agent is down, and
+// restarts the agent. The agent starts it.
 //
-//	troupe-keeper --run-dir DIR   keeps logs
-//	troupe-keeper init            is process 1 of a pod that shares its process namespace
+//	troupe-keeper --run-dir DIR   collects logs
+//	troupe-keeper init            runs as process 1 of a pod that shares its process namespace
 package main
 
 import (
@@ -31,8 +31,8 @@ func run(args []string) error {
 		return daemon.Init()
 	}
 	flags := flag.NewFlagSet("troupe-keeper", flag.ContinueOnError)
-	runDir := flags.String("run-dir", "/run/troupe", "directory of the socket and of the state")
-	readyFD := flags.Int("ready-fd", -1, "descriptor on which to say \"ok\", or what is wrong, once started")
+	runDir := flags.String("run-dir", "/run/troupe", "directory for the keeper's socket and state")
+	readyFD := flags.Int("ready-fd", -1, "file descriptor to which the keeper writes \"ok\", or its error, after starting")
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return nil

@@ -32,39 +32,39 @@ func newActors(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var asked actorsAsked
 	cmd := &cobra.Command{
 		Use:   "actors [PATH]",
-		Short: "Show the running supervision trees and how their actors fare",
+		Short: "Show the agent's actors and their status",
 		Long: templates.LongDesc(`
-			Show the running supervision trees: the state of each actor, the messages that wait in its
-			mailbox, its restarts and its last failure.
+			Show the agent's supervision trees. Each row is an actor, with its state, the number of
+			messages in its mailbox, its restart count and its last failure.
 
-			PATH selects actors that have it in their paths; with * for any name, and ** for any
-			names, it is a pattern of the whole path.`),
+			PATH selects the actors whose path contains it. A PATH with wildcards must match the whole
+			path: * matches one name, and ** matches any number of names.`),
 		Example: templates.Examples(`
-			# The agent's actors with their state, mailbox length and restarts
+			# List this node's actors
 			troupe actors
 
-			# Those of all machines
+			# List the actors of all nodes
 			troupe actors -A
 
-			# What keeps the cluster busy: the longest mailboxes, the slowest actors, those restarted most
+			# Find the longest mailboxes, the slowest actors and the most restarts
 			troupe actors --hot
 
-			# All that has to do with one pod, on all machines
+			# List the actors of one pod, on all nodes
 			troupe actors -A default.web-1
 
-			# Go on printing those that change
+			# Watch for changes
 			troupe actors -w
 
-			# Also why each is there, its path, and its last failure in full
+			# Add each actor's purpose, path and full last failure
 			troupe actors -o wide
 
-			# All there is to know of one: what it waits for, its last failure with the stack
+			# Show what one actor is waiting for, and the stack trace of its last failure
 			troupe actors describe scheduler
 
-			# Make one fail on purpose, to see its supervisor restart it
+			# Make an actor fail, so that its supervisor restarts it
 			troupe actors restart scheduler
 
-			# Those of another machine
+			# List the actors of another node
 			troupe actors --node m2`),
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -74,18 +74,19 @@ func newActors(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			return a.showActors(cmd.Context(), streams, asked)
 		},
 	}
-	cmd.Flags().StringVarP(&asked.format, "output", "o", "", "wide, name, json or yaml")
+	cmd.Flags().StringVarP(&asked.format, "output", "o", "", "Output format: wide, name, json or yaml")
 	a.addNodeFlag(cmd.PersistentFlags())
-	cmd.Flags().BoolVarP(&asked.watch, "watch", "w", false, "Go on printing the actors that change")
-	cmd.Flags().BoolVarP(&asked.all, "all-nodes", "A", false, "Show the actors of all machines")
-	cmd.Flags().BoolVar(&asked.hot, "hot", false, "Show only the longest mailboxes, the slowest actors and those restarted most, of all machines unless --node names one")
+	cmd.Flags().BoolVarP(&asked.watch, "watch", "w", false, "After listing the actors, watch for changes")
+	cmd.Flags().BoolVarP(&asked.all, "all-nodes", "A", false, "Show the actors of all nodes")
+	cmd.Flags().BoolVar(&asked.hot, "hot", false, "Show only the actors with the longest mailboxes, the slowest messages and the most restarts, on all nodes unless --node is set")
 	cmd.AddCommand(&cobra.Command{
 		Use:   "restart ACTOR",
 		Short: "Make an actor fail, so that its supervisor restarts it",
 		Long: templates.LongDesc(`
-			Make an actor fail, so that its supervisor restarts it. It is named as "troupe actors"
-			shows it, with as much of its path before that as tells it from others; NODE:PATH is one
-			of another machine.`),
+			Make an actor fail, so that its supervisor restarts it.
+
+			ACTOR is a path from "troupe actors", or any suffix of it that is unique. Use NODE:PATH for
+			an actor on another node.`),
 		Example: templates.Examples(`
 			troupe actors restart scheduler
 			troupe actors restart node/pods
@@ -103,11 +104,13 @@ func newActors(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		},
 	}, &cobra.Command{
 		Use:   "describe ACTOR",
-		Short: "Show all there is to know of an actor",
+		Short: "Show details of an actor",
 		Long: templates.LongDesc(`
-			Show all there is to know of an actor: what it is busy with and waits for, how many messages
-			it handled and how long they took, and its last failure with the stack. It is named as for
-			"troupe actors restart".`),
+			Show details of an actor: its current work, what it is waiting for, the number and duration
+			of the messages that it has handled, and its last failure with the stack trace.
+
+			ACTOR is a path from "troupe actors", or any suffix of it that is unique. Use NODE:PATH for
+			an actor on another node.`),
 		Example: templates.Examples(`
 			troupe actors describe registry
 			troupe actors describe m2:node/pods/default.web-1`),
@@ -124,7 +127,7 @@ func newActors(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 						return describeActor(streams.Out, one, time.Now())
 					}
 				}
-				return fmt.Errorf("actor %q: there is none at that path; \"troupe actors\" lists them", path)
+				return fmt.Errorf("actor %q not found; \"troupe actors\" lists the actors", path)
 			})
 		},
 	})
@@ -147,7 +150,7 @@ func (a *agent) showActors(ctx context.Context, streams genericiooptions.IOStrea
 	}
 	switch {
 	case asked.hot && asked.watch:
-		return errors.New("--hot and --watch: choose one; \"troupe top\" shows the hottest actors and updates itself")
+		return errors.New("--hot and --watch cannot be used together; \"troupe top\" shows the busiest actors continuously")
 	case asked.hot:
 		q.Hottest = hotRows
 		actors, err := list(ctx)
@@ -163,7 +166,7 @@ func (a *agent) showActors(ctx context.Context, streams genericiooptions.IOStrea
 		return err
 	}
 	if len(actors) == 0 && asked.match != "" {
-		_, err := fmt.Fprintf(streams.ErrOut, "No actors found like %q.\n", asked.match)
+		_, err := fmt.Fprintf(streams.ErrOut, "No actors match %q.\n", asked.match)
 		return err
 	}
 	return printActors(streams.Out, asked, actors)
@@ -236,7 +239,7 @@ func meant(actors []*messages.Actor, name string) (string, error) {
 		more = fmt.Sprintf(" and %d more", len(found)-most)
 		found = found[:most]
 	}
-	return "", fmt.Errorf("actor %q: there are several: %s%s; give more of its path", name, strings.Join(found, ", "), more)
+	return "", fmt.Errorf("actor %q is ambiguous: it matches %s%s; specify more of its path", name, strings.Join(found, ", "), more)
 }
 
 // completions are the paths that begin so, or else the shortest ends of paths that

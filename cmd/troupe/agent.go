@@ -60,9 +60,9 @@ type errNoAgent struct {
 
 func (e errNoAgent) Error() string {
 	if errors.Is(e.cause, os.ErrPermission) {
-		return fmt.Sprintf("the agent's socket %s is not open to this user: run the command as root", e.socket)
+		return fmt.Sprintf("permission denied on the agent's socket %s: run the command as root", e.socket)
 	}
-	return fmt.Sprintf("no agent answers at %s: start one with \"troupe up\", or name another socket with --socket or TROUPE_SOCKET", e.socket)
+	return fmt.Sprintf("no agent answers at %s: start one with \"troupe up\", or specify another socket with --socket or TROUPE_SOCKET", e.socket)
 }
 
 func (e errNoAgent) Unwrap() error { return e.cause }
@@ -251,7 +251,7 @@ func (a *agent) client() (*sdk.Client, error) {
 
 // addNodeFlag is for verbs that ask an agent, not the cluster.
 func (a *agent) addNodeFlag(flags *pflag.FlagSet) {
-	flags.StringVar(&a.node, "node", "", "The node whose agent is asked, instead of the one that answers the command")
+	flags.StringVar(&a.node, "node", "", "Send the request to this node's agent (default the agent that the command connects to)")
 }
 
 // inOrder lists groups by their names, those of core first, so that "get all"

@@ -18,7 +18,7 @@ import (
 func newClusterInfo(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster-info",
-		Short: "Say where the API is",
+		Short: "Print the address of the API server",
 		Args:  cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if err := a.answers(); err != nil {

@@ -20,13 +20,14 @@ import (
 func newConfig(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	streams.ErrOut = renaming{streams.ErrOut}
 	cmd := kubeconfig.NewCmdConfig(f, clientcmd.NewDefaultPathOptions(), streams)
+	cmd.Short = "Modify kubeconfig files, or validate an agent configuration file"
 	// Of all kubectl's flags that name a part of a kubeconfig it is the one that a command below asks for.
 	cmd.PersistentFlags().String("context", "", "The name of the kubeconfig context to use")
 	for _, c := range cmd.Commands() {
 		if c.Name() == "set-context" {
 			c.PostRun = func(c *cobra.Command, _ []string) {
 				if c.Flags().Changed("current") && c.Flags().Changed("namespace") {
-					fmt.Fprintln(streams.ErrOut, "troupe goes by it with --credential alone; its own namespace is what -n or TROUPE_NAMESPACE says")
+					fmt.Fprintln(streams.ErrOut, "Note: troupe uses this context only with --credential. Otherwise, set the namespace with -n or TROUPE_NAMESPACE.")
 				}
 			}
 		}
@@ -34,7 +35,7 @@ func newConfig(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Com
 	cmd.AddCommand(
 		&cobra.Command{
 			Use:   "check FILE",
-			Short: "Say whether a file is a configuration of an agent, or all that is wrong with it",
+			Short: "Validate an agent configuration file and list its errors",
 			Args:  cobra.ExactArgs(1),
 			RunE: func(_ *cobra.Command, args []string) error {
 				err := config.Check(args[0])
@@ -52,7 +53,7 @@ func newConfig(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Com
 		},
 		&cobra.Command{
 			Use:   "schema",
-			Short: "Print the JSON schema of an agent's configuration",
+			Short: "Print the JSON schema of the agent configuration file",
 			Args:  cobra.NoArgs,
 			RunE: func(*cobra.Command, []string) error {
 				_, err := streams.Out.Write(config.Schema())

@@ -26,18 +26,19 @@ func newDashboard(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var open bool
 	cmd := &cobra.Command{
 		Use:   "dashboard",
-		Short: "Show the cluster in a browser",
+		Short: "Serve the read-only web dashboard on localhost",
 		Long: templates.LongDesc(`
-			Open a way from this machine's loopback to the agent's page, and print its address.
+			Serve the agent's dashboard on 127.0.0.1 and print its URL.
 
-			The page shows what needs attention, machines, objects and actors, and changes
-			nothing. Whoever has the address can read it, until this command ends.`),
+			The dashboard is read-only. It shows current problems, nodes, objects and actors. The URL
+			contains a random key: any local user who has the URL can read the dashboard until this
+			command exits.`),
 		Example: templates.Examples(`
-			# Print the address, and serve until Ctrl-C
+			# Print the URL and serve until Ctrl-C
 			troupe dashboard
 
-			# The page of another cluster, in this user's browser
-			troupe dashboard --credential ann.yaml --open`),
+			# Also open the dashboard in your browser
+			troupe dashboard --open`),
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			key := strings.ToLower(rand.Text())
@@ -62,8 +63,8 @@ func newDashboard(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			return server.Serve(l)
 		},
 	}
-	cmd.Flags().IntVar(&port, "port", 0, "The port on 127.0.0.1; 0: any that is free")
-	cmd.Flags().BoolVar(&open, "open", false, "Open the address in this user's browser, by xdg-open")
+	cmd.Flags().IntVar(&port, "port", 0, "Port to listen on at 127.0.0.1; 0 picks a free port")
+	cmd.Flags().BoolVar(&open, "open", false, "Open the dashboard in your browser with xdg-open")
 	return cmd
 }
 
@@ -83,7 +84,7 @@ func dashboard(a *agent, key string) (http.Handler, error) {
 	defer answer.Body.Close()
 	if answer.StatusCode != http.StatusOK {
 		said, _ := io.ReadAll(io.LimitReader(answer.Body, 1000)) // what there is of it
-		return nil, fmt.Errorf("the agent does not show its page: %s: %s", answer.Status, strings.TrimSpace(string(said)))
+		return nil, fmt.Errorf("cannot load the dashboard from the agent: %s: %s", answer.Status, strings.TrimSpace(string(said)))
 	}
 	page := &httputil.ReverseProxy{
 		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(to) },
@@ -95,7 +96,7 @@ func dashboard(a *agent, key string) (http.Handler, error) {
 	mux := http.NewServeMux()
 	mux.Handle("GET /"+key+"/", http.StripPrefix("/"+key, page))
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "the page is at the address that \"troupe dashboard\" printed, and at no other", http.StatusNotFound)
+		http.Error(w, "not found: use the full URL that \"troupe dashboard\" printed", http.StatusNotFound)
 	})
 	return mux, nil
 }

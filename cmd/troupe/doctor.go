@@ -30,25 +30,26 @@ func newDoctor(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Say whether this machine is fit, and what to do if not",
+		Short: "Check this host for problems and suggest fixes",
 		Long: templates.LongDesc(`
-			Say whether this machine is fit to run an agent: kernel, control groups, network,
-			containerd, free space, limits, clock, and the agent itself if one runs. While the
-			agent is stopped, it also verifies the journal, keys and certificates in the data directory.
+			Check whether this host can run an agent. The checks cover the kernel, cgroups, networking,
+			containerd, free space, resource limits, the clock, and the agent if one is running. While
+			the agent is stopped, the command also verifies the journal (the datastore), keys and
+			certificates in the data directory.
 
-			A line for each check: OK, WARN or FAIL, what was found, and what to do. It changes
-			nothing, works without an agent and, as far as it can, without root. The exit code
-			is 1 if a check fails.`),
+			Each check prints one line: OK, WARN or FAIL, the finding, and a fix if one is needed. The
+			exit code is 1 if any check fails. The command changes nothing and needs no running agent.
+			Some checks need root.`),
 		Example: templates.Examples(`
-			# Is this machine fit?
+			# Check this host
 			troupe doctor
 
-			# For a script
+			# Print the results as JSON
 			troupe doctor -o json`),
 		Args: cobra.NoArgs,
 	}
 	f := addAgentFlags(cmd.Flags(), "data-dir", "run-dir", "name", "containerd", "pod-cidr", "service-cidr", "cluster-domain")
-	cmd.Flags().StringVarP(&format, "output", "o", "", "json or yaml")
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if err := f.locate(socketNamed(cmd, a)); err != nil && !errors.Is(err, place.ErrElsewhere) { // it may be of one that does not live yet
 			return err
@@ -138,7 +139,7 @@ func (a *agent) fares(ctx context.Context, s doctor.Subject) (out doctor.Agent, 
 		return out, err
 	}
 	if out.Ready = isReady(node); !out.Ready {
-		out.NotReady = "it has not reported yet"
+		out.NotReady = "the node has not reported its status yet"
 		for _, c := range node.Status.Conditions {
 			if c.Type == corev1.NodeReady {
 				out.NotReady = c.Message

@@ -28,16 +28,17 @@ func newDown(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		Use:   "down",
 		Short: "Stop the agent and its pods",
 		Long: templates.LongDesc(`
-			Stop the agent of this machine, the containers of its pods and all that serves them.
+			Stop this node's agent, the containers of its pods and its helper processes.
 
-			What the agent knows stays in its data directory: "troupe up" starts the pods again,
-			as after a reboot. With --purge nothing is left: containers, images, mounts, network
-			namespaces, cgroups, nftables tables and all files of the agent are removed, also
-			when the agent itself is dead. If the machine has the data of claims, it names them and
-			changes nothing until --delete-volumes or --keep-volumes is said too.
+			The data directory is kept, so "troupe up" starts the pods again, as after a reboot.
 
-			Of several agents on a machine it is the one whose socket --socket or TROUPE_SOCKET names,
-			or whose directories are given.`),
+			With --purge, the command also deletes the agent's containers, images, mounts, network
+			namespaces, cgroups, nftables tables and files. This works even if the agent is not running.
+			If the node holds data of PersistentVolumeClaims (PVCs), the command lists them and changes
+			nothing until you add --delete-volumes or --keep-volumes.
+
+			If several agents run on this host, select one with --socket or TROUPE_SOCKET, or with
+			--data-dir and --run-dir.`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			d, err := newTakedown(f, socketNamed(cmd, a), streams.Out)
@@ -51,9 +52,9 @@ func newDown(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		},
 	}
 	f = addAgentFlags(cmd.Flags(), "data-dir", "run-dir")
-	cmd.Flags().BoolVar(&purge, "purge", false, "Also remove all that the agent made, its data included")
+	cmd.Flags().BoolVar(&purge, "purge", false, "Also delete everything that the agent created on this host, including its data directory")
 	volumes.add(cmd)
-	cmd.Flags().DurationVar(&grace, "grace", endGrace, "How long containers have to end after SIGTERM")
+	cmd.Flags().DurationVar(&grace, "grace", endGrace, "Time that containers get to exit after SIGTERM, before they are killed")
 	return cmd
 }
 
@@ -68,7 +69,7 @@ type takedown struct {
 // newTakedown makes sure that it can be done, and changes nothing.
 func newTakedown(f *agentFlags, socket string, out io.Writer) (*takedown, error) {
 	if os.Getuid() != 0 {
-		return nil, errors.New("this stops processes and unmounts: run it as root")
+		return nil, errors.New("this command stops processes and unmounts file systems: run it as root")
 	}
 	if err := f.locate(socket); err != nil {
 		return nil, err
@@ -84,8 +85,8 @@ func newTakedown(f *agentFlags, socket string, out io.Writer) (*takedown, error)
 type volumeFlags struct{ delete, keep bool }
 
 func (f *volumeFlags) add(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.delete, "delete-volumes", false, "With --purge: also remove the data of claims")
-	cmd.Flags().BoolVar(&f.keep, "keep-volumes", false, "With --purge: leave the data of claims for the next agent, which needs the same --name")
+	cmd.Flags().BoolVar(&f.delete, "delete-volumes", false, "With --purge: also delete the data of PVCs")
+	cmd.Flags().BoolVar(&f.keep, "keep-volumes", false, "With --purge: keep the data of PVCs for a later agent, which must use the same --name")
 	cmd.MarkFlagsMutuallyExclusive("delete-volumes", "keep-volumes")
 }
 
@@ -101,7 +102,7 @@ func (d *takedown) decide(f volumeFlags) error {
 	if list.Len() == 0 {
 		return nil
 	}
-	return fmt.Errorf("nothing was done: a purge would remove the data of these claims for good:\n%smove or back up what you need (\"troupe volume\"), then add --delete-volumes; or add --keep-volumes", &list)
+	return fmt.Errorf("nothing was changed: --purge would permanently delete the data of these PVCs:\n%smove or back up what you need (\"troupe volume\") and add --delete-volumes, or add --keep-volumes", &list)
 }
 
 // rest is what a purge has left on purpose, as the end of a sentence.

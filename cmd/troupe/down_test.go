@@ -51,7 +51,7 @@ func TestASecondAgentIsMeantByItsSocket(t *testing.T) {
 	if !exists(a) || !exists(filepath.Join(dir, "run", "a")) || exists(filepath.Join(dir, "b")) || exists(filepath.Join(dir, "run", "b")) {
 		t.Error("the first one must be there, the second must not")
 	}
-	apart(t, socket, "down", "--purge").failed(t, 1, "nothing says which agent "+socket+" is of")
+	apart(t, socket, "down", "--purge").failed(t, 1, "cannot determine whether the socket "+socket+" belongs to")
 }
 
 func network(t *testing.T) string {

@@ -19,12 +19,12 @@ func newGet(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *co
 		# List the pods of an application as they were last night
 		troupe get pods -l app=web --at "yesterday 22:00"`)
 	at := ""
-	cmd.Flags().StringVar(&at, "at", "", "Show objects as they were at a time: 2h (ago), 22:00, \"yesterday 22:00\", \"2026-01-31 22:00\". Their age is counted until now")
+	cmd.Flags().StringVar(&at, "at", "", "Show objects as they were at a past time: 2h (ago), 22:00, \"yesterday 22:00\" or \"2026-01-31 22:00\". Ages are relative to now")
 	run := cmd.Run
 	cmd.Run = func(cmd *cobra.Command, args []string) {
 		if at != "" {
 			if cmd.Flags().Changed("watch") || cmd.Flags().Changed("watch-only") {
-				cmdutil.CheckErr(cmdutil.UsageErrorf(cmd, "--at and --watch: what was does not change any more"))
+				cmdutil.CheckErr(cmdutil.UsageErrorf(cmd, "--at and --watch cannot be used together"))
 			}
 			var err error
 			a.at, err = parseMoment(at, time.Now())

@@ -32,26 +32,27 @@ func newHistory(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams)
 	var o historyOptions
 	cmd := &cobra.Command{
 		Use:   "history (TYPE/NAME | TYPE NAME | TYPE)",
-		Short: "Show what changed about an object, when, and who asked for it",
+		Short: "Show the change history of an object",
 		Long: templates.LongDesc(`
-			Show what changed about an object, when, and who asked for it: a user, with the program
-			that he used, or an actor, and the machine that it was asked on. Deleted objects have a
-			history as well. Without a name, all objects of the type in the namespace are shown.
+			Show what changed in an object, when, and who changed it. The author is a user with their
+			client program, or an actor, and the node that received the request. Deleted objects also
+			have a history. Without a name, the command shows all objects of the type in the namespace.
 
-			The servers keep a week, or a gigabyte if that is less; "troupe up" has flags for both.
-			Of Secrets it is shown that a value changed, and never the value.`),
+			By default, servers keep the history for one week, up to one gigabyte: see --history-age and
+			--history-size of "troupe up". For Secrets, the history shows that a value changed, but
+			never the value.`),
 		Example: templates.Examples(`
-			# Who changed this deployment, and what?
+			# Show who changed a Deployment, and what they changed
 			troupe history deployment/web
 
-			# Who scaled something last night?
+			# Find who scaled a Deployment last night
 			troupe history deployments --spec --since "yesterday 20:00" --until 6:00
 
-			# The objects before and after each change
+			# Print the object before and after each change
 			troupe history configmap/settings -o yaml`),
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) < 1 || len(args) > 2 {
-				return errors.New("the history of what? Name one object or one type: troupe history deployment/web")
+				return errors.New("specify one object or one resource type, for example \"troupe history deployment/web\"")
 			}
 			return nil
 		},
@@ -77,7 +78,7 @@ func newHistory(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams)
 			case err != nil:
 				return err
 			case stopped != nil:
-				fmt.Fprintf(streams.ErrOut, "Warning: only the latest changes were looked through, back to %s: --until %s goes on there.\n",
+				fmt.Fprintf(streams.ErrOut, "Warning: the search stopped at %s; use --until %s to search older changes.\n",
 					local(stopped), stopped.AsTime().Format(time.RFC3339Nano))
 				if len(l.Changes) == 0 && o.output != formatJSON && o.output != formatYAML {
 					return nil // there may be some
@@ -88,12 +89,12 @@ func newHistory(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams)
 	}
 	completing(f, cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&o.since, "since", "", "Only changes after a time: 2h (ago), 22:00, \"yesterday 22:00\", \"2026-01-31 22:00\"")
-	flags.StringVar(&o.until, "until", "", "Only changes before a time")
-	flags.Uint32Var(&o.limit, "limit", 100, "How many changes, the latest")
-	flags.BoolVar(&o.spec, "spec", false, "Leave out the status, which changes often")
-	flags.BoolVarP(&o.all, "all-namespaces", "A", false, "Objects of all namespaces")
-	flags.StringVarP(&o.output, "output", "o", "", "wide: all fields in full; json or yaml: with the objects before and after")
+	flags.StringVar(&o.since, "since", "", "Show only changes after this time: 2h (ago), 22:00, \"yesterday 22:00\" or \"2026-01-31 22:00\"")
+	flags.StringVar(&o.until, "until", "", "Show only changes before this time: 2h (ago), 22:00, \"yesterday 22:00\" or \"2026-01-31 22:00\"")
+	flags.Uint32Var(&o.limit, "limit", 100, "Maximum number of changes to show; the most recent ones are selected")
+	flags.BoolVar(&o.spec, "spec", false, "Omit changes to the status of objects")
+	flags.BoolVarP(&o.all, "all-namespaces", "A", false, "Show changes in all namespaces")
+	flags.StringVarP(&o.output, "output", "o", "", "Output format: wide (all fields, not truncated), json or yaml (with the objects before and after each change)")
 	return cmd
 }
 
@@ -105,11 +106,11 @@ func (o historyOptions) question(f cmdutil.Factory, args []string, now time.Time
 	kind, name, both := strings.Cut(args[0], "/")
 	switch {
 	case len(args) == 2 && both:
-		return nil, fmt.Errorf("%s %s: write either TYPE/NAME or TYPE NAME", args[0], args[1])
+		return nil, fmt.Errorf("%s %s: use either TYPE/NAME or TYPE NAME", args[0], args[1])
 	case len(args) == 2:
 		name = args[1]
 	case both && name == "":
-		return nil, fmt.Errorf("%s: there is no name behind the slash", args[0])
+		return nil, fmt.Errorf("%s: the name after the slash is missing", args[0])
 	}
 	mapping, err := mappingOf(f, kind)
 	if err != nil {
@@ -121,7 +122,7 @@ func (o historyOptions) question(f cmdutil.Factory, args []string, now time.Time
 	}
 	switch {
 	case o.all && name != "":
-		return nil, errors.New("-A is for all objects of a type: leave out the name, or name the namespace with -n")
+		return nil, errors.New("-A cannot be used with an object name: omit the name, or specify the namespace with -n")
 	case mapping.Scope.Name() == meta.RESTScopeNameNamespace && !o.all:
 		if m.Key.Namespace, _, err = f.ToRawKubeConfigLoader().Namespace(); err != nil {
 			return nil, err
@@ -168,7 +169,7 @@ func (o historyOptions) print(w, errors io.Writer, asked *messages.ObjectKey, l 
 		return printValue(w, o.output, wholeHistory(l))
 	}
 	for _, g := range slices.Backward(l.Gaps) {
-		fmt.Fprintf(errors, "Warning: not all changes are known between %s and %s: %s\n", local(g.Since), local(g.Until), g.Reason)
+		fmt.Fprintf(errors, "Warning: the history is incomplete between %s and %s: %s\n", local(g.Since), local(g.Until), g.Reason)
 	}
 	if len(l.Changes) == 0 {
 		what := asked.Resource
@@ -178,7 +179,7 @@ func (o historyOptions) print(w, errors io.Writer, asked *messages.ObjectKey, l 
 		if asked.Namespace != "" {
 			what += " in namespace " + asked.Namespace
 		}
-		fmt.Fprintf(errors, "No change of %s is known; the history begins at %s.\n", what, local(l.Begins))
+		fmt.Fprintf(errors, "No changes found for %s; the history begins at %s.\n", what, local(l.Begins))
 		return nil
 	}
 	rows := [][]string{{"TIME", "WHO", "WHAT", "CHANGE"}}
@@ -204,7 +205,7 @@ func (o historyOptions) print(w, errors io.Writer, asked *messages.ObjectKey, l 
 		return err
 	}
 	if l.Before != 0 {
-		fmt.Fprintf(errors, "There are older changes: --limit shows more, --until %q goes on before these.\n", l.Changes[len(l.Changes)-1].Time.AsTime().Local().Format(time.DateTime))
+		fmt.Fprintf(errors, "There are older changes: raise --limit, or use --until %q to see them.\n", l.Changes[len(l.Changes)-1].Time.AsTime().Local().Format(time.DateTime))
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 func newImage(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "image",
-		Short: "Load, pull, list and remove the machine's images",
+		Short: "Load, pull, list and remove a node's container images",
 		Run:   func(cmd *cobra.Command, _ []string) { _ = cmd.Help() },
 	}
 	a.addNodeFlag(cmd.PersistentFlags())
@@ -29,12 +29,12 @@ func newImage(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 func newImageLoad(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "load FILE...",
-		Short: "Load image archives (docker save or OCI layout, tar, also packed with gzip, bzip2, xz or zstd)",
+		Short: "Load images from tar archives (docker save or OCI layout; plain, gzip, bzip2, xz or zstd)",
 		Example: templates.Examples(`
-			# Load what "docker save" wrote
+			# Load an archive written by "docker save"
 			troupe image load web.tar
 
-			# Load from another command
+			# Load an archive from standard input
 			docker save web:1 | troupe image load -`),
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -68,7 +68,7 @@ func newImageList(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "ls",
-		Short: "List the machine's images",
+		Short: "List a node's images",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client()
@@ -93,14 +93,14 @@ func newImageList(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			return printTable(streams.Out, rows)
 		},
 	}
-	cmd.Flags().StringVarP(&format, "output", "o", "", "json or yaml")
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	return cmd
 }
 
 func newImageRemove(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rm IMAGE...",
-		Short: "Remove images by name, digest or id",
+		Short: "Remove images by name, digest or ID",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.client()

@@ -20,40 +20,42 @@ func newLeave(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var volumes volumeFlags
 	cmd := &cobra.Command{
 		Use:   "leave [NODE]",
-		Short: "Take a machine out of the cluster in order",
+		Short: "Drain a node and remove it from the cluster",
 		Long: templates.LongDesc(`
-			Take this machine, or the node that is named, out of the cluster in order: it gets no
-			new pods, those that it has end, each in its grace, while controllers make others
-			elsewhere; then its Node object goes, with the pods of daemon sets, and the journal goes
-			on without it if it is a server. Its certificate is worth nothing from then on.
+			Drain this node, or the named node, and remove it from the cluster.
 
-			On the machine itself the agent is stopped then. To join again it begins anew: with
-			--purge all that the agent left is removed at once.
+			The node is cordoned, and its pods terminate within their grace periods while their
+			controllers create replacements on other nodes. Then the Node object and its DaemonSet pods
+			are deleted. A server node is also removed from the control plane. The node's certificate is
+			no longer valid.
 
-			If the command is broken off before, the machine stays, and gets no new pods until
-			"troupe uncordon".`),
+			Without NODE, the command also stops the local agent. The host can join again only as a new
+			node: --purge deletes the agent's data in the same step.
+
+			If you interrupt the command during the drain, the node stays in the cluster. It remains
+			cordoned until you run "troupe uncordon".`),
 		Example: templates.Examples(`
-			# This machine, server or not
+			# Remove this node, whether it is a server or a worker, and delete its data
 			troupe leave --purge
 
-			# Another one, from a server
+			# On a server: remove another node
 			troupe leave m5`),
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				if purge {
-					return fmt.Errorf("--purge is for this machine alone: run \"troupe down --purge\" on %s afterwards", args[0])
+					return fmt.Errorf("--purge applies only to the local node: run \"troupe down --purge\" on %s afterwards", args[0])
 				}
 				return a.with(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
 					if err := leave(ctx, c, args[0], force, streams); err != nil {
 						return err
 					}
-					fmt.Fprintf(streams.ErrOut, "\"troupe down --purge\" on %s ends its agent and removes what it left\n", args[0])
+					fmt.Fprintf(streams.ErrOut, "Run \"troupe down --purge\" on %s to stop its agent and delete its data.\n", args[0])
 					return nil
 				})
 			}
 			if a.credential != "" {
-				return errors.New("name the node that is to leave: a credential does not say on which machine this is")
+				return errors.New("specify the node to remove: with --credential, the command cannot identify the local node")
 			}
 			d, err := newTakedown(f, socketNamed(cmd, a), streams.Out)
 			if err == nil && purge {
@@ -69,7 +71,7 @@ func newLeave(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 					return err
 				}
 				if d.agent.CameUp && d.agent.Settings.Node != v.GetNode() {
-					return fmt.Errorf("the agent that answers is node %s, that of %s is node %s: give --socket, --data-dir and --run-dir of the same one", v.GetNode(), d.agent.Dirs.Data, d.agent.Settings.Node)
+					return fmt.Errorf("the agent at the socket is node %s, but %s belongs to node %s: --socket, --data-dir and --run-dir must refer to the same agent", v.GetNode(), d.agent.Dirs.Data, d.agent.Settings.Node)
 				}
 				if err := leave(ctx, c, v.GetNode(), force, streams); err != nil {
 					return err
@@ -80,8 +82,8 @@ func newLeave(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		},
 	}
 	f = addAgentFlags(cmd.Flags(), "data-dir", "run-dir")
-	cmd.Flags().BoolVar(&force, "force", false, "Also end pods that no controller replaces, and leave the data of claims behind: they are lost")
-	cmd.Flags().BoolVar(&purge, "purge", false, "Also remove all that the agent made on this machine, its data included")
+	cmd.Flags().BoolVar(&force, "force", false, "Remove the node even if it has pods without a controller or data of PVCs; those pods and that data are lost")
+	cmd.Flags().BoolVar(&purge, "purge", false, "Also delete everything that the agent created on this host, including its data directory")
 	volumes.add(cmd)
 	return cmd
 }
@@ -98,9 +100,9 @@ func leave(ctx context.Context, c *sdk.Client, node string, force bool, streams 
 				more = fmt.Sprintf(" and %d more", len(pods)-most)
 				pods = pods[:most]
 			}
-			fmt.Fprintf(streams.ErrOut, "%s gets no new pods; these end: %s%s\n", node, strings.Join(pods, ", "), more)
+			fmt.Fprintf(streams.ErrOut, "%s is cordoned; waiting for pods to terminate: %s%s\n", node, strings.Join(pods, ", "), more)
 		case messages.Leaving_STAGE_JOURNAL:
-			fmt.Fprintf(streams.ErrOut, "%s is no node any more; the journal's servers go on without it\n", node)
+			fmt.Fprintf(streams.ErrOut, "Node %s is deleted; removing it from the control plane\n", node)
 		case messages.Leaving_STAGE_LEFT:
 			fmt.Fprintf(streams.Out, "node/%s has left\n", node)
 		}

@@ -11,13 +11,14 @@ import (
 func newLogLevel(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "log-level [debug|info|warn|error]",
-		Short: "Show how much the agent logs, or change it while it runs",
+		Short: "Show or change the log level of a running agent",
 		Long: templates.LongDesc(`
-			Show how much the agent logs, or change it while it runs.
+			Show or change the log level of a running agent.
 
-			It lasts until the agent reads its settings again: for good, set logLevel there.`),
+			The change lasts until the agent reloads its configuration or restarts. To make it permanent,
+			set logLevel in the configuration file.`),
 		Example: templates.Examples(`
-			# All that it has to say, on another machine
+			# Turn on debug logging on another node
 			troupe log-level debug --node m2`),
 		Args:      cobra.MaximumNArgs(1),
 		ValidArgs: []string{"debug", "info", "warn", "error"},

@@ -1,6 +1,6 @@
-// Command troupe is the command line of Troupe: the verbs that kubectl has are
-// kubectl's own, the others talk to the agent over gRPC. Both find it at its
-// unix socket.
+// Command troupe is Troupe's CLI. It includes kubectl's commands, which use the Kubernetes REST
+// API, and adds its own, which use the agent's gRPC API. Both connect to the agent's unix socket,
+// or with --credential to a remote cluster.
 package main
 
 import (

@@ -20,9 +20,9 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 	at, ok := moment(strings.ToLower(strings.TrimSpace(text)), now)
 	switch {
 	case !ok:
-		return at, fmt.Errorf("%q is no time: write 2h, 1d, 22:00, \"yesterday 22:00\", \"2026-01-31 22:00\" or 2026-01-31T22:00:00Z", text)
+		return at, fmt.Errorf("%q is not a valid time: use a value such as 2h, 1d, 22:00, \"yesterday 22:00\", \"2026-01-31 22:00\" or 2026-01-31T22:00:00Z", text)
 	case at.After(now):
-		return at, fmt.Errorf("%q is yet to come (%s)", text, at.Format(time.RFC3339))
+		return at, fmt.Errorf("%q is in the future (%s)", text, at.Format(time.RFC3339))
 	}
 	return at, nil
 }

@@ -25,13 +25,13 @@ func TestTimesAsPeopleWriteThem(t *testing.T) {
 		"2026-03-01":           "2026-03-01T00:00:00+02:00",
 		"2026-03-01 22:00":     "2026-03-01T22:00:00+02:00",
 		"2026-03-01T22:00:00Z": "2026-03-01T22:00:00Z",
-		"":                     "no time",
-		"soon":                 "no time",
-		"25:00":                "no time",
-		"yesterday soon":       "no time",
-		"2 h":                  "no time",
-		"today 11:00":          "yet to come",
-		"2027-01-01":           "yet to come",
+		"":                     "not a valid time",
+		"soon":                 "not a valid time",
+		"25:00":                "not a valid time",
+		"yesterday soon":       "not a valid time",
+		"2 h":                  "not a valid time",
+		"today 11:00":          "in the future",
+		"2027-01-01":           "in the future",
 	} {
 		at, err := parseMoment(text, now)
 		got := at.Format(time.RFC3339)

@@ -31,7 +31,7 @@ func ofAll[M any](ctx context.Context, c *sdk.Client, warn io.Writer, what strin
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				fmt.Fprintf(warn, "Node %s does not say %s: %v\n", n.Name, what, err)
+				fmt.Fprintf(warn, "Node %s did not report %s: %v\n", n.Name, what, err)
 			}
 			all = append(all, found...)
 			return nil

@@ -25,14 +25,14 @@ func newProxy(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *
 	cmd := proxycmd.NewCmdProxy(f, streams)
 	flags := cmd.Flags()
 	for _, name := range []string{"keepalive", "append-server-path"} {
-		cmdutil.CheckErr(flags.MarkDeprecated(name, "the way to the agent is a unix socket"))
+		cmdutil.CheckErr(flags.MarkDeprecated(name, "it has no effect in troupe"))
 	}
 	text := func(name string) string { return flags.Lookup(name).Value.String() }
 	cmd.Args = cobra.NoArgs
 	cmd.Run = nil
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if flags.Changed("port") && text("unix-socket") != "" {
-			return fmt.Errorf("--port and --unix-socket: give one of them")
+			return fmt.Errorf("--port and --unix-socket cannot be used together")
 		}
 		handler, err := proxied(a, text)
 		if err != nil {

@@ -26,21 +26,21 @@ func newImagePull(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		Use:   "pull NAME...",
 		Short: "Pull images from their registries",
 		Long: templates.LongDesc(`
-			Pull images from their registries, whatever is here already.
+			Pull images from their registries, even if the node already has them.
 
-			Without --username the credentials are those of "docker login" (DOCKER_CONFIG, or config.json in ~/.docker)
-			or "podman login", if they have some for the registry. How a registry is reached stands in the agent's
-			certs directory: see "troupe up --help".`),
+			Without --username, the command uses the credentials that "docker login" (config.json in
+			DOCKER_CONFIG or ~/.docker) or "podman login" saved for the registry. Mirrors, certificates and
+			plain HTTP are configured in the agent's --certs-dir: see "troupe up --help".`),
 		Example: templates.Examples(`
 			# Pull an image
 			troupe image pull nginx:1.27
 
-			# Pull one that is not for everybody
+			# Pull from a private registry
 			troupe image pull registry.example.com/web:1 --username alice --password-stdin < password`),
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if stdin != (username != "") {
-				return errors.New("give --username and --password-stdin together, or neither")
+				return errors.New("--username and --password-stdin must be used together")
 			}
 			password := ""
 			if stdin {
@@ -85,9 +85,9 @@ func newImagePull(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			return errors.Join(failed...)
 		},
 	}
-	cmd.Flags().StringVarP(&format, "output", "o", "", "json or yaml")
-	cmd.Flags().StringVarP(&username, "username", "u", "", "The name to show the registry")
-	cmd.Flags().BoolVar(&stdin, "password-stdin", false, "Read the password from standard input")
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
+	cmd.Flags().StringVarP(&username, "username", "u", "", "User name for the registry; requires --password-stdin")
+	cmd.Flags().BoolVar(&stdin, "password-stdin", false, "Read the registry password from standard input")
 	return cmd
 }
 
@@ -107,7 +107,7 @@ func login(image string) (username, password string, err error) {
 			return c.Username, c.Password, nil
 		}
 	}
-	return "", "", fmt.Errorf("look for a login at %s: %w; give --username and --password-stdin", ref.Context().RegistryStr(), err)
+	return "", "", fmt.Errorf("look up saved credentials for %s: %w; use --username and --password-stdin instead", ref.Context().RegistryStr(), err)
 }
 
 // pullDisplay shows how far a pull is: on a terminal by a line that changes,

@@ -23,7 +23,7 @@ func (u *rollingUpdate) roll(ctx context.Context, from, to string) error {
 	}
 	wanted, err := strconv.ParseInt(next.Annotations[desiredReplicas], 10, 32)
 	if err != nil {
-		return fmt.Errorf("replicationcontroller %s does not say how many pods it is to have: its annotation %s is %q", to, desiredReplicas, next.Annotations[desiredReplicas])
+		return fmt.Errorf("replicationcontroller %s has no valid desired replica count: its annotation %s is %q", to, desiredReplicas, next.Annotations[desiredReplicas])
 	}
 	desired := int32(wanted)
 	if old.Annotations[originalReplicas] == "" {
@@ -57,7 +57,7 @@ func (u *rollingUpdate) roll(ctx context.Context, from, to string) error {
 		case moved:
 			deadline = time.Now().Add(u.timeout)
 		case time.Now().After(deadline):
-			return fmt.Errorf("no step of the update of %s to %s was possible for %s, %d of %d pods are available: look at them, and go on with the same command or take it back with --rollback",
+			return fmt.Errorf("the update of %s to %s made no progress for %s, and %d of %d pods are available: check the pods, then run the same command to resume, or use --rollback",
 				from, to, u.timeout, next.Status.AvailableReplicas, *next.Spec.Replicas)
 		default:
 			if err := pause(ctx, u.interval); err != nil {
@@ -141,7 +141,7 @@ func (u *rollingUpdate) handOver(ctx context.Context, from, to string) error {
 	}
 	spec, err := json.Marshal(next.Spec)
 	if err != nil {
-		return fmt.Errorf("note what %s becomes: %w", from, err)
+		return fmt.Errorf("record the new spec of %s: %w", from, err)
 	}
 	if err := u.annotate(ctx, from, map[string]string{becomes: string(spec), nextController: to}); err != nil {
 		return err
@@ -161,7 +161,7 @@ func (u *rollingUpdate) rename(ctx context.Context, old *corev1.ReplicationContr
 		return fmt.Errorf("the annotation %s of replicationcontroller %s: %w", becomes, old.Name, err)
 	}
 	if spec.Template == nil || !slices.ContainsFunc(spec.Template.Spec.Containers, func(c corev1.Container) bool { return c.Image == u.image }) {
-		return fmt.Errorf("an update of %s to another image is done but for its name: give its command once more, and then this one", old.Name)
+		return fmt.Errorf("an update of %s to another image is complete except for the rename: run that update's command again, then this one", old.Name)
 	}
 	next := old.Annotations[nextController]
 	fmt.Fprintf(u.out, "Update succeeded. Renaming %s to %s\n", next, old.Name)
@@ -169,7 +169,7 @@ func (u *rollingUpdate) rename(ctx context.Context, old *corev1.ReplicationContr
 	if err != nil && !errors.Is(err, sdk.ErrNotFound) {
 		return err
 	}
-	if err := u.until(ctx, fmt.Sprintf("replicationcontroller %s to let its pods go", next), func() (bool, error) {
+	if err := u.until(ctx, fmt.Sprintf("replicationcontroller %s to orphan its pods", next), func() (bool, error) {
 		_, err := u.controllers.Get(ctx, next, metav1.GetOptions{})
 		if errors.Is(err, sdk.ErrNotFound) {
 			return true, nil
@@ -218,7 +218,7 @@ func (u *rollingUpdate) until(ctx context.Context, what string, is func() (bool,
 			return err
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("waited %s for %s in vain: go on with the same command, or take the update back with --rollback", u.timeout, what)
+			return fmt.Errorf("timed out after %s waiting for %s: run the same command to resume, or use --rollback", u.timeout, what)
 		}
 		if err := pause(ctx, u.interval); err != nil {
 			return err

@@ -50,26 +50,28 @@ func newRollingUpdate(a *agent, f cmdutil.Factory, streams genericiooptions.IOSt
 	u := &rollingUpdate{out: streams.Out}
 	cmd := &cobra.Command{
 		Use:   "rolling-update OLD ([NEW] --image=IMAGE | -f FILE | [NEW] --rollback)",
-		Short: "Replace a replication controller by another, a pod at a time",
+		Short: "Replace a ReplicationController, one pod at a time",
 		Long: templates.LongDesc(`
-			Replace a replication controller by another, a pod at a time, as kubectl did until 1.17.
-			(Deployments do this by themselves: see "troupe rollout".)
+			Replace a ReplicationController with a new one, one pod at a time, as kubectl did until
+			version 1.17. For Deployments, see "troupe rollout".
 
-			The new controller is read from a file, in which a label of its selector has another
-			value than in the old one's, or it is the old one with another image. It grows by one
-			pod; when that is ready the old one shrinks by one, until it has none and is deleted.
-			With --image and no new name the new controller takes the old one's in the end.
+			The new controller is either read from a file or copied from the old one with another image.
+			In a file, at least one label of the selector must have a different value than in the old
+			controller.
 
-			An update that was interrupted goes on when the same command is given again, and back
-			with --rollback.`),
+			Each step adds one pod to the new controller, waits until that pod is ready, and removes one
+			pod from the old controller. The old controller is deleted when it has no pods left. With
+			--image and no new name, the new controller then takes the name of the old one.
+
+			To resume an interrupted update, run the same command again. To revert it, use --rollback.`),
 		Example: templates.Examples(`
-			# Replace web-v1 by what a file says
+			# Replace web-v1 with the controller in a file
 			troupe rolling-update web-v1 -f web-v2.yaml
 
-			# Give the pods of web another image
+			# Change the image of web's pods
 			troupe rolling-update web --image=web:v2
 
-			# Take an update back that is under way
+			# Roll back an update that is in progress
 			troupe rolling-update web-v1 web-v2 --rollback`),
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -101,15 +103,15 @@ func newRollingUpdate(a *agent, f cmdutil.Factory, streams genericiooptions.IOSt
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVarP(&u.file, "filename", "f", "", "The file that holds the new controller; - is standard input")
-	flags.StringVar(&u.image, "image", "", "The image that the new controller's container has")
-	flags.StringVar(&u.container, "container", "", "Which container gets --image, if there are several")
-	flags.StringVar(&u.pullPolicy, "image-pull-policy", "", "When the image is pulled; needed when --image is the image that the pods have")
-	flags.StringVar(&u.key, "deployment-label-key", "deployment", "The label that tells the pods of both apart, with --image")
-	flags.BoolVar(&u.rollback, "rollback", false, "Take back an update that is under way")
-	flags.DurationVar(&u.period, "update-period", time.Minute, "How long to wait between two steps")
-	flags.DurationVar(&u.interval, "poll-interval", 3*time.Second, "How often to look whether a step is done")
-	flags.DurationVar(&u.timeout, "timeout", 5*time.Minute, "How long an update may go on without a step before it is given up")
+	flags.StringVarP(&u.file, "filename", "f", "", "File with the new ReplicationController; - reads standard input")
+	flags.StringVar(&u.image, "image", "", "Container image for the new ReplicationController")
+	flags.StringVar(&u.container, "container", "", "With --image: the container to update, if the pods have several")
+	flags.StringVar(&u.pullPolicy, "image-pull-policy", "", "Pull policy for the new image; required if --image is the image that the pods already use")
+	flags.StringVar(&u.key, "deployment-label-key", "deployment", "With --image: the label key that distinguishes old pods from new pods")
+	flags.BoolVar(&u.rollback, "rollback", false, "Roll back an update that is in progress")
+	flags.DurationVar(&u.period, "update-period", time.Minute, "Time to wait between steps of the update")
+	flags.DurationVar(&u.interval, "poll-interval", 3*time.Second, "Time between checks of whether a step is complete")
+	flags.DurationVar(&u.timeout, "timeout", 5*time.Minute, "Maximum time without progress before the command fails")
 	return cmd
 }
 
@@ -122,13 +124,13 @@ func (u *rollingUpdate) check(names int) error {
 	}
 	switch {
 	case ways != 1:
-		return errors.New("rolling-update: give one of --filename, --image and --rollback")
+		return errors.New("rolling-update: specify exactly one of --filename, --image and --rollback")
 	case u.file != "" && names > 1:
-		return errors.New("rolling-update: with --filename the new controller's name is the file's to say")
+		return errors.New("rolling-update: with --filename, the new controller's name comes from the file")
 	case u.key == "":
 		return errors.New("rolling-update: --deployment-label-key is empty")
 	case u.interval <= 0:
-		return fmt.Errorf("rolling-update: --poll-interval %s: give more than 0", u.interval)
+		return fmt.Errorf("rolling-update: --poll-interval %s must be greater than 0", u.interval)
 	}
 	return nil
 }
@@ -141,11 +143,11 @@ func readController(f cmdutil.Factory, file, namespace string, enforce bool) (*c
 		return nil, err
 	}
 	if len(infos) != 1 {
-		return nil, fmt.Errorf("%s holds %d objects: one replication controller is needed", file, len(infos))
+		return nil, fmt.Errorf("%s contains %d objects, expected one ReplicationController", file, len(infos))
 	}
 	rc, ok := infos[0].Object.(*corev1.ReplicationController)
 	if !ok {
-		return nil, fmt.Errorf("%s holds a %s: a replication controller is needed", file, infos[0].Mapping.GroupVersionKind.Kind)
+		return nil, fmt.Errorf("%s contains a %s, expected a ReplicationController", file, infos[0].Mapping.GroupVersionKind.Kind)
 	}
 	return rc, nil
 }
@@ -168,7 +170,7 @@ func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted
 		name = old.Annotations[nextController]
 	}
 	if name == oldName {
-		return fmt.Errorf("the new controller has the name of the old one, %s: give it another", oldName)
+		return fmt.Errorf("the new controller has the same name as the old one, %s: choose another name", oldName)
 	}
 	var next *corev1.ReplicationController
 	if name != "" {
@@ -181,7 +183,7 @@ func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted
 	}
 	source := fmt.Sprintf("%s:%s", old.Name, old.UID)
 	if next != nil && next.Annotations[sourceID] != source { // whatever is to be done with it
-		return fmt.Errorf("replicationcontroller %s exists and is no update of %s: give the new one another name, or delete it", next.Name, old.Name)
+		return fmt.Errorf("replicationcontroller %s exists and is not an update of %s: choose another name, or delete it", next.Name, old.Name)
 	}
 	if u.rollback {
 		return u.back(ctx, old, next, name)
@@ -195,7 +197,7 @@ func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted
 		}
 	}
 	if !distinct(old.Spec.Selector, wanted.Spec.Selector) {
-		return fmt.Errorf("the selectors of %s and %s do not tell their pods apart: give one label of both another value", old.Name, wanted.Name)
+		return fmt.Errorf("the selectors of %s and %s can match the same pods: they must have a common label with different values", old.Name, wanted.Name)
 	}
 	if next == nil {
 		if next, err = u.create(ctx, old, wanted, source); err != nil {
@@ -219,11 +221,11 @@ func (u *rollingUpdate) back(ctx context.Context, old, next *corev1.ReplicationC
 	original, err := strconv.Atoi(old.Annotations[originalReplicas])
 	switch {
 	case next == nil && name == "":
-		return fmt.Errorf("no update of %s is under way", old.Name)
+		return fmt.Errorf("no update of %s is in progress", old.Name)
 	case next == nil:
 		return fmt.Errorf("there is no replicationcontroller %s to roll back from", name)
 	case err != nil:
-		return fmt.Errorf("no update of %s to %s is under way: it does not say how many pods it had", old.Name, next.Name)
+		return fmt.Errorf("no update of %s to %s is in progress: the original replica count is not recorded", old.Name, next.Name)
 	}
 	fmt.Fprintf(u.out, "Setting %q replicas to %d\n", old.Name, original)
 	if err := u.annotate(ctx, old.Name, map[string]string{desiredReplicas: strconv.Itoa(original)}); err != nil {
@@ -243,19 +245,19 @@ func (u *rollingUpdate) withImage(old, next *corev1.ReplicationController, name 
 	if u.container != "" {
 		at = slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == u.container })
 	} else if len(containers) > 1 {
-		return nil, fmt.Errorf("the pods of %s have %d containers: name one with --container", old.Name, len(containers))
+		return nil, fmt.Errorf("the pods of %s have %d containers: specify one with --container", old.Name, len(containers))
 	}
 	if at < 0 {
 		return nil, fmt.Errorf("the pods of %s have no container %s", old.Name, u.container)
 	}
 	if next != nil {
 		if had := next.Spec.Template.Spec.Containers[at].Image; had != u.image {
-			return nil, fmt.Errorf("an update of %s to the image %s is under way: go on with --image=%s, or take it back with --rollback", old.Name, had, had)
+			return nil, fmt.Errorf("an update of %s to the image %s is in progress: resume it with --image=%s, or use --rollback", old.Name, had, had)
 		}
 		return next, nil
 	}
 	if containers[at].Image == u.image && u.pullPolicy == "" {
-		return nil, fmt.Errorf("the pods of %s have the image %s: give --image-pull-policy to replace them all the same", old.Name, u.image)
+		return nil, fmt.Errorf("the pods of %s already use the image %s: specify --image-pull-policy to replace them anyway", old.Name, u.image)
 	}
 	containers[at].Image = u.image
 	if u.pullPolicy != "" {
@@ -273,7 +275,7 @@ func fingerprint(version string, template *corev1.PodTemplateSpec) string {
 	sum := fnv.New32a()
 	fmt.Fprint(sum, version)
 	if err := json.NewEncoder(sum).Encode(template); err != nil {
-		panic(fmt.Errorf("a template that was decoded: %w", err))
+		panic(fmt.Errorf("encode the pod template: %w", err))
 	}
 	return strconv.FormatUint(uint64(sum.Sum32()), 36)
 }
@@ -342,7 +344,7 @@ func distinct(a, b map[string]string) bool {
 // create makes the new controller, with no pods yet.
 func (u *rollingUpdate) create(ctx context.Context, old, wanted *corev1.ReplicationController, source string) (*corev1.ReplicationController, error) {
 	if wanted.Namespace != "" && wanted.Namespace != old.Namespace {
-		return nil, fmt.Errorf("replicationcontroller %s is of the namespace %s, %s of %s", wanted.Name, wanted.Namespace, old.Name, old.Namespace)
+		return nil, fmt.Errorf("replicationcontroller %s is in namespace %s, but %s is in namespace %s", wanted.Name, wanted.Namespace, old.Name, old.Namespace)
 	}
 	desired := *old.Spec.Replicas
 	if wanted.Spec.Replicas != nil {

@@ -53,12 +53,13 @@ import (
 func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "troupe",
-		Short: "Run containers on a group of machines",
+		Short: "Run Kubernetes workloads on one or more nodes",
 		Long: templates.LongDesc(`
-			troupe runs containers on a group of machines, from the manifests that Kubernetes takes.
+			troupe runs and manages a Troupe cluster, which accepts Kubernetes manifests. Start with
+			"troupe up --detach".
 
-			It talks to the agent of this machine at the unix socket /run/troupe/troupe.sock, or
-			the one that --socket or TROUPE_SOCKET names. "troupe up" starts an agent.`),
+			Commands connect to the local agent at /run/troupe/troupe.sock. Use --socket for another
+			local agent, or --credential for a remote cluster.`),
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Run:           func(cmd *cobra.Command, _ []string) { _ = cmd.Help() },
@@ -73,24 +74,24 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 	a := &agent{warnings: printers.NewWarningPrinter(streams.ErrOut, printers.WarningPrinterOptions{Color: term.AllowsColorOutput(streams.ErrOut)})}
 	a.registerProxy()
 	flags := root.PersistentFlags()
-	flags.StringVar(&a.socket, "socket", defaultSocket(), "The agent's unix socket; TROUPE_SOCKET sets it too")
-	flags.StringVar(&a.credential, "credential", os.Getenv("TROUPE_CREDENTIAL"), "A file of \"troupe credential create\": talk to that cluster instead; TROUPE_CREDENTIAL sets it too")
-	flags.StringVarP(&a.namespace, "namespace", "n", "", "The namespace of what the command is about; TROUPE_NAMESPACE sets another than default for all commands")
-	flags.StringVar(&a.timeout, "request-timeout", "0", "How long to wait for one answer of the agent (1s, 2m); 0: for ever")
+	flags.StringVar(&a.socket, "socket", defaultSocket(), "Path of the local agent's unix socket; can also be set with TROUPE_SOCKET")
+	flags.StringVar(&a.credential, "credential", os.Getenv("TROUPE_CREDENTIAL"), "Kubeconfig file from \"troupe credential create\", to connect to a remote cluster; can also be set with TROUPE_CREDENTIAL")
+	flags.StringVarP(&a.namespace, "namespace", "n", "", "Namespace for this request; TROUPE_NAMESPACE sets the default")
+	flags.StringVar(&a.timeout, "request-timeout", "0", "Timeout for a single API request, such as 1s or 2m; 0 means no timeout")
 	logging := flag.NewFlagSet("klog", flag.ContinueOnError)
 	klog.InitFlags(logging)
 	flags.AddGoFlag(logging.Lookup("v"))
 
 	f := cmdutil.NewFactory(cmdutil.NewMatchVersionFlags(a)) // which also names the version that exec and logs speak
 	groups := templates.CommandGroups{
-		{Message: "This machine:", Commands: []*cobra.Command{
+		{Message: "Node Commands:", Commands: []*cobra.Command{
 			newUp(a, streams),
 			newDown(a, streams),
 			newDoctor(a, streams),
 			newImage(a, streams),
 			newKubeconfig(a, streams),
 		}},
-		{Message: "Machines:", Commands: []*cobra.Command{
+		{Message: "Cluster Commands:", Commands: []*cobra.Command{
 			newMembers(a, streams),
 			newToken(a, streams),
 			newCredential(a, streams),
@@ -99,7 +100,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			newRecover(a, streams),
 			newVolume(a, streams),
 		}},
-		{Message: "Objects, as with kubectl:", Commands: []*cobra.Command{
+		{Message: "Resource Commands:", Commands: []*cobra.Command{
 			newApply(f, streams),
 			create.NewCmdCreate(f, streams),
 			run.NewCmdRun(f, streams),
@@ -123,7 +124,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			delete.NewCmdDelete(f, streams),
 			kustomize.NewCmdKustomize(streams),
 		}},
-		{Message: "Containers, as with kubectl:", Commands: []*cobra.Command{
+		{Message: "Container Commands:", Commands: []*cobra.Command{
 			logs.NewCmdLogs(f, streams),
 			exec.NewCmdExec(f, streams),
 			attach.NewCmdAttach(f, streams),
@@ -132,13 +133,13 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			completing(f, debug.NewCmdDebug(f, streams)),
 			newTop(a, f, streams),
 		}},
-		{Message: "Nodes, as with kubectl:", Commands: []*cobra.Command{
+		{Message: "Node Maintenance Commands:", Commands: []*cobra.Command{
 			drain.NewCmdCordon(f, streams),
 			drain.NewCmdUncordon(f, streams),
 			drain.NewCmdDrain(f, streams),
 			taint.NewCmdTaint(f, streams),
 		}},
-		{Message: "The system itself:", Commands: []*cobra.Command{
+		{Message: "Troubleshooting and API Commands:", Commands: []*cobra.Command{
 			newWhy(a, f, streams),
 			newActors(a, streams),
 			newTrace(a, f, streams),
@@ -151,7 +152,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			apiresources.NewCmdAPIVersions(f, streams),
 			newAuth(f, streams),
 		}},
-		{Message: "This command:", Commands: []*cobra.Command{
+		{Message: "Settings Commands:", Commands: []*cobra.Command{
 			completion.NewCmdCompletion(streams.Out, ""),
 			newConfig(f, streams),
 		}},

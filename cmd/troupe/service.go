@@ -62,11 +62,11 @@ func startService(ctx context.Context, a *agent, d place.Dirs, join string, out 
 		}
 	}
 	if _, _, err := systemctl(ctx, "start", serviceName); err != nil {
-		return fmt.Errorf("%w\n\"journalctl -u troupe\" says why", err)
+		return fmt.Errorf("%w\nsee \"journalctl -u troupe\" for the cause", err)
 	}
 	node, err := waitReady(ctx, a, d)
 	if err != nil {
-		return fmt.Errorf("the service troupe runs, but: %w; \"journalctl -u troupe\" may say why", err)
+		return fmt.Errorf("the troupe service is running, but: %w; see \"journalctl -u troupe\"", err)
 	}
 	fmt.Fprintf(out, "service troupe started; node %s is Ready after %s\n", node, time.Since(started).Round(10*time.Millisecond))
 	return nil

@@ -16,23 +16,23 @@ import (
 func newSnapshot(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
-		Short: "Save and restore all of the state, of a cluster or of one machine",
+		Short: "Save and restore snapshots of the cluster state",
 		Long: templates.LongDesc(`
-			Save all of the state to a file, and put it in the place of what there is: on the servers
-			of a cluster, and on a machine that is in none.
+			Save the cluster state to a file, or replace the state with a snapshot. These commands work on
+			the server nodes of a cluster and on a single-node cluster.
 
-			Secrets stay sealed in the file: keep a copy of DATA-DIR/seal.key too, of the machine or
-			of any server. It changes only when you change it.`),
+			Secrets stay encrypted in a snapshot file, so also keep a copy of the encryption key,
+			DATA-DIR/seal.key, from any server. The key changes only when you rotate it.`),
 	}
 	save := &cobra.Command{
 		Use:   "save FILE",
-		Short: "Write all of the state to a file",
+		Short: "Save a snapshot of the cluster state to a file",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.with(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
 				f, err := os.OpenFile(args[0], os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 				if errors.Is(err, os.ErrExist) {
-					return fmt.Errorf("%s is there already: name another file, or remove it first", args[0])
+					return fmt.Errorf("%s already exists: choose another file name, or delete the file first", args[0])
 				}
 				if err != nil {
 					return err
@@ -100,7 +100,7 @@ func newSnapshot(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			})
 		},
 	}
-	restore.Flags().StringVar(&keyFile, "seal-key", "", "the seal.key of the machine that saved the snapshot, if it is another")
+	restore.Flags().StringVar(&keyFile, "seal-key", "", "The seal.key file (encryption key for Secrets) of the node that saved the snapshot, if it differs from this node's")
 	restore.Flags().BoolVar(&forceNewCluster, "force-new-cluster", false, "With the agent stopped: make this server the only one of its cluster. Use it only if the other servers are lost")
 	dirs = addAgentFlags(restore.Flags(), "data-dir", "run-dir")
 	cmd.AddCommand(save, restore)

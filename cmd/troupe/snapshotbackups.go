@@ -65,7 +65,7 @@ func (v *volumes) newStateBackups() *cobra.Command {
 			return printTable(v.Out, rows)
 		}),
 	}
-	cmd.Flags().StringVarP(&format, "output", "o", "", "json or yaml")
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	return cmd
 }
 
@@ -115,7 +115,7 @@ func (v *volumes) newRestoreFrom() *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: v.run(func(ctx context.Context, args []string) error { return v.restoreState(ctx, args[0], id) }),
 	}
-	cmd.Flags().StringVar(&id, "backup", "", "The ID of the snapshot, or a prefix of it; \"troupe snapshot backups\" lists them")
+	cmd.Flags().StringVar(&id, "backup", "", "ID of the snapshot to restore, or a prefix of it; \"troupe snapshot backups\" lists the IDs")
 	return cmd
 }
 

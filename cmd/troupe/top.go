@@ -15,17 +15,18 @@ func newTop(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *co
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return a.topAll(cmd.Context(), streams) }
 	cmd.Run = nil
+	cmd.Short = "Show the CPU and memory usage of nodes and pods"
 	cmd.Long = templates.LongDesc(`
-		Display resource (CPU/memory) usage of nodes and pods.
+		Show the CPU and memory usage of nodes and pods.
 
-		Without "nodes" or "pods" it is a page that updates itself: the machines, and when the memory
-		of one will be full; the pods that use most; the actors that are behind or slow; the last
-		warnings. The keys c and m sort, / filters, q ends it. Where there is no terminal it is
-		printed once.
+		Without a subcommand, top shows a live overview: the nodes, with a forecast of when each runs
+		out of memory; the pods that use the most; slow or backlogged actors; and recent warnings.
+		Press c or m to sort by CPU or memory, / to filter, and q to quit. If the output is not a
+		terminal, the overview is printed once.
 
-		Each agent measures its machine and its pods every 15 seconds while somebody asks, and
-		once a minute otherwise: CPU is the mean between two looks, memory the working set at
-		the last one. A pod is shown once there are two looks at each of its containers, which
-		takes up to 15 seconds from its start.`)
+		Each agent samples its node and pods every 15 seconds while clients request metrics, and once
+		a minute otherwise. CPU is the average between two samples. Memory is the working set at the
+		last sample. A pod appears once each of its containers has two samples, which takes up to 15
+		seconds after it starts.`)
 	return cmd
 }

@@ -271,19 +271,19 @@ type past struct {
 // draw is the page, line by line: no wider and higher than the terminal; 0: it may be
 // of any size.
 func (p *topPage) draw(l look, width, height int) []string {
-	title := fmt.Sprintf("%d machines, %d pods measured, %s", len(l.nodes), len(l.pods), l.at.Format(time.TimeOnly))
+	title := fmt.Sprintf("%d nodes, %d pods measured, %s", len(l.nodes), len(l.pods), l.at.Format(time.TimeOnly))
 	if height > 0 {
 		switch {
 		case p.typing:
 			title += "   filter: " + p.filter + "_"
 		case p.filter != "":
-			title += "   filter: " + p.filter + "   / another"
+			title += "   filter: " + p.filter + "   / new filter"
 		default:
 			title += "   c by CPU   m by memory   / filter   q quit"
 		}
 	}
 	if p.refused != nil {
-		title = "No answer: " + strings.Join(strings.Fields(p.refused.Error()), " ")
+		title = "Refresh failed: " + strings.Join(strings.Fields(p.refused.Error()), " ")
 	}
 	pods, actors := p.podRows(l), p.actorRows(l)
 	warnings := warningRows(l)

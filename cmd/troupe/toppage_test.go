@@ -51,7 +51,7 @@ func aLook() look {
 
 func TestThePageOfTop(t *testing.T) {
 	l := aLook()
-	want := `2 machines, 3 pods measured, ` + l.at.Format(time.TimeOnly) + `
+	want := `2 nodes, 3 pods measured, ` + l.at.Format(time.TimeOnly) + `
 
 MACHINE   STATE      CPU         CPU%   MEMORY      MEMORY%   MEMORY IS FULL
 n1        Ready      1000m       25%    6.0 GiB     75%       in about 40 min: 1.0 GiB more in 15 min, and 2.0 GiB are left
@@ -105,7 +105,7 @@ func TestKeysOfTop(t *testing.T) {
 			t.Errorf("too wide: %q", line)
 		}
 	}
-	if lines := p.draw(aLook(), 30, 12); len(lines) > 12 || lines[0] != "No answer: no agent answers" {
+	if lines := p.draw(aLook(), 30, 12); len(lines) > 12 || lines[0] != "Refresh failed: no agent answ…" {
 		t.Errorf("%d lines: %q", len(lines), lines)
 	}
 	if !p.press('q') || !p.press(interrupt) {

@@ -31,21 +31,20 @@ func newTrace(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *
 	var asked traceAsked
 	cmd := &cobra.Command{
 		Use:   "trace (TYPE NAME | TYPE/NAME | --id TRACE)",
-		Short: "Show the way of a change through actors and machines",
+		Short: "Trace a change through actors and nodes",
 		Long: templates.LongDesc(`
-			Show the way of an object's last change through actors and machines as a time line: what
-			each step took, and how much of that it waited in a mailbox.
+			Show a timeline of an object's last change as it passed through actors and nodes. Each step
+			shows its duration and the time that its message waited in a mailbox.
 
-			Each agent remembers its last 20,000 steps. When many things change at the same time, some
-			of them are traced.`),
+			Each agent keeps its last 20,000 steps. Under heavy load, only a sample of changes is traced.`),
 		Example: templates.Examples(`
-			# From "apply" to the running containers
+			# Follow a change from "apply" to the running containers
 			troupe trace deployment/web
 
-			# Which changes of a pod are remembered
+			# List the recorded traces of a pod
 			troupe trace pod/web-1 --list
 
-			# One of those, or one whose id a client sent in the header traceparent
+			# Show a trace by its ID, from --list or from a client's traceparent header
 			troupe trace --id 4bf92f3577b34da6a3ce929d0e0e4736`),
 		ValidArgsFunction: utilcomp.ResourceTypeAndNameCompletionFunc(f),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -57,11 +56,11 @@ func newTrace(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *
 			t := tracer{client: c, streams: streams, asked: asked}
 			if asked.id != "" {
 				if len(args) > 0 {
-					return cmdutil.UsageErrorf(cmd, "--id names a trace: give no object with it")
+					return cmdutil.UsageErrorf(cmd, "--id cannot be used with an object")
 				}
 				id, err := hex.DecodeString(asked.id)
 				if err != nil || len(id) != 16 {
-					return fmt.Errorf("--id %s: want 32 hexadecimal digits, as \"troupe trace OBJECT --list\" shows them", asked.id)
+					return fmt.Errorf("--id %s: expected 32 hexadecimal digits, as shown by \"troupe trace OBJECT --list\"", asked.id)
 				}
 				return t.show(cmd.Context(), id, "")
 			}
@@ -70,7 +69,7 @@ func newTrace(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *
 				return err
 			}
 			if len(args) == 0 {
-				return cmdutil.UsageErrorf(cmd, "which object? For example \"troupe trace deployment/web\"")
+				return cmdutil.UsageErrorf(cmd, "specify an object, for example \"troupe trace deployment/web\"")
 			}
 			key, err := keyOf(f, namespace, args)
 			if err != nil {
@@ -79,10 +78,10 @@ func newTrace(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *
 			return t.last(cmd.Context(), key)
 		},
 	}
-	cmd.Flags().StringVarP(&asked.format, "output", "o", "", "json or yaml")
-	cmd.Flags().StringVar(&asked.id, "id", "", "The trace with this ID")
-	cmd.Flags().BoolVar(&asked.list, "list", false, "List the changes of the object that are remembered")
-	cmd.Flags().BoolVar(&asked.all, "all", false, "Show each step, also of many that are alike")
+	cmd.Flags().StringVarP(&asked.format, "output", "o", "", "Output format: json or yaml")
+	cmd.Flags().StringVar(&asked.id, "id", "", "Show the trace with this ID")
+	cmd.Flags().BoolVar(&asked.list, "list", false, "List the recorded traces of the object")
+	cmd.Flags().BoolVar(&asked.all, "all", false, "Show all steps, including short ones")
 	return cmd
 }
 
@@ -94,7 +93,7 @@ func keyOf(f cmdutil.Factory, namespace string, args []string) (string, error) {
 	case !ok && len(args) == 2:
 		name = args[1]
 	default:
-		return "", fmt.Errorf("%s: name one object, as TYPE/NAME or TYPE NAME", strings.Join(args, " "))
+		return "", fmt.Errorf("%s: specify one object, as TYPE/NAME or TYPE NAME", strings.Join(args, " "))
 	}
 	mapping, err := mappingOf(f, kind)
 	if err != nil {
@@ -115,7 +114,7 @@ type tracer struct {
 }
 
 func (t tracer) spans(ctx context.Context, q *messages.ListSpans) ([]*messages.Span, error) {
-	return ofAll(ctx, t.client, t.streams.ErrOut, "what it remembers", func(c *sdk.Client, _ string) ([]*messages.Span, error) { return c.Spans(ctx, q) })
+	return ofAll(ctx, t.client, t.streams.ErrOut, "its traces", func(c *sdk.Client, _ string) ([]*messages.Span, error) { return c.Spans(ctx, q) })
 }
 
 // last shows the last change of an object.
@@ -125,7 +124,7 @@ func (t tracer) last(ctx context.Context, key string) error {
 		return err
 	}
 	if len(wrote) == 0 {
-		return fmt.Errorf("no change of %s is remembered: either it is long ago, or too much changed at the same time", key)
+		return fmt.Errorf("no trace found for %s: its last change is too old, or was not sampled", key)
 	}
 	slices.SortFunc(wrote, func(a, b *messages.Span) int { return b.Begin.AsTime().Compare(a.Begin.AsTime()) })
 	if t.asked.list {
@@ -164,7 +163,7 @@ func (t tracer) show(ctx context.Context, id []byte, key string) error {
 		return err
 	}
 	if len(spans) == 0 {
-		return fmt.Errorf("nothing is remembered of the trace %x", id)
+		return fmt.Errorf("trace %x not found", id)
 	}
 	if key != "" {
 		spans = about(spans, key)

@@ -49,7 +49,7 @@ type agentFlags struct {
 func addAgentFlags(flags *pflag.FlagSet, only ...string) *agentFlags {
 	f := &agentFlags{flags: pflag.NewFlagSet("trouped", pflag.ContinueOnError), config: *config.Default()}
 	config.AddFlags(f.flags, &f.config, "socket") // which every command has
-	f.flags.StringVar(&f.file, "config", "", "A file with these settings and more; \"troupe config schema\" prints which")
+	f.flags.StringVar(&f.file, "config", "", "Agent configuration file (YAML); flags override it, and \"troupe config schema\" lists its keys")
 	f.flags.VisitAll(func(fl *pflag.Flag) {
 		if len(only) == 0 || fl.Name == "config" || slices.Contains(only, fl.Name) {
 			flags.AddFlag(fl)
@@ -174,43 +174,44 @@ func newUp(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var join string
 	cmd := &cobra.Command{
 		Use:   "up",
-		Short: "Start the agent on this machine",
+		Short: "Start the agent on this host",
 		Long: templates.LongDesc(`
-			Start the agent on this machine: trouped, found beside this command or on the PATH.
+			Start the agent (trouped) on this host. The trouped binary must be in the same directory as
+			troupe, or on the PATH.
 
-			It runs in the foreground, or with --detach in the background; the command then waits
-			until the node is Ready, and of a server that joins until it votes.
+			The agent runs in the foreground unless you pass --detach. With --detach, the command waits
+			until the node is Ready and, for a joining server, until the server is a voting member of the
+			control plane.
 
-			An agent in the background that crashes, is killed or is told to end by SIGTERM is
-			started again by the keeper, which outlives it: a package's upgrade is a pause of the
-			agent, and its pods go on. "troupe down" and "troupe leave" end it for good, and so
-			does SIGTERM to agent and keeper together, as when the machine is switched off.
+			If a detached agent crashes, is killed or receives SIGTERM, the keeper (a helper process that
+			also collects container logs) restarts it. Pods keep running meanwhile, for example during an
+			upgrade. To stop the agent permanently, use "troupe down" or "troupe leave". Sending SIGTERM to
+			both the agent and the keeper, as a host shutdown does, also stops it.
 
-			Where the package is installed and no flag says anything of the agent, it is the service
-			troupe that starts, with the settings in /etc/troupe/agent.yaml.
+			If the Debian package is installed, "troupe up --detach" without agent flags starts the systemd
+			service troupe, which reads /etc/troupe/agent.yaml.
 
-			With --cluster and --consul the machine is one of several. The first begins the cluster;
-			each further one joins it with a token that "troupe token create" prints on a server.
+			For a multi-node cluster, pass --cluster and --consul. The first node creates the cluster. Each
+			further node joins with a token from "troupe token create" on a server.
 
-			Several agents run on one machine with directories, sockets and names of their own,
-			each in a network namespace of its own.`),
+			To run several agents on one host, give each its own network namespace, directories and name.`),
 		Example: templates.Examples(`
-			# In the background
+			# Start a single-node cluster in the background
 			troupe up --detach
 
-			# The first machine of a cluster, and another one
+			# Create a multi-node cluster on one host, then join it from another
 			troupe up --detach --consul 10.0.0.9:8500 --cluster main
 			troupe up --detach --consul 10.0.0.9:8500 --cluster main --join TOKEN
 
-			# A second one, in a network namespace of its own
+			# Start a second agent on this host, in its own network namespace
 			nsenter --net=/run/netns/b troupe up --detach --name b --data-dir /var/lib/b --run-dir /run/b`),
 		Args: cobra.NoArgs,
 	}
 	f := addAgentFlags(cmd.Flags())
-	cmd.Flags().StringVar(&join, "join", "", "Join the cluster with this token, if the machine has not yet")
+	cmd.Flags().StringVar(&join, "join", "", "Join token from \"troupe token create\"; ignored if the node has already joined")
 	cmd.Flags().BoolVar(&detach, "detach", false, "Run the agent in the background")
-	cmd.Flags().BoolVar(&restart, "restart", true, "With --detach: start the agent again when it ends without \"troupe down\"")
-	cmd.Flags().DurationVar(&wait, "wait", time.Minute, "How long to wait with --detach until the node is Ready")
+	cmd.Flags().BoolVar(&restart, "restart", true, "With --detach: restart the agent if it exits for any reason other than \"troupe down\" or \"troupe leave\"")
+	cmd.Flags().DurationVar(&wait, "wait", time.Minute, "With --detach: maximum time to wait for the node to become Ready")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		service := detach && restart && socketNamed(cmd, a) == "" && f.plain() && installed(cmd.Context())
 		if service {
@@ -221,7 +222,7 @@ func newUp(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		}
 		if join != "" {
 			if f.config.Cluster == "" {
-				return errors.New("--join needs --cluster and --consul: which cluster it is, and where it is found")
+				return errors.New("--join requires --cluster and --consul")
 			}
 			if err := os.Setenv(place.JoinToken, join); err != nil { // which nobody else can read, as they can arguments
 				return err
@@ -240,7 +241,7 @@ func newUp(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		} else if pid != 0 && detach {
 			node, err := waitReady(ctx, a, dirs)
 			if err != nil {
-				return fmt.Errorf("the agent, process %d, runs already, but: %w", pid, err)
+				return fmt.Errorf("the agent is already running as process %d, but: %w", pid, err)
 			}
 			fmt.Fprintf(streams.Out, "node %s is Ready: the agent, process %d, runs already\n", node, pid)
 			if join != "" {
@@ -248,14 +249,14 @@ func newUp(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			}
 			return nil
 		} else if pid != 0 {
-			return fmt.Errorf("an agent with the run directory %s is there already, process %d: stop it with \"troupe down\", or give this one other directories", dirs.Run, pid)
+			return fmt.Errorf("an agent with the run directory %s is already running as process %d: stop it with \"troupe down\", or choose other directories", dirs.Run, pid)
 		}
 		// Two would undo each other's rules of services without end.
 		served := doctor.Served(ctx, doctor.Machine{}, netip.MustParsePrefix(f.config.ServiceCIDR), f.config.ClusterDomain)
 		if pid, err := runningAgent(ctx, dirs); err != nil {
 			return err
 		} else if served && pid == 0 { // else the keeper was quicker, which startDetached knows
-			return errors.New("another agent serves this network, with other directories: stop it with \"troupe down\", or start this one in a network namespace of its own (\"troupe up --help\" shows how)")
+			return errors.New("another agent, with other directories, is running in this network namespace: stop it with \"troupe down\", or start this agent in its own network namespace (see \"troupe up --help\")")
 		}
 		if service {
 			if err := startService(ctx, a, dirs, join, streams.Out); err != nil || join == "" {
@@ -317,7 +318,7 @@ func findAgent() (string, error) {
 	}
 	p, err := exec.LookPath("trouped")
 	if err != nil {
-		return "", fmt.Errorf("trouped stands neither in %s nor on the PATH: build it with \"make\" or put it there", filepath.Dir(self))
+		return "", fmt.Errorf("trouped was not found in %s or on the PATH: install it there, or build it with \"make build\"", filepath.Dir(self))
 	}
 	return filepath.Abs(p)
 }
@@ -364,14 +365,14 @@ func startDetached(ctx context.Context, a *agent, d place.Dirs, args []string, o
 		if coming, _ := comesBack(d); coming {
 			return // the keeper was quicker: its agent is waited for
 		}
-		fail(fmt.Errorf("it ended: %v", ended(err)))
+		fail(fmt.Errorf("it exited: %v", ended(err)))
 	}()
 	node, err := waitReady(ctx, a, d)
 	if removed := removedError(""); errors.As(err, &removed) {
 		return err
 	}
 	if err != nil {
-		return fmt.Errorf("the agent did not come up: %w\nthe last lines of %s:\n%s", context.Cause(ctx), d.Log(), tail(d.Log(), from, logTail))
+		return fmt.Errorf("the agent did not start: %w\nthe last lines of %s:\n%s", context.Cause(ctx), d.Log(), tail(d.Log(), from, logTail))
 	}
 	fmt.Fprintf(out, "node %s is Ready after %s\n", node, time.Since(started).Round(10*time.Millisecond))
 	return nil

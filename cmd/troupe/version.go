@@ -16,7 +16,7 @@ func newVersion(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var client bool
 	cmd := &cobra.Command{
 		Use:   "version",
-		Short: "Print the versions of this command and of the agent",
+		Short: "Print the client and agent versions",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			type version struct {
@@ -64,7 +64,7 @@ func newVersion(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVarP(&format, "output", "o", "", "json or yaml")
-	cmd.Flags().BoolVar(&client, "client", false, "Print the version of this command alone")
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
+	cmd.Flags().BoolVar(&client, "client", false, "Print only the client version, without connecting to the agent")
 	return cmd
 }

@@ -25,12 +25,12 @@ func newVolume(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "volume",
 		Aliases: []string{"volumes"},
-		Short:   "See, back up, restore and move the data of claims",
+		Short:   "List, back up, restore and move the data of PVCs",
 		Long: templates.LongDesc(`
-			See, back up, restore and move the data of persistent volume claims.
+			List, back up, restore and move the data of PersistentVolumeClaims (PVCs).
 
-			The cluster does the work: it goes on when the command is interrupted, and when an agent
-			is restarted. "troupe volume cancel" calls it off.`),
+			These operations run in the cluster. They continue if you interrupt the command or an agent
+			restarts. To stop one, use "troupe volume cancel".`),
 	}
 	v := &volumes{agent: a, IOStreams: streams}
 	cmd.AddCommand(v.newList(), v.newRepository(), v.newBackup(), v.newBackups(), v.newRestore(), v.newMove(), v.newFailover(), v.newUndelete(), v.newAdopt(), v.newCancel())
@@ -62,7 +62,7 @@ func (v *volumes) run(f func(ctx context.Context, args []string) error) func(*co
 func (v *volumes) onClaim(cmd *cobra.Command, f func(ctx context.Context, claim string) error) *cobra.Command {
 	cmd.RunE = v.run(func(ctx context.Context, args []string) error {
 		if len(args) != 1 || args[0] == "" {
-			return fmt.Errorf("name one claim: troupe volume %s; \"troupe volume ls\" lists them", cmd.Use)
+			return fmt.Errorf("specify one PVC: troupe volume %s; \"troupe volume ls\" lists the PVCs", cmd.Use)
 		}
 		return f(ctx, strings.TrimPrefix(strings.TrimPrefix(args[0], "pvc/"), "persistentvolumeclaim/"))
 	})
@@ -83,7 +83,7 @@ type owned struct {
 	status persistent.Status
 }
 
-var errNotOwned = errors.New("no volume of Troupe's own")
+var errNotOwned = errors.New("no Troupe-managed volume")
 
 // of is the volume of a claim.
 func (v *volumes) of(ctx context.Context, name string) (o owned, err error) {
@@ -92,13 +92,13 @@ func (v *volumes) of(ctx context.Context, name string) (o owned, err error) {
 		return o, err
 	}
 	if claim.Status.Phase != corev1.ClaimBound {
-		return o, fmt.Errorf("claim %s has %w yet: \"troupe why pvc %[1]s\" says why", name, errNotOwned)
+		return o, fmt.Errorf("PVC %s has %w yet: \"troupe why pvc %[1]s\" shows the reason", name, errNotOwned)
 	}
 	if o.PersistentVolume, err = v.all().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{}); err != nil {
 		return o, err
 	}
 	if !persistent.Ours(o.PersistentVolume) {
-		return o, fmt.Errorf("claim %s has %w: this is for classes of the provisioner %s", name, errNotOwned, persistent.Provisioner)
+		return o, fmt.Errorf("PVC %s has %w: this command requires a StorageClass with the provisioner %s", name, errNotOwned, persistent.Provisioner)
 	}
 	o.status, err = persistent.StatusOf(o.PersistentVolume)
 	return o, err
@@ -124,7 +124,7 @@ func (v *volumes) ask(ctx context.Context, volume *corev1.PersistentVolume, r pe
 	r.ID = rand.Text()
 	if _, err := v.all().Modify(ctx, volume.Name, func(pv *corev1.PersistentVolume) error {
 		if busy := persistent.RequestOf(pv); busy != nil && busy.ID != r.ID {
-			return fmt.Errorf("claim %s has a %s under way: wait for it, or \"troupe volume cancel\" it", persistent.ClaimOf(pv), busy.Verb)
+			return fmt.Errorf("PVC %s has a %s in progress: wait for it, or stop it with \"troupe volume cancel\"", persistent.ClaimOf(pv), busy.Verb)
 		}
 		persistent.Ask(pv, r)
 		return nil
@@ -146,17 +146,17 @@ func (v *volumes) ask(ctx context.Context, volume *corev1.PersistentVolume, r pe
 	})
 	switch claim := persistent.ClaimOf(volume); {
 	case err != nil:
-		return s, fmt.Errorf("the %s of claim %s may go on, and \"troupe volume ls\" says so: %w", r.Verb, claim, err)
+		return s, fmt.Errorf("the %s of PVC %s might still be running (check \"troupe volume ls\"): %w", r.Verb, claim, err)
 	case s.Outcome == nil || s.Outcome.ID != r.ID:
-		return s, fmt.Errorf("another request came after the %s of claim %s: its events say how that ended", r.Verb, claim)
+		return s, fmt.Errorf("another request followed the %s of PVC %s: see the PVC's events for the result", r.Verb, claim)
 	case s.Outcome.Error != "":
-		return s, fmt.Errorf("the %s of claim %s failed, and it is as it was: %s", r.Verb, claim, s.Outcome.Error)
+		return s, fmt.Errorf("the %s of PVC %s failed, and the PVC is unchanged: %s", r.Verb, claim, s.Outcome.Error)
 	}
 	return s, nil
 }
 
 func (v *volumes) newCancel() *cobra.Command {
-	return v.onClaim(&cobra.Command{Use: "cancel CLAIM", Short: "Call off the backup, restore or move under way"}, func(ctx context.Context, claim string) error {
+	return v.onClaim(&cobra.Command{Use: "cancel PVC", Short: "Cancel a PVC's running backup, restore or move"}, func(ctx context.Context, claim string) error {
 		o, err := v.of(ctx, claim)
 		if err != nil {
 			return err
@@ -164,7 +164,7 @@ func (v *volumes) newCancel() *cobra.Command {
 		var was *persistent.Request
 		if _, err := v.all().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
 			if was = persistent.RequestOf(pv); was == nil {
-				return fmt.Errorf("claim %s has nothing under way", claim)
+				return fmt.Errorf("PVC %s has no operation in progress", claim)
 			}
 			delete(pv.Annotations, persistent.RequestAnnotation)
 			return nil

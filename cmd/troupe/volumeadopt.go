@@ -16,7 +16,7 @@ import (
 func (v *volumes) newAdopt() *cobra.Command {
 	var disk, class string
 	cmd := v.onClaim(&cobra.Command{
-		Use:   "adopt CLAIM",
+		Use:   "adopt PVC",
 		Short: "Bind a PVC to its orphaned data",
 		Long: templates.LongDesc(`
 			Bind a PVC to data that "troupe volume ls" lists as Orphaned. Data is orphaned by restoring a
@@ -39,8 +39,8 @@ func (v *volumes) newAdopt() *cobra.Command {
 		}
 		return err
 	})
-	cmd.Flags().StringVar(&disk, "disk", "", "The disk to adopt, as NODE/ID, if the PVC has several orphaned ones")
-	cmd.Flags().StringVar(&class, "class", persistent.DefaultClass, "The storage class of a PVC that is created")
+	cmd.Flags().StringVar(&disk, "disk", "", "Disk to adopt, as NODE/ID, if the PVC has several orphaned disks")
+	cmd.Flags().StringVar(&class, "class", persistent.DefaultClass, "StorageClass for the PVC, if it has to be created")
 	return cmd
 }
 

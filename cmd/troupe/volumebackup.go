@@ -15,25 +15,26 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-const repositoryFlag = "The repository; else the claim's own, or the one named default"
+const repositoryFlag = "Name of the backup repository (default the PVC's repository, otherwise the one named default)"
 
 func (v *volumes) newBackup() *cobra.Command {
 	r := persistent.Request{Verb: persistent.BackUp}
 	cmd := v.onClaim(&cobra.Command{
-		Use:   "backup CLAIM",
-		Short: "Back up a claim while its pod runs",
+		Use:   "backup PVC",
+		Short: "Back up a PVC while its pod is running",
 		Long: templates.LongDesc(`
-			Back up a claim as it is at one moment, and read all of the backup back. Its pod is paused
-			while the files are put aside that it has just changed.`),
+			Take a crash-consistent backup of a PVC, then verify it by reading it back. The PVC's pod is
+			paused only while its most recently changed files are copied.`),
 		Example: templates.Examples(`
+			# Add a repository, then back up a PVC
 			troupe volume repository default /srv/backups
 			troupe volume backup data-db-0
 
-			# Each night, and keep 14
+			# Back up every night and keep 14 backups
 			troupe annotate pvc data-db-0 troupe.sh/backup-schedule=@daily troupe.sh/backup-keep=14`),
 	}, func(ctx context.Context, claim string) error {
 		if r.Keep < 0 {
-			return errors.New("--keep: say how many backups stay, or 0 for all")
+			return errors.New("--keep must be the number of backups to keep, or 0 to keep all")
 		}
 		o, err := v.of(ctx, claim)
 		if err := errors.Join(err, checkRepository(cmp.Or(r.Repository, persistent.DefaultRepository))); err != nil {
@@ -49,13 +50,13 @@ func (v *volumes) newBackup() *cobra.Command {
 		return err
 	})
 	cmd.Flags().StringVar(&r.Repository, "to", "", repositoryFlag)
-	cmd.Flags().Int32Var(&r.Keep, "keep", 0, "Remove all but so many of the claim's backups there; 0: none is removed")
+	cmd.Flags().Int32Var(&r.Keep, "keep", 0, "Number of this PVC's backups to keep in the repository; older ones are deleted, and 0 keeps all")
 	return cmd
 }
 
 func (v *volumes) newBackups() *cobra.Command {
 	var from, format string
-	cmd := v.onClaim(&cobra.Command{Use: "backups CLAIM", Short: "List the backups of a claim, also of one that is gone"}, func(ctx context.Context, claim string) error {
+	cmd := v.onClaim(&cobra.Command{Use: "backups PVC", Short: "List the backups of an existing or deleted PVC"}, func(ctx context.Context, claim string) error {
 		from = cmp.Or(from, v.repositoryOf(ctx, claim))
 		all, err := v.backups(ctx, from, v.namespace+"/"+claim)
 		switch {
@@ -64,7 +65,7 @@ func (v *volumes) newBackups() *cobra.Command {
 		case format != "":
 			return printMessages(v.Out, format, all)
 		case len(all) == 0:
-			fmt.Fprintf(v.ErrOut, "No backups of claim %s/%s in repository %s.\n", v.namespace, claim, from)
+			fmt.Fprintf(v.ErrOut, "No backups of PVC %s/%s in repository %s.\n", v.namespace, claim, from)
 			return nil
 		}
 		rows := [][]string{{"BACKUP", "AS OF", "FILES", "BY"}}
@@ -78,7 +79,7 @@ func (v *volumes) newBackups() *cobra.Command {
 		return printTable(v.Out, rows)
 	})
 	cmd.Flags().StringVar(&from, "from", "", repositoryFlag)
-	cmd.Flags().StringVarP(&format, "output", "o", "", "json or yaml")
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	return cmd
 }
 

@@ -43,7 +43,7 @@ func (v *volumes) newList() *cobra.Command {
 	var format string
 	var everywhere bool
 	cmd := &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List claims with their use, pods and last backup, and the data of deleted ones", Args: cobra.NoArgs,
+		Use: "ls", Aliases: []string{"list"}, Short: "List PVCs with their usage, pods and last backup, and the retained data of deleted PVCs", Args: cobra.NoArgs,
 		RunE: v.run(func(ctx context.Context, _ []string) error {
 			if everywhere {
 				v.namespace = metav1.NamespaceAll
@@ -55,7 +55,7 @@ func (v *volumes) newList() *cobra.Command {
 			case format != "" && format != "wide":
 				return printValue(v.Out, format, map[string]any{"items": append([]volumeRow{}, rows...)})
 			case len(rows) == 0:
-				fmt.Fprintln(v.ErrOut, "No claims found in "+cmp.Or(v.namespace, "any")+" namespace.")
+				fmt.Fprintln(v.ErrOut, "No PVCs found in "+cmp.Or(v.namespace, "any")+" namespace.")
 				return nil
 			}
 			table := [][]string{{"NAMESPACE", "CLAIM", "STATUS", "NODE", "SIZE", "USED", "PODS", "BACKUP", "COPY", "VOLUME", "PATH"}}
@@ -77,8 +77,8 @@ func (v *volumes) newList() *cobra.Command {
 			return err
 		}),
 	}
-	cmd.Flags().StringVarP(&format, "output", "o", "", "wide, json or yaml")
-	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "Those of all namespaces")
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: wide, json or yaml")
+	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "List the PVCs of all namespaces")
 	return cmd
 }
 
@@ -180,7 +180,7 @@ func (v *volumes) disks(ctx context.Context) (map[string]volumeRow, error) {
 		node string
 		*messages.Disk
 	}
-	all, err := ofAll(ctx, v.client, v.ErrOut, "how full its volumes are", func(c *sdk.Client, node string) (there []found, err error) {
+	all, err := ofAll(ctx, v.client, v.ErrOut, "its volume usage", func(c *sdk.Client, node string) (there []found, err error) {
 		ctx, cancel := context.WithTimeout(ctx, disksTimeout)
 		defer cancel()
 		disks, err := c.Disks(ctx)

@@ -95,7 +95,7 @@ func (v *volumes) disksByNode(ctx context.Context) (nodeDisks, error) {
 		node string
 		list *messages.DiskList
 	}
-	answers, err := ofAll(ctx, v.client, v.ErrOut, "which volumes it has", func(c *sdk.Client, node string) ([]answer, error) {
+	answers, err := ofAll(ctx, v.client, v.ErrOut, "its volumes", func(c *sdk.Client, node string) ([]answer, error) {
 		ctx, cancel := context.WithTimeout(ctx, disksTimeout)
 		defer cancel()
 		disks, err := c.Disks(ctx)

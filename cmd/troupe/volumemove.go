@@ -23,14 +23,15 @@ func (v *volumes) newMove() *cobra.Command {
 	var to string
 	var patience time.Duration
 	cmd := v.onClaim(&cobra.Command{
-		Use:   "move CLAIM --to MACHINE",
-		Short: "Move a claim's data, and its pod, to another machine",
+		Use:   "move PVC --to NODE",
+		Short: "Move a PVC's data and pod to another node",
 		Long: templates.LongDesc(`
-			Move a claim's data to another machine. It is copied while its pod runs; then the pod ends,
-			the rest is copied, and its controller makes it anew there. The pod's other claims go with it.`),
+			Move a PVC's data to another node. The data is copied while the pod is running. Then the pod
+			is stopped, the remaining changes are copied, and the pod's controller re-creates it on the
+			new node. The pod's other PVCs move with it.`),
 	}, func(ctx context.Context, claim string) error {
 		if to == "" {
-			return errors.New("say where to, by --to MACHINE: \"troupe get nodes\" lists them")
+			return errors.New("specify the destination with --to NODE; \"troupe get nodes\" lists the nodes")
 		}
 		var stopped time.Time
 		pods, err := v.together(ctx, claim, persistent.Request{Verb: persistent.Move, Node: to}, func(name string, s persistent.Status) {
@@ -44,8 +45,8 @@ func (v *volumes) newMove() *cobra.Command {
 		}
 		return v.awaitPod(ctx, claim, stopped, patience)
 	})
-	cmd.Flags().StringVar(&to, "to", "", "The node that it goes to")
-	cmd.Flags().DurationVar(&patience, "wait", 5*time.Minute, "How long to wait for the pod to be ready there; 0: not at all")
+	cmd.Flags().StringVar(&to, "to", "", "Node to move the PVC to")
+	cmd.Flags().DurationVar(&patience, "wait", 5*time.Minute, "Maximum time to wait for the pod to become ready on the new node; 0 does not wait")
 	return cmd
 }
 
@@ -60,7 +61,7 @@ func (v *volumes) awaitPod(ctx context.Context, claim string, stopped time.Time,
 		}
 		return false, nil
 	}); err != nil {
-		return fmt.Errorf("claim %s is moved, and its pod is not ready after %s: \"troupe why\" says what it waits for", claim, patience)
+		return fmt.Errorf("PVC %s was moved, but its pod is not ready after %s: \"troupe why\" shows what the pod is waiting for", claim, patience)
 	}
 	return nil
 }
@@ -68,20 +69,21 @@ func (v *volumes) awaitPod(ctx context.Context, claim string, stopped time.Time,
 func (v *volumes) newFailover() *cobra.Command {
 	var force bool
 	cmd := v.onClaim(&cobra.Command{
-		Use:   "failover CLAIM",
-		Short: "Go on with the warm copy of a claim whose machine is lost",
+		Use:   "failover PVC",
+		Short: "Fail over a PVC to its standby copy",
 		Long: templates.LongDesc(`
-			Go on with the warm copy of a claim whose machine is lost, and with those of its pod's other
-			claims. "troupe why pvc CLAIM" says beforehand what the copy lacks.
+			Fail over a PVC whose node is lost to its standby copy. The other PVCs of its pod fail over
+			with it. Writes made after the last copy are missing: run "troupe why pvc NAME" first to see
+			how old the copy is.
 
-			The data on the lost machine is kept like that of a deleted claim.`),
+			The data on the lost node is retained like that of a deleted PVC.`),
 	}, func(ctx context.Context, claim string) error {
 		_, err := v.together(ctx, claim, persistent.Request{Verb: persistent.FailOver, Force: force}, func(name string, s persistent.Status) {
 			fmt.Fprintf(v.Out, "%s is on %s, as of %s\n", name, s.Node, s.Outcome.Moment.Local().Format(time.DateTime))
 		})
 		return err
 	})
-	cmd.Flags().BoolVar(&force, "force", false, "Also if its machine answers, as when a disk there is broken, or if its pod could not run at the copy")
+	cmd.Flags().BoolVar(&force, "force", false, "Fail over even if the PVC's node is reachable (for example, after a disk failure) or the pod cannot run on the standby node")
 	return cmd
 }
 

@@ -37,24 +37,27 @@ func (v *volumes) newRepository() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "repository [NAME LOCATION]",
 		Aliases: []string{"repositories"},
-		Short:   "List the places for backups, or name one",
+		Short:   "List, add or update backup repositories",
 		Long: templates.LongDesc(`
-			List the places for backups, or name one: a folder of this machine or of another, or a bucket.
-			Claims that name none use the one called default.
+			Without arguments, list the backup repositories. With NAME and LOCATION, add or update one. A
+			location is a directory on this node, a directory on another node (NODE:PATH), or an S3 bucket.
+			PVCs that specify no repository use the one named default.
 
-			A new one gets a key, which is printed. One that is named again keeps its key. The location is
-			verified first: a file is written and read back, and the key must open the backups there.
+			A new repository gets an encryption key, which the command prints. An updated repository keeps
+			its key. The location is verified first: a file is written and read back, and the key must
+			decrypt any existing backups.
 
 			S3 keys are taken from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. If these
 			are not set, each node uses its own credentials from the default AWS credential chain.`),
 		Example: templates.Examples(`
+			# Add a directory on this node, and one on node n3
 			troupe volume repository default /srv/backups
-			troupe volume repository cellar n3:/srv/backups
+			troupe volume repository second n3:/srv/backups
 
-			# An existing S3 bucket
-			troupe volume repository away s3:https://s3.example.com/bucket/troupe
+			# Add an existing S3 bucket
+			troupe volume repository offsite s3:https://s3.example.com/bucket/troupe
 
-			# In a new cluster, to restore what the old one had
+			# In a new cluster, add the repository of the old cluster to restore from it
 			troupe volume repository default /srv/backups --key-file key.txt`),
 		RunE: v.run(func(ctx context.Context, args []string) error {
 			switch len(args) {
@@ -63,10 +66,10 @@ func (v *volumes) newRepository() *cobra.Command {
 			case 2:
 				return v.setRepository(ctx, args[0], args[1], o)
 			}
-			return errors.New("say a name and a location: troupe volume repository default /srv/backups")
+			return errors.New("specify a name and a location, for example \"troupe volume repository default /srv/backups\"")
 		}),
 	}
-	cmd.Flags().StringVar(&o.keyFile, "key-file", "", "A file with the key that encrypts the backups there")
+	cmd.Flags().StringVar(&o.keyFile, "key-file", "", "File with the repository's encryption key (default a newly generated key)")
 	cmd.Flags().BoolVar(&o.readOnly, "read-only", false, "Only restore from this repository; nothing is written to it")
 	cmd.Flags().BoolVar(&o.reinitialize, "reinitialize", false, "Start an empty repository at a location whose backups are gone")
 	return cmd
@@ -78,7 +81,7 @@ func (v *volumes) repositories() sdk.Objects[*corev1.Secret] {
 
 func checkRepository(name string) error {
 	if len(validation.IsDNS1123Label(name)) > 0 {
-		return fmt.Errorf("%q is no name of a repository, which has small letters, digits and dashes: \"troupe volume repository NAME LOCATION\" names a place", name)
+		return fmt.Errorf("%q is not a valid repository name: use lowercase letters, digits and dashes; \"troupe volume repository NAME LOCATION\" adds a repository", name)
 	}
 	return nil
 }
@@ -226,7 +229,7 @@ func (v *volumes) saveRepository(ctx context.Context, s *corev1.Secret, status p
 }
 
 func errOtherKey(s *corev1.Secret) error {
-	return fmt.Errorf("repository %s has another key, which would be lost: choose another name, or \"troupe delete secret -n kube-system %s\" first", persistent.RepositoryName(s), s.Name)
+	return fmt.Errorf("repository %s has a different key, which would be lost: choose another name, or run \"troupe delete secret -n kube-system %s\" first", persistent.RepositoryName(s), s.Name)
 }
 
 // readKey reads one as any editor saves it; without a file it is a new one.
@@ -239,7 +242,7 @@ func readKey(file string) ([]byte, error) {
 		text, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), text)
 	}
 	if err == nil && (!utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0) {
-		err = errors.New("a key is text: save it as UTF-8")
+		err = errors.New("the key must be text: save the file as UTF-8")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--key-file: %w", err)

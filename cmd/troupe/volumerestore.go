@@ -26,21 +26,21 @@ import (
 func (v *volumes) newRestore() *cobra.Command {
 	r, class := persistent.Request{Verb: persistent.Restore}, ""
 	cmd := v.onClaim(&cobra.Command{
-		Use:   "restore CLAIM",
-		Short: "Put a backup in the place of a claim's data, or make a claim of one",
+		Use:   "restore PVC",
+		Short: "Restore a PVC from a backup",
 		Long: templates.LongDesc(`
-			Put a backup in the place of a claim's data. Its pod runs until all of it is there, and is then
-			made anew. What the claim had is kept like the data of a deleted one.
+			Replace a PVC's data with a backup. The PVC's pod keeps running until the backup is fully
+			copied, and is then re-created. The previous data is retained like that of a deleted PVC.
 
-			A claim that is not there is made.`),
+			If the PVC does not exist, it is created.`),
 		Example: templates.Examples(`
-			# Back to the last backup
+			# Restore the latest backup
 			troupe volume restore data-db-0
 
-			# Look into an older one, in a claim of its own
+			# Restore an older backup into a new PVC named monday
 			troupe volume restore monday --of data-db-0 --backup 3f9a
 
-			# After the loss of a node or of the cluster: every PVC whose data is gone
+			# After losing a node or the cluster, restore every PVC whose data is gone
 			troupe volume restore --missing`),
 	}, func(ctx context.Context, claim string) error {
 		b, err := v.choose(ctx, claim, &r)
@@ -63,11 +63,11 @@ func (v *volumes) newRestore() *cobra.Command {
 		}
 		return v.run(func(ctx context.Context, _ []string) error { return v.restoreMissing(ctx, r.Repository, r.Node) })(cmd, nil)
 	}
-	cmd.Flags().StringVar(&r.Backup, "backup", "", "Which one, by the beginning of its name; else the last")
-	cmd.Flags().StringVar(&r.Of, "of", "", "Whose backup it is, as [NAMESPACE/]CLAIM; else the claim's own")
+	cmd.Flags().StringVar(&r.Backup, "backup", "", "ID of the backup to restore, or a prefix of it (default the latest backup)")
+	cmd.Flags().StringVar(&r.Of, "of", "", "Restore a backup of this other PVC, given as [NAMESPACE/]NAME")
 	cmd.Flags().StringVar(&r.Repository, "from", "", repositoryFlag)
-	cmd.Flags().StringVar(&r.Node, "to", "", "The node that is to have it; else the one that has, or this one")
-	cmd.Flags().StringVar(&class, "class", persistent.DefaultClass, "The storage class of a claim that is made")
+	cmd.Flags().StringVar(&r.Node, "to", "", "Node to restore the data to (default the node that holds the PVC's data, otherwise this node)")
+	cmd.Flags().StringVar(&class, "class", persistent.DefaultClass, "StorageClass for the PVC, if it has to be created")
 	return cmd
 }
 
@@ -91,9 +91,9 @@ func (v *volumes) choose(ctx context.Context, claim string, r *persistent.Reques
 	case err != nil:
 		return nil, err
 	case len(all) == 0:
-		return nil, fmt.Errorf("repository %s has no %s of claim %s: \"troupe volume backups\" lists them", r.Repository, strings.TrimSpace("backup "+r.Backup), r.Of)
+		return nil, fmt.Errorf("repository %s has no %s of PVC %s: \"troupe volume backups\" lists the backups", r.Repository, strings.TrimSpace("backup "+r.Backup), r.Of)
 	case len(all) > 1 && r.Backup != "":
-		return nil, fmt.Errorf("--backup: %d begin with %s; say more of its name", len(all), r.Backup)
+		return nil, fmt.Errorf("--backup: %d backup IDs start with %s; specify a longer prefix", len(all), r.Backup)
 	}
 	last := all[len(all)-1]
 	r.Backup = last.Id
@@ -121,7 +121,7 @@ func (v *volumes) target(ctx context.Context, name, className, node string, size
 		return nil, err
 	}
 	if class.Provisioner != persistent.Provisioner {
-		return nil, fmt.Errorf("class %s gives %w: name one of the provisioner %s", class.Name, errNotOwned, persistent.Provisioner)
+		return nil, fmt.Errorf("StorageClass %s provides %w: specify a class with the provisioner %s", class.Name, errNotOwned, persistent.Provisioner)
 	}
 	there, err := v.client.On(node).Version(ctx)
 	if err != nil {

@@ -18,11 +18,11 @@ import (
 func (v *volumes) newUndelete() *cobra.Command {
 	var as, which string
 	cmd := v.onClaim(&cobra.Command{
-		Use:   "undelete CLAIM",
-		Short: "Bring back a deleted claim with its data",
+		Use:   "undelete PVC",
+		Short: "Recover a deleted PVC with its data",
 		Long: templates.LongDesc(`
-			Bring back a deleted claim with its data, or the data that a claim had before a restore or a
-			failover. "troupe volume ls -o wide" shows what is kept, and for how long.`),
+			Recover a deleted PVC with its data, or the data that a PVC had before a restore or failover.
+			"troupe volume ls -o wide" shows the retained data and how long it is kept.`),
 	}, func(ctx context.Context, name string) error {
 		o, err := v.deleted(ctx, name, which)
 		if err != nil {
@@ -38,7 +38,7 @@ func (v *volumes) newUndelete() *cobra.Command {
 		err = v.bind(ctx, claim, o.Name, func() error {
 			_, err := v.all().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
 				if !kept(pv) {
-					return fmt.Errorf("volume %s has just been taken, or removed", pv.Name)
+					return fmt.Errorf("volume %s was just bound or deleted", pv.Name)
 				}
 				pv.Spec.ClaimRef = &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.namespace, Name: as}
 				return nil
@@ -46,15 +46,15 @@ func (v *volumes) newUndelete() *cobra.Command {
 			return err
 		})
 		if apierrors.IsAlreadyExists(err) {
-			return fmt.Errorf("there is a claim %s: name another by --as, or end its pods and delete it first, and then say --volume %s", as, o.Name)
+			return fmt.Errorf("PVC %s already exists: choose another name with --as, or stop its pods, delete it and run the command again with --volume %s", as, o.Name)
 		}
 		if err == nil {
 			fmt.Fprintf(v.Out, "%s is back, on %s\n", as, o.status.Node)
 		}
 		return err
 	})
-	cmd.Flags().StringVar(&as, "as", "", "Another name for the claim")
-	cmd.Flags().StringVar(&which, "volume", "", "Which data, where several are kept of the claim")
+	cmd.Flags().StringVar(&as, "as", "", "Name for the recovered PVC (default its original name)")
+	cmd.Flags().StringVar(&which, "volume", "", "PersistentVolume to recover, if several are retained for the PVC")
 	return cmd
 }
 
@@ -72,9 +72,9 @@ func (v *volumes) deleted(ctx context.Context, claim, which string) (owned, erro
 	case err != nil:
 		return owned{}, err
 	case len(all) == 0:
-		return owned{}, fmt.Errorf("no such data is kept of claim %s/%s: \"troupe volume ls -A -o wide\" shows what is", v.namespace, claim)
+		return owned{}, fmt.Errorf("no matching data is retained for PVC %s/%s: \"troupe volume ls -A -o wide\" lists the retained data", v.namespace, claim)
 	case len(all) > 1:
-		return owned{}, fmt.Errorf("%d volumes are kept of claim %s: choose one of \"troupe volume ls -o wide\" by --volume", len(all), claim)
+		return owned{}, fmt.Errorf("%d volumes are retained for PVC %s: choose one with --volume; \"troupe volume ls -o wide\" lists them", len(all), claim)
 	}
 	return all[0], nil
 }

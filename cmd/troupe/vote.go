@@ -40,7 +40,7 @@ func waitVote(ctx context.Context, a *agent, warnings io.Writer) error {
 		}
 		select {
 		case <-ctx.Done():
-			fmt.Fprintf(warnings, "Warning: node %s is Ready, but its server has no vote after %s: the cluster bears the loss of no more machines than before; \"troupe members\" shows when it has one, and how far it is behind\n", v.GetNode(), voteWait)
+			fmt.Fprintf(warnings, "Warning: node %s is Ready, but is not a voting member of the control plane after %s, so it adds no fault tolerance yet; \"troupe members\" shows its status and replication lag\n", v.GetNode(), voteWait)
 			return nil
 		case <-time.After(pollInterval):
 		}

@@ -25,27 +25,26 @@ func newWhy(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *co
 	var everywhere bool
 	cmd := &cobra.Command{
 		Use:   "why [TYPE NAME | TYPE/NAME]",
-		Short: "Say what an object waits for",
+		Short: "Explain what an object is waiting for",
 		Long: templates.LongDesc(`
-			Say what an object waits for.
+			Explain what an object is waiting for.
 
-			The actor that looks after the object is asked, and then those of what it waits for, on
-			whichever machine they are. Without an object it tells of all that wait in the namespace,
-			the worst first.`),
+			The command queries the actor that manages the object, then follows the chain of causes across
+			nodes. Without an object, it lists all waiting objects in the namespace, most severe first.`),
 		Example: templates.Examples(`
-			# Why a pod does not start
+			# Explain why a pod does not start
 			troupe why pod/web-3
 
-			# What holds up a deployment's rollout
+			# Explain what blocks a Deployment's rollout
 			troupe why deployment web
 
-			# What is stuck in the namespace, and anywhere
+			# List the waiting objects in this namespace, then in all namespaces
 			troupe why
 			troupe why -A`),
 		ValidArgsFunction: utilcomp.ResourceTypeAndNameCompletionFunc(f),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if everywhere && len(args) > 0 {
-				return cmdutil.UsageErrorf(cmd, "-A is for all that wait, and not for one object")
+				return cmdutil.UsageErrorf(cmd, "-A cannot be used with an object")
 			}
 			c, err := a.client()
 			if err != nil {
@@ -74,8 +73,8 @@ func newWhy(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *co
 			return nil
 		},
 	}
-	cmd.Flags().StringVarP(&format, "output", "o", "", "json or yaml")
-	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "Tell of all that wait, in all namespaces")
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
+	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "List the waiting objects of all namespaces")
 	return cmd
 }
 
@@ -114,7 +113,7 @@ func whoWaits(ctx context.Context, c *sdk.Client, streams genericiooptions.IOStr
 		return printMessages(streams.Out, format, list.Reasons)
 	}
 	if len(list.Reasons) == 0 {
-		fmt.Fprintf(streams.ErrOut, "Nothing waits%s.\n", in)
+		fmt.Fprintf(streams.ErrOut, "Nothing is waiting%s.\n", in)
 		return nil
 	}
 	head := []string{"OBJECT", "FOR", "WHY"}
@@ -137,7 +136,7 @@ func whoWaits(ctx context.Context, c *sdk.Client, streams genericiooptions.IOStr
 		return err
 	}
 	if list.More > 0 {
-		fmt.Fprintf(streams.ErrOut, "%d more seem to wait.\n", list.More)
+		fmt.Fprintf(streams.ErrOut, "%d more objects appear to be waiting.\n", list.More)
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
-// Command trouped is the agent of one machine: it runs the pods that are bound
-// to it and, on the journal's leader, decides for the whole cluster.
+// Command trouped is the node agent. It serves the API and runs the pods that are bound to its
+// node. On the journal's leader, it also runs the cluster's controllers and scheduler.
 package main
 
 import (

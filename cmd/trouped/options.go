@@ -39,10 +39,10 @@ func parse(args []string) (*local.Settings, error) {
 		}
 	}
 	flags := pflag.NewFlagSet("trouped", pflag.ContinueOnError)
-	flags.StringVar(&file, "config", file, "A file with these settings and more; \"troupe config schema\" prints which")
+	flags.StringVar(&file, "config", file, "Agent configuration file (YAML); flags override it, and \"troupe config schema\" lists its keys")
 	config.AddFlags(flags, &o.Config)
-	flags.BoolVar(&o.Restart, "restart", false, "Have the keeper start the agent again when it ends without having been told to")
-	flags.BoolVar(&o.Recover, "recover", false, "Make this server the only one of its cluster, whose majority is lost for good, and end")
+	flags.BoolVar(&o.Restart, "restart", false, "Have the keeper restart the agent if it exits for any reason other than \"troupe down\" or \"troupe leave\"")
+	flags.BoolVar(&o.Recover, "recover", false, "After a permanent loss of quorum: make this server the only one of its cluster, and exit; \"troupe recover\" uses it")
 	flags.StringVar(&o.Restore.File, "restore", "", "Replace the journal with this snapshot file, and exit; \"troupe snapshot restore\" uses it")
 	flags.StringVar(&o.Restore.SealKey, "seal-key", "", "With --restore: the seal.key of the node that saved the snapshot, if that is another node")
 	flags.BoolVar(&o.Restore.ForceNewCluster, "force-new-cluster", false, "With --restore: make this server the only one of its cluster")
@@ -57,12 +57,12 @@ func parse(args []string) (*local.Settings, error) {
 		o.Name = "offline" // unused: the data directory has the name, and the host name may be invalid
 	}
 	if o.Name == "" {
-		return nil, fmt.Errorf("this machine's host name: %w; give one with --name", hostErr)
+		return nil, fmt.Errorf("cannot read the host name: %w; set the node name with --name", hostErr)
 	}
 	o.Join = os.Getenv(place.JoinToken) // from the environment: it is seen by nobody else there
 	os.Unsetenv(place.JoinToken)        // what starts this agent again has no use for it
 	if o.Join != "" && o.Cluster == "" {
-		return nil, errors.New("--join needs --cluster and --consul: which cluster, and where it is found")
+		return nil, errors.New("--join requires --cluster and --consul")
 	}
 	return o, complete(o)
 }

@@ -1,8 +1,8 @@
-# Settings of this machine's agent, all of which have defaults. What there is:
-#   troupe config schema            the keys, with what they are for
-#   troupe config check FILE        is a file right?
-#   systemctl reload troupe         take over what can be changed while it runs
+# Configuration of this node's agent. Every key has a default.
+#   troupe config schema            list the keys with their descriptions
+#   troupe config check FILE        validate a file
+#   systemctl reload troupe         apply the keys that need no restart
 #
-# A machine of a cluster (docs: /usr/share/doc/troupe/docs/high-availability.md):
+# For a multi-node cluster (see /usr/share/doc/troupe/docs/high-availability.md):
 #cluster: main
 #consul: 10.0.0.9:8500

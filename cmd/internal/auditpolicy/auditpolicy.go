@@ -1,6 +1,5 @@
-// Package auditpolicy reads the file that says what goes into the audit log: a Policy
-// of audit.k8s.io/v1. Kubernetes passes over keys that it does not know and names no
-// lines; here a file is right, or its problems are listed.
+// Package auditpolicy loads an audit.k8s.io/v1 Policy file. Kubernetes' own loader ignores
+// unknown keys and reports no line numbers; this package lists every problem with its line.
 package auditpolicy
 
 import (
@@ -39,7 +38,7 @@ func Load(file string) (*audit.Policy, error) {
 func parse(file string, text []byte) (*audit.Policy, error) {
 	r := &reader{file: file, lines: map[string]int{}}
 	if len(text) > largest {
-		r.wrong("", "longer than %d bytes: this is no policy", largest)
+		r.wrong("", "the file exceeds the limit of %d bytes", largest)
 		return nil, r.problems
 	}
 	var root yaml.Node
@@ -53,9 +52,9 @@ func parse(file string, text []byte) (*audit.Policy, error) {
 	}
 	switch {
 	case err != nil:
-		r.wrong("", "no YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
+		r.wrong("", "invalid YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
 	case whole == nil:
-		r.wrong("", "it is empty: a policy has rules")
+		r.wrong("", "the file is empty: a policy needs at least one rule")
 	default:
 		r.value("", root.Content[0], reflect.TypeFor[auditv1.Policy]())
 	}
@@ -127,7 +126,7 @@ func (r *reader) value(path string, n *yaml.Node, t reflect.Type) {
 	case t.Kind() == reflect.Struct && n.Kind == yaml.MappingNode:
 		r.object(path, n, t)
 	case t.Kind() == reflect.Struct:
-		r.wrong(path, "must hold keys and values")
+		r.wrong(path, "must be a mapping")
 	case path == "rules" && n.Kind == yaml.SequenceNode && len(n.Content) == 0:
 		r.wrong(path, "is empty: nothing would be logged")
 	case t.Kind() == reflect.Slice && n.Kind == yaml.SequenceNode:
@@ -139,7 +138,7 @@ func (r *reader) value(path string, n *yaml.Node, t reflect.Type) {
 	case t.Kind() == reflect.Bool && n.Tag != "!!bool":
 		r.wrong(path, "must be true or false")
 	case t.Kind() == reflect.String && n.Tag != "!!str":
-		r.wrong(path, "must be a text")
+		r.wrong(path, "must be a string")
 	case expected[path] != "" && n.Value != expected[path]:
 		r.wrong(path, "%q must be %s", n.Value, expected[path])
 	}
@@ -154,7 +153,7 @@ func (r *reader) object(path string, n *yaml.Node, t reflect.Type) {
 		if j := slices.Index(keys, key); j >= 0 {
 			r.value(at, n.Content[i+1], types[j])
 		} else {
-			r.wrong(at, "unknown key: there are %s", strings.Join(keys, ", "))
+			r.wrong(at, "unknown key: valid keys are %s", strings.Join(keys, ", "))
 		}
 	}
 	if path != "" {

@@ -43,7 +43,7 @@ rules:
 func TestWhatIsWrongWithAPolicyIsListedByLine(t *testing.T) {
 	const head = "apiVersion: audit.k8s.io/v1\nkind: Policy\n"
 	for text, want := range map[string][]string{
-		"": {"p: it is empty: a policy has rules"},
+		"": {"p: the file is empty: a policy needs at least one rule"},
 		"rules: [{level: None}]": {
 			"p: apiVersion: is missing", "p: kind: is missing",
 		},
@@ -51,8 +51,8 @@ func TestWhatIsWrongWithAPolicyIsListedByLine(t *testing.T) {
 			`p:1: apiVersion: "v1" must be audit.k8s.io/v1`, `p:2: kind: "Pod" must be Policy`,
 		},
 		head + "rules:\n- level: Some\n- levl: None\n- level: 3\n": {
-			"p:5: rules[1].levl: unknown key: there are level, users, userGroups, verbs, resources, namespaces, nonResourceURLs, omitStages, omitManagedFields",
-			"p:6: rules[2].level: must be a text",
+			"p:5: rules[1].levl: unknown key: valid keys are level, users, userGroups, verbs, resources, namespaces, nonResourceURLs, omitStages, omitManagedFields",
+			"p:6: rules[2].level: must be a string",
 		},
 		head + "rules:\n- level: Some\n- {}\n": {
 			`p:4: rules[0].level: Unsupported value: "Some": supported values: "None", "Metadata", "Request", "RequestResponse"`,
@@ -60,14 +60,14 @@ func TestWhatIsWrongWithAPolicyIsListedByLine(t *testing.T) {
 		},
 		head + "rules:\n- level: None\n  users: me\n  omitManagedFields: 1\n  resources: [pods]\n": {
 			"p:5: rules[0].users: must be a list", "p:6: rules[0].omitManagedFields: must be true or false",
-			"p:7: rules[0].resources[0]: must hold keys and values",
+			"p:7: rules[0].resources[0]: must be a mapping",
 		},
 		head + "rules:\n- level: None\n  resources:\n  - group: apps/v1\n": {
 			`p:5: rules[0].resources.group: Invalid value: "apps/v1": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')`,
 		},
 		head + "rules: []\n": {"p:3: rules: is empty: nothing would be logged"},
-		head + "rules: [\n":  {"p: no YAML: line 3: did not find expected node content"},
-		"[]":                 {"p: must hold keys and values"},
+		head + "rules: [\n":  {"p: invalid YAML: line 3: did not find expected node content"},
+		"[]":                 {"p: must be a mapping"},
 	} {
 		_, err := parse("p", []byte(text))
 		var all config.Problems

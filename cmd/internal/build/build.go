@@ -1,4 +1,4 @@
-// Package build says what a binary was built from.
+// Package build reports the Troupe and Kubernetes versions of the running binary.
 package build
 
 import (

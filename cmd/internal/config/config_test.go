@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-var update = flag.Bool("update", false, "write docs/config.schema.json anew")
+var update = flag.Bool("update", false, "regenerate docs/config.schema.json and docs/configuration.md")
 
 const everything = `# every key
 name: n1
@@ -122,46 +122,46 @@ func TestProblems(t *testing.T) {
 		"\nDataDir: /x":                          `f:2: unknown key "DataDir": did you mean dataDir?`,
 		"restart-backoff: 1s":                    `f:1: unknown key "restart-backoff": did you mean restartBackoff?`,
 		"limits:\n  read: 1":                     `f:2: unknown key "limits.read": did you mean limits.reads?`,
-		"limits:\n  bananas: 1":                  `f:2: unknown key "limits.bananas": there are limits.reads, limits.writes, limits.watches`,
-		"name: a\nname: b":                       `f:2: name: given twice, first in line 1`,
-		"name: [a]":                              `f:1: name: must be a text, and is a list`,
-		"name: 12":                               `f:1: name: must be a text: write "12", in quotes`,
+		"limits:\n  bananas: 1":                  `f:2: unknown key "limits.bananas": valid keys are limits.reads, limits.writes, limits.watches`,
+		"name: a\nname: b":                       `f:2: name: duplicate key, first set in line 1`,
+		"name: [a]":                              `f:1: name: must be a string, not a list`,
+		"name: 12":                               `f:1: name: must be a string: write "12", in quotes`,
 		"name: A":                                `f:1: name: "A": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')`,
-		"logLevel: loud":                         `f:1: logLevel: "loud" is none of debug, info, warn, error`,
-		"otlpEndpoint: collector:4317":           `f:1: otlpEndpoint: "collector:4317" is no address: write http://HOST:PORT or https://HOST:PORT`,
-		"restartBackoff: 10":                     `f:1: restartBackoff: must be a duration, such as 10s, and is "10"`,
-		"restartBackoff: soon":                   `f:1: restartBackoff: "soon" is no duration: write 500ms, 10s or 5m`,
+		"logLevel: loud":                         `f:1: logLevel: "loud" is not one of debug, info, warn, error`,
+		"otlpEndpoint: collector:4317":           `f:1: otlpEndpoint: "collector:4317" is not a valid URL: use http://HOST:PORT or https://HOST:PORT`,
+		"restartBackoff: 10":                     `f:1: restartBackoff: must be a duration, such as 10s, not "10"`,
+		"restartBackoff: soon":                   `f:1: restartBackoff: "soon" is not a duration: use a value such as 500ms, 10s or 5m`,
 		"restartBackoff: 1h":                     `f:1: restartBackoff: 1h0m0s is not between 1ms and 5m`,
-		"restartBackoff: {a: b}":                 `f:1: restartBackoff: must be a duration, such as 10s, and is keys and values`,
-		"limits: 5":                              `f:1: limits: must hold keys and values, and is "5"`,
-		"limits: {reads: many}":                  `f:1: limits.reads: must be a whole number, and is "many"`,
-		"limits: {reads: 1.5}":                   `f:1: limits.reads: must be a whole number, and is "1.5"`,
+		"restartBackoff: {a: b}":                 `f:1: restartBackoff: must be a duration, such as 10s, not a mapping`,
+		"limits: 5":                              `f:1: limits: must be a mapping, not "5"`,
+		"limits: {reads: many}":                  `f:1: limits.reads: must be an integer, not "many"`,
+		"limits: {reads: 1.5}":                   `f:1: limits.reads: must be an integer, not "1.5"`,
 		"limits: {reads: 0}":                     `f:1: limits.reads: 0 is not between 1 and 100000`,
-		"limits: {writes: 99999999999999999999}": `f:1: limits.writes: must be a whole number, and is "99999999999999999999"`,
-		"podCIDR: here":                          `f:1: podCIDR: "here" is no range of addresses: write 10.244.0.0/16`,
+		"limits: {writes: 99999999999999999999}": `f:1: limits.writes: must be an integer, not "99999999999999999999"`,
+		"podCIDR: here":                          `f:1: podCIDR: "here" is not a CIDR range such as 10.244.0.0/16`,
 		"podCIDR: 'fd00::/48'":                   `f:1: podCIDR: fd00::/48: only IPv4 is supported`,
-		"podCIDR: 10.0.0.0/28":                   `f:1: podCIDR: 10.0.0.0/28: a machine gets a /24 of it, so it must be a /24 or larger`,
-		"serviceCIDR: here":                      `f:1: serviceCIDR: "here" is no range of addresses: write 10.96.0.0/16`,
+		"podCIDR: 10.0.0.0/28":                   `f:1: podCIDR: 10.0.0.0/28: must be a /24 or larger, because each node gets at least a /24`,
+		"serviceCIDR: here":                      `f:1: serviceCIDR: "here" is not a CIDR range such as 10.96.0.0/16`,
 		"serviceCIDR: 10.0.0.0/8":                `f:1: serviceCIDR: 10.0.0.0/8: must be between a /12 and a /28`,
 		"serviceCIDR: 'fd00::/108'":              `f:1: serviceCIDR: fd00::/108: only IPv4 is supported`,
-		"containerdNamespace: k8s.io":            `f:1: containerdNamespace: k8s.io is of other programs: the agent removes what it finds there, so give it one of its own`,
-		"containerdNamespace: 'a b'":             `f:1: containerdNamespace: "a b": up to 76 letters and digits, with single dots, dashes and underscores between them`,
-		"cgroupParent: system.slice":             `f:1: cgroupParent: system.slice is of other programs: the agent ends what it finds there, so give it one of its own`,
-		"cgroupParent: system.slice/":            `f:1: cgroupParent: system.slice/ is of other programs: the agent ends what it finds there, so give it one of its own`,
-		"cgroupParent: a/../user.slice/.":        `f:1: cgroupParent: a/../user.slice/. is of other programs: the agent ends what it finds there, so give it one of its own`,
-		"consul: here":                           `f:1: consul: "here" is no address: write HOST:PORT, such as 10.0.0.1:8500`,
-		"consul: 'a:70000'":                      `f:1: consul: "a:70000" is no address: write HOST:PORT, such as 10.0.0.1:8500`,
-		"advertise: 127.0.0.1":                   `f:1: advertise: 127.0.0.1: no other machine can reach this one there`,
+		"containerdNamespace: k8s.io":            `f:1: containerdNamespace: k8s.io is used by other programs: the agent deletes what it finds in its namespace, so choose a dedicated one`,
+		"containerdNamespace: 'a b'":             `f:1: containerdNamespace: "a b" must be at most 76 letters and digits, optionally separated by single dots, dashes or underscores`,
+		"cgroupParent: system.slice":             `f:1: cgroupParent: system.slice is used by other programs: the agent kills the processes that it finds in its cgroup, so choose a dedicated one`,
+		"cgroupParent: system.slice/":            `f:1: cgroupParent: system.slice/ is used by other programs: the agent kills the processes that it finds in its cgroup, so choose a dedicated one`,
+		"cgroupParent: a/../user.slice/.":        `f:1: cgroupParent: a/../user.slice/. is used by other programs: the agent kills the processes that it finds in its cgroup, so choose a dedicated one`,
+		"consul: here":                           `f:1: consul: "here" is not a valid address: use HOST:PORT, such as 10.0.0.1:8500`,
+		"consul: 'a:70000'":                      `f:1: consul: "a:70000" is not a valid address: use HOST:PORT, such as 10.0.0.1:8500`,
+		"advertise: 127.0.0.1":                   `f:1: advertise: 127.0.0.1: other nodes cannot reach this address`,
 		"port: 65535":                            `f:1: port: 65535 is not between 1 and 65534`,
-		"dataDir: ''":                            `f:1: dataDir: "" is no path`,
-		"socket: /" + strings.Repeat("x", 107):   `f:1: socket: /` + strings.Repeat("x", 107) + `: longer than 107 characters, which the kernel does not take`,
-		"- a":                                    `f:1: must hold keys and values, and is a list`,
-		"just words":                             `f:1: must hold keys and values, and is "just words"`,
-		"? [a]\n: b":                             `f:1: a key must be a text, and is a list`,
-		"name: a\n---\nname: b":                  `f:2: a second document: a configuration is one`,
-		"name: a\n  b: c":                        `f:2: no YAML: mapping values are not allowed in this context`,
-		"name: \"a":                              `f:1: no YAML: found unexpected end of stream`,
-		"<<: {name: a}":                          `f:1: unknown key "<<": there are name, dataDir, runDir, socket, containerd, containerdNamespace, cgroupParent, podCIDR, nodeCIDRMaskSize, maxPods, serviceCIDR, clusterDomain, cluster, consul, consulToken, consulCA, consulCert, consulKey, consulServerName, advertise, port, authenticationConfig, publicMetrics, logLevel, otlpEndpoint, restartBackoff, podPidsLimit, exclusiveCores, seccompDefault, allowedUnsafeSysctls, denyServiceExternalIPs, runtimes, kubeletDir, cdiDirs, certsDir, registryAuth, historyAge, historySize, imageGC, failure, limits, audit`,
+		"dataDir: ''":                            `f:1: dataDir: "" is not a valid path`,
+		"socket: /" + strings.Repeat("x", 107):   `f:1: socket: /` + strings.Repeat("x", 107) + `: a socket path must not be longer than 107 characters`,
+		"- a":                                    `f:1: must be a mapping, not a list`,
+		"just words":                             `f:1: must be a mapping, not "just words"`,
+		"? [a]\n: b":                             `f:1: a key must be a string, not a list`,
+		"name: a\n---\nname: b":                  `f:2: found a second YAML document: the file must contain only one`,
+		"name: a\n  b: c":                        `f:2: invalid YAML: mapping values are not allowed in this context`,
+		"name: \"a":                              `f:1: invalid YAML: found unexpected end of stream`,
+		"<<: {name: a}":                          `f:1: unknown key "<<": valid keys are name, dataDir, runDir, socket, containerd, containerdNamespace, cgroupParent, podCIDR, nodeCIDRMaskSize, maxPods, serviceCIDR, clusterDomain, cluster, consul, consulToken, consulCA, consulCert, consulKey, consulServerName, advertise, port, authenticationConfig, publicMetrics, logLevel, otlpEndpoint, restartBackoff, podPidsLimit, exclusiveCores, seccompDefault, allowedUnsafeSysctls, denyServiceExternalIPs, runtimes, kubeletDir, cdiDirs, certsDir, registryAuth, historyAge, historySize, imageGC, failure, limits, audit`,
 		"limits: {writes: 0}\nname: _\nfoo: 1\n": "f:1: limits.writes: 0 is not between 1 and 100000\nf:2: name: \"_\": a lowercase",
 	} {
 		c := Default()
@@ -177,13 +177,13 @@ func TestProblems(t *testing.T) {
 	// All at once, by line.
 	err := Parse(Default(), "f", []byte("nmae: a\nlogLevel: x\nlimits:\n  writes: -1\n  reads: {}\n"))
 	want := `f:1: unknown key "nmae": did you mean name?
-f:2: logLevel: "x" is none of debug, info, warn, error
+f:2: logLevel: "x" is not one of debug, info, warn, error
 f:4: limits.writes: -1 is not between 1 and 100000
-f:5: limits.reads: must be a whole number, and is keys and values`
+f:5: limits.reads: must be an integer, not a mapping`
 	if err == nil || err.Error() != want {
 		t.Errorf("got %v\nwant %s", err, want)
 	}
-	if err := Parse(Default(), "f", make([]byte, largest+1)); err == nil || !strings.Contains(err.Error(), "longer than") {
+	if err := Parse(Default(), "f", make([]byte, largest+1)); err == nil || !strings.Contains(err.Error(), "exceeds the limit") {
 		t.Errorf("a file that is too long: %v", err)
 	}
 }
@@ -191,13 +191,13 @@ f:5: limits.reads: must be a whole number, and is keys and values`
 func TestCheckSeesWhatDoesNotGoTogether(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "c.yaml")
 	for text, want := range map[string]string{
-		"name: n1\ndataDir: /run\n":                file + ":2: dataDir /run is a directory of the system",
-		"runDir: /srv/a\n\ndataDir: /srv/a/b\n":    file + ":3: dataDir /srv/a/b stands in runDir /srv/a,",
+		"name: n1\ndataDir: /run\n":                file + ":2: dataDir /run is a system directory",
+		"runDir: /srv/a\n\ndataDir: /srv/a/b\n":    file + ":3: dataDir /srv/a/b is inside runDir /srv/a,",
 		"runDir: /srv/" + strings.Repeat("x", 100): file + ":1: runDir: its socket /srv/x",
-		"name: [a]":     file + ":1: name: must be a text",
-		"cluster: main": file + ":1: cluster and consul belong together",
-		"podCIDR: 10.0.0.0/22\nnodeCIDRMaskSize: 20":         file + ":2: nodeCIDRMaskSize: a machine's /20 does not fit",
-		"cluster: main\nconsul: 10.0.0.9:8501\nconsulCA: /x": file + ":3: consulCA is for a Consul that speaks TLS",
+		"name: [a]":     file + ":1: name: must be a string",
+		"cluster: main": file + ":1: cluster and consul must be set together",
+		"podCIDR: 10.0.0.0/22\nnodeCIDRMaskSize: 20":         file + ":2: nodeCIDRMaskSize: a node's /20 subnet does not fit",
+		"cluster: main\nconsul: 10.0.0.9:8501\nconsulCA: /x": file + ":3: consulCA requires a TLS connection",
 	} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -23,7 +23,7 @@ var consulTLS = []string{"consul-ca", "consul-cert", "consul-key", "consul-serve
 
 // consulAddress says what is wrong with an address of Consul.
 func consulAddress(s string) error {
-	wrong := fmt.Errorf("%q is no address: write HOST:PORT, such as 10.0.0.1:8500, https://HOST:PORT or unix:///PATH", s)
+	wrong := fmt.Errorf("%q is not a valid address: use HOST:PORT, such as 10.0.0.1:8500, https://HOST:PORT or unix:///PATH", s)
 	if path, ok := strings.CutPrefix(s, "unix://"); ok {
 		if !filepath.IsAbs(path) {
 			return wrong
@@ -73,10 +73,10 @@ func (c *Config) completeConsul() error {
 		}
 	}
 	if (c.Cluster == "") != (c.Consul == "") {
-		return errors.New("cluster and consul belong together: --cluster NAME says which machines are one cluster, --consul HOST:PORT where they find each other")
+		return errors.New("cluster and consul must be set together: --cluster NAME names the cluster, and --consul HOST:PORT is where its nodes discover each other")
 	}
 	if (c.ConsulCert == "") != (c.ConsulKey == "") {
-		return errors.New("a certificate and its key belong together: give --consul-cert and --consul-key")
+		return errors.New("--consul-cert and --consul-key must be set together")
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func (c *Config) consulVariables() error {
 		said := !k.value.IsZero()
 		if slices.Contains(consulTLS, k.flag()) && c.Consul != "" && !strings.HasPrefix(c.Consul, "https://") {
 			if said {
-				return fmt.Errorf("--%s is for a Consul that speaks TLS: write --consul https://HOST:PORT", k.flag())
+				return fmt.Errorf("--%s requires a TLS connection to Consul: use --consul https://HOST:PORT", k.flag())
 			}
 			continue
 		}

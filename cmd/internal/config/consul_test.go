@@ -68,17 +68,17 @@ func TestWaysToConsulThatCannotBe(t *testing.T) {
 		variables map[string]string
 		says      Config
 	}{
-		"--consul HOST:PORT where they find each other":                  {},
-		`CONSUL_HTTP_ADDR: "nowhere" is no address`:                      {variables: map[string]string{"CONSUL_HTTP_ADDR": "nowhere"}},
-		`CONSUL_HTTP_SSL: "perhaps" is neither true nor false`:           {variables: map[string]string{"CONSUL_HTTP_SSL": "perhaps"}},
-		`CONSUL_HTTP_SSL_VERIFY: "perhaps" is neither true nor false`:    {variables: map[string]string{"CONSUL_HTTP_SSL_VERIFY": "perhaps"}},
-		"--consul-ca is for a Consul that speaks TLS":                    {says: Config{Consul: "a:8501", ConsulCA: "/ca"}},
-		"--consul-server-name is for a Consul that speaks TLS":           {says: Config{Consul: "unix:///run/consul", ConsulServerName: "a"}},
-		"give --consul-cert and --consul-key":                            {says: Config{Consul: "https://a:8501", ConsulCert: "/cert"}},
-		`--consul: "ftp://a:1" is no address`:                            {says: Config{Consul: "ftp://a:1"}},
-		`--consul: "unix://consul" is no address`:                        {says: Config{Consul: "unix://consul"}},
-		`--consul: "https://a:1?token=x" is no address`:                  {says: Config{Consul: "https://a:1?token=x"}},
-		`--consul: "https://:8501" is no address: write HOST:PORT, such`: {says: Config{Consul: "https://:8501"}},
+		"--consul HOST:PORT is where its nodes discover each other":             {},
+		`CONSUL_HTTP_ADDR: "nowhere" is not a valid address`:                    {variables: map[string]string{"CONSUL_HTTP_ADDR": "nowhere"}},
+		`CONSUL_HTTP_SSL: "perhaps" is neither true nor false`:                  {variables: map[string]string{"CONSUL_HTTP_SSL": "perhaps"}},
+		`CONSUL_HTTP_SSL_VERIFY: "perhaps" is neither true nor false`:           {variables: map[string]string{"CONSUL_HTTP_SSL_VERIFY": "perhaps"}},
+		"--consul-ca requires a TLS connection":                                 {says: Config{Consul: "a:8501", ConsulCA: "/ca"}},
+		"--consul-server-name requires a TLS connection":                        {says: Config{Consul: "unix:///run/consul", ConsulServerName: "a"}},
+		"--consul-key must be set together":                                     {says: Config{Consul: "https://a:8501", ConsulCert: "/cert"}},
+		`--consul: "ftp://a:1" is not a valid address`:                          {says: Config{Consul: "ftp://a:1"}},
+		`--consul: "unix://consul" is not a valid address`:                      {says: Config{Consul: "unix://consul"}},
+		`--consul: "https://a:1?token=x" is not a valid address`:                {says: Config{Consul: "https://a:1?token=x"}},
+		`--consul: "https://:8501" is not a valid address: use HOST:PORT, such`: {says: Config{Consul: "https://:8501"}},
 	} {
 		t.Run(want, func(t *testing.T) {
 			if got := complete(t, c.variables, c.says); got.err == nil || !strings.Contains(got.err.Error(), want) {

@@ -115,7 +115,7 @@ var syntax = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
 
 func (p *parser) document(text []byte) {
 	if len(text) > largest {
-		p.wrong(0, "", "longer than %d bytes: this is no configuration", largest)
+		p.wrong(0, "", "the file exceeds the limit of %d bytes", largest)
 		return
 	}
 	d := yaml.NewDecoder(bytes.NewReader(text))
@@ -126,7 +126,7 @@ func (p *parser) document(text []byte) {
 		p.value(root.Content[0], key{field: reflect.StructField{Type: reflect.TypeFor[Config]()}, value: reflect.ValueOf(&tried).Elem()})
 		err = d.Decode(&further)
 		if err == nil {
-			p.wrong(further.Line, "", "a second document: a configuration is one")
+			p.wrong(further.Line, "", "found a second YAML document: the file must contain only one")
 			return
 		}
 	}
@@ -141,7 +141,7 @@ func (p *parser) document(text []byte) {
 	if line == 0 && strings.Contains(said, "end of stream") {
 		line = 1 + bytes.Count(text, []byte("\n"))
 	}
-	p.wrong(line, "", "no YAML: %s", strings.Join(strings.Fields(said), " "))
+	p.wrong(line, "", "invalid YAML: %s", strings.Join(strings.Fields(said), " "))
 }
 
 func (p *parser) value(n *yaml.Node, k key) {
@@ -156,22 +156,22 @@ func (p *parser) value(n *yaml.Node, k key) {
 		p.object(n, line, k)
 		return
 	}
-	want, tags := "a text", []string{"!!str"}
+	want, tags := "a string", []string{"!!str"}
 	switch {
 	case k.field.Type == durations:
 		want = "a duration, such as 10s"
 	case k.field.Type.Kind() == reflect.Int:
-		want, tags = "a whole number", []string{"!!int"}
+		want, tags = "an integer", []string{"!!int"}
 	case k.field.Type.Kind() == reflect.Bool:
 		want, tags = "true or false", []string{"!!bool"}
 	}
 	switch {
 	case n.Kind != yaml.ScalarNode:
-		p.wrong(line, k.path, "must be %s, and is %s", want, kindOf(n))
-	case !slices.Contains(tags, n.Tag) && want == "a text":
-		p.wrong(line, k.path, "must be a text: write %q, in quotes", n.Value)
+		p.wrong(line, k.path, "must be %s, not %s", want, kindOf(n))
+	case !slices.Contains(tags, n.Tag) && want == "a string":
+		p.wrong(line, k.path, "must be a string: write %q, in quotes", n.Value)
 	case !slices.Contains(tags, n.Tag):
-		p.wrong(line, k.path, "must be %s, and is %s", want, shown(n.Value))
+		p.wrong(line, k.path, "must be %s, not %s", want, shown(n.Value))
 	default:
 		p.said[k.path], p.lines[k.path] = n.Value, line
 		if err := k.set(n.Value); err != nil {
@@ -182,7 +182,7 @@ func (p *parser) value(n *yaml.Node, k key) {
 
 func (p *parser) object(n *yaml.Node, line int, k key) {
 	if n.Kind != yaml.MappingNode {
-		p.wrong(line, k.path, "must hold keys and values, and is %s", kindOf(n))
+		p.wrong(line, k.path, "must be a mapping, not %s", kindOf(n))
 		return
 	}
 	prefix := ""
@@ -194,11 +194,11 @@ func (p *parser) object(n *yaml.Node, line int, k key) {
 		said := n.Content[i]
 		path := prefix + said.Value
 		if said.Kind != yaml.ScalarNode {
-			p.wrong(said.Line, k.path, "a key must be a text, and is %s", kindOf(said))
+			p.wrong(said.Line, k.path, "a key must be a string, not %s", kindOf(said))
 			continue
 		}
 		if before, twice := first[said.Value]; twice {
-			p.wrong(said.Line, path, "given twice, first in line %d", before)
+			p.wrong(said.Line, path, "duplicate key, first set in line %d", before)
 			continue
 		}
 		first[said.Value] = said.Line
@@ -225,13 +225,13 @@ func shown(s string) string {
 func kindOf(n *yaml.Node) string {
 	switch n.Kind {
 	case yaml.MappingNode:
-		return "keys and values"
+		return "a mapping"
 	case yaml.SequenceNode:
 		return "a list"
 	case yaml.ScalarNode:
 		return shown(n.Value)
 	}
-	return "something else"
+	return "another kind of value"
 }
 
 // instead says which keys there are: the nearest, if one is near, or all.
@@ -247,7 +247,7 @@ func instead(said, prefix string, t reflect.Type) string {
 	if nearest != "" {
 		return "did you mean " + nearest + "?"
 	}
-	return "there are " + strings.Join(all, ", ")
+	return "valid keys are " + strings.Join(all, ", ")
 }
 
 // distance is how many letters have to be put in, taken out or changed to make

@@ -16,9 +16,9 @@ func Handlers(text string) (map[string]string, error) {
 		handler, runtime = strings.TrimSpace(handler), strings.TrimSpace(runtime)
 		switch {
 		case len(validation.IsDNS1123Label(handler)) > 0 || !filepath.IsAbs(runtime) && strings.Count(runtime, ".") < 2:
-			return nil, fmt.Errorf("%q: write HANDLER=/path/of/a/program or HANDLER=io.containerd.NAME.v2", pair)
+			return nil, fmt.Errorf("%q: use HANDLER=/path/to/binary or HANDLER=io.containerd.NAME.v2", pair)
 		case all[handler] != "":
-			return nil, fmt.Errorf("handler %s is named twice", handler)
+			return nil, fmt.Errorf("handler %s is listed twice", handler)
 		}
 		all[handler] = runtime
 	}

@@ -10,9 +10,9 @@ func TestHandlers(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "map[] <nil>",
 		"kata = io.containerd.kata.v2, crun=/usr/bin/crun,": "map[crun:/usr/bin/crun kata:io.containerd.kata.v2] <nil>",
-		"crun=crun": "write HANDLER=",
-		"=/bin/a":   "write HANDLER=",
-		"a=/a,a=/b": "named twice",
+		"crun=crun": "use HANDLER=",
+		"=/bin/a":   "use HANDLER=",
+		"a=/a,a=/b": "listed twice",
 	} {
 		if got := fmt.Sprint(Handlers(text)); !strings.Contains(got, want) {
 			t.Errorf("%q: %s", text, got)

@@ -44,7 +44,7 @@ func property(f reflect.StructField) map[string]any {
 	tag := f.Tag
 	doc := tag.Get("doc") + ". "
 	if tag.Get("reload") != "" {
-		doc += "Taken over on SIGHUP."
+		doc += "Reloaded on SIGHUP."
 	} else {
 		doc += "Needs a restart."
 	}

@@ -56,7 +56,7 @@ var needed = map[string]int{
 
 func rights(_ context.Context, e *examination) Finding {
 	if !e.Root() {
-		return warn("not root: an agent needs to be, and some checks do", `run "troupe doctor" as root`)
+		return warn("not running as root: the agent requires root, and so do some checks", `run "troupe doctor" as root`)
 	}
 	status, err := e.ReadFile("/proc/self/status")
 	if err != nil {
@@ -75,12 +75,12 @@ func rights(_ context.Context, e *examination) Finding {
 	slices.Sort(missing)
 	switch {
 	case len(missing) > 0:
-		return fail("root without "+strings.Join(missing, ", "), "run it where root has these: not in a container without them, nor under a systemd unit that drops them")
+		return fail("root without "+strings.Join(missing, ", "), "run the agent with these capabilities: a container or a systemd unit might be dropping them")
 	case mask&(1<<unix.CAP_SYS_RESOURCE) == 0:
-		return warn("root without CAP_SYS_RESOURCE: containers get no OOM score below the agent's, nor higher limits than its own",
-			"run it where root has this capability")
+		return warn("root without CAP_SYS_RESOURCE: containers cannot get a lower OOM score or higher resource limits than the agent",
+			"run the agent with this capability")
 	}
-	return ok("root, with all capabilities that are needed")
+	return ok("root, with all required capabilities")
 }
 
 // field is what follows a key in a file of keys and values, a line each.
@@ -105,7 +105,7 @@ func kernel(_ context.Context, e *examination) Finding {
 	v, err := version.ParseGeneric(release)
 	switch {
 	case err != nil:
-		return unknown(fmt.Errorf("the kernel's version %q: %w", release, err))
+		return unknown(fmt.Errorf("kernel version %q: %w", release, err))
 	case v.LessThan(oldestKernel):
 		return fail("Linux "+release+": older than "+oldestKernel.String(), "install a newer kernel")
 	}
@@ -135,11 +135,11 @@ func cgroups(_ context.Context, e *examination) Finding {
 		case "cgroup":
 			have = append(have, strings.Split(f[3], ",")...)
 		case "cgroup2":
-			hybrid = ", version 2 beside it"
+			hybrid = ", with version 2 also mounted"
 		}
 	}
 	if len(have) == 0 {
-		return fail("no control groups under /sys/fs/cgroup", "mount cgroup2 there: mount -t cgroup2 none /sys/fs/cgroup")
+		return fail("no cgroups are mounted under /sys/fs/cgroup", "mount cgroup2 there: mount -t cgroup2 none /sys/fs/cgroup")
 	}
 	return controllers("version 1"+hybrid, have, []string{"cpu", "cpuacct", "devices", "memory", "pids"}, []string{"blkio", "cpuset", "freezer", "hugetlb"})
 }
@@ -154,14 +154,14 @@ func controllers(what string, have, needed, nice []string) Finding {
 		return missing
 	}
 	if missing := without(needed); len(missing) > 0 {
-		remedy := "turn them on: they are in the kernel's configuration, and what they are called on its command line is in its documentation"
+		remedy := "enable these controllers in the kernel's configuration or on its command line"
 		if slices.Contains(missing, "memory") {
 			remedy = "boot with cgroup_enable=memory on the kernel's command line"
 		}
 		return fail(what+" without "+strings.Join(missing, ", "), remedy)
 	}
 	if missing := without(nice); len(missing) > 0 {
-		return ok(what + "; not there, and only for pods that ask for it: " + strings.Join(missing, ", "))
+		return ok(what + "; missing optional controllers, needed only by pods that use them: " + strings.Join(missing, ", "))
 	}
 	return ok(what + " with all controllers")
 }
@@ -173,7 +173,7 @@ func overlay(_ context.Context, e *examination) Finding {
 	}
 	for line := range strings.Lines(known) {
 		if f := strings.Fields(line); len(f) > 0 && f[len(f)-1] == "overlay" {
-			return ok("the kernel has overlay file systems")
+			return ok("the kernel supports overlay file systems")
 		}
 	}
 	release, err := e.ReadFile("/proc/sys/kernel/osrelease")
@@ -182,23 +182,23 @@ func overlay(_ context.Context, e *examination) Finding {
 	}
 	modules, err := e.ReadFile("/lib/modules/" + strings.TrimSpace(release) + "/modules.dep")
 	if err == nil && strings.Contains(modules, "/overlay.ko") {
-		return ok("overlay file systems are a module that is loaded when it is needed")
+		return ok("overlay file systems are supported by a module that is loaded on demand")
 	}
-	return fail("the kernel has no overlay file systems, which containers have their root on", "modprobe overlay, or take a kernel with CONFIG_OVERLAY_FS")
+	return fail("the kernel does not support overlay file systems, which containers need for their root file system", "modprobe overlay, or use a kernel with CONFIG_OVERLAY_FS")
 }
 
 func namespaces(_ context.Context, e *examination) Finding {
-	return tried(e.Namespaces(), "network, IPC and UTS namespaces can be made",
-		"take a kernel with CONFIG_NET_NS, CONFIG_IPC_NS and CONFIG_UTS_NS; in a container, run it with --privileged")
+	return tried(e.Namespaces(), "network, IPC and UTS namespaces can be created",
+		"use a kernel with CONFIG_NET_NS, CONFIG_IPC_NS and CONFIG_UTS_NS; in a container, run it with --privileged")
 }
 
 func linkPairs(_ context.Context, e *examination) Finding {
-	return tried(e.Links(), "pairs of links can be made", "modprobe veth, or take a kernel with CONFIG_VETH")
+	return tried(e.Links(), "veth pairs can be created", "modprobe veth, or use a kernel with CONFIG_VETH")
 }
 
 func natRules(_ context.Context, e *examination) Finding {
-	return tried(e.Nftables(), "nftables take NAT rules",
-		"modprobe nf_tables nft_chain_nat nft_masq nft_nat nft_ct nft_numgen nft_fib_ipv4 nft_reject_ipv4, or take a kernel with CONFIG_NF_TABLES, CONFIG_NFT_NAT, CONFIG_NFT_MASQ, CONFIG_NFT_CT, CONFIG_NFT_NUMGEN, CONFIG_NFT_FIB_IPV4 and CONFIG_NFT_REJECT")
+	return tried(e.Nftables(), "nftables accepts NAT rules",
+		"modprobe nf_tables nft_chain_nat nft_masq nft_nat nft_ct nft_numgen nft_fib_ipv4 nft_reject_ipv4, or use a kernel with CONFIG_NF_TABLES, CONFIG_NFT_NAT, CONFIG_NFT_MASQ, CONFIG_NFT_CT, CONFIG_NFT_NUMGEN, CONFIG_NFT_FIB_IPV4 and CONFIG_NFT_REJECT")
 }
 
 // firewalls looks for those of others that refuse what pods send. An agent makes
@@ -213,15 +213,15 @@ func firewalls(ctx context.Context, e *examination) Finding {
 		for _, b := range found.Left {
 			why, remedies = append(why, b.Firewall+": "+b.Why), append(remedies, b.Remedy)
 		}
-		return warn("pods are kept from what they need by "+strings.Join(why, "; "), strings.Join(remedies, "; "))
+		return warn("pod traffic is blocked by "+strings.Join(why, "; "), strings.Join(remedies, "; "))
 	}
 	switch {
 	case len(found.Made) == 0:
-		return ok("none keeps pods from what they need")
+		return ok("no firewall blocks pod traffic")
 	case e.agent.PID != 0:
-		return warn("there is no room for pods in "+strings.Join(found.Made, ", "), "the agent makes some within seconds: see its log if this stays")
+		return warn("allow rules for pods are missing in "+strings.Join(found.Made, ", "), "the agent adds them within seconds: check its log if this warning persists")
 	}
-	return ok("the agent will make room for pods in " + strings.Join(found.Made, ", "))
+	return ok("the agent will add allow rules for pods to " + strings.Join(found.Made, ", "))
 }
 
 func tried(err error, well, remedy string) Finding {
@@ -237,12 +237,12 @@ func tried(err error, well, remedy string) Finding {
 func programs(_ context.Context, e *examination) Finding {
 	for _, p := range []string{"trouped", "troupe-keeper"} {
 		if _, err := e.Program(p); err != nil {
-			return fail(fmt.Sprintf("%s: %v", p, err), "put trouped and troupe-keeper into the directory of troupe, or on the PATH")
+			return fail(fmt.Sprintf("%s: %v", p, err), "install trouped and troupe-keeper in the same directory as troupe, or on the PATH")
 		}
 	}
 	agent, _ := e.Program("trouped")
 	if shim, _ := e.Program(container.Shim); shim != filepath.Join(filepath.Dir(agent), container.Shim) {
-		return warn(container.Shim+" does not stand beside "+agent+": containers start more slowly, by containerd's own shim", "put it there")
+		return warn(container.Shim+" is not in the same directory as "+agent+": containers use containerd's default shim and start more slowly", "install it in that directory")
 	}
 	return ok("trouped and troupe-keeper")
 }
@@ -263,7 +263,7 @@ func containerdAnswers(ctx context.Context, e *examination) Finding {
 		v, err := version.ParseGeneric(strings.TrimPrefix(said, "v"))
 		switch {
 		case err != nil:
-			return unknown(fmt.Errorf("the version %q of containerd at %s: %w", said, address, err))
+			return unknown(fmt.Errorf("version %q of containerd at %s: %w", said, address, err))
 		case v.LessThan(oldestContainerd):
 			return fail(fmt.Sprintf("containerd %s at %s: older than %s", said, address, oldestContainerd), "install a newer containerd")
 		}
@@ -273,23 +273,23 @@ func containerdAnswers(ctx context.Context, e *examination) Finding {
 		return unknown(err)
 	}
 	if asked != "" && e.Private && e.agent.PID != 0 {
-		return fail(fmt.Sprintf("%s, the agent's own: %v", asked, err), "the agent starts it again; if it does not come up, its log says why: "+filepath.Join(e.Dirs.Containerd(), "containerd.log"))
+		return fail(fmt.Sprintf("%s, the agent's own containerd: %v", asked, err), "the agent restarts it; if it stays down, check its log: "+filepath.Join(e.Dirs.Containerd(), "containerd.log"))
 	}
 	if asked != "" && !e.Private {
-		return fail(fmt.Sprintf("%s: %v", asked, err), "start that containerd, or leave --containerd out: then the agent runs one itself")
+		return fail(fmt.Sprintf("%s: %v", asked, err), "start that containerd, or omit --containerd so that the agent runs its own")
 	}
 	path, missing := e.Program("containerd")
 	switch {
 	case missing == nil && e.Private:
-		return ok(path + ": the agent runs one itself")
+		return ok(path + ": the agent runs its own instance")
 	case missing != nil && errors.Is(err, ErrNotFound):
-		return fail("no containerd runs or is installed", "install one: apt-get install containerd")
+		return fail("containerd is neither running nor installed", "install it: apt-get install containerd")
 	case missing != nil:
-		return fail(fmt.Sprintf("%s: %v", address, err), "see what ails that containerd: systemctl status containerd")
+		return fail(fmt.Sprintf("%s: %v", address, err), "check containerd: systemctl status containerd")
 	case !errors.Is(err, ErrNotFound):
-		return warn(fmt.Sprintf("%s: %v; the agent runs one of its own", address, err), "see what ails that containerd: systemctl status containerd")
+		return warn(fmt.Sprintf("%s: %v; the agent runs its own instance", address, err), "check containerd: systemctl status containerd")
 	}
-	return ok(path + ": the machine's own does not run, the agent runs one itself")
+	return ok(path + ": the host's containerd is not running, so the agent runs its own instance")
 }
 
 var oldestRunc = version.MustParseGeneric("1.1")
@@ -301,19 +301,19 @@ func runc(ctx context.Context, e *examination) Finding {
 	}
 	said, err := e.Output(ctx, path, "--version")
 	if err != nil {
-		return fail(fmt.Sprintf("%s --version: %v", path, err), "install it again: apt-get install --reinstall runc")
+		return fail(fmt.Sprintf("%s --version: %v", path, err), "reinstall it: apt-get install --reinstall runc")
 	}
 	first, _, _ := strings.Cut(said, "\n")
 	f := strings.Fields(first)
 	if len(f) == 0 {
-		return unknown(fmt.Errorf("%s --version says nothing", path))
+		return unknown(fmt.Errorf("%s --version printed nothing", path))
 	}
 	v, err := version.ParseGeneric(f[len(f)-1])
 	switch {
 	case err != nil:
 		return unknown(fmt.Errorf("%s --version: %q: %w", path, first, err))
 	case v.LessThan(oldestRunc):
-		return warn(first+": older than "+oldestRunc.String()+", which nobody tests", "install a newer runc")
+		return warn(first+": older than "+oldestRunc.String()+", the oldest tested version", "install a newer runc")
 	}
 	return ok(first)
 }
@@ -338,7 +338,7 @@ func disk(_ context.Context, e *examination) Finding {
 		return unknown(err)
 	}
 	found := fmt.Sprintf("%d MiB of %d free for %s", data.Free/mib, data.Total/mib, e.Dirs.Data)
-	const remedy = "make room there, or choose another place with --data-dir"
+	const remedy = "free some disk space, or choose another directory with --data-dir"
 	least := min(roomLeast, data.Total/100*roomLeastShare)
 	for _, at := range []struct {
 		flag, dir string
@@ -346,20 +346,20 @@ func disk(_ context.Context, e *examination) Finding {
 	}{{"--data-dir", e.Dirs.Data, data}, {"--run-dir", e.Dirs.Run, run}} {
 		if at.room.ReadOnly {
 			return fail(at.dir+" is on a file system that is mounted read-only",
-				"mount it anew with \"mount -o remount,rw\", after a look into the kernel's log (dmesg) for an error of the disk; or choose another place with "+at.flag)
+				"check the kernel log (dmesg) for disk errors, then remount it with \"mount -o remount,rw\"; or choose another directory with "+at.flag)
 		}
 	}
 	switch {
 	case data.Free < least:
-		return fail(fmt.Sprintf("%s: below %d MiB nothing new is stored", found, least/mib), remedy)
+		return fail(fmt.Sprintf("%s: below %d MiB the datastore rejects new data", found, least/mib), remedy)
 	case run.Free < runLeast:
-		return fail(fmt.Sprintf("%d MiB free for %s", run.Free/mib, e.Dirs.Run), "make room there, or choose another place with --run-dir")
+		return fail(fmt.Sprintf("%d MiB free for %s", run.Free/mib, e.Dirs.Run), "free some disk space, or choose another directory with --run-dir")
 	case int64(data.Free) < host.StorageLeast(int64(data.Total)):
-		return fail(fmt.Sprintf("%s: below %d MiB the machine gets no new pods, and evicts some", found, host.StorageLeast(int64(data.Total))/mib), remedy)
+		return fail(fmt.Sprintf("%s: below %d MiB the node accepts no new pods and evicts running ones", found, host.StorageLeast(int64(data.Total))/mib), remedy)
 	case data.Free < min(roomNice, data.Total/100*roomNiceShare):
-		return warn(found+", which images fill soon", remedy)
+		return warn(found+", which images can fill quickly", remedy)
 	case data.TotalFiles > 0 && data.FreeFiles < data.TotalFiles/100*filesNiceShare:
-		return warn(fmt.Sprintf("%d of %d files left for %s", data.FreeFiles, data.TotalFiles, e.Dirs.Data), "remove small files there, or choose another place with --data-dir")
+		return warn(fmt.Sprintf("%d of %d inodes free for %s", data.FreeFiles, data.TotalFiles, e.Dirs.Data), "delete unneeded files, or choose another directory with --data-dir")
 	}
 	return ok(found)
 }
@@ -377,10 +377,10 @@ func memory(_ context.Context, e *examination) Finding {
 	}
 	found := fmt.Sprintf("%d MiB available", kib/1024)
 	if kib<<10 < host.MemoryReserved {
-		return fail(fmt.Sprintf("%s: below %d MiB the machine gets no new pods but those that request memory or CPU", found, host.MemoryReserved/mib), "end something else, or give the machine more memory")
+		return fail(fmt.Sprintf("%s: below %d MiB the node accepts only pods that request memory or CPU", found, host.MemoryReserved/mib), "stop other processes, or add memory to the host")
 	}
 	if kib<<10 < memoryNice {
-		return warn(found+": the agent alone takes up to 80", "end something else, or give the machine more memory")
+		return warn(found+": the agent itself needs up to 80 MiB", "stop other processes, or add memory to the host")
 	}
 	return ok(found)
 }
@@ -401,7 +401,7 @@ func limits(_ context.Context, e *examination) Finding {
 	}
 	var low, raise []string
 	if files < filesNice {
-		low, raise = append(low, fmt.Sprintf("at most %d open files, enough for some %d pods", files, files/20)), append(raise, "ulimit -Hn 1048576")
+		low, raise = append(low, fmt.Sprintf("at most %d open files, enough for about %d pods", files, files/20)), append(raise, "ulimit -Hn 1048576")
 	}
 	for _, s := range []struct {
 		file, key, what string
@@ -432,16 +432,16 @@ func limits(_ context.Context, e *examination) Finding {
 var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func clock(_ context.Context, e *examination) Finding {
-	const remedy = "set it, and keep it right: apt-get install systemd-timesyncd, or chrony"
+	const remedy = "set the clock and keep it synchronised: apt-get install systemd-timesyncd, or chrony"
 	now, synchronised, err := e.Now()
 	said := now.UTC().Format(time.RFC3339)
 	switch {
 	case now.Before(earliest):
-		return fail("the clock says "+said, remedy)
+		return fail("the clock is wrong: it reads "+said, remedy)
 	case err != nil:
 		return unknown(err)
 	case !synchronised:
-		return warn(said+", and nobody keeps it right", remedy)
+		return warn(said+", not synchronised with a time server", remedy)
 	}
 	return ok(said + ", synchronised")
 }
@@ -456,7 +456,7 @@ func name(_ context.Context, e *examination) Finding {
 		node = strings.ToLower(strings.TrimSpace(host))
 	}
 	if errs := validation.IsDNS1123Subdomain(node); len(errs) > 0 {
-		return fail(fmt.Sprintf("%q cannot be a node's name: %s", node, strings.Join(errs, "; ")), "give one with --name, or change the host's")
+		return fail(fmt.Sprintf("%q is not a valid node name: %s", node, strings.Join(errs, "; ")), "set one with --name, or change the host name")
 	}
 	return ok(node)
 }
@@ -464,7 +464,7 @@ func name(_ context.Context, e *examination) Finding {
 func resolver(_ context.Context, e *examination) Finding {
 	text, err := e.ReadFile("/etc/resolv.conf")
 	if errors.Is(err, ErrNotFound) {
-		return warn("no /etc/resolv.conf: pods with the DNS policy Default resolve no names", "write one, with a nameserver that pods can reach")
+		return warn("no /etc/resolv.conf: pods with dnsPolicy Default cannot resolve names", "create it, with a nameserver that pods can reach")
 	}
 	if err != nil {
 		return unknown(err)
@@ -484,10 +484,10 @@ func resolver(_ context.Context, e *examination) Finding {
 	}
 	switch {
 	case len(servers) == 0:
-		return warn("/etc/resolv.conf names no server: pods with the DNS policy Default resolve no names", "add a nameserver that pods can reach")
+		return warn("/etc/resolv.conf lists no nameserver: pods with dnsPolicy Default cannot resolve names", "add a nameserver that pods can reach")
 	case len(own) == len(servers):
-		return warn("/etc/resolv.conf names only "+strings.Join(own, ", ")+", which is another machine to a pod: those with the DNS policy Default resolve no names",
-			"name a server that pods can reach")
+		return warn("/etc/resolv.conf lists only "+strings.Join(own, ", ")+", and pods cannot reach the host's loopback: pods with dnsPolicy Default cannot resolve names",
+			"add a nameserver that pods can reach")
 	}
 	return ok(strings.Join(servers, ", "))
 }
@@ -509,13 +509,13 @@ func addresses(_ context.Context, e *examination) Finding {
 	}
 	for _, a := range all {
 		if a.Masked().Overlaps(e.PodCIDR) {
-			return fail(fmt.Sprintf("the machine has the address %s, and pods get theirs of %s", a, e.PodCIDR), "give pods others with --pod-cidr")
+			return fail(fmt.Sprintf("the host's address %s overlaps the pod range %s", a, e.PodCIDR), "choose another range with --pod-cidr")
 		}
 		if a.Masked().Overlaps(e.Services) {
-			return fail(fmt.Sprintf("the machine has the address %s, and services get theirs of %s", a, e.Services), "give services others with --service-cidr")
+			return fail(fmt.Sprintf("the host's address %s overlaps the Service range %s", a, e.Services), "choose another range with --service-cidr")
 		}
 	}
-	return ok(fmt.Sprintf("no address of this machine is in the way of the pods' %s and the services' %s", e.PodCIDR, e.Services))
+	return ok(fmt.Sprintf("no address of this host overlaps the pod range %s or the Service range %s", e.PodCIDR, e.Services))
 }
 
 const dnsPort = 53
@@ -536,20 +536,20 @@ func names(ctx context.Context, e *examination) Finding {
 	case err == nil && e.agent.PID == 0:
 		return ok(fmt.Sprintf("%s is free for the cluster's DNS", at))
 	case err == nil:
-		return fail(fmt.Sprintf("nobody answers at %s, the cluster's DNS: pods resolve no names", at), "look at the agent's log, "+log)
+		return fail(fmt.Sprintf("nothing listens at %s, the cluster's DNS address: pods cannot resolve names", at), "check the agent's log, "+log)
 	case !errors.Is(err, ErrTaken):
 		return unknown(err)
 	}
 	switch err := e.Names(ctx, at, e.Domain); {
 	case err == nil && e.agent.PID == 0:
-		return fail(fmt.Sprintf("%s: an agent answers there that has not the run directory %s", at, e.Dirs.Run), "look at it with its --run-dir")
+		return fail(fmt.Sprintf("%s is served by an agent whose run directory is not %s", at, e.Dirs.Run), "run \"troupe doctor\" with that agent's --run-dir")
 	case err == nil:
 		return ok(fmt.Sprintf("%s: the cluster's DNS, for %s", at, e.Domain))
 	case !errors.Is(err, ErrNotFound) && e.agent.PID != 0:
-		return warn(fmt.Sprintf("%s: the cluster's DNS does not answer: %v", at, err), "look at the agent's log, "+log)
+		return warn(fmt.Sprintf("%s: the cluster's DNS does not respond: %v", at, err), "check the agent's log, "+log)
 	}
-	return fail(fmt.Sprintf("%s: somebody else answers there, who does not know %s: pods resolve no names", at, e.Domain),
-		`make him listen on his own addresses alone ("ss -lntup" shows who it is), or name the agent's --cluster-domain`)
+	return fail(fmt.Sprintf("%s is used by another DNS server, which does not serve %s: pods cannot resolve names", at, e.Domain),
+		`configure that server to listen only on its own addresses ("ss -lntup" shows the process), or pass the agent's --cluster-domain`)
 }
 
 // longestSocket is what the kernel takes as a unix socket's path.
@@ -557,7 +557,7 @@ const longestSocket = 107
 
 func socket(ctx context.Context, e *examination) Finding {
 	if len(e.Socket) > longestSocket {
-		return fail(fmt.Sprintf("%s: longer than %d characters, which the kernel does not take", e.Socket, longestSocket), "name a shorter one with --socket, or a shorter --run-dir")
+		return fail(fmt.Sprintf("%s: a socket path must not be longer than %d characters", e.Socket, longestSocket), "choose a shorter --socket or --run-dir")
 	}
 	err := e.Listens(ctx, e.Socket)
 	switch {
@@ -566,9 +566,9 @@ func socket(ctx context.Context, e *examination) Finding {
 	case errors.Is(err, ErrNotRoot):
 		return unknown(err)
 	case err != nil:
-		return fail(fmt.Sprintf("%s: %v", e.Socket, err), "remove what is there: an agent listens at that path")
+		return fail(fmt.Sprintf("%s: %v", e.Socket, err), "delete that file: the agent needs the path for its socket")
 	case e.agent.PID == 0:
-		return fail(e.Socket+": somebody else listens there, no agent with the run directory "+e.Dirs.Run, "name another with --socket, or look at the agent that is there with its --run-dir")
+		return fail(e.Socket+" is used by another process, not by an agent with the run directory "+e.Dirs.Run, "choose another path with --socket, or pass the --run-dir of the agent that listens there")
 	}
 	return ok(fmt.Sprintf("%s: the agent, process %d", e.Socket, e.agent.PID))
 }
@@ -582,13 +582,13 @@ func agentReady(_ context.Context, e *examination) Finding {
 	case e.agentErr != nil && a.PID == 0:
 		return unknown(e.agentErr)
 	case e.agentErr != nil:
-		return fail(fmt.Sprintf("process %d does not answer: %v", a.PID, e.agentErr), "look at its log, "+log)
+		return fail(fmt.Sprintf("process %d does not respond: %v", a.PID, e.agentErr), "check its log, "+log)
 	case a.PID == 0:
-		return warn("none runs with the run directory "+e.Dirs.Run, `start one: troupe up --detach`)
+		return warn("no agent is running with the run directory "+e.Dirs.Run, `start one: troupe up --detach`)
 	case !a.Ready:
-		return fail(fmt.Sprintf("process %d runs, but node %s is not Ready: %s", a.PID, a.Node, a.NotReady), fmt.Sprintf("troupe describe node %s; the agent's log is %s", a.Node, log))
+		return fail(fmt.Sprintf("process %d is running, but node %s is not Ready: %s", a.PID, a.Node, a.NotReady), fmt.Sprintf("troupe describe node %s; the agent's log is %s", a.Node, log))
 	case a.Version != e.Version:
-		return warn(fmt.Sprintf("node %s is Ready, but the agent is %s and this command is %s", a.Node, a.Version, e.Version), fmt.Sprintf("start it anew, its pods go on: kill %d; troupe up --detach", a.PID))
+		return warn(fmt.Sprintf("node %s is Ready, but the agent is %s and this command is %s", a.Node, a.Version, e.Version), fmt.Sprintf("restart the agent, which leaves pods running: kill %d; troupe up --detach", a.PID))
 	}
 	return ok(fmt.Sprintf("process %d, node %s is Ready", a.PID, a.Node))
 }

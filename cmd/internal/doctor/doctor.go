@@ -1,6 +1,5 @@
-// Package doctor says whether a machine is fit to run an agent: a table of
-// checks over a small probe, each with what it found and, where that is not
-// well, what to do. It changes nothing on the machine.
+// Package doctor checks whether a host can run an agent. Each check reads the host through
+// a [Probe] and reports a finding, with a remedy if there is a problem. No check changes the host.
 package doctor
 
 import (
@@ -62,9 +61,9 @@ type Agent struct {
 
 // What a probe cannot tell.
 var (
-	ErrNotFound = errors.New("not there")
+	ErrNotFound = errors.New("not found")
 	ErrNotRoot  = errors.New("needs root")
-	ErrTaken    = errors.New("somebody else has it")
+	ErrTaken    = errors.New("already in use")
 )
 
 // Probe looks at the machine. Machine is the real one.
@@ -160,7 +159,7 @@ func fail(found, remedy string) Finding { return Finding{Status: Fail, Found: fo
 // unknown is the finding of what could not be looked at.
 func unknown(err error) Finding {
 	if errors.Is(err, ErrNotRoot) {
-		return warn("not looked at: that needs root", `run "troupe doctor" as root`)
+		return warn("not checked: requires root", `run "troupe doctor" as root`)
 	}
-	return warn("cannot be told: "+err.Error(), "look at it by hand")
+	return warn("cannot be checked: "+err.Error(), "check it manually")
 }

@@ -145,115 +145,115 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		remedy string // part of it
 		broken func(*fit, *Subject)
 	}{
-		"not root":                   {"rights", Warn, "not root", "as root", func(f *fit, _ *Subject) { f.root = false }},
+		"not root":                   {"rights", Warn, "not running as root", "as root", func(f *fit, _ *Subject) { f.root = false }},
 		"a capability is missing":    {"rights", Fail, "CAP_SYS_ADMIN", "container", func(f *fit, _ *Subject) { f.files["/proc/self/status"] = "CapEff:\t000001ffffdfffff\n" }},
 		"CAP_SYS_RESOURCE missing":   {"rights", Warn, "CAP_SYS_RESOURCE", "capability", func(f *fit, _ *Subject) { f.files["/proc/self/status"] = "CapEff:\t000001fffeffffff\n" }},
-		"no rights to be read":       {"rights", Warn, "cannot be told", "by hand", func(f *fit, _ *Subject) { f.files["/proc/self/status"] = "nothing" }},
+		"no rights to be read":       {"rights", Warn, "cannot be checked", "manually", func(f *fit, _ *Subject) { f.files["/proc/self/status"] = "nothing" }},
 		"an ancient kernel":          {"kernel", Fail, "4.19.0", "newer kernel", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/osrelease"] = "4.19.0-26-amd64\n" }},
 		"an old kernel":              {"kernel", Fail, "5.4.0", "newer kernel", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/osrelease"] = "5.4.0\n" }},
-		"a kernel without a number":  {"kernel", Warn, "cannot be told", "by hand", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/osrelease"] = "mine\n" }},
+		"a kernel without a number":  {"kernel", Warn, "cannot be checked", "manually", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/osrelease"] = "mine\n" }},
 		"cgroups v2 without memory":  {"cgroups", Fail, "version 2 without memory", "cgroup_enable=memory", func(f *fit, _ *Subject) { f.files["/sys/fs/cgroup/cgroup.controllers"] = "cpu pids io cpuset" }},
-		"cgroups v2 without cpu":     {"cgroups", Fail, "version 2 without cpu", "turn them on", func(f *fit, _ *Subject) { f.files["/sys/fs/cgroup/cgroup.controllers"] = "memory pids" }},
+		"cgroups v2 without cpu":     {"cgroups", Fail, "version 2 without cpu", "enable these controllers", func(f *fit, _ *Subject) { f.files["/sys/fs/cgroup/cgroup.controllers"] = "memory pids" }},
 		"cgroups v2 without hugetlb": {"cgroups", OK, "hugetlb", "", func(f *fit, _ *Subject) { f.files["/sys/fs/cgroup/cgroup.controllers"] = "memory pids cpu cpuset io" }},
-		"no cgroups": {"cgroups", Fail, "no control groups", "mount", func(f *fit, _ *Subject) {
+		"no cgroups": {"cgroups", Fail, "no cgroups are mounted", "mount", func(f *fit, _ *Subject) {
 			delete(f.files, "/sys/fs/cgroup/cgroup.controllers")
 			f.files["/proc/self/mounts"] = "proc /proc proc rw 0 0\n"
 		}},
-		"cgroups v1 without devices": {"cgroups", Fail, "version 1 without devices", "turn them on", func(f *fit, _ *Subject) {
+		"cgroups v1 without devices": {"cgroups", Fail, "version 1 without devices", "enable these controllers", func(f *fit, _ *Subject) {
 			delete(f.files, "/sys/fs/cgroup/cgroup.controllers")
 			f.files["/proc/self/mounts"] = v1
 		}},
-		"cgroups v1, hybrid": {"cgroups", OK, "version 1, version 2 beside it", "", func(f *fit, _ *Subject) {
+		"cgroups v1, hybrid": {"cgroups", OK, "version 1, with version 2 also mounted", "", func(f *fit, _ *Subject) {
 			delete(f.files, "/sys/fs/cgroup/cgroup.controllers")
 			f.files["/proc/self/mounts"] = v1 + "cgroup /sys/fs/cgroup/devices cgroup rw,devices 0 0\ncgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0\n"
 		}},
-		"no overlay": {"overlay", Fail, "no overlay", "modprobe", func(f *fit, _ *Subject) { f.files["/proc/filesystems"] = "\text4\n" }},
+		"no overlay": {"overlay", Fail, "does not support overlay", "modprobe", func(f *fit, _ *Subject) { f.files["/proc/filesystems"] = "\text4\n" }},
 		"overlay as a module": {"overlay", OK, "module", "", func(f *fit, _ *Subject) {
 			f.files["/proc/filesystems"] = "\text4\n"
 			f.files["/lib/modules/6.1.0-18-amd64/modules.dep"] = "kernel/fs/overlayfs/overlay.ko:\n"
 		}},
-		"no namespaces":   {"namespaces", Fail, "make namespaces", "CONFIG_NET_NS", func(f *fit, _ *Subject) { f.namespaces = errors.New("make namespaces: invalid argument") }},
+		"no namespaces":   {"namespaces", Fail, "create namespaces", "CONFIG_NET_NS", func(f *fit, _ *Subject) { f.namespaces = errors.New("create namespaces: invalid argument") }},
 		"no veth":         {"links", Fail, "not supported", "modprobe veth", func(f *fit, _ *Subject) { f.links = errors.New("not supported") }},
-		"links need root": {"links", Warn, "needs root", "as root", func(f *fit, _ *Subject) { f.links = ErrNotRoot }},
-		"no nftables":     {"nftables", Fail, "no such file", "nf_tables", func(f *fit, _ *Subject) { f.nftables = errors.New("make NAT rules: no such file") }},
+		"links need root": {"links", Warn, "requires root", "as root", func(f *fit, _ *Subject) { f.links = ErrNotRoot }},
+		"no nftables":     {"nftables", Fail, "no such file", "nf_tables", func(f *fit, _ *Subject) { f.nftables = errors.New("create NAT rules: no such file") }},
 		"a firewall for itself": {"firewall", Warn, "chain forward", "accept", func(f *fit, _ *Subject) {
 			f.firewalls.Left = []netproxy.Barrier{{Firewall: "chain forward", Why: "owned", Remedy: "accept pods"}}
 		}},
-		"a firewall without an agent": {"firewall", OK, "will make room for pods in chain FORWARD", "", func(f *fit, _ *Subject) {
+		"a firewall without an agent": {"firewall", OK, "will add allow rules for pods to chain FORWARD", "", func(f *fit, _ *Subject) {
 			f.firewalls.Made, f.agent, f.listens, f.free = []string{"chain FORWARD"}, Agent{}, ErrNotFound, nil
 		}},
-		"a firewall beside an agent": {"firewall", Warn, "no room for pods in chain FORWARD", "log", func(f *fit, _ *Subject) { f.firewalls.Made = []string{"chain FORWARD"} }},
-		"no shim":                    {"programs", Warn, "does not stand beside /bin/trouped", "put it there", func(f *fit, _ *Subject) { delete(f.programs, "containerd-shim-troupe-v2") }},
-		"no keeper":                  {"programs", Fail, "troupe-keeper: not there", "PATH", func(f *fit, _ *Subject) { delete(f.programs, "troupe-keeper") }},
+		"a firewall beside an agent": {"firewall", Warn, "allow rules for pods are missing in chain FORWARD", "log", func(f *fit, _ *Subject) { f.firewalls.Made = []string{"chain FORWARD"} }},
+		"no shim":                    {"programs", Warn, "is not in the same directory as /bin/trouped", "install it in that directory", func(f *fit, _ *Subject) { delete(f.programs, "containerd-shim-troupe-v2") }},
+		"no keeper":                  {"programs", Fail, "troupe-keeper: not found", "PATH", func(f *fit, _ *Subject) { delete(f.programs, "troupe-keeper") }},
 		"an old containerd":          {"containerd", Fail, "1.5.9", "newer containerd", func(f *fit, _ *Subject) { f.containerd = "v1.5.9" }},
-		"containerd of no version":   {"containerd", Warn, "unknown", "by hand", func(f *fit, _ *Subject) { f.containerd = "unknown" }},
-		"no containerd at all":       {"containerd", Fail, "no containerd", "apt-get install containerd", func(f *fit, _ *Subject) { f.connect = ErrNotFound; delete(f.programs, "containerd") }},
-		"containerd does not run":    {"containerd", OK, "runs one itself", "", func(f *fit, _ *Subject) { f.connect = ErrNotFound }},
+		"containerd of no version":   {"containerd", Warn, "unknown", "manually", func(f *fit, _ *Subject) { f.containerd = "unknown" }},
+		"no containerd at all":       {"containerd", Fail, "neither running nor installed", "apt-get install containerd", func(f *fit, _ *Subject) { f.connect = ErrNotFound; delete(f.programs, "containerd") }},
+		"containerd does not run":    {"containerd", OK, "runs its own instance", "", func(f *fit, _ *Subject) { f.connect = ErrNotFound }},
 		"containerd does not speak":  {"containerd", Warn, "timeout", "systemctl", func(f *fit, _ *Subject) { f.connect = errors.New("timeout") }},
-		"the agent's own went with it": {"containerd", OK, "containerd: the agent runs one itself", "", func(f *fit, s *Subject) {
+		"the agent's own went with it": {"containerd", OK, "containerd: the agent runs its own instance", "", func(f *fit, s *Subject) {
 			f.agent, f.listens, f.free = Agent{}, ErrNotFound, nil
 			f.connect, s.Containerd, s.Private = ErrNotFound, "/run/t/containerd/containerd.sock", true
 		}},
-		"the agent's own is away": {"containerd", Fail, "the agent's own: not there", "its log", func(f *fit, s *Subject) {
+		"the agent's own is away": {"containerd", Fail, "the agent's own containerd: not found", "its log", func(f *fit, s *Subject) {
 			f.connect, s.Containerd, s.Private = ErrNotFound, "/run/t/containerd/containerd.sock", true
 		}},
-		"the one asked for is away": {"containerd", Fail, "/c.sock: not there", "--containerd", func(f *fit, s *Subject) { f.connect, s.Containerd = ErrNotFound, "/c.sock" }},
-		"containerd needs root":     {"containerd", Warn, "needs root", "as root", func(f *fit, _ *Subject) { f.connect = ErrNotRoot }},
-		"no runc":                   {"runc", Fail, "runc: not there", "apt-get install runc", func(f *fit, _ *Subject) { delete(f.programs, "runc") }},
+		"the one asked for is away": {"containerd", Fail, "/c.sock: not found", "--containerd", func(f *fit, s *Subject) { f.connect, s.Containerd = ErrNotFound, "/c.sock" }},
+		"containerd needs root":     {"containerd", Warn, "requires root", "as root", func(f *fit, _ *Subject) { f.connect = ErrNotRoot }},
+		"no runc":                   {"runc", Fail, "runc: not found", "apt-get install runc", func(f *fit, _ *Subject) { delete(f.programs, "runc") }},
 		"a broken runc":             {"runc", Fail, "exec format", "--reinstall", func(f *fit, _ *Subject) { f.outputErr = errors.New("exec format error") }},
 		"an old runc":               {"runc", Warn, "1.0.2", "newer runc", func(f *fit, _ *Subject) { f.output = "runc version 1.0.2\n" }},
-		"a silent runc":             {"runc", Warn, "says nothing", "by hand", func(f *fit, _ *Subject) { f.output = "\n" }},
-		"a full disk":               {"disk", Fail, "nothing new", "--data-dir", func(f *fit, _ *Subject) { f.rooms["/data"] = Room{Free: 1<<30 - 1, Total: 100 << 30} }},
+		"a silent runc":             {"runc", Warn, "printed nothing", "manually", func(f *fit, _ *Subject) { f.output = "\n" }},
+		"a full disk":               {"disk", Fail, "rejects new data", "--data-dir", func(f *fit, _ *Subject) { f.rooms["/data"] = Room{Free: 1<<30 - 1, Total: 100 << 30} }},
 		"a read-only disk":          {"disk", Fail, "/data is on a file system that is mounted read-only", "remount,rw", func(f *fit, _ *Subject) { f.rooms["/data"] = Room{Free: 50 << 30, Total: 100 << 30, ReadOnly: true} }},
 		"a read-only run directory": {"disk", Fail, "/run/t is on", "--run-dir", func(f *fit, _ *Subject) { f.rooms["/run/t"] = Room{Free: 1 << 30, Total: 1 << 30, ReadOnly: true} }},
-		"a nearly full disk":        {"disk", Warn, "fill soon", "--data-dir", func(f *fit, _ *Subject) { f.rooms["/data"] = Room{Free: 1 << 30, Total: 10 << 30} }},
-		"no files left": {"disk", Warn, "3 of 1000 files", "small files", func(f *fit, _ *Subject) {
+		"a nearly full disk":        {"disk", Warn, "fill quickly", "--data-dir", func(f *fit, _ *Subject) { f.rooms["/data"] = Room{Free: 1 << 30, Total: 10 << 30} }},
+		"no files left": {"disk", Warn, "3 of 1000 inodes", "unneeded files", func(f *fit, _ *Subject) {
 			f.rooms["/data"] = Room{Free: 50 << 30, Total: 100 << 30, FreeFiles: 3, TotalFiles: 1000}
 		}},
 		"a full run directory":      {"disk", Fail, "/run/t", "--run-dir", func(f *fit, _ *Subject) { f.rooms["/run/t"] = Room{Free: 1 << 20} }},
 		"a disk too full for pods":  {"disk", Fail, "no new pods", "--data-dir", func(f *fit, _ *Subject) { f.rooms["/data"] = Room{Free: 7 << 30, Total: 100 << 30} }},
 		"little memory":             {"memory", Warn, "195 MiB", "memory", func(f *fit, _ *Subject) { f.files["/proc/meminfo"] = "MemAvailable: 200000 kB\n" }},
-		"too little memory":         {"memory", Fail, "no new pods", "memory", func(f *fit, _ *Subject) { f.files["/proc/meminfo"] = "MemAvailable: 100000 kB\n" }},
+		"too little memory":         {"memory", Fail, "only pods that request", "memory", func(f *fit, _ *Subject) { f.files["/proc/meminfo"] = "MemAvailable: 100000 kB\n" }},
 		"hardly any open files":     {"limits", Fail, "512", "LimitNOFILE", func(f *fit, _ *Subject) { f.openFiles = 512 }},
 		"few open files":            {"limits", Warn, "4096 open files", "ulimit", func(f *fit, _ *Subject) { f.openFiles = 4096 }},
 		"few inotify instances":     {"limits", Warn, "8 inotify", "sysctl -w fs.inotify.max_user_instances=512", func(f *fit, _ *Subject) { f.files["/proc/sys/fs/inotify/max_user_instances"] = "8\n" }},
 		"few processes":             {"limits", Warn, "4096 processes", "kernel.pid_max", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/pid_max"] = "4096\n" }},
-		"a clock that never was":    {"clock", Fail, "1970", "set it", func(f *fit, _ *Subject) { f.now = time.Unix(0, 0) }},
-		"a clock that nobody keeps": {"clock", Warn, "nobody", "chrony", func(f *fit, _ *Subject) { f.kept = false }},
+		"a clock that never was":    {"clock", Fail, "1970", "set the clock", func(f *fit, _ *Subject) { f.now = time.Unix(0, 0) }},
+		"a clock that nobody keeps": {"clock", Warn, "not synchronised", "chrony", func(f *fit, _ *Subject) { f.kept = false }},
 		"a name that is none":       {"name", Fail, "my_machine", "--name", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/hostname"] = "my_machine\n" }},
 		"a given name that is none": {"name", Fail, "A", "--name", func(_ *fit, s *Subject) { s.Name = "A" }},
-		"a resolver of its own":     {"resolver", Warn, "127.0.0.53", "name a server", func(f *fit, _ *Subject) { f.files["/etc/resolv.conf"] = "nameserver 127.0.0.53\n" }},
+		"a resolver of its own":     {"resolver", Warn, "127.0.0.53", "add a nameserver", func(f *fit, _ *Subject) { f.files["/etc/resolv.conf"] = "nameserver 127.0.0.53\n" }},
 		"systemd's resolver": {"resolver", OK, "192.0.2.9", "", func(f *fit, _ *Subject) {
 			f.files["/etc/resolv.conf"], f.files["/run/systemd/resolve/resolv.conf"] = "nameserver 127.0.0.53\n", "nameserver 192.0.2.9\n"
 		}},
 		"a free port for names":  {"names", OK, "10.96.0.10:53 is free", "", func(f *fit, _ *Subject) { f.agent, f.listens, f.free = Agent{}, ErrNotFound, nil }},
-		"somebody else's names":  {"names", Fail, "somebody else", "ss -lntup", func(f *fit, _ *Subject) { f.agent, f.listens, f.names = Agent{}, ErrNotFound, ErrNotFound }},
-		"another agent's names":  {"names", Fail, "an agent answers there", "--run-dir", func(f *fit, _ *Subject) { f.agent, f.listens = Agent{}, ErrNotFound }},
-		"names of another":       {"names", Fail, "does not know cluster.local", "--cluster-domain", func(f *fit, _ *Subject) { f.names = ErrNotFound }},
+		"somebody else's names":  {"names", Fail, "another DNS server", "ss -lntup", func(f *fit, _ *Subject) { f.agent, f.listens, f.names = Agent{}, ErrNotFound, ErrNotFound }},
+		"another agent's names":  {"names", Fail, "served by an agent", "--run-dir", func(f *fit, _ *Subject) { f.agent, f.listens = Agent{}, ErrNotFound }},
+		"names of another":       {"names", Fail, "does not serve cluster.local", "--cluster-domain", func(f *fit, _ *Subject) { f.names = ErrNotFound }},
 		"names that come late":   {"names", Warn, "i/o timeout", "/data/trouped.log", func(f *fit, _ *Subject) { f.names = errors.New("i/o timeout") }},
-		"an agent without names": {"names", Fail, "nobody answers", "/data/trouped.log", func(f *fit, _ *Subject) { f.free = nil }},
-		"a port of root":         {"names", Warn, "needs root", "as root", func(f *fit, _ *Subject) { f.free = ErrNotRoot }},
-		"no resolver":            {"resolver", Warn, "names no server", "add", func(f *fit, _ *Subject) { f.files["/etc/resolv.conf"] = "# none\n" }},
-		"no resolv.conf":         {"resolver", Warn, "no /etc/resolv.conf", "write one", func(f *fit, _ *Subject) { delete(f.files, "/etc/resolv.conf") }},
+		"an agent without names": {"names", Fail, "nothing listens", "/data/trouped.log", func(f *fit, _ *Subject) { f.free = nil }},
+		"a port of root":         {"names", Warn, "requires root", "as root", func(f *fit, _ *Subject) { f.free = ErrNotRoot }},
+		"no resolver":            {"resolver", Warn, "lists no nameserver", "add", func(f *fit, _ *Subject) { f.files["/etc/resolv.conf"] = "# none\n" }},
+		"no resolv.conf":         {"resolver", Warn, "no /etc/resolv.conf", "create it", func(f *fit, _ *Subject) { delete(f.files, "/etc/resolv.conf") }},
 		"an address in the way":  {"addresses", Fail, "10.244.7.1/24", "--pod-cidr", func(f *fit, _ *Subject) { f.addrs = append(f.addrs, netip.MustParsePrefix("10.244.7.1/24")) }},
 		"services within a link": {"addresses", Fail, "10.96.5.1/20", "--service-cidr", func(f *fit, _ *Subject) { f.addrs = append(f.addrs, netip.MustParsePrefix("10.96.5.1/20")) }},
 		"pods within a link":     {"addresses", Fail, "10.0.0.1/8", "--pod-cidr", func(f *fit, _ *Subject) { f.addrs = append(f.addrs, netip.MustParsePrefix("10.0.0.1/8")) }},
 		"a long socket":          {"socket", Fail, "longer than 107", "--socket", func(_ *fit, s *Subject) { s.Socket = "/" + strings.Repeat("x", 107) }},
 		"a free socket":          {"socket", OK, "free", "", func(f *fit, _ *Subject) { f.listens = ErrNotFound }},
-		"a socket of another":    {"socket", Fail, "somebody else", "--socket", func(f *fit, _ *Subject) { f.agent, f.free = Agent{}, nil }},
-		"a socket that is none":  {"socket", Fail, "refused", "remove", func(f *fit, _ *Subject) { f.listens = errors.New("connection refused") }},
-		"a socket of root":       {"socket", Warn, "needs root", "as root", func(f *fit, _ *Subject) { f.listens = ErrNotRoot }},
+		"a socket of another":    {"socket", Fail, "another process", "--socket", func(f *fit, _ *Subject) { f.agent, f.free = Agent{}, nil }},
+		"a socket that is none":  {"socket", Fail, "refused", "delete", func(f *fit, _ *Subject) { f.listens = errors.New("connection refused") }},
+		"a socket of root":       {"socket", Warn, "requires root", "as root", func(f *fit, _ *Subject) { f.listens = ErrNotRoot }},
 		"a damaged journal": {"data", Fail, "entry 7 is missing", "troupe recover", func(f *fit, _ *Subject) {
 			f.data, f.dataErr = place.DataCheck{Refused: true, Found: "entry 7 is missing", Remedy: "troupe recover"}, nil
 		}},
 		"damage that is repaired": {"data", Warn, "machine.crt", "start the agent", func(f *fit, _ *Subject) {
 			f.data, f.dataErr = place.DataCheck{Found: "machine.crt is missing", Remedy: "start the agent"}, nil
 		}},
-		"no agent":                   {"agent", Warn, "none runs", "troupe up", func(f *fit, _ *Subject) { f.agent, f.listens, f.free = Agent{}, ErrNotFound, nil }},
+		"no agent":                   {"agent", Warn, "no agent is running", "troupe up", func(f *fit, _ *Subject) { f.agent, f.listens, f.free = Agent{}, ErrNotFound, nil }},
 		"an agent that is not Ready": {"agent", Fail, "containerd is away", "describe node n1", func(f *fit, _ *Subject) { f.agent.Ready, f.agent.NotReady = false, "containerd is away" }},
-		"an agent that is silent":    {"agent", Fail, "process 7 does not answer: deadline", "/data/trouped.log", func(f *fit, _ *Subject) { f.agentErr = errors.New("deadline") }},
-		"an agent of another time":   {"agent", Warn, "the agent is v0 and this command is v1", "its pods go on: kill 7", func(f *fit, _ *Subject) { f.agent.Version = "v0" }},
-		"an agent of root":           {"agent", Warn, "needs root", "as root", func(f *fit, _ *Subject) { f.agentErr = ErrNotRoot }},
+		"an agent that is silent":    {"agent", Fail, "process 7 does not respond: deadline", "/data/trouped.log", func(f *fit, _ *Subject) { f.agentErr = errors.New("deadline") }},
+		"an agent of another time":   {"agent", Warn, "the agent is v0 and this command is v1", "leaves pods running: kill 7", func(f *fit, _ *Subject) { f.agent.Version = "v0" }},
+		"an agent of root":           {"agent", Warn, "requires root", "as root", func(f *fit, _ *Subject) { f.agentErr = ErrNotRoot }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, s := well(), subject

@@ -112,7 +112,7 @@ func (Machine) Links() error {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = "a"
 		if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: "b"}); err != nil {
-			return fmt.Errorf("make a pair of links: %w", err)
+			return fmt.Errorf("create a veth pair: %w", err)
 		}
 		return nil
 	})
@@ -122,7 +122,7 @@ func (Machine) Links() error {
 func (Machine) Nftables() error {
 	return apart(unix.CLONE_NEWNET, func() error {
 		if err := nft.New(0).Change(context.Background(), everyRule()); err != nil {
-			return fmt.Errorf("make NAT rules: %w", err)
+			return fmt.Errorf("create NAT rules: %w", err)
 		}
 		return nil
 	})
@@ -160,7 +160,7 @@ func apart(flags int, f func() error) error {
 	}
 	return thread.Apart(func() error {
 		if err := unix.Unshare(flags); err != nil {
-			return fmt.Errorf("make namespaces: %w", err)
+			return fmt.Errorf("create namespaces: %w", err)
 		}
 		return f()
 	})

@@ -1,8 +1,8 @@
-// Package english spares a command in English the load of the translations of
-// kubectl's texts: those of English say what stands in the code, and unpacking
-// them was half of the time that "troupe" took to start. It is imported for
-// that alone, and must be initialized before kubectl's commands, which translate
-// as they are: packages are initialized in the order of their import paths.
+// Package english skips loading kubectl's translations in an English locale. They equal the
+// texts in the code, and unpacking them would take half of the start-up time of "troupe".
+//
+// Import it for its side effect. It must be initialized before kubectl's command packages,
+// which translate during initialization; Go initializes packages in import path order.
 package english
 
 import (

@@ -76,7 +76,7 @@ func At(socket string) (d Dirs, known bool, err error) {
 		return d, false, err
 	}
 	if owner := info.Sys().(*syscall.Stat_t).Uid; owner != 0 && int(owner) != os.Geteuid() {
-		return d, false, fmt.Errorf("%s is of user %d, no agent's: remove it", path, owner)
+		return d, false, fmt.Errorf("%s is owned by user %d, so no agent wrote it: delete it", path, owner)
 	}
 	if err := json.NewDecoder(f).Decode(&d); err != nil {
 		return d, false, fmt.Errorf("%s: %w", path, err)
@@ -118,7 +118,7 @@ func Listener(socket string) int {
 
 // ErrElsewhere is a socket of which nothing says that it is of the agent with the
 // directories that were found.
-var ErrElsewhere = errors.New("give --data-dir and --run-dir of the agent that is meant")
+var ErrElsewhere = errors.New("specify the agent with --data-dir and --run-dir")
 
 // Find is where the agent lives that somebody speaks of by some of its
 // directories, by its socket, by both or by nothing: what is not said is empty. The
@@ -137,7 +137,7 @@ func Find(said Dirs, socket string) (d Dirs, at string, err error) {
 		if known {
 			for flag, dir := range map[string][2]string{"--data-dir": {said.Data, home.Data}, "--run-dir": {said.Run, home.Run}} {
 				if dir[0] != "" && !Same(dir[0], dir[1]) {
-					return d, "", fmt.Errorf("the agent at %s has %s %s, not %s: give the directories and the socket of one agent", ask, flag, dir[1], dir[0])
+					return d, "", fmt.Errorf("the agent at %s has %s %s, not %s: the directories and the socket must belong to the same agent", ask, flag, dir[1], dir[0])
 				}
 			}
 			return home, ask, nil
@@ -166,11 +166,11 @@ func Find(said Dirs, socket string) (d Dirs, at string, err error) {
 	case listener != 0 && listener == running:
 		return d, socket, nil
 	case listener != 0:
-		err = fmt.Errorf("process %d listens at %s, which is not the agent with the data directory %s: %w", listener, socket, d.Data, ErrElsewhere)
+		err = fmt.Errorf("process %d listens at %s, but is not the agent with the data directory %s: %w", listener, socket, d.Data, ErrElsewhere)
 	case known && last.Socket != "":
 		err = fmt.Errorf("the agent with the data directory %s listens at %s, not at %s: %w", d.Data, own, socket, ErrElsewhere)
 	case said.Data == "":
-		err = fmt.Errorf("nothing says which agent %s is of, and the one with the data directory %s may be another: %w", socket, d.Data, ErrElsewhere)
+		err = fmt.Errorf("cannot determine whether the socket %s belongs to the agent with the data directory %s: %w", socket, d.Data, ErrElsewhere)
 	}
 	return d, socket, err
 }

@@ -59,7 +59,7 @@ func TestAnAgentIsFoundByWhatIsSaidOfIt(t *testing.T) {
 		"socket and run directory of two":    {said: place.Dirs{Run: b.Run}, socket: a.Socket(), wrong: a.Run + ", not " + b.Run},
 		"data and run directory of two":      {said: place.Dirs{Data: b.Data, Run: a.Run}, wrong: a.Data + ", not " + b.Data},
 		"a socket that is not its own":       {said: b, socket: dir + "/x", wrong: "listens at " + dir + "/sockets/b, not at " + dir + "/x", unsure: true},
-		"a socket of nobody":                 {socket: dir + "/x", wrong: "nothing says which agent " + dir + "/x is of", unsure: true},
+		"a socket of nobody":                 {socket: dir + "/x", wrong: "cannot determine whether the socket " + dir + "/x belongs to", unsure: true},
 		"a socket of somebody else":          {said: old, socket: dir + "/silent", wrong: "listens at " + dir + "/silent", unsure: true},
 	} {
 		got, at, err := place.Find(c.said, c.socket)

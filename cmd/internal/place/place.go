@@ -1,5 +1,5 @@
-// Package place says where an agent keeps its things on a machine, so that
-// the agent and whoever stops or removes it look in the same places.
+// Package place defines the layout of an agent's data and run directories. The agent and the
+// commands that inspect, stop or remove it share these paths and locks.
 package place
 
 import (
@@ -43,19 +43,19 @@ type Dirs struct {
 func (d Dirs) Resolve() (Dirs, error) {
 	for flag, dir := range map[string]*string{"--data-dir": &d.Data, "--run-dir": &d.Run} {
 		if *dir == "" {
-			return d, fmt.Errorf("%s is empty: name a directory", flag)
+			return d, fmt.Errorf("%s is empty: specify a directory", flag)
 		}
 		path, err := resolve(*dir)
 		if err != nil {
 			return d, fmt.Errorf("%s: %w", flag, err)
 		}
 		if strings.Count(path, "/") < 2 {
-			return d, fmt.Errorf("%s %s is a directory of the system: \"troupe down\" removes it, so give the agent one of its own, such as %s", flag, path, filepath.Join(path, "troupe"))
+			return d, fmt.Errorf("%s %s is a system directory, which \"troupe down\" would delete: use a dedicated directory, such as %s", flag, path, filepath.Join(path, "troupe"))
 		}
 		*dir = path
 	}
 	if d.Data == d.Run || strings.HasPrefix(d.Data, d.Run+"/") {
-		return d, fmt.Errorf("--data-dir %s stands in --run-dir %s, which \"troupe down\" removes: choose another", d.Data, d.Run)
+		return d, fmt.Errorf("--data-dir %s is inside --run-dir %s, which \"troupe down\" deletes: choose another directory", d.Data, d.Run)
 	}
 	return d, nil
 }
@@ -101,7 +101,7 @@ func onlyHolds(flag, dir string, known []string) error {
 	}
 	for _, e := range entries {
 		if !slices.Contains(known, e.Name()) && !strings.HasPrefix(e.Name(), "seal.key.new-") && !onlyDisks(filepath.Join(dir, e.Name())) {
-			return fmt.Errorf("%s %s holds %q, which is not of an agent; \"troupe down\" removes the directory, so give the agent one of its own, such as %s",
+			return fmt.Errorf("%s %s contains %q, which does not belong to an agent and which \"troupe down\" would delete: use a dedicated directory, such as %s",
 				flag, dir, e.Name(), filepath.Join(dir, "troupe"))
 		}
 	}
@@ -202,7 +202,7 @@ func (d Dirs) Lock() (unlock func(), err error) {
 func (d Dirs) Lockfile() string { return filepath.Join(d.Data, "lock") }
 
 // ErrTaken is a data directory that an agent runs on.
-var ErrTaken = errors.New("another agent runs on it: stop that with \"troupe down\", or give this one another with --data-dir")
+var ErrTaken = errors.New("in use by another agent: stop that agent with \"troupe down\", or choose another --data-dir")
 
 // Taken tells whether an agent runs on the data directory, or is about to: it
 // may have no process id file yet. It is in no agent's way.

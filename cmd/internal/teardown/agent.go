@@ -44,7 +44,7 @@ func Find(dirs place.Dirs) (*Agent, error) {
 // settings of the other.
 func (a *Agent) isOne() error {
 	if a.CameUp && a.Settings.RunDir != a.Dirs.Run {
-		return fmt.Errorf("the agent with the data directory %s has the run directory %s, not %s: give both", a.Dirs.Data, a.Settings.RunDir, a.Dirs.Run)
+		return fmt.Errorf("the agent with the data directory %s has the run directory %s, not %s: specify both --data-dir and --run-dir", a.Dirs.Data, a.Settings.RunDir, a.Dirs.Run)
 	}
 	pid, err := a.Dirs.PID()
 	if err != nil || pid == 0 {
@@ -52,7 +52,7 @@ func (a *Agent) isOne() error {
 	}
 	taken, err := a.Dirs.Taken() // by that process, then
 	if err == nil && (!a.CameUp || !taken) {
-		err = fmt.Errorf("the agent with the run directory %s, process %d, has another data directory than %s: give both", a.Dirs.Run, pid, a.Dirs.Data)
+		err = fmt.Errorf("the agent with the run directory %s, process %d, does not use the data directory %s: specify both --data-dir and --run-dir", a.Dirs.Run, pid, a.Dirs.Data)
 	}
 	return err
 }

@@ -55,7 +55,7 @@ func (r *removal) podProcesses(ctx context.Context) error {
 // limit take minutes.
 func (r *removal) unlimit() error {
 	if err := cgroup.LiftAllCPU(r.Settings.CgroupParent); err != nil {
-		return fmt.Errorf("let the pods use more CPU for their end: %w", err)
+		return fmt.Errorf("lift the pods' CPU limits for termination: %w", err)
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func (r *removal) cgroups(context.Context) error {
 // cgroupDirs are the directories of the named cgroup, one in each hierarchy.
 func cgroupDirs(name string) ([]string, error) {
 	if strings.Trim(filepath.Clean("/"+name), "/") == "" {
-		return nil, fmt.Errorf("cgroup parent %q: that is the whole machine", name)
+		return nil, fmt.Errorf("cgroup parent %q is the host's root cgroup", name)
 	}
 	mounts, err := mountinfo.GetMounts(mountinfo.FSTypeFilter("cgroup", "cgroup2"))
 	if err != nil {

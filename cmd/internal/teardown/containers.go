@@ -39,7 +39,7 @@ func (a *Agent) withContainerd(ctx context.Context, f func(context.Context, *con
 			a.Orphaned = true
 			return nil
 		}
-		return fmt.Errorf("containerd does not answer at %s: start it and call \"troupe down\" again: %w", a.Settings.Containerd, err)
+		return fmt.Errorf("containerd does not respond at %s: start it and run \"troupe down\" again: %w", a.Settings.Containerd, err)
 	}
 	return f(namespaces.WithNamespace(ctx, a.Settings.ContainerdNamespace), c)
 }

@@ -73,7 +73,7 @@ func removeTree(dir string) error {
 		return err
 	}
 	if len(mounts) > 0 {
-		return fmt.Errorf("%s is still a mount: unmount it and call \"troupe down\" again", mounts[0].Mountpoint)
+		return fmt.Errorf("%s is still mounted: unmount it and run \"troupe down\" again", mounts[0].Mountpoint)
 	}
 	return os.RemoveAll(dir)
 }
@@ -90,7 +90,7 @@ func (r *removal) runcState(context.Context) error {
 // that were killed without containerd are still there.
 func removeRuncState(root, namespace string) error {
 	if namespace == "" || namespace == "." || namespace == ".." || strings.Contains(namespace, "/") {
-		return fmt.Errorf("containerd namespace %q: no name", namespace)
+		return fmt.Errorf("containerd namespace %q is not a valid name", namespace)
 	}
 	return os.RemoveAll(filepath.Join(root, namespace))
 }

@@ -101,7 +101,7 @@ func end(ctx context.Context, pids []int, still func(pid int) bool) error {
 	return err
 }
 
-var errStillThere = errors.New("still there")
+var errStillThere = errors.New("still running")
 
 // endBy sends a signal and waits for up to stopWait until the processes are gone.
 func endBy(ctx context.Context, pids []int, still func(pid int) bool, signal syscall.Signal) error {
@@ -115,7 +115,7 @@ func endBy(ctx context.Context, pids []int, still func(pid int) bool, signal sys
 	}
 	for deadline := time.Now().Add(stopWait); slices.ContainsFunc(pids, still); {
 		if time.Now().After(deadline) {
-			return fmt.Errorf("processes %v after %s: %w; /proc/PID/stack says what holds them", pids, signal, errStillThere)
+			return fmt.Errorf("processes %v after %s: %w; /proc/PID/stack shows where they are blocked", pids, signal, errStillThere)
 		}
 		select {
 		case <-ctx.Done():

@@ -1,6 +1,5 @@
-// Package teardown ends an agent of this machine with all that it runs, and removes
-// all that it made, without its help: it may be dead. What is the agent's is known
-// by its directories and its settings alone.
+// Package teardown stops an agent and its pods, and removes what the agent created on the
+// host. It works from the agent's directories and saved settings, so the agent need not be running.
 package teardown
 
 import (
