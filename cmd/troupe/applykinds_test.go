@@ -27,7 +27,7 @@ acts: 5
 func TestAKindAndItsObjectsAreAppliedAtOnce(t *testing.T) {
 	s := apiservertest.StartControl(t, nil)
 	all := play + "---\n" + pod + "---\n" + plays + "---\n" + strings.Replace(play, "hamlet", "othello", 1)
-	troupe(t, s.Socket, all, "apply", "--dry-run=server", "-f", "-").failed(t, 1, "no kind Play")
+	troupe(t, s.Socket, all, "apply", "--dry-run=server", "-f", "-").failed(t, 1, `no matches for kind "Play"`)
 	r := troupe(t, s.Socket, all, "apply", "-f", "-")
 	r.has(t, "pod/one created\n", "plays.example.com created\n", "play.example.com/hamlet created\n", "play.example.com/othello created\n")
 	if r.err != "" || strings.Count(r.out, "\n") != 4 {
@@ -38,7 +38,7 @@ func TestAKindAndItsObjectsAreAppliedAtOnce(t *testing.T) {
 	other := strings.NewReplacer("play", "opera", "Play", "Opera")
 	strange := strings.Replace(play, "Play", "Musical", 1)
 	r = troupe(t, s.Socket, other.Replace(plays+"---\n"+play)+"---\n"+strange, "apply", "-f", "-")
-	r.failed(t, 1, "no kind Musical")
+	r.failed(t, 1, `no matches for kind "Musical"`)
 	if !strings.Contains(r.out, "opera.example.com/hamlet created") || strings.Contains(r.err, "Opera") {
 		t.Errorf("beside a kind that nobody defines: %s%s", r.out, r.err)
 	}

@@ -19,7 +19,7 @@ import (
 // is about an agent's own.
 func newConfig(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	streams.ErrOut = renaming{streams.ErrOut}
-	cmd := kubeconfig.NewCmdConfig(f, clientcmd.NewDefaultPathOptions(), streams)
+	cmd := fromKubectl(kubeconfig.NewCmdConfig(f, clientcmd.NewDefaultPathOptions(), streams))
 	cmd.Short = "Modify kubeconfig files, or validate an agent configuration file"
 	// Of all kubectl's flags that name a part of a kubeconfig it is the one that a command below asks for.
 	cmd.PersistentFlags().String("context", "", "The name of the kubeconfig context to use")

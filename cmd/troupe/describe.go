@@ -10,14 +10,14 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 )
 
-// newDescribe is kubectl's describe, which says of every node that it failed to
-// get its lease: there are none, an agent is heard by the one who leads.
+// newDescribe is kubectl's describe without the error about a node's missing Lease. Nodes
+// send their heartbeats to the leader and have no Lease objects.
 func newDescribe(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	streams.Out = leaseless{streams.Out}
 	return describe.NewCmdDescribe("troupe", f, streams)
 }
 
-var noLease = regexp.MustCompile(`(?m)^Lease: +Failed to get lease: Troupe does not have leases .*\n`)
+var noLease = regexp.MustCompile(`(?m)^Lease: +Failed to get lease: leases\.coordination\.k8s\.io ".*" not found\n`)
 
 // leaseless leaves that line out. An object comes in one piece.
 type leaseless struct{ io.Writer }

@@ -3,10 +3,8 @@ package main
 import (
 	"flag"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/cli-runtime/pkg/printers"
 	"k8s.io/client-go/rest"
@@ -81,6 +79,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 	logging := flag.NewFlagSet("klog", flag.ContinueOnError)
 	klog.InitFlags(logging)
 	flags.AddGoFlag(logging.Lookup("v"))
+	flags.Lookup("v").Usage = "Verbosity of the client's own log; 6 and higher log each REST request"
 
 	f := cmdutil.NewFactory(cmdutil.NewMatchVersionFlags(a)) // which also names the version that exec and logs speak
 	groups := templates.CommandGroups{
@@ -101,43 +100,44 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			newVolume(a, streams),
 		}},
 		{Message: "Resource Commands:", Commands: []*cobra.Command{
-			newApply(f, streams),
-			create.NewCmdCreate(f, streams),
-			run.NewCmdRun(f, streams),
-			newGet(a, f, streams),
-			newDescribe(f, streams),
+			fromKubectl(newApply(f, streams)),
+			fromKubectl(create.NewCmdCreate(f, streams)),
+			fromKubectl(run.NewCmdRun(f, streams)),
+			fromKubectl(newGet(a, f, streams)),
+			fromKubectl(newDescribe(f, streams)),
 			newHistory(a, f, streams),
-			events.NewCmdEvents(f, streams),
-			explain.NewCmdExplain("troupe", f, streams),
-			edit.NewCmdEdit(f, streams),
-			patch.NewCmdPatch(f, streams),
-			replace.NewCmdReplace(f, streams),
-			diff.NewCmdDiff(f, streams),
-			label.NewCmdLabel(f, streams),
-			annotate.NewCmdAnnotate("troupe", f, streams),
-			scale.NewCmdScale(f, streams),
-			set.NewCmdSet(f, streams),
-			expose.NewCmdExposeService(f, streams),
-			rollout.NewCmdRollout("troupe", f, streams),
+			fromKubectl(events.NewCmdEvents(f, streams)),
+			fromKubectl(explain.NewCmdExplain("troupe", f, streams)),
+			fromKubectl(edit.NewCmdEdit(f, streams)),
+			fromKubectl(patch.NewCmdPatch(f, streams)),
+			fromKubectl(replace.NewCmdReplace(f, streams)),
+			fromKubectl(diff.NewCmdDiff(f, streams)),
+			fromKubectl(label.NewCmdLabel(f, streams)),
+			fromKubectl(annotate.NewCmdAnnotate("troupe", f, streams)),
+			fromKubectl(scale.NewCmdScale(f, streams)),
+			fromKubectl(autoscale.NewCmdAutoscale(f, streams)),
+			fromKubectl(set.NewCmdSet(f, streams)),
+			fromKubectl(expose.NewCmdExposeService(f, streams)),
+			fromKubectl(rollout.NewCmdRollout("troupe", f, streams)),
 			newRollingUpdate(a, f, streams),
-			wait.NewCmdWait(f, streams),
-			delete.NewCmdDelete(f, streams),
-			kustomize.NewCmdKustomize(streams),
+			fromKubectl(wait.NewCmdWait(f, streams)),
+			fromKubectl(delete.NewCmdDelete(f, streams)),
+			fromKubectl(kustomize.NewCmdKustomize(streams)),
 		}},
 		{Message: "Container Commands:", Commands: []*cobra.Command{
-			logs.NewCmdLogs(f, streams),
-			exec.NewCmdExec(f, streams),
-			attach.NewCmdAttach(f, streams),
-			portforward.NewCmdPortForward(f, streams),
-			newCp(f, streams),
-			completing(f, debug.NewCmdDebug(f, streams)),
+			fromKubectl(logs.NewCmdLogs(f, streams)),
+			fromKubectl(exec.NewCmdExec(f, streams)),
+			fromKubectl(attach.NewCmdAttach(f, streams)),
+			fromKubectl(portforward.NewCmdPortForward(f, streams)),
+			fromKubectl(newCp(f, streams)),
+			fromKubectl(completing(f, debug.NewCmdDebug(f, streams))),
 			newTop(a, f, streams),
 		}},
 		{Message: "Node Maintenance Commands:", Commands: []*cobra.Command{
-			drain.NewCmdCordon(f, streams),
-			drain.NewCmdUncordon(f, streams),
-			drain.NewCmdDrain(f, streams),
-			taint.NewCmdTaint(f, streams),
+			fromKubectl(drain.NewCmdCordon(f, streams)),
+			fromKubectl(drain.NewCmdUncordon(f, streams)),
+			fromKubectl(drain.NewCmdDrain(f, streams)),
+			fromKubectl(taint.NewCmdTaint(f, streams)),
 		}},
 		{Message: "Troubleshooting and API Commands:", Commands: []*cobra.Command{
 			newWhy(a, f, streams),
@@ -147,27 +147,20 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			newLogLevel(a, streams),
 			newVersion(a, streams),
 			newClusterInfo(a, f, streams),
-			newProxy(a, f, streams),
-			apiresources.NewCmdAPIResources(f, streams),
-			apiresources.NewCmdAPIVersions(f, streams),
-			newAuth(f, streams),
+			fromKubectl(newProxy(a, f, streams)),
+			fromKubectl(apiresources.NewCmdAPIResources(f, streams)),
+			fromKubectl(apiresources.NewCmdAPIVersions(f, streams)),
+			fromKubectl(newAuth(f, streams)),
+			fromKubectl(certificates.NewCmdCertificate(f, streams)),
 		}},
 		{Message: "Settings Commands:", Commands: []*cobra.Command{
-			completion.NewCmdCompletion(streams.Out, ""),
+			fromKubectl(completion.NewCmdCompletion(streams.Out, "")),
 			newConfig(f, streams),
 		}},
 	}
 	groups.Add(root)
 	templates.ActsAsRootCommand(root, []string{"options"}, groups...)
-	root.AddCommand(options.NewCmdOptions(streams.Out))
-	// Of these verbs the agent has no kind yet, and says so.
-	for _, cmd := range []*cobra.Command{
-		autoscale.NewCmdAutoscale(f, streams),
-		certificates.NewCmdCertificate(f, streams),
-	} {
-		cmd.Hidden = true
-		root.AddCommand(cmd)
-	}
+	root.AddCommand(fromKubectl(options.NewCmdOptions(streams.Out)))
 	utilcomp.SetFactoryForCompletion(f)
 	cmdutil.CheckErr(root.RegisterFlagCompletionFunc("namespace", func(_ *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
 		return utilcomp.CompGetResource(f, "namespace", begun), cobra.ShellCompDirectiveNoFileComp
@@ -189,17 +182,4 @@ func defaultSocket() string {
 		return s
 	}
 	return place.Dirs{Run: place.RunDir}.Socket()
-}
-
-var renamed = strings.NewReplacer("kubectl ", "troupe ", "completion.d/kubectl", "completion.d/troupe")
-
-// rename puts troupe's name into the help of kubectl's commands.
-func rename(cmd *cobra.Command) {
-	for _, text := range []*string{&cmd.Long, &cmd.Example, &cmd.Short} {
-		*text = renamed.Replace(*text)
-	}
-	cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { f.Usage = renamed.Replace(f.Usage) })
-	for _, c := range cmd.Commands() {
-		rename(c)
-	}
 }

@@ -8,10 +8,13 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 )
 
-// newTop is kubectl's top; what it says about where the numbers come from is
-// of an installation that is not needed here.
+// newTop is kubectl's top with a live overview and help of its own: Troupe needs no
+// metrics-server.
 func newTop(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := top.NewCmdTop(f, streams)
+	for _, c := range cmd.Commands() {
+		fromKubectl(c)
+	}
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return a.topAll(cmd.Context(), streams) }
 	cmd.Run = nil
