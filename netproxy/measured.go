@@ -21,9 +21,9 @@ type Measured struct {
 }
 
 var (
-	rulesDesc    = prometheus.NewDesc("troupe_service_rules", "Rules by which this machine's kernel forwards to services.", nil, nil)
-	elementsDesc = prometheus.NewDesc("troupe_service_elements", "Fronts and backends of services in the maps of those rules.", nil, nil)
-	lastDesc     = prometheus.NewDesc("kubeproxy_sync_proxy_rules_last_timestamp_seconds", "When the rules of services were changed last.", nil, nil)
+	rulesDesc    = prometheus.NewDesc("troupe_service_rules", "Number of nftables rules that forward Service traffic on this node.", nil, nil)
+	elementsDesc = prometheus.NewDesc("troupe_service_elements", "Number of Service frontends and backends in the nftables maps.", nil, nil)
+	lastDesc     = prometheus.NewDesc("kubeproxy_sync_proxy_rules_last_timestamp_seconds", "Time of the last change to the Service rules.", nil, nil)
 )
 
 // Measure counts what is done to t.
@@ -31,11 +31,11 @@ func Measure(t Table) *Measured {
 	return &Measured{
 		Table: t,
 		took: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "kubeproxy_sync_proxy_rules_duration_seconds", Help: "How long it took to change the rules of services, in one transaction each.",
+			Name: "kubeproxy_sync_proxy_rules_duration_seconds", Help: "Time taken by each transaction that changes the Service rules.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 4, 8),
 		}),
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "kubeproxy_sync_proxy_rules_nftables_sync_failures_total", Help: "Transactions that the kernel refused.",
+			Name: "kubeproxy_sync_proxy_rules_nftables_sync_failures_total", Help: "Transactions that the kernel rejected.",
 		}),
 	}
 }

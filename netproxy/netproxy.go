@@ -13,7 +13,7 @@ import (
 // ErrDiffers says that the kernel's table is not what a change expects it to
 // be: somebody else has had a hand in it. Nothing was changed. Read it, and
 // change what is there.
-var ErrDiffers = errors.New("the kernel's table is another than expected")
+var ErrDiffers = errors.New("the nftables table differs from the expected state")
 
 // Table is the port. Its methods may be called from any goroutine, but one
 // Change at a time.

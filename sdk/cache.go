@@ -114,7 +114,7 @@ func (c *Cache[T]) WaitSynced(ctx context.Context) error {
 	case <-c.synced:
 		return nil
 	case <-c.ended:
-		return fmt.Errorf("the cache of %s runs no more: %w", c.follower.objects.kind.Kind, c.Err())
+		return fmt.Errorf("the %s cache has stopped: %w", c.follower.objects.kind.Kind, c.Err())
 	case <-ctx.Done():
 		if err := c.Err(); err != nil {
 			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
@@ -146,7 +146,7 @@ func (c *Cache[T]) Run(ctx context.Context) (err error) {
 	c.started = true
 	c.mu.Unlock()
 	if again {
-		return fmt.Errorf("the cache of %s was run before: make another", c.follower.objects.kind.Kind)
+		return fmt.Errorf("the %s cache has already been run: create a new cache", c.follower.objects.kind.Kind)
 	}
 	defer func() {
 		c.stand(err)

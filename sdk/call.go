@@ -82,7 +82,7 @@ func encode(o runtime.Object, kind schema.GroupVersionKind) ([]byte, error) {
 func decode(data []byte, into runtime.Object) error {
 	got, kind, err := codec.Decode(data, nil, into)
 	if err == nil && got != into {
-		err = fmt.Errorf("it is a %s, no %T", kind.Kind, into)
+		err = fmt.Errorf("cannot decode a %s into %T", kind.Kind, into)
 	}
 	return err
 }
@@ -115,7 +115,7 @@ func warn(ctx context.Context, warnings []string) {
 		if ok {
 			hear(w)
 		} else {
-			slog.WarnContext(ctx, "the agent warns", "warning", w)
+			slog.WarnContext(ctx, "warning from the agent", "warning", w)
 		}
 	}
 }

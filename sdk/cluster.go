@@ -37,7 +37,7 @@ type Credential struct {
 // credential create" writes it; of several contexts it is the current one.
 func ReadCredential(file string) (*Credential, error) {
 	refused := func(err error) (*Credential, error) {
-		return nil, fmt.Errorf("credential %s: %w; \"troupe credential create\" on a server writes a new one", file, err)
+		return nil, fmt.Errorf("credential %s: %w; run \"troupe credential create\" on a server to create a new one", file, err)
 	}
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -70,7 +70,7 @@ func ReadCredential(file string) (*Credential, error) {
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(cluster.CA) {
-		return refused(errors.New("certificate-authority-data is no certificate"))
+		return refused(errors.New("certificate-authority-data is not a certificate"))
 	}
 	c.TLS = &tls.Config{
 		MinVersion: tls.VersionTLS13, RootCAs: roots, ServerName: cluster.ServerName, Certificates: []tls.Certificate{own},
@@ -134,11 +134,11 @@ func (k kubeconfig) current() (cluster kubeCluster, user kubeUser, err error) {
 			}
 		}
 		if found != 2 {
-			return cluster, user, fmt.Errorf("its context %s has no cluster or no user", k.Current)
+			return cluster, user, fmt.Errorf("context %s has no cluster or no user", k.Current)
 		}
 		return cluster, user, nil
 	}
-	return cluster, user, errors.New("it has no current context")
+	return cluster, user, errors.New("no current context is set")
 }
 
 // Dial connects to the first server that takes the connection.
@@ -152,7 +152,7 @@ func (c *Credential) Dial(ctx context.Context) (net.Conn, error) {
 		}
 		errs = append(errs, err)
 	}
-	return nil, fmt.Errorf("no server of the cluster answers: %w", errors.Join(errs...))
+	return nil, fmt.Errorf("no server of the cluster is reachable: %w", errors.Join(errs...))
 }
 
 // DialCluster makes a client of a cluster: it talks to one of its servers, and to

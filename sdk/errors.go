@@ -33,7 +33,7 @@ var (
 	ErrUnavailable      = errors.New("unavailable")        // the agent answers, but there is no leader yet: try again
 	ErrGone             = errors.New("gone")               // the version or the page asked for is no longer kept: list anew
 	errSlowClient       = errors.New("slow client")        // a watch goes on by itself
-	errNoName           = errors.New("it has no name")     // of all objects there are other calls
+	errNoName           = errors.New("the name is empty")  // of all objects there are other calls
 	errUnknownToThisSDK = errors.New("unknown to the SDK") // a Go type without a kind
 )
 
@@ -103,7 +103,7 @@ type unknown struct {
 }
 
 func (u *unknown) Error() string {
-	return fmt.Sprintf("%s: whether it was written is not known: %v; look, or call again with sdk.WithID(ctx, %q)", u.what, u.err, u.id)
+	return fmt.Sprintf("%s: the outcome of the write is unknown: %v; check the object, or retry with sdk.WithID(ctx, %q)", u.what, u.err, u.id)
 }
 
 func (u *unknown) Is(kind error) bool { return kind == ErrOutcomeUnknown }

@@ -86,7 +86,7 @@ func (o Objects[T]) decoded(ctx context.Context, m *messages.Object) (T, error) 
 	object := blank[T]()
 	if err := decode(m.Object, object); err != nil {
 		var none T
-		return none, fmt.Errorf("the agent's %s: %w", o.kind.Kind, err)
+		return none, fmt.Errorf("decode %s from the agent: %w", o.kind.Kind, err)
 	}
 	return object, nil
 }
@@ -208,7 +208,7 @@ func (o Objects[T]) Patch(ctx context.Context, name string, kind types.PatchType
 		sub = subresource[0]
 	}
 	if sub == "scale" {
-		return patched, fmt.Errorf("patch %s %s: its scale is an object of its own: use UpdateScale, or patch its spec", o.kind.Kind, name)
+		return patched, fmt.Errorf("patch %s %s: the scale subresource is a separate object: use UpdateScale, or patch the spec", o.kind.Kind, name)
 	}
 	m, err := write(ctx, o.client, o.named("patch", name),
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
@@ -237,7 +237,7 @@ func (o Objects[T]) Apply(ctx context.Context, wanted any, options metav1.ApplyO
 	var head metav1.PartialObjectMetadata
 	var fields map[string]any
 	if err := errors.Join(json.Unmarshal(data, &head), json.Unmarshal(data, &fields)); err != nil {
-		return applied, fmt.Errorf("apply %s: %T is no object: %w", o.kind.Kind, wanted, err)
+		return applied, fmt.Errorf("apply %s: %T is not an object: %w", o.kind.Kind, wanted, err)
 	}
 	if head.Name == "" {
 		return applied, fmt.Errorf("apply %s: metadata.name is missing", o.kind.Kind)
@@ -396,11 +396,11 @@ func (o Objects[T]) List(ctx context.Context, options metav1.ListOptions) (*List
 	warn(ctx, warnings)
 	decoded, _, err := codec.Decode(data, nil, nil)
 	if err != nil {
-		return nil, fmt.Errorf("the agent's list of %s: %w", o.kind.Kind, err)
+		return nil, fmt.Errorf("decode a list of %s from the agent: %w", o.kind.Kind, err)
 	}
 	head, err := meta.ListAccessor(decoded)
 	if err != nil {
-		return nil, fmt.Errorf("the agent's list of %s: %w", o.kind.Kind, err)
+		return nil, fmt.Errorf("decode a list of %s from the agent: %w", o.kind.Kind, err)
 	}
 	l := &List[T]{
 		Items:   make([]T, 0, meta.LenList(decoded)),
@@ -409,7 +409,7 @@ func (o Objects[T]) List(ctx context.Context, options metav1.ListOptions) (*List
 	err = meta.EachListItem(decoded, func(item runtime.Object) error {
 		object, ok := item.(T)
 		if !ok {
-			return fmt.Errorf("the agent's list of %s holds a %T", o.kind.Kind, item)
+			return fmt.Errorf("the agent's list of %s contains a %T", o.kind.Kind, item)
 		}
 		object.GetObjectKind().SetGroupVersionKind(o.kind)
 		l.Items = append(l.Items, object)

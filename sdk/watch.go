@@ -112,7 +112,7 @@ func (f *follower[T]) after(ctx context.Context, err error) error {
 	case !passes(err):
 		return err
 	case f.version == "":
-		return fmt.Errorf("watch %s: it broke off while the first objects were told: %w", f.objects.kind.Kind, err)
+		return fmt.Errorf("watch %s: interrupted while receiving the initial objects: %w", f.objects.kind.Kind, err)
 	}
 	return f.rest(ctx)
 }
@@ -218,7 +218,7 @@ func (s *stream[T]) next() (Event[T], error) {
 	}
 	e := Event[T]{Type: watch.EventType(m.Type), Object: blank[T]()}
 	if err := decode(m.Object, e.Object); err != nil {
-		return Event[T]{}, fmt.Errorf("the agent's event of %s: %w", s.objects.kind.Kind, err)
+		return Event[T]{}, fmt.Errorf("decode a %s event from the agent: %w", s.objects.kind.Kind, err)
 	}
 	return e, nil
 }

@@ -79,7 +79,7 @@ type agent struct {
 
 func dial(c Config) (a *agent, err error) {
 	if c.Name == "" {
-		return nil, errors.New("the cluster has no name")
+		return nil, errors.New("the cluster name is empty")
 	}
 	address := c.Address
 	if !strings.Contains(address, "://") {
@@ -88,7 +88,7 @@ func dial(c Config) (a *agent, err error) {
 		}
 	}
 	if address == "" {
-		return nil, errors.New("no address of Consul is given")
+		return nil, errors.New("no Consul address is configured")
 	}
 	c.TTL = cmp.Or(c.TTL, DefaultTTL)
 	a = &agent{config: c}
@@ -105,7 +105,7 @@ func dial(c Config) (a *agent, err error) {
 		how.HttpClient = &http.Client{Transport: how.Transport}
 	}
 	if a.client, err = api.NewClient(how); err != nil {
-		return nil, fmt.Errorf("the address %q of Consul: %w", c.Address, err)
+		return nil, fmt.Errorf("invalid Consul address %q: %w", c.Address, err)
 	}
 	a.close = how.HttpClient.CloseIdleConnections
 	return a, nil
@@ -122,7 +122,7 @@ func (a *agent) token() (string, error) {
 	}
 	text, err := os.ReadFile(a.config.TokenFile)
 	if err != nil {
-		return "", fmt.Errorf("read Consul's token: %w", err)
+		return "", fmt.Errorf("read the Consul token: %w", err)
 	}
 	return strings.TrimSpace(string(text)), nil
 }
@@ -165,7 +165,7 @@ func (a *agent) register(ctx context.Context, self membership.Member, life strin
 }
 
 // errUnregistered says that Consul knows nothing of this machine.
-var errUnregistered = errors.New("this machine is not known to Consul")
+var errUnregistered = errors.New("this node is not registered in Consul")
 
 // refresh tells Consul that this machine is there.
 func (a *agent) refresh(ctx context.Context) error {
@@ -194,7 +194,7 @@ func (a *agent) deregister(ctx context.Context) error {
 		return err
 	}
 	if err := a.client.Agent().ServiceDeregisterOpts(a.id(), options); err != nil {
-		return fmt.Errorf("take the registration with Consul back: %w", err)
+		return fmt.Errorf("deregister from Consul: %w", err)
 	}
 	return nil
 }
@@ -221,7 +221,7 @@ func (a *agent) read(ctx context.Context, index uint64, wait time.Duration) (all
 	options.WaitIndex, options.WaitTime = index, wait
 	entries, meta, err := a.client.Health().Service(a.service(), "", false, options)
 	if err != nil {
-		return answer{}, a.rules(fmt.Errorf("ask Consul for the members of cluster %q: %w", a.config.Name, err))
+		return answer{}, a.rules(fmt.Errorf("query Consul for the members of cluster %q: %w", a.config.Name, err))
 	}
 	all.next, all.partial = meta.LastIndex, meta.ResultsFilteredByACLs
 	for _, e := range entries {
@@ -259,7 +259,7 @@ func (a *agent) rules(err error) error {
 }
 
 // ErrRights says that Consul's ACLs keep this machine from seeing or being seen.
-var ErrRights = errors.New("its ACLs do not allow that")
+var ErrRights = errors.New("denied by Consul ACLs")
 
 // needs says what the token must be allowed: Consul shows a service only where
 // its node may be read, too, and leaves out the rest without an error.
@@ -268,7 +268,7 @@ func (a *agent) needs() error {
 	if a.config.TokenFile != "" {
 		token += " in " + a.config.TokenFile
 	} else if os.Getenv(api.HTTPTokenEnvName) == "" {
-		token = "whoever shows no token (--consul-token names a file with one)"
+		token = "the anonymous token (use --consul-token to specify a token file)"
 	}
 	return fmt.Errorf("%w: %s needs the rules service %q { policy = \"write\" } and node_prefix \"\" { policy = \"read\" }", ErrRights, token, a.service())
 }

@@ -40,7 +40,7 @@ func Find(ctx context.Context, c Config) ([]membership.Member, error) {
 }
 
 // ErrBegun says that another machine is about to begin the cluster.
-var ErrBegun = errors.New("another machine was first")
+var ErrBegun = errors.New("another node is bootstrapping the cluster")
 
 // Begin is Find for a machine that is about to begin the cluster. If nobody is
 // there it stays registered, so that one of two that begin at the same time sees
@@ -64,7 +64,7 @@ func Begin(ctx context.Context, c Config) (members []membership.Member, err erro
 		return members, nil
 	}
 	if first := earliest(all.begins); first.id != a.id() {
-		return nil, fmt.Errorf("%w: node %s begins cluster %s at this moment: join it when it is up, with --join and a token of \"troupe token create\" there; if it was broken off, Consul forgets it after two minutes", ErrBegun, first.node, c.Name)
+		return nil, fmt.Errorf("%w: node %s, cluster %s; when it is up, run \"troupe token create\" there and join with --join; if that bootstrap was interrupted, its Consul registration expires after two minutes", ErrBegun, first.node, c.Name)
 	}
 	return nil, nil
 }
@@ -125,17 +125,17 @@ func (a *agent) announce(ctx context.Context, meta map[string]string) error {
 
 // blind is why an answer does not count that is not all there is.
 func (a *agent) blind() error {
-	return fmt.Errorf("not all machines of cluster %q are shown by Consul: %w", a.config.Name, a.needs())
+	return fmt.Errorf("some nodes of cluster %q are hidden by Consul: %w", a.config.Name, a.needs())
 }
 
 // hidden is why answers do not count that this machine is missing in for long.
 func (a *agent) hidden() error {
-	return fmt.Errorf("this machine's registration is taken by Consul, and not shown: %w, and the token of the Consul agent itself needs write for its node; its log says what is refused", a.needs())
+	return fmt.Errorf("this node's registration was accepted by Consul but is not listed: %w, and the Consul agent's own token needs write permission for its node; the Consul agent's log shows what was denied", a.needs())
 }
 
 // unseen is hidden of one answer. It is no ErrRights: a Consul agent that did not
 // reach its servers tries again after 15 to 30 seconds.
-func (a *agent) unseen() error { return fmt.Errorf("it may come within half a minute: %v", a.hidden()) }
+func (a *agent) unseen() error { return fmt.Errorf("the registration may take up to 30 seconds to appear: %v", a.hidden()) }
 
 func passing(records []record) (members []membership.Member) {
 	for _, r := range records {

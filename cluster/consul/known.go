@@ -39,7 +39,7 @@ func (p *Provider) save(known []record) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil && !p.unsaved {
-		p.log.Warn("the members cannot be kept for a start without Consul", "error", err)
+		p.log.Warn("cannot save the member list, which is needed to start without Consul", "error", err)
 	}
 	p.unsaved = err != nil
 }

@@ -58,7 +58,7 @@ func New(c Config) (*Provider, error) {
 		return nil, err
 	}
 	if c.Self.Node == "" || c.Self.Machine == "" || c.Self.Cluster == "" {
-		return nil, fmt.Errorf("a member needs the name of its node, its machine id and its cluster's: %+v", c.Self)
+		return nil, fmt.Errorf("a member needs a node name, a machine ID and a cluster ID: %+v", c.Self)
 	}
 	p := &Provider{
 		agent: a, log: c.Log, missing: make(chan struct{}, 1), back: make(chan struct{}, 1), trouble: map[string]error{},
@@ -90,7 +90,7 @@ func (p *Provider) StartMember(c *cluster.Cluster) error {
 	p.cluster = c
 	known, err := load(p.agent.config.Known)
 	if err != nil {
-		p.log.Warn("the members that were known last cannot be read", "error", err)
+		p.log.Warn("cannot read the saved member list", "error", err)
 	}
 	p.view = newView(record{Member: self, Life: c.ActorSystem.ID}, p.agent.config.TTL, known)
 	ctx, stop := context.WithCancel(context.Background())
@@ -103,7 +103,7 @@ func (p *Provider) StartMember(c *cluster.Cluster) error {
 
 // StartClient implements [cluster.ClusterProvider]. No machine is a client.
 func (p *Provider) StartClient(*cluster.Cluster) error {
-	return errors.New("a machine that is not a member cannot be answered")
+	return errors.New("client mode is not supported: every node must be a member")
 }
 
 // Shutdown implements [cluster.ClusterProvider]: the registration is taken back,
@@ -137,7 +137,7 @@ func (p *Provider) note(part string, err error) {
 	if err == nil {
 		delete(p.trouble, part)
 		if was != nil {
-			p.log.Info("Consul answers again", "part", part)
+			p.log.Info("Consul is reachable again", "part", part)
 		}
 		if was != nil && part == registering {
 			select {
@@ -150,7 +150,7 @@ func (p *Provider) note(part string, err error) {
 	p.view.lost()
 	p.trouble[part] = err
 	if was == nil {
-		p.log.Warn("Consul fails; the members stay as they are, and it is asked again until it answers",
+		p.log.Warn("Consul request failed; keeping the current members and retrying",
 			"part", part, "address", p.agent.config.Address, "error", err)
 	}
 }
@@ -233,7 +233,7 @@ func (p *Provider) watch(ctx context.Context) {
 }
 
 // errBack ends a question that was asked of a Consul which is gone by now.
-var errBack = errors.New("meanwhile Consul was away")
+var errBack = errors.New("query canceled because Consul was unavailable")
 
 // doubt says why an answer is not all there is: the members that are missing in
 // it stay then.
@@ -296,7 +296,7 @@ func (p *Provider) see(ctx context.Context, records []record) {
 	ask, warnings := p.view.update(time.Now(), records)
 	itself, another := p.view.listed(records)
 	if another {
-		warnings = p.view.warn(warnings, "another", "another agent is registered as this machine: was its data directory copied? Each machine needs its own")
+		warnings = p.view.warn(warnings, "another", "another agent is registered with this node's identity; check whether the data directory was copied, because each node needs its own")
 	}
 	p.mu.Unlock()
 	for _, w := range warnings {

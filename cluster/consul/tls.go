@@ -16,7 +16,7 @@ func (c Config) tls() (*tls.Config, error) {
 	if c.CA != "" {
 		info, err := os.Stat(c.CA)
 		if err != nil {
-			return nil, fmt.Errorf("the CA of Consul (--consul-ca): %w", err)
+			return nil, fmt.Errorf("read the Consul CA (--consul-ca): %w", err)
 		}
 		if how.CAFile = c.CA; info.IsDir() {
 			how.CAFile, how.CAPath = "", c.CA
@@ -24,12 +24,12 @@ func (c Config) tls() (*tls.Config, error) {
 	}
 	config, err := api.SetupTLSConfig(&how)
 	if err != nil {
-		return nil, fmt.Errorf("the CA of Consul (--consul-ca) %s: %w", c.CA, err)
+		return nil, fmt.Errorf("invalid Consul CA (--consul-ca) %s: %w", c.CA, err)
 	}
 	if c.Cert != "" {
 		own, err := tls.LoadX509KeyPair(c.Cert, c.Key)
 		if err != nil {
-			return nil, fmt.Errorf("the certificate for Consul (--consul-cert %s, --consul-key %s): %w", c.Cert, c.Key, err)
+			return nil, fmt.Errorf("load the Consul client certificate (--consul-cert %s, --consul-key %s): %w", c.Cert, c.Key, err)
 		}
 		config.Certificates = []tls.Certificate{own}
 	}

@@ -150,11 +150,11 @@ func (v *view) pick(records []record) (present map[string]record, warnings []str
 		case !r.Passing || r.Machine == v.self.Machine || twice:
 			continue
 		case r.Cluster != v.self.Cluster:
-			warnings = v.warn(warnings, r.Cluster, fmt.Sprintf("another cluster of this name is in Consul: %s, with node %s at %s; its machines are ignored: give one of the two another name (--cluster)", r.Cluster, r.Node, r.Address))
+			warnings = v.warn(warnings, r.Cluster, fmt.Sprintf("another cluster with the same name is registered in Consul: %s, with node %s at %s; its nodes are ignored: rename one of the two clusters (--cluster)", r.Cluster, r.Node, r.Address))
 			continue
 		}
 		if other, taken := byNode[r.Node]; taken {
-			warnings = v.warn(warnings, r.Machine, fmt.Sprintf("two machines call themselves %q: %s at %s, and %s at %s, which is ignored: give one of the two another name (--name)", r.Node, other.Machine, other.Address, r.Machine, r.Address))
+			warnings = v.warn(warnings, r.Machine, fmt.Sprintf("two nodes have the name %q: %s at %s, and %s at %s, which is ignored: rename one of the two nodes (--name)", r.Node, other.Machine, other.Address, r.Machine, r.Address))
 			continue
 		}
 		byNode[r.Node] = r

@@ -51,7 +51,7 @@ func EncodeCommit(c *command.Commit) ([]byte, error) {
 	for _, change := range c.Changes {
 		kind, ok := kinds[change.Op]
 		if !ok {
-			return nil, fmt.Errorf("encode a change of %s: no such operation: %d", change.Key, change.Op)
+			return nil, fmt.Errorf("encode a change of %s: unknown operation %d", change.Key, change.Op)
 		}
 		object, version, err := encodeObject(change.Object)
 		if err != nil {
@@ -66,7 +66,7 @@ func EncodeCommit(c *command.Commit) ([]byte, error) {
 		return nil, fmt.Errorf("encode commit %q: %w", c.ID, err)
 	}
 	if len(data) > Max {
-		return nil, apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("the %d changes of %s take %d bytes, and at most %d cross between machines: write fewer at once", len(c.Changes), m.Actor, len(data), Max))
+		return nil, apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("the %d changes of %s take %d bytes, and the limit for a message between nodes is %d: write fewer objects per request", len(c.Changes), m.Actor, len(data), Max))
 	}
 	return data, nil
 }
@@ -88,7 +88,7 @@ func DecodeCommit(data []byte) (*command.Commit, error) {
 		}
 	}
 	if changes > maxChanges {
-		return nil, fmt.Errorf("decode a commit: it has %d changes, and at most %d are taken at once", changes, maxChanges)
+		return nil, fmt.Errorf("decode a commit: %d changes exceed the limit of %d", changes, maxChanges)
 	}
 	var m messages.CommitChanges
 	if err := proto.Unmarshal(data, &m); err != nil {
@@ -96,7 +96,7 @@ func DecodeCommit(data []byte) (*command.Commit, error) {
 	}
 	c := &command.Commit{ID: m.GetId(), Author: command.AuthorOf(m.GetAuthor()), Changes: make([]command.Change, len(m.GetChanges()))}
 	if c.ID == "" {
-		return nil, errors.New("decode a commit: it has no id")
+		return nil, errors.New("decode a commit: missing ID")
 	}
 	if m.GetAuthor() == nil { // of an older agent
 		if c.Author.Actor = m.GetActor(); !strings.Contains(c.Author.Actor, "/") { // which all actors' paths have
@@ -106,12 +106,12 @@ func DecodeCommit(data []byte) (*command.Commit, error) {
 	for i, change := range m.GetChanges() {
 		op, ok := ops[change.GetKind()]
 		if !ok {
-			return nil, fmt.Errorf("decode commit %q: change %d: no such operation: %d", c.ID, i, change.GetKind())
+			return nil, fmt.Errorf("decode commit %q: change %d: unknown operation %d", c.ID, i, change.GetKind())
 		}
 		key := decodeKey(change.GetKey())
 		kind := api.KindFor(key.Resource)
 		if kind == nil && !api.IsCustom(key.Resource) { // whether that is defined the registry says
-			return nil, fmt.Errorf("decode commit %q: change %d: no such kind: %q", c.ID, i, key.Resource)
+			return nil, fmt.Errorf("decode commit %q: change %d: unknown kind %q", c.ID, i, key.Resource)
 		}
 		if err := check(kind, change.Object); err != nil {
 			return nil, fmt.Errorf("decode commit %q: change %d: %w", c.ID, i, err)
@@ -123,10 +123,10 @@ func DecodeCommit(data []byte) (*command.Commit, error) {
 		wants := op == command.Create || op == command.Update || op == command.Status
 		asks := op == command.Update && object == nil // what the same command did before
 		if wants != (object != nil) && !asks {
-			return nil, fmt.Errorf("decode commit %q: change %d: an object is there: %t, wanted: %t", c.ID, i, object != nil, wants)
+			return nil, fmt.Errorf("decode commit %q: change %d: object present: %t, expected: %t", c.ID, i, object != nil, wants)
 		}
 		if object != nil && !names(key, object, op) {
-			return nil, fmt.Errorf("decode commit %q: change %d: the object is %s, the key %s", c.ID, i, api.KeyOf(object), key)
+			return nil, fmt.Errorf("decode commit %q: change %d: object %s does not match key %s", c.ID, i, api.KeyOf(object), key)
 		}
 		c.Changes[i] = command.Change{Op: op, Key: key, Object: object, UID: types.UID(change.GetUid()), Version: change.GetVersion()}
 	}
@@ -145,7 +145,7 @@ func check(kind *api.Kind, object []byte) error {
 		return nil // the decoder says what is wrong
 	}
 	if is := schema.FromAPIVersionAndKind(u.APIVersion, u.Kind); is != kind.GroupVersionKind {
-		return fmt.Errorf("it is a %s, and a %s is named", is, kind.GroupVersionKind)
+		return fmt.Errorf("object is a %s, expected %s", is, kind.GroupVersionKind)
 	}
 	return quantity.Protobuf(reflect.TypeOf(kind.New()).Elem(), u.Raw)
 }
@@ -176,7 +176,7 @@ func EncodeCommitted(c *command.Committed) []byte {
 			}
 		}
 		if size += proto.Size(result) + 8; size > Max-len(c.ID)-64 {
-			result = &messages.ObjectChangeResult{Failure: encodeFailure(apierrors.NewInternalError(errors.New("the change was carried out, and the answer is too long to be sent: read the object")))}
+			result = &messages.ObjectChangeResult{Failure: encodeFailure(apierrors.NewInternalError(errors.New("the change was applied, but the response is too large to send: read the object")))}
 		}
 		m.Results = append(m.Results, result)
 	}
@@ -187,13 +187,13 @@ func EncodeCommitted(c *command.Committed) []byte {
 func DecodeCommitted(data []byte) (*command.Committed, error) {
 	var m messages.ChangesCommitted
 	if err := proto.Unmarshal(data, &m); err != nil {
-		return nil, fmt.Errorf("decode what was committed: %w", err)
+		return nil, fmt.Errorf("decode a commit result: %w", err)
 	}
 	c := &command.Committed{ID: m.GetId(), Err: decodeFailure(m.GetFailure())}
 	for i, r := range m.GetResults() {
 		object, err := decodeObject(decodeKey(r.GetKey()), r.Object, r.GetObjectVersion())
 		if err != nil {
-			return nil, fmt.Errorf("decode what commit %q did, change %d: %w", c.ID, i, err)
+			return nil, fmt.Errorf("decode the result of commit %q, change %d: %w", c.ID, i, err)
 		}
 		c.Results = append(c.Results, command.Result{Object: object, Err: decodeFailure(r.GetFailure())})
 	}
@@ -213,7 +213,7 @@ func DecodeReached(data []byte) (uint64, error) {
 func DecodeUnanswered(data []byte) (*messages.RequestUnanswered, error) {
 	var m messages.RequestUnanswered
 	if err := proto.Unmarshal(data, &m); err != nil {
-		return nil, fmt.Errorf("decode why a request is not answered: %w", err)
+		return nil, fmt.Errorf("decode a request failure: %w", err)
 	}
 	return &m, nil
 }

@@ -54,11 +54,11 @@ func EncodeHeard(h liveness.Heard) []byte {
 func DecodeHeard(body []byte, number uint64) (liveness.Heard, error) {
 	var m messages.HeartbeatHeard
 	if err := proto.Unmarshal(body, &m); err != nil {
-		return liveness.Heard{}, fmt.Errorf("decode the answer to a heartbeat: %w", err)
+		return liveness.Heard{}, fmt.Errorf("decode a heartbeat response: %w", err)
 	}
 	lease := m.GetLease().AsDuration()
 	if lease < 0 {
-		return liveness.Heard{}, fmt.Errorf("decode the answer to a heartbeat: a lease of %s", lease)
+		return liveness.Heard{}, fmt.Errorf("decode a heartbeat response: invalid lease duration %s", lease)
 	}
 	e := m.GetEpoch()
 	return liveness.Heard{Number: number, Epoch: journal.Epoch{Incarnation: e.GetIncarnation(), Term: e.GetTerm()}, Lease: lease}, nil

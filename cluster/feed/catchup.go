@@ -31,7 +31,7 @@ func (c *session) catchUp(ctx context.Context) error {
 		if to.at.Compare(c.at) < 0 { // what the replica has was not led on yet
 			s.advance()
 			if _, at, _ := c.take(); at.Compare(c.at) < 0 {
-				return status.Errorf(codes.Unavailable, "this server fell back to %s, machine %s is at %s: follow another one", at, c.node, c.at)
+				return status.Errorf(codes.Unavailable, "this server rolled back to %s, and node %s is at %s: use another server", at, c.node, c.at)
 			}
 			continue
 		}

@@ -104,14 +104,14 @@ func (c *checkpoint) read(from io.Reader, empty replica) (replica, error) {
 	}
 	data, err := frames.next()
 	if err != nil {
-		return r, fmt.Errorf("%w: no header: %w", errDamaged, err)
+		return r, fmt.Errorf("%w: missing header: %w", errDamaged, err)
 	}
 	var header messages.FeedCheckpoint
 	if err := proto.Unmarshal(data, &header); err != nil {
 		return r, fmt.Errorf("%w: %w", errDamaged, err)
 	}
 	if header.GetCluster() != c.cluster || header.GetNode() != c.node {
-		return r, fmt.Errorf("it is of machine %q in cluster %q, this is machine %q in cluster %q: give this one another data directory, or remove the file",
+		return r, fmt.Errorf("it belongs to node %q in cluster %q, but this is node %q in cluster %q: use another data directory, or remove the file",
 			header.GetNode(), header.GetCluster(), c.node, c.cluster)
 	}
 	parts := assembly{seal: asIs}
@@ -119,7 +119,7 @@ func (c *checkpoint) read(from io.Reader, empty replica) (replica, error) {
 		data, err := frames.next()
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			if r.view == 0 {
-				return r, fmt.Errorf("%w: cut off", errDamaged)
+				return r, fmt.Errorf("%w: truncated", errDamaged)
 			}
 			return r, nil
 		}
@@ -138,7 +138,7 @@ func (c *checkpoint) read(from io.Reader, empty replica) (replica, error) {
 			continue
 		}
 		if u.base != (r.view == 0) {
-			return r, fmt.Errorf("%w: it has not one base", errDamaged)
+			return r, fmt.Errorf("%w: expected exactly one base snapshot", errDamaged)
 		}
 		if r, err = r.take(u); err != nil {
 			return r, fmt.Errorf("%w: %w", errDamaged, err)
@@ -212,13 +212,13 @@ func (c *checkpoint) keep(before Position, u *update, next replica, now time.Tim
 	}
 	if err == nil {
 		if c.failing {
-			c.log.Info("the checkpoint of the feed can be written again", slog.String("path", c.path))
+			c.log.Info("the feed checkpoint is writable again", slog.String("path", c.path))
 		}
 		c.failing = false
 		return nil
 	}
 	if !c.failing {
-		c.log.Warn("write the checkpoint of the feed: until that works, this machine has no pods after a restart without a server",
+		c.log.Warn("cannot write the feed checkpoint; until this is fixed, the node starts no pods if it restarts while no server is reachable",
 			slog.String("path", c.path), slog.Any("error", err))
 	}
 	c.failing = true
@@ -226,12 +226,12 @@ func (c *checkpoint) keep(before Position, u *update, next replica, now time.Tim
 		return nil // what is there is older, but not wrong
 	}
 	if err := c.void(); err != nil {
-		return fmt.Errorf("checkpoint %s can neither be written nor made void: %w", c.path, err)
+		return fmt.Errorf("cannot write or invalidate checkpoint %s: %w", c.path, err)
 	}
 	return nil
 }
 
-var errFailing = errors.New("it could not be written a moment ago")
+var errFailing = errors.New("a recent write failed")
 
 // rewrite makes the file anew with all of r in it.
 func (c *checkpoint) rewrite(r replica) (err error) {
@@ -289,7 +289,7 @@ func (c *checkpoint) rewrite(r replica) (err error) {
 // append writes u behind what is there, and on to the disk if it must be synced.
 func (c *checkpoint) append(u *update, sync bool) error {
 	if c.file == nil {
-		return errors.New("there is no checkpoint to write to")
+		return errors.New("no checkpoint is open for writing")
 	}
 	var buf bytes.Buffer
 	frames := frameWriter{to: &buf}
@@ -383,10 +383,10 @@ func (r *frameReader) begin() error {
 	}
 	r.at = int64(len(magic))
 	if magic[0] == voidMark && string(magic[1:]) == checkpointMagic[1:] {
-		return fmt.Errorf("%w: what came after it could not be written", errDamaged)
+		return fmt.Errorf("%w: invalidated because a later update could not be written", errDamaged)
 	}
 	if string(magic) != checkpointMagic {
-		return fmt.Errorf("%w: it begins with %q: not a checkpoint, or one of a newer agent", errDamaged, magic)
+		return fmt.Errorf("%w: unexpected header %q: not a checkpoint, or written by a newer agent", errDamaged, magic)
 	}
 	return nil
 }
@@ -399,9 +399,9 @@ func (r *frameReader) next() ([]byte, error) {
 	length := binary.LittleEndian.Uint32(head[:])
 	switch {
 	case head == [frameHead]byte{}:
-		return nil, r.nothing(errors.New("a frame of nothing"))
+		return nil, r.nothing(errors.New("empty frame"))
 	case binary.LittleEndian.Uint32(head[4:]) != ^length || length > messageLimit+frameHead:
-		return nil, errors.New("a frame that has no length")
+		return nil, errors.New("invalid frame length")
 	}
 	// The length may lie: memory is taken for what is there.
 	var data bytes.Buffer
@@ -409,7 +409,7 @@ func (r *frameReader) next() ([]byte, error) {
 		return nil, unexpected(err)
 	}
 	if crc32.Checksum(data.Bytes(), castagnoli) != binary.LittleEndian.Uint32(head[8:]) {
-		err := errors.New("a frame of another checksum")
+		err := errors.New("frame checksum mismatch")
 		if _, more := r.from.Peek(1); errors.Is(more, io.EOF) {
 			return nil, fmt.Errorf("%w: %w", io.ErrUnexpectedEOF, err)
 		}

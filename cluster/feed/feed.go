@@ -134,7 +134,7 @@ func pod(r *journal.Record) (*corev1.Pod, error) {
 	}
 	p, ok := o.(*corev1.Pod)
 	if !ok {
-		return nil, fmt.Errorf("read %s: it is a %T", r.Key, o)
+		return nil, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
 	}
 	return p, nil
 }
@@ -165,7 +165,7 @@ func (l *local) Sources(p *corev1.Pod) (api.Sources, error) {
 		case *corev1.Secret:
 			found.Secrets[key.Name] = o
 		default:
-			return api.Sources{}, fmt.Errorf("read %s: it is a %T", key, o)
+			return api.Sources{}, fmt.Errorf("read %s: unexpected type %T", key, o)
 		}
 	}
 	return found, nil
@@ -180,7 +180,7 @@ func (l *local) Services(namespace string) ([]*corev1.Service, error) {
 		}
 		s, ok := o.(*corev1.Service)
 		if !ok {
-			return nil, fmt.Errorf("read %s: it is a %T", r.Key, o)
+			return nil, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
 		}
 		services = append(services, s)
 	}
@@ -252,7 +252,7 @@ func (w *nodeWatch) Node() (*corev1.Node, bool, error) {
 	for w.woken.Swap(false) { // what changed does not matter: the present object is read below
 		changed, _, err := w.cursor.Next(most)
 		if err != nil { // too far behind: begin at the present
-			return nil, false, fmt.Errorf("follow %s: %w", nodeResource, err)
+			return nil, false, fmt.Errorf("watch %s: %w", nodeResource, err)
 		}
 		if len(changed) >= most {
 			w.woken.Store(true)
@@ -268,7 +268,7 @@ func (w *nodeWatch) Node() (*corev1.Node, bool, error) {
 	}
 	n, ok := o.(*corev1.Node)
 	if !ok {
-		return nil, false, fmt.Errorf("read %s: it is a %T", r.Key, o)
+		return nil, false, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
 	}
 	return n, true, nil
 }

@@ -49,7 +49,7 @@ func (e encoder) stage(state *journal.State) stage {
 
 // unreadable says that machines do not hear of an object.
 func (e encoder) unreadable(err error) {
-	e.log.Warn("an object that machines cannot be fed with", slog.Any("error", err))
+	e.log.Warn("cannot encode an object for worker nodes; it is left out of their feeds", slog.Any("error", err))
 }
 
 // common is what all machines see of a change, if they see anything.

@@ -87,11 +87,11 @@ func Open(c RemoteConfig) (*Remote, error) {
 		c.PauseMost = 10 * time.Second
 	}
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("keep the feed: %w", err)
+		return nil, fmt.Errorf("store the feed: %w", err)
 	}
 	sealer, err := seal.Load(filepath.Join(c.Dir, keyFile))
 	if err != nil {
-		return nil, fmt.Errorf("keep the feed: %w", err)
+		return nil, fmt.Errorf("store the feed: %w", err)
 	}
 	r := &Remote{
 		config: c, sealer: sealer, settled: make(chan struct{}), done: make(chan struct{}),
@@ -131,18 +131,18 @@ func (r *Remote) load() error {
 		r.replica = loaded
 		close(r.settled)
 		if cut {
-			log.Warn("the checkpoint of the feed was cut off, as after a crash of the machine: what was written last is gone")
+			log.Warn("the feed checkpoint is truncated, probably after a host crash; its most recent updates are lost")
 		}
-		log.Info("this machine begins with its checkpoint", slog.String("at", loaded.at.String()), slog.Int("objects", loaded.state.Len()))
+		log.Info("starting from the feed checkpoint", slog.String("at", loaded.at.String()), slog.Int("objects", loaded.state.Len()))
 	case errors.Is(err, os.ErrNotExist):
 		r.replica = empty
 	case errors.Is(err, errDamaged):
 		// How far it had come still holds; an empty replica would end all pods.
 		r.checkpoint.closeFile()
 		r.replica = replica{state: empty.state, at: loaded.at}
-		log.Warn("the checkpoint of the feed is of no use: this machine does nothing until a server answers", slog.Any("error", err))
+		log.Warn("the feed checkpoint is unusable; this node waits until a server is reachable", slog.Any("error", err))
 	default:
-		return fmt.Errorf("keep the feed: %w", err)
+		return fmt.Errorf("store the feed: %w", err)
 	}
 	return nil
 }
@@ -234,13 +234,13 @@ func (r *Remote) leave() {
 	c := r.checkpoint
 	if c.file != nil && !c.failing {
 		if err := c.append(&update{to: r.replica.at}, true); err != nil {
-			r.config.Log.Warn("write the checkpoint of the feed", slog.String("path", c.path), slog.Any("error", err))
+			r.config.Log.Warn("cannot write the feed checkpoint", slog.String("path", c.path), slog.Any("error", err))
 		}
 	}
 	c.closeFile()
 }
 
-var errSilent = errors.New("it says nothing, or knows no leader")
+var errSilent = errors.New("the server is not responding or has no leader")
 
 // follow obeys the server at an address until that ends, which is always an
 // error; heard says that it was of use.
@@ -291,7 +291,7 @@ func (r *Remote) follow(ctx context.Context, address string) (heard bool, err er
 		if leader != "" {
 			silence.Reset(r.config.Silence)
 			if !heard {
-				r.config.Log.Info("this machine follows a server", slog.String("server", address), slog.String("at", u.to.String()))
+				r.config.Log.Info("receiving the feed from a server", slog.String("server", address), slog.String("at", u.to.String()))
 			}
 			heard = true
 		}

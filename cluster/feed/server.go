@@ -39,7 +39,7 @@ type ServerConfig struct {
 
 // ErrRemoved is what Caller says of a machine that certainly is no member any
 // more: by a replica that shows the present.
-var ErrRemoved = errors.New("the machine was removed from the cluster")
+var ErrRemoved = errors.New("the node was removed from the cluster")
 
 // Server feeds machines from this server's replica. One goroutine reads it for
 // all of them, encodes what all see once, and leads the rest to whom it belongs.
@@ -85,7 +85,7 @@ func (s *Server) Close() {
 	}
 	s.closed = true
 	for _, c := range s.sessions.of {
-		c.end(status.Error(codes.Unavailable, "this server stops: follow another one"))
+		c.end(status.Error(codes.Unavailable, "this server is shutting down: use another server"))
 	}
 	s.mu.Unlock()
 	close(s.stop)
@@ -160,7 +160,7 @@ func (s *Server) advance() uint64 {
 func (s *Server) deliver(c journal.Changed, w window) []*session {
 	key := keyOf(c)
 	if own := s.sessions.of[key.Name]; own != nil && key.Resource == nodeResource && c.New == nil {
-		own.end(status.Errorf(codes.Aborted, "machine %s was removed", own.node)) // it hears the rest when it asks again
+		own.end(status.Errorf(codes.Aborted, "node %s was removed", own.node)) // it hears the rest when it asks again
 	}
 	concerned := s.sessions.concerned(c)
 	for _, to := range concerned {

@@ -44,16 +44,16 @@ type session struct {
 func (s *Server) FollowFeed(m *messages.FollowFeed, stream grpc.ServerStreamingServer[messages.FeedPart]) error {
 	node, err := s.config.Caller(stream.Context())
 	if errors.Is(err, ErrRemoved) {
-		return errors.Join(s.nothing(stream), status.Errorf(codes.PermissionDenied, "machine %q gets no feed: %v", m.GetNode(), err))
+		return errors.Join(s.nothing(stream), status.Errorf(codes.PermissionDenied, "feed denied for node %q: %v", m.GetNode(), err))
 	}
 	if err != nil {
 		return err
 	}
 	if node == "" {
-		return status.Error(codes.PermissionDenied, "feeds are for machines: users read by the API")
+		return status.Error(codes.PermissionDenied, "only nodes can open a feed: users read through the API")
 	}
 	if m.GetNode() != node {
-		return status.Errorf(codes.PermissionDenied, "this is machine %q: it gets no feed of %q", node, m.GetNode())
+		return status.Errorf(codes.PermissionDenied, "node %q cannot open the feed of node %q", node, m.GetNode())
 	}
 	c := &session{
 		server: s, node: node, stream: stream, ended: make(chan error, 1), kick: make(chan struct{}, 1), held: m.GetView(),
@@ -64,8 +64,8 @@ func (s *Server) FollowFeed(m *messages.FollowFeed, stream grpc.ServerStreamingS
 	}
 	defer s.dismiss(c)
 	c.patience = time.AfterFunc(s.config.Patience, func() {
-		s.config.Log.Warn("a machine that takes nothing is cut off", slog.String("node", node))
-		c.end(status.Errorf(codes.ResourceExhausted, "machine %s took nothing for %s: follow again", node, s.config.Patience))
+		s.config.Log.Warn("disconnecting a node that is not reading its feed", slog.String("node", node))
+		c.end(status.Errorf(codes.ResourceExhausted, "node %s has not read its feed for %s: reconnect", node, s.config.Patience))
 	})
 	c.patience.Stop()
 	defer c.patience.Stop()
@@ -89,11 +89,11 @@ func (s *Server) admit(c *session) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return status.Error(codes.Unavailable, "this server stops: follow another one")
+		return status.Error(codes.Unavailable, "this server is shutting down: use another server")
 	}
 	if before := s.sessions.of[c.node]; before != nil {
 		before.leave()
-		before.end(status.Errorf(codes.Aborted, "machine %s follows anew", c.node))
+		before.end(status.Errorf(codes.Aborted, "node %s opened a new feed", c.node))
 	}
 	s.sessions.of[c.node] = c
 	return nil
@@ -163,7 +163,7 @@ func (c *session) await(ctx context.Context) error {
 			return nil
 		}
 		if n == ticks {
-			return status.Errorf(codes.Unavailable, "this server is at %s and has nothing newer than machine %s, which is at %s: follow another one", at, c.node, c.at)
+			return status.Errorf(codes.Unavailable, "this server is at %s and has nothing newer than node %s, which is at %s: use another server", at, c.node, c.at)
 		}
 		select {
 		case <-tick.C:

@@ -218,7 +218,7 @@ func neighbour(r *journal.Record) ([]byte, error) {
 	}
 	n, ok := o.(*corev1.Node)
 	if !ok {
-		return nil, fmt.Errorf("read %s: it is a %T", r.Key, o)
+		return nil, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
 	}
 	reduced := &corev1.Node{TypeMeta: n.TypeMeta, ObjectMeta: n.ObjectMeta, Spec: n.Spec, Status: corev1.NodeStatus{Addresses: n.Status.Addresses}}
 	reduced.ManagedFields = nil

@@ -108,17 +108,17 @@ type assembly struct {
 // add takes the next part. The update is nil if more parts belong to it.
 func (a *assembly) add(p *messages.FeedPart) (*update, error) {
 	if a.parts > 0 && p.GetBase() != a.base {
-		return nil, errors.New("an update that is a base in parts only")
+		return nil, errors.New("update mixes base and incremental parts")
 	}
 	a.base = p.GetBase()
 	a.parts++
 	for _, data := range p.GetChanges() {
 		if a.size += len(data); a.size > updateLimit {
-			return nil, fmt.Errorf("an update of more than %d bytes", updateLimit)
+			return nil, fmt.Errorf("update exceeds %d bytes", updateLimit)
 		}
 		var m messages.FeedChange
 		if err := proto.Unmarshal(data, &m); err != nil {
-			return nil, fmt.Errorf("a change that cannot be read: %w", err)
+			return nil, fmt.Errorf("cannot decode a change: %w", err)
 		}
 		c := journal.Placed{At: m.GetAt(), Seq: m.GetSequence(), Change: journal.Change{
 			Key: api.Key{Resource: m.GetKey().GetResource(), Namespace: m.GetKey().GetNamespace(), Name: m.GetKey().GetName()},
@@ -153,18 +153,18 @@ type replica struct {
 // older than what is held already, or does not fit to it.
 func (r replica) take(u *update) (replica, error) {
 	if u.to.Compare(r.at) < 0 {
-		return r, fmt.Errorf("%w: %s comes after %s", journal.ErrRefused, u.to, r.at)
+		return r, fmt.Errorf("%w: update to %s is out of order after %s", journal.ErrRefused, u.to, r.at)
 	}
 	next := replica{at: u.to, view: r.view}
 	var err error
 	switch {
 	case u.base && u.view == 0:
-		return r, fmt.Errorf("%w: a base that was chosen by no rule", journal.ErrRefused)
+		return r, fmt.Errorf("%w: base snapshot has no view version", journal.ErrRefused)
 	case u.base:
 		next.view = u.view
 		next.state, err = r.state.Replace(u.to.Epoch, u.to.Seq, u.changes)
 	case r.view == 0 || u.to.Incarnation != r.at.Incarnation || u.after != r.at.Seq:
-		return r, fmt.Errorf("%w: changes after %d, here is %s", journal.ErrRefused, u.after, r.at)
+		return r, fmt.Errorf("%w: update continues from change %d, but the replica is at %s", journal.ErrRefused, u.after, r.at)
 	default:
 		next.state, err = r.state.Follow(u.to.Epoch, u.to.Seq, u.changes)
 	}

@@ -35,7 +35,7 @@ const nameFormat = "%08d.history"
 var errDamaged = errors.New("damaged")
 
 // errCutOff is what a crash makes of the block that is being written.
-var errCutOff = fmt.Errorf("%w: cut off", errDamaged)
+var errCutOff = fmt.Errorf("%w: truncated", errDamaged)
 
 // find returns the files of a directory that can be read, and those that cannot, the
 // oldest first, and the highest number that one has.
@@ -58,19 +58,19 @@ func find(dir string, log *slog.Logger) (files, unread []*file, number uint64, e
 	for _, f := range slices.Backward(files) {
 		err := f.look(newest)
 		if newest && errors.Is(err, errCutOff) {
-			log.Info("history: a block that was not written to its end is cut off", "file", f.path, "offset", f.size)
+			log.Info("history: truncated an incomplete block", "file", f.path, "offset", f.size)
 			err = os.Truncate(f.path, f.size)
 		}
 		switch {
 		case f.upTo > 0 && err != nil:
-			log.Warn("history: what follows in a file cannot be read: the history says between which times changes are not known",
+			log.Warn("history: the rest of a file is unreadable; the history will show a gap",
 				"file", f.path, "offset", f.size, "error", err)
 		case f.upTo == 0 && f.empty():
 			if err := os.Remove(f.path); err != nil {
-				log.Warn("history: an empty file stays", "error", err)
+				log.Warn("history: cannot remove an empty file", "error", err)
 			}
 		case f.upTo == 0: // it may be a newer agent's, or be readable at the next start
-			log.Warn("history: a file is not read, and stays until its time is over", "file", f.path, "error", err)
+			log.Warn("history: skipping an unreadable file; it is kept until its retention period ends", "file", f.path, "error", err)
 			if info, err := os.Stat(f.path); err == nil {
 				f.size, f.until = info.Size(), info.ModTime().UnixMilli()
 				unread = append([]*file{f}, unread...)
@@ -128,7 +128,7 @@ func (f *file) open() (*os.File, error) {
 	line := make([]byte, len(magic))
 	if _, err := io.ReadFull(r, line); err != nil || string(line) != magic {
 		r.Close()
-		return nil, fmt.Errorf("%w: it begins with %q instead of %q: cut off, or of a newer agent", errDamaged, line, magic)
+		return nil, fmt.Errorf("%w: header is %q, expected %q: truncated, or written by a newer agent", errDamaged, line, magic)
 	}
 	return r, nil
 }
@@ -165,7 +165,7 @@ func (b *blocks) next() (*messages.HistoryHead, error) {
 		return nil, err
 	}
 	if crc32.Update(crc32.Checksum(prefix[:8], castagnoli), castagnoli, b.buf) != binary.LittleEndian.Uint32(prefix[8:]) {
-		return nil, fmt.Errorf("%w: the checksum is wrong", errDamaged)
+		return nil, fmt.Errorf("%w: checksum mismatch", errDamaged)
 	}
 	head := &messages.HistoryHead{}
 	if err := proto.Unmarshal(b.buf, head); err != nil {
@@ -183,7 +183,7 @@ func (b *blocks) read() (*messages.HistoryBlock, error) {
 		return nil, err
 	}
 	if crc32.Checksum(packed, castagnoli) != b.sum {
-		return nil, fmt.Errorf("%w: the checksum is wrong", errDamaged)
+		return nil, fmt.Errorf("%w: checksum mismatch", errDamaged)
 	}
 	z := decoders.Get().(*zstd.Decoder)
 	defer decoders.Put(z)

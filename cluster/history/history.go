@@ -125,7 +125,7 @@ func (s *Store) Take() (upTo uint64) {
 	upTo = s.o.Hub().Seq()
 	defer func() {
 		if p := recover(); p != nil {
-			s.lose(fmt.Errorf("a bug: %v: %s", p, debug.Stack()))
+			s.lose(fmt.Errorf("internal error: %v: %s", p, debug.Stack()))
 		}
 	}()
 	s.take()
@@ -177,7 +177,7 @@ func (s *Store) take() {
 	if err == nil {
 		b = s.batch()
 	} else { // journal.ErrGone: it has forgotten some
-		b = &batch{after: s.last.Seq(), since: millis(s.last.Time()), gap: "the journal went on faster than the history", several: true}
+		b = &batch{after: s.last.Seq(), since: millis(s.last.Time()), gap: "the history fell behind the journal", several: true}
 		if now.Incarnation() != s.last.Incarnation() {
 			b.gap = "the journal was restored or recovered"
 		}
@@ -236,13 +236,13 @@ func (s *Store) resume(now *journal.State, settled bool) {
 		upTo, until := s.files[n-1].upTo, s.files[n-1].until
 		switch {
 		case upTo <= now.Seq() && upTo < b.after:
-			b.gap = "the history was not written for a time"
+			b.gap = "the history was not being recorded"
 		case upTo <= now.Seq():
 			b.after, b.since = upTo, until
 		case !settled:
 			return
 		default:
-			s.o.Log.Warn("history: it is of another journal than this agent's, and begins anew", "dir", s.o.Dir)
+			s.o.Log.Warn("history: the files belong to a different journal; starting a new history", "dir", s.o.Dir)
 			for len(s.files) > 0 {
 				s.remove()
 			}

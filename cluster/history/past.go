@@ -13,7 +13,7 @@ import (
 type BeforeError struct{ Begins time.Time }
 
 func (e *BeforeError) Error() string {
-	return fmt.Sprintf("nothing is known of that time: the history begins at %s", e.Begins.Format(time.RFC3339))
+	return fmt.Sprintf("no history for that time: the history begins at %s", e.Begins.Format(time.RFC3339))
 }
 
 // Past returns the selected objects as they were, sorted by key. What changed while

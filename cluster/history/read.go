@@ -125,7 +125,7 @@ func (l *place) gap(head *messages.HistoryHead) (Gap, bool) {
 	}
 	reason := head.Gap
 	if reason == "" {
-		reason = "a file of the history is damaged"
+		reason = "a history file is damaged"
 	}
 	return Gap{Since: time.UnixMilli(before.until), Until: time.UnixMilli(head.Since), Reason: reason, after: before.upTo, upTo: head.After}, true
 }
@@ -229,7 +229,7 @@ func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Sele
 		version += uint64(r.Version)
 		at += r.Time
 		if int(r.Key) >= len(block.Keys) || int(r.Author) > len(block.Authors) {
-			return yield(nil, fmt.Errorf("%w: a change names nothing", errDamaged)) && false
+			return yield(nil, fmt.Errorf("%w: a change has an invalid key or author index", errDamaged)) && false
 		}
 		k := block.Keys[r.Key]
 		key := api.Key{Resource: k.Resource, Namespace: k.Namespace, Name: k.Name}
@@ -253,7 +253,7 @@ func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Sele
 				old = c.Old.Value
 			}
 			if uint64(r.Head)+uint64(r.Tail) > uint64(len(old)) {
-				return yield(nil, fmt.Errorf("%w: a change does not follow on the one before", errDamaged)) && false
+				return yield(nil, fmt.Errorf("%w: a change does not match the previous version", errDamaged)) && false
 			}
 			c.New = &Object{key, version, slices.Concat(old[:r.Head], r.New, old[len(old)-int(r.Tail):])}
 		}

@@ -44,7 +44,7 @@ func (h hider) value(r *journal.Record) ([]byte, error) {
 	}
 	s, ok := o.(*corev1.Secret)
 	if !ok {
-		return nil, fmt.Errorf("%s is a %T", r.Key, o)
+		return nil, fmt.Errorf("%s has unexpected type %T", r.Key, o)
 	}
 	kept := &corev1.Secret{TypeMeta: s.TypeMeta, ObjectMeta: *s.ObjectMeta.DeepCopy(), Immutable: s.Immutable, Type: s.Type, Data: make(map[string][]byte, len(s.Data))}
 	for k, v := range s.Data {

@@ -71,7 +71,7 @@ func (s *Store) writeNext() error {
 		return fmt.Errorf("write the history: %w", err)
 	}
 	if s.losing {
-		s.o.Log.Info("history: changes are kept again")
+		s.o.Log.Info("history: recording resumed")
 		s.losing = false
 	}
 	if s.pending[0] = rest; n == len(b.changes) {
@@ -108,7 +108,7 @@ func (s *Store) room() error {
 // lose lets go of what waits.
 func (s *Store) lose(why error) {
 	if !s.losing {
-		s.o.Log.Warn("history: changes are not kept", "error", why)
+		s.o.Log.Warn("history: cannot record changes", "error", why)
 	}
 	s.losing = true
 	_ = s.finish() // what comes next does not follow on what is in it
@@ -274,7 +274,7 @@ func (s *Store) encodeValues(r *messages.HistoryRecord, c journal.Changed, objec
 func (s *Store) valueOf(r *journal.Record) []byte {
 	value, err := s.hidden.value(r)
 	if err != nil {
-		s.o.Log.Warn("history: an object cannot be read", "object", r.Key.String(), "error", err)
+		s.o.Log.Warn("history: cannot decode an object", "object", r.Key.String(), "error", err)
 		return []byte{}
 	}
 	return value
@@ -351,6 +351,6 @@ func (s *Store) remove() {
 // delete removes a file from the disk. Who reads it has it open.
 func (s *Store) delete(f *file) {
 	if err := os.Remove(f.path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		s.o.Log.Warn("history: an old file stays", "error", err)
+		s.o.Log.Warn("history: cannot remove an old file", "error", err)
 	}
 }

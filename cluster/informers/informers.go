@@ -53,7 +53,7 @@ type factory struct {
 func (f *factory) InformerFor(o runtime.Object, _ internalinterfaces.NewInformerFunc) cache.SharedIndexInformer {
 	kind := api.KindOf(o)
 	if kind == nil { // a mistake of who was compiled in, and the interface has no error
-		panic(fmt.Errorf("an informer of %T: objects are not stored in this version", o))
+		panic(fmt.Errorf("informer for %T: objects are not stored in this API version", o))
 	}
 	return f.informer(f.SharedInformerFactory, kind)
 }
@@ -76,7 +76,7 @@ func (f *factory) ForResource(r schema.GroupVersionResource) (informers.GenericI
 		return generic{f.informer(f.customs.of(kind), kind), r.GroupResource()}, nil
 	}
 	if kind == nil || kind.Version != r.Version {
-		return nil, fmt.Errorf("an informer of %s: objects are not stored in this version", r)
+		return nil, fmt.Errorf("informer for %s: objects are not stored in this API version", r)
 	}
 	return generic{f.InformerFor(kind.New(), nil), r.GroupResource()}, nil
 }

@@ -39,7 +39,7 @@ func (r *reader) HasSynced() bool { return true }
 
 // AddEventHandler implements [cache.SharedInformer].
 func (r *reader) AddEventHandler(cache.ResourceEventHandler) (cache.ResourceEventHandlerRegistration, error) {
-	return nil, fmt.Errorf("%s are only listed", r.indexer.kind.Resource)
+	return nil, fmt.Errorf("%s can be listed but do not support event handlers", r.indexer.kind.Resource)
 }
 
 // indexer is the part of an index that listers read.
@@ -88,7 +88,7 @@ func (x indexer) GetByKey(key string) (any, bool, error) {
 // Index implements [cache.Indexer] for the one index that there is.
 func (x indexer) Index(name string, like any) ([]any, error) {
 	if name != cache.NamespaceIndex {
-		return nil, errors.New("there is no index " + name)
+		return nil, errors.New("unknown index " + name)
 	}
 	m, err := meta.Accessor(like)
 	if err != nil {

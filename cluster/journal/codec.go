@@ -45,7 +45,7 @@ func EncodeEntry(e Entry) ([]byte, error) {
 		return nil, fmt.Errorf("encode entry: %w", err)
 	}
 	if len(data) > EntryLimit {
-		return nil, fmt.Errorf("encode entry: %d bytes, at most %d can be written at once", len(data), EntryLimit)
+		return nil, fmt.Errorf("encode entry: %d bytes exceed the limit of %d per write", len(data), EntryLimit)
 	}
 	return data, nil
 }
@@ -56,7 +56,7 @@ func DecodeEntry(data []byte) (Entry, error) {
 		return Entry{}, errors.New("decode entry: empty")
 	}
 	if data[0] != entryVersion {
-		return Entry{}, fmt.Errorf("decode entry: version %d, this agent knows %d: run a newer one", data[0], entryVersion)
+		return Entry{}, fmt.Errorf("decode entry: version %d, but this agent supports %d: upgrade the agent", data[0], entryVersion)
 	}
 	var m messages.JournalEntry
 	if err := proto.Unmarshal(data[1:], &m); err != nil {

@@ -116,7 +116,7 @@ func (h *Hub) Reached(ctx context.Context, seq uint64) error {
 		h.mu.Lock()
 		delete(h.awaits, a)
 		h.mu.Unlock()
-		return fmt.Errorf("wait for change %d, the replica shows %d: %w", seq, h.Seq(), ctx.Err())
+		return fmt.Errorf("wait for change %d, the replica is at %d: %w", seq, h.Seq(), ctx.Err())
 	}
 }
 
@@ -255,7 +255,7 @@ func (c *Cursor) read(s *State, changes []Changed, max int) ([]Changed, error) {
 	next, there := make([]int, len(pasts)), 0
 	for i, p := range pasts {
 		if c.upTo < p.floor {
-			return nil, fmt.Errorf("%w: the changes of %s between %d and %d are forgotten: list again",
+			return nil, fmt.Errorf("%w: the changes of %s between %d and %d were compacted: list again",
 				ErrGone, p.resource, c.upTo, p.floor)
 		}
 		next[i] = p.after(c.upTo)

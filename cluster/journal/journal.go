@@ -91,7 +91,7 @@ var (
 	// ErrRefused: epoch or base were not current; nothing was written.
 	ErrRefused = errors.New("refused: stale epoch or base")
 	// ErrNoRoom: the disk is nearly full; nothing was written. Batches that are vital (Entry.Vital) are still taken.
-	ErrNoRoom = errors.New("no room on disk")
+	ErrNoRoom = errors.New("not enough disk space")
 )
 
 // Leadership tells whether this member may propose, and under which epoch.

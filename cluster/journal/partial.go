@@ -25,7 +25,7 @@ type Placed struct {
 // error wraps ErrRefused; s stands then.
 func (s *State) Follow(epoch Epoch, seq uint64, changes []Placed) (*State, error) {
 	if seq < s.seq {
-		return nil, fmt.Errorf("%w: changes up to %d, the last one is %d", ErrRefused, seq, s.seq)
+		return nil, fmt.Errorf("%w: update ends at change %d, but the replica is at %d", ErrRefused, seq, s.seq)
 	}
 	at := s.seq + 1
 	for _, c := range changes {
@@ -58,7 +58,7 @@ func (s *State) Follow(epoch Epoch, seq uint64, changes []Placed) (*State, error
 // watchers look.
 func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, error) {
 	if seq < s.seq {
-		return nil, fmt.Errorf("%w: all there is as of change %d, this machine has seen %d", ErrRefused, seq, s.seq)
+		return nil, fmt.Errorf("%w: snapshot is at change %d, but this node is already at %d", ErrRefused, seq, s.seq)
 	}
 	next := s.follows(epoch, seq)
 	kept := make(map[string]struct{}, len(records))
@@ -91,7 +91,7 @@ func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, erro
 		}
 	}
 	if seq == s.seq && len(changes) > 0 {
-		return nil, fmt.Errorf("%w: all there is as of change %d, but not what this machine holds as of it (%s)", ErrRefused, seq, changes[0].Key)
+		return nil, fmt.Errorf("%w: snapshot at change %d differs from this node's state at the same change (%s)", ErrRefused, seq, changes[0].Key)
 	}
 	slices.SortStableFunc(changes, func(a, b Placed) int { return cmp.Compare(a.At, b.At) })
 	e := next.edit()
@@ -111,7 +111,7 @@ func (s *State) follows(epoch Epoch, seq uint64) *State {
 
 func (p Placed) check(upTo uint64) error {
 	if p.Value != nil && (p.Seq == 0 || p.Seq > upTo) {
-		return fmt.Errorf("%w: %s of change %d stands at %d", ErrRefused, p.Key, p.Seq, upTo)
+		return fmt.Errorf("%w: %s has version %d, which is invalid at change %d", ErrRefused, p.Key, p.Seq, upTo)
 	}
 	return Check(p.Change)
 }

@@ -172,7 +172,7 @@ func (d *decoder) run() error {
 		return err
 	}
 	if string(magic) != snapshotMagic {
-		return fmt.Errorf("begins with %q instead of %q: not a snapshot, or one of a newer agent", magic, snapshotMagic)
+		return fmt.Errorf("header is %q, expected %q: not a snapshot, or written by a newer agent", magic, snapshotMagic)
 	}
 	first, _, err := d.frame()
 	if err != nil {
@@ -180,7 +180,7 @@ func (d *decoder) run() error {
 	}
 	header := first.GetHeader()
 	if header == nil {
-		return errors.New("no header")
+		return errors.New("missing header")
 	}
 	d.state.incarnation = header.GetIncarnation()
 	d.state.seq = header.GetSequence()
@@ -222,17 +222,17 @@ func (d *decoder) run() error {
 			d.state.staged = append(d.state.staged, fromRestore(f.Restore))
 		case *messages.SnapshotFrame_End:
 			if f.End.GetChecksum() != sum {
-				return fmt.Errorf("damaged: checksum %08x, written with %08x", sum, f.End.GetChecksum())
+				return fmt.Errorf("damaged: checksum is %08x, expected %08x", sum, f.End.GetChecksum())
 			}
 			if _, err := d.r.ReadByte(); !errors.Is(err, io.EOF) {
-				return errors.New("damaged: goes on past its end")
+				return errors.New("damaged: unexpected data after the end")
 			}
 			d.state.objects, d.state.terms = objects, terms
 			d.endPast()
 			d.endCommands()
 			return nil
 		default:
-			return fmt.Errorf("unknown frame %T: of a newer agent", f)
+			return fmt.Errorf("unknown frame %T: written by a newer agent", f)
 		}
 	}
 }
@@ -243,7 +243,7 @@ func (d *decoder) frame() (*messages.SnapshotFrame, uint32, error) {
 	var f messages.SnapshotFrame
 	err := protodelim.UnmarshalOptions{MaxSize: frameLimit}.UnmarshalFrom(d.r, &f)
 	if errors.Is(err, io.EOF) {
-		err = fmt.Errorf("damaged: cut off: %w", io.ErrUnexpectedEOF)
+		err = fmt.Errorf("damaged: truncated: %w", io.ErrUnexpectedEOF)
 	}
 	return &f, sum, err
 }
@@ -257,7 +257,7 @@ func (d *decoder) record(m *messages.SnapshotRecord) (*Record, error) {
 		return nil, err
 	}
 	if r.Seq == 0 || r.Seq > d.state.seq {
-		return nil, fmt.Errorf("damaged: %s of change %d, the last one is %d", r.Key, r.Seq, d.state.seq)
+		return nil, fmt.Errorf("damaged: %s has version %d, but the last change is %d", r.Key, r.Seq, d.state.seq)
 	}
 	d.made[r.Seq] = r
 	return r, nil
@@ -295,7 +295,7 @@ func (d *decoder) change(m *messages.SnapshotChange) error {
 	}
 	if (c.Old == nil) != (m.GetOld() == nil && m.GetOldSequence() == 0) ||
 		(c.New == nil) != (m.GetMade() == nil && !m.GetCurrent()) || c.Old == nil && c.New == nil {
-		return fmt.Errorf("damaged: change %d names an object that is not there", c.Seq)
+		return fmt.Errorf("damaged: change %d refers to a missing object", c.Seq)
 	}
 	d.changes = append(d.changes, c)
 	return nil

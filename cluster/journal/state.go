@@ -159,11 +159,11 @@ func (s *State) Command(id string) (result []byte, ok bool) {
 // ErrRefused; s stands then.
 func (s *State) Apply(term uint64, e Entry) (*State, error) {
 	if own := (Epoch{s.incarnation, term}); e.Epoch != own {
-		return nil, fmt.Errorf("%w: entry of epoch %d.%d in epoch %d.%d",
+		return nil, fmt.Errorf("%w: entry has epoch %d.%d, but the current epoch is %d.%d",
 			ErrRefused, e.Epoch.Incarnation, e.Epoch.Term, own.Incarnation, own.Term)
 	}
 	if e.Base != s.seq {
-		return nil, fmt.Errorf("%w: entry built on change %d, the last one is %d", ErrRefused, e.Base, s.seq)
+		return nil, fmt.Errorf("%w: entry is based on change %d, but the last change is %d", ErrRefused, e.Base, s.seq)
 	}
 	if e.Restore != nil {
 		return s.restore(e)
@@ -188,7 +188,7 @@ func (s *State) restore(e Entry) (*State, error) {
 		staged = nil
 	}
 	if part.Part != len(staged) || part.Part > 0 && staged[0].ID != part.ID {
-		return nil, fmt.Errorf("%w: part %d of restore %q does not follow on what is there", ErrRefused, part.Part, part.ID)
+		return nil, fmt.Errorf("%w: part %d of restore %q is out of sequence", ErrRefused, part.Part, part.ID)
 	}
 	staged = append(slices.Clone(staged), part)
 	if !part.Last {
@@ -266,7 +266,7 @@ func (s *State) above(before *State) *State {
 // with such a change is refused as a whole.
 func Check(c Change) error {
 	if c.Key.Resource == "" || c.Key.Name == "" {
-		return fmt.Errorf("%w: change of %q names no object", ErrRefused, c.Key)
+		return fmt.Errorf("%w: change has an incomplete key %q", ErrRefused, c.Key)
 	}
 	for _, part := range append([]string{c.Key.Resource, c.Key.Namespace, c.Key.Name}, c.Index...) {
 		if strings.Contains(part, sep) {

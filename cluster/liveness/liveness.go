@@ -83,5 +83,5 @@ const LeaseEnded = "troupe.sh/lease-ended"
 
 // Fencing tells an operator how to vouch that nothing runs on a silent machine.
 func Fencing(node string) string {
-	return "once it is off for sure, say so by \"troupe taint nodes " + node + " node.kubernetes.io/out-of-service=nodeshutdown:NoExecute\""
+	return "once you have confirmed that the node is powered off, run \"troupe taint nodes " + node + " node.kubernetes.io/out-of-service=nodeshutdown:NoExecute\""
 }

@@ -107,7 +107,7 @@ func Start(system *actor.ActorSystem, c Config) (m *Membership, err error) {
 	m.cluster = cluster.New(system, cluster.Configure(c.Name, c.Provider, lookup{m}, wire))
 	m.cluster.Remote = remote.NewRemote(system, wire)
 	if err := listen(m.cluster.Remote); err != nil {
-		return nil, fmt.Errorf("listen for other machines on %s: %w: free that port, or choose another", c.Listen, err)
+		return nil, fmt.Errorf("listen for other nodes on %s: %w: free that port, or choose another", c.Listen, err)
 	}
 	m.own = system.NewLocalPID(c.Gate)
 	m.cluster.IdentityLookup = m.cluster.Config.IdentityLookup
@@ -127,7 +127,7 @@ func (m *Membership) server() *tls.Config {
 	c := m.config.Server.Clone()
 	c.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		if m.leaving.Load() {
-			return nil, errors.New("this machine leaves")
+			return nil, errors.New("this node is shutting down")
 		}
 		return nil, nil
 	}
@@ -151,7 +151,7 @@ func split(address string) (host string, port int, err error) {
 		port, err = strconv.Atoi(text)
 	}
 	if err != nil {
-		return "", 0, fmt.Errorf("the address %q for other machines: %w", address, err)
+		return "", 0, fmt.Errorf("invalid node-to-node address %q: %w", address, err)
 	}
 	return host, port, nil
 }
@@ -262,11 +262,11 @@ func (m *Membership) news(last *Roster) *Roster {
 func (m *Membership) report(last, now *Roster) {
 	for _, member := range now.all {
 		if was, _ := last.Named(member.Node); !was.Equal(member) && !slices.ContainsFunc(last.all, member.Equal) {
-			m.config.Log.Info("a machine is a member", "peer", member.Node, "address", member.Address)
+			m.config.Log.Info("node added to the member list", "peer", member.Node, "address", member.Address)
 		}
 	}
 	for _, node := range lost(last, now, nil) {
-		m.config.Log.Info("a machine is no member any more", "peer", node)
+		m.config.Log.Info("node removed from the member list", "peer", node)
 	}
 }
 
@@ -329,9 +329,9 @@ func (m *Membership) connections(links []linked, members *Roster) (broken []stri
 		}
 		m.up[l.address] = l.up
 		if l.up {
-			m.config.Log.Info("another machine is connected", "peer", member.Node, "address", l.address)
+			m.config.Log.Info("connected to a node", "peer", member.Node, "address", l.address)
 		} else {
-			m.config.Log.Warn("another machine cannot be reached, and is tried again when there is something for it", "peer", member.Node, "address", l.address)
+			m.config.Log.Warn("a node is unreachable; retrying with the next message for it", "peer", member.Node, "address", l.address)
 		}
 	}
 	for address := range m.up {
@@ -387,6 +387,6 @@ func (m *Membership) shutdown() {
 	select {
 	case <-closed:
 	case <-time.After(shutdownWait):
-		m.config.Log.Debug("connections to other machines do not end in time")
+		m.config.Log.Debug("timed out closing the connections to other nodes")
 	}
 }

@@ -141,7 +141,7 @@ func (d dialing) ClientHandshake(ctx context.Context, address string, conn net.C
 func (m *Membership) answered(address string, conn net.Conn, info credentials.AuthInfo) (net.Conn, error) {
 	secured, ok := info.(credentials.TLSInfo)
 	if !ok {
-		return nil, errors.New("the connection is not secured")
+		return nil, errors.New("the connection does not use TLS")
 	}
 	who, err := m.config.Who(secured.State)
 	if err != nil {
@@ -154,9 +154,9 @@ func (m *Membership) answered(address string, conn net.Conn, info credentials.Au
 	for _, member := range m.Members() {
 		switch {
 		case member.Address == address && member.Node != who.Node:
-			err = fmt.Errorf("%s answers at %s, which is the address of node %s, too", who, address, member.Node)
+			err = fmt.Errorf("%s responded at %s, which is also the address of node %s", who, address, member.Node)
 		case member.Node == who.Node && member.Is(Server) && !who.Server:
-			err = fmt.Errorf("%s calls itself a server", who)
+			err = fmt.Errorf("%s is registered as a server but has no server certificate", who)
 		}
 	}
 	if err != nil {
@@ -224,13 +224,13 @@ func (m *Membership) screen(server any, stream grpc.ServerStream, info *grpc.Str
 	}
 	secured, ok := from.AuthInfo.(credentials.TLSInfo)
 	if !ok {
-		return status.Error(codes.Unauthenticated, "the connection is not secured")
+		return status.Error(codes.Unauthenticated, "the connection does not use TLS")
 	}
 	s := &screened{ServerStream: stream, membership: m, state: secured.State, log: m.config.Log.With("peer", from.Addr.String())}
 	defer m.hungUp(s)
 	defer func() {
 		if p := recover(); p != nil {
-			s.log.Error("a message of another machine made the library panic", "error", p, "stack", string(debug.Stack()))
+			s.log.Error("recovered from a panic while handling a message from another node", "error", p, "stack", string(debug.Stack()))
 			err = status.Error(codes.Internal, "the message could not be handled")
 		}
 	}()
@@ -250,7 +250,7 @@ type screened struct {
 func (s *screened) RecvMsg(m any) error {
 	in, ok := m.(*remote.RemoteMessage)
 	if !ok {
-		return status.Errorf(codes.Internal, "a %T is read", m)
+		return status.Errorf(codes.Internal, "unexpected message type %T", m)
 	}
 	for {
 		if err := s.ServerStream.RecvMsg(in); err != nil {
@@ -263,7 +263,7 @@ func (s *screened) RecvMsg(m any) error {
 		dropped := screenMessage(in, who, s.membership.own)
 		if dropped != nil && !s.warned {
 			s.warned = true // once for each connection
-			s.log.Warn("another machine sends what is not taken from it", "node", who.Node, "error", dropped)
+			s.log.Warn("dropping invalid messages from another node", "node", who.Node, "error", dropped)
 		}
 		if said := in.GetConnectRequest().GetServerConnection().GetAddress(); said != "" {
 			s.membership.called(who.Node, said, s)
@@ -284,7 +284,7 @@ func screenMessage(in *remote.RemoteMessage, who pki.Identity, gate *actor.PID) 
 		if t.ConnectRequest.GetServerConnection() != nil {
 			return nil
 		}
-		dropped = errors.New("it connects as something else than a server")
+		dropped = errors.New("unsupported connection type")
 	case *remote.RemoteMessage_MessageBatch:
 		var clean *remote.MessageBatch
 		if clean, dropped = screenBatch(t.MessageBatch, who, gate); clean != nil {
@@ -321,11 +321,11 @@ func screenBatch(in *remote.MessageBatch, who pki.Identity, gate *actor.PID) (ou
 func screenEnvelope(in *remote.MessageBatch, e *remote.MessageEnvelope, who pki.Identity, gate string) ([]byte, error) {
 	switch {
 	case int(e.GetTypeId()) >= len(in.GetTypeNames()) || e.GetTypeId() < 0 || in.GetTypeNames()[e.GetTypeId()] != envelopeType:
-		return nil, errors.New("a message that is no envelope")
+		return nil, errors.New("message is not an envelope")
 	case int(e.GetTarget()) >= len(in.GetTargets()) || e.GetTarget() < 0 || in.GetTargets()[e.GetTarget()].GetId() != gate:
-		return nil, errors.New("an envelope to somebody who is not the gate")
+		return nil, errors.New("envelope is not addressed to the gate")
 	case e.GetSerializerId() != 0:
-		return nil, fmt.Errorf("serializer %d", e.GetSerializerId())
+		return nil, fmt.Errorf("unsupported serializer %d", e.GetSerializerId())
 	}
 	var message messages.Envelope
 	if err := proto.Unmarshal(e.GetMessageData(), &message); err != nil {

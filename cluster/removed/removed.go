@@ -79,7 +79,7 @@ func (s *Servers) Refuse(who pki.Identity) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if was, ok := s.kept.Removed[who.Machine]; ok {
-		return fmt.Errorf("%w: node %q was deleted, and this machine is no server any more: to have it back, \"troupe down --purge\" it and join it with a new token", rights.ErrRemoved, was.Node)
+		return fmt.Errorf("%w: node %q was deleted and is no longer a server: to add it again, run \"troupe down --purge\" on it and join with a new token", rights.ErrRemoved, was.Node)
 	}
 	return nil
 }
@@ -148,7 +148,7 @@ func (s *Servers) look(state *journal.State) {
 	for _, r := range state.List("nodes", "") {
 		o, err := r.Object()
 		if err != nil {
-			s.log.Warn("a node cannot be read", "node", r.Key.Name, "error", err)
+			s.log.Warn("cannot decode a Node", "node", r.Key.Name, "error", err)
 			return
 		}
 		if has := idsOf(o); has.machine != "" && has.journal != "" {
@@ -160,13 +160,13 @@ func (s *Servers) look(state *journal.State) {
 		return
 	}
 	for _, machine := range gone {
-		s.log.Info("a server is none any more", "peer", next.Removed[machine].Node, "machine", machine)
+		s.log.Info("a server was removed from the cluster", "peer", next.Removed[machine].Node, "machine", machine)
 	}
 	s.mu.Lock()
 	s.kept = next
 	s.mu.Unlock()
 	if err := write(s.file, next); err != nil {
-		s.log.Warn("the servers cannot be kept for the next start", "error", err)
+		s.log.Warn("cannot save the list of servers for the next start", "error", err)
 	}
 }
 

@@ -56,7 +56,7 @@ func (h Here) reaches(saved *journal.State) error {
 		}
 		for _, ip := range o.(*corev1.Service).Spec.ClusterIPs {
 			if addr, err := netip.ParseAddr(ip); err == nil && !h.Services.Contains(addr) {
-				return fmt.Errorf("service %s/%s of the snapshot has the address %s, and services have those of %s here: begin anew with \"troupe down --purge\" and the --service-cidr that the snapshot was saved with",
+				return fmt.Errorf("service %s/%s in the snapshot has the IP %s, which is outside this cluster's service CIDR %s: run \"troupe down --purge\" and start again with the --service-cidr that the snapshot was saved with",
 					r.Key.Namespace, r.Key.Name, ip, h.Services)
 			}
 		}
@@ -72,7 +72,7 @@ func (h Here) secrets(saved, _ *journal.State) (changes []journal.Change, err er
 			continue
 		}
 		if h.Theirs == nil {
-			return nil, errors.Join(err, errors.New("give the seal.key of the machine that saved the snapshot with --seal-key"))
+			return nil, errors.Join(err, errors.New("pass the seal.key file of the server that saved the snapshot with --seal-key"))
 		}
 		plain, err := h.Theirs.Open(r.Key, r.Value)
 		if err != nil {

@@ -55,4 +55,4 @@ func (a Asker) ask(ctx context.Context, m any) (any, error) {
 	return a.System.Root.RequestFuture(a.To(), m, wait).Result()
 }
 
-func noLeader() error { return apierrors.NewServiceUnavailable("no leader right now; try again") }
+func noLeader() error { return apierrors.NewServiceUnavailable("the cluster has no leader; try again") }

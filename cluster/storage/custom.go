@@ -59,7 +59,7 @@ func (c customConversion) internal(o api.Object, into runtime.Object) error {
 		return storage.NewInternalError(fmt.Errorf("convert %s: %w", api.KeyOf(o), err))
 	}
 	if got != into {
-		return storage.NewInternalError(fmt.Errorf("convert %s: it became a %T", api.KeyOf(o), got))
+		return storage.NewInternalError(fmt.Errorf("convert %s: unexpected result type %T", api.KeyOf(o), got))
 	}
 	into.(*unstructured.Unstructured).SetResourceVersion(o.GetResourceVersion())
 	return nil
@@ -84,7 +84,7 @@ type passing struct{}
 type taken struct{ object *unstructured.Unstructured }
 
 // Write implements [io.Writer].
-func (*taken) Write([]byte) (int, error) { return 0, errors.New("takes objects alone") }
+func (*taken) Write([]byte) (int, error) { return 0, errors.New("this writer accepts only objects") }
 
 // Identifier implements [runtime.Encoder].
 func (passing) Identifier() runtime.Identifier { return "troupe" }
@@ -94,7 +94,7 @@ func (passing) Encode(o runtime.Object, to io.Writer) error {
 	w, ok := to.(*taken)
 	u, is := o.(*unstructured.Unstructured)
 	if !ok || !is {
-		return fmt.Errorf("a %T is not stored", o)
+		return fmt.Errorf("cannot store a %T", o)
 	}
 	w.object = u
 	return nil
@@ -105,7 +105,7 @@ func (passing) Decode(ticket []byte, _ *schema.GroupVersionKind, into runtime.Ob
 	o := passed.get(ticket)
 	u, ok := into.(*unstructured.Unstructured)
 	if o == nil || !ok {
-		return nil, nil, fmt.Errorf("no object for a %T", into)
+		return nil, nil, fmt.Errorf("no object to decode into %T", into)
 	}
 	u.Object = o.DeepCopy().Object
 	gvk := u.GroupVersionKind()

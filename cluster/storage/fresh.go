@@ -85,7 +85,7 @@ func (s *Store) present(ctx context.Context) (*journal.State, error) {
 		}
 	}
 	if err != nil {
-		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("the present state cannot be read: %v; try again", err))
+		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("cannot read the current state: %v; try again", err))
 	}
 	return s.any()
 }
@@ -94,7 +94,7 @@ func (s *Store) present(ctx context.Context) (*journal.State, error) {
 func (s *Store) any() (*journal.State, error) {
 	state := s.hub.Snapshot()
 	if state.Seq() == 0 { // no resourceVersion says "from the beginning"
-		return nil, apierrors.NewServiceUnavailable("the cluster is starting: nothing is written yet; try again")
+		return nil, apierrors.NewServiceUnavailable("the cluster is starting and has no data yet; try again")
 	}
 	return state, nil
 }

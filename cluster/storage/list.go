@@ -125,7 +125,7 @@ func (s *kindStorage) page(ctx context.Context, prefix string, opts storage.List
 	if state, ok := s.store.pins.at(uint64(seq)); ok {
 		return state, "", nil
 	}
-	return nil, "", apierrors.NewResourceExpired(fmt.Sprintf("the list as of resource version %d is no longer kept; list without a version", seq))
+	return nil, "", apierrors.NewResourceExpired(fmt.Sprintf("the list at resource version %d is no longer available; list without a resource version", seq))
 }
 
 // expiredPage says that the rest of a list can be had only as it is now, and

@@ -25,7 +25,7 @@ func (s *kindStorage) was(ctx context.Context, namespace, name string) (*journal
 		return nil, nil
 	}
 	if s.store.past == nil {
-		return nil, apierrors.NewServiceUnavailable("there is no history here")
+		return nil, apierrors.NewServiceUnavailable("history is not available on this node")
 	}
 	state, warnings, err := s.store.past(ctx, api.Key{Resource: s.kind.GroupResource().String(), Namespace: namespace, Name: name}, at)
 	for _, w := range warnings {

@@ -124,7 +124,7 @@ func (o options) GetRESTOptions(resource schema.GroupResource, _ runtime.Object)
 		kind = o.store.hub.Snapshot().KindFor(resource.String())
 	}
 	if kind == nil {
-		return generic.RESTOptions{}, fmt.Errorf("%s: no such kind", resource)
+		return generic.RESTOptions{}, fmt.Errorf("%s: unknown kind", resource)
 	}
 	config := &storagebackend.ConfigForResource{GroupResource: resource}
 	config.EncodeVersioner = kind.GroupVersion()

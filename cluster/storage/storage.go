@@ -45,7 +45,7 @@ func (s *kindStorage) root() string { return "/" + s.kind.GroupResource().String
 func (s *kindStorage) parse(path string) (namespace, name string, err error) {
 	rest, ok := strings.CutPrefix(path, s.root())
 	if !ok || rest != "" && rest[0] != '/' {
-		return "", "", storage.NewInternalError(fmt.Errorf("%s is no path of %s", path, s.root()))
+		return "", "", storage.NewInternalError(fmt.Errorf("path %s is not under %s", path, s.root()))
 	}
 	rest = strings.Trim(rest, "/")
 	if s.kind.Namespaced {
@@ -58,7 +58,7 @@ func (s *kindStorage) parse(path string) (namespace, name string, err error) {
 func (s *kindStorage) key(path string) (api.Key, error) {
 	namespace, name, err := s.parse(path)
 	if err == nil && name == "" {
-		err = storage.NewInternalError(fmt.Errorf("%s names no object", path))
+		err = storage.NewInternalError(fmt.Errorf("path %s does not identify an object", path))
 	}
 	return s.kind.Key(namespace, name), err
 }
@@ -328,7 +328,7 @@ func (r *retry) wait(ctx context.Context, tried uint64) error {
 		}
 	}
 	if ctx.Err() != nil {
-		return apierrors.NewTimeoutError("others wrote the object each time before this could be; try again", 1)
+		return apierrors.NewTimeoutError("the update kept conflicting with concurrent writes; try again", 1)
 	}
 	return nil
 }

@@ -102,7 +102,7 @@ func (s *Store) send(ctx context.Context, id, verb string, c command.Change) (ap
 			unknown && (apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err))
 		if err == nil {
 			if len(done.Results) != 1 {
-				return nil, apierrors.NewInternalError(fmt.Errorf("%s %s: the registry gave %d answers to one change", verb, c.Key, len(done.Results)))
+				return nil, apierrors.NewInternalError(fmt.Errorf("%s %s: the datastore returned %d results for one change", verb, c.Key, len(done.Results)))
 			}
 			return done.Results[0].Object, done.Results[0].Err
 		}
@@ -122,8 +122,8 @@ func (s *Store) send(ctx context.Context, id, verb string, c command.Change) (ap
 const OutcomeUnknown metav1.CauseType = "OutcomeUnknown"
 
 func outcomeUnknown(verb string, key api.Key) error {
-	err := apierrors.NewTimeoutError(fmt.Sprintf("%s %s: whether it was written is not known; look, or send it again with the same Idempotency-Key", verb, key), 1)
-	err.ErrStatus.Details.Causes = []metav1.StatusCause{{Type: OutcomeUnknown, Message: "the write was handed in, and no answer came"}}
+	err := apierrors.NewTimeoutError(fmt.Sprintf("%s %s: the outcome of the write is unknown; check the object, or retry with the same Idempotency-Key", verb, key), 1)
+	err.ErrStatus.Details.Causes = []metav1.StatusCause{{Type: OutcomeUnknown, Message: "the write was submitted, but no response was received"}}
 	return err
 }
 

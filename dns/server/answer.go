@@ -23,7 +23,7 @@ func (s *Server) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 	defer func() {
 		if r := recover(); r != nil {
 			s.counts.panics.Add(1)
-			s.config.Log.Error("a question could not be answered", "question", q.String(), "error", r, "stack", string(debug.Stack()))
+			s.config.Log.Error("recovered from a panic while answering a DNS query", "question", q.String(), "error", r, "stack", string(debug.Stack()))
 			_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeServerFailure))
 		}
 	}()

@@ -29,11 +29,11 @@ var (
 	protocols = [2]string{"tcp", "udp"}
 	zones     = [2]string{".", "cluster"}
 
-	askedDesc    = desc("dns_requests_total", "DNS questions, by protocol and type.", "proto", "type")
-	answeredDesc = desc("dns_responses_total", "DNS answers, by code. Zone is cluster for names of the cluster, and . for those that other resolvers know.", "zone", "rcode")
-	hitsDesc     = desc("cache_hits_total", "Answers of other resolvers that were remembered.")
-	missesDesc   = desc("cache_misses_total", "Questions that other resolvers had to be asked.")
-	panicsDesc   = desc("panics_total", "Questions that hit a bug in the agent.")
+	askedDesc    = desc("dns_requests_total", "DNS queries, by protocol and type.", "proto", "type")
+	answeredDesc = desc("dns_responses_total", "DNS responses, by response code. The zone is cluster for cluster names, and . for names forwarded to upstream resolvers.", "zone", "rcode")
+	hitsDesc     = desc("cache_hits_total", "Forwarded queries answered from the cache.")
+	missesDesc   = desc("cache_misses_total", "Queries sent to upstream resolvers because the cache had no response.")
+	panicsDesc   = desc("panics_total", "Queries that caused a panic in the agent.")
 )
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
@@ -44,7 +44,7 @@ func newCounts() *counts {
 	c := &counts{}
 	for i, zone := range zones {
 		c.took[i] = prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "coredns_dns_request_duration_seconds", Help: "How long DNS answers took, of which every 16th is timed.", ConstLabels: prometheus.Labels{"zone": zone},
+			Name: "coredns_dns_request_duration_seconds", Help: "Time taken to answer a DNS query. Every 16th query is sampled.", ConstLabels: prometheus.Labels{"zone": zone},
 			Buckets: prometheus.ExponentialBuckets(0.00025, 4, 8),
 		})
 	}

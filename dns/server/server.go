@@ -82,7 +82,7 @@ func (s *Server) Run(ctx context.Context) {
 		if listening {
 			wait = retryMin
 		}
-		s.config.Log.Error("the cluster's DNS does not answer on this machine; it is tried again", "address", s.config.Addr.String(), "after", wait, "error", err)
+		s.config.Log.Error("cluster DNS is not serving on this node; retrying", "address", s.config.Addr.String(), "after", wait, "error", err)
 		select {
 		case <-ctx.Done():
 			return
@@ -112,7 +112,7 @@ func (s *Server) serve(ctx context.Context) (listening bool, err error) {
 	for _, server := range servers {
 		go func() { ended <- server.ActivateAndServe() }()
 	}
-	s.config.Log.Info("the cluster's DNS answers", "address", s.config.Addr.String())
+	s.config.Log.Info("cluster DNS is serving", "address", s.config.Addr.String())
 	select {
 	case <-ctx.Done():
 	case err = <-ended:
@@ -154,7 +154,7 @@ func Free(ctx context.Context, at netip.AddrPort) error {
 
 func taken(err error) error {
 	if errors.Is(err, unix.EADDRINUSE) {
-		return fmt.Errorf("%w: another program has the port on all addresses of the machine, or on this one: make it listen on its own addresses alone (\"ss -lntup\" shows which it is)", err)
+		return fmt.Errorf("%w: another program is listening on this port, on this address or on all addresses of the host: configure it to listen only on its own addresses (\"ss -lntup\" shows the program)", err)
 	}
 	return err
 }

@@ -36,10 +36,10 @@ const (
 )
 
 var (
-	errBusy  = errors.New("too many questions wait for an answer")
-	errNone  = errors.New("the machine has no resolver but this one")
-	errLoop  = errors.New("the resolver forwards to this one")
-	errOther = errors.New("the answer is to another question")
+	errBusy  = errors.New("too many queries are in flight")
+	errNone  = errors.New("the host has no upstream resolver other than the cluster DNS")
+	errLoop  = errors.New("forwarding loop: the resolver forwards to the cluster DNS")
+	errOther = errors.New("the response does not match the query")
 )
 
 // upstream asks the machine's own resolvers.
@@ -185,7 +185,7 @@ func (u *upstream) ask(ctx context.Context, q question, asks func(server string)
 		answer, err := u.exchange(ctx, servers[at], q)
 		switch {
 		case err != nil:
-			failed = append(failed, fmt.Errorf("ask %s: %w", servers[at], err))
+			failed = append(failed, fmt.Errorf("query %s: %w", servers[at], err))
 		case answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError:
 			m = answer // another one may know
 			if int(i) >= len(servers)-1 {
@@ -257,16 +257,16 @@ func exchange(ctx context.Context, server string, q question, plain bool) (*dns.
 			return answer, nil
 		}
 	}
-	return nil, errors.New("the answer is cut off over TCP as well")
+	return nil, errors.New("the response is truncated over TCP as well")
 }
 
 // tell logs when no resolver answers any more, and when one does again.
 func (u *upstream) tell(err error) {
 	switch {
 	case err != nil && !u.silent.Swap(true):
-		u.config.Log.Warn("names outside of the cluster cannot be resolved", slog.Any("error", err))
+		u.config.Log.Warn("cannot resolve names outside the cluster", slog.Any("error", err))
 	case err == nil && u.silent.Swap(false):
-		u.config.Log.Info("names outside of the cluster can be resolved again")
+		u.config.Log.Info("names outside the cluster resolve again")
 	}
 }
 
@@ -297,7 +297,7 @@ func (u *upstream) came(name string) bool {
 	}
 	delete(u.probes, name)
 	u.looping[server] = time.Now().Add(loopRest)
-	u.config.Log.Warn("a resolver of this machine forwards to the cluster's DNS, which forwards to it: it is not asked for a while. Let it forward the cluster's domain alone",
+	u.config.Log.Warn("DNS forwarding loop: an upstream resolver forwards to the cluster DNS and is skipped for a while; configure it to forward only the cluster domain",
 		slog.String("resolver", server), slog.Duration("for", loopRest))
 	for _, f := range u.flights {
 		if f.server != server {

@@ -72,7 +72,7 @@ func orOverwrite(path string, text []byte, err error) error {
 	case errors.Is(over, fs.ErrNotExist):
 		return err
 	}
-	return fmt.Errorf("%w; and into the room that it has: %w", err, over)
+	return fmt.Errorf("%w; overwriting in place also failed: %w", err, over)
 }
 
 // overwrite puts text into the blocks that a file has. Who reads meanwhile finds
@@ -88,7 +88,7 @@ func overwrite(path string, text []byte) error {
 		return err
 	}
 	if room := has.Blocks * 512; int64(len(text)) > room {
-		return fmt.Errorf("%s has room for %d bytes, %d are needed", path, room, len(text))
+		return fmt.Errorf("%s has %d bytes allocated, but %d are needed", path, room, len(text))
 	}
 	blank := bytes.Repeat([]byte("\n"), max(int(has.Size)-len(text), 0))
 	if _, err := f.WriteAt(append(bytes.Clone(text), blank...), 0); err != nil {

@@ -13,12 +13,12 @@ import (
 func New(text []byte) (*os.File, error) {
 	fd, err := unix.MemfdCreate("troupe", unix.MFD_CLOEXEC)
 	if err != nil {
-		return nil, fmt.Errorf("a file in memory: %w", err)
+		return nil, fmt.Errorf("create an in-memory file: %w", err)
 	}
 	f := os.NewFile(uintptr(fd), fmt.Sprintf("/proc/self/fd/%d", fd))
 	if _, err := f.Write(text); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("a file in memory: %w", err)
+		return nil, fmt.Errorf("write an in-memory file: %w", err)
 	}
 	return f, nil
 }

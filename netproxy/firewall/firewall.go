@@ -80,7 +80,7 @@ func (f *Firewalls) run(ctx context.Context, w work) (done netproxy.Admission, e
 		return nil
 	})
 	if err != nil {
-		return done, fmt.Errorf("look at the machine's firewalls: %w", err)
+		return done, fmt.Errorf("inspect the host's firewalls: %w", err)
 	}
 	return done, nil
 }
@@ -118,10 +118,10 @@ func (w work) changes(c chains, change func(name string, e edit, wanted []pass))
 func (w work) table(t *table, done *netproxy.Admission) {
 	w.changes(t.chains, func(name string, e edit, wanted []pass) {
 		chain := fmt.Sprintf("chain %s of table %v", name, t)
-		const remedy = "accept there what comes from and goes to pods, %v"
+		const remedy = "add rules there that accept traffic from and to the pod network %v"
 		if t.owned {
 			done.Left = append(done.Left, netproxy.Barrier{
-				Firewall: chain, Why: "it refuses packets of pods, and its owner alone can change it", Remedy: fmt.Sprintf(remedy, w.passage.Pods),
+				Firewall: chain, Why: "it blocks pod traffic, and only the process that owns it can change it", Remedy: fmt.Sprintf(remedy, w.passage.Pods),
 			})
 			return
 		}

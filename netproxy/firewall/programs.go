@@ -113,7 +113,7 @@ func (w work) legacy(ctx context.Context, done *netproxy.Admission) {
 	if err != nil {
 		done.Left = append(done.Left, netproxy.Barrier{
 			Firewall: "table filter of iptables-legacy", Why: err.Error(),
-			Remedy: fmt.Sprintf("accept there what comes from and goes to pods, %v, in the chains FORWARD and INPUT", w.passage.Pods),
+			Remedy: fmt.Sprintf("add rules to the FORWARD and INPUT chains that accept traffic from and to the pod network %v", w.passage.Pods),
 		})
 		return
 	}
@@ -128,7 +128,7 @@ func legacyProgram(ctx context.Context) (string, error) {
 	}
 	version, err := run(ctx, "", plain, "--version")
 	if err == nil && strings.Contains(version, "nf_tables") {
-		err = errors.New("it has rules, but there is no program " + named)
+		err = errors.New("it has rules, but this program is not installed: " + named)
 	}
 	return plain, err
 }

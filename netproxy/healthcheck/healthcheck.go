@@ -69,7 +69,7 @@ func (p *port) serve(log *slog.Logger) {
 			return
 		}
 		if pause == retryMin {
-			log.Warn("the health check of a service is not answered until its port is free", "service", p.service, "error", err)
+			log.Warn("cannot serve the health check node port of a Service until the port is free", "service", p.service, "error", err)
 		}
 		time.Sleep(pause)
 	}

@@ -34,7 +34,7 @@ func (t *Table) Cut(_ context.Context, flows []ruleset.Flow) error {
 	}
 	addrs, err := handle.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
-		return fmt.Errorf("read the machine's addresses: %w", err)
+		return fmt.Errorf("read the host's addresses: %w", err)
 	}
 	for _, a := range addrs {
 		if addr, ok := addrOf(a.IP); ok {
@@ -44,7 +44,7 @@ func (t *Table) Cut(_ context.Context, flows []ruleset.Flow) error {
 	_, err = handle.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.FAMILY_V4, f)
 	// Who ends meanwhile interrupts the reading: what there is no more need not be cut.
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-		return fmt.Errorf("cut %d flows: %w", len(flows), err)
+		return fmt.Errorf("delete conntrack entries for %d flows: %w", len(flows), err)
 	}
 	return nil
 }

@@ -122,11 +122,11 @@ func For(own Machine, others []Machine, links []Link) Desired {
 	taken := []Machine{own}
 	for _, m := range others {
 		if m.Addr == own.Addr {
-			w.Unreached[m.Name] = fmt.Sprintf("its address %v is %s's too", m.Addr, own.Name)
+			w.Unreached[m.Name] = fmt.Sprintf("its address %v is also the address of node %s", m.Addr, own.Name)
 			continue
 		}
 		if i := slices.IndexFunc(taken, func(o Machine) bool { return o.Pods.Overlaps(m.Pods) }); i >= 0 {
-			w.Unreached[m.Name] = fmt.Sprintf("its pod CIDR %v overlaps %s's, %v", m.Pods, taken[i].Name, taken[i].Pods)
+			w.Unreached[m.Name] = fmt.Sprintf("its pod CIDR %v overlaps that of node %s, %v", m.Pods, taken[i].Name, taken[i].Pods)
 			continue
 		}
 		taken = append(taken, m)

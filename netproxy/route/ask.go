@@ -28,18 +28,18 @@ const (
 func (r *Routes) Ask(ctx context.Context, q pathset.Question) (pathset.Answer, error) {
 	link, err := r.handle.LinkByName(q.Link)
 	if err != nil {
-		return pathset.Silent, fmt.Errorf("ask %s: link %s: %w", q.To.Name, q.Link, err)
+		return pathset.Silent, fmt.Errorf("probe node %s: link %s: %w", q.To.Name, q.Link, err)
 	}
 	to := pathset.Hop(q.To.Pods)
 	route := &netlink.Route{
 		Dst: ipNet(netip.PrefixFrom(to, 32)), Gw: q.To.Addr.AsSlice(), Src: q.From.AsSlice(), LinkIndex: link.Attrs().Index, Protocol: Protocol, Tos: askTOS,
 	}
 	if err := r.handle.RouteReplace(route); err != nil {
-		return pathset.Silent, fmt.Errorf("ask %s: route to %v: %w", q.To.Name, to, err)
+		return pathset.Silent, fmt.Errorf("probe node %s: route to %v: %w", q.To.Name, to, err)
 	}
 	passed := r.reaches(ctx, q.From, netip.AddrPortFrom(to, pathset.Port))
 	if err := r.handle.RouteDel(route); err != nil && !errors.Is(err, unix.ESRCH) {
-		return pathset.Silent, fmt.Errorf("ask %s: remove the route to %v: %w", q.To.Name, to, err)
+		return pathset.Silent, fmt.Errorf("probe node %s: remove the route to %v: %w", q.To.Name, to, err)
 	}
 	switch {
 	case passed:

@@ -308,7 +308,7 @@ func (r *Routes) changeTunnel(c pathset.Change) error {
 			v.SrcAddr = is.Local.AsSlice()
 		}
 		if err := r.handle.LinkAdd(v); err != nil {
-			return fmt.Errorf("make a VXLAN link with VNI %d on UDP port %d (the kernel needs the module vxlan, and no other link may have both numbers): %w", pathset.VNI, pathset.Port, err)
+			return fmt.Errorf("create a VXLAN link with VNI %d on UDP port %d (the vxlan kernel module is required, and no other link may use the same VNI and port): %w", pathset.VNI, pathset.Port, err)
 		}
 		if link, err = r.link(); err != nil || link == nil {
 			return errors.Join(err, netlink.LinkNotFoundError{})
@@ -340,7 +340,7 @@ func (r *Routes) changeTunnel(c pathset.Change) error {
 		return fmt.Errorf("address %v: %w", own.IPNet, err)
 	}
 	if err := r.handle.LinkSetUp(link); err != nil {
-		return fmt.Errorf("up: %w", err)
+		return fmt.Errorf("set the link up: %w", err)
 	}
 	return nil
 }
@@ -383,13 +383,13 @@ func (r *Routes) changeEnds(c pathset.Change) error {
 		if e.Is == nil {
 			end.IP = net.IPv4zero // wherever it leads
 			if err := r.handle.NeighDel(end); err != nil && !errors.Is(err, unix.ENOENT) {
-				return fmt.Errorf("remove far end %v: %w", mac, err)
+				return fmt.Errorf("remove FDB entry %v: %w", mac, err)
 			}
 			continue
 		}
 		end.IP = e.Is.AsSlice()
 		if err := r.handle.NeighSet(end); err != nil {
-			return fmt.Errorf("far end %v at %v: %w", mac, *e.Is, err)
+			return fmt.Errorf("set FDB entry %v to %v: %w", mac, *e.Is, err)
 		}
 	}
 	for hop, e := range c.Neighbours {

@@ -25,7 +25,7 @@ func sizeFor(n int) uint32 { return uint32(1) << bits.Len32(uint32(n-1)) }
 // as there are others of the size: a packet under way may know their last owner.
 func (b *blocks) take(n int) (block, error) {
 	if n > int(SlotMask) {
-		return block{}, fmt.Errorf("%d endpoints of one port: %d are the most", n, SlotMask)
+		return block{}, fmt.Errorf("%d endpoints for one port exceed the limit of %d", n, SlotMask)
 	}
 	size := sizeFor(n)
 	class := bits.TrailingZeros32(size)
@@ -43,7 +43,7 @@ func (b *blocks) take(n int) (block, error) {
 				return block{larger[0].base, size}, nil
 			}
 		}
-		return block{}, fmt.Errorf("no %d slots are left of %d: fewer endpoints or services are the only help", size, SlotMask+1)
+		return block{}, fmt.Errorf("cannot allocate %d of the node's %d endpoint slots: reduce the number of endpoints or Services", size, SlotMask+1)
 	}
 	b.giveRange(b.next, base)
 	b.next = base + size

@@ -287,7 +287,7 @@ func (r Rules) Apply(c Change) error {
 func apply[K comparable, T any](m map[K]T, edits map[K]Edit[T], what string) error {
 	for k, e := range edits {
 		if _, ok := m[k]; ok != (e.Was != nil) {
-			return fmt.Errorf("%s %v: there before: %v, expected: %v", what, k, ok, e.Was != nil)
+			return fmt.Errorf("%s %v: existed before: %v, expected: %v", what, k, ok, e.Was != nil)
 		}
 		if e.Is == nil {
 			delete(m, k)

@@ -76,18 +76,18 @@ func apply(group string, r container.Resources) error {
 			err = write(swapLimit(group), "0") // there was no such file before
 		}
 		if err != nil {
-			return fmt.Errorf("make cgroup %s: %w", group, err)
+			return fmt.Errorf("create cgroup %s: %w", group, err)
 		}
 		return nil
 	}
 	if r.Memory > 0 {
 		// A limit of memory may not be above the one of both together that stands.
 		if err := write(swapLimit(group), "-1"); err != nil {
-			return fmt.Errorf("make cgroup %s: %w", group, err)
+			return fmt.Errorf("create cgroup %s: %w", group, err)
 		}
 	}
 	if _, err := cgroup1.New(cgroup1.StaticPath(group), res, cgroup1.WithHierarchy(hierarchy)); err != nil {
-		return fmt.Errorf("make cgroup %s: %w", group, err)
+		return fmt.Errorf("create cgroup %s: %w", group, err)
 	}
 	return nil
 }
@@ -160,7 +160,7 @@ func LimitCPU(group string, quota int64) error {
 // LiftAllCPU takes the limits from all groups below one, whose own is not the pods'.
 func LiftAllCPU(group string) error {
 	if path.Clean("/"+group) == "/" {
-		return fmt.Errorf("cgroup %q: that is the whole machine", group)
+		return fmt.Errorf("cgroup %q is the root cgroup of the host", group)
 	}
 	root := mountpoint
 	if !Unified() {

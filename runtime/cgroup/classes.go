@@ -56,7 +56,7 @@ func weigh(root string, unified bool, pod string) error {
 			continue
 		}
 		if err := write(filepath.Join(group, file), strconv.FormatInt(want, 10)); err != nil {
-			return fmt.Errorf("weigh cgroup %s: %w", class, err)
+			return fmt.Errorf("set the CPU weight of cgroup %s: %w", class, err)
 		}
 	}
 	return nil

@@ -96,13 +96,13 @@ func (c *Cores) arrange(named string) error {
 	c.shared = cpuset.New()
 	all, err := cpusOf(c.parent)
 	if err == nil && all.IsEmpty() {
-		err = errors.New("it has none")
+		err = errors.New("its cpuset is empty")
 	}
 	if err == nil {
 		err = widenClasses(c.parent, all)
 	}
 	if err != nil {
-		return fmt.Errorf("cores of cgroup %s: %w", c.parent, err)
+		return fmt.Errorf("read the CPUs of cgroup %s: %w", c.parent, err)
 	}
 	if c.own == nil { // as the last agent left them
 		c.own = map[string]cpuset.CPUSet{}
@@ -122,7 +122,7 @@ func (c *Cores) arrange(named string) error {
 		if whole = whole && failed == nil; group == named {
 			err = failed
 		} else if failed != nil {
-			c.log.Warn("a pod stays on other cores than it should, until the next pod comes or goes", "error", failed)
+			c.log.Warn("cannot update the cpuset of a pod; retrying when the next pod starts or stops", "error", failed)
 		}
 	}
 	if whole {

@@ -34,7 +34,7 @@ func enableCPUSets(parent string) error {
 	}
 	_, err := cpusOf(parent)
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("cgroup %s has no controller cpuset", parent)
+		return fmt.Errorf("cgroup %s has no cpuset controller", parent)
 	}
 	return err
 }
@@ -101,7 +101,7 @@ func inherit(group string) error {
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("make cgroup %s: %w", group, err)
+		return fmt.Errorf("create cgroup %s: %w", group, err)
 	}
 	return nil
 }

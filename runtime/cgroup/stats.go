@@ -30,7 +30,7 @@ func Stats(group string) (c container.Counts, err error) {
 		c, err = stats1(group)
 	}
 	if err != nil {
-		return c, fmt.Errorf("read the counts of cgroup %s: %w", group, err)
+		return c, fmt.Errorf("read the statistics of cgroup %s: %w", group, err)
 	}
 	if path.Clean("/"+group) == "/" { // whose files leave out what a machine has beside groups
 		use, err := usage(mountpoint, Unified(), "/")

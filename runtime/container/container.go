@@ -22,7 +22,7 @@ var (
 	ErrNotFound = errors.New("not found")
 	ErrBusy     = errors.New("busy")
 	ErrInvalid  = errors.New("invalid")      // the spec can never work: a command that does not exist, a user unknown to the image
-	ErrGone     = errors.New("runtime gone") // no connection; try again
+	ErrGone     = errors.New("container runtime unavailable") // no connection; try again
 	ErrNotReady = errors.New("not ready")    // RunSandbox, or Start, comes first (again)
 	ErrNoTarget = errors.New("not running")  // the container whose processes another is to see
 	ErrInUse    = errors.New("memory in use")

@@ -23,7 +23,7 @@ func (r *Runtime) adopt(ctx context.Context) error {
 			continue
 		}
 		if err := r.c.Logs.Follow(ctx, k.log); err != nil {
-			r.c.Log.Warn("container's output is not read", "container", c.ID, "error", err)
+			r.c.Log.Warn("cannot collect the output of a container", "container", c.ID, "error", err)
 		}
 	}
 	return r.sweep(ctx)

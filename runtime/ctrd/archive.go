@@ -46,10 +46,10 @@ func passOn(to io.Writer, archive io.Reader, room func() (int64, error)) error {
 			return err
 		}
 		if n > entriesMax {
-			return fmt.Errorf("more than %d files, which no image has: %w", entriesMax, container.ErrInvalid)
+			return fmt.Errorf("the archive exceeds the limit of %d files: %w", entriesMax, container.ErrInvalid)
 		}
 		if names += len(h.Name) + len(h.Linkname); names > namesMax {
-			return fmt.Errorf("more than %d bytes of file names, which no image has: %w", namesMax, container.ErrInvalid)
+			return fmt.Errorf("the archive exceeds the limit of %d bytes of file names: %w", namesMax, container.ErrInvalid)
 		}
 		if h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeSymlink {
 			continue // as containerd does
@@ -65,7 +65,7 @@ func passOn(to io.Writer, archive io.Reader, room func() (int64, error)) error {
 			return err
 		}
 		if h.Size > free-roomSpared {
-			return fmt.Errorf("%.60q has %d bytes, and the disk has room for %d: free some, \"troupe image rm\" does: %w",
+			return fmt.Errorf("%.60q has %d bytes, but only %d are available on the disk: free disk space, for example with \"troupe image rm\": %w",
 				h.Name, h.Size, max(0, free-roomSpared), container.ErrInvalid)
 		}
 		if err := out.WriteHeader(&tar.Header{Typeflag: h.Typeflag, Name: h.Name, Linkname: h.Linkname, Size: h.Size, Mode: 0o644}); err != nil {
@@ -78,7 +78,7 @@ func passOn(to io.Writer, archive io.Reader, room func() (int64, error)) error {
 }
 
 func tooLarge(what string, size int64) error {
-	return fmt.Errorf("%s has %d bytes, at most %d are read: %w", what, size, metadataMax, container.ErrInvalid)
+	return fmt.Errorf("%s has %d bytes, which exceeds the limit of %d: %w", what, size, metadataMax, container.ErrInvalid)
 }
 
 // bounded is the content store as this process reads it, where an image may

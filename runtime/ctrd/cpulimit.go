@@ -24,7 +24,7 @@ type cpuLimits struct {
 func (l *cpuLimits) lift(id string, k *known) {
 	k.lifted.Store(true)
 	if err := errors.Join(cgroup.LimitCPU(k.cgroup, 0), cgroup.LimitCPU(path.Dir(k.cgroup), 0)); err != nil {
-		l.log.Warn("a container ends under its limit of CPU", "container", id, "error", err)
+		l.log.Warn("cannot lift the CPU limit of a terminating container", "container", id, "error", err)
 	}
 }
 
@@ -45,6 +45,6 @@ func (l *cpuLimits) restore(k *known) {
 		err = cgroup.LimitCPU(l.boxes.Paths(box).Cgroup, box.Resources.CPUQuota)
 	}
 	if err != nil && !errors.Is(err, container.ErrNotFound) { // not there: removed just now
-		l.log.Warn("a pod goes on without its limit of CPU", "pod", k.sandbox, "error", err)
+		l.log.Warn("cannot restore the CPU limit of a pod; it keeps running without one", "pod", k.sandbox, "error", err)
 	}
 }

@@ -131,7 +131,7 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 		return nil, err
 	}
 	if want := s.Resources.OOMScoreAdj; want < r.oomFloor {
-		r.c.Log.Debug("this machine does not allow the OOM score of a container", "container", s.ID, "wanted", want, "set", r.oomFloor)
+		r.c.Log.Debug("the host does not allow the requested OOM score adjustment of a container", "container", s.ID, "wanted", want, "set", r.oomFloor)
 	}
 	return p, nil
 }
@@ -160,7 +160,7 @@ func (r *Runtime) record(ctx context.Context, p *plan, record containers.Contain
 		}
 	}
 	if rootErr != nil {
-		return fmt.Errorf("root of image %s: %w", p.Image, kind(rootErr))
+		return fmt.Errorf("root file system of image %s: %w", p.Image, kind(rootErr))
 	}
 	if err != nil {
 		return kind(err)

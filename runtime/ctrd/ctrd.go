@@ -157,7 +157,7 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	}
 	if c.ShimPath != "" {
 		if r.blank, err = view.Blank(r.blankLink()); err != nil {
-			c.Log.Warn("the more pods there are, the more slowly one starts", "error", err)
+			c.Log.Warn("cannot create a blank mount namespace; pod startup will slow down as the number of pods grows", "error", err)
 		}
 	}
 	r.limits = cpuLimits{boxes: r.boxes, known: &r.known, log: c.Log}
@@ -194,7 +194,7 @@ func (r *Runtime) in(ctx context.Context) context.Context {
 func (r *Runtime) Version(ctx context.Context) (string, error) {
 	v, err := r.client.Version(r.in(ctx))
 	if err != nil {
-		return "", fmt.Errorf("version of containerd: %w", kind(err))
+		return "", fmt.Errorf("get the containerd version: %w", kind(err))
 	}
 	return "containerd://" + v.Version, nil
 }

@@ -21,7 +21,7 @@ func (in *specInput) devices(s *specs.Spec) error {
 	if in.Security.Privileged {
 		all, err := oci.HostDevices()
 		if err != nil {
-			return fmt.Errorf("devices of the machine: %w", err)
+			return fmt.Errorf("list the host's devices: %w", err)
 		}
 		s.Linux.Devices = all
 	}
@@ -64,7 +64,7 @@ func (in *specInput) described(s *specs.Spec) error {
 		_, err = known.InjectDevices(s, names...)
 	}
 	if err != nil {
-		return fmt.Errorf("by the files in %s: %w", strings.Join(in.cdiDirs, " and "), errors.Join(err, known.Refresh()))
+		return fmt.Errorf("using the specs in %s: %w", strings.Join(in.cdiDirs, " and "), errors.Join(err, known.Refresh()))
 	}
 	return nil
 }

@@ -124,14 +124,14 @@ func (e *events) run(life context.Context, s stream) {
 				break
 			}
 			cancel()
-			e.r.c.Log.Debug("containerd does not answer", "error", err)
+			e.r.c.Log.Debug("containerd is not responding", "error", err)
 			select {
 			case <-life.Done():
 				return
 			case <-time.After(wait):
 			}
 		}
-		e.r.c.Log.Info("containerd answers again")
+		e.r.c.Log.Info("reconnected to containerd")
 		e.r.images.invalidate()
 		e.emit(container.Event{Kind: container.Gap, At: time.Now()})
 	}
@@ -144,7 +144,7 @@ func (e *events) hear(life context.Context, s stream) {
 			e.handle(got)
 		case err := <-s.errs:
 			if life.Err() == nil {
-				e.r.c.Log.Warn("containerd is gone, connecting again", "error", err)
+				e.r.c.Log.Warn("lost the connection to containerd; reconnecting", "error", err)
 			}
 			return
 		case <-life.Done():

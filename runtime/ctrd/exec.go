@@ -120,7 +120,7 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	bounded, cancel := context.WithTimeout(ctx, cleanTimeout)
 	defer cancel()
 	if err := remove(bounded); err != nil && !errors.Is(kind(err), container.ErrNotFound) {
-		return fail(fmt.Errorf("its process has ended with %d and is still there: %w", code, native(err)))
+		return fail(fmt.Errorf("the process exited with code %d but could not be deleted: %w", code, native(err)))
 	}
 	stdio.Wait()
 	return int(code), nil
@@ -134,7 +134,7 @@ func (r *Runtime) processOf(ctx context.Context, id string) (*specs.Process, err
 	}
 	var spec specs.Spec
 	if err := json.Unmarshal(c.Spec.GetValue(), &spec); err != nil {
-		return nil, fmt.Errorf("its specification: %w", err)
+		return nil, fmt.Errorf("read the container's OCI spec: %w", err)
 	}
 	return spec.Process, nil
 }
@@ -182,7 +182,7 @@ func (r *Runtime) resizeExec(ctx context.Context, id, execID string, sizes <-cha
 				ContainerID: id, ExecID: execID, Width: uint32(size.Width), Height: uint32(size.Height),
 			})
 			if err != nil {
-				r.c.Log.Debug("terminal not resized", "container", id, "error", err)
+				r.c.Log.Debug("cannot resize the terminal", "container", id, "error", err)
 			}
 		case <-ended:
 			return

@@ -33,7 +33,7 @@ func (r *Runtime) runtimeOf(handler string, leased bool) (containers.RuntimeInfo
 	case handler == "runc":
 		return containers.RuntimeInfo{Name: defaultRuntime}, nil
 	}
-	return containers.RuntimeInfo{}, fmt.Errorf("runtime class handler %q: %w: this machine does not have it: name it in the agent's --runtimes", handler, container.ErrInvalid)
+	return containers.RuntimeInfo{}, fmt.Errorf("runtime class handler %q: %w: it is not configured on this node: add it to the agent's --runtimes", handler, container.ErrInvalid)
 }
 
 // runtimeFor is what runs a container of a sandbox, and the host ID of the container's root.

@@ -82,7 +82,7 @@ func chooseSnapshotter(ctx context.Context, c *client.Client) (string, error) {
 			return name, nil
 		}
 	}
-	return "", fmt.Errorf("it has neither the overlayfs nor the native snapshotter: %w", container.ErrInvalid)
+	return "", fmt.Errorf("containerd has neither the overlayfs nor the native snapshotter: %w", container.ErrInvalid)
 }
 
 // root is where the snapshotter keeps its files.
@@ -96,7 +96,7 @@ func (i *images) root(ctx context.Context) (string, error) {
 			return root, nil
 		}
 	}
-	return "", fmt.Errorf("snapshotter %s does not say: %w", i.snapshotter, container.ErrNotFound)
+	return "", fmt.Errorf("snapshotter %s does not report its root directory: %w", i.snapshotter, container.ErrNotFound)
 }
 
 func (i *images) invalidate() {
@@ -266,7 +266,7 @@ func (i *images) user(ctx context.Context, img *image, sec container.Security) (
 	img.once.Do(func() { img.filesErr = i.readUsers(ctx, img) })
 	if img.filesErr != nil {
 		i.invalidate() // and read again
-		return specs.User{}, fmt.Errorf("users of image %s: %w", img.ID, kind(img.filesErr))
+		return specs.User{}, fmt.Errorf("read the users of image %s: %w", img.ID, kind(img.filesErr))
 	}
 	return resolveUser(sec, img.config.User, img.passwd, img.group)
 }
@@ -315,7 +315,7 @@ func readIfThere(root, name string) ([]byte, error) {
 		return nil, err
 	}
 	if st.Size() > accountsMax {
-		return nil, fmt.Errorf("%s of the image has %d bytes, at most %d are read: %w", name, st.Size(), accountsMax, container.ErrInvalid)
+		return nil, fmt.Errorf("%s of the image has %d bytes, which exceeds the limit of %d: %w", name, st.Size(), accountsMax, container.ErrInvalid)
 	}
 	return os.ReadFile(path)
 }
@@ -384,7 +384,7 @@ func (r *Runtime) importImages(ctx context.Context, archive io.Reader) ([]contai
 		clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
 		defer cancel()
 		if err := done(clean); err != nil {
-			r.c.Log.Warn("remove the lease of an import", "error", err)
+			r.c.Log.Warn("cannot remove the containerd lease of an image import", "error", err)
 		}
 	}()
 	had := map[string]coreimages.Image{}
@@ -407,13 +407,13 @@ func (r *Runtime) importImages(ctx context.Context, archive io.Reader) ([]contai
 			return nil, fmt.Errorf("no image for %s in the archive: %w: %w", platforms.DefaultString(), container.ErrInvalid, err)
 		case errdefs.IsNotFound(err), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, tar.ErrHeader),
 			strings.Contains(err.Error(), "unrecognized image format"):
-			return nil, fmt.Errorf("neither what docker save writes nor an OCI layout: %w: %w", container.ErrInvalid, err)
+			return nil, fmt.Errorf("the archive is neither in docker save format nor an OCI layout: %w: %w", container.ErrInvalid, err)
 		}
 		return nil, kind(err)
 	}
 	r.images.invalidate()
 	if len(records) == 0 {
-		return nil, fmt.Errorf("the archive names no image: %w: save it with a name", container.ErrInvalid)
+		return nil, fmt.Errorf("the archive contains no image name: %w: save the image with a name", container.ErrInvalid)
 	}
 	held, err := r.hold(ctx, records, began)
 	if err != nil {
@@ -428,7 +428,7 @@ func (r *Runtime) keep(ctx context.Context, record coreimages.Image) {
 	id, _ := leases.FromContext(ctx)
 	held := leases.Resource{ID: record.Target.Digest.String(), Type: "content"}
 	if err := r.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, held); err != nil {
-		r.c.Log.Warn("keep an image that an import replaces", "image", record.Name, "error", err)
+		r.c.Log.Warn("cannot protect an image that an import replaces from garbage collection", "image", record.Name, "error", err)
 	}
 }
 
@@ -471,7 +471,7 @@ func (r *Runtime) takeBack(ctx context.Context, records []coreimages.Image, had 
 			err = r.client.ImageService().Delete(ctx, record.Name)
 		}
 		if err != nil && !errdefs.IsNotFound(err) {
-			errs = append(errs, fmt.Errorf("take back the name %s: %w", record.Name, kind(err)))
+			errs = append(errs, fmt.Errorf("roll back image name %s: %w", record.Name, kind(err)))
 		}
 	}
 	return errors.Join(errs...)

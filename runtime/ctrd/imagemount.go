@@ -100,12 +100,12 @@ func (r *Runtime) removeState(ctx context.Context, sandbox, id string) error {
 	}
 	if len(entries) > 0 {
 		if err := mount.UnmountRecursive(images, unix.MNT_DETACH); err != nil {
-			return fmt.Errorf("its images: %w", err)
+			return fmt.Errorf("unmount image volumes: %w", err)
 		}
 	}
 	for _, e := range entries {
 		if err := r.snapshots.Remove(ctx, imageKey(id, e.Name())); err != nil && !errdefs.IsNotFound(err) {
-			return fmt.Errorf("its images: %w", kind(err))
+			return fmt.Errorf("remove image volumes: %w", kind(err))
 		}
 	}
 	return os.RemoveAll(string(dir))

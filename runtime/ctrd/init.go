@@ -40,7 +40,7 @@ func (r *Runtime) initRuns(sandbox string) bool {
 func (r *Runtime) initNS(ctx context.Context, sandbox string) (string, error) {
 	p, err := r.task(ctx, initID(sandbox))
 	if err != nil || !running(p) {
-		return "", fmt.Errorf("process 1 of sandbox %s: %w", sandbox, container.ErrNotReady)
+		return "", fmt.Errorf("init process of sandbox %s: %w", sandbox, container.ErrNotReady)
 	}
 	return r.initPin(sandbox), nil
 }

@@ -89,7 +89,7 @@ func (r *Runtime) view(c containers.Container, p *task.Process) container.Contai
 	if p != nil && running(p) && state.startedAt.IsZero() && k.sandbox != "" && !k.starting.Load() {
 		// An answer to its start was lost.
 		if err := dir.mark(); err != nil {
-			r.c.Log.Warn("the start of a container is not written down", "container", c.ID, "error", err)
+			r.c.Log.Warn("cannot record the start of a container", "container", c.ID, "error", err)
 		}
 		state = r.stateOf(c.ID, k)
 	}

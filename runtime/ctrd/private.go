@@ -90,15 +90,15 @@ func private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
 	}
 	address := filepath.Join(run, "containerd.sock")
 	if len(address) > socketLimit {
-		return nil, fmt.Errorf("its socket's path %q is too long: choose a shorter run directory", address)
+		return nil, fmt.Errorf("the socket path %q is too long: choose a shorter run directory", address)
 	}
 	config := filepath.Join(run, "config.toml")
 	if d := adopt(run, config, address); d != nil {
 		if err := d.answers(ctx); err == nil {
-			c.Log.Info("private containerd taken over", "pid", d.PID)
+			c.Log.Info("adopted the running private containerd", "pid", d.PID)
 			return d, nil
 		}
-		c.Log.Warn("private containerd does not answer, started again", "pid", d.PID)
+		c.Log.Warn("private containerd is not responding; restarting it", "pid", d.PID)
 		if err := d.end(syscall.SIGKILL); err != nil {
 			return nil, err
 		}
@@ -233,7 +233,7 @@ func (d *Daemon) Stop(ctx context.Context) error {
 
 func (d *Daemon) end(sig syscall.Signal) error {
 	if err := unix.PidfdSendSignal(d.pidfd, sig, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
-		return fmt.Errorf("end containerd, process %d: %w", d.PID, err)
+		return fmt.Errorf("stop containerd, process %d: %w", d.PID, err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()

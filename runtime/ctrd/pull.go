@@ -93,7 +93,7 @@ func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p 
 		clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
 		defer cancel()
 		if err := r.client.LeasesService().Delete(clean, leases.Lease{ID: lease}); err != nil && !errdefs.IsNotFound(native(err)) {
-			r.c.Log.Warn("remove the lease of a pull", "image", full, "error", err)
+			r.c.Log.Warn("cannot remove the containerd lease of an image pull", "image", full, "error", err)
 		}
 	}()
 	before, err := r.client.ImageService().Get(ctx, full)
@@ -306,7 +306,7 @@ func (b *measuredBody) Close() error {
 func (r *Runtime) ImageDisk(ctx context.Context) (container.Disk, error) {
 	root, err := r.images.root(r.in(ctx))
 	if err != nil {
-		return container.Disk{}, fmt.Errorf("where containerd keeps images: %w", err)
+		return container.Disk{}, fmt.Errorf("find containerd's image directory: %w", err)
 	}
 	return diskOf(root)
 }
@@ -315,7 +315,7 @@ func (r *Runtime) ImageDisk(ctx context.Context) (container.Disk, error) {
 func diskOf(root string) (container.Disk, error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(root, &fs); err != nil {
-		return container.Disk{}, fmt.Errorf("room for images in %s: %w", root, err)
+		return container.Disk{}, fmt.Errorf("check the free space for images in %s: %w", root, err)
 	}
 	return container.Disk{Size: int64(fs.Blocks) * fs.Bsize, Free: int64(fs.Bavail) * fs.Bsize}, nil
 }

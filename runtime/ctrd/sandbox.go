@@ -31,7 +31,7 @@ func (r *Runtime) RunSandbox(ctx context.Context, s container.SandboxSpec) (cont
 	}
 	if s.SharePID {
 		if err := r.runInit(r.in(ctx), s); err != nil {
-			return container.Sandbox{}, fmt.Errorf("sandbox %s: process 1: %w", s.ID, err)
+			return container.Sandbox{}, fmt.Errorf("sandbox %s: init process: %w", s.ID, err)
 		}
 	}
 	return sb, nil

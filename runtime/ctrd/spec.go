@@ -72,7 +72,7 @@ func (in *specInput) cgroup() string {
 func (in *specInput) oci() (*specs.Spec, error) {
 	args := in.args()
 	if len(args) == 0 {
-		return nil, fmt.Errorf("neither the container nor the image says which command to run: %w", container.ErrInvalid)
+		return nil, fmt.Errorf("neither the container nor the image specifies a command: %w", container.ErrInvalid)
 	}
 	caps, err := capabilities(in.Security)
 	if err != nil {
@@ -254,7 +254,7 @@ func (in *specInput) seccomp(s *specs.Spec) error {
 		s.Linux.Seccomp.Architectures = slices.DeleteFunc(s.Linux.Seccomp.Architectures, func(a specs.Arch) bool { return a == specs.ArchX32 })
 	case local:
 		if !filepath.IsLocal(file) {
-			return fmt.Errorf("seccomp profile %q: %w: no path inside %s", file, container.ErrInvalid, in.profiles)
+			return fmt.Errorf("seccomp profile %q: %w: must be a path inside %s", file, container.ErrInvalid, in.profiles)
 		}
 		file = filepath.Join(in.profiles, file)
 		raw, err := os.ReadFile(file)
@@ -266,7 +266,7 @@ func (in *specInput) seccomp(s *specs.Spec) error {
 			return fmt.Errorf("seccomp profile %s: %w: %w", file, err, container.ErrInvalid)
 		}
 	default:
-		return fmt.Errorf("seccomp profile %q: %w: RuntimeDefault, Unconfined or localhost/<file>", profile, container.ErrInvalid)
+		return fmt.Errorf("seccomp profile %q: %w: must be RuntimeDefault, Unconfined or localhost/<file>", profile, container.ErrInvalid)
 	}
 	return nil
 }
@@ -275,7 +275,7 @@ func (in *specInput) seccomp(s *specs.Spec) error {
 func capabilities(sec container.Security) ([]string, error) {
 	mine, err := cap.Current()
 	if err != nil {
-		return nil, fmt.Errorf("own capabilities: %w", err)
+		return nil, fmt.Errorf("read the agent's capabilities: %w", err)
 	}
 	if sec.Privileged {
 		return mine, nil
@@ -308,7 +308,7 @@ func capabilities(sec container.Security) ([]string, error) {
 			}
 			c := "CAP_" + strings.TrimPrefix(strings.ToUpper(name), "CAP_")
 			if !slices.Contains(known, c) {
-				return nil, fmt.Errorf("capability %q: %w: the kernel has none of that name", name, container.ErrInvalid)
+				return nil, fmt.Errorf("capability %q: %w: unknown to the kernel", name, container.ErrInvalid)
 			}
 			set[c] = list.on
 		}
@@ -329,7 +329,7 @@ func capabilities(sec container.Security) ([]string, error) {
 func oomFloor() (int, error) {
 	mine, err := cap.Current()
 	if err != nil {
-		return 0, fmt.Errorf("own capabilities: %w", err)
+		return 0, fmt.Errorf("read the agent's capabilities: %w", err)
 	}
 	if slices.Contains(mine, "CAP_SYS_RESOURCE") {
 		return -1000, nil

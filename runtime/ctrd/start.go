@@ -31,11 +31,11 @@ func (r *Runtime) start(ctx context.Context, id string) error {
 		return err
 	}
 	if !k.starting.CompareAndSwap(false, true) {
-		return fmt.Errorf("it is being started: %w", container.ErrBusy)
+		return fmt.Errorf("it is already starting: %w", container.ErrBusy)
 	}
 	defer k.starting.Store(false)
 	if _, err := os.Stat(string(r.stateDir(k.sandbox, id))); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("its state directory is gone: %w", container.ErrNotReady)
+		return fmt.Errorf("its state directory is missing: %w", container.ErrNotReady)
 	}
 	defer r.turns.take(ctx, forContainer)()
 	cgroup.ExpectMove()
@@ -70,13 +70,13 @@ func (r *Runtime) run(ctx context.Context, id string, k *known) error {
 	if made {
 		switch p, err := r.task(ctx, id); {
 		case errors.Is(err, container.ErrNotFound):
-			return fmt.Errorf("it has run and is gone: %w", container.ErrNotReady)
+			return fmt.Errorf("it has already run and its task no longer exists: %w", container.ErrNotReady)
 		case err != nil:
 			return err
 		case running(p):
 			return dir.mark()
 		case p.Status == task.Status_UNKNOWN:
-			return fmt.Errorf("its shim does not answer: %w", container.ErrBusy)
+			return fmt.Errorf("its shim is not responding: %w", container.ErrBusy)
 		case p.Status != task.Status_CREATED:
 			return fmt.Errorf("it has exited: %w", container.ErrNotReady)
 		}

@@ -104,7 +104,7 @@ func (r *Runtime) exited(id string, k *known, code uint32, at time.Time) *exit {
 		err = atomicfile.Write(r.stateDir(k.sandbox, id).exit(), raw, 0o644)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // not there: removed just now
-		r.c.Log.Warn("end of a container not written down", "container", id, "error", err)
+		r.c.Log.Warn("cannot record the exit of a container", "container", id, "error", err)
 	}
 	return e
 }

@@ -49,7 +49,7 @@ func (r *Runtime) makeIO(id string, k *known) (release func(), err error) {
 		}
 		if err := unix.Mkfifo(fifo, 0o600); err != nil && !errors.Is(err, unix.EEXIST) {
 			release()
-			return nil, fmt.Errorf("make FIFO %s: %w", fifo, err)
+			return nil, fmt.Errorf("create FIFO %s: %w", fifo, err)
 		}
 		if fifo == r.stdin(id, k) {
 			continue // opened by the shim without waiting; a writer of ours would only end it
@@ -71,7 +71,7 @@ func (r *Runtime) removeIO(ctx context.Context, id string) error {
 	}
 	if r.c.Logs != nil {
 		if err := r.c.Logs.Forget(ctx, id); err != nil {
-			return fmt.Errorf("forget its output: %w", err)
+			return fmt.Errorf("stop log collection: %w", err)
 		}
 	}
 	return os.RemoveAll(r.ioDir(id))
@@ -82,7 +82,7 @@ func (r *Runtime) follow(ctx context.Context, k *known) error {
 		return nil
 	}
 	if err := r.c.Logs.Follow(ctx, k.log); err != nil {
-		return fmt.Errorf("follow its output: %w", err)
+		return fmt.Errorf("start log collection: %w", err)
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (r *Runtime) follow(ctx context.Context, k *known) error {
 func (r *Runtime) Stdin(ctx context.Context, id string) (io.WriteCloser, error) {
 	k, err := r.recall(r.in(ctx), id)
 	if err == nil && !k.stdin {
-		err = fmt.Errorf("it has none: %w", container.ErrInvalid)
+		err = fmt.Errorf("stdin is not enabled: %w", container.ErrInvalid)
 	}
 	var f *os.File
 	if err == nil {

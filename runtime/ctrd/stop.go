@@ -80,7 +80,7 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 		return kind(err)
 	}
 	if err := r.snapshots.Remove(ctx, id); err != nil && !errdefs.IsNotFound(err) {
-		return fmt.Errorf("its root: %w", kind(err))
+		return fmt.Errorf("remove the root file system: %w", kind(err))
 	}
 	if err := errors.Join(r.removeIO(ctx, id), r.unstage(id)); err != nil {
 		return err

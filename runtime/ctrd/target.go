@@ -43,7 +43,7 @@ func (r *Runtime) targetNS(ctx context.Context, s container.Spec) (string, error
 			return "", err
 		}
 	}
-	return "", fmt.Errorf("container %q, whose processes it is to see: %w", s.Target, container.ErrNoTarget)
+	return "", fmt.Errorf("target container %q: %w", s.Target, container.ErrNoTarget)
 }
 
 // forgetTarget removes what targetNS made.

@@ -38,13 +38,13 @@ func (r *Runtime) createTask(ctx context.Context, id string, k *known) error {
 	} else if !k.internal {
 		var err error
 		if mounts, err = r.snapshots.Mounts(ctx, id); err != nil {
-			return fmt.Errorf("its root: %w", kind(err))
+			return fmt.Errorf("get the root file system: %w", kind(err))
 		}
 	}
 	if k.hostRoot != 0 {
 		defer func() {
 			if err := r.unstage(id); err != nil { // tried again when the container is removed
-				r.c.Log.Warn("remove staged ID-mapped mounts", "container", id, "error", err)
+				r.c.Log.Warn("cannot remove staged ID-mapped mounts", "container", id, "error", err)
 			}
 		}()
 		var err error
@@ -110,7 +110,7 @@ func (r *Runtime) removeTask(ctx context.Context, id string, k *known) error {
 			return fmt.Errorf("kill: %w", kind(err))
 		}
 		if _, err := r.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: id}); err != nil && !errdefs.IsNotFound(native(err)) {
-			return fmt.Errorf("wait for its end: %w", kind(err))
+			return fmt.Errorf("wait for exit: %w", kind(err))
 		}
 	}
 	r.turns.yield(ctx)

@@ -43,14 +43,14 @@ func (r *Runtime) clear(ctx context.Context, id string, k *known, cause error) (
 		if err != nil && !errors.Is(err, container.ErrNotFound) || err == nil && p.Status != task.Status_STOPPED {
 			return false, err
 		}
-		r.c.Log.Info("a start that was cut short is cleared away", "container", id, "left", "a shim without a task")
+		r.c.Log.Info("cleaning up after an interrupted container start", "container", id, "left", "a shim without a task")
 		return true, r.deleteTask(ctx, id)
 	}
 	if left := bundleLeft.FindStringSubmatch(cause.Error()); left != nil && strings.HasSuffix(left[1], "/"+r.c.Namespace+"/"+id) {
-		r.c.Log.Info("a start that was cut short is cleared away", "container", id, "left", left[1])
+		r.c.Log.Info("cleaning up after an interrupted container start", "container", id, "left", left[1])
 		r.endShim(ctx, k)
 		if err := mount.UnmountRecursive(filepath.Join(left[1], "rootfs"), 0); err != nil {
-			return false, fmt.Errorf("clear what a start that was cut short has left: %w", err)
+			return false, fmt.Errorf("clean up after an interrupted start: %w", err)
 		}
 		return true, os.RemoveAll(left[1])
 	}
@@ -92,7 +92,7 @@ func (r *Runtime) endShim(ctx context.Context, k *known) {
 			continue
 		}
 		if r.isShim(pid, k.group) { // looked at after the descriptor holds it, so that it is not another by then
-			r.c.Log.Info("a shim that serves nobody is ended", "pid", pid, "group", k.group)
+			r.c.Log.Info("stopping an orphaned shim", "pid", pid, "group", k.group)
 			if unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) == nil {
 				// Until then the next shim would take its socket for that of one that answers.
 				_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(time.Second/time.Millisecond))

@@ -65,11 +65,11 @@ func unpacked(archive io.Reader) (io.ReadCloser, error) {
 			continue
 		}
 		if p.open == nil {
-			return nil, fmt.Errorf("the archive is packed with %s: %w: gzip, bzip2, xz and zstd are read, so unpack it first, or pack it with one of them", p.name, container.ErrInvalid)
+			return nil, fmt.Errorf("the archive is compressed with %s: %w: only gzip, bzip2, xz and zstd are supported, so decompress it first or use one of these formats", p.name, container.ErrInvalid)
 		}
 		r, err := p.open(from)
 		if err != nil {
-			return nil, fmt.Errorf("unpack %s: %w: %w", p.name, container.ErrInvalid, err)
+			return nil, fmt.Errorf("decompress %s: %w: %w", p.name, container.ErrInvalid, err)
 		}
 		return unpacking{r, p.name}, nil
 	}
@@ -86,7 +86,7 @@ type unpacking struct {
 func (u unpacking) Read(b []byte) (int, error) {
 	n, err := u.ReadCloser.Read(b)
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = fmt.Errorf("unpack %s: %w: %w", u.name, container.ErrInvalid, err)
+		err = fmt.Errorf("decompress %s: %w: %w", u.name, container.ErrInvalid, err)
 	}
 	return n, err
 }

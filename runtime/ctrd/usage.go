@@ -43,7 +43,7 @@ func (r *Runtime) Usage(context.Context) ([]container.Usage, error) {
 func (r *Runtime) Written(ctx context.Context, id string) (int64, error) {
 	use, err := r.snapshots.Usage(r.in(ctx), id)
 	if err != nil {
-		return 0, fmt.Errorf("what container %s has written: %w", id, kind(err))
+		return 0, fmt.Errorf("measure the writable layer of container %s: %w", id, kind(err))
 	}
 	return use.Size, nil
 }

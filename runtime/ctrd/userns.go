@@ -35,7 +35,7 @@ func (r *Runtime) stagingDir(id string) string { return filepath.Join(r.c.RunDir
 func (r *Runtime) userRuntime(handler string, hostRoot uint32) (containers.RuntimeInfo, error) {
 	program := r.c.Runtimes[handler]
 	if program != "" && !filepath.IsAbs(program) {
-		return containers.RuntimeInfo{}, fmt.Errorf("runtime class handler %q: %w: hostUsers: false needs runc or a program like it", handler, container.ErrInvalid)
+		return containers.RuntimeInfo{}, fmt.Errorf("runtime class handler %q: %w: hostUsers: false needs runc or a runc-compatible runtime", handler, container.ErrInvalid)
 	}
 	o, err := typeurl.MarshalAny(&options.Options{BinaryName: program, IoUid: hostRoot, IoGid: hostRoot})
 	return containers.RuntimeInfo{Name: defaultRuntime, Options: o}, err

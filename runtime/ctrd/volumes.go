@@ -97,7 +97,7 @@ func (in *specInput) fill(root, place, to string) error {
 	case err != nil:
 		return err
 	case !st.IsDir():
-		return fmt.Errorf("the image has a file there, and no directory: %w", container.ErrInvalid)
+		return fmt.Errorf("the path is a file in the image, not a directory: %w", container.ErrInvalid)
 	}
 	return continuity.CopyDir(to, from, continuity.WithXAttrExclude("security.selinux"))
 }

@@ -41,7 +41,7 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 	case !known: // one that is only counted
 		return nil
 	case one == nil:
-		return errors.New("its plugin does not run on this machine: start it again")
+		return errors.New("its device plugin is not running on this node: restart the plugin")
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -51,16 +51,16 @@ func (p *Plugins) equip(ctx context.Context, resource string, s *container.Spec)
 	}
 	answer, err := one.Allocate(ctx, &pluginapi.AllocateRequest{ContainerRequests: []*pluginapi.ContainerAllocateRequest{{DevicesIds: ids}}})
 	if err != nil {
-		return fmt.Errorf("ask its plugin for %v: %w", ids, err)
+		return fmt.Errorf("allocate %v from the device plugin: %w", ids, err)
 	}
 	if len(answer.GetContainerResponses()) == 0 {
-		return fmt.Errorf("ask its plugin for %v: the answer is empty", ids)
+		return fmt.Errorf("allocate %v from the device plugin: empty response", ids)
 	}
 	needs := answer.GetContainerResponses()[0]
 	add(s, needs)
 	if one.options.GetPreStartRequired() {
 		if _, err := one.PreStartContainer(ctx, &pluginapi.PreStartContainerRequest{DevicesIds: ids}); err != nil {
-			return fmt.Errorf("have its plugin prepare %v: %w", ids, err)
+			return fmt.Errorf("call PreStartContainer of the device plugin for %v: %w", ids, err)
 		}
 	}
 	for _, m := range needs.GetMounts() { // plugins count on that, since containerd does it for kubelet
@@ -86,7 +86,7 @@ func (p *Plugins) choose(ctx context.Context, one *plugin, resource string, s co
 			{AvailableDeviceIDs: slices.Concat(held, free), MustIncludeDeviceIDs: held, AllocationSize: int32(n)},
 		}})
 		if err != nil {
-			return nil, fmt.Errorf("ask its plugin which it prefers: %w", err)
+			return nil, fmt.Errorf("get the device plugin's preferred allocation: %w", err)
 		}
 		for _, r := range answer.GetContainerResponses() {
 			preferred = r.GetDeviceIDs()
@@ -104,7 +104,7 @@ func (p *Plugins) choose(ctx context.Context, one *plugin, resource string, s co
 		}
 	}
 	if ids = append(ids, others...); len(ids) < n {
-		return nil, fmt.Errorf("it asks for %d, and %d are healthy and free", n, len(ids))
+		return nil, fmt.Errorf("%d requested, but only %d are healthy and free", n, len(ids))
 	}
 	return ids[:n], p.ledger.grant(resource, s, ids[:n])
 }

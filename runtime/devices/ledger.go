@@ -36,7 +36,7 @@ func openLedger(file string) (*ledger, error) {
 		err = json.Unmarshal(text, &grants)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("who has which device, %s: %w: remove the file, then delete the pods that have devices", file, err)
+		return nil, fmt.Errorf("read the device allocations in %s: %w: remove the file, then delete the pods that use devices", file, err)
 	}
 	l := &ledger{file: file, grants: map[string][]grant{}}
 	maps.Copy(l.grants, grants)
@@ -52,7 +52,7 @@ func (l *ledger) set(resource string, grants []grant) error {
 		err = atomicfile.WriteSync(l.file, text, 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("note who has which device: %w", err)
+		return fmt.Errorf("save the device allocations: %w", err)
 	}
 	l.grants = next
 	return nil

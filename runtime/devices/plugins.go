@@ -85,7 +85,7 @@ func (p *Plugins) Listen(dir string) error {
 	pluginapi.RegisterRegistrationServer(p.server, p)
 	go func() {
 		if err := p.server.Serve(l); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
-			p.log.Error("device plugins cannot register any more", "error", err)
+			p.log.Error("the device plugin registration server stopped", "error", err)
 		}
 	}()
 	return nil
@@ -109,15 +109,15 @@ func (p *Plugins) Register(ctx context.Context, r *pluginapi.RegisterRequest) (*
 	resource := r.GetResourceName()
 	switch {
 	case r.GetVersion() != pluginapi.Version:
-		return nil, status.Errorf(codes.InvalidArgument, "version %q of device plugins is not supported: use %s", r.GetVersion(), pluginapi.Version)
+		return nil, status.Errorf(codes.InvalidArgument, "device plugin API version %q is not supported: use %s", r.GetVersion(), pluginapi.Version)
 	case !fit.Extended(corev1.ResourceName(resource)):
-		return nil, status.Errorf(codes.InvalidArgument, "resource %q: name it DOMAIN/NAME, outside of kubernetes.io", resource)
+		return nil, status.Errorf(codes.InvalidArgument, "resource %q: the name must be DOMAIN/NAME, with a domain outside kubernetes.io", resource)
 	case !filepath.IsLocal(r.GetEndpoint()):
-		return nil, status.Errorf(codes.InvalidArgument, "endpoint %q of %s: name a socket within %s", r.GetEndpoint(), resource, pluginapi.DevicePluginPath)
+		return nil, status.Errorf(codes.InvalidArgument, "endpoint %q of %s: must be a socket in %s", r.GetEndpoint(), resource, pluginapi.DevicePluginPath)
 	}
 	one, err := connect(ctx, filepath.Join(p.dir, r.GetEndpoint()))
 	if err != nil {
-		return nil, status.Errorf(codes.Unavailable, "endpoint %q of %s: %v: serve there before registering", r.GetEndpoint(), resource, err)
+		return nil, status.Errorf(codes.Unavailable, "endpoint %q of %s: %v: start serving on it before registering", r.GetEndpoint(), resource, err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,7 +128,7 @@ func (p *Plugins) Register(ctx context.Context, r *pluginapi.RegisterRequest) (*
 		before.conn.Close()
 	}
 	p.plugins[resource] = one
-	p.log.Info("a device plugin has registered", "resource", resource)
+	p.log.Info("device plugin registered", "resource", resource)
 	go p.watch(resource, one)
 	return &pluginapi.Empty{}, nil
 }
@@ -145,7 +145,7 @@ func connect(ctx context.Context, socket string) (*plugin, error) {
 	defer cancel()
 	one := &plugin{DevicePluginClient: pluginapi.NewDevicePluginClient(conn), conn: conn}
 	if one.options, err = one.GetDevicePluginOptions(ctx, &pluginapi.Empty{}, grpc.WaitForReady(true)); err != nil {
-		return nil, errors.Join(fmt.Errorf("ask for its options: %w", err), conn.Close())
+		return nil, errors.Join(fmt.Errorf("get the device plugin's options: %w", err), conn.Close())
 	}
 	return one, nil
 }
@@ -169,7 +169,7 @@ func (p *Plugins) watch(resource string, one *plugin) {
 	defer p.mu.Unlock()
 	if p.plugins[resource] == one {
 		delete(p.plugins, resource)
-		p.log.Warn("a device plugin has gone", "resource", resource, "error", err)
+		p.log.Warn("device plugin disconnected", "resource", resource, "error", err)
 	}
 }
 

@@ -125,7 +125,7 @@ type limit interface {
 
 var (
 	errMounted = errors.New("it is mounted")
-	errDamaged = errors.New("its file system has to be mended")
+	errDamaged = errors.New("its file system needs repair")
 )
 
 func (d *disk) limit() limit {

@@ -52,7 +52,7 @@ func e2fs(lock *os.File, program string, args ...string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("there is no %s: install e2fsprogs", program)
+	return fmt.Errorf("%s not found: install e2fsprogs", program)
 }
 
 func (i image) mounted() bool {
@@ -69,12 +69,12 @@ func (i image) mount() error {
 	}
 	device, err := attach(i.file)
 	if err != nil {
-		return fmt.Errorf("a loop device for %s: %w", i.file, err)
+		return fmt.Errorf("attach a loop device for %s: %w", i.file, err)
 	}
 	defer device.Close() // it goes with the last mount
 	// To clear the tables of inodes would punch holes into what is reserved.
 	if err := unix.Mount(device.Name(), i.root, "ext4", unix.MS_NODEV, "noinit_itable,errors=remount-ro"); err != nil {
-		return fmt.Errorf("mount %s: %w: \"dmesg\" says why, and \"e2fsck %s\" may mend it", i.file, err, i.file)
+		return fmt.Errorf("mount %s: %w: check \"dmesg\" for the cause; \"e2fsck %s\" may repair the file system", i.file, err, i.file)
 	}
 	return nil
 }
@@ -164,7 +164,7 @@ func (i image) reserve(size int64) error {
 	}
 	defer f.Close()
 	if err := unix.Fallocate(int(f.Fd()), 0, 0, size); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
-		return fmt.Errorf("reserve room for %s: %w", i.file, err)
+		return fmt.Errorf("reserve space for %s: %w", i.file, err)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ const (
 )
 
 // ErrInterrupted ends a job that another one, or a pod, came between.
-var ErrInterrupted = errors.New("something else came between")
+var ErrInterrupted = errors.New("interrupted by another operation or by a pod")
 
 // job is the one that a disk has at a time: who comes later knows better.
 type job struct {
@@ -91,7 +91,7 @@ func (s *Store) begin(d *disk, a Access, cancel context.CancelCauseFunc) error {
 	case d.removed:
 		return ErrNotFound
 	case a == Fill && d.record.Load().Live:
-		return errors.New("it counts by now, and is not written over")
+		return errors.New("the volume already holds live data and cannot be overwritten")
 	case a == ReadIdle && len(s.podsOf(d)) > 0:
 		return ErrInUse
 	}
@@ -112,7 +112,7 @@ func (s *Store) end(d *disk) {
 	close(d.job.done)
 	d.job = nil
 	if err := s.rest(d); err != nil {
-		s.log.Warn("a volume stays mounted", "error", err)
+		s.log.Warn("cannot unmount a volume", "error", err)
 	}
 }
 
@@ -130,7 +130,7 @@ func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.
 		return err
 	}
 	tooLong := fmt.Errorf(
-		"what its pods have just changed cannot be read within %s, for which they may be paused: allow more by the claim's annotation troupe.sh/longest-pause", longest)
+		"the latest changes cannot be read within %s, the longest time for which the volume's pods may be paused: raise the PVC annotation troupe.sh/longest-pause", longest)
 	if dog := w.store.startWatchdog(longest, groups); dog != nil {
 		defer func() {
 			if dog.Stop() && err == nil { // the pods may have run during f

@@ -33,7 +33,7 @@ func attach(file string) (*os.File, error) {
 			}
 		}
 	}
-	return nil, errors.New("another program holds the file locked, as resize2fs does until it has ended")
+	return nil, errors.New("another program, such as a running resize2fs, holds a lock on the file")
 }
 
 func newLoop(f *os.File) (*os.File, error) {

@@ -12,12 +12,12 @@ var gauges = []struct {
 	desc  *prometheus.Desc
 	value func(*unix.Statfs_t) uint64
 }{
-	{gauge("capacity_bytes", "What a volume holds."), func(s *unix.Statfs_t) uint64 { return s.Blocks * uint64(s.Bsize) }},
-	{gauge("used_bytes", "What is used of a volume."), func(s *unix.Statfs_t) uint64 { return (s.Blocks - s.Bfree) * uint64(s.Bsize) }},
-	{gauge("available_bytes", "What can still be written to a volume."), func(s *unix.Statfs_t) uint64 { return s.Bavail * uint64(s.Bsize) }},
-	{gauge("inodes", "How many files a volume holds."), func(s *unix.Statfs_t) uint64 { return s.Files }},
-	{gauge("inodes_used", "How many files a volume has."), func(s *unix.Statfs_t) uint64 { return s.Files - s.Ffree }},
-	{gauge("inodes_free", "How many more files a volume takes."), func(s *unix.Statfs_t) uint64 { return s.Ffree }},
+	{gauge("capacity_bytes", "Capacity of the volume in bytes."), func(s *unix.Statfs_t) uint64 { return s.Blocks * uint64(s.Bsize) }},
+	{gauge("used_bytes", "Bytes used in the volume."), func(s *unix.Statfs_t) uint64 { return (s.Blocks - s.Bfree) * uint64(s.Bsize) }},
+	{gauge("available_bytes", "Bytes available in the volume."), func(s *unix.Statfs_t) uint64 { return s.Bavail * uint64(s.Bsize) }},
+	{gauge("inodes", "Maximum number of inodes in the volume."), func(s *unix.Statfs_t) uint64 { return s.Files }},
+	{gauge("inodes_used", "Inodes used in the volume."), func(s *unix.Statfs_t) uint64 { return s.Files - s.Ffree }},
+	{gauge("inodes_free", "Inodes free in the volume."), func(s *unix.Statfs_t) uint64 { return s.Ffree }},
 }
 
 func gauge(name, help string) *prometheus.Desc {

@@ -62,7 +62,7 @@ func (s *Store) give(d *disk, u User, first func() error) error {
 		return err
 	}
 	if err := s.reserve(d, d.record.Load().Size); err != nil { // better to have the data than not
-		s.log.Warn("a volume is used without the room to fill it", "claim", d.record.Load().Claim, "error", err)
+		s.log.Warn("cannot reserve the space of a volume; using it without a reservation", "claim", d.record.Load().Claim, "error", err)
 	}
 	if err := first(); err != nil {
 		return err
@@ -74,7 +74,7 @@ func (s *Store) mount(d *disk) error {
 	if err := d.grow(); errors.Is(err, errDamaged) {
 		return err
 	} else if err != nil {
-		s.log.Warn("a volume is used at its old size", "claim", d.record.Load().Claim, "error", err)
+		s.log.Warn("cannot expand a volume; using it at its old size", "claim", d.record.Load().Claim, "error", err)
 	}
 	return d.limit().mount()
 }
@@ -88,7 +88,7 @@ func (d *disk) recover() error {
 	defer t.Close()
 	err = mirror.Receiver{Tree: t, Scratch: tree.Scratch{Dir: d.path(transitDir)}}.Recover()
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
-		return fmt.Errorf("the last copy is safe, but does not fit into the volume: raise the claim's request: %w", err)
+		return fmt.Errorf("the last copy is intact but does not fit into the volume: increase the PVC's storage request: %w", err)
 	}
 	return err
 }

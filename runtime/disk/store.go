@@ -25,8 +25,8 @@ import (
 
 // What a Store refuses for, beside [tree.ErrNoRoom].
 var (
-	ErrNotFound = errors.New("it is not on this machine")
-	ErrInUse    = errors.New("a pod uses it")
+	ErrNotFound = errors.New("the volume is not on this node")
+	ErrInUse    = errors.New("the volume is in use by a pod")
 )
 
 // Store is the disks of a machine. Each method may be called again after a crash at
@@ -136,7 +136,7 @@ func (s *Store) Make(r Record) (Record, error) {
 	d = &disk{dir: filepath.Join(s.dir, r.ID)}
 	d.record.Store(&r)
 	if _, err := os.Lstat(d.path(recordFile)); !errors.Is(err, fs.ErrNotExist) {
-		return r, fmt.Errorf("%s is there and cannot be read: mend it, or remove its folder", d.path(recordFile))
+		return r, fmt.Errorf("%s exists but is unreadable: repair it, or remove its directory", d.path(recordFile))
 	}
 	if err := errors.Join(erase(d.dir), s.fits(d, r.Size)); err != nil {
 		return r, err
@@ -189,7 +189,7 @@ func (s *Store) fits(d *disk, size int64) error {
 		}
 	}
 	if need > free {
-		return fmt.Errorf("%w for %dMi in %s, where %dMi are left for volumes: free some, ask for less, or use a class with thin: \"true\"",
+		return fmt.Errorf("%w for %dMi in %s, where %dMi are left for volumes: free disk space, request less storage, or use a StorageClass with thin: \"true\"",
 			tree.ErrNoRoom, need>>20, s.dir, max(free, 0)>>20)
 	}
 	return nil
@@ -199,7 +199,7 @@ func (s *Store) fits(d *disk, size int64) error {
 func (s *Store) free() (free, spare int64, err error) {
 	var is unix.Statfs_t
 	if err := unix.Statfs(s.dir, &is); err != nil {
-		return 0, 0, fmt.Errorf("look at %s: %w", s.dir, err)
+		return 0, 0, fmt.Errorf("stat %s: %w", s.dir, err)
 	}
 	return int64(is.Bavail) * is.Bsize, host.StorageLeast(int64(is.Blocks) * is.Bsize), nil
 }

@@ -43,7 +43,7 @@ func dnsOf(file string) (container.DNS, error) {
 		return container.DNS{}, nil // a machine that resolves no names
 	}
 	if err != nil {
-		return container.DNS{}, fmt.Errorf("read how this machine resolves names: %w", err)
+		return container.DNS{}, fmt.Errorf("read the host's resolver configuration: %w", err)
 	}
 	d := container.DNS{Servers: c.Servers, Searches: c.Search}
 	if c.Ndots != 1 { // the default

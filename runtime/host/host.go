@@ -170,7 +170,7 @@ func (h *Host) Behind() (netip.Addr, error) {
 func (h *Host) Usage(context.Context) (container.Use, error) {
 	use, err := cgroup.Usage("/")
 	if err != nil {
-		return container.Use{}, fmt.Errorf("read what this machine uses: %w", err)
+		return container.Use{}, fmt.Errorf("read the host's resource usage: %w", err)
 	}
 	return use, nil
 }

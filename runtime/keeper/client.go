@@ -59,7 +59,7 @@ const (
 )
 
 // errGone is a keeper that does not answer; it may be back soon.
-var errGone = errors.New("keeper does not answer")
+var errGone = errors.New("the keeper is not responding")
 
 // Start finds the running keeper or starts one. One that was started from
 // another file than Path, or speaks another protocol, is replaced without
@@ -123,7 +123,7 @@ func (c *Client) Follow(ctx context.Context, l Log) error {
 		}
 	}
 	if _, err := c.ask(ctx, Request{Op: OpFollow, Log: &l}); err != nil {
-		return fmt.Errorf("follow output of container %s: %w", l.ContainerID, err)
+		return fmt.Errorf("collect the output of container %s: %w", l.ContainerID, err)
 	}
 	return c.hold(l)
 }
@@ -141,7 +141,7 @@ func (c *Client) Drain(ctx context.Context, id string) error {
 // FIFOs may be removed. Unknown IDs are no error.
 func (c *Client) Forget(ctx context.Context, id string) error {
 	if _, err := c.ask(ctx, Request{Op: OpForget, ContainerID: id}); err != nil {
-		return fmt.Errorf("forget output of container %s: %w", id, err)
+		return fmt.Errorf("stop collecting the output of container %s: %w", id, err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -201,7 +201,7 @@ func (c *Client) Guard(ctx context.Context, a Agent) error {
 	c.agent = &a
 	c.mu.Unlock()
 	if _, err := c.ask(ctx, Request{Op: OpGuard, Agent: &a}); err != nil {
-		return fmt.Errorf("guard the agent: %w", err)
+		return fmt.Errorf("register the agent with the keeper: %w", err)
 	}
 	conn, err := dial(ctx, c.cfg.RunDir)
 	if err != nil {
@@ -255,7 +255,7 @@ func (c *Client) tellLease(ctx context.Context) error {
 		return nil // there was none yet
 	}
 	if _, err := c.ask(ctx, Request{Op: OpLease, Until: until}); err != nil {
-		return fmt.Errorf("extend the machine's lease: %w", err)
+		return fmt.Errorf("renew the node's lease: %w", err)
 	}
 	return nil
 }
@@ -321,7 +321,7 @@ func answer(conn net.Conn) (Response, error) {
 	}
 	var a Response
 	if err := json.Unmarshal(line, &a); err != nil {
-		return a, fmt.Errorf("keeper's answer: %w", err)
+		return a, fmt.Errorf("decode the keeper's response: %w", err)
 	}
 	if a.Error != "" {
 		return a, errors.New(a.Error)
@@ -346,7 +346,7 @@ func awaitEnd(ctx context.Context, conn net.Conn) error {
 		return ctx.Err()
 	}
 	if err == nil {
-		return errors.New("keeper spoke unasked")
+		return errors.New("unexpected data from the keeper")
 	}
 	return nil
 }
@@ -371,7 +371,7 @@ func (c *Client) ensure(ctx context.Context) (net.Conn, error) {
 		conn.Close()
 		// One that ends meanwhile is none.
 		if err != nil && (ctx.Err() != nil || !errors.Is(err, errGone)) {
-			return nil, fmt.Errorf("the running keeper: %w", err)
+			return nil, fmt.Errorf("contact the running keeper: %w", err)
 		}
 	}
 	if err := c.spawn(ctx); err != nil {
@@ -418,7 +418,7 @@ func (c *Client) same(ctx context.Context, conn net.Conn) (bool, error) {
 			c.needsLease(l.ContainerID)
 		}
 		if err := c.hold(l); err != nil {
-			c.cfg.Log.Warn("output not secured against the keeper's death", "container", l.ContainerID, "error", err)
+			c.cfg.Log.Warn("cannot hold a container's FIFOs open; output may be lost if the keeper exits", "container", l.ContainerID, "error", err)
 		}
 	}
 	peer, err := peerPID(conn)
@@ -427,14 +427,14 @@ func (c *Client) same(ctx context.Context, conn net.Conn) (bool, error) {
 	}
 	running, err := os.Stat(fmt.Sprintf("/proc/%d/exe", peer))
 	if os.IsNotExist(err) {
-		return false, fmt.Errorf("%w: process %d has ended", errGone, peer)
+		return false, fmt.Errorf("%w: process %d has exited", errGone, peer)
 	}
 	if err != nil {
-		return false, fmt.Errorf("find the running keeper's program: %w", err)
+		return false, fmt.Errorf("find the running keeper's executable: %w", err)
 	}
 	ours, err := os.Stat(c.cfg.Path)
 	if err != nil {
-		return false, fmt.Errorf("find the keeper's program: %w", err)
+		return false, fmt.Errorf("find the keeper's executable: %w", err)
 	}
 	return a.Version == Version && os.SameFile(running, ours), nil
 }
@@ -489,7 +489,7 @@ func (c *Client) spawn(ctx context.Context) error {
 		return nil
 	}
 	if err == nil {
-		err = errors.New("it ended")
+		err = errors.New("it exited")
 		if len(said) > 0 {
 			err = errors.New(string(said))
 		}
@@ -518,7 +518,7 @@ func (c *Client) watch(ctx context.Context, conn net.Conn) {
 			wait = 0
 		}
 		for conn = nil; conn == nil; wait = min(max(2*wait, retryFirst), c.cfg.RestartMax) {
-			c.cfg.Log.Warn("keeper gone, starting it again", "after", wait, "error", err)
+			c.cfg.Log.Warn("lost the connection to the keeper; restarting it", "after", wait, "error", err)
 			select {
 			case <-ctx.Done():
 			case <-time.After(wait):

@@ -63,7 +63,7 @@ func (l Log) Check() error {
 	case l.Stderr != "" && !filepath.IsAbs(l.Stderr):
 		return fmt.Errorf("container %s: stderr %q: %w: must be the absolute path of a FIFO", l.ContainerID, l.Stderr, ErrInvalid)
 	case l.Lease != "" && (!filepath.IsAbs(l.Lease) || filepath.Clean(l.Lease) != l.Lease || l.Lease == "/"):
-		return fmt.Errorf("container %s: lease %q: %w: must be a control group, from the root on", l.ContainerID, l.Lease, ErrInvalid)
+		return fmt.Errorf("container %s: lease %q: %w: must be an absolute cgroup path", l.ContainerID, l.Lease, ErrInvalid)
 	case l.MaxSize < 0 || l.MaxFiles < 0:
 		return fmt.Errorf("container %s: %w: maxSize and maxFiles must not be negative", l.ContainerID, ErrInvalid)
 	}
@@ -95,7 +95,7 @@ func (a Agent) Check() error {
 	case a.PID <= 0:
 		return fmt.Errorf("agent: %w: process id %d", ErrInvalid, a.PID)
 	case len(a.Args) == 0 || !filepath.IsAbs(a.Args[0]):
-		return fmt.Errorf("agent %d: %w: its program must be named by an absolute path", a.PID, ErrInvalid)
+		return fmt.Errorf("agent %d: %w: the executable must be an absolute path", a.PID, ErrInvalid)
 	case !filepath.IsAbs(a.Output) || !filepath.IsAbs(a.PIDFile):
 		return fmt.Errorf("agent %d: %w: output and pidFile must be absolute paths", a.PID, ErrInvalid)
 	}

@@ -123,7 +123,7 @@ func (a *ahead) spare(key string) (dir string, err error) {
 // folder has what a snapshot adds to those below it.
 func folder(mounts []mount.Mount) (string, error) {
 	if len(mounts) == 1 && slices.Contains(mounts[0].Options, "userxattr") {
-		return "", errors.New("its snapshot keeps whiteouts in user attributes")
+		return "", errors.New("the snapshot stores whiteouts in user extended attributes")
 	}
 	return writableDir(mounts)
 }
@@ -140,7 +140,7 @@ func writableDir(mounts []mount.Mount) (string, error) {
 			}
 		}
 	}
-	return "", errors.New("its snapshot is no plain overlay")
+	return "", errors.New("the snapshot is not a plain overlay")
 }
 
 // take hands a layer out once: an image may have the same one twice.
@@ -180,7 +180,7 @@ func (s *Differ) apply(ctx context.Context, d ocispec.Descriptor, mounts []mount
 		if err == nil {
 			return l.archive, nil
 		}
-		a.log.Debug("a layer is unpacked by containerd", "layer", d.Digest, "error", err)
+		a.log.Debug("falling back to containerd to unpack a layer", "layer", d.Digest, "error", err)
 	}
 	return s.DiffService.Apply(ctx, d, mounts, opts...)
 }
@@ -192,7 +192,7 @@ func (l *layer) into(mounts []mount.Mount) error {
 		return err
 	}
 	if l.whiteouts && mounts[0].Type == "bind" {
-		return errors.New("it is the lowest, where whiteouts would be seen")
+		return errors.New("the lowest layer contains whiteouts, which would be visible")
 	}
 	return unix.Renameat2(unix.AT_FDCWD, l.dir, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE)
 }

@@ -94,7 +94,7 @@ func (p *Peers) Bring(ctx context.Context, d ocispec.Descriptor, came func(int64
 	err := p.copy(ctx, node, d, came)
 	if err != nil && ctx.Err() == nil {
 		p.failed.Store(node, true)
-		p.log.Warn("another machine did not give a layer, so the registry is asked", "peer", node, "layer", d.Digest, "error", err)
+		p.log.Warn("cannot fetch a layer from another node; falling back to the registry", "peer", node, "layer", d.Digest, "error", err)
 	}
 	return err == nil
 }
@@ -141,7 +141,7 @@ func (p *Peers) copy(ctx context.Context, node string, d ocispec.Descriptor, cam
 	}
 	defer answer.Body.Close()
 	if answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("it answers %s", answer.Status)
+		return fmt.Errorf("unexpected response %s", answer.Status)
 	}
 	ref := "troupe-peer-" + rand.Text() // no download goes on with what is left of this one
 	body := io.TeeReader(io.LimitReader(answer.Body, d.Size), &arrival{silence: silence, came: came})

@@ -79,7 +79,7 @@ func topDir(mounts []mount.Mount) (string, error) {
 			}
 		}
 	}
-	return "", errors.New("its snapshot is no plain overlay")
+	return "", errors.New("the snapshot is not a plain overlay")
 }
 
 // restoreEntries makes the contents of the directory damaged equal to those of fresh, from

@@ -48,7 +48,7 @@ func unpack(ctx context.Context, dir string, packed io.Reader) (u unpacked, err 
 	folders, kept := map[string]bool{"/": true}, 0
 	_, err = archive.Apply(ctx, dir, summed, archive.WithConvertWhiteout(archive.OverlayConvertWhiteout), archive.WithFilter(func(h *tar.Header) (bool, error) {
 		if kept += trim(h); kept > headersMost {
-			return false, errors.New("it has too many names")
+			return false, errors.New("the layer has too many entries")
 		}
 		name := path.Clean("/" + h.Name)
 		if !folders[path.Dir(name)] || folders[name] && h.Typeflag != tar.TypeDir {

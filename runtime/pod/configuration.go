@@ -216,7 +216,7 @@ func Field(p *corev1.Pod, f *corev1.ObjectFieldSelector, m Machine, addr netip.A
 	case "status.hostIP", "status.hostIPs":
 		addrs := m.addrs()
 		if len(addrs) == 0 {
-			return "", fmt.Errorf("%s: machine %s has no address of its own", name, m.Name)
+			return "", fmt.Errorf("%s: node %s has no IP address", name, m.Name)
 		}
 		return addrs[0].String(), nil
 	case "status.podIP", "status.podIPs":
@@ -224,7 +224,7 @@ func Field(p *corev1.Pod, f *corev1.ObjectFieldSelector, m Machine, addr netip.A
 			return Field(p, &corev1.ObjectFieldSelector{APIVersion: f.APIVersion, FieldPath: "status.hostIP"}, m, addr)
 		}
 		if !addr.IsValid() {
-			return "", fmt.Errorf("%s: the pod has no address yet", name)
+			return "", fmt.Errorf("%s: the pod has no IP address yet", name)
 		}
 		return addr.String(), nil
 	}

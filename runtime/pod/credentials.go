@@ -25,7 +25,7 @@ type Keyring struct {
 func ParseKeyring(config []byte) (*Keyring, error) {
 	var c credentialprovider.DockerConfigJSON
 	if err := json.Unmarshal(config, &c); err != nil {
-		return nil, fmt.Errorf("no docker config.json: %w", err)
+		return nil, fmt.Errorf("not a valid Docker config.json: %w", err)
 	}
 	var empty []string
 	for registry, login := range c.Auths {
@@ -34,7 +34,7 @@ func ParseKeyring(config []byte) (*Keyring, error) {
 		}
 	}
 	if slices.Sort(empty); len(empty) > 0 {
-		return nil, fmt.Errorf("no name and password for %q: credential helpers and identity tokens are not used, so write \"auth\" there", empty)
+		return nil, fmt.Errorf("no username and password for %q: credential helpers and identity tokens are not supported, so set \"auth\" for that registry", empty)
 	}
 	k := &Keyring{}
 	k.ring.Add(nil, c.Auths)

@@ -48,7 +48,7 @@ func (m Machine) handler(class string) (string, error) {
 			}
 		}
 	}
-	return "", fmt.Errorf("RuntimeClass %q not found: create it, or make the pod without runtimeClassName", class)
+	return "", fmt.Errorf("RuntimeClass %q not found: create it, or re-create the pod without runtimeClassName", class)
 }
 
 // HostPath is where a path that a pod mounts is on this machine: the same, but for

@@ -37,7 +37,7 @@ func SandboxSpec(p *corev1.Pod, m Machine) (container.SandboxSpec, error) {
 	s.DNS, _ = DNS(p, m)
 	if !p.Spec.HostNetwork {
 		if s.Hostname = kernelHostname(p, m); len(s.Hostname) > longestKernelHostname {
-			return s, fmt.Errorf("host name %s: %d characters, and Linux takes %d: give the pod a shorter hostname or subdomain, or do without setHostnameAsFQDN", s.Hostname, len(s.Hostname), longestKernelHostname)
+			return s, fmt.Errorf("hostname %s has %d characters, and the Linux limit is %d: shorten the pod's hostname or subdomain, or remove setHostnameAsFQDN", s.Hostname, len(s.Hostname), longestKernelHostname)
 		}
 	}
 	for _, a := range p.Spec.HostAliases {

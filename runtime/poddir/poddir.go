@@ -140,7 +140,7 @@ func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 // Remove removes a pod's record and logs, and its directory if nothing else is in it.
 func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 	if uid == "" || strings.ContainsAny(string(uid), "/") {
-		return fmt.Errorf("remove the files of pod %q: that is no UID", uid)
+		return fmt.Errorf("remove the files of pod %q: invalid UID", uid)
 	}
 	file := d.graceFile(uid)
 	errs := []error{logs.RemovePod(d.logs, string(uid))}
@@ -164,7 +164,7 @@ func (d *Dir) TerminationMessage(ctx context.Context, c container.Container, pol
 	if c.TerminationMessagePath != "" {
 		b, err := head(c.TerminationMessagePath)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			d.log.Warn("read a termination message", slog.String("container", c.ID), slog.Any("error", err))
+			d.log.Warn("cannot read a termination message", slog.String("container", c.ID), slog.Any("error", err))
 		}
 		if len(b) > 0 {
 			return string(bytes.ToValidUTF8(b, []byte("\uFFFD")))
@@ -176,7 +176,7 @@ func (d *Dir) TerminationMessage(ctx context.Context, c container.Container, pol
 	var b bytes.Buffer
 	if err := logs.Read(ctx, c.LogPath, logs.Options{Tail: tailLines}, &b); err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			d.log.Warn("read the end of a log", slog.String("container", c.ID), slog.Any("error", err))
+			d.log.Warn("cannot read the end of a container log", slog.String("container", c.ID), slog.Any("error", err))
 		}
 		return ""
 	}

@@ -81,7 +81,7 @@ func (a *addresses) of(id string, cidr netip.Prefix) (netip.Addr, error) {
 		return addr, nil
 	}
 	if !cidr.IsValid() {
-		return netip.Addr{}, fmt.Errorf("no pod network: Configure comes first: %w", container.ErrNotReady)
+		return netip.Addr{}, fmt.Errorf("the pod network is not configured yet: %w", container.ErrNotReady)
 	}
 	first := gateway(cidr).Next()
 	addr := a.last.Next()
@@ -109,7 +109,7 @@ func (a *addresses) of(id string, cidr netip.Prefix) (netip.Addr, error) {
 		}
 	}
 	if !rested.IsValid() {
-		return netip.Addr{}, fmt.Errorf("no address left in %v: each is a pod's; remove pods, or give the machine a larger pod CIDR: %w", cidr, container.ErrBusy)
+		return netip.Addr{}, fmt.Errorf("no free pod IP in %v: delete pods, or give the node a larger pod CIDR: %w", cidr, container.ErrBusy)
 	}
 	return rested, a.take(rested, id)
 }

@@ -21,7 +21,7 @@ func wholeCores(s container.SandboxSpec) int {
 func (s *Store) openCores() (*cgroup.Cores, error) {
 	if !s.c.ExclusiveCores {
 		if err := cgroup.ShareCores(s.c.CgroupParent); err != nil { // the last agent may have had it on
-			s.c.Log.Warn("pods stay on some of the cores until they end", "error", err)
+			s.c.Log.Warn("cannot reset the cpusets of running pods; they stay restricted to some cores until they stop", "error", err)
 		}
 		return nil, nil
 	}
@@ -37,7 +37,7 @@ func (s *Store) openCores() (*cgroup.Cores, error) {
 	}
 	cores, err := cgroup.OpenCores(s.c.CgroupParent, wants, s.c.Log)
 	if err != nil {
-		return nil, fmt.Errorf("exclusiveCores: %w; mend that cgroup, or turn the setting off", err)
+		return nil, fmt.Errorf("exclusiveCores: %w; fix that cgroup, or turn the setting off", err)
 	}
 	return cores, nil
 }

@@ -20,7 +20,7 @@ func (s *Store) hostPorts(r record) error {
 	}
 	// What comes from 127.0.0.1 may leave through the pod's link.
 	if err := setSysctl("net/ipv4/conf/"+hostLink(r.Spec.ID)+"/route_localnet", "1"); err != nil {
-		s.c.Log.Warn("a pod's host ports lead nowhere from 127.0.0.1", "sandbox", r.Spec.ID, "error", err)
+		s.c.Log.Warn("cannot make a pod's host ports reachable from 127.0.0.1", "sandbox", r.Spec.ID, "error", err)
 	}
 	return nil
 }
@@ -41,6 +41,6 @@ func (s *Store) mendPorts(id string) {
 		err = s.hostPorts(rec)
 	}
 	if err != nil {
-		s.c.Log.Warn("a pod's host ports may lead nowhere", "sandbox", id, "error", err)
+		s.c.Log.Warn("cannot set up a pod's host ports; they may be unreachable", "sandbox", id, "error", err)
 	}
 }

@@ -87,7 +87,7 @@ func (s *Store) restore() error {
 	if err != nil || stands {
 		return err
 	}
-	s.c.Log.Warn("settings, addresses, rules or routes of the pod network were taken away, and are put back", "pod_cidr", n.PodCIDR)
+	s.c.Log.Warn("restoring sysctls, addresses, rules or routes of the pod network that were removed", "pod_cidr", n.PodCIDR)
 	return s.configure(n)
 }
 

@@ -54,7 +54,7 @@ func (s *Store) pin(r record, alive func() uint32) error {
 	}
 	n := s.network()
 	if p.Net != "" && !n.PodCIDR.IsValid() {
-		return fmt.Errorf("no pod network: Configure comes first: %w", container.ErrNotReady)
+		return fmt.Errorf("the pod network is not configured yet: %w", container.ErrNotReady)
 	}
 	if err := thread.Apart(func() error { return s.enter(r, p, n) }); err != nil || p.Net == "" {
 		return err
@@ -108,11 +108,11 @@ func (s *Store) enter(r record, p Paths, n network) error {
 			return err
 		}
 	} else if err := unix.Unshare(missing); err != nil {
-		return fmt.Errorf("make namespaces: %w", err)
+		return fmt.Errorf("create namespaces: %w", err)
 	}
 	if p.UTS != "" && r.Spec.Hostname != "" {
 		if err := unix.Sethostname([]byte(r.Spec.Hostname)); err != nil {
-			return fmt.Errorf("set host name %q: %w", r.Spec.Hostname, err)
+			return fmt.Errorf("set hostname %q: %w", r.Spec.Hostname, err)
 		}
 	}
 	if err := setSysctls(r.Spec); err != nil {
@@ -245,5 +245,5 @@ func namespaced(key string, spec container.SandboxSpec) error {
 	case IPCSysctl(k) && !spec.HostIPC, strings.HasPrefix(k, "net.") && !spec.HostNetwork:
 		return nil
 	}
-	return fmt.Errorf("sysctl %s would change the machine, not the pod: %w", key, container.ErrInvalid)
+	return fmt.Errorf("sysctl %s would affect the host, not only the pod: %w", key, container.ErrInvalid)
 }

@@ -108,7 +108,7 @@ func Open(c Config) (*Store, error) {
 	}
 	if s.hostNS, err = unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0); err != nil {
 		s.host.Close()
-		return nil, fmt.Errorf("open sandboxes: own network namespace: %w", err)
+		return nil, fmt.Errorf("open sandboxes: open the agent's network namespace: %w", err)
 	}
 	return s, nil
 }
@@ -171,11 +171,11 @@ func (s *Store) Run(_ context.Context, spec container.SandboxSpec, alive func() 
 func (s *Store) run(spec container.SandboxSpec, alive func() uint32) (container.Sandbox, error) {
 	old, oldRaw, err := s.read(spec.ID)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.c.Log.Warn("sandbox record unreadable, made again", "sandbox", spec.ID, "error", err)
+		s.c.Log.Warn("re-creating a sandbox whose record is unreadable", "sandbox", spec.ID, "error", err)
 	}
 	rec := record{Spec: spec, Addr: old.Addr, HostRoot: old.HostRoot}
 	if spec.UserNamespace && (spec.HostNetwork || spec.HostIPC || spec.HostPID) {
-		return container.Sandbox{}, fmt.Errorf("hostUsers: false excludes hostNetwork, hostIPC and hostPID: %w", container.ErrInvalid)
+		return container.Sandbox{}, fmt.Errorf("hostUsers: false cannot be combined with hostNetwork, hostIPC or hostPID: %w", container.ErrInvalid)
 	}
 	if spec.UserNamespace && rec.HostRoot == 0 {
 		s.allocating.Lock()
@@ -203,7 +203,7 @@ func (s *Store) run(spec container.SandboxSpec, alive func() uint32) (container.
 	if bytes.Equal(raw, oldRaw) && s.ready(rec) {
 		// It may have been lifted by an agent that was killed in the midst of killing.
 		if err := cgroup.LimitCPU(s.Paths(spec).Cgroup, spec.Resources.CPUQuota); err != nil {
-			s.c.Log.Warn("a pod goes on without its limit of CPU", "pod", spec.ID, "error", err)
+			s.c.Log.Warn("cannot restore the CPU limit of a pod; it keeps running without one", "pod", spec.ID, "error", err)
 		}
 		return whole, errors.Join(s.giveCores(spec), ports())
 	}
@@ -235,7 +235,7 @@ func (s *Store) address(r record, alive func() uint32) (netip.Addr, error) {
 	if err != nil || !cidr.IsValid() || usable(cidr, addr) || alive() != 0 || cgroup.Busy(s.Paths(r.Spec).Cgroup) {
 		return addr, err
 	}
-	s.c.Log.Info("a sandbox's address is outside the pod network, it gets another", "sandbox", r.Spec.ID, "address", addr, "network", cidr)
+	s.c.Log.Info("a sandbox's IP is outside the pod CIDR; allocating a new one", "sandbox", r.Spec.ID, "address", addr, "network", cidr)
 	for _, undo := range []func(id string) error{s.unwire, s.unpin, s.addresses.release} {
 		if err := undo(r.Spec.ID); err != nil {
 			return netip.Addr{}, err
@@ -294,7 +294,7 @@ func (s *Store) ready(r record) bool {
 // What somebody has taken of the machine's own part of the network is put back.
 func (s *Store) List() ([]container.Sandbox, error) {
 	if err := s.restore(); err != nil {
-		return nil, fmt.Errorf("look at the pod network: %w", err)
+		return nil, fmt.Errorf("inspect the pod network: %w", err)
 	}
 	found := map[string]bool{}
 	for _, dir := range []string{s.pinDir(""), s.podDir("")} {
@@ -320,7 +320,7 @@ func (s *Store) List() ([]container.Sandbox, error) {
 	for _, id := range slices.Sorted(maps.Keys(found)) {
 		if !validID(id) {
 			if _, told := s.strays.LoadOrStore(id, true); !told {
-				s.c.Log.Warn("something stands among the sandboxes that is none: remove it by hand", "name", id, "directories", []string{s.pinDir(""), s.podDir("")})
+				s.c.Log.Warn("unexpected entry in the sandbox directories: remove it manually", "name", id, "directories", []string{s.pinDir(""), s.podDir("")})
 			}
 			continue
 		}

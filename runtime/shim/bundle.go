@@ -41,7 +41,7 @@ func (b bundle) config() (c config, err error) {
 		err = json.Unmarshal(text, &c)
 	}
 	if err != nil {
-		return c, fmt.Errorf("specification of the container: %w", err)
+		return c, fmt.Errorf("read the container's OCI spec: %w", err)
 	}
 	return c, nil
 }
@@ -54,7 +54,7 @@ func (b bundle) mountRoot(mounts []*types.Mount) error {
 		return err
 	}
 	if err := mount.All(mount.FromProto(mounts), b.file("rootfs")); err != nil {
-		return errors.Join(fmt.Errorf("mount the container's root: %w", err), mount.UnmountAll(b.file("rootfs"), 0))
+		return errors.Join(fmt.Errorf("mount the container's root file system: %w", err), mount.UnmountAll(b.file("rootfs"), 0))
 	}
 	return nil
 }

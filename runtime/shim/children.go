@@ -39,7 +39,7 @@ type children struct {
 // reap makes this process the parent of orphans, and collects all that end.
 func reap() (*children, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-		return nil, fmt.Errorf("become the parent of containers: %w", err)
+		return nil, fmt.Errorf("become a child subreaper: %w", err)
 	}
 	c := &children{awaited: map[int]chan exit{}, early: map[int]exit{}}
 	ended := make(chan os.Signal, 1)

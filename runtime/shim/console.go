@@ -27,7 +27,7 @@ func newConsoleSocket(dir string) (*consoleSocket, error) {
 	}
 	if err != nil {
 		s.close()
-		return nil, fmt.Errorf("socket for a terminal: %w", err)
+		return nil, fmt.Errorf("create the console socket: %w", err)
 	}
 	return s, nil
 }
@@ -51,7 +51,7 @@ func (s *consoleSocket) receive() (*os.File, error) {
 	}
 	messages, err := unix.ParseSocketControlMessage(control[:n])
 	if err != nil || len(messages) == 0 {
-		return nil, errors.Join(errors.New("runc has sent none"), err)
+		return nil, errors.Join(errors.New("runc sent no console file descriptor"), err)
 	}
 	fds, err := unix.ParseUnixRights(&messages[0])
 	if err != nil {

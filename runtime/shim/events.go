@@ -43,7 +43,7 @@ func publish(address, namespace string) *publisher {
 func (p *publisher) send(topic string, event proto.Message) {
 	value, err := proto.Marshal(event)
 	if err != nil {
-		log.Printf("event %s is lost: %v", topic, err)
+		log.Printf("dropped event %s: %v", topic, err)
 		return
 	}
 	e := &types.Envelope{
@@ -63,7 +63,7 @@ func (p *publisher) send(topic string, event proto.Message) {
 			err = p.forward(e)
 		}
 		if err != nil {
-			log.Printf("event %s is lost: %v", topic, err)
+			log.Printf("dropped event %s: %v", topic, err)
 		}
 	}()
 }

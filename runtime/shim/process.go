@@ -87,7 +87,7 @@ func (p *process) start() error {
 		return nil
 	}
 	if p.abandoned || p.status() == states.Status_STOPPED {
-		return status.Error(codes.FailedPrecondition, "it was ended before its start")
+		return status.Error(codes.FailedPrecondition, "the process was killed before it started")
 	}
 	files, err := p.streams.open(p.starting)
 	if err != nil {
@@ -98,7 +98,7 @@ func (p *process) start() error {
 		files.close()
 		if p.starting.Err() != nil { // it may have begun to run
 			p.tell(exit{bySignal(unix.SIGKILL), time.Now()})
-			return status.Error(codes.FailedPrecondition, "it was ended amid its start")
+			return status.Error(codes.FailedPrecondition, "the process was killed while starting")
 		}
 		if p.execID != "" {
 			return fmt.Errorf("OCI runtime exec failed: %w", err)
@@ -118,7 +118,7 @@ func (p *process) await(started *child) {
 	e := <-started.ended
 	if p.execID == "" && !p.ownPIDs {
 		if err := p.runc.killAll(unix.SIGKILL); err != nil {
-			log.Printf("container %s: end its other processes: %v", p.runc.id, err)
+			log.Printf("container %s: kill the remaining processes: %v", p.runc.id, err)
 		}
 	}
 	p.tell(e)

@@ -87,7 +87,7 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	if err != nil || end.code == 0 {
 		return err
 	}
-	return lastError(log, fmt.Errorf("runc %s has ended with %d", args[0], end.code))
+	return lastError(log, fmt.Errorf("runc %s exited with code %d", args[0], end.code))
 }
 
 // lastError is the one in a log of runc's, if it has any.
@@ -142,7 +142,7 @@ func (r runc) start(ctx context.Context, process []byte, files *stdio) (started 
 		console, err := terminal.receive()
 		if err != nil {
 			_ = r.children.signal(started, syscall.SIGKILL) // unless it has ended
-			return fmt.Errorf("its terminal: %w", err)
+			return fmt.Errorf("set up the terminal: %w", err)
 		}
 		files.attach(console)
 		return nil

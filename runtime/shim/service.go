@@ -54,9 +54,9 @@ func (s *service) add(p *process) error {
 	defer s.mu.Unlock()
 	switch n := (name{p.runc.id, p.execID}); {
 	case s.closed():
-		return status.Error(codes.Aborted, "the shim is ending")
+		return status.Error(codes.Aborted, "the shim is shutting down")
 	case s.processes[n] != nil:
-		return status.Errorf(codes.AlreadyExists, "container %s has a process %q", n.id, n.execID)
+		return status.Errorf(codes.AlreadyExists, "container %s already has a process %q", n.id, n.execID)
 	default:
 		s.processes[n] = p
 		return nil
@@ -132,7 +132,7 @@ func (s *service) Exec(_ context.Context, r *task.ExecProcessRequest) (*emptypb.
 func (s *service) running(id string) (*process, error) {
 	p, err := s.find(id, "")
 	if err == nil && p.status() != states.Status_RUNNING {
-		return nil, status.Errorf(codes.NotFound, "container %s does not run", id)
+		return nil, status.Errorf(codes.NotFound, "container %s is not running", id)
 	}
 	return p, err
 }
@@ -291,7 +291,7 @@ func (s *service) closed() bool {
 	}
 }
 
-var errNotHere = status.Error(codes.Unimplemented, `Troupe's shim does not do that; containerd's own does: start the agent with "--runtimes runc=io.containerd.runc.v2"`)
+var errNotHere = status.Error(codes.Unimplemented, `Troupe's shim does not support this operation; to use containerd's shim, start the agent with "--runtimes runc=io.containerd.runc.v2"`)
 
 // Pause implements [task.TaskService].
 func (*service) Pause(context.Context, *task.PauseRequest) (*emptypb.Empty, error) {

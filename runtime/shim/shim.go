@@ -42,7 +42,7 @@ func Run(args []string, out io.Writer) error {
 		return answer(out, &types.RuntimeInfo{Name: "io.containerd.troupe.v2"})
 	}
 	if err != nil || c.namespace == "" || c.address == "" || c.id == "" {
-		return errors.Join(err, errors.New(`containerd starts this program, with -namespace, -address and -id: see "troupe up --help"`))
+		return errors.Join(err, errors.New(`this program is meant to be started by containerd, with -namespace, -address and -id: see "troupe up --help"`))
 	}
 	if c.bundle, err = filepath.Abs(c.bundle); err != nil {
 		return err
@@ -55,7 +55,7 @@ func Run(args []string, out io.Writer) error {
 	case "":
 		return c.serve()
 	default:
-		return fmt.Errorf("%q is neither start nor delete", action)
+		return fmt.Errorf("unknown action %q: expected start or delete", action)
 	}
 }
 

@@ -57,7 +57,7 @@ func (s streams) open(ctx context.Context) (_ *stdio, err error) {
 		}
 		var pipe [2]int
 		if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
-			return nil, fmt.Errorf("make a pipe: %w", err)
+			return nil, fmt.Errorf("create a pipe: %w", err)
 		}
 		if i == unix.Stdin {
 			pipe[0], pipe[1] = pipe[1], pipe[0]

@@ -100,7 +100,7 @@ func (s *Streams) print(ctx context.Context, id, path string, outputs map[string
 		}
 		close(ready)
 		if err := s.c.Attach(live, id); err != nil {
-			s.c.Log.Warn("output is shown line by line", "container", id, "error", err)
+			s.c.Log.Warn("cannot attach to unbuffered output; showing complete lines only", "container", id, "error", err)
 		}
 	}()
 	return all.Wait()
@@ -136,14 +136,14 @@ func (s *Streams) feed(ctx context.Context, ready <-chan struct{}, said chan<- s
 	}
 	// Also, and above all, when the client has gone.
 	if err := s.c.Runtime.CloseStdin(context.WithoutCancel(ctx), id); err != nil {
-		s.c.Log.Debug("standard input not closed", "container", id, "error", err)
+		s.c.Log.Debug("cannot close standard input", "container", id, "error", err)
 	}
 }
 
 func (s *Streams) resize(ctx context.Context, id string, sizes <-chan remotecommand.TerminalSize) {
 	for size := range sizes {
 		if err := s.c.Runtime.Resize(ctx, id, container.Size{Width: size.Width, Height: size.Height}); err != nil {
-			s.c.Log.Debug("terminal not resized", "container", id, "error", err)
+			s.c.Log.Debug("cannot resize the terminal", "container", id, "error", err)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func (s *Streams) forward(w http.ResponseWriter, r *http.Request, p *corev1.Pod,
 		}
 	}
 	if wsstream.IsWebSocketRequest(r) && len(o.Ports) == 0 {
-		refuse(w, apierrors.NewBadRequest("a WebSocket without SPDY in it must name its ports: ?ports=80"))
+		refuse(w, apierrors.NewBadRequest("port forwarding over a WebSocket without SPDY must specify its ports, for example ?ports=80"))
 		return
 	}
 	ctx, cancel := context.WithCancel(r.Context())
@@ -89,7 +89,7 @@ func (t tunnel) WriteHeader(code int) {
 func (t tunnel) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	hijacker, ok := t.ResponseWriter.(http.Hijacker)
 	if !ok {
-		return nil, nil, errors.New("the connection cannot be taken over")
+		return nil, nil, errors.New("the connection cannot be upgraded")
 	}
 	conn, _, err := hijacker.Hijack()
 	if err != nil {

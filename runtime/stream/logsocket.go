@@ -23,7 +23,7 @@ func (s *Streams) serveLogSocket(w http.ResponseWriter, r *http.Request, path st
 	asked := websocket.Subprotocols(r)
 	if len(asked) > 0 && !slices.ContainsFunc(asked, func(p string) bool { _, ok := protocols[p]; return ok }) { // wsstream would wait for ever
 		known := slices.DeleteFunc(slices.Sorted(maps.Keys(protocols)), func(p string) bool { return p == "" })
-		refuse(w, apierrors.NewBadRequest(fmt.Sprintf("a log is not sent by the protocol %s: ask for %s, or for none", strings.Join(asked, ", "), strings.Join(known, " or "))))
+		refuse(w, apierrors.NewBadRequest(fmt.Sprintf("WebSocket subprotocol %s is not supported for logs: request %s, or no subprotocol", strings.Join(asked, ", "), strings.Join(known, " or "))))
 		return
 	}
 	ctx, cancel := context.WithCancel(r.Context())
@@ -32,6 +32,6 @@ func (s *Streams) serveLogSocket(w http.ResponseWriter, r *http.Request, path st
 	defer from.Close()
 	go func() { to.CloseWithError(logs.Read(ctx, path, o, to)) }()
 	if err := wsstream.NewReader(from, true, protocols).Copy(w, r); err != nil && ctx.Err() == nil {
-		s.c.Log.Debug("a log was not sent to its end", "path", path, "error", err)
+		s.c.Log.Debug("log stream ended early", "path", path, "error", err)
 	}
 }

@@ -156,7 +156,7 @@ func (s *Streams) ServeLog(w http.ResponseWriter, r *http.Request, p *corev1.Pod
 	case !out.begun:
 		refuse(w, apierrors.NewInternalError(err))
 	default:
-		s.c.Log.Warn("log not read to its end", "pod", p.Namespace+"/"+p.Name, "container", name, "error", err)
+		s.c.Log.Warn("cannot read a container log to its end", "pod", p.Namespace+"/"+p.Name, "container", name, "error", err)
 		panic(http.ErrAbortHandler) // or the client takes what it has for everything
 	}
 }
@@ -193,7 +193,7 @@ func (s *Streams) path(p *corev1.Pod, name, id string) (string, error) {
 	_, attempt, _ := cutLast(id, ".")
 	n, err := strconv.ParseUint(attempt, 10, 32)
 	if err != nil {
-		return "", apierrors.NewInternalError(fmt.Errorf("container ID %q of container %q in pod %q has no attempt", id, name, p.Name))
+		return "", apierrors.NewInternalError(fmt.Errorf("container ID %q of container %q in pod %q has no attempt number", id, name, p.Name))
 	}
 	return pod.LogPath(p, name, pod.Machine{LogDir: s.c.LogDir}, uint32(n)), nil
 }

@@ -119,7 +119,7 @@ func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path
 			return "", err
 		}
 		if known && g.disk != id {
-			return "", errors.New("its data was replaced since this pod had it")
+			return "", errors.New("the volume's data was replaced after this pod mounted it")
 		}
 		if err := errors.Join(os.MkdirAll(filepath.Dir(granted), 0o700), os.WriteFile(granted, nil, 0o600)); err != nil {
 			return "", err
@@ -137,7 +137,7 @@ func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path
 		return kvolume.NewVolumeOwnership(writable{}, path, c.FSGroup, c.FSGroupChangePolicy, nil).ChangePermissions()
 	})
 	if errors.Is(err, disk.ErrNotFound) {
-		err = fmt.Errorf("%w, and no empty one takes its place: \"troupe why pvc %s\" shows whether to adopt orphaned data, fail over or restore a backup", err, user.Claim)
+		err = fmt.Errorf("%w, and Troupe does not replace it with an empty volume: \"troupe why pvc %s\" shows whether to adopt orphaned data, fail over or restore a backup", err, user.Claim)
 	}
 	return path, err
 }
@@ -154,7 +154,7 @@ type grant struct {
 	busy func() bool
 }
 
-var errBusy = errors.New("another pod still has it, and has to end first")
+var errBusy = errors.New("another pod is still using the volume and must terminate first")
 
 // release takes a pod's volumes from it.
 func (s *Storage) release(ctx context.Context, uid types.UID) error {
@@ -175,13 +175,13 @@ func (s *Storage) find(ctx context.Context, p *corev1.Pod, v corev1.Volume) (g g
 	case err != nil:
 		return g, err
 	case len(devices) > 0:
-		return g, errors.New("it is a folder: name it in volumeMounts, not in volumeDevices")
+		return g, errors.New("it is a file system volume: list it in volumeMounts, not in volumeDevices")
 	case status.Node != p.Spec.NodeName:
-		return g, fmt.Errorf("its data is on node %s: make the pod without nodeName", status.Node)
+		return g, fmt.Errorf("its data is on node %s: re-create the pod without nodeName", status.Node)
 	case status.Held():
 		return g, errors.New("it is being moved or restored")
 	case options.FailOver && !api.AtMostOnce(p):
-		return g, fmt.Errorf("its class fails over by itself: give the pod the annotation %s: \"true\", or let Troupe place it", api.AtMostOnceAnnotation)
+		return g, fmt.Errorf("its StorageClass uses automatic failover: add the annotation %s: \"true\" to the pod, or let Troupe schedule the pod", api.AtMostOnceAnnotation)
 	}
 	// A machine that is back may still run the pod that this one replaces.
 	alone := slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)
@@ -203,11 +203,11 @@ func (s *Storage) volumeOf(ctx context.Context, p *corev1.Pod, v corev1.Volume) 
 		return nil, err
 	}
 	if claim.Spec.VolumeName == "" {
-		return nil, fmt.Errorf("claim %s has no volume yet: \"troupe why pvc %[1]s\" says why", claim.Name)
+		return nil, fmt.Errorf("PVC %s is not bound yet: run \"troupe why pvc %[1]s\" for the reason", claim.Name)
 	}
 	bound, err := s.API.PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
 	if err == nil && (bound.Spec.ClaimRef == nil || bound.Spec.ClaimRef.UID != claim.UID) {
-		err = fmt.Errorf("claim %s names volume %s, which is not bound to it", claim.Name, bound.Name)
+		err = fmt.Errorf("PVC %s refers to volume %s, which is not bound to it", claim.Name, bound.Name)
 	}
 	return bound, err
 }

@@ -108,7 +108,7 @@ func projectedFiles(p *corev1.Pod, v *corev1.ProjectedVolumeSource, s api.Source
 			files, err = downwardapi.CollectData(source.DownwardAPI.Items, p, node{allocatable: m.Allocatable}, v.DefaultMode)
 		case source.ServiceAccountToken != nil: // see projectTokens
 		default:
-			err = fmt.Errorf("this kind of projected source is %w; configMap, secret, downwardAPI and serviceAccountToken are", ErrUnsupported)
+			err = fmt.Errorf("this type of projected source is %w; use configMap, secret, downwardAPI or serviceAccountToken", ErrUnsupported)
 		}
 		if err != nil {
 			errs = append(errs, err)

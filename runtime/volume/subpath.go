@@ -118,7 +118,7 @@ func openBeneath(root, sub string) (int, error) {
 				unix.Close(fd)
 			}
 			if errors.Is(err, unix.EXDEV) || errors.Is(err, unix.ELOOP) {
-				return -1, fmt.Errorf("%s leads out of the volume by a symbolic link: %w", path, err)
+				return -1, fmt.Errorf("%s escapes the volume through a symbolic link: %w", path, err)
 			}
 			return -1, fmt.Errorf("open %s: %w", path, err)
 		}

@@ -93,7 +93,7 @@ func (h *held) get(ctx context.Context, p *corev1.Pod, path string, source *core
 		return t.text, nil
 	}
 	if h.ask == nil {
-		return "", errors.New("this machine has no way to tokens of service accounts")
+		return "", errors.New("this node cannot request service account tokens")
 	}
 	text, life, err := h.ask.Token(ctx, p, source)
 	switch {

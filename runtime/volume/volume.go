@@ -146,9 +146,9 @@ func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s
 	case vol.Image != nil:
 		return "", nil // the runtime mounts it for each container
 	case vol.VolumeSource == corev1.VolumeSource{}:
-		return "", errors.New("no kind of volume is given")
+		return "", errors.New("no volume source is specified")
 	case plugin(vol) == "":
-		return "", fmt.Errorf("this kind of volume is %w: use a persistentVolumeClaim", ErrUnsupported)
+		return "", fmt.Errorf("this volume type is %w: use a persistentVolumeClaim", ErrUnsupported)
 	}
 	files, err := Files(p, vol, s, v.machine)
 	if err != nil {
@@ -192,7 +192,7 @@ func (v *Volumes) emptyDir(p *corev1.Pod, vol corev1.Volume, path string) error 
 			}
 		}
 	default:
-		return fmt.Errorf("medium %q is %w; \"\" and Memory are", medium, ErrUnsupported)
+		return fmt.Errorf("medium %q is %w; use \"\" or Memory", medium, ErrUnsupported)
 	}
 	if made {
 		return nil
@@ -255,7 +255,7 @@ func hostPath(h *corev1.HostPathVolumeSource) error {
 		case corev1.HostPathFileOrCreate:
 			f, err := os.OpenFile(h.Path, os.O_CREATE|os.O_WRONLY, 0o644)
 			if err != nil {
-				return fmt.Errorf("%w: FileOrCreate does not make the directory", err)
+				return fmt.Errorf("%w: FileOrCreate does not create the parent directory", err)
 			}
 			return f.Close()
 		}

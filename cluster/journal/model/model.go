@@ -139,7 +139,7 @@ func (j *Journal) propose(e journal.Entry) error {
 		return journal.ErrNotLeader
 	}
 	if (j.full || j.chance(j.options.Faults.NoRoom)) && !e.Vital() {
-		return fmt.Errorf("%w: make room, or delete something", journal.ErrNoRoom)
+		return fmt.Errorf("%w: free disk space, or delete objects", journal.ErrNoRoom)
 	}
 	data, err := journal.EncodeEntry(e)
 	if err != nil {

@@ -160,10 +160,10 @@ func (p *pilot) RemoveFailedServer(s *autopilot.Server) {
 		ctx, cancel := context.WithTimeout(j.stopped, enqueueTime)
 		defer cancel()
 		if err := j.removeServer(ctx, s.ID); err != nil {
-			j.log.Warn("journal: a dead server could not be removed", "server", string(s.ID), "error", err)
+			j.log.Warn("journal: cannot remove a dead server", "server", string(s.ID), "error", err)
 			return
 		}
-		j.log.Info("journal: a dead server was removed", "server", string(s.ID), "address", string(s.Address))
+		j.log.Info("journal: removed a dead server", "server", string(s.ID), "address", string(s.Address))
 	})
 }
 

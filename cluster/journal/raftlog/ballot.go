@@ -113,7 +113,7 @@ func parseBallot(file []byte) (newest ballotSlot, err error) {
 	// The second turn's slot is empty until the second write: one bad slot is a
 	// crash, two are damage.
 	if newest.turn == 0 && !allZero(data[:slotSize]) && !allZero(data[slotSize:]) {
-		return newest, fmt.Errorf("%w: term and vote cannot be read", errDamaged)
+		return newest, fmt.Errorf("%w: cannot read the term and vote", errDamaged)
 	}
 	return newest, nil
 }
@@ -125,7 +125,7 @@ func (b *ballot) write(values map[string][]byte) error {
 		return err
 	}
 	if len(text) > slotSize-16 {
-		return fmt.Errorf("%d bytes do not fit", len(text))
+		return fmt.Errorf("record of %d bytes is too large", len(text))
 	}
 	slot := make([]byte, 16, slotSize)
 	endian.PutUint32(slot, uint32(len(text)))
@@ -206,7 +206,7 @@ func (b *ballot) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(value) != 8 {
-		return 0, fmt.Errorf("%s: %s is no number", b.f.Name(), key)
+		return 0, fmt.Errorf("%s: %s is not a number", b.f.Name(), key)
 	}
 	return endian.Uint64(value), nil
 }

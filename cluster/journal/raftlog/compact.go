@@ -26,10 +26,10 @@ func (j *Journal) compact() {
 				keep = min(trailingLow, keep)
 			}
 			if err := j.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = keep }); err != nil {
-				j.log.Warn("journal: the log is kept longer than it need be", "error", err)
+				j.log.Warn("journal: cannot reduce the number of retained log entries", "error", err)
 			}
 			if err := j.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !j.isClosed() {
-				j.log.Warn("journal: no snapshot could be taken, the log keeps growing", "error", err)
+				j.log.Warn("journal: cannot take a snapshot; the log keeps growing", "error", err)
 			}
 			over()
 		case <-j.closed:

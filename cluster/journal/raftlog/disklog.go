@@ -164,7 +164,7 @@ func (l *diskLog) mend(s *segment) error {
 	if garbage {
 		next := s.last() + 1
 		if index, ok := laterBatch(rest, next); ok {
-			return fmt.Errorf("%w: %s: record %d cannot be read, but %d can, which was written after it was safe",
+			return fmt.Errorf("%w: %s: record %d is unreadable, but record %d, which was written after it was synced, is intact",
 				errDamaged, s.f.Name(), next, index)
 		}
 		l.log.Warn("journal: dropped an unfinished write", "file", s.f.Name(), "index", next)
@@ -370,7 +370,7 @@ var buffers = sync.Pool{New: func() any { return new([]byte) }}
 func (l *diskLog) store(logs []*raft.Log) error {
 	first := logs[0].Index
 	if l.last != 0 && first != l.last+1 {
-		return fmt.Errorf("does not follow %d", l.last)
+		return fmt.Errorf("not contiguous with the last index %d", l.last)
 	}
 	buffer := buffers.Get().(*[]byte)
 	data := (*buffer)[:0]
@@ -381,7 +381,7 @@ func (l *diskLog) store(logs []*raft.Log) error {
 	var places []int64
 	for i, log := range logs {
 		if log.Index != first+uint64(i) {
-			return fmt.Errorf("%d stands where %d should", log.Index, first+uint64(i))
+			return fmt.Errorf("found index %d, expected %d", log.Index, first+uint64(i))
 		}
 		places = append(places, int64(len(data)))
 		data = appendRecord(data, first, log)
@@ -495,7 +495,7 @@ func (l *diskLog) DeleteRange(from, to uint64) error {
 	case to >= l.last:
 		err = l.deleteEnd(from)
 	default:
-		err = fmt.Errorf("it goes from %d to %d, and only its start or end can go", l.first, l.last)
+		err = fmt.Errorf("the log spans %d to %d, and only a prefix or a suffix can be deleted", l.first, l.last)
 	}
 	if err != nil {
 		return fmt.Errorf("delete logs %d to %d: %w", from, to, err)

@@ -11,7 +11,7 @@ import (
 // Syncs are from below a millisecond on good disks to seconds on broken ones.
 func newSyncs() prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "troupe_journal_sync_duration_seconds", Help: "How long the disk took to have a write of the journal for certain.",
+		Name: "troupe_journal_sync_duration_seconds", Help: "Time taken to sync a journal write to disk.",
 		Buckets: prometheus.ExponentialBuckets(0.00025, 2, 14),
 	})
 }
@@ -21,16 +21,16 @@ func figure(name, help string) *prometheus.Desc {
 }
 
 var (
-	appliedDesc = figure("applied_index", "The last record of the log that this server's replica shows.")
-	loggedDesc  = figure("last_index", "The last record in this server's log.")
-	termDesc    = figure("term", "The term of leadership. It goes up with each election.")
-	leaderDesc  = figure("leader", "1 on the server that leads, 0 on all others.")
-	knownDesc   = figure("has_leader", "1 if this server knows who leads.")
-	votersDesc  = figure("voters", "The servers that have a vote.")
-	batchesDesc = figure("batches_total", "Batches that were applied since the agent began.")
-	bytesDesc   = figure("batch_bytes_total", "Bytes of those batches.")
-	logSizeDesc = figure("log_size_bytes", "What the log has of the disk.")
-	stateDesc   = figure("snapshot_size_bytes", "The size of the last snapshot.")
+	appliedDesc = figure("applied_index", "Index of the last log entry applied to this server's replica.")
+	loggedDesc  = figure("last_index", "Index of the last entry in this server's log.")
+	termDesc    = figure("term", "Current Raft term. It increases with each election.")
+	leaderDesc  = figure("leader", "1 if this server is the leader, 0 otherwise.")
+	knownDesc   = figure("has_leader", "1 if this server knows the current leader.")
+	votersDesc  = figure("voters", "Number of voting servers.")
+	batchesDesc = figure("batches_total", "Batches applied since the agent started.")
+	bytesDesc   = figure("batch_bytes_total", "Total size in bytes of the batches applied since the agent started.")
+	logSizeDesc = figure("log_size_bytes", "Disk space used by the Raft log.")
+	stateDesc   = figure("snapshot_size_bytes", "Size of the last snapshot.")
 	catchUpDesc = figure("catching_up", "1 while this server receives the journal from the leader and does not vote.")
 	differsDesc = figure("checksum_mismatch", "1 if the last comparison found a voter whose state has another checksum than this server's.")
 	rebuiltDesc = prometheus.NewDesc("troupe_journal_last_rebuild_timestamp_seconds",

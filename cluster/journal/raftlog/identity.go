@@ -44,7 +44,7 @@ const aloneAddress = "alone"
 func (j *Journal) identify() error {
 	cluster := j.ballot.text(clusterKey)
 	if cluster != "" && j.options.Cluster != "" && cluster != j.options.Cluster {
-		return fmt.Errorf("it is of cluster %q, not of %q: name that cluster, or give this server a directory of its own",
+		return fmt.Errorf("it belongs to cluster %q, not %q: specify that cluster name, or use a separate directory for this server",
 			cluster, j.options.Cluster)
 	}
 	if cluster == "" && j.options.Cluster != "" {
@@ -83,7 +83,7 @@ func (j *Journal) bootstrap(c *raft.Config) error {
 	}
 	waits := j.ballot.text(joinKey) != ""
 	if waits && !j.options.Join && !j.options.HasPeers {
-		return errors.New("this server was to join a cluster and has not been added to it: join again, or remove the directory to make a cluster of its own")
+		return errors.New("this server started to join a cluster but was never added: join again, or remove the directory to create a new cluster")
 	}
 	if j.options.Join && !waits {
 		if err := j.ballot.Set([]byte(joinKey), []byte("true")); err != nil {
@@ -125,11 +125,11 @@ func (j *Journal) check(from greeting) error {
 	own := j.greeting()
 	switch {
 	case from.Version != wireVersion:
-		return fmt.Errorf("server %s speaks version %d of the servers' protocol, this one %d: run the same release", from.From, from.Version, wireVersion)
+		return fmt.Errorf("server %s uses version %d of the server protocol, and this server uses %d: run the same release on both", from.From, from.Version, wireVersion)
 	case from.To != own.From:
 		return fmt.Errorf("this is server %s, not %s", own.From, from.To)
 	case from.Cluster != "" && own.Cluster != "" && from.Cluster != own.Cluster:
-		return fmt.Errorf("server %s is of cluster %q, server %s of %q", own.From, own.Cluster, from.From, from.Cluster)
+		return fmt.Errorf("server %s belongs to cluster %q, but server %s belongs to %q", own.From, own.Cluster, from.From, from.Cluster)
 	case from.Voter && j.CatchingUp():
 		return errCatchingUp
 	case from.History == own.History:
@@ -142,5 +142,5 @@ func (j *Journal) check(from greeting) error {
 		}
 		return j.ballot.Set([]byte(historyKey), []byte(from.History)) // it was added
 	}
-	return fmt.Errorf("the journals of server %s and server %s have different histories (the cluster was recovered without one of them, or they never belonged together): stop the one that is to follow, move its journal directory aside, and start it again", own.From, from.From)
+	return fmt.Errorf("the journals of server %s and server %s have different histories (the cluster was recovered without one of them, or they were never in the same cluster): stop the server whose data you want to discard, move its journal directory aside, and start it again", own.From, from.From)
 }

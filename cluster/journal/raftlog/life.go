@@ -60,7 +60,7 @@ func (j *Journal) Close() error {
 		if j.term.Load() != 0 && j.otherVoters() > 0 {
 			ctx, cancel := context.WithTimeout(context.Background(), transferTime)
 			if err := j.TransferLeadership(ctx); err != nil {
-				j.log.Warn("journal: leadership could not be handed on, the others will elect", "error", err)
+				j.log.Warn("journal: leadership transfer failed; the other servers will hold an election", "error", err)
 			}
 			cancel()
 		}

@@ -83,7 +83,7 @@ func (m *machine) take(log *raft.Log) any {
 // note writes down how far the state has come.
 func (m *machine) note() {
 	if err := m.mark.set(m.reached); err != nil {
-		m.log.Warn("journal: how much was applied cannot be written; without a majority this server will begin with less than it knew", "error", err)
+		m.log.Warn("journal: cannot save the applied index; if this server restarts without quorum, it will start from older state", "error", err)
 	}
 }
 

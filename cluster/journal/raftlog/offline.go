@@ -91,7 +91,7 @@ func (i *inspection) bestSalvage(decode journal.Decoder) (*salvage, error) {
 }
 
 // ErrNothingReadable is the error of [Recover] for a directory without readable state.
-var ErrNothingReadable = errors.New("there is no journal in it")
+var ErrNothingReadable = errors.New("the directory contains no journal")
 
 // Recover makes the server of o.Dir, which is not running, the only voter of its cluster,
 // with all the state that is readable on its disk. That includes entries that were never

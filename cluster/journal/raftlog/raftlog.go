@@ -89,9 +89,9 @@ func Open(o Options) (*Journal, error) {
 func open(o Options, prepare func(*Journal)) (_ *Journal, err error) {
 	switch {
 	case o.Stream != nil && o.Address == "":
-		return nil, errors.New("no address is given that other servers reach this one by")
+		return nil, errors.New("no advertised address is configured for this server")
 	case o.Stream == nil && (o.Join || o.HasPeers || o.Address != ""):
-		return nil, errors.New("an address, peers and joining need a stream")
+		return nil, errors.New("an address, peers and joining require a network transport")
 	}
 	j, err := assemble(o)
 	if err != nil {

@@ -194,7 +194,7 @@ func (j *Journal) askServer(to leader) (uint64, error) {
 		return 0, fmt.Errorf("%w: no leader is known", journal.ErrNotLeader)
 	}
 	var reply answer
-	err := errors.New("not asked yet")
+	err := errors.New("no request was sent")
 	conn := j.asker.take(to)
 	if conn != nil {
 		if reply, err = j.ask(conn, to); err != nil {
@@ -215,7 +215,7 @@ func (j *Journal) askServer(to leader) (uint64, error) {
 		}
 	}
 	if err != nil {
-		return 0, fmt.Errorf("%w: ask server %s at %s: %w", journal.ErrNotLeader, to.id, to.address, err)
+		return 0, fmt.Errorf("%w: query server %s at %s: %w", journal.ErrNotLeader, to.id, to.address, err)
 	}
 	return reply.Seq, nil
 }

@@ -72,7 +72,7 @@ func (j *Journal) recall(snapshots raft.SnapshotStore) (bool, error) {
 			err = j.machine.Restore(source)
 		}
 		if err != nil {
-			j.log.Warn("journal: the last snapshot cannot be read", "snapshot", taken[0].ID, "error", err)
+			j.log.Warn("journal: cannot read the last snapshot", "snapshot", taken[0].ID, "error", err)
 			return false, nil
 		}
 		from = taken[0].Index
@@ -80,7 +80,7 @@ func (j *Journal) recall(snapshots raft.SnapshotStore) (bool, error) {
 	for index := from + 1; index <= until; index++ {
 		var log raft.Log
 		if err := j.disk.GetLog(index, &log); err != nil {
-			return false, fmt.Errorf("recall what was applied: %w", err)
+			return false, fmt.Errorf("replay applied log entries: %w", err)
 		}
 		if log.Type == raft.LogCommand {
 			j.machine.take(&log)

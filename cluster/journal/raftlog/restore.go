@@ -111,30 +111,30 @@ func ReadSaved(r io.Reader, cluster string, decode journal.Decoder) (Saved, *jou
 	if n, err := io.ReadFull(b, magic); err != nil && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
 		return saved, nil, err
 	} else if string(magic[:n]) != savedMagic {
-		return saved, nil, fmt.Errorf("it begins with %q instead of %q: not a snapshot, or one of a newer release", magic[:n], savedMagic)
+		return saved, nil, fmt.Errorf("header is %q, expected %q: not a snapshot, or written by a newer release", magic[:n], savedMagic)
 	}
 	line, err := b.ReadString('\n')
 	if errors.Is(err, io.EOF) {
-		return saved, nil, errors.New("the snapshot is cut off in its head")
+		return saved, nil, errors.New("the snapshot header is truncated")
 	} else if err != nil {
 		return saved, nil, err
 	}
 	head, sum, _ := cutLast(strings.TrimSuffix(line, "\n"), " ")
 	if sum != fmt.Sprintf("%08x", crc32.Checksum([]byte(head), castagnoli)) {
-		return saved, nil, errors.New("the snapshot's head is damaged")
+		return saved, nil, errors.New("the snapshot header is damaged")
 	}
 	if err := json.Unmarshal([]byte(head), &saved); err != nil {
-		return saved, nil, fmt.Errorf("the snapshot's head: %w", err)
+		return saved, nil, fmt.Errorf("decode the snapshot header: %w", err)
 	}
 	if saved.Cluster != "" && cluster != "" && saved.Cluster != cluster {
-		return saved, nil, fmt.Errorf("the snapshot is of cluster %q, this one is %q", saved.Cluster, cluster)
+		return saved, nil, fmt.Errorf("the snapshot belongs to cluster %q, but this cluster is %q", saved.Cluster, cluster)
 	}
 	state, err := journal.DecodeState(b, decode)
 	if err != nil {
 		return saved, nil, err
 	}
 	if state.Seq() != saved.Sequence || state.Incarnation() != saved.Incarnation {
-		return saved, nil, fmt.Errorf("the snapshot is damaged: its head names change %d of incarnation %d, its body change %d of %d",
+		return saved, nil, fmt.Errorf("the snapshot is damaged: its header specifies change %d of incarnation %d, but its body has change %d of %d",
 			saved.Sequence, saved.Incarnation, state.Seq(), state.Incarnation())
 	}
 	return saved, state, nil

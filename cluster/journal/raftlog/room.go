@@ -72,12 +72,12 @@ const compactEvery = 10 * time.Second
 func (r *room) check(size int, spares bool) (wait <-chan struct{}, err error) {
 	free, need, err := r.look()
 	if err != nil {
-		return nil, fmt.Errorf("%w: how much is free on %s cannot be told: %w", journal.ErrNoRoom, r.dir, err)
+		return nil, fmt.Errorf("%w: cannot determine the free space in %s: %w", journal.ErrNoRoom, r.dir, err)
 	}
 	if free >= need {
 		return nil, nil
 	}
-	err = fmt.Errorf("%w: %d MB are free on the disk of %s, and %d MB must be: remove something from that disk",
+	err = fmt.Errorf("%w: %d MB are free on the disk of %s, and %d MB are required: free space on that disk",
 		journal.ErrNoRoom, free>>20, r.dir, need>>20)
 	if !spares {
 		return nil, err
@@ -105,13 +105,13 @@ func (r *room) look() (free, need uint64, err error) {
 	low := free < need
 	switch {
 	case low && !r.low:
-		r.log.Warn("journal: the disk is nearly full, only what needs no more room is taken",
+		r.log.Warn("journal: the disk is nearly full; accepting only writes that need no additional space",
 			"dir", r.dir, "free_bytes", free, "needed_bytes", need)
 		r.ask()
 	case low && r.left() < int64(r.Reserve)/2:
 		r.ask()
 	case !low && r.low:
-		r.log.Info("journal: the disk has room again, all writes go on", "dir", r.dir)
+		r.log.Info("journal: the disk has enough free space again; accepting all writes", "dir", r.dir)
 	}
 	r.low = low
 	return free, need, nil

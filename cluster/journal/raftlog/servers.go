@@ -101,10 +101,10 @@ func (j *Journal) AddServer(ctx context.Context, id, address string) error {
 
 func (j *Journal) addServer(ctx context.Context, id raft.ServerID, address raft.ServerAddress) error {
 	if id == "" || address == "" {
-		return errors.New("it takes an id and an address")
+		return errors.New("an ID and an address are required")
 	}
 	if j.layer == nil {
-		return errors.New("this server was opened to be the only one: open it with an address and a stream")
+		return errors.New("this server was opened in single-node mode: open it with an address and a network transport")
 	}
 	if j.term.Load() == 0 {
 		return journal.ErrNotLeader
@@ -122,16 +122,16 @@ func (j *Journal) addServer(ctx context.Context, id raft.ServerID, address raft.
 		return nil
 	}
 	if there != nil && j.layer.who(string(id), string(there.Address)) == nil {
-		return fmt.Errorf("server %s answers at %s: two servers have one id, perhaps because a directory was copied; stop the other, or remove its journal's directory and let it join as a new one", id, there.Address)
+		return fmt.Errorf("server %s is already running at %s: two servers have the same ID, perhaps because a data directory was copied; stop the other server, or remove its journal directory and join it as a new server", id, there.Address)
 	}
 	if err := j.layer.who(string(id), string(address)); err != nil {
-		return fmt.Errorf("it does not answer there: %w", err)
+		return fmt.Errorf("it is unreachable at that address: %w", err)
 	}
 	if tenant != nil {
 		// Another answers at its address: it is gone, or somewhere else.
-		j.log.Info("journal: a server is removed, another one has its address", "server", string(tenant.ID), "address", string(address))
+		j.log.Info("journal: removing a server whose address now belongs to another server", "server", string(tenant.ID), "address", string(address))
 		if err := j.change(ctx, j.raft.RemoveServer(tenant.ID, 0, 0)); err != nil {
-			return fmt.Errorf("remove server %s, which had its address: %w", tenant.ID, err)
+			return fmt.Errorf("remove server %s, which had the same address: %w", tenant.ID, err)
 		}
 	}
 	return j.place(ctx, id, address, there != nil && there.Suffrage == raft.Voter)
@@ -195,9 +195,9 @@ func (j *Journal) removeServer(ctx context.Context, id raft.ServerID) error {
 	case !found:
 		return fmt.Errorf("the servers are %s", strings.Join(ids, ", "))
 	case voters == 0:
-		return errors.New("it is the only one that votes: add another first")
+		return errors.New("it is the only voter: add another server first")
 	case there <= voters/2:
-		return fmt.Errorf("no majority is left: of the %d voters that would stay, these cannot be reached: %s; remove them first, or bring them back",
+		return fmt.Errorf("quorum would be lost: of the %d remaining voters, these are unreachable: %s; remove them first, or bring them back online",
 			voters, strings.Join(lost, ", "))
 	}
 	return j.change(ctx, j.raft.RemoveServer(id, 0, enqueueTime))
@@ -207,7 +207,7 @@ func (j *Journal) removeServer(ctx context.Context, id raft.ServerID) error {
 // this server leads no longer.
 func (j *Journal) TransferLeadership(ctx context.Context) error {
 	if err := j.transfer(ctx); err != nil {
-		return fmt.Errorf("hand on leadership: %w", err)
+		return fmt.Errorf("transfer leadership: %w", err)
 	}
 	return nil
 }
@@ -231,7 +231,7 @@ func (j *Journal) transfer(ctx context.Context) error {
 		}
 	}
 	if len(candidates) == 0 {
-		return errors.New("no other voter is in contact")
+		return errors.New("no other voter is reachable")
 	}
 	slices.SortFunc(candidates, func(a, b candidate) int { return cmp.Compare(b.index, a.index) })
 	var errs []error
@@ -263,9 +263,9 @@ func (j *Journal) readdress() {
 			return
 		}
 		if err := j.place(j.stopped, s.ID, now, s.Suffrage == raft.Voter); err != nil {
-			j.log.Warn("journal: where a server is now could not be written", "server", string(s.ID), "address", string(now), "error", err)
+			j.log.Warn("journal: cannot record the new address of a server", "server", string(s.ID), "address", string(now), "error", err)
 			return
 		}
-		j.log.Info("journal: a server has another address", "server", string(s.ID), "address", string(now))
+		j.log.Info("journal: the address of a server changed", "server", string(s.ID), "address", string(now))
 	}
 }

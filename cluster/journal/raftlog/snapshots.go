@@ -124,7 +124,7 @@ func reserve(name string, size int64) error {
 		err = nil // such a file system promises nothing
 	}
 	if err != nil {
-		err = fmt.Errorf("get %d bytes for %s: %w", size, name, err)
+		err = fmt.Errorf("allocate %d bytes for %s: %w", size, name, err)
 	}
 	return errors.Join(err, f.Close())
 }
@@ -206,7 +206,7 @@ func (r snapshotReader) Close() error {
 // Create implements [raft.SnapshotStore].
 func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration, configured uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	if version != 1 {
-		return nil, fmt.Errorf("a snapshot of version %d cannot be written", version)
+		return nil, fmt.Errorf("cannot write a snapshot of version %d", version)
 	}
 	id := fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli())
 	k := &snapshotSink{store: s, dir: filepath.Join(s.dir, id+unfinished), sum: crc64.New(crc64.MakeTable(crc64.ECMA))}
@@ -271,7 +271,7 @@ func (k *snapshotSink) Close() error {
 	k.done = true
 	defer k.store.write(-1)
 	if err := errors.Join(k.state.Close(), k.store.reap()); err != nil {
-		k.store.log.Warn("journal: an old snapshot stays", "error", err)
+		k.store.log.Warn("journal: cannot remove an old snapshot", "error", err)
 	}
 	return nil
 }

@@ -118,7 +118,7 @@ func (l *diskLog) prepareSpare() {
 		err = errors.Join(l.keep(f.Name()), f.Close())
 	}
 	if err != nil {
-		l.log.Warn("journal: no room yet for the next part of the log", "error", err)
+		l.log.Warn("journal: cannot preallocate the next log segment yet", "error", err)
 	}
 }
 
@@ -168,7 +168,7 @@ func (l *diskLog) reuse(f *os.File) {
 		err = l.keep(name)
 	}
 	if err != nil {
-		l.log.Warn("journal: a part of the log that is no longer needed is not kept for what comes", "error", errors.Join(err, os.Remove(name)))
+		l.log.Warn("journal: cannot recycle an obsolete log segment", "error", errors.Join(err, os.Remove(name)))
 	}
 }
 
@@ -183,7 +183,7 @@ func allocate(f *os.File, size int64) error {
 		err = fill(f, info.Size(), size)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("get %d bytes for %s: %w", size, f.Name(), err), f.Truncate(info.Size()))
+		return errors.Join(fmt.Errorf("allocate %d bytes for %s: %w", size, f.Name(), err), f.Truncate(info.Size()))
 	}
 	return f.Sync()
 }

@@ -18,7 +18,7 @@ func (j *Journal) start() error {
 	}
 	if j.catchingUp.Store(j.ballot.text(catchUpKey) != ""); j.CatchingUp() {
 		if j.options.Stream == nil {
-			return errors.New("this server has not caught up with its cluster yet: open it as a member of that cluster")
+			return errors.New("this server has not caught up with its cluster yet: start it as a member of that cluster")
 		}
 		config.HeartbeatTimeout, config.ElectionTimeout = noElection, noElection
 	}
@@ -35,7 +35,7 @@ func (j *Journal) start() error {
 	servers := j.raft.GetConfiguration().Configuration().Servers
 	if j.layer == nil && (len(servers) != 1 || servers[0].ID != j.id) {
 		return errors.Join(
-			fmt.Errorf("it has %d servers, and no stream is given to reach them by: open it as a member of its cluster", len(servers)),
+			fmt.Errorf("it has %d servers, but no network transport is configured: start it as a member of its cluster", len(servers)),
 			j.raft.Shutdown().Error(),
 		)
 	}
@@ -75,7 +75,7 @@ func (j *Journal) elect(config *raft.Config, transport raft.Transport) {
 	select {
 	case err := <-done:
 		if err != nil {
-			j.log.Warn("journal: the election waits for its time-out", "error", err)
+			j.log.Warn("journal: cannot start an election immediately; waiting for the election timeout", "error", err)
 		}
 	case <-j.closed:
 	}

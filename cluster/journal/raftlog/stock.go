@@ -45,7 +45,7 @@ func (j *Journal) stock() {
 		}
 		err = errors.Join(j.disk.stock(), j.kept.prepare(size+growth))
 		if err != nil && failed.IsZero() && !j.isClosed() {
-			j.log.Warn("journal: no room can be kept for a full disk", "error", err)
+			j.log.Warn("journal: cannot reserve space for use when the disk is full", "error", err)
 		}
 		failed = time.Time{}
 		if err != nil {
@@ -59,8 +59,8 @@ func (j *Journal) handOn() {
 	ctx, cancel := context.WithTimeout(j.stopped, transferTime)
 	defer cancel()
 	if err := j.TransferLeadership(ctx); err != nil {
-		j.log.Warn("journal: the disk is nearly full, and no other server can lead", "error", err)
+		j.log.Warn("journal: the disk is nearly full, and no other server can take over as leader", "error", err)
 		return
 	}
-	j.log.Warn("journal: the disk is nearly full, another server leads")
+	j.log.Warn("journal: the disk is nearly full; transferred leadership to another server")
 }

@@ -105,7 +105,7 @@ func lockFile(path string) (*os.File, error) {
 		return nil, err
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return nil, errors.Join(fmt.Errorf("in use by another agent (%s): stop it, or give this one a directory of its own: %w", path, err), f.Close())
+		return nil, errors.Join(fmt.Errorf("in use by another agent (%s): stop that agent, or use a separate directory: %w", path, err), f.Close())
 	}
 	return f, nil
 }

@@ -106,7 +106,7 @@ func (l *layer) listen() {
 		case <-l.closed:
 			return
 		case <-time.After(pause):
-			l.log.Warn("journal: a connection of another server could not be taken", "error", err)
+			l.log.Warn("journal: cannot accept a connection from another server", "error", err)
 		}
 	}
 }
@@ -220,7 +220,7 @@ func (l *layer) connect(address string, hello greeting, within time.Duration) (n
 		err = receive(conn, &reply)
 	}
 	if err == nil && reply.Refused != "" {
-		err = fmt.Errorf("%s refuses: %s", address, reply.Refused)
+		err = fmt.Errorf("%s rejected the connection: %s", address, reply.Refused)
 	}
 	if err == nil {
 		err = conn.SetDeadline(time.Time{})
@@ -315,7 +315,7 @@ func send(w io.Writer, message any) error {
 		return err
 	}
 	if len(text) > messageSize {
-		return fmt.Errorf("message of %d bytes, at most %d", len(text), messageSize)
+		return fmt.Errorf("message of %d bytes exceeds the limit of %d", len(text), messageSize)
 	}
 	_, err = w.Write(append(endian.AppendUint16(nil, uint16(len(text))), text...))
 	return err
@@ -328,7 +328,7 @@ func receive(r io.Reader, message any) error {
 	}
 	size := endian.Uint16(head[:])
 	if size > messageSize {
-		return fmt.Errorf("message of %d bytes, at most %d", size, messageSize)
+		return fmt.Errorf("message of %d bytes exceeds the limit of %d", size, messageSize)
 	}
 	text := make([]byte, size)
 	if _, err := io.ReadFull(r, text); err != nil {

@@ -46,19 +46,19 @@ func Load(path string) (*Sealer, error) {
 		return s, err
 	}
 	if err := create(path); err != nil {
-		return nil, fmt.Errorf("make sealing key %s: %w", path, err)
+		return nil, fmt.Errorf("create encryption key %s: %w", path, err)
 	}
 	return Read(path)
 }
 
 // ErrExposed reports a key file that other users can read.
-var ErrExposed = errors.New("others can read it")
+var ErrExposed = errors.New("the file is accessible to other users")
 
 // Read is [Load] for a file that must exist.
 func Read(path string) (*Sealer, error) {
 	s, err := load(path)
 	if err != nil {
-		return nil, fmt.Errorf("read sealing keys %s: %w", path, err)
+		return nil, fmt.Errorf("read encryption keys %s: %w", path, err)
 	}
 	return s, nil
 }
@@ -74,7 +74,7 @@ func load(path string) (*Sealer, error) {
 		return nil, err
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return nil, fmt.Errorf("%w (mode %04o): chmod 600 it", ErrExposed, mode)
+		return nil, fmt.Errorf("%w (mode %04o): run chmod 600 on it", ErrExposed, mode)
 	}
 	return Parse(f)
 }
@@ -87,7 +87,7 @@ func Parse(r io.Reader) (*Sealer, error) {
 		idText, keyText, _ := strings.Cut(lines.Text(), separator)
 		id, err := hex.DecodeString(idText)
 		if err != nil || len(id) != idSize {
-			return nil, fmt.Errorf("line %d does not begin with a key's id", number)
+			return nil, fmt.Errorf("line %d does not begin with a key ID", number)
 		}
 		key, err := hex.DecodeString(keyText)
 		if err != nil || len(key) != keySize {
@@ -102,7 +102,7 @@ func Parse(r io.Reader) (*Sealer, error) {
 			return nil, err
 		}
 		if s.keys[string(id)] != nil {
-			return nil, fmt.Errorf("line %d has the id of another", number)
+			return nil, fmt.Errorf("line %d has a duplicate key ID", number)
 		}
 		s.keys[string(id)] = aead
 		if number == 1 {
@@ -113,7 +113,7 @@ func Parse(r io.Reader) (*Sealer, error) {
 		return nil, err
 	}
 	if s.current == "" {
-		return nil, errors.New("there is no key in it")
+		return nil, errors.New("the file contains no key")
 	}
 	return s, nil
 }
@@ -125,7 +125,7 @@ func Export(path string) ([]byte, error) {
 		_, err = Parse(bytes.NewReader(text))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read sealing keys %s: %w", path, err)
+		return nil, fmt.Errorf("read encryption keys %s: %w", path, err)
 	}
 	return text, nil
 }
@@ -134,17 +134,17 @@ func Export(path string) ([]byte, error) {
 // is there must be the same: its keys open what is on this disk.
 func Import(path string, text []byte) error {
 	if _, err := Parse(bytes.NewReader(text)); err != nil {
-		return fmt.Errorf("the sealing keys for %s: %w", path, err)
+		return fmt.Errorf("invalid encryption keys for %s: %w", path, err)
 	}
 	if err := write(path, text); err != nil {
-		return fmt.Errorf("write sealing keys %s: %w", path, err)
+		return fmt.Errorf("write encryption keys %s: %w", path, err)
 	}
 	there, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
 	if !bytes.Equal(there, text) {
-		return fmt.Errorf("%s holds other sealing keys than the cluster's, so this machine has data of its own: begin anew with \"troupe down --purge\"", path)
+		return fmt.Errorf("the encryption keys in %s differ from the cluster's, so this node has data of its own: reset it with \"troupe down --purge\"", path)
 	}
 	return nil
 }
@@ -217,16 +217,16 @@ func (s *Sealer) Open(key api.Key, sealed []byte) ([]byte, error) {
 
 func (s *Sealer) open(name string, sealed, bound []byte) ([]byte, error) {
 	if len(sealed) < 1+idSize || sealed[0] != version {
-		return nil, fmt.Errorf("open %s: it is not sealed as this agent knows it", name)
+		return nil, fmt.Errorf("decrypt %s: unknown encryption format", name)
 	}
 	id, text := sealed[1:1+idSize], sealed[1+idSize:]
 	aead := s.keys[string(id)]
 	if aead == nil {
-		return nil, fmt.Errorf("open %s: it is sealed with key %x, which is not in the key file: bring that file back", name, id)
+		return nil, fmt.Errorf("decrypt %s: it is encrypted with key %x, which is not in the key file: restore the original key file", name, id)
 	}
 	plain, err := aead.Open(nil, nil, text, bound)
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", name, err)
+		return nil, fmt.Errorf("decrypt %s: %w", name, err)
 	}
 	return plain, nil
 }

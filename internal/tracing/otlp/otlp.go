@@ -33,10 +33,10 @@ type Exporter struct {
 func New(ctx context.Context, endpoint, node, version string, log *slog.Logger) (*Exporter, error) {
 	client, err := otlptracegrpc.New(ctx, otlptracegrpc.WithEndpointURL(endpoint))
 	if err != nil {
-		return nil, fmt.Errorf("traces to %s: %w", endpoint, err)
+		return nil, fmt.Errorf("export traces to %s: %w", endpoint, err)
 	}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		log.Debug("traces were not sent", slog.String("to", endpoint), slog.Any("error", err))
+		log.Debug("cannot export traces", slog.String("to", endpoint), slog.Any("error", err))
 	}))
 	return &Exporter{
 		batches: sdktrace.NewBatchSpanProcessor(client),

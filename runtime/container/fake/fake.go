@@ -252,7 +252,7 @@ func (r *Runtime) RunSandbox(_ context.Context, s container.SandboxSpec) (contai
 func (r *Runtime) allocate() (netip.Addr, error) {
 	cidr := r.network.PodCIDR
 	if !cidr.IsValid() {
-		return netip.Addr{}, fmt.Errorf("no pod network: Configure comes first: %w", container.ErrNotReady)
+		return netip.Addr{}, fmt.Errorf("the pod network is not configured yet: %w", container.ErrNotReady)
 	}
 	used := map[netip.Addr]bool{}
 	for _, b := range r.sandboxes {
@@ -265,7 +265,7 @@ func (r *Runtime) allocate() (netip.Addr, error) {
 		delete(r.freed, a)
 		return a, nil
 	}
-	return netip.Addr{}, fmt.Errorf("no address left in %v: %w", cidr, container.ErrBusy)
+	return netip.Addr{}, fmt.Errorf("no free pod IP in %v: %w", cidr, container.ErrBusy)
 }
 
 func (b *sandbox) view() container.Sandbox {
@@ -417,7 +417,7 @@ func (r *Runtime) target(s container.Spec) (string, error) {
 			return c.ID, nil
 		}
 	}
-	return "", fmt.Errorf("container %q, whose processes it is to see: %w", s.Target, container.ErrNoTarget)
+	return "", fmt.Errorf("target container %q: %w", s.Target, container.ErrNoTarget)
 }
 
 func (r *Runtime) behaviour(s container.Spec) Behaviour {
@@ -449,7 +449,7 @@ func (r *Runtime) Start(_ context.Context, id string) error {
 	case c.behaviour.FailStart != nil:
 		return fmt.Errorf("start container %s: %w", id, c.behaviour.FailStart)
 	case c.target != "" && (r.containers[c.target] == nil || r.containers[c.target].State != container.Running):
-		return fmt.Errorf("start container %s: container %q, whose processes it is to see: %w", id, c.spec.Target, container.ErrNoTarget)
+		return fmt.Errorf("start container %s: target container %q: %w", id, c.spec.Target, container.ErrNoTarget)
 	}
 	r.nextPID++
 	c.State, c.PID, c.StartedAt = container.Running, r.nextPID, r.o.Now()
@@ -649,7 +649,7 @@ func (r *Runtime) Dial(_ context.Context, sandbox string, port uint16) (net.Conn
 // Stdin implements [container.Runtime]: what is written leads nowhere.
 func (r *Runtime) Stdin(_ context.Context, id string) (io.WriteCloser, error) {
 	if spec, ok := r.Spec(id); ok && !spec.Stdin {
-		return nil, fmt.Errorf("standard input of container %s: it has none: %w", id, container.ErrInvalid)
+		return nil, fmt.Errorf("standard input of container %s: stdin is not enabled: %w", id, container.ErrInvalid)
 	}
 	if err := r.touch("Stdin", id); err != nil {
 		return nil, err
@@ -748,7 +748,7 @@ func (r *Runtime) Written(_ context.Context, id string) (int64, error) {
 	}
 	c, ok := r.containers[id]
 	if !ok {
-		return 0, fmt.Errorf("what container %s has written: %w", id, container.ErrNotFound)
+		return 0, fmt.Errorf("measure the writable layer of container %s: %w", id, container.ErrNotFound)
 	}
 	return c.behaviour.Written, nil
 }

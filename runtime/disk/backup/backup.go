@@ -32,7 +32,7 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	hear, say := json.NewDecoder(in), json.NewEncoder(out)
 	var o order.Order
 	if err := hear.Decode(&o); err != nil {
-		return fmt.Errorf("read the order: %w", err)
+		return fmt.Errorf("read the request: %w", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

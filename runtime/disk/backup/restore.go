@@ -18,7 +18,7 @@ import (
 func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snapshot.Manifest) (order.Report, error) {
 	i := slices.IndexFunc(all, func(m *snapshot.Manifest) bool { return described(m).ID == o.Backup })
 	if i < 0 {
-		return order.Report{}, fmt.Errorf("there is no backup %q: \"troupe volume backups\" lists them", o.Backup)
+		return order.Report{}, fmt.Errorf("backup %q not found: run \"troupe volume backups\" to list the backups", o.Backup)
 	}
 	items, err := readListing(ctx, r, all[i].RootEntry)
 	if err == nil {

@@ -51,7 +51,7 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 	if err := repo.DirectWriteSession(ctx, r.(repo.DirectRepository), repo.WriteSessionOptions{Purpose: "maintenance"}, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, true, maintenance.SafetyFull)
 	}); err != nil {
-		report.Warning = "the room of removed backups cannot be freed: " + err.Error()
+		report.Warning = "the space of deleted backups cannot be reclaimed: " + err.Error()
 	}
 	return report, nil
 }
@@ -68,7 +68,7 @@ func write(ctx context.Context, c *capture, o order.Order) (*snapshot.Manifest, 
 		return nil, err
 	}
 	if err := readBack(ctx, c, root, o); err != nil {
-		return nil, fmt.Errorf("the backup cannot be read back, so the repository may be damaged: back up to another one: %w", err)
+		return nil, fmt.Errorf("the backup cannot be read back, so the repository may be damaged: back up to another repository: %w", err)
 	}
 	m := &snapshot.Manifest{
 		Source: snapshot.SourceInfo{Host: owner, UserName: owner, Path: "/" + o.Claim}, RootEntry: root,

@@ -120,7 +120,7 @@ func (r Receiver) logged(in *bufio.Reader) error {
 		case err != nil:
 			return err
 		case end == endRough:
-			return errors.New("a copy of one moment is not given up for one of none")
+			return errors.New("refusing to replace a consistent copy with an inconsistent one")
 		case end == endWhole:
 			if err := atomicfile.SyncDir(dir); err != nil {
 				return err

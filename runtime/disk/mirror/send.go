@@ -35,7 +35,7 @@ type Sender struct {
 }
 
 // ErrBroken is a connection that ended too early.
-var ErrBroken = errors.New("the connection to the other machine broke")
+var ErrBroken = errors.New("lost the connection to the other node")
 
 // Passes go on, while others write, until one has little to say.
 const (
@@ -90,7 +90,7 @@ func hear(in *gob.Decoder, a *answer) error {
 	if err := in.Decode(a); err != nil || a.Error == "" {
 		return broken(err)
 	}
-	return fmt.Errorf("the other machine: %s", a.Error)
+	return fmt.Errorf("the other node reported: %s", a.Error)
 }
 
 // greet finds out what the receiver has.

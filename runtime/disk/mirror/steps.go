@@ -48,7 +48,7 @@ func readPass(in *bufio.Reader, each func(step, []byte) error) (op, error) {
 		}
 		named := s.Op == remove || s.Op == create || s.Op == finish
 		if s.Op < remove || s.Op > endWhole || s.Length < 0 || s.Length > block || named != (s.Entry != nil) {
-			return 0, fmt.Errorf("step %d is none of %s", s.Op, Protocol)
+			return 0, fmt.Errorf("step %d is not part of protocol %s", s.Op, Protocol)
 		}
 		if _, err := io.ReadFull(in, data[:s.Length]); err != nil {
 			return 0, err
@@ -85,7 +85,7 @@ func (a *applier) apply(s step, data []byte) error {
 			return a.write(data, s.Offset)
 		}
 		if err := unix.Fallocate(int(a.file.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, s.Offset, block); err != nil {
-			return fmt.Errorf("make a hole: %w", err)
+			return fmt.Errorf("punch a hole: %w", err)
 		}
 		return a.write(data, s.Offset)
 	case write:

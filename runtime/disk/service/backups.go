@@ -73,7 +73,7 @@ func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(
 	err = s.config.Store.Work(ctx, id, a, func(ctx context.Context, w *disk.Work) error {
 		report, err := f(ctx, w)
 		if report.Warning != "" {
-			s.config.Log.Warn("a backup is whole, but "+report.Warning, "claim", w.Claim)
+			s.config.Log.Warn("the backup is complete, but "+report.Warning, "claim", w.Claim)
 		}
 		for _, b := range report.Backups {
 			done = &messages.Transfer{
@@ -127,7 +127,7 @@ func (s *Server) run(ctx context.Context, r *messages.Repository, o order.Order,
 	}
 }
 
-var errSilent = errors.New("troupe-backup has ended without a word")
+var errSilent = errors.New("troupe-backup exited without reporting a result")
 
 func converse(say *json.Encoder, hear *json.Decoder, o order.Order, p pause, fail func(error)) (report order.Report, err error) {
 	exchange := func(word any) error {

@@ -70,7 +70,7 @@ func (s *Server) connect(ctx context.Context, to *messages.Ticket) (io.ReadWrite
 	}
 	defer answer.Body.Close()
 	if answer.StatusCode == http.StatusGone {
-		return nil, fmt.Errorf("node %s %w to its ticket any more", to.GetNode(), errAway)
+		return nil, fmt.Errorf("node %s %w: the transfer ticket is no longer valid", to.GetNode(), errAway)
 	}
 	why, _ := io.ReadAll(io.LimitReader(answer.Body, 1024)) // as much as there is
 	return nil, fmt.Errorf("node %s: %s", to.GetNode(), strings.TrimSpace(string(why)))
@@ -80,7 +80,7 @@ func (s *Server) connect(ctx context.Context, to *messages.Ticket) (io.ReadWrite
 func (s *Server) receiver(id string) http.HandlerFunc {
 	return func(answer http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") != mirror.Protocol {
-			http.Error(answer, "it speaks "+mirror.Protocol+": bring both machines to one version of Troupe", http.StatusUpgradeRequired)
+			http.Error(answer, "this node uses protocol "+mirror.Protocol+": run the same Troupe version on both nodes", http.StatusUpgradeRequired)
 			return
 		}
 		if err := s.config.Store.Work(r.Context(), id, disk.Fill, func(ctx context.Context, w *disk.Work) error {
@@ -95,7 +95,7 @@ func (s *Server) receiver(id string) http.HandlerFunc {
 			}
 			_, _ = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", mirror.Protocol) // else reading fails too
 			if err := (mirror.Receiver{Tree: t, Scratch: w.Scratch, Version: w.Received}).Receive(ctx, conn); err != nil {
-				s.config.Log.Warn("a copy of a volume did not arrive", "claim", w.Claim, "error", err)
+				s.config.Log.Warn("failed to receive a copy of a volume", "claim", w.Claim, "error", err)
 			}
 			return nil
 		}); err != nil {

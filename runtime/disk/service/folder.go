@@ -33,10 +33,10 @@ func folder(dir string, root *messages.RepositoryRoot, prefix string) (http.Hand
 	}
 	var is unix.Statfs_t
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("the repository's folder: %w", err)
+		return nil, fmt.Errorf("open the repository directory: %w", err)
 	}
 	if err := unix.Statfs(dir, &is); err != nil {
-		return nil, fmt.Errorf("look at %s: %w", dir, err)
+		return nil, fmt.Errorf("stat %s: %w", dir, err)
 	}
 	room := tree.Scratch{Dir: dir, Spare: host.StorageLeast(int64(is.Blocks) * is.Bsize)}
 	files := &webdav.Handler{Prefix: prefix, FileSystem: durable{webdav.Dir(dir)}, LockSystem: webdav.NewMemLS()}
@@ -132,9 +132,9 @@ type watched struct {
 func (w watched) WriteHeader(code int) {
 	switch code {
 	case http.StatusInsufficientStorage:
-		w.fail(fmt.Errorf("%w in the repository's folder: free some there, or back up to another", tree.ErrNoRoom))
+		w.fail(fmt.Errorf("%w in the repository directory: free space there, or back up to another repository", tree.ErrNoRoom))
 	case http.StatusGone:
-		w.fail(fmt.Errorf("the repository's machine %w to its ticket any more", errAway))
+		w.fail(fmt.Errorf("the repository's node %w: the transfer ticket is no longer valid", errAway))
 	}
 	w.ResponseWriter.WriteHeader(code)
 }

@@ -51,7 +51,7 @@ func (s *Server) Recover(ctx context.Context) {
 				err = s.command(ctx, h, "after", h.After)
 			}
 			if err := errors.Join(err, os.RemoveAll(file)); err != nil {
-				s.config.Log.Warn("a backup was cut short", "error", err)
+				s.config.Log.Warn("cannot run the after-backup hook of an interrupted backup", "error", err)
 			}
 		}()
 	}

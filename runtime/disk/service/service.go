@@ -53,7 +53,7 @@ func New(c Config) *Server {
 }
 
 // errAway is another machine that does not answer.
-var errAway = errors.New("does not answer")
+var errAway = errors.New("is unavailable")
 
 // said gives an error its code. UNAVAILABLE is what may well pass by itself.
 func said(err error) error {

@@ -72,6 +72,6 @@ func (s *Server) Before(next http.Handler, machine func(*http.Request) string) h
 			return
 		}
 		w.Header().Set("Connection", "close")
-		http.Error(w, "there is no such ticket", http.StatusGone)
+		http.Error(w, "unknown or expired ticket", http.StatusGone)
 	})
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // ErrNoRoom says that the machine would keep too little for itself.
-var ErrNoRoom = errors.New("no room")
+var ErrNoRoom = errors.New("not enough space")
 
 // Scratch is a folder for data on its way.
 type Scratch struct {
@@ -21,10 +21,10 @@ type Scratch struct {
 func (s Scratch) Room(n int64) error {
 	var is unix.Statfs_t
 	if err := unix.Statfs(s.Dir, &is); err != nil {
-		return failed("look at", s.Dir, err)
+		return failed("stat", s.Dir, err)
 	}
 	if int64(is.Bavail)*is.Bsize-n < s.Spare {
-		return fmt.Errorf("%w in %s for the changes on their way: free some there", ErrNoRoom, s.Dir)
+		return fmt.Errorf("%w in %s to stage the changes being transferred: free disk space there", ErrNoRoom, s.Dir)
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ type scan struct {
 
 func (s *scan) visit(ctx context.Context, in *os.File, name, at string) error {
 	if len(s.all) == MostFiles {
-		return fmt.Errorf("it has more than the %d files that can be copied: spread them over several claims", MostFiles)
+		return fmt.Errorf("the volume exceeds the limit of %d files that can be copied: spread the files over several PVCs", MostFiles)
 	}
 	e, err := s.entry(in, name, at)
 	if err != nil {
@@ -78,7 +78,7 @@ func (s *scan) visit(ctx context.Context, in *os.File, name, at string) error {
 func (s *scan) entry(in *os.File, name, at string) (e Entry, err error) {
 	var st unix.Stat_t
 	if err := unix.Fstatat(int(in.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-		return e, failed("look at", at, err)
+		return e, failed("stat", at, err)
 	}
 	e = Entry{Path: at, Mode: st.Mode, UID: st.Uid, GID: st.Gid, Modified: st.Mtim.Nano(), Device: st.Rdev}
 	if e.Attrs, err = attrs(held(in)+"/"+name, s.buffer); err != nil {

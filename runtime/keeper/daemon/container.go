@@ -76,7 +76,7 @@ func follow(want keeper.Log, state string, t turns, log *slog.Logger) (*containe
 	c := &container{want: want, state: state, turns: t, log: log.With("container", want.ContainerID)}
 	if err := c.open(); err != nil {
 		c.close()
-		return nil, fmt.Errorf("follow container %s: %w", want.ContainerID, err)
+		return nil, fmt.Errorf("collect the output of container %s: %w", want.ContainerID, err)
 	}
 	for _, s := range c.streams {
 		go s.run()
@@ -112,7 +112,7 @@ func openFIFO(path string) (*os.File, error) {
 		return nil, err
 	}
 	if err := unix.Mkfifo(path, 0o600); err != nil && !errors.Is(err, unix.EEXIST) {
-		return nil, fmt.Errorf("make FIFO %s: %w", path, err)
+		return nil, fmt.Errorf("create FIFO %s: %w", path, err)
 	}
 	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -323,7 +323,7 @@ func (s *stream) work(m manner) {
 		s.c.write(s, now, text, int64(used))
 	}
 	if err := s.journal.compact(compactAt); err != nil {
-		s.c.log.Warn("journal not compacted", "error", err)
+		s.c.log.Warn("cannot compact the log's write journal", "error", err)
 	}
 }
 
@@ -335,7 +335,7 @@ func (s *stream) idle() {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	if err := s.journal.compact(compactNow); err != nil {
-		s.c.log.Warn("journal not compacted", "error", err)
+		s.c.log.Warn("cannot compact the log's write journal", "error", err)
 	}
 }
 
@@ -356,7 +356,7 @@ func (c *container) write(s *stream, now time.Time, text []byte, used int64) {
 				}
 			}
 			if err := c.file.rotate(now); err != nil {
-				c.log.Warn("log not rotated", "error", err)
+				c.log.Warn("cannot rotate the log", "error", err)
 			}
 		}
 		if err := s.journal.intend(c.file.size, int64(len(text)), used); err != nil {
@@ -371,7 +371,7 @@ func (c *container) write(s *stream, now time.Time, text []byte, used int64) {
 	}
 	c.lose(used, err)
 	if err := s.journal.commit(s.journal.head.pos + used); err != nil {
-		c.log.Warn("journal not written", "error", err)
+		c.log.Warn("cannot update the log's write journal", "error", err)
 	}
 }
 

@@ -56,14 +56,14 @@ func (g *guard) watch(ctx context.Context, a keeper.Agent) error {
 	g.release, g.returns = cancel, false
 	g.drop() // what it knows of, it has taken
 	g.mu.Unlock()
-	g.log.Info("agent is guarded", "pid", a.PID)
+	g.log.Info("supervising the agent", "pid", a.PID)
 	go func() {
 		defer cancel()
 		process := os.NewFile(uintptr(fd), "agent")
 		defer process.Close()
 		if err := awaitExit(ctx, process); err != nil {
 			if ctx.Err() == nil {
-				g.log.Error("agent is not guarded any more", "pid", a.PID, "error", err)
+				g.log.Error("cannot supervise the agent any longer", "pid", a.PID, "error", err)
 			}
 			return
 		}
@@ -115,23 +115,23 @@ func (g *guard) again(ctx context.Context, a keeper.Agent) {
 		case <-time.After(wait):
 		}
 		if _, err := os.Stat(a.PIDFile); err != nil {
-			g.log.Info("agent has ended in order", "pid", a.PID)
+			g.log.Info("the agent shut down cleanly", "pid", a.PID)
 			g.abandon(ctx)
 			return
 		}
 		agent, err := start(a)
 		if err != nil {
-			g.log.Error("agent does not start", "program", a.Args[0], "error", err)
+			g.log.Error("cannot start the agent", "program", a.Args[0], "error", err)
 			g.abandon(ctx)
 			continue
 		}
-		g.log.Warn("agent gone, started again", "pid", agent.Process.Pid, "after", wait)
+		g.log.Warn("restarted the agent after an unexpected exit", "pid", agent.Process.Pid, "after", wait)
 		ended := make(chan error, 1)
 		go func() { ended <- agent.Wait() }()
 		select {
 		case <-ctx.Done():
 		case err := <-ended:
-			g.log.Error("agent ended while it came up", "error", err)
+			g.log.Error("the agent exited during startup", "error", err)
 			g.abandon(ctx) // clients hear that there is none, instead of waiting for one that may never come
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // ends the namespace's other processes with it.
 func Init() error {
 	if os.Getpid() != 1 {
-		return errors.New("init runs as process 1 of a pod only")
+		return errors.New("init can run only as PID 1 of a pod")
 	}
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, unix.SIGCHLD, unix.SIGTERM, unix.SIGINT)

@@ -58,7 +58,7 @@ func openLease(file string, log *slog.Logger) (*lease, error) {
 	}
 	if was, until, ok := strings.Cut(strings.TrimSpace(string(b)), " "); ok && was == l.boot {
 		if l.until, err = strconv.ParseInt(until, 10, 64); err != nil {
-			return nil, fmt.Errorf("%s: %w: remove the file; what needs a lease starts with the next one", file, err)
+			return nil, fmt.Errorf("%s: %w: remove the file; at-most-once pods start when the node gets its next lease", file, err)
 		}
 	}
 	return l, nil
@@ -73,10 +73,10 @@ func (l *lease) extend(until int64) error {
 		return nil
 	}
 	if err := atomicfile.Write(l.file, fmt.Appendf(nil, "%s %d\n", l.boot, until), 0o600); err != nil {
-		return fmt.Errorf("write the machine's lease: %w", err)
+		return fmt.Errorf("save the node's lease: %w", err)
 	}
 	if l.over {
-		l.log.Info("the machine has a lease again")
+		l.log.Info("the node has a lease again")
 	}
 	l.until, l.over = until, false
 	l.look()
@@ -113,11 +113,11 @@ func (l *lease) may(id string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, ok := l.held[id]; !ok {
-		return fmt.Errorf("container %s is not known as one that needs the machine's lease", id)
+		return fmt.Errorf("container %s is not registered as requiring the node's lease", id)
 	}
 	left, err := l.left()
 	if err == nil && left <= 0 {
-		err = errors.New("this machine has no lease: the leader has not heard it for a while, and the pod may run elsewhere; it starts when the leader hears it again")
+		err = errors.New("this node has no lease: its heartbeats have not reached the leader recently, so the pod may be running on another node; the container starts when heartbeats resume")
 	}
 	return err
 }
@@ -150,7 +150,7 @@ func (l *lease) step() time.Duration {
 	}
 	left, err := l.left()
 	if err != nil {
-		l.log.Error("containers that need the machine's lease are ended", "error", err)
+		l.log.Error("cannot read the lease clock; killing the containers that require the node's lease", "error", err)
 		left = 0 // without a clock there is none
 	}
 	if left > 0 {
@@ -158,11 +158,11 @@ func (l *lease) step() time.Duration {
 	}
 	if !l.over {
 		l.over = true
-		l.log.Warn("the machine's lease has run out: the containers that need it are ended", "containers", len(l.held))
+		l.log.Warn("the node's lease expired; killing the containers that require it", "containers", len(l.held))
 	}
 	for id, group := range l.held {
 		if err := kill(group); err != nil {
-			l.log.Error("container is not ended", "container", id, "error", err)
+			l.log.Error("cannot kill a container", "container", id, "error", err)
 		}
 	}
 	return killEvery

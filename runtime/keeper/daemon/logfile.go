@@ -58,7 +58,7 @@ func (l *logFile) full(n int) bool {
 func (l *logFile) write(text []byte) error {
 	if _, err := l.f.Write(text); err != nil {
 		if cut := l.f.Truncate(l.size); cut != nil {
-			return fmt.Errorf("%w; cutting it back: %w", err, cut)
+			return fmt.Errorf("%w; truncate the partial write: %w", err, cut)
 		}
 		return err
 	}

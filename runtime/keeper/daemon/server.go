@@ -91,7 +91,7 @@ func Run(ctx context.Context, c Config) error {
 
 	socket := keeper.Socket(c.RunDir)
 	if len(socket) > 107 {
-		return fmt.Errorf("socket path %s has %d bytes and the kernel takes 107: choose a shorter run directory", socket, len(socket))
+		return fmt.Errorf("socket path %s has %d bytes, and the kernel's limit is 107: choose a shorter run directory", socket, len(socket))
 	}
 	if err := os.Remove(socket); err != nil && !os.IsNotExist(err) {
 		return err
@@ -104,7 +104,7 @@ func Run(ctx context.Context, c Config) error {
 	}
 	defer l.Close() // and with it the socket's name, before the lock goes
 	context.AfterFunc(ctx, func() { l.Close() })
-	c.Log.Info("keeper runs", "version", keeper.Version, "containers", len(s.containers))
+	c.Log.Info("keeper started", "version", keeper.Version, "containers", len(s.containers))
 	c.Ready()
 	for {
 		conn, err := l.Accept()
@@ -139,7 +139,7 @@ func lockDir(dir string) (*os.File, error) {
 	select {
 	case err = <-locked:
 	case <-time.After(lockTimeout):
-		err = errors.New("another keeper runs there")
+		err = errors.New("another keeper is running there")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", dir, err)
@@ -160,7 +160,7 @@ func (s *server) resume() error {
 		name := e.Name()
 		if id, ok := strings.CutSuffix(name, ".json"); ok {
 			if err := s.resumeOne(id); err != nil {
-				s.log.Error("container not followed any more", "container", id, "error", err)
+				s.log.Error("cannot resume collecting the output of a container", "container", id, "error", err)
 			}
 			continue
 		}
@@ -184,7 +184,7 @@ func (s *server) resumeOne(id string) error {
 		return fmt.Errorf("read %s.json: %w", id, err)
 	}
 	if want.ContainerID != id {
-		return fmt.Errorf("%s.json is of container %q", id, want.ContainerID)
+		return fmt.Errorf("%s.json belongs to container %q", id, want.ContainerID)
 	}
 	state := filepath.Join(s.dir, id)
 	if _, err := os.Stat(want.Stdout); os.IsNotExist(err) {
@@ -229,7 +229,7 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 		case q.Op == keeper.OpHold:
 			err, came = s.sockets.hold(q.Sockets, came), nil
 			if err == nil {
-				s.guard.log.Info("sockets are held", "names", q.Sockets)
+				s.guard.log.Info("holding the agent's listening sockets", "names", q.Sockets)
 			}
 		case q.Op == keeper.OpTake:
 			a.Sockets, given = s.sockets.take()
@@ -312,7 +312,7 @@ func (s *server) attach(id string) (detach func(), err error) {
 	if c := s.containers[id]; c != nil {
 		return c.attach(), nil
 	}
-	return func() {}, fmt.Errorf("container %s is not followed", id)
+	return func() {}, fmt.Errorf("the output of container %s is not being collected", id)
 }
 
 func (s *server) follow(want keeper.Log) error {
@@ -325,7 +325,7 @@ func (s *server) follow(want keeper.Log) error {
 		if c.want.Path == want.Path && slices.Equal(c.want.FIFOs(), want.FIFOs()) {
 			return nil
 		}
-		return fmt.Errorf("container %s is followed already, from %v to %s", want.ContainerID, c.want.FIFOs(), c.want.Path)
+		return fmt.Errorf("the output of container %s is already being collected, from %v to %s", want.ContainerID, c.want.FIFOs(), c.want.Path)
 	}
 	c, err := follow(want, filepath.Join(s.dir, want.ContainerID), s.turns, s.log)
 	if err != nil {

@@ -23,7 +23,7 @@ type sockets struct {
 func (s *sockets) hold(names []string, fds []int) error {
 	if len(names) != len(fds) {
 		closeAll(fds)
-		return errors.New("hold: a name for each socket is needed, and a socket for each name")
+		return errors.New("hold: the numbers of names and sockets must match")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -76,7 +76,7 @@ func Blank(link string) (blank *os.File, err error) {
 	}
 	if err != nil {
 		blank.Close()
-		return nil, fmt.Errorf("make a blank mount namespace: %w", err)
+		return nil, fmt.Errorf("create a blank mount namespace: %w", err)
 	}
 	return blank, nil
 }
@@ -86,7 +86,7 @@ func Blank(link string) (blank *os.File, err error) {
 func In(ctx context.Context, link string, paths []string, f func()) error {
 	var kind unix.Statfs_t
 	if err := unix.Statfs(link, &kind); err != nil || kind.Type != unix.NSFS_MAGIC { // its maker has ended
-		return fmt.Errorf("%s leads to no namespace", link)
+		return fmt.Errorf("%s does not refer to a namespace", link)
 	}
 	blank, err := os.Open(link)
 	if err != nil {
@@ -134,7 +134,7 @@ func take(paths []string) (parts []part, err error) {
 	for _, path := range paths {
 		// Where a link leads, a view has nothing, or an empty directory.
 		if real, err := filepath.EvalSymlinks(path); err != nil || real != path || !filepath.IsAbs(path) || path == "/" {
-			return nil, fmt.Errorf("%s cannot be in a view", path)
+			return nil, fmt.Errorf("cannot bind %s into the mount namespace: it must be an absolute path other than / without symbolic links", path)
 		}
 	}
 	for _, path := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(system, paths)))) {

@@ -34,12 +34,12 @@ func DirOf(dataDir string) string {
 func take(dir, dataDir string) error {
 	if DirOf(dataDir) != dir {
 		if pods, _ := os.ReadDir(filepath.Join(dataDir, link, PodsDir)); len(pods) > 0 {
-			return fmt.Errorf("kubeletDir is %s now, and pods have volumes in %s: set it back, or drain the machine first", dir, DirOf(dataDir))
+			return fmt.Errorf("kubeletDir is now %s, but pods have volumes in %s: change it back, or drain the node first", dir, DirOf(dataDir))
 		}
 		owner, _ := os.Readlink(filepath.Join(dir, OwnerLink))
 		_, configured := os.Stat(filepath.Join(dir, "cpu_manager_state")) // every kubelet writes it
 		if pods, _ := os.ReadDir(filepath.Join(dir, PodsDir)); owner != dataDir && (owner != "" || len(pods) > 0 || configured == nil) {
-			return fmt.Errorf("%s is a kubelet's or another agent's: give this one a folder of its own with --kubelet-dir", dir)
+			return fmt.Errorf("%s belongs to a kubelet or another agent: choose a separate directory with --kubelet-dir", dir)
 		}
 		if err := errors.Join(os.MkdirAll(dir, 0o750), relink(dataDir, filepath.Join(dir, OwnerLink)), relink(dir, filepath.Join(dataDir, link))); err != nil {
 			return err

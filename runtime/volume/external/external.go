@@ -120,7 +120,7 @@ func (v *Volumes) call(ctx context.Context, method string, question, answer any)
 		return ctx.Err()
 	case c := <-mounter.Go(Service+"."+method, question, answer, nil).Done:
 		if c.Error != nil && !errors.As(c.Error, new(rpc.ServerError)) {
-			return fmt.Errorf("the mounter has ended, and the agent's log says why: %w", c.Error)
+			return fmt.Errorf("the mounter exited (see the agent's log for the cause): %w", c.Error)
 		}
 		return c.Error
 	}

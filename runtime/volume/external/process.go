@@ -59,7 +59,7 @@ func (v *Volumes) supervise(wait func() error) {
 			return
 		case <-time.After(pause):
 		}
-		v.config.Log.Warn("the mounter has ended, and is started again", "error", ended)
+		v.config.Log.Warn("the mounter exited; restarting it", "error", ended)
 		v.mu.Lock()
 		next, err := v.start()
 		v.mu.Unlock()

@@ -91,7 +91,7 @@ func (m *mounter) clear(uid types.UID) error {
 		return err
 	}
 	if len(mounts) > 0 || !m.manager.ReconcilerStatesHasBeenSynced() || m.manager.HasPossiblyMountedVolumesForPod(volumetypes.UniquePodName(uid)) {
-		return fmt.Errorf("volumes in %s are not unmounted yet: does their driver run? The agent's log says more", dir)
+		return fmt.Errorf("volumes in %s are not unmounted yet: check that their driver is running, and see the agent's log", dir)
 	}
 	var folders []string
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // what it misses keeps its folder from going
@@ -122,7 +122,7 @@ func (m *mounter) report() {
 				"status":   map[string]any{"volumesInUse": inUse},
 			})
 			if _, err := m.host.client.CoreV1().Nodes().PatchStatus(ctx, m.host.Node, patch); err != nil {
-				klog.ErrorS(err, "the volumes in use are not reported")
+				klog.ErrorS(err, "cannot report the volumes in use")
 				said = []corev1.UniqueVolumeName{"not known"}
 				time.Sleep(2 * time.Second)
 				return
