@@ -22,8 +22,9 @@ const rest = time.Minute
 // released is what the link of a resting address points to. No ID looks so.
 const released = "-"
 
-// addresses gives them out. Each is a symbolic link named after it: making one
-// is atomic, fails when somebody has it, and carries the owner.
+// addresses is the node's pod IP allocator. Each allocation is a symbolic link in dir,
+// named after the address and pointing to the sandbox ID, so it is written atomically
+// and survives a restart of the agent.
 type addresses struct {
 	dir string
 	now func() time.Time
@@ -73,8 +74,10 @@ func openAddresses(dir string) (*addresses, error) {
 	return a, nil
 }
 
-// of is the address that id has, or gets now from the network.
-func (a *addresses) of(id string, cidr netip.Prefix) (netip.Addr, error) {
+// allocatePodIP returns the IP of sandbox id. If the sandbox has none, it allocates the
+// next free address in cidr. A recently released address is reused only when no other
+// is free.
+func (a *addresses) allocatePodIP(id string, cidr netip.Prefix) (netip.Addr, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if addr, ok := a.byID[id]; ok {

@@ -22,7 +22,7 @@ func TestAddressesRestAcrossRestarts(t *testing.T) {
 	}
 	get := func(a *addresses, id string) string {
 		t.Helper()
-		addr, err := a.of(id, cidr)
+		addr, err := a.allocatePodIP(id, cidr)
 		if err != nil {
 			t.Fatalf("%s: %v", id, err)
 		}
@@ -52,7 +52,7 @@ func TestAddressesRestAcrossRestarts(t *testing.T) {
 		t.Errorf("p3 has %s now", got)
 	}
 	get(a, "last")
-	if _, err := a.of("too many", cidr); err == nil {
+	if _, err := a.allocatePodIP("too many", cidr); err == nil {
 		t.Error("a sixth pod has one of five addresses")
 	}
 }

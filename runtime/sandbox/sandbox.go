@@ -231,7 +231,7 @@ func (s *Store) run(spec container.SandboxSpec, alive func() uint32) (container.
 // have leads nowhere: it is given back, unless something still runs with it.
 func (s *Store) address(r record, alive func() uint32) (netip.Addr, error) {
 	cidr := s.network().PodCIDR
-	addr, err := s.addresses.of(r.Spec.ID, cidr)
+	addr, err := s.addresses.allocatePodIP(r.Spec.ID, cidr)
 	if err != nil || !cidr.IsValid() || usable(cidr, addr) || alive() != 0 || cgroup.Busy(s.Paths(r.Spec).Cgroup) {
 		return addr, err
 	}
@@ -241,7 +241,7 @@ func (s *Store) address(r record, alive func() uint32) (netip.Addr, error) {
 			return netip.Addr{}, err
 		}
 	}
-	return s.addresses.of(r.Spec.ID, cidr)
+	return s.addresses.allocatePodIP(r.Spec.ID, cidr)
 }
 
 func (s *Store) recordPath(id string) string { return filepath.Join(s.podDir(id), "sandbox.json") }
