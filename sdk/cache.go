@@ -16,24 +16,25 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// CacheOptions say what a [Cache] holds.
+// CacheOptions configures a [Cache].
 type CacheOptions[T Object] struct {
-	// LabelSelector and FieldSelector choose the objects; "" chooses all.
+	// LabelSelector and FieldSelector restrict the cached objects. An empty selector
+	// matches all objects.
 	LabelSelector, FieldSelector string
-	// Indexes are further ways to find objects, beside namespace and labels: each
-	// tells the values under which [Cache.ByIndex] finds an object.
+	// Indexes defines additional indexes by name. Each function returns the values under
+	// which [Cache.ByIndex] finds an object. Namespaces and labels are always indexed.
 	Indexes map[string]func(T) []string
 }
 
-// Change is one change of a cached object: Old is what the cache held before, or
-// how an object that went last stood; New is what the cache holds now. Of one
-// that came or went the other is nil.
+// Change describes one change to a cached object. Old is the previous state, or the
+// final state of a deleted object, and is nil for Added. New is the current state, and
+// is nil for Deleted.
 type Change[T Object] struct {
 	Type     watch.EventType // Added, Modified, Deleted
 	Old, New T
 }
 
-// Object is the changed object as it stands, or last stood.
+// Object returns the current state of the object, or its final state if it was deleted.
 func (c Change[T]) Object() T {
 	if c.Type == watch.Deleted {
 		return c.Old
@@ -41,15 +42,15 @@ func (c Change[T]) Object() T {
 	return c.New
 }
 
-// Cache is a copy of the objects of a kind in one namespace or in all, kept up
-// to date for as long as [Cache.Run] runs. Reads of it ask no agent. What it
-// gives out is shared: make a DeepCopy before you write on it.
+// Cache is a local copy of the objects of one kind, like a client-go informer.
+// [Cache.Run] keeps it up to date. Reads are served from memory and are safe for
+// concurrent use. The returned objects are shared: call DeepCopy before you modify one.
 //
-// While the agent is away the cache stands still; when it is back it goes on
-// where it was. When it was away for so long that the changes since are not kept
-// any more, the cache compares itself with all objects that there are now. Either
-// way those who listen hear of each object what changed, once and in order, but
-// not of what came and went meanwhile.
+// While the agent is unreachable, the cache keeps its last state. It resumes when the
+// agent is back. If the missed changes have expired by then, the cache reads all
+// objects again and reports the differences. Handlers receive the changes of each
+// object once and in order, but they may miss an object that was both created and
+// deleted during the outage.
 type Cache[T Object] struct {
 	follower follower[T]
 	indexes  map[string]func(T) []string
@@ -79,7 +80,7 @@ const (
 	ofIndex     = "index "
 )
 
-// NewCache makes a cache of objects, empty until it runs.
+// NewCache returns an empty cache of objects. Call [Cache.Run] to fill it.
 func NewCache[T Object](objects Objects[T], o CacheOptions[T]) *Cache[T] {
 	return &Cache[T]{
 		follower: follower[T]{objects: objects, options: metav1.ListOptions{LabelSelector: o.LabelSelector, FieldSelector: o.FieldSelector}},
@@ -91,24 +92,27 @@ func NewCache[T Object](objects Objects[T], o CacheOptions[T]) *Cache[T] {
 	}
 }
 
-// OnChange has hear told of every change from now on, and first of all objects
-// that the cache holds, as Added. Changes are told one after the other; while
-// hear works the cache stands still, so that what it reads there is what the
-// change led to. hear must not call OnChange.
-func (c *Cache[T]) OnChange(hear func(Change[T])) {
+// OnChange registers a handler for all future changes. It first calls handler with an
+// Added change for each object that is already cached.
+//
+// Handlers are called sequentially. The cache is not updated while a handler runs, so a
+// handler that reads the cache sees the state right after its change. A handler must
+// not call OnChange.
+func (c *Cache[T]) OnChange(handler func(Change[T])) {
 	c.telling.Lock()
 	defer c.telling.Unlock()
 	for _, object := range c.List("", labels.Everything()) {
-		hear(Change[T]{Type: watch.Added, New: object})
+		handler(Change[T]{Type: watch.Added, New: object})
 	}
-	c.listeners = append(c.listeners, hear)
+	c.listeners = append(c.listeners, handler)
 }
 
-// Synced is closed once the cache has held all objects that there were at one
-// moment, and all who listen were told of them.
+// Synced returns a channel that is closed when the cache has loaded the initial objects
+// and passed them to all handlers.
 func (c *Cache[T]) Synced() <-chan struct{} { return c.synced }
 
-// WaitSynced returns nil once the cache is synced.
+// WaitSynced blocks until the cache is synced. It returns an error if ctx ends or
+// [Cache.Run] returns first.
 func (c *Cache[T]) WaitSynced(ctx context.Context) error {
 	select {
 	case <-c.synced:
@@ -123,23 +127,25 @@ func (c *Cache[T]) WaitSynced(ctx context.Context) error {
 	}
 }
 
-// Err is why the cache stands still; nil while it follows.
+// Err returns the error that currently prevents updates of the cache, or nil if the
+// cache is receiving changes.
 func (c *Cache[T]) Err() error {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return c.err
 }
 
-// Version is the version up to which the cache has seen all changes; "" until it
-// is synced.
+// Version returns the resource version up to which the cache has seen all changes. It
+// is empty until the cache is synced.
 func (c *Cache[T]) Version() string {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return c.version
 }
 
-// Run keeps the cache up to date until ctx ends, and returns its cause; or until
-// the agent refuses for a reason that will not pass. It runs once.
+// Run keeps the cache up to date. It blocks until ctx ends and then returns the
+// context's cause, or until the agent rejects the watch with a permanent error. Run can
+// be called only once.
 func (c *Cache[T]) Run(ctx context.Context) (err error) {
 	c.mu.Lock()
 	again := c.started
@@ -284,8 +290,8 @@ func (c *Cache[T]) tell(change Change[T], key types.NamespacedName) {
 		}
 	}
 	c.mu.Unlock()
-	for _, hear := range c.listeners {
-		hear(change)
+	for _, handler := range c.listeners {
+		handler(change)
 	}
 }
 
@@ -303,7 +309,8 @@ func (c *Cache[T]) setsOf(object T) []set {
 	return sets
 }
 
-// Get finds an object; those of kinds without namespaces under "".
+// Get returns a cached object and reports whether it exists. Use an empty namespace for
+// cluster-scoped kinds.
 func (c *Cache[T]) Get(namespace, name string) (object T, ok bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -311,10 +318,11 @@ func (c *Cache[T]) Get(namespace, name string) (object T, ok bool) {
 	return object, ok
 }
 
-// List finds the objects of a namespace, or of all if namespace is "", that a
-// selector matches ([labels.Everything], [labels.Parse]), sorted by namespace
-// and name. It looks at no more objects than the namespace has, or one label
-// that the selector names.
+// List returns the cached objects in namespace that match selector, sorted by namespace
+// and name. An empty namespace selects all namespaces. Create the selector with
+// [labels.Everything] or [labels.Parse]. The lookup uses the index of the namespace or
+// of a label that the selector requires to have one value, whichever holds fewer
+// objects.
 func (c *Cache[T]) List(namespace string, selector labels.Selector) []T {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -346,8 +354,8 @@ func (c *Cache[T]) List(namespace string, selector labels.Selector) []T {
 	return found
 }
 
-// ByIndex finds the objects with a value of one of the cache's indexes, sorted by
-// namespace and name.
+// ByIndex returns the cached objects that have value in the named index, sorted by
+// namespace and name. Indexes are defined in [CacheOptions].
 func (c *Cache[T]) ByIndex(index, value string) []T {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

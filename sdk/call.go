@@ -94,26 +94,26 @@ func decodeStatus(data []byte) (*metav1.Status, error) {
 
 type idKey struct{}
 
-// WithID gives the write made with the context an id of the caller's: the same
-// call under the same id within ten minutes is done once, and answered each
-// time. Without it each call has an id of its own.
+// WithID returns a context that sets id as the idempotency key of a write. If the same
+// call is repeated with the same id within ten minutes, the write is applied once and
+// each call returns its result. By default, every call generates its own key.
 func WithID(ctx context.Context, id string) context.Context {
 	return context.WithValue(ctx, idKey{}, id)
 }
 
 type warningsKey struct{}
 
-// WithWarnings has the warnings about requests made with the context given to
-// hear. Without it they are logged by slog's default logger.
-func WithWarnings(ctx context.Context, hear func(warning string)) context.Context {
-	return context.WithValue(ctx, warningsKey{}, hear)
+// WithWarnings returns a context that passes the API warnings of each request to
+// handler. By default, warnings are logged with the default [slog.Logger].
+func WithWarnings(ctx context.Context, handler func(warning string)) context.Context {
+	return context.WithValue(ctx, warningsKey{}, handler)
 }
 
 func warn(ctx context.Context, warnings []string) {
-	hear, ok := ctx.Value(warningsKey{}).(func(string))
+	handler, ok := ctx.Value(warningsKey{}).(func(string))
 	for _, w := range warnings {
 		if ok {
-			hear(w)
+			handler(w)
 		} else {
 			slog.WarnContext(ctx, "warning from the agent", "warning", w)
 		}

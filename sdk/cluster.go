@@ -21,20 +21,22 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// ServersExtension is the extension of a cluster in a kubeconfig that holds the
-// addresses of all of its servers, a JSON list of HOST:PORT. Troupe's own tools
-// go on with the next one where one does not answer; others know the first.
+// ServersExtension is the name of the kubeconfig cluster extension that lists the
+// addresses of all servers, as a JSON array of HOST:PORT strings. Troupe's clients use
+// it to fail over when a server is unreachable. Other clients use only the first
+// server.
 const ServersExtension = "troupe.sh/servers"
 
-// Credential leads a user to a cluster: where its servers are, whom of them to
-// believe, and what to show them.
+// Credential holds what a client needs to connect to a cluster over TLS. Create it with
+// [ReadCredential].
 type Credential struct {
-	Servers []string // HOST:PORT, in the order in which they are tried
-	TLS     *tls.Config
+	Servers []string    // HOST:PORT addresses, tried in order
+	TLS     *tls.Config // the cluster CA and the client certificate
 }
 
-// ReadCredential reads a kubeconfig with a client certificate, as "troupe
-// credential create" writes it; of several contexts it is the current one.
+// ReadCredential reads the current context of a kubeconfig file. The file must embed
+// the CA certificate, a client certificate and its key, as the files written by "troupe
+// credential create" do.
 func ReadCredential(file string) (*Credential, error) {
 	refused := func(err error) (*Credential, error) {
 		return nil, fmt.Errorf("credential %s: %w; run \"troupe credential create\" on a server to create a new one", file, err)
@@ -141,7 +143,8 @@ func (k kubeconfig) current() (cluster kubeCluster, user kubeUser, err error) {
 	return cluster, user, errors.New("no current context is set")
 }
 
-// Dial connects to the first server that takes the connection.
+// Dial opens a TCP connection to the first reachable server. It does not perform the
+// TLS handshake. Most programs use [DialCluster] instead.
 func (c *Credential) Dial(ctx context.Context) (net.Conn, error) {
 	var errs []error
 	for _, address := range c.Servers {
@@ -155,27 +158,28 @@ func (c *Credential) Dial(ctx context.Context) (net.Conn, error) {
 	return nil, fmt.Errorf("no server of the cluster is reachable: %w", errors.Join(errs...))
 }
 
-// DialCluster makes a client of a cluster: it talks to one of its servers, and to
-// another when that is gone.
+// DialCluster returns a client for a cluster. The client uses one server at a time and
+// fails over to another when that server becomes unreachable.
 func DialCluster(c *Credential) (*Client, error) {
 	return dial(strings.Join(c.Servers, ", "), c.Dial, credentials.NewTLS(c.TLS.Clone()))
 }
 
-// Members are the cluster's machines, and who leads.
+// Members lists the nodes of the cluster and identifies the leader.
 func (c *Client) Members(ctx context.Context) (*messages.MemberList, error) {
 	l, err := messages.NewMembersClient(c.conn).ListMembers(ctx, &messages.ListMembers{})
 	return l, c.plain(ctx, err)
 }
 
-// Leave takes a machine out of the cluster in order, and returns when that is
-// done; told hears how far it is. Pods that no controller replaces refuse it,
-// without force. When ctx ends before, the machine stays, without new pods.
-func (c *Client) Leave(ctx context.Context, node string, force bool, told func(*messages.Leaving)) error {
+// Leave drains a node and removes it from the cluster. It calls progress, which must
+// not be nil, at each stage, and returns when the node has left. Unless force is set,
+// Leave fails if the node has pods that no controller would replace. If ctx ends first,
+// the node stays in the cluster, cordoned.
+func (c *Client) Leave(ctx context.Context, node string, force bool, progress func(*messages.Leaving)) error {
 	steps, err := messages.NewClusterClient(c.conn).Leave(ctx, &messages.Leave{Node: node, Force: force})
 	for err == nil {
 		var step *messages.Leaving
 		if step, err = steps.Recv(); err == nil {
-			told(step)
+			progress(step)
 			if step.GetStage() == messages.Leaving_STAGE_LEFT {
 				return nil
 			}
@@ -184,8 +188,9 @@ func (c *Client) Leave(ctx context.Context, node string, force bool, told func(*
 	return c.plain(ctx, err)
 }
 
-// CreateToken makes a token with which one machine can join, within ttl (0: an
-// hour). Role is "server" or "node". The token is not shown again.
+// CreateToken creates a join token for one node. The role is "server" or "node". The
+// token expires after ttl, or after one hour if ttl is 0. The token's secret cannot be
+// retrieved again.
 func (c *Client) CreateToken(ctx context.Context, role string, ttl time.Duration) (*messages.TokenCreated, error) {
 	m := &messages.CreateToken{Role: role}
 	if ttl != 0 {
@@ -195,14 +200,15 @@ func (c *Client) CreateToken(ctx context.Context, role string, ttl time.Duration
 	return t, c.plain(ctx, err)
 }
 
-// Tokens are those that can still be used, without what is secret of them.
+// Tokens lists the join tokens that are still valid, without their secrets.
 func (c *Client) Tokens(ctx context.Context) ([]*messages.TokenState, error) {
 	l, err := messages.NewClusterClient(c.conn).ListTokens(ctx, &messages.ListTokens{})
 	return l.GetTokens(), c.plain(ctx, err)
 }
 
-// CreateCredential certifies a user whose key is asked for by the request (PKCS
-// #10, DER; ECDSA P-256), for ttl (0: a day).
+// CreateCredential issues a client certificate for user, as a member of groups. The
+// request is a DER-encoded PKCS #10 certificate signing request for an ECDSA P-256 key.
+// The certificate expires after ttl, or after one day if ttl is 0.
 func (c *Client) CreateCredential(ctx context.Context, user string, groups []string, ttl time.Duration, request []byte) (*messages.CredentialCreated, error) {
 	m := &messages.CreateCredential{User: user, Groups: groups, CertificateRequest: request}
 	if ttl != 0 {
@@ -212,8 +218,9 @@ func (c *Client) CreateCredential(ctx context.Context, user string, groups []str
 	return r, c.plain(ctx, err)
 }
 
-// SaveSnapshot writes all of the cluster's state, also of a machine that is in none.
-// It holds Secrets sealed: whoever restores it needs the keys too.
+// SaveSnapshot writes a snapshot of the entire cluster state to w. It also works on a
+// single-node cluster. Secrets in the snapshot are encrypted, so restoring it requires
+// the encryption keys (the file seal.key) as well.
 func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer) error {
 	parts, err := messages.NewMembersClient(c.conn).SaveSnapshot(ctx, &messages.SaveSnapshot{})
 	for err == nil {
@@ -230,14 +237,16 @@ func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer) error {
 	return c.plain(ctx, err)
 }
 
-// RestoreSnapshot replaces all of the cluster's state by what SaveSnapshot wrote.
-// The server must be the one that leads, and have the keys of the one that saved it.
+// RestoreSnapshot replaces the entire cluster state with a snapshot written by
+// [Client.SaveSnapshot]. The client must be connected to the leader, and the leader
+// must have the encryption keys of the server that saved the snapshot.
 func (c *Client) RestoreSnapshot(ctx context.Context, r io.Reader) (*messages.SnapshotRestored, error) {
 	return c.RestoreSealedSnapshot(ctx, r, nil)
 }
 
-// RestoreSealedSnapshot is RestoreSnapshot on a machine with other keys than those
-// that the Secrets were sealed with: sealKeys is the text of the seal.key that has them.
+// RestoreSealedSnapshot is like [Client.RestoreSnapshot], for a server that has
+// different encryption keys. Pass the content of the seal.key file of the server that
+// saved the snapshot as sealKeys.
 func (c *Client) RestoreSealedSnapshot(ctx context.Context, r io.Reader, sealKeys []byte) (*messages.SnapshotRestored, error) {
 	up, err := messages.NewMembersClient(c.conn).RestoreSnapshot(ctx)
 	if err != nil {

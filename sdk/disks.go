@@ -10,25 +10,28 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Disks are those of the agent's machine, which have the data of Troupe's own volumes.
+// Disks lists the disks on the agent's node. A disk holds the data of one volume of
+// Troupe's built-in storage.
 func (c *Client) Disks(ctx context.Context) ([]*messages.Disk, error) {
 	l, err := c.disks.ListDisks(ctx, &emptypb.Empty{})
 	return l.GetDisks(), c.plain(ctx, err)
 }
 
-// Backups are those that the agent finds in a claim's repository, the oldest first.
+// Backups lists the backups in the repository of a PersistentVolumeClaim, oldest first.
 func (c *Client) Backups(ctx context.Context, r *messages.Repository) ([]*messages.Backup, error) {
 	l, err := c.disks.ListBackups(ctx, r)
 	return l.GetBackups(), c.plain(ctx, err)
 }
 
-// VerifyRepository has the agent check a repository's location and key, and initialize an empty location.
+// VerifyRepository checks the location and the key of a backup repository from the
+// agent's node. It initializes a location that is empty.
 func (c *Client) VerifyRepository(ctx context.Context, m *messages.VerifyRepository) (*messages.RepositoryVerified, error) {
 	v, err := c.disks.VerifyRepository(ctx, m)
 	return v, c.plain(ctx, err)
 }
 
-// FetchState writes the snapshot of a state backup to w, and returns the keys for [Client.RestoreSealedSnapshot].
+// FetchState writes the snapshot in a backup of the cluster state to w. It returns the
+// encryption keys to pass to [Client.RestoreSealedSnapshot].
 func (c *Client) FetchState(ctx context.Context, from *messages.Repository, backup string, w io.Writer) (sealKeys []byte, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -14,24 +14,38 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// What an error of this package is, by errors.Is.
+// Errors returned by this package. Test for them with [errors.Is].
 var (
-	// ErrNoAgent: nothing answers on the socket, or the connection was lost
-	// while something was read. Nothing was written.
+	// ErrNoAgent means that the agent is unreachable, or that the connection was lost
+	// during a read. Nothing was written.
 	ErrNoAgent = errors.New("no agent answers")
-	// ErrOutcomeUnknown: whether the write was carried out is not known. The
-	// same call under the same id ([WithID]) within ten minutes tells.
+	// ErrOutcomeUnknown means that a write may or may not have been applied. To get the
+	// result, repeat the call with the same key ([WithID]) within ten minutes.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 
-	ErrNotFound         = errors.New("not found")
-	ErrAlreadyExists    = errors.New("already exists")
-	ErrConflict         = errors.New("conflict")           // somebody else wrote the object meanwhile, or a precondition does not hold
-	ErrInvalid          = errors.New("invalid")            // [Error.Causes] has the fields
-	ErrBadRequest       = errors.New("bad request")        // what cannot be understood at all
-	ErrForbidden        = errors.New("forbidden")          // its namespace ends, or may not
-	ErrTooManyRequests  = errors.New("too many requests")  // try again later
-	ErrUnavailable      = errors.New("unavailable")        // the agent answers, but there is no leader yet: try again
-	ErrGone             = errors.New("gone")               // the version or the page asked for is no longer kept: list anew
+	// ErrNotFound means that the object does not exist.
+	ErrNotFound = errors.New("not found")
+	// ErrAlreadyExists means that an object with the same name exists.
+	ErrAlreadyExists = errors.New("already exists")
+	// ErrConflict means that another client modified the object, or that a precondition
+	// failed.
+	ErrConflict = errors.New("conflict")
+	// ErrInvalid means that the object failed validation. [Error.Causes] lists the fields.
+	ErrInvalid = errors.New("invalid")
+	// ErrBadRequest means that the request is malformed or not supported.
+	ErrBadRequest = errors.New("bad request")
+	// ErrForbidden means that authorization or admission denied the request, for example
+	// because the namespace is terminating.
+	ErrForbidden = errors.New("forbidden")
+	// ErrTooManyRequests means that the request was throttled. Retry later.
+	ErrTooManyRequests = errors.New("too many requests")
+	// ErrUnavailable means that the agent is reachable but cannot serve the request yet,
+	// for example because the cluster has no leader. Retry later.
+	ErrUnavailable = errors.New("unavailable")
+	// ErrGone means that the requested resource version or page has expired. List the
+	// objects again.
+	ErrGone = errors.New("gone")
+
 	errSlowClient       = errors.New("slow client")        // a watch goes on by itself
 	errNoName           = errors.New("the name is empty")  // of all objects there are other calls
 	errUnknownToThisSDK = errors.New("unknown to the SDK") // a Go type without a kind
@@ -43,17 +57,18 @@ const (
 	reasonSlowClient    metav1.StatusReason = "SlowClient"
 )
 
-// Error is an agent's refusal. It is what the Kubernetes API says in a Status,
-// and k8s.io/apimachinery/pkg/api/errors understands it too.
+// Error is a request that the API rejected. It wraps a Kubernetes Status, so the
+// functions of k8s.io/apimachinery/pkg/api/errors also work on it.
 type Error struct{ status metav1.Status }
 
+// Error returns the message of the Status.
 func (e *Error) Error() string { return e.status.Message }
 
-// Status is the whole of it.
+// Status returns the Kubernetes Status of the response.
 func (e *Error) Status() metav1.Status { return e.status }
 
-// Causes are what is wrong, one by one: of an ErrInvalid each with the path of
-// its field.
+// Causes returns the individual causes of the error. For [ErrInvalid], each cause has
+// the path of an invalid field.
 func (e *Error) Causes() []metav1.StatusCause {
 	if e.status.Details == nil {
 		return nil
@@ -65,7 +80,8 @@ func (e *Error) caused(by metav1.CauseType) bool {
 	return slices.ContainsFunc(e.Causes(), func(c metav1.StatusCause) bool { return c.Type == by })
 }
 
-// Is lets errors.Is tell refusals apart.
+// Is reports whether e corresponds to kind, which is one of this package's errors, such
+// as [ErrNotFound]. It is called by [errors.Is].
 func (e *Error) Is(kind error) bool {
 	switch e.status.Reason {
 	case metav1.StatusReasonNotFound:

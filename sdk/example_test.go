@@ -11,13 +11,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/watch"
 	applycorev1 "k8s.io/client-go/applyconfigurations/core/v1"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// example is what stands in for a test where an agent is started for an example.
+// example replaces testing.TB, so that an example can start a test agent.
 type example struct{ ends []func() }
 
 func (*example) Helper()                   {}
@@ -36,7 +37,8 @@ func (e *example) TempDir() string {
 	return dir
 }
 
-// agent starts one, and returns its socket (on a machine /run/troupe/troupe.sock).
+// agent starts a test agent and returns its socket. On a real node, the socket is
+// /run/troupe/troupe.sock.
 func agent() (socket string, stop func()) {
 	e := &example{}
 	s := apiservertest.Start(e, nil)
@@ -47,6 +49,8 @@ func agent() (socket string, stop func()) {
 	}
 }
 
+// This example creates a pod and checks for an error. The helper agent starts a test
+// agent. On a real node, dial /run/troupe/troupe.sock.
 func Example() {
 	socket, stop := agent()
 	defer stop()
@@ -74,6 +78,7 @@ func Example() {
 	// true pods "db" not found
 }
 
+// This example prints the fields that failed validation.
 func ExampleError() {
 	socket, stop := agent()
 	defer stop()
@@ -87,9 +92,9 @@ func ExampleError() {
 		ObjectMeta: metav1.ObjectMeta{Name: "web"},
 		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "nginx"}}, RestartPolicy: "Sometimes"},
 	}, metav1.CreateOptions{})
-	var refused *sdk.Error
-	if errors.Is(err, sdk.ErrInvalid) && errors.As(err, &refused) {
-		for _, c := range refused.Causes() {
+	var apiErr *sdk.Error
+	if errors.Is(err, sdk.ErrInvalid) && errors.As(err, &apiErr) {
+		for _, c := range apiErr.Causes() {
 			fmt.Printf("%s: %s\n", c.Field, c.Message)
 		}
 	}
@@ -98,6 +103,7 @@ func ExampleError() {
 	// spec.restartPolicy: Unsupported value: "Sometimes": supported values: "Always", "OnFailure", "Never"
 }
 
+// This example lists ConfigMaps in pages of two.
 func ExampleObjects_All() {
 	socket, stop := agent()
 	defer stop()
@@ -108,13 +114,13 @@ func ExampleObjects_All() {
 	defer client.Close()
 	ctx := context.Background()
 
-	maps := sdk.For[*corev1.ConfigMap](client).Namespace("default")
+	configMaps := sdk.For[*corev1.ConfigMap](client).Namespace("default")
 	for _, name := range []string{"a", "b", "c"} {
-		if _, err := maps.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}); err != nil {
+		if _, err := configMaps.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}); err != nil {
 			log.Panic(err)
 		}
 	}
-	for m, err := range maps.All(ctx, metav1.ListOptions{Limit: 2}) { // two at a time
+	for m, err := range configMaps.All(ctx, metav1.ListOptions{Limit: 2}) {
 		if err != nil {
 			log.Panic(err)
 		}
@@ -126,6 +132,7 @@ func ExampleObjects_All() {
 	// c
 }
 
+// This example creates a ConfigMap with server-side apply.
 func ExampleObjects_Apply() {
 	socket, stop := agent()
 	defer stop()
@@ -135,9 +142,9 @@ func ExampleObjects_Apply() {
 	}
 	defer client.Close()
 
-	maps := sdk.For[*corev1.ConfigMap](client).Namespace("default")
-	wanted := applycorev1.ConfigMap("motd", "default").WithData(map[string]string{"text": "hello"})
-	m, err := maps.Apply(context.Background(), wanted, metav1.ApplyOptions{FieldManager: "greeter"})
+	configMaps := sdk.For[*corev1.ConfigMap](client).Namespace("default")
+	config := applycorev1.ConfigMap("motd", "default").WithData(map[string]string{"text": "hello"})
+	m, err := configMaps.Apply(context.Background(), config, metav1.ApplyOptions{FieldManager: "greeter"})
 	if err != nil {
 		log.Panic(err)
 	}
@@ -145,6 +152,7 @@ func ExampleObjects_Apply() {
 	// Output: hello greeter
 }
 
+// This example watches the changes made after a known resource version.
 func ExampleObjects_Watch() {
 	socket, stop := agent()
 	defer stop()
@@ -155,24 +163,24 @@ func ExampleObjects_Watch() {
 	defer client.Close()
 	ctx := context.Background()
 
-	maps := sdk.For[*corev1.ConfigMap](client).Namespace("default")
-	m, err := maps.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "motd"}}, metav1.CreateOptions{})
+	configMaps := sdk.For[*corev1.ConfigMap](client).Namespace("default")
+	m, err := configMaps.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "motd"}}, metav1.CreateOptions{})
 	if err != nil {
 		log.Panic(err)
 	}
 	m.Data = map[string]string{"text": "hello"}
-	if _, err := maps.Update(ctx, m, metav1.UpdateOptions{}); err != nil {
+	if _, err := configMaps.Update(ctx, m, metav1.UpdateOptions{}); err != nil {
 		log.Panic(err)
 	}
-	if err := maps.Delete(ctx, "motd", metav1.DeleteOptions{}); err != nil {
+	if err := configMaps.Delete(ctx, "motd", metav1.DeleteOptions{}); err != nil {
 		log.Panic(err)
 	}
-	for e, err := range maps.Watch(ctx, metav1.ListOptions{ResourceVersion: m.ResourceVersion}) {
+	for e, err := range configMaps.Watch(ctx, metav1.ListOptions{ResourceVersion: m.ResourceVersion}) {
 		if err != nil {
 			log.Panic(err)
 		}
 		fmt.Println(e.Type, e.Object.Name, e.Object.Data)
-		if e.Type == "DELETED" {
+		if e.Type == watch.Deleted {
 			break
 		}
 	}
@@ -181,6 +189,8 @@ func ExampleObjects_Watch() {
 	// DELETED motd map[text:hello]
 }
 
+// This example caches the ConfigMaps that have the label "app" and handles their
+// changes.
 func ExampleCache() {
 	socket, stop := agent()
 	defer stop()
@@ -192,8 +202,8 @@ func ExampleCache() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 
-	maps := sdk.For[*corev1.ConfigMap](client)
-	cache := sdk.NewCache(maps, sdk.CacheOptions[*corev1.ConfigMap]{LabelSelector: "app"})
+	configMaps := sdk.For[*corev1.ConfigMap](client)
+	cache := sdk.NewCache(configMaps, sdk.CacheOptions[*corev1.ConfigMap]{LabelSelector: "app"})
 	changes := make(chan string, 1)
 	cache.OnChange(func(c sdk.Change[*corev1.ConfigMap]) {
 		changes <- fmt.Sprint(c.Type, " ", c.Object().Name)
@@ -202,7 +212,7 @@ func ExampleCache() {
 	if err := cache.WaitSynced(ctx); err != nil {
 		log.Panic(err)
 	}
-	_, err = maps.Create(ctx, &corev1.ConfigMap{
+	_, err = configMaps.Create(ctx, &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "motd", Labels: map[string]string{"app": "web"}},
 	}, metav1.CreateOptions{})
 	if err != nil {
@@ -215,6 +225,7 @@ func ExampleCache() {
 	// 1
 }
 
+// This example prints the API's warning about a duplicate environment variable.
 func ExampleWithWarnings() {
 	socket, stop := agent()
 	defer stop()
@@ -236,4 +247,25 @@ func ExampleWithWarnings() {
 	}
 	// Output:
 	// warning: spec.containers[0].env[1]: hides previous definition of "A", which may be dropped when using apply
+}
+
+// This example connects to a cluster from another host. The kubeconfig file was written
+// by "troupe credential create".
+func ExampleDialCluster() {
+	credential, err := sdk.ReadCredential("admin.kubeconfig")
+	if err != nil {
+		log.Panic(err)
+	}
+	client, err := sdk.DialCluster(credential)
+	if err != nil {
+		log.Panic(err)
+	}
+	defer client.Close()
+
+	for node, err := range sdk.For[*corev1.Node](client).All(context.Background(), metav1.ListOptions{}) {
+		if err != nil {
+			log.Panic(err)
+		}
+		fmt.Println(node.Name)
+	}
 }

@@ -6,8 +6,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Changes tells what changed about one object or many, the newest first: when,
-// who asked for it, and which fields. Deleted objects have theirs as well.
+// Changes returns the change history of one or more objects, newest first. Each entry
+// has the time, the author and the changed fields. The history includes deleted
+// objects.
 //
 //	list, err := client.Changes(ctx, &messages.ListChanges{
 //		Key: &messages.ObjectKey{Resource: "deployments.apps", Namespace: "default", Name: "web"},

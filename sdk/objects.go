@@ -20,14 +20,14 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Object is a pointer to a Go type of a kind: *corev1.Pod.
+// Object is a pointer to the Go type of a Kubernetes kind, such as *corev1.Pod.
 type Object interface {
 	metav1.Object
 	runtime.Object
 }
 
-// Objects are those of one kind, in one namespace or in all. It holds nothing
-// but that, and is copied freely.
+// Objects is a typed client for one kind, in one namespace or in all namespaces. Create
+// it with [For]. It is a small value that can be copied and used concurrently.
 type Objects[T Object] struct {
 	client    *Client
 	kind      schema.GroupVersionKind
@@ -35,7 +35,11 @@ type Objects[T Object] struct {
 	err       error // T is no kind that this SDK knows
 }
 
-// For is where to work on the objects of a kind: For[*corev1.Pod](client).
+// For returns a typed client for the kind T in all namespaces:
+//
+//	pods := sdk.For[*corev1.Pod](client)
+//
+// T must be a built-in kind. For any other type, every call returns an error.
 func For[T Object](c *Client) Objects[T] {
 	o := Objects[T]{client: c}
 	kinds, _, err := scheme.ObjectKinds(blank[T]())
@@ -47,8 +51,8 @@ func For[T Object](c *Client) Objects[T] {
 	return o
 }
 
-// Namespace is the same in one namespace. Writes of an object that names its own
-// go without.
+// Namespace returns a copy of o that is scoped to one namespace. It is optional for
+// methods that take an object, if the object sets its own namespace.
 func (o Objects[T]) Namespace(name string) Objects[T] {
 	o.namespace = name
 	return o
@@ -99,8 +103,8 @@ func (o Objects[T]) options(options marshaler) ([]byte, error) {
 	return options.Marshal()
 }
 
-// Create stores a new object and returns it as it was stored: complete, with UID
-// and version.
+// Create creates an object. It returns the stored object, with its defaults, UID and
+// resource version.
 func (o Objects[T]) Create(ctx context.Context, object T, options metav1.CreateOptions) (created T, err error) {
 	encoded, err := o.options(&options)
 	if err != nil {
@@ -121,7 +125,7 @@ func (o Objects[T]) Create(ctx context.Context, object T, options metav1.CreateO
 	return o.decoded(ctx, m)
 }
 
-// Get reads an object.
+// Get returns the object with the given name.
 func (o Objects[T]) Get(ctx context.Context, name string, options metav1.GetOptions) (found T, err error) {
 	encoded, err := o.options(&options)
 	if err != nil {
@@ -137,13 +141,14 @@ func (o Objects[T]) Get(ctx context.Context, name string, options metav1.GetOpti
 	return o.decoded(ctx, m)
 }
 
-// Update replaces an object, if it still has the version that object has; an
-// object without a version replaces any.
+// Update replaces an object. It returns [ErrConflict] if the stored object has a
+// different resource version. An object without a resource version is written
+// unconditionally, if its kind allows that.
 func (o Objects[T]) Update(ctx context.Context, object T, options metav1.UpdateOptions) (T, error) {
 	return o.update(ctx, object, "", options)
 }
 
-// UpdateStatus replaces an object's status, and not its spec.
+// UpdateStatus replaces the status of an object and leaves its spec unchanged.
 func (o Objects[T]) UpdateStatus(ctx context.Context, object T, options metav1.UpdateOptions) (T, error) {
 	return o.update(ctx, object, "status", options)
 }
@@ -171,8 +176,10 @@ func (o Objects[T]) put(ctx context.Context, name, subresource string, data, opt
 		})
 }
 
-// Modify reads an object, has it changed, and writes it back; when somebody else
-// wrote it meanwhile it does so again. The object is change's to write on.
+// Modify reads an object, calls change to edit it in place, and writes it back. If
+// another client modified the object in the meantime, Modify starts over, so change may
+// be called more than once. If change returns an error, Modify returns that error and
+// writes nothing.
 func (o Objects[T]) Modify(ctx context.Context, name string, change func(T) error) (modified T, err error) {
 	version, conflict := "", error(nil)
 	for {
@@ -195,9 +202,10 @@ func (o Objects[T]) Modify(ctx context.Context, name string, change func(T) erro
 	}
 }
 
-// Patch changes a part of an object: [types.JSONPatchType], MergePatchType,
-// StrategicMergePatchType or ApplyYAMLPatchType. A sub-resource may be named, if
-// it is a part of the object, as its status is.
+// Patch applies a patch to an object. The kind is [types.JSONPatchType],
+// [types.MergePatchType], [types.StrategicMergePatchType] or
+// [types.ApplyYAMLPatchType]. The optional subresource must be part of the object
+// itself, such as "status". To change the scale subresource, use [Objects.UpdateScale].
 func (o Objects[T]) Patch(ctx context.Context, name string, kind types.PatchType, patch []byte, options metav1.PatchOptions, subresource ...string) (patched T, err error) {
 	encoded, err := o.options(&options)
 	if err != nil {
@@ -222,22 +230,24 @@ func (o Objects[T]) Patch(ctx context.Context, name string, kind types.PatchType
 	return o.decoded(ctx, m)
 }
 
-// Apply is server-side apply: the object is made, or what of it is wanted is set
-// and owned by options.FieldManager. What is wanted is a configuration of
-// client-go's applyconfigurations, or anything else that becomes JSON with the
-// wanted fields alone: a T says "empty" of some fields that it leaves out.
-func (o Objects[T]) Apply(ctx context.Context, wanted any, options metav1.ApplyOptions, subresource ...string) (applied T, err error) {
+// Apply performs a server-side apply. It creates the object, or sets the fields in
+// config and makes options.FieldManager their owner.
+//
+// The config is an apply configuration from k8s.io/client-go/applyconfigurations, or
+// any other value whose JSON encoding contains only the fields to set. Avoid passing a
+// T: its encoding includes the zero values of some unset fields.
+func (o Objects[T]) Apply(ctx context.Context, config any, options metav1.ApplyOptions, subresource ...string) (applied T, err error) {
 	if o.err != nil {
 		return applied, o.err
 	}
-	data, err := json.Marshal(wanted)
+	data, err := json.Marshal(config)
 	if err != nil {
 		return applied, fmt.Errorf("apply %s: %w", o.kind.Kind, err)
 	}
 	var head metav1.PartialObjectMetadata
 	var fields map[string]any
 	if err := errors.Join(json.Unmarshal(data, &head), json.Unmarshal(data, &fields)); err != nil {
-		return applied, fmt.Errorf("apply %s: %T is not an object: %w", o.kind.Kind, wanted, err)
+		return applied, fmt.Errorf("apply %s: %T is not an object: %w", o.kind.Kind, config, err)
 	}
 	if head.Name == "" {
 		return applied, fmt.Errorf("apply %s: metadata.name is missing", o.kind.Kind)
@@ -254,8 +264,9 @@ func (o Objects[T]) Apply(ctx context.Context, wanted any, options metav1.ApplyO
 	return o.Patch(ctx, head.Name, types.ApplyPatchType, data, options.ToPatchOptions(), subresource...)
 }
 
-// Delete begins the end of an object. That it is gone is seen by a watch or a
-// Get.
+// Delete requests the deletion of an object. The object may still exist when Delete
+// returns, for example during a pod's grace period. Use [Objects.Watch] or
+// [Objects.Get] to wait until it is gone.
 func (o Objects[T]) Delete(ctx context.Context, name string, options metav1.DeleteOptions) error {
 	encoded, err := o.options(&options)
 	if err != nil {
@@ -279,7 +290,8 @@ func (o Objects[T]) Delete(ctx context.Context, name string, options metav1.Dele
 	return nil
 }
 
-// DeleteCollection does so with all that are selected, each for itself.
+// DeleteCollection deletes all objects that match selected. Each object is deleted
+// separately, so the operation is not atomic.
 func (o Objects[T]) DeleteCollection(ctx context.Context, options metav1.DeleteOptions, selected metav1.ListOptions) error {
 	encoded, err := o.options(&options)
 	if err != nil {
@@ -304,7 +316,8 @@ func (o Objects[T]) DeleteCollection(ctx context.Context, options metav1.DeleteO
 	return err
 }
 
-// Scale reads how many of an object there are and shall be.
+// Scale returns the scale subresource of an object, which has its desired and current
+// numbers of replicas.
 func (o Objects[T]) Scale(ctx context.Context, name string) (*autoscalingv1.Scale, error) {
 	encoded, err := o.options(&metav1.GetOptions{})
 	if err != nil {
@@ -318,7 +331,7 @@ func (o Objects[T]) Scale(ctx context.Context, name string) (*autoscalingv1.Scal
 	return s, decode(m.Object, s)
 }
 
-// UpdateScale sets how many of an object there shall be.
+// UpdateScale sets the desired number of replicas of an object.
 func (o Objects[T]) UpdateScale(ctx context.Context, scale *autoscalingv1.Scale, options metav1.UpdateOptions) (*autoscalingv1.Scale, error) {
 	encoded, err := o.options(&options)
 	if err != nil {
@@ -340,10 +353,11 @@ func (o Objects[T]) UpdateScale(ctx context.Context, scale *autoscalingv1.Scale,
 	return s, decode(m.Object, s)
 }
 
-// Bind puts a pod on a node, as schedulers do: Troupe's own leaves pods alone
-// that name another in their spec.schedulerName. It must be the pod that was
-// looked at; ErrConflict: it is another one of that name, was bound before, or
-// is not to be.
+// Bind assigns a pod to a node. It is meant for custom schedulers: Troupe's scheduler
+// ignores pods whose spec.schedulerName names another scheduler.
+//
+// Bind returns [ErrConflict] if the stored pod has a different UID, is already bound,
+// or is being deleted.
 func (c *Client) Bind(ctx context.Context, pod *corev1.Pod, node string) error {
 	o := For[*corev1.Pod](c).of(pod)
 	encoded, err := o.options(&metav1.CreateOptions{})
@@ -368,22 +382,22 @@ func (c *Client) Bind(ctx context.Context, pod *corev1.Pod, node string) error {
 	return nil
 }
 
-// List is a part of the objects as they were at one moment, or all.
+// List is a consistent snapshot of objects, or one page of such a snapshot.
 type List[T Object] struct {
 	Items     []T
-	Version   string // to watch from
-	Continue  string // where the next part begins; "": this was the last
-	Remaining *int64 // how many follow, if that is known
+	Version   string // the resource version of the snapshot; start a watch from it
+	Continue  string // the token for the next page; empty on the last page
+	Remaining *int64 // the number of objects after this page; nil if unknown
 }
 
-// List reads the objects that options select, options.Limit at a time; without a
-// limit all. [Objects.All] turns the pages by itself.
+// List returns the objects that match options. If options.Limit is set, it returns one
+// page of at most that many objects. [Objects.All] handles pagination automatically.
 func (o Objects[T]) List(ctx context.Context, options metav1.ListOptions) (*List[T], error) {
 	encoded, err := o.options(&options)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(ctx) // of a list that cannot be read the rest is not wanted
+	ctx, cancel := context.WithCancel(ctx) // of a list that cannot be read the rest is not config
 	defer cancel()
 	parts, err := o.client.objects.ListObjects(ctx, &messages.ListObjects{Place: o.place("", ""), Options: encoded})
 	if err != nil {
@@ -421,9 +435,10 @@ func (o Objects[T]) List(ctx context.Context, options metav1.ListOptions) (*List
 // pageSize is how many objects All reads at a time.
 const pageSize = 500
 
-// All reads the objects that options select one after the other, a page at a
-// time, all as they were when it began. It ends with the first error; with
-// [ErrGone] when the pages were read so slowly that the rest is no longer kept.
+// All iterates over the objects that match options. It fetches options.Limit objects
+// per page, 500 by default, and all pages come from one consistent snapshot. The
+// iteration stops at the first error. That error is [ErrGone] if the snapshot expired
+// before the last page was read.
 func (o Objects[T]) All(ctx context.Context, options metav1.ListOptions) iter.Seq2[T, error] {
 	if options.Limit == 0 {
 		options.Limit = pageSize

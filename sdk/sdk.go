@@ -1,27 +1,52 @@
-// Package sdk is the Go client of a Troupe agent, over gRPC on the agent's socket.
+// Package sdk is the Go client for Troupe. It calls an agent over gRPC and uses the
+// standard Kubernetes types from k8s.io/api.
 //
-// [For] works on the objects of one kind, with the types of k8s.io/api:
+// # Connecting
+//
+// On a node, [Dial] connects to the agent's unix socket. From another host, read a
+// kubeconfig with [ReadCredential] and pass the result to [DialCluster].
+//
+// # Working with objects
+//
+// [For] returns a typed client for one kind:
 //
 //	client, err := sdk.Dial("/run/troupe/troupe.sock")
+//	if err != nil {
+//		return err
+//	}
+//	defer client.Close()
 //	pods := sdk.For[*corev1.Pod](client).Namespace("default")
 //	pod, err := pods.Get(ctx, "web", metav1.GetOptions{})
 //
-// What goes in and comes out is what the Kubernetes API takes and gives: the
-// same defaults, validation, admission, sub-resources and options, because it
-// is handled as its own are. A refusal is an [*Error], and tells what it is by
-// errors.Is: [ErrNotFound], [ErrConflict], [ErrInvalid] and so on. Warnings go
-// to whoever [WithWarnings] names.
+// The agent handles these calls like requests to its Kubernetes REST API. Defaults,
+// validation, admission, subresources and options are the same.
 //
-// A write is done once: it carries an id, and when the connection is lost before
-// its answer came, it is repeated under that id until the answer is known. When
-// it stays unknown the error is [ErrOutcomeUnknown].
+// # Errors and warnings
 //
-// [Cache] keeps a copy of all selected objects up to date, tells of each change
-// once, and goes on by itself when the agent was away. Controllers are written
-// with it: see examples/controller in the repository.
+// A request that the API rejects returns an [*Error]. Use [errors.Is] to compare it
+// with [ErrNotFound], [ErrConflict], [ErrInvalid] and the other errors of this package.
+// API warnings are logged, unless the context has a handler from [WithWarnings].
 //
-// The methods of [Client] are what only Troupe has: the running actors and the
-// machine's images; and [Client.Bind], for schedulers of one's own.
+// # Retries
+//
+// Every write of an object carries an idempotency key. If the connection is lost before
+// the response arrives, the client repeats the write with the same key, and the cluster
+// applies it only once. If there is still no result after one minute, or when the
+// context ends, the call returns [ErrOutcomeUnknown]. Use [WithID] to choose the key
+// yourself.
+//
+// # Writing a controller
+//
+// A [Cache] is the counterpart of a client-go informer. It keeps a local copy of the
+// selected objects, reports each change once, and resumes after the agent restarts. The
+// repository has a complete controller in examples/controller. A custom scheduler
+// assigns pods to nodes with [Client.Bind].
+//
+// # Managing nodes and the cluster
+//
+// The other methods of [Client] cover what the Kubernetes API does not have: cluster
+// membership, join tokens, credentials, state snapshots, images, volume backups, change
+// history and the agent's actors.
 package sdk
 
 import (
@@ -55,7 +80,8 @@ const (
 	callWait   = 5 * time.Second // until a call to an agent that does not pick up is given up
 )
 
-// Client talks to one agent. Any number of goroutines may use it.
+// Client is a connection to one agent. Create it with [Dial] or [DialCluster]. It is
+// safe for concurrent use.
 type Client struct {
 	where   string // a socket, or servers
 	call    func(context.Context) (net.Conn, error)
@@ -66,10 +92,10 @@ type Client struct {
 	objects messages.ObjectsClient
 }
 
-// Dial makes a client of the agent that listens on the unix socket. It
-// connects with the first call, and again after the agent was away. To the agent
-// it is known by the name of its program, which stands as manager on the fields
-// that it sets.
+// Dial returns a client for the agent that listens on the given unix socket, usually
+// /run/troupe/troupe.sock. The client connects on the first call and reconnects
+// automatically. The name of the running program is the default field manager of its
+// writes.
 func Dial(socket string) (*Client, error) {
 	return dial(socket, func(ctx context.Context) (net.Conn, error) {
 		var d net.Dialer
@@ -141,8 +167,10 @@ func (c *Client) stream(ctx context.Context, d *grpc.StreamDesc, conn *grpc.Clie
 	return open(ctx, d, conn, method, o...)
 }
 
-// On is a client of the agent of another node, to which this one's agent passes
-// calls on: what is asked of an agent, not of the cluster. It is closed with c.
+// On returns a client whose node-level calls, such as [Client.Images], [Client.Actors]
+// and [Client.Disks], are forwarded to the agent of the named node. Cluster-level calls
+// are not affected. The returned client shares the connection of c, so closing either
+// one closes both.
 func (c *Client) On(node string) *Client {
 	on := *c
 	there := toNode{c.conn, node}
@@ -168,62 +196,64 @@ func (t toNode) NewStream(ctx context.Context, d *grpc.StreamDesc, method string
 // nodeKey is the metadata that says for which node's agent a call is.
 const nodeKey = "troupe-node"
 
-// Close ends all calls.
+// Close closes the connection and cancels all calls in progress.
 func (c *Client) Close() error { return c.conn.Close() }
 
-// Version says what the agent is.
+// Version returns the agent's version information.
 func (c *Client) Version(ctx context.Context) (*messages.Version, error) {
 	v, err := c.agent.GetVersion(ctx, &messages.GetVersion{})
 	return v, c.plain(ctx, err)
 }
 
-// Actors are the running trees, sorted by path.
+// Actors lists the actors in the agent's supervision trees, sorted by path.
 func (c *Client) Actors(ctx context.Context) ([]*messages.Actor, error) {
 	l, err := c.agent.ListActors(ctx, &messages.ListActors{})
 	return l.GetActors(), c.plain(ctx, err)
 }
 
-// FindActors are those of the running trees that q selects, sorted by path.
+// FindActors lists the actors that match q, sorted by path.
 func (c *Client) FindActors(ctx context.Context, q *messages.ListActors) ([]*messages.Actor, error) {
 	l, err := c.agent.ListActors(ctx, q)
 	return l.GetActors(), c.plain(ctx, err)
 }
 
-// RestartActor makes the actor at path fail on purpose; its supervisor
-// restarts it.
+// RestartActor makes the actor at path fail, so that its supervisor restarts it.
 func (c *Client) RestartActor(ctx context.Context, path string) error {
 	_, err := c.agent.RestartActor(ctx, &messages.RestartActor{Path: path})
 	return c.plain(ctx, err)
 }
 
-// UsagePast is what the agent's machine has used, for a day at most; with the UID of
-// one of its pods, what that has.
+// UsagePast returns up to one day of resource usage history. It reports on the agent's
+// node if podUID is empty, and otherwise on that pod of the node.
 func (c *Client) UsagePast(ctx context.Context, podUID string) (*messages.UsagePast, error) {
 	u, err := c.usages.GetUsagePast(ctx, &messages.GetUsagePast{PodUid: podUID})
 	return u, c.plain(ctx, err)
 }
 
-// SetLogLevel has the agent log from a level on, debug, info, warn or error, until it
-// reads its settings again. An empty one changes nothing.
+// SetLogLevel sets the agent's log level to "debug", "info", "warn" or "error". The
+// level applies until the agent reloads its configuration. An empty level changes
+// nothing.
 func (c *Client) SetLogLevel(ctx context.Context, level string) (*messages.LogLevelSet, error) {
 	set, err := c.agent.SetLogLevel(ctx, &messages.SetLogLevel{Level: level})
 	return set, c.plain(ctx, err)
 }
 
-// Spans are what the agent remembers of traces: steps on the way of a change.
+// Spans returns the recent trace spans that match q. A span is one step in the
+// processing of a change.
 func (c *Client) Spans(ctx context.Context, q *messages.ListSpans) ([]*messages.Span, error) {
 	l, err := c.agent.ListSpans(ctx, q)
 	return l.GetSpans(), c.plain(ctx, err)
 }
 
-// Images are those present on the agent's machine.
+// Images lists the container images on the agent's node.
 func (c *Client) Images(ctx context.Context) ([]*messages.Image, error) {
 	l, err := c.agent.ListImages(ctx, &messages.ListImages{})
 	return l.GetImages(), c.plain(ctx, err)
 }
 
-// LoadImage gives the agent an image archive (docker save or OCI layout, tar,
-// also gzipped) and returns what it held.
+// LoadImage imports an image archive into the agent's node and returns the images that
+// it contained. The archive is a tar file in "docker save" format or OCI layout. It may
+// be compressed with gzip, bzip2, xz or zstd.
 func (c *Client) LoadImage(ctx context.Context, archive io.Reader) ([]*messages.Image, error) {
 	ctx, cancel := context.WithCancel(ctx) // an archive that cannot be read must not end as one that is complete
 	defer cancel()
@@ -250,10 +280,10 @@ func (c *Client) LoadImage(ctx context.Context, archive io.Reader) ([]*messages.
 	return l.GetImages(), c.plain(ctx, err)
 }
 
-// PullImage has the agent pull an image from its registry and returns it. step,
-// which may be nil, is told now and then how far it is. Several who pull the
-// same share one pull.
-func (c *Client) PullImage(ctx context.Context, m *messages.PullImage, step func(*messages.PullStep)) (*messages.Image, error) {
+// PullImage pulls an image from its registry to the agent's node and returns the image.
+// If progress is not nil, it is called periodically during the pull. Concurrent
+// requests for the same image share one pull.
+func (c *Client) PullImage(ctx context.Context, m *messages.PullImage, progress func(*messages.PullStep)) (*messages.Image, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	down, err := c.agent.PullImage(ctx, m)
@@ -267,13 +297,13 @@ func (c *Client) PullImage(ctx context.Context, m *messages.PullImage, step func
 			return nil, c.plain(ctx, err)
 		case s.Image != nil:
 			return s.Image, nil
-		case step != nil:
-			step(s)
+		case progress != nil:
+			progress(s)
 		}
 	}
 }
 
-// RemoveImage removes the image of that name, digest or id.
+// RemoveImage removes an image from the agent's node by name, digest or ID.
 func (c *Client) RemoveImage(ctx context.Context, name string) error {
 	_, err := c.agent.RemoveImage(ctx, &messages.RemoveImage{Name: name})
 	return c.plain(ctx, err)

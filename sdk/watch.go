@@ -15,22 +15,27 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Event is one change that a watch saw.
+// Event is one change reported by [Objects.Watch].
 type Event[T Object] struct {
-	Type   watch.EventType // Added, Modified, Deleted; Bookmark to who asked for them
-	Object T               // as the change left it; deleted: as it last was, with the version of its end
+	Type   watch.EventType // Added, Modified or Deleted; Bookmark if AllowWatchBookmarks is set
+	Object T               // the new state; for Deleted, the final state with the version of the deletion
 }
 
-// Watch tells of the changes of the objects that options select. From a version
-// (of a [List] or of an object) it tells of each change since; without one it
-// first tells of all objects there are as Added. An object that no longer fits
-// the selectors comes as Deleted.
+// Watch iterates over the changes to the objects that match options. If
+// options.ResourceVersion is set, from a [List] or from an object, Watch reports every
+// change after that version. Otherwise it first reports all existing objects as Added.
+// An object that stops matching the selectors is reported as Deleted.
 //
-// It goes on where it was when the agent was away, when the agent has ended it,
-// and when it was cut off because events were taken too slowly. It ends with
-// [ErrGone] when the changes since are no longer kept (begin anew from a list),
-// and with whatever else stands against it; also when the agent was lost while
-// it told of the first objects.
+// Watch resumes automatically after a lost connection, after the agent closes the
+// watch, and after the agent disconnects it for reading too slowly. It stops with an
+// error in these cases:
+//
+//   - The changes since the last event have expired. The error is [ErrGone]: list the
+//     objects again and start a new watch.
+//   - The watch is interrupted before all initial objects have arrived.
+//   - The agent rejects the watch with a permanent error, or ctx ends.
+//
+// A [Cache] recovers from the first two cases by itself.
 func (o Objects[T]) Watch(ctx context.Context, options metav1.ListOptions) iter.Seq2[Event[T], error] {
 	return func(yield func(Event[T], error) bool) {
 		f := follower[T]{objects: o, options: options, version: options.ResourceVersion}
