@@ -1,6 +1,5 @@
-// Package netproxy is the port to the part of the machine's kernel that
-// forwards connections: one table of rules, of which package ruleset decides
-// what is in it.
+// Package netproxy defines the interfaces to the kernel's packet forwarding. Service
+// traffic is forwarded by one table of rules, whose content package ruleset computes.
 package netproxy
 
 import (

@@ -1,6 +1,6 @@
-// Package consul finds the machines of a cluster through Consul: it is a
-// protoactor cluster provider over consul/api. Consul says where, never who:
-// its answers are hints, and nothing stands still while it is away.
+// Package consul discovers the nodes of a cluster through Consul. It is a protoactor
+// cluster provider built on consul/api. Consul supplies addresses only and is never
+// trusted for identity. The cluster keeps working while Consul is unavailable.
 package consul
 
 import (

@@ -135,7 +135,9 @@ func (a *agent) hidden() error {
 
 // unseen is hidden of one answer. It is no ErrRights: a Consul agent that did not
 // reach its servers tries again after 15 to 30 seconds.
-func (a *agent) unseen() error { return fmt.Errorf("the registration may take up to 30 seconds to appear: %v", a.hidden()) }
+func (a *agent) unseen() error {
+	return fmt.Errorf("the registration may take up to 30 seconds to appear: %v", a.hidden())
+}
 
 func passing(records []record) (members []membership.Member) {
 	for _, r := range records {

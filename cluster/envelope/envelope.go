@@ -1,7 +1,6 @@
-// Package envelope puts what machines ask each other into the one message that
-// crosses between them, and takes it out again: commands to the registry, and
-// their answers. Bytes of another machine are never trusted: whatever they are,
-// the result is a value or an error.
+// Package envelope encodes and decodes the single message type that nodes exchange. An
+// envelope carries a request, such as a command to the registry actor, or its response.
+// Input from another node is untrusted: decoding any bytes returns a value or an error.
 package envelope
 
 import (

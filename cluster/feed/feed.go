@@ -1,6 +1,7 @@
-// Package feed tells a machine what is wanted of it: its Node object, the pods
-// bound to it, and the ConfigMaps and Secrets that those refer to; and what all
-// machines need alike: services and their endpoints, network policies, runtime classes.
+// Package feed implements the feed, the watch stream that gives a worker node its
+// desired state. A feed carries the node's Node object, the pods bound to the node, and
+// the ConfigMaps and Secrets that those pods reference. It also carries what every node
+// needs: Services and their endpoints, NetworkPolicies and RuntimeClasses.
 package feed
 
 import (

@@ -1,19 +1,19 @@
-// Package history keeps what happened to the cluster's objects: each change with
-// its time, who asked for it, and the object before and after.
+// Package history records the changes to the cluster's objects: the time and author of
+// each change, and the object before and after it.
 //
-// A server writes its own history, from its replica of the journal and some time
-// after a change, in blocks: what a crash keeps from being written is still in the
-// journal then. Where the journal has forgotten it, the history says between which
-// times changes are not known, and goes on from what there is.
+// Each server writes its own history from its replica of the journal, asynchronously
+// and in blocks. Changes that were not written before a crash are read from the journal
+// again. If the journal has already compacted them, the history records a gap and
+// continues from the current state.
 //
-// A file has the format of this package's version 1: a line that says so, then
-// blocks of [messages.HistoryBlock], compressed, each behind its
-// [messages.HistoryHead]. It stands for itself: the first change of an object in it
-// has the whole object, further ones what is new in it. So the oldest file is
-// removed when its time is over, or the room that the history may take, and a
-// damaged one takes no other with it.
+// A file in format version 1 has a header line, followed by compressed
+// [messages.HistoryBlock] blocks, each preceded by a [messages.HistoryHead]. Files are
+// self-contained: the first change of an object in a file stores the whole object, and
+// later changes store deltas. The oldest file can therefore be deleted when it exceeds
+// the retention period or the size limit, and a damaged file does not affect the
+// others.
 //
-// Values of Secrets are in none of them.
+// The values of Secrets are never recorded.
 package history
 
 import (

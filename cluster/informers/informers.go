@@ -1,6 +1,6 @@
-// Package informers gives code that was written for Kubernetes its informers, over
-// this machine's replica of the journal: they hold the very objects that everybody
-// here shares, so nothing is fetched, decoded or kept twice.
+// Package informers provides client-go informers for embedded Kubernetes code, backed
+// by this node's replica of the journal. The informers share the replica's decoded
+// objects, so nothing is fetched, decoded or cached twice.
 package informers
 
 import (

@@ -1,7 +1,7 @@
-// Package journal is the one ordered, durable log that holds all state of a
-// cluster. State is its deterministic state machine, Hub lets this machine
-// read and watch it, Journal is the port through which batches enter it. The
-// adapters are raftlog (hashicorp/raft) and model (seeded, for simulation).
+// Package journal defines the journal, the ordered and durable log that stores all
+// cluster state. [State] is its deterministic state machine, [Hub] serves local reads
+// and watches, and [Journal] is the interface for writing batches. The implementations
+// are raftlog (hashicorp/raft) and model (seeded, for simulation).
 package journal
 
 import (

@@ -1,11 +1,11 @@
-// Package liveness is what machines and the leader say to each other about who
-// is alive, and how patient a cluster is with those that say nothing.
+// Package liveness defines the heartbeat messages between nodes and the leader, and the
+// timeouts for unreachable nodes.
 //
-// A machine sends a Heartbeat every second; the leader answers Heard. With the
-// answer comes a lease: until it has run out the machine may run the containers
-// of at-most-once pods, and its keeper stops them when it does. The machine
-// counts from when it sent the heartbeat, the leader from when it answered, each
-// on its own monotonic clock: so the machine's lease is over first.
+// A node sends a [Heartbeat] every second, and the leader responds with [Heard]. The
+// response grants a lease. The node may run the containers of at-most-once pods until
+// the lease expires, and then its keeper kills them. The node counts the lease from
+// when it sent the heartbeat, and the leader from when it responded, each on its own
+// monotonic clock. The lease therefore always expires on the node first.
 package liveness
 
 import (

@@ -1,7 +1,7 @@
-// Package membership makes the agents of all machines one protoactor cluster:
-// the library's remote behind mutual TLS that lets nothing through but our own
-// envelope, and its cluster with a provider and an identity lookup of ours. The
-// library's gossip, pubsub and placement are never started.
+// Package membership joins the agents of all nodes into one protoactor cluster. It runs
+// protoactor's remote transport over mutual TLS and accepts only Troupe's envelope
+// messages. It supplies its own identity lookup and takes a cluster provider.
+// Protoactor's gossip, pub/sub and placement are never started.
 package membership
 
 import (

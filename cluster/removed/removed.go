@@ -1,6 +1,6 @@
-// Package removed remembers which machines were servers of the cluster and are no
-// more. A server that this machine does not know may be new to it, so a
-// certificate alone must do; one that it has seen go is refused.
+// Package removed records which servers were removed from the cluster. An unknown
+// server may have joined recently, so a valid certificate is enough to accept it. A
+// server whose removal this node has observed is rejected.
 package removed
 
 import (

@@ -1,5 +1,6 @@
-// Package restore fits a saved state to the machines that take it over: which may
-// be others than those that saved it, with keys and ranges of their own.
+// Package restore adapts a state snapshot to the cluster that restores it. That cluster
+// may have different nodes, keys and address ranges than the cluster that saved the
+// snapshot.
 package restore
 
 import (

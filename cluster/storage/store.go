@@ -1,7 +1,7 @@
-// Package storage is the storage that Kubernetes' own REST machinery expects:
-// reads go to this machine's replica of the journal, writes to the registry. So
-// everything above it — defaults, validation, strategies, patches — is
-// Kubernetes' code.
+// Package storage implements the storage interface of the Kubernetes API server
+// libraries, in place of etcd. Reads use this node's replica of the journal, and writes
+// go to the registry actor. The layers above it (defaults, validation, strategies and
+// patches) are Kubernetes' own code.
 package storage
 
 import (

@@ -1,4 +1,5 @@
-// Package fake is a DNS server that nobody can ask: it keeps the zone.
+// Package fake is a DNS server for tests. It stores the published zone and serves no
+// queries.
 package fake
 
 import (

@@ -1,6 +1,6 @@
-// Package server answers DNS questions on a machine: names of the cluster from
-// the zone that was published last, all others by asking the machine's own
-// resolvers.
+// Package server is the cluster DNS server of a node. It answers queries for cluster
+// names from the most recently published zone, and forwards all other queries to the
+// host's resolvers.
 package server
 
 import (

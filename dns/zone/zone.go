@@ -1,10 +1,10 @@
-// Package zone is what the cluster's DNS says: Services and EndpointSlices in,
-// answers out, by the Kubernetes DNS specification
-// (github.com/kubernetes/dns, docs/specification.md, version 1.1.0). Where that
-// is silent the answers are CoreDNS's with "pods insecure".
+// Package zone computes the cluster's DNS records from Services and EndpointSlices. It
+// follows the Kubernetes DNS specification (github.com/kubernetes/dns,
+// docs/specification.md, version 1.1.0). In cases that the specification does not
+// cover, it responds like CoreDNS with "pods insecure".
 //
-// A Zone never changes: Edit makes the next one, and what did not change is
-// shared between the two. It does no I/O.
+// A [Zone] is immutable. Edit creates the next version, which shares unchanged data
+// with the previous one. The package does no I/O.
 package zone
 
 import (

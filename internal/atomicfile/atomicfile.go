@@ -1,5 +1,5 @@
-// Package atomicfile replaces small files so that they are whole at every moment,
-// also on a disk that is full.
+// Package atomicfile replaces small files so that readers never see partial content,
+// even when the disk is full.
 package atomicfile
 
 import (

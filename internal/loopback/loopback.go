@@ -1,5 +1,5 @@
-// Package loopback lets clients within the process speak to its own API: the
-// same handlers, without a connection.
+// Package loopback lets in-process clients call the agent's own API handlers without a
+// network connection.
 package loopback
 
 import (

@@ -1,5 +1,5 @@
-// Package memfile gives keys to code that takes the names of files alone: the text is in
-// the process's memory, and never on a disk.
+// Package memfile creates in-memory files. It passes keys to code that accepts only
+// file names, without writing the keys to disk.
 package memfile
 
 import (

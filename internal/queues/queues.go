@@ -1,6 +1,6 @@
-// Package queues tells those who host code with client-go's work queues how these
-// fare. It depends on hardly anything: so it is initialized, and heard by client-go,
-// before packages that want to be told of the queues as well.
+// Package queues reports the activity of client-go work queues to the code that hosts
+// Kubernetes controllers. It has almost no dependencies, so it is initialized, and
+// registers with client-go, before other packages that also want the queue metrics.
 package queues
 
 import (

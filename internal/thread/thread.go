@@ -1,4 +1,5 @@
-// Package thread runs what changes a thread for good, such as entering a namespace.
+// Package thread runs functions that permanently change their OS thread, for example by
+// entering a namespace.
 package thread
 
 import (

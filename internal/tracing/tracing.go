@@ -1,7 +1,7 @@
-// Package tracing follows changes on their way through actors and machines. A
-// trace begins with a request or with what an actor does by itself, and goes on
-// wherever that leads: a [Context] travels with messages and with the journal's
-// changes. Each step is a [Span], of which an agent's [Recorder] keeps the last.
+// Package tracing traces changes across actors and nodes. A trace starts with an API
+// request or with an actor's own action. Its [Context] is propagated in messages and in
+// the journal's changes. Each step is a [Span], and an agent's [Recorder] keeps the
+// most recent spans.
 package tracing
 
 import (

@@ -1,5 +1,5 @@
-// Package fake is a netproxy.Table in memory, for tests: it refuses what the
-// kernel refuses, and fails when it is told to.
+// Package fake implements netproxy.Table in memory, for tests. It rejects the changes
+// that the kernel rejects, and supports fault injection.
 package fake
 
 import (

@@ -1,7 +1,6 @@
-// Package firewall makes room for pods in the firewalls that others have on this
-// machine, as they would do it themselves: by rules in chains of nftables, also of
-// those that iptables, ufw or Docker keep there, by iptables-legacy where that is
-// in use, and by firewalld's trusted zone.
+// Package firewall adds allow rules for pod traffic to the host's firewalls, using each
+// firewall's own mechanism: rules in nftables chains (including those of iptables, ufw
+// and Docker), rules in iptables-legacy, and firewalld's trusted zone.
 package firewall
 
 import (

@@ -1,6 +1,6 @@
-// Package healthcheck tells load balancers outside whether this machine has endpoints of
-// a service whose external traffic policy is Local: at its healthCheckNodePort, with
-// kube-proxy's answers.
+// Package healthcheck serves the healthCheckNodePort of Services with
+// externalTrafficPolicy: Local. External load balancers use it to find the nodes that
+// have endpoints. The responses match those of kube-proxy.
 package healthcheck
 
 import (

@@ -1,4 +1,4 @@
-// Package heard listens to what the kernel tells of the machine's network.
+// Package heard receives the kernel's netlink notifications about the host's network.
 package heard
 
 import (

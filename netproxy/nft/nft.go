@@ -1,5 +1,5 @@
-// Package nft keeps the table of netproxy in the kernel's nftables, and beside it
-// those of host ports and of network policies. It touches no other table.
+// Package nft manages Troupe's nftables tables for Services, host ports and
+// NetworkPolicies. It modifies no other table.
 package nft
 
 import (

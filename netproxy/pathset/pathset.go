@@ -1,11 +1,11 @@
-// Package pathset decides by which routes a machine reaches the pods of other
-// machines: the machines and the own links in, what the kernel should have out.
+// Package pathset computes the routes from a node to the pods of other nodes. Its input
+// is the list of nodes and the local links, and its output is the desired kernel state.
 // It reads no clock and does no I/O.
 //
-// A machine on the same link is the next hop of a plain route, unless the network
-// drops what has the addresses of pods. To any other its pods' packets go through a tunnel (VXLAN, RFC 7348) with one far end for each
-// such machine; the hardware address of an end follows from its machine's
-// address, so that nothing but Node objects has to be exchanged.
+// A node on the same link is the next hop of a direct route, unless the network drops
+// packets with pod addresses. Traffic to any other node uses a VXLAN tunnel (RFC 7348)
+// with one remote endpoint per node. The MAC address of an endpoint is derived from the
+// node's IP, so nodes exchange nothing but Node objects.
 package pathset
 
 import (

@@ -1,11 +1,11 @@
-// Package policyset turns NetworkPolicies into the rules of one machine's packet
-// filter (https://kubernetes.io/docs/concepts/services-networking/network-policies/).
-// It decides and does no I/O; netproxy/nft writes.
+// Package policyset compiles NetworkPolicies into the packet filter rules of one node
+// (https://kubernetes.io/docs/concepts/services-networking/network-policies/). It does
+// no I/O; netproxy/nft applies the rules.
 //
-// The first packet of a connection is judged twice: for its sender, and for its
-// receiver. A map leads from the address of an isolated pod to a chain, which tries
-// the chain of each policy that selects the pod, and drops the rest. A policy's chain
-// matches peers, and leads to a chain of ports, which accepts.
+// The first packet of a connection is checked twice: for egress from its sender and for
+// ingress to its receiver. A map sends the IP of an isolated pod to a chain, which
+// tries the chain of each policy that selects the pod and drops everything else. A
+// policy's chain matches peers and continues to a chain that accepts the allowed ports.
 package policyset
 
 import (

@@ -1,7 +1,7 @@
-// Package route keeps the routes of netproxy in the kernel, by rtnetlink: the
-// routes themselves, the link of the tunnel, and what stands on it. It touches
-// nothing of others: its routes have a protocol number of their own, its link a
-// name.
+// Package route manages the routes to other nodes' pods through rtnetlink, including
+// the VXLAN link and its addresses, neighbours and FDB entries. It modifies only its
+// own objects, which it identifies by a dedicated route protocol number and by the
+// link's name.
 package route
 
 import (

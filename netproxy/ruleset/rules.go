@@ -1,16 +1,16 @@
-// Package ruleset decides how a machine forwards: services and their endpoints
-// in, rules for the kernel out. It reads no clock and does no I/O.
+// Package ruleset compiles Services and their endpoints into the forwarding rules of a
+// node. It reads no clock and does no I/O.
 //
-// The rules are one table:
+// The rules form one table:
 //
-//	prerouting, output → services      by address, protocol and port → a port's chain
-//	                     machine       by protocol and node port → a port's chain
-//	a port's chain                     writes a slot into the connection's mark, in turn
+//	prerouting, output → services      address, protocol and port → a port's chain
+//	                     machine       protocol and node port → a port's chain
+//	a port's chain                     stores a slot in the conntrack mark, round-robin
 //	forward                            translates to the address and port of that slot
-//	postrouting                        masquerades what would not find its way back
+//	postrouting                        masquerades traffic whose replies would not return
 //
-// A port's chains are its own, and so are its slots: a change of one service
-// touches nothing of another.
+// Each Service port has its own chains and slots, so a change to one Service never
+// touches the rules of another.
 package ruleset
 
 import (

@@ -1,5 +1,5 @@
-// Package suite is what every netproxy.Table must do. The fake and the adapter
-// are held to it alike.
+// Package suite is the contract test suite for netproxy.Table. Both the fake and the
+// kernel implementation must pass it.
 package suite
 
 import (

@@ -1,6 +1,6 @@
-// Package cgroup keeps the control groups of pods: one for each under
-// <parent>/<qos>/pod<uid>, the containers' below it. It knows the hierarchies
-// of version 1, also beside an unused version 2, and of version 2 alone.
+// Package cgroup manages the cgroups of pods. Each pod has one at
+// <parent>/<qos>/pod<uid>, with the cgroups of its containers below it. The package
+// supports cgroup v1, hybrid mode (with v2 unused) and cgroup v2.
 package cgroup
 
 import (

@@ -1,7 +1,7 @@
-// Package container is the port to what runs containers, in the vocabulary of
-// the Container Runtime Interface: sandboxes (a pod's namespaces, address and
-// cgroup), containers in them, images. Every method may be called again after
-// a crash at any point: what is already done is not done twice.
+// Package container defines the interface to the container runtime. It uses the terms
+// of the Container Runtime Interface (CRI): sandboxes (a pod's namespaces, IP and
+// cgroup), containers and images. Every method is idempotent, so it can be called again
+// after a crash at any point.
 package container
 
 import (
@@ -21,10 +21,10 @@ const Shim = "containerd-shim-troupe-v2"
 var (
 	ErrNotFound = errors.New("not found")
 	ErrBusy     = errors.New("busy")
-	ErrInvalid  = errors.New("invalid")      // the spec can never work: a command that does not exist, a user unknown to the image
+	ErrInvalid  = errors.New("invalid")                       // the spec can never work: a command that does not exist, a user unknown to the image
 	ErrGone     = errors.New("container runtime unavailable") // no connection; try again
-	ErrNotReady = errors.New("not ready")    // RunSandbox, or Start, comes first (again)
-	ErrNoTarget = errors.New("not running")  // the container whose processes another is to see
+	ErrNotReady = errors.New("not ready")                     // RunSandbox, or Start, comes first (again)
+	ErrNoTarget = errors.New("not running")                   // the container whose processes another is to see
 	ErrInUse    = errors.New("memory in use")
 
 	ErrDenied      = errors.New("denied")      // the registry gives it to others, or to nobody

@@ -1,18 +1,18 @@
-// Package ctrd is the container runtime port over containerd, also one as old
-// as 1.6: pods' namespaces come from package sandbox, everything else is
-// containerd's and is found there again.
+// Package ctrd implements the container runtime interface with containerd 1.6 or later.
+// Package sandbox creates the pods' namespaces. All other state is stored in containerd
+// and recovered from there after a restart.
 //
-// A container is a container record with labels (what it is), a snapshot of the
-// same name (its root), and a task once started. The task stays after its end,
-// with the exit code, until Remove. What containerd does not keep stands in
+// A container consists of a labelled container record, a snapshot of the same name (its
+// root file system), and a task once it has started. An exited task keeps its exit code
+// until Remove. State that containerd does not store is kept in these files:
 //
-//	DATA/pods/<sandbox>/containers/<id>/started    its time is that of the start
-//	DATA/pods/<sandbox>/containers/<id>/exit.json  how it ended
+//	DATA/pods/<sandbox>/containers/<id>/started    its modification time is the start time
+//	DATA/pods/<sandbox>/containers/<id>/exit.json  the exit status
 //	DATA/pods/<sandbox>/containers/<id>/message    the termination message
-//	DATA/pods/<sandbox>/containers/<id>/volumes    what its image declares as volumes
-//	DATA/pods/<sandbox>/containers/<id>/images     other images that it mounts
-//	DATA/pods/<sandbox>/containers/<id>/binds.json in a user namespace: the sources of its bind mounts
-//	RUN/idmapped/<id>                              in a user namespace: its mounts, while it is started
+//	DATA/pods/<sandbox>/containers/<id>/volumes    volumes declared by the image
+//	DATA/pods/<sandbox>/containers/<id>/images     images mounted as volumes
+//	DATA/pods/<sandbox>/containers/<id>/binds.json in a user namespace: the sources of bind mounts
+//	RUN/idmapped/<id>                              in a user namespace: mounts staged during the start
 //	RUN/io/<id>/{stdin,stdout,stderr}              FIFOs, read by the keeper
 //	RUN/blank-mounts                               see [view.Blank]
 package ctrd

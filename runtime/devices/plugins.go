@@ -1,7 +1,7 @@
-// Package devices is kubelet's side of device plugins
-// (https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/):
-// they register at a socket and say which devices they have; it is decided here which
-// container gets which, and they say what it needs for them.
+// Package devices implements the kubelet side of the device plugin API
+// (https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/).
+// Plugins register on a socket and advertise their devices. This package assigns
+// devices to containers and gets the required container settings from the plugins.
 package devices
 
 import (

@@ -1,12 +1,12 @@
-// Package disk keeps the data of Troupe's own volumes on a machine. A disk is a folder
-// with a limit: a project quota where the file system enforces those, else a file
-// system in a file. All of it stands in DATA/volumes/ID:
+// Package disk stores the data of Troupe's built-in volumes on a node. A disk is a
+// directory with a size limit. The limit is a project quota if the file system enforces
+// quotas, and otherwise a file system image. Each disk is stored in DATA/volumes/ID:
 //
-//	disk.json   its [Record]; written last, and removed first
-//	image       the file system, if it has one
-//	root/data   what pods see; root is where the image is mounted
-//	pods/UID    a pod that uses it; the file has the name of its claim
-//	transit     changes on their way from or to another machine
+//	disk.json   the [Record]; written last and removed first
+//	image       the file system image, if there is one
+//	root/data   the directory that pods mount; the image is mounted at root
+//	pods/UID    one file per pod that uses the disk, containing the name of the PVC
+//	transit     changes being transferred from or to another node
 package disk
 
 import (

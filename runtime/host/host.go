@@ -1,4 +1,4 @@
-// Package host tells what the machine is, from the kernel's own files.
+// Package host reads information about the host from the kernel.
 package host
 
 import (

@@ -1,14 +1,15 @@
-// Package keeper speaks with the keeper: the one small process that reads what
-// containers print and writes it to their log files. The agent starts it, and
-// it outlives the agent, so that no container ever blocks on a full pipe or
-// loses a line because an agent was away. It starts the agent again that ended
-// without having been told to stay away, and holds its listening sockets meanwhile:
-// who connects waits. And it ends the containers that may run only
-// under the machine's lease when that runs out, whatever the agent does. Package
-// daemon is the keeper itself.
+// Package keeper is the client of the keeper, a small process that the agent starts and
+// that outlives the agent. Package daemon implements the process. The keeper:
 //
-// On the socket RUN-DIR/keeper.sock each request is a line of JSON and is
-// answered by one. Every request may be sent again.
+//   - Writes container output to log files, so that no container blocks on a full pipe
+//     or loses output while the agent is down.
+//   - Restarts the agent unless it was stopped deliberately, and holds the agent's
+//     listening sockets in the meantime, so that clients wait instead of failing.
+//   - Kills the containers that require the node's lease when the lease expires,
+//     independently of the agent.
+//
+// The protocol runs on the socket RUN-DIR/keeper.sock. Each request and each response
+// is one line of JSON. All requests are idempotent.
 package keeper
 
 import (

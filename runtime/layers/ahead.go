@@ -1,6 +1,6 @@
-// Package layers brings the layers of an image faster than containerd does alone: it
-// unpacks them side by side while they arrive, and takes them from other machines.
-// Whatever fails here is done in containerd's own way.
+// Package layers speeds up image pulls. It unpacks layers concurrently while they
+// download, and fetches layers from other nodes. On any failure it falls back to
+// containerd's own mechanism.
 package layers
 
 import (

@@ -1,6 +1,7 @@
-// Package logs reads and removes the log files that the keeper writes: of one
-// container and attempt PATH, and rotated before it PATH.*, oldest first by
-// name. Nothing is asked of the keeper or the runtime: the files are all.
+// Package logs reads and removes the container log files that the keeper writes. The
+// log of one container attempt is the file PATH and its rotated files PATH.*, whose
+// names sort oldest first. The package uses only these files, and never calls the
+// keeper or the runtime.
 package logs
 
 import (

@@ -1,7 +1,6 @@
-// Package pod is what the actors of the node tree share about pods: the words
-// that they say to each other, and the pure rules of Kubernetes' own agent that
-// turn a pod into specifications for the runtime, and what the runtime has into
-// the pod's status.
+// Package pod contains the pod logic that the node's actors share: their messages, and
+// pure functions that follow the kubelet's rules. These functions convert a pod into
+// runtime specifications, and runtime state into the pod's status.
 package pod
 
 import (

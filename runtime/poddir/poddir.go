@@ -1,7 +1,6 @@
-// Package poddir keeps what a machine's actors know of its pods in files: how
-// far a pod has come with ending and what is left of its grace period, also for
-// an agent that was restarted, and what its containers left behind, messages and
-// logs.
+// Package poddir stores per-pod state in files, so that it survives a restart of the
+// agent: the progress of a pod's termination and its remaining grace period. It also
+// manages the termination messages and logs that containers leave behind.
 package poddir
 
 import (

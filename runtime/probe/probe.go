@@ -1,6 +1,6 @@
-// Package probe asks running containers how they are, as Kubernetes' own agent
-// does and with its code: over HTTP, TCP and gRPC from this machine to the
-// pod's address, or by a command in the container.
+// Package probe runs container probes and lifecycle hooks with the kubelet's own probe
+// code. HTTP, TCP and gRPC probes connect from the node to the pod's IP. Exec probes
+// run a command in the container.
 package probe
 
 import (

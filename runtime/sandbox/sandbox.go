@@ -1,15 +1,15 @@
-// Package sandbox makes what the containers of a pod share, without a process
-// that holds it: network, IPC and UTS namespaces pinned by bind mounts, an
-// address with a routed veth pair, a shared /dev/shm, the control group, and
-// the files /etc/hosts, /etc/resolv.conf and /etc/hostname.
+// Package sandbox creates the resources that a pod's containers share, without a pause
+// container: network, IPC and UTS namespaces pinned by bind mounts, a pod IP on a
+// routed veth pair, /dev/shm, the pod's cgroup, and the files /etc/hosts,
+// /etc/resolv.conf and /etc/hostname.
 //
-// Everything is found again after the agent died at any point:
+// All state can be recovered from these files after the agent crashes at any point:
 //
-//	DATA/pods/<id>/sandbox.json    what was asked for, with the address
+//	DATA/pods/<id>/sandbox.json    the sandbox specification and the pod IP
 //	DATA/pods/<id>/{etc-hosts,resolv.conf,hostname}
-//	DATA/addresses/<address>       a symbolic link to the ID that has it
+//	DATA/addresses/<address>       a symbolic link to the ID of the sandbox with that IP
 //	RUN/netns/<id>/{net,ipc,uts}   pinned namespaces
-//	RUN/netns/<id>/user            likewise, with hostUsers: false
+//	RUN/netns/<id>/user            the pinned user namespace, with hostUsers: false
 //	RUN/netns/<id>/shm             the pod's /dev/shm
 package sandbox
 

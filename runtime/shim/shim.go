@@ -1,9 +1,11 @@
-// Package shim stands between containerd and runc, and is the parent of a pod's processes.
-// It speaks containerd's Runtime v2 protocol as containerd's own shim does, and has what
-// Troupe asks for: no pause, checkpoint or statistics, and no word of memory that ran out.
+// Package shim is Troupe's containerd shim. It runs containers with runc and is the
+// parent of a pod's processes. It implements the part of containerd's Runtime v2
+// protocol that Troupe uses, which excludes pause, checkpoint, statistics and OOM
+// events.
 //
-// What it is for: a container is made and started by one run of runc, not by two. Until its
-// start a task has no process. docs/adr/0005-a-shim-of-our-own.md has the figures.
+// The shim exists to create and start a container with one runc invocation instead of
+// two. As a result, a task has no process until it is started.
+// docs/adr/0005-a-shim-of-our-own.md has the measurements.
 package shim
 
 import (

@@ -1,6 +1,6 @@
-// Package stream serves what a client sees and says of a running container, on
-// the machine that runs it: logs, exec and attach, over what kubectl speaks
-// (chunked HTTP, WebSocket, SPDY).
+// Package stream serves logs, exec, attach and port-forward on the node that runs the
+// container. It supports the protocols that kubectl uses: chunked HTTP, WebSocket and
+// SPDY.
 package stream
 
 import (

@@ -1,13 +1,13 @@
-// Package volume sets up what pods mount: emptyDir, on disk and in memory,
-// hostPath, and files made of ConfigMaps, Secrets and what the pod says of
-// itself, which Kubernetes' AtomicWriter writes and replaces. Images are the
-// runtime's to mount; what outlives a pod comes from a [Storage].
-// Everything that is made here stands under DATA/pods/UID, so
-// that it is found again by whoever comes after a crash:
+// Package volume sets up pod volumes: emptyDir (on disk and in memory), hostPath, and
+// ConfigMap, Secret and downward API volumes, whose files Kubernetes' AtomicWriter
+// writes and updates. The container runtime mounts image volumes, and a [Storage]
+// provides persistent volumes.
+//
+// Everything is created under DATA/pods/UID, so that it can be recovered after a crash:
 //
 //	volumes/PLUGIN/NAME                    the volume: kubernetes.io~empty-dir, kubernetes.io~secret …
-//	plugins/kubernetes.io~empty-dir/NAME   a file "ready", once it was given its rights
-//	volume-subpaths/NAME/CONTAINER/N       what the Nth mount's subPath leads to, bound there
+//	plugins/kubernetes.io~empty-dir/NAME   contains the file "ready" once permissions are set
+//	volume-subpaths/NAME/CONTAINER/N       the bind mount for the subPath of the Nth mount
 package volume
 
 import (

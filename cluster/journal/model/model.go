@@ -1,6 +1,6 @@
-// Package model is the journal in memory, for the simulation and for tests of
-// actors: one member, no disk, no goroutine, and faults on demand or by seed.
-// What it keeps goes through the same encodings as on disk.
+// Package model implements the journal in memory, for the simulation and for actor
+// tests. It has one member, uses no disk and no goroutines, and injects faults on
+// demand or from a seed. It uses the same encodings as the on-disk journal.
 package model
 
 import (

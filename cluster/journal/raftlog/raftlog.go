@@ -1,19 +1,19 @@
-// Package raftlog is the journal on hashicorp/raft: what it takes is on the
-// disks of a majority of the voters, of which there may be one.
+// Package raftlog implements the journal with hashicorp/raft. A write is committed when
+// a quorum of the voters has stored it on disk. A cluster may have a single voter.
 //
-// Raft decides who leads and what is committed. Around it stand
+// Raft elects the leader and commits entries. The files of this package add:
 //
-//	identity.go    who this server is, and whom it talks to
-//	wire.go        the greeting that keeps servers from talking to the wrong ones
-//	recall.go      what a server knows before it has heard anybody
-//	leadership.go  what raft says of who leads, for those who listen
+//	identity.go    this server's identity, and which peers it accepts
+//	wire.go        the handshake that rejects servers of other clusters
+//	recall.go      local replay at startup, before a leader is known
+//	leadership.go  notifications of leader changes
 //	propose.go     writes
-//	read.go        reads that are proved by a majority
-//	servers.go     the set of servers, and its autopilot
-//	compact.go     snapshots, and stock.go, room.go: what there is on a full disk
-//	restore.go     saving and restoring a state while the journal runs
-//	inspect.go     detection of lost data at the start, by watermark.go
-//	repair.go      what Open does about damage; catchup.go: catching up as a non-voter
+//	read.go        reads that are confirmed by a quorum
+//	servers.go     membership changes; autopilot.go automates them
+//	compact.go     snapshots; stock.go and room.go handle a full disk
+//	restore.go     saving and restoring state while the journal runs
+//	inspect.go     detection of data loss at startup, using watermark.go
+//	repair.go      how Open repairs damage; catchup.go: catching up as a non-voter
 //	checksums.go   periodic comparison of the replicas
 //	offline.go     checking, recovering and replacing a journal that is not open
 package raftlog

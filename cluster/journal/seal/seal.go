@@ -1,6 +1,6 @@
-// Package seal encrypts the values of secret objects before they enter the
-// journal, so that log, snapshots and history hold none in clear; and what else
-// must not lie in clear on a server's disk.
+// Package seal implements encryption at rest. It encrypts Secrets before they enter the
+// journal, so that the log, snapshots and history contain no plaintext values. It also
+// encrypts other sensitive data on a server's disk.
 package seal
 
 import (

@@ -1,4 +1,4 @@
-// Package suite is what every adapter of the journal must do.
+// Package suite is the contract test suite for implementations of the journal.
 package suite
 
 import (

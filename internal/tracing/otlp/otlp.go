@@ -1,4 +1,5 @@
-// Package otlp sends the steps of traces to a collector by OpenTelemetry's protocol.
+// Package otlp exports trace spans to a collector with the OpenTelemetry protocol
+// (OTLP).
 package otlp
 
 import (

@@ -1,7 +1,7 @@
-// Package fake is a container runtime in memory: the port with everything that
-// can be seen through it, on a clock that is given, without goroutines. How a
-// container behaves is scripted by its image or by a function; faults come on
-// demand. The same calls give the same answers and events, in the same order.
+// Package fake implements the container runtime interface in memory, with an injected
+// clock and no goroutines. A container's behaviour is scripted by its image or by a
+// function, and faults can be injected. The fake is deterministic: the same calls
+// produce the same results and events in the same order.
 package fake
 
 import (

@@ -1,5 +1,6 @@
-// Package suite is what every implementation of the container runtime port
-// must do, the fake included, and what tests of real ones stand in.
+// Package suite is the contract test suite for implementations of the container runtime
+// interface, including the fake. It also provides the test environment for real
+// runtimes.
 package suite
 
 import (

@@ -1,10 +1,10 @@
-// Package backup writes and reads backups of volumes, in repositories of Kopia
-// (https://kopia.io), which deduplicates, compresses and seals them and whose own
-// program restores them without Troupe.
+// Package backup backs up and restores volumes using Kopia repositories
+// (https://kopia.io). Kopia deduplicates, compresses and encrypts the data, and its CLI
+// can restore a backup without Troupe.
 //
-// A snapshot has the folder data and the file listing. Troupe restores by the listing,
-// which has what Kopia does not keep: hard links, extended attributes, special files
-// and names that are no UTF-8.
+// Each snapshot contains the directory "data" and the file "listing". Troupe restores
+// from the listing, which records what Kopia does not: hard links, extended attributes,
+// special files and names that are not valid UTF-8.
 package backup
 
 import (

@@ -1,11 +1,12 @@
-// Package mirror makes a tree on another machine equal to one on this, by the blocks
+// Package mirror replicates a directory tree to another node by sending only the blocks
 // that differ.
 //
-// A copy is made in passes, each of what changed since the one before. The last may
-// be made while the writers are paused; it goes to a local file first, so that the
-// pause does not wait for the network. A receiver that has a whole copy already logs
-// all passes before it applies any: whenever either side dies, it has the old moment
-// or the new one. rsync does neither.
+// A copy consists of passes, and each pass sends the changes since the previous one.
+// The last pass can run while the writers are paused. It is spooled to a local file, so
+// the pause does not depend on the network. A receiver that already has a consistent
+// copy logs all passes before it applies any. If either side crashes, the receiver
+// therefore has either the old or the new consistent state. rsync provides neither
+// property.
 package mirror
 
 import (

@@ -1,5 +1,5 @@
-// Package service is how a machine's disks are reached from outside: by the leader
-// and by clients as the gRPC service Disks, by other machines with a ticket.
+// Package service exposes a node's disks. The leader and clients use the gRPC service
+// Disks. Other nodes transfer data over HTTP, authorized by a ticket.
 package service
 
 import (

@@ -1,6 +1,7 @@
-// Package tree reads and writes the files of a volume with all that belongs to them:
-// owners, rights, times, links, holes and extended attributes. A pod may change the
-// files meanwhile, so no path is followed through a symbolic link or out of the root.
+// Package tree reads and writes the files of a volume with all their metadata: owners,
+// permissions, timestamps, links, holes and extended attributes. A pod may modify the
+// files concurrently, so paths are never resolved through a symbolic link or outside
+// the root.
 package tree
 
 import (

@@ -1,10 +1,9 @@
-// Package daemon is the keeper: it moves what containers print from their
-// FIFOs to their log files. See package keeper for who starts it and how it is
-// spoken to.
+// Package daemon implements the keeper, which copies container output from FIFOs to log
+// files. Package keeper describes its lifecycle and protocol.
 //
-// Killed at any moment, it loses nothing and writes nothing twice: journal.go
-// says how. The bytes in the FIFOs are kept by those who hold them open,
-// containerd's shims and the agent.
+// The keeper can be killed at any time without losing or duplicating output; journal.go
+// explains how. Unread output stays in the FIFOs, because the shims and the agent hold
+// them open.
 package daemon
 
 import (

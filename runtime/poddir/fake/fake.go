@@ -1,4 +1,4 @@
-// Package fake keeps in memory what package poddir keeps in files.
+// Package fake is an in-memory replacement for package poddir, for tests.
 package fake
 
 import (

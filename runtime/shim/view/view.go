@@ -1,9 +1,10 @@
-// Package view lets a program see no more of the machine's mounts than it needs. runc reads and
-// copies all that it sees, several times for each start, and each pod adds six.
+// Package view runs a program with only the host mounts that it needs. runc reads and
+// copies all visible mounts several times for each container start, and each pod adds
+// six mounts.
 //
-// A view is a mount namespace with an empty root, into which some of the machine's paths
-// are bound where they are. It begins as a copy of a blank one: to copy the machine's
-// own would cost what is to be saved.
+// A view is a mount namespace with an empty root, in which selected host paths are
+// bind-mounted at their usual locations. It is cloned from a blank namespace, because
+// cloning the host's namespace would incur the cost that views avoid.
 package view
 
 import (

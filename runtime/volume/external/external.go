@@ -1,5 +1,5 @@
-// Package external has the volumes of other storage systems mounted: it keeps the
-// process of package mounter running, from the first pod on that needs it.
+// Package external mounts the volumes of external storage systems. It starts the
+// mounter process (package mounter) when the first pod needs it, and keeps it running.
 package external
 
 import (

@@ -1,5 +1,5 @@
-// Package fake has in memory the volumes that package volume has on disk, with the
-// same files.
+// Package fake is an in-memory replacement for package volume, for tests. Its volumes
+// contain the same files.
 package fake
 
 import (

@@ -1,9 +1,9 @@
-// Package mounter is kubelet's own volume manager, with its plugins for CSI, NFS, iSCSI,
-// hostPath and local volumes and its registry of CSI drivers.
+// Package mounter runs the kubelet's volume manager, with its plugins for CSI, NFS,
+// iSCSI, hostPath and local volumes, and its CSI driver registration.
 //
-// It runs in a process of its own, on the machines that need it (package external): it
-// polls, it ends the process when the API refuses it, and its CSI plugin keeps variables
-// that the attach controller of a leader would write over.
+// It runs as a separate process, and only on nodes that need it (see package external),
+// for three reasons: it polls, it exits the process when the API rejects it, and its
+// CSI plugin has global variables that the leader's attach controller would overwrite.
 package mounter
 
 import (

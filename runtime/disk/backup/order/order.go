@@ -1,6 +1,7 @@
-// Package order is what the agent and troupe-backup say to each other, in lines of
-// JSON: an Order on standard input, Reports on standard output. The program is one of
-// its own because its memory, some hundred MiB, is to go when a backup ends.
+// Package order defines the protocol between the agent and troupe-backup. It uses JSON
+// lines: an [Order] on standard input, and [Report] values on standard output.
+// troupe-backup is a separate process so that its memory, several hundred MiB, is
+// released when a backup finishes.
 package order
 
 import (

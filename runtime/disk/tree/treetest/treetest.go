@@ -1,4 +1,5 @@
-// Package treetest changes folders at random and compares them, without package tree.
+// Package treetest makes random changes to directories and compares directories, for
+// tests. It is independent of package tree.
 package treetest
 
 import (
