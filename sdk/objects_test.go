@@ -278,8 +278,8 @@ func TestRefusals(t *testing.T) {
 			_, err := sdk.For[*corev1.ReplicationController](c).Namespace("default").Patch(ctx, "a", types.MergePatchType, []byte(`{}`), metav1.PatchOptions{}, "scale")
 			return err
 		}, nil, "use UpdateScale", nil},
-		"get nothing":    {func() error { _, err := maps.Get(ctx, "", metav1.GetOptions{}); return err }, nil, "get ConfigMap: it has no name", nil},
-		"delete nothing": {func() error { return maps.Delete(ctx, "", metav1.DeleteOptions{}) }, nil, "delete ConfigMap: it has no name", nil},
+		"get nothing":    {func() error { _, err := maps.Get(ctx, "", metav1.GetOptions{}); return err }, nil, "get ConfigMap: the name is empty", nil},
+		"delete nothing": {func() error { return maps.Delete(ctx, "", metav1.DeleteOptions{}) }, nil, "delete ConfigMap: the name is empty", nil},
 		"a patch that is none": {func() error {
 			_, err := maps.Patch(ctx, "a", types.MergePatchType, []byte(`{`), metav1.PatchOptions{})
 			return err

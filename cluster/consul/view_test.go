@@ -220,8 +220,8 @@ func TestWhatAnOperatorMustKnow(t *testing.T) {
 	v := newView(machine(1), ttl, nil)
 	got := update(v, begin, append(machines(1, 2, 3), foreign, namesake), "")
 	want := []string{
-		`another cluster of this name is in Consul: c2, with node n4 at 10.0.0.4:7421; its machines are ignored: give one of the two another name (--cluster)`,
-		`two machines call themselves "n2": m2 at 10.0.0.2:7421, and m5 at 10.0.0.5:7421, which is ignored: give one of the two another name (--name)`,
+		`another cluster with the same name is registered in Consul: c2, with node n4 at 10.0.0.4:7421; its nodes are ignored: rename one of the two clusters (--cluster)`,
+		`two nodes have the name "n2": m2 at 10.0.0.2:7421, and m5 at 10.0.0.5:7421, which is ignored: rename one of the two nodes (--name)`,
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
@@ -258,10 +258,10 @@ func TestWhereThisMachineStands(t *testing.T) {
 func TestConfigurationsThatCannotBe(t *testing.T) {
 	self := machine(1).Member
 	for says, c := range map[string]Config{
-		"no name":              {Address: "127.0.0.1", Self: self},
-		"no address of Consul": {Name: "x", Self: self},
-		"read Consul's token":  {Name: "x", Address: "127.0.0.1", Self: self, TokenFile: filepath.Join(t.TempDir(), "none")},
-		"machine id":           {Name: "x", Address: "127.0.0.1"},
+		"name is empty":         {Address: "127.0.0.1", Self: self},
+		"no Consul address":     {Name: "x", Self: self},
+		"read the Consul token": {Name: "x", Address: "127.0.0.1", Self: self, TokenFile: filepath.Join(t.TempDir(), "none")},
+		"machine ID":            {Name: "x", Address: "127.0.0.1"},
 	} {
 		if _, err := New(c); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%v, want %q", err, says)

@@ -126,14 +126,14 @@ func TestBadCommitsAreErrors(t *testing.T) {
 	}
 	name := &messages.ObjectKey{Resource: "pods", Namespace: "default", Name: "a"}
 	for says, m := range map[string]*messages.CommitChanges{
-		"it has no id":          {},
-		"no such operation: 77": {Id: "1", Changes: []*messages.ObjectChange{{Kind: 77, Key: name}}},
-		`no such kind: "gods"`:  {Id: "1", Changes: []*messages.ObjectChange{{Kind: 4, Key: &messages.ObjectKey{Resource: "gods"}}}},
-		`no such kind: ""`:      {Id: "1", Changes: []*messages.ObjectChange{{Kind: 4}}},
-		"wanted: true":          {Id: "1", Changes: []*messages.ObjectChange{{Kind: 1, Key: name}}},
-		"wanted: false":         {Id: "1", Changes: []*messages.ObjectChange{{Kind: 4, Key: name, Object: object}}},
+		"missing ID":            {},
+		"unknown operation 77":  {Id: "1", Changes: []*messages.ObjectChange{{Kind: 77, Key: name}}},
+		`unknown kind "gods"`:   {Id: "1", Changes: []*messages.ObjectChange{{Kind: 4, Key: &messages.ObjectKey{Resource: "gods"}}}},
+		`unknown kind ""`:       {Id: "1", Changes: []*messages.ObjectChange{{Kind: 4}}},
+		"expected: true":        {Id: "1", Changes: []*messages.ObjectChange{{Kind: 1, Key: name}}},
+		"expected: false":       {Id: "1", Changes: []*messages.ObjectChange{{Kind: 4, Key: name, Object: object}}},
 		"decode pods/default/a": {Id: "1", Changes: []*messages.ObjectChange{{Kind: 1, Key: name, Object: []byte("nonsense")}}},
-		"the object is pods/default/a, the key pods/default/b": {Id: "1", Changes: []*messages.ObjectChange{{
+		"object pods/default/a does not match key pods/default/b": {Id: "1", Changes: []*messages.ObjectChange{{
 			Kind: 1, Key: &messages.ObjectKey{Resource: "pods", Namespace: "default", Name: "b"}, Object: object,
 		}}},
 	} {

@@ -631,7 +631,7 @@ func TestAMachineThatWasRemovedHoldsNothing(t *testing.T) {
 	s.removed.Store(true)
 	h.remove(n1) // its pods are not gone yet
 	s.hub.Publish(h.state)
-	eventually(t, "the machine is cut off", func() bool { return strings.Contains(m.log.String(), "machine n1 was removed") })
+	eventually(t, "the machine is cut off", func() bool { return strings.Contains(m.log.String(), "node n1 was removed") })
 	h.set(secret("token", "2"))
 	s.hub.Publish(h.state)
 	empty := func(m *machine) {
@@ -978,7 +978,7 @@ func TestADamagedCheckpointWaitsForAServer(t *testing.T) {
 			if settled == c.bad {
 				t.Errorf("settled: %v", settled)
 			}
-			if c.bad && (!strings.Contains(alone.log.String(), "of no use") || alone.Hub().Snapshot().Len() != 0) {
+			if c.bad && (!strings.Contains(alone.log.String(), "is unusable") || alone.Hub().Snapshot().Len() != 0) {
 				t.Errorf("it says %s", alone.log)
 			}
 			if _, ok := alone.Hub().Get(api.KeyOf(reading("a", "", 0))); ok != settled {

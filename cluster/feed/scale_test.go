@@ -136,13 +136,13 @@ func TestAMachineThatTakesNothingIsCutOff(t *testing.T) {
 		publish(h, s)
 	}
 	m.reaches(h, "n1") // nobody waits for n2
-	eventually(t, "it is cut off", func() bool { return strings.Contains(s.log.String(), "cut off\" node=n2") })
+	eventually(t, "it is cut off", func() bool { return strings.Contains(s.log.String(), "not reading its feed\" node=n2") })
 	for {
 		_, err := stuck.Recv()
 		if err == nil {
 			continue
 		}
-		if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "took nothing") {
+		if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "has not read its feed") {
 			t.Errorf("it is told %v", err)
 		}
 		break

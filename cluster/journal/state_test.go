@@ -405,7 +405,7 @@ func TestADamagedSnapshotIsFound(t *testing.T) {
 }
 
 func TestEntriesHaveAVersionAndALimit(t *testing.T) {
-	if _, err := DecodeEntry([]byte{2}); err == nil || !strings.Contains(err.Error(), "newer") {
+	if _, err := DecodeEntry([]byte{2}); err == nil || !strings.Contains(err.Error(), "upgrade the agent") {
 		t.Errorf("of a newer agent: got %v", err)
 	}
 	if _, err := DecodeEntry(nil); err == nil {

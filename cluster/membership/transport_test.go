@@ -69,17 +69,17 @@ func TestAnEnvelopeToTheGatePasses(t *testing.T) {
 func TestNothingElseDoes(t *testing.T) {
 	good := envelopeBytes(t, "")
 	for says, in := range map[string]*remote.RemoteMessage{
-		"no envelope":         one("actor.Stop", gatePath, nil, 0),
-		"not the gate":        one(envelopeType, "control/registry", good, 0),
-		"serializer 1":        one(envelopeType, gatePath, good, 1),
-		"proto":               one(envelopeType, gatePath, []byte("nonsense"), 0),
-		"something else than": {MessageType: &remote.RemoteMessage_ConnectRequest{ConnectRequest: &remote.ConnectRequest{}}},
-		"Disconnect":          {MessageType: &remote.RemoteMessage_DisconnectRequest{}},
-		"a <nil>":             {},
-		"an envelope to some": {MessageType: &remote.RemoteMessage_MessageBatch{MessageBatch: &remote.MessageBatch{
+		"not an envelope":             one("actor.Stop", gatePath, nil, 0),
+		"not addressed to the gate":   one(envelopeType, "control/registry", good, 0),
+		"serializer 1":                one(envelopeType, gatePath, good, 1),
+		"proto":                       one(envelopeType, gatePath, []byte("nonsense"), 0),
+		"unsupported connection type": {MessageType: &remote.RemoteMessage_ConnectRequest{ConnectRequest: &remote.ConnectRequest{}}},
+		"Disconnect":                  {MessageType: &remote.RemoteMessage_DisconnectRequest{}},
+		"a <nil>":                     {},
+		"envelope is not addressed": {MessageType: &remote.RemoteMessage_MessageBatch{MessageBatch: &remote.MessageBatch{
 			TypeNames: []string{envelopeType}, Envelopes: []*remote.MessageEnvelope{{Target: 7, MessageData: good}},
 		}}},
-		"that is no envelope": {MessageType: &remote.RemoteMessage_MessageBatch{MessageBatch: &remote.MessageBatch{
+		"message is not an envelope": {MessageType: &remote.RemoteMessage_MessageBatch{MessageBatch: &remote.MessageBatch{
 			Targets: []*actor.PID{own}, Envelopes: []*remote.MessageEnvelope{{TypeId: -1, MessageData: good}},
 		}}},
 	} {

@@ -65,7 +65,7 @@ func TestAnOutcomeThatStaysUnknownIsSaidToBe(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		_, err := d.write(ctx, "create", change)
-		want := "create configmaps/default/a: whether it was written is not known; look, or send it again with the same Idempotency-Key"
+		want := "create configmaps/default/a: the outcome of the write is unknown; check the object, or retry with the same Idempotency-Key"
 		if !apierrors.IsTimeout(err) || err.(apierrors.APIStatus).Status().Message != "Timeout: "+want {
 			t.Errorf("got %v", err)
 		}

@@ -493,7 +493,7 @@ func TestWhenNobodyKnows(t *testing.T) {
 	if m := ask(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
 		t.Error(m)
 	}
-	eventually(t, "somebody is told", func() bool { return log.has("cannot be resolved") })
+	eventually(t, "somebody is told", func() bool { return log.has("cannot resolve names") })
 }
 
 // The same question of many clients is one question.
@@ -581,7 +581,7 @@ func TestALoopEnds(t *testing.T) {
 	if m := ask(t, "udp", addr.String(), query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
 		t.Error(m)
 	}
-	if !log.has("forwards to the cluster's DNS") || !log.has(loop.addr) {
+	if !log.has("DNS forwarding loop") || !log.has(loop.addr) {
 		t.Error("nobody is told")
 	}
 	// It is asked once, and for one name made up; what comes now does not reach it.
@@ -622,7 +622,7 @@ func TestAPortThatIsTakenIsTriedAgain(t *testing.T) {
 			}
 			log := &lines{}
 			start(t, Config{Addr: addr, Log: slog.New(slog.NewTextHandler(log, nil))})
-			eventually(t, "a word about it", func() bool { return log.has("another program has the port") && log.has(addr.String()) })
+			eventually(t, "a word about it", func() bool { return log.has("another program is listening on this port") && log.has(addr.String()) })
 			held.Close()
 			for _, network := range []string{"udp", "tcp"} {
 				if m := ask(t, network, addr.String(), query("web.default.svc.cluster.local.", dns.TypeA)); len(addresses(m)) != 1 {
@@ -643,7 +643,7 @@ func TestAPanicEndsNothingElse(t *testing.T) {
 	if m := ask(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
 		t.Error(m)
 	}
-	if !log.has("could not be answered") {
+	if !log.has("panic while answering") {
 		t.Error("nobody is told")
 	}
 	if m := ask(t, "udp", addr, query("web.default.svc.cluster.local.", dns.TypeA)); len(addresses(m)) != 1 {
@@ -695,7 +695,7 @@ func TestQuestionsAreCounted(t *testing.T) {
 		s.ServeDNS(nowhere{}, query("web.default.svc.cluster.local.", dns.TypeA))
 	}
 	s.ServeDNS(nowhere{}, query("none.default.svc.cluster.local.", dns.TypeSRV))
-	want := `# HELP coredns_dns_responses_total DNS answers, by code. Zone is cluster for names of the cluster, and . for those that other resolvers know.
+	want := `# HELP coredns_dns_responses_total DNS responses, by response code. The zone is cluster for cluster names, and . for names forwarded to upstream resolvers.
 # TYPE coredns_dns_responses_total counter
 coredns_dns_responses_total{rcode="NOERROR",zone="."} 0
 coredns_dns_responses_total{rcode="NOERROR",zone="cluster"} 17

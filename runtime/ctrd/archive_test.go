@@ -140,9 +140,9 @@ func TestAnArchiveThatMeansHarm(t *testing.T) {
 		"more than there is room": {
 			[]file{{header: tar.Header{Name: "l/layer.tar", Size: 1 << 20}}},
 			roomSpared + 1000,
-			`"l/layer.tar" has 1048576 bytes, and the disk has room for 1000: free some, "troupe image rm" does`,
+			`"l/layer.tar" has 1048576 bytes, but only 1000 are available on the disk: free disk space, for example with "troupe image rm"`,
 		},
-		"a disk that is full": {[]file{{header: tar.Header{Name: "l", Size: 1}}}, 0, "has room for 0"},
+		"a disk that is full": {[]file{{header: tar.Header{Name: "l", Size: 1}}}, 0, "only 0 are available"},
 	} {
 		within := checked(io.NopCloser(bytes.NewReader(tarOf(t, c.files...))), func() (int64, error) { return c.room, nil })
 		_, err := io.Copy(io.Discard, within)

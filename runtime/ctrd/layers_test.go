@@ -92,7 +92,7 @@ func TestLayersAreUnpackedSideBySide(t *testing.T) {
 	if got := m.output(t, s); strings.TrimSpace(got) != want {
 		t.Errorf("the container sees\n%s\nwant\n%s", got, want)
 	}
-	if said, _ := os.ReadFile(log.Name()); bytes.Count(said, []byte("unpacked by containerd")) != 1 {
+	if said, _ := os.ReadFile(log.Name()); bytes.Count(said, []byte("falling back to containerd")) != 1 {
 		t.Errorf("one layer needs those below:\n%s", said)
 	}
 	left, err := exec.CommandContext(t.Context(), "ctr", "-a", m.config.Address, "-n", m.config.Namespace, "snapshots", "ls").CombinedOutput()

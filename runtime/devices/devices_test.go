@@ -114,7 +114,7 @@ func TestWhoGetsWhich(t *testing.T) {
 	p.Close()
 
 	p = open(t, dir)
-	gets("p", "two", 1, "start it again")
+	gets("p", "two", 1, "restart the plugin")
 	theirs.start(t, p, dir)
 	gets("q", "one", 1, "=a")
 	gets("p", "two", 1, "=b")
@@ -129,8 +129,8 @@ func TestWhoIsRefused(t *testing.T) {
 	p := open(t, t.TempDir())
 	for want, r := range map[string]*pluginapi.RegisterRequest{
 		"use v1beta1":         {Version: "v0", ResourceName: cards, Endpoint: "e"},
-		"name it DOMAIN/NAME": {Version: pluginapi.Version, ResourceName: "cpu", Endpoint: "e"},
-		"a socket within":     {Version: pluginapi.Version, ResourceName: cards, Endpoint: "../e"},
+		"must be DOMAIN/NAME": {Version: pluginapi.Version, ResourceName: "cpu", Endpoint: "e"},
+		"must be a socket in": {Version: pluginapi.Version, ResourceName: cards, Endpoint: "../e"},
 	} {
 		if _, err := p.Register(t.Context(), r); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: %v", r, err)

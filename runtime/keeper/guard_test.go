@@ -185,7 +185,7 @@ func TestAnAgentThatIsKilledIsStartedAgain(t *testing.T) {
 	said := len(g.read("keeper.log"))
 	g.kill(old)
 	g.until("another keeper guards it", func() bool {
-		return strings.Contains(g.read("keeper.log")[said:], fmt.Sprintf("\"agent is guarded\" pid=%d\n", second))
+		return strings.Contains(g.read("keeper.log")[said:], fmt.Sprintf("\"supervising the agent\" pid=%d\n", second))
 	})
 	g.kill(second)
 	third := g.await(second)
@@ -195,7 +195,7 @@ func TestAnAgentThatIsKilledIsStartedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.kill(third)
-	g.until("the keeper saw its end", func() bool { return strings.Contains(g.read("keeper.log"), "agent has ended in order") })
+	g.until("the keeper saw its end", func() bool { return strings.Contains(g.read("keeper.log"), "the agent shut down cleanly") })
 	if n := len(g.read("starts")); n != 3 {
 		t.Errorf("started %d times, want 3", n)
 	}
@@ -240,7 +240,7 @@ func TestAKeeperThatWasThereGuardsToo(t *testing.T) {
 	}
 	link()
 	g.until("the keeper that was there guards the agent", func() bool {
-		return strings.Contains(g.read("keeper.log")[said:], fmt.Sprintf("\"agent is guarded\" pid=%d\n", a.PID))
+		return strings.Contains(g.read("keeper.log")[said:], fmt.Sprintf("\"supervising the agent\" pid=%d\n", a.PID))
 	})
 }
 

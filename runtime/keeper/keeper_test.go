@@ -609,7 +609,7 @@ func TestRequests(t *testing.T) {
 	}
 	other := l
 	other.Path = filepath.Join(dir, "elsewhere")
-	if err := c.Follow(t.Context(), other); err == nil || !strings.Contains(err.Error(), "followed already") {
+	if err := c.Follow(t.Context(), other); err == nil || !strings.Contains(err.Error(), "already being collected") {
 		t.Errorf("following it to another file: %v", err)
 	}
 	for _, bad := range []keeper.Log{
@@ -718,7 +718,7 @@ func TestAttached(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	if err := c.Attach(t.Context(), "nobody"); err == nil || !strings.Contains(err.Error(), "container nobody is not followed") {
+	if err := c.Attach(t.Context(), "nobody"); err == nil || !strings.Contains(err.Error(), "the output of container nobody is not being collected") {
 		t.Errorf("attach to nobody: %v", err)
 	}
 }

@@ -73,7 +73,9 @@ func TestWhoConnectsWhileTheAgentIsAwayWaits(t *testing.T) {
 	}
 	said := len(g.read("keeper.log"))
 	g.kill(old)
-	g.until("another keeper holds them", func() bool { return strings.Contains(g.read("keeper.log")[said:], "sockets are held") })
+	g.until("another keeper holds them", func() bool {
+		return strings.Contains(g.read("keeper.log")[said:], "holding the agent's listening sockets")
+	})
 	g.whoAnswers()
 	g.kill(pid)
 	g.gone(pid)
@@ -190,8 +192,8 @@ func TestAMachineThatIsSwitchedOff(t *testing.T) {
 		_, err := keeperPID(g.dir)
 		log := g.read("keeper.log")
 		// One that the agent was starting while it ended was never told of it.
-		untold := strings.LastIndex(log, "keeper runs") > strings.LastIndex(log, "agent is guarded")
-		return err != nil || untold || strings.Contains(log, "agent has ended in order")
+		untold := strings.LastIndex(log, "keeper started") > strings.LastIndex(log, "supervising the agent")
+		return err != nil || untold || strings.Contains(log, "the agent shut down cleanly")
 	})
 	if n := len(g.read("starts")); n != 1 {
 		t.Errorf("started %d times, want once", n)

@@ -54,7 +54,7 @@ func TestAllPackingsGiveTheSame(t *testing.T) {
 
 func TestALayerDoesNotFillTheMemory(t *testing.T) {
 	long := tarOf(t, tar.Header{Name: "folder/", PAXRecords: map[string]string{"comment": strings.Repeat("x", 1e6)}}, 70)
-	if _, err := unpack(t.Context(), t.TempDir(), bytes.NewReader(long)); err == nil || !strings.Contains(err.Error(), "too many names") {
+	if _, err := unpack(t.Context(), t.TempDir(), bytes.NewReader(long)); err == nil || !strings.Contains(err.Error(), "too many entries") {
 		t.Error(err)
 	}
 }

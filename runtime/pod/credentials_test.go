@@ -50,10 +50,10 @@ func TestSecretsGoBeforeTheMachinesKeys(t *testing.T) {
 
 func TestAFileOfKeysIsWrongAsAWhole(t *testing.T) {
 	for text, want := range map[string]string{
-		``:                                     "no docker config.json",
-		`[1]`:                                  "no docker config.json",
-		`{"auths": {"a.test": {"auth": "!"}}}`: "no docker config.json",
-		`{"auths": {"a.test": {}, "b.test": {"username": "b"}, "c.test": {"auth": "YTpi"}}}`: `no name and password for ["a.test" "b.test"]`,
+		``:                                     "not a valid Docker config.json",
+		`[1]`:                                  "not a valid Docker config.json",
+		`{"auths": {"a.test": {"auth": "!"}}}`: "not a valid Docker config.json",
+		`{"auths": {"a.test": {}, "b.test": {"username": "b"}, "c.test": {"auth": "YTpi"}}}`: `no username and password for ["a.test" "b.test"]`,
 	} {
 		if _, err := pod.ParseKeyring([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", text, err)

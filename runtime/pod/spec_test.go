@@ -140,7 +140,7 @@ func TestSandboxSpec(t *testing.T) {
 		t.Error("the machine's own configuration was changed")
 	}
 	p.Spec.Subdomain, p.Spec.SetHostnameAsFQDN = "db", &yes
-	if _, err = SandboxSpec(p, m); err == nil || !strings.Contains(err.Error(), "Linux takes 64") {
+	if _, err = SandboxSpec(p, m); err == nil || !strings.Contains(err.Error(), "the Linux limit is 64") {
 		t.Errorf("a long whole name: %v", err)
 	}
 	p.Spec.Hostname = "db-0"

@@ -15,7 +15,7 @@ func TestItSaysWhatItIs(t *testing.T) {
 	if err := Run([]string{"-info"}, &out); err != nil || proto.Unmarshal(out.Bytes(), &info) != nil || info.GetName() != "io.containerd.troupe.v2" {
 		t.Errorf("to containerd: %q, %v", out.Bytes(), err)
 	}
-	if err := Run(nil, &out); err == nil || !strings.Contains(err.Error(), "containerd starts this program") {
+	if err := Run(nil, &out); err == nil || !strings.Contains(err.Error(), "meant to be started by containerd") {
 		t.Errorf("to who calls it by hand: %v", err)
 	}
 }

@@ -279,7 +279,7 @@ func TestWhatFilesLack(t *testing.T) {
 		`configmap "none" not found`:                     configMapVolume("v", "none", 0o644),
 		`secret "none" not found`:                        secretVolume("v", "none", 0o644),
 		"references non-existent secret key: b":          secretVolume("v", "key", 0o644, corev1.KeyToPath{Key: "b", Path: "b"}),
-		"this kind of projected source is not supported": projected(bundle),
+		"this type of projected source is not supported": projected(bundle),
 		`[configmap "one" not found, secret "two" not found]`: projected(
 			corev1.VolumeProjection{ConfigMap: &corev1.ConfigMapProjection{LocalObjectReference: named("one")}},
 			corev1.VolumeProjection{Secret: &corev1.SecretProjection{LocalObjectReference: named("two")}}),

@@ -235,7 +235,7 @@ func TestHostPath(t *testing.T) {
 		{at("none"), corev1.HostPathFile, "is not a file"},
 		{at("dir"), corev1.HostPathFile, "is not a file"},
 		{at("newfile"), corev1.HostPathFileOrCreate, ""},
-		{at("no/dir/file"), corev1.HostPathFileOrCreate, "no such file or directory: FileOrCreate does not make the directory"},
+		{at("no/dir/file"), corev1.HostPathFileOrCreate, "no such file or directory: FileOrCreate does not create the parent directory"},
 		{at("dir"), corev1.HostPathFileOrCreate, "is not a file"},
 		{socket, corev1.HostPathSocket, ""},
 		{at("file"), corev1.HostPathSocket, "is not a socket file"},
@@ -266,15 +266,15 @@ func TestWhatCannotBe(t *testing.T) {
 	bad, enabled := corev1.MountPropagationMode("Some"), corev1.RecursiveReadOnlyEnabled
 	disk := []corev1.Volume{empty("d", corev1.EmptyDirVolumeSource{})}
 	for want, p := range map[string]*corev1.Pod{
-		"this kind of volume is not supported: use a persistentVolumeClaim": aPod([]corev1.Volume{{Name: "s", VolumeSource: corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{}}}}),
-		"no kind of volume is given":                                        aPod([]corev1.Volume{{Name: "s"}}),
-		`medium "HugePages" is not supported`:                               aPod([]corev1.Volume{empty("h", corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumHugePages})}),
-		`mount /x of container "c": the pod has`:                            aPod(nil, corev1.VolumeMount{Name: "d", MountPath: "/x"}),
-		`invalid mountPropagation "Some"`:                                   aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", MountPropagation: &bad}),
-		"recursiveReadOnly: Enabled is not supported":                       aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", RecursiveReadOnly: &enabled}),
-		`must not contain ".."`:                                             aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPath: "a/../b"}),
-		"must not be an absolute path":                                      aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPath: "/a"}),
-		"no value for NONE":                                                 aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPathExpr: "$(NONE)"}),
+		"this volume type is not supported: use a persistentVolumeClaim": aPod([]corev1.Volume{{Name: "s", VolumeSource: corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{}}}}),
+		"no volume source is specified":                                  aPod([]corev1.Volume{{Name: "s"}}),
+		`medium "HugePages" is not supported`:                            aPod([]corev1.Volume{empty("h", corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumHugePages})}),
+		`mount /x of container "c": the pod has`:                         aPod(nil, corev1.VolumeMount{Name: "d", MountPath: "/x"}),
+		`invalid mountPropagation "Some"`:                                aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", MountPropagation: &bad}),
+		"recursiveReadOnly: Enabled is not supported":                    aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", RecursiveReadOnly: &enabled}),
+		`must not contain ".."`:                                          aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPath: "a/../b"}),
+		"must not be an absolute path":                                   aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPath: "/a"}),
+		"no value for NONE":                                              aPod(disk, corev1.VolumeMount{Name: "d", MountPath: "/x", SubPathExpr: "$(NONE)"}),
 	} {
 		if _, err := v.Setup(t.Context(), p, api.Sources{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
@@ -318,7 +318,7 @@ func TestASubPathOfWhatThePodSaysOfItself(t *testing.T) {
 			Name: name, ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{APIVersion: "v1", FieldPath: field}},
 		})
 	}
-	if _, err := v.Setup(t.Context(), p, api.Sources{}); err == nil || !strings.Contains(err.Error(), "no value for IP") || !strings.Contains(err.Error(), "no address yet") {
+	if _, err := v.Setup(t.Context(), p, api.Sources{}); err == nil || !strings.Contains(err.Error(), "no value for IP") || !strings.Contains(err.Error(), "no IP address yet") {
 		t.Errorf("before it has an address: %v", err)
 	}
 	p.Status.PodIP = "10.0.0.7"

@@ -867,10 +867,10 @@ func TestServersAreJudgedWithTheQuorumInMind(t *testing.T) {
 	others := c.followers(l)
 	mustSay(t, c.remove("nobody"), "the servers are")
 	c.kill(others[0])
-	mustSay(t, c.remove(others[1].ID()), "no majority is left")
+	mustSay(t, c.remove(others[1].ID()), "quorum would be lost")
 	must(t, c.remove(others[0].ID()))
 	must(t, c.remove(others[1].ID()))
-	mustSay(t, c.remove(l.ID()), "the only one that votes")
+	mustSay(t, c.remove(l.ID()), "the only voter")
 	c.write("a", "1")
 }
 
@@ -879,9 +879,9 @@ func TestAServerIsNotTakenForAnother(t *testing.T) {
 	c := newCluster(t, nil)
 	c.start(3)
 	follower := c.followers(c.leader())[0]
-	mustSay(t, c.join("", follower.address), "takes an id")
+	mustSay(t, c.join("", follower.address), "an ID and an address are required")
 	mustSay(t, c.join("other", follower.address), "this is server "+follower.ID())
-	mustSay(t, c.join("other", "127.0.0.1:1"), "does not answer")
+	mustSay(t, c.join("other", "127.0.0.1:1"), "unreachable at that address")
 
 	// A directory that was copied.
 	twin := c.server()
@@ -891,7 +891,7 @@ func TestAServerIsNotTakenForAnother(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(twin.dir, "ballot"), ballot, 0o600))
 	c.change = func(o *Options) { o.HasPeers = true }
 	must(t, c.open(twin, true))
-	mustSay(t, c.join(twin.ID(), twin.address), "two servers have one id")
+	mustSay(t, c.join(twin.ID(), twin.address), "two servers have the same ID")
 	c.kill(twin)
 
 	// A directory of another cluster, and a server of one that calls itself the same.
@@ -907,7 +907,7 @@ func TestAServerIsNotTakenForAnother(t *testing.T) {
 	mustSay(t, c.join(named.ID(), named.address), `of cluster "other"`)
 	// It was to join: it does not make a cluster of its own.
 	other.kill(named)
-	mustSay(t, other.open(named, false), "has not been added")
+	mustSay(t, other.open(named, false), "was never added")
 }
 
 // A server at an address that was another's is not taken for that one, and

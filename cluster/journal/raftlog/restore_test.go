@@ -145,7 +145,7 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 	survivor, others := c.all()[1], c.all()[:1]
 	others = append(others, c.all()[2])
 	empty := c.server()
-	mustSay(t, Recover(Options{Dir: empty.dir, Decode: suite.Decode, Log: c.log}), "no journal in it")
+	mustSay(t, Recover(Options{Dir: empty.dir, Decode: suite.Decode, Log: c.log}), "contains no journal")
 	must(t, Recover(Options{Dir: survivor.dir, Address: survivor.address, Decode: suite.Decode, Log: c.log}))
 	must(t, c.open(survivor, false))
 	mustSay(t, Recover(Options{Dir: survivor.dir, Decode: suite.Decode, Log: c.log}), "in use by another agent")

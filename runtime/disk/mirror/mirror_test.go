@@ -157,7 +157,7 @@ func TestTheReceiverSaysWhyItRefuses(t *testing.T) {
 	whole := treetest.Describe(t, p.from)
 	must(t, os.WriteFile(filepath.Join(p.from, "file"), bytes.Repeat([]byte("x"), 8<<20), 0o600))
 	p.sender.Idle = false
-	for want, spare := range map[string]int64{"no room": 1 << 40, "is not given up": 0} {
+	for want, spare := range map[string]int64{"not enough space": 1 << 40, "refusing to replace a consistent copy": 0} {
 		p.receiver.Scratch.Spare = spare
 		if err := p.copy(unbroken); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v; want %q", err, want)
