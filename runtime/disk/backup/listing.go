@@ -92,7 +92,7 @@ func (it *item) read(ctx context.Context, r repo.Repository, to func(data []byte
 	return nil
 }
 
-func readListing(ctx context.Context, r repo.Repository, root *snapshot.DirEntry) (items []item, err error) {
+func readListing(ctx context.Context, r repo.Repository, root *snapshot.DirEntry) ([]item, error) {
 	file, err := snapshotfs.DirectoryEntry(r, root.ObjectID, nil).Child(ctx, listingFile)
 	if err != nil {
 		return nil, err
@@ -102,6 +102,10 @@ func readListing(ctx context.Context, r repo.Repository, root *snapshot.DirEntry
 		return nil, err
 	}
 	defer in.Close()
+	return decodeListing(in)
+}
+
+func decodeListing(in io.Reader) (items []item, err error) {
 	for decoder := gob.NewDecoder(bufio.NewReader(in)); ; {
 		var it item
 		switch err := decoder.Decode(&it); {

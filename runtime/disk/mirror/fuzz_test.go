@@ -1,0 +1,148 @@
+package mirror
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/gob"
+	"io"
+	"os"
+	"testing"
+
+	"github.com/zeebo/xxh3"
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
+)
+
+// hugeMessage is the start of a gob message that claims to have 4 GiB.
+var hugeMessage = []byte{0xfc, 0xff, 0xff, 0xff, 0xff}
+
+// encoded returns values as one gob stream. Each step is followed by its data.
+func encoded(f *testing.F, values ...any) []byte {
+	f.Helper()
+	var out bytes.Buffer
+	encoder := gob.NewEncoder(&out)
+	for _, v := range values {
+		if err := encoder.Encode(v); err != nil {
+			f.Fatal(err)
+		}
+		if s, ok := v.(step); ok && s.Length > 0 && s.Length <= block {
+			out.Write(bytes.Repeat([]byte("x"), s.Length))
+		}
+	}
+	return out.Bytes()
+}
+
+func ownEntry(path string, mode uint32) *tree.Entry {
+	return &tree.Entry{Path: path, Mode: mode, Size: 8, UID: uint32(os.Getuid()), GID: uint32(os.Getgid())}
+}
+
+func openConfined(t *testing.T) (*tree.Tree, string) {
+	t.Helper()
+	dir := treetest.Confined(t)
+	treetest.Populate(t, dir)
+	root, err := tree.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = root.Close() })
+	return root, dir
+}
+
+// recordedConn replays what a peer sent and discards the responses.
+type recordedConn struct{ io.Reader }
+
+func (recordedConn) Write(b []byte) (int, error) { return len(b), nil }
+func (recordedConn) Close() error                { return nil }
+
+// Whatever a sender transmits, the receiver writes only inside its tree, and changes a
+// consistent copy only after it has committed a complete transfer.
+func FuzzReceive(f *testing.F) {
+	add := func(passes ...[]byte) {
+		stream := append(encoded(f, greeting{Seed: 1}), bytes.Join(passes, nil)...)
+		f.Add(stream, false)
+		f.Add(stream, true)
+	}
+	end := encoded(f, step{Op: endWhole})
+	for _, path := range []string{"dir/new", "file", "../new", "to-dir/secret", "to-file"} {
+		e := ownEntry(path, unix.S_IFREG|0o644)
+		pass := encoded(f, step{Op: create, Entry: e}, step{Op: write, Length: 8}, step{Op: overwrite}, step{Op: finish, Entry: e}, step{Op: endPass})
+		add(pass, end)
+		add(pass) // the connection breaks
+		add(encoded(f, step{Op: remove, Entry: e}, step{Op: endWhole}))
+	}
+	add(encoded(f, step{Op: write, Length: 8}, step{Op: endWhole})) // no file is open
+	add(encoded(f, step{Op: write, Length: 1 << 40}))
+	add(encoded(f, step{Op: write, Length: -1}))
+	add(encoded(f, step{Op: create}))
+	add(encoded(f, step{Op: endRough}))
+	add(hugeMessage)
+	f.Fuzz(func(t *testing.T, stream []byte, consistent bool) {
+		root, dir := openConfined(t)
+		r := Receiver{Tree: root, Scratch: tree.Scratch{Dir: treetest.MemoryDir(t)}, Version: new("")}
+		if consistent {
+			if err := os.WriteFile(r.path(wholeFile), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		before := treetest.Describe(t, dir)
+		var err error
+		treetest.CheckAllocation(t, stream, func() { err = r.Receive(t.Context(), recordedConn{bytes.NewReader(stream)}) })
+		exists := func(name string) bool {
+			_, err := os.Stat(r.path(name))
+			return err == nil
+		}
+		switch {
+		case exists(incomingDir):
+			t.Errorf("uncommitted passes were left behind: %v", err)
+		case (err == nil) != (*r.Version != ""):
+			t.Errorf("the version is %q after the result %v", *r.Version, err)
+		case err == nil && exists(committedDir):
+			t.Error("a successful transfer was not applied")
+		case err != nil && consistent && !exists(committedDir):
+			if after := treetest.Describe(t, dir); after != before {
+				t.Errorf("a rejected transfer (%v) changed the copy from\n%sto\n%s", err, before, after)
+			}
+		}
+	})
+}
+
+// Whatever files a receiver claims to have, the sender leaves its tree unchanged and sends a
+// well-formed pass with no data from outside the tree.
+func FuzzSend(f *testing.F) {
+	root := file{Entry: *ownEntry(".", unix.S_IFDIR|0o755)}
+	for _, path := range []string{"file", "dir", "", "../outside/secret", "to-dir/secret", "to-file"} {
+		f.Add(encoded(f, answer{Files: 2}, root, file{*ownEntry(path, unix.S_IFREG|0o644), map[int64]xxh3.Uint128{0: {Lo: 1}, -block: {}}}))
+	}
+	f.Add(encoded(f, answer{Files: 1 << 40}, root))
+	f.Add(encoded(f, answer{Files: -1}))
+	f.Add(encoded(f, answer{Error: "rejected"}))
+	f.Add(hugeMessage)
+	f.Fuzz(func(t *testing.T, response []byte) {
+		root, dir := openConfined(t)
+		before := treetest.Describe(t, dir)
+		s := Sender{Tree: root, Memory: &Memory{}}
+		var err error
+		treetest.CheckAllocation(t, response, func() { err = s.greet(gob.NewDecoder(bytes.NewReader(response)), io.Discard) })
+		if err != nil {
+			return
+		}
+		var sent bytes.Buffer
+		if err := s.pass(t.Context(), &sent); err != nil {
+			t.Fatal(err)
+		}
+		end, err := readPass(bufio.NewReader(&sent), func(_ step, data []byte) error {
+			if string(data) == treetest.Secret {
+				t.Error("a file outside the tree was sent")
+			}
+			return nil
+		})
+		if end != endPass || err != nil {
+			t.Errorf("the pass ends with step %d: %v", end, err)
+		}
+		if after := treetest.Describe(t, dir); after != before {
+			t.Errorf("the source changed from\n%sto\n%s", before, after)
+		}
+	})
+}
