@@ -113,6 +113,8 @@ func decodeListing(in io.Reader) (items []item, err error) {
 			return items, nil
 		case err != nil:
 			return nil, err
+		case it.Entry.Size < 0:
+			return nil, fmt.Errorf("the backup's listing is damaged: file %q has size %d", it.Entry.Path, it.Entry.Size)
 		}
 		items = append(items, it)
 	}
