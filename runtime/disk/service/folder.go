@@ -41,6 +41,10 @@ func folder(dir string, root *messages.RepositoryRoot, prefix string) (http.Hand
 	room := tree.Scratch{Dir: dir, Spare: host.StorageLeast(int64(is.Blocks) * is.Bsize)}
 	files := &webdav.Handler{Prefix: prefix, FileSystem: durable{webdav.Dir(dir)}, LockSystem: webdav.NewMemLS()}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == "COPY" { // Kopia does not use it, and it would bypass the free space check
+			http.Error(w, "COPY is not supported", http.StatusMethodNotAllowed)
+			return
+		}
 		if r.Method == http.MethodPut && room.Room(max(r.ContentLength, 0)) != nil {
 			_, _ = io.Copy(io.Discard, r.Body) // so that the answer is heard
 			w.WriteHeader(http.StatusInsufficientStorage)
