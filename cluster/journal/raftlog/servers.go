@@ -125,7 +125,7 @@ func (j *Journal) addServer(ctx context.Context, id raft.ServerID, address raft.
 		return fmt.Errorf("server %s is already running at %s: two servers have the same ID, perhaps because a data directory was copied; stop the other server, or remove its journal directory and join it as a new server", id, there.Address)
 	}
 	if err := j.layer.who(string(id), string(address)); err != nil {
-		return fmt.Errorf("it is unreachable at that address: %w", err)
+		return fmt.Errorf("cannot connect to it: %w", err)
 	}
 	if tenant != nil {
 		// Another answers at its address: it is gone, or somewhere else.
