@@ -256,7 +256,7 @@ func TestRefusals(t *testing.T) {
 		"a version that is gone": {func() error {
 			_, err := pods.List(ctx, metav1.ListOptions{ResourceVersion: "1", ResourceVersionMatch: metav1.ResourceVersionMatchExact})
 			return err
-		}, sdk.ErrGone, "no longer kept", apierrors.IsResourceExpired},
+		}, sdk.ErrGone, "no longer available", apierrors.IsResourceExpired},
 		"an object too large": {func() error {
 			m := configMap("big")
 			m.Data["a"] = strings.Repeat("x", 3<<20)

@@ -85,9 +85,9 @@ fdb 0a:59:c6:33:64:03 dst 198.51.100.3 dev troupe.116
 			},
 			links: []pathset.Link{eth0}, want: toB, mtu: 1500,
 			unreached: map[string]string{
-				"w": "its pod CIDR 10.64.0.0/16 overlaps a's, 10.64.0.0/24",
-				"x": "its address 192.0.2.1 is a's too",
-				"z": "its pod CIDR 10.64.1.128/25 overlaps b's, 10.64.1.0/24",
+				"w": "its pod CIDR 10.64.0.0/16 overlaps that of node a, 10.64.0.0/24",
+				"x": "its address 192.0.2.1 is also the address of node a",
+				"z": "its pod CIDR 10.64.1.128/25 overlaps that of node b, 10.64.1.0/24",
 			},
 		},
 	} {

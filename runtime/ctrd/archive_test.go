@@ -132,10 +132,10 @@ func TestAnArchiveThatMeansHarm(t *testing.T) {
 		room  int64
 		want  string
 	}{
-		"too many files":         {many(entriesMax+1, file{header: tar.Header{Name: "x", Typeflag: tar.TypeSymlink}}), math.MaxInt64, "more than 20000 files"},
+		"too many files":         {many(entriesMax+1, file{header: tar.Header{Name: "x", Typeflag: tar.TypeSymlink}}), math.MaxInt64, "the limit of 20000 files"},
 		"names that fill memory": {many(5, file{header: tar.Header{Name: long, Typeflag: tar.TypeDir}}), math.MaxInt64, "bytes of file names"},
 		"links that do":          {many(5, file{header: tar.Header{Name: "x", Linkname: long, Typeflag: tar.TypeSymlink}}), math.MaxInt64, "bytes of file names"},
-		"a large manifest":       {[]file{{header: tar.Header{Name: "./manifest.json", Size: metadataMax + 1}}}, math.MaxInt64, "manifest.json has 4194305 bytes, at most 4194304 are read"},
+		"a large manifest":       {[]file{{header: tar.Header{Name: "./manifest.json", Size: metadataMax + 1}}}, math.MaxInt64, "manifest.json has 4194305 bytes, which exceeds the limit of 4194304"},
 		"a large index":          {[]file{{header: tar.Header{Name: "index.json", Size: metadataMax + 1}}}, math.MaxInt64, "index.json has"},
 		"more than there is room": {
 			[]file{{header: tar.Header{Name: "l/layer.tar", Size: 1 << 20}}},

@@ -80,14 +80,14 @@ func TestArchivesThatCannotBeUnpacked(t *testing.T) {
 	size := (int(header[0]) + 1) * 4
 	binary.LittleEndian.PutUint32(header[size-4:], crc32.ChecksumIEEE(header[:size-4]))
 	for want, data := range map[string][]byte{
-		"packed with lz4":  []byte("\x04\x22\x4d\x18\x64\x40\xa7"),
-		"packed with zip":  []byte("PK\x03\x04\x14\x00\x00\x00"),
-		"packed with lzip": []byte("LZIP\x01\x0c"),
-		"unpack xz":        short[:len(short)/2],
-		"unpack bzip2":     []byte("BZh9nothing of it"),
-		"unpack gzip":      []byte("\x1f\x8b\x08nothing of it"),
-		"unpack zstd":      []byte("\x28\xb5\x2f\xfdnothing of it"),
-		"dictionary":       far,
+		"compressed with lz4":  []byte("\x04\x22\x4d\x18\x64\x40\xa7"),
+		"compressed with zip":  []byte("PK\x03\x04\x14\x00\x00\x00"),
+		"compressed with lzip": []byte("LZIP\x01\x0c"),
+		"decompress xz":        short[:len(short)/2],
+		"decompress bzip2":     []byte("BZh9nothing of it"),
+		"decompress gzip":      []byte("\x1f\x8b\x08nothing of it"),
+		"decompress zstd":      []byte("\x28\xb5\x2f\xfdnothing of it"),
+		"dictionary":           far,
 	} {
 		r, err := unpacked(bytes.NewReader(data))
 		if err == nil {

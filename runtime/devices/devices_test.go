@@ -108,7 +108,7 @@ func TestWhoGetsWhich(t *testing.T) {
 	gets("p", "init", 1, "=c")
 	gets("p", "one", 1, "=c")
 	gets("p", "two", 1, "=b")
-	gets("q", "one", 2, "it asks for 2, and 1 are healthy and free")
+	gets("q", "one", 2, "2 requested, but only 1 are healthy and free")
 	stop()
 	offers(t, p, container.Offer{})
 	p.Close()

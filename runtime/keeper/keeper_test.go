@@ -644,7 +644,7 @@ func TestRequests(t *testing.T) {
 	defer conn.Close()
 	r := bufio.NewReader(conn)
 	for ask, want := range map[string]string{
-		`{"op":"attach","containerID":"c0"}`: `{"version":3,"error":"container c0 is not followed"}`,
+		`{"op":"attach","containerID":"c0"}`: `{"version":3,"error":"the output of container c0 is not being collected"}`,
 		`{"op":"dance"}`:                     `{"version":3,"error":"operation \"dance\" is not known to this keeper"}`,
 		`{"op":"ping"}`:                      `{"version":3}`,
 		`{`:                                  `{"version":3,"error":"unexpected end of JSON input"}`,

@@ -603,7 +603,7 @@ func TestRefused(t *testing.T) {
 		}, "exec", `"command":["x"],"stdout":true`, 404, `container not found ("c"): it has terminated with exit code 3`},
 		{func(*corev1.Pod) {}, "exec", `"stdout":true`, 400, "exec needs a command"},
 		{func(*corev1.Pod) {}, "exec", `"command":["x"]`, 400, "you must specify at least 1 of stdin, stdout, stderr"},
-		{func(p *corev1.Pod) { p.Status.ContainerStatuses[0].ContainerID = "containerd://strange" }, "log", "", 500, `Internal error occurred: container ID "strange" of container "c" in pod "p" has no attempt`},
+		{func(p *corev1.Pod) { p.Status.ContainerStatuses[0].ContainerID = "containerd://strange" }, "log", "", 500, `Internal error occurred: container ID "strange" of container "c" in pod "p" has no attempt number`},
 	} {
 		l := newLab(t)
 		c.change(l.pod)

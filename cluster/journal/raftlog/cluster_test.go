@@ -881,7 +881,7 @@ func TestAServerIsNotTakenForAnother(t *testing.T) {
 	follower := c.followers(c.leader())[0]
 	mustSay(t, c.join("", follower.address), "an ID and an address are required")
 	mustSay(t, c.join("other", follower.address), "this is server "+follower.ID())
-	mustSay(t, c.join("other", "127.0.0.1:1"), "unreachable at that address")
+	mustSay(t, c.join("other", "127.0.0.1:1"), "cannot connect to it")
 
 	// A directory that was copied.
 	twin := c.server()
@@ -901,10 +901,10 @@ func TestAServerIsNotTakenForAnother(t *testing.T) {
 	mustSay(t, c.join(foreign.ID(), foreign.address), "different histories")
 	other.kill(foreign)
 	other.change = func(o *Options) { o.Cluster = "other" }
-	mustSay(t, other.open(foreign, false), `of cluster "test", not of "other"`)
+	mustSay(t, other.open(foreign, false), `belongs to cluster "test", not "other"`)
 	named := other.server()
 	must(t, other.open(named, true))
-	mustSay(t, c.join(named.ID(), named.address), `of cluster "other"`)
+	mustSay(t, c.join(named.ID(), named.address), `belongs to cluster "other"`)
 	// It was to join: it does not make a cluster of its own.
 	other.kill(named)
 	mustSay(t, other.open(named, false), "was never added")
