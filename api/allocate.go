@@ -57,7 +57,7 @@ func (r ServiceRange) Check(a netip.Addr) error {
 	case !r.Contains(a) || a == r.nth(0) || a == r.nth(r.size()+1):
 		return fmt.Errorf("the provided IP (%s) is not in the valid range. The range of valid IPs is %s", a, r.Masked())
 	case a == r.DNS():
-		return fmt.Errorf("the provided IP (%s) is that of the cluster's DNS server", a)
+		return fmt.Errorf("the provided IP (%s) is reserved for the cluster's DNS server", a)
 	}
 	return nil
 }
@@ -144,7 +144,7 @@ func (r ServiceRange) Allocate(s *corev1.Service, taken func(term string) bool, 
 		address, ok := free(seed.Sum64())
 		if !ok {
 			return apierrors.NewInvalid(KindOf(s).GroupKind(), s.Name, field.ErrorList{field.Invalid(spec.Child("clusterIPs"), a,
-				fmt.Sprintf("failed to allocate IP: every address of the service range %s is taken; delete services that nobody needs, or make them headless", r.Masked()))})
+				fmt.Sprintf("failed to allocate IP: every address of the service range %s is taken; delete unused Services, or make them headless", r.Masked()))})
 		}
 		s.Spec.ClusterIP, s.Spec.ClusterIPs = address.String(), []string{address.String()}
 	default:
@@ -180,7 +180,7 @@ func (r ServiceRange) Allocate(s *corev1.Service, taken func(term string) bool, 
 				none = !ok
 			}
 			if none {
-				errs = append(errs, field.Invalid(at, 0, fmt.Sprintf("failed to allocate a nodePort: every port from %d to %d is taken; delete services that nobody needs", NodePortFirst, NodePortLast)))
+				errs = append(errs, field.Invalid(at, 0, fmt.Sprintf("failed to allocate a nodePort: every port from %d to %d is taken; delete unused Services", NodePortFirst, NodePortLast)))
 				return
 			}
 			granted[p] = int32(NodePortFirst + free)

@@ -94,7 +94,7 @@ func unmarshal(k *Kind, value []byte, into Object) error {
 	}
 	got, _, err := codec.Decode(value, nil, into)
 	if err == nil && got != runtime.Object(into) {
-		return fmt.Errorf("holds a %T", got)
+		return fmt.Errorf("unexpected type %T", got)
 	}
 	return err
 }

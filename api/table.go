@@ -100,8 +100,8 @@ var kinds = []*Kind{
 	theirs[networkingv1.NetworkPolicy](networkingv1.SchemeGroupVersion, "networkpolicies", namespaced, ""),
 	theirs[networkingv1.Ingress](networkingv1.SchemeGroupVersion, "ingresses", namespaced, ""), // for controllers that users install
 	theirs[networkingv1.IngressClass](networkingv1.SchemeGroupVersion, "ingressclasses", cluster, ""),
-	theirs[networkingv1.IPAddress](networkingv1.SchemeGroupVersion, "ipaddresses", cluster, "services get their addresses without it"),
-	made(theirs[networkingv1.ServiceCIDR](networkingv1.SchemeGroupVersion, "servicecidrs", cluster, "services get no addresses of it"), servicecidr.Strategy),
+	theirs[networkingv1.IPAddress](networkingv1.SchemeGroupVersion, "ipaddresses", cluster, "cluster IP allocation does not use them"),
+	made(theirs[networkingv1.ServiceCIDR](networkingv1.SchemeGroupVersion, "servicecidrs", cluster, "cluster IPs are not allocated from additional ranges"), servicecidr.Strategy),
 	theirs[nodev1.RuntimeClass](nodev1.SchemeGroupVersion, "runtimeclasses", cluster, ""),
 	made(theirs[schedulingv1.PriorityClass](schedulingv1.SchemeGroupVersion, "priorityclasses", cluster, ""), priorityclass.Strategy),
 	theirs[coordinationv1.Lease](coordinationv1.SchemeGroupVersion, "leases", namespaced, ""),
@@ -124,12 +124,12 @@ var kinds = []*Kind{
 	theirs[admissionv1.MutatingAdmissionPolicyBinding](admissionv1.SchemeGroupVersion, "mutatingadmissionpolicybindings", cluster, ""),
 	theirs[apiextensionsv1.CustomResourceDefinition](apiextensionsv1.SchemeGroupVersion, "customresourcedefinitions", cluster, ""),
 	made(theirs[apiregistrationv1.APIService](apiregistrationv1.SchemeGroupVersion, "apiservices", cluster, ""), apiservice.Strategy),
-	theirs[flowcontrolv1.FlowSchema](flowcontrolv1.SchemeGroupVersion, "flowschemas", cluster, "requests are limited by the setting limits"),
-	theirs[flowcontrolv1.PriorityLevelConfiguration](flowcontrolv1.SchemeGroupVersion, "prioritylevelconfigurations", cluster, "requests are limited by the setting limits"),
-	theirs[resourcev1.DeviceClass](resourcev1.SchemeGroupVersion, "deviceclasses", cluster, "no device is given out"),
-	theirs[resourcev1.ResourceClaim](resourcev1.SchemeGroupVersion, "resourceclaims", namespaced, "no device is given out"),
-	theirs[resourcev1.ResourceClaimTemplate](resourcev1.SchemeGroupVersion, "resourceclaimtemplates", namespaced, "no device is given out"),
-	theirs[resourcev1.ResourceSlice](resourcev1.SchemeGroupVersion, "resourceslices", cluster, "no device is given out"),
+	theirs[flowcontrolv1.FlowSchema](flowcontrolv1.SchemeGroupVersion, "flowschemas", cluster, "the agent's limits setting controls request concurrency instead"),
+	theirs[flowcontrolv1.PriorityLevelConfiguration](flowcontrolv1.SchemeGroupVersion, "prioritylevelconfigurations", cluster, "the agent's limits setting controls request concurrency instead"),
+	theirs[resourcev1.DeviceClass](resourcev1.SchemeGroupVersion, "deviceclasses", cluster, "Dynamic Resource Allocation is not implemented"),
+	theirs[resourcev1.ResourceClaim](resourcev1.SchemeGroupVersion, "resourceclaims", namespaced, "Dynamic Resource Allocation is not implemented"),
+	theirs[resourcev1.ResourceClaimTemplate](resourcev1.SchemeGroupVersion, "resourceclaimtemplates", namespaced, "Dynamic Resource Allocation is not implemented"),
+	theirs[resourcev1.ResourceSlice](resourcev1.SchemeGroupVersion, "resourceslices", cluster, "Dynamic Resource Allocation is not implemented"),
 }
 
 // RuntimeClasses is their resource.

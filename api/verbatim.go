@@ -49,7 +49,7 @@ func AppendItem(list, value []byte, seq uint64) ([]byte, error) {
 // OpenEnvelope cuts the object out of one. Between before and the object stood its length.
 func OpenEnvelope(value []byte) (before, object, after []byte, err error) {
 	if !bytes.HasPrefix(value, []byte(Magic)) {
-		return nil, nil, nil, errors.New("no protobuf of Kubernetes")
+		return nil, nil, nil, errors.New("not in the Kubernetes protobuf encoding")
 	}
 	return cutField(value[len(Magic):], envelopeObject)
 }

@@ -135,7 +135,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) error {
 		return apierrors.NewInvalid(kind.GroupKind(), req.GetName(), errs)
 	}
 	if creates && kind.Idle != "" && req.GetSubresource() == "" {
-		warnings = append(warnings, fmt.Sprintf("Troupe keeps %s and does not act on them yet: %s", kind.Resource, kind.Idle))
+		warnings = append(warnings, fmt.Sprintf("Troupe stores %s but does not act on them: %s", kind.Resource, kind.Idle))
 	}
 	for _, w := range warnings {
 		warning.AddWarning(ctx, "", w)
@@ -164,7 +164,7 @@ func keepsLease(req kadmission.Attributes) error {
 		!slices.ContainsFunc(was.Spec.Volumes, func(v core.Volume) bool { return v.PersistentVolumeClaim != nil }) {
 		return nil
 	}
-	return kadmission.NewForbidden(req, fmt.Errorf("the annotation %s of a placed pod with claims has to stay \"true\", or it could run twice: make the pod anew instead", api.AtMostOnceAnnotation))
+	return kadmission.NewForbidden(req, fmt.Errorf("the annotation %s of a scheduled pod with PVCs must remain \"true\", or the pod could run twice: re-create the pod instead", api.AtMostOnceAnnotation))
 }
 
 // mayCreate says it before the registry would, so that a dry run hears it too.

@@ -58,7 +58,7 @@ func decodedAsYAML(r *http.Request) bool {
 func readChecked(r *http.Request, info *request.RequestInfo, limit int) ([]byte, *apierrors.StatusError) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, int64(limit)+1))
 	if err != nil {
-		return nil, apierrors.NewBadRequest(fmt.Sprintf("the request's body broke off: %v", err))
+		return nil, apierrors.NewBadRequest(fmt.Sprintf("failed to read the request body: %v", err))
 	}
 	if len(body) > limit {
 		return nil, apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("limit is %d", limit))

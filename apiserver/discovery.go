@@ -103,7 +103,7 @@ func (d *directory) list(r *http.Request) ([]metav1.APIGroup, error) {
 	}
 	var all apidiscovery.APIGroupDiscoveryList
 	if err := json.Unmarshal(document, &all); err != nil {
-		return nil, fmt.Errorf("the groups of the API: %w", err)
+		return nil, fmt.Errorf("decode the API group list: %w", err)
 	}
 	groups := make([]metav1.APIGroup, 0, len(all.Items))
 	for _, of := range all.Items {

@@ -40,7 +40,7 @@ func (s *Server) passedOn(h http.Handler) http.Handler {
 		after(s.aggregator.Wait, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			h, why := s.aggregator.Handler(), aggregation.Unavailable(of)
 			if h == nil && why == "" {
-				why = "this machine passes no requests on to other API servers: ask a server of the cluster"
+				why = "this node does not proxy requests to extension API servers: send the request to a server node"
 			}
 			if why != "" {
 				writeStatus(w, apierrors.NewServiceUnavailable(why).Status())

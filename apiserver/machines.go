@@ -87,7 +87,7 @@ func mayCertify(req kadmission.Attributes) error {
 	for _, u := range asked.URIs {
 		if pki.Names(u) {
 			return apierrors.NewInvalid(certificates.Kind("CertificateSigningRequest"), r.Name, field.ErrorList{
-				field.Forbidden(field.NewPath("spec", "request"), "the URI "+u.String()+" names a machine, which gets its certificate when it joins: leave it out"),
+				field.Forbidden(field.NewPath("spec", "request"), "the URI "+u.String()+" identifies a node, and nodes get their certificates when they join: remove it"),
 			})
 		}
 	}

@@ -168,7 +168,7 @@ func (m *metricsOf[M]) of(object runtime.Object, usage map[string]*pod.Usage) (o
 func (m *metricsOf[M]) usage(ctx context.Context, nodes ...string) (map[string]*pod.Usage, error) {
 	usage, err := m.server.config.Usage(ctx, nodes)
 	if err != nil {
-		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("what the %s use is not known: %v; try again", m.resource.Resource, err))
+		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("metrics for %s are unavailable: %v; try again", m.resource.Resource, err))
 	}
 	return usage, nil
 }

@@ -48,7 +48,7 @@ func (p *nodeProxy) ConnectMethods() []string { return []string{http.MethodGet} 
 func (p *nodeProxy) Connect(ctx context.Context, id string, in runtime.Object, answer rest.Responder) (http.Handler, error) {
 	_, name, port, ok := utilnet.SplitSchemeNamePort(id)
 	if !ok || port != "" && port != kubeletPort {
-		return nil, apierrors.NewBadRequest(fmt.Sprintf("%q: a node is asked by its name alone: nodes/NAME/proxy/metrics", id))
+		return nil, apierrors.NewBadRequest(fmt.Sprintf("%q: specify only the node's name, as in nodes/NAME/proxy/metrics", id))
 	}
 	if _, err := p.store.Get(ctx, api.Key{Resource: "nodes", Name: name}); err != nil {
 		return nil, err
@@ -60,10 +60,10 @@ func (p *nodeProxy) Connect(ctx context.Context, id string, in runtime.Object, a
 	}
 	page := p.metrics[path]
 	if page == nil {
-		return nil, apierrors.NewBadRequest(fmt.Sprintf("%s: an agent does not answer that for kubelet; there are %s", path, strings.Join(p.paths(), ", ")))
+		return nil, apierrors.NewBadRequest(fmt.Sprintf("%s: the agent does not serve this kubelet endpoint; it serves %s", path, strings.Join(p.paths(), ", ")))
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if p.relay == nil || p.relay.pass(w, r, name, "the page "+path) {
+		if p.relay == nil || p.relay.pass(w, r, name, "endpoint "+path) {
 			page.ServeHTTP(w, r)
 		}
 	}), nil

@@ -38,8 +38,8 @@ func (s *Server) withPatchesRefused(h http.Handler) http.Handler {
 			text := fmt.Sprint(p) // with the stack, where a handler's goroutine panicked
 			for _, in := range patchCode {
 				if p != nil && strings.Contains(text, in) {
-					s.config.Log.Warn("Kubernetes' own code panicked at a patch, which is refused", "path", r.URL.Path, "type", r.Header.Get("Content-Type"), "error", text)
-					writeStatus(w, notApplied("Kubernetes' own code fails at it"))
+					s.config.Log.Warn("rejected a patch that caused a panic in Kubernetes' patch code", "path", r.URL.Path, "type", r.Header.Get("Content-Type"), "error", text)
+					writeStatus(w, notApplied("it causes a panic in Kubernetes' patch code"))
 					return
 				}
 			}
@@ -83,7 +83,7 @@ func (b *patchBody) Read(p []byte) (int, error) {
 		}
 	}
 	if b.size += n; b.size*b.deepest > maxCopied {
-		return n, fmt.Errorf("%d levels are too many for its size", b.deepest)
+		return n, fmt.Errorf("%d levels of nesting are too many for a patch of this size", b.deepest)
 	}
 	return n, err
 }

@@ -27,7 +27,7 @@ func (a admission) secure(ctx context.Context, req kadmission.Attributes, o api.
 	}
 	if v.Audit != "" { // in the agent's log too: there may be no audit log
 		audit.AddAuditAnnotation(ctx, "pod-security.kubernetes.io/audit-violations", v.Audit)
-		a.log.Info("a namespace's pod security wants this noted", "user", r.GetUserName(), "object", api.KeyOf(o), "violation", v.Audit)
+		a.log.Info("Pod Security audit violation", "user", r.GetUserName(), "object", api.KeyOf(o), "violation", v.Audit)
 	}
 	return v.Err
 }

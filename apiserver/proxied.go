@@ -70,7 +70,7 @@ func proxies(d *storage.Store, to http.RoundTripper) map[string]rest.Storage {
 func podHost(pod *corev1.Pod, port string) (string, error) {
 	a, err := netip.ParseAddr(pod.Status.PodIP)
 	if err != nil || !a.IsGlobalUnicast() { // its machine says so, and might mean this one's loopback
-		return "", apierrors.NewServiceUnavailable(fmt.Sprintf("pod %s has no address to ask", pod.Name))
+		return "", apierrors.NewServiceUnavailable(fmt.Sprintf("pod %s has no IP address to proxy to", pod.Name))
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err == nil && n > 0 {
 		return netip.AddrPortFrom(a, uint16(n)).String(), nil
@@ -99,7 +99,7 @@ func serviceHost(ctx context.Context, d *storage.Store, s *corev1.Service, port 
 			return net.JoinHostPort(s.Spec.ClusterIP, number), nil
 		}
 	}
-	return "", apierrors.NewBadRequest(fmt.Sprintf("service %s has no port %q: say services/%s:PORT/proxy, with the name or number of one that it has", s.Name, port, s.Name))
+	return "", apierrors.NewBadRequest(fmt.Sprintf("service %s has no port %q: use services/%s:PORT/proxy with the name or number of one of its ports", s.Name, port, s.Name))
 }
 
 // endpointHost is where any ready pod serves a port of a service that has no address.
@@ -129,7 +129,7 @@ func endpointHost(ctx context.Context, d *storage.Store, s *corev1.Service, port
 			return "", err
 		}
 	}
-	return "", apierrors.NewServiceUnavailable(fmt.Sprintf("service %s has no address of its own, and no pod that is ready", s.Name))
+	return "", apierrors.NewServiceUnavailable(fmt.Sprintf("service %s has no cluster IP and no ready pod", s.Name))
 }
 
 // proxied is one of them.
@@ -159,7 +159,7 @@ func (p *proxied) ConnectMethods() []string {
 func (p *proxied) Connect(ctx context.Context, id string, in runtime.Object, r rest.Responder) (http.Handler, error) {
 	scheme, name, port, ok := utilnet.SplitSchemeNamePort(id)
 	if !ok {
-		return nil, apierrors.NewBadRequest(fmt.Sprintf("%q is none of NAME, NAME:PORT and https:NAME:PORT", id))
+		return nil, apierrors.NewBadRequest(fmt.Sprintf("invalid target %q: use NAME, NAME:PORT or https:NAME:PORT", id))
 	}
 	host, err := p.find(ctx, name, port)
 	if err != nil {

@@ -72,7 +72,7 @@ func (s *Relay) pass(w http.ResponseWriter, r *http.Request, node, what string) 
 		return true
 	}
 	if by := r.Header.Get(relayed); by != "" {
-		writeStatus(w, apierrors.NewServiceUnavailable(fmt.Sprintf("%s is on node %s, and %s took it for one of %s: try again", what, node, by, s.Node)).Status())
+		writeStatus(w, apierrors.NewServiceUnavailable(fmt.Sprintf("%s is on node %s, but node %s forwarded the request to node %s: try again", what, node, by, s.Node)).Status())
 		return false
 	}
 	address, err := s.Address(node)
@@ -89,7 +89,7 @@ func (s *Relay) pass(w http.ResponseWriter, r *http.Request, node, what string) 
 		FlushInterval: -1,
 		ErrorLog:      slog.NewLogLogger(s.Log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			writeStatus(w, apierrors.NewServiceUnavailable(fmt.Sprintf("%s: node %s does not answer at %s: %v", what, node, address, err)).Status())
+			writeStatus(w, apierrors.NewServiceUnavailable(fmt.Sprintf("%s: node %s is not responding at %s: %v", what, node, address, err)).Status())
 		},
 	}
 	proxy.ServeHTTP(w, r.WithContext(listener.Want(r.Context(), node)))

@@ -36,20 +36,20 @@ var (
 	latencies = []float64{0.005, 0.025, 0.1, 0.5, 1, 5, 30}
 	methods   = sets.New("GET", "LIST", "WATCH", "POST", "PUT", "PATCH", "APPLY", "DELETE", "CONNECT")
 
-	runningDesc = prometheus.NewDesc("apiserver_current_inflight_requests", "Requests that are being answered; watches and streams do not count.", []string{"request_kind"}, nil)
-	lastingDesc = prometheus.NewDesc("apiserver_longrunning_requests", "Watches and streams that are under way.", nil, nil)
+	runningDesc = prometheus.NewDesc("apiserver_current_inflight_requests", "Number of requests in flight, excluding watches and streams.", []string{"request_kind"}, nil)
+	lastingDesc = prometheus.NewDesc("apiserver_longrunning_requests", "Number of open watches and streams.", nil, nil)
 )
 
 func newRequests() *requests {
 	q := &requests{
 		served: sets.New[string](),
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "apiserver_request_total", Help: "Requests to the API, by what was asked and the code of the answer.",
+			Name: "apiserver_request_total", Help: "Number of API requests, by verb, resource and response code.",
 		}, append(asked[:len(asked):len(asked)], "code")),
 	}
 	for i, name := range []string{"apiserver_request_duration_seconds", "apiserver_request_sli_duration_seconds"} {
 		q.took[i] = prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: name, Help: "How long the API took to answer. Watches and streams do not count.", Buckets: latencies,
+			Name: name, Help: "Latency of API requests in seconds, excluding watches and streams.", Buckets: latencies,
 		}, asked)
 	}
 	return q

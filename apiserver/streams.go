@@ -43,7 +43,7 @@ func streams(d *storage.Store, s Streams) map[string]rest.Storage {
 			options: func() runtime.Object { return &core.PodExecOptions{} },
 			prepare: func(pod *corev1.Pod, o *corev1.PodExecOptions) (err error) {
 				if len(o.Command) == 0 {
-					return apierrors.NewBadRequest("exec needs a command")
+					return apierrors.NewBadRequest("exec requires a command")
 				}
 				o.Container, err = containerOf(pod, o.Container)
 				return err

@@ -27,7 +27,7 @@ type Filling struct {
 
 // String says it in words.
 func (f Filling) String() string {
-	return fmt.Sprintf("full in about %s: %s more in %s, and %s are left", about(f.In), Bytes(f.Grew), about(f.Over), Bytes(f.Left))
+	return fmt.Sprintf("full in about %s: grew by %s in %s, %s left", about(f.In), Bytes(f.Grew), about(f.Over), Bytes(f.Left))
 }
 
 const (

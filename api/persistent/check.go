@@ -15,7 +15,7 @@ func Check(object runtime.Object) (errs field.ErrorList) {
 			return nil
 		}
 		if _, errs = readOptions(o.Parameters, nil); len(o.MountOptions) > 0 {
-			errs = append(errs, field.Forbidden(field.NewPath("mountOptions"), "volumes of "+Provisioner+" are folders, which have none: leave them out"))
+			errs = append(errs, field.Forbidden(field.NewPath("mountOptions"), "volumes of "+Provisioner+" are directories and support no mount options: remove them"))
 		}
 	case *corev1.PersistentVolumeClaim:
 		_, errs = readOptions(nil, o.Annotations)
@@ -32,15 +32,15 @@ const Largest = 16<<40 - 4096
 func Unfit(c *corev1.PersistentVolumeClaim) string {
 	switch s := c.Spec; {
 	case s.VolumeMode != nil && *s.VolumeMode == corev1.PersistentVolumeBlock:
-		return "spec.volumeMode: its class gives folders, not Block; use a local PersistentVolume or a CSI driver"
+		return "spec.volumeMode: the StorageClass does not support Block; use a local PersistentVolume or a CSI driver"
 	case s.DataSource != nil || s.DataSourceRef != nil:
-		return `spec.dataSource: its class has no clones or snapshots; "troupe volume restore --of" fills a claim from another's backup`
+		return `spec.dataSource: the StorageClass does not support clones or snapshots; use "troupe volume restore --of" to fill a PVC from another PVC's backup`
 	case s.Selector != nil:
-		return "spec.selector: no volume has those labels, and none is made for a selector; make one, or leave it out"
+		return "spec.selector: no PersistentVolume has those labels, and a PVC with a selector is not provisioned dynamically; create the PersistentVolume, or remove the selector"
 	case s.VolumeAttributesClassName != nil && *s.VolumeAttributesClassName != "":
-		return "spec.volumeAttributesClassName: its class knows no attributes; leave it out"
+		return "spec.volumeAttributesClassName: the StorageClass does not support volume attributes; remove the field"
 	case s.Resources.Requests.Storage().CmpInt64(Largest) > 0:
-		return "spec.resources.requests.storage: its class gives less than 16Ti; ask for less"
+		return "spec.resources.requests.storage: the StorageClass supports only sizes below 16Ti; request less"
 	}
 	return ""
 }

@@ -41,7 +41,7 @@ type option struct {
 var options = []option{
 	{"thin", "", func(o *Options, text string) (err error) {
 		if o.Thin, err = strconv.ParseBool(text); err != nil {
-			return errors.New(`say "true" or "false"`)
+			return errors.New(`must be "true" or "false"`)
 		}
 		return nil
 	}},
@@ -51,12 +51,12 @@ var options = []option{
 	{"copyTo", "troupe.sh/copy-to", func(o *Options, text string) error { return name(&o.CopyTo, text, "a node") }},
 	{"backupSchedule", "troupe.sh/backup-schedule", func(o *Options, text string) error { return schedule(&o.BackupSchedule, text) }},
 	{"backupTo", "troupe.sh/backup-to", func(o *Options, text string) error {
-		return name(&o.BackupTo, text, `a repository: "troupe volume repository" lists and makes them`)
+		return name(&o.BackupTo, text, `a repository: "troupe volume repository" lists and creates them`)
 	}},
 	{"backupKeep", "troupe.sh/backup-keep", func(o *Options, text string) error {
 		n, err := strconv.ParseInt(text, 10, 32)
 		if err != nil || n < 1 {
-			return errors.New("say how many backups stay: 1 or more")
+			return errors.New("must be the number of backups to keep: 1 or more")
 		}
 		o.BackupKeep = int32(n)
 		return nil
@@ -109,7 +109,7 @@ func OptionsIn(annotations map[string]string) map[string]string {
 func duration(to *time.Duration, text string) error {
 	d, err := model.ParseDuration(text)
 	if err != nil {
-		return errors.New("say a time such as 30s, 5m or 7d")
+		return errors.New("must be a duration such as 30s, 5m or 7d")
 	}
 	*to = time.Duration(d)
 	return nil
@@ -121,7 +121,7 @@ func schedule(to *cron.Schedule, text string) error {
 	}
 	s, err := parsers.ParseCronScheduleWithPanicRecovery(text)
 	if err != nil || s.Next(time.Unix(0, 0)).IsZero() {
-		return errors.New(`say when, as to a CronJob: "30 2 * * *", "@daily", "@every 5m"; or "never"`)
+		return errors.New(`must be a cron schedule such as "30 2 * * *", "@daily" or "@every 5m", or "never"`)
 	}
 	*to = s
 	return nil
@@ -129,7 +129,7 @@ func schedule(to *cron.Schedule, text string) error {
 
 func name(to *string, text, of string) error {
 	if len(validation.IsDNS1123Subdomain(text)) > 0 {
-		return errors.New("say the name of " + of)
+		return errors.New("must be the name of " + of)
 	}
 	*to = text
 	return nil

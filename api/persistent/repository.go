@@ -106,10 +106,10 @@ func StateRepository(all []*corev1.Secret) *corev1.Secret {
 
 // NoRepository says that there is none of a name.
 func NoRepository(name string) error {
-	return fmt.Errorf("there is no repository %q for backups: \"troupe volume repository %s LOCATION\" makes it", name, name)
+	return fmt.Errorf("backup repository %q does not exist: create it with \"troupe volume repository %s LOCATION\"", name, name)
 }
 
-var errLocation = errors.New("say /FOLDER, MACHINE:/FOLDER or s3:https://HOST/BUCKET[/PREFIX]")
+var errLocation = errors.New("must be /DIRECTORY, NODE:/DIRECTORY or s3:https://HOST/BUCKET[/PREFIX]")
 
 // RepositoryOf is where the backups of a claim, NAMESPACE/NAME, are; for a folder also
 // on which node.
@@ -120,7 +120,7 @@ func RepositoryOf(s *corev1.Secret, claim string) (r *messages.Repository, node 
 	}
 	r = &messages.Repository{Key: value(Key), Root: &messages.RepositoryRoot{Initialized: RepositoryStatusOf(s).Initialized}}
 	if r.Key == "" {
-		return nil, "", wrong(Key, errors.New("it is empty, and backups are sealed with it"))
+		return nil, "", wrong(Key, errors.New("must not be empty: backups are encrypted with it"))
 	}
 	claim = path.Clean("/" + claim)
 	node, rest, _ := strings.Cut(value(Location), ":")
@@ -133,7 +133,7 @@ func RepositoryOf(s *corev1.Secret, claim string) (r *messages.Repository, node 
 		return nil, "", wrong(Location, errLocation)
 	}
 	if (value(AccessKey) == "") != (value(SecretKey) == "") {
-		return nil, "", wrong(AccessKey, errors.New("it goes with secretKey: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither to use each node's own AWS credentials"))
+		return nil, "", wrong(AccessKey, errors.New("must be set together with secretKey: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither to use each node's own AWS credentials"))
 	}
 	bucket, prefix, _ := strings.Cut(strings.Trim(u.Path, "/"), "/")
 	r.Place = &messages.Repository_Bucket{Bucket: &messages.Bucket{

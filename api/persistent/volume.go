@@ -136,7 +136,7 @@ func Ours(v *corev1.PersistentVolume) bool {
 // StatusOf reads that of one of ours.
 func StatusOf(v *corev1.PersistentVolume) (s Status, err error) {
 	if err := json.Unmarshal([]byte(v.Annotations[StatusAnnotation]), &s); err != nil {
-		return Status{}, fmt.Errorf("the annotation %s of volume %s cannot be read (%w): put back what \"troupe history pv %s\" shows", StatusAnnotation, v.Name, err, v.Name)
+		return Status{}, fmt.Errorf("the annotation %s of volume %s cannot be parsed (%w): restore the value that \"troupe history pv %s\" shows", StatusAnnotation, v.Name, err, v.Name)
 	}
 	return s, nil
 }

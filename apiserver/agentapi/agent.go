@@ -108,8 +108,8 @@ func (s *Server) allowed(ctx context.Context, method string) error {
 
 func (s *Server) recovered(method string, err *error) {
 	if p := recover(); p != nil {
-		s.d.Log.Error("a request panicked", "method", method, "error", p, "stack", string(debug.Stack()))
-		*err = status.Errorf(codes.Internal, "%s: the agent met a bug of its own; its log has the details", method)
+		s.d.Log.Error("request handler panicked", "method", method, "error", p, "stack", string(debug.Stack()))
+		*err = status.Errorf(codes.Internal, "%s: internal error in the agent; see its log for details", method)
 	}
 }
 
@@ -140,7 +140,7 @@ func (s *Server) RestartActor(ctx context.Context, m *messages.RestartActor) (*m
 			return nil, status.Error(codes.FailedPrecondition, err.Error())
 		}
 	}
-	return nil, status.Errorf(codes.NotFound, "actor %q: there is none at that path; \"troupe actors\" lists them", m.Path)
+	return nil, status.Errorf(codes.NotFound, "actor %q not found; run \"troupe actors\" to list the actors", m.Path)
 }
 
 // LoadImage implements [messages.AgentServer].
@@ -222,12 +222,12 @@ func (s *Server) RemoveImage(ctx context.Context, m *messages.RemoveImage) (*mes
 // SetLogLevel implements [messages.AgentServer].
 func (s *Server) SetLogLevel(_ context.Context, m *messages.SetLogLevel) (*messages.LogLevelSet, error) {
 	if s.d.Level == nil {
-		return nil, status.Error(codes.Unimplemented, "this agent's log has one level")
+		return nil, status.Error(codes.Unimplemented, "this agent's log level cannot be changed")
 	}
 	before, next := s.d.Level.Level(), s.d.Level.Level()
 	if m.Level != "" {
 		if i := slices.Index(levels, m.Level); i < 0 {
-			return nil, status.Errorf(codes.InvalidArgument, "log level %q: there are %s", m.Level, strings.Join(levels, ", "))
+			return nil, status.Errorf(codes.InvalidArgument, "invalid log level %q: use one of %s", m.Level, strings.Join(levels, ", "))
 		} else if err := next.UnmarshalText([]byte(m.Level)); err != nil {
 			return nil, err
 		}
@@ -263,7 +263,7 @@ func refused(what string, err error) error {
 	code := codes.Internal
 	switch {
 	case errors.Is(err, container.ErrNotFound):
-		return status.Errorf(codes.NotFound, "%s: not found; \"troupe image ls\" lists those present", what)
+		return status.Errorf(codes.NotFound, "%s: not found; run \"troupe image ls\" to list the images", what)
 	case errors.Is(err, container.ErrBusy), errors.Is(err, container.ErrGone), errors.Is(err, container.ErrUnreachable):
 		code = codes.FailedPrecondition
 	case errors.Is(err, container.ErrInvalid):

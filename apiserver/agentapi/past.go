@@ -17,7 +17,7 @@ import (
 func (s *Server) GetUsagePast(ctx context.Context, m *messages.GetUsagePast) (*messages.UsagePast, error) {
 	p, err := s.d.UsagePast(ctx, types.UID(m.PodUid))
 	if err != nil {
-		return nil, status.Errorf(codes.Unavailable, "what was used is not known: %v; try again", err)
+		return nil, status.Errorf(codes.Unavailable, "usage history is unavailable: %v; try again", err)
 	}
 	out := &messages.UsagePast{}
 	for _, p := range p.Points {
@@ -35,7 +35,7 @@ func (s *Server) GetUsagePast(ctx context.Context, m *messages.GetUsagePast) (*m
 func (s *Server) ListConnections(ctx context.Context, m *messages.ListConnections) (*messages.ConnectionsList, error) {
 	all, err := s.d.Connections(ctx, m.Services)
 	if err != nil {
-		return nil, status.Errorf(codes.Unavailable, "connections are not counted: %v; try again", err)
+		return nil, status.Errorf(codes.Unavailable, "connection counts are unavailable: %v; try again", err)
 	}
 	l := &messages.ConnectionsList{}
 	for _, name := range slices.Sorted(maps.Keys(all)) {

@@ -49,10 +49,10 @@ func (s *Server) here(w http.ResponseWriter, r *http.Request) bool {
 		refuse(w, codes.PermissionDenied, err.Error())
 		return false
 	case s.d.Relay == nil:
-		refuse(w, codes.NotFound, fmt.Sprintf("this agent is in no cluster: it knows no node %q, it is %q itself", node, own))
+		refuse(w, codes.NotFound, fmt.Sprintf("node %q not found: this agent is the single-node cluster %q", node, own))
 		return false
 	case r.Header.Get(relayedHeader) != "":
-		refuse(w, codes.Unavailable, fmt.Sprintf("node %s took node %s for node %s: try again", r.Header.Get(relayedHeader), own, node))
+		refuse(w, codes.Unavailable, fmt.Sprintf("node %s forwarded the request to node %s instead of node %s: try again", r.Header.Get(relayedHeader), own, node))
 		return false
 	}
 	address, err := s.d.Relay.Address(node)
@@ -70,7 +70,7 @@ func (s *Server) here(w http.ResponseWriter, r *http.Request) bool {
 		FlushInterval: -1,
 		ErrorLog:      slog.NewLogLogger(s.d.Log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			refuse(w, codes.Unavailable, fmt.Sprintf("node %s does not answer at %s: %v", node, address, err))
+			refuse(w, codes.Unavailable, fmt.Sprintf("node %s is not responding at %s: %v", node, address, err))
 		},
 	}
 	proxy.ServeHTTP(w, r.WithContext(listener.Want(r.Context(), node)))

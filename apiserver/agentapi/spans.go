@@ -20,12 +20,12 @@ func (s *Server) ListSpans(_ context.Context, q *messages.ListSpans) (*messages.
 	case len(q.GetTrace()) == len(tracing.Context{}.Trace):
 		found = s.d.Spans.Of([16]byte(q.Trace))
 	case len(q.GetTrace()) > 0:
-		return nil, status.Errorf(codes.InvalidArgument, "trace: %d bytes, want 16", len(q.Trace))
+		return nil, status.Errorf(codes.InvalidArgument, "the trace ID is %d bytes, expected 16", len(q.Trace))
 	case q.GetObject() != "":
 		found = s.d.Spans.Wrote(q.Object)
 		found = found[:min(len(found), mostWritten)]
 	default:
-		return nil, status.Error(codes.InvalidArgument, "name a trace or an object")
+		return nil, status.Error(codes.InvalidArgument, "specify a trace or an object")
 	}
 	l := &messages.SpanList{Spans: make([]*messages.Span, len(found))}
 	for i, f := range found {

@@ -19,7 +19,7 @@ import (
 func (s *Server) GetUsage(ctx context.Context, _ *messages.GetUsage) (*messages.MachineUsage, error) {
 	u, err := s.d.Usage(ctx)
 	if err != nil {
-		return nil, status.Errorf(codes.Unavailable, "what the machine uses is not known: %v; try again", err)
+		return nil, status.Errorf(codes.Unavailable, "the node's resource usage is unavailable: %v; try again", err)
 	}
 	return EncodeUsage(u), nil
 }

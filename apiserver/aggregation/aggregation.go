@@ -55,7 +55,7 @@ type Server struct {
 // New returns a Server of which nothing runs.
 func New(c Config) *Server {
 	return &Server{hub: c.Hub, Part: ondemand.New(ondemand.Config{
-		What: "the aggregator of other API servers", Hub: c.Hub, Resource: api.APIServices, Log: c.Log, Begin: c.begin,
+		What: "the API aggregator", Hub: c.Hub, Resource: api.APIServices, Log: c.Log, Begin: c.begin,
 		Needed: func(now *journal.State) bool {
 			if c.Identity == nil {
 				return false
@@ -99,7 +99,7 @@ func Unavailable(of *apiregistrationv1.APIService) string {
 	what := fmt.Sprintf("%s/%s is served by the service %s in namespace %s, which ", of.Spec.Group, of.Spec.Version, of.Spec.Service.Name, of.Spec.Service.Namespace)
 	switch c := helper.GetAPIServiceConditionByType(of, apiregistrationv1.Available); {
 	case c == nil:
-		return what + "has not been asked yet: try again"
+		return what + "has not been checked yet: try again"
 	case c.Status != apiregistrationv1.ConditionTrue:
 		return what + "is not available: " + c.Message
 	}
@@ -147,7 +147,7 @@ func (own *Config) build() (*apiserver.APIAggregator, error) {
 	c.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, namer)
 	identity, err := own.Identity()
 	if err != nil {
-		return nil, fmt.Errorf("a certificate for other API servers: %w", err)
+		return nil, fmt.Errorf("issue the client certificate for extension API servers: %w", err)
 	}
 	file, err := memfile.New(identity)
 	if err != nil {

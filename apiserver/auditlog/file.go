@@ -89,7 +89,7 @@ func size(e *audit.Event) int64 {
 
 func (f *file) add(e *audit.Event) {
 	if f.waiting.Load() >= most {
-		f.lose(fmt.Errorf("%d MiB wait to be written", most>>20))
+		f.lose(fmt.Errorf("the write queue is full (%d MiB)", most>>20))
 		return
 	}
 	f.waiting.Add(size(e))
@@ -162,7 +162,7 @@ func (f *file) close() {
 	select {
 	case <-done:
 	case <-time.After(closeWait):
-		f.lose(fmt.Errorf("%d KiB still waited to be written at the end", f.waiting.Load()>>10))
+		f.lose(fmt.Errorf("%d KiB were still unwritten at shutdown", f.waiting.Load()>>10))
 	}
 	f.say(true)
 }

@@ -43,7 +43,7 @@ type Config struct {
 // New returns the part that answers requests for custom resources, of which nothing runs.
 func New(c Config) *ondemand.Part {
 	return ondemand.New(ondemand.Config{
-		What: "the server of custom resources", Hub: c.Hub, Resource: api.Definitions, Log: c.Log,
+		What: "the custom resource server", Hub: c.Hub, Resource: api.Definitions, Log: c.Log,
 		Needed: func(now *journal.State) bool { return now.Any(api.Definitions) }, Begin: c.begin,
 	})
 }

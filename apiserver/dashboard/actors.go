@@ -49,7 +49,7 @@ func ofActor(a *messages.Actor) state {
 	case a.State == "Failed":
 		return state{bad, "Failed", a.LastFailure, at}
 	case handling >= longWait:
-		return state{bad, "Hangs", fmt.Sprintf("it handles %s since %s; %s", a.Handling, took(handling), waiting(a)), time.Now().Add(-handling)}
+		return state{bad, "Hangs", fmt.Sprintf("has been handling %s for %s; %s", a.Handling, took(handling), waiting(a)), time.Now().Add(-handling)}
 	case a.Mailbox >= longMailbox, oldest >= longWait:
 		return state{poor, "Behind", waiting(a), time.Now().Add(-oldest)}
 	case !at.IsZero() && time.Since(at) < recently:
@@ -65,7 +65,7 @@ func ofActor(a *messages.Actor) state {
 func waiting(a *messages.Actor) string {
 	s := count(int(a.Mailbox), "message") + " waiting"
 	if d := a.GetOldest().AsDuration(); d > 0 {
-		s += ", the first for " + took(d)
+		s += ", the oldest for " + took(d)
 	}
 	return s
 }
@@ -73,8 +73,8 @@ func waiting(a *messages.Actor) string {
 // slowest are the actors of all machines that took longest for one message.
 func (p *Page) slowest(ctx context.Context) *table {
 	const most = 8
-	t := table{Caption: "Slowest on all machines", Columns: []column{
-		{Name: "Actor"}, {Name: "State"}, {Name: "Took longest", Class: "number"}, {Name: "For"}, {Name: "Mean", Class: "number"}, {Name: "Machine"},
+	t := table{Caption: "Slowest on all nodes", Columns: []column{
+		{Name: "Actor"}, {Name: "State"}, {Name: "Longest", Class: "number"}, {Name: "For"}, {Name: "Mean", Class: "number"}, {Name: "Machine"},
 	}}
 	all := p.hot(ctx)
 	slices.SortStableFunc(all, func(a, b *messages.Actor) int {
@@ -167,7 +167,7 @@ func (p *Page) actors(r *http.Request) (view, error) {
 	v := view{"actors", "Actors on " + a.Node, &a}
 	all, err := p.actorsOn(r.Context(), a.Node, &messages.ListActors{})
 	if err != nil {
-		a.Error = fmt.Sprintf("%s does not say which actors it has: %v", a.Node, err)
+		a.Error = fmt.Sprintf("Cannot list the actors of node %s: %v", a.Node, err)
 		return v, nil
 	}
 	if a.At == "" && a.Search == "" && asked.Get("from") == "" {
@@ -177,7 +177,7 @@ func (p *Page) actors(r *http.Request) (view, error) {
 	if a.At != "" {
 		i := slices.IndexFunc(all, func(m *messages.Actor) bool { return m.Path == a.At })
 		if i < 0 {
-			return v, missing{fmt.Errorf("no actor stands at %s on %s now", a.At, a.Node)}
+			return v, missing{fmt.Errorf("actor %s does not exist on node %s", a.At, a.Node)}
 		}
 		a.Self, a.State = all[i], ofActor(all[i])
 		for path := parent(a.At); path != ""; path = parent(path) {
@@ -185,8 +185,8 @@ func (p *Page) actors(r *http.Request) (view, error) {
 		}
 		roots = at(roots, a.At)
 	}
-	a.Table = table{Caption: "Actors", Empty: "Nothing stands below it.", Columns: []column{
-		{Name: "Actor"}, {Name: "State"}, {Name: "Waiting", Class: "number"}, {Name: "Handled", Class: "number"}, {Name: "Mean", Class: "number"}, {Name: "Restarts", Class: "number"}, {Name: "What it is there for", Class: "minor"},
+	a.Table = table{Caption: "Actors", Empty: "This actor has no children.", Columns: []column{
+		{Name: "Actor"}, {Name: "State"}, {Name: "Waiting", Class: "number"}, {Name: "Handled", Class: "number"}, {Name: "Mean", Class: "number"}, {Name: "Restarts", Class: "number"}, {Name: "Description", Class: "minor"},
 	}}
 	var rows []leaf
 	if search := words(a.Search); len(search) > 0 {
@@ -195,7 +195,7 @@ func (p *Page) actors(r *http.Request) (view, error) {
 				rows = append(rows, leaf{b, 0, b.Path})
 			}
 		})
-		a.Table.Empty = "No actor is like that."
+		a.Table.Empty = "No matching actors."
 	} else {
 		rows = drawn(roots, 0)
 	}
@@ -245,7 +245,7 @@ func (l leaf) row(node string) []cell {
 	if len(l.below) > family {
 		more = count(l.all, "actor") + " below"
 		if rank(l.worst) > rank(s.Level) {
-			s = state{Level: l.worst, Word: "Trouble below"}
+			s = state{Level: l.worst, Word: "Unhealthy children"}
 		}
 	}
 	if s.needy() && s.Why != "" {

@@ -92,7 +92,7 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		h.Set("Allow", "GET, HEAD")
-		http.Error(w, "the page shows and changes nothing: "+r.Method+" is not possible", http.StatusMethodNotAllowed)
+		http.Error(w, "the dashboard is read-only: "+r.Method+" is not allowed", http.StatusMethodNotAllowed)
 		return
 	}
 	if err := p.Allowed(r.Context()); err != nil {
@@ -115,8 +115,8 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	b, err := p.draw(r, name, v)
 	if err != nil {
-		p.Log.Error("a page is not drawn", "path", r.URL.Path, "error", err)
-		http.Error(w, "the page met a bug of its own; the agent's log has the details", http.StatusInternalServerError)
+		p.Log.Error("failed to render a dashboard page", "path", r.URL.Path, "error", err)
+		http.Error(w, "internal error in the dashboard; see the agent's log for details", http.StatusInternalServerError)
 		return
 	}
 	h.Set("Content-Type", "text/html; charset=utf-8")

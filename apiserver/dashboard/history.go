@@ -41,7 +41,7 @@ func (p *Page) changed(ctx context.Context, ask *messages.ListChanges, all bool,
 	ctx, cancel := context.WithTimeout(ctx, 4*answerWait)
 	defer cancel()
 	single := ask.Key.GetName() != ""
-	c := changes{All: all, Table: table{Caption: "History", Empty: "Nothing is known to have changed.", Columns: []column{{Name: "When"}, {Name: "Who"}, {Name: "What"}}}}
+	c := changes{All: all, Table: table{Caption: "History", Empty: "No recorded changes.", Columns: []column{{Name: "When"}, {Name: "Who"}, {Name: "What"}}}}
 	if !single {
 		c.Table.Columns = slices.Insert(c.Table.Columns, 0, column{Name: "Object"})
 	}
@@ -98,7 +98,7 @@ func (p *Page) add(c *changes, l *messages.ChangeList, single bool, search []str
 	}
 	c.Notes = nil
 	for _, g := range l.Gaps {
-		c.Notes = append(c.Notes, fmt.Sprintf("Single changes are not known between %s and %s: %s", moment(g.Since.AsTime()), moment(g.Until.AsTime()), g.Reason))
+		c.Notes = append(c.Notes, fmt.Sprintf("Individual changes between %s and %s were not recorded: %s", moment(g.Since.AsTime()), moment(g.Until.AsTime()), g.Reason))
 	}
 	if l.Begins != nil {
 		c.Notes = append(c.Notes, "The history begins "+moment(l.Begins.AsTime())+".")
@@ -109,7 +109,7 @@ func moment(t time.Time) string { return t.UTC().Format("Jan 2 15:04 UTC") }
 
 // author is who asked for a change, in a few words.
 func author(a *messages.Author) string {
-	who := cmp.Or(a.GetUser(), a.GetActor(), "not known")
+	who := cmp.Or(a.GetUser(), a.GetActor(), "unknown")
 	if by := a.GetClient(); by != "" && a.GetUser() != "" {
 		who += " (" + short(by, 40) + ")"
 	}
@@ -156,10 +156,10 @@ func (p *Page) listChanges(r *http.Request) (view, error) {
 	all := asked.Get("all") != ""
 	c, err := p.changed(r.Context(), &messages.ListChanges{Key: &messages.ObjectKey{Namespace: s.namespace}, Before: before}, all, s.words, pageSize)
 	if err != nil {
-		c.Notes = []string{"The history is not known: " + status.Convert(err).Message()}
+		c.Notes = []string{"The history is unavailable: " + status.Convert(err).Message()}
 	}
 	c.Table.Caption = "Changes"
-	c.Search, c.Hint = asked.Get("q"), "name, who, field or ns:NAMESPACE"
+	c.Search, c.Hint = asked.Get("q"), "name, author, field or ns:NAMESPACE"
 	if c.More != "" {
 		c.More = query("changes", "q", c.Search, "all", asked.Get("all"), "before", c.More)
 	}

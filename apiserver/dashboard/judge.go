@@ -82,7 +82,7 @@ func judge(o api.Object, now time.Time) (state, bool) {
 		return ofJob(o), true
 	case *corev1.Namespace:
 		if t := o.DeletionTimestamp; t != nil {
-			return late("Terminating", "it is being emptied", t.Time, now), true
+			return late("Terminating", "its contents are being deleted", t.Time, now), true
 		}
 		return state{Level: good, Word: "Active"}, true
 	case *corev1.Event:
@@ -161,7 +161,7 @@ func replicas(wanted *int32, available int32, o api.Object, now time.Time) state
 	case available >= want:
 		return state{Level: good, Word: word}
 	case now.Sub(o.GetCreationTimestamp().Time) < patience:
-		return state{busy, word, "pods are on their way", o.GetCreationTimestamp().Time}
+		return state{busy, word, "pods are starting", o.GetCreationTimestamp().Time}
 	}
 	return state{Level: poor, Word: word, Why: count(int(want-available), "pod") + " not available"}
 }
@@ -171,7 +171,7 @@ func ofPod(p *corev1.Pod, now time.Time) state {
 	if t := p.DeletionTimestamp; t != nil { // which is when its grace is over
 		s := late("Terminating", "", t.Time, now)
 		if s.needy() {
-			s.Why = "it should have ended " + age(t.Time) + " ago"
+			s.Why = "it should have terminated " + age(t.Time) + " ago"
 		}
 		return s
 	}
@@ -206,7 +206,7 @@ func ofPod(p *corev1.Pod, now time.Time) state {
 	}
 	switch {
 	case p.Spec.NodeName == "":
-		return late("Pending", "it has no machine yet", begun, now)
+		return late("Pending", "it is not scheduled yet", begun, now)
 	case ready.Status == corev1.ConditionTrue:
 		return state{Level: good, Word: "Running", Since: ready.LastTransitionTime.Time}
 	case p.Status.Phase == corev1.PodRunning:
@@ -216,7 +216,7 @@ func ofPod(p *corev1.Pod, now time.Time) state {
 }
 
 func ended(name string, t *corev1.ContainerStateTerminated) string {
-	s := fmt.Sprintf("container %s ended with exit code %d", name, t.ExitCode)
+	s := fmt.Sprintf("container %s exited with code %d", name, t.ExitCode)
 	if t.Reason != "" && t.Reason != "Error" && t.Reason != "Completed" {
 		s += " (" + t.Reason + ")"
 	}
@@ -252,7 +252,7 @@ func ofNode(n *corev1.Node) state {
 		}
 	}
 	if n.Spec.Unschedulable && s.Level == good {
-		s.Word, s.Why = "Cordoned", "it gets no new pods"
+		s.Word, s.Why = "Cordoned", "it accepts no new pods"
 	}
 	return s
 }

@@ -45,7 +45,7 @@ func (p *Page) list(r *http.Request, resource string) (view, error) {
 	k := p.Hub.Snapshot().KindFor(resource)
 	switch {
 	case k == nil:
-		return view{}, missing{fmt.Errorf("there is no page %q, and Troupe has no such kind of object", resource)}
+		return view{}, missing{fmt.Errorf("%q is neither a dashboard page nor a resource type", resource)}
 	case resource == "pods":
 		return p.listPods(r)
 	case resource == "services":
@@ -144,7 +144,7 @@ func (p *Page) listPods(r *http.Request) (view, error) {
 	if strings.HasSuffix(sorts, "cpu") || strings.HasSuffix(sorts, "memory") {
 		p.measure(r.Context(), found) // of all, to know who is first
 	}
-	t := table{Caption: "Pods", Empty: "No pod is like that.", Columns: []column{
+	t := table{Caption: "Pods", Empty: "No matching pods.", Columns: []column{
 		{Name: "Pod", Sort: "name"},
 		{Name: "State", Sort: "state"},
 		{Name: "Restarts", Sort: "restarts", Class: "number"},
@@ -168,7 +168,7 @@ func (p *Page) listPods(r *http.Request) (view, error) {
 		t.Rows = append(t.Rows, o.row())
 	}
 	return view{"list", "Pods", list{
-		Search: asked.Get("q"), Sort: sorts, Hint: "name, state, ns:NAMESPACE, on:MACHINE or label=value", Table: t, Pages: pages,
+		Search: asked.Get("q"), Sort: sorts, Hint: "name, state, ns:NAMESPACE, on:NODE or label=value", Table: t, Pages: pages,
 	}}, nil
 }
 
@@ -226,7 +226,7 @@ func (o onePod) row() []cell {
 // printed is a table of objects of one kind, as "get" would print it, with how each
 // fares.
 func (p *Page) printed(k *api.Kind, objects []api.Object, now time.Time) (table, error) {
-	t := table{Caption: plural(k), Empty: "There are none that are like that."}
+	t := table{Caption: plural(k), Empty: "No matching objects."}
 	judged := false
 	for _, o := range objects {
 		one, err := p.row(k, o)
@@ -329,5 +329,5 @@ func (p *Page) find(r *http.Request) (view, error) {
 			f.Groups = append(f.Groups, g)
 		}
 	}
-	return view{"find", "Found: " + text, f}, nil
+	return view{"find", "Search: " + text, f}, nil
 }

@@ -87,13 +87,13 @@ func (p *Page) room(m machine) state {
 	b := used(m.usage.Memory, m.memory, "")
 	switch {
 	case m.full != nil:
-		s := state{Level: poor, Word: "Memory fills up", Why: m.full.String() + p.growing(m)}
+		s := state{Level: poor, Word: "Memory filling up", Why: m.full.String() + p.growing(m)}
 		if m.full.In < soon {
 			s.Level = bad
 		}
 		return s
 	case b != nil && m.usage.Window > 0 && b.Level != good:
-		return state{Level: b.Level, Word: "Memory short", Why: fmt.Sprintf("%s of %s are used", size(m.usage.Memory), size(m.memory))}
+		return state{Level: b.Level, Word: "Low memory", Why: fmt.Sprintf("%s of %s used", size(m.usage.Memory), size(m.memory))}
 	}
 	return state{Level: good}
 }
@@ -106,11 +106,11 @@ func (p *Page) growing(m machine) string {
 		}
 		for _, o := range decoded[*corev1.Pod](p.Hub.Index(api.OnNode(m.node.Name), "pods")) {
 			if string(o.UID) == g.PodUid {
-				return fmt.Sprintf("; pod %s in %s has taken %s more", o.Name, o.Namespace, size(g.Bytes))
+				return fmt.Sprintf("; pod %s in %s grew by %s", o.Name, o.Namespace, size(g.Bytes))
 			}
 		}
 	}
-	return "; none of its pods has taken much of it"
+	return "; no pod accounts for much of the growth"
 }
 
 func machineColumns() []column {
@@ -126,7 +126,7 @@ func machineColumns() []column {
 }
 
 func machineTable(machines []machine) table {
-	t := table{Caption: "Machines", Columns: machineColumns(), Empty: "No machine has joined yet."}
+	t := table{Caption: "Machines", Columns: machineColumns(), Empty: "No node has joined yet."}
 	for i := range t.Columns {
 		t.Columns[i].Sort = ""
 	}
@@ -137,7 +137,7 @@ func machineTable(machines []machine) table {
 }
 
 func (m machine) row() []cell {
-	cpu, memory := cell{Text: "not known"}, cell{Text: "not known"}
+	cpu, memory := cell{Text: "unknown"}, cell{Text: "unknown"}
 	if m.usage.Window > 0 {
 		cpu = cell{
 			Plot: draw("CPU", m.past.GetTimes(), m.past.GetNanocores(), m.cpu, cores, busyCPU),
@@ -170,7 +170,7 @@ func (p *Page) listMachines(r *http.Request) (view, error) {
 		}
 	}
 	machines := p.machines(r.Context(), nodes)
-	t := table{Caption: "Machines", Columns: machineColumns(), Empty: "No machine is like that."}
+	t := table{Caption: "Machines", Columns: machineColumns(), Empty: "No matching nodes."}
 	ordered(asked, t.Columns, machines, map[string]func(a, b machine) int{
 		"name":   by(func(m machine) string { return m.node.Name }),
 		"state":  by(func(m machine) int { return -rank(m.state.Level) }),

@@ -53,7 +53,7 @@ func (p *Page) object(r *http.Request) (view, error) {
 	of, now := r.URL.Query().Get("of"), time.Now()
 	key, ok := p.parseKey(of)
 	if !ok {
-		return view{}, missing{fmt.Errorf("%q names no object: it is KIND/NAMESPACE/NAME, as pods/default/web", of)}
+		return view{}, missing{fmt.Errorf("invalid object reference %q: use KIND/NAMESPACE/NAME, such as pods/default/web", of)}
 	}
 	o := p.get(key)
 	k := p.Hub.Snapshot().KindFor(key.Resource)
@@ -65,12 +65,12 @@ func (p *Page) object(r *http.Request) (view, error) {
 	}
 	history, err := p.changed(r.Context(), &messages.ListChanges{Key: &messages.ObjectKey{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}}, false, nil, mostChanges)
 	if err != nil {
-		history.Notes = []string{"The history is not known: " + status.Convert(err).Message()}
+		history.Notes = []string{"The history is unavailable: " + status.Convert(err).Message()}
 	}
 	v.History = history
 	if o == nil {
 		if len(history.Table.Rows) == 0 {
-			return view{}, missing{fmt.Errorf("there is no %s now", key)}
+			return view{}, missing{fmt.Errorf("%s not found", key)}
 		}
 		v.State = &state{Level: done, Word: "Deleted"}
 		return view{"object", key.Name + " · " + k.Kind, v}, nil
@@ -91,12 +91,12 @@ func (p *Page) object(r *http.Request) (view, error) {
 		m := p.machines(r.Context(), []*corev1.Node{o})[0]
 		v.Plots = plots(m.past, m.cpu, m.memory)
 		v.State = &m.state
-		v.Tables = append(v.Tables, p.related("Pods that run here", p.Hub.Index(api.OnNode(o.Name), "pods"), now))
+		v.Tables = append(v.Tables, p.related("Pods on this node", p.Hub.Index(api.OnNode(o.Name), "pods"), now))
 	case *corev1.Service:
 		s := p.ofService(o)
 		v.State = &s
 		if rate, ok := p.connections(r.Context(), []*corev1.Service{o})[o.Namespace+"/"+o.Name]; ok {
-			v.Facts = append(v.Facts, fact{"Connections", []cell{{Text: rate, More: "opened, on all machines that answer"}}})
+			v.Facts = append(v.Facts, fact{"Connections", []cell{{Text: rate, More: "opened, on all reachable nodes"}}})
 		}
 		v.Tables = append(v.Tables, p.endpoints(o))
 	}
@@ -119,7 +119,7 @@ func (p *Page) facts(o api.Object) (all []fact) {
 	t := o.GetCreationTimestamp().Time
 	add("Created", cell{Text: age(t) + " ago", More: t.UTC().Format(time.RFC3339)})
 	if above, ok := p.controller(o); ok {
-		add("Kept by", cell{Text: above.String(), Link: linkTo(above)})
+		add("Controlled by", cell{Text: above.String(), Link: linkTo(above)})
 	}
 	switch o := o.(type) {
 	case *corev1.Pod:
@@ -146,7 +146,7 @@ func (p *Page) facts(o api.Object) (all []fact) {
 		for _, s := range o.Spec.Ports {
 			c := cell{Text: fmt.Sprintf("%d/%s", s.Port, s.Protocol), More: "to " + s.TargetPort.String()}
 			if s.NodePort > 0 {
-				c.More += fmt.Sprintf(", port %d of every machine", s.NodePort)
+				c.More += fmt.Sprintf(", node port %d", s.NodePort)
 			}
 			ports = append(ports, c)
 		}
@@ -185,7 +185,7 @@ func (p *Page) containers(r *http.Request, o *corev1.Pod) table {
 	p.measure(r.Context(), one)
 	t := table{Caption: "Containers", Columns: []column{{Name: "Container"}, {Name: "State"}, {Name: "Restarts", Class: "number"}, {Name: "Image"}}}
 	if one[0].measured {
-		t.Caption += ", which use " + cores(one[0].cpu) + " CPU and " + size(one[0].memory)
+		t.Caption += ", using " + cores(one[0].cpu) + " CPU and " + size(one[0].memory)
 	}
 	images := map[string]string{}
 	for _, c := range o.Spec.InitContainers {
@@ -225,7 +225,7 @@ func ofContainer(c corev1.ContainerStatus) state {
 }
 
 func (p *Page) endpoints(o *corev1.Service) table {
-	t := table{Caption: "Endpoints", Empty: "No pod stands behind it: connections are refused.", Columns: []column{{Name: "Pod"}, {Name: "State"}, {Name: "Address"}, {Name: "Machine"}}}
+	t := table{Caption: "Endpoints", Empty: "No endpoints: connections are refused.", Columns: []column{{Name: "Pod"}, {Name: "State"}, {Name: "Address"}, {Name: "Machine"}}}
 	for _, slice := range p.slicesOf(o) {
 		for _, e := range slice.Endpoints {
 			if len(t.Rows) == pageSize {
@@ -295,7 +295,7 @@ func (p *Page) owned(o api.Object, now time.Time) (all []table) {
 		if len(records) == 0 {
 			continue
 		}
-		all = append(all, p.related(plural(k)+" that it keeps", records, now))
+		all = append(all, p.related(plural(k)+" that it owns", records, now))
 		if k.Kind == "ReplicaSet" {
 			for _, o := range decoded[api.Object](records) {
 				above = append(above, o.GetUID())
@@ -334,7 +334,7 @@ func (p *Page) related(caption string, records []*journal.Record, now time.Time)
 // events are those about o, the last first. Of others none is decoded: their bytes
 // do not contain its UID.
 func (p *Page) events(o api.Object) table {
-	t := table{Caption: "Events", Empty: "Nothing was said of it in the last hour.", Columns: []column{{Name: "Event"}, {Name: "Last", Class: "number"}, {Name: "Times", Class: "number"}, {Name: "What happened"}}}
+	t := table{Caption: "Events", Empty: "No events in the last hour.", Columns: []column{{Name: "Event"}, {Name: "Last", Class: "number"}, {Name: "Times", Class: "number"}, {Name: "Message"}}}
 	uid, namespace := o.GetUID(), o.GetNamespace()
 	if _, ok := o.(*corev1.Node); ok { // machines speak of themselves like this, as in Kubernetes
 		uid, namespace = types.UID(o.GetName()), metav1.NamespaceDefault
@@ -386,7 +386,7 @@ func source(o api.Object) (string, error) {
 	o.GetObjectKind().SetGroupVersionKind(api.KindOf(o).GroupVersionKind)
 	b, err := yaml.Marshal(o)
 	if len(b) > mostSource {
-		b = append(b[:mostSource], "\n… and more: \"troupe get -o yaml\" prints all of it"...)
+		b = append(b[:mostSource], "\n… truncated: \"troupe get -o yaml\" prints the whole object"...)
 	}
 	return string(b), err
 }

@@ -29,7 +29,7 @@ func (p *Page) listServices(r *http.Request) (view, error) {
 		}
 	}
 	shown, pages := cut("services", asked, found)
-	t := table{Caption: "Services", Empty: "No service is like that.", Columns: []column{
+	t := table{Caption: "Services", Empty: "No matching Services.", Columns: []column{
 		{Name: "Service"}, {Name: "Endpoints"}, {Name: "Connections", Class: "number"}, {Name: "Address"}, {Name: "Ports"}, {Name: "Type", Class: "minor"}, {Name: "Age", Class: "minor"},
 	}}
 	rates := p.connections(r.Context(), shown)

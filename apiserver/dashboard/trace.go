@@ -64,7 +64,7 @@ func (p *Page) trace(r *http.Request) (view, error) {
 	of := r.URL.Query().Get("of")
 	key, ok := p.parseKey(of)
 	if !ok {
-		return view{}, missing{fmt.Errorf("%q names no object: it is KIND/NAMESPACE/NAME, as pods/default/web", of)}
+		return view{}, missing{fmt.Errorf("invalid object reference %q: use KIND/NAMESPACE/NAME, such as pods/default/web", of)}
 	}
 	t := trace{Object: key.Name, Link: linkTo(key), ID: r.URL.Query().Get("id")}
 	v := view{"trace", "Trace of " + key.Name, &t}

@@ -119,7 +119,7 @@ func (s *Server) DeleteObjects(m *messages.DeleteObjects, to grpc.ServerStreamin
 func deleteOptions(encoded []byte) ([]byte, error) {
 	o := &metav1.DeleteOptions{}
 	if err := o.Unmarshal(encoded); err != nil {
-		return nil, badRequest("the options are no metav1.DeleteOptions: %v", err)
+		return nil, badRequest("the options are not a valid metav1.DeleteOptions: %v", err)
 	}
 	o.APIVersion, o.Kind = "v1", "DeleteOptions"
 	var body bytes.Buffer
@@ -149,7 +149,7 @@ func (c call) request(replica *journal.Hub) (*http.Request, error) {
 	query := url.Values{}
 	if c.options != nil {
 		if err := c.options.Unmarshal(c.encoded); err != nil {
-			return nil, badRequest("the options are no %T: %v", c.options, err)
+			return nil, badRequest("the options are not a valid %T: %v", c.options, err)
 		}
 		if o, ok := c.options.(*metav1.ListOptions); ok {
 			o.Watch = c.watch
@@ -198,7 +198,7 @@ func (c call) path(replica *journal.Hub) (string, error) {
 		return "", refused(metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusNotAcceptable, Reason: metav1.StatusReasonNotAcceptable,
 			Details: &metav1.StatusDetails{Group: gvk.Group, Kind: gvk.Kind},
-			Message: fmt.Sprintf("%s (%s) is a custom resource, or another version than the stored one: those have no protobuf form; ask for them by REST, as kubectl and client-go's dynamic client do", gvk.Kind, gvk.GroupVersion()),
+			Message: fmt.Sprintf("%s (%s) is a custom resource or not the storage version, so it has no protobuf encoding; use the REST API, as kubectl and client-go's dynamic client do", gvk.Kind, gvk.GroupVersion()),
 		}, nil)
 	}
 	if kind == nil {
@@ -211,11 +211,11 @@ func (c call) path(replica *journal.Hub) (string, error) {
 	all := p.Name == "" && c.method != http.MethodPost
 	switch {
 	case kind.Namespaced && p.Namespace == "" && !all:
-		return "", badRequest("a %s lives in a namespace: name it", kind.Kind)
+		return "", badRequest("%s is namespaced: specify a namespace", kind.Kind)
 	case !kind.Namespaced && p.Namespace != "":
-		return "", badRequest("a %s lives in no namespace, and %q is named", kind.Kind, p.Namespace)
+		return "", badRequest("%s is cluster-scoped, but namespace %q was specified", kind.Kind, p.Namespace)
 	case p.Subresource != "" && p.Name == "":
-		return "", badRequest("%s of a %s: the object has no name", p.Subresource, kind.Kind)
+		return "", badRequest("subresource %s of a %s requires the object's name", p.Subresource, kind.Kind)
 	}
 	path := "/api/" + kind.Version
 	if kind.Group != "" {
@@ -268,7 +268,7 @@ func (s *Server) one(c call) (*messages.Object, error) {
 // many puts a call whose answer is a list.
 func (s *Server) many(c call, to grpc.ServerStreamingServer[messages.ListPart]) error {
 	if c.place.GetName() != "" {
-		return badRequest("the name %q with what is done to many: ask for the one object", c.place.GetName())
+		return badRequest("the name %q is not allowed in a request for a collection: request the single object instead", c.place.GetName())
 	}
 	r, err := c.request(s.replica)
 	if err != nil {

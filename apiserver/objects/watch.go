@@ -118,12 +118,12 @@ func (w *watching) fail(err error) {
 func (w *watching) send(encoded []byte) error {
 	var event metav1.WatchEvent
 	if err := event.Unmarshal(encoded); err != nil {
-		return fmt.Errorf("an event that cannot be read: %w", err)
+		return fmt.Errorf("decode a watch event: %w", err)
 	}
 	if event.Type == string(watch.Error) {
 		st := metav1.Status{}
 		if _, _, err := statuses.Decode(event.Object.Raw, nil, &st); err != nil {
-			return fmt.Errorf("the end of a watch that cannot be read: %w", err)
+			return fmt.Errorf("decode the final status of a watch: %w", err)
 		}
 		return refused(st, nil)
 	}
@@ -131,7 +131,7 @@ func (w *watching) send(encoded []byte) error {
 	case err == errSlow: //nolint:errorlint // it is ours, unwrapped
 		return refused(metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusTooManyRequests, Reason: slowClient,
-			Message: fmt.Sprintf("the watch is cut off: its client took no event for %s; watch again from the last version that it saw", w.within),
+			Message: fmt.Sprintf("the watch was closed because the client read no event for %s; watch again from the last resource version received", w.within),
 		}, nil)
 	case err != nil:
 		return err
@@ -160,7 +160,7 @@ func (a *allowance) add(n uint32) {
 	}
 }
 
-var errSlow = fmt.Errorf("nothing is allowed")
+var errSlow = fmt.Errorf("the watch client is too slow")
 
 // take waits until one more event is allowed.
 func (a *allowance) take(ctx context.Context, within time.Duration) error {

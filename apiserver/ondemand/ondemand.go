@@ -86,7 +86,7 @@ func (p *Part) run() {
 			return
 		}
 		p.failed.Store(&err)
-		p.config.Log.Error(p.config.What+" does not run, and is tried again", "in", rest, "error", err)
+		p.config.Log.Error(p.config.What+" is not running, retrying", "in", rest, "error", err)
 		select {
 		case <-time.After(rest):
 		case <-p.ctx.Done():

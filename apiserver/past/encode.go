@@ -26,13 +26,13 @@ func selected(m *messages.ObjectKey) (history.Select, error) {
 	kind := api.KindFor(k.Resource)
 	switch {
 	case k.Resource == "" && k.Name != "":
-		return history.Select{}, status.Errorf(codes.InvalidArgument, "history of %q: key.resource is empty: say of which kind it is", k.Name)
+		return history.Select{}, status.Errorf(codes.InvalidArgument, "history of %q: key.resource is empty: specify the resource type", k.Name)
 	case k.Resource != "" && kind == nil && !api.IsCustom(k.Resource):
-		return history.Select{}, status.Errorf(codes.InvalidArgument, "history of %q: key.resource: Troupe does not have that kind; write pods or deployments.apps", k.Resource)
+		return history.Select{}, status.Errorf(codes.InvalidArgument, "history of %q: key.resource: unknown resource type; use a name such as pods or deployments.apps", k.Resource)
 	case k.Name != "" && kind != nil && kind.Namespaced && k.Namespace == "":
-		return history.Select{}, status.Errorf(codes.InvalidArgument, "history of %s: key.namespace is empty: a %s lives in one", k.Name, kind.Kind)
+		return history.Select{}, status.Errorf(codes.InvalidArgument, "history of %s: key.namespace is empty, but %s is namespaced", k.Name, kind.Kind)
 	case kind != nil && !kind.Namespaced && k.Namespace != "":
-		return history.Select{}, status.Errorf(codes.InvalidArgument, "history of %s: key.namespace is %s: a %s lives in none", k.Name, k.Namespace, kind.Kind)
+		return history.Select{}, status.Errorf(codes.InvalidArgument, "history of %s: key.namespace is %s, but %s is cluster-scoped", k.Name, k.Namespace, kind.Kind)
 	}
 	return history.Select(k), nil
 }
@@ -80,7 +80,7 @@ func encodeChange(c *history.Change, whole bool) (*messages.PastChange, error) {
 		m.Verb = messages.PastVerb_PAST_VERB_CREATED
 	}
 	if one == nil {
-		return nil, errors.New("neither before nor after there was an object")
+		return nil, errors.New("the change has neither an old nor a new object")
 	}
 	if c.Author != nil {
 		m.Author = c.Author.Message()

@@ -93,9 +93,9 @@ func (s *Server) ReadPast(m *messages.ReadPast, to grpc.ServerStreamingServer[me
 	case err != nil:
 		return err
 	case which.Resource == "":
-		return status.Error(codes.InvalidArgument, "read the past: key.resource is empty: name a kind, such as pods")
+		return status.Error(codes.InvalidArgument, "read past state: key.resource is empty: specify a resource type, such as pods")
 	case m.GetTime() == nil:
-		return status.Error(codes.InvalidArgument, "read the past: time is not set")
+		return status.Error(codes.InvalidArgument, "read past state: time is not set")
 	}
 	p, err := s.read(to.Context(), which, m.GetTime().AsTime(), m.GetOwn())
 	if err != nil {
@@ -185,7 +185,7 @@ func most[T any](ctx context.Context, s *Server, ask func(context.Context, messa
 	defer cancel()
 	var asking sync.WaitGroup
 	var mu sync.Mutex
-	err = status.Error(codes.Unavailable, "this machine is no server, and none is known that could be asked for the history: try again, or ask a server")
+	err = status.Error(codes.Unavailable, "only server nodes keep the history, and this worker node knows of none: try again, or send the request to a server node")
 	found := false
 	var others map[string]messages.HistoryClient
 	if s.c.Others != nil {
@@ -234,7 +234,7 @@ func (s *Server) State(ctx context.Context, key api.Key, at time.Time) (*journal
 	}
 	var warnings []string
 	for _, g := range p.gaps {
-		warnings = append(warnings, fmt.Sprintf("changes are not known between %s and %s (%s): objects may be missing, or have been others", g.Since.Format(time.RFC3339), g.Until.Format(time.RFC3339), g.Reason))
+		warnings = append(warnings, fmt.Sprintf("changes between %s and %s were not recorded (%s): objects may be missing or out of date", g.Since.Format(time.RFC3339), g.Until.Format(time.RFC3339), g.Reason))
 	}
 	return state, warnings, nil
 }

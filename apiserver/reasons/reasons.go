@@ -63,7 +63,7 @@ func (a *agents) of(node string) (Agent, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.deps.Agent == nil {
-		return nil, errors.New("this machine is in no cluster")
+		return nil, errors.New("this is a single-node cluster")
 	}
 	if a.open[node] == nil {
 		other, err := a.deps.Agent(node)
@@ -112,7 +112,7 @@ func (a *agents) why(ctx context.Context, key api.Key) *messages.Reason {
 	r := why.Object(key)
 	a.walk(ctx, r, false)
 	if why.Open(r) {
-		r = why.Silent("is looked after by actors that did not answer in time")
+		r = why.Silent("has an unknown status: its actors did not respond in time")
 		r.Resource, r.Namespace, r.Name = key.Resource, key.Namespace, key.Name
 	}
 	finish(r)
@@ -133,7 +133,7 @@ func (s *Server) GetReason(ctx context.Context, m *messages.GetReason) (*message
 	kind := s.deps.Hub().Snapshot().KindFor(m.Resource)
 	switch {
 	case kind == nil:
-		return nil, status.Errorf(codes.InvalidArgument, "there are no %q: \"troupe api-resources\" lists what there is", m.Resource)
+		return nil, status.Errorf(codes.InvalidArgument, "unknown resource type %q: run \"troupe api-resources\" to list the types", m.Resource)
 	case m.Name == "":
 		return nil, status.Errorf(codes.InvalidArgument, "the name of a %s is missing", kind.Singular)
 	case kind.Namespaced && m.Namespace == "":

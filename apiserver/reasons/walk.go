@@ -113,7 +113,7 @@ func (w *walk) answer(ctx context.Context, r *messages.Reason) *messages.Reason 
 	}
 	leader := w.deps.Leader()
 	if leader == "" {
-		return why.Silent("is looked after by the leader, and there is none now: a majority of the servers has to be there")
+		return why.Silent("has an unknown status: there is no leader, and electing one requires a quorum of servers")
 	}
 	own := question{leader, ownActor(q.about), q.about}
 	if a, err := w.agents.ask(ctx, own); !errors.Is(err, supervise.ErrUnknown) {
@@ -141,11 +141,11 @@ func (w *walk) told(ctx context.Context, q question) *messages.Reason {
 func said(a *messages.Reason, err error, q question) *messages.Reason {
 	switch {
 	case errors.Is(err, supervise.ErrUnknown):
-		a = why.Waiting("is about to be looked after by the actor %s, which is not there", q.actor)
+		a = why.Waiting("is waiting for its actor %s to start", q.actor)
 	case err != nil:
-		a = why.Silent("is looked after on node %s, which does not answer: %v", q.node, err)
+		a = why.Silent("has an unknown status: it is managed on node %s, which is not responding: %v", q.node, err)
 	case a == nil:
-		a = why.Done("waits for nothing that is known")
+		a = why.Done("waits for nothing that Troupe tracks")
 	}
 	if !why.Open(a) {
 		a.Actor = q.actor

@@ -71,34 +71,34 @@ func gauge(name, help string, of func(*container.Stats) float64) series {
 
 // ofGroups are cAdvisor's numbers that every cgroup has.
 var ofGroups = []series{
-	counter("container_cpu_usage_seconds_total", "CPU time that was used.", func(s *container.Stats) float64 { return s.CPU.Seconds() }),
-	counter("container_cpu_user_seconds_total", "CPU time that was used by programs themselves.", func(s *container.Stats) float64 { return s.UserCPU.Seconds() }),
-	counter("container_cpu_system_seconds_total", "CPU time that the kernel used for them.", func(s *container.Stats) float64 { return s.SystemCPU.Seconds() }),
-	counter("container_cpu_cfs_periods_total", "Periods in which CPU was limited.", func(s *container.Stats) float64 { return float64(s.Periods) }),
-	counter("container_cpu_cfs_throttled_periods_total", "Those in which the limit was reached.", func(s *container.Stats) float64 { return float64(s.ThrottledPeriods) }),
-	counter("container_cpu_cfs_throttled_seconds_total", "How long they had to wait for the next period.", func(s *container.Stats) float64 { return s.Throttled.Seconds() }),
-	gauge("container_memory_usage_bytes", "Memory that is used, with what the kernel would give back at once.", func(s *container.Stats) float64 { return float64(s.Memory) }),
-	gauge("container_memory_working_set_bytes", "Memory that is used, without that: what limits are about.", func(s *container.Stats) float64 { return float64(s.WorkingSet) }),
-	gauge("container_memory_rss", "Memory that is no file's.", func(s *container.Stats) float64 { return float64(s.RSS) }),
-	gauge("container_memory_cache", "Memory that holds parts of files.", func(s *container.Stats) float64 { return float64(s.Cache) }),
-	gauge("container_memory_mapped_file", "Memory of files that are mapped.", func(s *container.Stats) float64 { return float64(s.Mapped) }),
-	gauge("container_memory_swap", "Swap that is used.", func(s *container.Stats) float64 { return float64(s.Swap) }),
-	gauge("container_memory_max_usage_bytes", "The most memory that was used.", func(s *container.Stats) float64 { return float64(s.PeakMemory) }),
-	counter("container_memory_failcnt", "How often the limit of memory was reached.", func(s *container.Stats) float64 { return float64(s.LimitHits) }),
-	counter("container_oom_events_total", "Processes that the kernel killed for memory.", func(s *container.Stats) float64 { return float64(s.OOMKills) }),
-	gauge("container_processes", "Processes and threads.", func(s *container.Stats) float64 { return float64(s.Processes) }),
-	gauge("container_last_seen", "When this was measured.", func(s *container.Stats) float64 { return seconds(s.At) }),
-	gauge("container_spec_memory_limit_bytes", "The limit of memory; 0: none.", func(s *container.Stats) float64 { return float64(s.MemoryLimit) }),
+	counter("container_cpu_usage_seconds_total", "Total CPU time consumed, in seconds.", func(s *container.Stats) float64 { return s.CPU.Seconds() }),
+	counter("container_cpu_user_seconds_total", "CPU time consumed in user mode, in seconds.", func(s *container.Stats) float64 { return s.UserCPU.Seconds() }),
+	counter("container_cpu_system_seconds_total", "CPU time consumed in kernel mode, in seconds.", func(s *container.Stats) float64 { return s.SystemCPU.Seconds() }),
+	counter("container_cpu_cfs_periods_total", "Number of CFS periods in which the CPU limit was enforced.", func(s *container.Stats) float64 { return float64(s.Periods) }),
+	counter("container_cpu_cfs_throttled_periods_total", "Number of CFS periods in which the container was throttled.", func(s *container.Stats) float64 { return float64(s.ThrottledPeriods) }),
+	counter("container_cpu_cfs_throttled_seconds_total", "Total time throttled, in seconds.", func(s *container.Stats) float64 { return s.Throttled.Seconds() }),
+	gauge("container_memory_usage_bytes", "Memory usage in bytes, including reclaimable page cache.", func(s *container.Stats) float64 { return float64(s.Memory) }),
+	gauge("container_memory_working_set_bytes", "Working set in bytes: memory usage minus inactive page cache.", func(s *container.Stats) float64 { return float64(s.WorkingSet) }),
+	gauge("container_memory_rss", "Anonymous memory in bytes.", func(s *container.Stats) float64 { return float64(s.RSS) }),
+	gauge("container_memory_cache", "Page cache in bytes.", func(s *container.Stats) float64 { return float64(s.Cache) }),
+	gauge("container_memory_mapped_file", "Memory-mapped files in bytes.", func(s *container.Stats) float64 { return float64(s.Mapped) }),
+	gauge("container_memory_swap", "Swap usage in bytes.", func(s *container.Stats) float64 { return float64(s.Swap) }),
+	gauge("container_memory_max_usage_bytes", "Peak memory usage in bytes.", func(s *container.Stats) float64 { return float64(s.PeakMemory) }),
+	counter("container_memory_failcnt", "Number of times that memory usage reached the limit.", func(s *container.Stats) float64 { return float64(s.LimitHits) }),
+	counter("container_oom_events_total", "Number of processes killed by the OOM killer.", func(s *container.Stats) float64 { return float64(s.OOMKills) }),
+	gauge("container_processes", "Number of processes and threads.", func(s *container.Stats) float64 { return float64(s.Processes) }),
+	gauge("container_last_seen", "Time of the measurement, in seconds since the Unix epoch.", func(s *container.Stats) float64 { return seconds(s.At) }),
+	gauge("container_spec_memory_limit_bytes", "Memory limit in bytes, or 0 if unlimited.", func(s *container.Stats) float64 { return float64(s.MemoryLimit) }),
 }
 
 var (
-	startedOf = gauge("container_start_time_seconds", "When the container began.", func(s *container.Stats) float64 { return seconds(s.StartedAt) })
-	quotaOf   = gauge("container_spec_cpu_quota", "Microseconds of CPU in each period.", func(s *container.Stats) float64 { return float64(s.CPUQuota) })
-	periodOf  = gauge("container_spec_cpu_period", "Microseconds of a period.", func(s *container.Stats) float64 { return float64(s.CPUPeriod) })
+	startedOf = gauge("container_start_time_seconds", "Container start time, in seconds since the Unix epoch.", func(s *container.Stats) float64 { return seconds(s.StartedAt) })
+	quotaOf   = gauge("container_spec_cpu_quota", "CPU quota per CFS period, in microseconds.", func(s *container.Stats) float64 { return float64(s.CPUQuota) })
+	periodOf  = gauge("container_spec_cpu_period", "Length of the CFS period, in microseconds.", func(s *container.Stats) float64 { return float64(s.CPUPeriod) })
 
-	faultsDesc = cadvisor("container_memory_failures_total", "Pages of memory that were not there when they were wanted.", "failure_type", "scope")
-	coresDesc  = prometheus.NewDesc("machine_cpu_cores", "The machine's CPUs.", nil, nil)
-	memoryDesc = prometheus.NewDesc("machine_memory_bytes", "The machine's memory.", nil, nil)
+	faultsDesc = cadvisor("container_memory_failures_total", "Number of page faults.", "failure_type", "scope")
+	coresDesc  = prometheus.NewDesc("machine_cpu_cores", "Number of logical CPUs of the node.", nil, nil)
+	memoryDesc = prometheus.NewDesc("machine_memory_bytes", "Total memory of the node, in bytes.", nil, nil)
 )
 
 // ofDisks and ofLinks are those of each device and interface.
@@ -106,10 +106,10 @@ var ofDisks = []struct {
 	*prometheus.Desc
 	of func(container.DiskCounts) uint64
 }{
-	{cadvisor("container_fs_reads_total", "Reads from a disk.", "device"), func(d container.DiskCounts) uint64 { return d.Reads }},
-	{cadvisor("container_fs_writes_total", "Writes to a disk.", "device"), func(d container.DiskCounts) uint64 { return d.Writes }},
-	{cadvisor("container_fs_reads_bytes_total", "Bytes that were read from a disk.", "device"), func(d container.DiskCounts) uint64 { return d.ReadBytes }},
-	{cadvisor("container_fs_writes_bytes_total", "Bytes that were written to a disk.", "device"), func(d container.DiskCounts) uint64 { return d.WrittenBytes }},
+	{cadvisor("container_fs_reads_total", "Number of read operations on the device.", "device"), func(d container.DiskCounts) uint64 { return d.Reads }},
+	{cadvisor("container_fs_writes_total", "Number of write operations on the device.", "device"), func(d container.DiskCounts) uint64 { return d.Writes }},
+	{cadvisor("container_fs_reads_bytes_total", "Bytes read from the device.", "device"), func(d container.DiskCounts) uint64 { return d.ReadBytes }},
+	{cadvisor("container_fs_writes_bytes_total", "Bytes written to the device.", "device"), func(d container.DiskCounts) uint64 { return d.WrittenBytes }},
 }
 
 var ofLinks = func() (all []linkSeries) {
@@ -120,8 +120,8 @@ var ofLinks = func() (all []linkSeries) {
 		"packets_dropped_total": func(t container.Traffic) uint64 { return t.Dropped },
 	} {
 		all = append(all,
-			linkSeries{cadvisor("container_network_receive_"+what, "What a pod received.", "interface"), func(l container.Link) uint64 { return of(l.Received) }},
-			linkSeries{cadvisor("container_network_transmit_"+what, "What a pod sent.", "interface"), func(l container.Link) uint64 { return of(l.Sent) }})
+			linkSeries{cadvisor("container_network_receive_"+what, "Receive counter of the pod's network interface.", "interface"), func(l container.Link) uint64 { return of(l.Received) }},
+			linkSeries{cadvisor("container_network_transmit_"+what, "Transmit counter of the pod's network interface.", "interface"), func(l container.Link) uint64 { return of(l.Sent) }})
 	}
 	return all
 }()

@@ -15,21 +15,21 @@ var ofResources = func() map[string][]series {
 	for of, labels := range resourceLabels {
 		all[of] = []series{
 			{
-				prometheus.NewDesc(of+"_cpu_usage_seconds_total", "CPU time that the "+of+" has used.", labels, nil),
+				prometheus.NewDesc(of+"_cpu_usage_seconds_total", "Total CPU time consumed by the "+of+", in seconds.", labels, nil),
 				prometheus.CounterValue, func(s *container.Stats) float64 { return s.CPU.Seconds() },
 			},
 			{
-				prometheus.NewDesc(of+"_memory_working_set_bytes", "Memory that the "+of+" uses, without what the kernel would give back at once.", labels, nil),
+				prometheus.NewDesc(of+"_memory_working_set_bytes", "Memory working set of the "+of+", in bytes.", labels, nil),
 				prometheus.GaugeValue, func(s *container.Stats) float64 { return float64(s.WorkingSet) },
 			},
 			{
-				prometheus.NewDesc(of+"_swap_usage_bytes", "Swap that the "+of+" uses.", labels, nil),
+				prometheus.NewDesc(of+"_swap_usage_bytes", "Swap usage of the "+of+", in bytes.", labels, nil),
 				prometheus.GaugeValue, func(s *container.Stats) float64 { return float64(s.Swap) },
 			},
 		}
 	}
 	all["container"] = append(all["container"], series{
-		prometheus.NewDesc("container_start_time_seconds", "When the container began.", resourceLabels["container"], nil),
+		prometheus.NewDesc("container_start_time_seconds", "Container start time, in seconds since the Unix epoch.", resourceLabels["container"], nil),
 		prometheus.GaugeValue, func(s *container.Stats) float64 { return seconds(s.StartedAt) },
 	})
 	return all
@@ -53,4 +53,4 @@ func resources(all []container.Stats, to chan<- prometheus.Metric) {
 	to <- prometheus.MustNewConstMetric(scrapedDesc, prometheus.GaugeValue, 0)
 }
 
-var scrapedDesc = prometheus.NewDesc("resource_scrape_error", "1 if something could not be measured.", nil, nil)
+var scrapedDesc = prometheus.NewDesc("resource_scrape_error", "1 if a measurement failed, otherwise 0.", nil, nil)

@@ -69,7 +69,7 @@ func (s *states) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case s.places <- struct{}{}:
 		defer func() { <-s.places }()
 	default:
-		http.Error(w, fmt.Sprintf("%d others read this page now: try again", readersOfStates), http.StatusServiceUnavailable)
+		http.Error(w, fmt.Sprintf("%d other clients are already reading this endpoint: try again", readersOfStates), http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")

@@ -19,7 +19,7 @@ import (
 func (c Config) summary(w http.ResponseWriter, r *http.Request) {
 	s, err := c.summarize(r.Context())
 	if err != nil {
-		http.Error(w, fmt.Sprintf("what this machine uses is not known: %v; try again", err), http.StatusServiceUnavailable)
+		http.Error(w, fmt.Sprintf("the node's resource usage is unavailable: %v; try again", err), http.StatusServiceUnavailable)
 		return
 	}
 	if r.URL.Query().Get("only_cpu_and_memory") == "true" {

@@ -131,7 +131,7 @@ func (g *gate) apply(ctx actor.Context, todo []effect) {
 				ctx.Send(to, e.envelope)
 			}
 		case refused:
-			g.config.Log.Warn("another machine asked for what it may not", "peer", e.node, "error", e.err)
+			g.config.Log.Warn("denied an unauthorized request from another node", "peer", e.node, "error", e.err)
 		}
 	}
 }

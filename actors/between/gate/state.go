@@ -83,18 +83,18 @@ func (s *state) arrived(e *messages.Envelope, r Leadership) []effect {
 	case e.GetAnswer():
 		return []effect{pass{e}}
 	case e.GetVersion() != envelope.Version:
-		return no(messages.RequestUnanswered_CAUSE_UNKNOWN_VERSION, fmt.Sprintf("the request is of version %d of the protocol, and this agent speaks %d: run the same release on all machines", e.GetVersion(), envelope.Version))
+		return no(messages.RequestUnanswered_CAUSE_UNKNOWN_VERSION, fmt.Sprintf("the request uses protocol version %d, but this agent uses version %d: run the same release on all nodes", e.GetVersion(), envelope.Version))
 	case !slices.Contains([]messages.EnvelopeKind{
 		messages.EnvelopeKind_ENVELOPE_KIND_COMMIT_CHANGES, messages.EnvelopeKind_ENVELOPE_KIND_SYNC_REGISTRY, messages.EnvelopeKind_ENVELOPE_KIND_GET_READ_INDEX,
 		messages.EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT,
 	}, e.GetKind()):
-		return no(messages.RequestUnanswered_CAUSE_UNKNOWN_KIND, fmt.Sprintf("the request is of kind %d, which this agent does not know: run the same release on all machines", e.GetKind()))
+		return no(messages.RequestUnanswered_CAUSE_UNKNOWN_KIND, fmt.Sprintf("this agent does not support request kind %d: run the same release on all nodes", e.GetKind()))
 	case !r.Leads && r.Leader == "":
 		return no(messages.RequestUnanswered_CAUSE_NOT_LEADER, "not the leader; no leader is known")
 	case !r.Leads:
-		return []effect{unanswered(from, messages.RequestUnanswered_CAUSE_NOT_LEADER, "not the leader; it is "+r.Leader, r.Leader)}
+		return []effect{unanswered(from, messages.RequestUnanswered_CAUSE_NOT_LEADER, "not the leader; the leader is "+r.Leader, r.Leader)}
 	case s.underWay[from.node] >= most(e):
-		return no(messages.RequestUnanswered_CAUSE_BUSY, fmt.Sprintf("%d requests of this machine wait already", most(e)))
+		return no(messages.RequestUnanswered_CAUSE_BUSY, fmt.Sprintf("%d requests from this node are already pending", most(e)))
 	}
 	switch e.GetKind() {
 	case messages.EnvelopeKind_ENVELOPE_KIND_SYNC_REGISTRY:
@@ -202,7 +202,7 @@ func (s *state) committed(m *command.Committed, sequence uint64) (todo []effect)
 // handed before is not known.
 func (s *state) unheard() (todo []effect) {
 	for _, id := range slices.Sorted(maps.Keys(s.commits)) {
-		todo = append(todo, s.committed(&command.Committed{ID: id, Err: fmt.Errorf("%w: the registry has ended", journal.ErrUnknownOutcome)}, 0)...)
+		todo = append(todo, s.committed(&command.Committed{ID: id, Err: fmt.Errorf("%w: the leader's write actor stopped", journal.ErrUnknownOutcome)}, 0)...)
 	}
 	return todo
 }

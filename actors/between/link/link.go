@@ -111,7 +111,7 @@ func (l *link) Receive(ctx actor.Context) {
 func (l *link) start() {
 	life, err := strconv.ParseUint(string(l.work.NewUID())[:8], 16, 32)
 	if err != nil {
-		panic(fmt.Errorf("a UID begins with 8 hexadecimal digits: %w", err))
+		panic(fmt.Errorf("a UID must begin with 8 hexadecimal digits: %w", err))
 	}
 	l.state = newState(l.config.Node, life<<32)
 }

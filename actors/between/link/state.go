@@ -95,7 +95,7 @@ func (s *state) ask(r request, v view) []effect {
 		return nil // asked again, and the answer to the first is the same
 	}
 	if len(s.underWay) >= underWayMax || s.bytes+len(r.body) > bytesMax {
-		return refuse(&r, apierrors.NewTooManyRequests("too many writes wait for the leader", retryAfter))
+		return refuse(&r, apierrors.NewTooManyRequests("too many writes are waiting for the leader", retryAfter))
 	}
 	s.next++
 	s.underWay[s.next] = &r
@@ -175,7 +175,7 @@ func (s *state) answered(e *messages.Envelope, v view) []effect {
 	}
 	id := e.GetId()
 	if e.GetVersion() != envelope.Version {
-		return s.unreadable(id, fmt.Errorf("%s answers in version %d of the protocol, and this agent speaks %d", r.node, e.GetVersion(), envelope.Version))
+		return s.unreadable(id, fmt.Errorf("node %s responded with protocol version %d, but this agent uses version %d", r.node, e.GetVersion(), envelope.Version))
 	}
 	switch {
 	case e.GetKind() == messages.EnvelopeKind_ENVELOPE_KIND_REQUEST_UNANSWERED:
@@ -203,7 +203,7 @@ func (s *state) answered(e *messages.Envelope, v view) []effect {
 		}
 		return append(s.remove(id), reply{r.sender, command.IndexRead{Sequence: sequence}})
 	}
-	return s.unreadable(id, fmt.Errorf("%s answers with kind %d, which this agent does not know", r.node, e.GetKind()))
+	return s.unreadable(id, fmt.Errorf("node %s responded with message kind %d, which this agent does not support", r.node, e.GetKind()))
 }
 
 // unanswered goes on with a request that nothing was done about.
@@ -269,7 +269,7 @@ func (s *state) expired(id uint64) []effect {
 	if r.kind == commit {
 		return s.settle(id, journal.ErrUnknownOutcome)
 	}
-	return s.settle(id, apierrors.NewServiceUnavailable(r.node+" leads and does not answer; try again"))
+	return s.settle(id, apierrors.NewServiceUnavailable(r.node+" is the leader but is not responding; try again"))
 }
 
 // unreachable ends a request that was not sent: the node's address is not known.
@@ -278,7 +278,7 @@ func (s *state) unreachable(id uint64) []effect {
 	if s.leader == r.node {
 		s.leader = ""
 	}
-	return s.settle(id, apierrors.NewServiceUnavailable(r.node+" leads, and its address is not known yet; try again"))
+	return s.settle(id, apierrors.NewServiceUnavailable(r.node+" is the leader, but its address is not known yet; try again"))
 }
 
 // unreadable ends a request whose answer nobody here understands.

@@ -147,7 +147,7 @@ func (s *state) trusted() []command.Change {
 func known(ca *pki.CA) map[string]string {
 	front, err := ca.FrontProxy()
 	if err != nil {
-		panic(fmt.Errorf("the CA of the front proxy: %w", err))
+		panic(fmt.Errorf("front proxy CA: %w", err))
 	}
 	return map[string]string{
 		"client-ca-file":                     string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Certificate().Raw})),

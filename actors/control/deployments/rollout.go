@@ -183,7 +183,7 @@ func setName(deployment, hash string) string {
 func (r *rollout) growth(all []*appsv1.ReplicaSet, current *appsv1.ReplicaSet) int32 {
 	size, err := util.NewRSNewReplicas(r.deployment, all, current)
 	if err != nil {
-		panic(fmt.Errorf("the strategy of deployment %s, which the API has checked: %w", r.deployment.Name, err))
+		panic(fmt.Errorf("invalid strategy in validated deployment %s: %w", r.deployment.Name, err))
 	}
 	return size
 }

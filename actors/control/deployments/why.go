@@ -32,7 +32,7 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 		return why.Stuck("cannot roll out: %s", s.failure)
 	}
 	if d.Spec.Paused && r.current == nil {
-		return why.Stuck(`is paused, and its last change waits: "troupe rollout resume deployment %s" lets it go on`, d.Name)
+		return why.Stuck(`is paused with a pending change: run "troupe rollout resume deployment %s" to continue`, d.Name)
 	}
 	return s.rollout(hub, d, r)
 }
@@ -60,15 +60,15 @@ func (s *state) rollout(hub *journal.State, d *appsv1.Deployment, r *rollout) *m
 	}
 	switch {
 	case complete && old == 0 && wanted == 0:
-		return why.Done("has no pods, as it should")
+		return why.Done("is scaled to zero")
 	case complete && old == 0:
 		return why.Since(why.Done("is complete: %s", reconcile.OfPods(ready, wanted)), since, time.Time{})
 	case old == 0 && len(pods) == wanted:
 		return s.late(d, why.For(why.Waiting("is not complete: %s", reconcile.OfPods(ready, wanted)), sets...))
 	case old == 0:
-		return s.late(d, why.For(why.Waiting("is to have %s: %d %s ready", why.Count(wanted, "pod"), ready, why.Are(ready)), sets...))
+		return s.late(d, why.For(why.Waiting("is scaling to %s: %d %s ready", why.Count(wanted, "pod"), ready, why.Are(ready)), sets...))
 	}
-	return s.late(d, why.For(why.Waiting("is rolling out: %d of %s with the new template %s ready, and %d with an old one %s there",
+	return s.late(d, why.For(why.Waiting("is rolling out: %d of %s with the new template %s ready, and %d with an old template %s still present",
 		ready, why.Count(wanted, "pod"), why.Are(ready), old, why.Are(old)), sets...))
 }
 

@@ -19,7 +19,7 @@ const requests = "certificatesigningrequests.certificates.k8s.io"
 // certificates are for requests of certificates by the cluster's CA.
 var certificates = []Guest{
 	{
-		Name: "approver", Why: "approves what kubelets may have without asking", Kinds: []string{requests},
+		Name: "approver", Why: "approves kubelet certificate signing requests that qualify for automatic approval", Kinds: []string{requests},
 		Account: "certificate-controller", Package: controllers + "certificates",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			c := approver.NewCSRApprovingController(ctx, h.Client, h.Informers.Certificates().V1().CertificateSigningRequests())
@@ -27,11 +27,11 @@ var certificates = []Guest{
 		},
 	},
 	{
-		Name: "signer", Why: "signs the certificates that were approved", Kinds: []string{requests},
+		Name: "signer", Why: "signs approved certificate signing requests", Kinds: []string{requests},
 		Account: "certificate-controller", Package: controllers + "certificates", New: newSigner,
 	},
 	{
-		Name: "certificatecleaner", Why: "deletes old requests for certificates", Kinds: []string{requests},
+		Name: "certificatecleaner", Why: "deletes old certificate signing requests", Kinds: []string{requests},
 		Account: "certificate-controller", Package: controllers + "certificates/cleaner",
 		New: func(_ context.Context, h Host) (func(context.Context), error) {
 			all := h.Informers.Certificates().V1().CertificateSigningRequests()
@@ -49,7 +49,7 @@ var signers = []string{capi.KubeAPIServerClientSignerName, capi.KubeAPIServerCli
 
 func newSigner(ctx context.Context, h Host) (func(context.Context), error) {
 	if h.CA == nil {
-		return nil, errors.New("this machine has no CA to sign with")
+		return nil, errors.New("this node has no CA to sign certificates with")
 	}
 	text, err := h.CA.PEM()
 	if err != nil {

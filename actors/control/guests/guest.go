@@ -101,7 +101,7 @@ func (g *guest) begin(ctx actor.Context) {
 	g.work.Go(ctx, func(c context.Context) any { return ended{g.run(c, l, queue)} })
 }
 
-var errEnded = errors.New("it ended by itself")
+var errEnded = errors.New("the controller exited unexpectedly")
 
 // run returns when nothing of the guest is left.
 func (g *guest) run(ctx context.Context, l *life, queue queues.Meter) error {
@@ -109,12 +109,12 @@ func (g *guest) run(ctx context.Context, l *life, queue queues.Meter) error {
 	host := Host{Hub: g.config.Hub, Informers: informers.New(g.config.Hub), Config: g.config.Client(ctx, g.Account), CA: g.config.CA}
 	var err error
 	if host.Client, err = kubernetes.NewForConfig(host.Config); err != nil {
-		return fmt.Errorf("the client of guest %s: %w", g.Name, err)
+		return fmt.Errorf("create the client of embedded controller %s: %w", g.Name, err)
 	}
 	var run func(context.Context)
 	queues.Of(queue, func() { run, err = g.New(ctx, host) })
 	if err != nil {
-		return fmt.Errorf("make the guest %s: %w", g.Name, err)
+		return fmt.Errorf("create embedded controller %s: %w", g.Name, err)
 	}
 	host.Informers.StartWithContext(ctx)
 	run(ctx)

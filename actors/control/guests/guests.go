@@ -73,7 +73,7 @@ func New(c Config) actor.Producer {
 		for _, g := range c.Guests {
 			kinds = append(append(kinds, g.Kinds...), g.Looks...)
 		}
-		f.changes = follow.Changes[journal.Changed]{What: "what guests are for", Apply: f.changed, Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
+		f.changes = follow.Changes[journal.Changed]{What: "the objects of embedded controllers", Apply: f.changed, Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
 			return follow.Hub(c.Hub, wake, kinds...), f.fit
 		}}
 		return f
@@ -160,7 +160,7 @@ func (f *family) changed(ctx actor.Context, changes []journal.Changed) {
 func (f *family) begin(ctx actor.Context, g *Guest) {
 	pid, err := supervise.Spawn(ctx, supervise.Leaf(g.Name, g.Why, f.guest(g)))
 	if err != nil {
-		panic(fmt.Errorf("start the guest %s: %w", g.Name, err))
+		panic(fmt.Errorf("start embedded controller %s: %w", g.Name, err))
 	}
 	f.running[g.Name] = pid
 }

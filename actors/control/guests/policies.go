@@ -23,7 +23,7 @@ import (
 // policies keep what others are held to.
 var policies = []Guest{
 	{
-		Name: "disruption", Why: "counts how many pods may be evicted", Kinds: []string{"poddisruptionbudgets.policy"},
+		Name: "disruption", Why: "computes the disruptions that each PodDisruptionBudget allows", Kinds: []string{"poddisruptionbudgets.policy"},
 		Account: "disruption-controller", Package: controllers + "disruption",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			scales, err := newScales(h)
@@ -36,7 +36,7 @@ var policies = []Guest{
 		},
 	},
 	{
-		Name: "ttl", Why: "deletes jobs some time after their end", Kinds: []string{"jobs.batch"},
+		Name: "ttl", Why: "deletes finished Jobs when their TTL expires", Kinds: []string{"jobs.batch"},
 		Account: "ttl-after-finished-controller", Package: controllers + "ttlafterfinished",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			c := ttlafterfinished.New(ctx, h.Informers.Batch().V1().Jobs(), h.Client)
@@ -44,12 +44,12 @@ var policies = []Guest{
 		},
 	},
 	{
-		Name: "quota", Why: "counts what a namespace has of its quota", Kinds: []string{"resourcequotas"},
+		Name: "quota", Why: "tracks the usage of each ResourceQuota", Kinds: []string{"resourcequotas"},
 		Account: "resourcequota-controller", Package: controllers + "resourcequota",
 		New: newQuota,
 	},
 	{
-		Name: "typecheck", Why: "warns of expressions in admission policies that do not fit their objects",
+		Name: "typecheck", Why: "type-checks the expressions of ValidatingAdmissionPolicies",
 		Kinds:   []string{"validatingadmissionpolicies.admissionregistration.k8s.io"},
 		Account: "validatingadmissionpolicy-status-controller", Package: controllers + "validatingadmissionpolicystatus",
 		New: func(_ context.Context, h Host) (func(context.Context), error) {

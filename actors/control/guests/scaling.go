@@ -16,7 +16,7 @@ import (
 
 // scaling changes how many pods there are by what they use.
 var scaling = []Guest{{
-	Name: "autoscaler", Why: "scales by what pods use", Kinds: []string{"horizontalpodautoscalers.autoscaling"},
+	Name: "autoscaler", Why: "scales workloads for HorizontalPodAutoscalers", Kinds: []string{"horizontalpodautoscalers.autoscaling"},
 	Account: "horizontal-pod-autoscaler", Package: controllers + "podautoscaler", New: newAutoscaler,
 }}
 

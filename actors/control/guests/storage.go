@@ -22,7 +22,7 @@ import (
 // it has no plugin left, since each driver grows its own volumes.
 var storage = []Guest{
 	{
-		Name: "binder", Why: "binds claims to volumes", Kinds: []string{api.Claims, api.Volumes},
+		Name: "binder", Why: "binds PersistentVolumeClaims to PersistentVolumes", Kinds: []string{api.Claims, api.Volumes},
 		Account: "persistent-volume-binder", Package: controllers + "volume/persistentvolume",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			core := h.Informers.Core().V1()
@@ -35,7 +35,7 @@ var storage = []Guest{
 		},
 	},
 	{
-		Name: "pvcprotection", Why: "keeps a claim while a pod has it", Kinds: []string{api.Claims},
+		Name: "pvcprotection", Why: "delays the deletion of a PVC while a pod uses it", Kinds: []string{api.Claims},
 		Account: "pvc-protection-controller", Package: controllers + "volume/pvcprotection",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			c, err := pvcprotection.NewPVCProtectionController(klog.FromContext(ctx), h.Informers.Core().V1().PersistentVolumeClaims(), h.Informers.Core().V1().Pods(), h.Client)
@@ -43,7 +43,7 @@ var storage = []Guest{
 		},
 	},
 	{
-		Name: "pvprotection", Why: "keeps a volume while a claim has it", Kinds: []string{api.Volumes},
+		Name: "pvprotection", Why: "delays the deletion of a PersistentVolume while it is bound", Kinds: []string{api.Volumes},
 		Account: "pv-protection-controller", Package: controllers + "volume/pvprotection",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			c := pvprotection.NewPVProtectionController(klog.FromContext(ctx), h.Informers.Core().V1().PersistentVolumes(), h.Client)
@@ -51,7 +51,7 @@ var storage = []Guest{
 		},
 	},
 	{
-		Name: "vacprotection", Why: "keeps a class of attributes while a volume has it", Kinds: []string{"volumeattributesclasses.storage.k8s.io"},
+		Name: "vacprotection", Why: "delays the deletion of a VolumeAttributesClass while it is in use", Kinds: []string{"volumeattributesclasses.storage.k8s.io"},
 		Account: "volumeattributesclass-protection-controller", Package: controllers + "volume/vacprotection",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			c, err := vacprotection.NewVACProtectionController(klog.FromContext(ctx), h.Client, h.Informers.Core().V1().PersistentVolumeClaims(),
@@ -60,7 +60,7 @@ var storage = []Guest{
 		},
 	},
 	{
-		Name: "ephemeral", Why: "makes the claims that live as long as their pod", Looks: []string{"pods"},
+		Name: "ephemeral", Why: "creates the PVCs of generic ephemeral volumes", Looks: []string{"pods"},
 		Left:    func(now *journal.State) bool { return len(now.Index(api.MakesClaims, "pods")) > 0 },
 		Account: "ephemeral-volume-controller", Package: controllers + "volume/ephemeral",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
@@ -69,7 +69,7 @@ var storage = []Guest{
 		},
 	},
 	{
-		Name: "attachdetach", Why: "attaches the volumes of drivers to machines", Kinds: []string{api.CSINodes, api.Attachments},
+		Name: "attachdetach", Why: "attaches and detaches CSI volumes", Kinds: []string{api.CSINodes, api.Attachments},
 		Account: "attachdetach-controller", Package: controllers + "volume/attachdetach",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			core, own, timers := h.Informers.Core().V1(), h.Informers.Storage().V1(), attachdetach.DefaultTimerConfig

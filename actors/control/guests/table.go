@@ -25,7 +25,7 @@ var All = slices.Concat(workloads, policies, certificates, scaling, storage)
 // workloads make pods.
 var workloads = []Guest{
 	{
-		Name: "job", Why: "runs pods until enough have done their work", Kinds: []string{"jobs.batch"},
+		Name: "job", Why: "runs the pods of Jobs to completion", Kinds: []string{"jobs.batch"},
 		Account: "job-controller", Package: controllers + "job", Left: tracked,
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			c, err := job.NewController(ctx, h.Client, h.Informers.Core().V1().Pods(), h.Informers.Batch().V1().Jobs(), nil, nil)
@@ -33,7 +33,7 @@ var workloads = []Guest{
 		},
 	},
 	{
-		Name: "cronjob", Why: "makes a job whenever it is time", Kinds: []string{"cronjobs.batch"},
+		Name: "cronjob", Why: "creates Jobs on the schedule of each CronJob", Kinds: []string{"cronjobs.batch"},
 		Account: "cronjob-controller", Package: controllers + "cronjob",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			c, err := cronjob.NewControllerV2(ctx, h.Informers.Batch().V1().Jobs(), h.Informers.Batch().V1().CronJobs(), h.Client)
@@ -41,7 +41,7 @@ var workloads = []Guest{
 		},
 	},
 	{
-		Name: "statefulset", Why: "keeps pods that have names and an order", Kinds: []string{"statefulsets.apps"},
+		Name: "statefulset", Why: "manages the pods of StatefulSets", Kinds: []string{"statefulsets.apps"},
 		Account: "statefulset-controller", Package: controllers + "statefulset",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			c := statefulset.NewStatefulSetController(ctx, h.Informers.Core().V1().Pods(), h.Informers.Apps().V1().StatefulSets(),
@@ -50,7 +50,7 @@ var workloads = []Guest{
 		},
 	},
 	{
-		Name: "daemonset", Why: "keeps a pod on each machine", Kinds: []string{"daemonsets.apps"},
+		Name: "daemonset", Why: "runs the pod of each DaemonSet on every eligible node", Kinds: []string{"daemonsets.apps"},
 		Account: "daemon-set-controller", Package: controllers + "daemon",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			c, err := daemon.NewDaemonSetsController(ctx, h.Informers.Apps().V1().DaemonSets(), h.Informers.Apps().V1().ControllerRevisions(),

@@ -42,9 +42,9 @@ func (f *family) Why(about api.Key) *messages.Reason {
 		return ofRequest(o)
 	case *policyv1.PodDisruptionBudget:
 		if o.Status.DisruptionsAllowed == 0 && o.Status.ExpectedPods > 0 {
-			return why.Waiting("lets no pod be evicted: %d of its pods are healthy, and %d have to be", o.Status.CurrentHealthy, o.Status.DesiredHealthy)
+			return why.Waiting("allows no evictions: %d of its pods are healthy, and %d are required", o.Status.CurrentHealthy, o.Status.DesiredHealthy)
 		}
-		return why.Done("lets %s be evicted", why.Count(int(o.Status.DisruptionsAllowed), "pod"))
+		return why.Done("allows the eviction of %s", why.Count(int(o.Status.DisruptionsAllowed), "pod"))
 	}
 	return nil
 }
@@ -65,9 +65,9 @@ func ofRequest(o *capi.CertificateSigningRequest) *messages.Reason {
 		return why.Done("is signed")
 	}
 	if c, ok := is[capi.CertificateApproved]; ok {
-		return why.Since(why.Waiting("is approved, and waits for its signer %s", o.Spec.SignerName), c.LastTransitionTime.Time, time.Time{})
+		return why.Since(why.Waiting("is approved and waiting for signer %s", o.Spec.SignerName), c.LastTransitionTime.Time, time.Time{})
 	}
-	return why.Waiting("waits for approval: \"troupe certificate approve %s\"", o.Name)
+	return why.Waiting("is waiting for approval: run \"troupe certificate approve %s\"", o.Name)
 }
 
 // podsOf are those that an object made and that have not ended.
@@ -87,7 +87,7 @@ func ofJob(now *journal.State, o *batchv1.Job) *messages.Reason {
 		}
 		switch c.Type {
 		case batchv1.JobComplete:
-			return why.Since(why.Done("has done its work"), c.LastTransitionTime.Time, time.Time{})
+			return why.Since(why.Done("has completed"), c.LastTransitionTime.Time, time.Time{})
 		case batchv1.JobFailed:
 			return why.Since(why.Stuck("has failed: %s", c.Message), c.LastTransitionTime.Time, time.Time{})
 		case batchv1.JobSuspended:
@@ -95,9 +95,9 @@ func ofJob(now *journal.State, o *batchv1.Job) *messages.Reason {
 		}
 	}
 	_, since, others := reconcile.Unready(podsOf(now, o))
-	r := why.Waiting("is at work: %s so far", why.Count(int(o.Status.Succeeded), "pod")+" succeeded")
+	r := why.Waiting("is running: %s so far", why.Count(int(o.Status.Succeeded), "pod")+" succeeded")
 	if n := o.Spec.Completions; n != nil {
-		r = why.Waiting("is at work: %d of %s succeeded", o.Status.Succeeded, why.Count(int(*n), "pod"))
+		r = why.Waiting("is running: %d of %s succeeded", o.Status.Succeeded, why.Count(int(*n), "pod"))
 	}
 	return why.For(why.Since(r, since, time.Time{}), others...)
 }
@@ -106,7 +106,7 @@ func ofCronJob(o *batchv1.CronJob) *messages.Reason {
 	if o.Spec.Suspend != nil && *o.Spec.Suspend {
 		return why.Done("is suspended")
 	}
-	r := why.Done("waits for its time: %s", o.Spec.Schedule)
+	r := why.Done("is waiting for its next scheduled run: %s", o.Spec.Schedule)
 	for _, j := range o.Status.Active {
 		r = why.For(r, why.Object(api.Key{Resource: "jobs.batch", Namespace: o.Namespace, Name: j.Name}))
 	}
@@ -119,15 +119,15 @@ func ofPods(now *journal.State, o api.Object, wanted, updated int, unseen bool) 
 	ready, since, others := reconcile.Unready(pods)
 	switch {
 	case unseen:
-		return why.Waiting("has changed, and its controller is about to look")
+		return why.Waiting("has a change that its controller has not observed yet")
 	case len(pods) != wanted:
-		return why.For(why.Since(why.Waiting("has %s of %d", why.Count(len(pods), "pod"), wanted), since, time.Time{}), others...)
+		return why.For(why.Since(why.Waiting("has %s, desired %d", why.Count(len(pods), "pod"), wanted), since, time.Time{}), others...)
 	case ready < wanted:
 		return why.For(why.Since(why.Waiting("has %s: %s", why.Count(wanted, "pod"), reconcile.OfPods(ready, wanted)), since, time.Time{}), others...)
 	case updated < wanted:
-		return why.Waiting("is rolled: %d of %s are of the new template", updated, why.Count(wanted, "pod"))
+		return why.Waiting("is rolling out: %d of %s have the new template", updated, why.Count(wanted, "pod"))
 	case wanted == 0:
-		return why.Done("has no pods, as it should")
+		return why.Done("has no pods, and none are desired")
 	}
 	return why.Since(why.Done("is complete: %s", reconcile.OfPods(ready, wanted)), since, time.Time{})
 }

@@ -63,7 +63,7 @@ func (w *writes) addresses(services netip.Prefix) {
 		return
 	}
 	w.create(o).(*networkingv1.ServiceCIDR).Status.Conditions = []metav1.Condition{{
-		Type: networkingv1.ServiceCIDRConditionReady, Status: metav1.ConditionTrue, Reason: "InUse", Message: "Services get their addresses here",
+		Type: networkingv1.ServiceCIDRConditionReady, Status: metav1.ConditionTrue, Reason: "InUse", Message: "Service cluster IPs are allocated from this range",
 	}}
 }
 

@@ -231,7 +231,7 @@ func (s *state) step(n *corev1.Node, m *machine, last func(api.Key) api.Object, 
 		unknown(&silent.Status, now)
 		message := fmt.Sprintf("Node %s status is now: NodeNotReady", n.Name)
 		if m.held {
-			message += "; many fell silent at once, so nothing is replaced for now"
+			message += "; many nodes became unreachable at the same time, so pod eviction is delayed"
 		}
 		return []command.Change{
 			{Op: command.Status, Key: key, Object: silent, UID: n.UID, Version: api.VersionOf(n)},

@@ -20,17 +20,17 @@ func (s *state) explain(node string, now time.Time) *messages.Reason {
 	case m == nil:
 		return nil
 	case m.past:
-		return why.Stuck("is silent: nothing was heard of it since before this leader began")
+		return why.Stuck("is unreachable: it has sent no heartbeat since before the current leader was elected")
 	case m.silent.IsZero() && !m.unknown:
-		return why.Since(why.Done("is heard of"), m.heard, time.Time{})
+		return why.Since(why.Done("is sending heartbeats"), m.heard, time.Time{})
 	case m.silent.IsZero():
-		return why.Since(why.Waiting("has just been heard again, and says how it is within moments"), m.heard, time.Time{})
+		return why.Since(why.Waiting("has resumed sending heartbeats and will report its status shortly"), m.heard, time.Time{})
 	case m.held:
-		r := why.Stuck("is silent, as many are at once: the fault may be the network's, and its pods stay until then")
+		r := why.Stuck("is unreachable along with many other nodes, which may be a network failure: the eviction of its pods is delayed")
 		return why.Since(r, m.heard, s.held.Add(s.patience.Hold))
 	}
 	if lease := m.answered.Add(s.patience.Lease + liveness.Margin); now.Before(lease) {
-		return why.Since(why.Stuck("is silent: its pods are given up, those that run at most once when its lease has ended"), m.heard, lease)
+		return why.Since(why.Stuck("is unreachable: its pods are evicted, at-most-once pods only after its lease has expired"), m.heard, lease)
 	}
-	return why.Since(why.Stuck("is silent, and its pods are given up"), m.heard, time.Time{})
+	return why.Since(why.Stuck("is unreachable, and its pods are evicted"), m.heard, time.Time{})
 }

@@ -22,7 +22,7 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	case !ok:
 		return nil
 	case ns.DeletionTimestamp == nil:
-		return why.Since(why.Done("is there, and takes objects"), ns.CreationTimestamp.Time, time.Time{})
+		return why.Since(why.Done("is active"), ns.CreationTimestamp.Time, time.Time{})
 	}
 	since := ns.DeletionTimestamp.Time
 	switch held, left, n := s.remains(hub); {
@@ -41,9 +41,9 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 		}
 	}
 	if len(others) > 0 {
-		return why.Since(why.Stuck("stays: whoever set %s in spec.finalizers has to remove it", strings.Join(others, ", ")), since, time.Time{})
+		return why.Since(why.Stuck("is blocked from deletion by %s in spec.finalizers, which the responsible controller must remove", strings.Join(others, ", ")), since, time.Time{})
 	}
-	return why.Since(why.Waiting("is empty and goes"), since, time.Time{})
+	return why.Since(why.Waiting("is empty and about to be deleted"), since, time.Time{})
 }
 
 // remains are what holds the namespace up: objects with finalizers, or the first of
@@ -77,7 +77,7 @@ func stays(held []api.Object, since time.Time) *messages.Reason {
 	if len(held) > 1 {
 		more = ", and " + why.Count(len(held)-1, "object") + " more"
 	}
-	r := why.Stuck("stays: finalizer %s on %s %s%s", first.GetFinalizers()[0], why.Kind(api.KeyOf(first).Resource), first.GetName(), more)
+	r := why.Stuck("is blocked from deletion by finalizer %s on %s %s%s", first.GetFinalizers()[0], why.Kind(api.KeyOf(first).Resource), first.GetName(), more)
 	for _, o := range held[1:min(len(held), reconcile.Named)] {
 		r = why.For(r, why.Object(api.KeyOf(o)))
 	}

@@ -43,10 +43,10 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	since := ready.LastTransitionTime.Time
 	var against []string
 	if len(short) > 0 {
-		against = append(against, "it is short of "+strings.Join(short, " and "))
+		against = append(against, "it is low on "+strings.Join(short, " and "))
 	}
 	if node.Spec.Unschedulable {
-		against = append(against, fmt.Sprintf("it is cordoned (\"troupe uncordon %s\" ends that)", node.Name))
+		against = append(against, fmt.Sprintf("it is cordoned (run \"troupe uncordon %s\" to undo that)", node.Name))
 	}
 	switch {
 	case ready.Status == corev1.ConditionUnknown:
@@ -54,7 +54,7 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	case ready.Status == corev1.ConditionFalse:
 		return why.Since(why.Stuck("is not ready: %s", ready.Message), since, time.Time{})
 	case len(against) > 0:
-		return why.Since(why.Stuck("is ready, but gets no new pods: %s", strings.Join(against, ", ")), time.Time{}, time.Time{})
+		return why.Since(why.Stuck("is ready, but accepts no new pods: %s", strings.Join(against, ", ")), time.Time{}, time.Time{})
 	}
 	return why.Since(why.Done("is ready"), since, time.Time{})
 }

@@ -49,7 +49,7 @@ const (
 	copying    chore = "copied"
 	backingUp  chore = "backed up"
 	searching  chore = "found"
-	requesting chore = "seen to"
+	requesting chore = "processed"
 )
 
 // reasons are those of the events for chores that fail.

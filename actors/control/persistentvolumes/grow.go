@@ -24,7 +24,7 @@ func (v *volume) grow() []command.Change {
 	case has.Cmp(asked) >= 0:
 		told := v.claim.DeepCopy()
 		told.Status.Capacity, told.Status.Conditions = v.object.Spec.Capacity, slices.DeleteFunc(told.Status.Conditions, awaitsRestart)
-		return []command.Change{command.Replace(v.claim, told), v.event(corev1.EventTypeNormal, "VolumeResizeSuccessful", "The volume has %s now", &has)}
+		return []command.Change{command.Replace(v.claim, told), v.event(corev1.EventTypeNormal, "VolumeResizeSuccessful", "The volume was resized to %s", &has)}
 	}
 	at, key := v.status.Place, asked.String()
 	for _, p := range v.placed() { // it may have had to wait for the last one
@@ -48,7 +48,7 @@ func (v *volume) grow() []command.Change {
 		told := v.claim.DeepCopy()
 		told.Status.Conditions = append(told.Status.Conditions, corev1.PersistentVolumeClaimCondition{
 			Type: corev1.PersistentVolumeClaimFileSystemResizePending, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(v.now.Truncate(time.Second)),
-			Message: "Its machine cannot grow a mounted file system: delete the pod, and the next one has the new size",
+			Message: "The node cannot expand a mounted file system: delete the pod, and its replacement gets the new size",
 		})
 		return []command.Change{command.Replace(v.claim, told)}
 	}

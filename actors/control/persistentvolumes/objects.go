@@ -51,7 +51,7 @@ func event(hub *journal.Hub, about api.Object, kind, reason, message string, now
 func create(o api.Object) command.Change {
 	prepared, err := api.Prepare(o)
 	if err != nil { // it is made of objects that the API has taken
-		panic(fmt.Errorf("make %s: %w", api.KeyOf(o), err))
+		panic(fmt.Errorf("build %s: %w", api.KeyOf(o), err))
 	}
 	return command.Change{Op: command.Create, Key: api.KeyOf(prepared), Object: prepared}
 }
@@ -114,11 +114,11 @@ func shuns(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 		return "it does not tolerate the taint " + taint.Key
 	}
 	if ok, _ := nodeaffinity.GetRequiredNodeAffinity(p).Match(n); !ok {
-		return "its node selector or affinity does not allow that"
+		return "the node does not match its node selector or affinity"
 	}
 	for _, claim := range api.LastingClaimsOf(p) {
 		if v := volumeOf(hub, claim); v != nil && !persistent.Ours(v) && storagehelpers.CheckNodeAffinity(v, n.Labels) != nil {
-			return "the volume of its claim " + claim.Name + " cannot be had there"
+			return "the volume of its PVC " + claim.Name + " is not accessible from that node"
 		}
 	}
 	return ""
@@ -133,7 +133,7 @@ func lacks(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 		}
 	}
 	for _, l := range used.Lacks(fit.Of(p), n.Status.Allocatable) {
-		return "the node lacks " + string(l.Name)
+		return "the node has insufficient " + string(l.Name)
 	}
 	return ""
 }

@@ -30,16 +30,16 @@ func (v *volume) accept() []command.Change {
 	s, j := &v.status, &persistent.Job{Request: *persistent.RequestOf(v.object), Began: v.now}
 	switch s.Job = j; {
 	case s.Disk == "" && j.Verb != persistent.Restore && j.Verb != persistent.Adopt:
-		return v.finish(errors.New("it has no data yet: restore it"))
+		return v.finish(errors.New("the volume has no data yet: restore it from a backup"))
 	case j.Verb == persistent.BackUp:
 	case j.Verb == persistent.Move && j.Node == s.Node:
-		return v.finish(fmt.Errorf("it is on node %s already", s.Node))
+		return v.finish(fmt.Errorf("the volume is already on node %s", s.Node))
 	case j.Verb == persistent.Move && j.Node == s.Copy.Node && !s.Copied.IsZero():
 		j.Next = s.Copy
 	case j.Verb == persistent.Move, j.Verb == persistent.Restore:
 		j.Next = v.newPlace(cmp.Or(j.Node, s.Node))
 	case j.Verb == persistent.FailOver && s.Copied.IsZero():
-		return v.finish(errors.New(`it has no warm copy: "troupe volume restore --to MACHINE" brings a backup instead`))
+		return v.finish(errors.New(`the volume has no standby copy: restore a backup with "troupe volume restore --to NODE" instead`))
 	case j.Verb == persistent.FailOver:
 		j.Next = s.Copy
 	case j.Verb == persistent.Adopt && v.referenced(persistent.Place{Node: j.Node, Disk: j.Disk}):
@@ -47,7 +47,7 @@ func (v *volume) accept() []command.Change {
 	case j.Verb == persistent.Adopt:
 		j.Next, j.Filled = persistent.Place{Node: j.Node, Disk: j.Disk}, true
 	default:
-		return v.finish(fmt.Errorf("the annotation %s asks for nothing that is known: use \"troupe volume\"", persistent.RequestAnnotation))
+		return v.finish(fmt.Errorf("the annotation %s contains an unknown request: use \"troupe volume\" to set it", persistent.RequestAnnotation))
 	}
 	return v.save()
 }
@@ -56,7 +56,7 @@ func (v *volume) accept() []command.Change {
 func (v *volume) work() []command.Change {
 	j := v.status.Job
 	if r := persistent.RequestOf(v.object); r == nil || r.ID != j.ID {
-		return v.finish(errors.New("it was called off"))
+		return v.finish(errors.New("the request was canceled"))
 	}
 	if !j.Checked && (j.Verb == persistent.Restore || j.Verb == persistent.Adopt) && v.usable() {
 		return v.checkDisk(j)
@@ -101,28 +101,28 @@ func (v *volume) obstacle(j *persistent.Job) error {
 	case j.Verb == persistent.BackUp, j.Verb == persistent.Move && gone != nil:
 		return gone
 	case j.Verb == persistent.FailOver && gone == nil && !j.Force:
-		return fmt.Errorf("node %s answers, and has newer data than the copy: \"troupe volume move\" loses nothing; if its disk is broken, add --force", from)
+		return fmt.Errorf("node %s is reachable and has newer data than the copy: use \"troupe volume move\" to lose no data, or add --force if the node's disk has failed", from)
 	case gone != nil && j.Next.Node == from:
-		return fmt.Errorf("%w: name another with --to", gone)
+		return fmt.Errorf("%w: choose another node with --to", gone)
 	case gone != nil && v.status.Disk != "" && !v.fenced():
-		return fmt.Errorf("%w, and its pods may still run: %s", gone, liveness.Fencing(from))
+		return fmt.Errorf("%w, and its pods may still be running: %s", gone, liveness.Fencing(from))
 	}
 	if err := v.away(j.Next.Node); err != nil || !j.Stopped.IsZero() {
 		return err
 	}
 	for _, p := range v.placed() {
 		if metav1.GetControllerOf(p) == nil && p.DeletionTimestamp == nil && !waitsInPlace(j, p) {
-			return fmt.Errorf("pod %s has to end for that, and has no controller that would make it again: delete it first", p.Name)
+			return fmt.Errorf("pod %s must be stopped and has no controller to re-create it: delete the pod first", p.Name)
 		}
 		if to := v.node(j.Next.Node); j.Verb == persistent.Move {
 			if why := cmp.Or(shuns(v.hub, to, p), lacks(v.hub, to, p)); why != "" {
-				return fmt.Errorf("pod %s could not run on node %s: %s", p.Name, to.Name, why)
+				return fmt.Errorf("pod %s cannot run on node %s: %s", p.Name, to.Name, why)
 			}
 		}
 	}
 	if j.Verb == persistent.FailOver && !j.Force {
 		if err := v.stranded(); err != nil {
-			return fmt.Errorf("%w; mend that, or add --force", err)
+			return fmt.Errorf("%w; fix that, or add --force", err)
 		}
 	}
 	return nil
@@ -140,7 +140,7 @@ func (v *volume) stranded() error {
 	to := v.node(v.status.Copy.Node)
 	for _, p := range v.pods {
 		if why := shuns(v.hub, to, p); why != "" {
-			return fmt.Errorf("pod %s could not run on node %s: %s", p.Name, to.Name, why)
+			return fmt.Errorf("pod %s cannot run on node %s: %s", p.Name, to.Name, why)
 		}
 	}
 	for _, other := range v.siblings() {
@@ -221,7 +221,7 @@ func (v *volume) holders() []*corev1.Pod {
 func (v *volume) stop(j *persistent.Job) (changes []command.Change) {
 	for _, p := range v.holders() {
 		if v.reached(j.Stopped.Add(time.Duration(*p.Spec.TerminationGracePeriodSeconds)*time.Second + stopMargin)) {
-			return v.finish(fmt.Errorf("pod %s does not end: \"troupe why pod %[1]s\" says why", p.Name))
+			return v.finish(fmt.Errorf("pod %s did not terminate in time: run \"troupe why pod %[1]s\" for the cause", p.Name))
 		}
 		if p.DeletionTimestamp == nil {
 			changes = append(changes, command.BeginDelete(p, v.now))
@@ -267,17 +267,17 @@ func (v *volume) finish(failed error) []command.Change {
 		if s.Outcome.Error = failed.Error(); j.Next != s.Copy && j.Verb != persistent.Adopt {
 			v.discard(j.Next)
 		}
-		said = v.event(corev1.EventTypeWarning, "RequestFailed", "The %s failed, and the volume is as it was: %v", cmp.Or(j.Verb, "request"), failed)
+		said = v.event(corev1.EventTypeWarning, "RequestFailed", "The %s failed, and the volume is unchanged: %v", cmp.Or(j.Verb, "request"), failed)
 	case j.Verb == persistent.BackUp:
-		said = v.event(corev1.EventTypeNormal, "BackedUp", "Backup %s is written and read back", j.Figures.Backup)
+		said = v.event(corev1.EventTypeNormal, "BackedUp", "Backup %s was written and verified", j.Figures.Backup)
 	case j.Verb == persistent.Move:
-		said = v.event(corev1.EventTypeNormal, "Moved", "The volume is on node %s now", s.Node)
+		said = v.event(corev1.EventTypeNormal, "Moved", "The volume was moved to node %s", s.Node)
 	case j.Verb == persistent.Adopt:
 		said = v.event(corev1.EventTypeNormal, "Adopted", "The volume now uses disk %s on node %s", s.Disk, s.Node)
 	case j.Verb == persistent.Restore:
-		said = v.event(corev1.EventTypeNormal, "Restored", "The volume is as it was at %s, by backup %s", at, j.Figures.Backup)
+		said = v.event(corev1.EventTypeNormal, "Restored", "The volume was restored to its state at %s from backup %s", at, j.Figures.Backup)
 	default:
-		said = v.event(corev1.EventTypeWarning, "FailedOver", "The copy on node %s counts now: what was written after %s may be missing", s.Node, at)
+		said = v.event(corev1.EventTypeWarning, "FailedOver", "Failed over to the standby copy on node %s: data written after %s may be missing", s.Node, at)
 	}
 	is := persistent.With(v.object, *s)
 	if r := persistent.RequestOf(is); r != nil && r.ID == j.ID {

@@ -30,7 +30,7 @@ func (v *volume) backUpOnTime() []command.Change {
 	}
 	s.Scheduled = v.now
 	warnings := v.recordBackup(o.BackupTo, e.began)
-	return v.save(append(warnings, v.event(corev1.EventTypeNormal, "BackedUp", "A backup is written to repository %s and read back", o.BackupTo))...)
+	return v.save(append(warnings, v.event(corev1.EventTypeNormal, "BackedUp", "A backup was written to repository %s and verified", o.BackupTo))...)
 }
 
 func (v *volume) keepWarm() []command.Change {

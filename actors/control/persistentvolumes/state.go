@@ -173,9 +173,9 @@ func (v *volume) away(nodes ...string) error { return unreachable(v.hub, nodes..
 func unreachable(hub *journal.Hub, nodes ...string) error {
 	for _, name := range nodes {
 		if p := presenceOf(get[*corev1.Node](hub, "nodes", "", name)); p == removed {
-			return fmt.Errorf("there is no node %q: \"troupe get nodes\" lists them", name)
+			return fmt.Errorf("node %q does not exist: run \"troupe get nodes\" to list the nodes", name)
 		} else if p != heard {
-			return fmt.Errorf("node %s is silent", name)
+			return fmt.Errorf("node %s is unreachable", name)
 		}
 	}
 	return nil

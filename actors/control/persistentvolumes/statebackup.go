@@ -91,7 +91,7 @@ func (b *stateBackup) step(secret *corev1.Secret, cluster string) []command.Chan
 	switch {
 	case done != nil:
 		s.Initialized, s.Attached, s.StateBackedUp, s.StateError = true, time.Time{}, e.began, ""
-		report = event(b.hub, secret, corev1.EventTypeNormal, "StateBackedUp", "The cluster state is written to repository "+name+" and read back", b.now)
+		report = event(b.hub, secret, corev1.EventTypeNormal, "StateBackedUp", "The cluster state was written to repository "+name+" and verified", b.now)
 	case e.err != nil && !e.said:
 		e.said, s.StateError = true, e.err.Error()
 		report = event(b.hub, secret, corev1.EventTypeWarning, "StateBackupFailed", fmt.Sprintf("The cluster state cannot be backed up to repository %s: %v", name, e.err), b.now)

@@ -32,7 +32,7 @@ func (v *volume) makeDisk(at persistent.Place) func(context.Context) (*messages.
 	}
 }
 
-var errTargetGone = errors.New("the disk that it is copied to is gone from its machine")
+var errTargetGone = errors.New("the destination disk no longer exists on its node")
 
 func (v *volume) copyTo(to persistent.Place, mode messages.CopyMode) transfer {
 	from := v.status.Place

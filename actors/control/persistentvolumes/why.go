@@ -24,14 +24,14 @@ func (c *claim) Explain(api.Key, time.Time) *messages.Reason {
 		return nil
 	}
 	if pods := c.hub.Index(api.Claiming(c.key), "pods"); o.DeletionTimestamp != nil && len(pods) > 0 {
-		return why.Since(why.Stuck("stays until pod %s is deleted, which has it", pods[0].Key.Name), o.DeletionTimestamp.Time, time.Time{})
+		return why.Since(why.Stuck("is blocked from deletion while pod %s uses it", pods[0].Key.Name), o.DeletionTimestamp.Time, time.Time{})
 	}
 	if r := reconcile.Leaving(c.hub.Snapshot(), o); r != nil {
 		return r
 	}
 	switch {
 	case o.Spec.VolumeName != "" && volumeOf(c.hub, c.key) == nil:
-		return why.Stuck("names the volume %s, which is not there", o.Spec.VolumeName)
+		return why.Stuck("refers to volume %s, which does not exist", o.Spec.VolumeName)
 	case o.Status.Phase == corev1.ClaimBound:
 		return why.Actor(why.Volumes+"/"+o.Spec.VolumeName, c.key)
 	}
@@ -42,26 +42,26 @@ func (c *claim) pending(o *corev1.PersistentVolumeClaim, class *storagev1.Storag
 	node, ours := o.Annotations[storagehelpers.AnnSelectedNode], class != nil && class.Provisioner == persistent.Provisioner
 	switch pods := podsOf(c.hub, c.key); {
 	case o.Spec.VolumeName != "":
-		return why.Waiting("is not bound to the volume %s yet, which has to be free and to fit it", o.Spec.VolumeName)
+		return why.Waiting("is not bound to volume %s yet: the volume must be available and match the PVC", o.Spec.VolumeName)
 	case class == nil:
-		return why.Stuck("has no volume: none fits it, and there is no StorageClass %q that would make one", storagehelpers.GetPersistentVolumeClaimClass(o))
+		return why.Stuck("has no volume: no PersistentVolume matches it, and there is no StorageClass %q to provision one", storagehelpers.GetPersistentVolumeClaimClass(o))
 	case ours && node != "":
-		return why.Waiting("gets its volume on node %s", node)
+		return why.Waiting("is being provisioned on node %s", node)
 	case ours && c.refusal != "":
-		return why.Stuck("gets no volume: %s", c.refusal)
+		return why.Stuck("cannot be provisioned: %s", c.refusal)
 	case node != "" || !ours && *class.VolumeBindingMode == storagev1.VolumeBindingImmediate:
-		return why.Waiting("waits for a volume of the provisioner %s, which has to run", class.Provisioner)
+		return why.Waiting("is waiting for provisioner %s to create a volume: check that the provisioner is running", class.Provisioner)
 	case len(pods) > 0 && pods[0].Spec.NodeName != "":
-		return why.Stuck("gets its volume where the scheduler places its first pod, and pod %s has a nodeName: use a nodeSelector instead", pods[0].Name)
+		return why.Stuck("is provisioned when the scheduler places its first pod, but pod %s sets nodeName and bypasses the scheduler: use a nodeSelector instead", pods[0].Name)
 	}
-	return why.Done("gets its volume where its first pod is placed")
+	return why.Done("will be provisioned when its first pod is scheduled")
 }
 
 // Explain implements [reconcile.Explainer], about a volume or its claim.
 func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	v, err := s.read()
 	if err != nil {
-		return why.Stuck("is left alone: %v", err)
+		return why.Stuck("is not being reconciled: %v", err)
 	}
 	if v != nil {
 		return v.why()
@@ -92,19 +92,19 @@ func (v *volume) why() *messages.Reason {
 	case s.Job != nil:
 		return why.Since(v.whyBusy(s.Job), s.Job.Began, time.Time{})
 	case v.object.DeletionTimestamp != nil && len(s.Waste) > 0:
-		return why.For(why.Waiting("stays until node %s has removed its data", s.Waste[0].Node), why.Object(api.Key{Resource: "nodes", Name: s.Waste[0].Node}))
+		return why.For(why.Waiting("is waiting for node %s to delete its data", s.Waste[0].Node), why.Object(api.Key{Resource: "nodes", Name: s.Waste[0].Node}))
 	case v.object.DeletionTimestamp != nil && v.claim != nil:
-		return why.Stuck("goes with its data as soon as its claim is deleted, since the volume %s was", v.object.Name)
+		return why.Stuck("will lose its data as soon as the PVC is deleted, because volume %s is marked for deletion", v.object.Name)
 	case !until.IsZero():
-		return why.Done("has no claim, and is kept until %s: \"troupe volume undelete\" brings it back", stamp(until))
+		return why.Done("has no PVC and is retained until %s: run \"troupe volume undelete\" to recover it", stamp(until))
 	case v.claim == nil:
-		return why.Done("has no claim, and is kept until it is deleted")
+		return why.Done("has no PVC and is retained until you delete it")
 	case s.Disk == "":
-		return why.Stuck("has no data, since its restore failed: restore it again, or delete the claim")
+		return why.Stuck("has no data because its restore failed: restore it again, or delete the PVC")
 	case !v.usable():
 		return v.whyLost()
 	case slices.ContainsFunc(v.claim.Status.Conditions, awaitsRestart):
-		return why.Stuck("grows when its pod is made anew: its machine cannot grow a mounted file system")
+		return why.Stuck("will be expanded when its pod is re-created: its node cannot expand a mounted file system")
 	}
 	r := v.whyWarm()
 	if warning := s.BackupWarning(repositoriesIn(v.hub)); warning != "" {
@@ -120,9 +120,9 @@ func (v *volume) whyBusy(j *persistent.Job) *messages.Reason {
 	case j.Verb == persistent.Adopt && (j.Stopped.IsZero() || len(pods) == 0):
 		return why.Waiting("is adopting disk %s on node %s", j.Disk, j.Node)
 	case j.Stopped.IsZero() || len(pods) == 0:
-		return why.Waiting("has a %s under way: its data is copied to node %s", j.Verb, j.Next.Node)
+		return why.Waiting("has a %s in progress: its data is being copied to node %s", j.Verb, j.Next.Node)
 	default:
-		return why.For(why.Waiting("has a %s under way, for which its pods end", j.Verb), why.Object(api.KeyOf(pods[0])))
+		return why.For(why.Waiting("has a %s in progress and is waiting for its pods to terminate", j.Verb), why.Object(api.KeyOf(pods[0])))
 	}
 }
 
@@ -131,48 +131,48 @@ func (v *volume) whyWarm() *messages.Reason {
 	case v.options.CopySchedule == nil:
 		return why.Done("is on node %s", s.Node)
 	case s.Copy.Disk == "":
-		return why.Stuck("has no warm copy: no other machine is there that has room for it and would take its pod")
+		return why.Stuck("has no standby copy: no other node has enough free space and can run its pod")
 	case v.away(s.Copy.Node) != nil:
-		return why.Stuck("has a copy that grows old: %v; the annotation troupe.sh/copy-to names another", v.away(s.Copy.Node))
+		return why.Stuck("has a standby copy that is not being updated: %v; set the annotation troupe.sh/copy-to to use another node", v.away(s.Copy.Node))
 	case s.Trouble != "":
-		return why.Stuck("has a copy as of %s, which is overdue: a backup, or the copy itself, takes long", stamp(s.Copied))
+		return why.Stuck("has a standby copy as of %s, and its update is overdue: a backup or the update itself is taking long", stamp(s.Copied))
 	case s.Copied.IsZero():
-		return why.Waiting("gets its first copy on node %s", s.Copy.Node)
+		return why.Waiting("is getting its first standby copy on node %s", s.Copy.Node)
 	default:
-		return why.Done("is on node %s, with a copy as of %s on node %s", s.Node, stamp(s.Copied), s.Copy.Node)
+		return why.Done("is on node %s, with a standby copy as of %s on node %s", s.Node, stamp(s.Copied), s.Copy.Node)
 	}
 }
 
 func (v *volume) whyLost() *messages.Reason {
 	s, since := v.status, time.Time{}
-	text := fmt.Sprintf("is on node %s, which is not in the cluster any more", s.Node)
+	text := fmt.Sprintf("is on node %s, which is no longer in the cluster", s.Node)
 	if n := v.node(s.Node); n != nil && silentSince(n) != nil {
-		text, since = fmt.Sprintf("is on node %s, which is silent", s.Node), *silentSince(n)
+		text, since = fmt.Sprintf("is on node %s, which is unreachable", s.Node), *silentSince(n)
 	}
 	lacks := func(at time.Time) string {
 		if since.After(at) {
-			return fmt.Sprintf("lacks what was written after %s, %s before the silence", stamp(at), since.Sub(at).Round(time.Second))
+			return fmt.Sprintf("lacks data written after %s, %s before the node became unreachable", stamp(at), since.Sub(at).Round(time.Second))
 		}
-		return "lacks what was written after " + stamp(at)
+		return "lacks data written after " + stamp(at)
 	}
 	first := ""
 	if !v.fenced() {
 		first = liveness.Fencing(s.Node) + "; then "
 	}
 	named := "-n " + v.claim.Namespace + " " + v.claim.Name
-	r := why.Stuck("%s, and has neither a copy nor a backup: that machine has to come back", text)
+	r := why.Stuck("%s, and has neither a standby copy nor a backup: bring the node back", text)
 	backups := s.LastBackups(repositoriesIn(v.hub))
 	reachable := slices.IndexFunc(backups, v.restorable)
 	switch {
 	case !s.Copied.IsZero() && v.away(s.Copy.Node) == nil && v.stranded() != nil:
 		r = why.Stuck("%s; the copy on node %s %s, and cannot take over: %v", text, s.Copy.Node, lacks(s.Copied), v.stranded())
 	case !s.Copied.IsZero() && v.options.FailOver && v.away(s.Copy.Node) == nil && !v.split():
-		r = why.Waiting("%s; the copy on node %s %s, and takes over after %s, once no pod can run there", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter)
+		r = why.Waiting("%s; the copy on node %s %s, and takes over after %s, once no pod can still be running on the failed node", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter)
 	case !s.Copied.IsZero():
-		r = why.Stuck("%s; the copy on node %s %s. Wait for the machine, or %s\"troupe volume failover %s\"", text, s.Copy.Node, lacks(s.Copied), first, named)
+		r = why.Stuck("%s; the copy on node %s %s. Wait for the node, or %srun \"troupe volume failover %s\"", text, s.Copy.Node, lacks(s.Copied), first, named)
 	case reachable >= 0:
 		b := backups[reachable]
-		r = why.Stuck("%s; the last backup %s. Wait for the node, or %s\"troupe volume restore %s --from %s --to NODE\"", text, lacks(b.Time), first, named, b.Repository)
+		r = why.Stuck("%s; the last backup %s. Wait for the node, or %srun \"troupe volume restore %s --from %s --to NODE\"", text, lacks(b.Time), first, named, b.Repository)
 	case len(backups) > 0 && backups[0].Node() == s.Node:
 		r = why.Stuck("%s, and its backups are on that node too: bring the node back, or attach its backup disk to another node and run \"troupe volume repository %s NODE:/PATH\"", text, backups[0].Repository)
 	case len(backups) > 0:

@@ -29,7 +29,7 @@ func (s *state) alone(pod *corev1.Pod) string {
 		case persistent.Ours(v):
 			pinned = true
 		case !slices.Contains(v.Spec.AccessModes, corev1.ReadWriteMany) && !slices.Contains(v.Spec.AccessModes, corev1.ReadOnlyMany):
-			return "its claim " + key.Name
+			return "its PVC " + key.Name
 		}
 	}
 	if owner := metav1.GetControllerOf(pod); !pinned && owner != nil && owner.Kind == "StatefulSet" {

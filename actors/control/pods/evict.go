@@ -140,7 +140,7 @@ func (s *state) evict(pod *corev1.Pod, node *corev1.Node, version uint64, now ti
 	others := slices.DeleteFunc(told.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.DisruptionTarget })
 	told.Status.Conditions = slices.Concat(others, []corev1.PodCondition{{
 		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: "DeletionByTaintManager",
-		Message:            "its node has a taint with the effect NoExecute",
+		Message:            "The pod's node has a NoExecute taint",
 		ObservedGeneration: pod.Generation, LastTransitionTime: metav1.NewTime(now.Truncate(time.Second)),
 	}})
 	return reconcile.Decision{Changes: []command.Change{

@@ -30,7 +30,7 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	case pod.Spec.NodeName == "":
 		return s.unplaced(pod)
 	case node == nil:
-		r := why.Waiting("was on node %s, which is deleted: it is given up soon", pod.Spec.NodeName)
+		r := why.Waiting("was on node %s, which has been deleted: the pod will be removed shortly", pod.Spec.NodeName)
 		return why.Since(r, s.lostAt, s.lostAt.Add(quarantine))
 	}
 	if n := reconcile.Object(node).(*corev1.Node); unknown(n) {
@@ -49,10 +49,10 @@ func (s *state) unplaced(pod *corev1.Pod) *messages.Reason {
 	}
 	switch {
 	case len(gates) > 0:
-		r := why.Stuck("is Pending: whoever set its scheduling gates has to remove them (%s)", strings.Join(gates, ", "))
+		r := why.Stuck("is Pending: its scheduling gates must be removed first (%s)", strings.Join(gates, ", "))
 		return why.Since(r, pod.CreationTimestamp.Time, time.Time{})
 	case pod.Spec.SchedulerName != corev1.DefaultSchedulerName:
-		r := why.Stuck("is Pending: the scheduler %q, which it asks for, has not placed it", pod.Spec.SchedulerName)
+		r := why.Stuck("is Pending: its scheduler %q has not scheduled it", pod.Spec.SchedulerName)
 		return why.Since(r, pod.CreationTimestamp.Time, time.Time{})
 	}
 	return why.Actor(why.Scheduler, s.key)
@@ -63,10 +63,10 @@ func (s *state) outOfSight(pod *corev1.Pod, node *corev1.Node, now time.Time) *m
 	about := why.Object(api.KeyOf(node))
 	gone, off := gaveUp(node)
 	if gone && !off && api.AtMostOnce(pod) && node.Annotations[liveness.LeaseEnded] == "" {
-		return why.For(why.Waiting("may still run on node %s, which is silent: it is not replaced before its lease there has ended", node.Name), about)
+		return why.For(why.Waiting("may still be running on node %s, which is unreachable: it is not replaced until the node's lease has expired", node.Name), about)
 	}
 	if has := s.alone(pod); gone && !off && has != "" {
-		return why.For(why.Stuck("may still run on node %s, which is silent, and no second pod may have %s: wait for the machine, or %s", node.Name, has, liveness.Fencing(node.Name)), about)
+		return why.For(why.Stuck("may still be running on node %s, which is unreachable, and no second pod may use %s: wait for the node, or %s", node.Name, has, liveness.Fencing(node.Name)), about)
 	}
 	var since, given time.Time
 	left := forever
@@ -87,7 +87,7 @@ func (s *state) outOfSight(pod *corev1.Pod, node *corev1.Node, now time.Time) *m
 	if left != forever {
 		given = now.Add(left)
 	}
-	return why.For(why.Since(why.Stuck("is on node %s, of which nothing is heard", node.Name), since, given), about)
+	return why.For(why.Since(why.Stuck("is on node %s, which is unreachable", node.Name), since, given), about)
 }
 
 func ended(pod *corev1.Pod) *messages.Reason {
@@ -97,9 +97,9 @@ func ended(pod *corev1.Pod) *messages.Reason {
 			at = t.FinishedAt.Time
 		}
 	}
-	r := why.Done("has ended: %s", pod.Status.Phase)
+	r := why.Done("has terminated: %s", pod.Status.Phase)
 	if text := strings.Trim(pod.Status.Reason+": "+pod.Status.Message, ": "); text != "" {
-		r = why.Done("has ended: %s (%s)", pod.Status.Phase, text)
+		r = why.Done("has terminated: %s (%s)", pod.Status.Phase, text)
 	}
 	return why.Since(r, at, time.Time{})
 }

@@ -59,7 +59,7 @@ func (b *batch) carryOut(c *command.Commit) *command.Committed {
 	if len(b.entry.Changes) > before && c.ID != "" {
 		note, err := json.Marshal(notes)
 		if err != nil {
-			panic(fmt.Errorf("remember %s: %w", c.ID, err))
+			panic(fmt.Errorf("record the result of command %s: %w", c.ID, err))
 		}
 		b.entry.Commands = append(b.entry.Commands, journal.Command{ID: c.ID, Result: note})
 		b.size += len(c.ID) + len(note)
@@ -74,7 +74,7 @@ func (b *batch) carryOut(c *command.Commit) *command.Committed {
 func (b *batch) again(c *command.Commit, result []byte) *command.Committed {
 	var notes []remembered
 	if err := json.Unmarshal(result, &notes); err != nil {
-		panic(fmt.Errorf("the journal's answer to %s: %w", c.ID, err))
+		panic(fmt.Errorf("decode the recorded result of command %s: %w", c.ID, err))
 	}
 	answer := &command.Committed{ID: c.ID, Results: make([]command.Result, len(notes))}
 	for i, n := range notes {

@@ -33,7 +33,7 @@ func tooLong(c *command.Commit) error {
 	if len(c.Changes) <= commitChanges && names <= commitNames {
 		return nil
 	}
-	return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("a command of %d changes with names of %d bytes: at most %d and %d are taken at once", len(c.Changes), names, commitChanges, commitNames))
+	return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("the request has %d changes with %d bytes of names: the limits are %d changes and %d bytes", len(c.Changes), names, commitChanges, commitNames))
 }
 
 // batch is what goes to the journal at once, with the answers that it earns.

@@ -14,7 +14,7 @@ import (
 func (b *batch) mayCreateOf(key api.Key, c *api.Custom) error {
 	definition, err := b.current(api.Key{Resource: api.Definitions, Name: key.Resource})
 	if err != nil {
-		return apierrors.NewInternalError(fmt.Errorf("read the definition of %s: %w", key.Resource, err))
+		return apierrors.NewInternalError(fmt.Errorf("read the CustomResourceDefinition of %s: %w", key.Resource, err))
 	}
 	if definition.object == nil {
 		return apierrors.NewNotFound(group(key), key.Name)
@@ -23,7 +23,7 @@ func (b *batch) mayCreateOf(key api.Key, c *api.Custom) error {
 		return apierrors.NewForbidden(group(key), key.Name, errors.New("its custom resource definition is being deleted"))
 	}
 	if k := api.Defined(definition.object); k.GroupKind() != c.GroupVersionKind().GroupKind() || k.Namespaced != (key.Namespace != "") {
-		return apierrors.NewBadRequest(fmt.Sprintf("%s is a %s, and its definition is of another kind or scope: %s", key, c.GroupVersionKind(), k.GroupVersionKind))
+		return apierrors.NewBadRequest(fmt.Sprintf("%s is a %s, but its CustomResourceDefinition has a different kind or scope: %s", key, c.GroupVersionKind(), k.GroupVersionKind))
 	}
 	return nil
 }

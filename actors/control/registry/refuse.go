@@ -24,6 +24,6 @@ const noRoomReason metav1.StatusReason = "InsufficientStorage"
 func insufficientStorage() error {
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status: metav1.StatusFailure, Code: http.StatusInsufficientStorage, Reason: noRoomReason,
-		Message: "the journal's disk is nearly full, nothing new is taken: " + noRoomAdvice,
+		Message: "the journal's disk is nearly full, so new data is rejected: " + noRoomAdvice,
 	}}
 }

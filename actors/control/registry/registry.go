@@ -113,12 +113,12 @@ func (r *Registry) Receive(ctx actor.Context) {
 // take queues a request and starts a batch if none is under way.
 func (r *Registry) take(ctx actor.Context, q request) {
 	if len(r.waiting) >= waitingMax && q.commit != nil {
-		answer(ctx, q, &command.Committed{ID: q.commit.ID, Err: apierrors.NewTooManyRequests("too many writes wait for the journal", retryAfter)})
+		answer(ctx, q, &command.Committed{ID: q.commit.ID, Err: apierrors.NewTooManyRequests("too many writes are waiting for the journal", retryAfter)})
 		return
 	}
 	if q.commit != nil {
 		if q.commit.Term != "" && q.commit.Term != r.config.Epoch.String() {
-			answer(ctx, q, &command.Committed{ID: q.commit.ID, Err: apierrors.NewServiceUnavailable("the term of leadership is over in which this was to be written")})
+			answer(ctx, q, &command.Committed{ID: q.commit.ID, Err: apierrors.NewServiceUnavailable("the leadership term of this write has ended")})
 			return
 		}
 		if err := tooLong(q.commit); err != nil {
@@ -183,7 +183,7 @@ func (r *Registry) proposed(ctx actor.Context, err error) {
 		r.noRoom(ctx, b)
 	case errors.Is(err, journal.ErrNotLeader):
 		r.waiting = append(b.syncs(), r.waiting...)
-		b.fail(ctx, apierrors.NewServiceUnavailable("this member no longer leads; try again"))
+		b.fail(ctx, apierrors.NewServiceUnavailable("this server is no longer the leader; try again"))
 	case errors.Is(err, journal.ErrUnknownOutcome):
 		b.fail(ctx, err)
 		r.waiting = append(b.syncs(), r.waiting...)

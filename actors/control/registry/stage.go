@@ -63,7 +63,7 @@ func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 		return key, nil, gone(key)
 	}
 	if c.UID != "" && was.object.GetUID() != c.UID {
-		return key, nil, conflict(key, fmt.Sprintf("the UID in the precondition (%s) is not that of the object (%s)", c.UID, was.object.GetUID()))
+		return key, nil, conflict(key, fmt.Sprintf("the UID in the precondition (%s) does not match the UID of the object (%s)", c.UID, was.object.GetUID()))
 	}
 	if c.Version != 0 && was.version != c.Version {
 		return key, nil, conflict(key, "the object has been modified; please apply your changes to the latest version and try again")
@@ -71,7 +71,7 @@ func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 	switch c.Op {
 	case command.Update:
 		if c.Object == nil { // it asks what the same command did, and that is no longer known
-			return key, nil, conflict(key, "what this command did before is not remembered any more; look at the object")
+			return key, nil, conflict(key, "the result of this request's earlier attempt has expired; check the current state of the object")
 		}
 		object, err := b.put(key, was, api.Shallow(c.Object))
 		return key, object, err
@@ -156,11 +156,11 @@ func (b *batch) put(key api.Key, was staged, object api.Object) (api.Object, err
 	case err != nil:
 		return nil, apierrors.NewBadRequest(err.Error())
 	case len(value) > objectBytes:
-		return nil, apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("%s has %d bytes, at most %d are stored", key, len(value), objectBytes))
+		return nil, apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("%s is %d bytes, and the limit is %d", key, len(value), objectBytes))
 	case b.tight && !change.Vital:
 		return nil, insufficientStorage()
 	case b.size+len(value) > entryBytes:
-		return nil, apierrors.NewTooManyRequests(fmt.Sprintf("%s: the writes asked for with it are too large to be stored at once; try again", key), retryAfter)
+		return nil, apierrors.NewTooManyRequests(fmt.Sprintf("%s: the batch that contains this write is too large; try again", key), retryAfter)
 	}
 	version := b.add(change)
 	object.SetResourceVersion(strconv.FormatUint(version, 10))

@@ -40,7 +40,7 @@ func (s *state) Explain(about api.Key, now time.Time) *messages.Reason {
 
 func (s *state) pendingFor(pod *corev1.Pod) *messages.Reason {
 	if at, kept := s.where[api.KeyOf(pod)]; kept && len(api.ClaimsOf(pod)) > 0 {
-		return why.Waiting("is Pending: it goes to node %s once its claims have their volumes", at.node)
+		return why.Waiting("is Pending: it will be scheduled to node %s once its PVCs are bound", at.node)
 	}
 	seeker := s.seeker(pod)
 	if waits := seeker.waits(); waits != "" {
@@ -49,11 +49,11 @@ func (s *state) pendingFor(pod *corev1.Pod) *messages.Reason {
 	fits, obstacles := s.survey(seeker)
 	switch {
 	case !fits && pod.Status.NominatedNodeName != "":
-		return why.Waiting("is Pending: pods of lower priority leave node %s for it", pod.Status.NominatedNodeName)
+		return why.Waiting("is Pending: lower-priority pods are being preempted on node %s", pod.Status.NominatedNodeName)
 	case fits:
-		return why.Waiting("is Pending: it is about to be placed")
+		return why.Waiting("is Pending: it is about to be scheduled")
 	case len(obstacles) == 0:
-		return why.Stuck("is Pending: there is no node")
+		return why.Stuck("is Pending: the cluster has no nodes")
 	}
 	return why.Stuck("is Pending: %s", obstacles)
 }
@@ -119,40 +119,40 @@ func (o obstacle) hurdle() hurdle {
 		case corev1.TaintNodeNotReady:
 			return hurdle{text: "are not ready", one: "is not ready"}
 		case corev1.TaintNodeUnreachable:
-			return hurdle{text: "are silent", one: "is silent"}
+			return hurdle{text: "are unreachable", one: "is unreachable"}
 		}
 		return hurdle{text: "have the taint " + taint, one: "has the taint " + taint}
 	case elsewhere:
-		return hurdle{text: "are not those of its node selector or affinity", one: "is not one of its node selector or affinity"}
+		return hurdle{text: "do not match its node selector or affinity", one: "does not match its node selector or affinity"}
 	case occupied:
 		return hurdle{text: "have its host port in use", one: "has its host port in use"}
 	case distant, outOfZone:
-		return hurdle{text: "are not where its volume is", one: "is not where its volume is"}
+		return hurdle{text: "cannot access its volume", one: "cannot access its volume"}
 	case unbindable:
-		return having("no volume for its claim")
+		return having("no available volume for its PVC")
 	case cramped:
-		return having("no room for its volume")
+		return having("too little free space for its volume")
 	case claimed:
-		return having("to wait for another pod, which has its ReadWriteOncePod claim")
+		return having("to wait for another pod that uses its ReadWriteOncePod PVC")
 	case contested:
-		return having("another pod with its iSCSI disk")
+		return having("another pod that uses its iSCSI disk")
 	case attached:
-		return having("as many volumes of its driver as can be attached")
+		return having("reached the volume attachment limit of its CSI driver")
 	case unlabeled:
-		return having("no label " + o.label + ", by which it is to be spread")
+		return having("no label " + o.label + ", which its topology spread constraint requires")
 	case skewed:
-		return having("too many of its like already, by " + o.label)
+		return having("too many matching pods for its topology spread constraint on " + o.label)
 	case lonely:
-		return having("no pod of its affinity in the same " + o.label)
+		return having("no pod matching its pod affinity in the same " + o.label)
 	case shunning:
-		return having("a pod of its anti-affinity in the same " + o.label)
+		return having("a pod matching its pod anti-affinity in the same " + o.label)
 	case banned:
-		return having("a pod nearby whose anti-affinity keeps it away")
+		return having("a pod in the same topology domain whose anti-affinity excludes it")
 	}
 	name := string(o.lack.Name)
 	switch o.lack.Name {
 	case corev1.ResourcePods:
-		return hurdle{text: "have as many pods as they may", one: "has as many pods as it may"}
+		return hurdle{text: "are at their pod limit", one: "is at its pod limit"}
 	case corev1.ResourceCPU:
 		name = "CPU"
 	case corev1.ResourceEphemeralStorage:
@@ -177,7 +177,7 @@ func (all hurdles) String() string {
 		switch {
 		case h.lack.Name == "":
 		case h.lack.Requested > h.whole:
-			parts[i] += fmt.Sprintf(" (needs %s, and the largest has %s in all)", amount(h.lack.Requested), amount(h.whole))
+			parts[i] += fmt.Sprintf(" (needs %s, and the largest node has %s in total)", amount(h.lack.Requested), amount(h.whole))
 		default:
 			parts[i] += fmt.Sprintf(" (needs %s, most free %s on %s)", amount(h.lack.Requested), amount(h.free), h.where)
 		}

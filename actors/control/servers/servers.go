@@ -130,7 +130,7 @@ func (s *servers) done(ctx actor.Context, m done) {
 	if m.err != nil {
 		if why := m.err.Error(); s.said[m.what] != why {
 			s.said[m.what] = why
-			s.config.Log.Warn("the journal's servers are not yet what they should be", "server", m.what.id, "address", m.what.address, "remove", m.what.remove, "error", m.err)
+			s.config.Log.Warn("failed to update Raft membership", "server", m.what.id, "address", m.what.address, "remove", m.what.remove, "error", m.err)
 		}
 		s.state.failed[m.what] = true
 		s.look(ctx)
@@ -138,11 +138,11 @@ func (s *servers) done(ctx actor.Context, m done) {
 	}
 	delete(s.said, m.what)
 	if m.what.id == s.state.self {
-		s.config.Log.Info("this server's node was deleted: it has handed on leadership")
+		s.config.Log.Info("transferred leadership because this server's Node was deleted")
 		s.later(ctx, lookEvery) // if this term goes on in spite of that
 		return
 	}
-	s.config.Log.Info("the journal's servers changed", "server", m.what.id, "address", m.what.address, "removed", m.what.remove)
+	s.config.Log.Info("Raft membership changed", "server", m.what.id, "address", m.what.address, "removed", m.what.remove)
 	s.look(ctx)
 }
 

@@ -86,13 +86,13 @@ func (s *state) addresses(svc *corev1.Service) (all []string) {
 func (s *state) taken(svc *corev1.Service, p corev1.ServicePort) *wrong {
 	term := api.BalancerTerm(p)
 	if s.agentPorts()[term] {
-		return &wrong{portTaken, fmt.Sprintf("port %d/%s is closed outside: by it the machines reach each other; give the service another port", p.Port, p.Protocol)}
+		return &wrong{portTaken, fmt.Sprintf("port %d/%s is not exposed externally: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)}
 	}
 	other := s.rival(svc, term, func(o *corev1.Service) bool { return holds(o, term) && (!holds(svc, term) || precedes(o, svc)) })
 	if other == "" {
 		return nil
 	}
-	return &wrong{portTaken, fmt.Sprintf("port %d/%s is closed outside: at the machines it is that of the load balancer %s; give one of the two another port", p.Port, p.Protocol, other)}
+	return &wrong{portTaken, fmt.Sprintf("port %d/%s is not exposed externally: the LoadBalancer Service %s already uses it on the nodes; give one of the two another port", p.Port, p.Protocol, other)}
 }
 
 // yields tells whether an older load balancer can take a port that nobody has.
@@ -144,13 +144,13 @@ func (s *state) external(svc *corev1.Service) (lost []wrong) {
 	agents := s.agentPorts()
 	for _, p := range svc.Spec.Ports {
 		if agents[api.BalancerTerm(p)] {
-			lost = append(lost, wrong{portTaken, fmt.Sprintf("port %d/%s leads nowhere at external addresses: by it the machines reach each other; give the service another port", p.Port, p.Protocol)})
+			lost = append(lost, wrong{portTaken, fmt.Sprintf("port %d/%s is not forwarded at external addresses: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)})
 			continue
 		}
 		for _, ip := range svc.Spec.ExternalIPs {
 			older := func(o *corev1.Service) bool { return precedes(o, svc) } // as in netproxy/ruleset
 			if other := s.rival(svc, api.ExternalTerm(ip, p), older); other != "" {
-				lost = append(lost, wrong{portTaken, fmt.Sprintf("port %d/%s of the external address %s is that of %s, which is older; give one of the two another port", p.Port, p.Protocol, ip, other)})
+				lost = append(lost, wrong{portTaken, fmt.Sprintf("port %d/%s of the external address %s is used by the older Service %s; give one of the two another port", p.Port, p.Protocol, ip, other)})
 			}
 		}
 	}

@@ -254,7 +254,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		pods := s.pods(svc)
 		all = portsMissing(svc, pods)
 		if again = s.lonely(pods, now); again == 0 && len(pods) == 0 && !s.meant(svc) {
-			all = append(all, wrong{"NoPods", fmt.Sprintf("no endpoints: no pod has the labels %s; compare them with those of the pods that you mean",
+			all = append(all, wrong{"NoPods", fmt.Sprintf("no endpoints: no pod has the labels %s; compare the selector with the labels of the intended pods",
 				metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector}))})
 		}
 		changes = remove(mirrored)
@@ -354,7 +354,7 @@ func portsMissing(svc *corev1.Service, pods []*corev1.Pod) (all []wrong) {
 			continue
 		}
 		if !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { _, err := endpointslice.FindPort(p, port); return err == nil }) {
-			all = append(all, wrong{"TargetPortMissing", fmt.Sprintf("port %d has no endpoints: no container of its pods has a port named %q; name one so, or give targetPort a number",
+			all = append(all, wrong{"TargetPortMissing", fmt.Sprintf("port %d has no endpoints: no container of its pods has a port named %q; add that port name, or set targetPort to a number",
 				port.Port, port.TargetPort.StrVal)})
 		}
 	}
@@ -375,7 +375,7 @@ func (s *state) cycle(svc *corev1.Service) string {
 		}
 		name := next.Namespace + "/" + next.Name
 		if i := slices.Index(way, name); i >= 0 {
-			return fmt.Sprintf("the name leads to no address: %s refer to each other; change the externalName of one of them", strings.Join(append(way[i:], name), " → "))
+			return fmt.Sprintf("the name does not resolve: %s form a loop; change the externalName of one of them", strings.Join(append(way[i:], name), " → "))
 		}
 		way, at = append(way, name), next
 	}

@@ -36,37 +36,37 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 		}
 	}
 	if len(all) > 0 {
-		return why.For(why.Stuck("does not serve as it should: %s", strings.Join(all, "; ")), r.Causes...)
+		return why.For(why.Stuck("has a problem: %s", strings.Join(all, "; ")), r.Causes...)
 	}
 	return r
 }
 
 func (s *state) backends(svc *corev1.Service) *messages.Reason {
 	if svc.Spec.Type == corev1.ServiceTypeExternalName {
-		return why.Done("is another name for %s", svc.Spec.ExternalName)
+		return why.Done("is an alias for %s", svc.Spec.ExternalName)
 	}
 	if len(svc.Spec.Selector) == 0 {
 		if _, written := s.hub.Get(api.Key{Resource: "endpoints", Namespace: s.key.Namespace, Name: s.key.Name}); !written && !s.sliced() {
-			return why.Stuck("has no endpoints: it has no selector, and nobody has written any")
+			return why.Stuck("has no endpoints: it has no selector, and no Endpoints or EndpointSlice was created for it")
 		}
-		return why.Done("leads to the endpoints that were written for it")
+		return why.Done("routes to manually managed endpoints")
 	}
 	pods := s.pods(svc)
 	ready, since, others := reconcile.Unready(pods)
 	labels := metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector})
 	switch {
 	case len(pods) == 0 && s.meant(svc):
-		return why.Since(why.Waiting("has no endpoints: whoever makes pods with the labels %s has none now", labels), s.alone, time.Time{})
+		return why.Since(why.Waiting("has no endpoints: the workload that creates pods with the labels %s currently has none", labels), s.alone, time.Time{})
 	case len(pods) == 0:
 		return why.Since(why.Stuck("has no endpoints: no pod has the labels %s", labels), s.alone, time.Time{})
 	case svc.Spec.PublishNotReadyAddresses:
-		return why.Done("leads to %s, ready or not", why.Count(len(pods), "pod"))
+		return why.Done("routes to %s, ready or not", why.Count(len(pods), "pod"))
 	case ready == 0:
-		return why.For(why.Since(why.Stuck("has no endpoint that is ready: %s", reconcile.OfPods(ready, len(pods))), since, time.Time{}), others...)
+		return why.For(why.Since(why.Stuck("has no ready endpoint: %s", reconcile.OfPods(ready, len(pods))), since, time.Time{}), others...)
 	case ready < len(pods):
-		return why.For(why.Since(why.Waiting("leads to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{}), others...)
+		return why.For(why.Since(why.Waiting("routes to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{}), others...)
 	}
-	return why.Since(why.Done("leads to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{})
+	return why.Since(why.Done("routes to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{})
 }
 
 // sliced tells whether somebody has written an EndpointSlice for it by hand.

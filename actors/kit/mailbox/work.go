@@ -126,7 +126,7 @@ func (w *work) land(f *flight, root *actor.RootContext, self *actor.PID) {
 	_, alive := w.flying[f]
 	switch {
 	case !alive && f.failed != nil:
-		root.Logger().Error("cancelled work panicked", slog.String("actor", self.Id),
+		root.Logger().Error("canceled background work panicked", slog.String("actor", self.Id),
 			slog.Any("error", f.failed), slog.String("stack", string(f.failed.Stack)))
 	case alive && f.message == nil && f.failed == nil:
 		w.take(f)
@@ -171,7 +171,7 @@ type Panic struct {
 	Stack  []byte
 }
 
-func (p *Panic) Error() string { return fmt.Sprintf("work panicked: %v", p.Reason) }
+func (p *Panic) Error() string { return fmt.Sprintf("background work panicked: %v", p.Reason) }
 
 // Unwrap returns the reason if it is an error.
 func (p *Panic) Unwrap() error {

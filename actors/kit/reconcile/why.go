@@ -45,13 +45,13 @@ func (r *reconciler) Why(about api.Key) *messages.Reason {
 // held is why nothing comes of what is decided; nil: it does.
 func (r *reconciler) held() *messages.Reason {
 	if since := r.writer.Waits(); !since.IsZero() {
-		return why.Since(why.Waiting("waits for the leader's registry to take what is written for it"), since, time.Time{})
+		return why.Since(why.Waiting("is waiting for the leader to commit its update"), since, time.Time{})
 	}
 	// Whoever wrote first makes it look again: that is no refusal.
 	if r.failing.IsZero() || r.refusal == nil || apierrors.IsConflict(r.refusal) {
 		return nil
 	}
-	return why.Since(why.Stuck("cannot go on, since what is written for it is refused: %v", r.refusal), r.failing, r.due)
+	return why.Since(why.Stuck("cannot make progress because its update was rejected: %v", r.refusal), r.failing, r.due)
 }
 
 // Leaving says what an object that is being deleted still waits for: its
@@ -81,9 +81,9 @@ func Leaving(hub *journal.State, o api.Object) *messages.Reason {
 	var r *messages.Reason
 	switch {
 	case len(others) > 0:
-		r = why.Stuck("stays: %s %s; whoever set it has to remove it", noun("finalizer", len(others)), strings.Join(others, ", "))
+		r = why.Stuck("is blocked from deletion by %s %s, which the responsible controller must remove", noun("finalizer", len(others)), strings.Join(others, ", "))
 	case len(owned) > 0:
-		r = why.Waiting("stays until what it owns is deleted: %s left", why.Count(len(owned)+more, "object"))
+		r = why.Waiting("is waiting for its dependents to be deleted: %s left", why.Count(len(owned)+more, "object"))
 	default:
 		r = why.Waiting("is being deleted")
 	}

@@ -116,7 +116,7 @@ func (n Node) draw(parent, id string) string {
 // check refuses a tree that could not be started.
 func (n Node) check() error {
 	if n.Name == "" || strings.Contains(n.Name, "/") {
-		return fmt.Errorf("supervise: %q is no name of an actor: it must not be empty or contain a slash", n.Name)
+		return fmt.Errorf("supervise: invalid actor name %q: it must not be empty or contain a slash", n.Name)
 	}
 	seen := map[string]bool{}
 	for _, c := range n.Children {

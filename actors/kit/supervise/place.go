@@ -50,7 +50,7 @@ type place struct {
 // failOnPurpose is what Fail sends.
 type failOnPurpose struct{}
 
-var errOnPurpose = errors.New("made to fail on purpose")
+var errOnPurpose = errors.New("failure injected on request")
 
 func (r *Running) place(path string, n Node, declared bool) *place {
 	p := &place{tree: r, path: path, node: n, declared: declared, state: Starting}
@@ -99,7 +99,7 @@ func (p *place) produce() (a actor.Actor) {
 		}
 	}()
 	if a = p.node.New(); a == nil {
-		panic(fmt.Errorf("%s: its producer made nothing", p.path))
+		panic(fmt.Errorf("%s: its producer returned nil", p.path))
 	}
 	return a
 }
@@ -366,7 +366,7 @@ func (p *place) HandleFailure(system *actor.ActorSystem, s actor.Supervisor, chi
 			c.park(p.node.Budget, func() { s.RestartChildren(child) }, reason)
 			return
 		}
-		p.escalate(s, fmt.Errorf("%s failed more than %s: %w", c.path, p.node.Budget, asError(reason)), message)
+		p.escalate(s, fmt.Errorf("%s exceeded its restart limit of %s: %w", c.path, p.node.Budget, asError(reason)), message)
 		return
 	}
 	s.RestartChildren(child)
@@ -384,7 +384,7 @@ func (p *place) escalate(s actor.Supervisor, reason error, message any) {
 	p.failure, p.message, p.stack = reason.Error(), fmt.Sprintf("%T", message), ""
 	p.failedAt = p.tree.options.Now()
 	p.mu.Unlock()
-	p.tree.options.Log.Error("failure escalates", slog.String("actor", p.path), slog.Any("error", reason))
+	p.tree.options.Log.Error("escalating failure to the parent supervisor", slog.String("actor", p.path), slog.Any("error", reason))
 	s.EscalateFailure(reason, message)
 }
 
@@ -396,7 +396,7 @@ func (p *place) park(b Budget, again func(), reason any) {
 	p.mu.Lock()
 	p.again, p.retryAt = again, p.tree.options.Now().Add(b.Within)
 	p.mu.Unlock()
-	p.tree.options.Log.Error("actor failed too often: it is left alone for a while, troupe actors restart tries it at once",
+	p.tree.options.Log.Error("actor exceeded its restart limit and is suspended until a later retry; troupe actors restart retries it immediately",
 		slog.String("actor", p.path), slog.Any("error", reason), slog.String("budget", b.String()), slog.Duration("again", b.Within))
 	p.tree.options.After(b.Within, func() { p.retry() })
 }
@@ -467,7 +467,7 @@ func (g group) Receive(ctx actor.Context) {
 		}
 	case *actor.Terminated:
 		if g.place.state == Active {
-			panic(fmt.Errorf("%s stopped by itself", m.Who.Id))
+			panic(fmt.Errorf("%s stopped unexpectedly", m.Who.Id))
 		}
 	}
 }

@@ -105,6 +105,6 @@ func (q *Queue) add(s *Status) {
 	s.Handled += q.handled
 	s.Busy += q.busy
 	if q.slowest > s.Slowest {
-		s.Slowest, s.SlowestMessage = q.slowest, "work beside the mailbox"
+		s.Slowest, s.SlowestMessage = q.slowest, "background work"
 	}
 }

@@ -87,7 +87,7 @@ type Status struct {
 // actors start one after another: see Ready.
 func Start(system *actor.ActorSystem, root Node, o Options) (*Running, error) {
 	if root.New != nil {
-		return nil, fmt.Errorf("supervise: the root %s is no group", root.Name)
+		return nil, fmt.Errorf("supervise: the root %s is not a group", root.Name)
 	}
 	if err := root.check(); err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func Spawn(ctx actor.Context, n Node) (*actor.PID, error) {
 	root, _, _ := strings.Cut(path, "/")
 	r := of(ctx.ActorSystem()).running(root)
 	if r == nil {
-		return nil, fmt.Errorf("supervise: start %s: no tree named %s runs", path, root)
+		return nil, fmt.Errorf("supervise: start %s: no tree named %s is running", path, root)
 	}
 	p := r.place(path, n, false)
 	p.born = tracing.Of(ctx).Context
@@ -182,13 +182,13 @@ var ErrUnknown = errors.New("no such actor")
 // supervisor restarts it. One that was left alone past its budget is restarted.
 func (r *Running) Fail(path string) error {
 	if path == r.name {
-		return fmt.Errorf("%s is the root of the tree, with nobody above to restart it: restart an actor below it, or the agent", path)
+		return fmt.Errorf("%s is a root supervisor and cannot be restarted: restart an actor below it, or the agent", path)
 	}
 	r.mu.Lock()
 	p := r.places[path]
 	r.mu.Unlock()
 	if p == nil {
-		return fmt.Errorf("%s: %w: troupe actors lists them", path, ErrUnknown)
+		return fmt.Errorf("%s: %w: run troupe actors to list them", path, ErrUnknown)
 	}
 	if !p.retry() {
 		r.system.Root.Send(r.system.NewLocalPID(path), failOnPurpose{})
@@ -234,7 +234,7 @@ func (r *Running) Stop() {
 // fell is the end of a tree whose root failed.
 func (r *Running) fell(reason any) {
 	r.fall.Do(func() {
-		r.options.Log.Error("the tree fell", slog.String("actor", r.name), slog.Any("error", reason))
+		r.options.Log.Error("root supervisor exceeded its restart limit", slog.String("actor", r.name), slog.Any("error", reason))
 		if r.options.Fell != nil {
 			r.options.Fell(asError(reason))
 		}
@@ -278,7 +278,7 @@ func (t *trees) add(r *Running) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byName[r.name] != nil {
-		return fmt.Errorf("supervise: start %s: a tree of that name has not ended yet", r.name)
+		return fmt.Errorf("supervise: start %s: a tree with that name is still running", r.name)
 	}
 	t.byName[r.name] = r
 	return nil

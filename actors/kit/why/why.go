@@ -48,7 +48,7 @@ func Answer(ctx actor.ReceiverContext, sender *actor.PID, q Question) {
 func tell(a actor.Actor, q Question) (t Told) {
 	defer func() {
 		if r := recover(); r != nil {
-			t = Told{Err: fmt.Errorf("asked what it waits for, it panicked: %v\n%s", r, debug.Stack())}
+			t = Told{Err: fmt.Errorf("the actor panicked while reporting its status: %v\n%s", r, debug.Stack())}
 		}
 	}()
 	if teller, ok := a.(Teller); ok {

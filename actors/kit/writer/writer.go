@@ -79,7 +79,7 @@ func (w *Writer) Busy() bool { return w.pending != nil || w.syncing }
 // Commit sends changes. The actor must not be Busy.
 func (w *Writer) Commit(ctx actor.Context, changes ...command.Change) {
 	if w.Busy() {
-		panic(fmt.Errorf("%s: an answer is already awaited", ctx.Self().Id))
+		panic(fmt.Errorf("%s: a commit is already in flight", ctx.Self().Id))
 	}
 	if w.start == "" {
 		w.start = string(w.work.NewUID())[:8]

@@ -181,7 +181,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			// What is left behind here is found and removed by the next look.
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := errors.Join(runtime.Remove(c, e.id), removeLog(c, disk, e.log)); err != nil {
-					w.config.Log.Warn("remove an old container", slog.String("container", e.id), slog.Any("error", err))
+					w.config.Log.Warn("failed to remove an old container", slog.String("container", e.id), slog.Any("error", err))
 				}
 				return nil
 			})

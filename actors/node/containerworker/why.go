@@ -44,27 +44,27 @@ func (s *state) reason() *messages.Reason {
 	}
 	switch {
 	case s.ending.goal == stop && s.phase.live():
-		return why.Waiting("has been told to end, and is killed if it does not")
+		return why.Waiting("is terminating, and is killed if it does not exit in time")
 	case s.ending.goal != keep && s.phase.live():
-		return why.Waiting("ends to be started again: %s", s.ending.why)
+		return why.Waiting("is stopping for a restart: %s", s.ending.why)
 	case s.phase == backingOff:
 		return s.crashed()
 	case s.phase == ended:
 		return s.over()
 	case s.phase == starting:
-		return why.Waiting("runs its postStart hook, and does not count as running before")
+		return why.Waiting("is running its postStart hook, and is not reported as running until the hook finishes")
 	case s.phase == running:
 		return why.Done("runs")
 	case s.phase != waiting:
 		return why.Waiting("is being started")
 	case s.images.phase == asked:
-		return why.Waiting("waits for its image")
+		return why.Waiting("is waiting for its image")
 	case !s.images.here() && s.images.failures > 0:
-		return why.Stuck("cannot get the image %s: %s", s.want().image, s.images.wrong)
+		return why.Stuck("cannot pull image %s: %s", s.want().image, s.images.wrong)
 	case !s.images.here() && shown != "":
 		return why.Stuck("cannot get its image: %s", shown)
 	case s.start.failures > 0 || s.sandbox.barred != nil:
-		return why.Stuck("cannot be made: %s", shown)
+		return why.Stuck("cannot be created: %s", shown)
 	case s.sandbox.entered == 0:
 		return nil
 	}
@@ -78,18 +78,18 @@ func (s *state) crashed() *messages.Reason {
 		t = s.status.LastTerminationState.Terminated
 	}
 	if t == nil {
-		return why.Waiting("has ended, and starts again after a while")
+		return why.Waiting("has exited and will be restarted after a back-off")
 	}
-	how := "with exit code %d"
+	how := "with code %d"
 	if t.Reason != "" && t.Reason != "Error" && t.Reason != "Completed" {
 		how += " (" + strings.ReplaceAll(t.Reason, "%", "%%") + ")"
 	}
-	text, args := "has ended "+how, []any{t.ExitCode}
+	text, args := "has exited "+how, []any{t.ExitCode}
 	if n := s.restarts.streak; n > 1 {
 		text, args = text+", %d times in a row", append(args, n)
 	}
 	if s.watch.last != "" {
-		text, args = text+"; its last line: %s", append(args, s.watch.last)
+		text, args = text+"; last output: %s", append(args, s.watch.last)
 	}
 	return why.Stuck(text, args...)
 }
@@ -98,11 +98,11 @@ func (s *state) over() *messages.Reason {
 	t := s.status.State.Terminated
 	switch {
 	case t == nil:
-		return why.Done("has ended")
+		return why.Done("has terminated")
 	case t.ExitCode == 0:
-		return why.Done("has done its work")
+		return why.Done("has completed")
 	}
-	return why.Done("has failed with exit code %d, and is not to start again", t.ExitCode)
+	return why.Done("has failed with exit code %d and will not be restarted", t.ExitCode)
 }
 
 const lineMost = 200 // characters

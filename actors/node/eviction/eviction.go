@@ -141,7 +141,7 @@ func (e *eviction) looked(ctx actor.Context, m looked) {
 	}
 	c, pods, now := e.config, e.pods(), e.work.Now()
 	if e.state.collect(now) {
-		c.Log.Warn("the disk is nearly full: images that no container uses are removed",
+		c.Log.Warn("disk is nearly full, removing unused images",
 			slog.Int64("free_bytes", m.facts.StorageFree), slog.Int64("needed_bytes", host.StorageLeast(m.facts.Storage)))
 		ctx.Request(c.Images(), pod.CollectImages{})
 	}
@@ -158,7 +158,7 @@ func (e *eviction) looked(ctx actor.Context, m looked) {
 func (e *eviction) pods() []*corev1.Pod {
 	all, _, err := e.config.Feed.Pods()
 	if err != nil {
-		panic(fmt.Errorf("read the pods of this machine: %w", err))
+		panic(fmt.Errorf("read the pods of this node: %w", err))
 	}
 	return all
 }
@@ -166,14 +166,14 @@ func (e *eviction) pods() []*corev1.Pod {
 func (e *eviction) measured(ctx actor.Context, m measured) {
 	e.state.supplies[m.what].measuring = false
 	if m.err != nil {
-		e.config.Log.Warn("find out what pods use", slog.Any("resource", m.what), slog.Any("error", m.err))
+		e.config.Log.Warn("failed to measure the resource usage of pods", slog.Any("resource", m.what), slog.Any("error", m.err))
 	}
 	if e.writer.Busy() {
 		return
 	}
 	var changes []command.Change
 	for _, p := range e.state.judge(m, e.pods(), e.work.Now()) {
-		e.config.Log.Warn("a pod is evicted", slog.String("namespace", p.Namespace), slog.String("pod", p.Name), slog.String("why", p.Status.Message))
+		e.config.Log.Warn("evicting pod", slog.String("namespace", p.Namespace), slog.String("pod", p.Name), slog.String("why", p.Status.Message))
 		changes = append(changes, command.Change{Op: command.Status, Key: api.KeyOf(p), UID: p.UID, Object: p})
 	}
 	if len(changes) > 0 {
@@ -192,7 +192,7 @@ func (e *eviction) committed(ctx actor.Context, c *command.Committed) {
 			err = results[i].Err
 		}
 		if err != nil {
-			e.config.Log.Warn("evict a pod", slog.Any("error", err)) // a later look decides anew
+			e.config.Log.Warn("failed to evict pod", slog.Any("error", err)) // a later look decides anew
 			continue
 		}
 		victim := change.Object.(*corev1.Pod)

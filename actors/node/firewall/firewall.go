@@ -89,7 +89,7 @@ func (f *firewall) begin(ctx actor.Context) {
 // reach logs when firewalls cannot be looked at, and when they can be again.
 func (f *firewall) reach(err error) {
 	if err != nil && !f.blind {
-		f.config.Log.Error("no room is made for pods in the machine's firewalls", slog.Any("error", err))
+		f.config.Log.Error("failed to add allow rules for pods to the host firewalls", slog.Any("error", err))
 	}
 	f.blind = err != nil
 }
@@ -107,10 +107,10 @@ func (f *firewall) apply(ctx actor.Context, todo []effect) {
 		case wait:
 			f.work.After(ctx, e.delay, e.look)
 		case made:
-			c.Log.Info("a firewall of this machine refuses what it does not know: pods and services are let through", slog.Any("firewalls", e.firewalls))
+			c.Log.Info("a host firewall denies traffic by default, added allow rules for pods and Services", slog.Any("firewalls", e.firewalls))
 		case tell:
 			for _, b := range e.barred {
-				c.Log.Warn("a firewall of this machine keeps pods from what they need",
+				c.Log.Warn("a host firewall blocks traffic that pods need",
 					slog.String("firewall", b.Firewall), slog.String("reason", b.Why), slog.String("remedy", b.Remedy))
 			}
 			ctx.Send(c.Machine(), netproxy.Barred{By: e.barred})

@@ -117,10 +117,10 @@ func (h *heartbeat) extend(ctx actor.Context, g grant) {
 func (h *heartbeat) extended(err error) {
 	switch {
 	case err != nil && !h.failing:
-		h.config.Log.Error("extend the lease under which at-most-once pods run here", slog.Any("error", err))
+		h.config.Log.Error("failed to renew the lease for at-most-once pods", slog.Any("error", err))
 		h.failing = true
 	case err == nil && h.failing:
-		h.config.Log.Info("the lease is extended again")
+		h.config.Log.Info("lease renewal recovered")
 		h.failing = false
 	}
 }

@@ -96,13 +96,13 @@ func (i *images) Receive(ctx actor.Context) {
 		i.apply(ctx, i.state.inspect())
 	case survey:
 		if m.err != nil {
-			i.config.Log.Warn("look whether images have to go", "error", m.err)
+			i.config.Log.Warn("failed to check whether image garbage collection is needed", "error", m.err)
 		}
 		i.state.gc = i.config.gc()
 		i.apply(ctx, i.state.surveyed(m, i.work.Now()))
 	case collected:
 		if m.err != nil {
-			i.config.Log.Warn("remove images that nobody uses", "error", m.err)
+			i.config.Log.Warn("failed to remove unused images", "error", m.err)
 		}
 		i.apply(ctx, i.state.collected())
 	case *actor.Terminated:
@@ -183,10 +183,10 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 			i.work.Go(ctx, func(c context.Context) any { return surveyed(c, runtime) })
 		case remove:
 			if len(e.ids) > 0 {
-				i.config.Log.Info("the disk is full: images that nobody uses are removed", "images", e.ids, "bytes", e.bytes)
+				i.config.Log.Info("disk usage is high, removing unused images", "images", e.ids, "bytes", e.bytes)
 			}
 			if e.lacks > 0 {
-				i.config.Log.Warn("the disk is full, and no more images may go", "lacking", e.lacks)
+				i.config.Log.Warn("disk usage is high, and no more images can be removed", "lacking", e.lacks)
 			}
 			i.work.Go(ctx, func(c context.Context) any { return collected{collect(c, runtime, e.ids)} })
 		}

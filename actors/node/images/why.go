@@ -17,9 +17,9 @@ func (s *state) reason(name string) *messages.Reason {
 	n := s.images[name]
 	switch {
 	case n == nil:
-		return why.Done("is asked for by nobody")
+		return why.Done("is not requested by any container")
 	case len(n.pulls) == 0:
-		return why.Waiting("is looked for on the machine")
+		return why.Waiting("is being looked up on the node")
 	}
 	for _, p := range n.pulls {
 		if !p.running {
@@ -27,9 +27,9 @@ func (s *state) reason(name string) *messages.Reason {
 		}
 		step := p.progress.Step()
 		if step.Layers == 0 {
-			return why.Since(why.Waiting("is being pulled: its registry has not said yet what there is to bring"), p.begun, time.Time{})
+			return why.Since(why.Waiting("is being pulled: waiting for the manifest from the registry"), p.begun, time.Time{})
 		}
-		return why.Since(why.Waiting("is being pulled: %s of %s, %d of %d layers are here", why.Bytes(step.BytesHere), why.Bytes(step.Bytes), step.LayersHere, step.Layers), p.begun, time.Time{})
+		return why.Since(why.Waiting("is being pulled: %s of %s, %d of %d layers downloaded", why.Bytes(step.BytesHere), why.Bytes(step.Bytes), step.LayersHere, step.Layers), p.begun, time.Time{})
 	}
-	return why.Waiting("waits for its turn: %d images are pulled at a time", pullsMax)
+	return why.Waiting("is queued: at most %d images are pulled concurrently", pullsMax)
 }

@@ -187,7 +187,7 @@ func (m *machine) check(ctx actor.Context) {
 func (m *machine) checked(ctx actor.Context, c checked) {
 	m.checking = false
 	if c.err != nil && m.state.factsErr == nil {
-		m.config.Log.Warn("read what this machine is", slog.Any("error", c.err))
+		m.config.Log.Warn("failed to read host information", slog.Any("error", c.err))
 	}
 	if c.err == nil { // else the last ones stand, and the next check tries again
 		m.state.facts, m.state.checked = c.facts, true
@@ -196,14 +196,14 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	if c.scanErr == nil {
 		m.state.reserved = string(c.reserved)
 	} else if m.state.scanErr == nil {
-		m.config.Log.Warn("list the host's listening ports, which Services must not take over", slog.Any("error", c.scanErr))
+		m.config.Log.Warn("failed to list the host's listening ports, which Services must not take over", slog.Any("error", c.scanErr))
 	}
 	m.state.scanErr, m.state.reserveTried = c.scanErr, false
 	if c.down != nil && m.state.runtimeErr == nil {
-		m.config.Log.Warn("the container runtime does not answer", slog.Any("error", c.down))
+		m.config.Log.Warn("container runtime is not responding", slog.Any("error", c.down))
 	}
 	if c.down == nil && m.state.runtimeErr != nil {
-		m.config.Log.Info("the container runtime answers again")
+		m.config.Log.Info("container runtime is responding again")
 		m.state.configured = false // it may be another one
 	}
 	m.state.runtime, m.state.runtimeErr = c.runtime, c.down
@@ -222,7 +222,7 @@ func (m *machine) configured(ctx actor.Context, c configured) {
 	m.state.configures = false
 	m.state.configured, m.state.networkErr, m.state.refused = c.err == nil, c.err, c.err != nil
 	if c.err != nil {
-		m.config.Log.Warn("configure the pod network", slog.Any("error", c.err))
+		m.config.Log.Warn("failed to configure the pod network", slog.Any("error", c.err))
 		m.report(ctx)
 		return // the next check tries again
 	}
@@ -270,7 +270,7 @@ func (m *machine) report(ctx actor.Context) {
 	if node == nil && m.config.Joined {
 		if !m.removed {
 			m.removed = true
-			m.config.Log.Error("this machine was removed from its cluster: \"troupe down --purge\" it, and join it again with a new token to have it back")
+			m.config.Log.Error("this node was removed from its cluster: to add it back, run \"troupe down --purge\" and join with a new token")
 		}
 		return
 	}
@@ -352,7 +352,7 @@ func (m *machine) committed(ctx actor.Context, c *command.Committed) {
 		}
 	}
 	if err != nil {
-		m.config.Log.Warn("report the machine", slog.Int("changes", len(done.Changes)), slog.Any("error", err))
+		m.config.Log.Warn("failed to report node status", slog.Int("changes", len(done.Changes)), slog.Any("error", err))
 		m.work.After(ctx, retry, woken{})
 		return
 	}

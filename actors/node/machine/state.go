@@ -259,14 +259,14 @@ func (s *state) conditions(n *corev1.Node) []corev1.NodeCondition {
 func (s *state) unready(n *corev1.Node) []string {
 	var why []string
 	if s.factsErr != nil {
-		why = append(why, "the machine cannot be looked at: "+s.factsErr.Error())
+		why = append(why, "failed to read host information: "+s.factsErr.Error())
 	}
 	if s.runtimeErr != nil {
 		why = append(why, "container runtime is down: "+s.runtimeErr.Error())
 	}
 	switch _, ok := s.wanted(n); {
 	case !ok:
-		why = append(why, "container runtime network not ready: the machine has no pod CIDR yet")
+		why = append(why, "container runtime network not ready: the node has no pod CIDR yet")
 	case s.networkErr != nil:
 		why = append(why, "container runtime network not ready: "+s.networkErr.Error())
 	case !s.configured:

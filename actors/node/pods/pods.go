@@ -43,7 +43,7 @@ func New(c Config) actor.Producer {
 			children: map[types.UID]*actor.PID{}, uids: map[string]types.UID{},
 		}
 		w.state.confinement = c.Confinement
-		w.bound = follow.Changes[feed.Change]{What: "the pods of " + c.Node, Begin: w.follow, Apply: w.changed}
+		w.bound = follow.Changes[feed.Change]{What: "the pods of node " + c.Node, Begin: w.follow, Apply: w.changed}
 		return w
 	}
 }
@@ -131,7 +131,7 @@ func (w *workers) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.volumesOf(m))
 	case pod.Unmounted:
 		if m.Err != nil {
-			w.config.Log.Warn("take down volumes that no pod wants", slog.String("pod", string(m.UID)), slog.Any("error", m.Err))
+			w.config.Log.Warn("failed to unmount orphaned volumes", slog.String("pod", string(m.UID)), slog.Any("error", m.Err))
 		}
 	case *actor.Terminated:
 		w.ended(ctx, m.Who)
@@ -218,7 +218,7 @@ func (w *workers) change(c feed.Change) change {
 func (w *workers) sources(p *corev1.Pod) api.Sources {
 	s, err := w.config.Feed.Sources(p)
 	if err != nil {
-		panic(fmt.Errorf("read what pod %s/%s refers to: %w", p.Namespace, p.Name, err))
+		panic(fmt.Errorf("read the objects that pod %s/%s refers to: %w", p.Namespace, p.Name, err))
 	}
 	return s
 }
@@ -247,9 +247,9 @@ func (w *workers) sender(ctx actor.Context) types.UID {
 func (w *workers) reach(err error) {
 	switch {
 	case err != nil && !w.unreachable:
-		w.config.Log.Warn("list what this machine holds", slog.Any("error", err))
+		w.config.Log.Warn("failed to list the containers and sandboxes on this node", slog.Any("error", err))
 	case err == nil && w.unreachable:
-		w.config.Log.Info("the container runtime answers again")
+		w.config.Log.Info("container runtime is responding again")
 	}
 	w.unreachable = err != nil
 }
@@ -284,7 +284,7 @@ func (w *workers) apply(ctx actor.Context, todo []effect) {
 }
 
 func (w *workers) spawn(ctx actor.Context, uid types.UID, name string) {
-	pid, err := supervise.Spawn(ctx, supervise.Family(name, "one pod on this machine", supervise.LeafBudget, w.config.Worker))
+	pid, err := supervise.Spawn(ctx, supervise.Family(name, "runs one pod on this node", supervise.LeafBudget, w.config.Worker))
 	if err != nil {
 		panic(fmt.Errorf("start the worker of pod %s: %w", name, err))
 	}
@@ -321,7 +321,7 @@ func (w *workers) list(ctx actor.Context) {
 // tidy removes what nobody wants: containers, then sandboxes, then files.
 func (w *workers) tidy(ctx actor.Context, e tidy) {
 	runtime, disk := w.config.Runtime, w.config.Disk
-	w.config.Log.Info("remove what no pod wants", slog.String("pod", string(e.uid)),
+	w.config.Log.Info("removing orphaned pod resources", slog.String("pod", string(e.uid)),
 		slog.Any("containers", e.containers), slog.Any("sandboxes", e.sandboxes))
 	w.work.Go(ctx, func(c context.Context) any {
 		var errs []error
@@ -336,7 +336,7 @@ func (w *workers) tidy(ctx actor.Context, e tidy) {
 		}
 		err := errors.Join(errs...)
 		if err != nil {
-			w.config.Log.Warn("remove what no pod wants", slog.String("pod", string(e.uid)), slog.Any("error", err))
+			w.config.Log.Warn("failed to remove orphaned pod resources", slog.String("pod", string(e.uid)), slog.Any("error", err))
 		}
 		return cleared{e.uid, err}
 	})

@@ -39,7 +39,7 @@ func (s *state) grant(e *entry, had *corev1.PodSpec) {
 // lacks is why a pod cannot have what it asks for beyond what it has; nil: it can.
 func (s *state) lacks(e *entry) *pod.Pending {
 	if s.node == nil || !s.survey.done {
-		return &pod.Pending{Reason: corev1.PodReasonDeferred, Message: "The machine does not know yet what it has", Generation: e.pod.Generation}
+		return &pod.Pending{Reason: corev1.PodReasonDeferred, Message: "The node has not determined its available resources yet", Generation: e.pod.Generation}
 	}
 	used := fit.New[types.UID]()
 	for uid, other := range s.entries {

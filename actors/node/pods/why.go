@@ -11,7 +11,7 @@ import (
 // Why implements [why.Teller], about a pod of this machine. Its worker knows it.
 func (w *workers) Why(about api.Key) *messages.Reason {
 	if since := w.writer.Waits(); !w.begun {
-		return why.Since(why.Waiting("waits until its machine hears of the leader"), since, time.Time{})
+		return why.Since(why.Waiting("is waiting for its node to reach the leader"), since, time.Time{})
 	}
 	var e *entry
 	for _, other := range w.state.entries { // one of that name may be on its way out, and another be there
@@ -21,17 +21,17 @@ func (w *workers) Why(about api.Key) *messages.Reason {
 	}
 	switch {
 	case e == nil:
-		return why.Waiting("is placed, and its machine has not heard of it yet")
+		return why.Waiting("is scheduled, but its node has not received it yet")
 	case e.refused != nil:
-		return why.Stuck("was refused by its machine: %s", e.refused.Message)
+		return why.Stuck("was rejected by its node: %s", e.refused.Message)
 	case !w.state.survey.done || e.phase < kept && w.unreachable:
-		return why.Waiting("waits for the container runtime of its machine, which does not answer")
+		return why.Waiting("is waiting for its node's container runtime, which is not responding")
 	case e.phase < kept && !e.judged:
-		return why.Waiting("waits until its machine knows what it has for pods")
+		return why.Waiting("is waiting for its node to determine its allocatable resources")
 	}
 	r := why.Actor(w.children[e.pod.UID].Id, about)
 	if since := w.writer.Waits(); !since.IsZero() {
-		return why.For(why.Since(why.Waiting("is known on its machine, but the leader does not take what that says"), since, time.Time{}), r)
+		return why.For(why.Since(why.Waiting("has a status update on its node that the leader has not committed"), since, time.Time{}), r)
 	}
 	return r
 }

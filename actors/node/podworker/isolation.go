@@ -50,7 +50,7 @@ func (s *state) isolated(m pod.Isolated, now time.Time) []effect {
 		return nil
 	case m.Err != nil:
 		s.isolation.why = m.Err
-		return []effect{note{corev1.EventTypeWarning, "NetworkNotReady", fmt.Sprintf("its network policies cannot be put in force: %v", m.Err)}}
+		return []effect{note{corev1.EventTypeWarning, "NetworkNotReady", fmt.Sprintf("Failed to apply the pod's network policies: %v", m.Err)}}
 	}
 	s.isolation = isolation{at: m.Addr}
 	return s.enter(now)

@@ -177,9 +177,9 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
 		case spawn:
-			w.spawn(ctx, e.name, "one container's life", w.config.Container)
+			w.spawn(ctx, e.name, "manages one container's lifecycle", w.config.Container)
 		case spawnProbe:
-			w.spawn(ctx, e.name, "asks a container how it is", w.config.Probe)
+			w.spawn(ctx, e.name, "runs one probe of a container", w.config.Probe)
 		case tell:
 			ctx.Send(w.children[e.name], e.message)
 		case dismiss:
@@ -213,7 +213,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 		case discard:
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := runtime.Remove(c, e.id); err != nil {
-					w.config.Log.Warn("remove a container that is not the pod's", slog.String("container", e.id), slog.Any("error", err))
+					w.config.Log.Warn("failed to remove a container that is not in the pod's spec", slog.String("container", e.id), slog.Any("error", err))
 				}
 				return nil // what is still there is seen by the next look
 			})
@@ -231,7 +231,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			w.work.Go(ctx, func(c context.Context) any {
 				end, ok, err := disk.Ending(c, uid)
 				if err != nil {
-					w.config.Log.Warn("read grace", slog.String("pod", string(uid)), slog.Any("error", err))
+					w.config.Log.Warn("failed to read the termination grace period record", slog.String("pod", string(uid)), slog.Any("error", err))
 				}
 				return endingLoaded{end, ok && err == nil}
 			})
@@ -240,7 +240,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := disk.SaveEnding(c, uid, e.end); err != nil {
 					// A restarted agent would do it all again and count from then.
-					w.config.Log.Warn("record grace", slog.String("pod", string(uid)), slog.Any("error", err))
+					w.config.Log.Warn("failed to record the termination grace period", slog.String("pod", string(uid)), slog.Any("error", err))
 				}
 				return endingSaved{}
 			})

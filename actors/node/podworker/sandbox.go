@@ -147,7 +147,7 @@ func (s *state) remake(now time.Time) []effect {
 // again in the sandbox that they had.
 func (s *state) restartAll(name string, now time.Time) []effect {
 	s.sandbox.again = true
-	return s.vacate(note{corev1.EventTypeNormal, "RestartingAllContainers", "Container " + name + " has ended with a code that restarts all containers"}, now)
+	return s.vacate(note{corev1.EventTypeNormal, "RestartingAllContainers", "Container " + name + " exited with a code that restarts all containers"}, now)
 }
 
 func (s *state) vacate(why note, now time.Time) []effect {

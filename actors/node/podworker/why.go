@@ -18,7 +18,7 @@ import (
 func (w *worker) Why(api.Key) *messages.Reason {
 	s := &w.state
 	if s.phase == idle {
-		return why.Waiting("waits until its machine knows what is there of it")
+		return why.Waiting("is waiting for its node to inspect its existing containers")
 	}
 	r := s.reason()
 	if r.State == messages.ReasonState_REASON_STATE_STUCK {
@@ -50,49 +50,49 @@ func (s *state) reason() *messages.Reason {
 	case preparing:
 		switch {
 		case s.sandbox.phase != ready && s.sandbox.failures > 0:
-			return why.Stuck("is Pending: it gets no network and sandbox: %v", s.sandbox.why)
+			return why.Stuck("is Pending: its sandbox and network cannot be created: %v", s.sandbox.why)
 		case s.isolation.why != nil:
-			return why.Stuck("is Pending: its network policies cannot be put in force: %v", s.isolation.why)
+			return why.Stuck("is Pending: its network policies cannot be applied: %v", s.isolation.why)
 		case !s.volumes.known && s.volumes.failures > 0:
 			return why.Stuck("is Pending: %s", lacks(s.volumes.why))
 		case !s.volumes.known:
 			return why.Waiting("is Pending: its volumes are being set up")
 		}
-		return why.Waiting("is Pending: its network and sandbox are being made")
+		return why.Waiting("is Pending: its sandbox and network are being created")
 	case active:
 		switch {
 		case !s.ready():
 		case s.resize.pending != nil:
-			return why.Stuck("runs with what it had: its machine does not give it the resources that it now asks for: %s", s.resize.pending.Message)
+			return why.Stuck("is running with its previous resources: its node has not granted the resize: %s", s.resize.pending.Message)
 		case s.hitches() != "":
-			return why.Stuck("runs with what it had: its resources cannot be changed: %s", s.hitches())
+			return why.Stuck("is running with its previous resources: the resize failed: %s", s.hitches())
 		default:
 			return why.Done("is ready")
 		}
 		return why.Waiting("is not ready")
 	case remaking:
 		if s.sandbox.again {
-			return why.Waiting("is being started again, by the rule of a container that ended")
+			return why.Waiting("is restarting because of the restart rule of a container that exited")
 		}
-		return why.Waiting("is being started again: its sandbox broke")
+		return why.Waiting("is restarting because its sandbox failed")
 	case finishing:
-		return why.Waiting("has ended, and the leader is being told")
+		return why.Waiting("has terminated, and its status is being reported to the leader")
 	case stopping:
-		r := why.Waiting("is ending")
+		r := why.Waiting("is terminating")
 		if s.ending.phase == telling {
 			r.NextTry = why.Time(s.ending.killAt)
 		}
 		return r
 	case removing:
 		if s.removal.failures > 0 {
-			return why.Stuck("has ended, and its %s cannot be removed: %v", s.removal.next, s.removal.why)
+			return why.Stuck("has terminated, but its %s cannot be removed: %v", s.removal.next, s.removal.why)
 		}
-		return why.Waiting("has ended, and is being removed from its machine")
+		return why.Waiting("has terminated and is being removed from its node")
 	}
 	if s.deleted() {
-		return why.Waiting("has ended, and the leader is about to delete it")
+		return why.Waiting("has terminated, and the leader is about to delete it")
 	}
-	return why.Done("has ended: %s", s.old.Phase)
+	return why.Done("has terminated: %s", s.old.Phase)
 }
 
 func (s *state) ready() bool {

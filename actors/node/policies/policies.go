@@ -141,7 +141,7 @@ func (p *policies) close() {
 func (p *policies) listed(ctx actor.Context, m listed) {
 	pods, _, err := p.config.Feed.Pods()
 	if err != nil {
-		panic(fmt.Errorf("read the pods of this machine: %w", err))
+		panic(fmt.Errorf("read the pods of this node: %w", err))
 	}
 	p.apply(ctx, p.state.listed(m, pods))
 }
@@ -162,7 +162,7 @@ func (p *policies) apply(ctx actor.Context, todo []effect) {
 			ctx.Send(e.who, e.with)
 		case rest:
 			if e.first {
-				c.Log.Error("network policies are not brought up to date", slog.Any("error", e.why))
+				c.Log.Error("failed to apply network policies", slog.Any("error", e.why))
 			}
 			p.work.After(ctx, e.delay, rested{})
 		}

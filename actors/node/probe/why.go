@@ -21,13 +21,13 @@ func (s *state) reason() *messages.Reason {
 	kind := strings.ToLower(string(s.kind))
 	switch {
 	case !s.failing.IsZero():
-		return why.Since(why.Stuck("fails its %s probe: %s", kind, strings.TrimSpace(s.said)), s.failing, s.next)
+		return why.Since(why.Stuck("is failing its %s probe: %s", kind, strings.TrimSpace(s.said)), s.failing, s.next)
 	case s.last == "":
-		return why.Since(why.Waiting("has not answered its %s probe yet", kind), time.Time{}, s.next)
+		return why.Since(why.Waiting("has no result from its %s probe yet", kind), time.Time{}, s.next)
 	case s.run < s.threshold():
-		return why.Since(why.Waiting("has passed its %s probe %s, and has to %d in a row", kind, times(s.run), s.threshold()), time.Time{}, s.next)
+		return why.Since(why.Waiting("has passed its %s probe %s, and needs %d consecutive successes", kind, times(s.run), s.threshold()), time.Time{}, s.next)
 	}
-	return why.Done("passes its %s probe", kind)
+	return why.Done("is passing its %s probe", kind)
 }
 
 func times(n int32) string { return why.Count(int(n), "time") }

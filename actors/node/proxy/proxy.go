@@ -113,10 +113,10 @@ func (p *proxy) Receive(ctx actor.Context) {
 	case late:
 		p.apply(ctx, p.state.late())
 	case seen:
-		p.reach("read the table of services", m.err)
+		p.reach("failed to read the nftables rules for Services", m.err)
 		p.apply(ctx, p.state.seen(m))
 	case changed:
-		p.reach("change the table of services", m.err)
+		p.reach("failed to update the nftables rules for Services", m.err)
 		p.apply(ctx, p.state.changed(m.err))
 	case *actor.Terminated:
 		p.ended(ctx, m.Who)
@@ -194,7 +194,7 @@ func (p *proxy) reach(what string, err error) {
 		p.config.Log.Error(what, slog.Any("error", err))
 		p.failing = true
 	case err == nil && p.failing:
-		p.config.Log.Info("the table of services can be changed again")
+		p.config.Log.Info("updates of the nftables rules for Services recovered")
 		p.failing = false
 	}
 }
@@ -226,7 +226,7 @@ func (p *proxy) apply(ctx actor.Context, todo []effect) {
 		case note:
 			p.config.Log.Warn(e.text, slog.String("service", e.service), slog.Any("error", e.err))
 		case repaired:
-			p.config.Log.Warn("somebody else has changed the table of services: what differs is changed back",
+			p.config.Log.Warn("another process changed the nftables rules for Services, restoring them",
 				slog.Int("chains", e.chains), slog.Int("elements", e.elements))
 		case wait:
 			p.work.After(ctx, e.delay, e.message)
@@ -242,13 +242,13 @@ func (p *proxy) write(ctx context.Context, c ruleset.Change) error {
 	}
 	if err := p.config.Table.Cut(ctx, c.Flows); err != nil {
 		// They end by themselves once their clients have been silent for a while.
-		p.config.Log.Warn("let go of flows that lead to nobody", slog.Any("error", err))
+		p.config.Log.Warn("failed to delete stale conntrack entries", slog.Any("error", err))
 	}
 	return nil
 }
 
 func (p *proxy) spawn(ctx actor.Context, name string) {
-	pid, err := supervise.Spawn(ctx, supervise.Leaf(actorName(name), "one service's rules", p.config.Service))
+	pid, err := supervise.Spawn(ctx, supervise.Leaf(actorName(name), "computes one Service's rules", p.config.Service))
 	if err != nil {
 		panic(fmt.Errorf("start the actor of service %s: %w", name, err))
 	}

@@ -389,10 +389,10 @@ func (s *state) set(name string, rules ruleset.Service) []effect {
 	s.change = s.change.Then(change)
 	var todo []effect
 	if err != nil {
-		todo = append(todo, note{"a service's port gets no rules", name, err})
+		todo = append(todo, note{"failed to compute the rules for a Service port", name, err})
 	}
 	for _, l := range lost {
-		todo = append(todo, note{"an address and port are another service's already", l.Service, fmt.Errorf("%v is %s's, which is older: give one of the two another", l.Front, l.To)})
+		todo = append(todo, note{"address and port are already used by another Service", l.Service, fmt.Errorf("%v is used by the older Service %s: give one of the two another address or port", l.Front, l.To)})
 	}
 	return todo
 }

@@ -43,7 +43,7 @@ type DNS interface {
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		r := &resolver{config: c}
-		r.changes = follow.Objects(c.Feed, "what the cluster's names come from", r.begin, r.changed, namespaces, services, endpointSlices)
+		r.changes = follow.Objects(c.Feed, "the objects that cluster DNS serves", r.begin, r.changed, namespaces, services, endpointSlices)
 		return r
 	}
 }

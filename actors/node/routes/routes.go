@@ -90,16 +90,16 @@ func (r *routes) Receive(ctx actor.Context) {
 	case look:
 		r.apply(ctx, r.state.look())
 	case seen:
-		r.reach("read the routes to other machines' pods", m.err)
+		r.reach("failed to read the routes to other nodes' pods", m.err)
 		r.apply(ctx, r.state.seen(m))
 	case changed:
-		r.reach("change the routes to other machines' pods", m.err)
+		r.reach("failed to update the routes to other nodes' pods", m.err)
 		r.apply(ctx, r.state.changed(m.err))
 	case inquire:
 		r.apply(ctx, r.state.asking.inquire(m))
 	case answered:
 		if m.err != nil {
-			r.config.Log.Debug("ask a neighbour what the network lets through", slog.Any("error", m.err))
+			r.config.Log.Debug("failed to probe whether the network passes pod traffic to a neighbor", slog.Any("error", m.err))
 		}
 		r.apply(ctx, r.state.asking.answered(m, r.state.nodes[r.state.node]))
 	case *actor.Stopping, *actor.Restarting:
@@ -134,7 +134,7 @@ func (r *routes) reach(what string, err error) {
 		r.config.Log.Error(what, slog.Any("error", err))
 		r.failing = true
 	case err == nil && r.failing:
-		r.config.Log.Info("the routes to other machines' pods can be changed again")
+		r.config.Log.Info("updates of the routes to other nodes' pods recovered")
 		r.failing = false
 	}
 }
@@ -157,9 +157,9 @@ func (r *routes) apply(ctx actor.Context, todo []effect) {
 		case tell:
 			ctx.Send(r.config.Machine(), netproxy.PodMTU{Bytes: e.mtu})
 		case note:
-			r.config.Log.Warn("no route to the pods of a machine", slog.String("machine", e.machine), slog.String("reason", e.why))
+			r.config.Log.Warn("no route to a node's pods", slog.String("machine", e.machine), slog.String("reason", e.why))
 		case repaired:
-			r.config.Log.Warn("somebody else has changed the routes to other machines' pods: what differs is changed back")
+			r.config.Log.Warn("another process changed the routes to other nodes' pods, restoring them")
 		case wait:
 			r.work.After(ctx, e.delay, look{})
 		case rest:
@@ -170,7 +170,7 @@ func (r *routes) apply(ctx actor.Context, todo []effect) {
 				return answered{e.number, answer, err}
 			})
 		case say:
-			r.config.Log.Info("how packets of pods get to machines on the same link", slog.String("way", e.way))
+			r.config.Log.Info("selected the pod network mode for nodes on the same link", slog.String("way", e.way))
 			ctx.Send(r.config.Machine(), netproxy.PodNetwork{Way: e.way})
 		}
 	}

@@ -27,7 +27,7 @@ const (
 )
 
 // errNotYet is the answer before the first look.
-var errNotYet = errors.New("nothing is measured yet")
+var errNotYet = errors.New("no measurement has been taken yet")
 
 // sample is what one look saw.
 type sample struct {

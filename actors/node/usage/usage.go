@@ -124,7 +124,7 @@ func (u *usage) look(ctx actor.Context) {
 
 func (u *usage) seen(ctx actor.Context, l looked) {
 	if l.err != nil && u.answer.Err == nil {
-		u.config.Log.Warn("measure what is used", "error", l.err)
+		u.config.Log.Warn("failed to measure resource usage", "error", l.err)
 	}
 	u.looking, u.looked = false, u.work.Now()
 	u.answer = pod.UsageOf{Usage: l.usage, Err: l.err}
