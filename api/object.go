@@ -1,5 +1,6 @@
-// Package api knows the kinds: which exist, how their objects are encoded,
-// filled in, checked, indexed and shown. It has no actors and does no I/O.
+// Package api defines the built-in kinds and how their objects are encoded, defaulted,
+// validated and indexed. builtin_kinds.go has the table of kinds. The package has no actors
+// and does no I/O.
 package api
 
 import (

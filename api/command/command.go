@@ -1,6 +1,6 @@
-// Package command is what the registry is told: writes of whole objects, and
-// their answers. Whoever sends a command has already filled in and checked the
-// objects with package api; the registry numbers, orders and stores them.
+// Package command defines the commands of the registry actor, which write whole objects, and
+// their results. The sender defaults and validates the objects with package api. The registry
+// orders, versions and stores them.
 package command
 
 import (

@@ -1,6 +1,6 @@
-// Package fit knows whether a machine has what a pod asks for. The scheduler
-// judges by it where pods go, and each machine what it is given: both alike, or
-// the one would send what the other sends back.
+// Package fit checks whether a node meets a pod's requirements. The scheduler and the node's
+// admission use the same checks, so that a node does not reject the pods that the scheduler
+// assigns to it.
 package fit
 
 import (

@@ -1,5 +1,5 @@
-// Package forecast tells when what fills up will be full: a machine's memory, by
-// what it used lately.
+// Package forecast predicts from recent usage when a resource, such as a node's memory, will
+// be exhausted.
 package forecast
 
 import (

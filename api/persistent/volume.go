@@ -1,6 +1,5 @@
-// Package persistent is what objects say of Troupe's own volumes: the options of a
-// class and a claim, where the data is, what is asked for, and where backups go.
-// docs/volumes.md is the manual.
+// Package persistent defines how API objects describe Troupe's built-in volumes: StorageClass
+// and PVC options, the location of the data, requested operations, and backup repositories.
 package persistent
 
 import (

@@ -1,7 +1,6 @@
-// Package podsecurity holds pods to what the labels of their namespace ask:
-// pod-security.kubernetes.io/enforce, warn and audit with their versions. The
-// rules are Kubernetes' own. Without labels every pod is allowed, and nobody is
-// exempt.
+// Package podsecurity implements Pod Security Admission with Kubernetes' own checks. It reads
+// the namespace labels pod-security.kubernetes.io/enforce, warn and audit, and their versions.
+// A namespace without these labels allows every pod. There are no exemptions.
 package podsecurity
 
 import (

@@ -1,6 +1,6 @@
-// Package quantity finds quantities that must not be parsed: Kubernetes' parser
-// calculates all digits of 1e-2000000000, for hours and until there is no memory
-// left, before it says that a number is too large or too small.
+// Package quantity detects resource quantities that are unsafe to parse. Kubernetes' parser
+// computes every digit of a value such as 1e-2000000000 before it checks the range, which
+// takes hours and exhausts memory.
 package quantity
 
 import (

@@ -1,6 +1,6 @@
-// Package admission holds what is written to the rules that objects of the cluster
-// set, by Kubernetes' own plugins in its order: limits, quotas, classes, webhooks,
-// policies. One that has no rule to go by costs nothing.
+// Package admission runs Kubernetes' admission plugins in their standard order: limit ranges,
+// quotas, classes, webhooks and policies. A plugin that has no objects to enforce adds no
+// cost.
 package admission
 
 import (

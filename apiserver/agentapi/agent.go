@@ -1,5 +1,5 @@
-// Package agentapi answers Troupe's own verbs: the gRPC service of
-// messages/agent.proto, on the same socket as the Kubernetes API.
+// Package agentapi implements Troupe's agent operations: the gRPC service of
+// messages/agent.proto, served on the same socket as the Kubernetes API.
 package agentapi
 
 import (

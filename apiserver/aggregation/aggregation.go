@@ -1,6 +1,6 @@
-// Package aggregation passes on requests for what other API servers have, as the objects
-// APIService say: by Kubernetes' own aggregator, over our storage, behind our filters. It
-// starts with the first APIService that names a service.
+// Package aggregation proxies requests to the extension API servers that APIService objects
+// register. It runs Kubernetes' aggregator on Troupe's storage and behind Troupe's filters,
+// and starts with the first APIService that refers to a Service.
 package aggregation
 
 import (

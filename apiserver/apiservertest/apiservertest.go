@@ -1,6 +1,6 @@
-// Package apiservertest serves the API, REST and gRPC, over a journal in memory
-// without machines: with a registry at work what is written is stored, and
-// nothing else happens; with the control tree its actors do what they do.
+// Package apiservertest serves the REST and gRPC APIs on an in-memory journal, without nodes.
+// It runs either the registry actor alone, which only stores writes, or the whole control
+// tree.
 package apiservertest
 
 import (

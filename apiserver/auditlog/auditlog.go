@@ -1,6 +1,6 @@
-// Package auditlog writes down who asked the API for what, by a policy of Kubernetes
-// and in its form (audit.k8s.io/v1). No request waits for it: what a disk does not
-// take is lost, and the agent's log says how much that was.
+// Package auditlog writes the API audit log according to a Kubernetes audit policy, in the
+// audit.k8s.io/v1 format. Requests never wait for the log: events that cannot be written are
+// dropped, and the agent logs their number.
 package auditlog
 
 import (

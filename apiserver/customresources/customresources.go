@@ -1,5 +1,6 @@
-// Package customresources serves custom resources: Kubernetes' own server of them, over our
-// storage, behind our filters. It starts with the first definition.
+// Package customresources serves custom resources. It runs Kubernetes' apiextensions server on
+// Troupe's storage and behind Troupe's filters, and starts with the first
+// CustomResourceDefinition.
 package customresources
 
 import (

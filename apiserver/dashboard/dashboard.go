@@ -1,10 +1,9 @@
-// Package dashboard is the page on which an operator sees how the cluster fares:
-// what needs attention, the machines, every object, and the trees of actors.
+// Package dashboard serves the read-only web dashboard: current problems, nodes, objects and
+// actor trees.
 //
-// It shows and changes nothing. Each page is made for its request, from this
-// machine's replica and from what agents answer, by the same calls as those of the
-// command line; while nobody looks nothing runs. All its pages stand side by side
-// below one path, so that they find each other wherever a proxy puts them.
+// Each page is rendered on request from the local replica and from the gRPC calls that the CLI
+// also uses, so an idle dashboard does no work. All pages are siblings under one path and use
+// relative links, so they work behind any proxy prefix.
 package dashboard
 
 import (

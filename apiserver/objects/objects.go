@@ -1,12 +1,10 @@
-// Package objects answers what clients ask of objects: the gRPC service of
-// messages/objects.proto.
+// Package objects implements the gRPC service of messages/objects.proto, which reads and
+// writes API objects.
 //
-// One set of handlers, two ways in: each call is handed, within the process, to the
-// handlers that answer REST. Most of what makes a request right stands there
-// and not in the stores below them (managed fields, server-side apply, patches,
-// validation of options, admission, warnings, limits, time-outs), so this is
-// the one way in which gRPC and REST cannot come to differ. An object's bytes
-// are the same on both, and pass through untouched.
+// Each call is passed in-process to the REST handlers. Those handlers, not the stores below
+// them, implement managed fields, server-side apply, patches, option validation, admission,
+// warnings, limits and timeouts, so sharing them keeps gRPC and REST consistent. Both use the
+// same object encoding, and the bytes pass through unchanged.
 package objects
 
 import (

@@ -1,5 +1,5 @@
-// Package ondemand runs a part of the API server from the first object on that the part
-// is for. Before that it costs next to nothing.
+// Package ondemand starts a component of the API server when the first object that needs it is
+// created. Until then the component uses almost no resources.
 package ondemand
 
 import (

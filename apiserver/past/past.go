@@ -1,6 +1,6 @@
-// Package past answers what was: the gRPC service of messages/history.proto, and
-// reads of objects as they were at a time. A server that does not know all asks the
-// others, and answers with what the one says that knows most.
+// Package past serves the change history: the gRPC service of messages/history.proto, and
+// reads of objects at a past time. A server with an incomplete history queries the other
+// servers and returns the most complete response.
 package past
 
 import (

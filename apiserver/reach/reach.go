@@ -1,5 +1,5 @@
-// Package reach finds the services that the API server itself asks: webhooks and
-// extension servers.
+// Package reach resolves the Services that the API server itself calls: webhooks and extension
+// API servers.
 package reach
 
 import (

@@ -1,6 +1,6 @@
-// Package reasons answers what objects wait for: the gRPC service of
-// messages/why.proto. It knows nothing of them itself, but whom to ask: the actor
-// that looks after the object, and those that it names, on whichever machine.
+// Package reasons implements "troupe why": the gRPC service of messages/why.proto. It queries
+// the actor that manages an object, and then the actors that each response refers to, on any
+// node.
 package reasons
 
 import (

@@ -1,11 +1,11 @@
-// Package scrape is what Prometheus reads of an agent, each page at a path of its own:
+// Package scrape serves the agent's metrics endpoints:
 //
-//	/metrics           the agent itself: few series, however many objects there are
-//	/metrics/cadvisor  what this machine and its containers use, by cAdvisor's names
-//	/metrics/resource  the same in short, as kubelet has it
-//	/metrics/state     all objects, by the names of kube-state-metrics
-//	/metrics/targets   the cluster's machines, for Prometheus to find them
-//	/stats/summary     what is used, as kubelet's JSON
+//	/metrics           the agent itself; the number of series does not grow with the objects
+//	/metrics/cadvisor  node and container resource usage, with cAdvisor's metric names
+//	/metrics/resource  kubelet's resource metrics
+//	/metrics/state     object state, with the metric names of kube-state-metrics
+//	/metrics/targets   the cluster's nodes, for Prometheus HTTP service discovery
+//	/stats/summary     resource usage in kubelet's Summary API format
 package scrape
 
 import (

@@ -1,12 +1,11 @@
-// Package gate takes in what other machines ask of this one: where this machine
-// leads it hands their commands to the registry and sends the answers back, where
-// it does not it says who leads. What others have answered goes to this machine's
-// own link.
+// Package gate receives requests from other nodes. On the leader it passes their commands to
+// the registry actor and returns the results. On any other node it responds with the leader's
+// name. Responses from other nodes go to the local link actor.
 //
 //	Supervisor  cluster: 5 restarts in 1m
 //	Accepts     *messages.Envelope *command.Committed liveness.Heard
-//	Emits       *command.Commit to the registry; liveness.Heartbeat to liveness; *messages.Envelope to the gates of other machines, and to link
-//	On restart  forgets who asked: they hear nothing, and ask again under the same ID
+//	Emits       *command.Commit to the registry; liveness.Heartbeat to liveness; *messages.Envelope to the gates of other nodes, and to link
+//	On restart  forgets pending requests; their senders time out and retry with the same ID
 package gate
 
 import (

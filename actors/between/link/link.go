@@ -1,10 +1,10 @@
-// Package link takes commands to the registry on a machine that does not lead,
-// asks the leader's gate, and brings the answers back.
+// Package link forwards commands from a node that is not the leader to the leader's gate
+// actor, and returns the responses.
 //
 //	Supervisor  cluster: 5 restarts in 1m
 //	Accepts     *command.Commit *command.Sync command.ReadIndex liveness.Heartbeat Lost *messages.Envelope
-//	Emits       *messages.Envelope to other machines' gates; replies *command.Committed *command.Synced command.IndexRead liveness.Heard
-//	On restart  answers commits with "outcome unknown" (the same ID asked again is answered rightly); who waits for a Sync asks again
+//	Emits       *messages.Envelope to other nodes' gates; replies *command.Committed *command.Synced command.IndexRead liveness.Heard
+//	On restart  fails pending commits with "outcome unknown" (a retry with the same ID is safe); senders of a Sync retry
 package link
 
 import (

@@ -1,6 +1,6 @@
-// Package accounts gives each namespace what its pods ask the API with: the service
-// account default, and the certificate by which the API is known. It is a Follower
-// in the shell of package reconcile.
+// Package accounts creates what the pods of a namespace need to call the API: the default
+// ServiceAccount and the ConfigMap with the API server's CA certificate. It is a Follower in
+// the shell of package reconcile.
 package accounts
 
 import (

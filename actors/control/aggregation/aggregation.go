@@ -1,7 +1,7 @@
-// Package aggregation keeps what extension servers and their clients go by: an APIService
-// for each version of a group that the API server has itself, custom resources included,
-// and the ConfigMap by which extension servers know who asks. It is a Follower in the
-// shell of package reconcile.
+// Package aggregation maintains the objects that extension API servers and their clients
+// depend on: an APIService for each group version that the API server serves itself, custom
+// resources included, and the ConfigMap that extension servers use to authenticate requests.
+// It is a Follower in the shell of package reconcile.
 package aggregation
 
 import (

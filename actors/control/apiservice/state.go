@@ -1,9 +1,8 @@
-// Package apiservice keeps the service kubernetes in the namespace default, by
-// which pods find the API: at the first address of the service range, with the
-// API of every server behind it
-// (https://kubernetes.io/docs/tasks/run-application/access-api-from-pod/). A
-// service of that name that somebody else has made is left alone. The decider is
-// in the shell of package reconcile.
+// Package apiservice maintains the kubernetes Service in the default namespace, through which
+// pods reach the API. The Service has the first address of the service range, and its
+// endpoints are the server nodes
+// (https://kubernetes.io/docs/tasks/run-application/access-api-from-pod/). A user-created
+// Service with that name is not modified. The Decider runs in the shell of package reconcile.
 package apiservice
 
 //lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using

@@ -1,5 +1,5 @@
-// Package clusterroles puts cluster roles together out of others, as their
-// aggregationRule says. It is a Follower in the shell of package reconcile.
+// Package clusterroles computes the rules of aggregated ClusterRoles from their
+// aggregationRule. It is a Follower in the shell of package reconcile.
 package clusterroles
 
 import (

@@ -1,5 +1,5 @@
-// Package controltest runs the whole control tree in virtual time, on the
-// journal's model, for tests of its actors.
+// Package controltest runs the whole control tree in virtual time on an in-memory journal, for
+// the tests of its actors.
 package controltest
 
 import (

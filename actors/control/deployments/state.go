@@ -1,8 +1,8 @@
-// Package deployments rolls a deployment's pods from one template to the next,
-// by replica sets of which each has one of its templates
-// (https://kubernetes.io/docs/concepts/workloads/controllers/deployment/).
-// One actor for each deployment, in the shell of package reconcile; what a
-// rollout needs next is in rollout.go.
+// Package deployments is the Deployment controller. It rolls out a new pod template by scaling
+// one ReplicaSet per template
+// (https://kubernetes.io/docs/concepts/workloads/controllers/deployment/). Each Deployment has
+// one actor, in the shell of package reconcile. rollout.go computes the next step of a
+// rollout.
 package deployments
 
 import (

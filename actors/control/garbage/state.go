@@ -1,7 +1,7 @@
-// Package garbage deletes what nobody needs any more: objects whose owners are
-// all gone, and events after an hour. It also carries out foreground and orphan
-// deletion (https://kubernetes.io/docs/concepts/architecture/garbage-collection/).
-// One actor, in the shell of package reconcile.
+// Package garbage is the garbage collector. It deletes objects whose owners no longer exist
+// and Events older than an hour, and implements foreground and orphan deletion
+// (https://kubernetes.io/docs/concepts/architecture/garbage-collection/). It is one actor, in
+// the shell of package reconcile.
 package garbage
 
 import (

@@ -1,11 +1,12 @@
-// Package guests runs Kubernetes' own controllers, each an actor: it begins with the
-// first object that it is for, and ends after the last, or with the term of leadership.
-// They read this machine's replica and write through the API, as clients do.
+// Package guests runs embedded Kubernetes controllers ("guests"), each as an actor. A guest
+// starts when the first object of its kind is created. It stops after the last one is deleted,
+// or when the leadership term ends. Guests read the local replica and write through the API,
+// like any client.
 //
-//	Supervisor  control: a family, which leaves one alone for a while that fails too often
-//	Accepts     nothing but what it tells itself
-//	Emits       nothing: guests ask the API
-//	On restart  all guests end and those that are needed begin anew; one of them begins after a pause that grows
+//	Supervisor  control: a family, which suspends a guest that exceeds its restart limit
+//	Accepts     nothing except its own internal messages
+//	Emits       nothing: guests call the API
+//	On restart  all guests stop, and those still needed start again; a single guest restarts with back-off
 package guests
 
 import (

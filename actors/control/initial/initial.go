@@ -1,6 +1,6 @@
-// Package initial makes what every cluster has: its namespaces, Kubernetes' default
-// roles and priority classes, and the object that says where services get addresses. It is a Decider in the shell of package
-// reconcile.
+// Package initial creates the objects that every cluster has: the system namespaces,
+// Kubernetes' default roles and PriorityClasses, and the default ServiceCIDR. It is a Decider
+// in the shell of package reconcile.
 package initial
 
 import (

@@ -1,13 +1,12 @@
-// Package liveness hears the machines' heartbeats and says in the Node objects
-// who is silent: Ready becomes Unknown, and once that is certain the taint
-// node.kubernetes.io/unreachable with the effect NoExecute follows, upon which
-// pods are given up. It gives machines the lease under which they may run
-// at-most-once pods.
+// Package liveness receives the nodes' heartbeats and marks unreachable nodes. It sets their
+// Ready condition to Unknown and, once the failure is confirmed, adds the
+// node.kubernetes.io/unreachable taint with the effect NoExecute, which evicts their pods. It
+// also grants the lease that a node needs to run at-most-once pods.
 //
 //	Supervisor  control/controllers: 5 restarts in 1m
 //	Accepts     liveness.Heartbeat *command.Synced *command.Committed writer.Retry
-//	Emits       liveness.Heard to whoever sent the heartbeat; *command.Sync *command.Commit to the registry
-//	On restart  waits until its predecessor's writes have settled; nobody counts as silent until a whole period has passed
+//	Emits       liveness.Heard to the heartbeat's sender; *command.Sync *command.Commit to the registry
+//	On restart  waits for its earlier writes to settle; marks no node unreachable until a full timeout has passed
 package liveness
 
 import (

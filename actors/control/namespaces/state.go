@@ -1,8 +1,7 @@
-// Package namespaces empties a namespace that is being deleted, of its pods
-// first, and then lets it go
-// (https://kubernetes.io/docs/concepts/overview/working-with-objects/namespaces/),
-// and makes the ones that every cluster has. One actor for each namespace and
-// one for the initial ones, in the shell of package reconcile.
+// Package namespaces is the namespace controller. It deletes the contents of a terminating
+// namespace, pods first, and then finalizes the namespace
+// (https://kubernetes.io/docs/concepts/overview/working-with-objects/namespaces/). Each
+// namespace has one actor, in the shell of package reconcile.
 package namespaces
 
 import (

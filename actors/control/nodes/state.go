@@ -1,9 +1,9 @@
-// Package nodes keeps a node's taints in step with its conditions, so that the
-// scheduler sends nothing to a machine that is not ready, is short of memory,
-// disk or process IDs, or is cordoned, and that pods leave one that stays not ready. The taint by which pods leave a machine
-// that is silent is another's: many may be silent at once, and then they stay
-// (https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/).
-// One actor for each node, in the shell of package reconcile.
+// Package nodes keeps a node's taints in sync with its conditions. The taints keep new pods
+// off a node that is not ready, is cordoned, or has memory, disk or PID pressure, and evict
+// pods from a node that stays not ready
+// (https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/). Package
+// liveness sets the NoExecute taint of an unreachable node, because it delays eviction when
+// many nodes are unreachable. Each node has one actor, in the shell of package reconcile.
 package nodes
 
 import (

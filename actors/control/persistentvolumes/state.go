@@ -1,10 +1,11 @@
-// Package persistentvolumes looks after Troupe's own volumes: an actor for each claim
-// has its disk made, and one for each volume does all the rest. Both are Deciders in the
-// shell of package reconcile, and ask the machines for the work. A third Decider backs up the
-// cluster state to the same repositories as the volumes.
+// Package persistentvolumes manages Troupe's built-in volumes. One actor per PVC provisions
+// its disk, and one actor per PersistentVolume handles all later operations. Both are Deciders
+// in the shell of package reconcile, and call the nodes to do the work. A third Decider backs
+// up the cluster state to the same repositories as the volumes.
 //
-// Whatever replaces a volume's data (a move, a restore, a failover) fills another disk
-// and then names that one, in one write. Until then the old one is untouched and counts.
+// An operation that replaces a volume's data (move, restore, failover) fills a new disk and
+// then switches to it in one write. Until that write, the old disk is unchanged and
+// authoritative.
 package persistentvolumes
 
 import (

@@ -1,11 +1,10 @@
-// Package pods follows each pod from its creation to its deletion on the side
-// of the control plane. Placing is the scheduler's, running is the machine's;
-// what neither can do happens here: the end of a pod that never had a machine,
-// or whose machine is gone or silent, and that of one that a taint drives away
+// Package pods handles the parts of the pod lifecycle that belong to neither the scheduler nor
+// the node. It finishes the deletion of pods that were never scheduled, cleans up pods whose
+// node is deleted or unreachable, and evicts pods for NoExecute taints
 // (https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection,
 // https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/#taint-based-evictions).
-// One actor for each pod, in the shell of package reconcile; beyond 2,000 a pod gets
-// its own when there is something to do for it.
+// Each pod has one actor, in the shell of package reconcile. Above 2,000 pods, an actor is
+// started only for a pod that needs work.
 package pods
 
 import (

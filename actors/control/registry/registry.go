@@ -1,11 +1,10 @@
-// Package registry orders all writes of the cluster and puts them into the
-// journal in batches: while one batch is on its way to the disk, the commands
-// that arrive wait, and the next batch takes them all.
+// Package registry orders all writes in the cluster and commits them to the journal in
+// batches. Commands that arrive while one batch is being written form the next batch.
 //
 //	Supervisor  control: first of a rest-for-one group
 //	Accepts     *command.Commit *command.Sync
 //	Emits       replies *command.Committed *command.Synced
-//	On restart  answers what waited with "outcome unknown" (the same ID asked again is answered rightly), then lets the journal settle before it takes more
+//	On restart  fails pending commands with "outcome unknown" (a retry with the same ID is safe), then waits for the journal to settle before it accepts more
 package registry
 
 import (

@@ -1,7 +1,6 @@
-// Package replicas is what replication controllers and replica sets share: it
-// keeps the number of pods that an object asks for. It adopts what the selector
-// matches and nobody owns, lets go what no longer matches, makes what is missing
-// and deletes what is too much, the least useful first
+// Package replicas is the logic that ReplicationControllers and ReplicaSets share to maintain
+// the desired number of pods. It adopts matching pods that have no owner, releases pods that
+// no longer match, creates missing pods and deletes surplus pods, the least useful first
 // (https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/).
 package replicas
 

@@ -1,7 +1,6 @@
-// Package replicasets keeps the number of pods that a replica set asks for
-// (https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/).
-// What it does is in package replicas. One actor for each replica set, in the
-// shell of package reconcile.
+// Package replicasets is the ReplicaSet controller
+// (https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/). The logic is in
+// package replicas. Each ReplicaSet has one actor, in the shell of package reconcile.
 package replicasets
 
 import (

@@ -1,8 +1,6 @@
-// Package replicationcontrollers keeps the number of pods that a replication
-// controller asks for
-// (https://kubernetes.io/docs/concepts/workloads/controllers/replicationcontroller/).
-// What it does is in package replicas; this is its face to the kind. One actor
-// for each controller, in the shell of package reconcile.
+// Package replicationcontrollers adapts package replicas to ReplicationControllers
+// (https://kubernetes.io/docs/concepts/workloads/controllers/replicationcontroller/). Each
+// ReplicationController has one actor, in the shell of package reconcile.
 package replicationcontrollers
 
 import (

@@ -1,10 +1,8 @@
-// Package scheduler places pods that have no node yet: on a machine that fits,
-// has room, is not tainted against them and has the neighbours that they ask for;
-// among those, where their preferences and the room left count most. What fits
-// nowhere stays Pending with an event that says why, and is looked at again when
-// something changes
-// (https://kubernetes.io/docs/concepts/scheduling-eviction/kube-scheduler/).
-// One actor, in the shell of package reconcile.
+// Package scheduler assigns pods to nodes. It filters nodes by resources, taints and affinity,
+// and scores the remaining nodes by the pod's preferences and their free capacity. A pod that
+// fits no node stays Pending with an Event that gives the reason, and is retried when the
+// cluster changes (https://kubernetes.io/docs/concepts/scheduling-eviction/kube-scheduler/).
+// It is one actor, in the shell of package reconcile.
 package scheduler
 
 import (

@@ -1,12 +1,12 @@
-// Package servers keeps the journal's servers equal to the machines with the
-// server role: one that joined is added, one whose Node object was deleted is
-// removed, by another leader if it is this one. Which of them vote, and which are
-// dead, the journal decides.
+// Package servers keeps Raft membership in sync with the server nodes. It adds a server that
+// has joined and removes a server whose Node was deleted. A leader whose own Node was deleted
+// transfers leadership, and the next leader removes it. The journal decides which members vote
+// and which have failed.
 //
 //	Supervisor  controllers: 5 restarts in 1m
 //	Accepts     nothing
 //	Emits       nothing
-//	On restart  looks afresh; what was under way is asked again, which changes nothing
+//	On restart  compares the membership again; repeating a change that was in flight has no effect
 package servers
 
 import (

@@ -1,9 +1,8 @@
-// Package services keeps the Endpoints and EndpointSlices of each service as
-// its selector and the readiness of pods say, and gives one of type
-// LoadBalancer the addresses of the machines
-// (https://kubernetes.io/docs/concepts/services-networking/service/). A service
-// without a selector has the slices that its Endpoints, written by others, make.
-// One actor for each service, in the shell of package reconcile.
+// Package services maintains the Endpoints and EndpointSlices of each Service from its
+// selector and its pods' readiness, and assigns node addresses to LoadBalancer Services
+// (https://kubernetes.io/docs/concepts/services-networking/service/). For a Service without a
+// selector, it mirrors the user's Endpoints to EndpointSlices. Each Service has one actor, in
+// the shell of package reconcile.
 package services
 
 //lint:file-ignore SA1019 Endpoints are deprecated, and what clients of Kubernetes go on using

@@ -1,5 +1,4 @@
-// Package actortest runs one actor under a scripted parent, among played
-// actors, in virtual time.
+// Package actortest runs one actor in virtual time, with a scripted parent and fake peers.
 package actortest
 
 import (

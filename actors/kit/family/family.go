@@ -1,11 +1,11 @@
-// Package family keeps one child actor for each object of a kind and tells it
-// to look when something that concerns it changed. With a [Dormancy], a large one
-// makes a child only when there is something for it to do.
+// Package family supervises one child actor per object of a kind, and notifies the child of
+// changes that concern its object. With a [Dormancy], a large family starts a child only when
+// the child has work to do.
 //
 //	Supervisor  control: one-for-one for the families
-//	Accepts     nothing but what it tells itself
+//	Accepts     nothing except its own internal messages
 //	Emits       reconcile.Look to its children
-//	On restart  its children are stopped and made anew from what the hub holds
+//	On restart  its children are stopped and re-created from the objects in the hub
 package family
 
 import (

@@ -1,6 +1,6 @@
-// Package follow lets an actor follow changes: of the hub, or of the machine's feed.
-// The actor reads what there is, is woken by a message when something changes, and
-// begins anew when it was too slow to be told everything.
+// Package follow lets an actor watch the hub or the node's feed. The actor lists the current
+// objects, receives a message when they change, and lists them again if it has fallen too far
+// behind.
 package follow
 
 import (

@@ -1,7 +1,6 @@
-// Package mailbox is all that an actor has of the world outside its mailbox:
-// time, slow work and chance, each of which comes back as a message. In
-// production it is the time package and goroutines; in the simulation it is a
-// seeded queue, so that one seed is one trace.
+// Package mailbox gives an actor access to time, background work and randomness. Timers and
+// background work deliver their results as messages. Production uses package time and
+// goroutines. The simulation uses a seeded queue, so a seed always produces the same trace.
 package mailbox
 
 import (

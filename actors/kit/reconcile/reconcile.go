@@ -1,11 +1,11 @@
-// Package reconcile is the shell that the control tree's actors share: it looks
-// when something changed, lets a pure Decider compare what is desired with what is, and sends
-// what it decides to the registry, one commit at a time.
+// Package reconcile is the reconcile loop (the "shell") that the control tree's actors share.
+// After each change it calls a pure Decider, which compares desired and actual state, and
+// sends the resulting writes to the registry, one commit at a time.
 //
 //	Supervisor  control, or the family of its kind
 //	Accepts     Look *command.Synced *command.Committed writer.Retry
 //	Emits       *command.Sync *command.Commit to the registry
-//	On restart  waits until its predecessor's writes have settled, then looks afresh
+//	On restart  waits for its earlier writes to settle, then reconciles again
 package reconcile
 
 import (

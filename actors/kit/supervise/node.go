@@ -1,6 +1,6 @@
-// Package supervise turns a declared tree into running actors: it starts them,
-// restarts what fails within a budget, escalates past it as Erlang/OTP does,
-// and tells how each of them fares. All actors of Troupe are started by it.
+// Package supervise runs a declared supervision tree. It starts the actors, restarts a failed
+// actor up to its restart limit, escalates beyond that limit as Erlang/OTP does, and reports
+// each actor's health. It starts all of Troupe's actors.
 package supervise
 
 import (

@@ -1,6 +1,6 @@
-// Package why is how an actor is asked what it waits for, and how it says so. Every
-// actor answers, because package supervise does it for them: whoever knows
-// something implements [Teller], all others have no opinion.
+// Package why defines how an actor reports what it is waiting for. Package supervise responds
+// on behalf of every actor: it calls an actor that implements [Teller], and returns no reason
+// for any other.
 package why
 
 import (

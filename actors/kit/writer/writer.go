@@ -1,5 +1,5 @@
-// Package writer sends one actor's writes to the registry: one commit at a
-// time, asked again under the same ID until the answer is certain.
+// Package writer sends one actor's writes to the registry, one commit at a time. It retries a
+// commit with the same ID until the outcome is known.
 package writer
 
 import (

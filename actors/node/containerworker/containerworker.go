@@ -1,10 +1,10 @@
-// Package containerworker lives one container's life: its image, creation and
-// start, its restarts by policy and back-off, and its end.
+// Package containerworker manages one container's lifecycle: image pull, creation, start,
+// restarts with back-off, and termination.
 //
 //	Supervisor  its pod's worker: 5 restarts in 10m
 //	Accepts     pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health pod.ImagePulling pod.ImageFound container.Event
 //	Emits       pod.Hello pod.ContainerReport pod.Note to its parent; pod.FindImage to images
-//	On restart  forgets everything, and asks its parent, who sends pod.Run with what the runtime has
+//	On restart  loses its state and requests it from its parent, which sends pod.Run with the runtime's current state
 package containerworker
 
 import (

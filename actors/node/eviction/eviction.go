@@ -1,12 +1,12 @@
-// Package eviction makes room on this machine before its memory, disk or process ids
-// run out. For the disk, images go first that no container uses; then pods are evicted,
-// one at a time. So is a pod that writes more than its own limits allow
+// Package eviction reclaims resources before the node runs out of memory, disk or PIDs. Under
+// disk pressure it first removes unused images. It then evicts pods, one at a time. It also
+// evicts a pod that exceeds its ephemeral storage limits
 // (https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/).
 //
 //	Supervisor  node: 5 restarts in 10m
 //	Accepts     pod.ImagesCollected *command.Committed writer.Retry
 //	Emits       pod.CollectImages to images, *command.Commit to the registry, pod.Note to pods
-//	On restart  looks afresh
+//	On restart  measures again
 package eviction
 
 import (

@@ -1,11 +1,10 @@
-// Package firewall keeps room for pods in the firewalls that others have on this
-// machine: it hears when one of them changes, and has room made where there is
-// none any more.
+// Package firewall maintains allow rules for pod traffic in the host's other firewalls. It
+// watches those firewalls and restores the rules when they are removed.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     nothing
 //	Emits       netproxy.Barred to machine
-//	On restart  looks at all firewalls afresh
+//	On restart  checks all firewalls again
 package firewall
 
 import (

@@ -1,11 +1,11 @@
-// Package heartbeat tells the leader every second that this machine lives, and
-// hands the lease that comes with the answer to the keeper, which ends the
-// containers of at-most-once pods when it has run out.
+// Package heartbeat sends a heartbeat to the leader every second and passes the lease in the
+// response to the keeper. The keeper kills the containers of at-most-once pods when the lease
+// expires.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     liveness.Heard *command.Synced
 //	Emits       liveness.Heartbeat to the leader; *command.Sync to the registry before a lease begins
-//	On restart  begins anew; answers to its earlier life mean nothing
+//	On restart  starts over and ignores responses to earlier heartbeats
 package heartbeat
 
 import (

@@ -1,10 +1,10 @@
-// Package history has what changes written into this server's history, a moment
-// later and many changes at once.
+// Package history appends changes to this server's change history, asynchronously and in
+// batches.
 //
 //	Supervisor  node: 5 restarts in 1m
-//	Accepts     nothing but what it tells itself
+//	Accepts     nothing except its own internal messages
 //	Emits       nothing
-//	On restart  goes on where the history stops
+//	On restart  resumes after the last recorded change
 package history
 
 import (

@@ -1,12 +1,11 @@
-// Package images sees to it that this machine has the images that its
-// containers need: it looks, pulls what is missing, once for all who want it,
-// and ends a pull that nobody wants any more. When the disk fills, images go
-// that no container uses.
+// Package images provides the images that the node's containers need. It pulls a missing image
+// once for all containers that request it, and cancels a pull that is no longer needed. When
+// disk usage is high, it removes unused images.
 //
 //	Supervisor  node: 5 restarts in 10m
 //	Accepts     pod.FindImage pod.PullImage pod.ImagesLoaded pod.CollectImages
-//	Emits       pod.ImagePulling pod.ImageStep pod.ImageFound pod.ImagesCollected to whoever asked, the third again when an absent image has come
-//	On restart  forgets who waits, and its pulls end: they ask again by themselves
+//	Emits       pod.ImagePulling pod.ImageStep pod.ImageFound pod.ImagesCollected to the requester; pod.ImageFound again when an absent image appears
+//	On restart  cancels its pulls and forgets pending requests; the requesters retry
 package images
 
 import (

@@ -1,11 +1,11 @@
-// Package machine keeps the Node object of this machine: it registers it,
-// reports what the machine is and how it fares, and gives the runtime the part
-// of the pod network that the registry assigned.
+// Package machine maintains this node's Node object. It registers the node, reports its
+// capacity and conditions, and configures the runtime with the pod CIDR that the registry
+// assigned.
 //
 //	Supervisor  node: 5 restarts in 10m
 //	Accepts     *command.Synced *command.Committed writer.Retry container.Event netproxy.PodMTU netproxy.PodNetwork netproxy.Barred
 //	Emits       *command.Sync *command.Commit to the registry, netproxy.AskMTU to routes
-//	On restart  waits until its predecessor's writes have settled, unless nobody leads, then looks afresh
+//	On restart  waits for its earlier writes to settle, unless there is no leader, then reconciles again
 package machine
 
 import (

@@ -1,5 +1,5 @@
-// Package nodetest runs both trees of a machine in virtual time, on the
-// journal's model and the fake runtime, for tests of the node tree's actors.
+// Package nodetest runs a node's control and node trees in virtual time, on an in-memory
+// journal and the fake runtime, for the tests of the node tree's actors.
 package nodetest
 
 import (

@@ -1,11 +1,11 @@
-// Package pods keeps a worker for each pod that is bound to this machine,
-// refuses those that it has nothing for, removes what is on the machine and wanted
-// by nobody, and writes what the workers report to the registry, in batches.
+// Package pods runs one worker for each pod that is bound to this node. It rejects pods that
+// do not fit the node, removes orphaned containers and sandboxes, and writes the workers'
+// status reports to the registry in batches.
 //
 //	Supervisor  node: 5 restarts in 10m
 //	Accepts     *command.Synced *command.Committed writer.Retry container.Event pod.Hello pod.Report pod.Note pod.Ended pod.VolumesOf pod.Unmounted
 //	Emits       *command.Sync *command.Commit to the registry; pod.Volumes pod.Unmount to volumes; to its children pod.Keep pod.Desired pod.Look pod.Written container.Event
-//	On restart  its children stop; it waits until its predecessor's writes have settled, unless nobody leads, reads the feed and the machine afresh, and its new children adopt what runs
+//	On restart  its children stop; it waits for its earlier writes to settle, unless there is no leader, and reads the feed and the runtime again; its new children adopt the running containers
 package pods
 
 import (

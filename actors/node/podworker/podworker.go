@@ -1,11 +1,10 @@
-// Package podworker keeps one pod on this machine: its sandbox, its volumes,
-// a worker for each of its containers and an actor for each of their probes,
-// its status, and its end.
+// Package podworker manages one pod on this node: its sandbox, volumes, status and
+// termination. It supervises one worker per container and one actor per probe.
 //
 //	Supervisor  workers: 5 restarts in 10m
 //	Accepts     pod.Keep pod.Desired pod.Look pod.Written pod.Hello pod.ContainerReport pod.Health pod.Note pod.Mounted pod.Unmounted pod.Withdrawn pod.Isolated container.Event
 //	Emits       pod.Hello pod.Report pod.Note pod.Ended to its parent; pod.Mount pod.Unmount to volumes; pod.Withdraw to proxy; pod.Isolate pod.Release to policies; to its children pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health container.Event, and to probes pod.Examine pod.Rest
-//	On restart  its children stop; it asks its parent, who sends pod.Keep with what the runtime has, and adopts that
+//	On restart  its children stop; its parent sends pod.Keep with the runtime's current state, which it adopts
 package podworker
 
 import (

@@ -1,12 +1,12 @@
-// Package policies keeps this machine's packet filter equal to the network policies
-// that select its pods. A pod's worker asks it before any container runs, so that no
-// pod is ever without its rules. While the cluster has no policy it follows nothing
-// else, and the kernel has no table.
+// Package policies keeps the node's packet filter in sync with the NetworkPolicies that select
+// its pods. A pod's worker calls it before starting any container, so a pod never runs without
+// its rules. While the cluster has no NetworkPolicy, the actor watches no other objects and
+// creates no nftables table.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     pod.Isolate pod.Release
-//	Emits       pod.Isolated to whoever asked
-//	On restart  it asks the runtime which pods are here, and replaces the table in one step. The kernel filters meanwhile
+//	Emits       pod.Isolated to the requester
+//	On restart  lists the runtime's pods and replaces the table atomically; the kernel keeps filtering meanwhile
 package policies
 
 import (

@@ -1,10 +1,9 @@
-// Package probe asks one container one thing, again and again: whether it has
-// started, is alive, or is ready.
+// Package probe periodically runs one startup, liveness or readiness probe of one container.
 //
 //	Supervisor  its pod's worker: 5 restarts in 10m
 //	Accepts     pod.Examine pod.Rest
 //	Emits       pod.Hello pod.Health pod.Note to its parent
-//	On restart  forgets everything, and asks its parent, who sends pod.Examine if there is something to ask
+//	On restart  loses its state and requests it from its parent, which sends pod.Examine if the probe should run
 package probe
 
 import (

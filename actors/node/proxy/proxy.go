@@ -1,12 +1,12 @@
-// Package proxy keeps the table by which this machine forwards to services: it
-// follows them and their EndpointSlices, has an actor for each service compute
-// its rules, and writes what has changed in one step. Who is about to end a pod
-// asks it first.
+// Package proxy maintains the nftables table that forwards Service traffic on this node. It
+// watches Services and EndpointSlices, has one child actor per Service compute the rules, and
+// applies the changes in one transaction. A pod's worker has it withdraw the pod from the
+// table before the pod terminates.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     netproxy.Hello netproxy.Computed pod.Withdraw netproxy.AskConnections
-//	Emits       netproxy.Work to its children; pod.Withdrawn and netproxy.Connections to whoever asked
-//	On restart  its children stop; it reads services and the kernel's table afresh, and changes what differs. The kernel forwards meanwhile
+//	Emits       netproxy.Work to its children; pod.Withdrawn and netproxy.Connections to the requester
+//	On restart  its children stop; it reads the Services and the kernel's table again and applies the difference; the kernel keeps forwarding meanwhile
 package proxy
 
 import (

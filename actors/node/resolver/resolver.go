@@ -1,11 +1,11 @@
-// Package resolver keeps the zone that this machine's DNS answers from: it
-// follows services, their endpoints and the namespaces, and publishes what they
-// make. What decides is dns/zone.
+// Package resolver maintains the zone that this node's DNS server serves. It watches Services,
+// their endpoints and namespaces, and publishes the zone that package dns/zone builds from
+// them.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     nothing
 //	Emits       nothing
-//	On restart  reads everything afresh; until then the zone that was published last is answered from
+//	On restart  reads all objects again; the DNS server keeps serving the last published zone meanwhile
 package resolver
 
 import (

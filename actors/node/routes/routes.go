@@ -1,12 +1,12 @@
-// Package routes keeps the kernel's routes to the pods of other machines: it
-// follows the Node objects, compares what they ask for with what the kernel
-// has, and changes what differs. What decides which routes is netproxy/pathset. It
-// asks neighbours whether the network lets packets of pods through.
+// Package routes maintains the kernel's routes to the pods on other nodes. It watches Nodes,
+// compares the routes that package netproxy/pathset computes with the kernel's, and applies
+// the difference. It also probes neighbors to learn whether the network passes pod traffic
+// without a tunnel.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     netproxy.AskMTU
 //	Emits       netproxy.PodMTU netproxy.PodNetwork to machine
-//	On restart  reads nodes and kernel afresh, and changes what differs. The kernel forwards meanwhile
+//	On restart  reads the Nodes and the kernel's routes again and applies the difference; the kernel keeps forwarding meanwhile
 package routes
 
 import (

@@ -1,11 +1,11 @@
-// Package servicerules computes what one service asks of the machine's table.
-// What decides is netproxy/ruleset: an actor of its own, so that a service that
-// it fails at takes no other one's rules with it.
+// Package servicerules computes the nftables rules of one Service with package
+// netproxy/ruleset. Each Service has its own actor, so a failure on one Service does not
+// affect the rules of the others.
 //
 //	Supervisor  proxy: 5 restarts in 10m
 //	Accepts     netproxy.Work
 //	Emits       netproxy.Hello netproxy.Computed to its parent
-//	On restart  asks its parent for the service; the table has its rules meanwhile
+//	On restart  requests the Service from its parent; the table keeps its rules meanwhile
 package servicerules
 
 import (

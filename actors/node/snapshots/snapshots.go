@@ -1,7 +1,7 @@
 // Package snapshots saves the cluster state to a server node's disk on a schedule.
 //
 //	Supervisor  node: 5 restarts in 1m
-//	Accepts     nothing but what it tells itself
+//	Accepts     nothing except its own internal messages
 //	Emits       nothing
 //	On restart  resumes the schedule from the newest snapshot on disk
 package snapshots

@@ -1,9 +1,9 @@
-// Package usage measures what this machine and its pods use.
+// Package usage measures the resource usage of this node and its pods.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     pod.AskUsage pod.AskUsagePast
-//	Emits       pod.UsageOf, or *pod.UsagePast, to whoever asked
-//	On restart  forgets what was measured, and who asked: they ask again
+//	Emits       pod.UsageOf or *pod.UsagePast to the requester
+//	On restart  loses its measurements and pending requests; the requesters retry
 package usage
 
 import (

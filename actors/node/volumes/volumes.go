@@ -1,10 +1,9 @@
-// Package volumes sets up what pods mount and takes it down, one step at a
-// time for each pod.
+// Package volumes mounts and unmounts pod volumes, one operation at a time for each pod.
 //
 //	Supervisor  node: 5 restarts in 10m
 //	Accepts     pod.Mount pod.Unmount pod.Volumes
-//	Emits       pod.Mounted pod.Unmounted pod.VolumesOf to whoever asked
-//	On restart  forgets what was asked: whoever asked asks again
+//	Emits       pod.Mounted pod.Unmounted pod.VolumesOf to the requester
+//	On restart  forgets pending requests; the requesters retry
 package volumes
 
 import (
