@@ -1,6 +1,6 @@
-# How Prometheus reads a cluster. docs/monitoring.md says how to get the three files
-# of the credential. Put the address of any server in the place of 10.0.0.1: it finds the
-# other machines by that one, and reads them through it.
+# Prometheus configuration for a Troupe cluster. docs/monitoring.md explains how to create
+# the three credential files. Replace 10.0.0.1 with the address of any server node:
+# Prometheus discovers and scrapes the other nodes through that server.
 global:
   scrape_interval: 30s
 
@@ -8,8 +8,8 @@ rule_files:
   - troupe-alerts.yml
 
 scrape_configs:
-  # The agents themselves. The names of jobs are those that Kubernetes' rules and
-  # dashboards ask for.
+  # The agents' own metrics. The job names are those that the usual Kubernetes rules and
+  # dashboards expect.
   - job_name: apiserver
     http_sd_configs:
       - url: https://10.0.0.1:7420/metrics/targets
@@ -27,7 +27,7 @@ scrape_configs:
         separator: ""
         target_label: __metrics_path__
 
-  # What machines and containers use.
+  # Resource usage of nodes and containers.
   - job_name: kubelet
     metrics_path: /metrics/cadvisor
     http_sd_configs:
@@ -44,7 +44,7 @@ scrape_configs:
         separator: ""
         target_label: __metrics_path__
 
-  # All objects, from one machine: every server knows them.
+  # Object state. Every server has all objects, so one target is enough.
   - job_name: kube-state-metrics
     metrics_path: /metrics/state
     honor_labels: true

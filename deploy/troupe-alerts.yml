@@ -1,4 +1,4 @@
-# What deserves somebody's attention. docs/monitoring.md says what to do about each.
+# Prometheus alerting rules for Troupe. docs/monitoring.md describes the response to each alert.
 groups:
   - name: troupe-agents
     rules:
@@ -7,25 +7,25 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The agent of {{ $labels.instance }} does not answer.
+          summary: The agent on {{ $labels.instance }} is not responding.
       - alert: TroupeActorFails
         expr: increase(troupe_actor_failures_total[10m]) >= 3
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: Actors {{ $labels.kind }} of {{ $labels.instance }} fail again and again.
+          summary: Actors of kind {{ $labels.kind }} on {{ $labels.instance }} are failing repeatedly.
       - alert: TroupeActorLeftAlone
         expr: troupe_actors{state="failed"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} actors {{ $labels.kind }} of {{ $labels.instance }} have failed too often: what they are for does not happen."
+          summary: "{{ $value }} actors of kind {{ $labels.kind }} on {{ $labels.instance }} exceeded their restart limit and are suspended."
       - alert: TroupeActorBehind
         expr: troupe_actor_oldest_message_seconds > 10
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: A message has waited for {{ $value | humanizeDuration }} for one of the actors {{ $labels.kind }} of {{ $labels.instance }}.
+          summary: A message has been queued for {{ $value | humanizeDuration }} for an actor of kind {{ $labels.kind }} on {{ $labels.instance }}.
 
   - name: troupe-journal
     rules:
@@ -34,18 +34,18 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: No server leads, so nothing can be changed. Containers go on.
+          summary: The cluster has no leader, so writes fail. Containers keep running.
       - alert: TroupeLeaderChanges
         expr: max(delta(troupe_journal_term[1h])) > 5
         labels: {severity: warning}
         annotations:
-          summary: Leadership has changed {{ $value | humanize }} times within an hour.
+          summary: The leader changed {{ $value | humanize }} times in the last hour.
       - alert: TroupeJournalSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(troupe_journal_sync_duration_seconds_bucket[5m]))) > 0.25
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to write a change down.
+          summary: The 99th percentile of journal sync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
       - alert: TroupeReplicasDiffer
         expr: troupe_journal_checksum_mismatch > 0 or time() - troupe_journal_last_rebuild_timestamp_seconds{reason="checksum"} < 3600
         labels: {severity: critical}
@@ -55,13 +55,13 @@ groups:
         expr: time() - troupe_journal_last_rebuild_timestamp_seconds{reason="damage"} < 3600
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} found its journal damaged and rebuilds it from the leader."
+          summary: "{{ $labels.instance }} found its journal damaged and is rebuilding it from the leader."
       - alert: TroupeReplicaBehind
         expr: scalar(max(troupe_replica_changes)) - troupe_replica_changes > 1000
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not know the last {{ $value | humanize }} changes."
+          summary: "{{ $labels.instance }} is {{ $value | humanize }} changes behind the other nodes."
 
   - name: troupe-services
     rules:
@@ -72,13 +72,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.instance }} fail."
+          summary: "{{ $value | humanizePercentage }} of the API requests to {{ $labels.instance }} are failing."
       - alert: TroupeAPIFull
         expr: sum by (instance) (rate(apiserver_request_total{code="429"}[5m])) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} turns requests away: more come at once than its limits allow."
+          summary: "{{ $labels.instance }} is rejecting API requests with status 429 because of its concurrency limits."
       - alert: TroupeDNSFails
         expr: |
           sum by (instance) (rate(coredns_dns_responses_total{rcode="SERVFAIL"}[5m]))
@@ -86,13 +86,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the names that pods of {{ $labels.instance }} ask for are not found out."
+          summary: "{{ $value | humanizePercentage }} of the DNS queries on {{ $labels.instance }} are failing with SERVFAIL."
       - alert: TroupeServiceRulesFail
         expr: increase(kubeproxy_sync_proxy_rules_nftables_sync_failures_total[10m]) >= 3
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The kernel of {{ $labels.instance }} refuses the rules of services, so connections may lead to pods that are gone.
+          summary: Updates of the Service rules on {{ $labels.instance }} are failing, so traffic may be sent to deleted pods.
 
   - name: troupe-machines
     rules:
@@ -101,7 +101,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Machine {{ $labels.node }} is not ready.
+          summary: Node {{ $labels.node }} is not ready.
       - alert: TroupeMachineMemory
         expr: |
           container_memory_working_set_bytes{id="/"} / on (instance) machine_memory_bytes > 0.9
@@ -109,7 +109,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} runs out of memory, now or within four hours."
+          summary: "{{ $labels.instance }} uses over 90% of its memory or is predicted to run out within four hours."
 
   - name: troupe-pods
     rules:
@@ -118,21 +118,21 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Pod {{ $labels.namespace }}/{{ $labels.pod }} does not start.
+          summary: Pod {{ $labels.namespace }}/{{ $labels.pod }} has been Pending or Unknown for more than 10 minutes.
       - alert: TroupeContainerRestarts
         expr: increase(kube_pod_container_status_restarts_total[15m]) >= 4
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: Container {{ $labels.container }} of pod {{ $labels.namespace }}/{{ $labels.pod }} ends again and again.
+          summary: Container {{ $labels.container }} of pod {{ $labels.namespace }}/{{ $labels.pod }} is restarting repeatedly.
       - alert: TroupeContainerOutOfMemory
         expr: increase(container_oom_events_total{container!=""}[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: Container {{ $labels.container }} of pod {{ $labels.namespace }}/{{ $labels.pod }} needed more memory than it may have.
+          summary: Container {{ $labels.container }} of pod {{ $labels.namespace }}/{{ $labels.pod }} had a process killed for running out of memory.
       - alert: TroupeDeploymentIncomplete
         expr: kube_deployment_spec_replicas - on (namespace, deployment) kube_deployment_status_replicas_available > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Deployment {{ $labels.namespace }}/{{ $labels.deployment }} lacks {{ $value }} replicas.
+          summary: Deployment {{ $labels.namespace }}/{{ $labels.deployment }} has {{ $value }} unavailable replicas.

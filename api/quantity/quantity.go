@@ -21,7 +21,7 @@ import (
 )
 
 // ErrEndless is a quantity of that kind.
-var ErrEndless = errors.New("the number has too many digits")
+var ErrEndless = errors.New("the number has too many digits or too large an exponent")
 
 var (
 	endless  = regexp.MustCompile(`^[+-]?([0-9]*\.?[0-9]*[eE][+-]?[0-9]{4,}$|[0-9.]{300})`)

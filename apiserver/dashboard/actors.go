@@ -49,7 +49,7 @@ func ofActor(a *messages.Actor) state {
 	case a.State == "Failed":
 		return state{bad, "Failed", a.LastFailure, at}
 	case handling >= longWait:
-		return state{bad, "Hangs", fmt.Sprintf("has been handling %s for %s; %s", a.Handling, took(handling), waiting(a)), time.Now().Add(-handling)}
+		return state{bad, "Blocked", fmt.Sprintf("has been handling %s for %s; %s", a.Handling, took(handling), waiting(a)), time.Now().Add(-handling)}
 	case a.Mailbox >= longMailbox, oldest >= longWait:
 		return state{poor, "Behind", waiting(a), time.Now().Add(-oldest)}
 	case !at.IsZero() && time.Since(at) < recently:
@@ -74,7 +74,7 @@ func waiting(a *messages.Actor) string {
 func (p *Page) slowest(ctx context.Context) *table {
 	const most = 8
 	t := table{Caption: "Slowest on all nodes", Columns: []column{
-		{Name: "Actor"}, {Name: "State"}, {Name: "Longest", Class: "number"}, {Name: "For"}, {Name: "Mean", Class: "number"}, {Name: "Machine"},
+		{Name: "Actor"}, {Name: "State"}, {Name: "Longest", Class: "number"}, {Name: "Message"}, {Name: "Mean", Class: "number"}, {Name: "Node"},
 	}}
 	all := p.hot(ctx)
 	slices.SortStableFunc(all, func(a, b *messages.Actor) int {
@@ -186,7 +186,7 @@ func (p *Page) actors(r *http.Request) (view, error) {
 		roots = at(roots, a.At)
 	}
 	a.Table = table{Caption: "Actors", Empty: "This actor has no children.", Columns: []column{
-		{Name: "Actor"}, {Name: "State"}, {Name: "Waiting", Class: "number"}, {Name: "Handled", Class: "number"}, {Name: "Mean", Class: "number"}, {Name: "Restarts", Class: "number"}, {Name: "Description", Class: "minor"},
+		{Name: "Actor"}, {Name: "State"}, {Name: "Queued", Class: "number"}, {Name: "Handled", Class: "number"}, {Name: "Mean", Class: "number"}, {Name: "Restarts", Class: "number"}, {Name: "Description", Class: "minor"},
 	}}
 	var rows []leaf
 	if search := words(a.Search); len(search) > 0 {

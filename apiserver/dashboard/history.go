@@ -41,7 +41,7 @@ func (p *Page) changed(ctx context.Context, ask *messages.ListChanges, all bool,
 	ctx, cancel := context.WithTimeout(ctx, 4*answerWait)
 	defer cancel()
 	single := ask.Key.GetName() != ""
-	c := changes{All: all, Table: table{Caption: "History", Empty: "No recorded changes.", Columns: []column{{Name: "When"}, {Name: "Who"}, {Name: "What"}}}}
+	c := changes{All: all, Table: table{Caption: "History", Empty: "No recorded changes.", Columns: []column{{Name: "Time"}, {Name: "Author"}, {Name: "Change"}}}}
 	if !single {
 		c.Table.Columns = slices.Insert(c.Table.Columns, 0, column{Name: "Object"})
 	}

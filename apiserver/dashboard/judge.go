@@ -244,7 +244,7 @@ func ofNode(n *corev1.Node) state {
 				s = state{Level: good, Word: "Ready", Since: c.LastTransitionTime.Time}
 			}
 		case c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown:
-			return state{bad, "Silent", c.Message, c.LastTransitionTime.Time}
+			return state{bad, "Unreachable", c.Message, c.LastTransitionTime.Time}
 		case c.Type == corev1.NodeReady:
 			return state{bad, "Not ready", c.Message, c.LastTransitionTime.Time}
 		case c.Status == corev1.ConditionTrue:

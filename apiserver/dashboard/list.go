@@ -150,7 +150,7 @@ func (p *Page) listPods(r *http.Request) (view, error) {
 		{Name: "Restarts", Sort: "restarts", Class: "number"},
 		{Name: "CPU", Sort: "cpu", Class: "number"},
 		{Name: "Memory", Sort: "memory", Class: "number"},
-		{Name: "Machine", Sort: "machine"},
+		{Name: "Node", Sort: "machine"},
 		{Name: "Age", Sort: "age", Class: "number"},
 	}}
 	ordered(asked, t.Columns, found, map[string]func(a, b onePod) int{

@@ -115,7 +115,7 @@ func (p *Page) growing(m machine) string {
 
 func machineColumns() []column {
 	return []column{
-		{Name: "Machine", Sort: "name"},
+		{Name: "Node", Sort: "name"},
 		{Name: "State", Sort: "state"},
 		{Name: "CPU", Sort: "cpu", Class: "number"},
 		{Name: "Memory", Sort: "memory", Class: "number"},
@@ -126,7 +126,7 @@ func machineColumns() []column {
 }
 
 func machineTable(machines []machine) table {
-	t := table{Caption: "Machines", Columns: machineColumns(), Empty: "No node has joined yet."}
+	t := table{Caption: "Nodes", Columns: machineColumns(), Empty: "No node has joined yet."}
 	for i := range t.Columns {
 		t.Columns[i].Sort = ""
 	}
@@ -170,7 +170,7 @@ func (p *Page) listMachines(r *http.Request) (view, error) {
 		}
 	}
 	machines := p.machines(r.Context(), nodes)
-	t := table{Caption: "Machines", Columns: machineColumns(), Empty: "No matching nodes."}
+	t := table{Caption: "Nodes", Columns: machineColumns(), Empty: "No matching nodes."}
 	ordered(asked, t.Columns, machines, map[string]func(a, b machine) int{
 		"name":   by(func(m machine) string { return m.node.Name }),
 		"state":  by(func(m machine) int { return -rank(m.state.Level) }),
@@ -183,5 +183,5 @@ func (p *Page) listMachines(r *http.Request) (view, error) {
 	for _, m := range shown {
 		t.Rows = append(t.Rows, m.row())
 	}
-	return view{"list", "Machines", list{Search: asked.Get("q"), Sort: asked.Get("sort"), Hint: "name or state", Table: t, Pages: pages}}, nil
+	return view{"list", "Nodes", list{Search: asked.Get("q"), Sort: asked.Get("sort"), Hint: "name or state", Table: t, Pages: pages}}, nil
 }

@@ -124,7 +124,7 @@ func (p *Page) facts(o api.Object) (all []fact) {
 	switch o := o.(type) {
 	case *corev1.Pod:
 		if n := o.Spec.NodeName; n != "" {
-			add("Machine", cell{Text: n, Link: linkTo(api.Key{Resource: "nodes", Name: n})})
+			add("Node", cell{Text: n, Link: linkTo(api.Key{Resource: "nodes", Name: n})})
 		}
 		add("Address", cell{Text: o.Status.PodIP})
 	case *corev1.Node:
@@ -151,7 +151,7 @@ func (p *Page) facts(o api.Object) (all []fact) {
 			ports = append(ports, c)
 		}
 		add("Ports", ports...)
-		add("Selects", cell{Text: labels.Set(o.Spec.Selector).String()})
+		add("Selector", cell{Text: labels.Set(o.Spec.Selector).String()})
 	case *appsv1.Deployment:
 		add("Strategy", cell{Text: string(o.Spec.Strategy.Type)})
 	}
@@ -197,7 +197,7 @@ func (p *Page) containers(r *http.Request, o *corev1.Pod) table {
 	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses, o.Status.EphemeralContainerStatuses) {
 		s, more := ofContainer(c), ""
 		if e := c.LastTerminationState.Terminated; e != nil {
-			more = ended("it", e) + ", " + age(e.FinishedAt.Time) + " ago"
+			more = ended(c.Name, e) + ", " + age(e.FinishedAt.Time) + " ago"
 		}
 		t.Rows = append(t.Rows, []cell{{Text: c.Name}, {State: &s, More: cmp.Or(s.Why, more)}, {Text: number(int(c.RestartCount))}, {Text: cmp.Or(images[c.Name], c.Image)}})
 		delete(images, c.Name)
@@ -217,7 +217,7 @@ func ofContainer(c corev1.ContainerStatus) state {
 	case s.Terminated != nil && s.Terminated.ExitCode == 0:
 		return state{Level: done, Word: "Completed", Since: s.Terminated.FinishedAt.Time}
 	case s.Terminated != nil:
-		return state{bad, cmp.Or(s.Terminated.Reason, "Ended"), ended("it", s.Terminated), s.Terminated.FinishedAt.Time}
+		return state{bad, cmp.Or(s.Terminated.Reason, "Terminated"), ended(c.Name, s.Terminated), s.Terminated.FinishedAt.Time}
 	case s.Waiting != nil && s.Waiting.Reason != "ContainerCreating" && s.Waiting.Reason != "PodInitializing" && s.Waiting.Reason != "":
 		return state{Level: bad, Word: s.Waiting.Reason, Why: s.Waiting.Message}
 	}
@@ -225,7 +225,7 @@ func ofContainer(c corev1.ContainerStatus) state {
 }
 
 func (p *Page) endpoints(o *corev1.Service) table {
-	t := table{Caption: "Endpoints", Empty: "No endpoints: connections are refused.", Columns: []column{{Name: "Pod"}, {Name: "State"}, {Name: "Address"}, {Name: "Machine"}}}
+	t := table{Caption: "Endpoints", Empty: "No endpoints: connections are refused.", Columns: []column{{Name: "Pod"}, {Name: "State"}, {Name: "Address"}, {Name: "Node"}}}
 	for _, slice := range p.slicesOf(o) {
 		for _, e := range slice.Endpoints {
 			if len(t.Rows) == pageSize {
@@ -250,7 +250,7 @@ func (p *Page) endpoints(o *corev1.Service) table {
 
 // conditions are those of any kind that has some, in one form.
 func conditions(o api.Object) table {
-	t := table{Caption: "Conditions", Columns: []column{{Name: "Condition"}, {Name: "Is"}, {Name: "Since", Class: "number"}, {Name: "Why"}}}
+	t := table{Caption: "Conditions", Columns: []column{{Name: "Condition"}, {Name: "Status"}, {Name: "Since", Class: "number"}, {Name: "Reason"}}}
 	add := func(name, status, reason, message string, since time.Time) {
 		t.Rows = append(t.Rows, []cell{{Text: name}, {Text: status}, {Text: age(since)}, {Text: reason, More: message}})
 	}
@@ -334,7 +334,7 @@ func (p *Page) related(caption string, records []*journal.Record, now time.Time)
 // events are those about o, the last first. Of others none is decoded: their bytes
 // do not contain its UID.
 func (p *Page) events(o api.Object) table {
-	t := table{Caption: "Events", Empty: "No events in the last hour.", Columns: []column{{Name: "Event"}, {Name: "Last", Class: "number"}, {Name: "Times", Class: "number"}, {Name: "Message"}}}
+	t := table{Caption: "Events", Empty: "No events in the last hour.", Columns: []column{{Name: "Event"}, {Name: "Last seen", Class: "number"}, {Name: "Count", Class: "number"}, {Name: "Message"}}}
 	uid, namespace := o.GetUID(), o.GetNamespace()
 	if _, ok := o.(*corev1.Node); ok { // machines speak of themselves like this, as in Kubernetes
 		uid, namespace = types.UID(o.GetName()), metav1.NamespaceDefault

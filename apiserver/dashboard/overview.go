@@ -195,7 +195,7 @@ func (p *Page) totals(pods []*corev1.Pod, now time.Time) (all []total) {
 	for _, l := range []struct {
 		level level
 		word  string
-	}{{good, "running"}, {busy, "in progress"}, {poor, "late"}, {bad, "failing"}, {done, "completed"}} {
+	}{{good, "running"}, {busy, "in progress"}, {poor, "delayed"}, {bad, "failing"}, {done, "completed"}} {
 		if n[l.level] > 0 {
 			t.Parts = append(t.Parts, fmt.Sprintf("%s %s", number(n[l.level]), l.word))
 		}

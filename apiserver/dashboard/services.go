@@ -66,7 +66,7 @@ func (p *Page) slicesOf(s *corev1.Service) []*discoveryv1.EndpointSlice {
 // ofService says how many of those behind a service are ready.
 func (p *Page) ofService(s *corev1.Service) state {
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
-		return state{Level: good, Word: "Elsewhere", Why: s.Spec.ExternalName}
+		return state{Level: good, Word: "External", Why: s.Spec.ExternalName}
 	}
 	ready, all := 0, 0
 	for _, slice := range p.slicesOf(s) {
@@ -80,7 +80,7 @@ func (p *Page) ofService(s *corev1.Service) state {
 	out := state{Level: good, Word: fmt.Sprintf("%s of %s ready", number(ready), number(all))}
 	switch {
 	case all == 0:
-		out = state{Level: poor, Word: "Nobody", Why: "connections are refused"}
+		out = state{Level: poor, Word: "No endpoints", Why: "connections are refused"}
 	case ready == 0:
 		out.Level, out.Why = bad, "connections are refused"
 	case ready < all:

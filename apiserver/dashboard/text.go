@@ -45,7 +45,7 @@ var functions = template.FuncMap{
 	"state":   func(l level, word string) state { return state{Level: l, Word: word} },
 	"tabs": func() []cell {
 		return []cell{
-			{Text: "Machines", Link: "nodes"},
+			{Text: "Nodes", Link: "nodes"},
 			{Text: "Pods", Link: "pods"},
 			{Text: "Deployments", Link: "deployments.apps"},
 			{Text: "Services", Link: "services"},

@@ -37,9 +37,9 @@ func (p *Page) why(ctx context.Context, k api.Key) *reason {
 func reasonOf(r *messages.Reason, depth int) reason {
 	out := reason{What: r.Subject, Text: r.Text, State: map[messages.ReasonState]state{
 		messages.ReasonState_REASON_STATE_DONE:    {Level: good, Word: "Done"},
-		messages.ReasonState_REASON_STATE_WAITING: {Level: busy, Word: "Waits"},
+		messages.ReasonState_REASON_STATE_WAITING: {Level: busy, Word: "Waiting"},
 		messages.ReasonState_REASON_STATE_STUCK:   {Level: bad, Word: "Stuck"},
-		messages.ReasonState_REASON_STATE_SILENT:  {Level: poor, Word: "Silent"},
+		messages.ReasonState_REASON_STATE_SILENT:  {Level: poor, Word: "Unknown"},
 	}[r.State]}
 	if r.Name != "" && (api.KindFor(r.Resource) != nil || api.IsCustom(r.Resource)) {
 		out.Link = linkTo(api.Key{Resource: r.Resource, Namespace: r.Namespace, Name: r.Name})

@@ -42,8 +42,8 @@ func (r refusal) GRPCStatus() *status.Status { return r.status }
 type chore string
 
 const (
-	making     chore = "made"
-	growing    chore = "grown"
+	making     chore = "provisioned"
+	growing    chore = "expanded"
 	trimming   chore = "trimmed"
 	removing   chore = "removed"
 	copying    chore = "copied"

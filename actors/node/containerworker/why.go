@@ -54,7 +54,7 @@ func (s *state) reason() *messages.Reason {
 	case s.phase == starting:
 		return why.Waiting("is running its postStart hook, and is not reported as running until the hook finishes")
 	case s.phase == running:
-		return why.Done("runs")
+		return why.Done("is running")
 	case s.phase != waiting:
 		return why.Waiting("is being started")
 	case s.images.phase == asked:

@@ -51,7 +51,7 @@ async function load(url) {
     }
     say("");
   } catch (e) {
-    if (!mine.signal.aborted) say("No answer; this is how it was. Trying again.");
+    if (!mine.signal.aborted) say("No response. Showing the last known state and retrying.");
   }
 }
 
@@ -93,12 +93,12 @@ document.addEventListener("visibilitychange", () => !document.hidden && !paused 
 
 const pause = document.createElement("button");
 pause.textContent = "Pause";
-pause.title = "Stop keeping the page up to date";
+pause.title = "Pause automatic refresh";
 pause.setAttribute("aria-pressed", "false");
 pause.addEventListener("click", () => {
   paused = !paused;
   pause.setAttribute("aria-pressed", String(paused));
-  say(paused ? "Not kept up to date." : "");
+  say(paused ? "Automatic refresh is paused." : "");
 });
 document.querySelector("footer").append(pause);
 next();
