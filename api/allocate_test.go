@@ -64,7 +64,7 @@ func TestEveryAddressOfARangeIsGivenOnce(t *testing.T) {
 		seen[a.String()] = i
 	}
 	err := p.give(anyService("more", corev1.ServiceTypeClusterIP))
-	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "every address of the service range 10.9.8.0/24 is taken; delete services") {
+	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "every address of the service range 10.9.8.0/24 is taken; delete unused Services") {
 		t.Errorf("one too many: %v", err)
 	}
 	if p.DNS().String() != "10.9.8.10" || seen["10.9.8.10"] != 0 {
@@ -92,7 +92,7 @@ func TestEveryNodePortIsGivenOnce(t *testing.T) {
 	if all := api.NodePortLast - api.NodePortFirst + 1; p.asked > all+10 {
 		t.Errorf("it asked %d times for %d ports", p.asked, all)
 	}
-	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.ports[0].nodePort") || !strings.Contains(err.Error(), "every port from 30000 to 32767 is taken; delete services") {
+	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.ports[0].nodePort") || !strings.Contains(err.Error(), "every port from 30000 to 32767 is taken; delete unused Services") {
 		t.Errorf("one too many: %v", err)
 	}
 }

@@ -31,7 +31,7 @@ var senseless = []struct {
 	patch string
 	says  string
 }{
-	{0, `[{"op":"replace","path":""}]`, "Kubernetes' own code fails at it"},
+	{0, `[{"op":"replace","path":""}]`, "it causes a panic in Kubernetes' patch code"},
 	{2, `{"spec":{"containers":[{"name":{},"image":"x"}]}}`, "the patch cannot be applied"},
 	{2, `{"spec":{"containers":[["x"]]}}`, "the patch cannot be applied"},
 	{3, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"p"},"spec":{"dnsPolicy":[],"x":1}}`, ".spec.x: field not declared in schema"},

@@ -97,7 +97,7 @@ func TestANumberWithoutEndIsRefused(t *testing.T) {
 		},
 	} {
 		resp, text, status := send(t, s.HTTP(), q.method, q.path, map[string]string{"Content-Type": contentType}, strings.NewReader(q.body))
-		if resp.StatusCode != q.code || !strings.Contains(status.Message, "overhead.cpu: 1e-2000000000: it holds a number of more digits than anything has") {
+		if resp.StatusCode != q.code || !strings.Contains(status.Message, "overhead.cpu: 1e-2000000000: the number has too many digits or too large an exponent") {
 			t.Errorf("%s: %d %.300s", contentType, resp.StatusCode, text)
 		}
 	}

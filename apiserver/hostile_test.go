@@ -122,7 +122,7 @@ func TestADeepPatchIsHeldToItsSize(t *testing.T) {
 	} {
 		patch := `{"data":{"b":"` + strings.Repeat(`\"{`, c.size/3) + `"},"x":` + strings.Repeat(`{"a":`, c.levels) + "1" + strings.Repeat("}", c.levels) + "}"
 		resp, _, status := send(t, s.HTTP(), http.MethodPatch, maps+"/a", map[string]string{"Content-Type": "application/merge-patch+json"}, strings.NewReader(patch))
-		if resp.StatusCode != c.code || c.code >= 400 && !strings.Contains(status.Message, "levels are too many") {
+		if resp.StatusCode != c.code || c.code >= 400 && !strings.Contains(status.Message, "levels of nesting are too many") {
 			t.Errorf("%s: %d %s", name, resp.StatusCode, status.Message)
 		}
 	}

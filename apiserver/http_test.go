@@ -276,7 +276,7 @@ func TestStreams(t *testing.T) {
 		{http.MethodGet, "log?container=x", "container x is not valid for pod a, choose one of: [main side]"},
 		{http.MethodGet, "log?container=main&tailLines=-1", `tailLines: Invalid value: -1`},
 		{http.MethodPost, "exec?container=side&command=ls&command=-l&stdout=true", "exec in a/side [\"ls\" \"-l\"]\n"},
-		{http.MethodGet, "exec?container=side&stdout=true", "exec needs a command"},
+		{http.MethodGet, "exec?container=side&stdout=true", "exec requires a command"},
 		{http.MethodPost, "attach?container=main&stdout=true", "attach to a/main\n"},
 		{http.MethodGet, "portforward?ports=80&ports=81", "forward to a[80 81]\n"},
 	} {
@@ -303,11 +303,11 @@ func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
 	p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 8080}, {Name: "http", ContainerPort: 8088}}
 	must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), p, none))
 	base := "/api/v1/namespaces/default/"
-	if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no address to ask") {
+	if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no IP address to proxy to") {
 		t.Errorf("a pod without an address: %s", text)
 	}
 	for _, ip := range []string{"127.0.0.1", "10.244.0.7"} { // the first would be the agent's own machine
-		if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no address to ask") {
+		if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no IP address to proxy to") {
 			t.Errorf("before %s: %s", ip, text)
 		}
 		made := must[*corev1.Pod](t)(c.CoreV1().Pods("default").Get(t.Context(), "a", metav1.GetOptions{}))

@@ -30,9 +30,9 @@ func TestFull(t *testing.T) {
 		want   string // empty: it does not grow
 	}{
 		"nothing is known":            {nil, ""},
-		"it grows":                    {every(time.Minute, 31, func(i int) float64 { return 2 + 0.05*float64(i) }), "full in about 90 min: 768 MiB more in 15 min, and 4.5 GiB are left"},
-		"it grows and trembles":       {every(time.Minute, 16, func(i int) float64 { return 3 + 0.1*float64(i) + 0.1*chance.Float64() }), "full in about 35 min: 1.5 GiB more in 15 min, and 3.4 GiB are left"},
-		"a minute and a half of it":   {every(15*time.Second, 7, func(i int) float64 { return 4 + 0.2*float64(i) }), "full in about 4 min: 1.2 GiB more in 2 min, and 2.8 GiB are left"},
+		"it grows":                    {every(time.Minute, 31, func(i int) float64 { return 2 + 0.05*float64(i) }), "full in about 90 min: grew by 768 MiB in 15 min, 4.5 GiB left"},
+		"it grows and trembles":       {every(time.Minute, 16, func(i int) float64 { return 3 + 0.1*float64(i) + 0.1*chance.Float64() }), "full in about 35 min: grew by 1.5 GiB in 15 min, 3.4 GiB left"},
+		"a minute and a half of it":   {every(15*time.Second, 7, func(i int) float64 { return 4 + 0.2*float64(i) }), "full in about 4 min: grew by 1.2 GiB in 2 min, 2.8 GiB left"},
 		"it has just begun":           {every(15*time.Second, 5, func(i int) float64 { return 4 + 0.2*float64(i) }), ""},
 		"it stands":                   {every(time.Minute, 60, func(int) float64 { return 7.9 }), ""},
 		"it shrinks":                  {every(time.Minute, 60, func(i int) float64 { return 7 - 0.05*float64(i) }), ""},

@@ -40,7 +40,7 @@ func (t *tree) Actors() []supervise.Status {
 func (t *tree) Fail(path string) error {
 	switch path {
 	case "control":
-		return errors.New("control is the root")
+		return errors.New("control is a root supervisor")
 	case "control/pods":
 		t.failed = append(t.failed, path)
 		return nil
@@ -119,10 +119,10 @@ func TestActors(t *testing.T) {
 		t.Errorf("restart: %v, told %v", err, tr.failed)
 	}
 	for path, want := range map[string]string{
-		"control":      "control is the root",
-		"nowhere":      `actor "nowhere": there is none at that path`,
-		"control/bug":  "a bug of its own",
-		"control/bug2": "there is none",
+		"control":      "control is a root supervisor",
+		"nowhere":      `actor "nowhere" not found`,
+		"control/bug":  "internal error in the agent",
+		"control/bug2": "not found",
 	} {
 		if err := c.RestartActor(t.Context(), path); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("restart %s: %v, want %q", path, err, want)

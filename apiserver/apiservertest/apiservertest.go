@@ -218,7 +218,7 @@ func (s *Server) Up() {
 			if u := s.usage.Load(); u != nil {
 				return map[string]*pod.Usage{Node: u}, nil
 			}
-			return nil, errors.New("nothing is measured yet")
+			return nil, errors.New("no measurement has been taken yet")
 		},
 		Version: version.Info{Major: "1", Minor: "36", GitVersion: "v1.36.3+troupe"},
 	}, agentapi.Deps{

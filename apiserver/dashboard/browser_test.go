@@ -232,7 +232,7 @@ func TestInABrowser(t *testing.T) {
 	b.open(at)
 	focus := func() string { return b.eval("document.activeElement.textContent") }
 	b.press("Tab")
-	if f := focus(); f != "Skip to the content" {
+	if f := focus(); f != "Skip to content" {
 		t.Errorf("first comes %q", f)
 	}
 	b.press("Enter")
@@ -268,5 +268,5 @@ func TestInABrowser(t *testing.T) {
 	}
 	s.CloseClientConnections()
 	s.Close()
-	b.until("document.getElementById('said').textContent.startsWith('No answer')")
+	b.until("document.getElementById('said').textContent.startsWith('No response')")
 }

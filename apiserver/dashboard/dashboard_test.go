@@ -35,15 +35,15 @@ func shows(t *testing.T, page string, wanted ...string) {
 func TestTheFirstPageSaysWhatIsWrong(t *testing.T) {
 	w := busy(t)
 	page := w.get("").Body.String()
-	shows(t, page, "6 things to look at",
-		"Memory fills up", "n2", "full in about 15 min: 806 MiB more in 15 min, and 819 MiB are left; pod payments-0 in shop has taken 700 MiB more", "Silent", "n3",
+	shows(t, page, "6 problems",
+		"Memory filling up", "n2", "full in about 15 min: grew by 806 MiB in 15 min, 819 MiB left; pod payments-0 in shop grew by 700 MiB", "Unreachable", "n3",
 		"ImagePullBackOff", "object?of=deployments.apps%2Fdefault%2Fcart", "6 pods", "cart:2: not found",
-		"CrashLoopBackOff", "payments-0", "exit code 1", "Unschedulable", "report-27", "2 Insufficient memory",
+		"CrashLoopBackOff", "payments-0", "exited with code 1", "Unschedulable", "report-27", "2 Insufficient memory",
 		"Failed", "control/controllers/services/shop.payments", "index out of range",
-		"<h2>Machines</h2>", "Pods", "22")
+		"<h2>Nodes</h2>", "Pods", "22")
 	w = newWorld(t)
 	w.put(w.node("n1", corev1.ConditionTrue), w.pod("default", "a", "n1", nil))
-	shows(t, w.get("").Body.String(), "All is well", "not known") // of what n1 uses
+	shows(t, w.get("").Body.String(), "Healthy", "unknown") // of what n1 uses
 }
 
 // Pods that are not there can say nothing: whoever should have made them does.
@@ -62,26 +62,26 @@ func TestTheFirstPageTellsOfPodsThatCannotBeMade(t *testing.T) {
 			d.Status.Replicas, r.Status.Replicas = 0, 0
 			refuse(d, r, w.ago(5*time.Minute))
 			return []api.Object{d, r}
-		}, []string{"1 thing to look at", "FailedCreate", "object?of=deployments.apps%2Fdefault%2Fweb", "for 5m", "violates PodSecurity"}},
+		}, []string{"1 problem<", "FailedCreate", "object?of=deployments.apps%2Fdefault%2Fweb", "for 5m", "violates PodSecurity"}},
 		"the old ones run on": {func(w *world) []api.Object {
 			d, r := w.deployment("web", 3, 3)
 			refuse(d, r, w.ago(5*time.Minute))
 			return []api.Object{d, r}
-		}, []string{"1 thing to look at", "FailedCreate", "deployments.apps%2Fdefault%2Fweb"}},
+		}, []string{"1 problem<", "FailedCreate", "deployments.apps%2Fdefault%2Fweb"}},
 		"a replication controller, and nobody says why": {func(w *world) []api.Object {
 			three := int32(3)
 			return []api.Object{&corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "old"}, Spec: corev1.ReplicationControllerSpec{Replicas: &three}}}
-		}, []string{"1 thing to look at", "0 of 3", "replicationcontrollers%2Fdefault%2Fold", "3 pods not available"}},
+		}, []string{"1 problem<", "0 of 3", "replicationcontrollers%2Fdefault%2Fold", "3 pods not available"}},
 		"their pods say it": {func(w *world) []api.Object {
 			d, r := w.deployment("web", 1, 0)
 			return []api.Object{d, r, waits(w.pod("default", "web-1", "n1", r), "ErrImagePull", "not found", w.ago(time.Hour))}
-		}, []string{"1 thing to look at", "ErrImagePull", "web-1"}},
+		}, []string{"1 problem<", "ErrImagePull", "web-1"}},
 		"their pods are on their way": {func(w *world) []api.Object {
 			d, r := w.deployment("web", 1, 0)
 			p := waits(w.pod("default", "web-1", "n1", r), "ContainerCreating", "", w.ago(0))
 			p.CreationTimestamp = w.ago(0)
 			return []api.Object{d, r, p}
-		}, []string{"All is well"}},
+		}, []string{"Healthy"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -143,18 +143,18 @@ func TestWhoMayLook(t *testing.T) {
 func TestWhatIsNotThere(t *testing.T) {
 	w := busy(t)
 	for path, says := range map[string]string{
-		"object?of=pods/default/gone":          "there is no pods/default/gone now",
-		"object?of=pods/gone":                  "names no object",
-		"object":                               "names no object",
-		"object?of=" + strings.Repeat("x/", 9): "names no object",
-		"wombats":                              "no such kind",
-		"actors?at=nowhere":                    "no actor stands at nowhere",
+		"object?of=pods/default/gone":          "pods/default/gone not found",
+		"object?of=pods/gone":                  "invalid object reference",
+		"object":                               "invalid object reference",
+		"object?of=" + strings.Repeat("x/", 9): "invalid object reference",
+		"wombats":                              "neither a dashboard page nor a resource type",
+		"actors?at=nowhere":                    "actor nowhere does not exist",
 	} {
 		if a := w.get(path); a.Code != http.StatusNotFound || !strings.Contains(a.Body.String(), says) {
 			t.Errorf("%s: %d %s", path, a.Code, a.Body)
 		}
 	}
-	shows(t, w.get("pods?q=nobody").Body.String(), "No pod is like that.")
+	shows(t, w.get("pods?q=nobody").Body.String(), "No matching pods.")
 	shows(t, w.get("pods?from=-7").Body.String(), "web-")
 	shows(t, w.get("pods?from=99999999999999999999").Body.String(), "web-")
 }
@@ -205,7 +205,7 @@ func TestSecretsAreNotShown(t *testing.T) {
 
 func TestWhatItWaitsFor(t *testing.T) {
 	w := busy(t)
-	shows(t, w.get("object?of=pods/shop/report-27").Body.String(), "Stuck", "pod report-27", "has no machine", "the scheduler", "2 nodes lack memory", "next try in", "object?of=nodes%2Fn3", "is silent")
+	shows(t, w.get("object?of=pods/shop/report-27").Body.String(), "Stuck", "pod report-27", "is not scheduled", "the scheduler", "2 nodes lack memory", "next try in", "object?of=nodes%2Fn3", "is unreachable")
 	if page := w.get("object?of=nodes/n1").Body.String(); strings.Contains(page, "reasons") {
 		t.Errorf("what waits for nothing has reasons: %s", page)
 	}
@@ -214,7 +214,7 @@ func TestWhatItWaitsFor(t *testing.T) {
 func TestHistory(t *testing.T) {
 	w := busy(t)
 	page := w.get("object?of=deployments.apps/default/cart").Body.String()
-	shows(t, page, "ReplicaSets that it keeps", "cart-5d9f8c7b6", "Pods that it keeps", "ImagePullBackOff", "History", "ann (kubectl/v1.36)", "cart:1&#34; → &#34;registry.example/cart:2", "9h ago", "bob (troupe/1.0)", "spec.replicas 12 → 8", "created", "The history begins")
+	shows(t, page, "ReplicaSets that it owns", "cart-5d9f8c7b6", "Pods that it owns", "ImagePullBackOff", "History", "ann (kubectl/v1.36)", "cart:1&#34; → &#34;registry.example/cart:2", "9h ago", "bob (troupe/1.0)", "spec.replicas 12 → 8", "created", "The history begins")
 	if strings.Contains(page, "status.availableReplicas") || strings.Contains(page, "metadata.generation") {
 		t.Error("reports of status are shown")
 	}
@@ -236,7 +236,7 @@ func TestTrace(t *testing.T) {
 	w := busy(t)
 	shows(t, w.get("trace?of=deployments.apps/default/cart").Body.String(), "420ms from the first step", "api", "update", "control/registry", "commit",
 		"node/pods/default.cart-1", "start", "n2", "node/images", "pull", "360ms")
-	shows(t, w.get("trace?of=pods/shop/payments-0").Body.String(), "No step is remembered")
+	shows(t, w.get("trace?of=pods/shop/payments-0").Body.String(), "No trace available")
 	w.span("n1", "x", "y", 7, 7, 0, 0, 1) // its own parent
 	w.span("n1", "x", "z", 8, 9, 0, 0, 1)
 	w.span("n1", "x", "z", 9, 8, 0, 0, 1) // a circle, of somebody who lies
@@ -253,7 +253,7 @@ func TestFilters(t *testing.T) {
 	shows(t, w.get("pods?sort=-memory").Body.String(), "139 MiB", "130 MiB", "121 MiB")
 	shows(t, w.get("pods?sort=state").Body.String(), "cart-5d9f8c7b6-02eee", "cart-5d9f8c7b6-00000")
 	shows(t, w.get("deployments.apps").Body.String(), "cart", "2 of 8", "web", "12 of 12")
-	shows(t, w.get("services").Body.String(), "web", "1 of 1 ready", "1.4/s", "10.96.3.4", "80/TCP", "payments", "Nobody", "connections are refused")
+	shows(t, w.get("services").Body.String(), "web", "1 of 1 ready", "1.4/s", "10.96.3.4", "80/TCP", "payments", "No endpoints", "connections are refused")
 	shows(t, w.get("object?of=services/default/web").Body.String(), "10.96.3.4", "Connections", "1.4/s", "Endpoints", "web-5d9f8c7b6-00000", "Ready", "10.244.1.7")
 }
 
@@ -263,11 +263,11 @@ func TestActorsOfALargeFamilyAreBelowIt(t *testing.T) {
 	if strings.Contains(page, "default.web-7") {
 		t.Error("all 40 are shown at once")
 	}
-	shows(t, page, "Slowest on all machines", "control/controllers/scheduler", "840ms", "reconcile.look", "7.5ms", "40 actors below", "shop.payments", "Failed")
+	shows(t, page, "Slowest on all nodes", "control/controllers/scheduler", "840ms", "reconcile.look", "7.5ms", "40 actors below", "shop.payments", "Failed")
 	shows(t, w.get("actors?node=n1&at=control/controllers/pods").Body.String(), "default.web-7")
 	shows(t, w.get("actors?q=web-3").Body.String(), "control/controllers/pods/default.web-3")
 	shows(t, w.get("actors?at=control/controllers/services/shop.payments").Body.String(), "index out of range", "reconcile.look", "goroutine 1")
-	shows(t, w.get("actors?node=n3").Body.String(), "Nothing stands below it.")
+	shows(t, w.get("actors?node=n3").Body.String(), "This actor has no children.")
 }
 
 // With 10,000 pods a page is as large as with a few, and making it takes little.

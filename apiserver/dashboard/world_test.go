@@ -235,7 +235,7 @@ func (w *world) node(name string, ready corev1.ConditionStatus) *corev1.Node {
 	has := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("4"), corev1.ResourceMemory: resource.MustParse("8Gi"), corev1.ResourcePods: resource.MustParse("110")}
 	message := "kubelet is posting ready status"
 	if ready != corev1.ConditionTrue {
-		message = "Nothing was heard of the machine for 12 seconds."
+		message = "Kubelet stopped posting node status."
 	}
 	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"kubernetes.io/hostname": name}}, Status: corev1.NodeStatus{
 		Capacity: has, Allocatable: has, Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "10.0.0.1"}},
@@ -345,7 +345,7 @@ func busy(t testing.TB) *world {
 	w.actors["n1"] = []*messages.Actor{
 		actor("control", ""), actor("control/registry", "orders all writes"), actor("control/controllers", ""), actor("control/controllers/scheduler", "places pending pods"),
 		actor("control/controllers/services", "an actor for each: selector to endpoints"), failed, actor("control/controllers/pods", "an actor for each: a pod's life, start to end"),
-		actor("node", ""), actor("node/usage", "what this machine and its pods use"), actor("node/pods", "a worker for each pod bound here"),
+		actor("node", ""), actor("node/usage", "measures the resource usage of this node and its pods"), actor("node/pods", "a worker for each pod bound here"),
 	}
 	for i := range 40 {
 		w.actors["n1"] = append(w.actors["n1"], actor(fmt.Sprintf("control/controllers/pods/default.web-%d", i), "a pod's life, start to end"))
@@ -354,10 +354,10 @@ func busy(t testing.TB) *world {
 	slow.Handled, slow.Busy, slow.Slowest, slow.SlowestMessage = 1200, durationpb.New(9*time.Second), durationpb.New(840*time.Millisecond), "reconcile.look"
 	w.actors["n1"][3] = slow
 	w.why["pods/shop/report-27"] = &messages.Reason{
-		Resource: "pods", Namespace: "shop", Name: "report-27", Subject: "pod report-27", Text: "has no machine", State: messages.ReasonState_REASON_STATE_STUCK, Since: timestamppb.New(w.now.Add(-4 * time.Minute)),
+		Resource: "pods", Namespace: "shop", Name: "report-27", Subject: "pod report-27", Text: "is not scheduled", State: messages.ReasonState_REASON_STATE_STUCK, Since: timestamppb.New(w.now.Add(-4 * time.Minute)),
 		Causes: []*messages.Reason{
-			{Subject: "the scheduler", Text: "finds no room: 2 nodes lack memory (needs 4Gi, most free 1.2Gi on n2)", State: messages.ReasonState_REASON_STATE_STUCK, NextTry: timestamppb.New(w.now.Add(time.Minute))},
-			{Resource: "nodes", Name: "n3", Subject: "node n3", Text: "is silent", State: messages.ReasonState_REASON_STATE_SILENT},
+			{Subject: "the scheduler", Text: "finds no node: 2 nodes lack memory (needs 4Gi, most free 1.2Gi on n2)", State: messages.ReasonState_REASON_STATE_STUCK, NextTry: timestamppb.New(w.now.Add(time.Minute))},
+			{Resource: "nodes", Name: "n3", Subject: "node n3", Text: "is unreachable", State: messages.ReasonState_REASON_STATE_SILENT},
 		},
 	}
 	text := func(s string) *string { return &s }
@@ -373,7 +373,7 @@ func busy(t testing.TB) *world {
 	w.span("n1", "control/controllers/deployments/default.cart", "look", 3, 2, 14, 2, 31)
 	w.span("n2", "node/pods/default.cart-1", "start", 4, 3, 33, 1, 420)
 	w.span("n2", "node/images", "pull", 5, 4, 40, 0, 400)
-	w.actors["n2"] = []*messages.Actor{actor("node", ""), actor("node/usage", "what this machine and its pods use")}
+	w.actors["n2"] = []*messages.Actor{actor("node", ""), actor("node/usage", "measures the resource usage of this node and its pods")}
 	return w
 }
 

@@ -206,11 +206,11 @@ func TestWhoKnowsMoreIsAsked(t *testing.T) {
 func TestWhatCannotBeAsked(t *testing.T) {
 	s := past.New(past.Config{})
 	for want, key := range map[string]*messages.ObjectKey{
-		"key.resource is empty":       {Name: "a"},
-		"does not have that kind":     {Resource: "nothings"},
-		"key.namespace is empty":      {Resource: "pods", Name: "a"},
-		"a Node lives in none":        {Resource: "nodes", Namespace: "default"},
-		"none is known that could be": {Resource: "pods"},
+		"key.resource is empty":          {Name: "a"},
+		"unknown resource type":          {Resource: "nothings"},
+		"key.namespace is empty":         {Resource: "pods", Name: "a"},
+		"Node is cluster-scoped":         {Resource: "nodes", Namespace: "default"},
+		"this worker node knows of none": {Resource: "pods"},
 	} {
 		if _, err := s.ListChanges(context.Background(), &messages.ListChanges{Key: key}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: %v, want %q", key, err, want)

@@ -52,10 +52,10 @@ func TestWhomIsAsked(t *testing.T) {
 		want string
 	}{
 		{"its actor", map[string]*messages.Reason{own + "a": why.Done("is ready")}, "pod a is ready done"},
-		{"one without an opinion", map[string]*messages.Reason{own + "a": nil}, "pod a waits for nothing that is known done"},
+		{"one without an opinion", map[string]*messages.Reason{own + "a": nil}, "pod a waits for nothing that Troupe tracks done"},
 		{"the collector, where there is none", map[string]*messages.Reason{why.Garbage: why.Done("waits for nothing")}, "pod a waits for nothing done"},
 		{"another one in its place", map[string]*messages.Reason{own + "a": why.Actor("x", key("a")), "x": why.Stuck("is stuck")}, "pod a is stuck stuck"},
-		{"one who refers to himself", map[string]*messages.Reason{own + "a": why.Actor(own+"a", key("a"))}, "pod a is looked after by actors that did not answer in time silent"},
+		{"one who refers to himself", map[string]*messages.Reason{own + "a": why.Actor(own+"a", key("a"))}, "pod a has an unknown status: its actors did not respond in time silent"},
 		{"in a circle", map[string]*messages.Reason{
 			own + "a": why.For(why.Waiting("waits for b"), why.Object(key("b"))),
 			own + "b": why.For(why.Waiting("waits for a"), why.Object(key("a"))),
@@ -64,7 +64,7 @@ func TestWhomIsAsked(t *testing.T) {
 			own + "a": why.For(why.Waiting("waits"), why.Object(key("b")), why.Object(key("c")), why.Object(key("d"))),
 			own + "b": why.Done("is ready"), own + "c": why.Waiting("begins"), own + "d": why.Stuck("is stuck"),
 		}, "pod a waits stuck, pod d is stuck stuck, pod c begins waiting"},
-		{"a machine that is away", map[string]*messages.Reason{own + "a": why.On("n2", why.Actor(why.Pods, key("a")))}, "pod a is looked after on node n2, which does not answer: no route silent"},
+		{"a machine that is away", map[string]*messages.Reason{own + "a": why.On("n2", why.Actor(why.Pods, key("a")))}, "pod a has an unknown status: it is managed on node n2, which is not responding: no route silent"},
 		{"with words that would act on a terminal", map[string]*messages.Reason{own + "a": why.Stuck("says \x1b[2J\nand %s", "\u202eback")}, `pod a says \x1b[2J and \u202eback stuck`},
 	} {
 		if got := asked(c.says, away); got != c.want {

@@ -167,12 +167,12 @@ func TestMovesLoseNothingAndLeaveNothing(t *testing.T) {
 func TestAClassFailsOverAfterItsTime(t *testing.T) {
 	run(t, map[string]string{"copySchedule": "@every 10s", "failoverAfter": "10m"}, func(w *world) {
 		w.Advance(15 * time.Second)
-		if w.ask(persistent.FailOver, ""); !strings.Contains(w.status().Outcome.Error, "node b answers") {
+		if w.ask(persistent.FailOver, ""); !strings.Contains(w.status().Outcome.Error, "node b is reachable") {
 			t.Errorf("while its machine is there: %+v", w.status().Outcome)
 		}
 		w.Silence("b")
 		w.Advance(9 * time.Minute)
-		if said := w.Why(claimKey); w.status().Node != "b" || !strings.Contains(said, "the copy on node c lacks what was written after") {
+		if said := w.Why(claimKey); w.status().Node != "b" || !strings.Contains(said, "the copy on node c lacks data written after") {
 			t.Errorf("before its time: %s", said)
 		}
 		w.Advance(2 * time.Minute)
@@ -202,7 +202,7 @@ func TestNoFailoverLeavesItsPodWithoutAPlace(t *testing.T) {
 	}
 	for reason, obstruct := range map[string]func(*world){
 		"the node is cordoned": func(w *world) { cordon(w, true) },
-		"its claim log cannot be had there": func(w *world) {
+		"its PVC log is not accessible from that node": func(w *world) {
 			other(w, func(v *corev1.PersistentVolume) *corev1.PersistentVolume { return v })
 		},
 		"another volume on node b": func(w *world) {
@@ -236,7 +236,7 @@ func TestARestoreKeepsWhatALostMachineHasLeft(t *testing.T) {
 		w.addRepository()
 		w.Silence("b")
 		w.Advance(2 * time.Minute)
-		if w.ask(persistent.Restore, "a"); !strings.Contains(w.status().Outcome.Error, "its pods may still run") {
+		if w.ask(persistent.Restore, "a"); !strings.Contains(w.status().Outcome.Error, "its pods may still be running") {
 			t.Errorf("without the operator's word: %+v", w.status().Outcome)
 		}
 		controltest.Update(w.World, api.Key{Resource: "nodes", Name: "b"}, func(n *corev1.Node) {

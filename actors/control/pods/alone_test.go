@@ -27,7 +27,7 @@ func TestWhatMayNotRunTwiceWaitsForTheOperatorsWord(t *testing.T) {
 		edit  func(*corev1.Pod)
 		waits string
 	}{
-		"a claim for one machine": {claiming("one"), "its claim one"},
+		"a claim for one machine": {claiming("one"), "its PVC one"},
 		"a claim for many":        {claiming("many"), ""},
 		"an iSCSI disk":           {volume(corev1.VolumeSource{ISCSI: &corev1.ISCSIVolumeSource{TargetPortal: "192.0.2.1", IQN: "iqn.2001-04.com.example:a"}}), "its volume v"},
 		"a member of a set":       {member, "its name"},

@@ -48,7 +48,7 @@ func TestOfManyPodsThoseHaveAnActorThatNeedOne(t *testing.T) {
 		for _, p := range []*corev1.Pod{bound("a", "m"), bound("b", "m"), bound("c", "m"), bound("d", "n"), foreign} {
 			w.Create(p)
 		}
-		if why := w.Why(key("e")); awake() != "ab" || !strings.Contains(why, `the scheduler "other"`) {
+		if why := w.Why(key("e")); awake() != "ab" || !strings.Contains(why, `its scheduler "other"`) {
 			t.Errorf("awake: %s; e %s", awake(), why)
 		}
 		w.Delete(api.Key{Resource: "nodes", Name: "n"})

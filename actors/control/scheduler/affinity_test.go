@@ -38,7 +38,7 @@ func TestPodsSeekAndShunEachOther(t *testing.T) {
 		if got := nodeOf(w, "web") + " " + nodeOf(w, "a") + " " + nodeOf(w, "b") + " " + nodeOf(w, "c"); got != "big big small " {
 			t.Errorf("placed on %q", got)
 		}
-		if got := w.Why(key("c")); !strings.Contains(got, "2 nodes have a pod of its anti-affinity in the same kubernetes.io/hostname") {
+		if got := w.Why(key("c")); !strings.Contains(got, "2 nodes have a pod matching its pod anti-affinity in the same kubernetes.io/hostname") {
 			t.Errorf("why the third waits: %s", got)
 		}
 		w.Create(db("urgent", 3))

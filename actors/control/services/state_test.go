@@ -247,7 +247,7 @@ func TestATargetPortThatNoContainerHas(t *testing.T) {
 		events := controltest.List[*corev1.Event](w, "events", "default")
 		events = slices.DeleteFunc(events, func(e *corev1.Event) bool { return e.InvolvedObject.Kind != "Service" })
 		for _, e := range events {
-			if e.Reason != "TargetPortMissing" || e.Type != "Warning" || e.Count != 1 || !strings.Contains(e.Message, `port 80 has no endpoints: no container of its pods has a port named "nothing"; name one so, or give targetPort a number`) {
+			if e.Reason != "TargetPortMissing" || e.Type != "Warning" || e.Count != 1 || !strings.Contains(e.Message, `port 80 has no endpoints: no container of its pods has a port named "nothing"; add that port name, or set targetPort to a number`) {
 				t.Errorf("event %+v", e)
 			}
 		}
@@ -789,8 +789,8 @@ func TestNamesThatLeadToThemselves(t *testing.T) {
 		w.Create(service("three", name("one.default.svc.cluster.local")))
 		w.Create(service("own", name("own.default.svc.cluster.local")))
 		for service, want := range map[string]string{
-			"three": "the name leads to no address: default/three → default/one → default/two → default/three refer to each other",
-			"own":   "the name leads to no address: default/own → default/own refer to each other",
+			"three": "the name does not resolve: default/three → default/one → default/two → default/three form a loop",
+			"own":   "the name does not resolve: default/own → default/own form a loop",
 		} {
 			if got := w.Reasons("default", service); !slices.Equal(got, []string{"CyclicName×1"}) {
 				t.Errorf("%s: %v", service, got)

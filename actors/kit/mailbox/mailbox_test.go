@@ -179,7 +179,7 @@ func TestPanicInGoIsTheActors(t *testing.T) {
 			w.Go(ctx, func(c context.Context) any { <-c.Done(); panic(boom) })()
 		})
 		expect(t, heard)
-		if !strings.Contains(log.String(), "cancelled work panicked") || !strings.Contains(log.String(), "mailbox_test.go") {
+		if !strings.Contains(log.String(), "canceled background work panicked") || !strings.Contains(log.String(), "mailbox_test.go") {
 			t.Errorf("logged %s", log)
 		}
 	})

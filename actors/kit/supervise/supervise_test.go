@@ -184,7 +184,7 @@ func TestPastTheBudgetTheGroupFailsAndThenTheRoot(t *testing.T) {
 			t.Errorf("lived %q", got)
 		}
 		edge, proxy := w.status("node/edge"), w.status("node/edge/proxy")
-		if edge.State != supervise.Active || edge.Restarts != 1 || edge.LastFailure != "node/edge/dns failed more than 2 in 1m: boom" {
+		if edge.State != supervise.Active || edge.Restarts != 1 || edge.LastFailure != "node/edge/dns exceeded its restart limit of 2 in 1m: boom" {
 			t.Errorf("edge %+v", edge)
 		}
 		if proxy.State != supervise.Active || proxy.Restarts != 1 {
@@ -241,7 +241,7 @@ func TestGroupRestartsItsChildrenWhenItIsRestarted(t *testing.T) {
 				t.Errorf("%s is %s after %d restarts, want %d", s.Path, s.State, s.Restarts, want)
 			}
 		}
-		if s := w.status("node/edge"); s.LastFailure != "made to fail on purpose" {
+		if s := w.status("node/edge"); s.LastFailure != "failure injected on request" {
 			t.Errorf("last failure %q", s.LastFailure)
 		}
 	})
@@ -256,7 +256,7 @@ func TestFamilySupervisesWhatItSpawns(t *testing.T) {
 		}
 		w.lived("pods Started", "x Started", "y Started",
 			"pods: supervise: start node/pods/x: spawn: name exists",
-			`pods: supervise: "bad/name" is no name of an actor: it must not be empty or contain a slash`)
+			`pods: supervise: invalid actor name "bad/name": it must not be empty or contain a slash`)
 		w.tell("node/pods/x", crash{"boom"})
 		w.tell("node/pods/x", crash{"boom"})
 		w.lived("x Restarting", "x Started", "x Restarting", "x Started")
@@ -323,7 +323,7 @@ func TestDeclaredActorThatStopsByItselfFailsItsGroup(t *testing.T) {
 	}, func(w *world) {
 		w.tell("node/edge/dns", stopSelf{})
 		w.lived("dns Started", "dns Stopped", "dns Started")
-		if s := w.status("node/edge"); s.LastFailure != "node/edge/dns stopped by itself" || s.Restarts != 1 {
+		if s := w.status("node/edge"); s.LastFailure != "node/edge/dns stopped unexpectedly" || s.Restarts != 1 {
 			t.Errorf("edge %+v", s)
 		}
 	})

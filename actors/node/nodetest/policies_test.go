@@ -41,7 +41,7 @@ func TestNoPodRunsBeforeItsPoliciesAreInForce(t *testing.T) {
 		w.Make(nodetest.Pod("web"))
 		w.Advance(30 * time.Second)
 		w.Want("web", "Running, c#0 running ready")
-		if why := w.Why(api.KeyOf(p)); len(w.Containers()) != 1 || !strings.Contains(why, "network policies cannot be put in force: no memory") {
+		if why := w.Why(api.KeyOf(p)); len(w.Containers()) != 1 || !strings.Contains(why, "network policies cannot be applied: no memory") {
 			t.Errorf("%d containers; %s", len(w.Containers()), why)
 		}
 		w.Crash("node/policies")
