@@ -248,7 +248,7 @@ func TestTooLarge(t *testing.T) {
 	// Grown by patches, each of which is small enough.
 	more := must[[]byte](t)(json.Marshal(map[string]any{"status": map[string]any{"message": strings.Repeat("y", 2_000_000)}}))
 	resp, text, status := send(t, c, http.MethodPatch, pods+"/big/status", map[string]string{"Content-Type": "application/merge-patch+json"}, bytes.NewReader(more))
-	if resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(status.Message, "at most 3145728 are stored") {
+	if resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(status.Message, "the limit is 3145728") {
 		t.Errorf("grown over the limit: %d %.300s", resp.StatusCode, text)
 	}
 	if got := must[*corev1.Pod](t)(client.Pods("default").Get(ctx, "big", metav1.GetOptions{})); got.Status.Message != "" {

@@ -49,7 +49,7 @@ func (s *Server) here(w http.ResponseWriter, r *http.Request) bool {
 		refuse(w, codes.PermissionDenied, err.Error())
 		return false
 	case s.d.Relay == nil:
-		refuse(w, codes.NotFound, fmt.Sprintf("node %q not found: this agent is the single-node cluster %q", node, own))
+		refuse(w, codes.NotFound, fmt.Sprintf("node %q not found: this is a single-node cluster, and its node is %q", node, own))
 		return false
 	case r.Header.Get(relayedHeader) != "":
 		refuse(w, codes.Unavailable, fmt.Sprintf("node %s forwarded the request to node %s instead of node %s: try again", r.Header.Get(relayedHeader), own, node))

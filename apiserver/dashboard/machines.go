@@ -76,7 +76,7 @@ const soon = 30 * time.Minute
 func machineNeeds(machines []machine) (all []need) {
 	for _, m := range machines {
 		if m.state.needy() {
-			all = append(all, need{State: m.state, What: m.node.Name, Is: "machine", Link: linkTo(api.KeyOf(m.node)), Text: m.state.Why})
+			all = append(all, need{State: m.state, What: m.node.Name, Is: "node", Link: linkTo(api.KeyOf(m.node)), Text: m.state.Why})
 		}
 	}
 	return all
