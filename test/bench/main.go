@@ -1,6 +1,6 @@
-// Command bench prints our figures, each beside its limit in the
-// same run: containerd driven by hand, the disk's fsync rate. Machines differ, so
-// it is the ratios that count. It needs root and what "make build images" builds.
+// Command bench measures Troupe and prints each figure next to a baseline, such as bare
+// containerd or the disk's fsync rate. Ratios carry over to other hardware better than
+// times do. It needs root and the output of "make build images".
 package main
 
 import (
@@ -17,8 +17,8 @@ import (
 )
 
 func main() {
-	only := flag.String("only", "", "measure only what has these letters in its name")
-	profiles := flag.String("profiles", "", "a folder for profiles of the agent under load, which slow it a little")
+	only := flag.String("only", "", "run only benchmarks whose names contain this text")
+	profiles := flag.String("profiles", "", "directory for profiles of the agent under load; profiling slows the agent slightly")
 	flag.Parse()
 	b := &bench{only: *only, profiles: *profiles}
 	ok := b.run()

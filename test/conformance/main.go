@@ -1,6 +1,6 @@
-// Command conformance runs Kubernetes' own end-to-end tests against machines of the
-// lab, and writes what became of them into a page of the manual. It needs root and
-// what "make conformance" builds.
+// Command conformance runs Kubernetes' end-to-end tests against a test cluster and
+// writes the results to a page of the manual. It needs root and the programs that
+// "make conformance" builds.
 package main
 
 import (
@@ -30,27 +30,27 @@ type options struct {
 
 func main() {
 	o := options{head: conformanceHead}
-	flag.IntVar(&o.servers, "servers", 1, "machines that are servers")
-	flag.IntVar(&o.others, "others", 0, "machines that are none")
-	flag.StringVar(&o.labels, "labels", "Conformance", "ginkgo's filter of labels")
-	flag.StringVar(&o.focus, "focus", "", "only specs whose names match this pattern")
-	flag.BoolFunc("quick", "only some from every part, which take seconds", func(string) error {
+	flag.IntVar(&o.servers, "servers", 1, "number of server nodes")
+	flag.IntVar(&o.others, "others", 0, "number of worker nodes")
+	flag.StringVar(&o.labels, "labels", "Conformance", "Ginkgo label filter")
+	flag.StringVar(&o.focus, "focus", "", "run only tests whose names match this pattern")
+	flag.BoolFunc("quick", "run a selection of short tests from every area", func(string) error {
 		o.labels, o.focus, o.time = "", `(`+quick+`).*\[Conformance\]|`+quickMore, 15*time.Minute
 		return nil
 	})
-	flag.StringVar(&o.skip, "skip", "", "no specs whose names match this pattern")
-	flag.BoolFunc("more", "those beyond conformance, on three machines", func(string) error {
+	flag.StringVar(&o.skip, "skip", "", "skip tests whose names match this pattern")
+	flag.BoolFunc("more", "run the tests beyond conformance, on three nodes", func(string) error {
 		o.labels, o.skip, o.head, o.others = moreLabels, moreSkip, moreHead, 2
 		return nil
 	})
-	flag.BoolFunc("storage", "those of storage, with the CSI hostpath driver", func(string) error {
+	flag.BoolFunc("storage", "run the storage tests, with the CSI hostpath driver", func(string) error {
 		o.labels, o.focus, o.skip, o.head, o.others = storageLabels, storageFocus, storageSkip, storageHead, 1
 		return nil
 	})
-	flag.IntVar(&o.procs, "procs", 6, "specs at once")
-	flag.DurationVar(&o.time, "time", 90*time.Minute, "after which it ends")
-	flag.StringVar(&o.page, "page", "", "write the results there too, beside what it has of other specs")
-	flag.StringVar(&o.keep, "reports", "", "a folder for ginkgo's report and log")
+	flag.IntVar(&o.procs, "procs", 6, "number of tests to run in parallel")
+	flag.DurationVar(&o.time, "time", 90*time.Minute, "timeout for the whole run")
+	flag.StringVar(&o.page, "page", "", "Markdown file to update; the rows of tests that did not run are kept")
+	flag.StringVar(&o.keep, "reports", "", "directory for Ginkgo's report and log")
 	flag.Parse()
 	// Who interrupts it gets what ran so far, and the machines go.
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)

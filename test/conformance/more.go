@@ -6,11 +6,14 @@ const (
 	moreSkip   = `In-tree|CSI|PersistentVolumes|PVC? Protection|Dynamic Provisioning|Flexvolumes|\[sig-storage\].*\[Serial\]|when PVC has|` +
 		`with a new image|AppArmor|SSH|crictl|MetricsGrabber|Mount propagation|PLR guaranteed.* (mem|cpu) restart`
 
-	moreHead = `# Kubernetes' own tests beyond conformance
+	moreHead = `# Kubernetes end-to-end test results beyond conformance
 
-Written by ` + "`make specs`" + `, in about an hour: the end-to-end specs of Kubernetes 1.36 that are not marked as conformance, slow,
-disruptive or flaky, and need no special feature but network policies. Left out are those that are [of storage](storagespecs.md), or need a
-public registry, AppArmor, a shell on the machine itself, an OOM score below zero, or the metrics of Kubernetes' own programs.
+` + "`make specs`" + ` runs these tests on three nodes in about an hour, and writes this page. They are the end-to-end tests of
+Kubernetes 1.36 that are not marked as [conformance](conformance.md), slow, disruptive or flaky, and that need no optional
+feature except NetworkPolicy.
+
+The run omits the [storage tests](storagespecs.md). It also omits tests that need a public registry, AppArmor, a shell on
+the node, a negative OOM score, or the metrics of Kubernetes' own components. A test that skips itself is counted as failing.
 
 `
 )

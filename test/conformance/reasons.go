@@ -11,20 +11,20 @@ var reasons = []struct {
 	specs *regexp.Regexp
 	why   string
 }{
-	{regexp.MustCompile(`should run through the lifecycle of Pods and PodStatus`), "it counts on a pod that stays ready for a moment after its image has changed; here services let it go first, and the change begins at once"},
-	{regexp.MustCompile(`should not write to root filesystem`), "the shell of the test's image is another here, and says the same in other words"},
+	{regexp.MustCompile(`should run through the lifecycle of Pods and PodStatus`), "The test expects a pod to stay Ready briefly after its image changes. Troupe first removes the pod from Services and starts the change immediately."},
+	{regexp.MustCompile(`should not write to root filesystem`), "The locally built test image has a different shell, which words the expected error differently."},
 
 	// Of those that are not marked as conformance.
-	{regexp.MustCompile(`when calling kubelet API|NodeAuthenticator|metrics from kubelet|ContainerTerminationMetrics|kube-proxy urls`), "it asks kubelet or kube-proxy at their own ports; the agent has one port for all"},
-	{regexp.MustCompile(`should proxy logs on node`), "the machine's own /var/log is not served"},
-	{regexp.MustCompile(`health handlers`), "it wants the names of kube-apiserver's inner parts, etcd among them"},
-	{regexp.MustCompile(`NodeLease`), "heartbeats go to the leader's memory, not into Leases"},
-	{regexp.MustCompile(`requests can be classified|different Service CIDRs`), "nothing acts on this kind yet, and who writes one is warned"},
-	{regexp.MustCompile(`pod-level resize with requests and limits add`), "only a pod with resources of its own has them in its status; those of its containers are not summed up there"},
-	{regexp.MustCompile(`Topology Hints`), "the annotation topology-mode is not acted on; trafficDistribution is"},
-	{regexp.MustCompile(`should not launch unsafe`), "by default a pod may set every sysctl of its own namespaces; `--allowed-unsafe-sysctls` restricts that"},
-	{regexp.MustCompile(`CLOSE_WAIT timeout|invalid conntrack state bug|configurable pod resolv.conf`), "its image, or a program in it, is not built for the lab"},
-	{regexp.MustCompile(`should enable privileged commands`), "it needs a kernel with dummy links"},
+	{regexp.MustCompile(`when calling kubelet API|NodeAuthenticator|metrics from kubelet|ContainerTerminationMetrics|kube-proxy urls`), "The test calls the kubelet or kube-proxy port. Troupe serves neither."},
+	{regexp.MustCompile(`should proxy logs on node`), "Troupe does not serve the node's /var/log."},
+	{regexp.MustCompile(`health handlers`), "The test expects kube-apiserver's individual health checks, such as etcd."},
+	{regexp.MustCompile(`NodeLease`), "The leader keeps node heartbeats in memory. Nodes have no Leases."},
+	{regexp.MustCompile(`requests can be classified|different Service CIDRs`), "Troupe stores this kind with a warning, and it has no effect."},
+	{regexp.MustCompile(`pod-level resize with requests and limits add`), "A pod's status lists resources only if the pod has pod-level resources. Container resources are not summed there."},
+	{regexp.MustCompile(`Topology Hints`), "The topology-mode annotation is ignored. Use trafficDistribution."},
+	{regexp.MustCompile(`should not launch unsafe`), "By default a pod may set any namespaced sysctl. `--allowed-unsafe-sysctls` restricts this."},
+	{regexp.MustCompile(`CLOSE_WAIT timeout|invalid conntrack state bug|configurable pod resolv.conf`), "The test needs an image or a program that the test environment does not build."},
+	{regexp.MustCompile(`should enable privileged commands`), "The test needs a kernel with dummy network interfaces."},
 }
 
 // reasonOf is why a spec did not pass; "": nobody knows. One that every cluster must
@@ -32,7 +32,7 @@ var reasons = []struct {
 func reasonOf(r result) string {
 	if r.skipped && !strings.Contains(r.name, "[Conformance]") {
 		first, _, _ := strings.Cut(r.message, ", got ")
-		return "it skips itself: " + cell(first)
+		return "The test skipped itself: " + cell(first)
 	}
 	for _, reason := range reasons {
 		if reason.specs.MatchString(r.name) {

@@ -93,10 +93,14 @@ func summary(results []result) string {
 }
 
 const (
-	conformanceHead = `# Kubernetes' own tests
+	conformanceHead = `# Kubernetes conformance test results
 
-Written by ` + "`make conformance`" + `, which runs the conformance tests of Kubernetes 1.36 against machines of the lab:
-all specs that every cluster must pass. ` + "`make conformance FOCUS=pattern`" + ` runs some of them, and changes their lines here alone.
+Kubernetes 1.36 has 446 conformance tests. ` + "`make conformance`" + ` runs 442 of them on a cluster of one server and one worker
+node, and writes this page. It omits the four tests in Kubernetes' test/e2e/dra, which cover dynamic resource allocation.
+Troupe is not a certified Kubernetes distribution.
+
+` + "`make conformance FOCUS=pattern`" + ` runs the matching tests and updates only their rows. See also the results of the
+[other end-to-end tests](specs.md) and the [storage tests](storagespecs.md), and [Differences from Kubernetes](differences.md).
 
 `
 	passedMark = "passed"
@@ -127,21 +131,21 @@ func write(page, head string, results []result) error {
 	var b strings.Builder
 	b.WriteString(head)
 	areas, whole := counts(results)
-	fmt.Fprintf(&b, "%d of %d pass.\n\n| area | passed | of |\n|---|---|---|\n", whole.passed, whole.all)
+	fmt.Fprintf(&b, "%d of %d pass.\n\n| Area | Passed | Total |\n|---|---|---|\n", whole.passed, whole.all)
 	for _, area := range slices.Sorted(maps.Keys(areas)) {
 		fmt.Fprintf(&b, "| %s | %d | %d |\n", area, areas[area].passed, areas[area].all)
 	}
 	for _, passed := range []bool{false, true} {
-		title, mark := "\n## Those that fail\n\n", failedMark
+		title, mark := "\n## Failing and skipped tests\n\n", failedMark
 		if passed {
-			title, mark = "\n## Those that pass\n\n", passedMark
+			title, mark = "\n## Passing tests\n\n", passedMark
 		}
-		b.WriteString(title + "| spec | | why |\n|---|---|---|\n")
+		b.WriteString(title + "| Test | Result | Reason |\n|---|---|---|\n")
 		for _, r := range results {
 			if r.passed == passed {
 				why := ""
 				if !passed {
-					why = cmp.Or(r.why, "not looked into yet")
+					why = cmp.Or(r.why, "Not investigated.")
 				}
 				fmt.Fprintf(&b, "| `%s` | %s | %s |\n", r.name, mark, why)
 			}

@@ -16,12 +16,14 @@ const (
 	storageSkip   = `Pre-provisioned PV|Inline-volume|\((ext3|ext4|xfs|ntfs)\)|ROX mode|with mount options|fsgroupchangepolicy|` +
 		`should not mount / map unused|selinux|[mM]etrics|volume health|Node Volume Health`
 
-	storageHead = `# Kubernetes' own tests of storage
+	storageHead = `# Kubernetes storage (CSI) test results
 
-Written by ` + "`make storage CSI=FOLDER`" + `: the end-to-end specs of Kubernetes 1.36 for the CSI hostpath driver with its sidecars,
-for its mock driver, and for the protection of claims, on a machine that is no server. Left out are those that are slow,
-serial or disruptive, that the driver says it cannot do, and that need SELinux, kubelet's metrics or a shell on the machine.
-The folder has the programs that ` + "`test/images/csi.go`" + ` lists, which this repository does not build.
+` + "`make storage CSI=DIRECTORY`" + ` runs these tests on a worker node and writes this page. They are the end-to-end tests of
+Kubernetes 1.36 for the CSI hostpath driver with its sidecars, for the CSI mock driver, and for PV and PVC protection.
+The directory must contain the programs that ` + "`test/images/csi.go`" + ` lists. This repository does not build them.
+
+The run omits tests that are slow, serial or disruptive, and tests of features that the driver does not support. It also
+omits tests that need SELinux, kubelet metrics or a shell on the node. A test that skips itself is counted as failing.
 
 `
 )

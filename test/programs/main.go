@@ -1,6 +1,6 @@
-// Command programs installs well-known programs of others by their own charts and
-// manifests, on one machine of the lab and on three, and sees each do its job. It
-// needs root and what "make programs" builds.
+// Command programs installs well-known add-ons from their own charts and manifests, on
+// one node and on three, and checks that each works. It needs root and the programs
+// that "make programs" builds.
 package main
 
 import (
@@ -53,8 +53,8 @@ var layouts = []struct {
 
 func main() {
 	focus := regexp.MustCompile("")
-	flag.TextVar(focus, "focus", focus, "only what matches this `pattern`, of names like three/reloader")
-	logs := flag.String("logs", "", "a folder for what the pods have logged")
+	flag.TextVar(focus, "focus", focus, "run only checks whose names, such as three/reloader, match this `pattern`")
+	logs := flag.String("logs", "", "directory for the pods' logs")
 	flag.Parse()
 	// Who interrupts it gets what ran so far, and the machines go.
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
