@@ -23,9 +23,18 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-var update = flag.Bool("update", false, "write docs/actors.md anew")
+var update = flag.Bool("update", false, "regenerate docs/actors.md")
 
 const page = "../docs/actors.md"
+
+const introduction = `# Actors and supervision trees
+
+This page lists the agent's actors. ` + "`make docs` generates it from `actors/tree.go`" + ` and the package comments.
+Read [the architecture](ARCHITECTURE.md#supervision-trees) first.
+
+In the diagrams, italics give a supervisor's strategy and restart limit. *One for one* restarts only the failed child.
+*Rest for one* also restarts the children that were started after it. *5 in 1m* allows five restarts within a minute.
+`
 
 // TestTheDocsShowTheTrees compares docs/actors.md with the declaration.
 func TestTheDocsShowTheTrees(t *testing.T) {
@@ -40,7 +49,7 @@ func TestTheDocsShowTheTrees(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(got) != want {
-		t.Errorf("%s is out of date: make docs", page)
+		t.Errorf("%s is out of date: run make docs", page)
 	}
 }
 
@@ -49,14 +58,14 @@ func draw(t *testing.T) string {
 	defer system.Shutdown()
 	shared := actors.Shared{System: system, Kernel: mailbox.Real()}
 	var b strings.Builder
-	b.WriteString("# The actors\n\nWritten by `make docs` from `actors/tree.go` and the packages' own words.\n")
+	b.WriteString(introduction)
 	for _, tree := range []struct {
 		title string
 		node  supervise.Node
 	}{
-		{"The control tree, on the leader", actors.Control(actors.ControlDeps{Shared: shared, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All, StateBackups: persistentvolumes.StateBackups{Interval: 1}, Disks: func(string, func(messages.DisksClient) error) error { return nil }})},
-		{"The node tree, on every machine", actors.Machine(actors.MachineDeps{Shared: shared, History: &history.Store{}, Snapshots: &snapshots.Store{}})},
-		{"The tree between machines, on every machine of a cluster", actors.Between(actors.BetweenDeps{Shared: shared})},
+		{"Control tree (on the leader)", actors.Control(actors.ControlDeps{Shared: shared, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All, StateBackups: persistentvolumes.StateBackups{Interval: 1}, Disks: func(string, func(messages.DisksClient) error) error { return nil }})},
+		{"Node tree (on every node)", actors.Machine(actors.MachineDeps{Shared: shared, History: &history.Store{}, Snapshots: &snapshots.Store{}})},
+		{"Cluster tree (on every node of a multi-node cluster)", actors.Between(actors.BetweenDeps{Shared: shared})},
 	} {
 		b.WriteString("\n## " + tree.title + "\n\n```mermaid\n")
 		if err := tree.node.Mermaid(&b); err != nil {
@@ -64,11 +73,11 @@ func draw(t *testing.T) string {
 		}
 		b.WriteString("```\n")
 	}
-	b.WriteString("\n## The guests\n\n| guest | what it does | runs while there are |\n|---|---|---|\n")
+	b.WriteString("\n## Guests (embedded Kubernetes controllers)\n\n| Guest | Purpose | Runs while these resources exist |\n|---|---|---|\n")
 	for _, g := range guests.All {
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", g.Name, g.Why, strings.Join(g.Kinds, ", "))
 	}
-	b.WriteString("\n## Their contracts\n")
+	b.WriteString("\n## Actor packages\n")
 	for _, c := range contracts(t) {
 		b.WriteString("\n### " + c.name + "\n\n" + c.text)
 	}
