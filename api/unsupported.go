@@ -18,22 +18,22 @@ import (
 type verdict uint8
 
 const (
-	acts    verdict = iota // does what it says; or the field can have no effect of its own
-	ignores                // accepted; the client is warned that nothing comes of it
-	refuses                // the object would be wrong without it
+	acts    verdict = iota // implemented, or the field has no effect of its own
+	ignores                // accepted with a warning that the field has no effect
+	refuses                // rejected, because the object would misbehave without the field
 )
 
 // rule is the verdict on a field and all below it.
 type rule struct {
 	verdict verdict
 	advice  string   // what to do instead, or what happens instead
-	unless  []string // values that say no more than leaving it out
+	unless  []string // values that are equivalent to omitting the field
 }
 
 const (
-	noVolume = "use a persistentVolumeClaim: of the default class, or of this storage's CSI driver"
-	noBundle = "put it into a ConfigMap or Secret and project that"
-	onlyIPv4 = "endpoints have IPv4 addresses"
+	noVolume = "use a persistentVolumeClaim with the default StorageClass or this storage system's CSI driver"
+	noBundle = "store the data in a ConfigMap or Secret and project that instead"
+	onlyIPv4 = "endpoint addresses must be IPv4"
 )
 
 // rules is every field of the specs of the kinds, by its path. A field that is
@@ -51,7 +51,7 @@ var rules = map[string]rule{
 
 	"Namespace.finalizers": {verdict: acts},
 
-	"Node.configSource":  {ignores, "machines are configured by their agent", nil},
+	"Node.configSource":  {ignores, "configure a node with its agent's flags or configuration file", nil},
 	"Node.externalID":    {ignores, "use providerID", nil},
 	"Node.podCIDR":       {verdict: acts},
 	"Node.podCIDRs":      {verdict: acts},
@@ -80,7 +80,7 @@ var rules = map[string]rule{
 	"Service.ipFamilies":                    {verdict: acts}, // Kubernetes' own rules refuse IPv6 where there is none
 	"Service.ipFamilyPolicy":                {verdict: acts}, // the same
 	"Service.loadBalancerClass":             {verdict: acts}, // who has the class gives the address
-	"Service.loadBalancerIP":                {ignores, "the addresses are those of the machines; use externalIPs for others", nil},
+	"Service.loadBalancerIP":                {ignores, "a LoadBalancer Service gets the nodes' addresses; use externalIPs for other addresses", nil},
 	"Service.loadBalancerSourceRanges":      {verdict: acts},
 	"Service.ports[].appProtocol":           {verdict: acts}, // for those who read the EndpointSlices
 	"Service.ports[].name":                  {verdict: acts},
@@ -111,19 +111,19 @@ var rules = map[string]rule{
 	"Pod.imagePullSecrets":              {verdict: acts},
 	"Pod.nodeName":                      {verdict: acts},
 	"Pod.nodeSelector":                  {verdict: acts},
-	"Pod.os":                            {ignores, "the machines run linux, and reject this pod", []string{"{linux}"}},
+	"Pod.os":                            {ignores, "all nodes run Linux and will reject this pod", []string{"{linux}"}},
 	"Pod.overhead":                      {verdict: acts},
 	"Pod.preemptionPolicy":              {verdict: acts},
 	"Pod.priority":                      {verdict: acts},
 	"Pod.priorityClassName":             {verdict: acts},
 	"Pod.readinessGates":                {verdict: acts},
-	"Pod.resourceClaims":                {refuses, "there is no dynamic resource allocation", nil},
+	"Pod.resourceClaims":                {refuses, "dynamic resource allocation is not implemented; use a device plugin", nil},
 	"Pod.resources":                     {verdict: acts},
 	"Pod.restartPolicy":                 {verdict: acts},
 	"Pod.runtimeClassName":              {verdict: acts},
 	"Pod.schedulerName":                 {verdict: acts},
 	"Pod.schedulingGates":               {verdict: acts},
-	"Pod.schedulingGroup":               {ignores, "each pod is placed by itself", nil},
+	"Pod.schedulingGroup":               {ignores, "each pod is scheduled individually", nil},
 	"Pod.serviceAccount":                {verdict: acts},
 	"Pod.serviceAccountName":            {verdict: acts},
 	"Pod.setHostnameAsFQDN":             {verdict: acts},
@@ -143,9 +143,9 @@ var rules = map[string]rule{
 	"Pod.securityContext.seLinuxOptions":           {verdict: acts},
 	"Pod.securityContext.seccompProfile":           {verdict: acts},
 	"Pod.securityContext.supplementalGroups":       {verdict: acts},
-	"Pod.securityContext.supplementalGroupsPolicy": {ignores, "groups are merged with the image's", []string{"Merge"}},
+	"Pod.securityContext.supplementalGroupsPolicy": {ignores, "supplemental groups are always merged with those of the image", []string{"Merge"}},
 	"Pod.securityContext.sysctls":                  {verdict: acts},
-	"Pod.securityContext.windowsOptions":           {ignores, "the machines run linux", nil},
+	"Pod.securityContext.windowsOptions":           {ignores, "all nodes run Linux", nil},
 
 	"Pod.containers[].args":                             {verdict: acts},
 	"Pod.containers[].command":                          {verdict: acts},
@@ -167,7 +167,7 @@ var rules = map[string]rule{
 	"Pod.containers[].ports":                            {verdict: acts},
 	"Pod.containers[].readinessProbe":                   {verdict: acts},
 	"Pod.containers[].resizePolicy":                     {verdict: acts},
-	"Pod.containers[].resources.claims":                 {refuses, "there is no dynamic resource allocation", nil},
+	"Pod.containers[].resources.claims":                 {refuses, "dynamic resource allocation is not implemented; use a device plugin", nil},
 	"Pod.containers[].resources.limits":                 {verdict: acts},
 	"Pod.containers[].resources.requests":               {verdict: acts},
 	"Pod.containers[].restartPolicy":                    {verdict: acts},
@@ -192,13 +192,13 @@ var rules = map[string]rule{
 	"Pod.containers[].securityContext.runAsUser":                {verdict: acts},
 	"Pod.containers[].securityContext.seLinuxOptions":           {verdict: acts},
 	"Pod.containers[].securityContext.seccompProfile":           {verdict: acts},
-	"Pod.containers[].securityContext.windowsOptions":           {ignores, "the machines run linux", nil},
+	"Pod.containers[].securityContext.windowsOptions":           {ignores, "all nodes run Linux", nil},
 
 	"Pod.containers[].volumeMounts[].mountPath":         {verdict: acts},
 	"Pod.containers[].volumeMounts[].mountPropagation":  {verdict: acts},
 	"Pod.containers[].volumeMounts[].name":              {verdict: acts},
 	"Pod.containers[].volumeMounts[].readOnly":          {verdict: acts},
-	"Pod.containers[].volumeMounts[].recursiveReadOnly": {refuses, "mounts below it can be written to; say IfPossible", []string{"Disabled", "IfPossible"}},
+	"Pod.containers[].volumeMounts[].recursiveReadOnly": {refuses, "submounts remain writable; use IfPossible", []string{"Disabled", "IfPossible"}},
 	"Pod.containers[].volumeMounts[].subPath":           {verdict: acts},
 	"Pod.containers[].volumeMounts[].subPathExpr":       {verdict: acts},
 
@@ -260,15 +260,15 @@ var specs = func() map[string]reflect.Type {
 // Kubernetes' own controllers act on them.
 var makers = map[string]bool{"CronJob": true, "DaemonSet": true, "Job": true, "StatefulSet": true}
 
-// Unsupported tells which fields of an object Troupe does not act on: those
-// that its client is to be warned of, and those without which it would be
-// wrong, so that it must be refused.
+// Unsupported reports the fields of o that Troupe does not implement: a warning for
+// each field that is ignored, and an error for each field without which the object
+// would misbehave.
 func Unsupported(o Object) (warnings []string, errs field.ErrorList) {
 	visit := func(at *field.Path, r rule) {
 		if r.verdict == refuses {
-			errs = append(errs, field.Forbidden(at, "Troupe does not have this yet: "+r.advice))
+			errs = append(errs, field.Forbidden(at, "not supported by Troupe: "+r.advice))
 		} else {
-			warnings = append(warnings, fmt.Sprintf("%s: Troupe does not act on it yet: %s", at, r.advice))
+			warnings = append(warnings, fmt.Sprintf("%s: ignored by Troupe: %s", at, r.advice))
 		}
 	}
 	if _, custom := o.(*Custom); custom {
@@ -295,7 +295,7 @@ func endpointsApart(e *corev1.Endpoints) (errs field.ErrorList) {
 		look := func(at *field.Path, addresses []corev1.EndpointAddress) {
 			for i, a := range addresses {
 				if strings.Contains(a.IP, ":") {
-					errs = append(errs, field.Forbidden(at.Index(i).Child("ip"), "Troupe does not have this yet: "+onlyIPv4))
+					errs = append(errs, field.Forbidden(at.Index(i).Child("ip"), "not supported by Troupe: "+onlyIPv4))
 				}
 			}
 		}

@@ -17,13 +17,13 @@ func TestEveryFieldOfEverySpecHasARule(t *testing.T) {
 	for name, typ := range specs {
 		planOf(typ, name, func(path string, r *rule) {
 			if kind, _, _ := strings.Cut(path, "."); r == nil && !makers[kind] {
-				t.Errorf("%s: no rule; say in rules whether Troupe acts on it", path)
+				t.Errorf("%s: no entry in rules: add one that states whether Troupe supports the field", path)
 			}
 		})
 	}
 }
 
-var update = flag.Bool("update", false, "write docs/podspec.md anew")
+var update = flag.Bool("update", false, "regenerate docs/podspec.md")
 
 const page = "../docs/podspec.md"
 
@@ -40,20 +40,26 @@ func TestThePageOfThePodSpecIsTheRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(want, string(got)); d != "" {
-		t.Errorf("docs/podspec.md is not what the rules say; write it anew with: make docs\n%s", d)
+		t.Errorf("docs/podspec.md is out of date: run make docs\n%s", d)
 	}
 }
 
 func podspec() string {
 	var b strings.Builder
-	b.WriteString(`# What Troupe does with each field of a pod
+	b.WriteString(`# Supported fields of pods and other objects
 
-Written by ` + "`make docs`" + ` from the rules in ` + "`api/unsupported.go`" + `; a test compares.
+This page lists each spec field of a Pod and of the other kinds that Troupe's own controllers handle.
+` + "`make docs` generates it from `api/unsupported.go`" + `. See also [Differences from Kubernetes](differences.md).
 
-A verdict on a field holds for all below it. *Acted on*: it does what Kubernetes says, or can have no effect of its own.
-*Warned*: the object is accepted, and the client hears that nothing comes of the field. *Refused*: the object would be
-wrong without it, so it is not accepted. Values in brackets are as good as leaving the field out. What stands here of
-` + "`containers`" + ` holds for ` + "`initContainers`" + ` and ` + "`ephemeralContainers`" + `.
+| Status | Meaning |
+|---|---|
+| supported | The field works as in Kubernetes, or has no effect of its own. |
+| ignored | The API accepts the object and warns the client that the field has no effect. |
+| rejected | The API rejects the object, because it would misbehave without the field. |
+
+A field's status also applies to the fields below it. Values in brackets are accepted as if the field were omitted.
+The rows for ` + "`containers` also apply to `initContainers` and `ephemeralContainers`" + `, and the Pod table also applies
+to pod templates.
 `)
 	others := slices.DeleteFunc(slices.Sorted(maps.Keys(specs)), func(name string) bool { return name == "Pod" || makers[name] })
 	for _, name := range append([]string{"Pod"}, others...) {
@@ -69,8 +75,8 @@ wrong without it, so it is not accepted. Values in brackets are as good as leavi
 			}
 			rows[field] = row(field, r)
 		})
-		fmt.Fprintf(&b, "\n## %s\n\n%d acted on, %d warned, %d refused.\n\n", name, count[acts], count[ignores], count[refuses])
-		b.WriteString("| field of its spec | | what happens instead, or what to do |\n|---|---|---|\n")
+		fmt.Fprintf(&b, "\n## %s\n\n%d supported, %d ignored, %d rejected.\n\n", name, count[acts], count[ignores], count[refuses])
+		b.WriteString("| Spec field | Status | Behaviour or alternative |\n|---|---|---|\n")
 		for _, field := range slices.Sorted(maps.Keys(rows)) {
 			b.WriteString(rows[field])
 		}
@@ -83,7 +89,7 @@ func row(path string, r *rule) string {
 	if len(r.unless) > 0 {
 		advice += " [" + strings.Join(r.unless, ", ") + "]"
 	}
-	return strings.ReplaceAll(fmt.Sprintf("| `%s` | %s | %s |\n", path, map[verdict]string{acts: "acted on", ignores: "warned", refuses: "refused"}[r.verdict], advice), "|  |", "| |")
+	return strings.ReplaceAll(fmt.Sprintf("| `%s` | %s | %s |\n", path, map[verdict]string{acts: "supported", ignores: "ignored", refuses: "rejected"}[r.verdict], advice), "|  |", "| |")
 }
 
 func TestEveryRuleIsAboutAField(t *testing.T) {

@@ -68,7 +68,7 @@ func tried(t *testing.T, dir string) (all []verdict) {
 func compare(t *testing.T, heading, name string, all []verdict) {
 	t.Helper()
 	var b strings.Builder
-	b.WriteString("| manifest | | why |\n|---|---|---|\n")
+	b.WriteString("| Manifest | Result | Messages |\n|---|---|---|\n")
 	for _, v := range all {
 		fmt.Fprintf(&b, "| "+name+" | %s | %s |\n", v.file, v.is, strings.ReplaceAll(strings.Join(v.reasons, "<br>"), "*", `\*`))
 	}
@@ -86,7 +86,7 @@ func compare(t *testing.T, heading, name string, all []verdict) {
 		return
 	}
 	if flag.Lookup("update").Value.String() != "true" {
-		t.Errorf("docs/manifests.md does not say what happens; write it anew with: make docs\n%s", cmp.Diff(b.String(), table))
+		t.Errorf("docs/manifests.md is out of date: run make docs\n%s", cmp.Diff(b.String(), table))
 		return
 	}
 	now := before + "\n## " + heading + "\n" + text + "\n" + b.String()

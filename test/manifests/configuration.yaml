@@ -1,5 +1,5 @@
-# Settings and secrets in every form that they are written in, and the two ways
-# into a container: as variables and as files.
+# ConfigMaps and Secrets in every notation, consumed as environment variables and
+# as files.
 apiVersion: v1
 kind: ConfigMap
 metadata:

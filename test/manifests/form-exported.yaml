@@ -1,5 +1,5 @@
-# As "get -o yaml" prints objects: with defaults, a status, and marks of the server
-# that they were taken from.
+# As "get -o yaml" prints objects: with defaults, a status, and metadata set by the
+# server that exported them.
 apiVersion: v1
 kind: List
 metadata:

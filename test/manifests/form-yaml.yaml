@@ -1,5 +1,5 @@
 ---
-# What YAML has besides: anchors, merges, folded text, documents that are empty or
+# Other YAML features: anchors, merges, folded text, documents that are empty or
 # hold a comment only, and one after the end of another.
 ---
 ---

@@ -1,4 +1,4 @@
-# What happens right after a container starts and just before it is told to end.
+# postStart and preStop hooks.
 apiVersion: v1
 kind: Pod
 metadata: {name: curtain}

@@ -1,7 +1,6 @@
-// Package manifests holds manifests as people write them, by subject: what each
-// shows stands at its top, and what becomes of it in docs/manifests.md and in the
-// table of test/e2e. Published examples are tried too, from a folder outside of
-// this repository.
+// Package manifests holds typical Kubernetes manifests for tests, one subject per
+// file. docs/manifests.md lists how the API responds to each, and test/e2e/manifests
+// runs them. Published examples are read from a directory outside this repository.
 package manifests
 
 import (

@@ -1,4 +1,4 @@
-# Names that a pod goes by and names that it knows.
+# A pod's hostname and name resolution.
 apiVersion: v1
 kind: Service
 metadata: {name: cast}

@@ -1,4 +1,4 @@
-# Machines that a pod wants, by labels new and old, and taints that it bears.
+# Node selection by current and deprecated labels, and tolerations.
 apiVersion: v1
 kind: Pod
 metadata: {name: spotlight}
@@ -35,7 +35,7 @@ spec:
   containers:
   - {name: strings, image: nginx, imagePullPolicy: Never}
 ---
-# No machine has what it wants.
+# No node matches this pod.
 apiVersion: v1
 kind: Pod
 metadata: {name: elephant}

@@ -1,5 +1,5 @@
-# Pods that nobody replaces: a server, a shell that talks, one that ends, one that
-# needs two attempts, and containers that work on the same files.
+# Bare pods: a server, a shell that logs, a pod that completes, a pod that needs two
+# attempts, and containers that share files.
 apiVersion: v1
 kind: Pod
 metadata:

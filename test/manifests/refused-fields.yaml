@@ -1,4 +1,4 @@
-# Fields without which an object would be wrong; the refusal says what to use.
+# Unsupported fields that the API rejects, with advice on what to use.
 apiVersion: v1
 kind: Pod
 metadata: {name: props}

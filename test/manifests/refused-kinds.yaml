@@ -1,4 +1,4 @@
-# Kinds that Troupe does not have, and old versions of those that it has.
+# Less common kinds, with an unknown kind, a removed API version and an invalid schedule.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: dressing-room}

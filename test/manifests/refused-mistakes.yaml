@@ -1,4 +1,4 @@
-# What goes wrong in writing, one slip an object.
+# Common mistakes, one per object.
 apiVersion: v1
 kind: Pod
 metadata: {name: misspelt}

@@ -1,4 +1,4 @@
-# Amounts in the spellings that people use, and the class of service that follows
+# Resource quantities in common notations, and the QoS classes that follow
 # from them. The namespace comes first: the pods are in it.
 apiVersion: v1
 kind: Namespace

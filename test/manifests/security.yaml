@@ -1,4 +1,4 @@
-# Who a container runs as, and what it may.
+# Security contexts: users, groups and privileges.
 apiVersion: v1
 kind: Pod
 metadata: {name: guest}

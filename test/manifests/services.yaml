@@ -1,4 +1,4 @@
-# Services of every type before the same two servers, and a visitor that calls at
+# Services of every type in front of the same two servers, and a client that calls
 # each of them by name.
 apiVersion: apps/v1
 kind: Deployment
@@ -64,7 +64,7 @@ spec:
   type: ExternalName
   externalName: tickets.example.com
 ---
-# Without a selector somebody else says who answers.
+# A Service without a selector, with manually managed endpoints.
 apiVersion: v1
 kind: Service
 metadata: {name: tickets-by-mail}

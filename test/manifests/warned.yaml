@@ -1,4 +1,4 @@
-# Accepted, and the client hears what nothing comes of.
+# Objects that the API accepts with a warning.
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata: {name: first-class}
