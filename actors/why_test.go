@@ -50,17 +50,17 @@ func TestWhyAPodWaits(t *testing.T) {
 		says(w, podKey("fine"), "pod fine is ready")
 
 		w.Make(nodetest.Pod("large", asks("64Gi")))
-		says(w, podKey("large"), "pod large is Pending: 1 node lacks memory (needs 64Gi, and the largest has …Gi in all)")
+		says(w, podKey("large"), "pod large is Pending: 1 node lacks memory (needs 64Gi, and the largest node has …Gi in total)")
 
 		w.Make(nodetest.Pod("gated", asks("1Gi"), func(p *corev1.Pod) { p.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: "example.com/quota"}} }))
-		says(w, podKey("gated"), "pod gated is Pending: whoever set its scheduling gates has to remove them (example.com/quota)")
+		says(w, podKey("gated"), "pod gated is Pending: its scheduling gates must be removed first (example.com/quota)")
 
 		w.Make(nodetest.Pod("foreign", asks("1Gi"), func(p *corev1.Pod) { p.Spec.SchedulerName = "other" }))
-		says(w, podKey("foreign"), `pod foreign is Pending: the scheduler "other", which it asks for, has not placed it`)
+		says(w, podKey("foreign"), `pod foreign is Pending: its scheduler "other" has not scheduled it`)
 
 		w.Make(nodetest.Pod("misnamed", func(p *corev1.Pod) { p.Spec.Containers[0].Image = "no/such:1" }))
 		w.Advance(3 * time.Second)
-		says(w, podKey("misnamed"), "pod misnamed is not ready", "  container c cannot get the image no/such:1: …")
+		says(w, podKey("misnamed"), "pod misnamed is not ready", "  container c cannot pull image no/such:1: …")
 
 		w.Make(nodetest.Pod("never", func(p *corev1.Pod) {
 			p.Spec.Containers[0].Image, p.Spec.Containers[0].ImagePullPolicy = "no/such:1", corev1.PullNever
@@ -70,12 +70,12 @@ func TestWhyAPodWaits(t *testing.T) {
 		w.Make(nodetest.Pod("env", func(p *corev1.Pod) {
 			p.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "gone"}}}}
 		}))
-		says(w, podKey("env"), "pod env is not ready", `  container c cannot be made: configmap "gone" not found`)
+		says(w, podKey("env"), "pod env is not ready", `  container c cannot be created: configmap "gone" not found`)
 
 		w.Make(nodetest.Pod("held", nodetest.Finalizer("example.com/hold")))
 		w.DeletePod("held", 0)
 		w.Advance(time.Second)
-		says(w, podKey("held"), "pod held stays: finalizer example.com/hold; whoever set it has to remove it")
+		says(w, podKey("held"), "pod held is blocked from deletion by finalizer example.com/hold, which the responsible controller must remove")
 	})
 }
 
@@ -84,7 +84,7 @@ func TestWhyAnImageIsNotThere(t *testing.T) {
 		w.Runtime.Offer("slow/app:1", fake.Offer{Size: 3 << 20, Takes: time.Minute})
 		w.Make(nodetest.Pod("slow", func(p *corev1.Pod) { p.Spec.Containers[0].Image = "slow/app:1" }))
 		w.Advance(10 * time.Second)
-		says(w, podKey("slow"), "pod slow is not ready", "  container c waits for its image", "    image slow/app:1 is being pulled: …")
+		says(w, podKey("slow"), "pod slow is not ready", "  container c is waiting for its image", "    image slow/app:1 is being pulled: …")
 	})
 }
 
@@ -104,7 +104,7 @@ func TestWhyAContainerDoesNotStay(t *testing.T) {
 		w.Runtime.AddImage("crash:1", fake.Behaviour{Exits: true, ExitAfter: 10 * time.Millisecond, ExitCode: 3, Message: "starting\nno database at db:5432\n"})
 		w.Make(nodetest.Pod("crash", func(p *corev1.Pod) { p.Spec.Containers[0].Image = "crash:1" }))
 		w.Advance(15 * time.Second)
-		says(w, podKey("crash"), "pod crash is not ready", "  container c has ended with exit code 3, 3 times in a row; its last line: no database at db:5432")
+		says(w, podKey("crash"), "pod crash is not ready", "  container c has exited with code 3, 3 times in a row; last output: no database at db:5432")
 	})
 }
 
@@ -141,22 +141,22 @@ func TestWhyARolloutWaits(t *testing.T) {
 		w.Create(service)
 		w.Advance(5 * time.Second)
 		says(w, key, "deployment web is complete: all 2 pods are ready")
-		says(w, api.KeyOf(service), "service web leads to 2 pods: all 2 pods are ready")
+		says(w, api.KeyOf(service), "service web routes to 2 pods: all 2 pods are ready")
 
 		w.Probes.Answer(func(pod.Target, *corev1.Probe) pod.Answer {
 			return pod.Answer{Outcome: pod.Failed, Output: "HTTP probe failed with statuscode: 503"}
 		})
 		controltest.Update(w.World, key, func(d *appsv1.Deployment) { d.Spec.Template.Annotations = map[string]string{"v": "2"} })
 		w.Advance(5 * time.Second)
-		says(w, key, "deployment web is rolling out: 0 of 2 pods with the new template are ready, and 2 with an old one are there",
+		says(w, key, "deployment web is rolling out: 0 of 2 pods with the new template are ready, and 2 with an old template are still present",
 			"  replica set web-… has 1 pod: its pod is not ready",
 			"    pod web-… is not ready",
-			"      container c fails its readiness probe: HTTP probe failed with statuscode: 503")
+			"      container c is failing its readiness probe: HTTP probe failed with statuscode: 503")
 		w.Advance(30 * time.Second)
-		says(w, api.KeyOf(service), "service web has no endpoint that is ready: 3 of 3 pods are not ready",
-			"  pod web-… is not ready", "    container c fails its readiness probe: …",
-			"  pod web-… is not ready", "    container c fails its readiness probe: …",
-			"  pod web-… is not ready", "    container c fails its readiness probe: …")
+		says(w, api.KeyOf(service), "service web has no ready endpoint: 3 of 3 pods are not ready",
+			"  pod web-… is not ready", "    container c is failing its readiness probe: …",
+			"  pod web-… is not ready", "    container c is failing its readiness probe: …",
+			"  pod web-… is not ready", "    container c is failing its readiness probe: …")
 
 		other := service.DeepCopy()
 		other.Name, other.Spec.Selector = "other", map[string]string{"app": "wbe"}
@@ -169,13 +169,13 @@ func TestWhyANamespaceStays(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		key := api.Key{Resource: "namespaces", Name: "shop"}
 		w.Create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}})
-		says(w, key, "namespace shop is there, and takes objects")
+		says(w, key, "namespace shop is active")
 		claim := w.Create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "claim", Finalizers: []string{"example.com/hold"}}})
 		says(w, api.KeyOf(claim), "config map claim waits for nothing")
 		w.Delete(key)
 		w.Advance(time.Second)
-		says(w, key, "namespace shop stays: finalizer example.com/hold on config map claim")
-		says(w, api.KeyOf(claim), "config map claim stays: finalizer example.com/hold; whoever set it has to remove it")
+		says(w, key, "namespace shop is blocked from deletion by finalizer example.com/hold on config map claim")
+		says(w, api.KeyOf(claim), "config map claim is blocked from deletion by finalizer example.com/hold, which the responsible controller must remove")
 	})
 }
 
@@ -184,16 +184,16 @@ func TestWhyAMachineTakesNothing(t *testing.T) {
 		key := api.Key{Resource: "nodes", Name: nodetest.Node}
 		says(w, key, "node n1 is ready")
 		controltest.Update(w.World, key, func(n *corev1.Node) { n.Spec.Unschedulable = true })
-		says(w, key, `node n1 is ready, but gets no new pods: it is cordoned ("troupe uncordon n1" ends that)`)
+		says(w, key, `node n1 is ready, but accepts no new pods: it is cordoned (run "troupe uncordon n1" to undo that)`)
 		w.Make(nodetest.Pod("web", asks("1Gi")))
 		says(w, podKey("web"), "pod web is Pending: 1 node is cordoned")
 		w.Make(nodetest.Pod("bare"))
 		w.Silence(nodetest.Node)
 		w.StopAgent()
 		w.Advance(10 * time.Second) // who is alone listens every five seconds
-		says(w, podKey("bare"), "pod bare is on node n1, of which nothing is heard", "  node n1 is silent: …")
+		says(w, podKey("bare"), "pod bare is on node n1, which is unreachable", "  node n1 is unreachable: …")
 		w.Advance(20 * time.Second)
-		says(w, key, "node n1 is silent, and its pods are given up")
+		says(w, key, "node n1 is unreachable, and its pods are evicted")
 	})
 }
 
@@ -203,6 +203,6 @@ func TestWhyAnActorIsSilent(t *testing.T) {
 		for range 6 {
 			w.Crash(nodetest.Path(p))
 		}
-		says(w, podKey("web"), "pod web is looked after by the actor "+nodetest.Path(p)+", which failed too often and is left alone for a while (made to fail on purpose); \"troupe actors restart "+nodetest.Path(p)+"\" tries it at once")
+		says(w, podKey("web"), "pod web is looked after by the actor "+nodetest.Path(p)+", which failed too often and is left alone for a while (failure injected on request); \"troupe actors restart "+nodetest.Path(p)+"\" tries it at once")
 	})
 }

@@ -81,7 +81,7 @@ func TestAFieldThatNothingComesOfIsWarnedOf(t *testing.T) {
 	s := start(t)
 	body := `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"containers":[{"name":"main","image":"x","securityContext":{"windowsOptions":{"runAsUserName":"u"}}}]}}`
 	resp, text, _ := send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/default/pods", nil, strings.NewReader(body))
-	if got := resp.Header.Get("Warning"); resp.StatusCode != http.StatusCreated || !strings.Contains(got, "spec.containers[0].securityContext.windowsOptions: Troupe does not act on it yet") {
+	if got := resp.Header.Get("Warning"); resp.StatusCode != http.StatusCreated || !strings.Contains(got, "spec.containers[0].securityContext.windowsOptions: ignored by Troupe") {
 		t.Errorf("%d %s, warning %s", resp.StatusCode, text, got)
 	}
 }

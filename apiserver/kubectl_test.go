@@ -139,7 +139,7 @@ func TestKubectl(t *testing.T) {
 		{args: `patch secret s -p {"immutable":true}`, want: "^secret/s patched\n$"},
 		{args: `patch secret s -p {"data":{"a":"eA=="}}`, want: "!data: Forbidden: field is immutable when `immutable` is set"},
 		{args: "create", manifest: "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: d}\ndota: {}\n", want: `!strict decoding error: unknown field "dota"`},
-		{args: "apply", manifest: "apiVersion: v1\nkind: Pod\nmetadata: {name: e}\nspec: {containers: [{name: a, image: b}], volumes: [{name: v, glusterfs: {endpoints: s, path: x}}]}\n", want: `!The Pod "e" is invalid: spec.volumes\[0\].glusterfs: Forbidden: Troupe does not have this yet: use a persistentVolumeClaim`},
+		{args: "apply", manifest: "apiVersion: v1\nkind: Pod\nmetadata: {name: e}\nspec: {containers: [{name: a, image: b}], volumes: [{name: v, glusterfs: {endpoints: s, path: x}}]}\n", want: `!The Pod "e" is invalid: spec.volumes\[0\].glusterfs: Forbidden: not supported by Troupe: use a persistentVolumeClaim`},
 		{args: "apply", manifest: "apiVersion: apps/v1\nkind: PetSet\nmetadata: {name: e}\nspec: {}\n", want: `!no matches for kind "PetSet" in version "apps/v1"`},
 		{args: "apply", manifest: "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: e}\nspec: {}\n", want: `!The Deployment "e" is invalid(.|\n)*spec.selector: Required value`},
 		{args: "create deployment x --image=y", want: "^deployment.apps/x created\n$"},

@@ -160,7 +160,7 @@ func TestPodsAreFilledInAndChecked(t *testing.T) {
 	}
 	unsupported := pod("apart")
 	unsupported.Spec.ResourceClaims = []corev1.PodResourceClaim{{Name: "gpu", ResourceClaimName: new("gpu")}}
-	if _, err := pods.Create(ctx, unsupported, none); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.resourceClaims: Forbidden: Troupe does not have this yet") {
+	if _, err := pods.Create(ctx, unsupported, none); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.resourceClaims: Forbidden: not supported by Troupe") {
 		t.Errorf("a pod with a resource claim: %v", err)
 	}
 	rc := controller("apart")

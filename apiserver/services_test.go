@@ -273,14 +273,14 @@ func TestEndpointsOfIPv6AreRefusedByName(t *testing.T) {
 			Addresses: []corev1.EndpointAddress{{IP: "10.1.2.3"}}, NotReadyAddresses: []corev1.EndpointAddress{{IP: "fd00::1"}}, Ports: []corev1.EndpointPort{{Port: 80}},
 		}},
 	}, none)
-	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "subsets[0].notReadyAddresses[0].ip: Forbidden: Troupe does not have this yet") {
+	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "subsets[0].notReadyAddresses[0].ip: Forbidden: not supported by Troupe") {
 		t.Errorf("Endpoints: %v", err)
 	}
 	_, err = c.DiscoveryV1().EndpointSlices("default").Create(ctx, &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Name: "a"}, AddressType: discoveryv1.AddressTypeIPv6,
 		Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"fd00::1"}}},
 	}, none)
-	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "addressType: Forbidden: Troupe does not have this yet") {
+	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "addressType: Forbidden: not supported by Troupe") {
 		t.Errorf("EndpointSlice: %v", err)
 	}
 }

@@ -263,11 +263,11 @@ func TestRefusals(t *testing.T) {
 			_, err := maps.Create(ctx, m, metav1.CreateOptions{})
 			return err
 		}, nil, "", apierrors.IsRequestEntityTooLargeError},
-		"no namespace": {func() error { _, err := maps.Namespace("").Get(ctx, "a", metav1.GetOptions{}); return err }, sdk.ErrBadRequest, "a ConfigMap lives in a namespace: name it", nil},
+		"no namespace": {func() error { _, err := maps.Namespace("").Get(ctx, "a", metav1.GetOptions{}); return err }, sdk.ErrBadRequest, "ConfigMap is namespaced: specify a namespace", nil},
 		"a namespace too much": {func() error {
 			_, err := sdk.For[*corev1.Node](c).Namespace("x").Get(ctx, "a", metav1.GetOptions{})
 			return err
-		}, sdk.ErrBadRequest, `a Node lives in no namespace, and "x" is named`, nil},
+		}, sdk.ErrBadRequest, `Node is cluster-scoped, but namespace "x" was specified`, nil},
 		"a name that is a path":  {func() error { _, err := maps.Get(ctx, "a/status", metav1.GetOptions{}); return err }, sdk.ErrBadRequest, "may not contain '/'", nil},
 		"a kind that nobody has": {func() error { _, err := sdk.For[*autoscalingv1.Scale](c).List(ctx, metav1.ListOptions{}); return err }, sdk.ErrNotFound, "Troupe does not have", nil},
 		"no sub-resource": {func() error {

@@ -43,7 +43,7 @@ func TestTop(t *testing.T) {
 			{Name: "c", Rates: used(cpu, memory)}, {Name: "side", Rates: used(2, 3)},
 		}}
 	}
-	troupe(t, s.Socket, "", "top", "pods").failed(t, 1, "what the pods use is not known: nothing is measured yet")
+	troupe(t, s.Socket, "", "top", "pods").failed(t, 1, "metrics for pods are unavailable: no measurement has been taken yet")
 	s.Measure(u)
 	for _, c := range []struct {
 		args []string

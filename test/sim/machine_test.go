@@ -177,7 +177,7 @@ func (m *machine) start() {
 	m.startNode(actors.MachineDeps{Feed: feed.FromHub(m.hub(), m.name)})
 }
 
-const onPurpose = "made to fail on purpose"
+const onPurpose = "failure injected on request"
 
 // boot makes room for another agent.
 func (m *machine) boot() {

@@ -365,7 +365,7 @@ func TestAFailureIsAnAnswer(t *testing.T) {
 	run(t, func(k *actortest.Kit, r *fake.Runtime) {
 		r.AddImage("app:1", fake.Behaviour{})
 		r.Inject(fake.Fault{Method: "Image", Err: container.ErrGone})
-		for _, want := range []string{"runtime gone", "present"} {
+		for _, want := range []string{"container runtime unavailable", "present"} {
 			k.TellFrom("asker", find("app:1", ""))
 			expect(t, k, "asker", want)
 		}

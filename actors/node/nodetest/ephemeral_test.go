@@ -177,7 +177,7 @@ func TestEphemeralContainers(t *testing.T) {
 			w.Advance(0)
 			looker(w, "web", at("c"))
 			wantSeen(w, "web", "look#0 CreateContainerError")
-			if got := w.Pod("web").Status.EphemeralContainerStatuses[0].State.Waiting.Message; !strings.Contains(got, `container "c", whose processes it is to see: not running`) {
+			if got := w.Pod("web").Status.EphemeralContainerStatuses[0].State.Waiting.Message; !strings.Contains(got, `target container "c": not running`) {
 				t.Errorf("it says %s", got)
 			}
 			w.Advance(30 * time.Second)

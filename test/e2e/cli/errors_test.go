@@ -62,7 +62,7 @@ func TestWhatIsRefused(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
 	_, said, code := h.TryTroupe("apiVersion: apps/v1\nkind: PetSet\nmetadata: {name: web}\n", "apply", "-f", "-")
-	if code == 0 || !strings.Contains(said, "no kind PetSet in apps/v1") {
+	if code == 0 || !strings.Contains(said, `no matches for kind "PetSet" in version "apps/v1"`) {
 		t.Errorf("a kind that nobody has: code %d: %s", code, said)
 	}
 	_, said, code = h.TryTroupe(e2e.PodManifest("Big_Name", "", nil), "apply", "-f", "-")

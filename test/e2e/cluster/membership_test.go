@@ -277,7 +277,7 @@ func TestAStateIsRestoredAndALostMajorityIsRecoveredFrom(t *testing.T) {
 	first.Troupe("create", "secret", "generic", "password", "--from-literal=word=open")
 	file := filepath.Join(t.TempDir(), "snapshot")
 	second.Troupe("snapshot", "save", file)
-	if _, said, code := second.TryTroupe("", "snapshot", "save", file); code == 0 || !strings.Contains(said, "is there already") {
+	if _, said, code := second.TryTroupe("", "snapshot", "save", file); code == 0 || !strings.Contains(said, "already exists") {
 		t.Errorf("over another snapshot: %d, %s", code, said)
 	}
 	first.Troupe("create", "configmap", "later", "--from-literal=a=1")

@@ -419,7 +419,7 @@ func (c *machines) manyAtOnce() {
 		return nil
 	})
 	c.whole(leader)
-	if out := leader.Troupe("get", "events", "-A"); !strings.Contains(out, "many fell silent at once") {
+	if out := leader.Troupe("get", "events", "-A"); !strings.Contains(out, "many nodes became unreachable at the same time") {
 		t.Errorf("the events do not say why: %s", out)
 	}
 	e2e.CheckUnchanged(t, "many machines were silent", before, e2e.Identities(e2e.WaitReady(t, leader, "web", 5)))

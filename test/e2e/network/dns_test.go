@@ -196,7 +196,7 @@ func TestNames(t *testing.T) {
 	h.Up()
 	lab.Eventually(t, e2e.Timeout, "the log says who keeps the DNS from answering", func() error {
 		log, err := os.ReadFile(filepath.Join(h.Data, "trouped.log"))
-		if err != nil || strings.Contains(string(log), "another program has the port") {
+		if err != nil || strings.Contains(string(log), "another program is listening on this port") {
 			return err
 		}
 		return fmt.Errorf("it does not")

@@ -66,7 +66,7 @@ func TestConfiguration(t *testing.T) {
 
 	configure(append(base, "logLevel: loud", "limits: {reads: 0}")...)
 	hangup()
-	says(file + `:4: logLevel: \"loud\" is none of debug, info, warn, error`)
+	says(file + `:4: logLevel: \"loud\" is not one of debug, info, warn, error`)
 	says(file + `:5: limits.reads: 0 is not between 1 and 100000`)
 
 	e2e.CheckUnchanged(t, "the configuration was reloaded", before, e2e.Identities([]corev1.Pod{*e2e.Pod(t, h, "p")}))

@@ -52,7 +52,7 @@ func TestDevicesAndRuntimes(t *testing.T) {
 		h.Up()
 		lab.Eventually(t, e2e.Timeout, "the plugin registers again", func() error {
 			log, err := os.ReadFile(filepath.Join(h.Data, "trouped.log"))
-			if n := strings.Count(string(log), "a device plugin has registered"); n < 2 {
+			if n := strings.Count(string(log), "device plugin registered"); n < 2 {
 				return fmt.Errorf("%d times, %v", n, err)
 			}
 			return nil

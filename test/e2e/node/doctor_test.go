@@ -54,7 +54,7 @@ func TestDoctor(t *testing.T) {
 
 	// A second one beside it would undo its rules.
 	_, said, code := h.TryTroupe("", "up", "--detach", "--name", "second", "--data-dir", t.TempDir(), "--run-dir", t.TempDir())
-	if code != 1 || !strings.Contains(said, "another agent serves this network") {
+	if code != 1 || !strings.Contains(said, "another agent, with other directories, is running in this network namespace") {
 		t.Errorf("a second agent: exit code %d: %s", code, said)
 	}
 

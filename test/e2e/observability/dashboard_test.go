@@ -61,7 +61,7 @@ func TestTheDashboard(t *testing.T) {
 			return nil
 		})
 	}
-	shows("", "CrashLoopBackOff", "broken", "exit code 3", " GiB of ")
+	shows("", "CrashLoopBackOff", "broken", "exited with code 3", " GiB of ")
 	shows("object?of=nodes/"+h.Name, "Memory in the last", "broken")
 	shows("services", "2 of 2 ready", "/s</td>")
 	broken := h.Namespace + ".broken"

@@ -44,7 +44,7 @@ func TestTheDashboardForecastsWhichNodeRunsOutOfMemory(t *testing.T) {
 			return err
 		}
 		text := regexp.MustCompile(`(<[^>]*>|\s)+`).ReplaceAllString(string(page), " ")
-		if !regexp.MustCompile(`full in about [^;]*; pod leaky in default has taken`).MatchString(text) {
+		if !regexp.MustCompile(`full in about [^;]*; pod leaky in default grew by`).MatchString(text) {
 			return fmt.Errorf("%.2000s", text)
 		}
 		return nil

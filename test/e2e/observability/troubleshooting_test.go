@@ -65,7 +65,7 @@ spec:
 			m1.For(t).Troupe("actors", "restart", "m3:node/resolver")
 		}
 		lab.Eventually(t, e2e.Timeout, "it is seen", func() error {
-			if out := m1.For(t).Troupe("actors", "--hot"); !regexp.MustCompile(`m3:node/resolver .* made to fail on purpose`).MatchString(out) {
+			if out := m1.For(t).Troupe("actors", "--hot"); !regexp.MustCompile(`m3:node/resolver .* failure injected on request`).MatchString(out) {
 				return errors.New(out)
 			}
 			return nil

@@ -82,20 +82,20 @@ func TestWhy(t *testing.T) {
 	t.Parallel()
 	h := e2e.Shared(t)
 	h.TroupeIn(waiting, "apply", "-f", "-")
-	why(t, h, "pod/large", "pod large is Pending: 1 node lacks memory (needs 900Gi, and the largest has ")
-	why(t, h, "pod misnamed", "pod misnamed is not ready", "container c cannot get the image 127.0.0.1:1/no/such:1: ", "next try in")
+	why(t, h, "pod/large", "pod large is Pending: 1 node lacks memory (needs 900Gi, and the largest node has ")
+	why(t, h, "pod misnamed", "pod misnamed is not ready", "container c cannot pull image 127.0.0.1:1/no/such:1: ", "next try in")
 	why(t, h, "pod unset", "pod unset is Pending: config map settings, which it mounts, does not exist", "next try in")
-	why(t, h, "pod crash", "container c has ended with exit code 3", "its last line: no database", "next try in")
+	why(t, h, "pod crash", "container c has exited with code 3", "last output: no database", "next try in")
 	why(t, h, "deployment web", "deployment web is complete: its pod is ready (since ")
 
 	h.Troupe("delete", "namespace", "shop", "--wait=false")
-	why(t, h, "namespace shop", "namespace shop stays: finalizer example.com/hold on config map claim")
+	why(t, h, "namespace shop", "namespace shop is blocked from deletion by finalizer example.com/hold on config map claim")
 
 	h.Troupe("patch", "deployment", "web", "-p", `{"spec":{"template":{"spec":{"containers":[{"name":"c","readinessProbe":{"httpGet":{"port":8081}}}]}}}}`)
-	why(t, h, "deploy/web", "deployment web is rolling out: ", "replica set web-", "pod web-", "container c fails its readiness probe: ")
+	why(t, h, "deploy/web", "deployment web is rolling out: ", "replica set web-", "pod web-", "container c is failing its readiness probe: ")
 	// Each by itself: their order goes by how bad it is, which changes with time.
 	why(t, h, "-A", "pod/large")
-	why(t, h, "-A", "deployment/web", "container c fails its readiness probe")
+	why(t, h, "-A", "deployment/web", "container c is failing its readiness probe")
 	why(t, h, "-A", "namespace/shop")
 }
 
@@ -108,9 +108,9 @@ func TestWhyOfAnotherMachine(t *testing.T) {
 	other.LoadImages("troupe-test")
 	server.TroupeIn(e2e.PodManifest("misnamed", "127.0.0.1:1/no/such:1", nil, "nodeName: "+other.Name), "apply", "-f", "-")
 	server.TroupeIn(e2e.PodManifest("web", "troupe-test", nil, "nodeName: "+other.Name), "apply", "-f", "-")
-	why(t, server, "pod misnamed", "container c cannot get the image")
+	why(t, server, "pod misnamed", "container c cannot pull image")
 	why(t, server, "pod web", "pod web is ready")
 	other.Freeze()
 	t.Cleanup(other.Thaw)
-	why(t, server, "pod web", "pod web is on node "+other.Name+", of which nothing is heard", "node "+other.Name+" is silent")
+	why(t, server, "pod web", "pod web is on node "+other.Name+", which is unreachable", "node "+other.Name+" is unreachable")
 }

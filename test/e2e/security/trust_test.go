@@ -267,7 +267,7 @@ func wrongMachines(t *testing.T, c *trusted) {
 		"a name that another has":          {c.x, []string{"--name", "m2", "--join", token}, []string{`node "m2" is another machine`, "choose another --name", "delete that node first"}},
 		"no Consul there":                  {c.x, []string{"--consul", c.Net.Addr().String() + ":1"}, []string{"Consul", c.Net.Addr().String() + ":1", "start Consul, or correct --consul"}},
 		"an address that is not its own":   {c.x, []string{"--advertise", "203.0.113.7", "--join", token}, []string{"--advertise 203.0.113.7", "no link of this machine has that address"}},
-		"no address of a Consul":           {c.x, []string{"--consul", "nowhere"}, []string{`"nowhere" for "--consul"`, "write HOST:PORT"}},
+		"no address of a Consul":           {c.x, []string{"--consul", "nowhere"}, []string{`"nowhere" for "--consul"`, "use HOST:PORT"}},
 		"a cluster that is there":          {c.x, nil, []string{"cluster lab is there already", "give --join a token", "choose another --cluster"}},
 		"no server of that cluster":        {c.x, []string{"--cluster", "other", "--join", token, "--wait", "3s"}, []string{"no server of cluster other is known to Consul", "is --consul right?"}},
 		"the directory of another cluster": {c.foreign, []string{"--join", token}, []string{"--join", "belongs to the cluster", "troupe down --purge"}},
@@ -320,7 +320,7 @@ func wrongMachines(t *testing.T, c *trusted) {
 	t.Run("two clusters of one name", func(t *testing.T) {
 		for _, h := range []*lab.Host{c.Hosts[0], c.foreign} {
 			lab.Eventually(t, e2e.Timeout, h.Name+" says so", func() error {
-				if text, err := os.ReadFile(filepath.Join(h.Data, "trouped.log")); err != nil || !strings.Contains(string(text), "another cluster of this name is in Consul") || !strings.Contains(string(text), "--cluster") {
+				if text, err := os.ReadFile(filepath.Join(h.Data, "trouped.log")); err != nil || !strings.Contains(string(text), "another cluster with the same name is registered in Consul") || !strings.Contains(string(text), "--cluster") {
 					return fmt.Errorf("it says nothing of it: %w", err)
 				}
 				return nil
@@ -762,7 +762,7 @@ func removedNode(t *testing.T, c *trusted) {
 	c.nothing(t, c.node, c.Hosts[1], s, c.node.Name)
 	lab.Eventually(t, e2e.Timeout, "the machine says that it was removed", func() error {
 		text, err := os.ReadFile(filepath.Join(c.node.Data, "trouped.log"))
-		if err == nil && !strings.Contains(string(text), "this machine was removed from its cluster") {
+		if err == nil && !strings.Contains(string(text), "this node was removed from its cluster") {
 			err = errors.New("it says nothing")
 		}
 		return err

@@ -209,7 +209,7 @@ func (s stores) backedUp(dir string) {
 	s.refuses("troupe volume repository default", "volume", "backup", name)
 	s.refuses("s3:https://HOST/BUCKET", "volume", "repository", "default", "s3://bucket")
 	words := strings.Fields(s.Troupe("volume", "repository", "default", dir))
-	s.refuses("has no backup of claim default/"+name, "volume", "restore", name)
+	s.refuses("has no backup of PVC default/"+name, "volume", "restore", name)
 	s.t.Log(s.Troupe("volume", "backup", name))
 	s.finds("spoilt", pod, "test ! -e /data/hooks && touch /data/busy && echo spoilt | tee /data/name")
 	s.refuses("troupe.sh/before-backup in container c", "volume", "backup", name)
@@ -235,7 +235,7 @@ func (s stores) backedUp(dir string) {
 
 	s.refuses("troupe.sh/backup-schedule", "annotate", "pvc", name, "troupe.sh/backup-schedule=nightly")
 	s.Troupe("annotate", "pvc", name, "troupe.sh/backup-schedule=@every 2s", "troupe.sh/backup-to=nowhere")
-	s.says(`cannot be backed up: there is no repository "nowhere"`, "why")
+	s.says(`cannot be backed up: backup repository "nowhere" does not exist`, "why")
 	s.is(name, "BackupFailed")
 	s.Troupe("annotate", "pvc", name, "troupe.sh/backup-to-")
 	s.says("schedule", "volume", "backups", name)
@@ -245,7 +245,7 @@ func (s stores) backedUp(dir string) {
 func (s stores) undeleted() {
 	const name = "data-keeper-2"
 	s.Troupe("delete", "pvc", name, "--wait=false")
-	s.says("until pod keeper-2 is deleted", "why", "pvc", name)
+	s.says("while pod keeper-2 uses it", "why", "pvc", name)
 	s.apply(keepers(2))
 	if v := s.is(name, "Deleted"); time.Until(v.KeptUntil).Round(24*time.Hour) != 7*24*time.Hour {
 		s.t.Errorf("it is kept until %s", v.KeptUntil)
@@ -268,6 +268,6 @@ func (s stores) unprovided() {
 	s.says("spec.volumeMode", "why", "pvc", "raw")
 	s.says(`no StorageClass "gp3"`, "why", "pvc", "classless")
 	s.refuses("troupe why pvc raw", "volume", "backup", "raw")
-	s.refuses(`there is no node "elsewhere"`, "volume", "move", "data-keeper-0", "--to", "elsewhere")
+	s.refuses(`node "elsewhere" does not exist`, "volume", "move", "data-keeper-0", "--to", "elsewhere")
 	s.Troupe("delete", "pod/huge", "pvc/huge")
 }

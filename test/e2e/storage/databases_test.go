@@ -145,8 +145,8 @@ func (d databases) restored() {
 func (d databases) unplugged() {
 	m2 := d.cluster.Hosts[1]
 	m2.Unplug()
-	d.says("the last backup lacks what was written after", "why", "pod", "postgres-0")
-	d.refuses("no warm copy", "volume", "failover", "data-postgres-0")
+	d.says("the last backup lacks data written after", "why", "pod", "postgres-0")
+	d.refuses("no standby copy", "volume", "failover", "data-postgres-0")
 	m2.Up()
 	d.whole()
 }
@@ -167,8 +167,8 @@ func (d databases) lost() {
 	if _, runs := e2e.Tasks(m2)[old]; runs {
 		d.t.Error("Redis is placed anew, and still runs on the machine that is lost")
 	}
-	d.says("the copy on node m3 lacks what was written after", "why", "pod", "postgres-0")
-	d.refuses("its pods may still run", "volume", "failover", "data-postgres-0")
+	d.says("the copy on node m3 lacks data written after", "why", "pod", "postgres-0")
+	d.refuses("its pods may still be running", "volume", "failover", "data-postgres-0")
 	m2.Unplug()
 	d.Troupe("taint", "nodes", "m2", "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
 	d.t.Log(d.Troupe("volume", "failover", "data-postgres-0"))

@@ -86,7 +86,7 @@ func TestOthersStorage(t *testing.T) {
 	s.finds("kept", "local", "echo kept >/data/new/file && echo kept")
 	s.finds("kept", "path", "! touch /data/file && cat /data/file")
 	s.finds("blocks.", "block", "test -b /data && head -1 /data")
-	s.refuses("no volume of Troupe's own", "volume", "backup", "local")
+	s.refuses("no Troupe-managed volume", "volume", "backup", "local")
 
 	s.says("m2", "get", "nodes", "-l", "folders.troupe.test/shelf=top")
 	s.apply(volumeOf("csi", "Filesystem", "csi: {driver: folders.troupe.test, volumeHandle: one, nodePublishSecretRef: {namespace: kube-system, name: shelf}}"),

@@ -98,7 +98,7 @@ func TestKubernetesOwnControllers(t *testing.T) {
 		if out := h.Troupe("logs", "-l", "job-name=build"); strings.Count(out, "plank") != 3 || !strings.Contains(out, "plank 2") {
 			t.Errorf("its pods say:\n%s", out)
 		}
-		if out := h.Troupe("why", "job/build"); !strings.Contains(out, "has done its work") {
+		if out := h.Troupe("why", "job/build"); !strings.Contains(out, "has completed") {
 			t.Errorf("why: %s", out)
 		}
 		if out := h.Troupe("history", "job/build"); !strings.Contains(out, "job-controller") {
