@@ -1,6 +1,9 @@
 package agent
 
 import (
+	"context"
+	"time"
+
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/between/gate"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
@@ -14,6 +17,7 @@ import (
 // own, which begins when the one before has ended.
 type terms struct {
 	deps     actors.ControlDeps
+	epoch    journal.Epoch        // of tree
 	next     []journal.Leadership // that have no tree yet, in order
 	tree     *supervise.Running   // the latest; nil once nothing of it is left
 	stopping bool                 // tree
@@ -85,7 +89,26 @@ func (a *Agent) begin(epoch journal.Epoch) {
 		a.Fell("control", err)
 		return
 	}
-	a.terms.tree = tree
+	a.terms.tree, a.terms.epoch = tree, epoch
+}
+
+// AwaitControl waits until this node's control tree accepts writes in the replica's incarnation.
+// A restore starts a new incarnation, and the tree restarts shortly afterwards.
+func (a *Agent) AwaitControl(ctx context.Context) error {
+	const interval = 10 * time.Millisecond
+	for {
+		a.mu.Lock()
+		ready := a.Leads() && a.terms.epoch.Incarnation == a.Replica().Snapshot().Incarnation()
+		a.mu.Unlock()
+		if ready {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(interval):
+		}
+	}
 }
 
 // wait returns when turn can go on.

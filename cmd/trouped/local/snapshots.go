@@ -25,7 +25,7 @@ func (p *process) members() members.Deps {
 	}
 }
 
-// restore puts a saved state in the place of what there is.
+// restore replaces the cluster state with a snapshot, and returns when writes are accepted again.
 func (p *process) restore(ctx context.Context, r io.Reader, keys []byte) (objects int, err error) {
 	here := restore.Here{Services: p.settings.Services.Prefix, Own: p.sealer}
 	if len(keys) > 0 {
@@ -34,5 +34,13 @@ func (p *process) restore(ctx context.Context, r io.Reader, keys []byte) (object
 		}
 	}
 	saved, err := p.raft.Restore(ctx, r, here.Amend)
-	return saved.Objects, err
+	if err != nil {
+		return 0, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, majorityWait)
+	defer cancel()
+	if err := p.agent.AwaitControl(ctx); err != nil { // the restore itself has succeeded
+		p.log.Warn("this server does not accept writes yet after the restore", "error", err)
+	}
+	return saved.Objects, nil
 }
