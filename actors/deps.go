@@ -98,7 +98,7 @@ type ControlDeps struct {
 	Admit    reconcile.Admit         // what users' rules say of pods that actors make; nil: there are none
 	Guests   []guests.Guest          // Kubernetes' own controllers that run here
 	CA       func() []byte           // by which clients know the API, in PEM; nil: there is none
-	Signer   *pki.CA                 // which certifies users; nil: there is none
+	Signer   func() *pki.Authority   // issues users' certificates; nil: there is no CA
 	Disks    persistentvolumes.Disks // of the machines; nil: there are none
 	// StateBackups go to the repositories of the volumes, and need Disks.
 	StateBackups persistentvolumes.StateBackups

@@ -203,6 +203,6 @@ func TestWhyAnActorIsSilent(t *testing.T) {
 		for range 6 {
 			w.Crash(nodetest.Path(p))
 		}
-		says(w, podKey("web"), "pod web is looked after by the actor "+nodetest.Path(p)+", which failed too often and is left alone for a while (failure injected on request); \"troupe actors restart "+nodetest.Path(p)+"\" tries it at once")
+		says(w, podKey("web"), "pod web is managed by the actor "+nodetest.Path(p)+", which failed too often and is backing off (failure injected on request); \"troupe actors restart "+nodetest.Path(p)+"\" retries immediately")
 	})
 }

@@ -1,7 +1,5 @@
-// Package agent assembles an agent: three trees of actors, each of which runs when
-// it should, and the API server over them. All that it touches is behind a port, so
-// that the agent of a real machine and those of simulations and tests are wired by
-// the same lines.
+// Package agent assembles an agent: three supervision trees and the API server. Everything
+// external is behind an interface, so real hosts, tests and the simulation share this wiring.
 //
 //	a := agent.New(agent.Config{…})
 //	a.Lead(actors.ControlDeps{…})         // the control tree, whenever this machine leads
@@ -207,7 +205,7 @@ func (a *Agent) Verify(ctx context.Context) error {
 
 func (a *Agent) readIndex(ctx context.Context) (uint64, error) {
 	if a.Journal == nil {
-		return 0, errors.New("this machine is no server")
+		return 0, errors.New("this node is not a server")
 	}
 	return a.Journal.ReadIndex(ctx)
 }

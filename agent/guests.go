@@ -42,7 +42,7 @@ func (a *Agent) during(life context.Context, term string) http.Handler {
 		case <-ctx.Done():
 		}
 		if life.Err() != nil || ctx.Err() != nil {
-			http.Error(w, "whoever asks this has ended", http.StatusServiceUnavailable)
+			http.Error(w, "the controller that sent this request has stopped", http.StatusServiceUnavailable)
 			return
 		}
 		a.api.REST.Handles().ServeHTTP(w, r.WithContext(ctx))

@@ -13,9 +13,9 @@ func actorDesc(name, help string, more ...string) *prometheus.Desc {
 }
 
 var (
-	actorsDesc   = actorDesc("s", "Actors, by how they fare.", "state")
-	mailboxDesc  = actorDesc("_mailbox_messages", "Messages that wait for actors of the kind.")
-	oldestDesc   = actorDesc("_oldest_message_seconds", "How long the first of them has waited.")
+	actorsDesc   = actorDesc("s", "Number of actors, by state.", "state")
+	mailboxDesc  = actorDesc("_mailbox_messages", "Messages waiting in the mailboxes of actors of this kind.")
+	oldestDesc   = actorDesc("_oldest_message_seconds", "Age of the oldest message waiting for an actor of this kind.")
 	failuresDesc = actorDesc("_failures_total", "Failures of actors of the kind.")
 	restartsDesc = actorDesc("_restarts_total", "Restarts of actors of the kind.")
 	waitingDesc  = actorDesc("_waiting_seconds", "How long messages waited in the mailbox.")

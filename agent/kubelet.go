@@ -16,8 +16,8 @@ type kubelet struct {
 }
 
 var (
-	runningPodsDesc       = prometheus.NewDesc("kubelet_running_pods", "Pods that run on this machine.", nil, nil)
-	runningContainersDesc = prometheus.NewDesc("kubelet_running_containers", "Containers of this machine's pods, by state.", []string{"container_state"}, nil)
+	runningPodsDesc       = prometheus.NewDesc("kubelet_running_pods", "Pods running on this node.", nil, nil)
+	runningContainersDesc = prometheus.NewDesc("kubelet_running_containers", "Containers of this node's pods, by state.", []string{"container_state"}, nil)
 )
 
 // Describe implements [prometheus.Collector].

@@ -37,11 +37,11 @@ func TestWhatDashboardsAskOfAKubelet(t *testing.T) {
 	}
 	hub.Publish(next)
 	const want = `
-		# HELP kubelet_running_containers Containers of this machine's pods, by state.
+		# HELP kubelet_running_containers Containers of this node's pods, by state.
 		# TYPE kubelet_running_containers gauge
 		kubelet_running_containers{container_state="exited"} 2
 		kubelet_running_containers{container_state="running"} 1
-		# HELP kubelet_running_pods Pods that run on this machine.
+		# HELP kubelet_running_pods Pods running on this node.
 		# TYPE kubelet_running_pods gauge
 		kubelet_running_pods 1
 	`

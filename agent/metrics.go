@@ -18,7 +18,7 @@ func (a *Agent) metrics(own agentapi.Deps, served version.Info) map[string]http.
 	a.Metrics.MustRegister(
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), replica(a.Replica), health(a.Running), kubelet{a.Replica, a.Node},
 		fact("troupe_build_info", "The agent's version.", prometheus.Labels{"version": own.Version.GetTroupe(), "goversion": own.Version.GetGo()}),
-		fact("kubelet_node_name", "The name of this machine's Node.", prometheus.Labels{"node": a.Node}),
+		fact("kubelet_node_name", "The name of this node.", prometheus.Labels{"node": a.Node}),
 		fact("kubernetes_build_info", "The version of Kubernetes' API.", prometheus.Labels{"major": served.Major, "minor": served.Minor, "git_version": served.GitVersion}),
 	)
 	return scrape.New(scrape.Config{
@@ -35,8 +35,8 @@ func fact(name, help string, labels prometheus.Labels) prometheus.Collector {
 type replica func() *journal.Hub
 
 var (
-	changesDesc = prometheus.NewDesc("troupe_replica_changes", "The number of the last change that this machine's replica shows.", nil, nil)
-	objectsDesc = prometheus.NewDesc("apiserver_resource_objects", "Objects in this machine's replica.", []string{"group", "resource"}, nil)
+	changesDesc = prometheus.NewDesc("troupe_replica_changes", "Sequence number of the last change in this node's replica.", nil, nil)
+	objectsDesc = prometheus.NewDesc("apiserver_resource_objects", "Objects in this node's replica.", []string{"group", "resource"}, nil)
 )
 
 // Describe implements [prometheus.Collector].

@@ -42,18 +42,18 @@ func (a *Agent) Why(ctx context.Context, path string, about api.Key) (*messages.
 		}
 		s, _ := a.status(path)
 		if s.Handling != "" {
-			r := why.Silent("is looked after by the actor %s, which does not answer: it handles %s, with %s waiting", path, s.Handling, why.Count(s.Mailbox, "message"))
+			r := why.Silent("is managed by the actor %s, which does not respond: it is handling %s, with %s waiting", path, s.Handling, why.Count(s.Mailbox, "message"))
 			return why.Since(r, time.Now().Add(-s.HandlingFor), time.Time{}), nil
 		}
-		return why.Silent("is looked after by the actor %s, which does not answer, with %s waiting", path, why.Count(s.Mailbox, "message")), nil
+		return why.Silent("is managed by the actor %s, which does not respond, with %s waiting", path, why.Count(s.Mailbox, "message")), nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, supervise.ErrUnknown) // it has ended meanwhile
 	}
 	told := answer.(why.Told)
 	if told.Err != nil {
-		a.Log.Error("an actor was asked what it waits for", slog.String("actor", path), slog.Any("error", told.Err))
-		return why.Silent("is looked after by the actor %s, which met a bug of its own; the agent's log has the details", path), nil
+		a.Log.Error("an actor failed to report what it is waiting for", slog.String("actor", path), slog.Any("error", told.Err))
+		return why.Silent("is managed by the actor %s, which hit an internal error; see the agent's log", path), nil
 	}
 	return told.Reason, nil
 }
@@ -87,7 +87,7 @@ func (a *Agent) WhyObject(ctx context.Context, key api.Key, besides ...*Agent) *
 				return beside{reasons.New(b.reasons(nil))}, nil
 			}
 		}
-		return nil, fmt.Errorf("there is no agent of node %s", node)
+		return nil, fmt.Errorf("node %s has no agent", node)
 	}
 	return d.Why(ctx, key)
 }
@@ -133,11 +133,11 @@ func (a *Agent) halted(path string) (*messages.Reason, error) {
 		case !ok || s.State == supervise.Active:
 			continue
 		case !s.RetryAt.IsZero():
-			r := why.Stuck("is looked after by the actor %s, which failed too often and is left alone for a while (%s); \"troupe actors restart %s\" tries it at once",
+			r := why.Stuck("is managed by the actor %s, which failed too often and is backing off (%s); \"troupe actors restart %s\" retries immediately",
 				at, s.LastFailure, at)
 			return why.Since(r, s.LastFailureAt, s.RetryAt), nil
 		}
-		return why.Since(why.Waiting("is looked after by the actor %s, which is %s", at, strings.ToLower(string(s.State))), s.LastFailureAt, time.Time{}), nil
+		return why.Since(why.Waiting("is managed by the actor %s, which is %s", at, strings.ToLower(string(s.State))), s.LastFailureAt, time.Time{}), nil
 	}
 	if !there {
 		return nil, fmt.Errorf("%s: %w", path, supervise.ErrUnknown)

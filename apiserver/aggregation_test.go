@@ -3,6 +3,7 @@ package apiserver_test
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,6 +38,7 @@ import (
 	"k8s.io/kube-aggregator/pkg/client/clientset_generated/clientset"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
 var flunders = schema.GroupVersionResource{Group: "wardle.example.com", Version: "v1alpha1", Resource: "flunders"}
@@ -48,6 +51,8 @@ type extension struct {
 	port int32
 	ca   []byte // by which it is known as flunders.default.svc
 	http *httptest.Server
+
+	client atomic.Pointer[x509.Certificate] // of the last authenticated request
 }
 
 func extend(t *testing.T, s *apiservertest.Server) *extension {
@@ -120,6 +125,7 @@ func (e *extension) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprint("who asks: ", err), http.StatusUnauthorized)
 		return
 	}
+	e.client.Store(r.TLS.PeerCertificates[0])
 	answer := func(v any) {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(v)
@@ -312,4 +318,26 @@ func TestEachVersionHasItsAPIService(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestTheFrontProxyFollowsACARotation(t *testing.T) {
+	s := apiservertest.StartControl(t, nil)
+	e := extend(t, s)
+	registry := must[*clientset.Clientset](t)(clientset.NewForConfig(s.Config())).ApiregistrationV1().APIServices()
+	must[*apiregistrationv1.APIService](t)(registry.Create(t.Context(), e.register(flunders.GroupVersion()), none))
+	client := must[*dynamic.DynamicClient](t)(dynamic.NewForConfig(s.Config())).Resource(flunders).Namespace("default")
+	listsWith := func(ca *pki.CA) {
+		t.Helper()
+		want := must[[]*x509.Certificate](t)(cert.ParseCertsPEM(must[[]byte](t)(ca.FrontProxy())))[0]
+		eventually(t, "a list through the front proxy", func() error {
+			if _, err := client.List(t.Context(), metav1.ListOptions{}); err != nil {
+				return err
+			}
+			return e.client.Load().CheckSignatureFrom(want)
+		})
+	}
+	listsWith(s.CA)
+	next := must[*pki.CA](t)(pki.NewCA("next", time.Now()))
+	s.ReplaceCA(next)
+	listsWith(next)
 }

@@ -1,6 +1,5 @@
-// Package apiserver speaks Kubernetes' REST API to clients: discovery, every verb
-// on the kinds that Troupe has, tables, patches, watches, and the streams of a
-// pod. The REST handlers are Kubernetes' own, over package store.
+// Package apiserver serves Kubernetes' REST API: discovery, all verbs on the supported kinds,
+// tables, patches, watches and pod streams. The handlers are Kubernetes' own, over cluster/storage.
 package apiserver
 
 import (
@@ -8,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -113,7 +111,7 @@ type Server struct {
 	aggregator *aggregation.Server // of other API servers
 	limiter    limiter
 	open       atomic.Bool // metrics are for everybody
-	may        *rights.Judge
+	authorizer *rights.Judge
 	tokens     authenticator.Request // nil: there is nobody to check them
 	oidc       oidc.Authenticator
 	admission  admission
@@ -130,7 +128,7 @@ func New(c Config) (*Server, error) {
 		equivalent: runtime.NewEquivalentResourceRegistry(),
 		requests:   newRequests(),
 	}
-	g.may = g.judge()
+	g.authorizer = g.newAuthorizer()
 	g.container.Router(&router{})
 	g.container.DoNotRecover(true) // our own filter does
 	g.container.ServiceErrorHandler(func(e restful.ServiceError, req *restful.Request, resp *restful.Response) {
@@ -199,8 +197,8 @@ var longRunning = genericfilters.BasicLongRunningRequestCheck(
 
 // filtered puts around h what every request passes, the outermost last.
 func (s *Server) filtered(h http.Handler) http.Handler {
-	if s.may == nil {
-		s.may = s.judge()
+	if s.authorizer == nil {
+		s.authorizer = s.newAuthorizer()
 	}
 	h = withVerbatim(h)
 	h = withBatches(h)
@@ -210,11 +208,11 @@ func (s *Server) filtered(h http.Handler) http.Handler {
 	h = s.withTrace(h)
 	h = withClient(h)
 	h = s.withPast(h)
-	h = s.allowed(h)
+	h = s.withAuthorization(h)
 	h = s.withLimit(h)
 	h = s.impersonated(h)
 	h = s.audited(h)
-	h = s.identified(h)
+	h = s.withAuthentication(h)
 	h = filters.WithWarningRecorder(h)
 	h = withTimeout(h)
 	h = withPatience(h)
@@ -234,9 +232,9 @@ func (s *Server) Handler(grpc http.Handler) http.Handler {
 	if grpc == nil {
 		return s.handler
 	}
-	calls := s.called(s.identified(s.audited(answered(s.withCallLimit(brief(grpc))))))
+	calls := s.called(s.withAuthentication(s.audited(answered(s.withCallLimit(brief(grpc))))))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+		if isCall(r) {
 			calls.ServeHTTP(newPatient(w, takeTimeout), r)
 			return
 		}

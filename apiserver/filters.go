@@ -6,10 +6,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"runtime/debug"
+	"strconv"
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -63,11 +66,11 @@ func (s *Server) withPast(h http.Handler) http.Handler {
 		at, err := time.Parse(time.RFC3339, text)
 		switch {
 		case err != nil:
-			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s: %q is no time: write 2006-01-02T15:04:05Z", pastHeader, text)).Status())
+			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s: %q is not a valid time: use the format 2006-01-02T15:04:05Z", pastHeader, text)).Status())
 		case at.After(time.Now()):
-			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s: %s is yet to come", pastHeader, text)).Status())
+			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s: %s is in the future", pastHeader, text)).Status())
 		case info.Verb != "get" && info.Verb != "list" || info.Subresource != "" || !stored(info):
-			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s %s: the past has objects alone, to be got and listed", info.Verb, r.URL.Path)).Status())
+			writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("%s %s: past states support only get and list of stored objects", info.Verb, r.URL.Path)).Status())
 		case s.Everything(r.Context()) != nil:
 			writeStatus(w, s.Everything(r.Context()).Status())
 		default:
@@ -95,7 +98,7 @@ func withTimeout(h http.Handler) http.Handler {
 		if text := r.URL.Query().Get("timeout"); text != "" {
 			asked, err := time.ParseDuration(text)
 			if err != nil {
-				writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("invalid timeout specified in the request URL: timeout %q is no duration: write 30s or 1m", text)).Status())
+				writeStatus(w, apierrors.NewBadRequest(fmt.Sprintf("invalid timeout specified in the request URL: timeout %q is not a duration such as 30s or 1m", text)).Status())
 				return
 			}
 			if asked > 0 { // 0 is none, and none is ours
@@ -132,6 +135,19 @@ func brief(h http.Handler) http.Handler {
 	})
 }
 
+// isCall reports whether r is a gRPC call.
+func isCall(r *http.Request) bool {
+	return r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
+}
+
+// refuseCall ends a gRPC call before it reaches the gRPC server.
+func refuseCall(w http.ResponseWriter, httpStatus int, code codes.Code, err error) {
+	w.Header().Set("Content-Type", "application/grpc")
+	w.Header().Set("Grpc-Status", strconv.Itoa(int(code)))
+	w.Header().Set("Grpc-Message", url.PathEscape(err.Error()))
+	w.WriteHeader(httpStatus)
+}
+
 // isObjectsCall reports whether r calls the gRPC service that forwards to the REST handlers.
 func isObjectsCall(r *http.Request) bool {
 	return strings.HasPrefix(r.URL.Path, "/"+messages.Objects_ServiceDesc.ServiceName+"/")
@@ -158,7 +174,7 @@ func (s *Server) withRecovery(h http.Handler) http.Handler {
 				if answer.has {
 					panic(http.ErrAbortHandler)
 				}
-				writeStatus(w, apierrors.NewInternalError(fmt.Errorf("%s %s hit a bug in the agent; its log says where", r.Method, r.URL.Path)).Status())
+				writeStatus(w, apierrors.NewInternalError(fmt.Errorf("%s %s hit a bug in the agent; see the agent's log", r.Method, r.URL.Path)).Status())
 			}
 		}()
 		h.ServeHTTP(responsewriter.WrapForHTTP1Or2(answer), r)
@@ -208,13 +224,13 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, code int) {
 	switch {
 	case code == http.StatusMethodNotAllowed:
 		status.Reason = metav1.StatusReasonMethodNotAllowed
-		status.Message = fmt.Sprintf("%s is not possible on %s", r.Method, r.URL.Path)
+		status.Message = fmt.Sprintf("%s is not supported on %s", r.Method, r.URL.Path)
 	case code == http.StatusUnsupportedMediaType:
 		status.Reason = metav1.StatusReasonUnsupportedMediaType
-		status.Message = fmt.Sprintf("a %s does not take a body of the type %q; %s", r.Method, r.Header.Get("Content-Type"), taken(r.Method))
+		status.Message = fmt.Sprintf("%s does not accept the content type %q; %s", r.Method, r.Header.Get("Content-Type"), taken(r.Method))
 	case code == http.StatusNotAcceptable:
 		status.Reason = metav1.StatusReasonNotAcceptable
-		status.Message = fmt.Sprintf("%s is not answered as %q; say Accept: %s", r.URL.Path, r.Header.Get("Accept"), strings.Join(mediaTypes, " or "))
+		status.Message = fmt.Sprintf("%s is not available as %q; set Accept: %s", r.URL.Path, r.Header.Get("Accept"), strings.Join(mediaTypes, " or "))
 	case code != http.StatusNotFound:
 		status.Reason = metav1.StatusReasonUnknown
 		status.Message = http.StatusText(code)
@@ -243,11 +259,11 @@ func taken(method string) string {
 	if method == http.MethodPatch {
 		types = []string{string(apitypes.JSONPatchType), string(apitypes.MergePatchType), string(apitypes.StrategicMergePatchType), string(apitypes.ApplyYAMLPatchType)}
 	}
-	return "it takes " + strings.Join(types, ", ")
+	return "supported types: " + strings.Join(types, ", ")
 }
 
 // listed is the next step of who asked for a kind that there is not.
-const listed = `"troupe api-resources" lists what it has`
+const listed = `"troupe api-resources" lists the supported resources`
 
 func writeStatus(w http.ResponseWriter, s metav1.Status) {
 	s.Kind, s.APIVersion = "Status", "v1"

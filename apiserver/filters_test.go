@@ -75,7 +75,7 @@ func TestABugStaysInItsRequest(t *testing.T) {
 	g := &Server{requests: newRequests(), config: Config{Log: slog.New(slog.NewTextHandler(io.Discard, nil))}}
 	h := g.filtered(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("a bug") }))
 	code, body, _ := ask(h, "/api/v1/pods")
-	if code != http.StatusInternalServerError || !strings.Contains(body, "GET /api/v1/pods hit a bug in the agent; its log says where") || strings.Contains(body, "a bug\"") {
+	if code != http.StatusInternalServerError || !strings.Contains(body, "GET /api/v1/pods hit a bug in the agent; see the agent's log") || strings.Contains(body, "a bug\"") {
 		t.Errorf("%d %s", code, body)
 	}
 }

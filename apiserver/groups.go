@@ -33,15 +33,15 @@ func (s *Server) install() error {
 	if err != nil {
 		return err
 	}
-	around := storage.Around{Authorizer: s.may, Client: client}
+	around := storage.Around{Authorizer: s.authorizer, Client: client}
 	if tokens := s.config.Tokens; tokens != nil {
 		around.Tokens, around.Audiences = tokens, tokens.Audiences()
 		if s.tokens, err = tokens.Authenticator(s.config.Store.Known, s.config.Store.Get, client.CoreV1(), &s.oidc); err != nil {
 			return err
 		}
 	}
-	s.admission = admission{store: s.config.Store, log: s.config.Log, authorizer: s.may, audiences: s.audiences(), externalIPs: s.config.ExternalIPs}
-	s.admission.rules = rules.New(rules.Config{Hub: s.config.Store.Hub(), API: own, Authorizer: s.may, Done: s.config.Done, BuiltIn: s.admission.own})
+	s.admission = admission{store: s.config.Store, log: s.config.Log, authorizer: s.authorizer, audiences: s.audiences(), externalIPs: s.config.ExternalIPs}
+	s.admission.rules = rules.New(rules.Config{Hub: s.config.Store.Hub(), API: own, Authorizer: s.authorizer, Done: s.config.Done, BuiltIn: s.admission.own})
 	storages, err := s.config.Store.Storages(around)
 	if err != nil {
 		return err
@@ -73,11 +73,11 @@ func (s *Server) install() error {
 	d.install(s.container)
 	unknown := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.refuse(w, r, http.StatusNotFound) })
 	s.custom = customresources.New(customresources.Config{
-		Hub: s.config.Store.Hub(), Storage: s.config.Store.Options(), Client: own, Admit: s.admission, Authorizer: s.may, MaxBody: maxBody,
+		Hub: s.config.Store.Hub(), Storage: s.config.Store.Options(), Client: own, Admit: s.admission, Authorizer: s.authorizer, MaxBody: maxBody,
 		Discovery: d.others(), Unknown: unknown, Log: s.config.Log,
 	})
 	s.aggregator = aggregation.New(aggregation.Config{
-		Hub: s.config.Store.Hub(), Storage: s.config.Store.Options(), Client: own, Authorizer: s.may,
+		Hub: s.config.Store.Hub(), Storage: s.config.Store.Options(), Client: own, Authorizer: s.authorizer,
 		Discovery: d.others(), Unknown: unknown, Identity: s.config.FrontProxy, Log: s.config.Log,
 	})
 	return nil
@@ -139,7 +139,7 @@ func (s *Server) installVersion(gv schema.GroupVersion, storages map[string]rest
 		Namer:                       runtime.Namer(meta.NewAccessor()),
 		TypeConverter:               structure,
 		EquivalentResourceRegistry:  s.equivalent,
-		Authorizer:                  s.may,
+		Authorizer:                  s.authorizer,
 		Admit:                       s.admission,
 		MinRequestTimeout:           watchAtLeast,
 		MaxRequestBodyBytes:         maxBody,

@@ -351,7 +351,7 @@ func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
 		{http.MethodGet, "services/two:more/proxy/x", "GET http://10.96.0.22:81/x\n"},
 		{http.MethodGet, "services/http:two:80/proxy/x", "GET http://10.96.0.22:80/x\n"},
 		{http.MethodGet, "services/two/proxy/", `service two has no port`},
-		{http.MethodGet, "services/none/proxy/", "service none has no address of its own, and no pod that is ready"},
+		{http.MethodGet, "services/none/proxy/", "service none has no cluster IP and no ready pod"},
 		{http.MethodGet, "services/pods:web/proxy/x", "GET http://10.244.0.7:8082/x\n"},
 		{http.MethodGet, "services/pods:80/proxy/x", "GET http://10.244.0.7:8082/x\n"},
 	} {

@@ -9,7 +9,7 @@ import (
 
 // impersonated lets who has a role for it ask as somebody else ("kubectl --as").
 func (s *Server) impersonated(h http.Handler) http.Handler {
-	as := impersonation.WithConstrainedImpersonation(h, s.may, s.codecs)
+	as := impersonation.WithConstrainedImpersonation(h, s.authorizer, s.codecs)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for name := range r.Header {
 			if strings.HasPrefix(name, "Impersonate-") {

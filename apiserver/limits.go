@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"sync"
@@ -183,10 +182,7 @@ func (s *Server) withCallLimit(h http.Handler) http.Handler {
 		if c, exempt := clientOf(r); !exempt {
 			release, err := s.limiter.acquire(c, grpcCall, 1)
 			if err != nil {
-				w.Header().Set("Content-Type", "application/grpc")
-				w.Header().Set("Grpc-Status", strconv.Itoa(int(codes.ResourceExhausted)))
-				w.Header().Set("Grpc-Message", url.PathEscape(err.Error()))
-				w.WriteHeader(http.StatusOK)
+				refuseCall(w, http.StatusOK, codes.ResourceExhausted, err)
 				return
 			}
 			defer release()

@@ -25,10 +25,10 @@ func (s *Server) reviews() map[schema.GroupVersion]map[string]rest.Storage {
 			"tokenreviews":       tokenreview.NewREST(s.tokens, s.audiences()),
 		},
 		authorizationv1.SchemeGroupVersion: {
-			"localsubjectaccessreviews": localsubjectaccessreview.NewREST(s.may),
-			"selfsubjectaccessreviews":  selfsubjectaccessreview.NewREST(s.may),
-			"selfsubjectrulesreviews":   selfsubjectrulesreview.NewREST(s.may),
-			"subjectaccessreviews":      subjectaccessreview.NewREST(s.may),
+			"localsubjectaccessreviews": localsubjectaccessreview.NewREST(s.authorizer),
+			"selfsubjectaccessreviews":  selfsubjectaccessreview.NewREST(s.authorizer),
+			"selfsubjectrulesreviews":   selfsubjectrulesreview.NewREST(s.authorizer),
+			"subjectaccessreviews":      subjectaccessreview.NewREST(s.authorizer),
 		},
 	}
 }

@@ -105,7 +105,7 @@ func TestServicesThatCannotBeAreRefused(t *testing.T) {
 		`spec.clusterIPs: Invalid value: ["10.97.0.1"]: failed to allocate IP 10.97.0.1: the provided IP (10.97.0.1) is not in the valid range. The range of valid IPs is 10.96.0.0/16`: service("a", at("10.97.0.1")),
 		`spec.clusterIPs: Invalid value: ["10.96.0.0"]: failed to allocate IP 10.96.0.0: the provided IP (10.96.0.0) is not in the valid range`:                                         service("a", at("10.96.0.0")),
 		`spec.clusterIPs: Invalid value: ["10.96.255.255"]: failed to allocate IP 10.96.255.255: the provided IP (10.96.255.255) is not in the valid range`:                             service("a", at("10.96.255.255")),
-		`spec.clusterIPs: Invalid value: ["10.96.0.10"]: failed to allocate IP 10.96.0.10: the provided IP (10.96.0.10) is that of the cluster's DNS server`:                            service("a", at("10.96.0.10")),
+		`spec.clusterIPs: Invalid value: ["10.96.0.10"]: failed to allocate IP 10.96.0.10: the provided IP (10.96.0.10) is reserved for the cluster's DNS server`:                       service("a", at("10.96.0.10")),
 		`spec.clusterIPs: Invalid value: ["0.0.0.0"]: failed to allocate IP 0.0.0.0: the provided IP (0.0.0.0) is not in the valid range`:                                               service("a", at("0.0.0.0")),
 		`spec.clusterIPs[0]: Invalid value: "here": must be a valid IP address`:                                                                                                         service("a", at("here")),
 		`spec.ports[0].nodePort: Invalid value: 30001: provided port is already allocated`:                                                                                              service("a", nodePort(30001)),

@@ -258,9 +258,10 @@ type Joined struct {
 	PodCidr     string                 `protobuf:"bytes,4,opt,name=pod_cidr,json=podCidr,proto3" json:"pod_cidr,omitempty"`
 	ServiceCidr string                 `protobuf:"bytes,5,opt,name=service_cidr,json=serviceCidr,proto3" json:"service_cidr,omitempty"`
 	Domain      string                 `protobuf:"bytes,6,opt,name=domain,proto3" json:"domain,omitempty"`
-	// Servers alone get these: the file of sealing keys, and the CA with its key (PEM).
+	// Servers alone get these: the file of sealing keys, and the CAs with their keys (PEM).
 	SealingKeys   []byte `protobuf:"bytes,7,opt,name=sealing_keys,json=sealingKeys,proto3" json:"sealing_keys,omitempty"`
 	CaKey         []byte `protobuf:"bytes,8,opt,name=ca_key,json=caKey,proto3" json:"ca_key,omitempty"`
+	CaState       string `protobuf:"bytes,9,opt,name=ca_state,json=caState,proto3" json:"ca_state,omitempty"` // signed; empty if the CA was never rotated
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -349,6 +350,13 @@ func (x *Joined) GetCaKey() []byte {
 		return x.CaKey
 	}
 	return nil
+}
+
+func (x *Joined) GetCaState() string {
+	if x != nil {
+		return x.CaState
+	}
+	return ""
 }
 
 // Renew is answered by Renewed. The certificate of the connection says for
@@ -872,7 +880,7 @@ type CredentialCreated struct {
 	Certificate []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`                 // DER
 	Ca          []byte                 `protobuf:"bytes,2,opt,name=ca,proto3" json:"ca,omitempty"`                                   // DER: servers are believed that it signed
 	Cluster     string                 `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`                         // the cluster's name
-	ServerName  string                 `protobuf:"bytes,4,opt,name=server_name,json=serverName,proto3" json:"server_name,omitempty"` // what every server's certificate names (tls-server-name)
+	ServerName  string                 `protobuf:"bytes,4,opt,name=server_name,json=serverName,proto3" json:"server_name,omitempty"` // selects a server certificate from that CA (tls-server-name)
 	Expires     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expires,proto3" json:"expires,omitempty"`
 	// HOST:PORT of whoever serves users, the first that is to be tried first; of a
 	// cluster none: its members are those.
@@ -953,6 +961,767 @@ func (x *CredentialCreated) GetServers() []string {
 	return nil
 }
 
+// ListCredentials is answered by CredentialList.
+type ListCredentials struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCredentials) Reset() {
+	*x = ListCredentials{}
+	mi := &file_machines_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCredentials) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCredentials) ProtoMessage() {}
+
+func (x *ListCredentials) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCredentials.ProtoReflect.Descriptor instead.
+func (*ListCredentials) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{14}
+}
+
+// CredentialList holds credentials that have not expired, sorted by user and issue time.
+type CredentialList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Credentials   []*CredentialState     `protobuf:"bytes,1,rep,name=credentials,proto3" json:"credentials,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CredentialList) Reset() {
+	*x = CredentialList{}
+	mi := &file_machines_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CredentialList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CredentialList) ProtoMessage() {}
+
+func (x *CredentialList) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CredentialList.ProtoReflect.Descriptor instead.
+func (*CredentialList) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *CredentialList) GetCredentials() []*CredentialState {
+	if x != nil {
+		return x.Credentials
+	}
+	return nil
+}
+
+// CredentialState describes a user's client certificate.
+type CredentialState struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Id     string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	User   string                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	Groups []string               `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
+	// The user who created it. Empty if it was first recorded when it was used.
+	IssuedBy      string                 `protobuf:"bytes,4,opt,name=issued_by,json=issuedBy,proto3" json:"issued_by,omitempty"`
+	Issued        *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=issued,proto3" json:"issued,omitempty"`
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expires,proto3" json:"expires,omitempty"`
+	Revoked       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=revoked,proto3" json:"revoked,omitempty"`                       // unset unless it is revoked
+	Ca            string                 `protobuf:"bytes,8,opt,name=ca,proto3" json:"ca,omitempty"`                                 // the ID of the CA that signed it
+	CaRetired     bool                   `protobuf:"varint,9,opt,name=ca_retired,json=caRetired,proto3" json:"ca_retired,omitempty"` // that CA is no longer trusted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CredentialState) Reset() {
+	*x = CredentialState{}
+	mi := &file_machines_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CredentialState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CredentialState) ProtoMessage() {}
+
+func (x *CredentialState) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CredentialState.ProtoReflect.Descriptor instead.
+func (*CredentialState) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *CredentialState) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *CredentialState) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *CredentialState) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *CredentialState) GetIssuedBy() string {
+	if x != nil {
+		return x.IssuedBy
+	}
+	return ""
+}
+
+func (x *CredentialState) GetIssued() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Issued
+	}
+	return nil
+}
+
+func (x *CredentialState) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *CredentialState) GetRevoked() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Revoked
+	}
+	return nil
+}
+
+func (x *CredentialState) GetCa() string {
+	if x != nil {
+		return x.Ca
+	}
+	return ""
+}
+
+func (x *CredentialState) GetCaRetired() bool {
+	if x != nil {
+		return x.CaRetired
+	}
+	return false
+}
+
+// RevokeCredentials is answered by the CredentialList of those that it selects.
+type RevokeCredentials struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Select:
+	//
+	//	*RevokeCredentials_Id
+	//	*RevokeCredentials_User
+	//	*RevokeCredentials_Certificate
+	Select        isRevokeCredentials_Select `protobuf_oneof:"select"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeCredentials) Reset() {
+	*x = RevokeCredentials{}
+	mi := &file_machines_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeCredentials) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeCredentials) ProtoMessage() {}
+
+func (x *RevokeCredentials) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeCredentials.ProtoReflect.Descriptor instead.
+func (*RevokeCredentials) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *RevokeCredentials) GetSelect() isRevokeCredentials_Select {
+	if x != nil {
+		return x.Select
+	}
+	return nil
+}
+
+func (x *RevokeCredentials) GetId() string {
+	if x != nil {
+		if x, ok := x.Select.(*RevokeCredentials_Id); ok {
+			return x.Id
+		}
+	}
+	return ""
+}
+
+func (x *RevokeCredentials) GetUser() string {
+	if x != nil {
+		if x, ok := x.Select.(*RevokeCredentials_User); ok {
+			return x.User
+		}
+	}
+	return ""
+}
+
+func (x *RevokeCredentials) GetCertificate() []byte {
+	if x != nil {
+		if x, ok := x.Select.(*RevokeCredentials_Certificate); ok {
+			return x.Certificate
+		}
+	}
+	return nil
+}
+
+type isRevokeCredentials_Select interface {
+	isRevokeCredentials_Select()
+}
+
+type RevokeCredentials_Id struct {
+	Id string `protobuf:"bytes,1,opt,name=id,proto3,oneof"`
+}
+
+type RevokeCredentials_User struct {
+	User string `protobuf:"bytes,2,opt,name=user,proto3,oneof"` // every certificate issued for this name so far, recorded or not
+}
+
+type RevokeCredentials_Certificate struct {
+	Certificate []byte `protobuf:"bytes,3,opt,name=certificate,proto3,oneof"` // DER; it need not be recorded
+}
+
+func (*RevokeCredentials_Id) isRevokeCredentials_Select() {}
+
+func (*RevokeCredentials_User) isRevokeCredentials_Select() {}
+
+func (*RevokeCredentials_Certificate) isRevokeCredentials_Select() {}
+
+// GetCAStatus is answered by CAStatus.
+type GetCAStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetCAStatus) Reset() {
+	*x = GetCAStatus{}
+	mi := &file_machines_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCAStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCAStatus) ProtoMessage() {}
+
+func (x *GetCAStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCAStatus.ProtoReflect.Descriptor instead.
+func (*GetCAStatus) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{18}
+}
+
+// RotateCA is answered by CAStatus. If a rotation is in progress and every node trusts the
+// new CA, it makes that CA the signer.
+type RotateCA struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         bool                   `protobuf:"varint,1,opt,name=start,proto3" json:"start,omitempty"`     // start a rotation unless one is in progress
+	Restart       bool                   `protobuf:"varint,2,opt,name=restart,proto3" json:"restart,omitempty"` // replace a new CA that does not sign yet
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotateCA) Reset() {
+	*x = RotateCA{}
+	mi := &file_machines_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotateCA) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotateCA) ProtoMessage() {}
+
+func (x *RotateCA) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotateCA.ProtoReflect.Descriptor instead.
+func (*RotateCA) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *RotateCA) GetStart() bool {
+	if x != nil {
+		return x.Start
+	}
+	return false
+}
+
+func (x *RotateCA) GetRestart() bool {
+	if x != nil {
+		return x.Restart
+	}
+	return false
+}
+
+// FinishCARotation is answered by CAStatus. It changes nothing while a node is pending.
+type FinishCARotation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Force         bool                   `protobuf:"varint,1,opt,name=force,proto3" json:"force,omitempty"` // do not wait for pods that have an old token or started before the rotation
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishCARotation) Reset() {
+	*x = FinishCARotation{}
+	mi := &file_machines_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishCARotation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishCARotation) ProtoMessage() {}
+
+func (x *FinishCARotation) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishCARotation.ProtoReflect.Descriptor instead.
+func (*FinishCARotation) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *FinishCARotation) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+// CAStatus is the progress of a CA rotation. CAs are named by their IDs.
+type CAStatus struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Signer         string                 `protobuf:"bytes,1,opt,name=signer,proto3" json:"signer,omitempty"`
+	Expires        *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expires,proto3" json:"expires,omitempty"`                // of the signer
+	Next           string                 `protobuf:"bytes,3,opt,name=next,proto3" json:"next,omitempty"`                      // trusted, and does not sign yet
+	Previous       string                 `protobuf:"bytes,4,opt,name=previous,proto3" json:"previous,omitempty"`              // trusted, and no longer signs
+	ForPods        string                 `protobuf:"bytes,5,opt,name=for_pods,json=forPods,proto3" json:"for_pods,omitempty"` // an old CA that still signs the API server's certificate for pods
+	PendingNodes   []*PendingNode         `protobuf:"bytes,6,rep,name=pending_nodes,json=pendingNodes,proto3" json:"pending_nodes,omitempty"`
+	OldCredentials uint32                 `protobuf:"varint,7,opt,name=old_credentials,json=oldCredentials,proto3" json:"old_credentials,omitempty"` // recorded credentials that need the previous CA
+	OldPods        uint32                 `protobuf:"varint,8,opt,name=old_pods,json=oldPods,proto3" json:"old_pods,omitempty"`                      // running pods that started before the signer changed and mount the CA bundle
+	Examples       []string               `protobuf:"bytes,9,rep,name=examples,proto3" json:"examples,omitempty"`                                    // NAMESPACE/NAME of some of those pods
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *CAStatus) Reset() {
+	*x = CAStatus{}
+	mi := &file_machines_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CAStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CAStatus) ProtoMessage() {}
+
+func (x *CAStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CAStatus.ProtoReflect.Descriptor instead.
+func (*CAStatus) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *CAStatus) GetSigner() string {
+	if x != nil {
+		return x.Signer
+	}
+	return ""
+}
+
+func (x *CAStatus) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *CAStatus) GetNext() string {
+	if x != nil {
+		return x.Next
+	}
+	return ""
+}
+
+func (x *CAStatus) GetPrevious() string {
+	if x != nil {
+		return x.Previous
+	}
+	return ""
+}
+
+func (x *CAStatus) GetForPods() string {
+	if x != nil {
+		return x.ForPods
+	}
+	return ""
+}
+
+func (x *CAStatus) GetPendingNodes() []*PendingNode {
+	if x != nil {
+		return x.PendingNodes
+	}
+	return nil
+}
+
+func (x *CAStatus) GetOldCredentials() uint32 {
+	if x != nil {
+		return x.OldCredentials
+	}
+	return 0
+}
+
+func (x *CAStatus) GetOldPods() uint32 {
+	if x != nil {
+		return x.OldPods
+	}
+	return 0
+}
+
+func (x *CAStatus) GetExamples() []string {
+	if x != nil {
+		return x.Examples
+	}
+	return nil
+}
+
+// PendingNode is a node that has not completed the current step of a CA rotation.
+type PendingNode struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	OldTokens     uint32                 `protobuf:"varint,2,opt,name=old_tokens,json=oldTokens,proto3" json:"old_tokens,omitempty"` // if not 0, only this many service account tokens remain to be replaced
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PendingNode) Reset() {
+	*x = PendingNode{}
+	mi := &file_machines_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PendingNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PendingNode) ProtoMessage() {}
+
+func (x *PendingNode) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PendingNode.ProtoReflect.Descriptor instead.
+func (*PendingNode) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *PendingNode) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PendingNode) GetOldTokens() uint32 {
+	if x != nil {
+		return x.OldTokens
+	}
+	return 0
+}
+
+// ReportCA is answered by CAReported.
+type ReportCA struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`                // of the CA state that the node has applied
+	OldTokens     uint32                 `protobuf:"varint,2,opt,name=old_tokens,json=oldTokens,proto3" json:"old_tokens,omitempty"` // service account tokens of its pods that the previous key signed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportCA) Reset() {
+	*x = ReportCA{}
+	mi := &file_machines_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportCA) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportCA) ProtoMessage() {}
+
+func (x *ReportCA) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportCA.ProtoReflect.Descriptor instead.
+func (*ReportCA) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *ReportCA) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *ReportCA) GetOldTokens() uint32 {
+	if x != nil {
+		return x.OldTokens
+	}
+	return 0
+}
+
+// CAReported confirms a ReportCA.
+type CAReported struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CAReported) Reset() {
+	*x = CAReported{}
+	mi := &file_machines_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CAReported) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CAReported) ProtoMessage() {}
+
+func (x *CAReported) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CAReported.ProtoReflect.Descriptor instead.
+func (*CAReported) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{24}
+}
+
+// GetCAKeys is answered by CAKeys.
+type GetCAKeys struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetCAKeys) Reset() {
+	*x = GetCAKeys{}
+	mi := &file_machines_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCAKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCAKeys) ProtoMessage() {}
+
+func (x *GetCAKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCAKeys.ProtoReflect.Descriptor instead.
+func (*GetCAKeys) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{25}
+}
+
+// CAKeys holds the CAs in use that the server has, each with its key.
+type CAKeys struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pem           []byte                 `protobuf:"bytes,1,opt,name=pem,proto3" json:"pem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CAKeys) Reset() {
+	*x = CAKeys{}
+	mi := &file_machines_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CAKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CAKeys) ProtoMessage() {}
+
+func (x *CAKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_machines_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CAKeys.ProtoReflect.Descriptor instead.
+func (*CAKeys) Descriptor() ([]byte, []int) {
+	return file_machines_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *CAKeys) GetPem() []byte {
+	if x != nil {
+		return x.Pem
+	}
+	return nil
+}
+
 var File_machines_proto protoreflect.FileDescriptor
 
 const file_machines_proto_rawDesc = "" +
@@ -974,7 +1743,7 @@ const file_machines_proto_rawDesc = "" +
 	"\x05Taint\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x16\n" +
-	"\x06effect\x18\x03 \x01(\tR\x06effect\"\xe4\x01\n" +
+	"\x06effect\x18\x03 \x01(\tR\x06effect\"\xff\x01\n" +
 	"\x06Joined\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x18\n" +
@@ -983,7 +1752,8 @@ const file_machines_proto_rawDesc = "" +
 	"\fservice_cidr\x18\x05 \x01(\tR\vserviceCidr\x12\x16\n" +
 	"\x06domain\x18\x06 \x01(\tR\x06domain\x12!\n" +
 	"\fsealing_keys\x18\a \x01(\fR\vsealingKeys\x12\x15\n" +
-	"\x06ca_key\x18\b \x01(\fR\x05caKey\"\a\n" +
+	"\x06ca_key\x18\b \x01(\fR\x05caKey\x12\x19\n" +
+	"\bca_state\x18\t \x01(\tR\acaState\"\a\n" +
 	"\x05Renew\"+\n" +
 	"\aRenewed\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\"1\n" +
@@ -1028,7 +1798,57 @@ const file_machines_proto_rawDesc = "" +
 	"\vserver_name\x18\x04 \x01(\tR\n" +
 	"serverName\x124\n" +
 	"\aexpires\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x18\n" +
-	"\aservers\x18\x06 \x03(\tR\aservers2\xdf\x02\n" +
+	"\aservers\x18\x06 \x03(\tR\aservers\"\x11\n" +
+	"\x0fListCredentials\"N\n" +
+	"\x0eCredentialList\x12<\n" +
+	"\vcredentials\x18\x01 \x03(\v2\x1a.troupe.v1.CredentialStateR\vcredentials\"\xb9\x02\n" +
+	"\x0fCredentialState\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12\x16\n" +
+	"\x06groups\x18\x03 \x03(\tR\x06groups\x12\x1b\n" +
+	"\tissued_by\x18\x04 \x01(\tR\bissuedBy\x122\n" +
+	"\x06issued\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06issued\x124\n" +
+	"\aexpires\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x124\n" +
+	"\arevoked\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\arevoked\x12\x0e\n" +
+	"\x02ca\x18\b \x01(\tR\x02ca\x12\x1d\n" +
+	"\n" +
+	"ca_retired\x18\t \x01(\bR\tcaRetired\"i\n" +
+	"\x11RevokeCredentials\x12\x10\n" +
+	"\x02id\x18\x01 \x01(\tH\x00R\x02id\x12\x14\n" +
+	"\x04user\x18\x02 \x01(\tH\x00R\x04user\x12\"\n" +
+	"\vcertificate\x18\x03 \x01(\fH\x00R\vcertificateB\b\n" +
+	"\x06select\"\r\n" +
+	"\vGetCAStatus\":\n" +
+	"\bRotateCA\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\bR\x05start\x12\x18\n" +
+	"\arestart\x18\x02 \x01(\bR\arestart\"(\n" +
+	"\x10FinishCARotation\x12\x14\n" +
+	"\x05force\x18\x01 \x01(\bR\x05force\"\xc0\x02\n" +
+	"\bCAStatus\x12\x16\n" +
+	"\x06signer\x18\x01 \x01(\tR\x06signer\x124\n" +
+	"\aexpires\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x12\n" +
+	"\x04next\x18\x03 \x01(\tR\x04next\x12\x1a\n" +
+	"\bprevious\x18\x04 \x01(\tR\bprevious\x12\x19\n" +
+	"\bfor_pods\x18\x05 \x01(\tR\aforPods\x12;\n" +
+	"\rpending_nodes\x18\x06 \x03(\v2\x16.troupe.v1.PendingNodeR\fpendingNodes\x12'\n" +
+	"\x0fold_credentials\x18\a \x01(\rR\x0eoldCredentials\x12\x19\n" +
+	"\bold_pods\x18\b \x01(\rR\aoldPods\x12\x1a\n" +
+	"\bexamples\x18\t \x03(\tR\bexamples\"@\n" +
+	"\vPendingNode\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"old_tokens\x18\x02 \x01(\rR\toldTokens\"I\n" +
+	"\bReportCA\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x1d\n" +
+	"\n" +
+	"old_tokens\x18\x02 \x01(\rR\toldTokens\"\f\n" +
+	"\n" +
+	"CAReported\"\v\n" +
+	"\tGetCAKeys\"\x1a\n" +
+	"\x06CAKeys\x12\x10\n" +
+	"\x03pem\x18\x01 \x01(\fR\x03pem2\x9d\x06\n" +
 	"\aCluster\x12*\n" +
 	"\x04Join\x12\x0f.troupe.v1.Join\x1a\x11.troupe.v1.Joined\x12-\n" +
 	"\x05Renew\x12\x10.troupe.v1.Renew\x1a\x12.troupe.v1.Renewed\x12/\n" +
@@ -1036,7 +1856,14 @@ const file_machines_proto_rawDesc = "" +
 	"\vCreateToken\x12\x16.troupe.v1.CreateToken\x1a\x17.troupe.v1.TokenCreated\x129\n" +
 	"\n" +
 	"ListTokens\x12\x15.troupe.v1.ListTokens\x1a\x14.troupe.v1.TokenList\x12M\n" +
-	"\x10CreateCredential\x12\x1b.troupe.v1.CreateCredential\x1a\x1c.troupe.v1.CredentialCreatedB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"\x10CreateCredential\x12\x1b.troupe.v1.CreateCredential\x1a\x1c.troupe.v1.CredentialCreated\x12H\n" +
+	"\x0fListCredentials\x12\x1a.troupe.v1.ListCredentials\x1a\x19.troupe.v1.CredentialList\x12L\n" +
+	"\x11RevokeCredentials\x12\x1c.troupe.v1.RevokeCredentials\x1a\x19.troupe.v1.CredentialList\x12:\n" +
+	"\vGetCAStatus\x12\x16.troupe.v1.GetCAStatus\x1a\x13.troupe.v1.CAStatus\x124\n" +
+	"\bRotateCA\x12\x13.troupe.v1.RotateCA\x1a\x13.troupe.v1.CAStatus\x12D\n" +
+	"\x10FinishCARotation\x12\x1b.troupe.v1.FinishCARotation\x1a\x13.troupe.v1.CAStatus\x126\n" +
+	"\bReportCA\x12\x13.troupe.v1.ReportCA\x1a\x15.troupe.v1.CAReported\x124\n" +
+	"\tGetCAKeys\x12\x14.troupe.v1.GetCAKeys\x1a\x11.troupe.v1.CAKeysB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_machines_proto_rawDescOnce sync.Once
@@ -1051,7 +1878,7 @@ func file_machines_proto_rawDescGZIP() []byte {
 }
 
 var file_machines_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_machines_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_machines_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_machines_proto_goTypes = []any{
 	(Leaving_Stage)(0),            // 0: troupe.v1.Leaving.Stage
 	(*Join)(nil),                  // 1: troupe.v1.Join
@@ -1068,38 +1895,71 @@ var file_machines_proto_goTypes = []any{
 	(*TokenState)(nil),            // 12: troupe.v1.TokenState
 	(*CreateCredential)(nil),      // 13: troupe.v1.CreateCredential
 	(*CredentialCreated)(nil),     // 14: troupe.v1.CredentialCreated
-	nil,                           // 15: troupe.v1.Join.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*ListCredentials)(nil),       // 15: troupe.v1.ListCredentials
+	(*CredentialList)(nil),        // 16: troupe.v1.CredentialList
+	(*CredentialState)(nil),       // 17: troupe.v1.CredentialState
+	(*RevokeCredentials)(nil),     // 18: troupe.v1.RevokeCredentials
+	(*GetCAStatus)(nil),           // 19: troupe.v1.GetCAStatus
+	(*RotateCA)(nil),              // 20: troupe.v1.RotateCA
+	(*FinishCARotation)(nil),      // 21: troupe.v1.FinishCARotation
+	(*CAStatus)(nil),              // 22: troupe.v1.CAStatus
+	(*PendingNode)(nil),           // 23: troupe.v1.PendingNode
+	(*ReportCA)(nil),              // 24: troupe.v1.ReportCA
+	(*CAReported)(nil),            // 25: troupe.v1.CAReported
+	(*GetCAKeys)(nil),             // 26: troupe.v1.GetCAKeys
+	(*CAKeys)(nil),                // 27: troupe.v1.CAKeys
+	nil,                           // 28: troupe.v1.Join.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
 }
 var file_machines_proto_depIdxs = []int32{
-	16, // 0: troupe.v1.Join.now:type_name -> google.protobuf.Timestamp
-	15, // 1: troupe.v1.Join.labels:type_name -> troupe.v1.Join.LabelsEntry
+	29, // 0: troupe.v1.Join.now:type_name -> google.protobuf.Timestamp
+	28, // 1: troupe.v1.Join.labels:type_name -> troupe.v1.Join.LabelsEntry
 	2,  // 2: troupe.v1.Join.taints:type_name -> troupe.v1.Taint
 	0,  // 3: troupe.v1.Leaving.stage:type_name -> troupe.v1.Leaving.Stage
-	17, // 4: troupe.v1.CreateToken.ttl:type_name -> google.protobuf.Duration
-	16, // 5: troupe.v1.TokenCreated.expires:type_name -> google.protobuf.Timestamp
+	30, // 4: troupe.v1.CreateToken.ttl:type_name -> google.protobuf.Duration
+	29, // 5: troupe.v1.TokenCreated.expires:type_name -> google.protobuf.Timestamp
 	12, // 6: troupe.v1.TokenList.tokens:type_name -> troupe.v1.TokenState
-	16, // 7: troupe.v1.TokenState.expires:type_name -> google.protobuf.Timestamp
-	17, // 8: troupe.v1.CreateCredential.ttl:type_name -> google.protobuf.Duration
-	16, // 9: troupe.v1.CredentialCreated.expires:type_name -> google.protobuf.Timestamp
-	1,  // 10: troupe.v1.Cluster.Join:input_type -> troupe.v1.Join
-	4,  // 11: troupe.v1.Cluster.Renew:input_type -> troupe.v1.Renew
-	6,  // 12: troupe.v1.Cluster.Leave:input_type -> troupe.v1.Leave
-	8,  // 13: troupe.v1.Cluster.CreateToken:input_type -> troupe.v1.CreateToken
-	10, // 14: troupe.v1.Cluster.ListTokens:input_type -> troupe.v1.ListTokens
-	13, // 15: troupe.v1.Cluster.CreateCredential:input_type -> troupe.v1.CreateCredential
-	3,  // 16: troupe.v1.Cluster.Join:output_type -> troupe.v1.Joined
-	5,  // 17: troupe.v1.Cluster.Renew:output_type -> troupe.v1.Renewed
-	7,  // 18: troupe.v1.Cluster.Leave:output_type -> troupe.v1.Leaving
-	9,  // 19: troupe.v1.Cluster.CreateToken:output_type -> troupe.v1.TokenCreated
-	11, // 20: troupe.v1.Cluster.ListTokens:output_type -> troupe.v1.TokenList
-	14, // 21: troupe.v1.Cluster.CreateCredential:output_type -> troupe.v1.CredentialCreated
-	16, // [16:22] is the sub-list for method output_type
-	10, // [10:16] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	29, // 7: troupe.v1.TokenState.expires:type_name -> google.protobuf.Timestamp
+	30, // 8: troupe.v1.CreateCredential.ttl:type_name -> google.protobuf.Duration
+	29, // 9: troupe.v1.CredentialCreated.expires:type_name -> google.protobuf.Timestamp
+	17, // 10: troupe.v1.CredentialList.credentials:type_name -> troupe.v1.CredentialState
+	29, // 11: troupe.v1.CredentialState.issued:type_name -> google.protobuf.Timestamp
+	29, // 12: troupe.v1.CredentialState.expires:type_name -> google.protobuf.Timestamp
+	29, // 13: troupe.v1.CredentialState.revoked:type_name -> google.protobuf.Timestamp
+	29, // 14: troupe.v1.CAStatus.expires:type_name -> google.protobuf.Timestamp
+	23, // 15: troupe.v1.CAStatus.pending_nodes:type_name -> troupe.v1.PendingNode
+	1,  // 16: troupe.v1.Cluster.Join:input_type -> troupe.v1.Join
+	4,  // 17: troupe.v1.Cluster.Renew:input_type -> troupe.v1.Renew
+	6,  // 18: troupe.v1.Cluster.Leave:input_type -> troupe.v1.Leave
+	8,  // 19: troupe.v1.Cluster.CreateToken:input_type -> troupe.v1.CreateToken
+	10, // 20: troupe.v1.Cluster.ListTokens:input_type -> troupe.v1.ListTokens
+	13, // 21: troupe.v1.Cluster.CreateCredential:input_type -> troupe.v1.CreateCredential
+	15, // 22: troupe.v1.Cluster.ListCredentials:input_type -> troupe.v1.ListCredentials
+	18, // 23: troupe.v1.Cluster.RevokeCredentials:input_type -> troupe.v1.RevokeCredentials
+	19, // 24: troupe.v1.Cluster.GetCAStatus:input_type -> troupe.v1.GetCAStatus
+	20, // 25: troupe.v1.Cluster.RotateCA:input_type -> troupe.v1.RotateCA
+	21, // 26: troupe.v1.Cluster.FinishCARotation:input_type -> troupe.v1.FinishCARotation
+	24, // 27: troupe.v1.Cluster.ReportCA:input_type -> troupe.v1.ReportCA
+	26, // 28: troupe.v1.Cluster.GetCAKeys:input_type -> troupe.v1.GetCAKeys
+	3,  // 29: troupe.v1.Cluster.Join:output_type -> troupe.v1.Joined
+	5,  // 30: troupe.v1.Cluster.Renew:output_type -> troupe.v1.Renewed
+	7,  // 31: troupe.v1.Cluster.Leave:output_type -> troupe.v1.Leaving
+	9,  // 32: troupe.v1.Cluster.CreateToken:output_type -> troupe.v1.TokenCreated
+	11, // 33: troupe.v1.Cluster.ListTokens:output_type -> troupe.v1.TokenList
+	14, // 34: troupe.v1.Cluster.CreateCredential:output_type -> troupe.v1.CredentialCreated
+	16, // 35: troupe.v1.Cluster.ListCredentials:output_type -> troupe.v1.CredentialList
+	16, // 36: troupe.v1.Cluster.RevokeCredentials:output_type -> troupe.v1.CredentialList
+	22, // 37: troupe.v1.Cluster.GetCAStatus:output_type -> troupe.v1.CAStatus
+	22, // 38: troupe.v1.Cluster.RotateCA:output_type -> troupe.v1.CAStatus
+	22, // 39: troupe.v1.Cluster.FinishCARotation:output_type -> troupe.v1.CAStatus
+	25, // 40: troupe.v1.Cluster.ReportCA:output_type -> troupe.v1.CAReported
+	27, // 41: troupe.v1.Cluster.GetCAKeys:output_type -> troupe.v1.CAKeys
+	29, // [29:42] is the sub-list for method output_type
+	16, // [16:29] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_machines_proto_init() }
@@ -1107,13 +1967,18 @@ func file_machines_proto_init() {
 	if File_machines_proto != nil {
 		return
 	}
+	file_machines_proto_msgTypes[17].OneofWrappers = []any{
+		(*RevokeCredentials_Id)(nil),
+		(*RevokeCredentials_User)(nil),
+		(*RevokeCredentials_Certificate)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_machines_proto_rawDesc), len(file_machines_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   15,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

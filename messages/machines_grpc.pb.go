@@ -21,12 +21,19 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Cluster_Join_FullMethodName             = "/troupe.v1.Cluster/Join"
-	Cluster_Renew_FullMethodName            = "/troupe.v1.Cluster/Renew"
-	Cluster_Leave_FullMethodName            = "/troupe.v1.Cluster/Leave"
-	Cluster_CreateToken_FullMethodName      = "/troupe.v1.Cluster/CreateToken"
-	Cluster_ListTokens_FullMethodName       = "/troupe.v1.Cluster/ListTokens"
-	Cluster_CreateCredential_FullMethodName = "/troupe.v1.Cluster/CreateCredential"
+	Cluster_Join_FullMethodName              = "/troupe.v1.Cluster/Join"
+	Cluster_Renew_FullMethodName             = "/troupe.v1.Cluster/Renew"
+	Cluster_Leave_FullMethodName             = "/troupe.v1.Cluster/Leave"
+	Cluster_CreateToken_FullMethodName       = "/troupe.v1.Cluster/CreateToken"
+	Cluster_ListTokens_FullMethodName        = "/troupe.v1.Cluster/ListTokens"
+	Cluster_CreateCredential_FullMethodName  = "/troupe.v1.Cluster/CreateCredential"
+	Cluster_ListCredentials_FullMethodName   = "/troupe.v1.Cluster/ListCredentials"
+	Cluster_RevokeCredentials_FullMethodName = "/troupe.v1.Cluster/RevokeCredentials"
+	Cluster_GetCAStatus_FullMethodName       = "/troupe.v1.Cluster/GetCAStatus"
+	Cluster_RotateCA_FullMethodName          = "/troupe.v1.Cluster/RotateCA"
+	Cluster_FinishCARotation_FullMethodName  = "/troupe.v1.Cluster/FinishCARotation"
+	Cluster_ReportCA_FullMethodName          = "/troupe.v1.Cluster/ReportCA"
+	Cluster_GetCAKeys_FullMethodName         = "/troupe.v1.Cluster/GetCAKeys"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -62,6 +69,23 @@ type ClusterClient interface {
 	ListTokens(ctx context.Context, in *ListTokens, opts ...grpc.CallOption) (*TokenList, error)
 	// CreateCredential certifies a user. Only for system:masters.
 	CreateCredential(ctx context.Context, in *CreateCredential, opts ...grpc.CallOption) (*CredentialCreated, error)
+	// ListCredentials lists users' certificates. Only for system:masters.
+	ListCredentials(ctx context.Context, in *ListCredentials, opts ...grpc.CallOption) (*CredentialList, error)
+	// RevokeCredentials invalidates users' certificates and closes their connections.
+	// Only for system:masters. NOT_FOUND: no credential has that ID.
+	RevokeCredentials(ctx context.Context, in *RevokeCredentials, opts ...grpc.CallOption) (*CredentialList, error)
+	// GetCAStatus shows the CAs and the progress of a rotation. Only for system:masters.
+	GetCAStatus(ctx context.Context, in *GetCAStatus, opts ...grpc.CallOption) (*CAStatus, error)
+	// RotateCA starts or advances the rotation of the CA and the service account key.
+	// Only for system:masters.
+	RotateCA(ctx context.Context, in *RotateCA, opts ...grpc.CallOption) (*CAStatus, error)
+	// FinishCARotation retires the previous CA. Only for system:masters.
+	// FAILED_PRECONDITION: the new CA does not sign yet, or the caller needs the previous one.
+	FinishCARotation(ctx context.Context, in *FinishCARotation, opts ...grpc.CallOption) (*CAStatus, error)
+	// ReportCA records a node's progress in a rotation. Only for that node.
+	ReportCA(ctx context.Context, in *ReportCA, opts ...grpc.CallOption) (*CAReported, error)
+	// GetCAKeys gives a new CA's key to another server. Only for servers that are members.
+	GetCAKeys(ctx context.Context, in *GetCAKeys, opts ...grpc.CallOption) (*CAKeys, error)
 }
 
 type clusterClient struct {
@@ -141,6 +165,76 @@ func (c *clusterClient) CreateCredential(ctx context.Context, in *CreateCredenti
 	return out, nil
 }
 
+func (c *clusterClient) ListCredentials(ctx context.Context, in *ListCredentials, opts ...grpc.CallOption) (*CredentialList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CredentialList)
+	err := c.cc.Invoke(ctx, Cluster_ListCredentials_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) RevokeCredentials(ctx context.Context, in *RevokeCredentials, opts ...grpc.CallOption) (*CredentialList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CredentialList)
+	err := c.cc.Invoke(ctx, Cluster_RevokeCredentials_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) GetCAStatus(ctx context.Context, in *GetCAStatus, opts ...grpc.CallOption) (*CAStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CAStatus)
+	err := c.cc.Invoke(ctx, Cluster_GetCAStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) RotateCA(ctx context.Context, in *RotateCA, opts ...grpc.CallOption) (*CAStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CAStatus)
+	err := c.cc.Invoke(ctx, Cluster_RotateCA_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) FinishCARotation(ctx context.Context, in *FinishCARotation, opts ...grpc.CallOption) (*CAStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CAStatus)
+	err := c.cc.Invoke(ctx, Cluster_FinishCARotation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) ReportCA(ctx context.Context, in *ReportCA, opts ...grpc.CallOption) (*CAReported, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CAReported)
+	err := c.cc.Invoke(ctx, Cluster_ReportCA_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) GetCAKeys(ctx context.Context, in *GetCAKeys, opts ...grpc.CallOption) (*CAKeys, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CAKeys)
+	err := c.cc.Invoke(ctx, Cluster_GetCAKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -174,6 +268,23 @@ type ClusterServer interface {
 	ListTokens(context.Context, *ListTokens) (*TokenList, error)
 	// CreateCredential certifies a user. Only for system:masters.
 	CreateCredential(context.Context, *CreateCredential) (*CredentialCreated, error)
+	// ListCredentials lists users' certificates. Only for system:masters.
+	ListCredentials(context.Context, *ListCredentials) (*CredentialList, error)
+	// RevokeCredentials invalidates users' certificates and closes their connections.
+	// Only for system:masters. NOT_FOUND: no credential has that ID.
+	RevokeCredentials(context.Context, *RevokeCredentials) (*CredentialList, error)
+	// GetCAStatus shows the CAs and the progress of a rotation. Only for system:masters.
+	GetCAStatus(context.Context, *GetCAStatus) (*CAStatus, error)
+	// RotateCA starts or advances the rotation of the CA and the service account key.
+	// Only for system:masters.
+	RotateCA(context.Context, *RotateCA) (*CAStatus, error)
+	// FinishCARotation retires the previous CA. Only for system:masters.
+	// FAILED_PRECONDITION: the new CA does not sign yet, or the caller needs the previous one.
+	FinishCARotation(context.Context, *FinishCARotation) (*CAStatus, error)
+	// ReportCA records a node's progress in a rotation. Only for that node.
+	ReportCA(context.Context, *ReportCA) (*CAReported, error)
+	// GetCAKeys gives a new CA's key to another server. Only for servers that are members.
+	GetCAKeys(context.Context, *GetCAKeys) (*CAKeys, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -201,6 +312,27 @@ func (UnimplementedClusterServer) ListTokens(context.Context, *ListTokens) (*Tok
 }
 func (UnimplementedClusterServer) CreateCredential(context.Context, *CreateCredential) (*CredentialCreated, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateCredential not implemented")
+}
+func (UnimplementedClusterServer) ListCredentials(context.Context, *ListCredentials) (*CredentialList, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListCredentials not implemented")
+}
+func (UnimplementedClusterServer) RevokeCredentials(context.Context, *RevokeCredentials) (*CredentialList, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevokeCredentials not implemented")
+}
+func (UnimplementedClusterServer) GetCAStatus(context.Context, *GetCAStatus) (*CAStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetCAStatus not implemented")
+}
+func (UnimplementedClusterServer) RotateCA(context.Context, *RotateCA) (*CAStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method RotateCA not implemented")
+}
+func (UnimplementedClusterServer) FinishCARotation(context.Context, *FinishCARotation) (*CAStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method FinishCARotation not implemented")
+}
+func (UnimplementedClusterServer) ReportCA(context.Context, *ReportCA) (*CAReported, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportCA not implemented")
+}
+func (UnimplementedClusterServer) GetCAKeys(context.Context, *GetCAKeys) (*CAKeys, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetCAKeys not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -324,6 +456,132 @@ func _Cluster_CreateCredential_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_ListCredentials_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListCredentials)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ListCredentials(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ListCredentials_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ListCredentials(ctx, req.(*ListCredentials))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_RevokeCredentials_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RevokeCredentials)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).RevokeCredentials(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_RevokeCredentials_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).RevokeCredentials(ctx, req.(*RevokeCredentials))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_GetCAStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetCAStatus)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).GetCAStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_GetCAStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).GetCAStatus(ctx, req.(*GetCAStatus))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_RotateCA_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RotateCA)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).RotateCA(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_RotateCA_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).RotateCA(ctx, req.(*RotateCA))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_FinishCARotation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FinishCARotation)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).FinishCARotation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_FinishCARotation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).FinishCARotation(ctx, req.(*FinishCARotation))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_ReportCA_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportCA)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ReportCA(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ReportCA_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ReportCA(ctx, req.(*ReportCA))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_GetCAKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetCAKeys)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).GetCAKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_GetCAKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).GetCAKeys(ctx, req.(*GetCAKeys))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -350,6 +608,34 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CreateCredential",
 			Handler:    _Cluster_CreateCredential_Handler,
+		},
+		{
+			MethodName: "ListCredentials",
+			Handler:    _Cluster_ListCredentials_Handler,
+		},
+		{
+			MethodName: "RevokeCredentials",
+			Handler:    _Cluster_RevokeCredentials_Handler,
+		},
+		{
+			MethodName: "GetCAStatus",
+			Handler:    _Cluster_GetCAStatus_Handler,
+		},
+		{
+			MethodName: "RotateCA",
+			Handler:    _Cluster_RotateCA_Handler,
+		},
+		{
+			MethodName: "FinishCARotation",
+			Handler:    _Cluster_FinishCARotation_Handler,
+		},
+		{
+			MethodName: "ReportCA",
+			Handler:    _Cluster_ReportCA_Handler,
+		},
+		{
+			MethodName: "GetCAKeys",
+			Handler:    _Cluster_GetCAKeys_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

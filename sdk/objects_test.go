@@ -287,7 +287,7 @@ func TestRefusals(t *testing.T) {
 		"a patch of no kind": {func() error {
 			_, err := maps.Patch(ctx, "a", "text/plain", []byte(`{}`), metav1.PatchOptions{})
 			return err
-		}, sdk.ErrBadRequest, `does not take a body of the type "text/plain"`, nil},
+		}, sdk.ErrBadRequest, `does not accept the content type "text/plain"`, nil},
 		"an unknown field, strictly": {func() error {
 			_, err := maps.Patch(ctx, "a", types.MergePatchType, []byte(`{"dota":{}}`), metav1.PatchOptions{FieldValidation: metav1.FieldValidationStrict})
 			return err

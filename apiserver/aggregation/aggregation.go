@@ -29,6 +29,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/reach"
 	"github.com/troupe-sh/troupe/cluster/informers"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/internal/memfile"
 )
 
@@ -106,17 +107,14 @@ func Unavailable(of *apiregistrationv1.APIService) string {
 	return ""
 }
 
-// Hooks of Kubernetes' aggregator.
-const (
-	reload  = "aggregator-reload-proxy-client-cert" // follows files, which there are none of
-	listing = "apiservice-discovery-controller"     // after it all servers are known, and what they have
-)
+// listing is the hook of Kubernetes' aggregator after which it knows all servers and their resources.
+const listing = "apiservice-discovery-controller"
 
 // begin starts the aggregator with its controllers, which ask the servers what they have,
 // and write into APIServices whether they answer. Each machine that serves the API has
 // them, as in Kubernetes.
 func (own *Config) begin(ctx context.Context) (http.Handler, error) {
-	server, err := own.build()
+	server, err := own.build(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +125,26 @@ func (own *Config) begin(ctx context.Context) (http.Handler, error) {
 	return server.GenericAPIServer.Handler.Director, ondemand.Begun(ctx, server.GenericAPIServer.Handler.NonGoRestfulMux, listing)
 }
 
-func (own *Config) build() (*apiserver.APIAggregator, error) {
+// identityFile returns the path of a file that has the current [Config.Identity] until ctx ends.
+func (own *Config) identityFile(ctx context.Context) (string, error) {
+	identity, err := own.Identity()
+	if err != nil {
+		return "", err
+	}
+	file, err := memfile.New(identity)
+	if err != nil {
+		return "", err
+	}
+	context.AfterFunc(ctx, func() { file.Close() })
+	go func() {
+		if err := pki.FollowFile(ctx, own.Hub, file.Name(), identity, own.Identity); err != nil {
+			own.Log.Error("cannot switch the front proxy to the new CA: restart the agent", "error", err)
+		}
+	}()
+	return file.Name(), nil
+}
+
+func (own *Config) build(ctx context.Context) (*apiserver.APIAggregator, error) {
 	c := genericapiserver.NewRecommendedConfig(scheme.Codecs)
 	c.ExternalAddress = "localhost:443"
 	c.LoopbackClientConfig = own.Client
@@ -141,21 +158,15 @@ func (own *Config) build() (*apiserver.APIAggregator, error) {
 	c.SharedInformerFactory = informers.New(own.Hub)
 	c.EnableMetrics, c.EnableProfiling, c.EnableIndex = false, false, false
 	c.SkipOpenAPIInstallation = true // the aggregator has its own
-	c.DisabledPostStartHooks.Insert(reload)
 	namer := openapinamer.NewDefinitionNamer(scheme.Scheme)
 	c.OpenAPIConfig = genericapiserver.DefaultOpenAPIConfig(openapi.GetOpenAPIDefinitions, namer)
 	c.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, namer)
-	identity, err := own.Identity()
+	file, err := own.identityFile(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("issue the client certificate for extension API servers: %w", err)
+		return nil, fmt.Errorf("create the front proxy's client certificate: %w", err)
 	}
-	file, err := memfile.New(identity)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close() // it is read once
 	config := apiserver.Config{GenericConfig: c, ExtraConfig: apiserver.ExtraConfig{
-		ProxyClientCertFile: file.Name(), ProxyClientKeyFile: file.Name(),
+		ProxyClientCertFile: file, ProxyClientKeyFile: file,
 		ServiceResolver: reach.New(own.Hub), RejectForwardingRedirects: true,
 	}}
 	return config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(own.Unknown))

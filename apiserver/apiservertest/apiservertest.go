@@ -4,6 +4,7 @@
 package apiservertest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/uuid"
 	"k8s.io/apimachinery/pkg/version"
 	"k8s.io/client-go/kubernetes"
@@ -78,9 +80,12 @@ type Server struct {
 	control func(actors.ControlDeps) supervise.Node
 	guests  []guests.Guest
 	usage   atomic.Pointer[pod.Usage]
-	agent   *agent.Agent
-	api     *agent.API
-	http    *http.Server // at Socket
+
+	replacedCA atomic.Pointer[pki.CA] // nil: CA signs
+
+	agent *agent.Agent
+	api   *agent.API
+	http  *http.Server // at Socket
 }
 
 // Node is the machine that it claims to run on.
@@ -183,6 +188,18 @@ func prepare(t TB, streams apiserver.Streams, control func(actors.ControlDeps) s
 	}
 }
 
+func (s *Server) signer() *pki.CA { return cmp.Or(s.replacedCA.Load(), s.CA) }
+
+// ReplaceCA makes ca sign certificates in place of CA, as the end of a rotation does.
+func (s *Server) ReplaceCA(ca *pki.CA) {
+	s.t.Helper()
+	s.replacedCA.Store(ca)
+	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: %q}}}`, pki.StateAnnotation, ca.Cluster())
+	if _, err := s.Client("").CoreV1().Namespaces().Patch(context.Background(), pki.StateHolder.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
 func (s *Server) begin() {
 	s.t.Helper()
 	s.Up()
@@ -207,12 +224,12 @@ func (s *Server) Up() {
 		Seal:     func(_ api.Key, value []byte) []byte { return value },
 		Patience: liveness.Patience{Silence: 10 * time.Minute}, // its machines say nothing
 		Guests:   s.guests,
-		Signer:   s.CA,
+		Signer:   func() *pki.Authority { return pki.Sole(s.signer()) },
 	})
 	pods, _ := s.streams.(http.RoundTripper)
 	s.api, err = s.agent.API(apiserver.Config{
 		Tokens:     s.Tokens,
-		FrontProxy: func() ([]byte, error) { return s.CA.FrontProxyClient(time.Now()) },
+		FrontProxy: func() ([]byte, error) { return s.signer().FrontProxyClient(time.Now()) },
 		Streams:    s.streams, Pods: pods, Audit: s.Audit,
 		Usage: func(context.Context, []string) (map[string]*pod.Usage, error) {
 			if u := s.usage.Load(); u != nil {

@@ -1,5 +1,5 @@
-// Package members answers what operators ask of the cluster as a whole: the
-// gRPC service of messages/members.proto.
+// Package members implements the gRPC service of messages/members.proto: the list of nodes, and
+// saving and restoring snapshots.
 package members
 
 import (
@@ -68,7 +68,7 @@ const leaderWait = 2 * time.Second
 // ListMembers implements [messages.MembersServer].
 func (s *Server) ListMembers(ctx context.Context, m *messages.ListMembers) (*messages.MemberList, error) {
 	if s.d.Cluster == "" {
-		return nil, status.Error(codes.Unimplemented, "this machine is in no cluster")
+		return nil, status.Error(codes.Unimplemented, "this is a single-node cluster, which has no member list")
 	}
 	if !s.d.Leads() {
 		if leader, err := s.d.Leader(); err == nil {
@@ -123,7 +123,7 @@ func (s *Server) list() (*messages.MemberList, error) {
 // SaveSnapshot implements [messages.MembersServer].
 func (s *Server) SaveSnapshot(_ *messages.SaveSnapshot, to grpc.ServerStreamingServer[messages.SnapshotPart]) error {
 	if err := s.d.Verify(to.Context()); err != nil {
-		return status.Errorf(codes.Unavailable, "save snapshot: %v: ask a server that has a leader", err)
+		return status.Errorf(codes.Unavailable, "save snapshot: %v: run the command on a server that can reach the leader", err)
 	}
 	w := bufio.NewWriterSize(parts{to}, partSize)
 	if err := s.d.Save(w); err != nil {
@@ -154,9 +154,9 @@ func (s *Server) RestoreSnapshot(from grpc.ClientStreamingServer[messages.Snapsh
 	switch {
 	case s.d.Leads():
 	case s.d.Cluster == "":
-		return status.Error(codes.Unavailable, "restore snapshot: the agent is not ready yet: try again in some seconds")
+		return status.Error(codes.Unavailable, "restore snapshot: the agent is not ready yet: try again in a few seconds")
 	default:
-		return status.Errorf(codes.FailedPrecondition, "restore snapshot: this server does not lead: run it on node %s", s.d.LeaderName())
+		return status.Errorf(codes.FailedPrecondition, "restore snapshot: this server is not the leader: run the command on node %s", s.d.LeaderName())
 	}
 	first, err := from.Recv()
 	if err != nil && !errors.Is(err, io.EOF) {

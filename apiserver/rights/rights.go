@@ -1,5 +1,5 @@
-// Package rights decides who may make which request: Kubernetes' RBAC over this
-// machine's replica, and what holds in Troupe whatever the roles say.
+// Package rights authorizes API requests: Kubernetes' RBAC over this node's replica, and the
+// fixed rules that apply regardless of roles.
 package rights
 
 import (
@@ -158,13 +158,13 @@ func (j *Judge) Everything(ctx context.Context, who user.Info) *apierrors.Status
 	if IsMachine(who) {
 		return forbidden(fmt.Sprintf("user %q: %s", nameOf(who), OfMachine))
 	}
-	return forbidden(fmt.Sprintf("user %q may not do everything, which this needs: use a credential of the group %s (\"troupe credential create\"), or bind the cluster role cluster-admin to the user",
+	return forbidden(fmt.Sprintf("user %q is not a cluster administrator: use a credential in the group %s (\"troupe credential create\"), or bind the ClusterRole cluster-admin to the user",
 		nameOf(who), user.SystemPrivilegedGroup))
 }
 
 // OfMachine says what to do to root at the socket of a machine that is no server.
-const OfMachine = "this machine is no server, so its socket has the machine's own rights alone: run \"troupe credential create --user NAME --group " +
-	user.SystemPrivilegedGroup + " FILE\" on a server, and here \"troupe --credential FILE …\""
+const OfMachine = "this is a worker node, so its socket has only the node's own permissions: run \"troupe credential create --user NAME --group " +
+	user.SystemPrivilegedGroup + " FILE\" on a server, and then here \"troupe --credential FILE …\""
 
 // IsMachine tells whether a machine asks, or root at its socket.
 func IsMachine(who user.Info) bool {

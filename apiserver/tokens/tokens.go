@@ -1,6 +1,5 @@
-// Package tokens makes and checks the tokens of service accounts, by Kubernetes' own
-// code. A token is bound: it is worth something while its account, and the pod or
-// whatever else it was made for, are there.
+// Package tokens issues and verifies service account tokens with Kubernetes' code. A token
+// is valid only while its service account and the object that it is bound to exist.
 package tokens
 
 import (
@@ -28,7 +27,7 @@ type Issuer struct {
 	// Old makes those that a Secret holds (kubernetes.io/service-account-token).
 	Old  serviceaccount.TokenGenerator
 	name string
-	keys serviceaccount.PublicKeysGetter
+	keys *keyring
 }
 
 func issuerName(domain string) string { return "https://kubernetes.default.svc." + domain }
@@ -39,16 +38,10 @@ func Issuers(domain string) []string {
 }
 
 // New returns the issuer of a cluster whose services have that domain.
-func New(key *ecdsa.PrivateKey, domain string) (i *Issuer, err error) {
-	i = &Issuer{name: issuerName(domain)}
-	if i.TokenGenerator, err = serviceaccount.JWTTokenGenerator(i.name, key); err != nil {
-		return nil, err
-	}
-	if i.Old, err = serviceaccount.JWTTokenGenerator(serviceaccount.LegacyIssuer, key); err != nil {
-		return nil, err
-	}
-	i.keys, err = serviceaccount.StaticPublicKeysGetter([]any{key.Public()})
-	return i, err
+func New(key *ecdsa.PrivateKey, domain string) (*Issuer, error) {
+	i := &Issuer{name: issuerName(domain), keys: &keyring{}}
+	i.TokenGenerator, i.Old = generator{i.keys, i.name}, generator{i.keys, serviceaccount.LegacyIssuer}
+	return i, i.SetKeys(key)
 }
 
 // Audiences are what a token for this API is made for.
@@ -88,7 +81,7 @@ func (i *Issuer) Authenticator(here, present Objects, secrets clientcorev1.Secre
 // None refuses all tokens, on a machine that has no key to check them.
 var None authenticator.Request = authenticator.RequestFunc(func(r *http.Request) (*authenticator.Response, bool, error) {
 	refuse := authenticator.TokenFunc(func(context.Context, string) (*authenticator.Response, bool, error) {
-		return nil, false, errors.New("this machine cannot check tokens: ask a server of the cluster")
+		return nil, false, errors.New("a worker node cannot verify tokens: send the request to a server")
 	})
 	return bearertoken.New(refuse).AuthenticateRequest(r)
 })

@@ -39,7 +39,7 @@ type Options struct {
 const answerWait = 20 * time.Second
 
 // ErrRefused says that asking again, or another server, is no use.
-var ErrRefused = errors.New("the cluster refuses")
+var ErrRefused = errors.New("the cluster refused the request")
 
 // Join makes the machine a member: its Store then holds certificate, CA and
 // what else there is to know, and on a server the CA's key. It may be called
@@ -56,7 +56,7 @@ func Join(ctx context.Context, o Options) error {
 		return err
 	}
 	if len(o.Servers) == 0 {
-		return errors.New("join: no server is known yet: is the first one up, and is it the same Consul and --cluster?")
+		return errors.New("join: no server was found: check that the first server is running, with the same --consul and --cluster")
 	}
 	request, err := o.Store.Request()
 	if err != nil {
@@ -84,7 +84,7 @@ func Join(ctx context.Context, o Options) error {
 		failed = append(failed, err)
 	}
 	if foreign == len(o.Servers) {
-		return fmt.Errorf("%w: the token is of another cluster than the one that is found: take a token of that one, or correct --cluster and --consul: %w", ErrRefused, errors.Join(failed...))
+		return fmt.Errorf("%w: the token is for another cluster or for a retired CA: create a new token in this cluster, or correct --cluster and --consul: %w", ErrRefused, errors.Join(failed...))
 	}
 	return errors.Join(failed...)
 }
@@ -131,25 +131,25 @@ func refusal(err error) error {
 func (o Options) keep(m *messages.Joined) error {
 	ca, err := x509.ParseCertificate(m.Ca)
 	if err != nil {
-		return fmt.Errorf("the CA that the server gave: %w", err)
+		return fmt.Errorf("invalid CA in the server's response: %w", err)
 	}
 	certificate, err := x509.ParseCertificate(m.Certificate)
 	if err != nil {
-		return fmt.Errorf("the certificate that the server gave: %w", err)
+		return fmt.Errorf("invalid certificate in the server's response: %w", err)
 	}
 	cluster := pki.Cluster{Name: m.Cluster, Domain: m.Domain}
 	if cluster.Pods, err = netip.ParsePrefix(m.PodCidr); err != nil {
-		return fmt.Errorf("the pod range that the server gave: %w", err)
+		return fmt.Errorf("invalid pod CIDR in the server's response: %w", err)
 	}
 	if cluster.Services, err = netip.ParsePrefix(m.ServiceCidr); err != nil {
-		return fmt.Errorf("the service range that the server gave: %w", err)
+		return fmt.Errorf("invalid service CIDR in the server's response: %w", err)
 	}
 	if len(m.CaKey) > 0 {
 		if err := o.keepCA(m); err != nil {
 			return err
 		}
 	}
-	return o.Store.Join(ca, certificate, cluster)
+	return o.Store.JoinRotated(ca, m.CaState, certificate, cluster)
 }
 
 func (o Options) keepCA(m *messages.Joined) error {
@@ -160,9 +160,9 @@ func (o Options) keepCA(m *messages.Joined) error {
 	if err != nil {
 		return err
 	}
-	ca, err := pki.ParseCA(m.CaKey)
+	cas, err := pki.ParseCAs(m.CaKey)
 	if err != nil {
 		return err
 	}
-	return o.Store.KeepCA(sealer, ca)
+	return o.Store.KeepCA(sealer, cas...)
 }

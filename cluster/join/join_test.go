@@ -76,12 +76,11 @@ func newWorld(t *testing.T) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ca, err := w.store.Found(sealer, network, "s1", address)
-	if err != nil {
+	if _, err := w.store.Found(sealer, network, "s1", address); err != nil {
 		t.Fatal(err)
 	}
 	w.srv = NewServer(Config{
-		Store: w.store, CA: ca, SealPath: path, Hub: w.reg.Journal.Hub(), Verify: w.reg.Journal.VerifyLeader, Local: admin,
+		Store: w.store, SealPath: path, Hub: w.reg.Journal.Hub(), Verify: w.reg.Journal.VerifyLeader, Local: admin,
 		Former: func(string) string { return "" },
 		Commit: w.commit, Log: slog.New(slog.DiscardHandler), Now: w.clock.now,
 	})
@@ -241,12 +240,12 @@ func TestAServerJoins(t *testing.T) {
 	if plain, err := sealer.Open(key, theirs.Seal(key, []byte("x"))); err != nil || string(plain) != "x" {
 		t.Errorf("its sealing keys: %q, %v", plain, err)
 	}
-	ca, err := o.Store.OpenCA(sealer)
+	_, err = o.Store.OpenCA(sealer)
 	if err != nil || !o.Store.Identity().Server {
 		t.Fatalf("%v, %+v", err, o.Store.Identity())
 	}
 	w.clock.set(72 * time.Hour) // three days on it is a server by its own hand
-	if err := (Renewer{Store: o.Store, CA: ca, Address: address}).Renew(t.Context()); err != nil {
+	if err := (Renewer{Store: o.Store, Address: address}).Renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if !o.Store.Certificate().NotAfter.After(w.clock.now()) {
@@ -435,14 +434,14 @@ func TestWhoDoesNotJoin(t *testing.T) {
 		"a guess":                {with("n2", guess.Text(), nothing), notValid},
 		"a token that never was": {with("n2", pki.NewToken(pki.RoleNode, token.CA).Text(), nothing), notValid},
 		"another role":           {with("n2", raised.Text(), nothing), notValid},
-		"a member's name":        {with("n1", text, nothing), `node "n1" is another machine`},
-		"a name that is taken":   {with("made-by-hand", text, nothing), `node "made-by-hand" is another machine`},
-		"a member once more":     {with("n2", text, func(o *Options) { o.Store = member.Store }), `this machine is node "n1" already`},
+		"a member's name":        {with("n1", text, nothing), `node "n1" belongs to another host`},
+		"a name that is taken":   {with("made-by-hand", text, nothing), `node "made-by-hand" belongs to another host`},
+		"a member once more":     {with("n2", text, func(o *Options) { o.Store = member.Store }), `this host has already joined as node "n1"`},
 		"no name":                {with("N_2", text, nothing), `node name "N_2"`},
 		"no address":             {with("n2", text, func(o *Options) { o.Address = netip.AddrPortFrom(netip.IPv4Unspecified(), 7420) }), "IPv4 address"},
 		"labels of servers":      {with("n2", text, func(o *Options) { o.Labels = map[string]string{serverLabel: ""} }), serverLabel},
 		"a label that is none":   {with("n2", text, func(o *Options) { o.Labels = map[string]string{"a b": ""} }), "a b"},
-		"another cluster there":  {with("n2", text, func(o *Options) { o.Servers = []string{other.address} }), "the token is of another cluster"},
+		"another cluster there":  {with("n2", text, func(o *Options) { o.Servers = []string{other.address} }), "the token is for another cluster"},
 		"a taint that is none":   {with("n2", text, func(o *Options) { o.Taints = []*messages.Taint{{Key: "a", Effect: "Never"}} }), "Never"},
 	} {
 		if err := Join(t.Context(), c.o); !refused(err, c.says) {
@@ -453,12 +452,12 @@ func TestWhoDoesNotJoin(t *testing.T) {
 		o    Options
 		says string
 	}{
-		"a token that was cut":              {with("n2", text[:len(text)-3], nothing), "cut or mistyped"},
-		"no server":                         {with("n2", text, func(o *Options) { o.Servers = nil }), "no server is known"},
+		"a token that was cut":              {with("n2", text[:len(text)-3], nothing), "incomplete or mistyped"},
+		"no server":                         {with("n2", text, func(o *Options) { o.Servers = nil }), "no server was found"},
 		"a member of another cluster":       {with("n2", other.token(t, pki.RoleNode), func(o *Options) { o.Store = member.Store }), "troupe down --purge"},
-		"another cluster there, and nobody": {with("n2", text, func(o *Options) { o.Servers = []string{other.address, "127.0.0.1:1"} }), "not this cluster's"},
-		"a clock far behind":                {with("n2", text, func(o *Options) { o.Now = func() time.Time { return time.Now().Add(-48 * time.Hour) } }), "the clocks are apart"},
-		"a clock a little too far in front": {with("n2", text, func(o *Options) { o.Now = func() time.Time { return time.Now().Add(time.Hour) } }), "the clocks are apart"},
+		"another cluster there, and nobody": {with("n2", text, func(o *Options) { o.Servers = []string{other.address, "127.0.0.1:1"} }), "not signed by this cluster's CA"},
+		"a clock far behind":                {with("n2", text, func(o *Options) { o.Now = func() time.Time { return time.Now().Add(-48 * time.Hour) } }), "the clocks differ"},
+		"a clock a little too far in front": {with("n2", text, func(o *Options) { o.Now = func() time.Time { return time.Now().Add(time.Hour) } }), "the clocks differ"},
 	} {
 		if err := Join(t.Context(), c.o); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", name, err)
@@ -486,7 +485,7 @@ func TestAMachineThatWasRemovedJoinsAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.deleteNode("n1")
-	if err := r.Renew(t.Context()); !refused(err, "the node was deleted") && !refused(err, "it was deleted") {
+	if err := r.Renew(t.Context()); !refused(err, `node "n1" was deleted`) {
 		t.Errorf("a removed machine: %v", err)
 	}
 	w.member(t, "n2")
@@ -508,7 +507,7 @@ func TestRenewal(t *testing.T) {
 	o := w.member(t, "n1")
 	r := Renewer{Store: o.Store, Servers: func() []string { return []string{w.address} }, Log: slog.New(slog.DiscardHandler)}
 	w.clock.set(72 * time.Hour) // all were off for three days
-	if err := w.store.IssueOwn(w.srv.c.CA, address); err != nil {
+	if err := w.store.IssueOwn(w.store.Authority().CA, address); err != nil {
 		t.Fatal(err)
 	}
 	was := o.Store.Certificate()
@@ -520,7 +519,7 @@ func TestRenewal(t *testing.T) {
 		t.Errorf("renewed until %s", is.NotAfter)
 	}
 	w.clock.set(72*time.Hour + pki.MachineLife + pki.Renewable + time.Minute)
-	if err := w.store.IssueOwn(w.srv.c.CA, address); err != nil {
+	if err := w.store.IssueOwn(w.store.Authority().CA, address); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Renew(t.Context()); !refused(err, "90 days") {
@@ -537,7 +536,7 @@ func TestRenewal(t *testing.T) {
 		"a user":   {show(o.Store, user, key), codes.PermissionDenied},
 		"a server": {w.store.ToServer("h2"), codes.PermissionDenied},
 	} {
-		if err := w.store.IssueOwn(w.srv.c.CA, address); err != nil {
+		if err := w.store.IssueOwn(w.store.Authority().CA, address); err != nil {
 			t.Fatal(err)
 		}
 		if err := o.Store.Renewed(was); err != nil {
@@ -552,7 +551,7 @@ func TestRenewal(t *testing.T) {
 func TestAServersCertificateNamesWherePodsFindItsAPI(t *testing.T) {
 	w := newWorld(t)
 	other := netip.MustParseAddr("10.96.7.7") // which another service may have left it
-	r := Renewer{Store: w.store, Address: address, CA: w.srv.c.CA, API: func() netip.Addr { return other }}
+	r := Renewer{Store: w.store, Address: address, API: func() netip.Addr { return other }}
 	if c := w.store.Certificate(); r.names(c) {
 		t.Fatalf("it names %v before", c.IPAddresses)
 	}
@@ -711,7 +710,7 @@ func TestAServerMarksItsOwnNode(t *testing.T) {
 	}
 	w.deleteNode("s1")
 	w.reg.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "s1", Annotations: map[string]string{pki.MachineAnnotation: "x"}}})
-	if err := w.srv.Enrol(t.Context(), fresh); err == nil || !strings.Contains(err.Error(), "another machine") {
+	if err := w.srv.Enrol(t.Context(), fresh); err == nil || !strings.Contains(err.Error(), "another host") {
 		t.Errorf("another's: %v", err)
 	}
 }

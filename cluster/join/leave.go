@@ -55,13 +55,13 @@ func (s *Server) Leave(m *messages.Leave, to grpc.ServerStreamingServer[messages
 	if err := l.fit(m.GetForce()); err != nil {
 		return s.answer("leave", m.GetNode(), err)
 	}
-	s.c.Log.Info("a machine leaves", slog.String("node", m.GetNode()), slog.String("asked", cmp.Or(l.author.User, l.author.Actor)))
+	s.c.Log.Info("a node is leaving", slog.String("node", m.GetNode()), slog.String("asked", cmp.Or(l.author.User, l.author.Actor)))
 	for _, step := range []func(context.Context) error{l.cordon, l.empty, l.delete, l.unseat} {
 		if err := step(ctx); err != nil {
 			return s.answer("leave", m.GetNode(), err)
 		}
 	}
-	s.c.Log.Info("a machine has left", slog.String("node", m.GetNode()))
+	s.c.Log.Info("a node has left", slog.String("node", m.GetNode()))
 	return l.send(&messages.Leaving{Stage: messages.Leaving_STAGE_LEFT})
 }
 
@@ -94,7 +94,7 @@ func (l *leaving) allowed(ctx context.Context) error {
 		return status.Error(codes.PermissionDenied, err.Error())
 	}
 	if who.Node != l.node.Name {
-		return status.Errorf(codes.PermissionDenied, "%s may not take node %q out of the cluster: only itself", who, l.node.Name)
+		return status.Errorf(codes.PermissionDenied, "%s cannot remove node %q: a node can remove only itself", who, l.node.Name)
 	}
 	return nil
 }
@@ -106,18 +106,18 @@ func (l *leaving) fit(force bool) error {
 		return err
 	}
 	if n == nil {
-		return status.Errorf(codes.NotFound, "there is no node %q: \"troupe members\" shows them", l.node.Name)
+		return status.Errorf(codes.NotFound, "node %q not found: \"troupe members\" lists the nodes", l.node.Name)
 	}
 	if servers := l.server.c.Servers(); slices.Contains(servers, n.Annotations[api.JournalAnnotation]) {
 		if len(servers) == 1 {
-			return status.Errorf(codes.FailedPrecondition, "node %q is the only server, without which there is no cluster: add another first (\"troupe token create --role server\"), or end everything with \"troupe down --purge\" on each machine", n.Name)
+			return status.Errorf(codes.FailedPrecondition, "node %q is the only server: add another first (\"troupe token create --role server\"), or delete the cluster with \"troupe down --purge\" on each node", n.Name)
 		}
 		l.id = n.Annotations[api.JournalAnnotation]
 	}
 	if !slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
 	}) {
-		return status.Errorf(codes.FailedPrecondition, "node %q is silent, so its pods cannot end in order: start its agent, or take it out as it is with \"troupe delete node %s\"", n.Name, n.Name)
+		return status.Errorf(codes.FailedPrecondition, "node %q is unreachable, so its pods cannot terminate gracefully: start its agent, or remove it without draining with \"troupe delete node %s\"", n.Name, n.Name)
 	}
 	if force {
 		return nil
@@ -133,7 +133,7 @@ func (l *leaving) fit(force bool) error {
 		}
 	}
 	if len(bare) > 0 {
-		return status.Errorf(codes.FailedPrecondition, "pods of node %q that no controller would replace: %s; delete them, or say --force to lose them", n.Name, strings.Join(bare, ", "))
+		return status.Errorf(codes.FailedPrecondition, "node %q has pods that no controller would replace: %s; delete them, or use --force to lose them", n.Name, strings.Join(bare, ", "))
 	}
 	return l.keepsData()
 }
@@ -152,7 +152,7 @@ func (l *leaving) keepsData() error {
 		}
 	}
 	if len(claims) > 0 {
-		return status.Errorf(codes.FailedPrecondition, "node %q has the data of claims: %s; \"troupe volume move\" them, or say --force to lose them", l.node.Name, strings.Join(claims, ", "))
+		return status.Errorf(codes.FailedPrecondition, "node %q has the data of PVCs: %s; move them with \"troupe volume move\", or use --force to lose them", l.node.Name, strings.Join(claims, ", "))
 	}
 	return nil
 }

@@ -184,7 +184,7 @@ func TestWhoCannotLeave(t *testing.T) {
 		code codes.Code
 		says string
 	}{
-		"another machine": {one, "n2", codes.PermissionDenied, `may not take node "n2" out`},
+		"another machine": {one, "n2", codes.PermissionDenied, `cannot remove node "n2"`},
 		"the only server": {server, "s2", codes.FailedPrecondition, "the only server"},
 		"a silent one":    {one, "n1", codes.FailedPrecondition, "troupe delete node n1"},
 		"a bare pod":      {bare, "n2", codes.FailedPrecondition, "default/lonely"},

@@ -21,8 +21,6 @@ import (
 type Renewer struct {
 	Store   *pki.Store
 	Address netip.Addr // of this machine
-	// CA is a server's, which then needs nobody else; nil on other machines.
-	CA *pki.CA
 	// API is where pods find a server's API, which its certificate has to name; nil,
 	// or not valid: at the first address of all services.
 	API func() netip.Addr
@@ -54,7 +52,7 @@ func (r Renewer) Run(ctx context.Context) {
 			switch {
 			case err == nil:
 				jitter, again = rand.Float64(), 0
-				r.Log.Debug("the machine's certificate is renewed", slog.Time("expires", r.Store.Certificate().NotAfter))
+				r.Log.Debug("renewed this node's certificate", slog.Time("expires", r.Store.Certificate().NotAfter))
 			case ctx.Err() != nil:
 				return
 			default:
@@ -63,7 +61,7 @@ func (r Renewer) Run(ctx context.Context) {
 				if r.Now().After(c.NotAfter) {
 					wait = expiredAgain/2 + rand.N(expiredAgain/2)
 				}
-				r.Log.Warn("renew the machine's certificate", slog.Time("expires", c.NotAfter), slog.Any("error", err))
+				r.Log.Warn("cannot renew this node's certificate", slog.Time("expires", c.NotAfter), slog.Any("error", err))
 			}
 		}
 		select {
@@ -91,7 +89,7 @@ func (r Renewer) api() (all []netip.Addr) {
 
 // names tells whether a server's certificate names where pods find its API.
 func (r Renewer) names(c *x509.Certificate) bool {
-	if r.CA == nil {
+	if !r.Store.Identity().Server {
 		return true
 	}
 	for _, a := range r.api() {
@@ -102,19 +100,37 @@ func (r Renewer) names(c *x509.Certificate) bool {
 	return true
 }
 
-// Renew gets a new certificate now: a server by its own hand, another machine
-// of any server. One server's no is not the last word, for it may be behind.
+// Renew gets a new certificate now. A server issues its own; a worker node asks the servers.
 func (r Renewer) Renew(ctx context.Context) error {
-	if r.CA != nil {
-		return r.Store.IssueOwn(r.CA, append(r.api(), r.Address)...)
+	if ca := r.Store.Authority(); ca != nil {
+		return r.Store.IssueOwn(ca.CA, append(r.api(), r.Address)...)
 	}
-	servers := r.Servers()
+	return r.onAnyServer(ctx, func(ctx context.Context, server messages.ClusterClient) error {
+		m, err := server.Renew(ctx, &messages.Renew{})
+		if err != nil {
+			return refusal(err)
+		}
+		c, err := x509.ParseCertificate(m.Certificate)
+		if err != nil {
+			return fmt.Errorf("invalid certificate in the server's response: %w", err)
+		}
+		return r.Store.Renewed(c)
+	})
+}
+
+// onAnyServer runs call against one server after another until it succeeds. A refusal is not
+// final, because that server's replica may be behind.
+func (r Renewer) onAnyServer(ctx context.Context, call func(context.Context, messages.ClusterClient) error) error {
+	var servers []string
+	if r.Servers != nil {
+		servers = r.Servers()
+	}
 	if len(servers) == 0 {
 		return errors.New("no server is known")
 	}
 	var failed []error
 	for _, i := range rand.Perm(len(servers)) {
-		err := r.at(ctx, servers[i])
+		err := r.onServer(ctx, servers[i], call)
 		if err == nil {
 			return nil
 		}
@@ -123,7 +139,7 @@ func (r Renewer) Renew(ctx context.Context) error {
 	return errors.Join(failed...)
 }
 
-func (r Renewer) at(ctx context.Context, server string) error {
+func (r Renewer) onServer(ctx context.Context, server string, call func(context.Context, messages.ClusterClient) error) error {
 	client, err := grpc.NewClient("passthrough:///"+server, grpc.WithTransportCredentials(credentials.NewTLS(r.Store.ToServer("h2"))))
 	if err != nil {
 		return err
@@ -131,13 +147,5 @@ func (r Renewer) at(ctx context.Context, server string) error {
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
-	m, err := messages.NewClusterClient(client).Renew(ctx, &messages.Renew{})
-	if err != nil {
-		return refusal(err)
-	}
-	c, err := x509.ParseCertificate(m.Certificate)
-	if err != nil {
-		return fmt.Errorf("the certificate that the server gave: %w", err)
-	}
-	return r.Store.Renewed(c)
+	return call(ctx, messages.NewClusterClient(client))
 }

@@ -18,11 +18,17 @@ import (
 // say: a machine that was removed would be let in again, one that has come since
 // would be sent away, and so would the founder of a cluster that is built anew.
 // So Nodes stay as they are, and get back labels and taints that they have lost;
-// tokens may have been used since, and are left out.
+// tokens may have been used since, and are left out. Credentials that have been
+// revoked since stay revoked.
 func Amend(saved, now *journal.State) (changes []journal.Change, err error) {
 	for _, r := range saved.List(api.Secrets, metav1.NamespaceSystem) {
 		if strings.HasPrefix(r.Key.Name, tokenPrefix) {
 			changes = append(changes, journal.Change{Key: r.Key})
+		}
+	}
+	for _, r := range now.List(api.Secrets, metav1.NamespaceSystem) {
+		if isRecord(r.Key) {
+			changes = append(changes, journal.Change{Key: r.Key, Value: r.Value, Index: r.Index})
 		}
 	}
 	for _, r := range saved.List("nodes", "") {

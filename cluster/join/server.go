@@ -1,5 +1,5 @@
-// Package join brings machines and users into a cluster: the servers' side of
-// the service Cluster, a machine's way in, and the renewal of certificates.
+// Package join implements the gRPC service Cluster and its client on the nodes: joining and
+// leaving, the renewal of node certificates, users' credentials, and the rotation of the CA.
 package join
 
 import (
@@ -24,6 +24,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/lru"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
@@ -36,9 +37,8 @@ import (
 
 // Config is what a server answers from.
 type Config struct {
-	Store    *pki.Store
-	CA       *pki.CA
-	SealPath string // the file of sealing keys, which another server gets
+	Store    *pki.Store // with the CA's key
+	SealPath string     // the file of sealing keys, which another server gets
 	Hub      *journal.Hub
 	// Commit asks the registry, as storage.Config's does.
 	Commit func(context.Context, *command.Commit) (*command.Committed, error)
@@ -60,7 +60,8 @@ type Config struct {
 // Server implements [messages.ClusterServer].
 type Server struct {
 	messages.UnimplementedClusterServer
-	c Config
+	c         Config
+	recording *lru.Cache // credential ID to the time of the last attempt to record it
 }
 
 // NewServer returns a Server.
@@ -68,12 +69,12 @@ func NewServer(c Config) *Server {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	return &Server{c: c}
+	return &Server{c: c, recording: lru.New(1024)}
 }
 
 // errToken is all that is said of a token that is not taken: whether it is
 // wrong, has expired or was used would help who guesses.
-var errToken = status.Error(codes.Unauthenticated, "the join token is not valid: it is wrong, has expired or was used; \"troupe token create\" on a server makes another")
+var errToken = status.Error(codes.Unauthenticated, "the join token is not valid: it is wrong, has expired or was used; create another with \"troupe token create\" on a server")
 
 // TokenAnnotation of a Node object says with which token its machine has
 // joined, so that the machine gets its answer again if that was lost: id, role,
@@ -118,10 +119,10 @@ func parseJoin(m *messages.Join) (request, error) {
 		return r, status.Error(codes.InvalidArgument, err.Error())
 	}
 	if r.address, err = netip.ParseAddr(m.Address); err != nil || !r.address.Is4() || r.address.IsUnspecified() {
-		return r, status.Errorf(codes.InvalidArgument, "address %q: want the IPv4 address at which other machines reach this one", m.Address[:min(len(m.Address), textMax)])
+		return r, status.Errorf(codes.InvalidArgument, "address %q: must be the IPv4 address at which other nodes reach this node", m.Address[:min(len(m.Address), textMax)])
 	}
 	if m.Port == 0 || m.Port > math.MaxUint16 {
-		return r, status.Errorf(codes.InvalidArgument, "port %d: want the one at which other machines reach this one's agent", m.Port)
+		return r, status.Errorf(codes.InvalidArgument, "port %d: must be the port at which other nodes reach this node's agent", m.Port)
 	}
 	r.at = netip.AddrPortFrom(r.address, uint16(m.Port)).String()
 	if len(m.Labels) > labelsMax || len(m.Taints) > taintsMax || len(m.Version) > textMax {
@@ -210,11 +211,11 @@ func (s *Server) admit(ctx context.Context, r request) (pki.Role, error) {
 	}
 	switch {
 	case name != "" && name != r.node.Name:
-		return "", status.Errorf(codes.AlreadyExists, "this machine is node %q already: join it under that name, or delete that node first", name)
+		return "", status.Errorf(codes.AlreadyExists, "this host has already joined as node %q: use that name, or delete that node first", name)
 	case t.machine != "" && t.node != r.node.Name:
-		return "", status.Errorf(codes.AlreadyExists, "this machine has begun to join as node %q with this token: join it under that name, or take another token", t.node)
+		return "", status.Errorf(codes.AlreadyExists, "this host has started to join as node %q with this token: use that name, or another token", t.node)
 	case node != nil && name == "":
-		return "", status.Errorf(codes.AlreadyExists, "node %q is another machine: choose another --name, or delete that node first if it is gone for good", r.node.Name)
+		return "", status.Errorf(codes.AlreadyExists, "node %q belongs to another host: choose another --name, or delete that node first if it is permanently lost", r.node.Name)
 	}
 	if t.machine == "" {
 		if err := s.claim(ctx, *t, r.machine, r.node.Name); err != nil {
@@ -315,7 +316,7 @@ func (s *Server) Enrol(ctx context.Context, fresh *corev1.Node) error {
 		switch {
 		case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err):
 		case apierrors.IsServiceUnavailable(err), apierrors.IsTooManyRequests(err):
-			s.c.Log.Debug("this server is not enrolled yet", slog.Any("error", err))
+			s.c.Log.Debug("this server's Node object is not registered yet", slog.Any("error", err))
 		default:
 			return err
 		}
@@ -346,7 +347,7 @@ func (s *Server) tryToEnrol(ctx context.Context, fresh *corev1.Node) error {
 		case machine == who.Machine:
 			return nil // that takes no leader
 		case machine != "" && verified == nil:
-			return fmt.Errorf("node %q is another machine (%s) than this one (%s): choose another --name, or delete that node first if it is gone for good", who.Node, machine, who.Machine)
+			return fmt.Errorf("node %q belongs to another host (ID %s; this host's is %s): choose another --name, or delete that node first if it is permanently lost", who.Node, machine, who.Machine)
 		}
 		c.Op, c.UID, c.Version = command.Update, node.UID, api.VersionOf(node)
 		want = node.DeepCopy()
@@ -363,24 +364,25 @@ func (s *Server) tryToEnrol(ctx context.Context, fresh *corev1.Node) error {
 
 // joined is the answer to a member.
 func (s *Server) joined(r request, role pki.Role) (*messages.Joined, error) {
-	c, err := s.c.CA.Machine(pki.Identity{Node: r.node.Name, Server: role == pki.RoleServer}, r.key, s.c.Now(), r.address)
+	ca := s.c.Store.Authority()
+	c, err := ca.Machine(pki.Identity{Node: r.node.Name, Server: role == pki.RoleServer}, r.key, s.c.Now(), r.address)
 	if err != nil {
 		return nil, s.answer("join", r.node.Name, err)
 	}
 	cluster := s.c.Store.Cluster()
 	m := &messages.Joined{
-		Certificate: c.Raw, Ca: s.c.CA.Certificate().Raw, Cluster: cluster.Name,
+		Certificate: c.Raw, Ca: ca.Certificate().Raw, CaState: ca.State.Signed(), Cluster: cluster.Name,
 		PodCidr: cluster.Pods.String(), ServiceCidr: cluster.Services.String(), Domain: cluster.Domain,
 	}
 	if role == pki.RoleServer {
 		if m.SealingKeys, err = seal.Export(s.c.SealPath); err == nil {
-			m.CaKey, err = s.c.CA.PEM()
+			m.CaKey, err = s.c.Store.ExportKeys(ca.State)
 		}
 		if err != nil {
 			return nil, s.answer("join", r.node.Name, err)
 		}
 	}
-	s.c.Log.Info("a machine has joined", slog.String("node", r.node.Name), slog.String("machine", r.machine), slog.String("role", string(role)))
+	s.c.Log.Info("a node has joined", slog.String("node", r.node.Name), slog.String("machine", r.machine), slog.String("role", string(role)))
 	return m, nil
 }
 
@@ -391,7 +393,7 @@ func connection(ctx context.Context) (tls.ConnectionState, error) {
 			return t.State, nil
 		}
 	}
-	return tls.ConnectionState{}, status.Error(codes.FailedPrecondition, "this needs TLS: call the server's port, not its socket")
+	return tls.ConnectionState{}, status.Error(codes.FailedPrecondition, "this call needs TLS: use the server's port, not its unix socket")
 }
 
 // Renew implements [messages.ClusterServer]. It judges by this server's own
@@ -407,18 +409,18 @@ func (s *Server) Renew(ctx context.Context, _ *messages.Renew) (*messages.Renewe
 	case err != nil:
 		return nil, status.Error(codes.Unauthenticated, err.Error())
 	case !who.IsMachine():
-		return nil, status.Errorf(codes.PermissionDenied, "%s is no machine: \"troupe credential create\" makes new credentials for users", who)
+		return nil, status.Errorf(codes.PermissionDenied, "%s is not a node: users get a new certificate with \"troupe credential create\"", who)
 	case who.Server:
 		return nil, status.Errorf(codes.PermissionDenied, "%s issues its own certificate", who)
 	}
 	if err := rights.Known(s.c.Hub, who); err != nil {
 		if errors.Is(err, rights.ErrRemoved) {
-			s.c.Log.Warn("a certificate is not renewed", slog.String("node", who.Node), slog.String("machine", who.Machine), slog.Any("error", err))
-			return nil, status.Errorf(codes.PermissionDenied, "the certificate of %s is not renewed: %v", who, err)
+			s.c.Log.Warn("refused to renew a node's certificate", slog.String("node", who.Node), slog.String("machine", who.Machine), slog.Any("error", err))
+			return nil, status.Errorf(codes.PermissionDenied, "cannot renew the certificate of %s: %v", who, err)
 		}
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	c, err := s.c.CA.Machine(who, state.PeerCertificates[0].PublicKey, s.c.Now())
+	c, err := s.c.Store.Authority().Machine(who, state.PeerCertificates[0].PublicKey, s.c.Now())
 	if err != nil {
 		return nil, s.answer("renew", who.Node, err)
 	}
@@ -451,13 +453,13 @@ func (s *Server) CreateToken(ctx context.Context, m *messages.CreateToken) (*mes
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	if ttl := m.Ttl.AsDuration(); m.Ttl != nil && (ttl < TokenLifeMin || ttl > TokenLifeMax) {
-		return nil, status.Errorf(codes.InvalidArgument, "ttl %s: a join token lives from %s to %dh", ttl, TokenLifeMin, int(TokenLifeMax.Hours()))
+		return nil, status.Errorf(codes.InvalidArgument, "ttl %s: a join token's lifetime must be between %s and %dh", ttl, TokenLifeMin, int(TokenLifeMax.Hours()))
 	}
 	t, expires, err := s.NewToken(ctx, role, m.Ttl.AsDuration(), command.Author{User: who.User})
 	if err != nil {
 		return nil, s.answer("create a token", "", err)
 	}
-	s.c.Log.Info("a join token was made", slog.String("token", t.String()), slog.String("user", who.User), slog.Time("expires", expires))
+	s.c.Log.Info("created a join token", slog.String("token", t.String()), slog.String("user", who.User), slog.Time("expires", expires))
 	return &messages.TokenCreated{Token: t.Text(), Expires: timestamppb.New(expires)}, nil
 }
 
@@ -478,25 +480,18 @@ func (s *Server) ListTokens(ctx context.Context, _ *messages.ListTokens) (*messa
 	return l, nil
 }
 
-// CreateCredential implements [messages.ClusterServer].
-func (s *Server) CreateCredential(ctx context.Context, m *messages.CreateCredential) (*messages.CredentialCreated, error) {
-	who, err := s.master(ctx)
-	if err != nil {
-		return nil, err
+// retry calls try with the committed state, again if its write loses to another.
+func (s *Server) retry(ctx context.Context, try func(*journal.State) error) (err error) {
+	const tries = 5
+	for range tries {
+		if err := s.c.Verify(ctx); err != nil {
+			return unavailable(err)
+		}
+		if err = try(s.c.Hub.Snapshot()); !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
+			break
+		}
 	}
-	key, err := pki.ParseRequest(m.CertificateRequest)
-	if err != nil {
-		return nil, status.Error(codes.InvalidArgument, err.Error())
-	}
-	c, err := s.c.CA.User(m.User, m.Groups, key, m.Ttl.AsDuration(), s.c.Now())
-	if err != nil {
-		return nil, status.Error(codes.InvalidArgument, err.Error())
-	}
-	s.c.Log.Info("a credential was made", slog.String("for", m.User), slog.Any("groups", m.Groups), slog.String("user", who.User), slog.Time("expires", c.NotAfter))
-	return &messages.CredentialCreated{
-		Certificate: c.Raw, Ca: s.c.CA.Certificate().Raw, Cluster: s.c.Store.Cluster().Name,
-		ServerName: pki.ServerName, Expires: timestamppb.New(c.NotAfter),
-	}, nil
+	return err
 }
 
 // answer is an error as the caller may hear it.

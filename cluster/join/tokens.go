@@ -93,12 +93,12 @@ func (s *Server) NewToken(ctx context.Context, role pki.Role, ttl time.Duration,
 		ttl = TokenLife
 	}
 	if ttl < TokenLifeMin || ttl > TokenLifeMax {
-		return pki.Token{}, time.Time{}, fmt.Errorf("a join token lives from %s to %dh, not %s", TokenLifeMin, int(TokenLifeMax.Hours()), ttl)
+		return pki.Token{}, time.Time{}, fmt.Errorf("a join token's lifetime must be between %s and %dh, not %s", TokenLifeMin, int(TokenLifeMax.Hours()), ttl)
 	}
 	if _, err := s.tokens(ctx, author); err != nil {
 		return pki.Token{}, time.Time{}, err
 	}
-	t := pki.NewToken(role, pki.Hash(s.c.CA.Certificate()))
+	t := pki.NewToken(role, pki.Hash(s.c.Store.CA()))
 	expires := s.c.Now().Add(ttl).Truncate(time.Second)
 	key := tokenKey(t.ID)
 	secret, err := api.Prepare(&corev1.Secret{
@@ -113,7 +113,7 @@ func (s *Server) NewToken(ctx context.Context, role pki.Role, ttl time.Duration,
 		return pki.Token{}, time.Time{}, err
 	}
 	if _, err := s.write(ctx, author, command.Change{Op: command.Create, Key: key, Object: secret}); err != nil {
-		return pki.Token{}, time.Time{}, fmt.Errorf("keep the token: %w", err)
+		return pki.Token{}, time.Time{}, fmt.Errorf("store the token: %w", err)
 	}
 	return t, expires, nil
 }
@@ -186,7 +186,7 @@ func (s *Server) write(ctx context.Context, author command.Author, c command.Cha
 		}
 		if err == nil {
 			if len(done.Results) != 1 {
-				return nil, fmt.Errorf("the registry gave %d answers to one change of %s", len(done.Results), c.Key)
+				return nil, fmt.Errorf("got %d results for one change of %s", len(done.Results), c.Key)
 			}
 			return done.Results[0].Object, done.Results[0].Err
 		}

@@ -1,8 +1,7 @@
-// Package listener is where other machines and clients come in by TLS. On one
-// port the protocol that is asked for tells the journal's stream from requests,
-// and on a machine that is no server the name that is asked for tells requests
-// to the machine itself from those that a server has to answer: the latter are
-// passed on as they are, because only servers judge clients.
+// Package listener is a node's TLS port for other nodes and for clients. The ALPN protocol
+// separates the journal's connections from HTTP requests. A worker node uses the TLS server
+// name to separate requests for itself from those for the API server, which it forwards
+// unchanged, because only servers authenticate users.
 package listener
 
 import (
@@ -29,7 +28,7 @@ const journalProtocol = "troupe-journal"
 
 // MachineName is the name (SNI) by which other machines ask for the machine
 // itself.
-const MachineName = "troupe-machine"
+const MachineName = pki.MachineName
 
 // Config is what a Listener is made of.
 type Config struct {
@@ -44,7 +43,9 @@ type Config struct {
 	Peer func(pki.Identity) error
 	// Limit is how many connections there are at once; one address has an eighth of them.
 	Limit int
-	Log   *slog.Logger
+	// Clients, if set, tracks the requests and the journal's connections.
+	Clients *Clients
+	Log     *slog.Logger
 }
 
 const (
@@ -69,7 +70,7 @@ func Listen(c Config) (*Listener, error) {
 	}
 	l, err := how.Listen(context.Background(), "tcp", c.Listen)
 	if err != nil {
-		return nil, fmt.Errorf("listen for other machines and clients: %w: free the port, or choose another with --port", err)
+		return nil, fmt.Errorf("listen for other nodes and clients: %w: free the port, or choose another with --port", err)
 	}
 	e := &Listener{config: c, listener: limit(l, c.Limit)}
 	e.journal = &stream{shared: e, accepted: make(chan net.Conn), closed: make(chan struct{})}
@@ -91,6 +92,7 @@ func (l *Listener) Serve(s *http.Server) error {
 	s.Protocols = new(http.Protocols)
 	s.Protocols.SetHTTP1(true)
 	s.Protocols.SetHTTP2(true)
+	l.config.Clients.track(s)
 	l.server.Store(s)
 	listener := l.listener
 	if l.config.Servers != nil {
@@ -126,7 +128,7 @@ func (l *Listener) sort() {
 			return
 		}
 		if err != nil {
-			l.config.Log.Warn("a connection could not be taken", "error", err)
+			l.config.Log.Warn("cannot accept a connection", "error", err)
 			time.Sleep(dialWait / 100)
 			continue
 		}
@@ -134,7 +136,7 @@ func (l *Listener) sort() {
 			name, all, err := hello(c)
 			switch {
 			case err != nil:
-				l.config.Log.Debug("a connection that is no TLS", "peer", c.RemoteAddr(), "error", err)
+				l.config.Log.Debug("closed a connection that does not use TLS", "peer", c.RemoteAddr(), "error", err)
 				c.Close()
 			case name == MachineName:
 				l.own.hand(all)
@@ -156,7 +158,7 @@ func (l *Listener) pass(c net.Conn) {
 		splice(c, server)
 		return
 	}
-	l.config.Log.Warn("a client was turned away: no server of the cluster answers", "peer", c.RemoteAddr())
+	l.config.Log.Warn("closed a client's connection: no server is reachable", "peer", c.RemoteAddr())
 }
 
 // ToMachine is how a machine is asked for itself, be it a server or not.
@@ -220,9 +222,11 @@ func (l *Listener) Journal() *stream { return l.journal } //nolint:revive // it 
 // take is called with each connection that asks for the journal. The connection
 // ends when it returns.
 func (s *stream) take(_ *http.Server, c *tls.Conn, _ http.Handler) {
-	who, err := s.shared.config.Store.Who(c.ConnectionState())
+	state := c.ConnectionState()
+	defer s.shared.config.Clients.add(&Client{TLS: &state, conn: c})()
+	who, err := s.shared.config.Store.Who(state)
 	if err == nil && !who.Server {
-		err = fmt.Errorf("%s is no server", who)
+		err = fmt.Errorf("%s is not a server", who)
 	}
 	judge := func() error { return nil }
 	if peer := s.shared.config.Peer; peer != nil {
@@ -232,7 +236,7 @@ func (s *stream) take(_ *http.Server, c *tls.Conn, _ http.Handler) {
 		err = judge()
 	}
 	if err != nil {
-		s.shared.config.Log.Warn("journal: a connection was refused", "peer", c.RemoteAddr(), "error", err)
+		s.shared.config.Log.Warn("journal: refused a connection", "peer", c.RemoteAddr(), "error", err)
 		return
 	}
 	ended := make(chan struct{})
@@ -297,7 +301,7 @@ func (s *stream) Dial(address string, timeout time.Duration) (net.Conn, error) {
 	}
 	if p := c.(*tls.Conn).ConnectionState().NegotiatedProtocol; p != journalProtocol {
 		c.Close()
-		return nil, fmt.Errorf("server at %s does not speak %s", address, journalProtocol)
+		return nil, fmt.Errorf("the server at %s does not support the protocol %s", address, journalProtocol)
 	}
 	return c, nil
 }

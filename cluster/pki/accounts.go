@@ -8,9 +8,8 @@ import (
 	"fmt"
 )
 
-// TokenKey signs the tokens of service accounts. It follows from the CA's key, so
-// every server has the same without being told, and it lives as long as the cluster.
-// Nobody finds the CA's key by it.
+// TokenKey signs service account tokens. It is derived from the CA's key, so every server
+// has the same key and a CA rotation replaces it. It does not reveal the CA's key.
 func (c *CA) TokenKey() (*ecdsa.PrivateKey, error) { return c.derive("troupe service account tokens") }
 
 // derive makes a key that follows from the CA's, for one purpose.

@@ -5,6 +5,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -26,6 +28,8 @@ type CA struct {
 	certificate *x509.Certificate
 	key         crypto.Signer
 	cluster     string // its id
+
+	proxyClient atomic.Pointer[[]byte] // the result of FrontProxyClient
 }
 
 // NewCA makes the CA of a new cluster with that name, and the cluster's id.
@@ -34,9 +38,28 @@ func NewCA(name string, now time.Time) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
+	return selfSigned(pkix.Name{Organization: []string{"troupe"}, CommonName: name}, uuid.NewString(), key, now)
+}
+
+// successor returns a CA with a new key for the same cluster. Its subject holds its [ID], so
+// the issuer's name in a certificate tells the CAs of a cluster apart.
+func (c *CA) successor(now time.Time) (*CA, error) {
+	key, err := NewKey()
+	if err != nil {
+		return nil, err
+	}
+	public, err := x509.MarshalPKIXPublicKey(key.Public())
+	if err != nil {
+		return nil, err
+	}
+	was := c.certificate.Subject
+	return selfSigned(pkix.Name{Organization: was.Organization, CommonName: was.CommonName, SerialNumber: ID(sha256.Sum256(public))}, c.cluster, key, now)
+}
+
+func selfSigned(subject pkix.Name, cluster string, key crypto.Signer, now time.Time) (*CA, error) {
 	template := &x509.Certificate{
-		Subject:               pkix.Name{Organization: []string{"troupe"}, CommonName: name},
-		URIs:                  []*url.URL{{Scheme: scheme, Host: uuid.NewString()}},
+		Subject:               subject,
+		URIs:                  []*url.URL{{Scheme: scheme, Host: cluster}},
 		NotBefore:             now.Add(-MachineLife), // whose clock is a day behind can still join
 		NotAfter:              now.Add(caLife),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
@@ -52,12 +75,12 @@ func NewCA(name string, now time.Time) (*CA, error) {
 }
 
 func newCA(c *x509.Certificate, key crypto.Signer) (*CA, error) {
-	t, err := newTrust(c)
+	t, err := newTrust(initialState(c))
 	if err != nil {
 		return nil, err
 	}
 	if public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool }); !ok || !public.Equal(c.PublicKey) {
-		return nil, errors.New("the CA's key and certificate do not belong together")
+		return nil, errors.New("the CA's key does not match its certificate")
 	}
 	return &CA{certificate: c, key: key, cluster: t.cluster}, nil
 }
@@ -74,7 +97,7 @@ func ParseCA(text []byte) (*CA, error) {
 	}
 	signer, ok := key.(crypto.Signer)
 	if !ok || len(certificates) != 1 {
-		return nil, fmt.Errorf("read the CA: %d certificates and a key of type %T, want one and one that signs", len(certificates), key)
+		return nil, fmt.Errorf("read the CA: found %d certificates and a key of type %T, expected one certificate and a signing key", len(certificates), key)
 	}
 	return newCA(certificates[0], signer)
 }
@@ -135,7 +158,7 @@ func (c *CA) machine(i Identity, key crypto.PublicKey, now time.Time, names []st
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 	}
 	if i.Server {
-		template.DNSNames = append([]string{ServerName, i.Node, "localhost"}, names...)
+		template.DNSNames = slices.Concat(slices.Compact([]string{ServerName, ServerNameOf(c.certificate)}), []string{i.Node, "localhost"}, names)
 		for _, a := range append([]netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}, addresses...) {
 			if a.IsValid() {
 				template.IPAddresses = append(template.IPAddresses, net.IP(a.AsSlice()))
@@ -158,11 +181,11 @@ func (c *CA) User(name string, groups []string, key crypto.PublicKey, ttl time.D
 	case !printable(name):
 		return nil, fmt.Errorf("user name %q: it must have 1 to 256 printable characters", name)
 	case strings.HasPrefix(name, NodeUserPrefix), slices.Contains(groups, NodesGroup):
-		return nil, fmt.Errorf("user %q: names that begin with %q and the group %q are machines'", name, NodeUserPrefix, NodesGroup)
+		return nil, fmt.Errorf("user %q: names that begin with %q and the group %q are reserved for nodes", name, NodeUserPrefix, NodesGroup)
 	case len(groups) > 64:
 		return nil, fmt.Errorf("user %q: %d groups, at most 64", name, len(groups))
 	case ttl < time.Minute || ttl > UserLifeMax:
-		return nil, fmt.Errorf("user %q: a credential lives from 1m to %dh, not %s", name, int(UserLifeMax.Hours()), ttl)
+		return nil, fmt.Errorf("user %q: the lifetime must be between 1m and %dh, not %s", name, int(UserLifeMax.Hours()), ttl)
 	}
 	for _, g := range groups {
 		if !printable(g) {
@@ -187,7 +210,7 @@ func (c *CA) sign(template *x509.Certificate, key crypto.PublicKey, now time.Tim
 func sign(template, parent *x509.Certificate, key crypto.PublicKey, signer crypto.Signer) (*x509.Certificate, error) {
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key, signer)
 	if err != nil {
-		return nil, fmt.Errorf("make the certificate of %s: %w", template.Subject, err)
+		return nil, fmt.Errorf("create the certificate for %s: %w", template.Subject, err)
 	}
 	return x509.ParseCertificate(der)
 }
@@ -216,10 +239,10 @@ func ParseRequest(der []byte) (*ecdsa.PublicKey, error) {
 	}
 	key, ok := r.PublicKey.(*ecdsa.PublicKey)
 	if !ok || key.Curve != elliptic.P256() {
-		return nil, errors.New("the certificate request is for another kind of key than ECDSA P-256")
+		return nil, errors.New("the certificate request must be for an ECDSA P-256 key")
 	}
 	if err := r.CheckSignature(); err != nil {
-		return nil, fmt.Errorf("the certificate request does not prove its key: %w", err)
+		return nil, fmt.Errorf("the certificate request has an invalid signature: %w", err)
 	}
 	return key, nil
 }

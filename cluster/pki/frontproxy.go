@@ -31,7 +31,7 @@ func (c *CA) frontProxy() (*CA, error) {
 	}
 	template := &x509.Certificate{
 		SerialNumber:          big.NewInt(1),
-		Subject:               pkix.Name{CommonName: "front-proxy-ca"},
+		Subject:               pkix.Name{CommonName: "front-proxy-ca", SerialNumber: c.certificate.Subject.SerialNumber},
 		NotBefore:             c.certificate.NotBefore,
 		NotAfter:              c.certificate.NotAfter,
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
@@ -47,8 +47,11 @@ func (c *CA) frontProxy() (*CA, error) {
 }
 
 // FrontProxyClient makes what the API server shows to extension servers: a certificate
-// and its key, in PEM.
+// and its key, in PEM. Later calls return the same.
 func (c *CA) FrontProxyClient(now time.Time) ([]byte, error) {
+	if made := c.proxyClient.Load(); made != nil {
+		return *made, nil
+	}
 	ca, err := c.frontProxy()
 	if err != nil {
 		return nil, err
@@ -70,5 +73,9 @@ func (c *CA) FrontProxyClient(now time.Time) ([]byte, error) {
 		return nil, err
 	}
 	secret, err := keyutil.MarshalPrivateKeyToPEM(own)
-	return append(certificate, secret...), err
+	if err != nil {
+		return nil, err
+	}
+	c.proxyClient.CompareAndSwap(nil, new(append(certificate, secret...)))
+	return *c.proxyClient.Load(), nil
 }

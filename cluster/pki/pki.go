@@ -1,9 +1,8 @@
-// Package pki is a cluster's trust: its certificate authority, the certificates
-// of machines and users, the directory that a machine keeps its own in, and the
-// text of join tokens.
+// Package pki has a cluster's certificate authority and its rotation, the certificates of
+// nodes and users, the directory that holds a node's own, and the format of join tokens.
 //
-// A certificate says who somebody is. What a machine's is worth is decided
-// elsewhere, by the Node objects: package rights.
+// A certificate only identifies its holder. Package rights decides from the Node objects
+// whether a node is still a member.
 package pki
 
 import (
@@ -45,11 +44,11 @@ const MachineAnnotation = "troupe.sh/machine-id"
 // Why somebody is not believed; test with errors.Is. The messages around them
 // say what and when.
 var (
-	ErrNoCertificate = errors.New("no certificate was shown")
-	ErrForeign       = errors.New("the certificate is not this cluster's")
+	ErrNoCertificate = errors.New("no client certificate was presented")
+	ErrForeign       = errors.New("the certificate is not signed by this cluster's CA")
 	ErrExpired       = errors.New("the certificate has expired")
-	ErrClock         = errors.New("the clocks are apart")
-	ErrRole          = errors.New("the certificate is another's")
+	ErrClock         = errors.New("the clocks differ")
+	ErrRole          = errors.New("the certificate is for another identity")
 )
 
 // Identity is who a certificate says that its holder is: a machine, which has a
@@ -78,7 +77,7 @@ func (i Identity) String() string {
 	case i.User != "":
 		return fmt.Sprintf("user %q", i.User)
 	}
-	return "nobody"
+	return "an anonymous client"
 }
 
 // scheme is that of the URI in a certificate that says what no other field can:
@@ -109,7 +108,7 @@ func (i Identity) check() error {
 	}
 	for _, id := range []string{i.Machine, i.Cluster} {
 		if u, err := uuid.Parse(id); err != nil || u.String() != id {
-			return fmt.Errorf("%q is no UUID", id)
+			return fmt.Errorf("%q is not a UUID", id)
 		}
 	}
 	return nil
@@ -127,7 +126,7 @@ func CheckNodeName(name string) error {
 func identify(c *x509.Certificate, cluster string) (Identity, error) {
 	if len(c.URIs) == 0 {
 		if c.Subject.CommonName == "" {
-			return Identity{}, fmt.Errorf("%w: it names nobody", ErrForeign)
+			return Identity{}, fmt.Errorf("%w: it has no common name", ErrForeign)
 		}
 		return Identity{Cluster: cluster, User: c.Subject.CommonName, Groups: c.Subject.Organization}, nil
 	}

@@ -200,7 +200,7 @@ func TestACertificateThatIsKnownCountsForNoMore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	own, _ := newTrust(ca.Certificate())
+	own, _ := newTrust(initialState(ca.Certificate()))
 	key, _ := NewKey()
 	leaf, err := ca.User("ann", nil, key.Public(), time.Hour, now)
 	if err != nil {
@@ -412,8 +412,8 @@ func TestBadDirectoriesAreRefused(t *testing.T) {
 		"the key is open to others": {func(m, _ *member) error { return os.Chmod(m.path(keyFile), 0o640) }, "chmod 600"},
 		"the key is missing":        {func(m, _ *member) error { return os.Remove(m.path(keyFile)) }, "restore the key"},
 		"the key is broken":         {func(m, _ *member) error { return os.WriteFile(m.path(keyFile), []byte("x"), 0o600) }, keyFile},
-		"the key is another's":      {func(m, f *member) error { return os.Rename(f.path(keyFile), m.path(keyFile)) }, "not for this machine's key"},
-		"the CA is another's":       {func(m, f *member) error { return os.Rename(f.path(caFile), m.path(caFile)) }, "not this cluster's"},
+		"the key is another's":      {func(m, f *member) error { return os.Rename(f.path(keyFile), m.path(keyFile)) }, "not for this node's key"},
+		"the CA is another's":       {func(m, f *member) error { return os.Rename(f.path(caFile), m.path(caFile)) }, "not signed by this cluster's CA"},
 		"the CA is missing":         {func(m, _ *member) error { return os.Remove(m.path(caFile)) }, "missing"},
 		"the cluster is missing":    {func(m, _ *member) error { return os.Remove(m.path(clusterFile)) }, "missing"},
 		"the cluster is broken":     {func(m, _ *member) error { return os.WriteFile(m.path(clusterFile), []byte("{"), 0o600) }, clusterFile},
@@ -453,7 +453,7 @@ func TestAMachineOfOneClusterJoinsNoOther(t *testing.T) {
 	if err := n.Renewed(c); !errors.Is(err, ErrForeign) {
 		t.Errorf("renewed by another cluster: %v", err)
 	}
-	if _, err := n.Found(n.sealer, network, "n1", address); err == nil || !strings.Contains(err.Error(), "server role") {
+	if _, err := n.Found(n.sealer, network, "n1", address); err == nil || !strings.Contains(err.Error(), "a worker node") {
 		t.Errorf("founded: %v", err)
 	}
 	if err := n.IssueOwn(other.ca, address); err == nil {

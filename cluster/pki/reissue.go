@@ -22,6 +22,7 @@ type Files struct {
 	Cluster  Cluster  // zero unless cluster.json is intact
 
 	store *Store
+	state *CAState // nil unless ca.crt is readable
 }
 
 // Inspect reads the files in dir and changes none.
@@ -32,12 +33,12 @@ func Inspect(dir string) *Files {
 		f.Key = fmt.Errorf("%s: %w", s.path(keyFile), f.Key)
 	}
 	var errs [3]error
-	var ca, own *x509.Certificate
-	ca, errs[0] = s.read(caFile)
-	own, errs[1] = s.read(certificateFile)
+	var own *x509.Certificate
+	f.state, errs[0] = s.readState()
+	own, _, errs[1] = s.read(certificateFile)
 	f.Cluster, errs[2] = s.readCluster()
 	if errs[0] == nil && errs[1] == nil {
-		errs[1] = f.identify(ca, own)
+		errs[1] = f.identify(own)
 	}
 	for _, err := range errs {
 		if err != nil {
@@ -48,10 +49,10 @@ func Inspect(dir string) *Files {
 }
 
 // identify verifies the node's certificate and compares it with the node's key.
-func (f *Files) identify(ca, own *x509.Certificate) error {
-	t, err := newTrust(ca)
+func (f *Files) identify(own *x509.Certificate) error {
+	t, err := newTrust(f.state)
 	if err == nil {
-		err = ca.CheckSignatureFrom(ca)
+		err = t.ca.CheckSignatureFrom(t.ca)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", caFile, err)
@@ -80,13 +81,19 @@ func (f *Files) CAKeyPath() string { return f.store.path(caKeyFile) }
 // Machine is the ID that follows from the node's key; "" if the key is unreadable.
 func (f *Files) Machine() string { return f.store.id }
 
-// CA decrypts the CA. It is an error if the node has an intact certificate from another CA.
+// CA decrypts the CA that signs. It is an error if the node has an intact certificate from another CA.
 func (f *Files) CA(sealer *seal.Sealer) (*CA, error) {
-	ca, _, err := f.store.readCA(sealer)
-	if err == nil && f.Identity.Cluster != "" && f.Identity.Cluster != ca.cluster {
-		return nil, fmt.Errorf("%s and %s belong to different clusters", f.CAKeyPath(), caFile)
+	cas, _, err := f.store.readKeys(sealer)
+	if err != nil {
+		return nil, err
 	}
-	return ca, err
+	if f.Identity.Cluster == "" {
+		return cas[0], nil
+	}
+	if ca := find(cas, f.state.Signer); ca != nil {
+		return ca, nil
+	}
+	return nil, fmt.Errorf("%s and %s belong to different clusters, or to different CA rotations", f.CAKeyPath(), caFile)
 }
 
 // Reissue writes the node's certificate, the CA's certificate and cluster.json again, for a
@@ -102,5 +109,15 @@ func (f *Files) Reissue(ca *CA, c Cluster, node string) error {
 			return err
 		}
 	}
-	return s.Recertify(ca, c, node)
+	own, err := s.server(ca, Identity{Node: node, Server: true}, c, nil)
+	if err != nil {
+		return err
+	}
+	state := f.state
+	if state == nil || !state.Signer.Certificate.Equal(ca.certificate) {
+		state = initialState(ca.certificate) // the node adopts the published state when it runs
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.keep(state, own, c)
 }

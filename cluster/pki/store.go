@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -35,6 +36,7 @@ type Store struct {
 
 	mu      sync.Mutex // of who writes
 	held    atomic.Pointer[held]
+	keys    atomic.Pointer[keyring] // nil on a worker node
 	refused atomic.Pointer[func(Identity) error]
 }
 
@@ -44,6 +46,7 @@ type held struct {
 	identity    Identity
 	certificate tls.Certificate // with the CA's behind it, for who joins
 	cluster     Cluster
+	reissued    sync.Map // *PublicCA to *tls.Certificate: the certificate, signed by another CA
 }
 
 // Cluster is what a machine must know of its cluster besides whom to believe.
@@ -64,7 +67,7 @@ const (
 	caKeyFile       = "ca.key.sealed" // on servers: the CA with its key
 )
 
-var errNotJoined = errors.New("this machine belongs to no cluster yet")
+var errNotJoined = errors.New("this node has not joined a cluster yet")
 
 // Open reads a directory, and makes it with a key of its own if there is none.
 // now is the machine's clock; nil is the real one.
@@ -77,14 +80,14 @@ func Open(dir string, now func() time.Time) (*Store, error) {
 	}
 	s := &Store{dir: dir, now: now}
 	if err := s.loadKey(); err != nil {
-		return nil, fmt.Errorf("the key of this machine, %s: %w", s.path(keyFile), err)
+		return nil, fmt.Errorf("this node's key, %s: %w", s.path(keyFile), err)
 	}
 	h, err := s.load()
 	if errors.Is(err, os.ErrNotExist) {
 		return s, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the certificate of this machine, in %s: %w", dir, err)
+		return nil, fmt.Errorf("this node's certificate, in %s: %w", dir, err)
 	}
 	s.held.Store(h)
 	return s, nil
@@ -152,13 +155,16 @@ func (s *Store) setKey(key *ecdsa.PrivateKey) error {
 }
 
 func (s *Store) load() (*held, error) {
-	certificate, err := s.read(certificateFile)
+	certificate, _, err := s.read(certificateFile)
 	if err != nil {
 		return nil, err
 	}
-	ca, err := s.read(caFile)
-	if err != nil {
+	state, err := s.readState()
+	if errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("%v: it is missing", err) // not ErrNotExist: the first file is there
+	}
+	if err != nil {
+		return nil, err
 	}
 	c, err := s.readCluster()
 	if errors.Is(err, os.ErrNotExist) {
@@ -167,7 +173,7 @@ func (s *Store) load() (*held, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.hold(ca, certificate, c)
+	return s.hold(state, certificate, c)
 }
 
 func (s *Store) readCluster() (c Cluster, err error) {
@@ -181,21 +187,23 @@ func (s *Store) readCluster() (c Cluster, err error) {
 	return c, nil
 }
 
-func (s *Store) read(file string) (*x509.Certificate, error) {
+// read returns the only certificate in a file, and the text after the first PEM block.
+func (s *Store) read(file string) (_ *x509.Certificate, rest []byte, _ error) {
 	text, err := os.ReadFile(s.path(file))
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	all, err := cert.ParseCertsPEM(text)
 	if err != nil || len(all) != 1 {
-		return nil, fmt.Errorf("%s holds %d certificates, want 1 (%v)", file, len(all), err)
+		return nil, nil, fmt.Errorf("%s holds %d certificates, expected 1 (%v)", file, len(all), err)
 	}
-	return all[0], nil
+	_, rest = pem.Decode(text)
+	return all[0], rest, nil
 }
 
 // hold checks that all belongs together.
-func (s *Store) hold(ca, certificate *x509.Certificate, c Cluster) (*held, error) {
-	t, err := newTrust(ca)
+func (s *Store) hold(state *CAState, certificate *x509.Certificate, c Cluster) (*held, error) {
+	t, err := newTrust(state)
 	if err != nil {
 		return nil, err
 	}
@@ -204,10 +212,16 @@ func (s *Store) hold(ca, certificate *x509.Certificate, c Cluster) (*held, error
 		return nil, err
 	}
 	if public, ok := certificate.PublicKey.(*ecdsa.PublicKey); !ok || !public.Equal(&s.key.PublicKey) || i.Machine != s.id {
-		return nil, fmt.Errorf("%w: it is not for this machine's key", ErrRole)
+		return nil, fmt.Errorf("%w: it is not for this node's key", ErrRole)
+	}
+	issuer := state.Signer
+	for _, ca := range state.Trusted() {
+		if ca.Issued(certificate) {
+			issuer = ca
+		}
 	}
 	return &held{trust: t, identity: i, cluster: c, certificate: tls.Certificate{
-		Certificate: [][]byte{certificate.Raw, ca.Raw}, PrivateKey: s.key, Leaf: certificate,
+		Certificate: [][]byte{certificate.Raw, issuer.Certificate.Raw}, PrivateKey: s.key, Leaf: certificate,
 	}}, nil
 }
 
@@ -236,7 +250,7 @@ func (s *Store) Cluster() Cluster {
 	return Cluster{}
 }
 
-// CA is the certificate of the cluster's CA; nil of a machine that has not joined.
+// CA is the certificate of the CA that signs; nil if this node has not joined.
 func (s *Store) CA() *x509.Certificate {
 	if h := s.held.Load(); h != nil {
 		return h.ca
@@ -260,42 +274,71 @@ func (s *Store) certificate() (*tls.Certificate, error) {
 	return &h.certificate, nil
 }
 
-// Belongs says whether a machine may join the cluster whose CA has that hash:
-// it has joined none, or that one.
+// Belongs returns an error unless this node has joined no cluster, or the one that has or
+// had the CA with that hash.
 func (s *Store) Belongs(ca [sha256.Size]byte) error {
 	h := s.held.Load()
-	if h == nil || Hash(h.ca) == ca {
+	if h == nil || h.state.knows(ID(ca)) {
 		return nil
 	}
-	return fmt.Errorf("%s belongs to the cluster %q (%s), and the token is of another one: begin anew with \"troupe down --purge\"", s.dir, h.cluster.Name, h.trust.cluster)
+	return fmt.Errorf("%s belongs to cluster %q (%s), but the token is for another cluster: to start over, run \"troupe down --purge\"", s.dir, h.cluster.Name, h.trust.cluster)
 }
 
-// Join keeps what a server answered to [Store.Request]: from then on the
-// machine belongs to the cluster. A server keeps the CA first: [Store.KeepCA].
+// Join stores a server's response to [Store.Request], which makes this node a member. A
+// server calls [Store.KeepCA] first.
 func (s *Store) Join(ca, certificate *x509.Certificate, c Cluster) error {
+	return s.JoinRotated(ca, "", certificate, c)
+}
+
+// JoinRotated is [Store.Join] with the cluster's signed [CAState], whose signer is ca.
+func (s *Store) JoinRotated(ca *x509.Certificate, signed string, certificate *x509.Certificate, c Cluster) error {
 	if err := s.Belongs(Hash(ca)); err != nil {
 		return err
 	}
-	return s.keep(ca, certificate, c)
-}
-
-// Renewed keeps a new certificate; connections made from now on show it.
-func (s *Store) Renewed(certificate *x509.Certificate) error {
-	h := s.held.Load()
-	if h == nil {
-		return errNotJoined
+	state, err := stateOf(ca, signed)
+	if err != nil {
+		return err
 	}
-	return s.keep(h.ca, certificate, h.cluster)
-}
-
-func (s *Store) keep(ca, certificate *x509.Certificate, c Cluster) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	next, err := s.hold(ca, certificate, c)
+	return s.keep(state, certificate, c)
+}
+
+// Renewed stores a new certificate, which new connections present.
+func (s *Store) Renewed(certificate *x509.Certificate) error {
+	return s.replace(certificate, s.Cluster())
+}
+
+// Recertify gives a single node a new certificate after its name, its addresses or the
+// cluster's ranges have changed. Kubeconfigs and tokens stay valid.
+func (s *Store) Recertify(ca *CA, c Cluster, node string, addresses ...netip.Addr) error {
+	own, err := s.server(ca, Identity{Node: node, Server: true}, c, addresses)
 	if err != nil {
-		return fmt.Errorf("the certificate that was given to this machine: %w", err)
+		return err
 	}
-	if was := s.held.Load(); was == nil || was.cluster != c || !was.ca.Equal(ca) {
+	return s.replace(own, c)
+}
+
+func (s *Store) replace(certificate *x509.Certificate, c Cluster) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	state := s.State()
+	switch {
+	case state == nil:
+		return errNotJoined
+	case state.Previous.Issued(certificate): // this node may have reported that it no longer needs that CA
+		return fmt.Errorf("the new certificate is from CA %s, which is being retired", state.Previous.ID())
+	}
+	return s.keep(state, certificate, c)
+}
+
+// keep verifies its arguments and writes what has changed. The caller holds mu.
+func (s *Store) keep(state *CAState, certificate *x509.Certificate, c Cluster) error {
+	next, err := s.hold(state, certificate, c)
+	if err != nil {
+		return fmt.Errorf("this node's certificate: %w", err)
+	}
+	if was := s.held.Load(); was == nil || was.cluster != c || was.state != state {
 		text, err := checkedjson.Marshal(c)
 		if err != nil {
 			return err
@@ -303,65 +346,47 @@ func (s *Store) keep(ca, certificate *x509.Certificate, c Cluster) error {
 		if err := s.write(clusterFile, text); err != nil {
 			return err
 		}
-		if err := s.writeCertificate(caFile, ca); err != nil {
+		if err := s.writeState(state); err != nil {
 			return err
 		}
 	}
-	if err := s.writeCertificate(certificateFile, certificate); err != nil {
+	text, err := cert.EncodeCertificates(certificate)
+	if err != nil {
+		return err
+	}
+	if err := s.write(certificateFile, text); err != nil {
 		return err
 	}
 	s.held.Store(next)
 	return nil
 }
 
-func (s *Store) writeCertificate(file string, c *x509.Certificate) error {
-	text, err := cert.EncodeCertificates(c)
-	if err != nil {
-		return err
+// stateBlock is the type of the PEM block in caFile that holds the signed [CAState]. Programs
+// that read certificates skip it.
+const stateBlock = "TROUPE CA STATE"
+
+func (s *Store) writeState(state *CAState) error {
+	text := bundle([]*PublicCA{state.Signer})
+	if state.signed != "" {
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: stateBlock, Bytes: []byte(state.signed)})...)
 	}
-	return s.write(file, text)
+	return s.write(caFile, text)
 }
 
-// KeepCA keeps the CA's key, sealed: it makes the machine a server.
-func (s *Store) KeepCA(sealer *seal.Sealer, ca *CA) error {
-	text, err := ca.PEM()
-	if err != nil {
-		return err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.write(caKeyFile, sealer.SealFile(caKeyFile, text))
-}
-
-// OpenCA reads what KeepCA kept. A machine without the server role has none:
-// os.ErrNotExist. If the sealing key was rotated it is sealed anew.
-func (s *Store) OpenCA(sealer *seal.Sealer) (*CA, error) {
-	ca, sealed, err := s.readCA(sealer)
+func (s *Store) readState() (*CAState, error) {
+	ca, rest, err := s.read(caFile)
 	if err != nil {
 		return nil, err
 	}
-	if h := s.held.Load(); h != nil && !h.ca.Equal(ca.certificate) {
-		return nil, fmt.Errorf("%s and %s are of two clusters: put back the one that was there", s.path(caKeyFile), s.path(caFile))
+	signed := ""
+	if block, _ := pem.Decode(rest); block != nil && block.Type == stateBlock {
+		signed = string(block.Bytes)
 	}
-	if sealer.Current(sealed) {
-		return ca, nil
-	}
-	return ca, s.KeepCA(sealer, ca)
-}
-
-// readCA returns the CA and the encrypted content of its file.
-func (s *Store) readCA(sealer *seal.Sealer) (ca *CA, sealed []byte, err error) {
-	if sealed, err = os.ReadFile(s.path(caKeyFile)); err != nil {
-		return nil, nil, err
-	}
-	text, err := sealer.OpenFile(caKeyFile, sealed)
+	state, err := stateOf(ca, signed)
 	if err != nil {
-		return nil, nil, fmt.Errorf("%s: %w", s.dir, err)
+		return nil, fmt.Errorf("%s: %w", caFile, err)
 	}
-	if ca, err = ParseCA(text); err != nil {
-		return nil, nil, fmt.Errorf("%s: %w", s.path(caKeyFile), err)
-	}
-	return ca, sealed, nil
+	return state, nil
 }
 
 // Found makes this machine the first server of a new cluster. After a crash it
@@ -371,7 +396,7 @@ func (s *Store) Found(sealer *seal.Sealer, c Cluster, node string, addresses ...
 	ca, err := s.OpenCA(sealer)
 	if errors.Is(err, os.ErrNotExist) {
 		if h := s.held.Load(); h != nil {
-			return nil, fmt.Errorf("%s belongs to the cluster %q and has not the server role there", s.dir, h.cluster.Name)
+			return nil, fmt.Errorf("%s belongs to a worker node of cluster %q", s.dir, h.cluster.Name)
 		}
 		if ca, err = NewCA(c.Name, s.now()); err == nil {
 			err = s.KeepCA(sealer, ca)
@@ -392,7 +417,7 @@ func (s *Store) Found(sealer *seal.Sealer, c Cluster, node string, addresses ...
 func (s *Store) IssueOwn(ca *CA, addresses ...netip.Addr) error {
 	i := s.Identity()
 	if !i.Server {
-		return fmt.Errorf("%s is no server: servers alone issue their own certificates", i)
+		return fmt.Errorf("%s is not a server: only servers issue their own certificates", i)
 	}
 	own, err := s.server(ca, i, s.Cluster(), addresses)
 	if err != nil {

@@ -32,7 +32,7 @@ func (s *Store) WhoRenews(c tls.ConnectionState) (Identity, error) {
 		if now.Sub(end) <= Renewable {
 			return i, nil
 		}
-		return i, fmt.Errorf("%w, and is renewed for %d days past its end only: join the machine again with a new token", err, int(Renewable.Hours()/24))
+		return i, fmt.Errorf("%w; a certificate can be renewed for only %d days after it expires: join the node again with a new token", err, int(Renewable.Hours()/24))
 	}
 	return i, err
 }
@@ -43,7 +43,7 @@ func (s *Store) WhoRenews(c tls.ConnectionState) (Identity, error) {
 func (s *Store) Listener(protocols ...string) *tls.Config {
 	c := base()
 	c.NextProtos = protocols
-	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.certificate() }
+	c.GetCertificate = s.servingCertificate
 	c.ClientAuth = tls.RequestClientCert
 	c.SessionTicketsDisabled = true // what was believed once is not believed again
 	c.VerifyConnection = func(state tls.ConnectionState) error {
@@ -64,6 +64,7 @@ func (s *Store) Listener(protocols ...string) *tls.Config {
 // known, if there is one, does not refuse.
 func (s *Store) MachineListener(known func(Identity) error, protocols ...string) *tls.Config {
 	c := s.Listener(protocols...)
+	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.certificate() }
 	c.ClientAuth = tls.RequireAnyClientCert
 	c.VerifyConnection = func(state tls.ConnectionState) error {
 		i, err := s.Who(state)
@@ -71,7 +72,7 @@ func (s *Store) MachineListener(known func(Identity) error, protocols ...string)
 		case err != nil:
 			return err
 		case !i.IsMachine():
-			return fmt.Errorf("%w: %s connects, a machine is wanted", ErrRole, i)
+			return fmt.Errorf("%w: the client is %s, expected a node", ErrRole, i)
 		case known != nil:
 			return known(i)
 		}
@@ -103,7 +104,7 @@ func (s *Store) ToPeer(protocols ...string) *tls.Config { return s.dial(aServer,
 
 func aServer(i Identity) error {
 	if !i.Server {
-		return fmt.Errorf("%w: %s answers, a server is wanted", ErrRole, i)
+		return fmt.Errorf("%w: reached %s, expected a server", ErrRole, i)
 	}
 	return nil
 }
@@ -113,7 +114,7 @@ func aServer(i Identity) error {
 func (s *Store) ToMachine(id string, protocols ...string) *tls.Config {
 	return s.dial(func(i Identity) error {
 		if i.Machine != id {
-			return fmt.Errorf("%w: %s (%s) answers, machine %s is wanted", ErrRole, i, i.Machine, id)
+			return fmt.Errorf("%w: reached %s (%s), expected the node with ID %s", ErrRole, i, i.Machine, id)
 		}
 		return s.refuse(i)
 	}, protocols)
@@ -122,6 +123,10 @@ func (s *Store) ToMachine(id string, protocols ...string) *tls.Config {
 func (s *Store) dial(wanted func(Identity) error, protocols []string) *tls.Config {
 	c := base()
 	c.NextProtos = protocols
+	c.ServerName = ServerName // without a name a server presents its certificate for pods
+	if ca := s.CA(); ca != nil {
+		c.ServerName = ServerNameOf(ca)
+	}
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return s.certificate() }
 	c.InsecureSkipVerify = true // names mean nothing here; VerifyConnection decides
 	c.VerifyConnection = func(state tls.ConnectionState) error {
@@ -143,7 +148,7 @@ func (s *Store) dial(wanted func(Identity) error, protocols []string) *tls.Confi
 func (s *Store) ToNode(name string, protocols ...string) *tls.Config {
 	return s.dial(func(i Identity) error {
 		if i.Node != name {
-			return fmt.Errorf("%w: %s answers, node %q is wanted", ErrRole, i, name)
+			return fmt.Errorf("%w: reached %s, expected node %q", ErrRole, i, name)
 		}
 		return s.refuse(i)
 	}, protocols)

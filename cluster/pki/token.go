@@ -28,7 +28,7 @@ func ParseRole(text string) (Role, error) {
 	case RoleServer, RoleNode:
 		return r, nil
 	}
-	return "", fmt.Errorf("role %q: it is %q or %q", text, RoleServer, RoleNode)
+	return "", fmt.Errorf("role %q: must be %q or %q", text, RoleServer, RoleNode)
 }
 
 // Token lets one machine join. Its text is one word of letters, digits and
@@ -84,7 +84,7 @@ func sum(head string, rest []byte) []byte {
 	return h.Sum(nil)
 }
 
-var errToken = errors.New("this is no whole join token, it was cut or mistyped: copy all of what \"troupe token create\" printed, one word that begins with troupe_")
+var errToken = errors.New("the join token is incomplete or mistyped: copy the whole output of \"troupe token create\", one word that begins with troupe_")
 
 // ParseToken reads a token's text. Its error never repeats the text.
 func ParseToken(text string) (Token, error) {

@@ -11,9 +11,10 @@ import (
 	"k8s.io/utils/lru"
 )
 
-// trust is a CA whose word counts.
+// trust verifies certificates against the trusted CAs of a state.
 type trust struct {
-	ca      *x509.Certificate
+	state   *CAState
+	ca      *x509.Certificate // the signer's
 	pool    *x509.CertPool
 	cluster string
 	// known are the certificates that it was seen to have signed: each request asks, and
@@ -28,12 +29,15 @@ type use struct {
 
 const knownMost = 8192 // all machines, and their users
 
-func newTrust(ca *x509.Certificate) (trust, error) {
+func newTrust(state *CAState) (trust, error) {
+	ca := state.Signer.Certificate
 	if len(ca.URIs) != 1 || ca.URIs[0].Scheme != scheme || ca.URIs[0].Host == "" || !ca.IsCA {
 		return trust{}, errors.New("it is not the certificate of a cluster's CA")
 	}
-	t := trust{ca: ca, pool: x509.NewCertPool(), cluster: ca.URIs[0].Host, known: lru.New(knownMost)}
-	t.pool.AddCert(ca)
+	t := trust{state: state, ca: ca, pool: x509.NewCertPool(), cluster: ca.URIs[0].Host, known: lru.New(knownMost)}
+	for _, trusted := range state.Trusted() {
+		t.pool.AddCert(trusted.Certificate)
+	}
 	return t, nil
 }
 
@@ -75,9 +79,9 @@ func (t trust) valid(shown []*x509.Certificate, usage x509.ExtKeyUsage, now time
 func within(c *x509.Certificate, i Identity, now time.Time) error {
 	switch {
 	case now.Before(c.NotBefore):
-		return fmt.Errorf("%w: here it is %s, but the certificate of %s is good from %s only: set the clocks of both machines (NTP)", ErrClock, stamp(now), i, stamp(c.NotBefore))
+		return fmt.Errorf("%w: the local time is %s, but the certificate of %s is not valid before %s: synchronize both clocks (NTP)", ErrClock, stamp(now), i, stamp(c.NotBefore))
 	case now.After(c.NotAfter):
-		return fmt.Errorf("%w: here it is %s, and that of %s was good until %s: if both clocks are right, it must be renewed", ErrExpired, stamp(now), i, stamp(c.NotAfter))
+		return fmt.Errorf("%w: the local time is %s, and the certificate of %s expired at %s: if both clocks are correct, renew it", ErrExpired, stamp(now), i, stamp(c.NotAfter))
 	}
 	return nil
 }
@@ -87,7 +91,7 @@ func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 // Clocks says whether a clock elsewhere is too far from this machine's.
 func Clocks(here, there time.Time) error {
 	if apart := here.Sub(there).Abs(); apart > Leeway {
-		return fmt.Errorf("%w: here it is %s, there it is %s: set the clocks of both machines (NTP); %s is tolerated", ErrClock, stamp(here), stamp(there), Leeway)
+		return fmt.Errorf("%w: the server's time is %s and the node's is %s: synchronize both clocks (NTP); the limit is %s", ErrClock, stamp(here), stamp(there), Leeway)
 	}
 	return nil
 }
@@ -99,13 +103,14 @@ func base() *tls.Config { return &tls.Config{MinVersion: tls.VersionTLS13} }
 // certificate. now is the machine's clock.
 func Joining(ca [sha256.Size]byte, now func() time.Time) *tls.Config {
 	c := base()
+	c.ServerName = serverNameByID(ID(ca))
 	c.InsecureSkipVerify = true // names mean nothing here; VerifyConnection decides
 	c.VerifyConnection = func(s tls.ConnectionState) error {
 		for _, shown := range s.PeerCertificates {
 			if Hash(shown) != ca {
 				continue
 			}
-			t, err := newTrust(shown)
+			t, err := newTrust(initialState(shown))
 			if err != nil {
 				return fmt.Errorf("%w: %w", ErrForeign, err)
 			}
@@ -119,7 +124,7 @@ func Joining(ca [sha256.Size]byte, now func() time.Time) *tls.Config {
 func (t trust) server(s tls.ConnectionState, now time.Time) error {
 	i, err := t.valid(s.PeerCertificates, x509.ExtKeyUsageServerAuth, now)
 	if err == nil && !i.Server {
-		err = fmt.Errorf("%w: %s answers, a server is wanted", ErrRole, i)
+		err = fmt.Errorf("%w: reached %s, expected a server", ErrRole, i)
 	}
 	return err
 }

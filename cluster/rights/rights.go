@@ -1,11 +1,9 @@
-// Package rights decides what a machine or a user may write and read. It looks
-// at the objects that it is given and does nothing.
+// Package rights authorizes the reads and writes of nodes, from the objects that it is given.
 //
-// A server may do everything, since it holds the CA's key. Another machine has
-// the rights of Kubernetes' node authorizer and its admission plugin
-// NodeRestriction, without those that Troupe's node tree does not use. A user in
-// the group system:masters may do everything here, and any other nothing: what
-// roles allow is asked of the API (apiserver/rights).
+// A server has all permissions, because it holds the CA's key. A worker node has those of
+// Kubernetes' node authorizer and the NodeRestriction admission plugin, less those that Troupe's
+// nodes do not use. Here a user in the group system:masters has all permissions and any other
+// user has none: RBAC applies in the API server (apiserver/rights).
 package rights
 
 import (
@@ -49,10 +47,10 @@ var Shared = []string{nodes, "namespaces", "services", "endpoints", "endpointsli
 
 // ErrNotReady says that this replica is empty, so that nobody can be judged by
 // it yet.
-var ErrNotReady = errors.New("this server has read nothing of the cluster's state yet")
+var ErrNotReady = errors.New("this server has not loaded the cluster state yet")
 
 // ErrRemoved says that a machine is no member any more, or of another name.
-var ErrRemoved = errors.New("it is not in the cluster")
+var ErrRemoved = errors.New("the node is not a member of the cluster")
 
 // Known says whether a machine's certificate is worth anything: whether a Node
 // of its name has its id. It is to be asked for every request. Raft's own stream
@@ -67,7 +65,7 @@ func Known(o Objects, who pki.Identity) error {
 	case err != nil:
 		return err
 	case who.Machine == "" || node.Annotations[pki.MachineAnnotation] != who.Machine:
-		return fmt.Errorf("%w: node %q is another machine (%s) than the one of the certificate (%s)", ErrRemoved, who.Node, node.Annotations[pki.MachineAnnotation], who.Machine)
+		return fmt.Errorf("%w: node %q belongs to another host (ID %s; the certificate has %s)", ErrRemoved, who.Node, node.Annotations[pki.MachineAnnotation], who.Machine)
 	}
 	return nil
 }
@@ -76,7 +74,7 @@ func Known(o Objects, who pki.Identity) error {
 func nodeOf(o Objects, who pki.Identity) (*corev1.Node, error) {
 	node, err := get[*corev1.Node](o, api.Key{Resource: nodes, Name: who.Node})
 	if err == nil && node == nil {
-		err = fmt.Errorf("%w: there is no node %q, it was deleted: to have the machine back, join it with a new token", ErrRemoved, who.Node)
+		err = fmt.Errorf("%w: node %q was deleted: join the host again with a new token", ErrRemoved, who.Node)
 	}
 	return node, err
 }
@@ -143,7 +141,7 @@ func judge(o Objects, who pki.Identity, key api.Key, verb string, machine func()
 // and credentials.
 func Masters(who pki.Identity) error {
 	if who.IsMachine() {
-		return fmt.Errorf("%s may not do that: it is a user's", who)
+		return fmt.Errorf("%s may not do that: only users can", who)
 	}
 	if err := userMay(who.User, who.Groups); err != nil {
 		return fmt.Errorf("%s may not do that: %w", who, err)
@@ -156,9 +154,9 @@ func userMay(name string, groups []string) error {
 	case slices.Contains(groups, pki.MastersGroup):
 		return nil
 	case name == "":
-		return fmt.Errorf("a client certificate is needed: \"troupe credential create\" makes one")
+		return fmt.Errorf("a client certificate is required: create one with \"troupe credential create\"")
 	}
-	return fmt.Errorf("it is for the group %s alone, whatever roles say", pki.MastersGroup)
+	return fmt.Errorf("it requires the group %s, regardless of RBAC roles", pki.MastersGroup)
 }
 
 // machineWrites is NodeRestriction for the changes of the node tree; all else
@@ -166,7 +164,7 @@ func userMay(name string, groups []string) error {
 func machineWrites(o Objects, who pki.Identity, c command.Change) error {
 	switch {
 	case c.Key.Resource == nodes && c.Key.Name != who.Node:
-		return errors.New("that is another machine's")
+		return errors.New("the object belongs to another node")
 	case c.Key.Resource == nodes && c.Op == command.Status:
 		return nodeStatus(o, who, c)
 	case c.Key.Resource == nodes && c.Op == command.Update:
@@ -178,7 +176,7 @@ func machineWrites(o Objects, who pki.Identity, c command.Change) error {
 	case c.Key.Resource == events && (c.Op == command.Create || c.Op == command.Update):
 		return event(o, who, c)
 	}
-	return errors.New("a machine writes its own node, the status of its own pods, and events")
+	return errors.New("a node can write only its own Node, the status of its own pods, and events")
 }
 
 // is takes the object of a change, which a machine may have made up as it likes.
@@ -208,9 +206,9 @@ func nodeStatus(o Objects, who pki.Identity, c command.Change) error {
 func named(c command.Change, o api.Object) error {
 	switch {
 	case c.UID == "":
-		return errors.New("the change names no UID")
+		return errors.New("the change has no UID")
 	case c.UID != o.GetUID():
-		return apierrors.NewConflict(schema.ParseGroupResource(c.Key.Resource), c.Key.Name, errors.New("it is another object by now"))
+		return apierrors.NewConflict(schema.ParseGroupResource(c.Key.Resource), c.Key.Name, errors.New("the object has been replaced"))
 	}
 	return nil
 }
@@ -230,7 +228,7 @@ func nodeLabels(o Objects, who pki.Identity, c command.Change) error {
 		return err
 	}
 	if c.Version == 0 {
-		return errors.New("the change names no version")
+		return errors.New("the change has no resourceVersion")
 	}
 	if c.Version != api.VersionOf(node) {
 		return apierrors.NewConflict(corev1.Resource(nodes), c.Key.Name, errors.New("it has been modified; apply the change to the latest version"))
@@ -250,7 +248,7 @@ func nodeLabels(o Objects, who pki.Identity, c command.Change) error {
 		delete(rest.Annotations, api.ReservedAnnotation)
 	}
 	if !equality.Semantic.DeepEqual(rest, node) {
-		return errors.New("it may change the labels, its address and its reserved endpoints alone: taints, other annotations and spec are not its own")
+		return errors.New("a node can change only its labels, address and reserved endpoints, not its taints, other annotations or spec")
 	}
 	return nil
 }
@@ -268,7 +266,7 @@ func MayLabel(was, is map[string]string) error {
 		prefix, _, found := strings.Cut(key, "/")
 		reserved := found && (under(prefix, "kubernetes.io") || under(prefix, "k8s.io"))
 		if found && under(prefix, corev1.LabelNamespaceNodeRestriction) || reserved && !kubelet.IsKubeletLabel(key) {
-			return fmt.Errorf("the label %s is not a machine's own to set", key)
+			return fmt.Errorf("a node cannot set the label %s", key)
 		}
 	}
 	return nil
@@ -298,7 +296,7 @@ func ownPod(o Objects, who pki.Identity, c command.Change) (*corev1.Pod, error) 
 		return nil, err
 	}
 	if pod.Spec.NodeName != who.Node {
-		return nil, errors.New("the pod is not bound to it")
+		return nil, errors.New("the pod is not bound to this node")
 	}
 	return pod, nil
 }
@@ -314,7 +312,7 @@ func podStatus(o Objects, who pki.Identity, c command.Change) error {
 	}
 	if !equality.Semantic.DeepEqual(want.Status.ResourceClaimStatuses, pod.Status.ResourceClaimStatuses) ||
 		!equality.Semantic.DeepEqual(want.Status.ExtendedResourceClaimStatus, pod.Status.ExtendedResourceClaimStatus) {
-		return errors.New("resource claims are not its own")
+		return errors.New("a node cannot change resource claims")
 	}
 	return podAddresses(o, who, pod, want.Status)
 }
@@ -336,10 +334,10 @@ func podAddresses(o Objects, who pki.Identity, pod *corev1.Pod, is corev1.PodSta
 		}
 		a, err := netip.ParseAddr(text)
 		if err != nil || !a.IsGlobalUnicast() {
-			return errors.New("no pod has the address that it says")
+			return errors.New("the pod IP is invalid")
 		}
 		if own, err := netip.ParsePrefix(node.Spec.PodCIDR); err != nil || !own.Contains(a) && !pod.Spec.HostNetwork {
-			return fmt.Errorf("the address %s is not of its part of the pod network, %s", a, node.Spec.PodCIDR)
+			return fmt.Errorf("the address %s is outside the node's pod CIDR, %s", a, node.Spec.PodCIDR)
 		}
 	}
 	return nil
@@ -349,7 +347,7 @@ func podAddresses(o Objects, who pki.Identity, pod *corev1.Pod, is corev1.PodSta
 func podDelete(o Objects, who pki.Identity, c command.Change) error {
 	pod, err := ownPod(o, who, c)
 	if err == nil && pod.DeletionTimestamp == nil {
-		err = errors.New("nobody has asked for its end")
+		err = errors.New("the pod is not being deleted")
 	}
 	return err
 }
@@ -364,9 +362,9 @@ func event(o Objects, who pki.Identity, c command.Change) error {
 	about := e.InvolvedObject
 	switch {
 	case e.Source.Host != who.Node || e.ReportingInstance != who.Node:
-		return errors.New("the event does not name the machine as its source")
+		return errors.New("the event does not name the node as its source")
 	case len(e.OwnerReferences) > 0 || len(e.Finalizers) > 0 || e.DeletionTimestamp != nil || c.Key.Name == "":
-		return errors.New("an event of a machine has a name, and neither owners nor finalizers")
+		return errors.New("a node's event must have a name, and neither owners nor finalizers")
 	case about.Kind == "Node" && about.Name == who.Node && e.Namespace == corev1.NamespaceDefault:
 	case about.Kind == "Pod" && about.Namespace == e.Namespace:
 		pod, err := get[*corev1.Pod](o, api.Key{Resource: pods, Namespace: about.Namespace, Name: about.Name})
@@ -374,17 +372,17 @@ func event(o Objects, who pki.Identity, c command.Change) error {
 			return err
 		}
 		if pod != nil && pod.UID == about.UID && pod.Spec.NodeName != who.Node {
-			return errors.New("the event is about a pod of another machine")
+			return errors.New("the event is about a pod on another node")
 		}
 	default:
-		return errors.New("the event is about neither the machine nor a pod")
+		return errors.New("the event is about neither the node nor a pod")
 	}
 	was, err := get[*corev1.Event](o, c.Key)
 	if err != nil {
 		return err
 	}
 	if c.Op == command.Update && was != nil && was.Source.Host != who.Node {
-		return errors.New("the event that is there is another's")
+		return errors.New("the existing event has another source")
 	}
 	return nil
 }
@@ -397,7 +395,7 @@ func machineReads(o Objects, who pki.Identity, key api.Key) error {
 	case key.Resource == pods:
 		pod, err := get[*corev1.Pod](o, key)
 		if err == nil && (pod == nil || pod.Spec.NodeName != who.Node) {
-			err = errors.New("no pod of that name is bound to it")
+			err = errors.New("no pod of that name is bound to this node")
 		}
 		return err
 	case key.Resource == api.Secrets || key.Resource == api.ConfigMaps:
@@ -410,9 +408,9 @@ func machineReads(o Objects, who pki.Identity, key api.Key) error {
 				return nil
 			}
 		}
-		return errors.New("no pod that is bound to it refers to that")
+		return errors.New("no pod on this node refers to the object")
 	}
-	return errors.New("a machine reads nodes, services, its own pods and what these refer to")
+	return errors.New("a node can read only Nodes, Services, its own pods and the objects that they refer to")
 }
 
 // UserInfo is who as Kubernetes' machinery knows it; apiserver.Identify gives it.

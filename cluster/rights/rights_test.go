@@ -328,7 +328,7 @@ func TestARemovedMachineHasNoRights(t *testing.T) {
 			t.Errorf("%s is known: %v", name, err)
 		}
 		for what, err := range map[string]error{"write": rights.Write(s, who, status), "read": rights.Read(s, who, api.Key{Resource: "nodes", Name: "n1"})} {
-			if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "not in the cluster") {
+			if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "not a member of the cluster") {
 				t.Errorf("%s: %s: %v", name, what, err)
 			}
 		}
@@ -356,7 +356,7 @@ func TestServersAndUsers(t *testing.T) {
 			t.Errorf("%s: %v", who, err)
 		}
 	}
-	for who, says := range map[*pki.Identity]string{&reader: "whatever roles say", {}: "client certificate", {User: "x"}: "system:masters"} {
+	for who, says := range map[*pki.Identity]string{&reader: "regardless of RBAC roles", {}: "client certificate", {User: "x"}: "system:masters"} {
 		for what, err := range map[string]error{"write": rights.Write(s, *who, secret), "read": rights.Read(s, *who, secret.Key)} {
 			if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), says) {
 				t.Errorf("%s: %s: %v", who, what, err)

@@ -16,14 +16,14 @@ import (
 func Token(o Objects, node, namespace string, spec authenticationv1.TokenRequestSpec, own []string) error {
 	ref := spec.BoundObjectRef
 	if ref == nil || ref.APIVersion != "v1" || ref.Kind != "Pod" || ref.Name == "" || ref.UID == "" {
-		return errors.New("a machine has tokens that are bound to a pod, by name and UID, and no others")
+		return errors.New("a node can request only tokens that are bound to a pod by name and UID")
 	}
 	pod, err := get[*corev1.Pod](o, api.Key{Resource: pods, Namespace: namespace, Name: ref.Name})
 	if err != nil {
 		return err
 	}
 	if pod == nil || pod.UID != ref.UID || pod.Spec.NodeName != node {
-		return errors.New("the pod is not bound to it")
+		return errors.New("the pod is not bound to this node")
 	}
 	asked := driversAsk(o, pod)
 	for _, v := range pod.Spec.Volumes {
@@ -41,7 +41,7 @@ func Token(o Objects, node, namespace string, spec authenticationv1.TokenRequest
 	}
 	for _, wanted := range spec.Audiences {
 		if !slices.Contains(asked, wanted) {
-			return errors.New("no volume of the pod asks for a token for that audience")
+			return errors.New("no volume of the pod requests a token for that audience")
 		}
 	}
 	return nil

@@ -96,7 +96,7 @@ func Mounted(node string, was, is api.Object) error {
 	switch o := rest.(type) {
 	case *storagev1.CSINode:
 		if o.Name != node {
-			return errors.New("that is another machine's")
+			return errors.New("the object belongs to another node")
 		}
 		return nil
 	case *corev1.PersistentVolumeClaim:
@@ -118,7 +118,7 @@ func Mounted(node string, was, is api.Object) error {
 		rest.SetResourceVersion(was.GetResourceVersion())
 	}
 	if !equality.Semantic.DeepEqual(rest, was) {
-		return errors.New("this way a machine says which drivers it has, which volumes it uses and how far they have grown, and no more")
+		return errors.New("a node can report only its CSI drivers, the volumes that it uses and their expansion")
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/spf13/pflag"
 	"golang.org/x/net/proxy"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
@@ -194,11 +196,27 @@ func (a *agent) ToDiscoveryClient() (discovery.CachedDiscoveryInterface, error) 
 			return
 		}
 		var d *discovery.DiscoveryClient
-		if d, a.err = discovery.NewDiscoveryClientForConfig(c); a.err == nil {
+		if d, a.err = discovery.NewDiscoveryClientForConfig(c); a.err == nil && a.credential != "" {
+			a.err = checkAuthentication(d.RESTClient())
+		}
+		if a.err == nil {
 			a.discovery = inOrder{memory.NewMemCacheClient(d)}
 		}
 	})
 	return a.discovery, a.err
+}
+
+// checkAuthentication returns the reason if the client and the server reject each other's
+// certificates. Discovery would retry, log each attempt, and discard the server's message.
+func checkAuthentication(c rest.Interface) error {
+	err := c.Get().AbsPath("/api").Do(context.Background()).Error()
+	if apierrors.IsUnauthorized(err) {
+		return err
+	}
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return fmt.Errorf("%w: the kubeconfig is for another cluster or from before a CA rotation; create a new one with \"troupe kubeconfig\" on a server", err)
+	}
+	return nil
 }
 
 // ToRESTMapper implements [genericclioptions.RESTClientGetter].

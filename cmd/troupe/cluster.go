@@ -22,7 +22,7 @@ import (
 // alone says what an agent without a cluster cannot answer.
 func alone(err error) error {
 	if errors.Is(err, errors.ErrUnsupported) {
-		return errors.New("this agent is in no cluster, or is no server of one: \"troupe up --cluster NAME --consul ADDRESS\" begins one, and its servers answer this")
+		return errors.New("this node is a worker or a single-node cluster: run the command on a server of a multi-node cluster (\"troupe up --cluster NAME --consul ADDRESS\" creates one)")
 	}
 	return err
 }
@@ -41,11 +41,12 @@ func newMembers(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "members",
-		Short: "Show the machines of the cluster, and who leads",
+		Short: "List the cluster's nodes, their Raft status and the leader",
 		Long: templates.LongDesc(`
-			Show the machines of the cluster: their roles, where their agents listen, how they fare,
-			and of servers how far they are with the journal. LAG is how many of its entries are not
-			known to be on the server's disk; HEARD is how long ago the leader heard of it.`),
+			List the cluster's nodes with their roles, addresses and status, and mark the leader.
+
+			For servers, JOURNAL is the role in the Raft datastore, LAG is the number of log entries
+			that the server has not confirmed, and HEARD is the time since its last contact with the leader.`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.with(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
@@ -57,7 +58,7 @@ func newMembers(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().StringVarP(&format, "output", "o", "", "json or yaml")
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	return cmd
 }
 
@@ -110,22 +111,22 @@ func orNone(s string) string {
 }
 
 func newToken(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
-	cmd := &cobra.Command{Use: "token", Short: "Make tokens with which machines join the cluster"}
+	cmd := &cobra.Command{Use: "token", Short: "Create and list join tokens"}
 	var role string
 	var ttl time.Duration
 	create := &cobra.Command{
 		Use:   "create --role server|node",
-		Short: "Make a token with which one machine can join, and print it",
+		Short: "Create and print a join token for one node",
 		Example: templates.Examples(`
 			# A third server
 			TOKEN=$(troupe token create --role server)
 
-			# A machine that runs pods, within ten minutes
+			# A worker node that joins within ten minutes
 			troupe token create --role node --ttl 10m`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if role != "server" && role != "node" {
-				return fmt.Errorf("--role %q: it is server, which keeps the journal, or node", role)
+				return fmt.Errorf("--role %q: must be server (control plane) or node (worker)", role)
 			}
 			return a.with(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
 				t, err := c.CreateToken(ctx, role, ttl)
@@ -142,12 +143,12 @@ func newToken(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			})
 		},
 	}
-	create.Flags().StringVar(&role, "role", "", "What the machine becomes: server or node")
-	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "How long the token can be used")
+	create.Flags().StringVar(&role, "role", "", "Role of the joining node: server (control plane) or node (worker)")
+	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "How long the join token is valid")
 	var format string
 	list := &cobra.Command{
 		Use:   "list",
-		Short: "Show the tokens that can still be used",
+		Short: "List the join tokens that are still valid",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.with(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
@@ -166,46 +167,8 @@ func newToken(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			})
 		},
 	}
-	list.Flags().StringVarP(&format, "output", "o", "", "json or yaml")
+	list.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	cmd.AddCommand(create, list)
-	return cmd
-}
-
-func newCredential(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
-	cmd := &cobra.Command{Use: "credential", Short: "Make files with which users reach the cluster"}
-	var user, file string
-	var groups []string
-	var ttl time.Duration
-	create := &cobra.Command{
-		Use:   "create --user NAME --group GROUP FILE",
-		Short: "Write a credential to a file: a kubeconfig",
-		Long: templates.LongDesc(`
-			Write a credential to a file of mode 0600. It is a kubeconfig: "troupe --credential FILE"
-			takes it, and so do Kubernetes' own clients. The key is made here and never leaves the file.
-
-			The group system:masters may do everything, others what roles allow them: "troupe create
-			clusterrolebinding" binds one. "troupe kubeconfig" is the short way to one for yourself.`),
-		Example: templates.Examples(`
-			troupe credential create --user ann --group system:masters --ttl 720h ann.kubeconfig
-			troupe --credential ann.kubeconfig get pods`),
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			file = args[0]
-			return a.with(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				expires, err := createCredential(ctx, c, user, groups, ttl, file)
-				if err != nil {
-					return err
-				}
-				fmt.Fprintf(streams.Out, "%s: user %s, until %s\n", file, user, expires.Local().Format(time.RFC1123))
-				return nil
-			})
-		},
-	}
-	create.Flags().StringVar(&user, "user", "", "The user's name")
-	create.Flags().StringSliceVar(&groups, "group", nil, "A group of the user's; may be given again")
-	create.Flags().DurationVar(&ttl, "ttl", 0, "How long it is good for (default 24h, at most 8760h)")
-	_ = create.MarkFlagRequired("user") // the flag is there
-	cmd.AddCommand(create)
 	return cmd
 }
 
@@ -230,7 +193,7 @@ func newRecover(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 				return err
 			}
 			if taken, err := f.config.Dirs().Taken(); err != nil || taken {
-				return errors.Join(err, fmt.Errorf("an agent runs on %s: stop it first, and be sure that the others are lost for good", f.config.DataDir))
+				return errors.Join(err, fmt.Errorf("an agent is running on %s: stop it first, and make sure that the other servers are permanently lost", f.config.DataDir))
 			}
 			if err := runOffline(cmd.Context(), f, streams, "--recover"); err != nil {
 				return err

@@ -35,19 +35,19 @@ func newKubeconfig(a *agent, streams genericiooptions.IOStreams) *cobra.Command 
 	var merge bool
 	cmd := &cobra.Command{
 		Use:   "kubeconfig",
-		Short: "Print a kubeconfig for kubectl and other clients, or add it to your own",
+		Short: "Print a kubeconfig for kubectl and other clients, or merge it into yours",
 		Long: templates.LongDesc(`
-			Print a kubeconfig with a new key and a certificate, for kubectl and whatever else speaks
-			to Kubernetes. Whoever has it is that user, so keep it as you keep a password.
+			Print a kubeconfig with a new key and client certificate, for kubectl, Helm and other
+			Kubernetes clients. Protect it like a password. "troupe credential revoke" revokes it.
 
-			On a machine alone it leads to 127.0.0.1, or to the address of --advertise if the agent
-			has one; of a cluster, to one of its servers.`),
+			On a single node the server address is 127.0.0.1, or the agent's --advertise address.
+			In a multi-node cluster it is the address of one of the servers.`),
 		Example: templates.Examples(`
-			# kubectl speaks to this agent from now on
+			# Point kubectl at this cluster
 			troupe kubeconfig --merge
 			kubectl get nodes
 
-			# A file for a user who may do what roles allow
+			# A file for a user whose permissions come from RBAC
 			troupe kubeconfig --user ann --group developers --ttl 24h > ann.kubeconfig`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -71,10 +71,10 @@ func newKubeconfig(a *agent, streams genericiooptions.IOStreams) *cobra.Command 
 			})
 		},
 	}
-	cmd.Flags().StringVar(&user, "user", "admin", "The user's name")
-	cmd.Flags().StringSliceVar(&groups, "group", nil, "A group of the user's; may be given again (default system:masters, unless --user is given)")
-	cmd.Flags().DurationVar(&ttl, "ttl", kubeconfigLife, "How long it is good for")
-	cmd.Flags().BoolVar(&merge, "merge", false, "Add it to your own, where KUBECONFIG says or in ~/.kube/config, and make it the current one")
+	cmd.Flags().StringVar(&user, "user", "admin", "User name in the client certificate")
+	cmd.Flags().StringSliceVar(&groups, "group", nil, "Group of the user; can be repeated (default system:masters, unless --user is set)")
+	cmd.Flags().DurationVar(&ttl, "ttl", kubeconfigLife, "Lifetime of the client certificate")
+	cmd.Flags().BoolVar(&merge, "merge", false, "Merge the result into $KUBECONFIG or ~/.kube/config and make it the current context")
 	return cmd
 }
 
@@ -170,7 +170,7 @@ func clusterServers(ctx context.Context, c *sdk.Client) (addresses []string, err
 		}
 	}
 	if len(addresses) == 0 {
-		return nil, errors.New("the cluster does not say where its servers are yet: try again")
+		return nil, errors.New("the servers' addresses are not known yet: try again")
 	}
 	return addresses, nil
 }
@@ -178,7 +178,7 @@ func clusterServers(ctx context.Context, c *sdk.Client) (addresses []string, err
 // createCredential writes a kubeconfig to a new file.
 func createCredential(ctx context.Context, c *sdk.Client, user string, groups []string, ttl time.Duration, file string) (time.Time, error) {
 	if _, err := os.Stat(file); err == nil {
-		return time.Time{}, fmt.Errorf("%s is there already: name another file, or remove it first", file)
+		return time.Time{}, fmt.Errorf("%s already exists: specify another file, or remove it first", file)
 	}
 	config, expires, err := certify(ctx, c, user, groups, ttl, plainNames)
 	if err != nil {

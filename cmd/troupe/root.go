@@ -93,7 +93,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 		{Message: "Cluster Commands:", Commands: []*cobra.Command{
 			newMembers(a, streams),
 			newToken(a, streams),
-			newCredential(a, streams),
+			newCredential(a, streams), newCA(a, streams),
 			newLeave(a, streams),
 			withStateBackups(newSnapshot(a, streams), a, streams),
 			newRecover(a, streams),

@@ -27,7 +27,7 @@ func newTop(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *co
 		Press c or m to sort by CPU or memory, / to filter, and q to quit. If the output is not a
 		terminal, the overview is printed once.
 
-		Each agent samples its node and pods every 15 seconds while clients request metrics, and once
+		Each agent samples its node and pods every 5 seconds while clients request metrics, and once
 		a minute otherwise. CPU is the average between two samples. Memory is the working set at the
 		last sample. A pod appears once each of its containers has two samples, which takes up to 15
 		seconds after it starts.`)

@@ -19,6 +19,8 @@ import (
 type Tokens interface {
 	// Token makes one that is bound to p, and says how long it lives.
 	Token(ctx context.Context, p *corev1.Pod, source *corev1.ServiceAccountTokenProjection) (token string, life time.Duration, err error)
+	// Old reports whether token is signed by a key that is being retired.
+	Old(token string) bool
 }
 
 const (
@@ -57,6 +59,23 @@ func (v *Volumes) Again(uid types.UID) (time.Duration, bool) {
 	return max(first.Sub(h.now()), time.Second), !first.IsZero()
 }
 
+// OldTokens counts the pods' tokens that are signed by a key that is being retired.
+func (v *Volumes) OldTokens() (n int) {
+	h := &v.tokens
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, ofPod := range h.all {
+		for _, t := range ofPod {
+			if h.isOld(t.text) {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+func (h *held) isOld(token string) bool { return h.ask != nil && h.ask.Old(token) }
+
 func (h *held) keep(uid types.UID, path string, t token) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -89,7 +108,7 @@ func (h *held) get(ctx context.Context, p *corev1.Pod, path string, source *core
 			h.keep(p.UID, path, t)
 		}
 	}
-	if has && h.now().Before(t.renew) {
+	if has && h.now().Before(t.renew) && !h.isOld(t.text) {
 		return t.text, nil
 	}
 	if h.ask == nil {
@@ -97,6 +116,8 @@ func (h *held) get(ctx context.Context, p *corev1.Pod, path string, source *core
 	}
 	text, life, err := h.ask.Token(ctx, p, source)
 	switch {
+	case err == nil && h.isOld(text): // that server has not switched to the new key yet
+		t = token{text, h.now()}
 	case err == nil:
 		t = token{text, h.now().Add(min(life*4/5, longest) - rand.N(soon))}
 	case !has:

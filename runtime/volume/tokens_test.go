@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -20,7 +21,11 @@ import (
 type mint struct {
 	made int
 	err  error
+	old  []string // the tokens of a key that is being retired
 }
+
+// Old implements [Tokens].
+func (m *mint) Old(token string) bool { return slices.Contains(m.old, token) }
 
 // Token implements [Tokens].
 func (m *mint) Token(_ context.Context, p *corev1.Pod, s *corev1.ServiceAccountTokenProjection) (string, time.Duration, error) {
@@ -74,6 +79,24 @@ func TestATokenIsRenewedBeforeItExpires(t *testing.T) {
 	}
 	if _, err := v.Setup(t.Context(), p, api.Sources{}); err == nil {
 		t.Error("a new pod begins without its token")
+	}
+}
+
+func TestATokenOfAnOldKeyIsReplaced(t *testing.T) {
+	v, _ := volumes(t)
+	m := &mint{}
+	v.tokens.ask = m
+	p := aPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}})})
+	dir := put(t, v, p, api.Sources{})
+	m.old = []string{"p  1", "p  2"} // the second comes from a server that is behind
+	put(t, v, p, api.Sources{})
+	if wait, _ := v.Again(p.UID); wait > time.Second || v.OldTokens() != 1 {
+		t.Errorf("%d old tokens, replaced in %s", v.OldTokens(), wait)
+	}
+	put(t, v, p, api.Sources{})
+	want(t, dir, "token 0440 p  3")
+	if wait, _ := v.Again(p.UID); wait < 40*time.Minute || v.OldTokens() != 0 {
+		t.Errorf("%d old tokens, replaced in %s", v.OldTokens(), wait)
 	}
 }
 

@@ -99,7 +99,7 @@ func run(s setup, log *slog.Logger) (m *machine, err error) {
 		ReadIndex:  func(context.Context) (uint64, error) { return 42, nil },
 		Sequence:   func() uint64 { return 41 },
 		Reached:    func(context.Context, uint64) error { return nil },
-	}), supervise.Options{Log: log, Fell: func(err error) { log.Error("the tree fell", "error", err) }})
+	}), supervise.Options{Log: log, Fell: func(err error) { log.Error("the root supervisor failed", "error", err) }})
 	m.ask = storage.Asker{System: m.system, To: func() *actor.PID { return m.system.NewLocalPID(actors.LinkPath) }}
 	return m, err
 }

@@ -187,7 +187,7 @@ func TestWhoDoesNotLeadSaysWhoDoes(t *testing.T) {
 		w.leadership = gate.Leadership{Leader: "n3", Epoch: journal.Epoch{Incarnation: 1, Term: 5}}
 		for _, kind := range []messages.EnvelopeKind{commitKind, syncKind, readKind} {
 			w.tell(kind, 5, nil)
-			if m := w.unanswered(messages.RequestUnanswered_CAUSE_NOT_LEADER, "it is n3"); m.Leader != "n3" {
+			if m := w.unanswered(messages.RequestUnanswered_CAUSE_NOT_LEADER, "the leader is n3"); m.Leader != "n3" {
 				t.Error(m)
 			}
 		}
@@ -307,7 +307,7 @@ func TestARegistryThatIsGone(t *testing.T) {
 		}
 		w.tell(syncKind, 6, nil)
 		w.kit.Tell(&actor.DeadLetterResponse{})
-		w.unanswered(messages.RequestUnanswered_CAUSE_UNAVAILABLE, "registry")
+		w.unanswered(messages.RequestUnanswered_CAUSE_UNAVAILABLE, "write actor stopped")
 	})
 }
 

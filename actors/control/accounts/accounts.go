@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
 // What programs in pods look for, by Kubernetes' names.
@@ -58,6 +59,8 @@ func (s *state) Changed(changes []journal.Changed) {
 			record = c.Old
 		}
 		switch key := record.Key; {
+		case key == pki.StateHolder: // a CA rotation changes every namespace's bundle
+			s.Reset()
 		case key.Resource == "namespaces" && c.Old == nil:
 			s.check[key.Name] = struct{}{}
 		case key.Resource == "serviceaccounts" && key.Name == account, key.Resource == "configmaps" && key.Name == certificate:

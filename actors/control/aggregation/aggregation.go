@@ -5,7 +5,6 @@
 package aggregation
 
 import (
-	"encoding/pem"
 	"fmt"
 	"maps"
 	"slices"
@@ -40,13 +39,13 @@ const (
 
 // New returns what decides about them. ca is whom users' certificates come from; nil:
 // there is nothing that extension servers could trust.
-func New(hub *journal.Hub, ca *pki.CA) func(mailbox.Work) reconcile.Decider {
+func New(hub *journal.Hub, ca func() *pki.Authority) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, ca: ca} }
 }
 
 type state struct {
 	hub  *journal.Hub
-	ca   *pki.CA
+	ca   func() *pki.Authority
 	look bool // something may be missing
 }
 
@@ -127,7 +126,7 @@ func (s *state) trusted() []command.Change {
 	if s.ca == nil || reconcile.Closing(s.hub, trust.Namespace) {
 		return nil
 	}
-	known := known(s.ca)
+	known := known(s.ca())
 	is, _ := reconcile.Lookup(s.hub)(trust).(*corev1.ConfigMap)
 	if is == nil {
 		return []command.Change{create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: trust.Namespace, Name: trust.Name}, Data: known})}
@@ -144,13 +143,13 @@ func (s *state) trusted() []command.Change {
 }
 
 // known is what extension servers go by, under Kubernetes' names.
-func known(ca *pki.CA) map[string]string {
-	front, err := ca.FrontProxy()
+func known(ca *pki.Authority) map[string]string {
+	front, err := ca.FrontProxyCAs()
 	if err != nil {
 		panic(fmt.Errorf("front proxy CA: %w", err))
 	}
 	return map[string]string{
-		"client-ca-file":                     string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Certificate().Raw})),
+		"client-ca-file":                     string(ca.ClientCAs()),
 		"requestheader-client-ca-file":       string(front),
 		"requestheader-allowed-names":        `["` + pki.FrontProxyName + `"]`,
 		"requestheader-username-headers":     `["X-Remote-User"]`,

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	capi "k8s.io/api/certificates/v1"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/kubernetes/pkg/controller/certificates/approver"
 	"k8s.io/kubernetes/pkg/controller/certificates/cleaner"
 	"k8s.io/kubernetes/pkg/controller/certificates/signer"
@@ -51,7 +52,8 @@ func newSigner(ctx context.Context, h Host) (func(context.Context), error) {
 	if h.CA == nil {
 		return nil, errors.New("this node has no CA to sign certificates with")
 	}
-	text, err := h.CA.PEM()
+	current := func() ([]byte, error) { return h.CA().PEM() }
+	text, err := current()
 	if err != nil {
 		return nil, err
 	}
@@ -71,6 +73,11 @@ func newSigner(ctx context.Context, h Host) (func(context.Context), error) {
 	return func(ctx context.Context) {
 		defer ca.Close() // which they follow
 		var running sync.WaitGroup
+		running.Go(func() {
+			if err := pki.FollowFile(ctx, h.Hub, ca.Name(), text, current); err != nil {
+				utilruntime.HandleErrorWithContext(ctx, err, "cannot switch the signer to the new CA")
+			}
+		})
 		for _, c := range all {
 			running.Go(func() { c.Run(ctx, 5) })
 		}

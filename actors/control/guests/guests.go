@@ -47,8 +47,8 @@ type Host struct {
 	Hub       *journal.Hub
 	Informers informers.SharedInformerFactory // over this machine's replica
 	Client    kubernetes.Interface
-	Config    *rest.Config // of that client, for others
-	CA        *pki.CA      // nil: there is none
+	Config    *rest.Config          // of that client, for others
+	CA        func() *pki.Authority // nil: there is none
 }
 
 // Config is what the guests' family works with.
@@ -59,7 +59,7 @@ type Config struct {
 	// Client is for asking the API as a service account of kube-system. Requests are
 	// refused once life is done, or the term of leadership over.
 	Client func(life context.Context, account string) *rest.Config
-	CA     *pki.CA // that signs what users ask for; nil: there is none
+	CA     func() *pki.Authority // signs CertificateSigningRequests; nil: there is none
 }
 
 // linger is how long a guest stays after the last object: mostly the next one comes

@@ -7,6 +7,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"net/url"
 	"runtime/pprof"
 	"strings"
@@ -292,6 +293,31 @@ func TestAnApprovedRequestIsSigned(t *testing.T) {
 			t.Errorf("%s: %s: %v", signer, made[0].Subject, err)
 		}
 	}
+
+	next, err := pki.NewCA("next", time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.ReplaceCA(next)
+	attempt := 0
+	until(t, "the signer uses the new CA", func() bool {
+		attempt++
+		name := fmt.Sprint("after-", attempt)
+		r, err := ask(name, capi.KubeAPIServerClientSignerName, x509.CertificateRequest{Subject: pkix.Name{CommonName: "jane"}}, capi.UsageClientAuth)
+		if err == nil {
+			r.Status.Conditions = []capi.CertificateSigningRequestCondition{{Type: capi.CertificateApproved, Status: corev1.ConditionTrue, Reason: "Test"}}
+			_, err = requests.UpdateApproval(t.Context(), name, r, metav1.UpdateOptions{})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		until(t, "it is signed", func() bool {
+			r, err = requests.Get(t.Context(), name, metav1.GetOptions{})
+			return err == nil && len(r.Status.Certificate) > 0
+		})
+		made, err := cert.ParseCertsPEM(r.Status.Certificate)
+		return err == nil && made[0].CheckSignatureFrom(next.Certificate()) == nil
+	})
 
 	machine, err := url.Parse("troupe://" + s.CA.Cluster() + "/server/n1/00000000-0000-8000-8000-000000000000")
 	if err != nil {

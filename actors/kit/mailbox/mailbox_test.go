@@ -174,7 +174,7 @@ func TestPanicInGoIsTheActors(t *testing.T) {
 	boom := errors.New("boom")
 	bubble(t, func(tell func(do), heard *lines, log *strings.Builder) {
 		tell(func(ctx actor.Context, w mailbox.Work) { w.Go(ctx, func(context.Context) any { panic(boom) }) })
-		expect(t, heard, "panic: work panicked: boom")
+		expect(t, heard, "panic: background work panicked: boom")
 		tell(func(ctx actor.Context, w mailbox.Work) {
 			w.Go(ctx, func(c context.Context) any { <-c.Done(); panic(boom) })()
 		})

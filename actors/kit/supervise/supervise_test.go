@@ -562,7 +562,7 @@ func TestPanicOfWorkIsThePanicOfItsActor(t *testing.T) {
 	}, func(w *world) {
 		w.tell("node/x", "work")
 		w.lived("x Started", "x Restarting", "x Started")
-		if s := w.status("node/x"); s.LastFailure != "work panicked: boom" || !strings.Contains(s.LastStack, "supervise_test.go") {
+		if s := w.status("node/x"); s.LastFailure != "background work panicked: boom" || !strings.Contains(s.LastStack, "supervise_test.go") {
 			t.Errorf("%+v", s)
 		}
 	})

@@ -20,7 +20,7 @@ func keepUp[P any](log *slog.Logger, program P, wait func(P) error, start func()
 	for {
 		since := time.Now()
 		if err := wait(program); err != nil {
-			log.Error("it is no longer watched", "error", err)
+			log.Error("stopped monitoring the process", "error", err)
 			return
 		}
 		if time.Since(since) > againMost {
@@ -30,14 +30,14 @@ func keepUp[P any](log *slog.Logger, program P, wait func(P) error, start func()
 			if short > 0 {
 				time.Sleep(mailbox.Pause(short, againAfter, againMost))
 			}
-			log.Warn("it ended, and is started again")
+			log.Warn("the process exited; restarting it")
 			again, err := start()
 			if err == nil {
 				program = again
 				short++
 				break
 			}
-			log.Error("it does not start", "error", err)
+			log.Error("cannot start the process", "error", err)
 		}
 	}
 }

@@ -29,8 +29,11 @@ type alone struct {
 	pods  netip.AddrPort
 	users []netip.AddrPort
 	store *pki.Store
-	ca    *pki.CA
 	log   *slog.Logger
+
+	renewer  join.Renewer
+	service  *join.Server
+	requests *listener.Clients
 }
 
 const (
@@ -43,14 +46,14 @@ const (
 // cannot write its certificates runs without the TLS API, so that its pods keep running.
 func (p *process) openAlone() {
 	o := p.settings
-	l := &alone{pods: p.aloneAt(), log: p.log}
+	l := &alone{pods: p.aloneAt(), log: p.log, requests: &p.requests}
 	for _, a := range []netip.Addr{o.Address, netip.AddrFrom4([4]byte{127, 0, 0, 1})} {
 		if a.IsValid() {
 			l.users = append(l.users, netip.AddrPortFrom(a, uint16(o.Port)))
 		}
 	}
 	if err := l.open(p, filepath.Join(o.DataDir, aloneDir)); err != nil {
-		p.log.Warn("there is no API by TLS, neither for pods nor for kubeconfigs", "error", err)
+		p.log.Warn("the TLS API is unavailable, so pods and kubeconfigs cannot reach the API server", "error", err)
 		return
 	}
 	p.alone = l
@@ -62,11 +65,13 @@ func (l *alone) open(p *process, dir string) (err error) {
 	if l.store, err = pki.Open(dir, nil); err != nil {
 		return err
 	}
-	if l.ca, err = l.store.Found(p.sealer, c, c.Name, o.Address); err != nil {
+	ca, err := l.store.Found(p.sealer, c, c.Name, o.Address)
+	if err != nil {
 		return err
 	}
+	l.renewer = join.Renewer{Store: l.store, API: p.apiAddress, Address: o.Address, Log: l.log}
 	if l.store.Cluster() != c || o.Address.IsValid() && l.store.Certificate().VerifyHostname(o.Address.String()) != nil {
-		return l.store.Recertify(l.ca, c, c.Name, o.Address)
+		return l.store.Recertify(ca, c, c.Name, o.Address)
 	}
 	return nil
 }
@@ -102,13 +107,15 @@ func (l *alone) identify(s *tls.ConnectionState) (user.Info, error) {
 	who, err := l.store.Who(*s)
 	if errors.Is(err, pki.ErrNoCertificate) {
 		err = nil
+	} else if err == nil && !who.IsMachine() {
+		err = l.service.CheckCredential(s.PeerCertificates[0])
 	}
 	return rights.UserInfo(who), err
 }
 
 // run serves until ctx ends.
-func (l *alone) run(ctx context.Context, server func() *http.Server, api func() netip.Addr, address netip.Addr) {
-	go join.Renewer{Store: l.store, CA: l.ca, API: api, Address: address, Log: l.log}.Run(ctx)
+func (l *alone) run(ctx context.Context, server func() *http.Server) {
+	go l.renewer.Run(ctx)
 	for _, at := range append([]netip.AddrPort{l.pods}, l.users...) {
 		go l.keep(ctx, at, server)
 	}
@@ -121,7 +128,7 @@ func (l *alone) keep(ctx context.Context, at netip.AddrPort, server func() *http
 		err := l.serve(ctx, at, server())
 		if err != nil && err.Error() != said {
 			said = err.Error()
-			l.log.Warn("the API is not served by TLS", "address", at, "for_pods", at == l.pods, "error", err)
+			l.log.Warn("cannot serve the API on a TLS address", "address", at, "for_pods", at == l.pods, "error", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -131,7 +138,7 @@ func (l *alone) keep(ctx context.Context, at netip.AddrPort, server func() *http
 }
 
 func (l *alone) serve(ctx context.Context, at netip.AddrPort, server *http.Server) error {
-	e, err := listener.Listen(listener.Config{Listen: at.String(), Early: true, Store: l.store, Limit: maxAlone, Log: l.log})
+	e, err := listener.Listen(listener.Config{Listen: at.String(), Early: true, Store: l.store, Limit: maxAlone, Clients: l.requests, Log: l.log})
 	if err != nil {
 		return err
 	}
@@ -139,8 +146,7 @@ func (l *alone) serve(ctx context.Context, at netip.AddrPort, server *http.Serve
 	return errors.Join(e.Serve(server), e.Close())
 }
 
-// certifier makes the credentials of users, which is all that the machine has of a cluster's
-// own service.
+// certifier is the part of the service Cluster that a single node has: credentials and the CA.
 type certifier struct {
 	messages.UnimplementedClusterServer
 	join *join.Server
@@ -148,9 +154,7 @@ type certifier struct {
 }
 
 func (l *alone) certifier() certifier {
-	c := certifier{join: join.NewServer(join.Config{
-		Store: l.store, CA: l.ca, Local: pki.Identity{User: "root", Groups: []string{pki.MastersGroup}}, Log: l.log,
-	})}
+	c := certifier{join: l.service}
 	for _, at := range l.users {
 		c.at = append(c.at, at.String())
 	}
@@ -164,4 +168,29 @@ func (c certifier) CreateCredential(ctx context.Context, m *messages.CreateCrede
 		made.Servers = c.at
 	}
 	return made, err
+}
+
+// ListCredentials implements [messages.ClusterServer].
+func (c certifier) ListCredentials(ctx context.Context, m *messages.ListCredentials) (*messages.CredentialList, error) {
+	return c.join.ListCredentials(ctx, m)
+}
+
+// RevokeCredentials implements [messages.ClusterServer].
+func (c certifier) RevokeCredentials(ctx context.Context, m *messages.RevokeCredentials) (*messages.CredentialList, error) {
+	return c.join.RevokeCredentials(ctx, m)
+}
+
+// GetCAStatus implements [messages.ClusterServer].
+func (c certifier) GetCAStatus(ctx context.Context, m *messages.GetCAStatus) (*messages.CAStatus, error) {
+	return c.join.GetCAStatus(ctx, m)
+}
+
+// RotateCA implements [messages.ClusterServer].
+func (c certifier) RotateCA(ctx context.Context, m *messages.RotateCA) (*messages.CAStatus, error) {
+	return c.join.RotateCA(ctx, m)
+}
+
+// FinishCARotation implements [messages.ClusterServer].
+func (c certifier) FinishCARotation(ctx context.Context, m *messages.FinishCARotation) (*messages.CAStatus, error) {
+	return c.join.FinishCARotation(ctx, m)
 }

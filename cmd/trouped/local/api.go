@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
 	"github.com/troupe-sh/troupe/apiserver/members"
+	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/rights"
 	"github.com/troupe-sh/troupe/cmd/internal/build"
 	"github.com/troupe-sh/troupe/messages"
@@ -53,15 +54,17 @@ func (p *process) serve(ctx context.Context, listener net.Listener) error {
 		}
 	}
 	if p.alone != nil {
+		p.alone.service = p.joinServer(join.Config{Store: p.alone.store})
 		config.Identify = p.alone.identify
 	}
 	config.Streams, config.ExternalIPs.Deny = streams, p.settings.DenyExternalIPs
 	var err error
-	if config.Tokens, err = p.issuer(); err != nil {
+	if p.tokens, err = p.issuer(); err != nil {
 		return err
 	}
-	if ca := p.signer(); ca != nil {
-		config.FrontProxy = func() ([]byte, error) { return ca.FrontProxyClient(time.Now()) }
+	config.Tokens = p.tokens
+	if signer := p.signer(); signer != nil {
+		config.FrontProxy = func() ([]byte, error) { return signer().FrontProxyClient(time.Now()) }
 	}
 	served, err := p.agent.API(config, own)
 	if err != nil {
@@ -87,7 +90,7 @@ func (p *process) serve(ctx context.Context, listener net.Listener) error {
 	}
 	p.clients = served.Server()
 	if p.alone != nil {
-		p.alone.run(ctx, served.Server, p.apiAddress, p.settings.Address)
+		p.alone.run(ctx, served.Server)
 	}
 	if p.cluster != nil {
 		others := served.Server()

@@ -2,6 +2,7 @@ package local
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -32,7 +33,6 @@ import (
 type cluster struct {
 	process        *process
 	store          *pki.Store
-	ca             *pki.CA // of a server
 	address        netip.Addr
 	listener       *listener.Listener
 	members        *membership.Membership
@@ -48,6 +48,7 @@ type cluster struct {
 
 	mu    sync.Mutex
 	conns map[string]*grpc.ClientConn // to servers, by address
+	shown *x509.Certificate           // this node's certificate when conns were opened
 }
 
 const maxMembers = 8000 // connections from other machines and clients
@@ -68,10 +69,10 @@ func (p *process) enter(ctx context.Context) (err error) {
 		return err
 	}
 	if o.Name != c.store.Identity().Node {
-		return fmt.Errorf("--name %s: this machine is node %s of cluster %s; start it with that name, or remove it from the cluster first", o.Name, c.store.Identity().Node, c.store.Cluster().Name)
+		return fmt.Errorf("--name %s: this host is node %s of cluster %s; start it with that name, or remove it from the cluster first", o.Name, c.store.Identity().Node, c.store.Cluster().Name)
 	}
 	if o.Cluster != c.store.Cluster().Name {
-		return fmt.Errorf("--cluster %s: %s belongs to cluster %s; name that one, or give this agent another --data-dir", o.Cluster, o.DataDir, c.store.Cluster().Name)
+		return fmt.Errorf("--cluster %s: %s belongs to cluster %s; use that name, or another --data-dir", o.Cluster, o.DataDir, c.store.Cluster().Name)
 	}
 	d, err := readDataDir(o.Dirs(), p.log)
 	if err != nil {
@@ -84,7 +85,7 @@ func (p *process) enter(ctx context.Context) (err error) {
 		c.findPeers(ctx, d, &c.journal)
 	}
 	o.Pods, o.Services.Prefix, o.ClusterDomain = c.store.Cluster().Pods, c.store.Cluster().Services, c.store.Cluster().Domain
-	listen := listener.Config{Listen: c.at(o.Port), Store: c.store, Peer: c.peer, Limit: maxMembers, Log: p.log}
+	listen := listener.Config{Listen: c.at(o.Port), Store: c.store, Peer: c.peer, Limit: maxMembers, Clients: &p.requests, Log: p.log}
 	if !c.server() {
 		listen.Servers = c.serverAddresses
 	}
@@ -112,16 +113,16 @@ func advertised(ctx context.Context, o *Settings) (netip.Addr, error) {
 	if o.Address.IsValid() {
 		own, err := host.New(o.DataDir, o.Address).Behind()
 		if err == nil && own.IsValid() {
-			err = fmt.Errorf("--advertise %s: no link of this machine has that address: give one that is its own, such as %s, by which the others reach it", o.Address, own)
+			err = fmt.Errorf("--advertise %s: no network interface of this host has that address: specify a local address that the other nodes can reach, such as %s", o.Address, own)
 		}
 		return o.Address, err
 	}
 	facts, err := host.New(o.DataDir, netip.Addr{}).Facts(ctx)
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("look at this machine: %w", err)
+		return netip.Addr{}, fmt.Errorf("inspect the host: %w", err)
 	}
 	if !facts.Addr.IsValid() || facts.Addr.IsLoopback() {
-		return netip.Addr{}, errors.New("this machine has no address that others could reach it by: give one with --advertise")
+		return netip.Addr{}, errors.New("this host has no address that other nodes can reach: specify one with --advertise")
 	}
 	return facts.Addr, nil
 }
@@ -158,8 +159,12 @@ func (c *cluster) begin(ctx context.Context) error {
 		c.raft.WatchLeader(c.led())
 		go c.watchJournal(ctx)
 	}
-	go join.Renewer{Store: c.store, Address: c.address, CA: c.ca, Servers: c.serverAddresses, API: p.apiAddress, Log: p.log}.Run(ctx)
+	go c.renewer().Run(ctx)
 	return nil
+}
+
+func (c *cluster) renewer() join.Renewer {
+	return join.Renewer{Store: c.store, Address: c.address, Servers: c.serverAddresses, API: c.process.apiAddress, Log: c.process.log}
 }
 
 // annotations are what this machine's Node object says beside its status: where

@@ -62,6 +62,14 @@ func (c *cluster) identify(s *tls.ConnectionState) (user.Info, error) {
 	if who.Server { // it passes on what it has judged itself, and could certify anybody
 		return &user.DefaultInfo{Name: rights.UserInfo(who).GetName(), Groups: []string{user.NodesGroup, user.SystemPrivilegedGroup}}, nil
 	}
+	if !who.IsMachine() {
+		if c.service == nil { // only servers know which certificates are revoked
+			return nil, errors.New("a worker node does not authenticate users: send the request to a server")
+		}
+		if err := c.service.CheckCredential(s.PeerCertificates[0]); err != nil {
+			return nil, err
+		}
+	}
 	return rights.UserInfo(who), nil
 }
 
@@ -77,16 +85,16 @@ func (c *cluster) mayGet(who user.Info, key api.Key) bool {
 func (c *cluster) caller(ctx context.Context) (string, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
-		return "", errors.New("nobody calls")
+		return "", errors.New("the call has no peer")
 	}
 	info, ok := p.AuthInfo.(credentials.TLSInfo)
 	if !ok {
-		return "", errors.New("the call did not come by TLS")
+		return "", errors.New("the call does not use TLS")
 	}
 	who, err := c.known(info.State)
 	if errors.Is(err, rights.ErrRemoved) { // or this replica does not show yet that it joined
 		if err := c.process.agent.Verify(ctx); err != nil {
-			return "", status.Errorf(codes.Unavailable, "it cannot be seen now whether machine %s is a member: %v", who.Node, err)
+			return "", status.Errorf(codes.Unavailable, "cannot verify that node %s is a member: %v", who.Node, err)
 		}
 		if err = rights.Known(c.process.hub(), who); errors.Is(err, rights.ErrRemoved) { // by committed state, not by servers.json
 			return "", fmt.Errorf("%w: %w", feed.ErrRemoved, err)

@@ -1,10 +1,9 @@
-// Package local is the agent of a real machine: it opens what stands behind the ports
-// of package agent, and lives until it is told to end.
+// Package local runs the agent on a real host: it opens containerd, the kernel's tables, the
+// data directory and Consul behind the interfaces of package agent.
 package local
 
 import (
 	"context"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -27,11 +26,12 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
+	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
-	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/cluster/listener"
 	"github.com/troupe-sh/troupe/cmd/internal/build"
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/internal/tracing"
@@ -42,6 +42,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 	"github.com/troupe-sh/troupe/runtime/layers"
 	"github.com/troupe-sh/troupe/runtime/pod"
+	"github.com/troupe-sh/troupe/runtime/volume"
 )
 
 // majorityWait is for the other servers, before this one goes by what it knew.
@@ -75,6 +76,10 @@ type process struct {
 	dns   atomic.Pointer[container.DNS] // the machine's own resolvers
 	gc    atomic.Pointer[images.GC]
 	keys  atomic.Pointer[pod.Keyring] // to registries; nil: none
+
+	tokens   *tokens.Issuer                 // nil on a worker node
+	volumes  atomic.Pointer[volume.Volumes] // once the node's actors run
+	requests listener.Clients               // in progress on the TLS ports
 
 	audit    *auditlog.Log
 	spans    *tracing.Recorder
@@ -151,8 +156,8 @@ func (p *process) holder() holder {
 // live starts all parts of the agent one after another, and returns when it is to end.
 func (p *process) live(ctx context.Context, listener *net.UnixListener, hangups <-chan os.Signal) error {
 	waits := time.AfterFunc(upAtLatest, func() {
-		if err := p.service.tell(nil, "READY=1", "STATUS=Waits for containerd or other machines"); err != nil {
-			p.log.Warn("systemd is not told that the agent waits", "error", err)
+		if err := p.service.tell(nil, "READY=1", "STATUS=Waiting for containerd or other nodes"); err != nil {
+			p.log.Warn("cannot notify systemd that the agent is waiting", "error", err)
 		}
 	})
 	defer waits.Stop()
@@ -176,6 +181,7 @@ func (p *process) live(ctx context.Context, listener *net.UnixListener, hangups 
 	if err := p.serve(ctx, listener); err != nil {
 		return err
 	}
+	p.followCredentials(ctx)
 	if err := p.settle(ctx, end); err != nil || ctx.Err() != nil {
 		return err
 	}
@@ -198,26 +204,26 @@ func (p *process) live(ctx context.Context, listener *net.UnixListener, hangups 
 	}
 	waits.Stop()
 	if err := giveBack(); err != nil {
-		p.log.Debug("memory of the start is kept", "error", err)
+		p.log.Debug("cannot release the memory used during startup", "error", err)
 	}
 	go rest(ctx, p.log)
 	go p.tidy(ctx)
 	p.log.Info("agent is up", "version", build.Version(), "socket", p.settings.Socket)
-	if err := p.service.tell(nil, "READY=1", "STATUS=Node "+p.settings.Name+" is served"); err != nil {
-		return fmt.Errorf("tell systemd that the agent is up: %w", err)
+	if err := p.service.tell(nil, "READY=1", "STATUS=Node "+p.settings.Name+" is running"); err != nil {
+		return fmt.Errorf("notify systemd that the agent is ready: %w", err)
 	}
 	select {
 	case <-ctx.Done():
 		if p.service != nil { // which knows whether the agent comes back
-			p.log.Info("agent stops")
+			p.log.Info("agent is stopping")
 			forget()
 			return nil
 		}
 		if p.returning = p.returns(); p.returning {
-			p.log.Info("agent ends, and the keeper starts it again: \"troupe down\" stops it for good")
+			p.log.Info("agent is exiting and the keeper will restart it: use \"troupe down\" to stop it")
 			return nil
 		}
-		p.log.Info("agent stops")
+		p.log.Info("agent is stopping")
 		forget() // nobody starts it again
 		return nil
 	case err := <-p.fell:
@@ -246,7 +252,7 @@ func (p *process) open(ctx context.Context) error {
 // replica may be empty, and the node tree would take away what it does not find
 // there: rules of services, names.
 func (p *process) settle(ctx context.Context, end removal) error {
-	p.log.Debug("waiting until the replica shows what was committed")
+	p.log.Debug("waiting for the local replica to catch up")
 	var unheard <-chan time.Time // of a server that knows what it ran; a new one, without a Node, does not
 	if _, enrolled := p.hub().Get(api.Key{Resource: "nodes", Name: p.settings.Name}); enrolled && p.raft != nil && p.raft.Recalled() {
 		unheard = time.After(majorityWait)
@@ -271,7 +277,7 @@ func (p *process) settle(ctx context.Context, end removal) error {
 			p.forgetAll()
 			return nil
 		}
-		p.log.Warn("no majority of the servers is there: this machine runs what it ran before, and nothing can be changed")
+		p.log.Warn("the control plane has no quorum: this node keeps running its last known pods, and no changes are possible")
 	case <-ctx.Done():
 	case err := <-p.fell:
 		return err
@@ -311,25 +317,9 @@ func (p *process) lead() {
 	p.agent.Lead(deps)
 }
 
-// ca is the certificate, in PEM, by which clients know the API; nil: there is none.
-func (p *process) ca() []byte {
-	var store *pki.Store
-	switch {
-	case p.alone != nil:
-		store = p.alone.store
-	case p.cluster != nil:
-		store = p.cluster.store
-	}
-	if store == nil || store.CA() == nil {
-		return nil
-	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: store.CA().Raw})
-}
-
-// fall reports that a tree cannot go on; the process ends with it, and whoever
-// started it is the last supervisor.
-func (p *process) fall(tree string, err error) {
-	p.stop(fmt.Errorf("the %s tree gave up: %w", tree, err))
+// fall makes the agent exit because a component has failed. The keeper or systemd restarts it.
+func (p *process) fall(component string, err error) {
+	p.stop(fmt.Errorf("component %q failed: %w", component, err))
 }
 
 // stop makes the agent exit with err.

@@ -40,7 +40,7 @@ func (p *process) startMachine(ctx context.Context) error {
 	machine.Cgroup, machine.ExclusiveCores = p.settings.CgroupParent, p.settings.ExclusiveCores
 	facts, err := machine.Facts(ctx)
 	if err != nil {
-		return fmt.Errorf("look at this machine: %w", err)
+		return fmt.Errorf("inspect the host: %w", err)
 	}
 	private, err := machine.Behind()
 	if err != nil {
@@ -86,6 +86,7 @@ func (p *process) startMachine(ctx context.Context) error {
 		return err
 	}
 	volumes := volume.New(p.settings.DataDir, m, tokens)
+	p.volumes.Store(volumes)
 	if volumes.Storage, err = p.storage(ctx); err != nil {
 		return err
 	}

@@ -58,7 +58,7 @@ func rest(ctx context.Context, log *slog.Logger) {
 		now := allocated[0].Value.Uint64()
 		if pause == restAfter || now-before < restBelow {
 			if err := giveBack(); err != nil {
-				log.Debug("memory is kept", "error", err)
+				log.Debug("cannot release memory", "error", err)
 			}
 		}
 		if before = now; pause == restAfter {

@@ -22,7 +22,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-const usageWait = 3 * time.Second // for one machine's answer
+const (
+	usageWait    = 3 * time.Second  // for one node's response
+	drainTimeout = 10 * time.Minute // for the calls on a connection that was replaced
+)
 
 // serverAddresses are where servers listen by TLS, those that are known now.
 func (c *cluster) serverAddresses() (addresses []string) {
@@ -46,7 +49,7 @@ func (c *cluster) addressOf(node string) (string, error) {
 			}
 		}
 	}
-	return "", fmt.Errorf("it is not known where node %s is", node)
+	return "", fmt.Errorf("the address of node %s is unknown", node)
 }
 
 // nodeAt is addressOf the other way round.
@@ -58,10 +61,18 @@ func (c *cluster) nodeAt(address string) string {
 // toMember is for connections to a member.
 func (c *cluster) toMember(m membership.Member) *tls.Config { return c.store.ToNode(m.Node, "h2") }
 
-// connection is one to a server, which is kept.
+// connection returns a shared connection to a server. Connections are replaced with this
+// node's certificate, because the server verifies the one of the handshake for every call.
 func (c *cluster) connection(address string) (*grpc.ClientConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if own := c.store.Certificate(); own != c.shown {
+		for _, conn := range c.conns {
+			time.AfterFunc(drainTimeout, func() { conn.Close() })
+		}
+		clear(c.conns)
+		c.shown = own
+	}
 	if conn := c.conns[address]; conn != nil {
 		return conn, nil
 	}

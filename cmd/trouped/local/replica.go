@@ -52,7 +52,7 @@ func (p *process) openHistory() {
 	o.Room = func() error { return checkSpareSpace(o.Dir) }
 	var err error
 	if p.history, err = history.Open(o); err != nil {
-		p.log.Error("there is no history: \"troupe history\" is answered by other servers alone", "error", err)
+		p.log.Error("the change history is unavailable on this node: only other servers can answer \"troupe history\"", "error", err)
 	}
 }
 

@@ -38,7 +38,7 @@ func (s *Systemd) Rest(ctx context.Context, d place.Dirs, lived time.Duration, f
 		_ = s.Hold(ctx, name, nil) // who asks hears that there is no agent, instead of waiting
 	}
 	wait := mailbox.Pause(n-1, againAfter, againMost)
-	_ = s.tell(nil, fmt.Sprintf("STATUS=Tried again in %s: %s", wait, strings.ReplaceAll(failed.Error(), "\n", "; ")))
+	_ = s.tell(nil, fmt.Sprintf("STATUS=Retrying in %s: %s", wait, strings.ReplaceAll(failed.Error(), "\n", "; ")))
 	select {
 	case <-ctx.Done():
 		os.Remove(file)

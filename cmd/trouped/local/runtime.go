@@ -54,7 +54,7 @@ func (p *process) openRuntime(ctx context.Context) error {
 	}
 	shimPath, err := beside(container.Shim)
 	if err != nil {
-		p.log.Warn("containers start more slowly, by containerd's own shim", "error", err)
+		p.log.Warn("using containerd's default shim, so containers start more slowly", "error", err)
 	}
 	connected, err := ctrd.Connect(ctx, ctrd.Config{
 		Address: address, Namespace: o.ContainerdNamespace, RunDir: o.RunDir, DataDir: o.DataDir, ExclusiveCores: o.ExclusiveCores,
@@ -138,7 +138,7 @@ func reach(ctx context.Context, address string) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("no containerd at %s: start it, or name another with --containerd: %w", address, err)
+			return fmt.Errorf("no containerd at %s: start it, or specify its socket with --containerd: %w", address, err)
 		case <-time.After(reachAgain):
 		}
 	}
@@ -162,7 +162,7 @@ func beside(name string) (string, error) {
 	}
 	path := filepath.Join(filepath.Dir(self), name)
 	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf("%s must stand beside trouped: %w", name, err)
+		return "", fmt.Errorf("%s must be in the same directory as trouped: %w", name, err)
 	}
 	return path, nil
 }

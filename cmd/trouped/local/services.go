@@ -36,8 +36,8 @@ func (c *cluster) services(r grpc.ServiceRegistrar) {
 	d := p.members()
 	d.Cluster, d.Servers, d.Leader, d.LeaderName = p.settings.Cluster, c.journalServers, c.toLeader, c.leader
 	messages.RegisterMembersServer(r, members.New(d))
-	c.service = join.NewServer(join.Config{
-		Store: c.store, CA: c.ca, SealPath: filepath.Join(p.settings.DataDir, sealKey), Hub: p.hub(), Commit: p.agent.Asker().Commit, Verify: p.agent.Verify,
+	c.service = p.joinServer(join.Config{
+		Store: c.store, SealPath: filepath.Join(p.settings.DataDir, sealKey),
 		Servers: func() (ids []string) {
 			for _, s := range c.raft.Servers() {
 				ids = append(ids, s.ID)
@@ -45,9 +45,15 @@ func (c *cluster) services(r grpc.ServiceRegistrar) {
 			return ids
 		},
 		Former: c.removedServers.Journal, Unseated: c.unseated,
-		Local: pki.Identity{User: "root", Groups: []string{pki.MastersGroup}}, Log: p.log,
 	})
 	messages.RegisterClusterServer(r, c.service)
+}
+
+// joinServer completes c with this node's replica.
+func (p *process) joinServer(c join.Config) *join.Server {
+	c.Hub, c.Commit, c.Verify = p.hub(), p.agent.Asker().Commit, p.agent.Verify
+	c.Local, c.Log = pki.Identity{User: "root", Groups: []string{pki.MastersGroup}}, p.log
+	return join.NewServer(c)
 }
 
 // passing passes on to a server what this machine's root asks of the cluster on
@@ -61,7 +67,7 @@ type passing struct {
 func (p passing) Leave(m *messages.Leave, to grpc.ServerStreamingServer[messages.Leaving]) error {
 	ctx := to.Context()
 	if from, ok := peer.FromContext(ctx); !ok || from.AuthInfo != nil {
-		return status.Error(codes.PermissionDenied, "this machine is no server: ask one")
+		return status.Error(codes.PermissionDenied, "this node is not a server: send the request to a server")
 	}
 	last := status.Error(codes.Unavailable, "no server of the cluster is known: try again")
 	for _, address := range p.c.serverAddresses() {

@@ -62,7 +62,7 @@ func (s sockets) clients(socket string) (*net.UnixListener, error) {
 	}
 	if c, err := net.Dial("unix", socket); err == nil {
 		c.Close()
-		return nil, fmt.Errorf("somebody else listens at %s: name another with --socket, which TROUPE_SOCKET sets too", socket)
+		return nil, fmt.Errorf("another process listens on %s: specify another path with --socket or TROUPE_SOCKET", socket)
 	}
 	if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err

@@ -30,7 +30,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 )
 
-var errAlone = errors.New("this machine is in no cluster, and knows no other")
+var errAlone = errors.New("this is a single-node cluster, which has no other nodes")
 
 // diskService is how others reach this machine's disks.
 func (p *process) diskService(ctx context.Context) *service.Server {

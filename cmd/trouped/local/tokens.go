@@ -22,36 +22,44 @@ import (
 
 const tokenWait = 10 * time.Second // for an answer to one request
 
-// signer is the CA with its key; nil on a machine that has not got it.
-func (p *process) signer() *pki.CA {
-	switch {
-	case p.alone != nil:
-		return p.alone.ca
-	case p.cluster != nil:
-		return p.cluster.ca
-	}
-	return nil
-}
-
-// issuer makes the tokens of service accounts; nil on a machine that has not the CA.
+// issuer signs service account tokens; nil on a node without the CA's key.
 func (p *process) issuer() (*tokens.Issuer, error) {
-	ca := p.signer()
-	if ca == nil {
+	if p.signer() == nil {
 		return nil, nil
 	}
+	ca := p.store().Authority()
 	key, err := ca.TokenKey()
 	if err != nil {
 		return nil, err
 	}
-	return tokens.New(key, p.settings.ClusterDomain)
+	issuer, err := tokens.New(key, p.settings.ClusterDomain)
+	if err != nil {
+		return nil, err
+	}
+	return issuer, setTokenKeys(issuer, ca)
+}
+
+func setTokenKeys(issuer *tokens.Issuer, ca *pki.Authority) error {
+	key, err := ca.TokenKey()
+	if err != nil {
+		return err
+	}
+	others, err := ca.OtherTokenKeys()
+	if err != nil {
+		return err
+	}
+	return issuer.SetKeys(key, others...)
 }
 
 // podTokens asks the API, as this machine, for the tokens of its pods.
-type podTokens struct{ api clientcorev1.CoreV1Interface }
+type podTokens struct {
+	api     clientcorev1.CoreV1Interface
+	process *process
+}
 
 func (p *process) podTokens() (podTokens, error) {
 	api, err := clientcorev1.NewForConfig(p.asMachine())
-	return podTokens{api}, err
+	return podTokens{api, p}, err
 }
 
 // asMachine is for asking the API as this machine: a server's, or its own with further groups.
@@ -81,6 +89,12 @@ func (c *cluster) toAnyServer() http.RoundTripper {
 		},
 		DisableKeepAlives: true, // a connection outlives certificates
 	}
+}
+
+// Old implements [volume.Tokens].
+func (t podTokens) Old(token string) bool {
+	store := t.process.store()
+	return store != nil && store.Latest(t.process.hub().Snapshot()).Previous.IssuedToken(token)
 }
 
 // Token implements [volume.Tokens].

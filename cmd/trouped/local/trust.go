@@ -36,7 +36,7 @@ func (c *cluster) trust(ctx context.Context) error {
 			if err := c.store.Belongs(token.CA); err != nil {
 				return fmt.Errorf("--join: %w", err)
 			}
-			p.log.Info("this machine has joined before: the token was not used", "cluster", c.store.Cluster().Name)
+			p.log.Info("this node has already joined: the token was not used", "cluster", c.store.Cluster().Name)
 		}
 	case o.Join != "":
 		if err := c.join(ctx); err != nil {
@@ -52,10 +52,11 @@ func (c *cluster) trust(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.ca, err = c.store.OpenCA(p.sealer); err != nil {
+	ca, err := c.store.OpenCA(p.sealer)
+	if err != nil {
 		return err
 	}
-	return c.store.IssueOwn(c.ca, c.address) // by its own hand: whatever the clock says, it needs nobody
+	return c.store.IssueOwn(ca, c.address) // by its own hand: whatever the clock says, it needs nobody
 }
 
 // found begins the cluster.
@@ -74,8 +75,7 @@ func (c *cluster) found(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.ca = ca
-	p.log.Info("this machine is the first of its cluster", "cluster", o.Cluster, "id", ca.Cluster())
+	p.log.Info("created a new cluster with this node as its first server", "cluster", o.Cluster, "id", ca.Cluster())
 	return nil
 }
 
@@ -98,14 +98,14 @@ func (c *cluster) first(ctx context.Context) error {
 		return err
 	}
 	if err != nil {
-		return fmt.Errorf("%w; a cluster is only begun where it can be seen that none of its name is there: start Consul, or correct --consul", err)
+		return fmt.Errorf("%w; a new cluster is created only if Consul confirms that the name is unused: start Consul, or correct --consul", err)
 	}
 	if _, err := os.Stat(c.process.journalDir()); err == nil {
 		// A server that gets a new CA may still be registered under its old key.
 		found = slices.DeleteFunc(found, func(m membership.Member) bool { return m.Node == o.Name && m.TLS == c.at(o.Port) })
 	}
 	if len(found) > 0 {
-		return fmt.Errorf("cluster %s is there already, with node %s at %s: to join it, give --join a token of \"troupe token create\" on one of its servers; to begin another, choose another --cluster", o.Cluster, found[0].Node, found[0].TLS)
+		return fmt.Errorf("cluster %s already exists, with node %s at %s: to join it, run \"troupe token create\" on one of its servers and pass the token to --join; to create another cluster, choose another --cluster", o.Cluster, found[0].Node, found[0].TLS)
 	}
 	return nil
 }
@@ -122,22 +122,22 @@ func (c *cluster) join(ctx context.Context) error {
 	// Its sealing keys are others than the cluster's, which would be seen only when
 	// the token is used up. Keys without a journal may be of a join that was broken off.
 	if _, err := os.Stat(p.journalDir()); token.Role == pki.RoleServer && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("--join: %s is there, so this machine has data of its own, which a server cannot bring along: begin anew with \"troupe down --purge\"", p.journalDir())
+		return fmt.Errorf("--join: %s exists, so this node has data of its own, and a joining server must be empty: run \"troupe down --purge\" first", p.journalDir())
 	}
 	for {
 		err := c.tryToJoin(ctx)
 		if err == nil {
-			p.log.Info("this machine has joined", "cluster", c.store.Cluster().Name, "role", token.Role)
+			p.log.Info("joined the cluster", "cluster", c.store.Cluster().Name, "role", token.Role)
 			return nil
 		}
 		if errors.Is(err, join.ErrRefused) || errors.Is(err, consul.ErrRights) {
 			return err
 		}
-		p.log.Warn("this machine has not joined yet", "error", err)
+		p.log.Warn("cannot join the cluster yet; retrying", "error", err)
 		select {
 		case <-time.After(joinAgain):
 		case <-ctx.Done():
-			return fmt.Errorf("cluster %s was not joined within %s: %w", o.Cluster, joinWait, err)
+			return fmt.Errorf("could not join cluster %s within %s: %w", o.Cluster, joinWait, err)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func (c *cluster) tryToJoin(ctx context.Context) error {
 		}
 	}
 	if len(servers) == 0 {
-		return fmt.Errorf("no server of cluster %s is known to Consul at %s: is the first one up, without --join, and is --consul right?", o.Cluster, o.Consul)
+		return fmt.Errorf("no server of cluster %s is registered in Consul at %s: check that the first server is running (it starts without --join), and check --consul", o.Cluster, o.Consul)
 	}
 	return join.Join(ctx, join.Options{
 		Store: c.store, SealPath: filepath.Join(o.DataDir, sealKey), Token: o.Join, Servers: servers, Node: o.Name,

@@ -285,7 +285,7 @@ func TestAStateIsRestoredAndALostMajorityIsRecoveredFrom(t *testing.T) {
 	if c.Leader(first) == first {
 		follower = second
 	}
-	if _, said, code := follower.TryTroupe("", "snapshot", "restore", file); code == 0 || !strings.Contains(said, "does not lead") {
+	if _, said, code := follower.TryTroupe("", "snapshot", "restore", file); code == 0 || !strings.Contains(said, "is not the leader") {
 		t.Errorf("restored on a server that does not lead: %d, %s", code, said)
 	}
 	c.Leader(first).Troupe("snapshot", "restore", file)
@@ -318,7 +318,7 @@ func TestAStateIsRestoredAndALostMajorityIsRecoveredFrom(t *testing.T) {
 		t.Errorf("one server of two took a write: %s", said)
 	}
 	flags := []string{"recover", "--data-dir", first.Data, "--run-dir", first.Run}
-	if _, said, code := first.TryTroupe("", flags...); code == 0 || !strings.Contains(said, "an agent runs") {
+	if _, said, code := first.TryTroupe("", flags...); code == 0 || !strings.Contains(said, "an agent is running") {
 		t.Errorf("beside a running agent: %d, %s", code, said)
 	}
 	first.Kill()

@@ -48,12 +48,19 @@ var grpcCallers = map[string]string{
 	"Agent/RestartActor": "admin",
 	"Agent/SetLogLevel":  "admin",
 
-	"Cluster/CreateCredential": "admin",
-	"Cluster/CreateToken":      "admin",
-	"Cluster/Join":             "",      // only the join token in the message authenticates
-	"Cluster/Leave":            "admin", // and a node for itself
-	"Cluster/ListTokens":       "admin",
-	"Cluster/Renew":            "node",
+	"Cluster/CreateCredential":  "admin",
+	"Cluster/CreateToken":       "admin",
+	"Cluster/FinishCARotation":  "admin",
+	"Cluster/GetCAKeys":         "", // servers only
+	"Cluster/GetCAStatus":       "admin",
+	"Cluster/Join":              "",      // only the join token in the message authenticates
+	"Cluster/Leave":             "admin", // and a node for itself
+	"Cluster/ListCredentials":   "admin",
+	"Cluster/ListTokens":        "admin",
+	"Cluster/Renew":             "node",
+	"Cluster/ReportCA":          "node",
+	"Cluster/RevokeCredentials": "admin",
+	"Cluster/RotateCA":          "admin",
 
 	"Disks/BackUpDisk":       "admin",
 	"Disks/BackUpState":      "admin",

@@ -234,13 +234,13 @@ func tokens(t *testing.T, c *trusted) {
 		token string
 		says  []string
 	}{
-		"garbage":           {"letmein", []string{"--join", "no whole join token", "troupe token create"}},
-		"cut":               {fresh[:len(fresh)-2], []string{"--join", "cut or mistyped"}},
+		"garbage":           {"letmein", []string{"--join", "the join token is incomplete", "troupe token create"}},
+		"cut":               {fresh[:len(fresh)-2], []string{"--join", "incomplete or mistyped"}},
 		"wrong":             {pki.NewToken(pki.RoleNode, good.CA).Text(), notValid},
 		"expired":           {short, notValid},
 		"used":              {c.used, notValid},
 		"for another role":  {raised.Text(), notValid},
-		"another cluster's": {pki.NewToken(pki.RoleNode, [32]byte{1}).Text(), []string{"the token is of another cluster", "--cluster and --consul"}},
+		"another cluster's": {pki.NewToken(pki.RoleNode, [32]byte{1}).Text(), []string{"the token is for another cluster", "--cluster and --consul"}},
 	} {
 		t.Run(name, func(t *testing.T) { c.refused(t, c.x.For(t), q.says, "--join", q.token) })
 	}
@@ -264,13 +264,13 @@ func wrongMachines(t *testing.T, c *trusted) {
 		flags []string
 		says  []string
 	}{
-		"a name that another has":          {c.x, []string{"--name", "m2", "--join", token}, []string{`node "m2" is another machine`, "choose another --name", "delete that node first"}},
+		"a name that another has":          {c.x, []string{"--name", "m2", "--join", token}, []string{`node "m2" belongs to another host`, "choose another --name", "delete that node first"}},
 		"no Consul there":                  {c.x, []string{"--consul", c.Net.Addr().String() + ":1"}, []string{"Consul", c.Net.Addr().String() + ":1", "start Consul, or correct --consul"}},
-		"an address that is not its own":   {c.x, []string{"--advertise", "203.0.113.7", "--join", token}, []string{"--advertise 203.0.113.7", "no link of this machine has that address"}},
+		"an address that is not its own":   {c.x, []string{"--advertise", "203.0.113.7", "--join", token}, []string{"--advertise 203.0.113.7", "no network interface of this host has that address"}},
 		"no address of a Consul":           {c.x, []string{"--consul", "nowhere"}, []string{`"nowhere" for "--consul"`, "use HOST:PORT"}},
-		"a cluster that is there":          {c.x, nil, []string{"cluster lab is there already", "give --join a token", "choose another --cluster"}},
-		"no server of that cluster":        {c.x, []string{"--cluster", "other", "--join", token, "--wait", "3s"}, []string{"no server of cluster other is known to Consul", "is --consul right?"}},
-		"the directory of another cluster": {c.foreign, []string{"--join", token}, []string{"--join", "belongs to the cluster", "troupe down --purge"}},
+		"a cluster that is there":          {c.x, nil, []string{"cluster lab already exists", "pass the token to --join", "choose another --cluster"}},
+		"no server of that cluster":        {c.x, []string{"--cluster", "other", "--join", token, "--wait", "3s"}, []string{"no server of cluster other is registered in Consul", "check --consul"}},
+		"the directory of another cluster": {c.foreign, []string{"--join", token}, []string{"--join", "belongs to cluster", "troupe down --purge"}},
 		"a directory, and another cluster": {c.foreign, []string{"--cluster", "other"}, []string{"--cluster other", "belongs to cluster lab"}},
 		"a directory, and another name":    {c.foreign, []string{"--name", "other"}, []string{"--name other", "node foreign of cluster lab"}},
 	} {
@@ -313,7 +313,7 @@ func wrongMachines(t *testing.T, c *trusted) {
 		_, err = messages.NewClusterClient(connect(t, c.x, at(c.Hosts[1], agentPort), config)).Join(t.Context(), &messages.Join{
 			Token: token, Node: "x", Address: c.x.Addr.String(), Port: 7420, CertificateRequest: request, Now: timestamppb.New(ago(time.Hour)()),
 		})
-		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "set the clocks of both machines (NTP)") {
+		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "synchronize both clocks (NTP)") {
 			t.Errorf("%v", err)
 		}
 	})
@@ -796,7 +796,7 @@ func removedNode(t *testing.T, c *trusted) {
 func saysFarewell(t *testing.T, h *lab.Host) {
 	t.Helper()
 	_, said, code := h.TryUp()
-	for _, want := range []string{"is no member of cluster lab any more", "troupe down --purge", "--join TOKEN"} {
+	for _, want := range []string{"is no longer a member of cluster lab", "troupe down --purge", "--join TOKEN"} {
 		if code == 0 || !strings.Contains(said, want) {
 			t.Errorf("up on %s: %d, %s; want %q", h.Name, code, said, want)
 		}

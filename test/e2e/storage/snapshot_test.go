@@ -43,7 +43,7 @@ func TestOneMachineIsSavedAndRestored(t *testing.T) {
 	}
 	h.Troupe("snapshot", "restore", file)
 	whole(h)
-	if _, said, code := h.TryTroupe("", "members"); code == 0 || !strings.Contains(said, "is in no cluster") {
+	if _, said, code := h.TryTroupe("", "members"); code == 0 || !strings.Contains(said, "single-node cluster") {
 		t.Errorf("members of a machine alone: %d, %s", code, said)
 	}
 

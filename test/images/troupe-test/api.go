@@ -18,10 +18,13 @@ const account = "/var/run/secrets/kubernetes.io/serviceaccount"
 
 // api asks the cluster's API for a path, as programs in pods do.
 func api(args []string) error {
-	if len(args) != 1 {
-		return errors.New("give one path")
+	if len(args) == 1 {
+		args = append(args, filepath.Join(account, "ca.crt"))
 	}
-	ca, err := os.ReadFile(filepath.Join(account, "ca.crt"))
+	if len(args) != 2 {
+		return errors.New("specify a path, and optionally a CA file")
+	}
+	ca, err := os.ReadFile(args[1])
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,86 @@
+package apiserver
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net/http"
+
+	"google.golang.org/grpc/codes"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"github.com/troupe-sh/troupe/apiserver/tokens"
+)
+
+// root is the user on the unix socket, which only root can open.
+var root = &user.DefaultInfo{Name: "root", Groups: []string{user.SystemPrivilegedGroup, user.AllAuthenticated}}
+
+// Identify returns the user of a TLS connection, or an error if its certificate is not accepted.
+type Identify func(*tls.ConnectionState) (user.Info, error)
+
+// withAuthentication puts the user into the request's context, or responds with 401.
+func (s *Server) withAuthentication(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, ok := request.UserFrom(r.Context()); ok { // a gRPC call, authenticated when it arrived
+			h.ServeHTTP(w, r)
+			return
+		}
+		who, err := s.authenticate(r)
+		if err != nil {
+			s.audited(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if isCall(r) {
+					refuseCall(w, http.StatusUnauthorized, codes.Unauthenticated, err)
+					return
+				}
+				writeStatus(w, apierrors.NewUnauthorized(err.Error()).Status())
+			})).ServeHTTP(w, r)
+			return
+		}
+		r.Header.Del("Authorization") // a proxied request must not carry it
+		h.ServeHTTP(w, r.WithContext(request.WithUser(r.Context(), who)))
+	})
+}
+
+// authenticate returns the request's user. A client certificate takes precedence over a bearer
+// token. With neither, the user is anonymous on a TLS port and [Config.Local] on the unix socket.
+func (s *Server) authenticate(r *http.Request) (who user.Info, err error) {
+	if r.TLS != nil {
+		if who, err = s.config.Identify(r.TLS); err == nil && nameOf(who) != user.Anonymous {
+			return who, nil
+		}
+	} else if who = s.config.Local; who == nil {
+		who = root
+	}
+	check := s.tokens
+	if check == nil {
+		check = tokens.None
+	}
+	shown, ok, wrong := check.AuthenticateRequest(r)
+	switch {
+	case ok:
+		return &byToken{shown.User}, nil
+	case wrong != nil:
+		return nil, fmt.Errorf("invalid bearer token: %w", wrong)
+	}
+	return who, err
+}
+
+// byToken is a user authenticated by a token, who does not get the permissions of the socket
+// or connection that the request came on.
+type byToken struct{ user.Info }
+
+// ByToken reports whether the request was authenticated by a token.
+func ByToken(ctx context.Context) bool {
+	who, _ := request.UserFrom(ctx)
+	_, is := who.(*byToken)
+	return is
+}
+
+func nameOf(who user.Info) string {
+	if who == nil {
+		return user.Anonymous
+	}
+	return who.GetName()
+}

@@ -1,0 +1,76 @@
+package apiserver
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apiserver/pkg/audit"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
+	"k8s.io/apiserver/pkg/endpoints/filters"
+	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
+	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"github.com/troupe-sh/troupe/apiserver/rights"
+)
+
+// withAuthorization responds with 403 unless the request is authorized.
+func (s *Server) withAuthorization(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		asked, err := filters.GetAuthorizerAttributes(r.Context())
+		if err != nil {
+			writeStatus(w, apierrors.NewInternalError(err).Status())
+			return
+		}
+		decision, reason, err := s.authorizer.Authorize(r.Context(), asked)
+		if decision == authorizer.DecisionAllow && opensStream(asked) { // otherwise read access would allow exec over WebSocket
+			asked = creates{asked}
+			decision, reason, err = s.authorizer.Authorize(r.Context(), asked)
+		}
+		if decision == authorizer.DecisionAllow { // even with an error
+			audit.AddAuditAnnotations(r.Context(), "authorization.k8s.io/decision", "allow", "authorization.k8s.io/reason", reason)
+			h.ServeHTTP(w, r)
+			return
+		}
+		if reason == "" && err != nil {
+			reason = err.Error()
+		}
+		if reason == "" && r.TLS == nil && rights.IsMachine(asked.GetUser()) {
+			reason = rights.OfMachine
+		}
+		audit.AddAuditAnnotations(r.Context(), "authorization.k8s.io/decision", "forbid", "authorization.k8s.io/reason", reason)
+		writeStatus(w, responsewriters.ForbiddenStatusError(asked, reason).Status())
+	})
+}
+
+// opensStream reports whether a GET request attaches to a pod, runs a command or forwards a port.
+func opensStream(a authorizer.Attributes) bool {
+	return a.GetVerb() == "get" && a.GetAPIGroup() == "" && a.GetResource() == "pods" && slices.Contains([]string{"attach", "exec", "portforward"}, a.GetSubresource())
+}
+
+// creates authorizes a request with the verb create.
+type creates struct{ authorizer.Attributes }
+
+// GetVerb implements [authorizer.Attributes].
+func (creates) GetVerb() string { return "create" }
+
+func (s *Server) newAuthorizer() *rights.Judge {
+	c := rights.Config{MayGet: s.config.MayGet, Metrics: func(path string) (are, public bool) {
+		_, are = s.config.Metrics[path]
+		return are, s.open.Load()
+	}}
+	if s.config.Store != nil {
+		c.Objects, c.Mounts = s.config.Store.Hub(), s.mounts
+	}
+	return rights.New(c)
+}
+
+// PublicMetrics sets whether anonymous clients can read the metrics.
+func (s *Server) PublicMetrics(are bool) { s.open.Store(are) }
+
+// Everything returns a 403 error unless the request's user is a cluster administrator.
+func (s *Server) Everything(ctx context.Context) *apierrors.StatusError {
+	who, _ := request.UserFrom(ctx)
+	return s.authorizer.Everything(ctx, who)
+}

@@ -1,0 +1,147 @@
+package join
+
+import (
+	"crypto/elliptic"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/asn1"
+	"errors"
+	"math/big"
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// credential is a certificate from "troupe credential create".
+func (w *world) credential(t *testing.T, user string) *x509.Certificate {
+	m := must(w.srv.CreateCredential(t.Context(), &messages.CreateCredential{User: user, CertificateRequest: must(pki.Request(must(pki.NewKey())))}))
+	return must(x509.ParseCertificate(m.Certificate))
+}
+
+// unrecorded is a certificate from an earlier release, or from a CertificateSigningRequest.
+func (w *world) unrecorded(user string) *x509.Certificate {
+	return must(w.store.Authority().User(user, nil, must(pki.NewKey()).Public(), 0, w.clock.now()))
+}
+
+func (w *world) expectRevoked(t *testing.T, want bool, certificates ...*x509.Certificate) {
+	t.Helper()
+	for i, c := range certificates {
+		if err := w.srv.CheckCredential(c); errors.Is(err, ErrRevoked) != want || !want && err != nil {
+			t.Errorf("certificate %d of %s: %v; want revoked: %t", i, c.Subject.CommonName, err, want)
+		}
+	}
+}
+
+func byID(id string) *messages.RevokeCredentials {
+	return &messages.RevokeCredentials{Select: &messages.RevokeCredentials_Id{Id: id}}
+}
+
+func byCertificate(der []byte) *messages.RevokeCredentials {
+	return &messages.RevokeCredentials{Select: &messages.RevokeCredentials_Certificate{Certificate: der}}
+}
+
+// negateSignature returns c with the other valid ECDSA signature, which needs no key to compute.
+func negateSignature(c *x509.Certificate) *x509.Certificate {
+	var parts struct {
+		Signed, Algorithm asn1.RawValue
+		Signature         asn1.BitString
+	}
+	var signature struct{ R, S *big.Int }
+	must(asn1.Unmarshal(c.Raw, &parts))
+	must(asn1.Unmarshal(c.Signature, &signature))
+	signature.S.Sub(elliptic.P256().Params().N, signature.S)
+	der := must(asn1.Marshal(signature))
+	parts.Signature = asn1.BitString{Bytes: der, BitLength: 8 * len(der)}
+	return must(x509.ParseCertificate(must(asn1.Marshal(parts))))
+}
+
+func TestRevokeOneCredential(t *testing.T) {
+	w := newWorld(t)
+	first, second, old := w.credential(t, "ann"), w.credential(t, "ann"), w.unrecorded("ann")
+	list := must(w.srv.ListCredentials(t.Context(), nil)).Credentials
+	if len(list) != 2 || list[0].IssuedBy != "root" || list[0].Ca != w.store.State().Signer.ID() || list[0].CaRetired {
+		t.Fatalf("list: %v", list)
+	}
+	for _, m := range []*messages.RevokeCredentials{byID(list[0].Id), byID(list[0].Id), byCertificate(old.Raw)} {
+		if revoked := must(w.srv.RevokeCredentials(t.Context(), m)).Credentials; len(revoked) != 1 || revoked[0].Revoked == nil {
+			t.Errorf("revoke %v: %v", m, revoked)
+		}
+	}
+	altered := negateSignature(first)
+	if _, err := w.store.Who(tls.ConnectionState{PeerCertificates: []*x509.Certificate{altered}}); err != nil || altered.Equal(first) {
+		t.Fatalf("the altered certificate proves nothing: %v", err)
+	}
+	w.expectRevoked(t, true, first, altered, old)
+	w.expectRevoked(t, false, second)
+
+	foreign := must(must(pki.NewCA("other", time.Now())).User("ann", nil, must(pki.NewKey()).Public(), 0, time.Now()))
+	for m, want := range map[*messages.RevokeCredentials]codes.Code{
+		{}: codes.InvalidArgument, byID("none"): codes.NotFound, byCertificate([]byte("x")): codes.InvalidArgument,
+		byCertificate(foreign.Raw): codes.InvalidArgument, byCertificate(w.store.Certificate().Raw): codes.InvalidArgument,
+	} {
+		if _, err := w.srv.RevokeCredentials(t.Context(), m); status.Code(err) != want {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
+func TestRevokeAUser(t *testing.T) {
+	w := newWorld(t)
+	w.clock.set(time.Minute) // a server with a fast clock
+	recorded := w.credential(t, "ann")
+	w.clock.set(0)
+	old, other := w.unrecorded("ann"), w.credential(t, "bob")
+	must(w.srv.RevokeCredentials(t.Context(), &messages.RevokeCredentials{Select: &messages.RevokeCredentials_User{User: "ann"}}))
+	w.expectRevoked(t, true, recorded, old)
+	w.expectRevoked(t, false, other, w.credential(t, "ann"))
+}
+
+func TestACredentialIsRecordedAtFirstUseAndUntilItExpires(t *testing.T) {
+	w := newWorld(t)
+	w.befalls(func(*command.Commit, func() (*command.Committed, error)) (*command.Committed, error) {
+		return nil, unavailable(errors.New("no quorum"))
+	})
+	c := w.credential(t, "ann")
+	w.befalls(nil)
+	w.expectRevoked(t, false, c)
+	key, hub := recordKey(credentialID(c)), w.reg.Journal.Hub()
+	recorded := func(s *journal.State) bool { _, ok := s.Get(key); return ok }
+	if err := hub.Until(t.Context(), recorded, api.Secrets); err != nil {
+		t.Fatal(err)
+	}
+	w.clock.set(pki.UserLife + 2*pki.Leeway)
+	if w.credential(t, "bob"); recorded(hub.Snapshot()) {
+		t.Error("the record of an expired credential is kept")
+	}
+}
+
+func TestARestoreKeepsRevocations(t *testing.T) {
+	w := newWorld(t)
+	hub := w.reg.Journal.Hub()
+	before := w.credential(t, "ann")
+	saved := hub.Snapshot()
+	after := w.credential(t, "ann")
+	for _, c := range []*x509.Certificate{before, after} {
+		must(w.srv.RevokeCredentials(t.Context(), byCertificate(c.Raw)))
+	}
+	all := must(records(must(saved.Amended(must(Amend(saved, hub.Snapshot()))))))
+	if len(all) != 2 || slices.ContainsFunc(all, func(r record) bool { return r.Revoked.IsZero() }) {
+		t.Errorf("records after the restore: %+v", all)
+	}
+}

@@ -1,0 +1,177 @@
+package join
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// ProgressAnnotation of a Node is GENERATION/TOKENS: the CA state that the node has applied, and
+// how many of its pods' tokens the previous key has signed. It is absent before the first rotation.
+const ProgressAnnotation = "troupe.sh/ca-progress"
+
+var rotationAuthor = command.Author{Actor: "ca-rotation"}
+
+type progress struct {
+	generation uint64
+	oldTokens  uint32
+}
+
+func (p progress) String() string { return fmt.Sprintf("%d/%d", p.generation, p.oldTokens) }
+
+func progressOf(node api.Object) (p progress) {
+	if _, err := fmt.Sscanf(node.GetAnnotations()[ProgressAnnotation], "%d/%d", &p.generation, &p.oldTokens); err != nil {
+		return progress{}
+	}
+	return p
+}
+
+// findNode returns nil if there is no readable Node of that name.
+func findNode(replica *journal.State, name string) api.Object {
+	if r, ok := replica.Get(api.Key{Resource: "nodes", Name: name}); ok {
+		if o, err := r.Object(); err == nil {
+			return o
+		}
+	}
+	return nil
+}
+
+// Follower applies each published CA state on one node and reports when it has.
+type Follower struct {
+	Renewer Renewer
+	Hub     *journal.Hub
+	Server  *Server // nil on a worker node
+	// OldTokens counts the service account tokens of this node's pods that must be replaced.
+	OldTokens func() int
+	// Adopted is called after the node's state has changed from was.
+	Adopted func(was *pki.CAState)
+}
+
+// The pause between two attempts doubles while the generation stays the same.
+const (
+	followPause    = 100 * time.Millisecond
+	followPauseMax = 10 * time.Second
+)
+
+// Run follows the replica until ctx ends. It is idle unless a rotation is in progress.
+func (f Follower) Run(ctx context.Context) {
+	var generation uint64
+	var logged string
+	for pause := followPause; ; pause = min(2*pause, followPauseMax) {
+		resources := []string{pki.StateHolder.Resource}
+		if f.Renewer.Store.State().Generation > 0 {
+			resources = append(resources, "nodes")
+		}
+		if f.Hub.Until(ctx, f.hasWork, resources...) != nil {
+			return
+		}
+		latest := f.Renewer.Store.Latest(f.Hub.Snapshot())
+		if latest.Generation != generation {
+			generation, pause = latest.Generation, followPause
+		}
+		if err := f.apply(ctx, latest); err != nil && ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
+			f.Renewer.Log.Warn("cannot apply the CA rotation yet; retrying", slog.Uint64("generation", generation), slog.Any("error", err))
+		}
+		changed := func(replica *journal.State) bool { return f.Renewer.Store.Latest(replica).Generation != generation }
+		waiting, cancel := context.WithTimeout(ctx, pause)
+		_ = f.Hub.Until(waiting, changed, pki.StateHolder.Resource) // the pause ends either way
+		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+func (f Follower) hasWork(replica *journal.State) bool {
+	store := f.Renewer.Store
+	own := store.State()
+	if store.Latest(replica) != own {
+		return true
+	}
+	node := findNode(replica, store.Identity().Node)
+	return own.Generation > 0 && node != nil && (progressOf(node) != progress{generation: own.Generation} || f.mustRepublish(replica))
+}
+
+// mustRepublish reports whether a user or a restored snapshot has replaced the published state.
+func (f Follower) mustRepublish(replica *journal.State) bool {
+	return f.Server != nil && f.Renewer.Store.Outdated(pki.Published(replica))
+}
+
+func (f Follower) apply(ctx context.Context, latest *pki.CAState) error {
+	store := f.Renewer.Store
+	if was := store.State(); latest != was {
+		if f.Server != nil && store.LacksKeys(latest) {
+			if err := f.fetchKeys(ctx, latest); err != nil {
+				return fmt.Errorf("get the new CA's key: %w", err)
+			}
+		}
+		err := store.Adopt(latest)
+		if store.State() != was {
+			f.Renewer.Log.Info("applied a step of the CA rotation", slog.Uint64("generation", latest.Generation), slog.String("signer", latest.Signer.ID()))
+			f.Adopted(was)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if latest.Previous.Issued(store.Certificate()) {
+		if err := f.Renewer.Renew(ctx); err != nil {
+			return fmt.Errorf("renew this node's certificate: %w", err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	replica := f.Hub.Snapshot()
+	if f.mustRepublish(replica) {
+		if err := f.Server.publish(ctx, replica, latest, rotationAuthor); err != nil {
+			return fmt.Errorf("publish the CA state again: %w", err)
+		}
+	}
+	return f.report(ctx, replica, progress{latest.Generation, uint32(f.OldTokens())})
+}
+
+func (f Follower) fetchKeys(ctx context.Context, state *pki.CAState) error {
+	store := f.Renewer.Store
+	return f.Renewer.onAnyServer(ctx, func(ctx context.Context, server messages.ClusterClient) error {
+		keys, err := server.GetCAKeys(ctx, &messages.GetCAKeys{})
+		if err != nil {
+			return refusal(err)
+		}
+		cas, err := pki.ParseCAs(keys.Pem)
+		if err == nil {
+			err = store.AddKeys(cas...)
+		}
+		if err == nil && store.LacksKeys(state) {
+			err = fmt.Errorf("the server does not have the key of CA %s", state.Next.ID())
+		}
+		return err
+	})
+}
+
+// report writes p, unless only the number of old tokens has changed and is not 0 yet.
+func (f Follower) report(ctx context.Context, replica *journal.State, p progress) error {
+	node := findNode(replica, f.Renewer.Store.Identity().Node)
+	if node == nil {
+		return nil
+	}
+	if was := progressOf(node); was.generation == p.generation && (was.oldTokens == 0) == (p.oldTokens == 0) {
+		return nil
+	}
+	if f.Server != nil {
+		return f.Server.report(ctx, node.GetName(), p)
+	}
+	return f.Renewer.onAnyServer(ctx, func(ctx context.Context, server messages.ClusterClient) error {
+		if _, err := server.ReportCA(ctx, &messages.ReportCA{Generation: p.generation, OldTokens: p.oldTokens}); err != nil {
+			return refusal(err)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,235 @@
+package join
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/cluster/rights"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// GetCAStatus implements [messages.ClusterServer].
+func (s *Server) GetCAStatus(ctx context.Context, _ *messages.GetCAStatus) (*messages.CAStatus, error) {
+	return s.stepCA(ctx, "get the CA status", func(*pki.CAState, *messages.CAStatus) (*pki.CAState, error) { return nil, nil })
+}
+
+// RotateCA implements [messages.ClusterServer].
+func (s *Server) RotateCA(ctx context.Context, m *messages.RotateCA) (*messages.CAStatus, error) {
+	return s.stepCA(ctx, "rotate the CA", func(state *pki.CAState, progress *messages.CAStatus) (*pki.CAState, error) {
+		switch {
+		case state.Previous != nil && m.Restart:
+			return nil, status.Error(codes.FailedPrecondition, `the new CA already signs: run "troupe ca finish", then start another rotation`)
+		case state.Previous != nil:
+			return nil, nil
+		case m.Restart, m.Start && state.Next == nil:
+			return s.c.Store.Start(state)
+		case state.Next != nil && len(progress.PendingNodes) == 0:
+			return s.c.Store.Switch(state)
+		}
+		return nil, nil
+	})
+}
+
+// FinishCARotation implements [messages.ClusterServer].
+func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotation) (*messages.CAStatus, error) {
+	return s.stepCA(ctx, "finish the CA rotation", func(state *pki.CAState, progress *messages.CAStatus) (*pki.CAState, error) {
+		releasePods := m.Force || progress.OldPods == 0
+		switch client, err := connection(ctx); {
+		case state.Next != nil:
+			return nil, status.Error(codes.FailedPrecondition, `the new CA does not sign yet: run "troupe ca rotate" first`)
+		case state.Generation == 0:
+			return nil, status.Error(codes.FailedPrecondition, `no CA rotation is in progress: "troupe ca rotate" starts one`)
+		case err == nil && state.Previous.Issued(client.PeerCertificates[0]):
+			return nil, status.Error(codes.FailedPrecondition, `your own certificate is from the old CA, so this would lock you out: create a new kubeconfig with "troupe kubeconfig" and use it for this command`)
+		case state.Previous == nil && (state.ForPods == nil || !releasePods),
+			slices.ContainsFunc(progress.PendingNodes, func(n *messages.PendingNode) bool { return n.OldTokens == 0 || !m.Force }):
+			return nil, nil
+		}
+		if state.Previous != nil {
+			if err := s.removeAllTokens(ctx); err != nil {
+				return nil, err
+			}
+		}
+		return s.c.Store.Finish(state, releasePods)
+	})
+}
+
+// stepCA publishes the state that decide returns, unless that is nil, and returns the status.
+func (s *Server) stepCA(ctx context.Context, what string, decide func(*pki.CAState, *messages.CAStatus) (*pki.CAState, error)) (*messages.CAStatus, error) {
+	who, err := s.master(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var progress *messages.CAStatus
+	err = s.retry(ctx, func(replica *journal.State) (err error) {
+		state := s.c.Store.Latest(replica)
+		if progress, err = s.caStatus(replica, state); err != nil {
+			return err
+		}
+		next, err := decide(state, progress)
+		if next == nil || err != nil {
+			return err
+		}
+		if err := s.publish(ctx, replica, next, command.Author{User: who.User}); err != nil {
+			return err
+		}
+		s.c.Log.Info("advanced the CA rotation", slog.Uint64("generation", next.Generation), slog.String("signer", next.Signer.ID()), slog.String("user", who.User))
+		progress, err = s.caStatus(replica, next)
+		return err
+	})
+	return progress, s.answer(what, "", err)
+}
+
+// publish writes state, unless the published one has changed since replica.
+func (s *Server) publish(ctx context.Context, replica *journal.State, state *pki.CAState, author command.Author) error {
+	return s.setAnnotation(ctx, replica, pki.StateHolder, pki.StateAnnotation, state.Signed(), author)
+}
+
+func (s *Server) setAnnotation(ctx context.Context, replica *journal.State, key api.Key, name, value string, author command.Author) error {
+	r, ok := replica.Get(key)
+	if !ok {
+		return unavailable(fmt.Errorf("%s does not exist yet", key))
+	}
+	was, err := r.Object()
+	if err != nil {
+		return err
+	}
+	next := was.DeepCopyObject().(api.Object)
+	annotations := next.GetAnnotations()
+	if annotations == nil {
+		annotations = map[string]string{}
+	}
+	annotations[name] = value
+	next.SetAnnotations(annotations)
+	_, err = s.write(ctx, author, command.Replace(was, next))
+	return err
+}
+
+func (s *Server) caStatus(replica *journal.State, state *pki.CAState) (*messages.CAStatus, error) {
+	m := &messages.CAStatus{
+		Signer: state.Signer.ID(), Expires: timestamppb.New(state.Signer.Certificate.NotAfter),
+		Next: state.Next.ID(), Previous: state.Previous.ID(), ForPods: state.ForPods.ID(),
+	}
+	for _, r := range replica.List("nodes", "") {
+		node, err := r.Object()
+		if err != nil {
+			return nil, err
+		}
+		if node.GetAnnotations()[pki.MachineAnnotation] == "" && node.GetName() != s.c.Store.Identity().Node {
+			continue // a Node object without an agent
+		}
+		switch p := progressOf(node); {
+		case p.generation != state.Generation && state.Generation > 0:
+			m.PendingNodes = append(m.PendingNodes, &messages.PendingNode{Name: node.GetName()})
+		case p.oldTokens > 0 && state.Previous != nil:
+			m.PendingNodes = append(m.PendingNodes, &messages.PendingNode{Name: node.GetName(), OldTokens: p.oldTokens})
+		}
+	}
+	old, err := s.credentials(replica, func(r record) bool { return r.CA == m.Previous })
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range old.Credentials {
+		if c.Revoked == nil {
+			m.OldCredentials++
+		}
+	}
+	if state.ForPods == nil {
+		return m, nil
+	}
+	return m, countOldPods(m, replica, state)
+}
+
+// countOldPods counts the pods with a process that may have read its CA bundle before that had the signer.
+func countOldPods(m *messages.CAStatus, replica *journal.State, state *pki.CAState) error {
+	const examples = 5
+	isOld := func(c corev1.ContainerStatus) bool {
+		return c.State.Running != nil && !c.State.Running.StartedAt.After(state.Switched)
+	}
+	for _, r := range replica.List("pods", "") {
+		o, err := r.Peek()
+		if err != nil {
+			return err
+		}
+		p := o.(*corev1.Pod)
+		if !slices.ContainsFunc(p.Status.ContainerStatuses, isOld) && !slices.ContainsFunc(p.Status.InitContainerStatuses, isOld) ||
+			!slices.Contains(api.SourcesOf(p), api.Key{Resource: api.ConfigMaps, Namespace: p.Namespace, Name: "kube-root-ca.crt"}) {
+			continue
+		}
+		if m.OldPods++; len(m.Examples) < examples {
+			m.Examples = append(m.Examples, p.Namespace+"/"+p.Name)
+		}
+	}
+	return nil
+}
+
+// removeAllTokens deletes the join tokens, which an administrator of the old CA may have created.
+func (s *Server) removeAllTokens(ctx context.Context) error {
+	all, err := s.tokens(ctx, rotationAuthor)
+	for _, t := range all {
+		if err := s.removeToken(ctx, t, rotationAuthor); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// ReportCA implements [messages.ClusterServer].
+func (s *Server) ReportCA(ctx context.Context, m *messages.ReportCA) (*messages.CAReported, error) {
+	who, err := s.member(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &messages.CAReported{}, s.answer("report the CA rotation", who.Node, s.report(ctx, who.Node, progress{m.Generation, m.OldTokens}))
+}
+
+func (s *Server) report(ctx context.Context, node string, p progress) error {
+	return s.retry(ctx, func(replica *journal.State) error {
+		return s.setAnnotation(ctx, replica, api.Key{Resource: "nodes", Name: node}, ProgressAnnotation, p.String(), rotationAuthor)
+	})
+}
+
+// GetCAKeys implements [messages.ClusterServer].
+func (s *Server) GetCAKeys(ctx context.Context, _ *messages.GetCAKeys) (*messages.CAKeys, error) {
+	who, err := s.member(ctx)
+	if err != nil {
+		return nil, err
+	}
+	replica := s.c.Hub.Snapshot()
+	if node := findNode(replica, who.Node); !who.Server || node == nil || node.GetAnnotations()[api.JournalAnnotation] == "" {
+		return nil, status.Errorf(codes.PermissionDenied, "%s is not a server of this cluster", who)
+	}
+	keys, err := s.c.Store.ExportKeys(s.c.Store.Latest(replica))
+	return &messages.CAKeys{Pem: keys}, s.answer("export the CA keys", who.Node, err)
+}
+
+// member returns the caller if it has the private key of a present node. A certificate alone
+// does not show that, because the holder of the old CA's key can issue one with any content.
+func (s *Server) member(ctx context.Context) (pki.Identity, error) {
+	state, err := connection(ctx)
+	if err != nil {
+		return pki.Identity{}, err
+	}
+	who, err := s.c.Store.Who(state)
+	switch {
+	case err != nil:
+		return who, status.Error(codes.Unauthenticated, err.Error())
+	case who.Machine != pki.MachineID(state.PeerCertificates[0].RawSubjectPublicKeyInfo):
+		return who, status.Errorf(codes.PermissionDenied, "%s does not have the key of a node", who)
+	}
+	if err := rights.Known(s.c.Hub, who); err != nil {
+		return who, status.Error(codes.PermissionDenied, err.Error())
+	}
+	return who, nil
+}

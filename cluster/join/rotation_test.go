@@ -1,0 +1,138 @@
+package join
+
+import (
+	"crypto/ecdsa"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"k8s.io/client-go/util/keyutil"
+
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// follower is that of the node with store; of the server if store is the server's.
+func (w *world) follower(store *pki.Store, oldTokens int) Follower {
+	f := Follower{
+		Renewer: Renewer{Store: store, Address: address, Servers: func() []string { return []string{w.address} }, Log: w.srv.c.Log},
+		Hub:     w.reg.Journal.Hub(), OldTokens: func() int { return oldTokens }, Adopted: func(*pki.CAState) {},
+	}
+	if store.Identity().Server {
+		f.Server = NewServer(w.srv.c)
+		f.Server.c.Store = store
+	}
+	return f
+}
+
+// follow lets each node apply the published state.
+func (w *world) follow(t *testing.T, oldTokens int, stores ...*pki.Store) {
+	t.Helper()
+	for _, store := range stores {
+		f := w.follower(store, oldTokens)
+		if err := f.apply(t.Context(), store.Latest(f.Hub.Snapshot())); err != nil {
+			t.Fatalf("%s: %v", store.Identity(), err)
+		}
+	}
+}
+
+func (w *world) joinServer(t *testing.T, name string) *pki.Store {
+	t.Helper()
+	o := w.machine(t, name, w.token(t, pki.RoleServer))
+	if err := Join(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	return o.Store
+}
+
+func TestARotationWaitsForEveryNode(t *testing.T) {
+	w := newWorld(t)
+	ctx := t.Context()
+	second, worker := w.joinServer(t, "s2"), w.member(t, "n1").Store
+	if _, err := w.srv.FinishCARotation(ctx, &messages.FinishCARotation{}); status.Code(err) != codes.FailedPrecondition {
+		t.Errorf("finish without a rotation: %v", err)
+	}
+	discarded := must(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true})).Next
+	next := must(w.srv.RotateCA(ctx, &messages.RotateCA{Restart: true})).Next
+	if next == discarded || next == "" {
+		t.Fatalf("restart gave CA %q after %q", next, discarded)
+	}
+	w.follow(t, 0, w.store, second)
+	if s := must(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true})); s.Next != next || len(s.PendingNodes) != 1 || s.PendingNodes[0].Name != "n1" {
+		t.Fatalf("with one node behind: %v", s)
+	}
+	if _, err := w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true}); status.Code(err) != codes.FailedPrecondition {
+		t.Errorf("finish before the switch: %v", err)
+	}
+	w.follow(t, 0, worker)
+	if s := must(w.srv.RotateCA(ctx, &messages.RotateCA{})); s.Signer != next || s.Previous == "" {
+		t.Fatalf("with all nodes ready: %v", s)
+	}
+
+	w.follow(t, 0, w.store, second)
+	late := w.joinServer(t, "s3")
+	w.follow(t, 0, late)
+	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true})); s.Previous == "" {
+		t.Fatal("finished while a node has a certificate of the old CA")
+	}
+	w.follow(t, 2, worker)
+	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{})); s.Previous == "" || s.PendingNodes[0].OldTokens != 2 {
+		t.Fatalf("with old pod tokens: %v", s)
+	}
+	w.follow(t, 0, worker)
+	w.token(t, pki.RoleServer)
+	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{})); s.Previous != "" || s.ForPods != "" || len(w.tokens()) > 0 {
+		t.Fatalf("at the end: %v, join tokens %v", s, w.tokens())
+	}
+	all := []*pki.Store{w.store, second, late, worker}
+	w.follow(t, 0, all...)
+	for _, store := range all {
+		if !store.State().Signer.Issued(store.Certificate()) || len(store.State().Trusted()) != 1 || w.follower(store, 0).hasWork(w.reg.Journal.Hub().Snapshot()) {
+			t.Errorf("%s has not completed the rotation", store.Identity())
+		}
+	}
+}
+
+func TestAServerPublishesALostStateAgain(t *testing.T) {
+	w := newWorld(t)
+	hub := w.reg.Journal.Hub()
+	must(w.srv.RotateCA(t.Context(), &messages.RotateCA{Start: true}))
+	w.follow(t, 0, w.store)
+	if err := w.srv.setAnnotation(t.Context(), hub.Snapshot(), pki.StateHolder, pki.StateAnnotation, "edited", rotationAuthor); err != nil {
+		t.Fatal(err)
+	}
+	if w.follow(t, 0, w.store); pki.Published(hub.Snapshot()) != w.store.State().Signed() {
+		t.Error("the state is not published again")
+	}
+}
+
+// The holder of the old CA's key can write any identity into a certificate.
+func TestOnlyAPresentServerGetsTheNewKey(t *testing.T) {
+	w := newWorld(t)
+	old := w.store.Authority().CA
+	oldKey := must(keyutil.ParsePrivateKeyPEM(must(old.PEM()))).(*ecdsa.PrivateKey)
+	present, removed, worker := w.joinServer(t, "s2"), w.joinServer(t, "s3"), w.member(t, "n1").Store
+	w.deleteNode("s3")
+	must(w.srv.RotateCA(t.Context(), &messages.RotateCA{Start: true}))
+
+	key := must(pki.NewKey())
+	template := *present.Certificate()
+	template.PublicKey = nil
+	forged := present.ToServer("h2")
+	forged.GetClientCertificate = nil
+	forged.Certificates = []tls.Certificate{{PrivateKey: key, Certificate: [][]byte{must(x509.CreateCertificate(rand.Reader, &template, old.Certificate(), key.Public(), oldKey))}}}
+	if err := worker.Renewed(must(old.Machine(pki.Identity{Node: "n1", Server: true}, worker.Certificate().PublicKey, w.clock.now()))); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]*tls.Config{"a removed server": removed.ToServer("h2"), "a copy of a server's identity": forged, "a worker that claims the server role": worker.ToServer("h2")} {
+		if _, err := w.dial(t, c).GetCAKeys(t.Context(), &messages.GetCAKeys{}); status.Code(err) != codes.PermissionDenied {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	if keys := must(w.dial(t, present.ToServer("h2")).GetCAKeys(t.Context(), &messages.GetCAKeys{})); len(must(pki.ParseCAs(keys.Pem))) != 2 {
+		t.Error("a present server does not get both keys")
+	}
+}

@@ -1,0 +1,84 @@
+package pki
+
+import (
+	"crypto"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"strings"
+
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// Authority is a CA state with the key of its signer.
+type Authority struct {
+	*CA
+	State *CAState
+}
+
+// Sole is the authority of a cluster that has only ever had ca.
+func Sole(ca *CA) *Authority { return &Authority{ca, initialState(ca.certificate)} }
+
+// Authority is that of [Store.State]; nil on a worker node.
+func (s *Store) Authority() *Authority { return s.authorityOf(s.State()) }
+
+// LatestAuthority is that of [Store.Latest], if this server has the signer's key already.
+func (s *Store) LatestAuthority(replica *journal.State) *Authority {
+	if a := s.authorityOf(s.Latest(replica)); a != nil {
+		return a
+	}
+	return s.Authority()
+}
+
+func (s *Store) authorityOf(state *CAState) *Authority {
+	if state == nil {
+		return nil
+	}
+	if ca := s.keyOf(state.Signer); ca != nil {
+		return &Authority{ca, state}
+	}
+	return nil
+}
+
+// ClientCAs is the PEM bundle that verifies client certificates.
+func (a *Authority) ClientCAs() []byte { return bundle(a.State.Trusted()) }
+
+// FrontProxyCAs is the PEM bundle that verifies the API server to extension API servers.
+func (a *Authority) FrontProxyCAs() ([]byte, error) {
+	all, err := a.FrontProxy()
+	for _, ca := range a.State.Trusted()[1:] {
+		all = append(all, ca.FrontProxy...)
+	}
+	return all, err
+}
+
+// OtherTokenKeys verify the service account tokens of the trusted CAs besides the signer.
+func (a *Authority) OtherTokenKeys() (keys []crypto.PublicKey, err error) {
+	for _, ca := range a.State.Trusted()[1:] {
+		key, err := x509.ParsePKIXPublicKey(ca.TokenKey)
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+// IssuedToken reports whether the header of a service account token names this CA's token
+// key. It verifies no signature.
+func (p *PublicCA) IssuedToken(token string) bool {
+	if p == nil {
+		return false
+	}
+	encoded, _, _ := strings.Cut(token, ".")
+	text, err := base64.RawURLEncoding.DecodeString(encoded)
+	var header struct {
+		KeyID string `json:"kid"`
+	}
+	if err != nil || json.Unmarshal(text, &header) != nil {
+		return false
+	}
+	id := sha256.Sum256(p.TokenKey) // as Kubernetes derives a key's ID
+	return header.KeyID == base64.RawURLEncoding.EncodeToString(id[:])
+}

@@ -1,0 +1,176 @@
+package pki
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// StateAnnotation holds the signed [CAState]. It is on [StateHolder], because every node's
+// replica has the namespaces and that one cannot be deleted.
+const StateAnnotation = "troupe.sh/ca-state"
+
+// StateHolder is the object that has the [StateAnnotation].
+var StateHolder = api.Key{Resource: "namespaces", Name: metav1.NamespaceSystem}
+
+// Published returns the [StateAnnotation] in a replica, unverified.
+func Published(replica *journal.State) string {
+	if r, ok := replica.Get(StateHolder); ok {
+		if o, err := r.Object(); err == nil {
+			return o.GetAnnotations()[StateAnnotation]
+		}
+	}
+	return ""
+}
+
+// State is the CA state that this node has adopted; nil if it has not joined.
+func (s *Store) State() *CAState {
+	if h := s.held.Load(); h != nil {
+		return h.state
+	}
+	return nil
+}
+
+// Latest is the published state if it is authentic and newer than [Store.State], and that
+// one otherwise. It does no I/O.
+func (s *Store) Latest(replica *journal.State) *CAState {
+	own, signed := s.State(), Published(replica)
+	if own == nil || signed == "" || signed == own.signed {
+		return own
+	}
+	if next, err := parseState(signed, own.Trusted()); err == nil && next.Generation > own.Generation {
+		return next
+	}
+	return own
+}
+
+// Outdated reports whether a published state is missing, not authentic, or older than [Store.State].
+func (s *Store) Outdated(signed string) bool {
+	own := s.State()
+	if signed == own.signed {
+		return false
+	}
+	published, err := parseState(signed, own.Trusted())
+	return err != nil || published.Generation < own.Generation
+}
+
+// Adopt makes next, which [Store.Latest] returned, this node's state. A server adds the keys
+// first ([Store.AddKeys]). Afterwards the node must replace a certificate of next.Previous.
+func (s *Store) Adopt(next *CAState) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	h := s.held.Load()
+	switch {
+	case h == nil:
+		return errNotJoined
+	case next.Generation <= h.state.Generation:
+		return nil
+	case h.identity.Server && s.LacksKeys(next):
+		return errors.New("this server does not have the new CA's key")
+	}
+	if err := s.keep(next, h.certificate.Leaf, h.cluster); err != nil || !h.identity.Server {
+		return err
+	}
+	return s.dropRetiredKeys(next)
+}
+
+// Start returns the state after from in which a new CA is trusted but does not sign. It stores
+// the new key. A CA that from was already introducing is retired.
+func (s *Store) Start(from *CAState) (*CAState, error) {
+	signer := s.keyOf(from.Signer)
+	if signer == nil {
+		return nil, errNoKey(from.Signer)
+	}
+	ca, err := signer.successor(s.now())
+	if err != nil {
+		return nil, err
+	}
+	if err := s.AddKeys(ca); err != nil {
+		return nil, err
+	}
+	next := *from
+	next.retire(from.Next)
+	if next.Signer, err = signer.public(); err != nil {
+		return nil, err
+	}
+	if next.Next, err = ca.public(); err != nil {
+		return nil, err
+	}
+	return s.advance(next)
+}
+
+// Switch returns the state after from in which from.Next signs. Every node must trust it already.
+func (s *Store) Switch(from *CAState) (*CAState, error) {
+	next := *from
+	next.Signer, next.Next, next.Previous, next.Switched = from.Next, nil, from.Signer, s.now()
+	if next.ForPods == nil {
+		next.ForPods = from.Signer
+	}
+	return s.advance(next)
+}
+
+// Finish returns the state after from in which from.Previous is no longer trusted. With
+// releasePods, pods too get the API server's certificate from the signer.
+func (s *Store) Finish(from *CAState, releasePods bool) (*CAState, error) {
+	next := *from
+	next.retire(from.Previous)
+	next.Previous = nil
+	if releasePods {
+		next.ForPods = nil
+	}
+	return s.advance(next)
+}
+
+func (s *CAState) retire(ca *PublicCA) {
+	if ca != nil {
+		s.Retired = append(slices.Clone(s.Retired), ca.ID())
+	}
+}
+
+// advance gives next its generation and signatures.
+func (s *Store) advance(next CAState) (*CAState, error) {
+	next.Generation++
+	var keys []*CA
+	for _, ca := range next.Trusted() {
+		key := s.keyOf(ca)
+		if key == nil {
+			return nil, errNoKey(ca)
+		}
+		keys = append(keys, key)
+	}
+	return &next, next.sign(keys)
+}
+
+func errNoKey(ca *PublicCA) error {
+	return fmt.Errorf("this server does not have the key of CA %s", ca.ID())
+}
+
+// FollowFile rewrites the file at path whenever a new CA state changes the result of content,
+// until ctx ends. The file holds written at first. It is for libraries that watch a key file.
+func FollowFile(ctx context.Context, hub *journal.Hub, path string, written []byte, content func() ([]byte, error)) error {
+	for {
+		var next []byte
+		var err error
+		changed := func(*journal.State) bool {
+			next, err = content()
+			return err != nil || !slices.Equal(next, written)
+		}
+		if hub.Until(ctx, changed, StateHolder.Resource) != nil {
+			return nil
+		}
+		if err == nil {
+			err = os.WriteFile(path, next, 0o600)
+		}
+		if err != nil {
+			return err
+		}
+		written = next
+	}
+}

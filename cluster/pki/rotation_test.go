@@ -1,0 +1,224 @@
+package pki
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// replicaWith is a replica in which signed is published.
+func replicaWith(signed string) *journal.State {
+	n := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: StateHolder.Name, Annotations: map[string]string{StateAnnotation: signed}}}
+	return must(journal.NewState(api.Decode).Apply(1, journal.Entry{
+		Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Changes: []journal.Change{{Key: StateHolder, Value: must(api.Encode(n))}},
+	}))
+}
+
+// rotating is a server and a worker node. Both restart after every step.
+type rotating struct {
+	t              *testing.T
+	server, worker *member
+}
+
+func newRotating(t *testing.T) rotating {
+	s := founder(t)
+	return rotating{t, s, joined(t, s, Identity{Node: "w"})}
+}
+
+func (r rotating) apply(next *CAState, err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	for _, m := range []*member{r.server, r.worker} {
+		if err := m.Adopt(m.Latest(replicaWith(next.Signed()))); err != nil {
+			r.t.Fatal(err)
+		}
+		if m.reopen(r.t); m.State().Signed() != next.Signed() {
+			r.t.Fatalf("%s has generation %d, want %d", m.Identity(), m.State().Generation, next.Generation)
+		}
+	}
+	r.server.ca = must(r.server.OpenCA(r.server.sealer))
+	r.connect()
+}
+
+// connect checks that the nodes accept each other.
+func (r rotating) connect() {
+	r.t.Helper()
+	for _, pair := range [][2]*tls.Config{
+		{r.server.Listener(), r.worker.ToServer()},
+		{r.server.MachineListener(nil), r.worker.ToNode("s1")},
+		{r.worker.Listener(), r.server.ToNode("w")},
+	} {
+		if _, serverErr, clientErr := shake(pair[0], pair[1]); serverErr != nil || clientErr != nil {
+			r.t.Fatalf("generation %d: server: %v; client: %v", r.server.State().Generation, serverErr, clientErr)
+		}
+	}
+}
+
+func (r rotating) switchSigner() {
+	r.t.Helper()
+	r.apply(r.server.Start(r.server.State()))
+	r.apply(r.server.Switch(r.server.State()))
+	if err := r.worker.Renewed(must(r.server.ca.Machine(r.worker.Identity(), r.worker.key.Public(), begin))); err != nil {
+		r.t.Fatal(err)
+	}
+	r.connect()
+	if err := r.server.IssueOwn(r.server.ca, address); err != nil {
+		r.t.Fatal(err)
+	}
+	r.connect()
+}
+
+// client verifies the server as kubectl and pods do. With a CA it also presents a user's certificate.
+func client(roots []byte, name string, ca *CA) *tls.Config {
+	c := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: name, Time: func() time.Time { return begin }}
+	c.RootCAs.AppendCertsFromPEM(roots)
+	if ca != nil {
+		key := must(NewKey())
+		c.Certificates = []tls.Certificate{{PrivateKey: key, Certificate: [][]byte{must(ca.User("ann", nil, key.Public(), 0, begin)).Raw}}}
+	}
+	return c
+}
+
+func kubeconfig(ca *CA) *tls.Config {
+	return client(Sole(ca).ClientCAs(), ServerNameOf(ca.certificate), ca)
+}
+
+func (r rotating) expect(works map[string]*tls.Config, fails map[string]*tls.Config) {
+	r.t.Helper()
+	for want, clients := range map[bool]map[string]*tls.Config{true: works, false: fails} {
+		for name, c := range clients {
+			_, serverErr, clientErr := shake(r.server.Listener(), c)
+			if err := errors.Join(serverErr, clientErr); (err == nil) != want {
+				r.t.Errorf("generation %d: %s: error %v, want success: %t", r.server.State().Generation, name, err, want)
+			}
+		}
+	}
+}
+
+func TestRotation(t *testing.T) {
+	type clients = map[string]*tls.Config
+	const serviceIP = "10.96.0.1"
+	r := newRotating(t)
+	a := r.server.ca
+	firstPod := client(r.server.State().PodBundle(), serviceIP, nil)
+	now := func() time.Time { return begin }
+
+	r.switchSigner()
+	b := r.server.ca
+	secondPod := client(r.server.State().PodBundle(), "kubernetes.default.svc", nil)
+	r.expect(clients{
+		"old kubeconfig": kubeconfig(a), "new kubeconfig": kubeconfig(b), "old pod": firstPod, "new pod": secondPod,
+		"old join token": Joining(Hash(a.certificate), now), "new join token": Joining(Hash(b.certificate), now),
+	}, nil)
+	if err := r.worker.Renewed(must(a.Machine(r.worker.Identity(), r.worker.key.Public(), begin))); err == nil {
+		t.Error("a node went back to a certificate of the old CA")
+	}
+
+	r.apply(r.server.Finish(r.server.State(), false))
+	r.expect(
+		clients{"new kubeconfig": kubeconfig(b), "old pod": firstPod, "new pod": secondPod},
+		clients{"old kubeconfig": kubeconfig(a), "old certificate": client(Sole(b).ClientCAs(), ServerNameOf(b.certificate), a), "old join token": Joining(Hash(a.certificate), now)})
+	if err := r.worker.Belongs(Hash(a.certificate)); err != nil {
+		t.Errorf("a node that still has its first join token in its configuration: %v", err)
+	}
+
+	r.switchSigner()
+	c := r.server.ca
+	thirdPod := client(r.server.State().PodBundle(), serviceIP, nil)
+	r.apply(r.server.Finish(r.server.State(), false))
+	r.expect(clients{"third kubeconfig": kubeconfig(c), "first pod": firstPod, "second pod": secondPod, "third pod": thirdPod}, clients{"second kubeconfig": kubeconfig(b)})
+
+	r.apply(r.server.Finish(r.server.State(), true))
+	r.expect(clients{"third pod": thirdPod, "newest pod": client(r.server.State().PodBundle(), serviceIP, nil)}, clients{"first pod": firstPod})
+	if cas, _, err := r.server.readKeys(r.server.sealer); err != nil || len(cas) != 1 || !cas[0].certificate.Equal(c.certificate) {
+		t.Errorf("the server keeps %d keys: %v", len(cas), err)
+	}
+	if !slices.Equal(r.server.State().PodBundle(), Sole(c).ClientCAs()) {
+		t.Error("pods still trust an old CA")
+	}
+}
+
+func TestOnlyANewerStateOfATrustedCAIsAdopted(t *testing.T) {
+	r := newRotating(t)
+	old := r.server.ca
+	r.switchSigner()
+	overlap := r.server.State()
+	r.apply(r.server.Finish(overlap, true))
+	own := r.worker.State()
+	forge := func(by *CA) string {
+		s := CAState{Generation: own.Generation + 1, Signer: must(by.public())}
+		if err := s.sign([]*CA{by}); err != nil {
+			t.Fatal(err)
+		}
+		return s.signed
+	}
+	next := must(r.server.Start(r.server.State())).Signed()
+	payload, _, _ := strings.Cut(next, ".")
+	_, signature, _ := strings.Cut(own.Signed(), ".")
+	for name, signed := range map[string]string{
+		"missing": "", "not a state": "x.y", "replayed": overlap.Signed(), "unsigned": payload, "another state's signature": payload + "." + signature,
+		"signed by the retired CA": forge(old), "signed by another cluster": forge(founder(t).ca),
+	} {
+		if r.worker.Latest(replicaWith(signed)) != own || !r.server.Outdated(signed) {
+			t.Errorf("%s: the state is accepted", name)
+		}
+	}
+	if r.worker.Latest(replicaWith(next)).Signed() != next || r.server.Outdated(next) || r.server.Outdated(own.Signed()) {
+		t.Error("an authentic state is not accepted")
+	}
+}
+
+func TestAServerRebuildsItsCAFileDuringARotation(t *testing.T) {
+	r := newRotating(t)
+	r.switchSigner()
+	s, overlap := r.server, r.server.State()
+	if err := os.Remove(s.path(caFile)); err != nil {
+		t.Fatal(err)
+	}
+	files := Inspect(filepath.Join(s.dir, "pki"))
+	if err := files.Reissue(must(files.CA(s.sealer)), network, "s1"); err != nil {
+		t.Fatal(err)
+	}
+	s.reopen(t)
+	if err := s.IssueOwn(must(s.OpenCA(s.sealer))); err != nil { // as the agent does at startup
+		t.Fatal(err)
+	}
+	r.apply(overlap, nil)
+}
+
+func FuzzParseState(f *testing.F) {
+	ca := must(NewCA("fuzz", begin))
+	state := CAState{Generation: 1, Signer: must(ca.public()), Next: must(must(ca.successor(begin)).public())}
+	if err := state.sign([]*CA{ca}); err != nil {
+		f.Fatal(err)
+	}
+	for _, seed := range []string{state.signed, state.signed + ".AA", state.signed[1:], "", "..", "e30.AA"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, signed string) {
+		if s, err := stateOf(ca.certificate, signed); err == nil && signed != "" && s.Next.ID() != state.Next.ID() {
+			t.Errorf("accepted a state that was never signed: %+v", s)
+		}
+	})
+}
