@@ -97,7 +97,7 @@ func TestANumberWithoutEndIsRefused(t *testing.T) {
 		},
 	} {
 		resp, text, status := send(t, s.HTTP(), q.method, q.path, map[string]string{"Content-Type": contentType}, strings.NewReader(q.body))
-		if resp.StatusCode != q.code || !strings.Contains(status.Message, "overhead.cpu: 1e-2000000000: it holds a number of more digits than anything has") {
+		if resp.StatusCode != q.code || !strings.Contains(status.Message, "overhead.cpu: 1e-2000000000: the number has too many digits or too large an exponent") {
 			t.Errorf("%s: %d %.300s", contentType, resp.StatusCode, text)
 		}
 	}
@@ -248,7 +248,7 @@ func TestTooLarge(t *testing.T) {
 	// Grown by patches, each of which is small enough.
 	more := must[[]byte](t)(json.Marshal(map[string]any{"status": map[string]any{"message": strings.Repeat("y", 2_000_000)}}))
 	resp, text, status := send(t, c, http.MethodPatch, pods+"/big/status", map[string]string{"Content-Type": "application/merge-patch+json"}, bytes.NewReader(more))
-	if resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(status.Message, "at most 3145728 are stored") {
+	if resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(status.Message, "the limit is 3145728") {
 		t.Errorf("grown over the limit: %d %.300s", resp.StatusCode, text)
 	}
 	if got := must[*corev1.Pod](t)(client.Pods("default").Get(ctx, "big", metav1.GetOptions{})); got.Status.Message != "" {

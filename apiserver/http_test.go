@@ -81,7 +81,7 @@ func TestAFieldThatNothingComesOfIsWarnedOf(t *testing.T) {
 	s := start(t)
 	body := `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"containers":[{"name":"main","image":"x","securityContext":{"windowsOptions":{"runAsUserName":"u"}}}]}}`
 	resp, text, _ := send(t, s.HTTP(), http.MethodPost, "/api/v1/namespaces/default/pods", nil, strings.NewReader(body))
-	if got := resp.Header.Get("Warning"); resp.StatusCode != http.StatusCreated || !strings.Contains(got, "spec.containers[0].securityContext.windowsOptions: Troupe does not act on it yet") {
+	if got := resp.Header.Get("Warning"); resp.StatusCode != http.StatusCreated || !strings.Contains(got, "spec.containers[0].securityContext.windowsOptions: ignored by Troupe") {
 		t.Errorf("%d %s, warning %s", resp.StatusCode, text, got)
 	}
 }
@@ -276,7 +276,7 @@ func TestStreams(t *testing.T) {
 		{http.MethodGet, "log?container=x", "container x is not valid for pod a, choose one of: [main side]"},
 		{http.MethodGet, "log?container=main&tailLines=-1", `tailLines: Invalid value: -1`},
 		{http.MethodPost, "exec?container=side&command=ls&command=-l&stdout=true", "exec in a/side [\"ls\" \"-l\"]\n"},
-		{http.MethodGet, "exec?container=side&stdout=true", "exec needs a command"},
+		{http.MethodGet, "exec?container=side&stdout=true", "exec requires a command"},
 		{http.MethodPost, "attach?container=main&stdout=true", "attach to a/main\n"},
 		{http.MethodGet, "portforward?ports=80&ports=81", "forward to a[80 81]\n"},
 	} {
@@ -303,11 +303,11 @@ func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
 	p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 8080}, {Name: "http", ContainerPort: 8088}}
 	must[*corev1.Pod](t)(c.CoreV1().Pods("default").Create(t.Context(), p, none))
 	base := "/api/v1/namespaces/default/"
-	if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no address to ask") {
+	if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no IP address to proxy to") {
 		t.Errorf("a pod without an address: %s", text)
 	}
 	for _, ip := range []string{"127.0.0.1", "10.244.0.7"} { // the first would be the agent's own machine
-		if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no address to ask") {
+		if _, text, _ := send(t, s.HTTP(), http.MethodGet, base+"pods/a/proxy/", nil, nil); !strings.Contains(text, "pod a has no IP address to proxy to") {
 			t.Errorf("before %s: %s", ip, text)
 		}
 		made := must[*corev1.Pod](t)(c.CoreV1().Pods("default").Get(t.Context(), "a", metav1.GetOptions{}))
@@ -351,7 +351,7 @@ func TestWhatPodsAndServicesServeIsPassedOn(t *testing.T) {
 		{http.MethodGet, "services/two:more/proxy/x", "GET http://10.96.0.22:81/x\n"},
 		{http.MethodGet, "services/http:two:80/proxy/x", "GET http://10.96.0.22:80/x\n"},
 		{http.MethodGet, "services/two/proxy/", `service two has no port`},
-		{http.MethodGet, "services/none/proxy/", "service none has no address of its own, and no pod that is ready"},
+		{http.MethodGet, "services/none/proxy/", "service none has no cluster IP and no ready pod"},
 		{http.MethodGet, "services/pods:web/proxy/x", "GET http://10.244.0.7:8082/x\n"},
 		{http.MethodGet, "services/pods:80/proxy/x", "GET http://10.244.0.7:8082/x\n"},
 	} {

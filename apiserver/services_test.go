@@ -105,7 +105,7 @@ func TestServicesThatCannotBeAreRefused(t *testing.T) {
 		`spec.clusterIPs: Invalid value: ["10.97.0.1"]: failed to allocate IP 10.97.0.1: the provided IP (10.97.0.1) is not in the valid range. The range of valid IPs is 10.96.0.0/16`: service("a", at("10.97.0.1")),
 		`spec.clusterIPs: Invalid value: ["10.96.0.0"]: failed to allocate IP 10.96.0.0: the provided IP (10.96.0.0) is not in the valid range`:                                         service("a", at("10.96.0.0")),
 		`spec.clusterIPs: Invalid value: ["10.96.255.255"]: failed to allocate IP 10.96.255.255: the provided IP (10.96.255.255) is not in the valid range`:                             service("a", at("10.96.255.255")),
-		`spec.clusterIPs: Invalid value: ["10.96.0.10"]: failed to allocate IP 10.96.0.10: the provided IP (10.96.0.10) is that of the cluster's DNS server`:                            service("a", at("10.96.0.10")),
+		`spec.clusterIPs: Invalid value: ["10.96.0.10"]: failed to allocate IP 10.96.0.10: the provided IP (10.96.0.10) is reserved for the cluster's DNS server`:                       service("a", at("10.96.0.10")),
 		`spec.clusterIPs: Invalid value: ["0.0.0.0"]: failed to allocate IP 0.0.0.0: the provided IP (0.0.0.0) is not in the valid range`:                                               service("a", at("0.0.0.0")),
 		`spec.clusterIPs[0]: Invalid value: "here": must be a valid IP address`:                                                                                                         service("a", at("here")),
 		`spec.ports[0].nodePort: Invalid value: 30001: provided port is already allocated`:                                                                                              service("a", nodePort(30001)),
@@ -273,14 +273,14 @@ func TestEndpointsOfIPv6AreRefusedByName(t *testing.T) {
 			Addresses: []corev1.EndpointAddress{{IP: "10.1.2.3"}}, NotReadyAddresses: []corev1.EndpointAddress{{IP: "fd00::1"}}, Ports: []corev1.EndpointPort{{Port: 80}},
 		}},
 	}, none)
-	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "subsets[0].notReadyAddresses[0].ip: Forbidden: Troupe does not have this yet") {
+	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "subsets[0].notReadyAddresses[0].ip: Forbidden: not supported by Troupe") {
 		t.Errorf("Endpoints: %v", err)
 	}
 	_, err = c.DiscoveryV1().EndpointSlices("default").Create(ctx, &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Name: "a"}, AddressType: discoveryv1.AddressTypeIPv6,
 		Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"fd00::1"}}},
 	}, none)
-	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "addressType: Forbidden: Troupe does not have this yet") {
+	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "addressType: Forbidden: not supported by Troupe") {
 		t.Errorf("EndpointSlice: %v", err)
 	}
 }

@@ -1,6 +1,5 @@
-// Package netproxy is the port to the part of the machine's kernel that
-// forwards connections: one table of rules, of which package ruleset decides
-// what is in it.
+// Package netproxy defines the interfaces to the kernel's packet forwarding. Service
+// traffic is forwarded by one table of rules, whose content package ruleset computes.
 package netproxy
 
 import (
@@ -13,7 +12,7 @@ import (
 // ErrDiffers says that the kernel's table is not what a change expects it to
 // be: somebody else has had a hand in it. Nothing was changed. Read it, and
 // change what is there.
-var ErrDiffers = errors.New("the kernel's table is another than expected")
+var ErrDiffers = errors.New("the nftables table differs from the expected state")
 
 // Table is the port. Its methods may be called from any goroutine, but one
 // Change at a time.

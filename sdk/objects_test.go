@@ -256,18 +256,18 @@ func TestRefusals(t *testing.T) {
 		"a version that is gone": {func() error {
 			_, err := pods.List(ctx, metav1.ListOptions{ResourceVersion: "1", ResourceVersionMatch: metav1.ResourceVersionMatchExact})
 			return err
-		}, sdk.ErrGone, "no longer kept", apierrors.IsResourceExpired},
+		}, sdk.ErrGone, "no longer available", apierrors.IsResourceExpired},
 		"an object too large": {func() error {
 			m := configMap("big")
 			m.Data["a"] = strings.Repeat("x", 3<<20)
 			_, err := maps.Create(ctx, m, metav1.CreateOptions{})
 			return err
 		}, nil, "", apierrors.IsRequestEntityTooLargeError},
-		"no namespace": {func() error { _, err := maps.Namespace("").Get(ctx, "a", metav1.GetOptions{}); return err }, sdk.ErrBadRequest, "a ConfigMap lives in a namespace: name it", nil},
+		"no namespace": {func() error { _, err := maps.Namespace("").Get(ctx, "a", metav1.GetOptions{}); return err }, sdk.ErrBadRequest, "ConfigMap is namespaced: specify a namespace", nil},
 		"a namespace too much": {func() error {
 			_, err := sdk.For[*corev1.Node](c).Namespace("x").Get(ctx, "a", metav1.GetOptions{})
 			return err
-		}, sdk.ErrBadRequest, `a Node lives in no namespace, and "x" is named`, nil},
+		}, sdk.ErrBadRequest, `Node is cluster-scoped, but namespace "x" was specified`, nil},
 		"a name that is a path":  {func() error { _, err := maps.Get(ctx, "a/status", metav1.GetOptions{}); return err }, sdk.ErrBadRequest, "may not contain '/'", nil},
 		"a kind that nobody has": {func() error { _, err := sdk.For[*autoscalingv1.Scale](c).List(ctx, metav1.ListOptions{}); return err }, sdk.ErrNotFound, "Troupe does not have", nil},
 		"no sub-resource": {func() error {
@@ -278,8 +278,8 @@ func TestRefusals(t *testing.T) {
 			_, err := sdk.For[*corev1.ReplicationController](c).Namespace("default").Patch(ctx, "a", types.MergePatchType, []byte(`{}`), metav1.PatchOptions{}, "scale")
 			return err
 		}, nil, "use UpdateScale", nil},
-		"get nothing":    {func() error { _, err := maps.Get(ctx, "", metav1.GetOptions{}); return err }, nil, "get ConfigMap: it has no name", nil},
-		"delete nothing": {func() error { return maps.Delete(ctx, "", metav1.DeleteOptions{}) }, nil, "delete ConfigMap: it has no name", nil},
+		"get nothing":    {func() error { _, err := maps.Get(ctx, "", metav1.GetOptions{}); return err }, nil, "get ConfigMap: the name is empty", nil},
+		"delete nothing": {func() error { return maps.Delete(ctx, "", metav1.DeleteOptions{}) }, nil, "delete ConfigMap: the name is empty", nil},
 		"a patch that is none": {func() error {
 			_, err := maps.Patch(ctx, "a", types.MergePatchType, []byte(`{`), metav1.PatchOptions{})
 			return err
@@ -287,7 +287,7 @@ func TestRefusals(t *testing.T) {
 		"a patch of no kind": {func() error {
 			_, err := maps.Patch(ctx, "a", "text/plain", []byte(`{}`), metav1.PatchOptions{})
 			return err
-		}, sdk.ErrBadRequest, `does not take a body of the type "text/plain"`, nil},
+		}, sdk.ErrBadRequest, `does not accept the content type "text/plain"`, nil},
 		"an unknown field, strictly": {func() error {
 			_, err := maps.Patch(ctx, "a", types.MergePatchType, []byte(`{"dota":{}}`), metav1.PatchOptions{FieldValidation: metav1.FieldValidationStrict})
 			return err

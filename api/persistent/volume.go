@@ -1,6 +1,5 @@
-// Package persistent is what objects say of Troupe's own volumes: the options of a
-// class and a claim, where the data is, what is asked for, and where backups go.
-// docs/volumes.md is the manual.
+// Package persistent defines how API objects describe Troupe's built-in volumes: StorageClass
+// and PVC options, the location of the data, requested operations, and backup repositories.
 package persistent
 
 import (
@@ -136,7 +135,7 @@ func Ours(v *corev1.PersistentVolume) bool {
 // StatusOf reads that of one of ours.
 func StatusOf(v *corev1.PersistentVolume) (s Status, err error) {
 	if err := json.Unmarshal([]byte(v.Annotations[StatusAnnotation]), &s); err != nil {
-		return Status{}, fmt.Errorf("the annotation %s of volume %s cannot be read (%w): put back what \"troupe history pv %s\" shows", StatusAnnotation, v.Name, err, v.Name)
+		return Status{}, fmt.Errorf("the annotation %s of volume %s cannot be parsed (%w): restore the value that \"troupe history pv %s\" shows", StatusAnnotation, v.Name, err, v.Name)
 	}
 	return s, nil
 }

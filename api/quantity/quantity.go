@@ -1,6 +1,6 @@
-// Package quantity finds quantities that must not be parsed: Kubernetes' parser
-// calculates all digits of 1e-2000000000, for hours and until there is no memory
-// left, before it says that a number is too large or too small.
+// Package quantity detects resource quantities that are unsafe to parse. Kubernetes' parser
+// computes every digit of a value such as 1e-2000000000 before it checks the range, which
+// takes hours and exhausts memory.
 package quantity
 
 import (
@@ -21,7 +21,7 @@ import (
 )
 
 // ErrEndless is a quantity of that kind.
-var ErrEndless = errors.New("it holds a number of more digits than anything has")
+var ErrEndless = errors.New("the number has too many digits or too large an exponent")
 
 var (
 	endless  = regexp.MustCompile(`^[+-]?([0-9]*\.?[0-9]*[eE][+-]?[0-9]{4,}$|[0-9.]{300})`)

@@ -1,6 +1,6 @@
-// Package aggregation passes on requests for what other API servers have, as the objects
-// APIService say: by Kubernetes' own aggregator, over our storage, behind our filters. It
-// starts with the first APIService that names a service.
+// Package aggregation proxies requests to the extension API servers that APIService objects
+// register. It runs Kubernetes' aggregator on Troupe's storage and behind Troupe's filters,
+// and starts with the first APIService that refers to a Service.
 package aggregation
 
 import (
@@ -29,6 +29,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/reach"
 	"github.com/troupe-sh/troupe/cluster/informers"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/internal/memfile"
 )
 
@@ -55,7 +56,7 @@ type Server struct {
 // New returns a Server of which nothing runs.
 func New(c Config) *Server {
 	return &Server{hub: c.Hub, Part: ondemand.New(ondemand.Config{
-		What: "the aggregator of other API servers", Hub: c.Hub, Resource: api.APIServices, Log: c.Log, Begin: c.begin,
+		What: "the API aggregator", Hub: c.Hub, Resource: api.APIServices, Log: c.Log, Begin: c.begin,
 		Needed: func(now *journal.State) bool {
 			if c.Identity == nil {
 				return false
@@ -99,24 +100,21 @@ func Unavailable(of *apiregistrationv1.APIService) string {
 	what := fmt.Sprintf("%s/%s is served by the service %s in namespace %s, which ", of.Spec.Group, of.Spec.Version, of.Spec.Service.Name, of.Spec.Service.Namespace)
 	switch c := helper.GetAPIServiceConditionByType(of, apiregistrationv1.Available); {
 	case c == nil:
-		return what + "has not been asked yet: try again"
+		return what + "has not been checked yet: try again"
 	case c.Status != apiregistrationv1.ConditionTrue:
 		return what + "is not available: " + c.Message
 	}
 	return ""
 }
 
-// Hooks of Kubernetes' aggregator.
-const (
-	reload  = "aggregator-reload-proxy-client-cert" // follows files, which there are none of
-	listing = "apiservice-discovery-controller"     // after it all servers are known, and what they have
-)
+// listing is the hook of Kubernetes' aggregator after which it knows all servers and their resources.
+const listing = "apiservice-discovery-controller"
 
 // begin starts the aggregator with its controllers, which ask the servers what they have,
 // and write into APIServices whether they answer. Each machine that serves the API has
 // them, as in Kubernetes.
 func (own *Config) begin(ctx context.Context) (http.Handler, error) {
-	server, err := own.build()
+	server, err := own.build(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +125,26 @@ func (own *Config) begin(ctx context.Context) (http.Handler, error) {
 	return server.GenericAPIServer.Handler.Director, ondemand.Begun(ctx, server.GenericAPIServer.Handler.NonGoRestfulMux, listing)
 }
 
-func (own *Config) build() (*apiserver.APIAggregator, error) {
+// identityFile returns the path of a file that has the current [Config.Identity] until ctx ends.
+func (own *Config) identityFile(ctx context.Context) (string, error) {
+	identity, err := own.Identity()
+	if err != nil {
+		return "", err
+	}
+	file, err := memfile.New(identity)
+	if err != nil {
+		return "", err
+	}
+	context.AfterFunc(ctx, func() { file.Close() })
+	go func() {
+		if err := pki.FollowFile(ctx, own.Hub, file.Name(), identity, own.Identity); err != nil {
+			own.Log.Error("cannot switch the front proxy to the new CA: restart the agent", "error", err)
+		}
+	}()
+	return file.Name(), nil
+}
+
+func (own *Config) build(ctx context.Context) (*apiserver.APIAggregator, error) {
 	c := genericapiserver.NewRecommendedConfig(scheme.Codecs)
 	c.ExternalAddress = "localhost:443"
 	c.LoopbackClientConfig = own.Client
@@ -141,21 +158,15 @@ func (own *Config) build() (*apiserver.APIAggregator, error) {
 	c.SharedInformerFactory = informers.New(own.Hub)
 	c.EnableMetrics, c.EnableProfiling, c.EnableIndex = false, false, false
 	c.SkipOpenAPIInstallation = true // the aggregator has its own
-	c.DisabledPostStartHooks.Insert(reload)
 	namer := openapinamer.NewDefinitionNamer(scheme.Scheme)
 	c.OpenAPIConfig = genericapiserver.DefaultOpenAPIConfig(openapi.GetOpenAPIDefinitions, namer)
 	c.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, namer)
-	identity, err := own.Identity()
+	file, err := own.identityFile(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("a certificate for other API servers: %w", err)
+		return nil, fmt.Errorf("create the front proxy's client certificate: %w", err)
 	}
-	file, err := memfile.New(identity)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close() // it is read once
 	config := apiserver.Config{GenericConfig: c, ExtraConfig: apiserver.ExtraConfig{
-		ProxyClientCertFile: file.Name(), ProxyClientKeyFile: file.Name(),
+		ProxyClientCertFile: file, ProxyClientKeyFile: file,
 		ServiceResolver: reach.New(own.Hub), RejectForwardingRedirects: true,
 	}}
 	return config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(own.Unknown))

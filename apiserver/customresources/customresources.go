@@ -1,5 +1,6 @@
-// Package customresources serves custom resources: Kubernetes' own server of them, over our
-// storage, behind our filters. It starts with the first definition.
+// Package customresources serves custom resources. It runs Kubernetes' apiextensions server on
+// Troupe's storage and behind Troupe's filters, and starts with the first
+// CustomResourceDefinition.
 package customresources
 
 import (
@@ -43,7 +44,7 @@ type Config struct {
 // New returns the part that answers requests for custom resources, of which nothing runs.
 func New(c Config) *ondemand.Part {
 	return ondemand.New(ondemand.Config{
-		What: "the server of custom resources", Hub: c.Hub, Resource: api.Definitions, Log: c.Log,
+		What: "the custom resource server", Hub: c.Hub, Resource: api.Definitions, Log: c.Log,
 		Needed: func(now *journal.State) bool { return now.Any(api.Definitions) }, Begin: c.begin,
 	})
 }

@@ -1,10 +1,9 @@
-// Package dashboard is the page on which an operator sees how the cluster fares:
-// what needs attention, the machines, every object, and the trees of actors.
+// Package dashboard serves the read-only web dashboard: current problems, nodes, objects and
+// actor trees.
 //
-// It shows and changes nothing. Each page is made for its request, from this
-// machine's replica and from what agents answer, by the same calls as those of the
-// command line; while nobody looks nothing runs. All its pages stand side by side
-// below one path, so that they find each other wherever a proxy puts them.
+// Each page is rendered on request from the local replica and from the gRPC calls that the CLI
+// also uses, so an idle dashboard does no work. All pages are siblings under one path and use
+// relative links, so they work behind any proxy prefix.
 package dashboard
 
 import (
@@ -92,7 +91,7 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		h.Set("Allow", "GET, HEAD")
-		http.Error(w, "the page shows and changes nothing: "+r.Method+" is not possible", http.StatusMethodNotAllowed)
+		http.Error(w, "the dashboard is read-only: "+r.Method+" is not allowed", http.StatusMethodNotAllowed)
 		return
 	}
 	if err := p.Allowed(r.Context()); err != nil {
@@ -115,8 +114,8 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	b, err := p.draw(r, name, v)
 	if err != nil {
-		p.Log.Error("a page is not drawn", "path", r.URL.Path, "error", err)
-		http.Error(w, "the page met a bug of its own; the agent's log has the details", http.StatusInternalServerError)
+		p.Log.Error("failed to render a dashboard page", "path", r.URL.Path, "error", err)
+		http.Error(w, "internal error in the dashboard; see the agent's log for details", http.StatusInternalServerError)
 		return
 	}
 	h.Set("Content-Type", "text/html; charset=utf-8")

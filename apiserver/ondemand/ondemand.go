@@ -1,5 +1,5 @@
-// Package ondemand runs a part of the API server from the first object on that the part
-// is for. Before that it costs next to nothing.
+// Package ondemand starts a component of the API server when the first object that needs it is
+// created. Until then the component uses almost no resources.
 package ondemand
 
 import (
@@ -86,7 +86,7 @@ func (p *Part) run() {
 			return
 		}
 		p.failed.Store(&err)
-		p.config.Log.Error(p.config.What+" does not run, and is tried again", "in", rest, "error", err)
+		p.config.Log.Error(p.config.What+" is not running, retrying", "in", rest, "error", err)
 		select {
 		case <-time.After(rest):
 		case <-p.ctx.Done():

@@ -1,7 +1,6 @@
-// Package envelope puts what machines ask each other into the one message that
-// crosses between them, and takes it out again: commands to the registry, and
-// their answers. Bytes of another machine are never trusted: whatever they are,
-// the result is a value or an error.
+// Package envelope encodes and decodes the single message type that nodes exchange. An
+// envelope carries a request, such as a command to the registry actor, or its response.
+// Input from another node is untrusted: decoding any bytes returns a value or an error.
 package envelope
 
 import (
@@ -54,11 +53,11 @@ func EncodeHeard(h liveness.Heard) []byte {
 func DecodeHeard(body []byte, number uint64) (liveness.Heard, error) {
 	var m messages.HeartbeatHeard
 	if err := proto.Unmarshal(body, &m); err != nil {
-		return liveness.Heard{}, fmt.Errorf("decode the answer to a heartbeat: %w", err)
+		return liveness.Heard{}, fmt.Errorf("decode a heartbeat response: %w", err)
 	}
 	lease := m.GetLease().AsDuration()
 	if lease < 0 {
-		return liveness.Heard{}, fmt.Errorf("decode the answer to a heartbeat: a lease of %s", lease)
+		return liveness.Heard{}, fmt.Errorf("decode a heartbeat response: invalid lease duration %s", lease)
 	}
 	e := m.GetEpoch()
 	return liveness.Heard{Number: number, Epoch: journal.Epoch{Incarnation: e.GetIncarnation(), Term: e.GetTerm()}, Lease: lease}, nil

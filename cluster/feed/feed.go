@@ -1,6 +1,7 @@
-// Package feed tells a machine what is wanted of it: its Node object, the pods
-// bound to it, and the ConfigMaps and Secrets that those refer to; and what all
-// machines need alike: services and their endpoints, network policies, runtime classes.
+// Package feed implements the feed, the watch stream that gives a worker node its
+// desired state. A feed carries the node's Node object, the pods bound to the node, and
+// the ConfigMaps and Secrets that those pods reference. It also carries what every node
+// needs: Services and their endpoints, NetworkPolicies and RuntimeClasses.
 package feed
 
 import (
@@ -134,7 +135,7 @@ func pod(r *journal.Record) (*corev1.Pod, error) {
 	}
 	p, ok := o.(*corev1.Pod)
 	if !ok {
-		return nil, fmt.Errorf("read %s: it is a %T", r.Key, o)
+		return nil, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
 	}
 	return p, nil
 }
@@ -165,7 +166,7 @@ func (l *local) Sources(p *corev1.Pod) (api.Sources, error) {
 		case *corev1.Secret:
 			found.Secrets[key.Name] = o
 		default:
-			return api.Sources{}, fmt.Errorf("read %s: it is a %T", key, o)
+			return api.Sources{}, fmt.Errorf("read %s: unexpected type %T", key, o)
 		}
 	}
 	return found, nil
@@ -180,7 +181,7 @@ func (l *local) Services(namespace string) ([]*corev1.Service, error) {
 		}
 		s, ok := o.(*corev1.Service)
 		if !ok {
-			return nil, fmt.Errorf("read %s: it is a %T", r.Key, o)
+			return nil, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
 		}
 		services = append(services, s)
 	}
@@ -252,7 +253,7 @@ func (w *nodeWatch) Node() (*corev1.Node, bool, error) {
 	for w.woken.Swap(false) { // what changed does not matter: the present object is read below
 		changed, _, err := w.cursor.Next(most)
 		if err != nil { // too far behind: begin at the present
-			return nil, false, fmt.Errorf("follow %s: %w", nodeResource, err)
+			return nil, false, fmt.Errorf("watch %s: %w", nodeResource, err)
 		}
 		if len(changed) >= most {
 			w.woken.Store(true)
@@ -268,7 +269,7 @@ func (w *nodeWatch) Node() (*corev1.Node, bool, error) {
 	}
 	n, ok := o.(*corev1.Node)
 	if !ok {
-		return nil, false, fmt.Errorf("read %s: it is a %T", r.Key, o)
+		return nil, false, fmt.Errorf("read %s: unexpected type %T", r.Key, o)
 	}
 	return n, true, nil
 }

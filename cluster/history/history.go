@@ -1,19 +1,19 @@
-// Package history keeps what happened to the cluster's objects: each change with
-// its time, who asked for it, and the object before and after.
+// Package history records the changes to the cluster's objects: the time and author of
+// each change, and the object before and after it.
 //
-// A server writes its own history, from its replica of the journal and some time
-// after a change, in blocks: what a crash keeps from being written is still in the
-// journal then. Where the journal has forgotten it, the history says between which
-// times changes are not known, and goes on from what there is.
+// Each server writes its own history from its replica of the journal, asynchronously
+// and in blocks. Changes that were not written before a crash are read from the journal
+// again. If the journal has already compacted them, the history records a gap and
+// continues from the current state.
 //
-// A file has the format of this package's version 1: a line that says so, then
-// blocks of [messages.HistoryBlock], compressed, each behind its
-// [messages.HistoryHead]. It stands for itself: the first change of an object in it
-// has the whole object, further ones what is new in it. So the oldest file is
-// removed when its time is over, or the room that the history may take, and a
-// damaged one takes no other with it.
+// A file in format version 1 has a header line, followed by compressed
+// [messages.HistoryBlock] blocks, each preceded by a [messages.HistoryHead]. Files are
+// self-contained: the first change of an object in a file stores the whole object, and
+// later changes store deltas. The oldest file can therefore be deleted when it exceeds
+// the retention period or the size limit, and a damaged file does not affect the
+// others.
 //
-// Values of Secrets are in none of them.
+// The values of Secrets are never recorded.
 package history
 
 import (
@@ -125,7 +125,7 @@ func (s *Store) Take() (upTo uint64) {
 	upTo = s.o.Hub().Seq()
 	defer func() {
 		if p := recover(); p != nil {
-			s.lose(fmt.Errorf("a bug: %v: %s", p, debug.Stack()))
+			s.lose(fmt.Errorf("internal error: %v: %s", p, debug.Stack()))
 		}
 	}()
 	s.take()
@@ -177,7 +177,7 @@ func (s *Store) take() {
 	if err == nil {
 		b = s.batch()
 	} else { // journal.ErrGone: it has forgotten some
-		b = &batch{after: s.last.Seq(), since: millis(s.last.Time()), gap: "the journal went on faster than the history", several: true}
+		b = &batch{after: s.last.Seq(), since: millis(s.last.Time()), gap: "the history fell behind the journal", several: true}
 		if now.Incarnation() != s.last.Incarnation() {
 			b.gap = "the journal was restored or recovered"
 		}
@@ -236,13 +236,13 @@ func (s *Store) resume(now *journal.State, settled bool) {
 		upTo, until := s.files[n-1].upTo, s.files[n-1].until
 		switch {
 		case upTo <= now.Seq() && upTo < b.after:
-			b.gap = "the history was not written for a time"
+			b.gap = "the history was not being recorded"
 		case upTo <= now.Seq():
 			b.after, b.since = upTo, until
 		case !settled:
 			return
 		default:
-			s.o.Log.Warn("history: it is of another journal than this agent's, and begins anew", "dir", s.o.Dir)
+			s.o.Log.Warn("history: the files belong to a different journal; starting a new history", "dir", s.o.Dir)
 			for len(s.files) > 0 {
 				s.remove()
 			}

@@ -1,7 +1,7 @@
-// Package journal is the one ordered, durable log that holds all state of a
-// cluster. State is its deterministic state machine, Hub lets this machine
-// read and watch it, Journal is the port through which batches enter it. The
-// adapters are raftlog (hashicorp/raft) and model (seeded, for simulation).
+// Package journal defines the journal, the ordered and durable log that stores all
+// cluster state. [State] is its deterministic state machine, [Hub] serves local reads
+// and watches, and [Journal] is the interface for writing batches. The implementations
+// are raftlog (hashicorp/raft) and model (seeded, for simulation).
 package journal
 
 import (
@@ -91,7 +91,7 @@ var (
 	// ErrRefused: epoch or base were not current; nothing was written.
 	ErrRefused = errors.New("refused: stale epoch or base")
 	// ErrNoRoom: the disk is nearly full; nothing was written. Batches that are vital (Entry.Vital) are still taken.
-	ErrNoRoom = errors.New("no room on disk")
+	ErrNoRoom = errors.New("not enough disk space")
 )
 
 // Leadership tells whether this member may propose, and under which epoch.

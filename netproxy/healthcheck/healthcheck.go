@@ -1,6 +1,6 @@
-// Package healthcheck tells load balancers outside whether this machine has endpoints of
-// a service whose external traffic policy is Local: at its healthCheckNodePort, with
-// kube-proxy's answers.
+// Package healthcheck serves the healthCheckNodePort of Services with
+// externalTrafficPolicy: Local. External load balancers use it to find the nodes that
+// have endpoints. The responses match those of kube-proxy.
 package healthcheck
 
 import (
@@ -69,7 +69,7 @@ func (p *port) serve(log *slog.Logger) {
 			return
 		}
 		if pause == retryMin {
-			log.Warn("the health check of a service is not answered until its port is free", "service", p.service, "error", err)
+			log.Warn("cannot serve the health check node port of a Service until the port is free", "service", p.service, "error", err)
 		}
 		time.Sleep(pause)
 	}

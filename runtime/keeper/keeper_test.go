@@ -609,7 +609,7 @@ func TestRequests(t *testing.T) {
 	}
 	other := l
 	other.Path = filepath.Join(dir, "elsewhere")
-	if err := c.Follow(t.Context(), other); err == nil || !strings.Contains(err.Error(), "followed already") {
+	if err := c.Follow(t.Context(), other); err == nil || !strings.Contains(err.Error(), "already being collected") {
 		t.Errorf("following it to another file: %v", err)
 	}
 	for _, bad := range []keeper.Log{
@@ -644,7 +644,7 @@ func TestRequests(t *testing.T) {
 	defer conn.Close()
 	r := bufio.NewReader(conn)
 	for ask, want := range map[string]string{
-		`{"op":"attach","containerID":"c0"}`: `{"version":3,"error":"container c0 is not followed"}`,
+		`{"op":"attach","containerID":"c0"}`: `{"version":3,"error":"the output of container c0 is not being collected"}`,
 		`{"op":"dance"}`:                     `{"version":3,"error":"operation \"dance\" is not known to this keeper"}`,
 		`{"op":"ping"}`:                      `{"version":3}`,
 		`{`:                                  `{"version":3,"error":"unexpected end of JSON input"}`,
@@ -718,7 +718,7 @@ func TestAttached(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	if err := c.Attach(t.Context(), "nobody"); err == nil || !strings.Contains(err.Error(), "container nobody is not followed") {
+	if err := c.Attach(t.Context(), "nobody"); err == nil || !strings.Contains(err.Error(), "the output of container nobody is not being collected") {
 		t.Errorf("attach to nobody: %v", err)
 	}
 }

@@ -1,14 +1,15 @@
-// Package keeper speaks with the keeper: the one small process that reads what
-// containers print and writes it to their log files. The agent starts it, and
-// it outlives the agent, so that no container ever blocks on a full pipe or
-// loses a line because an agent was away. It starts the agent again that ended
-// without having been told to stay away, and holds its listening sockets meanwhile:
-// who connects waits. And it ends the containers that may run only
-// under the machine's lease when that runs out, whatever the agent does. Package
-// daemon is the keeper itself.
+// Package keeper is the client of the keeper, a small process that the agent starts and
+// that outlives the agent. Package daemon implements the process. The keeper:
 //
-// On the socket RUN-DIR/keeper.sock each request is a line of JSON and is
-// answered by one. Every request may be sent again.
+//   - Writes container output to log files, so that no container blocks on a full pipe
+//     or loses output while the agent is down.
+//   - Restarts the agent unless it was stopped deliberately, and holds the agent's
+//     listening sockets in the meantime, so that clients wait instead of failing.
+//   - Kills the containers that require the node's lease when the lease expires,
+//     independently of the agent.
+//
+// The protocol runs on the socket RUN-DIR/keeper.sock. Each request and each response
+// is one line of JSON. All requests are idempotent.
 package keeper
 
 import (
@@ -63,7 +64,7 @@ func (l Log) Check() error {
 	case l.Stderr != "" && !filepath.IsAbs(l.Stderr):
 		return fmt.Errorf("container %s: stderr %q: %w: must be the absolute path of a FIFO", l.ContainerID, l.Stderr, ErrInvalid)
 	case l.Lease != "" && (!filepath.IsAbs(l.Lease) || filepath.Clean(l.Lease) != l.Lease || l.Lease == "/"):
-		return fmt.Errorf("container %s: lease %q: %w: must be a control group, from the root on", l.ContainerID, l.Lease, ErrInvalid)
+		return fmt.Errorf("container %s: lease %q: %w: must be an absolute cgroup path", l.ContainerID, l.Lease, ErrInvalid)
 	case l.MaxSize < 0 || l.MaxFiles < 0:
 		return fmt.Errorf("container %s: %w: maxSize and maxFiles must not be negative", l.ContainerID, ErrInvalid)
 	}
@@ -95,7 +96,7 @@ func (a Agent) Check() error {
 	case a.PID <= 0:
 		return fmt.Errorf("agent: %w: process id %d", ErrInvalid, a.PID)
 	case len(a.Args) == 0 || !filepath.IsAbs(a.Args[0]):
-		return fmt.Errorf("agent %d: %w: its program must be named by an absolute path", a.PID, ErrInvalid)
+		return fmt.Errorf("agent %d: %w: the executable must be an absolute path", a.PID, ErrInvalid)
 	case !filepath.IsAbs(a.Output) || !filepath.IsAbs(a.PIDFile):
 		return fmt.Errorf("agent %d: %w: output and pidFile must be absolute paths", a.PID, ErrInvalid)
 	}

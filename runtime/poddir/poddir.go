@@ -1,7 +1,6 @@
-// Package poddir keeps what a machine's actors know of its pods in files: how
-// far a pod has come with ending and what is left of its grace period, also for
-// an agent that was restarted, and what its containers left behind, messages and
-// logs.
+// Package poddir stores per-pod state in files, so that it survives a restart of the
+// agent: the progress of a pod's termination and its remaining grace period. It also
+// manages the termination messages and logs that containers leave behind.
 package poddir
 
 import (
@@ -140,7 +139,7 @@ func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 // Remove removes a pod's record and logs, and its directory if nothing else is in it.
 func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 	if uid == "" || strings.ContainsAny(string(uid), "/") {
-		return fmt.Errorf("remove the files of pod %q: that is no UID", uid)
+		return fmt.Errorf("remove the files of pod %q: invalid UID", uid)
 	}
 	file := d.graceFile(uid)
 	errs := []error{logs.RemovePod(d.logs, string(uid))}
@@ -164,7 +163,7 @@ func (d *Dir) TerminationMessage(ctx context.Context, c container.Container, pol
 	if c.TerminationMessagePath != "" {
 		b, err := head(c.TerminationMessagePath)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			d.log.Warn("read a termination message", slog.String("container", c.ID), slog.Any("error", err))
+			d.log.Warn("cannot read a termination message", slog.String("container", c.ID), slog.Any("error", err))
 		}
 		if len(b) > 0 {
 			return string(bytes.ToValidUTF8(b, []byte("\uFFFD")))
@@ -176,7 +175,7 @@ func (d *Dir) TerminationMessage(ctx context.Context, c container.Container, pol
 	var b bytes.Buffer
 	if err := logs.Read(ctx, c.LogPath, logs.Options{Tail: tailLines}, &b); err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			d.log.Warn("read the end of a log", slog.String("container", c.ID), slog.Any("error", err))
+			d.log.Warn("cannot read the end of a container log", slog.String("container", c.ID), slog.Any("error", err))
 		}
 		return ""
 	}

@@ -22,8 +22,9 @@ const rest = time.Minute
 // released is what the link of a resting address points to. No ID looks so.
 const released = "-"
 
-// addresses gives them out. Each is a symbolic link named after it: making one
-// is atomic, fails when somebody has it, and carries the owner.
+// addresses is the node's pod IP allocator. Each allocation is a symbolic link in dir,
+// named after the address and pointing to the sandbox ID, so it is written atomically
+// and survives a restart of the agent.
 type addresses struct {
 	dir string
 	now func() time.Time
@@ -73,15 +74,17 @@ func openAddresses(dir string) (*addresses, error) {
 	return a, nil
 }
 
-// of is the address that id has, or gets now from the network.
-func (a *addresses) of(id string, cidr netip.Prefix) (netip.Addr, error) {
+// allocatePodIP returns the IP of sandbox id. If the sandbox has none, it allocates the
+// next free address in cidr. A recently released address is reused only when no other
+// is free.
+func (a *addresses) allocatePodIP(id string, cidr netip.Prefix) (netip.Addr, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if addr, ok := a.byID[id]; ok {
 		return addr, nil
 	}
 	if !cidr.IsValid() {
-		return netip.Addr{}, fmt.Errorf("no pod network: Configure comes first: %w", container.ErrNotReady)
+		return netip.Addr{}, fmt.Errorf("the pod network is not configured yet: %w", container.ErrNotReady)
 	}
 	first := gateway(cidr).Next()
 	addr := a.last.Next()
@@ -109,7 +112,7 @@ func (a *addresses) of(id string, cidr netip.Prefix) (netip.Addr, error) {
 		}
 	}
 	if !rested.IsValid() {
-		return netip.Addr{}, fmt.Errorf("no address left in %v: each is a pod's; remove pods, or give the machine a larger pod CIDR: %w", cidr, container.ErrBusy)
+		return netip.Addr{}, fmt.Errorf("no free pod IP in %v: delete pods, or give the node a larger pod CIDR: %w", cidr, container.ErrBusy)
 	}
 	return rested, a.take(rested, id)
 }

@@ -1,13 +1,13 @@
-// Package volume sets up what pods mount: emptyDir, on disk and in memory,
-// hostPath, and files made of ConfigMaps, Secrets and what the pod says of
-// itself, which Kubernetes' AtomicWriter writes and replaces. Images are the
-// runtime's to mount; what outlives a pod comes from a [Storage].
-// Everything that is made here stands under DATA/pods/UID, so
-// that it is found again by whoever comes after a crash:
+// Package volume sets up pod volumes: emptyDir (on disk and in memory), hostPath, and
+// ConfigMap, Secret and downward API volumes, whose files Kubernetes' AtomicWriter
+// writes and updates. The container runtime mounts image volumes, and a [Storage]
+// provides persistent volumes.
+//
+// Everything is created under DATA/pods/UID, so that it can be recovered after a crash:
 //
 //	volumes/PLUGIN/NAME                    the volume: kubernetes.io~empty-dir, kubernetes.io~secret …
-//	plugins/kubernetes.io~empty-dir/NAME   a file "ready", once it was given its rights
-//	volume-subpaths/NAME/CONTAINER/N       what the Nth mount's subPath leads to, bound there
+//	plugins/kubernetes.io~empty-dir/NAME   contains the file "ready" once permissions are set
+//	volume-subpaths/NAME/CONTAINER/N       the bind mount for the subPath of the Nth mount
 package volume
 
 import (
@@ -146,9 +146,9 @@ func (v *Volumes) setup(ctx context.Context, p *corev1.Pod, vol corev1.Volume, s
 	case vol.Image != nil:
 		return "", nil // the runtime mounts it for each container
 	case vol.VolumeSource == corev1.VolumeSource{}:
-		return "", errors.New("no kind of volume is given")
+		return "", errors.New("no volume source is specified")
 	case plugin(vol) == "":
-		return "", fmt.Errorf("this kind of volume is %w: use a persistentVolumeClaim", ErrUnsupported)
+		return "", fmt.Errorf("this volume type is %w: use a persistentVolumeClaim", ErrUnsupported)
 	}
 	files, err := Files(p, vol, s, v.machine)
 	if err != nil {
@@ -192,7 +192,7 @@ func (v *Volumes) emptyDir(p *corev1.Pod, vol corev1.Volume, path string) error 
 			}
 		}
 	default:
-		return fmt.Errorf("medium %q is %w; \"\" and Memory are", medium, ErrUnsupported)
+		return fmt.Errorf("medium %q is %w; use \"\" or Memory", medium, ErrUnsupported)
 	}
 	if made {
 		return nil
@@ -255,7 +255,7 @@ func hostPath(h *corev1.HostPathVolumeSource) error {
 		case corev1.HostPathFileOrCreate:
 			f, err := os.OpenFile(h.Path, os.O_CREATE|os.O_WRONLY, 0o644)
 			if err != nil {
-				return fmt.Errorf("%w: FileOrCreate does not make the directory", err)
+				return fmt.Errorf("%w: FileOrCreate does not create the parent directory", err)
 			}
 			return f.Close()
 		}

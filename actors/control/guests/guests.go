@@ -1,11 +1,12 @@
-// Package guests runs Kubernetes' own controllers, each an actor: it begins with the
-// first object that it is for, and ends after the last, or with the term of leadership.
-// They read this machine's replica and write through the API, as clients do.
+// Package guests runs embedded Kubernetes controllers ("guests"), each as an actor. A guest
+// starts when the first object of its kind is created. It stops after the last one is deleted,
+// or when the leadership term ends. Guests read the local replica and write through the API,
+// like any client.
 //
-//	Supervisor  control: a family, which leaves one alone for a while that fails too often
-//	Accepts     nothing but what it tells itself
-//	Emits       nothing: guests ask the API
-//	On restart  all guests end and those that are needed begin anew; one of them begins after a pause that grows
+//	Supervisor  control: a family, which suspends a guest that exceeds its restart limit
+//	Accepts     nothing except its own internal messages
+//	Emits       nothing: guests call the API
+//	On restart  all guests stop, and those still needed start again; a single guest restarts with back-off
 package guests
 
 import (
@@ -46,8 +47,8 @@ type Host struct {
 	Hub       *journal.Hub
 	Informers informers.SharedInformerFactory // over this machine's replica
 	Client    kubernetes.Interface
-	Config    *rest.Config // of that client, for others
-	CA        *pki.CA      // nil: there is none
+	Config    *rest.Config          // of that client, for others
+	CA        func() *pki.Authority // nil: there is none
 }
 
 // Config is what the guests' family works with.
@@ -58,7 +59,7 @@ type Config struct {
 	// Client is for asking the API as a service account of kube-system. Requests are
 	// refused once life is done, or the term of leadership over.
 	Client func(life context.Context, account string) *rest.Config
-	CA     *pki.CA // that signs what users ask for; nil: there is none
+	CA     func() *pki.Authority // signs CertificateSigningRequests; nil: there is none
 }
 
 // linger is how long a guest stays after the last object: mostly the next one comes
@@ -73,7 +74,7 @@ func New(c Config) actor.Producer {
 		for _, g := range c.Guests {
 			kinds = append(append(kinds, g.Kinds...), g.Looks...)
 		}
-		f.changes = follow.Changes[journal.Changed]{What: "what guests are for", Apply: f.changed, Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
+		f.changes = follow.Changes[journal.Changed]{What: "the objects of embedded controllers", Apply: f.changed, Begin: func(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
 			return follow.Hub(c.Hub, wake, kinds...), f.fit
 		}}
 		return f
@@ -160,7 +161,7 @@ func (f *family) changed(ctx actor.Context, changes []journal.Changed) {
 func (f *family) begin(ctx actor.Context, g *Guest) {
 	pid, err := supervise.Spawn(ctx, supervise.Leaf(g.Name, g.Why, f.guest(g)))
 	if err != nil {
-		panic(fmt.Errorf("start the guest %s: %w", g.Name, err))
+		panic(fmt.Errorf("start embedded controller %s: %w", g.Name, err))
 	}
 	f.running[g.Name] = pid
 }

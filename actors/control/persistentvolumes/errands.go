@@ -42,14 +42,14 @@ func (r refusal) GRPCStatus() *status.Status { return r.status }
 type chore string
 
 const (
-	making     chore = "made"
-	growing    chore = "grown"
+	making     chore = "provisioned"
+	growing    chore = "expanded"
 	trimming   chore = "trimmed"
 	removing   chore = "removed"
 	copying    chore = "copied"
 	backingUp  chore = "backed up"
 	searching  chore = "found"
-	requesting chore = "seen to"
+	requesting chore = "processed"
 )
 
 // reasons are those of the events for chores that fail.

@@ -1,10 +1,11 @@
-// Package persistentvolumes looks after Troupe's own volumes: an actor for each claim
-// has its disk made, and one for each volume does all the rest. Both are Deciders in the
-// shell of package reconcile, and ask the machines for the work. A third Decider backs up the
-// cluster state to the same repositories as the volumes.
+// Package persistentvolumes manages Troupe's built-in volumes. One actor per PVC provisions
+// its disk, and one actor per PersistentVolume handles all later operations. Both are Deciders
+// in the shell of package reconcile, and call the nodes to do the work. A third Decider backs
+// up the cluster state to the same repositories as the volumes.
 //
-// Whatever replaces a volume's data (a move, a restore, a failover) fills another disk
-// and then names that one, in one write. Until then the old one is untouched and counts.
+// An operation that replaces a volume's data (move, restore, failover) fills a new disk and
+// then switches to it in one write. Until that write, the old disk is unchanged and
+// authoritative.
 package persistentvolumes
 
 import (
@@ -173,9 +174,9 @@ func (v *volume) away(nodes ...string) error { return unreachable(v.hub, nodes..
 func unreachable(hub *journal.Hub, nodes ...string) error {
 	for _, name := range nodes {
 		if p := presenceOf(get[*corev1.Node](hub, "nodes", "", name)); p == removed {
-			return fmt.Errorf("there is no node %q: \"troupe get nodes\" lists them", name)
+			return fmt.Errorf("node %q does not exist: run \"troupe get nodes\" to list the nodes", name)
 		} else if p != heard {
-			return fmt.Errorf("node %s is silent", name)
+			return fmt.Errorf("node %s is unreachable", name)
 		}
 	}
 	return nil

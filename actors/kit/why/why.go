@@ -1,6 +1,6 @@
-// Package why is how an actor is asked what it waits for, and how it says so. Every
-// actor answers, because package supervise does it for them: whoever knows
-// something implements [Teller], all others have no opinion.
+// Package why defines how an actor reports what it is waiting for. Package supervise responds
+// on behalf of every actor: it calls an actor that implements [Teller], and returns no reason
+// for any other.
 package why
 
 import (
@@ -48,7 +48,7 @@ func Answer(ctx actor.ReceiverContext, sender *actor.PID, q Question) {
 func tell(a actor.Actor, q Question) (t Told) {
 	defer func() {
 		if r := recover(); r != nil {
-			t = Told{Err: fmt.Errorf("asked what it waits for, it panicked: %v\n%s", r, debug.Stack())}
+			t = Told{Err: fmt.Errorf("the actor panicked while reporting its status: %v\n%s", r, debug.Stack())}
 		}
 	}()
 	if teller, ok := a.(Teller); ok {

@@ -1,10 +1,10 @@
-// Package containerworker lives one container's life: its image, creation and
-// start, its restarts by policy and back-off, and its end.
+// Package containerworker manages one container's lifecycle: image pull, creation, start,
+// restarts with back-off, and termination.
 //
 //	Supervisor  its pod's worker: 5 restarts in 10m
 //	Accepts     pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health pod.ImagePulling pod.ImageFound container.Event
 //	Emits       pod.Hello pod.ContainerReport pod.Note to its parent; pod.FindImage to images
-//	On restart  forgets everything, and asks its parent, who sends pod.Run with what the runtime has
+//	On restart  loses its state and requests it from its parent, which sends pod.Run with the runtime's current state
 package containerworker
 
 import (
@@ -181,7 +181,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			// What is left behind here is found and removed by the next look.
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := errors.Join(runtime.Remove(c, e.id), removeLog(c, disk, e.log)); err != nil {
-					w.config.Log.Warn("remove an old container", slog.String("container", e.id), slog.Any("error", err))
+					w.config.Log.Warn("failed to remove an old container", slog.String("container", e.id), slog.Any("error", err))
 				}
 				return nil
 			})

@@ -1,12 +1,11 @@
-// Package images sees to it that this machine has the images that its
-// containers need: it looks, pulls what is missing, once for all who want it,
-// and ends a pull that nobody wants any more. When the disk fills, images go
-// that no container uses.
+// Package images provides the images that the node's containers need. It pulls a missing image
+// once for all containers that request it, and cancels a pull that is no longer needed. When
+// disk usage is high, it removes unused images.
 //
 //	Supervisor  node: 5 restarts in 10m
 //	Accepts     pod.FindImage pod.PullImage pod.ImagesLoaded pod.CollectImages
-//	Emits       pod.ImagePulling pod.ImageStep pod.ImageFound pod.ImagesCollected to whoever asked, the third again when an absent image has come
-//	On restart  forgets who waits, and its pulls end: they ask again by themselves
+//	Emits       pod.ImagePulling pod.ImageStep pod.ImageFound pod.ImagesCollected to the requester; pod.ImageFound again when an absent image appears
+//	On restart  cancels its pulls and forgets pending requests; the requesters retry
 package images
 
 import (
@@ -96,13 +95,13 @@ func (i *images) Receive(ctx actor.Context) {
 		i.apply(ctx, i.state.inspect())
 	case survey:
 		if m.err != nil {
-			i.config.Log.Warn("look whether images have to go", "error", m.err)
+			i.config.Log.Warn("failed to check whether image garbage collection is needed", "error", m.err)
 		}
 		i.state.gc = i.config.gc()
 		i.apply(ctx, i.state.surveyed(m, i.work.Now()))
 	case collected:
 		if m.err != nil {
-			i.config.Log.Warn("remove images that nobody uses", "error", m.err)
+			i.config.Log.Warn("failed to remove unused images", "error", m.err)
 		}
 		i.apply(ctx, i.state.collected())
 	case *actor.Terminated:
@@ -183,10 +182,10 @@ func (i *images) apply(ctx actor.Context, todo []effect) {
 			i.work.Go(ctx, func(c context.Context) any { return surveyed(c, runtime) })
 		case remove:
 			if len(e.ids) > 0 {
-				i.config.Log.Info("the disk is full: images that nobody uses are removed", "images", e.ids, "bytes", e.bytes)
+				i.config.Log.Info("disk usage is high, removing unused images", "images", e.ids, "bytes", e.bytes)
 			}
 			if e.lacks > 0 {
-				i.config.Log.Warn("the disk is full, and no more images may go", "lacking", e.lacks)
+				i.config.Log.Warn("disk usage is high, and no more images can be removed", "lacking", e.lacks)
 			}
 			i.work.Go(ctx, func(c context.Context) any { return collected{collect(c, runtime, e.ids)} })
 		}

@@ -1,11 +1,10 @@
-// Package podworker keeps one pod on this machine: its sandbox, its volumes,
-// a worker for each of its containers and an actor for each of their probes,
-// its status, and its end.
+// Package podworker manages one pod on this node: its sandbox, volumes, status and
+// termination. It supervises one worker per container and one actor per probe.
 //
 //	Supervisor  workers: 5 restarts in 10m
 //	Accepts     pod.Keep pod.Desired pod.Look pod.Written pod.Hello pod.ContainerReport pod.Health pod.Note pod.Mounted pod.Unmounted pod.Withdrawn pod.Isolated container.Event
 //	Emits       pod.Hello pod.Report pod.Note pod.Ended to its parent; pod.Mount pod.Unmount to volumes; pod.Withdraw to proxy; pod.Isolate pod.Release to policies; to its children pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health container.Event, and to probes pod.Examine pod.Rest
-//	On restart  its children stop; it asks its parent, who sends pod.Keep with what the runtime has, and adopts that
+//	On restart  its children stop; its parent sends pod.Keep with the runtime's current state, which it adopts
 package podworker
 
 import (
@@ -177,9 +176,9 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
 		case spawn:
-			w.spawn(ctx, e.name, "one container's life", w.config.Container)
+			w.spawn(ctx, e.name, "manages one container's lifecycle", w.config.Container)
 		case spawnProbe:
-			w.spawn(ctx, e.name, "asks a container how it is", w.config.Probe)
+			w.spawn(ctx, e.name, "runs one probe of a container", w.config.Probe)
 		case tell:
 			ctx.Send(w.children[e.name], e.message)
 		case dismiss:
@@ -213,7 +212,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 		case discard:
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := runtime.Remove(c, e.id); err != nil {
-					w.config.Log.Warn("remove a container that is not the pod's", slog.String("container", e.id), slog.Any("error", err))
+					w.config.Log.Warn("failed to remove a container that is not in the pod's spec", slog.String("container", e.id), slog.Any("error", err))
 				}
 				return nil // what is still there is seen by the next look
 			})
@@ -231,7 +230,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			w.work.Go(ctx, func(c context.Context) any {
 				end, ok, err := disk.Ending(c, uid)
 				if err != nil {
-					w.config.Log.Warn("read grace", slog.String("pod", string(uid)), slog.Any("error", err))
+					w.config.Log.Warn("failed to read the termination grace period record", slog.String("pod", string(uid)), slog.Any("error", err))
 				}
 				return endingLoaded{end, ok && err == nil}
 			})
@@ -240,7 +239,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := disk.SaveEnding(c, uid, e.end); err != nil {
 					// A restarted agent would do it all again and count from then.
-					w.config.Log.Warn("record grace", slog.String("pod", string(uid)), slog.Any("error", err))
+					w.config.Log.Warn("failed to record the termination grace period", slog.String("pod", string(uid)), slog.Any("error", err))
 				}
 				return endingSaved{}
 			})

@@ -1,12 +1,12 @@
-// Package policies keeps this machine's packet filter equal to the network policies
-// that select its pods. A pod's worker asks it before any container runs, so that no
-// pod is ever without its rules. While the cluster has no policy it follows nothing
-// else, and the kernel has no table.
+// Package policies keeps the node's packet filter in sync with the NetworkPolicies that select
+// its pods. A pod's worker calls it before starting any container, so a pod never runs without
+// its rules. While the cluster has no NetworkPolicy, the actor watches no other objects and
+// creates no nftables table.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     pod.Isolate pod.Release
-//	Emits       pod.Isolated to whoever asked
-//	On restart  it asks the runtime which pods are here, and replaces the table in one step. The kernel filters meanwhile
+//	Emits       pod.Isolated to the requester
+//	On restart  lists the runtime's pods and replaces the table atomically; the kernel keeps filtering meanwhile
 package policies
 
 import (
@@ -141,7 +141,7 @@ func (p *policies) close() {
 func (p *policies) listed(ctx actor.Context, m listed) {
 	pods, _, err := p.config.Feed.Pods()
 	if err != nil {
-		panic(fmt.Errorf("read the pods of this machine: %w", err))
+		panic(fmt.Errorf("read the pods of this node: %w", err))
 	}
 	p.apply(ctx, p.state.listed(m, pods))
 }
@@ -162,7 +162,7 @@ func (p *policies) apply(ctx actor.Context, todo []effect) {
 			ctx.Send(e.who, e.with)
 		case rest:
 			if e.first {
-				c.Log.Error("network policies are not brought up to date", slog.Any("error", e.why))
+				c.Log.Error("failed to apply network policies", slog.Any("error", e.why))
 			}
 			p.work.After(ctx, e.delay, rested{})
 		}

@@ -1,9 +1,10 @@
-// Package view lets a program see no more of the machine's mounts than it needs. runc reads and
-// copies all that it sees, several times for each start, and each pod adds six.
+// Package view runs a program with only the host mounts that it needs. runc reads and
+// copies all visible mounts several times for each container start, and each pod adds
+// six mounts.
 //
-// A view is a mount namespace with an empty root, into which some of the machine's paths
-// are bound where they are. It begins as a copy of a blank one: to copy the machine's
-// own would cost what is to be saved.
+// A view is a mount namespace with an empty root, in which selected host paths are
+// bind-mounted at their usual locations. It is cloned from a blank namespace, because
+// cloning the host's namespace would incur the cost that views avoid.
 package view
 
 import (
@@ -76,7 +77,7 @@ func Blank(link string) (blank *os.File, err error) {
 	}
 	if err != nil {
 		blank.Close()
-		return nil, fmt.Errorf("make a blank mount namespace: %w", err)
+		return nil, fmt.Errorf("create a blank mount namespace: %w", err)
 	}
 	return blank, nil
 }
@@ -86,7 +87,7 @@ func Blank(link string) (blank *os.File, err error) {
 func In(ctx context.Context, link string, paths []string, f func()) error {
 	var kind unix.Statfs_t
 	if err := unix.Statfs(link, &kind); err != nil || kind.Type != unix.NSFS_MAGIC { // its maker has ended
-		return fmt.Errorf("%s leads to no namespace", link)
+		return fmt.Errorf("%s does not refer to a namespace", link)
 	}
 	blank, err := os.Open(link)
 	if err != nil {
@@ -134,7 +135,7 @@ func take(paths []string) (parts []part, err error) {
 	for _, path := range paths {
 		// Where a link leads, a view has nothing, or an empty directory.
 		if real, err := filepath.EvalSymlinks(path); err != nil || real != path || !filepath.IsAbs(path) || path == "/" {
-			return nil, fmt.Errorf("%s cannot be in a view", path)
+			return nil, fmt.Errorf("cannot bind %s into the mount namespace: it must be an absolute path other than / without symbolic links", path)
 		}
 	}
 	for _, path := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(system, paths)))) {
