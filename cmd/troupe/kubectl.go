@@ -8,7 +8,7 @@ import (
 )
 
 // kubectlAnnotation marks a command whose help text is kubectl's.
-const kubectlAnnotation = "troupe.sh/kubectl"
+const kubectlAnnotation = "fromKubectl"
 
 // fromKubectl marks cmd and its current subcommands as kubectl's. Their help gets
 // troupe's name, and docs/cli.md lists only their usage lines.

@@ -10,7 +10,7 @@ import (
 
 var (
 	link = regexp.MustCompile(`\]\(([\w./-]+)(?:#[^)]*)?\)`)
-	code = regexp.MustCompile("`[^`\n]*`")
+	code = regexp.MustCompile("(?s)```go\n.*?```|`[^`\n]*`")
 	// named is a path of this repository in a text.
 	named = regexp.MustCompile("`((?:actors|agent|api|apiserver|cluster|cmd|deploy|dns|docs|examples|messages|netproxy|runtime|sdk|test)/[\\w./-]+)`")
 	// others look like one: actors, and a file below an agent's data directory.

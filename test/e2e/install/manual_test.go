@@ -12,7 +12,11 @@ import (
 	"testing"
 )
 
-var link = regexp.MustCompile(`\]\(([^)#]+)[^)]*\)`)
+var (
+	link = regexp.MustCompile(`\]\(([^)#]+)[^)]*\)`)
+	// goCode is a block of Go, where a call of a generic function looks like a link.
+	goCode = regexp.MustCompile("(?s)```go\n.*?```")
+)
 
 // TestTheManualOfThePackage follows each link that its pages have to each other and to
 // files.
@@ -37,7 +41,7 @@ func TestTheManualOfThePackage(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		for _, l := range link.FindAllStringSubmatch(string(text), -1) {
+		for _, l := range link.FindAllStringSubmatch(goCode.ReplaceAllString(string(text), ""), -1) {
 			if strings.Contains(l[1], "://") || strings.Contains(l[1], "*") { // a pattern in code is none
 				continue
 			}
