@@ -60,7 +60,8 @@ func TestImagesThatAContainerMounts(t *testing.T) {
 	if c, err := next.Container(t.Context(), "lasts"); err != nil || len(c.Mounted) != 1 {
 		t.Errorf("adopted: %+v, %v", c, err)
 	}
-	if code, err := next.Exec(t.Context(), "lasts", container.ExecSpec{Command: []string{"touch", "/tmp/go"}}); err != nil || code != 0 {
+	const killed = 137 // the container can exit before touch does, which kills touch
+	if code, err := next.Exec(t.Context(), "lasts", container.ExecSpec{Command: []string{"touch", "/tmp/go"}}); err != nil || code != 0 && code != killed {
 		t.Fatal(code, err)
 	}
 	if c := m.ended(t, "lasts"); c.ExitCode != 0 {

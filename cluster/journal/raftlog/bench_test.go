@@ -121,7 +121,7 @@ func BenchmarkChanges(b *testing.B) {
 func BenchmarkOpen(b *testing.B) {
 	for _, objects := range []int{0, 1000} {
 		b.Run(fmt.Sprint(objects), func(b *testing.B) {
-			options := Options{Decode: suite.Decode, Log: slog.New(slog.DiscardHandler), Room: Room{Percent: 1, Reserve: 1}}
+			options := Options{Decode: suite.Decode, Log: slog.New(slog.DiscardHandler), Room: Room{Percent: 1, Most: 64 << 20, Reserve: 1}}
 			prepared := b.TempDir()
 			fill := func(dir string) {
 				options.Dir = dir

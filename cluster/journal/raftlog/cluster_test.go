@@ -798,7 +798,7 @@ func TestAJournalThatWasAloneBecomesAClusters(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	first := c.server()
-	j, err := open(Options{Dir: first.dir, Decode: suite.Decode, Log: testLog(t), Room: Room{Percent: 1, Reserve: 1 << 20}}, nil)
+	j, err := open(Options{Dir: first.dir, Decode: suite.Decode, Log: testLog(t), Room: Room{Percent: 1, Most: 64 << 20, Reserve: 1 << 20}}, nil)
 	must(t, err)
 	must(t, suite.Propose(t, j, suite.Led(t, j), suite.Set("a", "alone")))
 	id := j.ID()

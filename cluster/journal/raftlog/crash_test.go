@@ -48,7 +48,7 @@ func TestMain(m *testing.M) {
 func small(dir string, log *slog.Logger) Options {
 	return Options{
 		Dir: dir, Decode: suite.Decode, Log: log, SegmentSize: 64 << 10, SnapshotBytes: 100 << 10,
-		Room: Room{Percent: 1, Reserve: 1 << 20},
+		Room: Room{Percent: 1, Most: 64 << 20, Reserve: 1 << 20},
 	}
 }
 
