@@ -5,6 +5,7 @@
 //
 // On a node, [Dial] connects to the agent's unix socket. From another host, read a
 // kubeconfig with [ReadCredential] and pass the result to [DialCluster].
+// [DialTransport] covers other credentials, such as bearer tokens.
 //
 // # Working with objects
 //
@@ -104,17 +105,17 @@ func Dial(socket string) (*Client, error) {
 }
 
 // dial makes a client of whoever call connects to.
-func dial(where string, call func(context.Context) (net.Conn, error), trust credentials.TransportCredentials) (*Client, error) {
+func dial(where string, call func(context.Context) (net.Conn, error), trust credentials.TransportCredentials, options ...grpc.DialOption) (*Client, error) {
 	c := &Client{where: where, call: call}
 	calls := backoff.Config{BaseDelay: againAfter, Multiplier: 2, Jitter: 0.2, MaxDelay: againMost}
-	conn, err := grpc.NewClient("passthrough:///troupe",
+	conn, err := grpc.NewClient("passthrough:///troupe", append(options,
 		grpc.WithTransportCredentials(trust),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: calls, MinConnectTimeout: callWait}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(answerMost)),
 		grpc.WithUserAgent(filepath.Base(os.Args[0])+"/troupe-sdk"),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return c.call(ctx) }),
 		grpc.WithChainUnaryInterceptor(c.unary),
-		grpc.WithChainStreamInterceptor(c.stream))
+		grpc.WithChainStreamInterceptor(c.stream))...)
 	if err != nil {
 		return nil, fmt.Errorf("agent at %s: %w", where, err)
 	}

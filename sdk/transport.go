@@ -1,0 +1,59 @@
+package sdk
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+)
+
+// Transport describes a connection that [Dial] and [DialCluster] do not cover, such as
+// one that authenticates with a bearer token.
+type Transport struct {
+	// Address names the agent or the servers in error messages.
+	Address string
+	// Dial opens a connection, without a TLS handshake. It is required.
+	Dial func(context.Context) (net.Conn, error)
+	// TLS must have its ServerName set. Leave TLS nil only for an agent's unix socket.
+	TLS *tls.Config
+	// Authorization, if not nil, returns the Authorization header of each call, such as
+	// "Bearer TOKEN". An empty header is not sent.
+	Authorization func(context.Context) (string, error)
+}
+
+// DialTransport returns a client that connects through t. The client connects on the
+// first call and reconnects automatically.
+func DialTransport(t Transport) (*Client, error) {
+	if t.Dial == nil {
+		return nil, errors.New("the transport has no Dial function")
+	}
+	trust := insecure.NewCredentials()
+	if t.TLS != nil {
+		trust = credentials.NewTLS(t.TLS.Clone())
+	}
+	var options []grpc.DialOption
+	if t.Authorization != nil {
+		options = append(options, grpc.WithPerRPCCredentials(authorization(t.Authorization)))
+	}
+	return dial(t.Address, t.Dial, trust, options...)
+}
+
+// authorization adapts [Transport.Authorization] to gRPC.
+type authorization func(context.Context) (string, error)
+
+// GetRequestMetadata implements [credentials.PerRPCCredentials].
+func (a authorization) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
+	header, err := a(ctx)
+	if err != nil || header == "" {
+		return nil, err
+	}
+	return map[string]string{"authorization": header}, nil
+}
+
+// RequireTransportSecurity implements [credentials.PerRPCCredentials]. An agent's unix
+// socket accepts tokens without TLS.
+func (authorization) RequireTransportSecurity() bool { return false }
