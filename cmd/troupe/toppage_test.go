@@ -54,7 +54,7 @@ func TestThePageOfTop(t *testing.T) {
 	want := `2 nodes, 3 pods measured, ` + l.at.Format(time.TimeOnly) + `
 
 MACHINE   STATE      CPU         CPU%   MEMORY      MEMORY%   MEMORY IS FULL
-n1        Ready      1000m       25%    6.0 GiB     75%       in about 40 min: 1.0 GiB more in 15 min, and 2.0 GiB are left
+n1        Ready      1000m       25%    6.0 GiB     75%       in about 40 min: grew by 1.0 GiB in 15 min, 2.0 GiB left
 n2        NotReady   <unknown>          <unknown>             not soon
 
 POD         CPU    MEMORY
