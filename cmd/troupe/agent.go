@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -18,7 +17,6 @@ import (
 
 	"github.com/spf13/pflag"
 	"golang.org/x/net/proxy"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
@@ -32,7 +30,7 @@ import (
 	"k8s.io/streaming/pkg/httpstream"
 
 	"github.com/troupe-sh/troupe/cmd/internal/build"
-	"github.com/troupe-sh/troupe/sdk"
+	"github.com/troupe-sh/troupe/cmd/internal/place"
 )
 
 // host stands in URLs for the agent behind the socket.
@@ -42,10 +40,19 @@ const host = "http://troupe"
 // connection, as a kubeconfig does elsewhere.
 type agent struct {
 	socket, namespace, timeout string
-	credential                 string    // a file; empty: the agent behind the socket
+	credential                 string    // the kubeconfig file of --credential
 	node                       string    // whose agent is asked; empty: whoever answers
 	at                         time.Time // of the past that is asked for; zero: the present
 	warnings                   *printers.WarningPrinter
+
+	kube        kubeFlags
+	scope       scope
+	defaultDirs place.Dirs // show whether this host has an agent
+
+	selection    sync.Once // sets selected and selectionErr
+	selected     target
+	selectionErr error
+	warned       sync.Once
 
 	once      sync.Once
 	discovery discovery.CachedDiscoveryInterface
@@ -58,42 +65,47 @@ var _ genericclioptions.RESTClientGetter = (*agent)(nil)
 type errNoAgent struct {
 	socket string
 	cause  error
+	hint   string
 }
 
 func (e errNoAgent) Error() string {
+	text := fmt.Sprintf("no agent answers at %s: start one with \"troupe up\", or specify another socket with --socket or TROUPE_SOCKET", e.socket)
 	if errors.Is(e.cause, os.ErrPermission) {
-		return fmt.Sprintf("permission denied on the agent's socket %s: run the command as root", e.socket)
+		text = fmt.Sprintf("permission denied on the agent's socket %s: run the command as root", e.socket)
 	}
-	return fmt.Sprintf("no agent answers at %s: start one with \"troupe up\", or specify another socket with --socket or TROUPE_SOCKET", e.socket)
+	if e.hint != "" {
+		text += "; " + e.hint
+	}
+	return text
 }
 
 func (e errNoAgent) Unwrap() error { return e.cause }
 
-// shown is the credential that a flag names; nil: there is none.
-func (a *agent) shown() (*sdk.Credential, error) {
-	if a.credential == "" {
-		return nil, nil
-	}
-	return sdk.ReadCredential(a.credential)
-}
-
+// dial connects to the command's target, whatever the network and address are.
 func (a *agent) dial(ctx context.Context, _, _ string) (net.Conn, error) {
-	if c, err := a.shown(); c != nil || err != nil {
-		if err != nil {
-			return nil, err
-		}
-		return c.Dial(ctx)
+	t, err := a.target()
+	if err != nil {
+		return nil, err
+	}
+	if t.remote != nil {
+		return t.remote.dial(ctx)
+	}
+	if t.warning != "" {
+		a.warned.Do(func() { a.warnings.Print(t.warning) })
 	}
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "unix", a.socket)
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, os.ErrPermission) {
-		return nil, errNoAgent{a.socket, err}
+		return nil, errNoAgent{a.socket, err, t.hint}
 	}
 	return c, err
 }
 
-// answers says whether something listens at the socket.
+// answers returns an error if the command's target cannot be used.
 func (a *agent) answers() error {
+	if t, err := a.target(); err == nil && t.remote != nil {
+		return t.remote.verify()
+	}
 	c, err := a.dial(context.Background(), "", "")
 	if err != nil {
 		return err
@@ -103,28 +115,17 @@ func (a *agent) answers() error {
 
 // ToRESTConfig implements [genericclioptions.RESTClientGetter].
 func (a *agent) ToRESTConfig() (*rest.Config, error) {
-	timeout, err := clientcmd.ParseTimeout(a.timeout)
-	if err != nil {
-		return nil, fmt.Errorf("--request-timeout %s: %w", a.timeout, err)
-	}
-	c := &rest.Config{
-		Host:      host,
-		Dial:      a.dial,
-		Proxy:     a.proxy,
-		Timeout:   timeout,
-		UserAgent: "troupe/" + build.Version(),
-		QPS:       -1, // the agent itself says when it is too much
-	}
-	shown, err := a.shown()
+	t, err := a.target()
 	if err != nil {
 		return nil, err
 	}
-	if shown != nil {
-		c.Host = "https://" + shown.TLS.ServerName
-		if c.TLSClientConfig, err = restTLS(a.credential); err != nil {
-			return nil, err
-		}
+	var c *rest.Config
+	if t.remote != nil {
+		c = rest.CopyConfig(t.remote.context.config)
+	} else if c, err = a.socketConfig(); err != nil {
+		return nil, err
 	}
+	c.Dial, c.Proxy = a.dial, a.proxy
 	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return webSocketOnly{rt} })
 	if !a.at.IsZero() {
 		c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return then{rt, a.at} })
@@ -132,13 +133,50 @@ func (a *agent) ToRESTConfig() (*rest.Config, error) {
 	return c, nil
 }
 
-// restTLS is what client-go shows and believes, of a kubeconfig.
-func restTLS(file string) (rest.TLSClientConfig, error) {
-	c, err := clientcmd.BuildConfigFromFlags("", file)
+// socketConfig returns the client settings for the agent's socket.
+func (a *agent) socketConfig() (*rest.Config, error) {
+	as, err := a.kube.impersonation()
 	if err != nil {
-		return rest.TLSClientConfig{}, err
+		return nil, err
 	}
-	return c.TLSClientConfig, nil
+	if flag := a.kube.given("as-group", "as-uid", "as-user-extra"); flag != "" && as.UserName == "" {
+		return nil, fmt.Errorf("--%s requires --as", flag)
+	}
+	c := &rest.Config{
+		Host:               host,
+		BearerToken:        a.kube.overrides.AuthInfo.Token,
+		Impersonate:        as,
+		DisableCompression: a.kube.overrides.ClusterInfo.DisableCompression,
+	}
+	return c, a.configure(c)
+}
+
+// configure applies the settings that are the same for every target.
+func (a *agent) configure(c *rest.Config) (err error) {
+	c.UserAgent = "troupe/" + build.Version()
+	c.QPS = -1 // the agent throttles its clients
+	if c.Timeout, err = clientcmd.ParseTimeout(cmp.Or(a.timeout, "0")); err != nil {
+		return fmt.Errorf("--request-timeout %s: %w", a.timeout, err)
+	}
+	return nil
+}
+
+// forwarding returns the base URL and the transport of a reverse proxy to the command's target.
+// The transport adds the command's credentials.
+func (a *agent) forwarding() (*url.URL, http.RoundTripper, error) {
+	c, err := a.ToRESTConfig()
+	if err != nil {
+		return nil, nil, err
+	}
+	c.Proxy, c.DisableCompression = noProxy, true
+	c.NextProtos = []string{"http/1.1"} // HTTP/2 cannot upgrade a connection
+	base, _, err := rest.DefaultServerUrlFor(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	base.Path = cmp.Or(base.Path, "/")
+	transport, err := rest.TransportFor(c)
+	return base, transport, err
 }
 
 // byProxy is the scheme of the proxy that WebSockets take to the socket.
@@ -196,27 +234,11 @@ func (a *agent) ToDiscoveryClient() (discovery.CachedDiscoveryInterface, error) 
 			return
 		}
 		var d *discovery.DiscoveryClient
-		if d, a.err = discovery.NewDiscoveryClientForConfig(c); a.err == nil && a.credential != "" {
-			a.err = checkAuthentication(d.RESTClient())
-		}
-		if a.err == nil {
+		if d, a.err = discovery.NewDiscoveryClientForConfig(c); a.err == nil {
 			a.discovery = inOrder{memory.NewMemCacheClient(d)}
 		}
 	})
 	return a.discovery, a.err
-}
-
-// checkAuthentication returns the reason if the client and the server reject each other's
-// certificates. Discovery would retry, log each attempt, and discard the server's message.
-func checkAuthentication(c rest.Interface) error {
-	err := c.Get().AbsPath("/api").Do(context.Background()).Error()
-	if apierrors.IsUnauthorized(err) {
-		return err
-	}
-	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		return fmt.Errorf("%w: the kubeconfig is for another cluster or from before a CA rotation; create a new one with \"troupe kubeconfig\" on a server", err)
-	}
-	return nil
 }
 
 // ToRESTMapper implements [genericclioptions.RESTClientGetter].
@@ -231,40 +253,14 @@ func (a *agent) ToRESTMapper() (meta.RESTMapper, error) {
 // ToRawKubeConfigLoader implements [genericclioptions.RESTClientGetter].
 // kubectl's commands ask it for the namespace.
 func (a *agent) ToRawKubeConfigLoader() clientcmd.ClientConfig {
+	t, _ := a.target() // an error is reported when the command connects
 	c := clientcmdapi.NewConfig()
 	c.Clusters["troupe"] = &clientcmdapi.Cluster{Server: host}
-	c.Contexts["troupe"] = &clientcmdapi.Context{Cluster: "troupe", Namespace: cmp.Or(os.Getenv("TROUPE_NAMESPACE"), a.home())}
+	c.Contexts["troupe"] = &clientcmdapi.Context{Cluster: "troupe", Namespace: cmp.Or(os.Getenv("TROUPE_NAMESPACE"), t.namespace)}
 	c.CurrentContext = "troupe"
 	o := &clientcmd.ConfigOverrides{}
 	o.Context.Namespace = a.namespace
 	return clientcmd.NewDefaultClientConfig(*c, o)
-}
-
-// home is the namespace that the credential's context names, if any. A file that
-// cannot be read is told of by whoever connects.
-func (a *agent) home() string {
-	if c, err := clientcmd.LoadFromFile(a.credential); err == nil && c.Contexts[c.CurrentContext] != nil {
-		return c.Contexts[c.CurrentContext].Namespace
-	}
-	return ""
-}
-
-// client is for the verbs that kubectl has not.
-func (a *agent) client() (*sdk.Client, error) {
-	shown, err := a.shown()
-	if err != nil {
-		return nil, err
-	}
-	var c *sdk.Client
-	if shown != nil {
-		c, err = sdk.DialCluster(shown)
-	} else if err = a.answers(); err == nil {
-		c, err = sdk.Dial(a.socket)
-	}
-	if err == nil && a.node != "" {
-		c = c.On(a.node)
-	}
-	return c, err
 }
 
 // addNodeFlag is for verbs that ask an agent, not the cluster.

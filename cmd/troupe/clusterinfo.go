@@ -16,15 +16,13 @@ func newClusterInfo(a *agent, f cmdutil.Factory, streams genericiooptions.IOStre
 		Use:   "cluster-info",
 		Short: "Print the address of the API server",
 		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := a.dial(cmd.Context(), "", "")
-			if err != nil {
+		RunE: func(*cobra.Command, []string) error {
+			if err := a.answers(); err != nil {
 				return err
 			}
-			defer c.Close()
 			address := "unix://" + a.socket
-			if a.credential != "" {
-				address = "https://" + c.RemoteAddr().String()
+			if r := a.selected.remote; r != nil {
+				address = r.address()
 			}
 			fmt.Fprintf(streams.Out, "Kubernetes control plane is running at %s\n", address)
 			return nil

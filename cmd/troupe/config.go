@@ -21,13 +21,11 @@ func newConfig(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Com
 	streams.ErrOut = renaming{streams.ErrOut}
 	cmd := fromKubectl(kubeconfig.NewCmdConfig(f, clientcmd.NewDefaultPathOptions(), streams))
 	cmd.Short = "Modify kubeconfig files, or validate an agent configuration file"
-	// Of all kubectl's flags that name a part of a kubeconfig it is the one that a command below asks for.
-	cmd.PersistentFlags().String("context", "", "The name of the kubeconfig context to use")
 	for _, c := range cmd.Commands() {
 		if c.Name() == "set-context" {
 			c.PostRun = func(c *cobra.Command, _ []string) {
 				if c.Flags().Changed("current") && c.Flags().Changed("namespace") {
-					fmt.Fprintln(streams.ErrOut, "Note: troupe uses this context only with --credential. Otherwise, set the namespace with -n or TROUPE_NAMESPACE.")
+					fmt.Fprintln(streams.ErrOut, "Note: this namespace does not apply when troupe uses the local agent's socket. There, set it with -n or TROUPE_NAMESPACE.")
 				}
 			}
 		}

@@ -35,14 +35,14 @@ func newCredentialCreate(a *agent, streams genericiooptions.IOStreams) *cobra.Co
 		Short: "Write a kubeconfig with a new client certificate to a file",
 		Long: templates.LongDesc(`
 			Write a kubeconfig with a new client certificate to a file with mode 0600. Use it with
-			"troupe --credential FILE" or with any Kubernetes client. The private key is generated
+			"troupe --kubeconfig FILE" or with any Kubernetes client. The private key is generated
 			locally and is stored only in the file.
 
 			The group system:masters has all permissions. Other users have those of their RBAC roles:
 			see "troupe create clusterrolebinding". For a kubeconfig of your own, use "troupe kubeconfig".`),
 		Example: templates.Examples(`
 			troupe credential create --user ann --group system:masters --ttl 720h ann.kubeconfig
-			troupe --credential ann.kubeconfig get pods`),
+			troupe --kubeconfig ann.kubeconfig get pods`),
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.with(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {

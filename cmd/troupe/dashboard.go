@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"net/url"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -71,12 +70,15 @@ func newDashboard(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 // dashboard serves the agent's page below a key that nobody guesses: loopback is
 // open to every user and every web page on the machine.
 func dashboard(a *agent, key string) (http.Handler, error) {
-	to, err := url.Parse(host + dashboardPath)
+	if err := a.answers(); err != nil {
+		return nil, err
+	}
+	base, transport, err := a.forwarding()
 	if err != nil {
 		return nil, err
 	}
-	way := &http.Transport{DialContext: a.dial}
-	c := http.Client{Transport: way}
+	to := base.JoinPath(dashboardPath)
+	c := http.Client{Transport: transport}
 	answer, err := c.Get(to.String())
 	if err != nil {
 		return nil, err
@@ -88,7 +90,7 @@ func dashboard(a *agent, key string) (http.Handler, error) {
 	}
 	page := &httputil.ReverseProxy{
 		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(to) },
-		Transport: way,
+		Transport: transport,
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			http.Error(w, err.Error(), http.StatusBadGateway)
 		},

@@ -56,7 +56,7 @@ func newDoctor(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		}
 		c := f.config
 		s := doctor.Subject{Dirs: c.Dirs(), Socket: c.Socket, Name: c.Name, Containerd: c.Containerd, Domain: c.ClusterDomain, Version: build.Version()}
-		a.socket, a.credential = s.Socket, "" // it is about this machine
+		a.socket = s.Socket
 		if s.PodCIDR, err = netip.ParsePrefix(c.PodCIDR); err != nil {
 			return fmt.Errorf("--pod-cidr: %w", err)
 		}

@@ -57,6 +57,9 @@ func newLeave(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			if a.credential != "" {
 				return errors.New("specify the node to remove: with --credential, the command cannot identify the local node")
 			}
+			if err := a.restrictToHost(`"troupe leave" without a node name`); err != nil {
+				return err
+			}
 			d, err := newTakedown(f, socketNamed(cmd, a), streams.Out)
 			if err == nil && purge {
 				err = d.decide(volumes)

@@ -1,6 +1,6 @@
 // Command troupe is Troupe's CLI. It includes kubectl's commands, which use the Kubernetes REST
 // API, and adds its own, which use the agent's gRPC API. Both connect to the agent's unix socket,
-// or with --credential to a remote cluster.
+// or through a kubeconfig to a remote cluster.
 package main
 
 import (

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 
@@ -29,10 +30,11 @@ func runOffline(ctx context.Context, f *agentFlags, streams genericiooptions.IOS
 // and is stopped now. It locates the agent's directories in f.
 func isStopped(a *agent, f *agentFlags, socket string) (bool, error) {
 	named := f.file != "" || f.flags.Changed("data-dir") || f.flags.Changed("run-dir")
-	if a.credential != "" && named {
-		return false, errors.New("--credential names a remote server, and --config, --data-dir and --run-dir name an agent on this host: give only one of them")
+	remote := a.remoteFlag()
+	if remote != "" && named {
+		return false, fmt.Errorf("--%s names a remote server, and --config, --data-dir and --run-dir name an agent on this host: give only one of them", remote)
 	}
-	if !named && (a.credential != "" || os.Geteuid() != 0) {
+	if !named && (remote != "" || os.Geteuid() != 0) {
 		return false, nil
 	}
 	if err := f.locate(socket); err != nil {
@@ -46,5 +48,9 @@ func isStopped(a *agent, f *agentFlags, socket string) (bool, error) {
 	}
 	dirs := f.config.Dirs()
 	taken, err := dirs.Taken()
-	return !taken && (named || exists(dirs.Lockfile())), err
+	stopped := !taken && (named || exists(dirs.Lockfile()))
+	if err == nil && (named || stopped) {
+		err = a.restrictToHost("a restore to the agent's directories")
+	}
+	return stopped, err
 }

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"net/url"
 	"os"
 	"regexp"
 	"strings"
@@ -60,13 +59,13 @@ func newProxy(a *agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *
 
 // proxied answers with what the agent answers, as flags have it.
 func proxied(a *agent, flag func(name string) string) (http.Handler, error) {
-	to, err := url.Parse(host)
+	to, transport, err := a.forwarding()
 	if err != nil {
 		return nil, err
 	}
 	var api http.Handler = &httputil.ReverseProxy{
 		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(to) },
-		Transport:     &http.Transport{DialContext: a.dial, DisableCompression: true},
+		Transport:     transport,
 		FlushInterval: -1, // a watch's events, as they come
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			http.Error(w, err.Error(), http.StatusBadGateway)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"flag"
+	"fmt"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -45,7 +46,11 @@ import (
 
 	_ "github.com/troupe-sh/troupe/cmd/internal/english"
 	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/sdk"
 )
+
+// warningCode is the code of the Warning headers that the Kubernetes API sends.
+const warningCode = 299
 
 // newRoot is the whole command line.
 func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
@@ -56,30 +61,44 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			troupe runs and manages a Troupe cluster, which accepts Kubernetes manifests. Start with
 			"troupe up --detach".
 
-			Commands connect to the local agent at /run/troupe/troupe.sock. Use --socket for another
-			local agent, or --credential for a remote cluster.`),
+			On a node, commands connect to the local agent at /run/troupe/troupe.sock. On a host without
+			an agent, they use KUBECONFIG or ~/.kube/config. Use --socket for another local agent, and
+			--kubeconfig or --context for a remote cluster.`),
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Run:           func(cmd *cobra.Command, _ []string) { _ = cmd.Help() },
-		PersistentPreRun: func(*cobra.Command, []string) {
-			rest.SetDefaultWarningHandler(rest.NewWarningWriter(streams.ErrOut, rest.WarningWriterOptions{
-				Deduplicate: true, Color: term.AllowsColorOutput(streams.ErrOut),
-			}))
-		},
 	}
 	cmdutil.BehaviorOnFatal(fatal(streams.ErrOut, os.Exit))
 
-	a := &agent{warnings: printers.NewWarningPrinter(streams.ErrOut, printers.WarningPrinterOptions{Color: term.AllowsColorOutput(streams.ErrOut)})}
+	a := &agent{
+		defaultDirs: place.Dirs{Data: place.DataDir, Run: place.RunDir},
+		warnings:    printers.NewWarningPrinter(streams.ErrOut, printers.WarningPrinterOptions{Color: term.AllowsColorOutput(streams.ErrOut)}),
+	}
+	a.kube.register(root)
 	a.registerProxy()
 	flags := root.PersistentFlags()
 	flags.StringVar(&a.socket, "socket", defaultSocket(), "Path of the local agent's unix socket; can also be set with TROUPE_SOCKET")
 	flags.StringVar(&a.credential, "credential", os.Getenv("TROUPE_CREDENTIAL"), "Kubeconfig file from \"troupe credential create\", to connect to a remote cluster; can also be set with TROUPE_CREDENTIAL")
 	flags.StringVarP(&a.namespace, "namespace", "n", "", "Namespace for this request; TROUPE_NAMESPACE sets the default")
 	flags.StringVar(&a.timeout, "request-timeout", "0", "Timeout for a single API request, such as 1s or 2m; 0 means no timeout")
+	warningsAsErrors := flags.Bool("warnings-as-errors", false, "Exit with an error if the server returns a warning")
 	logging := flag.NewFlagSet("klog", flag.ContinueOnError)
 	klog.InitFlags(logging)
 	flags.AddGoFlag(logging.Lookup("v"))
 	flags.Lookup("v").Usage = "Verbosity of the client's own log; 6 and higher log each REST request"
+
+	warnings := rest.NewWarningWriter(streams.ErrOut, rest.WarningWriterOptions{Deduplicate: true, Color: term.AllowsColorOutput(streams.ErrOut)})
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		rest.SetDefaultWarningHandler(warnings)
+		cmd.SetContext(sdk.WithWarnings(cmd.Context(), func(text string) { warnings.HandleWarningHeader(warningCode, "", text) }))
+		return a.setScope(cmd)
+	}
+	root.PersistentPostRunE = func(*cobra.Command, []string) error {
+		if n := warnings.WarningCount(); n > 0 && *warningsAsErrors {
+			return fmt.Errorf("--warnings-as-errors: the server returned %d warning(s)", n)
+		}
+		return nil
+	}
 
 	f := cmdutil.NewFactory(cmdutil.NewMatchVersionFlags(a)) // which also names the version that exec and logs speak
 	groups := templates.CommandGroups{

@@ -229,7 +229,7 @@ func newUp(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			}
 		}
 		dirs := f.config.Dirs()
-		a.socket, a.credential = f.config.Socket, "" // it is about this machine
+		a.socket = f.config.Socket
 		trouped, err := findAgent()
 		if err != nil {
 			return err

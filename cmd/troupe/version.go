@@ -46,7 +46,8 @@ func newVersion(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 				err = ask()
 			}
 			var none errNoAgent
-			if err != nil && !errors.As(err, &none) {
+			// A kubeconfig that the user did not select must not hide the client's version.
+			if err != nil && !errors.As(err, &none) && !a.selected.implicit {
 				return err
 			}
 			if format != "" {

@@ -1,0 +1,214 @@
+package main
+
+import (
+	"crypto/tls"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+)
+
+// testCluster is an agent behind a TLS port. A client without a token is root, as on the socket.
+type testCluster struct {
+	t       *testing.T
+	socket  string
+	address string // HOST:PORT of the agent
+	foreign string // HOST:PORT of a Kubernetes cluster with the same certificate
+	closed  string // HOST:PORT of a server that closes each connection
+	caFile  string
+}
+
+func startTestCluster(t *testing.T) testCluster {
+	foreign := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/version" {
+			t.Errorf("a cluster that is not Troupe received %s %s", r.Method, r.URL)
+		}
+		fmt.Fprint(w, `{"gitVersion": "v1.35.0"}`)
+	}))
+	t.Cleanup(foreign.Close)
+	c := testCluster{t: t, socket: apiservertest.Start(t, containers(t)).Socket, foreign: foreign.Listener.Addr().String()}
+	c.caFile = writeFile(t, "ca.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: foreign.Certificate().Raw})))
+	c.closed = serveTCP(t, func(net.Conn) {})
+	c.address = serveTCP(t, func(conn net.Conn) {
+		client := tls.Server(conn, &tls.Config{Certificates: foreign.TLS.Certificates, NextProtos: []string{"h2", "http/1.1"}})
+		forward(client, "unix", c.socket)
+	})
+	return c
+}
+
+// forward copies between client and a new connection until either closes.
+func forward(client net.Conn, network, address string) {
+	server, err := net.Dial(network, address)
+	if err != nil {
+		return
+	}
+	go func() {
+		defer server.Close()
+		_, _ = io.Copy(server, client)
+	}()
+	_, _ = io.Copy(client, server)
+}
+
+// serveTCP handles connections on loopback until the test ends, and returns the address.
+func serveTCP(t *testing.T, handle func(net.Conn)) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	go func() {
+		for {
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go func() {
+				defer conn.Close()
+				handle(conn)
+			}()
+		}
+	}()
+	return l.Addr().String()
+}
+
+// kubeconfig writes a file for the user, given as YAML, and for the servers.
+func (c testCluster) kubeconfig(user string, servers ...string) string {
+	return writeFile(c.t, "kubeconfig", fmt.Sprintf(`
+current-context: x
+contexts: [{name: x, context: {cluster: c, user: u}}]
+users: [{name: u, user: {%s}}]
+clusters:
+- name: c
+  cluster:
+    server: https://%s
+    certificate-authority: %s
+    extensions: [{name: troupe.sh/servers, extension: ["%s"]}]
+`, user, servers[0], c.caFile, strings.Join(servers, `", "`)))
+}
+
+// run runs troupe on a host whose socket does not exist.
+func (c testCluster) run(kubeconfig string, args ...string) result {
+	c.t.Helper()
+	return troupe(c.t, filepath.Join(c.t.TempDir(), "none.sock"), "", append([]string{"--kubeconfig", kubeconfig}, args...)...)
+}
+
+func TestRemoteFailover(t *testing.T) {
+	t.Parallel()
+	c := startTestCluster(t)
+	troupe(t, c.socket, pod, "apply", "-f", "-").has(t, "created")
+	file := c.kubeconfig("", c.closed, c.address)
+	c.run(file, "cluster-info").has(t, "is running at https://"+c.address+"\n")
+	c.run(file, "get", "pods").has(t, "one")
+	c.run(file, "version").has(t, "node "+apiservertest.Node)
+	c.run(file, "exec", "one", "--", "echo", "hello").has(t, "hello")
+	c.run(c.kubeconfig("", c.address), "get", "pods", "--server", "https://"+c.foreign).failed(t, 1, "is not a Troupe cluster")
+	troupe(t, c.socket, "", "--credential", file, "cluster-info").has(t, "https://"+c.address)
+}
+
+func TestRemoteCredentials(t *testing.T) {
+	t.Parallel()
+	c := startTestCluster(t)
+	troupe(t, c.socket, "", "create", "serviceaccount", "ci").has(t, "created")
+	token := strings.TrimSpace(troupe(t, c.socket, "", "create", "token", "ci").out)
+	plugin := writeFile(t, "login", `#!/bin/sh
+echo '{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": {"token": "`+token+`"}}'
+`)
+	const account = "system:serviceaccount:default:ci"
+	for _, user := range []string{
+		"token: " + token,
+		"tokenFile: " + writeFile(t, "token", token),
+		"exec: {apiVersion: client.authentication.k8s.io/v1, interactiveMode: Never, command: /bin/sh, args: [" + plugin + "]}",
+	} {
+		file := c.kubeconfig(user, c.address)
+		c.run(file, "auth", "whoami").has(t, account)
+		c.run(file, "actors").failed(t, 1, account)
+	}
+	stale := c.kubeconfig("tokenFile: "+writeFile(t, "token", "stale"), c.address)
+	c.run(stale, "get", "pods").failed(t, 1, "invalid bearer token")
+	c.run(stale, "auth", "whoami", "--token", token).has(t, account)
+	troupe(t, c.socket, "", "auth", "whoami", "--token", token).has(t, account)
+	troupe(t, c.socket, "", "actors", "--token", token).failed(t, 1, account)
+	troupe(t, c.socket, "", "version", "-s", "https://"+c.address, "--insecure-skip-tls-verify").has(t, "node "+apiservertest.Node)
+}
+
+func TestImpersonationIsNeverIgnored(t *testing.T) {
+	t.Parallel()
+	c := startTestCluster(t)
+	file := c.kubeconfig("", c.address)
+	as := []string{"auth", "whoami", "--as=ann", "--as-group=developers", "--as-user-extra=team=blue"}
+	c.run(file, as...).has(t, "ann", "developers", "blue")
+	troupe(t, c.socket, "", as...).has(t, "ann", "developers", "blue")
+
+	const refusal = "does not support impersonation"
+	c.run(file, "actors", "--as=ann").failed(t, 1, refusal)
+	c.run(c.kubeconfig("as: ann", c.address), "actors").failed(t, 1, refusal)
+	troupe(t, c.socket, "", "actors", "--as=ann").failed(t, 1, refusal)
+	troupe(t, c.socket, "", "actors", "--as-group=developers").failed(t, 1, "--as-group requires --as")
+	c.run(file, "actors", "--as-group=developers").failed(t, 1, "without impersonating a user")
+	c.run(file, "dashboard", "--as=ann").failed(t, 1, "403 Forbidden")
+}
+
+func TestRemoteErrors(t *testing.T) {
+	t.Parallel()
+	c := startTestCluster(t)
+	file := c.kubeconfig("", c.address)
+	missing, broken := filepath.Join(t.TempDir(), "missing"), writeFile(t, "broken", "clusters: [")
+	for _, command := range [][]string{{"get", "pods"}, {"actors"}} {
+		c.run(missing, command...).failed(t, 1, "kubeconfig "+missing+": no such file")
+		c.run(broken, command...).failed(t, 1, "kubeconfig "+broken+":", "yaml")
+		c.run(file, append(command, "--context=prod")...).failed(t, 1, `context "prod" does not exist`)
+		c.run(c.kubeconfig("", c.closed, c.closed, c.foreign), append(command, "--tls-server-name=wrong.invalid")...).
+			failed(t, 1, "no server of the cluster is reachable", c.closed, "wrong.invalid")
+		c.run(c.kubeconfig("", c.foreign), command...).failed(t, 1, `(context "x") is not a Troupe cluster: it runs Kubernetes v1.35.0`)
+	}
+	c.run(c.kubeconfig("", c.foreign), "get", "--raw", "/api").failed(t, 1, "is not a Troupe cluster")
+	for _, untrusted := range []string{file, c.kubeconfig("", c.closed, c.address)} {
+		c.run(untrusted, "config", "unset", "clusters.c.certificate-authority").has(t)
+		c.run(untrusted, "get", "pods").failed(t, 1, "the kubeconfig is for another cluster or from before a CA rotation")
+	}
+}
+
+func TestProxyURL(t *testing.T) {
+	t.Parallel()
+	c := startTestCluster(t)
+	socks := serveTCP(t, func(conn net.Conn) { // connects every client to the agent
+		_, _ = io.CopyN(io.Discard, conn, 3) // greeting with one method
+		_, _ = conn.Write([]byte{5, 0})
+		_, _ = io.CopyN(io.Discard, conn, 10) // CONNECT to an IPv4 address
+		_, _ = conn.Write([]byte{5, 0, 0, 1, 0, 0, 0, 0, 0, 0})
+		forward(conn, "tcp", c.address)
+	})
+	file := c.kubeconfig("", c.closed)
+	c.run(file, "config", "set-cluster", "c", "--proxy-url", "socks5://"+socks).has(t)
+	c.run(file, "get", "namespaces").has(t, "default")
+	c.run(file, "version").has(t, "node "+apiservertest.Node)
+	c.run(file, "config", "set-cluster", "c", "--proxy-url", "http://"+socks).has(t)
+	c.run(file, "version").failed(t, 1, "only socks5://")
+}
+
+func TestReverseProxiesUseTheKubeconfig(t *testing.T) {
+	t.Parallel()
+	c := startTestCluster(t)
+	a := &agent{credential: c.kubeconfig("", c.closed, c.address)}
+	page, err := dashboard(a, "key")
+	if err != nil {
+		t.Fatal(err)
+	}
+	api, err := proxied(a, func(flag string) string { return map[string]string{"disable-filter": "true"}[flag] })
+	if err != nil {
+		t.Fatal(err)
+	}
+	for path, h := range map[string]http.Handler{"/key/": page, "/api/v1/namespaces": api} {
+		w := httptest.NewRecorder()
+		if h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil)); w.Code != http.StatusOK {
+			t.Errorf("%s: %d %s", path, w.Code, w.Body)
+		}
+	}
+}
