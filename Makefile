@@ -77,6 +77,7 @@ up: build ## start the agent in the background and wait until the node is Ready 
 		'  bin/troupe get pods -o wide -w' \
 		'  bin/troupe actors'
 
+demo: export KUBECONFIG :=
 demo: up images ## start the agent and deploy examples/guestbook
 	@for image in redis guestbook; do bin/troupe image load bin/images/$$image.tar; done
 	@bin/troupe apply -k examples/guestbook
