@@ -3,7 +3,7 @@
 // evicts a pod that exceeds its ephemeral storage limits
 // (https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/).
 //
-//	Supervisor  node: 5 restarts in 10m
+//	Supervisor  node: 5 restarts in 1m
 //	Accepts     pod.ImagesCollected *command.Committed writer.Retry
 //	Emits       pod.CollectImages to images, *command.Commit to the registry, pod.Note to pods
 //	On restart  measures again

@@ -2,7 +2,7 @@
 // once for all containers that request it, and cancels a pull that is no longer needed. When
 // disk usage is high, it removes unused images.
 //
-//	Supervisor  node: 5 restarts in 10m
+//	Supervisor  node: 5 restarts in 1m
 //	Accepts     pod.FindImage pod.PullImage pod.ImagesLoaded pod.CollectImages
 //	Emits       pod.ImagePulling pod.ImageStep pod.ImageFound pod.ImagesCollected to the requester; pod.ImageFound again when an absent image appears
 //	On restart  cancels its pulls and forgets pending requests; the requesters retry

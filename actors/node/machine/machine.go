@@ -2,7 +2,7 @@
 // capacity and conditions, and configures the runtime with the pod CIDR that the registry
 // assigned.
 //
-//	Supervisor  node: 5 restarts in 10m
+//	Supervisor  node: 5 restarts in 1m
 //	Accepts     *command.Synced *command.Committed writer.Retry container.Event netproxy.PodMTU netproxy.PodNetwork netproxy.Barred
 //	Emits       *command.Sync *command.Commit to the registry, netproxy.AskMTU to routes
 //	On restart  waits for its earlier writes to settle, unless there is no leader, then reconciles again

@@ -2,7 +2,7 @@
 // do not fit the node, removes orphaned containers and sandboxes, and writes the workers'
 // status reports to the registry in batches.
 //
-//	Supervisor  node: 5 restarts in 10m
+//	Supervisor  node: 5 restarts in 1m
 //	Accepts     *command.Synced *command.Committed writer.Retry container.Event pod.Hello pod.Report pod.Note pod.Ended pod.VolumesOf pod.Unmounted
 //	Emits       *command.Sync *command.Commit to the registry; pod.Volumes pod.Unmount to volumes; to its children pod.Keep pod.Desired pod.Look pod.Written container.Event
 //	On restart  its children stop; it waits for its earlier writes to settle, unless there is no leader, and reads the feed and the runtime again; its new children adopt the running containers

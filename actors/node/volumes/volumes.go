@@ -1,6 +1,6 @@
 // Package volumes mounts and unmounts pod volumes, one operation at a time for each pod.
 //
-//	Supervisor  node: 5 restarts in 10m
+//	Supervisor  node: 5 restarts in 1m
 //	Accepts     pod.Mount pod.Unmount pod.Volumes
 //	Emits       pod.Mounted pod.Unmounted pod.VolumesOf to the requester
 //	On restart  forgets pending requests; the requesters retry
