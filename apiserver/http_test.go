@@ -44,7 +44,7 @@ func TestWhatIsNotThereIsRefusedByName(t *testing.T) {
 	s := start(t)
 	c := s.HTTP()
 	for path, want := range map[string]string{
-		"/apis/batch/v1beta1/namespaces/default/jobs":             `Troupe does not have jobs (batch/v1beta1); "troupe api-resources" lists what it has`,
+		"/apis/batch/v1beta1/namespaces/default/jobs":             `Troupe does not have jobs (batch/v1beta1); "troupe api-resources" lists the supported resources`,
 		"/apis/apps/v1/namespaces/default/petsets/x":              "Troupe does not have petsets (apps/v1)",
 		"/apis/apps/v1/namespaces/default/deployments/x/rollback": "Troupe does not have deployments/rollback (apps/v1)",
 		"/apis/batch/v1beta1":                                     "Troupe does not have the API group batch/v1beta1",

@@ -166,7 +166,7 @@ func TestFieldSelectors(t *testing.T) {
 		"pods?sendInitialEvents=true":                       `sendInitialEvents`,
 		"pods?watch=1&resourceVersion=x":                    `invalid`,
 		"pods?timeoutSeconds=x":                             ``,
-		"pods?timeout=soon":                                 `timeout "soon" is no duration`,
+		"pods?timeout=soon":                                 `timeout "soon" is not a duration`,
 	} {
 		resp, text, status := send(t, s.HTTP(), http.MethodGet, "/api/v1/namespaces/default/"+path, nil, nil)
 		if resp.StatusCode != http.StatusBadRequest && resp.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(status.Message, says) {

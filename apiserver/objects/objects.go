@@ -203,7 +203,7 @@ func (c call) path(replica *journal.Hub) (string, error) {
 		return "", refused(metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusNotFound, Reason: metav1.StatusReasonNotFound,
 			Details: &metav1.StatusDetails{Group: gvk.Group, Kind: gvk.Kind},
-			Message: fmt.Sprintf("Troupe does not have %s (%s); \"troupe api-resources\" lists what it has", gvk.Kind, gvk.GroupVersion()),
+			Message: fmt.Sprintf("Troupe does not have %s (%s); \"troupe api-resources\" lists the supported resources", gvk.Kind, gvk.GroupVersion()),
 		}, nil)
 	}
 	all := p.Name == "" && c.method != http.MethodPost
