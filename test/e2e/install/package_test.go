@@ -120,7 +120,7 @@ nft list tables; ctr namespaces ls -q; find /sys/fs/cgroup -name 'troupe*'; ps -
 }
 
 // longRest is what a service says of itself that has failed several times in a row.
-var longRest = regexp.MustCompile(`^Tried again in (4|8|16|30)s: registryAuth: `)
+var longRest = regexp.MustCompile(`^Retrying in (4|8|16|30)s: registryAuth: `)
 
 // unfit has the service start with settings that are wrong, and with some that name a
 // file which may come yet.

@@ -244,7 +244,7 @@ func tokens(t *testing.T, c *trusted) {
 	} {
 		t.Run(name, func(t *testing.T) { c.refused(t, c.x.For(t), q.says, "--join", q.token) })
 	}
-	if _, said, code := c.Hosts[0].TryTroupe("", "token", "create", "--role", "node", "--ttl", "721h"); code == 0 || !strings.Contains(said, "from 1s to 720h") {
+	if _, said, code := c.Hosts[0].TryTroupe("", "token", "create", "--role", "node", "--ttl", "721h"); code == 0 || !strings.Contains(said, "between 1s and 720h") {
 		t.Errorf("a token for no time: %s", said)
 	}
 	if now := c.nodes(); now != before {
