@@ -21,7 +21,8 @@ import (
 // inDataDir are the options of a single node with the data directory dir.
 func inDataDir(dir string) Options {
 	o := small(filepath.Join(dir, "journal"), slog.New(slog.DiscardHandler))
-	o.Watermark, o.SegmentSize, o.SnapshotBytes, o.Room.Reserve = filepath.Join(dir, "watermark"), 4<<10, 1<<30, 4<<10
+	// SnapshotBytes prevents automatic snapshots. Keep it small: each journal preallocates a share of it.
+	o.Watermark, o.SegmentSize, o.SnapshotBytes, o.Room.Reserve = filepath.Join(dir, "watermark"), 4<<10, 1<<20, 4<<10
 	return o
 }
 
