@@ -129,11 +129,16 @@ func TestLoadingOrPullingAgainRepairsAnImage(t *testing.T) {
 	damage := func(pattern string, f func(path string) error) {
 		t.Helper()
 		paths, err := filepath.Glob(filepath.Join(private.DataDir, "containerd", pattern))
+		damaged := 0
 		for _, path := range paths {
-			err = errors.Join(err, f(path))
+			// containerd deletes the temporary snapshots of the last repair in the background.
+			if failed := f(path); !errors.Is(failed, os.ErrNotExist) {
+				err = errors.Join(err, failed)
+				damaged++
+			}
 		}
-		if err != nil || len(paths) == 0 {
-			t.Fatalf("damage %s: %d files, %v", pattern, len(paths), err)
+		if err != nil || damaged == 0 {
+			t.Fatalf("damage %s: %d files, %v", pattern, damaged, err)
 		}
 	}
 	const layers, blobs = "*.snapshotter.*/snapshots/*/fs/", "*.content.*/blobs/*/*"
