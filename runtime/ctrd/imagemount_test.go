@@ -40,7 +40,8 @@ func TestImagesThatAContainerMounts(t *testing.T) {
 
 	// It lasts as long as the container, whatever becomes of the image, the
 	// agent and, before the container starts, of the machine.
-	s := mounting("lasts", "while ! test -e /tmp/go; do sleep 0.01; done; /tools/bin/busybox echo still", whole)
+	// The script also waits for touch to exit, because the container's exit would kill it.
+	s := mounting("lasts", "while ! test -e /tmp/go || /tools/bin/busybox pidof touch >/dev/null; do sleep 0.01; done; /tools/bin/busybox echo still", whole)
 	if err := m.Create(t.Context(), s); err != nil {
 		t.Fatal(err)
 	}
@@ -60,8 +61,7 @@ func TestImagesThatAContainerMounts(t *testing.T) {
 	if c, err := next.Container(t.Context(), "lasts"); err != nil || len(c.Mounted) != 1 {
 		t.Errorf("adopted: %+v, %v", c, err)
 	}
-	const killed = 137 // the container can exit before touch does, which kills touch
-	if code, err := next.Exec(t.Context(), "lasts", container.ExecSpec{Command: []string{"touch", "/tmp/go"}}); err != nil || code != 0 && code != killed {
+	if code, err := next.Exec(t.Context(), "lasts", container.ExecSpec{Command: []string{"touch", "/tmp/go"}}); err != nil || code != 0 {
 		t.Fatal(code, err)
 	}
 	if c := m.ended(t, "lasts"); c.ExitCode != 0 {
