@@ -5,8 +5,8 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/base64"
-	"encoding/json"
-	"strings"
+
+	jose "gopkg.in/go-jose/go-jose.v2"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -71,14 +71,10 @@ func (p *PublicCA) IssuedToken(token string) bool {
 	if p == nil {
 		return false
 	}
-	encoded, _, _ := strings.Cut(token, ".")
-	text, err := base64.RawURLEncoding.DecodeString(encoded)
-	var header struct {
-		KeyID string `json:"kid"`
-	}
-	if err != nil || json.Unmarshal(text, &header) != nil {
+	jws, err := jose.ParseSigned(token)
+	if err != nil || len(jws.Signatures) != 1 {
 		return false
 	}
 	id := sha256.Sum256(p.TokenKey) // as Kubernetes derives a key's ID
-	return header.KeyID == base64.RawURLEncoding.EncodeToString(id[:])
+	return jws.Signatures[0].Header.KeyID == base64.RawURLEncoding.EncodeToString(id[:])
 }

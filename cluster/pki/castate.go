@@ -1,19 +1,17 @@
 package pki
 
 import (
-	"crypto"
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/x509"
-	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
+
+	jose "gopkg.in/go-jose/go-jose.v2"
 )
 
 // CAState says which CAs a cluster trusts and which of them signs. A value never changes:
@@ -140,47 +138,51 @@ func (s *CAState) knows(id string) bool {
 // Signed is the state as it is published; "" for generation 0.
 func (s *CAState) Signed() string { return s.signed }
 
-// statePurpose precedes the signed bytes, so that a signature is valid for nothing else.
-const statePurpose = "troupe CA state\n"
-
-var stateEncoding = base64.RawURLEncoding
-
-// sign sets signed to PAYLOAD.SIGNATURE, with one signature for each key.
-func (s *CAState) sign(keys []*CA) error {
+// sign sets s.signed to a JSON Web Signature of s, with one signature for each of cas.
+func (s *CAState) sign(cas []*CA) error {
 	payload, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
-	digest := sha256.Sum256(append([]byte(statePurpose), payload...))
-	parts := []string{stateEncoding.EncodeToString(payload)}
-	for _, ca := range keys {
-		signature, err := ca.key.Sign(rand.Reader, digest[:], crypto.SHA256)
-		if err != nil {
-			return err
-		}
-		parts = append(parts, stateEncoding.EncodeToString(signature))
+	var keys []jose.SigningKey
+	for _, ca := range cas {
+		keys = append(keys, jose.SigningKey{Algorithm: jose.ES256, Key: ca.key})
 	}
-	s.signed = strings.Join(parts, ".")
+	signer, err := jose.NewMultiSigner(keys, nil)
+	if err != nil {
+		return err
+	}
+	jws, err := signer.Sign(payload)
+	if err != nil {
+		return err
+	}
+	s.signed = jws.FullSerialize()
 	return nil
+}
+
+// maxSignatures bounds the work of verifying a forged state. At most two CAs are trusted at a time.
+const maxSignatures = 2
+
+// verifiedPayload returns the payload of a JSON Web Signature that one of trusted has signed.
+func verifiedPayload(signed string, trusted []*PublicCA) ([]byte, error) {
+	jws, err := jose.ParseSigned(signed)
+	if err != nil {
+		return nil, fmt.Errorf("invalid CA state: %w", err)
+	}
+	jws.Signatures = jws.Signatures[:min(len(jws.Signatures), maxSignatures)]
+	for _, ca := range trusted {
+		if _, _, payload, err := jws.VerifyMulti(ca.Certificate.PublicKey); err == nil {
+			return payload, nil
+		}
+	}
+	return nil, errors.New("the CA state is not signed by a trusted CA")
 }
 
 // parseState reads a state that one of trusted has signed.
 func parseState(signed string, trusted []*PublicCA) (*CAState, error) {
-	const mostParts = 3 // the payload and two signatures
-	parts := strings.SplitN(signed, ".", mostParts)
-	payload, err := stateEncoding.DecodeString(parts[0])
+	payload, err := verifiedPayload(signed, trusted)
 	if err != nil {
-		return nil, fmt.Errorf("invalid CA state: %w", err)
-	}
-	message := append([]byte(statePurpose), payload...)
-	verified := slices.ContainsFunc(parts[1:], func(text string) bool {
-		signature, err := stateEncoding.DecodeString(text)
-		return err == nil && slices.ContainsFunc(trusted, func(ca *PublicCA) bool {
-			return ca.Certificate.CheckSignature(x509.ECDSAWithSHA256, message, signature) == nil
-		})
-	})
-	if !verified {
-		return nil, errors.New("the CA state is not signed by a trusted CA")
+		return nil, err
 	}
 	s := &CAState{signed: signed}
 	if err := json.Unmarshal(payload, s); err != nil {

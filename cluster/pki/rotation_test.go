@@ -3,6 +3,7 @@ package pki
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/base64"
 	"errors"
 	"os"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	jose "gopkg.in/go-jose/go-jose.v2"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -174,10 +176,13 @@ func TestOnlyANewerStateOfATrustedCAIsAdopted(t *testing.T) {
 		return s.signed
 	}
 	next := must(r.server.Start(r.server.State())).Signed()
-	payload, _, _ := strings.Cut(next, ".")
-	_, signature, _ := strings.Cut(own.Signed(), ".")
+	payloadOf := func(signed string) string {
+		return base64.RawURLEncoding.EncodeToString(must(jose.ParseSigned(signed)).UnsafePayloadWithoutVerification())
+	}
+	unsigned := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + payloadOf(next) + "."
+	swapped := strings.Replace(own.Signed(), payloadOf(own.Signed()), payloadOf(next), 1)
 	for name, signed := range map[string]string{
-		"missing": "", "not a state": "x.y", "replayed": overlap.Signed(), "unsigned": payload, "another state's signature": payload + "." + signature,
+		"missing": "", "not a state": "x.y", "replayed": overlap.Signed(), "unsigned": unsigned, "another state's signature": swapped,
 		"signed by the retired CA": forge(old), "signed by another cluster": forge(founder(t).ca),
 	} {
 		if r.worker.Latest(replicaWith(signed)) != own || !r.server.Outdated(signed) {
