@@ -224,7 +224,7 @@ func (s *Server) Up() {
 		Seal:     func(_ api.Key, value []byte) []byte { return value },
 		Patience: liveness.Patience{Silence: 10 * time.Minute}, // its machines say nothing
 		Guests:   s.guests,
-		Signer:   func() *pki.Authority { return pki.Sole(s.signer()) },
+		Signer:   func() *pki.Authority { return pki.InitialAuthority(s.signer()) },
 	})
 	pods, _ := s.streams.(http.RoundTripper)
 	s.api, err = s.agent.API(apiserver.Config{

@@ -151,7 +151,8 @@ func (s *Server) caStatus(replica *journal.State, state *pki.CAState) (*messages
 	return m, countOldPods(m, replica, state)
 }
 
-// countOldPods counts the pods with a process that may have read its CA bundle before that had the signer.
+// countOldPods counts the pods that mount the CA bundle and have a container that started before
+// the signer changed. Such a container may trust only the old CA.
 func countOldPods(m *messages.CAStatus, replica *journal.State, state *pki.CAState) error {
 	const examples = 5
 	isOld := func(c corev1.ContainerStatus) bool {

@@ -17,13 +17,14 @@ type Authority struct {
 	State *CAState
 }
 
-// Sole is the authority of a cluster that has only ever had ca.
-func Sole(ca *CA) *Authority { return &Authority{ca, initialState(ca.certificate)} }
+// InitialAuthority returns the Authority of a cluster that has never rotated its CA.
+func InitialAuthority(ca *CA) *Authority { return &Authority{ca, initialState(ca.certificate)} }
 
-// Authority is that of [Store.State]; nil on a worker node.
+// Authority returns the adopted CA state with its signing key; nil on a worker node.
 func (s *Store) Authority() *Authority { return s.authorityOf(s.State()) }
 
-// LatestAuthority is that of [Store.Latest], if this server has the signer's key already.
+// LatestAuthority is like [Store.Authority] for the state that [Store.Latest] returns. It falls
+// back to the adopted state if this server does not have the new signer's key yet.
 func (s *Store) LatestAuthority(replica *journal.State) *Authority {
 	if a := s.authorityOf(s.Latest(replica)); a != nil {
 		return a

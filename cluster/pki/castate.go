@@ -17,12 +17,12 @@ import (
 // CAState says which CAs a cluster trusts and which of them signs. A value never changes:
 // each step of a rotation returns the next one.
 //
-//	step         Signer  Next  Previous  ForPods
-//	             A
-//	Start        A       B
-//	Switch       B             A         A
-//	Finish       B                       A
-//	ReleasePods  B
+//	after                     Signer  Next  Previous  ForPods
+//	                          A
+//	Start                     A       B
+//	Switch                    B             A         A
+//	Finish                    B                       A
+//	Finish, with releasePods  B
 //
 // Every state after the first is signed by the CAs that it trusts, so it can be
 // published where users have write access.
@@ -32,7 +32,7 @@ type CAState struct {
 	Next       *PublicCA `json:"next,omitempty"`     // trusted, and does not sign yet
 	Previous   *PublicCA `json:"previous,omitempty"` // trusted, and no longer signs
 	// ForPods signs the API server's certificate for pods, because many programs read their
-	// CA bundle only at startup. Being ForPods does not make a CA trusted. nil means Signer.
+	// CA bundle only at startup. The CA in ForPods authenticates no client. nil means Signer.
 	ForPods  *PublicCA `json:"forPods,omitempty"`
 	Switched time.Time `json:"switched,omitzero"` // when Signer began to sign
 	Retired  []string  `json:"retired,omitempty"` // the IDs of CAs that are no longer trusted

@@ -38,8 +38,8 @@ func (s *Store) State() *CAState {
 	return nil
 }
 
-// Latest is the published state if it is authentic and newer than [Store.State], and that
-// one otherwise. It does no I/O.
+// Latest returns the published state if it is authentic and newer than the adopted state.
+// Otherwise it returns the adopted state. It does no I/O.
 func (s *Store) Latest(replica *journal.State) *CAState {
 	own, signed := s.State(), Published(replica)
 	if own == nil || signed == "" || signed == own.signed {
@@ -81,8 +81,8 @@ func (s *Store) Adopt(next *CAState) error {
 	return s.dropRetiredKeys(next)
 }
 
-// Start returns the state after from in which a new CA is trusted but does not sign. It stores
-// the new key. A CA that from was already introducing is retired.
+// Start creates a CA, stores its key, and returns a state in which it is trusted but does not
+// sign yet. If from.Next is set, that CA is retired.
 func (s *Store) Start(from *CAState) (*CAState, error) {
 	signer := s.keyOf(from.Signer)
 	if signer == nil {
@@ -106,7 +106,7 @@ func (s *Store) Start(from *CAState) (*CAState, error) {
 	return s.advance(next)
 }
 
-// Switch returns the state after from in which from.Next signs. Every node must trust it already.
+// Switch returns a state in which from.Next signs. Every node must already trust that CA.
 func (s *Store) Switch(from *CAState) (*CAState, error) {
 	next := *from
 	next.Signer, next.Next, next.Previous, next.Switched = from.Next, nil, from.Signer, s.now()
@@ -116,7 +116,7 @@ func (s *Store) Switch(from *CAState) (*CAState, error) {
 	return s.advance(next)
 }
 
-// Finish returns the state after from in which from.Previous is no longer trusted. With
+// Finish returns a state in which from.Previous is no longer trusted. With
 // releasePods, pods too get the API server's certificate from the signer.
 func (s *Store) Finish(from *CAState, releasePods bool) (*CAState, error) {
 	next := *from

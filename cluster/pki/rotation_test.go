@@ -103,7 +103,7 @@ func client(roots []byte, name string, ca *CA) *tls.Config {
 }
 
 func kubeconfig(ca *CA) *tls.Config {
-	return client(Sole(ca).ClientCAs(), ServerNameOf(ca.certificate), ca)
+	return client(InitialAuthority(ca).ClientCAs(), ServerNameOf(ca.certificate), ca)
 }
 
 func (r rotating) expect(works map[string]*tls.Config, fails map[string]*tls.Config) {
@@ -140,7 +140,7 @@ func TestRotation(t *testing.T) {
 	r.apply(r.server.Finish(r.server.State(), false))
 	r.expect(
 		clients{"new kubeconfig": kubeconfig(b), "old pod": firstPod, "new pod": secondPod},
-		clients{"old kubeconfig": kubeconfig(a), "old certificate": client(Sole(b).ClientCAs(), ServerNameOf(b.certificate), a), "old join token": Joining(Hash(a.certificate), now)})
+		clients{"old kubeconfig": kubeconfig(a), "old certificate": client(InitialAuthority(b).ClientCAs(), ServerNameOf(b.certificate), a), "old join token": Joining(Hash(a.certificate), now)})
 	if err := r.worker.Belongs(Hash(a.certificate)); err != nil {
 		t.Errorf("a node that still has its first join token in its configuration: %v", err)
 	}
@@ -156,7 +156,7 @@ func TestRotation(t *testing.T) {
 	if cas, _, err := r.server.readKeys(r.server.sealer); err != nil || len(cas) != 1 || !cas[0].certificate.Equal(c.certificate) {
 		t.Errorf("the server keeps %d keys: %v", len(cas), err)
 	}
-	if !slices.Equal(r.server.State().PodBundle(), Sole(c).ClientCAs()) {
+	if !slices.Equal(r.server.State().PodBundle(), InitialAuthority(c).ClientCAs()) {
 		t.Error("pods still trust an old CA")
 	}
 }

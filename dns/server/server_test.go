@@ -493,7 +493,7 @@ func TestWhenNobodyKnows(t *testing.T) {
 	if m := ask(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
 		t.Error(m)
 	}
-	eventually(t, "somebody is told", func() bool { return log.has("cannot resolve names") })
+	eventually(t, "the failure is logged", func() bool { return log.has("cannot resolve names") })
 }
 
 // The same question of many clients is one question.

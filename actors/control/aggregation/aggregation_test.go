@@ -33,7 +33,7 @@ func TestItWritesWhatIsMissingAndNothingElse(t *testing.T) {
 			if ca, err = pki.ParseCA(text); err != nil {
 				t.Fatal(err)
 			}
-			d := aggregation.New(w.Journal.Hub(), func() *pki.Authority { return pki.Sole(ca) })(nil).(reconcile.Follower)
+			d := aggregation.New(w.Journal.Hub(), func() *pki.Authority { return pki.InitialAuthority(ca) })(nil).(reconcile.Follower)
 			d.Reset()
 			changes := d.Decide(time.Time{}).Changes
 			if len(changes) != want {

@@ -192,7 +192,7 @@ func (e *eviction) committed(ctx actor.Context, c *command.Committed) {
 			err = results[i].Err
 		}
 		if err != nil {
-			e.config.Log.Warn("failed to evict pod", slog.Any("error", err)) // a later look decides anew
+			e.config.Log.Warn("failed to evict pod", slog.Any("error", err)) // the next check retries
 			continue
 		}
 		victim := change.Object.(*corev1.Pod)

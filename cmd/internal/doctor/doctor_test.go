@@ -227,7 +227,7 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 			f.files["/etc/resolv.conf"], f.files["/run/systemd/resolve/resolv.conf"] = "nameserver 127.0.0.53\n", "nameserver 192.0.2.9\n"
 		}},
 		"a free port for names":  {"names", OK, "10.96.0.10:53 is free", "", func(f *fit, _ *Subject) { f.agent, f.listens, f.free = Agent{}, ErrNotFound, nil }},
-		"somebody else's names":  {"names", Fail, "another DNS server", "ss -lntup", func(f *fit, _ *Subject) { f.agent, f.listens, f.names = Agent{}, ErrNotFound, ErrNotFound }},
+		"another DNS server":     {"names", Fail, "another DNS server", "ss -lntup", func(f *fit, _ *Subject) { f.agent, f.listens, f.names = Agent{}, ErrNotFound, ErrNotFound }},
 		"another agent's names":  {"names", Fail, "served by an agent", "--run-dir", func(f *fit, _ *Subject) { f.agent, f.listens = Agent{}, ErrNotFound }},
 		"names of another":       {"names", Fail, "does not serve cluster.local", "--cluster-domain", func(f *fit, _ *Subject) { f.names = ErrNotFound }},
 		"names that come late":   {"names", Warn, "i/o timeout", "/data/trouped.log", func(f *fit, _ *Subject) { f.names = errors.New("i/o timeout") }},

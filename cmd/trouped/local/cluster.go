@@ -46,9 +46,9 @@ type cluster struct {
 	begun atomic.Bool             // raft or remote is there; others may ask before
 	keeps atomic.Pointer[keeping] // who led last
 
-	mu    sync.Mutex
-	conns map[string]*grpc.ClientConn // to servers, by address
-	shown *x509.Certificate           // this node's certificate when conns were opened
+	mu               sync.Mutex
+	conns            map[string]*grpc.ClientConn // to servers, by address
+	connsCertificate *x509.Certificate           // this node's certificate when conns were opened
 }
 
 const maxMembers = 8000 // connections from other machines and clients

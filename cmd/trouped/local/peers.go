@@ -61,17 +61,17 @@ func (c *cluster) nodeAt(address string) string {
 // toMember is for connections to a member.
 func (c *cluster) toMember(m membership.Member) *tls.Config { return c.store.ToNode(m.Node, "h2") }
 
-// connection returns a shared connection to a server. Connections are replaced with this
-// node's certificate, because the server verifies the one of the handshake for every call.
+// connection returns a shared connection to a server. After this node's certificate is renewed
+// it opens a new one, because a server authenticates each call with the handshake's certificate.
 func (c *cluster) connection(address string) (*grpc.ClientConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if own := c.store.Certificate(); own != c.shown {
+	if own := c.store.Certificate(); own != c.connsCertificate {
 		for _, conn := range c.conns {
 			time.AfterFunc(drainTimeout, func() { conn.Close() })
 		}
 		clear(c.conns)
-		c.shown = own
+		c.connsCertificate = own
 	}
 	if conn := c.conns[address]; conn != nil {
 		return conn, nil

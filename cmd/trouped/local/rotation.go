@@ -67,15 +67,15 @@ func (p *process) oldTokens() int {
 	return 0 // the node replaces all tokens when it starts
 }
 
-// adopted replaces the service account keys, and disconnects the clients of a CA that was
-// trusted in the state was and is not now.
-func (p *process) adopted(was *pki.CAState) {
+// adopted runs after the CA state has changed. It replaces the service account keys. If the
+// change retired a CA, it also disconnects that CA's clients.
+func (p *process) adopted(before *pki.CAState) {
 	if p.tokens != nil {
 		if err := setTokenKeys(p.tokens, p.store().Authority()); err != nil {
 			p.fall("token issuer", err)
 		}
 	}
-	old := was.Previous
+	old := before.Previous
 	if old == nil || old.ID() == p.store().State().Previous.ID() {
 		return
 	}

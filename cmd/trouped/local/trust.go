@@ -56,7 +56,7 @@ func (c *cluster) trust(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.store.IssueOwn(ca, c.address) // by its own hand: whatever the clock says, it needs nobody
+	return c.store.IssueOwn(ca, c.address) // even an expired server can start without the others
 }
 
 // found begins the cluster.
