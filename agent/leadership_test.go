@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -48,5 +50,21 @@ func TestAWriteIsJudgedByTheMachineOfTheCertificate(t *testing.T) {
 	before.Server = true
 	if err := a.authorize(before, change); !apierrors.IsForbidden(err) {
 		t.Errorf("as a server: %v", err)
+	}
+}
+
+func TestAwaitControlIgnoresTheTreeFromBeforeARestore(t *testing.T) {
+	before := journal.NewState(api.Decode)
+	restored := before.Raised()
+	hub := journal.NewHub(restored)
+	a := New(Config{Replica: func() *journal.Hub { return hub }})
+	a.control.Store(&supervise.Running{})
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	for incarnation, ready := range map[uint64]bool{before.Incarnation(): false, restored.Incarnation(): true} {
+		a.terms.epoch.Incarnation = incarnation
+		if err := a.AwaitControl(canceled); (err == nil) != ready {
+			t.Errorf("a tree of incarnation %d: %v, want ready: %t", incarnation, err, ready)
+		}
 	}
 }

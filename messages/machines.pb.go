@@ -1345,10 +1345,12 @@ func (x *RotateCA) GetRestart() bool {
 
 // FinishCARotation is answered by CAStatus. It changes nothing while a node is pending.
 type FinishCARotation struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Force         bool                   `protobuf:"varint,1,opt,name=force,proto3" json:"force,omitempty"` // do not wait for pods that have an old token or started before the rotation
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Force bool                   `protobuf:"varint,1,opt,name=force,proto3" json:"force,omitempty"` // do not wait for pods that still have a token of the old key
+	// Stop presenting pods a certificate from the old CA, even if some started before the rotation.
+	WithdrawFromPods bool `protobuf:"varint,2,opt,name=withdraw_from_pods,json=withdrawFromPods,proto3" json:"withdraw_from_pods,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *FinishCARotation) Reset() {
@@ -1384,6 +1386,13 @@ func (*FinishCARotation) Descriptor() ([]byte, []int) {
 func (x *FinishCARotation) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *FinishCARotation) GetWithdrawFromPods() bool {
+	if x != nil {
+		return x.WithdrawFromPods
 	}
 	return false
 }
@@ -1821,9 +1830,10 @@ const file_machines_proto_rawDesc = "" +
 	"\vGetCAStatus\":\n" +
 	"\bRotateCA\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\bR\x05start\x12\x18\n" +
-	"\arestart\x18\x02 \x01(\bR\arestart\"(\n" +
+	"\arestart\x18\x02 \x01(\bR\arestart\"V\n" +
 	"\x10FinishCARotation\x12\x14\n" +
-	"\x05force\x18\x01 \x01(\bR\x05force\"\xc0\x02\n" +
+	"\x05force\x18\x01 \x01(\bR\x05force\x12,\n" +
+	"\x12withdraw_from_pods\x18\x02 \x01(\bR\x10withdrawFromPods\"\xc0\x02\n" +
 	"\bCAStatus\x12\x16\n" +
 	"\x06signer\x18\x01 \x01(\tR\x06signer\x124\n" +
 	"\aexpires\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x12\n" +

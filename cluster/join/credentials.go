@@ -98,13 +98,19 @@ func (s *Server) CheckCredential(c *x509.Certificate) error {
 // WatchRevocations calls changed whenever a credential may have been revoked, until ctx ends.
 func (s *Server) WatchRevocations(ctx context.Context, changed func()) {
 	seq := s.c.Hub.Seq()
-	recordChanged := func(replica *journal.State) bool {
+	revoked := func(replica *journal.State) bool {
 		changes, err := replica.Since(seq, api.Secrets)
 		seq = replica.Seq()
-		return err != nil || slices.ContainsFunc(changes, func(c journal.Changed) bool { return c.New != nil && isRecord(c.New.Key) })
+		return err != nil || slices.ContainsFunc(changes, func(c journal.Changed) bool {
+			if c.New == nil || !isRecord(c.New.Key) {
+				return false
+			}
+			r, _, _ := readRecord(replica, c.New.Key) // an invalid record revokes nothing
+			return !r.Revoked.IsZero()
+		})
 	}
 	for {
-		if s.c.Hub.Until(ctx, recordChanged, api.Secrets) != nil {
+		if s.c.Hub.Until(ctx, revoked, api.Secrets) != nil {
 			return
 		}
 		changed()
@@ -206,20 +212,22 @@ func (s *Server) toRevoke(replica *journal.State, m *messages.RevokeCredentials)
 		r, err := findRecord(replica, c, s.c.Store.State())
 		return []record{r}, err
 	}
-	all, err := records(replica)
-	switch {
-	case err != nil:
-		return nil, err
-	case m.GetUser() != "":
-		cutoff, _, err := readRecord(replica, userKey(m.GetUser()))
-		cutoff.User, cutoff.Expires = m.GetUser(), s.c.Now().Add(pki.UserLifeMax+pki.Leeway)
+	if user := m.GetUser(); user != "" {
+		all, err := records(replica)
+		if err != nil {
+			return nil, err
+		}
+		cutoff, _, err := readRecord(replica, userKey(user))
+		cutoff.User, cutoff.Expires = user, s.c.Now().Add(pki.UserLifeMax+pki.Leeway)
 		// The recorded ones are marked too, in case the server that issued one has a fast clock.
-		return append([]record{cutoff}, slices.DeleteFunc(all, func(r record) bool { return r.ID == "" || r.User != m.GetUser() })...), err
-	case m.GetId() == "":
+		return append([]record{cutoff}, slices.DeleteFunc(all, func(r record) bool { return r.ID == "" || r.User != user })...), err
+	}
+	if m.GetId() == "" {
 		return nil, status.Error(codes.InvalidArgument, "specify an ID, a user or a certificate")
 	}
-	if all = slices.DeleteFunc(all, func(r record) bool { return r.ID != m.GetId() }); len(all) == 0 {
-		return nil, status.Errorf(codes.NotFound, "credential %q not found: \"troupe credential ls\" lists the IDs", m.GetId())
+	r, _, err := readRecord(replica, recordKey(m.GetId()))
+	if err == nil && r.ID != m.GetId() {
+		err = status.Errorf(codes.NotFound, "credential %q not found: \"troupe credential ls\" lists the IDs", m.GetId())
 	}
-	return all, nil
+	return []record{r}, err
 }

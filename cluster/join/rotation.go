@@ -44,7 +44,7 @@ func (s *Server) RotateCA(ctx context.Context, m *messages.RotateCA) (*messages.
 // FinishCARotation implements [messages.ClusterServer].
 func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotation) (*messages.CAStatus, error) {
 	return s.stepCA(ctx, "finish the CA rotation", func(state *pki.CAState, progress *messages.CAStatus) (*pki.CAState, error) {
-		releasePods := m.Force || progress.OldPods == 0
+		releasePods := m.WithdrawFromPods || progress.OldPods == 0
 		switch client, err := connection(ctx); {
 		case state.Next != nil:
 			return nil, status.Error(codes.FailedPrecondition, `the new CA does not sign yet: run "troupe ca rotate" first`)
@@ -56,6 +56,7 @@ func (s *Server) FinishCARotation(ctx context.Context, m *messages.FinishCARotat
 			slices.ContainsFunc(progress.PendingNodes, func(n *messages.PendingNode) bool { return n.OldTokens == 0 || !m.Force }):
 			return nil, nil
 		}
+		// The tokens go first: if they outlived the old CA, its holder could join again.
 		if state.Previous != nil {
 			if err := s.removeAllTokens(ctx); err != nil {
 				return nil, err

@@ -6,11 +6,16 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/keyutil"
 
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -134,5 +139,32 @@ func TestOnlyAPresentServerGetsTheNewKey(t *testing.T) {
 	}
 	if keys := must(w.dial(t, present.ToServer("h2")).GetCAKeys(t.Context(), &messages.GetCAKeys{})); len(must(pki.ParseCAs(keys.Pem))) != 2 {
 		t.Error("a present server does not get both keys")
+	}
+}
+
+// One tenant's old token must not force the administrator to break the other tenants' pods.
+func TestForcingAFinishKeepsTheOldCAForPods(t *testing.T) {
+	w := newWorld(t)
+	ctx, worker := t.Context(), w.member(t, "n1").Store
+	w.reg.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "tenant"}})
+	started := metav1.NewTime(time.Now().Add(-time.Hour))
+	bundle := corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "kube-root-ca.crt"}}}
+	pod := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "tenant", Name: "old"},
+		Spec:       corev1.PodSpec{NodeName: "n1", Volumes: []corev1.Volume{{Name: "ca", VolumeSource: bundle}}},
+		Status:     corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: started}}}}},
+	}
+	must(w.srv.write(ctx, rotationAuthor, command.Change{Op: command.Create, Key: api.KeyOf(pod), Object: pod}))
+	old := must(w.srv.RotateCA(ctx, &messages.RotateCA{Start: true})).Signer
+	w.follow(t, 0, w.store, worker)
+	must(w.srv.RotateCA(ctx, &messages.RotateCA{}))
+	w.follow(t, 1, w.store, worker)
+
+	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{Force: true})); s.Previous != "" || s.ForPods != old || s.OldPods != 1 {
+		t.Fatalf("with Force: %v", s)
+	}
+	w.follow(t, 0, w.store, worker)
+	if s := must(w.srv.FinishCARotation(ctx, &messages.FinishCARotation{WithdrawFromPods: true})); s.ForPods != "" {
+		t.Errorf("with WithdrawFromPods: %v", s)
 	}
 }

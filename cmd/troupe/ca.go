@@ -83,7 +83,7 @@ func newCARotate(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 }
 
 func newCAFinish(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
-	var force bool
+	var request messages.FinishCARotation
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "finish",
@@ -98,14 +98,13 @@ func newCAFinish(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.with(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				step := func() (*messages.CAStatus, error) {
-					return c.FinishCARotation(ctx, &messages.FinishCARotation{Force: force})
-				}
+				step := func() (*messages.CAStatus, error) { return c.FinishCARotation(ctx, &request) }
 				return awaitCA(ctx, streams, timeout, step, func(s *messages.CAStatus) bool { return s.GetPrevious() == "" })
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "Do not wait for pods: those with an old token or an old CA bundle can lose access to the API until they restart")
+	cmd.Flags().BoolVar(&request.Force, "force", false, "Do not wait for pods that still have a token of the old key; those tokens stop working")
+	cmd.Flags().BoolVar(&request.WithdrawFromPods, "withdraw-from-pods", false, "Stop using the old CA for pods now; programs that read their CA bundle only at startup then need a restart")
 	cmd.Flags().DurationVar(&timeout, "timeout", caTimeout, caTimeoutUsage)
 	return cmd
 }
@@ -125,7 +124,11 @@ func awaitCA(ctx context.Context, streams genericiooptions.IOStreams, timeout ti
 		}
 		waited, pending := time.Since(began), pendingNodes(s)
 		if waited > timeout {
-			return fmt.Errorf("timed out after %s waiting for %s: start or upgrade these nodes, or delete them if they are permanently lost, then run this command again", timeout, pending)
+			advice := "start or upgrade these nodes, or delete them if they are permanently lost, then run this command again"
+			if !anyBehind(s) {
+				advice = "run this command again later, or with --force to invalidate these tokens"
+			}
+			return fmt.Errorf("timed out after %s waiting for %s: %s", timeout, pending, advice)
 		}
 		if waited > quiet && pending != reported && pending != "" {
 			fmt.Fprintf(streams.ErrOut, "Waiting for %s\n", pending)

@@ -121,6 +121,7 @@ func TestRevocationAndCARotation(t *testing.T) {
 	before := e2e.WaitPod(t, first, "app", "is Ready", e2e.IsReady)
 	e2e.WaitPod(t, first, "done", "has succeeded", e2e.InPhase(corev1.PodSucceeded))
 	thief := stolenAdmin(t, second)
+	first.Troupe("create", "rolebinding", "view", "--clusterrole", "view", "--serviceaccount", "default:default")
 
 	t.Run("revocation", func(t *testing.T) {
 		first, second, worker := first.For(t), second.For(t), worker.For(t)
@@ -175,12 +176,17 @@ func TestRevocationAndCARotation(t *testing.T) {
 	checkPod()
 	newConfig := e2e.Kubeconfig(t, first)
 	oldSession := openStream(t, worker, "--credential", oldConfig, "exec", "app", "--", "sh", "-c", "echo open; sleep 1000")
+	oldWatch := openStream(t, worker, "--server", "https://"+at(first, agentPort), "--insecure-skip-tls-verify", "--token", oldToken, "get", "--raw", "/api/v1/namespaces/default/pods?watch=1")
+	if out := second.Troupe("ca", "status"); !strings.Contains(out, "still trusted") {
+		t.Errorf("ca status printed:\n%s", out)
+	}
 	expectFailure(t, first, "lock you out", "--credential", oldConfig, "ca", "finish")
 
 	if out := worker.Troupe("--credential", newConfig, "ca", "finish"); !strings.Contains(out, "1, such as default/app") {
 		t.Errorf("ca finish printed:\n%s", out)
 	}
 	awaitExit(t, "the exec session of the old CA", oldSession)
+	awaitExit(t, "the watch with a token of the old key", oldWatch)
 	checkOld(false)
 	checkPod()
 	expectFailure(t, worker, "before a CA rotation", "--credential", oldConfig, "get", "pods")
