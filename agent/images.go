@@ -55,7 +55,7 @@ func pullImage(ctx context.Context, root *actor.RootContext, images *actor.PID, 
 			}
 		case *actor.DeadLetterResponse:
 			select {
-			case found <- pod.ImageFound{Err: errors.New("the node's actors are not running yet; try again")}:
+			case found <- pod.ImageFound{Err: errors.New("the node's actors are not running; try again")}:
 			default:
 			}
 		}

@@ -29,7 +29,7 @@ var _ = opened(string(features.ContainerStopSignals))
 
 func opened(gate string) bool {
 	if err := utilfeature.DefaultMutableFeatureGate.SetFromMap(map[string]bool{gate: true}); err != nil {
-		panic(fmt.Errorf("enable feature gate %s: %w", gate, err)) // there is none of that name
+		panic(fmt.Errorf("enable feature gate %s: %w", gate, err)) // the gate does not exist
 	}
 	return true
 }

@@ -47,7 +47,7 @@ var (
 	ErrGone = errors.New("gone")
 
 	errSlowClient       = errors.New("slow client")        // a watch goes on by itself
-	errNoName           = errors.New("the name is empty")  // of all objects there are other calls
+	errNoName           = errors.New("the name is empty")  // collections have their own methods
 	errUnknownToThisSDK = errors.New("unknown to the SDK") // a Go type without a kind
 )
 

@@ -397,7 +397,7 @@ func (o Objects[T]) List(ctx context.Context, options metav1.ListOptions) (*List
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(ctx) // of a list that cannot be read the rest is not config
+	ctx, cancel := context.WithCancel(ctx) // closes the stream on an early return
 	defer cancel()
 	parts, err := o.client.objects.ListObjects(ctx, &messages.ListObjects{Place: o.place("", ""), Options: encoded})
 	if err != nil {

@@ -160,7 +160,7 @@ func (s *Server) advance() uint64 {
 func (s *Server) deliver(c journal.Changed, w window) []*session {
 	key := keyOf(c)
 	if own := s.sessions.of[key.Name]; own != nil && key.Resource == nodeResource && c.New == nil {
-		own.end(status.Errorf(codes.Aborted, "node %s was removed", own.node)) // it hears the rest when it asks again
+		own.end(status.Errorf(codes.Aborted, "node %s was removed", own.node)) // the node learns the details when it reconnects
 	}
 	concerned := s.sessions.concerned(c)
 	for _, to := range concerned {

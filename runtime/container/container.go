@@ -24,7 +24,7 @@ var (
 	ErrInvalid  = errors.New("invalid")                       // the spec can never work: a command that does not exist, a user unknown to the image
 	ErrGone     = errors.New("container runtime unavailable") // no connection; try again
 	ErrNotReady = errors.New("not ready")                     // RunSandbox, or Start, comes first (again)
-	ErrNoTarget = errors.New("not running")                   // the container whose processes another is to see
+	ErrNoTarget = errors.New("not running")                   // the target container, whose PID namespace is to be shared, is not running
 	ErrInUse    = errors.New("memory in use")
 
 	ErrDenied      = errors.New("denied")      // the registry gives it to others, or to nobody

@@ -40,7 +40,7 @@ func (s *Streams) ServeExec(w http.ResponseWriter, r *http.Request, p *corev1.Po
 		return
 	}
 	if len(o.Command) == 0 {
-		refuse(w, apierrors.NewBadRequest("exec needs a command"))
+		refuse(w, apierrors.NewBadRequest("exec requires a command"))
 		return
 	}
 	serve(w, r, &remotecommand.Options{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr && !o.TTY, TTY: o.TTY},

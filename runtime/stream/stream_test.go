@@ -601,7 +601,7 @@ func TestRefused(t *testing.T) {
 		{func(p *corev1.Pod) {
 			p.Status.ContainerStatuses[0].State = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 3, ContainerID: "containerd://u1.c.1"}}
 		}, "exec", `"command":["x"],"stdout":true`, 404, `container not found ("c"): it has terminated with exit code 3`},
-		{func(*corev1.Pod) {}, "exec", `"stdout":true`, 400, "exec needs a command"},
+		{func(*corev1.Pod) {}, "exec", `"stdout":true`, 400, "exec requires a command"},
 		{func(*corev1.Pod) {}, "exec", `"command":["x"]`, 400, "you must specify at least 1 of stdin, stdout, stderr"},
 		{func(p *corev1.Pod) { p.Status.ContainerStatuses[0].ContainerID = "containerd://strange" }, "log", "", 500, `Internal error occurred: container ID "strange" of container "c" in pod "p" has no attempt number`},
 	} {

@@ -325,7 +325,7 @@ func refuse(r *request, err error) []effect {
 	return nil
 }
 
-func noLeader() error { return apierrors.NewServiceUnavailable("no leader right now; try again") }
+func noLeader() error { return apierrors.NewServiceUnavailable("the cluster has no leader; try again") }
 
 func older(a, b journal.Epoch) bool {
 	return a.Incarnation < b.Incarnation || a.Incarnation == b.Incarnation && a.Term < b.Term

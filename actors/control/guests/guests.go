@@ -47,7 +47,7 @@ type Host struct {
 	Hub       *journal.Hub
 	Informers informers.SharedInformerFactory // over this machine's replica
 	Client    kubernetes.Interface
-	Config    *rest.Config          // of that client, for others
+	Config    *rest.Config          // the client's configuration, for creating other clients
 	CA        func() *pki.Authority // nil: there is none
 }
 

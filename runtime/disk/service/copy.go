@@ -70,7 +70,7 @@ func (s *Server) connect(ctx context.Context, to *messages.Ticket) (io.ReadWrite
 	}
 	defer answer.Body.Close()
 	if answer.StatusCode == http.StatusGone {
-		return nil, fmt.Errorf("node %s %w: the transfer ticket is no longer valid", to.GetNode(), errAway)
+		return nil, fmt.Errorf("node %s %w for this transfer: the transfer ticket is no longer valid", to.GetNode(), errAway)
 	}
 	why, _ := io.ReadAll(io.LimitReader(answer.Body, 1024)) // as much as there is
 	return nil, fmt.Errorf("node %s: %s", to.GetNode(), strings.TrimSpace(string(why)))

@@ -138,7 +138,7 @@ func (w watched) WriteHeader(code int) {
 	case http.StatusInsufficientStorage:
 		w.fail(fmt.Errorf("%w in the repository directory: free space there, or back up to another repository", tree.ErrNoRoom))
 	case http.StatusGone:
-		w.fail(fmt.Errorf("the repository's node %w: the transfer ticket is no longer valid", errAway))
+		w.fail(fmt.Errorf("the repository's node %w for this transfer: the transfer ticket is no longer valid", errAway))
 	}
 	w.ResponseWriter.WriteHeader(code)
 }
