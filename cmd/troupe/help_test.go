@@ -28,7 +28,7 @@ func TestHelpSpeaksOfTroupe(t *testing.T) {
 			t.Errorf("%s: kubectl was renamed in its help", cmd.CommandPath())
 		}
 		for line := range strings.Lines(text) {
-			if isFromKubectl(cmd) && kubectlsName.MatchString(line) {
+			if !meansKubectl[cmd.CommandPath()] && kubectlsName.MatchString(line) {
 				t.Errorf("%s speaks of kubectl: %s", cmd.CommandPath(), strings.TrimSpace(line))
 			}
 		}

@@ -61,9 +61,10 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			troupe runs and manages a Troupe cluster, which accepts Kubernetes manifests. Start with
 			"troupe up --detach".
 
-			On a node, commands connect to the local agent at /run/troupe/troupe.sock. On a host without
-			an agent, they use KUBECONFIG or ~/.kube/config. Use --socket for another local agent, and
-			--kubeconfig or --context for a remote cluster.`),
+			On a node, commands connect to the local agent at /run/troupe/troupe.sock. If KUBECONFIG names
+			a kubeconfig written by Troupe, most commands use its cluster instead. On a host without an
+			agent, they use KUBECONFIG or ~/.kube/config. Use --socket for a local agent, and --kubeconfig
+			or --context for a remote cluster.`),
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Run:           func(cmd *cobra.Command, _ []string) { _ = cmd.Help() },

@@ -79,6 +79,9 @@ func newSnapshot(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 			case forceNewCluster:
 				return errors.New(`--force-new-cluster needs a stopped agent: run "troupe down" on the server first, and this command as root there`)
 			}
+			if err := a.requireExplicitTarget(); err != nil {
+				return err
+			}
 			f, err := os.Open(args[0])
 			if err != nil {
 				return err

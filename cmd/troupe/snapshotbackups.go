@@ -120,6 +120,9 @@ func (v *volumes) newRestoreFrom() *cobra.Command {
 }
 
 func (v *volumes) restoreState(ctx context.Context, repository, id string) error {
+	if err := v.agent.requireExplicitTarget(); err != nil {
+		return err
+	}
 	secret, err := v.repository(ctx, repository)
 	if err != nil {
 		return err

@@ -31,16 +31,17 @@ const (
 
 // scopes lists the commands that do not have clusterScope. A scope includes the subcommands.
 var scopes = map[string]scope{
-	"troupe up":                    hostScope,
-	"troupe down":                  hostScope,
-	"troupe doctor":                hostScope,
-	"troupe recover":               hostScope,
-	"troupe kubeconfig":            kubeconfigScope,
-	"troupe actors":                nodeScope,
-	"troupe image":                 nodeScope,
-	"troupe log-level":             nodeScope,
-	"troupe snapshot restore":      nodeScope,
-	"troupe snapshot restore-from": nodeScope,
+	"troupe up":         hostScope,
+	"troupe down":       hostScope,
+	"troupe doctor":     hostScope,
+	"troupe recover":    hostScope,
+	"troupe kubeconfig": kubeconfigScope,
+	"troupe actors":     nodeScope,
+	"troupe image":      nodeScope,
+	"troupe log-level":  nodeScope,
+	// Disaster recovery uses both, and all its steps must reach the same cluster.
+	"troupe snapshot": nodeScope,
+	"troupe volume":   nodeScope,
 }
 
 // target is what a command connects to.
@@ -71,6 +72,16 @@ func (a *agent) restrictToHost(action string) error {
 		return fmt.Errorf("%s acts only on this host and does not accept --%s", action, flag)
 	}
 	return nil
+}
+
+// requireExplicitTarget fails if the target is a kubeconfig that no flag selected. A restore
+// that is meant for a new or purged node must not replace the state of another cluster.
+func (a *agent) requireExplicitTarget() error {
+	t, err := a.target()
+	if err == nil && t.implicit {
+		return fmt.Errorf(`this host has no agent: start one with "troupe up", or pass --context to replace the state of %s`, t.remote.name())
+	}
+	return err
 }
 
 // remoteFlag returns the name of the flag that selects a remote cluster, or "".
@@ -133,7 +144,7 @@ func (a *agent) targetOnNode() target {
 	case t.remote.context.cluster.Extensions[sdk.ServersExtension] == nil:
 		reason = fmt.Sprintf("context %q was not written by Troupe; pass --context to use it", t.remote.context.name)
 	case a.scope == nodeScope:
-		reason = "this command applies to one node; pass --context to send it to the kubeconfig's server"
+		reason = "this command stays on this node by default; pass --context to send it to the kubeconfig's server"
 	default:
 		t.implicit = true
 		return t

@@ -49,7 +49,7 @@ clusters: [{name: c, cluster: {server: "https://`+name+`.invalid", extensions: [
 		{name: "laptop with a handwritten KUBECONFIG", env: foreign, want: "https://foreign.invalid"},
 		{name: "laptop with a missing KUBECONFIG", env: missing, want: "socket; there is no remote cluster either: kubeconfig " + missing + ": no such file"},
 		{name: "laptop, node command", env: env, scope: nodeScope, want: "https://env.invalid"},
-		{name: "laptop, host command", env: env, credentials: flag, scope: hostScope, want: "socket"},
+		{name: "laptop, host command", env: env, credentials: flag, scope: hostScope, want: "socket; "},
 		{name: "node", host: "running", want: "socket; to use a kubeconfig"},
 		{name: "stopped node", host: "stopped", want: "socket; to use a kubeconfig"},
 		{name: "node with KUBECONFIG", host: "running", env: env, want: "https://env.invalid"},
@@ -59,9 +59,9 @@ clusters: [{name: c, cluster: {server: "https://`+name+`.invalid", extensions: [
 		{name: "node command with a flag", host: "running", env: env, scope: nodeScope, args: []string{"--context=x"}, want: "https://env.invalid"},
 		{name: "troupe kubeconfig", host: "running", env: env, scope: kubeconfigScope, want: "socket; to use a kubeconfig"},
 		{name: "node with --context", host: "running", args: []string{"--context=x"}, want: "https://home.invalid"},
-		{name: "node with --token", host: "running", args: []string{"--token=t"}, want: "socket"},
-		{name: "TROUPE_SOCKET", env: env, socket: "s", want: "socket"},
-		{name: "--socket", env: env, args: []string{"--socket=s"}, want: "socket"},
+		{name: "node with --token", host: "running", args: []string{"--token=t"}, want: "socket; "},
+		{name: "TROUPE_SOCKET", env: env, socket: "s", want: "socket; "},
+		{name: "--socket", env: env, args: []string{"--socket=s"}, want: "socket; "},
 		{name: "--kubeconfig", env: env, socket: "s", credentials: foreign, args: []string{"--kubeconfig", flag}, want: "https://flag.invalid"},
 		{name: "TROUPE_CREDENTIAL", env: env, credentials: flag, args: []string{"--socket=s"}, want: "https://flag.invalid"},
 		{name: "--server without a file", env: missing, args: []string{"-s", "https://server.invalid"}, want: "https://server.invalid"},
@@ -98,7 +98,24 @@ clusters: [{name: c, cluster: {server: "https://`+name+`.invalid", extensions: [
 			if !strings.HasPrefix(got, c.want) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
+			if strings.HasPrefix(got, "https://") {
+				explicit := len(c.args) > 0 || c.credentials != ""
+				if err := a.requireExplicitTarget(); (err == nil) != explicit {
+					t.Errorf("a restore: %v, want allowed: %t", err, explicit)
+				}
+			}
 		})
+	}
+}
+
+func TestRecoveryCommandsShareAScope(t *testing.T) {
+	root := newRoot(genericiooptions.NewTestIOStreamsDiscard())
+	for _, path := range []string{"volume repository", "snapshot restore", "snapshot restore-from", "volume restore"} {
+		cmd, _, err := root.Find(strings.Fields(path))
+		a := &agent{}
+		if err != nil || a.setScope(cmd) != nil || a.scope != nodeScope {
+			t.Errorf("%s has scope %d: %v", path, a.scope, err)
+		}
 	}
 }
 

@@ -81,7 +81,7 @@ func (s shell) run(ctx context.Context, commands string) (string, error) {
 	defer cancel()
 	c := s.host.Command(ctx, "bash", "-c", fmt.Sprintf(session, commands), "bash", s.variables)
 	c.Dir = s.dir
-	c.Env = append(os.Environ(), "TROUPE_SOCKET="+s.host.Socket, "TROUPE_NAMESPACE="+s.host.Namespace)
+	c.Env = append(os.Environ(), "TROUPE_CREDENTIAL=", "TROUPE_SOCKET="+s.host.Socket, "TROUPE_NAMESPACE="+s.host.Namespace)
 	c.WaitDelay = e2e.Timeout // for a child of bash that keeps the output open
 	out, err := c.CombinedOutput()
 	return string(out), err

@@ -12,7 +12,8 @@ import (
 type step struct{ commands, output string }
 
 var (
-	block = regexp.MustCompile("(?ms)^(<!-- not tested: [^\n]*\n)?```sh\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?")
+	block      = regexp.MustCompile("(?ms)^(<!-- not tested: [^\n]*\n)?```sh\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?")
+	readyCount = regexp.MustCompile(`^\d+/\d+$`)
 	// query matches a single command that changes nothing.
 	query = regexp.MustCompile(`^(curl -s \S+|troupe (get|why|history|volume ls)\b.*)\n$`)
 )
@@ -50,7 +51,7 @@ func linePattern(line string) *regexp.Regexp {
 		switch {
 		case word == "...":
 			words[i] = `.*`
-		case strings.ContainsAny(word, "0123456789"):
+		case strings.ContainsAny(word, "0123456789") && !readyCount.MatchString(word):
 			words[i] = `\S+`
 		default:
 			words[i] = regexp.QuoteMeta(word)
