@@ -40,7 +40,8 @@ type Provider struct {
 	back    chan struct{} // Consul answers again
 	members atomic.Pointer[[]membership.Member]
 
-	publishing sync.Mutex // so that what is newer comes last; taken before mu
+	publishing sync.Mutex          // so that what is newer comes last; taken before mu
+	topology   membership.Topology // guarded by publishing
 
 	mu      sync.Mutex
 	view    *view
@@ -351,15 +352,15 @@ func (p *Provider) publish() {
 	p.mu.Lock()
 	all := p.view.all()
 	members := make([]membership.Member, len(all))
-	topology := make(cluster.Members, len(all))
+	topology := make([]membership.Listed, len(all))
 	for i, r := range all {
 		members[i] = r.Member
 		host, port, _ := splitPort(r.Address)
-		topology[i] = &cluster.Member{Id: p.view.id(r), Host: host, Port: int32(port)}
+		topology[i] = membership.Listed{Member: &cluster.Member{Id: p.view.id(r), Host: host, Port: int32(port)}, Server: r.Is(membership.Server)}
 	}
 	p.mu.Unlock()
 	if was := p.members.Swap(&members); !slices.EqualFunc(*was, members, membership.Member.Equal) {
 		p.save(all)
 	}
-	p.cluster.MemberList.UpdateClusterTopology(topology)
+	p.topology.Update(p.cluster, topology)
 }

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/asynkron/protoactor-go/cluster"
 
@@ -42,8 +43,9 @@ type Provider struct {
 	servers []string            // the TLS addresses of the servers in members, reachable ones first
 
 	// Only Follow uses these.
-	ids    map[string]string // protoactor's member ID, by machine and address
-	nextID int
+	topology membership.Topology
+	ids      map[string]string // protoactor's member ID, by machine and address
+	nextID   int
 }
 
 var _ membership.Provider = (*Provider)(nil)
@@ -84,11 +86,24 @@ func (p *Provider) Shutdown(graceful bool) error {
 // Follow keeps the members in sync with the replica's Nodes until ctx ends. Call it once,
 // after StartMember.
 func (p *Provider) Follow(ctx context.Context, hub *journal.Hub) {
-	observe.Aspect(ctx, hub, "nodes", nodeOf, p.update)
+	observe.Aspect(ctx, hub, "nodes", nodeOf, func(state *journal.State) {
+		nodes := readNodes(state, p.config.Log)
+		p.update(nodes)
+		select {
+		case <-time.After(pauseAfterUpdate(len(nodes))):
+		case <-ctx.Done():
+		}
+	})
 }
 
-func (p *Provider) update(state *journal.State) {
-	nodes := readNodes(state, p.config.Log)
+// pauseAfterUpdate lets the changes in a large cluster share an update, which takes time for
+// each node. A node that connects meanwhile reports its own address.
+func pauseAfterUpdate(nodes int) time.Duration {
+	const fewNodes, perNode = 100, time.Millisecond
+	return min(time.Duration(max(nodes-fewNodes, 0))*perNode, time.Second)
+}
+
+func (p *Provider) update(nodes []node) {
 	p.mu.Lock()
 	p.nodes, p.members = nodes, nil
 	p.mu.Unlock()
@@ -105,15 +120,16 @@ func (p *Provider) update(state *journal.State) {
 // publish announces the members. A directory owns protoactor's topology, because it knows
 // when a member dies.
 func (p *Provider) publish() {
-	if p.config.Directory == nil {
-		p.cluster.MemberList.UpdateClusterTopology(p.topology())
+	if p.config.Directory != nil {
+		p.cluster.ActorSystem.EventStream.Publish(membership.Changed{})
+		return
 	}
-	p.cluster.ActorSystem.EventStream.Publish(membership.Changed{})
+	p.topology.Update(p.cluster, p.identify())
 }
 
-// topology gives a returning member a new ID, because protoactor blocks the ID of a member
+// identify gives a returning member a new ID, because protoactor blocks the ID of a member
 // that has left.
-func (p *Provider) topology() (topology cluster.Members) {
+func (p *Provider) identify() (members []membership.Listed) {
 	ids := map[string]string{}
 	for _, m := range p.Members() {
 		at, err := netip.ParseAddrPort(m.Address)
@@ -125,10 +141,12 @@ func (p *Provider) topology() (topology cluster.Members) {
 			p.nextID++
 			ids[key] = fmt.Sprintf("%s~%d", m.Machine, p.nextID)
 		}
-		topology = append(topology, &cluster.Member{Id: ids[key], Host: at.Addr().String(), Port: int32(at.Port())})
+		members = append(members, membership.Listed{
+			Member: &cluster.Member{Id: ids[key], Host: at.Addr().String(), Port: int32(at.Port())}, Server: m.Is(membership.Server),
+		})
 	}
 	p.ids = ids
-	return topology
+	return members
 }
 
 // Members implements [membership.Provider].

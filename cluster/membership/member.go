@@ -41,12 +41,12 @@ func Sort(members []Member) {
 	})
 }
 
-// Changed is the event that a [Provider] publishes in the actor system when its members have
-// changed in a way that protoactor's topology does not show.
+// Changed is the event that a [Provider] publishes in the actor system when its members may
+// have changed.
 type Changed struct{}
 
-// Provider keeps this machine registered, finds the others, and tells
-// protoactor's member list. Its StartMember returns at once, whatever state the
+// Provider keeps this machine registered, finds the others, and passes them
+// to a [Topology]. Its StartMember returns at once, whatever state the
 // directory behind it is in.
 type Provider interface {
 	cluster.ClusterProvider

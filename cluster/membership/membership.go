@@ -197,7 +197,7 @@ func (m *Membership) Gate(node string) *actor.PID { return m.Find(node, Machine)
 // what has happened.
 func (m *Membership) event(event any) {
 	switch e := event.(type) {
-	case *cluster.ClusterTopology, Changed:
+	case Changed:
 	case *remote.EndpointConnectedEvent:
 		m.note(linked{e.Address, true})
 	case *remote.EndpointTerminatedEvent:
@@ -239,17 +239,17 @@ func (m *Membership) news(last *Roster) *Roster {
 	m.noted.Unlock()
 	now := m.Roster()
 	broken := m.connections(links, now)
-	if now == last && len(broken) == 0 { // a new leader gets here once for each node that connects
+	if m.config.Lost != nil {
+		for _, node := range lost(last, now, broken) {
+			m.config.Lost(node)
+		}
+	}
+	if now == last { // a new leader gets here once for each node that connects
 		return now
 	}
 	for address := range m.up {
 		if _, is := now.foundAt(address); !is {
 			delete(m.up, address)
-		}
-	}
-	if m.config.Lost != nil {
-		for _, node := range lost(last, now, broken) {
-			m.config.Lost(node)
 		}
 	}
 	if slices.EqualFunc(last.all, now.all, Member.Equal) {
@@ -355,15 +355,18 @@ func (m *Membership) connections(links []linked, members *Roster) (broken []stri
 
 // lost are the nodes that are no longer members, and those whose connections broke.
 func lost(last, now *Roster, broken []string) (nodes []string) {
-	for _, member := range last.all {
-		if _, is := now.Named(member.Node); !is {
-			nodes = append(nodes, member.Node)
+	if now != last {
+		for _, member := range last.all {
+			if _, is := now.Named(member.Node); !is {
+				nodes = append(nodes, member.Node)
+			}
 		}
 	}
-	slices.Sort(broken)
-	for _, member := range slices.Concat(last.all, now.all) {
-		if _, is := slices.BinarySearch(broken, member.Address); is {
-			nodes = append(nodes, member.Node)
+	for _, address := range broken {
+		for _, roster := range []*Roster{last, now} {
+			if member, is := roster.foundAt(address); is {
+				nodes = append(nodes, member.Node)
+			}
 		}
 	}
 	slices.Sort(nodes)
