@@ -119,21 +119,22 @@ func For(own Machine, others []Machine, links []Link) Desired {
 	under := underlay(own.Addr, links)
 	src := Hop(own.Pods)
 	others = slices.SortedFunc(slices.Values(others), func(a, b Machine) int { return cmp.Compare(a.Name, b.Name) })
-	taken := []Machine{own}
-	for _, m := range others {
+	taken := claims{&own}
+	for i, m := range others {
 		if m.Addr == own.Addr {
 			w.Unreached[m.Name] = fmt.Sprintf("its address %v is also the address of node %s", m.Addr, own.Name)
 			continue
 		}
-		if i := slices.IndexFunc(taken, func(o Machine) bool { return o.Pods.Overlaps(m.Pods) }); i >= 0 {
-			w.Unreached[m.Name] = fmt.Sprintf("its pod CIDR %v overlaps that of node %s, %v", m.Pods, taken[i].Name, taken[i].Pods)
+		at, holder := taken.find(m.Pods)
+		if holder != nil {
+			w.Unreached[m.Name] = fmt.Sprintf("its pod CIDR %v overlaps that of node %s, %v", m.Pods, holder.Name, holder.Pods)
 			continue
 		}
 		if m.Pods.Contains(under.addr) { // the route would replace the one to this node's LAN
 			w.Unreached[m.Name] = fmt.Sprintf("its pod CIDR %v includes this node's address %v", m.Pods, under.addr)
 			continue
 		}
-		taken = append(taken, m)
+		taken = slices.Insert(taken, at, &others[i])
 		if under.shares(m.Addr) && (m.Older || !own.Tunnelled && !m.Tunnelled) {
 			w.Paths.Routes[m.Pods] = Route{Link: under.link.Name, Via: m.Addr, Src: src}
 			w.MTU = under.link.MTU
@@ -151,6 +152,20 @@ func For(own Machine, others []Machine, links []Link) Desired {
 		w.MTU = min(w.MTU, links[i].MTU) // else every packet to the outside were too large
 	}
 	return w
+}
+
+// claims are nodes whose pod CIDRs do not overlap, sorted by address.
+type claims []*Machine
+
+// find returns the position of pods, and a node whose pod CIDR overlaps it, if there is one.
+func (c claims) find(pods netip.Prefix) (at int, holder *Machine) {
+	at, _ = slices.BinarySearchFunc(c, pods.Masked().Addr(), func(m *Machine, a netip.Addr) int { return m.Pods.Masked().Addr().Compare(a) })
+	for _, neighbour := range c[max(at-1, 0):min(at+1, len(c))] {
+		if neighbour.Pods.Overlaps(pods) {
+			return at, neighbour
+		}
+	}
+	return at, nil
 }
 
 // way is how this machine reaches others.

@@ -2,6 +2,7 @@ package pathset_test
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
@@ -185,5 +186,27 @@ func TestEachMachineIsAskedByFew(t *testing.T) {
 	}
 	if len(asked) != 200 {
 		t.Errorf("only %d are asked first", len(asked))
+	}
+}
+
+func TestTheFirstOfOverlappingPodCIDRsGetsTheRoute(t *testing.T) {
+	for seed := range uint64(200) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		var nodes []pathset.Machine
+		for i := range 30 {
+			pods := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 64, byte(r.IntN(64)), byte(r.IntN(256))}), 21+r.IntN(6)).Masked()
+			nodes = append(nodes, machine(fmt.Sprintf("n%02d", i), fmt.Sprint("192.0.2.", i+1), pods.String()))
+		}
+		got := pathset.For(nodes[0], nodes[1:], []pathset.Link{link("eth0", 1500, "192.0.2.1/24")})
+		taken := []netip.Prefix{nodes[0].Pods}
+		for _, n := range nodes[1:] {
+			overlaps := slices.ContainsFunc(taken, n.Pods.Overlaps)
+			if routed := got.Paths.Routes[n.Pods].Via == n.Addr; routed == overlaps || (got.Unreached[n.Name] != "") != overlaps {
+				t.Fatalf("seed %d: node %s with %v beside %v: routed %t, reason %q", seed, n.Name, n.Pods, taken, routed, got.Unreached[n.Name])
+			}
+			if !overlaps {
+				taken = append(taken, n.Pods)
+			}
+		}
 	}
 }
