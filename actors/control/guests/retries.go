@@ -1,11 +1,14 @@
 package guests
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
+
+	utilerrors "k8s.io/apimachinery/pkg/util/errors"
 )
 
 // routineErrors matches the errors that controllers meet in a healthy cluster. It matches text,
@@ -29,4 +32,10 @@ var routineErrors = sync.OnceValue(func() *regexp.Regexp {
 
 // IsRoutine reports whether an error that a guest logs is an ordinary race with another writer.
 // The controller retries or drops the work by itself, and an operator has nothing to do.
-func IsRoutine(err error) bool { return routineErrors().MatchString(fmt.Sprint(err)) }
+// An aggregate is routine only if all of its errors are.
+func IsRoutine(err error) bool {
+	if all, ok := errors.AsType[utilerrors.Aggregate](err); ok {
+		return !slices.ContainsFunc(all.Errors(), func(err error) bool { return !IsRoutine(err) })
+	}
+	return routineErrors().MatchString(fmt.Sprint(err))
+}

@@ -9,6 +9,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	utilerrors "k8s.io/apimachinery/pkg/util/errors"
 	"k8s.io/apiserver/pkg/registry/generic/registry"
 	"k8s.io/apiserver/pkg/storage"
 	"k8s.io/kubernetes/pkg/controller/util/consistency"
@@ -38,5 +39,15 @@ func TestRoutineRetriesAreNotErrors(t *testing.T) {
 				t.Errorf("IsRoutine(%q) = %t", err, got)
 			}
 		}
+	}
+}
+
+func TestARoutineRetryDoesNotHideAnotherError(t *testing.T) {
+	deleted := apierrors.NewNotFound(corev1.Resource("pods"), "a")
+	if !guests.IsRoutine(utilerrors.NewAggregate([]error{deleted, deleted})) {
+		t.Error("an aggregate of routine errors is not routine")
+	}
+	if mixed := utilerrors.NewAggregate([]error{deleted, errors.New("exceeded quota: q")}); guests.IsRoutine(fmt.Errorf("sync: %w", mixed)) {
+		t.Errorf("%q is routine", mixed)
 	}
 }
