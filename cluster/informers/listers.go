@@ -71,6 +71,23 @@ func (x indexer) List() []any {
 	return all
 }
 
+// ListKeys implements [cache.Store].
+func (x indexer) ListKeys() (keys []string) {
+	for _, r := range x.hub.List(x.kind.GroupResource().String(), metav1.NamespaceAll) {
+		keys = append(keys, storeKey(r.Key))
+	}
+	return keys
+}
+
+// Get implements [cache.Store].
+func (x indexer) Get(object any) (any, bool, error) {
+	key, err := cache.DeletionHandlingMetaNamespaceKeyFunc(object)
+	if err != nil {
+		return nil, false, err
+	}
+	return x.GetByKey(key)
+}
+
 // GetByKey implements [cache.Store].
 func (x indexer) GetByKey(key string) (any, bool, error) {
 	namespace, name, err := cache.SplitMetaNamespaceKey(key)

@@ -264,3 +264,17 @@ func TestAPodThatCannotBeDecodedIsSkipped(t *testing.T) {
 		}
 	})
 }
+
+func TestThePodStoreFindsPodsByKey(t *testing.T) {
+	h := newPodHub(t)
+	h.apply(h.put(namedPod("p")))
+	store := h.start().GetStore()
+	if keys := store.ListKeys(); !slices.Equal(keys, []string{"a/p"}) {
+		t.Errorf("the keys are %q", keys)
+	}
+	for name, want := range map[string]bool{"p": true, "q": false} {
+		if _, exists, err := store.Get(namedPod(name)); exists != want || err != nil {
+			t.Errorf("pod %s: exists %t, error %v", name, exists, err)
+		}
+	}
+}
