@@ -56,6 +56,7 @@ type hollowCluster struct {
 	*lab.Cluster
 	b      *bench
 	host   *lab.Host // of the hollow nodes
+	dir    string    // of their files
 	fleet  *rpc.Client
 	leader *lab.Host
 	client *kubernetes.Clientset // of a server that is not the leader
@@ -78,10 +79,16 @@ func hollowNodes(b *bench) {
 	}
 	c := startHollowCluster(b)
 	emptyLeader, emptyFollower := c.idle()
+	lastLeader := emptyLeader
 	for _, size := range sizes {
-		c.grow(size)
+		before := c.nodes
+		used, took := c.grow(size)
 		c.runPods()
 		leader, follower := c.idle()
+		// The nodes that had joined already sent heartbeats meanwhile.
+		background := time.Duration(float64(lastLeader+leader) / 2 * took.Seconds())
+		lastLeader = leader
+		c.perNode("leader CPU per node that joins", (used-background)/time.Duration(size-before))
 		c.perNode("leader CPU per idle node and second", (leader-emptyLeader)/time.Duration(size))
 		c.perNode("follower CPU per idle node and second", (follower-emptyFollower)/time.Duration(size))
 		c.add(figure{what: "leader's resident memory", ours: fmt.Sprintf("%d MiB", residentOf(b, c.leader.PID(), "VmRSS")>>20)})
@@ -104,9 +111,14 @@ func startHollowCluster(b *bench) *hollowCluster {
 
 	self, err := os.Executable()
 	b.must(err)
+	// Real nodes have their own disks, so their flushes do not wait for each other or for Raft's.
+	c.dir, err = os.MkdirTemp("/dev/shm", "hollow")
+	b.must(err)
+	b.Cleanup(func() { _ = os.RemoveAll(c.dir) })
 	ctx, cancel := context.WithCancel(context.Background())
 	b.Cleanup(cancel)
-	process := c.host.Command(ctx, self, hollowCommand)
+	process := c.host.Command(ctx, "nice", "-n", "-10", self, hollowCommand) // the priority of an agent in a cluster
+	process.Env = append(process.Environ(), "GOGC=400")                      // the hollow nodes should take little CPU time from the servers
 	in, err := process.StdinPipe()
 	b.must(err)
 	out, err := process.StdoutPipe()
@@ -184,17 +196,16 @@ func (c *hollowCluster) until(what string, f func() error) {
 	}
 }
 
-// grow adds nodes and waits until each has a lease. The cost includes the heartbeats meanwhile.
-func (c *hollowCluster) grow(size int) {
+// grow adds nodes and waits until each has a lease. It returns the leader's CPU time and the wall time.
+func (c *hollowCluster) grow(size int) (cpu, wall time.Duration) {
 	server, err := c.client.CoreV1().Nodes().Get(context.Background(), c.leader.Name, metav1.GetOptions{})
 	c.b.must(err)
-	added := size - c.nodes
 	c.nodes = size
 	defer c.profile(c.leader, "join")()
 	used, from := c.meter(c.leader), time.Now()
-	c.b.must(c.fleet.Call("Fleet.Grow", hollow.Growth{Nodes: size, Socket: c.leader.Socket, Dir: c.host.Dir, Version: server.Status.NodeInfo.KubeletVersion}, nil))
+	c.b.must(c.fleet.Call("Fleet.Grow", hollow.Growth{Nodes: size, Socket: c.leader.Socket, Dir: c.dir, Version: server.Status.NodeInfo.KubeletVersion}, nil))
 	c.await("every node has a lease", from, leaseTime)
-	c.add(figure{what: "leader CPU per node that joins", ours: round(used() / time.Duration(added)), beside: fmt.Sprintf("%d joined in %s", added, round(time.Since(from)))})
+	return used(), time.Since(from)
 }
 
 // runPods scales a Deployment to one pod per node. The first call also creates the Service

@@ -21,7 +21,7 @@ func main() {
 		runHollowNodes()
 		return
 	}
-	only := flag.String("only", "", "run only benchmarks whose names contain this text")
+	only := flag.String("only", "", "run only the benchmark of this name, or else those whose names contain this text")
 	profiles := flag.String("profiles", "", "directory for profiles of the agent under load; profiling slows the agent slightly")
 	flag.Parse()
 	b := &bench{only: *only, profiles: *profiles}
@@ -32,11 +32,14 @@ func main() {
 	}
 }
 
-// measures are all that is measured, in the order of the table.
-var measures = []struct {
+// measure is one benchmark.
+type measure struct {
 	name string
 	f    func(*bench)
-}{
+}
+
+// measures are all that is measured, in the order of the table.
+var measures = []measure{
 	{"pods", pods},
 	{"rollout", rollout},
 	{"images", images},
@@ -86,8 +89,9 @@ type bench struct {
 // run measures, and says whether all could be measured.
 func (b *bench) run() bool {
 	ok := true
+	exact := slices.ContainsFunc(measures, func(m measure) bool { return m.name == b.only })
 	for _, m := range measures {
-		if !strings.Contains(m.name, b.only) {
+		if exact && m.name != b.only || !strings.Contains(m.name, b.only) {
 			continue
 		}
 		fmt.Fprintf(os.Stderr, "measuring %s\n", m.name)

@@ -35,7 +35,7 @@ const (
 	Image = "docker.io/library/hollow:1"
 
 	namePrefix      = "hollow-"
-	concurrentJoins = 8
+	concurrentJoins = 2
 	joinTimeout     = 2 * time.Minute
 	joinRetry       = time.Second
 )
