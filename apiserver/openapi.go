@@ -44,7 +44,7 @@ func described() (groups []string) {
 	return groups
 }
 
-// read is one document, compressed.
+// read returns a copy of an embedded document, compressed.
 func read(name string) []byte {
 	data, err := documents.ReadFile("openapi/" + name)
 	if err != nil {
@@ -53,9 +53,25 @@ func read(name string) []byte {
 	return data
 }
 
-func readV3(group, kind string) []byte {
-	return read("v3/" + strings.ReplaceAll(group, "/", "__") + kind)
+// compressed opens a compressed document. Reading it cannot fail.
+type compressed func() io.Reader
+
+// embedded is an embedded document. Unlike [read], it does not copy the document to the heap.
+func embedded(name string) compressed {
+	return func() io.Reader {
+		f, err := documents.Open("openapi/" + name)
+		if err != nil {
+			panic(fmt.Errorf("embedded OpenAPI documents: %w", err))
+		}
+		return f // closing it does nothing
+	}
 }
+
+func embeddedV3(group, extension string) compressed {
+	return embedded("v3/" + strings.ReplaceAll(group, "/", "__") + extension)
+}
+
+func inMemory(data []byte) compressed { return func() io.Reader { return bytes.NewReader(data) } }
 
 // places are where the documents of groups stand, as the index of v3 says it.
 type places map[string]place
@@ -65,17 +81,17 @@ type place struct {
 }
 
 func (s *Server) installOpenAPI(mux *routeMux) {
-	hub, builtV2 := s.config.Store.Hub(), read("v2.json.gz")
+	hub := s.config.Store.Hub()
 	mux.Handle("GET /openapi/v2", s.complete(&whole{
-		built: document("v2", builtV2, read("v2.pb.gz")), hub: hub, aggregator: s.aggregator.Handler, log: s.config.Log,
+		built: document("v2", embedded("v2.json.gz"), embedded("v2.pb.gz")), hub: hub, aggregator: s.aggregator.Handler, log: s.config.Log,
 		merged: ondemand.Cache[http.Handler]{Idle: documentIdle},
 		parts:  ondemand.Cache[[]byte]{Idle: documentIdle},
 	}))
 	places := places{}
 	for _, group := range described() {
-		data := readV3(group, ".json.gz")
-		mux.Handle("GET /openapi/v3/"+group, s.passedOn(document("v3", data, readV3(group, ".pb.gz"))))
-		places[group] = place{v3URL(group, hash(data))}
+		data := embeddedV3(group, ".json.gz")
+		mux.Handle("GET /openapi/v3/"+group, s.passedOn(document("v3", data, embeddedV3(group, ".pb.gz"))))
+		places[group] = place{v3URL(group, hash(data()))}
 	}
 	custom := &customV3{
 		hub: hub, log: s.config.Log, salt: s.config.Version.GitVersion,
@@ -121,14 +137,16 @@ func encodingOf(r *http.Request, version string) string {
 	return jsonEncoding
 }
 
-func hash(b []byte) string {
-	sum := sha256.Sum256(b)
-	return strings.ToUpper(hex.EncodeToString(sum[:16]))
+// hash requires a reader that cannot fail.
+func hash(r io.Reader) string {
+	sum := sha256.New()
+	_, _ = io.Copy(sum, r)
+	return strings.ToUpper(hex.EncodeToString(sum.Sum(nil)[:16]))
 }
 
 // document serves one description in the encoding that the client prefers.
-func document(version string, asJSON, asProto []byte) http.Handler {
-	tag := `"` + hash(asJSON) + `"`
+func document(version string, asJSON, asProto compressed) http.Handler {
+	tag := `"` + hash(asJSON()) + `"`
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		data, encoding := asJSON, encodingOf(r, version)
@@ -147,10 +165,10 @@ func document(version string, asJSON, asProto []byte) http.Handler {
 		}
 		if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
 			h.Set("Content-Encoding", "gzip")
-			_, _ = w.Write(data)
+			_, _ = io.Copy(w, data())
 			return
 		}
-		z, err := gzip.NewReader(bytes.NewReader(data))
+		z, err := gzip.NewReader(data())
 		if err != nil {
 			panic(fmt.Errorf("embedded OpenAPI document: %w", err))
 		}
@@ -174,7 +192,7 @@ func (l *lazyConverter) get() (managedfields.TypeConverter, error) {
 			if !strings.HasPrefix(group, "apis/"+l.group+"/") && (l.group != "" || !strings.HasPrefix(group, "api/")) {
 				continue
 			}
-			z, err := gzip.NewReader(bytes.NewReader(readV3(group, ".json.gz")))
+			z, err := gzip.NewReader(embeddedV3(group, ".json.gz")())
 			if err != nil {
 				l.err = err
 				return

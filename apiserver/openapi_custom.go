@@ -1,6 +1,7 @@
 package apiserver
 
 import (
+	"bytes"
 	"log/slog"
 	"net/http"
 	"strings"
@@ -46,7 +47,7 @@ func revisionOf(salt string, crds []customresources.Published) string {
 	for _, crd := range crds {
 		all = append(append(all, ' '), crd.Revision()...)
 	}
-	return hash(all)
+	return hash(bytes.NewReader(all))
 }
 
 func v3URL(path, hash string) string { return "/openapi/v3/" + path + "?hash=" + hash }
@@ -85,7 +86,7 @@ func (d *customV3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return nil, err
 		}
 		packed, err := pack(data)
-		return document("v3", packed, packed), err
+		return document("v3", inMemory(packed), inMemory(packed)), err
 	})
 	if err != nil {
 		writeStatus(w, apierrors.NewInternalError(err).Status())

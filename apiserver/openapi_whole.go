@@ -63,7 +63,7 @@ func (d *whole) handler(r *http.Request) (http.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
-	return d.merged.Get(encoding, revisionOf(hash(aggregated), crds), func() (http.Handler, error) {
+	return d.merged.Get(encoding, revisionOf(hash(bytes.NewReader(aggregated)), crds), func() (http.Handler, error) {
 		var parts [][]byte
 		if len(aggregated) > 0 {
 			part, err := pack(aggregated)
@@ -73,7 +73,7 @@ func (d *whole) handler(r *http.Request) (http.Handler, error) {
 			parts = append(parts, part)
 		}
 		data, err := merge(append(parts, custom...))
-		return document("v2", data, data), err
+		return document("v2", inMemory(data), inMemory(data)), err
 	})
 }
 

@@ -318,6 +318,7 @@ func startToReady(b *bench) {
 
 // idle measures what the agent uses with nothing to do.
 func idle(b *bench) {
+	evictProgram(b, "trouped")
 	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b)})
 	const settle, span = 5 * time.Second, 20 * time.Second
 	time.Sleep(settle)
