@@ -13,8 +13,10 @@ import (
 	"github.com/troupe-sh/troupe/api/certificate"
 )
 
-// validToken matches the tokens of RFC 8555, section 8.3, that fit the key of a ConfigMap.
-var validToken = regexp.MustCompile(`^[\w-]{1,253}$`)
+var tokenPattern = regexp.MustCompile(`^[\w-]+$`)
+
+// validToken reports whether a token conforms to RFC 8555, section 8.3, and fits the key of a ConfigMap.
+func validToken(token string) bool { return len(token) <= 253 && tokenPattern.MatchString(token) }
 
 // Place implements [certificate.Issuer].
 func (i *Issuer) Place(ctx context.Context, a certificate.Account, hosts, dnsHosts []string, replaces string) (placed certificate.Placed, err error) {
@@ -86,7 +88,7 @@ func selectChallenge(authz acme.Authorization, dnsHosts []string) (acme.Challeng
 		kind = acme.ChallengeTypeDNS01
 	}
 	for _, c := range authz.Challenges {
-		if c.Type == kind && validToken.MatchString(c.Token) {
+		if c.Type == kind && validToken(c.Token) {
 			return c, nil
 		}
 	}

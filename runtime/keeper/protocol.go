@@ -47,7 +47,10 @@ type Log struct {
 }
 
 // An ID becomes a file name.
-var idPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,199}$`)
+var idPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]*$`)
+
+// maxIDLength is not part of idPattern, because a counted repetition makes a compiled pattern large.
+const maxIDLength = 200
 
 // ErrInvalid is a Log that cannot be followed as it stands.
 var ErrInvalid = errors.New("invalid")
@@ -55,7 +58,7 @@ var ErrInvalid = errors.New("invalid")
 // Check tells what is wrong with l.
 func (l Log) Check() error {
 	switch {
-	case !idPattern.MatchString(l.ContainerID):
+	case len(l.ContainerID) > maxIDLength || !idPattern.MatchString(l.ContainerID):
 		return fmt.Errorf("container ID %q: %w: letters, digits, '_', '.' and '-' only", l.ContainerID, ErrInvalid)
 	case !filepath.IsAbs(l.Path):
 		return fmt.Errorf("container %s: log path %q: %w: must be absolute", l.ContainerID, l.Path, ErrInvalid)
