@@ -208,7 +208,7 @@ soak: ## 2,000 simulation seeds that are new for each run, and 100 with the race
 	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100
 
 LONG = $(filter-out ./test/e2e/faults/%,$(call tagged,integration && long))
-stress: test-packages build images consul pebble previous ## long fault-injection tests; floods of objects, requests, logs and processes
+stress: test-packages build images consul pebble previous nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
 	@$(call gotest,long) -tags integration,long $(UNCACHED) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
 	@$(call e2etest,stress) -parallel 3 ./test/e2e/stress
 
