@@ -41,8 +41,9 @@ func (d Dirs) Own() error {
 	if err != nil {
 		return err
 	}
-	// An agent whose settings file is lost has left these.
-	used := !known && exists(d.Lockfile()) && exists(filepath.Join(d.Data, "pki", "machine.key"))
+	// An agent whose settings file is lost has left its lock and its key, which a single node keeps in "api".
+	hasKey := exists(filepath.Join(d.Data, "pki", "machine.key")) || exists(filepath.Join(d.Data, "api", "machine.key"))
+	used := !known && exists(d.Lockfile()) && hasKey
 	if !known && !used {
 		if err := onlyHolds("--data-dir", d.Data, inData); err != nil {
 			return err

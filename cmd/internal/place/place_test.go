@@ -233,6 +233,14 @@ func TestADirectoryWithOthersThingsIsRefused(t *testing.T) {
 			t.Errorf("with %s: %v", file, err)
 		}
 	}
+	for _, keys := range []string{"pki", "api"} { // of a cluster's node, and of a single node
+		for _, file := range []string{"lock", "agent.json.damaged", keys + "/machine.key"} {
+			put(filepath.Join("recovering-"+keys, file))
+		}
+		if err := (place.Dirs{Data: data("recovering-" + keys), Run: data("run")}).Own(); err != nil {
+			t.Errorf("without settings, and with a key in %s: %v", keys, err)
+		}
+	}
 	known := place.Dirs{Data: data("begun"), Run: data("left")}
 	if err := known.Write(place.Settings{RunDir: known.Run}); err != nil {
 		t.Fatal(err)
