@@ -153,14 +153,15 @@ func (c *Client) Forget(ctx context.Context, id string) error {
 	return nil
 }
 
-// Attach makes what a container prints be in its log at once until ctx ends:
-// also the beginning of a line, and the end of one as a terminal has it. Else
-// the log holds whole lines. A keeper that comes after this one is told too.
-func (c *Client) Attach(ctx context.Context, id string) error {
+// Attach turns off line buffering for a container's log until ctx ends. Partial lines are then
+// written immediately, and a carriage return before a newline is kept. Attach reconnects when the
+// keeper is replaced, and calls attached each time that a keeper has confirmed the request.
+func (c *Client) Attach(ctx context.Context, id string, attached func()) error {
 	for {
 		conn, err := dial(ctx, c.cfg.RunDir)
 		if err == nil {
 			if _, err = exchange(ctx, conn, Request{Op: OpAttach, ContainerID: id}); err == nil {
+				attached()
 				err = errors.Join(errGone, awaitEnd(ctx, conn))
 			}
 			conn.Close()

@@ -697,7 +697,9 @@ func TestAttached(t *testing.T) {
 	shows("F one")
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- c.Attach(ctx, "c1") }()
+	attached := make(chan struct{})
+	go func() { done <- c.Attach(ctx, "c1", sync.OnceFunc(func() { close(attached) })) }()
+	<-attached
 	shows("F one|P $ ")
 	says("l")
 	shows("F one|P $ |P l")
@@ -718,7 +720,7 @@ func TestAttached(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	if err := c.Attach(t.Context(), "nobody"); err == nil || !strings.Contains(err.Error(), "the output of container nobody is not being collected") {
+	if err := c.Attach(t.Context(), "nobody", func() { t.Error("attached to an unknown container") }); err == nil || !strings.Contains(err.Error(), "the output of container nobody is not being collected") {
 		t.Errorf("attach to nobody: %v", err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
@@ -98,8 +99,10 @@ func (s *Streams) print(ctx context.Context, id, path string, outputs map[string
 				return
 			}
 		}
-		close(ready)
-		if err := s.c.Attach(live, id); err != nil {
+		// Input waits for this: a line-buffered log drops the carriage returns from the replies.
+		acceptInput := sync.OnceFunc(func() { close(ready) })
+		defer acceptInput()
+		if err := s.c.Attach(live, id, acceptInput); err != nil {
 			s.c.Log.Warn("cannot attach to unbuffered output; showing complete lines only", "container", id, "error", err)
 		}
 	}()

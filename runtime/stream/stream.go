@@ -32,9 +32,9 @@ type Config struct {
 	LogDir  string // DATA/logs/pods
 	// Drain returns when all that a container printed until its end is in its log.
 	Drain func(ctx context.Context, containerID string) error
-	// Attach makes what a container prints be in its log at once, byte by byte,
-	// until ctx ends.
-	Attach func(ctx context.Context, containerID string) error
+	// Attach turns off line buffering for a container's log until ctx ends. It calls attached,
+	// possibly more than once, when the change has taken effect.
+	Attach func(ctx context.Context, containerID string, attached func()) error
 	Log    *slog.Logger
 }
 

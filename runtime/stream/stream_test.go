@@ -150,8 +150,13 @@ func newLab(t *testing.T) *lab {
 	}
 	l.streams = New(Config{
 		Runtime: l.machine, LogDir: l.dir, Log: slog.New(slog.DiscardHandler),
-		Drain:  func(_ context.Context, id string) error { l.drained <- id; return nil },
-		Attach: func(ctx context.Context, id string) error { l.attached <- id; <-ctx.Done(); return nil },
+		Drain: func(_ context.Context, id string) error { l.drained <- id; return nil },
+		Attach: func(ctx context.Context, id string, attached func()) error {
+			l.attached <- id
+			attached()
+			<-ctx.Done()
+			return nil
+		},
 	})
 	t.Cleanup(l.streams.Close)
 	l.server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -500,6 +505,38 @@ func TestAttachWithStdin(t *testing.T) {
 			t.Errorf("%q, %v", &out, err)
 		}
 	})
+}
+
+// TestAttachHoldsInputUntilOutputIsUnbuffered also checks that input is passed on if the keeper refuses.
+func TestAttachHoldsInputUntilOutputIsUnbuffered(t *testing.T) {
+	for name, refusal := range map[string]error{"confirmed": nil, "refused": errors.New("refused")} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t)
+			l.put(t, 1, "")
+			path, err := l.streams.path(l.pod, "c", running)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ready := make(chan struct{})
+			l.streams.c.Attach = func(ctx context.Context, _ string, attached func()) error {
+				select {
+				case <-ready:
+					t.Error("input is accepted while the log is line-buffered")
+				default:
+				}
+				if refusal == nil {
+					attached()
+					attached() // as after a restart of the keeper
+					<-ctx.Done()
+				}
+				return refusal
+			}
+			// The session ends as soon as input is accepted.
+			if err := l.streams.print(t.Context(), running, path, map[string]io.Writer{"stdout": io.Discard}, ready, ready); err != nil {
+				t.Error(err)
+			}
+		})
+	}
 }
 
 // TestAttachEndsWithItsInput where that stays open for others.
