@@ -39,3 +39,9 @@ func IsRoutine(err error) bool {
 	}
 	return routineErrors().MatchString(fmt.Sprint(err))
 }
+
+// IsRoutineMessage is [IsRoutine] for a race that a guest logs without its error. The StatefulSet
+// controller does that when a set is deleted while its status is being written.
+func IsRoutineMessage(message string) bool {
+	return message == "Error getting updated StatefulSet from lister"
+}

@@ -3,8 +3,10 @@ package local
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"syscall"
 
 	"github.com/troupe-sh/troupe/actors/control/guests"
@@ -32,8 +34,11 @@ func (a aside) Enabled(ctx context.Context, l slog.Level) bool {
 // and a controller's routine retry at debug level.
 func (a aside) Handle(ctx context.Context, r slog.Record) error {
 	r.Level = demoted(r.Level)
+	if guests.IsRoutineMessage(r.Message) {
+		r.Level = slog.LevelDebug
+	}
 	r.Attrs(func(attr slog.Attr) bool {
-		if err, ok := attr.Value.Any().(error); ok && (errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.EPIPE) || guests.IsRoutine(err)) {
+		if err, ok := attr.Value.Any().(error); ok && (isDisconnection(err) || guests.IsRoutine(err)) {
 			r.Level = slog.LevelDebug
 		}
 		return true
@@ -42,6 +47,16 @@ func (a aside) Handle(ctx context.Context, r slog.Record) error {
 		return nil
 	}
 	return a.Handler.Handle(ctx, r)
+}
+
+// isDisconnection reports whether err means only that a client stopped waiting. The API server
+// logs "post-timeout activity" when a write finishes after its request has ended.
+func isDisconnection(err error) bool {
+	if errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.EPIPE) {
+		return true
+	}
+	text := fmt.Sprint(err)
+	return strings.HasPrefix(text, "FinishRequest: post-timeout activity") && strings.Contains(text, ", panicked: false,")
 }
 
 // WithAttrs implements [slog.Handler].

@@ -2,9 +2,11 @@ package local
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"testing"
 )
 
@@ -26,6 +28,29 @@ func TestWhatTheLibraryTellsIsForThoseWhoDebug(t *testing.T) {
 		log.Error("d", "err", fmt.Errorf("read: %w", net.ErrClosed))
 		if b.String() != want {
 			t.Errorf("at %s:\n%swant\n%s", level, &b, want)
+		}
+	}
+}
+
+func TestLibraryLogOmitsRoutineRaces(t *testing.T) {
+	abandonedWrite := func(panicked any) error {
+		return fmt.Errorf("FinishRequest: post-timeout activity - time-elapsed: 10µs, panicked: %t, err: context canceled, panic-reason: %v", panicked != nil, panicked)
+	}
+	for _, c := range []struct {
+		name, message string
+		err           error
+		logged        bool
+	}{
+		{"StatefulSet deleted during a status update", "Error getting updated StatefulSet from lister", nil, false},
+		{"overlapping StatefulSets", "More than one StatefulSet is selecting pods with same labels", nil, true},
+		{"write finishes after its client left", "Unhandled Error", abandonedWrite(nil), false},
+		{"write panics after its client left", "Unhandled Error", abandonedWrite("bug"), true},
+		{"other error", "Unhandled Error", errors.New("disk full"), true},
+	} {
+		var b bytes.Buffer
+		slog.New(aside{slog.NewTextHandler(&b, nil)}).Error(c.message, "err", c.err)
+		if logged := strings.Contains(b.String(), "level=ERROR"); logged != c.logged {
+			t.Errorf("%s: logged as an error: %t, want %t\n%s", c.name, logged, c.logged, &b)
 		}
 	}
 }
