@@ -97,6 +97,12 @@ func run(ctx context.Context, t lab.TB, o options) {
 	credential := filepath.Join(host.Dir, "kubeconfig")
 	host.Troupe("credential", "create", "--user", "conformance", "--group", "system:masters", credential)
 
+	// One spec copies kubectl into a pod with "kubectl cp", which would copy the link into the cache.
+	kubectl, err := filepath.EvalSymlinks(filepath.Join(bin, "kubectl"))
+	if err != nil {
+		t.Fatalf("%v", err)
+	}
+
 	// Serial specs have the cluster for themselves: ginkgo runs them last.
 	args := []string{
 		"--procs=" + strconv.Itoa(o.procs), "--timeout=" + o.time.String(), "--keep-going", "--silence-skips", "--no-color",
@@ -107,7 +113,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 			args = append(args, "--"+flag+"="+value)
 		}
 	}
-	args = append(args, filepath.Join(bin, "e2e.test"), "--", "--kubeconfig="+credential, "--kubectl-path="+filepath.Join(bin, "kubectl"),
+	args = append(args, filepath.Join(bin, "e2e.test"), "--", "--kubeconfig="+credential, "--kubectl-path="+kubectl,
 		"--provider=skeleton", "--allowed-not-ready-nodes=-1", "--num-nodes="+strconv.Itoa(len(cluster.Hosts)),
 		"--kubelet-root-dir="+cluster.Hosts[len(cluster.Hosts)-1].KubeletDir(), "--disable-log-dump", "--dump-logs-on-failure=false")
 	log, err := os.Create(filepath.Join(o.keep, "log"))
@@ -120,6 +126,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	c := host.Command(ctx, filepath.Join(bin, "ginkgo"), args...)
 	c.Cancel, c.WaitDelay = func() error { return c.Process.Signal(os.Interrupt) }, time.Minute // it ends its specs
 	c.Stdout, c.Stderr = log, log
+	c.Env = append(c.Environ(), "TMPDIR="+host.Dir) // specs leave temporary files behind
 	ended := c.Run() // specs that failed are in the report
 	results, all, err := read(filepath.Join(o.keep, "report.json"))
 	if err != nil || len(results) == 0 {
