@@ -127,7 +127,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	c.Cancel, c.WaitDelay = func() error { return c.Process.Signal(os.Interrupt) }, time.Minute // it ends its specs
 	c.Stdout, c.Stderr = log, log
 	c.Env = append(c.Environ(), "TMPDIR="+host.Dir) // specs leave temporary files behind
-	ended := c.Run() // specs that failed are in the report
+	ended := c.Run()                                // specs that failed are in the report
 	results, all, err := read(filepath.Join(o.keep, "report.json"))
 	if err != nil || len(results) == 0 {
 		text, _ := os.ReadFile(log.Name())
