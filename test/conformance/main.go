@@ -97,7 +97,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	credential := filepath.Join(host.Dir, "kubeconfig")
 	host.Troupe("credential", "create", "--user", "conformance", "--group", "system:masters", credential)
 
-	// One spec copies kubectl into a pod with "kubectl cp", which would copy the link into the cache.
+	// One spec copies kubectl into a pod. Given our symlink, "kubectl cp" would copy only the link.
 	kubectl, err := filepath.EvalSymlinks(filepath.Join(bin, "kubectl"))
 	if err != nil {
 		t.Fatalf("%v", err)

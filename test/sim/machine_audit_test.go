@@ -753,7 +753,7 @@ func (a *auditor) miscounted(set *appsv1.ReplicaSet) error {
 		}
 	}
 	switch s := set.Status; {
-	case active != *set.Spec.Replicas: // an orphaned set has no Deployment that would be checked for this
+	case active != *set.Spec.Replicas: // for an orphaned ReplicaSet, no other check covers this
 		return fmt.Errorf("it has %d active pods and wants %d", active, *set.Spec.Replicas)
 	case s.ObservedGeneration != set.Generation, s.Replicas != active, s.TerminatingReplicas == nil, *s.TerminatingReplicas != 0:
 		return fmt.Errorf("it says %+v with %d active pods", s, active)

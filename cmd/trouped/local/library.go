@@ -49,8 +49,8 @@ func (a aside) Handle(ctx context.Context, r slog.Record) error {
 	return a.Handler.Handle(ctx, r)
 }
 
-// isDisconnection reports whether err means only that a client stopped waiting. The API server
-// logs "post-timeout activity" when a write finishes after its request has ended.
+// isDisconnection reports whether err comes from a connection or request that has already ended.
+// The API server logs "post-timeout activity" when a write outlasts its client or its deadline.
 func isDisconnection(err error) bool {
 	if errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.EPIPE) {
 		return true
