@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -48,22 +49,18 @@ func (s *state) desired(m pod.Desired, now time.Time) []effect {
 	return todo
 }
 
-// judged takes what the control plane has said of the pod while nothing was
-// heard of this machine, or the machine to get room. A pod that was given up ends
-// here, and what becomes of it is no news; of one that was said not to be ready
-// the truth is told again.
+// judged handles a status that this worker did not write. A pod that was evicted, or failed with
+// its node, is stopped and no longer reported. A pod that was marked not ready while its node was
+// unreachable is reported again.
 func (s *state) judged(before *corev1.Pod) {
-	is := s.pod.Status
+	is := &s.pod.Status
+	_, ready := podutil.GetPodCondition(is, corev1.PodReady)
 	switch {
 	case terminal(is.Phase) && (is.Reason == api.ReasonNodeLost || is.Reason == api.ReasonEvicted) && !terminal(before.Status.Phase):
 		s.gone = true
-	case silent(s.pod) && !silent(before):
-		s.old = is.DeepCopy()
+	case ready != nil && ready.Status == corev1.ConditionFalse && ready.Reason == api.ReasonNodeSilent:
+		// This applies also if before had the mark: the feed can skip the report between two marks.
+		s.old = s.old.DeepCopy() // the last report shares it
+		s.old.Conditions = append(slices.DeleteFunc(s.old.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady }), *ready)
 	}
-}
-
-func silent(p *corev1.Pod) bool {
-	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionFalse && c.Reason == api.ReasonNodeSilent
-	})
 }
