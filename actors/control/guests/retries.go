@@ -14,7 +14,8 @@ import (
 // routineErrors matches the errors that controllers meet in a healthy cluster. It matches text,
 // because many controllers format an error with %v before they log it.
 var routineErrors = sync.OnceValue(func() *regexp.Regexp {
-	resources := []string{"pods", "namespaces", `controllerrevisions\.apps`}
+	// A lister names its resource in the singular.
+	resources := []string{"pods", "namespaces", `controllerrevisions\.apps`, "persistentvolume"}
 	for _, g := range All {
 		for _, kind := range g.Kinds {
 			resources = append(resources, regexp.QuoteMeta(kind))

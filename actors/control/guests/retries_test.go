@@ -12,6 +12,8 @@ import (
 	utilerrors "k8s.io/apimachinery/pkg/util/errors"
 	"k8s.io/apiserver/pkg/registry/generic/registry"
 	"k8s.io/apiserver/pkg/storage"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/kubernetes/pkg/controller/util/consistency"
 
 	"github.com/troupe-sh/troupe/actors/control/guests"
@@ -19,6 +21,7 @@ import (
 
 func TestRoutineRetriesAreNotErrors(t *testing.T) {
 	pods, jobs := corev1.Resource("pods"), batchv1.Resource("jobs")
+	_, deletedVolume := corelisters.NewPersistentVolumeLister(cache.NewIndexer(cache.MetaNamespaceKeyFunc, nil)).Get("a")
 	for _, c := range []struct {
 		err     error
 		routine bool
@@ -28,6 +31,7 @@ func TestRoutineRetriesAreNotErrors(t *testing.T) {
 		{apierrors.NewConflict(jobs, "a", storage.NewInvalidObjError("a", "Precondition failed")), true},
 		{apierrors.NewNotFound(appsv1.Resource("statefulsets"), "a"), true},
 		{apierrors.NewNotFound(pods, "a"), true},
+		{deletedVolume, true},
 		{apierrors.NewForbidden(pods, "a", errors.New("unable to create new content in namespace n because it is being terminated")), true},
 		{apierrors.NewForbidden(pods, "a", errors.New("exceeded quota: q")), false},
 		{apierrors.NewForbidden(pods, "a", apierrors.NewNotFound(corev1.Resource("serviceaccounts"), "a")), false},
