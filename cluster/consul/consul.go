@@ -15,6 +15,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/consul/api"
@@ -75,6 +76,9 @@ type agent struct {
 	client *api.Client
 	config Config
 	close  func() // its connections
+	// noStreaming makes queries bypass Consul's streaming backend. Streaming costs Consul's servers
+	// less, but a stream that restarts during a change of ACLs can keep the old permissions forever.
+	noStreaming atomic.Bool
 }
 
 func dial(c Config) (a *agent, err error) {
@@ -220,6 +224,9 @@ func (a *agent) read(ctx context.Context, index uint64, wait time.Duration) (all
 		return answer{}, err
 	}
 	options.WaitIndex, options.WaitTime = index, wait
+	if a.noStreaming.Load() {
+		options.Near = "_agent" // Consul does not stream a sorted query
+	}
 	entries, meta, err := a.client.Health().Service(a.service(), "", false, options)
 	if err != nil {
 		return answer{}, a.rules(fmt.Errorf("query Consul for the members of cluster %q: %w", a.config.Name, err))

@@ -148,6 +148,9 @@ func (p *Provider) note(part string, err error) {
 		}
 		return
 	}
+	if errors.Is(err, ErrRights) {
+		p.agent.noStreaming.Store(true)
+	}
 	p.view.lost()
 	p.trouble[part] = err
 	if was == nil {
