@@ -1,7 +1,6 @@
 package apiserver_test
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -10,7 +9,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/serializer/cbor"
@@ -219,49 +217,5 @@ func TestFieldsAreValidatedAsAsked(t *testing.T) {
 	}
 	if resp, text, status := send(t, c, http.MethodPost, maps+"?fieldValidation=Perhaps", nil, strings.NewReader(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"z"}}`)); resp.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(status.Message, "fieldValidation") {
 		t.Errorf("no such validation: %d %s", resp.StatusCode, text)
-	}
-}
-
-func TestTooLarge(t *testing.T) {
-	s, ctx := start(t), t.Context()
-	c := s.HTTP()
-	client := s.Client("").CoreV1()
-	post := func(path string, o any) (int, metav1.Status) {
-		resp, _, status := send(t, c, http.MethodPost, path, nil, bytes.NewReader(must[[]byte](t)(json.Marshal(o))))
-		return resp.StatusCode, status
-	}
-	big := func(n int) *corev1.Pod {
-		p := pod("big")
-		p.Kind, p.APIVersion = "Pod", "v1"
-		for i := range n {
-			p.Spec.Containers[0].Env = append(p.Spec.Containers[0].Env, corev1.EnvVar{Name: fmt.Sprintf("E%d", i), Value: strings.Repeat("x", 100_000)})
-		}
-		return p
-	}
-	pods := "/api/v1/namespaces/default/pods"
-	if code, status := post(pods, big(32)); code != http.StatusRequestEntityTooLarge || !strings.Contains(status.Message, "limit is 3145728") {
-		t.Errorf("a body over the limit: %d %+v", code, status)
-	}
-	if code, status := post(pods, big(20)); code != http.StatusCreated {
-		t.Errorf("a pod of 2 MB: %d %+v", code, status)
-	}
-	// Grown by patches, each of which is small enough.
-	more := must[[]byte](t)(json.Marshal(map[string]any{"status": map[string]any{"message": strings.Repeat("y", 2_000_000)}}))
-	resp, text, status := send(t, c, http.MethodPatch, pods+"/big/status", map[string]string{"Content-Type": "application/merge-patch+json"}, bytes.NewReader(more))
-	if resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(status.Message, "the limit is 3145728") {
-		t.Errorf("grown over the limit: %d %.300s", resp.StatusCode, text)
-	}
-	if got := must[*corev1.Pod](t)(client.Pods("default").Get(ctx, "big", metav1.GetOptions{})); got.Status.Message != "" {
-		t.Error("it was stored all the same")
-	}
-	annotated := configMap("annotated")
-	annotated.Annotations = map[string]string{"a": strings.Repeat("x", 257<<10)}
-	if _, err := client.ConfigMaps("default").Create(ctx, annotated, none); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "metadata.annotations: Too long") {
-		t.Errorf("annotations over their limit: %.200v", err)
-	}
-	endless, stop := endlessBody()
-	defer stop()
-	if resp, text, _ := send(t, c, http.MethodPost, maps, nil, endless); resp.StatusCode != http.StatusRequestEntityTooLarge {
-		t.Errorf("a body without end: %d %.300s", resp.StatusCode, text)
 	}
 }

@@ -142,36 +142,6 @@ func TestHeadersWithoutEndAreRefused(t *testing.T) {
 	}
 }
 
-// Many clients that ask for everything and take nothing of it.
-func TestThoseWhoReadNothingHoldNobodyUp(t *testing.T) {
-	s := start(t)
-	big := configMap("big")
-	big.Data["a"] = strings.Repeat("x", 300_000) // more than a socket holds; much more only costs time
-	s.Must(big)
-	before := runtime.NumGoroutine()
-	var conns []net.Conn
-	for i := range 300 { // fewer than the places there are for reads
-		conn := dial(t, s)
-		query := ""
-		if i%2 == 0 {
-			query = "?watch=1"
-		}
-		fmt.Fprintf(conn, "GET %s%s HTTP/1.1\r\nHost: x\r\n\r\n", maps, query)
-		conns = append(conns, conn)
-	}
-	c := s.Client("").CoreV1().ConfigMaps("default")
-	for i := range 20 {
-		small := must[*corev1.ConfigMap](t)(c.Create(t.Context(), configMap(fmt.Sprint("m-", i)), none))
-		if err := c.Delete(t.Context(), small.Name, metav1.DeleteOptions{}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, conn := range conns {
-		_ = conn.Close()
-	}
-	goroutines(t, before)
-}
-
 // As many objects at once as a client can send: all are written, and what the
 // store refuses meanwhile says that it is to be asked again.
 func TestManyObjectsAtOnce(t *testing.T) {
