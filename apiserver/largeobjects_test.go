@@ -43,14 +43,14 @@ func TestTooLarge(t *testing.T) {
 	if code, status := post(pods, big(20)); code != http.StatusCreated {
 		t.Errorf("a pod of 2 MB: %d %+v", code, status)
 	}
-	// Grown by patches, each of which is small enough.
+	// The patch is below the limit, and the patched pod is above it.
 	more := must[[]byte](t)(json.Marshal(map[string]any{"status": map[string]any{"message": strings.Repeat("y", 2_000_000)}}))
 	resp, text, status := send(t, c, http.MethodPatch, pods+"/big/status", map[string]string{"Content-Type": "application/merge-patch+json"}, bytes.NewReader(more))
 	if resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(status.Message, "the limit is 3145728") {
 		t.Errorf("grown over the limit: %d %.300s", resp.StatusCode, text)
 	}
 	if got := must[*corev1.Pod](t)(client.Pods("default").Get(ctx, "big", metav1.GetOptions{})); got.Status.Message != "" {
-		t.Error("it was stored all the same")
+		t.Error("the rejected patch was stored")
 	}
 	annotated := configMap("annotated")
 	annotated.Annotations = map[string]string{"a": strings.Repeat("x", 257<<10)}
@@ -60,19 +60,19 @@ func TestTooLarge(t *testing.T) {
 	endless, stop := endlessBody()
 	defer stop()
 	if resp, text, _ := send(t, c, http.MethodPost, maps, nil, endless); resp.StatusCode != http.StatusRequestEntityTooLarge {
-		t.Errorf("a body without end: %d %.300s", resp.StatusCode, text)
+		t.Errorf("an endless body: %d %.300s", resp.StatusCode, text)
 	}
 }
 
 // Clients that never read their responses must not block writes or leak goroutines.
-func TestThoseWhoReadNothingHoldNobodyUp(t *testing.T) {
+func TestStalledClientsDoNotBlockWrites(t *testing.T) {
 	s := start(t)
 	big := configMap("big")
 	big.Data["a"] = strings.Repeat("x", 300_000) // more than a socket holds; much more only costs time
 	s.Must(big)
 	before := runtime.NumGoroutine()
 	var conns []net.Conn
-	for i := range 300 { // fewer than the places there are for reads
+	for i := range 300 { // below the limit of concurrent reads
 		conn := dial(t, s)
 		query := ""
 		if i%2 == 0 {

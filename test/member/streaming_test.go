@@ -16,7 +16,7 @@ import (
 )
 
 // Consul publishes a change of ACLs before it commits it. A stream that restarts in between keeps
-// the old permissions, and lists nothing. The proxy makes that rare race permanent.
+// the old permissions, and lists nothing. The race is rare, so a proxy simulates its result.
 func TestStreamWithOutdatedPermissions(t *testing.T) {
 	t.Parallel()
 	server := startConsul(t, "")

@@ -14,7 +14,7 @@ import (
 // routineErrors matches the errors that controllers meet in a healthy cluster. It matches text,
 // because many controllers format an error with %v before they log it.
 var routineErrors = sync.OnceValue(func() *regexp.Regexp {
-	// A lister names its resource in the singular.
+	// "persistentvolume" is singular because that error comes from a lister, not from the API server.
 	resources := []string{"pods", "namespaces", `controllerrevisions\.apps`, "persistentvolume"}
 	for _, g := range All {
 		for _, kind := range g.Kinds {

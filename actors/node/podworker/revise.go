@@ -59,8 +59,9 @@ func (s *state) judged(before *corev1.Pod) {
 	case terminal(is.Phase) && (is.Reason == api.ReasonNodeLost || is.Reason == api.ReasonEvicted) && !terminal(before.Status.Phase):
 		s.gone = true
 	case ready != nil && ready.Status == corev1.ConditionFalse && ready.Reason == api.ReasonNodeSilent:
-		// This applies also if before had the mark: the feed can skip the report between two marks.
-		s.old = s.old.DeepCopy() // the last report shares it
+		// Copying the condition into the last reported status makes publish report again. Do that even
+		// if the previous pod had the same condition: the feed can skip this worker's report in between.
+		s.old = s.old.DeepCopy() // a report that is still being written shares it
 		s.old.Conditions = append(slices.DeleteFunc(s.old.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady }), *ready)
 	}
 }
