@@ -34,6 +34,7 @@ import (
 // when both are done everything has to be as the user wants it. What must hold
 // at every step is in the auditor.
 func TestMachine(t *testing.T) {
+	const orphanedReplicaSetBacksOff = 17984287681028
 	Run(t, func(w *World) {
 		wholeMachine(w, func(u *user, d *devil) {
 			if w.Rand().IntN(2) == 0 {
@@ -42,7 +43,7 @@ func TestMachine(t *testing.T) {
 				d.act()
 			}
 		})
-	})
+	}, orphanedReplicaSetBacksOff)
 }
 
 const (

@@ -18,15 +18,22 @@ var (
 	manySeeds = flag.Uint64("seeds", 50, "run the simulation's scenarios with this number of seeds")
 )
 
-// Run runs scenario in a world of its own for each seed. A failing seed is
-// reported with the line that repeats it. Some seeds run twice: an actor whose
-// trace differs then looks at something else than its messages and its Work.
-func Run(t *testing.T, scenario func(w *World)) {
+// Run runs scenario in a new world for each seed, and reports a failing seed with the
+// command that replays it. Some seeds run twice: if the traces differ, an actor depends
+// on something other than its messages and its Work.
+//
+// regressions are seeds that once failed. They run in addition to the selected range.
+func Run(t *testing.T, scenario func(w *World), regressions ...uint64) {
 	t.Helper()
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // worlds are small, and many
 	first, last := *fromSeed, *fromSeed+*manySeeds-1
 	if *oneSeed != 0 {
-		first, last = *oneSeed, *oneSeed
+		first, last, regressions = *oneSeed, *oneSeed, nil
+	}
+	for _, seed := range regressions {
+		if report := try(t.Name(), seed, scenario, false); report != "" {
+			t.Error(report)
+		}
 	}
 	var next, failed atomic.Uint64
 	next.Store(first)
