@@ -153,6 +153,14 @@ func TestOpenAPIFollowsCRDs(t *testing.T) {
 		t.Errorf("the outdated %s led to %s: %.200s", first, redirected, body)
 	}
 
+	// Clients cache these URLs forever, and another release may describe the same CRD differently.
+	s.Down()
+	s.GitVersion = "v1.36.4+troupe"
+	s.Up()
+	if upgraded := v3URL("v1"); upgraded == "" || upgraded == redirected {
+		t.Errorf("the URL is %q after an upgrade, and was %q before", upgraded, redirected)
+	}
+
 	expectKubectl(t, s, strings.Replace(changed, "served: true", "served: false", 1), "apply", "configured")
 	expectV2("<nil>")
 	get(first, "application/json", http.StatusNotFound)

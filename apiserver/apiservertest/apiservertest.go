@@ -73,6 +73,8 @@ type Server struct {
 	CA      *pki.CA       // the cluster's
 	Tokens  *tokens.Issuer
 
+	GitVersion string // of the API server; a change takes effect in [Server.Up]
+
 	t       TB
 	log     *slog.Logger
 	past    string // the directory of the history
@@ -185,6 +187,8 @@ func prepare(t TB, streams apiserver.Streams, control func(actors.ControlDeps) s
 		Runtime: fake.New(fake.Options{}),
 		past:    t.TempDir(),
 		t:       t, streams: streams, control: control, log: log,
+
+		GitVersion: "v1.36.3+troupe",
 	}
 }
 
@@ -237,7 +241,7 @@ func (s *Server) Up() {
 			}
 			return nil, errors.New("no measurement has been taken yet")
 		},
-		Version: version.Info{Major: "1", Minor: "36", GitVersion: "v1.36.3+troupe"},
+		Version: version.Info{Major: "1", Minor: "36", GitVersion: s.GitVersion},
 	}, agentapi.Deps{
 		Version: &messages.Version{Troupe: "test", Kubernetes: "v1.36.3", Node: Node},
 		Runtime: s.Runtime,
