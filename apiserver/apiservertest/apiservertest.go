@@ -73,7 +73,7 @@ type Server struct {
 	CA      *pki.CA       // the cluster's
 	Tokens  *tokens.Issuer
 
-	GitVersion string // of the API server; a change takes effect in [Server.Up]
+	GitVersion string // the version that the API server reports, read by [Server.Up]
 
 	t       TB
 	log     *slog.Logger

@@ -34,7 +34,7 @@ import (
 // when both are done everything has to be as the user wants it. What must hold
 // at every step is in the auditor.
 func TestMachine(t *testing.T) {
-	const orphanedReplicaSetBacksOff = 17984287681028
+	const orphanedReplicaSetSeed = 17984287681028 // an orphaned ReplicaSet is still backing off at the final check
 	Run(t, func(w *World) {
 		wholeMachine(w, func(u *user, d *devil) {
 			if w.Rand().IntN(2) == 0 {
@@ -43,7 +43,7 @@ func TestMachine(t *testing.T) {
 				d.act()
 			}
 		})
-	}, orphanedReplicaSetBacksOff)
+	}, orphanedReplicaSetSeed)
 }
 
 const (

@@ -22,7 +22,7 @@ var (
 // command that replays it. Some seeds run twice: if the traces differ, an actor depends
 // on something other than its messages and its Work.
 //
-// regressions are seeds that once failed. They run in addition to the selected range.
+// regressions are seeds that once failed. They run in addition to the selected range, unless -seed is set.
 func Run(t *testing.T, scenario func(w *World), regressions ...uint64) {
 	t.Helper()
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // worlds are small, and many

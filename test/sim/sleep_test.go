@@ -35,7 +35,7 @@ var (
 //
 // A world takes twice as long as one of TestCluster, so a run of many seeds uses every fourth.
 func TestSleep(t *testing.T) {
-	const podMarkedNotReadyTwice = 17984287680280
+	const notReadyTwiceSeed = 17984287680280 // a pod is marked not ready again after a change of leader
 	Run(t, func(w *World) {
 		if *oneSeed == 0 && w.Seed()%4 != 0 {
 			return
@@ -70,7 +70,7 @@ func TestSleep(t *testing.T) {
 		if s.served != served+1 {
 			w.Failf("a connection after the last fault was not served")
 		}
-	}, podMarkedNotReadyTwice)
+	}, notReadyTwiceSeed)
 }
 
 // sleeper is the workload, as the journal shows it, and its clients.
