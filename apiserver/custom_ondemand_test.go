@@ -153,7 +153,7 @@ func TestOpenAPIFollowsCRDs(t *testing.T) {
 		t.Errorf("the outdated %s led to %s: %.200s", first, redirected, body)
 	}
 
-	// Clients cache these URLs forever, and another release may describe the same CRD differently.
+	// Clients cache these URLs forever, and another Kubernetes version may describe the same CRD differently.
 	s.Down()
 	s.GitVersion = "v1.36.4+troupe"
 	s.Up()

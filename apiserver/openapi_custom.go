@@ -24,7 +24,7 @@ type customV3 struct {
 	hub      *journal.Hub
 	log      *slog.Logger
 	notFound http.Handler
-	salt     string // differs between releases, which may describe the same CRD differently
+	salt     string // the Kubernetes version; another version may describe the same CRD differently
 
 	documents ondemand.Cache[http.Handler] // by path and encoding
 }
