@@ -6,14 +6,17 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"io"
-	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
+
+// busyService matches the row of a Service with two ready endpoints and a connection rate
+// above zero. The unit depends on how fast the test polls, so any unit matches.
+var busyService = regexp.MustCompile(`>2 of 2 ready</td><td [^>]*>[1-9][0-9.]*/(s|min|h)</td>`)
 
 // TestTheDashboard: an operator finds on the page what is wrong on a real machine,
 // what the machine uses, and how busy a service is.
@@ -43,18 +46,12 @@ func TestTheDashboard(t *testing.T) {
 	shows := func(page string, words ...string) {
 		t.Helper()
 		lab.Eventually(t, e2e.Timeout, fmt.Sprintf("/%s shows %q", page, words), func() error {
-			e2e.WaitHTTP(t, h, url) // one more connection
-			r, err := h.HTTP().Get(at + page)
+			text, err := e2e.Get(h, at+page)
 			if err != nil {
 				return err
 			}
-			defer r.Body.Close()
-			text, err := io.ReadAll(r.Body)
-			if err != nil || r.StatusCode != http.StatusOK {
-				return fmt.Errorf("%s, %v: %s", r.Status, err, text)
-			}
 			for _, w := range words {
-				if !strings.Contains(string(text), w) {
+				if !strings.Contains(text, w) {
 					return fmt.Errorf("no %q in %s", w, text)
 				}
 			}
@@ -63,7 +60,14 @@ func TestTheDashboard(t *testing.T) {
 	}
 	shows("", "CrashLoopBackOff", "broken", "exited with code 3", " GiB of ")
 	shows("object?of=nodes/"+h.Name, "Memory in the last", "broken")
-	shows("services", "2 of 2 ready", "/s</td>")
+	lab.Eventually(t, e2e.Timeout, "/services shows the Service's endpoints and connection rate", func() error {
+		e2e.WaitHTTP(t, h, url) // opens one connection
+		text, err := e2e.Get(h, at+"services?q=ns:"+h.Namespace)
+		if err == nil && !busyService.MatchString(text) {
+			err = fmt.Errorf("no match for %s in %s", busyService, text)
+		}
+		return err
+	})
 	h.TroupeIn(e2e.ShellPodManifest("chatty", `if [ -e /dev/shm/ran ]; then echo second run; sleep 1000; fi; touch /dev/shm/ran; echo first run; exit 1`, ""), "apply", "-f", "-")
 	shows("logs?of=pods/"+h.Namespace+"/chatty", "</time>second run")
 	shows("logs?previous=yes&of=pods/"+h.Namespace+"/chatty", "</time>first run")
