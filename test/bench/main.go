@@ -4,11 +4,14 @@
 package main
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"os"
+	"os/signal"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"k8s.io/cli-runtime/pkg/printers"
@@ -25,11 +28,22 @@ func main() {
 	profiles := flag.String("profiles", "", "directory for profiles of the agent under load; profiling slows the agent slightly")
 	flag.Parse()
 	b := &bench{only: *only, profiles: *profiles}
-	ok := b.run()
+	ok := b.run(interrupted())
 	b.print()
 	if !ok {
 		os.Exit(1)
 	}
+}
+
+// interrupted returns a context that the first SIGINT or SIGTERM cancels. A second signal
+// ends the process at once, which leaves the current benchmark's agents running.
+func interrupted() context.Context {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	context.AfterFunc(ctx, func() {
+		stop()
+		fmt.Fprintln(os.Stderr, "stopping after the current benchmark; interrupt again to exit without cleaning up")
+	})
+	return ctx
 }
 
 // measure is one benchmark.
@@ -86,8 +100,9 @@ type bench struct {
 	figures  []figure
 }
 
-// run measures, and says whether all could be measured.
-func (b *bench) run() bool {
+// run runs the selected benchmarks and reports whether all of them completed. When ctx is
+// canceled, it lets the current benchmark clean up and starts no other.
+func (b *bench) run(ctx context.Context) bool {
 	ok := true
 	exact := slices.ContainsFunc(measures, func(m measure) bool { return m.name == b.only })
 	for _, m := range measures {
@@ -99,6 +114,9 @@ func (b *bench) run() bool {
 			b.TB = t
 			m.f(b)
 		}) && ok
+		if ctx.Err() != nil {
+			return false
+		}
 	}
 	return ok
 }
