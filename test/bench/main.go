@@ -28,16 +28,16 @@ func main() {
 	profiles := flag.String("profiles", "", "directory for profiles of the agent under load; profiling slows the agent slightly")
 	flag.Parse()
 	b := &bench{only: *only, profiles: *profiles}
-	ok := b.run(interrupted())
+	ok := b.run(interruptContext(), measures)
 	b.print()
 	if !ok {
 		os.Exit(1)
 	}
 }
 
-// interrupted returns a context that the first SIGINT or SIGTERM cancels. A second signal
-// ends the process at once, which leaves the current benchmark's agents running.
-func interrupted() context.Context {
+// interruptContext returns a context that the first SIGINT or SIGTERM cancels. A second
+// signal ends the process at once, which leaves the current benchmark's agents running.
+func interruptContext() context.Context {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	context.AfterFunc(ctx, func() {
 		stop()
@@ -101,20 +101,24 @@ type bench struct {
 }
 
 // run runs the selected benchmarks and reports whether all of them completed. When ctx is
-// canceled, it lets the current benchmark clean up and starts no other.
-func (b *bench) run(ctx context.Context) bool {
+// canceled, it waits for the current benchmark to clean up, discards that benchmark's figures
+// and starts no other.
+func (b *bench) run(ctx context.Context, all []measure) bool {
 	ok := true
-	exact := slices.ContainsFunc(measures, func(m measure) bool { return m.name == b.only })
-	for _, m := range measures {
+	exact := slices.ContainsFunc(all, func(m measure) bool { return m.name == b.only })
+	for _, m := range all {
 		if exact && m.name != b.only || !strings.Contains(m.name, b.only) {
 			continue
 		}
 		fmt.Fprintf(os.Stderr, "measuring %s\n", m.name)
+		completed := len(b.figures)
 		ok = lab.Outside(os.Stderr, func(t lab.TB) {
 			b.TB = t
 			m.f(b)
 		}) && ok
 		if ctx.Err() != nil {
+			// Ctrl-C also kills the load generators, so these figures may be wrong.
+			b.figures = b.figures[:completed]
 			return false
 		}
 	}

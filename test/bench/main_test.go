@@ -1,0 +1,32 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"testing"
+)
+
+func TestAnInterruptedRunCleansUpAndKeepsOnlyCompletedFigures(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	cleanedUp := false
+	b := &bench{}
+	ok := b.run(ctx, []measure{
+		{"completed", func(b *bench) { b.add(figure{what: "completed"}) }},
+		{"interrupted", func(b *bench) {
+			b.Cleanup(func() { cleanedUp = true })
+			interrupt()
+			b.add(figure{what: "interrupted"})
+		}},
+		{"later", func(*bench) { t.Error("a benchmark started after the interrupt") }},
+	})
+	if ok {
+		t.Error("the interrupted run reported success")
+	}
+	if !cleanedUp {
+		t.Error("the interrupted benchmark did not clean up")
+	}
+	if want := []figure{{what: "completed"}}; !slices.Equal(b.figures, want) {
+		t.Errorf("figures = %v, want %v", b.figures, want)
+	}
+}
