@@ -15,7 +15,6 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/consul/api"
@@ -76,9 +75,6 @@ type agent struct {
 	client *api.Client
 	config Config
 	close  func() // its connections
-	// noStreaming makes queries bypass Consul's streaming backend. Streaming costs Consul's servers
-	// less, but a stream that restarts during a change of ACLs can keep the old permissions forever.
-	noStreaming atomic.Bool
 }
 
 func dial(c Config) (a *agent, err error) {
@@ -213,9 +209,8 @@ type answer struct {
 	begins  []beginner
 }
 
-// read lists who is registered, as soon as there is something newer than index,
-// at the latest after wait.
-func (a *agent) read(ctx context.Context, index uint64, wait time.Duration) (all answer, err error) {
+// read lists the registrations as soon as they are newer than index, or after wait.
+func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.Duration) (all answer, err error) {
 	// Consul adds up to a sixteenth to wait, by its documentation.
 	ctx, cancel := context.WithTimeout(ctx, wait+wait/16+a.config.TTL/2)
 	defer cancel()
@@ -224,7 +219,7 @@ func (a *agent) read(ctx context.Context, index uint64, wait time.Duration) (all
 		return answer{}, err
 	}
 	options.WaitIndex, options.WaitTime = index, wait
-	if a.noStreaming.Load() {
+	if via == blockingQuery {
 		options.Near = "_agent" // Consul does not stream a sorted query
 	}
 	entries, meta, err := a.client.Health().Service(a.service(), "", false, options)

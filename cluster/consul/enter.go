@@ -87,9 +87,8 @@ func (a *agent) enter(ctx context.Context, meta map[string]string) (all answer, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, seenWithin)
 	defer cancel()
-	a.noStreaming.Store(true) // the operator may just have corrected the token's policy
 	for {
-		all, err = a.read(ctx, all.next, time.Second)
+		all, err = a.read(ctx, blockingQuery, all.next, time.Second)
 		switch {
 		case err != nil:
 			return answer{}, err

@@ -148,9 +148,6 @@ func (p *Provider) note(part string, err error) {
 		}
 		return
 	}
-	if errors.Is(err, ErrRights) {
-		p.agent.noStreaming.Store(true)
-	}
 	p.view.lost()
 	p.trouble[part] = err
 	if was == nil {
@@ -266,6 +263,7 @@ func (p *Provider) doubt(all answer) error {
 func (p *Provider) read(ctx context.Context, index uint64) (answer, error) {
 	p.mu.Lock()
 	again := p.view.again()
+	via := backendFor(len(p.view.members) + 1)
 	wait := readWait
 	if len(p.view.missing) > 0 || !p.unseen.IsZero() {
 		wait = p.agent.config.TTL
@@ -287,7 +285,7 @@ func (p *Provider) read(ctx context.Context, index uint64) (answer, error) {
 		case <-done:
 		}
 	}()
-	all, err := p.agent.read(c, index, wait)
+	all, err := p.agent.read(c, via, index, wait)
 	if err != nil && errors.Is(context.Cause(c), errBack) {
 		return answer{}, errBack
 	}

@@ -3,6 +3,8 @@
 package member
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -11,41 +13,113 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/hashicorp/consul/api"
+
+	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/membership"
 )
 
-// Consul publishes a change of ACLs before it commits it. A stream that restarts in between keeps
-// the old permissions, and lists nothing. The race is rare, so a proxy simulates its result.
-func TestStreamWithOutdatedPermissions(t *testing.T) {
-	t.Parallel()
-	server := startConsul(t, "")
+// backendProxy forwards to Consul, and counts the responses to waiting queries by backend.
+type backendProxy struct {
+	url                string
+	blocking, streamed atomic.Int64
+}
+
+// newBackendProxy empties the responses to queries that do not wait, so that a client can
+// learn of a registration only through one of the two backends.
+func newBackendProxy(t *testing.T, server *consulServer) *backendProxy {
+	t.Helper()
 	target, err := url.Parse(server.url)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var streamed atomic.Bool
+	p := &backendProxy{}
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) }
 	proxy.ModifyResponse = func(r *http.Response) error {
-		if r.Header.Get("X-Consul-Query-Backend") != "streaming" {
-			return nil
+		switch {
+		case !strings.HasPrefix(r.Request.URL.Path, "/v1/health/service/"):
+		case !r.Request.URL.Query().Has("index"):
+			r.Body.Close()
+			r.Body, r.ContentLength = io.NopCloser(strings.NewReader("[]")), -1
+			r.Header.Del("Content-Length")
+			r.Header.Del("Content-Encoding")
+			r.Header.Set("X-Consul-Index", "1")
+		case r.Header.Get("X-Consul-Query-Backend") == api.QueryBackendStreaming:
+			p.streamed.Add(1)
+		default:
+			p.blocking.Add(1)
 		}
-		streamed.Store(true)
-		r.Body.Close()
-		r.Body, r.ContentLength = io.NopCloser(strings.NewReader("[]")), -1
-		r.Header.Del("Content-Length")
-		r.Header.Del("Content-Encoding")
 		return nil
 	}
 	front := httptest.NewServer(proxy)
 	t.Cleanup(front.Close)
+	p.url = front.URL
+	return p
+}
 
+// Before Consul 1.16, a stream can miss a change. The race is too rare to provoke, so this
+// checks which backend responds.
+func TestOnlyLargeClustersUseStreaming(t *testing.T) {
+	t.Parallel()
+	server := startConsul(t, "")
+	proxy := newBackendProxy(t, server)
 	b := newBench(t, server)
-	first := b.setup("a", membership.Server)
-	first.Consul = front.URL
-	a := b.run(first)
-	eventually(t, "a uses the streaming backend", func() error { return yet(streamed.Load()) })
-	b.agree("a b", a, b.run(b.setup("b", membership.Server)))
-	eventually(t, "a reports no error", a.provider.Err)
+	s := b.setup("a", membership.Server)
+	s.Consul = proxy.url
+	a := b.run(s)
+	b.registered("a")
+	// Start Consul's shared stream while nothing changes, so that it cannot miss a registration.
+	eventually(t, "the stream starts", func() error {
+		return server.call(http.MethodGet, "/v1/health/service/troupe-test?index=1", "", nil, nil)
+	})
+
+	nodes := []string{"a"}
+	growTo := func(size int) {
+		t.Helper()
+		for len(nodes) < size {
+			node := fmt.Sprintf("w%02d", len(nodes))
+			nodes = append(nodes, node)
+			service := api.AgentServiceRegistration{
+				ID: node, Name: "troupe-test", Address: "127.0.0.1", Port: 1,
+				Meta: map[string]string{"troupe-node": node, "troupe-machine": "machine-of-" + node, "troupe-cluster": s.Cluster},
+			}
+			eventually(t, "register "+node, func() error {
+				return server.call(http.MethodPut, "/v1/agent/service/register", "", service, nil)
+			})
+		}
+		b.agree(strings.Join(nodes, " "), a)
+	}
+
+	growTo(50)
+	if n := proxy.streamed.Load(); n != 0 {
+		t.Fatalf("a cluster of up to 50 nodes received %d streamed responses", n)
+	}
+	growTo(51)
+	blocking := proxy.blocking.Load()
+	growTo(52)
+	if proxy.streamed.Load() == 0 || proxy.blocking.Load() != blocking {
+		t.Errorf("a cluster of 51 nodes received %d streamed responses and %d others, want only streamed ones",
+			proxy.streamed.Load(), proxy.blocking.Load()-blocking)
+	}
+}
+
+func TestJoinAndBootstrapDoNotUseStreaming(t *testing.T) {
+	t.Parallel()
+	server := startConsul(t, "")
+	for name, enter := range map[string]func(context.Context, consul.Config) ([]membership.Member, error){
+		"join":      consul.Find,
+		"bootstrap": consul.Begin,
+	} {
+		proxy := newBackendProxy(t, server)
+		config := consul.Config{Address: proxy.url, Name: name, TTL: time.Minute, Self: membership.Member{Node: "new", Machine: "new"}}
+		if _, err := enter(t.Context(), config); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if proxy.streamed.Load() != 0 || proxy.blocking.Load() == 0 {
+			t.Errorf("%s received %d streamed responses and %d others, want no streamed ones", name, proxy.streamed.Load(), proxy.blocking.Load())
+		}
+	}
 }
