@@ -27,8 +27,13 @@ func main() {
 	only := flag.String("only", "", "run only the benchmark of this name, or else those whose names contain this text")
 	profiles := flag.String("profiles", "", "directory for profiles of the agent under load; profiling slows the agent slightly")
 	flag.Parse()
-	b := &bench{only: *only, profiles: *profiles}
-	ok := b.run(interruptContext(), measures)
+	selected, err := selectMeasures(measures, *only)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(2)
+	}
+	b := &bench{profiles: *profiles}
+	ok := b.run(interruptContext(), selected)
 	b.print()
 	if !ok {
 		os.Exit(1)
@@ -86,6 +91,25 @@ var measures = []measure{
 	{"growth of a cluster", large},
 }
 
+// selectMeasures returns the benchmark named only, or else those whose names contain only.
+func selectMeasures(all []measure, only string) ([]measure, error) {
+	var selected []measure
+	var names []string
+	for _, m := range all {
+		if m.name == only {
+			return []measure{m}, nil
+		}
+		if strings.Contains(m.name, only) {
+			selected = append(selected, m)
+		}
+		names = append(names, m.name)
+	}
+	if len(selected) == 0 {
+		return nil, fmt.Errorf("-only %q matches no benchmark; choose from: %s", only, strings.Join(names, ", "))
+	}
+	return selected, nil
+}
+
 // figure is one line of the table.
 type figure struct {
 	what, ours, beside, ratio, limit string
@@ -95,21 +119,16 @@ type figure struct {
 // bench collects figures.
 type bench struct {
 	lab.TB   // of the measure that runs
-	only     string
 	profiles string
 	figures  []figure
 }
 
-// run runs the selected benchmarks and reports whether all of them completed. When ctx is
+// run runs the benchmarks and reports whether all of them completed. When ctx is
 // canceled, it waits for the current benchmark to clean up, discards that benchmark's figures
 // and starts no other.
 func (b *bench) run(ctx context.Context, all []measure) bool {
 	ok := true
-	exact := slices.ContainsFunc(all, func(m measure) bool { return m.name == b.only })
 	for _, m := range all {
-		if exact && m.name != b.only || !strings.Contains(m.name, b.only) {
-			continue
-		}
 		fmt.Fprintf(os.Stderr, "measuring %s\n", m.name)
 		completed := len(b.figures)
 		ok = lab.Outside(os.Stderr, func(t lab.TB) {

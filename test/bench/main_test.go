@@ -30,3 +30,22 @@ func TestAnInterruptedRunCleansUpAndKeepsOnlyCompletedFigures(t *testing.T) {
 		t.Errorf("figures = %v, want %v", b.figures, want)
 	}
 }
+
+func TestSelectMeasures(t *testing.T) {
+	all := []measure{{name: "endpoints"}, {name: "endpoint"}, {name: "pods"}}
+	for only, want := range map[string][]string{
+		"":         {"endpoints", "endpoint", "pods"},
+		"end":      {"endpoints", "endpoint"},
+		"endpoint": {"endpoint"},
+		"typo":     nil,
+	} {
+		selected, err := selectMeasures(all, only)
+		var got []string
+		for _, m := range selected {
+			got = append(got, m.name)
+		}
+		if !slices.Equal(got, want) || (err != nil) != (want == nil) {
+			t.Errorf("-only %q selected %q with error %v, want %q", only, got, err, want)
+		}
+	}
+}
