@@ -177,8 +177,7 @@ func (a *agent) refresh(ctx context.Context) error {
 		return err
 	}
 	err = a.client.Agent().UpdateTTLOpts("service:"+a.id(), "", api.HealthPassing, options)
-	var status api.StatusError
-	if errors.As(err, &status) && status.Code == http.StatusNotFound {
+	if hasStatus(err, http.StatusNotFound) {
 		return errUnregistered
 	}
 	if err != nil {
@@ -187,6 +186,7 @@ func (a *agent) refresh(ctx context.Context) error {
 	return nil
 }
 
+// deregister removes this node from Consul. It succeeds if the node is not registered.
 func (a *agent) deregister(ctx context.Context) error {
 	ctx, cancel := a.brief(ctx)
 	defer cancel()
@@ -194,7 +194,7 @@ func (a *agent) deregister(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.client.Agent().ServiceDeregisterOpts(a.id(), options); err != nil {
+	if err := a.client.Agent().ServiceDeregisterOpts(a.id(), options); err != nil && !hasStatus(err, http.StatusNotFound) {
 		return fmt.Errorf("deregister from Consul: %w", err)
 	}
 	return nil
@@ -254,11 +254,16 @@ func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.D
 
 // rules adds to an error which rules the token needs, if Consul refused it.
 func (a *agent) rules(err error) error {
-	var status api.StatusError
-	if !errors.As(err, &status) || status.Code != http.StatusForbidden {
+	if !hasStatus(err, http.StatusForbidden) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", err, a.needs())
+}
+
+// hasStatus reports whether err is a response from Consul with that HTTP status code.
+func hasStatus(err error, code int) bool {
+	var status api.StatusError
+	return errors.As(err, &status) && status.Code == code
 }
 
 // ErrRights says that Consul's ACLs keep this machine from seeing or being seen.

@@ -12,6 +12,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -189,6 +191,13 @@ func (s *consulServer) call(method, path, token string, in, out any) error {
 		return fmt.Errorf("%s %s: %d: %s", method, path, answer.StatusCode, text)
 	}
 	return json.Unmarshal(text, out)
+}
+
+// reverseProxy returns a handler that forwards to its HTTP API.
+func (s *consulServer) reverseProxy() *httputil.ReverseProxy {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.address})
+	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) }
+	return proxy
 }
 
 // registered are the machines that are alive to it, by node, and their clusters.

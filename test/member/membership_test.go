@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -105,12 +107,35 @@ func testMachinesFindEachOther(t *testing.T, b *bench) {
 	if pid := worker.membership.Gate("nobody"); pid != nil {
 		t.Error(pid)
 	}
+	withConsul := func(nodes ...string) string {
+		return strings.Join(slices.DeleteFunc(nodes, func(node string) bool { return !b.usesConsul(node) }), " ")
+	}
+	b.registered(withConsul("a", "b", "c", "d"))
 	if err := worker.close(); err != nil {
 		t.Error(err)
 	}
 	b.nodes.remove(worker)
 	b.agree("a b c", all...)
-	b.registered(strings.Join(slices.DeleteFunc([]string{"a", "b", "c"}, func(node string) bool { return !b.usesConsul(node) }), " "))
+	b.registered(withConsul("a", "b", "c"))
+}
+
+func TestANodeStopsCleanlyBeforeItIsRegistered(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, startConsul(t, ""))
+	proxy := b.consul.reverseProxy()
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/agent/service/register" {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(front.Close)
+	s := b.setup("a")
+	s.Consul, s.TTL = front.URL, time.Minute
+	if err := b.run(s).close(); err != nil {
+		t.Error(err)
+	}
 }
 
 func TestAKilledMachineIsGone(t *testing.T) {

@@ -8,8 +8,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -31,13 +29,8 @@ type backendProxy struct {
 // learn of a registration only through one of the two backends.
 func newBackendProxy(t *testing.T, server *consulServer) *backendProxy {
 	t.Helper()
-	target, err := url.Parse(server.url)
-	if err != nil {
-		t.Fatal(err)
-	}
 	p := &backendProxy{}
-	proxy := httputil.NewSingleHostReverseProxy(target)
-	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) }
+	proxy := server.reverseProxy()
 	proxy.ModifyResponse = func(r *http.Response) error {
 		switch {
 		case !strings.HasPrefix(r.Request.URL.Path, "/v1/health/service/"):
