@@ -119,6 +119,21 @@ func testMachinesFindEachOther(t *testing.T, b *bench) {
 	b.registered(withConsul("a", "b", "c"))
 }
 
+// longTTL keeps registrations from expiring and requests to Consul from timing out.
+const longTTL = 10 * time.Minute
+
+func TestANodeDeregistersWhenItStops(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, startConsul(t, ""))
+	b.ttl = longTTL
+	a := b.run(b.setup("a"))
+	b.registered("a")
+	if err := a.close(); err != nil {
+		t.Error(err)
+	}
+	b.registered("")
+}
+
 func TestANodeStopsCleanlyBeforeItIsRegistered(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, startConsul(t, ""))
@@ -132,7 +147,7 @@ func TestANodeStopsCleanlyBeforeItIsRegistered(t *testing.T) {
 	}))
 	t.Cleanup(front.Close)
 	s := b.setup("a")
-	s.Consul, s.TTL = front.URL, time.Minute
+	s.Consul, s.TTL = front.URL, longTTL
 	if err := b.run(s).close(); err != nil {
 		t.Error(err)
 	}

@@ -4,6 +4,7 @@ package member
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,7 +12,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/consul/api"
 
@@ -23,6 +23,7 @@ import (
 type backendProxy struct {
 	url                string
 	blocking, streamed atomic.Int64
+	deny               atomic.Bool // respond to queries as if ACLs denied them
 }
 
 // newBackendProxy empties the responses to queries that do not wait, so that a client can
@@ -34,6 +35,8 @@ func newBackendProxy(t *testing.T, server *consulServer) *backendProxy {
 	proxy.ModifyResponse = func(r *http.Response) error {
 		switch {
 		case !strings.HasPrefix(r.Request.URL.Path, "/v1/health/service/"):
+		case p.deny.Load():
+			r.StatusCode = http.StatusForbidden
 		case !r.Request.URL.Query().Has("index"):
 			r.Body.Close()
 			r.Body, r.ContentLength = io.NopCloser(strings.NewReader("[]")), -1
@@ -70,7 +73,7 @@ func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 	})
 
 	nodes := []string{"a"}
-	growTo := func(size int) {
+	registerUpTo := func(size int) {
 		t.Helper()
 		for len(nodes) < size {
 			node := fmt.Sprintf("w%02d", len(nodes))
@@ -83,6 +86,10 @@ func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 				return server.call(http.MethodPut, "/v1/agent/service/register", "", service, nil)
 			})
 		}
+	}
+	growTo := func(size int) {
+		t.Helper()
+		registerUpTo(size)
 		b.agree(strings.Join(nodes, " "), a)
 	}
 
@@ -90,12 +97,25 @@ func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 	if n := proxy.streamed.Load(); n != 0 {
 		t.Fatalf("a cluster of up to 50 nodes received %d streamed responses", n)
 	}
-	growTo(51)
 	blocking := proxy.blocking.Load()
+	growTo(51)
+	if proxy.blocking.Load() == blocking {
+		t.Fatal("a cluster of 50 nodes did not learn of the next node through a blocking query")
+	}
+	blocking = proxy.blocking.Load()
 	growTo(52)
 	if proxy.streamed.Load() == 0 || proxy.blocking.Load() != blocking {
 		t.Errorf("a cluster of 51 nodes received %d streamed responses and %d others, want only streamed ones",
 			proxy.streamed.Load(), proxy.blocking.Load()-blocking)
+	}
+
+	proxy.deny.Store(true)
+	registerUpTo(53)
+	eventually(t, "a reports the denial", func() error { return yet(errors.Is(a.provider.Err(), consul.ErrRights)) })
+	proxy.deny.Store(false)
+	growTo(54)
+	if n := proxy.blocking.Load() - blocking; n != 0 {
+		t.Errorf("after an ACL denial, a large cluster made %d blocking queries", n)
 	}
 }
 
@@ -107,7 +127,7 @@ func TestJoinAndBootstrapDoNotUseStreaming(t *testing.T) {
 		"bootstrap": consul.Begin,
 	} {
 		proxy := newBackendProxy(t, server)
-		config := consul.Config{Address: proxy.url, Name: name, TTL: time.Minute, Self: membership.Member{Node: "new", Machine: "new"}}
+		config := consul.Config{Address: proxy.url, Name: name, TTL: longTTL, Self: membership.Member{Node: "new", Machine: "new"}}
 		if _, err := enter(t.Context(), config); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
