@@ -263,7 +263,7 @@ func (p *Provider) doubt(all answer) error {
 func (p *Provider) read(ctx context.Context, index uint64) (answer, error) {
 	p.mu.Lock()
 	again := p.view.again()
-	via := backendFor(len(p.view.members) + 1)
+	via := backendFor(len(p.view.members) + 1) // members excludes this node
 	wait := readWait
 	if len(p.view.missing) > 0 || !p.unseen.IsZero() {
 		wait = p.agent.config.TTL

@@ -91,21 +91,21 @@ var measures = []measure{
 	{"growth of a cluster", large},
 }
 
-// selectMeasures returns the benchmark named only, or else those whose names contain only.
-func selectMeasures(all []measure, only string) ([]measure, error) {
+// selectMeasures returns the benchmark whose name equals text, or else those whose names contain it.
+func selectMeasures(all []measure, text string) ([]measure, error) {
 	var selected []measure
 	var names []string
 	for _, m := range all {
-		if m.name == only {
+		if m.name == text {
 			return []measure{m}, nil
 		}
-		if strings.Contains(m.name, only) {
+		if strings.Contains(m.name, text) {
 			selected = append(selected, m)
 		}
 		names = append(names, m.name)
 	}
 	if len(selected) == 0 {
-		return nil, fmt.Errorf("-only %q matches no benchmark; choose from: %s", only, strings.Join(names, ", "))
+		return nil, fmt.Errorf("-only %q matches no benchmark; choose from: %s", text, strings.Join(names, ", "))
 	}
 	return selected, nil
 }
