@@ -10,7 +10,7 @@ SHELL := /bin/bash
 # One configuration for binaries, tests and checks, so that everything is compiled
 # once. The race detector alone needs another.
 export CGO_ENABLED := 0
-export GOFLAGS := -trimpath -ldflags=-w
+export GOFLAGS := -trimpath -ldflags=-w -gcflags=all=-dwarf=false
 
 PROGRAMS := $(shell cat deploy/programs.txt)
 UP ?=
