@@ -47,7 +47,7 @@ func conformance(dir string) []image {
 		},
 		{
 			name: "e2e-tools", tags: []string{registry + "glibc-dns-testing:2.0.0", registry + "ipc-utils:1.4"}, base: "e2e-busybox",
-			packages: []string{"bind9-dnsutils", "bind9-host", "bind9-libs", "curl", "iproute2", "libatm1", "libc-bin", "netcat-openbsd", "util-linux", "wget"},
+			packages: []string{"bind9-dnsutils", "bind9-host", "bind9-libs", "curl", "iproute2", "libc-bin", "netcat-openbsd", "util-linux", "wget"},
 			links:    map[string]string{"bin/sh": "/usr/bin/bash", "bin/nc": "/usr/bin/nc.openbsd", "usr/bin/nc": "nc.openbsd", "bin/wget": "/usr/bin/wget", "bin/nslookup": "/usr/bin/nslookup"},
 			config:   shell,
 		},

@@ -15,10 +15,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // left out of the images: what no program reads.
 var left = []string{"usr/share/doc/", "usr/share/man/", "usr/share/locale/", "usr/share/lintian/", "usr/share/info/", "usr/share/bash-completion/", "usr/share/bug/", "usr/lib/systemd/", "usr/share/menu/", "usr/share/common-licenses/", "etc/init.d/", "etc/default/", "etc/logrotate.d/"}
+
+// optionalPlugins are left out too. They are unused, and load libraries that are very large
+// or that their packages only recommend.
+var optionalPlugins = []string{"q_atm.so", "llvmjit.so"}
 
 // debian returns the files of the packages with the libraries that their
 // programs need and that are not in below.
@@ -53,20 +58,40 @@ func among(packages []string, name string) bool {
 	})
 }
 
-// fetch downloads the packages and all libraries that they depend on, once
-// for each set of packages.
+// distribution identifies the host's release. Cache keys include it, because the programs of
+// one release do not run with the libraries of another.
+var distribution = sync.OnceValue(func() string {
+	text, _ := os.ReadFile("/etc/os-release") // optional
+	return string(text)
+})
+
+// fetch returns the archives of the packages and of the libraries that they depend on.
+// It downloads them unless the cache has them.
 func fetch(cache string, packages []string) ([]string, error) {
-	dir := filepath.Join(cache, fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(packages, " "))))[:16])
-	if _, err := os.Stat(dir); err == nil {
-		return filepath.Glob(filepath.Join(dir, "*.deb"))
+	dir := filepath.Join(cache, fmt.Sprintf("%.8x", sha256.Sum256([]byte(distribution()+strings.Join(packages, " ")))))
+	if _, err := os.Stat(dir); err != nil && download(dir, packages) != nil {
+		// The package lists may be missing, or name versions that the mirror has removed.
+		_, updateErr := exec.Command("apt-get", "-qq", "update").Output()
+		if err := download(dir, packages); err != nil {
+			if updateErr != nil {
+				err = errors.Join(err, command(updateErr, "apt-get", []string{"update"}))
+			}
+			return nil, err
+		}
 	}
+	return filepath.Glob(filepath.Join(dir, "*.deb"))
+}
+
+// download creates dir with the archives of the packages and their libraries.
+func download(dir string, packages []string) error {
+	cache := filepath.Dir(dir)
 	args := append([]string{
 		"depends", "--recurse", "--no-recommends", "--no-suggests", "--no-conflicts",
 		"--no-breaks", "--no-replaces", "--no-enhances",
 	}, slices.DeleteFunc(slices.Clone(packages), isPattern)...)
 	all, err := exec.Command("apt-cache", args...).Output()
 	if err != nil {
-		return nil, command(err, "apt-cache", args)
+		return command(err, "apt-cache", args)
 	}
 	wanted := slices.DeleteFunc(slices.Clone(packages), isPattern)
 	for s := bufio.NewScanner(bytes.NewReader(all)); s.Scan(); {
@@ -75,24 +100,24 @@ func fetch(cache string, packages []string) ([]string, error) {
 		}
 	}
 	if err := os.MkdirAll(cache, 0o755); err != nil {
-		return nil, err
+		return err
 	}
 	part, err := os.MkdirTemp(cache, "part")
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer os.RemoveAll(part)
-	download := exec.Command("apt-get", append([]string{"-qq", "-o", "APT::Sandbox::User=root", "download"}, wanted...)...)
-	download.Dir = part
+	get := exec.Command("apt-get", append([]string{"-qq", "-o", "APT::Sandbox::User=root", "download"}, wanted...)...)
+	get.Dir = part
 	var said bytes.Buffer
-	download.Stderr = &said
-	if err := download.Run(); err != nil {
-		return nil, fmt.Errorf("apt-get download %s: %w: %s(does \"apt-get update\" mend it?)", strings.Join(packages, " "), err, said.String())
+	get.Stderr = &said
+	if err := get.Run(); err != nil {
+		return fmt.Errorf("apt-get download %s: %w: %scheck apt's sources and the network", strings.Join(packages, " "), err, said.String())
 	}
-	if err := os.Rename(part, dir); err != nil {
-		return nil, err
+	if err := os.Rename(part, dir); err != nil && !errors.Is(err, os.ErrExist) { // another checkout was faster
+		return err
 	}
-	return filepath.Glob(filepath.Join(dir, "*.deb"))
+	return nil
 }
 
 func command(err error, name string, args []string) error {
@@ -120,7 +145,7 @@ func unpack(deb string, t tree) error {
 			return err
 		}
 		name := inUsr(h.Name)
-		if name == "" || slices.ContainsFunc(left, func(l string) bool { return strings.HasPrefix(name+"/", l) }) {
+		if name == "" || slices.Contains(optionalPlugins, path.Base(name)) || slices.ContainsFunc(left, func(l string) bool { return strings.HasPrefix(name+"/", l) }) {
 			continue
 		}
 		e := entry{mode: h.Mode & 0o7777}

@@ -20,7 +20,7 @@ type image struct {
 	setuid   bool              // those programs run as their owner, root
 	dirs     []string          // empty directories; those named tmp for everybody
 	files    map[string]string // path → text; executable if it starts with #!
-	links    map[string]string // path → target
+	links    map[string]string // path → target, or an absolute pattern that matches one of the image's own paths
 	config   v1.Config
 }
 
@@ -31,7 +31,8 @@ var images = withExamples(testImages, "nginx:stable", "redis:7", "postgres:15", 
 
 // withExamples adds the archive example-NAME with the image troupe.example/NAME:TAG for each
 // NAME:TAG. Users load these into their clusters, where a real name would hide the registry's
-// image. The domain is reserved, so no registry can have it.
+// image. The domain is reserved, so no registry can have it. A tag is only a name: the image
+// has the version of the program that the host's distribution ships.
 func withExamples(all []image, tags ...string) []image {
 	for _, tag := range tags {
 		name, _, _ := strings.Cut(tag, ":")
@@ -113,11 +114,12 @@ var testImages = []image{
 		name:     "postgres",
 		tags:     []string{"postgres:15"},
 		base:     "debian",
-		packages: []string{"postgresql-15", "postgresql-client-15"},
+		packages: []string{"postgresql", "postgresql-[0-9]*", "postgresql-client-[0-9]*"},
+		links:    map[string]string{"usr/local/pgsql": "/usr/lib/postgresql/*"},
 		dirs:     []string{"usr/share/zoneinfo"},
 		files:    map[string]string{"entrypoint": postgresEntrypoint},
 		config: v1.Config{
-			Env:        []string{searchPath + ":/usr/lib/postgresql/15/bin", "PGDATA=/var/lib/postgresql/data", "PGHOST=/tmp"},
+			Env:        []string{searchPath + ":/usr/local/pgsql/bin", "PGDATA=/var/lib/postgresql/data", "PGHOST=/tmp"},
 			Entrypoint: []string{"/entrypoint"}, Cmd: []string{"postgres"}, StopSignal: "SIGINT",
 		},
 	},

@@ -31,9 +31,43 @@ func TestTheTableIsSound(t *testing.T) {
 	}
 }
 
+func TestNoRecipeNamesAVersionedPackage(t *testing.T) {
+	versioned := regexp.MustCompile(`-\d|\d\.\d|^lib.*\d`)
+	for _, i := range slices.Concat(images, conformance(""), wellKnown(""), packagedAddOns(""), hostpathDriver(""), gatewayAPI("")) {
+		for _, p := range i.packages {
+			if !isPattern(p) && versioned.MatchString(p) {
+				t.Errorf("%s names %s, which other releases lack: use a metapackage and a pattern", i.name, p)
+			}
+		}
+	}
+}
+
+func TestSelectingImages(t *testing.T) {
+	selected, err := withBases(images, []string{"example-redis", "example-guestbook"})
+	var names []string
+	for _, i := range selected {
+		names = append(names, i.name)
+	}
+	if want := "busybox debian redis guestbook example-redis example-guestbook"; err != nil || strings.Join(names, " ") != want {
+		t.Errorf("selected %v, %v; want %s", names, err, want)
+	}
+	if _, err := withBases(images, []string{"rediss"}); err == nil {
+		t.Error("an unknown name was accepted")
+	}
+}
+
+func TestALinkPatternMustMatchOnePath(t *testing.T) {
+	files := tree{"a/17": {}, "a/17/bin": {}, "b/1": {}, "b/2": {}}
+	for target, want := range map[string]string{"/a/*": "/a/17", "../plain": "../plain", "/b/*": "", "/c/*": ""} {
+		if got, err := files.resolve(target); got != want || (err != nil) != (want == "") {
+			t.Errorf("%s: got %q, %v; want %q", target, got, err, want)
+		}
+	}
+}
+
 func TestExamplesUseImagesWithNamesOfTheirOwn(t *testing.T) {
 	files, _ := filepath.Glob("../../examples/*/*.*")
-	files = append(files, "../../Makefile", "../../README.md", "../../docs/quickstart.md", "../../docs/tutorial.md")
+	files = append(files, "../../Makefile", "../../deploy/demo", "../../README.md", "../../docs/quickstart.md", "../../docs/tutorial.md")
 	var tags []string
 	for _, i := range images {
 		if strings.HasPrefix(i.name, "example-") {

@@ -2,6 +2,7 @@
 // archives in the format of docker save: real ones from Debian's packages, the
 // others from a small program of our own. No registry is needed. Archives are
 // kept in a cache that checkouts share, and linked into the output directory.
+// Arguments select images by name; without any, all are built.
 package main
 
 import (
@@ -50,7 +51,7 @@ func main() {
 	if *known != "" {
 		images = append(wellKnown(*known), packagedAddOns(*known)...)
 	}
-	if err := run(*out, *cache); err != nil {
+	if err := run(*out, *cache, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "images:", err)
 		os.Exit(1)
 	}
@@ -59,22 +60,46 @@ func main() {
 // builder builds the images in their order.
 type builder struct {
 	out, cache string
-	recipe     [sha256.Size]byte // hash of this program, which holds the table of images
-	programs   map[string][]byte // Go package → the program
-	keys       map[string]string // image → its cache key
-	layers     map[string][]tree // image → its layers, once somebody asked
+	recipe     [sha256.Size]byte              // hash of this program, which holds the table of images
+	programs   map[string][]byte              // Go package → the program
+	keys       map[string]string              // image → its cache key
+	layers     map[string][]tree              // image → its layers, once somebody asked
+	compressed map[[sha256.Size]byte]v1.Layer // by the hash of the uncompressed layer
 }
 
-func run(out, cache string) error {
+// withBases returns the named images and their bases, in the order of all. No names select all.
+func withBases(all []image, names []string) ([]image, error) {
+	if len(names) == 0 {
+		return all, nil
+	}
+	needed := map[string]bool{}
+	for _, name := range names {
+		for name != "" {
+			at := slices.IndexFunc(all, func(i image) bool { return i.name == name })
+			if at < 0 {
+				return nil, fmt.Errorf("unknown image %q: test/images/images.go lists the names", name)
+			}
+			needed[name] = true
+			name = all[at].base
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(i image) bool { return !needed[i.name] }), nil
+}
+
+func run(out, cache string, names []string) error {
+	images, err := withBases(images, names)
+	if err != nil {
+		return err
+	}
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
-	cache, err := filepath.Abs(cache) // links point there
+	cache, err = filepath.Abs(cache) // links point there
 	if err != nil {
 		return err
 	}
 	programs := map[string][]byte{}
-	for _, source := range sources() {
+	for _, source := range sources(images) {
 		if programs[source], err = compile(source); err != nil {
 			return err
 		}
@@ -94,9 +119,12 @@ func run(out, cache string) error {
 	if err != nil {
 		return err
 	}
-	b := builder{out: out, cache: cache, recipe: sha256.Sum256(recipe), programs: programs, keys: map[string]string{}, layers: map[string][]tree{}}
+	b := builder{out: out, cache: cache, recipe: sha256.Sum256(recipe), programs: programs, keys: map[string]string{}, layers: map[string][]tree{}, compressed: map[[sha256.Size]byte]v1.Layer{}}
 	for _, i := range images {
 		b.keys[i.name] = b.key(i)
+		if len(names) > 0 && !slices.Contains(names, i.name) {
+			continue
+		}
 		if err := b.provide(i); err != nil {
 			return fmt.Errorf("%s: %w", i.name, err)
 		}
@@ -105,7 +133,7 @@ func run(out, cache string) error {
 }
 
 // sources are the Go packages of all programs in images.
-func sources() []string {
+func sources(images []image) []string {
 	var all []string
 	for _, i := range images {
 		all = append(all, slices.Collect(maps.Values(i.programs))...)
@@ -114,10 +142,10 @@ func sources() []string {
 	return slices.Compact(all)
 }
 
-// key hashes an image's inputs: the recipe, its base image and its programs.
+// key hashes an image's inputs: the recipe, the distribution, its base image and its programs.
 func (b *builder) key(i image) string {
 	h := sha256.New()
-	fmt.Fprintf(h, "%x %s", b.recipe, b.keys[i.base])
+	fmt.Fprintf(h, "%x %q %s", b.recipe, distribution(), b.keys[i.base])
 	for _, files := range []map[string]string{i.programs, i.built} {
 		for _, p := range slices.Sorted(maps.Keys(files)) {
 			fmt.Fprintf(h, " %x", sha256.Sum256(b.programs[files[p]]))
@@ -166,6 +194,20 @@ func (b *builder) provide(i image) error {
 	return os.Symlink(cached, link)
 }
 
+// compress returns t as a layer. A layer that images share is compressed once.
+func (b *builder) compress(t tree) (v1.Layer, error) {
+	raw, err := t.tar()
+	if err != nil {
+		return nil, err
+	}
+	key := sha256.Sum256(raw)
+	if b.compressed[key] == nil {
+		open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(raw)), nil }
+		b.compressed[key], err = tarball.LayerFromOpener(open, tarball.WithCompressedCaching)
+	}
+	return b.compressed[key], err
+}
+
 // build writes the image's archive to file.
 func (b *builder) build(i image, file string) error {
 	trees, err := b.trees(i.name)
@@ -174,11 +216,7 @@ func (b *builder) build(i image, file string) error {
 	}
 	img := empty.Image
 	for _, t := range trees {
-		raw, err := t.tar()
-		if err != nil {
-			return err
-		}
-		l, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(raw)), nil })
+		l, err := b.compress(t)
 		if err != nil {
 			return err
 		}
@@ -316,6 +354,10 @@ func (b *builder) trees(name string) ([]tree, error) {
 		own[p] = entry{mode: mode, body: []byte(text)}
 	}
 	for p, target := range i.links {
+		target, err := own.resolve(target)
+		if err != nil {
+			return nil, fmt.Errorf("link %s: %w", p, err)
+		}
 		own[p] = entry{mode: 0o777, link: target}
 	}
 	if len(own) > 0 {
@@ -366,6 +408,23 @@ type entry struct {
 	dir  bool
 	link string
 	body []byte
+}
+
+// resolve returns target, or the only path in t that it matches if it is a pattern.
+func (t tree) resolve(target string) (string, error) {
+	if !isPattern(target) {
+		return target, nil
+	}
+	var matches []string
+	for p := range t {
+		if ok, _ := path.Match(target, "/"+p); ok {
+			matches = append(matches, "/"+p)
+		}
+	}
+	if len(matches) != 1 {
+		return "", fmt.Errorf("%s matches %q, expected exactly one path", target, matches)
+	}
+	return matches[0], nil
 }
 
 // tar is the layer as an archive that is the same for the same tree.
