@@ -62,7 +62,8 @@ help: ## list the targets
 	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r name what; do printf '  make %-18s %s\n' "$$name" "$$what"; done
 
 build: ## build bin/troupe, the agent bin/trouped, and its helper programs
-	@$(GO) build -ldflags '-s -w' -o bin/ $(PROGRAMS:%=./cmd/%)
+	@deploy/prerequisites build
+	@deploy/build
 
 deb: nfpm ## build a Debian package into bin (VERSION=1.2.3 overrides the version from git)
 	@GOGC=400 TARGETS=linux/$$(go env GOARCH) FORMATS=deb deploy/release bin
@@ -75,8 +76,11 @@ dist: $(if $(filter deb rpm,$(or $(FORMATS),deb)),nfpm) ## build a release into 
 nfpm:
 	@test/cached deploy/nfpm bin '$(BUILD) -o "$$OUT/" tool'
 
-up: build ## start the agent in the background and wait until the node is Ready (UP='--name n1 …' adds flags)
-	$(call install,$(RUN_NEEDS))
+.PHONY: up-prerequisites demo-prerequisites demo-images
+up-prerequisites demo-prerequisites:
+	@deploy/prerequisites $(@:-prerequisites=)
+
+up: up-prerequisites build ## start the agent in the background and wait until the node is Ready (UP='--name n1 …' adds flags)
 	@bin/troupe up --detach $(UP)
 	@printf '%s\n' '' 'Now try:' \
 		'  make images                                  # build example images locally' \
@@ -85,16 +89,12 @@ up: build ## start the agent in the background and wait until the node is Ready 
 		'  bin/troupe get pods -o wide -w' \
 		'  bin/troupe actors'
 
-demo: export KUBECONFIG :=
-demo: up images ## start the agent and deploy examples/guestbook
-	@for image in redis guestbook; do bin/troupe image load bin/images/example-$$image.tar; done
-	@bin/troupe apply -k examples/guestbook
-	@for name in book-leader book-followers guestbook; do bin/troupe rollout status deployment $$name --timeout=2m; done
-	@bin/troupe wait ingress guestbook --for=jsonpath='{.status.loadBalancer.ingress[0].ip}' --timeout=20s >/dev/null 2>&1 || true
-	@state=$$(bin/troupe why ingress guestbook || true); \
-	address=$$(bin/troupe get ingress guestbook -o jsonpath='{.status.loadBalancer.ingress[0].ip}'); \
-	if [[ -n $$address && $$(echo $$state) != *'port 80 is not served'* ]]; then echo "The guestbook is at http://$$address/"; else \
-		echo "$$state"; echo "The guestbook is at http://$$(bin/troupe get service guestbook -o jsonpath='{.spec.clusterIP}')/, for this host only"; fi
+demo: demo-prerequisites build demo-images ## start the agent and deploy examples/guestbook
+	@KUBECONFIG= TROUPE_CREDENTIAL= bin/troupe up --detach $(UP)
+	@deploy/demo
+
+demo-images:
+	@$(GO) run ./test/images example-redis example-guestbook
 
 down: build ## stop the agent and its pods; PURGE=1 also deletes everything that they created
 	@bin/troupe down $(if $(PURGE),--purge)
@@ -266,7 +266,7 @@ storage: test-packages build consul conformance-suite ## Kubernetes' storage tes
 	@go run ./test/images -csi '$(or $(CSI),$(error set CSI to a directory with the programs that test/images/csi.go lists))' >/dev/null
 	@go run ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page docs/storagespecs.md
 
-kernel: build images ## tests that need NFS, iSCSI, SCTP, project quotas or cgroup v2, on Debian's kernel in QEMU
+kernel: build nfpm pebble kubectl ## the deb, the demo and tests on Debian 13 in QEMU (PART=…, PKG=… and RUN=… select some; see test/kernel)
 	$(call install,mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs)
 	@test/kernel/run
 
@@ -277,7 +277,6 @@ BUILD := $(GO) build -buildvcs=false -ldflags "-s -w"
 BUILD_ADDONS := $(BUILD) -tags remove_all_sd,enable_kubernetes_sd -o "$$OUT/" tool
 
 images: ## build the images of tests and examples into bin/images
-	@apt-cache show nginx >/dev/null 2>&1 || apt-get -qq update >/dev/null || true # a fresh host has no package lists
 	@$(GO) run ./test/images
 
 consul: ## build bin/consul for tests and labs, unless consul is on the PATH

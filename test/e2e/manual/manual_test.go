@@ -59,10 +59,10 @@ type shell struct {
 }
 
 // session surrounds a block of commands. Make must not rebuild the programs and images,
-// because other tests are using them.
+// because other tests are using them, and must not install packages.
 const session = `set -aeo pipefail
 [ ! -e "$1" ] || source "$1"
-make() { MAKEFLAGS= command make --no-print-directory --old-file=build --old-file=images "$@"; }
+make() { MAKEFLAGS= command make --no-print-directory --old-file=build --old-file=images --old-file=demo-images --old-file=demo-prerequisites --old-file=up-prerequisites "$@"; }
 %s
 export -p >"$1"
 `
