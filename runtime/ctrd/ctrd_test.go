@@ -60,8 +60,12 @@ var daemon = sync.OnceValues(func() (*ctrd.Daemon, error) {
 	})
 })
 
-// build makes one of our programs.
+// build compiles one of Troupe's programs. A host without Go, such as the virtual machine of
+// test/kernel, uses the program in bin.
 func build(name string) (string, error) {
+	if _, err := exec.LookPath("go"); err != nil {
+		return filepath.Abs(filepath.Join("../../bin", name))
+	}
 	path := filepath.Join(base, name)
 	c := exec.Command("go", "build", "-o", path, "github.com/troupe-sh/troupe/cmd/"+name)
 	c.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -54,7 +54,7 @@ func TestVolumesThatAnImageDeclares(t *testing.T) {
 		{"a-mount-wins", "ls /asked /home", "/asked:\nmine\n\n/home:\nmine\n", func(s *container.Spec) {
 			s.Mounts = []container.Mount{{HostPath: host, ContainerPath: "/asked/"}, {HostPath: host, ContainerPath: "/home"}}
 		}},
-		{"the-kernels-stay", "ls -d /sys/fs/cgroup/*/ >/dev/null && echo yes", "yes\n", nil},
+		{"the-kernels-stay", "[ -e /sys/fs/cgroup/cgroup.procs -o -e /sys/fs/cgroup/memory/cgroup.procs ] && echo yes", "yes\n", nil},
 	} {
 		s := m.spec("p1", c.name, c.script)
 		s.Image = "declares"

@@ -1,0 +1,35 @@
+# Checks that the parts demo and clone share.
+url=http://198.51.100.2/
+
+# expect NAME PATTERN COMMAND... repeats COMMAND until its output matches PATTERN.
+expect() {
+	local name=$1 pattern=$2 output deadline=$((SECONDS + 300))
+	shift 2
+	until output=$("$@" 2>&1) && [[ $output =~ $pattern ]]; do
+		if ((SECONDS > deadline)); then
+			echo "FAILED: $name: \"$*\" printed \"$output\", expected $pattern"
+			troupe get nodes,pods,events -o wide
+			exit 1
+		fi
+		sleep 3
+	done
+	echo "ok: $name"
+}
+
+sign_and_read() { curl -fsS -m 10 "${url}entries" -d "$1" && curl -fsS -m 10 "${url}entries"; }
+
+check_guestbook() {
+	expect 'the guestbook stores an entry' "boot $BOOT" sign_and_read "boot $BOOT"
+	expect 'all replicas are ready' '^2 1 3$' troupe get deployments -o 'jsonpath={.items[*].status.readyReplicas}'
+}
+
+# run_demo COMMAND... checks the URL that COMMAND prints.
+run_demo() {
+	"$@" | tee /var/log/demo.log
+	grep -qx "The guestbook is at $url" /var/log/demo.log
+	expect "the system's containerd runs the pods" RUNNING ctr --namespace troupe tasks ls
+}
+
+leftovers() {
+	{ nft list tables; ctr namespaces ls -q; ls /sys/fs/cgroup /var/lib /run; ip -o link; ps -eo comm=; cat /proc/mounts; } | grep troupe || true
+}
