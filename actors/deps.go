@@ -144,7 +144,7 @@ func (d ControlDeps) liveness() heartbeats.Config {
 }
 
 func (d ControlDeps) shell() reconcile.Deps {
-	return reconcile.Deps{Hub: d.Journal.Hub(), Registry: at(d.System, RegistryPath), Kernel: d.Kernel, Admit: d.Admit}
+	return reconcile.Deps{Hub: d.Journal.Hub(), Registry: at(d.System, RegistryPath), Kernel: d.Kernel, Admit: d.Admit, PreparePod: preparePod}
 }
 
 // MachineDeps is what the node tree works with.

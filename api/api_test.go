@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/strategy"
 )
 
 var (
@@ -79,7 +80,7 @@ func TestDecodeRefusesAnotherKind(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	p, err := api.NewPod("default", template, owner)
+	p, err := strategy.NewPod("default", template, owner)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -100,7 +101,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 func TestNewPodIsWhatKubernetesWouldCreate(t *testing.T) {
-	p, err := api.NewPod("default", template, owner)
+	p, err := strategy.NewPod("default", template, owner)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +135,7 @@ func TestNewPodNamesEveryMistake(t *testing.T) {
 	bad := template.DeepCopy()
 	bad.Spec.Containers[0].Image = ""
 	bad.Spec.Containers[0].Name = "No Name"
-	_, err := api.NewPod("default", bad, owner)
+	_, err := strategy.NewPod("default", bad, owner)
 	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.containers[0].image") || !strings.Contains(err.Error(), "spec.containers[0].name") {
 		t.Errorf("got %v", err)
 	}
@@ -226,14 +227,14 @@ func TestBeginDelete(t *testing.T) {
 func BenchmarkNewPod(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := api.NewPod("default", template, owner); err != nil {
+		if _, err := strategy.NewPod("default", template, owner); err != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
 func BenchmarkEncode(b *testing.B) {
-	p, err := api.NewPod("default", template, owner)
+	p, err := strategy.NewPod("default", template, owner)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -246,7 +247,7 @@ func BenchmarkEncode(b *testing.B) {
 }
 
 func BenchmarkDecode(b *testing.B) {
-	p, err := api.NewPod("default", template, owner)
+	p, err := strategy.NewPod("default", template, owner)
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -13,7 +13,13 @@ import (
 
 // codec reads envelopes of any shape. The usual one is made and opened here: codec copies
 // each object twice for that.
-var codec = protobuf.NewSerializer(Scheme, Scheme)
+var codec = func() *protobuf.Serializer {
+	stored := runtime.NewScheme()
+	for _, k := range kinds {
+		stored.AddKnownTypeWithName(k.GroupVersionKind, k.New())
+	}
+	return protobuf.NewSerializer(stored, stored)
+}()
 
 // message is what all built-in kinds are.
 type message interface {

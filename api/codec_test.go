@@ -16,11 +16,12 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer/protobuf"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
 // anyObjects has some of each kind, filled by chance.
 func anyObjects(t *testing.T, each func(k *api.Kind, o api.Object, value []byte)) {
-	filler := fuzzer.FuzzerFor(metafuzzer.Funcs, rand.NewSource(1), serializer.NewCodecFactory(api.Scheme)).MaxDepth(8)
+	filler := fuzzer.FuzzerFor(metafuzzer.Funcs, rand.NewSource(1), serializer.NewCodecFactory(kubescheme.Scheme)).MaxDepth(8)
 	for _, k := range api.Kinds() {
 		for range 10 {
 			o := k.New()
@@ -35,7 +36,7 @@ func anyObjects(t *testing.T, each func(k *api.Kind, o api.Object, value []byte)
 }
 
 func TestTheEncodingIsKubernetesOwn(t *testing.T) {
-	theirs := protobuf.NewSerializer(api.Scheme, api.Scheme)
+	theirs := protobuf.NewSerializer(kubescheme.Scheme, kubescheme.Scheme)
 	anyObjects(t, func(k *api.Kind, o api.Object, value []byte) {
 		o.SetResourceVersion("")
 		o.GetObjectKind().SetGroupVersionKind(k.GroupVersionKind)

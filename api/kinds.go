@@ -4,44 +4,9 @@ import (
 	"fmt"
 	"reflect"
 
-	apiextensions "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/install"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apiserver/pkg/registry/rest"
-	utilfeature "k8s.io/apiserver/pkg/util/feature"
-	apiregistration "k8s.io/kube-aggregator/pkg/apis/apiregistration/install"
-	"k8s.io/kubernetes/pkg/api/legacyscheme"
-	"k8s.io/kubernetes/pkg/capabilities"
-	"k8s.io/kubernetes/pkg/features"
 )
-
-// Scheme is Kubernetes' own: every version of every kind here, with its
-// defaults and conversions.
-var Scheme = func() *runtime.Scheme {
-	apiextensions.Install(legacyscheme.Scheme) // the others' packages do it themselves
-	apiregistration.Install(legacyscheme.Scheme)
-	return legacyscheme.Scheme
-}()
-
-// What stands behind a closed gate of Kubernetes is dropped from what clients
-// send, silently. Troupe acts on this.
-var _ = opened(string(features.ContainerStopSignals))
-
-func opened(gate string) bool {
-	if err := utilfeature.DefaultMutableFeatureGate.SetFromMap(map[string]bool{gate: true}); err != nil {
-		panic(fmt.Errorf("enable feature gate %s: %w", gate, err)) // the gate does not exist
-	}
-	return true
-}
-
-// Privileged containers are allowed, as in clusters of kubeadm and k3s; who wants
-// less labels the namespace (package podsecurity).
-var _ = privileged()
-
-func privileged() bool {
-	capabilities.Setup(true, 0)
-	return true
-}
 
 // Kind is what is known of one kind of object.
 type Kind struct {
@@ -54,8 +19,7 @@ type Kind struct {
 	// Idle says what does not come of an object yet; empty: Troupe acts on it.
 	Idle string
 
-	strategy rest.RESTCreateStrategy // nil: no actor makes any
-	theirs   bool                    // Kubernetes' own code acts on it, with every field of it
+	theirs bool // Kubernetes' own code acts on it, with every field of it
 }
 
 // GroupResource is the kind's resource with its group.

@@ -1,6 +1,8 @@
-// Package api defines the built-in kinds and how their objects are encoded, defaulted,
-// validated and indexed. builtin_kinds.go has the table of kinds. The package has no actors
-// and does no I/O.
+// Package api defines the built-in kinds and how their objects are encoded and indexed.
+// builtin_kinds.go has the table of kinds. The package has no actors and does no I/O.
+//
+// Nearly every package imports api, so it depends only on Kubernetes' API types. Defaulting
+// and conversion are in api/kubescheme, and validation is in api/strategy.
 package api
 
 import (
@@ -52,4 +54,11 @@ func (k Key) String() string {
 // Compare orders keys as lists show them: by resource, namespace, name.
 func (k Key) Compare(o Key) int {
 	return cmp.Or(cmp.Compare(k.Resource, o.Resource), cmp.Compare(k.Namespace, o.Namespace), cmp.Compare(k.Name, o.Name))
+}
+
+// GeneratedName is a generateName with its suffix, cut to the length that
+// names may have.
+func GeneratedName(base, suffix string) string {
+	const longest = 63 // of a DNS label
+	return base[:min(len(base), longest-len(suffix))] + suffix
 }

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
-	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
+	"k8s.io/utils/ptr"
 )
 
 // NetworkPolicies is their resource.
@@ -33,7 +33,7 @@ func NamedPorts(p *corev1.Pod) (ports []corev1.ContainerPort) {
 		add(&p.Spec.Containers[i])
 	}
 	for i := range p.Spec.InitContainers {
-		if c := &p.Spec.InitContainers[i]; podutil.IsRestartableInitContainer(c) {
+		if c := &p.Spec.InitContainers[i]; ptr.Deref(c.RestartPolicy, "") == corev1.ContainerRestartPolicyAlways {
 			add(c)
 		}
 	}

@@ -1,11 +1,8 @@
 package api
 
 import (
-	"slices"
-
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 )
 
 // The resources that pods take their configuration from.
@@ -19,22 +16,6 @@ const (
 type Sources struct {
 	ConfigMaps map[string]*corev1.ConfigMap
 	Secrets    map[string]*corev1.Secret
-}
-
-// SourcesOf are the keys of all that a pod refers to, in its environment, its
-// volumes and its imagePullSecrets; sorted.
-func SourcesOf(p *corev1.Pod) []Key {
-	var keys []Key
-	add := func(resource string) podutil.Visitor {
-		return func(name string) bool {
-			keys = append(keys, Key{Resource: resource, Namespace: p.Namespace, Name: name})
-			return true
-		}
-	}
-	podutil.VisitPodConfigmapNames(p, add(ConfigMaps))
-	podutil.VisitPodSecretNames(p, add(Secrets))
-	slices.SortFunc(keys, Key.Compare)
-	return slices.Compact(keys)
 }
 
 // ConfigMap returns one, or says in Kubernetes' words that there is none.

@@ -12,10 +12,11 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/strategy"
 )
 
 func TestUnsupported(t *testing.T) {
-	plain, err := api.NewPod("default", template, owner)
+	plain, err := strategy.NewPod("default", template, owner)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +82,7 @@ func TestAStopSignalIsNotDropped(t *testing.T) {
 		p := &corev1.PodTemplateSpec{Spec: corev1.PodSpec{OS: os, Containers: []corev1.Container{{
 			Name: "web", Image: "nginx", Lifecycle: &corev1.Lifecycle{StopSignal: &s},
 		}}}}
-		return api.NewPod("default", p, owner)
+		return strategy.NewPod("default", p, owner)
 	}
 	linux := &corev1.PodOS{Name: corev1.Linux}
 	p, err := with(linux, corev1.SIGUSR1)
@@ -108,14 +109,14 @@ func TestEphemeralContainersComeLater(t *testing.T) {
 	p.Spec.EphemeralContainers = []corev1.EphemeralContainer{{EphemeralContainerCommon: corev1.EphemeralContainerCommon{
 		Name: "look", Image: "busybox", ImagePullPolicy: corev1.PullIfNotPresent, TerminationMessagePolicy: corev1.TerminationMessageReadFile,
 	}}}
-	if _, err := api.NewPod("default", p, owner); err == nil || !strings.Contains(err.Error(), "spec.ephemeralContainers: Forbidden: cannot be set on create") {
+	if _, err := strategy.NewPod("default", p, owner); err == nil || !strings.Contains(err.Error(), "spec.ephemeralContainers: Forbidden: cannot be set on create") {
 		t.Errorf("in a new pod: %v", err)
 	}
 	rc := &corev1.ReplicationController{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"},
 		Spec:       corev1.ReplicationControllerSpec{Selector: p.Labels, Template: p},
 	}
-	if _, err := api.Prepare(rc); err == nil || !strings.Contains(err.Error(), "ephemeralContainers: Forbidden") {
+	if _, err := strategy.Prepare(rc); err == nil || !strings.Contains(err.Error(), "ephemeralContainers: Forbidden") {
 		t.Errorf("in a template: %v", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
 func TestAnItemIsTheObjectWithItsVersion(t *testing.T) {
@@ -44,7 +45,7 @@ func taken(value []byte) bool {
 
 func TestAllListsHaveTheirItemsInTheSameField(t *testing.T) {
 	for _, kind := range api.Kinds() {
-		list, err := api.Scheme.New(kind.GroupVersion().WithKind(kind.Kind + "List"))
+		list, err := kubescheme.Scheme.New(kind.GroupVersion().WithKind(kind.Kind + "List"))
 		if err != nil {
 			t.Fatal(err)
 		}

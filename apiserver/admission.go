@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/api/sleep"
@@ -127,7 +128,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Obje
 	var o api.Object // nil: a sub-resource with nothing to look at, or nothing that is stored
 	if kind != nil && (req.GetSubresource() == "" || req.GetSubresource() == ephemeralContainers) {
 		o = kind.New()
-		if err := api.Scheme.Convert(req.GetObject(), o, nil); err != nil {
+		if err := kubescheme.Scheme.Convert(req.GetObject(), o, nil); err != nil {
 			return nil, apierrors.NewInternalError(err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
@@ -207,7 +208,7 @@ func TestUnderAQuotaOnePodIsAdmittedAtATime(t *testing.T) {
 	for i := range batch {
 		p := pod(fmt.Sprint("p", i))
 		p.Namespace = "default"
-		api.Scheme.Default(p)
+		kubescheme.Scheme.Default(p)
 		batch[i] = command.Change{Op: command.Create, Key: api.KeyOf(p), Object: p}
 	}
 	if may, _, why := s.Admit(t.Context(), batch); len(may) != 3 {

@@ -24,6 +24,7 @@ import (
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/apiserver/aggregation"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
 	"github.com/troupe-sh/troupe/apiserver/oidc"
@@ -124,7 +125,7 @@ func New(c Config) (*Server, error) {
 	boundCopies()
 	g := &Server{
 		config: c,
-		codecs: serializer.NewCodecFactory(api.Scheme,
+		codecs: serializer.NewCodecFactory(kubescheme.Scheme,
 			serializer.WithStreamingCollectionEncodingToJSON(), serializer.WithStreamingCollectionEncodingToProtobuf()),
 		container:  restful.NewContainer(),
 		equivalent: runtime.NewEquivalentResourceRegistry(),

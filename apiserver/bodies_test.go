@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer/cbor"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
 const maps = "/api/v1/namespaces/default/configmaps"
@@ -27,7 +28,7 @@ func TestBodiesOfEveryType(t *testing.T) {
 		t.Fatal(err)
 	}
 	asProto := must[[]byte](t)(api.Encode(&m))
-	asCBOR := must[[]byte](t)(runtime.Encode(cbor.NewSerializer(api.Scheme, api.Scheme), &m))
+	asCBOR := must[[]byte](t)(runtime.Encode(cbor.NewSerializer(kubescheme.Scheme, kubescheme.Scheme), &m))
 	for name, q := range map[string]struct {
 		contentType, body string
 		code              int

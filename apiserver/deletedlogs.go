@@ -18,6 +18,7 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core/validation"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/runtime/deletedlogs"
 	"github.com/troupe-sh/troupe/runtime/logs"
 )
@@ -99,10 +100,10 @@ func (s *Server) serveDeletedLog(w http.ResponseWriter, r *http.Request, namespa
 
 func logOptionsOf(r *http.Request, pod string) (*corev1.PodLogOptions, error) {
 	options, internal := &corev1.PodLogOptions{}, &core.PodLogOptions{}
-	if err := runtime.NewParameterCodec(api.Scheme).DecodeParameters(r.URL.Query(), corev1.SchemeGroupVersion, options); err != nil {
+	if err := runtime.NewParameterCodec(kubescheme.Scheme).DecodeParameters(r.URL.Query(), corev1.SchemeGroupVersion, options); err != nil {
 		return nil, apierrors.NewBadRequest(err.Error())
 	}
-	if err := api.Scheme.Convert(options, internal, nil); err != nil {
+	if err := kubescheme.Scheme.Convert(options, internal, nil); err != nil {
 		return nil, err
 	}
 	if errs := validation.ValidatePodLogOptions(internal, false); len(errs) > 0 {

@@ -24,6 +24,7 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/responsewriter"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/quantity"
 	"github.com/troupe-sh/troupe/cluster/storage"
 	"github.com/troupe-sh/troupe/messages"
@@ -121,7 +122,7 @@ type codecs struct{ serializer.CodecFactory }
 // DecoderToVersion implements [runtime.NegotiatedSerializer]: what clients send is
 // read by it.
 func (c codecs) DecoderToVersion(d runtime.Decoder, v runtime.GroupVersioner) runtime.Decoder {
-	return c.CodecFactory.DecoderToVersion(quantity.Decoder(d), v)
+	return c.CodecFactory.DecoderToVersion(quantity.Decoder(d, kubescheme.Scheme), v)
 }
 
 // brief bounds how long a gRPC call can take to send its request: briefly for anonymous

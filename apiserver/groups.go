@@ -18,7 +18,7 @@ import (
 	"k8s.io/apiserver/pkg/registry/rest"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	rules "github.com/troupe-sh/troupe/apiserver/admission"
 	"github.com/troupe-sh/troupe/apiserver/aggregation"
 	"github.com/troupe-sh/troupe/apiserver/customresources"
@@ -66,7 +66,7 @@ func (s *Server) install() error {
 	d := newDirectory(s.codecs)
 	s.directory = d
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		if err := s.installGroup(d, groups[name], api.Scheme, s.codecs, &lazyConverter{group: name}); err != nil {
+		if err := s.installGroup(d, groups[name], kubescheme.Scheme, s.codecs, &lazyConverter{group: name}); err != nil {
 			return err
 		}
 	}

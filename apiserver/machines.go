@@ -14,6 +14,7 @@ import (
 	"k8s.io/kubernetes/pkg/auth/nodeidentifier"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/cluster/rights"
 )
@@ -25,7 +26,7 @@ func (a admission) mayHaveToken(ctx context.Context, req kadmission.Attributes) 
 		return nil
 	}
 	asked := &authenticationv1.TokenRequest{}
-	if err := api.Scheme.Convert(req.GetObject(), asked, nil); err != nil {
+	if err := kubescheme.Scheme.Convert(req.GetObject(), asked, nil); err != nil {
 		return apierrors.NewInternalError(err)
 	}
 	state, err := a.store.State(ctx)
@@ -59,10 +60,10 @@ func mayMount(req kadmission.Attributes) error {
 	}
 	var was api.Object
 	is := api.KindFor(resource).New()
-	err := api.Scheme.Convert(req.GetObject(), is, nil)
+	err := kubescheme.Scheme.Convert(req.GetObject(), is, nil)
 	if err == nil && req.GetOldObject() != nil {
 		was = api.KindFor(resource).New()
-		err = api.Scheme.Convert(req.GetOldObject(), was, nil)
+		err = kubescheme.Scheme.Convert(req.GetOldObject(), was, nil)
 	}
 	if err != nil {
 		return apierrors.NewInternalError(err)

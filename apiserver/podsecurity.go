@@ -11,6 +11,7 @@ import (
 	"k8s.io/apiserver/pkg/warning"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/podsecurity"
 )
 
@@ -52,7 +53,7 @@ func (j judged) GetObject() (runtime.Object, error) { return j.object, nil }
 // GetOldObject implements Pod Security's Attributes.
 func (j judged) GetOldObject() (runtime.Object, error) {
 	old := api.KindOf(j.object).New()
-	return old, api.Scheme.Convert(j.Attributes.GetOldObject(), old, nil)
+	return old, kubescheme.Scheme.Convert(j.Attributes.GetOldObject(), old, nil)
 }
 
 // tenants are the namespaces and their pods as they stand.

@@ -5,7 +5,7 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/registry/rest"
-	_ "k8s.io/kubernetes/pkg/apis/authentication/install" // registers the kinds with api.Scheme
+	_ "k8s.io/kubernetes/pkg/apis/authentication/install" // registers the kinds with kubescheme.Scheme
 	_ "k8s.io/kubernetes/pkg/apis/authorization/install"  // the same
 	"k8s.io/kubernetes/pkg/registry/authentication/selfsubjectreview"
 	"k8s.io/kubernetes/pkg/registry/authentication/tokenreview"

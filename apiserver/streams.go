@@ -16,6 +16,7 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core/validation"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
@@ -27,7 +28,7 @@ func streams(d *storage.Store, s Streams) map[string]rest.Storage {
 			options: func() runtime.Object { return &core.PodLogOptions{} },
 			prepare: func(pod *corev1.Pod, o *corev1.PodLogOptions) (err error) {
 				in := &core.PodLogOptions{}
-				if err := api.Scheme.Convert(o, in, nil); err != nil {
+				if err := kubescheme.Scheme.Convert(o, in, nil); err != nil {
 					return err
 				}
 				if errs := validation.ValidatePodLogOptions(in, false); len(errs) > 0 {
@@ -100,7 +101,7 @@ func (s *stream[In, Out]) Connect(ctx context.Context, name string, in runtime.O
 	}
 	pod := o.(*corev1.Pod)
 	out := new(Out)
-	if err := api.Scheme.Convert(in, out, nil); err != nil {
+	if err := kubescheme.Scheme.Convert(in, out, nil); err != nil {
 		return nil, apierrors.NewBadRequest(err.Error())
 	}
 	if err := s.prepare(pod, out); err != nil {

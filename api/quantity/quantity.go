@@ -16,8 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"sigs.k8s.io/yaml"
-
-	"github.com/troupe-sh/troupe/api"
 )
 
 // ErrEndless is a quantity of that kind.
@@ -29,9 +27,15 @@ var (
 )
 
 // Decoder refuses what holds an endless quantity, by the kind that d takes it for.
-func Decoder(d runtime.Decoder) runtime.Decoder { return decoder{d} }
+// types creates the objects of the kinds that d decodes.
+func Decoder(d runtime.Decoder, types runtime.ObjectCreater) runtime.Decoder {
+	return decoder{d, types}
+}
 
-type decoder struct{ runtime.Decoder }
+type decoder struct {
+	runtime.Decoder
+	types runtime.ObjectCreater
+}
 
 // Decode implements [runtime.Decoder].
 func (d decoder) Decode(data []byte, defaults *schema.GroupVersionKind, into runtime.Object) (runtime.Object, *schema.GroupVersionKind, error) {
@@ -41,7 +45,7 @@ func (d decoder) Decode(data []byte, defaults *schema.GroupVersionKind, into run
 		if into != nil {
 			types = append(types, reflect.TypeOf(into))
 		}
-		if o, err := api.Scheme.New(*is); err == nil {
+		if o, err := d.types.New(*is); err == nil {
 			types = append(types, reflect.TypeOf(o))
 		}
 		check := JSON

@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/apimachinery/pkg/runtime/serializer/protobuf"
 
-	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/quantity"
 )
 
@@ -21,8 +21,8 @@ const endless = "1e-2000000000"
 
 // What clients send is read as the decoder reads it, whatever they call it.
 func TestDecoder(t *testing.T) {
-	encoding, _ := runtime.SerializerInfoForMediaType(serializer.NewCodecFactory(api.Scheme).SupportedMediaTypes(), runtime.ContentTypeYAML) // or JSON
-	d := quantity.Decoder(encoding.Serializer)
+	encoding, _ := runtime.SerializerInfoForMediaType(serializer.NewCodecFactory(kubescheme.Scheme).SupportedMediaTypes(), runtime.ContentTypeYAML) // or JSON
+	d := quantity.Decoder(encoding.Serializer, kubescheme.Scheme)
 	pod := func(cpu string) string {
 		return `{"kind": "Pod", "apiVersion": "v1", "spec": {"containers": [{"name": "a"}, {"resources": {"limits": {"cpu": ` + cpu + `}}}]}}`
 	}
@@ -66,11 +66,11 @@ func TestProtobuf(t *testing.T) {
 	const harmless = "1234567890123"
 	p := &corev1.Pod{Spec: corev1.PodSpec{Overhead: corev1.ResourceList{"cpu": resource.MustParse(harmless)}}}
 	p.SetGroupVersionKind(corev1.SchemeGroupVersion.WithKind("Pod"))
-	body, err := runtime.Encode(protobuf.NewSerializer(api.Scheme, api.Scheme), p)
+	body, err := runtime.Encode(protobuf.NewSerializer(kubescheme.Scheme, kubescheme.Scheme), p)
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := quantity.Decoder(serializer.NewCodecFactory(api.Scheme).UniversalDeserializer())
+	d := quantity.Decoder(serializer.NewCodecFactory(kubescheme.Scheme).UniversalDeserializer(), kubescheme.Scheme)
 	if _, _, err := d.Decode(body, nil, nil); err != nil {
 		t.Error(err)
 	}

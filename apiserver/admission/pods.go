@@ -19,6 +19,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
 // Pods admits the pods that an actor creates, with the same steps as a client's create request.
@@ -69,13 +70,13 @@ func sameOwner(a, b *corev1.Pod) bool {
 }
 
 // objects are the kinds, for plugins that convert them.
-var objects = kadmission.NewObjectInterfacesFromScheme(api.Scheme)
+var objects = kadmission.NewObjectInterfacesFromScheme(kubescheme.Scheme)
 
 // pod returns the pod to store. It follows Kubernetes' create handler: mutating admission,
 // name generation, the pod strategy, then validating admission.
 func (c *Chain) pod(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
 	in := &core.Pod{}
-	if err := api.Scheme.Convert(pod.DeepCopy(), in, nil); err != nil {
+	if err := kubescheme.Scheme.Convert(pod.DeepCopy(), in, nil); err != nil {
 		return nil, err
 	}
 	ctx = request.WithRequestInfo(request.WithNamespace(ctx, pod.Namespace), &request.RequestInfo{
@@ -106,10 +107,10 @@ func (c *Chain) pod(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
 		return nil, err
 	}
 	out := &corev1.Pod{}
-	if err := api.Scheme.Convert(in, out, nil); err != nil {
+	if err := kubescheme.Scheme.Convert(in, out, nil); err != nil {
 		return nil, err
 	}
-	api.Scheme.Default(out)
+	kubescheme.Scheme.Default(out)
 	out.SetGroupVersionKind(corev1.SchemeGroupVersion.WithKind("Pod"))
 	out.CreationTimestamp = metav1.Time{} // the registry sets it, in whole seconds
 	return out, nil

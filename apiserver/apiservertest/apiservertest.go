@@ -34,6 +34,7 @@ import (
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
@@ -287,7 +288,7 @@ func (s *Server) Commit(ctx context.Context, c *command.Commit) (*command.Commit
 // Must stores a new object beside the API.
 func (s *Server) Must(o api.Object) api.Object {
 	s.t.Helper()
-	prepared, err := api.Prepare(o)
+	prepared, err := strategy.Prepare(o)
 	if err != nil {
 		s.t.Fatal(err)
 	}

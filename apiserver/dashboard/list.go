@@ -14,6 +14,7 @@ import (
 	"k8s.io/kubernetes/pkg/printers"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
@@ -204,7 +205,7 @@ func (p *Page) row(k *api.Kind, o api.Object) (*metav1.Table, error) {
 	if c, ok := o.(*api.Custom); ok {
 		return p.customRow(c)
 	}
-	in, err := api.Scheme.ConvertToVersion(o, schema.GroupVersions{{Group: k.Group, Version: runtime.APIVersionInternal}})
+	in, err := kubescheme.Scheme.ConvertToVersion(o, schema.GroupVersions{{Group: k.Group, Version: runtime.APIVersionInternal}})
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
@@ -152,7 +153,7 @@ func (l *local) Watch(from uint64, wake func()) Cursor {
 func (l *local) Sources(p *corev1.Pod) (api.Sources, error) {
 	found := api.Sources{ConfigMaps: map[string]*corev1.ConfigMap{}, Secrets: map[string]*corev1.Secret{}}
 	s := l.hub.Snapshot()
-	for _, key := range api.SourcesOf(p) {
+	for _, key := range podrefs.SourcesOf(p) {
 		r, ok := s.Get(key)
 		if !ok {
 			continue

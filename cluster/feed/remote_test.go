@@ -31,6 +31,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
@@ -310,7 +311,7 @@ func visible(t testing.TB, s *journal.State, node string) []*journal.Record {
 	refs := map[api.Key]bool{}
 	for _, r := range s.List("pods", "") {
 		if p := object(t, r).(*corev1.Pod); p.Spec.NodeName == node {
-			for _, key := range api.SourcesOf(p) {
+			for _, key := range podrefs.SourcesOf(p) {
 				refs[key] = true
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
@@ -92,7 +93,7 @@ func (v *view) sources(r *journal.Record) ([]api.Key, error) {
 	if err != nil {
 		return nil, err
 	}
-	return v.withoutGateways(api.SourcesOf(p)), nil
+	return v.withoutGateways(podrefs.SourcesOf(p)), nil
 }
 
 func (v *view) bound(r *journal.Record) bool {

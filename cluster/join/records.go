@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
@@ -143,7 +144,7 @@ func (s *Server) save(ctx context.Context, r record, author command.Author) erro
 	if r.ID == "" {
 		key = userKey(r.User)
 	}
-	secret, err := api.Prepare(&corev1.Secret{
+	secret, err := strategy.Prepare(&corev1.Secret{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
 		ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name},
 		Type:       recordType, Data: data,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
@@ -174,7 +175,7 @@ func countOldPods(m *messages.CAStatus, replica *journal.State, state *pki.CASta
 		}
 		p := o.(*corev1.Pod)
 		if !slices.ContainsFunc(p.Status.ContainerStatuses, isOld) && !slices.ContainsFunc(p.Status.InitContainerStatuses, isOld) ||
-			!slices.Contains(api.SourcesOf(p), api.Key{Resource: api.ConfigMaps, Namespace: p.Namespace, Name: "kube-root-ca.crt"}) {
+			!slices.Contains(podrefs.SourcesOf(p), api.Key{Resource: api.ConfigMaps, Namespace: p.Namespace, Name: "kube-root-ca.crt"}) {
 			continue
 		}
 		if m.OldPods++; len(m.Examples) < examples {

@@ -28,6 +28,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
@@ -143,7 +144,7 @@ func parseJoin(m *messages.Join) (request, error) {
 	for _, t := range m.Taints {
 		node.Spec.Taints = append(node.Spec.Taints, corev1.Taint{Key: t.GetKey(), Value: t.GetValue(), Effect: corev1.TaintEffect(t.GetEffect())})
 	}
-	prepared, err := api.Prepare(node)
+	prepared, err := strategy.Prepare(node)
 	if err != nil {
 		return r, status.Error(codes.InvalidArgument, err.Error())
 	}

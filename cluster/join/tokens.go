@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
@@ -104,7 +105,7 @@ func (s *Server) NewToken(ctx context.Context, role pki.Role, ttl time.Duration,
 	}
 	expires := s.c.Now().Add(ttl).Truncate(time.Second)
 	key := tokenKey(t.ID)
-	secret, err := api.Prepare(&corev1.Secret{
+	secret, err := strategy.Prepare(&corev1.Secret{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
 		ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name},
 		Type:       tokenType,

@@ -25,6 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
@@ -408,7 +409,7 @@ func machineReads(o Objects, who pki.Identity, key api.Key) error {
 			if err != nil {
 				return err
 			}
-			if slices.Contains(api.SourcesOf(pod), key) {
+			if slices.Contains(podrefs.SourcesOf(pod), key) {
 				return nil
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	pvutil "k8s.io/kubernetes/pkg/api/v1/persistentvolume"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -38,7 +39,7 @@ func Mounts(o Objects, node, verb string, key api.Key, subresource string) bool 
 
 // behind are the volumes of a pod, and the Secrets that a machine needs for it.
 func behind(o Objects, pod *corev1.Pod) []api.Key {
-	keys := api.SourcesOf(pod)
+	keys := podrefs.SourcesOf(pod)
 	for _, v := range volumesOf(o, pod) {
 		keys = append(keys, api.KeyOf(v))
 		pvutil.VisitPVSecretNames(v, func(namespace, name string, forMachines bool) bool {

@@ -20,6 +20,7 @@ import (
 	apiservice "k8s.io/kube-aggregator/pkg/registry/apiservice/etcd"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
 // Options is this store for Kubernetes' own server of custom resources.
@@ -27,20 +28,20 @@ func (s *Store) Options() generic.RESTOptionsGetter { return options{s} }
 
 // definitions are the storages of what defines custom resources.
 func definitions(o options) (schema.GroupVersion, map[string]rest.Storage, error) {
-	all, err := customresourcedefinition.NewREST(api.Scheme, o)
+	all, err := customresourcedefinition.NewREST(kubescheme.Scheme, o)
 	if err != nil {
 		return schema.GroupVersion{}, nil, fmt.Errorf("storage of %s: %w", apiextensions.GroupName, err)
 	}
 	return apiextensionsv1.SchemeGroupVersion, map[string]rest.Storage{
 		"customresourcedefinitions":        all,
-		"customresourcedefinitions/status": customresourcedefinition.NewStatusREST(api.Scheme, all),
+		"customresourcedefinitions/status": customresourcedefinition.NewStatusREST(kubescheme.Scheme, all),
 	}, nil
 }
 
 // registrations are the storages of what says who serves a part of the API.
 func registrations(o options) map[string]rest.Storage {
-	all := apiservice.NewREST(api.Scheme, o)
-	return map[string]rest.Storage{"apiservices": all, "apiservices/status": apiservice.NewStatusREST(api.Scheme, all)}
+	all := apiservice.NewREST(kubescheme.Scheme, o)
+	return map[string]rest.Storage{"apiservices": all, "apiservices/status": apiservice.NewStatusREST(kubescheme.Scheme, all)}
 }
 
 // customConversion is by the codec that the server of custom resources has put

@@ -19,6 +19,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/stack"
 )
@@ -79,7 +80,7 @@ func (builtIn) internal(o api.Object, into runtime.Object) error {
 	if budget, ok := o.(*policyv1.PodDisruptionBudget); ok {
 		o = budget.DeepCopy() // its conversion writes into the selector that it reads
 	}
-	if err := api.Scheme.Convert(o, into, nil); err != nil {
+	if err := kubescheme.Scheme.Convert(o, into, nil); err != nil {
 		return storage.NewInternalError(fmt.Errorf("convert %s: %w", api.KeyOf(o), err))
 	}
 	return nil
@@ -87,7 +88,7 @@ func (builtIn) internal(o api.Object, into runtime.Object) error {
 
 func (s builtIn) external(in runtime.Object) (api.Object, error) {
 	o := s.kind.New()
-	if err := api.Scheme.Convert(in, o, nil); err != nil {
+	if err := kubescheme.Scheme.Convert(in, o, nil); err != nil {
 		return nil, storage.NewInternalError(fmt.Errorf("convert %s: %w", s.kind.Kind, err))
 	}
 	o.SetResourceVersion("")
@@ -110,7 +111,7 @@ func (s *kindStorage) Create(ctx context.Context, path string, obj, out runtime.
 	}
 	// Kubernetes empties the status of a new object, and gives it its defaults when it
 	// is read. Here it is read as it is stored.
-	api.Scheme.Default(o)
+	kubescheme.Scheme.Default(o)
 	created, err := s.store.write(ctx, "create", command.Change{Op: command.Create, Key: key, Object: o})
 	if apierrors.IsAlreadyExists(err) {
 		return storage.NewKeyExistsError(path, 0)

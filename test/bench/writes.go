@@ -25,6 +25,7 @@ import (
 	taker "github.com/troupe-sh/troupe/actors/node/history"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
@@ -151,7 +152,7 @@ func registryRate(b *bench, remembered bool) (perSecond float64, cpu time.Durati
 	defer tree.Stop()
 	target := system.NewLocalPID("control/registry")
 	create := func(o api.Object) error {
-		o, err := api.Prepare(o)
+		o, err := strategy.Prepare(o)
 		if err != nil {
 			return err
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/between/link"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -289,7 +290,7 @@ func visible(s *journal.State, node string) (all []journal.Placed) {
 	for _, r := range s.Index(api.OnNode(node), "pods") {
 		see(r)
 		if o, err := r.Object(); err == nil {
-			for _, key := range api.SourcesOf(o.(*corev1.Pod)) {
+			for _, key := range podrefs.SourcesOf(o.(*corev1.Pod)) {
 				sources[key] = true
 			}
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/netproxy"
 	netfake "github.com/troupe-sh/troupe/netproxy/fake"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
@@ -165,7 +166,7 @@ func (u *user) serve() {
 			}
 		}
 		object.SetAnnotations(map[string]string{madeBy: id})
-		prepared, err := api.Prepare(object)
+		prepared, err := strategy.Prepare(object)
 		if err != nil {
 			u.w.Failf("%v", err)
 		}

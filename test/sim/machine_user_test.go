@@ -22,6 +22,8 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/podrefs"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/runtime/container/fake"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -282,7 +284,7 @@ func (u *user) create(object api.Object, want desired) {
 		annotations := map[string]string{madeBy: id}
 		maps.Copy(annotations, object.GetAnnotations())
 		object.SetAnnotations(annotations)
-		prepared, err := api.Prepare(object)
+		prepared, err := strategy.Prepare(object)
 		if err != nil {
 			u.w.Failf("%v", err)
 		}
@@ -659,7 +661,7 @@ func (u *user) provide() {
 			case *appsv1.Deployment:
 				p.Namespace, p.Spec = o.Namespace, o.Spec.Template.Spec
 			}
-			for _, key := range api.SourcesOf(p) {
+			for _, key := range podrefs.SourcesOf(p) {
 				if u.get(key) == nil {
 					missing[key] = true
 				}

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
@@ -110,7 +111,7 @@ func (s *state) missing(namespace string) (changes []command.Change) {
 }
 
 func create(o api.Object) command.Change {
-	prepared, err := api.Prepare(o)
+	prepared, err := strategy.Prepare(o)
 	if err != nil {
 		panic(fmt.Errorf("%s: %w", api.KeyOf(o), err))
 	}

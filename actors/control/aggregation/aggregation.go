@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
@@ -162,7 +163,7 @@ func known(ca *pki.Authority) map[string]string {
 }
 
 func create(o api.Object) command.Change {
-	prepared, err := api.Prepare(o)
+	prepared, err := strategy.Prepare(o)
 	if err != nil {
 		panic(fmt.Errorf("%s: %w", api.KeyOf(o), err))
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 )
 
 var (
@@ -142,7 +143,7 @@ func TestWhatSomebodyHasMadeStays(t *testing.T) {
 // nobody comes between.
 func exchange(w *controltest.World, s *corev1.Service) api.Object {
 	w.T.Helper()
-	prepared, err := api.Prepare(s)
+	prepared, err := strategy.Prepare(s)
 	if err != nil {
 		w.T.Fatal(err)
 	}

@@ -23,7 +23,9 @@ import (
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -167,7 +169,7 @@ func (w *World) Must(change command.Change) api.Object {
 // Create fills in, checks and stores an object, as the API server does for a client.
 func (w *World) Create(object api.Object) api.Object {
 	w.T.Helper()
-	prepared, err := api.Prepare(object)
+	prepared, err := strategy.Prepare(object)
 	if err != nil {
 		w.T.Fatal(err)
 	}
@@ -177,7 +179,7 @@ func (w *World) Create(object api.Object) api.Object {
 // Put fills in and stores an object as it is, with its status.
 func (w *World) Put(object api.Object) api.Object {
 	w.T.Helper()
-	api.Scheme.Default(object)
+	kubescheme.Scheme.Default(object)
 	return w.Must(command.Change{Op: command.Create, Key: api.KeyOf(object), Object: object})
 }
 

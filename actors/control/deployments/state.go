@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -149,7 +150,7 @@ func runs(hub *journal.State, set *appsv1.ReplicaSet) bool {
 // changes are what a rollout does to replica sets.
 func (s *state) changes(r *rollout, now time.Time) (changes []command.Change) {
 	if r.made != nil {
-		prepared, err := api.Prepare(r.made)
+		prepared, err := strategy.Prepare(r.made)
 		if err != nil {
 			s.refused(r.made.Name, err)
 			return nil

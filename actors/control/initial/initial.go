@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -40,7 +41,7 @@ func (f *founder) Decide(time.Time) (d reconcile.Decision) {
 		if _, ok := f.hub.Get(key); ok {
 			continue
 		}
-		ns, err := api.Prepare(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
+		ns, err := strategy.Prepare(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
 		if err != nil {
 			panic(fmt.Errorf("initial namespace %s: %w", name, err))
 		}

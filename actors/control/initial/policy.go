@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -100,7 +101,7 @@ func (w *writes) get(like api.Object, namespace, name string) (api.Object, error
 }
 
 func (w *writes) create(o api.Object) api.Object {
-	prepared, err := api.Prepare(o)
+	prepared, err := strategy.Prepare(o)
 	must(o, err)
 	w.changes = append(w.changes, command.Change{Op: command.Create, Key: api.KeyOf(prepared), Object: prepared})
 	return prepared

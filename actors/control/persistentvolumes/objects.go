@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/fit"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
@@ -49,7 +50,7 @@ func event(hub *journal.Hub, about api.Object, kind, reason, message string, now
 }
 
 func create(o api.Object) command.Change {
-	prepared, err := api.Prepare(o)
+	prepared, err := strategy.Prepare(o)
 	if err != nil { // it is made of objects that the API has taken
 		panic(fmt.Errorf("build %s: %w", api.KeyOf(o), err))
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/rebalance"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -82,7 +83,7 @@ func (s *state) newMove(planned rebalance.Move, now time.Time) (*move, command.C
 	if owner == nil {
 		return nil, command.Change{}
 	}
-	pod := api.PodFromTemplate(original.Namespace, owner.template, metav1.GetControllerOf(original))
+	pod := strategy.PodFromTemplate(original.Namespace, owner.template, metav1.GetControllerOf(original))
 	pod.Spec.NodeName = planned.To
 	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, rebalance.ReplacesAnnotation, original.Name)
 	return &move{Move: planned, owner: owner.GetUID(), started: now}, command.Change{Op: command.Create, Key: api.KeyOf(pod), Object: pod}

@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/sleep"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -182,7 +183,7 @@ func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, mine []*corev1.P
 // create requests up to n pods, which share one object. The reconcile shell runs them
 // through admission.
 func (s *state) create(object api.Object, rs *appsv1.ReplicaSet, n int) []command.Change {
-	pod := api.PodFromTemplate(rs.Namespace, &rs.Spec.Template, controllerRef(object))
+	pod := strategy.PodFromTemplate(rs.Namespace, &rs.Spec.Template, controllerRef(object))
 	n = min(n, max(batchBytes/pod.Size(), 1))
 	return slices.Repeat([]command.Change{{Op: command.Create, Key: api.KeyOf(pod), Object: pod}}, n)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -46,7 +47,7 @@ func watchedSources(o api.Object) []api.Key {
 	}
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: o.GetNamespace()}, Spec: rollouts.TemplateOf(o).Spec}
 	pod.Spec.ImagePullSecrets = nil
-	return api.SourcesOf(pod)
+	return podrefs.SourcesOf(pod)
 }
 
 // watchConfig changes the pod template after the content of a source has changed.

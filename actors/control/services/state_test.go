@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/services"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -722,7 +723,7 @@ func TestManyEndpoints(t *testing.T) {
 		const n = 1050
 		var create, status []command.Change
 		for i := range n {
-			p, err := api.Prepare(&corev1.Pod{
+			p, err := strategy.Prepare(&corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprintf("p%04d", i), Labels: map[string]string{"app": "a"}},
 				Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 			})

@@ -5,13 +5,11 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/api/podsecurity"
-	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// admitWithoutServer stands in for [Deps.Admit] when there is no API server. It validates new
-// pods and applies their namespace's Pod Security level.
-func admitWithoutServer(hub *journal.Hub, changes []command.Change) (m admitted) {
+// admitWithoutServer stands in for [Deps.Admit] when there is no API server. It passes new
+// pods through [Deps.PreparePod].
+func (d Deps) admitWithoutServer(changes []command.Change) (m admitted) {
 	var submitted, prepared api.Object // the pods of a batch share one object
 	var err error
 	for _, c := range changes {
@@ -21,10 +19,8 @@ func admitWithoutServer(hub *journal.Hub, changes []command.Change) (m admitted)
 		}
 		if c.Object != submitted {
 			submitted = c.Object
-			prepared, err = api.Prepare(submitted)
-			if namespace := Lookup(hub)(api.Key{Resource: "namespaces", Name: c.Key.Namespace}); err == nil && namespace != nil {
-				err = podsecurity.MayCreate(namespace.(*corev1.Namespace), prepared.(*corev1.Pod))
-			}
+			namespace, _ := Lookup(d.Hub)(api.Key{Resource: "namespaces", Name: c.Key.Namespace}).(*corev1.Namespace)
+			prepared, err = d.PreparePod(namespace, submitted.(*corev1.Pod))
 		}
 		if err != nil {
 			m.refused, m.why = append(m.refused, c), append(m.why, command.Result{Err: err})

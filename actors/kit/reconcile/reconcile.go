@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/troupe-sh/troupe/actors/kit/follow"
@@ -80,6 +81,9 @@ type Deps struct {
 	// Admit runs new pods through admission, outside the mailbox. Nil means that there is no
 	// API server, as in the simulation: pods get only validation and Pod Security.
 	Admit Admit
+	// PreparePod defaults and validates a new pod, inside the mailbox. An actor that creates pods
+	// needs it when Admit is nil. namespace is nil if the pod's namespace does not exist.
+	PreparePod func(namespace *corev1.Namespace, pod *corev1.Pod) (api.Object, error)
 }
 
 // Admit returns the changes that may be made, and those that are refused with why. The rest
@@ -201,7 +205,7 @@ func (r *reconciler) write(ctx actor.Context, changes []command.Change) {
 		return
 	}
 	if r.deps.Admit == nil {
-		r.admitted(ctx, admitWithoutServer(r.deps.Hub, changes))
+		r.admitted(ctx, r.deps.admitWithoutServer(changes))
 		return
 	}
 	r.admitting = true

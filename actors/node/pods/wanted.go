@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -86,7 +87,7 @@ func (e *entry) desired() pod.Desired {
 
 // refers remembers what e's pod refers to.
 func (s *state) refers(e *entry) {
-	for _, key := range api.SourcesOf(e.pod) {
+	for _, key := range podrefs.SourcesOf(e.pod) {
 		if s.readers[key] == nil {
 			s.readers[key] = map[types.UID]bool{}
 		}
@@ -96,7 +97,7 @@ func (s *state) refers(e *entry) {
 
 // forget is the end of an entry.
 func (s *state) forget(e *entry) {
-	for _, key := range api.SourcesOf(e.pod) {
+	for _, key := range podrefs.SourcesOf(e.pod) {
 		if delete(s.readers[key], e.pod.UID); len(s.readers[key]) == 0 {
 			delete(s.readers, key)
 		}

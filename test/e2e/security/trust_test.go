@@ -34,6 +34,7 @@ import (
 	trees "github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/envelope"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/pki"
@@ -451,7 +452,7 @@ func (i *intruder) commit(c command.Change) {
 // create is the change that creates an object.
 func create[T api.Object](t *testing.T, o T) command.Change {
 	t.Helper()
-	prepared, err := api.Prepare(o)
+	prepared, err := strategy.Prepare(o)
 	if err != nil {
 		t.Fatal(err)
 	}

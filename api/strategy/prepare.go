@@ -1,4 +1,4 @@
-package api
+package strategy
 
 import (
 	"cmp"
@@ -13,51 +13,51 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	genericapirequest "k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/kubernetes/pkg/apis/core/validation"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
 // Prepare is what a client's create does to an object before it is stored:
 // fields left out are filled in, what a creator may not set is reset, and the
 // whole is checked by Kubernetes' own rules. The result is a new object; UID,
 // creationTimestamp and a generated name are the registry's to give.
-func Prepare(o Object) (Object, error) {
-	k := KindOf(o)
+func Prepare(o api.Object) (api.Object, error) {
+	k := api.KindOf(o)
 	if k == nil {
 		return nil, fmt.Errorf("prepare %T: no such kind", o)
 	}
-	c := o.DeepCopyObject().(Object)
+	strategy := strategies[k]
+	if strategy == nil {
+		return nil, fmt.Errorf("prepare %s: the kind has no create strategy; add it to package api/strategy", api.KeyOf(o))
+	}
+	c := o.DeepCopyObject().(api.Object)
 	generate := c.GetName() == "" && c.GetGenerateName() != ""
 	if generate {
-		c.SetName(GeneratedName(c.GetGenerateName(), "00000")) // checked like any other
+		c.SetName(api.GeneratedName(c.GetGenerateName(), "00000")) // checked like any other
 	}
-	Scheme.Default(c)
-	in, err := Scheme.UnsafeConvertToVersion(c, runtime.InternalGroupVersioner)
+	kubescheme.Scheme.Default(c)
+	in, err := kubescheme.Scheme.UnsafeConvertToVersion(c, runtime.InternalGroupVersioner)
 	if err != nil {
-		return nil, fmt.Errorf("prepare %s: %w", KeyOf(o), err)
+		return nil, fmt.Errorf("prepare %s: %w", api.KeyOf(o), err)
 	}
 	ctx := genericapirequest.WithRequestInfo(genericapirequest.WithNamespace(context.Background(), o.GetNamespace()), &genericapirequest.RequestInfo{
 		APIGroup: k.Group, APIVersion: k.Version, Resource: k.Resource, Namespace: o.GetNamespace(),
 	}) // some of the rules ask what the request is about
-	k.strategy.PrepareForCreate(ctx, in)
-	if errs := k.strategy.Validate(ctx, in); len(errs) > 0 {
+	strategy.PrepareForCreate(ctx, in)
+	if errs := strategy.Validate(ctx, in); len(errs) > 0 {
 		return nil, apierrors.NewInvalid(k.GroupKind(), cmp.Or(o.GetName(), o.GetGenerateName()), errs)
 	}
-	k.strategy.Canonicalize(in)
+	strategy.Canonicalize(in)
 	out := k.New()
-	if err := Scheme.Convert(in, out, nil); err != nil {
-		return nil, fmt.Errorf("prepare %s: %w", KeyOf(o), err)
+	if err := kubescheme.Scheme.Convert(in, out, nil); err != nil {
+		return nil, fmt.Errorf("prepare %s: %w", api.KeyOf(o), err)
 	}
 	if generate {
 		out.SetName("")
 	}
 	out.GetObjectKind().SetGroupVersionKind(k.GroupVersionKind)
 	return out, nil
-}
-
-// GeneratedName is a generateName with its suffix, cut to the length that
-// names may have.
-func GeneratedName(base, suffix string) string {
-	const longest = 63 // of a DNS label
-	return base[:min(len(base), longest-len(suffix))] + suffix
 }
 
 // NewPod is [PodFromTemplate] followed by [Prepare].
@@ -91,6 +91,6 @@ func PodFromTemplate(namespace string, t *corev1.PodTemplateSpec, owner *metav1.
 			p.GenerateName = owner.Name // one with the dash would be too long, or no name
 		}
 	}
-	Scheme.Default(p)
+	kubescheme.Scheme.Default(p)
 	return p
 }
