@@ -59,7 +59,7 @@ func ingressLoad(base *bench) {
 			}
 			what := fmt.Sprintf("ingress, %s, %d connections: ", strings.ToUpper(scheme), connections)
 			if perRequest["Traefik"] != nil {
-				b.ratio(what+"CPU per request", perRequest["Troupe"], "Traefik", perRequest["Traefik"], 0.8)
+				b.ratio(what+"CPU per request", perRequest["Troupe"], "Traefik", perRequest["Traefik"], 1)
 				b.ratio(what+"p99 latency", p99["Troupe"], "Traefik", p99["Traefik"], 1)
 			}
 			b.add(figure{

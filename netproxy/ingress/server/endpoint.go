@@ -25,6 +25,9 @@ const (
 	transportIdle = 1500 * time.Millisecond
 )
 
+// backendProbes end a response that is being streamed when the endpoint's node is lost.
+var backendProbes = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 5}
+
 // backend is a compiled [table.Backend].
 type backend struct {
 	endpoints []*endpoint
@@ -38,7 +41,6 @@ type endpoint struct {
 	spec     table.Endpoint
 	address  string
 	backends int // that list it; guarded by Server.mu
-	pool     connPool
 
 	// users counts the requests in flight, plus one while the endpoint is in the table.
 	users     atomic.Int64
@@ -103,7 +105,6 @@ func (e *endpoint) leave() {
 	if e.users.Add(-1) > 0 {
 		return
 	}
-	e.pool.close()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, t := range e.transports {
@@ -112,7 +113,7 @@ func (e *endpoint) leave() {
 	close(e.drained)
 }
 
-// roundTrip sends a request with net/http's transport.
+// roundTrip sends a request to the endpoint.
 func (e *endpoint) roundTrip(r *http.Request, protocol table.Protocol, timeouts table.Timeouts) (*http.Response, error) {
 	r.URL.Scheme, r.URL.Host = "http", e.address
 	if protocol == table.HTTP1TLS || protocol == table.H2 {
@@ -129,9 +130,10 @@ func (e *endpoint) transport(key transportKey) *http.Transport {
 	}
 	t := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			conn, err := dial(ctx, e.address, &net.Dialer{Timeout: key.timeouts.Connect})
+			dialer := net.Dialer{Timeout: key.timeouts.Connect, KeepAliveConfig: backendProbes}
+			conn, err := dialer.DialContext(ctx, "tcp", e.address)
 			if err != nil {
-				return nil, err
+				return nil, connectError{err}
 			}
 			return &stallConn{Conn: conn, timeout: key.timeouts.Send}, nil
 		},
@@ -160,14 +162,6 @@ type connectError struct{ error }
 
 func (e connectError) Unwrap() error { return e.error }
 
-func dial(ctx context.Context, address string, dialer *net.Dialer) (*net.TCPConn, error) {
-	conn, err := dialer.DialContext(ctx, "tcp", address)
-	if err != nil {
-		return nil, connectError{err}
-	}
-	return conn.(*net.TCPConn), nil
-}
-
 // endpointSet owns the endpoints. Server.mu guards it.
 type endpointSet struct {
 	active   map[table.Endpoint]*endpoint
@@ -181,7 +175,6 @@ func (s *endpointSet) acquire(spec *table.Backend) *backend {
 		e := s.active[want]
 		if e == nil {
 			e = &endpoint{spec: want, address: want.Address.String(), drained: make(chan struct{})}
-			e.pool.address = e.address
 			e.users.Store(1)
 			s.active[want] = e
 		}

@@ -117,12 +117,7 @@ func (x *exchange) roundTrip(ref *table.BackendRef, upgrade, others bool) (*http
 		}
 		timeouts.Connect = max(timeouts.Connect, e.spec.MinConnect)
 		var response *http.Response
-		if safe && !upgrade && protocol == table.HTTP1 {
-			response, err = e.pool.roundTrip(x.outgoing(), timeouts)
-		} else {
-			response, err = e.roundTrip(x.outgoing(), protocol, timeouts)
-		}
-		if err == nil {
+		if response, err = e.roundTrip(x.outgoing(), protocol, timeouts); err == nil {
 			return response, nil
 		}
 		x.leaveEndpoint()
@@ -204,15 +199,14 @@ func (x *exchange) relay(response *http.Response) {
 	}
 }
 
-// copyBody passes on each part of the body as it arrives, unless the next part is already there.
+// copyBody passes on each part of the body as it arrives.
 func (x *exchange) copyBody(response *http.Response) error {
 	// A gRPC error has only headers, which must end the stream without being flushed first.
 	if response.ContentLength == 0 || x.r.Method == http.MethodHead {
 		return nil
 	}
-	pooled, _ := response.Body.(*pooledBody)
 	flusher := x.w.(http.Flusher)
-	if response.ContentLength < 0 && !pooled.buffered() {
+	if response.ContentLength < 0 {
 		flusher.Flush()
 	}
 	buffer := buffers.Get().(*[bufferSize]byte)
@@ -232,9 +226,7 @@ func (x *exchange) copyBody(response *http.Response) error {
 		if _, err := x.w.Write(buffer[:n]); err != nil || last {
 			return err
 		}
-		if response.ContentLength < 0 || !pooled.buffered() {
-			flusher.Flush()
-		}
+		flusher.Flush()
 		if guard {
 			x.setWriteDeadline(time.Time{})
 		}

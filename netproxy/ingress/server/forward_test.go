@@ -129,7 +129,7 @@ func TestABodyMayPause(t *testing.T) {
 	_, web := backend(t, func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, "before ")
 		w.(http.Flusher).Flush()
-		time.Sleep(1500 * time.Millisecond) // longer than the proxy waits before it probes the connection
+		time.Sleep(1500 * time.Millisecond) // as long as the proxy keeps an idle connection
 		fmt.Fprint(w, "after")
 	})
 	p.route(table.Rule{}, web)
