@@ -129,7 +129,7 @@ func (s *state) evict(pod *corev1.Pod, node *corev1.Node, version uint64, now ti
 	switch {
 	case gone && api.AtMostOnce(pod) && !off && node.Annotations[liveness.LeaseEnded] == "":
 		return reconcile.Decision{} // it may still run there; that annotation brings us back
-	case gone && !off && !api.Ended(pod.Status.Phase) && s.alone(pod) != "":
+	case gone && !off && !api.Ended(pod.Status.Phase) && s.exclusiveUse(pod) != "":
 		return reconcile.Decision{}
 	case gone:
 		return s.abandon(pod, version, fmt.Sprintf("Node %s which was running pod %s is unresponsive", pod.Spec.NodeName, pod.Name), now)

@@ -65,8 +65,12 @@ func (s *state) outOfSight(pod *corev1.Pod, node *corev1.Node, now time.Time) *m
 	if gone && !off && api.AtMostOnce(pod) && node.Annotations[liveness.LeaseEnded] == "" {
 		return why.For(why.Waiting("may still be running on node %s, which is unreachable: it is not replaced until the node's lease has expired", node.Name), about)
 	}
-	if has := s.alone(pod); gone && !off && has != "" {
-		return why.For(why.Stuck("may still be running on node %s, which is unreachable, and no second pod may use %s: wait for the node, or %s", node.Name, has, liveness.Fencing(node.Name)), about)
+	if has := s.exclusiveUse(pod); gone && !off && has != "" {
+		causes := []*messages.Reason{about}
+		for _, claim := range s.localClaims(pod) { // their explanations describe how to fail over
+			causes = append(causes, why.Object(claim))
+		}
+		return why.For(why.Stuck("may still be running on node %s, which is unreachable, and no second pod may use %s: wait for the node, or %s", node.Name, has, liveness.Fencing(node.Name)), causes...)
 	}
 	var since, given time.Time
 	left := forever

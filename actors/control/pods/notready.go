@@ -13,12 +13,17 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// toleration is [tolerated], except that a pod which is being stopped for a node shutdown has no
-// default toleration while another node is ready: waiting would only delay its replacement.
+// toleration is [tolerated], with two exceptions to the default for a node that is not ready.
+// A pod with a local volume stays, because its replacement would wait for the same node. Any other
+// pod that is being stopped for a node shutdown leaves immediately if another node is ready.
 func (s *state) toleration(pod *corev1.Pod, t corev1.Taint) time.Duration {
 	may := tolerated(pod, t, s.patience)
-	if t.Key == corev1.TaintNodeNotReady && may != forever && shutdown.Affects(pod) &&
-		!hasToleration(pod, t) && slices.ContainsFunc(s.hub.List("nodes", ""), isReady) {
+	switch {
+	case t.Key != corev1.TaintNodeNotReady || may == forever || hasToleration(pod, t):
+		return may
+	case len(s.localClaims(pod)) > 0:
+		return forever
+	case shutdown.Affects(pod) && slices.ContainsFunc(s.hub.List("nodes", ""), isReady):
 		return 0
 	}
 	return may

@@ -1,0 +1,69 @@
+package pods
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+// exclusiveUse describes what the pod holds that no second pod may use while it runs. Such a pod
+// stays on an unreachable node until the node is marked out of service. The result is empty if
+// there is nothing, or if the node's lease fences the pod.
+func (s *state) exclusiveUse(pod *corev1.Pod) string {
+	if api.AtMostOnce(pod) {
+		return ""
+	}
+	if claims := s.localClaims(pod); len(claims) > 0 {
+		return "its PVC " + claims[0].Name
+	}
+	for _, v := range pod.Spec.Volumes {
+		if v.ISCSI != nil && !v.ISCSI.ReadOnly {
+			return "its volume " + v.Name
+		}
+	}
+	misplaced := false // one of its volumes is on another node, so the pod cannot be running
+	for _, key := range api.LastingClaimsOf(pod) {
+		switch v := s.volumeOf(key); {
+		case v == nil:
+		case persistent.Ours(v):
+			misplaced = true
+		case !slices.Contains(v.Spec.AccessModes, corev1.ReadWriteMany) && !slices.Contains(v.Spec.AccessModes, corev1.ReadOnlyMany):
+			return "its PVC " + key.Name
+		}
+	}
+	if owner := metav1.GetControllerOf(pod); !misplaced && owner != nil && owner.Kind == "StatefulSet" {
+		return "its name"
+	}
+	return ""
+}
+
+// localClaims returns the pod's PVCs whose data is on the pod's node. A replacement for a pod with
+// such a PVC could run on no other node.
+func (s *state) localClaims(pod *corev1.Pod) []api.Key {
+	return slices.DeleteFunc(api.LastingClaimsOf(pod), func(claim api.Key) bool {
+		v := s.volumeOf(claim)
+		return v == nil || !isLocal(v, pod.Spec.NodeName)
+	})
+}
+
+// isLocal reports whether v, which a pod on node uses, keeps its data on that node.
+func isLocal(v *corev1.PersistentVolume, node string) bool {
+	if !persistent.Ours(v) {
+		return v.Spec.NodeAffinity != nil && (v.Spec.Local != nil || v.Spec.HostPath != nil)
+	}
+	status, err := persistent.StatusOf(v)
+	return err != nil || status.Node == node && status.Disk != "" // when in doubt, the pod stays
+}
+
+func (s *state) volumeOf(claim api.Key) (v *corev1.PersistentVolume) {
+	find := reconcile.Lookup(s.hub)
+	if c, ok := find(claim).(*corev1.PersistentVolumeClaim); ok {
+		v, _ = find(api.Key{Resource: api.Volumes, Name: c.Spec.VolumeName}).(*corev1.PersistentVolume)
+	}
+	return v
+}
