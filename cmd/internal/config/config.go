@@ -123,6 +123,7 @@ type Failure struct {
 	NotReady    Duration `json:"notReady,omitempty" min:"1ms" max:"24h" default:"30s" doc:"How long pods with a controller stay bound to a node that reports NotReady, unless they have their own toleration for node.kubernetes.io/not-ready"`
 	Hold        Duration `json:"hold,omitempty" min:"1ms" max:"24h" default:"5m" doc:"How long evictions are suspended when many nodes become unreachable at the same time"`
 	Lease       Duration `json:"lease,omitempty" min:"5s" max:"1h" default:"15s" doc:"How long an unreachable node can keep running at-most-once pods; their replacements start slightly later than that"`
+	Election    Duration `json:"election,omitempty" min:"100ms" max:"5s" default:"500ms" doc:"Raft election timeout: how long servers wait for a leader that does not respond before they elect another; at most a sixth of failure.lease"`
 }
 
 // Limits bound the concurrent requests of clients; docs/limits.md has the rules.
@@ -497,6 +498,10 @@ func (c *Config) Complete() error {
 	}
 	if c.ImageGC.LowPercent >= c.ImageGC.HighPercent {
 		return fmt.Errorf("imageGC: lowPercent %d is not below highPercent %d", c.ImageGC.LowPercent, c.ImageGC.HighPercent)
+	}
+	// Followers notice a failed leader after up to three timeouts, and a split vote takes two more.
+	if f := c.Failure; f.Lease.Duration < 6*f.Election.Duration {
+		return fmt.Errorf("failure.election: with %s, an election can outlast the lease of at-most-once pods: lower it, or raise failure.lease to %s", f.Election.Duration, 6*f.Election.Duration)
 	}
 	if d := c.Snapshots.Interval.Duration; d > 0 && d < time.Second {
 		return fmt.Errorf("snapshots.interval: %s is too short: set at least 1s, or 0s to turn snapshots off", d)

@@ -69,11 +69,23 @@ deletedLogs: {maxAge: 0s, maxSize: 64}
 snapshots: {interval: 0s, keep: 3, repository: offsite}
 shutdown: {gracePeriod: 3m, gracePeriodCriticalPods: 20s}
 imageGC: {highPercent: 70, lowPercent: 60, minAge: 5m}
-failure: {silence: 5s, unreachable: 2s, notReady: 20s, hold: 4m, lease: 25s}
+failure: {silence: 5s, unreachable: 2s, notReady: 20s, hold: 4m, lease: 25s, election: 2s}
 ingress: {enabled: false, proxyProtocolFrom: 10.0.0.0/24, accessLog: true, maxConnections: 500, maxClientConnections: 50}
 limits: {reads: 4, writes: 2, watches: 9}
 audit: {policyFile: /etc/policy.yaml, logPath: /var/log/audit.log, maxSize: 1, maxBackups: 2, maxAge: 3}
 `
+
+func TestAnElectionMustFitIntoTheLease(t *testing.T) {
+	for settings, valid := range map[string]bool{"election: 2500ms": true, "election: 3s": false, "election: 3s, lease: 18s": true, "lease: 5s": true} {
+		c := Default()
+		if err := Parse(c, "f", []byte("failure: {"+settings+"}")); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.Complete(); (err == nil) != valid || !valid && !strings.Contains(err.Error(), "raise failure.lease to 18s") {
+			t.Errorf("%s: %v", settings, err)
+		}
+	}
+}
 
 func TestEveryKeyIsRead(t *testing.T) {
 	c := Default()
@@ -95,7 +107,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 		ImageGC:  ImageGC{HighPercent: 70, LowPercent: 60, MinAge: Duration{5 * time.Minute}},
 		Failure: Failure{
 			Silence: Duration{5 * time.Second}, Unreachable: Duration{2 * time.Second}, NotReady: Duration{20 * time.Second},
-			Hold: Duration{4 * time.Minute}, Lease: Duration{25 * time.Second},
+			Hold: Duration{4 * time.Minute}, Lease: Duration{25 * time.Second}, Election: Duration{2 * time.Second},
 		},
 		Ingress: Ingress{ProxyProtocolFrom: "10.0.0.0/24", AccessLog: true, MaxConnections: 500, MaxClientConnections: 50},
 		Limits:  Limits{Reads: 4, Writes: 2, Watches: 9},

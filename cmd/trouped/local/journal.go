@@ -23,6 +23,7 @@ func (c *cluster) openJournal() (*raftlog.Journal, error) {
 	o := c.journal
 	o.Cluster, o.Stream, o.Address, o.Known = c.store.Cluster().Name, c.listener.Journal(), c.at(c.process.settings.Port), c.alive
 	o.Decode, o.Join, o.StableTime = c.process.sealer.Decoder(api.Decode), c.joined(), voteAfter
+	o.Heartbeat = c.process.settings.Failure.Election.Duration
 	var err error
 	c.raft, err = raftlog.Open(o)
 	return c.raft, err
