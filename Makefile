@@ -1,14 +1,14 @@
 # "make help" lists the targets.
 #
-# Everything works on a fresh Debian with Go and root: missing packages are
-# installed by apt-get.
+# A bare "make" only builds. The other targets work on a fresh Debian with Go and root: they
+# install missing packages with apt-get.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := all
 
 # One configuration for binaries, tests and checks, so that everything is compiled
-# once. The race detector alone needs another.
+# once, and without debug information. The race detector alone needs another.
 export CGO_ENABLED := 0
 export GOFLAGS := -trimpath -ldflags=-w -gcflags=all=-dwarf=false
 
@@ -24,20 +24,18 @@ export TROUPE_TEST_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/troupe
 GO   := GOGC=400 go
 TOOL := $(GO) tool -modfile=tools/go.mod
 
-# A folder of published manifests, which are not ours to keep here. Tests try them
-# too where it is, and make says so where it is not.
-override PUBLISHED_MANIFESTS := $(abspath $(or $(PUBLISHED_MANIFESTS),../shared/manifests))
+# A directory of published manifests, which are not part of this repository; see docs/manifests.md.
+override PUBLISHED_MANIFESTS := $(abspath $(PUBLISHED_MANIFESTS))
 export PUBLISHED_MANIFESTS
-published = @[ -d "$$PUBLISHED_MANIFESTS" ] || echo "skipping published manifests: directory $$PUBLISHED_MANIFESTS not found; set PUBLISHED_MANIFESTS to use another"
 
 # command:package pairs, and those whose command is not there.
 RUN_NEEDS  := containerd:containerd runc:runc nft:nftables ip:iproute2 mkfs.ext4:e2fsprogs
 TEST_NEEDS := $(RUN_NEEDS) busybox:busybox-static gcc:gcc nsenter:util-linux unshare:util-linux dig:bind9-dnsutils musl-gcc:musl-tools chromium:chromium certutil:libnss3-tools curl:curl \
-	iptables:iptables ufw:ufw firewall-cmd:firewalld dbus-daemon:dbus systemctl:systemd
-missing = $(sort $(foreach n,$(1),$(if $(shell command -v $(firstword $(subst :, ,$(n)))),,$(lastword $(subst :, ,$(n))))))
+	iptables:iptables ufw:ufw dbus-daemon:dbus systemctl:systemd ps:procps
+found   = $(if $(filter /%,$(1)),$(wildcard $(1)),$(shell command -v $(1)))
+missing = $(sort $(foreach n,$(1),$(if $(call found,$(firstword $(subst :, ,$(n)))),,$(lastword $(subst :, ,$(n))))))
 
-# Installs the packages of the commands that are missing. Of firewalld the tests
-# need the program alone: as a service it would close the machine.
+# Installs the packages of the commands that are missing. A file's path can stand for a command.
 define install
 @set -- $(call missing,$(1)); \
 if [ $$# -gt 0 ]; then \
@@ -45,18 +43,17 @@ if [ $$# -gt 0 ]; then \
 		echo "missing: $$*: install them, or run make as root on Debian" >&2; exit 1; \
 	fi; \
 	echo "installing $$*"; \
-	if [[ " $$* " == *" firewalld "* && -d /run/systemd/system ]]; then systemctl --quiet mask firewalld; fi; \
 	apt-get -qq update >/dev/null || true; \
 	DEBIAN_FRONTEND=noninteractive apt-get -qq -y install --no-install-recommends "$$@" >/dev/null; \
 fi
 endef
 
 .PHONY: all help build deb dist dist-check nfpm up demo down lab bench docs generate clean clean-cache
-.PHONY: unit test test-all slowest format portable vet check race norace integration sim e2e
+.PHONY: unit test gate test-all slowest format portable vet check vulncheck race race-all integration sim e2e e2e-quick e2e-consul
 .PHONY: soak stress faults containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs storage kernel
-.PHONY: test-packages images consul pebble previous operator kubectl alerts clients conformance-suite
+.PHONY: test-packages test-programs firewalld images consul pebble previous operator kubectl alerts clients conformance-suite
 
-all: test
+all: build
 
 help: ## list the targets
 	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r name what; do printf '  make %-18s %s\n' "$$name" "$$what"; done
@@ -99,40 +96,38 @@ demo-images:
 down: build ## stop the agent and its pods; PURGE=1 also deletes everything that they created
 	@bin/troupe down $(if $(PURGE),--purge)
 
-# The three test commands. CONTRIBUTING.md describes them.
+# The test commands. CONTRIBUTING.md describes them.
 
-unit: format vet ## quick checks without root: formatting, vet, architecture rules, unit tests, 50 simulation seeds
-	$(published)
-	@$(call gotest,unit) -p 4 ./...
+# The parts run one after another, because compilers would delay the timers of real clusters.
+test: test-packages ## unit and privileged tests, the simulation, and an end-to-end test of each capability
+	@test/parts test build:540:30 test-programs:180:15 unit:540:135 sim:90:75 integration:210:120 e2e-quick:240:225
 
-# The CPU-bound parts finish before any real cluster starts, because they would delay its timers.
-# They run two at a time, so what they share is compiled first.
-test: test-packages build ## the gate (default): linters, race tests, privileged tests, 200 seeds, end-to-end tests
-	@$(RACE) $(GO) list -race -export ./... >/dev/null
-	@$(MAKE) --no-print-directory -j2 --output-sync integration norace race check sim
-	@$(MAKE) --no-print-directory e2e
+gate: ## what CI runs: test, check, race and e2e-consul
+	@.ci/run
 
-ALL := test soak stress faults containerd2 dist-check e2e-clients published addons gateway-api conformance specs storage kernel
-test-all: ## the gate and every long suite; continues after a failure (ALL='stress kernel' selects parts)
-	@results=; for part in $(ALL); do \
-		began=$$SECONDS; result=passed; \
-		if [ $$part = storage ] && [ -z '$(CSI)' ]; then result='NOT RUN: set CSI=DIRECTORY, see docs/storagespecs.md'; \
-		elif [ $$part = published ] && [ ! -d "$$PUBLISHED_MANIFESTS" ]; then result='NOT RUN: set PUBLISHED_MANIFESTS=DIRECTORY'; \
-		else $(MAKE) --no-print-directory $$part || result=FAILED; fi; \
-		results+=$$(printf '\n%-12s %5d s  %s' $$part $$((SECONDS - began)) "$$result"); \
-	done; echo "$$results"; [[ $$results != *FAILED* ]]
+ALL := gate e2e race-all soak stress faults containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
+	addons gateway-api conformance specs $(if $(CSI),storage) kernel
+test-all: ## the gate and every long suite; continues after a failure (RESUME=1 skips what passed, ALL='stress kernel' selects parts)
+	@test/parts --keep-going test-all $(ALL) || failed=1; \
+	$(if $(PUBLISHED_MANIFESTS),,echo 'NOT RUN: published needs PUBLISHED_MANIFESTS=DIRECTORY; see docs/manifests.md';) \
+	$(if $(CSI),,echo 'NOT RUN: storage needs CSI=DIRECTORY; see docs/storagespecs.md';) exit $${failed:-0}
 
 # $(call gotest,NAME) is "go test" with a summary of failures and skips. It records each
-# test's duration in RESULTS. Vet has run before. Only the toolchain gets the higher GOGC.
+# test's duration in RESULTS. "make check" runs vet. Only the toolchain gets the higher GOGC.
 RESULTS  := .cache/results
 UNCACHED := $(if $(findstring -count,$(TESTFLAGS)),,-count=1)
 gotest = mkdir -p $(RESULTS) && go tool -modfile=tools/go.mod gotestsum --format pkgname --format-hide-empty-pkg --jsonfile $(RESULTS)/$(1).json -- \
 	-vet=off -toolexec 'env GOGC=400' -timeout 30m $(if $(RUN),-run '$(RUN)') $(TESTFLAGS)
 
+# $(call roottest,NAME,TAG) runs privileged tests, with a further build tag. They are never cached,
+# because Go's test cache cannot see the kernel or installed programs.
+ISOLATED := -exec "'$(CURDIR)/test/isolate'"
+roottest = $(call gotest,$(1)) -tags integration,$(2) $(UNCACHED) $(ISOLATED)
+
 slowest: ## list the slowest tests of the last runs
 	@cat $(RESULTS)/*.json | grep -v '"Test":"[^"]*/' | $(TOOL) gotestsum tool slowest --num 20
 
-# The parts of "make test".
+# The parts of the gate.
 
 format:
 	@files=$$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$' | xargs env $(TOOL) gofumpt -l); \
@@ -152,56 +147,73 @@ check: format vet ## gofumpt, go vet, staticcheck and actionlint
 	@$(TOOL) staticcheck -tags integration,kernel,long,published,dist ./...
 	@$(TOOL) actionlint .github/workflows/*.yml
 
+vulncheck: ## look up the programs' dependencies in the Go vulnerability database (needs the internet)
+	@$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./cmd/...
+
 test-packages:
+	@[ "$$(id -u)" = 0 ] || { echo 'these tests start containers: run them as root, or run "make unit"' >&2; exit 1; }
 	$(call install,$(TEST_NEEDS))
 
-# A race-enabled process sleeps for a second when it exits, and tests start many.
-RACE := export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0;
+test-programs: images pebble kubectl firewalld
 
-# RAFT and MEMBER never run with the race detector, which reports races inside
-# hashicorp/raft and protoactor's member list.
-RAFT     := ./cluster/journal/raftlog
-MEMBER   := ./test/member
-PACKAGES  = $(patsubst github.com/troupe-sh/troupe/%,./%,$(shell go list ./...))
+PACKAGES = $(patsubst github.com/troupe-sh/troupe/%,./%,$(shell go list ./...))
+MEMBER  := ./test/member
 
+# $(call matching,FILES,PATTERN) is the files whose name matches FILES and whose text matches PATTERN.
+matching = $(sort $(shell grep -rlE --include='$(1)' --exclude-dir={.git,.cache,bin,dist} '$(2)' .))
 # $(call tagged,CONSTRAINT) is the test files whose build constraint starts with CONSTRAINT.
-tagged = $(addprefix ./,$(shell git grep --untracked -l '^//go:build $(1)' -- '*_test.go'))
+tagged = $(call matching,*_test.go,^//go:build $(1))
 dirs   = $(sort $(patsubst %/,%,$(dir $(1))))
-
-race: ## unit tests with the race detector
-	$(published)
-	@$(RACE) $(call gotest,race) -race -p 3 $(filter-out $(RAFT) ./test/sim,$(PACKAGES))
-
 # $(call only,FILES) is the flag that selects the tests of FILES, unless RUN selects some.
 only = $(if $(RUN),,-run "^($$(grep -ohP '^func \K(Test|Fuzz|Example)\w*' $(1) | paste -sd'|'))$$")
 
-NORACE = $(call tagged,!race)
-norace: ## the unit tests that do not run with the race detector
-	@$(call gotest,raft) -tags integration $(UNCACHED) $(RAFT)
-	@$(call gotest,norace) $(call only,$(NORACE)) $(call dirs,$(NORACE))
+unit: ## unit tests and architecture rules; needs no root
+	@$(call gotest,unit) -p 4 $(filter-out ./test/sim,$(PACKAGES))
 
-# Go's test cache cannot see the kernel or installed programs, so these tests always run.
-# "make race" runs the other tests of their packages. The slowest package starts first.
-PRIVILEGED = $(filter-out ./test/e2e/% ./test/gatewayapi/% $(RAFT)/% $(MEMBER)/%,$(call tagged,integration))
-integration: pebble ## privileged tests of single packages: nftables, cgroups, mounts, containerd, a browser
-	$(call install,$(TEST_NEEDS))
-	@$(RACE) $(call gotest,integration) -race -tags integration $(UNCACHED) -p 3 $(call only,$(PRIVILEGED)) \
-		./runtime/ctrd $(filter-out ./runtime/ctrd,$(call dirs,$(PRIVILEGED)))
+# "make unit" runs the other tests of these packages. The slowest package starts first.
+PRIVILEGED = $(filter-out ./test/e2e/% ./test/gatewayapi/% $(MEMBER)/%,$(call tagged,integration))
+PRIVILEGED_PACKAGES = $(if $(PKG),./$(PKG),./runtime/ctrd $(filter-out ./runtime/ctrd,$(call dirs,$(PRIVILEGED))))
+integration: test-packages build pebble firewalld ## privileged tests of single packages: nftables, cgroups, containerd, a browser (PKG=netproxy/nft selects one)
+	@$(call roottest,integration) -p 4 $(call only,$(PRIVILEGED)) $(PRIVILEGED_PACKAGES)
+
+# A race-enabled process sleeps for a second when it exits, and tests start many.
+RACE := export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0;
+# The race detector reports races inside hashicorp/raft. "make soak" runs the simulation with it.
+NO_RACE := ./cluster/journal/raftlog ./test/sim
+# The packages that start goroutines or synchronize them. Actors do neither.
+CONCURRENT = $(call dirs,$(filter-out %_test.go %.pb.go ./test/% ./examples/%,$(call matching,*.go,^\s+go \w|"sync(/atomic)?"|/errgroup")))
+
+race: ## unit tests with the race detector, for the packages that share memory between goroutines
+	$(call install,gcc:gcc)
+	@$(RACE) $(call gotest,race) -race -p 3 $(filter-out $(NO_RACE),$(filter $(CONCURRENT),$(PACKAGES)))
 
 sim: ## simulate clusters with faults: SEEDS=n seeds starting at FROM=n, or one SEED=n with its trace
 	@$(call gotest,sim) $(UNCACHED) ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -from=$(or $(FROM),1))
 
-# End-to-end tests mostly wait, so more of them run at a time than there are cores.
-# The packages that take longest start first.
-E2E_LONG  := $(addprefix ./test/e2e/,addons clients stress)
-E2E_FIRST := $(addprefix ./test/e2e/,cluster storage) $(MEMBER) $(addprefix ./test/e2e/,install security workloads manifests images network)
-E2E        = $(E2E_FIRST) $(filter-out $(E2E_FIRST) $(E2E_LONG),$(filter ./test/e2e/%,$(call dirs,$(call tagged,integration))))
-e2etest    = $(call gotest,$(1)) -tags integration $(UNCACHED)
+# End-to-end tests mostly wait, so more of them run at a time than there are cores. Package lab
+# limits the number of agents.
+E2E_FLAGS := -p 5 -parallel 4
+# $(call listed,FILE) selects the tests of a list whose lines start with a package and a test.
+listed = -run "^($$(awk '/^[a-z]/ {print $$2}' $(1) | paste -sd'|'))$$" $$(awk '/^[a-z]/ && !seen[$$1]++ {print "./test/e2e/" $$1}' $(1))
 
-e2e: test-packages build images consul pebble operator kubectl nfpm ## end-to-end tests on real containers (RUN=pattern selects tests, PKG=network one package)
-	@$(call e2etest,e2e) -p 3 -parallel 4 $(if $(PKG),./test/e2e/$(PKG),$(E2E))
+e2e-quick: test-packages build test-programs ## the end-to-end tests in test/e2e/quick.txt
+	@$(call roottest,e2e-quick) $(E2E_FLAGS) $(call listed,test/e2e/quick.txt)
+
+e2e-consul: test-packages build images kubectl consul ## node discovery and a five-node cluster on real Consul
+	@$(call roottest,e2e-consul) $(E2E_FLAGS) $(call only,$(MEMBER)/*_test.go test/e2e/cluster/consul_test.go) ./test/e2e/cluster $(MEMBER)
 
 # The other parts of "make test-all".
+
+# The packages that take longest start first.
+E2E_APART := $(addprefix ./test/e2e/,addons clients stress)
+E2E_FIRST := $(addprefix ./test/e2e/,cluster storage install security workloads manifests images network)
+E2E        = $(E2E_FIRST) $(filter-out $(E2E_FIRST) $(E2E_APART),$(filter ./test/e2e/%,$(call dirs,$(call tagged,integration))))
+e2e: test-packages build test-programs consul operator nfpm ## all end-to-end tests without the tag "long" (RUN=pattern selects tests, PKG=network one package)
+	@$(call roottest,e2e) $(E2E_FLAGS) $(if $(PKG),./test/e2e/$(PKG),$(E2E))
+
+race-all: test-packages build pebble firewalld ## all unit and privileged tests with the race detector
+	@$(RACE) $(call gotest,race-unit) -race -p 3 $(filter-out $(NO_RACE),$(PACKAGES))
+	@$(RACE) $(call roottest,race-integration) -race -p 3 $(call only,$(PRIVILEGED)) $(filter-out $(NO_RACE),$(PRIVILEGED_PACKAGES))
 
 soak: ## 2,000 simulation seeds that are new for each run, and 100 with the race detector
 	@from=$$(date +%s)0000; echo "seeds start at $$from"; $(MAKE) --no-print-directory sim SEEDS=2000 FROM=$$from
@@ -209,32 +221,33 @@ soak: ## 2,000 simulation seeds that are new for each run, and 100 with the race
 
 LONG = $(filter-out ./test/e2e/faults/%,$(call tagged,integration && long))
 stress: test-packages build images consul pebble previous nfpm ## long fault-injection tests; floods of objects, requests, logs and processes
-	@$(call gotest,long) -tags integration,long $(UNCACHED) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
-	@$(call e2etest,stress) -parallel 3 ./test/e2e/stress
+	@$(call roottest,long,long) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
+	@$(call roottest,stress) -parallel 3 ./test/e2e/stress
 
 faults: test-packages build images consul ## outages, and damage to every file of the data directory (SEED=n; CASES=n or FOCUS=text select some)
-	@$(call gotest,faults) -tags integration,long $(UNCACHED) -timeout 3h -parallel 3 -run EveryFault ./test/e2e/faults \
+	@$(call roottest,faults,long) -timeout 3h -parallel 3 -run EveryFault ./test/e2e/faults \
 		-args -seed=$(or $(SEED),$$(date +%s)) -cases=$(or $(CASES),0) -focus='$(FOCUS)' || failed=1; \
 	grep -o 'seed [0-9]*: [0-9]* cases ran[^\\]*' $(RESULTS)/faults.json; exit $${failed:-0}
 
 dist-check: export VERSION := $(or $(VERSION),0.0.1-check)
 dist-check: test-packages images dist ## build a release, install it on hosts with systemd, run arm64 under emulation, and try "go install"
 	$(call install,qemu-aarch64-static:qemu-user-static rpm:rpm)
-	@$(call gotest,dist) -tags integration,dist $(UNCACHED) $(if $(RUN),,-run '^TestDist') ./test/e2e/install
+	@$(call roottest,dist,dist) $(if $(RUN),,-run '^TestDist') ./test/e2e/install
 
 containerd2: test-packages ## the runtime tests against containerd 2.x instead of the installed containerd
 	@test/cached test/containerd bin/containerd2 '$(BUILD) -o "$$OUT/" tool'
-	@export PATH=$(CURDIR)/bin/containerd2:$$PATH; containerd --version; $(call gotest,containerd2) -tags integration $(UNCACHED) ./runtime/ctrd
+	@export PATH=$(CURDIR)/bin/containerd2:$$PATH; containerd --version; $(call roottest,containerd2) ./runtime/ctrd
 
 e2e-clients: test-packages build images clients kubectl ## Helm 3, Helm 4 and k9s
-	@$(call e2etest,clients) ./test/e2e/clients
+	@$(call roottest,clients) ./test/e2e/clients
 
 published: test-packages build images ## run published example manifests (PUBLISHED_MANIFESTS=directory)
-	$(published)
-	@$(call gotest,published) -tags integration,published $(UNCACHED) -run Published ./test/e2e/manifests
+	@[ -d "$$PUBLISHED_MANIFESTS" ] || { echo 'set PUBLISHED_MANIFESTS to a directory of manifests; see docs/manifests.md' >&2; exit 1; }
+	@$(call gotest,published-api) ./apiserver ./test/manifests -run 'Published'
+	@$(call roottest,published,published) -run Published ./test/e2e/manifests
 
 addons: test-packages build images consul alerts ## Prometheus with Troupe's alerts and dashboard, then "make programs"
-	@$(call e2etest,addons) ./test/e2e/addons
+	@$(call roottest,addons) ./test/e2e/addons
 	@$(MAKE) --no-print-directory programs
 
 FOCUS ?=
@@ -244,27 +257,27 @@ programs: test-packages build images consul clients ## install well-known add-on
 	@test/cached test/programs/metricsserver bin/programs '$(BUILD_ADDONS)'
 	@! command -v micromamba >/dev/null || test/cached test/programs/argocd bin/programs ./build
 	@go run ./test/images -programs bin/programs >/dev/null
-	@go run ./test/programs -focus '$(FOCUS)'
+	@go run $(ISOLATED) ./test/programs -focus '$(FOCUS)'
 
 gateway-api: test-packages build ## the Gateway API conformance suite (FOCUS=name runs one test)
 	@test/cached test/gatewayapi/suite bin/gateway-api ./build
 	@$(GO) run ./test/images -gateway-api bin/gateway-api >/dev/null
-	@$(call gotest,gateway-api) -tags integration $(UNCACHED) ./test/gatewayapi -args -focus='$(FOCUS)'
+	@$(call roottest,gateway-api) ./test/gatewayapi -args -focus='$(FOCUS)'
 	@grep -o 'profile GATEWAY-[^\\]*' $(RESULTS)/gateway-api.json
 
 LABELS ?= Conformance
 conformance: test-packages build consul conformance-suite ## Kubernetes' conformance tests; writes docs/conformance.md (FOCUS=pattern or LABELS='…' selects some)
-	@go run ./test/conformance -others 1 -labels '$(LABELS)' -focus '$(FOCUS)' -page docs/conformance.md
+	@go run $(ISOLATED) ./test/conformance -others 1 -labels '$(LABELS)' -focus '$(FOCUS)' -page docs/conformance.md
 
 conformance-quick: test-packages build consul conformance-suite ## about a hundred short tests from conformance and specs
-	@go run ./test/conformance -quick
+	@go run $(ISOLATED) ./test/conformance -quick
 
 specs: test-packages build consul conformance-suite ## Kubernetes' tests beyond conformance; writes docs/specs.md (FOCUS=pattern selects some)
-	@go run ./test/conformance -more -focus '$(FOCUS)' -page docs/specs.md
+	@go run $(ISOLATED) ./test/conformance -more -focus '$(FOCUS)' -page docs/specs.md
 
 storage: test-packages build consul conformance-suite ## Kubernetes' storage tests; writes docs/storagespecs.md (CSI=directory with the hostpath driver's programs)
 	@go run ./test/images -csi '$(or $(CSI),$(error set CSI to a directory with the programs that test/images/csi.go lists))' >/dev/null
-	@go run ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page docs/storagespecs.md
+	@go run $(ISOLATED) ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page docs/storagespecs.md
 
 kernel: build nfpm pebble kubectl ## the deb, the demo and tests on Debian 13 in QEMU (PART=…, PKG=… and RUN=… select some; see test/kernel)
 	$(call install,mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs)
@@ -279,8 +292,15 @@ BUILD_ADDONS := $(BUILD) -tags remove_all_sd,enable_kubernetes_sd -o "$$OUT/" to
 images: ## build the images of tests and examples into bin/images
 	@$(GO) run ./test/images
 
+# Without optimization, Consul compiles sooner.
 consul: ## build bin/consul for tests and labs, unless consul is on the PATH
-	@command -v consul >/dev/null || test/cached test/consul bin '$(BUILD) -o "$$OUT/" tool'
+	@command -v consul >/dev/null || test/cached test/consul bin '$(BUILD) -gcflags "all=-N -l -dwarf=false" -o "$$OUT/" tool'
+
+# firewalld is unpacked and not installed, because its service would close the host's ports.
+PYTHON := /usr/lib/python3/dist-packages
+firewalld:
+	$(call install,$(PYTHON)/firewall/client.py:python3-firewall $(PYTHON)/nftables/nftables.py:python3-nftables)
+	@[ -d bin/firewalld/usr ] || { mkdir -p bin/firewalld && cd bin/firewalld && apt-get -qq -o APT::Sandbox::User=root download firewalld && dpkg -x firewalld_*.deb .; }
 
 pebble:
 	@test/cached test/pebble bin '$(BUILD) -o "$$OUT/" tool'
@@ -312,9 +332,9 @@ lab: build images consul ## start a local three-node cluster with a shell for ea
 bench: build images consul ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (built on first use), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)
 	@go run ./test/bench
-	@go test -tags integration ./netproxy/nft -run '^$$' -bench . -benchtime 2s
+	@go test -tags integration $(ISOLATED) ./netproxy/nft -run '^$$' -bench . -benchtime 2s
 	@go test ./cluster/feed -run '^$$' -bench FanOut
-	@go test -tags integration ./test/member -run '^$$' -bench . -benchtime 20x
+	@go test -tags integration $(ISOLATED) ./test/member -run '^$$' -bench . -benchtime 20x
 	@go test ./actors/control/scheduler -run '^$$' -bench . -benchtime 5x
 
 docs: ## regenerate the generated pages in docs/ and the OpenAPI description

@@ -15,8 +15,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [test, soak, stress, faults, containerd2, dist-check, e2e-clients, addons, gateway-api, conformance, specs, kernel]
+        part: [gate, e2e, race-all, soak, stress, faults, containerd2, dist-check, e2e-clients, addons, gateway-api, conformance, specs, kernel]
     uses: ./.github/workflows/privileged.yml
     with:
       name: ${{ matrix.part }}
-      make: test-all ALL=${{ matrix.part }}
+      command: make ${{ matrix.part }}

@@ -1,4 +1,4 @@
-# Runs make as root on Debian, whose packages the tests and their images use.
+# Runs a command as root on Debian, whose packages the tests and their images use.
 name: privileged
 
 on:
@@ -8,8 +8,8 @@ on:
         description: Name of the job's cache and artifact
         type: string
         required: true
-      make:
-        description: Arguments of make
+      command:
+        description: Shell command
         type: string
         required: true
 
@@ -17,14 +17,14 @@ permissions:
   contents: read
 
 jobs:
-  make:
+  run:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
       image: golang:1.26-bookworm
       options: --privileged --cgroupns=host --init
       volumes:
-        - /tmp # containerd cannot keep overlay snapshots on an overlay
+        - /var/tmp # containerd cannot keep overlay snapshots on an overlay
         - /dev:/dev # new loop devices appear only in the host's /dev
     env:
       GOCACHE: /var/cache/tests/build
@@ -40,7 +40,7 @@ jobs:
           key: ${{ inputs.name }}-${{ hashFiles('**/go.sum') }}
           restore-keys: ${{ inputs.name }}-
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make ${{ inputs.make }}
+      - run: ${{ inputs.command }}
       - uses: actions/upload-artifact@v4
         if: always()
         with:

@@ -12,13 +12,13 @@ jobs:
     uses: ./.github/workflows/privileged.yml
     with:
       name: test
-      make: test
+      command: .ci/run
 
   dist-check:
     uses: ./.github/workflows/privileged.yml
     with:
       name: dist-check
-      make: dist-check
+      command: make dist-check
 
   publish:
     needs: [gate, dist-check]

@@ -28,4 +28,4 @@ jobs:
     uses: ./.github/workflows/privileged.yml
     with:
       name: test
-      make: test
+      command: .ci/run

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/internal/envtest"
 )
 
 // asTroupe makes the test's own binary the command.
@@ -26,7 +27,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	os.Exit(m.Run())
+	os.Exit(envtest.Run(m))
 }
 
 // result is what a command did.

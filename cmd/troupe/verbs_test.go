@@ -86,7 +86,6 @@ func linked(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	c := exec.CommandContext(t.Context(), "go", "build", "-ldflags", "-s -w", "-o", dir, ".")
-	c.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath") // as the Makefile does
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Fatalf("build troupe: %v: %s", err, out)
 	}

@@ -261,9 +261,25 @@ func sorted(text string) string {
 const bus = `<busconfig><type>system</type><listen>unix:path=%s</listen><auth>EXTERNAL</auth>
 <policy context="default"><allow send_destination="*" eavesdrop="true"/><allow eavesdrop="true"/><allow own="*"/></policy></busconfig>`
 
+// findFirewalld adds the firewalld that make has unpacked to the PATH, after any installed one. It
+// returns the directory of the default configuration.
+func findFirewalld(t *testing.T) string {
+	t.Helper()
+	usr, err := filepath.Abs("../../bin/firewalld/usr")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", os.Getenv("PATH")+":"+usr+"/sbin:"+usr+"/bin")
+	program, err := exec.LookPath("firewalld")
+	if err != nil {
+		t.Fatalf(`%v: run "make firewalld"`, err)
+	}
+	return filepath.Join(program, "../../lib/firewalld")
+}
+
 // startFirewalld runs it in a namespace until the test ends, with a bus of its own.
 func startFirewalld(t *testing.T, ns netns.NsHandle) {
-	dir, err := os.MkdirTemp("/tmp", "bus") // the path of a socket is short
+	dir, err := os.MkdirTemp("", "bus") // the path of a socket is short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -297,6 +313,6 @@ func startFirewalld(t *testing.T, ns netns.NsHandle) {
 	}
 	start("dbus-daemon", "--config-file="+config, "--nofork")
 	until("the bus", func() error { _, err := os.Stat(socket); return err })
-	start("firewalld", "--nofork", "--nopid", "--system-config", dir, "--log-file", filepath.Join(dir, "log"))
+	start("firewalld", "--nofork", "--nopid", "--default-config", findFirewalld(t), "--system-config", dir, "--log-file", filepath.Join(dir, "log"))
 	until("firewalld", func() error { return exec.Command("timeout", "5", "firewall-cmd", "--state").Run() })
 }

@@ -4,7 +4,6 @@ package cgroup_test
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -14,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/troupe-sh/troupe/internal/envtest"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -24,7 +24,7 @@ func parent(t *testing.T) string {
 	if os.Geteuid() != 0 {
 		t.Fatal("control groups need root: run the tests as root")
 	}
-	p := fmt.Sprintf("/troupe-test-%d", os.Getpid())
+	p := "/" + envtest.UniqueName()
 	t.Cleanup(func() {
 		if err := cgroup.Remove(p); err != nil {
 			t.Error(err)

@@ -15,6 +15,7 @@ import (
 
 	"k8s.io/utils/cpuset"
 
+	"github.com/troupe-sh/troupe/internal/envtest"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -28,7 +29,7 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	parent := fmt.Sprintf("/troupe-cores-%d", os.Getpid())
+	parent := "/" + envtest.UniqueName()
 	t.Cleanup(func() { must(Remove(parent)) })
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
 	cores, err := OpenCores(parent, map[string]int{}, log)
@@ -85,7 +86,7 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 
 // TestAGroupThatGoesWhileItIsRead is one that is not there.
 func TestAGroupThatGoesWhileItIsRead(t *testing.T) {
-	group := fmt.Sprintf("/troupe-test-%d-read", os.Getpid())
+	group := "/" + envtest.UniqueName()
 	if err := Make(group, container.Resources{}); err != nil {
 		t.Fatal(err)
 	}

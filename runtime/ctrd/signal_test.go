@@ -3,7 +3,6 @@
 package ctrd
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path"
@@ -12,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/troupe-sh/troupe/internal/envtest"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -23,7 +23,7 @@ func TestOnlyAContainersOwnProcessIsSignaledDirectly(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	group := fmt.Sprintf("/troupe-signal-%d/c", os.Getpid())
+	group := "/" + envtest.UniqueName() + "/c"
 	t.Cleanup(func() { must(cgroup.Remove(path.Dir(group))) })
 	must(cgroup.Make(group, container.Resources{}))
 	sleep := exec.CommandContext(t.Context(), "sleep", "60")

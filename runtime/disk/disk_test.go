@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/envtest"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
@@ -28,6 +29,8 @@ import (
 )
 
 var quotas = flag.Bool("quota", false, "TMPDIR enforces project quotas")
+
+var cgroupParent = envtest.UniqueName()
 
 // TestMain also serves as the watchdog, and as an agent that gets a signal during a pause.
 func TestMain(m *testing.M) {
@@ -70,7 +73,7 @@ func newStore(t *testing.T) *Store {
 	if !*quotas {
 		dir = treetest.Dir(t)
 	}
-	s := Open(dir, fmt.Sprint("disk-test-", os.Getpid()), slog.New(slog.NewTextHandler(t.Output(), nil)))
+	s := Open(dir, cgroupParent, slog.New(slog.NewTextHandler(t.Output(), nil)))
 	t.Cleanup(func() {
 		must(t, s.Release(user.Pod))
 		for _, r := range s.List() {

@@ -107,7 +107,7 @@ func logOf(dir, id string) keeper.Log {
 
 // runDir is short: a socket's path must be.
 func runDir(t testing.TB) string {
-	dir, err := os.MkdirTemp("/tmp", "keeper")
+	dir, err := os.MkdirTemp("", "keeper")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,6 @@ package keeper_test
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/envtest"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/keeper"
@@ -21,7 +21,7 @@ import (
 
 // group makes a control group that ends with the test.
 func group(t *testing.T) string {
-	name := fmt.Sprintf("/troupe-keeper-%d-%s", os.Getpid(), filepath.Base(t.TempDir()))
+	name := "/" + envtest.UniqueName()
 	if err := cgroup.Make(name, container.Resources{}); err != nil {
 		t.Fatalf("a control group is needed, and root to make it: %v", err)
 	}

@@ -35,11 +35,12 @@ func StartWith(t lab.TB, o lab.Options, images ...string) *lab.Host {
 	return h
 }
 
-// NewCluster creates a cluster without nodes. Every agent gets the flags.
+// NewCluster creates a cluster without nodes. They join by token, unless the test calls
+// [lab.Cluster.WithConsul]. Every agent gets the flags.
 func NewCluster(t *testing.T, flags ...string) *lab.Cluster {
 	t.Helper()
-	c := lab.NewCluster(t, flags...)
-	c.Settings = lab.SlowFailureDetection
+	c := lab.NewClusterWithoutConsul(t, flags...)
+	c.Settings = lab.SlowElections
 	return c
 }
 
@@ -56,7 +57,7 @@ func StartCluster(t *testing.T, servers, workers int, flags ...string) *lab.Clus
 // the other keys keep their defaults.
 func NewDetectingCluster(t *testing.T, timeouts string) *lab.Cluster {
 	t.Helper()
-	c := lab.NewCluster(t)
+	c := lab.NewClusterWithoutConsul(t)
 	c.Settings = "failure: {" + timeouts + "}"
 	return c
 }

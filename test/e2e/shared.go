@@ -38,6 +38,7 @@ func Shared(t *testing.T) *lab.Host {
 	if sharedNode == nil {
 		t.Fatal("there is no shared node: call e2e.RunWithSharedNode in this package's TestMain")
 	}
+	lab.Admit(t, 1) // its pods and commands cost about as much as an agent
 	h := sharedNode.For(t)
 	h.Namespace = fmt.Sprintf("test-%d", namespaces.Add(1))
 	h.Troupe("create", "namespace", h.Namespace)

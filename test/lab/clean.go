@@ -36,6 +36,7 @@ func (h *Host) remove() {
 		h.t.Errorf("purge left behind on %s:\n  %s", h.Name, strings.Join(left, "\n  "))
 	}
 	h.force()
+	h.slots.setRunning(h.ID, false)
 }
 
 // Left is what there is of the host's agent beside the lab's own.

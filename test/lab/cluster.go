@@ -61,7 +61,12 @@ func (c *Cluster) Start(servers, others int) {
 // have the flags.
 func NewCluster(t TB, flags ...string) *Cluster {
 	t.Helper()
-	c := NewClusterWithoutConsul(t, flags...)
+	return NewClusterWithoutConsul(t, flags...).WithConsul()
+}
+
+// WithConsul starts a Consul server for the hosts that are created from now on, and returns c.
+func (c *Cluster) WithConsul() *Cluster {
+	c.t.Helper()
 	c.Consul = c.Net.StartConsul()
 	return c
 }
@@ -70,6 +75,7 @@ func NewCluster(t TB, flags ...string) *Cluster {
 // host starts as a single node.
 func NewClusterWithoutConsul(t TB, flags ...string) *Cluster {
 	t.Helper()
+	Admit(t, 2)
 	return &Cluster{t: t, Net: NewSwitch(t), Containerd: StartContainerd(t), flags: flags}
 }
 

@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"github.com/troupe-sh/troupe/internal/envtest"
 	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 )
@@ -35,6 +36,9 @@ const (
 // SlowFailureDetection is [Options.Settings] for tests that are not about node failure:
 // with it, a node that is only busy stays Ready and keeps its pods.
 const SlowFailureDetection = "failure: {silence: 2m}"
+
+// SlowElections is [SlowFailureDetection] with which a leader that is only busy also stays the leader.
+const SlowElections = "failure: {silence: 2m, election: 2s}"
 
 // Options of a host.
 type Options struct {
@@ -63,10 +67,11 @@ type Host struct {
 	Data      string
 	Run       string
 	Socket    string
-	Addr      netip.Addr        // on its switch
-	Cgroup    string            // under which its pods' stand
-	ID        string            // its containerd namespace
-	ns        string            // its network namespace, pinned
+	Addr      netip.Addr // on its switch
+	Cgroup    string     // under which its pods' stand
+	ID        string     // its containerd namespace
+	ns        string     // its network namespace, pinned
+	slots     *reservation
 	seen      map[string]string // files of the machine → what stands in their place on the host
 }
 
@@ -75,8 +80,9 @@ type Host struct {
 func NewHost(t TB, o Options) *Host {
 	t.Helper()
 	needs(t)
-	id := unique("lab")
+	id := envtest.UniqueName()
 	h := &Host{t: t, Options: o, Name: o.Name, Namespace: metav1.NamespaceDefault, Dir: shortDir(t), ID: id, Cgroup: id, seen: map[string]string{}}
+	h.slots = admit(t, 1)
 	if h.Name == "" {
 		h.Name = id
 	}
@@ -259,7 +265,7 @@ func (h *Host) TroupeCommand(ctx context.Context, args ...string) *exec.Cmd {
 		troupe = filepath.Join(h.Options.Programs, "troupe")
 	}
 	c := h.Command(ctx, troupe, args...)
-	c.Env = append(os.Environ(), "TROUPE_SOCKET="+h.Socket, "TROUPE_NAMESPACE="+h.Namespace)
+	c.Env = append(os.Environ(), "TROUPE_CREDENTIAL=", "TROUPE_SOCKET="+h.Socket, "TROUPE_NAMESPACE="+h.Namespace)
 	c.Env = append(c.Env, "TROUPE_HOST_LOG_DIR="+h.LogDir()) // not a flag, which earlier releases would reject
 	return c
 }
@@ -271,6 +277,7 @@ func (h *Host) Shell(bin string) string {
 	file := filepath.Join(h.Dir, "kubeconfig")
 	h.Troupe("credential", "create", "--user", "root", "--group", "system:masters", file)
 	return fmt.Sprintf(`#!/bin/sh
+unset TROUPE_CREDENTIAL
 export TROUPE_HOST_LOG_DIR=%s TROUPE_SOCKET=%s KUBECONFIG=%s PATH=%s:$PATH
 exec nsenter --net=%s -- "${SHELL:-sh}" "$@"
 `, h.LogDir(), h.Socket, file, bin, h.ns)
@@ -316,6 +323,7 @@ func (h *Host) Up() {
 // TryUp is Up that may fail, with further flags.
 func (h *Host) TryUp(flags ...string) (out, said string, code int) {
 	h.t.Helper()
+	h.slots.setRunning(h.ID, true)
 	// However full this machine's disk is, the images of the tests stay. A test that
 	// is about that has a file of its own: the last one counts.
 	settings := filepath.Join(h.Dir, "lab.yaml")

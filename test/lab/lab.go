@@ -13,11 +13,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"syscall"
+	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/envtest"
 )
 
 // TB is what a lab needs of a test: the part of [testing.TB] that a benchmark
@@ -94,6 +96,9 @@ func needs(t TB) {
 	if os.Geteuid() != 0 {
 		t.Fatalf("tests on real containers need root: network namespaces, mounts, cgroups")
 	}
+	if testing.Testing() && !envtest.Isolated() {
+		t.Fatalf(`this test would see the host's containerd and the user's credentials: run it with make, or add -exec "$PWD/test/isolate" to "go test"`)
+	}
 	for _, c := range []string{"containerd", "runc", "nft", "nsenter"} {
 		if _, err := exec.LookPath(c); err != nil {
 			t.Fatalf("tests on real containers need %s (\"make up\" installs it)", c)
@@ -101,18 +106,10 @@ func needs(t TB) {
 	}
 }
 
-// names makes the names of hosts and containerds of this process unique on
-// the machine.
-var names atomic.Int64
-
-func unique(prefix string) string {
-	return fmt.Sprintf("%s-%d-%d", prefix, os.Getpid(), names.Add(1))
-}
-
 // shortDir is a directory with a short path: those of unix sockets are limited.
 func shortDir(t TB) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("/tmp", "lab")
+	dir, err := os.MkdirTemp("", "lab")
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
@@ -132,6 +129,7 @@ type Containerd struct {
 func StartContainerd(t TB) *Containerd {
 	t.Helper()
 	needs(t)
+	Admit(t, 1)
 	c := &Containerd{t: t, dir: shortDir(t)}
 	c.Address = filepath.Join(c.dir, "c.sock")
 	config := fmt.Sprintf(`version = 2

@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// Variable names the environment's variable with the folder of published
-// examples; the Makefile sets it.
+// Variable is the environment variable that names the directory of published examples.
 const Variable = "PUBLISHED_MANIFESTS"
 
 // Published is that folder. A test that needs it is skipped where there is none.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/troupe-sh/troupe/internal/envtest"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 )
 
@@ -36,7 +37,7 @@ func Isolate(m *testing.M) int {
 		fmt.Fprintln(os.Stderr, "these tests make namespaces and control groups: run them as root")
 		return 1
 	}
-	parent := fmt.Sprintf("/troupe-test-%d", os.Getpid())
+	parent := "/" + envtest.UniqueName()
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.Env = append(os.Environ(), isolated+"="+parent)

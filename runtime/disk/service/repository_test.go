@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/internal/envtest"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/disk/backup"
 )
@@ -28,7 +29,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	os.Exit(m.Run())
+	os.Exit(envtest.Run(m))
 }
 
 func must(t *testing.T, errs ...error) {

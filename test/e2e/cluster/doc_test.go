@@ -1,5 +1,5 @@
 //go:build integration
 
-// Package cluster_test tests clusters of several servers with Consul: membership, leader changes,
+// Package cluster_test tests clusters of several servers: membership, leader changes,
 // network partitions and node failure.
 package cluster_test

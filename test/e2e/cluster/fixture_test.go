@@ -22,7 +22,9 @@ type machines struct {
 
 func startCluster(t *testing.T, servers, workers int, timeouts string) *machines {
 	t.Helper()
-	return &machines{e2e.StartDetectingCluster(t, servers, workers, timeouts), t}
+	c := e2e.NewDetectingCluster(t, timeouts).WithConsul()
+	c.Start(servers, workers)
+	return &machines{c, t}
 }
 
 // part is the cluster in a part of the test.

@@ -73,8 +73,7 @@ func runsPod(t *testing.T, server, node *lab.Host, name string) {
 
 func TestASingleNodeGrowsIntoACluster(t *testing.T) {
 	t.Parallel()
-	c := lab.NewClusterWithoutConsul(t)
-	c.Settings = lab.SlowFailureDetection
+	c := e2e.NewCluster(t)
 	first := c.Host("m1")
 	first.Options.Flags, first.Options.Restart = nil, true
 	first.Up()

@@ -21,11 +21,6 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-func TestACluster(t *testing.T) {
-	t.Parallel()
-	testCluster(t, e2e.StartDetectingCluster(t, 3, 2, "unreachable: 15s")) // pods stay on a node while its agent restarts
-}
-
 func nice(t *testing.T, pid int) int32 {
 	t.Helper()
 	attr, err := unix.SchedGetAttr(pid, 0)

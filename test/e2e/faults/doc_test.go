@@ -4,5 +4,5 @@
 // Acknowledged writes must be present afterwards, unless a node refused to start and the test
 // ran the command that it advised; and there must never be a second cluster.
 //
-// "make test" runs the most important cases, and "make faults" runs all of them.
+// "make e2e" runs the most important cases, and "make faults" runs all of them.
 package faults_test

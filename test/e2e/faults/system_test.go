@@ -64,7 +64,8 @@ type system struct {
 func start(t *testing.T, servers, workers int) *system {
 	s := &system{t: t, acked: map[string]bool{}, snapshot: filepath.Join(t.TempDir(), "saved.snapshot")}
 	if servers > 0 {
-		s.cluster = e2e.NewCluster(t)
+		s.cluster = lab.NewCluster(t)
+		s.cluster.Settings = lab.SlowFailureDetection
 		s.cluster.Containerd = nil // a host that reboots runs its own
 	}
 	first := s.add(true)

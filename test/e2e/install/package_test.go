@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/envtest"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -164,8 +165,9 @@ type machine struct {
 
 func newMachine(t *testing.T) *machine {
 	t.Helper()
+	lab.Admit(t, 2) // systemd and the package manager cost about as much as an agent
 	m := &machine{t: t, dir: t.TempDir(), off: func() {}}
-	m.cgroup = "troupe-" + filepath.Base(filepath.Dir(m.dir)) + "-" + filepath.Base(m.dir)
+	m.cgroup = envtest.UniqueName()
 	t.Cleanup(func() {
 		m.off()
 		if err := unix.Unmount(filepath.Join(m.dir, "upper"), unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, fs.ErrNotExist) { // or it was never booted

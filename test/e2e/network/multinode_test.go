@@ -129,15 +129,6 @@ func TestWaysBetweenMachines(t *testing.T) {
 			leads(t, client, zonal, on[zone].Name)
 		}
 	})
-	t.Run("Consul's address", func(t *testing.T) {
-		host, port, _ := net.SplitHostPort(c.Consul.Address)
-		at := service(t, "consul", "port: "+port, "externalIPs: ["+host+"]") + ":" + port
-		leads(t, m3.In, at, "web-") // m3 has the Service's rules
-		if body, err := e2e.Get(m3, "http://"+c.Consul.Address+"/v1/status/leader"); err != nil || strings.Contains(body, "web-") {
-			t.Errorf("Consul's address responds with %q, %v", body, err)
-		}
-		e2e.WaitOutput(t, m1.For(t), `["0.0.0.0:7420","`+c.Consul.Address+`","0.0.0.0:10250"]`, "get", "node", "m3", "-o", `jsonpath={.metadata.annotations.troupe\.sh/reserved-endpoints}`)
-	})
 	t.Run("local traffic", func(t *testing.T) {
 		at := service(t, "local", "port: 80, nodePort: 30080", "type: LoadBalancer, healthCheckNodePort: 30081, internalTrafficPolicy: Local, externalTrafficPolicy: Local") + ":80"
 		leads(t, m2.In, at, on["m2"].Name)

@@ -141,7 +141,7 @@ func (c *trusted) For(t *testing.T) *trusted {
 
 func newTrusted(t *testing.T) *trusted {
 	t.Helper()
-	c := &trusted{t: t, Cluster: e2e.NewCluster(t)}
+	c := &trusted{t: t, Cluster: e2e.NewCluster(t).WithConsul()}
 	c.foreign, c.x = c.Host("foreign"), c.Host("x")
 	c.foreign.Up()
 	c.foreign.Down() // so that another of its name can begin

@@ -23,8 +23,7 @@ type site struct{ server, worker, client *lab.Host }
 
 func TestScaleToZero(t *testing.T) {
 	t.Parallel()
-	c := lab.NewClusterWithoutConsul(t)
-	c.Settings = lab.SlowFailureDetection
+	c := e2e.NewCluster(t)
 	c.Start(1, 1)
 	client := c.Host("client")
 	for _, h := range c.Hosts {

@@ -17,7 +17,8 @@ import (
 // starts on each node. Running pods are not restarted, and their Service loses no request.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	c := e2e.NewCluster(t)
+	c := lab.NewCluster(t) // the previous version needs Consul, and has no failure.election
+	c.Settings = lab.SlowFailureDetection
 	for i, role := range []string{"", "server", "server", "node"} {
 		h := c.Host(fmt.Sprintf("m%d", i+1))
 		h.Options.Programs = previous(t)

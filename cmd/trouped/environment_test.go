@@ -1,0 +1,10 @@
+package main
+
+import (
+	"os"
+	"testing"
+
+	"github.com/troupe-sh/troupe/internal/envtest"
+)
+
+func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }

@@ -1,0 +1,10 @@
+//go:build integration
+
+package cluster_test
+
+import "testing"
+
+func TestACluster(t *testing.T) {
+	t.Parallel()
+	testCluster(t, startCluster(t, 3, 2, "unreachable: 15s, election: 1s").Cluster) // pods stay on a node while its agent restarts
+}

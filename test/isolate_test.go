@@ -1,0 +1,61 @@
+//go:build integration
+
+package test_test
+
+import (
+	"bufio"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// untidy leaves a mount, a loop device and a frozen daemon in a cgroup, and prints what it sees.
+const untidy = `
+mkdir "$TMPDIR/mnt"; mount -t tmpfs tmpfs "$TMPDIR/mnt"
+image=$TMPDIR/image-$TROUPE_TEST_RUN; truncate -s 1M "$image"; losetup -f "$image"
+group=/sys/fs/cgroup; [ ! -d $group/freezer ] || group=$group/freezer
+group=$group/lab-$TROUPE_TEST_RUN-1; mkdir -p $group/pod
+setsid sleep 600 & echo $! >$group/pod/cgroup.procs
+if [ -e $group/pod/freezer.state ]; then echo FROZEN >$group/pod/freezer.state; else echo 1 >$group/pod/cgroup.freeze; fi
+echo $group ${image##*/} $(basename $(findmnt -fno FSROOT -d backward "$TMPDIR")) ${TROUPE_CREDENTIAL-} $(ls -d "$0" 2>/dev/null)
+exec sleep 600`
+
+func TestIsolateLeavesNothingAfterAnInterrupt(t *testing.T) {
+	hostFile, err := os.MkdirTemp("/run", "host")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.Remove(hostFile)
+	c := exec.CommandContext(t.Context(), "./isolate", "env", "--default-signal", "sh", "-ec", untidy, hostFile)
+	c.Env, c.Stderr = append(os.Environ(), "TROUPE_CREDENTIAL=real"), t.Output()
+	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	out, err := c.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	line, _ := bufio.NewReader(out).ReadString('\n')
+	if err := syscall.Kill(-c.Process.Pid, syscall.SIGINT); err != nil {
+		t.Error(err)
+	}
+	if c.Wait() == nil {
+		t.Error("an interrupted run succeeded")
+	}
+	seen := strings.Fields(line)
+	if len(seen) != 3 {
+		t.Fatalf("the program printed %q, want its cgroup, image and directory, and nothing of the host's", line)
+	}
+	for _, left := range []string{seen[0], filepath.Join("/var/tmp", seen[2])} {
+		if _, err := os.Stat(left); err == nil {
+			t.Errorf("%s is left", left)
+		}
+	}
+	if devices, err := exec.Command("losetup").Output(); err != nil || strings.Contains(string(devices), seen[1]) {
+		t.Errorf("loop devices: %v\n%s", err, devices)
+	}
+}
