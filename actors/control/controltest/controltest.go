@@ -1,5 +1,6 @@
 // Package controltest runs the whole control tree in virtual time on an in-memory journal, for
-// the tests of its actors.
+// the tests of its actors. Those tests are in this directory, in files named after the
+// controller, so that one test binary links the tree for all of them.
 package controltest
 
 import (

@@ -1,0 +1,56 @@
+package controltest_test
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/control/initial"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+)
+
+func TestTheNextLeaderMendsDefaultRoles(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		role := func(name string) api.Key { return api.KindFor("clusterroles.rbac.authorization.k8s.io").Key("", name) }
+		binding := api.KindFor("clusterrolebindings.rbac.authorization.k8s.io").Key("", "system:basic-user")
+		next := func() (changes []command.Change) {
+			return initial.New(w.Journal.Hub(), netip.MustParsePrefix("10.96.0.0/16"))(nil).Decide(time.Time{}).Changes
+		}
+		w.Advance(time.Second)
+		if changes := next(); len(changes) != 0 {
+			t.Fatalf("a start writes %d objects again, such as %s", len(changes), changes[0].Key)
+		}
+		if c := w.Get(api.KindFor("servicecidrs.networking.k8s.io").Key("", "kubernetes")).(*networkingv1.ServiceCIDR); !slices.Equal(c.Spec.CIDRs, []string{"10.96.0.0/16"}) {
+			t.Errorf("services get addresses in %v", c.Spec.CIDRs)
+		}
+		own := rbacv1.PolicyRule{Verbs: []string{"get"}, APIGroups: []string{"example.com"}, Resources: []string{"things"}}
+		controltest.Update(w, role("system:basic-user"), func(r *rbacv1.ClusterRole) { r.Rules = []rbacv1.PolicyRule{own} })
+		controltest.Update(w, role("system:discovery"), func(r *rbacv1.ClusterRole) {
+			r.Rules, r.Annotations[rbacv1.AutoUpdateAnnotationKey] = nil, "false"
+		})
+		controltest.Update(w, binding, func(b *rbacv1.ClusterRoleBinding) { b.RoleRef.Name = "cluster-admin" })
+		w.Delete(role("cluster-admin"))
+		w.Commit(next()...)
+		if changes := next(); len(changes) != 0 {
+			t.Errorf("%d changes are left, such as %s", len(changes), changes[0].Key)
+		}
+		if w.Get(role("cluster-admin")) == nil {
+			t.Error("a deleted role has not come back")
+		}
+		if rules := w.Get(role("system:basic-user")).(*rbacv1.ClusterRole).Rules; len(rules) < 2 || !slices.Equal(rules[0].Resources, own.Resources) {
+			t.Errorf("rules of a role that was changed: %v", rules)
+		}
+		if rules := w.Get(role("system:discovery")).(*rbacv1.ClusterRole).Rules; len(rules) != 0 {
+			t.Errorf("a role that is to be left alone has got %v", rules)
+		}
+		if b := w.Get(binding).(*rbacv1.ClusterRoleBinding); b.RoleRef.Name != "system:basic-user" {
+			t.Errorf("a binding leads to %s", b.RoleRef.Name)
+		}
+	})
+}

@@ -1,0 +1,126 @@
+package controltest_test
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// diskNodes are a model of their disks, whose data is a number.
+type diskNodes struct {
+	mu      sync.Mutex
+	data    map[string]int // by NODE/ID
+	full    string         // a node
+	backups []int
+	faults  *rand.Rand // nil: there are none
+
+	mustExist []bool   // for each backup, whether its repository had to exist
+	states    []string // the directories of the state backups
+}
+
+func (m *diskNodes) disks(node string, f func(messages.DisksClient) error) error {
+	time.Sleep(50 * time.Millisecond)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	err := f(diskNode{diskNodes: m, node: node})
+	if m.faults != nil && m.faults.IntN(4) == 0 {
+		return status.Error([]codes.Code{codes.Unavailable, codes.Unavailable, codes.Unknown}[m.faults.IntN(3)], "the answer is lost")
+	}
+	return err
+}
+
+// with calls f while no machine does anything.
+func (m *diskNodes) with(f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f()
+}
+
+type diskNode struct {
+	messages.DisksClient
+	*diskNodes
+	node string
+}
+
+func (m diskNode) MakeDisk(ctx context.Context, d *messages.Disk, _ ...grpc.CallOption) (*messages.Disk, error) {
+	if m.node == m.full || ctx.Err() != nil {
+		return nil, status.Error(codes.ResourceExhausted, "no room")
+	}
+	m.data[m.node+"/"+d.Id] += 0
+	return &messages.Disk{Path: "/" + d.Id}, nil
+}
+
+func (m diskNode) has(disks ...string) error {
+	for _, d := range disks {
+		if _, ok := m.data[d]; !ok {
+			return status.Error(codes.NotFound, d)
+		}
+	}
+	return nil
+}
+
+func (m diskNode) GrowDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*messages.Disk, error) {
+	return &messages.Disk{Size: d.Size, Path: "/" + d.Id}, m.has(m.node + "/" + d.Id)
+}
+
+func (m diskNode) TrimDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*emptypb.Empty, error) {
+	return &emptypb.Empty{}, m.has(m.node + "/" + d.Id)
+}
+
+func (m diskNode) RemoveDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*emptypb.Empty, error) {
+	delete(m.data, m.node+"/"+d.Id)
+	return &emptypb.Empty{}, nil
+}
+
+func (m diskNode) CreateTicket(_ context.Context, t *messages.CreateTicket, _ ...grpc.CallOption) (*messages.Ticket, error) {
+	return &messages.Ticket{Node: m.node, Secret: t.GetDisk()}, nil
+}
+
+func (m diskNode) CopyDisk(ctx context.Context, c *messages.CopyDisk, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	from, to := m.node+"/"+c.Disk, c.To.Node+"/"+c.To.Secret
+	if err := cmp.Or(ctx.Err(), m.has(from, to)); err != nil {
+		return nil, err
+	}
+	if m.data[to] = m.data[from]; c.Mode == messages.CopyMode_COPY_MODE_ROUGH {
+		m.data[to] = -1
+	}
+	return &messages.Transfer{}, nil
+}
+
+func (m diskNode) BackUpDisk(_ context.Context, b *messages.BackUpDisk, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	m.mustExist = append(m.mustExist, b.To.Root.Initialized)
+	m.backups = append(m.backups, m.data[m.node+"/"+b.Disk])
+	return &messages.Transfer{}, nil
+}
+
+func (m diskNode) RestoreDisk(_ context.Context, r *messages.RestoreDisk, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	return &messages.Transfer{}, m.has(m.node + "/" + r.Disk)
+}
+
+func (m diskNode) ListDisks(context.Context, *emptypb.Empty, ...grpc.CallOption) (*messages.DiskList, error) {
+	list := &messages.DiskList{}
+	for disk := range m.data {
+		if id, ok := strings.CutPrefix(disk, m.node+"/"); ok {
+			list.Disks = append(list.Disks, &messages.Disk{Id: id, Claim: "default/data"})
+		}
+	}
+	return list, nil
+}
+
+func (m diskNode) BackUpState(_ context.Context, b *messages.BackUpState, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	if m.node == m.full {
+		return nil, status.Error(codes.ResourceExhausted, "no room")
+	}
+	m.states = append(m.states, b.To.Root.Path)
+	return &messages.Transfer{}, nil
+}

@@ -1,0 +1,322 @@
+package controltest_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
+
+	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+var claimKey = api.Key{Resource: api.Claims, Namespace: "default", Name: "data"}
+
+// volumeWorld has the machines a, b and c, and a controller whose one pod has a claim. The
+// test does what Kubernetes' binder and the machines' workers would.
+type volumeWorld struct {
+	*controltest.World
+	*diskNodes
+	volume  api.Key
+	written int
+}
+
+func runWithDisks(t *testing.T, parameters map[string]string, body func(*volumeWorld)) {
+	t.Helper()
+	m := &diskNodes{data: map[string]int{}, full: "a"}
+	controltest.RunWith(t, actors.ControlDeps{Disks: m.disks}, func(c *controltest.World) {
+		w := &volumeWorld{World: c, diskNodes: m}
+		for i, name := range []string{"a", "b", "c"} { // in this order they are chosen
+			w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}}, Status: corev1.NodeStatus{
+				Allocatable: corev1.ResourceList{corev1.ResourcePods: *resource.NewQuantity(int64(8>>i), resource.DecimalSI)},
+				Conditions:  []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
+			}})
+		}
+		w.Create(&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "own"}, Provisioner: persistent.Provisioner, Parameters: parameters})
+		size := corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
+		claim := w.Put(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
+			Namespace: "default", Name: "data", Annotations: map[string]string{storagehelpers.AnnStorageProvisioner: persistent.Provisioner},
+		}, Spec: corev1.PersistentVolumeClaimSpec{
+			StorageClassName: new("own"), AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, Resources: corev1.VolumeResourceRequirements{Requests: size},
+		}})
+		w.Create(&corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db"}, Spec: corev1.ReplicationControllerSpec{
+			Template: &corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "db"}}, Spec: corev1.PodSpec{
+				Containers: []corev1.Container{{Name: "c", Image: "db"}},
+				Volumes:    []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}},
+			}},
+		}})
+		w.Advance(time.Second)
+		w.volume = api.Key{Resource: api.Volumes, Name: "pvc-" + string(claim.GetUID())}
+		controltest.Update(c, claimKey, func(o *corev1.PersistentVolumeClaim) {
+			o.Spec.VolumeName, o.Annotations[storagehelpers.AnnBindCompleted], o.Status.Phase, o.Status.Capacity = w.volume.Name, "yes", corev1.ClaimBound, size
+		})
+		if on := w.work(); on != "b" {
+			w.T.Fatalf("a has no room, and the pod is on %q: %s", on, w.Why(claimKey))
+		}
+		m.with(func() { m.full = "" })
+		body(w)
+	})
+}
+
+func (w *volumeWorld) status() persistent.Status {
+	s, err := persistent.StatusOf(w.Get(w.volume).(*corev1.PersistentVolume))
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return s
+}
+
+// work has each pod find what was written and write more, also one that then ends. It
+// says where that was.
+func (w *volumeWorld) work() (node string) {
+	w.T.Helper()
+	var ends []command.Change
+	for _, p := range controltest.List[*corev1.Pod](w.World, "pods", "") {
+		if p.Spec.NodeName == "" {
+			continue
+		}
+		node = p.Spec.NodeName
+		w.with(func() {
+			disk := node + "/" + w.status().Disk
+			if n, ok := w.data[disk]; !ok || n != w.written {
+				w.T.Fatalf("a pod on %s finds %d of %d: %+v, %v", node, n, w.written, w.status(), w.data)
+			}
+			w.written++
+			w.data[disk] = w.written
+		})
+		if p.DeletionTimestamp != nil {
+			ends = append(ends, command.Change{Op: command.Delete, Key: api.KeyOf(p)})
+		}
+	}
+	if len(ends) > 0 {
+		w.Commit(ends...)
+	}
+	return node
+}
+
+// change is as a client's: it may come too late.
+func (w *volumeWorld) change(f func(*corev1.PersistentVolume)) {
+	was := w.Get(w.volume).(*corev1.PersistentVolume)
+	is := was.DeepCopy()
+	f(is)
+	w.Commit(command.Replace(was, is))
+}
+
+func (w *volumeWorld) ask(verb persistent.Verb, node string) {
+	w.change(func(v *corev1.PersistentVolume) {
+		persistent.Ask(v, persistent.Request{ID: v.ResourceVersion, Verb: verb, Node: node})
+	})
+}
+
+func (w *volumeWorld) hasDisks(n int) {
+	w.T.Helper()
+	w.with(func() {
+		if len(w.data) != n {
+			w.T.Errorf("the disks are %v, want %d", w.data, n)
+		}
+	})
+}
+
+func TestMovesLoseNothingAndLeaveNothing(t *testing.T) {
+	moves := 0
+	for seed := range uint64(10) {
+		runWithDisks(t, map[string]string{"copySchedule": "@every 2s"}, func(w *volumeWorld) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			w.with(func() { w.faults = rand.New(rand.NewPCG(seed, 1)) })
+			for step, on := 0, "b"; step < 300; step++ {
+				switch n := r.IntN(40); {
+				case n < 2:
+					w.ask(persistent.Move, string("abc"[r.IntN(3)]))
+				case n == 2:
+					w.change(func(v *corev1.PersistentVolume) { delete(v.Annotations, persistent.RequestAnnotation) })
+				case step%70 == 69:
+					w.Fail(why.Volumes + "/" + w.volume.Name)
+				}
+				w.Advance(time.Duration(r.IntN(500)) * time.Millisecond)
+				if now := w.work(); now != "" && now != on {
+					on, moves = now, moves+1
+				}
+			}
+			w.with(func() { w.faults = nil })
+			for range 10 {
+				w.Advance(20 * time.Second)
+				w.work()
+			}
+			if s := w.status(); w.work() != s.Node || s.Job != nil || s.Trouble != "" || time.Since(s.Copied) > 3*time.Second {
+				w.T.Errorf("seed %d: it does not come to rest: %+v", seed, s)
+			}
+			w.hasDisks(2)
+		})
+	}
+	if moves < 10 {
+		t.Errorf("%d moves were seen", moves)
+	}
+}
+
+func TestAClassFailsOverAfterItsTime(t *testing.T) {
+	runWithDisks(t, map[string]string{"copySchedule": "@every 10s", "failoverAfter": "10m"}, func(w *volumeWorld) {
+		w.Advance(15 * time.Second)
+		if w.ask(persistent.FailOver, ""); !strings.Contains(w.status().Outcome.Error, "node b is reachable") {
+			t.Errorf("while its machine is there: %+v", w.status().Outcome)
+		}
+		w.Silence("b")
+		w.Advance(9 * time.Minute)
+		if said := w.Why(claimKey); w.status().Node != "b" || !strings.Contains(said, "the copy on node c lacks data written after") {
+			t.Errorf("before its time: %s", said)
+		}
+		w.Advance(2 * time.Minute)
+		if on := w.work(); on != "c" || !api.AtMostOnce(controltest.List[*corev1.Pod](w.World, "pods", "")[0]) {
+			t.Errorf("the pod is on %q, or needs no lease", on)
+		}
+		w.hasDisks(3) // with the old one, and a new copy
+	})
+}
+
+func TestNoFailoverLeavesItsPodWithoutAPlace(t *testing.T) {
+	other := func(w *volumeWorld, edit func(*corev1.PersistentVolume) *corev1.PersistentVolume) {
+		v := w.Get(w.volume).(*corev1.PersistentVolume)
+		second := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "log"}, Spec: *v.Spec.DeepCopy()}
+		second.Spec.ClaimRef = nil
+		w.Create(edit(second))
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "log"}, Spec: *w.Get(claimKey).(*corev1.PersistentVolumeClaim).Spec.DeepCopy()}
+		claim.Spec.VolumeName = "log"
+		w.Put(claim)
+		controltest.Update(w.World, api.Key{Resource: "replicationcontrollers", Namespace: "default", Name: "db"}, func(rc *corev1.ReplicationController) {
+			rc.Spec.Template.Spec.Volumes = append(rc.Spec.Template.Spec.Volumes,
+				corev1.Volume{Name: "log", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "log"}}})
+		})
+	}
+	cordon := func(w *volumeWorld, is bool) {
+		controltest.Update(w.World, api.Key{Resource: "nodes", Name: "c"}, func(n *corev1.Node) { n.Spec.Unschedulable = is })
+	}
+	for reason, obstruct := range map[string]func(*volumeWorld){
+		"the node is cordoned": func(w *volumeWorld) { cordon(w, true) },
+		"its PVC log is not accessible from that node": func(w *volumeWorld) {
+			other(w, func(v *corev1.PersistentVolume) *corev1.PersistentVolume { return v })
+		},
+		"another volume on node b": func(w *volumeWorld) {
+			other(w, func(v *corev1.PersistentVolume) *corev1.PersistentVolume {
+				v.ObjectMeta = persistent.Meta(v.Name)
+				return persistent.With(v, persistent.Status{Place: persistent.Place{Node: "b", Disk: "disk-log", Path: "/log"}})
+			})
+		},
+	} {
+		runWithDisks(t, map[string]string{"copySchedule": "@every 10s", "failoverAfter": "1m"}, func(w *volumeWorld) {
+			w.Advance(15 * time.Second)
+			obstruct(w)
+			w.Silence("b")
+			w.Advance(3 * time.Minute)
+			if said := w.Why(claimKey); w.status().Node != "b" || !strings.Contains(said, reason) {
+				w.T.Fatalf("by its class, want %q: %s", reason, said)
+			}
+			if w.ask(persistent.FailOver, ""); w.status().Outcome == nil || !strings.Contains(w.status().Outcome.Error, reason) {
+				t.Errorf("by request, want %q: %+v", reason, w.status())
+			}
+			cordon(w, false)
+			if w.Advance(3 * time.Minute); (w.status().Node == "c") != strings.Contains(reason, "cordoned") {
+				t.Errorf("%s: without a cordon it is on node %s", reason, w.status().Node)
+			}
+		})
+	}
+}
+
+func TestARestoreKeepsWhatALostMachineHasLeft(t *testing.T) {
+	runWithDisks(t, map[string]string{"copySchedule": "@hourly", "keepDeleted": "5m"}, func(w *volumeWorld) {
+		w.addRepository()
+		w.Silence("b")
+		w.Advance(2 * time.Minute)
+		if w.ask(persistent.Restore, "a"); !strings.Contains(w.status().Outcome.Error, "its pods may still be running") {
+			t.Errorf("without the operator's word: %+v", w.status().Outcome)
+		}
+		controltest.Update(w.World, api.Key{Resource: "nodes", Name: "b"}, func(n *corev1.Node) {
+			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: corev1.TaintNodeOutOfService, Effect: corev1.TaintEffectNoExecute})
+		})
+		w.ask(persistent.Restore, "a")
+		if w.Advance(time.Second); w.status().Node != "a" {
+			w.T.Fatalf("it is not restored: %+v %s", w.status().Outcome, w.Why(claimKey))
+		}
+		w.hasDisks(4) // the old one and the new one, each with its copy
+		for _, name := range w.Names(api.Volumes, "")[:2] {
+			controltest.Update(w.World, api.Key{Resource: api.Volumes, Name: name}, func(v *corev1.PersistentVolume) { v.Status.Phase = corev1.VolumeReleased })
+		}
+		w.Advance(10 * time.Minute)
+		w.Speak("b")
+		w.Advance(2 * time.Second)
+		controltest.Update(w.World, api.Key{Resource: "nodes", Name: "b"}, func(n *corev1.Node) { n.Status.Conditions[0].Status = corev1.ConditionTrue })
+		w.Advance(4 * time.Minute)
+		w.hasDisks(3) // the time of b's begins when it is back
+		w.Advance(2 * time.Minute)
+		w.hasDisks(2)
+	})
+}
+
+func TestADeletedClaimIsKeptForItsTime(t *testing.T) {
+	for policy, left := range map[corev1.PersistentVolumeReclaimPolicy]int{corev1.PersistentVolumeReclaimDelete: 0, corev1.PersistentVolumeReclaimRetain: 1} {
+		runWithDisks(t, map[string]string{"keepDeleted": "10m", "copySchedule": "@hourly"}, func(w *volumeWorld) {
+			w.Delete(api.Key{Resource: "replicationcontrollers", Namespace: "default", Name: "db"})
+			w.work()
+			w.Delete(claimKey)
+			w.change(func(v *corev1.PersistentVolume) {
+				v.Spec.PersistentVolumeReclaimPolicy, v.Finalizers = policy, []string{persistent.Finalizer}
+				v.Status = corev1.PersistentVolumeStatus{Phase: corev1.VolumeReleased, LastPhaseTransitionTime: new(metav1.Now())}
+			})
+			w.Advance(9 * time.Minute)
+			w.hasDisks(1)
+			w.Advance(2 * time.Minute)
+			if w.hasDisks(left); len(w.Names(api.Volumes, "")) != left {
+				t.Errorf("%s: %s", policy, w.Why(w.volume))
+			}
+		})
+	}
+}
+
+func TestBackupsKeepTheirScheduleBesideCopies(t *testing.T) {
+	runWithDisks(t, map[string]string{"backupSchedule": "*/5 * * * *", "copySchedule": "@every 1s"}, func(w *volumeWorld) {
+		w.addRepository()
+		for range 12 {
+			w.Advance(time.Minute)
+			w.work()
+		}
+		w.with(func() {
+			if got := fmt.Sprint(w.backups); got != "[5 10]" {
+				t.Errorf("backups are of the minutes %s", got)
+			}
+		})
+	})
+}
+
+func (w *volumeWorld) addRepository() { w.Create(repository("default", "a:/backups")) }
+
+// An undeleted volume keeps the name that it got from its disk.
+func TestARestoreKeepsADiskThatWasKeptBefore(t *testing.T) {
+	runWithDisks(t, nil, func(w *volumeWorld) {
+		w.addRepository()
+		before := w.status().Disk
+		_, id, _ := strings.Cut(before, "-")
+		other := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "former-" + id}}
+		other.APIVersion, other.Kind = "v1", "PersistentVolume"
+		w.change(func(v *corev1.PersistentVolume) {
+			other.Spec.Capacity, other.Spec.AccessModes = v.Spec.Capacity, v.Spec.AccessModes
+		})
+		other.Spec.HostPath = &corev1.HostPathVolumeSource{Path: "/data"}
+		w.Create(other)
+		w.ask(persistent.Restore, "")
+		w.Advance(time.Second)
+		w.work()
+		w.Advance(time.Second)
+		if names := w.Names(api.Volumes, ""); w.status().Disk == before || len(names) != 3 {
+			t.Errorf("no volume keeps %s: %v, %+v", before, names, w.status().Outcome)
+		}
+	})
+}

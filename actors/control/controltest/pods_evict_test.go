@@ -1,0 +1,394 @@
+package controltest_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+)
+
+// machines makes Nodes that are ready.
+func machines(w *controltest.World, names ...string) {
+	for _, name := range names {
+		all := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("8"), corev1.ResourceMemory: resource.MustParse("8Gi"), corev1.ResourcePods: resource.MustParse("110")}
+		w.Create(&corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: name},
+			Status:     corev1.NodeStatus{Capacity: all, Allocatable: all, Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
+		})
+	}
+}
+
+// says is what a machine says of itself.
+func says(w *controltest.World, node string, ready corev1.ConditionStatus) {
+	w.T.Helper()
+	key := api.Key{Resource: "nodes", Name: node}
+	n := w.Get(key).DeepCopyObject().(*corev1.Node)
+	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready}}
+	w.Must(command.Change{Op: command.Status, Key: key, Object: n})
+}
+
+// running is what a machine says of a pod that it runs.
+func running(w *controltest.World, p *corev1.Pod) {
+	w.T.Helper()
+	p = w.Get(api.KeyOf(p)).DeepCopyObject().(*corev1.Pod)
+	p.Status.Phase = corev1.PodRunning
+	p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}, {Type: corev1.ContainersReady, Status: corev1.ConditionTrue}}
+	w.Must(command.Change{Op: command.Status, Key: api.KeyOf(p), Object: p})
+}
+
+func replicaSet(name string, n int32, edit func(*corev1.PodTemplateSpec)) *appsv1.ReplicaSet {
+	rs := &appsv1.ReplicaSet{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
+		Spec: appsv1.ReplicaSetSpec{
+			Replicas: &n, Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": name}},
+			Template: corev1.PodTemplateSpec{
+				ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": name}},
+				Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "app"}}},
+			},
+		},
+	}
+	if edit != nil {
+		edit(&rs.Spec.Template)
+	}
+	return rs
+}
+
+// where is on which machine each pod of a ReplicaSet is, sorted.
+func where(w *controltest.World, app string) string {
+	var at []string
+	for _, p := range controltest.List[*corev1.Pod](w, "pods", "default") {
+		if p.Labels["app"] == app {
+			at = append(at, p.Spec.NodeName)
+		}
+	}
+	slices.Sort(at)
+	return strings.Join(at, " ")
+}
+
+func TestPodsOfASilentMachineAreReplaced(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1")
+		w.Create(replicaSet("web", 2, nil))
+		bare := w.Create(bound("bare", "n1")).(*corev1.Pod)
+		for _, p := range controltest.List[*corev1.Pod](w, "pods", "default") {
+			running(w, p)
+		}
+		machines(w, "n2")
+		w.Advance(time.Minute)
+		if got := where(w, "web"); got != "n1 n1" {
+			t.Fatalf("at first: %q", got)
+		}
+		w.Silence("n1")
+		w.Advance(3 * time.Second)
+		if got := where(w, "web"); got != "n1 n1" {
+			t.Errorf("silent for a moment: %q", got)
+		}
+		w.Advance(2 * time.Second)
+		if c := condition(w, bare, corev1.PodReady); c.Status != corev1.ConditionFalse || c.Reason != "NodeNotReady" {
+			t.Errorf("services are to lead nobody to a silent machine: %+v", c)
+		}
+		w.Advance(3 * time.Second)
+		if got := where(w, "web"); got != "n2 n2" {
+			t.Errorf("eight seconds later: %q", got)
+		}
+		failed := w.Get(api.KeyOf(bare)).(*corev1.Pod)
+		if failed.Spec.NodeName != "n1" || failed.Status.Phase != corev1.PodFailed || failed.Status.Reason != "NodeLost" {
+			t.Errorf("a bare pod: on %s, %s %s", failed.Spec.NodeName, failed.Status.Phase, failed.Status.Reason)
+		}
+		if got := w.Commit(command.Change{Op: command.Status, Key: api.KeyOf(bare), Object: bare}); got.Results[0].Err == nil {
+			t.Error("a machine that has not heard of it may say that it runs")
+		}
+
+		w.Speak("n1")
+		says(w, "n1", corev1.ConditionTrue)
+		w.Advance(2 * time.Second)
+		w.Advance(2 * time.Second)
+		if n := w.Get(api.Key{Resource: "nodes", Name: "n1"}).(*corev1.Node); len(n.Spec.Taints) > 0 || len(n.Annotations) > 0 {
+			t.Errorf("a machine that is back: taints %v, annotations %v", n.Spec.Taints, n.Annotations)
+		}
+		if got := where(w, "web"); got != "n2 n2" {
+			t.Errorf("what was replaced stays: %q", got)
+		}
+	})
+}
+
+func condition(w *controltest.World, p *corev1.Pod, kind corev1.PodConditionType) corev1.PodCondition {
+	w.T.Helper()
+	for _, c := range w.Get(api.KeyOf(p)).(*corev1.Pod).Status.Conditions {
+		if c.Type == kind {
+			return c
+		}
+	}
+	return corev1.PodCondition{}
+}
+
+func tolerate(key string, seconds int64) func(*corev1.PodTemplateSpec) {
+	return func(p *corev1.PodTemplateSpec) {
+		p.Spec.Tolerations = []corev1.Toleration{{Key: key, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: &seconds}}
+		if seconds < 0 {
+			p.Spec.Tolerations[0].TolerationSeconds = nil
+		}
+	}
+}
+
+func atMostOnce(p *corev1.PodTemplateSpec) {
+	p.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
+}
+
+func TestTolerationsSayHowLongAPodStays(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1")
+		w.Create(replicaSet("plain", 1, nil))
+		w.Create(replicaSet("minute", 1, tolerate(corev1.TaintNodeUnreachable, 60)))
+		w.Create(replicaSet("ever", 1, tolerate(corev1.TaintNodeUnreachable, -1)))
+		w.Create(replicaSet("once", 1, atMostOnce))
+		machines(w, "n2")
+		w.Advance(time.Second)
+		w.Silence("n1")
+		for _, step := range []struct {
+			after time.Duration
+			want  string
+		}{
+			{8 * time.Second, "n2 n1 n1 n1"},
+			{7 * time.Second, "n2 n1 n1 n1"}, // a lease lasts 15 s
+			{6 * time.Second, "n2 n1 n1 n2"}, // and then it is waited a little
+			{40 * time.Second, "n2 n1 n1 n2"},
+			{10 * time.Second, "n2 n2 n1 n2"},
+			{time.Hour, "n2 n2 n1 n2"},
+		} {
+			w.Advance(step.after)
+			if got := fmt.Sprint(where(w, "plain"), " ", where(w, "minute"), " ", where(w, "ever"), " ", where(w, "once")); got != step.want {
+				t.Errorf("%v later: %q, want %q", step.after, got, step.want)
+			}
+		}
+	})
+}
+
+// jobPod creates a pod of a Job on node n1.
+func jobPod(w *controltest.World, name string, edit func(*corev1.PodTemplateSpec)) {
+	job := w.Put(&batchv1.Job{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
+		Spec: batchv1.JobSpec{Template: corev1.PodTemplateSpec{Spec: corev1.PodSpec{
+			RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "c", Image: "app"}},
+		}}},
+	})
+	pod := bound(name, "n1")
+	template := corev1.PodTemplateSpec{Spec: pod.Spec}
+	if edit != nil {
+		edit(&template)
+	}
+	pod.Spec, pod.Annotations = template.Spec, template.Annotations
+	pod.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(job, batchv1.SchemeGroupVersion.WithKind("Job"))}
+	w.Create(pod)
+}
+
+// notEvicted lists the pods that exist and are not terminating.
+func notEvicted(w *controltest.World) string {
+	var names []string
+	for _, p := range controltest.List[*corev1.Pod](w, "pods", "default") {
+		if p.DeletionTimestamp == nil {
+			names = append(names, p.Name)
+		}
+	}
+	return strings.Join(names, " ")
+}
+
+func TestJobPodsWaitFiveMinutesForTheirNode(t *testing.T) {
+	for taint, fail := range map[string]func(*controltest.World){
+		corev1.TaintNodeUnreachable: func(w *controltest.World) { w.Silence("n1") },
+		corev1.TaintNodeNotReady:    func(w *controltest.World) { says(w, "n1", corev1.ConditionFalse) },
+	} {
+		t.Run(taint, func(t *testing.T) {
+			awakeAndDormant(t, func(w *controltest.World) {
+				machines(w, "n1", "n2")
+				jobPod(w, "plain", nil)
+				jobPod(w, "impatient", tolerate(taint, 10))
+				jobPod(w, "once", atMostOnce)
+				w.Advance(time.Second)
+				fail(w)
+				w.Advance(295 * time.Second)
+				if got := notEvicted(w); got != "plain" {
+					t.Errorf("after 295 s: pods %q remain, want only plain", got)
+				}
+				w.Advance(15 * time.Second)
+				if got := notEvicted(w); got != "" {
+					t.Errorf("after 310 s: pods %q remain, want none", got)
+				}
+			})
+		})
+	}
+}
+
+func TestWhatRunsOnceIsReplacedWhenItHasEnded(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1")
+		w.Create(replicaSet("web", 1, nil))
+		w.Create(replicaSet("once", 1, atMostOnce))
+		w.Create(replicaSet("brief", 1, func(p *corev1.PodTemplateSpec) {
+			atMostOnce(p)
+			p.Spec.TerminationGracePeriodSeconds = new(int64)
+		}))
+		machines(w, "n2")
+		controltest.Update(w, api.Key{Resource: "nodes", Name: "n1"}, func(n *corev1.Node) { n.Spec.Unschedulable = true })
+		old := controltest.List[*corev1.Pod](w, "pods", "default")
+		for _, p := range old { // as a machine that leaves has it done
+			w.Delete(api.KeyOf(p))
+		}
+		w.Advance(5 * time.Second)
+		if got := where(w, "web") + ", " + where(w, "once") + ", " + where(w, "brief"); got != "n1 n2, n1, n1" {
+			t.Errorf("while they end: %q", got)
+		}
+		for _, p := range old {
+			w.Must(command.Change{Op: command.Delete, Key: api.KeyOf(p)})
+		}
+		if got := where(w, "web") + ", " + where(w, "once") + ", " + where(w, "brief"); got != "n2, n2, n2" {
+			t.Errorf("once their machine says that they have: %q", got)
+		}
+	})
+}
+
+func TestTheOperatorSaysThatAMachineIsOff(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1")
+		w.Create(replicaSet("ever", 1, tolerate(corev1.TaintNodeUnreachable, -1)))
+		w.Create(replicaSet("once", 1, atMostOnce))
+		jobPod(w, "job", nil)
+		machines(w, "n2")
+		off := func(n *corev1.Node) {
+			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: corev1.TaintNodeOutOfService, Value: "nodeshutdown", Effect: corev1.TaintEffectNoExecute})
+		}
+		w.Silence("n1")
+		w.Advance(7 * time.Second)
+		if got := where(w, "ever") + " " + where(w, "once"); got != "n1 n1" {
+			t.Fatalf("before the operator's word: %q", got)
+		}
+		controltest.Update(w, api.Key{Resource: "nodes", Name: "n1"}, off)
+		w.Advance(time.Second)
+		if got := where(w, "ever") + " " + where(w, "once"); got != "n2 n2" {
+			t.Errorf("after it: %q", got)
+		}
+		if w.Get(podKey("job")) != nil {
+			t.Error("a Job's pod still waits for a node that is out of service")
+		}
+	})
+}
+
+func TestPodsLeaveAMachineThatIsNotReadyInOrder(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1")
+		w.Create(replicaSet("web", 1, nil))
+		bare := w.Create(bound("bare", "n1")).(*corev1.Pod)
+		machines(w, "n2")
+		says(w, "n1", corev1.ConditionFalse)
+		w.Advance(25 * time.Second)
+		if got := where(w, "web"); got != "n1" {
+			t.Errorf("for less than half a minute: %q", got)
+		}
+		w.Advance(6 * time.Second)
+		if got := where(w, "web"); got != "n1 n2" {
+			t.Errorf("afterwards: %q", got)
+		}
+		for _, p := range controltest.List[*corev1.Pod](w, "pods", "default") {
+			if p.Spec.NodeName == "n1" && p.Name != "bare" && (p.DeletionTimestamp == nil || *p.DeletionGracePeriodSeconds != 30) {
+				t.Errorf("the machine lives, and its pod is to end in order: deleted %v within %v", p.DeletionTimestamp, p.DeletionGracePeriodSeconds)
+			}
+			if c := condition(w, p, corev1.DisruptionTarget); (c.Reason == "DeletionByTaintManager") != (p.DeletionTimestamp != nil) {
+				t.Errorf("%s, deleted %v, has the condition %+v", p.Name, p.DeletionTimestamp, c)
+			}
+		}
+		if p := w.Get(api.KeyOf(bare)).(*corev1.Pod); p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed {
+			t.Errorf("a bare pod is nowhere else: deleted %v, %s", p.DeletionTimestamp, p.Status.Phase)
+		}
+	})
+}
+
+func TestATaintDrivesAwayWhoDoesNotTolerateIt(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1")
+		w.Create(replicaSet("web", 1, nil))
+		w.Create(replicaSet("short", 1, tolerate("maintenance", 20)))
+		machines(w, "n2")
+		controltest.Update(w, api.Key{Resource: "nodes", Name: "n1"}, func(n *corev1.Node) {
+			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: "maintenance", Effect: corev1.TaintEffectNoExecute})
+		})
+		w.Advance(time.Second)
+		if got := where(w, "web") + ", " + where(w, "short"); got != "n1 n2, n1" {
+			t.Errorf("at once: %q", got)
+		}
+		w.Advance(20 * time.Second)
+		if got := where(w, "short"); !strings.Contains(got, "n1 n") {
+			t.Errorf("after its toleration: %q", got)
+		}
+	})
+}
+
+func TestATaintDrivesAwayWhoTakesNoTimeToEnd(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1")
+		at := bound("a", "n1")
+		at.Spec.TerminationGracePeriodSeconds = new(int64)
+		w.Create(at)
+		controltest.Update(w, api.Key{Resource: "nodes", Name: "n1"}, func(n *corev1.Node) {
+			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: "maintenance", Effect: corev1.TaintEffectNoExecute})
+		})
+		if w.Get(podKey("a")) != nil {
+			t.Error("it is still there")
+		}
+		if got := w.Reasons("default", "a"); !slices.Equal(got, []string{"TaintManagerEviction×1"}) {
+			t.Errorf("events: %v", got)
+		}
+	})
+}
+
+func TestManySilentMachinesKeepTheirPods(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1", "n2", "n3")
+		w.Create(replicaSet("web", 3, nil))
+		machines(w, "n4", "n5")
+		w.Advance(time.Second)
+		w.Silence("n1", "n2", "n3")
+		w.Advance(4 * time.Minute)
+		if got := where(w, "web"); got != "n1 n2 n3" {
+			t.Errorf("for less than five minutes: %q", got)
+		}
+		for _, n := range []string{"n1", "n2", "n3"} {
+			if taints := w.Get(api.Key{Resource: "nodes", Name: n}).(*corev1.Node).Spec.Taints; len(taints) != 1 || taints[0].Effect != corev1.TaintEffectNoSchedule {
+				t.Errorf("taints of %s: %v", n, taints)
+			}
+		}
+		w.Advance(70 * time.Second)
+		if got := where(w, "web"); strings.ContainsAny(got, "123") {
+			t.Errorf("afterwards: %q", got)
+		}
+	})
+}
+
+func TestALeaderThatHasJustBegunCountsNoSilence(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1")
+		w.Create(replicaSet("web", 1, nil))
+		machines(w, "n2")
+		w.Silence("n1")
+		w.Advance(3 * time.Second)
+		w.Fail("control/controllers/liveness")
+		w.Advance(3 * time.Second)
+		if got := where(w, "web"); got != "n1" {
+			t.Errorf("three seconds after the restart: %q", got)
+		}
+		w.Advance(5 * time.Second)
+		if got := where(w, "web"); got != "n2" {
+			t.Errorf("eight seconds after it: %q", got)
+		}
+	})
+}

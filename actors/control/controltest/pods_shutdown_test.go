@@ -1,0 +1,44 @@
+package controltest_test
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/kit/shutdown"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+)
+
+func TestPodsStoppedForAShutdownAreReplacedOnOtherNodes(t *testing.T) {
+	for _, others := range [][]string{nil, {"n2"}} {
+		awakeAndDormant(t, func(w *controltest.World) {
+			machines(w, "n1")
+			w.Create(replicaSet("stopped", 1, nil))
+			w.Create(replicaSet("later", 1, nil))
+			w.Create(replicaSet("tolerant", 1, func(p *corev1.PodTemplateSpec) {
+				p.Spec.Tolerations = []corev1.Toleration{{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: new(int64(300))}}
+			}))
+			w.Create(bound("bare", "n1"))
+			pods := controltest.List[*corev1.Pod](w, "pods", "default")
+			machines(w, others...)
+			says(w, "n1", corev1.ConditionFalse)
+			for _, p := range pods {
+				if p.Labels["app"] != "later" {
+					p = p.DeepCopy()
+					p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: shutdown.Reason}}
+					w.Must(command.Change{Op: command.Status, Key: api.KeyOf(p), Object: p})
+				}
+			}
+			w.Advance(time.Second)
+			for _, p := range pods {
+				want := others != nil && p.Labels["app"] == "stopped"
+				if evicted := w.Get(api.KeyOf(p)).GetDeletionTimestamp() != nil; evicted != want {
+					t.Errorf("with the other nodes %v, pod %s: evicted %t, want %t", others, p.Name, evicted, want)
+				}
+			}
+		})
+	}
+}

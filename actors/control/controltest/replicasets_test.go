@@ -1,0 +1,249 @@
+package controltest_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+)
+
+func replicaSetSelecting(name string, n int32, selector metav1.LabelSelector) *appsv1.ReplicaSet {
+	return &appsv1.ReplicaSet{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
+		Spec: appsv1.ReplicaSetSpec{Replicas: &n, Selector: &selector, Template: corev1.PodTemplateSpec{
+			ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "web", "set": name}},
+			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "nginx"}}, TerminationGracePeriodSeconds: new(int64(30))},
+		}},
+	}
+}
+
+// among selects as a map of labels cannot.
+func among(names ...string) metav1.LabelSelector {
+	return metav1.LabelSelector{
+		MatchLabels:      map[string]string{"app": "web"},
+		MatchExpressions: []metav1.LabelSelectorRequirement{{Key: "set", Operator: metav1.LabelSelectorOpIn, Values: names}},
+	}
+}
+
+func replicaSetKey(name string) api.Key { return api.KeyOf(replicaSetSelecting(name, 0, among())) }
+
+func TestItKeepsTheNumberByAnySelector(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		w.Create(replicaSetSelecting("web", 3, among("web", "adopted")))
+		names := w.Names("pods", "default")
+		if len(names) != 3 {
+			t.Fatalf("pods: %v", names)
+		}
+		w.Delete(podKey(names[0]))
+		if now := w.Names("pods", "default"); len(now) != 3 || slices.Contains(now, names[0]) {
+			t.Errorf("a deleted pod was not replaced: %v, then %v", names, now)
+		}
+		rs := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet)
+		if s := rs.Status; s.Replicas != 3 || s.FullyLabeledReplicas != 3 || s.ReadyReplicas != 0 || s.ObservedGeneration != rs.Generation || *s.TerminatingReplicas != 0 {
+			t.Errorf("status: %+v", s)
+		}
+	})
+}
+
+func TestItAdoptsBySelectorAndNotByTemplate(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		rs := replicaSetSelecting("web", 3, among("web", "adopted"))
+		w.Create(&corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "orphan", Labels: map[string]string{"app": "web", "set": "adopted"}},
+			Spec:       rs.Spec.Template.Spec,
+		})
+		w.Create(rs)
+		if owner := metav1.GetControllerOf(w.Get(podKey("orphan"))); owner == nil || owner.Kind != "ReplicaSet" || owner.APIVersion != "apps/v1" {
+			t.Errorf("the orphan's owner: %+v", owner)
+		}
+		if s := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status; s.Replicas != 3 || s.FullyLabeledReplicas != 2 {
+			t.Errorf("status: %+v", s)
+		}
+	})
+}
+
+// As in Kubernetes: its pods go with it, whatever their labels have become.
+func TestADeletedReplicaSetLetsNoPodGo(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		rs := replicaSetSelecting("web", 1, among("web"))
+		rs.Finalizers = []string{"example.com/hold"}
+		w.Create(rs)
+		w.Delete(replicaSetKey("web"))
+		name := w.Names("pods", "default")[0]
+		controltest.Update(w, podKey(name), func(p *corev1.Pod) { p.Labels["set"] = "another" })
+		if owner := metav1.GetControllerOf(w.Get(podKey(name))); owner == nil {
+			t.Error("the pod was let go")
+		}
+		controltest.Update(w, replicaSetKey("web"), func(rs *appsv1.ReplicaSet) { rs.Finalizers = nil })
+		w.Must(command.Change{Op: command.Delete, Key: replicaSetKey("web")})
+		w.Advance(time.Minute)
+		if left := w.Names("pods", "default"); len(left) > 0 {
+			t.Errorf("left: %v", left)
+		}
+	})
+}
+
+func TestAReplicaSetAndAControllerOfOneNameAreTwo(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		rs := replicaSetSelecting("web", 2, among("web"))
+		w.Create(rs)
+		w.Create(&corev1.ReplicationController{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"},
+			Spec: corev1.ReplicationControllerSpec{Replicas: new(int32(1)), Template: &corev1.PodTemplateSpec{
+				ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "other"}}, Spec: rs.Spec.Template.Spec,
+			}},
+		})
+		if names := w.Names("pods", "default"); len(names) != 3 {
+			t.Fatalf("pods: %v", names)
+		}
+		w.Delete(replicaSetKey("web"))
+		if names := w.Names("pods", "default"); len(names) != 1 {
+			t.Errorf("after the replica set was deleted: %v", names)
+		}
+	})
+}
+
+func TestPodsOnTheirWayOutAreCounted(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
+		bound := replicaSetSelecting("web", 1, among("web"))
+		bound.Spec.Template.Spec.NodeName = "n" // so that its machine has to end it
+		w.Create(bound)
+		w.Delete(podKey(w.Names("pods", "default")[0]))
+		if s := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status; s.Replicas != 1 || *s.TerminatingReplicas != 1 {
+			t.Errorf("status: %+v", s)
+		}
+	})
+}
+
+// TestTheFullerMachineLosesOneFirst has two replica sets of one deployment on
+// two machines: what the other has there counts.
+func TestTheFullerMachineLosesOneFirst(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		for _, n := range []string{"m", "n"} {
+			w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n}})
+		}
+		owner := w.Create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "owner"}})
+		ref := []metav1.OwnerReference{*metav1.NewControllerRef(owner, corev1.SchemeGroupVersion.WithKind("ConfigMap"))}
+		other := replicaSetSelecting("other", 2, among("other"))
+		other.OwnerReferences, other.Spec.Template.Spec.NodeName = ref, "m"
+		w.Create(other)
+		for i, n := range []string{"n", "m"} {
+			p := &corev1.Pod{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: []string{"a", "b"}[i], Labels: map[string]string{"app": "web", "set": "web"}},
+				Spec:       corev1.PodSpec{NodeName: n, Containers: []corev1.Container{{Name: "c", Image: "nginx"}}},
+			}
+			w.Create(p)
+		}
+		mine := replicaSetSelecting("web", 2, among("web"))
+		mine.OwnerReferences = ref
+		w.Create(mine)
+		controltest.Update(w, replicaSetKey("web"), func(rs *appsv1.ReplicaSet) { rs.Spec.Replicas = new(int32(1)) })
+		for name, want := range map[string]bool{"a": true, "b": false} {
+			p := w.Get(podKey(name))
+			if there := p != nil && p.GetDeletionTimestamp() == nil; there != want {
+				t.Errorf("%s stayed: %t", name, there)
+			}
+		}
+	})
+}
+
+func TestARefusalIsACondition(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		w.Create(replicaSetSelecting("web", 1, among("web")))
+		rs := controltest.Update(w, replicaSetKey("web"), func(rs *appsv1.ReplicaSet) {
+			rs.Spec.Replicas = new(int32(2))
+			rs.Spec.Template.Spec.Containers[0].Image = "" // past the API server, which would refuse it
+		})
+		c := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status.Conditions
+		if len(c) != 1 || c[0].Type != appsv1.ReplicaSetReplicaFailure || c[0].Reason != "FailedCreate" {
+			t.Fatalf("conditions: %+v", c)
+		}
+		w.Advance(40 * time.Minute) // an event is kept for an hour
+		if got := w.Reasons("default", "web"); !slices.Contains(got, "FailedCreate×2") {
+			t.Errorf("events: %v", got)
+		}
+		rs = rs.DeepCopy()
+		rs.Spec.Replicas = new(int32(1))
+		w.Must(command.Change{Op: command.Update, Key: replicaSetKey("web"), Object: rs})
+		w.Advance(2 * time.Second)
+		if s := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status; len(s.Conditions) != 0 || s.Replicas != 1 {
+			t.Errorf("status once the second pod is not wanted: %+v", s)
+		}
+		rs = rs.DeepCopy()
+		rs.Spec.Replicas = new(int32(2))
+		w.Must(command.Change{Op: command.Update, Key: replicaSetKey("web"), Object: rs})
+		if c := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status.Conditions; len(c) != 1 {
+			t.Errorf("conditions once it is wanted again: %+v", c)
+		}
+		rs = rs.DeepCopy()
+		rs.Spec.Template.Spec.Containers[0].Image = "nginx"
+		w.Must(command.Change{Op: command.Update, Key: replicaSetKey("web"), Object: rs})
+		w.Advance(2 * time.Second)
+		if s := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status; len(s.Conditions) != 0 || s.Replicas != 2 {
+			t.Errorf("status: %+v", s)
+		}
+	})
+}
+
+func TestEventsOfManyPodsAreCombined(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		told := func(wantOwn int, wantCombined int32) {
+			t.Helper()
+			own, combined := 0, int32(0)
+			for _, e := range controltest.List[*corev1.Event](w, "events", "default") {
+				if strings.HasPrefix(e.Message, "Created pod: web-") {
+					own++
+				} else if strings.HasPrefix(e.Message, "(combined from similar events): Created pod: web-") && e.Reason == "SuccessfulCreate" {
+					combined += e.Count
+				}
+			}
+			if own != wantOwn || combined != wantCombined {
+				t.Errorf("%d events of their own and %d combined, want %d and %d", own, combined, wantOwn, wantCombined)
+			}
+		}
+		scale := func(n int32) {
+			controltest.Update(w, replicaSetKey("web"), func(rs *appsv1.ReplicaSet) { rs.Spec.Replicas = &n })
+		}
+		w.Create(replicaSetSelecting("web", 5, among("web")))
+		told(5, 0)
+		scale(20)
+		told(9, 11)
+		scale(21)
+		told(9, 12)
+		w.Advance(11 * time.Minute)
+		scale(23)
+		told(11, 12)
+	})
+}
+
+func TestAPodIsAdoptedWhenItComesOrGetsTheLabels(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		rs := replicaSetSelecting("web", 1, among("web"))
+		w.Create(rs)
+		orphan := func(name string, labels map[string]string) {
+			w.Create(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, Labels: labels}, Spec: rs.Spec.Template.Spec})
+		}
+		free := func(name string) bool {
+			p := w.Get(podKey(name))
+			return p != nil && metav1.GetControllerOf(p) == nil
+		}
+		orphan("early", rs.Spec.Template.Labels)
+		orphan("late", map[string]string{"app": "web"})
+		if free("early") || !free("late") {
+			t.Fatalf("free: the one that it selects %t, the other %t", free("early"), free("late"))
+		}
+		controltest.Update(w, podKey("late"), func(p *corev1.Pod) { p.Labels["set"] = "web" })
+		if free("late") {
+			t.Error("it has the labels, and is nobody's")
+		}
+	})
+}

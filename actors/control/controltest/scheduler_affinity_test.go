@@ -1,0 +1,49 @@
+package controltest_test
+
+import (
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+)
+
+var ofDB = []corev1.PodAffinityTerm{{TopologyKey: corev1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "db"}}}}
+
+// dbPod is a pod that wants no other of its like on its machine.
+func dbPod(name string, priority int32) *corev1.Pod {
+	p := podWithCPU(name, "100m", func(s *corev1.PodSpec) {
+		s.Priority = &priority
+		s.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: ofDB}}
+	})
+	p.Labels = ofDB[0].LabelSelector.MatchLabels
+	return p
+}
+
+func TestPodsSeekAndShunEachOther(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addNode(w, "small", "1", nil)
+		addNode(w, "big", "8", nil)
+		w.Create(podWithCPU("web", "", func(s *corev1.PodSpec) {
+			s.Affinity = &corev1.Affinity{PodAffinity: &corev1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: ofDB}}
+		}))
+		if got := schedulingStatus(w, "web"); got != "0/2 nodes are available: 2 node(s) didn't match pod affinity rules." {
+			t.Errorf("before whom it needs: %q", got)
+		}
+		w.Create(dbPod("a", 5))
+		w.Create(dbPod("b", 1))
+		w.Create(dbPod("c", 1))
+		if got := nodeOf(w, "web") + " " + nodeOf(w, "a") + " " + nodeOf(w, "b") + " " + nodeOf(w, "c"); got != "big big small " {
+			t.Errorf("placed on %q", got)
+		}
+		if got := w.Why(podKey("c")); !strings.Contains(got, "2 nodes have a pod matching its pod anti-affinity in the same kubernetes.io/hostname") {
+			t.Errorf("why the third waits: %s", got)
+		}
+		w.Create(dbPod("urgent", 3))
+		if at := w.Get(podKey("urgent")).(*corev1.Pod).Status.NominatedNodeName; at != "small" || w.Get(podKey("b")).GetDeletionTimestamp() == nil {
+			t.Errorf("the lesser one that is in its way stays, and it waits for %q", at)
+		}
+	})
+}

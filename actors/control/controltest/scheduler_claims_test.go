@@ -1,0 +1,124 @@
+package controltest_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
+	"sigs.k8s.io/yaml"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/api"
+)
+
+// stored is an object of a resource, in YAML.
+type stored struct{ resource, text string }
+
+func claim(name, more string) stored {
+	return stored{api.Claims, fmt.Sprintf("{metadata: {namespace: default, name: %s}, spec: {storageClassName: c, resources: {requests: {storage: 2Gi}}, %s}}", name, more)}
+}
+
+func boundClaim(name, mode string) stored {
+	return claim(name+`, annotations: {pv.kubernetes.io/bind-completed: "yes"}`, "volumeName: "+name+", accessModes: ["+mode+"]")
+}
+
+func volume(name, size, node string) stored {
+	return stored{api.Volumes, fmt.Sprintf(`{metadata: {name: %s}, status: {phase: Available}, spec: {storageClassName: c, capacity: {storage: %s}, csi: {driver: d, volumeHandle: %[1]s},
+  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%[3]s]}]}]}}}}`, name, size, node)}
+}
+
+func storageClass(provisioner, more string) stored {
+	return stored{api.StorageClasses, "{metadata: {name: c}, volumeBindingMode: WaitForFirstConsumer, provisioner: " + provisioner + ", " + more + "}"}
+}
+
+func storageCapacity(node, size string) stored {
+	return stored{api.Capacities, fmt.Sprintf("{metadata: {namespace: default, name: %s}, storageClassName: c, nodeTopology: {matchLabels: {kubernetes.io/hostname: %[1]s}}, capacity: %s}", node, size)}
+}
+
+func claiming(name, cpu string, claims ...string) *corev1.Pod {
+	return podWithCPU(name, cpu, func(s *corev1.PodSpec) {
+		for _, c := range claims {
+			s.Volumes = append(s.Volumes, corev1.Volume{Name: c, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: c}}})
+		}
+	})
+}
+
+// Without its claims a pod would go to big. The pods are there first: what comes wakes them.
+func TestClaimsHaveASayInPlacement(t *testing.T) {
+	byHand, counting := storageClass("kubernetes.io/no-provisioner", ""), stored{api.CSIDrivers, "{metadata: {name: d}, spec: {storageCapacity: true}}"}
+	one := []*corev1.Pod{claiming("p", "1", "a")}
+	for name, test := range map[string]struct {
+		pods    []*corev1.Pod
+		objects []stored
+		want    string
+	}{
+		"where its volume is":        {one, []stored{boundClaim("a", ""), volume("a", "2Gi", "small")}, "p on small"},
+		"a volume far from all":      {one, []stored{boundClaim("a", ""), volume("a", "2Gi", "gone")}, "2 node(s) didn't match PersistentVolume's node affinity"},
+		"a class that binds at once": {one, []stored{claim("a", ""), {api.StorageClasses, "{metadata: {name: c}, provisioner: d}"}}, "unbound immediate"},
+		"the smallest volume that will do": {
+			one, []stored{volume("x", "1Gi", "big"), volume("large", "9Gi", "small"), volume("z", "3Gi", "small"), byHand, claim("a", "")}, "a gets z",
+		},
+		"one volume for two claims": {
+			[]*corev1.Pod{claiming("p", "1", "a", "b")}, []stored{volume("x", "2Gi", "big"), byHand, claim("a", ""), claim("b", "")}, "didn't find available persistent volumes",
+		},
+		"the class's topologies": {
+			one, []stored{claim("a", ""), storageClass("d", "allowedTopologies: [{matchLabelExpressions: [{key: kubernetes.io/hostname, values: [small]}]}]")}, "a is made on small",
+		},
+		"where the driver has room": {one, []stored{counting, storageClass("d", ""), claim("a", ""), storageCapacity("big", "1Gi"), storageCapacity("small", "2Gi")}, "a is made on small"},
+		"a driver without room":     {one, []stored{counting, storageClass("d", ""), claim("a", "")}, "did not have enough free storage"},
+		"room is kept for a pod that waits for its volume": {
+			[]*corev1.Pod{claiming("p", "8", "a"), claiming("q", "1", "b")}, []stored{claim("a", ""), claim("b", ""), storageClass("d", "")}, "a is made on big; b is made on small",
+		},
+		"for one pod alone": {
+			[]*corev1.Pod{claiming("p", "1", "a"), claiming("q", "1", "a")},
+			[]stored{volume("a", "2Gi", "big, small"), boundClaim("a", "ReadWriteOncePod")},
+			"p on big; q on 0/2 nodes are available: 2 node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod",
+		},
+		"as many as the driver attaches": {
+			[]*corev1.Pod{claiming("p", "1", "a"), claiming("q", "1", "a"), claiming("r", "1", "b")},
+			[]stored{
+				{api.CSINodes, "{metadata: {name: big}, spec: {drivers: [{name: d, allocatable: {count: 1}}]}}"},
+				volume("a", "2Gi", "big"), volume("b", "2Gi", "big"), boundClaim("a", ""), boundClaim("b", ""),
+			},
+			"q on big; r on 0/2 nodes are available: 1 node(s) didn't match PersistentVolume's node affinity, 1 node(s) exceed max volume count",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			controltest.Run(t, func(w *controltest.World) {
+				addNode(w, "small", "1", nil)
+				addNode(w, "big", "8", nil)
+				for _, p := range test.pods {
+					w.Create(p)
+				}
+				for _, s := range test.objects {
+					o := api.KindFor(s.resource).New()
+					if err := yaml.UnmarshalStrict([]byte(s.text), o); err != nil {
+						w.T.Fatal(err)
+					}
+					w.Put(o)
+				}
+				if got := placement(w); !strings.Contains(got, test.want) {
+					t.Errorf("%s\nwant %s", got, test.want)
+				}
+			})
+		})
+	}
+}
+
+func placement(w *controltest.World) string {
+	var said []string
+	for _, name := range w.Names("pods", "") {
+		said = append(said, name+" on "+nodeOf(w, name)+schedulingStatus(w, name))
+	}
+	for _, c := range controltest.List[*corev1.PersistentVolumeClaim](w, api.Claims, "") {
+		said = append(said, c.Name+" is made on "+c.Annotations[storagehelpers.AnnSelectedNode])
+	}
+	for _, v := range controltest.List[*corev1.PersistentVolume](w, api.Volumes, "") {
+		if v.Spec.ClaimRef != nil {
+			said = append(said, v.Spec.ClaimRef.Name+" gets "+v.Name)
+		}
+	}
+	return strings.Join(said, "; ")
+}

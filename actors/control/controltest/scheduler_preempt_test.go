@@ -1,0 +1,172 @@
+package controltest_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+)
+
+func withPriority(name, cpu string, priority int32) *corev1.Pod {
+	return podWithCPU(name, cpu, func(s *corev1.PodSpec) { s.Priority = &priority })
+}
+
+// leaving are the pods that were asked to end.
+func leaving(w *controltest.World, names ...string) (all []string) {
+	for _, name := range names {
+		if p, _ := w.Get(podKey(name)).(*corev1.Pod); p == nil || p.DeletionTimestamp != nil {
+			all = append(all, name)
+		}
+	}
+	return all
+}
+
+func TestAPodTakesThePlaceOfOthersWithLowerPriority(t *testing.T) {
+	names := []string{"low", "middle", "high", "equal"}
+	for name, test := range map[string]struct {
+		pod   *corev1.Pod
+		leave []string
+	}{
+		"as few and as unimportant as will do": {withPriority("p", "1", 100), []string{"low"}},
+		"several, if it takes them":            {withPriority("p", "2", 100), []string{"low", "middle"}},
+		"nobody, where it would not help":      {withPriority("p", "9", 100), nil},
+		"nobody of its own priority":           {withPriority("p", "1", 0), nil},
+		"nobody, if it does not want that": {podWithCPU("p", "1", func(s *corev1.PodSpec) {
+			priority, never := int32(100), corev1.PreemptNever
+			s.Priority, s.PreemptionPolicy = &priority, &never
+		}), nil},
+		"nobody, where it may not go": {podWithCPU("p", "1", func(s *corev1.PodSpec) {
+			priority := int32(100)
+			s.Priority, s.NodeSelector = &priority, map[string]string{"disktype": "ssd"}
+		}), nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			controltest.Run(t, func(w *controltest.World) {
+				addNode(w, "n", "4", nil)
+				for i, p := range []int32{0, 10, 50, 100} {
+					w.Create(withPriority(names[i], "1", p))
+				}
+				w.Create(test.pod)
+				w.Advance(time.Second)
+				if got := leaving(w, names...); !slices.Equal(got, test.leave) {
+					t.Fatalf("%v leave, want %v", got, test.leave)
+				}
+				p := w.Get(podKey("p")).(*corev1.Pod)
+				if (p.Status.NominatedNodeName == "n") != (test.leave != nil) {
+					t.Errorf("it waits for a place on %q", p.Status.NominatedNodeName)
+				}
+				for _, victim := range test.leave {
+					v := w.Get(podKey(victim)).(*corev1.Pod)
+					if !slices.ContainsFunc(v.Status.Conditions, func(c corev1.PodCondition) bool {
+						return c.Type == corev1.DisruptionTarget && c.Reason == corev1.PodReasonPreemptionByScheduler
+					}) {
+						t.Errorf("%s is not told why: %+v", victim, v.Status.Conditions)
+					}
+				}
+			})
+		})
+	}
+}
+
+// While the others end, their place is kept: what comes meanwhile does not get it.
+func TestAPlaceThatIsMadeIsKept(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addNode(w, "n", "2", nil)
+		w.Create(withPriority("a", "1", 0))
+		w.Create(withPriority("b", "1", 0))
+		w.Create(withPriority("p", "2", 100))
+		w.Advance(time.Second)
+		if got := leaving(w, "a", "b"); len(got) != 2 {
+			t.Fatalf("only %v leave", got)
+		}
+		w.Must(command.Change{Op: command.Delete, Key: podKey("a")}) // it has ended
+		w.Create(withPriority("thief", "1", 0))
+		w.Advance(time.Second)
+		if on := nodeOf(w, "thief"); on != "" {
+			t.Fatalf("another one took the place on %s", on)
+		}
+		if says := w.Why(podKey("thief")); !strings.Contains(says, "lacks CPU") {
+			t.Errorf("it is told: %s", says)
+		}
+		w.Must(command.Change{Op: command.Delete, Key: podKey("b")}) // it has ended
+		w.Advance(time.Second)
+		if on := nodeOf(w, "p"); on != "n" {
+			t.Errorf("it is on %q: %s", on, schedulingStatus(w, "p"))
+		}
+		w.Must(command.Change{Op: command.Delete, Key: podKey("p")}) // and its place is free again, all of it
+		w.Create(withPriority("next", "1", 0))
+		w.Advance(time.Second)
+		if a, b := nodeOf(w, "thief"), nodeOf(w, "next"); a != "n" || b != "n" {
+			t.Errorf("after it they are on %q and %q: %s", a, b, schedulingStatus(w, "next"))
+		}
+	})
+}
+
+// Who waits for a place that was kept gets it when nobody wants it any more.
+func TestAPlaceIsKeptForNobodyWhoIsGone(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addNode(w, "n", "2", nil)
+		w.Create(withPriority("a", "1", 0))
+		w.Create(withPriority("b", "1", 0))
+		w.Create(withPriority("p", "2", 100))
+		w.Advance(time.Second)
+		w.Must(command.Change{Op: command.Delete, Key: podKey("a")}) // it has ended, and b has not
+		w.Create(withPriority("next", "1", 0))
+		w.Advance(time.Second)
+		w.Must(command.Change{Op: command.Delete, Key: podKey("p")})
+		w.Advance(time.Second)
+		if on := nodeOf(w, "next"); on != "n" {
+			t.Errorf("it is on %q: %s", on, schedulingStatus(w, "next"))
+		}
+	})
+}
+
+// A machine that takes no pods any more may never let go of those that it has.
+func TestAPodWaitsForNoMachineThatDoesNotTakeIt(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addNode(w, "n", "1", nil)
+		w.Create(withPriority("low", "1", 0))
+		w.Advance(time.Second)
+		addNode(w, "other", "1", nil)
+		w.Create(withPriority("middle", "1", 50))
+		w.Create(withPriority("p", "1", 100))
+		w.Advance(time.Second)
+		if got := leaving(w, "low", "middle"); !slices.Equal(got, []string{"low"}) {
+			t.Fatalf("%v leave", got)
+		}
+		controltest.Update(w, api.Key{Resource: "nodes", Name: "n"}, func(n *corev1.Node) { n.Spec.Unschedulable = true })
+		w.Advance(time.Second)
+		if on := w.Get(podKey("p")).(*corev1.Pod).Status.NominatedNodeName; on != "other" || len(leaving(w, "middle")) != 1 {
+			t.Errorf("it waits for a place on %q", on)
+		}
+	})
+}
+
+func TestBudgetsAreRespectedWhereThereIsAChoice(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addNode(w, "n", "2", nil)
+		guarded := withPriority("guarded", "1", 0)
+		guarded.Labels = map[string]string{"app": "db"}
+		w.Create(guarded)
+		w.Create(withPriority("free", "1", 5))
+		least := intstr.FromInt32(1)
+		budget := &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db"}, Spec: policyv1.PodDisruptionBudgetSpec{
+			MinAvailable: &least, Selector: &metav1.LabelSelector{MatchLabels: guarded.Labels},
+		}}
+		w.Must(command.Change{Op: command.Create, Key: api.KindFor("poddisruptionbudgets.policy").Key("default", "db"), Object: budget})
+		w.Create(withPriority("p", "1", 100))
+		w.Advance(time.Second)
+		if got := leaving(w, "guarded", "free"); strings.Join(got, " ") != "free" {
+			t.Errorf("%v leave, though a budget keeps one of them", got)
+		}
+	})
+}

@@ -1,0 +1,111 @@
+package apiservertest_test
+
+import (
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	eventsv1 "k8s.io/api/events/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	coreinformers "k8s.io/client-go/informers/core/v1"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/cluster/informers"
+)
+
+func TestAnInformerHasTheReplicasOwnObjects(t *testing.T) {
+	s := apiservertest.Start(t, nil)
+	maps := s.Client("").CoreV1().ConfigMaps("default")
+	create := func(name string) {
+		t.Helper()
+		if _, err := maps.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	create("before")
+
+	hub := s.Journal.Hub()
+	f := informers.New(hub)
+	informer := f.Core().V1().ConfigMaps()
+	seen := make(chan string, 16)
+	if _, err := informer.Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc:    func(o any) { seen <- "added " + o.(*corev1.ConfigMap).Name },
+		UpdateFunc: func(_, o any) { seen <- "changed " + o.(*corev1.ConfigMap).Name },
+		DeleteFunc: func(o any) { seen <- "deleted " + o.(*corev1.ConfigMap).Name },
+	}); err != nil {
+		t.Fatal(err)
+	}
+	f.StartWithContext(t.Context())
+	next := func(want string) {
+		t.Helper()
+		for {
+			switch got := <-seen; got {
+			case want:
+				return
+			case "added kube-root-ca.crt", "changed kube-root-ca.crt": // which each namespace has
+			default:
+				t.Fatalf("%s, wanted %s", got, want)
+			}
+		}
+	}
+	next("added before")
+	create("after")
+	next("added after")
+	if _, err := maps.Update(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "after"}, Data: map[string]string{"a": "b"}}, metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	next("changed after")
+	got, err := informer.Lister().ConfigMaps("default").Get("after")
+	if err != nil {
+		t.Fatal(err)
+	}
+	record, _ := hub.Get(api.KeyOf(got))
+	if shared, err := record.Object(); err != nil || shared != api.Object(got) {
+		t.Errorf("it has a copy: %v", err)
+	}
+	if err := maps.Delete(t.Context(), "after", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	next("deleted after")
+
+	generic, err := f.ForResource(corev1.SchemeGroupVersion.WithResource("configmaps"))
+	if err != nil || generic.Informer() != informer.Informer() {
+		t.Errorf("another informer for the same resource: %v", err)
+	}
+	if _, err := f.ForResource(eventsv1.SchemeGroupVersion.WithResource("events")); err == nil {
+		t.Error("an informer of a version in which nothing is stored")
+	}
+}
+
+func TestPodsAreListedByLabelsAsClientGoListsThem(t *testing.T) {
+	s := apiservertest.Start(t, nil)
+	for name, has := range map[string]labels.Set{"a": {"app": "web", "tier": "x"}, "b": {"app": "web"}, "c": {"app": "db"}, "d": nil} {
+		s.Must(&corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, Labels: has},
+			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "nginx"}}},
+		})
+	}
+	theirs := informers.Listers(s.Journal.Hub()).Core().V1().Pods()
+	ours := informers.ByLabels(s.Journal.Hub(), theirs)
+	names := func(of coreinformers.PodInformer, selector labels.Selector) (all string) {
+		pods, err := of.Lister().Pods("default").List(selector)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range pods {
+			all += p.Name
+		}
+		return all
+	}
+	for text, want := range map[string]string{"": "abcd", "app=web": "ab", "app=web,tier!=x": "b", "app in (web,db)": "abc"} {
+		selector, _ := labels.Parse(text)
+		if got := names(ours, selector); got != want || got != names(theirs, selector) {
+			t.Errorf("%q selects %q, want %q", text, got, want)
+		}
+	}
+	if got := names(ours, labels.Nothing()); got != "" {
+		t.Errorf("nothing is %q", got)
+	}
+}

@@ -1,0 +1,219 @@
+package apiservertest_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/apiserver/past"
+	"github.com/troupe-sh/troupe/cluster/history"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// asked puts a time into each request.
+type asked struct {
+	http.RoundTripper
+	at time.Time
+}
+
+func (a asked) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.Header.Set("Troupe-At", a.at.Format(time.RFC3339Nano))
+	return a.RoundTripper.RoundTrip(r)
+}
+
+func clientAt(t *testing.T, s *apiservertest.Server, at time.Time) *kubernetes.Clientset {
+	t.Helper()
+	c := s.Config()
+	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return asked{rt, at} })
+	client, err := kubernetes.NewForConfig(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return client
+}
+
+func configMap(name, value string) *corev1.ConfigMap {
+	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": name}}, Data: map[string]string{"value": value}}
+}
+
+// moment returns a time between what was and what comes, which the history has in
+// milliseconds.
+func moment() time.Time {
+	now := time.Now()
+	for time.Now().UnixMilli() == now.UnixMilli() {
+		runtime.Gosched()
+	}
+	return now
+}
+
+func TestClientsReadWhatWas(t *testing.T) {
+	s := apiservertest.Start(t, nil)
+	ctx := t.Context()
+	now := s.Client("").CoreV1()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, err := now.ConfigMaps("default").Create(ctx, configMap("a", "1"), metav1.CreateOptions{})
+	check(err)
+	_, err = now.ConfigMaps("default").Create(ctx, configMap("b", "1"), metav1.CreateOptions{})
+	check(err)
+	_, err = now.Secrets("default").Create(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "s"}, StringData: map[string]string{"word": "open"}}, metav1.CreateOptions{})
+	check(err)
+	then := moment()
+	_, err = now.ConfigMaps("default").Update(ctx, configMap("a", "2"), metav1.UpdateOptions{})
+	check(err)
+	check(now.ConfigMaps("default").Delete(ctx, "b", metav1.DeleteOptions{}))
+	check(now.Secrets("default").Delete(ctx, "s", metav1.DeleteOptions{}))
+
+	was := clientAt(t, s, then).CoreV1()
+	a, err := was.ConfigMaps("default").Get(ctx, "a", metav1.GetOptions{})
+	if err != nil || a.Data["value"] != "1" {
+		t.Errorf("a was %v, %v", a, err)
+	}
+	for _, o := range []struct {
+		options metav1.ListOptions
+		want    int
+	}{{metav1.ListOptions{}, 2}, {metav1.ListOptions{Limit: 1}, 2}, {metav1.ListOptions{LabelSelector: "app=b"}, 1}, {metav1.ListOptions{FieldSelector: "metadata.name=b"}, 1}} {
+		if l, err := was.ConfigMaps("default").List(ctx, o.options); err != nil || len(l.Items) != o.want || l.Continue != "" {
+			t.Errorf("%+v: %d, %v", o.options, len(l.Items), err)
+		}
+	}
+	secret, err := was.Secrets("default").Get(ctx, "s", metav1.GetOptions{})
+	if err != nil || len(secret.Data) != 1 || len(secret.Data["word"]) != 0 {
+		t.Fatalf("the secret was %v, %v", secret, err)
+	}
+	secret.ResourceVersion, secret.UID = "", ""
+	if _, err := now.Secrets("default").Create(ctx, secret, metav1.CreateOptions{}); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), history.NotKept) {
+		t.Errorf("a secret without its values was written back: %v", err)
+	}
+	if _, err := was.ConfigMaps("default").Create(ctx, configMap("c", "1"), metav1.CreateOptions{}); !apierrors.IsBadRequest(err) {
+		t.Errorf("written into the past: %v", err)
+	}
+	if _, err := was.ConfigMaps("default").Watch(ctx, metav1.ListOptions{}); !apierrors.IsBadRequest(err) {
+		t.Errorf("watched the past: %v", err)
+	}
+	if _, err := clientAt(t, s, then.Add(-time.Hour)).CoreV1().ConfigMaps("default").List(ctx, metav1.ListOptions{}); !apierrors.IsBadRequest(err) || !strings.Contains(err.Error(), "the history begins at") {
+		t.Errorf("before the history: %v", err)
+	}
+}
+
+// server keeps the history of hub in dir, and is reached by gRPC.
+func server(t *testing.T, node string, hub *journal.Hub, others map[string]messages.HistoryClient) messages.HistoryClient {
+	t.Helper()
+	var store *history.Store
+	if hub != nil {
+		var err error
+		store, err = history.Open(history.Options{
+			Dir: t.TempDir(), Hub: func() *journal.Hub { return hub }, Log: slog.New(slog.DiscardHandler),
+			Limits: history.Limits{Age: time.Hour, Bytes: 1 << 30},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		store.Take()
+	}
+	l, err := net.Listen("unix", t.TempDir()+"/s")
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := grpc.NewServer()
+	messages.RegisterHistoryServer(g, past.New(past.Config{Store: store, Node: node, Others: func() map[string]messages.HistoryClient { return others }}))
+	ended := make(chan error)
+	go func() { ended <- g.Serve(l) }()
+	t.Cleanup(func() {
+		g.Stop()
+		if err := <-ended; err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+			t.Error(err)
+		}
+	})
+	conn, err := grpc.NewClient("unix:"+l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+	return messages.NewHistoryClient(conn)
+}
+
+// A server that came later knows less, and one that is none knows nothing.
+func TestWhoKnowsMoreIsAsked(t *testing.T) {
+	ctx := t.Context()
+	apply := func(s *journal.State, value string, at time.Time) *journal.State {
+		c := configMap("a", value)
+		c.Namespace = "default"
+		encoded, err := api.Encode(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		next, err := s.Apply(1, journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Base: s.Seq(), Time: at.UnixNano(), Changes: []journal.Change{{Key: api.KeyOf(c), Value: encoded}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return next
+	}
+	start := time.Now().Add(-time.Minute)
+	all := apply(apply(journal.NewState(api.Decode), "1", start), "2", start.Add(10*time.Second))
+	late := all.WithoutPast()
+	last := func(s *journal.State) *journal.Hub { return journal.NewHub(apply(s, "3", start.Add(20*time.Second))) }
+	whole := server(t, "whole", last(all), nil)
+	part := server(t, "part", last(late), map[string]messages.HistoryClient{"whole": whole})
+	none := server(t, "none", nil, map[string]messages.HistoryClient{"whole": whole, "part": part})
+	alone := server(t, "alone", nil, nil)
+	key := &messages.ObjectKey{Resource: "configmaps", Namespace: "default", Name: "a"}
+	for name, c := range map[string]messages.HistoryClient{"whole": whole, "part": part, "none": none} {
+		l, err := c.ListChanges(ctx, &messages.ListChanges{Key: key})
+		if err != nil || len(l.Changes) != 3 || l.Node != "whole" {
+			t.Errorf("%s: %v, %v", name, l, err)
+		}
+		parts, err := c.ReadPast(ctx, &messages.ReadPast{Key: key, Time: timestamppb.New(start.Add(5 * time.Second))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if p, err := parts.Recv(); err != nil || len(p.Objects) != 1 || !strings.Contains(string(p.Objects[0].Object), "1") {
+			t.Errorf("%s: %v, %v", name, p, err)
+		}
+	}
+	if l, err := part.ListChanges(ctx, &messages.ListChanges{Key: key, Own: true}); err != nil || len(l.Changes) != 1 {
+		t.Errorf("what it knows itself: %v, %v", l, err)
+	}
+	if _, err := alone.ListChanges(ctx, &messages.ListChanges{Key: key}); status.Code(err) != codes.Unavailable {
+		t.Errorf("nobody to ask: %v", err)
+	}
+}
+
+func TestWhatCannotBeAsked(t *testing.T) {
+	s := past.New(past.Config{})
+	for want, key := range map[string]*messages.ObjectKey{
+		"key.resource is empty":          {Name: "a"},
+		"unknown resource type":          {Resource: "nothings"},
+		"key.namespace is empty":         {Resource: "pods", Name: "a"},
+		"Node is cluster-scoped":         {Resource: "nodes", Namespace: "default"},
+		"this worker node knows of none": {Resource: "pods"},
+	} {
+		if _, err := s.ListChanges(context.Background(), &messages.ListChanges{Key: key}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v: %v, want %q", key, err, want)
+		}
+	}
+}
