@@ -83,14 +83,12 @@ func TestTheSDKWorksInAModuleOutside(t *testing.T) {
 	}
 	publish(t, filepath.Join(dir, "proxy"))
 	write("m/main.go", outside)
-	// Other modules come from where they were loaded to for this one.
-	proxies := []string{"file://" + filepath.Join(dir, "proxy")}
-	if known := goEnv(t, "GOMODCACHE"); known != "" {
-		proxies = append(proxies, "file://"+filepath.Join(known, "cache", "download"))
-	}
-	proxies = append(proxies, goEnv(t, "GOPROXY"))
+	shared := goEnv(t, "GOMODCACHE")
+	linkModuleCache(t, shared, filepath.Join(dir, "cache"), ".")
+	proxies := []string{"file://" + filepath.Join(dir, "proxy"), "file://" + filepath.Join(shared, "cache", "download"), goEnv(t, "GOPROXY")}
+	// With the caller's flags and -trimpath, the build cache already has the dependencies.
 	env := append(os.Environ(), "GOPROXY="+strings.Join(proxies, ","), "GONOPROXY=none", "GOPRIVATE=", "GOSUMDB=off", "GOWORK=off",
-		"GOFLAGS=-mod=mod -trimpath -modcacherw", "CGO_ENABLED=0", "GOMODCACHE="+filepath.Join(dir, "cache"))
+		"GOFLAGS="+goEnv(t, "GOFLAGS")+" -mod=mod -trimpath -modcacherw", "CGO_ENABLED=0", "GOMODCACHE="+filepath.Join(dir, "cache"))
 	run := func(name string, args ...string) string {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
@@ -135,7 +133,35 @@ func goEnv(t *testing.T, name string) string {
 
 var published = module.Version{Path: "github.com/troupe-sh/troupe", Version: "v0.999.0"}
 
-// publish makes a module proxy of this repository, as it stands.
+// linkModuleCache fills dir in the private module cache with symbolic links into the shared one,
+// so that no dependency is extracted again. It leaves out the directories of the published
+// module, whose test version must never enter the shared cache.
+func linkModuleCache(t *testing.T, shared, private, dir string) {
+	t.Helper()
+	entries, err := os.ReadDir(filepath.Join(shared, dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.MkdirAll(filepath.Join(private, dir), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	sources := filepath.Dir(published.Path)
+	downloads := filepath.Join("cache", "download", sources)
+	for _, entry := range entries {
+		switch name := filepath.Join(dir, entry.Name()); {
+		case name == sources || name == downloads:
+		case strings.HasPrefix(sources, name+"/") || strings.HasPrefix(downloads, name+"/"):
+			linkModuleCache(t, shared, private, name)
+		default:
+			if err := os.Symlink(filepath.Join(shared, name), filepath.Join(private, name)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+// publish creates a module proxy with the repository's go.mod and the packages that the SDK can
+// import. test/law checks that the rest of the repository is valid in a module archive.
 func publish(t *testing.T, proxy string) {
 	t.Helper()
 	at := filepath.Join(proxy, published.Path, "@v")
@@ -146,21 +172,17 @@ func publish(t *testing.T, proxy string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var files []zip.File
-	err = filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
-		name := filepath.ToSlash(strings.TrimPrefix(path, "../"))
-		switch {
-		case err != nil:
+	files := []zip.File{source{"../go.mod", "go.mod"}}
+	for _, dir := range []string{"sdk", "messages"} {
+		err := fs.WalkDir(os.DirFS(".."), dir, func(name string, d fs.DirEntry, err error) error {
+			if err == nil && d.Type().IsRegular() {
+				files = append(files, source{filepath.Join("..", name), name})
+			}
 			return err
-		case d.IsDir() && (name == "bin" || name == "tools" || strings.HasPrefix(d.Name(), ".") && path != ".."):
-			return fs.SkipDir // no part of the module
-		case d.Type().IsRegular():
-			files = append(files, source{path, name})
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 	var archive bytes.Buffer
 	if err := zip.Create(&archive, published, files); err != nil {
