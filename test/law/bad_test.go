@@ -1,6 +1,7 @@
 package law
 
 import (
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -83,6 +84,18 @@ func importing(t *testing.T, dir, target string) map[string]string {
 	return map[string]string{dir + "/x.go": "// Package x is.\npackage x\n\nimport _ \"" + target + "\"\n"}
 }
 
+// importChain returns files that each import the next one's package. The last element is the
+// import path that the last file imports.
+func importChain(chain ...string) map[string]string {
+	files := map[string]string{}
+	target := chain[len(chain)-1]
+	for _, name := range slices.Backward(chain[:len(chain)-1]) {
+		files[name] = "package x\n\nimport _ \"" + target + "\"\n"
+		target = Module + "/" + path.Dir(name)
+	}
+	return files
+}
+
 func body(dir, clause, code string) map[string]string {
 	return map[string]string{dir + "/x.go": "// Package " + clause + " is.\npackage " + clause + "\n" + code}
 }
@@ -148,6 +161,14 @@ func TestEachLawFindsWhatBreaksIt(t *testing.T) {
 		"a bare method":        {Laws[10].Name, body("api", "api", "\nfunc (x *X) F() {}\n"), "F has no comment"},
 		"a bare type":          {Laws[10].Name, body("api", "api", "\ntype X int\n"), "X has no comment"},
 		"a bare constant":      {Laws[10].Name, body("api", "api", "\nconst X = 1\n"), "X has no comment"},
+
+		"controltest in a controller's test": {Laws[11].Name, importChain("actors/control/nodes/x_test.go", "actors/control/controltest/x.go", us+"agent"), "nodes/x_test.go -> actors/control/controltest -> agent"},
+		"the trees in a fixture":             {Laws[11].Name, importChain("test/e2e/x.go", us+"actors"), "test/e2e links every actor"},
+		"the agent below an allowed package": {Laws[11].Name, importChain("apiserver/past/x_test.go", us+"agent"), "apiserver/past links every actor"},
+		"Kubernetes in api":                  {Laws[12].Name, importChain("api/x.go", "k8s.io/kubernetes/pkg/features"), "api/x.go -> k8s.io/kubernetes"},
+		"the scheme in a test of the kit":    {Laws[12].Name, importChain("actors/kit/writer/x_test.go", "api/kubescheme/x.go", "k8s.io/kubernetes/pkg/api/legacyscheme"), "x_test.go -> api/kubescheme -> k8s.io"},
+		"strategies in the runtime":          {Laws[12].Name, importChain("runtime/pod/x.go", "api/strategy/x.go", "k8s.io/kubernetes/pkg/registry/core/pod"), "runtime/pod depends on"},
+		"strategies in the CLI":              {Laws[12].Name, importChain("cmd/troupe/x.go", "api/strategy/x.go", "k8s.io/apiserver/pkg/registry/rest"), "cmd/troupe depends on"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := sources(t, broken.files)

@@ -37,6 +37,8 @@ var Laws = []Law{
 	{"only commands end the process", exits},
 	{"each package has one comment", comments},
 	{"what is exported is documented", documents},
+	{"few test binaries link every actor", wholeAgent},
+	{"widely used packages avoid large libraries", heavyLibraries},
 }
 
 // Source is the module as it is written.
