@@ -81,7 +81,7 @@ func change(b *testing.B, p *ruleset.Plan, turn int) ruleset.Change {
 // the limit of what can be had. It returns the time that this took.
 func raw(b *testing.B, c ruleset.Change) time.Duration {
 	b.Helper()
-	batch, err := messages(func(conn *nftables.Conn) error { return encode(conn, c) })
+	batch, err := messages(func(conn *nftables.Conn) error { return New(0).encode(conn, c) })
 	if err != nil {
 		b.Fatal(err)
 	}

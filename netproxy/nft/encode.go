@@ -66,7 +66,7 @@ func byName(a, b string) int { return slices.Compare([]byte(a), []byte(b)) }
 
 // encode adds a change's messages. What others refer to comes before them and
 // goes after them.
-func encode(conn *nftables.Conn, c ruleset.Change) error {
+func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 	if e := c.Chains["prerouting"]; e.Was == nil && e.Is != nil {
 		conn.AddTable(table)
 		conn.DelTable(table) // what there is of it cannot be gone on with
@@ -100,8 +100,12 @@ func encode(conn *nftables.Conn, c ruleset.Change) error {
 			continue
 		}
 		for _, r := range e.Is.Rules {
+			encoded, err := t.exprsOf(r)
+			if err != nil {
+				return err
+			}
 			conn.AddRule(&nftables.Rule{
-				Table: table, Chain: &nftables.Chain{Table: table, Name: name}, Exprs: exprsOf(r),
+				Table: table, Chain: &nftables.Chain{Table: table, Name: name}, Exprs: encoded,
 				UserData: userdata.AppendString(nil, userdata.TypeComment, r.Tag),
 			})
 		}
@@ -229,11 +233,19 @@ const (
 	portAt  = 2 // of the header of TCP, UDP and SCTP
 )
 
-func exprsOf(r ruleset.Rule) (out []expr.Any) {
+func (t *Table) exprsOf(r ruleset.Rule) (out []expr.Any, err error) {
 	for _, s := range r.Do {
-		out = append(out, exprs(s)...)
+		if _, queues := s.(ruleset.Queue); !queues {
+			out = append(out, exprs(s)...)
+			continue
+		}
+		queue, err := t.queueExpression()
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, queue)
 	}
-	return out
+	return out, nil
 }
 
 func exprs(s ruleset.Statement) []expr.Any {
@@ -308,8 +320,6 @@ func exprs(s ruleset.Statement) []expr.Any {
 		return []expr.Any{&expr.Masq{FullyRandom: true}}
 	case ruleset.Marked:
 		return markedExprs(s.Mark)
-	case ruleset.Queue:
-		return queueExprs()
 	case ruleset.Reset:
 		return []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}
 	case ruleset.Unreachable:

@@ -15,25 +15,40 @@ func markedExprs(mark uint32) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: expr.MetaKeyMARK, Register: r0}, &expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: native(mark)}}
 }
 
-// queueExprs uses iptables' NFQUEUE target, because some kernels lack nftables' own queue expression.
-func queueExprs() []expr.Any {
+// queueExpressions are the ways to encode [ruleset.Queue], best first. Some kernels have only
+// nftables' own expression, and others only iptables' NFQUEUE target.
+func queueExpressions() []expr.Any {
 	info := make(xt.Unknown, 8) // struct xt_NFQ_info_v3, padded: queuenum, queues_total, flags
 	binary.NativeEndian.PutUint16(info, ruleset.HoldQueue)
 	binary.NativeEndian.PutUint16(info[2:], 1)
-	return []expr.Any{&expr.Target{Name: "NFQUEUE", Rev: 3, Info: &info}}
+	return []expr.Any{&expr.Queue{Num: ruleset.HoldQueue, Total: 1}, &expr.Target{Name: "NFQUEUE", Rev: 3, Info: &info}}
 }
 
-// CheckQueue returns an error if the kernel rejects [ruleset.Queue]. It creates and deletes a
-// scratch table in one transaction.
-func (t *Table) CheckQueue() error {
-	err := t.transact(func(conn *nftables.Conn) error {
-		scratch := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName + "-check"})
-		conn.AddRule(&nftables.Rule{Table: scratch, Chain: conn.AddChain(&nftables.Chain{Table: scratch, Name: "queue"}), Exprs: queueExprs()})
-		conn.DelTable(scratch)
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("the kernel needs the modules nft_compat and xt_NFQUEUE: %w", err)
+// queueExpression returns the first of [queueExpressions] that the kernel accepts. Each attempt
+// creates and deletes a scratch table in one transaction.
+func (t *Table) queueExpression() (_ expr.Any, err error) {
+	if known := t.queue.Load(); known != nil {
+		return *known, nil
 	}
-	return nil
+	probe := socket{ns: t.ns, name: TableName + "-check"} // a failure would close the table's own socket
+	for _, candidate := range queueExpressions() {
+		err = probe.transact(func(conn *nftables.Conn) error {
+			scratch := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: probe.name})
+			conn.AddRule(&nftables.Rule{Table: scratch, Chain: conn.AddChain(&nftables.Chain{Table: scratch, Name: "queue"}), Exprs: []expr.Any{candidate}})
+			conn.DelTable(scratch)
+			return nil
+		})
+		if err == nil {
+			probe.close()
+			t.queue.Store(&candidate)
+			return candidate, nil
+		}
+	}
+	return nil, fmt.Errorf("the kernel needs the module nft_queue, or nft_compat and xt_NFQUEUE: %w", err)
+}
+
+// CheckQueue returns an error if the kernel rejects [ruleset.Queue].
+func (t *Table) CheckQueue() error {
+	_, err := t.queueExpression()
+	return err
 }

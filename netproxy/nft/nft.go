@@ -5,8 +5,10 @@ package nft
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
@@ -15,17 +17,20 @@ import (
 const TableName = "troupe"
 
 // Table implements [netproxy.Table].
-type Table struct{ socket }
+type Table struct {
+	socket
+	queue atomic.Pointer[expr.Any] // the result of queueExpression
+}
 
 // New returns the table of a network namespace, given as a file descriptor; 0
 // is the one that the process is in.
-func New(ns int) *Table { return &Table{socket{ns: ns, name: TableName}} }
+func New(ns int) *Table { return &Table{socket: socket{ns: ns, name: TableName}} }
 
 var table = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName}
 
 // Change implements [netproxy.Table].
 func (t *Table) Change(_ context.Context, c ruleset.Change) error {
-	return t.transact(func(conn *nftables.Conn) error { return encode(conn, c) })
+	return t.transact(func(conn *nftables.Conn) error { return t.encode(conn, c) })
 }
 
 // Remove removes all three tables, where there are any, from the network namespace that

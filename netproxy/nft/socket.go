@@ -134,7 +134,9 @@ var errCaught = fmt.Errorf("caught: %w", unix.ENOBUFS)
 
 // send has the kernel make a transaction.
 func send(conn *netlink.Conn, batch []netlink.Message) error {
-	if _, err := conn.SendMessages(batch); err != nil {
+	if _, err := conn.SendMessages(batch); errors.Is(err, unix.EMSGSIZE) {
+		return fmt.Errorf("%w: if the agent runs in a user namespace, run \"sysctl -w net.core.wmem_max=%d\" on the outer host", err, sendBuffer)
+	} else if err != nil {
 		return err
 	}
 	_, err := conn.Receive()

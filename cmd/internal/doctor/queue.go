@@ -22,7 +22,7 @@ func packetQueue(_ context.Context, e *examination) Finding {
 		return unknown(err)
 	default:
 		return warn("no workload can scale to zero while this host is a node: "+err.Error(),
-			"modprobe -a nfnetlink_queue nft_compat xt_NFQUEUE, or use a kernel with CONFIG_NETFILTER_NETLINK_QUEUE, CONFIG_NFT_COMPAT and CONFIG_NETFILTER_XT_TARGET_NFQUEUE")
+			"modprobe -a nfnetlink_queue nft_queue, or use a kernel with CONFIG_NETFILTER_NETLINK_QUEUE and CONFIG_NFT_QUEUE; nft_compat and xt_NFQUEUE can replace nft_queue")
 	}
 }
 

@@ -1,0 +1,24 @@
+//go:build integration
+
+package nft
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/google/nftables/expr"
+
+	"github.com/troupe-sh/troupe/netproxy/suite"
+)
+
+func TestNativeQueueIsPreferred(t *testing.T) {
+	ns := int(suite.NewNS(t))
+	out, rejected := exec.Command("nsenter", fmt.Sprintf("--net=/proc/%d/fd/%d", os.Getpid(), ns),
+		"nft", "add table ip t; add chain ip t c; add rule ip t c queue num 1").CombinedOutput()
+	chosen, err := New(ns).queueExpression()
+	if _, native := chosen.(*expr.Queue); err != nil || native != (rejected == nil) {
+		t.Errorf("chose %T, %v; the result of nft's own queue rule is %v: %s", chosen, err, rejected, out)
+	}
+}
