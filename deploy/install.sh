@@ -139,11 +139,27 @@ unpack() {
 	tree=$work/${archive%.tar.gz}
 }
 
+# dnf_install_containerd runs before the other packages are chosen, because Docker's
+# containerd.io includes runc and conflicts with the package of that name.
+dnf_install_containerd() {
+	echo "installing containerd"
+	dnf -q -y install containerd </dev/null >/dev/null ||
+		fail "dnf could not install containerd, so Troupe was not installed. On RHEL and its derivatives, install Docker's package, then run this again:
+    dnf install dnf-plugins-core
+    dnf config-manager --add-repo https://download.docker.com/linux/rhel/docker-ce.repo
+    dnf install --allowerasing containerd.io"
+}
+
 install_dependencies() {
-	missing=
-	for pair in containerd:containerd runc:runc nft:nftables ip:iproute2 mkfs.ext4:e2fsprogs; do
+	missing='' iproute=iproute2
+	if has dnf && ! has apt-get; then
+		iproute=iproute
+		has containerd || dnf_install_containerd
+	fi
+	for pair in containerd:containerd runc:runc nft:nftables ip:$iproute mkfs.ext4:e2fsprogs; do
 		has "${pair%:*}" || missing="$missing ${pair#*:}"
 	done
+	has update-ca-certificates || has update-ca-trust || [ -s /etc/ssl/certs/ca-certificates.crt ] || missing="$missing ca-certificates"
 	[ -n "$missing" ] || return 0
 	echo "installing$missing"
 	# shellcheck disable=SC2086 # $missing is a list
@@ -152,6 +168,8 @@ install_dependencies() {
 		# A new cloud host often holds the dpkg lock for its first updates.
 		DEBIAN_FRONTEND=noninteractive apt-get -qq -y -o DPkg::Lock::Timeout=300 install --no-install-recommends $missing </dev/null >/dev/null ||
 			fail "apt-get could not install$missing, so Troupe was not installed"
+	elif has dnf; then
+		dnf -q -y install $missing </dev/null >/dev/null || fail "dnf could not install$missing, so Troupe was not installed"
 	else
 		fail "install these packages, then run this again:$missing"
 	fi

@@ -42,6 +42,7 @@ overrides:
       - nftables
       - iproute2
       - e2fsprogs
+      - ca-certificates
       - init-system-helpers (>= 1.54)
     scripts:
       preinstall: deploy/deb/preinst
@@ -55,6 +56,7 @@ overrides:
       - nftables
       - (iproute or iproute2)
       - e2fsprogs
+      - ca-certificates
     scripts:
       preinstall: deploy/deb/preinst
       postinstall: deploy/rpm/post
