@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/troupe-sh/troupe/cmd/internal/journald"
 	"github.com/troupe-sh/troupe/cmd/internal/place"
 	"github.com/troupe-sh/troupe/cmd/trouped/local"
 	"github.com/troupe-sh/troupe/runtime/volume/external"
@@ -45,12 +46,12 @@ func run(args []string) (code int) {
 		return 0
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "trouped:", err)
+		fmt.Fprintln(journald.Stderr(), "trouped:", err)
 		return exitSettings
 	}
 	if o.CheckData {
 		if err := json.NewEncoder(os.Stdout).Encode(local.CheckDataDir(o.Dirs())); err != nil {
-			fmt.Fprintln(os.Stderr, "trouped:", err)
+			fmt.Fprintln(journald.Stderr(), "trouped:", err)
 			return 1
 		}
 		return 0
@@ -58,7 +59,7 @@ func run(args []string) (code int) {
 	if o.CheckJoin {
 		newServers, err := local.CheckJoin(o)
 		if err != nil {
-			fmt.Fprintln(os.Stderr, "trouped:", err)
+			fmt.Fprintln(journald.Stderr(), "trouped:", err)
 			return exitSettings
 		}
 		fmt.Println(newServers)
@@ -69,12 +70,12 @@ func run(args []string) (code int) {
 	service, began := local.UnderSystemd(), time.Now()
 	err = local.Run(ctx, o, service, hangups())
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "trouped:", err)
+		fmt.Fprintln(journald.Stderr(), "trouped:", err)
 	}
 	refused := local.RefusedError{}
 	switch {
 	case errors.Is(err, local.ErrRestart) && service == nil:
-		fmt.Fprintln(os.Stderr, "trouped: cannot restart; start the agent again:", replaceProcess())
+		fmt.Fprintln(journald.Stderr(), "trouped: cannot restart; start the agent again:", replaceProcess())
 	case errors.Is(err, local.ErrRestart):
 		return exitRestart
 	case errors.Is(err, place.ErrTaken):
@@ -106,7 +107,7 @@ func mount(settings string) (code int) {
 		err = mounter.Serve(context.Background(), s, os.Stdin)
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "trouped mounter:", err)
+		fmt.Fprintln(journald.Stderr(), "trouped mounter:", err)
 		return 1
 	}
 	return 0

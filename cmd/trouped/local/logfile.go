@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"k8s.io/klog/v2"
+
+	"github.com/troupe-sh/troupe/cmd/internal/journald"
 )
 
 // logMax is how large the log of an agent in the background grows; as much is
@@ -17,6 +19,9 @@ const logMax = 64 << 20
 // logger is what the whole process logs to.
 func logger(s *Settings, level *slog.LevelVar) *slog.Logger {
 	to := logTo(s.Dirs().Log(), logMax, os.Stderr, os.Stdout)
+	if to == os.Stderr {
+		to = journald.Stderr()
+	}
 	log := slog.New(slog.NewTextHandler(to, &slog.HandlerOptions{Level: level})).With("node", s.Name)
 	slog.SetDefault(log)
 	klog.SetSlogLogger(slog.New(aside{log.Handler()}).With("library", "kubernetes"))

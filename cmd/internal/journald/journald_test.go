@@ -1,0 +1,39 @@
+package journald
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func TestPriorities(t *testing.T) {
+	var out strings.Builder
+	log := slog.New(slog.NewTextHandler(prefixer{&out}, &slog.HandlerOptions{Level: slog.LevelDebug - 4}))
+	for level, want := range map[slog.Level]string{slog.LevelDebug - 2: "<7>", slog.LevelDebug: "<7>", slog.LevelInfo: "<6>", slog.LevelWarn: "<4>", slog.LevelError: "<3>"} {
+		log.Log(t.Context(), level, "two\nlines", "level", "ERROR")
+		if got := out.String(); !strings.HasPrefix(got, want+"time=") || strings.Count(got, "\n") != 1 {
+			t.Errorf("%v: got %q, want one line with the prefix %s", level, got, want)
+		}
+		out.Reset()
+	}
+	fmt.Fprintln(prefixer{&out}, "trouped: bad level=INFO\nTo fix it:")
+	if got, want := out.String(), "<3>trouped: bad level=INFO\n<3>To fix it:\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestOnlyTheJournalGetsPrefixes(t *testing.T) {
+	var stat syscall.Stat_t
+	if err := syscall.Fstat(syscall.Stderr, &stat); err != nil {
+		t.Fatal(err)
+	}
+	for stream, want := range map[string]bool{"": false, fmt.Sprint(stat.Dev, ":", stat.Ino+1): false, fmt.Sprint(stat.Dev, ":", stat.Ino): true} {
+		t.Setenv("JOURNAL_STREAM", stream)
+		if got := Stderr() != os.Stderr; got != want {
+			t.Errorf("JOURNAL_STREAM=%s: prefixes are %t", stream, got)
+		}
+	}
+}
