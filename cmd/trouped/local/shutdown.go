@@ -4,23 +4,19 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
-	"strings"
 	"time"
 
 	"github.com/troupe-sh/troupe/agent"
 )
 
-const (
-	systemctlTimeout = 5 * time.Second
-	exitTime         = 30 * time.Second // for the agent's own exit, after the pods have stopped
-)
+// exitTime is allowed for the agent's own exit, after the pods have stopped.
+const exitTime = 30 * time.Second
 
 // stopPodsIfHostShutsDown runs after SIGTERM, while all parts of the agent still work.
 func (p *process) stopPodsIfHostShutsDown(ctx context.Context) {
 	dirs, c := p.settings.Dirs(), p.settings.Shutdown
 	requested := os.Remove(dirs.ShutdownMarker()) == nil
-	if !requested && !systemdIsStopping(ctx) {
+	if !requested && !p.systemdIsStopping(ctx) {
 		return
 	}
 	os.Remove(dirs.PIDFile()) // or the keeper would start the next agent, and that the pods
@@ -29,10 +25,7 @@ func (p *process) stopPodsIfHostShutsDown(ctx context.Context) {
 		return
 	}
 	p.log.Info("the host is shutting down: terminating the pods", "grace_period", grace)
-	extend := fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", (grace + agent.ShutdownOverrun + exitTime).Microseconds())
-	if err := p.service.tell(nil, "STATUS=Terminating pods", extend); err != nil {
-		p.log.Warn("cannot extend systemd's stop timeout", "error", err)
-	}
+	p.extendStopTimeout("Terminating pods", grace+agent.ShutdownOverrun)
 	began := time.Now()
 	if err := p.agent.ShutDown(ctx, grace, min(c.CriticalPods.Duration, grace/2)); err != nil {
 		p.log.Warn("some pods may still be running", "error", err)
@@ -41,16 +34,11 @@ func (p *process) stopPodsIfHostShutsDown(ctx context.Context) {
 	p.log.Info("terminated the pods", "duration", time.Since(began).Round(time.Millisecond))
 }
 
-// systemdIsStopping reports whether systemd is powering off or rebooting the host. When it only
-// stops or restarts a service, its state is another one.
-func systemdIsStopping(ctx context.Context) bool {
-	if _, err := os.Stat("/run/systemd/system"); err != nil {
-		return false
+// extendStopTimeout asks systemd not to kill the agent during a step that takes up to d.
+func (p *process) extendStopTimeout(status string, d time.Duration) {
+	if err := p.service.tell(nil, "STATUS="+status, fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", (d+exitTime).Microseconds())); err != nil {
+		p.log.Warn("cannot extend systemd's stop timeout", "error", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, systemctlTimeout)
-	defer cancel()
-	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails for every state but running
-	return strings.TrimSpace(string(state)) == "stopping"
 }
 
 // withHostShutdown returns a context that ends with signaled. Once arm has been called, a host
