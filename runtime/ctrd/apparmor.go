@@ -8,6 +8,7 @@ import (
 
 	profiles "github.com/containerd/containerd/v2/contrib/apparmor"
 	"github.com/containerd/containerd/v2/pkg/apparmor"
+	"github.com/moby/sys/userns"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -17,7 +18,16 @@ import (
 const defaultAppArmorProfile = "cri-containerd.apparmor.d"
 
 // AppArmorEnabled reports whether this host can enforce AppArmor profiles.
-func AppArmorEnabled() bool { return apparmor.HostSupports() }
+func AppArmorEnabled() bool { return apparmor.HostSupports() && appArmorDenied() == nil }
+
+// appArmorDenied returns why an agent in a user namespace cannot load profiles. It can only
+// if its container also has an AppArmor namespace.
+var appArmorDenied = sync.OnceValue(func() error {
+	if !apparmor.HostSupports() || !userns.RunningInUserNS() {
+		return nil
+	}
+	return profiles.LoadDefaultProfile(defaultAppArmorProfile)
+})
 
 // appArmorHost is the kernel's AppArmor. It is nil on a host without it.
 type appArmorHost interface {

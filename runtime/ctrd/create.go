@@ -111,7 +111,7 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	p := &plan{dir: dir, from: img, runtime: runtime, specInput: specInput{
 		Spec: s, box: box, paths: r.boxes.Paths(box), image: img.config, user: who, oomFloor: r.oomFloor, cdiDirs: r.c.CDIDirs,
 		group: r.groups.of(s.Sandbox, s.ID), blank: r.blankLink(), profiles: filepath.Join(r.c.DataDir, "seccomp"), volumes: dir.volumes(),
-		appArmor: r.appArmor, seLinux: hostLabels, hostRoot: hostRoot,
+		appArmor: r.appArmor, seLinux: hostLabels, hostRoot: hostRoot, rlimits: r.rlimits(),
 	}}
 	if p.mounted, err = r.mountImages(ctx, &p.specInput, dir.images()); err != nil {
 		return nil, err

@@ -148,6 +148,9 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	if blobs.root, err = contentRoot(ctx, cl); err != nil {
 		return nil, err
 	}
+	if err := appArmorDenied(); err != nil {
+		c.Log.Warn("containers get no AppArmor profile, because the agent cannot load one in its user namespace", "error", err)
+	}
 	if r.oomFloor, err = oomFloor(); err != nil {
 		return nil, err
 	}

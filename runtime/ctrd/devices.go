@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/pkg/oci"
+	"github.com/moby/sys/userns"
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"tags.cncf.io/container-device-interface/pkg/cdi"
 
@@ -31,7 +32,12 @@ func (in *specInput) devices(s *specs.Spec) error {
 			return fmt.Errorf("device %s: %w: %w", asked.HostPath, err, container.ErrInvalid)
 		}
 		d.Path = cmp.Or(asked.ContainerPath, asked.HostPath)
-		s.Linux.Devices = append(slices.DeleteFunc(s.Linux.Devices, func(o specs.LinuxDevice) bool { return o.Path == d.Path }), *d)
+		s.Linux.Devices = slices.DeleteFunc(s.Linux.Devices, func(o specs.LinuxDevice) bool { return o.Path == d.Path })
+		if userns.RunningInUserNS() { // runc cannot call mknod there, and would look for d.Path on the host
+			s.Mounts = append(s.Mounts, specs.Mount{Destination: d.Path, Type: "bind", Source: asked.HostPath, Options: []string{"bind"}})
+		} else {
+			s.Linux.Devices = append(s.Linux.Devices, *d)
+		}
 		s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, specs.LinuxDeviceCgroup{
 			Allow: true, Type: d.Type, Major: &d.Major, Minor: &d.Minor, Access: cmp.Or(asked.Access, "rwm"),
 		})

@@ -80,7 +80,7 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 			Security: container.Security{ReadOnlyRoot: true, NoNewPrivs: true, MaskedPaths: true},
 		},
 		box: s, paths: r.boxes.Paths(s), oomFloor: r.oomFloor, group: r.groups.of(s.ID, id), blank: r.blankLink(),
-		user: specs.User{AdditionalGids: []uint32{0}}, hostRoot: hostRoot,
+		user: specs.User{AdditionalGids: []uint32{0}}, hostRoot: hostRoot, rlimits: r.rlimits(),
 	}
 	oci, err := in.oci()
 	if err != nil {

@@ -24,6 +24,7 @@ import (
 	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/log"
+	"github.com/moby/sys/userns"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"github.com/sirupsen/logrus"
 	"golang.org/x/sys/unix"
@@ -118,7 +119,7 @@ func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p 
 		}),
 	})
 	unpacking := ctx
-	if r.snapshotter == "overlayfs" {
+	if r.snapshotter == "overlayfs" && !userns.RunningInUserNS() { // where overlayfs has another whiteout format
 		var end func()
 		unpacking, end = layers.Ahead(ctx, r.snapshots, r.c.Log)
 		defer end()

@@ -17,6 +17,7 @@ import (
 	"github.com/containerd/containerd/v2/contrib/seccomp"
 	"github.com/containerd/containerd/v2/pkg/cap"
 	"github.com/moby/sys/user"
+	"github.com/moby/sys/userns"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
@@ -38,6 +39,7 @@ type specInput struct {
 	group    string
 	blank    string // see [view.Annotation]
 	oomFloor int
+	rlimits  []specs.POSIXRlimit
 	profiles string // directory of seccomp profiles
 	cdiDirs  []string
 	volumes  string // directory for what the image declares as its volumes
@@ -90,6 +92,7 @@ func (in *specInput) oci() (*specs.Spec, error) {
 			User:            in.user,
 			NoNewPrivileges: in.Security.NoNewPrivs,
 			OOMScoreAdj:     &score,
+			Rlimits:         in.rlimits,
 			Capabilities:    &specs.LinuxCapabilities{Bounding: caps, Effective: caps, Permitted: caps},
 		},
 		Annotations: map[string]string{},
@@ -115,7 +118,7 @@ func (in *specInput) oci() (*specs.Spec, error) {
 	if in.Security.MaskedPaths && !in.Security.Privileged {
 		s.Linux.MaskedPaths, s.Linux.ReadonlyPaths = maskedPaths, readonlyPaths
 	}
-	return s, errors.Join(in.seccomp(s), setAppArmor(s, in.Security, in.appArmor), setSELinux(s, in.Spec, in.seLinux))
+	return s, errors.Join(checkMapped(in.user), in.seccomp(s), setAppArmor(s, in.Security, in.appArmor), setSELinux(s, in.Spec, in.seLinux))
 }
 
 // args are the command: the container's own replaces the image's entry point
@@ -232,7 +235,7 @@ func (in *specInput) mounts(s *specs.Spec) error {
 			return fmt.Errorf("mount at %q: propagation %q: %w", m.ContainerPath, m.Propagation, container.ErrInvalid)
 		}
 		if m.ReadOnly {
-			options = append(options, "ro")
+			options = append(append(options, "ro"), lockedOptions(m.HostPath)...)
 		} else {
 			options = append(options, "rw")
 		}
@@ -324,14 +327,14 @@ func capabilities(sec container.Security) ([]string, error) {
 	return out, nil
 }
 
-// oomFloor is the lowest oom_score_adj that processes of this machine may
-// have: without CAP_SYS_RESOURCE, our own.
+// oomFloor is the lowest oom_score_adj that a container can get. Without CAP_SYS_RESOURCE in
+// the initial user namespace, that is the agent's own.
 func oomFloor() (int, error) {
 	mine, err := cap.Current()
 	if err != nil {
 		return 0, fmt.Errorf("read the agent's capabilities: %w", err)
 	}
-	if slices.Contains(mine, "CAP_SYS_RESOURCE") {
+	if slices.Contains(mine, "CAP_SYS_RESOURCE") && !userns.RunningInUserNS() {
 		return -1000, nil
 	}
 	raw, err := os.ReadFile("/proc/self/oom_score_adj")

@@ -1,6 +1,7 @@
 // Package disk stores the data of Troupe's built-in volumes on a node. A disk is a
 // directory with a size limit. The limit is a project quota if the file system enforces
-// quotas, and otherwise a file system image. Each disk is stored in DATA/volumes/ID:
+// quotas, and otherwise a file system image. In a user namespace the limit is not enforced.
+// Each disk is stored in DATA/volumes/ID:
 //
 //	disk.json   the [Record]; written last and removed first
 //	image       the file system image, if there is one
@@ -41,7 +42,8 @@ type Record struct {
 	Used    int64  `json:"used"`
 	Thin    bool   `json:"thin,omitempty"`    // no room is ever reserved for it
 	Trimmed bool   `json:"trimmed,omitempty"` // none is until it is used again
-	Project uint32 `json:"project,omitempty"` // of its quota; 0: it has an image
+	Project uint32 `json:"project,omitempty"` // of its quota; 0: it has none
+	Plain   bool   `json:"plain,omitempty"`   // it has neither a quota nor an image, so Size is not enforced
 	// Live says that a pod has had it: no copy or backup is written over it any more.
 	Live bool `json:"live,omitempty"`
 }
@@ -84,7 +86,8 @@ type disk struct {
 	job     *job       // nil: there is none
 	removed bool
 
-	reservation reservation // under mu
+	reservation reservation   // under mu
+	usage       measuredUsage // of a plain disk
 
 	// Of the job that has it.
 	sent     mirror.Memory
@@ -129,6 +132,9 @@ var (
 )
 
 func (d *disk) limit() limit {
+	if d.record.Load().Plain {
+		return plain{d.path(rootDir), &d.usage}
+	}
 	if id := d.record.Load().Project; id != 0 {
 		return project{d.path(rootDir), id}
 	}

@@ -37,7 +37,7 @@ func (s *Store) restoreReservation(d *disk) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := d.record.Load()
-	if r.Thin || r.Project != 0 || len(s.podsOf(d)) == 0 {
+	if r.Thin || r.Plain || r.Project != 0 || len(s.podsOf(d)) == 0 {
 		return
 	}
 	if taken := d.limit().taken(); taken >= r.Size || taken == d.reservation.taken {

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/sys/userns"
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -38,6 +39,7 @@ type Store struct {
 	dir     string
 	cgroups string // under which those of pods stand
 	log     *slog.Logger
+	plain   bool // new disks are plain directories
 
 	pause  sync.Mutex // while pods are; before a disk's own
 	closed bool
@@ -55,6 +57,7 @@ type Store struct {
 // Open finds the disks in dir. It mounts none.
 func Open(dir, cgroups string, log *slog.Logger) *Store {
 	s := &Store{dir: dir, cgroups: cgroups, log: log, disks: map[string]*disk{}, pods: map[types.UID]map[string]*disk{}, checkEvery: reservationInterval}
+	s.plain = userns.RunningInUserNS()
 	records, err := Records(dir)
 	for _, r := range records {
 		if r.Size > 0 {
@@ -132,7 +135,10 @@ func (s *Store) Make(r Record) (Record, error) {
 	if d != nil {
 		return d.now(), nil
 	}
-	r.Size, r.Project = rounded(r.Size), freeProject(s.dir)
+	r.Size, r.Project, r.Plain = rounded(r.Size), 0, s.plain
+	if !r.Plain {
+		r.Project = freeProject(s.dir)
+	}
 	d = &disk{dir: filepath.Join(s.dir, r.ID)}
 	d.record.Store(&r)
 	if _, err := os.Lstat(d.path(recordFile)); !errors.Is(err, fs.ErrNotExist) {
@@ -143,6 +149,9 @@ func (s *Store) Make(r Record) (Record, error) {
 	}
 	if err := d.create(); err != nil {
 		return r, errors.Join(err, d.limit().remove(), erase(d.dir))
+	}
+	if r.Plain {
+		s.log.Warn("the size of a volume is not enforced, because the agent runs in a user namespace", "claim", r.Claim)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

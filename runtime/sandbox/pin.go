@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
+	"github.com/moby/sys/user"
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/thread"
@@ -202,18 +205,37 @@ func (s *Store) unpin(id string) error {
 	return os.Remove(dir)
 }
 
-// Any user may listen on any port and ping in a namespace of the pod's own, as
-// with Docker and containerd's CRI.
-var defaultSysctls = map[string]string{
-	"net.ipv4.ip_unprivileged_port_start": "0",
-	"net.ipv4.ping_group_range":           "0 2147483647",
+// defaultSysctls let any user listen on any port and ping in the pod's own network namespace,
+// as with Docker and containerd's CRI.
+var defaultSysctls = sync.OnceValue(func() map[string]string {
+	groups, _ := user.CurrentProcessGIDMap() // missing if the kernel has no user namespaces
+	return map[string]string{
+		"net.ipv4.ip_unprivileged_port_start": "0",
+		"net.ipv4.ping_group_range":           pingGroupRange(groups),
+	}
+})
+
+// pingGroupRange returns the widest range from group 0 that the kernel accepts under the agent's
+// group ID map. Both ends must be mapped, and in ascending order outside the user namespace too.
+func pingGroupRange(groups []user.IDMap) string {
+	last := int64(math.MaxInt32)
+	if root := slices.IndexFunc(groups, func(g user.IDMap) bool { return g.ID == 0 }); root >= 0 {
+		var highest int64
+		for _, g := range groups {
+			if g.ParentID >= groups[root].ParentID && g.ID <= last {
+				highest = max(highest, g.ID+g.Count-1)
+			}
+		}
+		last = min(last, highest)
+	}
+	return fmt.Sprint("0 ", last)
 }
 
 // setSysctls writes those of the namespaces that the thread is in.
 func setSysctls(spec container.SandboxSpec) error {
 	all := map[string]string{}
 	if !spec.HostNetwork {
-		maps.Copy(all, defaultSysctls)
+		maps.Copy(all, defaultSysctls())
 	}
 	maps.Copy(all, spec.Sysctls)
 	for _, key := range slices.Sorted(maps.Keys(all)) {

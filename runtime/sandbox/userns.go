@@ -6,6 +6,7 @@ import (
 	"os"
 	"syscall"
 
+	"github.com/moby/sys/userns"
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -61,6 +62,10 @@ func enterUserOwned(hostRoot uint32, pin string) error {
 		UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true,
 		Ptrace: true, Pdeathsig: syscall.SIGKILL,
 	}})
+	if errors.Is(err, unix.EPERM) && userns.RunningInUserNS() {
+		return fmt.Errorf("hostUsers: false needs the IDs %d to %d in the node's own user namespace: %w: remove the field, or extend the ID map of the node's container",
+			hostRoot, hostRoot+IDsPerPod-1, err)
+	}
 	if err != nil {
 		return fmt.Errorf("create a user namespace for hostUsers: false (check the sysctl user.max_user_namespaces): %w", err)
 	}

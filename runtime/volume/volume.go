@@ -75,6 +75,9 @@ var ours = []string{volumesDir, pluginsDir, subpathsDir}
 // is wrong with the mounts of one container is a [pod.MountError], and the others
 // have theirs.
 func (v *Volumes) Setup(ctx context.Context, p *corev1.Pod, s api.Sources) (map[string][]container.Mount, error) {
+	if err := checkOwners(p); err != nil {
+		return nil, err
+	}
 	paths, err := v.setupAll(ctx, p, s)
 	if err != nil {
 		return nil, err

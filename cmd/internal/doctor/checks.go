@@ -24,6 +24,7 @@ import (
 // checks are what makes a machine fit, what everything else needs first.
 var checks = []check{
 	{"rights", rights},
+	{userNamespaceCheck, userNamespace},
 	{"kernel", kernel},
 	{"cgroups", cgroups},
 	{"overlay", overlay},
@@ -285,7 +286,7 @@ func containerdAnswers(ctx context.Context, e *examination) Finding {
 	case missing == nil && e.Private:
 		return ok(path + ": the agent runs its own instance")
 	case missing != nil && errors.Is(err, ErrNotFound):
-		return fail("containerd is neither running nor installed", "install it: apt-get install containerd")
+		return fail("containerd is neither running nor installed", "install it: "+e.packages().containerd)
 	case missing != nil:
 		return fail(fmt.Sprintf("%s: %v", address, err), "check containerd: systemctl status containerd")
 	case !errors.Is(err, ErrNotFound):
@@ -299,11 +300,11 @@ var oldestRunc = version.MustParseGeneric("1.1")
 func runc(ctx context.Context, e *examination) Finding {
 	path, err := e.Program("runc")
 	if err != nil {
-		return fail("runc: "+err.Error(), "install it: apt-get install runc")
+		return fail("runc: "+err.Error(), "install it: "+e.packages().runc)
 	}
 	said, err := e.Output(ctx, path, "--version")
 	if err != nil {
-		return fail(fmt.Sprintf("%s --version: %v", path, err), "reinstall it: apt-get install --reinstall runc")
+		return fail(fmt.Sprintf("%s --version: %v", path, err), "reinstall it: "+e.packages().reinstallRunc)
 	}
 	first, _, _ := strings.Cut(said, "\n")
 	f := strings.Fields(first)
@@ -434,7 +435,7 @@ func limits(_ context.Context, e *examination) Finding {
 var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func clock(_ context.Context, e *examination) Finding {
-	const remedy = "set the clock and keep it synchronised: apt-get install systemd-timesyncd, or chrony"
+	remedy := "set the clock and keep it synchronised: " + e.packages().timeSync
 	now, synchronised, err := e.Now()
 	said := now.UTC().Format(time.RFC3339)
 	switch {

@@ -170,6 +170,8 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"a capability is missing":    {"rights", Fail, "CAP_SYS_ADMIN", "container", func(f *fit, _ *Subject) { f.files["/proc/self/status"] = "CapEff:\t000001ffffdfffff\n" }},
 		"CAP_SYS_RESOURCE missing":   {"rights", Warn, "CAP_SYS_RESOURCE", "capability", func(f *fit, _ *Subject) { f.files["/proc/self/status"] = "CapEff:\t000001fffeffffff\n" }},
 		"no rights to be read":       {"rights", Warn, "cannot be checked", "manually", func(f *fit, _ *Subject) { f.files["/proc/self/status"] = "nothing" }},
+		"a user namespace":           {"userns", Warn, "sizes are not enforced", "virtual machine", func(f *fit, _ *Subject) { f.files["/proc/self/uid_map"] = " 0 100000 65536\n" }},
+		"the initial namespace":      {"userns", OK, "not in a user namespace", "", func(f *fit, _ *Subject) { f.files["/proc/self/uid_map"] = " 0  0 4294967295\n" }},
 		"an ancient kernel":          {"kernel", Fail, "4.19.0", "newer kernel", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/osrelease"] = "4.19.0-26-amd64\n" }},
 		"an old kernel":              {"kernel", Fail, "5.4.0", "newer kernel", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/osrelease"] = "5.4.0\n" }},
 		"a kernel without a number":  {"kernel", Warn, "cannot be checked", "manually", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/osrelease"] = "mine\n" }},

@@ -12,8 +12,8 @@ const AddressesCheck = "addresses"
 // agentChecks are about the agent itself, which reports such problems when it starts.
 var agentChecks = []string{"firewall", "names", "socket", "data", "agent"}
 
-// Preflight runs the checks of the host concurrently. It returns those that fail, and any
-// overlap of addresses.
+// Preflight runs the checks of the host concurrently. It returns those that fail, and the
+// warnings about overlapping addresses and a user namespace.
 func Preflight(ctx context.Context, p Probe, s Subject) []Finding {
 	e := &examination{Probe: p, Subject: s}
 	findings := make([]Finding, len(checks))
@@ -25,7 +25,7 @@ func Preflight(ctx context.Context, p Probe, s Subject) []Finding {
 	}
 	running.Wait()
 	return slices.DeleteFunc(findings, func(f Finding) bool {
-		return f.Status != Fail && (f.Status != Warn || f.Check != AddressesCheck)
+		return f.Status != Fail && (f.Status != Warn || f.Check != AddressesCheck && f.Check != userNamespaceCheck)
 	})
 }
 

@@ -4,11 +4,11 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"os"
 	"reflect"
-	"slices"
 	"strings"
 	"time"
+
+	"github.com/moby/sys/userns"
 
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/netproxy"
@@ -123,8 +123,7 @@ func (p *process) localhostNodePorts() bool {
 	if !p.settings.LocalhostNodePorts {
 		return false
 	}
-	uids, err := os.ReadFile("/proc/self/uid_map") // missing if the kernel has no user namespaces
-	if err == nil && !slices.Equal(strings.Fields(string(uids)), []string{"0", "0", "4294967295"}) {
+	if userns.RunningInUserNS() {
 		p.log.Info("node ports are not served at localhost, because the agent runs in a user namespace")
 		return false
 	}

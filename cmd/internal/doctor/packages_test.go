@@ -1,0 +1,25 @@
+package doctor
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestRemediesFitTheDistribution(t *testing.T) {
+	for release, want := range map[string]string{
+		"ID=ubuntu\nID_LIKE=debian\n":                    "apt-get install containerd",
+		"ID=fedora\n":                                    "dnf install containerd",
+		"ID=\"amzn\"\nID_LIKE=\"fedora\"\n":              "dnf install containerd",
+		"ID=\"ol\"\nID_LIKE=\"fedora\"\n":                "containerd.io",
+		"ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"\n": "containerd.io",
+	} {
+		f := well()
+		f.files["/etc/os-release"], f.connect, f.programs, f.kept = release, ErrNotFound, nil, false
+		for _, found := range Examine(t.Context(), f, subject) {
+			if found.Check == "containerd" && !strings.HasSuffix(found.Remedy, want) ||
+				strings.Contains(found.Remedy, "apt-get") && !strings.Contains(want, "apt-get") {
+				t.Errorf("%q: %+v", release, found)
+			}
+		}
+	}
+}

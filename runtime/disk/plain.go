@@ -1,0 +1,79 @@
+package disk
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// plain is a directory whose size is not enforced. An agent in a user namespace can neither
+// mount an image nor set a quota.
+type plain struct {
+	root  string
+	usage *measuredUsage
+}
+
+const (
+	measureInterval = 10 * time.Second
+	// measureBackoff times the duration of a measurement passes before the next one, at least.
+	measureBackoff = 50
+)
+
+// measuredUsage is the result of the last walk through a plain directory.
+type measuredUsage struct {
+	mu      sync.Mutex
+	bytes   int64
+	known   bool
+	running bool
+	next    time.Time
+}
+
+func (u *measuredUsage) measure(dir string) {
+	began := time.Now()
+	var bytes int64
+	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error { // files vanish during the walk
+		var stat unix.Stat_t
+		if err == nil && unix.Lstat(path, &stat) == nil {
+			size := stat.Blocks * 512
+			if stat.Mode&unix.S_IFMT != unix.S_IFDIR {
+				size /= max(int64(stat.Nlink), 1) // each hard link counts for its share
+			}
+			bytes += size
+		}
+		return nil
+	})
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.bytes, u.known = bytes, true
+	u.running, u.next = false, time.Now().Add(max(measureInterval, measureBackoff*time.Since(began)))
+}
+
+// used returns the last measurement. It refreshes that in the background, because a walk can take minutes.
+func (p plain) used() (int64, bool) {
+	u := p.usage
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if !u.running && time.Now().After(u.next) {
+		u.running = true
+		go u.measure(p.root)
+	}
+	return u.bytes, u.known
+}
+
+func (p plain) taken() int64 {
+	n, _ := p.used()
+	return n
+}
+
+func (p plain) create(int64) error { return os.Mkdir(p.root, 0o700) }
+
+func (plain) mount() error        { return nil }
+func (plain) unmount() error      { return nil }
+func (plain) grow(int64) error    { return nil }
+func (plain) reserve(int64) error { return nil }
+func (plain) trim() error         { return nil }
+func (plain) remove() error       { return nil }
