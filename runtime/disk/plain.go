@@ -18,7 +18,7 @@ type plain struct {
 }
 
 const (
-	measureInterval = 10 * time.Second
+	measureWait = 50 * time.Millisecond
 	// measureBackoff times the duration of a measurement passes before the next one, at least.
 	measureBackoff = 50
 )
@@ -49,19 +49,34 @@ func (u *measuredUsage) measure(dir string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.bytes, u.known = bytes, true
-	u.running, u.next = false, time.Now().Add(max(measureInterval, measureBackoff*time.Since(began)))
+	u.running, u.next = false, time.Now().Add(measureBackoff*time.Since(began))
 }
 
-// used returns the last measurement. It refreshes that in the background, because a walk can take minutes.
-func (p plain) used() (int64, bool) {
-	u := p.usage
+// refresh starts a measurement if one is due. It waits only briefly, because a walk can take minutes.
+func (u *measuredUsage) refresh(dir string) {
 	u.mu.Lock()
-	defer u.mu.Unlock()
-	if !u.running && time.Now().After(u.next) {
-		u.running = true
-		go u.measure(p.root)
+	due := !u.running && time.Now().After(u.next)
+	u.running = u.running || due
+	u.mu.Unlock()
+	if !due {
+		return
 	}
-	return u.bytes, u.known
+	done := make(chan struct{})
+	go func() {
+		u.measure(dir)
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-time.After(measureWait):
+	}
+}
+
+func (p plain) used() (int64, bool) {
+	p.usage.refresh(p.root)
+	p.usage.mu.Lock()
+	defer p.usage.mu.Unlock()
+	return p.usage.bytes, p.usage.known
 }
 
 func (p plain) taken() int64 {
