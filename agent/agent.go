@@ -13,6 +13,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"net/http"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -24,7 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/apiserver"
-	"github.com/troupe-sh/troupe/apiserver/dashboard"
+	"github.com/troupe-sh/troupe/apiserver/dashboard/sources"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/tracing"
@@ -43,8 +44,10 @@ type Config struct {
 	History *history.Store
 	// Histories are those of the cluster's other servers, by node; nil: there are none.
 	Histories func() map[string]messages.HistoryClient
+	// Dashboard creates the web dashboard; nil: the API serves none.
+	Dashboard func(sources.Config) http.Handler
 	// RouteStats asks a node about the traffic of an Ingress; nil: there is no built-in ingress.
-	RouteStats dashboard.RouteStats
+	RouteStats sources.RouteStats
 	// Listeners lists the listening sockets of a container on this node; nil: it cannot.
 	Listeners func(ctx context.Context, container string) (tcp, udp []netip.AddrPort, err error)
 	// Decides declares the control tree; nil: [actors.Control].

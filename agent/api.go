@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
-	"github.com/troupe-sh/troupe/apiserver/dashboard"
+	"github.com/troupe-sh/troupe/apiserver/dashboard/sources"
 	"github.com/troupe-sh/troupe/apiserver/inspection"
 	"github.com/troupe-sh/troupe/apiserver/objects"
 	"github.com/troupe-sh/troupe/apiserver/past"
@@ -55,12 +55,14 @@ func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 	why := a.reasons(own.Relay)
 	why.Viewer, why.Log, why.Listeners, why.Domain, why.ClusterDNS = api.viewer, api.logTail, a.Listeners, a.Domain, a.Services.DNS()
 	explainer := reasons.New(why)
-	c.Also[dashboard.Path] = dashboard.New(dashboard.Config{
-		Explain: explainer.Explain, PodLog: api.podLog,
-		Hub: a.Replica(), Node: a.Node, Leader: a.Config.Leader, Usage: c.Usage, RouteStats: a.RouteStats, Calls: calls, Log: a.Log,
-		Allowed: func(ctx context.Context) *apierrors.StatusError { return api.REST.Everything(ctx) },
-		Viewer:  func(ctx context.Context) *rights.Viewer { return api.REST.Viewer(ctx) },
-	})
+	if a.Dashboard != nil {
+		c.Also[sources.Path] = a.Dashboard(sources.Config{
+			Explain: explainer.Explain, PodLog: api.podLog,
+			Hub: a.Replica(), Node: a.Node, Leader: a.Config.Leader, Usage: c.Usage, RouteStats: a.RouteStats, Calls: calls, Log: a.Log,
+			Allowed: func(ctx context.Context) *apierrors.StatusError { return api.REST.Everything(ctx) },
+			Viewer:  func(ctx context.Context) *rights.Viewer { return api.REST.Viewer(ctx) },
+		})
+	}
 	c.Metrics = a.metrics(own, c.Version)
 	if api.REST, err = apiserver.New(c); err != nil {
 		return nil, err

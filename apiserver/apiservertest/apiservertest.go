@@ -38,6 +38,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
+	"github.com/troupe-sh/troupe/apiserver/dashboard/sources"
 	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -84,6 +85,7 @@ type Server struct {
 	guests  []guests.Guest
 	usage   atomic.Pointer[pod.Usage]
 
+	dashboard  func(sources.Config) http.Handler
 	replacedCA atomic.Pointer[pki.CA] // nil: CA signs
 
 	agent *agent.Agent
@@ -101,7 +103,14 @@ const answerTimeout = time.Minute
 // answer for what pods serve.
 func Start(t TB, streams apiserver.Streams) *Server {
 	t.Helper()
+	return StartWithDashboard(t, streams, nil)
+}
+
+// StartWithDashboard is [Start] for a server that also serves the web dashboard.
+func StartWithDashboard(t TB, streams apiserver.Streams, dashboard func(sources.Config) http.Handler) *Server {
+	t.Helper()
 	s := prepare(t, streams, actors.Registry)
+	s.dashboard = dashboard
 	s.begin()
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceDefault}})
 	return s
@@ -219,7 +228,7 @@ func (s *Server) Up() {
 		s.t.Fatal(err)
 	}
 	s.agent = agent.New(agent.Config{
-		History: past,
+		History: past, Dashboard: s.dashboard,
 		Shared:  actors.Shared{System: supervise.NewSystem(s.log), Node: Node, Network: network, Kernel: mailbox.Real(), Log: s.log},
 		Replica: s.Journal.Hub, Journal: s.Journal, Decides: s.control, Spans: tracing.New(time.Now, nil),
 		Fell: func(tree string, err error) { s.t.Errorf("the %s tree fell: %v", tree, err) },

@@ -9,51 +9,30 @@ package dashboard
 
 import (
 	"bytes"
-	"context"
 	"embed"
 	"errors"
 	"fmt"
 	"html/template"
 	"io/fs"
-	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-
-	"github.com/troupe-sh/troupe/apiserver/rights"
-	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/runtime/pod"
+	"github.com/troupe-sh/troupe/apiserver/dashboard/sources"
 )
 
-// Path is where the page is found.
-const Path = "/dashboard/"
+// Path is the URL path of the dashboard.
+const Path = sources.Path
 
-// Config is where what is shown comes from.
-type Config struct {
-	Hub  *journal.Hub
-	Node string // whose agent this is
-	// Leader is the node that leads, empty if that is not known. Nil: this machine
-	// is in no cluster.
-	Leader func() string
-	// Usage is what nodes and their pods use, as in [apiserver.Config].
-	Usage func(ctx context.Context, nodes []string) (map[string]*pod.Usage, error)
-	// RouteStats is nil if there is no built-in ingress.
-	RouteStats RouteStats
-	Explain    Explain
-	PodLog     PodLog
-	// Allowed returns an error unless the request's user can see everything.
-	Allowed func(context.Context) *apierrors.StatusError
-	// Viewer returns what any other user can see; nil: nothing.
-	Viewer func(context.Context) *rights.Viewer
-	// Calls brings gRPC calls to this agent, and through it to others.
-	Calls grpc.ClientConnInterface
-	Log   *slog.Logger
-}
+// The data sources are defined in package sources.
+type (
+	Config     = sources.Config
+	RouteStats = sources.RouteStats
+	Explain    = sources.Explain
+	PodLog     = sources.PodLog
+)
 
 // Page answers below [Path].
 type Page struct {
@@ -65,6 +44,9 @@ type Page struct {
 
 //go:embed assets
 var assets embed.FS
+
+// Handler is [New] with the signature that the agent's configuration takes.
+func Handler(c Config) http.Handler { return New(c) }
 
 // New returns the page. Its templates are read when somebody looks.
 func New(c Config) *Page {

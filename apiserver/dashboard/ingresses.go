@@ -15,9 +15,6 @@ import (
 	routes "github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
-// RouteStats returns one node's counters for the routes of an Ingress.
-type RouteStats func(ctx context.Context, node, namespace, name string) ([]routes.RouteStats, error)
-
 // route is a path of an Ingress with its backend.
 type route struct {
 	host, path string

@@ -33,9 +33,6 @@ var logLineChoices = []int{100, defaultLogLines, 2000}
 // terminalCodes matches the escape sequences with which programs colour their output.
 var terminalCodes = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]`)
 
-// PodLog requests a pod's log subresource from the API as the user of ctx.
-type PodLog func(ctx context.Context, pod api.Key, query url.Values) (string, error)
-
 // logs is the page of the end of one container's log.
 type logs struct {
 	Pod        api.Key

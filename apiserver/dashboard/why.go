@@ -21,9 +21,6 @@ const (
 	maxCauseDepth = 12
 )
 
-// Explain returns what "troupe why" reports for each object, in the order of keys, to the user of ctx.
-type Explain func(ctx context.Context, keys []api.Key) ([]*messages.Reason, error)
-
 var verdicts = map[messages.ReasonState]state{
 	messages.ReasonState_REASON_STATE_DONE:    {Level: good, Word: "OK"},
 	messages.ReasonState_REASON_STATE_WAITING: {Level: busy, Word: "Waiting"},

@@ -6,10 +6,11 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	webdashboard "github.com/troupe-sh/troupe/apiserver/dashboard"
 )
 
 func TestTheDashboardIsBehindItsKey(t *testing.T) {
-	a := &agent{socket: apiservertest.Start(t, nil).Socket}
+	a := &agent{socket: apiservertest.StartWithDashboard(t, nil, webdashboard.Handler).Socket}
 	h, err := dashboard(a, "key")
 	if err != nil {
 		t.Fatal(err)

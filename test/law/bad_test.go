@@ -169,6 +169,7 @@ func TestEachLawFindsWhatBreaksIt(t *testing.T) {
 		"the scheme in a test of the kit":    {Laws[12].Name, importChain("actors/kit/writer/x_test.go", "api/kubescheme/x.go", "k8s.io/kubernetes/pkg/api/legacyscheme"), "x_test.go -> api/kubescheme -> k8s.io"},
 		"strategies in the runtime":          {Laws[12].Name, importChain("runtime/pod/x.go", "api/strategy/x.go", "k8s.io/kubernetes/pkg/registry/core/pod"), "runtime/pod depends on"},
 		"strategies in the CLI":              {Laws[12].Name, importChain("cmd/troupe/x.go", "api/strategy/x.go", "k8s.io/apiserver/pkg/registry/rest"), "cmd/troupe depends on"},
+		"the dashboard in the agent":         {Laws[13].Name, importChain("agent/x.go", us+"apiserver/dashboard"), "agent links the dashboard"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := sources(t, broken.files)

@@ -36,6 +36,23 @@ func wholeAgent(s Source) (wrong []string) {
 	return wrong
 }
 
+// dashboardUsers are the only packages whose code or tests can depend on the dashboard.
+var dashboardUsers = []string{"apiserver/dashboard", "cmd/troupe", "cmd/trouped", "cmd/trouped/local"}
+
+// dashboardImports finds the other packages that depend on the dashboard.
+func dashboardImports(s Source) (wrong []string) {
+	graph := s.importGraph()
+	for _, p := range s.packages {
+		if slices.Contains(dashboardUsers, p.dir) {
+			continue
+		}
+		if chain := graph.chain(p.files, func(target string) bool { return target == Module+"/apiserver/dashboard" }); chain != "" {
+			wrong = append(wrong, fmt.Sprintf("%s links the dashboard (%s): import apiserver/dashboard/sources instead", p.dir, chain))
+		}
+	}
+	return wrong
+}
+
 // kubernetesLibraries is the code of Kubernetes' components, as opposed to its API types.
 var kubernetesLibraries = []string{"k8s.io/kubernetes", "k8s.io/apiserver", "k8s.io/client-go/kubernetes", "k8s.io/client-go/informers"}
 

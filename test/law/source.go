@@ -39,6 +39,7 @@ var Laws = []Law{
 	{"what is exported is documented", documents},
 	{"few test binaries link every actor", wholeAgent},
 	{"widely used packages avoid large libraries", heavyLibraries},
+	{"only commands link the dashboard", dashboardImports},
 }
 
 // Source is the module as it is written.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
+	"github.com/troupe-sh/troupe/apiserver/dashboard"
 	"github.com/troupe-sh/troupe/apiserver/members"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/rights"
@@ -69,6 +70,7 @@ func (p *process) serve(ctx context.Context, listener net.Listener) error {
 		config.FrontProxy = func() ([]byte, error) { return signer().FrontProxyClient(time.Now()) }
 	}
 	withDownloads := p.offerPrograms(&config)
+	p.agent.Dashboard = dashboard.Handler
 	p.agent.RouteStats = p.routeStats
 	p.agent.Listeners = p.containerListeners
 	served, err := p.agent.API(config, own)

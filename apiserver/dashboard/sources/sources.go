@@ -1,0 +1,53 @@
+// Package sources defines what the agent provides to the dashboard. It lets package agent serve
+// the dashboard without importing it, so that a change to a page rebuilds few test binaries.
+package sources
+
+import (
+	"context"
+	"log/slog"
+	"net/url"
+
+	"google.golang.org/grpc"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver/rights"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/netproxy/ingress/table"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+// Path is the URL path of the dashboard.
+const Path = "/dashboard/"
+
+// Config holds the dashboard's data sources.
+type Config struct {
+	Hub  *journal.Hub
+	Node string // whose agent this is
+	// Leader is the node that leads, empty if that is not known. Nil: this is a
+	// single-node cluster.
+	Leader func() string
+	// Usage is what nodes and their pods use, as in [apiserver.Config].
+	Usage func(ctx context.Context, nodes []string) (map[string]*pod.Usage, error)
+	// RouteStats is nil if there is no built-in ingress.
+	RouteStats RouteStats
+	Explain    Explain
+	PodLog     PodLog
+	// Allowed returns an error unless the request's user can see everything.
+	Allowed func(context.Context) *apierrors.StatusError
+	// Viewer returns what any other user can see; nil: nothing.
+	Viewer func(context.Context) *rights.Viewer
+	// Calls brings gRPC calls to this agent, and through it to others.
+	Calls grpc.ClientConnInterface
+	Log   *slog.Logger
+}
+
+// RouteStats returns one node's counters for the routes of an Ingress.
+type RouteStats func(ctx context.Context, node, namespace, name string) ([]table.RouteStats, error)
+
+// Explain returns what "troupe why" reports for each object, in the order of keys, to the user of ctx.
+type Explain func(ctx context.Context, keys []api.Key) ([]*messages.Reason, error)
+
+// PodLog requests a pod's log subresource from the API as the user of ctx.
+type PodLog func(ctx context.Context, pod api.Key, query url.Values) (string, error)
