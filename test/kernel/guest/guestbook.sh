@@ -21,6 +21,8 @@ sign_and_read() { curl -fsS -m 10 "${url}entries" -d "$1" && curl -fsS -m 10 "${
 check_guestbook() {
 	expect 'the guestbook stores an entry' "boot $BOOT" sign_and_read "boot $BOOT"
 	expect 'all replicas are ready' '^2 1 3$' troupe get deployments -o 'jsonpath={.items[*].status.readyReplicas}'
+	expect 'containers have an AppArmor profile and 1048576 open files' '\(enforce\).*open files +1048576 +1048576 ' \
+		troupe exec deployment/guestbook -- cat /proc/1/attr/current /proc/1/limits
 }
 
 # run_demo COMMAND... checks the URL that COMMAND prints.
