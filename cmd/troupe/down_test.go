@@ -16,8 +16,10 @@ import (
 // are nobody's.
 func apart(t *testing.T, socket string, args ...string) result {
 	t.Helper()
-	const alone = `mount -t tmpfs none /var/lib; mount -t tmpfs none /run; exec "$@"`
-	c := exec.CommandContext(t.Context(), "unshare", append([]string{"--mount", "--", "sh", "-ec", alone, "sh", os.Args[0]}, args...)...)
+	// The temporary directory, $0, stays visible: test/isolate puts it in /run.
+	const alone = `exec 3<"$0"; mount -t tmpfs none /var/lib; mount -t tmpfs none /run
+mkdir -p "$0"; mount --no-canonicalize --bind /proc/self/fd/3 "$0"; exec "$@" 3<&-`
+	c := exec.CommandContext(t.Context(), "unshare", append([]string{"--mount", "--", "sh", "-ec", alone, os.TempDir(), os.Args[0]}, args...)...)
 	return troupeAs(t, c, socket, "")
 }
 

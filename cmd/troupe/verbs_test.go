@@ -84,6 +84,12 @@ type session struct {
 // detector, would need several times as long. The other tests run that.
 func linked(t *testing.T) (dir string) {
 	t.Helper()
+	if _, err := exec.LookPath("go"); err != nil { // the virtual machine of test/kernel has only bin
+		if dir, err = filepath.Abs("../../bin"); err != nil {
+			t.Fatal(err)
+		}
+		return dir
+	}
 	dir = t.TempDir()
 	c := exec.CommandContext(t.Context(), "go", "build", "-ldflags", "-s -w", "-o", dir, ".")
 	if out, err := c.CombinedOutput(); err != nil {
