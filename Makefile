@@ -99,7 +99,7 @@ down: build ## stop the agent and its pods; PURGE=1 also deletes everything that
 # The test commands. CONTRIBUTING.md describes them.
 
 # The parts run one after another, because compilers would delay the timers of real clusters.
-test: test-packages ## unit and privileged tests, the simulation, and an end-to-end test of each capability
+test: test-packages ## unit and privileged tests, the simulation, and the end-to-end tests in test/e2e/quick.txt
 	@test/parts test build:540:30 test-programs:180:15 unit:540:135 sim:90:75 integration:210:120 e2e-quick:240:225
 
 gate: ## what CI runs: test, check, race and e2e-consul

@@ -63,7 +63,7 @@ type builder struct {
 	recipe     [sha256.Size]byte              // hash of this program, which holds the table of images
 	programs   map[string][]byte              // Go package → the program
 	keys       map[string]string              // image → its cache key
-	layers     map[string][]tree              // image → its layers, once somebody asked
+	layers     map[string][]tree              // image → its layers, computed on first use
 	compressed map[[sha256.Size]byte]v1.Layer // by the hash of the uncompressed layer
 }
 

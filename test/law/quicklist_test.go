@@ -1,0 +1,37 @@
+package law
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestTheQuickListNamesTestsThatRun keeps a renamed or retagged test from silently leaving
+// "make test": a pattern that matches nothing does not fail "go test".
+func TestTheQuickListNamesTestsThatRun(t *testing.T) {
+	read := func(name string) string {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	for line := range strings.Lines(read("../e2e/quick.txt")) {
+		fields := strings.Fields(line)
+		if len(fields) == 0 || strings.HasPrefix(line, "#") {
+			continue
+		}
+		files, err := filepath.Glob(filepath.Join("../e2e", fields[0], "*_test.go"))
+		if err != nil || len(fields) < 3 {
+			t.Fatalf("%q: want a package, a test and a capability", line)
+		}
+		if !slices.ContainsFunc(files, func(file string) bool {
+			source := read(file)
+			return strings.HasPrefix(source, "//go:build integration\n") && strings.Contains(source, "\nfunc "+fields[1]+"(")
+		}) {
+			t.Errorf(`test/e2e/%s has no %s with only the build tag "integration"`, fields[0], fields[1])
+		}
+	}
+}
