@@ -24,6 +24,7 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/apiserver/dashboard"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
@@ -136,7 +137,7 @@ func columnClients(t *testing.T, s *apiservertest.Server) (names []string, clien
 }
 
 func TestAuthorizationOfEveryRoute(t *testing.T) {
-	s := apiservertest.StartControl(t, echo{})
+	s := apiservertest.StartControl(t, echo{}, apiservertest.WithDashboard(dashboard.Handler))
 	columns, clients := columnClients(t, s)
 	// allowed[row][column][verb]
 	allowed := map[string]map[string]map[string]bool{}

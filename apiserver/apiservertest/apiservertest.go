@@ -98,19 +98,23 @@ const Node = "n1"
 
 const answerTimeout = time.Minute
 
+// Option configures a server before it starts.
+type Option func(*Server)
+
+// WithDashboard also serves the web dashboard.
+func WithDashboard(dashboard func(sources.Config) http.Handler) Option {
+	return func(s *Server) { s.dashboard = dashboard }
+}
+
 // Start serves until the test ends. The namespace default exists. Without
 // streams no pod has a live side; those that are an [http.RoundTripper] as well
 // answer for what pods serve.
-func Start(t TB, streams apiserver.Streams) *Server {
-	t.Helper()
-	return StartWithDashboard(t, streams, nil)
-}
-
-// StartWithDashboard is [Start] for a server that also serves the web dashboard.
-func StartWithDashboard(t TB, streams apiserver.Streams, dashboard func(sources.Config) http.Handler) *Server {
+func Start(t TB, streams apiserver.Streams, options ...Option) *Server {
 	t.Helper()
 	s := prepare(t, streams, actors.Registry)
-	s.dashboard = dashboard
+	for _, apply := range options {
+		apply(s)
+	}
 	s.begin()
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceDefault}})
 	return s
@@ -118,16 +122,24 @@ func StartWithDashboard(t TB, streams apiserver.Streams, dashboard func(sources.
 
 // StartControl serves with the whole control tree: what controllers do happens, also
 // Kubernetes' own.
-func StartControl(t TB, streams apiserver.Streams) *Server {
+func StartControl(t TB, streams apiserver.Streams, options ...Option) *Server {
 	t.Helper()
-	return StartGuests(t, streams, guests.All...)
+	return startControl(t, streams, guests.All, options)
 }
 
 // StartGuests does so with these of Kubernetes' own, or others.
 func StartGuests(t TB, streams apiserver.Streams, run ...guests.Guest) *Server {
 	t.Helper()
+	return startControl(t, streams, run, nil)
+}
+
+func startControl(t TB, streams apiserver.Streams, run []guests.Guest, options []Option) *Server {
+	t.Helper()
 	s := prepare(t, streams, actors.Control)
 	s.guests = run
+	for _, apply := range options {
+		apply(s)
+	}
 	s.begin()
 	made := make(chan struct{}, 1)
 	last := api.KeyOf(&schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: scheduling.SystemNodeCritical}})

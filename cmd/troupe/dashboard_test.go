@@ -10,7 +10,7 @@ import (
 )
 
 func TestTheDashboardIsBehindItsKey(t *testing.T) {
-	a := &agent{socket: apiservertest.StartWithDashboard(t, nil, webdashboard.Handler).Socket}
+	a := &agent{socket: apiservertest.Start(t, nil, apiservertest.WithDashboard(webdashboard.Handler)).Socket}
 	h, err := dashboard(a, "key")
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	webdashboard "github.com/troupe-sh/troupe/apiserver/dashboard"
+	"github.com/troupe-sh/troupe/cmd/internal/build"
 )
 
 // testCluster is an agent behind a TLS port. A client without a token is root, as on the socket.
@@ -35,7 +37,9 @@ func startTestCluster(t *testing.T) testCluster {
 		fmt.Fprint(w, `{"gitVersion": "v1.35.0"}`)
 	}))
 	t.Cleanup(foreign.Close)
-	c := testCluster{t: t, socket: apiservertest.Start(t, containers(t)).Socket, foreign: foreign.Listener.Addr().String()}
+	sameVersion := func(s *apiservertest.Server) { s.GitVersion = build.Kubernetes() + "+troupe" }
+	api := apiservertest.Start(t, containers(t), apiservertest.WithDashboard(webdashboard.Handler), sameVersion)
+	c := testCluster{t: t, socket: api.Socket, foreign: foreign.Listener.Addr().String()}
 	c.caFile = writeFile(t, "ca.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: foreign.Certificate().Raw})))
 	c.closed = serveTCP(t, func(net.Conn) {})
 	c.address = serveTCP(t, func(conn net.Conn) {

@@ -37,7 +37,8 @@ func wholeAgent(s Source) (wrong []string) {
 }
 
 // dashboardUsers are the only packages whose code or tests can depend on the dashboard.
-var dashboardUsers = []string{"apiserver/dashboard", "cmd/troupe", "cmd/trouped", "cmd/trouped/local"}
+// The tests of apiserver check the authorization of every route.
+var dashboardUsers = []string{"apiserver", "apiserver/dashboard", "cmd/troupe", "cmd/trouped", "cmd/trouped/local"}
 
 // dashboardImports finds the other packages that depend on the dashboard.
 func dashboardImports(s Source) (wrong []string) {
