@@ -154,7 +154,7 @@ test-packages:
 	@[ "$$(id -u)" = 0 ] || { echo 'these tests start containers: run them as root, or run "make unit"' >&2; exit 1; }
 	$(call install,$(TEST_NEEDS))
 
-test-programs: images pebble kubectl firewalld
+test-programs: images pebble operator kubectl firewalld
 
 PACKAGES = $(patsubst github.com/troupe-sh/troupe/%,./%,$(shell go list ./...))
 MEMBER  := ./test/member
@@ -208,7 +208,7 @@ e2e-consul: test-packages build images kubectl consul ## node discovery and a fi
 E2E_APART := $(addprefix ./test/e2e/,addons clients stress)
 E2E_FIRST := $(addprefix ./test/e2e/,cluster storage install security workloads manifests images network)
 E2E        = $(E2E_FIRST) $(filter-out $(E2E_FIRST) $(E2E_APART),$(filter ./test/e2e/%,$(call dirs,$(call tagged,integration))))
-e2e: test-packages build test-programs consul operator nfpm ## all end-to-end tests without the tag "long" (RUN=pattern selects tests, PKG=network one package)
+e2e: test-packages build test-programs consul nfpm ## all end-to-end tests without the tag "long" (RUN=pattern selects tests, PKG=network one package)
 	@$(call roottest,e2e) $(E2E_FLAGS) $(if $(PKG),./test/e2e/$(PKG),$(E2E))
 
 race-all: test-packages build pebble firewalld ## all unit and privileged tests with the race detector
