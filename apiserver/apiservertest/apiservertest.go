@@ -106,28 +106,24 @@ func WithDashboard(dashboard func(sources.Config) http.Handler) Option {
 	return func(s *Server) { s.dashboard = dashboard }
 }
 
-// Start serves until the test ends. The namespace default exists. Without
-// streams no pod has a live side; those that are an [http.RoundTripper] as well
-// answer for what pods serve.
+// Start runs an API server without controllers until the test ends, and creates the namespace
+// default. streams serves logs, exec, attach and port-forward, and can be nil. If it is also an
+// [http.RoundTripper], it serves the requests that are proxied to pods.
 func Start(t TB, streams apiserver.Streams, options ...Option) *Server {
 	t.Helper()
 	s := prepare(t, streams, actors.Registry)
-	for _, apply := range options {
-		apply(s)
-	}
-	s.begin()
+	s.begin(options...)
 	s.Must(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceDefault}})
 	return s
 }
 
-// StartControl serves with the whole control tree: what controllers do happens, also
-// Kubernetes' own.
+// StartControl is [Start] with all controllers, including the embedded Kubernetes controllers.
 func StartControl(t TB, streams apiserver.Streams, options ...Option) *Server {
 	t.Helper()
 	return startControl(t, streams, guests.All, options)
 }
 
-// StartGuests does so with these of Kubernetes' own, or others.
+// StartGuests is [StartControl] with only the given embedded controllers.
 func StartGuests(t TB, streams apiserver.Streams, run ...guests.Guest) *Server {
 	t.Helper()
 	return startControl(t, streams, run, nil)
@@ -137,10 +133,7 @@ func startControl(t TB, streams apiserver.Streams, run []guests.Guest, options [
 	t.Helper()
 	s := prepare(t, streams, actors.Control)
 	s.guests = run
-	for _, apply := range options {
-		apply(s)
-	}
-	s.begin()
+	s.begin(options...)
 	made := make(chan struct{}, 1)
 	last := api.KeyOf(&schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: scheduling.SystemNodeCritical}})
 	cursor := s.Journal.Hub().Subscribe(s.Journal.Hub().Seq(), func() { made <- struct{}{} }, last.Resource)
@@ -226,7 +219,10 @@ func (s *Server) ReplaceCA(ca *pki.CA) {
 	}
 }
 
-func (s *Server) begin() {
+func (s *Server) begin(options ...Option) {
+	for _, apply := range options {
+		apply(s)
+	}
 	s.t.Helper()
 	s.Up()
 	s.t.Cleanup(s.Down)

@@ -39,7 +39,7 @@ var Laws = []Law{
 	{"what is exported is documented", documents},
 	{"few test binaries link every actor", wholeAgent},
 	{"widely used packages avoid large libraries", heavyLibraries},
-	{"only commands link the dashboard", dashboardImports},
+	{"few packages link the dashboard", dashboardImports},
 }
 
 // Source is the module as it is written.
