@@ -40,7 +40,11 @@ func TestAppArmorConfinesContainers(t *testing.T) {
   containers: [{name: c, image: busybox, command: [sleep, "3600"], securityContext: {`+c.context+`}}]}}`, "apply", "-f", "-")
 		e2e.WaitPod(t, h, c.name, "runs", e2e.InPhase(corev1.PodRunning))
 		for _, process := range []string{"1", "self"} { // the container's command, and exec
-			if got := strings.TrimSpace(h.Troupe("exec", c.name, "--", "cat", "/proc/"+process+"/attr/current")); got != c.profile {
+			got := strings.TrimSpace(h.Troupe("exec", c.name, "--", "cat", "/proc/"+process+"/attr/current"))
+			if got == "runc (unconfined)" { // AppArmor 4 gives runc a profile without restrictions, which its children inherit
+				got = "unconfined"
+			}
+			if got != c.profile {
 				t.Errorf("%s: process %s has the profile %q, want %q", c.name, process, got, c.profile)
 			}
 		}
