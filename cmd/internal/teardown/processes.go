@@ -64,7 +64,7 @@ func flagOf(argv []string, name string) string {
 	return ""
 }
 
-// processesThat are the ids of processes whose arguments match.
+// processesThat are the ids of this host's processes whose arguments match.
 func processesThat(match func(argv []string) bool) []int {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
@@ -80,11 +80,19 @@ func processesThat(match func(argv []string) bool) []int {
 		if err != nil || len(b) == 0 {
 			continue // ended, a zombie or the kernel's
 		}
-		if match(strings.Split(string(bytes.TrimRight(b, "\x00")), "\x00")) {
+		if match(strings.Split(string(bytes.TrimRight(b, "\x00")), "\x00")) && !inContainer(pid) {
 			out = append(out, pid)
 		}
 	}
 	return out
+}
+
+// inContainer reports whether a process is in another PID namespace. A node in a container
+// has the same arguments as the host's node, but its paths name other directories.
+func inContainer(pid int) bool {
+	ours, ourErr := os.Readlink("/proc/self/ns/pid")
+	theirs, theirErr := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", pid))
+	return ourErr == nil && theirErr == nil && ours != theirs
 }
 
 func alive(pid int) bool {
