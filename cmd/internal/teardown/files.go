@@ -27,14 +27,26 @@ func (r *removal) volumes(context.Context) error {
 
 func (r *removal) dataDir(context.Context) error { return r.removeData() }
 
+// removeData removes the data directory. If that is a mount point, it is emptied and stays
+// mounted, because unmounting it would leave the state and the keys on its disk.
 func (a *Agent) removeData() error {
-	disks := disk.Dir(a.Dirs.Data)
-	if !a.KeepVolumes || len(a.Volumes()) == 0 {
+	mounts, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(a.Dirs.Data))
+	if err != nil {
+		return err
+	}
+	var keep []string
+	if len(mounts) > 0 {
+		keep = append(keep, filepath.Join(a.Dirs.Data, "lost+found"))
+	}
+	if a.KeepVolumes && len(a.Volumes()) > 0 {
+		keep = append(keep, disk.Dir(a.Dirs.Data))
+	}
+	if len(keep) == 0 {
 		return removeMounted(a.Dirs.Data)
 	}
 	entries, err := os.ReadDir(a.Dirs.Data)
 	for _, e := range entries {
-		if path := filepath.Join(a.Dirs.Data, e.Name()); path != disks {
+		if path := filepath.Join(a.Dirs.Data, e.Name()); !slices.Contains(keep, path) {
 			err = errors.Join(err, removeMounted(path))
 		}
 	}

@@ -1,0 +1,40 @@
+//go:build integration
+
+package teardown
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/cmd/internal/place"
+)
+
+func TestAPurgeEmptiesAMountedDataDirectory(t *testing.T) {
+	device, data, hostPath := t.TempDir(), t.TempDir(), t.TempDir()
+	t.Cleanup(func() { _ = unmountUnder(data) }) // TempDir reports a remaining mount
+	if err := errors.Join(
+		unix.Mount(device, data, "", unix.MS_BIND, ""),
+		os.WriteFile(filepath.Join(data, "seal.key"), nil, 0o600),
+		os.WriteFile(filepath.Join(hostPath, "file"), nil, 0o600),
+		os.Mkdir(filepath.Join(data, "lost+found"), 0o700),
+		os.Mkdir(filepath.Join(data, "pods"), 0o700),
+		unix.Mount(hostPath, filepath.Join(data, "pods"), "", unix.MS_BIND, ""),
+	); err != nil {
+		t.Fatal(err)
+	}
+	if err := (&Agent{Dirs: place.Dirs{Data: data}}).removeData(); err != nil {
+		t.Fatal(err)
+	}
+	for _, dir := range []string{device, data} {
+		if left, err := os.ReadDir(dir); err != nil || len(left) != 1 || left[0].Name() != "lost+found" {
+			t.Errorf("%s contains %v, %v; want only lost+found", dir, left, err)
+		}
+	}
+	if !exists(filepath.Join(hostPath, "file")) {
+		t.Error("the purge deleted a file through a mount")
+	}
+}
