@@ -7,6 +7,9 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := all
 
+# On Debian, "su" and "sudo env PATH=$PATH" give root a PATH without these directories.
+export PATH := $(PATH):/usr/sbin:/sbin
+
 # One configuration for binaries, tests and checks, so that everything is compiled
 # once, and without debug information. The race detector alone needs another.
 export CGO_ENABLED := 0
@@ -32,7 +35,7 @@ export PUBLISHED_MANIFESTS
 RUN_NEEDS  := containerd:containerd runc:runc nft:nftables ip:iproute2 mkfs.ext4:e2fsprogs
 TEST_NEEDS := $(RUN_NEEDS) busybox:busybox-static gcc:gcc nsenter:util-linux unshare:util-linux dig:bind9-dnsutils musl-gcc:musl-tools chromium:chromium certutil:libnss3-tools curl:curl \
 	iptables:iptables ufw:ufw dbus-daemon:dbus systemctl:systemd ps:procps
-found   = $(if $(filter /%,$(1)),$(wildcard $(1)),$(shell command -v $(1)))
+found   = $(if $(filter /%,$(1)),$(wildcard $(1)),$(shell PATH="$$PATH:/usr/sbin:/sbin"; command -v $(1)))
 missing = $(sort $(foreach n,$(1),$(if $(call found,$(firstword $(subst :, ,$(n)))),,$(lastword $(subst :, ,$(n))))))
 
 # Installs the packages of the commands that are missing. A file's path can stand for a command.
