@@ -34,6 +34,11 @@ func (a *Agent) removeData() error {
 	if err != nil {
 		return err
 	}
+	if !a.KeepVolumes {
+		if err := a.removeVolumes(); err != nil {
+			return err
+		}
+	}
 	var keep []string
 	if len(mounts) > 0 {
 		keep = append(keep, filepath.Join(a.Dirs.Data, "lost+found"))
@@ -49,6 +54,17 @@ func (a *Agent) removeData() error {
 		if path := filepath.Join(a.Dirs.Data, e.Name()); !slices.Contains(keep, path) {
 			err = errors.Join(err, removeMounted(path))
 		}
+	}
+	return err
+}
+
+// removeVolumes deletes the volumes while their directory, which can be a separate disk, is still
+// mounted. Other files on such a disk stay.
+func (a *Agent) removeVolumes() (err error) {
+	dir := disk.Dir(a.Dirs.Data)
+	records, _ := disk.Records(dir) // a damaged record still has its ID
+	for _, r := range records {
+		err = errors.Join(err, removeMounted(filepath.Join(dir, r.ID)))
 	}
 	return err
 }

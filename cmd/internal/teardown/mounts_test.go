@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/runtime/disk"
 )
 
 func TestAPurgeEmptiesAMountedDataDirectory(t *testing.T) {
@@ -36,5 +37,23 @@ func TestAPurgeEmptiesAMountedDataDirectory(t *testing.T) {
 	}
 	if !exists(filepath.Join(hostPath, "file")) {
 		t.Error("the purge deleted a file through a mount")
+	}
+}
+
+func TestAPurgeDeletesVolumesOnASeparateDisk(t *testing.T) {
+	device, data := t.TempDir(), t.TempDir()
+	t.Cleanup(func() { _ = unmountUnder(data) })
+	volume, unrelated := filepath.Join(device, "pvc-1"), filepath.Join(device, "photos")
+	if err := errors.Join(
+		os.Mkdir(volume, 0o700), os.WriteFile(filepath.Join(volume, "disk.json"), []byte("{}"), 0o600), os.Mkdir(unrelated, 0o700),
+		os.Mkdir(disk.Dir(data), 0o700), unix.Mount(device, disk.Dir(data), "", unix.MS_BIND, ""),
+	); err != nil {
+		t.Fatal(err)
+	}
+	for _, keep := range []bool{true, false} {
+		err := (&Agent{Dirs: place.Dirs{Data: data}, KeepVolumes: keep}).removeData()
+		if err != nil || exists(volume) != keep || !exists(unrelated) {
+			t.Errorf("KeepVolumes %t: the volume exists: %t, the unrelated directory exists: %t, error: %v", keep, exists(volume), exists(unrelated), err)
+		}
 	}
 }
