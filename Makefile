@@ -6,6 +6,8 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := all
+# Prerequisites run in their order. The go command uses all cores by itself.
+.NOTPARALLEL:
 
 # On Debian, "su" and "sudo env PATH=$PATH" give root a PATH without these directories.
 export PATH := $(PATH):/usr/sbin:/sbin
