@@ -229,8 +229,8 @@ stress: test-packages build images consul pebble previous nfpm ## long fault-inj
 	@$(call roottest,long,long) -p 3 $(call only,$(LONG)) $(call dirs,$(LONG))
 	@$(call roottest,stress) -parallel 3 ./test/e2e/stress
 
-faults: test-packages build images consul ## outages, and damage to every file of the data directory (SEED=n; CASES=n or FOCUS=text select some)
-	@$(call roottest,faults,long) -timeout 3h -parallel 3 -run EveryFault ./test/e2e/faults \
+faults: test-packages build images consul ## outages, partial failures, clones, and damage to every file of the data directory (SEED=n; CASES=n or FOCUS=text select some)
+	@$(call roottest,faults,long) -timeout 3h -parallel 3 $(if $(FOCUS)$(CASES),-run EveryFault) ./test/e2e/faults \
 		-args -seed=$(or $(SEED),$$(date +%s)) -cases=$(or $(CASES),0) -focus='$(FOCUS)' || failed=1; \
 	grep -o 'seed [0-9]*: [0-9]* cases ran[^\\]*' $(RESULTS)/faults.json; exit $${failed:-0}
 
@@ -259,6 +259,7 @@ FOCUS ?=
 programs: test-packages build images consul clients ## install well-known add-ons and check that they work (FOCUS=pattern selects some)
 	@test/cached test/programs/current bin/programs '$(BUILD_ADDONS)'
 	@test/cached test/programs/certmanager bin/programs '$(BUILD_ADDONS)'
+	@test/cached test/programs/cloudnativepg bin/programs '$(BUILD_ADDONS)'
 	@test/cached test/programs/metricsserver bin/programs '$(BUILD_ADDONS)'
 	@! command -v micromamba >/dev/null || test/cached test/programs/argocd bin/programs ./build
 	@go run ./test/images -programs bin/programs >/dev/null

@@ -83,7 +83,7 @@ var (
 func Control(d ControlDeps) supervise.Node {
 	hub := d.Journal.Hub()
 	shell := d.shell()
-	sites := ingresses.NewController(hub)
+	sites, forecast := ingresses.NewController(hub), scheduler.NewForecast(hub)
 	controllers := []supervise.Node{
 		supervise.Leaf("initial", "creates the default namespaces, RBAC roles and PriorityClasses", reconcile.New(shell, initial.New(hub, d.Services.Prefix), "namespaces")),
 		supervise.Leaf("apiservice", "maintains the kubernetes Service, through which pods reach the API", reconcile.New(shell, apiservice.New(hub, d.Services, d.API), apiservice.Resources...)),
@@ -94,8 +94,10 @@ func Control(d ControlDeps) supervise.Node {
 			return reconcile.New(shell, nodes.New(hub, key))
 		}),
 		d.familyOf(family.Config{
-			Resource: "pods", Why: "evicts and garbage-collects pods", Also: []string{"nodes"}, Route: pods.Route(hub), Dormancy: pods.Dormancy(hub, d.Patience, d.Awake),
-			Child: func(key api.Key) actor.Producer { return reconcile.New(shell, pods.New(hub, key, d.Patience)) },
+			Resource: "pods", Why: "evicts and garbage-collects pods", Also: []string{"nodes"}, Route: pods.Route(hub, forecast), Dormancy: pods.Dormancy(hub, d.Patience, forecast, d.Awake),
+			Child: func(key api.Key) actor.Producer {
+				return reconcile.New(shell, pods.New(hub, key, d.Patience, forecast))
+			},
 		}),
 		d.family("replicationcontrollers", "maintains the desired number of pods", []string{"pods"}, replicationcontrollers.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, replicationcontrollers.New(hub, key))

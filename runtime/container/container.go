@@ -147,6 +147,7 @@ type Spec struct {
 	Security               Security
 	TerminationMessagePath string         // a file made for it is mounted there; Status.Message reads it
 	StopSignal             syscall.Signal // 0: what the image says
+	Grace                  time.Duration  // its pod's termination grace period; see [Container.Grace]
 	Lease                  bool           // it runs only under the machine's lease: Start fails without, and it is killed when that has run out
 
 	// Target names the container of the sandbox whose processes it sees as its
@@ -215,6 +216,9 @@ type Container struct {
 	LogPath                string
 	TerminationMessagePath string         // on the machine
 	StopSignal             syscall.Signal // what it, or its image, asks to be stopped with; SIGTERM if nothing
+
+	// Grace is its time to exit if its pod's object no longer exists. It is 0 under a lease.
+	Grace time.Duration
 }
 
 // Event is a change that the runtime saw.

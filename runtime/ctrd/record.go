@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/moby/sys/signal"
@@ -31,6 +32,7 @@ const (
 	labelLogRate   = "troupe.sh/log-rate"
 	labelMessage   = "troupe.sh/message"
 	labelStop      = "troupe.sh/stop-signal"
+	labelGrace     = "troupe.sh/grace-period"
 	labelGroup     = "troupe.sh/shim-group"
 	labelCgroup    = "troupe.sh/cgroup"
 	labelLease     = "troupe.sh/lease" // it runs only under the machine's lease
@@ -60,7 +62,7 @@ func (p *plan) labels() map[string]string {
 		labelSandbox: p.Sandbox, labelNamespace: p.Pod.Namespace, labelPod: p.Pod.Name, labelUID: p.Pod.UID,
 		labelName: p.Name, labelAttempt: strconv.FormatUint(uint64(p.Attempt), 10), labelHash: p.Hash,
 		labelGrant: p.Grant, labelImage: p.Image, labelImageID: p.from.ID, labelImageRef: p.from.Ref(p.Image), labelLog: p.LogPath, labelStop: p.stopSignal(),
-		labelGroup: p.group, labelCgroup: p.cgroup(), labelLogRate: strconv.FormatUint(logRate(p.Resources), 10),
+		labelGrace: p.Grace.String(), labelGroup: p.group, labelCgroup: p.cgroup(), labelLogRate: strconv.FormatUint(logRate(p.Resources), 10),
 	}
 	for key, set := range map[string]bool{labelStdin: p.Stdin, labelTTY: p.TTY, labelLease: p.Lease, labelMessage: p.message != ""} {
 		if set {
@@ -96,6 +98,9 @@ func recorded(c containers.Container) container.Container {
 	}
 	if sig, err := signal.ParseSignal(c.Labels[labelStop]); err == nil {
 		v.StopSignal = sig
+	}
+	if v.Pod.UID != "" && c.Labels[labelLease] == "" { // earlier versions wrote no grace period
+		v.Grace, _ = time.ParseDuration(cmp.Or(c.Labels[labelGrace], "30s"))
 	}
 	for key, image := range c.Labels {
 		if strings.HasPrefix(key, labelMounted) {

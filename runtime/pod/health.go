@@ -7,6 +7,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
 )
 
 // ProbeKind is what a probe is for, as Kubernetes' messages call it.
@@ -98,6 +100,14 @@ func AddrOf(p *corev1.Pod, m Machine, addr netip.Addr) string {
 	}
 	return addr.String()
 }
+
+// FailedEarly reports whether p was marked Failed before its containers were stopped.
+func FailedEarly(p *corev1.Pod) bool {
+	return api.Ended(p.Status.Phase) && (p.Status.Reason == api.ReasonNodeLost || p.Status.Reason == api.ReasonEvicted)
+}
+
+// MinGrace is the time after its stop signal for a container that has no grace period left, as in kubelet.
+const MinGrace = 2 * time.Second
 
 // Grace is how long a pod's containers have from their signal to their end.
 func Grace(p *corev1.Pod) time.Duration {

@@ -186,6 +186,7 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		Security:               security,
 		TerminationMessagePath: c.TerminationMessagePath,
 		StopSignal:             stopSignal(c),
+		Grace:                  max(Grace(p), MinGrace),
 		Lease:                  api.AtMostOnce(p),
 		Target:                 PartOf(p, c.Name).Target,
 		Wants:                  extended(c.Resources.Limits),

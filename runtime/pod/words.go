@@ -142,6 +142,7 @@ type (
 		Grace    time.Duration
 		Hooked   bool // its hook before the end has begun already, in an agent's or a worker's earlier life
 		Signaled bool // it has had its signal already, in the same way
+		SkipHook bool // its preStop hook is not started
 	}
 
 	// Seen is Look for one container.

@@ -49,7 +49,7 @@ func main() {
 		images = append(images, conformance(*theirs)...)
 	}
 	if *known != "" {
-		images = append(wellKnown(*known), packagedAddOns(*known)...)
+		images = slices.Concat(wellKnown(*known), packagedAddOns(*known), cloudNativePG(*known))
 	}
 	if err := run(*out, *cache, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "images:", err)

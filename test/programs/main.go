@@ -38,19 +38,29 @@ var programs = []program{
 	{"metrics-adapter", []string{"metrics-adapter"}, adapter},
 }
 
-// layouts are the machines on which each is tried. Commands go to the first.
+// disruptive programs are tried with failing nodes.
+var disruptive = []program{{"cloudnative-pg", []string{"cloudnative-pg", "cloudnative-pg-postgres"}, cloudNativePG}}
+
+// layouts are the clusters on which programs are tried. Commands go to the first node.
 var layouts = []struct {
-	name  string
-	start func(lab.TB) []*lab.Host
+	name     string
+	programs []program
+	start    func(lab.TB) []*lab.Host
 }{
-	{"one", func(t lab.TB) []*lab.Host {
+	{"one", programs, func(t lab.TB) []*lab.Host {
 		return []*lab.Host{lab.Start(t, lab.Options{Name: "m1", Switch: lab.NewSwitch(t)})}
 	}},
-	{"three", func(t lab.TB) []*lab.Host {
+	{"three", programs, func(t lab.TB) []*lab.Host {
 		c := lab.NewCluster(t)
 		c.Settings = lab.SlowFailureDetection
 		c.Containerd = nil // with one of its own, a machine's network is that of its pods in it too
 		c.Start(2, 1)      // one that leads, one that follows, one that is no server
+		return c.Hosts
+	}},
+	{"failing", disruptive, func(t lab.TB) []*lab.Host {
+		c := lab.NewCluster(t)
+		c.Containerd = nil // a node's containerd fails with it
+		c.Start(3, 0)
 		return c.Hosts
 	}},
 }
@@ -67,7 +77,7 @@ func main() {
 	wanted, passed, sound := 0, 0, true
 	for _, l := range layouts {
 		var chosen []program
-		for _, p := range programs {
+		for _, p := range l.programs {
 			switch {
 			case !focus.MatchString(l.name + "/" + p.name):
 			case p.name == "argo-cd" && argoCDMissing():

@@ -315,7 +315,11 @@ func (f *five) settle() {
 	defer func(loss float64) { f.w.Wire.Loss = loss }(f.w.Wire.Loss)
 	f.w.Wire.Loss = 0
 	f.w.Run(11 * time.Second) // whoever has lost an answer has asked again
-	f.cluster.settle(10*time.Second, f.unsettled, func() (trees []*supervise.Running) {
+	unsettled := func() error {
+		f.deleteStrandedPods()
+		return f.unsettled()
+	}
+	f.cluster.settle(10*time.Second, unsettled, func() (trees []*supervise.Running) {
 		for _, m := range f.members {
 			if !m.lost {
 				trees = append(trees, m.agent.Running()...)

@@ -80,7 +80,7 @@ func TestPodsOfASilentMachineAreReplaced(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
 		machines(w, "n1")
 		w.Create(replicaSet("web", 2, nil))
-		bare := w.Create(bound("bare", "n1")).(*corev1.Pod)
+		bare := w.Create(optIn(bound("bare", "n1"))).(*corev1.Pod)
 		for _, p := range controltest.List[*corev1.Pod](w, "pods", "default") {
 			running(w, p)
 		}
@@ -140,6 +140,12 @@ func tolerate(key string, seconds int64) func(*corev1.PodTemplateSpec) {
 			p.Spec.Tolerations[0].TolerationSeconds = nil
 		}
 	}
+}
+
+// optIn lets p leave an unreachable node immediately.
+func optIn(p *corev1.Pod) *corev1.Pod {
+	p.Spec.Tolerations = []corev1.Toleration{{Key: corev1.TaintNodeUnreachable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: new(int64)}}
+	return p
 }
 
 func atMostOnce(p *corev1.PodTemplateSpec) {

@@ -44,7 +44,7 @@ func TestWhatMayNotRunTwiceWaitsForTheOperatorsWord(t *testing.T) {
 					VolumeName: claim, AccessModes: modes, Resources: corev1.VolumeResourceRequirements{Requests: size},
 				}})
 			}
-			p := bound("db-0", "n1")
+			p := optIn(bound("db-0", "n1"))
 			c.edit(p)
 			w.Create(p)
 			running(w, p)

@@ -40,10 +40,7 @@ func stillRunning(w *controltest.World, p *corev1.Pod) bool {
 }
 
 func TestAPodStaysWithItsLocalVolume(t *testing.T) {
-	for fault, fail := range map[string]func(*controltest.World){
-		"unreachable": func(w *controltest.World) { w.Silence("n1") },
-		"not ready":   func(w *controltest.World) { says(w, "n1", corev1.ConditionFalse) },
-	} {
+	for fault, fail := range failuresOfN1 {
 		for _, volume := range []metav1.ObjectMeta{persistent.Meta("built-in"), {Name: "static"}} {
 			for _, owner := range []string{"", "StatefulSet", "Database"} {
 				t.Run(fault+"/"+volume.Name+"/"+owner, func(t *testing.T) {

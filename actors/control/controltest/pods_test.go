@@ -85,7 +85,7 @@ func TestAMachineThatIsDeletedMayHaveALeaseStill(t *testing.T) {
 		once := bound("once", "n")
 		once.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
 		w.Create(once)
-		d := pods.New(w.Journal.Hub(), podKey("once"), liveness.Patience{Lease: time.Hour})(nil).Decide(time.Now())
+		d := pods.New(w.Journal.Hub(), podKey("once"), liveness.Patience{Lease: time.Hour}, nil)(nil).Decide(time.Now())
 		if d.Again <= time.Hour || len(d.Changes) > 0 {
 			t.Errorf("it is looked at again after %v, with %d changes", d.Again, len(d.Changes))
 		}

@@ -26,17 +26,14 @@ func (s *state) exclusiveUse(pod *corev1.Pod) string {
 			return "its volume " + v.Name
 		}
 	}
-	misplaced := false // one of its volumes is on another node, so the pod cannot be running
 	for _, key := range api.LastingClaimsOf(pod) {
 		switch v := s.volumeOf(key); {
-		case v == nil:
-		case persistent.Ours(v):
-			misplaced = true
+		case v == nil || persistent.Ours(v):
 		case !slices.Contains(v.Spec.AccessModes, corev1.ReadWriteMany) && !slices.Contains(v.Spec.AccessModes, corev1.ReadOnlyMany):
 			return "its PVC " + key.Name
 		}
 	}
-	if owner := metav1.GetControllerOf(pod); !misplaced && owner != nil && owner.Kind == "StatefulSet" {
+	if owner := metav1.GetControllerOf(pod); owner != nil && owner.Kind == "StatefulSet" && !s.lostVolume(pod) {
 		return "its name"
 	}
 	return ""
@@ -48,6 +45,14 @@ func (s *state) localClaims(pod *corev1.Pod) []api.Key {
 	return slices.DeleteFunc(api.LastingClaimsOf(pod), func(claim api.Key) bool {
 		v := s.volumeOf(claim)
 		return v == nil || !isLocal(v, pod.Spec.NodeName)
+	})
+}
+
+// lostVolume reports whether one of the pod's local volumes has failed over to another node.
+func (s *state) lostVolume(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(api.LastingClaimsOf(pod), func(claim api.Key) bool {
+		v := s.volumeOf(claim)
+		return v != nil && persistent.Ours(v) && !isLocal(v, pod.Spec.NodeName)
 	})
 }
 

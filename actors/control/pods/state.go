@@ -3,6 +3,7 @@
 // node is deleted or unreachable, and evicts pods for NoExecute taints
 // (https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection,
 // https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/#taint-based-evictions).
+// It evicts a pod from a failed node only if a replacement can run elsewhere.
 // Each pod has one actor, in the shell of package reconcile. Above 2,000 pods, an actor is
 // started only for a pod that needs work.
 package pods
@@ -14,7 +15,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/family"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
@@ -28,48 +28,58 @@ import (
 // quarantine is how long a node may be missing before its pods are given up, as in Kubernetes.
 const quarantine = 40 * time.Second
 
-// New returns what decides for the pod named key.
-func New(hub *journal.Hub, key api.Key, patience liveness.Patience) func(mailbox.Work) reconcile.Decider {
-	return func(mailbox.Work) reconcile.Decider { return newState(hub, key, patience) }
+// Forecast predicts whether a pod's replacement could be scheduled. Package scheduler implements it.
+type Forecast interface {
+	// Reserve returns why no other node can run a replacement of pod, or "".
+	Reserve(pod *corev1.Pod, now time.Time) (obstacle string)
+	// Release frees what the forecast keeps between calls.
+	Release()
 }
 
-func newState(hub *journal.Hub, key api.Key, patience liveness.Patience) *state {
-	return &state{hub: hub, key: key, patience: patience.Filled()}
+// New returns the decider for the pod named key.
+func New(hub *journal.Hub, key api.Key, patience liveness.Patience, forecast Forecast) func(mailbox.Work) reconcile.Decider {
+	return func(mailbox.Work) reconcile.Decider { return newState(hub, key, patience, forecast) }
 }
 
-// awake is for how many pods there is an actor though it has nothing to do.
+func newState(hub *journal.Hub, key api.Key, patience liveness.Patience, forecast Forecast) *state {
+	return &state{hub: hub, key: key, patience: patience.Filled(), forecast: forecast}
+}
+
+// awake is the number of pods that have an actor even if it is idle.
 const awake = 2000
 
-// Dormancy is that of their family; beyond 0 is the usual number.
-func Dormancy(hub *journal.Hub, patience liveness.Patience, beyond int) family.Dormancy {
+// Dormancy configures the family of pod actors. If beyond is 0, the default applies.
+func Dormancy(hub *journal.Hub, patience liveness.Patience, forecast Forecast, beyond int) family.Dormancy {
 	return family.Dormancy{Beyond: cmp.Or(beyond, awake), Decider: func(key api.Key) family.Sleeper {
-		return newState(hub, key, patience)
+		return newState(hub, key, patience, forecast)
 	}}
 }
 
 // Blank implements [family.Sleeper].
-func (s *state) Blank() bool { return s.lostAt.IsZero() && len(s.taints) == 0 && s.marked.IsZero() }
+func (s *state) Blank() bool {
+	return s.lostAt.IsZero() && len(s.taints) == 0 && s.outage.began.IsZero()
+}
 
-// Route tells which pods it concerns that a node comes or goes, or what it says
-// that may drive pods away.
-func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
+// Route returns the pods that a change of a Node affects. It releases the forecast when a node
+// recovers or is deleted.
+func Route(hub *journal.Hub, forecast Forecast) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) (keys []api.Key) {
-		record := c.New
-		if record == nil {
-			record = c.Old
-		}
-		if record.Key.Resource != "nodes" || c.Old != nil && c.New != nil && speaksOf(c.Old) == speaksOf(c.New) {
+		record := cmp.Or(c.New, c.Old)
+		if record.Key.Resource != "nodes" || c.Old != nil && c.New != nil && evictionInputs(c.Old) == evictionInputs(c.New) {
 			return nil
 		}
-		for _, pod := range hub.Index("node="+record.Key.Name, "pods") {
+		if c.New == nil || isReady(reconcile.Object(c.New).(*corev1.Node)) {
+			forecast.Release()
+		}
+		for _, pod := range hub.Index(api.OnNode(record.Key.Name), "pods") {
 			keys = append(keys, pod.Key)
 		}
 		return keys
 	}
 }
 
-// speaksOf is what a node says that decides about its pods, as a text to compare.
-func speaksOf(record *journal.Record) string {
+// evictionInputs returns the fields of a Node that affect its pods, in a comparable form.
+func evictionInputs(record *journal.Record) string {
 	n := reconcile.Object(record).(*corev1.Node)
 	var b strings.Builder
 	for _, t := range n.Spec.Taints {
@@ -77,18 +87,22 @@ func speaksOf(record *journal.Record) string {
 			fmt.Fprintf(&b, "%s=%s,", t.Key, t.Value)
 		}
 	}
-	fmt.Fprint(&b, unknown(n), n.Annotations[liveness.LeaseEnded])
+	fmt.Fprint(&b, readyCondition(n).Status, n.Annotations[liveness.LeaseEnded])
 	return b.String()
 }
 
-// state is what one pod's actor knows beside the hub.
+// state is the memory of one pod's actor.
 type state struct {
 	hub      *journal.Hub
 	key      api.Key
 	patience liveness.Patience
-	lostAt   time.Time            // since when its node has been missing
-	taints   map[string]time.Time // that drive pods away: since when its node has had them
-	marked   metav1.Time          // the silence of its node that was written to the pod
+	forecast Forecast
+
+	lostAt   time.Time            // when its Node was found missing
+	taints   map[string]time.Time // when each NoExecute taint of its node was first seen
+	outage   outage
+	evictAt  time.Time // when its toleration expires; zero if no eviction is planned
+	obstacle string    // why it stays although its toleration has expired
 }
 
 // Decide implements [reconcile.Decider].
@@ -101,23 +115,23 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if pod.Spec.NodeName == "" {
 		s.lostAt = time.Time{}
 		if pod.DeletionTimestamp != nil && len(pod.Finalizers) == 0 {
-			return reconcile.Decision{Changes: []command.Change{{Op: command.Delete, Key: s.key, UID: pod.UID, Version: record.Seq}}} // no machine has it to stop
+			return reconcile.Decision{Changes: []command.Change{{Op: command.Delete, Key: s.key, UID: pod.UID, Version: record.Seq}}} // no node has to stop it
 		}
 		return reconcile.Decision{}
 	}
 	if node, ok := s.hub.Get(api.Key{Resource: "nodes", Name: pod.Spec.NodeName}); ok {
 		s.lostAt = time.Time{}
-		return s.evict(pod, reconcile.Object(node).(*corev1.Node), record.Seq, now)
+		return s.decideOnNode(pod, reconcile.Object(node).(*corev1.Node), record.Seq, now)
 	}
 	if s.lostAt.IsZero() {
 		s.lostAt = now
 	}
 	wait := quarantine
-	if api.AtMostOnce(pod) { // the machine may have had a lease just before
+	if api.AtMostOnce(pod) { // the node can still have a lease
 		wait = max(wait, s.patience.Lease+liveness.Margin)
 	}
 	if rest := wait - now.Sub(s.lostAt); rest > 0 {
 		return reconcile.Decision{Again: rest}
 	}
-	return s.abandon(pod, record.Seq, "Node "+pod.Spec.NodeName+" which was running pod "+pod.Name+" is gone", now)
+	return reconcile.Decision{Changes: s.abandon(pod, record.Seq, "Node "+pod.Spec.NodeName+" which was running pod "+pod.Name+" is gone", now)}
 }

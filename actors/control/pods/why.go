@@ -13,9 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Explain implements [reconcile.Explainer]. Of a pod that is nowhere yet the
-// scheduler knows more, of others their machine.
-func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
+// Explain implements [reconcile.Explainer]. It refers to the scheduler for an unscheduled pod, and
+// to the node for a pod whose node is reachable.
+func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
 	record, _ := hub.Get(s.key)
 	pod, ok := reconcile.Object(record).(*corev1.Pod)
@@ -33,13 +33,18 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 		r := why.Waiting("was on node %s, which has been deleted: the pod will be removed shortly", pod.Spec.NodeName)
 		return why.Since(r, s.lostAt, s.lostAt.Add(quarantine))
 	}
-	if n := reconcile.Object(node).(*corev1.Node); unknown(n) {
-		return s.outOfSight(pod, n, now)
+	if n := reconcile.Object(node).(*corev1.Node); isUnreachable(n) {
+		return s.explainUnreachable(pod, n)
 	}
 	if api.Ended(pod.Status.Phase) && pod.DeletionTimestamp == nil {
 		return ended(pod)
 	}
-	return why.On(pod.Spec.NodeName, why.Actor(why.Pods, s.key))
+	onNode := why.On(pod.Spec.NodeName, why.Actor(why.Pods, s.key))
+	if s.obstacle != "" {
+		r := why.Stuck("stays on node %s, which is not ready, because a replacement could not run: %s", pod.Spec.NodeName, s.obstacle)
+		return why.For(r, why.Object(node.Key), onNode)
+	}
+	return onNode
 }
 
 func (s *state) unplaced(pod *corev1.Pod) *messages.Reason {
@@ -58,40 +63,30 @@ func (s *state) unplaced(pod *corev1.Pod) *messages.Reason {
 	return why.Actor(why.Scheduler, s.key)
 }
 
-// outOfSight is what becomes of a pod whose machine says nothing.
-func (s *state) outOfSight(pod *corev1.Pod, node *corev1.Node, now time.Time) *messages.Reason {
-	about := why.Object(api.KeyOf(node))
-	gone, off := gaveUp(node)
-	if gone && !off && api.AtMostOnce(pod) && node.Annotations[liveness.LeaseEnded] == "" {
-		return why.For(why.Waiting("may still be running on node %s, which is unreachable: it is not replaced until the node's lease has expired", node.Name), about)
-	}
-	if has := s.exclusiveUse(pod); gone && !off && has != "" {
-		causes := []*messages.Reason{about}
+// explainUnreachable describes what happens to a pod whose node is unreachable.
+func (s *state) explainUnreachable(pod *corev1.Pod, node *corev1.Node) *messages.Reason {
+	causes := []*messages.Reason{why.Object(api.KeyOf(node))}
+	var r *messages.Reason
+	switch exclusive := s.exclusiveUse(pod); {
+	case !hasNoExecuteTaint(node, corev1.TaintNodeUnreachable) || isOutOfService(node) || s.isStopped(pod, node):
+	case api.AtMostOnce(pod):
+		r = why.Waiting("may still be running on node %s, which is unreachable: it is not replaced until the node's lease has expired", node.Name)
+	case exclusive != "":
 		for _, claim := range s.localClaims(pod) { // their explanations describe how to fail over
 			causes = append(causes, why.Object(claim))
 		}
-		return why.For(why.Stuck("may still be running on node %s, which is unreachable, and no second pod may use %s: wait for the node, or %s", node.Name, has, liveness.Fencing(node.Name)), causes...)
+		r = why.Stuck("may still be running on node %s, which is unreachable, and no second pod may use %s: wait for the node, or %s", node.Name, exclusive, liveness.Fencing(node.Name))
+	case pod.DeletionTimestamp != nil && !isReplica(pod):
+		r = why.Stuck("is Terminating on node %s, which is unreachable and cannot confirm that it has stopped: wait for the node, or %s", node.Name, liveness.Fencing(node.Name))
+	case s.obstacle != "":
+		r = why.Stuck("stays on node %s, which is unreachable, because a replacement could not run: %s", node.Name, s.obstacle)
+	case isBare(pod) && s.evictAt.IsZero():
+		r = why.Stuck("is on node %s, which is unreachable, and no controller would replace it: wait for the node, or %s", node.Name, liveness.Fencing(node.Name))
 	}
-	var since, given time.Time
-	left := forever
-	for _, t := range node.Spec.Taints {
-		if t.Effect != corev1.TaintEffectNoExecute {
-			continue
-		}
-		seen, ok := s.taints[t.Key+"="+t.Value]
-		if may := tolerated(pod, t, s.patience); ok && may != forever {
-			left = min(left, max(may-now.Sub(seen), 0))
-		}
+	if r == nil {
+		r = why.Since(why.Stuck("is on node %s, which is unreachable", node.Name), readyCondition(node).LastTransitionTime.Time, s.evictAt)
 	}
-	for _, c := range node.Status.Conditions {
-		if c.Type == corev1.NodeReady {
-			since = c.LastTransitionTime.Time
-		}
-	}
-	if left != forever {
-		given = now.Add(left)
-	}
-	return why.For(why.Since(why.Stuck("is on node %s, which is unreachable", node.Name), since, given), about)
+	return why.For(r, causes...)
 }
 
 func ended(pod *corev1.Pod) *messages.Reason {

@@ -107,7 +107,7 @@ func started(pod *corev1.Pod) time.Time {
 // has to, or that would not help.
 func (s *state) preempt(seeker *seeker, now time.Time) (node string, changes []command.Change) {
 	pod := seeker.pod
-	if p := pod.Spec.PreemptionPolicy; p != nil && *p == corev1.PreemptNever || seeker.waits() != "" || !s.outranks(pod) {
+	if !s.mayPreempt(seeker) {
 		return "", nil
 	}
 	if at := s.machines[pod.Status.NominatedNodeName]; at != nil && at.takes(seeker) && s.leaves(at.node.Name, pod) {
@@ -130,6 +130,11 @@ func (s *state) preempt(seeker *seeker, now time.Time) (node string, changes []c
 			command.Event(victim, reconcile.Lookup(s.hub), name, s.instance, corev1.EventTypeNormal, "Preempted", fmt.Sprintf("Preempted by pod %s on node %s", pod.UID, best.node), now))
 	}
 	return best.node, changes
+}
+
+func (s *state) mayPreempt(seeker *seeker) bool {
+	policy := seeker.pod.Spec.PreemptionPolicy
+	return (policy == nil || *policy != corev1.PreemptNever) && seeker.waits() == "" && s.outranks(seeker.pod)
 }
 
 // leastLoss is that of the machine where it costs least to make room; nil: nowhere.

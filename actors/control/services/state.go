@@ -115,7 +115,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		case *corev1.Node:
 			a, _ := was.(*corev1.Node)
 			b, _ := is.(*corev1.Node)
-			if a == nil || b == nil || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone] { // its pods serve no more, again, or elsewhere
+			if a == nil || b == nil || unreachable(a) != unreachable(b) || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone] { // its pods serve no more, again, or elsewhere
 				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods")...)
 			}
 			reserves := reservedText(a) != reservedText(b)
@@ -311,7 +311,7 @@ func (s *state) pods(svc *corev1.Service) (pods []*corev1.Pod) {
 	for _, record := range hub.Labelled(svc.Namespace, svc.Spec.Selector) {
 		p := reconcile.Object(record).(*corev1.Pod)
 		if selects(svc, p) && !api.Ended(p.Status.Phase) && !lost(hub, p.Spec.NodeName) {
-			pods = append(pods, p)
+			pods = append(pods, withNodeReachability(hub, p))
 		}
 	}
 	return pods

@@ -78,6 +78,8 @@ func (s *state) stop(m pod.Stop, now time.Time) []effect {
 		s.ending.phase = notified
 	case m.Hooked && s.ending.phase == unasked:
 		s.preStop(nil)
+	case m.SkipHook:
+		s.ending.hooked = true
 	}
 	return s.quit(stop, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
 }

@@ -68,7 +68,7 @@ func TestARestartedAgentAdopts(t *testing.T) {
 		if got := w.Runtime.Signals(id(going, 0)); !slices.Equal(got, []syscall.Signal{syscall.SIGTERM}) {
 			t.Errorf("signals %v", got)
 		}
-		w.Advance(38 * time.Second)
+		w.Advance(38*time.Second - 200*time.Millisecond) // less the time of the force deletion's second write
 		w.Want("going", "Running, c#0 running ready")
 		w.Advance(time.Second)
 		w.Want("going", "gone")

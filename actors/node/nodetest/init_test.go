@@ -355,6 +355,7 @@ func TestSidecars(t *testing.T) {
 			w.Make(nodetest.Pod("web", after("side1")))
 			w.DeletePod("web", 0)
 			w.Want("web", "gone")
+			w.Advance(2 * time.Second) // the minimum grace period
 			w.Nothing()
 		})
 	})

@@ -245,6 +245,7 @@ func TestDeletion(t *testing.T) {
 			w.Make(nodetest.Pod("web", image))
 			w.DeletePod("web", 0)
 			w.Want("web", "gone")
+			w.Advance(2 * time.Second) // the minimum grace period
 			w.Nothing()
 		})
 	})

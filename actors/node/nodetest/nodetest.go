@@ -309,10 +309,15 @@ func (w *World) DeletePod(name string, grace time.Duration) {
 	}
 	updated, gone := api.BeginDelete(p, seconds, time.Now())
 	c := command.Change{Op: command.Update, Key: api.KeyOf(p), Object: updated}
-	if gone {
+	if gone { // like the API server, record the grace period first
+		p = p.DeepCopy()
+		p.DeletionTimestamp, p.DeletionGracePeriodSeconds = new(metav1.Now()), new(int64)
+		w.Must(command.Change{Op: command.Update, Key: api.KeyOf(p), Object: p})
 		c = command.Change{Op: command.Delete, Key: api.KeyOf(p)}
 	}
-	w.Must(c)
+	if w.Pod(name) != nil { // otherwise the node has removed it already
+		w.Must(c)
+	}
 	w.Advance(0)
 }
 

@@ -50,9 +50,7 @@ func TestAnAgentThatStartsStopsWhatWasGivenUp(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Make(nodetest.Pod("bare"))
 		w.StopAgent()
-		w.Silence(nodetest.Node)
-		w.Advance(20 * time.Second) // who is alone listens every five seconds
-		w.Speak(nodetest.Node)
+		giveUp(w, "bare")
 		w.StartAgent()
 		w.Advance(10 * time.Second)
 		if got := w.Pod("bare").Status.Reason; got != api.ReasonNodeLost {

@@ -68,6 +68,14 @@ func (s *state) seen(m listed) []effect {
 		}
 	}
 	todo := append(s.judge(), s.regrant()...)
+	maps.DeleteFunc(s.orphans, func(uid types.UID, _ *orphan) bool { return found[uid] == nil || s.entries[uid] != nil })
+	for _, uid := range slices.Sorted(maps.Keys(found)) {
+		if s.entries[uid] == nil {
+			todo = append(todo, s.unwanted(uid, found[uid], strays[uid])...)
+		} else if len(strays[uid]) > 0 {
+			todo = append(todo, tidy{sandboxes: strays[uid]})
+		}
+	}
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
 		e, f := s.entries[uid], pod.Found{}
 		if found[uid] != nil {
@@ -83,13 +91,6 @@ func (s *state) seen(m listed) []effect {
 			todo = append(todo, tell{uid, pod.Look{Found: f}})
 		}
 	}
-	for _, uid := range slices.Sorted(maps.Keys(found)) {
-		if s.entries[uid] == nil {
-			todo = append(todo, s.unwanted(uid, found[uid], strays[uid])...)
-		} else if len(strays[uid]) > 0 {
-			todo = append(todo, tidy{sandboxes: strays[uid]})
-		}
-	}
 	todo = append(todo, volumes{})
 	if s.survey.again {
 		s.survey.again = false
@@ -101,6 +102,9 @@ func (s *state) seen(m listed) []effect {
 func (s *state) unwanted(uid types.UID, f *pod.Found, strays []string) []effect {
 	if s.survey.clearing[uid] {
 		return nil
+	}
+	if todo, stopping := s.stopOrphan(uid, f); stopping {
+		return todo
 	}
 	s.survey.clearing[uid] = true
 	c := tidy{uid: uid, sandboxes: strays}
@@ -119,7 +123,8 @@ func (s *state) cleared(m cleared) []effect {
 	if m.err != nil || m.uid == "" || s.entries[m.uid] != nil {
 		return nil // what is left is seen by the next look
 	}
-	return []effect{unmount{m.uid}}
+	delete(s.orphans, m.uid)
+	return append(s.startPostponed(), unmount{m.uid})
 }
 
 // volumesOf takes who has volumes.
@@ -129,7 +134,7 @@ func (s *state) volumesOf(m pod.VolumesOf) []effect {
 	}
 	var todo []effect
 	for _, uid := range m.UIDs {
-		if s.entries[uid] == nil && !s.survey.clearing[uid] {
+		if s.entries[uid] == nil && s.orphans[uid] == nil && !s.survey.clearing[uid] {
 			todo = append(todo, unmount{uid})
 		}
 	}

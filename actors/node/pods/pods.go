@@ -114,6 +114,8 @@ func (w *workers) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.seen(m))
 	case cleared:
 		w.apply(ctx, w.state.cleared(m))
+	case orphanGraceOver:
+		w.apply(ctx, w.state.orphanGraceOver(m.uid))
 	case lookAgain:
 		w.apply(ctx, w.state.look())
 	case sweep:
@@ -276,6 +278,8 @@ func (w *workers) apply(ctx actor.Context, todo []effect) {
 			w.list(ctx)
 		case tidy:
 			w.tidy(ctx, e)
+		case signal:
+			w.signal(ctx, e)
 		case unmount:
 			ctx.Request(w.config.Volumes(), pod.Unmount{UID: e.uid})
 		case volumes:
@@ -323,6 +327,17 @@ func (w *workers) list(ctx actor.Context) {
 		}
 		m.files, m.err = disk.Pods(c)
 		return m
+	})
+}
+
+// signal sends an orphan's container its stop signal. After a failure it is killed in due time.
+func (w *workers) signal(ctx actor.Context, e signal) {
+	runtime, log := w.config.Runtime, w.config.Log
+	w.work.Go(ctx, func(c context.Context) any {
+		if err := runtime.Signal(c, e.id, e.signal); err != nil {
+			log.Warn("failed to signal an orphaned container", slog.String("container", e.id), slog.Any("error", err))
+		}
+		return lookAgain{}
 	})
 }
 

@@ -92,9 +92,10 @@ func (s *state) stopForShutdown(e *entry) []effect {
 	return []effect{tell{e.pod.UID, shutdown.StopPod{Grace: s.shutdown.grace}}}
 }
 
-// postpones reports whether e is a pod that has not started, and must not during a shutdown.
+// postpones reports whether e is a pod that has not started, and must wait: during a shutdown, or
+// for its predecessor.
 func (s *state) postpones(e *entry, found pod.Found) bool {
-	return s.shutdown.active && found.Sandbox == nil && len(found.Containers) == 0 &&
+	return (s.shutdown.active || s.hasPredecessor(e.pod)) && found.Sandbox == nil && len(found.Containers) == 0 &&
 		!e.gone && e.refused == nil && e.pod.DeletionTimestamp == nil && !api.Ended(e.pod.Status.Phase)
 }
 

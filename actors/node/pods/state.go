@@ -31,8 +31,9 @@ type state struct {
 	dirty    []types.UID                    // entries with something to write, as they came
 	events   events
 	survey   survey
-	flight   []origin // of the changes of the commit in flight
-	refusals int      // commits in a row of which something was refused
+	orphans  map[types.UID]*orphan // that have had their stop signals
+	flight   []origin              // of the changes of the commit in flight
+	refusals int                   // commits in a row of which something was refused
 
 	confinement pod.Confinement
 	shutdown    hostShutdown
@@ -72,6 +73,7 @@ type entry struct {
 	asked   uint64       // when it last asked for others: a number that grows
 	sources api.Sources  // what it refers to
 	gone    bool         // the registry has it no more
+	failing bool         // it is Failed, and its worker is stopping its containers
 	judged  bool         // whether the machine takes it has been decided
 	refused *fit.Refusal // it does not
 	fresh   bool         // it came after the machine was looked over: nothing can be there of it
@@ -86,15 +88,16 @@ type entry struct {
 	remove bool   // its object is to be deleted
 	dirty  bool
 
+	postponed bool // the pod must not start yet, so its worker gets no Keep
+
 	// During a host shutdown:
-	postponed bool // the pod has not started, and its worker gets no Keep
-	stopping  bool // its worker has had StopPod
-	stopped   bool // its worker has sent PodStopped
+	stopping bool // its worker has had StopPod
+	stopped  bool // its worker has sent PodStopped
 }
 
 func newState(node string) state {
 	return state{
 		entries: map[types.UID]*entry{}, deferred: map[types.UID]bool{}, readers: map[api.Key]map[types.UID]bool{}, survey: survey{clearing: map[types.UID]bool{}},
-		events: events{node: node, known: map[about]*event{}},
+		orphans: map[types.UID]*orphan{}, events: events{node: node, known: map[about]*event{}},
 	}
 }

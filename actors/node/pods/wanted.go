@@ -58,6 +58,7 @@ func (s *state) changed(c change) []effect {
 		s.asked++
 		e.asked = s.asked
 	}
+	e.failing = e.failing || e.phase == kept && pod.FailedEarly(c.Pod) && !api.Ended(e.pod.Status.Phase)
 	e.pod, e.gone = c.Pod, c.Gone
 	s.grant(e, &had.Spec)
 	if !c.Gone {

@@ -24,6 +24,8 @@ func (w *workers) Why(about api.Key) *messages.Reason {
 		return why.Waiting("is scheduled, but its node has not received it yet")
 	case e.refused != nil:
 		return why.Stuck("was rejected by its node: %s", e.refused.Message)
+	case e.postponed && !w.state.shutdown.active:
+		return why.Waiting("is waiting for a deleted pod to stop, which can still use its name, PVC or host port")
 	case e.postponed:
 		return why.Waiting("is not started because its node is shutting down")
 	case !w.state.survey.done || e.phase < kept && w.unreachable:

@@ -1,6 +1,8 @@
 package pods
 
 import (
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -20,7 +22,7 @@ func (s *state) hello(uid types.UID) []effect {
 	if e == nil || e.phase == leaving {
 		return nil
 	}
-	e.ended = false
+	e.ended, e.failing = false, false
 	e.life++
 	e.status, e.number = nil, 0 // it reports anew
 	if e.phase = asking; s.survey.done && s.survey.running {
@@ -69,6 +71,9 @@ func (s *state) happened(e container.Event) []effect {
 		return s.look()
 	}
 	uid := pod.UIDOf(e.ContainerID)
+	if s.orphans[uid] != nil {
+		return s.look()
+	}
 	if entry := s.entries[uid]; entry == nil || entry.phase != kept {
 		return nil
 	}
@@ -83,7 +88,7 @@ func (s *state) ended(uid types.UID) []effect {
 	}
 	e.ended = true
 	e.remove = true
-	return append(s.regrant(), s.bury(uid)...)
+	return slices.Concat(s.regrant(), s.bury(uid), s.startPostponed())
 }
 
 // bury deletes the object of a pod that has ended, or its worker once the

@@ -18,7 +18,10 @@ func (s *state) keep(m pod.Keep, now time.Time) []effect {
 	s.pod, s.gone, s.sources = m.Pod, m.Gone, m.Sources
 	s.old, s.children = m.Pod.Status.DeepCopy(), map[string]*child{}
 	nothing := m.Found.Sandbox == nil && len(m.Found.Containers) == 0
-	if terminal(m.Pod.Status.Phase) || s.deleted() && nothing {
+	// A pod that was failed while the agent was down can still be running.
+	abandoned := pod.FailedEarly(m.Pod) && slices.ContainsFunc(m.Found.Containers, func(c container.Container) bool { return c.State == container.Running })
+	s.gone = s.gone || abandoned
+	if terminal(m.Pod.Status.Phase) && !abandoned || s.deleted() && nothing {
 		return s.remove(now)
 	}
 	s.sandbox.take(m.Found.Sandbox)
@@ -31,7 +34,7 @@ func (s *state) keep(m pod.Keep, now time.Time) []effect {
 		}
 	}
 	if s.deleted() {
-		return append(todo, s.resume(now)...)
+		return append(todo, s.wind()...)
 	}
 	todo = append(append(todo, s.mount()...), s.watch(now)...)
 	switch {

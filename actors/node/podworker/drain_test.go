@@ -13,9 +13,8 @@ import (
 func TestTheStopSignalWaitsForTheIngressWithinTheGracePeriod(t *testing.T) {
 	at := func(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 	shorten := func(s *state, grace int64) []effect {
-		before := s.pod.DeepCopy()
 		s.pod.DeletionGracePeriodSeconds = &grace
-		return s.depart(before, at(1))
+		return s.depart(at(1))
 	}
 	for name, c := range map[string]struct {
 		step   func(*state) []effect
@@ -26,7 +25,7 @@ func TestTheStopSignalWaitsForTheIngressWithinTheGracePeriod(t *testing.T) {
 		"requests have finished":  {func(s *state) []effect { return s.drained(ingress.Drained{Done: true}, at(5)) }, telling, at(30)},
 		"two seconds are left":    {func(s *state) []effect { return s.drainAgain(s.turn, at(28)) }, telling, at(30)},
 		"a shorter grace period":  {func(s *state) []effect { return shorten(s, 10) }, draining, at(11)},
-		"a deletion without wait": {func(s *state) []effect { return shorten(s, 0) }, telling, at(1)},
+		"a deletion without wait": {func(s *state) []effect { return shorten(s, 0) }, telling, at(3)},
 	} {
 		s := scene(stopping, "main a started")
 		s.hasIngress, s.ending.phase, s.pod.Status.PodIP = true, withdrawing, "10.244.0.5"

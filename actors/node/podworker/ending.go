@@ -4,8 +4,7 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -70,17 +69,8 @@ func (s *state) wind() []effect {
 	return []effect{loadEnding{}}
 }
 
-// resume stops a pod that was deleted before this worker knew it.
-func (s *state) resume(now time.Time) []effect {
-	if !s.gone {
-		return s.wind()
-	}
-	s.turned(stopping)
-	return s.stop(now, now)
-}
-
-// depart is the beginning of a deleted pod's end, or a shorter way there.
-func (s *state) depart(before *corev1.Pod, now time.Time) []effect {
+// depart begins to stop a deleted pod, or shortens its grace period.
+func (s *state) depart(now time.Time) []effect {
 	switch s.phase {
 	case finishing:
 		return s.remove(now)
@@ -93,24 +83,18 @@ func (s *state) depart(before *corev1.Pod, now time.Time) []effect {
 	if s.phase == stopping && s.ending.phase == recalling {
 		return nil
 	}
-	grace := time.Duration(0)
-	if g := s.pod.DeletionGracePeriodSeconds; g != nil && !s.gone {
-		if b := before.DeletionGracePeriodSeconds; s.phase == stopping && b != nil && *b <= *g {
-			return nil // as it was
-		}
-		grace = time.Duration(*g) * time.Second
-	}
+	graceful := s.requestedGrace() > 0
 	if s.phase != stopping {
 		s.turned(stopping)
 	}
-	if s.ending.phase < draining && grace > 0 {
+	if s.ending.phase < draining && graceful {
 		return s.withdraw()
 	}
-	at := now.Add(grace)
+	at := now.Add(s.grace())
 	if s.ending.phase >= draining && !at.Before(s.ending.killAt) {
-		at = s.ending.killAt
+		return s.settle(now) // the earlier deadline stands
 	}
-	if s.ending.phase == draining {
+	if s.ending.phase == draining && graceful {
 		return s.drain(at, now)
 	}
 	return s.stop(at, now)
@@ -143,12 +127,25 @@ func (s *state) withdrawLate(turn uint64, now time.Time) []effect {
 	return s.withdrawn(now)
 }
 
-// grace is how long the pod's containers have to end.
-func (s *state) grace() time.Duration {
-	if g := s.pod.DeletionGracePeriodSeconds; g != nil {
-		return time.Duration(*g) * time.Second
+// requestedGrace is the grace period of the pod's deletion, or else of its spec. There is none for
+// an at-most-once pod whose replacement may already run, nor for a pod that is evicted because it
+// uses too much. Without one, the stop signal waits neither for Services nor for a preStop hook.
+func (s *state) requestedGrace() time.Duration {
+	switch {
+	case s.gone && (api.AtMostOnce(s.pod) || s.pod.Status.Reason == api.ReasonEvicted):
+		return 0
+	case s.pod.DeletionGracePeriodSeconds != nil:
+		return time.Duration(*s.pod.DeletionGracePeriodSeconds) * time.Second
 	}
 	return pod.Grace(s.pod)
+}
+
+// grace is how long the pod's containers have to exit. Only fencing kills without a stop signal.
+func (s *state) grace() time.Duration {
+	if grace := s.requestedGrace(); grace > 0 || api.AtMostOnce(s.pod) {
+		return grace
+	}
+	return pod.MinGrace
 }
 
 // stop ends the containers by killAt.

@@ -7,10 +7,6 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// lateGrace is what a sidecar has after its signal when the pod's grace period
-// ran out before it was its turn to end.
-const lateGrace = 2 * time.Second
-
 // letIn lets begin whose turn it is: init containers one after another in the
 // pod's order, then all others. Ephemeral ones have theirs at once: they may be
 // there to see what holds the others up.
@@ -97,9 +93,9 @@ func (s *state) bid(now time.Time) []effect {
 		c := s.children[name]
 		if c.phase == working && c.killAt != killAt && (c.role != pod.Sidecar || !busy || late) {
 			c.killAt = killAt
-			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.hooked, Signaled: c.signaled}
-			if c.role == pod.Sidecar && late && busy && !s.gone && s.grace() > 0 {
-				m.Grace = lateGrace
+			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.hooked, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0}
+			if c.role == pod.Sidecar && late && busy && s.grace() > 0 {
+				m.Grace = pod.MinGrace
 			}
 			todo = append(todo, tell{name, m})
 		}

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/troupe-sh/troupe/api"
 )
 
 func TestWhoseTurnItIsToBegin(t *testing.T) {
@@ -111,7 +113,8 @@ func TestWhoseTurnItIsToEnd(t *testing.T) {
 	}
 	s := scene(stopping, "side s started", "main c started")
 	s.ending, s.gone = ending{telling, noon}, true
+	s.pod.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
 	if got := line(s.bid(noon)); got != "stop c 0s, stop s 0s" {
-		t.Errorf("of a pod that is gone: %s", got)
+		t.Errorf("a fenced pod: %s", got)
 	}
 }

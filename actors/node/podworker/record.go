@@ -28,7 +28,7 @@ func (s *state) save(now time.Time) []effect {
 		}
 	}
 	done := len(end.Hooked) + len(end.Signaled)
-	if s.gone || s.suspended() || s.record.writing || done == 0 || s.record.killAt == s.ending.killAt && s.record.marks == done {
+	if s.suspended() || s.record.writing || done == 0 || s.record.killAt == s.ending.killAt && s.record.marks == done {
 		return nil
 	}
 	s.record = record{killAt: s.ending.killAt, marks: done, writing: true}
@@ -53,15 +53,12 @@ func (s *state) endingLoaded(m endingLoaded, now time.Time) []effect {
 		return nil
 	}
 	left := s.grace()
-	if s.gone {
-		left = 0
-	}
 	switch {
 	case m.ok:
 		left = min(left, m.end.Left)
 		s.recall(m.end)
 		s.record.killAt = now.Add(left)
-	case s.deleted() && left > 0:
+	case s.deleted() && s.requestedGrace() > 0:
 		return s.withdraw()
 	}
 	return s.stop(now.Add(left), now)

@@ -51,7 +51,7 @@ func TestNothingIsToldBeforeItIsKnownWhatWasDone(t *testing.T) {
 	if got := line(s.desired(pod.Desired{Pod: p}, noon)); got != "" {
 		t.Errorf("while it is read: %s", got)
 	}
-	if got := line(s.endingLoaded(endingLoaded{end: pod.Ending{Left: time.Minute, Signaled: []string{"c"}}, ok: true}, noon)); got != "stop c 0s signaled" {
+	if got := line(s.endingLoaded(endingLoaded{end: pod.Ending{Left: time.Minute, Signaled: []string{"c"}}, ok: true}, noon)); got != "stop c 2s signaled" {
 		t.Errorf("when it is: %s", got)
 	}
 }

@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -20,13 +21,13 @@ func (s *state) desired(m pod.Desired, now time.Time) []effect {
 	}
 	before, sources := s.pod, s.sources
 	if m.Gone {
-		s.gone = true
+		s.pod, s.gone = cmp.Or(m.Pod, s.pod), true
 	} else {
 		s.pod, s.sources = m.Pod, m.Sources
 		s.judged(before)
 	}
 	if s.deleted() {
-		return s.depart(before, now)
+		return s.depart(now)
 	}
 	todo := s.regrant(before, m.Pending)
 	todo = append(todo, s.limit()...)
@@ -53,10 +54,9 @@ func (s *state) desired(m pod.Desired, now time.Time) []effect {
 // its node, is stopped and no longer reported. A pod that was marked not ready while its node was
 // unreachable is reported again.
 func (s *state) judged(before *corev1.Pod) {
-	is := &s.pod.Status
-	_, ready := podutil.GetPodCondition(is, corev1.PodReady)
+	_, ready := podutil.GetPodCondition(&s.pod.Status, corev1.PodReady)
 	switch {
-	case terminal(is.Phase) && (is.Reason == api.ReasonNodeLost || is.Reason == api.ReasonEvicted) && !terminal(before.Status.Phase):
+	case pod.FailedEarly(s.pod) && !terminal(before.Status.Phase):
 		s.gone = true
 	case ready != nil && ready.Status == corev1.ConditionFalse && ready.Reason == api.ReasonNodeSilent:
 		// Copying the condition into the last reported status makes publish report again. Do that even

@@ -22,13 +22,13 @@ type hostShutdown struct {
 // shutdownFailure has kubelet's reason.
 var shutdownFailure = pod.Failure{Reason: "Terminated", Message: shutdown.Message}
 
-// limit caps the time at which containers are killed. They keep lateGrace, even if
+// limit caps the time at which containers are killed. They keep pod.MinGrace, even if
 // withdrawing the pod from its Services has used up the time.
 func (h hostShutdown) limit(killAt, now time.Time) time.Time {
 	if h.deadline.IsZero() {
 		return killAt
 	}
-	return now.Add(min(killAt.Sub(now), max(h.deadline.Sub(now), lateGrace)))
+	return now.Add(min(killAt.Sub(now), max(h.deadline.Sub(now), pod.MinGrace)))
 }
 
 // suspended reports whether the pod is stopped only until the next boot.

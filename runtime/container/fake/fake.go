@@ -404,6 +404,9 @@ func (r *Runtime) Create(_ context.Context, s container.Spec) error {
 		},
 		spec: s, behaviour: how, target: target,
 	}
+	if !s.Lease {
+		r.containers[s.ID].Grace = s.Grace
+	}
 	return late
 }
 

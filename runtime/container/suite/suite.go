@@ -293,10 +293,13 @@ func stopSignals(s *scene) {
 	s.sandbox("p1")
 	for id, want := range map[string]syscall.Signal{"c1": syscall.SIGUSR1, "c2": syscall.Signal(37)} {
 		made := s.spec("p1", id, Forever)
-		made.StopSignal = want
+		made.StopSignal, made.Grace = want, time.Minute
 		s.must(s.Runtime.Create(s.ctx, made))
 		if got := s.container(id).StopSignal; got != want {
 			s.Errorf("stop signal %d, want %d", got, want)
+		}
+		if got := s.container(id).Grace; got != made.Grace {
+			s.Errorf("grace period %v, want %v", got, made.Grace)
 		}
 	}
 }

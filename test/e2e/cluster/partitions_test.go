@@ -107,7 +107,7 @@ func (c *machines) machinesAreLost(dir string) {
 	server.TroupeIn(stamping("once-a", "a", dir, once, soon)+stamping("once-b", "b", dir, once, soon)+
 		stamping("soon-a", "a", dir, "", soon)+stamping("soon-b", "b", dir, "", soon)+
 		stamping("default", "b", dir, "", "")+stamping("late", "b", dir, "", later)+
-		"---\n"+e2e.PodManifest("bare", "troupe-test", nil, "nodeName: "+dead.Name), "apply", "-f", "-")
+		"---\n"+e2e.PodManifest("bare", "troupe-test", nil, "nodeName: "+dead.Name, "tolerations: ["+soon+"]"), "apply", "-f", "-")
 	replaced := []string{"once-a", "once-b", "soon-a", "soon-b", "default"}
 	was := map[string]corev1.Pod{}
 	for _, name := range append(slices.Clone(replaced), "late") {

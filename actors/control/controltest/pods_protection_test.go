@@ -1,0 +1,194 @@
+package controltest_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/api"
+)
+
+// failuresOfN1 are the ways in which the node n1 can fail.
+var failuresOfN1 = map[string]func(*controltest.World){
+	"unreachable": func(w *controltest.World) { w.Silence("n1") },
+	"not ready":   func(w *controltest.World) { says(w, "n1", corev1.ConditionFalse) },
+}
+
+func requestCPU(cores string) func(*corev1.PodTemplateSpec) {
+	return func(p *corev1.PodTemplateSpec) {
+		p.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cores)}
+	}
+}
+
+func ownByOperator(p *corev1.Pod) {
+	p.OwnerReferences = []metav1.OwnerReference{{APIVersion: "other.example/v1", Kind: "Database", Name: "db", UID: "db", Controller: new(true)}}
+}
+
+func markOutOfService(w *controltest.World, node string) {
+	controltest.Update(w, api.Key{Resource: "nodes", Name: node}, func(n *corev1.Node) {
+		n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: corev1.TaintNodeOutOfService, Effect: corev1.TaintEffectNoExecute})
+	})
+	w.Advance(time.Second)
+}
+
+func addLabelledNodes(w *controltest.World, names ...string) {
+	for _, name := range names {
+		machines(w, name)
+		controltest.Update(w, api.Key{Resource: "nodes", Name: name}, func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelHostname: name} })
+	}
+}
+
+func TestAReplicaStaysUntilItsReplacementCanRun(t *testing.T) {
+	for name, c := range map[string]struct {
+		edit     func(*corev1.PodTemplateSpec)
+		obstacle string
+		movable  bool // to a new node
+	}{
+		"node name":     {func(p *corev1.PodTemplateSpec) { p.Spec.NodeName = "n1" }, "sets nodeName", false},
+		"node selector": {func(p *corev1.PodTemplateSpec) { p.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "n1"} }, "affinity/selector", false},
+		"capacity":      {requestCPU("5"), "Insufficient cpu", true},
+		"host port": {func(p *corev1.PodTemplateSpec) {
+			p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 80, HostPort: 80}}
+		}, "free ports", true},
+		"anti-affinity": {func(p *corev1.PodTemplateSpec) {
+			p.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{
+				{TopologyKey: corev1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: p.Labels}},
+			}}}
+		}, "anti-affinity", true},
+	} {
+		for failure, fail := range failuresOfN1 {
+			t.Run(name+"/"+failure, func(t *testing.T) {
+				awakeAndDormant(t, func(w *controltest.World) {
+					addLabelledNodes(w, "n1", "n2")
+					w.Create(replicaSet("web", 2, c.edit))
+					w.Advance(time.Second)
+					before, key := notEvicted(w), w.Journal.Hub().Index(api.OnNode("n1"), "pods")[0].Key
+					fail(w)
+					if w.Advance(6 * time.Minute); notEvicted(w) != before {
+						t.Fatalf("pods %q, want %q", notEvicted(w), before)
+					}
+					if why := w.Why(key); !strings.Contains(why, c.obstacle) {
+						t.Errorf("no %q in: %s", c.obstacle, why)
+					}
+					addLabelledNodes(w, "n3")
+					if w.Advance(6 * time.Second); strings.Contains(where(w, "web"), "n3") != c.movable {
+						t.Errorf("with a new node, the pods are on %q", where(w, "web"))
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestOnlyAsManyReplicasAreEvictedAsFitElsewhere(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1")
+		w.Create(replicaSet("web", 4, requestCPU("2")))
+		machines(w, "n2")
+		w.Create(replicaSet("other", 1, requestCPU("4")))
+		w.Advance(time.Second)
+		w.Silence("n1")
+		if w.Advance(time.Minute); where(w, "web") != "n1 n1 n2 n2" {
+			t.Errorf("the pods are on %q", where(w, "web"))
+		}
+	})
+}
+
+func TestTheOnlyNodeKeepsItsPods(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1")
+		w.Create(replicaSet("web", 1, nil))
+		w.Create(replicaSet("once", 1, atMostOnce))
+		w.Create(replicaSet("impatient", 1, tolerate(corev1.TaintNodeNotReady, 10)))
+		jobPod(w, "job", nil)
+		before := notEvicted(w)
+		says(w, "n1", corev1.ConditionFalse)
+		if w.Advance(6 * time.Minute); notEvicted(w) != before {
+			t.Errorf("pods %q, want %q", notEvicted(w), before)
+		}
+	})
+}
+
+func TestAnOperatorsPodHasKubernetesProtection(t *testing.T) {
+	for failure, fail := range failuresOfN1 {
+		awakeAndDormant(t, func(w *controltest.World) {
+			machines(w, "n1", "n2")
+			runBackend(w, "db", "db-1", "10.1.0.1", ownByOperator)
+			w.Advance(time.Second)
+			fail(w)
+			if w.Advance(295 * time.Second); notEvicted(w) != "db-1" {
+				t.Fatalf("%s: evicted within 300 s", failure)
+			}
+			if w.Advance(time.Minute); notEvicted(w) != "" || w.Get(podKey("db-1")) == nil {
+				t.Fatalf("%s: the pod is not Terminating", failure)
+			}
+			if markOutOfService(w, "n1"); w.Get(podKey("db-1")) != nil {
+				t.Errorf("%s: the pod stays on a node that is out of service", failure)
+			}
+		})
+	}
+}
+
+func TestAnOperatorsPodLeavesItsServiceBeforeItIsMarkedNotReady(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1", "n2")
+		w.Create(service("db"))
+		runBackend(w, "db", "db-1", "10.1.0.1", ownByOperator)
+		ready := func() bool { return condition(w, bound("db-1", "n1"), corev1.PodReady).Status == corev1.ConditionTrue }
+		w.Advance(time.Second)
+		w.Silence("n1")
+		w.Advance(6 * time.Second)
+		expectEndpoints(w, "db", "(10.1.0.1 :80/TCP)", "10.1.0.1 :80/TCP")
+		w.Speak("n1")
+		w.Advance(2 * time.Second)
+		says(w, "n1", corev1.ConditionTrue)
+		expectEndpoints(w, "db", "10.1.0.1 :80/TCP", "10.1.0.1 :80/TCP ready serving")
+		w.Advance(10 * time.Second)
+		w.Silence("n1")
+		if w.Advance(48 * time.Second); !ready() {
+			t.Error("marked not ready sooner than in Kubernetes")
+		}
+		if w.Advance(4 * time.Second); ready() {
+			t.Error("not marked after 52 s")
+		}
+	})
+}
+
+func TestABarePodKeepsItsNameOnAnUnreachableNode(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1", "n2")
+		p := w.Create(bound("bare", "n1")).(*corev1.Pod)
+		running(w, p)
+		w.Advance(time.Second)
+		w.Silence("n1")
+		if w.Advance(6 * time.Minute); !stillRunning(w, p) {
+			t.Fatal("the pod was evicted")
+		}
+		w.Delete(podKey("bare"))
+		if w.Advance(time.Minute); !strings.Contains(w.Why(podKey("bare")), "is Terminating on node n1") {
+			t.Errorf("after its deletion: %s", w.Why(podKey("bare")))
+		}
+	})
+}
+
+func TestAPodWithAFinalizerFailsOnANodeThatIsOutOfService(t *testing.T) {
+	awakeAndDormant(t, func(w *controltest.World) {
+		machines(w, "n1", "n2")
+		runBackend(w, "db", "db-1", "10.1.0.1", ownByOperator, func(p *corev1.Pod) { p.Finalizers = []string{"other.example/tracking"} })
+		w.Silence("n1")
+		w.Advance(10 * time.Second)
+		markOutOfService(w, "n1")
+		if p := w.Get(podKey("db-1")).(*corev1.Pod); p.Status.Phase != corev1.PodFailed || condition(w, p, corev1.DisruptionTarget).Reason != "DeletionByPodGC" {
+			t.Errorf("status %+v", p.Status)
+		}
+		controltest.Update(w, podKey("db-1"), func(p *corev1.Pod) { p.Finalizers = nil })
+		if w.Advance(time.Second); w.Get(podKey("db-1")) != nil {
+			t.Error("the pod remains without its finalizer")
+		}
+	})
+}

@@ -1,0 +1,64 @@
+package pods
+
+import (
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/replicas"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+)
+
+var (
+	replicaControllers = []string{"replicasets.apps", "replicationcontrollers"}
+	builtInControllers = append([]string{"statefulsets.apps", "daemonsets.apps", "jobs.batch"}, replicaControllers...)
+)
+
+// controllerKey returns the key of the pod's controller, if that is of one of the resources.
+func controllerKey(pod *corev1.Pod, resources []string) (api.Key, bool) {
+	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
+		for _, resource := range resources {
+			if key, ok := replicas.OwnerKey(resource, pod.Namespace, owner); ok {
+				return key, true
+			}
+		}
+	}
+	return api.Key{}, false
+}
+
+func isBare(pod *corev1.Pod) bool { return metav1.GetControllerOfNoCopy(pod) == nil }
+
+// isReplica reports whether the pod is one of interchangeable copies, so that it can run beside
+// its replacement.
+func isReplica(pod *corev1.Pod) bool {
+	_, ok := controllerKey(pod, replicaControllers)
+	return ok
+}
+
+// hasOperator reports whether an operator manages the pod, directly or through a StatefulSet.
+func (s *state) hasOperator(pod *corev1.Pod) bool {
+	key, builtIn := controllerKey(pod, builtInControllers)
+	if !builtIn {
+		return !isBare(pod)
+	}
+	set, ok := reconcile.Lookup(s.hub)(key).(*appsv1.StatefulSet)
+	return ok && len(set.OwnerReferences) > 0
+}
+
+// templateNode returns the nodeName in the pod template of the pod's controller.
+func (s *state) templateNode(pod *corev1.Pod) string {
+	key, _ := controllerKey(pod, builtInControllers)
+	switch owner := reconcile.Lookup(s.hub)(key).(type) {
+	case *appsv1.ReplicaSet:
+		return owner.Spec.Template.Spec.NodeName
+	case *appsv1.StatefulSet:
+		return owner.Spec.Template.Spec.NodeName
+	case *batchv1.Job:
+		return owner.Spec.Template.Spec.NodeName
+	case *corev1.ReplicationController:
+		return owner.Spec.Template.Spec.NodeName
+	}
+	return ""
+}

@@ -1,0 +1,120 @@
+package pods
+
+import (
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/klog/v2"
+
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/actors/kit/shutdown"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+const (
+	// forever is longer than any toleration.
+	forever = time.Duration(1<<63 - 1)
+	// kubernetesToleration is what Kubernetes gives every pod on a node that has failed.
+	kubernetesToleration = 300 * time.Second
+	// obstacleRetry is how often a pod that cannot be replaced is checked again.
+	obstacleRetry = 5 * time.Second
+)
+
+// timeLeft returns how long the pod stays on its node at least. It records when each taint was
+// first seen, and what prevents an eviction that is due.
+func (s *state) timeLeft(pod *corev1.Pod, node *corev1.Node, now time.Time) time.Duration {
+	left, seen := forever, map[string]time.Time{}
+	s.obstacle, s.evictAt = "", time.Time{}
+	for _, t := range node.Spec.Taints {
+		if t.Effect != corev1.TaintEffectNoExecute {
+			continue
+		}
+		name := t.Key + "=" + t.Value
+		since, ok := s.taints[name]
+		if !ok {
+			since = now // TimeAdded can come from another clock
+		}
+		seen[name] = since
+		tolerated := s.toleration(pod, node, t)
+		if tolerated == forever {
+			continue
+		}
+		rest := max(tolerated-now.Sub(since), 0)
+		if rest == 0 && marksFailure(t) {
+			if s.obstacle = s.replacementObstacle(pod, node, t, now); s.obstacle != "" {
+				rest = obstacleRetry
+			}
+		}
+		left = min(left, rest)
+	}
+	if s.taints = seen; left != forever && s.obstacle == "" {
+		s.evictAt = now.Add(left)
+	}
+	return left
+}
+
+// toleration returns how long the pod stays on a node with the taint. docs/failures.md has the
+// same rules as a table.
+func (s *state) toleration(pod *corev1.Pod, node *corev1.Node, t corev1.Taint) time.Duration {
+	unreachable := t.Key == corev1.TaintNodeUnreachable
+	own, explicit := explicitToleration(pod, t)
+	timeout := s.patience.NotReady
+	if unreachable {
+		timeout = s.patience.Unreachable
+	}
+	switch stopped := s.isStopped(pod, node); {
+	case unreachable && !stopped && (api.AtMostOnce(pod) || s.exclusiveUse(pod) != ""):
+		return forever
+	case explicit || !marksFailure(t):
+		return own
+	case stopped:
+		return s.patience.Unreachable
+	case isBare(pod) || len(s.localClaims(pod)) > 0:
+		return forever
+	case !unreachable && shutdown.Affects(pod):
+		return 0
+	case isReplica(pod) || api.AtMostOnce(pod):
+		return timeout
+	}
+	return max(timeout, kubernetesToleration)
+}
+
+// explicitToleration returns the shortest of the pod's tolerations that match t, as in Kubernetes.
+func explicitToleration(pod *corev1.Pod, t corev1.Taint) (shortest time.Duration, found bool) {
+	for i := range pod.Spec.Tolerations {
+		toleration := &pod.Spec.Tolerations[i]
+		if !toleration.ToleratesTaint(klog.Background(), &t, false) {
+			continue
+		}
+		if !found {
+			shortest, found = forever, true
+		}
+		if seconds := toleration.TolerationSeconds; seconds != nil && *seconds < int64(forever/time.Second) {
+			shortest = min(shortest, time.Duration(max(*seconds, 0))*time.Second)
+		}
+	}
+	return shortest, found
+}
+
+// isStopped reports whether the pod is known to do no more work, without confirmation by its node.
+func (s *state) isStopped(pod *corev1.Pod, node *corev1.Node) bool {
+	return api.Ended(pod.Status.Phase) || isFenced(pod, node) || !api.AtMostOnce(pod) && s.lostVolume(pod) && s.exclusiveUse(pod) == ""
+}
+
+// replacementObstacle returns why evicting the pod from its failed node would gain nothing. A pod
+// with its own toleration is evicted as in Kubernetes: unless all nodes have failed.
+func (s *state) replacementObstacle(pod *corev1.Pod, node *corev1.Node, t corev1.Taint, now time.Time) string {
+	switch _, explicit := explicitToleration(pod, t); {
+	case pod.DeletionTimestamp != nil || s.isStopped(pod, node):
+		return ""
+	case !slices.ContainsFunc(s.hub.List("nodes", ""), func(r *journal.Record) bool { return isReady(reconcile.Object(r).(*corev1.Node)) }):
+		return "no node is Ready"
+	case explicit:
+		return ""
+	case s.templateNode(pod) == node.Name:
+		return "its pod template sets nodeName"
+	}
+	return s.forecast.Reserve(pod, now)
+}

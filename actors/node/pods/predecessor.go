@@ -1,0 +1,49 @@
+package pods
+
+import (
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/fit"
+)
+
+// hasPredecessor reports whether a deleted or evicted pod that is still stopping can hold p's name,
+// one of its PVCs or one of its host ports. The scheduler no longer counts such a pod.
+func (s *state) hasPredecessor(p *corev1.Pod) bool {
+	for _, e := range s.entries {
+		if (e.gone || e.failing) && !e.ended && conflicts(p, e.pod) {
+			return true
+		}
+	}
+	for _, o := range s.orphans { // their PVCs and host ports are unknown
+		if sharesHostPort(p, p) || o.Namespace == p.Namespace && (o.Name == p.Name || len(api.ClaimsOf(p)) > 0) {
+			return true
+		}
+	}
+	return false
+}
+
+func conflicts(a, b *corev1.Pod) bool {
+	claims := api.ClaimsOf(b)
+	return api.KeyOf(a) == api.KeyOf(b) || sharesHostPort(a, b) ||
+		slices.ContainsFunc(api.ClaimsOf(a), func(claim api.Key) bool { return slices.Contains(claims, claim) })
+}
+
+func sharesHostPort(a, b *corev1.Pod) bool {
+	used := fit.New[api.Key]()
+	used.Add(api.KeyOf(b), fit.Of(b))
+	return used.Occupied(fit.Of(a))
+}
+
+// startPostponed starts the pods that no longer have a predecessor.
+func (s *state) startPostponed() (todo []effect) {
+	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
+		if e := s.entries[uid]; e.postponed && !s.shutdown.active && !s.hasPredecessor(e.pod) {
+			todo = append(todo, s.answer(e)...)
+		}
+	}
+	return todo
+}
