@@ -79,6 +79,8 @@ const (
 
 // Shared is what all trees of an agent work with.
 type Shared struct {
+	Heartbeats *liveness.Local // nil on a single node
+
 	System *actor.ActorSystem
 	Node   string // this machine's name
 	Network
@@ -150,6 +152,7 @@ func (d ControlDeps) shell() reconcile.Deps {
 // MachineDeps is what the node tree works with.
 type MachineDeps struct {
 	Inspect func(context.Context) host.Health // finds problems of the host; nil: it has none
+	Health  func() heartbeat.Health           // of the disk and the replica; nil: they are healthy
 
 	Shared
 	Registry    func() *actor.PID // on the leader
@@ -253,7 +256,7 @@ func (d MachineDeps) machine() machine.Config {
 	return machine.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime, Host: d.Host,
 		Version: d.Version, MaxPods: d.MaxPods, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
-		KubeletPort: d.KubeletPort, Inspect: d.Inspect,
+		KubeletPort: d.KubeletPort, Inspect: d.Inspect, Heartbeats: d.Heartbeats,
 		Labels: d.Labels,
 		Routes: at(d.System, routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices, Reserved: d.Reserved,
 	}
@@ -295,7 +298,7 @@ func (d MachineDeps) snapshots() snapshots.Config {
 }
 
 func (d MachineDeps) heartbeat() heartbeat.Config {
-	return heartbeat.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Leader: d.Liveness, Registry: d.Registry, Lease: d.Lease}
+	return heartbeat.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Leader: d.Liveness, Registry: d.Registry, Lease: d.Lease, Local: d.Heartbeats, Health: d.Health}
 }
 
 func (d MachineDeps) routes() routes.Config {
@@ -368,7 +371,7 @@ type BetweenDeps struct {
 func (d BetweenDeps) link() link.Config {
 	return link.Config{
 		Kernel: d.Kernel, Node: d.Node, Servers: d.Servers, Gate: d.Gate,
-		Leader: func() string { return d.Leadership().Leader }, Reached: d.Reached,
+		Leader: func() string { return d.Leadership().Leader }, Reached: d.Reached, Heartbeats: d.Heartbeats,
 	}
 }
 

@@ -28,6 +28,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/dashboard/sources"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -89,6 +90,9 @@ type Agent struct {
 func New(c Config) *Agent {
 	if c.Decides == nil {
 		c.Decides = actors.Control
+	}
+	if c.Leader != nil {
+		c.Heartbeats = &liveness.Local{}
 	}
 	if c.Ask == nil {
 		c.Ask = func(to *actor.PID, message any, wait time.Duration) (any, error) {

@@ -107,6 +107,11 @@ func (a *Agent) Asker() storage.Asker { return storage.Asker{System: a.System, T
 
 // ready says why the agent does not serve yet.
 func (a *Agent) ready() error {
+	if a.joined() {
+		if problem := a.Heartbeats.Problem(); problem != "" {
+			return errors.New(problem)
+		}
+	}
 	if !a.Leads() && (!a.joined() || a.Leader() == "") {
 		return errors.New("no leader")
 	}

@@ -46,6 +46,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The 99th percentile of journal sync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
+      - alert: TroupeJournalStalled
+        expr: troupe_journal_pending_write_seconds > 10
+        labels: {severity: critical}
+        annotations:
+          summary: A journal write on {{ $labels.instance }} has been waiting for the disk for {{ $value | humanizeDuration }}.
       - alert: TroupeReplicasDiffer
         expr: troupe_journal_checksum_mismatch > 0 or time() - troupe_journal_last_rebuild_timestamp_seconds{reason="checksum"} < 3600
         labels: {severity: critical}

@@ -37,7 +37,7 @@ const (
 	EnvelopeKind_ENVELOPE_KIND_GET_READ_INDEX     EnvelopeKind = 4 // a request without body; answered by SEQUENCE_REACHED
 	EnvelopeKind_ENVELOPE_KIND_SEQUENCE_REACHED   EnvelopeKind = 5
 	EnvelopeKind_ENVELOPE_KIND_REQUEST_UNANSWERED EnvelopeKind = 6 // the answer to any request
-	EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT     EnvelopeKind = 7 // a request without body; answered by HEARTBEAT_HEARD
+	EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT     EnvelopeKind = 7 // a request; answered by HEARTBEAT_HEARD
 	EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD    EnvelopeKind = 8
 )
 
@@ -211,7 +211,7 @@ func (x RequestUnanswered_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RequestUnanswered_Cause.Descriptor instead.
 func (RequestUnanswered_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_envelope_proto_rawDescGZIP(), []int{9, 0}
+	return file_envelope_proto_rawDescGZIP(), []int{10, 0}
 }
 
 // Envelope is the one message that machines send each other. The actor
@@ -784,6 +784,59 @@ func (x *SequenceReached) GetSequence() uint64 {
 	return 0
 }
 
+// SendHeartbeat is a node's heartbeat. That of a healthy node is empty.
+type SendHeartbeat struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Fault         string                 `protobuf:"bytes,1,opt,name=fault,proto3" json:"fault,omitempty"`   // a reason for the Ready condition; the leader ignores unknown ones
+	Detail        string                 `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"` // the error, if there is one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SendHeartbeat) Reset() {
+	*x = SendHeartbeat{}
+	mi := &file_envelope_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SendHeartbeat) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SendHeartbeat) ProtoMessage() {}
+
+func (x *SendHeartbeat) ProtoReflect() protoreflect.Message {
+	mi := &file_envelope_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SendHeartbeat.ProtoReflect.Descriptor instead.
+func (*SendHeartbeat) Descriptor() ([]byte, []int) {
+	return file_envelope_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SendHeartbeat) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
+func (x *SendHeartbeat) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
 // HeartbeatHeard is the leader's answer to a machine that lives.
 type HeartbeatHeard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -797,7 +850,7 @@ type HeartbeatHeard struct {
 
 func (x *HeartbeatHeard) Reset() {
 	*x = HeartbeatHeard{}
-	mi := &file_envelope_proto_msgTypes[8]
+	mi := &file_envelope_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +862,7 @@ func (x *HeartbeatHeard) String() string {
 func (*HeartbeatHeard) ProtoMessage() {}
 
 func (x *HeartbeatHeard) ProtoReflect() protoreflect.Message {
-	mi := &file_envelope_proto_msgTypes[8]
+	mi := &file_envelope_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +875,7 @@ func (x *HeartbeatHeard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatHeard.ProtoReflect.Descriptor instead.
 func (*HeartbeatHeard) Descriptor() ([]byte, []int) {
-	return file_envelope_proto_rawDescGZIP(), []int{8}
+	return file_envelope_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HeartbeatHeard) GetEpoch() *EnvelopeEpoch {
@@ -851,7 +904,7 @@ type RequestUnanswered struct {
 
 func (x *RequestUnanswered) Reset() {
 	*x = RequestUnanswered{}
-	mi := &file_envelope_proto_msgTypes[9]
+	mi := &file_envelope_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -863,7 +916,7 @@ func (x *RequestUnanswered) String() string {
 func (*RequestUnanswered) ProtoMessage() {}
 
 func (x *RequestUnanswered) ProtoReflect() protoreflect.Message {
-	mi := &file_envelope_proto_msgTypes[9]
+	mi := &file_envelope_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -876,7 +929,7 @@ func (x *RequestUnanswered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestUnanswered.ProtoReflect.Descriptor instead.
 func (*RequestUnanswered) Descriptor() ([]byte, []int) {
-	return file_envelope_proto_rawDescGZIP(), []int{9}
+	return file_envelope_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RequestUnanswered) GetCause() RequestUnanswered_Cause {
@@ -948,7 +1001,10 @@ const file_envelope_proto_rawDesc = "" +
 	"\x06status\x18\x02 \x01(\fR\x06status\x12'\n" +
 	"\x0foutcome_unknown\x18\x03 \x01(\bR\x0eoutcomeUnknown\"-\n" +
 	"\x0fSequenceReached\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\"q\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\"=\n" +
+	"\rSendHeartbeat\x12\x14\n" +
+	"\x05fault\x18\x01 \x01(\tR\x05fault\x12\x16\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"q\n" +
 	"\x0eHeartbeatHeard\x12.\n" +
 	"\x05epoch\x18\x01 \x01(\v2\x18.troupe.v1.EnvelopeEpochR\x05epoch\x12/\n" +
 	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\"\xa3\x02\n" +
@@ -996,7 +1052,7 @@ func file_envelope_proto_rawDescGZIP() []byte {
 }
 
 var file_envelope_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_envelope_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_envelope_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_envelope_proto_goTypes = []any{
 	(EnvelopeKind)(0),            // 0: troupe.v1.EnvelopeKind
 	(ObjectChangeKind)(0),        // 1: troupe.v1.ObjectChangeKind
@@ -1009,25 +1065,26 @@ var file_envelope_proto_goTypes = []any{
 	(*ObjectChangeResult)(nil),   // 8: troupe.v1.ObjectChangeResult
 	(*Failure)(nil),              // 9: troupe.v1.Failure
 	(*SequenceReached)(nil),      // 10: troupe.v1.SequenceReached
-	(*HeartbeatHeard)(nil),       // 11: troupe.v1.HeartbeatHeard
-	(*RequestUnanswered)(nil),    // 12: troupe.v1.RequestUnanswered
-	(*Author)(nil),               // 13: troupe.v1.Author
-	(*ObjectKey)(nil),            // 14: troupe.v1.ObjectKey
-	(*durationpb.Duration)(nil),  // 15: google.protobuf.Duration
+	(*SendHeartbeat)(nil),        // 11: troupe.v1.SendHeartbeat
+	(*HeartbeatHeard)(nil),       // 12: troupe.v1.HeartbeatHeard
+	(*RequestUnanswered)(nil),    // 13: troupe.v1.RequestUnanswered
+	(*Author)(nil),               // 14: troupe.v1.Author
+	(*ObjectKey)(nil),            // 15: troupe.v1.ObjectKey
+	(*durationpb.Duration)(nil),  // 16: google.protobuf.Duration
 }
 var file_envelope_proto_depIdxs = []int32{
 	0,  // 0: troupe.v1.Envelope.kind:type_name -> troupe.v1.EnvelopeKind
 	4,  // 1: troupe.v1.Envelope.epoch:type_name -> troupe.v1.EnvelopeEpoch
 	6,  // 2: troupe.v1.CommitChanges.changes:type_name -> troupe.v1.ObjectChange
-	13, // 3: troupe.v1.CommitChanges.author:type_name -> troupe.v1.Author
+	14, // 3: troupe.v1.CommitChanges.author:type_name -> troupe.v1.Author
 	1,  // 4: troupe.v1.ObjectChange.kind:type_name -> troupe.v1.ObjectChangeKind
-	14, // 5: troupe.v1.ObjectChange.key:type_name -> troupe.v1.ObjectKey
+	15, // 5: troupe.v1.ObjectChange.key:type_name -> troupe.v1.ObjectKey
 	9,  // 6: troupe.v1.ChangesCommitted.failure:type_name -> troupe.v1.Failure
 	8,  // 7: troupe.v1.ChangesCommitted.results:type_name -> troupe.v1.ObjectChangeResult
-	14, // 8: troupe.v1.ObjectChangeResult.key:type_name -> troupe.v1.ObjectKey
+	15, // 8: troupe.v1.ObjectChangeResult.key:type_name -> troupe.v1.ObjectKey
 	9,  // 9: troupe.v1.ObjectChangeResult.failure:type_name -> troupe.v1.Failure
 	4,  // 10: troupe.v1.HeartbeatHeard.epoch:type_name -> troupe.v1.EnvelopeEpoch
-	15, // 11: troupe.v1.HeartbeatHeard.lease:type_name -> google.protobuf.Duration
+	16, // 11: troupe.v1.HeartbeatHeard.lease:type_name -> google.protobuf.Duration
 	2,  // 12: troupe.v1.RequestUnanswered.cause:type_name -> troupe.v1.RequestUnanswered.Cause
 	13, // [13:13] is the sub-list for method output_type
 	13, // [13:13] is the sub-list for method input_type
@@ -1050,7 +1107,7 @@ func file_envelope_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_envelope_proto_rawDesc), len(file_envelope_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -37,6 +37,8 @@ type Deps struct {
 	Hub     *journal.Hub
 	Epoch   func() journal.Epoch
 	Servers func() []JournalServer
+	// Responding returns the IDs of the servers that respond now, including this one.
+	Responding func() []string
 	// Leads tells whether this server does; only the leader knows how far the
 	// others are.
 	Leads func() bool
@@ -86,8 +88,14 @@ func (s *Server) list() (*messages.MemberList, error) {
 	epoch := s.d.Epoch()
 	l := &messages.MemberList{Cluster: s.d.Cluster, Incarnation: epoch.Incarnation, Term: epoch.Term}
 	servers := map[string]JournalServer{}
+	hasLeader := false
 	for _, server := range s.d.Servers() {
 		servers[server.ID] = server
+		hasLeader = hasLeader || server.Leader
+	}
+	var responding []string
+	if !hasLeader { // only a leader updates the conditions of a node that has failed
+		responding = s.d.Responding()
 	}
 	leads := s.d.Leads()
 	for _, r := range s.d.Hub.List("nodes", "") {
@@ -96,8 +104,9 @@ func (s *Server) list() (*messages.MemberList, error) {
 			return nil, status.Errorf(codes.Internal, "read %s: %v", r.Key, err)
 		}
 		n := o.(*corev1.Node)
+		known := hasLeader || slices.Contains(responding, n.Annotations[api.JournalAnnotation])
 		m := &messages.Member{
-			Node: n.Name, Roles: []string{"node"}, Address: api.AddressOf(n), State: state(n), Version: n.Status.NodeInfo.KubeletVersion,
+			Node: n.Name, Roles: []string{"node"}, Address: api.AddressOf(n), State: state(n, known), Version: n.Status.NodeInfo.KubeletVersion,
 		}
 		if server, ok := servers[n.Annotations[api.JournalAnnotation]]; ok {
 			m.Roles = []string{"server", "node"}
@@ -190,11 +199,11 @@ func (p *pieces) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// state is a node's, in kubectl's words.
-func state(n *corev1.Node) string {
+// state returns a node's status as kubectl prints it. Its Ready condition counts only if known is set.
+func state(n *corev1.Node, known bool) string {
 	words := []string{"Unknown"}
 	for _, c := range n.Status.Conditions {
-		if c.Type == corev1.NodeReady {
+		if known && c.Type == corev1.NodeReady {
 			switch c.Status {
 			case corev1.ConditionTrue:
 				words[0] = "Ready"

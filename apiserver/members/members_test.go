@@ -102,3 +102,21 @@ func TestAMachineThatIsAloneSaysThatItIsNotReadyYet(t *testing.T) {
 		t.Errorf("restore: %v", err)
 	}
 }
+
+func TestWithoutALeaderOnlyRespondingServersAreReady(t *testing.T) {
+	h := hub(t, node("a", "1", corev1.ConditionTrue, false), node("b", "2", corev1.ConditionTrue, true), node("c", "", corev1.ConditionTrue, false))
+	l, err := New(Deps{
+		Cluster: "main", Hub: h, Epoch: h.Snapshot().Epoch, Leads: func() bool { return false },
+		Leader:     func() (messages.MembersClient, error) { return nil, errors.New("none") },
+		Servers:    func() []JournalServer { return []JournalServer{{ID: "1", Voter: true}, {ID: "2", Voter: true}} },
+		Responding: func() []string { return []string{"1"} },
+	}).ListMembers(t.Context(), &messages.ListMembers{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, want := range []string{"Ready", "Unknown,SchedulingDisabled", "Unknown"} {
+		if m := l.Members[i]; m.State != want {
+			t.Errorf("%s is %s, want %s", m.Node, m.State, want)
+		}
+	}
+}

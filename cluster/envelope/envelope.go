@@ -5,6 +5,7 @@ package envelope
 
 import (
 	"fmt"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -42,6 +43,21 @@ func Unanswered(id uint64, cause messages.RequestUnanswered_Cause, reason, leade
 // Reached returns the answer that names a sequence.
 func Reached(id, sequence uint64) *messages.Envelope {
 	return Answer(messages.EnvelopeKind_ENVELOPE_KIND_SEQUENCE_REACHED, id, marshal(&messages.SequenceReached{Sequence: sequence}))
+}
+
+// EncodeFault returns the body of a heartbeat.
+func EncodeFault(f liveness.Fault) []byte {
+	return marshal(&messages.SendHeartbeat{Fault: f.Reason, Detail: strings.ToValidUTF8(f.Detail, "?")})
+}
+
+// DecodeFault returns the fault in a heartbeat's body, with a detail of limited length. A
+// malformed body has no fault: the heartbeat still shows that the node is alive.
+func DecodeFault(body []byte) liveness.Fault {
+	var m messages.SendHeartbeat
+	if len(body) == 0 || proto.Unmarshal(body, &m) != nil {
+		return liveness.Fault{}
+	}
+	return liveness.Fault{Reason: fmt.Sprintf("%.64s", m.GetFault()), Detail: fmt.Sprintf("%.256s", m.GetDetail())}
 }
 
 // EncodeHeard is the body that answers a heartbeat.

@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/cluster/rights"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -118,6 +119,9 @@ func (l *leaving) fit(force bool) error {
 		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
 	}) {
 		return status.Errorf(codes.FailedPrecondition, "node %q is unreachable, so its pods cannot terminate gracefully: start its agent, or remove it without draining with \"troupe delete node %s\"", n.Name, n.Name)
+	}
+	if reason := liveness.FaultOf(n).Reason; reason != "" {
+		return status.Errorf(codes.FailedPrecondition, "node %q is not ready (%s), so it cannot be drained: repair it, or remove it without draining with \"troupe delete node %s\"", n.Name, reason, n.Name)
 	}
 	if force {
 		return nil

@@ -31,6 +31,7 @@ type (
 	Heartbeat struct {
 		Node   string
 		Number uint64 // higher than any before from this life of the actor
+		Fault  Fault
 		// Answer is who hears the answer; nil: the sender. Who hands on another
 		// machine's heartbeat names itself here, and sends no request: it would take
 		// word that nobody was there for word of what else it has asked for.

@@ -15,6 +15,7 @@ import (
 	"os/signal"
 	"runtime/debug"
 
+	"github.com/troupe-sh/troupe/cmd/internal/logqueue"
 	"github.com/troupe-sh/troupe/runtime/keeper/daemon"
 	"golang.org/x/sys/unix"
 )
@@ -59,7 +60,7 @@ func run(args []string) error {
 	}
 	err := daemon.Run(ctx, daemon.Config{
 		RunDir: *runDir,
-		Log:    slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Log:    slog.New(slog.NewTextHandler(logqueue.New(os.Stderr), nil)), // a stalled log must not delay fencing
 		Ready:  func() { say("ok") },
 	})
 	if err != nil {

@@ -87,6 +87,9 @@ func printMembers(w io.Writer, format string, l *messages.MemberList) error {
 		leader = l.GetLeader() + " leads"
 	}
 	fmt.Fprintf(w, "cluster %s, epoch %d.%d: %s\n", l.GetCluster(), l.GetIncarnation(), l.GetTerm(), leader)
+	if l.GetLeader() == "" {
+		fmt.Fprintln(w, "Without a leader, workers and servers that do not respond are Unknown. An election needs a majority of the voters.")
+	}
 	if servers := servers(l); servers == 2 {
 		fmt.Fprintln(w, "Two servers do not survive the loss of one; three do.")
 	}

@@ -108,6 +108,9 @@ func newUp(a *agent, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd.Flags().BoolVar(&u.restart, "restart", true, "With --detach: restart the agent if it exits for any reason other than \"troupe down\" or \"troupe leave\"")
 	cmd.Flags().DurationVar(&u.wait, "wait", time.Minute, "With --detach: maximum time to wait for the node to become Ready")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if u.join = strings.TrimSpace(u.join); u.join == "" && cmd.Flags().Changed("join") {
+			return errors.New("--join is empty: pass a token from \"troupe token create\", or omit --join to create a new cluster")
+		}
 		err := u.run(cmd)
 		u.checkJoinedRanges(cmd.Context())
 		if err != nil || u.join == "" {
@@ -319,6 +322,9 @@ func startDetached(ctx context.Context, a *agent, d place.Dirs, agent *exec.Cmd,
 	if isBlockedError(err) {
 		return err
 	}
+	if _, running := errors.AsType[notReadyError](err); running {
+		return fmt.Errorf("the agent keeps running, but %w\nthe last lines of %s:\n%s", err, d.Log(), tail(d.Log(), from, logTail))
+	}
 	if err != nil {
 		return fmt.Errorf("the agent did not start: %w\nthe last lines of %s:\n%s", err, d.Log(), tail(d.Log(), from, logTail))
 	}
@@ -355,7 +361,7 @@ func waitReady(ctx context.Context, a *agent, d place.Dirs) (string, error) {
 		return "", err
 	}
 	defer own.Close()
-	for name, message := "", ""; ; {
+	for name, message, connected := "", "", false; ; {
 		if word, err := d.Removed(); word != "" || err != nil {
 			return "", cmp.Or[error](err, removedError(word))
 		}
@@ -365,6 +371,11 @@ func waitReady(ctx context.Context, a *agent, d place.Dirs) (string, error) {
 			}
 		}
 		if name != "" {
+			problem, ok := agentReadiness(ctx, nodes)
+			message = cmp.Or(problem, message)
+			connected = ok
+		}
+		if connected { // otherwise the local copy of the Node may be out of date
 			n, err := nodes.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 			if err == nil {
 				pid, err := d.PID()
@@ -380,7 +391,7 @@ func waitReady(ctx context.Context, a *agent, d place.Dirs) (string, error) {
 		}
 		select {
 		case <-ctx.Done():
-			if message != "" {
+			if message != "" && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				return "", notReadyError{node: name, message: message, cause: context.Cause(ctx)}
 			}
 			return "", context.Cause(ctx)

@@ -4,9 +4,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/spf13/pflag"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/troupe-sh/troupe/cmd/internal/place"
 )
@@ -39,6 +41,18 @@ func TestAnAgentBeginsAgainAsItWas(t *testing.T) {
 	} {
 		if !slices.Contains(args, want) {
 			t.Errorf("no %s in %q", want, args)
+		}
+	}
+}
+
+func TestAnEmptyJoinTokenIsAnError(t *testing.T) {
+	t.Setenv("PATH", "") // so that no agent can start
+	for _, token := range []string{"", " \t\n"} {
+		cmd := newUp(&agent{}, genericiooptions.NewTestIOStreamsDiscard())
+		cmd.SilenceUsage, cmd.SilenceErrors = true, true
+		cmd.SetArgs([]string{"--detach", "--data-dir", t.TempDir(), "--run-dir", t.TempDir(), "--join", token})
+		if err := cmd.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), "--join is empty") {
+			t.Errorf("--join %q: %v", token, err)
 		}
 	}
 }

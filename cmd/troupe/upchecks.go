@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/client-go/kubernetes"
 
 	"github.com/troupe-sh/troupe/cmd/internal/doctor"
 )
@@ -91,6 +93,15 @@ func (e notReadyError) Unwrap() error { return e.cause }
 func isBlockedError(err error) bool {
 	var notReady notReadyError
 	return errors.As(err, &notReady) && notReady.cause == nil
+}
+
+// agentReadiness queries the agent's /readyz. problem is empty if the agent did not respond.
+func agentReadiness(ctx context.Context, c *kubernetes.Clientset) (problem string, ready bool) {
+	body, err := c.CoreV1().RESTClient().Get().AbsPath("/readyz").DoRaw(ctx)
+	if apierrors.IsServiceUnavailable(err) {
+		problem = strings.TrimSpace(string(body))
+	}
+	return problem, err == nil
 }
 
 // readyMessage returns the message of the node's Ready condition.

@@ -13,6 +13,8 @@ type Disk struct {
 	t     TB
 	Dir   string // where it is mounted
 	image string
+
+	failed bool
 }
 
 // NewDisk mounts a new file system until the test ends. Create it before the hosts that use it.
@@ -62,14 +64,10 @@ func (d *Disk) Sync() {
 // must be the disk's only user, and mounts the file system again.
 func (d *Disk) CutPower(h *Host) {
 	d.t.Helper()
-	root, err := os.Open(d.Dir)
-	if err != nil {
-		d.t.Fatalf("%v", err)
+	if !d.failed {
+		d.Fail()
 	}
-	err = shutDown(root)
-	if root.Close(); err != nil {
-		d.t.Fatalf("shut down %s: %v", d.Dir, err)
-	}
+	d.failed = false
 	h.Reboot()
 	d.unmount()
 	// The kernel releases the old loop device at some later time, so mount a copy.

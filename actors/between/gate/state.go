@@ -105,7 +105,7 @@ func (s *state) arrived(e *messages.Envelope, r Leadership) []effect {
 		s.underWay[from.node]++
 		return []effect{read{from}}
 	case messages.EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT:
-		return s.beat(from)
+		return s.beat(from, envelope.DecodeFault(e.GetBody()))
 	}
 	commit, err := envelope.DecodeCommit(e.GetBody())
 	if err != nil {
@@ -148,11 +148,11 @@ func bound(who pki.Identity, id string) string {
 }
 
 // beat hands a heartbeat on. Of several from one machine the last is answered.
-func (s *state) beat(from asker) []effect {
+func (s *state) beat(from asker, fault liveness.Fault) []effect {
 	delete(s.beating, s.last[from.node])
 	s.beats++
 	s.beating[s.beats], s.last[from.node] = from, s.beats
-	return []effect{beat{liveness.Heartbeat{Node: from.node, Number: s.beats}}}
+	return []effect{beat{liveness.Heartbeat{Node: from.node, Number: s.beats, Fault: fault}}}
 }
 
 // heard brings the answer to a heartbeat to the machine that sent it.

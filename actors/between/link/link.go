@@ -38,6 +38,8 @@ type Config struct {
 	Reached func(ctx context.Context, sequence uint64) error
 	// Timeout is how long the leader may take to answer; 0: [DefaultTimeout].
 	Timeout time.Duration
+	// Heartbeats also learns of responses that are too late to carry a lease. It may be nil.
+	Heartbeats *liveness.Local
 }
 
 // DefaultTimeout is how long an answer is waited for. Whoever asks repeats what
@@ -87,6 +89,9 @@ func (l *link) Receive(ctx actor.Context) {
 	case command.ReadIndex:
 		l.apply(ctx, l.state.ask(request{kind: readIndex, sender: ctx.Sender()}, l.view()))
 	case *messages.Envelope:
+		if l.config.Heartbeats != nil && m.GetServer() && m.GetKind() == messages.EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD {
+			l.config.Heartbeats.Responded()
+		}
 		l.apply(ctx, l.state.answered(m, l.view()))
 	case liveness.Heartbeat:
 		l.apply(ctx, l.state.beat(m, ctx.Sender(), l.view()))

@@ -121,7 +121,7 @@ func (s *state) beat(m liveness.Heartbeat, sender *actor.PID, v view) []effect {
 		}
 		todo = append(todo, s.remove(id)...)
 	}
-	return append(todo, s.ask(request{kind: heartbeat, number: m.Number, sender: sender, node: last}, v)...)
+	return append(todo, s.ask(request{kind: heartbeat, number: m.Number, body: envelope.EncodeFault(m.Fault), sender: sender, node: last}, v)...)
 }
 
 func (s *state) awaits(sender *actor.PID) bool {
@@ -222,7 +222,8 @@ func (s *state) unanswered(id uint64, e *messages.Envelope, v view) []effect {
 		if leader == "" || leader == r.node {
 			return s.pass(id, s.another(r.node, v), v)
 		}
-		if epoch := envelope.Epoch(e); !older(epoch, s.epoch) {
+		// A leader that has resigned is still named for a moment. No response would correct that entry.
+		if epoch := envelope.Epoch(e); leader != s.own && !older(epoch, s.epoch) {
 			s.leader, s.epoch = leader, epoch
 		}
 		return s.pass(id, leader, v)

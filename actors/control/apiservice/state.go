@@ -24,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 // Resources are those that the decider follows.
@@ -79,7 +80,7 @@ func (s *state) Changed(all []journal.Changed) {
 	}
 }
 
-// look notes where a node serves the API, if it is a server's that is heard of.
+// look records the API address of a server that is reachable and has no fault.
 func (s *state) look(name string, o api.Object) {
 	delete(s.servers, name)
 	n, ok := o.(*corev1.Node)
@@ -89,7 +90,7 @@ func (s *state) look(name string, o api.Object) {
 	silent := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
 	})
-	if at, err := netip.ParseAddrPort(api.AddressOf(n)); err == nil && !silent {
+	if at, err := netip.ParseAddrPort(api.AddressOf(n)); err == nil && !silent && liveness.FaultOf(n).Reason == "" {
 		s.servers[name] = at
 	}
 }

@@ -1,7 +1,8 @@
 // Package liveness receives the nodes' heartbeats and marks unreachable nodes. It sets their
 // Ready condition to Unknown and, once the failure is confirmed, adds the
 // node.kubernetes.io/unreachable taint with the effect NoExecute, which evicts their pods. It
-// also grants the lease that a node needs to run at-most-once pods.
+// also grants the lease that a node needs to run at-most-once pods, and marks a node NotReady
+// whose heartbeats keep reporting a fault of its disk or connectivity.
 //
 //	Supervisor  control/controllers: 5 restarts in 1m
 //	Accepts     liveness.Heartbeat *command.Synced *command.Committed writer.Retry
@@ -73,6 +74,7 @@ type (
 	gathered struct{} // those who wait are answered together
 	verified struct {
 		beats []beat
+		began time.Time
 		err   error
 	}
 )
@@ -134,6 +136,7 @@ func (e *monitor) nodes() []*corev1.Node {
 // heard notes a heartbeat. Of several from one machine the last is answered.
 func (e *monitor) heard(ctx actor.Context, m liveness.Heartbeat) {
 	e.state.heard(m.Node, e.work.Now())
+	e.state.report(m.Node, m.Fault, e.work.Now())
 	from := m.Answer
 	if from == nil {
 		from = ctx.Sender()
@@ -160,14 +163,17 @@ func (e *monitor) heard(ctx actor.Context, m liveness.Heartbeat) {
 
 // verify proves that this machine leads, for all who wait now.
 func (e *monitor) verify(ctx actor.Context) {
-	beats, verify := e.waiting, e.config.Verify
+	beats, began, verify := e.waiting, e.work.Now(), e.config.Verify
 	e.waiting = nil
 	clear(e.position)
-	e.work.Go(ctx, func(c context.Context) any { return verified{beats, verify(c)} })
+	e.work.Go(ctx, func(c context.Context) any { return verified{beats, began, verify(c)} })
 }
 
 func (e *monitor) answer(ctx actor.Context, v verified) {
 	now := e.work.Now()
+	if v.err != nil || now.Sub(v.began) > liveness.Every/2 {
+		e.state.respondedLate(now)
+	}
 	for _, b := range v.beats {
 		h := liveness.Heard{Number: b.number, Epoch: e.config.Epoch}
 		if v.err == nil {

@@ -45,6 +45,8 @@ type state struct {
 	next     time.Duration // from then until the next tick
 	machines map[string]*machine
 	held     time.Time // since when nobody's silence is acted upon; zero: it is
+
+	manyFaulty bool // many nodes report a fault
 }
 
 // machine is one with a Node object.
@@ -57,6 +59,9 @@ type machine struct {
 	past     bool      // it was given up before this term and has not been heard since
 	held     bool      // it fell silent with many others
 	unknown  bool      // its Node says that nobody knows how it fares
+
+	server bool
+	fault  reportedFault
 }
 
 func newState(p liveness.Patience) *state {
@@ -88,7 +93,8 @@ func (s *state) know(nodes []*corev1.Node, now time.Time) {
 			m = &machine{heard: now, answered: now, clear: s.began.Add(-calm)}
 			s.machines[n.Name] = m
 		}
-		given := taintedAway(n) || n.Annotations[liveness.LeaseEnded] != ""
+		m.server = n.Annotations[api.JournalAnnotation] != ""
+		given := taintedAway(n) || liveness.Fenced(n) || n.Annotations[liveness.LeaseEnded] != ""
 		if m.given && !given {
 			m.clear = now
 		}
@@ -108,12 +114,15 @@ func (s *state) know(nodes []*corev1.Node, now time.Time) {
 
 // standing is all that matters here of what a Node says.
 type standing struct {
-	away, ended, unknown bool
+	away, ended, unknown, fenced, server bool
 }
 
 func standingOf(o api.Object) standing {
 	n := o.(*corev1.Node)
-	return standing{taintedAway(n), n.Annotations[liveness.LeaseEnded] != "", statusOf(n, corev1.NodeReady) == corev1.ConditionUnknown}
+	return standing{
+		away: taintedAway(n), ended: n.Annotations[liveness.LeaseEnded] != "", unknown: statusOf(n, corev1.NodeReady) == corev1.ConditionUnknown,
+		fenced: liveness.Fenced(n), server: n.Annotations[api.JournalAnnotation] != "",
+	}
 }
 
 // taintedAway tells whether pods are being given up.
@@ -167,6 +176,7 @@ func (s *state) tick(now time.Time) {
 			m.silent = now
 		}
 	}
+	s.attributeFaults(late, now)
 	s.hold(now)
 }
 
@@ -188,14 +198,13 @@ func (s *state) hold(now time.Time) {
 			together++
 		}
 	}
-	many := func(n int) bool { return n >= 3 && 3*n > all }
-	if s.held.IsZero() && many(together) {
+	if s.held.IsZero() && isMany(together, all) {
 		s.held = now
 	}
 	if s.held.IsZero() {
 		return
 	}
-	back := !many(silent)
+	back := !isMany(silent, all)
 	if back || now.Sub(s.held) >= s.patience.Hold {
 		s.held = time.Time{}
 		for _, m := range s.machines {
@@ -227,7 +236,10 @@ func (s *state) decide(nodes []*corev1.Node, last func(api.Key) api.Object, now 
 }
 
 func (s *state) step(n *corev1.Node, m *machine, last func(api.Key) api.Object, now time.Time) []command.Change {
-	if _, ended := n.Annotations[liveness.LeaseEnded]; m.silent.IsZero() && !ended && !taintedAway(n) {
+	if changes := s.markFaulty(n, m, last, now); changes != nil {
+		return changes
+	}
+	if _, ended := n.Annotations[liveness.LeaseEnded]; m.silent.IsZero() && !ended && !taintedAway(n) && !liveness.Fenced(n) {
 		return nil // as nearly always
 	}
 	key := api.KeyOf(n)
@@ -244,7 +256,7 @@ func (s *state) step(n *corev1.Node, m *machine, last func(api.Key) api.Object, 
 		}
 	}
 	away := !m.silent.IsZero() && !m.held && now.Sub(m.silent) >= confirm
-	ended := away && now.Sub(m.answered) >= s.patience.Lease+liveness.Margin
+	ended := (away || liveness.Fenced(n) && m.given) && now.Sub(m.answered) >= s.patience.Lease+liveness.Margin
 	if m.past && !away { // it stays given up, until it is heard or is known to be silent
 		return nil
 	}
@@ -259,7 +271,7 @@ func (s *state) step(n *corev1.Node, m *machine, last func(api.Key) api.Object, 
 	switch {
 	case ended && n.Annotations[liveness.LeaseEnded] == "":
 		metav1.SetMetaDataAnnotation(&is.ObjectMeta, liveness.LeaseEnded, now.UTC().Format(time.RFC3339))
-	case !away:
+	case m.silent.IsZero() && !liveness.Fenced(n):
 		delete(is.Annotations, liveness.LeaseEnded)
 	}
 	if len(is.Spec.Taints) == len(n.Spec.Taints) && len(is.Annotations) == len(n.Annotations) {

@@ -17,11 +17,12 @@ import (
 
 // world is a state with machines whose Nodes obey at once.
 type world struct {
-	t     *testing.T
-	s     *state
-	now   time.Time
-	nodes []*corev1.Node
-	mute  map[string]bool
+	t      *testing.T
+	s      *state
+	now    time.Time
+	nodes  []*corev1.Node
+	mute   map[string]bool
+	faults map[string]liveness.Fault
 }
 
 func newWorld(t *testing.T, machines int) *world {
@@ -44,6 +45,7 @@ func (w *world) run(d time.Duration) {
 		for _, n := range w.nodes {
 			if w.now.UnixMilli()%1000 == 0 && !w.mute[n.Name] {
 				w.s.heard(n.Name, w.now)
+				w.s.report(n.Name, w.faults[n.Name], w.now)
 				w.s.lease(n.Name, w.now)
 			}
 		}

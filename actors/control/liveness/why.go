@@ -21,6 +21,8 @@ func (s *state) explain(node string, now time.Time) *messages.Reason {
 		return nil
 	case m.past:
 		return why.Stuck("is unreachable: it has sent no heartbeat since before the current leader was elected")
+	case m.fault.Message() != "":
+		return why.Since(why.Waiting("is sending heartbeats, but reports a fault: %s", m.fault.Message()), m.fault.since, time.Time{})
 	case m.silent.IsZero() && !m.unknown:
 		return why.Since(why.Done("is sending heartbeats"), m.heard, time.Time{})
 	case m.silent.IsZero():

@@ -1,6 +1,6 @@
 // Package heartbeat sends a heartbeat to the leader every second and passes the lease in the
 // response to the keeper. The keeper kills the containers of at-most-once pods when the lease
-// expires.
+// expires. A heartbeat also reports faults of the node's disk and connectivity.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     liveness.Heard *command.Synced
@@ -30,6 +30,10 @@ type Config struct {
 	// Registry is who tells when this machine knows all that was written before.
 	Registry func() *actor.PID
 	Lease    Lease
+	// Local receives the node's fault. It is nil on a single node, which reports none.
+	Local *liveness.Local
+	// Health must not block. If it is nil, the disk and the replica are healthy.
+	Health func() Health
 }
 
 // Lease keeps until when this machine may run at-most-once pods.
@@ -49,6 +53,7 @@ type heartbeat struct {
 	config  Config
 	work    mailbox.Work
 	state   state
+	faults  detector
 	failing bool // the keeper did not take the last lease
 }
 
@@ -90,14 +95,43 @@ func (h *heartbeat) Receive(ctx actor.Context) {
 }
 
 func (h *heartbeat) beat(ctx actor.Context) {
-	number := h.state.send(h.work.Now())
+	number, fault := h.state.send(h.work.Now()), h.detectFault()
 	if leader := h.config.Leader(); leader != nil {
-		ctx.Request(leader, liveness.Heartbeat{Node: h.config.Node, Number: number})
+		ctx.Request(leader, liveness.Heartbeat{Node: h.config.Node, Number: number, Fault: fault})
 	}
+	h.publish(fault) // after the heartbeat, so that the leader learns of a recovery before the node writes its status
 	h.work.After(ctx, h.state.pause(string(h.work.NewUID())), beat{})
 }
 
+func (h *heartbeat) detectFault() liveness.Fault {
+	if h.config.Local == nil {
+		return liveness.Fault{}
+	}
+	var health Health
+	if h.config.Health != nil {
+		health = h.config.Health()
+	}
+	return h.faults.observe(health, h.config.Local.Responses())
+}
+
+func (h *heartbeat) publish(fault liveness.Fault) {
+	local := h.config.Local
+	before := local.Fault()
+	if fault == before {
+		return
+	}
+	local.SetFault(fault)
+	if fault.Reason == "" {
+		h.config.Log.Info("the node has recovered", slog.String("reason", before.Reason))
+	} else {
+		h.config.Log.Warn(local.Problem(), slog.String("reason", fault.Reason), slog.String("detail", fault.Detail))
+	}
+}
+
 func (h *heartbeat) heard(ctx actor.Context, m liveness.Heard) {
+	if h.config.Local != nil {
+		h.config.Local.Responded()
+	}
 	sent, ok := h.state.heard(m)
 	if !ok {
 		return

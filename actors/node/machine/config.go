@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
@@ -28,6 +29,8 @@ type Config struct {
 	Devices  func() map[string]container.Offer // of plugins; nil: none
 	// Inspect finds problems of the host; nil: it has none.
 	Inspect func(context.Context) host.Health
+	// Heartbeats has the fault that the node reports to the leader. It may be nil.
+	Heartbeats *liveness.Local
 	// Reserved scans for the endpoints that Services must not take over; nil: there are none.
 	Reserved func(context.Context) (api.Reserved, error)
 	// KubeletPort returns the port of the kubelet API, or 0 while it is not served. It may be nil.

@@ -48,3 +48,19 @@ func (m *machine) reportWarnings(ctx actor.Context, now time.Time) {
 		m.writer.Commit(ctx, events...)
 	}
 }
+
+// recheckFault ends the wait that deferReport began.
+type recheckFault struct{}
+
+// deferReport reports whether the node has a fault, and if so schedules another attempt. The
+// leader then owns the Ready condition, and the local copy of the Node may be out of date.
+func (m *machine) deferReport(ctx actor.Context) bool {
+	if m.config.Heartbeats.Fault().Reason == "" {
+		return false
+	}
+	if !m.deferred {
+		m.deferred = true
+		m.work.After(ctx, retry/4, recheckFault{})
+	}
+	return true
+}

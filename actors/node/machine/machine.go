@@ -52,6 +52,7 @@ type machine struct {
 	watch       feed.NodeWatch
 	unsubscribe func()
 	checking    bool
+	deferred    bool      // a recheckFault is pending
 	listing     bool      // the runtime is asked for its images
 	reported    time.Time // when the status was last written
 	removed     bool      // from its cluster, and that was said
@@ -102,6 +103,9 @@ func (m *machine) Receive(ctx actor.Context) {
 		m.committed(ctx, msg)
 	case writer.Retry:
 		m.writer.Retry(ctx, msg)
+	case recheckFault:
+		m.deferred = false
+		m.look(ctx)
 	case woken:
 		m.look(ctx)
 	case container.Event:
@@ -281,7 +285,7 @@ func (m *machine) node(ctx actor.Context) *corev1.Node {
 
 // report writes what the registry does not know yet.
 func (m *machine) report(ctx actor.Context) {
-	if !m.state.checked || m.writer.Busy() {
+	if !m.state.checked || m.writer.Busy() || m.deferReport(ctx) {
 		return
 	}
 	now := m.work.Now()

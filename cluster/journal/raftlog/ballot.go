@@ -28,6 +28,7 @@ type ballot struct {
 	log    *slog.Logger
 	fault  func() error // tests: makes writes fail
 	closed chan struct{}
+	writes writeTimer
 
 	written func(turn, term uint64) // called after each durable write; may be nil
 
@@ -147,6 +148,8 @@ func (b *ballot) write(values map[string][]byte) error {
 func (b *ballot) Set(key, value []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.writes.begin()
+	defer b.writes.end(nil)
 	values := maps.Clone(b.values)
 	values[string(key)] = value
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {

@@ -48,6 +48,7 @@ type diskLog struct {
 	log         *slog.Logger
 	fault       func() error // tests: makes writes fail
 	syncs       prometheus.Histogram
+	writes      writeTimer // of Raft's appends
 
 	writing sync.Mutex // held by whoever changes the log
 	ready   int        // spare files, guarded by writing

@@ -33,6 +33,7 @@ var (
 	stateDesc   = figure("snapshot_size_bytes", "Size of the last snapshot.")
 	catchUpDesc = figure("catching_up", "1 while this server receives the journal from the leader and does not vote.")
 	differsDesc = figure("checksum_mismatch", "1 if the last comparison found a voter whose state has another checksum than this server's.")
+	pendingDesc = figure("pending_write_seconds", "Age of the oldest unfinished write to the journal's disk.")
 	rebuiltDesc = prometheus.NewDesc("troupe_journal_last_rebuild_timestamp_seconds",
 		"When this server last discarded its replica to rebuild it from the leader. The reason is damage or checksum.", []string{"reason"}, nil)
 )
@@ -52,11 +53,12 @@ func (j *Journal) Collect(to chan<- prometheus.Metric) {
 		}
 		return 0
 	}
-	_, leader := j.raft.LeaderWithID()
+	leader, _ := j.Leader()
 	put(appliedDesc, prometheus.GaugeValue, float64(j.raft.AppliedIndex()))
 	put(loggedDesc, prometheus.GaugeValue, float64(j.raft.LastIndex()))
 	put(termDesc, prometheus.GaugeValue, float64(j.raft.CurrentTerm()))
-	put(leaderDesc, prometheus.GaugeValue, truth(j.raft.State() == raft.Leader))
+	put(leaderDesc, prometheus.GaugeValue, truth(j.raft.State() == raft.Leader && !j.resigned()))
+	put(pendingDesc, prometheus.GaugeValue, j.pendingWrite().Seconds())
 	put(knownDesc, prometheus.GaugeValue, truth(leader != ""))
 	put(votersDesc, prometheus.GaugeValue, float64(len(j.voters())))
 	put(batchesDesc, prometheus.CounterValue, float64(j.machine.batches.Load()))

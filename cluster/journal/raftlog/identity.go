@@ -122,6 +122,9 @@ func (j *Journal) greeting() greeting {
 
 // check tells whether this server talks to the one that greets.
 func (j *Journal) check(from greeting) error {
+	if j.ballot.writes.pending() > 2*j.stallTimeout() {
+		return errDiskStalled // connections would pile up behind the ballot's lock
+	}
 	own := j.greeting()
 	switch {
 	case from.Version != wireVersion:

@@ -27,6 +27,9 @@ func (j *Journal) Leader() (id, address string) {
 
 func (j *Journal) leads() leader {
 	address, id := j.raft.LeaderWithID()
+	if id == j.id && j.resigned() {
+		return leader{}
+	}
 	return leader{id: string(id), address: string(address)}
 }
 
@@ -63,6 +66,11 @@ func (j *Journal) watch(observations <-chan raft.Observation) {
 			if leader {
 				w.elected()
 			} else {
+				w.deposed()
+			}
+		case <-j.resigning:
+			if j.resigned() || j.raft.State() != raft.Leader {
+				w.notices++
 				w.deposed()
 			}
 		case b := <-w.barriers:

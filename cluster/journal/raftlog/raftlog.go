@@ -11,6 +11,7 @@
 //	read.go        reads that are confirmed by a quorum
 //	servers.go     membership changes; autopilot.go automates them
 //	compact.go     snapshots; stock.go and room.go handle a full disk
+//	stall.go       a leader whose disk has stalled resigns
 //	restore.go     saving and restoring state while the journal runs
 //	inspect.go     detection of data loss at startup, using watermark.go
 //	repair.go      how Open repairs damage; catchup.go: catching up as a non-voter
@@ -28,6 +29,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/diskprobe"
 )
 
 // Journal implements [journal.Journal].
@@ -52,6 +54,10 @@ type Journal struct {
 	mismatch   atomic.Bool // the last comparison found another checksum on a voter
 	diverged   chan error
 	rebuilt    lastRebuild
+
+	prober       *diskprobe.Prober
+	resignedTerm atomic.Uint64 // the last term in which this server resigned
+	resigning    chan struct{}
 
 	room      *room
 	snapshots chan struct{} // asks for one
@@ -135,6 +141,8 @@ func assemble(o Options) (*Journal, error) {
 		raised:    make(chan struct{}, 1),
 		announcer: announcer{wake: make(chan struct{}, 1)},
 		peers:     newPeers(),
+		prober:    newProber(o.Dir),
+		resigning: make(chan struct{}),
 	}
 	j.verify = rounds{ask: j.askVoters, spawn: j.spawn}
 	j.asks = rounds{ask: j.askLeader, spawn: j.spawn}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
+	"github.com/troupe-sh/troupe/internal/diskprobe"
 )
 
 // disk is what a test does to the disk under a journal.
@@ -20,6 +22,8 @@ type disk struct {
 	full  atomic.Bool
 	fails atomic.Int64 // so many writes of the log fail
 	lost  atomic.Bool  // every write fails
+
+	stalled sync.RWMutex // writes wait while it is locked
 }
 
 func (d *disk) stat(string) (free, total uint64, err error) {
@@ -35,14 +39,15 @@ func (d *disk) prepare(j *Journal) {
 			return unix.ENOSPC
 		}
 		d.fails.Store(0)
-		return nil
+		return d.awaitResume()
 	}
 	j.ballot.fault = func() error {
 		if d.lost.Load() {
 			return unix.ENOSPC
 		}
-		return nil
+		return d.awaitResume()
 	}
+	j.prober = diskprobe.New(d.awaitResume)
 }
 
 func testLog(t testing.TB) *slog.Logger {

@@ -77,6 +77,9 @@ func (j *Journal) settle() {
 func (j *Journal) askVoters() (uint64, error) {
 	ctx, cancel := context.WithTimeout(j.stopped, askTime)
 	defer cancel()
+	if j.resigned() {
+		return 0, fmt.Errorf("%w: %w", journal.ErrNotLeader, errDiskStalled)
+	}
 	term := j.term.Load()
 	if term == 0 {
 		// Not leading, or only just: what was committed before may not show yet.
@@ -86,7 +89,7 @@ func (j *Journal) askVoters() (uint64, error) {
 		return j.Hub().Seq(), nil
 	}
 	ticket := j.peers.next()
-	err := j.wait(ctx, j.raft.VerifyLeader()) // sends the heartbeats
+	err := j.triggerHeartbeats(ctx)
 	if err == nil {
 		err = j.peers.confirmed(ctx, ticket, term, j.id, func() ([]raft.ServerID, error) {
 			if j.term.Load() != term {
@@ -95,14 +98,29 @@ func (j *Journal) askVoters() (uint64, error) {
 			return j.voters(), nil
 		})
 	}
-	// A later term of this server may not show yet what came between.
-	if err == nil && j.term.Load() != term {
+	// A later term of this server may not show yet what came between. Raft's own state
+	// changes before this server votes for another, and j.term only afterwards.
+	if err == nil && (j.term.Load() != term || j.raft.State() != raft.Leader || j.raft.CurrentTerm() != term) {
 		err = raft.ErrLeadershipLost
 	}
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", journal.ErrNotLeader, err)
 	}
 	return j.Hub().Seq(), nil
+}
+
+// triggerHeartbeats makes Raft send heartbeats now. If its main loop is waiting for the disk,
+// the periodic heartbeats confirm the leader instead, so that reads and leases outlast a stall.
+func (j *Journal) triggerHeartbeats(ctx context.Context) error {
+	if j.pendingWrite() >= slowWrite {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, slowWrite)
+	defer cancel()
+	if err := j.wait(ctx, j.raft.VerifyLeader()); !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	return nil
 }
 
 // voters are the ids of those who vote.

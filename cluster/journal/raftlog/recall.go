@@ -14,7 +14,10 @@ import (
 // index and its CRC-32C. Raft itself forgets it, and learns again from a
 // majority what is committed. The mark is not synced: after a crash of the
 // machine it may be behind, which is true as well.
-type mark struct{ f *os.File }
+type mark struct {
+	f      *os.File
+	writes writeTimer
+}
 
 const markSize = 12
 
@@ -23,13 +26,15 @@ func openMark(path string) (*mark, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &mark{f}, nil
+	return &mark{f: f}, nil
 }
 
 func (m *mark) set(index uint64) error {
 	data := endian.AppendUint64(make([]byte, 0, markSize), index)
 	data = endian.AppendUint32(data, crc32.Checksum(data, castagnoli))
+	m.writes.begin()
 	_, err := m.f.WriteAt(data, 0)
+	m.writes.end(err)
 	return err
 }
 

@@ -53,6 +53,7 @@ func (j *Journal) start() error {
 	if j.layer != nil {
 		j.layer.running.Go(j.layer.listen) // not before there is a raft to answer with
 		j.spawn(j.compareChecksums)
+		j.spawn(j.resignWhenStalled)
 	}
 	if len(servers) == 1 && servers[0].ID == j.id && !j.CatchingUp() {
 		j.spawn(func() { j.elect(config, transport) })
@@ -105,9 +106,11 @@ func (j *Journal) transport() raft.Transport {
 	j.layer = (&layer{
 		stream: j.options.Stream, address: j.options.Address, log: j.log,
 		self: j.greeting, check: j.check, read: func() (uint64, error) { return j.verify.join(j.stopped, journal.ErrNotLeader) },
-		report: j.report, demote: j.demote,
+		report: j.report, demote: j.demote, slowDisk: j.slowDisk,
 	}).make()
-	return newWire(j.layer, j.peers, j.where, j.isVoter)
+	w := newWire(j.layer, j.peers, j.where, j.isVoter)
+	w.resignedTerm = &j.resignedTerm
+	return w
 }
 
 // report answers a greeting of purposeWho.

@@ -162,10 +162,12 @@ func (l watermarkedLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*ra
 
 // StoreLogs implements [raft.LogStore].
 func (l watermarkedLog) StoreLogs(logs []*raft.Log) error {
+	l.writes.begin()
 	err := l.diskLog.StoreLogs(logs)
 	if err == nil && len(logs) > 0 {
 		l.watermark.logStored(logs[len(logs)-1].Index)
 	}
+	l.writes.end(err)
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -37,6 +38,7 @@ type greeting struct {
 
 	Voter      bool   `json:",omitempty"` // purposeRaft: From counts To as a voter
 	ChecksumAt uint64 `json:",omitempty"` // purposeWho: asks for the checksum after this entry
+	ProbeDisk  bool   `json:",omitempty"` // purposeWho: asks for SlowDisk
 }
 
 // answer follows a greeting, and each question of purposeRead.
@@ -47,6 +49,7 @@ type answer struct {
 	CatchingUp bool   `json:",omitempty"` // purposeWho, and the reason for a refusal
 	LastIndex  uint64 `json:",omitempty"` // purposeWho
 	Checksum   uint64 `json:",omitempty"` // purposeWho; 0: unknown
+	SlowDisk   bool   `json:",omitempty"` // purposeWho
 }
 
 const (
@@ -72,6 +75,8 @@ type layer struct {
 	report  func(checksumAt uint64) answer // answers purposeWho
 	demote  func(id string)                // is told of a voter that is catching up
 	log     *slog.Logger
+
+	slowDisk func() bool // probes the disk
 
 	accepted chan net.Conn
 	closed   chan struct{}
@@ -161,6 +166,7 @@ func (l *layer) serve(conn net.Conn) {
 		l.log.Warn("journal: refused a server", "server", from.From, "error", err)
 	case from.Purpose == purposeWho:
 		reply = l.report(from.ChecksumAt)
+		reply.SlowDisk = from.ProbeDisk && l.slowDisk()
 	}
 	err = send(conn, reply)
 	if err == nil {
@@ -344,6 +350,8 @@ type wire struct {
 	peers *peers
 	where func(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress
 	votes func(id raft.ServerID) bool
+
+	resignedTerm *atomic.Uint64
 }
 
 var (
@@ -369,6 +377,9 @@ func (w *wire) place(id raft.ServerID, configured raft.ServerAddress) raft.Serve
 
 // AppendEntries implements [raft.Transport].
 func (w *wire) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if req.Term == w.resignedTerm.Load() {
+		return errDiskStalled
+	}
 	ticket := w.peers.last()
 	err := w.NetworkTransport.AppendEntries(id, w.place(id, to), req, resp)
 	if err == nil && resp.Term == req.Term {

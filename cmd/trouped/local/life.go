@@ -242,7 +242,7 @@ func (p *process) live(ctx context.Context, listener *net.UnixListener, hangups 
 	go releaseMemory(ctx, p.log)
 	go p.tidy(ctx)
 	p.log.Info("agent is up", "version", build.Version(), "socket", p.settings.Socket)
-	if err := p.service.tell(nil, "READY=1", "STATUS=Node "+p.settings.Name+" is running"); err != nil {
+	if err := p.notifyReady(ctx); err != nil {
 		return fmt.Errorf("notify systemd that the agent is ready: %w", err)
 	}
 	select {

@@ -10,6 +10,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/troupe-sh/troupe/cmd/internal/journald"
+	"github.com/troupe-sh/troupe/cmd/internal/logqueue"
 )
 
 // logMax is how large the log of an agent in the background grows; as much is
@@ -22,7 +23,7 @@ func logger(s *Settings, level *slog.LevelVar) *slog.Logger {
 	if to == os.Stderr {
 		to = journald.Stderr()
 	}
-	log := slog.New(slog.NewTextHandler(to, &slog.HandlerOptions{Level: level})).With("node", s.Name)
+	log := slog.New(slog.NewTextHandler(logqueue.New(to), &slog.HandlerOptions{Level: level})).With("node", s.Name)
 	slog.SetDefault(log)
 	klog.SetSlogLogger(slog.New(aside{log.Handler()}).With("library", "kubernetes"))
 	return log
@@ -48,7 +49,7 @@ func logTo(path string, max int64, out ...*os.File) io.Writer {
 	return &logFile{path: path, max: max, size: is.Size(), out: out}
 }
 
-// Write implements [io.Writer]. Its caller, a handler of slog, has a lock.
+// Write implements [io.Writer]. It is called from one goroutine.
 func (l *logFile) Write(b []byte) (int, error) {
 	n, err := l.out[0].Write(b)
 	l.size += int64(n)

@@ -27,6 +27,9 @@ func (c *cluster) services(r grpc.ServiceRegistrar) {
 	c.feeds = feed.NewServer(feed.ServerConfig{
 		Log: p.log, Hub: p.hub(), Open: p.sealer.Open,
 		Leader: func() string {
+			if c.raft.Stalled() && !p.agent.Leads() {
+				return "" // which sends the workers to another server
+			}
 			at, _ := c.addressOf(c.leader())
 			return at
 		},
@@ -35,6 +38,7 @@ func (c *cluster) services(r grpc.ServiceRegistrar) {
 	messages.RegisterFeedsServer(r, c.feeds)
 	d := p.members()
 	d.Cluster, d.Servers, d.Leader, d.LeaderName = c.store.Cluster().Name, c.journalServers, c.toLeader, c.leader
+	d.Responding = c.raft.Responding
 	messages.RegisterMembersServer(r, members.New(d))
 	c.service = p.joinServer(join.Config{
 		Store: c.store, SealPath: filepath.Join(p.settings.DataDir, sealKey),

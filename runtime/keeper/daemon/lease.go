@@ -38,6 +38,8 @@ type lease struct {
 	log  *slog.Logger
 	wake chan struct{}
 
+	saving sync.Mutex // held by extend, which must not block enforce while it writes
+
 	mu    sync.Mutex
 	until int64
 	held  map[string]string // control groups, by container ID
@@ -67,14 +69,16 @@ func openLease(file string, log *slog.Logger) (*lease, error) {
 // extend is on disk before it counts: the next keeper must not end earlier what
 // this one let start.
 func (l *lease) extend(until int64) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.saving.Lock()
+	defer l.saving.Unlock()
 	if until <= l.until {
 		return nil
 	}
 	if err := atomicfile.Write(l.file, fmt.Appendf(nil, "%s %d\n", l.boot, until), 0o600); err != nil {
 		return fmt.Errorf("save the node's lease: %w", err)
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.over {
 		l.log.Info("the node has a lease again")
 	}

@@ -1,0 +1,104 @@
+package liveness
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/liveness"
+)
+
+// newFaultyWorld returns a cluster whose first nodes are servers, and in which some report a fault.
+func newFaultyWorld(t *testing.T, servers, workers int, reason string, faulty ...string) *world {
+	w := newWorld(t, servers+workers)
+	for _, n := range w.nodes[:servers] {
+		n.Annotations = map[string]string{api.JournalAnnotation: n.Name}
+	}
+	w.s.know(w.nodes, w.now)
+	w.faults = map[string]liveness.Fault{}
+	for _, name := range faulty {
+		w.faults[name] = liveness.Fault{Reason: reason}
+	}
+	return w
+}
+
+func (w *world) wantMarked(node int, reason string, leased bool) {
+	w.t.Helper()
+	n := w.nodes[node-1]
+	if got, lease := liveness.FaultOf(n).Reason, w.s.lease(n.Name, w.now); got != reason || lease > 0 != leased {
+		w.t.Errorf("%s has the reason %q and a lease of %s, want %q and leased=%t", n.Name, got, lease, reason, leased)
+	}
+}
+
+func TestAFaultyNodeIsFencedUntilItRecovers(t *testing.T) {
+	for reason, grace := range map[string]time.Duration{liveness.DataDirectoryFailed: diskErrorGrace, liveness.UnreachableFromLeader: 15 * time.Second} {
+		w := newFaultyWorld(t, 3, 0, reason, "n2")
+		w.run(grace)
+		w.wantMarked(2, "", true)
+		w.run(time.Second)
+		w.wantMarked(2, reason, false)
+		w.run(17 * time.Second)
+		w.want("while its lease may be valid", "n2 False")
+		w.run(time.Second)
+		w.want("after its lease", "n2 False ended")
+
+		clear(w.faults)
+		w.run(time.Second)
+		w.nodes[1].Status.Conditions[0].Status = corev1.ConditionTrue
+		w.run(time.Second)
+		w.want("recovered", "")
+		w.wantMarked(2, "", false)
+		w.run(calm)
+		w.wantMarked(2, "", true)
+	}
+}
+
+func TestAStallIsFencedOnlyAfterMinutes(t *testing.T) {
+	w := newFaultyWorld(t, 1, 1, liveness.DataDirectoryStalled, "n2")
+	w.run(stallGrace)
+	w.wantMarked(2, "", true)
+	w.run(90 * time.Second)
+	w.wantMarked(2, liveness.DataDirectoryStalled, true)
+	w.run(30 * time.Second)
+	w.want("after minutes", "n2 False ended")
+	w.s = newState(liveness.Patience{})
+	w.s.begin(w.nodes, w.now)
+	w.run(time.Minute)
+	w.wantMarked(2, liveness.DataDirectoryFailed, false)
+	w.silence("n2")
+	w.run(4500 * time.Millisecond)
+	w.want("powered off", "n2 Unknown ended")
+}
+
+func TestAStaleNodeKeepsItsLease(t *testing.T) {
+	w := newFaultyWorld(t, 3, 0, liveness.ReplicaStale, "n2")
+	w.run(10 * time.Minute)
+	w.wantMarked(2, liveness.ReplicaStale, true)
+}
+
+func TestFaultsThatAreNotActedOn(t *testing.T) {
+	for name, w := range map[string]*world{
+		"a single node":       newFaultyWorld(t, 0, 1, liveness.DataDirectoryFailed, "n1"),
+		"the only server":     newFaultyWorld(t, 1, 2, liveness.DataDirectoryStalled, "n1"),
+		"shared storage":      newFaultyWorld(t, 1, 1, liveness.DataDirectoryStalled, "n1", "n2"),
+		"a quorum of servers": newFaultyWorld(t, 3, 0, liveness.DataDirectoryStalled, "n1", "n2"),
+		"many workers":        newFaultyWorld(t, 1, 3, liveness.UnreachableFromLeader, "n2", "n3", "n4"),
+		"an unknown reason":   newFaultyWorld(t, 3, 0, "Future", "n2"),
+	} {
+		w.run(4 * time.Minute)
+		w.want(name, "")
+		for _, n := range w.nodes {
+			delete(w.faults, n.Name)
+			w.run(2 * time.Second)
+			w.want(name+", while the nodes recover one by one", "")
+		}
+	}
+	w := newFaultyWorld(t, 1, 1, liveness.UnreachableFromLeader, "n2")
+	for range 10 {
+		w.run(5 * time.Second)
+		w.s.respondedLate(w.now)
+	}
+	w.want("a slow leader", "")
+}

@@ -1,0 +1,148 @@
+package raftlog
+
+import (
+	"errors"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/troupe-sh/troupe/internal/diskprobe"
+)
+
+// Raft's heartbeats need no disk, so a leader whose disk has stalled would stay in office and
+// commit nothing. It cannot transfer leadership either, because Raft's main loop is blocked in
+// the write. It resigns instead: it sends no more heartbeats in its term, and the other voters
+// hold an election. It does so only if those with a fast disk form a quorum without it.
+
+const (
+	stallCheckInterval = 500 * time.Millisecond
+	// slowWrite is how long a read waits for Raft's main loop.
+	slowWrite = 200 * time.Millisecond
+)
+
+var errDiskStalled = errors.New("the server's disk has stalled")
+
+// writeTimer measures the write in progress of a single writer.
+type writeTimer struct {
+	started atomic.Pointer[time.Time]
+	failed  atomic.Bool // the last write did
+}
+
+func (w *writeTimer) begin() { w.started.Store(new(time.Now())) }
+
+func (w *writeTimer) end(err error) {
+	w.failed.Store(err != nil)
+	w.started.Store(nil)
+}
+
+func (w *writeTimer) pending() time.Duration {
+	if started := w.started.Load(); started != nil {
+		return time.Since(*started)
+	}
+	return 0
+}
+
+// pendingWrite returns the age of the oldest unfinished write that commits depend on.
+func (j *Journal) pendingWrite() time.Duration {
+	return max(j.disk.writes.pending(), j.mark.writes.pending(), j.ballot.writes.pending())
+}
+
+// stallTimeout is longer than an election, which is the cost of acting on a stall.
+func (j *Journal) stallTimeout() time.Duration { return 2*time.Second + 2*j.options.Heartbeat }
+
+// Stalled reports whether the replica cannot advance, because writes to its disk hang or fail.
+func (j *Journal) Stalled() bool {
+	return j.pendingWrite() >= j.stallTimeout() || j.disk.writes.failed.Load()
+}
+
+// resigned reports whether this server has resigned in the current term.
+func (j *Journal) resigned() bool {
+	term := j.resignedTerm.Load()
+	return term != 0 && term == j.raft.CurrentTerm()
+}
+
+func (j *Journal) resignWhenStalled() {
+	stalled := func() bool {
+		return j.pendingWrite() >= j.stallTimeout() && j.raft.State() == raft.Leader && !j.resigned()
+	}
+	for warned := false; ; {
+		select {
+		case <-time.After(stallCheckInterval):
+		case <-j.closed:
+			return
+		}
+		switch term := j.raft.CurrentTerm(); {
+		case !stalled():
+			warned = false
+		case j.othersCanCommit() && stalled():
+			j.resignedTerm.Store(term)
+			select {
+			case j.resigning <- struct{}{}:
+			case <-j.closed:
+			}
+			j.log.Warn("journal: the disk has stalled; resigned as leader", "dir", j.options.Dir, "pending", j.pendingWrite())
+		case !warned:
+			warned = true
+			j.log.Warn("journal: the disk has stalled, and no quorum of other servers has faster disks; writes are waiting", "dir", j.options.Dir)
+		}
+	}
+}
+
+// othersCanCommit reports whether the other voters with a fast disk form a quorum.
+func (j *Journal) othersCanCommit() bool {
+	able := 0
+	for id, status := range j.pollServers(true, dialTime) {
+		if j.isVoter(id) && !status.CatchingUp && !status.SlowDisk {
+			able++
+		}
+	}
+	return able > len(j.voters())/2
+}
+
+// Responding returns the IDs of this server and of the others that respond within a second. It
+// needs no leader.
+func (j *Journal) Responding() []string {
+	ids := []string{j.ID()}
+	if j.layer != nil && !j.Stalled() { // a greeting reads the ballot, which a stalled write locks
+		for id := range j.pollServers(false, time.Second) {
+			ids = append(ids, string(id))
+		}
+	}
+	return ids
+}
+
+// pollServers returns the statuses of the other servers that respond.
+func (j *Journal) pollServers(probeDisk bool, timeout time.Duration) map[raft.ServerID]answer {
+	var mu sync.Mutex
+	var polls sync.WaitGroup
+	statuses := map[raft.ServerID]answer{}
+	for _, s := range j.configured() {
+		if s.ID == j.id {
+			continue
+		}
+		polls.Go(func() {
+			hello := greeting{To: string(s.ID), Purpose: purposeWho, ProbeDisk: probeDisk}
+			if conn, status, err := j.layer.connect(string(j.where(s.ID, s.Address)), hello, timeout); err == nil {
+				conn.Close()
+				mu.Lock()
+				defer mu.Unlock()
+				statuses[s.ID] = status
+			}
+		})
+	}
+	polls.Wait()
+	return statuses
+}
+
+func newProber(dir string) *diskprobe.Prober {
+	return diskprobe.New(func() error { return diskprobe.Write(filepath.Join(dir, lockName)) })
+}
+
+// slowDisk reports whether this server's disk is too slow for an election, in which a voter
+// syncs twice.
+func (j *Journal) slowDisk() bool {
+	return j.Stalled() || !j.prober.Responds(min(j.options.Heartbeat, dialTime)/2)
+}

@@ -1,0 +1,71 @@
+package raftlog
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// stall blocks the server's writes until resume is called or the test ends.
+func (s *server) stall(t *testing.T) (resume func()) {
+	s.disk.stalled.Lock()
+	resume = sync.OnceFunc(s.disk.stalled.Unlock)
+	t.Cleanup(resume)
+	return resume
+}
+
+func (d *disk) awaitResume() error {
+	d.stalled.RLock()
+	defer d.stalled.RUnlock()
+	return nil
+}
+
+func TestALeaderWithAStalledDiskResigns(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, nil)
+	c.start(3)
+	c.write("a", "1")
+	old := c.leader()
+	resume := old.stall(t)
+	go old.Barrier(t.Context())
+	eventually(t, "another server leads, and the old leader knows that it does not", func() bool {
+		id, _ := old.Leader()
+		return id != old.ID() && old.announced() == journal.Leadership{} &&
+			slices.ContainsFunc(c.followers(old), func(s *server) bool { return s.announced().Leader })
+	})
+	if old.VerifyLeader(t.Context()) == nil {
+		t.Error("the old leader confirms its leadership")
+	}
+	c.write("a", "2")
+	resume()
+	c.same()
+	old.mustShow(t, "a", "2")
+}
+
+func TestAStalledLeaderWithoutASuccessorKeepsServingReads(t *testing.T) {
+	t.Parallel()
+	for servers := 1; servers <= 3; servers++ {
+		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, nil)
+			c.start(servers)
+			c.write("a", "1")
+			leader := c.leader()
+			if servers == 3 {
+				c.followers(leader)[0].stall(t)
+			}
+			resume := leader.stall(t)
+			written := make(chan error, 1)
+			go func() { written <- leader.Barrier(t.Context()) }()
+			eventually(t, "the leader has considered resigning", func() bool {
+				must(t, leader.VerifyLeader(t.Context()))
+				return leader.pendingWrite() > leader.stallTimeout()+dialTime
+			})
+			resume()
+			must(t, await(t, written, "the write"))
+		})
+	}
+}

@@ -1,0 +1,26 @@
+package logqueue
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+)
+
+func TestAStalledLogDoesNotBlock(t *testing.T) {
+	in, out := io.Pipe()
+	w := New(out)
+	for i := range capacity + 7 {
+		fmt.Fprintln(w, i)
+	}
+	lines := bufio.NewScanner(in)
+	for i := range capacity {
+		if lines.Scan(); lines.Text() != fmt.Sprint(i) {
+			t.Fatalf("line %d is %q", i, lines.Text())
+		}
+	}
+	if lines.Scan(); !strings.HasSuffix(lines.Text(), "count=7") {
+		t.Errorf("the last line is %q", lines.Text())
+	}
+}
