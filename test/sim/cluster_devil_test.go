@@ -21,10 +21,10 @@ func newFiend(f *five) *fiend { return &fiend{f: f, w: f.w, wire: f.w.Wire} }
 func (d *fiend) act() {
 	deeds := []func(){
 		d.isolate, d.isolate, d.isolate, d.split, d.cutOne, d.cutOne, d.depose, d.depose, d.crash, d.crash, d.fuse, d.fuse,
-		d.freeze, d.off, d.muddle, d.spoil, d.delude,
+		d.freeze, d.off, d.muddle, d.spoil, d.delude, d.failPartially,
 	}
 	if d.slow {
-		deeds = []func(){d.isolate, d.delude, d.delude, d.delude, d.depose, d.crash, d.freeze}
+		deeds = []func(){d.isolate, d.delude, d.delude, d.delude, d.depose, d.crash, d.failPartially, d.freeze}
 	}
 	pick(d.w, deeds)()
 }

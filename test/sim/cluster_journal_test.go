@@ -47,6 +47,8 @@ type server struct {
 	follows  *server       // whom it heard of last
 	patience time.Duration // drawn anew each time
 	heard    []func(journal.Leadership)
+
+	diskFault *diskFault
 }
 
 var _ journal.Journal = (*server)(nil)
@@ -85,7 +87,7 @@ func (g *group) tick() {
 		silent := g.w.now - s.contact
 		switch {
 		case !s.open || s.host.frozen():
-		case s.leads && (s != g.leader && g.leader != nil && g.leader.host.reaches(s.host) || silent > raftLease+s.patience):
+		case s.resigns(), s.leads && (s != g.leader && g.leader != nil && g.leader.host.reaches(s.host) || silent > raftLease+s.patience):
 			s.depose()
 		case !s.leads && silent > raftElection+s.patience:
 			s.stand()
@@ -105,6 +107,9 @@ func (s *server) hears(l *server) {
 
 // hold has the log up to there on disk, and shows it in a while.
 func (s *server) hold(upTo int) {
+	if s.diskFault != nil {
+		return
+	}
 	s.held = max(s.held, upTo)
 	if s.shown >= s.held {
 		return
@@ -140,12 +145,12 @@ func (s *server) stand() {
 	s.patience = g.w.between(0, raftElection)
 	s.contact, s.follows = g.w.now, nil
 	votes := 0
-	for _, o := range s.friends() {
+	for _, o := range s.writers() {
 		if o.held <= s.held && (o == s || g.w.now-o.contact >= raftElection || g.w.Rand().IntN(8) == 0) {
 			votes++
 		}
 	}
-	if votes*2 > len(g.servers) {
+	if s.diskFault == nil && votes*2 > len(g.servers) {
 		g.elect(s)
 	}
 }
@@ -259,14 +264,14 @@ func (s *server) Propose(_ context.Context, e journal.Entry) error {
 	if e, err = journal.DecodeEntry(data); err != nil {
 		return err
 	}
-	if g.leader == s && s.majority() && g.w.Rand().Float64() < regainShare {
+	if g.leader == s && s.diskFault == nil && s.writersHaveQuorum() && g.w.Rand().Float64() < regainShare {
 		s.depose()
 		g.elect(s)
 	}
 	lost := g.w.Rand().Float64() < loseShare
 	switch {
-	case g.leader != s: // it writes to itself alone
-	case !s.majority(), lost && g.w.Rand().IntN(2) == 0:
+	case g.leader != s, s.diskFault != nil: // it writes to itself alone
+	case !s.writersHaveQuorum(), lost && g.w.Rand().IntN(2) == 0:
 		g.pending = append(g.pending, pending{s.term, e})
 	default:
 		if err := g.commit(s.term, e); err != nil {

@@ -71,6 +71,8 @@ type member struct {
 	five    *five
 	server  *server // of the journal; nil: it is none
 	replica replica // of one that is none
+
+	firewalled bool // inbound connections are dropped
 }
 
 func newFive(w *World) *five {
@@ -191,7 +193,7 @@ func (m *member) settleIn() {
 		m.w.after(100*time.Millisecond, m.host.life, m.settleIn)
 		return
 	}
-	d := actors.MachineDeps{Feed: feed.FromHub(m.own(), m.name)}
+	d := actors.MachineDeps{Feed: feed.FromHub(m.own(), m.name), Health: m.health}
 	if m.server != nil {
 		d.Annotations = map[string]string{api.JournalAnnotation: "machine-" + m.name}
 	}
@@ -257,7 +259,10 @@ func (m *member) pull() {
 		r.from, r.heard = pick(m.w, m.five.group.servers), m.w.now
 	}
 	s := r.from
-	if !s.open || s.host.frozen() || !s.host.reaches(m.host) || !m.host.reaches(s.host) {
+	if m.diskFault != nil || s.diskFault != nil && !s.leads {
+		return
+	}
+	if !s.open || s.host.frozen() || !s.host.reaches(m.host) && !m.firewalled || !m.host.reaches(s.host) {
 		return
 	}
 	l, now := s.knows(), s.hub.Snapshot()

@@ -61,6 +61,9 @@ func (m *machine) call(what string, life *life, do func() error) error {
 			return m.die(what, do)
 		}
 	}
+	if err := m.diskError(what); err != nil {
+		return err
+	}
 	chance := m.w.Rand().Float64()
 	if chance < m.faults.before {
 		m.w.Note("%s fails", what)

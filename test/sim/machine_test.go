@@ -150,6 +150,8 @@ type machine struct {
 	slay    func()         // ends the agent as SIGKILL does
 	faults  faults
 
+	diskFault *diskFault // nil: the disk works
+
 	publishing *publishing // nil: no ingress proxy, certificates or floating addresses
 
 	agent       *agent.Agent // nil while none runs
