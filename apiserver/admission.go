@@ -117,7 +117,7 @@ func (a admission) validateOwn(ctx context.Context, req kadmission.Attributes) e
 func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Object, error) {
 	switch req.GetOperation() {
 	case kadmission.Delete:
-		return nil, cmp.Or(mayDelete(req), protectGatewayConfig(req))
+		return nil, cmp.Or(mayDelete(req), protectGatewayConfig(req), protectRevocation(req))
 	case kadmission.Connect:
 		return nil, nil
 	}
@@ -142,7 +142,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Obje
 		err = a.mayHaveToken(ctx, req)
 	}
 	if err == nil {
-		err = cmp.Or(mayCertify(req), mayMount(req), keepsLease(req), protectGatewayConfig(req), a.authorizeBackupHooks(ctx, req))
+		err = cmp.Or(mayCertify(req), mayMount(req), keepsLease(req), protectGatewayConfig(req), protectRevocation(req), a.authorizeBackupHooks(ctx, req))
 	}
 	if err == nil && o != nil {
 		err = a.secure(ctx, req, o, in)

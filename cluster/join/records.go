@@ -22,7 +22,7 @@ import (
 )
 
 // Records hold nothing confidential. They are Secrets in kube-system because a user who can
-// write those can create join tokens too, and so gains nothing by undoing a revocation.
+// write those can create join tokens too. The API server protects those of revocations.
 const (
 	recordPrefix = "troupe-credential-"
 	recordType   = corev1.SecretType("troupe.sh/credential")
@@ -61,6 +61,12 @@ func userKey(user string) api.Key { return recordKey("user-" + shortHash([]byte(
 
 func isRecord(key api.Key) bool {
 	return key.Namespace == metav1.NamespaceSystem && strings.HasPrefix(key.Name, recordPrefix)
+}
+
+// IsRevocation reports whether a Secret with this name and data records a revocation.
+func IsRevocation(namespace, name string, data map[string][]byte) bool {
+	var r record
+	return isRecord(api.Key{Namespace: namespace, Name: name}) && json.Unmarshal(data[recordData], &r) == nil && !r.Revoked.IsZero()
 }
 
 // recordOf describes a verified certificate.
@@ -136,7 +142,7 @@ func (s *Server) save(ctx context.Context, r record, author command.Author) erro
 	data := map[string][]byte{recordData: text}
 	if r.secret != nil {
 		changed := r.secret.DeepCopy()
-		changed.Data = data
+		changed.Data, changed.OwnerReferences = data, nil // the record must not be garbage-collected
 		_, err = s.write(ctx, author, command.Replace(r.secret, changed))
 		return err
 	}
