@@ -11,6 +11,9 @@ import (
 const (
 	// AddressAnnotation is where the machine's agent listens by TLS, HOST:PORT.
 	AddressAnnotation = "troupe.sh/address"
+	// AddressClaimAnnotation is GENERATION/HOST:PORT for a node that has moved. Servers reject
+	// a copy of the node at any other address.
+	AddressClaimAnnotation = "troupe.sh/address-claim"
 	// JournalAnnotation is the id of the journal's server that a machine with
 	// the server role keeps.
 	JournalAnnotation = "troupe.sh/journal-server"

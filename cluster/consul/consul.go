@@ -68,6 +68,7 @@ const (
 	metaVersion = "troupe-version"
 	metaLife    = "troupe-life"   // of the agent: another each time it starts
 	metaBegins  = "troupe-begins" // the node that is about to begin the cluster, and is no member yet
+	metaMoving  = "troupe-moving" // the TLS address of a server that waits to be accepted there
 )
 
 // agent is a Consul agent.
@@ -207,6 +208,7 @@ type answer struct {
 	own     bool   // what this machine has registered is in it, of whatever life
 	partial bool   // the token does not let all be seen
 	begins  []beginner
+	moving  []string // see metaMoving
 }
 
 // read lists the registrations as soon as they are newer than index, or after wait.
@@ -232,6 +234,9 @@ func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.D
 		all.own = all.own || e.Service.ID == a.id()
 		if m[metaBegins] != "" {
 			all.begins = append(all.begins, beginner{id: e.Service.ID, node: m[metaBegins], created: e.Service.CreateIndex})
+		}
+		if m[metaMoving] != "" {
+			all.moving = append(all.moving, m[metaMoving])
 		}
 		if m[metaMachine] == "" || m[metaNode] == "" {
 			continue // not one of ours, or not yet

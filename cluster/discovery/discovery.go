@@ -4,6 +4,7 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,9 @@ type Config struct {
 	Directory membership.Provider // nil: the Node objects are the only source
 	Seeds     *Seeds
 	Log       *slog.Logger
+	// MovedTo, if set, returns a server's new TLS address, which its Node may not show yet; otherwise
+	// an invalid address. Call [Provider.Invalidate] when its results change.
+	MovedTo func(node, machine string) netip.AddrPort
 }
 
 // Provider implements [membership.Provider]. A node is a member for as long as its Node
@@ -181,5 +185,18 @@ func (p *Provider) refresh() {
 		return
 	}
 	p.listed = listed
-	p.members, p.servers = merge(p.config.Self, listed, p.nodes)
+	nodes := slices.Clone(p.nodes)
+	for i, n := range nodes {
+		if n.server && p.config.MovedTo != nil {
+			nodes[i].address = cmp.Or(p.config.MovedTo(n.name, n.machine), n.address)
+		}
+	}
+	p.members, p.servers = merge(p.config.Self, listed, nodes)
+}
+
+// Invalidate makes the next call merge the sources again.
+func (p *Provider) Invalidate() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.members = nil
 }

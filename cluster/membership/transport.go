@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -258,6 +259,7 @@ type screened struct {
 	state      tls.ConnectionState
 	log        *slog.Logger
 	warned     bool
+	address    string // that the sender has reported
 }
 
 // RecvMsg implements [grpc.ServerStream].
@@ -279,8 +281,15 @@ func (s *screened) RecvMsg(m any) error {
 			s.warned = true // once for each connection
 			s.log.Warn("dropping invalid messages from another node", "node", who.Node, "error", dropped)
 		}
-		if said := in.GetConnectRequest().GetServerConnection().GetAddress(); said != "" {
-			s.membership.called(who.Node, said, s)
+		reported := in.GetConnectRequest().GetServerConnection().GetAddress()
+		s.address = cmp.Or(reported, s.address)
+		if admit := s.membership.config.Admit; admit != nil {
+			if err := admit(who, s.address); err != nil {
+				return status.Error(codes.PermissionDenied, err.Error())
+			}
+		}
+		if reported != "" {
+			s.membership.called(who.Node, reported, s)
 		}
 		if in.GetMessageType() != nil {
 			return nil

@@ -92,6 +92,27 @@ func (s *Servers) Current() map[string]Server {
 	return maps.Clone(s.kept.Servers)
 }
 
+// Sequence returns the journal's sequence number at which [Servers.Current] was recorded.
+func (s *Servers) Sequence() uint64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.kept.Sequence
+}
+
+// HadJournal reports whether a current or removed server has that ID in the journal.
+func (s *Servers) HadJournal(id string) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, servers := range []map[string]Server{s.kept.Servers, s.kept.Removed} {
+		for _, server := range servers {
+			if server.Journal == id {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Journal is the id that a removed server has in the journal.
 func (s *Servers) Journal(machine string) string {
 	s.mu.RLock()

@@ -245,7 +245,7 @@ func nodeLabels(o Objects, who pki.Identity, c command.Change) error {
 	if was, ok := node.Annotations[api.AddressAnnotation]; ok && api.AddressOf(want) != "" {
 		rest.Annotations[api.AddressAnnotation] = was // whoever answers there has to prove that it is this machine
 	}
-	for _, name := range []string{api.ReservedAnnotation, ingressapi.NodeAnnotation, sleep.NodeAnnotation} {
+	for _, name := range []string{api.AddressClaimAnnotation, api.ReservedAnnotation, ingressapi.NodeAnnotation, sleep.NodeAnnotation} {
 		if was, ok := node.Annotations[name]; ok {
 			metav1.SetMetaDataAnnotation(&rest.ObjectMeta, name, was)
 		} else {

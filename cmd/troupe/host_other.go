@@ -28,6 +28,10 @@ func newDoctor(*agent, genericiooptions.IOStreams) *cobra.Command {
 	return linuxOnly("doctor", "Check this host for problems and suggest fixes")
 }
 
+func newReconnect(*agent, genericiooptions.IOStreams) *cobra.Command {
+	return linuxOnly("reconnect", "Give this node the new address of a server")
+}
+
 func newRecover(*agent, genericiooptions.IOStreams) *cobra.Command {
 	return linuxOnly("recover", "Continue from this server's data after losing quorum")
 }

@@ -113,6 +113,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 			newCredential(a, streams), newCA(a, streams),
 			newLeave(a, streams),
 			withStateBackups(newSnapshot(a, streams), a, streams),
+			newReconnect(a, streams),
 			newRecover(a, streams),
 			newVolume(a, streams),
 			newHTTPS(a, streams),

@@ -34,6 +34,7 @@ var scopes = map[string]scope{
 	"troupe up":         hostScope,
 	"troupe down":       hostScope,
 	"troupe doctor":     hostScope,
+	"troupe reconnect":  hostScope,
 	"troupe recover":    hostScope,
 	"troupe kubeconfig": kubeconfigScope,
 	"troupe actors":     nodeScope,

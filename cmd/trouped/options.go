@@ -53,7 +53,7 @@ func parseWith(args []string, recorded func(dirs place.Dirs, join string) place.
 	flags.BoolVar(&o.Recover, "recover", false, "After a permanent loss of quorum: make this server the only one of its cluster, and exit; \"troupe recover\" uses it")
 	flags.StringVar(&o.Restore.File, "restore", "", "Replace the journal with this snapshot file, and exit; \"troupe snapshot restore\" uses it")
 	flags.StringVar(&o.Restore.SealKey, "seal-key", "", "With --restore: the seal.key of the node that saved the snapshot, if that is another node")
-	flags.BoolVar(&o.Restore.ForceNewCluster, "force-new-cluster", false, "With --restore: make this server the only one of its cluster")
+	flags.BoolVar(&o.Restore.ForceNewCluster, "force-new-cluster", false, "With --restore or --recover: make this server the only one of its cluster, even if other servers are running")
 	flags.BoolVar(&o.CheckData, "check-data", false, "Verify the data directory, print the result as JSON, and exit; \"troupe doctor\" uses it")
 	flags.BoolVar(&o.CheckJoin, "check-join", false, "Verify that this node is a member of the join token's cluster, and exit; \"troupe up\" uses it")
 	if err := flags.Parse(args); err != nil {

@@ -115,7 +115,7 @@ func (j *Journal) bootstrap(c *raft.Config) error {
 // greeting is what this server says of itself.
 func (j *Journal) greeting() greeting {
 	return greeting{
-		Version: wireVersion, From: string(j.id),
+		Version: wireVersion, From: string(j.id), Leads: j.term.Load() != 0,
 		Cluster: j.ballot.text(clusterKey), History: j.ballot.text(historyKey),
 	}
 }
@@ -136,7 +136,7 @@ func (j *Journal) check(from greeting) error {
 	case from.Voter && j.CatchingUp():
 		return errCatchingUp
 	case from.History == own.History:
-		return nil
+		return j.admit(from.peer())
 	case from.History == "":
 		return fmt.Errorf("server %s has not been added to a cluster", from.From)
 	case own.History == "":

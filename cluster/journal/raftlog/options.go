@@ -40,6 +40,11 @@ type Options struct {
 	Existed bool
 	// Outdated, if not empty, says how the caller knows that Dir is an older copy.
 	Outdated string
+	// CatchUp keeps the journal, but takes this server's vote until it has caught up with a
+	// leader. The other servers must have a quorum.
+	CatchUp bool
+	// Admit, if set, rejects a peer. It is called for each connection and each read.
+	Admit func(Peer) error
 	// Watermark is the file that records how far the journal has come. Outside Dir it
 	// also reveals the loss or rollback of all of Dir. Empty: a file in Dir.
 	Watermark string

@@ -5,6 +5,7 @@
 //
 //	identity.go    this server's identity, and which peers it accepts
 //	wire.go        the handshake that rejects servers of other clusters
+//	admit.go       the caller's veto of a peer, such as a superseded copy of a server
 //	recall.go      local replay at startup, before a leader is known
 //	leadership.go  notifications of leader changes
 //	propose.go     writes

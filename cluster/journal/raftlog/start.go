@@ -13,6 +13,9 @@ import (
 func (j *Journal) start() error {
 	config := j.config()
 	err := j.bootstrap(config)
+	if err == nil && j.options.CatchUp {
+		err = j.ballot.Set([]byte(catchUpKey), []byte("true"))
+	}
 	if err != nil {
 		return err
 	}
@@ -106,7 +109,7 @@ func (j *Journal) transport() raft.Transport {
 	j.layer = (&layer{
 		stream: j.options.Stream, address: j.options.Address, log: j.log,
 		self: j.greeting, check: j.check, read: func() (uint64, error) { return j.verify.join(j.stopped, journal.ErrNotLeader) },
-		report: j.report, demote: j.demote, slowDisk: j.slowDisk,
+		report: j.report, demote: j.demote, admit: j.admit, slowDisk: j.slowDisk,
 	}).make()
 	w := newWire(j.layer, j.peers, j.where, j.isVoter)
 	w.resignedTerm = &j.resignedTerm

@@ -36,6 +36,8 @@ type greeting struct {
 	From    string // server ids
 	To      string
 
+	Address    string `json:",omitempty"` // of From
+	Leads      bool   `json:",omitempty"` // From is the leader
 	Voter      bool   `json:",omitempty"` // purposeRaft: From counts To as a voter
 	ChecksumAt uint64 `json:",omitempty"` // purposeWho: asks for the checksum after this entry
 	ProbeDisk  bool   `json:",omitempty"` // purposeWho: asks for SlowDisk
@@ -74,6 +76,7 @@ type layer struct {
 	read    func() (seq uint64, err error) // answers purposeRead
 	report  func(checksumAt uint64) answer // answers purposeWho
 	demote  func(id string)                // is told of a voter that is catching up
+	admit   func(Peer) error
 	log     *slog.Logger
 
 	slowDisk func() bool // probes the disk
@@ -161,6 +164,8 @@ func (l *layer) serve(conn net.Conn) {
 	switch err := l.check(from); {
 	case errors.Is(err, errCatchingUp):
 		reply.Refused, reply.CatchingUp = err.Error(), true
+	case errors.Is(err, errDiskStalled): // not logged: the leader retries several times a second
+		reply.Refused = err.Error()
 	case err != nil:
 		reply.Refused = err.Error()
 		l.log.Warn("journal: refused a server", "server", from.From, "error", err)
@@ -179,7 +184,7 @@ func (l *layer) serve(conn net.Conn) {
 		l.answerReads(conn)
 	default:
 		select {
-		case l.accepted <- tracked{conn, l}:
+		case l.accepted <- l.admitted(tracked{conn, l}, from.peer()):
 		case <-l.closed:
 		}
 	}
@@ -208,6 +213,10 @@ func (l *layer) answerReads(conn net.Conn) {
 // identity to hello.
 func (l *layer) connect(address string, hello greeting, within time.Duration) (net.Conn, answer, error) {
 	var reply answer
+	peer := Peer{ID: hello.To, Address: address}
+	if err := l.admit(peer); err != nil {
+		return nil, reply, err
+	}
 	within = min(within, dialTime)
 	conn, err := l.stream.Dial(address, within)
 	if err != nil {
@@ -218,6 +227,7 @@ func (l *layer) connect(address string, hello greeting, within time.Duration) (n
 	}
 	self := l.self()
 	hello.Version, hello.From, hello.Cluster, hello.History = self.Version, self.From, self.Cluster, self.History
+	hello.Address, hello.Leads = l.address, self.Leads
 	err = conn.SetDeadline(time.Now().Add(within))
 	if err == nil {
 		err = send(conn, hello)
@@ -235,7 +245,7 @@ func (l *layer) connect(address string, hello greeting, within time.Duration) (n
 		l.drop(conn)
 		return nil, reply, err
 	}
-	return tracked{conn, l}, reply, nil
+	return l.admitted(tracked{conn, l}, peer), reply, nil
 }
 
 // status asks server id at address for its status, with its checksum after entry checksumAt.

@@ -31,7 +31,7 @@ var (
 	inData = []string{
 		"addresses", "agent.json.new", "api", "audit", "containerd", "devices.json", "devices.json.new", "feed", "history", "ingress", "ingress.log", "journal", "journal.watermark", "keeper.log", "lock", "logs", "lost+found", "members.json", "members.json.new", "pki", "pods", "seal.key", "seccomp", "seeds.json", "seeds.json.new", "trouped.log", "trouped.log.1",
 	}
-	inRun = []string{"blank-mounts", "config.json", "config.json.new", "containerd", "device-plugins", "io", "keeper", "keeper.sock", "netns", "pod-resources", "proxy", "removed", "removed.new", "failures", "stopping", "troupe.pid", "troupe.pid.new", "troupe.sock", "troupe.sock.json", "troupe.sock.json.new"}
+	inRun = []string{"blank-mounts", "config.json", "config.json.new", "containerd", "device-plugins", "io", "keeper", "keeper.sock", "netns", "pod-resources", "proxy", "reconnect", "reconnect.new", "removed", "removed.new", "failures", "stopping", "troupe.pid", "troupe.pid.new", "troupe.sock", "troupe.sock.json", "troupe.sock.json.new"}
 )
 
 // Own refuses directories that hold what is not an agent's, before one starts

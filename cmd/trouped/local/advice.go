@@ -88,13 +88,15 @@ func (d *dataDir) lostIdentity(problem error, first ...advice.Option) error {
 	if !d.isServer() || d.hasPeers() {
 		options = append(options, d.rejoin())
 	}
-	if d.isServer() && len(d.servers.Current()) <= 1 {
+	if d.isServer() && len(d.servers.Current()) <= 1 && d.identity.State().Outdated == "" && d.findQuorum() == nil {
 		newCA := advice.Option{Purpose: "create a new CA if this is the only server, which keeps all objects and invalidates all kubeconfigs and tokens (stop the worker nodes first; they must join again)"}
 		if d.has(pkiDir) {
 			newCA.Commands = []string{advice.MoveAside(d.path(pkiDir))}
 		}
 		newCA.Commands = append(newCA.Commands, d.Command("recover"))
 		options = append(options, newCA)
+	} else if d.isServer() && !d.hasPeers() { // the list of servers is outdated
+		options = append(options, d.rejoin())
 	}
 	return advice.New(problem, options...)
 }

@@ -110,6 +110,7 @@ func (p *process) serve(ctx context.Context, listener net.Listener) error {
 		others.Handler = p.clusterImages.Serve(others.Handler, p.cluster.sender, p.layer)
 		others.Handler = p.serveIngressPeers(others.Handler)
 		others.Handler = p.withKubeletService(others.Handler)
+		others.Handler = p.cluster.serveIdentity(others.Handler)
 		go func() {
 			if err := p.cluster.listener.Serve(others); err != nil {
 				p.fall("TLS listener", err)

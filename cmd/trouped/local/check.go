@@ -47,7 +47,7 @@ func checkDataDir(dirs place.Dirs) (check place.DataCheck, err error) {
 			return check, err
 		}
 		switch {
-		case report.Damage != nil && !d.hasPeers():
+		case report.Damage != nil && !d.hasPeers() && d.findQuorum() == nil:
 			return check, d.adviseOnJournal(report.Damage)
 		case report.Damage != nil:
 			return place.DataCheck{Found: report.Damage.Error(), Remedy: "start the agent: it rebuilds the journal from the leader, if a majority of the servers is intact"}, nil

@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/discovery"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/listener"
@@ -46,6 +47,8 @@ type cluster struct {
 	service        *join.Server
 	removedServers *removed.Servers
 	serverNodes    serverNodes
+	identity       *identity.File
+	hints          sync.Map // by machine ID: the TLS address that a server has reported last
 
 	begun atomic.Bool             // raft or remote is there; others may ask before
 	keeps atomic.Pointer[keeping] // who led last
@@ -88,8 +91,11 @@ func (p *process) enter(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	c.removedServers = d.servers
+	c.removedServers, c.identity = d.servers, d.identity
 	c.store.Refuse(c.removedServers.Refuse)
+	if err := c.claimIdentity(ctx, d); err != nil {
+		return err
+	}
 	if c.server() {
 		c.journal = d.journalOptions()
 		c.findPeers(ctx, d, &c.journal)
@@ -110,6 +116,7 @@ func (p *process) enter(ctx context.Context) (err error) {
 		Server: c.store.MachineListener(nil, "h2"),
 		Client: c.toMember,
 		Who:    c.known,
+		Admit:  c.admitMember,
 		Lost:   c.lost,
 	})
 	return err
@@ -151,6 +158,7 @@ func (c *cluster) begin(ctx context.Context) error {
 		c.raft.WatchLeader(c.led())
 		go c.watchJournal(ctx)
 	}
+	go c.followIdentity(ctx)
 	go c.renewer().Run(ctx)
 	return nil
 }
@@ -163,6 +171,9 @@ func (c *cluster) renewer() join.Renewer {
 // it is, which may be elsewhere than when it joined.
 func (c *cluster) annotations() map[string]string {
 	all := map[string]string{api.AddressAnnotation: c.at(c.process.settings.Port)}
+	if own := c.identity.State().Own; own.Generation > 0 {
+		all[api.AddressClaimAnnotation] = own.String()
+	}
 	if c.raft != nil {
 		all[api.JournalAnnotation] = c.raft.ID()
 		c.annotatePublicAddress(all)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/pki"
@@ -26,6 +27,7 @@ const (
 	sealKey       = "seal.key" // the keys that encrypt Secrets and the CA's key
 	pkiDir        = "pki"
 	serversFile   = "pki/servers.json"
+	identityFile  = "pki/identity.json"
 	feedDir       = "feed"
 	historyDir    = "history"
 	journalName   = "journal"
@@ -38,10 +40,11 @@ type dataDir struct {
 	place.Dirs
 	log *slog.Logger
 
-	last    place.Settings // of the previous agent; zero if there was none
-	pki     *pki.Files
-	servers *removed.Servers
-	cluster string // the name in the journal; "" on a single node or a worker node
+	last     place.Settings // of the previous agent; zero if there was none
+	pki      *pki.Files
+	servers  *removed.Servers
+	identity *identity.File
+	cluster  string // the name in the journal; "" on a single node or a worker node
 }
 
 func readDataDir(dirs place.Dirs, log *slog.Logger) (d *dataDir, err error) {
@@ -49,7 +52,7 @@ func readDataDir(dirs place.Dirs, log *slog.Logger) (d *dataDir, err error) {
 		return nil, err
 	}
 	d = &dataDir{Dirs: dirs, log: log}
-	d.pki = pki.Inspect(d.path(pkiDir))
+	d.pki, d.identity = pki.Inspect(d.path(pkiDir)), identity.Open(d.path(identityFile), log)
 	if d.last, _, err = dirs.Read(); err != nil {
 		return nil, err
 	}
@@ -96,6 +99,9 @@ func (d *dataDir) node() string { return cmp.Or(d.pki.Identity.Node, d.last.Node
 
 // hasPeers reports whether another server may have the journal. In doubt it may.
 func (d *dataDir) hasPeers() bool {
+	if d.identity.State().Outdated != "" { // so is the list of servers
+		return true
+	}
 	servers := d.servers.Current()
 	if len(servers) == 0 {
 		return d.isServer() && (d.has(historyDir) || !d.has(filepath.Join(pkiDir, founder)))
@@ -114,6 +120,7 @@ func (d *dataDir) journalOptions() raftlog.Options {
 		Dir: d.path(journalName), Watermark: d.path(watermarkFile), Log: d.log, Decode: api.Decode,
 		ID:       cmp.Or(d.servers.Current()[d.machine()].Journal, d.pki.Identity.Machine),
 		HasPeers: d.hasPeers(),
+		Outdated: d.identity.State().Outdated,
 		// The agent creates both only after it has opened a journal.
 		Existed: d.has(historyDir) || d.has(serversFile),
 	}

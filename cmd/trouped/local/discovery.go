@@ -25,7 +25,7 @@ const (
 // newDiscovery returns the provider of members: the Node objects, and Consul if it is configured.
 func (c *cluster) newDiscovery() (_ *discovery.Provider, err error) {
 	p := c.process
-	config := discovery.Config{Self: c.self(), Seeds: c.seeds, Log: p.log}
+	config := discovery.Config{Self: c.self(), Seeds: c.seeds, MovedTo: c.movedTo, Log: p.log}
 	if p.settings.Consul != "" {
 		where := c.consul()
 		where.Self, where.Known, where.Client = c.self(), filepath.Join(p.settings.DataDir, consulMembersFile), c.toMember

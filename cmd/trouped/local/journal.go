@@ -1,8 +1,9 @@
 package local
 
 import (
+	"cmp"
 	"context"
-	"net/netip"
+	"errors"
 	"path/filepath"
 	"slices"
 	"time"
@@ -13,7 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/members"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
+	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
 const voteAfter = 2 * time.Second // a server that joins must have kept up for so long
@@ -24,8 +27,11 @@ func (c *cluster) openJournal() (*raftlog.Journal, error) {
 	o.Cluster, o.Stream, o.Address, o.Known = c.store.Cluster().Name, c.listener.Journal(), c.at(c.process.settings.Port), c.alive
 	o.Decode, o.Join, o.StableTime = c.process.sealer.Decoder(api.Decode), c.joined(), voteAfter
 	o.Heartbeat = c.process.settings.Failure.Election.Duration
+	o.Admit, o.CatchUp = c.admitServer, c.identity.State().CatchUp
 	var err error
-	c.raft, err = raftlog.Open(o)
+	if c.raft, err = raftlog.Open(o); err == nil {
+		err = c.identity.Update(func(s *identity.State) { s.CatchUp = false })
+	}
 	return c.raft, err
 }
 
@@ -33,6 +39,10 @@ func (c *cluster) openJournal() (*raftlog.Journal, error) {
 // finds no leader.
 func (c *cluster) watchJournal(ctx context.Context) {
 	p := c.process
+	var rebuilt <-chan struct{}
+	if c.journal.Outdated != "" {
+		rebuilt = c.raft.Settled()
+	}
 	for wait := majorityWait; ; wait = time.Minute {
 		var remind <-chan time.Time
 		if c.raft.Rebuilding() {
@@ -40,13 +50,22 @@ func (c *cluster) watchJournal(ctx context.Context) {
 		}
 		select {
 		case err := <-c.raft.Diverged():
-			p.stop(err)
+			p.stop(errors.Join(err, c.markOutdated("its checksum differs from that of a majority of the servers")))
 			return
+		case <-rebuilt:
+			rebuilt = nil
+			if err := c.markOutdated(""); err != nil {
+				p.log.Warn("cannot record that the journal was rebuilt, so the next agent rebuilds it again", "error", err)
+			}
 		case <-remind:
 		case <-ctx.Done():
 			return
 		}
 		if leader, _ := c.raft.Leader(); leader == "" && c.raft.Rebuilding() {
+			if quorum := c.othersHaveQuorum(ctx); quorum != nil {
+				p.log.Warn("this server waits for the leader to send it the journal: check that the other servers can reach it", "address", c.tlsAddress(), "servers", quorum)
+				continue
+			}
 			dirs := p.settings.Dirs()
 			p.log.Warn("this server has lost its journal and waits for a leader, which needs a majority of intact servers; its containers keep running. " +
 				"If there is no such majority, stop the agent of the server with the newest data and run 'troupe recover' there. " +
@@ -79,8 +98,9 @@ func (c *cluster) alive() (known []raftlog.KnownServer) {
 				at = m.TLS // it may have moved, and cannot write so before it is reached
 			}
 		}
-		if caller, err := netip.ParseAddrPort(c.members.Caller(n.Name)); err == nil { // the same without Consul
-			at = netip.AddrPortFrom(caller.Addr(), caller.Port()-1).String()
+		at = cmp.Or(tlsAddressOf(c.members.Caller(n.Name)), at) // the same without Consul
+		if claimed := c.movedTo(n.Name, n.Annotations[pki.MachineAnnotation]); claimed.IsValid() {
+			at = claimed.String() // only earlier releases move without a claim
 		}
 		known = append(known, raftlog.KnownServer{ID: id, Address: at, Alive: alive})
 	}

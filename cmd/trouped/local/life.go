@@ -180,6 +180,9 @@ func (p *process) live(ctx context.Context, listener *net.UnixListener, hangups 
 	})
 	defer waits.Stop()
 	if err := p.open(ctx); err != nil {
+		if ctx.Err() != nil && errors.Is(err, context.Canceled) { // stopped while waiting for other nodes
+			return nil
+		}
 		return err
 	}
 	if err := features.CheckAgent(p.hub(), "the cluster"); err != nil { // before this server can lead

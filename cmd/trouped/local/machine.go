@@ -96,7 +96,7 @@ func (p *process) startMachine(ctx context.Context) error {
 	sleep := p.sleepDeps(table)
 	return p.agent.StartMachine(p.measured(actors.MachineDeps{
 		KubeletPort: reserved.KubeletPort, Inspect: p.hostHealth(), Health: p.memberHealth(),
-		Lease: p.keeper, Feed: wanted, Runtime: p.runtime, Volumes: volumes, Probes: probe.New(p.runtime),
+		Lease: p.lease(), Feed: wanted, Runtime: p.runtime, Volumes: volumes, Probes: probe.New(p.runtime),
 		Host: reclaimingHost{machine, p.deletedLogs()}, Disk: p.archivingLogs(poddir.New(p.settings.DataDir, p.log)), Machine: m, DNS: p.names,
 		Table: sleep.Table, Sleep: sleep, Checks: healthcheck.New(p.log), Filter: nft.NewFilter(0), Routes: paths, Firewalls: firewall.New(0),
 		Labels:      p.roleLabels(),

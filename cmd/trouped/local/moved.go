@@ -14,16 +14,6 @@ import (
 // addressCheckEvery is how often followAddress looks at the host's addresses.
 const addressCheckEvery = 5 * time.Second
 
-// movedError is an [ErrRestart] after a change of the host's address.
-type movedError struct{ from, to netip.Addr }
-
-func (e movedError) Error() string {
-	return fmt.Sprintf("restarting the agent because the host's address has changed from %s to %s; pods keep running", e.from, e.to)
-}
-
-// Is implements the interface of [errors.Is].
-func (movedError) Is(target error) bool { return target == ErrRestart }
-
 // followAddress restarts the agent when the address own, which it has detected and bound, is
 // replaced, as by DHCP. Everything else follows the Node's status without a restart.
 func (p *process) followAddress(ctx context.Context, own netip.Addr) {
@@ -37,7 +27,7 @@ func (p *process) followAddress(ctx context.Context, own netip.Addr) {
 	for {
 		if all, err := host.Addresses(); err == nil && watch.isGone(all) && (listens || floating.Read(p.hub()).Active()) {
 			if next, err := findAddresses(ctx, p.settings); err == nil && watch.isSuccessor(all, next.own) {
-				p.stop(movedError{own, next.own})
+				p.stop(restartError(fmt.Sprintf("the host's address has changed from %s to %s; pods keep running", own, next.own)))
 				return
 			}
 		}

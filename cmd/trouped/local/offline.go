@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
@@ -25,7 +26,7 @@ import (
 type OfflineRestore struct {
 	File            string // of the snapshot; empty: no restore
 	SealKey         string // file with the keys of the node that saved it, if that is another node
-	ForceNewCluster bool   // allows it although the cluster has other servers
+	ForceNewCluster bool   // allows it, or a recovery, although the cluster has other servers
 }
 
 // offlineJournal returns the options with which to replace the journal of d.
@@ -52,7 +53,12 @@ func recoverJournal(s *Settings, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	err = raftlog.Reset(o, func(readable *journal.State) (*journal.State, error) {
+	if !s.Restore.ForceNewCluster {
+		if err := d.refuseSecondCluster("recover", "--force"); err != nil {
+			return err
+		}
+	}
+	err = d.resetJournal(o, func(readable *journal.State) (*journal.State, error) {
 		if readable.Seq() == 0 {
 			return nil, raftlog.ErrNothingReadable
 		}
@@ -62,6 +68,14 @@ func recoverJournal(s *Settings, log *slog.Logger) error {
 		return advice.New(fmt.Errorf("no state is readable in %s", o.Dir), d.journalRecoveries()...)
 	}
 	return err
+}
+
+// resetJournal is [raftlog.Reset], after which this server depends on no other.
+func (d *dataDir) resetJournal(o raftlog.Options, choose func(*journal.State) (*journal.State, error)) error {
+	if err := raftlog.Reset(o, choose); err != nil || !d.has(identityFile) {
+		return err
+	}
+	return d.identity.Update(func(s *identity.State) { s.Recovered, s.CatchUp, s.Outdated = true, false, "" })
 }
 
 // hasOwnNode reports whether s has this node's Node; for a server, with its present key.
@@ -116,6 +130,11 @@ func restoreJournal(s *Settings, log *slog.Logger, out io.Writer) error {
 		return errors.New(`the agent is stopped, and this server's cluster has other servers: run the command on the leader ("troupe members" shows it). ` +
 			"If the other servers are lost, add --force-new-cluster to make this server the only one")
 	}
+	if !s.Restore.ForceNewCluster {
+		if err := d.refuseSecondCluster("snapshot", "restore", s.Restore.File, "--force-new-cluster"); err != nil {
+			return err
+		}
+	}
 	saved, err := readSnapshot(s.Restore.File, o.Cluster, o.Decode)
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
@@ -135,7 +154,7 @@ func restoreJournal(s *Settings, log *slog.Logger, out io.Writer) error {
 			return fmt.Errorf("--seal-key: %w", err)
 		}
 	}
-	err = raftlog.Reset(o, func(readable *journal.State) (*journal.State, error) {
+	err = d.resetJournal(o, func(readable *journal.State) (*journal.State, error) {
 		members := readable // the state whose Nodes are kept: the newer of those that know this node
 		if d.hasOwnNode(saved) && (saved.Seq() > readable.Seq() || !d.hasOwnNode(readable)) {
 			members = saved

@@ -40,7 +40,7 @@ func (p *process) openReplica(ctx context.Context) error {
 		p.raft, err = raftlog.Open(o)
 	}
 	if err != nil {
-		return d.adviseOnJournal(err)
+		return p.explainJournalError(d, err)
 	}
 	p.replica.Store(p.raft.Hub())
 	p.openHistory()

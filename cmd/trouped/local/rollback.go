@@ -3,11 +3,13 @@ package local
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/troupe-sh/troupe/cluster/consul"
+	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/membership"
@@ -20,7 +22,8 @@ const peerSearchTimeout = 3 * time.Second
 // findPeers corrects the journal options of a server whose files say that it is the only
 // one. Such a server needs no votes, so if its whole data directory was rolled back to a
 // time before other servers joined, it would lead a second cluster. Only a running server
-// with a certificate of this cluster can reveal that, and only Consul can name one.
+// with a certificate of this cluster can reveal that. Consul names one before this server
+// starts; without Consul, checkUnknownServer notices the leader's first call.
 func (c *cluster) findPeers(ctx context.Context, d *dataDir, o *raftlog.Options) {
 	if o.HasPeers || !o.Existed || c.process.settings.Consul == "" {
 		return
@@ -60,4 +63,45 @@ func hasMachine(state *journal.State, machine string) bool {
 		o, err := r.Object()
 		return err != nil || o.GetAnnotations()[pki.MachineAnnotation] == machine
 	})
+}
+
+// checkUnknownServer is called for a peer that has no Node in this replica. That is normal for a
+// replica that is behind, but not for the only voter: if the peer leads the same history, this
+// data directory was rolled back to before the peer joined.
+func (c *cluster) checkUnknownServer(peer raftlog.Peer) error {
+	if !c.begun.Load() || c.raft.CatchingUp() {
+		return nil
+	}
+	if servers := c.raft.Servers(); len(servers) != 1 || servers[0].ID != c.raft.ID() {
+		return nil
+	}
+	if peer.Leads && !c.removedServers.HadJournal(peer.ID) {
+		c.process.stop(c.rebuildFrom(peer.Address))
+	}
+	return fmt.Errorf("server %s at %s is not a member of this server's cluster", peer.ID, peer.Address)
+}
+
+// rebuildFrom makes the next agent rebuild the journal. It returns the error that restarts this one.
+func (c *cluster) rebuildFrom(server string) error {
+	c.addSeed(server)
+	if err := c.markOutdated(fmt.Sprintf("it does not know the server at %s, so it is an older copy", server)); err != nil {
+		return err
+	}
+	return restartError("its journal is older than that of the server at " + server + " and must be rebuilt")
+}
+
+func (c *cluster) markOutdated(reason string) error {
+	return c.identity.Update(func(s *identity.State) { s.Outdated = reason })
+}
+
+// explainJournalError handles a journal that did not open. Damage is final only if no other
+// servers have a quorum, which a data directory that was rolled back cannot know.
+func (p *process) explainJournalError(d *dataDir, err error) error {
+	if damage := (*raftlog.DamageError)(nil); p.cluster != nil && !p.cluster.journal.HasPeers && errors.As(err, &damage) {
+		_ = p.cluster.listener.Close() // findQuorum needs the port
+		if quorum := d.findQuorum(); quorum != nil {
+			return p.cluster.rebuildFrom(quorum[0])
+		}
+	}
+	return d.adviseOnJournal(err)
 }

@@ -1,0 +1,41 @@
+package consul
+
+import (
+	"context"
+
+	"github.com/troupe-sh/troupe/cluster/membership"
+)
+
+// Rendezvous finds the servers for a node that is waiting to be accepted at a new address.
+// The node may be a clone, so it must not touch the registration of its original.
+type Rendezvous struct{ agent *agent }
+
+// NewRendezvous returns a Rendezvous for the node c.Self. It sends no request.
+func NewRendezvous(c Config) (*Rendezvous, error) {
+	c.Self.Machine += "-at-" + c.Self.TLS
+	a, err := dial(c)
+	return &Rendezvous{a}, err
+}
+
+// Servers returns the TLS addresses of the registered servers, including those that are waiting too.
+func (r *Rendezvous) Servers(ctx context.Context) ([]string, error) {
+	if self := r.agent.config.Self; self.Is(membership.Server) {
+		if err := r.agent.announce(ctx, map[string]string{metaMoving: self.TLS}); err != nil {
+			return nil, err
+		}
+	}
+	all, err := r.agent.read(ctx, blockingQuery, 0, readEvery)
+	servers := all.moving
+	for _, m := range passing(all.records) {
+		if m.Is(membership.Server) {
+			servers = append(servers, m.TLS)
+		}
+	}
+	return servers, err
+}
+
+// Close removes the registration.
+func (r *Rendezvous) Close() {
+	_ = r.agent.deregister(context.Background()) // otherwise it expires
+	r.agent.close()
+}

@@ -1,0 +1,92 @@
+package identity
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"reflect"
+	"sync"
+	"sync/atomic"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/internal/checkedjson"
+)
+
+// State is what a node stores about its identity.
+type State struct {
+	Own    Claim  `json:"own"`
+	Claims Claims `json:"claims,omitempty"` // a worker node knows only those for its own identity
+
+	CatchUp    bool `json:"catchUp,omitempty"`    // see [Outcome]; set until the journal has recorded it
+	AwaitLease bool `json:"awaitLease,omitempty"` // see [Outcome]
+	Recovered  bool `json:"recovered,omitempty"`  // the next start needs no other server's confirmation
+	// Outdated says how other servers have shown that this server's journal must be rebuilt.
+	Outdated string `json:"outdated,omitempty"`
+}
+
+// Holder returns the latest known claim for the identity of this node, whose ID is machine.
+func (s State) Holder(machine string) Claim { return Latest(s.Own, s.Claims[machine]) }
+
+// MustMove reports whether an agent at address needs a [Move] before it starts.
+func (s State) MustMove(machine, address string) bool {
+	return s.Own.Address != "" && s.Own.Address != address || s.Holder(machine) != s.Own
+}
+
+// Grant records a granted move.
+func (s *State) Grant(o Outcome) { s.Own, s.CatchUp, s.AwaitLease = o.Claim, o.CatchUp, o.AwaitLease }
+
+// File stores a [State]. Readers never wait for the disk.
+type File struct {
+	path    string
+	writing sync.Mutex
+	state   atomic.Pointer[State]
+}
+
+// Open reads the file at path. A damaged file counts as missing, because the servers have
+// the claims too.
+func Open(path string, log *slog.Logger) *File {
+	f, state := &File{path: path}, State{}
+	text, err := os.ReadFile(path)
+	if err == nil {
+		err = checkedjson.Unmarshal(text, &state)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		state = State{}
+		log.Warn("ignoring the saved address claims", "file", path, "error", err)
+	}
+	f.state.Store(&state)
+	return f
+}
+
+// State returns the stored state.
+func (f *File) State() State { return *f.state.Load() }
+
+// Update applies change, and stores the result durably if it differs.
+func (f *File) Update(change func(*State)) error {
+	f.writing.Lock()
+	defer f.writing.Unlock()
+	next := f.State()
+	change(&next)
+	if reflect.DeepEqual(next, f.State()) {
+		return nil
+	}
+	text, err := checkedjson.Marshal(next)
+	if err == nil {
+		err = atomicfile.WriteSync(f.path, text, 0o600)
+	}
+	if err == nil {
+		f.state.Store(&next)
+	}
+	return err
+}
+
+// Record stores the claims that supersede the known ones, and reports whether there were any.
+func (f *File) Record(claims Claims) (changed bool, err error) {
+	for machine, claim := range claims {
+		if claim.Supersedes(f.State().Claims[machine]) {
+			return true, f.Update(func(s *State) { s.Claims = s.Claims.Merge(claims) })
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,46 @@
+package identity
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/troupe-sh/troupe/cluster/liveness"
+)
+
+// Lease withholds the leases of a node that has moved until the previous holder's has expired.
+// No leader renews that one once the new claim is in the journal.
+type Lease struct {
+	Next      func(ctx context.Context, sent time.Time, d time.Duration) error // receives the usable leases
+	Published func() bool                                                      // reports whether the replica shows this copy's claim
+	Expired   func() error                                                     // records that the wait is over
+	Now       func() time.Time
+
+	mu      sync.Mutex
+	since   time.Time // when Published was first true
+	expired bool
+}
+
+// Extend passes on a lease that lasts until d after sent, or drops it.
+func (l *Lease) Extend(ctx context.Context, sent time.Time, d time.Duration) error {
+	if usable, err := l.usable(d); !usable {
+		return err
+	}
+	return l.Next(ctx, sent, d)
+}
+
+func (l *Lease) usable(d time.Duration) (_ bool, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.expired:
+	case l.since.IsZero():
+		if l.Published() {
+			l.since = l.Now()
+		}
+	case l.Now().Sub(l.since) >= d+liveness.Margin:
+		l.expired = true // also after an error, which only makes the next agent wait again
+		err = l.Expired()
+	}
+	return l.expired && err == nil, err
+}

@@ -1,0 +1,76 @@
+package identity
+
+import "slices"
+
+// Request is what a node sends to a server. Its certificate identifies the node.
+type Request struct {
+	Address string `json:"address,omitempty"` // of the sender's TLS port
+	Claim   Claim  `json:"claim,omitzero"`    // the server records it durably before it responds
+	Probe   bool   `json:"probe,omitempty"`   // asks for Response.Original
+	Verify  bool   `json:"verify,omitempty"`  // asks for Response.Leads
+}
+
+// Response describes a server, and what it knows of the sender of the request.
+type Response struct {
+	Machine string `json:"-"` // from the server's certificate
+	Legacy  bool   `json:"-"` // the server's release has no claims
+
+	Address string `json:"address"`
+	Moving  bool   `json:"moving,omitempty"` // its own move is not granted yet
+	Voting  bool   `json:"voting,omitempty"`
+	Leads   bool   `json:"leads,omitempty"` // a quorum has just confirmed it
+
+	Holder   Claim    `json:"holder,omitzero"`   // of the sender's identity
+	Original Sighting `json:"original,omitzero"` // at Holder's address
+
+	Servers   ServerList `json:"servers,omitzero"`
+	Claims    Claims     `json:"claims,omitempty"`    // of the servers
+	Addresses []string   `json:"addresses,omitempty"` // at which other servers may be
+}
+
+// Presence is whether a node runs at an address.
+type Presence int
+
+// The results of a probe, from the weakest evidence to the strongest.
+const (
+	Absent       Presence = iota
+	Unresponsive          // the port is open, but the request timed out
+	Running
+)
+
+// Sighting is the result of a probe.
+type Sighting struct {
+	Address  string   `json:"address"`
+	Presence Presence `json:"presence"`
+}
+
+// ServerList has the servers of a cluster as of a journal sequence number.
+type ServerList struct {
+	Sequence uint64            `json:"sequence"`
+	Nodes    map[string]string `json:"nodes"` // names by machine ID
+}
+
+// Latest returns the newer list.
+func (l ServerList) Latest(other ServerList) ServerList {
+	if other.Sequence > l.Sequence {
+		return other
+	}
+	return l
+}
+
+// Quorum returns the sorted addresses of servers that have a quorum without the server self;
+// nil if the responses show none.
+func (l ServerList) Quorum(self string, responses []Response) (addresses []string) {
+	leads, voters := false, map[string]bool{}
+	for _, r := range responses {
+		l = l.Latest(r.Servers)
+		if r.Machine != self && (r.Voting || r.Legacy) && !voters[r.Machine] {
+			leads, voters[r.Machine], addresses = leads || r.Leads, true, append(addresses, r.Address)
+		}
+	}
+	if !leads && len(voters) <= len(l.Nodes)/2 {
+		return nil
+	}
+	slices.Sort(addresses)
+	return addresses
+}

@@ -1,0 +1,111 @@
+package identity
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// quietTime is how long the previous address must stay unreachable. It outlasts the moment in
+// which a restarting agent has no listener.
+const quietTime = 2 * time.Second
+
+// Move is an agent's attempt to claim its identity. The caller sends [Move.Request] to all
+// servers, probes [Move.Previous], and passes the results to [Move.Step], until the move is
+// granted or refused. A claim is proposed only after the probes have found no other copy,
+// so a refused clone leaves nothing behind. Move does no I/O.
+type Move struct {
+	Machine  string
+	Address  string     // of this copy
+	Previous Claim      // the latest known claim; the original may be at its address
+	Servers  ServerList // the latest known list
+	Forced   bool       // an administrator has confirmed that no other copy is running
+
+	quietSince time.Time
+	proposal   Claim
+}
+
+// Outcome is the result of one round. With neither Granted nor Original, the move continues.
+type Outcome struct {
+	Granted bool
+	Claim   Claim // if Granted
+	// CatchUp is set if the other servers have a quorum. The previous holder may have helped
+	// them to commit entries that this copy lacks, so it must not vote before it has those.
+	CatchUp bool
+	// AwaitLease is set if another server may have granted a lease to the previous holder.
+	AwaitLease bool
+
+	Original string // the address of a running copy: the move is refused
+	Blocked  string // why the move makes no progress
+}
+
+// Request returns the request of the next round.
+func (m *Move) Request() Request {
+	return Request{Address: m.Address, Claim: m.proposal, Probe: m.proposal == Claim{}}
+}
+
+// Step evaluates a round. own is the result of this copy's probe.
+func (m *Move) Step(now time.Time, own Sighting, responses []Response) Outcome {
+	for _, r := range responses {
+		m.Previous, m.Servers = Latest(m.Previous, r.Holder), m.Servers.Latest(r.Servers)
+		if r.Original.Presence > own.Presence {
+			own = r.Original
+		}
+	}
+	if own.Presence == Running {
+		return Outcome{Original: own.Address}
+	}
+	agreed, missing := m.count(responses)
+	if blocked := m.blocked(own, agreed, missing); blocked != "" && !m.Forced {
+		m.quietSince, m.proposal = time.Time{}, Claim{}
+		return Outcome{Blocked: blocked}
+	}
+	switch {
+	case m.proposal != Claim{} && m.Previous.Supersedes(m.proposal): // another copy was faster
+		m.quietSince, m.proposal = time.Time{}, Claim{}
+	case m.proposal != Claim{}:
+		return Outcome{
+			Granted: true, Claim: m.proposal, AwaitLease: agreed+len(missing) > 0,
+			CatchUp: m.isServer() && !m.Forced && m.Servers.Quorum(m.Machine, responses) != nil,
+		}
+	case m.quietSince.IsZero():
+		m.quietSince = now
+	case now.Sub(m.quietSince) < quietTime:
+	case m.Previous.Generation == 0 && slices.ContainsFunc(responses, func(r Response) bool { return r.Legacy }):
+		return Outcome{Granted: true, Claim: Claim{Address: m.Address}} // an older leader would reject the claim's annotation
+	default:
+		m.proposal = Claim{m.Previous.Generation + 1, m.Address}
+	}
+	return Outcome{}
+}
+
+func (m *Move) isServer() bool { return m.Servers.Nodes[m.Machine] != "" }
+
+// count returns how many other servers have responded, and the names of the rest. A server
+// that is moving too counts only for servers, which could otherwise wait for each other.
+func (m *Move) count(responses []Response) (agreed int, missing []string) {
+	for machine, node := range m.Servers.Nodes {
+		switch {
+		case machine == m.Machine:
+		case slices.ContainsFunc(responses, func(r Response) bool { return r.Machine == machine && (!r.Moving || m.isServer()) }):
+			agreed++
+		default:
+			missing = append(missing, node)
+		}
+	}
+	slices.Sort(missing)
+	return agreed, missing
+}
+
+func (m *Move) blocked(original Sighting, agreed int, missing []string) string {
+	switch {
+	case original.Presence == Unresponsive:
+		return original.Address + " accepts connections but does not respond, so the original may be running there"
+	case len(m.Servers.Nodes) == 0:
+		return "no server responds"
+	case len(missing) > 0 && agreed <= len(missing):
+		return fmt.Sprintf("a majority of the other servers must confirm the move, and these do not respond: %s", strings.Join(missing, ", "))
+	}
+	return ""
+}

@@ -1,0 +1,63 @@
+package identity
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+var threeServers = ServerList{Sequence: 1, Nodes: map[string]string{"a": "a", "b": "b", "c": "c"}}
+
+func TestMove(t *testing.T) {
+	b, c := Response{Machine: "b", Voting: true}, Response{Machine: "c", Voting: true}
+	moving := []Response{{Machine: "b", Moving: true}, {Machine: "c", Moving: true}}
+	sees := func(p Presence) Response { return Response{Machine: "c", Original: Sighting{"old", p}} }
+	granted := Outcome{Granted: true, Claim: Claim{1, "new"}, AwaitLease: true}
+	five := ServerList{Sequence: 2, Nodes: map[string]string{"a": "a", "b": "b", "c": "c", "d": "d", "e": "e"}}
+	for _, test := range []struct {
+		name, machine string
+		forced        bool
+		responses     []Response
+		want          Outcome
+	}{
+		{"a worker node", "w", false, []Response{b, c}, granted},
+		{"a server beside a quorum", "a", false, []Response{b, c}, Outcome{Granted: true, Claim: Claim{1, "new"}, AwaitLease: true, CatchUp: true}},
+		{"all servers", "a", false, moving, granted},
+		{"a worker node before the servers", "w", false, moving, Outcome{Blocked: "a, b, c"}},
+		{"one server at two addresses", "a", false, []Response{b, b}, Outcome{Blocked: "respond: c"}},
+		{"an outdated list", "a", false, []Response{b, {Machine: "c", Servers: five}}, Outcome{Blocked: "d, e"}},
+		{"a slow original", "a", false, []Response{b, sees(Unresponsive)}, Outcome{Blocked: "old accepts"}},
+		{"forced", "a", true, nil, granted},
+		{"forced beside the original", "a", true, []Response{sees(Running)}, Outcome{Original: "old"}},
+		{"an earlier release", "w", false, []Response{b, {Machine: "c", Legacy: true}}, Outcome{Granted: true, Claim: Claim{Address: "new"}}},
+	} {
+		m := Move{Machine: test.machine, Address: "new", Previous: Claim{Address: "old"}, Servers: threeServers, Forced: test.forced}
+		var got Outcome
+		for second := int64(1); got == (Outcome{}) && second < 10; second++ {
+			got = m.Step(time.Unix(second, 0), Sighting{}, test.responses)
+		}
+		if test.want.Blocked != "" && strings.Contains(got.Blocked, test.want.Blocked) {
+			got.Blocked = test.want.Blocked
+		}
+		if got != test.want {
+			t.Errorf("%s: got %+v, want %+v", test.name, got, test.want)
+		}
+	}
+}
+
+func TestQuorum(t *testing.T) {
+	b := Response{Machine: "b", Voting: true}
+	for name, test := range map[string]struct {
+		responses []Response
+		want      int
+	}{
+		"an election":         {[]Response{b, {Machine: "c", Voting: true}}, 2},
+		"a recovered server":  {[]Response{{Machine: "b", Voting: true, Leads: true}}, 1},
+		"a minority":          {[]Response{b, b, {Machine: "a", Voting: true}}, 0},
+		"a rebuilding server": {[]Response{b, {Machine: "c"}}, 0},
+	} {
+		if got := threeServers.Quorum("a", test.responses); len(got) != test.want {
+			t.Errorf("%s: got %d servers, want %d", name, len(got), test.want)
+		}
+	}
+}

@@ -1,0 +1,51 @@
+package raftlog
+
+import (
+	"net"
+	"time"
+)
+
+// Peer is the server at the other end of a connection.
+type Peer struct {
+	ID      string
+	Address string
+	Leads   bool // it opened the connection as the leader of this journal's history
+}
+
+// admitted returns conn, whose reads fail once Options.Admit rejects peer.
+func (l *layer) admitted(conn net.Conn, peer Peer) net.Conn {
+	return admittedConn{conn, func() error { return l.admit(peer) }}
+}
+
+type admittedConn struct {
+	net.Conn
+	admit func() error
+}
+
+// Read implements [net.Conn].
+func (c admittedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if rejected := c.admit(); rejected != nil {
+		return 0, rejected
+	}
+	return n, err
+}
+
+func (j *Journal) admit(peer Peer) error {
+	if j.options.Admit == nil || peer.Address == "" || peer.ID == j.ID() { // earlier releases send no address
+		return nil
+	}
+	return j.options.Admit(peer)
+}
+
+func (g greeting) peer() Peer { return Peer{g.From, g.Address, g.Leads} }
+
+// CallerAddress returns the address of the server that has opened conn, a connection of a
+// [Stream] without a journal; "" if the server does not send it.
+func CallerAddress(conn net.Conn) string {
+	var from greeting
+	if conn.SetDeadline(time.Now().Add(dialTime)) != nil || receive(conn, &from) != nil {
+		return ""
+	}
+	return from.Address
+}

@@ -1,0 +1,319 @@
+//go:build integration && long
+
+package faults_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+const fencedPod = `
+apiVersion: v1
+kind: Pod
+metadata: {name: fenced, annotations: {troupe.sh/at-most-once: "true"}}
+spec:
+  nodeName: m4
+  terminationGracePeriodSeconds: 0
+  tolerations: [{operator: Exists}]
+  containers: [{name: c, image: busybox, imagePullPolicy: Never, command: [sleep, "86400"]}]
+`
+
+// identities is a cluster of three servers and a worker whose nodes are cloned, moved and rolled back.
+type identities struct {
+	*lab.Cluster
+	t      *testing.T
+	early  string // the founder's disk before any node joined
+	writes []string
+}
+
+func TestIdentityWithTokens(t *testing.T) {
+	t.Parallel()
+	c := startIdentities(t, e2e.NewCluster(t))
+	c.refusesClones()
+	c.rebuildsARolledBackFounder()
+	c.fencesAPartitionedWorker()
+	c.fencesAPartitionedLeader()
+	c.survivesNewAddresses()
+	c.movesWithoutAMajorityOnlyIfForced()
+}
+
+func TestIdentityWithConsul(t *testing.T) {
+	t.Parallel()
+	c := startIdentities(t, e2e.NewCluster(t).WithConsul())
+	c.refusesClones()
+	c.fencesAPartitionedLeader()
+	c.survivesNewAddresses()
+	c.recoversBesideAQuorumOnlyIfForced()
+}
+
+func startIdentities(t *testing.T, cluster *lab.Cluster) *identities {
+	c := &identities{Cluster: cluster, t: t}
+	c.Start(1, 0)
+	for i, role := range []string{"server", "server", "node"} {
+		token := strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", role))
+		if i == 0 {
+			lab.Eventually(t, e2e.Timeout, "the founder has restarted as a server", func() error {
+				_, err := os.Stat(filepath.Join(c.Hosts[0].Data, "pki", "servers.json"))
+				return err
+			})
+			c.Hosts[0].Up()
+			c.early = c.image(c.Hosts[0])
+		}
+		h := c.Host(fmt.Sprint("m", i+2))
+		if out, said, code := h.TryUp("--join", token); code != 0 {
+			t.Fatalf("%s does not join: %s%s", h.Name, out, said)
+		}
+		c.Hosts = append(c.Hosts, h)
+	}
+	c.healthy("the start")
+	return c
+}
+
+// imageEntries are the files of a disk image. The others tie a lab host to its directories and cgroups.
+var imageEntries = []string{"pki", "seal.key", "journal", "journal.watermark", "history", "feed", "seeds.json", "members.json"}
+
+func (c *identities) replace(from, to string) {
+	check(c.t, os.MkdirAll(to, 0o755))
+	for _, name := range imageEntries {
+		check(c.t, os.RemoveAll(filepath.Join(to, name)))
+		if _, err := os.Stat(filepath.Join(from, name)); err == nil {
+			copyTree(c.t, filepath.Join(from, name), filepath.Join(to, name))
+		}
+	}
+}
+
+func (c *identities) image(h *lab.Host) string {
+	dir := c.t.TempDir()
+	h.Freeze()
+	defer h.Thaw()
+	c.replace(h.Data, dir)
+	return dir
+}
+
+func (c *identities) clone(h *lab.Host) *lab.Host {
+	clone := c.Host(h.Name)
+	c.replace(c.image(h), clone.Data)
+	return clone
+}
+
+// healthy waits until all nodes are at their hosts' addresses, and checks that the servers have all writes.
+func (c *identities) healthy(after string) {
+	c.t.Helper()
+	lab.Eventually(c.t, e2e.Timeout, "all nodes are members after "+after, func() error {
+		members := lab.MembersOf(c.t, c.Hosts[0]).Members
+		for i, h := range c.Hosts {
+			if i >= len(members) || !strings.HasPrefix(members[i].Address, h.Addr.String()+":") {
+				return fmt.Errorf("%s is not at %s: %+v", h.Name, h.Addr, members)
+			}
+		}
+		return c.Voters(c.Hosts[0], 3)
+	})
+	for _, h := range c.Hosts[:3] {
+		c.write(h)
+	}
+	for _, h := range c.Hosts[:3] {
+		lab.Eventually(c.t, e2e.Timeout, h.Name+" has all writes after "+after, func() error {
+			return troupeError(h.TryTroupe("", append([]string{"get"}, c.writes...)...))
+		})
+	}
+	c.t.Log("healthy after", after)
+}
+
+func (c *identities) write(h *lab.Host) {
+	c.t.Helper()
+	lab.Eventually(c.t, e2e.Timeout, h.Name+" accepts a write", func() error {
+		out, said, code := h.TryTroupe("apiVersion: v1\nkind: ConfigMap\nmetadata: {generateName: write-}", "create", "-f", "-", "-o", "name")
+		c.writes = append(c.writes, strings.Fields(out)...)
+		return troupeError(out, said, code)
+	})
+}
+
+func troupeError(out, said string, code int) error {
+	if code != 0 {
+		return fmt.Errorf("exit code %d: %s%s", code, out, said)
+	}
+	return nil
+}
+
+func (c *identities) waitLog(h *lab.Host, text string) {
+	c.t.Helper()
+	lab.Eventually(c.t, e2e.Timeout, h.Name+" logs "+text, func() error {
+		log, err := os.ReadFile(filepath.Join(h.Data, "trouped.log"))
+		if err == nil && !strings.Contains(string(log), text) {
+			err = fmt.Errorf("the log ends with: %s", log[max(0, len(log)-2000):])
+		}
+		return err
+	})
+}
+
+func runningAt(h *lab.Host) string {
+	return fmt.Sprintf("node %s is already running at %s:", h.Name, h.Addr)
+}
+
+func onHost(h *lab.Host, args ...string) []string {
+	return append(args, "--data-dir", h.Data, "--run-dir", h.Run)
+}
+
+func (c *identities) refusesClones() {
+	for _, original := range c.Hosts[2:] {
+		clone, pid := c.clone(original), original.PID()
+		c.Net.Drop(clone, original) // only the servers see the original
+		if out, said, code := clone.TryUp(); code == 0 || !strings.Contains(said, runningAt(original)) {
+			c.t.Fatalf("the clone of %s: exit code %d: %s%s", original.Name, code, out, said)
+		}
+		if original.PID() != pid {
+			c.t.Errorf("the agent of %s has restarted", original.Name)
+		}
+		clone.Down("--purge", "--keep-volumes") // as advised
+	}
+	c.Net.Heal()
+	c.healthy("refusing clones")
+	if events := c.Hosts[0].Troupe("get", "events"); !strings.Contains(events, "DuplicateNode") {
+		c.t.Errorf("no event reports the clones:\n%s", events)
+	}
+}
+
+// isolate drops the packets between h and the other hosts.
+func (c *identities) isolate(h *lab.Host, others ...*lab.Host) {
+	for _, other := range others {
+		c.Net.Drop(h, other)
+		c.Net.Drop(other, h)
+	}
+}
+
+func (c *identities) fencesAPartitionedWorker() {
+	original := c.Hosts[3]
+	original.LoadImages("busybox")
+	c.Hosts[0].TroupeIn(fencedPod, "apply", "-f", "-")
+	e2e.WaitPod(c.t, c.Hosts[0], "fenced", "is ready", e2e.IsReady)
+	clone := c.clone(original)
+	c.isolate(original, append(slices.Clone(c.Hosts[:3]), clone)...)
+	clone.Up()
+	c.Net.Heal() // the original tries to renew its lease
+	clone.LoadImages("busybox")
+	lab.Eventually(c.t, e2e.Timeout, "the clone runs the pod", func() error {
+		if len(e2e.Tasks(clone)) == 0 {
+			return os.ErrNotExist
+		}
+		return nil
+	})
+	if tasks := e2e.Tasks(original); len(tasks) > 0 {
+		c.t.Errorf("the at-most-once pod runs on the original too: %v", tasks)
+	}
+	c.waitLog(original, runningAt(clone))
+	clone.Down()
+	original.Up()
+	c.Hosts[0].Troupe("delete", "pod", "fenced")
+	c.healthy("returning to the original worker")
+}
+
+func (c *identities) fencesAPartitionedLeader() {
+	original := c.Leader(c.Hosts[0])
+	clone := c.clone(original)
+	c.write(original) // which the clone lacks
+	c.Hosts[slices.Index(c.Hosts, original)] = clone
+	c.isolate(original, c.Hosts...)
+	clone.Up()
+	c.healthy("a clone replaced the leader")
+
+	// Each copy would now have a quorum with one of the other servers.
+	others := slices.DeleteFunc(slices.Clone(c.Hosts[:3]), func(h *lab.Host) bool { return h == clone })
+	original.Freeze()
+	c.Net.Heal()
+	c.isolate(original, clone, others[0], c.Hosts[3])
+	c.isolate(others[1], clone, others[0])
+	original.Thaw()
+	c.write(clone)
+	c.waitLog(original, "these do not respond: "+others[0].Name)
+	if _, _, code := others[1].TryTroupe("", "create", "configmap", "split", "--request-timeout=3s"); code == 0 {
+		c.t.Error("both sides of the partition accept writes")
+	}
+	c.Net.Heal()
+	c.waitLog(original, runningAt(clone))
+	c.healthy("the original leader was refused")
+}
+
+func (c *identities) refuseRecovery(h *lab.Host) []option {
+	c.t.Helper()
+	out, said, code := h.TryTroupe("", onHost(h, "recover")...)
+	if code == 0 || !strings.Contains(said, "have a quorum") {
+		c.t.Fatalf("recover beside a quorum: exit code %d: %s%s", code, out, said)
+	}
+	return parseAdvice(said)
+}
+
+func (c *identities) rebuildsARolledBackFounder() {
+	founder := c.Hosts[0]
+	rollBack := func() {
+		founder.Kill()
+		c.replace(c.early, founder.Data)
+		c.write(c.Hosts[1])
+	}
+	rollBack()
+	founder.Up()
+	c.healthy("starting a rolled-back founder")
+
+	founder.Up() // waits for the restarted agent
+	rollBack()
+	founder.Exec("sh", "-ec", c.refuseRecovery(founder)[0].commands[0])
+	if out, said, _ := founder.TryTroupe("", onHost(founder, "doctor")...); !strings.Contains(out+said, "rebuilds the journal from the leader") {
+		c.t.Errorf("doctor does not advise a rebuild: %s%s", out, said)
+	}
+	founder.Up()
+	c.healthy("following the advice of recover")
+}
+
+func (c *identities) survivesNewAddresses() {
+	for _, h := range c.Hosts {
+		h.Kill()
+		c.Net.Move(h)
+	}
+	var starting sync.WaitGroup
+	defer starting.Wait()
+	for _, h := range c.Hosts {
+		starting.Go(func() {
+			if err := troupeError(h.TryUp()); err != nil {
+				c.t.Errorf("%s at its new address: %v", h.Name, err)
+			}
+		})
+	}
+	if c.Consul == nil {
+		for _, h := range c.Hosts[1:] {
+			c.waitLog(h, "troupe reconnect SERVER-IP")
+			h.Troupe(onHost(h, "reconnect", c.Hosts[0].Addr.String())...)
+		}
+	}
+	starting.Wait()
+	c.healthy("all addresses changed")
+}
+
+func (c *identities) movesWithoutAMajorityOnlyIfForced() {
+	moved, down := c.Hosts[1], c.Hosts[2]
+	down.Kill()
+	moved.Kill()
+	c.Net.Move(moved)
+	check(c.t, os.Remove(filepath.Join(moved.Data, "trouped.log")))
+	moved.TryUp("--wait=1s") // the agent keeps waiting
+	c.waitLog(moved, "these do not respond: "+down.Name)
+	moved.Down()
+	moved.Troupe(onHost(moved, "reconnect", "--force")...)
+	moved.Up()
+	c.write(moved)
+	down.Up()
+	c.healthy("a forced move")
+}
+
+func (c *identities) recoversBesideAQuorumOnlyIfForced() {
+	h := c.Leader(c.Hosts[0])
+	h.Kill()
+	c.refuseRecovery(h)
+	h.Troupe(onHost(h, "recover", "--force")...)
+}
