@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	nodeaddresses "github.com/troupe-sh/troupe/actors/node/addresses"
+	"github.com/troupe-sh/troupe/actors/node/clock"
 	"github.com/troupe-sh/troupe/actors/node/containerworker"
 	"github.com/troupe-sh/troupe/actors/node/eviction"
 	"github.com/troupe-sh/troupe/actors/node/firewall"
@@ -197,6 +198,8 @@ type MachineDeps struct {
 
 	Snapshots        snapshots.Store // nil on a worker node, and where they are turned off
 	SnapshotInterval time.Duration
+
+	Clocks clock.Peers // nil: clocks are not compared
 
 	ClusterImages ClusterImages // nil: all images are local to the node
 

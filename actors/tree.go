@@ -48,6 +48,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	nodeaddresses "github.com/troupe-sh/troupe/actors/node/addresses"
+	"github.com/troupe-sh/troupe/actors/node/clock"
 	"github.com/troupe-sh/troupe/actors/node/containerworker"
 	"github.com/troupe-sh/troupe/actors/node/eviction"
 	"github.com/troupe-sh/troupe/actors/node/firewall"
@@ -199,6 +200,9 @@ func Machine(d MachineDeps) supervise.Node {
 	}
 	if d.History != nil {
 		children = append(children, supervise.Leaf("history", "records the change history; on servers", history.New(d.history())))
+	}
+	if d.Clocks != nil {
+		children = append(children, supervise.Leaf("clock", "reports clock skew between nodes", clock.New(clock.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Peers: d.Clocks})))
 	}
 	if d.Snapshots != nil {
 		children = append(children, supervise.Leaf("snapshots", "saves the cluster state to disk on a schedule; on servers", snapshots.New(d.snapshots())))

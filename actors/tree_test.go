@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/actors/node/clock"
 	"github.com/troupe-sh/troupe/actors/node/ingress"
 	"github.com/troupe-sh/troupe/actors/node/sleep"
 	"github.com/troupe-sh/troupe/api"
@@ -72,7 +73,7 @@ func draw(t *testing.T) string {
 		node  supervise.Node
 	}{
 		{"Control tree (on the leader)", actors.Control(actors.ControlDeps{Shared: shared, NodeLeases: true, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All, Addresses: addresses.Host{Prober: &arp.Host{}}, Issuer: issuer.New(issuer.Options{}), StateBackups: persistentvolumes.StateBackups{Interval: 1}, Disks: func(string, func(messages.DisksClient) error) error { return nil }})},
-		{"Node tree (on every node)", actors.Machine(actors.MachineDeps{Shared: shared, History: &history.Store{}, ARP: &arp.Host{}, Snapshots: &snapshots.Store{}, Ingress: &ingress.Deps{}, Sleep: &sleep.Deps{}, ClusterImages: &clusterimages.Service{}})},
+		{"Node tree (on every node)", actors.Machine(actors.MachineDeps{Shared: shared, Clocks: struct{ clock.Peers }{}, History: &history.Store{}, ARP: &arp.Host{}, Snapshots: &snapshots.Store{}, Ingress: &ingress.Deps{}, Sleep: &sleep.Deps{}, ClusterImages: &clusterimages.Service{}})},
 		{"Cluster tree (on every node of a multi-node cluster)", actors.Between(actors.BetweenDeps{Shared: shared})},
 	} {
 		b.WriteString("\n## " + tree.title + "\n\n```mermaid\n")

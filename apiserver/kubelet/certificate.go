@@ -69,7 +69,8 @@ func (c *Certificates) outdated(addr netip.Addr) bool {
 		return true
 	}
 	leaf := c.current.Leaf
-	return !time.Now().Before(pki.Due(leaf)) || !c.Store.State().KubeletIssuer().Issued(leaf) || leaf.VerifyHostname(addr.String()) != nil
+	now := time.Now()
+	return now.Before(leaf.NotBefore) || !now.Before(pki.Due(leaf)) || !c.Store.State().KubeletIssuer().Issued(leaf) || leaf.VerifyHostname(addr.String()) != nil
 }
 
 func (c *Certificates) renew() error {

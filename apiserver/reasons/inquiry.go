@@ -40,6 +40,8 @@ type inquiry struct {
 	now    time.Time
 	brief  bool // for a list: no logs, and fewer pods of each Service
 
+	skews func() map[api.Key]string // see clockSkews
+
 	listsMu sync.Mutex
 	lists   map[api.Key][]*journal.Record
 }
@@ -50,6 +52,7 @@ func (s *Server) inquire(ctx context.Context) *inquiry {
 		agents: &agents{deps: s.deps, open: map[string]Agent{}},
 		hub:    s.deps.Hub().Snapshot(), viewer: rights.Unrestricted(), now: time.Now(), lists: map[api.Key][]*journal.Record{},
 	}
+	q.skews = sync.OnceValue(func() map[api.Key]string { return s.deps.clockSkews(ctx) })
 	if s.deps.Viewer != nil {
 		q.viewer = s.deps.Viewer(ctx)
 	}
@@ -75,7 +78,7 @@ func (q *inquiry) list(resource, namespace string) []*journal.Record {
 	return records
 }
 
-func (q *inquiry) isRecent(t time.Time) bool { return q.now.Sub(t) < recently }
+func (q *inquiry) isRecent(t time.Time) bool { return q.now.Sub(t).Abs() < recently }
 
 // explain returns the complete reason of an object, as the user is allowed to see it.
 func (q *inquiry) explain(ctx context.Context, key api.Key) *messages.Reason {
@@ -103,6 +106,9 @@ func (d *diagnosis) refine(ctx context.Context, r *messages.Reason) {
 		d.refine(ctx, c)
 	}
 	o := d.object(key)
+	if first {
+		d.addClockSkew(r, key)
+	}
 	if o == nil || !first || r.State == silent {
 		return
 	}

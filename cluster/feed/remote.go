@@ -342,3 +342,6 @@ func (r *Remote) obey(u *update) error {
 	}
 	return nil
 }
+
+// Sealer returns the key with which this worker node encrypts Secrets on its disk.
+func (r *Remote) Sealer() *seal.Sealer { return r.sealer }

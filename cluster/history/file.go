@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/proto"
@@ -27,6 +28,12 @@ type file struct {
 	// milliseconds.
 	after, upTo  uint64
 	since, until int64
+	earliest     int64     // no change is dated earlier; below since if the file begins with a step back
+	written      time.Time // from when its age counts
+}
+
+func (f *file) beginWith(head *messages.HistoryHead) {
+	f.after, f.since, f.earliest = head.After, head.Since, min(head.Since, head.Until)
 }
 
 const nameFormat = "%08d.history"
@@ -72,13 +79,17 @@ func find(dir string, log *slog.Logger) (files, unread []*file, number uint64, e
 		case f.upTo == 0: // it may be a newer agent's, or be readable at the next start
 			log.Warn("history: skipping an unreadable file; it is kept until its retention period ends", "file", f.path, "error", err)
 			if info, err := os.Stat(f.path); err == nil {
-				f.size, f.until = info.Size(), info.ModTime().UnixMilli()
+				f.size = info.Size()
 				unread = append([]*file{f}, unread...)
 			}
 		}
 		newest = newest && f.upTo == 0
 	}
-	return slices.DeleteFunc(files, func(f *file) bool { return f.upTo == 0 }), unread, number, nil
+	files = slices.DeleteFunc(files, func(f *file) bool { return f.upTo == 0 })
+	for i := 1; i < len(files); i++ {
+		files[i-1].until = max(files[i-1].until, files[i].since)
+	}
+	return files, unread, number, nil
 }
 
 // empty tells whether a file has no more than its first line.
@@ -87,8 +98,7 @@ func (f *file) empty() bool {
 	return err == nil && info.Size() <= int64(len(magic))
 }
 
-// look reads where the file begins and ends. Of one that others follow it takes the
-// end to be where it was closed, until somebody reads it.
+// look reads where the file begins and ends. Unless all is set, it reads only the first block's head.
 func (f *file) look(all bool) error {
 	r, err := f.open()
 	if err != nil {
@@ -110,11 +120,11 @@ func (f *file) look(all bool) error {
 			return err
 		}
 		if f.upTo == 0 {
-			f.after, f.since = head.After, head.Since
+			f.beginWith(head)
 		}
 		f.upTo, f.until, f.size = head.UpTo, head.Until, b.at
 		if !all {
-			f.size, f.until = info.Size(), info.ModTime().UnixMilli()
+			f.size = info.Size()
 			return nil
 		}
 	}

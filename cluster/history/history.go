@@ -22,14 +22,16 @@ import (
 	"log/slog"
 	"os"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
-// Limits say how much of the past is kept: what reaches further back than Age is
-// forgotten, and before that what does not fit into Bytes.
+// Limits say how much of the past is kept: a file is deleted when the agent has run for Age
+// since writing it, or earlier if the files exceed Bytes.
 type Limits struct {
 	Age   time.Duration
 	Bytes int64
@@ -57,11 +59,13 @@ type Store struct {
 	files  []*file // the oldest first; the last one is being written if out is there
 	unread []*file // those that cannot be: they take room until their time is over
 	number uint64  // of the newest file that there was, also of one that is not read
+	ages   *wallclock.FileAges
 	out    *os.File
 	seen   map[uint64]struct{} // the objects that out has, by hash
 	hidden hider               // for the Secrets in out
 
 	last    *journal.State // as far as was taken; nil: nothing yet
+	until   int64          // the time of the last change that was taken, in Unix milliseconds
 	pending []*batch       // taken, and not written
 	losing  bool           // and that was logged
 }
@@ -92,9 +96,16 @@ func Open(o Options) (*Store, error) {
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("history: %w", err)
 	}
-	s := &Store{o: o}
+	s := &Store{o: o, ages: wallclock.OpenFileAges(o.Dir, time.Now())}
 	var err error
 	s.files, s.unread, s.number, err = find(o.Dir, o.Log)
+	for _, f := range slices.Concat(s.files, s.unread) {
+		f.written = time.Now()
+		if info, err := os.Stat(f.path); err == nil {
+			f.written = s.ages.Since(info.ModTime())
+		}
+	}
+	s.saveAges()
 	return s, err
 }
 
@@ -134,7 +145,7 @@ func (s *Store) Take() (upTo uint64) {
 	}
 	for len(s.pending) > 0 {
 		b := s.pending[0]
-		old := len(b.changes) > 0 && time.Since(time.Unix(0, b.changes[0].Time)) > blockAge
+		old := len(b.changes) > 0 && time.Since(time.Unix(0, b.changes[0].Time)).Abs() > blockAge
 		if len(s.pending) == 1 && !old && len(b.changes) < blockChanges && b.bytes < blockBytes {
 			break
 		}
@@ -177,7 +188,7 @@ func (s *Store) take() {
 	if err == nil {
 		b = s.batch()
 	} else { // journal.ErrGone: it has forgotten some
-		b = &batch{after: s.last.Seq(), since: millis(s.last.Time()), gap: "the history fell behind the journal", several: true}
+		b = &batch{after: s.last.Seq(), since: s.until, gap: "the history fell behind the journal", several: true}
 		if now.Incarnation() != s.last.Incarnation() {
 			b.gap = "the journal was restored or recovered"
 		}
@@ -185,7 +196,7 @@ func (s *Store) take() {
 		s.pending = append(s.pending, b)
 	}
 	b.add(now, changes)
-	s.last = now
+	s.last, s.until = now, b.until
 }
 
 // batch is the one that goes on.
@@ -193,14 +204,16 @@ func (s *Store) batch() *batch {
 	if n := len(s.pending); n > 0 && !s.pending[n-1].several {
 		return s.pending[n-1]
 	}
-	b := &batch{after: s.last.Seq(), since: millis(s.last.Time())}
+	b := &batch{after: s.last.Seq(), since: s.until}
 	s.pending = append(s.pending, b)
 	return b
 }
 
 func (b *batch) add(now *journal.State, changes []journal.Changed) {
-	b.upTo, b.until = now.Seq(), millis(now.Time())
-	b.changes = append(b.changes, changes...)
+	b.upTo, b.until = now.Seq(), b.since
+	if b.changes = append(b.changes, changes...); len(b.changes) > 0 {
+		b.until = millis(b.changes[len(b.changes)-1].Time)
+	}
 	for _, c := range changes {
 		b.bytes += size(c)
 	}
@@ -259,7 +272,7 @@ func (s *Store) resume(now *journal.State, settled bool) {
 		}
 	}
 	b.add(now, changes)
-	s.pending, s.last = []*batch{b}, now
+	s.pending, s.last, s.until = []*batch{b}, now, b.until
 }
 
 // difference are the changes that lead from one state to another, each object's in

@@ -37,7 +37,7 @@ func (s *Store) List(q Query) (*List, error) {
 	slices.Reverse(l.Gaps)
 	for _, p := range slices.Backward(v.parts()) {
 		if p.until < q.Since.UnixMilli() {
-			break
+			continue // not break: the clock may have been set back
 		}
 		var found []*Change
 		for c, err := range p.changes(q.Select) {

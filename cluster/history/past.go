@@ -27,11 +27,13 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 	if begins := v.begins(); at.Before(begins) {
 		return nil, nil, &BeforeError{begins}
 	}
-	gaps := v.gaps(at)
-	p := past{at: at, gaps: gaps, known: map[api.Key]*Object{}}
-	for i, part := range v.parts() {
+	parts := v.parts()
+	period := v.periodAt(at, parts)
+	gaps := slices.DeleteFunc(v.gaps(at), func(g Gap) bool { return g.after < period.after })
+	p := past{at: at, period: period, gaps: gaps, known: map[api.Key]*Object{}}
+	for i, part := range parts {
 		// What was before helps only where it is not known what came next.
-		if parts := v.parts(); len(gaps) == 0 && i+1 < len(parts) && parts[i+1].since < at.UnixMilli() {
+		if len(gaps) == 0 && i+1 < len(parts) && period.precedes(parts[i+1].after, parts[i+1].since < at.UnixMilli()) {
 			continue
 		}
 		for c, err := range part.changes(which) {
@@ -62,13 +64,14 @@ func (s *Store) Past(which Select, at time.Time) ([]*Object, []Gap, error) {
 // past is what follows on how objects were at a time from their changes, which come
 // in order.
 type past struct {
-	at    time.Time
-	gaps  []Gap               // after at
-	known map[api.Key]*Object // nil: it was not there
+	at     time.Time
+	period period              // that at refers to
+	gaps   []Gap               // after at
+	known  map[api.Key]*Object // nil: it was not there
 }
 
 func (p *past) add(c *Change) {
-	if !c.Time.After(p.at) {
+	if p.period.precedes(c.Version, !c.Time.After(p.at)) {
 		p.known[c.Key] = c.New
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -93,15 +94,18 @@ func (s *Store) view() (*view, error) {
 	return v, nil
 }
 
-// begins is when the history does.
+// begins returns when the history begins. It skips a beginning that is dated in the future.
 func (v *view) begins() time.Time {
-	switch {
-	case len(v.files) > 0:
-		return time.UnixMilli(v.files[0].since)
-	case len(v.tail) > 0:
-		return time.UnixMilli(v.tail[0].since)
+	parts := v.parts()
+	if len(parts) == 0 {
+		return time.Unix(0, v.now.Time())
 	}
-	return time.Unix(0, v.now.Time())
+	first := slices.IndexFunc(parts, func(p part) bool { return !wallclock.IsFuture(time.UnixMilli(p.earliest), time.Now()) })
+	p := parts[max(first, 0)]
+	if wallclock.IsFuture(time.UnixMilli(p.since), time.Now()) {
+		return time.UnixMilli(p.earliest)
+	}
+	return time.UnixMilli(p.since)
 }
 
 // whole tells whether it begins with the journal.
@@ -142,6 +146,7 @@ func (v *view) gaps(since time.Time) (all []Gap) {
 	var at place
 	for i := range v.files {
 		if i+1 < len(v.files) && v.files[i+1].since < since.UnixMilli() {
+			at = place{}
 			continue
 		}
 		for head, err := range v.files[i].heads() {
@@ -319,18 +324,27 @@ func (v *view) present(which Select) iter.Seq[*journal.Record] {
 
 // part is one file, or what is not written.
 type part struct {
-	since, until int64
-	changes      func(Select) iter.Seq2[*Change, error]
+	after           uint64 // the version that precedes it
+	since           int64  // the time of that version
+	earliest, until int64  // bounds of the times of its changes
+	changes         func(Select) iter.Seq2[*Change, error]
 }
 
 // parts are all there is, the earliest first.
 func (v *view) parts() (all []part) {
 	for i := range v.files {
 		f := &v.files[i]
-		all = append(all, part{f.since, f.until, f.changes})
+		all = append(all, part{f.after, f.since, f.earliest, f.until, f.changes})
 	}
 	if len(v.tail) > 0 {
-		all = append(all, part{v.tail[0].since, millis(v.now.Time()), v.unwritten})
+		first := v.tail[0]
+		p := part{first.after, first.since, first.since, first.since, v.unwritten}
+		for _, b := range v.tail {
+			for _, c := range b.changes {
+				p.earliest, p.until = min(p.earliest, millis(c.Time)), max(p.until, millis(c.Time))
+			}
+		}
+		all = append(all, p)
 	}
 	return all
 }

@@ -49,7 +49,7 @@ func (s *Store) writeNext() error {
 			return err
 		}
 	}
-	if s.out == nil || s.outgrown() {
+	if s.out == nil || s.outgrown() || b.stepsBack() {
 		if err := s.begin(); err != nil {
 			return err
 		}
@@ -58,7 +58,7 @@ func (s *Store) writeNext() error {
 	rest := &batch{after: b.after, since: b.since, several: b.several, upTo: b.upTo, until: b.until, changes: slices.Clone(b.changes[n:])}
 	head := &messages.HistoryHead{After: b.after, Since: b.since, Gap: b.gap, UpTo: b.upTo, Until: b.until}
 	if n < len(b.changes) && b.several { // all of them are needed to know where it stands
-		head.UpTo = b.after
+		head.UpTo, rest.since = b.after, min(b.since, b.until)
 	} else if n < len(b.changes) {
 		head.UpTo, head.Until = b.changes[n-1].Seq, millis(b.changes[n-1].Time)
 		rest.after, rest.since = head.UpTo, head.Until
@@ -85,7 +85,7 @@ func (s *Store) writeNext() error {
 func (b *batch) portion() int {
 	bytes := 0
 	for i, c := range b.changes {
-		if i == blockChanges || bytes > blockBytes {
+		if i == blockChanges || bytes > blockBytes || i > 0 && !b.several && (b.stepsBack() || c.Time < b.changes[i-1].Time) {
 			return i
 		}
 		bytes += size(c)
@@ -116,13 +116,13 @@ func (s *Store) lose(why error) {
 		return
 	}
 	reason, _, _ := strings.Cut(why.Error(), "\n")
-	s.pending = []*batch{{after: s.last.Seq(), since: millis(s.last.Time()), upTo: s.last.Seq(), until: millis(s.last.Time()), gap: reason}}
+	s.pending = []*batch{{after: s.last.Seq(), since: s.until, upTo: s.last.Seq(), until: s.until, gap: reason}}
 }
 
 func (s *Store) outgrown() bool {
 	f := s.files[len(s.files)-1]
 	return f.size > min(max(s.o.Limits.Bytes/shares, fileLeast), fileMost) ||
-		time.UnixMilli(s.pending[0].until).Sub(time.UnixMilli(f.since)) > s.o.Limits.Age/timeParts
+		time.UnixMilli(s.pending[0].until).Sub(time.UnixMilli(f.earliest)) > s.o.Limits.Age/timeParts
 }
 
 // begin opens a new file.
@@ -179,10 +179,10 @@ func (s *Store) write(head *messages.HistoryHead, changes []journal.Changed, sev
 		return errors.Join(err, s.out.Truncate(f.size)) // a part of a block is as good as damage
 	}
 	if f.size == int64(len(magic)) {
-		f.since, f.after = head.Since, head.After
+		f.beginWith(head)
 	}
 	f.size += int64(len(block))
-	f.upTo, f.until = head.UpTo, head.Until
+	f.upTo, f.until, f.written = head.UpTo, head.Until, time.Now()
 	return nil
 }
 
@@ -320,25 +320,33 @@ func marksOf(k api.Key) [3]uint32 {
 
 // prune removes what is past the limits. Call with the lock held.
 func (s *Store) prune() {
-	total, now := int64(0), time.Now().UnixMilli()
-	for _, f := range s.unread {
+	defer s.saveAges()
+	total := int64(0)
+	for _, f := range slices.Concat(s.unread, s.files) {
 		total += f.size
 	}
-	for i, f := range s.files {
-		total += f.size
-		if i == len(s.files)-1 {
-			now = min(now, f.until) // this machine's clock may be far ahead
-		}
-	}
-	oldest := now - s.o.Limits.Age.Milliseconds()
-	for len(s.unread) > 0 && (total > s.o.Limits.Bytes || s.unread[0].until < oldest) {
+	expired := func(f *file) bool { return time.Since(f.written) > s.o.Limits.Age }
+	for len(s.unread) > 0 && (total > s.o.Limits.Bytes || expired(s.unread[0])) {
 		total -= s.unread[0].size
 		s.delete(s.unread[0])
 		s.unread = s.unread[1:]
 	}
-	for len(s.files) > 1 && (total > s.o.Limits.Bytes || s.files[0].until < oldest) {
+	for len(s.files) > 1 && (total > s.o.Limits.Bytes || expired(s.files[0])) {
 		total -= s.files[0].size
 		s.remove()
+	}
+}
+
+func (s *Store) saveAges() {
+	err := s.ages.Save(time.Now(), func(yield func(string, time.Time) bool) {
+		for _, f := range slices.Concat(s.unread, s.files) {
+			if !yield(f.path, f.written) {
+				return
+			}
+		}
+	})
+	if err != nil {
+		s.o.Log.Warn("history: cannot record the age of the files", "error", err)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/util/keyutil"
 
 	"github.com/troupe-sh/troupe/api/certificate"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 const (
@@ -35,7 +36,7 @@ func (*Issuer) NewCA(now time.Time) (certificate.KeyPair, error) {
 	return create(&x509.Certificate{
 		// The suffix tells the CAs of several clusters apart in a trust store.
 		Subject:   pkix.Name{CommonName: "Troupe local CA " + rand.Text()[:8]},
-		NotBefore: now.Add(-backdate), NotAfter: now.Add(caLifetime),
+		NotBefore: wallclock.Backdate(now.Add(-backdate)), NotAfter: now.Add(caLifetime),
 		KeyUsage: x509.KeyUsageCertSign, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true, IsCA: true, MaxPathLenZero: true,
 	}, nil)
@@ -49,7 +50,9 @@ func (*Issuer) Sign(ca certificate.KeyPair, hosts []string, now time.Time) (cert
 	case !parent.Leaf.IsCA:
 		err = errors.New("its certificate is not a CA certificate")
 	case !parent.Leaf.NotAfter.After(now):
-		err = errors.New("it has expired")
+		err = fmt.Errorf("it has expired, unless the leader's clock (%s) is ahead", now.UTC().Format(time.RFC3339))
+	case wallclock.IsFuture(parent.Leaf.NotBefore, now):
+		err = fmt.Errorf("it is not valid for another %s, unless the leader's clock (%s) is behind", wallclock.Format(parent.Leaf.NotBefore.Sub(now)), now.UTC().Format(time.RFC3339))
 	}
 	if err != nil {
 		return certificate.KeyPair{}, &certificate.Error{Final: true, Problem: certificate.Problemf(certificate.Misconfigured,

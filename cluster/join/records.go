@@ -24,9 +24,9 @@ import (
 // Records hold nothing confidential. They are Secrets in kube-system because a user who can
 // write those can create join tokens too. The API server protects those of revocations.
 const (
-	recordPrefix = "troupe-credential-"
+	recordPrefix = pki.RecordPrefix
 	recordType   = corev1.SecretType("troupe.sh/credential")
-	recordData   = "record.json"
+	recordData   = pki.RecordField
 )
 
 // record describes a user's client certificate. A record without an ID is a cutoff: it revokes
@@ -38,7 +38,7 @@ type record struct {
 	CA       string    `json:"ca,omitempty"`
 	IssuedBy string    `json:"issuedBy,omitempty"`
 	Issued   time.Time `json:"issued,omitzero"`
-	Expires  time.Time `json:"expires"` // the record is deleted after this time
+	Expires  time.Time `json:"expires"` // the record is deleted after this time, unless it is revoked
 	Revoked  time.Time `json:"revoked,omitzero"`
 
 	secret *corev1.Secret // nil unless the record is stored
@@ -61,12 +61,6 @@ func userKey(user string) api.Key { return recordKey("user-" + shortHash([]byte(
 
 func isRecord(key api.Key) bool {
 	return key.Namespace == metav1.NamespaceSystem && strings.HasPrefix(key.Name, recordPrefix)
-}
-
-// IsRevocation reports whether a Secret with this name and data records a revocation.
-func IsRevocation(namespace, name string, data map[string][]byte) bool {
-	var r record
-	return isRecord(api.Key{Namespace: namespace, Name: name}) && json.Unmarshal(data[recordData], &r) == nil && !r.Revoked.IsZero()
 }
 
 // recordOf describes a verified certificate.
@@ -162,14 +156,15 @@ func (s *Server) save(ctx context.Context, r record, author command.Author) erro
 	return err
 }
 
-// deleteExpiredRecords keeps a record until every server's clock has passed its expiry.
+// deleteExpiredRecords keeps a record until every server's clock has passed its expiry. It keeps
+// all revocations, because a clock that is ahead makes a credential only appear expired.
 func (s *Server) deleteExpiredRecords(ctx context.Context, author command.Author) error {
 	all, err := records(s.c.Hub.Snapshot())
 	if err != nil {
 		return err
 	}
 	for _, r := range all {
-		if s.c.Now().Sub(r.Expires) <= pki.Leeway {
+		if s.c.Now().Sub(r.Expires) <= pki.Leeway || !r.Revoked.IsZero() {
 			continue
 		}
 		change := command.Change{Op: command.Delete, Key: api.KeyOf(r.secret), UID: r.secret.UID, Version: api.VersionOf(r.secret)}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -31,7 +32,8 @@ type Renewer struct {
 }
 
 const (
-	renewLook     = time.Minute      // a suspended machine's timers stand still, so the clock is looked at
+	renewLook     = time.Minute      // between checks of the certificate
+	stepCheck     = time.Second      // between checks for a step of the clock, which can invalidate the certificate
 	renewAgain    = 30 * time.Second // after a failure, doubling
 	renewAgainMax = 10 * time.Minute
 	expiredAgain  = time.Second // once it has expired: after a few seconds the machine's pods are given up
@@ -45,8 +47,9 @@ func (r Renewer) Run(ctx context.Context) {
 		r.Now = time.Now
 	}
 	jitter, again := rand.Float64(), time.Duration(0)
+	var warned time.Time
 	for {
-		wait := renewLook
+		wait, checked := renewLook, r.Now()
 		if c := r.Store.Certificate(); c != nil && (due(c, r.Now(), jitter) || !r.names(c)) {
 			err := r.Renew(ctx)
 			switch {
@@ -58,16 +61,21 @@ func (r Renewer) Run(ctx context.Context) {
 			default:
 				again = min(max(renewAgain, 2*again), renewAgainMax)
 				wait = again/2 + rand.N(again/2)
-				if r.Now().After(c.NotAfter) {
+				if checked.After(c.NotAfter) || checked.Before(c.NotBefore) {
 					wait = expiredAgain/2 + rand.N(expiredAgain/2)
 				}
-				r.Log.Warn("cannot renew this node's certificate", slog.Time("expires", c.NotAfter), slog.Any("error", err))
+				if time.Since(warned) >= renewLook {
+					warned = time.Now()
+					r.Log.Warn("cannot renew this node's certificate", slog.Time("expires", c.NotAfter), slog.Any("error", err))
+				}
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
+		for ; wait > 0 && wallclock.Step(checked, r.Now()) == 0; wait -= stepCheck {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(min(wait, stepCheck)):
+			}
 		}
 	}
 }

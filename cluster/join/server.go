@@ -426,7 +426,7 @@ func (s *Server) Renew(ctx context.Context, _ *messages.Renew) (*messages.Renewe
 		}
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	c, err := s.c.Store.Authority().Machine(who, state.PeerCertificates[0].PublicKey, s.c.Now())
+	c, err := s.c.Store.Authority().Renew(who, state.PeerCertificates[0], s.c.Now())
 	if err != nil {
 		return nil, s.answer("renew", who.Node, err)
 	}

@@ -34,6 +34,10 @@ const (
 	// fresh is how many keep the one that they made: all who follow changes have seen it then.
 	fresh = 2048
 
+	// maxSkew is how far an entry's time can be behind an earlier entry's without dating its changes
+	// back. Beyond that, the leader's clock is or was wrong.
+	maxSkew = time.Minute
+
 	// raise is how far the sequence moves on with the incarnation: further than
 	// anything that may have been numbered and is not known here.
 	raise = 1_000_000_000
@@ -48,7 +52,8 @@ type State struct {
 	incarnation uint64
 	term        uint64 // of the last entry
 	seq         uint64
-	time        int64 // the latest entry's
+	time        int64 // the highest time of any entry; commands expire by it
+	setBack     int64 // how far the last entry's time was before that, if more than maxSkew
 	objects     tree[*Record]
 	terms       tree[*Record]
 	selection   selection
@@ -101,8 +106,17 @@ func (s *State) Epoch() Epoch { return Epoch{s.incarnation, s.term} }
 // Seq is the number of the last change.
 func (s *State) Seq() uint64 { return s.seq }
 
-// Time is that of the last entry, Unix nanoseconds.
-func (s *State) Time() int64 { return s.time }
+// Time is that of the last entry, in Unix nanoseconds. It decreases when the leader's clock is set back.
+func (s *State) Time() int64 { return s.time - s.setBack }
+
+// advanceTime applies an entry's time, which is 0 if unknown. s.time never decreases, because
+// replicas of all versions must remember the same commands.
+func (s *State) advanceTime(t int64) {
+	s.time, s.setBack = max(s.time, t), 0
+	if t != 0 && s.time-t > int64(maxSkew) {
+		s.setBack = s.time - t
+	}
+}
 
 // All are the objects, sorted by key.
 func (s *State) All() iter.Seq[*Record] { return s.objects.below("") }
@@ -175,7 +189,7 @@ func (s *State) Apply(term uint64, e Entry) (*State, error) {
 	}
 	next := *s
 	next.term, next.staged = term, nil
-	next.time = max(s.time, e.Time)
+	next.advanceTime(e.Time)
 	next.applyChanges(e.Changes)
 	next.applyCommands(e.Commands)
 	return &next, nil
@@ -206,7 +220,7 @@ func (s *State) restore(e Entry) (*State, error) {
 	}
 	next := saved.above(s)
 	next.term = e.Epoch.Term
-	next.time = max(next.time, e.Time)
+	next.advanceTime(e.Time)
 	return next, nil
 }
 
@@ -281,7 +295,7 @@ func (s *State) applyChanges(changes []Change) {
 		return
 	}
 	e := s.edit()
-	e.time = s.time
+	e.time = s.Time()
 	for _, c := range changes {
 		s.seq++ // a deletion of what is not there takes a number all the same, so that the proposer can count
 		e.put(c, s.seq, s.seq)

@@ -21,6 +21,8 @@ import (
 	"github.com/google/uuid"
 	"k8s.io/client-go/util/cert"
 	"k8s.io/client-go/util/keyutil"
+
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 // CA signs a cluster's certificates. All of its methods may be called at once.
@@ -60,7 +62,7 @@ func selfSigned(subject pkix.Name, cluster string, key crypto.Signer, now time.T
 	template := &x509.Certificate{
 		Subject:               subject,
 		URIs:                  []*url.URL{{Scheme: scheme, Host: cluster}},
-		NotBefore:             now.Add(-MachineLife), // whose clock is a day behind can still join
+		NotBefore:             wallclock.Backdate(now.Add(-MachineLife)),
 		NotAfter:              now.Add(caLife),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 		BasicConstraintsValid: true,
@@ -138,11 +140,17 @@ func ServiceNames(domain string) []string {
 // that look for one of those; another machine's names none, so that it cannot
 // pass for a server.
 func (c *CA) Machine(i Identity, key crypto.PublicKey, now time.Time, addresses ...netip.Addr) (*x509.Certificate, error) {
-	return c.machine(i, key, now, nil, addresses)
+	return c.machine(i, key, now, now.Add(MachineLife), nil, addresses)
+}
+
+// Renew replaces a worker node's certificate. The new one expires no earlier than the old one:
+// if this server's clock is behind, its correction must not lock the node out.
+func (c *CA) Renew(i Identity, old *x509.Certificate, now time.Time) (*x509.Certificate, error) {
+	return c.machine(i, old.PublicKey, now, now.Add(max(MachineLife, old.NotAfter.Sub(now))), nil, nil)
 }
 
 // machine is Machine; a server's certificate has more names.
-func (c *CA) machine(i Identity, key crypto.PublicKey, now time.Time, names []string, addresses []netip.Addr) (*x509.Certificate, error) {
+func (c *CA) machine(i Identity, key crypto.PublicKey, now, expires time.Time, names []string, addresses []netip.Addr) (*x509.Certificate, error) {
 	public, err := x509.MarshalPKIXPublicKey(key)
 	if err != nil {
 		return nil, err
@@ -154,7 +162,7 @@ func (c *CA) machine(i Identity, key crypto.PublicKey, now time.Time, names []st
 	template := &x509.Certificate{
 		Subject:     pkix.Name{Organization: []string{NodesGroup}, CommonName: NodeUserPrefix + i.Node},
 		URIs:        []*url.URL{i.uri()},
-		NotAfter:    now.Add(MachineLife),
+		NotAfter:    expires,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 	}
 	if i.Server {

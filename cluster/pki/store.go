@@ -441,7 +441,8 @@ func (s *Store) server(ca *CA, i Identity, c Cluster, addresses []netip.Addr) (*
 			names = append(names, san)
 		}
 	}
-	return ca.machine(i, s.key.Public(), s.now(), names, addresses)
+	now := s.now()
+	return ca.machine(i, s.key.Public(), now, now.Add(MachineLife), names, addresses)
 }
 
 // write makes or replaces a file, mode 0600.

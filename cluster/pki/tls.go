@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"time"
 )
@@ -21,11 +22,14 @@ func (s *Store) Who(c tls.ConnectionState) (Identity, error) {
 }
 
 // WhoRenews is Who for a renewal: the certificate may have expired up to
-// [Renewable] ago.
+// [Renewable] ago, or have been issued while a server's clock was ahead.
 func (s *Store) WhoRenews(c tls.ConnectionState) (Identity, error) {
 	i, err := s.Who(c)
 	if err == nil || len(c.PeerCertificates) == 0 {
 		return i, err
+	}
+	if i.Machine != "" && errors.Is(err, ErrClock) {
+		return i, nil
 	}
 	end := c.PeerCertificates[0].NotAfter
 	if now := s.now(); i.Machine != "" && now.After(end) {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"k8s.io/utils/lru"
+
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 // trust verifies certificates against the trusted CAs of a state.
@@ -52,14 +54,18 @@ func (t trust) signed(shown []*x509.Certificate, usage x509.ExtKeyUsage) (Identi
 	if _, ok := t.known.Get(key); ok {
 		return identify(leaf, t.cluster)
 	}
-	at := leaf.NotBefore
-	if at.Before(t.ca.NotBefore) {
-		at = t.ca.NotBefore
+	// A wrong clock can date a certificate outside its CA's validity. That is not a foreign signature.
+	at, undated := t.ca.NotBefore, *leaf
+	for _, ca := range t.state.Trusted() {
+		if ca.Issued(leaf) {
+			at = ca.Certificate.NotBefore
+			if end := ca.Certificate.NotAfter; leaf.NotBefore.After(end) && leaf.CheckSignatureFrom(ca.Certificate) == nil {
+				return Identity{}, fmt.Errorf("%w: the cluster's CA expired at %s, but the certificate is dated %s later: check whether the clock of the server that issued it is ahead", ErrExpired, stamp(end), wallclock.Format(leaf.NotBefore.Sub(end)))
+			}
+		}
 	}
-	if at.After(leaf.NotAfter) {
-		at = leaf.NotAfter
-	}
-	if _, err := leaf.Verify(x509.VerifyOptions{Roots: t.pool, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
+	undated.NotBefore, undated.NotAfter = at, at
+	if _, err := undated.Verify(x509.VerifyOptions{Roots: t.pool, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
 		return Identity{}, fmt.Errorf("%w: %w", ErrForeign, err)
 	}
 	t.known.Add(key, nil)
@@ -79,9 +85,11 @@ func (t trust) valid(shown []*x509.Certificate, usage x509.ExtKeyUsage, now time
 func within(c *x509.Certificate, i Identity, now time.Time) error {
 	switch {
 	case now.Before(c.NotBefore):
-		return fmt.Errorf("%w: the local time is %s, but the certificate of %s is not valid before %s: synchronize both clocks (NTP)", ErrClock, stamp(now), i, stamp(c.NotBefore))
+		return fmt.Errorf("%w: the local time is %s, but the certificate of %s is not valid before %s, so the local clock is at least %s behind the clock that issued it: synchronize both clocks (NTP)",
+			ErrClock, stamp(now), i, stamp(c.NotBefore), wallclock.Format(c.NotBefore.Add(Leeway).Sub(now)))
 	case now.After(c.NotAfter):
-		return fmt.Errorf("%w: the local time is %s, and the certificate of %s expired at %s: if both clocks are correct, renew it", ErrExpired, stamp(now), i, stamp(c.NotAfter))
+		return fmt.Errorf("%w: the local time is %s, and the certificate of %s expired at %s: if both clocks are correct, renew it; otherwise the local clock is at least %s ahead",
+			ErrExpired, stamp(now), i, stamp(c.NotAfter), wallclock.Format(now.Sub(c.NotAfter)))
 	}
 	return nil
 }
@@ -91,7 +99,7 @@ func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 // Clocks says whether a clock elsewhere is too far from this machine's.
 func Clocks(here, there time.Time) error {
 	if apart := here.Sub(there).Abs(); apart > Leeway {
-		return fmt.Errorf("%w: the server's time is %s and the node's is %s: synchronize both clocks (NTP); the limit is %s", ErrClock, stamp(here), stamp(there), Leeway)
+		return fmt.Errorf("%w: the server's time is %s and the node's is %s, which is %s it: synchronize both clocks (NTP); the limit is %s", ErrClock, stamp(here), stamp(there), wallclock.Describe(there.Sub(here)), Leeway)
 	}
 	return nil
 }

@@ -65,11 +65,27 @@ func (s *Store) Take(ctx context.Context, now time.Time) (file string, err error
 	if err := s.write(ctx, file); err != nil {
 		return "", err
 	}
-	others := slices.DeleteFunc(s.times(), func(t time.Time) bool { return s.path(t) == file })
-	for ; len(others) >= max(s.Keep, 1); others = others[1:] {
-		err = errors.Join(err, os.Remove(s.path(others[0])))
+	return file, s.rotate(file, now)
+}
+
+// rotate removes the oldest snapshots beyond Keep. Names can come from a wrong clock, so the order
+// is that of the modification times, which rotate keeps increasing.
+func (s *Store) rotate(newest string, now time.Time) error {
+	var others []os.FileInfo
+	for _, t := range s.times() {
+		if info, err := os.Stat(s.path(t)); err == nil && s.path(t) != newest {
+			others = append(others, info)
+			if next := info.ModTime().Add(time.Second); next.After(now) {
+				now = next
+			}
+		}
 	}
-	return file, err
+	slices.SortStableFunc(others, func(a, b os.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
+	err := os.Chtimes(newest, now, now)
+	for ; len(others) >= max(s.Keep, 1); others = others[1:] {
+		err = errors.Join(err, os.Remove(filepath.Join(s.Dir, others[0].Name())))
+	}
+	return err
 }
 
 func (s *Store) write(ctx context.Context, file string) error {

@@ -45,4 +45,5 @@ func TestRotation(t *testing.T) {
 	if got := s.Latest(day(3)); !got.Equal(day(2)) {
 		t.Errorf("the latest snapshot on day 3 is of %s", got)
 	}
+	take(3, "mine.snapshot 02 03") // the snapshot from the future does not displace newer ones
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 const (
@@ -31,7 +32,7 @@ func (s *Store) withRenewal(r *journal.Record, o api.Object) api.Object {
 		return o
 	}
 	renewed, _ := lastRenewal(node, time.Now())
-	if stored := lease.Spec.RenewTime; renewed.IsZero() || stored != nil && !renewed.After(stored.Time) {
+	if stored := lease.Spec.RenewTime; renewed.IsZero() || stored != nil && !renewed.After(stored.Time) && !wallclock.IsFuture(stored.Time, time.Now()) {
 		return o
 	}
 	lease = lease.DeepCopy()

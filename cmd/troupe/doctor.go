@@ -7,9 +7,12 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/kubernetes"
@@ -19,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/internal/build"
 	"github.com/troupe-sh/troupe/cmd/internal/doctor"
 	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -122,6 +126,7 @@ func (a *agent) fares(ctx context.Context, s doctor.Subject) (out doctor.Agent, 
 		return out, err
 	}
 	out.Version, out.Node = v.Troupe, v.Node
+	out.Skew = clockSkew(ctx, s.Socket)
 	c, err := a.ToRESTConfig()
 	if err != nil {
 		return out, err
@@ -138,4 +143,19 @@ func (a *agent) fares(ctx context.Context, s doctor.Subject) (out doctor.Agent, 
 		out.NotReady = readyMessage(node)
 	}
 	return out, nil
+}
+
+// clockSkew describes the skew that the agent has measured. An older agent reports none.
+func clockSkew(ctx context.Context, socket string) string {
+	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		return ""
+	}
+	defer conn.Close()
+	r, _ := messages.NewWhyClient(conn).AskActor(ctx, &messages.AskActor{Path: "node/clock"})
+	var nodes []string
+	for _, c := range r.GetCauses() {
+		nodes = append(nodes, "node "+c.Name+" "+c.Text)
+	}
+	return strings.Join(nodes, "; ")
 }

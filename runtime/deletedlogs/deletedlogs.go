@@ -1,7 +1,7 @@
 // Package deletedlogs keeps the container logs of a node's deleted pods, within limits of age and size.
 //
 // A pod's log directory is renamed into the archive as it is, NAMESPACE_NAME_UID/CONTAINER/ATTEMPT.log.
-// The directory's modification time is the time of the deletion.
+// The directory's modification time stores its age; see [wallclock.FileAges].
 package deletedlogs
 
 import (
@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/wallclock"
 	"github.com/troupe-sh/troupe/runtime/logs"
 )
 
@@ -47,6 +48,7 @@ type Archive struct {
 
 	mu      sync.Mutex
 	entries []entry // oldest first
+	ages    *wallclock.FileAges
 	bytes   int64
 	timer   *time.Timer
 	closed  bool
@@ -60,14 +62,14 @@ type entry struct {
 
 // Open indexes the logs that earlier runs have kept, and applies the limits to them.
 func Open(c Config) *Archive {
-	a := &Archive{config: c}
+	a := &Archive{config: c, ages: wallclock.OpenFileAges(c.Dir, time.Now())}
 	dirs, err := os.ReadDir(c.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		c.Log.Warn("cannot list the logs of deleted pods", slog.Any("error", err))
 	}
 	for _, dir := range dirs {
 		if info, err := dir.Info(); err == nil && logs.UID(dir.Name()) != "" {
-			e := entry{dir.Name(), diskUsage(filepath.Join(c.Dir, dir.Name())), info.ModTime()}
+			e := entry{dir.Name(), diskUsage(filepath.Join(c.Dir, dir.Name())), a.ages.Since(info.ModTime())}
 			a.entries, a.bytes = append(a.entries, e), a.bytes+e.bytes
 		}
 	}
@@ -132,6 +134,7 @@ func (a *Archive) Expire() {
 		}
 		a.entries, a.bytes = a.entries[1:], a.bytes-oldest.bytes
 	}
+	a.saveAges()
 	if len(a.entries) > 0 && a.timer == nil && !a.closed {
 		a.timer = time.AfterFunc(checkInterval, func() {
 			a.mu.Lock()
@@ -139,6 +142,19 @@ func (a *Archive) Expire() {
 			a.mu.Unlock()
 			a.Expire()
 		})
+	}
+}
+
+func (a *Archive) saveAges() {
+	err := a.ages.Save(time.Now(), func(yield func(string, time.Time) bool) {
+		for _, e := range a.entries {
+			if !yield(filepath.Join(a.config.Dir, e.name), e.deleted) {
+				return
+			}
+		}
+	})
+	if err != nil {
+		a.config.Log.Warn("cannot record the age of deleted pods' logs", slog.Any("error", err))
 	}
 }
 

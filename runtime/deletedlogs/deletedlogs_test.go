@@ -96,3 +96,21 @@ func TestFind(t *testing.T) {
 		t.Errorf("a UID with a path found %q, %v", got, err)
 	}
 }
+
+func TestABootWithTheClockAheadDeletesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := config(t)
+		a := deletedlogs.Open(c)
+		deletePod(t, a, c, "a", 1, "0.log")
+		for range 2 {
+			time.Sleep(25 * time.Minute)
+			a.Close()
+			time.Sleep(400 * 24 * time.Hour)
+			a = deletedlogs.Open(c)
+			expectKept(t, a, "after the boot", "a")
+		}
+		defer a.Close()
+		time.Sleep(15 * time.Minute)
+		expectKept(t, a, "after running for the age limit", "")
+	})
+}

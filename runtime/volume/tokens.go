@@ -13,6 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/kubernetes/pkg/volume/util"
+
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 // Tokens asks for the tokens of pods' service accounts.
@@ -31,14 +33,21 @@ const (
 
 // token is one that a pod has.
 type token struct {
-	text  string
-	renew time.Time
+	text     string
+	renew    time.Time
+	restored bool // from before the boot, so it may have expired
+}
+
+// fresh reports whether t needs no renewal. A step of the clock can invalidate a token.
+func (t token) fresh(now time.Time) bool {
+	return now.Before(t.renew) && wallclock.Step(t.renew, now) == 0
 }
 
 // held are the tokens of pods, by the paths that they are written to.
 type held struct {
-	ask Tokens
-	now func() time.Time
+	ask    Tokens
+	now    func() time.Time
+	cipher Cipher // nil: tokens are not saved
 
 	mu  sync.Mutex
 	all map[types.UID]map[string]token
@@ -91,10 +100,10 @@ func (h *held) forget(uid types.UID) {
 	delete(h.all, uid)
 }
 
-// get returns the token for a path of p's: the one that it has, until four fifths of
-// its life are over. After a start that is the one that an agent before wrote, and
-// soon a new one: the pod runs on whether or not anybody can make one now.
-func (h *held) get(ctx context.Context, p *corev1.Pod, path string, source *corev1.ServiceAccountTokenProjection) (string, error) {
+// get returns p's token for the file at path, and renews it after four fifths of its lifetime.
+// A restarted agent takes over the token in the file and renews it soon. After a boot the file
+// is gone: if the API is unavailable then, get returns the token that was saved on disk.
+func (h *held) get(ctx context.Context, p *corev1.Pod, path, saved string, source *corev1.ServiceAccountTokenProjection) (string, error) {
 	h.mu.Lock()
 	t, has := h.all[p.UID][path]
 	h.mu.Unlock()
@@ -104,11 +113,11 @@ func (h *held) get(ctx context.Context, p *corev1.Pod, path string, source *core
 			return "", err
 		}
 		if has = len(text) > 0; has {
-			t = token{string(text), h.now().Add(rand.N(soon))}
+			t = token{text: string(text), renew: h.now().Add(rand.N(soon))}
 			h.keep(p.UID, path, t)
 		}
 	}
-	if has && h.now().Before(t.renew) && !h.isOld(t.text) {
+	if has && t.fresh(h.now()) && !h.isOld(t.text) {
 		return t.text, nil
 	}
 	if h.ask == nil {
@@ -117,11 +126,18 @@ func (h *held) get(ctx context.Context, p *corev1.Pod, path string, source *core
 	text, life, err := h.ask.Token(ctx, p, source)
 	switch {
 	case err == nil && h.isOld(text): // that server has not switched to the new key yet
-		t = token{text, h.now()}
+		t = token{text: text, renew: h.now()}
 	case err == nil:
-		t = token{text, h.now().Add(min(life*4/5, longest) - rand.N(soon))}
+		t = token{text: text, renew: h.now().Add(min(life*4/5, longest) - rand.N(soon))}
+		h.save(saved, text)
 	case !has:
-		return "", err
+		if text = h.load(saved); text == "" {
+			return "", err
+		}
+		t = token{text: text, restored: true}
+		fallthrough
+	case t.restored:
+		t.renew = h.now().Add(soon/2 + rand.N(soon/2))
 	default:
 		t.renew = h.now().Add(againWait/2 + rand.N(againWait/2))
 	}
@@ -147,11 +163,11 @@ func (v *Volumes) projectTokens(ctx context.Context, p *corev1.Pod, vol corev1.V
 	if vol.Projected == nil {
 		return nil
 	}
-	for _, s := range vol.Projected.Sources {
+	for i, s := range vol.Projected.Sources {
 		if s.ServiceAccountToken == nil {
 			continue
 		}
-		text, err := v.tokens.get(ctx, p, filepath.Join(at, s.ServiceAccountToken.Path), s.ServiceAccountToken)
+		text, err := v.tokens.get(ctx, p, filepath.Join(at, s.ServiceAccountToken.Path), v.savedToken(p, vol, i), s.ServiceAccountToken)
 		if err != nil {
 			return err
 		}

@@ -3,9 +3,11 @@
 package volume
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -15,6 +17,8 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal/seal"
+	"github.com/troupe-sh/troupe/internal/wallclock/clocktest"
 )
 
 // mint numbers the tokens that it makes; each lives for an hour.
@@ -106,4 +110,59 @@ func TestNobodyElseInAPodReadsAToken(t *testing.T) {
 	p := aPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}})})
 	p.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: ptr.To(int64(1000))}
 	want(t, put(t, v, p, api.Sources{}), "token 0600 p  1")
+}
+
+func TestATokenIsRenewedAfterAClockStep(t *testing.T) {
+	v, _ := volumes(t)
+	var clock clocktest.Clock
+	v.tokens.ask, v.tokens.now = &mint{}, clock.Now
+	p := aPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}})})
+	for i, step := range []time.Duration{0, 3 * time.Hour, -3 * time.Hour} {
+		clock.Step(step)
+		put(t, v, p, api.Sources{})
+		want(t, put(t, v, p, api.Sources{}), fmt.Sprint("token 0440 p  ", i+1))
+	}
+}
+
+func TestASavedTokenIsUsedAfterABootWithoutTheAPI(t *testing.T) {
+	v, _ := volumes(t)
+	cipher, err := seal.Load(filepath.Join(t.TempDir(), "key"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, now := &mint{}, time.Now()
+	v.tokens.ask, v.tokens.now = m, func() time.Time { return now }
+	v.SaveTokens(cipher)
+	p := aPod([]corev1.Volume{projected(corev1.VolumeProjection{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token", Audience: "bank"}})})
+	dir := put(t, v, p, api.Sources{})
+	saved := v.savedToken(p, p.Spec.Volumes[0], 0)
+	if text, err := os.ReadFile(saved); err != nil || bytes.Contains(text, []byte("bank")) {
+		t.Fatalf("the copy is %q, %v", text, err)
+	}
+	boot := func() {
+		v.tokens.forget(p.UID)
+		if err := remove(dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	boot()
+	want(t, put(t, v, p, api.Sources{}), "token 0440 p bank 2")
+
+	boot()
+	m.err = errors.New("no quorum")
+	for range 2 {
+		want(t, put(t, v, p, api.Sources{}), "token 0440 p bank 2")
+		now = now.Add(soon)
+	}
+	m.err = nil
+	want(t, put(t, v, p, api.Sources{}), "token 0440 p bank 3")
+
+	boot()
+	m.err = errors.New("no quorum")
+	if err := os.Truncate(saved, 20); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := v.Setup(t.Context(), p, api.Sources{}); !errors.Is(err, m.err) {
+		t.Errorf("with a damaged copy: %v", err)
+	}
 }

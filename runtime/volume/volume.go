@@ -7,6 +7,7 @@
 //
 //	volumes/PLUGIN/NAME                    the volume: kubernetes.io~empty-dir, kubernetes.io~secret …
 //	plugins/kubernetes.io~empty-dir/NAME   contains the file "ready" once permissions are set
+//	plugins/kubernetes.io~projected/NAME   encrypted copies of the volume's tokens
 //	volume-subpaths/NAME/CONTAINER/N       the bind mount for the subPath of the Nth mount
 //
 // While a pod reads the kubelet directory, the volumes are also mounted there; see kubeletView.

@@ -38,6 +38,10 @@ type Host struct {
 type Clock struct {
 	Ahead time.Duration // at the beginning
 	Fast  float64       // how much faster it goes: 0.01 is 36 s an hour
+
+	// Steppable gives its readings a monotonic part, which [Host.StepClock] needs. Set it before the agent starts.
+	Steppable bool
+	stepped   time.Duration
 }
 
 // life lasts from a boot to the next crash.
@@ -101,7 +105,7 @@ func (h *Host) Fuse(n int, crash func()) { h.life.fuse, h.life.blow = n, crash }
 
 // Now is the time of day by the host's own clock.
 func (h *Host) Now() time.Time {
-	return h.world.Now().Add(h.Clock.Ahead + time.Duration(float64(h.world.now)*h.Clock.Fast))
+	return h.Clock.read(h.world.Now().Add(h.Clock.Ahead + time.Duration(float64(h.world.now)*h.Clock.Fast)))
 }
 
 // wait is how long the world waits while the host's clock goes on by d.

@@ -249,6 +249,7 @@ func (m *machine) startNode(d actors.MachineDeps) {
 	d.Table, d.Routes, d.Firewalls, d.DNS = newTablePortal(m), newRoutesPortal(m), &netfake.Firewalls{}, m.names
 	d.Filter = &netfake.Filter{}
 	m.holdPackets(&d)
+	m.compareClocks(&d)
 	m.publishing.node(&d)
 	d.Machine, d.Version, d.Backoff = m.self, "v1.36.3+troupe.test", 500*time.Millisecond
 	if err := m.agent.StartMachine(d); err != nil {

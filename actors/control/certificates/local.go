@@ -2,7 +2,6 @@ package certificates
 
 import (
 	"context"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -36,7 +35,7 @@ func (p *pass) renewInterim() bool {
 		issued, err = certificate.NewIssued(pair, r.Hosts, certificate.LocalIssuer, p.now)
 	}
 	if err != nil {
-		old.RenewAt = p.now.Add(time.Hour)
+		old.RenewAt = p.now.Add(interimRetry)
 		p.events = p.warning(r, certificate.Problemf(certificate.Failed, "%v", err), p.now)
 	} else {
 		issued.CA, r.Issued = ca, issued

@@ -51,7 +51,7 @@ func (o *orders) Decide(now time.Time) (d reconcile.Decision) {
 		o.dirty = len(d.Changes) > 0
 	}
 	if !o.due.IsZero() {
-		d.Again = min(o.due.Sub(now), time.Hour)
+		d.Again = o.due.Sub(now)
 	}
 	return d
 }

@@ -9,6 +9,10 @@ import (
 const (
 	maxRetryAfter = 8 * 24 * time.Hour // the longest wait that a CA can demand
 	reorderDelay  = 30 * time.Second   // after an order that has waited for its self-check
+	maxBackoff    = 6 * time.Hour      // unless the CA demands more
+	interimRetry  = time.Hour          // after a failure to renew an interim certificate
+
+	maxRenewalInfoInterval = 24 * time.Hour
 
 	checkGrace        = 5 * time.Second // before a failing self-check is reported: nodes need time to learn a challenge
 	validationTimeout = 24 * time.Hour
@@ -27,7 +31,7 @@ func retryDelay(e *certificate.Error, failures int) time.Duration {
 	case e.Reason == certificate.RateLimited && e.RetryAfter == 0:
 		return exponential(time.Hour, 2, failures, 24*time.Hour)
 	case e.Final:
-		return exponential(2*time.Minute, 2, failures, 6*time.Hour)
+		return exponential(2*time.Minute, 2, failures, maxBackoff)
 	}
 	return exponential(10*time.Second, 2, failures, time.Hour)
 }
@@ -55,7 +59,7 @@ func renewalInfoInterval(retryAfter time.Duration) time.Duration {
 	if retryAfter == 0 {
 		return 6 * time.Hour
 	}
-	return min(max(retryAfter, time.Minute), 24*time.Hour)
+	return min(max(retryAfter, time.Minute), maxRenewalInfoInterval)
 }
 
 func exponential(first time.Duration, factor, steps int, limit time.Duration) time.Duration {

@@ -2,6 +2,7 @@ package certificates
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,7 @@ type state struct {
 
 	tasks
 	missingSince time.Time // since when the Secret does not exist
+	unusedSince  time.Time // since when this actor has seen the certificate unused
 }
 
 // pass is one decision. Its steps edit record and collect the other changes.
@@ -69,6 +71,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	p.settings, invalid = s.view.settings()
 	p.config = certificate.Digest(fmt.Sprint(p.settings), certificate.KeyPairOf(s.secret(localCAKey)).Chain)
 	s.consumed = false
+	p.correctTimes()
 
 	closing := reconcile.Closing(s.hub, s.key.Namespace)
 	switch {
@@ -111,7 +114,7 @@ func (p *pass) save(stored *corev1.Secret) (change command.Change, changed bool)
 
 // reached reports whether the time at has come. Otherwise it schedules another decision.
 func (p *pass) reached(at time.Time) bool {
-	wait := min(at.Sub(p.now), time.Hour) // timers do not follow a step of the clock
+	wait := at.Sub(p.now)
 	if wait > 0 && (p.decision.Again == 0 || wait < p.decision.Again) {
 		p.decision.Again = wait
 	}
@@ -145,9 +148,10 @@ func (p *pass) release() {
 			return
 		}
 		if r.Unused.IsZero() {
-			r.Unused, r.Issued.Delivered = p.now, false
+			r.Unused, r.Issued.Delivered, p.unusedSince = p.now, false, p.now
 		}
-		if r.Issued.Issuer == certificate.LocalIssuer || p.reached(r.Unused.Add(retention)) {
+		p.unusedSince = cmp.Or(p.unusedSince, p.now) // r.Unused would count a step of the clock
+		if r.Issued.Issuer == certificate.LocalIssuer || p.reached(p.unusedSince.Add(retention)) {
 			r.Issued = nil
 		}
 	}

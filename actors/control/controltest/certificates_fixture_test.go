@@ -70,6 +70,10 @@ func (f *fakeCA) state() (s caState) {
 	return s
 }
 
+func (f *fakeCA) NewCA(now time.Time) (certificate.KeyPair, error) {
+	return f.Issuer.NewCA(now.Add(-f.state().localAge))
+}
+
 func (f *fakeCA) Sign(ca certificate.KeyPair, hosts []string, now time.Time) (certificate.KeyPair, error) {
 	return f.Issuer.Sign(ca, hosts, now.Add(-f.state().localAge))
 }

@@ -19,7 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors"
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/actortest"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/api"
@@ -30,6 +30,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 	"github.com/troupe-sh/troupe/cluster/liveness"
+	"github.com/troupe-sh/troupe/internal/wallclock/clocktest"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -45,6 +46,7 @@ type World struct {
 	Agent   *agent.Agent
 	Tree    *supervise.Running // its control tree
 	System  *actor.ActorSystem
+	Clock   clocktest.Clock // of the tree
 	ids     int
 
 	mu     sync.Mutex
@@ -66,7 +68,7 @@ func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World)) {
 		w := &World{T: t, Journal: model.New(model.Options{Decode: api.Decode}), System: supervise.NewSystem(log), silent: map[string]bool{}}
 		w.Agent = agent.New(agent.Config{
 			Shared: actors.Shared{
-				System: w.System, Node: "leader", Kernel: mailbox.Real(), Log: log,
+				System: w.System, Node: "leader", Kernel: actortest.Kernel(&w.Clock), Log: log,
 				Network: actors.Network{Pods: netip.MustParsePrefix("10.244.0.0/16"), Services: api.ServiceRange{Prefix: netip.MustParsePrefix("10.96.0.0/16")}, Domain: "cluster.local"},
 			},
 			Replica: w.Journal.Hub, Journal: oneTerm{w.Journal},

@@ -19,6 +19,7 @@ import (
 	labelsutil "k8s.io/kubernetes/pkg/util/labels"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 const historyChars = 2000 // of the revisions that a replica set had before, as in Kubernetes
@@ -38,6 +39,7 @@ type rollout struct {
 	made       *appsv1.ReplicaSet      // is to be created
 	surplus    []*appsv1.ReplicaSet    // are to be deleted
 	now        time.Time
+	anchors    *wallclock.Anchors // for the progress deadline
 
 	failure string                        // why the current one could not be created
 	taken   func(name string) bool        // tells whether another replica set has that name
@@ -45,7 +47,7 @@ type rollout struct {
 }
 
 func newRollout(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, now time.Time) *rollout {
-	r := &rollout{deployment: d.DeepCopy(), were: sets, now: now}
+	r := &rollout{deployment: d.DeepCopy(), were: sets, now: now, anchors: &wallclock.Anchors{}}
 	for _, set := range sets {
 		r.sets = append(r.sets, set.DeepCopy())
 	}
@@ -460,7 +462,7 @@ func (r *rollout) deadline() time.Duration {
 	case c.Reason == util.NewRSAvailableReason, c.Reason == util.TimedOutReason:
 		return 0
 	}
-	rest := c.LastUpdateTime.Add(time.Duration(*d.Spec.ProgressDeadlineSeconds) * time.Second).Sub(r.now)
+	rest := time.Duration(*d.Spec.ProgressDeadlineSeconds)*time.Second - r.anchors.Age(c.LastUpdateTime.Time, r.now)
 	if rest >= 0 {
 		rest += time.Millisecond // only after it
 	}

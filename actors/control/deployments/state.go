@@ -24,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 const (
@@ -88,6 +89,8 @@ type state struct {
 	said    map[api.Key]note // what is to be noted once the change of that object is written
 	failure string           // why the last replica set was refused
 	held    bool             // a refusal was answered: wait before trying again
+
+	progress wallclock.Anchors // keeps a step of the clock from failing a rollout
 }
 
 type note struct{ kind, reason, message string }
@@ -107,6 +110,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	s.notes, s.said = nil, map[api.Key]note{}
 	sets, claims := replicas.Claim[*appsv1.ReplicaSet](hub, stored, replicas.Selector(stored.Spec.Selector), replicaSets)
 	r := newRollout(stored, sets, now)
+	s.progress.Sweep()
+	r.anchors = &s.progress
 	if r.current != nil {
 		s.failure = ""
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 const (
@@ -32,17 +33,23 @@ const (
 
 // New returns what decides about garbage.
 func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
-	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub} }
+	return func(work mailbox.Work) reconcile.Decider { return &state{hub: hub, now: work.Now} }
 }
 
 // state is what has to be looked at.
 type state struct {
 	hub    *journal.Hub
+	now    func() time.Time
 	check  map[api.Key]struct{} // may have lost an owner, or waits for its dependents
 	order  []api.Key            // the next of those: they are not sorted again for each batch
 	strays map[reference]string // where owners stand that were missed in this batch; empty: nowhere
-	events []api.Key            // about in the order of their age
-	due    time.Time            // before this none of them has to go
+	events []event              // about in the order of their age
+}
+
+// event is an Event that has yet to expire.
+type event struct {
+	key   api.Key
+	since time.Time // with a monotonic reading, so that a step of the clock does not change the age
 }
 
 type reference struct {
@@ -53,22 +60,20 @@ type reference struct {
 
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
-	*s = state{hub: s.hub, check: map[api.Key]struct{}{}, strays: map[reference]string{}}
-	born := map[api.Key]time.Time{}
+	*s = state{hub: s.hub, now: s.now, check: map[api.Key]struct{}{}, strays: map[reference]string{}}
 	now := s.hub.Snapshot()
 	for _, k := range now.Kinds() {
 		resource := k.GroupResource().String()
 		for _, record := range now.List(resource, "") {
 			object := reconcile.Object(record)
 			if resource == "events" {
-				s.events = append(s.events, record.Key)
-				born[record.Key] = object.GetCreationTimestamp().Time
+				s.events = append(s.events, event{record.Key, wallclock.Anchor(object.GetCreationTimestamp().Time, s.now())})
 				continue
 			}
 			s.see(record.Key, object)
 		}
 	}
-	slices.SortStableFunc(s.events, func(a, b api.Key) int { return born[a].Compare(born[b]) })
+	slices.SortStableFunc(s.events, func(a, b event) int { return a.since.Compare(b.since) })
 }
 
 // Changed implements [reconcile.Follower].
@@ -77,7 +82,7 @@ func (s *state) Changed(changes []journal.Changed) {
 		switch {
 		case c.New != nil && c.New.Key.Resource == "events":
 			if c.Old == nil {
-				s.events = append(s.events, c.New.Key)
+				s.events = append(s.events, event{c.New.Key, s.now()})
 			}
 		case c.New != nil:
 			now := reconcile.Object(c.New)
@@ -225,33 +230,23 @@ func (s *state) next(now time.Time) (changes []command.Change) {
 
 // expire deletes the events that are old enough, and says when the next one is.
 func (s *state) expire(now time.Time, d *reconcile.Decision) {
-	if rest := s.due.Sub(now); rest > 0 {
-		d.Again = rest
-		return
-	}
-	defer func() { s.due = now.Add(d.Again) }()
-	for range len(s.events) {
-		if len(d.Changes) >= batchObjects {
-			d.Again = 0
+	for len(s.events) > 0 && len(d.Changes) < batchObjects {
+		first := s.events[0]
+		if rest := eventsKept - now.Sub(first.since); rest > 0 {
+			d.Again = rest
 			return
 		}
-		record, ok := s.hub.Get(s.events[0])
+		s.events = s.events[1:]
+		record, ok := s.hub.Get(first.key)
 		if !ok {
-			s.events = s.events[1:]
 			continue
 		}
 		e := reconcile.Object(record).(*corev1.Event)
-		if rest := eventsKept - now.Sub(lastSeen(e)); rest > 0 {
-			if now.Sub(e.CreationTimestamp.Time) < eventsKept {
-				d.Again = rest // those behind are younger
-				return
-			}
-			s.events = append(s.events[1:], s.events[0]) // repeated since: its turn comes again
-			d.Again = eventsKept
+		if last := lastSeen(e).Round(0); now.Sub(last) < eventsKept && !wallclock.IsFuture(last, now) { // it was repeated
+			s.events = append(s.events, event{first.key, wallclock.Anchor(last, now)})
 			continue
 		}
 		d.Changes = append(d.Changes, command.Change{Op: command.Delete, Key: record.Key, UID: e.UID, Version: record.Seq})
-		s.events = s.events[1:]
 	}
 }
 
@@ -393,7 +388,7 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 			continue
 		}
 		if c.Key.Resource == "events" {
-			s.events, s.due = slices.Insert(s.events, 0, c.Key), time.Time{}
+			s.events = slices.Insert(s.events, 0, event{c.Key, s.now().Add(-eventsKept)})
 		} else {
 			s.check[c.Key] = struct{}{}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/cluster/informers"
 	"github.com/troupe-sh/troupe/internal/queues"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 // guest is the actor of one.
@@ -45,9 +46,10 @@ func (f *family) guest(g *Guest) actor.Producer {
 
 // What a guest's actor is told by those who run it.
 type (
-	begin   struct{}
-	ended   struct{ err error }
-	crashed struct {
+	begin      struct{}
+	checkClock struct{}
+	ended      struct{ err error }
+	crashed    struct {
 		life  *life
 		panic *mailbox.Panic
 	}
@@ -64,6 +66,8 @@ func (g *guest) Receive(ctx actor.Context) {
 		g.begin(ctx)
 	case begin:
 		g.begin(ctx)
+	case checkClock:
+		g.watchClock(ctx)
 	case crashed:
 		if m.life == g.life {
 			panic(m.panic)
@@ -97,8 +101,20 @@ func (g *guest) begin(ctx actor.Context) {
 	l := &life{within: g.Package}
 	l.failed = func(p *mailbox.Panic) { root.Send(self, crashed{l, p}) }
 	g.life = l
+	if g.Scheduled {
+		g.watchClock(ctx)
+	}
 	queue := supervise.Beside(ctx)
 	g.work.Go(ctx, func(c context.Context) any { return ended{g.run(c, l, queue)} })
+}
+
+// watchClock stops the guest when the clock is stepped. Its family then starts it again.
+func (g *guest) watchClock(ctx actor.Context) {
+	if wallclock.Step(g.past.began, g.work.Now()) != 0 {
+		ctx.Stop(ctx.Self())
+		return
+	}
+	g.work.AfterOrStep(ctx, time.Hour, checkClock{})
 }
 
 var errEnded = errors.New("the controller exited unexpectedly")
@@ -106,7 +122,7 @@ var errEnded = errors.New("the controller exited unexpectedly")
 // run returns when nothing of the guest is left.
 func (g *guest) run(ctx context.Context, l *life, queue queues.Meter) error {
 	defer l.begin()()
-	host := Host{Hub: g.config.Hub, Informers: informers.New(g.config.Hub), Config: g.config.Client(ctx, g.Account), CA: g.config.CA}
+	host := Host{Hub: g.config.Hub, Informers: informers.New(g.config.Hub), Config: g.config.Client(ctx, g.Account), CA: g.config.CA, Now: g.work.Now}
 	var err error
 	if host.Client, err = kubernetes.NewForConfig(host.Config); err != nil {
 		return fmt.Errorf("create the client of embedded controller %s: %w", g.Name, err)

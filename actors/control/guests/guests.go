@@ -34,6 +34,8 @@ type Guest struct {
 	Kinds   []string // it runs while there is an object of one of these
 	Account string   // the service account in kube-system that it asks as
 	Package string   // where its code stands: what panics there is its own fault
+	// Scheduled restarts the guest when the clock is stepped, because its timers stand for times of day.
+	Scheduled bool
 	// Left tells whether there is something to do for it all the same; nil: never.
 	Left func(*journal.State) bool
 	// Looks are the kinds whose new objects may make Left true, beside Kinds.
@@ -49,6 +51,7 @@ type Host struct {
 	Client    kubernetes.Interface
 	Config    *rest.Config          // the client's configuration, for creating other clients
 	CA        func() *pki.Authority // nil: there is none
+	Now       func() time.Time
 }
 
 // Config is what the guests' family works with.

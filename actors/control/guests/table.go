@@ -35,9 +35,10 @@ var workloads = []Guest{
 	},
 	{
 		Name: "cronjob", Why: "creates Jobs on the schedule of each CronJob", Kinds: []string{"cronjobs.batch"},
-		Account: "cronjob-controller", Package: controllers + "cronjob",
+		Account: "cronjob-controller", Package: controllers + "cronjob", Scheduled: true,
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
-			c, err := cronjob.NewControllerV2(ctx, h.Informers.Batch().V1().Jobs(), h.Informers.Batch().V1().CronJobs(), h.Client)
+			batch, clock := h.Informers.Batch().V1(), cronClock{h.Now, h.Now()}
+			c, err := cronjob.NewControllerV2(ctx, pastJobs{batch.Jobs(), clock}, pastCronJobs{batch.CronJobs(), clock}, h.Client)
 			return func(ctx context.Context) { c.Run(ctx, 5) }, err
 		},
 	},

@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -34,7 +35,7 @@ func (f *family) Why(about api.Key) *messages.Reason {
 	case *batchv1.Job:
 		return ofJob(now, o)
 	case *batchv1.CronJob:
-		return ofCronJob(o)
+		return ofCronJob(o, f.work.Now())
 	case *appsv1.StatefulSet:
 		return rolledback.Explain(o, ofPods(now, o, int(*o.Spec.Replicas), int(o.Status.UpdatedReplicas), o.Status.ObservedGeneration < o.Generation))
 	case *appsv1.DaemonSet:
@@ -103,11 +104,14 @@ func ofJob(now *journal.State, o *batchv1.Job) *messages.Reason {
 	return why.For(why.Since(r, since, time.Time{}), others...)
 }
 
-func ofCronJob(o *batchv1.CronJob) *messages.Reason {
+func ofCronJob(o *batchv1.CronJob, now time.Time) *messages.Reason {
 	if o.Spec.Suspend != nil && *o.Spec.Suspend {
 		return why.Done("is suspended")
 	}
 	r := why.Done("is waiting for its next scheduled run: %s", o.Spec.Schedule)
+	if last := o.Status.LastScheduleTime; last != nil && wallclock.IsFuture(last.Time, now) {
+		r.Text += "; its last run is ignored, because it is dated " + wallclock.Describe(last.Sub(now)) + " the leader's clock"
+	}
 	for _, j := range o.Status.Active {
 		r = why.For(r, why.Object(api.Key{Resource: "jobs.batch", Namespace: o.Namespace, Name: j.Name}))
 	}

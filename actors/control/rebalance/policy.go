@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/rebalance"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 // safeToEvict is the annotation with which manifests protect a pod from the cluster autoscaler.
@@ -30,7 +31,9 @@ func (s *state) policy(now time.Time, maxMoves int) rebalance.Policy {
 	if s.run.ID == "" {
 		p.Tolerance, settle = autoTolerance, autoSettle
 	}
-	settled := func(since metav1.Time) bool { return settle == 0 || now.Sub(since.Time) >= settle }
+	settled := func(since metav1.Time) bool {
+		return settle == 0 || now.Sub(since.Time) >= settle || wallclock.IsFuture(since.Time, now)
+	}
 	p.Receives = func(node *corev1.Node) bool {
 		return !node.Spec.Unschedulable && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue && settled(c.LastTransitionTime)

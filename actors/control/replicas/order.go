@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 // active leaves out what has ended or is on its way out.
@@ -46,7 +47,7 @@ func rest(pods []*corev1.Pod, now time.Time) time.Duration {
 	var last time.Time
 	refused := 0
 	for _, pod := range pods {
-		if at := pod.CreationTimestamp.Time; fit.Refused(pod) && now.Sub(at) < forgotten {
+		if at := pod.CreationTimestamp.Time; fit.Refused(pod) && now.Sub(at) < forgotten && !wallclock.IsFuture(at, now) {
 			refused++
 			if at.After(last) {
 				last = at

@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/api/strategy"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
 const (
@@ -64,6 +65,8 @@ type state struct {
 	made    series
 	deleted series
 	held    bool // a refusal was answered: wait before trying again
+
+	readySince wallclock.Anchors // for minReadySeconds
 }
 
 type note struct{ kind, reason, message string }
@@ -207,6 +210,7 @@ func (s *state) related(rs *appsv1.ReplicaSet, own []*corev1.Pod) (pods []*corev
 // status is what the object's status should say, and when it will change by itself.
 func (s *state) status(rs *appsv1.ReplicaSet, mine []*corev1.Pod, now time.Time) (appsv1.ReplicaSetStatus, time.Duration) {
 	var soon time.Duration
+	s.readySince.Sweep()
 	status := appsv1.ReplicaSetStatus{ObservedGeneration: rs.Generation, TerminatingReplicas: new(int32)}
 	template := labels.SelectorFromSet(rs.Spec.Template.Labels)
 	settle := time.Duration(rs.Spec.MinReadySeconds) * time.Second
@@ -227,7 +231,9 @@ func (s *state) status(rs *appsv1.ReplicaSet, mine []*corev1.Pod, now time.Time)
 			continue
 		}
 		status.ReadyReplicas++
-		if rest := settle - now.Sub(c.LastTransitionTime.Time); rest <= 0 || settle == 0 {
+		if settle == 0 {
+			status.AvailableReplicas++
+		} else if rest := settle - s.readySince.Age(c.LastTransitionTime.Time, now); rest <= 0 {
 			status.AvailableReplicas++
 		} else if soon == 0 || rest < soon {
 			soon = rest

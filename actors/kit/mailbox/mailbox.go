@@ -21,6 +21,9 @@ type Work interface {
 	Now() time.Time
 	// After sends the actor message once d has passed. Cancel of the result forgets it.
 	After(ctx actor.Context, d time.Duration, message any) context.CancelFunc
+	// AfterOrStep is After for a duration that was computed from the wall clock. It sends message
+	// early, within [StepCheck], if that clock is stepped, so that the actor can compute it again.
+	AfterOrStep(ctx actor.Context, d time.Duration, message any) context.CancelFunc
 	// Go runs f off the mailbox and sends the actor what it returns, unless
 	// that is nil or the work was cancelled. f must not touch the actor's fields.
 	Go(ctx actor.Context, f func(context.Context) any) context.CancelFunc

@@ -74,13 +74,17 @@ func (w *work) Now() time.Time { return w.driver.Now() }
 func (w *work) NewUID() types.UID { return w.driver.NewUID() }
 
 func (w *work) After(ctx actor.Context, d time.Duration, message any) context.CancelFunc {
+	return w.after(ctx, d, message, w.driver.AfterFunc)
+}
+
+func (w *work) after(ctx actor.Context, d time.Duration, message any, timer func(time.Duration, func()) func()) context.CancelFunc {
 	f := &flight{work: w, message: message, since: w.driver.Now(), wait: d}
 	w.hold(ctx)
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.add(f)
-	f.end = w.driver.AfterFunc(d, func() { w.land(f, root, self) })
+	f.end = timer(d, func() { w.land(f, root, self) })
 	return func() { w.forget(f) }
 }
 

@@ -48,7 +48,7 @@ type Reviewer interface {
 // Decision is what a Decider wants.
 type Decision struct {
 	Changes []command.Change
-	Again   time.Duration // look again after this time, if not 0
+	Again   time.Duration // if not 0, decide again after this time, or when the clock is stepped
 	Task    *Task         // to be under way, if there are no changes
 }
 
@@ -235,7 +235,7 @@ func (r *reconciler) later(ctx actor.Context, d time.Duration) {
 		r.again, r.due = nil, time.Time{}
 	}
 	if d > 0 {
-		r.again, r.due = r.work.After(ctx, d, timed{}), r.work.Now().Add(d)
+		r.again, r.due = r.work.AfterOrStep(ctx, d, timed{}), r.work.Now().Add(d)
 	}
 }
 

@@ -9,5 +9,6 @@ const (
 	Garbage   = "control/controllers/garbage"           // of objects that have no actor of their own
 	Volumes   = "control/controllers/persistentvolumes" // its children, of the claims that they are bound to
 	Pods      = "node/pods"                             // of the pods of its machine
+	Clock     = "node/clock"                            // of clock skew, as its node measures it
 	Images    = "node/images"                           // of images, on its machine
 )

@@ -130,7 +130,7 @@ func (s *state) choose(v survey, now time.Time) collection {
 		return cmp.Or(last(a).Compare(last(b)), cmp.Compare(a.ID, b.ID))
 	})
 	for _, i := range v.images {
-		if c.lacks <= 0 || used[i.ID] || v.protected[i.ID] || now.Sub(last(i)) < s.gc.MinAge {
+		if c.lacks <= 0 || used[i.ID] || v.protected[i.ID] || now.Sub(last(i)).Abs() < s.gc.MinAge {
 			continue
 		}
 		c.ids = append(c.ids, i.ID)

@@ -53,6 +53,7 @@ type scheduler struct {
 
 // What the actor tells itself.
 type (
+	check struct{}
 	found struct{ latest time.Time }
 	due   struct{}
 	taken struct {
@@ -65,21 +66,28 @@ type (
 func (s *scheduler) Receive(ctx actor.Context) {
 	store, interval, now := s.config.Store, s.config.Interval, s.work.Now()
 	switch m := ctx.Message().(type) {
-	case *actor.Started:
+	case *actor.Started, check:
 		s.work.Go(ctx, func(context.Context) any { return found{store.Latest(now)} })
 	case found:
-		wait := min(firstAfter, interval)
-		if !m.latest.IsZero() {
-			wait = max(m.latest.Add(interval).Sub(now), 0)
+		switch wait := m.latest.Add(interval).Sub(now); {
+		case m.latest.IsZero():
+			s.work.After(ctx, min(firstAfter, interval), due{})
+		case wait <= 0:
+			s.work.After(ctx, 0, due{})
+		default:
+			s.work.AfterOrStep(ctx, wait, check{})
 		}
-		s.work.After(ctx, wait, due{})
 	case due:
 		s.work.Go(ctx, func(c context.Context) any {
 			file, err := store.Take(c, now)
 			return taken{file, err}
 		})
 	case taken:
-		s.work.After(ctx, s.next(m), due{})
+		if wait := s.next(m); m.file == "" {
+			s.work.After(ctx, wait, due{})
+		} else {
+			s.work.AfterOrStep(ctx, wait, check{})
+		}
 	case *actor.Stopping, *actor.Restarting:
 		s.work.Cancel()
 	default:

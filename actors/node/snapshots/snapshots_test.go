@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/actortest"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/node/snapshots"
+	"github.com/troupe-sh/troupe/internal/wallclock/clocktest"
 )
 
 type store struct {
@@ -35,7 +36,7 @@ func (s *store) Take(_ context.Context, now time.Time) (string, error) {
 	if now.Before(s.brokenUntil) && len(s.taken) == 2 {
 		return "", errors.New("disk full")
 	}
-	s.taken = append(s.taken, now)
+	s.taken = append(s.taken, now.Round(0))
 	return "file", nil
 }
 
@@ -56,6 +57,21 @@ func TestScheduleSurvivesRestartsAndFailures(t *testing.T) {
 		}
 		if want := "[10m0s 12h10m0s 24h11m10s 36h11m10s]"; fmt.Sprint(got) != want {
 			t.Errorf("snapshots were taken after %v, want %s", got, want)
+		}
+	})
+}
+
+func TestAClockStepForwardDoesNotDelayASnapshot(t *testing.T) {
+	var clock clocktest.Clock
+	s := &store{}
+	config := snapshots.Config{Kernel: actortest.Kernel(&clock), Log: slog.New(slog.DiscardHandler), Store: s, Interval: 12 * time.Hour}
+	actortest.Run(t, snapshots.New(config), func(k *actortest.Kit) {
+		k.Advance(time.Hour)
+		first := s.Latest(clock.Now())
+		clock.Step(3 * time.Hour)
+		k.Advance(12 * time.Hour)
+		if got := s.Latest(clock.Now()).Sub(first).Round(time.Second); got != config.Interval {
+			t.Errorf("the second snapshot is dated %s after the first", got)
 		}
 	})
 }

@@ -60,7 +60,8 @@ type volumes struct {
 // aging is how a pod's files were written last.
 type aging struct {
 	step
-	round uint64
+	round  uint64
+	cancel context.CancelFunc // of the timer
 }
 
 // step is one thing to do for a pod.
@@ -109,7 +110,7 @@ func (v *volumes) Receive(ctx actor.Context) {
 		v.watch(ctx, m.uid)
 		v.done(ctx, m.uid, pod.Mounted{UID: m.uid, Mounts: m.mounts, Err: m.err})
 	case unmounted:
-		delete(v.aging, m.uid)
+		v.unwatch(m.uid)
 		v.done(ctx, m.uid, pod.Unmounted{UID: m.uid, Err: m.err})
 	case pod.Volumes:
 		v.list(ctx, ctx.Sender())
@@ -124,14 +125,20 @@ func (v *volumes) Receive(ctx actor.Context) {
 
 // watch has a pod's files written anew when they have grown old.
 func (v *volumes) watch(ctx actor.Context, uid types.UID) {
+	v.unwatch(uid)
 	wait, ages := v.config.Port.Again(uid)
 	if !ages || len(v.queues[uid]) == 0 {
-		delete(v.aging, uid)
 		return
 	}
 	v.rounds++
-	v.aging[uid] = aging{v.queues[uid][0], v.rounds}
-	v.work.After(ctx, wait, aged{uid, v.rounds})
+	v.aging[uid] = aging{v.queues[uid][0], v.rounds, v.work.AfterOrStep(ctx, wait, aged{uid, v.rounds})}
+}
+
+func (v *volumes) unwatch(uid types.UID) {
+	if a, ok := v.aging[uid]; ok {
+		a.cancel()
+		delete(v.aging, uid)
+	}
 }
 
 func (v *volumes) add(ctx actor.Context, uid types.UID, s step) {

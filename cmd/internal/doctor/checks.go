@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/wallclock"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -431,16 +432,15 @@ func limits(_ context.Context, e *examination) Finding {
 	return ok(fmt.Sprintf("%d open files", files))
 }
 
-// earliest is before any release of this program: a clock that says so is wrong.
-var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-
 func clock(_ context.Context, e *examination) Finding {
 	remedy := "set the clock and keep it synchronised: " + e.packages().timeSync
 	now, synchronised, err := e.Now()
 	said := now.UTC().Format(time.RFC3339)
 	switch {
-	case now.Before(earliest):
+	case now.Before(wallclock.Earliest):
 		return fail("the clock is wrong: it reads "+said, remedy)
+	case e.agent.Skew != "":
+		return warn(said+"; "+e.agent.Skew, "on each node, "+remedy)
 	case err != nil:
 		return unknown(err)
 	case !synchronised:

@@ -79,6 +79,7 @@ type Agent struct {
 	Node     string
 	Ready    bool
 	NotReady string // why
+	Skew     string // describes the nodes whose clocks are skewed; empty if there are none
 }
 
 // What a probe cannot tell.

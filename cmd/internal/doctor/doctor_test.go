@@ -244,6 +244,7 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"few processes":             {"limits", Warn, "4096 processes", "kernel.pid_max", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/pid_max"] = "4096\n" }},
 		"a clock that never was":    {"clock", Fail, "1970", "set the clock", func(f *fit, _ *Subject) { f.now = time.Unix(0, 0) }},
 		"a clock that nobody keeps": {"clock", Warn, "not synchronised", "chrony", func(f *fit, _ *Subject) { f.kept = false }},
+		"clock skew":                {"clock", Warn, "w1 has a clock", "chrony", func(f *fit, _ *Subject) { f.agent.Skew = "node w1 has a clock that is 3h behind" }},
 		"a name that is none":       {"name", Fail, "my_machine", "--name", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/hostname"] = "my_machine\n" }},
 		"a given name that is none": {"name", Fail, "A", "--name", func(_ *fit, s *Subject) { s.Name = "A" }},
 		"a resolver of its own":     {"resolver", Warn, "127.0.0.53", "add a nameserver", func(f *fit, _ *Subject) { f.files["/etc/resolv.conf"] = "nameserver 127.0.0.53\n" }},

@@ -82,6 +82,7 @@ func (p *process) startMachine(ctx context.Context) error {
 		return err
 	}
 	volumes := volume.New(p.settings.DataDir, m, tokens)
+	volumes.SaveTokens(p.tokenCipher())
 	p.volumes.Store(volumes)
 	if volumes.Storage, err = p.storage(ctx); err != nil {
 		return err
@@ -101,6 +102,7 @@ func (p *process) startMachine(ctx context.Context) error {
 		Table: sleep.Table, Sleep: sleep, Checks: healthcheck.New(p.log), Filter: nft.NewFilter(0), Routes: paths, Firewalls: firewall.New(0),
 		Labels:      p.roleLabels(),
 		Annotations: annotations, Public: facts.Addr, Private: private, Version: build.KubeletVersion(), MaxPods: int64(p.settings.MaxPods),
+		Clocks:  peerClocks{p},
 		Backoff: p.settings.RestartBackoff.Duration, Devices: p.devices.Offers,
 		ImageGC: func() images.GC { return *p.gc.Load() }, ImageKeys: p.keys.Load, Reserved: reserved.Scan, Ingress: p.ingressDeps(),
 		DNSListener: p.settings.dnsListener(), LocalhostNodePorts: p.localhostNodePorts(),

@@ -16,6 +16,7 @@ import (
 	clientrest "k8s.io/client-go/rest"
 
 	"github.com/troupe-sh/troupe/apiserver/tokens"
+	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/internal/loopback"
 )
@@ -60,6 +61,14 @@ type podTokens struct {
 func (p *process) podTokens() (podTokens, error) {
 	api, err := clientcorev1.NewForConfig(p.asMachine())
 	return podTokens{api, p}, err
+}
+
+// tokenCipher encrypts saved tokens with the key that protects the Secrets on this node's disk.
+func (p *process) tokenCipher() *seal.Sealer {
+	if p.cluster != nil && !p.cluster.server() {
+		return p.cluster.remote.Sealer()
+	}
+	return p.sealer
 }
 
 // asMachine is for asking the API as this machine: a server's, or its own with further groups.
@@ -112,5 +121,16 @@ func (t podTokens) Token(ctx context.Context, p *corev1.Pod, source *corev1.Serv
 	if err != nil {
 		return "", 0, err
 	}
-	return made.Status.Token, time.Duration(*made.Spec.ExpirationSeconds) * time.Second, nil
+	return made.Status.Token, tokenLifetime(made, time.Now()), nil
+}
+
+// tokenLifetime returns how long a new token can be relied on. That is short if the server's clock
+// disagrees with this node's, because correcting the server's clock invalidates the token.
+func tokenLifetime(r *authenticationv1.TokenRequest, now time.Time) time.Duration {
+	const leeway = time.Minute // of the API server, for a token's validity
+	life := time.Duration(*r.Spec.ExpirationSeconds) * time.Second
+	if (r.Status.ExpirationTimestamp.Sub(now) - life).Abs() > leeway {
+		return leeway
+	}
+	return life
 }

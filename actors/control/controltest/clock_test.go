@@ -1,0 +1,122 @@
+package controltest_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/internal/wallclock"
+)
+
+const farAhead = 400 * 24 * time.Hour
+
+// stepTreeClock steps the control tree's clock, and lets its actors react.
+func stepTreeClock(w *controltest.World, step time.Duration) {
+	w.Clock.Step(step)
+	w.Advance(3 * mailbox.StepCheck)
+}
+
+func TestClockStepsRenewALocalCertificate(t *testing.T) {
+	runWithIssuer(t, func(w certificateWorld) {
+		w.Clock.Step(wallclock.Earliest.Sub(w.Clock.Now()) + time.Hour + farAhead)
+		w.publish("shop", shop)
+		roots := x509.NewCertPool()
+		roots.AppendCertsFromPEM([]byte(w.pair(localCAKey).Chain))
+		for _, step := range []time.Duration{-farAhead, farAhead, -3 * time.Hour} {
+			stepTreeClock(w.World, step)
+			pair := w.pair(tlsKey(shop))
+			parsed, err := tls.X509KeyPair([]byte(pair.Chain), []byte(pair.Key))
+			if err == nil {
+				_, err = parsed.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: w.Clock.Now()})
+			}
+			if err != nil {
+				t.Errorf("after a step of %s: %v", step, err)
+			}
+		}
+	})
+}
+
+func TestClockCorrectionEndsAnACMEBackoff(t *testing.T) {
+	runWithIssuer(t, func(w certificateWorld) {
+		w.configure()
+		w.Clock.Step(farAhead)
+		w.publish("shop", shop)
+		w.wantWhy(tlsKey(shop), "check the clocks")
+		stepTreeClock(w.World, -farAhead)
+		w.wantCertificate(tlsKey(shop), fromACME, shop)
+	})
+}
+
+func TestClockJumpKeepsAnUnusedCertificate(t *testing.T) {
+	runWithIssuer(t, func(w certificateWorld) {
+		w.configure()
+		w.remove(w.publish("shop", shop))
+		stepTreeClock(w.World, farAhead)
+		w.changeLeader()
+		stepTreeClock(w.World, -farAhead)
+		w.publish("shop", shop)
+		w.wantOrders(1)
+	})
+}
+
+func TestClockStepsDoNotChangeTheAgeOfEvents(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		for _, step := range []time.Duration{farAhead, -farAhead} {
+			w.Create(&corev1.Event{
+				ObjectMeta:     metav1.ObjectMeta{Namespace: "default", Name: "e"},
+				InvolvedObject: corev1.ObjectReference{Namespace: "default", Kind: "Pod", Name: "p"},
+				Reason:         "Test", Type: "Normal", Count: 1, LastTimestamp: metav1.NewTime(w.Clock.Now()),
+			})
+			stepTreeClock(w, step)
+			for _, want := range []int{1, 0} {
+				if got := w.Names("events", "default"); len(got) != want {
+					t.Errorf("after a step of %s: events %v, want %d", step, got, want)
+				}
+				w.Advance(time.Hour)
+			}
+		}
+	})
+}
+
+func TestClockStepsDoNotMoveAProgressDeadline(t *testing.T) {
+	for _, step := range []time.Duration{farAhead, -farAhead} {
+		controltest.Run(t, func(w *controltest.World) {
+			w.Create(deployment(1, "app:1"))
+			stepTreeClock(w, step)
+			for _, want := range []bool{false, true} {
+				if got := fmt.Sprint(getDeployment(w).Status.Conditions); strings.Contains(got, "ProgressDeadlineExceeded") != want {
+					t.Errorf("after a step of %s: %s, want exceeded: %t", step, got, want)
+				}
+				w.Advance(10 * time.Minute)
+			}
+		})
+	}
+}
+
+func TestClockAheadOnANodeDoesNotDelayAvailability(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		rc := replicationController(1)
+		rc.Spec.MinReadySeconds = 10
+		w.Create(rc)
+		key := podKey(w.Names("pods", "default")[0])
+		pod := w.Get(key).DeepCopyObject().(*corev1.Pod)
+		pod.Status.Phase = corev1.PodRunning
+		pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(time.Now().Add(farAhead))}}
+		w.Must(command.Change{Op: command.Status, Key: key, Object: pod})
+		for _, want := range []int32{0, 1} {
+			if got := w.Get(rcKey).(*corev1.ReplicationController).Status.AvailableReplicas; got != want {
+				t.Errorf("%d pods are available, want %d", got, want)
+			}
+			w.Advance(11 * time.Second)
+		}
+	})
+}

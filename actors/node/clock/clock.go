@@ -1,0 +1,123 @@
+// Package clock compares this node's clock with those of other nodes. It reports skew and steps
+// in the log, and skew to "troupe why" and "troupe doctor". It needs no leader and changes nothing.
+//
+//	Supervisor  node: 5 restarts in 1m
+//	Accepts     nothing except its own internal messages
+//	Emits       nothing
+//	On restart  measures again
+package clock
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/internal/wallclock"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// Peers reads the clocks of other nodes.
+type Peers interface {
+	// Nodes returns the nodes to compare with. It does not block.
+	Nodes() []string
+	// Offset returns how far a node's clock is ahead of this node's.
+	Offset(ctx context.Context, node string) (time.Duration, error)
+}
+
+// Config is what the actor needs.
+type Config struct {
+	Kernel mailbox.Kernel
+	Log    *slog.Logger
+	Node   string
+	Peers  Peers
+}
+
+const interval = time.Minute
+
+// New returns the actor's producer.
+func New(c Config) actor.Producer {
+	return func() actor.Actor {
+		return &monitor{config: c, work: c.Kernel.New(), state: state{node: c.Node, offsets: map[string]time.Duration{}}}
+	}
+}
+
+type monitor struct {
+	config Config
+	work   mailbox.Work
+	state  state
+	began  time.Time // when the current round began
+}
+
+// The actor's internal messages.
+type (
+	round    struct{}
+	measured struct {
+		node   string
+		offset time.Duration
+		err    error
+	}
+)
+
+// Receive implements [actor.Actor].
+func (c *monitor) Receive(ctx actor.Context) {
+	switch m := ctx.Message().(type) {
+	case *actor.Started, round:
+		c.measure(ctx)
+	case measured:
+		c.record(m)
+	case *actor.Stopping, *actor.Restarting:
+		c.work.Cancel()
+	default:
+		supervise.Unknown(ctx)
+	}
+}
+
+func (c *monitor) measure(ctx actor.Context) {
+	c.work.Cancel()
+	now, peers := c.work.Now(), c.config.Peers
+	if step := wallclock.Step(c.began, now); step != 0 {
+		c.config.Log.Warn("this node's clock was stepped", "clock", wallclock.Describe(step)+" its previous time")
+		clear(c.state.offsets)
+	}
+	c.began = now
+	for _, node := range c.state.nextRound(peers.Nodes()) {
+		c.work.Go(ctx, func(ctx context.Context) any {
+			offset, err := peers.Offset(ctx, node)
+			return measured{node, offset, err}
+		})
+	}
+	c.work.AfterOrStep(ctx, interval, round{})
+}
+
+func (c *monitor) record(m measured) {
+	if m.err != nil {
+		c.config.Log.Debug("cannot read the clock of a node", "peer", m.node, "error", m.err)
+		delete(c.state.offsets, m.node)
+		return
+	}
+	was := c.state.isSkewed(m.node)
+	c.state.offsets[m.node] = m.offset
+	switch is := c.state.isSkewed(m.node); {
+	case is && !was:
+		c.config.Log.Warn("clock skew: synchronize the clocks (NTP)", "peer", m.node, "peer_clock", wallclock.Describe(m.offset)+" this node's")
+	case was && !is:
+		c.config.Log.Info("the clocks agree again", "peer", m.node)
+	}
+}
+
+// Why implements [why.Teller]. The causes are the Nodes whose clocks are skewed.
+func (c *monitor) Why(api.Key) *messages.Reason {
+	r := why.Done("has compared its clock with %s", why.Count(len(c.state.offsets), "node"))
+	for _, s := range c.state.skews() {
+		cause := why.Stuck("has a clock that is %s that of node %s", wallclock.Describe(s.offset), s.reference)
+		cause.Resource, cause.Name = "nodes", s.node
+		r = why.For(r, cause)
+	}
+	return r
+}

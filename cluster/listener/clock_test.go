@@ -1,0 +1,37 @@
+package listener
+
+import (
+	"errors"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/troupe-sh/troupe/cluster/journal/seal"
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/wallclock/clocktest"
+)
+
+func TestClockOffsetIsMeasuredDespiteInvalidDates(t *testing.T) {
+	var clock clocktest.Clock
+	own := must(pki.Open(t.TempDir(), clock.Now))(t)
+	ca := must(own.Found(must(seal.Load(filepath.Join(t.TempDir(), "seal.key")))(t), ranges, "s1", local))(t)
+	foreign, _ := founded(t)
+	for node, l := range map[string]*Listener{
+		"s2": open(t, joined(t, ca, "s2", true), nil),
+		"w1": open(t, joined(t, ca, "w1", false), func() []string { return nil }),
+	} {
+		for _, want := range []time.Duration{0, 1000 * time.Hour, -1000 * time.Hour} {
+			clock.Step(-want)
+			if got := must(ClockOffset(t.Context(), own, node, l.address(), clock.Now))(t); got.Round(want.Abs()/1000) != want {
+				t.Errorf("the offset of %s is %s, want %s", node, got, want)
+			}
+			clock.Step(want)
+		}
+		if _, err := ClockOffset(t.Context(), own, "other", l.address(), clock.Now); !errors.Is(err, pki.ErrRole) {
+			t.Errorf("another node at the address: %v", err)
+		}
+		if _, err := ClockOffset(t.Context(), foreign, node, l.address(), clock.Now); !errors.Is(err, pki.ErrForeign) {
+			t.Errorf("a node of another cluster: %v", err)
+		}
+	}
+}

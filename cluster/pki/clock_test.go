@@ -1,0 +1,51 @@
+package pki
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"strings"
+	"testing"
+)
+
+func TestAServerStartsWithItsClockBeforeItsCA(t *testing.T) {
+	s := founder(t)
+	n := joined(t, s, Identity{Node: "n1"})
+	s.Time = begin.AddDate(0, 0, -40)
+	if err := s.IssueOwn(s.ca, address); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := shake(s.Listener(), n.ToServer()); !errors.Is(err, ErrExpired) || !strings.Contains(err.Error(), "at least 39d ahead") {
+		t.Errorf("the worker reports: %v", err)
+	}
+	if _, err := s.Who(tls.ConnectionState{PeerCertificates: []*x509.Certificate{n.Certificate()}}); !errors.Is(err, ErrClock) || !strings.Contains(err.Error(), "at least 40d behind") {
+		t.Errorf("the server reports: %v", err)
+	}
+	s.Time = begin.Add(2 * caLife)
+	if err := s.IssueOwn(s.ca, address); !errors.Is(err, ErrExpired) || !strings.Contains(err.Error(), "clock") {
+		t.Errorf("after the CA's expiry: %v", err)
+	}
+}
+
+func TestCertificatesHealAfterAClockThatWasAhead(t *testing.T) {
+	s := newMember(t)
+	s.Time = begin.AddDate(0, 0, 400)
+	var err error
+	if s.ca, err = s.Found(s.sealer, network, "s1", address); err != nil {
+		t.Fatal(err)
+	}
+	worker := tls.ConnectionState{PeerCertificates: []*x509.Certificate{joined(t, s, Identity{Node: "n1"}).Certificate()}}
+	s.Time = begin
+	if _, err := s.Who(worker); !errors.Is(err, ErrClock) {
+		t.Errorf("a certificate from the future authenticates: %v", err)
+	}
+	if _, err := s.WhoRenews(worker); err != nil {
+		t.Errorf("the worker cannot renew its certificate: %v", err)
+	}
+	if err := s.IssueOwn(s.ca, address); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Certificate().Verify(x509.VerifyOptions{Roots: s.held.Load().pool, CurrentTime: begin}); err != nil {
+		t.Errorf("a client rejects the server: %v", err)
+	}
+}
