@@ -141,7 +141,7 @@ func Control(d ControlDeps) supervise.Node {
 				return reconcile.New(shell, persistentvolumes.NewClaim(hub, key, d.Disks))
 			}),
 			d.family(api.Volumes, "expands, copies, backs up, moves and deletes a local volume", []string{api.Claims, "nodes", "pods"}, persistentvolumes.Route(hub), func(key api.Key) actor.Producer {
-				return reconcile.New(shell, persistentvolumes.New(hub, key, d.Disks))
+				return reconcile.New(shell, persistentvolumes.New(hub, key, d.Disks, d.Patience.Filled().Silence))
 			}))
 	}
 	if d.Issuer != nil {

@@ -81,14 +81,18 @@ func (CopyMode) EnumDescriptor() ([]byte, []int) {
 
 // Disk is a folder with a limit.
 type Disk struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"` // NAMESPACE/NAME
-	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
-	Thin          bool                   `protobuf:"varint,4,opt,name=thin,proto3" json:"thin,omitempty"` // no room is reserved for it
-	Used          int64                  `protobuf:"varint,5,opt,name=used,proto3" json:"used,omitempty"`
-	Path          string                 `protobuf:"bytes,6,opt,name=path,proto3" json:"path,omitempty"`
-	Live          bool                   `protobuf:"varint,7,opt,name=live,proto3" json:"live,omitempty"` // a pod has had it
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Claim string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"` // NAMESPACE/NAME
+	Size  int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
+	Thin  bool                   `protobuf:"varint,4,opt,name=thin,proto3" json:"thin,omitempty"` // no room is reserved for it
+	Used  int64                  `protobuf:"varint,5,opt,name=used,proto3" json:"used,omitempty"`
+	Path  string                 `protobuf:"bytes,6,opt,name=path,proto3" json:"path,omitempty"`
+	Live  bool                   `protobuf:"varint,7,opt,name=live,proto3" json:"live,omitempty"` // a pod has had it
+	// The number of the last copy that the disk sent or received. Earlier releases leave it unset.
+	// If it is positive in a RemoveDisk request, a disk that has reached it is not removed.
+	Generation    *uint64 `protobuf:"varint,8,opt,name=generation,proto3,oneof" json:"generation,omitempty"`
+	Fenced        bool    `protobuf:"varint,9,opt,name=fenced,proto3" json:"fenced,omitempty"` // every pod that uses the disk was an at-most-once pod when it started
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -168,6 +172,20 @@ func (x *Disk) GetPath() string {
 func (x *Disk) GetLive() bool {
 	if x != nil {
 		return x.Live
+	}
+	return false
+}
+
+func (x *Disk) GetGeneration() uint64 {
+	if x != nil && x.Generation != nil {
+		return *x.Generation
+	}
+	return 0
+}
+
+func (x *Disk) GetFenced() bool {
+	if x != nil {
+		return x.Fenced
 	}
 	return false
 }
@@ -376,6 +394,7 @@ type CopyDisk struct {
 	To            *Ticket                `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
 	Mode          CopyMode               `protobuf:"varint,3,opt,name=mode,proto3,enum=troupe.v1.CopyMode" json:"mode,omitempty"`
 	LongestPause  *durationpb.Duration   `protobuf:"bytes,4,opt,name=longest_pause,json=longestPause,proto3" json:"longest_pause,omitempty"`
+	MinGeneration uint64                 `protobuf:"varint,5,opt,name=min_generation,json=minGeneration,proto3" json:"min_generation,omitempty"` // DATA_LOSS if the disk's generation is lower: the disk was rolled back
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -436,6 +455,13 @@ func (x *CopyDisk) GetLongestPause() *durationpb.Duration {
 		return x.LongestPause
 	}
 	return nil
+}
+
+func (x *CopyDisk) GetMinGeneration() uint64 {
+	if x != nil {
+		return x.MinGeneration
+	}
+	return 0
 }
 
 // Repository is where the backups of one claim are.
@@ -943,6 +969,8 @@ type Transfer struct {
 	Took          *durationpb.Duration   `protobuf:"bytes,4,opt,name=took,proto3" json:"took,omitempty"`
 	Paused        *durationpb.Duration   `protobuf:"bytes,5,opt,name=paused,proto3" json:"paused,omitempty"`
 	Backup        string                 `protobuf:"bytes,6,opt,name=backup,proto3" json:"backup,omitempty"`
+	Generation    uint64                 `protobuf:"varint,7,opt,name=generation,proto3" json:"generation,omitempty"`                     // of both disks after a copy
+	ImagesError   string                 `protobuf:"bytes,8,opt,name=images_error,json=imagesError,proto3" json:"images_error,omitempty"` // why a state backup lacks cluster images
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1019,6 +1047,20 @@ func (x *Transfer) GetBackup() string {
 	return ""
 }
 
+func (x *Transfer) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Transfer) GetImagesError() string {
+	if x != nil {
+		return x.ImagesError
+	}
+	return ""
+}
+
 // Backup is a volume's data at one moment.
 type Backup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1028,6 +1070,7 @@ type Backup struct {
 	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`   // of the volume
 	Scheduled     bool                   `protobuf:"varint,5,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
 	ClusterUid    string                 `protobuf:"bytes,6,opt,name=cluster_uid,json=clusterUid,proto3" json:"cluster_uid,omitempty"` // of a state backup: the UID of the kube-system namespace
+	Images        string                 `protobuf:"bytes,7,opt,name=images,proto3" json:"images,omitempty"`                           // of a state backup: the ID of the backup of its cluster images, if any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1100,6 +1143,13 @@ func (x *Backup) GetScheduled() bool {
 func (x *Backup) GetClusterUid() string {
 	if x != nil {
 		return x.ClusterUid
+	}
+	return ""
+}
+
+func (x *Backup) GetImages() string {
+	if x != nil {
+		return x.Images
 	}
 	return ""
 }
@@ -1260,7 +1310,8 @@ type BackUpState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	To            *Repository            `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
 	ClusterUid    string                 `protobuf:"bytes,2,opt,name=cluster_uid,json=clusterUid,proto3" json:"cluster_uid,omitempty"`
-	Keep          int32                  `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"` // how many backups with this cluster_uid to keep
+	Keep          int32                  `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"`                        // how many backups with this cluster_uid to keep
+	ImagesTo      *Repository            `protobuf:"bytes,4,opt,name=images_to,json=imagesTo,proto3" json:"images_to,omitempty"` // for the cluster images that are in use
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1316,6 +1367,13 @@ func (x *BackUpState) GetKeep() int32 {
 	return 0
 }
 
+func (x *BackUpState) GetImagesTo() *Repository {
+	if x != nil {
+		return x.ImagesTo
+	}
+	return nil
+}
+
 // FetchState is answered by a stream of SnapshotPart.
 type FetchState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1369,11 +1427,117 @@ func (x *FetchState) GetBackup() string {
 	return ""
 }
 
+// RestoreImages is answered by ImagesRestored.
+type RestoreImages struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          *Repository            `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // that has the repository's directory; empty for a bucket
+	Backup        string                 `protobuf:"bytes,3,opt,name=backup,proto3" json:"backup,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreImages) Reset() {
+	*x = RestoreImages{}
+	mi := &file_disks_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreImages) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreImages) ProtoMessage() {}
+
+func (x *RestoreImages) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreImages.ProtoReflect.Descriptor instead.
+func (*RestoreImages) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *RestoreImages) GetFrom() *Repository {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *RestoreImages) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *RestoreImages) GetBackup() string {
+	if x != nil {
+		return x.Backup
+	}
+	return ""
+}
+
+// ImagesRestored answers RestoreImages.
+type ImagesRestored struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImagesRestored) Reset() {
+	*x = ImagesRestored{}
+	mi := &file_disks_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImagesRestored) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImagesRestored) ProtoMessage() {}
+
+func (x *ImagesRestored) ProtoReflect() protoreflect.Message {
+	mi := &file_disks_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImagesRestored.ProtoReflect.Descriptor instead.
+func (*ImagesRestored) Descriptor() ([]byte, []int) {
+	return file_disks_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ImagesRestored) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 var File_disks_proto protoreflect.FileDescriptor
 
 const file_disks_proto_rawDesc = "" +
 	"\n" +
-	"\vdisks.proto\x12\ttroupe.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1bgoogle/protobuf/empty.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\rmembers.proto\"\x90\x01\n" +
+	"\vdisks.proto\x12\ttroupe.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1bgoogle/protobuf/empty.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\rmembers.proto\"\xdc\x01\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -1381,7 +1545,12 @@ const file_disks_proto_rawDesc = "" +
 	"\x04thin\x18\x04 \x01(\bR\x04thin\x12\x12\n" +
 	"\x04used\x18\x05 \x01(\x03R\x04used\x12\x12\n" +
 	"\x04path\x18\x06 \x01(\tR\x04path\x12\x12\n" +
-	"\x04live\x18\a \x01(\bR\x04live\"1\n" +
+	"\x04live\x18\a \x01(\bR\x04live\x12#\n" +
+	"\n" +
+	"generation\x18\b \x01(\x04H\x00R\n" +
+	"generation\x88\x01\x01\x12\x16\n" +
+	"\x06fenced\x18\t \x01(\bR\x06fencedB\r\n" +
+	"\v_generation\"1\n" +
 	"\bDiskList\x12%\n" +
 	"\x05disks\x18\x01 \x03(\v2\x0f.troupe.v1.DiskR\x05disks\"\x8b\x01\n" +
 	"\fCreateTicket\x12\x16\n" +
@@ -1392,12 +1561,13 @@ const file_disks_proto_rawDesc = "" +
 	"\x02to\"4\n" +
 	"\x06Ticket\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\"\xaa\x01\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\"\xd1\x01\n" +
 	"\bCopyDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12!\n" +
 	"\x02to\x18\x02 \x01(\v2\x11.troupe.v1.TicketR\x02to\x12'\n" +
 	"\x04mode\x18\x03 \x01(\x0e2\x13.troupe.v1.CopyModeR\x04mode\x12>\n" +
-	"\rlongest_pause\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\flongestPause\"\xca\x01\n" +
+	"\rlongest_pause\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\flongestPause\x12%\n" +
+	"\x0emin_generation\x18\x05 \x01(\x04R\rminGeneration\"\xca\x01\n" +
 	"\n" +
 	"Repository\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x18\n" +
@@ -1438,14 +1608,18 @@ const file_disks_proto_rawDesc = "" +
 	"\vRestoreDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12)\n" +
 	"\x04from\x18\x02 \x01(\v2\x15.troupe.v1.RepositoryR\x04from\x12\x16\n" +
-	"\x06backup\x18\x03 \x01(\tR\x06backup\"\xe2\x01\n" +
+	"\x06backup\x18\x03 \x01(\tR\x06backup\"\xa5\x02\n" +
 	"\bTransfer\x122\n" +
 	"\x06moment\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x06moment\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x12\n" +
 	"\x04sent\x18\x03 \x01(\x03R\x04sent\x12-\n" +
 	"\x04took\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04took\x121\n" +
 	"\x06paused\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x06paused\x12\x16\n" +
-	"\x06backup\x18\x06 \x01(\tR\x06backup\"\xb5\x01\n" +
+	"\x06backup\x18\x06 \x01(\tR\x06backup\x12\x1e\n" +
+	"\n" +
+	"generation\x18\a \x01(\x04R\n" +
+	"generation\x12!\n" +
+	"\fimages_error\x18\b \x01(\tR\vimagesError\"\xcd\x01\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x122\n" +
 	"\x06moment\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06moment\x12\x14\n" +
@@ -1453,7 +1627,8 @@ const file_disks_proto_rawDesc = "" +
 	"\x04size\x18\x04 \x01(\x03R\x04size\x12\x1c\n" +
 	"\tscheduled\x18\x05 \x01(\bR\tscheduled\x12\x1f\n" +
 	"\vcluster_uid\x18\x06 \x01(\tR\n" +
-	"clusterUid\"9\n" +
+	"clusterUid\x12\x16\n" +
+	"\x06images\x18\a \x01(\tR\x06images\"9\n" +
 	"\n" +
 	"BackupList\x12+\n" +
 	"\abackups\x18\x01 \x03(\v2\x11.troupe.v1.BackupR\abackups\"f\n" +
@@ -1464,21 +1639,28 @@ const file_disks_proto_rawDesc = "" +
 	"\tread_only\x18\x02 \x01(\bR\breadOnly\"f\n" +
 	"\x12RepositoryVerified\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x126\n" +
-	"\rstate_backups\x18\x02 \x03(\v2\x11.troupe.v1.BackupR\fstateBackups\"i\n" +
+	"\rstate_backups\x18\x02 \x03(\v2\x11.troupe.v1.BackupR\fstateBackups\"\x9d\x01\n" +
 	"\vBackUpState\x12%\n" +
 	"\x02to\x18\x01 \x01(\v2\x15.troupe.v1.RepositoryR\x02to\x12\x1f\n" +
 	"\vcluster_uid\x18\x02 \x01(\tR\n" +
 	"clusterUid\x12\x12\n" +
-	"\x04keep\x18\x03 \x01(\x05R\x04keep\"O\n" +
+	"\x04keep\x18\x03 \x01(\x05R\x04keep\x122\n" +
+	"\timages_to\x18\x04 \x01(\v2\x15.troupe.v1.RepositoryR\bimagesTo\"O\n" +
 	"\n" +
 	"FetchState\x12)\n" +
 	"\x04from\x18\x01 \x01(\v2\x15.troupe.v1.RepositoryR\x04from\x12\x16\n" +
-	"\x06backup\x18\x02 \x01(\tR\x06backup*e\n" +
+	"\x06backup\x18\x02 \x01(\tR\x06backup\"f\n" +
+	"\rRestoreImages\x12)\n" +
+	"\x04from\x18\x01 \x01(\v2\x15.troupe.v1.RepositoryR\x04from\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x16\n" +
+	"\x06backup\x18\x03 \x01(\tR\x06backup\"&\n" +
+	"\x0eImagesRestored\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names*e\n" +
 	"\bCopyMode\x12\x19\n" +
 	"\x15COPY_MODE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCOPY_MODE_ROUGH\x10\x01\x12\x14\n" +
 	"\x10COPY_MODE_PAUSED\x10\x02\x12\x13\n" +
-	"\x0fCOPY_MODE_FINAL\x10\x032\xfa\x05\n" +
+	"\x0fCOPY_MODE_FINAL\x10\x032\xc0\x06\n" +
 	"\x05Disks\x128\n" +
 	"\tListDisks\x12\x16.google.protobuf.Empty\x1a\x13.troupe.v1.DiskList\x12;\n" +
 	"\vListBackups\x12\x15.troupe.v1.Repository\x1a\x15.troupe.v1.BackupList\x12,\n" +
@@ -1495,7 +1677,8 @@ const file_disks_proto_rawDesc = "" +
 	"\x10VerifyRepository\x12\x1b.troupe.v1.VerifyRepository\x1a\x1d.troupe.v1.RepositoryVerified\x12:\n" +
 	"\vBackUpState\x12\x16.troupe.v1.BackUpState\x1a\x13.troupe.v1.Transfer\x12>\n" +
 	"\n" +
-	"FetchState\x12\x15.troupe.v1.FetchState\x1a\x17.troupe.v1.SnapshotPart0\x01B/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
+	"FetchState\x12\x15.troupe.v1.FetchState\x1a\x17.troupe.v1.SnapshotPart0\x01\x12D\n" +
+	"\rRestoreImages\x12\x18.troupe.v1.RestoreImages\x1a\x19.troupe.v1.ImagesRestoredB/Z-github.com/troupe-sh/troupe/messages;messagesb\x06proto3"
 
 var (
 	file_disks_proto_rawDescOnce sync.Once
@@ -1510,7 +1693,7 @@ func file_disks_proto_rawDescGZIP() []byte {
 }
 
 var file_disks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_disks_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_disks_proto_goTypes = []any{
 	(CopyMode)(0),                 // 0: troupe.v1.CopyMode
 	(*Disk)(nil),                  // 1: troupe.v1.Disk
@@ -1531,64 +1714,70 @@ var file_disks_proto_goTypes = []any{
 	(*RepositoryVerified)(nil),    // 16: troupe.v1.RepositoryVerified
 	(*BackUpState)(nil),           // 17: troupe.v1.BackUpState
 	(*FetchState)(nil),            // 18: troupe.v1.FetchState
-	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
-	(*emptypb.Empty)(nil),         // 21: google.protobuf.Empty
-	(*SnapshotPart)(nil),          // 22: troupe.v1.SnapshotPart
+	(*RestoreImages)(nil),         // 19: troupe.v1.RestoreImages
+	(*ImagesRestored)(nil),        // 20: troupe.v1.ImagesRestored
+	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
+	(*emptypb.Empty)(nil),         // 23: google.protobuf.Empty
+	(*SnapshotPart)(nil),          // 24: troupe.v1.SnapshotPart
 }
 var file_disks_proto_depIdxs = []int32{
 	1,  // 0: troupe.v1.DiskList.disks:type_name -> troupe.v1.Disk
 	7,  // 1: troupe.v1.CreateTicket.root:type_name -> troupe.v1.RepositoryRoot
 	4,  // 2: troupe.v1.CopyDisk.to:type_name -> troupe.v1.Ticket
 	0,  // 3: troupe.v1.CopyDisk.mode:type_name -> troupe.v1.CopyMode
-	19, // 4: troupe.v1.CopyDisk.longest_pause:type_name -> google.protobuf.Duration
+	21, // 4: troupe.v1.CopyDisk.longest_pause:type_name -> google.protobuf.Duration
 	4,  // 5: troupe.v1.Repository.ticket:type_name -> troupe.v1.Ticket
 	8,  // 6: troupe.v1.Repository.bucket:type_name -> troupe.v1.Bucket
 	7,  // 7: troupe.v1.Repository.root:type_name -> troupe.v1.RepositoryRoot
 	6,  // 8: troupe.v1.BackUpDisk.to:type_name -> troupe.v1.Repository
 	9,  // 9: troupe.v1.BackUpDisk.hooks:type_name -> troupe.v1.BackupHook
-	19, // 10: troupe.v1.BackUpDisk.longest_pause:type_name -> google.protobuf.Duration
+	21, // 10: troupe.v1.BackUpDisk.longest_pause:type_name -> google.protobuf.Duration
 	6,  // 11: troupe.v1.RestoreDisk.from:type_name -> troupe.v1.Repository
-	20, // 12: troupe.v1.Transfer.moment:type_name -> google.protobuf.Timestamp
-	19, // 13: troupe.v1.Transfer.took:type_name -> google.protobuf.Duration
-	19, // 14: troupe.v1.Transfer.paused:type_name -> google.protobuf.Duration
-	20, // 15: troupe.v1.Backup.moment:type_name -> google.protobuf.Timestamp
+	22, // 12: troupe.v1.Transfer.moment:type_name -> google.protobuf.Timestamp
+	21, // 13: troupe.v1.Transfer.took:type_name -> google.protobuf.Duration
+	21, // 14: troupe.v1.Transfer.paused:type_name -> google.protobuf.Duration
+	22, // 15: troupe.v1.Backup.moment:type_name -> google.protobuf.Timestamp
 	13, // 16: troupe.v1.BackupList.backups:type_name -> troupe.v1.Backup
 	6,  // 17: troupe.v1.VerifyRepository.repository:type_name -> troupe.v1.Repository
 	13, // 18: troupe.v1.RepositoryVerified.state_backups:type_name -> troupe.v1.Backup
 	6,  // 19: troupe.v1.BackUpState.to:type_name -> troupe.v1.Repository
-	6,  // 20: troupe.v1.FetchState.from:type_name -> troupe.v1.Repository
-	21, // 21: troupe.v1.Disks.ListDisks:input_type -> google.protobuf.Empty
-	6,  // 22: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
-	1,  // 23: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
-	1,  // 24: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
-	1,  // 25: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
-	1,  // 26: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
-	3,  // 27: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
-	5,  // 28: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
-	10, // 29: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
-	11, // 30: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
-	15, // 31: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
-	17, // 32: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
-	18, // 33: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
-	2,  // 34: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
-	14, // 35: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
-	1,  // 36: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
-	1,  // 37: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
-	21, // 38: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
-	21, // 39: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
-	4,  // 40: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
-	12, // 41: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
-	12, // 42: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
-	12, // 43: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
-	16, // 44: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
-	12, // 45: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
-	22, // 46: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
-	34, // [34:47] is the sub-list for method output_type
-	21, // [21:34] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	6,  // 20: troupe.v1.BackUpState.images_to:type_name -> troupe.v1.Repository
+	6,  // 21: troupe.v1.FetchState.from:type_name -> troupe.v1.Repository
+	6,  // 22: troupe.v1.RestoreImages.from:type_name -> troupe.v1.Repository
+	23, // 23: troupe.v1.Disks.ListDisks:input_type -> google.protobuf.Empty
+	6,  // 24: troupe.v1.Disks.ListBackups:input_type -> troupe.v1.Repository
+	1,  // 25: troupe.v1.Disks.MakeDisk:input_type -> troupe.v1.Disk
+	1,  // 26: troupe.v1.Disks.GrowDisk:input_type -> troupe.v1.Disk
+	1,  // 27: troupe.v1.Disks.TrimDisk:input_type -> troupe.v1.Disk
+	1,  // 28: troupe.v1.Disks.RemoveDisk:input_type -> troupe.v1.Disk
+	3,  // 29: troupe.v1.Disks.CreateTicket:input_type -> troupe.v1.CreateTicket
+	5,  // 30: troupe.v1.Disks.CopyDisk:input_type -> troupe.v1.CopyDisk
+	10, // 31: troupe.v1.Disks.BackUpDisk:input_type -> troupe.v1.BackUpDisk
+	11, // 32: troupe.v1.Disks.RestoreDisk:input_type -> troupe.v1.RestoreDisk
+	15, // 33: troupe.v1.Disks.VerifyRepository:input_type -> troupe.v1.VerifyRepository
+	17, // 34: troupe.v1.Disks.BackUpState:input_type -> troupe.v1.BackUpState
+	18, // 35: troupe.v1.Disks.FetchState:input_type -> troupe.v1.FetchState
+	19, // 36: troupe.v1.Disks.RestoreImages:input_type -> troupe.v1.RestoreImages
+	2,  // 37: troupe.v1.Disks.ListDisks:output_type -> troupe.v1.DiskList
+	14, // 38: troupe.v1.Disks.ListBackups:output_type -> troupe.v1.BackupList
+	1,  // 39: troupe.v1.Disks.MakeDisk:output_type -> troupe.v1.Disk
+	1,  // 40: troupe.v1.Disks.GrowDisk:output_type -> troupe.v1.Disk
+	23, // 41: troupe.v1.Disks.TrimDisk:output_type -> google.protobuf.Empty
+	23, // 42: troupe.v1.Disks.RemoveDisk:output_type -> google.protobuf.Empty
+	4,  // 43: troupe.v1.Disks.CreateTicket:output_type -> troupe.v1.Ticket
+	12, // 44: troupe.v1.Disks.CopyDisk:output_type -> troupe.v1.Transfer
+	12, // 45: troupe.v1.Disks.BackUpDisk:output_type -> troupe.v1.Transfer
+	12, // 46: troupe.v1.Disks.RestoreDisk:output_type -> troupe.v1.Transfer
+	16, // 47: troupe.v1.Disks.VerifyRepository:output_type -> troupe.v1.RepositoryVerified
+	12, // 48: troupe.v1.Disks.BackUpState:output_type -> troupe.v1.Transfer
+	24, // 49: troupe.v1.Disks.FetchState:output_type -> troupe.v1.SnapshotPart
+	20, // 50: troupe.v1.Disks.RestoreImages:output_type -> troupe.v1.ImagesRestored
+	37, // [37:51] is the sub-list for method output_type
+	23, // [23:37] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_disks_proto_init() }
@@ -1597,6 +1786,7 @@ func file_disks_proto_init() {
 		return
 	}
 	file_members_proto_init()
+	file_disks_proto_msgTypes[0].OneofWrappers = []any{}
 	file_disks_proto_msgTypes[2].OneofWrappers = []any{
 		(*CreateTicket_Disk)(nil),
 		(*CreateTicket_Folder)(nil),
@@ -1612,7 +1802,7 @@ func file_disks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_disks_proto_rawDesc), len(file_disks_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -35,6 +35,7 @@ const (
 	Disks_VerifyRepository_FullMethodName = "/troupe.v1.Disks/VerifyRepository"
 	Disks_BackUpState_FullMethodName      = "/troupe.v1.Disks/BackUpState"
 	Disks_FetchState_FullMethodName       = "/troupe.v1.Disks/FetchState"
+	Disks_RestoreImages_FullMethodName    = "/troupe.v1.Disks/RestoreImages"
 )
 
 // DisksClient is the client API for Disks service.
@@ -74,6 +75,8 @@ type DisksClient interface {
 	BackUpState(ctx context.Context, in *BackUpState, opts ...grpc.CallOption) (*Transfer, error)
 	// FetchState streams a state backup. The first part holds the keys.
 	FetchState(ctx context.Context, in *FetchState, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SnapshotPart], error)
+	// RestoreImages adds the cluster images in a backup to the cluster. Only server nodes implement it.
+	RestoreImages(ctx context.Context, in *RestoreImages, opts ...grpc.CallOption) (*ImagesRestored, error)
 }
 
 type disksClient struct {
@@ -223,6 +226,16 @@ func (c *disksClient) FetchState(ctx context.Context, in *FetchState, opts ...gr
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Disks_FetchStateClient = grpc.ServerStreamingClient[SnapshotPart]
 
+func (c *disksClient) RestoreImages(ctx context.Context, in *RestoreImages, opts ...grpc.CallOption) (*ImagesRestored, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ImagesRestored)
+	err := c.cc.Invoke(ctx, Disks_RestoreImages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DisksServer is the server API for Disks service.
 // All implementations must embed UnimplementedDisksServer
 // for forward compatibility.
@@ -260,6 +273,8 @@ type DisksServer interface {
 	BackUpState(context.Context, *BackUpState) (*Transfer, error)
 	// FetchState streams a state backup. The first part holds the keys.
 	FetchState(*FetchState, grpc.ServerStreamingServer[SnapshotPart]) error
+	// RestoreImages adds the cluster images in a backup to the cluster. Only server nodes implement it.
+	RestoreImages(context.Context, *RestoreImages) (*ImagesRestored, error)
 	mustEmbedUnimplementedDisksServer()
 }
 
@@ -308,6 +323,9 @@ func (UnimplementedDisksServer) BackUpState(context.Context, *BackUpState) (*Tra
 }
 func (UnimplementedDisksServer) FetchState(*FetchState, grpc.ServerStreamingServer[SnapshotPart]) error {
 	return status.Error(codes.Unimplemented, "method FetchState not implemented")
+}
+func (UnimplementedDisksServer) RestoreImages(context.Context, *RestoreImages) (*ImagesRestored, error) {
+	return nil, status.Error(codes.Unimplemented, "method RestoreImages not implemented")
 }
 func (UnimplementedDisksServer) mustEmbedUnimplementedDisksServer() {}
 func (UnimplementedDisksServer) testEmbeddedByValue()               {}
@@ -557,6 +575,24 @@ func _Disks_FetchState_Handler(srv interface{}, stream grpc.ServerStream) error 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Disks_FetchStateServer = grpc.ServerStreamingServer[SnapshotPart]
 
+func _Disks_RestoreImages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RestoreImages)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DisksServer).RestoreImages(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Disks_RestoreImages_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DisksServer).RestoreImages(ctx, req.(*RestoreImages))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Disks_ServiceDesc is the grpc.ServiceDesc for Disks service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -611,6 +647,10 @@ var Disks_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BackUpState",
 			Handler:    _Disks_BackUpState_Handler,
+		},
+		{
+			MethodName: "RestoreImages",
+			Handler:    _Disks_RestoreImages_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

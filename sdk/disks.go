@@ -50,3 +50,10 @@ func (c *Client) FetchState(ctx context.Context, from *messages.Repository, back
 	}
 	return nil, c.plain(ctx, err)
 }
+
+// RestoreImages adds the cluster images in a backup to the cluster, and returns their names.
+// The field Images of a state backup has the backup's ID.
+func (c *Client) RestoreImages(ctx context.Context, m *messages.RestoreImages) ([]string, error) {
+	restored, err := c.disks.RestoreImages(ctx, m)
+	return restored.GetNames(), c.plain(ctx, err)
+}

@@ -49,6 +49,14 @@ type Entry struct {
 	Index        digest.Digest `json:"index,omitempty"` // of the index that listed Manifest in a loaded archive
 	Size         int64         `json:"size"`            // of the configuration and the layers
 	Loaded       int64         `json:"loaded"`          // Unix time
+	// Replaced marks an image whose tag was pushed again. It stays under its digest while it is in use.
+	Replaced bool `json:"replaced,omitempty"`
+}
+
+// Untagged returns the entry that keeps e's image after its tag has moved to another image.
+func (e Entry) Untagged() Entry {
+	e.Name, e.Replaced = e.Digested(), true
+	return e
 }
 
 // Digested returns the entry's name with the manifest digest in place of the tag.

@@ -17,7 +17,7 @@ func FuzzAnnotations(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, name := range []string{"copy-schedule", "copy-to", "backup-schedule", "backup-to", "backup-keep", "longest-pause", "before-backup", "backup-container"} {
+		for _, name := range []string{"copy-schedule", "copy-to", "failover-after", "failover-max-age", "backup-schedule", "backup-to", "backup-keep", "longest-pause", "before-backup", "backup-container"} {
 			meta := metav1.ObjectMeta{Annotations: map[string]string{"troupe.sh/" + name: text}}
 			persistent.Check(&corev1.Pod{ObjectMeta: meta, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}})
 			if len(persistent.Check(&corev1.PersistentVolumeClaim{ObjectMeta: meta})) > 0 {

@@ -21,6 +21,7 @@ type Options struct {
 	KeepDeleted    time.Duration // after its claim
 	FailOver       bool          // to the warm copy, by itself
 	FailOverAfter  time.Duration
+	MaxCopyAge     time.Duration // for automatic failover; 0: derived from CopySchedule
 	CopySchedule   cron.Schedule // nil: there is no warm copy
 	CopyTo         string        // a node; empty: any
 	BackupSchedule cron.Schedule // nil: by request alone
@@ -32,7 +33,9 @@ type Options struct {
 // KeepDeleted is the parameter for [Options.KeepDeleted].
 const KeepDeleted = "keepDeleted"
 
-// option is a parameter of a class; with an annotation a claim may say it too.
+const failoverAfter = "failoverAfter"
+
+// option is a StorageClass parameter, a PVC annotation, or both. The annotation takes precedence.
 type option struct {
 	parameter, annotation string
 	read                  func(o *Options, text string) error
@@ -46,7 +49,13 @@ var options = []option{
 		return nil
 	}},
 	{KeepDeleted, "", func(o *Options, text string) error { return duration(&o.KeepDeleted, text) }},
-	{"failoverAfter", "", func(o *Options, text string) error { o.FailOver = true; return duration(&o.FailOverAfter, text) }},
+	{failoverAfter, "troupe.sh/failover-after", func(o *Options, text string) error { o.FailOver = true; return duration(&o.FailOverAfter, text) }},
+	{"", "troupe.sh/failover-max-age", func(o *Options, text string) error {
+		if duration(&o.MaxCopyAge, text) != nil || o.MaxCopyAge == 0 {
+			return errors.New("must be a positive duration such as 30s, 5m or 7d")
+		}
+		return nil
+	}},
 	{"copySchedule", "troupe.sh/copy-schedule", func(o *Options, text string) error { return schedule(&o.CopySchedule, text) }},
 	{"copyTo", "troupe.sh/copy-to", func(o *Options, text string) error { return name(&o.CopyTo, text, "a node") }},
 	{"backupSchedule", "troupe.sh/backup-schedule", func(o *Options, text string) error { return schedule(&o.BackupSchedule, text) }},
@@ -74,7 +83,9 @@ func readOptions(parameters, annotations map[string]string) (o Options, errs fie
 	o = Options{KeepDeleted: 7 * 24 * time.Hour, BackupTo: DefaultRepository, BackupKeep: 7, LongestPause: 20 * time.Second}
 	var known []string
 	for _, each := range options {
-		known = append(known, each.parameter)
+		if each.parameter != "" {
+			known = append(known, each.parameter)
+		}
 		text, said := parameters[each.parameter]
 		at := field.NewPath("parameters").Key(each.parameter)
 		if own, ok := annotations[each.annotation]; ok {

@@ -40,6 +40,8 @@ const (
 	// StatePath is where a repository holds the backups of the cluster state, in the place of a
 	// PVC's NAMESPACE/NAME. No namespace can have that name.
 	StatePath = "_cluster/state"
+	// ImagesPath is where a repository holds the cluster images that the state backups refer to.
+	ImagesPath = "_cluster/images"
 	// RepositoryAnnotation on a repository's Secret holds its [RepositoryStatus].
 	RepositoryAnnotation = "troupe.sh/repository"
 )
@@ -53,7 +55,8 @@ type RepositoryStatus struct {
 	// backup waits a full interval, because the cluster is probably about to be restored.
 	Attached      time.Time `json:"attached,omitzero"`
 	StateBackedUp time.Time `json:"stateBackedUp,omitzero"`
-	StateError    string    `json:"stateError,omitempty"` // of the last attempt
+	StateError    string    `json:"stateError,omitempty"`  // of the last attempt
+	ImagesError   string    `json:"imagesError,omitempty"` // why the last state backup lacks cluster images
 }
 
 // RepositoryStatusOf returns the status of a repository, which is empty after its location was edited.

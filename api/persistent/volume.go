@@ -35,6 +35,8 @@ type Place struct {
 	Disk string `json:"disk"`
 	Path string `json:"path,omitempty"` // once it is made
 	Live bool   `json:"live,omitempty"` // of waste: it goes though a pod has had it
+	// Superseded is set for a replaced standby copy, to the generation of its replacement.
+	Superseded uint64 `json:"superseded,omitempty"`
 }
 
 // Status is all that has to be known of a volume.
@@ -51,6 +53,12 @@ type Status struct {
 	BackedUp  time.Time `json:"backedUp,omitzero"`
 	Scheduled time.Time `json:"scheduled,omitzero"` // when the last backup by schedule ended
 
+	CopyTook    time.Duration `json:"copyTook,omitempty"`   // the duration of the last update of Copy
+	Generation  uint64        `json:"generation,omitempty"` // of Copy: a disk with a lower one was rolled back
+	CopyNewer   bool          `json:"copyNewer,omitempty"`  // the disk was rolled back, so Copy must not be overwritten
+	Replacement Place         `json:"replacement,omitzero"` // becomes Copy once it is complete
+	Fenced      bool          `json:"fenced,omitempty"`     // the PVC requests automatic failover, and no unfenced pod is left
+
 	Backups []BackupRecord `json:"backups,omitempty"` // read it by [Status.LastBackups]
 
 	Job     *Job      `json:"job,omitempty"`     // the request under way
@@ -59,14 +67,26 @@ type Status struct {
 	Waste   []Place   `json:"waste,omitempty"`   // to be removed
 	Trouble string    `json:"trouble,omitempty"` // the reason of the event about what keeps failing
 	Trimmed time.Time `json:"trimmed,omitzero"`  // after its release; so its machine was there then
+
+	Retention Retention `json:"retention,omitzero"`
 }
+
+// Retention is how long a released volume has been kept. It adds up the running time of leaders,
+// because a difference of dates would expire the volume when a clock is wrong.
+type Retention struct {
+	Elapsed time.Duration `json:"elapsed"`
+	AsOf    time.Time     `json:"asOf"`
+}
+
+// FailsOver reports whether automatic failover is active. Only at-most-once pods can then use the volume.
+func (s Status) FailsOver() bool { return s.Fenced || s.Parameters[failoverAfter] != "" }
 
 // Held tells whether no pod may use the volume now.
 func (s Status) Held() bool { return s.Disk == "" || s.Job != nil && !s.Job.Stopped.IsZero() }
 
 // Places returns every disk that the volume refers to.
 func (s Status) Places() []Place {
-	all := slices.Concat([]Place{s.Place, s.Copy}, s.Former, s.Waste)
+	all := slices.Concat([]Place{s.Place, s.Copy, s.Replacement}, s.Former, s.Waste)
 	if s.Job != nil {
 		all = append(all, s.Job.Next)
 	}
@@ -211,6 +231,9 @@ func KeptUntil(v *corev1.PersistentVolume, s Status) time.Time {
 	if err != nil || v.Status.Phase != corev1.VolumeReleased || v.Status.LastPhaseTransitionTime == nil ||
 		v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == "" || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
 		return time.Time{}
+	}
+	if r := s.Retention; r.Elapsed > 0 {
+		return r.AsOf.Add(o.KeepDeleted - r.Elapsed)
 	}
 	if s.Trimmed.After(v.Status.LastPhaseTransitionTime.Time) {
 		return s.Trimmed.Add(o.KeepDeleted)

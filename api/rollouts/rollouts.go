@@ -28,6 +28,13 @@ const (
 	ConfigChangeAnnotation = "troupe.sh/config-change"
 )
 
+const (
+	// RecordPrefix starts the name of the Secret in kube-system that holds a workload's rollout state.
+	RecordPrefix = "troupe-rollout-"
+	// ImagesField of that Secret lists the IDs of the images that a rollback would return to, one per line.
+	ImagesField = "images"
+)
+
 // defaultDeadline equals the default of a Deployment's progressDeadlineSeconds.
 const defaultDeadline = 10 * time.Minute
 

@@ -101,6 +101,7 @@ func (s *Service) PushImage(stream pushStream) error {
 		for i, e := range entries {
 			entries[i] = stored
 			entries[i].Name, entries[i].Arch = e.Name, e.Arch
+			s.keepReplaced(ctx, entries[i])
 		}
 		return s.publishAndName(ctx, entries)
 	})

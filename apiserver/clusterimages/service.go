@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"runtime"
 	"slices"
@@ -45,6 +46,7 @@ type Store interface {
 	Load(ctx context.Context, archive io.Reader, beforeNaming func(name string)) ([]container.Image, []imagecatalog.Entry, error)
 	Receive(ctx context.Context, u layers.Upload, name func(imagecatalog.Entry) error) error
 	FetchCopy(ctx context.Context, e imagecatalog.Entry, groups []layers.Nodes, p *container.Progress, name func() error) error
+	ImportCopy(ctx context.Context, e imagecatalog.Entry, blobs fs.FS, name func() error) error
 	NameCopy(ctx context.Context, c imagecatalog.Copy) error
 	MarkCopy(ctx context.Context, c imagecatalog.Copy) error
 	RemoveCopy(ctx context.Context, c imagecatalog.Copy) error
@@ -268,8 +270,9 @@ func (s *Service) share(ctx context.Context, entries []imagecatalog.Entry) error
 	return err
 }
 
-// inUse returns a function that reports whether a pod or a pod template refers to an image. It
-// reads every workload, so it is called only on request and when copies are missing or about to
+// inUse returns a function that reports whether a pod or a pod template refers to an image, or an
+// automatic rollback would return to it.
+// It reads every workload, so it is called only on request and when copies are missing or about to
 // be deleted.
 func (s *Service) inUse() (func(imagecatalog.Entry) bool, error) {
 	state := s.c.Hub().Snapshot()
@@ -290,8 +293,12 @@ func (s *Service) inUse() (func(imagecatalog.Entry) bool, error) {
 			normalized[full] = true
 		}
 	}
+	good, err := rollbackImages(state)
+	if err != nil {
+		return nil, err
+	}
 	return func(e imagecatalog.Entry) bool {
-		return slices.ContainsFunc(e.References(), func(r string) bool { return normalized[r] })
+		return good[e.ID.String()] || slices.ContainsFunc(e.References(), func(r string) bool { return normalized[r] })
 	}, nil
 }
 

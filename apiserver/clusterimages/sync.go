@@ -97,6 +97,7 @@ func (s *Service) confirmRemoved(ctx context.Context, copies []imagecatalog.Copy
 
 // Expire removes those of the entries from the catalog of which no node has a copy, so that pods
 // pull these names from their registries again. It removes none unless every node has responded.
+// An entry that is in use stays: the registry's image of that name may be a third party's.
 func (s *Service) Expire(ctx context.Context, entries []imagecatalog.Entry) error {
 	servers := s.c.Servers()
 	if entries = absentFrom(ctx, servers, entries); len(entries) == 0 {
@@ -105,6 +106,11 @@ func (s *Service) Expire(ctx context.Context, entries []imagecatalog.Entry) erro
 	if err := s.verify(ctx); err != nil {
 		return err
 	}
+	inUse, err := s.inUse()
+	if err != nil {
+		return err
+	}
+	entries = slices.DeleteFunc(slices.Clone(entries), inUse)
 	workers := s.c.Workers()
 	for _, r := range s.c.Hub().List("nodes", "") {
 		if node := r.Key.Name; node != s.c.Node && servers[node] == nil && workers[node] == nil {

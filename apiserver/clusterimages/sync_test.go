@@ -83,17 +83,17 @@ func TestAnEntryExpiresOnlyIfNoNodeHasACopy(t *testing.T) {
 		prepare func(c *cluster)
 		kept    bool
 	}{
-		"no copy":                 {func(*cluster) {}, false},
-		"no copy, but a workload": {func(c *cluster) { c.used = []string{"web:1"} }, false},
-		"an outdated copy":        {func(c *cluster) { c.nodes[2].copies = []imagecatalog.Copy{{Entry: entry("web:1", "old")}} }, false},
-		"a copy here":             {func(c *cluster) { c.nodes[0].copies = copies }, true},
-		"a copy on a server":      {func(c *cluster) { c.nodes[1].copies = copies }, true},
-		"a copy on a worker":      {func(c *cluster) { c.nodes[2].copies = copies }, true},
-		"a server is down":        {func(c *cluster) { c.nodes[1].down = true }, true},
-		"a worker is down":        {func(c *cluster) { c.nodes[2].down = true }, true},
-		"a Node is no member":     {func(c *cluster) { c.nodes[0].service.c.Workers = c.nodes[2].service.c.Workers }, true},
-		"a push is in progress":   {func(c *cluster) { _, _ = c.nodes[1].service.names.lock(t.Context(), web.Name) }, true},
-		"it was pushed again":     {func(c *cluster) { c.catalog.Images[0].Loaded++ }, true},
+		"no copy":               {func(*cluster) {}, false},
+		"an outdated copy":      {func(c *cluster) { c.nodes[2].copies = []imagecatalog.Copy{{Entry: entry("web:1", "old")}} }, false},
+		"a copy here":           {func(c *cluster) { c.nodes[0].copies = copies }, true},
+		"a copy on a server":    {func(c *cluster) { c.nodes[1].copies = copies }, true},
+		"a copy on a worker":    {func(c *cluster) { c.nodes[2].copies = copies }, true},
+		"a workload uses it":    {func(c *cluster) { c.used = []string{"web:1"} }, true},
+		"a server is down":      {func(c *cluster) { c.nodes[1].down = true }, true},
+		"a worker is down":      {func(c *cluster) { c.nodes[2].down = true }, true},
+		"a Node is no member":   {func(c *cluster) { c.nodes[0].service.c.Workers = c.nodes[2].service.c.Workers }, true},
+		"a push is in progress": {func(c *cluster) { _, _ = c.nodes[1].service.names.lock(t.Context(), web.Name) }, true},
+		"it was pushed again":   {func(c *cluster) { c.catalog.Images[0].Loaded++ }, true},
 	} {
 		c := newCluster(t, []imagecatalog.Entry{web}, "s1", "s2", "worker")
 		test.prepare(c)

@@ -123,7 +123,7 @@ func reprieved(saved, _ *journal.State) (changes []journal.Change, err error) {
 		if !persistent.Ours(v) || unreadable != nil || status.Trimmed.IsZero() {
 			continue
 		}
-		status.Trimmed = time.Time{}
+		status.Trimmed, status.Retention = time.Time{}, persistent.Retention{}
 		v = persistent.With(v, status)
 		value, err := api.Encode(v)
 		if err != nil {

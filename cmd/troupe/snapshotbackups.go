@@ -85,6 +85,9 @@ func (v *volumes) warnOfStateError(secret *corev1.Secret) {
 	if failure := persistent.RepositoryStatusOf(secret).StateError; failure != "" {
 		fmt.Fprintf(v.ErrOut, "Warning: the last state backup to repository %s failed: %s\n", persistent.RepositoryName(secret), failure)
 	}
+	if failure := persistent.RepositoryStatusOf(secret).ImagesError; failure != "" {
+		fmt.Fprintf(v.ErrOut, "Warning: the last state backup to repository %s lacks cluster images: %s\n", persistent.RepositoryName(secret), failure)
+	}
 }
 
 // clusterUID identifies the cluster across restores.
@@ -98,12 +101,14 @@ func (v *volumes) clusterUID(ctx context.Context) (string, error) {
 
 func (v *volumes) newRestoreFrom() *cobra.Command {
 	var id string
+	var skipImages bool
 	cmd := &cobra.Command{
 		Use:   "restore-from REPOSITORY",
 		Short: "Restore cluster state from a snapshot in a backup repository",
 		Long: templates.LongDesc(`
 			Replace all objects with those of a snapshot in a backup repository. Run it on the leader or
-			on a single-node cluster. The repository also holds the key that encrypts the snapshot's Secrets.
+			on a single-node cluster. The repository also holds the key that encrypts the snapshot's Secrets,
+			and the pushed and loaded images that its workloads use.
 
 			Without --backup, the repository must hold the snapshots of exactly one cluster other than
 			this one, and the newest is restored.`),
@@ -113,13 +118,14 @@ func (v *volumes) newRestoreFrom() *cobra.Command {
 			troupe snapshot restore-from default
 			troupe volume restore --missing`),
 		Args: cobra.ExactArgs(1),
-		RunE: v.run(func(ctx context.Context, args []string) error { return v.restoreState(ctx, args[0], id) }),
+		RunE: v.run(func(ctx context.Context, args []string) error { return v.restoreState(ctx, args[0], id, skipImages) }),
 	}
 	cmd.Flags().StringVar(&id, "backup", "", "ID of the snapshot to restore, or a prefix of it; \"troupe snapshot backups\" lists the IDs")
+	cmd.Flags().BoolVar(&skipImages, "skip-images", false, "Do not restore the cluster images that the snapshot's workloads use")
 	return cmd
 }
 
-func (v *volumes) restoreState(ctx context.Context, repository, id string) error {
+func (v *volumes) restoreState(ctx context.Context, repository, id string, skipImages bool) error {
 	if err := v.agent.requireExplicitTarget(); err != nil {
 		return err
 	}
@@ -148,6 +154,11 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string) error
 	if err != nil {
 		return err
 	}
+	if b.Images != "" && !skipImages { // first, or the restored pods would pull these names from a registry
+		if err := v.restoreImages(ctx, secret, b.Images); err != nil {
+			return fmt.Errorf("no objects were restored, because the cluster images cannot be: %w; fix that, or push the images and add --skip-images", err)
+		}
+	}
 	done, err := v.client.RestoreSealedSnapshot(ctx, &snapshot, keys)
 	if err != nil {
 		return err
@@ -157,6 +168,18 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string) error
 		return fmt.Errorf("the objects are restored, but repository %s has the snapshot's settings: run \"troupe volume repository %[1]s %s\": %w", repository, persistent.LocationOf(secret), err)
 	}
 	return nil
+}
+
+func (v *volumes) restoreImages(ctx context.Context, repository *corev1.Secret, backup string) error {
+	from, node, err := persistent.RepositoryOf(repository, persistent.ImagesPath)
+	if err != nil {
+		return err
+	}
+	names, err := v.client.RestoreImages(ctx, &messages.RestoreImages{From: from, Node: node, Backup: backup})
+	for _, name := range names {
+		fmt.Fprintf(v.Out, "image %s restored\n", name)
+	}
+	return err
 }
 
 // chooseStateBackup picks the backup with an ID prefix, or else the newest of the only other cluster.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	goruntime "runtime"
 	"slices"
 	"time"
@@ -304,8 +305,42 @@ func (r *Runtime) FetchCopy(ctx context.Context, e imagecatalog.Entry, groups []
 	for _, nodes := range groups {
 		peers = append(peers, layers.NewPeers(r.c.Node, nodes, e.Manifest.String(), r.client.ContentStore(), r.c.Log))
 	}
+	return r.storeCopy(ctx, e, p, name, func(ctx context.Context, d ocispec.Descriptor, came func(int64)) error {
+		failure := layers.ErrNoCopy
+		for _, group := range peers {
+			err := group.Fetch(ctx, d, came)
+			if err == nil {
+				return nil
+			}
+			if !errors.Is(err, layers.ErrNoCopy) {
+				failure = err
+			}
+		}
+		return failure
+	})
+}
+
+// ImportCopy is FetchCopy from files that are named by the hexadecimal part of their digests.
+func (r *Runtime) ImportCopy(ctx context.Context, e imagecatalog.Entry, blobs fs.FS, name func() error) error {
+	return r.storeCopy(ctx, e, nil, name, func(ctx context.Context, d ocispec.Descriptor, _ func(int64)) error {
+		if err := d.Digest.Validate(); err != nil {
+			return err
+		}
+		f, err := blobs.Open(d.Digest.Encoded())
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return kind(content.WriteBlob(ctx, r.client.ContentStore(), "restore-"+d.Digest.String(), f, d))
+	})
+}
+
+// blobSource writes a blob to the content store, and reports its progress to came.
+type blobSource func(ctx context.Context, d ocispec.Descriptor, came func(bytes int64)) error
+
+func (r *Runtime) storeCopy(ctx context.Context, e imagecatalog.Entry, p *container.Progress, name func() error, from blobSource) error {
 	return r.withTransferLease(ctx, func(ctx context.Context) error {
-		if err := r.fetchBlob(ctx, peers, ocispec.Descriptor{Digest: e.Manifest, Size: e.ManifestSize}, nil); err != nil {
+		if err := r.fetchBlob(ctx, from, ocispec.Descriptor{Digest: e.Manifest, Size: e.ManifestSize}, nil); err != nil {
 			return err
 		}
 		target, m, err := r.readManifest(ctx, e.Manifest)
@@ -316,7 +351,7 @@ func (r *Runtime) FetchCopy(ctx context.Context, e imagecatalog.Entry, groups []
 			p.Expect(layer.Digest.String(), layer.Size, false)
 		}
 		for _, d := range slices.Concat([]ocispec.Descriptor{m.Config}, m.Layers) {
-			if err := r.fetchBlob(ctx, peers, d, p); err != nil {
+			if err := r.fetchBlob(ctx, from, d, p); err != nil {
 				return err
 			}
 		}
@@ -327,7 +362,7 @@ func (r *Runtime) FetchCopy(ctx context.Context, e imagecatalog.Entry, groups []
 	})
 }
 
-func (r *Runtime) fetchBlob(ctx context.Context, peers []*layers.Peers, d ocispec.Descriptor, p *container.Progress) error {
+func (r *Runtime) fetchBlob(ctx context.Context, from blobSource, d ocispec.Descriptor, p *container.Progress) error {
 	came := func(bytes int64) { p.Here(d.Digest.String(), bytes) }
 	if stored, err := r.retain(ctx, d.Digest); stored || err != nil {
 		came(d.Size)
@@ -340,18 +375,11 @@ func (r *Runtime) fetchBlob(ctx context.Context, peers []*layers.Peers, d ocispe
 	if d.Size > free {
 		return fmt.Errorf("blob %s has %d bytes, but only %d are available on the node's disk", d.Digest, d.Size, free)
 	}
-	failure := layers.ErrNoCopy
-	for _, group := range peers {
-		err := group.Fetch(ctx, d, came)
-		if err == nil {
-			came(d.Size)
-			return nil
-		}
-		if !errors.Is(err, layers.ErrNoCopy) {
-			failure = err
-		}
+	if err := from(ctx, d, came); err != nil {
+		return err
 	}
-	return failure
+	came(d.Size)
+	return nil
 }
 
 // linkBlobs makes a manifest keep its blobs from containerd's garbage collection. It also labels

@@ -6,7 +6,8 @@
 //	disk.json   the [Record]; written last and removed first
 //	image       the file system image, if there is one
 //	root/data   the directory that pods mount; the image is mounted at root
-//	pods/UID    one file per pod that uses the disk, containing the name of the PVC
+//	pods/UID    one file per pod that uses the disk, containing the name of the PVC;
+//	            an at-most-once pod also has the empty file pods/UID.fenced
 //	transit     changes being transferred from or to another node
 package disk
 
@@ -46,6 +47,9 @@ type Record struct {
 	Plain   bool   `json:"plain,omitempty"`   // it has neither a quota nor an image, so Size is not enforced
 	// Live says that a pod has had it: no copy or backup is written over it any more.
 	Live bool `json:"live,omitempty"`
+	// Generation is the number of the last copy that the disk sent or received. The sender
+	// records it first, so a copy is ahead of its source only if the source was rolled back.
+	Generation uint64 `json:"generation,omitempty"`
 }
 
 // Dir is where the disks of an agent are.

@@ -116,6 +116,14 @@ func (s *Store) end(d *disk) {
 	}
 }
 
+// SetGeneration durably sets the disk's [Record.Generation].
+func (w *Work) SetGeneration(n uint64) error {
+	w.disk.mu.Lock()
+	defer w.disk.mu.Unlock()
+	w.Generation = n
+	return w.disk.change(func(r *Record) { r.Generation = n })
+}
+
 // Pause calls f while no pod that has the disk runs, for so long at most.
 func (w *Work) Pause(ctx context.Context, longest time.Duration, f func(context.Context) error) (err error) {
 	w.store.pause.Lock() // a pod may have two disks

@@ -20,6 +20,22 @@ import (
 type User struct {
 	Pod              types.UID
 	Namespace, Claim string
+	Fenced           bool // the pod's containers are killed when the node's lease expires
+}
+
+func (d *disk) fencedFile(pod types.UID) string {
+	return filepath.Join(d.path(podsDir), string(pod)+".fenced")
+}
+
+// Fenced reports whether every pod that uses a disk was fenced when it got the disk.
+func (s *Store) Fenced(id string) bool {
+	s.mu.Lock()
+	d := s.disks[id]
+	s.mu.Unlock()
+	return !slices.ContainsFunc(s.podsOf(d), func(pod types.UID) bool {
+		_, err := os.Stat(d.fencedFile(pod))
+		return err != nil
+	})
 }
 
 // Of is the disk that a pod was given for a claim.
@@ -67,6 +83,11 @@ func (s *Store) give(d *disk, u User, first func() error) error {
 	if err := first(); err != nil {
 		return err
 	}
+	if u.Fenced {
+		if err := os.WriteFile(d.fencedFile(u.Pod), nil, 0o600); err != nil {
+			return err
+		}
+	}
 	return atomicfile.WriteSync(filepath.Join(d.path(podsDir), string(u.Pod)), []byte(u.Claim), 0o600)
 }
 
@@ -100,7 +121,7 @@ func (s *Store) Release(pod types.UID) error {
 	s.mu.Unlock()
 	for claim, d := range had {
 		if err := s.with(d.record.Load().ID, func(d *disk) error {
-			if err := os.RemoveAll(filepath.Join(d.path(podsDir), string(pod))); err != nil {
+			if err := errors.Join(os.RemoveAll(d.fencedFile(pod)), os.RemoveAll(filepath.Join(d.path(podsDir), string(pod)))); err != nil {
 				return err
 			}
 			s.note(pod, claim, nil)
@@ -169,7 +190,7 @@ func (s *Store) note(pod types.UID, claim string, d *disk) {
 func (s *Store) findPods(d *disk) error {
 	files, err := os.ReadDir(d.path(podsDir))
 	for _, f := range files {
-		if filepath.Ext(f.Name()) != "" { // half written
+		if filepath.Ext(f.Name()) != "" { // half written, or a fencedFile
 			continue
 		}
 		claim, failed := os.ReadFile(filepath.Join(d.path(podsDir), f.Name()))

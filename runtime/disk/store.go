@@ -213,6 +213,18 @@ func (s *Store) free() (free, spare int64, err error) {
 	return int64(is.Bavail) * is.Bsize, host.StorageLeast(int64(is.Blocks) * is.Bsize), nil
 }
 
+// StagingDir is for temporary files that are too large for memory. No disk can have its name.
+func (s *Store) StagingDir() string { return filepath.Join(s.dir, "_staging") }
+
+// HasRoom fails if writing size bytes to StagingDir would put the node under disk pressure.
+func (s *Store) HasRoom(size int64) error {
+	_, spare, err := s.free()
+	if err != nil {
+		return err
+	}
+	return tree.Scratch{Dir: s.dir, Spare: spare}.Room(size)
+}
+
 func (s *Store) reserve(d *disk, size int64) error {
 	s.room.Lock()
 	defer s.room.Unlock()
@@ -268,15 +280,16 @@ func (s *Store) Trim(id string) error {
 	})
 }
 
-// Remove removes a disk with its data, if it is there. A live one stays unless who
-// asks knows that it is.
+// Remove removes a disk with its data, if it is there. The disk stays if it may hold data that
+// the caller does not know of: it is live and known is not, or it has reached known's generation.
 func (s *Store) Remove(known Record) error {
 	id, stays := known.ID, false
 	if err := checkID(id); err != nil {
 		return err
 	}
 	err := s.with(id, func(d *disk) error {
-		if stays = d.record.Load().Live && !known.Live; stays {
+		r := d.record.Load()
+		if stays = r.Live && !known.Live || known.Generation > 0 && r.Generation >= known.Generation; stays {
 			return nil
 		}
 		if d.interrupt(); len(s.podsOf(d)) > 0 {

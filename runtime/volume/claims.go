@@ -110,7 +110,7 @@ func only(p *corev1.Pod, volumes []corev1.Volume) *corev1.Pod {
 
 // own mounts a volume if it is one of Troupe's; if not there is no path.
 func (s *Storage) own(ctx context.Context, p *corev1.Pod, v corev1.Volume) (path string, err error) {
-	user := disk.User{Pod: p.UID, Namespace: p.Namespace, Claim: api.ClaimOf(p, &v)}
+	user := disk.User{Pod: p.UID, Namespace: p.Namespace, Claim: api.ClaimOf(p, &v), Fenced: api.AtMostOnce(p)}
 	id, known := s.Disks.Of(user)
 	if !known && (user.Claim == "" || s.External.Has(p.UID, v.Name)) {
 		return "", nil
@@ -189,7 +189,6 @@ func (s *Storage) find(ctx context.Context, p *corev1.Pod, v corev1.Volume) (g g
 		return g, err
 	}
 	status, err := persistent.StatusOf(bound)
-	options, _ := persistent.OptionsOf(status.Parameters, nil) // the class was checked
 	switch _, devices := uses(p, v); {
 	case err != nil:
 		return g, err
@@ -199,8 +198,8 @@ func (s *Storage) find(ctx context.Context, p *corev1.Pod, v corev1.Volume) (g g
 		return g, fmt.Errorf("its data is on node %s: re-create the pod without nodeName", status.Node)
 	case status.Held():
 		return g, errors.New("it is being moved or restored")
-	case options.FailOver && !api.AtMostOnce(p):
-		return g, fmt.Errorf("its StorageClass uses automatic failover: add the annotation %s: \"true\" to the pod, or let Troupe schedule the pod", api.AtMostOnceAnnotation)
+	case status.FailsOver() && !api.AtMostOnce(p):
+		return g, fmt.Errorf("it uses automatic failover: add the annotation %s: \"true\" to the pod, or let Troupe schedule the pod", api.AtMostOnceAnnotation)
 	}
 	// A machine that is back may still run the pod that this one replaces.
 	alone := slices.Contains(bound.Spec.AccessModes, corev1.ReadWriteOncePod)

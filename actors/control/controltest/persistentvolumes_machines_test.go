@@ -24,6 +24,10 @@ type diskNodes struct {
 	backups []int
 	faults  *rand.Rand // nil: there are none
 
+	generations map[string]uint64 // by NODE/ID
+	unfenced    bool              // a pod that is not fenced uses a disk
+	keeps       []int32           // the retention of each backup
+
 	mustExist []bool   // for each backup, whether its repository had to exist
 	states    []string // the directories of the state backups
 }
@@ -70,7 +74,7 @@ func (m diskNode) has(disks ...string) error {
 }
 
 func (m diskNode) GrowDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*messages.Disk, error) {
-	return &messages.Disk{Size: d.Size, Path: "/" + d.Id}, m.has(m.node + "/" + d.Id)
+	return &messages.Disk{Size: d.Size, Path: "/" + d.Id, Generation: new(m.generations[m.node+"/"+d.Id])}, m.has(m.node + "/" + d.Id)
 }
 
 func (m diskNode) TrimDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*emptypb.Empty, error) {
@@ -91,13 +95,19 @@ func (m diskNode) CopyDisk(ctx context.Context, c *messages.CopyDisk, _ ...grpc.
 	if err := cmp.Or(ctx.Err(), m.has(from, to)); err != nil {
 		return nil, err
 	}
+	if m.generations[from] < c.MinGeneration {
+		return nil, status.Error(codes.DataLoss, "rolled back")
+	}
+	m.generations[from]++
+	m.generations[to] = m.generations[from]
 	if m.data[to] = m.data[from]; c.Mode == messages.CopyMode_COPY_MODE_ROUGH {
 		m.data[to] = -1
 	}
-	return &messages.Transfer{}, nil
+	return &messages.Transfer{Generation: m.generations[to]}, nil
 }
 
 func (m diskNode) BackUpDisk(_ context.Context, b *messages.BackUpDisk, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	m.keeps = append(m.keeps, b.Keep)
 	m.mustExist = append(m.mustExist, b.To.Root.Initialized)
 	m.backups = append(m.backups, m.data[m.node+"/"+b.Disk])
 	return &messages.Transfer{}, nil
@@ -111,7 +121,7 @@ func (m diskNode) ListDisks(context.Context, *emptypb.Empty, ...grpc.CallOption)
 	list := &messages.DiskList{}
 	for disk := range m.data {
 		if id, ok := strings.CutPrefix(disk, m.node+"/"); ok {
-			list.Disks = append(list.Disks, &messages.Disk{Id: id, Claim: "default/data"})
+			list.Disks = append(list.Disks, &messages.Disk{Id: id, Claim: "default/data", Generation: new(m.generations[disk]), Fenced: !m.unfenced})
 		}
 	}
 	return list, nil

@@ -34,7 +34,7 @@ type volumeWorld struct {
 
 func runWithDisks(t *testing.T, parameters map[string]string, body func(*volumeWorld)) {
 	t.Helper()
-	m := &diskNodes{data: map[string]int{}, full: "a"}
+	m := &diskNodes{data: map[string]int{}, generations: map[string]uint64{}, full: "a"}
 	controltest.RunWith(t, actors.ControlDeps{Disks: m.disks}, func(c *controltest.World) {
 		w := &volumeWorld{World: c, diskNodes: m}
 		for i, name := range []string{"a", "b", "c"} { // in this order they are chosen

@@ -49,6 +49,7 @@ const (
 	copying    chore = "copied"
 	backingUp  chore = "backed up"
 	searching  chore = "found"
+	fencing    chore = "fenced"
 	requesting chore = "processed"
 )
 

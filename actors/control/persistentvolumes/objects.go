@@ -72,7 +72,7 @@ type presence uint8
 
 const (
 	heard   presence = iota
-	silent           // anything may run there
+	silent           // unreachable, or its disk has failed: anything may run there
 	expired          // its lease has: no pod that needs one runs there
 	off              // says the operator
 	removed          // from the cluster
@@ -82,7 +82,7 @@ func presenceOf(n *corev1.Node) presence {
 	switch {
 	case n == nil:
 		return removed
-	case silentSince(n) == nil:
+	case downSince(n) == nil:
 		return heard
 	case slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 		return t.Key == corev1.TaintNodeOutOfService && t.Effect == corev1.TaintEffectNoExecute
@@ -94,11 +94,27 @@ func presenceOf(n *corev1.Node) presence {
 	return silent
 }
 
-func silentSince(n *corev1.Node) *time.Time {
-	for _, c := range n.Status.Conditions {
-		if c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown {
-			return &c.LastTransitionTime.Time
+// readyCondition returns the zero condition if n is nil or has none.
+func readyCondition(n *corev1.Node) corev1.NodeCondition {
+	if n != nil {
+		for _, c := range n.Status.Conditions {
+			if c.Type == corev1.NodeReady {
+				return c
+			}
 		}
+	}
+	return corev1.NodeCondition{}
+}
+
+// diskFailed reports whether n is reachable, but cannot use its data directory.
+func diskFailed(n *corev1.Node) bool {
+	return n != nil && liveness.FaultOf(n).Reason == liveness.DataDirectoryFailed
+}
+
+// downSince returns when n became unreachable or was fenced, or nil.
+func downSince(n *corev1.Node) *time.Time {
+	if c := readyCondition(n); c.Status == corev1.ConditionUnknown || n != nil && liveness.Fenced(n) {
+		return &c.LastTransitionTime.Time
 	}
 	return nil
 }
@@ -162,7 +178,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 				}
 			}
 		case *corev1.Node:
-			if was, _ := reconcile.Object(c.Old).(*corev1.Node); c.New == nil || presenceOf(was) != presenceOf(o) {
+			if was, _ := reconcile.Object(c.Old).(*corev1.Node); c.New == nil || presenceOf(was) != presenceOf(o) || diskFailed(was) != diskFailed(o) {
 				return keysOf(hub, api.Volumes)
 			}
 		}

@@ -24,14 +24,30 @@ func (v *volume) discard(at persistent.Place) {
 	}
 }
 
+// discardCopy gives up the standby copy. One that is newer than the volume is kept like a deleted PVC's data.
 func (v *volume) discardCopy() {
-	v.discard(v.status.Copy)
-	v.status.Copy, v.status.Copied = persistent.Place{}, time.Time{}
+	if s := &v.status; s.CopyNewer {
+		s.Former = append(s.Former, s.Copy)
+	} else {
+		v.discard(s.Copy)
+	}
+	v.discardReplacement()
+	v.forgetCopy()
 }
 
-// dropCopy gives the warm copy up, unless it may be all that there is.
+func (v *volume) forgetCopy() {
+	s := &v.status
+	s.Copy, s.Copied, s.CopyTook, s.Generation, s.CopyNewer = persistent.Place{}, time.Time{}, 0, 0, false
+}
+
+func (v *volume) discardReplacement() {
+	v.discard(v.status.Replacement)
+	v.status.Replacement = persistent.Place{}
+}
+
+// dropCopy discards the standby copy, if there is one.
 func (v *volume) dropCopy() []command.Change {
-	if v.status.Copy.Disk == "" || !v.usable() {
+	if v.status.Copy.Disk == "" {
 		return nil
 	}
 	v.discardCopy()
@@ -85,16 +101,33 @@ func (v *volume) trim() []command.Change {
 	}); done == nil {
 		return nil
 	}
-	v.status.Trimmed = v.now
+	v.status.Trimmed, v.status.Retention = v.now, persistent.Retention{}
 	return v.save()
 }
 
+// retentionStep is how often the retention time is recorded, and so the most that a change of leader adds to it.
+const retentionStep = time.Hour
+
+// expire deletes a released volume at the end of its [persistent.Retention].
 func (v *volume) expire() []command.Change {
 	unseen := v.status.Trimmed.IsZero() && v.status.Disk != "" && v.options.KeepDeleted > 0 && v.node(v.status.Node) != nil
-	if until := persistent.KeptUntil(v.object, v.status); unseen || until.IsZero() || !v.reached(until) {
+	if unseen || persistent.KeptUntil(v.object, v.status).IsZero() {
+		v.counting = time.Time{}
 		return nil
 	}
-	return []command.Change{command.BeginDelete(v.object, v.now)}
+	r := &v.status.Retention
+	period := min(v.options.KeepDeleted-r.Elapsed, retentionStep)
+	if period <= 0 {
+		return []command.Change{command.BeginDelete(v.object, v.now)}
+	}
+	if v.counting.IsZero() || v.counting.After(v.now) {
+		v.counting = v.now
+	}
+	if !v.reached(v.counting.Add(period)) { // both times have monotonic readings
+		return nil
+	}
+	r.Elapsed, r.AsOf, v.counting = r.Elapsed+period, v.now, v.now
+	return v.save()
 }
 
 // end lets a volume go that was deleted and has no claim. With Retain its disk stays.

@@ -34,6 +34,8 @@ func (v *volume) accept() []command.Change {
 	case j.Verb == persistent.BackUp:
 	case j.Verb == persistent.Move && j.Node == s.Node:
 		return v.finish(fmt.Errorf("the volume is already on node %s", s.Node))
+	case j.Verb == persistent.Move && s.CopyNewer && v.claim != nil:
+		return v.finish(errors.New("the volume " + v.rolledBackAdvice()))
 	case j.Verb == persistent.Move && j.Node == s.Copy.Node && !s.Copied.IsZero():
 		j.Next = s.Copy
 	case j.Verb == persistent.Move, j.Verb == persistent.Restore:
@@ -100,11 +102,13 @@ func (v *volume) obstacle(j *persistent.Job) error {
 	switch gone := v.away(from); {
 	case j.Verb == persistent.BackUp, j.Verb == persistent.Move && gone != nil:
 		return gone
+	case j.Verb == persistent.FailOver && gone == nil && !j.Force && v.status.CopyNewer:
+		return fmt.Errorf("the copy lacks what was written since node %s went back to older data: add --force to use it", from)
 	case j.Verb == persistent.FailOver && gone == nil && !j.Force:
 		return fmt.Errorf("node %s is reachable and has newer data than the copy: use \"troupe volume move\" to lose no data, or add --force if the node's disk has failed", from)
 	case gone != nil && j.Next.Node == from:
 		return fmt.Errorf("%w: choose another node with --to", gone)
-	case gone != nil && v.status.Disk != "" && !v.fenced():
+	case gone != nil && v.status.Disk != "" && !v.fenced() && !diskFailed(v.node(from)): // a node with a failed disk reports when its pods have stopped
 		return fmt.Errorf("%w, and its pods may still be running: %s", gone, liveness.Fencing(from))
 	}
 	if err := v.away(j.Next.Node); err != nil || !j.Stopped.IsZero() {
@@ -149,13 +153,6 @@ func (v *volume) stranded() error {
 		}
 	}
 	return nil
-}
-
-// fenced tells whether it is certain that no pod has the volume on its silent machine.
-// Where it fails over by itself, each such pod needs the machine's lease.
-func (v *volume) fenced() bool {
-	p := presenceOf(v.node(v.status.Node))
-	return p >= off || p == expired && v.options.FailOver
 }
 
 func (v *volume) filling(j *persistent.Job) transfer {
@@ -243,10 +240,11 @@ func (v *volume) turn() []command.Change {
 		s.Former = append(s.Former, s.Copy)
 		fallthrough
 	case j.Next == s.Copy:
-		s.Copy, s.Copied = persistent.Place{}, time.Time{}
-	case j.Next.Node == s.Copy.Node:
+		v.forgetCopy()
+	case j.Next.Node == s.Copy.Node, j.Verb != persistent.Move: // only a move continues the disk's generations
 		v.discardCopy()
 	}
+	v.discardReplacement()
 	s.Place, j.Figures.Paused = j.Next, v.now.Sub(j.Stopped)
 	changes := v.finish(nil)
 	for _, p := range v.placed() { // by a scheduler that had not heard of the hold
@@ -261,6 +259,7 @@ func (v *volume) turn() []command.Change {
 func (v *volume) finish(failed error) []command.Change {
 	s, j := &v.status, v.status.Job
 	s.Job, s.Outcome = nil, &persistent.Outcome{ID: j.ID, Figures: j.Figures}
+	v.compared = false
 	var said command.Change
 	switch at := j.Figures.Moment.UTC().Format(time.RFC3339); {
 	case failed != nil:

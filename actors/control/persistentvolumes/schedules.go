@@ -2,15 +2,14 @@ package persistentvolumes
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"slices"
+	"math"
 	"time"
 
+	"github.com/robfig/cron/v3"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -21,128 +20,39 @@ func (v *volume) usable() bool { return v.status.Disk != "" && v.away(v.status.N
 // is no older, whatever the machine's own says. Schedules go by UTC unless they say otherwise.
 func (v *volume) backUpOnTime() []command.Change {
 	s, o := &v.status, v.options
-	if o.BackupSchedule == nil || !v.usable() || !v.reached(o.BackupSchedule.Next(cmp.Or(s.Scheduled, v.object.CreationTimestamp.Time).UTC())) {
+	last := cmp.Or(s.Scheduled, v.object.CreationTimestamp.Time)
+	if o.BackupSchedule == nil || !v.usable() || !v.due(o.BackupSchedule, last) {
 		return nil
 	}
-	done, e := want(&v.errands, backingUp, fmt.Sprint(s.Scheduled, o.BackupTo, o.LongestPause), v.backUp(o.BackupTo, &messages.BackUpDisk{Scheduled: true, Keep: o.BackupKeep}))
+	keep := backupsToKeep(o.BackupKeep, o.BackupSchedule.Next(last.UTC()), v.now)
+	done, e := want(&v.errands, backingUp, fmt.Sprint(s.Scheduled, o.BackupTo, o.LongestPause), v.backUp(o.BackupTo, &messages.BackUpDisk{Scheduled: true, Keep: keep}))
 	if done == nil {
 		return nil
 	}
 	s.Scheduled = v.now
 	warnings := v.recordBackup(o.BackupTo, e.began)
+	if v.inFuture(last) {
+		warnings = append(warnings, v.event(corev1.EventTypeWarning, "ClockSkew", "The backup schedule was restarted, because its last recorded time, %s, is in the future: check the servers' clocks", stamp(last)))
+	}
 	return v.save(append(warnings, v.event(corev1.EventTypeNormal, "BackedUp", "A backup was written to repository %s and verified", o.BackupTo))...)
 }
 
-func (v *volume) keepWarm() []command.Change {
-	s, o := &v.status, v.options
-	switch {
-	case !v.usable(): // the copy may be all that there is
-		return nil
-	case o.CopySchedule == nil:
-		return v.dropCopy()
-	case s.Copy.Disk == "":
-		return v.placeCopy()
-	case presenceOf(v.node(s.Copy.Node)) >= off, o.CopyTo != "" && o.CopyTo != s.Copy.Node && o.CopyTo != s.Node && v.away(o.CopyTo) == nil:
-		return v.dropCopy()
-	case v.away(s.Copy.Node) != nil:
-		return nil
-	case s.Copy.Path == "":
-		return v.makeCopy()
-	case !s.Copied.IsZero() && !v.reached(o.CopySchedule.Next(s.Copied.UTC())):
-		return nil
-	}
-	done, e := want(&v.errands, copying, fmt.Sprint(s.Copy.Disk, s.Copied, o.LongestPause), v.copyTo(s.Copy, messages.CopyMode_COPY_MODE_PAUSED))
-	if errors.Is(e.err, errTargetGone) {
-		return v.dropCopy()
-	}
-	if done == nil {
-		return nil
-	}
-	s.Copied = e.began
-	return v.save()
+// maxSkew is the difference between the clocks of two leaders that counts as normal.
+const maxSkew = time.Minute
+
+// inFuture reports whether the clock that recorded t was ahead of this leader's.
+func (v *volume) inFuture(t time.Time) bool { return t.After(v.now.Add(maxSkew)) }
+
+// due reports whether a schedule that last ran at last must run again.
+func (v *volume) due(schedule cron.Schedule, last time.Time) bool {
+	return v.inFuture(last) || v.reached(schedule.Next(last.UTC()))
 }
 
-// placeCopy chooses the machine that is named, else that of the pod's other copies, else
-// the next by name on which the pod could run.
-func (v *volume) placeCopy() []command.Change {
-	var names []string
-	for _, key := range keysOf(v.hub, "nodes") {
-		names = append(names, key.Name)
+// backupsToKeep returns the retention for a backup that was planned for one time and runs at
+// another. A clock jump and its correction each cause a backup, and neither must remove an older one.
+func backupsToKeep(keep int32, planned, now time.Time) int32 {
+	if keep > 0 && (now.Before(planned) || now.Sub(planned) > late) {
+		return min(keep, math.MaxInt32-2) + 2
 	}
-	own, _ := slices.BinarySearch(names, v.status.Node)
-	names = slices.Concat(names[own:], names[:own])
-	for _, other := range v.siblings() {
-		names = slices.Insert(names, 0, other.Copy.Node)
-	}
-	if to := v.options.CopyTo; to != "" && to != v.status.Node {
-		names = []string{to}
-	}
-	for _, name := range names {
-		n := v.node(name)
-		if name != v.status.Node && presenceOf(n) == heard && v.reached(v.full[name].Add(forgive)) &&
-			!slices.ContainsFunc(v.pods, func(p *corev1.Pod) bool { return shuns(v.hub, n, p) != "" }) {
-			v.status.Copy = v.newPlace(name)
-			return v.save()
-		}
-	}
-	v.reached(v.now.Add(forgive / 4)) // taints and labels wake nobody
-	return nil
-}
-
-func (v *volume) makeCopy() []command.Change {
-	to := &v.status.Copy
-	made, e := want(&v.errands, copying, to.Disk, v.makeDisk(*to))
-	if e.hopeless() {
-		v.full[to.Node] = v.now
-		return append(v.dropCopy(), v.failed(copying, e.err))
-	}
-	if made == nil {
-		return nil
-	}
-	to.Path = made.Path
-	return v.save()
-}
-
-// failOver asks what an operator would, where the class says so.
-func (v *volume) failOver() []command.Change {
-	s := v.status
-	if v.away(s.Node) == nil {
-		v.lost = time.Time{}
-		return nil
-	}
-	v.lost = cmp.Or(v.lost, v.now)
-	// For a pod that waits, and no sooner: one that is still placed tolerates the silence,
-	// or its lease is waited for.
-	if !v.options.FailOver || !v.reached(v.lost.Add(v.options.FailOverAfter)) || s.Copied.IsZero() || v.away(s.Copy.Node) != nil ||
-		!v.fenced() || len(v.placed()) > 0 || len(v.pods) == 0 {
-		return nil
-	}
-	if v.split() || !v.reached(v.asked.Add(forgive/4)) {
-		return nil
-	}
-	if v.asked = v.now; v.stranded() != nil {
-		v.reached(v.now.Add(forgive / 4)) // taints and labels wake nobody
-		return nil
-	}
-	is := v.object.DeepCopy()
-	persistent.Ask(is, persistent.Request{ID: string(v.newID()), Verb: persistent.FailOver})
-	return []command.Change{command.Replace(v.object, is)}
-}
-
-// split tells whether a failover would part the volume from another of its pod, which
-// could then run nowhere.
-func (v *volume) split() bool {
-	return slices.ContainsFunc(v.siblings(), func(other persistent.Status) bool {
-		o, _ := persistent.OptionsOf(other.Parameters, nil)
-		return other.Node != v.status.Copy.Node && (!o.FailOver || other.Copied.IsZero() || other.Copy.Node != v.status.Copy.Node)
-	})
-}
-
-// late is how long a copy may be overdue before that is trouble.
-const late = 10 * time.Minute
-
-// cold tells a volume that is to have a warm copy, and gets none.
-func (v *volume) cold() bool {
-	s, schedule := v.status, v.options.CopySchedule
-	return v.claim != nil && schedule != nil && s.Job == nil && (v.away(s.Copy.Node) != nil || !s.Copied.IsZero() && v.reached(schedule.Next(s.Copied.UTC()).Add(late)))
+	return keep
 }

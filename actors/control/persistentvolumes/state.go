@@ -23,12 +23,14 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// New returns what decides for the volume named key.
-func New(hub *journal.Hub, key api.Key, disks Disks) func(mailbox.Work) reconcile.Decider {
+// New returns what decides for the volume named key. detection is how long the leader takes to
+// mark a failed node as unreachable.
+func New(hub *journal.Hub, key api.Key, disks Disks, detection time.Duration) func(mailbox.Work) reconcile.Decider {
 	return func(w mailbox.Work) reconcile.Decider {
-		return &state{hub: hub, key: key, disks: disks, newID: w.NewUID, full: map[string]time.Time{}}
+		return &state{hub: hub, key: key, disks: disks, detection: detection, newID: w.NewUID, full: map[string]time.Time{}}
 	}
 }
 
@@ -45,6 +47,11 @@ type state struct {
 	full   map[string]time.Time // machines that had no room for a copy, and when
 
 	searched search // the last result of findDisk
+
+	detection   time.Duration
+	standbyLost time.Time // since when the node of the standby copy is down
+	compared    bool      // compareGenerations has run since the volume's node was last down
+	counting    time.Time // the start of the retention time that the status does not include yet
 }
 
 // volume is one of ours as a decision finds it. A step changes its status and saves it.
@@ -104,11 +111,11 @@ func (v *volume) steps() []step {
 	case persistent.RequestOf(v.object) != nil:
 		return []step{v.accept}
 	case v.claim != nil:
-		return []step{v.remember, v.findDisk, v.failOver, v.grow, v.keepWarm, v.backUpOnTime, v.sweep}
+		return []step{v.remember, v.findDisk, v.activateFailover, v.failOver, v.grow, v.maintainStandby, v.backUpOnTime, v.sweep}
 	case v.object.DeletionTimestamp != nil:
 		return []step{v.end, v.sweep}
 	case v.object.Status.Phase == corev1.VolumeReleased:
-		return []step{v.expire, v.dropCopy, v.trim, v.enforceQuota, v.sweep}
+		return []step{v.expire, v.maintainStandby, v.trim, v.enforceQuota, v.sweep}
 	}
 	return []step{v.sweep}
 }
@@ -139,11 +146,20 @@ func (v *volume) complain() (events []command.Change) {
 			events = append(events, v.failed(c, e.err))
 		}
 	}
-	if trouble == "" && v.cold() {
+	if trouble == "" && v.standbyOverdue() {
 		trouble = "NoRecentCopy"
+	}
+	if trouble == "" && v.failoverInactive() != nil {
+		trouble = "FailoverInactive"
+	}
+	if v.status.CopyNewer {
+		trouble = dataRolledBack
 	}
 	if v.claim != nil && v.missing() {
 		trouble = dataMissing
+	}
+	if v.claim != nil && diskFailed(v.node(v.status.Node)) { // its pod may still look healthy
+		trouble = liveness.DataDirectoryFailed
 	}
 	if trouble != v.status.Trouble {
 		v.status.Trouble = trouble
@@ -159,10 +175,11 @@ func (v *volume) failed(c chore, err error) command.Change {
 // remember keeps what an undelete needs of the claim.
 func (v *volume) remember() []command.Change {
 	s, options := &v.status, persistent.OptionsIn(v.claim.Annotations)
-	if maps.Equal(s.Labels, v.claim.Labels) && maps.Equal(s.Annotations, options) && s.Trimmed.IsZero() {
+	v.counting = time.Time{}
+	if maps.Equal(s.Labels, v.claim.Labels) && maps.Equal(s.Annotations, options) && s.Trimmed.IsZero() && s.Retention.Elapsed == 0 {
 		return nil
 	}
-	s.Labels, s.Annotations, s.Trimmed = v.claim.Labels, options, time.Time{}
+	s.Labels, s.Annotations, s.Trimmed, s.Retention = v.claim.Labels, options, time.Time{}, persistent.Retention{}
 	return v.save()
 }
 
@@ -173,9 +190,12 @@ func (v *volume) away(nodes ...string) error { return unreachable(v.hub, nodes..
 
 func unreachable(hub *journal.Hub, nodes ...string) error {
 	for _, name := range nodes {
-		if p := presenceOf(get[*corev1.Node](hub, "nodes", "", name)); p == removed {
+		switch n := get[*corev1.Node](hub, "nodes", "", name); {
+		case n == nil:
 			return fmt.Errorf("node %q does not exist: run \"troupe get nodes\" to list the nodes", name)
-		} else if p != heard {
+		case diskFailed(n):
+			return fmt.Errorf("the disk of node %s has failed", name)
+		case presenceOf(n) != heard:
 			return fmt.Errorf("node %s is unreachable", name)
 		}
 	}

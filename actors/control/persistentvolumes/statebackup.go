@@ -80,18 +80,29 @@ func (b *stateBackup) step(secret *corev1.Secret, cluster string) []command.Chan
 		return nil
 	}
 	settings := sha256.Sum256(fmt.Append(nil, secret.Data)) // new credentials end the backoff
+	keep := int32(b.config.Keep)
+	if !last.IsZero() {
+		keep = backupsToKeep(keep, last.Add(b.config.Interval), b.now)
+	}
 	done, e := want(&b.errands, backingUp, fmt.Sprint(secret.UID, settings, last), func(ctx context.Context) (*messages.Transfer, error) {
 		to, err := openRepository(ctx, b.hub, b.disks, name, persistent.StatePath, b.node)
 		if err != nil {
 			return nil, err
 		}
-		return call(ctx, b.disks, b.node, messages.DisksClient.BackUpState, &messages.BackUpState{To: to, ClusterUid: cluster, Keep: int32(b.config.Keep)})
+		images, err := openRepository(ctx, b.hub, b.disks, name, persistent.ImagesPath, b.node)
+		if err != nil {
+			return nil, err
+		}
+		return call(ctx, b.disks, b.node, messages.DisksClient.BackUpState, &messages.BackUpState{To: to, ImagesTo: images, ClusterUid: cluster, Keep: keep})
 	})
 	var report command.Change
 	switch {
 	case done != nil:
 		s.Initialized, s.Attached, s.StateBackedUp, s.StateError = true, time.Time{}, e.began, ""
 		report = event(b.hub, secret, corev1.EventTypeNormal, "StateBackedUp", "The cluster state was written to repository "+name+" and verified", b.now)
+		if s.ImagesError = fmt.Sprintf("%.800s", done.ImagesError); s.ImagesError != "" {
+			report = event(b.hub, secret, corev1.EventTypeWarning, "ImageBackupFailed", "The cluster state was written to repository "+name+", but not all cluster images: "+s.ImagesError, b.now)
+		}
 	case e.err != nil && !e.said:
 		e.said, s.StateError = true, e.err.Error()
 		report = event(b.hub, secret, corev1.EventTypeWarning, "StateBackupFailed", fmt.Sprintf("The cluster state cannot be backed up to repository %s: %v", name, e.err), b.now)

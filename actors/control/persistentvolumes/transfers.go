@@ -23,7 +23,10 @@ type transfer func(context.Context) (*messages.Transfer, error)
 
 // disk is what the one at a place is to be.
 func (v *volume) disk(at persistent.Place) *messages.Disk {
-	return &messages.Disk{Id: at.Disk, Claim: persistent.ClaimOf(v.object), Size: v.object.Spec.Capacity.Storage().Value(), Thin: v.options.Thin, Live: at.Live}
+	return &messages.Disk{
+		Id: at.Disk, Claim: persistent.ClaimOf(v.object), Size: v.object.Spec.Capacity.Storage().Value(), Thin: v.options.Thin,
+		Live: at.Live, Generation: &at.Superseded,
+	}
 }
 
 func (v *volume) makeDisk(at persistent.Place) func(context.Context) (*messages.Disk, error) {
@@ -35,9 +38,10 @@ func (v *volume) makeDisk(at persistent.Place) func(context.Context) (*messages.
 var errTargetGone = errors.New("the destination disk no longer exists on its node")
 
 func (v *volume) copyTo(to persistent.Place, mode messages.CopyMode) transfer {
-	from := v.status.Place
+	from, generation := v.status.Place, v.status.Generation
 	return func(ctx context.Context) (*messages.Transfer, error) {
-		switch _, err := call(ctx, v.disks, to.Node, messages.DisksClient.GrowDisk, v.disk(to)); {
+		target, err := call(ctx, v.disks, to.Node, messages.DisksClient.GrowDisk, v.disk(to))
+		switch {
 		case status.Code(err) == codes.NotFound:
 			return nil, errTargetGone
 		case err != nil:
@@ -48,7 +52,7 @@ func (v *volume) copyTo(to persistent.Place, mode messages.CopyMode) transfer {
 			return nil, err
 		}
 		return call(ctx, v.disks, from.Node, messages.DisksClient.CopyDisk, &messages.CopyDisk{
-			Disk: from.Disk, To: ticket, Mode: mode, LongestPause: durationpb.New(v.options.LongestPause),
+			Disk: from.Disk, To: ticket, Mode: mode, MinGeneration: max(generation, target.GetGeneration()), LongestPause: durationpb.New(v.options.LongestPause),
 		})
 	}
 }

@@ -84,7 +84,7 @@ func (v *volume) why() *messages.Reason {
 		return why.Stuck("%s", v.missingAdvice())
 	}
 	for _, c := range v.chores() {
-		if e := v.all[c]; e.err != nil && c != requesting && c != searching {
+		if e := v.all[c]; e.err != nil && c != requesting && c != searching && c != fencing {
 			return why.Since(why.Stuck("cannot be %s: %v", c, e.err), time.Time{}, e.next)
 		}
 	}
@@ -103,6 +103,10 @@ func (v *volume) why() *messages.Reason {
 		return why.Stuck("has no data because its restore failed: restore it again, or delete the PVC")
 	case !v.usable():
 		return v.whyLost()
+	case s.CopyNewer:
+		return why.Stuck("%s", v.rolledBackAdvice())
+	case v.failoverInactive() != nil:
+		return why.Stuck("does not fail over automatically yet, because %v", v.failoverInactive())
 	case slices.ContainsFunc(v.claim.Status.Conditions, awaitsRestart):
 		return why.Stuck("will be expanded when its pod is re-created: its node cannot expand a mounted file system")
 	}
@@ -132,6 +136,10 @@ func (v *volume) whyWarm() *messages.Reason {
 		return why.Done("is on node %s", s.Node)
 	case s.Copy.Disk == "":
 		return why.Stuck("has no standby copy: no other node has enough free space and can run its pod")
+	case s.Replacement.Disk != "":
+		return why.Waiting("is getting a new standby copy on node %s, because node %s is down", s.Replacement.Node, s.Copy.Node)
+	case v.away(s.Copy.Node) != nil && v.options.CopyTo != s.Copy.Node:
+		return why.Stuck("has a standby copy that is not being updated: %v; it is replaced after %s if another node has enough free space and can run its pod", v.away(s.Copy.Node), replaceAfter)
 	case v.away(s.Copy.Node) != nil:
 		return why.Stuck("has a standby copy that is not being updated: %v; set the annotation troupe.sh/copy-to to use another node", v.away(s.Copy.Node))
 	case s.Trouble != "":
@@ -146,17 +154,20 @@ func (v *volume) whyWarm() *messages.Reason {
 func (v *volume) whyLost() *messages.Reason {
 	s, since := v.status, time.Time{}
 	text := fmt.Sprintf("is on node %s, which is no longer in the cluster", s.Node)
-	if n := v.node(s.Node); n != nil && silentSince(n) != nil {
-		text, since = fmt.Sprintf("is on node %s, which is unreachable", s.Node), *silentSince(n)
+	n := v.node(s.Node)
+	if diskFailed(n) {
+		text, since = fmt.Sprintf("is on node %s, whose disk has failed", s.Node), *downSince(n)
+	} else if downSince(n) != nil {
+		text, since = fmt.Sprintf("is on node %s, which is unreachable", s.Node), *downSince(n)
 	}
 	lacks := func(at time.Time) string {
 		if since.After(at) {
-			return fmt.Sprintf("lacks data written after %s, %s before the node became unreachable", stamp(at), since.Sub(at).Round(time.Second))
+			return fmt.Sprintf("lacks data written after %s, %s before the node went down", stamp(at), since.Sub(at).Round(time.Second))
 		}
 		return "lacks data written after " + stamp(at)
 	}
 	first := ""
-	if !v.fenced() {
+	if !v.fenced() && !diskFailed(n) {
 		first = liveness.Fencing(s.Node) + "; then "
 	}
 	named := "-n " + v.claim.Namespace + " " + v.claim.Name
@@ -166,7 +177,10 @@ func (v *volume) whyLost() *messages.Reason {
 	switch {
 	case !s.Copied.IsZero() && v.away(s.Copy.Node) == nil && v.stranded() != nil:
 		r = why.Stuck("%s; the copy on node %s %s, and cannot take over: %v", text, s.Copy.Node, lacks(s.Copied), v.stranded())
-	case !s.Copied.IsZero() && v.options.FailOver && v.away(s.Copy.Node) == nil && !v.split():
+	case !s.Copied.IsZero() && v.options.FailOver && v.manualOnly() != nil:
+		r = why.Stuck("%s; the copy on node %s %s. The volume does not fail over automatically, because %v. Wait for the node, or %srun \"troupe volume failover %s\"",
+			text, s.Copy.Node, lacks(s.Copied), v.manualOnly(), first, named)
+	case !s.Copied.IsZero() && v.options.FailOver && v.away(s.Copy.Node) == nil:
 		r = why.Waiting("%s; the copy on node %s %s, and takes over after %s, once no pod can still be running on the failed node", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter)
 	case !s.Copied.IsZero():
 		r = why.Stuck("%s; the copy on node %s %s. Wait for the node, or %srun \"troupe volume failover %s\"", text, s.Copy.Node, lacks(s.Copied), first, named)

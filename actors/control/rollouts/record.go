@@ -6,6 +6,8 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,15 +18,13 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 const recordType corev1.SecretType = "troupe.sh/rollout"
 
-const (
-	recordPrefix = "troupe-rollout-"
-	recordField  = "state.json"
-)
+const recordField = "state.json"
 
 // record is the durable state of one workload. It is stored in a Secret in kube-system because
 // the workload's readers must not see Sources, with which they could test guesses of a Secret's
@@ -47,6 +47,9 @@ type rollbackState struct {
 	Candidate      *corev1.PodTemplateSpec `json:"candidate,omitempty"`
 	CandidateSince time.Time               `json:"candidateSince,omitzero"`
 
+	GoodImages      imageIDs `json:"goodImages,omitempty"`
+	CandidateImages imageIDs `json:"candidateImages,omitempty"`
+
 	Failed  []string  `json:"failed,omitempty"`  // digests of the templates that were rolled back, oldest first
 	Skipped bool      `json:"skipped,omitempty"` // an event has reported that Template is not rolled back
 	Last    *rollback `json:"last,omitempty"`    // in progress, or in effect
@@ -58,6 +61,7 @@ type rollback struct {
 	Template string    `json:"template"` // digest of the failed template
 	Revision string    `json:"revision"` // the label value that identifies the failed template's pods
 	Cause    string    `json:"cause"`
+	Images   string    `json:"images,omitempty"`  // describes the tags that have moved, as a suffix for Cause
 	Output   string    `json:"output,omitempty"`  // the failed container's last lines
 	Applied  bool      `json:"applied,omitempty"` // the workload was updated
 }
@@ -71,12 +75,12 @@ func (r *rollback) withOutput(text string) string {
 }
 
 func recordKey(workload api.Key) api.Key {
-	return api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: recordPrefix + digest(workload.String())[:24]}
+	return api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: rollouts.RecordPrefix + digest(workload.String())[:24]}
 }
 
 // recordIn decodes the record in a stored Secret. It returns nil for any other object.
 func recordIn(stored *journal.Record) *record {
-	if stored == nil || stored.Key.Namespace != metav1.NamespaceSystem || !strings.HasPrefix(stored.Key.Name, recordPrefix) {
+	if stored == nil || stored.Key.Namespace != metav1.NamespaceSystem || !strings.HasPrefix(stored.Key.Name, rollouts.RecordPrefix) {
 		return nil
 	}
 	var r record
@@ -91,6 +95,10 @@ func recordIn(stored *journal.Record) *record {
 func (r *record) save(stored *journal.Record) []command.Change {
 	key := recordKey(r.Workload)
 	data := map[string][]byte{recordField: encode(r)}
+	if ids := slices.AppendSeq(slices.Collect(maps.Values(r.GoodImages)), maps.Values(r.CandidateImages)); len(ids) > 0 {
+		slices.Sort(ids)
+		data[rollouts.ImagesField] = []byte(strings.Join(ids, "\n"))
+	}
 	was, exists := reconcile.Object(stored).(*corev1.Secret)
 	if !exists {
 		return []command.Change{{Op: command.Create, Key: key, Object: &corev1.Secret{

@@ -42,7 +42,7 @@ func (s *state) guardRollout(next *step) {
 			r.Since = next.now.Truncate(time.Second)
 		}
 		if r.Candidate != nil {
-			r.promote(r.Candidate)
+			r.promote(r.Candidate, r.CandidateImages)
 		}
 		r.Template, r.Skipped = next.digest, false
 		s.progress, s.output = progress{}, nil
@@ -51,9 +51,13 @@ func (s *state) guardRollout(next *step) {
 		return
 	}
 	if r.Good == nil { // the annotation was added together with a new template
-		r.Good = next.servingTemplate()
+		r.Good, r.GoodImages = next.servingTemplate()
 	}
-	if r.Good != nil && digest(r.Good) == next.digest || next.proveTemplate() || r.Skipped {
+	if r.Good != nil && digest(r.Good) == next.digest {
+		next.refreshGoodImages()
+		return
+	}
+	if next.proveTemplate() || r.Skipped {
 		return
 	}
 	failure := s.detectFailure(next)
@@ -67,13 +71,19 @@ func (s *state) guardRollout(next *step) {
 		next.event(corev1.EventTypeWarning, "RollbackSkipped", "Not rolling back, because this pod template was already rolled back once: "+failure.cause)
 	case s.readOutput(next, failure):
 		r.Failed = append(r.Failed[max(len(r.Failed)+1-maxFailed, 0):], next.digest)
-		r.Candidate, r.CandidateSince = nil, time.Time{}
+		r.dropCandidate()
 		r.Last = &rollback{Time: next.now.Truncate(time.Second), Template: next.digest, Revision: next.revision, Cause: failure.cause, Output: s.output.text}
+		r.Last.Images = next.pinMovedTags()
 	}
 }
 
-func (r *record) promote(template *corev1.PodTemplateSpec) {
-	r.Good, r.Candidate, r.CandidateSince = template, nil, time.Time{}
+func (r *record) promote(template *corev1.PodTemplateSpec, images imageIDs) {
+	r.Good, r.GoodImages = template, images
+	r.dropCandidate()
+}
+
+func (r *record) dropCandidate() {
+	r.Candidate, r.CandidateImages, r.CandidateSince = nil, nil, time.Time{}
 }
 
 // proveTemplate makes the current template the good one after its probation, and reports whether it did.
@@ -84,25 +94,21 @@ func (s *step) proveTemplate() bool {
 	})
 	switch {
 	case restarted:
-		r.Candidate, r.CandidateSince = nil, time.Time{}
+		r.dropCandidate()
 	case r.Candidate == nil && s.complete():
-		r.Candidate, r.CandidateSince = s.template, s.now.Truncate(time.Second)
+		r.Candidate, r.CandidateImages, r.CandidateSince = s.template, imagesRunBy(s.pods...), s.now.Truncate(time.Second)
 	}
-	since := r.CandidateSince
+	since, images := r.CandidateSince, r.CandidateImages
 	if r.Candidate == nil { // after a restart, the probation counts from when the last pod became ready
 		if !s.complete() {
 			return false
 		}
-		for _, pod := range s.pods {
-			if ready, _ := readySince(pod); ready.After(since) {
-				since = ready
-			}
-		}
+		since, images = s.lastReady(), imagesRunBy(s.pods...)
 	}
 	if s.wakeAt(since.Add(probation)) {
 		return false
 	}
-	r.promote(s.template)
+	r.promote(s.template, images)
 	return true
 }
 
@@ -140,7 +146,7 @@ func (s *step) finishRollback() {
 	switch {
 	case !last.Applied && applied:
 		last.Applied = true
-		s.event(corev1.EventTypeWarning, "RolledBack", last.withOutput("Restored the last good pod template because "+last.Cause))
+		s.event(corev1.EventTypeWarning, "RolledBack", last.withOutput("Restored the last good pod template because "+last.Cause+last.Images))
 	case !last.Applied && s.digest == last.Template && r.Good != nil:
 		s.writes = append(s.writes, s.restore())
 	case !applied || s.digest != digest(r.Good):

@@ -107,6 +107,6 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	if r == nil || r.Last == nil {
 		return why.Waiting("has a new pod template since its last rollback")
 	}
-	text := fmt.Sprintf("was rolled back because %s; apply a corrected pod template, or remove the annotation %s to keep the restored one", r.Last.Cause, rollouts.RolledBackAnnotation)
+	text := fmt.Sprintf("was rolled back because %s; apply a corrected pod template, or remove the annotation %s to keep the restored one", r.Last.Cause+r.Last.Images, rollouts.RolledBackAnnotation)
 	return why.Since(why.Stuck("%s", r.Last.withOutput(text)), r.Last.Time, time.Time{})
 }

@@ -140,15 +140,25 @@ func (w *workload) complete() bool {
 	return len(w.pods) > 0 && len(w.updated) == len(w.pods) && w.available >= w.desired && countReady(w.pods) >= max(w.desired, 1)
 }
 
-// servingTemplate returns the template of a ready pod from an earlier revision, or nil.
-func (w *workload) servingTemplate() *corev1.PodTemplateSpec {
+// lastReady returns when the last pod of a complete workload became ready.
+func (w *workload) lastReady() (last time.Time) {
+	for _, pod := range w.pods {
+		if ready, _ := readySince(pod); ready.After(last) {
+			last = ready
+		}
+	}
+	return last
+}
+
+// servingTemplate returns the template and the images of a ready pod from an earlier revision, or nil.
+func (w *workload) servingTemplate() (*corev1.PodTemplateSpec, imageIDs) {
 	for _, pod := range w.pods {
 		revision := pod.Labels[w.revisionLabel]
 		if template := w.templates[revision]; template != nil && revision != w.revision && isReady(pod) {
-			return template()
+			return template(), imagesRunBy(pod)
 		}
 	}
-	return nil
+	return nil, nil
 }
 
 // withTemplate returns a copy of the workload with another pod template. It raises the counters

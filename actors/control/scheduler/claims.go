@@ -117,7 +117,7 @@ func (c *claims) addBound(claim *corev1.PersistentVolumeClaim) string {
 	case status.Held():
 		return fmt.Sprintf("persistentvolumeclaim %q is being moved or restored", claim.Name)
 	default:
-		options, _ := persistent.OptionsOf(status.Parameters, nil) // the class was checked
+		options, _ := persistent.OptionsOf(status.Parameters, claim.Annotations) // the API has validated both
 		c.once = c.once || options.FailOver
 		return ""
 	}

@@ -1,7 +1,7 @@
 // Package imagecopies keeps the node's copies of cluster images in step with the catalog
 // (api/imagecatalog). Every node deletes its copy of an image that was removed. A server also
 // downloads each image, so that the image survives the loss of a node, and removes an image from
-// the catalog when no node has a copy.
+// the catalog when no node has a copy and no workload uses it.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     pod.ImagesCollected
@@ -33,7 +33,7 @@ type Port interface {
 	Sync(ctx context.Context, plan func(Inventory) Changes) (Inventory, error)
 	// InUse returns those of the entries that a workload refers to.
 	InUse(entries []imagecatalog.Entry) ([]imagecatalog.Entry, error)
-	// Expire removes those of the entries from the catalog of which no node has a copy.
+	// Expire removes the unused entries of which no node has a copy.
 	Expire(ctx context.Context, entries []imagecatalog.Entry) error
 	// Replicate downloads an image from other nodes.
 	Replicate(ctx context.Context, e imagecatalog.Entry) error

@@ -37,7 +37,7 @@ var errAlone = errors.New("this is a single-node cluster, which has no other nod
 func (p *process) diskService(ctx context.Context) *service.Server {
 	s := service.New(service.Config{
 		Node: p.settings.Name, Store: p.disks, Runtime: p.runtime, RunDir: filepath.Join(p.settings.RunDir, "backups"), To: p.toMachine, Log: p.log,
-		Program: backupProgram, State: p.state(),
+		Program: backupProgram, State: p.state(), Images: p.clusterImages, Disks: p.disksOf,
 	})
 	s.Recover(ctx)
 	return s

@@ -8,6 +8,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -137,7 +138,18 @@ const (
 	diskTag      = "tag:disk"
 	sizeTag      = "tag:size"
 	scheduledTag = "tag:scheduled"
+	imagesTag    = "tag:images"
+	sequenceTag  = "tag:sequence"
 )
+
+// sequence orders snapshots as they were written, whatever the clock showed. It is the start time
+// in nanoseconds, unless that would sort m before its predecessor.
+func sequence(m *snapshot.Manifest) int64 {
+	if n, err := strconv.ParseInt(m.Tags[sequenceTag], 10, 64); err == nil {
+		return n
+	}
+	return m.StartTime.ToTime().UnixNano()
+}
 
 // snapshots are Troupe's, the oldest first.
 func snapshots(ctx context.Context, r repo.Repository) (all []*snapshot.Manifest, err error) {
@@ -151,14 +163,14 @@ func snapshots(ctx context.Context, r repo.Repository) (all []*snapshot.Manifest
 			all = append(all, m)
 		}
 	}
-	slices.SortFunc(all, func(a, b *snapshot.Manifest) int { return a.StartTime.ToTime().Compare(b.StartTime.ToTime()) })
+	slices.SortFunc(all, func(a, b *snapshot.Manifest) int { return cmp.Compare(sequence(a), sequence(b)) })
 	return all, err
 }
 
 func described(m *snapshot.Manifest) order.Backup {
 	size, _ := strconv.ParseInt(m.Tags[sizeTag], 10, 64) // 0: not known
 	return order.Backup{
-		ID: fmt.Sprintf("%.12s", m.ID), Volume: m.Tags[volumeTag], Moment: m.StartTime.ToTime(),
+		ID: fmt.Sprintf("%.12s", m.ID), Volume: m.Tags[volumeTag], Disk: m.Tags[diskTag], Images: m.Tags[imagesTag], Moment: m.StartTime.ToTime(),
 		Bytes: m.Stats.TotalFileSize, Size: size, Scheduled: m.Tags[scheduledTag] == "true",
 	}
 }

@@ -12,11 +12,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/maintenance"
+	"github.com/kopia/kopia/snapshot"
 	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
 	"golang.org/x/net/webdav"
 
@@ -156,5 +158,27 @@ func TestWhatIsStoredIsSmallSealedAndChecked(t *testing.T) {
 	}
 	if all, err := snapshots(t.Context(), s.repo); err != nil || len(all) != 1 || described(all[0]).ID != second.Backups[0].ID {
 		t.Errorf("a backup that failed has changed the list: %v, %v", all, err)
+	}
+}
+
+func TestBackupsKeepTheirOrderAfterAClockJump(t *testing.T) {
+	s := newShelf(t, order.Order{Path: t.TempDir(), Keep: 2, URL: inFolder(t, t.TempDir())})
+	_, err := s.backUp()
+	must(t, err)
+	all, err := snapshots(t.Context(), s.repo)
+	must(t, err)
+	ctx, w, err := s.repo.NewWriter(t.Context(), repo.WriteSessionOptions{})
+	must(t, err)
+	all[0].StartTime = all[0].StartTime.Add(400 * 24 * time.Hour)
+	must(t, snapshot.UpdateSnapshot(ctx, w, all[0]), w.Flush(ctx), w.Close(ctx))
+	var want []string
+	for _, name := range []string{"second", "third"} {
+		must(t, os.WriteFile(filepath.Join(s.Path, name), nil, 0o600))
+		_, err := s.backUp()
+		must(t, err)
+		want = append(want, treetest.Describe(t, s.Path))
+	}
+	if got := s.restored(); strings.Join(got, "|") != strings.Join(want, "|") {
+		t.Errorf("the backups are %q, want the last two in order: %q", got, want)
 	}
 }

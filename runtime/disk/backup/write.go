@@ -39,6 +39,9 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 		if m, err = write(ctx, c, o); err != nil {
 			return err
 		}
+		if n := len(older); n > 0 && sequence(m) <= sequence(older[n-1]) {
+			m.Tags[sequenceTag] = strconv.FormatInt(sequence(older[n-1])+1, 10)
+		}
 		if _, err := snapshot.SaveSnapshot(ctx, w, m); err != nil {
 			return err
 		}
@@ -74,6 +77,9 @@ func write(ctx context.Context, c *capture, o order.Order) (*snapshot.Manifest, 
 		Source: snapshot.SourceInfo{Host: owner, UserName: owner, Path: "/" + o.Claim}, RootEntry: root,
 		StartTime: fs.UTCTimestampFromTime(c.moment), EndTime: fs.UTCTimestampFromTime(time.Now()),
 		Tags: map[string]string{volumeTag: o.Volume, diskTag: o.Disk, sizeTag: strconv.FormatInt(o.Size, 10), scheduledTag: strconv.FormatBool(o.Scheduled)},
+	}
+	if o.Images != "" {
+		m.Tags[imagesTag] = o.Images
 	}
 	for _, it := range c.items {
 		if it.Entry.HasContent() {

@@ -31,7 +31,7 @@ func backupsOf(report order.Report) (all []*messages.Backup) {
 	for _, b := range report.Backups {
 		backup := &messages.Backup{Id: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Size: b.Size, Scheduled: b.Scheduled}
 		if b.Size == 0 { // the backup of a volume has its size
-			backup.ClusterUid = b.Volume
+			backup.ClusterUid, backup.Images = b.Volume, b.Images
 		}
 		all = append(all, backup)
 	}

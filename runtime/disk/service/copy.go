@@ -2,9 +2,11 @@ package service
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
@@ -17,6 +19,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
+// generationHeader carries the sender's [disk.Record.Generation].
+const generationHeader = "Troupe-Generation"
+
+var errRolledBack = errors.New(`the volume's data is older than its standby copy: run "troupe why pvc NAME" for the next steps`)
+
 // CopyDisk implements [messages.DisksServer].
 func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *messages.Transfer, err error) {
 	began, access := time.Now(), disk.Read
@@ -25,12 +32,18 @@ func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *mess
 		s.awaitIdle(ctx, m.Disk)
 	}
 	err = s.config.Store.Work(ctx, m.Disk, access, func(ctx context.Context, w *disk.Work) error {
+		if w.Generation < m.MinGeneration {
+			return errRolledBack
+		}
+		if err := w.SetGeneration(w.Generation + 1); err != nil {
+			return err
+		}
 		t, err := tree.Open(w.Path)
 		if err != nil {
 			return err
 		}
 		defer t.Close()
-		conn, err := s.connect(ctx, m.To)
+		conn, err := s.connect(ctx, m.To, w.Generation)
 		if err != nil {
 			return err
 		}
@@ -43,6 +56,7 @@ func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *mess
 		err = sender.Send(ctx, conn)
 		done = &messages.Transfer{
 			Moment: timestamppb.New(w.Moment), Bytes: sender.Bytes, Sent: sender.Sent, Took: durationpb.New(time.Since(began)), Paused: durationpb.New(w.Paused),
+			Generation: w.Generation,
 		}
 		return err
 	})
@@ -50,7 +64,7 @@ func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *mess
 }
 
 // connect is a connection to the receiver that a ticket is for.
-func (s *Server) connect(ctx context.Context, to *messages.Ticket) (io.ReadWriteCloser, error) {
+func (s *Server) connect(ctx context.Context, to *messages.Ticket, generation uint64) (io.ReadWriteCloser, error) {
 	transport, err := s.config.To(to.GetNode())
 	if err != nil {
 		return nil, err
@@ -60,7 +74,7 @@ func (s *Server) connect(ctx context.Context, to *messages.Ticket) (io.ReadWrite
 	if err != nil {
 		return nil, err
 	}
-	r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {mirror.Protocol}}
+	r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {mirror.Protocol}, generationHeader: {strconv.FormatUint(generation, 10)}}
 	answer, err := transport.RoundTrip(r)
 	if err != nil {
 		return nil, fmt.Errorf("node %s %w: %w", to.GetNode(), errAway, err)
@@ -89,6 +103,10 @@ func (s *Server) receiver(id string) http.HandlerFunc {
 				return err
 			}
 			defer t.Close()
+			generation, _ := strconv.ParseUint(r.Header.Get(generationHeader), 10, 64) // earlier releases send none
+			if err := w.SetGeneration(generation); err != nil {
+				return err
+			}
 			conn, _, err := http.NewResponseController(answer).Hijack()
 			if err != nil {
 				return err

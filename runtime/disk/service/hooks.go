@@ -42,6 +42,9 @@ func (s *Server) hooked(ctx context.Context, hooks []*messages.BackupHook, f fun
 // Recover clears away what the last agent left of backups, and begins the commands that
 // it owed. It is called before the first request.
 func (s *Server) Recover(ctx context.Context) {
+	if err := os.RemoveAll(s.config.Store.StagingDir()); err != nil {
+		s.config.Log.Warn("cannot remove the temporary files of an interrupted backup", "error", err)
+	}
 	left, _ := os.ReadDir(s.config.RunDir) // mostly there is none
 	for _, f := range left {
 		file, h := filepath.Join(s.config.RunDir, f.Name()), &messages.BackupHook{}

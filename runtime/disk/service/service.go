@@ -29,6 +29,9 @@ type Config struct {
 	Program func() (string, error) // where troupe-backup is
 	RunDir  string                 // its own, in memory
 	State   State                  // nil on a worker node
+	Images  Images
+	// Disks calls f with a client for the Server of another node.
+	Disks func(node string, f func(messages.DisksClient) error) error
 	// To leads every request to the agent of another node, by HTTP/1.1.
 	To  func(node string) (*http.Transport, error)
 	Log *slog.Logger
@@ -63,6 +66,8 @@ func said(err error) error {
 		return nil
 	case errors.Is(err, tree.ErrNoRoom):
 		code = codes.ResourceExhausted
+	case errors.Is(err, errRolledBack):
+		code = codes.DataLoss
 	case errors.Is(err, disk.ErrNotFound):
 		code = codes.NotFound
 	case errors.Is(err, disk.ErrInUse), errors.Is(err, disk.ErrInterrupted), errors.Is(err, mirror.ErrBroken), errors.Is(err, errAway), errors.Is(err, context.Canceled):
@@ -72,7 +77,10 @@ func said(err error) error {
 }
 
 func (s *Server) disk(r disk.Record) *messages.Disk {
-	return &messages.Disk{Id: r.ID, Claim: r.Claim, Size: r.Size, Thin: r.Thin, Used: r.Used, Live: r.Live, Path: s.config.Store.Path(r.ID)}
+	return &messages.Disk{
+		Id: r.ID, Claim: r.Claim, Size: r.Size, Thin: r.Thin, Used: r.Used, Live: r.Live, Path: s.config.Store.Path(r.ID),
+		Generation: &r.Generation, Fenced: s.config.Store.Fenced(r.ID),
+	}
 }
 
 // ListDisks implements [messages.DisksServer].
@@ -105,7 +113,7 @@ func (s *Server) TrimDisk(ctx context.Context, m *messages.Disk) (*emptypb.Empty
 // RemoveDisk implements [messages.DisksServer].
 func (s *Server) RemoveDisk(ctx context.Context, m *messages.Disk) (*emptypb.Empty, error) {
 	s.awaitIdle(ctx, m.Id)
-	return &emptypb.Empty{}, said(s.config.Store.Remove(disk.Record{ID: m.Id, Live: m.Live}))
+	return &emptypb.Empty{}, said(s.config.Store.Remove(disk.Record{ID: m.Id, Live: m.Live, Generation: m.GetGeneration()}))
 }
 
 // awaitIdle gives pods a moment to let go of a disk: the leader hears of their end before that.

@@ -35,19 +35,23 @@ func (s *Server) BackUpState(ctx context.Context, m *messages.BackUpState) (done
 	if s.config.State == nil {
 		return nil, said(errors.New("only a server node can back up the cluster state"))
 	}
-	err = s.staged(func(dir string) error {
+	err = staged(s.config.RunDir, func(dir string) error {
 		if err := s.saveState(ctx, dir); err != nil {
 			return err
 		}
+		images, imagesErr := s.backUpImages(ctx, m) // a failure must not prevent the state backup
 		report, err := s.run(ctx, m.To, order.Order{
 			Verb: order.BackUp, Path: dir, Scratch: tree.Scratch{Dir: s.config.RunDir},
-			Claim: "state", Volume: m.ClusterUid, Disk: rand.Text(), Scheduled: true, Keep: int(m.Keep),
+			Claim: "state", Volume: m.ClusterUid, Disk: rand.Text(), Scheduled: true, Keep: int(m.Keep), Images: images,
 		}, func(f func(context.Context) error) error { return f(ctx) }) // nothing writes to dir
 		if report.Warning != "" {
 			s.config.Log.Warn("the state backup is complete, but " + report.Warning)
 		}
 		for _, b := range report.Backups {
 			done = &messages.Transfer{Backup: b.ID, Moment: timestamppb.New(b.Moment), Bytes: b.Bytes, Sent: report.Sent}
+			if imagesErr != nil {
+				done.ImagesError = imagesErr.Error()
+			}
 		}
 		return err
 	})
@@ -68,7 +72,7 @@ func (s *Server) saveState(ctx context.Context, dir string) error {
 
 // FetchState implements [messages.DisksServer].
 func (s *Server) FetchState(m *messages.FetchState, to grpc.ServerStreamingServer[messages.SnapshotPart]) error {
-	return said(s.staged(func(dir string) error {
+	return said(staged(s.config.RunDir, func(dir string) error {
 		if _, err := s.run(to.Context(), m.From, order.Order{Verb: order.Restore, Path: dir, Backup: m.Backup}, nil); err != nil {
 			return err
 		}
@@ -103,9 +107,9 @@ func (s *Server) FetchState(m *messages.FetchState, to grpc.ServerStreamingServe
 	}))
 }
 
-// staged calls f with a temporary directory in RunDir, which [Server.Recover] clears after a crash.
-func (s *Server) staged(f func(dir string) error) error {
-	dir := filepath.Join(s.config.RunDir, "state-"+rand.Text())
+// staged calls f with a temporary directory in parent, which [Server.Recover] clears after a crash.
+func staged(parent string, f func(dir string) error) error {
+	dir := filepath.Join(parent, "state-"+rand.Text())
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}

@@ -66,6 +66,7 @@ var grpcCallers = map[string]string{
 	"Disks/BackUpState":      "admin",
 	"Disks/CopyDisk":         "admin",
 	"Disks/CreateTicket":     "admin",
+	"Disks/RestoreImages":    "admin",
 	"Disks/FetchState":       "admin",
 	"Disks/GrowDisk":         "admin",
 	"Disks/ListBackups":      "admin",

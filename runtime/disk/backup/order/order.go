@@ -52,6 +52,7 @@ type Order struct {
 	Size                int64
 	Scheduled           bool
 	Keep                int
+	Images              string // of a state backup: the ID of the backup of its cluster images
 }
 
 // Report is a question, which is answered by true, or the last word.
@@ -68,9 +69,10 @@ type Report struct {
 
 // Backup is a volume's files at one moment.
 type Backup struct {
-	ID          string
-	Volume      string
-	Moment      time.Time
-	Bytes, Size int64
-	Scheduled   bool
+	ID           string
+	Volume, Disk string
+	Images       string
+	Moment       time.Time
+	Bytes, Size  int64
+	Scheduled    bool
 }

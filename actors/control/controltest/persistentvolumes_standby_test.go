@@ -1,0 +1,216 @@
+package controltest_test
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+const wrongClock = 400 * 24 * time.Hour
+
+func (w *volumeWorld) annotate(name, value string) {
+	controltest.Update(w.World, claimKey, func(c *corev1.PersistentVolumeClaim) { c.Annotations["troupe.sh/"+name] = value })
+	w.Advance(time.Second)
+}
+
+func (w *volumeWorld) setReady(node string, status corev1.ConditionStatus, reason string) {
+	controltest.Update(w.World, api.Key{Resource: "nodes", Name: node}, func(n *corev1.Node) {
+		n.Status.Conditions[0] = corev1.NodeCondition{Type: corev1.NodeReady, Status: status, Reason: reason, LastTransitionTime: metav1.Now()}
+	})
+}
+
+func (w *volumeWorld) bringBack(node string) {
+	w.Speak(node)
+	w.Advance(2 * time.Second)
+	w.setReady(node, corev1.ConditionTrue, "")
+	w.Advance(2 * time.Second)
+}
+
+func (w *volumeWorld) editStatus(edit func(*persistent.Status)) {
+	s := w.status()
+	edit(&s)
+	w.change(func(v *corev1.PersistentVolume) { *v = *persistent.With(v, s) })
+}
+
+func (w *volumeWorld) expectNodes(primary, standby string) {
+	w.T.Helper()
+	if s := w.status(); s.Node != primary || s.Copy.Node != standby || s.Copied.IsZero() {
+		w.T.Fatalf("want the volume on %s and its copy on %s: %+v\n%s", primary, standby, s, w.Why(claimKey))
+	}
+}
+
+func TestStandbyOnDeadNodeIsReplaced(t *testing.T) {
+	runWithDisks(t, map[string]string{"copySchedule": "@every 10s"}, func(w *volumeWorld) {
+		w.Advance(15 * time.Second)
+		w.Silence("c")
+		w.Advance(30 * time.Second)
+		w.hasDisks(2)
+		w.with(func() { w.full = "a" })
+		w.Advance(3 * time.Minute)
+		w.expectNodes("b", "c") // until another copy is complete
+		w.with(func() { w.full = "" })
+		w.Advance(2 * time.Minute)
+		w.expectNodes("b", "a")
+		w.bringBack("c")
+		w.hasDisks(2)
+	})
+}
+
+func TestStandbyAgeLimitsAutomaticFailover(t *testing.T) {
+	for _, accept := range []func(*volumeWorld){
+		func(w *volumeWorld) { w.ask(persistent.FailOver, "") },
+		func(w *volumeWorld) { w.annotate("failover-max-age", "5m") },
+	} {
+		runWithDisks(t, map[string]string{"copySchedule": "@every 30s", "copyTo": "c", "failoverAfter": "30s"}, func(w *volumeWorld) {
+			w.Advance(35 * time.Second)
+			w.Silence("c")
+			w.Advance(95 * time.Second)
+			w.Silence("b")
+			w.Advance(10 * time.Second)
+			w.bringBack("c")
+			w.Advance(10 * time.Minute)
+			w.expectNodes("b", "c")
+			w.explains("the copy is older than the limit", "takes over")
+			w.explains("troupe volume failover -n default data", "taint")
+			accept(w)
+			w.Advance(time.Minute)
+			w.expectNodes("c", "a")
+		})
+	}
+}
+
+func TestStandbySurvivesRolledBackPrimary(t *testing.T) {
+	type scenario struct{ withStatus, standbyDown, unnoticed, keepPrimary bool }
+	for _, c := range []scenario{{}, {withStatus: true}, {standbyDown: true}, {unnoticed: true}, {keepPrimary: true}} {
+		runWithDisks(t, map[string]string{"copySchedule": "@every 10s"}, func(w *volumeWorld) {
+			w.Advance(15 * time.Second)
+			saved := w.status()
+			primary, standby := "b/"+saved.Disk, "c/"+saved.Copy.Disk
+			var snapshot diskNodes
+			w.with(func() { snapshot.data, snapshot.generations = maps.Clone(w.data), maps.Clone(w.generations) })
+			w.work()
+			w.Advance(10 * time.Second)
+			if !c.unnoticed {
+				w.Silence("b")
+				w.Advance(10 * time.Second)
+			}
+			if c.standbyDown {
+				w.Silence("c")
+				w.Advance(10 * time.Second)
+			}
+			w.with(func() {
+				w.data[primary], w.generations[primary] = snapshot.data[primary], snapshot.generations[primary]
+			})
+			if c.withStatus {
+				w.editStatus(func(s *persistent.Status) { *s = saved })
+			}
+			w.bringBack("b")
+			w.Advance(5 * time.Minute)
+			w.bringBack("c")
+			w.Fail(why.Volumes + "/" + w.volume.Name)
+			w.Advance(time.Minute)
+			w.explains("troupe volume failover --force -n default data", "cannot be")
+			if w.request(persistent.Request{Verb: persistent.Move, Node: "c"}) == "" {
+				w.T.Fatalf("%+v: the volume was moved over its newer copy", c)
+			}
+			if c.keepPrimary {
+				w.annotate("copy-schedule", "never")
+				w.annotate("copy-schedule", "@every 10s")
+				w.expectNodes("b", "c")
+			} else {
+				w.request(persistent.Request{Verb: persistent.FailOver, Force: true})
+				w.expectNodes("c", "a")
+			}
+			w.hasDisks(3)
+			w.with(func() {
+				if w.data[standby] != w.written || w.status().Trouble != "" {
+					t.Errorf("%+v: disks %v, status %+v", c, w.data, w.status())
+				}
+			})
+		})
+	}
+}
+
+func TestFailoverOfExistingPVCWaitsForFencedPods(t *testing.T) {
+	runWithDisks(t, map[string]string{"copySchedule": "@every 10s"}, func(w *volumeWorld) {
+		outage := func() {
+			w.Advance(15 * time.Second)
+			w.Silence("b")
+			w.Advance(2 * time.Minute)
+		}
+		w.with(func() { w.unfenced = true })
+		w.annotate("failover-after", "10s")
+		w.explains("started without fencing", "is on node")
+		outage()
+		pod := controltest.List[*corev1.Pod](w.World, "pods", "")[0]
+		w.Commit(command.Change{Op: command.Delete, Key: api.KeyOf(pod)}) // by force: it is still running
+		w.Advance(time.Minute)
+		w.expectNodes("b", "c")
+		w.bringBack("b")
+		w.Advance(time.Minute)
+		w.explains("does not confirm that its pods are fenced", "is on node")
+		w.with(func() { w.unfenced = false })
+		w.Advance(2 * time.Minute)
+		outage()
+		w.expectNodes("c", "a")
+	})
+}
+
+func TestFailoverByRequestFromFailedDisk(t *testing.T) {
+	runWithDisks(t, map[string]string{"copySchedule": "@every 10s"}, func(w *volumeWorld) {
+		w.Advance(15 * time.Second)
+		w.setReady("b", corev1.ConditionFalse, "DataDirectoryFailed")
+		w.explains("troupe volume failover -n default data", "unreachable")
+		w.ask(persistent.FailOver, "")
+		w.Advance(time.Minute)
+		w.expectNodes("b", "c") // the pod has not stopped yet
+		w.work()
+		w.Advance(time.Second)
+		w.expectNodes("c", "a")
+	})
+}
+
+func TestVolumeSchedulesSurviveClockJumps(t *testing.T) {
+	for _, offset := range []time.Duration{wrongClock, -wrongClock} {
+		runWithDisks(t, map[string]string{"copySchedule": "@every 1m", "backupSchedule": "@every 1m", "backupKeep": "3"}, func(w *volumeWorld) {
+			w.addRepository()
+			w.Advance(5 * time.Second)
+			w.editStatus(func(s *persistent.Status) { s.Copied, s.Scheduled = time.Now().Add(offset), time.Now().Add(offset) })
+			w.Advance(90 * time.Second)
+			w.with(func() {
+				if age := time.Since(w.status().Copied); age.Abs() > time.Minute || !slices.Equal(w.keeps, []int32{5, 3}) {
+					t.Errorf("offset %s: the copy is %s old, and the backups kept %v", offset, age, w.keeps)
+				}
+			})
+		})
+	}
+}
+
+func TestKeptVolumeSurvivesClockJumps(t *testing.T) {
+	runWithDisks(t, map[string]string{"keepDeleted": "70m"}, func(w *volumeWorld) {
+		w.Delete(api.Key{Resource: "replicationcontrollers", Namespace: "default", Name: "db"})
+		w.work()
+		w.Delete(claimKey)
+		longAgo := time.Now().Add(-wrongClock)
+		w.change(func(v *corev1.PersistentVolume) {
+			v.Status = corev1.PersistentVolumeStatus{Phase: corev1.VolumeReleased, LastPhaseTransitionTime: &metav1.Time{Time: longAgo}}
+		})
+		w.Advance(61 * time.Minute)
+		w.editStatus(func(s *persistent.Status) { s.Trimmed, s.Retention.AsOf = longAgo, longAgo })
+		w.Fail(why.Volumes + "/" + w.volume.Name)
+		w.Advance(8 * time.Minute)
+		w.hasDisks(1)
+		w.Advance(3 * time.Minute)
+		w.hasDisks(0)
+	})
+}

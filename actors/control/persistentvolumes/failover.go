@@ -1,0 +1,143 @@
+package persistentvolumes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// copyMargin is how long an update of a standby copy may be delayed without preventing automatic failover.
+const copyMargin = time.Minute
+
+// failOver submits a failover request if the volume fails over automatically.
+func (v *volume) failOver() []command.Change {
+	s := v.status
+	if v.away(s.Node) == nil {
+		v.lost = time.Time{}
+		return nil
+	}
+	v.lost = cmp.Or(v.lost, v.now)
+	// A pod must be waiting. One that is still placed tolerates the outage, or is not fenced yet.
+	if !s.FailsOver() || !v.reached(v.lost.Add(v.options.FailOverAfter)) || s.Copied.IsZero() || v.away(s.Copy.Node) != nil ||
+		!v.fenced() || len(v.placed()) > 0 || len(v.pods) == 0 || !v.reached(v.asked.Add(forgive/4)) {
+		return nil
+	}
+	if v.asked = v.now; v.manualOnly() != nil || v.stranded() != nil {
+		v.reached(v.now.Add(forgive / 4)) // changes of taints, labels and other volumes do not wake this actor
+		return nil
+	}
+	is := v.object.DeepCopy()
+	persistent.Ask(is, persistent.Request{ID: string(v.newID()), Verb: persistent.FailOver})
+	return []command.Change{command.Replace(v.object, is)}
+}
+
+// manualOnly returns why the volume of a lost node does not fail over automatically. The volumes
+// of a pod fail over together or not at all.
+func (v *volume) manualOnly() error {
+	if err := v.checkCopy(v.status); err != nil {
+		return err
+	}
+	for _, other := range v.siblings() {
+		if other.Node != v.status.Copy.Node && v.checkCopy(other) != nil {
+			return errors.New("another volume of its pod does not")
+		}
+	}
+	return nil
+}
+
+// checkCopy returns why the standby copy in s must not take over automatically.
+func (v *volume) checkCopy(s persistent.Status) error {
+	failed := cmp.Or(v.lost, v.now)
+	if since := downSince(v.node(s.Node)); since != nil && since.Before(failed) {
+		failed = *since
+	}
+	switch limit := v.maxCopyAge(s); {
+	case !s.FailsOver():
+		return errors.New("a pod that is not fenced may still use it")
+	case s.CopyNewer:
+		return errors.New("the copy has not been updated since the volume went back to older data")
+	case s.Copied.After(failed.Add(maxSkew)):
+		return errors.New("a clock was wrong, so the age of the copy is unknown")
+	case failed.Sub(s.Copied) > limit:
+		return fmt.Errorf("the copy is older than the limit of %s (troupe.sh/failover-max-age)", limit.Round(time.Second))
+	}
+	return nil
+}
+
+// maxCopyAge is the age of the standby copy in s, when its volume's node is marked as down, up to
+// which the volume fails over automatically. By default, the copy must have kept to its schedule.
+func (v *volume) maxCopyAge(s persistent.Status) time.Duration {
+	o, _ := persistent.OptionsOf(s.Parameters, s.Annotations) // the API has validated both
+	if o.MaxCopyAge > 0 || o.CopySchedule == nil {
+		return o.MaxCopyAge
+	}
+	return o.CopySchedule.Next(s.Copied.UTC()).Sub(s.Copied) + 2*s.CopyTook + v.detection + copyMargin
+}
+
+// fenced reports whether it is certain that no pod uses the volume on its lost node.
+func (v *volume) fenced() bool {
+	p := presenceOf(v.node(v.status.Node))
+	return p >= off || p == expired && v.status.FailsOver()
+}
+
+// activateFailover sets Status.Fenced for a PVC that has turned on automatic failover. Only the node
+// knows when that is safe: a pod may have been force-deleted, or annotated after it started.
+func (v *volume) activateFailover() []command.Change {
+	s := &v.status
+	wanted := v.options.FailOver && v.unfencedPod() == nil
+	if s.Fenced && !wanted {
+		s.Fenced = false
+		return v.save()
+	}
+	if !wanted || s.FailsOver() || !v.usable() {
+		return nil
+	}
+	at, key := s.Place, s.Disk
+	for _, p := range v.placed() {
+		key += fmt.Sprint(p.UID, p.Status.Phase)
+	}
+	if confirmed, _ := want(&v.errands, fencing, key, func(ctx context.Context) (*messages.Disk, error) {
+		d, err := v.lookUp(ctx, at)
+		if err == nil && !d.GetFenced() {
+			err = fmt.Errorf("node %s does not confirm that its pods are fenced: re-create the pods, and upgrade the node if it runs an earlier release", at.Node)
+		}
+		return d, err
+	}); confirmed == nil {
+		return nil
+	}
+	s.Fenced = true
+	return v.save(v.event(corev1.EventTypeNormal, "FailoverActive", "Automatic failover is active: only at-most-once pods use the volume"))
+}
+
+func (v *volume) unfencedPod() *corev1.Pod {
+	placed := v.placed()
+	if i := slices.IndexFunc(placed, func(p *corev1.Pod) bool { return !api.AtMostOnce(p) }); i >= 0 {
+		return placed[i]
+	}
+	return nil
+}
+
+// failoverInactive returns what the user must do for the automatic failover that the PVC requests.
+func (v *volume) failoverInactive() error {
+	switch p, e := v.unfencedPod(), v.all[fencing]; {
+	case v.claim == nil || !v.options.FailOver:
+	case v.status.Fenced && v.options.CopySchedule == nil:
+		return errors.New("it has no standby copy: set the annotation troupe.sh/copy-schedule")
+	case v.status.FailsOver():
+	case p != nil:
+		return fmt.Errorf(`pod %s started without fencing: re-create it, for example with "troupe delete pod -n %s %[1]s"`, p.Name, p.Namespace)
+	case e != nil && e.wanted:
+		return e.err
+	}
+	return nil
+}

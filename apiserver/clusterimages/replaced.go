@@ -1,0 +1,65 @@
+package clusterimages
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/api/rollouts"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// keepReplaced is called before next takes over its tag. If a rollback or a reference by digest
+// needs the tag's current image, that image is listed under its digest. A failure does not stop
+// the caller, who may be replacing an image of which no node has a copy.
+func (s *Service) keepReplaced(ctx context.Context, next imagecatalog.Entry) {
+	catalog, _ := s.read()
+	old, listed := catalog.Get(next.Name, next.Arch)
+	if !s.c.Server || !listed || old.Manifest == next.Manifest || strings.Contains(old.Name, "@") {
+		return
+	}
+	if err := s.keepIfUsed(ctx, old.Untagged()); err != nil {
+		s.c.Log.Warn("cannot keep a replaced cluster image for rollbacks", "image", old.Digested(), "error", err)
+	}
+}
+
+// keepIfUsed also drops the replaced images that are no longer in use, so that they do not pile up.
+func (s *Service) keepIfUsed(ctx context.Context, e imagecatalog.Entry) error {
+	inUse, err := s.inUse()
+	if err != nil || !inUse(e) {
+		return err
+	}
+	if err := s.verify(ctx); err != nil {
+		return err
+	}
+	if err := s.c.Store.FetchCopy(ctx, e, s.peerGroups(), nil, func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}) }); err != nil {
+		return err
+	}
+	return s.update(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {
+		inUse, err := s.inUse() // as of the replica that c is from
+		return c.Without(func(other imagecatalog.Entry) bool { return err == nil && other.Replaced && !inUse(other) })
+	})
+}
+
+// rollbackImages returns the IDs of the images that automatic rollbacks would return to.
+func rollbackImages(state *journal.State) (map[string]bool, error) {
+	ids := map[string]bool{}
+	for _, r := range state.List(api.Secrets, metav1.NamespaceSystem) {
+		if !strings.HasPrefix(r.Key.Name, rollouts.RecordPrefix) {
+			continue
+		}
+		o, err := r.Object()
+		if err != nil {
+			return nil, fmt.Errorf("read %s: %w", r.Key, err)
+		}
+		for id := range strings.FieldsSeq(string(o.(*corev1.Secret).Data[rollouts.ImagesField])) {
+			ids[id] = true
+		}
+	}
+	return ids, nil
+}

@@ -1,0 +1,116 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+)
+
+// Images are the cluster images of a server. apiserver/clusterimages implements it and documents the methods.
+type Images interface {
+	Used() ([]imagecatalog.Entry, error)
+	Export(ctx context.Context, entries []imagecatalog.Entry, dir string, hasRoom func(int64) error) ([]imagecatalog.Entry, error)
+	Import(ctx context.Context, files fs.FS) (names []string, err error)
+}
+
+// backUpImages returns the ID of a backup of the cluster images in use. It writes one only if they
+// have changed. With an error, the ID is that of a partial or an earlier backup, if there is one.
+func (s *Server) backUpImages(ctx context.Context, m *messages.BackUpState) (id string, err error) {
+	if m.ImagesTo == nil {
+		return "", nil
+	}
+	entries, err := s.config.Images.Used()
+	if err != nil || len(entries) == 0 {
+		return "", err
+	}
+	listed, err := s.run(ctx, m.ImagesTo, order.Order{Verb: order.List}, nil)
+	if err != nil {
+		return "", err
+	}
+	var last order.Backup
+	for _, b := range listed.Backups {
+		if b.Volume == m.ClusterUid {
+			last = b
+		}
+	}
+	if last.Disk == fingerprint(entries) {
+		return last.ID, nil
+	}
+	err = staged(s.config.Store.StagingDir(), func(dir string) error {
+		exported, incomplete := s.config.Images.Export(ctx, entries, dir, s.config.Store.HasRoom)
+		if len(exported) == 0 || last.Disk == fingerprint(exported) {
+			return incomplete
+		}
+		report, err := s.run(ctx, m.ImagesTo, order.Order{
+			Verb: order.BackUp, Path: dir, Scratch: tree.Scratch{Dir: s.config.Store.StagingDir()},
+			Claim: "images", Volume: m.ClusterUid, Disk: fingerprint(exported), Scheduled: true, Keep: int(m.Keep),
+		}, func(f func(context.Context) error) error { return f(ctx) }) // nothing writes to dir
+		if report.Warning != "" {
+			s.config.Log.Warn("the backup of the cluster images is complete, but " + report.Warning)
+		}
+		for _, b := range report.Backups {
+			last = b
+		}
+		return errors.Join(incomplete, err)
+	})
+	return last.ID, err
+}
+
+// fingerprint identifies a set of images.
+func fingerprint(entries []imagecatalog.Entry) string {
+	var text []byte
+	for _, e := range entries {
+		text = fmt.Appendln(text, e.Arch, e.References())
+	}
+	return digest.FromBytes(text).Encoded()
+}
+
+// RestoreImages implements [messages.DisksServer].
+func (s *Server) RestoreImages(ctx context.Context, m *messages.RestoreImages) (*messages.ImagesRestored, error) {
+	if s.config.State == nil {
+		return nil, said(errors.New("only a server node can restore cluster images"))
+	}
+	if m.From.GetFolder() != "" && m.Node != s.config.Node {
+		if err := s.config.Disks(m.Node, func(c messages.DisksClient) error {
+			ticket, err := c.CreateTicket(ctx, &messages.CreateTicket{Holder: s.config.Node, To: &messages.CreateTicket_Folder{Folder: m.From.GetFolder()}, Root: m.From.Root})
+			m.From.Place = &messages.Repository_Ticket{Ticket: ticket}
+			return err
+		}); err != nil {
+			return nil, said(fmt.Errorf("open the repository on node %s: %w", m.Node, err))
+		}
+	}
+	listed, err := s.run(ctx, m.From, order.Order{Verb: order.List}, nil)
+	if err != nil {
+		return nil, said(err)
+	}
+	i := slices.IndexFunc(listed.Backups, func(b order.Backup) bool { return b.ID == m.Backup })
+	if i < 0 {
+		return nil, said(fmt.Errorf("the repository has no image backup %q", m.Backup))
+	}
+	restored := &messages.ImagesRestored{}
+	return restored, said(staged(s.config.Store.StagingDir(), func(dir string) error {
+		if err := s.config.Store.HasRoom(listed.Backups[i].Bytes); err != nil {
+			return err
+		}
+		if _, err := s.run(ctx, m.From, order.Order{Verb: order.Restore, Path: dir, Backup: m.Backup}, nil); err != nil {
+			return err
+		}
+		files, err := os.OpenRoot(dir) // a link in the backup must not lead to the host's files
+		if err != nil {
+			return err
+		}
+		defer files.Close()
+		restored.Names, err = s.config.Images.Import(ctx, files.FS())
+		return err
+	}))
+}
