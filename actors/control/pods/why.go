@@ -33,11 +33,16 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 		r := why.Waiting("was on node %s, which has been deleted: the pod will be removed shortly", pod.Spec.NodeName)
 		return why.Since(r, s.lostAt, s.lostAt.Add(quarantine))
 	}
-	if n := reconcile.Object(node).(*corev1.Node); isUnreachable(n) {
+	n := reconcile.Object(node).(*corev1.Node)
+	if isUnreachable(n) {
 		return s.explainUnreachable(pod, n)
 	}
 	if api.Ended(pod.Status.Phase) && pod.DeletionTimestamp == nil {
 		return ended(pod)
+	}
+	if fault := liveness.FaultOf(n).Reason; fault != "" { // the node's own view may be stale
+		r := why.Since(why.Stuck("is on node %s, which is not ready (%s)", n.Name, fault), readyCondition(n).LastTransitionTime.Time, s.evictAt)
+		return why.For(r, append(s.claimCauses(pod), why.Object(node.Key))...)
 	}
 	onNode := why.On(pod.Spec.NodeName, why.Actor(why.Pods, s.key))
 	if s.obstacle != "" {
@@ -72,9 +77,7 @@ func (s *state) explainUnreachable(pod *corev1.Pod, node *corev1.Node) *messages
 	case api.AtMostOnce(pod):
 		r = why.Waiting("may still be running on node %s, which is unreachable: it is not replaced until the node's lease has expired", node.Name)
 	case exclusive != "":
-		for _, claim := range s.localClaims(pod) { // their explanations describe how to fail over
-			causes = append(causes, why.Object(claim))
-		}
+		causes = append(causes, s.claimCauses(pod)...)
 		r = why.Stuck("may still be running on node %s, which is unreachable, and no second pod may use %s: wait for the node, or %s", node.Name, exclusive, liveness.Fencing(node.Name))
 	case pod.DeletionTimestamp != nil && !isReplica(pod):
 		r = why.Stuck("is Terminating on node %s, which is unreachable and cannot confirm that it has stopped: wait for the node, or %s", node.Name, liveness.Fencing(node.Name))
@@ -87,6 +90,14 @@ func (s *state) explainUnreachable(pod *corev1.Pod, node *corev1.Node) *messages
 		r = why.Since(why.Stuck("is on node %s, which is unreachable", node.Name), readyCondition(node).LastTransitionTime.Time, s.evictAt)
 	}
 	return why.For(r, causes...)
+}
+
+// claimCauses refers to the pod's local PVCs, whose explanations describe how to fail over.
+func (s *state) claimCauses(pod *corev1.Pod) (causes []*messages.Reason) {
+	for _, claim := range s.localClaims(pod) {
+		causes = append(causes, why.Object(claim))
+	}
+	return causes
 }
 
 func ended(pod *corev1.Pod) *messages.Reason {
