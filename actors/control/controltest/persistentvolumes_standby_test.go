@@ -173,8 +173,11 @@ func TestFailoverByRequestFromFailedDisk(t *testing.T) {
 		w.explains("troupe volume failover -n default data", "unreachable")
 		w.ask(persistent.FailOver, "")
 		w.Advance(time.Minute)
-		w.expectNodes("b", "c") // the pod has not stopped yet
-		w.work()
+		w.expectNodes("b", "c") // the pod may still be running
+		controltest.Update(w.World, api.Key{Resource: "nodes", Name: "b"}, func(n *corev1.Node) {
+			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: corev1.TaintNodeOutOfService, Effect: corev1.TaintEffectNoExecute})
+		})
+		w.ask(persistent.FailOver, "")
 		w.Advance(time.Second)
 		w.expectNodes("c", "a")
 	})

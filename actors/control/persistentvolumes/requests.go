@@ -108,7 +108,7 @@ func (v *volume) obstacle(j *persistent.Job) error {
 		return fmt.Errorf("node %s is reachable and has newer data than the copy: use \"troupe volume move\" to lose no data, or add --force if the node's disk has failed", from)
 	case gone != nil && j.Next.Node == from:
 		return fmt.Errorf("%w: choose another node with --to", gone)
-	case gone != nil && v.status.Disk != "" && !v.fenced() && !diskFailed(v.node(from)): // a node with a failed disk reports when its pods have stopped
+	case gone != nil && v.status.Disk != "" && !v.fenced():
 		return fmt.Errorf("%w, and its pods may still be running: %s", gone, liveness.Fencing(from))
 	}
 	if err := v.away(j.Next.Node); err != nil || !j.Stopped.IsZero() {

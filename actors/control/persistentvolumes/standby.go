@@ -85,6 +85,7 @@ func (v *volume) placeCopy(to *persistent.Place) []command.Change {
 	for _, name := range names {
 		n := v.node(name)
 		if name != v.status.Node && presenceOf(n) == heard && v.reached(v.full[name].Add(forgive)) &&
+			(len(v.pods) > 0 || !n.Spec.Unschedulable) && // just after a failover there is no pod to check
 			!slices.ContainsFunc(v.pods, func(p *corev1.Pod) bool { return shuns(v.hub, n, p) != "" }) {
 			*to = v.newPlace(name)
 			return v.save()

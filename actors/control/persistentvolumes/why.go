@@ -167,7 +167,7 @@ func (v *volume) whyLost() *messages.Reason {
 		return "lacks data written after " + stamp(at)
 	}
 	first := ""
-	if !v.fenced() && !diskFailed(n) {
+	if !v.fenced() {
 		first = liveness.Fencing(s.Node) + "; then "
 	}
 	named := "-n " + v.claim.Namespace + " " + v.claim.Name

@@ -107,6 +107,8 @@ func TestVolumesFailOverFromDeadDisk(t *testing.T) {
 	s.says("troupe volume failover -n default data-keeper-1", "why", "pvc", "data-keeper-1")
 	s.says("troupe volume failover -n default data-keeper-1", "why", "pod", "keeper-1")
 	s.says("troupe volume failover -n default data-keeper-1", "why")
+	s.says("out-of-service", "why", "pvc", "data-keeper-1")
+	s.Troupe("taint", "node", "m2", "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
 	s.Troupe("volume", "failover", "data-keeper-1")
 	s.finds("manual", "keeper-1", "cat /data/file")
 }
