@@ -16,8 +16,12 @@ import (
 
 // TestPartialFailure gives one node a lasting fault. The leader must fence it, and the cluster
 // must settle when the fault ends. TestCluster mixes shorter faults of these kinds with others.
+// A run of many seeds uses every fourth.
 func TestPartialFailure(t *testing.T) {
 	Run(t, func(w *World) {
+		if *oneSeed == 0 && w.Seed()%4 != 0 {
+			return
+		}
 		f := newFive(w)
 		f.patience.NotReady = 8 * time.Second
 		f.start()

@@ -449,3 +449,15 @@ func TestAnEndedLinkSaysThatItDoesNotKnow(t *testing.T) {
 		}
 	})
 }
+
+func TestALeaderThatHasResignedFindsItsSuccessor(t *testing.T) {
+	run(t, func(w *world) {
+		w.kit.TellFrom(asker, liveness.Heartbeat{Node: "n9", Number: 1})
+		follower, e := w.asked()
+		w.notLeader(follower, e.Id, "n9", 5)
+		w.kit.TellFrom(asker, liveness.Heartbeat{Node: "n9", Number: 2})
+		if _, e := w.asked(); e == nil {
+			t.Error("no server receives the next heartbeat")
+		}
+	})
+}

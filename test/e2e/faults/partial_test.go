@@ -142,7 +142,7 @@ func TestPartialFailures(t *testing.T) {
 		if _, said, code := leader.TryTroupe("", "leave", worker.Name); code == 0 || !strings.Contains(said, "cannot be drained") {
 			t.Errorf("leave: exit code %d: %s", code, said)
 		}
-		if out := leader.Troupe("get", "endpointslice", "kubernetes", "-o", "json"); strings.Contains(out, `"`+follower.Addr.String()+`"`) {
+		if out := leader.Troupe("get", "endpointslices", "-l", "kubernetes.io/service-name=kubernetes", "-o", "json"); !strings.Contains(out, `"`+leader.Addr.String()+`"`) || strings.Contains(out, `"`+follower.Addr.String()+`"`) {
 			t.Errorf("pods are still directed to the API of %s: %s", follower.Name, out)
 		}
 	})
