@@ -57,7 +57,7 @@ func TestClockSteps(t *testing.T) {
 		if calm && f.audit.starts != starts {
 			w.Failf("a step of %s on %s started %d containers", step, m.name, f.audit.starts-starts)
 		}
-	})
+	}, 73, 116, 158)
 }
 
 // compareClocks runs node/clock in the scenarios that step clocks.

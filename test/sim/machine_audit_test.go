@@ -642,6 +642,9 @@ func (a *auditor) mayEnd(c container.Container) error {
 
 // expired tells whether a pod has been active for as long as it may be.
 func (a *auditor) expired(p *corev1.Pod) bool {
+	if p.Spec.ActiveDeadlineSeconds != nil && a.c.machines[0].host.Clock.Steppable {
+		return true // its start time can come from a wrong clock
+	}
 	d, since := p.Spec.ActiveDeadlineSeconds, p.Status.StartTime
 	if d != nil && since == nil && len(a.c.machines) > 1 {
 		return true // its machine has not been able to say when it began

@@ -156,6 +156,7 @@ func (r *Registry) next(ctx actor.Context) {
 			}
 			write = j.VerifyLeader // what is so already, or refused, is only if nobody else leads by now
 		}
+		b.entry.Commands = append(b.entry.Commands, b.hub.Snapshot().CommandsToCarry(b.entry.Time)...)
 		r.inFlight = b
 		r.work.Go(ctx, func(c context.Context) any { return proposed{write(c)} })
 	}
