@@ -18,8 +18,10 @@ func (s *state) hasPredecessor(p *corev1.Pod) bool {
 			return true
 		}
 	}
-	for _, o := range s.orphans { // their PVCs and host ports are unknown
-		if sharesHostPort(p, p) || o.Namespace == p.Namespace && (o.Name == p.Name || len(api.ClaimsOf(p)) > 0) {
+	// An orphan's PVCs and host ports are unknown. Its owner chose its grace period, so it must
+	// not delay other namespaces.
+	for _, o := range s.orphans {
+		if o.Namespace == p.Namespace && (o.Name == p.Name || len(api.ClaimsOf(p)) > 0 || hasHostPort(p)) {
 			return true
 		}
 	}
@@ -31,6 +33,8 @@ func conflicts(a, b *corev1.Pod) bool {
 	return api.KeyOf(a) == api.KeyOf(b) || sharesHostPort(a, b) ||
 		slices.ContainsFunc(api.ClaimsOf(a), func(claim api.Key) bool { return slices.Contains(claims, claim) })
 }
+
+func hasHostPort(p *corev1.Pod) bool { return sharesHostPort(p, p) }
 
 func sharesHostPort(a, b *corev1.Pod) bool {
 	used := fit.New[api.Key]()
