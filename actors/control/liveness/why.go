@@ -32,7 +32,7 @@ func (s *state) explain(node string, now time.Time) *messages.Reason {
 		return why.Since(r, m.heard, s.held.Add(s.patience.Hold))
 	}
 	if lease := m.answered.Add(s.patience.Lease + liveness.Margin); now.Before(lease) {
-		return why.Since(why.Stuck("is unreachable: its pods are evicted, at-most-once pods only after its lease has expired"), m.heard, lease)
+		return why.Since(why.Stuck("is unreachable: pods that can move are replaced, at-most-once pods only after its lease has expired"), m.heard, lease)
 	}
-	return why.Since(why.Stuck("is unreachable, and its pods are evicted"), m.heard, time.Time{})
+	return why.Since(why.Stuck("is unreachable, and pods that can move are replaced"), m.heard, time.Time{})
 }

@@ -190,10 +190,11 @@ func TestWhyAMachineTakesNothing(t *testing.T) {
 		w.Make(nodetest.Pod("bare"))
 		w.Silence(nodetest.Node)
 		w.StopAgent()
-		w.Advance(10 * time.Second) // who is alone listens every five seconds
-		expectWhy(w, podKey("bare"), "pod bare is on node n1, which is unreachable", "  node n1 is unreachable: …")
-		w.Advance(20 * time.Second)
-		expectWhy(w, key, "node n1 is unreachable, and its pods are evicted")
+		w.Advance(30 * time.Second) // until the node has its NoExecute taint and its lease has expired
+		expectWhy(w, podKey("bare"), "pod bare is on node n1, which is unreachable, and no controller would replace it: wait for the node, or "+
+			`once you have confirmed that the node is powered off, run "troupe taint nodes n1 node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"`,
+			"  node n1 is unreachable, and pods that can move are replaced")
+		expectWhy(w, key, "node n1 is unreachable, and pods that can move are replaced")
 	})
 }
 
