@@ -56,10 +56,10 @@ func (r *Running) place(path string, n Node, declared bool) *place {
 	p := &place{tree: r, path: path, node: n, declared: declared, state: Starting}
 	r.mu.Lock()
 	p.kind = r.kindOf(path, declared)
-	r.mu.Unlock()
-	if declared {
+	if declared && r.missing >= 0 {
 		r.missing++
 	}
+	r.mu.Unlock()
 	for _, c := range n.Children {
 		p.children = append(p.children, r.place(path+"/"+c.Name, c, declared))
 	}
@@ -300,6 +300,10 @@ func (p *place) fail(reason, message any) {
 	if err, ok := reason.(error); ok && errors.As(err, &elsewhere) {
 		stack = brief(elsewhere.Stack)
 	}
+	_, expected := reason.(retryError)
+	if expected {
+		stack = ""
+	}
 	p.mu.Lock()
 	if p.state == Active {
 		p.state = Failed
@@ -308,6 +312,9 @@ func (p *place) fail(reason, message any) {
 	p.failure, p.message, p.stack = fmt.Sprint(reason), fmt.Sprintf("%T", message), stack
 	p.failedAt = p.tree.options.Now()
 	p.mu.Unlock()
+	if expected {
+		return
+	}
 	p.tree.options.Log.Warn("actor failed", slog.String("actor", p.path), slog.Any("error", reason),
 		slog.String("message", fmt.Sprintf("%T", message)), slog.String("stack", stack))
 	if p.tree.options.Failed != nil {
@@ -361,6 +368,10 @@ func (p *place) HandleFailure(system *actor.ActorSystem, s actor.Supervisor, chi
 		p.escalate(s, fmt.Errorf("%s was not started by supervise.Spawn, so nothing restarts it: %w", child.Id, asError(reason)), message)
 		return
 	}
+	if retry, ok := reason.(retryError); ok {
+		c.suspend(retry.delay, func() { s.RestartChildren(child) })
+		return
+	}
 	if !c.afford(p.node.Budget) {
 		if p.declared && p.node.family {
 			c.park(p.node.Budget, func() { s.RestartChildren(child) }, reason)
@@ -393,12 +404,9 @@ func (p *place) escalate(s actor.Supervisor, reason error, message any) {
 // object is no reason to take the others down, and a family made anew would
 // meet that object again.
 func (p *place) park(b Budget, again func(), reason any) {
-	p.mu.Lock()
-	p.again, p.retryAt = again, p.tree.options.Now().Add(b.Within)
-	p.mu.Unlock()
+	p.suspend(b.Within, again)
 	p.tree.options.Log.Error("actor exceeded its restart limit and is suspended until a later retry; troupe actors restart retries it immediately",
 		slog.String("actor", p.path), slog.Any("error", reason), slog.String("budget", b.String()), slog.Duration("again", b.Within))
-	p.tree.options.After(b.Within, func() { p.retry() })
 }
 
 // retry restarts p if it is parked.
@@ -461,10 +469,10 @@ func (g group) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
 		for _, c := range g.place.children {
-			if _, err := ctx.SpawnNamed(g.place.tree.props(c), c.node.Name); err != nil {
-				panic(fmt.Errorf("supervise: start %s: %w", c.path, err))
-			}
+			g.spawn(ctx, c)
 		}
+	case addChild:
+		g.add(ctx, m)
 	case *actor.Terminated:
 		if g.place.state == Active {
 			panic(fmt.Errorf("%s stopped unexpectedly", m.Who.Id))

@@ -44,7 +44,7 @@ type Running struct {
 	mu      sync.Mutex
 	places  map[string]*place // by path
 	kinds   map[string]*kind  // likewise
-	missing int               // declared actors that were never there yet
+	missing int               // declared actors without a mailbox yet; negative once the tree is ready
 }
 
 // State is what an actor is at.
@@ -206,6 +206,7 @@ func (r *Running) appear(p *place) {
 	defer r.mu.Unlock()
 	if p.declared && r.places[p.path] == nil {
 		if r.missing--; r.missing == 0 {
+			r.missing = -1
 			close(r.ready)
 		}
 	}

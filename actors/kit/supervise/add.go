@@ -1,0 +1,41 @@
+package supervise
+
+import (
+	"fmt"
+
+	"github.com/asynkron/protoactor-go/actor"
+)
+
+// addChild is the message that Add sends to the root.
+type addChild struct {
+	node  Node
+	added chan struct{}
+}
+
+// Add starts n as the last child of the root, and returns once n has a mailbox. Unlike a child
+// from [Spawn], n is an actor kind of its own. An invalid or duplicate name fails the tree.
+// An actor must not call Add.
+func (r *Running) Add(n Node) {
+	m := addChild{n, make(chan struct{})}
+	r.system.Root.Send(r.system.NewLocalPID(r.name), m)
+	select {
+	case <-m.added:
+	case <-r.done:
+	}
+}
+
+func (g group) add(ctx actor.Context, m addChild) {
+	if err := m.node.check(); err != nil {
+		panic(err)
+	}
+	child := g.place.tree.place(g.place.path+"/"+m.node.Name, m.node, true)
+	g.place.children = append(g.place.children, child)
+	g.spawn(ctx, child)
+	close(m.added)
+}
+
+func (g group) spawn(ctx actor.Context, child *place) {
+	if _, err := ctx.SpawnNamed(g.place.tree.props(child), child.node.Name); err != nil {
+		panic(fmt.Errorf("supervise: start %s: %w", child.path, err))
+	}
+}
