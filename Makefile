@@ -29,7 +29,7 @@ export TROUPE_TEST_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/troupe
 GO   := GOGC=400 go
 TOOL := $(GO) tool -modfile=tools/go.mod
 
-# A directory of published manifests, which are not part of this repository; see docs/manifests.md.
+# A directory of published manifests, which are not part of this repository; see test/results/manifests.md.
 override PUBLISHED_MANIFESTS := $(abspath $(PUBLISHED_MANIFESTS))
 export PUBLISHED_MANIFESTS
 
@@ -114,8 +114,8 @@ ALL := gate e2e race-all soak stress faults containerd2 dist-check e2e-clients $
 	addons gateway-api conformance specs $(if $(CSI),storage) kernel
 test-all: ## the gate and every long suite; continues after a failure (RESUME=1 skips what passed, ALL='stress kernel' selects parts)
 	@test/parts --keep-going test-all $(ALL) || failed=1; \
-	$(if $(PUBLISHED_MANIFESTS),,echo 'NOT RUN: published needs PUBLISHED_MANIFESTS=DIRECTORY; see docs/manifests.md';) \
-	$(if $(CSI),,echo 'NOT RUN: storage needs CSI=DIRECTORY; see docs/storagespecs.md';) exit $${failed:-0}
+	$(if $(PUBLISHED_MANIFESTS),,echo 'NOT RUN: published needs PUBLISHED_MANIFESTS=DIRECTORY; see test/results/manifests.md';) \
+	$(if $(CSI),,echo 'NOT RUN: storage needs CSI=DIRECTORY; see test/results/storage.md';) exit $${failed:-0}
 
 # $(call gotest,NAME) is "go test" with a summary of failures and skips. It records each
 # test's duration in RESULTS. "make check" runs vet. Only the toolchain gets the higher GOGC.
@@ -247,7 +247,7 @@ e2e-clients: test-packages build images clients kubectl ## Helm 3, Helm 4 and k9
 	@$(call roottest,clients) ./test/e2e/clients
 
 published: test-packages build images ## run published example manifests (PUBLISHED_MANIFESTS=directory)
-	@[ -d "$$PUBLISHED_MANIFESTS" ] || { echo 'set PUBLISHED_MANIFESTS to a directory of manifests; see docs/manifests.md' >&2; exit 1; }
+	@[ -d "$$PUBLISHED_MANIFESTS" ] || { echo 'set PUBLISHED_MANIFESTS to a directory of manifests; see test/results/manifests.md' >&2; exit 1; }
 	@$(call gotest,published-api) ./apiserver ./test/manifests -run 'Published'
 	@$(call roottest,published,published) -run Published ./test/e2e/manifests
 
@@ -272,18 +272,18 @@ gateway-api: test-packages build ## the Gateway API conformance suite (FOCUS=nam
 	@grep -o 'profile GATEWAY-[^\\]*' $(RESULTS)/gateway-api.json
 
 LABELS ?= Conformance
-conformance: test-packages build consul conformance-suite ## Kubernetes' conformance tests; writes docs/conformance.md (FOCUS=pattern or LABELS='…' selects some)
-	@go run $(ISOLATED) ./test/conformance -others 1 -labels '$(LABELS)' -focus '$(FOCUS)' -page docs/conformance.md
+conformance: test-packages build consul conformance-suite ## Kubernetes' conformance tests; writes test/results/conformance.md (FOCUS=pattern or LABELS='…' selects some)
+	@go run $(ISOLATED) ./test/conformance -others 1 -labels '$(LABELS)' -focus '$(FOCUS)' -page test/results/conformance.md
 
 conformance-quick: test-packages build consul conformance-suite ## about a hundred short tests from conformance and specs
 	@go run $(ISOLATED) ./test/conformance -quick
 
-specs: test-packages build consul conformance-suite ## Kubernetes' tests beyond conformance; writes docs/specs.md (FOCUS=pattern selects some)
-	@go run $(ISOLATED) ./test/conformance -more -focus '$(FOCUS)' -page docs/specs.md
+specs: test-packages build consul conformance-suite ## Kubernetes' tests beyond conformance; writes test/results/e2e.md (FOCUS=pattern selects some)
+	@go run $(ISOLATED) ./test/conformance -more -focus '$(FOCUS)' -page test/results/e2e.md
 
-storage: test-packages build consul conformance-suite ## Kubernetes' storage tests; writes docs/storagespecs.md (CSI=directory with the hostpath driver's programs)
+storage: test-packages build consul conformance-suite ## Kubernetes' storage tests; writes test/results/storage.md (CSI=directory with the hostpath driver's programs)
 	@go run ./test/images -csi '$(or $(CSI),$(error set CSI to a directory with the programs that test/images/csi.go lists))' >/dev/null
-	@go run $(ISOLATED) ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page docs/storagespecs.md
+	@go run $(ISOLATED) ./test/conformance -storage $(if $(FOCUS),-focus '$(FOCUS)') -page test/results/storage.md
 
 kernel: build nfpm pebble kubectl ## the deb, the demo and tests on Debian 13 in QEMU (PART=…, PKG=… and RUN=… select some; see test/kernel)
 	$(call install,mmdebstrap:mmdebstrap qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs)

@@ -9,7 +9,7 @@ updates:
         patterns: ["k8s.io/*"]
       patches:
         update-types: [patch]
-    ignore: # a minor release of these changes the API that Troupe serves; see docs/decisions.md
+    ignore: # a minor release of these changes the API that Troupe serves; see docs/internals/decisions.md
       - dependency-name: "k8s.io/*"
         update-types: ["version-update:semver-minor"]
       - dependency-name: github.com/containerd/containerd/v2

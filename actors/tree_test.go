@@ -31,20 +31,20 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/arp"
 )
 
-var update = flag.Bool("update", false, "regenerate docs/actors.md")
+var update = flag.Bool("update", false, "regenerate docs/internals/actors.md")
 
-const page = "../docs/actors.md"
+const page = "../docs/internals/actors.md"
 
 const introduction = `# Actors and supervision trees
 
 This page lists the agent's actors. ` + "`make docs` generates it from `actors/tree.go`" + ` and the package comments.
-Read [the architecture](ARCHITECTURE.md#supervision-trees) first.
+Read [the architecture](../ARCHITECTURE.md#supervision-trees) first.
 
 In the diagrams, italics give a supervisor's strategy and restart limit. *One for one* restarts only the failed child.
 *Rest for one* also restarts the children that were started after it. *5 in 1m* allows five restarts within a minute.
 `
 
-// TestTheDocsShowTheTrees compares docs/actors.md with the declaration.
+// TestTheDocsShowTheTrees compares docs/internals/actors.md with the declaration.
 func TestTheDocsShowTheTrees(t *testing.T) {
 	want := draw(t)
 	if *update {

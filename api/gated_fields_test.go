@@ -37,7 +37,7 @@ func TestNewlyImplementedPodFieldsNeedAFeatureGate(t *testing.T) {
 		"Pod.volumes[].projected.sources[].podCertificate",
 	} {
 		if r, ok := rules[field]; !ok || r.verdict == acts {
-			t.Errorf("%s is now implemented: gate it in apiserver/features.go (see docs/extending.md), then remove it from this list", field)
+			t.Errorf("%s is now implemented: gate it in apiserver/features.go (see docs/internals/extending.md), then remove it from this list", field)
 		}
 	}
 }

@@ -23,9 +23,9 @@ func TestEveryFieldOfEverySpecHasARule(t *testing.T) {
 	}
 }
 
-var update = flag.Bool("update", false, "regenerate docs/podspec.md")
+var update = flag.Bool("update", false, "regenerate docs/reference/pod-fields.md")
 
-const page = "../docs/podspec.md"
+const page = "../docs/reference/pod-fields.md"
 
 // The page is the rules, so it is the rules that are changed and the page that follows.
 func TestThePageOfThePodSpecIsTheRules(t *testing.T) {
@@ -40,7 +40,7 @@ func TestThePageOfThePodSpecIsTheRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(want, string(got)); d != "" {
-		t.Errorf("docs/podspec.md is out of date: run make docs\n%s", d)
+		t.Errorf("docs/reference/pod-fields.md is out of date: run make docs\n%s", d)
 	}
 }
 
@@ -49,7 +49,7 @@ func podspec() string {
 	b.WriteString(`# Supported fields of pods and other objects
 
 This page lists each spec field of a Pod and of the other kinds that Troupe's own controllers handle.
-` + "`make docs` generates it from `api/unsupported.go`" + `. See also [Differences from Kubernetes](differences.md).
+` + "`make docs` generates it from `api/unsupported.go`" + `. See also [Differences from Kubernetes](kubernetes.md).
 
 | Status | Meaning |
 |---|---|

@@ -22,12 +22,12 @@ import (
 	"github.com/troupe-sh/troupe/test/manifests"
 )
 
-const manifestsPage = "../docs/manifests.md"
+const manifestsPage = "../test/results/manifests.md"
 
 // Every manifest is accepted, or refused with a reason; the page says which.
 // Those that are not refused run in test/e2e.
 func TestManifestsAreAcceptedOrRefusedForAReason(t *testing.T) {
-	compare(t, "Ours", "[`%[1]s`](../test/manifests/%[1]s)", tried(t, "../test/manifests"))
+	compare(t, "Ours", "[`%[1]s`](../manifests/%[1]s)", tried(t, "../test/manifests"))
 }
 
 func TestPublishedManifestsAreAcceptedOrRefusedForAReason(t *testing.T) {
@@ -86,7 +86,7 @@ func compare(t *testing.T, heading, name string, all []verdict) {
 		return
 	}
 	if flag.Lookup("update").Value.String() != "true" {
-		t.Errorf("docs/manifests.md is out of date: run make docs\n%s", cmp.Diff(b.String(), table))
+		t.Errorf("test/results/manifests.md is out of date: run make docs\n%s", cmp.Diff(b.String(), table))
 		return
 	}
 	now := before + "\n## " + heading + "\n" + text + "\n" + b.String()

@@ -1,4 +1,4 @@
-# Prometheus configuration for a Troupe cluster. docs/monitoring.md explains how to create
+# Prometheus configuration for a Troupe cluster. docs/operate/monitoring.md explains how to create
 # the three credential files. Replace 10.0.0.1 with the address of any server node:
 # Prometheus discovers and scrapes the other nodes through that server.
 global:

@@ -1,5 +1,5 @@
 # Defines Traefik's kind Middleware for the built-in ingress, in a cluster without Traefik.
-# Do not apply it where Traefik's own CRDs are installed. See docs/ingress-annotations.md.
+# Do not apply it where Traefik's own CRDs are installed. See docs/apps/ingress-annotations.md.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

@@ -1,4 +1,4 @@
-# Prometheus alerting rules for Troupe. docs/monitoring.md describes the response to each alert.
+# Prometheus alerting rules for Troupe. docs/operate/monitoring.md describes the response to each alert.
 groups:
   - name: troupe-agents
     rules:

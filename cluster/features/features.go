@@ -20,7 +20,7 @@ import (
 // Kubernetes requires the form Troupe/lowerCamelCase.
 type Feature string
 
-// The features of this agent. Each one also needs a row in descriptions and in docs/compatibility.md.
+// The features of this agent. Each one also needs a row in descriptions and in docs/reference/compatibility.md.
 const (
 	CARotation           Feature = "Troupe/caRotation"
 	ClusterImages        Feature = "Troupe/clusterImages"

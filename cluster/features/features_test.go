@@ -107,7 +107,7 @@ func TestAgentsThatAreTooOld(t *testing.T) {
 }
 
 func TestFeaturesAreValidAndDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/compatibility.md")
+	page, err := os.ReadFile("../../docs/reference/compatibility.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +116,7 @@ func TestFeaturesAreValidAndDocumented(t *testing.T) {
 			t.Errorf("%s is not of the form Troupe/lowerCamelCase", name)
 		}
 		if !strings.Contains(string(page), "| `"+name+"` |") {
-			t.Errorf("docs/compatibility.md has no row for %s", name)
+			t.Errorf("docs/reference/compatibility.md has no row for %s", name)
 		}
 	}
 	if !slices.IsSorted(Declared()) {

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	cliPage = "../../docs/cli.md"
+	cliPage = "../../docs/reference/cli.md"
 	// The text before this line of cliPage is written by hand.
 	generatedMarker = "<!-- \"make docs\" generates the rest of this page from the commands' help. -->\n"
 )

@@ -11,7 +11,7 @@ import (
 const kubectlAnnotation = "fromKubectl"
 
 // fromKubectl marks cmd and its current subcommands as kubectl's. Their help gets
-// troupe's name, and docs/cli.md lists only their usage lines.
+// troupe's name, and docs/reference/cli.md lists only their usage lines.
 func fromKubectl(cmd *cobra.Command) *cobra.Command {
 	cmd.Annotations = with(cmd.Annotations, map[string]string{kubectlAnnotation: "true"})
 	for _, c := range cmd.Commands() {

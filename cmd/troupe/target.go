@@ -107,7 +107,7 @@ func (a *agent) target() (target, error) {
 	return a.selected, a.selectionErr
 }
 
-// selectTarget implements the order of precedence in docs/remote-access.md.
+// selectTarget implements the order of precedence in docs/security/access.md.
 func (a *agent) selectTarget() (target, error) {
 	selecting := a.kube.given(selectingFlags...)
 	switch {

@@ -107,7 +107,7 @@ locally from Kubernetes' source and Debian's packages. Troupe is not a certified
 The four tests of dynamic resource allocation cover only its API. Troupe stores these objects but does not allocate devices with them.
 
 ` + "`make conformance FOCUS=pattern`" + ` runs the matching tests and updates only their rows. See also the results of the
-[other end-to-end tests](specs.md) and the [storage tests](storagespecs.md), and [Differences from Kubernetes](differences.md).
+[other end-to-end tests](e2e.md) and the [storage tests](storage.md), and [Differences from Kubernetes](../../docs/reference/kubernetes.md).
 
 `
 	passedMark = "passed"

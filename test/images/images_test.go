@@ -67,7 +67,7 @@ func TestALinkPatternMustMatchOnePath(t *testing.T) {
 
 func TestExamplesUseImagesWithNamesOfTheirOwn(t *testing.T) {
 	files, _ := filepath.Glob("../../examples/*/*.*")
-	files = append(files, "../../Makefile", "../../deploy/demo", "../../README.md", "../../docs/quickstart.md", "../../docs/tutorial.md")
+	files = append(files, "../../Makefile", "../../deploy/demo", "../../README.md", "../../docs/start/quickstart.md", "../../docs/start/tutorial.md")
 	var tags []string
 	for _, i := range images {
 		if strings.HasPrefix(i.name, "example-") {

@@ -11,10 +11,10 @@ import (
 // troupeName matches a name with Troupe's prefix, such as an annotation, label or finalizer.
 var troupeName = regexp.MustCompile(`troupe\.sh/[\w-]+(?:\.[\w-]+)*`)
 
-// TestEveryAnnotationIsDocumented checks that docs/annotations.md lists exactly the
+// TestEveryAnnotationIsDocumented checks that docs/reference/annotations.md lists exactly the
 // troupe.sh/ names that occur in the string literals of the product's code.
 func TestEveryAnnotationIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/annotations.md")
+	page, err := os.ReadFile("../../docs/reference/annotations.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,12 +27,12 @@ func TestEveryAnnotationIsDocumented(t *testing.T) {
 	for _, name := range troupeName.FindAllString(string(page), -1) {
 		documented[name] = true
 		if used[name] == "" {
-			t.Errorf("docs/annotations.md lists %s, which is not in the code", name)
+			t.Errorf("docs/reference/annotations.md lists %s, which is not in the code", name)
 		}
 	}
 	for name, position := range used {
 		if !documented[name] {
-			t.Errorf("%s: %s is missing from docs/annotations.md", position, name)
+			t.Errorf("%s: %s is missing from docs/reference/annotations.md", position, name)
 		}
 	}
 }

@@ -1,5 +1,5 @@
 // Package manifests holds typical Kubernetes manifests for tests, one subject per
-// file. docs/manifests.md lists how the API responds to each, and test/e2e/manifests
+// file. test/results/manifests.md lists how the API responds to each, and test/e2e/manifests
 // runs them. Published examples are read from a directory outside this repository.
 package manifests
 

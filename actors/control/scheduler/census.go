@@ -13,7 +13,7 @@ import (
 // Affinity and spreading ask how many pods of some sort are in a domain: on all the
 // machines that have one value of a label. Such counts are made once and then kept up
 // to date, where Kubernetes counts the whole cluster again for each pod
-// (docs/adr/0003-counts-that-are-kept.md).
+// (docs/internals/adr/0003-counts-that-are-kept.md).
 
 // So many counts are kept. One without a mark costs a little for every pod that comes or goes.
 const (

@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// diskLog is raft's log on disk (docs/adr/0001 says why it is ours): segments
+// diskLog is raft's log on disk (docs/internals/adr/0001 says why it is ours): segments
 // of records, each file named after the first index that it can hold. Files
 // get their space before they are used, and spare ones are kept ready (spare.go),
 // so that an append asks the disk for a sync and never for room.

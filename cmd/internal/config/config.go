@@ -26,7 +26,7 @@ import (
 //
 //	json     the key in the file
 //	flag     the flag of "troupe up"; without one, only the file can set the key
-//	doc      the description in the help, the schema and docs/configuration.md
+//	doc      the description in the help, the schema and docs/reference/configuration.md
 //	default  the default value
 //	env      environment variables that supply a missing value, in order of precedence
 //	format   the name of a validation in formats
@@ -96,13 +96,13 @@ type Config struct {
 	HostLogDir string `json:"hostLogDir,omitempty" flag:"host-log-dir" format:"host-log-dir" doc:"Directory in which container logs appear for log shippers, in pods and containers; none turns this off (default $TROUPE_HOST_LOG_DIR, otherwise /var/log)"`
 }
 
-// Shutdown configures the graceful node shutdown; see docs/shutdown.md.
+// Shutdown configures the graceful node shutdown; see docs/operate/shutdown.md.
 type Shutdown struct {
 	GracePeriod  Duration `json:"gracePeriod,omitempty" flag:"shutdown-grace-period" min:"0s" max:"20m" default:"60s" doc:"Total time that pods get to terminate when the host shuts down; 0s turns graceful node shutdown off"`
 	CriticalPods Duration `json:"gracePeriodCriticalPods,omitempty" flag:"shutdown-grace-period-critical-pods" min:"0s" max:"10m" default:"10s" doc:"Part of the shutdown grace period that is reserved for critical pods, which terminate last; at most half of it is reserved"`
 }
 
-// Snapshots configures the scheduled state snapshots; see docs/backup.md.
+// Snapshots configures the scheduled state snapshots; see docs/operate/backup.md.
 type Snapshots struct {
 	Interval   Duration `json:"interval,omitempty" flag:"snapshot-interval" min:"0s" max:"8760h" default:"12h" doc:"Time between state snapshots, which are saved in DATA-DIR/snapshots on each server and in a backup repository; 0s turns them off"`
 	Keep       int      `json:"keep,omitempty" flag:"snapshot-keep" min:"1" max:"10000" default:"7" doc:"Number of scheduled state snapshots to keep on each server and in the repository"`
@@ -116,7 +116,7 @@ type ImageGC struct {
 	MinAge      Duration `json:"minAge,omitempty" min:"0s" max:"24h" default:"2m" reload:"true" doc:"Minimum time for which an image is kept after it was pulled or last used"`
 }
 
-// Failure has the timeouts of node failure detection; see docs/failures.md.
+// Failure has the timeouts of node failure detection; see docs/operate/failures.md.
 type Failure struct {
 	Silence     Duration `json:"silence,omitempty" min:"2s" max:"10m" default:"4s" doc:"Time without a heartbeat after which a node is marked as unreachable"`
 	Unreachable Duration `json:"unreachable,omitempty" min:"1ms" max:"24h" default:"250ms" doc:"How long pods stay bound to an unreachable node, unless they have their own toleration for node.kubernetes.io/unreachable"`
@@ -126,7 +126,7 @@ type Failure struct {
 	Election    Duration `json:"election,omitempty" min:"100ms" max:"5s" default:"500ms" doc:"Raft election timeout: how long servers wait for a leader that does not respond before they elect another; at most a sixth of failure.lease"`
 }
 
-// Limits bound the concurrent requests of clients; docs/limits.md has the rules.
+// Limits bound the concurrent requests of clients; docs/reference/resources.md has the rules.
 type Limits struct {
 	Reads   int `json:"reads,omitempty" min:"1" max:"100000" default:"400" reload:"true" doc:"Maximum number of concurrent read requests, of which one user gets at most half; further requests get status 429. The group system:masters is exempt"`
 	Writes  int `json:"writes,omitempty" min:"1" max:"100000" default:"200" reload:"true" doc:"Maximum number of concurrent write requests, of which one user gets at most half; further requests get status 429. The group system:masters is exempt"`

@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-var update = flag.Bool("update", false, "regenerate docs/config.schema.json and docs/configuration.md")
+var update = flag.Bool("update", false, "regenerate docs/config.schema.json and docs/reference/configuration.md")
 
 const everything = `# every key
 name: n1

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	docsPage = "../../../docs/configuration.md"
+	docsPage = "../../../docs/reference/configuration.md"
 	// The text before this line of docsPage is written by hand.
 	generatedMarker = "<!-- \"make docs\" generates this table from the type Config in cmd/internal/config. -->\n"
 )

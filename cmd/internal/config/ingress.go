@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Ingress configures the built-in ingress; see docs/ingress.md.
+// Ingress configures the built-in ingress; see docs/apps/ingress.md.
 type Ingress struct {
 	Enabled              bool   `json:"enabled,omitempty" flag:"ingress" default:"true" doc:"Serve Ingresses on ports 80 and 443 of this node, as soon as there is one"`
 	ProxyProtocolFrom    string `json:"proxyProtocolFrom,omitempty" flag:"ingress-proxy-protocol-from" format:"ranges" doc:"Comma-separated addresses or CIDR ranges of load balancers that may send a PROXY protocol header"`

@@ -25,7 +25,7 @@ var (
 
 const disconnectMark = "<!-- test: disconnect n1 -->"
 
-// TestQuickStart runs the commands of docs/quickstart.md on three hosts with systemd and on a
+// TestQuickStart runs the commands of docs/start/quickstart.md on three hosts with systemd and on a
 // laptop. The hosts reach no registry, so they have the page's public image already. The laptop
 // has stand-ins for ssh and for Docker.
 func TestQuickStart(t *testing.T) {
@@ -34,7 +34,7 @@ func TestQuickStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile(filepath.Join(root, "docs", "quickstart.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "start", "quickstart.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

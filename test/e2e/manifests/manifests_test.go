@@ -28,7 +28,7 @@ func TestManifestsRun(t *testing.T) {
 	apply(t, h, "Ours", "../../manifests", ours, nil)
 }
 
-// ours are the manifests of test/manifests that are accepted (docs/manifests.md),
+// ours are the manifests of test/manifests that are accepted (test/results/manifests.md),
 // with what their pods become.
 var ours = map[string][]outcome{
 	"configuration.yaml": {
@@ -130,10 +130,10 @@ type outcome struct {
 }
 
 // apply tries every manifest of a folder that is not refused, by what stands
-// below the heading in docs/manifests.md, one after the other. Some need commands
+// below the heading in test/results/manifests.md, one after the other. Some need commands
 // that make what they refer to.
 func apply(t *testing.T, h *lab.Host, heading, dir string, outcomes map[string][]outcome, needs map[string][]string) {
-	page, err := os.ReadFile("../../../docs/manifests.md")
+	page, err := os.ReadFile("../../../test/results/manifests.md")
 	if err != nil {
 		t.Fatal(err)
 	}

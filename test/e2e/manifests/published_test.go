@@ -30,7 +30,7 @@ func TestPublishedManifestsRunUnchanged(t *testing.T) {
 	})
 }
 
-// published are the published manifests that are accepted (docs/manifests.md),
+// published are the published manifests that are accepted (test/results/manifests.md),
 // with what their pods become.
 var published = map[string][]outcome{
 	"namespace-dev.yaml":               {},

@@ -16,12 +16,12 @@ import (
 
 func TestDemo(t *testing.T) {
 	t.Parallel()
-	follow(t, "demo.md")
+	follow(t, "start/demo.md")
 }
 
 func TestTutorial(t *testing.T) {
 	t.Parallel()
-	follow(t, "tutorial.md")
+	follow(t, "start/tutorial.md")
 }
 
 // follow runs the steps of a page in docs on a new node.

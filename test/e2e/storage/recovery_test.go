@@ -16,7 +16,7 @@ import (
 // recoveryProcedure returns the commands of the manual's section on disaster recovery.
 func recoveryProcedure(t *testing.T) (commands []string) {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/backup.md")
+	page, err := os.ReadFile("../../../docs/operate/backup.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func recoveryProcedure(t *testing.T) (commands []string) {
 		}
 	}
 	if len(commands) == 0 {
-		t.Fatal("docs/backup.md has no recovery procedure")
+		t.Fatal("docs/operate/backup.md has no recovery procedure")
 	}
 	return commands
 }

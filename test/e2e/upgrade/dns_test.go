@@ -80,7 +80,7 @@ func TestDNSQueriesWaitDuringAnUpgrade(t *testing.T) {
 		expectAnswer(network, "after the upgrade")
 	}
 
-	h.Exec("umount", filepath.Join(h.LogDir(), "pods"), filepath.Join(h.LogDir(), "containers")) // as docs/upgrades.md says
+	h.Exec("umount", filepath.Join(h.LogDir(), "pods"), filepath.Join(h.LogDir(), "containers")) // as docs/operate/upgrades.md says
 	unpack(previous(t))
 	h.Kill()
 	lab.Eventually(t, e2e.Timeout, "the previous agent removes the DNS rules", func() error {
