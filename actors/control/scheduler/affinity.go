@@ -9,21 +9,21 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// term is one of a pod's affinity or anti-affinity to other pods
+// affinityTerm is one inter-pod affinity or anti-affinity term of a pod
 // (https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/).
-type term struct {
+type affinityTerm struct {
 	*corev1.PodAffinityTerm
 	required bool
-	weight   int // above 0 it draws, below it repels
+	weight   int // positive for affinity, negative for anti-affinity
 }
 
-func termsOf(pod *corev1.Pod) (all []term) {
+func affinityTermsOf(pod *corev1.Pod) (all []affinityTerm) {
 	add := func(sign int, required []corev1.PodAffinityTerm, preferred []corev1.WeightedPodAffinityTerm) {
 		for i := range required {
-			all = append(all, term{&required[i], true, sign})
+			all = append(all, affinityTerm{&required[i], true, sign})
 		}
 		for i := range preferred {
-			all = append(all, term{&preferred[i].PodAffinityTerm, false, sign * int(preferred[i].Weight)})
+			all = append(all, affinityTerm{&preferred[i].PodAffinityTerm, false, sign * int(preferred[i].Weight)})
 		}
 	}
 	if pod.Spec.Affinity == nil {
@@ -38,8 +38,8 @@ func termsOf(pod *corev1.Pod) (all []term) {
 	return all
 }
 
-// selector matches nothing if there is none, or one that the API should not have taken.
-func selector(s *metav1.LabelSelector) labels.Selector {
+// compileSelector converts s. A nil or invalid selector matches nothing.
+func compileSelector(s *metav1.LabelSelector) labels.Selector {
 	compiled, err := metav1.LabelSelectorAsSelector(s)
 	if err != nil {
 		return labels.Nothing()
@@ -47,146 +47,148 @@ func selector(s *metav1.LabelSelector) labels.Selector {
 	return compiled
 }
 
-// means tells which pods are meant by all of these terms, of a pod in that namespace.
-func (s *state) means(namespace string, terms ...term) func(badge) bool {
+// termMatcher returns a predicate for the pods that match all terms. namespace is that of the terms' owner.
+func (s *state) termMatcher(namespace string, terms ...affinityTerm) func(podMeta) bool {
 	if len(terms) == 0 {
-		return func(badge) bool { return true }
+		return func(podMeta) bool { return true }
 	}
-	t, others := terms[0], s.means(namespace, terms[1:]...)
-	named, selected, pods := t.Namespaces, selector(t.NamespaceSelector), selector(t.LabelSelector)
+	t, others := terms[0], s.termMatcher(namespace, terms[1:]...)
+	named, selected, pods := t.Namespaces, compileSelector(t.NamespaceSelector), compileSelector(t.LabelSelector)
 	if len(named) == 0 && t.NamespaceSelector == nil {
 		named = []string{namespace}
 	}
-	return func(p badge) bool {
+	return func(p podMeta) bool {
 		return (slices.Contains(named, p.namespace) || t.NamespaceSelector != nil && selected.Matches(s.namespaces[p.namespace])) &&
 			pods.Matches(p.labels) && others(p)
 	}
 }
 
-// markOf is one of all the pods that a term means.
-func (s *state) markOf(namespace string, t term) mark {
+// termIndexKey returns an index key that every pod matching t has.
+func (s *state) termIndexKey(namespace string, t affinityTerm) indexKey {
 	if len(t.Namespaces) > 1 || t.NamespaceSelector != nil {
-		return mark{}
+		return indexKey{}
 	}
 	if len(t.Namespaces) == 1 {
 		namespace = t.Namespaces[0]
 	}
-	return s.rarest(namespace, selector(t.LabelSelector))
+	return s.mostSelectiveKey(namespace, compileSelector(t.LabelSelector))
 }
 
-// wish is a term that pods have which have a place: it binds those that come later, too.
-type wish struct {
+// existingTerm is an affinity term of assigned or nominated pods. It also constrains the pods scheduled later.
+type existingTerm struct {
 	*topology
-	key     string
-	mark    mark
-	means   func(badge) bool
-	bans    bool
-	weight  int
-	holders int
-	from    byDomain // how many of them each domain has
+	key      string
+	indexKey indexKey
+	matches  func(podMeta) bool
+	forbids  bool // required anti-affinity; other terms only affect the score
+	weight   int
+	refs     int
+	owners   domainCounts // the number of pods with this term in each domain
 }
 
-// wishesOf are a pod's, until they are given to unwish.
-func (s *state) wishesOf(pod *corev1.Pod) (all []*wish) {
-	for _, t := range termsOf(pod) {
+// acquireTerms returns the pod's terms, which are shared and reference-counted. Call releaseTerms afterwards.
+func (s *state) acquireTerms(pod *corev1.Pod) (all []*existingTerm) {
+	for _, t := range affinityTermsOf(pod) {
 		key := fmt.Sprint(t.required, t.weight, " ", pod.Namespace, t.String())
-		w := s.wishes[key]
-		if w == nil {
-			w = &wish{key: key, topology: s.topology(t.TopologyKey), means: s.means(pod.Namespace, t), bans: t.required && t.weight < 0, weight: t.weight, from: byDomain{}}
-			w.mark, s.wishes[key] = s.markOf(pod.Namespace, t), w
-			s.wishing.add(w.mark, w)
+		term := s.terms[key]
+		if term == nil {
+			term = &existingTerm{key: key, topology: s.topology(t.TopologyKey), matches: s.termMatcher(pod.Namespace, t), forbids: t.required && t.weight < 0, weight: t.weight, owners: domainCounts{}}
+			term.indexKey, s.terms[key] = s.termIndexKey(pod.Namespace, t), term
+			s.termIndex.add(term.indexKey, term)
 		}
-		w.holders++
-		all = append(all, w)
+		term.refs++
+		all = append(all, term)
 	}
 	return all
 }
 
-func (s *state) unwish(t *tenant) {
-	for _, w := range t.wishes {
-		if w.holders--; w.holders == 0 {
-			delete(s.wishes, w.key)
-			s.wishing.remove(w.mark, w)
+func (s *state) releaseTerms(info *podInfo) {
+	for _, term := range info.terms {
+		if term.refs--; term.refs == 0 {
+			delete(s.terms, term.key)
+			s.termIndex.remove(term.indexKey, term)
 		}
 	}
 }
 
-func (w *wish) at(m *machine) int { return w.from[w.of[m.number]] }
-
-// company is what a pod that looks for a place asks of other pods, and they of it.
-type company struct {
-	needs, shuns []*count
-	likes        []liking
-	founder      bool // it is one of those that it needs, so it may be the first
-	banned       []*wish
-	wanted       []*wish
+func (term *existingTerm) ownersInDomain(ni *nodeInfo) int {
+	return term.owners[term.domainOf[ni.index]]
 }
 
-type liking struct {
-	*count
+// podAffinityState is the InterPodAffinity state of an incoming pod: its terms, and existing terms that match it.
+type podAffinityState struct {
+	affinity, antiAffinity []*podCount
+	preferred              []weightedCount
+	matchesSelf            bool // the pod matches its own required affinity, so it may be the first of its group
+	existingAntiAffinity   []*existingTerm
+	existingScored         []*existingTerm
+}
+
+type weightedCount struct {
+	*podCount
 	weight int
 }
 
-func (s *state) companyOf(pod *corev1.Pod) (c company) {
-	of := func(label string, terms ...term) *count {
-		return s.count(fmt.Sprint(label, " ", pod.Namespace, terms), func() count {
-			return count{topology: s.topology(label), mark: s.markOf(pod.Namespace, terms[0]), pods: s.means(pod.Namespace, terms...)}
+func (s *state) podAffinityStateOf(pod *corev1.Pod) (c podAffinityState) {
+	countFor := func(label string, terms ...affinityTerm) *podCount {
+		return s.cachedCount(fmt.Sprint(label, " ", pod.Namespace, terms), func() podCount {
+			return podCount{topology: s.topology(label), indexKey: s.termIndexKey(pod.Namespace, terms[0]), matchesPod: s.termMatcher(pod.Namespace, terms...)}
 		})
 	}
-	var needed []term
-	for _, t := range termsOf(pod) {
+	var needed []affinityTerm
+	for _, t := range affinityTermsOf(pod) {
 		switch {
 		case !t.required:
-			c.likes = append(c.likes, liking{of(t.TopologyKey, t), t.weight})
+			c.preferred = append(c.preferred, weightedCount{countFor(t.TopologyKey, t), t.weight})
 		case t.weight < 0:
-			c.shuns = append(c.shuns, of(t.TopologyKey, t))
+			c.antiAffinity = append(c.antiAffinity, countFor(t.TopologyKey, t))
 		default:
 			needed = append(needed, t)
 		}
 	}
-	for _, t := range needed { // one and the same pod must meet all of them
-		c.needs = append(c.needs, of(t.TopologyKey, needed...))
-		c.founder = c.needs[0].pods(badgeOf(pod))
+	for _, t := range needed { // a single pod must match all required affinity terms
+		c.affinity = append(c.affinity, countFor(t.TopologyKey, needed...))
+		c.matchesSelf = c.affinity[0].matchesPod(podMetaOf(pod))
 	}
-	for w := range s.wishing.about(badgeOf(pod)) {
+	for term := range s.termIndex.candidates(podMetaOf(pod)) {
 		switch {
-		case !w.means(badgeOf(pod)):
-		case w.bans:
-			c.banned = append(c.banned, w)
+		case !term.matches(podMetaOf(pod)):
+		case term.forbids:
+			c.existingAntiAffinity = append(c.existingAntiAffinity, term)
 		default:
-			c.wanted = append(c.wanted, w)
+			c.existingScored = append(c.existingScored, term)
 		}
 	}
 	return c
 }
 
-// against is what of it keeps the pod from a node.
-func (c *company) against(m *machine) []obstacle {
-	first := c.founder && !slices.ContainsFunc(c.needs, func(n *count) bool { return n.all > 0 })
-	for _, need := range c.needs {
-		if n, ok := need.at(m); !ok || n == 0 && !first {
-			return []obstacle{{kind: lonely, label: need.label}}
+// filter checks the required affinity and anti-affinity terms against a node.
+func (c *podAffinityState) filter(ni *nodeInfo) []filterFailure {
+	first := c.matchesSelf && !slices.ContainsFunc(c.affinity, func(n *podCount) bool { return n.total > 0 })
+	for _, need := range c.affinity {
+		if n, ok := need.inDomain(ni); !ok || n == 0 && !first {
+			return []filterFailure{{kind: podAffinityMismatch, topologyKey: need.label}}
 		}
 	}
-	for _, shun := range c.shuns {
-		if n, _ := shun.at(m); n > 0 {
-			return []obstacle{{kind: shunning, label: shun.label}}
+	for _, anti := range c.antiAffinity {
+		if n, _ := anti.inDomain(ni); n > 0 {
+			return []filterFailure{{kind: podAntiAffinityConflict, topologyKey: anti.label}}
 		}
 	}
-	if slices.ContainsFunc(c.banned, func(w *wish) bool { return w.at(m) > 0 }) {
-		return []obstacle{{kind: banned}}
+	if slices.ContainsFunc(c.existingAntiAffinity, func(term *existingTerm) bool { return term.ownersInDomain(ni) > 0 }) {
+		return []filterFailure{{kind: existingAntiAffinityConflict}}
 	}
 	return nil
 }
 
-// pull is how much speaks for a node.
-func (c *company) pull(m *machine) (sum int) {
-	for _, l := range c.likes {
-		n, _ := l.at(m)
+// score returns the node's inter-pod affinity score before normalization.
+func (c *podAffinityState) score(ni *nodeInfo) (sum int) {
+	for _, l := range c.preferred {
+		n, _ := l.inDomain(ni)
 		sum += n * l.weight
 	}
-	for _, w := range c.wanted {
-		sum += w.at(m) * w.weight
+	for _, term := range c.existingScored {
+		sum += term.ownersInDomain(ni) * term.weight
 	}
 	return sum
 }

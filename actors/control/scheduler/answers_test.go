@@ -57,38 +57,38 @@ func above(points map[string]int) map[string]int {
 }
 
 func (s *state) judge(pod *corev1.Pod) (v verdict) {
-	p := s.seeker(pod)
-	if p.waits() != "" {
+	p := s.newCycleState(pod)
+	if p.blockedByPVC() != "" {
 		return verdict{waits: true}
 	}
 	v.why = map[string][]string{}
-	var fit []*machine
-	var losses []loss
-	for _, m := range s.sorted {
+	var fit []*nodeInfo
+	var losses []preemptionCandidate
+	for _, m := range s.sortedNodes {
 		if m.node == nil {
 			continue
 		}
-		against := s.against(m, p)
+		against := s.filterWithNominated(m, p)
 		if against == nil {
 			fit = append(fit, m)
 			continue
 		}
 		for _, o := range against {
-			if v.why[m.name] = append(v.why[m.name], o.String()); o.kind == tainted { // we say which
+			if v.why[m.name] = append(v.why[m.name], o.String()); o.kind == untoleratedTaint { // we say which
 				v.why[m.name] = []string{"node(s) had untolerated taint(s)"}
 			}
 		}
-		if l := s.yields(m.name, p, s.budgets()); l != nil {
-			v.victims.add(m.name, l.victims, l.against)
+		if l := s.selectVictims(m.name, p, s.listPDBs()); l != nil {
+			v.victims.add(m.name, l.victims, l.pdbViolations)
 			losses = append(losses, *l)
 		}
 	}
 	if len(losses) > 0 {
-		v.victims.best = slices.MinFunc(losses, loss.compare).node
+		v.victims.best = slices.MinFunc(losses, preemptionCandidate.compare).node
 	}
 	if len(fit) > 0 {
 		v.points = map[string]int{}
-		for i, n := range s.points(p, fit) {
+		for i, n := range s.scoreNodes(p, fit) {
 			v.points[fit[i].name] = n
 		}
 		above(v.points)
@@ -123,7 +123,7 @@ func (c cluster) set(key api.Key, o api.Object) {
 		c.all[key] = reconcile.Object(record)
 	}
 	if slices.Contains(Resources, key.Resource) {
-		c.see(key, c.all[key])
+		c.updateObject(key, c.all[key])
 	}
 }
 
@@ -177,7 +177,7 @@ func TestTheAnswersAreThoseOfKubernetes(t *testing.T) {
 		for key := range c.all {
 			c.set(key, nil)
 		}
-		if left := len(c.wishes) + len(c.wishing) + len(c.tenants) + len(c.serving) + len(c.images) + len(c.attachments) + c.nodes; left > 0 {
+		if left := len(c.terms) + len(c.termIndex) + len(c.podIndex) + len(c.serviceIndex) + len(c.images) + len(c.attachments) + c.nodeCount; left > 0 {
 			t.Errorf("seed %d: of an empty cluster it keeps %+v", seed, c.state)
 		}
 	}

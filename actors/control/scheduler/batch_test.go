@@ -13,14 +13,14 @@ import (
 func TestABatchHasTheFirstOfAll(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 0))
 	for _, n := range []int{0, 3, batchPods, 2 * batchPods, 7*batchPods + 1} {
-		s := &state{pending: map[api.Key]rank{}}
-		var all []turn
+		s := &state{activeQueue: map[api.Key]queueOrder{}}
+		var all []queuedPod
 		for i := range n {
-			one := turn{rank{r.Int32N(3), time.Unix(r.Int64N(5), 0)}, api.Key{Name: fmt.Sprint(i)}}
-			s.pending[one.key], all = one.rank, append(all, one)
+			one := queuedPod{queueOrder{r.Int32N(3), time.Unix(r.Int64N(5), 0)}, api.Key{Name: fmt.Sprint(i)}}
+			s.activeQueue[one.key], all = one.queueOrder, append(all, one)
 		}
-		slices.SortFunc(all, turn.compare)
-		if got := s.batch(); !slices.Equal(got, all[:min(n, batchPods)]) {
+		slices.SortFunc(all, queuedPod.compare)
+		if got := s.nextBatch(); !slices.Equal(got, all[:min(n, batchPods)]) {
 			t.Errorf("of %d: %v", n, got)
 		}
 	}

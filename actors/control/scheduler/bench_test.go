@@ -58,11 +58,11 @@ func BenchmarkDecide(b *testing.B) {
 			s := &state{hub: pending(b, sort.applications, sort.ask)}
 			for b.Loop() {
 				s.Reset()
-				for len(s.pending) > 0 {
+				for len(s.activeQueue) > 0 {
 					s.Decide(time.Unix(1000, 0))
 				}
-				if len(s.where) != pods {
-					b.Fatalf("%d bound", len(s.where))
+				if len(s.assigned) != pods {
+					b.Fatalf("%d bound", len(s.assigned))
 				}
 			}
 			rate := pods * float64(b.N) / b.Elapsed().Seconds()
@@ -79,9 +79,9 @@ func counted(b *testing.B, s *state) float64 {
 	const rounds = 100
 	all := map[api.Key]api.Object{}
 	var last *corev1.Pod
-	for name, m := range s.machines {
+	for name, m := range s.nodes {
 		all[api.KeyOf(m.node)] = m.node
-		for key := range m.tenants {
+		for key := range m.pods {
 			record, _ := s.hub.Get(key)
 			last = reconcile.Object(record).(*corev1.Pod).DeepCopy()
 			last.Spec.NodeName, all[key] = name, last
@@ -112,7 +112,7 @@ func pending(b *testing.B, applications int, ask func(*corev1.PodSpec, *metav1.L
 		p := &corev1.Pod{
 			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprintf("p%d", i), UID: types.UID(fmt.Sprint(i))},
-			Spec: corev1.PodSpec{SchedulerName: name, Containers: []corev1.Container{{
+			Spec: corev1.PodSpec{SchedulerName: schedulerName, Containers: []corev1.Container{{
 				Name: "c", Image: "i", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("100m")}},
 			}}},
 		}

@@ -18,8 +18,8 @@ func TestNoBudgetIsBrokenWhileAnyMachineCanDoWithout(t *testing.T) {
 	add(&policyv1.PodDisruptionBudget{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "b"}, Spec: policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{MatchLabels: guarded}},
 	})
-	last := fmt.Sprintf("n%03d", 2*enough)
-	for i := range 2*enough + 1 {
+	last := fmt.Sprintf("n%03d", 2*maxFeasibleNodes)
+	for i := range 2*maxFeasibleNodes + 1 {
 		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("n%03d", i)}}
 		node.Status.Allocatable = corev1.ResourceList{corev1.ResourcePods: resource.MustParse("1")}
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: node.Name}, Spec: corev1.PodSpec{NodeName: node.Name}}
@@ -29,7 +29,7 @@ func TestNoBudgetIsBrokenWhileAnyMachineCanDoWithout(t *testing.T) {
 		add(node)
 		add(pod)
 	}
-	if l := c.leastLoss(c.seeker(&corev1.Pod{Spec: corev1.PodSpec{Priority: new(int32(1))}})); l == nil || l.node != last {
+	if l := c.bestCandidate(c.newCycleState(&corev1.Pod{Spec: corev1.PodSpec{Priority: new(int32(1))}})); l == nil || l.node != last {
 		t.Errorf("%+v", l)
 	}
 }

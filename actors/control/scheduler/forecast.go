@@ -42,28 +42,28 @@ func (f *Forecast) Reserve(pod *corev1.Pod, now time.Time) (obstacle string) {
 	f.catchUp()
 	s, key := f.state, api.KeyOf(pod)
 	for len(f.reserved) > 0 && !now.Before(f.reserved[0].expires) {
-		s.lift(f.reserved[0].key)
+		s.unassign(f.reserved[0].key)
 		f.reserved = f.reserved[1:]
 	}
 	placeholder := api.Key{Resource: "replacements", Name: string(pod.UID)}
-	if _, ok := s.where[placeholder]; ok {
+	if _, ok := s.assigned[placeholder]; ok {
 		return ""
 	}
-	if node := s.lift(key); node != "" {
-		defer s.use(key, pod, node)
+	if node := s.unassign(key); node != "" {
+		defer s.assign(key, pod, node)
 	}
 	replacement := replacementOf(pod)
-	seeker := s.seeker(replacement)
-	node, obstacle := s.place(seeker)
-	if node == "" && s.mayPreempt(seeker) {
-		if loss := s.leastLoss(seeker); loss != nil {
-			node = loss.node
+	cycle := s.newCycleState(replacement)
+	node, obstacle := s.findNode(cycle)
+	if node == "" && s.mayPreempt(cycle) {
+		if candidate := s.bestCandidate(cycle); candidate != nil {
+			node = candidate.node
 		}
 	}
 	if node == "" {
 		return obstacle
 	}
-	s.use(placeholder, replacement, node)
+	s.assign(placeholder, replacement, node)
 	f.reserved = append(f.reserved, reservation{placeholder, now.Add(reservationTime)})
 	return ""
 }

@@ -7,55 +7,55 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// A machine gets points for the bytes that a pod need not pull there, between these.
+// The ImageLocality score grows with the size of the pod's images that a node has, between these bounds.
 const (
-	fewBytes  = 23 << 20
-	manyBytes = 1000 << 20 // for each container
+	minImageBytes = 23 << 20
+	maxImageBytes = 1000 << 20 // per container
 )
 
-// holders are the machines that have an image, with its size there.
-type holders map[*machine]int64
+// imageSizes maps the nodes that have an image to its size on each.
+type imageSizes map[*nodeInfo]int64
 
-// seeImages takes in which a machine has now; node may be nil.
-func (s *state) seeImages(m *machine, node *corev1.Node) {
-	var was, is []corev1.ContainerImage
-	if m.node != nil {
-		was, s.nodes = m.node.Status.Images, s.nodes-1
+// updateImages updates s.images and s.nodeCount before ni.node is replaced. node is nil after a deletion.
+func (s *state) updateImages(ni *nodeInfo, node *corev1.Node) {
+	var old, current []corev1.ContainerImage
+	if ni.node != nil {
+		old, s.nodeCount = ni.node.Status.Images, s.nodeCount-1
 	}
 	if node != nil {
-		is, s.nodes = node.Status.Images, s.nodes+1
+		current, s.nodeCount = node.Status.Images, s.nodeCount+1
 	}
-	if slices.EqualFunc(was, is, func(a, b corev1.ContainerImage) bool {
+	if slices.EqualFunc(old, current, func(a, b corev1.ContainerImage) bool {
 		return a.SizeBytes == b.SizeBytes && slices.Equal(a.Names, b.Names)
 	}) {
 		return
 	}
-	for _, image := range was {
+	for _, image := range old {
 		for _, name := range image.Names {
-			if delete(s.images[name], m); len(s.images[name]) == 0 {
+			if delete(s.images[name], ni); len(s.images[name]) == 0 {
 				delete(s.images, name)
 			}
 		}
 	}
-	for _, image := range is {
+	for _, image := range current {
 		for _, name := range image.Names {
 			if s.images[name] == nil {
-				s.images[name] = holders{}
+				s.images[name] = imageSizes{}
 			}
-			s.images[name][m] = image.SizeBytes
+			s.images[name][ni] = image.SizeBytes
 		}
 	}
 }
 
-// luggage is where the images of a pod are.
-type luggage struct {
-	images     []holders
+// imageLocality lists the nodes that already have each of a pod's images.
+type imageLocality struct {
+	images     []imageSizes
 	containers int
-	nodes      int // in the cluster
+	nodeCount  int // in the cluster
 }
 
-func (s *state) luggageOf(pod *corev1.Pod) luggage {
-	l := luggage{containers: len(pod.Spec.InitContainers) + len(pod.Spec.Containers), nodes: s.nodes}
+func (s *state) imageLocalityOf(pod *corev1.Pod) imageLocality {
+	l := imageLocality{containers: len(pod.Spec.InitContainers) + len(pod.Spec.Containers), nodeCount: s.nodeCount}
 	add := func(name string) {
 		if strings.LastIndex(name, ":") <= strings.LastIndex(name, "/") {
 			name += ":latest"
@@ -77,12 +77,12 @@ func (s *state) luggageOf(pod *corev1.Pod) luggage {
 	return l
 }
 
-// points count an image that few have for little, or all its pods would crowd there.
-func (l luggage) points(m *machine) int {
+// score scales each image by the fraction of nodes that have it, so that pods do not pile up on a few nodes.
+func (l imageLocality) score(ni *nodeInfo) int {
 	var sum int64
 	for _, h := range l.images {
-		sum += int64(float64(h[m]) * (float64(len(h)) / float64(l.nodes)))
+		sum += int64(float64(h[ni]) * (float64(len(h)) / float64(l.nodeCount)))
 	}
-	most := manyBytes * int64(l.containers)
-	return int(full * (min(max(sum, fewBytes), most) - fewBytes) / (most - fewBytes))
+	highest := maxImageBytes * int64(l.containers)
+	return int(maxNodeScore * (min(max(sum, minImageBytes), highest) - minImageBytes) / (highest - minImageBytes))
 }

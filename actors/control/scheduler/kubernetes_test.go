@@ -225,7 +225,7 @@ func (k *kubernetes) victims(cycle fwk.CycleState, pod *corev1.Pod, nodes []stri
 		k.must(err)
 		infos = append(infos, n)
 	}
-	candidates, _, err := plugin.Evaluator.DryRunPreemption(k.t.Context(), cycle, pod, infos, k.budgets, 0, enough)
+	candidates, _, err := plugin.Evaluator.DryRunPreemption(k.t.Context(), cycle, pod, infos, k.budgets, 0, maxFeasibleNodes)
 	k.must(err)
 	for _, c := range candidates {
 		v.add(c.Name(), c.Victims().Pods, int(c.Victims().NumPDBViolations))

@@ -16,104 +16,104 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// A pod that fits nowhere takes the place of pods with a lower priority, as in
-// Kubernetes (https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/):
-// they are asked to end, and until they have, their place is held for it.
+// A pod that fits no node preempts pods of lower priority. The victims are deleted gracefully, and the pod's
+// nomination reserves their capacity meanwhile
+// (https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/).
 
-// nomination is the place that a pending pod waits for.
+// nomination reserves capacity for a pending pod on its status.nominatedNodeName.
 type nomination struct {
 	node     string
 	priority int32
-	*tenant
+	*podInfo
 }
 
-// nominate notes what a pod waits for; nil is gone.
-func (s *state) nominate(key api.Key, pod *corev1.Pod) {
+// updateNomination records or clears a pod's nomination. pod is nil after a deletion.
+func (s *state) updateNomination(key api.Key, pod *corev1.Pod) {
 	if pod == nil || pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil || api.Ended(pod.Status.Phase) || pod.Status.NominatedNodeName == "" {
-		s.forgo(key)
+		s.clearNomination(key)
 		return
 	}
-	if was, ok := s.nominated[key]; ok {
-		s.unwish(was.tenant)
+	if old, ok := s.nominated[key]; ok {
+		s.releaseTerms(old.podInfo)
 	}
-	s.nominated[key] = nomination{pod.Status.NominatedNodeName, schedulingv1.PodPriority(pod), s.tenant(pod)}
+	s.nominated[key] = nomination{pod.Status.NominatedNodeName, schedulingv1.PodPriority(pod), s.newPodInfo(pod)}
 }
 
-// forgo lets others have the place that was kept for a pod.
-func (s *state) forgo(key api.Key) {
-	if was, ok := s.nominated[key]; ok {
-		s.unwish(was.tenant)
+// clearNomination releases the capacity that was reserved for a pod.
+func (s *state) clearNomination(key api.Key) {
+	if old, ok := s.nominated[key]; ok {
+		s.releaseTerms(old.podInfo)
 		delete(s.nominated, key)
-		s.retry()
+		s.requeueAll()
 	}
 }
 
-// against lists why a pod cannot go to a machine. It must fit beside those that wait for
-// a place there, unless it outranks them, and without them: they may never come.
-func (s *state) against(m *machine, p *seeker) (all []obstacle) {
+// filterWithNominated returns why a pod does not fit a node. The pod must fit both with the node's nominated
+// pods of equal or higher priority and without them, because they may never be bound.
+func (s *state) filterWithNominated(ni *nodeInfo, cycle *cycleState) (all []filterFailure) {
 	if len(s.nominated) == 0 {
-		return m.against(p)
+		return ni.filter(cycle)
 	}
-	var held []api.Key
+	var added []api.Key
 	for key, n := range s.nominated {
-		if n.node == m.node.Name && m.tenants[key] == nil && key != api.KeyOf(p.pod) && n.priority >= schedulingv1.PodPriority(p.pod) {
-			s.enter(m, key, n.tenant)
-			held = append(held, key)
+		if n.node == ni.node.Name && ni.pods[key] == nil && key != api.KeyOf(cycle.pod) && n.priority >= schedulingv1.PodPriority(cycle.pod) {
+			s.addPod(ni, key, n.podInfo)
+			added = append(added, key)
 		}
 	}
-	all = m.against(p)
-	for _, key := range held {
-		s.vacate(m, key)
+	all = ni.filter(cycle)
+	for _, key := range added {
+		s.removePod(ni, key)
 	}
-	if len(held) > 0 && all == nil {
-		return m.against(p)
+	if len(added) > 0 && all == nil {
+		return ni.filter(cycle)
 	}
 	return all
 }
 
-// loss is what it costs to place a pod on a machine.
-type loss struct {
-	node    string
-	victims []*corev1.Pod
-	against int // victims whose budgets do not allow it
+// preemptionCandidate is a node and the pods to preempt there, the most important first.
+type preemptionCandidate struct {
+	node          string
+	victims       []*corev1.Pod
+	pdbViolations int // the number of victims whose deletion violates a PodDisruptionBudget
 }
 
-// compare puts the smaller loss first, by Kubernetes' rules.
-func (l loss) compare(than loss) int {
-	highest := func(l loss) int32 { return schedulingv1.PodPriority(l.victims[0]) }
-	sum := func(l loss) (n int64) {
-		for _, v := range l.victims {
+// compare sorts the less disruptive candidate first, by kube-scheduler's rules.
+func (c preemptionCandidate) compare(other preemptionCandidate) int {
+	highest := func(c preemptionCandidate) int32 { return schedulingv1.PodPriority(c.victims[0]) }
+	sum := func(c preemptionCandidate) (n int64) {
+		for _, v := range c.victims {
 			n += int64(schedulingv1.PodPriority(v)) + 1<<31
 		}
 		return n
 	}
-	return cmp.Or(cmp.Compare(l.against, than.against), cmp.Compare(highest(l), highest(than)), cmp.Compare(sum(l), sum(than)),
-		cmp.Compare(len(l.victims), len(than.victims)), started(than.victims[0]).Compare(started(l.victims[0])), cmp.Compare(l.node, than.node))
+	return cmp.Or(cmp.Compare(c.pdbViolations, other.pdbViolations), cmp.Compare(highest(c), highest(other)), cmp.Compare(sum(c), sum(other)),
+		cmp.Compare(len(c.victims), len(other.victims)), startTime(other.victims[0]).Compare(startTime(c.victims[0])), cmp.Compare(c.node, other.node))
 }
 
-// importance puts the higher priority first, then who has run longer.
-func importance(a, b *corev1.Pod) int {
-	return cmp.Or(cmp.Compare(schedulingv1.PodPriority(b), schedulingv1.PodPriority(a)), started(a).Compare(started(b)), cmp.Compare(a.UID, b.UID))
+// compareImportance sorts by descending priority, then by earliest start.
+func compareImportance(a, b *corev1.Pod) int {
+	return cmp.Or(cmp.Compare(schedulingv1.PodPriority(b), schedulingv1.PodPriority(a)), startTime(a).Compare(startTime(b)), cmp.Compare(a.UID, b.UID))
 }
 
-func started(pod *corev1.Pod) time.Time {
+func startTime(pod *corev1.Pod) time.Time {
 	if pod.Status.StartTime != nil {
 		return pod.Status.StartTime.Time
 	}
 	return pod.CreationTimestamp.Time
 }
 
-// preempt asks pods to end for one that fits nowhere, and says on which node; "": nobody
-// has to, or that would not help.
-func (s *state) preempt(seeker *seeker, now time.Time) (node string, changes []command.Change) {
-	pod := seeker.pod
-	if !s.mayPreempt(seeker) {
+// preempt returns the node to nominate for an unschedulable pod, and the writes that delete the victims.
+// node is "" if preemption is not allowed or would not help.
+func (s *state) preempt(cycle *cycleState, now time.Time) (node string, changes []command.Change) {
+	pod := cycle.pod
+	if !s.mayPreempt(cycle) {
 		return "", nil
 	}
-	if at := s.machines[pod.Status.NominatedNodeName]; at != nil && at.takes(seeker) && s.leaves(at.node.Name, pod) {
-		return at.node.Name, nil // its turn comes
+	if at := s.nodes[pod.Status.NominatedNodeName]; at != nil && at.preemptionMightHelp(cycle) && s.hasTerminatingVictim(at.node.Name, pod) {
+		return at.node.Name, nil // wait for the earlier victims to terminate
 	}
-	best := s.leastLoss(seeker)
+	best := s.bestCandidate(cycle)
 	if best == nil {
 		return "", nil
 	}
@@ -121,43 +121,43 @@ func (s *state) preempt(seeker *seeker, now time.Time) (node string, changes []c
 		if victim.DeletionTimestamp != nil {
 			continue
 		}
-		told := victim.DeepCopy()
-		condition(told, corev1.PodCondition{
+		updated := victim.DeepCopy()
+		setCondition(updated, corev1.PodCondition{
 			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonPreemptionByScheduler,
-			Message: name + ": preempting to accommodate a higher priority pod",
+			Message: schedulerName + ": preempting to accommodate a higher priority pod",
 		}, now)
-		changes = append(changes, command.BeginDelete(told, now),
-			command.Event(victim, reconcile.Lookup(s.hub), name, s.instance, corev1.EventTypeNormal, "Preempted", fmt.Sprintf("Preempted by pod %s on node %s", pod.UID, best.node), now))
+		changes = append(changes, command.BeginDelete(updated, now),
+			command.Event(victim, reconcile.Lookup(s.hub), schedulerName, s.instance, corev1.EventTypeNormal, "Preempted", fmt.Sprintf("Preempted by pod %s on node %s", pod.UID, best.node), now))
 	}
 	return best.node, changes
 }
 
-func (s *state) mayPreempt(seeker *seeker) bool {
-	policy := seeker.pod.Spec.PreemptionPolicy
-	return (policy == nil || *policy != corev1.PreemptNever) && seeker.waits() == "" && s.outranks(seeker.pod)
+func (s *state) mayPreempt(cycle *cycleState) bool {
+	policy := cycle.pod.Spec.PreemptionPolicy
+	return (policy == nil || *policy != corev1.PreemptNever) && cycle.blockedByPVC() == "" && s.hasLowerPriorityPods(cycle.pod)
 }
 
-// leastLoss is that of the machine where it costs least to make room; nil: nowhere.
-func (s *state) leastLoss(seeker *seeker) (best *loss) {
-	found, budgets := 0, s.budgets()
-	for _, m := range s.sorted {
-		if found >= enough && best.against == 0 { // else one may still come that breaks no budget
+// bestCandidate returns the least disruptive way to make the pod fit, or nil.
+func (s *state) bestCandidate(cycle *cycleState) (best *preemptionCandidate) {
+	found, pdbs := 0, s.listPDBs()
+	for _, ni := range s.sortedNodes {
+		if found >= maxFeasibleNodes && best.pdbViolations == 0 { // otherwise keep looking for a node without violations
 			break
 		}
-		if l := s.yields(m.name, seeker, budgets); l != nil {
+		if candidate := s.selectVictims(ni.name, cycle, pdbs); candidate != nil {
 			found++
-			if best == nil || l.compare(*best) < 0 {
-				best = l
+			if best == nil || candidate.compare(*best) < 0 {
+				best = candidate
 			}
 		}
 	}
 	return best
 }
 
-// outranks tells whether any pod that has a place has a lower priority. Mostly none has, and
-// then nobody looks through all machines for each pod that waits in a full cluster.
-func (s *state) outranks(pod *corev1.Pod) bool {
-	for priority := range s.ranks {
+// hasLowerPriorityPods reports whether any assigned pod has a lower priority than pod. Usually none has,
+// which saves a scan of all nodes for each pending pod in a full cluster.
+func (s *state) hasLowerPriorityPods(pod *corev1.Pod) bool {
+	for priority := range s.priorityCounts {
 		if priority < schedulingv1.PodPriority(pod) {
 			return true
 		}
@@ -165,103 +165,102 @@ func (s *state) outranks(pod *corev1.Pod) bool {
 	return false
 }
 
-// on lists the pods of a node that have a lower priority than this one.
-func (s *state) on(node string, than *corev1.Pod) (lower []*corev1.Pod) {
+func (s *state) lowerPriorityPods(node string, preemptor *corev1.Pod) (lower []*corev1.Pod) {
 	for _, r := range s.hub.Snapshot().Index(api.OnNode(node), "pods") {
-		if p := reconcile.Object(r).(*corev1.Pod); s.where[r.Key].node == node && schedulingv1.PodPriority(p) < schedulingv1.PodPriority(than) {
+		if p := reconcile.Object(r).(*corev1.Pod); s.assigned[r.Key].node == node && schedulingv1.PodPriority(p) < schedulingv1.PodPriority(preemptor) {
 			lower = append(lower, p)
 		}
 	}
 	return lower
 }
 
-// leaves tells whether a pod of lower priority has been made to leave a node, and is still there.
-func (s *state) leaves(node string, pod *corev1.Pod) bool {
-	return slices.ContainsFunc(s.on(node, pod), func(p *corev1.Pod) bool {
+// hasTerminatingVictim reports whether a preempted pod of lower priority is still terminating on node.
+func (s *state) hasTerminatingVictim(node string, pod *corev1.Pod) bool {
+	return slices.ContainsFunc(s.lowerPriorityPods(node, pod), func(p *corev1.Pod) bool {
 		return p.DeletionTimestamp != nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 			return c.Type == corev1.DisruptionTarget && c.Reason == corev1.PodReasonPreemptionByScheduler
 		})
 	})
 }
 
-// takes tells whether nothing but other pods keeps one away from a machine.
-func (m *machine) takes(seeker *seeker) bool {
-	return m.node != nil && !slices.ContainsFunc(m.against(seeker), func(o obstacle) bool { return o.kind < occupied })
+// preemptionMightHelp reports whether removing pods could resolve all of the node's filter failures.
+func (ni *nodeInfo) preemptionMightHelp(cycle *cycleState) bool {
+	return ni.node != nil && !slices.ContainsFunc(ni.filter(cycle), func(failure filterFailure) bool { return failure.kind < hostPortConflict })
 }
 
-// yields is what would have to go from a machine so that the pod fits; nil: it would
-// not fit even so.
-func (s *state) yields(node string, seeker *seeker, budgets budgets) *loss {
-	m := s.machines[node]
-	if !m.takes(seeker) {
+// selectVictims returns the pods to preempt on node, or nil if preemption does not help there. It removes
+// pods from the state to simulate the result, and restores them before it returns.
+func (s *state) selectVictims(node string, cycle *cycleState, pdbs pdbsByNamespace) *preemptionCandidate {
+	ni := s.nodes[node]
+	if !ni.preemptionMightHelp(cycle) {
 		return nil
 	}
-	lower := s.on(node, seeker.pod)
+	lower := s.lowerPriorityPods(node, cycle.pod)
 	if len(lower) == 0 {
 		return nil
 	}
-	fits := func() bool { return len(s.against(m, seeker)) == 0 }
-	slices.SortFunc(lower, importance)
-	against := budgets.unwilling(lower)
-	out := map[*corev1.Pod]*tenant{}
+	fits := func() bool { return len(s.filterWithNominated(ni, cycle)) == 0 }
+	slices.SortFunc(lower, compareImportance)
+	violating := pdbs.violations(lower)
+	removed := map[*corev1.Pod]*podInfo{}
 	for _, p := range lower {
-		out[p] = s.vacate(m, api.KeyOf(p))
+		removed[p] = s.removePod(ni, api.KeyOf(p))
 	}
-	l := &loss{node: node}
+	candidate := &preemptionCandidate{node: node}
 	helps := fits()
-	// Those whose loss would be the worst stay first, if there is room for them too.
-	guarded := slices.DeleteFunc(slices.Clone(lower), func(p *corev1.Pod) bool { return !against[p] })
-	for _, p := range append(guarded, slices.DeleteFunc(lower, func(p *corev1.Pod) bool { return against[p] })...) {
-		s.enter(m, api.KeyOf(p), out[p])
+	// Reprieve as many pods as still fit: first those that a PodDisruptionBudget protects, then by importance.
+	protected := slices.DeleteFunc(slices.Clone(lower), func(p *corev1.Pod) bool { return !violating[p] })
+	for _, p := range append(protected, slices.DeleteFunc(lower, func(p *corev1.Pod) bool { return violating[p] })...) {
+		s.addPod(ni, api.KeyOf(p), removed[p])
 		if helps && !fits() {
-			s.vacate(m, api.KeyOf(p))
-			l.victims = append(l.victims, p)
-			if against[p] {
-				l.against++
+			s.removePod(ni, api.KeyOf(p))
+			candidate.victims = append(candidate.victims, p)
+			if violating[p] {
+				candidate.pdbViolations++
 			}
 		}
 	}
-	for _, p := range l.victims {
-		s.enter(m, api.KeyOf(p), out[p])
+	for _, p := range candidate.victims {
+		s.addPod(ni, api.KeyOf(p), removed[p])
 	}
-	if !helps || len(l.victims) == 0 {
+	if !helps || len(candidate.victims) == 0 {
 		return nil
 	}
-	slices.SortFunc(l.victims, importance)
-	return l
+	slices.SortFunc(candidate.victims, compareImportance)
+	return candidate
 }
 
-// budgets are those of disruption, by namespace.
-type budgets map[string][]budget
+// pdbsByNamespace holds the PodDisruptionBudgets that have a non-empty selector.
+type pdbsByNamespace map[string][]pdb
 
-type budget struct {
+type pdb struct {
 	selector labels.Selector
 	*policyv1.PodDisruptionBudgetStatus
 }
 
-func (s *state) budgets() budgets {
-	all := budgets{}
+func (s *state) listPDBs() pdbsByNamespace {
+	all := pdbsByNamespace{}
 	for _, r := range s.hub.List("poddisruptionbudgets.policy", "") {
 		b := reconcile.Object(r).(*policyv1.PodDisruptionBudget)
-		if like := selector(b.Spec.Selector); !like.Empty() {
-			all[b.Namespace] = append(all[b.Namespace], budget{like, &b.Status})
+		if selector := compileSelector(b.Spec.Selector); !selector.Empty() {
+			all[b.Namespace] = append(all[b.Namespace], pdb{selector, &b.Status})
 		}
 	}
 	return all
 }
 
-// unwilling are the pods whose budgets do not allow that they end after those before them.
-func (all budgets) unwilling(pods []*corev1.Pod) map[*corev1.Pod]bool {
-	against, spent := map[*corev1.Pod]bool{}, map[*policyv1.PodDisruptionBudgetStatus]int32{}
+// violations returns the pods that would exceed a PodDisruptionBudget if pods were deleted in the given order.
+func (all pdbsByNamespace) violations(pods []*corev1.Pod) map[*corev1.Pod]bool {
+	violating, spent := map[*corev1.Pod]bool{}, map[*policyv1.PodDisruptionBudgetStatus]int32{}
 	for _, p := range pods {
 		for _, b := range all[p.Namespace] {
 			if _, counted := b.DisruptedPods[p.Name]; counted || !b.selector.Matches(labels.Set(p.Labels)) {
 				continue
 			}
 			if spent[b.PodDisruptionBudgetStatus]++; spent[b.PodDisruptionBudgetStatus] > b.DisruptionsAllowed {
-				against[p] = true
+				violating[p] = true
 			}
 		}
 	}
-	return against
+	return violating
 }

@@ -17,7 +17,7 @@ import (
 // that every move passes the scheduler's own filters.
 func Planner(hub *journal.Hub) rebalance.Planner {
 	return func(policy rebalance.Policy) rebalance.Report {
-		p := &plan{state: &state{hub: hub}, policy: policy, movable: map[*machine][]*corev1.Pod{}}
+		p := &plan{state: &state{hub: hub}, policy: policy, movable: map[*nodeInfo][]*corev1.Pod{}}
 		p.Reset()
 		return p.run()
 	}
@@ -26,45 +26,45 @@ func Planner(hub *journal.Hub) rebalance.Planner {
 type plan struct {
 	*state
 	policy  rebalance.Policy
-	targets []*machine
-	movable map[*machine][]*corev1.Pod // that have not been considered yet
+	targets []*nodeInfo
+	movable map[*nodeInfo][]*corev1.Pod // pods that have not been considered yet
 }
 
 func (p *plan) run() rebalance.Report {
 	report := rebalance.Report{Pinned: map[string]int{}}
-	for _, m := range p.sorted {
-		if m.node == nil {
+	for _, ni := range p.sortedNodes {
+		if ni.node == nil {
 			continue
 		}
-		if p.policy.Receives(m.node) {
-			p.targets = append(p.targets, m)
+		if p.policy.Receives(ni.node) {
+			p.targets = append(p.targets, ni)
 		}
-		p.findMovable(m, report.Pinned)
-		report.Nodes = append(report.Nodes, rebalance.Node{Name: m.name, Before: m.load()})
+		p.findMovable(ni, report.Pinned)
+		report.Nodes = append(report.Nodes, rebalance.Node{Name: ni.name, Before: ni.load()})
 	}
 	for len(p.movable) > 0 && len(report.Moves) < p.policy.MaxMoves {
-		source := slices.MaxFunc(slices.Collect(maps.Keys(p.movable)), func(a, b *machine) int {
-			return cmp.Or(cmp.Compare(a.share(nominal{}, 0), b.share(nominal{}, 0)), cmp.Compare(b.name, a.name))
+		source := slices.MaxFunc(slices.Collect(maps.Keys(p.movable)), func(a, b *nodeInfo) int {
+			return cmp.Or(cmp.Compare(a.utilization(nonZeroRequests{}, 0), b.utilization(nonZeroRequests{}, 0)), cmp.Compare(b.name, a.name))
 		})
-		if move, ok := p.relieve(source); ok {
+		if move, ok := p.moveOnePod(source); ok {
 			report.Moves = append(report.Moves, move)
 		}
 	}
 	for i := range report.Nodes {
-		report.Nodes[i].After = p.machines[report.Nodes[i].Name].load()
+		report.Nodes[i].After = p.nodes[report.Nodes[i].Name].load()
 	}
 	return report
 }
 
-// findMovable lists the pods that can leave m. Pods with many siblings on m come first, so that
-// rebalancing also spreads each workload.
-func (p *plan) findMovable(m *machine, pinned map[string]int) {
+// findMovable lists the pods that can leave ni. Pods of workloads with many replicas on ni come first, so
+// that rebalancing also spreads each workload.
+func (p *plan) findMovable(ni *nodeInfo, pinned map[string]int) {
 	var pods []*corev1.Pod
 	rank, siblings := map[*corev1.Pod]int{}, map[string]int{}
-	for _, key := range slices.SortedFunc(maps.Keys(m.tenants), api.Key.Compare) {
+	for _, key := range slices.SortedFunc(maps.Keys(ni.pods), api.Key.Compare) {
 		pod, ok := reconcile.Lookup(p.hub)(key).(*corev1.Pod)
 		if !ok || pod.DeletionTimestamp != nil {
-			p.lift(key)
+			p.unassign(key)
 			continue
 		}
 		if reason := p.policy.Pinned(pod); reason != "" {
@@ -76,14 +76,14 @@ func (p *plan) findMovable(m *machine, pinned map[string]int) {
 	}
 	slices.SortStableFunc(pods, func(a, b *corev1.Pod) int { return cmp.Compare(rank[b], rank[a]) })
 	if len(pods) > 0 {
-		p.movable[m] = pods
+		p.movable[ni] = pods
 	}
 }
 
-// relieve moves the first pod of source that has a better node. Each pod is considered once.
-func (p *plan) relieve(source *machine) (rebalance.Move, bool) {
-	slices.SortFunc(p.targets, func(a, b *machine) int {
-		return cmp.Or(cmp.Compare(a.share(nominal{}, 0), b.share(nominal{}, 0)), cmp.Compare(a.name, b.name))
+// moveOnePod moves the first pod of source that has a better node. Each pod is considered once.
+func (p *plan) moveOnePod(source *nodeInfo) (rebalance.Move, bool) {
+	slices.SortFunc(p.targets, func(a, b *nodeInfo) int {
+		return cmp.Or(cmp.Compare(a.utilization(nonZeroRequests{}, 0), b.utilization(nonZeroRequests{}, 0)), cmp.Compare(a.name, b.name))
 	})
 	for i, pod := range p.movable[source] {
 		if target := p.move(pod, source); target != nil {
@@ -97,67 +97,67 @@ func (p *plan) relieve(source *machine) (rebalance.Move, bool) {
 
 // move puts pod on the least loaded node that stays less loaded than source is now. The node must
 // accept the pod both while the original runs and afterwards, and suit its preferences as well as source.
-func (p *plan) move(pod *corev1.Pod, source *machine) *machine {
-	key, load := api.KeyOf(pod), source.share(nominal{}, 0)
-	need := source.tenants[key].nominal
-	if source.share(need, -1) >= load {
+func (p *plan) move(pod *corev1.Pod, source *nodeInfo) *nodeInfo {
+	key, load := api.KeyOf(pod), source.utilization(nonZeroRequests{}, 0)
+	need := source.pods[key].nonZero
+	if source.utilization(need, -1) >= load {
 		return nil
 	}
-	var fits []*machine
-	var surge *seeker
-	for _, m := range p.targets {
-		if len(fits) == enough || m.share(nominal{}, 0) >= load*(1-p.policy.Tolerance) {
+	var fits []*nodeInfo
+	var surge *cycleState
+	for _, ni := range p.targets {
+		if len(fits) == maxFeasibleNodes || ni.utilization(nonZeroRequests{}, 0) >= load*(1-p.policy.Tolerance) {
 			break
 		}
-		if m.share(need, 1) >= load {
+		if ni.utilization(need, 1) >= load {
 			continue
 		}
 		if surge == nil {
-			surge = p.seeker(pod)
+			surge = p.newCycleState(pod)
 		}
-		if len(p.against(m, surge)) == 0 {
-			fits = append(fits, m)
+		if len(p.filterWithNominated(ni, surge)) == 0 {
+			fits = append(fits, ni)
 		}
 	}
 	if len(fits) == 0 {
 		return nil
 	}
-	p.lift(key)
-	alone := p.seeker(pod)
-	fits = slices.DeleteFunc(fits, func(m *machine) bool { return len(p.against(m, alone)) > 0 })
+	p.unassign(key)
+	alone := p.newCycleState(pod)
+	fits = slices.DeleteFunc(fits, func(ni *nodeInfo) bool { return len(p.filterWithNominated(ni, alone)) > 0 })
 	preference := p.preferences(alone, append(slices.Clip(fits), source))
-	for i, m := range fits {
+	for i, ni := range fits {
 		if preference[i] >= preference[len(fits)] {
-			p.use(key, pod, m.name)
-			return m
+			p.assign(key, pod, ni.name)
+			return ni
 		}
 	}
-	p.use(key, pod, source.name)
+	p.assign(key, pod, source.name)
 	return nil
 }
 
 // preferences returns the nodes' scores for taints, affinity and spreading, without those for capacity and images.
-func (p *plan) preferences(pod *seeker, nodes []*machine) []int {
-	pod.luggage = luggage{}
-	points := p.points(pod, nodes)
-	for i, m := range nodes {
-		points[i] -= m.vacancy(pod.nominal) + m.balance(pod.basics)
+func (p *plan) preferences(cycle *cycleState, nodes []*nodeInfo) []int {
+	cycle.locality = imageLocality{}
+	scores := p.scoreNodes(cycle, nodes)
+	for i, ni := range nodes {
+		scores[i] -= ni.leastAllocatedScore(cycle.nonZero) + ni.balancedAllocationScore(cycle.core)
 	}
-	return points
+	return scores
 }
 
-func (m *machine) load() rebalance.Load {
-	return rebalance.Load{Pods: len(m.tenants), Share: m.share(nominal{}, 0)}
+func (ni *nodeInfo) load() rebalance.Load {
+	return rebalance.Load{Pods: len(ni.pods), Share: ni.utilization(nonZeroRequests{}, 0)}
 }
 
-// share returns the highest fraction of m's CPU, memory and pod capacity that is requested, with n
-// more pods that each have the given requests.
-func (m *machine) share(requests nominal, n int64) (highest float64) {
-	used := m.nominal
+// utilization returns the highest requested fraction of the node's CPU, memory and pod capacity, with n more
+// pods that each have the given requests.
+func (ni *nodeInfo) utilization(requests nonZeroRequests, n int64) (highest float64) {
+	used := ni.nonZero
 	used.add(requests, n)
-	for i, amount := range (basics{used[0], used[1], int64(len(m.tenants)) + n}) {
-		if m.all[i] > 0 {
-			highest = max(highest, float64(amount)/float64(m.all[i]))
+	for i, amount := range (coreResources{used[0], used[1], int64(len(ni.pods)) + n}) {
+		if ni.allocatable[i] > 0 {
+			highest = max(highest, float64(amount)/float64(ni.allocatable[i]))
 		}
 	}
 	return highest

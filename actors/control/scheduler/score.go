@@ -10,118 +10,118 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// Each sort of preference gives a machine up to full points, times the weight that
-// Kubernetes' default profile has for it. Room, its balance and images have the weight 1.
+// Each criterion scores a node from 0 to maxNodeScore, times its weight in kube-scheduler's default profile.
+// Least allocation, balanced allocation and image locality have weight 1.
 const (
-	full           = 100
+	maxNodeScore   = 100
 	taintWeight    = 3
-	affinityWeight = 2 // to nodes, and to pods
+	affinityWeight = 2 // for both node affinity and pod affinity
 	spreadWeight   = 2
 )
 
-// best is the machine with most points, among those that the pod fits on. Where Kubernetes
-// would draw lots, it is the one with most room.
-func (s *state) best(p *seeker, among []*machine) (best *machine) {
-	if len(among) == 1 {
-		return among[0]
+// selectNode returns the feasible node with the highest score. It breaks ties by free capacity, where
+// kube-scheduler picks at random.
+func (s *state) selectNode(cycle *cycleState, nodes []*nodeInfo) (best *nodeInfo) {
+	if len(nodes) == 1 {
+		return nodes[0]
 	}
-	points, room := s.points(p, among), math.Inf(-1)
-	most := slices.Max(points)
-	for i, m := range among {
-		if points[i] < most {
+	scores, bestFree := s.scoreNodes(cycle, nodes), math.Inf(-1)
+	highest := slices.Max(scores)
+	for i, ni := range nodes {
+		if scores[i] < highest {
 			continue
 		}
-		if has := m.room(p.basics); has > room {
-			best, room = m, has
+		if free := ni.freeFraction(cycle.core); free > bestFree {
+			best, bestFree = ni, free
 		}
 	}
 	return best
 }
 
-// scratch is room for the points of one pod after the other.
-type scratch struct {
-	points, values []int
+// scoreBuffers are reused across pods to avoid allocations.
+type scoreBuffers struct {
+	scores, values []int
 	sums           []float64
 }
 
-func zeroed[T any](room *[]T, n int) []T {
-	*room = append((*room)[:0], make([]T, n)...)
-	return *room
+func zeroed[T any](buffer *[]T, n int) []T {
+	*buffer = append((*buffer)[:0], make([]T, n)...)
+	return *buffer
 }
 
-// points are those of each of them, until the next call.
-func (s *state) points(p *seeker, among []*machine) []int {
-	points, values := zeroed(&s.scratch.points, len(among)), zeroed(&s.scratch.values, len(among))
-	for i, m := range among {
-		if points[i] = m.vacancy(p.nominal) + m.balance(p.basics); len(p.luggage.images) > 0 {
-			points[i] += p.luggage.points(m)
+// scoreNodes returns the total score of each node. The result is valid until the next call.
+func (s *state) scoreNodes(cycle *cycleState, nodes []*nodeInfo) []int {
+	scores, values := zeroed(&s.buffers.scores, len(nodes)), zeroed(&s.buffers.values, len(nodes))
+	for i, ni := range nodes {
+		if scores[i] = ni.leastAllocatedScore(cycle.nonZero) + ni.balancedAllocationScore(cycle.core); len(cycle.locality.images) > 0 {
+			scores[i] += cycle.locality.score(ni)
 		}
 	}
-	measure := func(of func(*machine) int) (least, most int) {
-		for i, m := range among {
-			values[i] = of(m)
+	measure := func(of func(*nodeInfo) int) (lowest, highest int) {
+		for i, ni := range nodes {
+			values[i] = of(ni)
 		}
 		return slices.Min(values), slices.Max(values)
 	}
-	award := func(weight int, worth func(value int) int) {
+	award := func(weight int, normalize func(value int) int) {
 		for i, v := range values {
-			points[i] += weight * worth(v)
+			scores[i] += weight * normalize(v)
 		}
 	}
-	if _, most := measure(func(m *machine) int { return m.asks(p.pod) }); most > 0 {
-		award(taintWeight, func(v int) int { return full - full*v/most })
+	if _, highest := measure(func(ni *nodeInfo) int { return ni.countUntoleratedSoftTaints(cycle.pod) }); highest > 0 {
+		award(taintWeight, func(v int) int { return maxNodeScore - maxNodeScore*v/highest })
 	}
-	if preferred := preferredNodes(p.pod); preferred != nil {
-		if _, most := measure(func(m *machine) int { return int(preferred.Score(m.node)) }); most > 0 {
-			award(affinityWeight, func(v int) int { return full * v / most })
+	if preferred := preferredNodeAffinity(cycle.pod); preferred != nil {
+		if _, highest := measure(func(ni *nodeInfo) int { return int(preferred.Score(ni.node)) }); highest > 0 {
+			award(affinityWeight, func(v int) int { return maxNodeScore * v / highest })
 		}
 	}
-	if least, most := measure(func(m *machine) int { return p.company.pull(m) }); most > least {
-		award(affinityWeight, func(v int) int { return int(full * (float64(v-least) / float64(most-least))) })
+	if lowest, highest := measure(func(ni *nodeInfo) int { return cycle.podAffinity.score(ni) }); highest > lowest {
+		award(affinityWeight, func(v int) int { return int(maxNodeScore * (float64(v-lowest) / float64(highest-lowest))) })
 	}
-	if should := s.softSpreads(p.pod); len(should) > 0 {
-		should.crowds(among, values, zeroed(&s.scratch.sums, len(among)))
-		award(spreadWeight, emptier(values))
+	if soft := s.softConstraintsOf(cycle.pod); len(soft) > 0 {
+		soft.rawScores(nodes, values, zeroed(&s.buffers.sums, len(nodes)))
+		award(spreadWeight, spreadNormalizer(values))
 	}
-	return points
+	return scores
 }
 
-func preferredNodes(pod *corev1.Pod) *nodeaffinity.PreferredSchedulingTerms {
+func preferredNodeAffinity(pod *corev1.Pod) *nodeaffinity.PreferredSchedulingTerms {
 	a := pod.Spec.Affinity
 	if a == nil || a.NodeAffinity == nil {
 		return nil
 	}
 	terms, _ := nodeaffinity.NewPreferredSchedulingTerms(a.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution)
-	return terms // nil if one cannot be read: nothing is preferred then
+	return terms // nil if a term is invalid, so no node is preferred
 }
 
-// emptier gives full points to the smallest of the crowds, and none where there is no telling.
-func emptier(crowds []int) func(int) int {
-	most := slices.Max(crowds)
-	least := most
-	for _, c := range crowds {
+// spreadNormalizer maps the lowest raw spread score to maxNodeScore, and that of an ignored node (-1) to 0.
+func spreadNormalizer(scores []int) func(int) int {
+	highest := slices.Max(scores)
+	lowest := highest
+	for _, c := range scores {
 		if c >= 0 {
-			least = min(least, c)
+			lowest = min(lowest, c)
 		}
 	}
-	return func(crowd int) int {
+	return func(score int) int {
 		switch {
-		case crowd < 0:
+		case score < 0:
 			return 0
-		case most == 0:
-			return full
+		case highest == 0:
+			return maxNodeScore
 		}
-		return full * (most + least - crowd) / most
+		return maxNodeScore * (highest + lowest - score) / highest
 	}
 }
 
-// asks counts the taints by which a machine would rather not have the pod.
-func (m *machine) asks(pod *corev1.Pod) (n int) {
-	if m.open {
+// countUntoleratedSoftTaints counts the node's PreferNoSchedule taints that pod does not tolerate.
+func (ni *nodeInfo) countUntoleratedSoftTaints(pod *corev1.Pod) (n int) {
+	if ni.unrestricted {
 		return 0
 	}
-	for i := range m.node.Spec.Taints {
-		t := &m.node.Spec.Taints[i]
+	for i := range ni.node.Spec.Taints {
+		t := &ni.node.Spec.Taints[i]
 		if t.Effect == corev1.TaintEffectPreferNoSchedule && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, t, false) {
 			n++
 		}

@@ -14,42 +14,42 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// spread is one of a pod's topology spread constraints
+// spreadConstraint is one of a pod's topology spread constraints
 // (https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/).
-// The API has merged its matchLabelKeys into its selector.
-type spread struct {
-	*count
-	skew, minDomains int
-	own              int  // 1 if the pod is one of those that are counted
-	optional         bool // a machine that lacks its label is judged by the others
+// The API server has already merged matchLabelKeys into the selector.
+type spreadConstraint struct {
+	*podCount
+	maxSkew, minDomains int
+	selfMatch           int  // 1 if the pod matches the constraint's selector
+	optional            bool // a node without the topology label is still scored by the other constraints
 }
 
-type spreads []spread
+type spreadConstraints []spreadConstraint
 
-// spreadsOf are those of a pod that say the same of what to do when they cannot be met.
-func (s *state) spreadsOf(pod *corev1.Pod, unmet corev1.UnsatisfiableConstraintAction) (all spreads) {
-	var needs []string // a node without one of these labels counts for none of them
+// constraintsOf returns the pod's constraints whose whenUnsatisfiable is action.
+func (s *state) constraintsOf(pod *corev1.Pod, action corev1.UnsatisfiableConstraintAction) (all spreadConstraints) {
+	var topologyKeys []string // a node that lacks any of these labels is excluded from all counts
 	for _, c := range pod.Spec.TopologySpreadConstraints {
-		if c.WhenUnsatisfiable == unmet {
-			needs = append(needs, c.TopologyKey)
+		if c.WhenUnsatisfiable == action {
+			topologyKeys = append(topologyKeys, c.TopologyKey)
 		}
 	}
 	for _, c := range pod.Spec.TopologySpreadConstraints {
-		if c.WhenUnsatisfiable != unmet {
+		if c.WhenUnsatisfiable != action {
 			continue
 		}
-		key := keyOf(pod.Namespace, c, needs, pod.Spec.NodeSelector, pod.Spec.Affinity, pod.Spec.Tolerations)
-		one := spread{count: s.count(key, func() count { return s.countOf(pod, c, needs) }), skew: int(c.MaxSkew), minDomains: int(ptr.Deref(c.MinDomains, 1))}
-		if one.pods(badgeOf(pod)) {
-			one.own = 1
+		key := cacheKey(pod.Namespace, c, topologyKeys, pod.Spec.NodeSelector, pod.Spec.Affinity, pod.Spec.Tolerations)
+		constraint := spreadConstraint{podCount: s.cachedCount(key, func() podCount { return s.newSpreadCount(pod, c, topologyKeys) }), maxSkew: int(c.MaxSkew), minDomains: int(ptr.Deref(c.MinDomains, 1))}
+		if constraint.matchesPod(podMetaOf(pod)) {
+			constraint.selfMatch = 1
 		}
-		all = append(all, one)
+		all = append(all, constraint)
 	}
 	return all
 }
 
-// keyOf stands for parts of a pod.
-func keyOf(parts ...any) string {
+// cacheKey encodes the pod fields that define a count as a key for cachedCount.
+func cacheKey(parts ...any) string {
 	key, err := json.Marshal(parts)
 	if err != nil {
 		panic(fmt.Errorf("encode parts of a pod: %w", err))
@@ -57,16 +57,16 @@ func keyOf(parts ...any) string {
 	return string(key)
 }
 
-func (s *state) countOf(pod *corev1.Pod, c corev1.TopologySpreadConstraint, needs []string) count {
-	like, affinity := selector(c.LabelSelector), nodeaffinity.GetRequiredNodeAffinity(pod)
+func (s *state) newSpreadCount(pod *corev1.Pod, c corev1.TopologySpreadConstraint, topologyKeys []string) podCount {
+	selector, affinity := compileSelector(c.LabelSelector), nodeaffinity.GetRequiredNodeAffinity(pod)
 	const honor = corev1.NodeInclusionPolicyHonor
-	return count{
-		topology: s.topology(c.TopologyKey), mark: s.rarest(pod.Namespace, like), even: c.WhenUnsatisfiable == corev1.DoNotSchedule,
-		pods: func(p badge) bool {
-			return p.namespace == pod.Namespace && !p.leaving && !like.Empty() && like.Matches(p.labels)
+	return podCount{
+		topology: s.topology(c.TopologyKey), indexKey: s.mostSelectiveKey(pod.Namespace, selector), tracksMin: c.WhenUnsatisfiable == corev1.DoNotSchedule,
+		matchesPod: func(p podMeta) bool {
+			return p.namespace == pod.Namespace && !p.terminating && !selector.Empty() && selector.Matches(p.labels)
 		},
-		nodes: func(n *corev1.Node) bool {
-			if slices.ContainsFunc(needs, func(label string) bool { return !labels.Set(n.Labels).Has(label) }) {
+		includesNode: func(n *corev1.Node) bool {
+			if slices.ContainsFunc(topologyKeys, func(label string) bool { return !labels.Set(n.Labels).Has(label) }) {
 				return false
 			}
 			if ok, _ := affinity.Match(n); !ok && ptr.Deref(c.NodeAffinityPolicy, honor) == honor {
@@ -75,50 +75,50 @@ func (s *state) countOf(pod *corev1.Pod, c corev1.TopologySpreadConstraint, need
 			if ptr.Deref(c.NodeTaintsPolicy, "") != honor {
 				return true
 			}
-			_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, pod.Spec.Tolerations, keepsAway, false)
+			_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, pod.Spec.Tolerations, blocksScheduling, false)
 			return !tainted
 		},
 	}
 }
 
-// against is what of them keeps the pod from a node.
-func (all spreads) against(m *machine) []obstacle {
+// filter checks that the node has each topology label, and that the pod would not exceed maxSkew there.
+func (all spreadConstraints) filter(ni *nodeInfo) []filterFailure {
 	for _, s := range all {
-		n, ok := s.at(m)
+		n, ok := s.inDomain(ni)
 		if !ok {
-			return []obstacle{{kind: unlabeled, label: s.label}}
+			return []filterFailure{{kind: missingTopologyLabel, topologyKey: s.label}}
 		}
-		if s.domains >= s.minDomains { // else there are some to come, which have none
-			n -= s.least
+		if s.domains >= s.minDomains { // with fewer domains, the global minimum counts as 0
+			n -= s.minCount
 		}
-		if n+s.own > s.skew {
-			return []obstacle{{kind: skewed, label: s.label}}
+		if n+s.selfMatch > s.maxSkew {
+			return []filterFailure{{kind: maxSkewExceeded, topologyKey: s.label}}
 		}
 	}
 	return nil
 }
 
-// crowds fills in for each machine how many of the pod's like are near; -1: it lacks a label.
-// A constraint weighs the more, the more domains there are to choose from.
-func (all spreads) crowds(among []*machine, crowds []int, sums []float64) {
-	clear(crowds)
-	for i, m := range among {
-		if slices.ContainsFunc(all, func(s spread) bool { return !s.optional && s.of[m.number] == nowhere }) {
-			crowds[i] = -1
+// rawScores sets scores to the weighted number of matching pods in each node's domains, or to -1 if the node
+// lacks a label. A constraint with more domains weighs more. sums must be zeroed.
+func (all spreadConstraints) rawScores(nodes []*nodeInfo, scores []int, sums []float64) {
+	clear(scores)
+	for i, ni := range nodes {
+		if slices.ContainsFunc(all, func(s spreadConstraint) bool { return !s.optional && s.domainOf[ni.index] == noDomain }) {
+			scores[i] = -1
 		}
 	}
 	for _, s := range all {
-		domains := s.distinct(among, func(i int) bool { return crowds[i] == 0 })
+		domains := s.countDomains(nodes, func(i int) bool { return scores[i] == 0 })
 		weight := math.Log(float64(domains + 2))
-		for i, m := range among {
-			if n, ok := s.at(m); ok {
-				sums[i] += float64(n)*weight + float64(s.skew-1)
+		for i, ni := range nodes {
+			if n, ok := s.inDomain(ni); ok {
+				sums[i] += float64(n)*weight + float64(s.maxSkew-1)
 			}
 		}
 	}
-	for i := range crowds {
-		if crowds[i] == 0 {
-			crowds[i] = int(math.Round(sums[i]))
+	for i := range scores {
+		if scores[i] == 0 {
+			scores[i] = int(math.Round(sums[i]))
 		}
 	}
 }

@@ -1,8 +1,8 @@
-// Package scheduler assigns pods to nodes. It filters nodes by resources, taints and affinity,
-// and scores the remaining nodes by the pod's preferences and their free capacity. A pod that
-// fits no node stays Pending with an Event that gives the reason, and is retried when the
-// cluster changes (https://kubernetes.io/docs/concepts/scheduling-eviction/kube-scheduler/).
-// It is one actor, in the shell of package reconcile.
+// Package scheduler assigns pods to nodes. It filters nodes by resources, taints and affinity, and scores
+// the remaining nodes by the pod's preferences and their free capacity. A pod that fits no node stays
+// Pending with an Event that gives the reason, and is retried when the cluster changes
+// (https://kubernetes.io/docs/concepts/scheduling-eviction/kube-scheduler/).
+// The scheduler is a single actor, run by package reconcile.
 package scheduler
 
 import (
@@ -28,91 +28,89 @@ import (
 )
 
 const (
-	name      = corev1.DefaultSchedulerName
-	batchPods = 500
+	schedulerName = corev1.DefaultSchedulerName
+	batchPods     = 500
 )
 
-// quantity is an amount of a resource.
 type quantity = apiresource.Quantity
 
-// Resources are what the scheduler follows.
+// Resources lists the resources that the scheduler watches.
 var Resources = []string{"namespaces", "nodes", "pods", "services", api.Claims, api.Volumes, api.StorageClasses, api.CSIDrivers, api.CSINodes, api.Capacities, api.Attachments}
 
-// New returns what decides where pods go; node is the machine that it runs on.
+// New returns the constructor of the scheduler's state. node is the local node's name, for Events.
 func New(hub *journal.Hub, node string) func(mailbox.Work) reconcile.Decider {
-	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, instance: name + "-" + node} }
+	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, instance: schedulerName + "-" + node} }
 }
 
-// state is what the scheduler knows of the cluster.
+// state is the scheduler's cache and queue. It is built from hub, the local replica of the cluster state.
 type state struct {
-	hub       *journal.Hub
-	instance  string // in events
-	machines  map[string]*machine
-	sorted    []*machine // by name
-	first     int        // of those, where the next pod begins to look
-	nodes     int        // how many of them have a Node
-	images    map[string]holders
-	where     map[api.Key]spot       // bound pods that use room
-	ranks     map[int32]int          // how many those are, by priority
-	pending   map[api.Key]rank       // to be looked at
-	waiting   map[api.Key]unfit      // fit nowhere
-	nominated map[api.Key]nomination // wait for others to leave
-	last      likeness
-	scratch   scratch
+	hub            *journal.Hub
+	instance       string // the reporting instance of Events
+	nodes          map[string]*nodeInfo
+	sortedNodes    []*nodeInfo // by name
+	nextStartIndex int         // where in sortedNodes the next search starts
+	nodeCount      int         // the entries of nodes whose Node exists
+	images         map[string]imageSizes
+	assigned       map[api.Key]assignment       // bound and assumed pods that have not terminated
+	priorityCounts map[int32]int                // the number of assigned pods per priority
+	activeQueue    map[api.Key]queueOrder       // pods due for a scheduling attempt
+	unschedulable  map[api.Key]unschedulablePod // pods that fit no node or wait for volume binding
+	nominated      map[api.Key]nomination       // pods that wait for preemption victims to terminate
+	lastSummary    podSummary
+	buffers        scoreBuffers
 
-	namespaces map[string]labels.Set
-	topologies map[string]*topology
-	tenants    filed[*tenant] // of machines that have a Node
-	counts     map[string]*count
-	counting   filed[*count]
-	wishes     map[string]*wish
-	wishing    filed[*wish]
-	services   map[api.Key]*service
-	serving    filed[*service]
-	stirred    bool // pods have come, or count otherwise, since those that wait were looked at
+	namespaces   map[string]labels.Set
+	topologies   map[string]*topology
+	podIndex     labelIndex[*podInfo] // only pods whose Node exists
+	counts       map[string]*podCount
+	countIndex   labelIndex[*podCount]
+	terms        map[string]*existingTerm
+	termIndex    labelIndex[*existingTerm]
+	services     map[api.Key]*serviceSelector
+	serviceIndex labelIndex[*serviceSelector]
+	podsChanged  bool // a pod was assigned or its podMeta changed since the last requeueAffected
 
-	volumes     map[string]*corev1.PersistentVolume // that a claim may get
-	attachments map[string]*machine
-	restocked   bool // as stirred, of claims and volumes
+	volumes        map[string]*corev1.PersistentVolume // candidates for unbound PVCs
+	attachments    map[string]*nodeInfo
+	storageChanged bool // a storage object changed since the last requeueAffected
 }
 
-// rank is who is placed first: by priority, then by age. Neither ever changes.
-type rank struct {
+// queueOrder sorts pending pods by priority, then by age. Both are immutable.
+type queueOrder struct {
 	priority int32
 	created  time.Time
 }
 
-func rankOf(pod *corev1.Pod) rank {
-	return rank{schedulingv1.PodPriority(pod), pod.CreationTimestamp.Time}
+func queueOrderOf(pod *corev1.Pod) queueOrder {
+	return queueOrder{schedulingv1.PodPriority(pod), pod.CreationTimestamp.Time}
 }
 
-// unfit is a pod that fits nowhere.
-type unfit struct {
-	rank rank
-	pod  *corev1.Pod // as it was then
-	why  string      // the reason that was said
-	said time.Time   // when
+// unschedulablePod records a pod's last scheduling attempt.
+type unschedulablePod struct {
+	order      queueOrder
+	pod        *corev1.Pod // at the time of the attempt
+	message    string      // of the last FailedScheduling Event
+	reportedAt time.Time
 }
 
-// spot is where a pod is, and with what priority.
-type spot struct {
+type assignment struct {
 	node     string
 	priority int32
 }
 
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
-	s.machines, s.sorted, s.nodes, s.images = map[string]*machine{}, nil, 0, map[string]holders{}
-	s.tenants, s.counting, s.wishing = filed[*tenant]{}, filed[*count]{}, filed[*wish]{}
-	s.attachments = map[string]*machine{}
-	s.services, s.serving = map[api.Key]*service{}, filed[*service]{}
-	s.where, s.ranks = map[api.Key]spot{}, map[int32]int{}
-	s.pending, s.waiting, s.nominated = map[api.Key]rank{}, map[api.Key]unfit{}, map[api.Key]nomination{}
-	s.namespaces, s.counts, s.wishes = map[string]labels.Set{}, map[string]*count{}, map[string]*wish{}
+	s.nodes, s.sortedNodes, s.nodeCount, s.images = map[string]*nodeInfo{}, nil, 0, map[string]imageSizes{}
+	s.podIndex, s.countIndex, s.termIndex = labelIndex[*podInfo]{}, labelIndex[*podCount]{}, labelIndex[*existingTerm]{}
+	s.attachments = map[string]*nodeInfo{}
+	s.services, s.serviceIndex = map[api.Key]*serviceSelector{}, labelIndex[*serviceSelector]{}
+	s.assigned, s.priorityCounts = map[api.Key]assignment{}, map[int32]int{}
+	s.activeQueue, s.unschedulable, s.nominated = map[api.Key]queueOrder{}, map[api.Key]unschedulablePod{}, map[api.Key]nomination{}
+	s.namespaces, s.counts, s.terms = map[string]labels.Set{}, map[string]*podCount{}, map[string]*existingTerm{}
 	s.topologies, s.volumes = map[string]*topology{}, map[string]*corev1.PersistentVolume{}
 	for _, resource := range Resources {
 		for _, record := range s.hub.List(resource, "") {
-			s.see(record.Key, reconcile.Object(record))
+			s.updateObject(record.Key, reconcile.Object(record))
 		}
 	}
 }
@@ -121,142 +119,142 @@ func (s *state) Reset() {
 func (s *state) Changed(changes []journal.Changed) {
 	for _, c := range changes {
 		if c.New != nil {
-			s.see(c.New.Key, reconcile.Object(c.New))
+			s.updateObject(c.New.Key, reconcile.Object(c.New))
 		} else {
-			s.see(c.Old.Key, nil)
+			s.updateObject(c.Old.Key, nil)
 		}
 	}
 }
 
-// see takes in how an object stands now; nil is gone.
-func (s *state) see(key api.Key, object api.Object) {
+// updateObject applies an object's current version to the cache. object is nil after a deletion.
+func (s *state) updateObject(key api.Key, object api.Object) {
 	switch key.Resource {
 	case "namespaces":
-		was := s.namespaces[key.Name]
+		old := s.namespaces[key.Name]
 		if delete(s.namespaces, key.Name); object != nil {
 			s.namespaces[key.Name] = object.GetLabels()
 		}
-		if !maps.Equal(was, s.namespaces[key.Name]) {
+		if !maps.Equal(old, s.namespaces[key.Name]) {
 			s.dropCounts()
-			s.retry()
+			s.requeueAll()
 		}
 	case "nodes":
 		node, _ := object.(*corev1.Node)
-		m := s.machine(key.Name)
-		s.seeImages(m, node)
-		if node == nil || m.node == nil || roomier(m.node, node) {
-			s.relabel(m, node)
-			s.retry()
+		ni := s.ensureNodeInfo(key.Name)
+		s.updateImages(ni, node)
+		if node == nil || ni.node == nil || schedulingPropertiesChanged(ni.node, node) {
+			s.setNode(ni, node)
+			s.requeueAll()
 		}
-		m.node = node
+		ni.node = node
 	case "pods":
 		pod, _ := object.(*corev1.Pod)
-		s.seePod(key, pod)
+		s.updatePod(key, pod)
 	case api.Attachments:
 		attachment, _ := object.(*storagev1.VolumeAttachment)
-		s.seeAttachment(key.Name, attachment)
+		s.updateAttachment(key.Name, attachment)
 	case "services":
 		service, _ := object.(*corev1.Service)
-		s.seeService(key, service)
+		s.updateService(key, service)
 	default:
-		s.seeStorage(key, object)
+		s.updateStorage(key, object)
 	}
 }
 
-func (s *state) seePod(key api.Key, pod *corev1.Pod) {
-	s.nominate(key, pod)
+func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
+	s.updateNomination(key, pod)
 	if pod == nil || pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil || api.Ended(pod.Status.Phase) {
-		delete(s.pending, key)
-		delete(s.waiting, key)
+		delete(s.activeQueue, key)
+		delete(s.unschedulable, key)
 	}
 	if pod == nil || api.Ended(pod.Status.Phase) {
-		s.free(key)
+		s.unassignAndRequeue(key)
 		return
 	}
 	if pod.Spec.NodeName != "" {
-		s.use(key, pod, pod.Spec.NodeName)
+		s.assign(key, pod, pod.Spec.NodeName)
 		return
 	}
-	u, waits := s.waiting[key]
-	if waits && (u.pod.Generation != pod.Generation || !maps.Equal(u.pod.Labels, pod.Labels)) { // it asks for something else now
-		delete(s.waiting, key)
+	u, waits := s.unschedulable[key]
+	if waits && (u.pod.Generation != pod.Generation || !maps.Equal(u.pod.Labels, pod.Labels)) { // its constraints may have changed
+		delete(s.unschedulable, key)
 		waits = false
 	}
-	if pod.DeletionTimestamp == nil && len(pod.Spec.SchedulingGates) == 0 && pod.Spec.SchedulerName == name && !waits {
-		s.pending[key] = rankOf(pod)
+	if pod.DeletionTimestamp == nil && len(pod.Spec.SchedulingGates) == 0 && pod.Spec.SchedulerName == schedulerName && !waits {
+		s.activeQueue[key] = queueOrderOf(pod)
 	}
 }
 
-// roomier tells whether a node may take pods now that it did not take before.
-func roomier(was, is *corev1.Node) bool {
-	return was.Spec.Unschedulable != is.Spec.Unschedulable || !maps.Equal(was.Labels, is.Labels) ||
-		!slices.EqualFunc(was.Spec.Taints, is.Spec.Taints, func(a, b corev1.Taint) bool { return a.MatchTaint(&b) && a.Value == b.Value }) ||
-		!maps.EqualFunc(was.Status.Allocatable, is.Status.Allocatable, func(a, b quantity) bool { return a.Cmp(b) == 0 })
+// schedulingPropertiesChanged reports whether a Node update can change which pods fit.
+func schedulingPropertiesChanged(old, current *corev1.Node) bool {
+	return old.Spec.Unschedulable != current.Spec.Unschedulable || !maps.Equal(old.Labels, current.Labels) ||
+		!slices.EqualFunc(old.Spec.Taints, current.Spec.Taints, func(a, b corev1.Taint) bool { return a.MatchTaint(&b) && a.Value == b.Value }) ||
+		!maps.EqualFunc(old.Status.Allocatable, current.Status.Allocatable, func(a, b quantity) bool { return a.Cmp(b) == 0 })
 }
 
-// use counts a pod on a node.
-func (s *state) use(key api.Key, pod *corev1.Pod, node string) {
-	at := spot{node, schedulingv1.PodPriority(pod)}
-	m := s.machine(node)
-	if t := m.tenants[key]; t != nil && t.uid == pod.UID {
+// assign accounts for a bound or assumed pod on node, or refreshes the pod's existing entry.
+func (s *state) assign(key api.Key, pod *corev1.Pod, node string) {
+	at := assignment{node, schedulingv1.PodPriority(pod)}
+	ni := s.ensureNodeInfo(node)
+	if info := ni.pods[key]; info != nil && info.uid == pod.UID {
 		if pod.Generation > 1 { // it may have been resized
-			if t.demand = fit.Of(pod); m.used.Change(key, t.demand) {
-				s.retry()
+			if info.demand = fit.Of(pod); ni.used.Change(key, info.demand) {
+				s.requeueAll()
 			}
-			m.nominal.add(t.nominal, -1)
-			t.nominal = nominalOf(pod)
-			m.nominal.add(t.nominal, 1)
-			m.sum()
+			ni.nonZero.add(info.nonZero, -1)
+			info.nonZero = nonZeroRequestsOf(pod)
+			ni.nonZero.add(info.nonZero, 1)
+			ni.recompute()
 		}
-		if is := badgeOf(pod); !maps.Equal(t.labels, is.labels) || t.leaving != is.leaving {
-			s.tally(t, -1)
-			t.badge, s.stirred = is, true
-			s.tally(t, 1)
+		if current := podMetaOf(pod); !maps.Equal(info.labels, current.labels) || info.terminating != current.terminating {
+			s.updateCounts(info, -1)
+			info.podMeta, s.podsChanged = current, true
+			s.updateCounts(info, 1)
 		}
 		return
 	}
-	s.free(key)
-	s.enter(m, key, s.tenant(pod))
-	s.stirred = true
-	s.where[key] = at
-	s.ranks[at.priority]++
+	s.unassignAndRequeue(key)
+	s.addPod(ni, key, s.newPodInfo(pod))
+	s.podsChanged = true
+	s.assigned[key] = at
+	s.priorityCounts[at.priority]++
 }
 
-// free takes a pod off its node; those that wait may fit now.
-func (s *state) free(key api.Key) {
-	if s.lift(key) != "" {
-		s.retry()
+// unassignAndRequeue frees a pod's resources and retries the unschedulable pods, which may fit now.
+func (s *state) unassignAndRequeue(key api.Key) {
+	if s.unassign(key) != "" {
+		s.requeueAll()
 	}
 }
 
-// lift takes a pod off its node, and says which that was.
-func (s *state) lift(key api.Key) string {
-	at, ok := s.where[key]
+// unassign removes a pod from the cache and returns its node, or "" if it was not assigned.
+func (s *state) unassign(key api.Key) string {
+	at, ok := s.assigned[key]
 	if !ok {
 		return ""
 	}
-	s.unwish(s.vacate(s.machines[at.node], key))
-	delete(s.where, key)
-	if s.ranks[at.priority]--; s.ranks[at.priority] == 0 {
-		delete(s.ranks, at.priority)
+	s.releaseTerms(s.removePod(s.nodes[at.node], key))
+	delete(s.assigned, key)
+	if s.priorityCounts[at.priority]--; s.priorityCounts[at.priority] == 0 {
+		delete(s.priorityCounts, at.priority)
 	}
 	return at.node
 }
 
-// retry looks again at everything that fitted nowhere.
-func (s *state) retry() {
-	for key, u := range s.waiting {
-		s.pending[key] = u.rank
+// requeueAll adds every unschedulable pod to the active queue.
+func (s *state) requeueAll() {
+	for key, u := range s.unschedulable {
+		s.activeQueue[key] = u.order
 	}
 }
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
-	d := reconcile.Decision{Again: s.remind(now)}
-	s.stir()
-	for _, next := range s.batch() {
+	d := reconcile.Decision{Again: s.requeueOverdue(now)}
+	s.requeueAffected()
+	for _, next := range s.nextBatch() {
 		key := next.key
-		delete(s.pending, key)
+		delete(s.activeQueue, key)
 		record, ok := s.hub.Get(key)
 		if !ok {
 			continue
@@ -267,67 +265,68 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		}
 		d.Changes = append(d.Changes, s.schedule(pod, record, now)...)
 	}
-	if len(d.Changes) == 0 && len(s.pending) > 0 {
-		d.Again = time.Millisecond // more than one batch, and nothing to say of this one
+	if len(d.Changes) == 0 && len(s.activeQueue) > 0 {
+		d.Again = time.Millisecond // more pods are queued, and no write will trigger the next batch
 	}
 	return d
 }
 
-// schedule binds a pod, or does what brings that nearer.
+// schedule runs one scheduling cycle. It returns the writes that bind the pod or its PVCs, or that preempt
+// other pods and report the failure.
 func (s *state) schedule(pod *corev1.Pod, record *journal.Record, now time.Time) []command.Change {
 	key := record.Key
-	kept := s.lift(key) // for it, while its claims get their volumes
-	seeker := s.seeker(pod)
-	node, why := kept, ""
-	if m := s.machines[kept]; m == nil || m.node == nil || seeker.waits() != "" || len(s.against(m, seeker)) > 0 {
-		if node, why = s.place(seeker); kept != "" {
-			s.retry()
+	reserved := s.unassign(key) // a pod stays assumed on its node while its PVCs are being bound
+	cycle := s.newCycleState(pod)
+	node, message := reserved, ""
+	if ni := s.nodes[reserved]; ni == nil || ni.node == nil || cycle.blockedByPVC() != "" || len(s.filterWithNominated(ni, cycle)) > 0 {
+		if node, message = s.findNode(cycle); reserved != "" {
+			s.requeueAll()
 		}
 	}
 	if node == "" {
-		place, ends := s.preempt(seeker, now)
-		return append(ends, s.cannot(pod, record, why, place, now)...)
+		nominatedNode, evictions := s.preempt(cycle, now)
+		return append(evictions, s.reportUnschedulable(pod, record, message, nominatedNode, now)...)
 	}
-	s.forgo(key) // else it would be counted twice
-	s.use(key, pod, node)
-	if c := seeker.claims; c != nil && len(c.unbound) > 0 {
-		s.waiting[key] = unfit{rank: rankOf(pod), pod: pod, said: now}
-		return c.bind(s.machines[node].node)
+	s.clearNomination(key) // otherwise the pod would be counted twice
+	s.assign(key, pod, node)
+	if c := cycle.volumes; c != nil && len(c.unbound) > 0 {
+		s.unschedulable[key] = unschedulablePod{order: queueOrderOf(pod), pod: pod, reportedAt: now}
+		return c.bind(s.nodes[node].node)
 	}
-	delete(s.waiting, key)
-	bound := new(*pod) // which shares all that it does not change
+	delete(s.unschedulable, key)
+	bound := new(*pod) // shallow copy: clone each field before modifying it
 	bound.Status.Conditions = slices.Clone(pod.Status.Conditions)
 	bound.Spec.NodeName, bound.Status.NominatedNodeName = node, ""
-	if c := seeker.claims; c != nil && c.once {
+	if c := cycle.volumes; c != nil && c.atMostOnce {
 		bound.Annotations = maps.Clone(pod.Annotations)
 		metav1.SetMetaDataAnnotation(&bound.ObjectMeta, api.AtMostOnceAnnotation, "true")
 	}
-	condition(bound, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}, now)
+	setCondition(bound, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}, now)
 	return []command.Change{
 		{Op: command.Update, Key: key, Object: bound, UID: pod.UID, Version: record.Seq},
-		command.Event(pod, reconcile.Lookup(s.hub), name, s.instance, corev1.EventTypeNormal, "Scheduled", fmt.Sprintf("Successfully assigned %s/%s to %s", pod.Namespace, pod.Name, node), now),
+		command.Event(pod, reconcile.Lookup(s.hub), schedulerName, s.instance, corev1.EventTypeNormal, "Scheduled", fmt.Sprintf("Successfully assigned %s/%s to %s", pod.Namespace, pod.Name, node), now),
 	}
 }
 
-// stir looks again at those whom it may help that other pods, or volumes, have come or changed.
-func (s *state) stir() {
-	pods, volumes := s.stirred, s.restocked
-	if s.stirred, s.restocked = false, false; !pods && !volumes {
+// requeueAffected requeues the unschedulable pods that recent pod or storage changes may help.
+func (s *state) requeueAffected() {
+	pods, volumes := s.podsChanged, s.storageChanged
+	if s.podsChanged, s.storageChanged = false, false; !pods && !volumes {
 		return
 	}
-	for key, u := range s.waiting {
-		if pods && len(termsOf(u.pod))+len(u.pod.Spec.TopologySpreadConstraints) > 0 || volumes && len(api.ClaimsOf(u.pod)) > 0 {
-			s.pending[key] = u.rank
+	for key, u := range s.unschedulable {
+		if pods && len(affinityTermsOf(u.pod))+len(u.pod.Spec.TopologySpreadConstraints) > 0 || volumes && len(api.ClaimsOf(u.pod)) > 0 {
+			s.activeQueue[key] = u.order
 		}
 	}
 }
 
-// remind looks again at those whose reason was said long ago, and tells when
-// the next one's will have been.
-func (s *state) remind(now time.Time) (next time.Duration) {
-	for key, u := range s.waiting {
-		if rest := reconcile.Reminder - now.Sub(u.said); rest <= 0 {
-			s.pending[key] = u.rank
+// requeueOverdue requeues the pods whose failure was last reported at least [reconcile.Reminder] ago. It
+// returns the time until the next pod is due, or 0.
+func (s *state) requeueOverdue(now time.Time) (next time.Duration) {
+	for key, u := range s.unschedulable {
+		if rest := reconcile.Reminder - now.Sub(u.reportedAt); rest <= 0 {
+			s.activeQueue[key] = u.order
 		} else if next == 0 || rest < next {
 			next = rest
 		}
@@ -335,29 +334,28 @@ func (s *state) remind(now time.Time) (next time.Duration) {
 	return next
 }
 
-// turn is a pod's among those pending.
-type turn struct {
-	rank
+type queuedPod struct {
+	queueOrder
 	key api.Key
 }
 
-// compare puts first who is placed first: by rank, then by name.
-func (t turn) compare(than turn) int {
-	if by := cmp.Or(cmp.Compare(than.priority, t.priority), t.created.Compare(than.created)); by != 0 {
-		return by
+// compare sorts by descending priority, then oldest first, then by key.
+func (t queuedPod) compare(other queuedPod) int {
+	if order := cmp.Or(cmp.Compare(other.priority, t.priority), t.created.Compare(other.created)); order != 0 {
+		return order
 	}
-	return t.key.Compare(than.key)
+	return t.key.Compare(other.key)
 }
 
-// batch are the first of those pending, in their order. The others are not sorted.
-func (s *state) batch() (first []turn) {
+// nextBatch returns the first batchPods pods of the active queue in order, without sorting the whole queue.
+func (s *state) nextBatch() (first []queuedPod) {
 	cut := false
 	trim := func() {
-		slices.SortFunc(first, turn.compare)
+		slices.SortFunc(first, queuedPod.compare)
 		first, cut = first[:min(len(first), batchPods)], true
 	}
-	for key, rank := range s.pending {
-		if t := (turn{rank, key}); !cut || t.compare(first[batchPods-1]) < 0 {
+	for key, order := range s.activeQueue {
+		if t := (queuedPod{order, key}); !cut || t.compare(first[batchPods-1]) < 0 {
 			if first = append(first, t); len(first) == 2*batchPods {
 				trim()
 			}
@@ -367,43 +365,43 @@ func (s *state) batch() (first []turn) {
 	return first
 }
 
-// Answered implements [reconcile.Reviewer]: a binding that was refused, or a
-// reason that could not be told, is decided anew.
+// Answered implements [reconcile.Reviewer]. After a failed write it forgets what was assumed about the
+// object and reloads it, which requeues a pending pod.
 func (s *state) Answered(done []command.Change, results []command.Result, err error) {
 	for i, c := range done {
 		if c.Key.Resource != "events" && (err != nil || results[i].Err != nil) {
-			s.free(c.Key)
-			delete(s.waiting, c.Key) // before see, which takes what waits for said
+			s.unassignAndRequeue(c.Key)
+			delete(s.unschedulable, c.Key) // first, because updatePod does not requeue an unschedulable pod
 			record, _ := s.hub.Get(c.Key)
-			s.see(c.Key, reconcile.Object(record))
+			s.updateObject(c.Key, reconcile.Object(record))
 		}
 	}
 }
 
-// cannot says that a pod fits nowhere: once for each reason, and from time to time.
-// Others may be about to leave a place for it.
-func (s *state) cannot(pod *corev1.Pod, record *journal.Record, why, place string, now time.Time) []command.Change {
-	if u := s.waiting[record.Key]; u.why == why && place == pod.Status.NominatedNodeName && now.Sub(u.said) < reconcile.Reminder {
+// reportUnschedulable returns the status update and Event for a pod that fits no node. An unchanged message
+// and nominatedNode are repeated only every [reconcile.Reminder].
+func (s *state) reportUnschedulable(pod *corev1.Pod, record *journal.Record, message, nominatedNode string, now time.Time) []command.Change {
+	if u := s.unschedulable[record.Key]; u.message == message && nominatedNode == pod.Status.NominatedNodeName && now.Sub(u.reportedAt) < reconcile.Reminder {
 		return nil
 	}
-	s.waiting[record.Key] = unfit{rankOf(pod), pod, why, now}
-	told := pod.DeepCopy()
-	told.Status.NominatedNodeName = place
-	s.nominate(record.Key, told)
-	condition(told, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable, Message: why}, now)
+	s.unschedulable[record.Key] = unschedulablePod{queueOrderOf(pod), pod, message, now}
+	updated := pod.DeepCopy()
+	updated.Status.NominatedNodeName = nominatedNode
+	s.updateNomination(record.Key, updated)
+	setCondition(updated, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable, Message: message}, now)
 	return []command.Change{
-		{Op: command.Status, Key: record.Key, Object: told, UID: pod.UID, Version: record.Seq},
-		command.Event(pod, reconcile.Lookup(s.hub), name, s.instance, corev1.EventTypeWarning, "FailedScheduling", why, now),
+		{Op: command.Status, Key: record.Key, Object: updated, UID: pod.UID, Version: record.Seq},
+		command.Event(pod, reconcile.Lookup(s.hub), schedulerName, s.instance, corev1.EventTypeWarning, "FailedScheduling", message, now),
 	}
 }
 
-func condition(pod *corev1.Pod, c corev1.PodCondition, now time.Time) {
+func setCondition(pod *corev1.Pod, c corev1.PodCondition, now time.Time) {
 	c.LastTransitionTime = metav1.NewTime(now.Truncate(time.Second))
 	c.ObservedGeneration = pod.Generation
-	for i, was := range pod.Status.Conditions {
-		if was.Type == c.Type {
-			if was.Status == c.Status {
-				c.LastTransitionTime = was.LastTransitionTime
+	for i, old := range pod.Status.Conditions {
+		if old.Type == c.Type {
+			if old.Status == c.Status {
+				c.LastTransitionTime = old.LastTransitionTime
 			}
 			pod.Status.Conditions[i] = c
 			return

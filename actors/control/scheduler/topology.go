@@ -1,66 +1,66 @@
 package scheduler
 
-// topology numbers the domains of one label, so that a pod's look at hundreds of machines
-// reads none of their labels.
+// topology assigns an integer ID to each domain (value) of one node label, so that filtering and scoring
+// hundreds of nodes needs no label lookups.
 type topology struct {
-	label   string
-	numbers map[string]int // of its values
-	of      []int          // by machine.number; nowhere: it lacks the label
-	seen    []bool         // by domain; all false between calls of distinct
+	label     string
+	domainIDs map[string]int // by label value
+	domainOf  []int          // by nodeInfo.index; noDomain if the node lacks the label
+	seen      []bool         // by domain ID + 1; all false between calls of countDomains
 }
 
-const nowhere = -1
+const noDomain = -1
 
 func (s *state) topology(label string) *topology {
 	t := s.topologies[label]
 	if t == nil {
-		t = &topology{label: label, numbers: map[string]int{}}
-		for _, m := range s.sorted {
-			t.see(m)
+		t = &topology{label: label, domainIDs: map[string]int{}}
+		for _, ni := range s.sortedNodes {
+			t.updateNode(ni)
 		}
 		s.topologies[label] = t
 	}
 	return t
 }
 
-// see takes the labels that a machine has now.
-func (t *topology) see(m *machine) {
-	for len(t.of) <= m.number {
-		t.of = append(t.of, nowhere)
+// updateNode records the node's current domain.
+func (t *topology) updateNode(ni *nodeInfo) {
+	for len(t.domainOf) <= ni.index {
+		t.domainOf = append(t.domainOf, noDomain)
 	}
-	if t.of[m.number] = nowhere; m.node == nil {
+	if t.domainOf[ni.index] = noDomain; ni.node == nil {
 		return
 	}
-	if value, ok := m.node.Labels[t.label]; ok {
-		if _, known := t.numbers[value]; !known {
-			t.numbers[value] = len(t.numbers)
+	if value, ok := ni.node.Labels[t.label]; ok {
+		if _, known := t.domainIDs[value]; !known {
+			t.domainIDs[value] = len(t.domainIDs)
 		}
-		t.of[m.number] = t.numbers[value]
+		t.domainOf[ni.index] = t.domainIDs[value]
 	}
 }
 
-// distinct counts the domains of those machines that count; nowhere is one. It takes no
-// longer in a larger cluster.
-func (t *topology) distinct(among []*machine, counts func(i int) bool) (domains int) {
-	for len(t.seen) <= len(t.numbers) {
+// countDomains counts the distinct domains, including noDomain, of the nodes for which counts is true. Its
+// cost is independent of the cluster's size.
+func (t *topology) countDomains(nodes []*nodeInfo, counts func(i int) bool) (domains int) {
+	for len(t.seen) <= len(t.domainIDs) {
 		t.seen = append(t.seen, false)
 	}
-	for i, m := range among {
-		if at := t.of[m.number] - nowhere; !t.seen[at] && counts(i) {
+	for i, ni := range nodes {
+		if at := t.domainOf[ni.index] - noDomain; !t.seen[at] && counts(i) {
 			t.seen[at], domains = true, domains+1
 		}
 	}
-	for _, m := range among {
-		t.seen[t.of[m.number]-nowhere] = false
+	for _, ni := range nodes {
+		t.seen[t.domainOf[ni.index]-noDomain] = false
 	}
 	return domains
 }
 
-// forget drops the counts, and the topologies that were theirs alone.
-func (s *state) forget() {
+// dropCaches drops all counts, and the topologies that no existingTerm uses.
+func (s *state) dropCaches() {
 	s.dropCounts()
 	clear(s.topologies)
-	for _, w := range s.wishes {
-		s.topologies[w.label] = w.topology
+	for _, term := range s.terms {
+		s.topologies[term.label] = term.topology
 	}
 }

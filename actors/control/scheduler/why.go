@@ -16,8 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Explain implements [reconcile.Explainer], about a pod that has no node: as things
-// are now, not as they were when it was looked at last.
+// Explain implements [reconcile.Explainer] for `troupe why`. It explains why a pod has no node from the
+// current state, not from the last scheduling attempt.
 func (s *state) Explain(about api.Key, now time.Time) *messages.Reason {
 	pod, ok := reconcile.Lookup(s.hub)(about).(*corev1.Pod)
 	if !ok || pod.Spec.NodeName != "" {
@@ -39,14 +39,14 @@ func (s *state) Explain(about api.Key, now time.Time) *messages.Reason {
 }
 
 func (s *state) pendingFor(pod *corev1.Pod) *messages.Reason {
-	if at, kept := s.where[api.KeyOf(pod)]; kept && len(api.ClaimsOf(pod)) > 0 {
+	if at, kept := s.assigned[api.KeyOf(pod)]; kept && len(api.ClaimsOf(pod)) > 0 {
 		return why.Waiting("is Pending: it will be scheduled to node %s once its PVCs are bound", at.node)
 	}
-	seeker := s.seeker(pod)
-	if waits := seeker.waits(); waits != "" {
+	cycle := s.newCycleState(pod)
+	if waits := cycle.blockedByPVC(); waits != "" {
 		return why.Stuck("is Pending: %s", waits)
 	}
-	fits, obstacles := s.survey(seeker)
+	fits, obstacles := s.groupFailures(cycle)
 	switch {
 	case !fits && pod.Status.NominatedNodeName != "":
 		return why.Waiting("is Pending: lower-priority pods are being preempted on node %s", pod.Status.NominatedNodeName)
@@ -58,116 +58,118 @@ func (s *state) pendingFor(pod *corev1.Pod) *messages.Reason {
 	return why.Stuck("is Pending: %s", obstacles)
 }
 
-// hurdle is what keeps a pod away from some machines.
-type hurdle struct {
-	text  string // of those machines, after "2 nodes"
-	one   string // the same of a single one
-	lack  fit.Lack
-	free  int64  // the most that one of them has
-	where string // which
-	whole int64  // the most that one of them would have if it were empty
-	nodes int
+// failureGroup summarizes the nodes that reject a pod for the same reason.
+type failureGroup struct {
+	plural      string // the text after "2 nodes"
+	singular    string // the text after "1 node"
+	lack        fit.Lack
+	maxFree     int64 // of the insufficient resource, on any of the nodes
+	maxFreeNode string
+	maxCapacity int64
+	nodes       int
 }
 
-type hurdles []*hurdle
+type failureGroups []*failureGroup
 
-// survey finds out what keeps a pod from every machine.
-func (s *state) survey(seeker *seeker) (fits bool, all hurdles) {
-	known := map[string]*hurdle{}
-	for _, m := range s.sorted {
+// groupFailures filters every node. Unless the pod fits one, it returns the failures, the most common first.
+func (s *state) groupFailures(cycle *cycleState) (fits bool, all failureGroups) {
+	known := map[string]*failureGroup{}
+	for _, m := range s.sortedNodes {
 		if m.node == nil {
 			continue
 		}
-		against := s.against(m, seeker)
-		if len(against) == 0 {
+		failures := s.filterWithNominated(m, cycle)
+		if len(failures) == 0 {
 			return true, nil
 		}
-		for _, o := range against {
-			is := o.hurdle()
-			h := known[is.text]
+		for _, o := range failures {
+			is := o.group()
+			h := known[is.plural]
 			if h == nil {
 				h = &is
-				known[is.text], all = h, append(all, h)
+				known[is.plural], all = h, append(all, h)
 			}
 			h.add(m.name, o.lack)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *hurdle) int { return cmp.Compare(b.nodes, a.nodes) })
+	slices.SortStableFunc(all, func(a, b *failureGroup) int { return cmp.Compare(b.nodes, a.nodes) })
 	return false, all
 }
 
-func (h *hurdle) add(node string, l fit.Lack) {
+func (h *failureGroup) add(node string, l fit.Lack) {
 	h.nodes++
-	if free := max(l.Capacity-l.Used, 0); h.where == "" || free > h.free {
-		h.free, h.where = free, node
+	if free := max(l.Capacity-l.Used, 0); h.maxFreeNode == "" || free > h.maxFree {
+		h.maxFree, h.maxFreeNode = free, node
 	}
-	h.whole = max(h.whole, l.Capacity)
+	h.maxCapacity = max(h.maxCapacity, l.Capacity)
 }
 
-func having(what string) hurdle { return hurdle{text: "have " + what, one: "has " + what} }
+func having(what string) failureGroup {
+	return failureGroup{plural: "have " + what, singular: "has " + what}
+}
 
-func (o obstacle) hurdle() hurdle {
+func (o filterFailure) group() failureGroup {
 	switch o.kind {
-	case cordoned:
-		return hurdle{text: "are cordoned", one: "is cordoned"}
-	case tainted:
+	case nodeCordoned:
+		return failureGroup{plural: "are cordoned", singular: "is cordoned"}
+	case untoleratedTaint:
 		taint := o.taint.Key
 		if o.taint.Value != "" {
 			taint += "=" + o.taint.Value
 		}
 		switch o.taint.Key {
 		case corev1.TaintNodeNotReady:
-			return hurdle{text: "are not ready", one: "is not ready"}
+			return failureGroup{plural: "are not ready", singular: "is not ready"}
 		case corev1.TaintNodeUnreachable:
-			return hurdle{text: "are unreachable", one: "is unreachable"}
+			return failureGroup{plural: "are unreachable", singular: "is unreachable"}
 		}
-		return hurdle{text: "have the taint " + taint, one: "has the taint " + taint}
-	case elsewhere:
-		return hurdle{text: "do not match its node selector or affinity", one: "does not match its node selector or affinity"}
-	case occupied:
-		return hurdle{text: "have its host port in use", one: "has its host port in use"}
-	case distant, outOfZone:
-		return hurdle{text: "cannot access its volume", one: "cannot access its volume"}
-	case unbindable:
+		return failureGroup{plural: "have the taint " + taint, singular: "has the taint " + taint}
+	case nodeAffinityMismatch:
+		return failureGroup{plural: "do not match its node selector or affinity", singular: "does not match its node selector or affinity"}
+	case hostPortConflict:
+		return failureGroup{plural: "have its host port in use", singular: "has its host port in use"}
+	case volumeNodeConflict, volumeZoneConflict:
+		return failureGroup{plural: "cannot access its volume", singular: "cannot access its volume"}
+	case volumeBindConflict:
 		return having("no available volume for its PVC")
-	case cramped:
+	case insufficientStorage:
 		return having("too little free space for its volume")
-	case claimed:
+	case readWriteOncePodConflict:
 		return having("to wait for another pod that uses its ReadWriteOncePod PVC")
-	case contested:
+	case diskConflict:
 		return having("another pod that uses its iSCSI disk")
-	case attached:
+	case volumeLimitExceeded:
 		return having("reached the volume attachment limit of its CSI driver")
-	case unlabeled:
-		return having("no label " + o.label + ", which its topology spread constraint requires")
-	case skewed:
-		return having("too many matching pods for its topology spread constraint on " + o.label)
-	case lonely:
-		return having("no pod matching its pod affinity in the same " + o.label)
-	case shunning:
-		return having("a pod matching its pod anti-affinity in the same " + o.label)
-	case banned:
+	case missingTopologyLabel:
+		return having("no label " + o.topologyKey + ", which its topology spread constraint requires")
+	case maxSkewExceeded:
+		return having("too many matching pods for its topology spread constraint on " + o.topologyKey)
+	case podAffinityMismatch:
+		return having("no pod matching its pod affinity in the same " + o.topologyKey)
+	case podAntiAffinityConflict:
+		return having("a pod matching its pod anti-affinity in the same " + o.topologyKey)
+	case existingAntiAffinityConflict:
 		return having("a pod in the same topology domain whose anti-affinity excludes it")
 	}
 	name := string(o.lack.Name)
 	switch o.lack.Name {
 	case corev1.ResourcePods:
-		return hurdle{text: "are at their pod limit", one: "is at its pod limit"}
+		return failureGroup{plural: "are at their pod limit", singular: "is at its pod limit"}
 	case corev1.ResourceCPU:
 		name = "CPU"
 	case corev1.ResourceEphemeralStorage:
 		name = "disk"
 	}
-	return hurdle{text: "lack " + name, one: "lacks " + name, lack: o.lack}
+	return failureGroup{plural: "lack " + name, singular: "lacks " + name, lack: o.lack}
 }
 
-// String is "2 nodes lack memory (needs 4Gi, most free 1.2Gi on n2), 1 is cordoned".
-func (all hurdles) String() string {
+// String returns text such as "2 nodes lack memory (needs 4Gi, most free 1.2Gi on n2), 1 is cordoned".
+func (all failureGroups) String() string {
 	parts := make([]string, len(all))
 	for i, h := range all {
-		text, nodes := h.text, fmt.Sprint(h.nodes)
+		text, nodes := h.plural, fmt.Sprint(h.nodes)
 		if h.nodes == 1 {
-			text = h.one
+			text = h.singular
 		}
 		if i == 0 {
 			nodes = why.Count(h.nodes, "node")
@@ -176,10 +178,10 @@ func (all hurdles) String() string {
 		amount := func(n int64) string { return why.Amount(h.lack.Name, n) }
 		switch {
 		case h.lack.Name == "":
-		case h.lack.Requested > h.whole:
-			parts[i] += fmt.Sprintf(" (needs %s, and the largest node has %s in total)", amount(h.lack.Requested), amount(h.whole))
+		case h.lack.Requested > h.maxCapacity:
+			parts[i] += fmt.Sprintf(" (needs %s, and the largest node has %s in total)", amount(h.lack.Requested), amount(h.maxCapacity))
 		default:
-			parts[i] += fmt.Sprintf(" (needs %s, most free %s on %s)", amount(h.lack.Requested), amount(h.free), h.where)
+			parts[i] += fmt.Sprintf(" (needs %s, most free %s on %s)", amount(h.lack.Requested), amount(h.maxFree), h.maxFreeNode)
 		}
 	}
 	return strings.Join(parts, ", ")

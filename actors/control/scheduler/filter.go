@@ -1,0 +1,225 @@
+package scheduler
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/klog/v2"
+
+	"github.com/troupe-sh/troupe/api/fit"
+)
+
+// maxFeasibleNodes ends the search for feasible nodes, because checking every node of a large cluster for
+// each pod is too slow. Compare kube-scheduler's percentageOfNodesToScore
+// (https://kubernetes.io/docs/concepts/scheduling-eviction/scheduler-perf-tuning/).
+const maxFeasibleNodes = 100
+
+// cycleState is the pod being scheduled, with the precomputed inputs of filtering and scoring. It is valid
+// until the next newCycleState, which may drop the cached counts.
+type cycleState struct {
+	pod          *corev1.Pod
+	demand       fit.Demand
+	core         coreResources
+	nonZero      nonZeroRequests
+	coreOnly     bool // the pod requests only core resources
+	nodeAffinity nodeaffinity.RequiredNodeAffinity
+	podAffinity  podAffinityState
+	hardSpread   spreadConstraints
+	volumes      *podVolumes
+	iscsiVolumes []*corev1.ISCSIVolumeSource
+	locality     imageLocality
+}
+
+// blockedByPVC returns why a PVC makes the pod unschedulable on every node, or "".
+func (cycle *cycleState) blockedByPVC() string {
+	if cycle.volumes == nil {
+		return ""
+	}
+	return cycle.volumes.blocked
+}
+
+func (s *state) newCycleState(pod *corev1.Pod) *cycleState {
+	if len(s.counts) > maxCounts || len(s.countIndex[indexKey{}]) > maxUnindexed || len(s.topologies) > maxUnindexed+len(s.terms) {
+		s.dropCaches()
+	}
+	summary := s.summarize(pod)
+	cycle := &cycleState{
+		pod: pod, demand: summary.demand, nodeAffinity: nodeaffinity.GetRequiredNodeAffinity(pod), podAffinity: s.podAffinityStateOf(pod),
+		hardSpread: s.constraintsOf(pod, corev1.DoNotSchedule), volumes: s.podVolumesOf(pod),
+		nonZero: summary.nonZero, iscsiVolumes: iscsiVolumesOf(pod), locality: s.imageLocalityOf(pod),
+	}
+	cycle.core, cycle.coreOnly = coreRequestsOf(cycle.demand)
+	return cycle
+}
+
+// findNode filters and scores the nodes. It returns the best node, or else the FailedScheduling message.
+func (s *state) findNode(cycle *cycleState) (node, message string) {
+	if message := cycle.blockedByPVC(); message != "" {
+		return "", message
+	}
+	reasons := map[string]int{}
+	total, fits := 0, make([]*nodeInfo, 0, maxFeasibleNodes)
+	for i := range s.sortedNodes {
+		if len(fits) == maxFeasibleNodes { // the next pod's search starts here
+			s.nextStartIndex = (s.nextStartIndex + i) % len(s.sortedNodes)
+			break
+		}
+		ni := s.sortedNodes[(s.nextStartIndex+i)%len(s.sortedNodes)]
+		if ni.node == nil {
+			continue
+		}
+		total++
+		if failures := s.filterWithNominated(ni, cycle); len(failures) == 0 {
+			fits = append(fits, ni)
+		} else if len(fits) == 0 {
+			for _, failure := range failures {
+				reasons[failure.String()]++
+			}
+		}
+	}
+	if len(fits) > 0 {
+		return s.selectNode(cycle, fits).name, ""
+	}
+	var parts []string
+	for r, n := range reasons {
+		parts = append(parts, fmt.Sprintf("%d %s", n, r))
+	}
+	slices.Sort(parts)
+	if total == 0 {
+		return "", "no nodes available to schedule pods"
+	}
+	return "", fmt.Sprintf("0/%d nodes are available: %s.", total, strings.Join(parts, ", "))
+}
+
+// filterFailure is one reason why a pod does not fit a node.
+type filterFailure struct {
+	kind        failureKind
+	taint       *corev1.Taint
+	lack        fit.Lack
+	topologyKey string // for pod affinity and topology spread failures
+}
+
+type failureKind uint8
+
+const (
+	nodeCordoned failureKind = iota
+	untoleratedTaint
+	nodeAffinityMismatch // includes the node selector
+	missingTopologyLabel // required by a spread constraint
+	podAffinityMismatch
+	volumeNodeConflict  // with a PersistentVolume's node affinity
+	volumeZoneConflict  // with a PersistentVolume's zone labels
+	volumeBindConflict  // a PVC can be neither bound nor provisioned on the node
+	insufficientStorage // for provisioning a volume
+
+	// Preemption can resolve the following kinds. preemptionMightHelp relies on this order.
+
+	hostPortConflict
+	insufficientResource
+	maxSkewExceeded
+	podAntiAffinityConflict      // the incoming pod's anti-affinity matches an existing pod
+	existingAntiAffinityConflict // an existing pod's anti-affinity matches the incoming pod
+	diskConflict                 // another pod on the node uses the same iSCSI target
+	readWriteOncePodConflict
+	volumeLimitExceeded
+)
+
+// String returns kube-scheduler's message for the failure.
+func (failure filterFailure) String() string {
+	switch failure.kind {
+	case nodeCordoned:
+		return "node(s) were unschedulable"
+	case untoleratedTaint:
+		return fmt.Sprintf("node(s) had untolerated taint {%s: %s}", failure.taint.Key, failure.taint.Value)
+	case nodeAffinityMismatch:
+		return fit.Affinity
+	case hostPortConflict:
+		return fit.Ports
+	case volumeNodeConflict:
+		return "node(s) didn't match PersistentVolume's node affinity"
+	case volumeZoneConflict:
+		return "node(s) had no available volume zone"
+	case diskConflict:
+		return "node(s) had no available disk"
+	case volumeBindConflict:
+		return "node(s) didn't find available persistent volumes to bind"
+	case insufficientStorage:
+		return "node(s) did not have enough free storage"
+	case readWriteOncePodConflict:
+		return "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
+	case volumeLimitExceeded:
+		return "node(s) exceed max volume count"
+	case missingTopologyLabel:
+		return "node(s) didn't match pod topology spread constraints (missing required label)"
+	case maxSkewExceeded:
+		return "node(s) didn't match pod topology spread constraints"
+	case podAffinityMismatch:
+		return "node(s) didn't match pod affinity rules"
+	case podAntiAffinityConflict:
+		return "node(s) didn't match pod anti-affinity rules"
+	case existingAntiAffinityConflict:
+		return "node(s) didn't satisfy existing pods anti-affinity rules"
+	}
+	if failure.lack.Name == corev1.ResourcePods {
+		return "Too many pods"
+	}
+	return "Insufficient " + string(failure.lack.Name)
+}
+
+// filter returns why the pod does not fit the node, or nil if it fits. It ignores nominated pods.
+func (ni *nodeInfo) filter(cycle *cycleState) (all []filterFailure) {
+	if !ni.unrestricted {
+		if all = ni.filterTaints(cycle.pod); all != nil {
+			return all
+		}
+	}
+	if ok, err := cycle.nodeAffinity.Match(ni.node); err != nil || !ok {
+		return []filterFailure{{kind: nodeAffinityMismatch}}
+	}
+	if all = cycle.volumes.filterBinding(ni); all != nil {
+		return all
+	}
+	if all = cycle.volumes.filterUsage(ni); ni.hasDiskConflict(cycle.iscsiVolumes) {
+		all = []filterFailure{{kind: diskConflict}}
+	}
+	if ni.used.Occupied(cycle.demand) {
+		all = append(all, filterFailure{kind: hostPortConflict})
+	}
+	if !cycle.coreOnly || !ni.free.cover(cycle.core) {
+		for _, lack := range ni.used.Lacks(cycle.demand, ni.node.Status.Allocatable) {
+			all = append(all, filterFailure{kind: insufficientResource, lack: lack})
+		}
+	}
+	if all == nil {
+		all = cycle.hardSpread.filter(ni)
+	}
+	if all == nil {
+		all = cycle.podAffinity.filter(ni)
+	}
+	return all
+}
+
+// filterTaints checks that the pod tolerates the node's cordon and taints.
+func (ni *nodeInfo) filterTaints(pod *corev1.Pod) []filterFailure {
+	if ni.node.Spec.Unschedulable && !schedulingv1.TolerationsTolerateTaint(klog.Background(), pod.Spec.Tolerations, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}, false) {
+		return []filterFailure{{kind: nodeCordoned}}
+	}
+	if taint, found := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), ni.node.Spec.Taints, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
+		if t.Key == corev1.TaintNodeMemoryPressure && pod.Status.QOSClass != corev1.PodQOSBestEffort {
+			return false // the pod's requests are reserved for it
+		}
+		return blocksScheduling(t)
+	}, false); found {
+		copied := taint // keeps taint from escaping to the heap on the common path
+		return []filterFailure{{kind: untoleratedTaint, taint: &copied}}
+	}
+	return nil
+}
+
+func blocksScheduling(t *corev1.Taint) bool {
+	return t.Effect == corev1.TaintEffectNoSchedule || t.Effect == corev1.TaintEffectNoExecute
+}

@@ -1,0 +1,69 @@
+package scheduler
+
+import (
+	"cmp"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/fit"
+)
+
+// nodeInfo is a node with its pods and their resource usage.
+type nodeInfo struct {
+	name     string
+	index    int          // stable, in order of creation; indexes topology.domainOf
+	node     *corev1.Node // nil if the Node does not exist
+	used     fit.Used[api.Key]
+	pods     map[api.Key]*podInfo
+	attached map[string]string // PersistentVolume names by VolumeAttachment name
+
+	// Cached so that filtering and scoring need no map lookups for the common checks.
+	allocatable, free coreResources
+	nonZero           nonZeroRequests // the sum over pods
+	unrestricted      bool            // the node has no taints and is not cordoned
+}
+
+// coreResources holds amounts of CPU, memory and pods, in the order of coreResourceNames.
+type coreResources [3]int64
+
+var coreResourceNames = [...]corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}
+
+// coreRequestsOf returns the core resources that d requests, and whether d requests nothing else.
+func coreRequestsOf(d fit.Demand) (b coreResources, only bool) {
+	others := len(d.Requests)
+	for i, name := range coreResourceNames {
+		if n, requested := d.Requests[name]; requested {
+			b[i], others = n, others-1
+		}
+	}
+	return b, others == 0
+}
+
+func (b coreResources) cover(need coreResources) bool {
+	return need[0] <= b[0] && need[1] <= b[1] && need[2] <= b[2]
+}
+
+func (s *state) ensureNodeInfo(name string) *nodeInfo {
+	ni := s.nodes[name]
+	if ni == nil {
+		ni = &nodeInfo{name: name, index: len(s.sortedNodes), used: fit.New[api.Key](), pods: map[api.Key]*podInfo{}}
+		s.nodes[name] = ni
+		i, _ := slices.BinarySearchFunc(s.sortedNodes, name, func(ni *nodeInfo, name string) int { return cmp.Compare(ni.name, name) })
+		s.sortedNodes = slices.Insert(s.sortedNodes, i, ni)
+	}
+	return ni
+}
+
+// recompute refreshes the cached fields after a change to ni.node or ni.used.
+func (ni *nodeInfo) recompute() {
+	if ni.node == nil {
+		return
+	}
+	ni.unrestricted = !ni.node.Spec.Unschedulable && len(ni.node.Spec.Taints) == 0
+	for i, name := range coreResourceNames {
+		ni.allocatable[i] = fit.Amount(name, ni.node.Status.Allocatable[name])
+		ni.free[i] = ni.allocatable[i] - ni.used.Taken[name]
+	}
+}

@@ -1,0 +1,229 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/component-helpers/storage/ephemeral"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
+	v1helper "k8s.io/kubernetes/pkg/apis/core/v1/helper"
+
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+// podVolumes holds the constraints that a pod's PVCs put on its node, following kube-scheduler's
+// VolumeBinding plugin. It is nil for a pod without PVCs.
+type podVolumes struct {
+	state           *state
+	blocked         string // if set, why the pod cannot be scheduled to any node yet
+	bound           []*corev1.PersistentVolume
+	unbound         []unboundClaim // PVCs with a selected node first, then by ascending size
+	available       []*corev1.PersistentVolume
+	conflictingPods []api.Key             // other assigned pods that use one of the ReadWriteOncePod PVCs
+	atMostOnce      bool                  // a volume has automatic failover, so the pod needs fencing
+	csiVolumes      map[api.Key]csiVolume // by PVC
+}
+
+// unboundClaim is a PVC whose binding is delayed until the pod has a node.
+type unboundClaim struct {
+	*corev1.PersistentVolumeClaim
+	class          *storagev1.StorageClass
+	tracksCapacity bool              // the CSI driver publishes CSIStorageCapacity objects
+	withCapacity   []labels.Selector // the nodes with enough capacity for this PVC
+}
+
+func lookup[T api.Object](s *state, resource, namespace, name string) T {
+	failure, _ := reconcile.Lookup(s.hub)(api.Key{Resource: resource, Namespace: namespace, Name: name}).(T)
+	return failure
+}
+
+func (s *state) podVolumesOf(pod *corev1.Pod) *podVolumes {
+	if len(api.ClaimsOf(pod)) == 0 {
+		return nil
+	}
+	c := &podVolumes{state: s, csiVolumes: map[api.Key]csiVolume{}}
+	for i := range pod.Spec.Volumes {
+		if c.blocked = c.add(pod, &pod.Spec.Volumes[i]); c.blocked != "" {
+			return c
+		}
+	}
+	if len(c.unbound) > 0 {
+		for _, v := range s.volumes {
+			c.available = append(c.available, v)
+		}
+	}
+	slices.SortFunc(c.available, func(a, b *corev1.PersistentVolume) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(c.unbound, func(a, b unboundClaim) int {
+		return cmp.Or(strings.Compare(b.Annotations[storagehelpers.AnnSelectedNode], a.Annotations[storagehelpers.AnnSelectedNode]),
+			a.Spec.Resources.Requests.Storage().Cmp(*b.Spec.Resources.Requests.Storage()))
+	})
+	return c
+}
+
+// add records the PVC of volume v, if any. It returns why that PVC blocks scheduling, or "".
+func (c *podVolumes) add(pod *corev1.Pod, v *corev1.Volume) string {
+	key := api.Key{Resource: api.Claims, Namespace: pod.Namespace, Name: api.ClaimOf(pod, v)}
+	if _, twice := c.csiVolumes[key]; twice || key.Name == "" {
+		return ""
+	}
+	claim := lookup[*corev1.PersistentVolumeClaim](c.state, api.Claims, key.Namespace, key.Name)
+	switch {
+	case claim == nil:
+		return fmt.Sprintf("persistentvolumeclaim %q not found", key.Name)
+	case claim.DeletionTimestamp != nil:
+		return fmt.Sprintf("persistentvolumeclaim %q is being deleted", key.Name)
+	case v.Ephemeral != nil && ephemeral.VolumeIsForPod(pod, claim) != nil:
+		return fmt.Sprintf("persistentvolumeclaim %q was not created for this pod", key.Name)
+	}
+	c.csiVolumes[key] = c.state.csiVolumeOfPVC(key)
+	if slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod) {
+		for _, r := range c.state.hub.Index(api.Claiming(key), "pods") {
+			if _, placed := c.state.assigned[r.Key]; placed && r.Key != api.KeyOf(pod) {
+				c.conflictingPods = append(c.conflictingPods, r.Key)
+			}
+		}
+	}
+	if claim.Spec.VolumeName != "" && metav1.HasAnnotation(claim.ObjectMeta, storagehelpers.AnnBindCompleted) {
+		return c.addBound(claim)
+	}
+	class := lookup[*storagev1.StorageClass](c.state, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(claim))
+	if claim.Spec.VolumeName != "" || class == nil || *class.VolumeBindingMode == storagev1.VolumeBindingImmediate && class.Provisioner != persistent.Provisioner {
+		return "pod has unbound immediate PersistentVolumeClaims"
+	}
+	c.unbound = append(c.unbound, c.state.newUnboundClaim(claim, class))
+	return ""
+}
+
+func (c *podVolumes) addBound(claim *corev1.PersistentVolumeClaim) string {
+	v := lookup[*corev1.PersistentVolume](c.state, api.Volumes, "", claim.Spec.VolumeName)
+	if v == nil {
+		return fmt.Sprintf("persistentvolumeclaim %q bound to non-existent persistentvolume %q", claim.Name, claim.Spec.VolumeName)
+	}
+	if c.bound = append(c.bound, v); !persistent.Ours(v) {
+		return ""
+	}
+	switch status, err := persistent.StatusOf(v); {
+	case err != nil:
+		return err.Error()
+	case status.Held():
+		return fmt.Sprintf("persistentvolumeclaim %q is being moved or restored", claim.Name)
+	default:
+		options, _ := persistent.OptionsOf(status.Parameters, claim.Annotations) // the API has validated both
+		c.atMostOnce = c.atMostOnce || options.FailOver
+		return ""
+	}
+}
+
+func (s *state) newUnboundClaim(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) unboundClaim {
+	u := unboundClaim{PersistentVolumeClaim: claim, class: class}
+	driver := lookup[*storagev1.CSIDriver](s, api.CSIDrivers, "", class.Provisioner)
+	if u.tracksCapacity = driver != nil && driver.Spec.StorageCapacity != nil && *driver.Spec.StorageCapacity; !u.tracksCapacity {
+		return u
+	}
+	for _, r := range s.hub.List(api.Capacities, "") {
+		capacity := reconcile.Object(r).(*storagev1.CSIStorageCapacity)
+		maxSize := cmp.Or(capacity.MaximumVolumeSize, capacity.Capacity)
+		if capacity.StorageClassName != class.Name || maxSize == nil || maxSize.Cmp(*claim.Spec.Resources.Requests.Storage()) < 0 {
+			continue
+		}
+		if selector, err := metav1.LabelSelectorAsSelector(capacity.NodeTopology); err == nil {
+			u.withCapacity = append(u.withCapacity, selector)
+		}
+	}
+	return u
+}
+
+// filterBinding checks that the node can access the bound volumes and bind the remaining PVCs.
+func (c *podVolumes) filterBinding(ni *nodeInfo) []filterFailure {
+	if c == nil {
+		return nil
+	}
+	for _, v := range c.bound {
+		if storagehelpers.CheckNodeAffinity(v, ni.node.Labels) != nil {
+			return []filterFailure{{kind: volumeNodeConflict}}
+		}
+		if zoneConflicts(v, ni.node) {
+			return []filterFailure{{kind: volumeZoneConflict}}
+		}
+	}
+	_, failures := c.match(ni.node)
+	return failures
+}
+
+// match returns the PersistentVolume that each unbound PVC would get on node. A nil entry needs provisioning.
+func (c *podVolumes) match(node *corev1.Node) (volumes []*corev1.PersistentVolume, failures []filterFailure) {
+	taken := map[string]*corev1.PersistentVolume{}
+	for _, u := range c.unbound {
+		var v *corev1.PersistentVolume
+		chosen, provisioning := u.Annotations[storagehelpers.AnnSelectedNode]
+		if !provisioning {
+			v, _ = storagehelpers.FindMatchingVolume(u.PersistentVolumeClaim, c.available, node, taken, true, true) // the API has checked the selector
+		}
+		switch volumes = append(volumes, v); {
+		case v != nil:
+			taken[v.Name] = v
+		case provisioning && chosen != node.Name || u.class.Provisioner == storagehelpers.NotSupportedProvisioner || !v1helper.MatchTopologySelectorTerms(u.class.AllowedTopologies, node.Labels),
+			u.class.Provisioner == persistent.Provisioner && persistent.Unfit(u.PersistentVolumeClaim) != "":
+			return nil, []filterFailure{{kind: volumeBindConflict}}
+		case provisioning: // skip the capacity check: the reported capacity may already exclude this volume
+		case slices.Contains(strings.Split(u.Annotations[persistent.RefusedAnnotation], ","), node.Name),
+			u.tracksCapacity && !slices.ContainsFunc(u.withCapacity, func(s labels.Selector) bool { return s.Matches(labels.Set(node.Labels)) }):
+			return nil, []filterFailure{{kind: insufficientStorage}}
+		}
+	}
+	return volumes, nil
+}
+
+// bind returns the outstanding writes that pre-bind PersistentVolumes or request provisioning on node.
+func (c *podVolumes) bind(node *corev1.Node) (changes []command.Change) {
+	volumes, _ := c.match(node)
+	for i, v := range volumes {
+		claim := c.unbound[i].PersistentVolumeClaim
+		if v != nil {
+			if bound, changed, err := storagehelpers.GetBindVolumeToClaim(v, claim); changed && err == nil {
+				c.state.volumes[v.Name] = bound
+				changes = append(changes, command.Replace(v, bound))
+			}
+		} else if !storagehelpers.IsDelayBindingProvisioning(claim) {
+			updated := claim.DeepCopy()
+			metav1.SetMetaDataAnnotation(&updated.ObjectMeta, storagehelpers.AnnSelectedNode, node.Name)
+			changes = append(changes, command.Replace(claim, updated))
+		}
+	}
+	return changes
+}
+
+// filterUsage checks the constraints that depend on other pods: ReadWriteOncePod and volume limits.
+func (c *podVolumes) filterUsage(ni *nodeInfo) []filterFailure {
+	if c == nil {
+		return nil
+	}
+	if slices.ContainsFunc(c.conflictingPods, func(rival api.Key) bool { return c.state.assigned[rival].node != ni.name || ni.pods[rival] != nil }) {
+		return []filterFailure{{kind: readWriteOncePodConflict}}
+	}
+	if c.exceedsVolumeLimits(ni) {
+		return []filterFailure{{kind: volumeLimitExceeded}}
+	}
+	return nil
+}
+
+// updateStorage handles a change to a storage object. object is nil after a deletion.
+func (s *state) updateStorage(key api.Key, object api.Object) {
+	if s.storageChanged = true; key.Resource != api.Volumes {
+		return
+	}
+	delete(s.volumes, key.Name)
+	// A statically provisioned volume stays a candidate when bound, because its PVC may not show the binding yet.
+	if v, ok := object.(*corev1.PersistentVolume); ok && (v.Annotations[storagehelpers.AnnDynamicallyProvisioned] == "" || v.Status.Phase != corev1.VolumeBound) {
+		s.volumes[key.Name] = v
+	}
+}

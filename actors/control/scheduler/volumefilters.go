@@ -1,0 +1,142 @@
+package scheduler
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	volumehelpers "k8s.io/cloud-provider/volume/helpers"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+// This file corresponds to kube-scheduler's VolumeZone, VolumeRestrictions and NodeVolumeLimits filters.
+
+// zoneLabels maps each topology label of a volume to the label that a node may have instead.
+var zoneLabels = map[string]string{
+	corev1.LabelTopologyZone: corev1.LabelTopologyZone, corev1.LabelFailureDomainBetaZone: corev1.LabelTopologyZone,
+	corev1.LabelTopologyRegion: corev1.LabelTopologyRegion, corev1.LabelFailureDomainBetaRegion: corev1.LabelTopologyRegion,
+}
+
+// zoneConflicts reports whether the volume's labels exclude the node's zone or region. A volume or node
+// without any such label never conflicts.
+func zoneConflicts(v *corev1.PersistentVolume, node *corev1.Node) bool {
+	nodeHasZone, mismatch := false, false
+	for label, newer := range zoneLabels {
+		nodeZone, has := node.Labels[label]
+		if nodeHasZone = nodeHasZone || has; v.Labels[label] == "" {
+			continue
+		}
+		if !has {
+			nodeZone = node.Labels[newer]
+		}
+		zones, err := volumehelpers.LabelZonesToSet(v.Labels[label])
+		mismatch = mismatch || err == nil && !zones.Has(nodeZone)
+	}
+	return nodeHasZone && mismatch
+}
+
+// iscsiVolumesOf returns the pod's inline iSCSI volumes.
+func iscsiVolumesOf(pod *corev1.Pod) (all []*corev1.ISCSIVolumeSource) {
+	for i := range pod.Spec.Volumes {
+		if target := pod.Spec.Volumes[i].ISCSI; target != nil {
+			all = append(all, target)
+		}
+	}
+	return all
+}
+
+// hasDiskConflict reports whether a pod on the node uses one of targets, unless both uses are read-only.
+func (ni *nodeInfo) hasDiskConflict(targets []*corev1.ISCSIVolumeSource) bool {
+	for _, own := range targets {
+		for _, t := range ni.pods {
+			if slices.ContainsFunc(t.iscsiVolumes, func(other *corev1.ISCSIVolumeSource) bool {
+				return other.IQN == own.IQN && (!other.ReadOnly || !own.ReadOnly)
+			}) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// exceedsVolumeLimits reports whether the pod's volumes would exceed a CSI driver's limit on the node.
+func (c *podVolumes) exceedsVolumeLimits(ni *nodeInfo) bool {
+	node := lookup[*storagev1.CSINode](c.state, api.CSINodes, "", ni.name)
+	return node != nil && slices.ContainsFunc(node.Spec.Drivers, func(d storagev1.CSINodeDriver) bool {
+		return d.Allocatable != nil && d.Allocatable.Count != nil && c.exceedsDriverLimit(ni, d.Name, int(*d.Allocatable.Count))
+	})
+}
+
+func (c *podVolumes) exceedsDriverLimit(ni *nodeInfo, driver string, limit int) bool {
+	attached := map[csiVolume]bool{}
+	for _, t := range ni.pods {
+		for _, key := range t.claims {
+			if d := c.state.csiVolumeOfPVC(key); d.driver == driver {
+				attached[d] = true
+			}
+		}
+	}
+	added := map[csiVolume]bool{}
+	for _, d := range c.csiVolumes {
+		if d.driver == driver && !attached[d] {
+			added[d] = true
+		}
+	}
+	if len(added) == 0 {
+		return false
+	}
+	for _, volume := range ni.attached { // includes volumes whose pods are already deleted
+		if d, _ := c.state.csiVolumeOfPV(volume); d.driver == driver {
+			attached[d] = true
+		}
+	}
+	return len(attached)+len(added) > limit
+}
+
+// updateAttachment records a VolumeAttachment. a is nil after a deletion, which may make pods schedulable.
+func (s *state) updateAttachment(name string, a *storagev1.VolumeAttachment) {
+	if old := s.attachments[name]; old != nil {
+		delete(old.attached, name)
+		delete(s.attachments, name)
+	}
+	if s.storageChanged = s.storageChanged || a == nil; a == nil || a.Spec.Source.PersistentVolumeName == nil {
+		return
+	}
+	ni := s.ensureNodeInfo(a.Spec.NodeName)
+	if ni.attached == nil {
+		ni.attached = map[string]string{}
+	}
+	ni.attached[name], s.attachments[name] = *a.Spec.Source.PersistentVolumeName, ni
+}
+
+// csiVolume identifies a CSI volume by its handle or, before provisioning, by its PVC.
+type csiVolume struct {
+	driver, handle string
+	claim          api.Key
+}
+
+func (s *state) csiVolumeOfPV(name string) (csiVolume, bool) {
+	v := lookup[*corev1.PersistentVolume](s, api.Volumes, "", name)
+	if v == nil || v.Spec.CSI == nil {
+		return csiVolume{}, false
+	}
+	return csiVolume{driver: v.Spec.CSI.Driver, handle: v.Spec.CSI.VolumeHandle}, true
+}
+
+// csiVolumeOfPVC returns the CSI volume that a PVC has or will have, or the zero value.
+func (s *state) csiVolumeOfPVC(key api.Key) csiVolume {
+	claim := lookup[*corev1.PersistentVolumeClaim](s, api.Claims, key.Namespace, key.Name)
+	if claim == nil {
+		return csiVolume{}
+	}
+	if _, bound := s.hub.Get(api.Key{Resource: api.Volumes, Name: claim.Spec.VolumeName}); bound {
+		d, _ := s.csiVolumeOfPV(claim.Spec.VolumeName)
+		return d
+	}
+	if class := lookup[*storagev1.StorageClass](s, api.StorageClasses, "", storagehelpers.GetPersistentVolumeClaimClass(claim)); class != nil {
+		return csiVolume{driver: class.Provisioner, claim: key}
+	}
+	return csiVolume{}
+}
