@@ -10,40 +10,40 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// childPhase is where a container's worker stands.
+// childPhase is the state of a container worker, as its pod worker sees it.
 type childPhase uint8
 
 const (
-	awaited   childPhase = iota // there is none before the container's turn comes
-	spawned                     // it has been started, and has not said hello
-	searching                   // it has started again, and the runtime is asked what there is of its container
-	working                     // it has had its Run
+	notSpawned childPhase = iota // an earlier init container blocks it
+	spawned                      // waiting for its pod.Hello
+	recovering                   // it has restarted, and its containers are being looked up in the runtime
+	running                      // it was sent pod.Run; the container itself need not be running
 )
 
-// child is a container's worker.
+// child tracks the worker actor of one container.
 type child struct {
-	phase   childPhase
-	role    pod.Role
-	found   []container.Container // what it is to begin with
-	report  *pod.ContainerReport  // the last one
-	passed  bool                  // of an init container: what comes after it may begin
-	entered uint64                // the number of the last Enter that it was told
-	barred  bool                  // and that its mounts are wrong
-	killAt  time.Time             // of the last Stop
+	phase       childPhase
+	role        pod.Role
+	found       []container.Container // existing containers for the worker to adopt
+	report      *pod.ContainerReport  // the latest
+	initialized bool                  // an init container succeeded or a sidecar started
+	entered     uint64                // the sandbox generation of the last pod.Enter
+	mountFailed bool                  // that pod.Enter carried a mount error
+	killAt      time.Time             // the deadline of the last pod.Stop
 
-	needs    int  // of one whose mounts are made late: so many
-	deferred bool // they are not asked for yet: init containers may make what its subPaths name
-	hooked   bool // its hook before the end has begun, perhaps in an agent's earlier life
-	signaled bool // it has had the signal to end, in the same way
+	expectedMounts int  // how many mounts to wait for, if they are set up after the pod's
+	mountsDeferred bool // not requested yet, because init containers may create the subPaths
+	preStopStarted bool // possibly before an agent restart
+	signaled       bool // the stop signal was sent, possibly before an agent restart
 }
 
-// add takes a part of the pod.
-func (s *state) add(part pod.Part, found []container.Container) *child {
+// addChild registers a container without spawning its worker.
+func (s *state) addChild(part pod.Part, found []container.Container) *child {
 	c := &child{role: part.Role, found: found}
-	c.deferred = part.Role != pod.Ephemeral && len(found) == 0 && len(s.names) > 0 && len(s.pod.Spec.InitContainers) > 0 &&
+	c.mountsDeferred = part.Role != pod.Ephemeral && len(found) == 0 && len(s.names) > 0 && len(s.pod.Spec.InitContainers) > 0 &&
 		slices.ContainsFunc(part.VolumeMounts, func(m corev1.VolumeMount) bool { return m.SubPath+m.SubPathExpr != "" })
-	if part.Role == pod.Ephemeral || c.deferred {
-		c.needs = len(part.VolumeMounts) + len(part.VolumeDevices)
+	if part.Role == pod.Ephemeral || c.mountsDeferred {
+		c.expectedMounts = len(part.VolumeMounts) + len(part.VolumeDevices)
 	}
 	s.names = append(s.names, part.Name)
 	s.children[part.Name] = c
@@ -56,27 +56,27 @@ func (s *state) spawn(name string) effect {
 	return spawn{name}
 }
 
-// join begins with the ephemeral containers that have come into the pod.
-func (s *state) join() []effect {
-	var todo []effect
+// addEphemeralContainers spawns workers for newly added ephemeral containers.
+func (s *state) addEphemeralContainers() []effect {
+	var effects []effect
 	needs := 0
 	for _, part := range pod.Parts(s.pod) {
 		if part.Role == pod.Ephemeral && s.children[part.Name] == nil {
-			needs += s.add(part, nil).needs
-			todo = append(todo, s.spawn(part.Name))
+			needs += s.addChild(part, nil).expectedMounts
+			effects = append(effects, s.spawn(part.Name))
 		}
 	}
 	if needs > 0 {
-		todo = append(todo, s.remount()...)
+		effects = append(effects, s.remount()...)
 	}
-	return todo
+	return effects
 }
 
-// hello is a child's: it has started, or started again.
-func (s *state) hello(name string, now time.Time) []effect {
+// childStarted handles the pod.Hello that a container worker or probe sends after each start or restart.
+func (s *state) childStarted(name string, now time.Time) []effect {
 	if p := s.probeOf(name); p != nil {
-		p.ready, p.told = true, nil
-		return s.examine()
+		p.ready, p.current = true, nil
+		return s.syncProbes()
 	}
 	c := s.children[name]
 	if c == nil || s.phase >= removing {
@@ -86,93 +86,92 @@ func (s *state) hello(name string, now time.Time) []effect {
 	if c.phase == spawned {
 		found := c.found
 		c.found = nil
-		return s.start(name, found, now)
+		return s.sendRun(name, found, now)
 	}
-	// Its containers are those of the restart count that it last told, or of
-	// the one after.
+	// The worker has restarted. Container IDs include the attempt, so look around the last reported restart count.
 	count := int32(0)
-	if old := s.oldOf(name); old != nil {
+	if old := s.lastContainerStatus(name); old != nil {
 		count = old.RestartCount
 	}
-	c.phase = searching
+	c.phase = recovering
 	var ids []string
 	for n := max(count-1, 0); n <= count+2; n++ {
 		ids = append(ids, pod.ContainerID(s.pod.UID, name, uint32(n)))
 	}
-	return append(s.forget(name), search{name, ids})
+	return append(s.resetProbes(name), search{name, ids})
 }
 
-// searched takes what was found of a child that started again.
-func (s *state) searched(m searched, now time.Time) []effect {
+// containersFound handles the result of the lookup for a restarted worker.
+func (s *state) containersFound(m searched, now time.Time) []effect {
 	if m.err != nil {
-		return []effect{s.later(searchAgain{search{m.name, m.ids}})}
+		return []effect{s.retryRuntime(searchAgain{search{m.name, m.ids}})}
 	}
-	s.unheard = 0
-	return s.start(m.name, m.found, now)
+	s.runtimeFailures = 0
+	return s.sendRun(m.name, m.found, now)
 }
 
-// start gives a child what it begins with, and what stands.
-func (s *state) start(name string, found []container.Container, now time.Time) []effect {
+// sendRun initializes a container worker, and sends it the instruction for the pod's current phase.
+func (s *state) sendRun(name string, found []container.Container, now time.Time) []effect {
 	c := s.children[name]
-	if c == nil || c.phase == working {
+	if c == nil || c.phase == running {
 		return nil
 	}
-	c.phase = working
-	todo := []effect{tell{name, pod.Run{
-		Pod: s.pod, Name: name, Found: found, Old: s.oldOf(name), Sources: s.sources,
-		Done: c.role == pod.Init && c.passed,
+	c.phase = running
+	effects := []effect{send{name, pod.Run{
+		Pod: s.pod, Name: name, Found: found, Old: s.lastContainerStatus(name), Sources: s.sources,
+		Done: c.role == pod.Init && c.initialized,
 	}}}
 	switch s.phase {
 	case active:
-		todo = append(todo, s.letIn()...)
-	case remaking:
-		todo = append(todo, tell{name, s.leave()})
+		effects = append(effects, s.startEligible()...)
+	case recreating:
+		effects = append(effects, send{name, s.leaveMessage()})
 	case stopping:
-		if s.ending.phase == telling {
-			todo = append(todo, s.bid(now)...)
+		if s.termination.phase == stoppingContainers {
+			effects = append(effects, s.stopEligible(now)...)
 		}
 	}
-	return todo
+	return effects
 }
 
-// reported takes a child's report.
-func (s *state) reported(name string, r pod.ContainerReport, now time.Time) []effect {
+// containerReported records a container's status and takes the steps that it unblocks.
+func (s *state) containerReported(name string, r pod.ContainerReport, now time.Time) []effect {
 	c := s.children[name]
-	if c == nil || c.phase != working {
+	if c == nil || c.phase != running {
 		return nil
 	}
 	c.report = &r
-	c.hooked, c.signaled = c.hooked || r.Hooked, c.signaled || r.Signaled
-	if s.phase == active && r.Lost == s.sandbox.number {
-		return s.remake(now)
+	c.preStopStarted, c.signaled = c.preStopStarted || r.Hooked, c.signaled || r.Signaled
+	if s.phase == active && r.Lost == s.sandbox.generation {
+		return s.recreateSandbox(now)
 	}
 	if s.phase == active && r.All {
 		return s.restartAll(name, now)
 	}
-	s.pass(c)
+	s.markInitialized(c)
 	if s.phase == active && (r.Status.State.Running != nil || r.Over) {
-		s.sandbox.remakes = 0
+		s.sandbox.recreations = 0
 	}
-	todo := append(append(s.letIn(), s.resized()...), s.publish(now)...)
-	todo = append(todo, s.examine()...)
-	return append(todo, s.settle(now)...)
+	effects := append(append(s.startEligible(), s.advanceResize()...), s.reportStatus(now)...)
+	effects = append(effects, s.syncProbes()...)
+	return append(effects, s.advance(now)...)
 }
 
-// tellAll says m to all that have had their Run.
-func (s *state) tellAll(m any) []effect {
-	var todo []effect
+// broadcast sends m to every container worker that was sent pod.Run.
+func (s *state) broadcast(m any) []effect {
+	var effects []effect
 	for _, name := range s.names {
-		if s.children[name].phase == working {
-			todo = append(todo, tell{name, m})
+		if s.children[name].phase == running {
+			effects = append(effects, send{name, m})
 		}
 	}
-	return todo
+	return effects
 }
 
-// all tells whether the last report of every child that there is is so.
-func (s *state) all(so func(*pod.ContainerReport) bool) bool {
+// allReports reports whether every spawned container worker has a latest report that satisfies match.
+func (s *state) allReports(match func(*pod.ContainerReport) bool) bool {
 	for _, c := range s.children {
-		if c.phase != awaited && (c.phase != working || c.report == nil || !so(c.report)) {
+		if c.phase != notSpawned && (c.phase != running || c.report == nil || !match(c.report)) {
 			return false
 		}
 	}

@@ -13,16 +13,16 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Config is what the actor needs.
+// Config holds a pod worker's dependencies.
 type Config struct {
 	Kernel    mailbox.Kernel
 	Log       *slog.Logger
 	Runtime   container.Runtime
 	Disk      Disk
-	Volumes   func() *actor.PID // the actor volumes
-	Proxy     func() *actor.PID // the actor proxy
-	Ingress   func() *actor.PID // the actor ingress; nil: there is none
-	Policies  func() *actor.PID // the actor policies
+	Volumes   func() *actor.PID // the actor that mounts volumes
+	Proxy     func() *actor.PID // the actor that writes Service rules
+	Ingress   func() *actor.PID // the actor that drains ingress requests; may be nil
+	Policies  func() *actor.PID // the actor that enforces NetworkPolicies
 	Container actor.Producer    // containerworker.New(…)
 	Probe     actor.Producer    // probe.New(…)
 	Machine   pod.Machine
@@ -30,13 +30,13 @@ type Config struct {
 	CheckPorts func(*corev1.Pod) error
 }
 
-// Disk is what a pod's worker keeps in files. runtime/poddir implements it.
+// Disk stores a pod's local files. runtime/poddir implements it.
 type Disk interface {
-	// SaveEnding records how far a pod's containers have come with ending; the
-	// grace that is left runs on the machine's monotonic clock.
+	// SaveEnding checkpoints the progress of a pod's termination. The remaining grace period keeps running on
+	// the host's monotonic clock.
 	SaveEnding(ctx context.Context, uid types.UID, end pod.Ending) error
-	// Ending is that, with what is left now; false if there is no record of this boot.
+	// Ending returns the checkpoint with the grace period left now. ok is false if none was saved since boot.
 	Ending(ctx context.Context, uid types.UID) (end pod.Ending, ok bool, err error)
-	// Remove removes the pod's record and logs.
+	// Remove removes the pod's checkpoint and logs.
 	Remove(ctx context.Context, uid types.UID) error
 }

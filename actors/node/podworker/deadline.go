@@ -10,41 +10,41 @@ import (
 
 // deadline returns when activeDeadlineSeconds expires, or zero for never.
 func (s *state) deadline() time.Time {
-	if s.pod.Spec.ActiveDeadlineSeconds == nil || s.old.StartTime == nil {
+	if s.pod.Spec.ActiveDeadlineSeconds == nil || s.lastStatus.StartTime == nil {
 		return time.Time{}
 	}
 	limit := time.Duration(*s.pod.Spec.ActiveDeadlineSeconds) * time.Second
 	return s.activeFor.Start(limit).Add(limit)
 }
 
-// watch sets a timer if the deadline has changed.
-func (s *state) watch(now time.Time) []effect {
-	if s.old.StartTime != nil {
-		s.activeFor.Observe(s.old.StartTime.Time, now)
+// armDeadline sets a timer if the deadline has changed.
+func (s *state) armDeadline(now time.Time) []effect {
+	if s.lastStatus.StartTime != nil {
+		s.activeFor.Observe(s.lastStatus.StartTime.Time, now)
 	}
 	at := s.deadline()
-	if at.Equal(s.due) {
+	if at.Equal(s.armedDeadline) {
 		return nil
 	}
-	s.due = at
+	s.armedDeadline = at
 	if at.IsZero() {
 		return nil
 	}
 	return []effect{wait{max(at.Sub(now), 0), expired{at}}}
 }
 
-// expired stops a pod that has been active for too long.
-func (s *state) expired(at, now time.Time) []effect {
-	if !at.Equal(s.due) || s.phase == idle || s.phase == finishing || s.phase >= removing || s.deleted() || s.failure != (pod.Failure{}) {
+// deadlineExpired fails and stops a pod that has exceeded activeDeadlineSeconds.
+func (s *state) deadlineExpired(at, now time.Time) []effect {
+	if !at.Equal(s.armedDeadline) || s.phase == idle || s.phase == finishing || s.phase >= removing || s.deleted() || s.failure != (pod.Failure{}) {
 		return nil
 	}
-	if timer := s.watch(now); timer != nil { // the clock was corrected
+	if timer := s.armDeadline(now); timer != nil { // the clock was corrected
 		return timer
 	}
 	s.failure = pod.DeadlineExceeded
-	todo := []effect{note{corev1.EventTypeNormal, s.failure.Reason, s.failure.Message}}
+	effects := []effect{recordEvent{corev1.EventTypeNormal, s.failure.Reason, s.failure.Message}}
 	if s.phase == stopping {
-		return todo
+		return effects
 	}
-	return append(todo, s.wind()...)
+	return append(effects, s.beginTermination()...)
 }

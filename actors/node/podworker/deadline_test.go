@@ -11,33 +11,33 @@ import (
 
 func TestTheDeadline(t *testing.T) {
 	s := scene(active, "main c started")
-	if got := line(s.watch(noon)); got != "" || !s.deadline().IsZero() {
+	if got := line(s.armDeadline(noon)); got != "" || !s.deadline().IsZero() {
 		t.Errorf("without one: %s", got)
 	}
 	seconds := int64(30)
 	s.pod.Spec.ActiveDeadlineSeconds = &seconds
-	if got := line(s.watch(noon)); got != "" {
+	if got := line(s.armDeadline(noon)); got != "" {
 		t.Errorf("before it is active: %s", got)
 	}
-	s.old.StartTime = &metav1.Time{Time: noon.Add(-10 * time.Second)}
-	if got := line(s.watch(noon)); got != "wait 20s expired" {
+	s.lastStatus.StartTime = &metav1.Time{Time: noon.Add(-10 * time.Second)}
+	if got := line(s.armDeadline(noon)); got != "wait 20s expired" {
 		t.Errorf("10 s of 30 are over: %s", got)
 	}
-	if got := line(s.watch(noon)); got != "" {
+	if got := line(s.armDeadline(noon)); got != "" {
 		t.Errorf("and again: %s", got)
 	}
-	was := s.due
+	was := s.armedDeadline
 	seconds = 20
-	if got := line(s.watch(noon)); got != "wait 10s expired" {
+	if got := line(s.armDeadline(noon)); got != "wait 10s expired" {
 		t.Errorf("it is shorter now: %s", got)
 	}
-	if got := line(s.expired(was, noon)); got != "" {
+	if got := line(s.deadlineExpired(was, noon)); got != "" {
 		t.Errorf("the former deadline: %s", got)
 	}
-	if got := line(s.expired(s.due, noon)); got != "DeadlineExceeded, loadEnding" || s.phase != stopping {
+	if got := line(s.deadlineExpired(s.armedDeadline, noon)); got != "DeadlineExceeded, loadEnding" || s.phase != stopping {
 		t.Errorf("it is over: %s", got)
 	}
-	if got := line(s.expired(s.due, noon)); got != "" {
+	if got := line(s.deadlineExpired(s.armedDeadline, noon)); got != "" {
 		t.Errorf("it is over again: %s", got)
 	}
 }
@@ -52,10 +52,10 @@ func TestAClockAheadDoesNotShortenTheDeadline(t *testing.T) {
 	}
 	began := clocktest.Stepped(noon, 0)
 	s := scene(active, "main c started")
-	s.old.StartTime, s.pod.Spec.ActiveDeadlineSeconds = &metav1.Time{Time: began.Round(0)}, new(int64(5*3600))
-	expect("a start with the clock ahead", s.watch(clocktest.Stepped(began, ahead)), "wait 1h0m0s expired")
-	expect("after the correction", s.expired(s.due, began.Add(time.Hour)), "wait 4h0m0s expired")
+	s.lastStatus.StartTime, s.pod.Spec.ActiveDeadlineSeconds = &metav1.Time{Time: began.Round(0)}, new(int64(5*3600))
+	expect("a start with the clock ahead", s.armDeadline(clocktest.Stepped(began, ahead)), "wait 1h0m0s expired")
+	expect("after the correction", s.deadlineExpired(s.armedDeadline, began.Add(time.Hour)), "wait 4h0m0s expired")
 	*s.pod.Spec.ActiveDeadlineSeconds = 4 * 3600
-	expect("a new limit after a step", s.watch(clocktest.Stepped(began.Add(2*time.Hour), ahead)), "wait 2h0m0s expired")
-	expect("at the limit", s.expired(s.due, clocktest.Stepped(began.Add(4*time.Hour), ahead)), "DeadlineExceeded, loadEnding")
+	expect("a new limit after a step", s.armDeadline(clocktest.Stepped(began.Add(2*time.Hour), ahead)), "wait 2h0m0s expired")
+	expect("at the limit", s.deadlineExpired(s.armedDeadline, clocktest.Stepped(began.Add(4*time.Hour), ahead)), "DeadlineExceeded, loadEnding")
 }

@@ -15,13 +15,13 @@ const (
 	signalReserve = 2 * time.Second
 )
 
-// askDrain asks the ingress actor whether the pod's requests have finished.
-type askDrain struct{ request ingress.Drain }
+// requestDrain asks the ingress actor whether the pod's requests have finished.
+type requestDrain struct{ request ingress.Drain }
 
-func (askDrain) effect() {}
+func (requestDrain) effect() {}
 
 // drainAgain is the worker's timer for the next step of a drain.
-type drainAgain struct{ turn uint64 }
+type drainAgain struct{ epoch uint64 }
 
 // drain delays the stop signal while the ingress proxies have requests in flight to the pod.
 // The grace period runs meanwhile, and ends at killAt.
@@ -30,22 +30,22 @@ func (s *state) drain(killAt, now time.Time) []effect {
 	addr, err := netip.ParseAddr(s.pod.Status.PodIP)
 	left := killAt.Sub(now) - min(signalReserve, s.grace()/2)
 	if !s.hasIngress || err != nil || left <= 0 {
-		return s.stop(killAt, now)
+		return s.stopContainers(killAt, now)
 	}
-	s.ending.phase, s.ending.killAt = draining, killAt
-	return []effect{askDrain{ingress.Drain{Pod: api.KeyOf(s.pod), UID: s.pod.UID, Addr: addr}}, wait{min(left, drainRetry), drainAgain{s.turn}}}
+	s.termination.phase, s.termination.killAt = draining, killAt
+	return []effect{requestDrain{ingress.Drain{Pod: api.KeyOf(s.pod), UID: s.pod.UID, Addr: addr}}, wait{min(left, drainRetry), drainAgain{s.epoch}}}
 }
 
-func (s *state) drainAgain(turn uint64, now time.Time) []effect {
-	if turn != s.turn || s.phase != stopping || s.ending.phase != draining {
+func (s *state) drainAgain(epoch uint64, now time.Time) []effect {
+	if epoch != s.epoch || s.phase != stopping || s.termination.phase != draining {
 		return nil
 	}
-	return s.drain(s.ending.killAt, now)
+	return s.drain(s.termination.killAt, now)
 }
 
 func (s *state) drained(m ingress.Drained, now time.Time) []effect {
-	if !m.Done || s.phase != stopping || s.ending.phase != draining {
+	if !m.Done || s.phase != stopping || s.termination.phase != draining {
 		return nil
 	}
-	return s.stop(s.ending.killAt, now)
+	return s.stopContainers(s.termination.killAt, now)
 }

@@ -9,42 +9,42 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// effect is something to do.
+// effect is an action that the pure state machine returns and worker.apply executes.
 type effect interface{ effect() }
 
 type (
-	spawn      struct{ name string }
+	spawn      struct{ name string } // start a container worker
 	spawnProbe struct{ name string }
-	tell       struct {
+	send       struct { // send a message to a child
 		name    string
 		message any
 	}
-	search struct {
+	search struct { // look up a restarted child's containers in the runtime
 		name string
 		ids  []string
 	}
 	runSandbox    struct{ spec container.SandboxSpec }
-	seekSandbox   struct{}
+	seekSandbox   struct{} // inspect the sandbox
 	removeSandbox struct{}
-	purge         struct {
-		ids  []string
-		turn uint64
+	purge         struct { // remove the previous sandbox's init containers
+		ids   []string
+		epoch uint64
 	}
 	mount      struct{}
 	unmount    struct{}
-	withdraw   struct{}
-	dismiss    struct{}
-	loadEnding struct{}
-	saveEnding struct{ end pod.Ending }
-	removeDisk struct{}
-	discard    struct{ id string }
-	report     struct {
+	withdraw   struct{}                 // remove the pod from the Service rules
+	dismiss    struct{}                 // stop all child actors
+	loadEnding struct{}                 // read the termination checkpoint
+	saveEnding struct{ end pod.Ending } // write the termination checkpoint
+	removeDisk struct{}                 // remove the pod's logs and checkpoint
+	discard    struct{ id string }      // remove a container that is not in the spec
+	report     struct {                 // send the pod's status to the parent
 		status *corev1.PodStatus
 		number uint64
 	}
-	note  struct{ kind, reason, message string }
-	ended struct{}
-	wait  struct {
+	recordEvent struct{ kind, reason, message string }
+	ended       struct{} // notify the parent that a deleted pod is cleaned up
+	wait        struct { // send a message to this worker after a delay
 		delay   time.Duration
 		message any
 	}
@@ -52,7 +52,7 @@ type (
 
 func (spawn) effect()         {}
 func (spawnProbe) effect()    {}
-func (tell) effect()          {}
+func (send) effect()          {}
 func (search) effect()        {}
 func (runSandbox) effect()    {}
 func (seekSandbox) effect()   {}
@@ -67,6 +67,6 @@ func (saveEnding) effect()    {}
 func (removeDisk) effect()    {}
 func (discard) effect()       {}
 func (report) effect()        {}
-func (note) effect()          {}
+func (recordEvent) effect()   {}
 func (ended) effect()         {}
 func (wait) effect()          {}

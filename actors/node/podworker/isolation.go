@@ -10,35 +10,35 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// isolation is how far the pod's network policies are in force. Nothing of it runs before.
+// isolation tracks the enforcement of the pod's NetworkPolicies. No container starts before they apply.
 type isolation struct {
-	at    netip.Addr // they are for this address
-	asked int        // times in a row
-	why   error      // they are not
+	addr     netip.Addr // the pod IP for which the policies are enforced
+	attempts int        // requests since the last success
+	lastErr  error
 }
 
 type (
 	isolate      struct{}
 	isolateAgain struct {
-		turn  uint64
-		asked int
+		epoch   uint64
+		attempt int
 	}
 )
 
 func (isolate) effect() {}
 
-// exposed tells whether the pod has an address for which they may not be.
-func (s *state) exposed() bool {
-	return s.sandbox.phase == ready && s.sandbox.last.Addr != s.isolation.at
+// needsIsolation reports whether the sandbox has an IP for which enforcement is not confirmed yet.
+func (s *state) needsIsolation() bool {
+	return s.sandbox.phase == ready && s.sandbox.last.Addr != s.isolation.addr
 }
 
 func (s *state) isolate() []effect {
-	s.isolation.asked++
-	return []effect{isolate{}, wait{delay(s.isolation.asked), isolateAgain{s.turn, s.isolation.asked}}}
+	s.isolation.attempts++
+	return []effect{isolate{}, wait{backoff(s.isolation.attempts), isolateAgain{s.epoch, s.isolation.attempts}}}
 }
 
 func (s *state) isolateAgain(m isolateAgain) []effect {
-	if m.turn != s.turn || m.asked != s.isolation.asked || !s.exposed() {
+	if m.epoch != s.epoch || m.attempt != s.isolation.attempts || !s.needsIsolation() {
 		return nil
 	}
 	return s.isolate()
@@ -46,12 +46,12 @@ func (s *state) isolateAgain(m isolateAgain) []effect {
 
 func (s *state) isolated(m pod.Isolated, now time.Time) []effect {
 	switch {
-	case s.phase != preparing || !s.exposed() || m.Addr != s.sandbox.last.Addr:
+	case s.phase != preparing || !s.needsIsolation() || m.Addr != s.sandbox.last.Addr:
 		return nil
 	case m.Err != nil:
-		s.isolation.why = m.Err
-		return []effect{note{corev1.EventTypeWarning, "NetworkNotReady", fmt.Sprintf("Failed to apply the pod's network policies: %v", m.Err)}}
+		s.isolation.lastErr = m.Err
+		return []effect{recordEvent{corev1.EventTypeWarning, "NetworkNotReady", fmt.Sprintf("Failed to apply the pod's network policies: %v", m.Err)}}
 	}
-	s.isolation = isolation{at: m.Addr}
-	return s.enter(now)
+	s.isolation = isolation{addr: m.Addr}
+	return s.activate(now)
 }

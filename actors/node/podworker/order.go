@@ -7,47 +7,47 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// letIn lets begin whose turn it is: init containers one after another in the
-// pod's order, then all others. Ephemeral ones have theirs at once: they may be
-// there to see what holds the others up.
-func (s *state) letIn() []effect {
+// startEligible starts the containers that may start now: init containers one at a time in spec order, then
+// the main containers. Ephemeral containers do not wait, because they may be needed to debug a stuck init
+// container.
+func (s *state) startEligible() []effect {
 	if s.phase != preparing && s.phase != active || s.resize.busy {
 		return nil
 	}
-	var todo []effect
+	var effects []effect
 	blocked := false
 	for _, name := range s.names {
 		switch c := s.children[name]; {
 		case blocked && c.role != pod.Ephemeral:
-		case c.phase == awaited:
-			todo = append(todo, s.spawn(name))
-		case c.deferred:
-			c.deferred = false
-			todo = append(todo, s.remount()...)
-		case c.phase == working && s.phase == active && c.entered != s.sandbox.number && !(c.role == pod.Init && c.passed) && s.hasMounts(name):
-			wrong := s.volumes.wrong[name]
-			c.entered, c.barred = s.sandbox.number, wrong != nil
-			todo = append(todo, tell{name, pod.Enter{Number: c.entered, Addr: s.sandbox.last.Addr, Mounts: s.volumes.mounts[name], Err: wrong}})
+		case c.phase == notSpawned:
+			effects = append(effects, s.spawn(name))
+		case c.mountsDeferred:
+			c.mountsDeferred = false
+			effects = append(effects, s.remount()...)
+		case c.phase == running && s.phase == active && c.entered != s.sandbox.generation && !(c.role == pod.Init && c.initialized) && s.hasMounts(name):
+			mountErr := s.volumes.containerErrs[name]
+			c.entered, c.mountFailed = s.sandbox.generation, mountErr != nil
+			effects = append(effects, send{name, pod.Enter{Number: c.entered, Addr: s.sandbox.last.Addr, Mounts: s.volumes.mounts[name], Err: mountErr}})
 		}
 		blocked = blocked || s.children[name].blocks()
 	}
-	return todo
+	return effects
 }
 
-// blocks tells whether nothing after it may begin yet.
-func (c *child) blocks() bool { return (c.role == pod.Init || c.role == pod.Sidecar) && !c.passed }
+// blocks reports whether later containers must still wait for c.
+func (c *child) blocks() bool { return (c.role == pod.Init || c.role == pod.Sidecar) && !c.initialized }
 
-// pass notes that what comes after an init container may begin. That stays so
-// in this sandbox, whatever becomes of a sidecar.
-func (s *state) pass(c *child) {
+// markInitialized unblocks later containers once an init container has succeeded or a sidecar has started.
+// That holds for the sandbox's lifetime, even if the sidecar exits.
+func (s *state) markInitialized(c *child) {
 	if s.phase != preparing && s.phase != active {
 		return
 	}
 	switch c.role {
 	case pod.Init:
-		c.passed = c.passed || c.report.Over && !failed(c.report)
+		c.initialized = c.initialized || c.report.Over && !failed(c.report)
 	case pod.Sidecar:
-		c.passed = c.passed || c.report.Status.Started != nil && *c.report.Status.Started
+		c.initialized = c.initialized || c.report.Status.Started != nil && *c.report.Status.Started
 	}
 }
 
@@ -56,50 +56,50 @@ func failed(r *pod.ContainerReport) bool {
 	return t == nil || t.ExitCode != 0
 }
 
-// begun tells whether the main containers have had their turn in this sandbox.
-func (s *state) begun() bool {
+// initialized reports whether the main containers may start in this sandbox.
+func (s *state) initialized() bool {
 	return !slices.ContainsFunc(s.names, func(name string) bool { return s.children[name].blocks() })
 }
 
-// spent tells whether the pod has come to its end by itself: an init container
-// has failed for good, or all main containers have ended.
-func (s *state) spent() bool {
-	mains := true
+// completed reports whether an init container has failed or all main containers have exited, with no restart
+// to follow.
+func (s *state) completed() bool {
+	mainsExited := true
 	for _, name := range s.names {
 		c := s.children[name]
-		over := c.phase == working && c.report != nil && c.report.Over
+		terminated := c.phase == running && c.report != nil && c.report.Over
 		switch {
-		case c.role == pod.Init && over && failed(c.report):
+		case c.role == pod.Init && terminated && failed(c.report):
 			return true
-		case c.role == pod.Main && !over:
-			mains = false
+		case c.role == pod.Main && !terminated:
+			mainsExited = false
 		}
 	}
-	return mains
+	return mainsExited
 }
 
-// held tells whether something of the pod may run still.
-func (s *state) held() bool {
-	return s.phase != finishing && s.phase < removing && !s.all(func(r *pod.ContainerReport) bool { return r.Over || r.Stopped })
+// mayBeRunning reports whether any of the pod's containers may still run.
+func (s *state) mayBeRunning() bool {
+	return s.phase != finishing && s.phase < removing && !s.allReports(func(r *pod.ContainerReport) bool { return r.Over || r.Stopped })
 }
 
-// bid tells those to stop whose turn it is: sidecars once all main containers
-// and the sidecars after them have stopped, or when the grace period is over.
-func (s *state) bid(now time.Time) []effect {
-	var todo []effect
-	killAt := s.ending.killAt
+// stopEligible sends pod.Stop to the containers that may stop now. A sidecar waits until all main containers
+// and later sidecars have stopped, or until the grace period expires.
+func (s *state) stopEligible(now time.Time) []effect {
+	var effects []effect
+	killAt := s.termination.killAt
 	busy, late := false, !now.Before(killAt)
 	for _, name := range slices.Backward(s.names) {
 		c := s.children[name]
-		if c.phase == working && c.killAt != killAt && (c.role != pod.Sidecar || !busy || late) {
+		if c.phase == running && c.killAt != killAt && (c.role != pod.Sidecar || !busy || late) {
 			c.killAt = killAt
-			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.hooked, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0}
+			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.preStopStarted, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0}
 			if c.role == pod.Sidecar && late && busy && s.grace() > 0 {
 				m.Grace = pod.MinGrace
 			}
-			todo = append(todo, tell{name, m})
+			effects = append(effects, send{name, m})
 		}
-		busy = busy || (c.role == pod.Main || c.role == pod.Sidecar) && c.phase != awaited && (c.report == nil || !c.report.Stopped)
+		busy = busy || (c.role == pod.Main || c.role == pod.Sidecar) && c.phase != notSpawned && (c.report == nil || !c.report.Stopped)
 	}
-	return todo
+	return effects
 }

@@ -27,14 +27,14 @@ func TestWhoseTurnItIsToBegin(t *testing.T) {
 		{"nobody after a sidecar that has not started", active, []string{"side s runs", "init b", "main c"}, "enter s"},
 		{"the next beside a sidecar that has", active, []string{"side s started", "init b", "main c"}, "enter s, spawn b"},
 		{"one whose worker said nothing yet enters later", active, []string{"main c new", "main d waits"}, "enter d"},
-		{"nobody while all leave their sandbox", remaking, []string{"init a waits", "main c"}, ""},
+		{"nobody while all leave their sandbox", recreating, []string{"init a waits", "main c"}, ""},
 		{"nobody of a pod that ends", stopping, []string{"init a done", "main c"}, ""},
 	} {
 		s := scene(c.phase, c.parts...)
-		if got := line(s.letIn()); got != c.want {
+		if got := line(s.startEligible()); got != c.want {
 			t.Errorf("%s:\n got  %s\n want %s", c.name, got, c.want)
 		}
-		if got := line(s.letIn()); strings.Contains(got, "enter") {
+		if got := line(s.startEligible()); strings.Contains(got, "enter") {
 			t.Errorf("%s: and again %s", c.name, got)
 		}
 	}
@@ -44,8 +44,8 @@ func TestWhoseTurnItIsToBegin(t *testing.T) {
 func TestASidecarThatEndsLaterHoldsNobodyUp(t *testing.T) {
 	s := scene(active, "side s started", "main c")
 	s.children["s"].report = reportOf("waits")
-	s.pass(s.children["s"])
-	if got := line(s.letIn()); got != "enter s, spawn c" || !s.begun() {
+	s.markInitialized(s.children["s"])
+	if got := line(s.startEligible()); got != "enter s, spawn c" || !s.initialized() {
 		t.Errorf("after it had started: %s", got)
 	}
 }
@@ -71,15 +71,15 @@ func TestWhenAPodHasComeToItsEnd(t *testing.T) {
 		{"a worker that has reported nothing", []string{"main c silent"}, false, true},
 	} {
 		s := scene(active, c.parts...)
-		if got := s.spent(); got != c.spent {
+		if got := s.completed(); got != c.spent {
 			t.Errorf("%s: spent %v, want %v", c.name, got, c.spent)
 		}
-		if got := s.held(); got != c.held {
+		if got := s.mayBeRunning(); got != c.held {
 			t.Errorf("%s: held %v, want %v", c.name, got, c.held)
 		}
 	}
-	for _, p := range []phase{finishing, removing, over} {
-		if scene(p, "main c started").held() {
+	for _, p := range []phase{finishing, removing, cleanedUp} {
+		if scene(p, "main c started").mayBeRunning() {
 			t.Errorf("phase %s: nothing runs any more, and it is held", p)
 		}
 	}
@@ -103,18 +103,18 @@ func TestWhoseTurnItIsToEnd(t *testing.T) {
 		{"all when the time is over, and a little is left to those that waited", []string{"side s started", "main c started"}, 0, "stop c 0s, stop s 2s"},
 	} {
 		s := scene(stopping, c.parts...)
-		s.ending = ending{telling, noon.Add(c.left)}
-		if got := line(s.bid(noon)); got != c.want {
+		s.termination = termination{stoppingContainers, noon.Add(c.left)}
+		if got := line(s.stopEligible(noon)); got != c.want {
 			t.Errorf("%s:\n got  %s\n want %s", c.name, got, c.want)
 		}
-		if got := line(s.bid(noon)); got != "" {
+		if got := line(s.stopEligible(noon)); got != "" {
 			t.Errorf("%s: and again %s", c.name, got)
 		}
 	}
 	s := scene(stopping, "side s started", "main c started")
-	s.ending, s.gone = ending{telling, noon}, true
+	s.termination, s.gone = termination{stoppingContainers, noon}, true
 	s.pod.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
-	if got := line(s.bid(noon)); got != "stop c 0s, stop s 0s" {
+	if got := line(s.stopEligible(noon)); got != "stop c 0s, stop s 0s" {
 		t.Errorf("a fenced pod: %s", got)
 	}
 }

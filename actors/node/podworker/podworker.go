@@ -25,7 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// New returns what spawns a pod's worker. Spawn it as a supervise.Family.
+// New returns the producer of pod workers. Spawn each as a supervise.Family.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		return &worker{config: c, work: c.Kernel.New(), state: state{machine: c.Machine, hasIngress: c.Ingress != nil}, children: map[string]*actor.PID{}}
@@ -33,30 +33,31 @@ func New(c Config) actor.Producer {
 }
 
 type worker struct {
-	config   Config
-	work     mailbox.Work
-	state    state
-	traced   stage
-	since    time.Time // it is there
-	again    time.Time // when what failed is tried again
-	children map[string]*actor.PID
+	config    Config
+	work      mailbox.Work
+	state     state
+	lastStage stage
+	since     time.Time // when lastStage was entered
+	nextRetry time.Time // of the last failed operation
+	children  map[string]*actor.PID
 }
 
-// What the worker tells itself. Turns unmask what is late.
+// Results of asynchronous calls, and timers, that the worker sends to itself. A message with an outdated
+// epoch is ignored. The type names appear in metrics and in `troupe actors`.
 type (
 	sandboxMade struct {
 		sandbox container.Sandbox
 		err     error
 	}
 	sandboxSeen struct {
-		number  uint64
-		sandbox *container.Sandbox
-		err     error
+		generation uint64
+		sandbox    *container.Sandbox
+		err        error
 	}
-	cleared struct {
-		ids  []string
-		turn uint64
-		err  error
+	cleared struct { // the result of purge
+		ids   []string
+		epoch uint64
+		err   error
 	}
 	sandboxRemoved struct{ err error }
 	diskRemoved    struct{ err error }
@@ -71,16 +72,16 @@ type (
 		err   error
 	}
 	endingSaved  struct{}
-	sandboxRetry struct{ turn uint64 }
-	mountRetry   struct{ turn uint64 }
-	removeRetry  struct{ turn uint64 }
-	seekAgain    struct{ turn uint64 }
-	remakeDue    struct{ turn uint64 }
-	searchAgain  struct{ of search }
-	clearAgain   struct{ of purge }
+	sandboxRetry struct{ epoch uint64 }
+	mountRetry   struct{ epoch uint64 }
+	removeRetry  struct{ epoch uint64 }
+	seekAgain    struct{ epoch uint64 }
+	remakeDue    struct{ epoch uint64 }
+	searchAgain  struct{ request search }
+	clearAgain   struct{ request purge }
 	graceOver    struct{ at time.Time }
 	expired      struct{ at time.Time }
-	withdrawLate struct{ turn uint64 }
+	withdrawLate struct{ epoch uint64 }
 )
 
 // Receive implements [actor.Actor].
@@ -89,79 +90,79 @@ func (w *worker) Receive(ctx actor.Context) {
 	case *actor.Started:
 		ctx.Request(ctx.Parent(), pod.Hello{})
 	case pod.Keep:
-		w.apply(ctx, w.state.keep(m, w.work.Now()))
+		w.apply(ctx, w.state.initialize(m, w.work.Now()))
 	case pod.Desired:
-		w.apply(ctx, w.state.desired(m, w.work.Now()))
+		w.apply(ctx, w.state.updatePod(m, w.work.Now()))
 	case shutdown.StopPod:
 		w.apply(ctx, w.state.shutDown(m, w.work.Now()))
 	case pod.Look:
-		w.apply(ctx, w.state.look(m.Found, w.work.Now()))
+		w.apply(ctx, w.state.resync(m.Found, w.work.Now()))
 	case pod.Written:
-		w.apply(ctx, w.state.writtenUp(m, w.work.Now()))
+		w.apply(ctx, w.state.statusWritten(m, w.work.Now()))
 	case pod.Hello:
-		w.apply(ctx, w.state.hello(w.name(ctx), w.work.Now()))
+		w.apply(ctx, w.state.childStarted(w.senderName(ctx), w.work.Now()))
 	case pod.ContainerReport:
-		w.apply(ctx, w.state.reported(w.name(ctx), m, w.work.Now()))
+		w.apply(ctx, w.state.containerReported(w.senderName(ctx), m, w.work.Now()))
 	case pod.Health:
-		w.apply(ctx, w.state.health(w.name(ctx), m))
+		w.apply(ctx, w.state.forwardProbeResult(w.senderName(ctx), m))
 	case pod.Note:
 		ctx.Send(ctx.Parent(), m)
 	case pod.Mounted:
 		w.apply(ctx, w.state.volumesMounted(m, w.work.Now()))
 	case pod.Unmounted:
-		w.apply(ctx, w.state.removed(theVolumes, m.Err, w.work.Now()))
-	case pod.Withdrawn: // nobody asks for another pod
+		w.apply(ctx, w.state.removalStepDone(cleanupVolumes, m.Err, w.work.Now()))
+	case pod.Withdrawn: // always for this worker's pod
 		w.apply(ctx, w.state.withdrawn(w.work.Now()))
 	case withdrawLate:
-		w.apply(ctx, w.state.withdrawLate(m.turn, w.work.Now()))
+		w.apply(ctx, w.state.withdrawTimedOut(m.epoch, w.work.Now()))
 	case ingress.Drained:
 		w.apply(ctx, w.state.drained(m, w.work.Now()))
 	case drainAgain:
-		w.apply(ctx, w.state.drainAgain(m.turn, w.work.Now()))
+		w.apply(ctx, w.state.drainAgain(m.epoch, w.work.Now()))
 	case pod.Isolated:
 		w.apply(ctx, w.state.isolated(m, w.work.Now()))
 	case isolateAgain:
 		w.apply(ctx, w.state.isolateAgain(m))
 	case container.Event:
-		w.apply(ctx, w.state.happened(m))
+		w.apply(ctx, w.state.runtimeEvent(m))
 	case searched:
-		w.apply(ctx, w.state.searched(m, w.work.Now()))
+		w.apply(ctx, w.state.containersFound(m, w.work.Now()))
 	case searchAgain:
-		w.apply(ctx, []effect{m.of})
+		w.apply(ctx, []effect{m.request})
 	case cleared:
-		w.apply(ctx, w.state.cleared(m))
+		w.apply(ctx, w.state.initContainersPurged(m))
 	case clearAgain:
-		w.apply(ctx, []effect{m.of})
+		w.apply(ctx, []effect{m.request})
 	case sandboxMade:
-		w.apply(ctx, w.state.sandboxMade(m, w.work.Now()))
+		w.apply(ctx, w.state.sandboxCreated(m, w.work.Now()))
 	case sandboxSeen:
-		w.apply(ctx, w.state.sandboxSeen(m, w.work.Now()))
+		w.apply(ctx, w.state.sandboxInspected(m, w.work.Now()))
 	case sandboxRemoved:
-		w.apply(ctx, w.state.removed(theSandbox, m.err, w.work.Now()))
+		w.apply(ctx, w.state.removalStepDone(cleanupSandbox, m.err, w.work.Now()))
 	case diskRemoved:
-		w.apply(ctx, w.state.removed(theFiles, m.err, w.work.Now()))
+		w.apply(ctx, w.state.removalStepDone(cleanupFiles, m.err, w.work.Now()))
 	case endingLoaded:
-		w.apply(ctx, w.state.endingLoaded(m, w.work.Now()))
+		w.apply(ctx, w.state.checkpointLoaded(m, w.work.Now()))
 	case graceOver:
 		w.apply(ctx, w.state.graceOver(m.at, w.work.Now()))
 	case expired:
-		w.apply(ctx, w.state.expired(m.at, w.work.Now()))
+		w.apply(ctx, w.state.deadlineExpired(m.at, w.work.Now()))
 	case endingSaved:
-		w.apply(ctx, w.state.endingSaved(w.work.Now()))
+		w.apply(ctx, w.state.checkpointSaved(w.work.Now()))
 	case sandboxRetry:
-		w.apply(ctx, w.state.sandboxRetry(m.turn))
+		w.apply(ctx, w.state.sandboxRetry(m.epoch))
 	case remakeDue:
-		w.apply(ctx, w.state.remakeDue(m.turn))
+		w.apply(ctx, w.state.recreateDue(m.epoch))
 	case mountRetry:
-		w.apply(ctx, w.state.mountRetry(m.turn))
+		w.apply(ctx, w.state.mountRetry(m.epoch))
 	case limited:
-		w.apply(ctx, w.state.limited(m, w.work.Now()))
+		w.apply(ctx, w.state.podCgroupUpdated(m, w.work.Now()))
 	case limitAgain:
-		w.apply(ctx, w.state.limitAgain(m.turn))
+		w.apply(ctx, w.state.retryPodCgroup(m.epoch))
 	case removeRetry:
-		w.apply(ctx, w.state.removeRetry(m.turn, w.work.Now()))
+		w.apply(ctx, w.state.removeRetry(m.epoch, w.work.Now()))
 	case seekAgain:
-		w.apply(ctx, w.state.seekAgain(m.turn))
+		w.apply(ctx, w.state.retryInspection(m.epoch))
 	case *actor.Stopping, *actor.Restarting:
 		w.work.Cancel()
 	default:
@@ -169,25 +170,25 @@ func (w *worker) Receive(ctx actor.Context) {
 	}
 }
 
-// name is the child that sent the message.
-func (w *worker) name(ctx actor.Context) string {
+// senderName returns the name of the child that sent the current message.
+func (w *worker) senderName(ctx actor.Context) string {
 	if ctx.Sender() == nil {
 		return ""
 	}
 	return strings.TrimPrefix(ctx.Sender().Id, ctx.Self().Id+"/")
 }
 
-// apply carries out what the state machine decided.
-func (w *worker) apply(ctx actor.Context, todo []effect) {
-	w.trace(ctx)
+// apply executes the state machine's effects.
+func (w *worker) apply(ctx actor.Context, effects []effect) {
+	w.logStage(ctx)
 	runtime, disk := w.config.Runtime, w.config.Disk
-	for _, e := range todo {
+	for _, e := range effects {
 		switch e := e.(type) {
 		case spawn:
 			w.spawn(ctx, e.name, "manages one container's lifecycle", w.config.Container)
 		case spawnProbe:
 			w.spawn(ctx, e.name, "runs one probe of a container", w.config.Probe)
-		case tell:
+		case send:
 			ctx.Send(w.children[e.name], e.message)
 		case dismiss:
 			for _, pid := range ctx.Children() {
@@ -199,15 +200,15 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			config, p := w.config, w.state.pod
 			w.work.Go(ctx, func(c context.Context) any { return createSandbox(c, config, p, e.spec) })
 		case seekSandbox:
-			number, id := w.state.sandbox.number, string(w.state.pod.UID)
-			w.work.Go(ctx, func(c context.Context) any { return findSandbox(c, runtime, number, id) })
+			generation, id := w.state.sandbox.generation, string(w.state.pod.UID)
+			w.work.Go(ctx, func(c context.Context) any { return findSandbox(c, runtime, generation, id) })
 		case purge:
 			w.work.Go(ctx, func(c context.Context) any {
 				var errs []error
 				for _, id := range e.ids {
 					errs = append(errs, runtime.Remove(c, id))
 				}
-				return cleared{e.ids, e.turn, errors.Join(errs...)}
+				return cleared{e.ids, e.epoch, errors.Join(errs...)}
 			})
 		case limit:
 			id := string(w.state.pod.UID)
@@ -220,18 +221,18 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 				if err := runtime.Remove(c, e.id); err != nil {
 					w.config.Log.Warn("failed to remove a container that is not in the pod's spec", slog.String("container", e.id), slog.Any("error", err))
 				}
-				return nil // what is still there is seen by the next look
+				return nil // the next resync retries
 			})
 		case mount:
-			ctx.Request(w.config.Volumes(), pod.Mount{Pod: w.state.addressed(), Sources: w.state.sources})
+			ctx.Request(w.config.Volumes(), pod.Mount{Pod: w.state.podForVolumes(), Sources: w.state.sources})
 		case isolate:
 			ctx.Request(w.config.Policies(), pod.Isolate{Pod: w.state.pod, Addr: w.state.sandbox.last.Addr})
-		case unmount: // its sandbox is gone by now
+		case unmount: // the sandbox is already removed
 			ctx.Send(w.config.Policies(), pod.Release{UID: w.state.pod.UID})
 			ctx.Request(w.config.Volumes(), pod.Unmount{UID: w.state.pod.UID})
 		case withdraw:
 			ctx.Request(w.config.Proxy(), pod.Withdraw{UID: w.state.pod.UID})
-		case askDrain:
+		case requestDrain:
 			ctx.Request(w.config.Ingress(), e.request)
 		case loadEnding:
 			uid := w.state.pod.UID
@@ -246,7 +247,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			uid := w.state.pod.UID
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := disk.SaveEnding(c, uid, e.end); err != nil {
-					// A restarted agent would do it all again and count from then.
+					// Not fatal: a restarted agent would repeat the hooks and signals, with a new grace period.
 					w.config.Log.Warn("failed to record the termination grace period", slog.String("pod", string(uid)), slog.Any("error", err))
 				}
 				return endingSaved{}
@@ -256,14 +257,14 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 			w.work.Go(ctx, func(c context.Context) any { return diskRemoved{disk.Remove(c, uid)} })
 		case report:
 			ctx.Request(ctx.Parent(), pod.Report{UID: w.state.pod.UID, Status: e.status, Number: e.number})
-		case note:
+		case recordEvent:
 			ctx.Send(ctx.Parent(), pod.Note{Type: e.kind, Reason: e.reason, Message: e.message, Pod: w.state.pod, At: w.work.Now()})
 		case ended:
 			ctx.Request(ctx.Parent(), pod.Ended{UID: w.state.pod.UID})
 		case wait:
 			switch e.message.(type) {
 			case sandboxRetry, mountRetry, removeRetry:
-				w.again = w.work.Now().Add(e.delay)
+				w.nextRetry = w.work.Now().Add(e.delay)
 			}
 			w.work.After(ctx, e.delay, e.message)
 		}
@@ -273,16 +274,16 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 	}
 }
 
-// trace tells those who debug where the pod now stands.
-func (w *worker) trace(ctx actor.Context) {
-	if now := w.state.stage(); now != w.traced {
-		w.traced, w.since = now, w.work.Now()
+// logStage records and logs a change of the pod's stage.
+func (w *worker) logStage(ctx actor.Context) {
+	if now := w.state.stage(); now != w.lastStage {
+		w.lastStage, w.since = now, w.work.Now()
 		w.config.Log.Debug("pod", slog.String("actor", ctx.Self().Id), slog.String("stage", now.String()))
 	}
 }
 
-func (w *worker) spawn(ctx actor.Context, name, why string, p actor.Producer) {
-	pid, err := supervise.Spawn(ctx, supervise.Leaf(name, why, p))
+func (w *worker) spawn(ctx actor.Context, name, purpose string, p actor.Producer) {
+	pid, err := supervise.Spawn(ctx, supervise.Leaf(name, purpose, p))
 	if err != nil {
 		panic(fmt.Errorf("start %s: %w", name, err))
 	}
@@ -305,9 +306,9 @@ func findContainers(ctx context.Context, r container.Runtime, s search) searched
 	return m
 }
 
-func findSandbox(ctx context.Context, r container.Runtime, number uint64, id string) sandboxSeen {
+func findSandbox(ctx context.Context, r container.Runtime, generation uint64, id string) sandboxSeen {
 	all, err := r.Sandboxes(ctx)
-	m := sandboxSeen{number: number, err: err}
+	m := sandboxSeen{generation: generation, err: err}
 	for _, s := range all {
 		if s.ID == id {
 			m.sandbox = &s

@@ -9,18 +9,18 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// prober is an actor that asks one of the containers how it is.
+// prober tracks the child actor that runs one startup, liveness or readiness probe.
 type prober struct {
 	name      string
 	container *corev1.Container
 	kind      pod.ProbeKind
-	ready     bool         // it has said hello
-	told      *pod.Examine // what it does; nil: it rests
+	ready     bool         // the actor has sent pod.Hello
+	current   *pod.Examine // what the actor is probing; nil while it is paused
 }
 
-// probe begins with the actors that the pod's probes need.
-func (s *state) probe() []effect {
-	var todo []effect
+// spawnProbes spawns one actor for each probe in the pod's spec.
+func (s *state) spawnProbes() []effect {
+	var effects []effect
 	for _, part := range pod.Parts(s.pod) {
 		c := part.Container
 		for _, kind := range pod.ProbeKinds {
@@ -29,10 +29,10 @@ func (s *state) probe() []effect {
 			}
 			p := &prober{name: c.Name + "." + strings.ToLower(string(kind)), container: c, kind: kind}
 			s.probes = append(s.probes, p)
-			todo = append(todo, spawnProbe{p.name})
+			effects = append(effects, spawnProbe{p.name})
 		}
 	}
-	return todo
+	return effects
 }
 
 func (s *state) probeOf(name string) *prober {
@@ -43,66 +43,66 @@ func (s *state) probeOf(name string) *prober {
 	return s.probes[i]
 }
 
-// forget is for a container whose worker has started again: what its probes
-// have told was told to one that is gone, so that they begin anew.
-func (s *state) forget(container string) []effect {
-	var todo []effect
+// resetProbes pauses the probes of a container whose worker has restarted and lost their results. syncProbes
+// later starts them from scratch.
+func (s *state) resetProbes(container string) []effect {
+	var effects []effect
 	for _, p := range s.probes {
-		if p.container.Name == container && p.told != nil {
-			p.told = nil
-			todo = append(todo, tell{p.name, pod.Rest{}})
+		if p.container.Name == container && p.current != nil {
+			p.current = nil
+			effects = append(effects, send{p.name, pod.Rest{}})
 		}
 	}
-	return todo
+	return effects
 }
 
-// examine lets each probe ask what it should by now.
-func (s *state) examine() []effect {
-	var todo []effect
+// syncProbes starts or retargets (pod.Examine) or pauses (pod.Rest) each probe to match desiredProbe.
+func (s *state) syncProbes() []effect {
+	var effects []effect
 	for _, p := range s.probes {
 		if !p.ready {
 			continue
 		}
-		should := s.examination(p)
+		want := s.desiredProbe(p)
 		switch {
-		case should == nil && p.told == nil:
-		case should == nil:
-			todo = append(todo, tell{p.name, pod.Rest{}})
-		case p.told != nil && p.told.Target.ID == should.Target.ID && p.told.Target.Addr == should.Target.Addr:
+		case want == nil && p.current == nil:
+		case want == nil:
+			effects = append(effects, send{p.name, pod.Rest{}})
+		case p.current != nil && p.current.Target.ID == want.Target.ID && p.current.Target.Addr == want.Target.Addr:
 			continue
 		default:
-			todo = append(todo, tell{p.name, *should})
+			effects = append(effects, send{p.name, *want})
 		}
-		p.told = should
+		p.current = want
 	}
-	return todo
+	return effects
 }
 
-// examination is what a probe should ask; nil: nothing. A container that has
-// not started is asked for nothing else, and one of a pod that goes only
-// whether it is ready: others may still send it work.
-func (s *state) examination(p *prober) *pod.Examine {
+// desiredProbe returns what p should probe, or nil to pause it. Until a container has started, only its
+// startup probe runs. During termination only its readiness probe runs, because the container may still
+// receive traffic.
+func (s *state) desiredProbe(p *prober) *pod.Examine {
 	c := s.children[p.container.Name]
-	if s.phase >= finishing && s.phase != stopping || c.phase != working || c.report == nil {
+	if s.phase >= finishing && s.phase != stopping || c.phase != running || c.report == nil {
 		return nil
 	}
 	r := c.report
 	started := r.Status.Started != nil && *r.Status.Started
-	going := r.Ending || s.phase == stopping
-	if r.Status.State.Running == nil || started == (p.kind == pod.Startup) || going && p.kind != pod.Readiness {
+	terminating := r.Ending || s.phase == stopping
+	if r.Status.State.Running == nil || started == (p.kind == pod.Startup) || terminating && p.kind != pod.Readiness {
 		return nil
 	}
 	return &pod.Examine{
 		Kind: p.kind, Since: r.Since, Adopted: r.Adopted,
-		Target: pod.Target{ID: r.ID, Addr: s.old.PodIP, Pod: s.pod, Container: p.container},
+		Target: pod.Target{ID: r.ID, Addr: s.lastStatus.PodIP, Pod: s.pod, Container: p.container},
 	}
 }
 
-// health passes on what a probe has come to.
-func (s *state) health(name string, m pod.Health) []effect {
+// forwardProbeResult passes a result to the container's worker, unless it is stale.
+func (s *state) forwardProbeResult(name string, m pod.Health) []effect {
 	p := s.probeOf(name)
-	if p == nil || p.told == nil || p.told.Target.ID != m.ID {
+	if p == nil || p.current == nil || p.current.Target.ID != m.ID {
 		return nil
 	}
-	return []effect{tell{p.container.Name, m}}
+	return []effect{send{p.container.Name, m}}
 }

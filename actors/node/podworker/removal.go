@@ -11,102 +11,102 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// step is one of removing a pod, in their order.
-type step uint8
+// cleanupStep is a step of removing a pod from the node. The steps run in this order.
+type cleanupStep uint8
 
 const (
-	theSandbox step = iota // with its containers
-	theVolumes             // what they had mounted
-	theFiles               // once the pod is deleted
-	done
+	cleanupSandbox cleanupStep = iota // includes the containers
+	cleanupVolumes
+	cleanupFiles // logs and checkpoint; only once the pod is deleted
+	cleanupDone
 )
 
-func (s step) String() string { return [...]string{"sandbox", "volumes", "files", "nothing"}[s] }
+func (s cleanupStep) String() string { return [...]string{"sandbox", "volumes", "files", "nothing"}[s] }
 
-// removal is how far removing the pod has come.
+// removal tracks the cleanup of a terminated pod.
 type removal struct {
-	next     step
-	failures int   // times in a row that it failed
-	why      error // it did the last time
+	next     cleanupStep
+	failures int // consecutive
+	lastErr  error
 }
 
-// finish waits until the registry has the end of a pod that ended by itself:
-// what it is told of is removed afterwards.
+// finish reports the final status of a pod that terminated without being deleted. The containers are the
+// source of that status, so they are removed only after the control plane has stored it.
 func (s *state) finish(now time.Time) []effect {
-	s.turned(finishing)
-	return append(s.publish(now), s.finished(now)...)
+	s.setPhase(finishing)
+	return append(s.reportStatus(now), s.removeIfWritten(now)...)
 }
 
-func (s *state) finished(now time.Time) []effect {
+func (s *state) removeIfWritten(now time.Time) []effect {
 	if s.phase != finishing || s.written < s.sent {
 		return nil
 	}
 	return s.remove(now)
 }
 
-func (s *state) writtenUp(m pod.Written, now time.Time) []effect {
+func (s *state) statusWritten(m pod.Written, now time.Time) []effect {
 	s.written = max(s.written, m.Number)
-	return s.finished(now)
+	return s.removeIfWritten(now)
 }
 
-// remove takes everything down. The children have nothing left to do.
+// remove stops the child actors and starts the cleanup.
 func (s *state) remove(now time.Time) []effect {
-	s.turned(removing)
+	s.setPhase(removing)
 	s.removal = removal{}
-	todo := append([]effect{dismiss{}}, s.publish(now)...)
-	return append(todo, s.proceed(now)...)
+	effects := append([]effect{dismiss{}}, s.reportStatus(now)...)
+	return append(effects, s.continueRemoval(now)...)
 }
 
-// proceed does the next step of removing.
-func (s *state) proceed(now time.Time) []effect {
-	s.turn++
+// continueRemoval runs the next cleanup step.
+func (s *state) continueRemoval(now time.Time) []effect {
+	s.epoch++
 	switch {
-	case s.sandbox.phase == making:
-		return nil // what is made now would be left behind
-	case s.removal.next == theSandbox:
+	case s.sandbox.phase == creating:
+		return nil // wait, or the new sandbox would leak
+	case s.removal.next == cleanupSandbox:
 		return []effect{removeSandbox{}}
-	case s.removal.next == theVolumes:
-		return []effect{unmount{}, wait{overdue, removeRetry{s.turn}}}
-	case s.removal.next == theFiles && s.deleted():
-		if s.record.writing {
-			return nil // what is written now would be left behind
+	case s.removal.next == cleanupVolumes:
+		return []effect{unmount{}, wait{volumeTimeout, removeRetry{s.epoch}}}
+	case s.removal.next == cleanupFiles && s.deleted():
+		if s.checkpoint.writing {
+			return nil // wait, or the checkpoint file would leak
 		}
 		return []effect{removeDisk{}}
 	}
-	s.turned(over)
-	s.sandbox.take(nil)
-	todo := s.publish(now)
+	s.setPhase(cleanedUp)
+	s.sandbox.observe(nil)
+	effects := s.reportStatus(now)
 	if s.deleted() {
-		todo = append(todo, ended{})
+		effects = append(effects, ended{})
 	}
-	return todo
+	return effects
 }
 
-// removed takes what became of a step of it.
-func (s *state) removed(what step, err error, now time.Time) []effect {
+// removalStepDone continues after a successful step, and retries a failed one with backoff.
+func (s *state) removalStepDone(step cleanupStep, err error, now time.Time) []effect {
 	if s.phase != removing {
 		return nil
 	}
 	if err == nil {
-		if what == s.removal.next {
+		if step == s.removal.next {
 			s.removal.next++
 		}
 		s.removal.failures = 0
-		return s.proceed(now)
+		return s.continueRemoval(now)
 	}
 	s.removal.failures++
-	s.removal.why = err
-	s.turn++
-	todo := []effect{wait{delay(s.removal.failures), removeRetry{s.turn}}}
+	s.removal.lastErr = err
+	s.epoch++
+	effects := []effect{wait{backoff(s.removal.failures), removeRetry{s.epoch}}}
 	if !errors.Is(err, container.ErrGone) {
-		todo = append(todo, note{corev1.EventTypeWarning, "FailedKillPod", fmt.Sprintf("error killing pod: %v", err)})
+		effects = append(effects, recordEvent{corev1.EventTypeWarning, "FailedKillPod", fmt.Sprintf("error killing pod: %v", err)})
 	}
-	return todo
+	return effects
 }
 
-func (s *state) removeRetry(turn uint64, now time.Time) []effect {
-	if turn != s.turn || s.phase != removing {
+func (s *state) removeRetry(epoch uint64, now time.Time) []effect {
+	if epoch != s.epoch || s.phase != removing {
 		return nil
 	}
-	return s.proceed(now)
+	return s.continueRemoval(now)
 }

@@ -13,64 +13,64 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// resize is how a pod that runs comes to other CPU and memory. Its control group is
-// first made as wide as both need it, then its containers get theirs, then it
-// becomes as wide as they are: nothing ever has more than what it is in.
+// resize tracks an in-place resize of CPU and memory. The pod's cgroup first grows to the larger of the old
+// and new limits, then the containers are resized, and then the cgroup shrinks to the new limits. A
+// container's limit therefore never exceeds the pod's.
 type resize struct {
-	generation int64        // of the pod that is being worked at; 0: none is
-	pending    *pod.Pending // what the machine does not give it
-	busy       bool         // the runtime is at the control group: containers wait
-	held       bool         // they have not been told of the pod as it is now
-	failures   int          // times in a row that the group could not be changed
-	turn       uint64       // of the last failure: only its timer counts
-	hitch      string       // why it could not the last time
-	told       string       // the last trouble that people were told
+	generation     int64        // the pod generation being applied; 0 if no resize is in progress
+	pending        *pod.Pending // a resize that the node has deferred or found infeasible
+	busy           bool         // a cgroup update is in flight, and containers wait for it
+	updateDeferred bool         // the container workers have not been sent the current pod
+	failures       int          // consecutive failed cgroup updates
+	epoch          uint64       // invalidates the retry timers of earlier failures
+	lastErr        string       // of the cgroup update
+	reportedErr    string       // the last error reported in an Event
 }
 
-// resume goes on with what an agent's earlier life has begun.
-func (z *resize) resume(p *corev1.Pod) {
+// resume detects from the pod's status a resize that was in progress before a restart.
+func (r *resize) resume(p *corev1.Pod) {
 	for _, c := range p.Status.Conditions {
 		if c.Type == corev1.PodResizeInProgress {
-			z.generation = max(c.ObservedGeneration, 1)
+			r.generation = max(c.ObservedGeneration, 1)
 		}
 	}
 	for _, s := range append(p.Status.ContainerStatuses[:len(p.Status.ContainerStatuses):len(p.Status.ContainerStatuses)], p.Status.InitContainerStatuses...) {
 		part := pod.PartOf(p, s.Name)
 		if part.Container != nil && s.Resources != nil && !equality.Semantic.DeepEqual(*s.Resources, part.Resources) {
-			z.generation = max(p.Generation, 1)
+			r.generation = max(p.Generation, 1)
 		}
 	}
 }
 
-// regrant takes what the machine now gives the pod, and tells people.
-func (s *state) regrant(before *corev1.Pod, pending *pod.Pending) []effect {
+// updateAllocation starts a resize if the pod's allocated resources have changed, and emits the resize Events.
+func (s *state) updateAllocation(before *corev1.Pod, pending *pod.Pending) []effect {
 	if s.phase >= finishing {
 		return nil
 	}
-	var todo []effect
+	var effects []effect
 	if was := s.resize.pending; pending != nil && (was == nil || was.Reason != pending.Reason || was.Generation != pending.Generation) {
 		reason := events.ResizeDeferred
 		if pending.Reason == corev1.PodReasonInfeasible {
 			reason = events.ResizeInfeasible
 		}
-		todo = append(todo, note{corev1.EventTypeWarning, reason, events.PodResizePendingMsg(klog.Background(), s.pod, pending.Reason, pending.Message, pending.Generation)})
+		effects = append(effects, recordEvent{corev1.EventTypeWarning, reason, events.PodResizePendingMsg(klog.Background(), s.pod, pending.Reason, pending.Message, pending.Generation)})
 	}
 	s.resize.pending = pending
 	if pod.WithResources(s.pod, &before.Spec) == s.pod {
-		return todo
+		return effects
 	}
-	s.resize.generation, s.resize.hitch, s.resize.told = max(s.pod.Generation, 1), "", ""
-	return append(todo, note{corev1.EventTypeNormal, events.ResizeStarted, events.PodResizeStartedMsg(klog.Background(), s.pod, s.pod.Generation)})
+	s.resize.generation, s.resize.lastErr, s.resize.reportedErr = max(s.pod.Generation, 1), "", ""
+	return append(effects, recordEvent{corev1.EventTypeNormal, events.ResizeStarted, events.PodResizeStartedMsg(klog.Background(), s.pod, s.pod.Generation)})
 }
 
-// limit changes the limits of the pod as a whole, if it is time to: also those of a
-// sandbox that was being made when the pod changed.
-func (s *state) limit() []effect {
+// syncPodCgroup updates the pod's cgroup if the current step of a resize requires it. This also covers a
+// sandbox that was being created when the pod changed.
+func (s *state) syncPodCgroup() []effect {
 	if s.resize.generation == 0 || s.resize.busy || s.sandbox.phase != ready || s.phase != preparing && s.phase != active {
 		return nil
 	}
 	want, has := pod.Limits(s.pod, s.machine), s.sandbox.last.Resources
-	if !s.given() {
+	if !s.containersResized() {
 		want = want.Wider(has)
 	}
 	if equality.Semantic.DeepEqual(want, has) {
@@ -80,14 +80,14 @@ func (s *state) limit() []effect {
 	return []effect{limit{want}}
 }
 
-// given tells whether every container that runs has what it is to have.
-func (s *state) given() bool {
-	if s.resize.held {
+// containersResized reports whether every running container has its allocated resources.
+func (s *state) containersResized() bool {
+	if s.resize.updateDeferred {
 		return false
 	}
 	for _, part := range pod.Parts(s.pod) {
 		c := s.children[part.Name]
-		if c == nil || c.phase == awaited || part.Role == pod.Ephemeral {
+		if c == nil || c.phase == notSpawned || part.Role == pod.Ephemeral {
 			continue
 		}
 		if c.report == nil || c.report.Grant != nil && !c.report.Grant.Equal(pod.GrantOf(s.pod, part.Container)) {
@@ -97,68 +97,68 @@ func (s *state) given() bool {
 	return true
 }
 
-// limited takes what became of the pod's limits.
-func (s *state) limited(m limited, now time.Time) []effect {
+// podCgroupUpdated handles the result of a cgroup update.
+func (s *state) podCgroupUpdated(m limited, now time.Time) []effect {
 	s.resize.busy = false
 	if s.phase != preparing && s.phase != active || s.sandbox.phase != ready {
-		return s.release() // the next sandbox is made with its limits
+		return s.sendDeferredUpdate() // the next sandbox is created with the new limits
 	}
 	if m.err != nil {
-		s.resize.hitch = m.err.Error()
+		s.resize.lastErr = m.err.Error()
 		s.resize.failures++
-		s.resize.turn++
-		todo := []effect{wait{mailbox.Pause(s.resize.failures, retryMin, retryMax), limitAgain{s.resize.turn}}}
-		return append(append(todo, s.trouble()...), s.publish(now)...)
+		s.resize.epoch++
+		effects := []effect{wait{mailbox.Pause(s.resize.failures, retryMin, retryMax), limitAgain{s.resize.epoch}}}
+		return append(append(effects, s.reportResizeError()...), s.reportStatus(now)...)
 	}
-	s.resize.hitch, s.resize.failures = "", 0
+	s.resize.lastErr, s.resize.failures = "", 0
 	last := *s.sandbox.last
 	last.Resources = m.set
 	s.sandbox.last = &last
-	todo := s.limit() // the pod may have changed again
+	effects := s.syncPodCgroup() // the pod may have changed again
 	if s.resize.busy {
-		return todo
+		return effects
 	}
-	todo = append(append(todo, s.release()...), s.letIn()...)
-	return append(append(todo, s.resized()...), s.publish(now)...)
+	effects = append(append(effects, s.sendDeferredUpdate()...), s.startEligible()...)
+	return append(append(effects, s.advanceResize()...), s.reportStatus(now)...)
 }
 
-// release tells the containers of the pod as it is now, if that was put off.
-func (s *state) release() []effect {
-	if !s.resize.held {
+// sendDeferredUpdate sends the container workers a pod update that was waiting for the cgroup.
+func (s *state) sendDeferredUpdate() []effect {
+	if !s.resize.updateDeferred {
 		return nil
 	}
-	s.resize.held = false
-	return s.tellAll(pod.Revise{Pod: s.pod, Sources: s.sources})
+	s.resize.updateDeferred = false
+	return s.broadcast(pod.Revise{Pod: s.pod, Sources: s.sources})
 }
 
-func (s *state) limitAgain(turn uint64) []effect {
-	if turn != s.resize.turn || s.resize.busy {
+func (s *state) retryPodCgroup(epoch uint64) []effect {
+	if epoch != s.resize.epoch || s.resize.busy {
 		return nil
 	}
-	if todo := s.limit(); s.resize.busy {
-		return todo
+	if effects := s.syncPodCgroup(); s.resize.busy {
+		return effects
 	}
-	return s.release()
+	return s.sendDeferredUpdate()
 }
 
-// resized ends it once everything has what it is to have.
-func (s *state) resized() []effect {
+// advanceResize takes the next step, and completes the resize once the cgroup and all containers are updated.
+func (s *state) advanceResize() []effect {
 	if s.phase != preparing && s.phase != active {
 		return nil
 	}
-	todo := append(s.trouble(), s.limit()...)
-	if s.resize.generation == 0 || s.resize.busy || s.resize.hitch != "" || !s.given() {
-		return todo
+	effects := append(s.reportResizeError(), s.syncPodCgroup()...)
+	if s.resize.generation == 0 || s.resize.busy || s.resize.lastErr != "" || !s.containersResized() {
+		return effects
 	}
 	text := events.PodResizeCompletedMsg(klog.Background(), s.pod, s.resize.generation)
-	s.resize.generation, s.resize.told = 0, ""
-	return append(todo, note{corev1.EventTypeNormal, events.ResizeCompleted, text})
+	s.resize.generation, s.resize.reportedErr = 0, ""
+	return append(effects, recordEvent{corev1.EventTypeNormal, events.ResizeCompleted, text})
 }
 
-// hitches is why the pod does not get all that its machine gives it.
-func (s *state) hitches() string {
-	if s.resize.hitch != "" {
-		return s.resize.hitch
+// resizeError returns why the allocated resources could not be applied, or "".
+func (s *state) resizeError() string {
+	if s.resize.lastErr != "" {
+		return s.resize.lastErr
 	}
 	for _, name := range s.names {
 		if r := s.children[name].report; r != nil && r.Hitch != "" {
@@ -168,18 +168,18 @@ func (s *state) hitches() string {
 	return ""
 }
 
-// trouble tells people of it, once.
-func (s *state) trouble() []effect {
-	text := s.hitches()
-	if s.resize.generation == 0 || text == "" || text == s.resize.told {
+// reportResizeError emits an Event if the error has changed.
+func (s *state) reportResizeError() []effect {
+	text := s.resizeError()
+	if s.resize.generation == 0 || text == "" || text == s.resize.reportedErr {
 		return nil
 	}
-	s.resize.told = text
-	return []effect{note{corev1.EventTypeWarning, events.ResizeError, events.PodResizeErrorMsg(klog.Background(), s.pod, s.resize.generation, text)}}
+	s.resize.reportedErr = text
+	return []effect{recordEvent{corev1.EventTypeWarning, events.ResizeError, events.PodResizeErrorMsg(klog.Background(), s.pod, s.resize.generation, text)}}
 }
 
-// resizes are the conditions that say how far it is.
-func (s *state) resizes() (all []corev1.PodCondition) {
+// resizeConditions returns the PodResizePending and PodResizeInProgress conditions that apply.
+func (s *state) resizeConditions() (all []corev1.PodCondition) {
 	if s.phase >= finishing {
 		return nil
 	}
@@ -188,7 +188,7 @@ func (s *state) resizes() (all []corev1.PodCondition) {
 	}
 	if s.resize.generation > 0 {
 		c := corev1.PodCondition{Type: corev1.PodResizeInProgress, ObservedGeneration: s.resize.generation}
-		if text := s.hitches(); text != "" {
+		if text := s.resizeError(); text != "" {
 			c.Reason, c.Message = corev1.PodReasonError, text
 		}
 		all = append(all, c)
@@ -197,12 +197,12 @@ func (s *state) resizes() (all []corev1.PodCondition) {
 }
 
 type (
-	limit   struct{ resources container.Resources }
-	limited struct {
+	limit   struct{ resources container.Resources } // the effect that updates the pod's cgroup
+	limited struct {                                // its result
 		set container.Resources
 		err error
 	}
-	limitAgain struct{ turn uint64 }
+	limitAgain struct{ epoch uint64 }
 )
 
 func (limit) effect() {}

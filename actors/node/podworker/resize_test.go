@@ -34,12 +34,12 @@ func runs(p *corev1.Pod, name string) pod.ContainerReport {
 // activeWith is a pod that runs with its resources.
 func activeWith(p *corev1.Pod) *state {
 	s := &state{}
-	s.keep(pod.Keep{Pod: p}, noon)
-	s.sandboxMade(sandboxMade{sandbox: container.Sandbox{ID: "u1", Ready: true, Resources: pod.Limits(p, s.machine)}}, noon)
+	s.initialize(pod.Keep{Pod: p}, noon)
+	s.sandboxCreated(sandboxMade{sandbox: container.Sandbox{ID: "u1", Ready: true, Resources: pod.Limits(p, s.machine)}}, noon)
 	s.volumesMounted(pod.Mounted{UID: "u1"}, noon)
 	for _, name := range s.names {
-		s.hello(name, noon)
-		s.reported(name, runs(p, name), noon)
+		s.childStarted(name, noon)
+		s.containerReported(name, runs(p, name), noon)
 	}
 	return s
 }
@@ -57,7 +57,7 @@ func quota(todo []effect) int64 {
 // resizing is what the pod's status says of it.
 func resizing(s *state) string {
 	var all []string
-	for _, c := range s.old.Conditions {
+	for _, c := range s.lastStatus.Conditions {
 		if c.Type == corev1.PodResizePending || c.Type == corev1.PodResizeInProgress {
 			all = append(all, strings.TrimSuffix(string(c.Type)+" "+c.Reason, " "))
 		}
@@ -68,31 +68,31 @@ func resizing(s *state) string {
 func TestLimitsGrowFromOutsideAndShrinkFromInside(t *testing.T) {
 	s := activeWith(sized(1, "100m", "100m"))
 	is := sized(2, "300m", "50m")
-	todo := s.desired(pod.Desired{Pod: is}, noon)
+	todo := s.updatePod(pod.Desired{Pod: is}, noon)
 	if line(todo) != "ResizeStarted, limit, report" || quota(todo) != 35_000 || resizing(s) != "PodResizeInProgress" {
 		t.Fatalf("%s to %d, %s", line(todo), quota(todo), resizing(s))
 	}
-	todo = s.limited(limited{set: todo[1].(limit).resources}, noon)
+	todo = s.podCgroupUpdated(limited{set: todo[1].(limit).resources}, noon)
 	if line(todo) != "tell a pod.Revise, tell b pod.Revise" {
 		t.Errorf("the pod is wide enough: %s", line(todo))
 	}
-	s.reported("a", runs(is, "a"), noon)
-	if todo = s.reported("b", runs(is, "b"), noon); !strings.Contains(line(todo), "ResizeCompleted, report") || resizing(s) != "" {
+	s.containerReported("a", runs(is, "a"), noon)
+	if todo = s.containerReported("b", runs(is, "b"), noon); !strings.Contains(line(todo), "ResizeCompleted, report") || resizing(s) != "" {
 		t.Errorf("all have theirs: %s, %s", line(todo), resizing(s))
 	}
 
 	is = sized(3, "100m", "50m")
-	if todo = s.desired(pod.Desired{Pod: is}, noon); line(todo) != "ResizeStarted, tell a pod.Revise, tell b pod.Revise, report" {
+	if todo = s.updatePod(pod.Desired{Pod: is}, noon); line(todo) != "ResizeStarted, tell a pod.Revise, tell b pod.Revise, report" {
 		t.Errorf("less: %s", line(todo))
 	}
-	if todo = s.reported("a", runs(is, "a"), noon); quota(todo) != 15_000 || resizing(s) != "PodResizeInProgress" {
+	if todo = s.containerReported("a", runs(is, "a"), noon); quota(todo) != 15_000 || resizing(s) != "PodResizeInProgress" {
 		t.Errorf("the pod's limit comes last: %s, %s", line(todo), resizing(s))
 	}
-	if todo = s.limited(limited{err: errors.New("no")}, noon); line(todo) != "wait 1s limitAgain, ResizeError, report" || resizing(s) != "PodResizeInProgress Error" {
+	if todo = s.podCgroupUpdated(limited{err: errors.New("no")}, noon); line(todo) != "wait 1s limitAgain, ResizeError, report" || resizing(s) != "PodResizeInProgress Error" {
 		t.Errorf("it cannot be set: %s, %s", line(todo), resizing(s))
 	}
-	todo = s.limitAgain(s.resize.turn)
-	if todo = s.limited(limited{set: todo[0].(limit).resources}, noon); line(todo) != "ResizeCompleted, report" || resizing(s) != "" {
+	todo = s.retryPodCgroup(s.resize.epoch)
+	if todo = s.podCgroupUpdated(limited{set: todo[0].(limit).resources}, noon); line(todo) != "ResizeCompleted, report" || resizing(s) != "" {
 		t.Errorf("it can: %s, %s", line(todo), resizing(s))
 	}
 }
@@ -103,11 +103,11 @@ func TestAPodThatWaitsForRoom(t *testing.T) {
 	was = was.DeepCopy()
 	was.Generation = 2
 	wait := &pod.Pending{Reason: corev1.PodReasonDeferred, Message: "full", Generation: 2}
-	todo := s.desired(pod.Desired{Pod: was, Pending: wait}, noon)
-	if line(todo) != "ResizeDeferred, report" || resizing(s) != "PodResizePending Deferred" || s.old.ObservedGeneration != 2 {
+	todo := s.updatePod(pod.Desired{Pod: was, Pending: wait}, noon)
+	if line(todo) != "ResizeDeferred, report" || resizing(s) != "PodResizePending Deferred" || s.lastStatus.ObservedGeneration != 2 {
 		t.Errorf("%s, %s", line(todo), resizing(s))
 	}
-	todo = s.desired(pod.Desired{Pod: sized(2, "200m", "100m")}, noon)
+	todo = s.updatePod(pod.Desired{Pod: sized(2, "200m", "100m")}, noon)
 	if line(todo) != "ResizeStarted, limit, report" || resizing(s) != "PodResizeInProgress" {
 		t.Errorf("there is room: %s, %s", line(todo), resizing(s))
 	}
@@ -121,21 +121,21 @@ func TestAnAgentThatDiedInAResize(t *testing.T) {
 	}
 	s := &state{}
 	box := &container.Sandbox{ID: "u1", Ready: true, Resources: pod.Limits(was, s.machine)}
-	todo := s.keep(pod.Keep{Pod: is, Found: pod.Found{Sandbox: box, Containers: []container.Container{
+	todo := s.initialize(pod.Keep{Pod: is, Found: pod.Found{Sandbox: box, Containers: []container.Container{
 		{ID: "u1.a.0", Name: "a", State: container.Running}, {ID: "u1.b.0", Name: "b", State: container.Running},
 	}}}, noon)
 	if quota(todo) != 40_000 {
 		t.Fatalf("%s", line(todo))
 	}
 	s.volumesMounted(pod.Mounted{UID: "u1"}, noon)
-	if todo := append(s.hello("a", noon), s.hello("b", noon)...); strings.Contains(line(todo), "enter") {
+	if todo := append(s.childStarted("a", noon), s.childStarted("b", noon)...); strings.Contains(line(todo), "enter") {
 		t.Errorf("too early: %s", line(todo))
 	}
-	if todo := s.limited(limited{set: pod.Limits(is, s.machine)}, noon); !strings.HasPrefix(line(todo), "enter a, enter b") {
+	if todo := s.podCgroupUpdated(limited{set: pod.Limits(is, s.machine)}, noon); !strings.HasPrefix(line(todo), "enter a, enter b") {
 		t.Errorf("%s", line(todo))
 	}
-	s.reported("a", runs(is, "a"), noon)
-	if todo := s.reported("b", runs(is, "b"), noon); !strings.Contains(line(todo), "ResizeCompleted") || resizing(s) != "" {
+	s.containerReported("a", runs(is, "a"), noon)
+	if todo := s.containerReported("b", runs(is, "b"), noon); !strings.Contains(line(todo), "ResizeCompleted") || resizing(s) != "" {
 		t.Errorf("%s, %s", line(todo), resizing(s))
 	}
 }
@@ -147,7 +147,7 @@ func TestAResizeThatSetsNothingIsDoneAtOnce(t *testing.T) {
 		return p
 	}
 	s := activeWith(asks(1, "100Mi"))
-	if todo := s.desired(pod.Desired{Pod: asks(2, "200Mi")}, noon); !strings.Contains(line(todo), "ResizeCompleted") || resizing(s) != "" {
+	if todo := s.updatePod(pod.Desired{Pod: asks(2, "200Mi")}, noon); !strings.Contains(line(todo), "ResizeCompleted") || resizing(s) != "" {
 		t.Errorf("%s; %s", line(todo), resizing(s))
 	}
 }

@@ -11,195 +11,192 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// sandboxPhase is where the pod's sandbox stands.
 type sandboxPhase uint8
 
 const (
-	absent sandboxPhase = iota // there is none, or a broken one
-	making                     // the runtime is at it
+	absent   sandboxPhase = iota // missing or broken
+	creating                     // a RunSandbox call is in flight
 	ready
 )
 
 func (p sandboxPhase) String() string { return [...]string{"absent", "making", "ready"}[p] }
 
-// sandbox is what the pod's containers run in. They enter and leave it by a
-// number, which is higher each time.
+// sandbox tracks the pod sandbox. pod.Enter lets a container worker run in it, and pod.Leave stops the
+// container for a restart. Both carry an increasing generation, which identifies stale reports.
 type sandbox struct {
-	phase    sandboxPhase
-	last     *container.Sandbox // as it was seen; nil: there is none
-	number   uint64             // of the last Enter or Leave
-	failures int                // times in a row that it could not be made
-	why      error              // it could not the last time
-	again    bool               // it is whole, and was left so that all start again
-	remakes  int                // sandboxes in a row in which nothing has run
+	phase       sandboxPhase
+	last        *container.Sandbox // as last observed; nil if there is none
+	generation  uint64             // of the last pod.Enter or pod.Leave
+	failures    int                // consecutive failures to create the sandbox
+	lastErr     error
+	restartAll  bool // the sandbox is intact, and a RestartAllContainers rule caused the restart
+	recreations int  // consecutive sandboxes in which no container ran
 }
 
-// take notes what there is of it.
-func (b *sandbox) take(found *container.Sandbox) {
+// observe records the sandbox that the runtime reported, which may be nil.
+func (b *sandbox) observe(found *container.Sandbox) {
 	b.phase, b.last = absent, found
 	if found != nil && found.Ready {
 		b.phase = ready
 	}
 }
 
-// makeSandbox makes or mends it.
-func (s *state) makeSandbox() []effect {
+// ensureSandbox creates or repairs the sandbox.
+func (s *state) ensureSandbox() []effect {
 	spec, err := pod.SandboxSpec(s.pod, s.machine)
 	if err != nil {
-		return s.retrySandbox(err)
+		return s.sandboxFailed(err)
 	}
-	s.sandbox.phase = making
-	var todo []effect
+	s.sandbox.phase = creating
+	var effects []effect
 	_, omitted := pod.DNS(s.pod, s.machine)
 	for _, what := range omitted {
-		todo = append(todo, note{corev1.EventTypeWarning, "DNSConfigForming", what})
+		effects = append(effects, recordEvent{corev1.EventTypeWarning, "DNSConfigForming", what})
 	}
-	return append(todo, runSandbox{spec})
+	return append(effects, runSandbox{spec})
 }
 
-// sandboxMade takes what became of making it.
-func (s *state) sandboxMade(m sandboxMade, now time.Time) []effect {
+// sandboxCreated handles the result of ensureSandbox.
+func (s *state) sandboxCreated(m sandboxMade, now time.Time) []effect {
 	s.sandbox.phase = absent
 	if s.phase == removing {
-		return s.proceed(now)
+		return s.continueRemoval(now)
 	}
 	if m.err == nil {
-		s.sandbox.take(&m.sandbox)
-		s.sandbox.failures, s.unheard = 0, 0
+		s.sandbox.observe(&m.sandbox)
+		s.sandbox.failures, s.runtimeFailures = 0, 0
 	}
 	switch {
 	case s.phase == stopping:
-		return s.settle(now)
+		return s.advance(now)
 	case s.phase != preparing:
 		return nil
 	case m.err == nil:
-		return s.enter(now)
+		return s.activate(now)
 	case errors.Is(m.err, container.ErrGone), errors.Is(m.err, container.ErrNotReady):
-		return []effect{s.later(sandboxRetry{s.turn})}
+		return []effect{s.retryRuntime(sandboxRetry{s.epoch})}
 	}
-	return s.retrySandbox(m.err)
+	return s.sandboxFailed(m.err)
 }
 
-// retrySandbox tells people why there is none, and tries again later.
-func (s *state) retrySandbox(err error) []effect {
+// sandboxFailed emits an Event and schedules a retry with backoff.
+func (s *state) sandboxFailed(err error) []effect {
 	s.sandbox.failures++
-	s.sandbox.why = err
+	s.sandbox.lastErr = err
 	return []effect{
-		note{corev1.EventTypeWarning, "FailedCreatePodSandBox", fmt.Sprintf("Failed to create pod sandbox: %v", err)},
-		wait{delay(s.sandbox.failures), sandboxRetry{s.turn}},
+		recordEvent{corev1.EventTypeWarning, "FailedCreatePodSandBox", fmt.Sprintf("Failed to create pod sandbox: %v", err)},
+		wait{backoff(s.sandbox.failures), sandboxRetry{s.epoch}},
 	}
 }
 
-func (s *state) sandboxRetry(turn uint64) []effect {
-	if turn != s.turn || s.phase != preparing || s.sandbox.phase != absent {
+func (s *state) sandboxRetry(epoch uint64) []effect {
+	if epoch != s.epoch || s.phase != preparing || s.sandbox.phase != absent {
 		return nil
 	}
-	return s.makeSandbox()
+	return s.ensureSandbox()
 }
 
-// enter lets the containers run once all is there.
-func (s *state) enter(now time.Time) []effect {
-	if s.phase != preparing || s.sandbox.phase != ready || !s.volumes.known {
+// activate starts the containers once the sandbox, volumes and NetworkPolicies are ready.
+func (s *state) activate(now time.Time) []effect {
+	if s.phase != preparing || s.sandbox.phase != ready || !s.volumes.mounted {
 		return nil
 	}
-	if s.exposed() {
+	if s.needsIsolation() {
 		return s.isolate()
 	}
-	s.turned(active)
-	s.sandbox.number++
-	todo := s.limit()
-	if len(s.volumes.wrong) > 0 && !s.volumes.located { // a path may be made of the address
-		todo = append(todo, s.remount()...)
+	s.setPhase(active)
+	s.sandbox.generation++
+	effects := s.syncPodCgroup()
+	if len(s.volumes.containerErrs) > 0 && !s.volumes.hadPodIP { // a subPathExpr may need the pod IP
+		effects = append(effects, s.remount()...)
 	}
-	return append(append(todo, s.letIn()...), s.publish(now)...)
+	return append(append(effects, s.startEligible()...), s.reportStatus(now)...)
 }
 
-// sandboxSeen says how the sandbox stands, asked because it seemed broken.
-func (s *state) sandboxSeen(m sandboxSeen, now time.Time) []effect {
+// sandboxInspected re-creates a sandbox that seemed broken if the runtime confirms it.
+func (s *state) sandboxInspected(m sandboxSeen, now time.Time) []effect {
 	switch {
-	case s.phase != active || m.number != s.sandbox.number:
+	case s.phase != active || m.generation != s.sandbox.generation:
 		return nil
 	case m.err != nil:
-		return []effect{s.later(seekAgain{s.turn})}
+		return []effect{s.retryRuntime(seekAgain{s.epoch})}
 	case m.sandbox != nil && m.sandbox.Ready:
 		return nil
 	}
-	return s.remake(now)
+	return s.recreateSandbox(now)
 }
 
-func (s *state) seekAgain(turn uint64) []effect {
-	if turn != s.turn || s.phase != active {
+func (s *state) retryInspection(epoch uint64) []effect {
+	if epoch != s.epoch || s.phase != active {
 		return nil
 	}
 	return []effect{seekSandbox{}}
 }
 
-var sandboxChanged = note{corev1.EventTypeNormal, "SandboxChanged", "Pod sandbox changed, it will be killed and re-created."}
+var sandboxChanged = recordEvent{corev1.EventTypeNormal, "SandboxChanged", "Pod sandbox changed, it will be killed and re-created."}
 
-// remake lets the containers leave a sandbox that is broken. In the next one
-// init containers run again.
-func (s *state) remake(now time.Time) []effect {
-	s.sandbox.again = false
-	return s.vacate(sandboxChanged, now)
+// recreateSandbox stops the containers of a broken sandbox. Init containers run again in the new one.
+func (s *state) recreateSandbox(now time.Time) []effect {
+	s.sandbox.restartAll = false
+	return s.stopForRestart(sandboxChanged, now)
 }
 
-// restartAll is the same for a container whose rule asks for it: all are killed, and begin
-// again in the sandbox that they had.
+// restartAll handles a RestartAllContainers rule: all containers are killed and restart in the same sandbox.
 func (s *state) restartAll(name string, now time.Time) []effect {
-	s.sandbox.again = true
-	return s.vacate(note{corev1.EventTypeNormal, "RestartingAllContainers", "Container " + name + " exited with a code that restarts all containers"}, now)
+	s.sandbox.restartAll = true
+	return s.stopForRestart(recordEvent{corev1.EventTypeNormal, "RestartingAllContainers", "Container " + name + " exited with a code that restarts all containers"}, now)
 }
 
-func (s *state) vacate(why note, now time.Time) []effect {
-	s.turned(remaking)
-	s.sandbox.take(nil)
-	s.sandbox.number++
-	s.sandbox.remakes++
+func (s *state) stopForRestart(event recordEvent, now time.Time) []effect {
+	s.setPhase(recreating)
+	s.sandbox.observe(nil)
+	s.sandbox.generation++
+	s.sandbox.recreations++
 	for _, c := range s.children {
-		c.passed = false
+		c.initialized = false
 	}
-	todo := append([]effect{why}, s.tellAll(s.leave())...)
-	return append(todo, s.publish(now)...)
+	effects := append([]effect{event}, s.broadcast(s.leaveMessage())...)
+	return append(effects, s.reportStatus(now)...)
 }
 
-func (s *state) leave() pod.Leave {
-	if s.sandbox.again {
-		return pod.Leave{Number: s.sandbox.number, Again: true}
+func (s *state) leaveMessage() pod.Leave {
+	if s.sandbox.restartAll {
+		return pod.Leave{Number: s.sandbox.generation, Again: true}
 	}
-	return pod.Leave{Number: s.sandbox.number, Grace: s.grace()}
+	return pod.Leave{Number: s.sandbox.generation, Grace: s.grace()}
 }
 
-// remade: all have left, so the next sandbox can be made: at once, unless
-// nothing has run in the last one either.
-func (s *state) remade() []effect {
-	s.turned(preparing)
-	if s.sandbox.remakes > 1 {
-		return []effect{wait{delay(s.sandbox.remakes - 1), remakeDue{s.turn}}}
+// sandboxVacated continues once all containers have stopped. It backs off if no container ran in the
+// previous sandbox either.
+func (s *state) sandboxVacated() []effect {
+	s.setPhase(preparing)
+	if s.sandbox.recreations > 1 {
+		return []effect{wait{backoff(s.sandbox.recreations - 1), remakeDue{s.epoch}}}
 	}
-	return s.renew()
+	return s.purgeAndCreateSandbox()
 }
 
-func (s *state) remakeDue(turn uint64) []effect {
-	if turn != s.turn || s.phase != preparing {
+func (s *state) recreateDue(epoch uint64) []effect {
+	if epoch != s.epoch || s.phase != preparing {
 		return nil
 	}
-	return s.renew()
+	return s.purgeAndCreateSandbox()
 }
 
-// renew makes the next sandbox, without what must run again in it.
-func (s *state) renew() []effect {
-	if ids := s.purged(); len(ids) > 0 {
-		return []effect{purge{ids, s.turn}}
+// purgeAndCreateSandbox removes the old init containers, if any, before the sandbox is created.
+func (s *state) purgeAndCreateSandbox() []effect {
+	if ids := s.initContainerIDs(); len(ids) > 0 {
+		return []effect{purge{ids, s.epoch}}
 	}
-	return s.makeSandbox()
+	return s.ensureSandbox()
 }
 
-// purged are the containers of what must run again in the next sandbox: left
-// there, they would be taken for its own.
-func (s *state) purged() (ids []string) {
+// initContainerIDs returns the possible IDs of the old init containers. If they remained, they would be
+// mistaken for having run in the new sandbox.
+func (s *state) initContainerIDs() (ids []string) {
 	for _, name := range s.names {
 		c := s.children[name]
-		if c.role != pod.Init || c.phase == awaited {
+		if c.role != pod.Init || c.phase == notSpawned {
 			continue
 		}
 		for n := max(c.report.Status.RestartCount-1, 0); n <= c.report.Status.RestartCount+1; n++ {
@@ -209,14 +206,14 @@ func (s *state) purged() (ids []string) {
 	return ids
 }
 
-// cleared takes what became of removing what must run again.
-func (s *state) cleared(m cleared) []effect {
+// initContainersPurged creates the sandbox, or retries a failed purge.
+func (s *state) initContainersPurged(m cleared) []effect {
 	switch {
-	case m.turn != s.turn || s.phase != preparing:
+	case m.epoch != s.epoch || s.phase != preparing:
 		return nil
 	case m.err != nil:
-		return []effect{s.later(clearAgain{purge{m.ids, m.turn}})}
+		return []effect{s.retryRuntime(clearAgain{purge{m.ids, m.epoch}})}
 	}
-	s.unheard = 0
-	return s.makeSandbox()
+	s.runtimeFailures = 0
+	return s.ensureSandbox()
 }

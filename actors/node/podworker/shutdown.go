@@ -16,7 +16,7 @@ import (
 type hostShutdown struct {
 	deadline time.Time // for the containers; zero: the host is not shutting down
 	suspends bool
-	reported bool // the parent has had [shutdown.PodStopped]
+	reported bool // [shutdown.PodStopped] was sent to the parent
 }
 
 // shutdownFailure has kubelet's reason.
@@ -41,18 +41,18 @@ func (s *state) shutDown(m shutdown.StopPod, now time.Time) []effect {
 	}
 	s.shutdown.deadline = now.Add(m.Grace)
 	switch {
-	case s.phase == stopping && s.ending.phase == telling:
-		return s.stop(s.ending.killAt, now) // which applies the deadline
+	case s.phase == stopping && s.termination.phase == stoppingContainers:
+		return s.stopContainers(s.termination.killAt, now) // which applies the deadline
 	case s.phase >= finishing:
 		return nil
-	case s.pod.Spec.RestartPolicy == corev1.RestartPolicyNever && s.old.Phase == corev1.PodRunning:
+	case s.pod.Spec.RestartPolicy == corev1.RestartPolicyNever && s.lastStatus.Phase == corev1.PodRunning:
 		s.failure = shutdownFailure
 	default:
 		s.shutdown.suspends = true
 	}
-	s.turned(stopping)
-	todo := append([]effect{note{corev1.EventTypeNormal, shutdown.Reason, shutdown.Message}}, s.publish(now)...)
-	return append(todo, s.withdraw()...)
+	s.setPhase(stopping)
+	effects := append([]effect{recordEvent{corev1.EventTypeNormal, shutdown.Reason, shutdown.Message}}, s.reportStatus(now)...)
+	return append(effects, s.withdraw()...)
 }
 
 // markShutdown makes the pod unready while its containers still run, which removes it from its
@@ -60,7 +60,7 @@ func (s *state) shutDown(m shutdown.StopPod, now time.Time) []effect {
 func (s *state) markShutdown(status *corev1.PodStatus, now time.Time) {
 	set := func(c corev1.PodCondition) {
 		c.Message, c.ObservedGeneration, c.LastTransitionTime = shutdown.Message, s.pod.Generation, pod.Time(now)
-		if _, old := podutil.GetPodCondition(s.old, c.Type); old != nil && old.Status == c.Status {
+		if _, old := podutil.GetPodCondition(s.lastStatus, c.Type); old != nil && old.Status == c.Status {
 			c.LastTransitionTime = old.LastTransitionTime
 		}
 		if i, _ := podutil.GetPodCondition(status, c.Type); i >= 0 {
@@ -84,7 +84,7 @@ func (s *state) justStopped() bool {
 	if s.shutdown.deadline.IsZero() || s.shutdown.reported {
 		return false
 	}
-	s.shutdown.reported = s.phase == over || !s.deleted() && (s.phase != stopping ||
-		s.ending.phase == telling && s.all(func(r *pod.ContainerReport) bool { return r.Stopped }))
+	s.shutdown.reported = s.phase == cleanedUp || !s.deleted() && (s.phase != stopping ||
+		s.termination.phase == stoppingContainers && s.allReports(func(r *pod.ContainerReport) bool { return r.Stopped }))
 	return s.shutdown.reported
 }

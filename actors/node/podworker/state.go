@@ -12,132 +12,130 @@ import (
 )
 
 const (
-	// After "not yet", and while the runtime does not answer; doubles.
-	again    = 200 * time.Millisecond
-	againMax = 5 * time.Second
+	// Exponential backoff while the runtime is unavailable or not ready.
+	runtimeRetryMin = 200 * time.Millisecond
+	runtimeRetryMax = 5 * time.Second
 
-	retryMin = time.Second // after a failure; doubles
-	retryMax = 2 * time.Minute
-	overdue  = time.Minute // an answer of volumes that takes longer was lost with it
+	retryMin      = time.Second // exponential backoff after other failures
+	retryMax      = 2 * time.Minute
+	volumeTimeout = time.Minute // after this, a request to the volumes actor is presumed lost
 )
 
-// phase is where the pod stands on this machine.
+// phase is the pod's lifecycle state on this node. It is not the Pod's status.phase.
 type phase uint8
 
 const (
-	idle      phase = iota // nothing is known yet
-	preparing              // its sandbox and volumes are being made
-	active                 // its containers run as they like
-	remaking               // its containers leave a sandbox that is broken
-	finishing              // all has ended by itself; the registry is being told
-	stopping               // its containers end for good
-	removing               // its sandbox, volumes and files are being removed
-	over                   // nothing of it is left, except logs of a pod that is not deleted
+	idle       phase = iota // waiting for pod.Keep, the initial message
+	preparing               // the sandbox and volumes are being set up
+	active                  // the container workers run and restart their containers
+	recreating              // the containers are stopping, so that the pod can restart
+	finishing               // all containers have exited, and the final status is being written
+	stopping                // the containers are being terminated
+	removing                // the sandbox, volumes and files are being removed
+	cleanedUp               // nothing remains, except the logs of a pod that is not deleted
 )
 
 func (p phase) String() string {
 	return [...]string{"idle", "preparing", "active", "remaking", "finishing", "stopping", "removing", "over"}[p]
 }
 
-// state is a pod's worker's whole memory. Its methods read no clock and do no
-// I/O; they return what must happen next. This is its life, with the file that
-// tells of each way:
+// state is the pod worker's state machine. Its methods read no clock and do no I/O; they return effects for
+// the worker to execute. The transitions are:
 //
-//	from       to         when
-//	idle       preparing  its containers are to run                      begin.go
-//	           remaking   and its sandbox broke while nobody looked      begin.go
-//	           stopping   it is deleted                                  begin.go
-//	           removing   it has ended, or nothing of it is here         begin.go
-//	preparing  active     its sandbox is ready and its volumes mounted   sandbox.go
-//	                      and its network policies are in force          isolation.go
-//	active     remaking   its sandbox is broken, or all start again      sandbox.go
-//	remaking   preparing  all containers have left it                    sandbox.go
-//	these      finishing  all containers have ended by themselves        ending.go
-//	           stopping   the main ones have, or it is deleted           ending.go
-//	                      or it has been active for too long             deadline.go
-//	                      or the host is shutting down                   shutdown.go
-//	stopping   finishing  all have ended, and it is not deleted          ending.go
-//	           removing   all have ended, and it is                      ending.go
-//	finishing  removing   the registry knows its end, or it is deleted   removal.go, ending.go
-//	removing   over       nothing is left to remove                      removal.go
-//	over       removing   it is deleted, or something of it was found    ending.go, look.go
+//	from        to          when                                               file
+//	idle        preparing   the pod should run                                 adopt.go
+//	            recreating  its sandbox broke while no worker was running      adopt.go
+//	            stopping    the pod is deleted                                 adopt.go
+//	            removing    it is terminal, or deleted with nothing to stop    adopt.go
+//	preparing   active      the sandbox is ready, the volumes are mounted      sandbox.go
+//	                        and the NetworkPolicies are enforced               isolation.go
+//	active      recreating  the sandbox is broken, or all containers restart   sandbox.go
+//	recreating  preparing   all containers have stopped                        sandbox.go
+//	these three finishing   all containers have exited and will not restart    termination.go
+//	            stopping    the main containers have, or the pod is deleted    termination.go
+//	                        or activeDeadlineSeconds has expired               deadline.go
+//	                        or the host is shutting down                       shutdown.go
+//	stopping    finishing   all have stopped, and the pod is not deleted       termination.go
+//	            removing    all have stopped, and the pod is deleted           termination.go
+//	finishing   removing    the final status is stored, or the pod is deleted  removal.go, termination.go
+//	removing    cleanedUp   nothing is left to remove                          removal.go
+//	cleanedUp   removing    the pod is deleted, or leftovers were found        termination.go, resync.go
 //
-// How it comes to other CPU and memory while it is active is in resize.go, whose
-// turn it is to begin and to end in order.go, what its containers' workers say and
-// hear in children.go.
+// See resize.go for in-place resize, order.go for the containers' start and stop order, and children.go for
+// the protocol with the container workers.
 type state struct {
 	machine    pod.Machine
 	hasIngress bool // the node tree has an ingress actor
 
 	pod     *corev1.Pod
-	sources api.Sources // what it refers to
-	gone    bool        // the registry has it no more
-	failure pod.Failure // why it ends before its containers do by themselves
+	sources api.Sources // the objects that the pod references
+	gone    bool        // the Pod was removed from the API or failed externally; no status is reported
+	failure pod.Failure // why this worker is failing the pod, if it is
 
-	phase   phase
-	turn    uint64 // of the phase: what belongs to an earlier one means nothing
-	unheard int    // times in a row that the runtime had no answer
+	phase           phase
+	epoch           uint64 // incremented to invalidate pending timers and results, as on each phase change
+	runtimeFailures int    // consecutive calls that found the runtime unavailable
 
 	children map[string]*child
-	names    []string // of the children, in the pod's order
+	names    []string // the keys of children, in spec order
 	probes   []*prober
 
-	sandbox   sandbox
-	isolation isolation
-	volumes   volumes
-	ending    ending
-	record    record
-	removal   removal
-	resize    resize
-	shutdown  hostShutdown
-	due       time.Time           // the deadline that a timer is set to
-	activeFor wallclock.Countdown // since the status's startTime
+	sandbox       sandbox
+	isolation     isolation
+	volumes       volumes
+	termination   termination
+	checkpoint    checkpoint
+	removal       removal
+	resize        resize
+	shutdown      hostShutdown
+	armedDeadline time.Time           // when the activeDeadlineSeconds timer fires
+	activeFor     wallclock.Countdown // since the status's startTime
 
-	old     *corev1.PodStatus // as last reported
-	sent    uint64            // reports
-	written uint64            // of them known to be in the registry
+	lastStatus *corev1.PodStatus // as last reported
+	sent       uint64            // the sequence number of the last status report
+	written    uint64            // the highest sequence number that the control plane has stored
 }
 
-func (s *state) turned(p phase) {
+func (s *state) setPhase(p phase) {
 	s.phase = p
-	s.turn++
+	s.epoch++
 }
 
-// stage is where the pod stands, in the words of its parts.
+// stage combines the phase with its sub-states, for the debug log and for the time of the last progress.
 type stage struct {
-	phase   phase
-	sandbox sandboxPhase
-	volumes volumesPhase
-	ending  endPhase
-	removal step
+	phase       phase
+	sandbox     sandboxPhase
+	volumes     volumesPhase
+	termination terminationPhase
+	removal     cleanupStep
 }
 
 func (s *state) stage() stage {
-	return stage{s.phase, s.sandbox.phase, s.volumes.phase, s.ending.phase, s.removal.next}
+	return stage{s.phase, s.sandbox.phase, s.volumes.phase, s.termination.phase, s.removal.next}
 }
 
-// String is the phase, with what matters in it.
+// String returns the phase and the sub-states that are relevant to it.
 func (s stage) String() string {
 	switch s.phase {
 	case preparing:
 		return s.phase.String() + ", sandbox " + s.sandbox.String() + ", volumes " + s.volumes.String()
 	case stopping:
-		return s.phase.String() + ", " + s.ending.String()
+		return s.phase.String() + ", " + s.termination.String()
 	case removing:
 		return s.phase.String() + " " + s.removal.String()
 	}
 	return s.phase.String()
 }
 
-// deleted tells whether the pod is on its way out.
+// deleted reports whether the pod must be removed from the node.
 func (s *state) deleted() bool { return s.gone || s.pod.DeletionTimestamp != nil }
 
 func terminal(p corev1.PodPhase) bool { return p == corev1.PodSucceeded || p == corev1.PodFailed }
 
-func delay(n int) time.Duration { return mailbox.Pause(n, retryMin, retryMax) }
+func backoff(n int) time.Duration { return mailbox.Pause(n, retryMin, retryMax) }
 
-// later says m once the runtime may answer again.
-func (s *state) later(m any) effect {
-	s.unheard++
-	return wait{mailbox.Pause(s.unheard, again, againMax), m}
+// retryRuntime schedules message m with the backoff for an unavailable runtime.
+func (s *state) retryRuntime(m any) effect {
+	s.runtimeFailures++
+	return wait{mailbox.Pause(s.runtimeFailures, runtimeRetryMin, runtimeRetryMax), m}
 }

@@ -33,13 +33,13 @@ func TestAnswersOfAnEarlierLife(t *testing.T) {
 	var s state
 	for name, todo := range map[string][]effect{
 		"volumes":  s.volumesMounted(pod.Mounted{UID: "u1"}, noon),
-		"unmount":  s.removed(theVolumes, nil, noon),
-		"desired":  s.desired(pod.Desired{Pod: twoContainers()}, noon),
-		"look":     s.look(pod.Found{}, noon),
-		"event":    s.happened(container.Event{Kind: container.ContainerExited, ContainerID: "u1.a.0"}),
-		"written":  s.writtenUp(pod.Written{Number: 3}, noon),
-		"hello":    s.hello("a", noon),
-		"reported": s.reported("a", pod.ContainerReport{}, noon),
+		"unmount":  s.removalStepDone(cleanupVolumes, nil, noon),
+		"desired":  s.updatePod(pod.Desired{Pod: twoContainers()}, noon),
+		"look":     s.resync(pod.Found{}, noon),
+		"event":    s.runtimeEvent(container.Event{Kind: container.ContainerExited, ContainerID: "u1.a.0"}),
+		"written":  s.statusWritten(pod.Written{Number: 3}, noon),
+		"hello":    s.childStarted("a", noon),
+		"reported": s.containerReported("a", pod.ContainerReport{}, noon),
 	} {
 		if len(todo) > 0 {
 			t.Errorf("%s: %v", name, todo)
@@ -61,11 +61,11 @@ func TestAnswersOfAnEarlierLife(t *testing.T) {
 //	stopped  nothing of it runs nor ever will
 func scene(p phase, parts ...string) *state {
 	s := &state{
-		pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1"}}, old: &corev1.PodStatus{},
-		phase: p, sandbox: sandbox{phase: ready, last: &container.Sandbox{ID: "u1", Ready: true}, number: 1}, children: map[string]*child{},
+		pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1"}}, lastStatus: &corev1.PodStatus{},
+		phase: p, sandbox: sandbox{phase: ready, last: &container.Sandbox{ID: "u1", Ready: true}, generation: 1}, children: map[string]*child{},
 	}
 	if p == stopping {
-		s.ending.phase = recalling
+		s.termination.phase = loadingCheckpoint
 	}
 	for _, text := range parts {
 		words := append(strings.Fields(text), "")
@@ -83,7 +83,7 @@ func scene(p phase, parts ...string) *state {
 		case "look":
 			s.pod.Spec.EphemeralContainers = append(s.pod.Spec.EphemeralContainers, corev1.EphemeralContainer{EphemeralContainerCommon: corev1.EphemeralContainerCommon{Name: c.Name}})
 		}
-		child := s.add(pod.PartOf(s.pod, c.Name), nil)
+		child := s.addChild(pod.PartOf(s.pod, c.Name), nil)
 		switch how {
 		case "":
 			continue
@@ -91,10 +91,10 @@ func scene(p phase, parts ...string) *state {
 			child.phase = spawned
 			continue
 		}
-		child.phase = working
+		child.phase = running
 		if how != "silent" {
 			child.report = reportOf(how)
-			s.pass(child)
+			s.markInitialized(child)
 		}
 	}
 	return s
@@ -131,7 +131,7 @@ func line(todo []effect) string {
 		switch e := e.(type) {
 		case spawn:
 			parts = append(parts, "spawn "+e.name)
-		case tell:
+		case send:
 			switch m := e.message.(type) {
 			case pod.Enter:
 				parts = append(parts, "enter "+e.name)
@@ -149,7 +149,7 @@ func line(todo []effect) string {
 			}
 		case saveEnding:
 			parts = append(parts, fmt.Sprintf("save %s %v %v", e.end.Left, e.end.Hooked, e.end.Signaled))
-		case note:
+		case recordEvent:
 			parts = append(parts, e.reason)
 		case wait:
 			parts = append(parts, fmt.Sprintf("wait %s %s", e.delay, strings.TrimPrefix(fmt.Sprintf("%T", e.message), "podworker.")))
@@ -171,24 +171,24 @@ func TestStages(t *testing.T) {
 		}
 	}
 	then(nil)
-	then(s.keep(pod.Keep{Pod: p}, noon))
-	then(s.sandboxMade(sandboxMade{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon))
+	then(s.initialize(pod.Keep{Pod: p}, noon))
+	then(s.sandboxCreated(sandboxMade{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon))
 	then(s.volumesMounted(pod.Mounted{UID: "u1"}, noon))
 	for _, name := range s.names {
-		then(s.hello(name, noon))
-		then(s.reported(name, *reportOf("started"), noon))
+		then(s.childStarted(name, noon))
+		then(s.containerReported(name, *reportOf("started"), noon))
 	}
 	p = p.DeepCopy()
 	seconds := int64(10)
 	p.DeletionTimestamp, p.DeletionGracePeriodSeconds = &metav1.Time{Time: noon}, &seconds
-	then(s.desired(pod.Desired{Pod: p}, noon))
+	then(s.updatePod(pod.Desired{Pod: p}, noon))
 	then(s.withdrawn(noon))
 	for _, name := range s.names {
-		then(s.reported(name, *reportOf("stopped"), noon))
+		then(s.containerReported(name, *reportOf("stopped"), noon))
 	}
-	then(s.removed(theSandbox, nil, noon))
-	then(s.removed(theVolumes, nil, noon))
-	then(s.removed(theFiles, nil, noon))
+	then(s.removalStepDone(cleanupSandbox, nil, noon))
+	then(s.removalStepDone(cleanupVolumes, nil, noon))
+	then(s.removalStepDone(cleanupFiles, nil, noon))
 	want := []string{
 		"idle", "preparing, sandbox making, volumes asked", "preparing, sandbox ready, volumes asked", "active",
 		"stopping, withdrawing", "stopping, telling", "removing sandbox", "removing volumes", "removing files", "over",

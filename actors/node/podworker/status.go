@@ -9,39 +9,39 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// publish reports the pod's status if it is another than before.
-func (s *state) publish(now time.Time) []effect {
+// reportStatus computes the pod's status, and reports it if it has changed.
+func (s *state) reportStatus(now time.Time) []effect {
 	statuses, heals := map[string]corev1.ContainerStatus{}, false
 	for _, part := range pod.Parts(s.pod) {
 		switch c := s.children[part.Name]; {
 		case c != nil && c.report != nil:
 			statuses[part.Name] = c.report.Status
 			heals = heals || c.report.Heals
-		case c != nil && c.phase != awaited:
-			return nil // wait until every child knows: an adopted pod does not change in between
+		case c != nil && c.phase != notSpawned:
+			return nil // wait for every worker's first report, so that an adopted pod's status does not flap
 		default:
 			statuses[part.Name] = s.idleStatus(part, c != nil)
 		}
 	}
 	status := pod.Status(pod.Facts{
-		Pod: s.pod, Old: s.old, Machine: s.machine, Sandbox: s.sandbox.last, Containers: statuses,
-		Begun: s.begun(), Held: s.held(), Heals: heals, Failure: s.failure,
+		Pod: s.pod, Old: s.lastStatus, Machine: s.machine, Sandbox: s.sandbox.last, Containers: statuses,
+		Begun: s.initialized(), Held: s.mayBeRunning(), Heals: heals, Failure: s.failure,
 		Ending: s.phase == finishing || s.phase >= removing, Ended: s.phase >= removing, Now: now,
-		Resizes: s.resizes(),
+		Resizes: s.resizeConditions(),
 	})
 	s.markShutdown(status, now)
-	if s.gone || equality.Semantic.DeepEqual(status, s.old) {
+	if s.gone || equality.Semantic.DeepEqual(status, s.lastStatus) {
 		return nil
 	}
-	s.old = status
+	s.lastStatus = status
 	s.sent++
-	return append([]effect{report{status, s.sent}}, s.watch(now)...)
+	return append([]effect{report{status, s.sent}}, s.armDeadline(now)...)
 }
 
-// idleStatus is the status of a container that has no worker: as it was
-// reported last. What waits for its turn does not run, whatever was.
+// idleStatus returns the last reported status of a container that has no worker. If the container waits for
+// an init container it cannot be running, so a Running state becomes Terminated.
 func (s *state) idleStatus(part pod.Part, waits bool) corev1.ContainerStatus {
-	old := s.oldOf(part.Name)
+	old := s.lastContainerStatus(part.Name)
 	if old == nil {
 		return pod.ContainerStatus(s.pod, part.Container, nil)
 	}
@@ -56,12 +56,12 @@ func (s *state) idleStatus(part pod.Part, waits bool) corev1.ContainerStatus {
 	return status
 }
 
-// oldOf is what was last said of a container; nil: nothing.
-func (s *state) oldOf(name string) *corev1.ContainerStatus {
+// lastContainerStatus returns a container's last known status, or nil.
+func (s *state) lastContainerStatus(name string) *corev1.ContainerStatus {
 	if c := s.children[name]; c != nil && c.report != nil {
 		return &c.report.Status
 	}
-	for _, statuses := range [][]corev1.ContainerStatus{s.old.InitContainerStatuses, s.old.ContainerStatuses, s.old.EphemeralContainerStatuses} {
+	for _, statuses := range [][]corev1.ContainerStatus{s.lastStatus.InitContainerStatuses, s.lastStatus.ContainerStatuses, s.lastStatus.EphemeralContainerStatuses} {
 		for i := range statuses {
 			if statuses[i].Name == name {
 				return &statuses[i]

@@ -11,125 +11,125 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// volumesPhase is where the pod stands with the actor volumes.
+// volumesPhase is the state of the pod's request to the volumes actor.
 type volumesPhase uint8
 
 const (
-	answered volumesPhase = iota // it has said how they are, or was never asked
-	asked                        // it is at them
-	outdated                     // and what they are made of has changed since
+	mountIdle     volumesPhase = iota // no request is in flight
+	mountPending                      // a request is in flight
+	mountOutdated                     // its inputs have changed, so another request must follow
 )
 
 func (p volumesPhase) String() string { return [...]string{"answered", "asked", "outdated"}[p] }
 
-// volumes are what the pod's containers mount.
+// volumes tracks the setup of the pod's volumes.
 type volumes struct {
-	phase    volumesPhase
-	turn     uint64 // of asking: timers of an earlier one mean nothing
-	located  bool   // they were last asked for with the pod's address
-	known    bool   // all were mounted once
-	mounts   map[string][]container.Mount
-	wrong    map[string]error // what is wrong with the mounts of one container alone
-	failures int              // times in a row that not all was well
-	why      error            // it was not the last time
+	phase         volumesPhase
+	epoch         uint64 // invalidates the timers of earlier requests
+	hadPodIP      bool   // the last request included the pod IP
+	mounted       bool   // all volumes have been mounted at least once
+	mounts        map[string][]container.Mount
+	containerErrs map[string]error // mount errors that affect only one container, by its name
+	failures      int              // consecutive
+	lastErr       error
 }
 
-// mount asks for the volumes, and again if nobody says anything for long.
+// mount requests the pod's volumes, and retries if no reply arrives within volumeTimeout.
 func (s *state) mount() []effect {
-	s.volumes.turn++
-	s.volumes.phase, s.volumes.located = asked, s.sandbox.last != nil
-	return []effect{mount{}, wait{overdue, mountRetry{s.volumes.turn}}}
+	s.volumes.epoch++
+	s.volumes.phase, s.volumes.hadPodIP = mountPending, s.sandbox.last != nil
+	return []effect{mount{}, wait{volumeTimeout, mountRetry{s.volumes.epoch}}}
 }
 
-// remount asks for files that are as the sources now are.
+// remount refreshes the volumes, after the request in flight if there is one.
 func (s *state) remount() []effect {
-	if s.volumes.phase != answered {
-		s.volumes.phase = outdated
+	if s.volumes.phase != mountIdle {
+		s.volumes.phase = mountOutdated
 		return nil
 	}
 	return s.mount()
 }
 
-func (s *state) mountRetry(turn uint64) []effect {
-	if turn != s.volumes.turn || s.phase < preparing || s.phase >= finishing {
+func (s *state) mountRetry(epoch uint64) []effect {
+	if epoch != s.volumes.epoch || s.phase < preparing || s.phase >= finishing {
 		return nil
 	}
 	return s.mount()
 }
 
-// addressed is the pod as its volumes are made for it: with its address as soon
-// as it is known here, and without the mounts that are deferred.
-func (s *state) addressed() *corev1.Pod {
+// podForVolumes returns the pod to send to the volumes actor: with the pod IP if it is known, and without
+// the deferred mounts.
+func (s *state) podForVolumes() *corev1.Pod {
 	p := *s.pod
 	if s.sandbox.last != nil {
 		p.Status.PodIP = pod.AddrOf(s.pod, s.machine, s.sandbox.last.Addr)
 	}
-	var nobody corev1.Container // mounts their volumes whole, so that those count as used
+	var placeholder corev1.Container // mounts the deferred volumes without subPaths, so that they count as used
 	for _, all := range []*[]corev1.Container{&p.Spec.InitContainers, &p.Spec.Containers} {
 		*all = slices.Clone(*all)
 		for i, c := range *all {
-			if child := s.children[c.Name]; child == nil || !child.deferred {
+			if child := s.children[c.Name]; child == nil || !child.mountsDeferred {
 				continue
 			}
 			for _, m := range c.VolumeMounts {
-				nobody.VolumeMounts = append(nobody.VolumeMounts, corev1.VolumeMount{Name: m.Name, MountPath: m.MountPath})
+				placeholder.VolumeMounts = append(placeholder.VolumeMounts, corev1.VolumeMount{Name: m.Name, MountPath: m.MountPath})
 			}
 			(*all)[i].VolumeMounts = nil
 		}
 	}
-	if nobody.VolumeMounts != nil {
-		p.Spec.InitContainers = append(p.Spec.InitContainers, nobody)
+	if placeholder.VolumeMounts != nil {
+		p.Spec.InitContainers = append(p.Spec.InitContainers, placeholder)
 	}
 	return &p
 }
 
-// volumesMounted takes what became of mounting.
+// volumesMounted handles the reply of the volumes actor.
 func (s *state) volumesMounted(m pod.Mounted, now time.Time) []effect {
-	if s.phase == idle || m.UID != s.pod.UID || s.volumes.phase == answered || s.phase >= finishing {
-		return nil // in idle, it was asked in this actor's earlier life
+	if s.phase == idle || m.UID != s.pod.UID || s.volumes.phase == mountIdle || s.phase >= finishing {
+		return nil // when idle, the request predates this actor's restart
 	}
-	changed := s.volumes.phase == outdated
-	s.volumes.phase = answered
-	s.volumes.turn++ // timers are void
-	wrong, todo := faults(m.Err)
-	whole := len(todo) == 0
-	if whole {
-		s.volumes.mounts, s.volumes.wrong, s.volumes.known = m.Mounts, wrong, true
-		s.readmit()
+	changed := s.volumes.phase == mountOutdated
+	s.volumes.phase = mountIdle
+	s.volumes.epoch++ // invalidates the timeout
+	containerErrs, effects := splitMountErrors(m.Err)
+	mounted := len(effects) == 0
+	if mounted {
+		s.volumes.mounts, s.volumes.containerErrs, s.volumes.mounted = m.Mounts, containerErrs, true
+		s.retryFailedMounts()
 	}
-	s.volumes.why = m.Err
+	s.volumes.lastErr = m.Err
 	if s.volumes.failures++; m.Err == nil {
 		s.volumes.failures = 0
 	}
 	switch {
 	case changed:
-		todo = append(todo, s.mount()...)
+		effects = append(effects, s.mount()...)
 	case m.Err != nil:
-		todo = append(todo, wait{delay(s.volumes.failures), mountRetry{s.volumes.turn}})
+		effects = append(effects, wait{backoff(s.volumes.failures), mountRetry{s.volumes.epoch}})
 	}
-	if !whole {
-		// The address goes into the status now: a mount's path may be made of it.
-		return append(todo, s.publish(now)...)
+	if !mounted {
+		// Report the pod IP now, because a subPathExpr may need it.
+		return append(effects, s.reportStatus(now)...)
 	}
-	return append(append(todo, s.enter(now)...), s.letIn()...)
+	return append(append(effects, s.activate(now)...), s.startEligible()...)
 }
 
-// faults tells what is wrong with one container's mounts alone, by its name, and
-// notes of what concerns them all.
-func faults(err error) (wrong map[string]error, notes []effect) {
-	wrong = map[string]error{}
-	for _, err := range each(err) {
+// splitMountErrors returns the errors that affect a single container, by its name, and FailedMount Events
+// for those that affect the whole pod.
+func splitMountErrors(err error) (containerErrs map[string]error, events []effect) {
+	containerErrs = map[string]error{}
+	for _, err := range unjoin(err) {
 		if own := (*pod.MountError)(nil); errors.As(err, &own) {
-			wrong[own.Container] = own
+			containerErrs[own.Container] = own
 		} else {
-			notes = append(notes, note{corev1.EventTypeWarning, "FailedMount", err.Error()})
+			events = append(events, recordEvent{corev1.EventTypeWarning, "FailedMount", err.Error()})
 		}
 	}
-	return wrong, notes
+	return containerErrs, events
 }
 
-// each is the errors that err joins.
-func each(err error) []error {
+// unjoin is the inverse of [errors.Join].
+func unjoin(err error) []error {
 	if err == nil {
 		return nil
 	}
@@ -139,20 +139,20 @@ func each(err error) []error {
 	return []error{err}
 }
 
-// readmit tells those again whose mounts were wrong: the volumes have answered.
-func (s *state) readmit() {
+// retryFailedMounts makes startEligible resend pod.Enter to the containers that had a mount error.
+func (s *state) retryFailedMounts() {
 	for _, c := range s.children {
-		if c.barred {
-			c.entered, c.barred = 0, false
+		if c.mountFailed {
+			c.entered, c.mountFailed = 0, false
 		}
 	}
 }
 
-// hasMounts tells whether it is known what a container mounts. While the volumes
-// are asked once more, nobody hears that something is wrong with it.
+// hasMounts reports whether a container's mounts, or its mount error, are known. An error is withheld while
+// a new request is in flight.
 func (s *state) hasMounts(name string) bool {
-	if s.volumes.wrong[name] != nil {
-		return s.volumes.phase == answered
+	if s.volumes.containerErrs[name] != nil {
+		return s.volumes.phase == mountIdle
 	}
-	return len(s.volumes.mounts[name]) >= s.children[name].needs
+	return len(s.volumes.mounts[name]) >= s.children[name].expectedMounts
 }

@@ -17,7 +17,7 @@ import (
 func TestThePodsAddressIsKnownWhileVolumesWait(t *testing.T) {
 	p := twoContainers()
 	s := state{
-		pod: p, old: &p.Status, phase: preparing, volumes: volumes{phase: asked}, children: map[string]*child{},
+		pod: p, lastStatus: &p.Status, phase: preparing, volumes: volumes{phase: mountPending}, children: map[string]*child{},
 		sandbox: sandbox{phase: ready, last: &container.Sandbox{ID: "u1", Addr: netip.MustParseAddr("10.0.0.7"), Ready: true}},
 	}
 	todo := s.volumesMounted(pod.Mounted{UID: "u1", Err: errors.New("no value for IP")}, noon)
@@ -31,7 +31,7 @@ func TestThePodsAddressIsKnownWhileVolumesWait(t *testing.T) {
 func TestWhatChangesWhileVolumesAreSetUpIsSetUpAfterwards(t *testing.T) {
 	p := twoContainers()
 	p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{}}}}
-	s := state{pod: p, old: &p.Status, phase: active, volumes: volumes{known: true}, children: map[string]*child{}}
+	s := state{pod: p, lastStatus: &p.Status, phase: active, volumes: volumes{mounted: true}, children: map[string]*child{}}
 	asks := func(todo []effect) (n int) {
 		for _, e := range todo {
 			if _, ok := e.(mount); ok {
@@ -45,20 +45,20 @@ func TestWhatChangesWhileVolumesAreSetUpIsSetUpAfterwards(t *testing.T) {
 		return pod.Desired{Pod: p, Sources: api.Sources{ConfigMaps: map[string]*corev1.ConfigMap{"game": m}}}
 	}
 	for i, want := range []int{1, 0, 0} {
-		if got := asks(s.desired(change(string(rune('1'+i))), noon)); got != want {
+		if got := asks(s.updatePod(change(string(rune('1'+i))), noon)); got != want {
 			t.Errorf("change %d: asked %d times, want %d", i, got, want)
 		}
 	}
-	if got := asks(s.desired(change("3"), noon)); got != 0 || s.volumes.phase != outdated {
+	if got := asks(s.updatePod(change("3"), noon)); got != 0 || s.volumes.phase != mountOutdated {
 		t.Errorf("what changes nothing: asked %d times", got)
 	}
-	if got := asks(s.volumesMounted(pod.Mounted{UID: "u1"}, noon)); got != 1 || s.volumes.phase != asked {
+	if got := asks(s.volumesMounted(pod.Mounted{UID: "u1"}, noon)); got != 1 || s.volumes.phase != mountPending {
 		t.Errorf("once it is set up: asked %d times", got)
 	}
-	if got := asks(s.volumesMounted(pod.Mounted{UID: "u1"}, noon)); got != 0 || s.volumes.phase != answered {
+	if got := asks(s.volumesMounted(pod.Mounted{UID: "u1"}, noon)); got != 0 || s.volumes.phase != mountIdle {
 		t.Errorf("once it is all set up: asked %d times", got)
 	}
-	for turn := range s.volumes.turn {
+	for turn := range s.volumes.epoch {
 		if got := asks(s.mountRetry(turn)); got != 0 {
 			t.Errorf("timer %d asked", turn)
 		}
@@ -72,21 +72,21 @@ func TestWhatChangesWhileVolumesAreSetUpIsSetUpAfterwards(t *testing.T) {
 // each time that the volumes were looked at.
 func TestMountsThatAreWrongConcernTheirContainerAlone(t *testing.T) {
 	s := scene(preparing, "main a waits", "main b waits")
-	s.volumes.phase = asked
-	s.sandbox.take(nil)
+	s.volumes.phase = mountPending
+	s.sandbox.observe(nil)
 	wrong := pod.Mounted{UID: "u1", Err: errors.Join(&pod.MountError{Container: "b", Path: "/x", Err: errors.New("no value for IP")})}
 	if got := line(s.volumesMounted(wrong, noon)); got != "wait 1s podworker.mountRetry" && got != "wait 1s mountRetry" {
 		t.Errorf("before there is a sandbox: %s", got)
 	}
 	// What is wrong may be that there was no address yet.
 	made := sandboxMade{sandbox: container.Sandbox{ID: "u1", Addr: netip.MustParseAddr("10.0.0.7"), Ready: true}}
-	if got := line(s.sandboxMade(made, noon)); got != "isolate, wait 1s isolateAgain" {
+	if got := line(s.sandboxCreated(made, noon)); got != "isolate, wait 1s isolateAgain" {
 		t.Errorf("with a sandbox: %s", got)
 	}
 	if got := line(s.isolated(pod.Isolated{Addr: made.sandbox.Addr}, noon)); got != "mount, wait 1m0s mountRetry, enter a, report" {
 		t.Errorf("with its policies in force: %s", got)
 	}
-	if got := s.addressed().Status.PodIP; got != "10.0.0.7" {
+	if got := s.podForVolumes().Status.PodIP; got != "10.0.0.7" {
 		t.Errorf("the volumes hear of address %q", got)
 	}
 	for range 2 {
@@ -94,10 +94,10 @@ func TestMountsThatAreWrongConcernTheirContainerAlone(t *testing.T) {
 		if m := errOf(todo, "b"); m == nil || errOf(todo, "a") != nil {
 			t.Errorf("todo %s, b hears %v", line(todo), m)
 		}
-		if got := line(s.reported("b", *reportOf("waits"), noon)); got != "" {
+		if got := line(s.containerReported("b", *reportOf("waits"), noon)); got != "" {
 			t.Errorf("when b has said so: %s", got)
 		}
-		s.mountRetry(s.volumes.turn)
+		s.mountRetry(s.volumes.epoch)
 	}
 	if todo := s.volumesMounted(pod.Mounted{UID: "u1"}, noon); line(todo) != "enter b" || errOf(todo, "b") != nil {
 		t.Errorf("once it is right: %s", line(todo))
@@ -107,7 +107,7 @@ func TestMountsThatAreWrongConcernTheirContainerAlone(t *testing.T) {
 // errOf is what a child hears to be wrong with its mounts.
 func errOf(todo []effect, name string) error {
 	for _, e := range todo {
-		if told, ok := e.(tell); ok && told.name == name {
+		if told, ok := e.(send); ok && told.name == name {
 			if enter, ok := told.message.(pod.Enter); ok && enter.Err != nil {
 				return enter.Err
 			}
@@ -119,18 +119,18 @@ func errOf(todo []effect, name string) error {
 // TestAnEphemeralContainerWaitsForItsMounts, which are asked for when it comes.
 func TestAnEphemeralContainerWaitsForItsMounts(t *testing.T) {
 	s := scene(active, "main c started")
-	s.volumes.known = true
-	s.letIn()
+	s.volumes.mounted = true
+	s.startEligible()
 	e := corev1.EphemeralContainer{EphemeralContainerCommon: corev1.EphemeralContainerCommon{Name: "e", VolumeMounts: []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}}}
 	s.pod.Spec.EphemeralContainers = append(s.pod.Spec.EphemeralContainers, e)
-	if got := line(s.join()); got != "spawn e, mount, wait 1m0s mountRetry" {
+	if got := line(s.addEphemeralContainers()); got != "spawn e, mount, wait 1m0s mountRetry" {
 		t.Errorf("it comes: %s", got)
 	}
-	if got := line(s.join()); got != "" {
+	if got := line(s.addEphemeralContainers()); got != "" {
 		t.Errorf("it comes again: %s", got)
 	}
-	s.children["e"].phase, s.children["e"].report = working, reportOf("waits")
-	if got := line(s.letIn()); got != "" {
+	s.children["e"].phase, s.children["e"].report = running, reportOf("waits")
+	if got := line(s.startEligible()); got != "" {
 		t.Errorf("before its mounts: %s", got)
 	}
 	todo := s.volumesMounted(pod.Mounted{UID: "u1", Mounts: map[string][]container.Mount{"e": {{ContainerPath: "/v"}}}}, noon)

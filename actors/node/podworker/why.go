@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Why implements [why.Teller]. Of its containers and their probes each knows itself.
+// Why implements [why.Teller] for `troupe why`. Container workers and probes explain their own state.
 func (w *worker) Why(api.Key) *messages.Reason {
 	s := &w.state
 	if s.phase == idle {
@@ -22,14 +22,14 @@ func (w *worker) Why(api.Key) *messages.Reason {
 	}
 	r := s.reason()
 	if r.State == messages.ReasonState_REASON_STATE_STUCK {
-		r.NextTry = why.Time(w.again)
+		r.NextTry = why.Time(w.nextRetry)
 	}
-	culprits := s.culprits()
+	culprits := s.blockingChildren()
 	for _, name := range culprits {
 		r = why.For(r, why.Actor(w.children[name].Id, api.Key{}))
 	}
 	since := w.since
-	for _, c := range s.old.Conditions {
+	for _, c := range s.lastStatus.Conditions {
 		if c.Type != corev1.PodReady || s.phase != active {
 			continue
 		}
@@ -44,18 +44,18 @@ func (w *worker) Why(api.Key) *messages.Reason {
 	return r
 }
 
-// reason is what the pod waits for, but for its containers.
+// reason explains the pod's state, without that of its containers.
 func (s *state) reason() *messages.Reason {
 	switch s.phase {
 	case preparing:
 		switch {
 		case s.sandbox.phase != ready && s.sandbox.failures > 0:
-			return why.Stuck("is Pending: its sandbox and network cannot be created: %v", s.sandbox.why)
-		case s.isolation.why != nil:
-			return why.Stuck("is Pending: its network policies cannot be applied: %v", s.isolation.why)
-		case !s.volumes.known && s.volumes.failures > 0:
-			return why.Stuck("is Pending: %s", lacks(s.volumes.why))
-		case !s.volumes.known:
+			return why.Stuck("is Pending: its sandbox and network cannot be created: %v", s.sandbox.lastErr)
+		case s.isolation.lastErr != nil:
+			return why.Stuck("is Pending: its network policies cannot be applied: %v", s.isolation.lastErr)
+		case !s.volumes.mounted && s.volumes.failures > 0:
+			return why.Stuck("is Pending: %s", describeMountError(s.volumes.lastErr))
+		case !s.volumes.mounted:
 			return why.Waiting("is Pending: its volumes are being set up")
 		}
 		return why.Waiting("is Pending: its sandbox and network are being created")
@@ -64,14 +64,14 @@ func (s *state) reason() *messages.Reason {
 		case !s.ready():
 		case s.resize.pending != nil:
 			return why.Stuck("is running with its previous resources: its node has not granted the resize: %s", s.resize.pending.Message)
-		case s.hitches() != "":
-			return why.Stuck("is running with its previous resources: the resize failed: %s", s.hitches())
+		case s.resizeError() != "":
+			return why.Stuck("is running with its previous resources: the resize failed: %s", s.resizeError())
 		default:
 			return why.Done("is ready")
 		}
 		return why.Waiting("is not ready")
-	case remaking:
-		if s.sandbox.again {
+	case recreating:
+		if s.sandbox.restartAll {
 			return why.Waiting("is restarting because of the restart rule of a container that exited")
 		}
 		return why.Waiting("is restarting because its sandbox failed")
@@ -82,27 +82,27 @@ func (s *state) reason() *messages.Reason {
 			return why.Waiting("is stopped because its node is shutting down")
 		}
 		r := why.Waiting("is terminating")
-		if s.ending.phase == draining {
+		if s.termination.phase == draining {
 			r = why.Waiting("is terminating, and waits for the ingress to finish its requests to the pod")
 		}
-		if s.ending.phase >= draining {
-			r.NextTry = why.Time(s.ending.killAt)
+		if s.termination.phase >= draining {
+			r.NextTry = why.Time(s.termination.killAt)
 		}
 		return r
 	case removing:
 		if s.removal.failures > 0 {
-			return why.Stuck("has terminated, but its %s cannot be removed: %v", s.removal.next, s.removal.why)
+			return why.Stuck("has terminated, but its %s cannot be removed: %v", s.removal.next, s.removal.lastErr)
 		}
 		return why.Waiting("has terminated and is being removed from its node")
 	}
 	if s.deleted() {
 		return why.Waiting("has terminated, and the leader is about to delete it")
 	}
-	return why.Done("has terminated: %s", s.old.Phase)
+	return why.Done("has terminated: %s", s.lastStatus.Phase)
 }
 
 func (s *state) ready() bool {
-	for _, c := range s.old.Conditions {
+	for _, c := range s.lastStatus.Conditions {
 		if c.Type == corev1.PodReady {
 			return c.Status == corev1.ConditionTrue
 		}
@@ -110,29 +110,29 @@ func (s *state) ready() bool {
 	return false
 }
 
-// culprits are the children that the pod waits for: containers that do not run as
-// they should, and the probes of those that do and are not ready. What comes after
-// an init container waits for that.
-func (s *state) culprits() (names []string) {
+// blockingChildren returns the children that the pod is waiting for: containers that have yet to start or
+// stop, and the probes of running containers that are not ready. It omits containers that an init container
+// blocks.
+func (s *state) blockingChildren() (names []string) {
 	if s.phase < preparing || s.phase > stopping || s.phase == active && s.ready() {
 		return nil
 	}
 	for _, name := range s.names {
 		c := s.children[name]
 		switch {
-		case c.phase == awaited || c.role == pod.Ephemeral:
+		case c.phase == notSpawned || c.role == pod.Ephemeral:
 		case s.phase == stopping:
 			if c.report == nil || !c.report.Stopped {
 				names = append(names, name)
 			}
 		case c.report == nil || c.report.Status.State.Running == nil:
-			if !c.passed && (c.report == nil || !c.report.Over || c.role == pod.Main) {
+			if !c.initialized && (c.report == nil || !c.report.Over || c.role == pod.Main) {
 				names = append(names, name)
 			}
 		case !c.report.Status.Ready:
 			asked := false
 			for _, p := range s.probes {
-				if p.container.Name == name && p.told != nil && p.kind != pod.Liveness {
+				if p.container.Name == name && p.current != nil && p.kind != pod.Liveness {
 					names, asked = append(names, p.name), true
 				}
 			}
@@ -144,11 +144,10 @@ func (s *state) culprits() (names []string) {
 	return names
 }
 
-// lacks is why volumes cannot be set up, without the words around it that all
-// messages of this kind have.
-func lacks(err error) string {
+// describeMountError formats err, with a shorter message for each object that does not exist.
+func describeMountError(err error) string {
 	var parts []string
-	for _, e := range each(err) {
+	for _, e := range unjoin(err) {
 		var status apierrors.APIStatus
 		text := e.Error()
 		if errors.As(e, &status) && status.Status().Details != nil && apierrors.IsNotFound(e) {

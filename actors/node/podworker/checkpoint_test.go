@@ -13,19 +13,19 @@ import (
 func TestHowFarAnEndHasComeIsWrittenDown(t *testing.T) {
 	s := scene(stopping, "side s started", "main c started", "main d started")
 	s.pod.DeletionTimestamp = &metav1.Time{Time: noon}
-	s.ending = ending{telling, noon.Add(10 * time.Second)}
-	s.bid(noon)
+	s.termination = termination{stoppingContainers, noon.Add(10 * time.Second)}
+	s.stopEligible(noon)
 	tell := func(name string, hooked, signaled bool) string {
 		r := reportOf("started")
 		r.Hooked, r.Signaled = hooked, signaled
-		return line(slices.DeleteFunc(s.reported(name, *r, noon), func(e effect) bool { _, ok := e.(report); return ok }))
+		return line(slices.DeleteFunc(s.containerReported(name, *r, noon), func(e effect) bool { _, ok := e.(report); return ok }))
 	}
 	for _, step := range []struct{ what, got, want string }{
 		{"nothing was done", tell("c", false, false), ""},
 		{"a hook has begun", tell("c", true, false), "save 10s [c] []"},
 		{"a signal was heard while that is written", tell("d", false, true), ""},
-		{"it is written", line(s.endingSaved(noon)), "save 10s [c] [d]"},
-		{"and that", line(s.endingSaved(noon)), ""},
+		{"it is written", line(s.checkpointSaved(noon)), "save 10s [c] [d]"},
+		{"and that", line(s.checkpointSaved(noon)), ""},
 		{"the same again", tell("c", true, false), ""},
 	} {
 		if step.got != step.want {
@@ -35,7 +35,7 @@ func TestHowFarAnEndHasComeIsWrittenDown(t *testing.T) {
 	// Another life of the agent takes it from there.
 	next := scene(stopping, "side s started", "main c started", "main d started")
 	next.pod.DeletionTimestamp = s.pod.DeletionTimestamp
-	todo := next.endingLoaded(endingLoaded{end: pod.Ending{Left: 4 * time.Second, Hooked: []string{"c", "x"}, Signaled: []string{"d"}}, ok: true}, noon)
+	todo := next.checkpointLoaded(endingLoaded{end: pod.Ending{Left: 4 * time.Second, Hooked: []string{"c", "x"}, Signaled: []string{"d"}}, ok: true}, noon)
 	if got, want := line(todo), "stop d 4s signaled, stop c 4s hooked, wait 4s graceOver"; got != want {
 		t.Errorf("in another life:\n got  %s\n want %s", got, want)
 	}
@@ -48,10 +48,10 @@ func TestNothingIsToldBeforeItIsKnownWhatWasDone(t *testing.T) {
 	p := s.pod.DeepCopy()
 	zero := int64(0)
 	p.DeletionTimestamp, p.DeletionGracePeriodSeconds = &metav1.Time{Time: noon}, &zero
-	if got := line(s.desired(pod.Desired{Pod: p}, noon)); got != "" {
+	if got := line(s.updatePod(pod.Desired{Pod: p}, noon)); got != "" {
 		t.Errorf("while it is read: %s", got)
 	}
-	if got := line(s.endingLoaded(endingLoaded{end: pod.Ending{Left: time.Minute, Signaled: []string{"c"}}, ok: true}, noon)); got != "stop c 2s signaled" {
+	if got := line(s.checkpointLoaded(endingLoaded{end: pod.Ending{Left: time.Minute, Signaled: []string{"c"}}, ok: true}, noon)); got != "stop c 2s signaled" {
 		t.Errorf("when it is: %s", got)
 	}
 }

@@ -16,21 +16,21 @@ func TestEveryNotReadyMarkIsCorrected(t *testing.T) {
 	s := scene(active, "main c started")
 	status := &s.children["c"].report.Status
 	status.Name, status.Ready = "c", true
-	s.publish(noon)
+	s.reportStatus(noon)
 	for mark := 1; mark <= 2; mark++ {
-		if !podutil.IsPodReadyConditionTrue(*s.old) {
-			t.Fatalf("before mark %d, the pod is not ready: %v", mark, s.old.Conditions)
+		if !podutil.IsPodReadyConditionTrue(*s.lastStatus) {
+			t.Fatalf("before mark %d, the pod is not ready: %v", mark, s.lastStatus.Conditions)
 		}
 		marked := s.pod.DeepCopy()
-		marked.Status = *s.old.DeepCopy()
+		marked.Status = *s.lastStatus.DeepCopy()
 		podutil.UpdatePodCondition(&marked.Status, &corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: api.ReasonNodeSilent})
-		if todo := line(s.desired(pod.Desired{Pod: marked}, noon)); todo != "report" {
+		if todo := line(s.updatePod(pod.Desired{Pod: marked}, noon)); todo != "report" {
 			t.Fatalf("after mark %d: got %q, want a report", mark, todo)
 		}
 	}
 	corrected := s.pod.DeepCopy()
-	corrected.Status = *s.old.DeepCopy()
-	if todo := line(s.desired(pod.Desired{Pod: corrected}, noon)); todo != "" || !podutil.IsPodReady(corrected) {
+	corrected.Status = *s.lastStatus.DeepCopy()
+	if todo := line(s.updatePod(pod.Desired{Pod: corrected}, noon)); todo != "" || !podutil.IsPodReady(corrected) {
 		t.Errorf("after its own report: got %q with %v, want nothing to do and a ready pod", todo, corrected.Status.Conditions)
 	}
 }

@@ -29,7 +29,7 @@ func TestWhatHasBegunInASandbox(t *testing.T) {
 		{"one that the pod does not have", []container.Container{found("x", container.Running, 0)}, 0},
 		{"an ephemeral one, which says nothing", []container.Container{found("e", container.Running, 0)}, 0},
 	} {
-		if got := passedBy(p, c.found); got != c.want {
+		if got := countInitialized(p, c.found); got != c.want {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
 	}

@@ -15,13 +15,13 @@ import (
 func TestAPodThatIsStoppedHasNotEndedBeforeItsContainers(t *testing.T) {
 	p := twoContainers()
 	p.DeletionTimestamp = &metav1.Time{Time: noon}
-	s := state{pod: p, old: &p.Status, phase: stopping, ending: ending{phase: telling, killAt: noon.Add(time.Minute)}, names: []string{"a", "b"}, children: map[string]*child{}}
+	s := state{pod: p, lastStatus: &p.Status, phase: stopping, termination: termination{phase: stoppingContainers, killAt: noon.Add(time.Minute)}, names: []string{"a", "b"}, children: map[string]*child{}}
 	for _, name := range s.names {
-		s.children[name] = &child{phase: working, report: &pod.ContainerReport{Status: exited(name, 137), Stopped: name == "b"}}
+		s.children[name] = &child{phase: running, report: &pod.ContainerReport{Status: exited(name, 137), Stopped: name == "b"}}
 	}
 	report := func(r pod.ContainerReport) corev1.PodPhase {
-		s.reported("a", r, noon)
-		return s.old.Phase
+		s.containerReported("a", r, noon)
+		return s.lastStatus.Phase
 	}
 	if got := report(pod.ContainerReport{Status: exited("a", 137), Signaled: true}); got != corev1.PodRunning {
 		t.Errorf("phase %s while a may run", got)

@@ -1,0 +1,100 @@
+package podworker
+
+import (
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+// initialize handles the worker's first message: it adopts the existing sandbox and containers, and picks a phase.
+func (s *state) initialize(m pod.Keep, now time.Time) []effect {
+	if s.phase != idle {
+		return nil // already initialized
+	}
+	s.pod, s.gone, s.sources = m.Pod, m.Gone, m.Sources
+	s.lastStatus, s.children = m.Pod.Status.DeepCopy(), map[string]*child{}
+	nothingFound := m.Found.Sandbox == nil && len(m.Found.Containers) == 0
+	// A pod that was failed while the agent was down can still be running.
+	abandoned := pod.FailedEarly(m.Pod) && slices.ContainsFunc(m.Found.Containers, func(c container.Container) bool { return c.State == container.Running })
+	s.gone = s.gone || abandoned
+	if terminal(m.Pod.Status.Phase) && !abandoned || s.deleted() && nothingFound {
+		return s.remove(now)
+	}
+	s.sandbox.observe(m.Found.Sandbox)
+	s.resize.pending = m.Pending
+	s.resize.resume(s.pod)
+	effects := append(s.adopt(m.Found.Containers), s.spawnProbes()...)
+	for _, c := range m.Found.Containers {
+		if s.children[c.Name] == nil {
+			effects = append(effects, discard{c.ID})
+		}
+	}
+	if s.deleted() {
+		return append(effects, s.beginTermination()...)
+	}
+	effects = append(append(effects, s.mount()...), s.armDeadline(now)...)
+	switch {
+	case nothingFound:
+		s.setPhase(preparing)
+		return append(effects, s.ensureSandbox()...)
+	case s.sandbox.phase == ready:
+		s.setPhase(preparing)
+		return append(effects, s.syncPodCgroup()...)
+	case slices.ContainsFunc(m.Found.Containers, s.blocksNewSandbox):
+		return append(effects, s.recreateSandbox(now)...)
+	}
+	s.setPhase(preparing)
+	return append(append(effects, sandboxChanged), s.ensureSandbox()...)
+}
+
+// blocksNewSandbox reports whether c must be stopped or removed before a broken sandbox is replaced.
+func (s *state) blocksNewSandbox(c container.Container) bool {
+	return c.State == container.Running || pod.PartOf(s.pod, c.Name).Role == pod.Init
+}
+
+// adopt registers all containers, and spawns workers for those that exist or that no init container blocks.
+func (s *state) adopt(found []container.Container) []effect {
+	initialized := 0
+	if s.sandbox.phase == ready {
+		initialized = countInitialized(s.pod, found)
+	}
+	var effects []effect
+	blocked := false
+	for i, part := range pod.Parts(s.pod) {
+		var own []container.Container
+		for _, c := range found {
+			if c.Name == part.Name {
+				own = append(own, c)
+			}
+		}
+		c := s.addChild(part, own)
+		c.initialized = i < initialized
+		if !blocked || len(own) > 0 || c.role == pod.Ephemeral {
+			effects = append(effects, s.spawn(part.Name))
+		}
+		blocked = blocked || c.blocks()
+	}
+	return effects
+}
+
+// countInitialized counts the init containers and sidecars that must have completed or started, because a
+// later container has started in this sandbox. An exited main container proves nothing, since it may be from
+// an earlier sandbox. Init containers are removed with their sandbox.
+func countInitialized(p *corev1.Pod, found []container.Container) int {
+	n := 0
+	for _, c := range found {
+		i := slices.IndexFunc(p.Spec.InitContainers, func(i corev1.Container) bool { return i.Name == c.Name })
+		switch part := pod.PartOf(p, c.Name); {
+		case c.ID != pod.ContainerID(p.UID, c.Name, c.Attempt): // not created by this worker
+		case part.Role == pod.Init || part.Role == pod.Sidecar:
+			n = max(n, i)
+		case part.Role == pod.Main && part.Container != nil && c.State == container.Running:
+			n = len(p.Spec.InitContainers)
+		}
+	}
+	return n
+}

@@ -1,0 +1,67 @@
+package podworker
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+// updatePod handles a change to the Pod or the objects that it references, including the Pod's deletion.
+func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
+	if s.phase == idle || s.gone {
+		return nil
+	}
+	before, sources := s.pod, s.sources
+	if m.Gone {
+		s.pod, s.gone = cmp.Or(m.Pod, s.pod), true
+	} else {
+		s.pod, s.sources = m.Pod, m.Sources
+		s.handleExternalStatus(before)
+	}
+	if s.deleted() {
+		return s.handleDeletion(now)
+	}
+	effects := s.updateAllocation(before, m.Pending)
+	effects = append(effects, s.syncPodCgroup()...)
+	inputsChanged := !s.sources.Equal(sources) || !maps.Equal(before.Labels, s.pod.Labels) || !maps.Equal(before.Annotations, s.pod.Annotations)
+	if s.phase < finishing && (inputsChanged || !equality.Semantic.DeepEqual(before.Spec, s.pod.Spec)) {
+		if s.resize.updateDeferred = s.resize.busy; !s.resize.updateDeferred {
+			effects = append(effects, s.broadcast(pod.Revise{Pod: s.pod, Sources: s.sources})...)
+		}
+		effects = append(effects, s.addEphemeralContainers()...)
+		effects = append(effects, s.armDeadline(now)...)
+	}
+	if s.phase < finishing && inputsChanged && (pod.Follows(s.pod) || len(s.volumes.containerErrs) > 0) {
+		effects = append(effects, s.remount()...)
+	}
+	effects = append(effects, s.advanceResize()...) // a resize that changes no limit gets no reply that would complete it
+	effects = append(effects, s.reportStatus(now)...)
+	if s.pod.Spec.HostNetwork { // the probes follow the node's address
+		effects = append(effects, s.syncProbes()...)
+	}
+	return effects
+}
+
+// handleExternalStatus handles a status that this worker did not write. A pod that was evicted, or failed
+// with its node, is stopped and no longer reported. A pod that was marked not ready while its node was
+// unreachable is reported again.
+func (s *state) handleExternalStatus(before *corev1.Pod) {
+	_, ready := podutil.GetPodCondition(&s.pod.Status, corev1.PodReady)
+	switch {
+	case pod.FailedEarly(s.pod) && !terminal(before.Status.Phase):
+		s.gone = true
+	case ready != nil && ready.Status == corev1.ConditionFalse && ready.Reason == api.ReasonNodeSilent:
+		// Copying the condition into lastStatus makes reportStatus report again. Do that even if the previous pod
+		// had the same condition: the watch stream can skip this worker's report in between.
+		s.lastStatus = s.lastStatus.DeepCopy() // a report that is still being written shares it
+		s.lastStatus.Conditions = append(slices.DeleteFunc(s.lastStatus.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady }), *ready)
+	}
+}
