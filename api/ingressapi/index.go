@@ -94,7 +94,7 @@ func (x *Index) claim(key api.Key) []string {
 		return nil
 	}
 	x.served[key], x.shares[key] = true, parseNamespaces(ing.Annotations[ShareAnnotation])
-	x.charge(key, charge{ing.CreationTimestamp.Time, CostOf(ing), AuthSecret(ing)})
+	x.charge(key, charge{ing.CreationTimestamp.Time, CostOf(ing), AuthSecret(ing), Certificates(ing)})
 	for _, host := range Hosts(ing) {
 		addByAge(x, x.claims, host, key)
 		x.namespaceClaims[hostClaim{host, key.Namespace}]++

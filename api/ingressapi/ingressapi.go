@@ -29,6 +29,9 @@ const (
 	// ShareAnnotation of the Ingress that owns a host lists the other namespaces that may
 	// use the host, separated by commas, or is "*" for all.
 	ShareAnnotation = "troupe.sh/share-hosts-with"
+	// SSOAnnotation of an Ingress or its IngressClass lists the other namespaces whose routes may
+	// serve the URL of its authentication server, separated by commas.
+	SSOAnnotation = "troupe.sh/sso-namespaces"
 	// NginxPrefix begins the annotations of ingress-nginx.
 	NginxPrefix = "nginx.ingress.kubernetes.io/"
 	// TraefikPrefix begins the annotations of Traefik.

@@ -93,25 +93,30 @@ func CostOf(ing *networkingv1.Ingress) (c Cost) {
 
 // ledger adds up the costs of one namespace's objects.
 type ledger struct {
-	charges   map[api.Key]charge
-	total     Cost
-	passwords map[string]map[api.Key]bool // the users of each Secret for basic authentication
-	refused   map[api.Key]string          // nil until it is needed
+	charges      map[api.Key]charge
+	total        Cost
+	passwords    map[string]map[api.Key]bool // the users of each Secret for basic authentication
+	certificates map[string]map[api.Key]bool // the users of each TLS Secret
+	refused      map[api.Key]string          // nil until it is needed
 }
 
 type charge struct {
-	created   time.Time
-	cost      Cost
-	passwords string // the name of a Secret, or ""
+	created      time.Time
+	cost         Cost
+	passwords    string // the name of a Secret, or ""
+	certificates []Certificate
 }
 
 func (x *Index) charge(key api.Key, c charge) {
 	l := x.ledgers[key.Namespace]
 	if l == nil {
-		l = &ledger{charges: map[api.Key]charge{}, passwords: map[string]map[api.Key]bool{}}
+		l = &ledger{charges: map[api.Key]charge{}, passwords: map[string]map[api.Key]bool{}, certificates: map[string]map[api.Key]bool{}}
 		x.ledgers[key.Namespace] = l
 	}
 	l.charges[key], l.total, l.refused = c, l.total.Plus(c.cost, 1), nil
+	for _, certificate := range c.certificates {
+		addMember(l.certificates, certificate.Secret, key)
+	}
 	if c.passwords != "" {
 		addMember(l.passwords, c.passwords, key)
 	}
@@ -121,6 +126,9 @@ func (x *Index) refund(key api.Key) {
 	l := x.ledgers[key.Namespace]
 	l.total, l.refused = l.total.Plus(l.charges[key].cost, -1), nil
 	removeMember(l.passwords, l.charges[key].passwords, key)
+	for _, certificate := range l.charges[key].certificates {
+		removeMember(l.certificates, certificate.Secret, key)
+	}
 	if delete(l.charges, key); len(l.charges) == 0 {
 		delete(x.ledgers, key.Namespace)
 	}
@@ -129,13 +137,20 @@ func (x *Index) refund(key api.Key) {
 // MaxPasswordBytes returns the size limit for each of a namespace's Secrets with passwords. It halves
 // as their number grows, so that they stay within 4 MiB together, and rarely changes.
 func (x *Index) MaxPasswordBytes(namespace string) int {
-	limit := 128 << 10
-	if l := x.ledgers[namespace]; l != nil {
-		for len(l.passwords) > NamespaceLimit.Bytes/limit && limit > 1 {
-			limit /= 2
-		}
+	return halveToFit(128<<10, len(cmp.Or(x.ledgers[namespace], &ledger{}).passwords), NamespaceLimit.Bytes)
+}
+
+// MaxCertificateBytes is like [Index.MaxPasswordBytes] for TLS Secrets, which stay within 64 MiB together.
+func (x *Index) MaxCertificateBytes(namespace string) int {
+	return halveToFit(64<<10, len(cmp.Or(x.ledgers[namespace], &ledger{}).certificates), 64<<20)
+}
+
+// halveToFit halves size until n items of that size fit into total.
+func halveToFit(size, n, total int) int {
+	for n > total/size && size > 1 {
+		size /= 2
 	}
-	return limit
+	return size
 }
 
 // Refused returns the Ingresses and Middlewares of a namespace that do not fit into its limit

@@ -20,10 +20,11 @@ type options struct {
 	nginxOptions
 	traefikOptions
 
-	rule         table.Rule // the fields that all its rules share
-	hsts         string
-	compress     bool
-	classSources table.SourceRanges
+	rule          table.Rule // the fields that all its rules share
+	hsts          string
+	compress      bool
+	classSources  table.SourceRanges
+	ssoNamespaces []string
 
 	refused  bool // its routes respond with 503, because an access restriction cannot be enforced
 	problems []Problem
@@ -44,6 +45,7 @@ var ownAnnotations = map[string]annotationParser{
 		o.hsts = v
 		return nil
 	},
+	ingressapi.SSOAnnotation: func(o *options, v string) (err error) { o.ssoNamespaces, err = parseSSONamespaces(v); return },
 }
 
 // controllerAnnotation matches the annotations with which ingress controllers are configured.

@@ -6,10 +6,12 @@ import (
 	"net/netip"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
@@ -39,6 +41,17 @@ func parseAuthServer(v string) (*table.AuthServer, error) {
 		return nil, errors.New("name a Service instead of a private address; it can have an EndpointSlice for an external server")
 	}
 	return &table.AuthServer{TLS: m[1] != "http", Host: host, URI: uri}, nil
+}
+
+// maxSSONamespaces bounds a header of each request to an authentication server.
+const maxSSONamespaces = 16
+
+func parseSSONamespaces(v string) ([]string, error) {
+	names := splitList(v)
+	if len(names) > maxSSONamespaces || slices.ContainsFunc(names, func(name string) bool { return len(validation.IsDNS1123Label(name)) > 0 }) {
+		return nil, fmt.Errorf("list up to %d namespaces, separated by commas", maxSSONamespaces)
+	}
+	return names, nil
 }
 
 // addForwardAuth adds a filter that reaches only what a pod of the namespace could.

@@ -69,6 +69,9 @@ func TestAnAuthServerBehindTheSameProxy(t *testing.T) {
 	s.expect(failed) // the application must not answer for the missing server
 	s.expectProblems("a/shop", "AuthServerUnreachable")
 	s.put(site("sso/login", "shop/oauth2", "/oauth2"))
+	s.expect(failed) // sharing a host does not delegate authentication
+	s.expectProblems("a/shop", "AuthServerUnreachable")
+	s.put(classTrusting("sso"))
 	s.expectProblems("a/shop", "")
 	s.expect(signedIn+" => got GET shop/x", "GET http://shop/x => 401",
 		"GET http://other/x | Verdict: 200 => 500") // any namespace can add a rule without a host
@@ -79,7 +82,7 @@ func TestAnotherNamespacesLoginHostAtTheIngress(t *testing.T) {
 	const host = "203.0.113.7"
 	shop, login := annotated(site("a/shop", "shop/", "default"), using("a-login")), site("sso/login", host+"/check", "default")
 	shop.Status.LoadBalancer.Ingress = []networkingv1.IngressLoadBalancerIngress{{IP: host}}
-	s := withLogin(t, site("a/all", "/"), shop, login, middleware("a/login", "forwardAuth: {address: 'https://"+host+"/check'}"))
+	s := withLogin(t, classTrusting("sso"), site("a/all", "/"), shop, login, middleware("a/login", "forwardAuth: {address: 'https://"+host+"/check'}"))
 	if u, _ := newWorld(t, shop).plan.Flush(true); len(u.Addresses.Ingress) != 1 {
 		t.Fatalf("the ingress has the addresses %v", u.Addresses.Ingress)
 	}
@@ -90,6 +93,40 @@ func TestAnotherNamespacesLoginHostAtTheIngress(t *testing.T) {
 	s.expect(failed)
 	s.remove(login)
 	s.expect(failed)
+}
+
+func classTrusting(namespaces string) *networkingv1.IngressClass {
+	c := class(ingressapi.Class, ingressapi.Controller)
+	c.Annotations = map[string]string{"troupe.sh/sso-namespaces": namespaces}
+	return c
+}
+
+func TestOnlyNamedNamespacesServeALoginHost(t *testing.T) {
+	const host = "203.0.113.7" // the ingress's own address, to which the proxy opens no connection
+	for protection, reason := range map[string]string{"auth-url=https://" + host + "/check": "AuthServerUnreachable", using("shared-login"): "InvalidMiddleware"} {
+		shop, login := annotated(site("a/shop", "shop/"), protection), site("sso/login", host+"/")
+		shop.Status.LoadBalancer.Ingress = []networkingv1.IngressLoadBalancerIngress{{IP: host}}
+		s := withLogin(t, shop, login, middleware("shared/login", "forwardAuth: {address: 'https://"+host+"/check'}"))
+		s.expect(failed)
+		s.expectProblems("a/shop", reason)
+
+		s.put(classTrusting("other, sso"))
+		s.expect(signedIn+" => 200", "GET http://shop/x => 401")
+		s.expectProblems("a/shop", "")
+
+		s.remove(login)
+		s.put(site("b/claim", host+"/"), service("b/web"), slice("b/web-1", "10.0.0.1"))
+		s.expect(failed)
+		s.expectProblems("a/shop", reason)
+
+		s.put(classTrusting("*"), site("a/open", "open/")) // an invalid value trusts nobody, and closes no other site
+		s.expect(failed, "GET http://open/ => 200")
+		s.expectProblems("a/open", "InvalidAnnotation")
+
+		s.put(classTrusting("sso"), annotated(shop.DeepCopy(), "troupe.sh/sso-namespaces=b"))
+		s.expect(signedIn + " => 200")
+		s.expectProblems("a/shop", "")
+	}
 }
 
 func TestClaimingAHostDoesNotReplaceAnExternalAuthServer(t *testing.T) {

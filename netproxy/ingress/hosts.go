@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/troupe-sh/troupe/api"
@@ -76,7 +77,7 @@ func (p *Plan) addCertificates(h *hostEntry, ing *networkingv1.Ingress, t *trans
 		names = slices.Concat(names, t.certificates[wildcard])
 	}
 	add := func(key api.Key) {
-		if len(h.secrets) < maxHostCertificates && !slices.Contains(h.secrets, key) && p.lookup(key) != nil {
+		if len(h.secrets) < maxHostCertificates && !slices.Contains(h.secrets, key) && p.certificateFits(key) {
 			h.secrets, h.Certificates = append(h.secrets, key), append(h.Certificates, certificateName(key))
 		}
 	}
@@ -87,6 +88,12 @@ func (p *Plan) addCertificates(h *hostEntry, ing *networkingv1.Ingress, t *trans
 		add(ingressapi.SecretKey(ing, name))
 	}
 	return len(names) > 0
+}
+
+// certificateFits reports whether a TLS Secret exists and is within its namespace's limit.
+func (p *Plan) certificateFits(key api.Key) bool {
+	secret, ok := p.lookup(key).(*corev1.Secret)
+	return ok && CertificateIn(secret).Size() <= p.index.MaxCertificateBytes(key.Namespace)
 }
 
 func certificateName(secret api.Key) string { return secret.Namespace + "/" + secret.Name }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -151,6 +152,27 @@ func TestANamespacesPasswordsAreBounded(t *testing.T) {
 	if got := w.reasons(w.index.Served()[0]); !strings.Contains(got, "InvalidSecret") {
 		t.Errorf("problems: %s", got)
 	}
+}
+
+func TestANamespacesCertificatesAreBounded(t *testing.T) {
+	large, shop := strings.Repeat("x", 40<<10), site("a/shop", "tls:shop:large")
+	w := newWorld(t, shop, secret("a/large", "tls.crt", large), secret("a/s0", "tls.crt", "small"),
+		site("b/blog", "tls:blog:large"), secret("b/large", "tls.crt", large), site("a/many", numbered("tls:h#:s#", 1023)...))
+	expect := func(want ...string) {
+		t.Helper()
+		w.flush()
+		if got := slices.Sorted(maps.Keys(w.certificates)); !slices.Equal(got, want) {
+			t.Errorf("the table has the certificates %q, want %q", got, want)
+		}
+	}
+	expect("a/large", "a/s0", "b/large")
+	w.put(site("a/more", "tls:more:more"))
+	expect("a/s0", "b/large")
+	if got := w.reasons(shop); got != "LimitExceeded" {
+		t.Errorf("problems: %s", got)
+	}
+	w.remove(site("a/more"))
+	expect("a/large", "a/s0", "b/large")
 }
 
 func TestExpensivePasswordHashesAreNotChecked(t *testing.T) {

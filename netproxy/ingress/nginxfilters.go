@@ -15,6 +15,7 @@ import (
 
 // addAnnotationFilters adds the filters in the order of nginx's phases.
 func (t *translation) addAnnotationFilters(ing *networkingv1.Ingress, o *options) {
+	t.ssoNamespaces = o.ssoNamespaces
 	t.addSourceRanges(o.classSources)
 	if o.hsts != "" {
 		t.add(table.Filter{Headers: &table.Headers{HSTS: o.hsts}})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -42,13 +43,13 @@ func Problems(ing *networkingv1.Ingress, index *ingressapi.Index, lookup Lookup,
 	if index.Refused(ing.Namespace)[t.key] != "" {
 		return mostSevere(t.problems)
 	}
-	problems := slices.Concat(HostProblems(ing, index), t.problems, t.filterProblems(list), t.missingAuthRoute(ing), takenPaths(ing, index), certificateProblems(ing, lookup))
+	problems := slices.Concat(HostProblems(ing, index), t.problems, t.filterProblems(list), t.authRouteProblems(ing, t.ssoNamespaces), takenPaths(ing, index), certificateProblems(ing, index, lookup))
 	for i, m := range t.middlewares {
 		if slices.Contains(t.middlewares[:i], m) {
 			continue
 		}
 		included := c.translateMiddleware(m)
-		for _, p := range append(included.problems, included.filterProblems(list)...) {
+		for _, p := range slices.Concat(included.problems, included.filterProblems(list), included.authRouteProblems(ing, t.ssoNamespaces)) {
 			problems = append(problems, Problem{InvalidMiddleware, fmt.Sprintf("Middleware %s/%s: %s", m.Key.Namespace, m.Key.Name, p.Message), p.Blocks})
 		}
 	}
@@ -143,19 +144,36 @@ func (t *translation) filterProblems(list List) (problems []Problem) {
 	return problems
 }
 
-// missingAuthRoute reports an auth-url at $host for which the first host has no other Ingress.
-func (t *translation) missingAuthRoute(ing *networkingv1.Ingress) []Problem {
-	atOwnHost := slices.ContainsFunc(t.filters, func(f table.Filter) bool { return f.ForwardAuth != nil && f.ForwardAuth.Server.Host == "" })
-	if !atOwnHost || len(ing.Spec.Rules) == 0 {
+// authRouteProblems reports an authentication server at a host of the ingress that no permitted
+// Ingress serves. t is the translation of ing or of one of its Middlewares. $host is the first host.
+func (t *translation) authRouteProblems(ing *networkingv1.Ingress, ssoNamespaces []string) []Problem {
+	i := slices.IndexFunc(t.filters, func(f table.Filter) bool { return f.ForwardAuth != nil })
+	if i < 0 {
 		return nil
 	}
-	host := ing.Spec.Rules[0].Host
-	if slices.ContainsFunc(append(t.index.Claimants(host), t.index.Claimants(ingressapi.Wildcard(host))...), func(other *networkingv1.Ingress) bool {
-		return other.Annotations[ingressapi.NginxPrefix+"auth-url"] == "" && t.index.Allows(other, host)
-	}) {
+	var host, cause string
+	var claimants []*networkingv1.Ingress
+	if server := t.filters[i].ForwardAuth.Server; server.External {
+		host = strings.TrimSuffix(strings.TrimSuffix(server.Host, ":443"), ":80")
+		claimants = t.index.Claimants(host)
+	} else if server.Host == "" && len(ing.Spec.Rules) > 0 {
+		host, cause = ing.Spec.Rules[0].Host, "its URL needs a second Ingress without authentication that serves the path on this host"
+		claimants = append(t.index.Claimants(host), t.index.Claimants(ingressapi.Wildcard(host))...)
+	}
+	for _, other := range claimants {
+		switch {
+		case ingressapi.KeyOf(other) == ingressapi.KeyOf(ing), other.Annotations[ingressapi.NginxPrefix+"auth-url"] != "", !t.index.Allows(other, host):
+		case other.Namespace == ing.Namespace, other.Namespace == t.key.Namespace, slices.Contains(ssoNamespaces, other.Namespace):
+			return nil
+		default:
+			cause = fmt.Sprintf("at this ingress, the host %q is served by the namespace %s: if that namespace runs your authentication server, list it in the annotation %s of this Ingress or its IngressClass",
+				host, other.Namespace, ingressapi.SSOAnnotation)
+		}
+	}
+	if cause == "" {
 		return nil
 	}
-	return []Problem{{AuthServerUnreachable, "forward authentication fails with status 500: auth-url needs a second Ingress without authentication that serves its path on this host", true}}
+	return []Problem{{AuthServerUnreachable, "forward authentication fails with status 500: " + cause, true}}
 }
 
 func (c cluster) authServiceProblem(port servicePort, list List) string {
@@ -183,14 +201,25 @@ func (c cluster) authServiceProblem(port servicePort, list List) string {
 	return problem
 }
 
-func certificateProblems(ing *networkingv1.Ingress, lookup Lookup) (problems []Problem) {
-	checked := map[string]bool{}
+// maxParsedCertificates bounds the time that checking one Ingress takes.
+const maxParsedCertificates = 100
+
+func certificateProblems(ing *networkingv1.Ingress, index *ingressapi.Index, lookup Lookup) (problems []Problem) {
+	checked, limit := map[string]bool{}, index.MaxCertificateBytes(ing.Namespace)
 	for _, c := range ingressapi.Certificates(ing) {
 		secret, ok := lookup(ingressapi.SecretKey(ing, c.Secret)).(*corev1.Secret)
 		if !ok || checked[c.Secret] {
 			continue
 		}
 		checked[c.Secret] = true
+		if CertificateIn(secret).Size() > limit {
+			problems = append(problems, Problem{"LimitExceeded", fmt.Sprintf(
+				"the Secret %s exceeds its namespace's limit of %d bytes per certificate, so clients get the default certificate: shorten the chain, or use fewer TLS Secrets in the namespace", c.Secret, limit), true})
+			continue
+		}
+		if len(checked) > maxParsedCertificates {
+			continue
+		}
 		if _, err := CertificateIn(secret).Parse(); err != nil {
 			problems = append(problems, Problem{"InvalidSecret", fmt.Sprintf("the Secret %s has no valid certificate and key (%v), so clients get the default certificate", c.Secret, err), true})
 		}

@@ -53,9 +53,16 @@ func (m setMap[K, V]) set(key K, member V, present bool) {
 
 // seeSource records a change of an object that the index holds.
 func (p *Plan) seeSource(key api.Key, o api.Object) {
-	limit := p.index.MaxPasswordBytes(key.Namespace)
+	passwordLimit, certificateLimit := p.index.MaxPasswordBytes(key.Namespace), p.index.MaxCertificateBytes(key.Namespace)
 	hosts := p.index.See(key, o)
-	if limit != p.index.MaxPasswordBytes(key.Namespace) || key.Resource == ingressapi.Classes {
+	if certificateLimit != p.index.MaxCertificateBytes(key.Namespace) || key.Resource == ingressapi.Classes {
+		for _, ing := range p.index.Served() {
+			if key.Namespace == "" || ing.Namespace == key.Namespace {
+				p.touchHosts(ingressapi.Hosts(ing))
+			}
+		}
+	}
+	if passwordLimit != p.index.MaxPasswordBytes(key.Namespace) || key.Resource == ingressapi.Classes {
 		for source := range p.passwords {
 			if key.Namespace == "" || source.secret.Namespace == key.Namespace {
 				p.dirtyPasswords[source] = true

@@ -30,9 +30,10 @@ type translation struct {
 	refused     bool // an access restriction cannot be enforced
 	problems    []Problem
 
-	// Only an Ingress has these, by host.
-	rules        map[string][]rankedRule
-	certificates map[string][]string // names of Secrets
+	// Only an Ingress has these. The maps are by host.
+	ssoNamespaces []string
+	rules         map[string][]rankedRule
+	certificates  map[string][]string // names of Secrets
 }
 
 // references are the shared entries of the table that a host or a chain needs.
@@ -79,7 +80,7 @@ func (t *translation) chain() *table.Chain {
 	if t == nil || t.refused || len(t.filters) == 0 && t.key.Resource == ingressapi.Ingresses {
 		return nil
 	}
-	return &table.Chain{Namespace: t.key.Namespace, Filters: t.filters}
+	return &table.Chain{Namespace: t.key.Namespace, Filters: t.filters, SSONamespaces: t.ssoNamespaces}
 }
 
 func chainName(key api.Key) string { return key.Resource + " " + key.Namespace + "/" + key.Name }

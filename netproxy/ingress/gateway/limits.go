@@ -14,6 +14,8 @@ const (
 	maxRuleBytes = 900 << 10
 	// maxListeners limits the listeners of one namespace, because each is compared with all others.
 	maxListeners = 1000
+	// maxCertificates limits the TLS Secrets that one namespace's listeners use, and so their size to 64 MiB.
+	maxCertificates = 1000
 
 	tooManyRules = "TooManyRules"
 )
@@ -23,12 +25,13 @@ const (
 type quotas struct {
 	costs     map[string]ingressapi.Cost
 	listeners map[string]int
+	secrets   map[string]map[api.Key]bool
 	// shares has the bytes that one namespace may use of a Gateway that cannot hold all its routes.
 	shares map[api.Key]int
 }
 
 func newQuotas(shares map[api.Key]int) quotas {
-	return quotas{map[string]ingressapi.Cost{}, map[string]int{}, shares}
+	return quotas{map[string]ingressapi.Cost{}, map[string]int{}, map[string]map[api.Key]bool{}, shares}
 }
 
 func (q quotas) chargeListeners(g *gatewayapi.Gateway) problem {
@@ -36,6 +39,17 @@ func (q quotas) chargeListeners(g *gatewayapi.Gateway) problem {
 		return problemf("Invalid", "the Gateways of the namespace %s exceed its limit of %d listeners: remove some, or use another namespace", g.Namespace, maxListeners)
 	}
 	return problem{}
+}
+
+// chargeCertificate reports whether a TLS Secret fits into the limit of the namespace that uses it.
+func (q quotas) chargeCertificate(namespace string, secret api.Key) bool {
+	if q.secrets[namespace] == nil {
+		q.secrets[namespace] = map[api.Key]bool{}
+	}
+	if len(q.secrets[namespace]) < maxCertificates {
+		q.secrets[namespace][secret] = true
+	}
+	return q.secrets[namespace][secret]
 }
 
 func (q quotas) charge(namespace string, cost ingressapi.Cost) {

@@ -5,6 +5,10 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
 )
 
 func TestAFullGatewayRefusesOnlyTheLargestUsersRoutes(t *testing.T) {
@@ -35,6 +39,30 @@ func TestExpressionsCountForEachHostnameAcrossGateways(t *testing.T) {
 	c.wantProblems("HTTPRoute", "greedy/two", "")
 	c.wantProblems("HTTPRoute", "greedy/three", "Accepted:TooManyRules")
 	c.wantProblems("HTTPRoute", "shop/newest", "")
+}
+
+func TestANamespacesCertificatesAreBounded(t *testing.T) {
+	c := newCluster(t)
+	c.usePool("10.0.0.200", "")
+	c.Lookup = func(api.Key) api.Object { return &corev1.Secret{} }
+	add := func(name string, first int) {
+		refs := ""
+		for i := range 50 {
+			refs += fmt.Sprintf("{name: s%d},", first+i)
+		}
+		c.gateway(name, "listeners: [{name: l, port: 443, protocol: HTTPS, tls: {certificateRefs: ["+refs+"]}}]")
+	}
+	for i := range 21 {
+		add(fmt.Sprint("greedy/g", i), i*50)
+	}
+	add("greedy/same", 0)
+	add("shop/newest", 0)
+	c.translate()
+	for name, want := range map[string]int{"greedy/g19": 50, "greedy/g20": 0, "greedy/same": 50, "shop/newest": 50} {
+		if got := len(c.config(name).Summary.Secrets); got != want {
+			t.Errorf("%s has %d certificates, want %d", name, got, want)
+		}
+	}
 }
 
 func TestAnUnusableExpressionFailsClosed(t *testing.T) {

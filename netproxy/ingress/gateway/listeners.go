@@ -85,6 +85,9 @@ func (t *translation) certificates(namespace string, refs []gatewayapi.Reference
 		if !ok {
 			return nil, problemf(invalid, "the Secret %s does not exist", name)
 		}
+		if !t.chargeCertificate(namespace, key) {
+			return nil, problemf(invalid, "the Gateways of the namespace %s exceed its limit of %d TLS Secrets: remove some, or use another namespace", namespace, maxCertificates)
+		}
 		if err := t.CheckKeyPair(secret); err != nil {
 			return nil, problemf(invalid, "the Secret %s has no valid tls.crt and tls.key: %v", name, err)
 		}

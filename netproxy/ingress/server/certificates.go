@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"log/slog"
 	"strings"
 	"sync"
 	"time"
@@ -20,7 +21,7 @@ func (l *listener) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, er
 	for h := range now.candidates(now.scopes(l.port, localAddr(hello.Conn)), strings.ToLower(hello.ServerName)) {
 		var first *tls.Certificate
 		for _, name := range h.certificates {
-			c := now.certificates[name]
+			c := now.certificates[name].get()
 			if c != nil && (len(h.certificates) == 1 || hello.SupportsCertificate(c) == nil) {
 				return c, nil
 			}
@@ -32,15 +33,35 @@ func (l *listener) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, er
 			return first, nil
 		}
 	}
-	if c := now.certificates[table.DefaultCertificate]; c != nil {
+	if c := now.certificates[table.DefaultCertificate].get(); c != nil {
 		return c, nil
 	}
 	return l.server.fallback.get()
 }
 
-func parseCertificate(_ string, c *table.Certificate) (*tls.Certificate, error) {
-	pair, err := c.Parse()
-	return &pair, err
+// lazyCertificate is parsed by the first handshake that needs it, so that one namespace's keys do
+// not delay updates of the table.
+type lazyCertificate func() *tls.Certificate
+
+// get returns nil if the certificate is missing or invalid.
+func (c lazyCertificate) get() *tls.Certificate {
+	if c == nil {
+		return nil
+	}
+	return c()
+}
+
+func deferParsing(log *slog.Logger) func(string, *table.Certificate) (lazyCertificate, error) {
+	return func(name string, c *table.Certificate) (lazyCertificate, error) {
+		return sync.OnceValue(func() *tls.Certificate {
+			pair, err := c.Parse()
+			if err != nil {
+				log.Warn("a certificate is invalid", slog.String("name", name), slog.Any("error", err))
+				return nil
+			}
+			return &pair
+		}), nil
+	}
 }
 
 // fallbackCertificate is the self-signed certificate that stands in for a missing default certificate.

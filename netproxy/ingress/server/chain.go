@@ -14,15 +14,16 @@ import (
 
 // chain is a compiled [table.Chain].
 type chain struct {
-	namespace string
-	filters   []filter
+	namespace     string
+	ssoNamespaces []string
+	filters       []filter
 }
 
 // filter is a compiled [table.Filter]. It returns false if it has responded.
 type filter func(*exchange) bool
 
 func compileChain(name string, spec *table.Chain) (*chain, error) {
-	c := &chain{namespace: spec.Namespace}
+	c := &chain{namespace: spec.Namespace, ssoNamespaces: spec.SSONamespaces}
 	for i, f := range spec.Filters {
 		compiled, err := compileFilter(f, name+"#"+strconv.Itoa(i), spec.Namespace)
 		if err != nil {

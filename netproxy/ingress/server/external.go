@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-// maxExternalConns limits the connections to one external authentication server.
+// maxExternalConns limits a namespace's connections to one external authentication server.
 const maxExternalConns = 256
 
 // internalRanges are not private by [netip.Addr.IsPrivate], but clusters, VPNs and clouds use them internally.
@@ -22,10 +22,10 @@ var internalRanges = []netip.Prefix{
 	netip.MustParsePrefix("64:ff9b::/32"),
 }
 
-// externalTransport connects to the authentication servers that tenants name by URL. The proxy is
-// on the host's network, so the transport checks each address after name resolution.
-func (s *Server) externalTransport(skipVerify bool) *http.Transport {
-	dialer := &net.Dialer{Timeout: defaultTimeouts.Connect, Control: func(_, address string, _ syscall.RawConn) error {
+// externalDialer connects to the authentication servers that tenants name by URL. The proxy is
+// on the host's network, so the dialer checks each address after name resolution.
+func (s *Server) externalDialer() *net.Dialer {
+	return &net.Dialer{Timeout: defaultTimeouts.Connect, Control: func(_, address string, _ syscall.RawConn) error {
 		to, err := netip.ParseAddrPort(address)
 		if err != nil {
 			return err
@@ -36,16 +36,19 @@ func (s *Server) externalTransport(skipVerify bool) *http.Transport {
 		}
 		return checkExternal(to, own)
 	}}
+}
+
+func (s *Server) externalTransport(skipVerify bool) *http.Transport {
 	return &http.Transport{
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := dialer.DialContext(ctx, network, address)
+			conn, err := s.dialExternal(ctx, network, address)
 			if err != nil {
 				return nil, err
 			}
 			return newHTTP1Conn(stallConn{Conn: conn, timeout: authTimeout}), nil
 		},
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: skipVerify}, TLSHandshakeTimeout: defaultTimeouts.Connect,
-		MaxConnsPerHost: maxExternalConns, MaxIdleConnsPerHost: maxExternalConns, MaxIdleConns: maxIdleConns, IdleConnTimeout: backendIdle,
+		MaxConnsPerHost: maxExternalConns, MaxIdleConnsPerHost: maxExternalConns, MaxIdleConns: maxExternalConns, IdleConnTimeout: backendIdle,
 		MaxResponseHeaderBytes: maxReplyHeader, DisableCompression: true,
 	}
 }

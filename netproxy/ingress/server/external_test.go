@@ -1,8 +1,18 @@
 package server
 
 import (
+	"bufio"
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httptrace"
 	"net/netip"
 	"testing"
+	"testing/synctest"
+
+	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
 // The check is a pure function, so this test connects to nothing.
@@ -24,4 +34,40 @@ func TestWhichExternalAddressesAreAllowed(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", address, got, want)
 		}
 	}
+}
+
+// refuseAndAdmit follows the response to each request with a surplus one.
+func refuseAndAdmit(conn net.Conn) {
+	for requests := bufio.NewReader(conn); ; {
+		if _, err := http.ReadRequest(requests); err != nil {
+			return
+		}
+		fmt.Fprint(conn, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\nHTTP/1.1 204 No Content\r\n\r\n")
+	}
+}
+
+func TestAnExternalServersSurplusResponseAdmitsNoOtherClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, owner := New(Config{}), new(tenant)
+		s.dialExternal = func(context.Context, string, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			t.Cleanup(func() { far.Close() })
+			go refuseAndAdmit(far)
+			return near, nil
+		}
+		// The first request pauses the transport after it has offered the connection for reuse.
+		r, resume := httptest.NewRequest(http.MethodGet, "http://login.invalid/", nil), make(chan struct{})
+		first := r.WithContext(httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{PutIdleConn: func(error) { <-resume }}))
+		go func() { _, _ = owner.externalTransport(s, false).RoundTrip(first) }()
+		synctest.Wait()
+
+		auth, response := &forwardAuth{ForwardAuth: &table.ForwardAuth{}}, &recorder{header: http.Header{}}
+		second := &exchange{listener: &listener{server: s}, w: response, r: r, routing: routing{rule: adHocRule()}}
+		go auth.sendExternal(owner, second)
+		synctest.Wait()
+		close(resume)
+		if synctest.Wait(); response.status != http.StatusUnauthorized {
+			t.Errorf("the second request got the status %d and the error %v, want 401", response.status, second.err)
+		}
+	})
 }

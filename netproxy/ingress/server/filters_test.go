@@ -44,9 +44,10 @@ func TestAnExternalAuthServerCannotBeOnLoopback(t *testing.T) {
 func TestAnotherProxysAuthRequestHasNoPrivileges(t *testing.T) {
 	p := start(t)
 	p.filter(echo(t), table.Filter{Sources: &table.SourceRanges{Allow: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}})
-	p.apply(table.Update{LoopID: "id", Hosts: []table.Host{{Name: "a", Rules: []table.Rule{{Route: table.Route{Host: "a"}, Chain: "filters", Status: http.StatusOK}}}}})
+	p.apply(table.Update{LoopID: "id", Hosts: []table.Host{{Name: "a", Rules: []table.Rule{{Route: table.Route{Namespace: "sso", Host: "a"}, Chain: "filters", Status: http.StatusOK}}}}})
 	expect(t, p.get("http://a/"), "200 OK")
-	expect(t, p.get("http://a/", "X-Troupe-Auth-Request: id"), "403")
+	expect(t, p.get("http://a/", "X-Troupe-Auth-Request: id", "X-Troupe-Auth-Namespaces: a sso"), "403")
+	expect(t, p.get("http://a/", "X-Troupe-Auth-Request: id"), "500")
 	expect(t, p.get("http://login/", "X-Troupe-Auth-Request: id"), "404") // only a catch-all rule matches
 }
 

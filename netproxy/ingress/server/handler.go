@@ -101,8 +101,11 @@ func (x *exchange) dispatch(now *snapshot) {
 	if !x.prepared {
 		x.upgrade, x.prepared = x.prepareHeaders(), true
 	}
-	x.begin(now, found)
-	x.serveRule()
+	if x.begin(now, found); now.isAuthRequest(x.r.Header) {
+		x.serveAuthRule(strings.Fields(x.r.Header.Get(authNamespacesHeader)))
+	} else {
+		x.serveRule()
+	}
 }
 
 // begin selects a rule. Filters work on a copy of the headers, because the request may be dispatched again.

@@ -29,6 +29,12 @@ func (s *snapshot) markLoop(h http.Header) {
 // proxy of this cluster. That proxy serves the request, but without the privileges of its source.
 const authHeader = "X-Troupe-Auth-Request"
 
-func (s *snapshot) markAuthRequest(h http.Header) { h.Set(authHeader, s.loopID) }
+// authNamespacesHeader accompanies authHeader. It lists the namespaces whose rules may respond.
+const authNamespacesHeader = "X-Troupe-Auth-Namespaces"
+
+func (s *snapshot) markAuthRequest(h http.Header, namespaces []string) {
+	h.Set(authHeader, s.loopID)
+	h.Set(authNamespacesHeader, strings.Join(namespaces, " "))
+}
 
 func (s *snapshot) isAuthRequest(h http.Header) bool { return slices.Contains(h[authHeader], s.loopID) }

@@ -11,7 +11,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"net/http"
 	"net/netip"
 	"slices"
 	"sync"
@@ -56,7 +55,8 @@ type Server struct {
 	snapshot atomic.Pointer[snapshot]
 	clients  clientCounter
 	fallback fallbackCertificate
-	external map[bool]*http.Transport // by whether it skips the verification of certificates
+
+	dialExternal func(ctx context.Context, network, address string) (net.Conn, error)
 
 	unmatched atomic.Uint64
 	closing   sync.WaitGroup // listeners that are shutting down
@@ -70,7 +70,7 @@ type Server struct {
 // New returns a server without listeners.
 func New(c Config) *Server {
 	s := &Server{config: c, listeners: map[uint16]*listener{}, endpoints: endpointSet{active: map[table.Endpoint]*endpoint{}}}
-	s.external = map[bool]*http.Transport{false: s.externalTransport(false), true: s.externalTransport(true)}
+	s.dialExternal = s.externalDialer().DialContext
 	s.snapshot.Store(&snapshot{})
 	return s
 }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"crypto/tls"
 	"iter"
 	"log/slog"
 	"maps"
@@ -19,7 +18,7 @@ type snapshot struct {
 	addresses    table.Addresses
 	hosts        map[hostKey]*host
 	backends     map[string]*backend
-	certificates map[string]*tls.Certificate
+	certificates map[string]lazyCertificate
 	chains       map[string]*chain
 	passwords    map[string]*passwordFile
 	tenants      map[string]*tenant
@@ -56,7 +55,7 @@ func (s *snapshot) with(u *table.Update, endpoints *endpointSet, log *slog.Logge
 		settings: u.Settings, challenges: u.Challenges, loopID: u.LoopID, addresses: u.Addresses, listeners: editable(s.listeners, true, false),
 		hosts:        editable(s.hosts, len(u.Hosts) > 0, u.Reset),
 		backends:     editable(s.backends, len(u.Backends) > 0, u.Reset),
-		certificates: compileAll(s.certificates, u.Certificates, u.Reset, parseCertificate, log),
+		certificates: compileAll(s.certificates, u.Certificates, u.Reset, deferParsing(log), log),
 		chains:       compileAll(s.chains, u.Chains, u.Reset, compileChain, log),
 		passwords:    compileAll(s.passwords, u.Passwords, u.Reset, newPasswordFile, log),
 		tenants:      s.tenants,

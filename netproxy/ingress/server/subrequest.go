@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptrace"
+	"slices"
 	"time"
 
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
@@ -40,12 +41,12 @@ func (a *forwardAuth) send(x *exchange, r *http.Request) (response *recorder, er
 		}
 		sub.begin(x.table, adHocRule(ref))
 		sub.forward()
-	} else if found := a.findRule(x, sub); found != nil && a.trusts(x, sub, found) {
+	} else if found := a.findRule(x, sub); found != nil && a.isLocal(x, sub, found) {
 		sub.begin(x.table, found)
-		sub.serveRule()
+		sub.serveAuthRule(a.namespaces(x))
 	} else {
 		sub.begin(x.table, adHocRule())
-		a.sendByName(sub, found)
+		a.sendByName(x, sub, found)
 	}
 	return response, nil
 }
@@ -70,9 +71,25 @@ func (a *forwardAuth) findRule(x, sub *exchange) *rule {
 	return found
 }
 
-// trusts reports whether a rule may decide, wherever the server's name leads. Any namespace can
+// namespaces returns the namespaces whose rules may decide about x.
+func (a *forwardAuth) namespaces(x *exchange) []string {
+	own := x.table.chains[x.rule.Chain]
+	return append([]string{own.namespace, a.namespace}, own.ssoNamespaces...)
+}
+
+// serveAuthRule serves a request to an authentication server, if the rule is of one of the namespaces.
+func (x *exchange) serveAuthRule(namespaces []string) {
+	if namespace := x.rule.Route.Namespace; !slices.Contains(namespaces, namespace) {
+		x.err = fmt.Errorf("%s is served by the namespace %s, which is not in the annotation troupe.sh/sso-namespaces of the protected Ingress or its IngressClass", x.host, namespace)
+		x.respond(http.StatusInternalServerError)
+		return
+	}
+	x.serveRule()
+}
+
+// isLocal reports whether a rule gets the request, wherever the server's name leads. Any namespace can
 // claim an unused host or add a rule without one, and must not thereby replace a server.
-func (a *forwardAuth) trusts(x, sub *exchange, found *rule) bool {
+func (a *forwardAuth) isLocal(x, sub *exchange, found *rule) bool {
 	if found.Route.Namespace == a.namespace {
 		return found.names(sub.host) || sub.host == x.host
 	}
@@ -86,30 +103,30 @@ func (u *rule) names(host string) bool { return u.Route.Host == host && !u.isDef
 func (u *rule) isDefaultBackend() bool { return u.Route.Kind == "Ingress" && u.Route.Path == "" }
 
 // sendByName sends the request to where DNS leads. found, which may be nil, serves it if that is the ingress.
-func (a *forwardAuth) sendByName(sub *exchange, found *rule) {
-	sub.table.markAuthRequest(sub.r.Header)
+func (a *forwardAuth) sendByName(x, sub *exchange, found *rule) {
+	sub.table.markAuthRequest(sub.r.Header, a.namespaces(x))
 	switch {
 	case a.Server.Host == "": // the client chose the host
 	case !a.Server.External:
 		sub.err = fmt.Errorf("the NetworkPolicies of the namespace %s do not allow connections to the internet", a.namespace)
 		return
-	case a.sendExternal(sub):
+	case a.sendExternal(x.tenant, sub):
 		return
 	case found != nil && found.names(sub.host):
 		sub.begin(sub.table, found)
-		sub.serveRule()
+		sub.serveAuthRule(a.namespaces(x))
 		return
 	}
 	sub.err = fmt.Errorf("no Ingress serves %s%s", sub.host, sub.target.rawPath)
 }
 
 // sendExternal returns false, and sends nothing, if the server's name leads to the ingress.
-func (a *forwardAuth) sendExternal(sub *exchange) bool {
+func (a *forwardAuth) sendExternal(t *tenant, sub *exchange) bool {
 	if until := a.ownUntil.Load(); until != nil && sub.start.Before(*until) {
 		return false
 	}
 	guarded := sub.r.WithContext(httptrace.WithClientTrace(sub.r.Context(), reuseGuard))
-	response, err := sub.listener.server.external[a.Server.SkipVerify].RoundTrip(guarded)
+	response, err := t.externalTransport(sub.listener.server, a.Server.SkipVerify).RoundTrip(guarded)
 	if errors.Is(err, errOwnIngress) {
 		a.ownUntil.Store(new(sub.start.Add(ownNameTTL)))
 		return false

@@ -1,5 +1,10 @@
 package server
 
+import (
+	"net/http"
+	"sync"
+)
+
 const maxCompressors = 32
 
 // tenant bounds the resources that the filters of one namespace use while they serve requests.
@@ -7,6 +12,17 @@ type tenant struct {
 	hashing     chan struct{} // password checks occupy at most one core
 	compressing chan struct{}
 	buckets     bucketSet
+
+	externalOnce sync.Once
+	external     map[bool]*http.Transport // by whether it skips the verification of certificates
+}
+
+// externalTransport returns the tenant's own pool of connections to external authentication servers.
+func (t *tenant) externalTransport(s *Server, skipVerify bool) *http.Transport {
+	t.externalOnce.Do(func() {
+		t.external = map[bool]*http.Transport{false: s.externalTransport(false), true: s.externalTransport(true)}
+	})
+	return t.external[skipVerify]
 }
 
 // tenantsOf returns a tenant for each namespace that has a chain. It keeps those of previous.

@@ -23,8 +23,11 @@ type Certificate struct {
 	Key   []byte `json:"key"`
 }
 
+// Size returns the bytes of the chain and the key.
+func (c Certificate) Size() int { return len(c.Chain) + len(c.Key) }
+
 // TooLarge reports whether [Certificate.Parse] refuses c for its size alone.
-func (c Certificate) TooLarge() bool { return len(c.Chain)+len(c.Key) > maxCertificateBytes }
+func (c Certificate) TooLarge() bool { return c.Size() > maxCertificateBytes }
 
 // Parse returns an error for a certificate that is invalid, or too expensive to serve.
 func (c Certificate) Parse() (tls.Certificate, error) {

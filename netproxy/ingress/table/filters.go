@@ -10,9 +10,11 @@ import (
 // by name, so the table holds it once.
 type Chain struct {
 	// Namespace is that of the chain's author. The rules of one namespace share the limits on
-	// password checks, rate limit counters and compression.
+	// password checks, rate limit counters, compression and connections to external servers.
 	Namespace string   `json:"namespace"`
 	Filters   []Filter `json:"filters,omitempty"`
+	// SSONamespaces of a rule's chain are the other namespaces whose rules may be its [AuthServer].
+	SSONamespaces []string `json:"ssoNamespaces,omitempty"`
 }
 
 // Filter responds to a request, changes it, or changes its response. Exactly one field is set.

@@ -1,0 +1,22 @@
+package server_test
+
+import (
+	"bytes"
+	"encoding/pem"
+	"testing"
+
+	"github.com/troupe-sh/troupe/netproxy/ingress/table"
+)
+
+func TestAnUpdateParsesNoCertificates(t *testing.T) {
+	p := start(t)
+	allocations := func(blocks int) float64 {
+		c := &table.Certificate{Chain: bytes.Repeat(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("x")}), blocks)}
+		return testing.AllocsPerRun(10, func() { p.apply(table.Update{Certificates: map[string]*table.Certificate{"c": c}}) })
+	}
+	if few, many := allocations(1), allocations(1000); many > few+500 {
+		t.Errorf("an update makes %.0f allocations for a short chain, and %.0f for a long one", few, many)
+	}
+	p.apply(table.Update{Hosts: []table.Host{{Name: "a", Certificates: []string{"c"}}}})
+	expect(t, p.get("https://a/"), "404") // the default certificate replaces the invalid one
+}
