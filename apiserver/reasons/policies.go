@@ -9,14 +9,13 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
 const networkPolicies = "networkpolicies.networking.k8s.io"
@@ -68,24 +67,8 @@ func (q *inquiry) isolationOf(p *corev1.Pod, direction networkingv1.PolicyType) 
 // allows reports whether the policies allow a connection to the port of to, with a peer that matches accepts.
 func (i isolation) allows(to target, matches func(namespace string, peer networkingv1.NetworkPolicyPeer) bool) bool {
 	return len(i.policies) == 0 || slices.ContainsFunc(i.rules, func(r policyRule) bool {
-		return (len(r.ports) == 0 || slices.ContainsFunc(r.ports, to.matches)) &&
+		return ingress.PolicyPortsMatch(r.ports, to.pod, to.protocol, to.port) &&
 			(len(r.peers) == 0 || slices.ContainsFunc(r.peers, func(peer networkingv1.NetworkPolicyPeer) bool { return matches(r.namespace, peer) }))
-	})
-}
-
-func (t target) matches(port networkingv1.NetworkPolicyPort) bool {
-	switch {
-	case ptr.Deref(port.Protocol, corev1.ProtocolTCP) != t.protocol:
-		return false
-	case port.Port == nil:
-		return true
-	case port.Port.Type == intstr.Int:
-		return port.Port.IntVal <= t.port && t.port <= ptr.Deref(port.EndPort, port.Port.IntVal)
-	}
-	return t.pod != nil && slices.ContainsFunc(slices.Concat(t.pod.Spec.Containers, t.pod.Spec.InitContainers), func(c corev1.Container) bool {
-		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool {
-			return p.Name == port.Port.StrVal && p.Protocol == t.protocol && p.ContainerPort == t.port
-		})
 	})
 }
 

@@ -104,20 +104,23 @@ func limitPeers(isPeer func(networkingv1.NetworkPolicyPeer) bool) func(networkin
 
 // matches reports whether a policy's rule applies to a connection.
 func (d destination) matches(ports []networkingv1.NetworkPolicyPort, peers []networkingv1.NetworkPolicyPeer, isPeer func(networkingv1.NetworkPolicyPeer) bool) bool {
-	return (len(ports) == 0 || slices.ContainsFunc(ports, d.hasPort)) && (len(peers) == 0 || slices.ContainsFunc(peers, isPeer))
+	return PolicyPortsMatch(ports, d.pod, corev1.ProtocolTCP, d.port) && (len(peers) == 0 || slices.ContainsFunc(peers, isPeer))
 }
 
-func (d destination) hasPort(p networkingv1.NetworkPolicyPort) bool {
-	switch {
-	case ptr.Deref(p.Protocol, corev1.ProtocolTCP) != corev1.ProtocolTCP:
-		return false
-	case p.Port == nil:
-		return true
-	case p.Port.Type == intstr.Int:
-		return p.Port.IntVal <= d.port && d.port <= ptr.Deref(p.EndPort, p.Port.IntVal)
-	}
-	return d.pod != nil && slices.ContainsFunc(api.NamedPorts(d.pod), func(named corev1.ContainerPort) bool {
-		return named.Name == p.Port.StrVal && named.ContainerPort == d.port
+// PolicyPortsMatch reports whether the ports of a NetworkPolicy's rule include a port. pod, which may be nil, resolves names.
+func PolicyPortsMatch(ports []networkingv1.NetworkPolicyPort, pod *corev1.Pod, protocol corev1.Protocol, port int32) bool {
+	return len(ports) == 0 || slices.ContainsFunc(ports, func(p networkingv1.NetworkPolicyPort) bool {
+		switch {
+		case ptr.Deref(p.Protocol, corev1.ProtocolTCP) != protocol:
+			return false
+		case p.Port == nil:
+			return true
+		case p.Port.Type == intstr.Int:
+			return p.Port.IntVal <= port && port <= ptr.Deref(p.EndPort, p.Port.IntVal)
+		}
+		return pod != nil && slices.ContainsFunc(api.NamedPorts(pod), func(named corev1.ContainerPort) bool {
+			return named.Name == p.Port.StrVal && named.Protocol == protocol && named.ContainerPort == port
+		})
 	})
 }
 
