@@ -13,57 +13,58 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// catchUp sends what the machine lacks of what has been led on; from then on it
-// is led what arrives.
+// catchUp sends updates until the node reaches the server's dispatched position, and then marks the
+// session synced, so that new changes are queued for it.
 func (c *session) catchUp(ctx context.Context) error {
 	s := c.server
 	for {
 		s.mu.Lock()
-		if c.live || c.view != nil && s.led.at.Incarnation == c.at.Incarnation && s.led.at.Seq == c.at.Seq {
-			c.goLive()
+		if c.synced || c.view != nil && s.dispatched.at.Incarnation == c.at.Incarnation && s.dispatched.at.Seq == c.at.Seq {
+			c.markSynced()
 			s.mu.Unlock()
 			return nil
 		}
-		to := s.led
+		to := s.dispatched
 		s.mu.Unlock()
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if to.at.Compare(c.at) < 0 { // what the replica has was not led on yet
-			s.advance()
-			if _, at, _ := c.take(); at.Compare(c.at) < 0 {
+		if to.at.Compare(c.at) < 0 { // the node is ahead: dispatching may lag behind the hub
+			s.dispatch()
+			if _, at, _ := c.drain(); at.Compare(c.at) < 0 {
 				return status.Errorf(codes.Unavailable, "this server rolled back to %s, and node %s is at %s: use another server", at, c.node, c.at)
 			}
 			continue
 		}
-		if err := c.differ(to); err != nil {
+		if err := c.sendMissing(to); err != nil {
 			return err
 		}
 	}
 }
 
-// differ sends what the machine lacks: the changes, or all that it sees.
-func (c *session) differ(to stage) error {
-	if c.held != c.version || to.at.Incarnation != c.at.Incarnation {
-		return c.base(to)
+// sendMissing brings the node up to the given snapshot. It sends a base if the history is compacted,
+// the cluster was restored or the rules of the view changed, and otherwise only the changes.
+func (c *session) sendMissing(to snapshot) error {
+	if c.replicaVersion != c.version || to.at.Incarnation != c.at.Incarnation {
+		return c.sendBase(to)
 	}
-	changes, err := to.state.Since(c.at.Seq, fed...)
-	if errors.Is(err, journal.ErrGone) || turnsPeers(to.state, changes) || changesClasses(changes) ||
+	changes, err := to.state.Since(c.at.Seq, feedResources...)
+	if errors.Is(err, journal.ErrGone) || togglesPeerPods(to.state, changes) || changesClasses(changes) ||
 		slices.ContainsFunc(changes, func(change journal.Changed) bool { return togglesIngress(change, c.node) }) {
-		return c.base(to)
+		return c.sendBase(to)
 	}
 	if err != nil {
 		return status.Error(codes.Internal, err.Error())
 	}
-	pieces, err := c.lacks(to.state, changes)
+	encoded, err := c.encodeMissing(to.state, changes)
 	if err != nil {
 		return status.Error(codes.Internal, err.Error())
 	}
-	return c.update(dataOf(pieces), to.at)
+	return c.sendUpdate(dataOf(encoded), to.at)
 }
 
-// lacks is what changes that led to state mean to the machine.
-func (c *session) lacks(state *journal.State, changes []journal.Changed) ([]piece, error) {
+// encodeMissing filters and encodes, for this node, the changes that led to state.
+func (c *session) encodeMissing(state *journal.State, changes []journal.Changed) ([]encodedChange, error) {
 	if c.view == nil {
 		v, err := newView(c.node, c.version, state)
 		if err != nil {
@@ -74,24 +75,24 @@ func (c *session) lacks(state *journal.State, changes []journal.Changed) ([]piec
 		}
 		c.view = v
 	}
-	w := newWindow(state, changes)
-	var pieces []piece
+	w := newSourceHistory(state, changes)
+	var encoded []encodedChange
 	for _, changed := range changes {
-		if p, ok := c.server.encode.common(changed, w); ok && p.not != c.node {
-			pieces = append(pieces, p)
+		if p, ok := c.server.encode.common(changed, w); ok && p.exceptNode != c.node {
+			encoded = append(encoded, p)
 		}
-		own, err := c.server.encode.own(c.view, changed, w)
+		ownChanges, err := c.server.encode.forNode(c.view, changed, w)
 		if err != nil {
 			return nil, err
 		}
-		pieces = append(pieces, own...)
+		encoded = append(encoded, ownChanges...)
 	}
-	return pieces, nil
+	return encoded, nil
 }
 
-func dataOf(pieces []piece) iter.Seq[[]byte] {
+func dataOf(encoded []encodedChange) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		for _, p := range pieces {
+		for _, p := range encoded {
 			if !yield(p.data) {
 				return
 			}
@@ -99,15 +100,15 @@ func dataOf(pieces []piece) iter.Seq[[]byte] {
 	}
 }
 
-// base sends all that the machine sees.
-func (c *session) base(of stage) error {
-	v, err := newView(c.node, c.version, of.state)
+// sendBase sends a full snapshot of the objects that the node sees.
+func (c *session) sendBase(snap snapshot) error {
+	v, err := newView(c.node, c.version, snap.state)
 	if err != nil {
 		return status.Error(codes.Internal, err.Error())
 	}
-	if err := c.send(c.server.encode.base(v, of), of.at, &messages.FeedPart{Base: true, View: c.version}); err != nil {
+	if err := c.send(c.server.encode.base(v, snap), snap.at, &messages.FeedPart{Base: true, View: c.version}); err != nil {
 		return err
 	}
-	c.held, c.view = c.version, v
+	c.replicaVersion, c.view = c.version, v
 	return nil
 }

@@ -23,40 +23,37 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// A checkpoint is this line, which names its version, then frames: a
-// messages.FeedCheckpoint, the messages.FeedParts of a base, and those of the
-// updates since, as they came but with secrets sealed. In front of a frame stand
-// its length, the complement of that, and the CRC-32C of the frame, 4 bytes each.
-// The first byte alone is different when the file is void.
+// A checkpoint file is checkpointMagic followed by frames: a messages.FeedCheckpoint, the
+// messages.FeedParts of a base (a full snapshot), and those of later updates, with Secrets encrypted.
+// A frame's header holds its length, the length's complement and its CRC-32C, 4 bytes each.
+// Overwriting the first byte with invalidatedByte invalidates the file.
 const (
 	checkpointMagic = "troupe feed checkpoint 1\n"
-	voidMark        = '-'
-	frameHead       = 12
+	invalidatedByte = '-'
+	frameHeaderSize = 12
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// errDamaged says that a checkpoint is of no use.
-var errDamaged = errors.New("damaged")
+var errCorrupt = errors.New("damaged")
 
-// checkpoint is the file in which a machine keeps its feed. After a crash of the
-// agent it has everything that was appended; after one of the machine everything
-// that was synced, and of the rest a beginning.
+// checkpoint persists a worker node's replica, so that the node can restart without a server. An agent
+// crash loses nothing. A host crash preserves all fsynced updates and a prefix of the rest.
 type checkpoint struct {
 	log           *slog.Logger
 	path          string
 	cluster, node string
-	file          file   // nil: there is none that is worth anything
-	size          int64  // of what is whole
-	base          int64  // of that, what is not updates
-	upTo          uint64 // the number that the next update builds on: marks are left out
+	file          file   // nil if there is no valid file
+	size          int64  // bytes up to the end of the last complete update
+	baseSize      int64  // bytes up to the end of the base
+	lastSeq       uint64 // last sequence number written; lags when bookmarks are skipped
 
-	failing bool      // what is there lacks what came since: it must be made anew
-	tried   time.Time // when that was tried last
-	marked  time.Time // when a mark was written last
+	failing     bool      // a write failed, so the file must be rewritten
+	lastRewrite time.Time // including failed attempts
+	lastWrite   time.Time
 }
 
-// file is what of an [os.File] a checkpoint needs.
+// file is the subset of [os.File] that a checkpoint uses.
 type file interface {
 	io.Writer
 	io.WriterAt
@@ -66,11 +63,10 @@ type file interface {
 	Sync() error
 }
 
-// load reads the file. An error wraps os.ErrNotExist or
-// errDamaged, or says that the file is another machine's: then the replica holds
-// nothing, but knows how far it had come at least. cut says that what was written
-// last is not whole, as after a crash of the machine.
-func (c *checkpoint) load(empty replica) (r replica, cut bool, err error) {
+// load reads the file and truncates a torn final write, as left by a host crash. It fails if the file
+// is missing (os.ErrNotExist), corrupt (errCorrupt) or another node's. The replica is then empty, but
+// has the last position that could be read.
+func (c *checkpoint) load(empty replica) (r replica, truncated bool, err error) {
 	f, err := os.OpenFile(c.path, os.O_RDWR, 0)
 	if err != nil {
 		return empty, false, err
@@ -79,7 +75,7 @@ func (c *checkpoint) load(empty replica) (r replica, cut bool, err error) {
 	if err == nil {
 		var info os.FileInfo
 		if info, err = f.Stat(); err == nil && info.Size() > c.size {
-			cut, err = true, f.Truncate(c.size)
+			truncated, err = true, f.Truncate(c.size)
 		}
 	}
 	if err == nil {
@@ -89,126 +85,118 @@ func (c *checkpoint) load(empty replica) (r replica, cut bool, err error) {
 		err = fmt.Errorf("read checkpoint %s: %w", c.path, errors.Join(err, f.Close()))
 		return replica{state: empty.state, at: r.at}, false, err
 	}
-	stock(f, c.size)
-	c.file, c.upTo = f, r.at.Seq
-	return r, cut, nil
+	preallocate(f, c.size)
+	c.file, c.lastSeq = f, r.at.Seq
+	return r, truncated, nil
 }
 
-// read takes what is whole, up to c.size. The replica is good for as far as it
-// got, also with an error.
+// read replays all complete updates and sets c.size. On error it returns the replica so far.
 func (c *checkpoint) read(from io.Reader, empty replica) (replica, error) {
 	r := empty
 	frames := &frameReader{from: bufio.NewReaderSize(from, 256<<10)}
-	if err := frames.begin(); err != nil {
+	if err := frames.readMagic(); err != nil {
 		return r, err
 	}
 	data, err := frames.next()
 	if err != nil {
-		return r, fmt.Errorf("%w: missing header: %w", errDamaged, err)
+		return r, fmt.Errorf("%w: missing header: %w", errCorrupt, err)
 	}
 	var header messages.FeedCheckpoint
 	if err := proto.Unmarshal(data, &header); err != nil {
-		return r, fmt.Errorf("%w: %w", errDamaged, err)
+		return r, fmt.Errorf("%w: %w", errCorrupt, err)
 	}
 	if header.GetCluster() != c.cluster || header.GetNode() != c.node {
 		return r, fmt.Errorf("it belongs to node %q in cluster %q, but this is node %q in cluster %q: use another data directory, or remove the file",
 			header.GetNode(), header.GetCluster(), c.node, c.cluster)
 	}
-	parts := assembly{seal: asIs}
+	parts := partAssembler{encrypt: alreadyEncrypted}
 	for {
 		data, err := frames.next()
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			if r.view == 0 {
-				return r, fmt.Errorf("%w: truncated", errDamaged)
+				return r, fmt.Errorf("%w: truncated", errCorrupt)
 			}
 			return r, nil
 		}
 		if err != nil {
-			return r, fmt.Errorf("%w: %w", errDamaged, err)
+			return r, fmt.Errorf("%w: %w", errCorrupt, err)
 		}
 		var part messages.FeedPart
 		if err := proto.Unmarshal(data, &part); err != nil {
-			return r, fmt.Errorf("%w: %w", errDamaged, err)
+			return r, fmt.Errorf("%w: %w", errCorrupt, err)
 		}
 		u, err := parts.add(&part)
 		if err != nil {
-			return r, fmt.Errorf("%w: %w", errDamaged, err)
+			return r, fmt.Errorf("%w: %w", errCorrupt, err)
 		}
 		if u == nil {
 			continue
 		}
 		if u.base != (r.view == 0) {
-			return r, fmt.Errorf("%w: expected exactly one base snapshot", errDamaged)
+			return r, fmt.Errorf("%w: expected exactly one base snapshot", errCorrupt)
 		}
-		if r, err = r.take(u); err != nil {
-			return r, fmt.Errorf("%w: %w", errDamaged, err)
+		if r, err = r.apply(u); err != nil {
+			return r, fmt.Errorf("%w: %w", errCorrupt, err)
 		}
-		if c.size = frames.at; u.base {
-			c.base = c.size
+		if c.size = frames.offset; u.base {
+			c.baseSize = c.size
 		}
 	}
 }
 
-// asIs keeps a value of the file, which is sealed already.
-func asIs(_ api.Key, value []byte) []byte { return value }
+func alreadyEncrypted(_ api.Key, value []byte) []byte { return value }
 
 const (
-	// markEvery is how often the file says how far the machine is without changes.
-	// It saves a base after a long time in which nothing concerned the machine.
-	markEvery = 10 * time.Second
-	// rewriteEvery is how often the file is made anew at most.
-	rewriteEvery = 5 * time.Second
-	// updatesLeast is how many bytes of updates stand behind a base at least before
-	// it is made anew; it must be half of the base's, too.
-	updatesLeast = 1 << 20
-	// ahead is the room that the file has for updates on a full disk: a new file
-	// could not be made there.
-	ahead = 4 * updatesLeast
+	// bookmarkWriteInterval limits how often a position without changes is written. Writing it spares an
+	// idle node a new base after a restart.
+	bookmarkWriteInterval = 10 * time.Second
+	// rewriteRetryInterval is the delay between rewrites while writes fail.
+	rewriteRetryInterval = 5 * time.Second
+	// The file is compacted once its updates exceed both minCompactBytes and half the base's size.
+	minCompactBytes = 1 << 20
+	// preallocBytes is reserved for appending on a full disk, where a rewrite would fail.
+	preallocBytes = 4 * minCompactBytes
 )
 
-// stock gets that room behind size bytes of f, if it has none. Without it the file
-// grows as it is written to.
-func stock(f *os.File, size int64) {
+// preallocate reserves space after size bytes of f, unless some is left. It is best effort.
+func preallocate(f *os.File, size int64) {
 	const block = 4096
-	var has unix.Stat_t
-	if unix.Fstat(int(f.Fd()), &has) == nil && has.Blocks*512 <= size+2*block {
-		_ = unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, size, ahead)
+	var stat unix.Stat_t
+	if unix.Fstat(int(f.Fd()), &stat) == nil && stat.Blocks*512 <= size+2*block {
+		_ = unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, size, preallocBytes)
 	}
 }
 
-// keep writes what u made of a replica at before. An error means that the
-// machine must not obey u: it would forget it.
+// save persists u, which turned the replica at position before into next. On error the node must not
+// apply u, because a restart would undo it.
 //
-// What binds the machine is on the disk when keep returns: its pods and the
-// epoch, because a machine that has stopped a pod must not start it again, nor
-// obey a leader whom it knows to be deposed. After a crash it may lack the rest
-// (services, other machines, what pods refer to), as it may before it hears of
-// it; so that costs no sync.
+// Bases and changes to pods or the epoch are fsynced: after a crash, a node must neither restart a pod
+// that it stopped nor follow a deposed leader. Other changes (Services, Nodes, ConfigMaps, Secrets)
+// are not, since losing them is the same as receiving them late.
 //
-// A disk that takes nothing more must not keep a machine from stopping pods,
-// which may make room: the file is made void instead, and an agent that starts
-// then waits for a server.
-func (c *checkpoint) keep(before Position, u *update, next replica, now time.Time) error {
-	binds := u.base || u.to.Epoch != before.Epoch || slices.ContainsFunc(u.changes, func(p journal.Placed) bool {
+// A full disk must not prevent stopping pods, which may free space. The file is invalidated instead,
+// and a restarted agent then waits for a server.
+func (c *checkpoint) save(before Position, u *update, next replica, now time.Time) error {
+	mustSync := u.base || u.to.Epoch != before.Epoch || slices.ContainsFunc(u.changes, func(p journal.Placed) bool {
 		return p.Key.Resource == podResource
 	})
-	mark := !binds && len(u.changes) == 0
-	if mark && now.Sub(c.marked) < markEvery && !c.failing {
+	bookmark := !mustSync && len(u.changes) == 0
+	if bookmark && now.Sub(c.lastWrite) < bookmarkWriteInterval && !c.failing {
 		return nil
 	}
-	updates := c.size - c.base
-	full := updates > max(updatesLeast, c.base/2)
+	updates := c.size - c.baseSize
+	full := updates > max(minCompactBytes, c.baseSize/2)
 	var err error
 	switch {
-	case u.base, full && (mark || updates > 4*max(updatesLeast, c.base/2)), c.failing && now.Sub(c.tried) >= rewriteEvery:
-		// Between two bases this waits for a quiet moment: that is when marks come.
-		c.tried, c.marked = now, now
+	case u.base, full && (bookmark || updates > 4*max(minCompactBytes, c.baseSize/2)), c.failing && now.Sub(c.lastRewrite) >= rewriteRetryInterval:
+		// Compaction prefers to wait for a bookmark, which shows that the feed is idle.
+		c.lastRewrite, c.lastWrite = now, now
 		err = c.rewrite(next)
 	case c.failing:
 		err = errFailing
 	default:
-		c.marked = now
-		err = c.append(u, binds)
+		c.lastWrite = now
+		err = c.append(u, mustSync)
 	}
 	if err == nil {
 		if c.failing {
@@ -222,10 +210,10 @@ func (c *checkpoint) keep(before Position, u *update, next replica, now time.Tim
 			slog.String("path", c.path), slog.Any("error", err))
 	}
 	c.failing = true
-	if !binds {
-		return nil // what is there is older, but not wrong
+	if !mustSync {
+		return nil // the file is stale, but safe to start from
 	}
-	if err := c.void(); err != nil {
+	if err := c.invalidate(); err != nil {
 		return fmt.Errorf("cannot write or invalidate checkpoint %s: %w", c.path, err)
 	}
 	return nil
@@ -233,7 +221,7 @@ func (c *checkpoint) keep(before Position, u *update, next replica, now time.Tim
 
 var errFailing = errors.New("a recent write failed")
 
-// rewrite makes the file anew with all of r in it.
+// rewrite atomically replaces the file with a base of r.
 func (c *checkpoint) rewrite(r replica) (err error) {
 	dir := filepath.Dir(c.path)
 	f, err := os.CreateTemp(dir, filepath.Base(c.path)+".new-*") // 0600
@@ -253,8 +241,8 @@ func (c *checkpoint) rewrite(r replica) (err error) {
 	if err := frames.write(&messages.FeedCheckpoint{Cluster: c.cluster, Node: c.node}); err != nil {
 		return err
 	}
-	held := func(yield func([]byte, error) bool) {
-		for _, resource := range fed {
+	objects := func(yield func([]byte, error) bool) {
+		for _, resource := range feedResources {
 			for _, record := range r.state.List(resource, "") {
 				if !yield(encodeChange(0, record.Key, record, record.Value, tracing.Context{})) {
 					return
@@ -262,14 +250,14 @@ func (c *checkpoint) rewrite(r replica) (err error) {
 			}
 		}
 	}
-	last := positioned(r.at, &messages.FeedPart{Base: true, View: r.view})
-	if err := split(held, last, func(p *messages.FeedPart) error { return frames.write(p) }); err != nil {
+	last := withPosition(r.at, &messages.FeedPart{Base: true, View: r.view})
+	if err := sendInParts(objects, last, func(p *messages.FeedPart) error { return frames.write(p) }); err != nil {
 		return err
 	}
 	if err := w.Flush(); err != nil {
 		return err
 	}
-	stock(f, int64(len(checkpointMagic))+frames.size)
+	preallocate(f, int64(len(checkpointMagic))+frames.size)
 	if err := f.Sync(); err != nil {
 		return err
 	}
@@ -278,15 +266,15 @@ func (c *checkpoint) rewrite(r replica) (err error) {
 	}
 	c.closeFile()
 	c.file, c.size = f, int64(len(checkpointMagic))+frames.size
-	c.base, c.upTo = c.size, r.at.Seq
+	c.baseSize, c.lastSeq = c.size, r.at.Seq
 	d, err := os.Open(dir)
 	if err != nil {
-		return nil //nolint:nilerr // the file itself is whole
+		return nil //nolint:nilerr // the file itself is complete
 	}
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// append writes u behind what is there, and on to the disk if it must be synced.
+// append adds u to the file, and fsyncs if sync is set.
 func (c *checkpoint) append(u *update, sync bool) error {
 	if c.file == nil {
 		return errors.New("no checkpoint is open for writing")
@@ -304,7 +292,7 @@ func (c *checkpoint) append(u *update, sync bool) error {
 			}
 		}
 	}
-	err := split(changes, positioned(u.to, &messages.FeedPart{After: c.upTo}), func(p *messages.FeedPart) error { return frames.write(p) })
+	err := sendInParts(changes, withPosition(u.to, &messages.FeedPart{After: c.lastSeq}), func(p *messages.FeedPart) error { return frames.write(p) })
 	if err != nil {
 		return err
 	}
@@ -312,22 +300,22 @@ func (c *checkpoint) append(u *update, sync bool) error {
 		err = c.file.Sync()
 	}
 	if err != nil {
-		// What did not get there must not stand before what will.
+		// Remove the partial write, so that it cannot precede later frames.
 		_, seek := c.file.Seek(c.size, io.SeekStart)
 		err = errors.Join(err, seek, c.file.Truncate(c.size))
 		return err
 	}
 	c.size += int64(buf.Len())
-	c.upTo = u.to.Seq
+	c.lastSeq = u.to.Seq
 	return nil
 }
 
-// void makes the file worth nothing, in place, for which a full disk has room.
-func (c *checkpoint) void() error {
+// invalidate marks the file unusable. It writes in place, which works on a full disk.
+func (c *checkpoint) invalidate() error {
 	if c.file == nil {
 		return nil
 	}
-	if _, err := c.file.WriteAt([]byte{voidMark}, 0); err != nil {
+	if _, err := c.file.WriteAt([]byte{invalidatedByte}, 0); err != nil {
 		return err
 	}
 	err := c.file.Sync()
@@ -344,7 +332,7 @@ func (c *checkpoint) closeFile() {
 	}
 }
 
-func positioned(at Position, p *messages.FeedPart) *messages.FeedPart {
+func withPosition(at Position, p *messages.FeedPart) *messages.FeedPart {
 	p.Incarnation, p.Term, p.Sequence = at.Incarnation, at.Term, at.Seq
 	return p
 }
@@ -357,10 +345,10 @@ type frameWriter struct {
 
 func (w *frameWriter) write(m proto.Message) error {
 	var err error
-	if w.buf, err = (proto.MarshalOptions{}).MarshalAppend(append(w.buf[:0], make([]byte, frameHead)...), m); err != nil {
+	if w.buf, err = (proto.MarshalOptions{}).MarshalAppend(append(w.buf[:0], make([]byte, frameHeaderSize)...), m); err != nil {
 		return err
 	}
-	data := w.buf[frameHead:]
+	data := w.buf[frameHeaderSize:]
 	binary.LittleEndian.PutUint32(w.buf, uint32(len(data)))
 	binary.LittleEndian.PutUint32(w.buf[4:], ^uint32(len(data)))
 	binary.LittleEndian.PutUint32(w.buf[8:], crc32.Checksum(data, castagnoli))
@@ -369,44 +357,43 @@ func (w *frameWriter) write(m proto.Message) error {
 	return err
 }
 
-// frameReader reads frames. It tells an end that a crash of the machine may leave
-// (io.ErrUnexpectedEOF) from damage.
+// frameReader reads frames. It distinguishes a torn final write (io.ErrUnexpectedEOF) from corruption.
 type frameReader struct {
-	from *bufio.Reader
-	at   int64
+	from   *bufio.Reader
+	offset int64
 }
 
-func (r *frameReader) begin() error {
+func (r *frameReader) readMagic() error {
 	magic := make([]byte, len(checkpointMagic))
 	if _, err := io.ReadFull(r.from, magic); err != nil {
-		return fmt.Errorf("%w: %w", errDamaged, err)
+		return fmt.Errorf("%w: %w", errCorrupt, err)
 	}
-	r.at = int64(len(magic))
-	if magic[0] == voidMark && string(magic[1:]) == checkpointMagic[1:] {
-		return fmt.Errorf("%w: invalidated because a later update could not be written", errDamaged)
+	r.offset = int64(len(magic))
+	if magic[0] == invalidatedByte && string(magic[1:]) == checkpointMagic[1:] {
+		return fmt.Errorf("%w: invalidated because a later update could not be written", errCorrupt)
 	}
 	if string(magic) != checkpointMagic {
-		return fmt.Errorf("%w: unexpected header %q: not a checkpoint, or written by a newer agent", errDamaged, magic)
+		return fmt.Errorf("%w: unexpected header %q: not a checkpoint, or written by a newer agent", errCorrupt, magic)
 	}
 	return nil
 }
 
 func (r *frameReader) next() ([]byte, error) {
-	var head [frameHead]byte
+	var head [frameHeaderSize]byte
 	if _, err := io.ReadFull(r.from, head[:]); err != nil {
 		return nil, err
 	}
 	length := binary.LittleEndian.Uint32(head[:])
 	switch {
-	case head == [frameHead]byte{}:
-		return nil, r.nothing(errors.New("empty frame"))
-	case binary.LittleEndian.Uint32(head[4:]) != ^length || length > messageLimit+frameHead:
+	case head == [frameHeaderSize]byte{}:
+		return nil, r.checkZeroTail(errors.New("empty frame"))
+	case binary.LittleEndian.Uint32(head[4:]) != ^length || length > messageLimit+frameHeaderSize:
 		return nil, errors.New("invalid frame length")
 	}
-	// The length may lie: memory is taken for what is there.
+	// The length is untrusted, so allocate only as data is read.
 	var data bytes.Buffer
 	if _, err := io.CopyN(&data, r.from, int64(length)); err != nil {
-		return nil, unexpected(err)
+		return nil, unexpectedEOF(err)
 	}
 	if crc32.Checksum(data.Bytes(), castagnoli) != binary.LittleEndian.Uint32(head[8:]) {
 		err := errors.New("frame checksum mismatch")
@@ -415,13 +402,13 @@ func (r *frameReader) next() ([]byte, error) {
 		}
 		return nil, err
 	}
-	r.at += frameHead + int64(length)
+	r.offset += frameHeaderSize + int64(length)
 	return data.Bytes(), nil
 }
 
-// nothing is the end of a file whose size got to the disk before its content;
-// else it is err.
-func (r *frameReader) nothing(err error) error {
+// checkZeroTail returns io.ErrUnexpectedEOF if only zeros remain, as when a file's size reached the
+// disk before its data. Otherwise it returns err.
+func (r *frameReader) checkZeroTail(err error) error {
 	for {
 		switch b, end := r.from.ReadByte(); {
 		case errors.Is(end, io.EOF):
@@ -434,7 +421,7 @@ func (r *frameReader) nothing(err error) error {
 	}
 }
 
-func unexpected(err error) error {
+func unexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}

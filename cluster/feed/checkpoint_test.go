@@ -63,11 +63,11 @@ func keep(t *testing.T) *keeper {
 
 func (k *keeper) take(u *update) error {
 	k.t.Helper()
-	next, err := k.r.take(u)
+	next, err := k.r.apply(u)
 	if err != nil {
 		k.t.Fatal(err)
 	}
-	if err := k.c.keep(k.r.at, u, next, k.now); err != nil {
+	if err := k.c.save(k.r.at, u, next, k.now); err != nil {
 		return err
 	}
 	k.r = next
@@ -86,7 +86,7 @@ func (k *keeper) loaded() (replica, error) {
 }
 
 func contents(s *journal.State) (all string) {
-	for _, resource := range fed {
+	for _, resource := range feedResources {
 		for _, r := range s.List(resource, "") {
 			all += fmt.Sprintf("%s=%s@%d%v ", r.Key.Name, r.Value, r.Seq, r.Index)
 		}
@@ -127,7 +127,7 @@ func TestWhatBindsAMachineIsKeptBeforeItIsObeyed(t *testing.T) {
 	is("b=2@7[i=2] s=2@6[i=2] ", 7)
 	must(k.take(after(7, 8)))
 	is("b=2@7[i=2] s=2@6[i=2] ", 7) // a mark so soon is not worth writing
-	k.now = k.now.Add(markEvery)
+	k.now = k.now.Add(bookmarkWriteInterval)
 	must(k.take(after(8, 9)))
 	is("b=2@7[i=2] s=2@6[i=2] ", 9)
 	u := after(9, 9)
@@ -156,14 +156,14 @@ func TestWhatBindsAMachineIsKeptBeforeItIsObeyed(t *testing.T) {
 	is("b=2@7[i=2] s=2@6[i=2] ", 9)
 	// A pod's end must not come undone: the file is void then.
 	away(func() { must(k.take(then(10, 11, changed(11, "pods", "b", "")))) })
-	if r, err := k.loaded(); !errors.Is(err, errDamaged) || !strings.Contains(err.Error(), "could not be written") || r.view != 0 {
+	if r, err := k.loaded(); !errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "could not be written") || r.view != 0 {
 		t.Errorf("loaded %q, %v", contents(r.state), err)
 	}
 	must(k.take(then(11, 12, changed(12, "pods", "c", "3")))) // it goes on without
-	if _, err := k.loaded(); !errors.Is(err, errDamaged) {
+	if _, err := k.loaded(); !errors.Is(err, errCorrupt) {
 		t.Errorf("a void file is good again: %v", err)
 	}
-	k.now = k.now.Add(rewriteEvery)
+	k.now = k.now.Add(rewriteRetryInterval)
 	must(k.take(then(12, 13)))
 	is("c=3@12[i=3] s=3@10[i=3] ", 13)
 
@@ -218,15 +218,15 @@ func TestTheCheckpointStaysSmall(t *testing.T) {
 		if err := k.take(after(seq, seq+1, changed(seq+1, "services", "s", value))); err != nil {
 			t.Fatal(err)
 		}
-		if most := int64(5*updatesLeast + 1<<20); k.c.size > most {
+		if most := int64(5*minCompactBytes + 1<<20); k.c.size > most {
 			t.Fatalf("%d bytes for one object", k.c.size)
 		}
 	}
-	k.now = k.now.Add(markEvery)
+	k.now = k.now.Add(bookmarkWriteInterval)
 	if err := k.take(after(k.r.at.Seq, k.r.at.Seq+1)); err != nil { // a quiet moment
 		t.Fatal(err)
 	}
-	if k.c.size > updatesLeast {
+	if k.c.size > minCompactBytes {
 		t.Errorf("%d bytes after a quiet moment", k.c.size)
 	}
 	r, err := k.loaded()
@@ -240,7 +240,7 @@ func TestTheCheckpointStaysSmall(t *testing.T) {
 
 func parts(t testing.TB, updates ...*update) (all []*messages.FeedPart) {
 	for _, u := range updates {
-		last := positioned(u.to, &messages.FeedPart{After: u.after, Base: u.base, View: u.view})
+		last := withPosition(u.to, &messages.FeedPart{After: u.after, Base: u.base, View: u.view})
 		changes := func(yield func([]byte, error) bool) {
 			for _, p := range u.changes {
 				var r *journal.Record
@@ -252,7 +252,7 @@ func parts(t testing.TB, updates ...*update) (all []*messages.FeedPart) {
 				}
 			}
 		}
-		if err := split(changes, last, func(p *messages.FeedPart) error { all = append(all, p); return nil }); err != nil {
+		if err := sendInParts(changes, last, func(p *messages.FeedPart) error { all = append(all, p); return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -272,7 +272,7 @@ func frames(t testing.TB, all ...proto.Message) []byte {
 
 func samples(t testing.TB) []*messages.FeedPart {
 	return parts(t,
-		baseOf(5, of(3, "pods", "a", "1"), of(4, "services", "big", strings.Repeat("x", partSize)), of(1, "nodes", "n", "1")),
+		baseOf(5, of(3, "pods", "a", "1"), of(4, "services", "big", strings.Repeat("x", maxPartSize)), of(1, "nodes", "n", "1")),
 		after(5, 7, changed(6, "secrets", "s", "1"), changed(6, "pods", "b", "1"), changed(7, "pods", "a", "")),
 		after(7, 9),
 	)
@@ -283,7 +283,7 @@ func TestAnUpdateInPartsIsOne(t *testing.T) {
 	if len(all) < 4 {
 		t.Fatalf("%d parts", len(all))
 	}
-	a, r := assembly{seal: asIs}, nothing()
+	a, r := partAssembler{encrypt: alreadyEncrypted}, nothing()
 	for _, p := range all {
 		u, err := a.add(p)
 		if err != nil || (u == nil) != p.GetMore() {
@@ -292,7 +292,7 @@ func TestAnUpdateInPartsIsOne(t *testing.T) {
 		if u == nil {
 			continue
 		}
-		if r, err = r.take(u); err != nil {
+		if r, err = r.apply(u); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -316,7 +316,7 @@ func FuzzParts(f *testing.F) {
 		f.Add(a, b)
 	}
 	f.Fuzz(func(t *testing.T, one, other []byte) {
-		a, r := assembly{seal: asIs}, nothing()
+		a, r := partAssembler{encrypt: alreadyEncrypted}, nothing()
 		for _, data := range [][]byte{one, other, other, one} {
 			var p messages.FeedPart
 			if proto.Unmarshal(data, &p) != nil {
@@ -330,7 +330,7 @@ func FuzzParts(f *testing.F) {
 				continue
 			}
 			before := r
-			if r, err = r.take(u); err != nil {
+			if r, err = r.apply(u); err != nil {
 				if !errors.Is(err, journal.ErrRefused) || r != before {
 					t.Fatalf("refused with %v", err)
 				}
@@ -358,8 +358,8 @@ func FuzzCheckpoint(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		c := checkpoint{cluster: "c", node: "n"}
 		r, err := c.read(bytes.NewReader(data), nothing())
-		if c.size > int64(len(data)) || c.base > c.size {
-			t.Fatalf("%d of %d bytes are whole, %d are base", c.size, len(data), c.base)
+		if c.size > int64(len(data)) || c.baseSize > c.size {
+			t.Fatalf("%d of %d bytes are whole, %d are base", c.size, len(data), c.baseSize)
 		}
 		if err != nil {
 			return

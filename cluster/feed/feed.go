@@ -18,50 +18,45 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// Feed is the port. Objects that it gives are shared: never change them.
+// Feed lists and watches a node's desired state. The returned objects are shared and must not be
+// modified. A sequence number is the journal's revision, used as the resourceVersion.
 type Feed interface {
-	// Pods are those bound to this machine, sorted by key, and the sequence as
-	// of which this is so.
+	// Pods lists the pods bound to this node, sorted by key, with the list's sequence number.
 	Pods() ([]*corev1.Pod, uint64, error)
-	// Watch gives every change of those pods, and of what pods refer to, past
-	// from. wake is called as journal.Hub.Subscribe calls it.
+	// Watch follows changes after from to this node's pods and to ConfigMaps and Secrets. See
+	// [journal.Hub.Subscribe] for when wake is called.
 	Watch(from uint64, wake func()) Cursor
-	// Sources are the ConfigMaps and Secrets that p, a pod of this machine,
-	// refers to, as they now stand. A machine reads no others.
+	// Sources returns the current ConfigMaps and Secrets that p, a pod of this node, references.
 	Sources(p *corev1.Pod) (api.Sources, error)
-	// Services are those of a namespace, sorted by name.
+	// Services lists the Services of a namespace, sorted by name.
 	Services(namespace string) ([]*corev1.Service, error)
-	// All are the objects of resources that every machine may read (services and
-	// what belongs to them), sorted by key within each, and the sequence as of
-	// which this is so.
+	// All lists resources that every node can read, such as Services and EndpointSlices, each sorted by
+	// key, with the list's sequence number.
 	All(resources ...string) ([]api.Object, uint64, error)
-	// Follow gives every change of those past from. wake is called as
-	// journal.Hub.Subscribe calls it.
+	// Follow follows changes after from to such resources. wake is called as for Watch.
 	Follow(from uint64, wake func(), resources ...string) Follower
-	// WatchNode calls wake when this machine's Node object may have changed, and
-	// again only after Node has been called.
+	// WatchNode calls wake when this node's Node object may have changed. It calls wake again only after
+	// [NodeWatch.Node] has been called.
 	WatchNode(wake func()) NodeWatch
 }
 
-// NodeWatch follows the machine's Node object.
+// NodeWatch watches this node's Node object.
 type NodeWatch interface {
-	// Node is the object as it stands; false if there is none.
+	// Node returns the current object and whether it exists.
 	Node() (*corev1.Node, bool, error)
 	Close()
 }
 
-// Cursor reads changes, each once and in order.
+// Cursor reads the events of [Feed.Watch], each once and in order.
 type Cursor interface {
-	// Next returns at most max of them; fewer mean that there are no more, and
-	// that wake will be called when there are. more says whether to call again.
-	// journal.ErrGone: list again.
+	// Next returns at most max changes. If more is set, call it again; otherwise wake is called when there
+	// are new changes. After [journal.ErrGone] the caller must relist.
 	Next(max int) (changes []Change, more bool, err error)
 	Close()
 }
 
-// Change is a pod as it now stands, or stood when it was deleted; or, if Pod is
-// nil, the name of a source that is no longer what it was. Not every such name
-// is one that a pod of this machine refers to.
+// Change is a watch event. Pod is the pod's new state, or its last state if Gone is set. If Pod is
+// nil, Source names a changed ConfigMap or Secret, which this node's pods may or may not reference.
 type Change struct {
 	Pod    *corev1.Pod
 	Gone   bool
@@ -69,17 +64,17 @@ type Change struct {
 	trace  tracing.Context
 }
 
-// Because is the trace that the change is a part of, if it is one of any.
+// Because returns the trace context of the write that caused the change, if it was traced.
 func (c Change) Because() tracing.Context { return c.trace }
 
-// Follower reads changes, each once and in order.
+// Follower reads the events of [Feed.Follow], each once and in order.
 type Follower interface {
-	// Next is as Cursor's.
+	// Next behaves like [Cursor.Next].
 	Next(max int) (changes []ObjectChange, more bool, err error)
 	Close()
 }
 
-// ObjectChange is an object as it now stands; nil if it was deleted.
+// ObjectChange is a watch event. Object is the new state, or nil after a deletion.
 type ObjectChange struct {
 	Key    api.Key
 	Object api.Object
@@ -87,18 +82,19 @@ type ObjectChange struct {
 	trace  tracing.Context
 }
 
-// Because is as Change's.
+// Because returns the trace context of the write that caused the change, if it was traced.
 func (c ObjectChange) Because() tracing.Context { return c.trace }
 
-// FromHub is the feed of the machine named node, read from the replica that
-// the machine itself holds.
-func FromHub(hub *journal.Hub, node string) Feed { return &local{hub: hub, node: node} }
+// FromHub returns the feed of node, read from hub, the node's local replica.
+func FromHub(hub *journal.Hub, node string) Feed { return &hubFeed{hub: hub, node: node} }
 
-// OfMember is FromHub for a machine of a cluster: without a Node object it was
-// removed, and no pods are wanted of it.
-func OfMember(hub *journal.Hub, node string) Feed { return &local{hub: hub, node: node, member: true} }
+// OfMember is FromHub for a member of a multi-node cluster. A missing Node object means that the node
+// was removed, and the feed then lists no pods.
+func OfMember(hub *journal.Hub, node string) Feed {
+	return &hubFeed{hub: hub, node: node, member: true}
+}
 
-type local struct {
+type hubFeed struct {
 	hub    *journal.Hub
 	node   string
 	member bool
@@ -110,15 +106,15 @@ const (
 	serviceResource = "services"
 )
 
-func (l *local) Pods() ([]*corev1.Pod, uint64, error) {
+func (l *hubFeed) Pods() ([]*corev1.Pod, uint64, error) {
 	s := l.hub.Snapshot()
-	if _, there := s.Get(l.own()); l.member && !there {
+	if _, exists := s.Get(l.nodeKey()); l.member && !exists {
 		return nil, s.Seq(), nil
 	}
 	records := s.Index(api.OnNode(l.node), podResource)
 	pods := make([]*corev1.Pod, 0, len(records))
 	for _, r := range records {
-		p, err := pod(r)
+		p, err := decodePod(r)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -127,10 +123,9 @@ func (l *local) Pods() ([]*corev1.Pod, uint64, error) {
 	return pods, s.Seq(), nil
 }
 
-// own is the key of the machine's Node object.
-func (l *local) own() api.Key { return api.Key{Resource: nodeResource, Name: l.node} }
+func (l *hubFeed) nodeKey() api.Key { return api.Key{Resource: nodeResource, Name: l.node} }
 
-func pod(r *journal.Record) (*corev1.Pod, error) {
+func decodePod(r *journal.Record) (*corev1.Pod, error) {
 	o, err := r.Object()
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", r.Key, err)
@@ -142,15 +137,15 @@ func pod(r *journal.Record) (*corev1.Pod, error) {
 	return p, nil
 }
 
-func (l *local) Watch(from uint64, wake func()) Cursor {
+func (l *hubFeed) Watch(from uint64, wake func()) Cursor {
 	resources := []string{podResource, api.ConfigMaps, api.Secrets}
 	if l.member {
 		resources = append(resources, nodeResource)
 	}
-	return &cursor{Cursor: l.hub.Subscribe(from, wake, resources...), term: api.OnNode(l.node), own: l.own()}
+	return &podCursor{Cursor: l.hub.Subscribe(from, wake, resources...), indexTerm: api.OnNode(l.node), nodeKey: l.nodeKey()}
 }
 
-func (l *local) Sources(p *corev1.Pod) (api.Sources, error) {
+func (l *hubFeed) Sources(p *corev1.Pod) (api.Sources, error) {
 	found := api.Sources{ConfigMaps: map[string]*corev1.ConfigMap{}, Secrets: map[string]*corev1.Secret{}}
 	s := l.hub.Snapshot()
 	for _, key := range podrefs.SourcesOf(p) {
@@ -174,7 +169,7 @@ func (l *local) Sources(p *corev1.Pod) (api.Sources, error) {
 	return found, nil
 }
 
-func (l *local) Services(namespace string) ([]*corev1.Service, error) {
+func (l *hubFeed) Services(namespace string) ([]*corev1.Service, error) {
 	var services []*corev1.Service
 	for _, r := range l.hub.List(serviceResource, namespace) {
 		o, err := r.Object()
@@ -190,7 +185,7 @@ func (l *local) Services(namespace string) ([]*corev1.Service, error) {
 	return services, nil
 }
 
-func (l *local) All(resources ...string) ([]api.Object, uint64, error) {
+func (l *hubFeed) All(resources ...string) ([]api.Object, uint64, error) {
 	s := l.hub.Snapshot()
 	var all []api.Object
 	for _, resource := range resources {
@@ -205,7 +200,7 @@ func (l *local) All(resources ...string) ([]api.Object, uint64, error) {
 	return all, s.Seq(), nil
 }
 
-func (l *local) Follow(from uint64, wake func(), resources ...string) Follower {
+func (l *hubFeed) Follow(from uint64, wake func(), resources ...string) Follower {
 	return follower{l.hub.Subscribe(from, wake, resources...)}
 }
 
@@ -232,9 +227,9 @@ func (f follower) Next(max int) ([]ObjectChange, bool, error) {
 	return out, len(changed) >= max, nil
 }
 
-// WatchNode is woken by changes of any Node; only this machine's is decoded.
-func (l *local) WatchNode(wake func()) NodeWatch {
-	w := &nodeWatch{local: l}
+// WatchNode wakes on changes to any Node, but decodes only this node's.
+func (l *hubFeed) WatchNode(wake func()) NodeWatch {
+	w := &nodeWatch{hubFeed: l}
 	w.cursor = l.hub.Subscribe(l.hub.Seq(), func() {
 		w.woken.Store(true)
 		wake()
@@ -243,25 +238,25 @@ func (l *local) WatchNode(wake func()) NodeWatch {
 }
 
 type nodeWatch struct {
-	*local
+	*hubFeed
 	cursor *journal.Cursor
-	woken  atomic.Bool // the cursor may be read, which arms wake again
+	woken  atomic.Bool // wake was called; draining the cursor re-arms it
 }
 
 func (w *nodeWatch) Close() { w.cursor.Close() }
 
 func (w *nodeWatch) Node() (*corev1.Node, bool, error) {
-	const most = 1000
-	for w.woken.Swap(false) { // what changed does not matter: the present object is read below
-		changed, _, err := w.cursor.Next(most)
-		if err != nil { // too far behind: begin at the present
+	const batchSize = 1000
+	for w.woken.Swap(false) { // discard the events: the current object is read below
+		changed, _, err := w.cursor.Next(batchSize)
+		if err != nil { // too far behind: the caller must start a new watch
 			return nil, false, fmt.Errorf("watch %s: %w", nodeResource, err)
 		}
-		if len(changed) >= most {
+		if len(changed) >= batchSize {
 			w.woken.Store(true)
 		}
 	}
-	r, ok := w.hub.Get(w.own())
+	r, ok := w.hub.Get(w.nodeKey())
 	if !ok {
 		return nil, false, nil
 	}
@@ -276,13 +271,13 @@ func (w *nodeWatch) Node() (*corev1.Node, bool, error) {
 	return n, true, nil
 }
 
-type cursor struct {
+type podCursor struct {
 	*journal.Cursor
-	term string
-	own  api.Key
+	indexTerm string
+	nodeKey   api.Key
 }
 
-func (c *cursor) Next(max int) ([]Change, bool, error) {
+func (c *podCursor) Next(max int) ([]Change, bool, error) {
 	changed, _, err := c.Cursor.Next(max)
 	if err != nil {
 		return nil, false, err
@@ -294,7 +289,7 @@ func (c *cursor) Next(max int) ([]Change, bool, error) {
 			r = ch.Old
 		}
 		if r.Key.Resource == nodeResource {
-			if r.Key == c.own && (ch.Old == nil || ch.New == nil) { // all pods come or go with it
+			if r.Key == c.nodeKey && (ch.Old == nil || ch.New == nil) { // the node joined or was removed: force a relist
 				return nil, false, journal.ErrGone
 			}
 			continue
@@ -303,10 +298,10 @@ func (c *cursor) Next(max int) ([]Change, bool, error) {
 			out = append(out, Change{Source: r.Key, trace: ch.Because()})
 			continue
 		}
-		if !slices.Contains(r.Index, c.term) {
+		if !slices.Contains(r.Index, c.indexTerm) {
 			continue
 		}
-		p, err := pod(r)
+		p, err := decodePod(r)
 		if err != nil {
 			return nil, false, err
 		}

@@ -17,10 +17,10 @@ import (
 
 func (v *view) seesGateway(key api.Key) bool { return v.classes != nil && gatewayapi.IsConfig(key) }
 
-func (v *view) gateways(s *journal.State) (all []seen) {
+func (v *view) gateways(s *journal.State) (all []viewEvent) {
 	for _, r := range s.List(api.ConfigMaps, metav1.NamespaceSystem) {
 		if v.seesGateway(r.Key) {
-			all = append(all, seen{key: r.Key, record: r})
+			all = append(all, viewEvent{key: r.Key, record: r})
 		}
 	}
 	return all

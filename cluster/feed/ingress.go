@@ -55,12 +55,12 @@ func (v *view) addIngresses(s *journal.State) error {
 		v.classes[r.Key.Name] = o.(*networkingv1.IngressClass).Spec.Controller
 	}
 	for _, r := range s.List(ingressapi.Ingresses, "") {
-		if err := v.refer(r, 1); err != nil {
+		if err := v.addRefs(r, 1); err != nil {
 			return err
 		}
 	}
 	for _, o := range append(v.gateways(s), v.middlewares(s)...) {
-		if err := v.refer(o.record, 1); err != nil {
+		if err := v.addRefs(o.record, 1); err != nil {
 			return err
 		}
 	}
@@ -80,16 +80,16 @@ func (v *view) servedIngress(r *journal.Record) *networkingv1.Ingress {
 }
 
 // ingresses returns the IngressClasses and Ingresses that the node sees as of s.
-func (v *view) ingresses(s *journal.State) (all []seen) {
+func (v *view) ingresses(s *journal.State) (all []viewEvent) {
 	if v.classes == nil {
 		return nil
 	}
 	for _, r := range s.List(ingressapi.Classes, "") {
-		all = append(all, seen{key: r.Key, record: r})
+		all = append(all, viewEvent{key: r.Key, record: r})
 	}
 	for _, r := range s.List(ingressapi.Ingresses, "") {
 		if v.servedIngress(r) != nil {
-			all = append(all, seen{key: r.Key, record: r})
+			all = append(all, viewEvent{key: r.Key, record: r})
 		}
 	}
 	return all

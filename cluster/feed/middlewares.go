@@ -12,11 +12,11 @@ func (v *view) seesMiddlewares(resource string) bool {
 	return v.classes != nil && v.version > viewWithoutMiddlewares && ingressapi.IsMiddleware(resource)
 }
 
-func (v *view) middlewares(s *journal.State) (all []seen) {
+func (v *view) middlewares(s *journal.State) (all []viewEvent) {
 	for _, resource := range ingressapi.IndexResources {
 		if v.seesMiddlewares(resource) {
 			for _, r := range s.List(resource, "") {
-				all = append(all, seen{key: r.Key, record: r})
+				all = append(all, viewEvent{key: r.Key, record: r})
 			}
 		}
 	}

@@ -13,33 +13,33 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// While a cluster has a network policy, machines see of each other's pods what
-// policies ask of them. With the first policy and the last, each gets a new base.
+// While any NetworkPolicy exists, a feed includes peer pods: other nodes' pods, trimmed to the fields
+// that policies match on. Creating the first policy or deleting the last sends every node a new base
+// (a full snapshot).
 
-// showsPeers tells whether that is so.
-func showsPeers(s *journal.State) bool { return s.Any(api.NetworkPolicies) }
+func includesPeerPods(s *journal.State) bool { return s.Any(api.NetworkPolicies) }
 
-// turnsPeers tells whether it was otherwise before the changes that led to s.
-func turnsPeers(s *journal.State, changes []journal.Changed) bool {
-	more := 0
+// togglesPeerPods reports whether the changes that led to s changed the result of includesPeerPods.
+func togglesPeerPods(s *journal.State, changes []journal.Changed) bool {
+	added := 0
 	for _, c := range changes {
 		switch {
 		case keyOf(c).Resource != api.NetworkPolicies:
 		case c.Old == nil:
-			more++
+			added++
 		case c.New == nil:
-			more--
+			added--
 		}
 	}
-	return more != 0 && showsPeers(s) != (s.Count(api.NetworkPolicies) > more)
+	return added != 0 && includesPeerPods(s) != (s.Count(api.NetworkPolicies) > added)
 }
 
-// peer is what other machines than its node see of a pod, encoded; nil: nothing.
-func peer(r *journal.Record) (value []byte, node string, err error) {
+// encodePeerPod returns the trimmed pod and its node. value is nil if the pod has no peer address.
+func encodePeerPod(r *journal.Record) (value []byte, node string, err error) {
 	if r == nil {
 		return nil, "", nil
 	}
-	p, err := pod(r)
+	p, err := decodePod(r)
 	if err != nil || !api.PeerAddress(p).IsValid() {
 		return nil, "", err
 	}
@@ -52,54 +52,54 @@ func peer(r *journal.Record) (value []byte, node string, err error) {
 	return value, p.Spec.NodeName, err
 }
 
-// peerPiece is what they see of a pod's change; without data: nothing.
-func peerPiece(c journal.Changed) (piece, error) {
-	was, before, _ := peer(c.Old) // what could not be read was not seen
-	is, node, err := peer(c.New)
-	if err != nil || bytes.Equal(was, is) {
-		return piece{}, err
+// peerPodChange encodes a pod's change for other nodes. Its data is nil if they are unaffected.
+func peerPodChange(c journal.Changed) (encodedChange, error) {
+	oldValue, oldNode, _ := encodePeerPod(c.Old) // an unreadable pod was never sent
+	newValue, node, err := encodePeerPod(c.New)
+	if err != nil || bytes.Equal(oldValue, newValue) {
+		return encodedChange{}, err
 	}
 	record := c.New
-	if is == nil {
-		record, node = nil, before
+	if newValue == nil {
+		record, node = nil, oldNode
 	}
-	data, err := encodeChange(c.Seq, keyOf(c), record, is, c.Because())
-	return piece{at: c.Seq, data: data, not: node}, err
+	data, err := encodeChange(c.Seq, keyOf(c), record, newValue, c.Because())
+	return encodedChange{seq: c.Seq, data: data, exceptNode: node}, err
 }
 
-// peerPieces lets bases that are sent at about the same time encode each pod once: with the
-// first policy all machines need one. Nothing is kept when none is sent.
-type peerPieces struct {
+// peerPodCache lets concurrent bases encode each pod once, because the first policy triggers a base
+// for every node. The weak pointer frees the cache when no base is being sent.
+type peerPodCache struct {
 	mu   sync.Mutex
 	last weak.Pointer[encodedPeers]
 }
 
-func (p *peerPieces) shared(pods int) *encodedPeers {
+func (p *peerPodCache) acquire(pods int) *encodedPeers {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	known := p.last.Value()
-	if known == nil || known.size.Load() > 2*int64(pods) { // most are of pods as they no longer are
-		known = &encodedPeers{}
-		p.last = weak.Make(known)
+	cache := p.last.Value()
+	if cache == nil || cache.size.Load() > 2*int64(pods) { // most entries are stale
+		cache = &encodedPeers{}
+		p.last = weak.Make(cache)
 	}
-	return known
+	return cache
 }
 
 type encodedPeers struct {
-	pieces sync.Map // by *journal.Record
-	size   atomic.Int64
+	byRecord sync.Map // *journal.Record to encodedChange
+	size     atomic.Int64
 }
 
-// of is what a base says of a pod.
-func (e *encodedPeers) of(r *journal.Record) (piece, error) {
-	if p, ok := e.pieces.Load(r); ok {
-		return p.(piece), nil
+// get returns a pod's entry in a base.
+func (e *encodedPeers) get(r *journal.Record) (encodedChange, error) {
+	if p, ok := e.byRecord.Load(r); ok {
+		return p.(encodedChange), nil
 	}
-	p, err := peerPiece(journal.Changed{New: r})
+	p, err := peerPodChange(journal.Changed{New: r})
 	if err != nil {
 		return p, err
 	}
-	if _, there := e.pieces.LoadOrStore(r, p); !there {
+	if _, exists := e.byRecord.LoadOrStore(r, p); !exists {
 		e.size.Add(1)
 	}
 	return p, nil

@@ -15,8 +15,8 @@ import (
 
 func TestBasesShareWhatTheySayOfAPodForAsLongAsItHolds(t *testing.T) {
 	state := journal.NewState(api.Decode)
-	var peers peerPieces
-	first := peers.shared(1)
+	var peers peerPodCache
+	first := peers.acquire(1)
 	for round := range 3 {
 		pod := &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a"},
@@ -30,16 +30,16 @@ func TestBasesShareWhatTheySayOfAPodForAsLongAsItHolds(t *testing.T) {
 			t.Fatal(err)
 		}
 		r, _ := state.Get(api.KeyOf(pod))
-		known := peers.shared(1)
-		one, err := known.of(r)
-		if err != nil || !bytes.Contains(one.data, []byte(pod.Status.PodIP)) || one.not != "n1" {
-			t.Fatalf("round %d: %q, not for %q: %v", round, one.data, one.not, err)
+		known := peers.acquire(1)
+		one, err := known.get(r)
+		if err != nil || !bytes.Contains(one.data, []byte(pod.Status.PodIP)) || one.exceptNode != "n1" {
+			t.Fatalf("round %d: %q, not for %q: %v", round, one.data, one.exceptNode, err)
 		}
-		if again, _ := first.of(r); &again.data[0] != &one.data[0] {
+		if again, _ := first.get(r); &again.data[0] != &one.data[0] {
 			t.Errorf("round %d: it is encoded twice", round)
 		}
 	}
-	if peers.shared(1) == first {
+	if peers.acquire(1) == first {
 		t.Error("bases that overlap keep all that a pod ever was")
 	}
 	if runtime.GC(); peers.last.Value() != nil {

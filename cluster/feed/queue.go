@@ -2,58 +2,57 @@ package feed
 
 import "iter"
 
-// queueLimit is how many bytes wait for a machine; past it, they are dropped.
+// queueLimit is the most bytes queued for one node. Beyond it, the session drops its queue and resyncs.
 const queueLimit = 4 << 20
 
-// queue is what waits for a machine that does not take it at once.
-type queue struct {
-	arriving []piece // by the present advance of the server, for this machine alone
-	waiting  []arrival
-	size     int
+// sendQueue buffers the changes that have not yet been sent to one node.
+type sendQueue struct {
+	staged  []encodedChange // node-specific changes of the dispatch in progress
+	batches []changeBatch
+	size    int
 }
 
-// arrival is what one advance of the server brought.
-type arrival struct{ common, own []piece }
+// changeBatch is the result of one Server.dispatch: changes common to all nodes, and this node's own.
+type changeBatch struct{ common, own []encodedChange }
 
-func (q *queue) add(own []piece) { q.arriving = append(q.arriving, own...) }
+func (q *sendQueue) stage(ownChanges []encodedChange) { q.staged = append(q.staged, ownChanges...) }
 
-func sizeOf(pieces []piece) (bytes int) {
-	for _, p := range pieces {
+func sizeOf(encoded []encodedChange) (bytes int) {
+	for _, p := range encoded {
 		bytes += len(p.data)
 	}
 	return bytes
 }
 
-// push ends an advance, of which all machines get size bytes. fits is false if that is too much.
-func (q *queue) push(common []piece, size int) (fits bool) {
-	if q.size += size + sizeOf(q.arriving); q.size > queueLimit {
+// push queues the staged changes with common, which has size bytes. It returns false on overflow.
+func (q *sendQueue) push(common []encodedChange, size int) (fits bool) {
+	if q.size += size + sizeOf(q.staged); q.size > queueLimit {
 		return false
 	}
-	q.waiting = append(q.waiting, arrival{common, q.arriving})
-	q.arriving = nil
+	q.batches = append(q.batches, changeBatch{common, q.staged})
+	q.staged = nil
 	return true
 }
 
-func (q *queue) take() []arrival {
-	all := q.waiting
-	q.waiting, q.size = nil, 0
+func (q *sendQueue) drain() []changeBatch {
+	all := q.batches
+	q.batches, q.size = nil, 0
 	return all
 }
 
-// merged are the changes of arrivals for a machine, in the order of their
-// numbers.
-func merged(arrivals []arrival, node string) iter.Seq[[]byte] {
+// mergeBatches yields the changes for node in sequence order.
+func mergeBatches(batches []changeBatch, node string) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		for _, a := range arrivals {
-			common, own := a.common, a.own
-			for len(common)+len(own) > 0 {
-				var p piece
-				if len(own) == 0 || len(common) > 0 && common[0].at <= own[0].at {
+		for _, a := range batches {
+			common, ownChanges := a.common, a.own
+			for len(common)+len(ownChanges) > 0 {
+				var p encodedChange
+				if len(ownChanges) == 0 || len(common) > 0 && common[0].seq <= ownChanges[0].seq {
 					p, common = common[0], common[1:]
 				} else {
-					p, own = own[0], own[1:]
+					p, ownChanges = ownChanges[0], ownChanges[1:]
 				}
-				if p.not != node && !yield(p.data) {
+				if p.exceptNode != node && !yield(p.data) {
 					return
 				}
 			}

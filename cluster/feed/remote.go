@@ -22,41 +22,37 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// RemoteConfig is what a Remote needs.
+// RemoteConfig configures a [Remote].
 type RemoteConfig struct {
 	Log *slog.Logger
-	// Node is the name of this machine. Cluster is what no other cluster has: a
-	// checkpoint is good for both alone.
+	// Node is this node's name, and Cluster the cluster's unique ID. A checkpoint must match both.
 	Node, Cluster string
-	// Dir is the directory of the checkpoint and its key; it is made if need be.
+	// Dir holds the checkpoint and its encryption key. It is created if missing.
 	Dir string
-	// Servers are the addresses of the cluster's servers, as far as known; asked
-	// for whenever one is looked for.
+	// Servers returns the known server addresses. It is called before each connection attempt.
 	Servers func() []string
-	// Dial makes a connection to a server, which proves who it is. It does not wait
-	// until it stands.
+	// Dial returns an authenticated connection to a server, without waiting for it to be established.
 	Dial   func(address string) (*grpc.ClientConn, error)
 	Decode journal.Decoder
-	// Silence is how long a server may say nothing before another one is asked;
-	// 4 s if 0: three marks of a server, of which one says that it knows a leader.
+	// Silence is how long a server may be idle or leaderless before the node tries another. The default, 4
+	// s, covers three bookmarks.
 	Silence time.Duration
-	// PauseMost is how long a machine waits at most before it tries the next
-	// server; 10 s if 0.
+	// PauseMost is the maximum reconnect backoff. The default is 10 s.
 	PauseMost time.Duration
 }
 
-// Remote keeps the partial replica of a machine that has no replica of its own:
-// it follows one of the servers, and another one when that is silent, broken or
-// behind. It never goes back: what it has obeyed is in its checkpoint before
-// anybody on this machine sees it (checkpoint.keep says what of it is synced).
+// Remote is the feed client, which maintains a worker node's partial replica. It streams from one
+// server and fails over when that server is unreachable, fails or lags. The replica never moves
+// backwards: updates are checkpointed before watchers see them (see checkpoint.save for which are
+// fsynced).
 type Remote struct {
-	config  RemoteConfig
-	hub     *journal.Hub
-	settled chan struct{}
-	cancel  context.CancelFunc
-	done    chan struct{}
+	config RemoteConfig
+	hub    *journal.Hub
+	synced chan struct{}
+	cancel context.CancelFunc
+	done   chan struct{}
 
-	// Of the goroutine that follows.
+	// Owned by the run goroutine.
 	sealer     *seal.Sealer
 	checkpoint *checkpoint
 	replica    replica
@@ -65,22 +61,20 @@ type Remote struct {
 	status Status
 }
 
-// Status is what a Remote knows of itself.
+// Status describes a Remote's connection and progress.
 type Status struct {
-	// At is how far the machine has come.
+	// At is the replica's position.
 	At Position
-	// Current says that a server that knows a leader has been heard a moment ago.
+	// Current is set if a server that has a leader responded recently.
 	Current bool
-	// Server is the address of the server that is followed; "" between two.
+	// Server is the connected server's address, or "" while disconnected.
 	Server string
-	// Leader is the address of who leads, as the server said last; "" if nobody
-	// did.
+	// Leader is the leader's address as last reported by a server, or "".
 	Leader string
 }
 
-// Open begins with the checkpoint, if there is one, and follows until it is
-// closed. A damaged one is logged, and made up for by a server. An error means
-// that the directory is another machine's, or of no use.
+// Open loads the checkpoint, if any, and streams the feed until Close. A corrupt checkpoint is logged
+// and replaced from a server. Open fails if the directory is unusable or belongs to another node.
 func Open(c RemoteConfig) (*Remote, error) {
 	if c.Silence == 0 {
 		c.Silence = 4 * time.Second
@@ -96,7 +90,7 @@ func Open(c RemoteConfig) (*Remote, error) {
 		return nil, fmt.Errorf("store the feed: %w", err)
 	}
 	r := &Remote{
-		config: c, sealer: sealer, settled: make(chan struct{}), done: make(chan struct{}),
+		config: c, sealer: sealer, synced: make(chan struct{}), done: make(chan struct{}),
 		checkpoint: &checkpoint{log: c.Log, path: filepath.Join(c.Dir, "checkpoint"), cluster: c.Cluster, node: c.Node},
 	}
 	if err := r.load(); err != nil {
@@ -123,23 +117,23 @@ func CheckKey(dir string) error {
 
 func (r *Remote) load() error {
 	empty := replica{state: journal.NewState(r.sealer.Decoder(r.config.Decode))}
-	loaded, cut, err := r.checkpoint.load(empty)
+	loaded, truncated, err := r.checkpoint.load(empty)
 	if err == nil {
-		err = r.opens(loaded.state)
+		err = r.checkDecryptable(loaded.state)
 	}
 	log := r.config.Log.With(slog.String("path", r.checkpoint.path))
 	switch {
 	case err == nil:
 		r.replica = loaded
-		close(r.settled)
-		if cut {
+		close(r.synced)
+		if truncated {
 			log.Warn("the feed checkpoint is truncated, probably after a host crash; its most recent updates are lost")
 		}
 		log.Info("starting from the feed checkpoint", slog.String("at", loaded.at.String()), slog.Int("objects", loaded.state.Len()))
 	case errors.Is(err, os.ErrNotExist):
 		r.replica = empty
-	case errors.Is(err, errDamaged):
-		// How far it had come still holds; an empty replica would end all pods.
+	case errors.Is(err, errCorrupt):
+		// Keep the position as a lower bound, but stay unsynced: an empty replica would stop all pods.
 		r.checkpoint.closeFile()
 		r.replica = replica{state: empty.state, at: loaded.at}
 		log.Warn("the feed checkpoint is unusable; this node waits until a server is reachable", slog.Any("error", err))
@@ -149,48 +143,48 @@ func (r *Remote) load() error {
 	return nil
 }
 
-// opens makes sure that what s holds can be unsealed.
-func (r *Remote) opens(s *journal.State) error {
+// checkDecryptable verifies that the local key decrypts every Secret in s.
+func (r *Remote) checkDecryptable(s *journal.State) error {
 	for _, secret := range s.List(api.Secrets, "") {
 		if _, err := r.sealer.Open(secret.Key, secret.Value); err != nil {
-			return fmt.Errorf("%w: %w", errDamaged, err)
+			return fmt.Errorf("%w: %w", errCorrupt, err)
 		}
 	}
 	return nil
 }
 
-// Hub is the partial replica. It is empty until Settled is closed.
+// Hub returns the partial replica. It is empty until Settled is closed.
 func (r *Remote) Hub() *journal.Hub { return r.hub }
 
-// Settled is closed once the hub holds what the machine may see, be it from the
-// checkpoint. Before, nothing may act on it: it would end all that runs.
-func (r *Remote) Settled() <-chan struct{} { return r.settled }
+// Settled is closed once the hub is populated, from a server or the checkpoint, like an informer's
+// HasSynced. Acting on the hub earlier would stop all pods.
+func (r *Remote) Settled() <-chan struct{} { return r.synced }
 
-// Status is how it stands.
+// Status returns the current status.
 func (r *Remote) Status() Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.status
 }
 
-// Close ends following. The checkpoint then says how far the machine has come.
+// Close stops the stream and records the final position in the checkpoint.
 func (r *Remote) Close() {
 	r.cancel()
 	<-r.done
 }
 
-// run follows one server after the other.
+// run streams from the servers in rotation until ctx is canceled.
 func (r *Remote) run(ctx context.Context) {
 	defer close(r.done)
-	defer r.leave()
+	defer r.closeCheckpoint()
 	failed, last := 0, ""
 	for ctx.Err() == nil {
 		servers := r.config.Servers()
 		err := errors.New("no server is known")
 		if len(servers) > 0 {
-			last = next(servers, last)
-			var heard bool
-			if heard, err = r.follow(ctx, last); heard {
+			last = nextServer(servers, last)
+			var sawLeader bool
+			if sawLeader, err = r.follow(ctx, last); sawLeader {
 				failed = 0
 			}
 		}
@@ -203,36 +197,34 @@ func (r *Remote) run(ctx context.Context) {
 			r.config.Log.Debug("the feed is interrupted", slog.String("server", last), slog.Any("error", err))
 		}
 		select {
-		case <-time.After(r.pause(failed, len(servers))):
+		case <-time.After(r.backoff(failed, len(servers))):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// next is the server to try after last.
-func next(servers []string, last string) string {
+func nextServer(servers []string, last string) string {
 	i := slices.Index(servers, last)
 	if i < 0 {
-		return servers[rand.IntN(len(servers))] // machines spread over servers
+		return servers[rand.IntN(len(servers))] // spread nodes over servers
 	}
 	return servers[(i+1)%len(servers)]
 }
 
-// pause is how long to wait after so many servers in a row failed: little while
-// there are others, or all machines would lose a server's feed at once and for
-// long; then twice as long each time.
-func (r *Remote) pause(failed, servers int) time.Duration {
-	const least = 100 * time.Millisecond
-	pause := least
+// backoff returns the delay after consecutive failures. It stays short until every server has been
+// tried, so that losing one server interrupts feeds only briefly, and then doubles each time.
+func (r *Remote) backoff(failed, servers int) time.Duration {
+	const minDelay = 100 * time.Millisecond
+	delay := minDelay
 	for range min(max(0, failed-servers), 20) {
-		pause *= 2
+		delay *= 2
 	}
-	pause = min(pause, r.config.PauseMost)
-	return pause/2 + rand.N(pause/2+1)
+	delay = min(delay, r.config.PauseMost)
+	return delay/2 + rand.N(delay/2+1)
 }
 
-// leave notes how far the machine has come.
-func (r *Remote) leave() {
+// closeCheckpoint records the final position and closes the file.
+func (r *Remote) closeCheckpoint() {
 	c := r.checkpoint
 	if c.file != nil && !c.failing {
 		if err := c.append(&update{to: r.replica.at}, true); err != nil {
@@ -242,11 +234,11 @@ func (r *Remote) leave() {
 	c.closeFile()
 }
 
-var errSilent = errors.New("the server is not responding or has no leader")
+var errServerTimeout = errors.New("the server is not responding or has no leader")
 
-// follow obeys the server at an address until that ends, which is always an
-// error; heard says that it was of use.
-func (r *Remote) follow(ctx context.Context, address string) (heard bool, err error) {
+// follow applies updates from one server until the stream fails, so err is never nil. sawLeader
+// reports whether the server sent an update while it had a leader.
+func (r *Remote) follow(ctx context.Context, address string) (sawLeader bool, err error) {
 	conn, err := r.config.Dial(address)
 	if err != nil {
 		return false, err
@@ -254,9 +246,9 @@ func (r *Remote) follow(ctx context.Context, address string) (heard bool, err er
 	defer conn.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := time.AfterFunc(r.config.Silence, func() { cancel(errSilent) })
-	defer silence.Stop()
-	defer r.tell(func(s *Status) { s.Current, s.Server = false, "" })
+	idleTimer := time.AfterFunc(r.config.Silence, func() { cancel(errServerTimeout) })
+	defer idleTimer.Stop()
+	defer r.updateStatus(func(s *Status) { s.Current, s.Server = false, "" })
 
 	at := r.replica.at
 	stream, err := messages.NewFeedsClient(conn).FollowFeed(metadata.AppendToOutgoingContext(ctx, viewHeader, strconv.Itoa(viewVersion)), &messages.FollowFeed{
@@ -265,39 +257,39 @@ func (r *Remote) follow(ctx context.Context, address string) (heard bool, err er
 	if err != nil {
 		return false, cause(ctx, err)
 	}
-	parts, leader := assembly{seal: r.seal}, ""
+	parts, leader := partAssembler{encrypt: r.encrypt}, ""
 	for {
 		part, err := stream.Recv()
 		if err != nil {
-			return heard, cause(ctx, err)
+			return sawLeader, cause(ctx, err)
 		}
 		u, err := parts.add(part)
 		if err != nil {
-			return heard, err
+			return sawLeader, err
 		}
 		if u == nil {
-			silence.Reset(r.config.Silence) // it is busy sending
+			idleTimer.Reset(r.config.Silence) // a multi-part update is in progress
 			continue
 		}
 		if u.base && len(u.changes) == 0 {
 			if header, err := stream.Header(); err != nil || !ConfirmsRemoval(r.replica.state, header, part) {
-				return heard, errForeignRemoval
+				return sawLeader, errForeignRemoval
 			}
 		}
 		if u.leader != nil {
 			leader = *u.leader
 		}
-		if err := r.obey(u); err != nil {
-			return heard, err
+		if err := r.apply(u); err != nil {
+			return sawLeader, err
 		}
 		if leader != "" {
-			silence.Reset(r.config.Silence)
-			if !heard {
+			idleTimer.Reset(r.config.Silence)
+			if !sawLeader {
 				r.config.Log.Info("receiving the feed from a server", slog.String("server", address), slog.String("at", u.to.String()))
 			}
-			heard = true
+			sawLeader = true
 		}
-		r.tell(func(s *Status) { *s = Status{At: u.to, Current: leader != "", Server: address, Leader: leader} })
+		r.updateStatus(func(s *Status) { *s = Status{At: u.to, Current: leader != "", Server: address, Leader: leader} })
 	}
 }
 
@@ -308,37 +300,37 @@ func cause(ctx context.Context, err error) error {
 	return err
 }
 
-func (r *Remote) tell(f func(*Status)) {
+func (r *Remote) updateStatus(f func(*Status)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f(&r.status)
 }
 
-// seal is how this machine holds a plain value: as before, if it is the same, so
-// that it can be told.
-func (r *Remote) seal(key api.Key, plain []byte) []byte {
-	if held, ok := r.replica.state.Get(key); ok {
-		if before, err := r.sealer.Open(key, held.Value); err == nil && string(before) == string(plain) {
-			return held.Value
+// encrypt returns the stored form of a value. An unchanged value keeps its ciphertext, so that
+// comparing stored bytes detects no change.
+func (r *Remote) encrypt(key api.Key, plain []byte) []byte {
+	if stored, ok := r.replica.state.Get(key); ok {
+		if before, err := r.sealer.Open(key, stored.Value); err == nil && string(before) == string(plain) {
+			return stored.Value
 		}
 	}
 	return r.sealer.Seal(key, plain)
 }
 
-// obey takes an update over: to the disk, then to whoever watches.
-func (r *Remote) obey(u *update) error {
-	next, err := r.replica.take(u)
+// apply writes u to the checkpoint and then publishes it to watchers.
+func (r *Remote) apply(u *update) error {
+	next, err := r.replica.apply(u)
 	if err != nil {
 		return err
 	}
-	if err := r.checkpoint.keep(r.replica.at, u, next, time.Now()); err != nil {
+	if err := r.checkpoint.save(r.replica.at, u, next, time.Now()); err != nil {
 		return err
 	}
 	first := r.replica.view == 0
 	r.replica = next
 	r.hub.Publish(next.state)
 	if first {
-		close(r.settled)
+		close(r.synced)
 	}
 	return nil
 }

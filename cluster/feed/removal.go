@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// clusterUIDHeader accompanies the empty base by which a server reports a node's removal.
+// clusterUIDHeader accompanies the empty base (snapshot) by which a server reports a node's removal.
 const clusterUIDHeader = "troupe-cluster-uid"
 
 var errForeignRemoval = errors.New("the server reports that this node was removed, but its state does not continue this node's; the report is ignored")
@@ -31,14 +31,14 @@ func clusterUID(s *journal.State) string {
 	return string(o.GetUID())
 }
 
-// ConfirmsRemoval reports whether an empty base, sent with header, comes from a state that
-// continues own. A server that has started a second cluster knows none of the nodes, and
-// must not make them stop their pods. A higher incarnation is an administrator's restore or
-// recovery, which may replace the cluster's UID.
-func ConfirmsRemoval(own *journal.State, header metadata.MD, base *messages.FeedPart) bool {
-	if base.GetIncarnation() != own.Incarnation() {
-		return base.GetIncarnation() > own.Incarnation()
+// ConfirmsRemoval reports whether an empty base, sent with header, comes from a successor of the
+// node's current state. A server that has started a second cluster knows none of the nodes, and must
+// not make them stop their pods. A higher incarnation is an administrator's restore or recovery, which
+// may replace the cluster's UID.
+func ConfirmsRemoval(current *journal.State, header metadata.MD, base *messages.FeedPart) bool {
+	if base.GetIncarnation() != current.Incarnation() {
+		return base.GetIncarnation() > current.Incarnation()
 	}
-	uid := clusterUID(own)
-	return base.GetSequence() >= own.Seq() && (uid == "" || slices.Contains(header.Get(clusterUIDHeader), uid))
+	uid := clusterUID(current)
+	return base.GetSequence() >= current.Seq() && (uid == "" || slices.Contains(header.Get(clusterUIDHeader), uid))
 }

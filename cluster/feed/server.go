@@ -17,35 +17,31 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// ServerConfig is what a Server needs.
+// ServerConfig configures a [Server].
 type ServerConfig struct {
 	Log *slog.Logger
 	// Hub is this server's replica.
 	Hub *journal.Hub
-	// Leader is the address of who leads, as far as this server knows; "" if it
-	// knows none.
+	// Leader returns the leader's address, or "" if this server knows no leader.
 	Leader func() string
-	// Caller is the name of the machine that calls, by its certificate; "" if that
-	// is a user's. Its error is what the caller gets. A machine of which it says
-	// ErrRemoved learns that nothing is wanted of it any more.
+	// Caller returns the node name in the client's certificate, or "" for a user. Its error is returned to
+	// the client. On ErrRemoved the node first gets an empty snapshot, which stops its pods.
 	Caller func(context.Context) (node string, err error)
-	// Open opens the values that are sealed: seal.Sealer.Open.
+	// Open decrypts stored values; see seal.Sealer.Open.
 	Open func(key api.Key, sealed []byte) ([]byte, error)
-	// Mark is how long a machine hears nothing, give or take a quarter; 1 s if 0.
+	// Mark is the interval between bookmarks on an idle stream, with 25% jitter. The default is 1 s.
 	Mark time.Duration
-	// Patience is how long a machine may take nothing; 30 s if 0.
+	// Patience is how long a send may block before the node is disconnected. The default is 30 s.
 	Patience time.Duration
 }
 
-// ErrRemoved is what Caller says of a machine that certainly is no member any
-// more: by a replica that shows the present.
+// ErrRemoved is returned by Caller if an up-to-date replica confirms that the node was removed.
 var ErrRemoved = errors.New("the node was removed from the cluster")
 
-// Server feeds machines from this server's replica. One goroutine reads it for
-// all of them, encodes what all see once, and leads the rest to whom it belongs.
-// A machine that does not keep up is not waited for: what waits for it is
-// dropped, and it goes on from the past that the hub remembers, or from a new
-// base.
+// Server streams feeds to worker nodes from this server's replica. One goroutine watches the replica,
+// encodes changes common to all nodes once, and routes the rest to the affected sessions. It never
+// waits for a slow node: that node's queue is dropped, and it catches up from the hub's history or
+// from a new base (a full snapshot).
 type Server struct {
 	messages.UnimplementedFeedsServer
 	config ServerConfig
@@ -53,17 +49,17 @@ type Server struct {
 	stop   chan struct{}
 	done   chan struct{}
 
-	mu        sync.Mutex
-	led       stage // everything up to it has been led on
-	sessions  sessions
-	nodesSent time.Time // when changes of Nodes alone last woke all sessions
-	closed    bool
+	mu         sync.Mutex
+	dispatched snapshot // all changes up to here are queued for the synced sessions
+	sessions   sessionIndex
+	nodesSent  time.Time // when changes of Nodes alone last woke all sessions
+	closed     bool
 }
 
 // manySessions is the number of sessions beyond which a server batches changes of Nodes.
 const manySessions = 32
 
-// NewServer returns one that feeds until it is closed.
+// NewServer starts a Server, which runs until Close.
 func NewServer(c ServerConfig) *Server {
 	if c.Mark == 0 {
 		c.Mark = time.Second
@@ -72,11 +68,11 @@ func NewServer(c ServerConfig) *Server {
 		c.Patience = 30 * time.Second
 	}
 	s := &Server{
-		config: c, encode: encoder{open: c.Open, log: c.Log, peers: &peerPieces{}}, stop: make(chan struct{}), done: make(chan struct{}),
-		sessions: sessions{of: map[string]*session{}, readers: map[api.Key]map[*session]struct{}{}},
+		config: c, encode: encoder{decrypt: c.Open, log: c.Log, peers: &peerPodCache{}}, stop: make(chan struct{}), done: make(chan struct{}),
+		sessions: sessionIndex{byNode: map[string]*session{}, bySource: map[api.Key]map[*session]struct{}{}},
 	}
-	s.led = s.encode.stage(c.Hub.Snapshot())
-	go s.pump()
+	s.dispatched = s.encode.snapshot(c.Hub.Snapshot())
+	go s.dispatchLoop()
 	return s
 }
 
@@ -88,27 +84,27 @@ func (s *Server) Close() {
 		return
 	}
 	s.closed = true
-	for _, c := range s.sessions.of {
-		c.end(status.Error(codes.Unavailable, "this server is shutting down: use another server"))
+	for _, c := range s.sessions.byNode {
+		c.terminate(status.Error(codes.Unavailable, "this server is shutting down: use another server"))
 	}
 	s.mu.Unlock()
 	close(s.stop)
 	<-s.done
 }
 
-// pump leads changes on until the server is closed.
-func (s *Server) pump() {
+// dispatchLoop dispatches changes until the server is closed.
+func (s *Server) dispatchLoop() {
 	defer close(s.done)
-	tick := time.NewTicker(s.config.Mark / 2) // what concerns no machine moves marks on
+	tick := time.NewTicker(s.config.Mark / 2) // lets bookmarks advance past changes to other resources
 	defer tick.Stop()
 	woken := make(chan struct{}, 1)
 	for {
-		cursor := s.config.Hub.Subscribe(s.advance(), func() {
+		cursor := s.config.Hub.Subscribe(s.dispatch(), func() {
 			select {
 			case woken <- struct{}{}:
 			default:
 			}
-		}, fed...)
+		}, feedResources...)
 		select {
 		case <-woken:
 		case <-tick.C:
@@ -120,77 +116,75 @@ func (s *Server) pump() {
 	}
 }
 
-// advance leads everything on that is new in the replica, and returns the number
-// up to which that is so.
-func (s *Server) advance() uint64 {
+// dispatch queues the hub's new changes for the synced sessions and returns the sequence number reached.
+func (s *Server) dispatch() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	state := s.config.Hub.Snapshot()
-	if state == s.led.state {
-		return s.led.at.Seq
+	if state == s.dispatched.state {
+		return s.dispatched.at.Seq
 	}
-	changes, err := state.Since(s.led.state.Seq(), fed...)
-	if err != nil || state.Incarnation() != s.led.state.Incarnation() || turnsPeers(state, changes) || changesClasses(changes) { // gone, restored, or seen otherwise
-		for _, c := range s.sessions.of {
-			c.lose()
+	changes, err := state.Since(s.dispatched.state.Seq(), feedResources...)
+	if err != nil || state.Incarnation() != s.dispatched.state.Incarnation() || togglesPeerPods(state, changes) || changesClasses(changes) { // compacted, restored, or all views changed
+		for _, c := range s.sessions.byNode {
+			c.resync()
 		}
-		s.led = s.encode.stage(state)
-		return s.led.at.Seq
+		s.dispatched = s.encode.snapshot(state)
+		return s.dispatched.at.Seq
 	}
-	w := newWindow(state, changes)
-	var common []piece
+	w := newSourceHistory(state, changes)
+	var common []encodedChange
 	var reached []*session
 	onlyNodes := true
 	for _, c := range changes {
 		if p, ok := s.encode.common(c, w); ok {
 			common = append(common, p)
 			onlyNodes = onlyNodes && keyOf(c).Resource == nodeResource
-			s.led.neighbours.follow(c)
+			s.dispatched.nodes.apply(c)
 		}
-		reached = append(reached, s.deliver(c, w)...)
+		reached = append(reached, s.stageForNodes(c, w)...)
 	}
-	s.led.state, s.led.at = state, positionOf(state)
-	concerned, size := slices.Values(reached), sizeOf(common)
+	s.dispatched.state, s.dispatched.at = state, positionOf(state)
+	affected, size := slices.Values(reached), sizeOf(common)
 	if len(common) > 0 {
-		concerned = maps.Values(s.sessions.of)
+		affected = maps.Values(s.sessions.byNode)
 	}
 	deferred := len(common) > 0 && onlyNodes && s.deferNodes(time.Now())
-	for c := range concerned {
-		if c.live {
+	for c := range affected {
+		if c.synced {
 			c.push(common, size, deferred)
 		}
 	}
-	return s.led.at.Seq
+	return s.dispatched.at.Seq
 }
 
-// deferNodes reports whether changes of Nodes wait for each session's next update or mark.
-// When N nodes join or fail together, sending each change by itself takes N² messages. A route
-// still reaches a node before the endpoints behind it, because the order is kept. The caller
-// holds the mutex.
+// deferNodes reports whether changes to Nodes wait for each session's next update or bookmark. When N
+// nodes join or fail together, sending each change by itself takes N² messages. A route still reaches
+// a node before the endpoints behind it, because the order is kept. The caller holds s.mu.
 func (s *Server) deferNodes(now time.Time) bool {
-	if len(s.sessions.of) > manySessions && now.Sub(s.nodesSent) < s.config.Mark {
+	if len(s.sessions.byNode) > manySessions && now.Sub(s.nodesSent) < s.config.Mark {
 		return true
 	}
 	s.nodesSent = now
 	return false
 }
 
-// deliver gives a change to those who alone see it, and returns them. The mutex is held.
-func (s *Server) deliver(c journal.Changed, w window) []*session {
+// stageForNodes stages c's node-specific events and returns the affected sessions. The caller holds s.mu.
+func (s *Server) stageForNodes(c journal.Changed, w sourceHistory) []*session {
 	key := keyOf(c)
-	if own := s.sessions.of[key.Name]; own != nil && key.Resource == nodeResource && c.New == nil {
-		own.end(status.Errorf(codes.Aborted, "node %s was removed", own.node)) // the node learns the details when it reconnects
+	if own := s.sessions.byNode[key.Name]; own != nil && key.Resource == nodeResource && c.New == nil {
+		own.terminate(status.Errorf(codes.Aborted, "node %s was removed", own.node)) // the node learns the details when it reconnects
 	}
-	if own := s.sessions.of[key.Name]; own != nil && togglesIngress(c, own.node) {
-		own.lose()
+	if own := s.sessions.byNode[key.Name]; own != nil && togglesIngress(c, own.node) {
+		own.resync()
 	}
-	concerned := s.sessions.concerned(c)
-	for _, to := range concerned {
-		own, err := s.encode.own(to.view, c, w)
+	affected := s.sessions.affectedBy(c)
+	for _, to := range affected {
+		own, err := s.encode.forNode(to.view, c, w)
 		if err != nil {
-			to.end(status.Error(codes.Internal, err.Error()))
+			to.terminate(status.Error(codes.Internal, err.Error()))
 		}
-		to.queue.add(own)
+		to.queue.stage(own)
 	}
-	return concerned
+	return affected
 }

@@ -17,35 +17,36 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// session is a machine that follows. It catches up, and is live then: what arrives
-// is led to it. One that is too slow for that catches up again.
+// session is the server side of one node's feed stream. Like an etcd watcher, it first catches up from
+// history and is then synced: new changes are queued for it. If the queue overflows, it catches up
+// again.
 type session struct {
-	server   *Server
-	node     string
-	version  uint32 // of the view that the node gets
-	stream   grpc.ServerStreamingServer[messages.FeedPart]
-	ended    chan error
-	kick     chan struct{}
-	patience *time.Timer
+	server      *Server
+	node        string
+	version     uint32 // view version that the node requested
+	stream      grpc.ServerStreamingServer[messages.FeedPart]
+	result      chan error
+	wakeup      chan struct{}
+	sendTimeout *time.Timer
 
-	// Its own goroutine's.
-	at     Position // what the machine has
-	held   uint32   // by which rule; 0: it has nothing
-	leader *string  // as it was told
+	// Owned by the session's goroutine.
+	at             Position // the node's position
+	replicaVersion uint32   // view version of the node's replica; 0 if it is empty
+	leader         *string  // leader address last sent
 
-	// Guarded by the server's mutex while live, and its own goroutine's otherwise.
-	view *view // as of at; nil: to be found out
+	// Guarded by Server.mu while synced, and otherwise owned by the session's goroutine.
+	view *view // nil until catchUp computes it
 
 	// Guarded by the server's mutex.
-	live  bool
-	queue queue
+	synced bool
+	queue  sendQueue
 }
 
 // FollowFeed implements [messages.FeedsServer].
 func (s *Server) FollowFeed(m *messages.FollowFeed, stream grpc.ServerStreamingServer[messages.FeedPart]) error {
 	node, err := s.config.Caller(stream.Context())
 	if errors.Is(err, ErrRemoved) {
-		return errors.Join(s.nothing(stream), status.Errorf(codes.PermissionDenied, "feed denied for node %q: %v", m.GetNode(), err))
+		return errors.Join(s.sendEmptyBase(stream), status.Errorf(codes.PermissionDenied, "feed denied for node %q: %v", m.GetNode(), err))
 	}
 	if err != nil {
 		return err
@@ -57,28 +58,28 @@ func (s *Server) FollowFeed(m *messages.FollowFeed, stream grpc.ServerStreamingS
 		return status.Errorf(codes.PermissionDenied, "node %q cannot open the feed of node %q", node, m.GetNode())
 	}
 	c := &session{
-		server: s, node: node, stream: stream, ended: make(chan error, 1), kick: make(chan struct{}, 1), held: m.GetView(),
+		server: s, node: node, stream: stream, result: make(chan error, 1), wakeup: make(chan struct{}, 1), replicaVersion: m.GetView(),
 		version: requestedView(stream.Context()),
 		at:      Position{journal.Epoch{Incarnation: m.GetIncarnation(), Term: m.GetTerm()}, m.GetSequence()},
 	}
-	if err := s.admit(c); err != nil {
+	if err := s.register(c); err != nil {
 		return err
 	}
-	defer s.dismiss(c)
-	c.patience = time.AfterFunc(s.config.Patience, func() {
+	defer s.unregister(c)
+	c.sendTimeout = time.AfterFunc(s.config.Patience, func() {
 		s.config.Log.Warn("disconnecting a node that is not reading its feed", slog.String("node", node))
-		c.end(status.Errorf(codes.ResourceExhausted, "node %s has not read its feed for %s: reconnect", node, s.config.Patience))
+		c.terminate(status.Errorf(codes.ResourceExhausted, "node %s has not read its feed for %s: reconnect", node, s.config.Patience))
 	})
-	c.patience.Stop()
-	defer c.patience.Stop()
-	// Only the end of the call unblocks a Send to a machine that takes nothing.
-	go func() { c.end(c.run(stream.Context())) }()
-	return <-c.ended
+	c.sendTimeout.Stop()
+	defer c.sendTimeout.Stop()
+	// Only returning from the handler unblocks a Send to a node that has stopped reading.
+	go func() { c.terminate(c.run(stream.Context())) }()
+	return <-c.result
 }
 
-// nothing is all that a machine which was removed may see: what it runs ends. One
-// that is as far as this server takes it with the cluster's next change.
-func (s *Server) nothing(stream grpc.ServerStreamingServer[messages.FeedPart]) error {
+// sendEmptyBase sends an empty snapshot to a removed node, which then stops its pods. A node that is
+// already at this server's position accepts it only after the cluster's next change.
+func (s *Server) sendEmptyBase(stream grpc.ServerStreamingServer[messages.FeedPart]) error {
 	state := s.config.Hub.Snapshot()
 	if err := stream.SetHeader(metadata.Pairs(clusterUIDHeader, clusterUID(state))); err != nil {
 		return err
@@ -87,81 +88,82 @@ func (s *Server) nothing(stream grpc.ServerStreamingServer[messages.FeedPart]) e
 	return stream.Send(&messages.FeedPart{Base: true, Incarnation: at.Incarnation, Term: at.Term, Sequence: at.Seq, View: requestedView(stream.Context())})
 }
 
-func (s *Server) admit(c *session) error {
+func (s *Server) register(c *session) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return status.Error(codes.Unavailable, "this server is shutting down: use another server")
 	}
-	if before := s.sessions.of[c.node]; before != nil {
-		before.leave()
-		before.end(status.Errorf(codes.Aborted, "node %s opened a new feed", c.node))
+	if previous := s.sessions.byNode[c.node]; previous != nil {
+		previous.markUnsynced()
+		previous.terminate(status.Errorf(codes.Aborted, "node %s opened a new feed", c.node))
 	}
-	s.sessions.of[c.node] = c
+	s.sessions.byNode[c.node] = c
 	return nil
 }
 
-func (s *Server) dismiss(c *session) {
+func (s *Server) unregister(c *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c.leave()
-	if s.sessions.of[c.node] == c {
-		delete(s.sessions.of, c.node)
+	c.markUnsynced()
+	if s.sessions.byNode[c.node] == c {
+		delete(s.sessions.byNode, c.node)
 	}
 }
 
-// end ends the session with the first reason that there is.
-func (c *session) end(reason error) {
+// terminate ends the stream. The first reason wins.
+func (c *session) terminate(reason error) {
 	select {
-	case c.ended <- reason:
+	case c.result <- reason:
 	default:
 	}
 }
 
-// run feeds the machine until its call ends.
+// run sends updates and bookmarks until the stream ends.
 func (c *session) run(ctx context.Context) error {
-	if err := c.await(ctx); err != nil {
+	if err := c.waitUntilFresh(ctx); err != nil {
 		return err
 	}
-	mark := time.NewTimer(c.pause())
-	defer mark.Stop()
+	bookmark := time.NewTimer(c.bookmarkDelay())
+	defer bookmark.Stop()
 	for {
 		if err := c.catchUp(ctx); err != nil {
 			return err
 		}
-		mark.Reset(c.pause())
+		bookmark.Reset(c.bookmarkDelay())
 		due := false
 		select {
-		case <-c.kick:
-		case <-mark.C:
+		case <-c.wakeup:
+		case <-bookmark.C:
 			due = true
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		arrivals, at, live := c.take()
-		if !live || len(arrivals) == 0 && !due {
+		batches, at, synced := c.drain()
+		if !synced || len(batches) == 0 && !due {
 			continue
 		}
-		if err := c.update(merged(arrivals, c.node), at); err != nil {
+		if err := c.sendUpdate(mergeBatches(batches, c.node), at); err != nil {
 			return err
 		}
 	}
 }
 
-// pause is how long the machine hears nothing.
-func (c *session) pause() time.Duration {
-	mark := c.server.config.Mark
-	return mark*3/4 + rand.N(mark/2+1)
+// bookmarkDelay returns the bookmark interval with 25% jitter.
+func (c *session) bookmarkDelay() time.Duration {
+	interval := c.server.config.Mark
+	return interval*3/4 + rand.N(interval/2+1)
 }
 
-// await waits a moment until this server knows what the machine knows.
-func (c *session) await(ctx context.Context) error {
+// waitUntilFresh waits briefly for this server to reach the node's position, or to pass it if the
+// node's replica has another view version.
+func (c *session) waitUntilFresh(ctx context.Context) error {
 	tick := time.NewTicker(c.server.config.Mark/20 + 1)
 	defer tick.Stop()
-	const ticks = 40 // two marks: the machine has patience for three
+	const ticks = 40 // two bookmark intervals; the node waits for three
 	for n := 0; ; n++ {
 		at := positionOf(c.server.config.Hub.Snapshot())
-		if at.Compare(c.at) > 0 || at == c.at && (c.held == c.version || c.held == 0) {
+		if at.Compare(c.at) > 0 || at == c.at && (c.replicaVersion == c.version || c.replicaVersion == 0) {
 			return nil
 		}
 		if n == ticks {
@@ -175,10 +177,10 @@ func (c *session) await(ctx context.Context) error {
 	}
 }
 
-// update sends changes, or a mark if there are none.
-func (c *session) update(pieces iter.Seq[[]byte], at Position) error {
+// sendUpdate sends changes, or a bookmark if there are none.
+func (c *session) sendUpdate(encoded iter.Seq[[]byte], at Position) error {
 	return c.send(func(yield func([]byte, error) bool) {
-		for data := range pieces {
+		for data := range encoded {
 			if !yield(data, nil) {
 				return
 			}
@@ -191,9 +193,9 @@ func (c *session) send(changes iter.Seq2[[]byte, error], at Position, last *mess
 	if leader := c.server.config.Leader(); c.leader == nil || *c.leader != leader {
 		c.leader, last.Leader = &leader, &leader
 	}
-	err := split(changes, last, func(p *messages.FeedPart) error {
-		c.patience.Reset(c.server.config.Patience)
-		defer c.patience.Stop()
+	err := sendInParts(changes, last, func(p *messages.FeedPart) error {
+		c.sendTimeout.Reset(c.server.config.Patience)
+		defer c.sendTimeout.Stop()
 		return c.stream.Send(p)
 	})
 	c.at = at

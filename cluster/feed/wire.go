@@ -15,41 +15,39 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Position is how far a machine has come: it knows every change up to Seq that
-// it may see, and Epoch is that of the last one.
+// Position is a node's progress in its feed. The node has every change in its view up to Seq, and
+// Epoch is the epoch of the last change.
 type Position struct {
 	journal.Epoch
 	Seq uint64
 }
 
-// Compare orders positions by incarnation, term and number: what a machine has
-// obeyed may not be followed by less.
+// Compare orders positions by incarnation, term and sequence number. A node's position must never decrease.
 func (p Position) Compare(o Position) int {
 	return cmp.Or(
 		cmp.Compare(p.Incarnation, o.Incarnation), cmp.Compare(p.Term, o.Term), cmp.Compare(p.Seq, o.Seq),
 	)
 }
 
-// String is what messages to people say: epoch and number.
+// String formats the position for logs and errors.
 func (p Position) String() string {
 	return fmt.Sprintf("change %d of epoch %d.%d", p.Seq, p.Incarnation, p.Term)
 }
 
 const (
-	// partSize is what a part holds at most, unless it is a single change.
-	partSize = 128 << 10
-	// messageLimit is above the largest part: the largest change that there can be.
+	// maxPartSize limits the bytes in a part, unless the part is a single change.
+	maxPartSize = 128 << 10
+	// messageLimit exceeds the largest part, which is the largest possible change.
 	messageLimit = journal.EntryLimit + 1<<20
-	// updateLimit is what an update may hold before a machine takes it for an
-	// error: a cluster of 5,000 machines and 150,000 pods stays well below it.
+	// updateLimit is the largest update that a node accepts, in bytes. A cluster of 5,000 nodes and
+	// 150,000 pods stays well below it.
 	updateLimit = 512 << 20
 )
 
-// encodeChange is what crosses the wire of an object, which is gone if there is
-// no record. Its value is plain.
-func encodeChange(at uint64, key api.Key, r *journal.Record, value []byte, because tracing.Context) ([]byte, error) {
+// encodeChange encodes a change with the given value, or a deletion if r is nil.
+func encodeChange(seq uint64, key api.Key, r *journal.Record, value []byte, trace tracing.Context) ([]byte, error) {
 	m := &messages.FeedChange{
-		Key: &messages.ObjectKey{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}, At: at, Trace: []byte(because.Binary()),
+		Key: &messages.ObjectKey{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}, At: seq, Trace: []byte(trace.Binary()),
 	}
 	if r != nil {
 		m.Sequence, m.Value, m.Index = r.Seq, value, r.Index
@@ -64,49 +62,50 @@ func encodeChange(at uint64, key api.Key, r *journal.Record, value []byte, becau
 	return data, nil
 }
 
-// split sends an update of encoded changes in parts; last is the last of them,
-// but for its changes.
-func split(changes iter.Seq2[[]byte, error], last *messages.FeedPart, send func(*messages.FeedPart) error) error {
-	var held [][]byte
+// sendInParts splits an update into messages of limited size. last holds the update's metadata and is
+// sent with the final changes.
+func sendInParts(changes iter.Seq2[[]byte, error], last *messages.FeedPart, send func(*messages.FeedPart) error) error {
+	var batch [][]byte
 	size := 0
 	for c, err := range changes {
 		if err != nil {
 			return err
 		}
-		if size+len(c) > partSize && len(held) > 0 {
-			if err := send(&messages.FeedPart{Changes: held, More: true, Base: last.Base}); err != nil {
+		if size+len(c) > maxPartSize && len(batch) > 0 {
+			if err := send(&messages.FeedPart{Changes: batch, More: true, Base: last.Base}); err != nil {
 				return err
 			}
-			held, size = nil, 0
+			batch, size = nil, 0
 		}
-		held = append(held, c)
+		batch = append(batch, c)
 		size += len(c)
 	}
-	last.Changes = held
+	last.Changes = batch
 	return send(last)
 }
 
-// update is what a machine takes over as a whole.
+// update is applied atomically. It is a base (a full snapshot), the changes since sequence number
+// after, or a bookmark, which has no changes and only advances the position.
 type update struct {
 	base    bool
-	view    uint32 // of a base
+	view    uint32 // view version, set for a base
 	after   uint64
 	to      Position
 	leader  *string
 	changes []journal.Placed
 }
 
-// assembly makes updates of parts.
-type assembly struct {
+// partAssembler reassembles updates from their parts.
+type partAssembler struct {
 	changes []journal.Placed
 	base    bool
 	parts   int
 	size    int
-	seal    func(api.Key, []byte) []byte // what is held of a plain value
+	encrypt func(api.Key, []byte) []byte // returns the stored form of a received value
 }
 
-// add takes the next part. The update is nil if more parts belong to it.
-func (a *assembly) add(p *messages.FeedPart) (*update, error) {
+// add consumes a part. It returns the update once that is complete, and otherwise nil.
+func (a *partAssembler) add(p *messages.FeedPart) (*update, error) {
 	if a.parts > 0 && p.GetBase() != a.base {
 		return nil, errors.New("update mixes base and incremental parts")
 	}
@@ -127,7 +126,7 @@ func (a *assembly) add(p *messages.FeedPart) (*update, error) {
 			c.Author = &command.Author{Trace: string(m.GetTrace())}
 		}
 		if m.Value != nil {
-			c.Value, c.Index = a.seal(c.Key, m.Value), m.GetIndex()
+			c.Value, c.Index = a.encrypt(c.Key, m.Value), m.GetIndex()
 		}
 		a.changes = append(a.changes, c)
 	}
@@ -138,20 +137,20 @@ func (a *assembly) add(p *messages.FeedPart) (*update, error) {
 		base: a.base, view: p.GetView(), after: p.GetAfter(), leader: p.Leader, changes: a.changes,
 		to: Position{journal.Epoch{Incarnation: p.GetIncarnation(), Term: p.GetTerm()}, p.GetSequence()},
 	}
-	*a = assembly{seal: a.seal}
+	*a = partAssembler{encrypt: a.encrypt}
 	return u, nil
 }
 
-// replica is a partial replica, and how far it has come.
+// replica is a worker node's subset of the cluster state, with its position.
 type replica struct {
 	state *journal.State
 	at    Position
-	view  uint32 // 0: it holds nothing
+	view  uint32 // view version; 0 before the first base
 }
 
-// take returns the replica after u. An error wraps journal.ErrRefused: u is
-// older than what is held already, or does not fit to it.
-func (r replica) take(u *update) (replica, error) {
+// apply returns the replica after u. An error wraps journal.ErrRefused: u is stale or does not
+// continue from the replica's position.
+func (r replica) apply(u *update) (replica, error) {
 	if u.to.Compare(r.at) < 0 {
 		return r, fmt.Errorf("%w: update to %s is out of order after %s", journal.ErrRefused, u.to, r.at)
 	}

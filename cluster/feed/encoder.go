@@ -1,0 +1,173 @@
+package feed
+
+import (
+	"bytes"
+	"iter"
+	"log/slog"
+
+	iradix "github.com/hashicorp/go-immutable-radix/v2"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/tracing"
+)
+
+// encodedChange is a marshaled messages.FeedChange, which sessions can share.
+type encodedChange struct {
+	seq        uint64
+	data       []byte
+	exceptNode string // this node gets the full object instead
+}
+
+// snapshot is a cluster state with its Nodes encoded once for all sessions.
+type snapshot struct {
+	state *journal.State
+	at    Position
+	nodes encodedNodes
+}
+
+func positionOf(state *journal.State) Position { return Position{state.Epoch(), state.Seq()} }
+
+// encoder converts journal changes and states to feed messages.
+type encoder struct {
+	decrypt func(key api.Key, sealed []byte) ([]byte, error)
+	log     *slog.Logger
+	peers   *peerPodCache
+}
+
+func (e encoder) snapshot(state *journal.State) snapshot {
+	all := iradix.New[encodedChange]().Txn()
+	for _, r := range state.List(nodeResource, "") {
+		if p, err := peerNodeEntry(r); err != nil {
+			e.logSkipped(err)
+		} else {
+			all.Insert([]byte(r.Key.Name), p)
+		}
+	}
+	return snapshot{state, positionOf(state), encodedNodes{all.CommitOnly()}}
+}
+
+func (e encoder) logSkipped(err error) {
+	e.log.Warn("cannot encode an object for worker nodes; it is left out of their feeds", slog.Any("error", err))
+}
+
+// common encodes the part of c that all nodes receive, and reports whether there is any.
+func (e encoder) common(c journal.Changed, w sourceHistory) (encodedChange, bool) {
+	key := keyOf(c)
+	var p encodedChange
+	var err error
+	switch {
+	case isShared(key.Resource):
+		p, err = e.event(viewEvent{seq: c.Seq, key: key, record: c.New, trace: c.Because()})
+	case key.Resource == podResource && includesPeerPods(w.state):
+		p, err = peerPodChange(c)
+	case key.Resource == nodeResource:
+		var oldValue, newValue []byte
+		if oldValue, err = encodePeerNode(c.Old); err != nil {
+			oldValue, err = nil, nil // the new value is sufficient
+		}
+		if newValue, err = encodePeerNode(c.New); err != nil || c.New != nil && bytes.Equal(oldValue, newValue) {
+			break
+		}
+		p = encodedChange{seq: c.Seq, exceptNode: key.Name}
+		p.data, err = encodeChange(c.Seq, key, c.New, newValue, c.Because())
+	}
+	if err != nil {
+		e.logSkipped(err)
+	}
+	return p, err == nil && p.data != nil
+}
+
+// forNode applies c to one node's view and encodes the resulting events.
+func (e encoder) forNode(v *view, c journal.Changed, w sourceHistory) ([]encodedChange, error) {
+	all, err := v.apply(c, w)
+	if err != nil {
+		return nil, err
+	}
+	var encoded []encodedChange
+	for _, o := range all {
+		o.trace = c.Because()
+		p, err := e.event(o)
+		if err != nil {
+			return nil, err
+		}
+		encoded = append(encoded, p)
+	}
+	return encoded, nil
+}
+
+func (e encoder) event(o viewEvent) (encodedChange, error) {
+	var value []byte
+	if o.record != nil {
+		var err error
+		if value, err = e.decrypt(o.key, o.record.Value); err != nil {
+			return encodedChange{}, err
+		}
+	}
+	data, err := encodeChange(o.seq, o.key, o.record, value, o.trace)
+	return encodedChange{seq: o.seq, data: data}, err
+}
+
+// base yields every object that a node sees: shared resources, other nodes' pods and Nodes, and its view.
+func (e encoder) base(v *view, from snapshot) iter.Seq2[[]byte, error] {
+	return func(yield func([]byte, error) bool) {
+		for _, resource := range sharedResources {
+			for _, r := range from.state.List(resource, "") {
+				if p, err := e.event(viewEvent{key: r.Key, record: r}); !yield(p.data, err) {
+					return
+				}
+			}
+		}
+		if includesPeerPods(from.state) {
+			cache := e.peers.acquire(from.state.Count(podResource))
+			for _, r := range from.state.List(podResource, "") {
+				p, err := cache.get(r)
+				if err != nil {
+					e.logSkipped(err)
+				} else if p.data != nil && p.exceptNode != v.node && !yield(p.data, nil) {
+					return
+				}
+			}
+		}
+		more := true
+		from.nodes.Root().Walk(func(_ []byte, p encodedChange) bool {
+			more = p.exceptNode == v.node || yield(p.data, nil)
+			return !more
+		})
+		if !more {
+			return
+		}
+		for _, o := range v.list(from.state) {
+			if p, err := e.event(o); !yield(p.data, err) {
+				return
+			}
+		}
+	}
+}
+
+// encodedNodes holds the trimmed, encoded Node objects by name.
+type encodedNodes struct{ *iradix.Tree[encodedChange] }
+
+// apply updates the tree if c changes a Node. It skips a Node that cannot be encoded.
+func (n *encodedNodes) apply(c journal.Changed) {
+	key := keyOf(c)
+	switch {
+	case key.Resource != nodeResource:
+	case c.New == nil:
+		n.Tree, _, _ = n.Delete([]byte(key.Name))
+	default:
+		if p, err := peerNodeEntry(c.New); err == nil {
+			n.Tree, _, _ = n.Insert([]byte(key.Name), p)
+		}
+	}
+}
+
+// peerNodeEntry encodes a Node for other nodes' bases.
+func peerNodeEntry(r *journal.Record) (encodedChange, error) {
+	value, err := encodePeerNode(r)
+	if err != nil {
+		return encodedChange{}, err
+	}
+	data, err := encodeChange(0, r.Key, r, value, tracing.Context{})
+	return encodedChange{data: data, exceptNode: r.Key.Name}, err
+}

@@ -1,0 +1,63 @@
+package feed
+
+import (
+	"strings"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// sessionIndex finds the sessions (open feed streams) that a change affects. Server.mu guards it.
+type sessionIndex struct {
+	byNode   map[string]*session
+	bySource map[api.Key]map[*session]struct{} // synced sessions, by referenced ConfigMap or Secret
+}
+
+// affectedBy returns the synced sessions whose node-specific view c may change.
+func (s *sessionIndex) affectedBy(c journal.Changed) (all []*session) {
+	add := func(node string) {
+		if sess := s.byNode[node]; sess != nil && sess.synced && (len(all) == 0 || all[0] != sess) {
+			all = append(all, sess)
+		}
+	}
+	switch key := keyOf(c); {
+	case key.Resource == nodeResource:
+		add(key.Name)
+	case key.Resource == podResource:
+		for _, r := range []*journal.Record{c.Old, c.New} {
+			if r == nil {
+				continue
+			}
+			for _, term := range r.Index {
+				if node, ok := strings.CutPrefix(term, api.OnNode("")); ok {
+					add(node)
+				}
+			}
+		}
+	case key.Resource == ingressapi.Ingresses, ingressapi.IsMiddleware(key.Resource), gatewayapi.IsConfig(key):
+		for node := range s.byNode {
+			add(node)
+		}
+	case isSource(key.Resource):
+		for sess := range s.bySource[key] {
+			all = append(all, sess)
+		}
+	}
+	return all
+}
+
+// setReferenced records whether c's node references source.
+func (s *sessionIndex) setReferenced(c *session, source api.Key, referenced bool) {
+	if !referenced {
+		if delete(s.bySource[source], c); len(s.bySource[source]) == 0 {
+			delete(s.bySource, source)
+		}
+		return
+	}
+	if s.bySource[source] == nil {
+		s.bySource[source] = map[*session]struct{}{}
+	}
+	s.bySource[source][c] = struct{}{}
+}
