@@ -5,7 +5,7 @@
 //
 // The shim exists to create and start a container with one runc invocation instead of
 // two. As a result, a task has no process until it is started.
-// docs/internals/adr/0005-a-shim-of-our-own.md has the measurements.
+// docs/internals/adr/0005-a-shim-of-our-own.md gives the reasons.
 package shim
 
 import (

@@ -1,6 +1,7 @@
 package law
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,13 +10,26 @@ import (
 )
 
 var (
-	link = regexp.MustCompile(`\]\(([\w./-]+)(?:#[^)]*)?\)`)
+	link = regexp.MustCompile(`\]\(([\w./-]*)(?:#([^)]*))?\)`)
 	code = regexp.MustCompile("(?s)```go\n.*?```|`[^`\n]*`")
 	// named is a path of this repository in a text.
 	named = regexp.MustCompile("`((?:actors|agent|api|apiserver|cluster|cmd|deploy|dns|docs|examples|messages|netproxy|runtime|sdk|test)/[\\w./-]+)`")
 	// others look like one: actors, and a file below an agent's data directory.
 	others = map[string]bool{"cluster/link": true, "cluster/gate": true, "api/ca.crt": true}
 )
+
+var notInAnchor = regexp.MustCompile(`^#+ |[^\w -]`)
+
+// hasHeading reports whether the page is readable and has a heading with that anchor.
+func hasHeading(page, anchor string) bool {
+	text, _ := os.ReadFile(page)
+	for line := range strings.Lines(strings.ToLower(string(text))) {
+		if line[0] == '#' && strings.ReplaceAll(notInAnchor.ReplaceAllString(line, ""), " ", "-") == anchor {
+			return true
+		}
+	}
+	return false
+}
 
 // TestWhatTheDocsNameIsThere holds the manual's links and paths against the tree.
 func TestWhatTheDocsNameIsThere(t *testing.T) {
@@ -45,7 +59,11 @@ func TestWhatTheDocsNameIsThere(t *testing.T) {
 			}
 		}
 		for _, m := range link.FindAllStringSubmatch(code.ReplaceAllString(string(text), ""), -1) {
-			missing(m[1], filepath.Join(filepath.Dir(page), m[1]))
+			target := filepath.Join(filepath.Dir(page), cmp.Or(m[1], filepath.Base(page)))
+			missing(m[1], target)
+			if m[2] != "" && !hasHeading(target, m[2]) {
+				t.Errorf("%s links to %s#%s, which is not a heading", strings.TrimPrefix(page, root+"/"), m[1], m[2])
+			}
 		}
 		for _, m := range named.FindAllStringSubmatch(string(text), -1) {
 			if !others[m[1]] {

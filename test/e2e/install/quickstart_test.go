@@ -53,6 +53,9 @@ func TestQuickStart(t *testing.T) {
 	r.follow(connected)
 	r.hosts["laptop"].run("ip", "link", "set", "to-n1", "down")
 	r.follow(disconnected)
+	if !strings.Contains(r.printed, "host: web-") {
+		t.Errorf("the page must end with the application's response, got %q", r.printed)
+	}
 	t.Logf("%d commands in %s", r.commands, time.Since(began).Round(time.Second))
 
 	// The first node has kept its pod, and would come back after a reboot with its settings.
@@ -134,6 +137,7 @@ type reader struct {
 	t        *testing.T
 	hosts    map[string]*machine
 	secrets  []string // the match of joinSecrets in the last output that had one
+	printed  string   // the last output
 	commands int
 }
 
@@ -154,10 +158,10 @@ func (r *reader) follow(page string) {
 				r.t.Fatal(err)
 			}
 		}
-		printed := s.Run(r.t, func() (string, error) {
+		r.printed = s.Run(r.t, func() (string, error) {
 			return m.try("timeout", "180", "bash", "-c", "set -aeo pipefail; cd /media; touch variables; . ./variables\n"+s.Commands+"export -p >variables")
 		})
-		if secrets := joinSecrets.FindStringSubmatch(printed); secrets != nil {
+		if secrets := joinSecrets.FindStringSubmatch(r.printed); secrets != nil {
 			r.secrets = secrets
 		}
 	}
