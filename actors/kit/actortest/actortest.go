@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 )
 
-// Path is where the actor under test stands.
+// Path is the path of the actor under test.
 const Path = "test/parent/actor"
 
 // Kit drives the actor under test and records what it sends.
@@ -23,51 +23,49 @@ type Kit struct {
 	producer actor.Producer
 	system   *actor.ActorSystem
 	tree     *supervise.Running
-	played   []*actor.PID
+	fakes    []*actor.PID
 
-	mu       sync.Mutex
-	heard    map[string][]any // by whom: "" is the parent
-	dead     []string
-	expected map[string]int // failures that Crash made, by path
+	mu          sync.Mutex
+	received    map[string][]any // by recipient; "" is the parent
+	deadLetters []string
+	expected    map[string]int // the number of panics still allowed, by path
 }
 
-// Run hands body a Kit for the actor that producer makes, inside a time bubble
-// (testing/synctest). The test fails if the actor or a child of it panics
-// unasked, if a message reaches nobody, and if goroutines are left behind.
+// Run calls body with a Kit for producer's actor, inside a testing/synctest bubble. The test fails on an
+// unexpected panic of the actor or its children, on a dead letter, and on leaked goroutines.
 //
-// The actor starts at Start, or at the first Tell, Ask, Advance or Crash, so
-// that body can first play the actors that it asks when it starts.
+// The actor starts at Start, or at the first Tell, Ask, Advance or Crash, so that body can first Play the
+// actors that it contacts on startup.
 func Run(t *testing.T, producer actor.Producer, body func(*Kit)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		k := &Kit{t: t, producer: producer, heard: map[string][]any{}, expected: map[string]int{}}
+		k := &Kit{t: t, producer: producer, received: map[string][]any{}, expected: map[string]int{}}
 		k.system = supervise.NewSystem(k.Log())
 		k.system.EventStream.Subscribe(k.deadLetter)
 		body(k)
 		if k.tree != nil {
 			k.tree.Stop()
 		}
-		for _, pid := range k.played {
+		for _, pid := range k.fakes {
 			_ = k.system.Root.StopFuture(pid).Wait()
 		}
 		k.system.Shutdown()
-		time.Sleep(2 * time.Second) // the library counts dead letters for a second
-		for _, line := range k.dead {
+		time.Sleep(2 * time.Second) // protoactor throttles dead letters for a second
+		for _, line := range k.deadLetters {
 			t.Error(line)
 		}
 	})
 }
 
-// Play lets receive stand for the actor at path ("control/registry"). It is
-// called with the messages that the actor under test sends there; nil only
-// records them.
+// Play starts a fake actor at path, such as "control/registry". The fake records each message and passes it
+// to receive, which may be nil.
 func (k *Kit) Play(path string, receive func(ctx actor.Context)) {
 	k.t.Helper()
 	pid, err := k.system.Root.SpawnNamed(actor.PropsFromFunc(func(ctx actor.Context) {
 		switch m := ctx.Message().(type) {
 		case actor.SystemMessage, actor.AutoReceiveMessage:
 		default:
-			k.hear(path, m)
+			k.record(path, m)
 			if receive != nil {
 				receive(ctx)
 			}
@@ -76,11 +74,11 @@ func (k *Kit) Play(path string, receive func(ctx actor.Context)) {
 	if err != nil {
 		k.t.Fatalf("play %s: %v", path, err)
 	}
-	k.played = append(k.played, pid)
+	k.fakes = append(k.fakes, pid)
 	synctest.Wait()
 }
 
-// Start starts the actor and waits until all is quiet.
+// Start starts the actor and waits until all actors are idle.
 func (k *Kit) Start() {
 	k.t.Helper()
 	if k.tree != nil {
@@ -95,7 +93,7 @@ func (k *Kit) Start() {
 				}
 			case actor.SystemMessage, actor.AutoReceiveMessage:
 			default:
-				k.hear("", m)
+				k.record("", m)
 			}
 		})
 	}
@@ -110,7 +108,7 @@ func (k *Kit) Start() {
 	synctest.Wait()
 }
 
-// Tell sends the actor m and waits until all is quiet.
+// Tell sends m to the actor and waits until all actors are idle.
 func (k *Kit) Tell(m any) { k.t.Helper(); k.TellTo(Path, m) }
 
 // TellTo sends m to the actor at path, a child of the one under test for instance.
@@ -121,7 +119,7 @@ func (k *Kit) TellTo(path string, m any) {
 	synctest.Wait()
 }
 
-// TellFrom sends the actor m as a request of the played actor at path.
+// TellFrom is like Tell, with the fake actor at path as the sender.
 func (k *Kit) TellFrom(path string, m any) {
 	k.t.Helper()
 	k.Start()
@@ -129,8 +127,7 @@ func (k *Kit) TellFrom(path string, m any) {
 	synctest.Wait()
 }
 
-// Ask sends the actor the request m and returns its answer. The test fails if
-// there is none until all is quiet.
+// Ask sends the request m and returns the reply. The test fails if all actors become idle without one.
 func (k *Kit) Ask(m any) any {
 	k.t.Helper()
 	k.Start()
@@ -147,25 +144,25 @@ func (k *Kit) Ask(m any) any {
 func (k *Kit) Advance(d time.Duration) {
 	k.t.Helper()
 	k.Start()
-	k.order()
+	k.synchronize()
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// order puts what the test did before what its caller does: a timer that fires
-// in between orders nothing for the race detector.
-func (k *Kit) order() {
+// synchronize creates a happens-before edge between the test and the actors. The race detector sees none
+// through a timer.
+func (k *Kit) synchronize() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 }
 
-// dispatcher is the library's own, in order with the test.
+// dispatcher is like protoactor's default dispatcher, but synchronizes with the test.
 type dispatcher struct{ kit *Kit }
 
 // Schedule implements [actor.Dispatcher].
 func (d dispatcher) Schedule(run func()) {
 	go func() {
-		d.kit.order()
+		d.kit.synchronize()
 		run()
 	}()
 }
@@ -204,17 +201,16 @@ func (k *Kit) Heard() []string {
 	return out
 }
 
-// Messages returns what the played actor at path was sent since the last call;
-// of the parent if path is empty.
+// Messages returns what the fake actor at path has received since the last call. An empty path is the parent.
 func (k *Kit) Messages(path string) []any {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	out := k.heard[path]
-	delete(k.heard, path)
+	out := k.received[path]
+	delete(k.received, path)
 	return out
 }
 
-// Actors lists the actor under test (at Path) and those below and above it.
+// Actors lists the actor under test, its descendants and its ancestors.
 func (k *Kit) Actors() []supervise.Status {
 	k.t.Helper()
 	k.Start()
@@ -224,16 +220,16 @@ func (k *Kit) Actors() []supervise.Status {
 // PID is the address of the actor at path.
 func (k *Kit) PID(path string) *actor.PID { return k.system.NewLocalPID(path) }
 
-// Root sends messages from outside all actors, as a subscription's wake does.
+// Root returns the context for sending messages from outside any actor.
 func (k *Kit) Root() *actor.RootContext { return k.system.Root }
 
 // Log logs to the test.
 func (k *Kit) Log() *slog.Logger { return slog.New(slog.NewTextHandler(k.t.Output(), nil)) }
 
-func (k *Kit) hear(path string, m any) {
+func (k *Kit) record(path string, m any) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.heard[path] = append(k.heard[path], m)
+	k.received[path] = append(k.received[path], m)
 }
 
 func (k *Kit) failed(s supervise.Status) {
@@ -246,8 +242,8 @@ func (k *Kit) failed(s supervise.Status) {
 	k.t.Errorf("%s panicked at %s: %s\n%s", s.Path, s.LastMessage, s.LastFailure, s.LastStack)
 }
 
-// deadLetter notes a message that reached nobody. The library's own are its
-// way to find out that an actor is gone.
+// deadLetter records an undeliverable message. It ignores system messages, with which protoactor detects
+// that an actor has stopped.
 func (k *Kit) deadLetter(event any) {
 	d, ok := event.(*actor.DeadLetterEvent)
 	if !ok {
@@ -259,5 +255,5 @@ func (k *Kit) deadLetter(event any) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.dead = append(k.dead, fmt.Sprintf("dead letter: %T%+v to %s", d.Message, d.Message, d.PID.GetId()))
+	k.deadLetters = append(k.deadLetters, fmt.Sprintf("dead letter: %T%+v to %s", d.Message, d.Message, d.PID.GetId()))
 }

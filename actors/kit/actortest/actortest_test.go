@@ -20,7 +20,7 @@ type (
 	later struct{}
 )
 
-// counter counts what a store has saved, asks it when it starts, and once an hour.
+// counter queries a store for its count at startup and once an hour.
 type counter struct {
 	work mailbox.Work
 	n    int

@@ -14,7 +14,7 @@ import (
 
 const badCase = "ACTORTEST_BAD"
 
-// bad are tests that the kit must fail, by what it must say.
+// bad holds tests that the Kit must fail, by the expected message.
 var bad = map[string]func(*testing.T){
 	"dead letter: actortest_test.save{n:1} to nobody": func(t *testing.T) {
 		actortest.Run(t, func() actor.Actor {

@@ -8,28 +8,28 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Dormancy lets a large family do without the children that would only wait: each is some
-// kilobytes, which the collector reads again and again. The zero value has a child for every object.
+// Dormancy lets a large family omit the children that would be idle. Each child takes a few kilobytes, which
+// every garbage collection scans. With the zero value, every object has a child.
 type Dormancy struct {
-	Beyond int // so many children
-	// Decider is that of an object's child, as it would begin.
+	Beyond int // the number of children from which idle ones are omitted
+	// Decider returns the initial state that the object's child would have.
 	Decider func(key api.Key) Sleeper
 }
 
-// Sleeper is a decider that may need no actor.
+// Sleeper is a Decider that the family can evaluate without starting an actor.
 type Sleeper interface {
 	reconcile.Explainer
-	// Blank tells whether it knows nothing that a fresh one would not.
+	// Blank reports whether the Decider can be discarded without losing state.
 	Blank() bool
 }
 
-// sleeps tells whether an object that has no child needs none now. It is asked again at
-// each change that its child would hear of.
-func (f *family) sleeps(key api.Key) (may bool) {
+// canStayDormant reports whether an object without a child still needs none, by a trial reconcile. It is
+// called for every change that affects the object.
+func (f *family) canStayDormant(key api.Key) (dormant bool) {
 	if f.config.Decider == nil || len(f.children) < f.config.Beyond {
 		return false
 	}
-	defer func() { _ = recover() }() // its child meets the same bug, and fails alone
+	defer func() { _ = recover() }() // start the child, which hits the same panic without failing the family
 	decider := f.config.Decider(key)
 	d := decider.Decide(f.now())
 	return len(d.Changes) == 0 && d.Again == 0 && d.Task == nil && decider.Blank()

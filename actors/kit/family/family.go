@@ -23,25 +23,25 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// Route tells which objects' actors a change concerns.
+// Route maps a change to the objects that must be reconciled.
 type Route func(journal.Changed) []api.Key
 
-// Config says whose family it is.
+// Config describes a family.
 type Config struct {
 	Deps     reconcile.Deps
-	Resource string                           // each of its objects has a child
-	Why      string                           // what a child does, in a line
-	Also     []string                         // further resources whose changes matter to children
-	Route    Route                            // which children a change of those concerns
-	Child    func(key api.Key) actor.Producer // what spawns a child
+	Resource string   // each of its objects has a child
+	Why      string   // a one-line description of a child
+	Also     []string // other resources to watch
+	Route    Route    // required if Also is set
+	Child    func(key api.Key) actor.Producer
 	Dormancy
 }
 
-// New returns what spawns a family.
+// New returns the producer of a family.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		f := &family{config: c, children: map[api.Key]*child{}, keys: map[string]api.Key{}}
-		f.changes = follow.Changes[journal.Changed]{What: c.Resource, Begin: f.follow, Apply: f.changed}
+		f.changes = follow.Changes[journal.Changed]{What: c.Resource, Begin: f.subscribe, Apply: f.changed}
 		return f
 	}
 }
@@ -55,8 +55,8 @@ type family struct {
 }
 
 type child struct {
-	pid    *actor.PID
-	ending bool
+	pid      *actor.PID
+	stopping bool
 }
 
 // Receive implements [actor.Actor].
@@ -67,7 +67,7 @@ func (f *family) Receive(ctx actor.Context) {
 	case follow.Woken:
 		f.changes.Read(ctx, m)
 	case *actor.Terminated:
-		f.ended(ctx, m.Who)
+		f.childTerminated(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
 		f.stopping = true
 		f.changes.Close()
@@ -76,41 +76,40 @@ func (f *family) Receive(ctx actor.Context) {
 	}
 }
 
-// begin makes the family fit what the hub holds.
-func (f *family) begin(ctx actor.Context) {
+// resync starts, notifies and stops children to match a full list of the objects.
+func (f *family) resync(ctx actor.Context) {
 	hub := f.config.Deps.Hub
 	wanted := map[api.Key]bool{}
 	for _, record := range hub.List(f.config.Resource, "") {
 		wanted[record.Key] = true
-		f.look(ctx, record.Key)
+		f.syncChild(ctx, record.Key)
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(f.children), api.Key.Compare) {
 		if !wanted[key] {
-			f.end(ctx, key)
+			f.stopChild(ctx, key)
 		}
 	}
 }
 
-func (f *family) follow(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
-	return follow.Hub(f.config.Deps.Hub, wake, append([]string{f.config.Resource}, f.config.Also...)...), f.begin
+func (f *family) subscribe(wake func()) (follow.Source[journal.Changed], func(actor.Context)) {
+	return follow.Hub(f.config.Deps.Hub, wake, append([]string{f.config.Resource}, f.config.Also...)...), f.resync
 }
 
-// changed tells those to look whom the changes concern.
+// changed notifies each affected child once.
 func (f *family) changed(ctx actor.Context, changes []journal.Changed) {
-	told := map[api.Key]bool{}
+	notified := map[api.Key]bool{}
 	for _, c := range changes {
 		tracing.Follow(ctx, c.Because())
-		for _, key := range f.concerns(c) {
-			if !told[key] {
-				told[key] = true
-				f.look(ctx, key)
+		for _, key := range f.affectedKeys(c) {
+			if !notified[key] {
+				notified[key] = true
+				f.syncChild(ctx, key)
 			}
 		}
 	}
 }
 
-// concerns lists the children that a change matters to.
-func (f *family) concerns(c journal.Changed) []api.Key {
+func (f *family) affectedKeys(c journal.Changed) []api.Key {
 	key := keyOf(c)
 	if key.Resource == f.config.Resource {
 		keys := []api.Key{key}
@@ -129,18 +128,18 @@ func keyOf(c journal.Changed) api.Key {
 	return c.Old.Key
 }
 
-// look tells the child of key to look, making or ending it as its object comes or goes.
-func (f *family) look(ctx actor.Context, key api.Key) {
+// syncChild starts or stops the child for key as needed, or else asks it to reconcile.
+func (f *family) syncChild(ctx actor.Context, key api.Key) {
 	c := f.children[key]
 	if _, ok := f.config.Deps.Hub.Get(key); !ok {
-		f.end(ctx, key)
+		f.stopChild(ctx, key)
 		return
 	}
 	switch {
-	case c == nil && f.sleeps(key):
+	case c == nil && f.canStayDormant(key):
 	case c == nil:
 		f.spawn(ctx, key)
-	case !c.ending:
+	case !c.stopping:
 		ctx.Send(c.pid, reconcile.Look{})
 	}
 }
@@ -157,15 +156,15 @@ func (f *family) spawn(ctx actor.Context, key api.Key) {
 	f.children[key], f.keys[pid.Id] = &child{pid: pid}, key
 }
 
-func (f *family) end(ctx actor.Context, key api.Key) {
-	if c := f.children[key]; c != nil && !c.ending {
-		c.ending = true
+func (f *family) stopChild(ctx actor.Context, key api.Key) {
+	if c := f.children[key]; c != nil && !c.stopping {
+		c.stopping = true
 		ctx.Stop(c.pid)
 	}
 }
 
-// ended forgets a child that has stopped; one whose object came back meanwhile is made anew.
-func (f *family) ended(ctx actor.Context, pid *actor.PID) {
+// childTerminated removes a stopped child, and starts a new one if its object was re-created meanwhile.
+func (f *family) childTerminated(ctx actor.Context, pid *actor.PID) {
 	key, ok := f.keys[pid.Id]
 	if !ok || f.stopping {
 		return

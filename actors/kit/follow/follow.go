@@ -1,6 +1,6 @@
-// Package follow lets an actor watch the hub or the node's feed. The actor lists the current
-// objects, receives a message when they change, and lists them again if it has fallen too far
-// behind.
+// Package follow is list-and-watch for actors, on the hub (the local replica) or the feed (a node's watch
+// stream). The actor lists the current objects, receives a message when they change, and lists them again if
+// it has fallen too far behind.
 package follow
 
 import (
@@ -15,57 +15,57 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// batch is how many changes are taken over at once.
-const batch = 1000
+// batchSize is the maximum number of changes per call of Apply.
+const batchSize = 1000
 
-// Source has the changes, each once and in order.
+// Source is a watch. It delivers each change once, in order.
 type Source[C any] interface {
-	// Next returns at most max changes; more says whether to call again. The error
-	// journal.ErrGone means that some are lost.
+	// Next returns at most max changes, and whether to call it again. The error journal.ErrGone means that
+	// changes were missed.
 	Next(max int) (changes []C, more bool, err error)
 	Close()
 }
 
-// Woken tells an actor that there is something to read.
-type Woken struct{ by *mark }
+// Woken notifies an actor of new changes. Pass it to [Changes.Read].
+type Woken struct{ token *watchToken }
 
-// mark tells a source from those before it, also of an earlier life of the actor.
-type mark struct{ _ byte }
+// watchToken identifies a watch by its address, so that a Woken from before a relist or restart is ignored.
+type watchToken struct{ _ byte }
 
-// Changes are what one actor follows.
+// Changes is one actor's list-and-watch loop.
 type Changes[C any] struct {
-	// What they are of, for errors.
+	// What names the watched resources in errors.
 	What string
-	// Begin returns the source of what comes from now on, and what takes over all
-	// that there is. wake may be called from anywhere.
-	Begin func(wake func()) (source Source[C], take func(ctx actor.Context))
-	// Apply takes over changes.
+	// Begin opens a watch, and returns it with a function that processes the initial list. wake may be called
+	// from any goroutine.
+	Begin func(wake func()) (source Source[C], list func(ctx actor.Context))
+	// Apply processes a batch of changes.
 	Apply func(ctx actor.Context, changes []C)
 
 	source Source[C]
-	mark   *mark
+	token  *watchToken
 }
 
-// Follow begins, or begins anew.
+// Follow starts or restarts the watch, and processes the initial list.
 func (c *Changes[C]) Follow(ctx actor.Context) {
 	c.Close()
 	self, root := ctx.Self(), ctx.ActorSystem().Root
-	m := new(mark)
-	c.mark = m
-	source, take := c.Begin(func() { root.Send(self, Woken{m}) })
-	c.source = source // which is closed also if what follows panics
-	take(ctx)
+	token := new(watchToken)
+	c.token = token
+	source, list := c.Begin(func() { root.Send(self, Woken{token}) })
+	c.source = source // set first, so that Close works even if list panics
+	list(ctx)
 }
 
-// Read takes over what has changed since.
+// Read applies all new changes, or relists if some were missed.
 func (c *Changes[C]) Read(ctx actor.Context, w Woken) {
-	if c.source == nil || w.by != c.mark {
+	if c.source == nil || w.token != c.token {
 		return
 	}
 	for more := true; more; {
 		var changes []C
 		var err error
-		changes, more, err = c.source.Next(batch)
+		changes, more, err = c.source.Next(batchSize)
 		if errors.Is(err, journal.ErrGone) {
 			c.Follow(ctx)
 			return
@@ -75,7 +75,7 @@ func (c *Changes[C]) Read(ctx actor.Context, w Woken) {
 		}
 		if len(changes) > 0 {
 			for _, change := range changes {
-				if t := because(change); t.Traced() {
+				if t := traceOf(change); t.Traced() {
 					tracing.Follow(ctx, t)
 				}
 			}
@@ -84,15 +84,14 @@ func (c *Changes[C]) Read(ctx actor.Context, w Woken) {
 	}
 }
 
-// because is the trace that a change is a part of.
-func because(change any) tracing.Context {
+func traceOf(change any) tracing.Context {
 	if c, ok := change.(interface{ Because() tracing.Context }); ok {
 		return c.Because()
 	}
 	return tracing.Context{}
 }
 
-// Close ends it, if it has begun.
+// Close stops the watch, if one is open.
 func (c *Changes[C]) Close() {
 	if c.source != nil {
 		c.source.Close()
@@ -100,24 +99,24 @@ func (c *Changes[C]) Close() {
 	}
 }
 
-// Aspect is for an actor that looks at all objects of a resource, and at one aspect of each. It
-// calls look at the beginning, and when one comes, goes or differs in that: most changes
-// then cost the same however many there are.
-func Aspect[T comparable](hub *journal.Hub, resource string, of func(api.Object) T, look func(actor.Context)) *Changes[journal.Changed] {
+// Aspect watches one projection of a resource's objects. It calls notify initially, and when an object is
+// added or deleted or its projection changes. Other updates are filtered out, so their cost is independent
+// of the number of objects.
+func Aspect[T comparable](hub *journal.Hub, resource string, project func(api.Object) T, notify func(actor.Context)) *Changes[journal.Changed] {
 	return &Changes[journal.Changed]{
 		What: resource,
 		Begin: func(wake func()) (Source[journal.Changed], func(actor.Context)) {
-			return Hub(hub, wake, resource), look
+			return Hub(hub, wake, resource), notify
 		},
 		Apply: func(ctx actor.Context, changes []journal.Changed) {
-			if journal.Differ(changes, of) {
-				look(ctx)
+			if journal.Differ(changes, project) {
+				notify(ctx)
 			}
 		},
 	}
 }
 
-// Hub is the source of the changes of resources from now on.
+// Hub watches resources in hub, starting at its current version.
 func Hub(hub *journal.Hub, wake func(), resources ...string) Source[journal.Changed] {
 	return cursor{hub.Subscribe(hub.Seq(), wake, resources...)}
 }
@@ -125,19 +124,19 @@ func Hub(hub *journal.Hub, wake func(), resources ...string) Source[journal.Chan
 type cursor struct{ *journal.Cursor }
 
 // Next implements [Source].
-func (c cursor) Next(most int) (changes []journal.Changed, more bool, err error) {
-	changes, _, err = c.Cursor.Next(most)
-	return changes, len(changes) >= most, err
+func (c cursor) Next(limit int) (changes []journal.Changed, more bool, err error) {
+	changes, _, err = c.Cursor.Next(limit)
+	return changes, len(changes) >= limit, err
 }
 
-// Feed is what all machines may read. feed.Feed implements it.
+// Feed lists and watches the objects that every node may read. feed.Feed implements it.
 type Feed interface {
 	All(resources ...string) ([]api.Object, uint64, error)
 	Follow(from uint64, wake func(), resources ...string) feed.Follower
 }
 
-// Objects follows resources of the feed. begin gets all that there are, and the
-// sequence as of which this is so.
+// Objects lists and watches resources in the feed. begin receives each full list with its sequence number,
+// and apply the later changes.
 func Objects(f Feed, what string, begin func(ctx actor.Context, all []api.Object, seq uint64),
 	apply func(ctx actor.Context, changes []feed.ObjectChange), resources ...string,
 ) *Changes[feed.ObjectChange] {

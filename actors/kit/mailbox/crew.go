@@ -6,9 +6,9 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// Crew runs mailboxes and slow work on goroutines that have run others before. A new
-// one spends as long on growing its stack as on a short message. Some of them never end,
-// so it is for a process's own actors, and not for a test's.
+// Crew is a goroutine pool for mailboxes and background work. A new goroutine spends as long growing its
+// stack as handling a short message. Up to maxIdle goroutines never exit, so do not use a Crew for a test's
+// actors.
 type Crew struct {
 	jobs chan func()
 	idle atomic.Int32
@@ -17,15 +17,15 @@ type Crew struct {
 var _ actor.Dispatcher = (*Crew)(nil)
 
 const (
-	mostIdle   = 16
-	throughput = 300 // messages until a mailbox lets others run, as with the library's dispatcher
+	maxIdle    = 16
+	throughput = 300 // messages before a mailbox yields, as in protoactor's default dispatcher
 )
 
-// NewCrew returns one that has no goroutine yet.
+// NewCrew returns an empty pool.
 func NewCrew() *Crew { return &Crew{jobs: make(chan func())} }
 
-// Kernel is that of production, with its slow work done by c.
-func (c *Crew) Kernel() Kernel { return On(real{c.Schedule}) }
+// Kernel is like [Real], but runs background work in the pool.
+func (c *Crew) Kernel() Kernel { return On(realDriver{c.Schedule}) }
 
 // Schedule implements [actor.Dispatcher]. A job never waits for another.
 func (c *Crew) Schedule(job func()) {
@@ -42,7 +42,7 @@ func (*Crew) Throughput() int { return throughput }
 func (c *Crew) serve(job func()) {
 	for {
 		job()
-		if c.idle.Add(1) > mostIdle {
+		if c.idle.Add(1) > maxIdle {
 			c.idle.Add(-1)
 			return
 		}

@@ -10,9 +10,9 @@ func TestJobsOfACrewDoNotWaitForEachOther(t *testing.T) {
 	c := NewCrew()
 	for range 3 { // the later rounds find some idle
 		var begun, done sync.WaitGroup
-		begun.Add(3 * mostIdle)
-		done.Add(3 * mostIdle)
-		for range 3 * mostIdle {
+		begun.Add(3 * maxIdle)
+		done.Add(3 * maxIdle)
+		for range 3 * maxIdle {
 			c.Schedule(func() {
 				begun.Done()
 				begun.Wait()
@@ -20,7 +20,7 @@ func TestJobsOfACrewDoNotWaitForEachOther(t *testing.T) {
 			})
 		}
 		done.Wait()
-		for c.idle.Load() != mostIdle { // the others end
+		for c.idle.Load() != maxIdle { // the others end
 			runtime.Gosched()
 		}
 	}

@@ -11,24 +11,24 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Kernel makes the Work of each actor. An actor's producer calls New for every
-// instance, so that what a dead instance had in flight is never heard of again.
+// Kernel creates Work. An actor's producer calls New for every instance, so that a restarted actor never
+// receives its predecessor's timers and results.
 type Kernel interface{ New() Work }
 
-// Work is what one actor instance has in flight. Use it inside Receive only.
+// Work manages the timers and background calls of one actor instance. Use it only inside Receive.
 type Work interface {
-	// Now is the time of day with a monotonic part.
+	// Now returns the current time, with a monotonic reading.
 	Now() time.Time
-	// After sends the actor message once d has passed. Cancel of the result forgets it.
+	// After sends message to the actor after d, unless it is cancelled first.
 	After(ctx actor.Context, d time.Duration, message any) context.CancelFunc
 	// AfterOrStep is After for a duration that was computed from the wall clock. It sends message
 	// early, within [StepCheck], if that clock is stepped, so that the actor can compute it again.
 	AfterOrStep(ctx actor.Context, d time.Duration, message any) context.CancelFunc
-	// Go runs f off the mailbox and sends the actor what it returns, unless
-	// that is nil or the work was cancelled. f must not touch the actor's fields.
+	// Go runs f in the background and sends its result to the actor, unless the result is nil or the call was
+	// cancelled. f must not access the actor's fields.
 	Go(ctx actor.Context, f func(context.Context) any) context.CancelFunc
-	// NewUID is a random UUID (RFC 9562, version 4).
+	// NewUID returns a random UUID (RFC 9562, version 4).
 	NewUID() types.UID
-	// Cancel ends everything in flight. Call it on Stopping and Restarting.
+	// Cancel cancels all timers and background calls. Call it on Stopping and Restarting.
 	Cancel()
 }

@@ -18,13 +18,13 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 )
 
-// user is an actor that does with its Work what a test sends it.
+// user is an actor that runs the test's functions with its Work.
 type user struct {
 	work  mailbox.Work
 	heard *lines
 }
 
-// lines are what an actor heard.
+// lines records the messages that an actor received.
 type lines struct {
 	mu  sync.Mutex
 	all []string

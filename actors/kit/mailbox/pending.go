@@ -13,25 +13,25 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// Pending is one thing that an actor waits for.
+// Pending describes an outstanding timer or background call, for `troupe actors`.
 type Pending struct {
-	What  string    // slow work: where in the code it is; a timer: the message that it brings
-	Since time.Time // that it waits
-	Due   time.Time // of a timer; zero: when the work is done
+	What  string    // a timer's message type, or a background function's source location
+	Since time.Time // when it started
+	Due   time.Time // when a timer fires; zero for a background call
 }
 
-// Flights tell what an actor waits for. They may be asked from anywhere.
+// Flights lists an actor's outstanding timers and background calls. It is safe for concurrent use.
 type Flights interface{ Pending() []Pending }
 
-// Holder is an actor's context that wants to know what the actor waits for.
+// Holder is an actor context with which a Work registers, so that the actor's status can list what is pending.
 type Holder interface{ Hold(Flights) }
 
-// hold makes w known, once.
-func (w *work) hold(ctx actor.Context) {
-	if w.held {
+// register passes w to the context's Holder on first use.
+func (w *work) register(ctx actor.Context) {
+	if w.registered {
 		return
 	}
-	w.held = true
+	w.registered = true
 	if h, ok := ctx.(Holder); ok {
 		h.Hold(w)
 	}
@@ -41,13 +41,13 @@ func (w *work) hold(ctx actor.Context) {
 func (w *work) Pending() []Pending {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	out := make([]Pending, 0, len(w.flying))
-	for f := range w.flying {
+	out := make([]Pending, 0, len(w.inFlight))
+	for f := range w.inFlight {
 		p := Pending{Since: f.since}
 		if f.run == nil {
-			p.What, p.Due = nameOf(f.message), f.since.Add(f.wait)
+			p.What, p.Due = typeName(f.message), f.since.Add(f.wait)
 		} else {
-			p.What = function(f.run)
+			p.What = describeFunc(f.run)
 		}
 		out = append(out, p)
 	}
@@ -60,18 +60,17 @@ func (w *work) Pending() []Pending {
 	return out
 }
 
-// closure is what the compiler adds to the name of the function around it.
-var closure = regexp.MustCompile(`(\.func\d+|\.gowrap\d+|\.\d+|-range\d+)+$`)
+// closureSuffix matches what the compiler appends to a function's name to name its closures.
+var closureSuffix = regexp.MustCompile(`(\.func\d+|\.gowrap\d+|\.\d+|-range\d+)+$`)
 
-func nameOf(message any) string { return strings.TrimPrefix(fmt.Sprintf("%T", message), "*") }
+func typeName(message any) string { return strings.TrimPrefix(fmt.Sprintf("%T", message), "*") }
 
-// function is where f stands: its package and the function around it, which is
-// named last where it was inlined into another. Many actors do all their work in
-// one, so its line is told as well.
-func function(f any) string {
+// describeFunc returns "package.function (file:line)" for f. It uses the last part of the name, which is the
+// enclosing function even after inlining. The line distinguishes closures in the same function.
+func describeFunc(f any) string {
 	at := runtime.FuncForPC(reflect.ValueOf(f).Pointer())
 	name := at.Name()
-	name = closure.ReplaceAllString(name[strings.LastIndexByte(name, '/')+1:], "")
+	name = closureSuffix.ReplaceAllString(name[strings.LastIndexByte(name, '/')+1:], "")
 	pkg, _, _ := strings.Cut(name, ".")
 	file, line := at.FileLine(at.Entry())
 	return fmt.Sprintf("%s%s (%s:%d)", pkg, name[strings.LastIndexByte(name, '.'):], path.Base(file), line)

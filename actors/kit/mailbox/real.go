@@ -7,23 +7,23 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 )
 
-// Real returns the Kernel of production: the time package and goroutines.
-func Real() Kernel { return On(real{func(job func()) { go job() }}) }
+// Real returns the production Kernel, which uses package time and goroutines.
+func Real() Kernel { return On(realDriver{func(job func()) { go job() }}) }
 
-type real struct{ start func(job func()) }
+type realDriver struct{ start func(job func()) }
 
-func (real) Now() time.Time { return time.Now() }
+func (realDriver) Now() time.Time { return time.Now() }
 
-func (real) AfterFunc(d time.Duration, f func()) func() {
+func (realDriver) AfterFunc(d time.Duration, f func()) func() {
 	t := time.AfterFunc(d, f)
 	return func() { t.Stop() }
 }
 
-func (r real) Go(f, then func()) {
+func (r realDriver) Go(f, then func()) {
 	r.start(func() {
 		f()
 		then()
 	})
 }
 
-func (real) NewUID() types.UID { return uuid.NewUUID() }
+func (realDriver) NewUID() types.UID { return uuid.NewUUID() }

@@ -8,43 +8,43 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// tooLong is what no work takes that is a step of a trace: it watches something.
-const tooLong = 10 * time.Minute
+// maxSpanDuration keeps long-running calls, such as watches, out of traces.
+const maxSpanDuration = 10 * time.Minute
 
-// traced is work that is a step of a trace.
-type traced struct {
-	tracing.Context // of its span
-	by              tracing.Track
+// workSpan is the trace span of a background call.
+type workSpan struct {
+	tracing.Context
+	parent tracing.Track
 }
 
-// track makes f a step of the trace that ctx is at, if any.
-func (f *flight) track(ctx actor.Context) {
+// startSpan gives f a child span if the actor's current message is traced.
+func (f *flight) startSpan(ctx actor.Context) {
 	if t := tracing.Of(ctx); t.Traced() {
-		f.traced = &traced{t.Next(), t}
+		f.span = &workSpan{t.Next(), t}
 	}
 }
 
-// tracked keeps the span of f, whose work has ended.
-func (f *flight) tracked(now time.Time) {
-	if now.Sub(f.since) > tooLong {
-		f.traced = nil
+// endSpan records the span of a finished call.
+func (f *flight) endSpan(now time.Time) {
+	if now.Sub(f.since) > maxSpanDuration {
+		f.span = nil
 		return
 	}
-	what := function(f.run)
-	if f.message != nil { // which mostly says what was done
-		what = nameOf(f.message)
+	what := describeFunc(f.run)
+	if f.message != nil { // the result's type is usually the more descriptive name
+		what = typeName(f.message)
 	}
-	s := tracing.Span{Context: f.traced.Context, Parent: f.traced.by.Span, What: what, Who: f.traced.by.Who, Begin: f.since, End: now}
-	if f.failed != nil {
-		s.Error = f.failed.Error()
+	s := tracing.Span{Context: f.span.Context, Parent: f.span.parent.Span, What: what, Who: f.span.parent.Who, Begin: f.since, End: now}
+	if f.panicked != nil {
+		s.Error = f.panicked.Error()
 	}
-	f.traced.by.Spans.Add(s)
+	f.span.parent.Spans.Add(s)
 }
 
-// Because is the trace that a message of a Work is a part of.
+// Because returns the trace context of a background call's result, or the zero value for other messages.
 func Because(message any) tracing.Context {
-	if f, ok := message.(*flight); ok && f.traced != nil {
-		return f.traced.Context
+	if f, ok := message.(*flight); ok && f.span != nil {
+		return f.span.Context
 	}
 	return tracing.Context{}
 }

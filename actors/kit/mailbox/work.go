@@ -12,18 +12,18 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Driver is what a Kernel stands on. Real has one over the time package, the
-// simulation one over its queue; everything else is the same for both.
+// Driver supplies a Kernel's clock, concurrency and randomness. It is the only part that differs between
+// production and the simulation.
 type Driver interface {
 	Now() time.Time
 	// AfterFunc calls f once d has passed, unless stop is called before.
 	AfterFunc(d time.Duration, f func()) (stop func())
-	// Go runs f and after it then, outside the mailbox that calls it.
+	// Go calls f and afterwards then, both outside the calling actor.
 	Go(f, then func())
 	NewUID() types.UID
 }
 
-// On returns a Kernel that stands on d.
+// On returns a Kernel that uses d.
 func On(d Driver) Kernel { return kernel{d} }
 
 type kernel struct{ driver Driver }
@@ -32,41 +32,41 @@ func (k kernel) New() Work {
 	return &work{driver: k.driver}
 }
 
-// work is the one implementation of Work.
+// work implements [Work].
 type work struct {
-	driver Driver
-	mu     sync.Mutex
-	held   bool                 // somebody knows of it
-	flying map[*flight]struct{} // nil while there is none, as with most actors most of the time
+	driver     Driver
+	mu         sync.Mutex
+	registered bool                 // register has run
+	inFlight   map[*flight]struct{} // nil when empty, which saves memory for idle actors
 }
 
-// add and take need the lock; take tells whether f was alive.
+// add and remove require w.mu. remove reports whether f was still pending.
 func (w *work) add(f *flight) {
-	if w.flying == nil {
-		w.flying = map[*flight]struct{}{}
+	if w.inFlight == nil {
+		w.inFlight = map[*flight]struct{}{}
 	}
-	w.flying[f] = struct{}{}
+	w.inFlight[f] = struct{}{}
 }
 
-func (w *work) take(f *flight) (alive bool) {
-	_, alive = w.flying[f]
-	if delete(w.flying, f); len(w.flying) == 0 {
-		w.flying = nil
+func (w *work) remove(f *flight) (pending bool) {
+	_, pending = w.inFlight[f]
+	if delete(w.inFlight, f); len(w.inFlight) == 0 {
+		w.inFlight = nil
 	}
-	return alive
+	return pending
 }
 
-// flight is one message on its way to the actor. It is alive while it is in
-// flying: a cancelled one is not heard of, even if it lies in the mailbox.
+// flight is a timer or background call, and also the message that carries its result. Cancelling removes it
+// from work.inFlight, after which Open drops it even if it is already in the mailbox.
 type flight struct {
-	work    *work
-	message any
-	failed  *Panic
-	since   time.Time
-	wait    time.Duration             // of a timer
-	run     func(context.Context) any // otherwise
-	traced  *traced                   // nil: this work is no step of a trace
-	end     func()                    // stops the timer or ends the context; set before anybody else can call it
+	work     *work
+	message  any
+	panicked *Panic
+	since    time.Time
+	wait     time.Duration             // of a timer
+	run      func(context.Context) any // nil for a timer
+	span     *workSpan                 // nil if the call is not traced
+	cancel   func()                    // stops the timer or cancels the context; set before other goroutines can see it
 }
 
 func (w *work) Now() time.Time { return w.driver.Now() }
@@ -79,20 +79,20 @@ func (w *work) After(ctx actor.Context, d time.Duration, message any) context.Ca
 
 func (w *work) after(ctx actor.Context, d time.Duration, message any, timer func(time.Duration, func()) func()) context.CancelFunc {
 	f := &flight{work: w, message: message, since: w.driver.Now(), wait: d}
-	w.hold(ctx)
+	w.register(ctx)
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.add(f)
-	f.end = timer(d, func() { w.land(f, root, self) })
-	return func() { w.forget(f) }
+	f.cancel = timer(d, func() { w.deliver(f, root, self) })
+	return func() { w.cancelFlight(f) }
 }
 
 func (w *work) Go(ctx actor.Context, run func(context.Context) any) context.CancelFunc {
 	c, cancel := context.WithCancel(context.Background())
-	f := &flight{work: w, end: cancel, since: w.driver.Now(), run: run}
-	w.hold(ctx)
-	f.track(ctx)
+	f := &flight{work: w, cancel: cancel, since: w.driver.Now(), run: run}
+	w.register(ctx)
+	f.startSpan(ctx)
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	w.mu.Lock()
 	w.add(f)
@@ -101,75 +101,74 @@ func (w *work) Go(ctx actor.Context, run func(context.Context) any) context.Canc
 		defer cancel()
 		defer func() {
 			if r := recover(); r != nil {
-				f.failed = &Panic{Reason: r, Stack: debug.Stack()}
+				f.panicked = &Panic{Reason: r, Stack: debug.Stack()}
 			}
-			if f.traced != nil {
-				f.tracked(w.driver.Now())
+			if f.span != nil {
+				f.endSpan(w.driver.Now())
 			}
 		}()
 		f.message = run(c)
-	}, func() { w.land(f, root, self) })
-	return func() { w.forget(f) }
+	}, func() { w.deliver(f, root, self) })
+	return func() { w.cancelFlight(f) }
 }
 
 func (w *work) Cancel() {
 	w.mu.Lock()
-	flying := w.flying
-	w.flying = nil
+	inFlight := w.inFlight
+	w.inFlight = nil
 	w.mu.Unlock()
-	for f := range flying {
-		f.end()
+	for f := range inFlight {
+		f.cancel()
 	}
 }
 
-// land sends f to its actor. It holds the lock meanwhile, so that Cancel in
-// Stopping leaves nothing that could arrive at an actor that is gone.
-func (w *work) land(f *flight, root *actor.RootContext, self *actor.PID) {
+// deliver sends f to its actor. It holds the lock while sending, so that nothing is sent after a stopping
+// actor has called Cancel.
+func (w *work) deliver(f *flight, root *actor.RootContext, self *actor.PID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	_, alive := w.flying[f]
+	_, pending := w.inFlight[f]
 	switch {
-	case !alive && f.failed != nil:
+	case !pending && f.panicked != nil:
 		root.Logger().Error("canceled background work panicked", slog.String("actor", self.Id),
-			slog.Any("error", f.failed), slog.String("stack", string(f.failed.Stack)))
-	case alive && f.message == nil && f.failed == nil:
-		w.take(f)
-	case alive:
+			slog.Any("error", f.panicked), slog.String("stack", string(f.panicked.Stack)))
+	case pending && f.message == nil && f.panicked == nil:
+		w.remove(f)
+	case pending:
 		root.Send(self, f)
 	}
 }
 
-func (w *work) forget(f *flight) {
+func (w *work) cancelFlight(f *flight) {
 	w.mu.Lock()
-	alive := w.take(f)
+	pending := w.remove(f)
 	w.mu.Unlock()
-	if alive {
-		f.end()
+	if pending {
+		f.cancel()
 	}
 }
 
-// Open is how what Work sends reaches an actor: package supervise calls it for
-// every message. It returns other messages as they are, the message that Work
-// carries, or nil if that was cancelled; a panic of Go's function goes on here,
-// as a panic of the actor, for its supervisor to see.
+// Open unwraps a message sent by a Work, and returns nil if it was cancelled. Other messages are returned
+// unchanged. If a background function panicked, Open panics in the actor, so that the supervisor handles the
+// failure. Package supervise calls Open for every message.
 func Open(e *actor.MessageEnvelope) *actor.MessageEnvelope {
 	f, ok := e.Message.(*flight)
 	if !ok {
 		return e
 	}
 	f.work.mu.Lock()
-	alive := f.work.take(f)
+	pending := f.work.remove(f)
 	f.work.mu.Unlock()
 	switch {
-	case !alive:
+	case !pending:
 		return nil
-	case f.failed != nil:
-		panic(f.failed)
+	case f.panicked != nil:
+		panic(f.panicked)
 	}
 	return &actor.MessageEnvelope{Message: f.message}
 }
 
-// Panic is what a function given to Go panicked with, and where.
+// Panic holds the value and stack of a panic in a function passed to [Work.Go].
 type Panic struct {
 	Reason any
 	Stack  []byte
@@ -183,14 +182,14 @@ func (p *Panic) Unwrap() error {
 	return err
 }
 
-// Peek returns what Open would, to be shown and not to be used.
+// Peek unwraps message for diagnostics. Unlike Open, it has no side effects and ignores cancellation.
 func Peek(message any) any {
 	f, ok := message.(*flight)
 	switch {
 	case !ok:
 		return message
-	case f.failed != nil:
-		return f.failed
+	case f.panicked != nil:
+		return f.panicked
 	}
 	return f.message
 }

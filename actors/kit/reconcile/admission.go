@@ -13,8 +13,8 @@ func (d Deps) admitWithoutServer(changes []command.Change) (m admitted) {
 	var submitted, prepared api.Object // the pods of a batch share one object
 	var err error
 	for _, c := range changes {
-		if !makesPod(c) {
-			m.may = append(m.may, c)
+		if !createsPod(c) {
+			m.allowed = append(m.allowed, c)
 			continue
 		}
 		if c.Object != submitted {
@@ -23,11 +23,11 @@ func (d Deps) admitWithoutServer(changes []command.Change) (m admitted) {
 			prepared, err = d.PreparePod(namespace, submitted.(*corev1.Pod))
 		}
 		if err != nil {
-			m.refused, m.why = append(m.refused, c), append(m.why, command.Result{Err: err})
+			m.rejected, m.rejections = append(m.rejected, c), append(m.rejections, command.Result{Err: err})
 			continue
 		}
 		c.Object = prepared
-		m.may = append(m.may, c)
+		m.allowed = append(m.allowed, c)
 	}
 	return m
 }

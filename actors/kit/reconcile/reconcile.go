@@ -1,6 +1,6 @@
-// Package reconcile is the reconcile loop (the "shell") that the control tree's actors share.
-// After each change it calls a pure Decider, which compares desired and actual state, and
-// sends the resulting writes to the registry, one commit at a time.
+// Package reconcile is the reconcile loop that the control plane's actors share. After each change it calls
+// a pure Decider, which compares desired and actual state in the hub (the local replica). It sends the
+// resulting writes to the registry (the actor that orders all writes), one commit at a time.
 //
 //	Supervisor  control, or the family of its kind
 //	Accepts     Look *command.Synced *command.Committed writer.Retry
@@ -28,52 +28,48 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Decider holds an actor's state and decides. It reads no clock and does no I/O
-// beyond reading the hub.
+// Decider holds a controller's state and logic. It reads no clock and does no I/O except reading the hub.
 type Decider interface {
-	// Decide returns what to write now. It is called again once that is written or
-	// refused.
+	// Decide returns what to write now. It is called again after the writes have succeeded or failed.
 	Decide(now time.Time) Decision
 }
 
-// Reviewer is a Decider that looks at what became of its decisions. To any other a
-// change that was refused is one that is still to be made.
+// Reviewer is a Decider that receives the results of its writes. Other Deciders find a rejected change still
+// missing in the next Decide.
 type Reviewer interface {
 	Decider
-	// Answered tells what became of the changes of the last decision, or err
-	// when none of them was written.
+	// Answered receives the last decision's changes with one result each, or with err if none was written.
 	Answered(done []command.Change, results []command.Result, err error)
 }
 
-// Decision is what a Decider wants.
+// Decision is the result of one reconcile.
 type Decision struct {
 	Changes []command.Change
-	Again   time.Duration // if not 0, decide again after this time, or when the clock is stepped
-	Task    *Task         // to be under way, if there are no changes
+	Again   time.Duration // if not 0, requeue after this time, or when the clock is stepped; ignored with Changes
+	Task    *Task         // the task that should be running; ignored with Changes
 }
 
-// Reminder is how long after an event it is said again if it still holds: events
-// are kept for an hour.
+// Reminder is the interval for repeating an Event whose cause persists. Events expire after an hour.
 const Reminder = 30 * time.Minute
 
-// Unless takes back the changes if was and is are equal: nothing to write.
-func (d Decision) Unless(was, is api.Object) Decision {
-	if equality.Semantic.DeepEqual(was, is) {
+// Unless drops the changes if old and updated are semantically equal.
+func (d Decision) Unless(old, updated api.Object) Decision {
+	if equality.Semantic.DeepEqual(old, updated) {
 		d.Changes = nil
 	}
 	return d
 }
 
-// Follower is a Decider that hears of every change of some resources itself.
+// Follower is a Decider that maintains its own cache from watch events.
 type Follower interface {
 	Decider
-	// Reset begins anew from what the hub holds: at start, and when changes were missed.
+	// Reset rebuilds the cache from the hub. It is called at startup and after missed changes.
 	Reset()
-	// Changed tells what happened since, in order.
+	// Changed receives the subsequent changes, in order.
 	Changed([]journal.Changed)
 }
 
-// Deps is what every such actor needs.
+// Deps holds the dependencies of a reconciler.
 type Deps struct {
 	Hub      *journal.Hub
 	Registry func() *actor.PID
@@ -86,15 +82,15 @@ type Deps struct {
 	PreparePod func(namespace *corev1.Namespace, pod *corev1.Pod) (api.Object, error)
 }
 
-// Admit returns the changes that may be made, and those that are refused with why. The rest
-// is left for the next decision.
-type Admit func(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result)
+// Admit runs admission. It returns the allowed changes, and the rejected ones with a result each. Changes in
+// neither list are left for the next decision.
+type Admit func(ctx context.Context, changes []command.Change) (allowed, rejected []command.Change, rejections []command.Result)
 
-// Look asks the actor to compare what is desired with what is again.
+// Look asks the actor to reconcile.
 type Look struct{}
 
-// New returns what spawns an actor that does what a fresh decider decides. It looks
-// whenever one of these resources changes; without any it waits for Look.
+// New returns the producer of a reconciler, which creates a new Decider at each start. It reconciles at
+// startup, on Look, and whenever one of resources changes.
 func New(d Deps, decider func(work mailbox.Work) Decider, resources ...string) actor.Producer {
 	return func() actor.Actor {
 		work := d.Kernel.New()
@@ -122,28 +118,28 @@ func New(d Deps, decider func(work mailbox.Work) Decider, resources ...string) a
 }
 
 type reconciler struct {
-	deps    Deps
-	decider Decider
-	work    mailbox.Work
-	writer  *writer.Writer
-	changes *follow.Changes[journal.Changed] // nil: others tell it to look
-	again   context.CancelFunc
-	due     time.Time // when it looks again by itself; zero: never
-	failing time.Time // since when no commit has been written whole; zero if the last one was
-	refusal error     // what was said of the last one then
+	deps          Deps
+	decider       Decider
+	work          mailbox.Work
+	writer        *writer.Writer
+	changes       *follow.Changes[journal.Changed] // nil if the actor watches nothing itself
+	cancelRequeue context.CancelFunc
+	requeueAt     time.Time // zero if no requeue is scheduled
+	failingSince  time.Time // the first of the consecutive failed commits; zero after a success
+	lastErr       error     // of the last commit
 
-	task running
+	task runningTask
 
-	admitting bool     // what was decided is held to the rules
-	refused   admitted // what they refused of the commit under way
+	admitting bool     // Deps.Admit is running
+	admission admitted // the admission result for the commit in flight
 }
 
-// What a reconciler tells itself.
+// Internal messages: the requeue timer, and the result of admission.
 type (
 	timed    struct{}
 	admitted struct {
-		may, refused []command.Change
-		why          []command.Result
+		allowed, rejected []command.Change
+		rejections        []command.Result
 	}
 )
 
@@ -157,19 +153,19 @@ func (r *reconciler) Receive(ctx actor.Context) {
 			if r.changes != nil {
 				r.changes.Follow(ctx)
 			}
-			r.look(ctx)
+			r.reconcile(ctx)
 		}
 	case Look, timed:
-		r.look(ctx)
+		r.reconcile(ctx)
 	case follow.Woken:
 		r.changes.Read(ctx, m)
-		r.look(ctx)
+		r.reconcile(ctx)
 	case admitted:
 		r.admitted(ctx, m)
 	case taskDone:
-		r.ran(ctx, m)
+		r.taskFinished(ctx, m)
 	case *command.Committed:
-		r.answered(ctx, m)
+		r.committed(ctx, m)
 	case writer.Retry:
 		r.writer.Retry(ctx, m)
 	case *actor.Stopping, *actor.Restarting:
@@ -184,23 +180,23 @@ func (r *reconciler) Receive(ctx actor.Context) {
 	}
 }
 
-func (r *reconciler) look(ctx actor.Context) {
+func (r *reconciler) reconcile(ctx actor.Context) {
 	if r.writer.Busy() || r.admitting {
-		return // the answer brings us back
+		return // handling the reply triggers the next reconcile
 	}
-	r.later(ctx, 0)
+	r.requeueAfter(ctx, 0)
 	d := r.decider.Decide(r.work.Now())
 	if len(d.Changes) > 0 {
 		r.write(ctx, d.Changes)
 		return
 	}
 	r.run(ctx, d.Task)
-	r.later(ctx, d.Again)
+	r.requeueAfter(ctx, d.Again)
 }
 
-// write commits changes, once rules that concern them have been heard.
+// write commits changes, after admission if they create pods.
 func (r *reconciler) write(ctx actor.Context, changes []command.Change) {
-	if !slices.ContainsFunc(changes, makesPod) {
+	if !slices.ContainsFunc(changes, createsPod) {
 		r.writer.Commit(ctx, changes...)
 		return
 	}
@@ -210,32 +206,32 @@ func (r *reconciler) write(ctx actor.Context, changes []command.Change) {
 	}
 	r.admitting = true
 	r.work.Go(ctx, func(c context.Context) any {
-		may, refused, why := r.deps.Admit(c, changes)
-		return admitted{may, refused, why}
+		allowed, rejected, rejections := r.deps.Admit(c, changes)
+		return admitted{allowed, rejected, rejections}
 	})
 }
 
 // admitted commits the changes that passed admission.
 func (r *reconciler) admitted(ctx actor.Context, m admitted) {
 	r.admitting = false
-	r.refused = m
-	if len(m.may) > 0 {
-		r.writer.Commit(ctx, m.may...)
+	r.admission = m
+	if len(m.allowed) > 0 {
+		r.writer.Commit(ctx, m.allowed...)
 	} else {
-		r.settled(ctx, nil, nil, nil)
+		r.handleResults(ctx, nil, nil, nil)
 	}
 }
 
-func makesPod(c command.Change) bool { return c.Op == command.Create && c.Key.Resource == "pods" }
+func createsPod(c command.Change) bool { return c.Op == command.Create && c.Key.Resource == "pods" }
 
-// later sets when to look again by itself; 0 is never.
-func (r *reconciler) later(ctx actor.Context, d time.Duration) {
-	if r.again != nil {
-		r.again()
-		r.again, r.due = nil, time.Time{}
+// requeueAfter replaces the requeue timer. A d of 0 only cancels it.
+func (r *reconciler) requeueAfter(ctx actor.Context, d time.Duration) {
+	if r.cancelRequeue != nil {
+		r.cancelRequeue()
+		r.cancelRequeue, r.requeueAt = nil, time.Time{}
 	}
 	if d > 0 {
-		r.again, r.due = r.work.AfterOrStep(ctx, d, timed{}), r.work.Now().Add(d)
+		r.cancelRequeue, r.requeueAt = r.work.AfterOrStep(ctx, d, timed{}), r.work.Now().Add(d)
 	}
 }
 
@@ -244,47 +240,45 @@ const (
 	backoffMax = 30 * time.Second
 )
 
-func (r *reconciler) answered(ctx actor.Context, m *command.Committed) {
+func (r *reconciler) committed(ctx actor.Context, m *command.Committed) {
 	if done, results, err, ok := r.writer.Committed(ctx, m); ok {
-		r.settled(ctx, done.Changes, results, err)
+		r.handleResults(ctx, done.Changes, results, err)
 	}
 }
 
-// settled goes on once it is known what became of a decision.
-func (r *reconciler) settled(ctx actor.Context, done []command.Change, results []command.Result, err error) {
-	if len(r.refused.refused) > 0 {
-		done = append(slices.Clip(done), r.refused.refused...)
+// handleResults merges the results of admission and commit, and reconciles again, with backoff after a failure.
+func (r *reconciler) handleResults(ctx actor.Context, done []command.Change, results []command.Result, err error) {
+	if len(r.admission.rejected) > 0 {
+		done = append(slices.Clip(done), r.admission.rejected...)
 		if err == nil {
-			results = append(slices.Clip(results), r.refused.why...)
+			results = append(slices.Clip(results), r.admission.rejections...)
 		}
 	}
-	r.refused = admitted{}
-	r.refusal = err
+	r.admission = admitted{}
+	r.lastErr = err
 	for i, result := range results {
 		if result.Err != nil && done[i].Key.Resource != "events" {
-			r.refusal = result.Err
+			r.lastErr = result.Err
 		}
 	}
 	if reviewer, ok := r.decider.(Reviewer); ok {
 		reviewer.Answered(done, results, err)
 	}
-	if r.refusal == nil {
-		r.failing = time.Time{}
-		r.look(ctx)
+	if r.lastErr == nil {
+		r.failingSince = time.Time{}
+		r.reconcile(ctx)
 		return
 	}
 	now := r.work.Now()
-	if r.failing.IsZero() {
-		r.failing = now
+	if r.failingSince.IsZero() {
+		r.failingSince = now
 	}
-	// As long again as it has failed so far, which doubles from try to try. What
-	// changes meanwhile has it tried sooner, and may happen a dozen times in one
-	// short fault: those tries must not add up to half a minute.
-	r.later(ctx, min(max(now.Sub(r.failing), backoffMin), backoffMax))
+	// Wait as long as writes have been failing, which doubles the delay with each retry. Counting attempts
+	// instead would reach backoffMax in one short outage, because every watch event also triggers an attempt.
+	r.requeueAfter(ctx, min(max(now.Sub(r.failingSince), backoffMin), backoffMax))
 }
 
-// Object is what a record holds, nil without one. A record that cannot be
-// decoded is a broken invariant.
+// Object decodes record, or returns nil if record is nil. It panics if a stored record cannot be decoded.
 func Object(record *journal.Record) api.Object {
 	if record == nil {
 		return nil
@@ -296,13 +290,13 @@ func Object(record *journal.Record) api.Object {
 	return object
 }
 
-// Closing tells whether a namespace takes nothing new.
+// Closing reports whether a namespace is terminating or missing, and so accepts no new objects.
 func Closing(hub *journal.Hub, namespace string) bool {
 	ns := Lookup(hub)(api.Key{Resource: "namespaces", Name: namespace})
 	return ns == nil || ns.GetDeletionTimestamp() != nil
 }
 
-// Lookup reads the hub by key; nil for what is not there.
+// Lookup returns a function that gets an object from hub, or nil if it does not exist.
 func Lookup(hub *journal.Hub) func(api.Key) api.Object {
 	return func(key api.Key) api.Object {
 		record, _ := hub.Get(key)

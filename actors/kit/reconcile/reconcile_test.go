@@ -26,7 +26,7 @@ func (w *desired) Decide(time.Time) (d reconcile.Decision) {
 
 func (w *desired) Answered(_ []command.Change, _ []command.Result, err error) { w.written = err == nil }
 
-// failing hands body a reconciler whose registry has no room until there is.
+// failing runs body with a reconciler whose writes are rejected until *room is true.
 func failing(t *testing.T, body func(k *actortest.Kit, room *bool, tries *int)) {
 	const registry = "control/registry"
 	var k *actortest.Kit

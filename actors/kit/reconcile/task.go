@@ -6,17 +6,16 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// Task is slow work that a Decider needs done, off the mailbox.
+// Task is slow work that runs in the background for a Decider.
 type Task struct {
-	// Name tells it from others: the one under way goes on while decisions name it.
+	// Name identifies the task. A running task continues as long as decisions return the same name.
 	Name string
 	Do   func(context.Context) (any, error)
 	// Done is called in the actor, before the next decision.
 	Done func(result any, err error)
 }
 
-// running is the task under way.
-type running struct {
+type runningTask struct {
 	*Task
 	cancel context.CancelFunc
 }
@@ -27,7 +26,7 @@ type taskDone struct {
 	err    error
 }
 
-// run makes t the task under way; nil: none.
+// run starts t unless it is already running, and cancels any other task. t may be nil.
 func (r *reconciler) run(ctx actor.Context, t *Task) {
 	if r.task.Task != nil {
 		if t != nil && t.Name == r.task.Name {
@@ -35,7 +34,7 @@ func (r *reconciler) run(ctx actor.Context, t *Task) {
 		}
 		r.task.cancel()
 	}
-	if r.task = (running{Task: t}); t != nil {
+	if r.task = (runningTask{Task: t}); t != nil {
 		r.task.cancel = r.work.Go(ctx, func(c context.Context) any {
 			result, err := t.Do(c)
 			return taskDone{t, result, err}
@@ -43,10 +42,10 @@ func (r *reconciler) run(ctx actor.Context, t *Task) {
 	}
 }
 
-func (r *reconciler) ran(ctx actor.Context, m taskDone) {
+func (r *reconciler) taskFinished(ctx actor.Context, m taskDone) {
 	if m.task == r.task.Task {
-		r.task = running{}
+		r.task = runningTask{}
 		m.task.Done(m.result, m.err)
-		r.look(ctx)
+		r.reconcile(ctx)
 	}
 }

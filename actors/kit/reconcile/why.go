@@ -16,47 +16,45 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Explainer is a Decider that says what an object waits for: that named about, or
-// its own. It only reads. Nil is no opinion.
+// Explainer is a Decider that supports `troupe why`. Explain returns what the object about, or the Decider's
+// own object, is waiting for, or nil if it does not know. It must not modify state.
 type Explainer interface {
 	Decider
 	Explain(about api.Key, now time.Time) *messages.Reason
 }
 
-// Why implements [why.Teller]: what the decider says, and what holds up whatever it
-// decides.
+// Why implements [why.Teller]. It combines the Decider's explanation with any delay or failure of its writes.
 func (r *reconciler) Why(about api.Key) *messages.Reason {
-	var told *messages.Reason
+	var explained *messages.Reason
 	if e, ok := r.decider.(Explainer); ok {
-		told = e.Explain(about, r.work.Now())
+		explained = e.Explain(about, r.work.Now())
 	}
-	held := r.held()
+	blocked := r.writeBlocked()
 	switch {
-	case held == nil || told != nil && told.State == messages.ReasonState_REASON_STATE_DONE:
-		return told
-	case told == nil:
-		return held
-	case why.Open(told):
-		return why.For(held, told)
+	case blocked == nil || explained != nil && explained.State == messages.ReasonState_REASON_STATE_DONE:
+		return explained
+	case explained == nil:
+		return blocked
+	case why.Open(explained):
+		return why.For(blocked, explained)
 	}
-	return why.For(told, why.Of("its actor", held))
+	return why.For(explained, why.Of("its actor", blocked))
 }
 
-// held is why nothing comes of what is decided; nil: it does.
-func (r *reconciler) held() *messages.Reason {
+// writeBlocked returns why the actor's writes are not taking effect, or nil.
+func (r *reconciler) writeBlocked() *messages.Reason {
 	if since := r.writer.Waits(); !since.IsZero() {
 		return why.Since(why.Waiting("is waiting for the leader to commit its update"), since, time.Time{})
 	}
-	// Whoever wrote first makes it look again: that is no refusal.
-	if r.failing.IsZero() || r.refusal == nil || apierrors.IsConflict(r.refusal) {
+	// A conflict resolves itself, because the competing write triggers another reconcile.
+	if r.failingSince.IsZero() || r.lastErr == nil || apierrors.IsConflict(r.lastErr) {
 		return nil
 	}
-	return why.Since(why.Stuck("cannot make progress because its update was rejected: %v", r.refusal), r.failing, r.due)
+	return why.Since(why.Stuck("cannot make progress because its update was rejected: %v", r.lastErr), r.failingSince, r.requeueAt)
 }
 
-// Leaving says what an object that is being deleted still waits for: its
-// finalizers, and with foreground deletion what it owns. Nil: it is not being
-// deleted, or nothing but its actor stands before its end.
+// Leaving explains what blocks the deletion of o: its finalizers or, with foreground deletion, its
+// dependents. It returns nil if o is not being deleted or has no finalizers.
 func Leaving(hub *journal.State, o api.Object) *messages.Reason {
 	at := o.GetDeletionTimestamp()
 	if at == nil || len(o.GetFinalizers()) == 0 {
@@ -97,11 +95,10 @@ func noun(one string, n int) string {
 	return one + "s"
 }
 
-// Named is how many of what something waits for are named and asked; of the others
-// it is told how many there are.
+// Named is the maximum number of causes that an explanation lists. Further causes are only counted.
 const Named = 5
 
-// dependents are those that hold up the foreground deletion of an object.
+// dependents returns up to Named objects that block the foreground deletion of o, and the number of others.
 func dependents(hub *journal.State, o api.Object) (some []*messages.Reason, more int) {
 	for _, k := range hub.Kinds() {
 		for _, record := range hub.Index(api.OwnedBy(o.GetUID()), k.GroupResource().String()) {
@@ -120,8 +117,8 @@ func dependents(hub *journal.State, o api.Object) (some []*messages.Reason, more
 	return some, more
 }
 
-// Unready sums up pods: how many are ready, since when it is as it is, and those of
-// the others that are to be asked.
+// Unready returns the number of ready pods, the time of the latest readiness change, and references to at
+// most Named pods that are unready or terminating.
 func Unready(pods []*corev1.Pod) (ready int, since time.Time, others []*messages.Reason) {
 	for _, p := range pods {
 		at, c := p.CreationTimestamp.Time, readiness(p)
@@ -149,7 +146,7 @@ func readiness(p *corev1.Pod) *corev1.PodCondition {
 	return nil
 }
 
-// OfPods is "all 3 pods are ready" or "1 of 3 pods is not ready".
+// OfPods returns text such as "all 3 pods are ready" or "1 of 3 pods is not ready".
 func OfPods(ready, all int) string {
 	switch {
 	case all == 1 && ready == 1:

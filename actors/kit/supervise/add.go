@@ -25,17 +25,17 @@ func (r *Running) Add(n Node) {
 }
 
 func (g group) add(ctx actor.Context, m addChild) {
-	if err := m.node.check(); err != nil {
+	if err := m.node.validate(); err != nil {
 		panic(err)
 	}
-	child := g.place.tree.place(g.place.path+"/"+m.node.Name, m.node, true)
-	g.place.children = append(g.place.children, child)
+	child := g.cell.tree.newCell(g.cell.path+"/"+m.node.Name, m.node, true)
+	g.cell.children = append(g.cell.children, child)
 	g.spawn(ctx, child)
 	close(m.added)
 }
 
-func (g group) spawn(ctx actor.Context, child *place) {
-	if _, err := ctx.SpawnNamed(g.place.tree.props(child), child.node.Name); err != nil {
+func (g group) spawn(ctx actor.Context, child *actorCell) {
+	if _, err := ctx.SpawnNamed(g.cell.tree.props(child), child.node.Name); err != nil {
 		panic(fmt.Errorf("supervise: start %s: %w", child.path, err))
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 )
 
-// BenchmarkActor makes b.N idle actors in a family and says what one weighs.
+// BenchmarkActor spawns b.N idle actors in a family and reports the memory per actor.
 func BenchmarkActor(b *testing.B) {
 	system := supervise.NewSystem(nil)
 	defer system.Shutdown()
@@ -47,7 +47,7 @@ func BenchmarkActor(b *testing.B) {
 	tree.Stop()
 }
 
-// BenchmarkMessage sends b.N messages through everything that stands before an actor.
+// BenchmarkMessage sends b.N messages through an actor's mailbox and middleware.
 func BenchmarkMessage(b *testing.B) {
 	system := supervise.NewSystem(nil)
 	defer system.Shutdown()

@@ -14,19 +14,19 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// Bounds are the upper bounds of a Histogram's buckets but the last, which has none.
+// Bounds are the upper bounds of a Histogram's buckets. The last bucket is unbounded.
 var Bounds = [...]time.Duration{
 	10 * time.Microsecond, 100 * time.Microsecond, time.Millisecond, 10 * time.Millisecond,
 	100 * time.Millisecond, time.Second, 10 * time.Second,
 }
 
-// Histogram says how long something took, how often.
+// Histogram is a distribution of durations.
 type Histogram struct {
-	Counts [len(Bounds) + 1]uint64 // of each bucket alone
+	Counts [len(Bounds) + 1]uint64 // per bucket, not cumulative
 	Sum    time.Duration
 }
 
-// histogram is a Histogram that actors write.
+// histogram is a Histogram that is safe for concurrent updates.
 type histogram struct {
 	counts [len(Bounds) + 1]atomic.Uint64
 	sum    atomic.Int64
@@ -49,83 +49,83 @@ func (h *histogram) read() (out Histogram) {
 	return out
 }
 
-// Kind is how all actors of one kind fare: one of a declared name, or those that
-// another makes at run time. It counts also what those did that are gone.
+// Kind holds the metrics of one declared actor, or of all dynamic children of one kind of parent. The
+// counters include actors that have since stopped.
 type Kind struct {
-	Path     string // with * for the names that were given at run time: control/controllers/pods/*
+	Path     string // with * for dynamic names, as in control/controllers/pods/*
 	Actors   map[State]int
-	Mailbox  int           // messages that wait, at all of them
-	Oldest   time.Duration // how long the first of those has waited
+	Mailbox  int           // the total number of queued messages
+	Oldest   time.Duration // the age of the oldest queued message
 	Failures int
 	Restarts int
-	Waited   Histogram // in the mailbox
+	Waited   Histogram // time spent in the mailbox
 	Handled  Histogram
 	Messages []MessageKind // by type
 }
 
-// MessageKind is what the messages of one type took.
+// MessageKind holds the count and total handling time of one message type.
 type MessageKind struct {
 	Type    string
 	Handled uint64
 	Busy    time.Duration
 }
 
-// kind is what the actors of a Kind write.
-type kind struct {
+// kindStats holds the live counters behind a Kind.
+type kindStats struct {
 	path               string
 	failures, restarts atomic.Int64
 	waited, handled    histogram
-	messages           sync.Map // reflect.Type: *messages
+	messages           sync.Map // from reflect.Type to *messageStats
 }
 
-// messages are those of one type that a kind has handled.
-type messages struct {
-	of      reflect.Type
-	handled atomic.Uint64
-	busy    atomic.Int64
+// messageStats holds the live counters behind a MessageKind.
+type messageStats struct {
+	messageType reflect.Type
+	handled     atomic.Uint64
+	busy        atomic.Int64
 }
 
-func (k *kind) of(t reflect.Type) *messages {
+func (k *kindStats) statsFor(t reflect.Type) *messageStats {
 	if m, ok := k.messages.Load(t); ok {
-		return m.(*messages)
+		return m.(*messageStats)
 	}
-	m, _ := k.messages.LoadOrStore(t, &messages{of: t})
-	return m.(*messages)
+	m, _ := k.messages.LoadOrStore(t, &messageStats{messageType: t})
+	return m.(*messageStats)
 }
 
-// kindOf is the kind of the actor at path. r.mu must be held.
-func (r *Running) kindOf(path string, declared bool) *kind {
+// kindOf returns the counters for the actor at path. r.mu must be held.
+func (r *Running) kindOf(path string, declared bool) *kindStats {
 	name := path
 	if !declared {
 		parent := path[:strings.LastIndexByte(path, '/')]
 		name = parent + "/*"
-		if p := r.places[parent]; p != nil {
-			name = p.kind.path + "/*"
+		if cell := r.cells[parent]; cell != nil {
+			name = cell.kind.path + "/*"
 		}
 	}
 	k := r.kinds[name]
 	if k == nil {
-		k = &kind{path: name}
+		k = &kindStats{path: name}
 		r.kinds[name] = k
 	}
 	return k
 }
 
-// Kinds tells how the tree's actors fare by their kind, sorted by path.
+// Kinds returns the metrics of each kind of actor, sorted by path.
 func (r *Running) Kinds() []Kind {
 	r.mu.Lock()
-	all := make(map[*kind]*Kind, len(r.kinds))
+	all := make(map[*kindStats]*Kind, len(r.kinds))
 	for _, k := range r.kinds {
 		all[k] = &Kind{Path: k.path, Actors: map[State]int{}}
 	}
-	places := make([]*place, 0, len(r.places))
-	for _, p := range r.places {
-		places = append(places, p)
+	cells := make([]*actorCell, 0, len(r.cells))
+	for _, cell := range r.cells {
+		cells = append(cells, cell)
 	}
 	r.mu.Unlock()
-	for _, p := range places {
-		k := all[p.kind]
-		state, waiting, oldest := p.queue()
+	for _, cell := range cells {
+		k := all[cell.kind]
+		state, waiting, oldest := cell.backlog()
 		k.Actors[state]++
 		k.Mailbox += waiting
 		k.Oldest = max(k.Oldest, oldest)
@@ -135,8 +135,8 @@ func (r *Running) Kinds() []Kind {
 		sum.Failures, sum.Restarts = int(k.failures.Load()), int(k.restarts.Load())
 		sum.Waited, sum.Handled = k.waited.read(), k.handled.read()
 		k.messages.Range(func(_, v any) bool {
-			m := v.(*messages)
-			sum.Messages = append(sum.Messages, MessageKind{Type: nameOf(m.of), Handled: m.handled.Load(), Busy: time.Duration(m.busy.Load())})
+			m := v.(*messageStats)
+			sum.Messages = append(sum.Messages, MessageKind{Type: typeName(m.messageType), Handled: m.handled.Load(), Busy: time.Duration(m.busy.Load())})
 			return true
 		})
 		slices.SortFunc(sum.Messages, func(a, b MessageKind) int { return strings.Compare(a.Type, b.Type) })
@@ -146,125 +146,123 @@ func (r *Running) Kinds() []Kind {
 	return out
 }
 
-func nameOf(t reflect.Type) string {
+func typeName(t reflect.Type) string {
 	if t == nil {
 		return ""
 	}
 	return strings.TrimPrefix(t.String(), "*")
 }
 
-// posted is a message in a mailbox, with the time at which it came. The library
-// would make an envelope for each message itself; this one costs it nothing.
-type posted struct {
+// timedEnvelope is a queued message with its arrival time. It costs no extra allocation, because protoactor
+// would otherwise allocate an envelope itself.
+type timedEnvelope struct {
 	actor.MessageEnvelope
-	at time.Duration
+	enqueuedAt time.Duration
 }
 
-func post(message any, at time.Duration) *posted {
+func newTimedEnvelope(message any, at time.Duration) *timedEnvelope {
 	if e, ok := message.(*actor.MessageEnvelope); ok {
-		return &posted{*e, at}
+		return &timedEnvelope{*e, at}
 	}
-	return &posted{actor.MessageEnvelope{Message: message}, at}
+	return &timedEnvelope{actor.MessageEnvelope{Message: message}, at}
 }
 
-// meter stands between an actor's mailbox and the library, and notes what each
-// message took. Its mailbox alone calls it, so all but what others read is plain.
+// meter wraps protoactor's message invoker to time and trace each message. Only the actor's mailbox calls
+// it, so only the fields that other goroutines use are atomic. Times are from Running.clock.
 type meter struct {
 	actor.MessageInvoker
-	place *place
-	box   *box
-	step  step
-	begun time.Duration // when the message began that is being handled
-	again bool          // another one waited when the last was done: it begins at once
+	cell       *actorCell
+	box        *guardedMailbox
+	span       messageSpan
+	startedAt  time.Duration // when handling of the current message began
+	backToBack bool          // the next message was already queued, so startedAt needs no new clock reading
 
-	handling atomic.Pointer[messages] // nil: none
-	since    atomic.Int64             // when that one began
-	came     atomic.Int64             // when the last one that was taken had come
-	filled   atomic.Int64             // when the mailbox was last empty before a message came
-	handled  atomic.Uint64
-	busy     atomic.Int64
-	slowest  atomic.Int64 // with place.slowest, which says what it was
+	handling       atomic.Pointer[messageStats] // nil while idle
+	handlingSince  atomic.Int64                 // a copy of startedAt
+	lastEnqueuedAt atomic.Int64                 // the arrival time of the last dequeued message
+	nonEmptySince  atomic.Int64                 // when a message last arrived in an empty mailbox
+	handled        atomic.Uint64
+	busy           atomic.Int64
+	slowest        atomic.Int64 // the longest handling time; actorCell.slowest has the message type
 }
 
-// Self is the actor's address, as the library's own invoker says it: mailboxes ask.
+// Self forwards to the wrapped invoker, because mailboxes use it to identify their actor.
 func (m *meter) Self() *actor.PID { return m.MessageInvoker.(interface{ Self() *actor.PID }).Self() }
 
 // InvokeUserMessage implements [actor.MessageInvoker].
 func (m *meter) InvokeUserMessage(message any) {
-	p := message.(*posted)
-	if !m.again {
-		m.begun = m.place.tree.clock()
+	e := message.(*timedEnvelope)
+	if !m.backToBack {
+		m.startedAt = m.cell.tree.clock()
 	}
-	m.came.Store(int64(p.at))
-	m.since.Store(int64(m.begun))
-	m.handling.Store(m.place.kind.of(reflect.TypeOf(mailbox.Peek(p.Message))))
-	m.place.kind.waited.add(max(0, m.begun-p.at))
-	m.begin(because(&p.MessageEnvelope), m.handling.Load().of, p.at, m.begun)
-	m.MessageInvoker.InvokeUserMessage(&p.MessageEnvelope)
-	m.done()
+	m.lastEnqueuedAt.Store(int64(e.enqueuedAt))
+	m.handlingSince.Store(int64(m.startedAt))
+	m.handling.Store(m.cell.kind.statsFor(reflect.TypeOf(mailbox.Peek(e.Message))))
+	m.cell.kind.waited.add(max(0, m.startedAt-e.enqueuedAt))
+	m.startSpan(traceOf(&e.MessageEnvelope), m.handling.Load().messageType, e.enqueuedAt, m.startedAt)
+	m.MessageInvoker.InvokeUserMessage(&e.MessageEnvelope)
+	m.recordHandled()
 }
 
-// InvokeSystemMessage implements [actor.MessageInvoker]. An actor starts because of
-// what had it made.
+// InvokeSystemMessage implements [actor.MessageInvoker]. An actor's first start joins the trace that spawned it.
 func (m *meter) InvokeSystemMessage(message any) {
-	if _, first := message.(*actor.Started); first && m.place.born.Traced() {
-		now := m.place.tree.clock()
-		m.begin(m.place.born, reflect.TypeOf(message), now, now)
-		m.place.born = tracing.Context{}
+	if _, first := message.(*actor.Started); first && m.cell.spawnTrace.Traced() {
+		now := m.cell.tree.clock()
+		m.startSpan(m.cell.spawnTrace, reflect.TypeOf(message), now, now)
+		m.cell.spawnTrace = tracing.Context{}
 	}
 	m.MessageInvoker.InvokeSystemMessage(message)
-	m.end()
-	m.again = false // what waits begins after this one
+	m.endSpan()
+	m.backToBack = false // do not charge this time to the next message
 }
 
 // EscalateFailure implements [actor.MessageInvoker].
 func (m *meter) EscalateFailure(reason, message any) {
-	if p, ok := message.(*posted); ok {
-		message = p.Message
+	if e, ok := message.(*timedEnvelope); ok {
+		message = e.Message
 	}
-	m.done()
-	m.again = false // what waits begins when the actor runs again
+	m.recordHandled()
+	m.backToBack = false // do not charge the restart to the next message
 	m.MessageInvoker.EscalateFailure(reason, message)
 }
 
-// done notes what the message took that was being handled.
-func (m *meter) done() {
-	m.end()
-	of := m.handling.Load()
-	if of == nil {
-		return // it was one of the library's
+// recordHandled ends the current message's span and records its duration.
+func (m *meter) recordHandled() {
+	m.endSpan()
+	stats := m.handling.Load()
+	if stats == nil {
+		return // a system message
 	}
-	now := m.place.tree.clock()
-	took := now - m.begun
-	m.begun, m.again = now, m.box.UserMessageCount() > 0
+	now := m.cell.tree.clock()
+	took := now - m.startedAt
+	m.startedAt, m.backToBack = now, m.box.UserMessageCount() > 0
 	m.handling.Store(nil)
 	m.handled.Store(m.handled.Load() + 1)
 	m.busy.Store(m.busy.Load() + int64(took))
-	of.handled.Add(1)
-	of.busy.Add(int64(took))
-	m.place.kind.handled.add(took)
+	stats.handled.Add(1)
+	stats.busy.Add(int64(took))
+	m.cell.kind.handled.add(took)
 	if int64(took) > m.slowest.Load() {
-		m.place.mu.Lock()
+		m.cell.mu.Lock()
 		m.slowest.Store(int64(took))
-		m.place.slowest = of.of
-		m.place.mu.Unlock()
+		m.cell.slowest = stats.messageType
+		m.cell.mu.Unlock()
 	}
 }
 
-// queue is the actor's state, how many messages wait and how long the first of them
-// has.
-func (p *place) queue() (state State, waiting int, oldest time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.box == nil {
-		return p.state, 0, 0
+// backlog returns the actor's state, the number of queued messages and work items, and the age of the oldest.
+func (cell *actorCell) backlog() (state State, waiting int, oldest time.Duration) {
+	cell.mu.Lock()
+	defer cell.mu.Unlock()
+	if cell.box == nil {
+		return cell.state, 0, 0
 	}
-	if waiting = p.box.UserMessageCount(); waiting > 0 {
-		m := &p.box.meter
-		// The first that waits came after the one that was taken last, and after the
-		// mailbox was last empty: in a full mailbox just after the one taken.
-		oldest = max(0, p.tree.clock()-time.Duration(max(m.came.Load(), m.filled.Load())))
+	if waiting = cell.box.UserMessageCount(); waiting > 0 {
+		m := &cell.box.meter
+		// An upper bound: the oldest message arrived after the last dequeued one, and not before the mailbox became
+		// non-empty. In a busy mailbox the bound is close.
+		oldest = max(0, cell.tree.clock()-time.Duration(max(m.lastEnqueuedAt.Load(), m.nonEmptySince.Load())))
 	}
-	more, longest := p.beside.queue()
-	return p.state, waiting + more, max(oldest, longest)
+	more, longest := cell.workQueue.backlog()
+	return cell.state, waiting + more, max(oldest, longest)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 )
 
-// What the slow actor of these tests is told.
+// Messages for the slow actor.
 type (
 	sleep   time.Duration // be busy for so long
 	pending struct{}      // wait for something slow, and for a timer

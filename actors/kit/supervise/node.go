@@ -12,7 +12,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// Strategy is whom a group restarts when one of its children fails.
+// Strategy selects the children that a group restarts when one fails.
 type Strategy uint8
 
 // The strategies.
@@ -28,19 +28,18 @@ func (s Strategy) String() string {
 	return "one for one"
 }
 
-// Budget is how often a supervisor restarts one child within a time. A failure
-// past it is the supervisor's own: its supervisor restarts it, with all of its
-// children, out of a budget of its own. But a declared Family leaves a child
-// alone that fails past it, and tries it again once the time is over.
+// Budget is a restart limit for each child, like OTP's restart intensity and period. If a child exceeds it,
+// the supervisor fails and is restarted with all its children, which counts against its own supervisor's
+// Budget. A declared Family instead suspends the child and retries it after Within.
 type Budget struct {
 	Restarts int
 	Within   time.Duration
 }
 
-func (b Budget) String() string { return fmt.Sprintf("%d in %s", b.Restarts, short(b.Within)) }
+func (b Budget) String() string { return fmt.Sprintf("%d in %s", b.Restarts, shortDuration(b.Within)) }
 
-// short is 1m for 1m0s.
-func short(d time.Duration) string {
+// shortDuration formats d without trailing zero units: 1m instead of 1m0s.
+func shortDuration(d time.Duration) string {
 	s := d.String()
 	if strings.HasSuffix(s, "m0s") {
 		s = strings.TrimSuffix(s, "0s")
@@ -51,13 +50,13 @@ func short(d time.Duration) string {
 	return s
 }
 
-// LeafBudget is what a Leaf grants children that it makes itself.
+// LeafBudget is the restart limit for the children that a Leaf spawns.
 var LeafBudget = Budget{Restarts: 5, Within: 10 * time.Minute}
 
-// Node is one place in a tree: Group, Leaf and Family make it.
+// Node declares an actor in a supervision tree, like an OTP child specification. See Group, Leaf and Family.
 type Node struct {
 	Name     string
-	Why      string         // one line: what it is for
+	Why      string         // a one-line description of the actor's purpose
 	New      actor.Producer // nil for a group
 	Strategy Strategy
 	Budget   Budget // for each of its children
@@ -66,19 +65,17 @@ type Node struct {
 	family bool
 }
 
-// Group is a supervisor that does nothing else. Its children are started in
-// order; one that stops by itself counts as the group's own failure.
+// Group declares a pure supervisor. It starts its children in order, and fails if one stops by itself.
 func Group(name string, s Strategy, b Budget, children ...Node) Node {
 	return Node{Name: name, Strategy: s, Budget: b, Children: children}
 }
 
-// Leaf is one actor.
+// Leaf declares a worker actor.
 func Leaf(name, why string, p actor.Producer) Node {
 	return Node{Name: name, Why: why, New: p, Budget: LeafBudget}
 }
 
-// Family is an actor that makes children at run time, with Spawn; b is what it
-// grants each of them.
+// Family declares a dynamic supervisor: an actor that starts children with Spawn. b is each child's restart limit.
 func Family(name, why string, b Budget, p actor.Producer) Node {
 	return Node{Name: name, Why: why, New: p, Budget: b, family: true}
 }
@@ -101,7 +98,7 @@ func (n Node) draw(parent, id string) string {
 	if n.family {
 		label += fmt.Sprintf("<br/><i>each child %s</i>", n.Budget)
 	}
-	// Mermaid takes no slash in an identifier, names have no underscore.
+	// Mermaid identifiers cannot contain slashes. Actor names contain no underscores, so keys stay unique.
 	key := strings.ReplaceAll(strings.TrimPrefix(id, "/"), "/", "_")
 	out := fmt.Sprintf("  %s[\"%s\"]\n", key, label)
 	if parent != "" {
@@ -113,8 +110,8 @@ func (n Node) draw(parent, id string) string {
 	return out
 }
 
-// check refuses a tree that could not be started.
-func (n Node) check() error {
+// validate rejects invalid and duplicate names in the tree below n.
+func (n Node) validate() error {
 	if n.Name == "" || strings.Contains(n.Name, "/") {
 		return fmt.Errorf("supervise: invalid actor name %q: it must not be empty or contain a slash", n.Name)
 	}
@@ -124,7 +121,7 @@ func (n Node) check() error {
 			return fmt.Errorf("supervise: %s has two children named %s", n.Name, c.Name)
 		}
 		seen[c.Name] = true
-		if err := c.check(); err != nil {
+		if err := c.validate(); err != nil {
 			return err
 		}
 	}

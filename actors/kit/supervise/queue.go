@@ -7,96 +7,94 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// Queue is work that waits for an actor beside its mailbox, as that of code which
-// has queues of its own: it is shown and counted like the actor's messages. It may
-// be used from anywhere.
+// Queue collects the metrics of a work queue outside the actor's mailbox, such as that of an embedded
+// Kubernetes controller. Its items are reported like the actor's messages. It is safe for concurrent use.
 type Queue struct {
-	place *place
+	cell *actorCell
 
-	mu      sync.Mutex
-	waiting int
-	filled  time.Duration // when it was last empty before something came
-	came    time.Duration // when that came which was taken last
-	handled uint64
-	busy    time.Duration
-	slowest time.Duration
+	mu             sync.Mutex
+	waiting        int
+	nonEmptySince  time.Duration // when an item last arrived in an empty queue
+	lastEnqueuedAt time.Duration // the arrival time of the last dequeued item
+	handled        uint64
+	busy           time.Duration
+	slowest        time.Duration
 }
 
-// Beside returns the queue beside the mailbox of the actor whose ctx this is. It is
-// that of this instance: the next one begins with an empty one.
+// Beside returns the calling actor's Queue. A restarted actor gets a new one.
 func Beside(ctx actor.Context) *Queue {
-	w, ok := ctx.(watched)
+	w, ok := ctx.(tracingContext)
 	if !ok {
 		return &Queue{}
 	}
-	w.place.mu.Lock()
-	defer w.place.mu.Unlock()
-	if w.place.beside == nil {
-		w.place.beside = &Queue{place: w.place}
+	w.cell.mu.Lock()
+	defer w.cell.mu.Unlock()
+	if w.cell.workQueue == nil {
+		w.cell.workQueue = &Queue{cell: w.cell}
 	}
-	return w.place.beside
+	return w.cell.workQueue
 }
 
 func (q *Queue) now() time.Duration {
-	if q.place == nil {
+	if q.cell == nil {
 		return 0
 	}
-	return q.place.tree.clock()
+	return q.cell.tree.clock()
 }
 
-// Added notes that something waits.
+// Added records that an item was enqueued.
 func (q *Queue) Added() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.waiting++; q.waiting == 1 {
-		q.filled = q.now()
+		q.nonEmptySince = q.now()
 	}
 }
 
-// Taken notes that something waits no longer.
+// Taken records that an item was dequeued.
 func (q *Queue) Taken() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.waiting--
 }
 
-// Waited notes how long what was taken had waited.
+// Waited records how long the dequeued item was in the queue.
 func (q *Queue) Waited(d time.Duration) {
 	q.mu.Lock()
-	q.came = q.now() - d
+	q.lastEnqueuedAt = q.now() - d
 	q.mu.Unlock()
-	if q.place != nil {
-		q.place.kind.waited.add(d)
+	if q.cell != nil {
+		q.cell.kind.waited.add(d)
 	}
 }
 
-// Handled notes that something is done, and what it took.
+// Handled records how long an item took to process.
 func (q *Queue) Handled(d time.Duration) {
 	q.mu.Lock()
 	q.handled++
 	q.busy += d
 	q.slowest = max(q.slowest, d)
 	q.mu.Unlock()
-	if q.place != nil {
-		q.place.kind.handled.add(d)
+	if q.cell != nil {
+		q.cell.kind.handled.add(d)
 	}
 }
 
-// queue is how much waits and how long the first of it has; a nil q has nothing.
-func (q *Queue) queue() (waiting int, oldest time.Duration) {
+// backlog returns the queue's depth and the estimated age of its oldest item. q may be nil.
+func (q *Queue) backlog() (waiting int, oldest time.Duration) {
 	if q == nil {
 		return 0, 0
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.waiting > 0 {
-		oldest = max(0, q.now()-max(q.came, q.filled))
+		oldest = max(0, q.now()-max(q.lastEnqueuedAt, q.nonEmptySince))
 	}
 	return q.waiting, oldest
 }
 
-// add puts what was done beside the mailbox into how the actor fares.
-func (q *Queue) add(s *Status) {
+// addTo adds the queue's totals to an actor's status. q may be nil.
+func (q *Queue) addTo(s *Status) {
 	if q == nil {
 		return
 	}

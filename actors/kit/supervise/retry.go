@@ -14,9 +14,9 @@ type retryError struct {
 func RetryAfter(delay time.Duration, cause error) { panic(retryError{cause, delay}) }
 
 // suspend calls restart after delay, unless [Running.Fail] does so earlier.
-func (p *place) suspend(delay time.Duration, restart func()) {
-	p.mu.Lock()
-	p.again, p.retryAt = restart, p.tree.options.Now().Add(delay)
-	p.mu.Unlock()
-	p.tree.options.After(delay, func() { p.retry() })
+func (cell *actorCell) suspend(delay time.Duration, restart func()) {
+	cell.mu.Lock()
+	cell.pendingRestart, cell.retryAt = restart, cell.tree.options.Now().Add(delay)
+	cell.mu.Unlock()
+	cell.tree.options.After(delay, func() { cell.restartIfSuspended() })
 }

@@ -17,85 +17,84 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// Options are what all actors of a tree share.
+// Options configure a tree. All fields are optional.
 type Options struct {
-	Log        *slog.Logger                // nil: none
-	Now        func() time.Time            // nil: time.Now
-	After      func(time.Duration, func()) // nil: time.AfterFunc
-	Dispatcher actor.Dispatcher            // nil: the library's, on goroutines
-	Mailbox    actor.MailboxProducer       // nil: the library's, without limit
-	Spans      *tracing.Recorder           // nil: what actors do is not traced
-	Failed     func(Status)                // nil, or called from inside every actor that panics
-	Fell       func(error)                 // the root's budget is spent: called once, from inside the tree, which then stops; it must not wait for that
+	Log        *slog.Logger                // default: discard
+	Now        func() time.Time            // default: time.Now
+	After      func(time.Duration, func()) // default: time.AfterFunc
+	Dispatcher actor.Dispatcher            // default: protoactor's goroutine dispatcher
+	Mailbox    actor.MailboxProducer       // default: unbounded
+	Spans      *tracing.Recorder           // default: no tracing
+	Failed     func(Status)                // called inside an actor that has panicked
+	Fell       func(error)                 // called once if the root fails; the tree then stops, and Fell must not wait for that
 }
 
-// Running is a tree that was started.
+// Running is the handle of a started supervision tree.
 type Running struct {
-	system  *actor.ActorSystem
-	options Options
-	name    string
-	ready   chan struct{}
-	done    chan struct{}
-	fall    sync.Once
+	system   *actor.ActorSystem
+	options  Options
+	name     string
+	ready    chan struct{}
+	done     chan struct{}
+	failOnce sync.Once
 
-	began time.Time
-	clock func() time.Duration // since then
+	startTime time.Time
+	clock     func() time.Duration // the time since startTime
 
 	mu      sync.Mutex
-	places  map[string]*place // by path
-	kinds   map[string]*kind  // likewise
-	missing int               // declared actors without a mailbox yet; negative once the tree is ready
+	cells   map[string]*actorCell // by path
+	kinds   map[string]*kindStats // by Kind.Path
+	missing int                   // declared actors without a mailbox yet; negative once the tree is ready
 }
 
-// State is what an actor is at.
+// State is an actor's lifecycle state.
 type State string
 
 // The states.
 const (
 	Starting   State = "Starting"
 	Active     State = "Running"
-	Failed     State = "Failed" // it panicked, or gave up on a child, and waits for its supervisor, which may leave it alone for a while
+	Failed     State = "Failed" // it panicked or escalated, and is suspended or waiting for its supervisor
 	Restarting State = "Restarting"
 	Stopping   State = "Stopping"
-	Stopped    State = "Stopped" // with its group; those made at run time leave the list instead
+	Stopped    State = "Stopped" // only declared actors; stopped dynamic children are not listed
 )
 
-// Status is how one actor fares.
+// Status is one actor's health, as `troupe actors` shows it.
 type Status struct {
 	Path           string
-	Kind           string // its path, with * for the names that were given at run time
+	Kind           string // the path, with * for dynamic names
 	Why            string
 	State          State
-	Mailbox        int           // messages that wait
-	Oldest         time.Duration // how long the first of them has waited
-	Handled        uint64        // messages
-	Busy           time.Duration // with all of them
-	Slowest        time.Duration // with one of them
-	SlowestMessage string        // the type of that one
-	Handling       string        // the type of the one that it is busy with; empty: none
+	Mailbox        int           // the number of queued messages
+	Oldest         time.Duration // the age of the oldest queued message
+	Handled        uint64        // the number of handled messages
+	Busy           time.Duration // the total handling time
+	Slowest        time.Duration // the longest handling time
+	SlowestMessage string        // the type of the slowest message
+	Handling       string        // the type of the current message; empty while idle
 	HandlingFor    time.Duration
-	Pending        []mailbox.Pending // what it waits for, the oldest first
+	Pending        []mailbox.Pending // timers and background calls, oldest first
 	Restarts       int
-	LastFailure    string // empty: none
-	LastMessage    string // the type of the message that it failed at
+	LastFailure    string // empty if the actor has never failed
+	LastMessage    string // the type of the message that caused the failure
 	LastStack      string
 	LastFailureAt  time.Time
-	RetryAt        time.Time // of one that was left alone past its budget; zero: it was not
+	RetryAt        time.Time // when a suspended actor restarts; otherwise zero
 }
 
-// Start runs the tree below root, a Group, as the actor named root.Name. Its
-// actors start one after another: see Ready.
+// Start starts the tree of root, which must be a Group. The actors start asynchronously; see [Running.Ready].
 func Start(system *actor.ActorSystem, root Node, o Options) (*Running, error) {
 	if root.New != nil {
 		return nil, fmt.Errorf("supervise: the root %s is not a group", root.Name)
 	}
-	if err := root.check(); err != nil {
+	if err := root.validate(); err != nil {
 		return nil, err
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	start := time.Now() // whose monotonic part is what costs least to read
+	start := time.Now() // time.Since reads only the monotonic clock, which is cheaper than time.Now
 	clock := func() time.Duration { return time.Since(start) }
 	if o.Now == nil {
 		o.Now = time.Now
@@ -111,14 +110,14 @@ func Start(system *actor.ActorSystem, root Node, o Options) (*Running, error) {
 	}
 	r := &Running{
 		system: system, options: o, name: root.Name,
-		ready: make(chan struct{}), done: make(chan struct{}), places: map[string]*place{},
-		began: o.Now(), clock: clock, kinds: map[string]*kind{},
+		ready: make(chan struct{}), done: make(chan struct{}), cells: map[string]*actorCell{},
+		startTime: o.Now(), clock: clock, kinds: map[string]*kindStats{},
 	}
-	all := of(system)
+	all := treesOf(system)
 	if err := all.add(r); err != nil {
 		return nil, err
 	}
-	props := r.props(r.place(root.Name, root, true)).Configure(actor.WithGuardian(all))
+	props := r.props(r.newCell(root.Name, root, true)).Configure(actor.WithGuardian(all))
 	if _, err := system.Root.SpawnNamed(props, root.Name); err != nil {
 		all.remove(r)
 		return nil, fmt.Errorf("supervise: start %s: %w", root.Name, err)
@@ -126,22 +125,21 @@ func Start(system *actor.ActorSystem, root Node, o Options) (*Running, error) {
 	return r, nil
 }
 
-// Spawn starts n as a child of the actor whose ctx this is. An actor of that
-// name may be on its way out: then the error is actor.ErrNameExists, until
-// *actor.Terminated has said that it is gone.
+// Spawn starts n as a dynamic child of the calling actor. If a child of that name is still stopping, Spawn
+// returns actor.ErrNameExists until the caller has received its *actor.Terminated.
 func Spawn(ctx actor.Context, n Node) (*actor.PID, error) {
 	path := ctx.Self().Id + "/" + n.Name
-	if err := n.check(); err != nil {
+	if err := n.validate(); err != nil {
 		return nil, err
 	}
 	root, _, _ := strings.Cut(path, "/")
-	r := of(ctx.ActorSystem()).running(root)
+	r := treesOf(ctx.ActorSystem()).running(root)
 	if r == nil {
 		return nil, fmt.Errorf("supervise: start %s: no tree named %s is running", path, root)
 	}
-	p := r.place(path, n, false)
-	p.born = tracing.Of(ctx).Context
-	pid, err := ctx.SpawnNamed(r.props(p), n.Name)
+	cell := r.newCell(path, n, false)
+	cell.spawnTrace = tracing.Of(ctx).Context
+	pid, err := ctx.SpawnNamed(r.props(cell), n.Name)
 	if err != nil {
 		return nil, fmt.Errorf("supervise: start %s: %w", path, err)
 	}
@@ -151,69 +149,68 @@ func Spawn(ctx actor.Context, n Node) (*actor.PID, error) {
 // Actors lists the tree's actors, sorted by path.
 func (r *Running) Actors() []Status {
 	r.mu.Lock()
-	places := make([]*place, 0, len(r.places))
-	for _, p := range r.places {
-		places = append(places, p)
+	cells := make([]*actorCell, 0, len(r.cells))
+	for _, cell := range r.cells {
+		cells = append(cells, cell)
 	}
 	r.mu.Unlock()
-	out := make([]Status, len(places))
-	for i, p := range places {
-		out[i] = p.status()
+	out := make([]Status, len(cells))
+	for i, cell := range cells {
+		out[i] = cell.status()
 	}
 	slices.SortFunc(out, func(a, b Status) int { return strings.Compare(a.Path, b.Path) })
 	return out
 }
 
-// Actor is how the actor at path fares; false: there is none.
+// Actor returns the status of the actor at path, and whether it exists.
 func (r *Running) Actor(path string) (Status, bool) {
 	r.mu.Lock()
-	p := r.places[path]
+	cell := r.cells[path]
 	r.mu.Unlock()
-	if p == nil {
+	if cell == nil {
 		return Status{}, false
 	}
-	return p.status(), true
+	return cell.status(), true
 }
 
 // ErrUnknown is the error of Fail for a path at which there is no actor.
 var ErrUnknown = errors.New("no such actor")
 
-// Fail makes the actor at path panic at its next message, so that its
-// supervisor restarts it. One that was left alone past its budget is restarted.
+// Fail sends the actor at path a message that makes it panic, so that its supervisor restarts it. A
+// suspended actor is restarted immediately.
 func (r *Running) Fail(path string) error {
 	if path == r.name {
 		return fmt.Errorf("%s is a root supervisor and cannot be restarted: restart an actor below it, or the agent", path)
 	}
 	r.mu.Lock()
-	p := r.places[path]
+	cell := r.cells[path]
 	r.mu.Unlock()
-	if p == nil {
+	if cell == nil {
 		return fmt.Errorf("%s: %w: run troupe actors to list them", path, ErrUnknown)
 	}
-	if !p.retry() {
+	if !cell.restartIfSuspended() {
 		r.system.Root.Send(r.system.NewLocalPID(path), failOnPurpose{})
 	}
 	return nil
 }
 
-// Ready is closed once every declared actor has its mailbox: until then a
-// message to one may reach nobody.
+// Ready is closed once every declared actor has a mailbox. Messages sent earlier may be lost.
 func (r *Running) Ready() <-chan struct{} { return r.ready }
 
-// appear notes that the actor at p can be sent messages.
-func (r *Running) appear(p *place) {
+// register records that the cell's actor can receive messages.
+func (r *Running) register(cell *actorCell) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if p.declared && r.places[p.path] == nil {
+	if cell.declared && r.cells[cell.path] == nil {
 		if r.missing--; r.missing == 0 {
 			r.missing = -1
 			close(r.ready)
 		}
 	}
-	r.places[p.path] = p
+	r.cells[cell.path] = cell
 }
 
-// BeginStop asks the tree to stop and does not wait; Done tells when it has.
+// BeginStop starts stopping the tree and returns immediately. See [Running.Done].
 func (r *Running) BeginStop() {
 	select {
 	case <-r.done:
@@ -222,19 +219,18 @@ func (r *Running) BeginStop() {
 	}
 }
 
-// Done is closed once nothing of the tree is left.
+// Done is closed once all actors of the tree have stopped.
 func (r *Running) Done() <-chan struct{} { return r.done }
 
-// Stop stops the tree and returns when nothing of it is left. An actor must
-// not call it, nor a simulation: they have BeginStop.
+// Stop stops the tree and waits until it is done. Actors and the simulation must use BeginStop instead.
 func (r *Running) Stop() {
 	r.BeginStop()
 	<-r.done
 }
 
-// fell is the end of a tree whose root failed.
-func (r *Running) fell(reason any) {
-	r.fall.Do(func() {
+// rootFailed reports the failure of the root supervisor and stops the tree.
+func (r *Running) rootFailed(reason any) {
+	r.failOnce.Do(func() {
 		r.options.Log.Error("root supervisor exceeded its restart limit", slog.String("actor", r.name), slog.Any("error", reason))
 		if r.options.Fell != nil {
 			r.options.Fell(asError(reason))
@@ -250,23 +246,23 @@ func asError(reason any) error {
 	return fmt.Errorf("%v", reason)
 }
 
-// trees are the trees of one ActorSystem by name, and the guardian of their roots.
+// trees holds the running trees of one ActorSystem, and supervises their roots.
 type trees struct {
 	mu     sync.RWMutex
 	byName map[string]*Running
 }
 
 var (
-	treesID  = extensions.NextExtensionID()
-	register sync.Mutex
+	treesID    = extensions.NextExtensionID()
+	registerMu sync.Mutex
 )
 
 // ExtensionID implements [extensions.Extension].
 func (*trees) ExtensionID() extensions.ExtensionID { return treesID }
 
-func of(system *actor.ActorSystem) *trees {
-	register.Lock()
-	defer register.Unlock()
+func treesOf(system *actor.ActorSystem) *trees {
+	registerMu.Lock()
+	defer registerMu.Unlock()
 	if t, ok := system.Extensions.Get(treesID).(*trees); ok {
 		return t
 	}
@@ -300,22 +296,22 @@ func (t *trees) running(name string) *Running {
 // HandleFailure implements [actor.SupervisorStrategy] as the guardian above all roots.
 func (t *trees) HandleFailure(_ *actor.ActorSystem, _ actor.Supervisor, root *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	if r := t.running(root.Id); r != nil {
-		r.fell(reason)
+		r.rootFailed(reason)
 	}
 }
 
-// NewSystem returns an ActorSystem that logs to log, one level lower than the
-// library means it: what it calls information is about itself.
+// NewSystem returns an ActorSystem that logs to log. protoactor's Info messages concern only its internals,
+// so they are logged at Debug.
 func NewSystem(log *slog.Logger, opts ...actor.ConfigOption) *actor.ActorSystem {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	quiet := slog.New(lower{log.Handler()})
+	quiet := slog.New(quietHandler{log.Handler()})
 	system := actor.NewActorSystem(append([]actor.ConfigOption{
 		actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger { return quiet }),
-		actor.WithDeadLetterThrottleCount(0), // log each: the throttle is a goroutine that never ends
+		actor.WithDeadLetterThrottleCount(0), // no throttling, because its goroutine never exits
 	}, opts...)...)
-	// The library makes 1,024 tables of processes with 32 locks each, which are 3 MB.
+	// Shrink protoactor's process registry, whose 1,024 maps of 32 shards each take 3 MB.
 	tables := &actor.SliceMap{}
 	for range processTables {
 		tables.LocalPIDs = append(tables.LocalPIDs, cmap.New())

@@ -26,7 +26,7 @@ type (
 	stopSelf  struct{}
 )
 
-// journal is what the actors of a test lived through, in order.
+// journal records the lifecycle events of a test's actors, in order.
 type journal struct {
 	mu    sync.Mutex
 	lines []string
@@ -291,7 +291,7 @@ func TestAFamilyLeavesAChildAlonePastItsBudget(t *testing.T) {
 		w.tell("node/pods/y", "a word")
 		w.lived("pods Started", "x Started", "y Started", "y heard a word")
 		spend()
-		if err := w.tree.Fail("node/pods/x"); err != nil { // somebody asks for it
+		if err := w.tree.Fail("node/pods/x"); err != nil { // a manual restart
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -301,7 +301,7 @@ func TestAFamilyLeavesAChildAlonePastItsBudget(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		w.lived("x Restarting", "x Started")
-		spend() // out of a new budget
+		spend() // the restart limit has reset
 		w.tell("node/pods", stopChild{"x"})
 		w.lived("x Stopped")
 		time.Sleep(time.Hour)
@@ -497,7 +497,7 @@ func TestMailboxLength(t *testing.T) {
 	})
 }
 
-// The library makes an address known before the actor can be sent to.
+// protoactor publishes a PID before the actor can receive messages.
 func TestWhatIsSentToAnActorThatIsBeingMade(t *testing.T) {
 	for range 50 {
 		system := supervise.NewSystem(slog.New(slog.DiscardHandler))
@@ -695,8 +695,7 @@ func TestTwoFailuresPastTheBudgetEscalateOnce(t *testing.T) {
 	})
 }
 
-// TestNobodyMakesChildrenOnTheWayOut: while an actor waits for its children to
-// end, it hears nothing that could make it start another one.
+// While an actor waits for its children to terminate, it receives no message that could make it spawn another.
 func TestNobodyMakesChildrenOnTheWayOut(t *testing.T) {
 	slow := func() actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
@@ -715,7 +714,7 @@ func TestNobodyMakesChildrenOnTheWayOut(t *testing.T) {
 		run(t, tree, func(w *world) {
 			w.tell("node/pods", spawn{supervise.Leaf("slow", "", slow)})
 			w.tell("node/first", crash{"boom"})
-			w.tell("node/pods", late) // heard when it has started again
+			w.tell("node/pods", late) // delivered after the restart
 			time.Sleep(time.Minute)
 			synctest.Wait()
 			if s := w.status("node/pods"); s.State != supervise.Active || s.Restarts != 1 {

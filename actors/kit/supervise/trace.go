@@ -10,77 +10,77 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// traceHeader is where a message within this machine says of which trace it is.
+// traceHeader is the envelope header that carries the trace context between local actors.
 const traceHeader = "trace"
 
-// step is what an actor does now, as a part of a trace.
-type step struct {
-	because tracing.Context // of what it was told; the zero value: it is not traced
-	own     tracing.Context // of the actor's span; the zero value: it has led to nothing yet
-	passing bool            // what follows is because of something else than this message
+// messageSpan is the trace span for the message that an actor is handling.
+type messageSpan struct {
+	parent      tracing.Context // from the message; zero if it is not traced
+	own         tracing.Context // zero until the actor causes further work
+	passThrough bool            // set by Follow: propagate another trace, and record no span
 
-	of          reflect.Type  // message, of a step that is traced
-	came, begun time.Duration // when that came, and its handling began
+	messageType           reflect.Type // set only if traced, like the times below
+	enqueuedAt, startedAt time.Duration
 }
 
-// act is the context of what the actor does because of its message. A message that
-// leads to nothing is no step of a trace.
-func (s *step) act() tracing.Context {
+// ensureContext returns the span's context, creating it on first use. A message that causes no further work
+// therefore gets no span.
+func (s *messageSpan) ensureContext() tracing.Context {
 	if s.own == (tracing.Context{}) {
-		s.own = s.because.Next()
+		s.own = s.parent.Next()
 	}
 	return s.own
 }
 
-// watched is an actor's context that knows the actor's place, and hands on traces.
-type watched struct {
+// tracingContext wraps an actor's context to propagate traces and to give access to its cell.
+type tracingContext struct {
 	actor.Context
-	place *place
-	meter *meter // of the mailbox that the context came with: a place may get another
+	cell  *actorCell
+	meter *meter // of this context's mailbox; the cell may get a new mailbox later
 }
 
-var _ mailbox.Holder = watched{}
+var _ mailbox.Holder = tracingContext{}
 
 // Hold implements [mailbox.Holder].
-func (w watched) Hold(f mailbox.Flights) {
-	w.place.mu.Lock()
-	defer w.place.mu.Unlock()
-	w.place.flights = append(w.place.flights, f)
+func (w tracingContext) Hold(f mailbox.Flights) {
+	w.cell.mu.Lock()
+	defer w.cell.mu.Unlock()
+	w.cell.flights = append(w.cell.flights, f)
 }
 
 // Track implements [tracing.Tracked].
-func (w watched) Track() tracing.Track {
-	return tracing.Track{Context: w.meter.step.act(), Who: w.place.path, Spans: w.place.tree.options.Spans}
+func (w tracingContext) Track() tracing.Track {
+	return tracing.Track{Context: w.meter.span.ensureContext(), Who: w.cell.path, Spans: w.cell.tree.options.Spans}
 }
 
 // Follow implements [tracing.Tracked].
-func (w watched) Follow(c tracing.Context) {
-	w.meter.end()
-	w.meter.step = step{because: c, own: c, passing: true}
+func (w tracingContext) Follow(c tracing.Context) {
+	w.meter.endSpan()
+	w.meter.span = messageSpan{parent: c, own: c, passThrough: true}
 }
 
 // Send implements [actor.Context].
-func (w watched) Send(to *actor.PID, message any) {
-	carried, _ := w.carry(to, message, nil)
-	w.Context.Send(to, carried)
+func (w tracingContext) Send(to *actor.PID, message any) {
+	wrapped, _ := w.withTrace(to, message, nil)
+	w.Context.Send(to, wrapped)
 }
 
 // Request implements [actor.Context].
-func (w watched) Request(to *actor.PID, message any) {
+func (w tracingContext) Request(to *actor.PID, message any) {
 	w.RequestWithCustomSender(to, message, w.Self())
 }
 
 // RequestWithCustomSender implements [actor.Context].
-func (w watched) RequestWithCustomSender(to *actor.PID, message any, from *actor.PID) {
-	if carried, traced := w.carry(to, message, from); traced {
-		w.Context.Send(to, carried)
+func (w tracingContext) RequestWithCustomSender(to *actor.PID, message any, from *actor.PID) {
+	if wrapped, traced := w.withTrace(to, message, from); traced {
+		w.Context.Send(to, wrapped)
 		return
 	}
 	w.Context.RequestWithCustomSender(to, message, from)
 }
 
 // Respond implements [actor.Context].
-func (w watched) Respond(message any) {
+func (w tracingContext) Respond(message any) {
 	if to := w.Sender(); to != nil {
 		w.Send(to, message)
 		return
@@ -88,44 +88,44 @@ func (w watched) Respond(message any) {
 	w.Context.Respond(message)
 }
 
-// carry is message with the trace that it is a part of, if it is of one. Other machines
-// learn of it by what stands in a message itself.
-func (w watched) carry(to *actor.PID, message any, from *actor.PID) (carried any, traced bool) {
-	s := &w.meter.step
-	if !s.because.Traced() || to == nil || to.Address != w.Self().Address {
+// withTrace wraps message in an envelope with the current trace context, if there is one and the recipient
+// is local. Messages to other nodes carry the trace in their own fields.
+func (w tracingContext) withTrace(to *actor.PID, message any, from *actor.PID) (wrapped any, traced bool) {
+	s := &w.meter.span
+	if !s.parent.Traced() || to == nil || to.Address != w.Self().Address {
 		return message, false
 	}
 	if _, done := message.(*actor.MessageEnvelope); done {
 		return message, false
 	}
-	return &actor.MessageEnvelope{Header: map[string]string{traceHeader: s.act().Binary()}, Message: message, Sender: from}, true
+	return &actor.MessageEnvelope{Header: map[string]string{traceHeader: s.ensureContext().Binary()}, Message: message, Sender: from}, true
 }
 
-// because is the trace that a message is a part of.
-func because(e *actor.MessageEnvelope) tracing.Context {
+// traceOf returns a message's trace context, or the zero value.
+func traceOf(e *actor.MessageEnvelope) tracing.Context {
 	if len(e.Header) > 0 {
 		return tracing.FromBinary(e.Header[traceHeader])
 	}
 	return mailbox.Because(e.Message)
 }
 
-// begin is the begin of a step: a message that came at that time, whose handling begins.
-func (m *meter) begin(c tracing.Context, what reflect.Type, came, begun time.Duration) {
-	m.step = step{because: c}
+// startSpan starts the span for a message whose trace context is c.
+func (m *meter) startSpan(c tracing.Context, messageType reflect.Type, enqueuedAt, startedAt time.Duration) {
+	m.span = messageSpan{parent: c}
 	if c.Traced() {
-		m.step.of, m.step.came, m.step.begun = what, came, begun
+		m.span.messageType, m.span.enqueuedAt, m.span.startedAt = messageType, enqueuedAt, startedAt
 	}
 }
 
-// end keeps the step's span, if it led to something.
-func (m *meter) end() {
-	s, r := m.step, m.place.tree
-	m.step = step{}
-	if s.passing || !s.own.Traced() || r.options.Spans == nil {
+// endSpan records the current span if the message caused further work.
+func (m *meter) endSpan() {
+	s, r := m.span, m.cell.tree
+	m.span = messageSpan{}
+	if s.passThrough || !s.own.Traced() || r.options.Spans == nil {
 		return
 	}
 	r.options.Spans.Add(tracing.Span{
-		Context: s.own, Parent: s.because.Span, What: nameOf(s.of), Who: m.place.path,
-		Begin: r.began.Add(s.came), Waited: max(0, s.begun-s.came), End: r.began.Add(r.clock()),
+		Context: s.own, Parent: s.parent.Span, What: typeName(s.messageType), Who: m.cell.path,
+		Begin: r.startTime.Add(s.enqueuedAt), Waited: max(0, s.startedAt-s.enqueuedAt), End: r.startTime.Add(r.clock()),
 	})
 }

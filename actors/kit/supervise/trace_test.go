@@ -24,9 +24,8 @@ type (
 	idle    struct{}
 )
 
-// A trace goes from an actor that heard of a change to the one that it asks, through
-// its slow work, back with the answer, and to the child that is made then. What comes
-// of nothing is no step.
+// A trace follows a change through a request, background work, the reply and a spawned child. An untraced
+// message creates no span.
 func TestATraceGoesFromActorToActor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		system := supervise.NewSystem(nil)

@@ -8,9 +8,8 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// Unknown is what an actor does with a message that it does not name: the default
-// of every Receive. What the library tells all actors is no news, nor is a request
-// that nobody heard: whoever has to repeat one names *actor.DeadLetterResponse.
+// Unknown logs an unexpected message. Call it in the default case of every Receive. It ignores protoactor's
+// lifecycle messages and *actor.DeadLetterResponse, which an actor that retries requests must handle itself.
 func Unknown(ctx actor.Context) {
 	switch ctx.Message().(type) {
 	case actor.SystemMessage, actor.AutoReceiveMessage, *actor.DeadLetterResponse:
@@ -18,7 +17,7 @@ func Unknown(ctx actor.Context) {
 	}
 	log := ctx.Logger()
 	root, _, _ := strings.Cut(ctx.Self().Id, "/")
-	if r := of(ctx.ActorSystem()).running(root); r != nil {
+	if r := treesOf(ctx.ActorSystem()).running(root); r != nil {
 		log = r.options.Log
 	}
 	log.Warn("unknown message", slog.String("actor", ctx.Self().Id), slog.String("message", fmt.Sprintf("%T", ctx.Message())))

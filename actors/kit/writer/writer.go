@@ -1,5 +1,5 @@
-// Package writer sends one actor's writes to the registry, one commit at a time. It retries a
-// commit with the same ID until the outcome is known.
+// Package writer sends one actor's writes to the registry, the actor that orders all writes in the cluster.
+// It sends one commit at a time, and retries it with the same ID until the outcome is known.
 package writer
 
 import (
@@ -18,94 +18,91 @@ import (
 )
 
 const (
-	silence = 10 * time.Second       // an answer that takes longer was lost with whoever owed it
-	hush    = time.Second            // the same of a Sync: nothing can be done before its answer, and asking costs little
-	backoff = 500 * time.Millisecond // after "try again"; doubles
-	absence = 50 * time.Millisecond  // while there is no registry: it is about to start, or to start again; doubles
-	longest = 2 * time.Second        // of both
+	commitTimeout     = 10 * time.Second       // after this, the request or its reply is presumed lost
+	syncTimeout       = time.Second            // shorter, because a Sync is cheap and the actor is blocked on it
+	retryBackoff      = 500 * time.Millisecond // after a retryable error; doubles
+	deadLetterBackoff = 50 * time.Millisecond  // while the registry is starting or restarting; doubles
+	maxBackoff        = 2 * time.Second
 )
 
-// Alone is how long an actor of a machine waits for the answer to Sync before it
-// begins without: nobody may lead for long, and containers have to run. Its
-// commits wait until there is an answer.
+// Alone is how long a node's actor waits for the reply to Sync before it starts anyway, because containers
+// must run even without a leader. Its commits still wait for the reply.
 const Alone = 5 * time.Second
 
-// Writer is one actor instance's way to write. Make it with New in the actor's
-// producer, and hand it the actor's *command.Committed and Retry messages.
+// Writer is the registry client of one actor instance. Create it in the actor's producer, and pass it the
+// actor's *command.Committed and Retry messages.
 type Writer struct {
-	registry func() *actor.PID
-	work     mailbox.Work
-	start    string
-	ordinal  uint64
-	pending  *command.Commit
-	syncing  bool
-	forget   context.CancelFunc // the Retry that is set
-	fails    int                // times in a row that it was to try again, or heard by nobody
-	asked    time.Time          // first of what is pending
+	registry    func() *actor.PID
+	work        mailbox.Work
+	instanceID  string
+	ordinal     uint64
+	pending     *command.Commit
+	syncing     bool
+	cancelRetry context.CancelFunc
+	failures    int       // consecutive retryable errors and dead letters
+	firstSent   time.Time // when the outstanding request was first sent
 }
 
-// Retry is what a Writer tells its actor when a commit has to be asked again.
+// Retry is the timer message for resending a request. ID is empty for a Sync.
 type Retry struct{ ID string }
 
-// New returns a Writer that asks whoever registry names at the time.
+// New returns a Writer. It calls registry for each request, to get the current address.
 func New(registry func() *actor.PID, work mailbox.Work) *Writer {
 	return &Writer{registry: registry, work: work}
 }
 
-// Sync asks the registry to answer Synced once all that was written before has
-// settled. Hand Synced the answer.
+// Sync requests a barrier: the registry replies once all earlier writes have been applied or have failed.
+// Call Synced when that reply arrives.
 func (w *Writer) Sync(ctx actor.Context) {
 	if !w.syncing {
-		w.syncing, w.asked = true, w.work.Now()
+		w.syncing, w.firstSent = true, w.work.Now()
 	}
 	ctx.Request(w.registry(), &command.Sync{})
-	w.wait(ctx, hush, "")
+	w.scheduleRetry(ctx, syncTimeout, "")
 }
 
-// Synced takes the answer to Sync. It returns false when none is awaited: that
-// was asked twice, and the actor has begun.
+// Synced handles the reply to Sync. It returns false for a duplicate reply, which the actor must ignore.
 func (w *Writer) Synced() bool {
 	if !w.syncing {
 		return false
 	}
-	w.syncing, w.fails = false, 0
-	w.rest()
+	w.syncing, w.failures = false, 0
+	w.stopTimer()
 	return true
 }
 
-// Busy tells whether an answer is awaited.
+// Busy reports whether a request is outstanding.
 func (w *Writer) Busy() bool { return w.pending != nil || w.syncing }
 
-// Commit sends changes. The actor must not be Busy.
+// Commit sends changes. It panics if the Writer is Busy.
 func (w *Writer) Commit(ctx actor.Context, changes ...command.Change) {
 	if w.Busy() {
 		panic(fmt.Errorf("%s: a commit is already in flight", ctx.Self().Id))
 	}
-	if w.start == "" {
-		w.start = string(w.work.NewUID())[:8]
+	if w.instanceID == "" {
+		w.instanceID = string(w.work.NewUID())[:8]
 	}
 	w.ordinal++
 	w.pending = &command.Commit{
-		ID:      fmt.Sprintf("%s#%s#%d", ctx.Self().Id, w.start, w.ordinal),
-		Author:  command.Author{Actor: ctx.Self().Id, Trace: because(ctx).Binary()},
+		ID:      fmt.Sprintf("%s#%s#%d", ctx.Self().Id, w.instanceID, w.ordinal),
+		Author:  command.Author{Actor: ctx.Self().Id, Trace: traceOf(ctx).Binary()},
 		Changes: changes,
 	}
-	w.asked = w.work.Now()
-	w.ask(ctx)
+	w.firstSent = w.work.Now()
+	w.send(ctx)
 }
 
-// Waits is since when an answer has been awaited for longer than one takes; zero:
-// none has.
+// Waits returns when the outstanding request was first sent if its reply is overdue, and otherwise zero.
 func (w *Writer) Waits() time.Time {
-	if !w.Busy() || w.work.Now().Sub(w.asked) < hush {
+	if !w.Busy() || w.work.Now().Sub(w.firstSent) < syncTimeout {
 		return time.Time{}
 	}
-	return w.asked
+	return w.firstSent
 }
 
-// because is the trace that a write is a part of. One that an actor makes by itself
-// begins one, if not much else is traced.
-func because(ctx actor.Context) tracing.Context {
+// traceOf returns the trace context for a write. An untraced write starts a new trace if the recorder has
+// spare capacity.
+func traceOf(ctx actor.Context) tracing.Context {
 	t := tracing.Of(ctx)
 	if t.Traced() {
 		return t.Context
@@ -113,36 +110,34 @@ func because(ctx actor.Context) tracing.Context {
 	return t.Spans.Spare()
 }
 
-// Committed takes an answer. It returns false while there is nothing for the
-// actor to do: the answer is an old one, or the commit is asked again. An error
-// is final: nothing was written, and the actor may decide anew.
+// Committed handles a reply. ok is false if the reply is stale or the commit will be retried. A returned err
+// is final: nothing was written, and the actor may reconcile again.
 func (w *Writer) Committed(ctx actor.Context, m *command.Committed) (done *command.Commit, results []command.Result, err error, ok bool) {
 	if w.pending == nil || m.ID != w.pending.ID {
 		return nil, nil, nil, false
 	}
 	if errors.Is(m.Err, journal.ErrUnknownOutcome) || apierrors.IsTooManyRequests(m.Err) || apierrors.IsServiceUnavailable(m.Err) {
-		w.fails++
-		w.wait(ctx, mailbox.Pause(w.fails, backoff, longest), m.ID)
+		w.failures++
+		w.scheduleRetry(ctx, mailbox.Pause(w.failures, retryBackoff, maxBackoff), m.ID)
 		return nil, nil, nil, false
 	}
-	done, w.pending, w.fails = w.pending, nil, 0
-	w.rest()
+	done, w.pending, w.failures = w.pending, nil, 0
+	w.stopTimer()
 	return done, m.Results, m.Err, true
 }
 
-// Retry asks again if the commit still waits for its answer.
+// Retry resends the request if it is still outstanding.
 func (w *Writer) Retry(ctx actor.Context, m Retry) {
 	switch {
 	case w.syncing && m.ID == "":
 		w.Sync(ctx)
 	case w.pending != nil && w.pending.ID == m.ID:
-		w.ask(ctx)
+		w.send(ctx)
 	}
 }
 
-// Unheard takes word that nobody was there to take a request; of which one it
-// does not say. In case it was the registry's, that is asked again soon: twice
-// does no harm.
+// Unheard handles a dead letter response, which does not identify the undelivered request. It may have been
+// the Writer's, so that request is resent soon. Duplicates are harmless.
 func (w *Writer) Unheard(ctx actor.Context, _ *actor.DeadLetterResponse) {
 	if !w.Busy() {
 		return
@@ -151,24 +146,24 @@ func (w *Writer) Unheard(ctx actor.Context, _ *actor.DeadLetterResponse) {
 	if w.pending != nil {
 		id = w.pending.ID
 	}
-	w.fails++
-	w.wait(ctx, mailbox.Pause(w.fails, absence, longest), id)
+	w.failures++
+	w.scheduleRetry(ctx, mailbox.Pause(w.failures, deadLetterBackoff, maxBackoff), id)
 }
 
-func (w *Writer) ask(ctx actor.Context) {
+func (w *Writer) send(ctx actor.Context) {
 	ctx.Request(w.registry(), w.pending)
-	w.wait(ctx, silence, w.pending.ID)
+	w.scheduleRetry(ctx, commitTimeout, w.pending.ID)
 }
 
-func (w *Writer) wait(ctx actor.Context, d time.Duration, id string) {
-	w.rest()
-	w.forget = w.work.After(ctx, d, Retry{id})
+func (w *Writer) scheduleRetry(ctx actor.Context, d time.Duration, id string) {
+	w.stopTimer()
+	w.cancelRetry = w.work.After(ctx, d, Retry{id})
 }
 
-// rest lets go of the timer, too: there is a writer for each pod.
-func (w *Writer) rest() {
-	if w.forget != nil {
-		w.forget()
-		w.forget = nil
+// stopTimer cancels the retry and releases the timer's memory, which matters with one Writer per pod.
+func (w *Writer) stopTimer() {
+	if w.cancelRetry != nil {
+		w.cancelRetry()
+		w.cancelRetry = nil
 	}
 }

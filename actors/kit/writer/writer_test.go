@@ -50,7 +50,7 @@ func TestASyncThatNobodyAnswersIsSoonAskedAgain(t *testing.T) {
 		k = kit
 		asked := 0
 		k.Play(registry, func(ctx actor.Context) {
-			if asked++; asked > 1 { // the first was lost with the registry of that time
+			if asked++; asked > 1 { // the first request is lost, as in a registry restart
 				ctx.Respond(&command.Synced{})
 			}
 		})
@@ -66,7 +66,7 @@ func TestASyncThatNobodyAnswersIsSoonAskedAgain(t *testing.T) {
 	})
 }
 
-// TestACommitIsRepeatedLessAndLess while nobody can take it, until it is taken.
+// A commit is retried with backoff until the registry accepts it.
 func TestACommitIsRepeatedLessAndLess(t *testing.T) {
 	const registry = "control/registry"
 	var k *actortest.Kit
