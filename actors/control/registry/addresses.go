@@ -15,46 +15,46 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// addresses is what the services of a batch take and give back.
-type addresses struct {
-	claimed map[string]api.Key // which service has an address or a port, by its term
-	frees   bool               // a service of the journal's may have given its address back
-	full    bool               // no address is free as the batch leaves it so far
-	// exhausted outlives the batch: the last change of services, if none of the range's
-	// addresses was free then.
-	exhausted *uint64
+// serviceAllocations tracks the cluster IPs and node ports that a batch allocates and releases.
+type serviceAllocations struct {
+	owners   map[string]api.Key // the Service for each IP or port, by index term (api.ServiceTerms)
+	released bool               // the batch may have released the IP of a stored Service
+	full     bool               // no IP is free, given the changes staged so far
+	// exhaustedAt is the sequence number of the latest Service change when the range was last found full. It is
+	// shared between batches.
+	exhaustedAt *uint64
 }
 
-// freed notes that an object is no longer what it was.
-func (b *batch) freed(was api.Object) {
-	if _, ok := was.(*corev1.Service); ok {
-		b.addresses.frees, b.addresses.full = true, false
+// markReleased records that updating or deleting prev may have freed a cluster IP.
+func (b *batch) markReleased(prev api.Object) {
+	if _, ok := prev.(*corev1.Service); ok {
+		b.allocations.released, b.allocations.full = true, false
 	}
 }
 
-// free looks for an address for the service key. A range without one is looked
-// through once, and not again before a service has changed.
-func (b *batch) free(key api.Key) func(seed uint64) (netip.Addr, bool) {
-	a := &b.addresses
+// clusterIPAllocator returns a function that finds a free IP for the Service key. A full range is not
+// scanned again until a Service has changed.
+func (b *batch) clusterIPAllocator(key api.Key) func(seed uint64) (netip.Addr, bool) {
+	a := &b.allocations
 	return func(seed uint64) (netip.Addr, bool) {
 		last := b.hub.Snapshot().Last(key.Resource)
-		if a.full || last != 0 && last == *a.exhausted && !a.frees {
+		if a.full || last != 0 && last == *a.exhaustedAt && !a.released {
 			return netip.Addr{}, false
 		}
-		address, ok := b.config.Services.Free(seed, b.taken(key))
+		address, ok := b.config.Services.Free(seed, b.allocatedToOthers(key))
 		a.full = !ok
-		if !ok && len(a.claimed) == 0 && !a.frees {
-			*a.exhausted = last
+		if !ok && len(a.owners) == 0 && !a.released {
+			*a.exhaustedAt = last
 		}
 		return address, ok
 	}
 }
 
-// taken tells what services other than key have: by the journal's index, and
-// by what this batch has changed.
-func (b *batch) taken(key api.Key) func(term string) bool {
+// allocatedToOthers returns a predicate for the IPs and ports of Services other than key. Staged changes
+// take precedence over the journal's index.
+func (b *batch) allocatedToOthers(key api.Key) func(term string) bool {
 	return func(term string) bool {
-		if k, ok := b.addresses.claimed[term]; ok && k != key {
+		if k, ok := b.allocations.owners[term]; ok && k != key {
 			if s, ok := b.staged[k].object.(*corev1.Service); ok && slices.Contains(api.ServiceTerms(s), term) {
 				return true
 			}
@@ -66,11 +66,11 @@ func (b *batch) taken(key api.Key) func(term string) bool {
 	}
 }
 
-// podCIDR is the lowest part of the cluster's pod range that no node has.
-func (b *batch) podCIDR() (string, error) {
+// allocatePodCIDR returns the lowest subnet of the cluster's pod range that no Node uses.
+func (b *batch) allocatePodCIDR() (string, error) {
 	all := b.config.PodCIDR.Masked()
 	bits := max(cmp.Or(b.config.NodeBits, 24), all.Bits())
-	// Parts of that size by their number. Older nodes may have larger or smaller ones.
+	// One entry per subnet of that size. Existing Nodes may have larger or smaller subnets.
 	taken := make([]bool, 1<<(bits-all.Bits()))
 	number := func(p netip.Prefix) uint32 { a := p.Masked().Addr().As4(); return binary.BigEndian.Uint32(a[:]) }
 	take := func(node *corev1.Node) {

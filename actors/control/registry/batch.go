@@ -14,75 +14,75 @@ import (
 )
 
 const (
-	batchChanges = 1000
-	batchBytes   = 512 << 10
-	objectBytes  = 3 << 20 // one object, as large as a request may be
-	entryBytes   = 6 << 20 // all of one entry: indexes and notes come on top, and journal.EntryLimit is final
+	maxBatchChanges = 1000
+	maxBatchBytes   = 512 << 10
+	maxObjectBytes  = 3 << 20 // equal to the API's request size limit
+	maxEntryBytes   = 6 << 20 // leaves space for indexes and stored results below journal.EntryLimit
 
-	commitChanges = 2000      // of one command, whose answer is remembered
-	commitNames   = 500 << 10 // bytes of all names in one: they stand in its answer several times, and escaped
+	maxCommitChanges   = 2000      // bounds the results that are stored for one commit
+	maxCommitNameBytes = 500 << 10 // the stored results repeat each name several times, escaped
 )
 
-// tooLong says why a command's answer might not fit into an entry. Other machines
-// make theirs up as they like.
-func tooLong(c *command.Commit) error {
+// checkCommitSize rejects a commit whose stored results might not fit into a journal entry. Commits from
+// other nodes are untrusted.
+func checkCommitSize(c *command.Commit) error {
 	names := len(c.ID)
 	for _, change := range c.Changes {
 		names += len(change.Key.Namespace) + len(change.Key.Name)
 	}
-	if len(c.Changes) <= commitChanges && names <= commitNames {
+	if len(c.Changes) <= maxCommitChanges && names <= maxCommitNameBytes {
 		return nil
 	}
-	return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("the request has %d changes with %d bytes of names: the limits are %d changes and %d bytes", len(c.Changes), names, commitChanges, commitNames))
+	return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("the request has %d changes with %d bytes of names: the limits are %d changes and %d bytes", len(c.Changes), names, maxCommitChanges, maxCommitNameBytes))
 }
 
-// batch is what goes to the journal at once, with the answers that it earns.
+// batch is a group of requests that are written as one entry of the journal (the Raft log), with their replies.
 type batch struct {
 	config Config
 	hub    *journal.Hub
 	work   mailbox.Work
 
-	requests  []request
-	answers   []any                               // beside requests
-	certain   map[string]any                      // of them, to commands that were carried out before: whatever becomes of this batch
-	traced    map[*command.Commit]tracing.Context // the steps that commands are
-	ids       map[string]int                      // where the answer to a command is
-	entry     journal.Entry
-	author    *command.Author // of the command that is being carried out
-	size      int
-	tight     bool               // only what is vital is staged
-	staged    map[api.Key]staged // what earlier changes of this batch do
-	addresses addresses
+	requests    []request
+	replies     []any                               // parallel to requests
+	replayed    map[string]any                      // replies to already applied commits, by ID; valid even if this batch fails
+	spans       map[*command.Commit]tracing.Context // of the traced commits
+	ids         map[string]int                      // the index in replies, by commit ID
+	entry       journal.Entry
+	author      *command.Author // of the commit being staged
+	size        int
+	diskFull    bool               // accept only deletions and what allowedOnFullDisk permits
+	staged      map[api.Key]staged // the batch's changes so far, which overlay hub
+	allocations serviceAllocations
 }
 
-// prepare takes requests off the queue until the batch is full.
-func (r *Registry) prepare() *batch {
+// buildBatch dequeues and stages requests until the batch is full.
+func (r *Registry) buildBatch() *batch {
 	hub := r.config.Journal.Hub()
 	b := &batch{
 		config: r.config, hub: hub, work: r.work,
-		ids: map[string]int{}, certain: map[string]any{}, traced: map[*command.Commit]tracing.Context{},
-		staged: map[api.Key]staged{}, addresses: addresses{claimed: map[string]api.Key{}, exhausted: &r.exhausted},
+		ids: map[string]int{}, replayed: map[string]any{}, spans: map[*command.Commit]tracing.Context{},
+		staged: map[api.Key]staged{}, allocations: serviceAllocations{owners: map[string]api.Key{}, exhaustedAt: &r.exhaustedAt},
 		entry: journal.Entry{Epoch: r.config.Epoch, Base: hub.Seq(), Time: r.work.Now().UnixNano()},
 	}
-	for len(r.waiting) > 0 {
-		q := r.waiting[0]
-		if q.commit != nil && len(b.requests) > 0 && (len(b.entry.Changes)+len(q.commit.Changes) > batchChanges || b.size > batchBytes) {
+	for len(r.queue) > 0 {
+		q := r.queue[0]
+		if q.commit != nil && len(b.requests) > 0 && (len(b.entry.Changes)+len(q.commit.Changes) > maxBatchChanges || b.size > maxBatchBytes) {
 			break
 		}
-		if q.commit != nil && len(b.ids) > 0 && q.tight != b.tight {
+		if q.commit != nil && len(b.ids) > 0 && q.diskFull != b.diskFull {
 			break
 		}
-		r.waiting = r.waiting[1:]
+		r.queue = r.queue[1:]
 		b.requests = append(b.requests, q)
-		b.tight = b.tight || q.tight
+		b.diskFull = b.diskFull || q.diskFull
 		switch {
 		case q.commit == nil:
-			b.answers = append(b.answers, &command.Synced{})
+			b.replies = append(b.replies, &command.Synced{})
 		case q.commit.ID != "" && has(b.ids, q.commit.ID):
-			b.answers = append(b.answers, b.answers[b.ids[q.commit.ID]])
+			b.replies = append(b.replies, b.replies[b.ids[q.commit.ID]])
 		default:
-			b.ids[q.commit.ID] = len(b.answers)
-			b.answers = append(b.answers, b.carryOut(q.commit))
+			b.ids[q.commit.ID] = len(b.replies)
+			b.replies = append(b.replies, b.stageCommit(q.commit))
 		}
 	}
 	return b
@@ -90,22 +90,21 @@ func (r *Registry) prepare() *batch {
 
 func has(m map[string]int, k string) bool { _, ok := m[k]; return ok }
 
-// fail answers every command that nothing is known to be written, but for what
-// was written before.
+// fail replies to each commit with err, except that an already applied commit gets its original reply.
 func (b *batch) fail(ctx actor.Context, err error) {
 	for _, q := range b.requests {
 		switch {
 		case q.commit == nil:
-		case b.certain[q.commit.ID] != nil:
-			answer(ctx, q, b.certain[q.commit.ID])
+		case b.replayed[q.commit.ID] != nil:
+			respond(ctx, q, b.replayed[q.commit.ID])
 		default:
-			answer(ctx, q, &command.Committed{ID: q.commit.ID, Err: err})
+			respond(ctx, q, &command.Committed{ID: q.commit.ID, Err: err})
 		}
 	}
 }
 
-// syncs are those that wait for what was before them to settle, which a batch
-// that failed has not done.
+// syncs returns the batch's Sync requests. If the batch fails they must be requeued, because the earlier
+// writes that they wait for may still be unresolved.
 func (b *batch) syncs() (syncs []request) {
 	for _, q := range b.requests {
 		if q.commit == nil {
@@ -115,7 +114,7 @@ func (b *batch) syncs() (syncs []request) {
 	return syncs
 }
 
-// add numbers a change.
+// add appends c to the entry and returns its sequence number, which becomes the resourceVersion.
 func (b *batch) add(c journal.Change) uint64 {
 	c.Author = b.author
 	b.entry.Changes = append(b.entry.Changes, c)

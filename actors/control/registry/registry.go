@@ -1,5 +1,5 @@
-// Package registry orders all writes in the cluster and commits them to the journal in
-// batches. Commands that arrive while one batch is being written form the next batch.
+// Package registry orders all writes in the cluster and commits them in batches to the journal, the Raft
+// datastore. Commands that arrive while one batch is being written form the next batch.
 //
 //	Supervisor  control: first of a rest-for-one group
 //	Accepts     *command.Commit *command.Sync
@@ -26,57 +26,57 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// Config is what a Registry works with.
+// Config holds a Registry's dependencies and settings.
 type Config struct {
 	Journal  journal.Journal
-	Epoch    journal.Epoch // the term that this tree serves
-	Node     string        // this machine
-	Seal     func(key api.Key, value []byte) []byte
-	PodCIDR  netip.Prefix     // all pods of the cluster
-	NodeBits int              // the length of the prefix that a new node gets of it; 0: 24
-	Services api.ServiceRange // and its services
+	Epoch    journal.Epoch                          // the leadership term in which this Registry runs
+	Node     string                                 // the local node's name
+	Seal     func(key api.Key, value []byte) []byte // applies encryption at rest
+	PodCIDR  netip.Prefix                           // the cluster's pod range
+	NodeBits int                                    // the prefix length of a new Node's pod CIDR; 0 means 24
+	Services api.ServiceRange                       // for cluster IPs and node ports
 	Kernel   mailbox.Kernel
 }
 
-// Registry is the actor.
+// Registry is the actor that orders writes. It has at most one batch in flight.
 type Registry struct {
-	config    Config
-	work      mailbox.Work
-	inFlight  *batch
-	settling  bool // the journal's barrier is awaited
-	gathers   bool // those just answered are given a moment to ask again
-	waiting   []request
-	exhausted uint64 // the last change of services, if none of the range's addresses was free then
+	config          Config
+	work            mailbox.Work
+	inFlight        *batch
+	awaitingBarrier bool // see settle
+	lingering       bool // the next batch is delayed by lingerTime
+	queue           []request
+	exhaustedAt     uint64 // see serviceAllocations.exhaustedAt
 }
 
-// request is a command and who waits for its answer.
+// request is a queued Commit or Sync. A Sync gets its reply once all earlier writes are resolved.
 type request struct {
-	commit  *command.Commit // nil: a Sync
-	sender  *actor.PID
-	tight   bool            // the disk is full: only what is vital is carried out
-	because tracing.Context // zero: it is not traced
-	at      time.Time       // when it came, of a command that is traced
+	commit     *command.Commit // nil for a Sync
+	sender     *actor.PID
+	diskFull   bool            // the first attempt failed because the disk is nearly full
+	trace      tracing.Context // zero if not traced
+	receivedAt time.Time       // set only for a traced commit
 }
 
-// New returns what spawns a Registry.
+// New returns the producer of the Registry actor.
 func New(c Config) actor.Producer {
 	return func() actor.Actor { return &Registry{config: c, work: c.Kernel.New()} }
 }
 
-// What a Registry tells itself.
+// Messages that the Registry sends to itself.
 type (
-	settled  struct{ err error }
-	proposed struct{ err error }
-	unsettle struct{}
-	gathered struct{}
+	settled  struct{ err error } // the result of the barrier
+	proposed struct{ err error } // the result of the batch in flight
+	unsettle struct{}            // retry a failed barrier
+	gathered struct{}            // lingerTime has passed
 )
 
 const (
-	waitingMax   = 1024
-	settleAgain  = 100 * time.Millisecond
-	gatherTime   = 100 * time.Microsecond // far less than a disk's sync
-	retryAfter   = 1                      // seconds, told to clients that get 429
-	noRoomAdvice = "free space on the disk that holds the journal, or delete objects"
+	maxQueued      = 1024
+	barrierRetry   = 100 * time.Millisecond
+	lingerTime     = 100 * time.Microsecond // much shorter than an fsync
+	retryAfter     = 1                      // seconds, for the Retry-After of a 429 response
+	diskFullAdvice = "free space on the disk that holds the journal, or delete objects"
 )
 
 // Receive implements [actor.Actor].
@@ -85,57 +85,57 @@ func (r *Registry) Receive(ctx actor.Context) {
 	case *actor.Started:
 		r.settle(ctx)
 	case *command.Commit:
-		q := request{commit: m, sender: ctx.Sender(), because: tracing.FromBinary(m.Author.Trace)}
-		if q.because.Traced() {
-			q.at = r.work.Now()
+		q := request{commit: m, sender: ctx.Sender(), trace: tracing.FromBinary(m.Author.Trace)}
+		if q.trace.Traced() {
+			q.receivedAt = r.work.Now()
 		}
-		r.take(ctx, q)
+		r.enqueue(ctx, q)
 	case *command.Sync:
-		r.take(ctx, request{sender: ctx.Sender(), because: tracing.Of(ctx).Context})
+		r.enqueue(ctx, request{sender: ctx.Sender(), trace: tracing.Of(ctx).Context})
 	case settled:
-		r.settled(ctx, m.err)
+		r.barrierDone(ctx, m.err)
 	case unsettle:
 		r.settle(ctx)
 	case gathered:
-		r.gathers = false
+		r.lingering = false
 		r.next(ctx)
 	case proposed:
 		r.proposed(ctx, m.err)
 	case *actor.Stopping, *actor.Restarting:
 		r.work.Cancel()
-		r.abandon(ctx)
+		r.failAll(ctx)
 	default:
 		supervise.Unknown(ctx)
 	}
 }
 
-// take queues a request and starts a batch if none is under way.
-func (r *Registry) take(ctx actor.Context, q request) {
-	if len(r.waiting) >= waitingMax && q.commit != nil {
-		answer(ctx, q, &command.Committed{ID: q.commit.ID, Err: apierrors.NewTooManyRequests("too many writes are waiting for the journal", retryAfter)})
+// enqueue checks and queues a request, and starts a batch if none is in flight.
+func (r *Registry) enqueue(ctx actor.Context, q request) {
+	if len(r.queue) >= maxQueued && q.commit != nil {
+		respond(ctx, q, &command.Committed{ID: q.commit.ID, Err: apierrors.NewTooManyRequests("too many writes are waiting for the journal", retryAfter)})
 		return
 	}
 	if q.commit != nil {
 		if q.commit.Term != "" && q.commit.Term != r.config.Epoch.String() {
-			answer(ctx, q, &command.Committed{ID: q.commit.ID, Err: apierrors.NewServiceUnavailable("the leadership term of this write has ended")})
+			respond(ctx, q, &command.Committed{ID: q.commit.ID, Err: apierrors.NewServiceUnavailable("the leadership term of this write has ended")})
 			return
 		}
-		if err := tooLong(q.commit); err != nil {
-			answer(ctx, q, &command.Committed{ID: q.commit.ID, Err: err})
+		if err := checkCommitSize(q.commit); err != nil {
+			respond(ctx, q, &command.Committed{ID: q.commit.ID, Err: err})
 			return
 		}
 	}
-	if q.commit == nil && r.awaits(q.sender) {
-		return // asked again, and the answer to the first is the same
+	if q.commit == nil && r.hasQueuedSync(q.sender) {
+		return // a retry, for which the queued Sync's reply suffices
 	}
-	r.waiting = append(r.waiting, q)
-	tracing.Follow(ctx, tracing.Context{}) // a batch is of many
+	r.queue = append(r.queue, q)
+	tracing.Follow(ctx, tracing.Context{}) // a batch belongs to no single trace
 	r.next(ctx)
 }
 
-// awaits tells whether the last that sender asked, and still waits for, is a Sync.
-func (r *Registry) awaits(sender *actor.PID) bool {
-	for _, q := range slices.Backward(r.waiting) {
+// hasQueuedSync reports whether the last queued request from sender is a Sync.
+func (r *Registry) hasQueuedSync(sender *actor.PID) bool {
+	for _, q := range slices.Backward(r.queue) {
 		if sender != nil && q.sender != nil && q.sender.Equal(sender) {
 			return q.commit == nil
 		}
@@ -143,10 +143,10 @@ func (r *Registry) awaits(sender *actor.PID) bool {
 	return false
 }
 
-// next sends all that waits, up to a batch's size, on its way.
+// next builds a batch from the queue and proposes it to the journal.
 func (r *Registry) next(ctx actor.Context) {
-	for r.inFlight == nil && !r.settling && !r.gathers && len(r.waiting) > 0 {
-		b := r.prepare()
+	for r.inFlight == nil && !r.awaitingBarrier && !r.lingering && len(r.queue) > 0 {
+		b := r.buildBatch()
 		j := r.config.Journal
 		write := func(c context.Context) error { return j.Propose(c, b.entry) }
 		if len(b.entry.Changes) == 0 && len(b.entry.Commands) == 0 {
@@ -154,7 +154,7 @@ func (r *Registry) next(ctx actor.Context) {
 				r.reply(ctx, b)
 				continue
 			}
-			write = j.VerifyLeader // what is so already, or refused, is only if nobody else leads by now
+			write = j.VerifyLeader // no-op results and rejections are valid only if this server is still the leader
 		}
 		b.entry.Commands = append(b.entry.Commands, b.hub.Snapshot().CommandsToCarry(b.entry.Time)...)
 		r.inFlight = b
@@ -169,24 +169,24 @@ func (r *Registry) proposed(ctx actor.Context, err error) {
 	case err == nil:
 		r.reply(ctx, b)
 		if len(b.requests) > 1 {
-			// Many write: without this the next batch would leave with the first of
-			// those just answered, and the rest would wait for the one after.
-			r.gathers = true
-			r.work.After(ctx, gatherTime, gathered{})
+			// With concurrent writers, wait briefly for their next requests. Otherwise the next batch would contain only
+			// the fastest writer's, and the others would wait for a further batch.
+			r.lingering = true
+			r.work.After(ctx, lingerTime, gathered{})
 		}
 	case errors.Is(err, journal.ErrRefused):
-		// Something entered the journal beside us: look again, then decide anew.
-		r.waiting = append(b.requests, r.waiting...)
+		// The journal has changed since the batch was staged. Catch up, then stage the requests again.
+		r.queue = append(b.requests, r.queue...)
 		r.settle(ctx)
 		return
 	case errors.Is(err, journal.ErrNoRoom):
-		r.noRoom(ctx, b)
+		r.handleDiskFull(ctx, b)
 	case errors.Is(err, journal.ErrNotLeader):
-		r.waiting = append(b.syncs(), r.waiting...)
+		r.queue = append(b.syncs(), r.queue...)
 		b.fail(ctx, apierrors.NewServiceUnavailable("this server is no longer the leader; try again"))
 	case errors.Is(err, journal.ErrUnknownOutcome):
 		b.fail(ctx, err)
-		r.waiting = append(b.syncs(), r.waiting...)
+		r.queue = append(b.syncs(), r.queue...)
 		r.settle(ctx)
 		return
 	default:
@@ -196,87 +196,86 @@ func (r *Registry) proposed(ctx actor.Context, err error) {
 	r.next(ctx)
 }
 
-// reply answers everyone; the batch is durable.
+// reply sends the replies of a batch that is durable.
 func (r *Registry) reply(ctx actor.Context, b *batch) {
 	for i, q := range b.requests {
-		r.trace(ctx, b, i)
-		answer(ctx, q, b.answers[i])
+		r.recordSpan(ctx, b, i)
+		respond(ctx, q, b.replies[i])
 	}
-	r.repeat(ctx, func(id string) any {
+	r.replyToDuplicates(ctx, func(id string) any {
 		if i, ok := b.ids[id]; ok {
-			return b.answers[i]
+			return b.replies[i]
 		}
 		return nil
 	})
 }
 
-// noRoom has the commands of a batch looked at again, without the changes that
-// ask for room. What does not fit even so is refused.
-func (r *Registry) noRoom(ctx actor.Context, b *batch) {
-	if b.tight {
+// handleDiskFull requeues a batch, to retry only the changes that are allowed on a full disk. If that retry
+// fails too, its commits are rejected.
+func (r *Registry) handleDiskFull(ctx actor.Context, b *batch) {
+	if b.diskFull {
 		b.fail(ctx, insufficientStorage())
-		r.repeat(ctx, func(id string) any {
-			if has(b.ids, id) && b.certain[id] == nil {
+		r.replyToDuplicates(ctx, func(id string) any {
+			if has(b.ids, id) && b.replayed[id] == nil {
 				return &command.Committed{ID: id, Err: insufficientStorage()}
 			}
 			return nil
 		})
-		r.waiting = append(b.syncs(), r.waiting...)
+		r.queue = append(b.syncs(), r.queue...)
 		return
 	}
 	for i := range b.requests {
-		b.requests[i].tight = b.requests[i].commit != nil
+		b.requests[i].diskFull = b.requests[i].commit != nil
 	}
-	r.waiting = append(b.requests, r.waiting...)
+	r.queue = append(b.requests, r.queue...)
 }
 
-// repeat gives those that ask the same again, while it was under way, the
-// answer that given has for their ID: what was refused must not be carried out
-// after all.
-func (r *Registry) repeat(ctx actor.Context, given func(id string) any) {
-	r.waiting = slices.DeleteFunc(r.waiting, func(q request) bool {
+// replyToDuplicates removes the queued retries of commits that were in flight, and sends them the same
+// reply. Otherwise a commit that was reported as rejected could still be applied.
+func (r *Registry) replyToDuplicates(ctx actor.Context, replyFor func(id string) any) {
+	r.queue = slices.DeleteFunc(r.queue, func(q request) bool {
 		if q.commit == nil || q.commit.ID == "" {
 			return false
 		}
-		m := given(q.commit.ID)
+		m := replyFor(q.commit.ID)
 		if m != nil {
-			answer(ctx, q, m)
+			respond(ctx, q, m)
 		}
 		return m != nil
 	})
 }
 
-// settle waits until the journal has applied all that was in flight before.
+// settle pauses batching until a Raft barrier confirms that all earlier proposals have been applied.
 func (r *Registry) settle(ctx actor.Context) {
-	r.settling = true
+	r.awaitingBarrier = true
 	j := r.config.Journal
 	r.work.Go(ctx, func(c context.Context) any { return settled{j.Barrier(c)} })
 }
 
-func (r *Registry) settled(ctx actor.Context, err error) {
+func (r *Registry) barrierDone(ctx actor.Context, err error) {
 	if err != nil {
-		r.work.After(ctx, settleAgain, unsettle{})
+		r.work.After(ctx, barrierRetry, unsettle{})
 		return
 	}
-	r.settling = false
+	r.awaitingBarrier = false
 	r.next(ctx)
 }
 
-// abandon tells everyone who waits that the outcome is not known.
-func (r *Registry) abandon(ctx actor.Context) {
+// failAll replies "outcome unknown" to the queued and in-flight commits.
+func (r *Registry) failAll(ctx actor.Context) {
 	if r.inFlight != nil {
 		r.inFlight.fail(ctx, journal.ErrUnknownOutcome)
 		r.inFlight = nil
 	}
-	for _, q := range r.waiting {
+	for _, q := range r.queue {
 		if q.commit != nil {
-			answer(ctx, q, &command.Committed{ID: q.commit.ID, Err: journal.ErrUnknownOutcome})
+			respond(ctx, q, &command.Committed{ID: q.commit.ID, Err: journal.ErrUnknownOutcome})
 		}
 	}
-	r.waiting = nil
+	r.queue = nil
 }
 
-func answer(ctx actor.Context, q request, m any) {
+func respond(ctx actor.Context, q request, m any) {
 	if q.sender != nil {
 		ctx.Send(q.sender, m)
 	}

@@ -17,14 +17,14 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// staged is an object as a batch leaves it; nil when the batch deletes it.
+// staged is an object's state including the batch's changes. object is nil if it is deleted or missing.
 type staged struct {
 	object  api.Object
 	value   []byte
 	version uint64
 }
 
-// current is an object as this batch has left it so far; nil if there is none.
+// current returns the staged state of key, or else the stored one.
 func (b *batch) current(key api.Key) (staged, error) {
 	if s, ok := b.staged[key]; ok {
 		return s, nil
@@ -35,77 +35,77 @@ func (b *batch) current(key api.Key) (staged, error) {
 	}
 	object, err := record.Object()
 	s := staged{object: object, version: record.Seq}
-	if bytes.HasPrefix(record.Value, []byte(api.Magic)) { // not sealed
+	if bytes.HasPrefix(record.Value, []byte(api.Magic)) { // not encrypted
 		s.value = record.Value
 	}
 	return s, err
 }
 
-// stage applies one change to the batch, or says why not. The change's object stays as it
-// is, but that its quantities remember their texts; the one that is returned shares its parts.
+// stage checks a change's preconditions and adds it to the batch. It does not modify c.Object, except that
+// quantities cache their string form. The returned object shares nested data with c.Object.
 func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 	key := c.Key
 	if c.Op == command.Create {
 		if c.Object = api.Shallow(c.Object); key.Name == "" && c.Object.GetGenerateName() != "" {
-			key.Name = b.name(key, c.Object.GetGenerateName())
+			key.Name = b.generateName(key, c.Object.GetGenerateName())
 			c.Object.SetName(key.Name)
 		}
 	}
-	was, err := b.current(key)
+	prev, err := b.current(key)
 	if err != nil {
 		return key, nil, apierrors.NewInternalError(fmt.Errorf("read %s: %w", key, err))
 	}
 	if c.Op == command.Create {
-		object, err := b.create(key, was, c.Object)
+		object, err := b.create(key, prev, c.Object)
 		return key, object, err
 	}
-	if was.object == nil {
-		return key, nil, gone(key)
+	if prev.object == nil {
+		return key, nil, notFound(key)
 	}
-	if c.UID != "" && was.object.GetUID() != c.UID {
-		return key, nil, conflict(key, fmt.Sprintf("the UID in the precondition (%s) does not match the UID of the object (%s)", c.UID, was.object.GetUID()))
+	if c.UID != "" && prev.object.GetUID() != c.UID {
+		return key, nil, conflict(key, fmt.Sprintf("the UID in the precondition (%s) does not match the UID of the object (%s)", c.UID, prev.object.GetUID()))
 	}
-	if c.Version != 0 && was.version != c.Version {
+	if c.Version != 0 && prev.version != c.Version {
 		return key, nil, conflict(key, "the object has been modified; please apply your changes to the latest version and try again")
 	}
 	switch c.Op {
 	case command.Update:
-		if c.Object == nil { // it asks what the same command did, and that is no longer known
+		if c.Object == nil { // a query for an earlier attempt's result, which is no longer stored
 			return key, nil, conflict(key, "the result of this request's earlier attempt has expired; check the current state of the object")
 		}
-		object, err := b.put(key, was, api.Shallow(c.Object))
+		object, err := b.put(key, prev, api.Shallow(c.Object))
 		return key, object, err
 	case command.Status:
-		if err := api.MayFollow(was.object, c.Object); err != nil {
+		if err := api.MayFollow(prev.object, c.Object); err != nil {
 			return key, nil, conflict(key, err.Error())
 		}
-		object := api.Shallow(was.object)
+		object := api.Shallow(prev.object)
 		reflect.ValueOf(object).Elem().FieldByName("Status").Set(reflect.ValueOf(c.Object).Elem().FieldByName("Status"))
-		object, err := b.put(key, was, object)
+		object, err := b.put(key, prev, object)
 		return key, object, err
 	case command.Delete:
-		if len(was.object.GetFinalizers()) > 0 {
-			object, err := b.mark(key, was)
+		if len(prev.object.GetFinalizers()) > 0 {
+			object, err := b.markDeleted(key, prev)
 			return key, object, err
 		}
-		return key, b.remove(key, was), nil
+		return key, b.remove(key, prev), nil
 	case command.Purge:
-		return key, b.remove(key, was), nil
+		return key, b.remove(key, prev), nil
 	}
 	return key, nil, apierrors.NewBadRequest(fmt.Sprintf("%s: unknown operation %d", key, c.Op))
 }
 
-func (b *batch) create(key api.Key, was staged, object api.Object) (api.Object, error) {
-	if was.object != nil {
-		return nil, apierrors.NewAlreadyExists(group(key), key.Name)
+func (b *batch) create(key api.Key, prev staged, object api.Object) (api.Object, error) {
+	if prev.object != nil {
+		return nil, apierrors.NewAlreadyExists(groupResource(key), key.Name)
 	}
 	if key.Namespace != "" {
-		if err := b.mayCreateIn(key); err != nil {
+		if err := b.checkNamespace(key); err != nil {
 			return nil, err
 		}
 	}
 	if c, ok := object.(*api.Custom); ok {
-		if err := b.mayCreateOf(key, c); err != nil {
+		if err := b.checkCRD(key, c); err != nil {
 			return nil, err
 		}
 	}
@@ -116,21 +116,21 @@ func (b *batch) create(key api.Key, was staged, object api.Object) (api.Object, 
 		object.SetCreationTimestamp(metav1.NewTime(b.work.Now().Truncate(time.Second)))
 	}
 	if node, ok := object.(*corev1.Node); ok && node.Spec.PodCIDR == "" {
-		cidr, err := b.podCIDR()
+		cidr, err := b.allocatePodCIDR()
 		if err != nil {
 			return nil, err
 		}
 		node.Spec.PodCIDR, node.Spec.PodCIDRs = cidr, []string{cidr}
 	}
-	return b.put(key, was, object)
+	return b.put(key, prev, object)
 }
 
-// put stages object as the new state of key. Its first level is the batch's own.
-func (b *batch) put(key api.Key, was staged, object api.Object) (api.Object, error) {
+// put stages object as the new state of key. It sets top-level fields, so pass at least a shallow copy.
+func (b *batch) put(key api.Key, prev staged, object api.Object) (api.Object, error) {
 	if s, ok := object.(*corev1.Service); ok {
 		s = s.DeepCopy()
-		old, _ := was.object.(*corev1.Service)
-		if err := b.config.Services.Reallocate(s, old, b.taken(key), b.free(key)); err != nil {
+		old, _ := prev.object.(*corev1.Service)
+		if err := b.config.Services.Reallocate(s, old, b.allocatedToOthers(key), b.clusterIPAllocator(key)); err != nil {
 			return nil, err
 		}
 		object = s
@@ -140,27 +140,27 @@ func (b *batch) put(key api.Key, was staged, object api.Object) (api.Object, err
 	if err != nil {
 		return nil, apierrors.NewInternalError(fmt.Errorf("encode %s: %w", key, err))
 	}
-	if was.object != nil {
-		if was.value == nil {
-			if was.value, err = api.Encode(was.object); err != nil {
+	if prev.object != nil {
+		if prev.value == nil {
+			if prev.value, err = api.Encode(prev.object); err != nil {
 				return nil, apierrors.NewInternalError(fmt.Errorf("encode %s: %w", key, err))
 			}
 		}
-		if bytes.Equal(value, was.value) {
-			return was.object, nil // as it stands already
+		if bytes.Equal(value, prev.value) {
+			return prev.object, nil // a no-op update keeps its resourceVersion
 		}
 	}
 	change := journal.Change{
-		Key: key, Value: b.config.Seal(key, value), Index: api.Indexes(object), Vital: vital(object, len(value), was),
+		Key: key, Value: b.config.Seal(key, value), Index: api.Indexes(object), Vital: allowedOnFullDisk(object, len(value), prev),
 	}
-	switch err := journal.Check(change); { // it would refuse the whole batch, every time
+	switch err := journal.Check(change); { // an invalid change would fail the whole batch on every retry
 	case err != nil:
 		return nil, apierrors.NewBadRequest(err.Error())
-	case len(value) > objectBytes:
-		return nil, apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("%s is %d bytes, and the limit is %d", key, len(value), objectBytes))
-	case b.tight && !change.Vital:
+	case len(value) > maxObjectBytes:
+		return nil, apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("%s is %d bytes, and the limit is %d", key, len(value), maxObjectBytes))
+	case b.diskFull && !change.Vital:
 		return nil, insufficientStorage()
-	case b.size+len(value) > entryBytes:
+	case b.size+len(value) > maxEntryBytes:
 		return nil, apierrors.NewTooManyRequests(fmt.Sprintf("%s: the batch that contains this write is too large; try again", key), retryAfter)
 	}
 	version := b.add(change)
@@ -168,36 +168,36 @@ func (b *batch) put(key api.Key, was staged, object api.Object) (api.Object, err
 	b.staged[key] = staged{object, value, version}
 	if s, ok := object.(*corev1.Service); ok {
 		for _, term := range api.ServiceTerms(s) {
-			b.addresses.claimed[term] = key
+			b.allocations.owners[term] = key
 		}
-		b.freed(was.object)
+		b.markReleased(prev.object)
 	}
 	return object, nil
 }
 
-// mark stages key as deleted; it stays until its finalizers are gone.
-func (b *batch) mark(key api.Key, was staged) (api.Object, error) {
-	object := was.object.DeepCopyObject().(api.Object)
+// markDeleted sets the deletionTimestamp. The object remains until its finalizers are removed.
+func (b *batch) markDeleted(key api.Key, prev staged) (api.Object, error) {
+	object := prev.object.DeepCopyObject().(api.Object)
 	if object.GetDeletionTimestamp() == nil {
 		now := metav1.NewTime(b.work.Now().Truncate(time.Second))
 		object.SetDeletionTimestamp(&now)
 	}
 	object.SetDeletionGracePeriodSeconds(new(int64))
-	return b.put(key, was, object)
+	return b.put(key, prev, object)
 }
 
-// remove stages the end of key.
-func (b *batch) remove(key api.Key, was staged) api.Object {
+// remove stages the deletion of key, and returns the object with the deletion's resourceVersion.
+func (b *batch) remove(key api.Key, prev staged) api.Object {
 	version := b.add(journal.Change{Key: key})
 	b.staged[key] = staged{version: version}
-	b.freed(was.object)
-	object := was.object.DeepCopyObject().(api.Object)
+	b.markReleased(prev.object)
+	object := prev.object.DeepCopyObject().(api.Object)
 	object.SetResourceVersion(strconv.FormatUint(version, 10))
 	return object
 }
 
-// mayCreateIn refuses a namespace that is not there or is going away.
-func (b *batch) mayCreateIn(key api.Key) error {
+// checkNamespace rejects a new object whose namespace is missing or terminating.
+func (b *batch) checkNamespace(key api.Key) error {
 	ns, err := b.current(api.Key{Resource: "namespaces", Name: key.Namespace})
 	if err != nil {
 		return apierrors.NewInternalError(fmt.Errorf("read namespace %s: %w", key.Namespace, err))
@@ -208,7 +208,7 @@ func (b *batch) mayCreateIn(key api.Key) error {
 	if ns.object.GetDeletionTimestamp() == nil {
 		return nil
 	}
-	err = apierrors.NewForbidden(group(key), key.Name, fmt.Errorf("unable to create new content in namespace %s because it is being terminated", key.Namespace))
+	err = apierrors.NewForbidden(groupResource(key), key.Name, fmt.Errorf("unable to create new content in namespace %s because it is being terminated", key.Namespace))
 	details := err.(*apierrors.StatusError).ErrStatus.Details
 	details.Causes = append(details.Causes, metav1.StatusCause{
 		Type: corev1.NamespaceTerminatingCause, Message: fmt.Sprintf("namespace %s is being terminated", key.Namespace), Field: "metadata.namespace",

@@ -7,44 +7,43 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// The names of what a command did, in traces.
+// The span names of commits.
 const (
-	writes  = "writes"
-	reports = "reports" // it wrote the status of objects and nothing else
+	writeSpanName  = "writes"
+	statusSpanName = "reports" // the commit contains only status updates
 )
 
-// trace keeps the step of a traced command that was carried out, and has its answer
-// go on with it.
-func (r *Registry) trace(ctx actor.Context, b *batch, i int) {
+// recordSpan records the span of request i if it is a traced commit, and makes the reply continue its trace.
+func (r *Registry) recordSpan(ctx actor.Context, b *batch, i int) {
 	q := b.requests[i]
-	tracing.Follow(ctx, q.because)
-	if q.at.IsZero() {
+	tracing.Follow(ctx, q.trace)
+	if q.receivedAt.IsZero() {
 		return
 	}
-	own := b.traced[q.commit]
+	own := b.spans[q.commit]
 	if !own.Traced() {
-		return // it was carried out before
+		return // a duplicate of an earlier commit
 	}
-	s := span(q.commit, b.answers[i].(*command.Committed))
-	s.Context, s.Parent, s.Who, s.Begin, s.End = own, q.because.Span, ctx.Self().Id, q.at, r.work.Now()
+	s := spanOf(q.commit, b.replies[i].(*command.Committed))
+	s.Context, s.Parent, s.Who, s.Begin, s.End = own, q.trace.Span, ctx.Self().Id, q.receivedAt, r.work.Now()
 	tracing.Of(ctx).Spans.Add(s)
 	tracing.Follow(ctx, own)
 }
 
-// span is what a command did, by its answer.
-func span(c *command.Commit, answer *command.Committed) (s tracing.Span) {
-	s.What = reports
+// spanOf returns a span with the commit's written objects and its last error.
+func spanOf(c *command.Commit, reply *command.Committed) (s tracing.Span) {
+	s.What = statusSpanName
 	for _, change := range c.Changes {
 		if change.Op != command.Status {
-			s.What = writes
+			s.What = writeSpanName
 		}
 	}
-	if answer.Err != nil { // nothing was written, and there are no results
-		s.Error = answer.Err.Error()
+	if reply.Err != nil { // nothing was written, and there are no results
+		s.Error = reply.Err.Error()
 		return s
 	}
 	for i, change := range c.Changes {
-		result := answer.Results[i]
+		result := reply.Results[i]
 		if result.Err != nil {
 			s.Error = result.Err.Error()
 			continue

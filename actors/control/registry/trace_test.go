@@ -16,15 +16,15 @@ func TestWhatATraceSaysOfACommand(t *testing.T) {
 	pods := api.Key{Resource: "pods", Namespace: "a"}
 	made := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "web-x1"}}
 	both := &command.Commit{Changes: []command.Change{{Op: command.Create, Key: pods}, {Op: command.Status, Key: api.Key{Resource: "pods", Namespace: "a", Name: "gone"}}}}
-	s := span(both, &command.Committed{Results: []command.Result{{Object: made}, {Err: errors.New("not found")}}})
-	if s.What != writes || !slices.Equal(s.Objects, []string{"pods/a/web-x1"}) || s.Error != "not found" {
+	s := spanOf(both, &command.Committed{Results: []command.Result{{Object: made}, {Err: errors.New("not found")}}})
+	if s.What != writeSpanName || !slices.Equal(s.Objects, []string{"pods/a/web-x1"}) || s.Error != "not found" {
 		t.Errorf("%+v", s)
 	}
 	// On a full disk the whole command is refused.
-	if s = span(both, &command.Committed{Err: insufficientStorage()}); len(s.Objects) != 0 || s.Error == "" {
+	if s = spanOf(both, &command.Committed{Err: insufficientStorage()}); len(s.Objects) != 0 || s.Error == "" {
 		t.Errorf("refused as a whole: %+v", s)
 	}
-	if s = span(&command.Commit{Changes: both.Changes[1:]}, &command.Committed{Results: []command.Result{{Object: made}}}); s.What != reports {
+	if s = spanOf(&command.Commit{Changes: both.Changes[1:]}, &command.Committed{Results: []command.Result{{Object: made}}}); s.What != statusSpanName {
 		t.Errorf("a status: %+v", s)
 	}
 }

@@ -9,20 +9,20 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// mayCreateOf refuses an object of a custom resource that is not defined, is defined
-// as something else, or is going away: who empties it must come to an end.
-func (b *batch) mayCreateOf(key api.Key, c *api.Custom) error {
-	definition, err := b.currentCRD(api.Key{Resource: api.Definitions, Name: key.Resource})
+// checkCRD rejects a new custom resource whose CRD is missing, has a different kind or scope, or is
+// terminating. New objects could keep a terminating CRD's cleanup from ever finishing.
+func (b *batch) checkCRD(key api.Key, c *api.Custom) error {
+	crd, err := b.currentCRD(api.Key{Resource: api.Definitions, Name: key.Resource})
 	if err != nil {
 		return apierrors.NewInternalError(fmt.Errorf("read the CustomResourceDefinition of %s: %w", key.Resource, err))
 	}
-	if definition.object == nil {
-		return apierrors.NewNotFound(group(key), key.Name)
+	if crd.object == nil {
+		return apierrors.NewNotFound(groupResource(key), key.Name)
 	}
-	if definition.object.GetDeletionTimestamp() != nil {
-		return apierrors.NewForbidden(group(key), key.Name, errors.New("its custom resource definition is being deleted"))
+	if crd.object.GetDeletionTimestamp() != nil {
+		return apierrors.NewForbidden(groupResource(key), key.Name, errors.New("its custom resource definition is being deleted"))
 	}
-	if k := api.Defined(definition.object); k.GroupKind() != c.GroupVersionKind().GroupKind() || k.Namespaced != (key.Namespace != "") {
+	if k := api.Defined(crd.object); k.GroupKind() != c.GroupVersionKind().GroupKind() || k.Namespaced != (key.Namespace != "") {
 		return apierrors.NewBadRequest(fmt.Sprintf("%s is a %s, but its CustomResourceDefinition has a different kind or scope: %s", key, c.GroupVersionKind(), k.GroupVersionKind))
 	}
 	return nil

@@ -17,8 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 )
 
-// A full range is looked through once: not again for each who is refused, and
-// again as soon as an address may be free.
+// A full range is scanned once, not for every rejected Service, and again once an IP may be free.
 func TestAFullServiceRange(t *testing.T) {
 	const addresses = 253 // of a /24: without the first, the last and the DNS server's
 	j := model.New(model.Options{Decode: api.Decode})
@@ -29,11 +28,11 @@ func TestAFullServiceRange(t *testing.T) {
 		Services: api.ServiceRange{Prefix: netip.MustParsePrefix("10.9.8.0/24")},
 	}}
 	prepare := func(changes ...command.Change) *batch {
-		r.waiting = []request{{commit: &command.Commit{Changes: changes}}}
-		return r.prepare()
+		r.queue = []request{{commit: &command.Commit{Changes: changes}}}
+		return r.buildBatch()
 	}
 	outcomes := func(b *batch) (said string) {
-		for _, result := range b.answers[0].(*command.Committed).Results {
+		for _, result := range b.replies[0].(*command.Committed).Results {
 			switch {
 			case result.Err == nil:
 				said += "+"
@@ -66,8 +65,8 @@ func TestAFullServiceRange(t *testing.T) {
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default"}}
 	write(command.Change{Op: command.Create, Key: api.KeyOf(ns), Object: ns})
 
-	// Those of the batch that takes the last address are refused, and when it is
-	// not written after all none of them is.
+	// Services after the one that takes the last IP are rejected. If that batch is never written, the range must
+	// not be remembered as full.
 	var all []command.Change
 	for i := range addresses + 2 {
 		all = append(all, create(fmt.Sprint("s", i)))

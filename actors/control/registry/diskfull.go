@@ -1,0 +1,24 @@
+package registry
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+// maxGrowth is how many bytes an update may add to an object while the disk is nearly full. It is enough for
+// status updates.
+const maxGrowth = 4 << 10
+
+// allowedOnFullDisk reports whether o may be written while the journal's disk is nearly full. Existing
+// objects can still be updated and deleted. Only Nodes and the Events about Nodes and evictions can be
+// created, because they report the problem to operators and the scheduler.
+func allowedOnFullDisk(o api.Object, size int, prev staged) bool {
+	switch o := o.(type) {
+	case *corev1.Node:
+		return true
+	case *corev1.Event:
+		return o.InvolvedObject.Kind == "Node" || o.Reason == api.ReasonEvicted
+	}
+	return o.GetDeletionTimestamp() != nil || prev.object != nil && size <= len(prev.value)+maxGrowth
+}
