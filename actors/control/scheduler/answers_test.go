@@ -14,15 +14,15 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// verdict is all that a scheduler has to say of a pod.
+// verdict is a scheduler's complete result for one pod.
 type verdict struct {
-	waits   bool                // for its claims, whatever the node
-	why     map[string][]string // not on a node
-	points  map[string]int      // of the others
+	waits   bool                // a PVC blocks the pod on every node
+	why     map[string][]string // filter failures by node
+	points  map[string]int      // scores of the feasible nodes
 	victims victims
 }
 
-// victims are who would have to go on each node, and where they would.
+// victims holds the preemption victims on each node, and the selected node.
 type victims struct {
 	on   map[string]string
 	best string
@@ -38,7 +38,7 @@ func (v *victims) add(node string, pods []*corev1.Pod, againstBudgets int) {
 	}
 }
 
-// agrees lets ours leave out reasons: like Kubernetes it stops at the first, but not in the same order.
+// agrees lets Troupe omit reasons: like kube-scheduler it stops at the first failure, but in a different order.
 func (v verdict) agrees(theirs verdict) bool {
 	among := func(ours, theirs []string) bool {
 		return !slices.ContainsFunc(ours, func(why string) bool { return !slices.Contains(theirs, why) })
@@ -47,7 +47,7 @@ func (v verdict) agrees(theirs verdict) bool {
 		maps.Equal(v.victims.on, theirs.victims.on) && v.victims.best == theirs.victims.best
 }
 
-// above takes away what all have.
+// above subtracts the lowest score from all scores.
 func above(points map[string]int) map[string]int {
 	least := slices.Min(slices.Collect(maps.Values(points)))
 	for node := range points {
@@ -74,7 +74,7 @@ func (s *state) judge(pod *corev1.Pod) (v verdict) {
 			continue
 		}
 		for _, o := range against {
-			if v.why[m.name] = append(v.why[m.name], o.String()); o.kind == untoleratedTaint { // we say which
+			if v.why[m.name] = append(v.why[m.name], o.String()); o.kind == untoleratedTaint { // only Troupe names the taint
 				v.why[m.name] = []string{"node(s) had untolerated taint(s)"}
 			}
 		}
@@ -148,8 +148,8 @@ func publish(t testing.TB, hub *journal.Hub, changes ...journal.Change) {
 	hub.Publish(next)
 }
 
-// TestTheAnswersAreThoseOfKubernetes changes random clusters step by step, so that
-// what is kept is compared with what is counted anew.
+// TestTheAnswersAreThoseOfKubernetes changes random clusters step by step, and compares Troupe's
+// incrementally maintained results with kube-scheduler's.
 func TestTheAnswersAreThoseOfKubernetes(t *testing.T) {
 	withoutDynamicResources(t)
 	met := map[string]int{}
@@ -166,7 +166,7 @@ func TestTheAnswersAreThoseOfKubernetes(t *testing.T) {
 			for _, pod := range append(seekers, r.seeker()) {
 				ours, theirs := c.judge(pod), k.judge(pod)
 				if len(pod.Spec.TopologySpreadConstraints) > 0 && c.anyEnds() {
-					theirs.victims = ours.victims // Kubernetes takes a pod that ends from a count that never had it
+					theirs.victims = ours.victims // kube-scheduler subtracts a terminating pod from counts that never included it
 				}
 				if !ours.agrees(theirs) {
 					t.Fatalf("seed %d, step %d: %v\n%+v, and Kubernetes says\n%+v", seed, step, pod, ours, theirs)
@@ -186,7 +186,7 @@ func TestTheAnswersAreThoseOfKubernetes(t *testing.T) {
 	}
 }
 
-// note counts what has come up.
+// note counts the cases that the test has covered.
 func (v verdict) note(met map[string]int) {
 	for _, all := range v.why {
 		for _, why := range all {

@@ -20,7 +20,7 @@ import (
 
 const machines, pods = 5_000, 10_000
 
-// sorts are what the pods of a benchmark ask for; like selects a pod's own application.
+// sorts are the benchmark's kinds of constraints. like selects the pod's own application.
 var sorts = []struct {
 	name         string
 	aim          float64 // binds a second
@@ -48,9 +48,8 @@ func apart(s *corev1.PodSpec, like *metav1.LabelSelector) {
 	}}
 }
 
-// BenchmarkDecide binds 10,000 pods on 5,000 machines in 3 zones.
-// Beside it stands for how many pods a second Kubernetes' plugins can count the
-// cluster that comes of it, which is only their first step.
+// BenchmarkDecide binds 10,000 pods on 5,000 nodes in 3 zones. For comparison, it reports the rate at which
+// kube-scheduler's plugins count the resulting cluster, which is only their first step.
 func BenchmarkDecide(b *testing.B) {
 	withoutDynamicResources(b)
 	for _, sort := range sorts {

@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// dice make objects out of so few words that they often meet.
+// dice generates random objects from so few names and labels that they often match each other.
 type dice struct {
 	*rand.Rand
 	plain  bool // pods have no affinity and no spread constraints
@@ -28,12 +28,12 @@ type dice struct {
 const (
 	nodes = 6
 	zone  = corev1.LabelTopologyZone
-	lone  = "c0" // the claim that is for one pod alone: p0
+	lone  = "c0" // the ReadWriteOncePod PVC, used by p0
 )
 
 func oneOf[T any](r dice, all ...T) T { return all[r.IntN(len(all))] }
 
-// some are none, mostly.
+// some returns a random list, which is usually empty.
 func some[T any](r dice, one func() T) (all []T) {
 	for r.IntN(4) == 0 {
 		all = append(all, one())
@@ -104,7 +104,7 @@ func (r dice) node(i int) *corev1.Node {
 	return n
 }
 
-// term selects no namespaces by NotIn: that takes all of them in Kubernetes, against its documentation.
+// term avoids NotIn for namespaces, with which kube-scheduler matches all of them, contrary to its documentation.
 func (r dice) term() corev1.PodAffinityTerm {
 	return corev1.PodAffinityTerm{
 		TopologyKey: oneOf(r, "rack", corev1.LabelHostname), LabelSelector: r.selector(),
@@ -194,7 +194,7 @@ func (r dice) spreads() (all []corev1.TopologySpreadConstraint) {
 	return all
 }
 
-// kin is what says which pods belong together.
+// kin returns a Service or controller, whose selector determines default spreading.
 func (r dice) kin() api.Object {
 	own := &metav1.LabelSelector{MatchLabels: map[string]string{"b": "x"}} // a controller's never contradicts a service's
 	if like := r.selector(); like != nil && like.MatchLabels == nil {
@@ -220,7 +220,7 @@ func (r dice) volume() (v corev1.Volume) {
 	return v
 }
 
-// storage is a claim, or what one depends on.
+// storage returns a PVC or another storage object.
 func (r dice) storage() api.Object {
 	size := r.amounts(map[corev1.ResourceName][]string{"storage": {"1Gi", "2Gi", "3Gi"}})
 	class, inZone := r.name("class", 2), oneOf(r, "1", "2")
@@ -257,7 +257,7 @@ func (r dice) claim(size corev1.ResourceList, class string) *corev1.PersistentVo
 		c.Spec.AccessModes[0] = corev1.ReadWriteOncePod
 	}
 	switch r.IntN(6) {
-	case 0: // it is being made. Kubernetes waits for that without another look at the room, so it needs none
+	case 0: // being provisioned: kube-scheduler would not check capacity again, so the PVC requests none
 		c.Spec.StorageClassName = new("boundless")
 		c.Annotations = map[string]string{storagehelpers.AnnSelectedNode: r.name("n", nodes)}
 	case 1, 2, 3:
@@ -298,7 +298,7 @@ func (r dice) placed() *corev1.Pod {
 	return p
 }
 
-// cluster is one to begin with.
+// cluster returns the initial objects.
 func (r dice) cluster() (all []api.Object) {
 	for i := range nodes {
 		all = append(all, r.node(i), r.namespace(i%2), r.kin(), r.kin(), r.placed())
@@ -309,7 +309,7 @@ func (r dice) cluster() (all []api.Object) {
 	return all
 }
 
-// change is an object that comes, changes, or goes.
+// change creates, updates or deletes a random object.
 func (r dice) change(all map[api.Key]api.Object) (api.Key, api.Object) {
 	var o api.Object
 	switch n := r.IntN(12); {
@@ -317,7 +317,7 @@ func (r dice) change(all map[api.Key]api.Object) (api.Key, api.Object) {
 		ns := r.namespace(r.IntN(2))
 		return api.KeyOf(ns), ns
 	case n == 1:
-		// n0 stays: a pod whose Node is gone keeps its lone claim here, in Kubernetes not.
+		// Never delete n0: unlike in Kubernetes, a pod whose Node is gone keeps its ReadWriteOncePod PVC.
 		if o = r.node(r.IntN(nodes)); o.GetName() == "n0" {
 			return api.KeyOf(o), o
 		}

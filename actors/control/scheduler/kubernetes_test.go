@@ -28,7 +28,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// kubernetes are the plugins of its scheduler's default profile, over a snapshot of some objects.
+// kubernetes runs the plugins of kube-scheduler's default profile on a snapshot.
 type kubernetes struct {
 	fwk.Handle
 	t        testing.TB
@@ -141,7 +141,7 @@ func (k *kubernetes) extend(tell func(fwk.PreFilterExtensions) *fwk.Status) *fwk
 	return nil
 }
 
-// prepare finds the filters that have something to say of a pod; nil: no node will do.
+// prepare runs PreFilter and selects the filters that apply to pod. It returns nil if no node can fit.
 func (k *kubernetes) prepare(pod *corev1.Pod) fwk.CycleState {
 	cycle := framework.NewCycleState()
 	k.active = nil
@@ -160,7 +160,7 @@ func (k *kubernetes) prepare(pod *corev1.Pod) fwk.CycleState {
 	return cycle
 }
 
-// against is what all filters say, where Kubernetes stops at the first.
+// against returns the failures of all filters, whereas kube-scheduler stops at the first.
 func (k *kubernetes) against(cycle fwk.CycleState, pod *corev1.Pod, n fwk.NodeInfo) (why []string) {
 	for _, f := range k.active {
 		if s := f.Filter(k.t.Context(), cycle, pod, n); s.Code() == fwk.Error {

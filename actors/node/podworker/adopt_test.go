@@ -17,7 +17,7 @@ func TestWhatHasBegunInASandbox(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		found []container.Container
-		want  int // init containers that are passed by
+		want  int // init containers that count as initialized
 	}{
 		{"nothing", nil, 0},
 		{"the first", []container.Container{found("a", container.Exited, 0)}, 0},

@@ -32,7 +32,7 @@ func TestHowFarAnEndHasComeIsWrittenDown(t *testing.T) {
 			t.Errorf("%s: %q, want %q", step.what, step.got, step.want)
 		}
 	}
-	// Another life of the agent takes it from there.
+	// A restarted agent resumes from the checkpoint.
 	next := scene(stopping, "side s started", "main c started", "main d started")
 	next.pod.DeletionTimestamp = s.pod.DeletionTimestamp
 	todo := next.checkpointLoaded(endingLoaded{end: pod.Ending{Left: 4 * time.Second, Hooked: []string{"c", "x"}, Signaled: []string{"d"}}, ok: true}, noon)
@@ -41,8 +41,7 @@ func TestHowFarAnEndHasComeIsWrittenDown(t *testing.T) {
 	}
 }
 
-// TestNothingIsToldBeforeItIsKnownWhatWasDone, however short the grace becomes
-// meanwhile.
+// No container is stopped before the checkpoint is loaded, even if the grace period is shortened.
 func TestNothingIsToldBeforeItIsKnownWhatWasDone(t *testing.T) {
 	s := scene(stopping, "main c started")
 	p := s.pod.DeepCopy()

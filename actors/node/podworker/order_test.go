@@ -40,7 +40,7 @@ func TestWhoseTurnItIsToBegin(t *testing.T) {
 	}
 }
 
-// TestASidecarThatEndsLaterHoldsNobodyUp: what it let begin goes on.
+// A sidecar that exits after it has started does not block later containers.
 func TestASidecarThatEndsLaterHoldsNobodyUp(t *testing.T) {
 	s := scene(active, "side s started", "main c")
 	s.children["s"].report = reportOf("waits")

@@ -43,7 +43,7 @@ type worker struct {
 }
 
 // Results of asynchronous calls, and timers, that the worker sends to itself. A message with an outdated
-// epoch is ignored. The type names appear in metrics and in `troupe actors`.
+// epoch is ignored. The type names appear in traces and in `troupe actors`.
 type (
 	sandboxMade struct {
 		sandbox container.Sandbox

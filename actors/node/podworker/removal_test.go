@@ -10,8 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// TestASandboxIsNotRemovedWhileItIsBeingMade: what is removed first would be
-// made after that, and stay.
+// A sandbox that is removed while it is still being created would leak.
 func TestASandboxIsNotRemovedWhileItIsBeingMade(t *testing.T) {
 	p := twoContainers()
 	s := state{pod: p, lastStatus: p.Status.DeepCopy(), phase: preparing, sandbox: sandbox{phase: creating}, names: []string{"a", "b"}, children: map[string]*child{}}
@@ -29,7 +28,7 @@ func TestASandboxIsNotRemovedWhileItIsBeingMade(t *testing.T) {
 	}
 }
 
-// TestAnAnswerOfARemovalBefore says nothing of what has to be removed now.
+// A stale result of an earlier removal must not complete the current step.
 func TestAnAnswerOfARemovalBefore(t *testing.T) {
 	p := twoContainers()
 	p.DeletionTimestamp = &metav1.Time{Time: noon}

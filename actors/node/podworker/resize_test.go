@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// sized is a pod whose containers a and b may have so many thousandths of a CPU.
+// sized returns a pod whose containers a and b have the given CPU limits.
 func sized(generation int64, a, b string) *corev1.Pod {
 	p := twoContainers()
 	p.Generation = generation
@@ -44,7 +44,7 @@ func activeWith(p *corev1.Pod) *state {
 	return s
 }
 
-// quota is that of the pod's limits which are to be set; 0: none are.
+// quota returns the CPU quota that todo sets on the pod's cgroup, or 0.
 func quota(todo []effect) int64 {
 	for _, e := range todo {
 		if l, ok := e.(limit); ok {
@@ -54,7 +54,7 @@ func quota(todo []effect) int64 {
 	return 0
 }
 
-// resizing is what the pod's status says of it.
+// resizing summarizes the pod's resize conditions.
 func resizing(s *state) string {
 	var all []string
 	for _, c := range s.lastStatus.Conditions {

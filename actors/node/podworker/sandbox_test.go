@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// TestASandboxThatCannotBeDescribedIsTriedAgain, as one that cannot be made.
+// A failure to build the sandbox's spec is retried like a failure to create the sandbox.
 func TestASandboxThatCannotBeDescribedIsTriedAgain(t *testing.T) {
 	p := twoContainers()
 	p.Spec.HostAliases = []corev1.HostAlias{{IP: "none"}}
@@ -27,8 +27,7 @@ func TestASandboxThatCannotBeDescribedIsTriedAgain(t *testing.T) {
 	}
 }
 
-// TestASandboxThatIsLostAgainAndAgain is made anew at a slower and slower pace,
-// until something has run in it.
+// A sandbox that keeps breaking is re-created with backoff, until a container has run in it.
 func TestASandboxThatIsLostAgainAndAgain(t *testing.T) {
 	s := scene(active, "main a waits")
 	lose := func() string {
@@ -56,7 +55,7 @@ func TestASandboxThatIsLostAgainAndAgain(t *testing.T) {
 	}
 }
 
-// TestARuntimeThatDoesNotAnswer is asked less and less often.
+// An unavailable runtime is retried with backoff.
 func TestARuntimeThatDoesNotAnswer(t *testing.T) {
 	s := scene(preparing, "main a waits")
 	s.sandbox.observe(nil)

@@ -27,8 +27,7 @@ func twoContainers() *corev1.Pod {
 	}
 }
 
-// TestAnswersOfAnEarlierLife: what a dead instance asked for reaches the one
-// that has not been told of its pod yet.
+// Replies to a previous instance can reach a restarted worker before pod.Keep.
 func TestAnswersOfAnEarlierLife(t *testing.T) {
 	var s state
 	for name, todo := range map[string][]effect{
@@ -47,8 +46,8 @@ func TestAnswersOfAnEarlierLife(t *testing.T) {
 	}
 }
 
-// scene is a pod's worker amid its work. Each part of the pod is its role, its
-// name and how it stands: "init a done", "main c runs". The words are:
+// scene builds a worker's state in phase p. Each part gives a container's role, name and state, such as
+// "init a done" or "main c runs". The words are:
 //
 //	(none)   it has no worker yet
 //	new      its worker has not said hello
@@ -124,7 +123,7 @@ func reportOf(how string) *pod.ContainerReport {
 	return r
 }
 
-// line is what is to be done.
+// line formats effects for comparison.
 func line(todo []effect) string {
 	var parts []string
 	for _, e := range todo {
@@ -160,7 +159,7 @@ func line(todo []effect) string {
 	return strings.Join(parts, ", ")
 }
 
-// TestStages is a whole life, as those who debug read it.
+// TestStages checks the debug log's stages over a pod's whole lifecycle.
 func TestStages(t *testing.T) {
 	s := &state{}
 	p := twoContainers()

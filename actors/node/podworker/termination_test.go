@@ -10,8 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// TestAPodThatIsStoppedHasNotEndedBeforeItsContainers: the next attempt of one
-// may be on its way while the status still shows the end of the last.
+// A stopping pod is not terminal before its containers have stopped: a restart may be in progress while the
+// status still shows the last exit.
 func TestAPodThatIsStoppedHasNotEndedBeforeItsContainers(t *testing.T) {
 	p := twoContainers()
 	p.DeletionTimestamp = &metav1.Time{Time: noon}

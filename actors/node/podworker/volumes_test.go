@@ -26,8 +26,7 @@ func TestThePodsAddressIsKnownWhileVolumesWait(t *testing.T) {
 	}
 }
 
-// TestWhatChangesWhileVolumesAreSetUpIsSetUpAfterwards, once, however often it
-// changes meanwhile.
+// Any number of changes during volume setup cause exactly one further request.
 func TestWhatChangesWhileVolumesAreSetUpIsSetUpAfterwards(t *testing.T) {
 	p := twoContainers()
 	p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{}}}}
@@ -68,8 +67,7 @@ func TestWhatChangesWhileVolumesAreSetUpIsSetUpAfterwards(t *testing.T) {
 	}
 }
 
-// TestMountsThatAreWrongConcernTheirContainerAlone: the others run, and it hears
-// each time that the volumes were looked at.
+// A mount error blocks only its own container, which is notified after each attempt.
 func TestMountsThatAreWrongConcernTheirContainerAlone(t *testing.T) {
 	s := scene(preparing, "main a waits", "main b waits")
 	s.volumes.phase = mountPending
@@ -78,7 +76,7 @@ func TestMountsThatAreWrongConcernTheirContainerAlone(t *testing.T) {
 	if got := line(s.volumesMounted(wrong, noon)); got != "wait 1s podworker.mountRetry" && got != "wait 1s mountRetry" {
 		t.Errorf("before there is a sandbox: %s", got)
 	}
-	// What is wrong may be that there was no address yet.
+	// The error may be caused by the missing pod IP.
 	made := sandboxMade{sandbox: container.Sandbox{ID: "u1", Addr: netip.MustParseAddr("10.0.0.7"), Ready: true}}
 	if got := line(s.sandboxCreated(made, noon)); got != "isolate, wait 1s isolateAgain" {
 		t.Errorf("with a sandbox: %s", got)
@@ -104,7 +102,7 @@ func TestMountsThatAreWrongConcernTheirContainerAlone(t *testing.T) {
 	}
 }
 
-// errOf is what a child hears to be wrong with its mounts.
+// errOf returns the mount error that is sent to a container worker.
 func errOf(todo []effect, name string) error {
 	for _, e := range todo {
 		if told, ok := e.(send); ok && told.name == name {
