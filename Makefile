@@ -141,7 +141,7 @@ format:
 # Compiles the CLI's macOS files against this host's libraries, which takes seconds instead of
 # a cross-compilation. It finds a file that lacks "//go:build linux".
 portable:
-	@for dir in cmd/internal/place cmd/troupe; do \
+	@for dir in cmd/internal/place cmd/troupe cmd/troupe/internal/*; do \
 		(cd $$dir && $(GO) list -export $$(GOOS=darwin go list -f '{{join .GoFiles " "}}') >/dev/null); \
 	done
 

@@ -7,11 +7,13 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	webdashboard "github.com/troupe-sh/troupe/apiserver/dashboard"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/inspect"
 )
 
 func TestTheDashboardIsBehindItsKey(t *testing.T) {
-	a := &agent{socket: apiservertest.Start(t, nil, apiservertest.WithDashboard(webdashboard.Handler)).Socket}
-	h, err := dashboard(a, "key")
+	a := &connection.Agent{Socket: apiservertest.Start(t, nil, apiservertest.WithDashboard(webdashboard.Handler)).Socket}
+	h, err := inspect.DashboardHandler(a, "key")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,8 +38,8 @@ func TestTheDashboardIsBehindItsKey(t *testing.T) {
 			t.Errorf("%s %s: %d %s", c.method, c.path, w.Code, w.Body)
 		}
 	}
-	a.socket += "-gone"
-	if _, err := dashboard(a, "key"); err == nil || !strings.Contains(err.Error(), "no agent answers") {
+	a.Socket += "-gone"
+	if _, err := inspect.DashboardHandler(a, "key"); err == nil || !strings.Contains(err.Error(), "no agent answers") {
 		t.Errorf("without an agent: %v", err)
 	}
 }

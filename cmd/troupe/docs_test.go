@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/kubectl"
 )
 
 const (
@@ -43,10 +45,10 @@ func TestDocsListEveryCommand(t *testing.T) {
 
 // cliReference renders the generated part of cliPage.
 func cliReference(root *cobra.Command) string {
-	var index, own, kubectl strings.Builder
+	var index, own, upstream strings.Builder
 	for _, cmd := range allCommands(root) {
-		if isFromKubectl(cmd) {
-			fmt.Fprintf(&kubectl, "%s\n", usageLine(cmd))
+		if kubectl.IsUpstream(cmd) {
+			fmt.Fprintf(&upstream, "%s\n", usageLine(cmd))
 			continue
 		}
 		path := cmd.CommandPath()
@@ -55,13 +57,13 @@ func cliReference(root *cobra.Command) string {
 	}
 	return "\n## Global flags\n" + flagTable(root.PersistentFlags()) +
 		"\n## Troupe commands\n\n| Command | Description |\n|---|---|\n" + index.String() + own.String() +
-		"\n## kubectl commands\n\nRun `troupe COMMAND --help` for the flags and examples of these commands.\n\n```text\n" + kubectl.String() + "```\n"
+		"\n## kubectl commands\n\nRun `troupe COMMAND --help` for the flags and examples of these commands.\n\n```text\n" + upstream.String() + "```\n"
 }
 
 func usageLine(cmd *cobra.Command) string {
 	line := strings.Join(strings.Fields(cmd.Parent().CommandPath()+" "+cmd.Use), " ")
 	switch {
-	case isFromKubectl(cmd) || !cmd.HasSubCommands():
+	case kubectl.IsUpstream(cmd) || !cmd.HasSubCommands():
 		return line
 	case cmd.Runnable():
 		return line + "\n" + cmd.CommandPath() + " COMMAND"
@@ -81,7 +83,7 @@ func commandSection(cmd *cobra.Command) string {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.AddFlagSet(cmd.LocalFlags())
 	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
-		if !isFromKubectl(cmd.Parent()) && cmd.Root().PersistentFlags().Lookup(f.Name) == nil {
+		if !kubectl.IsUpstream(cmd.Parent()) && cmd.Root().PersistentFlags().Lookup(f.Name) == nil {
 			flags.AddFlag(f)
 		}
 	})

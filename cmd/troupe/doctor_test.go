@@ -1,37 +1,15 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/troupe-sh/troupe/cmd/internal/doctor"
 	"github.com/troupe-sh/troupe/cmd/internal/place"
 )
-
-func TestFindingsAreALineEach(t *testing.T) {
-	var out bytes.Buffer
-	err := printFindings(&out, "", []doctor.Finding{
-		{Check: "kernel", Status: doctor.OK, Found: "Linux 6.1"},
-		{Check: "clock", Status: doctor.Warn, Found: "nobody keeps it", Remedy: "install chrony"},
-		{Check: "runc", Status: doctor.Fail, Found: "runc: not there", Remedy: "install it"},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := `OK     kernel   Linux 6.1
-WARN   clock    nobody keeps it => install chrony
-FAIL   runc     runc: not there => install it
-`
-	if d := cmp.Diff(want, out.String()); d != "" {
-		t.Error(d)
-	}
-}
 
 func TestDoctor(t *testing.T) {
 	dir := t.TempDir()

@@ -50,6 +50,7 @@ func TestASecondAgentIsMeantByItsSocket(t *testing.T) {
 	}
 	apart(t, socket, "down").has(t, "0 containers stopped")
 	apart(t, socket, "down", "--purge").has(t, "everything removed")
+	exists := func(path string) bool { _, err := os.Stat(path); return err == nil }
 	if !exists(a) || !exists(filepath.Join(dir, "run", "a")) || exists(filepath.Join(dir, "b")) || exists(filepath.Join(dir, "run", "b")) {
 		t.Error("the first one must be there, the second must not")
 	}

@@ -17,6 +17,9 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	webdashboard "github.com/troupe-sh/troupe/apiserver/dashboard"
 	"github.com/troupe-sh/troupe/cmd/internal/build"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/inspect"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/kubectl"
 )
 
 // testCluster is an agent behind a TLS port. A client without a token is root, as on the socket.
@@ -47,6 +50,16 @@ func startTestCluster(t *testing.T) testCluster {
 		forward(client, "unix", c.socket)
 	})
 	return c
+}
+
+// writeFile creates a file in a new directory and returns its path.
+func writeFile(t *testing.T, name, content string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(path, []byte(content), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return path
 }
 
 // forward copies between client and a new connection until either closes.
@@ -227,9 +240,6 @@ func TestKubectlsOtherGlobalFlags(t *testing.T) {
 	}
 	c.run(file, "get", "namespaces", "--profile=disk").failed(t, 1, "--profile disk: unknown profile")
 	c.run(file, "version", "--match-server-version").has(t, "node "+apiservertest.Node)
-	if matchVersion("v1.37.0+troupe", "v1.36.3") == nil {
-		t.Error("different Kubernetes versions match")
-	}
 
 	preferences := writeFile(t, "kuberc", `
 apiVersion: kubectl.config.k8s.io/v1beta1
@@ -245,12 +255,12 @@ credentialPluginPolicy: DenyAll
 func TestReverseProxiesUseTheKubeconfig(t *testing.T) {
 	t.Parallel()
 	c := startTestCluster(t)
-	a := &agent{credential: c.kubeconfig("", c.closed, c.address)}
-	page, err := dashboard(a, "key")
+	a := &connection.Agent{Credential: c.kubeconfig("", c.closed, c.address)}
+	page, err := inspect.DashboardHandler(a, "key")
 	if err != nil {
 		t.Fatal(err)
 	}
-	api, err := proxied(a, func(flag string) string { return map[string]string{"disable-filter": "true"}[flag] })
+	api, err := kubectl.ProxyHandler(a, func(flag string) string { return map[string]string{"disable-filter": "true"}[flag] })
 	if err != nil {
 		t.Fatal(err)
 	}

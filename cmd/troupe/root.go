@@ -6,7 +6,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
-	"k8s.io/cli-runtime/pkg/printers"
 	"k8s.io/client-go/rest"
 	"k8s.io/kubectl/pkg/cmd/annotate"
 	"k8s.io/kubectl/pkg/cmd/apiresources"
@@ -41,7 +40,14 @@ import (
 	"k8s.io/kubectl/pkg/util/term"
 
 	_ "github.com/troupe-sh/troupe/cmd/internal/english"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/cluster"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/https"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/image"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/inspect"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/kubectl"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/node"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/volume"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -65,142 +71,117 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 		SilenceUsage:  true,
 		Run:           func(cmd *cobra.Command, _ []string) { _ = cmd.Help() },
 	}
-	cmdutil.BehaviorOnFatal(fatal(streams.ErrOut, os.Exit))
+	cmdutil.BehaviorOnFatal(kubectl.FatalHandler(streams.ErrOut, os.Exit))
 
-	a := &agent{
-		defaultDirs: place.Dirs{Data: place.DataDir, Run: place.RunDir},
-		warnings:    printers.NewWarningPrinter(streams.ErrOut, printers.WarningPrinterOptions{Color: term.AllowsColorOutput(streams.ErrOut)}),
-	}
-	a.kube.register(root)
-	a.registerProxy()
-	flags := root.PersistentFlags()
-	flags.StringVar(&a.socket, "socket", defaultSocket(), "Path of the local agent's unix socket; can also be set with TROUPE_SOCKET")
-	flags.StringVar(&a.credential, "credential", os.Getenv("TROUPE_CREDENTIAL"), "Kubeconfig file from \"troupe credential create\", to connect to a remote cluster; can also be set with TROUPE_CREDENTIAL")
-	flags.StringVarP(&a.namespace, "namespace", "n", "", "Namespace for this request; TROUPE_NAMESPACE sets the default")
-	flags.StringVar(&a.timeout, "request-timeout", "0", "Timeout for a single API request, such as 1s or 2m; 0 means no timeout")
-	warningsAsErrors := flags.Bool("warnings-as-errors", false, "Exit with an error if the server returns a warning")
-	var client clientFlags
-	client.register(root)
+	a := connection.New(root, streams.ErrOut)
+	warningsAsErrors := root.PersistentFlags().Bool("warnings-as-errors", false, "Exit with an error if the server returns a warning")
+	var client connection.ClientFlags
+	client.Register(root)
 
 	warnings := rest.NewWarningWriter(streams.ErrOut, rest.WarningWriterOptions{Deduplicate: true, Color: term.AllowsColorOutput(streams.ErrOut)})
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		rest.SetDefaultWarningHandler(warnings)
 		cmd.SetContext(sdk.WithWarnings(cmd.Context(), func(text string) { warnings.HandleWarningHeader(warningCode, "", text) }))
-		if err := a.setScope(cmd); err != nil {
+		if err := a.SetScope(cmd); err != nil {
 			return err
 		}
-		return client.begin(a)
+		return client.PreRun(a)
 	}
 	root.PersistentPostRunE = func(*cobra.Command, []string) error {
 		if n := warnings.WarningCount(); n > 0 && *warningsAsErrors {
 			return fmt.Errorf("--warnings-as-errors: the server returned %d warning(s)", n)
 		}
-		return client.end()
+		return client.PostRun()
 	}
 
 	f := cmdutil.NewFactory(cmdutil.NewMatchVersionFlags(a)) // which also names the version that exec and logs speak
 	groups := templates.CommandGroups{
 		{Message: "Node Commands:", Commands: []*cobra.Command{
-			newUp(a, streams),
-			newDown(a, streams),
-			newDoctor(a, streams),
-			newImage(a, streams),
-			newKubeconfig(a, streams),
+			node.NewUp(a, streams),
+			node.NewDown(a, streams),
+			node.NewDoctor(a, streams),
+			image.NewCommand(a, streams),
+			cluster.NewKubeconfig(a, streams),
 		}},
 		{Message: "Cluster Commands:", Commands: []*cobra.Command{
-			newMembers(a, streams),
-			newToken(a, streams),
-			newCredential(a, streams), newCA(a, streams),
-			newLeave(a, streams),
-			withStateBackups(newSnapshot(a, streams), a, streams),
-			newReconnect(a, streams),
-			newRecover(a, streams),
-			newVolume(a, streams),
-			newHTTPS(a, streams),
+			cluster.NewMembers(a, streams),
+			cluster.NewToken(a, streams),
+			cluster.NewCredential(a, streams), cluster.NewCA(a, streams),
+			node.NewLeave(a, streams),
+			volume.WithStateBackups(cluster.NewSnapshot(a, streams), a, streams),
+			node.NewReconnect(a, streams),
+			node.NewRecover(a, streams),
+			volume.NewCommand(a, streams),
+			https.NewCommand(a, streams),
 		}},
 		{Message: "Resource Commands:", Commands: []*cobra.Command{
-			fromKubectl(newApply(f, streams)),
-			fromKubectl(create.NewCmdCreate(f, streams)),
-			fromKubectl(run.NewCmdRun(f, streams)),
-			fromKubectl(newGet(a, f, streams)),
-			fromKubectl(newDescribe(f, streams)),
-			newHistory(a, f, streams),
-			fromKubectl(events.NewCmdEvents(f, streams)),
-			fromKubectl(explain.NewCmdExplain("troupe", f, streams)),
-			fromKubectl(edit.NewCmdEdit(f, streams)),
-			fromKubectl(patch.NewCmdPatch(f, streams)),
-			fromKubectl(replace.NewCmdReplace(f, streams)),
-			fromKubectl(diff.NewCmdDiff(f, streams)),
-			fromKubectl(label.NewCmdLabel(f, streams)),
-			fromKubectl(annotate.NewCmdAnnotate("troupe", f, streams)),
-			fromKubectl(scale.NewCmdScale(f, streams)),
-			fromKubectl(autoscale.NewCmdAutoscale(f, streams)),
-			fromKubectl(set.NewCmdSet(f, streams)),
-			fromKubectl(expose.NewCmdExposeService(f, streams)),
-			fromKubectl(newRollout(f, streams)),
-			newRollingUpdate(a, f, streams),
-			fromKubectl(wait.NewCmdWait(f, streams)),
-			fromKubectl(delete.NewCmdDelete(f, streams)),
-			fromKubectl(kustomize.NewCmdKustomize(streams)),
+			kubectl.Upstream(kubectl.NewApply(f, streams)),
+			kubectl.Upstream(create.NewCmdCreate(f, streams)),
+			kubectl.Upstream(run.NewCmdRun(f, streams)),
+			kubectl.Upstream(kubectl.NewGet(a, f, streams)),
+			kubectl.Upstream(kubectl.NewDescribe(f, streams)),
+			inspect.NewHistory(a, f, streams),
+			kubectl.Upstream(events.NewCmdEvents(f, streams)),
+			kubectl.Upstream(explain.NewCmdExplain("troupe", f, streams)),
+			kubectl.Upstream(edit.NewCmdEdit(f, streams)),
+			kubectl.Upstream(patch.NewCmdPatch(f, streams)),
+			kubectl.Upstream(replace.NewCmdReplace(f, streams)),
+			kubectl.Upstream(diff.NewCmdDiff(f, streams)),
+			kubectl.Upstream(label.NewCmdLabel(f, streams)),
+			kubectl.Upstream(annotate.NewCmdAnnotate("troupe", f, streams)),
+			kubectl.Upstream(scale.NewCmdScale(f, streams)),
+			kubectl.Upstream(autoscale.NewCmdAutoscale(f, streams)),
+			kubectl.Upstream(set.NewCmdSet(f, streams)),
+			kubectl.Upstream(expose.NewCmdExposeService(f, streams)),
+			kubectl.Upstream(kubectl.NewRollout(f, streams)),
+			kubectl.NewRollingUpdate(a, f, streams),
+			kubectl.Upstream(wait.NewCmdWait(f, streams)),
+			kubectl.Upstream(delete.NewCmdDelete(f, streams)),
+			kubectl.Upstream(kustomize.NewCmdKustomize(streams)),
 		}},
 		{Message: "Container Commands:", Commands: []*cobra.Command{
-			fromKubectl(newLogs(f, streams)),
-			fromKubectl(exec.NewCmdExec(f, streams)),
-			fromKubectl(attach.NewCmdAttach(f, streams)),
-			fromKubectl(portforward.NewCmdPortForward(f, streams)),
-			fromKubectl(newCp(f, streams)),
-			fromKubectl(completing(f, debug.NewCmdDebug(f, streams))),
-			newTop(a, f, streams),
+			kubectl.Upstream(kubectl.NewLogs(f, streams)),
+			kubectl.Upstream(exec.NewCmdExec(f, streams)),
+			kubectl.Upstream(attach.NewCmdAttach(f, streams)),
+			kubectl.Upstream(portforward.NewCmdPortForward(f, streams)),
+			kubectl.Upstream(kubectl.NewCp(f, streams)),
+			kubectl.Upstream(kubectl.WithResourceCompletion(f, debug.NewCmdDebug(f, streams))),
+			inspect.NewTop(a, f, streams),
 		}},
 		{Message: "Node Maintenance Commands:", Commands: []*cobra.Command{
-			fromKubectl(drain.NewCmdCordon(f, streams)),
-			fromKubectl(drain.NewCmdUncordon(f, streams)),
-			fromKubectl(newDrain(a, f, streams)),
-			newRebalance(a, streams),
-			fromKubectl(taint.NewCmdTaint(f, streams)),
+			kubectl.Upstream(drain.NewCmdCordon(f, streams)),
+			kubectl.Upstream(drain.NewCmdUncordon(f, streams)),
+			kubectl.Upstream(volume.NewDrain(a, f, streams)),
+			cluster.NewRebalance(a, streams),
+			kubectl.Upstream(taint.NewCmdTaint(f, streams)),
 		}},
 		{Message: "Troubleshooting and API Commands:", Commands: []*cobra.Command{
-			newWhy(a, f, streams),
-			newActors(a, streams),
-			newTrace(a, f, streams),
-			newDashboard(a, streams),
-			newLogLevel(a, streams),
-			newVersion(a, streams),
-			newClusterInfo(a, f, streams),
-			fromKubectl(newProxy(a, f, streams)),
-			fromKubectl(apiresources.NewCmdAPIResources(f, streams)),
-			fromKubectl(apiresources.NewCmdAPIVersions(f, streams)),
-			fromKubectl(newAuth(f, streams)),
-			fromKubectl(certificates.NewCmdCertificate(f, streams)),
+			inspect.NewWhy(a, f, streams),
+			inspect.NewActors(a, streams),
+			inspect.NewTrace(a, f, streams),
+			inspect.NewDashboard(a, streams),
+			inspect.NewLogLevel(a, streams),
+			inspect.NewVersion(a, streams),
+			kubectl.NewClusterInfo(a, f, streams),
+			kubectl.Upstream(kubectl.NewProxy(a, f, streams)),
+			kubectl.Upstream(apiresources.NewCmdAPIResources(f, streams)),
+			kubectl.Upstream(apiresources.NewCmdAPIVersions(f, streams)),
+			kubectl.Upstream(kubectl.NewAuth(f, streams)),
+			kubectl.Upstream(certificates.NewCmdCertificate(f, streams)),
 		}},
 		{Message: "Settings Commands:", Commands: []*cobra.Command{
-			fromKubectl(completion.NewCmdCompletion(streams.Out, "")),
-			newConfig(f, streams),
+			kubectl.Upstream(completion.NewCmdCompletion(streams.Out, "")),
+			kubectl.NewConfig(f, streams),
 		}},
 	}
 	groups.Add(root)
 	templates.ActsAsRootCommand(root, []string{"options"}, groups...)
-	root.AddCommand(fromKubectl(options.NewCmdOptions(streams.Out)))
+	root.AddCommand(kubectl.Upstream(options.NewCmdOptions(streams.Out)))
 	utilcomp.SetFactoryForCompletion(f)
 	cmdutil.CheckErr(root.RegisterFlagCompletionFunc("namespace", func(_ *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
 		return utilcomp.CompGetResource(f, "namespace", begun), cobra.ShellCompDirectiveNoFileComp
 	}))
-	rename(root)
-	cmdutil.CheckErr(a.applyKuberc(root, os.Args, streams.ErrOut))
+	kubectl.RewriteHelp(root)
+	cmdutil.CheckErr(a.ApplyKuberc(root, os.Args, streams.ErrOut))
 	return root
-}
-
-// completing gives a command completion that kubectl's own constructor, which
-// would import itself, leaves to its root.
-func completing(f cmdutil.Factory, cmd *cobra.Command) *cobra.Command {
-	cmd.ValidArgsFunction = utilcomp.ResourceTypeAndNameCompletionFunc(f)
-	return cmd
-}
-
-// defaultSocket is where the agent is looked for when no flag says so.
-func defaultSocket() string {
-	if s := os.Getenv("TROUPE_SOCKET"); s != "" {
-		return s
-	}
-	return place.Dirs{Run: place.RunDir}.Socket()
 }

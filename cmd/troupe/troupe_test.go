@@ -199,25 +199,6 @@ func TestNoAgent(t *testing.T) {
 	troupe(t, socket, "", "create", "configmap", "c", "--from-literal=a=b", "--dry-run=client", "-o", "yaml").has(t, "kind: ConfigMap")
 }
 
-func TestWhichNamespaceIsMeant(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "ann.kubeconfig")
-	if err := os.WriteFile(file, []byte("{contexts: [{name: x, context: {namespace: context}}], current-context: x}"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct{ flag, variable, credential, want string }{
-		{"flag", "variable", file, "flag"},
-		{"", "variable", file, "variable"},
-		{"", "", file, "context"},
-		{"", "", "", "default"},
-	} {
-		t.Setenv("TROUPE_NAMESPACE", c.variable)
-		a := &agent{namespace: c.flag, credential: c.credential}
-		if got, _, err := a.ToRawKubeConfigLoader().Namespace(); err != nil || got != c.want {
-			t.Errorf("%+v: %s, %v", c, got, err)
-		}
-	}
-}
-
 func TestAnAgentThatDoesNotComeUp(t *testing.T) {
 	dir := t.TempDir()
 	agent := filepath.Join(dir, "trouped")

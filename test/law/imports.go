@@ -43,7 +43,7 @@ var shownPorts = []string{"runtime/container"} // its host ports are rules of ne
 var clients = map[string][]string{
 	"sdk":               {"sdk", "messages"},
 	"messages":          {"messages"},
-	"cmd/troupe":        {"cmd/internal", "sdk", "messages", "api"},
+	"cmd/troupe":        {"cmd/internal", "cmd/troupe/internal", "sdk", "messages", "api"},
 	"cmd/troupe-keeper": {"cmd/internal", "runtime/keeper"},
 
 	"cmd/troupe-ingress":            {"netproxy/ingress/server"},

@@ -1,0 +1,190 @@
+package cluster
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+	"k8s.io/client-go/util/keyutil"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// kubeconfigLife is as long as that of kubeadm's.
+const kubeconfigLife = 365 * 24 * time.Hour
+
+// NewKubeconfig returns "troupe kubeconfig".
+func NewKubeconfig(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	var user string
+	var groups []string
+	var ttl time.Duration
+	var merge bool
+	cmd := &cobra.Command{
+		Use:   "kubeconfig",
+		Short: "Print a kubeconfig for kubectl and other clients, or merge it into yours",
+		Long: templates.LongDesc(`
+			Print a kubeconfig with a new key and client certificate, for kubectl, Helm and other
+			Kubernetes clients. Protect it like a password. "troupe credential revoke" revokes it.
+
+			On a single node the server address is 127.0.0.1, or the agent's --advertise address.
+			In a multi-node cluster it is the address of one of the servers.`),
+		Example: templates.Examples(`
+			# Point kubectl at this cluster
+			troupe kubeconfig --merge
+			kubectl get nodes
+
+			# A file for a user whose permissions come from RBAC
+			troupe kubeconfig --user ann --group developers --ttl 24h > ann.kubeconfig`),
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if len(groups) == 0 && !cmd.Flags().Changed("user") {
+				groups = []string{"system:masters"}
+			}
+			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
+				config, _, err := certify(ctx, c, user, groups, ttl, ownNames)
+				if err != nil {
+					return err
+				}
+				if merge {
+					return mergeConfig(config, streams)
+				}
+				text, err := clientcmd.Write(*config)
+				if err != nil {
+					return err
+				}
+				_, err = streams.Out.Write(text)
+				return err
+			})
+		},
+	}
+	cmd.Flags().StringVar(&user, "user", "admin", "User name in the client certificate")
+	cmd.Flags().StringSliceVar(&groups, "group", nil, "Group of the user; can be repeated (default system:masters, unless --user is set)")
+	cmd.Flags().DurationVar(&ttl, "ttl", kubeconfigLife, "Lifetime of the client certificate")
+	cmd.Flags().BoolVar(&merge, "merge", false, "Merge the result into $KUBECONFIG or ~/.kube/config and make it the current context")
+	return cmd
+}
+
+// mergeConfig adds to the user's own kubeconfig, as kubectl config does.
+func mergeConfig(added *clientcmdapi.Config, streams genericiooptions.IOStreams) error {
+	where := clientcmd.NewDefaultPathOptions()
+	own, err := where.GetStartingConfig()
+	if err != nil {
+		return fmt.Errorf("your kubeconfig: %w", err)
+	}
+	for name, c := range added.Clusters {
+		own.Clusters[name] = c
+	}
+	for name, u := range added.AuthInfos {
+		own.AuthInfos[name] = u
+	}
+	for name, c := range added.Contexts {
+		own.Contexts[name] = c
+	}
+	own.CurrentContext = added.CurrentContext
+	if err := clientcmd.ModifyConfig(where, *own, true); err != nil {
+		return fmt.Errorf("your kubeconfig: %w", err)
+	}
+	fmt.Fprintf(streams.ErrOut, "%s: the current context is %s\n", where.GetDefaultFilename(), added.CurrentContext)
+	return nil
+}
+
+// names are those of a kubeconfig's parts.
+type names struct{ cluster, user, context string }
+
+// plainNames are for a file of its own.
+func plainNames(cluster, user string) names { return names{cluster, user, user + "@" + cluster} }
+
+// ownNames are for a file where others may be, too.
+func ownNames(cluster, user string) names {
+	n := names{"troupe-" + cluster, user + "@troupe-" + cluster, ""}
+	n.context = n.user
+	if user == "admin" {
+		n.context = n.cluster
+	}
+	return n
+}
+
+// certify makes a user's key and has it certified.
+func certify(ctx context.Context, c *sdk.Client, user string, groups []string, ttl time.Duration, named func(cluster, user string) names) (*clientcmdapi.Config, time.Time, error) {
+	none := time.Time{}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, none, err
+	}
+	request, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
+	if err != nil {
+		return nil, none, err
+	}
+	made, err := c.CreateCredential(ctx, user, groups, ttl, request)
+	if err != nil {
+		return nil, none, err
+	}
+	addresses := made.GetServers()
+	if len(addresses) == 0 {
+		if addresses, err = clusterServers(ctx, c); err != nil {
+			return nil, none, err
+		}
+	}
+	private, err := keyutil.MarshalPrivateKeyToPEM(key)
+	if err != nil {
+		return nil, none, err
+	}
+	list, err := json.Marshal(addresses)
+	if err != nil {
+		return nil, none, err
+	}
+	certificate := func(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
+	config, n := clientcmdapi.NewConfig(), named(made.GetCluster(), user)
+	config.Clusters[n.cluster] = &clientcmdapi.Cluster{
+		Server: "https://" + addresses[0], TLSServerName: made.GetServerName(), CertificateAuthorityData: certificate(made.GetCa()),
+		Extensions: map[string]runtime.Object{sdk.ServersExtension: &runtime.Unknown{Raw: list, ContentType: runtime.ContentTypeJSON}},
+	}
+	config.AuthInfos[n.user] = &clientcmdapi.AuthInfo{ClientCertificateData: certificate(made.GetCertificate()), ClientKeyData: private}
+	config.Contexts[n.context] = &clientcmdapi.Context{Cluster: n.cluster, AuthInfo: n.user}
+	config.CurrentContext = n.context
+	return config, made.GetExpires().AsTime(), nil
+}
+
+func clusterServers(ctx context.Context, c *sdk.Client) (addresses []string, err error) {
+	members, err := c.Members(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range members.GetMembers() {
+		if m.GetAddress() != "" && slices.Contains(m.GetRoles(), "server") {
+			addresses = append(addresses, m.GetAddress())
+		}
+	}
+	if len(addresses) == 0 {
+		return nil, errors.New("the servers' addresses are not known yet: try again")
+	}
+	return addresses, nil
+}
+
+// createCredential writes a kubeconfig to a new file.
+func createCredential(ctx context.Context, c *sdk.Client, user string, groups []string, ttl time.Duration, file string) (time.Time, error) {
+	if _, err := os.Stat(file); err == nil {
+		return time.Time{}, fmt.Errorf("%s already exists: specify another file, or remove it first", file)
+	}
+	config, expires, err := certify(ctx, c, user, groups, ttl, plainNames)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return expires, clientcmd.WriteToFile(*config, file) // mode 0600
+}

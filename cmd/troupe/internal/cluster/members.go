@@ -1,0 +1,99 @@
+// Package cluster implements the commands that administer a cluster: members, token, credential,
+// kubeconfig, ca, snapshot and rebalance.
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// NewMembers returns "troupe members".
+func NewMembers(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:   "members",
+		Short: "List the cluster's nodes, their Raft status and the leader",
+		Long: templates.LongDesc(`
+			List the cluster's nodes with their roles, addresses and status, and mark the leader.
+
+			For servers, JOURNAL is the role in the Raft datastore, LAG is the number of log entries
+			that the server has not confirmed, and HEARD is the time since its last contact with the leader.`),
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
+				l, err := c.Members(ctx)
+				if err != nil {
+					return err
+				}
+				return printMembers(streams.Out, format, l)
+			})
+		},
+	}
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
+	return cmd
+}
+
+func printMembers(w io.Writer, format string, l *messages.MemberList) error {
+	if format != "" {
+		return output.Messages(w, format, []*messages.MemberList{l})
+	}
+	rows := [][]string{{"NAME", "ROLES", "ADDRESS", "STATE", "LEADER", "JOURNAL", "LAG", "HEARD", "VERSION"}}
+	for _, m := range l.GetMembers() {
+		row := []string{m.GetNode(), strings.Join(m.GetRoles(), ","), orNone(m.GetAddress()), m.GetState(), "", orNone(m.GetJournal()), "-", "-", orNone(m.GetVersion())}
+		if m.GetNode() == l.GetLeader() {
+			row[4] = "*"
+		}
+		if m.Lag != nil {
+			row[6] = strconv.FormatUint(m.GetLag(), 10)
+		}
+		if m.GetLastContact() != nil {
+			row[7] = duration.HumanDuration(m.GetLastContact().AsDuration())
+		}
+		rows = append(rows, row)
+	}
+	if err := output.Table(w, rows); err != nil {
+		return err
+	}
+	leader := "no leader is known"
+	if l.GetLeader() != "" {
+		leader = l.GetLeader() + " leads"
+	}
+	fmt.Fprintf(w, "cluster %s, epoch %d.%d: %s\n", l.GetCluster(), l.GetIncarnation(), l.GetTerm(), leader)
+	if l.GetLeader() == "" {
+		fmt.Fprintln(w, "Without a leader, workers and servers that do not respond are Unknown. An election needs a majority of the voters.")
+	}
+	if servers := servers(l); servers == 2 {
+		fmt.Fprintln(w, "Two servers do not survive the loss of one; three do.")
+	}
+	return nil
+}
+
+func servers(l *messages.MemberList) (n int) {
+	for _, m := range l.GetMembers() {
+		if slices.Contains(m.GetRoles(), "server") {
+			n++
+		}
+	}
+	return n
+}
+
+func orNone(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}

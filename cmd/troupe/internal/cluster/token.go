@@ -1,0 +1,89 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// NewToken returns "troupe token".
+func NewToken(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	cmd := &cobra.Command{Use: "token", Short: "Create and list join tokens"}
+	var role string
+	var ttl time.Duration
+	create := &cobra.Command{
+		Use:   "create --role server|node",
+		Short: "Create and print a join token for one node",
+		Long: templates.LongDesc(`
+			Create a token with which one node can join the cluster. The token is the only line on
+			standard output.
+
+			Standard error shows a command for a fresh Debian or Ubuntu host. That command downloads the
+			programs from this server, installs their dependencies and the systemd service, and joins.
+			It contains the token, so keep it as secret as the token.`),
+		Example: templates.Examples(`
+			# A third server
+			TOKEN=$(troupe token create --role server)
+
+			# A worker node that joins within ten minutes
+			troupe token create --role node --ttl 10m`),
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if role != "server" && role != "node" {
+				return fmt.Errorf("--role %q: must be server (control plane) or node (worker)", role)
+			}
+			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
+				t, err := c.CreateToken(ctx, role, ttl)
+				if err != nil {
+					return err
+				}
+				members, err := awaitMembers(ctx, c)
+				if err != nil {
+					return err
+				}
+				if role == "server" && servers(members) == 1 {
+					fmt.Fprint(streams.ErrOut, "Two servers do not survive the loss of one: add a third.\n\n")
+				}
+				printJoinHelp(ctx, a, streams.ErrOut, t.GetToken())
+				fmt.Fprintln(streams.Out, t.GetToken())
+				return nil
+			})
+		},
+	}
+	create.Flags().StringVar(&role, "role", "", "Role of the joining node: server (control plane) or node (worker)")
+	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "How long the join token is valid")
+	var format string
+	list := &cobra.Command{
+		Use:   "list",
+		Short: "List the join tokens that are still valid",
+		Args:  cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
+				all, err := c.Tokens(ctx)
+				if err != nil {
+					return err
+				}
+				if format != "" {
+					return output.Messages(streams.Out, format, all)
+				}
+				rows := [][]string{{"ID", "ROLE", "EXPIRES IN"}}
+				for _, t := range all {
+					rows = append(rows, []string{t.GetId(), t.GetRole(), duration.HumanDuration(time.Until(t.GetExpires().AsTime()))})
+				}
+				return output.Table(streams.Out, rows)
+			})
+		},
+	}
+	list.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
+	cmd.AddCommand(create, list)
+	return cmd
+}

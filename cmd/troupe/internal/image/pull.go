@@ -1,0 +1,152 @@
+package image
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/kubectl/pkg/util/templates"
+	"k8s.io/kubectl/pkg/util/term"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// longestPassword is more than any registry takes.
+const longestPassword = 64 << 10
+
+func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	var format, username string
+	var stdin bool
+	cmd := &cobra.Command{
+		Use:   "pull NAME...",
+		Short: "Pull images from their registries",
+		Long: templates.LongDesc(`
+			Pull images from their registries, even if the node already has them.
+
+			Without --username, the command uses the credentials that "docker login" (config.json in
+			DOCKER_CONFIG or ~/.docker) or "podman login" saved for the registry. Mirrors, certificates and
+			plain HTTP are configured in the agent's --certs-dir: see "troupe up --help".`),
+		Example: templates.Examples(`
+			# Pull an image
+			troupe image pull nginx:1.27
+
+			# Pull from a private registry
+			troupe image pull registry.example.com/web:1 --username alice --password-stdin < password`),
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if stdin != (username != "") {
+				return errors.New("--username and --password-stdin must be used together")
+			}
+			password := ""
+			if stdin {
+				b, err := io.ReadAll(io.LimitReader(streams.In, longestPassword))
+				if err != nil {
+					return fmt.Errorf("--password-stdin: %w", err)
+				}
+				if password = strings.TrimRight(string(b), "\r\n"); password == "" {
+					return errors.New("--password-stdin: standard input is empty")
+				}
+			}
+			c, err := a.Client()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			shown := &pullDisplay{out: streams.ErrOut, terminal: term.TTY{Out: streams.ErrOut}.IsTerminalOut()}
+			var pulled []*messages.Image
+			var failed []error
+			for _, image := range args {
+				m := &messages.PullImage{Name: image, Username: username, Password: password}
+				if !stdin {
+					if m.Username, m.Password, err = login(image); err != nil {
+						failed = append(failed, err)
+						continue
+					}
+				}
+				shown.begin(image)
+				i, err := c.PullImage(cmd.Context(), m, shown.step)
+				shown.end()
+				if err != nil {
+					failed = append(failed, err)
+					continue
+				}
+				printImageWarning(streams.ErrOut, i.GetWarning())
+				if pulled = append(pulled, i); format == "" {
+					fmt.Fprintf(streams.Out, "pulled %s (%s, %s)\n", image, i.Id, megabytes(i.Size))
+				}
+			}
+			if format != "" && len(pulled) > 0 {
+				failed = append(failed, output.Messages(streams.Out, format, pulled))
+			}
+			return errors.Join(failed...)
+		},
+	}
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
+	cmd.Flags().StringVarP(&username, "username", "u", "", "User name for the registry; requires --password-stdin")
+	cmd.Flags().BoolVar(&stdin, "password-stdin", false, "Read the registry password from standard input")
+	return cmd
+}
+
+// login is what this user has for the registry of an image.
+func login(image string) (username, password string, err error) {
+	ref, err := name.ParseReference(image)
+	if err != nil {
+		return "", "", nil // the agent says what is wrong with it
+	}
+	found, err := authn.DefaultKeychain.Resolve(ref.Context())
+	if err == nil {
+		var c *authn.AuthConfig
+		if c, err = found.Authorization(); err == nil {
+			if c.IdentityToken != "" {
+				return "", c.IdentityToken, nil // in place of a password
+			}
+			return c.Username, c.Password, nil
+		}
+	}
+	return "", "", fmt.Errorf("look up saved credentials for %s: %w; use --username and --password-stdin instead", ref.Context().RegistryStr(), err)
+}
+
+// pullDisplay shows how far a pull is: on a terminal by a line that changes,
+// elsewhere by a line for each layer.
+type pullDisplay struct {
+	out      io.Writer
+	terminal bool
+	image    string
+	last     string
+	layers   int64
+}
+
+func (d *pullDisplay) begin(image string) {
+	d.image, d.last, d.layers = image, "", 0
+	if !d.terminal {
+		fmt.Fprintf(d.out, "pulling %s\n", image)
+	}
+}
+
+func (d *pullDisplay) step(s *messages.PullStep) {
+	line := fmt.Sprintf("%s: %d of %d layers, %s of %s", d.image, s.LayersHere, s.Layers, megabytes(s.BytesHere), megabytes(s.Bytes))
+	if s.Layers == 0 || line == d.last {
+		return
+	}
+	switch {
+	case d.terminal:
+		fmt.Fprintf(d.out, "\r\x1b[K%s", line)
+	case s.LayersHere > d.layers:
+		fmt.Fprintln(d.out, line)
+	}
+	d.last, d.layers = line, s.LayersHere
+}
+
+// end clears the line.
+func (d *pullDisplay) end() {
+	if d.terminal {
+		fmt.Fprint(d.out, "\r\x1b[K")
+	}
+}

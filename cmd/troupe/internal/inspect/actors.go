@@ -1,0 +1,276 @@
+// Package inspect implements the troubleshooting commands: why, history, trace, top, actors,
+// dashboard, log-level and version.
+package inspect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+const (
+	watchInterval = time.Second // how often "actors -w" looks again
+	hotRows       = 10          // of each list of --hot
+)
+
+// actorsAsked are the flags of "actors".
+type actorsAsked struct {
+	format          string
+	watch, all, hot bool
+	match           string
+}
+
+// NewActors returns "troupe actors".
+func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	var asked actorsAsked
+	cmd := &cobra.Command{
+		Use:   "actors [PATH]",
+		Short: "Show the agent's actors and their status",
+		Long: templates.LongDesc(`
+			Show the agent's supervision trees. Each row is an actor, with its state, the number of
+			messages in its mailbox, its restart count and its last failure.
+
+			PATH selects the actors whose path contains it. A PATH with wildcards must match the whole
+			path: * matches one name, and ** matches any number of names.`),
+		Example: templates.Examples(`
+			# List this node's actors
+			troupe actors
+
+			# List the actors of all nodes
+			troupe actors -A
+
+			# Find the longest mailboxes, the slowest actors and the most restarts
+			troupe actors --hot
+
+			# List the actors of one pod, on all nodes
+			troupe actors -A default.web-1
+
+			# Watch for changes
+			troupe actors -w
+
+			# Add each actor's purpose, path and full last failure
+			troupe actors -o wide
+
+			# Show what one actor is waiting for, and the stack trace of its last failure
+			troupe actors describe scheduler
+
+			# Make an actor fail, so that its supervisor restarts it
+			troupe actors restart scheduler
+
+			# List the actors of another node
+			troupe actors --node m2`),
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				asked.match = args[0]
+			}
+			return showActors(cmd.Context(), a, streams, asked)
+		},
+	}
+	cmd.Flags().StringVarP(&asked.format, "output", "o", "", "Output format: wide, name, json or yaml")
+	a.AddNodeFlag(cmd.PersistentFlags())
+	cmd.Flags().BoolVarP(&asked.watch, "watch", "w", false, "After listing the actors, watch for changes")
+	cmd.Flags().BoolVarP(&asked.all, "all-nodes", "A", false, "Show the actors of all nodes")
+	cmd.Flags().BoolVar(&asked.hot, "hot", false, "Show only the actors with the longest mailboxes, the slowest messages and the most restarts, on all nodes unless --node is set")
+	cmd.AddCommand(&cobra.Command{
+		Use:   "restart ACTOR",
+		Short: "Make an actor fail, so that its supervisor restarts it",
+		Long: templates.LongDesc(`
+			Make an actor fail, so that its supervisor restarts it.
+
+			ACTOR is a path from "troupe actors", or any suffix of it that is unique. Use NODE:PATH for
+			an actor on another node.`),
+		Example: templates.Examples(`
+			troupe actors restart scheduler
+			troupe actors restart node/pods
+			troupe actors restart m2:node/pods`),
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: completeActors(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return withActor(cmd.Context(), a, args[0], func(c *sdk.Client, path string) error {
+				if err := c.RestartActor(cmd.Context(), path); err != nil {
+					return err
+				}
+				_, err := fmt.Fprintf(streams.Out, "%s told to fail\n", path)
+				return err
+			})
+		},
+	}, &cobra.Command{
+		Use:   "describe ACTOR",
+		Short: "Show details of an actor",
+		Long: templates.LongDesc(`
+			Show details of an actor: its current work, what it is waiting for, the number and duration
+			of the messages that it has handled, and its last failure with the stack trace.
+
+			ACTOR is a path from "troupe actors", or any suffix of it that is unique. Use NODE:PATH for
+			an actor on another node.`),
+		Example: templates.Examples(`
+			troupe actors describe registry
+			troupe actors describe m2:node/pods/default.web-1`),
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: completeActors(a),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return withActor(cmd.Context(), a, args[0], func(c *sdk.Client, path string) error {
+				found, err := c.FindActors(cmd.Context(), &messages.ListActors{Match: path})
+				if err != nil {
+					return err
+				}
+				for _, one := range found {
+					if one.Path == path {
+						return describeActor(streams.Out, one, time.Now())
+					}
+				}
+				return fmt.Errorf("actor %q not found; \"troupe actors\" lists the actors", path)
+			})
+		},
+	})
+	return cmd
+}
+
+// showActors prints those that were asked for.
+func showActors(ctx context.Context, a *connection.Agent, streams genericiooptions.IOStreams, asked actorsAsked) error {
+	c, err := a.Client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	q := &messages.ListActors{Match: asked.match}
+	list := func(ctx context.Context) ([]*messages.Actor, error) { return c.FindActors(ctx, q) }
+	if a.Node == "" && (asked.all || asked.hot) {
+		list = func(ctx context.Context) ([]*messages.Actor, error) {
+			return connection.FromAllNodes(ctx, c, streams.ErrOut, "its actors", func(c *sdk.Client, _ string) ([]*messages.Actor, error) { return c.FindActors(ctx, q) })
+		}
+	}
+	switch {
+	case asked.hot && asked.watch:
+		return errors.New("--hot and --watch cannot be used together; \"troupe top\" shows the busiest actors continuously")
+	case asked.hot:
+		q.Hottest = hotRows
+		actors, err := list(ctx)
+		if err != nil {
+			return err
+		}
+		return printHot(streams.Out, asked.format, actors)
+	case asked.watch:
+		return watchActors(ctx, list, streams.Out, asked)
+	}
+	actors, err := list(ctx)
+	if err != nil {
+		return err
+	}
+	if len(actors) == 0 && asked.match != "" {
+		_, err := fmt.Fprintf(streams.ErrOut, "No actors match %q.\n", asked.match)
+		return err
+	}
+	return printActors(streams.Out, asked, actors)
+}
+
+// withActor calls f with the path of the actor that somebody names, and a client
+// of its machine's agent.
+func withActor(ctx context.Context, a *connection.Agent, name string, f func(c *sdk.Client, path string) error) error {
+	c, err := a.Client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if node, path, ok := strings.Cut(name, ":"); ok {
+		c, name = c.On(node), path
+	}
+	actors, err := c.Actors(ctx)
+	if err != nil {
+		return err
+	}
+	path, err := meant(actors, name)
+	if err != nil {
+		return err
+	}
+	return f(c, path)
+}
+
+func completeActors(a *connection.Agent) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		actors, err := listActors(cmd.Context(), a)
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveError
+		}
+		return completions(actors, begun), cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+func listActors(ctx context.Context, a *connection.Agent) ([]*messages.Actor, error) {
+	c, err := a.Client()
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	return c.Actors(ctx)
+}
+
+// meant is the path of the actor that somebody names by the end of it. What none has
+// is left to the agent to refuse.
+func meant(actors []*messages.Actor, name string) (string, error) {
+	var found []string
+	for _, a := range actors {
+		if a.Path == name {
+			return name, nil
+		}
+		if strings.HasSuffix(a.Path, "/"+name) {
+			found = append(found, a.Path)
+		}
+	}
+	switch len(found) {
+	case 0:
+		return name, nil
+	case 1:
+		return found[0], nil
+	}
+	const most = 10 // candidates
+	slices.Sort(found)
+	more := ""
+	if len(found) > most {
+		more = fmt.Sprintf(" and %d more", len(found)-most)
+		found = found[:most]
+	}
+	return "", fmt.Errorf("actor %q is ambiguous: it matches %s%s; specify more of its path", name, strings.Join(found, ", "), more)
+}
+
+// completions are the paths that begin so, or else the shortest ends of paths that
+// do and name one actor alone.
+func completions(actors []*messages.Actor, begun string) (all []string) {
+	for _, a := range actors {
+		if strings.HasPrefix(a.Path, begun) {
+			all = append(all, a.Path)
+		}
+	}
+	if len(all) > 0 {
+		return all
+	}
+	for _, a := range actors {
+		for at := len(a.Path); at > 0; {
+			at = strings.LastIndexByte(a.Path[:at], '/')
+			end := a.Path[at+1:]
+			if !strings.HasPrefix(end, begun) {
+				continue
+			}
+			if path, err := meant(actors, end); err == nil && path == a.Path {
+				all = append(all, end)
+				break
+			}
+		}
+	}
+	return all
+}

@@ -1,0 +1,120 @@
+package inspect
+
+import (
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"os/exec"
+	"runtime"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+)
+
+// dashboardPath is where an agent has its page.
+const dashboardPath = "/dashboard/"
+
+// NewDashboard returns "troupe dashboard".
+func NewDashboard(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	var port int
+	var open bool
+	cmd := &cobra.Command{
+		Use:   "dashboard",
+		Short: "Serve the read-only web dashboard on localhost",
+		Long: templates.LongDesc(`
+			Serve the agent's dashboard on 127.0.0.1 and print its URL.
+
+			The dashboard is read-only. It shows current problems, nodes, objects and actors. The URL
+			contains a random key: any local user who has the URL can read the dashboard until this
+			command exits.`),
+		Example: templates.Examples(`
+			# Print the URL and serve until Ctrl-C
+			troupe dashboard
+
+			# Also open the dashboard in your browser
+			troupe dashboard --open`),
+		Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			key := strings.ToLower(rand.Text())
+			h, err := DashboardHandler(a, key)
+			if err != nil {
+				return err
+			}
+			l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+			if err != nil {
+				return fmt.Errorf("--port %d: %w", port, err)
+			}
+			at := fmt.Sprintf("http://%s/%s/", l.Addr(), key)
+			fmt.Fprintf(streams.Out, "%s\n", at)
+			if open {
+				go func() { // it may last as long as the browser
+					browser := browserCommand(at)
+					if err := browser.Run(); err != nil {
+						fmt.Fprintf(streams.ErrOut, "--open: %s: %v\n", browser.Args[0], err)
+					}
+				}()
+			}
+			server := http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
+			return server.Serve(l)
+		},
+	}
+	cmd.Flags().IntVar(&port, "port", 0, "Port to listen on at 127.0.0.1; 0 picks a free port")
+	cmd.Flags().BoolVar(&open, "open", false, "Open the dashboard in your browser")
+	return cmd
+}
+
+// DashboardHandler serves the agent's page below a key that nobody guesses: loopback is
+// open to every user and every web page on the machine.
+func DashboardHandler(a *connection.Agent, key string) (http.Handler, error) {
+	if err := a.Check(); err != nil {
+		return nil, err
+	}
+	base, transport, err := a.ProxyTransport()
+	if err != nil {
+		return nil, err
+	}
+	to := base.JoinPath(dashboardPath)
+	c := http.Client{Transport: transport}
+	answer, err := c.Get(to.String())
+	if err != nil {
+		return nil, err
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode != http.StatusOK {
+		said, _ := io.ReadAll(io.LimitReader(answer.Body, 1000)) // what there is of it
+		return nil, fmt.Errorf("cannot load the dashboard from the agent: %s: %s", answer.Status, strings.TrimSpace(string(said)))
+	}
+	page := &httputil.ReverseProxy{
+		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(to) },
+		Transport: transport,
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			http.Error(w, err.Error(), http.StatusBadGateway)
+		},
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /"+key+"/", http.StripPrefix("/"+key, page))
+	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "not found: use the full URL that \"troupe dashboard\" printed", http.StatusNotFound)
+	})
+	return mux, nil
+}
+
+// browserCommand returns the command that opens url in the default browser.
+func browserCommand(url string) *exec.Cmd {
+	switch runtime.GOOS {
+	case "darwin":
+		return exec.Command("open", url)
+	case "windows":
+		return exec.Command("rundll32", "url.dll,FileProtocolHandler", url)
+	}
+	return exec.Command("xdg-open", url)
+}

@@ -1,0 +1,366 @@
+package inspect
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/kubectl"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+type historyOptions struct {
+	since, until string
+	limit        uint32
+	all, spec    bool
+	output       string
+}
+
+// NewHistory returns "troupe history".
+func NewHistory(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
+	var o historyOptions
+	cmd := &cobra.Command{
+		Use:   "history (TYPE/NAME | TYPE NAME | TYPE)",
+		Short: "Show the change history of an object",
+		Long: templates.LongDesc(`
+			Show what changed in an object, when, and who changed it. The author is a user with their
+			client program, or an actor, and the node that received the request. Deleted objects also
+			have a history. Without a name, the command shows all objects of the type in the namespace.
+
+			By default, servers keep the history for one week, up to one gigabyte: see --history-age and
+			--history-size of "troupe up". For Secrets, the history shows that a value changed, but
+			never the value.`),
+		Example: templates.Examples(`
+			# Show who changed a Deployment, and what they changed
+			troupe history deployment/web
+
+			# Find who scaled a Deployment last night
+			troupe history deployments --spec --since "yesterday 20:00" --until 6:00
+
+			# Print the object before and after each change
+			troupe history configmap/settings -o yaml`),
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) < 1 || len(args) > 2 {
+				return errors.New("specify one object or one resource type, for example \"troupe history deployment/web\"")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			m, err := o.question(f, args, time.Now())
+			if err != nil {
+				return err
+			}
+			c, err := a.Client()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if !o.spec {
+				l, err := c.Changes(cmd.Context(), m)
+				if err != nil {
+					return err
+				}
+				return o.print(streams.Out, streams.ErrOut, m.Key, l)
+			}
+			l, stopped, err := specChanges(cmd.Context(), c.Changes, m)
+			switch {
+			case err != nil:
+				return err
+			case stopped != nil:
+				fmt.Fprintf(streams.ErrOut, "Warning: the search stopped at %s; use --until %s to search older changes.\n",
+					local(stopped), stopped.AsTime().Format(time.RFC3339Nano))
+				if len(l.Changes) == 0 && o.output != output.JSON && o.output != output.YAML {
+					return nil // there may be some
+				}
+			}
+			return o.print(streams.Out, streams.ErrOut, m.Key, l)
+		},
+	}
+	kubectl.WithResourceCompletion(f, cmd)
+	flags := cmd.Flags()
+	flags.StringVar(&o.since, "since", "", "Show only changes after this time: 2h (ago), 22:00, \"yesterday 22:00\" or \"2026-01-31 22:00\"")
+	flags.StringVar(&o.until, "until", "", "Show only changes before this time: 2h (ago), 22:00, \"yesterday 22:00\" or \"2026-01-31 22:00\"")
+	flags.Uint32Var(&o.limit, "limit", 100, "Maximum number of changes to show; the most recent ones are selected")
+	flags.BoolVar(&o.spec, "spec", false, "Omit changes to the status of objects")
+	flags.BoolVarP(&o.all, "all-namespaces", "A", false, "Show changes in all namespaces")
+	flags.StringVarP(&o.output, "output", "o", "", "Output format: wide (all fields, not truncated), json or yaml (with the objects before and after each change)")
+	return cmd
+}
+
+// question is what the arguments ask for.
+func (o historyOptions) question(f cmdutil.Factory, args []string, now time.Time) (*messages.ListChanges, error) {
+	if !slices.Contains([]string{"", output.Wide, output.JSON, output.YAML}, o.output) {
+		return nil, fmt.Errorf("-o %s: use wide, json or yaml", o.output)
+	}
+	kind, name, both := strings.Cut(args[0], "/")
+	switch {
+	case len(args) == 2 && both:
+		return nil, fmt.Errorf("%s %s: use either TYPE/NAME or TYPE NAME", args[0], args[1])
+	case len(args) == 2:
+		name = args[1]
+	case both && name == "":
+		return nil, fmt.Errorf("%s: the name after the slash is missing", args[0])
+	}
+	mapping, err := mappingOf(f, kind)
+	if err != nil {
+		return nil, err
+	}
+	m := &messages.ListChanges{
+		Key:   &messages.ObjectKey{Resource: mapping.Resource.GroupResource().String(), Name: name},
+		Limit: o.limit, Whole: o.output == output.JSON || o.output == output.YAML,
+	}
+	switch {
+	case o.all && name != "":
+		return nil, errors.New("-A cannot be used with an object name: omit the name, or specify the namespace with -n")
+	case mapping.Scope.Name() == meta.RESTScopeNameNamespace && !o.all:
+		if m.Key.Namespace, _, err = f.ToRawKubeConfigLoader().Namespace(); err != nil {
+			return nil, err
+		}
+	}
+	for _, t := range []struct {
+		flag, text string
+		to         **timestamppb.Timestamp
+	}{{"since", o.since, &m.Since}, {"until", o.until, &m.Until}} {
+		if t.text == "" {
+			continue
+		}
+		at, err := kubectl.ParsePastTime(t.text, now)
+		if err != nil {
+			return nil, fmt.Errorf("--%s: %w", t.flag, err)
+		}
+		*t.to = timestamppb.New(at)
+	}
+	if m.Since != nil && m.Until != nil && m.Until.AsTime().Before(m.Since.AsTime()) {
+		return nil, fmt.Errorf("--until %s is before --since %s", o.until, o.since)
+	}
+	return m, nil
+}
+
+// mappingOf finds a type by any of its names.
+func mappingOf(f cmdutil.Factory, kind string) (*meta.RESTMapping, error) {
+	mapper, err := f.ToRESTMapper()
+	if err != nil {
+		return nil, err
+	}
+	full, group := schema.ParseResourceArg(strings.ToLower(kind))
+	gvk, err := mapper.KindFor(group.WithVersion(""))
+	if err != nil && full != nil { // what follows the first dot may be a version
+		gvk, err = mapper.KindFor(*full)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the server doesn't have a resource type %q; \"troupe api-resources\" lists them", kind)
+	}
+	return mapper.RESTMapping(gvk.GroupKind(), gvk.Version)
+}
+
+func (o historyOptions) print(w, errors io.Writer, asked *messages.ObjectKey, l *messages.ChangeList) error {
+	if o.output == output.JSON || o.output == output.YAML {
+		return output.Value(w, o.output, wholeHistory(l))
+	}
+	for _, g := range slices.Backward(l.Gaps) {
+		fmt.Fprintf(errors, "Warning: the history is incomplete between %s and %s: %s\n", local(g.Since), local(g.Until), g.Reason)
+	}
+	if len(l.Changes) == 0 {
+		what := asked.Resource
+		if asked.Name != "" {
+			what += " " + asked.Name
+		}
+		if asked.Namespace != "" {
+			what += " in namespace " + asked.Namespace
+		}
+		fmt.Fprintf(errors, "No changes found for %s; the history begins at %s.\n", what, local(l.Begins))
+		return nil
+	}
+	rows := [][]string{{"TIME", "WHO", "WHAT", "CHANGE"}}
+	if asked.Name != "" {
+		rows[0] = []string{"TIME", "WHO", "CHANGE"}
+	}
+	for _, c := range slices.Backward(l.Changes) {
+		for i, change := range o.lines(c) {
+			row := []string{local(c.Time), who(c.Author), c.Key.Name, change}
+			if asked.Namespace == "" && c.Key.Namespace != "" {
+				row[2] = c.Key.Namespace + "/" + row[2]
+			}
+			if i > 0 {
+				row = []string{"", "", "", change}
+			}
+			if asked.Name != "" {
+				row = slices.Delete(row, 2, 3)
+			}
+			rows = append(rows, row)
+		}
+	}
+	if err := output.Table(w, rows); err != nil {
+		return err
+	}
+	if l.Before != 0 {
+		fmt.Fprintf(errors, "There are older changes: raise --limit, or use --until %q to see them.\n", l.Changes[len(l.Changes)-1].Time.AsTime().Local().Format(time.DateTime))
+	}
+	return nil
+}
+
+func local(t *timestamppb.Timestamp) string { return t.AsTime().Local().Format(time.DateTime) }
+
+// who asked, and where.
+func who(a *messages.Author) string {
+	if a == nil {
+		return "(not known)"
+	}
+	text := cmp.Or(a.User, a.Actor, "(not known)")
+	if a.Client != "" {
+		text += " (" + a.Client + ")"
+	}
+	if a.Node != "" {
+		text += " on " + a.Node
+	}
+	return text
+}
+
+const (
+	linesMost = 8  // of one change
+	valueMost = 60 // characters
+)
+
+// lines say what a change was.
+func (o historyOptions) lines(c *messages.PastChange) (all []string) {
+	switch c.Verb {
+	case messages.PastVerb_PAST_VERB_CREATED:
+		return []string{"created"}
+	case messages.PastVerb_PAST_VERB_DELETED:
+		return []string{"deleted"}
+	}
+	fields := c.Fields
+	if o.output != output.Wide {
+		fields = slices.DeleteFunc(slices.Clone(fields), aside)
+		if len(fields) == 0 {
+			fields = c.Fields
+		}
+	}
+	for i, f := range fields {
+		if o.output != output.Wide && i == linesMost-1 && len(fields) > linesMost {
+			return append(all, fmt.Sprintf("and %d more fields (-o wide)", len(fields)-i))
+		}
+		all = append(all, o.line(f))
+	}
+	return all
+}
+
+// aside tells whether a field only says when another one changed.
+func aside(f *messages.FieldChange) bool {
+	return strings.HasPrefix(f.Path, "status.") && strings.HasSuffix(f.Path, "Time")
+}
+
+func (o historyOptions) line(f *messages.FieldChange) string {
+	switch {
+	case f.Secret && f.Old != nil && f.New != nil:
+		return f.Path + ": another value"
+	case f.Secret && f.Old == nil:
+		return f.Path + ": added"
+	case f.Secret:
+		return f.Path + ": removed"
+	case f.Old == nil:
+		return f.Path + ": " + o.value(f.GetNew())
+	case f.New == nil:
+		return f.Path + ": " + o.value(f.GetOld()) + " → (none)"
+	}
+	return f.Path + ": " + o.value(f.GetOld()) + " → " + o.value(f.GetNew())
+}
+
+// value is a field's as people read it: in one line, and a plain text without quotes.
+func (o historyOptions) value(text string) string {
+	var plain string
+	if json.Unmarshal([]byte(text), &plain) == nil && plain != "" && !strings.ContainsFunc(plain, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+		text = plain
+	}
+	if r := []rune(text); o.output != output.Wide && len(r) > valueMost {
+		text = string(r[:valueMost-1]) + "…"
+	}
+	return text
+}
+
+// wholeHistory is the list for scripts, the latest change first.
+func wholeHistory(l *messages.ChangeList) any {
+	type field struct {
+		Path   string          `json:"path"`
+		Old    json.RawMessage `json:"old,omitempty"`
+		New    json.RawMessage `json:"new,omitempty"`
+		Secret bool            `json:"secret,omitempty"`
+	}
+	type author struct {
+		User   string `json:"user,omitempty"`
+		Client string `json:"client,omitempty"`
+		Actor  string `json:"actor,omitempty"`
+		Node   string `json:"node,omitempty"`
+	}
+	type change struct {
+		Time            time.Time       `json:"time"`
+		Resource        string          `json:"resource"`
+		Namespace       string          `json:"namespace,omitempty"`
+		Name            string          `json:"name"`
+		UID             string          `json:"uid"`
+		ResourceVersion string          `json:"resourceVersion"`
+		Verb            string          `json:"verb"`
+		Author          *author         `json:"author,omitempty"`
+		Fields          []field         `json:"fields,omitempty"`
+		Old             json.RawMessage `json:"old,omitempty"`
+		New             json.RawMessage `json:"new,omitempty"`
+	}
+	type gap struct {
+		Since  time.Time `json:"since"`
+		Until  time.Time `json:"until"`
+		Reason string    `json:"reason"`
+	}
+	out := struct {
+		Begins time.Time `json:"begins"`
+		Gaps   []gap     `json:"gaps,omitempty"`
+		Items  []change  `json:"items"`
+	}{Begins: l.Begins.AsTime(), Items: []change{}}
+	for _, g := range l.Gaps {
+		out.Gaps = append(out.Gaps, gap{g.Since.AsTime(), g.Until.AsTime(), g.Reason})
+	}
+	for _, c := range l.Changes {
+		item := change{
+			Time: c.Time.AsTime(), Resource: c.Key.Resource, Namespace: c.Key.Namespace, Name: c.Key.Name, UID: c.Uid,
+			ResourceVersion: fmt.Sprint(c.Version), Verb: strings.ToLower(strings.TrimPrefix(c.Verb.String(), "PAST_VERB_")),
+			Old: c.Old, New: c.New,
+		}
+		if a := c.Author; a != nil {
+			item.Author = &author{a.User, a.Client, a.Actor, a.Node}
+		}
+		for _, f := range c.Fields {
+			item.Fields = append(item.Fields, field{f.Path, valid(f.Old), valid(f.New), f.Secret})
+		}
+		out.Items = append(out.Items, item)
+	}
+	return out
+}
+
+// valid is a value as JSON, also if it was cut.
+func valid(text *string) json.RawMessage {
+	switch {
+	case text == nil:
+		return nil
+	case json.Valid([]byte(*text)):
+		return json.RawMessage(*text)
+	}
+	b, err := json.Marshal(*text)
+	if err != nil {
+		return nil // a text always has JSON
+	}
+	return b
+}

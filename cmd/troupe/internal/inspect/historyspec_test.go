@@ -1,0 +1,61 @@
+package inspect
+
+import (
+	"context"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// pages answers as an agent with so many changes, each fiftieth of them of the spec.
+func pages(changes uint64, asked *int) func(context.Context, *messages.ListChanges) (*messages.ChangeList, error) {
+	return func(_ context.Context, m *messages.ListChanges) (*messages.ChangeList, error) {
+		*asked++
+		l := &messages.ChangeList{}
+		version := changes
+		if m.Before != 0 {
+			version = m.Before - 1
+		}
+		for ; version > 0 && len(l.Changes) < int(m.Limit); version-- {
+			c := &messages.PastChange{Version: version, Time: &timestamppb.Timestamp{Seconds: int64(version)}, Fields: []*messages.FieldChange{{Path: "status.phase"}}}
+			if version%50 == 0 {
+				c.Fields = append(c.Fields, &messages.FieldChange{Path: "spec.replicas"})
+			}
+			l.Changes = append(l.Changes, c)
+		}
+		if version > 0 {
+			l.Before = version + 1
+		}
+		return l, nil
+	}
+}
+
+func TestSpecChangesAreAskedForUntilThereAreEnough(t *testing.T) {
+	for _, c := range []struct {
+		changes               uint64
+		limit                 uint32
+		found, asked          int
+		before, stopped, last uint64
+	}{
+		{changes: 0, limit: 10, asked: 1},
+		{changes: 49, limit: 10, asked: 2},
+		{changes: 1000, limit: 10, found: 10, asked: 2, before: 550, last: 550},
+		{changes: 1000, limit: 100, found: 20, asked: 2, last: 50},
+		{changes: 1_000_000, limit: 2000, found: 1000, asked: specPages, stopped: 1_000_001 - specPages*specPage, last: 950_050},
+	} {
+		asked := 0
+		l, stopped, err := specChanges(t.Context(), pages(c.changes, &asked), &messages.ListChanges{Limit: c.limit})
+		if err != nil {
+			t.Fatal(err)
+		}
+		last := uint64(0)
+		for _, one := range l.Changes {
+			last = one.Version
+		}
+		if len(l.Changes) != c.found || asked != c.asked || l.Before != c.before || uint64(stopped.GetSeconds()) != c.stopped || last != c.last {
+			t.Errorf("%d changes, limit %d: found %d down to %d in %d answers, before %d, stopped at %d", c.changes, c.limit, len(l.Changes), last, asked, l.Before, stopped.GetSeconds())
+		}
+	}
+}

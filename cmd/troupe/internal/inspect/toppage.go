@@ -1,0 +1,455 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/term"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
+	metricsclient "k8s.io/metrics/pkg/client/clientset/versioned"
+
+	"github.com/troupe-sh/troupe/api/forecast"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+const (
+	pageEvery = 2 * time.Second
+	pageRows  = 10 // of pods, and of actors, where there is no terminal
+)
+
+// topPage is what "troupe top" shows of the whole cluster.
+type topPage struct {
+	client  *sdk.Client
+	usage   metricsclient.Interface
+	byMem   bool   // pods by memory, not by CPU
+	filter  string // what stands in the name or namespace of pods and actors
+	typing  bool   // the filter
+	refused error  // of the last look: what is shown is older
+
+	namespace string // for a user who cannot list nodes and all events; otherwise empty
+}
+
+// look is all that one picture is made of.
+type look struct {
+	at     time.Time
+	nodes  []corev1.Node
+	used   map[string]corev1.ResourceList // by node
+	full   map[string]forecast.Filling    // memory, by node
+	pods   []v1beta1.PodMetrics
+	on     map[string]string // node of each pod, by namespace/name
+	actors []*messages.Actor
+	events []corev1.Event
+}
+
+// topAll shows the cluster until somebody ends it, or once where there is no terminal.
+func topAll(ctx context.Context, a *connection.Agent, streams genericiooptions.IOStreams) error {
+	c, err := a.Client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	config, err := a.ToRESTConfig()
+	if err != nil {
+		return err
+	}
+	p := &topPage{client: c}
+	if p.usage, err = metricsclient.NewForConfig(config); err != nil {
+		return err
+	}
+	restricted, err := a.Restricted(ctx)
+	if restricted {
+		if _, err = p.take(ctx); apierrors.IsForbidden(err) {
+			p.namespace, _, err = a.ToRawKubeConfigLoader().Namespace()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	in, out := fileOf(streams.In), fileOf(streams.Out)
+	if in == nil || out == nil || !term.IsTerminal(int(in.Fd())) || !term.IsTerminal(int(out.Fd())) {
+		now, err := p.take(ctx)
+		if err != nil {
+			return err
+		}
+		_, err = io.WriteString(streams.Out, strings.Join(p.draw(now, 0, 0), "\n")+"\n")
+		return err
+	}
+	return p.run(ctx, in, out)
+}
+
+func fileOf(stream any) *os.File {
+	f, _ := stream.(*os.File)
+	return f
+}
+
+// What the terminal is told.
+const (
+	ownScreen  = "\x1b[?1049h\x1b[?25l" // another screen, without cursor
+	screenBack = "\x1b[?25h\x1b[?1049l"
+	home       = "\x1b[H"
+	restOf     = "\x1b[K" // clear it, of the line
+	restAll    = "\x1b[J" // and of the screen
+	bold       = "\x1b[1m"
+	boldOff    = "\x1b[0m"
+)
+
+// run draws the page every two seconds, and after each key.
+func (p *topPage) run(ctx context.Context, in, out *os.File) error {
+	before, err := term.MakeRaw(int(in.Fd()))
+	if err != nil {
+		return err
+	}
+	defer term.Restore(int(in.Fd()), before) //nolint:errcheck // there is nobody to tell
+	resized := make(chan os.Signal, 1)
+	restore, err := prepareScreen(out, resized)
+	if err != nil {
+		return err
+	}
+	defer restore()
+	fmt.Fprint(out, ownScreen)
+	defer fmt.Fprint(out, screenBack)
+	keys := make(chan byte)
+	go func() { // which ends with the process: a read of the terminal cannot be ended
+		b := make([]byte, 1)
+		for {
+			if _, err := in.Read(b); err != nil {
+				close(keys)
+				return
+			}
+			keys <- b[0]
+		}
+	}()
+	looks := make(chan look)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	failed := make(chan error)
+	go p.follow(ctx, looks, failed)
+	var now look
+	for {
+		width, height, err := term.GetSize(int(out.Fd()))
+		if err != nil {
+			return err
+		}
+		if !now.at.IsZero() || p.refused != nil {
+			fmt.Fprint(out, home+strings.Join(p.draw(now, width, height), restOf+"\r\n")+restOf+restAll)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-resized:
+		case now = <-looks:
+			p.refused = nil
+		case p.refused = <-failed:
+		case key, ok := <-keys:
+			if !ok || p.press(key) {
+				return nil
+			}
+		}
+	}
+}
+
+// follow looks again and again.
+func (p *topPage) follow(ctx context.Context, looks chan<- look, failed chan<- error) {
+	for {
+		now, err := p.take(ctx)
+		if err != nil {
+			select {
+			case failed <- err:
+			case <-ctx.Done():
+				return
+			}
+		} else {
+			select {
+			case looks <- now:
+			case <-ctx.Done():
+				return
+			}
+		}
+		select {
+		case <-time.After(pageEvery):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// The keys that are no characters.
+const (
+	interrupt = 3 // Ctrl-C
+	endOfText = 4 // Ctrl-D
+	backspace = 8
+	newline   = 13
+	escape    = 27
+	deletion  = 127
+)
+
+// press takes a key, and tells whether it ends the page.
+func (p *topPage) press(key byte) (end bool) {
+	if key == interrupt || key == endOfText {
+		return true
+	}
+	if !p.typing {
+		switch key {
+		case 'q':
+			return true
+		case 'c':
+			p.byMem = false
+		case 'm':
+			p.byMem = true
+		case '/':
+			p.typing, p.filter = true, ""
+		}
+		return false
+	}
+	switch {
+	case key == newline:
+		p.typing = false
+	case key == escape:
+		p.typing, p.filter = false, ""
+	case key == backspace || key == deletion:
+		p.filter = p.filter[:max(0, len(p.filter)-1)]
+	case key > ' ' && key < deletion:
+		p.filter += string(key)
+	}
+	return false
+}
+
+// take looks at the cluster. What cannot be had of a machine is left out.
+func (p *topPage) take(ctx context.Context) (l look, err error) {
+	if p.namespace != "" {
+		return p.takeNamespace(ctx)
+	}
+	l = look{at: time.Now(), used: map[string]corev1.ResourceList{}, full: map[string]forecast.Filling{}, on: map[string]string{}}
+	nodes, err := sdk.For[*corev1.Node](p.client).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return l, err
+	}
+	for _, n := range nodes.Items {
+		l.nodes = append(l.nodes, *n)
+	}
+	if used, err := p.usage.MetricsV1beta1().NodeMetricses().List(ctx, metav1.ListOptions{}); err == nil {
+		for _, n := range used.Items {
+			l.used[n.Name] = n.Usage
+		}
+	}
+	if used, err := p.usage.MetricsV1beta1().PodMetricses("").List(ctx, metav1.ListOptions{}); err == nil {
+		l.pods = used.Items
+	}
+	pasts, err := connection.FromAllNodes(ctx, p.client, io.Discard, "", func(c *sdk.Client, node string) ([]past, error) {
+		used, err := c.UsagePast(ctx, "")
+		return []past{{node, used}}, err
+	})
+	if err != nil {
+		return l, err
+	}
+	for _, n := range l.nodes {
+		for _, one := range pasts {
+			if one.node == n.Name {
+				if f, growing := forecast.Memory(one.used, n.Status.Capacity.Memory().Value()); growing {
+					l.full[n.Name] = f
+				}
+			}
+		}
+	}
+	hot := &messages.ListActors{Hottest: hotRows}
+	if l.actors, err = connection.FromAllNodes(ctx, p.client, io.Discard, "", func(c *sdk.Client, _ string) ([]*messages.Actor, error) { return c.FindActors(ctx, hot) }); err != nil {
+		return l, err
+	}
+	events, err := sdk.For[*corev1.Event](p.client).List(ctx, metav1.ListOptions{FieldSelector: "type=" + corev1.EventTypeWarning})
+	if err != nil {
+		return l, err
+	}
+	for _, e := range events.Items {
+		l.events = append(l.events, *e)
+	}
+	return l, nil
+}
+
+// past is what a machine has used.
+type past struct {
+	node string
+	used *messages.UsagePast
+}
+
+// draw is the page, line by line: no wider and higher than the terminal; 0: it may be
+// of any size.
+func (p *topPage) draw(l look, width, height int) []string {
+	title := fmt.Sprintf("%d nodes, %d pods measured, %s", len(l.nodes), len(l.pods), l.at.Format(time.TimeOnly))
+	if p.namespace != "" {
+		title = fmt.Sprintf("namespace %s, %d pods measured, %s", p.namespace, len(l.pods), l.at.Format(time.TimeOnly))
+	}
+	if height > 0 {
+		switch {
+		case p.typing:
+			title += "   filter: " + p.filter + "_"
+		case p.filter != "":
+			title += "   filter: " + p.filter + "   / new filter"
+		default:
+			title += "   c by CPU   m by memory   / filter   q quit"
+		}
+	}
+	if p.refused != nil {
+		title = "Refresh failed: " + strings.Join(strings.Fields(p.refused.Error()), " ")
+	}
+	pods, actors := p.podRows(l), p.actorRows(l)
+	warnings := warningRows(l)
+	room := pageRows
+	if height > 0 { // what the machines leave, shared by the others
+		machines := min(len(l.nodes)+1, height/3)
+		room = max(1, (height-machines-1-3*2)/3)
+	}
+	lines := []string{title}
+	for _, part := range []struct {
+		rows [][]string
+		most int
+	}{{p.machineRows(l), max(room, height/3)}, {pods, room}, {actors, room}, {warnings, room}} {
+		if len(part.rows) < 2 {
+			continue
+		}
+		var b strings.Builder
+		_ = output.Table(&b, part.rows[:min(len(part.rows), part.most+1)]) // a builder takes all
+		table := strings.Split(strings.TrimRight(b.String(), "\n"), "\n")
+		if height > 0 {
+			table[0] = bold + fit(table[0], width) + boldOff
+		}
+		lines = append(append(lines, ""), table...)
+	}
+	for i, line := range lines {
+		if width > 0 && !strings.HasPrefix(line, bold) {
+			lines[i] = fit(line, width)
+		}
+	}
+	if height > 0 {
+		lines = lines[:min(len(lines), height)]
+	}
+	return lines
+}
+
+func fit(line string, width int) string {
+	if r := []rune(line); len(r) > width && width > 0 {
+		return string(r[:width-1]) + "…"
+	}
+	return line
+}
+
+func (p *topPage) machineRows(l look) [][]string {
+	rows := [][]string{{"MACHINE", "STATE", "CPU", "CPU%", "MEMORY", "MEMORY%", "MEMORY IS FULL"}}
+	for _, n := range l.nodes {
+		state := "NotReady"
+		for _, c := range n.Status.Conditions {
+			if c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue {
+				state = "Ready"
+			}
+		}
+		used, full := l.used[n.Name], "not soon"
+		if f, ok := l.full[n.Name]; ok {
+			full = strings.TrimPrefix(f.String(), "full ")
+		}
+		row := []string{n.Name, state, "<unknown>", "", "<unknown>", "", full}
+		if used != nil {
+			row[2], row[4] = strconv.FormatInt(used.Cpu().MilliValue(), 10)+"m", forecast.Bytes(used.Memory().Value())
+			row[3] = percent(used.Cpu().MilliValue(), n.Status.Capacity.Cpu().MilliValue())
+			row[5] = percent(used.Memory().Value(), n.Status.Capacity.Memory().Value())
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+func percent(part, whole int64) string {
+	if whole == 0 {
+		return ""
+	}
+	return strconv.FormatInt(100*part/whole, 10) + "%"
+}
+
+func (p *topPage) podRows(l look) [][]string {
+	used := func(m v1beta1.PodMetrics) (cpu, memory int64) {
+		for _, c := range m.Containers {
+			cpu, memory = cpu+c.Usage.Cpu().MilliValue(), memory+c.Usage.Memory().Value()
+		}
+		return cpu, memory
+	}
+	pods := slices.SortedFunc(slices.Values(l.pods), func(a, b v1beta1.PodMetrics) int {
+		cpuA, memoryA := used(a)
+		cpuB, memoryB := used(b)
+		if p.byMem {
+			return cmp.Or(cmp.Compare(memoryB, memoryA), strings.Compare(a.Name, b.Name))
+		}
+		return cmp.Or(cmp.Compare(cpuB, cpuA), strings.Compare(a.Name, b.Name))
+	})
+	rows := [][]string{{"POD", "CPU", "MEMORY"}}
+	for _, m := range pods {
+		if name := m.Namespace + "/" + m.Name; strings.Contains(name, p.filter) {
+			cpu, memory := used(m)
+			rows = append(rows, []string{name, strconv.FormatInt(cpu, 10) + "m", forecast.Bytes(memory)})
+		}
+	}
+	return rows
+}
+
+// actorRows are the hottest: first those that hold up others, then the slowest.
+func (p *topPage) actorRows(l look) [][]string {
+	heat := func(a *messages.Actor) time.Duration { return a.Oldest.AsDuration() + a.HandlingFor.AsDuration() }
+	actors := slices.SortedFunc(slices.Values(l.actors), func(a, b *messages.Actor) int {
+		return cmp.Or(cmp.Compare(heat(b), heat(a)), cmp.Compare(b.Slowest.AsDuration(), a.Slowest.AsDuration()), strings.Compare(a.Path, b.Path))
+	})
+	rows := [][]string{{"ACTOR", "STATE", "MAILBOX", "OLDEST", "RESTARTS", "SLOWEST"}}
+	for _, a := range actors {
+		if name := a.Node + ":" + a.Path; strings.Contains(name, p.filter) {
+			rows = append(rows, []string{name, a.State, strconv.FormatInt(a.Mailbox, 10), short(a.Oldest), strconv.FormatInt(a.Restarts, 10), slowest(a)})
+		}
+	}
+	return rows
+}
+
+func warningRows(l look) [][]string {
+	last := func(e corev1.Event) time.Time {
+		if e.LastTimestamp.IsZero() {
+			return cmp.Or(e.EventTime.Time, e.CreationTimestamp.Time)
+		}
+		return e.LastTimestamp.Time
+	}
+	events := slices.SortedFunc(slices.Values(l.events), func(a, b corev1.Event) int { return last(b).Compare(last(a)) })
+	rows := [][]string{{"WARNED", "OBJECT", "WHY"}}
+	for _, e := range events {
+		rows = append(rows, []string{
+			duration.HumanDuration(l.at.Sub(last(e))) + " ago", strings.ToLower(e.InvolvedObject.Kind) + "/" + e.InvolvedObject.Name,
+			output.Printable(e.Reason + ": " + e.Message),
+		})
+	}
+	return rows
+}
+
+// takeNamespace is [topPage.take] for a restricted user: the pods and warnings of one namespace.
+func (p *topPage) takeNamespace(ctx context.Context) (look, error) {
+	l := look{at: time.Now()}
+	used, err := p.usage.MetricsV1beta1().PodMetricses(p.namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return l, err
+	}
+	l.pods = used.Items
+	events, err := sdk.For[*corev1.Event](p.client).Namespace(p.namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=" + corev1.EventTypeWarning})
+	if err != nil {
+		return l, err
+	}
+	for _, e := range events.Items {
+		l.events = append(l.events, *e)
+	}
+	return l, nil
+}

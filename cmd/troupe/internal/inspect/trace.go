@@ -1,0 +1,315 @@
+package inspect
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+	utilcomp "k8s.io/kubectl/pkg/util/completion"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// traceAsked are the flags of "trace".
+type traceAsked struct {
+	format, id string
+	list, all  bool
+}
+
+// NewTrace returns "troupe trace".
+func NewTrace(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
+	var asked traceAsked
+	cmd := &cobra.Command{
+		Use:   "trace (TYPE NAME | TYPE/NAME | --id TRACE)",
+		Short: "Trace a change through actors and nodes",
+		Long: templates.LongDesc(`
+			Show a timeline of an object's last change as it passed through actors and nodes. Each step
+			shows its duration and the time that its message waited in a mailbox.
+
+			Each agent keeps its last 20,000 steps. Under heavy load, only a sample of changes is traced.`),
+		Example: templates.Examples(`
+			# Follow a change from "apply" to the running containers
+			troupe trace deployment/web
+
+			# List the recorded traces of a pod
+			troupe trace pod/web-1 --list
+
+			# Show a trace by its ID, from --list or from a client's traceparent header
+			troupe trace --id 4bf92f3577b34da6a3ce929d0e0e4736`),
+		ValidArgsFunction: utilcomp.ResourceTypeAndNameCompletionFunc(f),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.Client()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			t := tracer{client: c, streams: streams, asked: asked}
+			if t.restricted, err = a.Restricted(cmd.Context()); err != nil {
+				return err
+			}
+			if asked.id != "" {
+				if len(args) > 0 {
+					return cmdutil.UsageErrorf(cmd, "--id cannot be used with an object")
+				}
+				id, err := hex.DecodeString(asked.id)
+				if err != nil || len(id) != 16 {
+					return fmt.Errorf("--id %s: expected 32 hexadecimal digits, as shown by \"troupe trace OBJECT --list\"", asked.id)
+				}
+				return t.show(cmd.Context(), id, "")
+			}
+			namespace, _, err := f.ToRawKubeConfigLoader().Namespace()
+			if err != nil {
+				return err
+			}
+			if len(args) == 0 {
+				return cmdutil.UsageErrorf(cmd, "specify an object, for example \"troupe trace deployment/web\"")
+			}
+			key, err := keyOf(f, namespace, args)
+			if err != nil {
+				return err
+			}
+			return t.last(cmd.Context(), key)
+		},
+	}
+	cmd.Flags().StringVarP(&asked.format, "output", "o", "", "Output format: json or yaml")
+	cmd.Flags().StringVar(&asked.id, "id", "", "Show the trace with this ID")
+	cmd.Flags().BoolVar(&asked.list, "list", false, "List the recorded traces of the object")
+	cmd.Flags().BoolVar(&asked.all, "all", false, "Show all steps, including short ones")
+	return cmd
+}
+
+// keyOf names one object as agents do. It may be gone.
+func keyOf(f cmdutil.Factory, namespace string, args []string) (string, error) {
+	kind, name, ok := strings.Cut(args[0], "/")
+	switch {
+	case ok && len(args) == 1:
+	case !ok && len(args) == 2:
+		name = args[1]
+	default:
+		return "", fmt.Errorf("%s: specify one object, as TYPE/NAME or TYPE NAME", strings.Join(args, " "))
+	}
+	mapping, err := mappingOf(f, kind)
+	if err != nil {
+		return "", err
+	}
+	key := mapping.Resource.GroupResource().String()
+	if mapping.Scope.Name() == meta.RESTScopeNameNamespace {
+		key += "/" + namespace
+	}
+	return key + "/" + name, nil
+}
+
+// tracer asks all agents for what they remember.
+type tracer struct {
+	client  *sdk.Client
+	streams genericiooptions.IOStreams
+	asked   traceAsked
+
+	restricted bool // the user cannot query the agents
+}
+
+func (t tracer) spans(ctx context.Context, q *messages.ListSpans) ([]*messages.Span, error) {
+	if t.restricted {
+		return t.client.FindSpans(ctx, q)
+	}
+	return connection.FromAllNodes(ctx, t.client, t.streams.ErrOut, "its traces", func(c *sdk.Client, _ string) ([]*messages.Span, error) { return c.Spans(ctx, q) })
+}
+
+// last shows the last change of an object.
+func (t tracer) last(ctx context.Context, key string) error {
+	wrote, err := t.spans(ctx, &messages.ListSpans{Object: key})
+	if err != nil {
+		return err
+	}
+	if len(wrote) == 0 {
+		return fmt.Errorf("no trace found for %s: its last change is too old, or was not sampled", key)
+	}
+	slices.SortFunc(wrote, func(a, b *messages.Span) int { return b.Begin.AsTime().Compare(a.Begin.AsTime()) })
+	if t.asked.list {
+		if t.asked.format != "" {
+			return output.Messages(t.streams.Out, t.asked.format, wrote)
+		}
+		table := [][]string{{"TRACE", "AGE", "TOOK", "WHAT"}}
+		for _, s := range wrote {
+			table = append(table, []string{
+				hex.EncodeToString(s.Trace), duration.HumanDuration(time.Since(s.Begin.AsTime())), took(s.End.AsTime().Sub(s.Begin.AsTime())), s.What,
+			})
+		}
+		return output.Table(t.streams.Out, table)
+	}
+	return t.show(ctx, chosen(wrote), key)
+}
+
+// chosen is the trace of the last change that was asked for: what comes after it,
+// such as reports of the status, is mostly a part of it.
+func chosen(wrote []*messages.Span) []byte {
+	for _, s := range wrote {
+		if !strings.HasPrefix(s.What, reports) {
+			return s.Trace
+		}
+	}
+	return wrote[0].Trace
+}
+
+// reports begins the name of a span that wrote a status and nothing else.
+const reports = "report"
+
+// show prints a trace, or what of it has to do with an object.
+func (t tracer) show(ctx context.Context, id []byte, key string) error {
+	spans, err := t.spans(ctx, &messages.ListSpans{Trace: id})
+	if err != nil {
+		return err
+	}
+	if len(spans) == 0 {
+		return fmt.Errorf("trace %x not found", id)
+	}
+	if key != "" {
+		spans = about(spans, key)
+	}
+	if t.asked.format != "" {
+		return output.Messages(t.streams.Out, t.asked.format, spans)
+	}
+	return printTrace(t.streams.Out, spans, t.asked.all, time.Now())
+}
+
+// printTrace draws the steps under what they follow from, in the order of time.
+func printTrace(w io.Writer, spans []*messages.Span, all bool, now time.Time) error {
+	first, last := spans[0].Begin.AsTime(), spans[0].End.AsTime()
+	for _, s := range spans {
+		if begin := s.Begin.AsTime(); begin.Before(first) {
+			first = begin
+		}
+		if end := s.End.AsTime(); end.After(last) {
+			last = end
+		}
+	}
+	whole := last.Sub(first)
+	shown := func(s *messages.Span) bool { return all || matters(s, whole) }
+	after := tree(spans, shown)
+	fmt.Fprintf(w, "Trace %x, %s ago, %s in all\n\n", spans[0].Trace, duration.HumanDuration(now.Sub(first)), took(whole))
+	table := [][]string{{"AT", "TOOK", "WAITED", "NODE", "STEP"}}
+	var draw func(parent string, depth int)
+	draw = func(parent string, depth int) {
+		for _, s := range after[parent] {
+			table = append(table, []string{
+				took(s.Begin.AsTime().Sub(first)), took(spent(s)), waited(s), s.Node, strings.Repeat("  ", depth) + told(s, all),
+			})
+			draw(string(s.Span), depth+1)
+		}
+	}
+	draw("", 0)
+	if err := output.Table(w, table); err != nil {
+		return err
+	}
+	if hidden := len(spans) - len(table) + 1; hidden > 0 {
+		fmt.Fprintf(w, "\n%d short steps are not shown: --all shows them.\n", hidden)
+	}
+	return nil
+}
+
+// tree are the steps that are shown, by the one that is shown above them, in the
+// order of time.
+func tree(spans []*messages.Span, shown func(*messages.Span) bool) map[string][]*messages.Span {
+	by := ids(spans)
+	after := map[string][]*messages.Span{}
+	for _, s := range spans {
+		if !shown(s) {
+			continue
+		}
+		above := by[string(s.Parent)]
+		for above != nil && !shown(above) {
+			above = by[string(above.Parent)]
+		}
+		after[string(above.GetSpan())] = append(after[string(above.GetSpan())], s)
+	}
+	for _, below := range after {
+		slices.SortStableFunc(below, func(a, b *messages.Span) int { return a.Begin.AsTime().Compare(b.Begin.AsTime()) })
+	}
+	return after
+}
+
+func ids(spans []*messages.Span) map[string]*messages.Span {
+	by := make(map[string]*messages.Span, len(spans))
+	for _, s := range spans {
+		by[string(s.Span)] = s
+	}
+	return by
+}
+
+// about are the steps that have to do with an object: those that wrote it, what its
+// actors did and what followed from that, and what led there.
+func about(spans []*messages.Span, key string) []*messages.Span {
+	resource, name, _ := strings.Cut(key, "/")
+	kind, _, _ := strings.Cut(resource, ".") // without its group
+	own := "/" + kind + "/" + strings.ReplaceAll(name, "/", ".")
+	by := ids(spans)
+	keep := map[*messages.Span]bool{}
+	for _, s := range spans {
+		follows := false
+		for at := s; at != nil && !follows; at = by[string(at.Parent)] {
+			follows = strings.HasSuffix(at.Who, own) || strings.Contains(at.Who, own+".") || strings.Contains(at.Who, own+"/")
+		}
+		if !follows && !slices.Contains(s.Objects, key) {
+			continue
+		}
+		for at := s; at != nil && !keep[at]; at = by[string(at.Parent)] {
+			keep[at] = true
+		}
+	}
+	return slices.DeleteFunc(spans, func(s *messages.Span) bool { return !keep[s] })
+}
+
+func spent(s *messages.Span) time.Duration { return s.End.AsTime().Sub(s.Begin.AsTime()) }
+
+// matters tells whether a step is worth a line: it wrote something that people know,
+// went wrong, or took a part of the whole that can be seen.
+func matters(s *messages.Span, whole time.Duration) bool {
+	const visible = 100
+	return s.Who == "api" || s.Error != "" || spent(s) > whole/visible && spent(s) > time.Millisecond ||
+		!strings.HasPrefix(s.What, reports) && slices.ContainsFunc(s.Objects, known)
+}
+
+// known tells an object that people wrote or see from what is noted about it.
+func known(object string) bool { return !strings.HasPrefix(object, "events/") }
+
+func waited(s *messages.Span) string {
+	if s.Waited.AsDuration() == 0 {
+		return ""
+	}
+	return took(s.Waited.AsDuration())
+}
+
+// told is a step in words.
+func told(s *messages.Span, all bool) string {
+	text := s.Who + "  " + s.What
+	if s.Why != "" {
+		text += " by " + s.Why
+	}
+	objects := s.Objects
+	if !all && slices.ContainsFunc(objects, known) {
+		objects = slices.DeleteFunc(slices.Clone(objects), func(o string) bool { return !known(o) })
+	}
+	const most = 3
+	if n := len(objects); n > most && !all {
+		text += fmt.Sprintf(" %s and %d more", strings.Join(objects[:most], ", "), n-most)
+	} else if n > 0 {
+		text += " " + strings.Join(objects, ", ")
+	}
+	if s.Error != "" {
+		text += ": " + strings.Join(strings.Fields(s.Error), " ")
+	}
+	return text
+}

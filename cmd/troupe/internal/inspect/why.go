@@ -1,0 +1,233 @@
+package inspect
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
+	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/cli-runtime/pkg/resource"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+	utilcomp "k8s.io/kubectl/pkg/util/completion"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/api/rootcause"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// NewWhy returns "troupe why".
+func NewWhy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
+	var format, from, to string
+	var everywhere bool
+	cmd := &cobra.Command{
+		Use:   "why [TYPE NAME | TYPE/NAME | --from POD --to SERVICE:PORT]",
+		Short: "Explain what an object is waiting for",
+		Long: templates.LongDesc(`
+			Explain what an object is waiting for.
+
+			The command queries the actor that manages the object, then follows the chain of causes across
+			nodes. Without an object, it lists all waiting objects in the namespace, most severe first.
+
+			With --from and --to, it follows a connection from a pod to a Service through DNS, the Service,
+			its endpoints, NetworkPolicies and the listening socket, and names the first step that fails.`),
+		Example: templates.Examples(`
+			# Explain why a pod does not start
+			troupe why pod/web-3
+
+			# Explain what blocks a Deployment's rollout
+			troupe why deployment web
+
+			# List the waiting objects in this namespace, then in all namespaces
+			troupe why
+			troupe why -A
+
+			# Explain why a pod cannot connect to a Service
+			troupe why --from web-3 --to db:5432`),
+		ValidArgsFunction: utilcomp.ResourceTypeAndNameCompletionFunc(f),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if everywhere && len(args) > 0 {
+				return cmdutil.UsageErrorf(cmd, "-A cannot be used with an object")
+			}
+			var connection *messages.CheckConnection
+			if from != "" || to != "" {
+				if everywhere || len(args) > 0 {
+					return cmdutil.UsageErrorf(cmd, "--from and --to cannot be used with -A or an object")
+				}
+				var err error
+				if connection, err = parseConnection(from, to); err != nil {
+					return err
+				}
+			}
+			c, err := a.Client()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			namespace, _, err := f.ToRawKubeConfigLoader().Namespace()
+			if err != nil {
+				return err
+			}
+			if connection != nil {
+				connection.Namespace = namespace
+				return whyConnection(cmd.Context(), c, streams.Out, format, connection)
+			}
+			if len(args) == 0 {
+				return whoWaits(cmd.Context(), c, streams, format, namespace, everywhere)
+			}
+			reasons, err := whyAll(cmd.Context(), c, f, namespace, args)
+			if err != nil {
+				return err
+			}
+			if format != "" {
+				return output.Messages(streams.Out, format, reasons)
+			}
+			for _, r := range reasons {
+				if err := printReason(streams.Out, r); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
+	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "List the waiting objects of all namespaces")
+	cmd.Flags().StringVar(&from, "from", "", "Pod that opens the connection to check")
+	cmd.Flags().StringVar(&to, "to", "", "Destination of the connection to check: SERVICE:PORT or SERVICE.NAMESPACE:PORT")
+	return cmd
+}
+
+// whyAll asks about the objects that args name as kubectl's commands take them.
+func whyAll(ctx context.Context, c *sdk.Client, f cmdutil.Factory, namespace string, args []string) (all []*messages.Reason, err error) {
+	infos, err := f.NewBuilder().Unstructured().NamespaceParam(namespace).DefaultNamespace().
+		ResourceTypeOrNameArgs(true, args...).Flatten().Do().Infos()
+	if err != nil {
+		return nil, err
+	}
+	for _, info := range infos {
+		r, err := why(ctx, c, info)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, r)
+	}
+	return all, nil
+}
+
+func why(ctx context.Context, c *sdk.Client, info *resource.Info) (*messages.Reason, error) {
+	return c.Why(ctx, info.Mapping.Resource.GroupResource().String(), info.Namespace, info.Name)
+}
+
+// whoWaits prints a line for each object that waits.
+func whoWaits(ctx context.Context, c *sdk.Client, streams genericiooptions.IOStreams, format, namespace string, everywhere bool) error {
+	in := " in namespace " + namespace
+	if everywhere {
+		namespace, in = "", ""
+	}
+	list, err := c.Waiting(ctx, namespace)
+	if err != nil {
+		return err
+	}
+	if list.Unchecked > 0 {
+		fmt.Fprintf(streams.ErrOut, "Warning: %d Services were not checked: run \"troupe why service NAME\" to check one.\n", list.Unchecked)
+	}
+	if format != "" {
+		return output.Messages(streams.Out, format, list.Reasons)
+	}
+	if len(list.Reasons) == 0 {
+		fmt.Fprintf(streams.ErrOut, "Nothing is waiting%s.\n", in)
+		return nil
+	}
+	head := []string{"OBJECT", "FOR", "WHY"}
+	if everywhere {
+		head = append([]string{"NAMESPACE"}, head...)
+	}
+	rows := [][]string{head}
+	for _, r := range list.Reasons {
+		age := "<unknown>"
+		if r.Since != nil {
+			age = ago(r.Since)
+		}
+		row := []string{strings.ReplaceAll(r.Subject[:len(r.Subject)-len(r.Name)-1], " ", "") + "/" + r.Name, age, rootcause.Text(r)}
+		if everywhere {
+			row = append([]string{r.Namespace}, row...)
+		}
+		rows = append(rows, row)
+	}
+	if err := output.Table(streams.Out, rows); err != nil {
+		return err
+	}
+	if list.More > 0 {
+		fmt.Fprintf(streams.ErrOut, "%d more objects appear to be waiting.\n", list.More)
+	}
+	return nil
+}
+
+const columns = 80 // that a line may have
+
+// printReason writes a sentence, and below it what it is about in turn.
+func printReason(w io.Writer, r *messages.Reason) error {
+	var b strings.Builder
+	writeReason(&b, r, "")
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+func writeReason(b *strings.Builder, r *messages.Reason, indent string) {
+	text, output := r.Text, r.Output
+	if len(output) > 1 { // the text ends with the last of these lines
+		text, _, _ = strings.Cut(text, "; last output: ")
+	} else {
+		output = nil
+	}
+	writeWrapped(b, indent, indent+"    ", r.Subject+" "+text+times(r))
+	for _, line := range output {
+		b.WriteString(indent + "    | " + line + "\n")
+	}
+	for _, c := range r.Causes {
+		writeReason(b, c, indent+"  ")
+	}
+}
+
+// writeWrapped writes text in lines of at most columns characters. The first line starts with first, and the others with rest.
+func writeWrapped(b *strings.Builder, first, rest, text string) {
+	line := first
+	for i, word := range strings.Fields(text) {
+		switch {
+		case i == 0:
+		case len([]rune(line))+1+len([]rune(word)) > columns:
+			b.WriteString(line + "\n")
+			line = rest
+		default:
+			line += " "
+		}
+		line += word
+	}
+	b.WriteString(line + "\n")
+}
+
+// times are since when it is so, and when it is tried again.
+func times(r *messages.Reason) string {
+	var parts []string
+	if r.Since != nil {
+		parts = append(parts, "since "+ago(r.Since))
+	}
+	if r.NextTry != nil && time.Until(r.NextTry.AsTime()) > 0 {
+		parts = append(parts, "next try in "+duration.HumanDuration(time.Until(r.NextTry.AsTime())))
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(parts, ", ") + ")"
+}
+
+func ago(t *timestamppb.Timestamp) string {
+	return duration.HumanDuration(max(time.Since(t.AsTime()), 0))
+}

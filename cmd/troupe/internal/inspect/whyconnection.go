@@ -1,0 +1,67 @@
+package inspect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// parseConnection parses the values of --from and --to.
+func parseConnection(from, to string) (*messages.CheckConnection, error) {
+	if from == "" || to == "" {
+		return nil, errors.New("--from and --to must be used together, for example \"troupe why --from web-1 --to db:5432\"")
+	}
+	m := &messages.CheckConnection{Pod: trimType(from, "pod/", "pods/", "po/")}
+	m.Host, m.Port, _ = strings.Cut(trimType(to, "service/", "services/", "svc/"), ":")
+	switch {
+	case m.Pod == "" || strings.Contains(m.Pod, "/"):
+		return nil, fmt.Errorf("--from %s: specify the name of a pod; \"troupe get pods\" lists them", from)
+	case m.Host == "" || strings.ContainsAny(m.Host+m.Port, "/:"):
+		return nil, fmt.Errorf("--to %s: specify SERVICE:PORT, or SERVICE.NAMESPACE:PORT for another namespace", to)
+	}
+	return m, nil
+}
+
+func trimType(name string, prefixes ...string) string {
+	for _, prefix := range prefixes {
+		if rest, ok := strings.CutPrefix(name, prefix); ok {
+			return rest
+		}
+	}
+	return name
+}
+
+// whyConnection prints each step of a connection, and then the verdict.
+func whyConnection(ctx context.Context, c *sdk.Client, w io.Writer, format string, m *messages.CheckConnection) error {
+	steps, err := c.CheckConnection(ctx, m)
+	if err != nil {
+		return err
+	}
+	if format != "" {
+		return output.Messages(w, format, steps)
+	}
+	var b strings.Builder
+	verdict := "All steps pass."
+	for _, step := range steps {
+		mark := "ok"
+		switch step.State {
+		case messages.ReasonState_REASON_STATE_DONE:
+		case messages.ReasonState_REASON_STATE_SILENT:
+			mark, verdict = "unknown", "The first step that cannot be checked is: "+step.Name+"."
+		default:
+			mark, verdict = "FAILS", "The first step that fails is: "+step.Name+"."
+		}
+		writeWrapped(&b, fmt.Sprintf("%-8s", mark), "            ", step.Name+": "+step.Text)
+		for _, cause := range step.Causes {
+			writeReason(&b, cause, "          ")
+		}
+	}
+	_, err = fmt.Fprintf(w, "%s\n%s\n", b.String(), verdict)
+	return err
+}

@@ -1,0 +1,51 @@
+// Package kubectl adapts kubectl's commands, help and errors to troupe. It also implements
+// rolling-update, which kubectl has removed.
+package kubectl
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+	utilcomp "k8s.io/kubectl/pkg/util/completion"
+)
+
+// kubectlAnnotation marks a command whose help text is kubectl's.
+const kubectlAnnotation = "fromKubectl"
+
+// Upstream marks cmd and its current subcommands as kubectl's. Their help gets
+// troupe's name, and docs/reference/cli.md lists only their usage lines.
+func Upstream(cmd *cobra.Command) *cobra.Command {
+	cmd.Annotations = with(cmd.Annotations, map[string]string{kubectlAnnotation: "true"})
+	for _, c := range cmd.Commands() {
+		Upstream(c)
+	}
+	return cmd
+}
+
+// IsUpstream reports whether [Upstream] has marked cmd.
+func IsUpstream(cmd *cobra.Command) bool { return cmd.Annotations[kubectlAnnotation] != "" }
+
+var renamed = strings.NewReplacer("kubectl ", "troupe ", "completion.d/kubectl", "completion.d/troupe")
+
+// RewriteHelp puts troupe's name into the help of kubectl's commands. Troupe's own commands
+// are left alone: where their help mentions kubectl, it means kubectl.
+func RewriteHelp(cmd *cobra.Command) {
+	if IsUpstream(cmd) {
+		for _, text := range []*string{&cmd.Long, &cmd.Example, &cmd.Short} {
+			*text = renamed.Replace(*text)
+		}
+		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { f.Usage = renamed.Replace(f.Usage) })
+	}
+	for _, c := range cmd.Commands() {
+		RewriteHelp(c)
+	}
+}
+
+// WithResourceCompletion gives a command completion that kubectl's own constructor, which
+// would import itself, leaves to its root.
+func WithResourceCompletion(f cmdutil.Factory, cmd *cobra.Command) *cobra.Command {
+	cmd.ValidArgsFunction = utilcomp.ResourceTypeAndNameCompletionFunc(f)
+	return cmd
+}

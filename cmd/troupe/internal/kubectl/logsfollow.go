@@ -1,0 +1,270 @@
+package kubectl
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/kubectl/pkg/cmd/logs"
+	"k8s.io/kubectl/pkg/cmd/util/podcmd"
+	"k8s.io/kubectl/pkg/polymorphichelpers"
+)
+
+const (
+	// defaultMaxStreams replaces kubectl's default of 5, which a rollout of a few replicas would exceed.
+	defaultMaxStreams = 200
+	reconnectDelay    = time.Second
+)
+
+// replacesPods reports whether o is a workload that runs until it is deleted.
+func replacesPods(o runtime.Object) bool {
+	switch o.(type) {
+	case *appsv1.Deployment, *appsv1.StatefulSet, *appsv1.DaemonSet, *appsv1.ReplicaSet, *corev1.ReplicationController:
+		return true
+	}
+	return false
+}
+
+// workloadLogs follows the containers of every pod that a workload selects, now or later.
+type workloadLogs struct {
+	options    *logs.LogsOptions
+	pods       corev1client.PodInterface
+	maxStreams int
+	fail       context.CancelCauseFunc
+
+	outMu sync.Mutex
+
+	mu        sync.Mutex
+	followers map[podContainer]*containerLog
+}
+
+type podContainer struct {
+	uid  types.UID
+	name string
+}
+
+// followWorkload runs until it is interrupted or fails.
+func followWorkload(cmd *cobra.Command, client kubernetes.Interface, o *logs.LogsOptions) error {
+	namespace, selector, err := polymorphichelpers.SelectorsForObject(o.Object)
+	if err != nil {
+		return err
+	}
+	ctx, fail := context.WithCancelCause(cmd.Context())
+	defer fail(nil)
+	w := &workloadLogs{options: o, pods: client.CoreV1().Pods(namespace), maxStreams: defaultMaxStreams, fail: fail, followers: map[podContainer]*containerLog{}}
+	if cmd.Flags().Changed("max-log-requests") {
+		w.maxStreams = o.MaxFollowConcurrency
+	}
+	informer := cache.NewSharedInformer(cache.NewFilteredListWatchFromClient(client.CoreV1().RESTClient(), "pods", namespace, func(list *metav1.ListOptions) {
+		list.LabelSelector = selector.String()
+	}), &corev1.Pod{}, 0)
+	if err := informer.SetWatchErrorHandler(func(_ *cache.Reflector, err error) {
+		if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
+			fail(err)
+		}
+	}); err != nil {
+		return err
+	}
+	if _, err := informer.AddEventHandler(cache.ResourceEventHandlerDetailedFuncs{
+		AddFunc:    func(pod any, initial bool) { w.update(ctx, pod.(*corev1.Pod), initial) },
+		UpdateFunc: func(old, pod any) { w.replace(ctx, old.(*corev1.Pod), pod.(*corev1.Pod)) },
+		DeleteFunc: func(pod any) {
+			if unknown, ok := pod.(cache.DeletedFinalStateUnknown); ok {
+				pod = unknown.Obj
+			}
+			w.remove(pod.(*corev1.Pod))
+		},
+	}); err != nil {
+		return err
+	}
+	informer.RunWithContext(ctx)
+	if cmd.Context().Err() != nil {
+		return nil
+	}
+	return context.Cause(ctx)
+}
+
+func (w *workloadLogs) replace(ctx context.Context, old, pod *corev1.Pod) {
+	if old.UID != pod.UID { // the watch missed a deletion
+		w.remove(old)
+	}
+	w.update(ctx, pod, false)
+}
+
+// update follows the containers of pod that have started. --tail and --since apply to the initial pods.
+func (w *workloadLogs) update(ctx context.Context, pod *corev1.Pod, initial bool) {
+	selected := ""
+	if !w.options.AllContainers {
+		c, err := podcmd.FindOrDefaultContainerByName(pod, w.options.Container, true, io.Discard)
+		if err != nil {
+			if initial {
+				w.fail(err)
+			}
+			return
+		}
+		selected = c.Name
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, status := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses) {
+		run := lastRun(status)
+		if run == "" || selected != "" && status.Name != selected {
+			continue
+		}
+		key := podContainer{pod.UID, status.Name}
+		c := w.followers[key]
+		if c == nil {
+			if len(w.followers) >= w.maxStreams {
+				w.fail(fmt.Errorf("the workload has more than %d containers to follow: raise --max-log-requests", w.maxStreams))
+				return
+			}
+			c = &containerLog{workloadLogs: w, pod: pod.Name, started: make(chan struct{}, 1), deleted: make(chan struct{})}
+			if initial {
+				c.request = *w.options.Options.(*corev1.PodLogOptions)
+			}
+			c.request.Container, c.request.Follow, c.request.Timestamps = status.Name, true, true
+			w.followers[key] = c
+			go c.follow(ctx)
+		}
+		if run != c.run {
+			c.run = run
+			select {
+			case c.started <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
+
+// lastRun returns the ID of the container's current or last run, or "" if it has never run.
+func lastRun(status corev1.ContainerStatus) string {
+	switch last := status.LastTerminationState.Terminated; {
+	case status.State.Waiting == nil:
+		return status.ContainerID
+	case last != nil:
+		return last.ContainerID
+	}
+	return ""
+}
+
+func (w *workloadLogs) remove(pod *corev1.Pod) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for key, c := range w.followers {
+		if key.uid == pod.UID {
+			close(c.deleted)
+			delete(w.followers, key)
+		}
+	}
+}
+
+// containerLog follows one container across its restarts and across broken connections.
+type containerLog struct {
+	*workloadLogs
+	pod     string
+	run     string        // guarded by workloadLogs.mu
+	started chan struct{} // signals a new run
+	deleted chan struct{} // closed when the pod is gone
+
+	request corev1.PodLogOptions
+	last    time.Time // the timestamp of the last printed line
+	printed int       // lines with that timestamp that were printed
+	repeats int       // lines with that timestamp in the current response
+}
+
+func (c *containerLog) follow(ctx context.Context) {
+	var err error
+	for {
+		var retry <-chan time.Time
+		if err != nil {
+			retry = time.After(reconnectDelay)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.deleted:
+			if err != nil || len(c.started) > 0 {
+				c.warn(c.read(ctx, true))
+			}
+			return
+		case <-c.started:
+		case <-retry:
+		}
+		previous := err
+		switch err = c.read(ctx, false); {
+		case apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err):
+			c.fail(err)
+		case previous == nil && !apierrors.IsNotFound(err) && ctx.Err() == nil:
+			c.warn(err)
+		}
+	}
+}
+
+// read prints the lines that follow the last printed one.
+func (c *containerLog) read(ctx context.Context, deleted bool) error {
+	if !c.last.IsZero() {
+		c.request.TailLines, c.request.SinceSeconds, c.request.SinceTime = nil, nil, &metav1.Time{Time: c.last}
+	}
+	request := c.pods.GetLogs(c.pod, &c.request)
+	if deleted {
+		request = request.Param("deleted", "true")
+	}
+	c.repeats = 0
+	err := logs.DefaultConsumeRequest(ctx, request, c)
+	if err == nil {
+		c.request.TailLines = nil // the next run is printed from its start
+	}
+	return err
+}
+
+// Write implements [io.Writer] for one line with a timestamp. It drops lines that were printed
+// before: sinceTime has a precision of one second.
+func (c *containerLog) Write(line []byte) (int, error) {
+	stamp, text, _ := bytes.Cut(line, []byte(" "))
+	at, err := time.Parse(time.RFC3339Nano, string(stamp))
+	if err != nil { // the end of a response, perhaps within a timestamp
+		return len(line), nil
+	}
+	switch {
+	case at.Before(c.last) && c.repeats == 0:
+		return len(line), nil
+	case !at.Equal(c.last):
+		c.last, c.printed, c.repeats = at, 0, 0
+	}
+	if c.repeats++; c.repeats <= c.printed {
+		return len(line), nil
+	}
+	c.printed++
+	if c.options.Timestamps {
+		text = line
+	}
+	c.outMu.Lock()
+	defer c.outMu.Unlock()
+	if _, err := fmt.Fprintf(c.options.Out, "%s%s\n", logPrefix(c.pod, c.request.Container), bytes.TrimSuffix(text, []byte("\n"))); err != nil {
+		c.fail(err)
+		return 0, err
+	}
+	return len(line), nil
+}
+
+func (c *containerLog) warn(err error) {
+	if err != nil {
+		c.outMu.Lock()
+		defer c.outMu.Unlock()
+		fmt.Fprintf(c.options.ErrOut, "Warning: %s%v\n", logPrefix(c.pod, c.request.Container), err)
+	}
+}

@@ -1,0 +1,95 @@
+package kubectl
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// clocks are the times of day that are understood.
+var clocks = []string{"15:04", "15:04:05"}
+
+var spans = regexp.MustCompile(`^(?:(\d+)d)?(\d.*)?$`)
+
+// ParsePastTime is a time in the past as people write it: 2h or 1d (ago), 22:00 (the
+// last one that was), yesterday, yesterday 22:00, monday 9:00, 2026-01-31 22:00, or
+// RFC 3339. Without a zone it is now's.
+func ParsePastTime(text string, now time.Time) (time.Time, error) {
+	at, ok := moment(strings.ToLower(strings.TrimSpace(text)), now)
+	switch {
+	case !ok:
+		return at, fmt.Errorf("%q is not a valid time: use a value such as 2h, 1d, 22:00, \"yesterday 22:00\", \"2026-01-31 22:00\" or 2026-01-31T22:00:00Z", text)
+	case at.After(now):
+		return at, fmt.Errorf("%q is in the future (%s)", text, at.Format(time.RFC3339))
+	}
+	return at, nil
+}
+
+func moment(text string, now time.Time) (time.Time, bool) {
+	if at, err := time.Parse(time.RFC3339, strings.ToUpper(text)); err == nil {
+		return at, true
+	}
+	if d, ok := span(strings.TrimSuffix(text, " ago")); ok {
+		return now.Add(-d), true
+	}
+	word, rest, both := strings.Cut(text, " ")
+	midnight := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location())
+	if day, ok := dayOf(word, midnight); ok {
+		if !both {
+			return day, true
+		}
+		return clock(strings.TrimSpace(rest), day)
+	}
+	if both {
+		return now, false
+	}
+	at, ok := clock(word, midnight)
+	if at.After(now) { // the last one that was
+		at, ok = clock(word, midnight.AddDate(0, 0, -1))
+	}
+	return at, ok
+}
+
+// span is a duration, also of days: 1d12h.
+func span(text string) (time.Duration, bool) {
+	m := spans.FindStringSubmatch(text)
+	if m == nil || text == "" {
+		return 0, false
+	}
+	days, _ := strconv.Atoi(m[1])
+	d := time.Duration(days) * 24 * time.Hour
+	if m[2] == "" {
+		return d, true
+	}
+	rest, err := time.ParseDuration(m[2])
+	return d + rest, err == nil
+}
+
+// dayOf is the beginning of the day that a word names: the last one that was.
+func dayOf(word string, today time.Time) (time.Time, bool) {
+	switch word {
+	case "today":
+		return today, true
+	case "yesterday":
+		return today.AddDate(0, 0, -1), true
+	}
+	for back := 1; back <= 7; back++ {
+		if day := today.AddDate(0, 0, -back); word == strings.ToLower(day.Weekday().String()) {
+			return day, true
+		}
+	}
+	at, err := time.ParseInLocation(time.DateOnly, word, today.Location())
+	return at, err == nil
+}
+
+// clock is a time of that day.
+func clock(text string, day time.Time) (time.Time, bool) {
+	for _, layout := range clocks {
+		if at, err := time.Parse(layout, text); err == nil {
+			return time.Date(day.Year(), day.Month(), day.Day(), at.Hour(), at.Minute(), at.Second(), 0, day.Location()), true
+		}
+	}
+	return day, false
+}

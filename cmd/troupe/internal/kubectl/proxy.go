@@ -1,0 +1,111 @@
+package kubectl
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	proxycmd "k8s.io/kubectl/pkg/cmd/proxy"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+	"k8s.io/kubectl/pkg/proxy"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+)
+
+// NewProxy is kubectl's proxy, its flags, its filter and its listeners, with a
+// way of its own to the agent: kubectl's has none to a unix socket for what is
+// upgraded, such as port-forward.
+func NewProxy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
+	cmd := proxycmd.NewCmdProxy(f, streams)
+	flags := cmd.Flags()
+	for _, name := range []string{"keepalive", "append-server-path"} {
+		cmdutil.CheckErr(flags.MarkDeprecated(name, "it has no effect in troupe"))
+	}
+	text := func(name string) string { return flags.Lookup(name).Value.String() }
+	cmd.Args = cobra.NoArgs
+	cmd.Run = nil
+	cmd.RunE = func(*cobra.Command, []string) error {
+		if flags.Changed("port") && text("unix-socket") != "" {
+			return fmt.Errorf("--port and --unix-socket cannot be used together")
+		}
+		handler, err := ProxyHandler(a, text)
+		if err != nil {
+			return err
+		}
+		if err := a.Check(); err != nil {
+			return err
+		}
+		var l net.Listener
+		if path := text("unix-socket"); path != "" {
+			l, err = (&proxy.Server{}).ListenUnix(path)
+		} else {
+			port, _ := flags.GetInt("port") // it is one
+			l, err = (&proxy.Server{}).Listen(text("address"), port)
+		}
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(streams.Out, "Starting to serve on %s\n", l.Addr())
+		server := http.Server{Handler: handler, ReadHeaderTimeout: time.Minute}
+		return server.Serve(l)
+	}
+	return cmd
+}
+
+// ProxyHandler answers with what the agent answers, as flags have it.
+func ProxyHandler(a *connection.Agent, flag func(name string) string) (http.Handler, error) {
+	to, transport, err := a.ProxyTransport()
+	if err != nil {
+		return nil, err
+	}
+	var api http.Handler = &httputil.ReverseProxy{
+		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(to) },
+		Transport:     transport,
+		FlushInterval: -1, // a watch's events, as they come
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			http.Error(w, err.Error(), http.StatusBadGateway)
+		},
+	}
+	if flag("disable-filter") != "true" {
+		filter := &proxy.FilterServer{}
+		for name, into := range map[string]*[]*regexp.Regexp{
+			"accept-paths": &filter.AcceptPaths, "reject-paths": &filter.RejectPaths,
+			"accept-hosts": &filter.AcceptHosts, "reject-methods": &filter.RejectMethods,
+		} {
+			if *into, err = proxy.MakeRegexpArray(flag(name)); err != nil {
+				return nil, fmt.Errorf("--%s: %w", name, err)
+			}
+		}
+		api = filter.HandlerFor(api)
+	}
+	slashed := func(prefix string) string { return strings.TrimSuffix(prefix, "/") + "/" }
+	under, files := slashed(flag("api-prefix")), slashed(flag("www-prefix"))
+	if !strings.HasPrefix(under, "/api") { // which is part of the API's own paths
+		api = http.StripPrefix(strings.TrimSuffix(under, "/"), api)
+	}
+	dir := flag("www")
+	if dir != "" {
+		if _, err := os.ReadDir(dir); err != nil {
+			return nil, fmt.Errorf("--www: %w", err)
+		}
+	}
+	static := http.StripPrefix(files, http.FileServer(http.Dir(dir)))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		isAPI, isFile := strings.HasPrefix(r.URL.Path, under), dir != "" && strings.HasPrefix(r.URL.Path, files)
+		switch { // the longer prefix goes first
+		case isFile && (!isAPI || len(files) > len(under)):
+			static.ServeHTTP(w, r)
+		case isAPI:
+			api.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	}), nil
+}

@@ -1,0 +1,236 @@
+package kubectl
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// roll takes pods from one controller and gives them to the other, step by step.
+func (u *rollingUpdate) roll(ctx context.Context, from, to string) error {
+	old, next, err := u.both(ctx, from, to)
+	if err != nil {
+		return err
+	}
+	wanted, err := strconv.ParseInt(next.Annotations[desiredReplicas], 10, 32)
+	if err != nil {
+		return fmt.Errorf("replicationcontroller %s has no valid desired replica count: its annotation %s is %q", to, desiredReplicas, next.Annotations[desiredReplicas])
+	}
+	desired := int32(wanted)
+	if old.Annotations[originalReplicas] == "" {
+		if err := u.annotate(ctx, from, map[string]string{originalReplicas: strconv.Itoa(int(*old.Spec.Replicas))}); err != nil {
+			return err
+		}
+	}
+	fmt.Fprintf(u.out, "Scaling up %s from %d to %d, scaling down %s from %d to 0 (keep %d pods available, don't exceed %d pods)\n",
+		to, *next.Spec.Replicas, desired, from, *old.Spec.Replicas, desired, desired+1)
+	for deadline := time.Now().Add(u.timeout); *next.Spec.Replicas != desired || *old.Spec.Replicas != 0; {
+		moved := false
+		if n := grow(*old.Spec.Replicas, *next.Spec.Replicas, desired); n != *next.Spec.Replicas {
+			moved = true
+			if err := u.scale(ctx, to, *next.Spec.Replicas, n); err != nil {
+				return err
+			}
+			if err := pause(ctx, u.period); err != nil {
+				return err
+			}
+		}
+		if old, next, err = u.both(ctx, from, to); err != nil {
+			return err
+		}
+		if n := shrink(*old.Spec.Replicas, *next.Spec.Replicas, next.Status.AvailableReplicas, desired); n != *old.Spec.Replicas {
+			moved = true
+			if err := u.scale(ctx, from, *old.Spec.Replicas, n); err != nil {
+				return err
+			}
+		}
+		switch {
+		case moved:
+			deadline = time.Now().Add(u.timeout)
+		case time.Now().After(deadline):
+			return fmt.Errorf("the update of %s to %s made no progress for %s, and %d of %d pods are available: check the pods, then run the same command to resume, or use --rollback",
+				from, to, u.timeout, next.Status.AvailableReplicas, *next.Spec.Replicas)
+		default:
+			if err := pause(ctx, u.interval); err != nil {
+				return err
+			}
+		}
+		if old, next, err = u.both(ctx, from, to); err != nil {
+			return err
+		}
+	}
+	return u.until(ctx, fmt.Sprintf("the pods of %s", to), func() (bool, error) {
+		next, err := u.controllers.Get(ctx, to, metav1.GetOptions{})
+		return err == nil && next.Status.AvailableReplicas >= desired, err
+	})
+}
+
+// grow is how many pods the new controller may have: one more than wanted in all.
+func grow(old, next, desired int32) int32 {
+	if old == 0 || next > desired {
+		return desired
+	}
+	return max(next, min(desired, desired+1-old))
+}
+
+// shrink is how many pods the old controller still needs, so that as many are
+// available as are wanted in all.
+func shrink(old, next, available, desired int32) int32 {
+	if next >= desired && available >= desired {
+		return 0
+	}
+	return max(0, min(old, desired-available))
+}
+
+func (u *rollingUpdate) both(ctx context.Context, from, to string) (old, next *corev1.ReplicationController, err error) {
+	if old, err = u.controllers.Get(ctx, from, metav1.GetOptions{}); err != nil {
+		return nil, nil, err
+	}
+	next, err = u.controllers.Get(ctx, to, metav1.GetOptions{})
+	return old, next, err
+}
+
+// scale gives a controller another number of pods and waits until it has it.
+func (u *rollingUpdate) scale(ctx context.Context, name string, was, is int32) error {
+	way := "up"
+	if is < was {
+		way = "down"
+	}
+	fmt.Fprintf(u.out, "Scaling %s %s to %d\n", name, way, is)
+	scaled, err := u.controllers.Modify(ctx, name, func(rc *corev1.ReplicationController) error {
+		rc.Spec.Replicas = &is
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return u.until(ctx, fmt.Sprintf("replicationcontroller %s to have %d pods", name, is), func() (bool, error) {
+		rc, err := u.controllers.Get(ctx, name, metav1.GetOptions{})
+		return err == nil && rc.Status.ObservedGeneration >= scaled.Generation && rc.Status.Replicas == is, err
+	})
+}
+
+// finish deletes the old controller, which has no pods any more.
+func (u *rollingUpdate) finish(ctx context.Context, from, to string) error {
+	if err := u.forget(ctx, to); err != nil {
+		return err
+	}
+	fmt.Fprintf(u.out, "Update succeeded. Deleting %s\n", from)
+	if err := u.controllers.Delete(ctx, from, metav1.DeleteOptions{}); err != nil {
+		return err
+	}
+	fmt.Fprintf(u.out, "replicationcontroller/%s rolling updated\n", to)
+	return nil
+}
+
+// handOver writes on the old controller what it becomes: from here on a command
+// that is given again needs nothing else, whatever was deleted meanwhile.
+func (u *rollingUpdate) handOver(ctx context.Context, from, to string) error {
+	next, err := u.controllers.Get(ctx, to, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	spec, err := json.Marshal(next.Spec)
+	if err != nil {
+		return fmt.Errorf("record the new spec of %s: %w", from, err)
+	}
+	if err := u.annotate(ctx, from, map[string]string{becomes: string(spec), nextController: to}); err != nil {
+		return err
+	}
+	old, err := u.controllers.Get(ctx, from, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	return u.rename(ctx, old)
+}
+
+// rename lets the old controller become the new one: that one is deleted without
+// its pods, and this one takes them.
+func (u *rollingUpdate) rename(ctx context.Context, old *corev1.ReplicationController) error {
+	var spec corev1.ReplicationControllerSpec
+	if err := json.Unmarshal([]byte(old.Annotations[becomes]), &spec); err != nil {
+		return fmt.Errorf("the annotation %s of replicationcontroller %s: %w", becomes, old.Name, err)
+	}
+	if spec.Template == nil || !slices.ContainsFunc(spec.Template.Spec.Containers, func(c corev1.Container) bool { return c.Image == u.image }) {
+		return fmt.Errorf("an update of %s to another image is complete except for the rename: run that update's command again, then this one", old.Name)
+	}
+	next := old.Annotations[nextController]
+	fmt.Fprintf(u.out, "Update succeeded. Renaming %s to %s\n", next, old.Name)
+	err := u.controllers.Delete(ctx, next, metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationOrphan)})
+	if err != nil && !errors.Is(err, sdk.ErrNotFound) {
+		return err
+	}
+	if err := u.until(ctx, fmt.Sprintf("replicationcontroller %s to orphan its pods", next), func() (bool, error) {
+		_, err := u.controllers.Get(ctx, next, metav1.GetOptions{})
+		if errors.Is(err, sdk.ErrNotFound) {
+			return true, nil
+		}
+		return false, err
+	}); err != nil {
+		return err
+	}
+	if _, err := u.controllers.Modify(ctx, old.Name, func(rc *corev1.ReplicationController) error {
+		rc.Spec = spec
+		clean(rc)
+		return nil
+	}); err != nil {
+		return err
+	}
+	fmt.Fprintf(u.out, "replicationcontroller/%s rolling updated\n", old.Name)
+	return nil
+}
+
+func clean(rc *corev1.ReplicationController) {
+	for _, a := range []string{sourceID, desiredReplicas, originalReplicas, nextController, becomes} {
+		delete(rc.Annotations, a)
+	}
+}
+
+func (u *rollingUpdate) forget(ctx context.Context, name string) error {
+	_, err := u.controllers.Modify(ctx, name, func(rc *corev1.ReplicationController) error {
+		clean(rc)
+		return nil
+	})
+	return err
+}
+
+func (u *rollingUpdate) annotate(ctx context.Context, name string, annotations map[string]string) error {
+	_, err := u.controllers.Modify(ctx, name, func(rc *corev1.ReplicationController) error {
+		rc.Annotations = with(rc.Annotations, annotations)
+		return nil
+	})
+	return err
+}
+
+// until looks at every interval whether something is so.
+func (u *rollingUpdate) until(ctx context.Context, what string, is func() (bool, error)) error {
+	for deadline := time.Now().Add(u.timeout); ; {
+		if yes, err := is(); yes || err != nil {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("timed out after %s waiting for %s: run the same command to resume, or use --rollback", u.timeout, what)
+		}
+		if err := pause(ctx, u.interval); err != nil {
+			return err
+		}
+	}
+}
+
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

@@ -1,0 +1,359 @@
+package kubectl
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/cli-runtime/pkg/resource"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+	"k8s.io/kubectl/pkg/scheme"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// The annotations by which an update that was interrupted is found again, as
+// kubectl had them until 1.17. The last is ours: while the new controller takes
+// the old one's name, the old one holds what it is to be.
+const (
+	sourceID         = "kubectl.kubernetes.io/update-source-id"
+	desiredReplicas  = "kubectl.kubernetes.io/desired-replicas"
+	originalReplicas = "kubectl.kubernetes.io/original-replicas"
+	nextController   = "kubectl.kubernetes.io/next-controller-id"
+	becomes          = "troupe.sh/rolling-update-becomes"
+)
+
+// rollingUpdate replaces one replication controller by another, a pod at a time.
+type rollingUpdate struct {
+	file, image, container, pullPolicy, key string
+	rollback                                bool
+	period, interval, timeout               time.Duration
+
+	controllers sdk.Objects[*corev1.ReplicationController]
+	pods        sdk.Objects[*corev1.Pod]
+	out         io.Writer
+}
+
+// NewRollingUpdate returns "troupe rolling-update".
+func NewRollingUpdate(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
+	u := &rollingUpdate{out: streams.Out}
+	cmd := &cobra.Command{
+		Use:   "rolling-update OLD ([NEW] --image=IMAGE | -f FILE | [NEW] --rollback)",
+		Short: "Replace a ReplicationController, one pod at a time",
+		Long: templates.LongDesc(`
+			Replace a ReplicationController with a new one, one pod at a time, as kubectl did until
+			version 1.17. For Deployments, see "troupe rollout".
+
+			The new controller is either read from a file or copied from the old one with another image.
+			In a file, at least one label of the selector must have a different value than in the old
+			controller.
+
+			Each step adds one pod to the new controller, waits until that pod is ready, and removes one
+			pod from the old controller. The old controller is deleted when it has no pods left. With
+			--image and no new name, the new controller then takes the name of the old one.
+
+			To resume an interrupted update, run the same command again. To revert it, use --rollback.`),
+		Example: templates.Examples(`
+			# Replace web-v1 with the controller in a file
+			troupe rolling-update web-v1 -f web-v2.yaml
+
+			# Change the image of web's pods
+			troupe rolling-update web --image=web:v2
+
+			# Roll back an update that is in progress
+			troupe rolling-update web-v1 web-v2 --rollback`),
+		Args: cobra.RangeArgs(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := u.check(len(args)); err != nil {
+				return err
+			}
+			namespace, enforce, err := f.ToRawKubeConfigLoader().Namespace()
+			if err != nil {
+				return err
+			}
+			var wanted *corev1.ReplicationController
+			if u.file != "" {
+				if wanted, err = readController(f, u.file, namespace, enforce); err != nil {
+					return err
+				}
+			}
+			c, err := a.Client()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			u.controllers = sdk.For[*corev1.ReplicationController](c).Namespace(namespace)
+			u.pods = sdk.For[*corev1.Pod](c).Namespace(namespace)
+			newName := ""
+			if len(args) == 2 {
+				newName = args[1]
+			}
+			return u.run(cmd.Context(), args[0], newName, wanted)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVarP(&u.file, "filename", "f", "", "File with the new ReplicationController; - reads standard input")
+	flags.StringVar(&u.image, "image", "", "Container image for the new ReplicationController")
+	flags.StringVar(&u.container, "container", "", "With --image: the container to update, if the pods have several")
+	flags.StringVar(&u.pullPolicy, "image-pull-policy", "", "Pull policy for the new image; required if --image is the image that the pods already use")
+	flags.StringVar(&u.key, "deployment-label-key", "deployment", "With --image: the label key that distinguishes old pods from new pods")
+	flags.BoolVar(&u.rollback, "rollback", false, "Roll back an update that is in progress")
+	flags.DurationVar(&u.period, "update-period", time.Minute, "Time to wait between steps of the update")
+	flags.DurationVar(&u.interval, "poll-interval", 3*time.Second, "Time between checks of whether a step is complete")
+	flags.DurationVar(&u.timeout, "timeout", 5*time.Minute, "Maximum time without progress before the command fails")
+	return cmd
+}
+
+func (u *rollingUpdate) check(names int) error {
+	ways := 0
+	for _, given := range []bool{u.file != "", u.image != "", u.rollback} {
+		if given {
+			ways++
+		}
+	}
+	switch {
+	case ways != 1:
+		return errors.New("rolling-update: specify exactly one of --filename, --image and --rollback")
+	case u.file != "" && names > 1:
+		return errors.New("rolling-update: with --filename, the new controller's name comes from the file")
+	case u.key == "":
+		return errors.New("rolling-update: --deployment-label-key is empty")
+	case u.interval <= 0:
+		return fmt.Errorf("rolling-update: --poll-interval %s must be greater than 0", u.interval)
+	}
+	return nil
+}
+
+func readController(f cmdutil.Factory, file, namespace string, enforce bool) (*corev1.ReplicationController, error) {
+	infos, err := f.NewBuilder().WithScheme(scheme.Scheme, corev1.SchemeGroupVersion).
+		NamespaceParam(namespace).DefaultNamespace().
+		FilenameParam(enforce, &resource.FilenameOptions{Filenames: []string{file}}).Flatten().Do().Infos()
+	if err != nil {
+		return nil, err
+	}
+	if len(infos) != 1 {
+		return nil, fmt.Errorf("%s contains %d objects, expected one ReplicationController", file, len(infos))
+	}
+	rc, ok := infos[0].Object.(*corev1.ReplicationController)
+	if !ok {
+		return nil, fmt.Errorf("%s contains a %s, expected a ReplicationController", file, infos[0].Mapping.GroupVersionKind.Kind)
+	}
+	return rc, nil
+}
+
+// run finds both controllers, wherever an earlier attempt has left them, and
+// brings them to the end.
+func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted *corev1.ReplicationController) error {
+	old, err := u.controllers.Get(ctx, oldName, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	if old.Annotations[becomes] != "" { // all but the name is done
+		return u.rename(ctx, old)
+	}
+	name := newName
+	switch {
+	case wanted != nil:
+		name = wanted.Name
+	case name == "":
+		name = old.Annotations[nextController]
+	}
+	if name == oldName {
+		return fmt.Errorf("the new controller has the same name as the old one, %s: choose another name", oldName)
+	}
+	var next *corev1.ReplicationController
+	if name != "" {
+		if next, err = u.controllers.Get(ctx, name, metav1.GetOptions{}); errors.Is(err, sdk.ErrNotFound) {
+			next, err = nil, nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+	source := fmt.Sprintf("%s:%s", old.Name, old.UID)
+	if next != nil && next.Annotations[sourceID] != source { // whatever is to be done with it
+		return fmt.Errorf("replicationcontroller %s exists and is not an update of %s: choose another name, or delete it", next.Name, old.Name)
+	}
+	if u.rollback {
+		return u.back(ctx, old, next, name)
+	}
+	if u.image != "" {
+		if wanted, err = u.withImage(old, next, name); err != nil {
+			return err
+		}
+		if old, err = u.distinguish(ctx, old, wanted.Name); err != nil {
+			return err
+		}
+	}
+	if !distinct(old.Spec.Selector, wanted.Spec.Selector) {
+		return fmt.Errorf("the selectors of %s and %s can match the same pods: they must have a common label with different values", old.Name, wanted.Name)
+	}
+	if next == nil {
+		if next, err = u.create(ctx, old, wanted, source); err != nil {
+			return err
+		}
+		fmt.Fprintf(u.out, "Created %s\n", next.Name)
+	} else {
+		fmt.Fprintf(u.out, "Continuing update with existing controller %s.\n", next.Name)
+	}
+	if err := u.roll(ctx, old.Name, next.Name); err != nil {
+		return err
+	}
+	if u.image != "" && newName == "" {
+		return u.handOver(ctx, old.Name, next.Name)
+	}
+	return u.finish(ctx, old.Name, next.Name)
+}
+
+// back makes the old controller the new one, with as many pods as it had.
+func (u *rollingUpdate) back(ctx context.Context, old, next *corev1.ReplicationController, name string) error {
+	original, err := strconv.Atoi(old.Annotations[originalReplicas])
+	switch {
+	case next == nil && name == "":
+		return fmt.Errorf("no update of %s is in progress", old.Name)
+	case next == nil:
+		return fmt.Errorf("there is no replicationcontroller %s to roll back from", name)
+	case err != nil:
+		return fmt.Errorf("no update of %s to %s is in progress: the original replica count is not recorded", old.Name, next.Name)
+	}
+	fmt.Fprintf(u.out, "Setting %q replicas to %d\n", old.Name, original)
+	if err := u.annotate(ctx, old.Name, map[string]string{desiredReplicas: strconv.Itoa(original)}); err != nil {
+		return err
+	}
+	if err := u.roll(ctx, next.Name, old.Name); err != nil {
+		return err
+	}
+	return u.finish(ctx, next.Name, old.Name)
+}
+
+// withImage is the old controller with another image.
+func (u *rollingUpdate) withImage(old, next *corev1.ReplicationController, name string) (*corev1.ReplicationController, error) {
+	rc := &corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: old.Namespace, Labels: old.Labels}, Spec: *old.Spec.DeepCopy()}
+	containers := rc.Spec.Template.Spec.Containers
+	at := 0
+	if u.container != "" {
+		at = slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == u.container })
+	} else if len(containers) > 1 {
+		return nil, fmt.Errorf("the pods of %s have %d containers: specify one with --container", old.Name, len(containers))
+	}
+	if at < 0 {
+		return nil, fmt.Errorf("the pods of %s have no container %s", old.Name, u.container)
+	}
+	if next != nil {
+		if had := next.Spec.Template.Spec.Containers[at].Image; had != u.image {
+			return nil, fmt.Errorf("an update of %s to the image %s is in progress: resume it with --image=%s, or use --rollback", old.Name, had, had)
+		}
+		return next, nil
+	}
+	if containers[at].Image == u.image && u.pullPolicy == "" {
+		return nil, fmt.Errorf("the pods of %s already use the image %s: specify --image-pull-policy to replace them anyway", old.Name, u.image)
+	}
+	containers[at].Image = u.image
+	if u.pullPolicy != "" {
+		containers[at].ImagePullPolicy = corev1.PullPolicy(u.pullPolicy)
+	}
+	hash := fingerprint(old.ResourceVersion, rc.Spec.Template)
+	if rc.Name == "" {
+		rc.Name = old.Name + "-" + hash
+	}
+	rc.Spec.Selector[u.key], rc.Spec.Template.Labels[u.key] = hash, hash
+	return rc, nil
+}
+
+func fingerprint(version string, template *corev1.PodTemplateSpec) string {
+	sum := fnv.New32a()
+	fmt.Fprint(sum, version)
+	if err := json.NewEncoder(sum).Encode(template); err != nil {
+		panic(fmt.Errorf("encode the pod template: %w", err))
+	}
+	return strconv.FormatUint(uint64(sum.Sum32()), 36)
+}
+
+// distinguish gives the old controller and its pods a label that the new one's
+// have with another value, and notes on it which one that is.
+func (u *rollingUpdate) distinguish(ctx context.Context, old *corev1.ReplicationController, next string) (*corev1.ReplicationController, error) {
+	value := fingerprint(string(old.UID), &corev1.PodTemplateSpec{}) + "-orig" // the same at each attempt
+	old, err := u.controllers.Modify(ctx, old.Name, func(rc *corev1.ReplicationController) error {
+		rc.Annotations = with(rc.Annotations, map[string]string{nextController: next})
+		if rc.Spec.Selector[u.key] == "" { // first the template, so that new pods have it
+			rc.Spec.Template.Labels = with(rc.Spec.Template.Labels, map[string]string{u.key: value})
+		}
+		return nil
+	})
+	if err != nil || old.Spec.Selector[u.key] != "" {
+		return old, err
+	}
+	if err := u.until(ctx, fmt.Sprintf("replicationcontroller %s to use its new template", old.Name), func() (bool, error) {
+		now, err := u.controllers.Get(ctx, old.Name, metav1.GetOptions{})
+		return err == nil && now.Status.ObservedGeneration >= old.Generation, err
+	}); err != nil {
+		return nil, err
+	}
+	all, err := u.pods.List(ctx, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(metav1.SetAsLabelSelector(old.Spec.Selector))})
+	if err != nil {
+		return nil, err
+	}
+	for _, pod := range all.Items {
+		if !metav1.IsControlledBy(pod, old) {
+			continue
+		}
+		if _, err := u.pods.Modify(ctx, pod.Name, func(p *corev1.Pod) error {
+			p.Labels = with(p.Labels, map[string]string{u.key: value})
+			return nil
+		}); err != nil && !errors.Is(err, sdk.ErrNotFound) {
+			return nil, err
+		}
+	}
+	return u.controllers.Modify(ctx, old.Name, func(rc *corev1.ReplicationController) error {
+		rc.Spec.Selector = with(rc.Spec.Selector, map[string]string{u.key: value})
+		return nil
+	})
+}
+
+// with is a copy of a map with more in it.
+func with(m, more map[string]string) map[string]string {
+	out := maps.Clone(m)
+	if out == nil {
+		out = map[string]string{}
+	}
+	maps.Copy(out, more)
+	return out
+}
+
+// distinct tells whether no pod can match both selectors.
+func distinct(a, b map[string]string) bool {
+	for key, value := range a {
+		if other, ok := b[key]; ok && other != value {
+			return true
+		}
+	}
+	return false
+}
+
+// create makes the new controller, with no pods yet.
+func (u *rollingUpdate) create(ctx context.Context, old, wanted *corev1.ReplicationController, source string) (*corev1.ReplicationController, error) {
+	if wanted.Namespace != "" && wanted.Namespace != old.Namespace {
+		return nil, fmt.Errorf("replicationcontroller %s is in namespace %s, but %s is in namespace %s", wanted.Name, wanted.Namespace, old.Name, old.Namespace)
+	}
+	desired := *old.Spec.Replicas
+	if wanted.Spec.Replicas != nil {
+		desired = *wanted.Spec.Replicas
+	}
+	next := wanted.DeepCopy()
+	next.Annotations = with(next.Annotations, map[string]string{desiredReplicas: strconv.Itoa(int(desired)), sourceID: source})
+	next.Spec.Replicas = new(int32)
+	return u.controllers.Create(ctx, next, metav1.CreateOptions{})
+}

@@ -1,0 +1,30 @@
+package kubectl
+
+import "testing"
+
+func TestTheStepsOfARollingUpdate(t *testing.T) {
+	for _, c := range []struct {
+		name                          string
+		old, next, available, desired int32
+		growsTo, shrinksTo            int32
+	}{
+		{"the first", 3, 0, 0, 3, 1, 3},
+		{"one waits for the new pod", 3, 1, 0, 3, 1, 3},
+		{"an old one goes for it", 3, 1, 1, 3, 1, 2},
+		{"the next", 2, 1, 1, 3, 2, 2},
+		{"the last", 1, 2, 2, 3, 3, 1},
+		{"all are there", 1, 3, 3, 3, 3, 0},
+		{"the old one has none", 0, 1, 1, 3, 3, 0},
+		{"to more pods", 2, 0, 0, 5, 4, 2},
+		{"to fewer pods", 5, 0, 0, 2, 0, 2},
+		{"to none", 5, 0, 0, 0, 0, 0},
+		{"back to fewer than there are", 1, 4, 4, 3, 3, 0},
+	} {
+		if got := grow(c.old, c.next, c.desired); got != c.growsTo {
+			t.Errorf("%s: grows to %d, want %d", c.name, got, c.growsTo)
+		}
+		if got := shrink(c.old, c.next, c.available, c.desired); got != c.shrinksTo {
+			t.Errorf("%s: shrinks to %d, want %d", c.name, got, c.shrinksTo)
+		}
+	}
+}

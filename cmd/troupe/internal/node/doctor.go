@@ -1,0 +1,164 @@
+//go:build linux
+
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/client-go/kubernetes"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/internal/build"
+	"github.com/troupe-sh/troupe/cmd/internal/doctor"
+	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// askTimeout is how long an agent has to say how it fares.
+const askTimeout = 5 * time.Second
+
+// NewDoctor returns "troupe doctor".
+func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:   "doctor",
+		Short: "Check this host for problems and suggest fixes",
+		Long: templates.LongDesc(`
+			Check whether this host can run an agent. The checks cover the kernel, cgroups, networking,
+			containerd, free space, resource limits, the clock, address conflicts, unused CNI plugins,
+			and the agent if one is running. While the agent is stopped, the command also verifies the
+			journal (the datastore), keys and certificates in the data directory.
+
+			Each check prints one line: OK, WARN or FAIL, the finding, and a fix if one is needed. The
+			exit code is 1 if any check fails. The command changes nothing and needs no running agent.
+			Some checks need root.`),
+		Example: templates.Examples(`
+			# Check this host
+			troupe doctor
+
+			# Print the results as JSON
+			troupe doctor -o json`),
+		Args: cobra.NoArgs,
+	}
+	f := AddAgentFlags(cmd.Flags(), "data-dir", "run-dir", "name", "containerd", "pod-cidr", "service-cidr", "cluster-domain")
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if err := f.locate(socketNamed(cmd, a)); err != nil && !errors.Is(err, place.ErrElsewhere) { // it may be of one that does not live yet
+			return err
+		}
+		s := f.subject()
+		a.Socket = s.Socket
+		// One that the keeper has just started again is no agent that is missing.
+		coming, cancel := context.WithTimeout(cmd.Context(), askTimeout)
+		_, _ = runningAgent(coming, s.Dirs) // what is wrong is found below
+		cancel()
+		found := doctor.Examine(cmd.Context(), doctor.Machine{Ask: func(ctx context.Context, s doctor.Subject) (out doctor.Agent, err error) { return fares(ctx, a, s) }}, s)
+		if err := printFindings(streams.Out, format, found); err != nil {
+			return err
+		}
+		if !doctor.Fit(found) {
+			return cmdutil.ErrExit
+		}
+		return nil
+	}
+	return cmd
+}
+
+// subject describes the agent of the completed flags. What it was last started with counts,
+// unless a flag or the file specifies otherwise.
+func (f *AgentFlags) subject() doctor.Subject {
+	c := f.config
+	s := doctor.Subject{Dirs: c.Dirs(), Socket: c.Socket, Name: c.Name, Containerd: c.Containerd, Domain: c.ClusterDomain, Version: build.Version()}
+	s.SetRanges(c.PodCIDR, c.ServiceCIDR)
+	last, known, _ := s.Dirs.Read() // the data check reports a damaged file
+	switch {
+	case s.Dirs.IsMember():
+		s.Role = doctor.Member
+	case known:
+		s.Role = doctor.SingleNode
+	}
+	if known && s.Containerd == "" {
+		s.Containerd, s.Private = last.Containerd, last.PrivateContainerd
+	}
+	if known && f.file == "" && !f.flags.Changed("cluster-domain") {
+		s.Domain = cmp.Or(last.ClusterDomain, s.Domain)
+	}
+	return s
+}
+
+func printFindings(w io.Writer, format string, all []doctor.Finding) error {
+	if format != "" {
+		return output.Value(w, format, map[string]any{"fit": doctor.Fit(all), "checks": all})
+	}
+	rows := make([][]string, 0, len(all))
+	for _, f := range all {
+		text := f.Found
+		if f.Remedy != "" {
+			text += " => " + f.Remedy
+		}
+		rows = append(rows, []string{string(f.Status), f.Check, text})
+	}
+	return output.Table(w, rows)
+}
+
+// fares asks the agent how it does.
+func fares(ctx context.Context, a *connection.Agent, s doctor.Subject) (out doctor.Agent, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	own, err := sdk.Dial(s.Socket)
+	if err != nil {
+		return out, err
+	}
+	defer own.Close()
+	v, err := own.Version(ctx)
+	if err != nil {
+		return out, err
+	}
+	out.Version, out.Node = v.Troupe, v.Node
+	out.Skew = clockSkew(ctx, s.Socket)
+	c, err := a.ToRESTConfig()
+	if err != nil {
+		return out, err
+	}
+	client, err := kubernetes.NewForConfig(c)
+	if err != nil {
+		return out, err
+	}
+	node, err := client.CoreV1().Nodes().Get(ctx, v.Node, metav1.GetOptions{})
+	if err != nil {
+		return out, err
+	}
+	if out.Ready = isReady(node); !out.Ready {
+		out.NotReady = readyMessage(node)
+	}
+	return out, nil
+}
+
+// clockSkew describes the skew that the agent has measured. An older agent reports none.
+func clockSkew(ctx context.Context, socket string) string {
+	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		return ""
+	}
+	defer conn.Close()
+	r, _ := messages.NewWhyClient(conn).AskActor(ctx, &messages.AskActor{Path: "node/clock"})
+	var nodes []string
+	for _, c := range r.GetCauses() {
+		nodes = append(nodes, "node "+c.Name+" "+c.Text)
+	}
+	return strings.Join(nodes, "; ")
+}

@@ -1,0 +1,195 @@
+//go:build linux
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/internal/teardown"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+)
+
+// endGrace is how long containers have to end after SIGTERM, if nothing else is said.
+const endGrace = 10 * time.Second
+
+// NewDown returns "troupe down".
+func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	var f *AgentFlags
+	var purge, shutdown bool
+	var volumes volumeFlags
+	var grace time.Duration
+	cmd := &cobra.Command{
+		Use:   "down",
+		Short: "Stop the agent and its pods",
+		Long: templates.LongDesc(`
+			Stop this node's agent, the containers of its pods and its helper processes.
+
+			The data directory is kept, so "troupe up" starts the pods again, as after a reboot.
+
+			With --purge, the command also deletes the agent's containers, images, mounts, network
+			namespaces, cgroups, nftables tables and files. This works even if the agent is not running.
+			If the node holds data of PersistentVolumeClaims (PVCs), the command lists them and changes
+			nothing until you add --delete-volumes or --keep-volumes.
+
+			With --host-shutdown, the agent first removes the pods from their Services and terminates them
+			in order of priority. Run this before the host shuts down, unless the agent is a systemd
+			service, which does it by itself.
+
+			If several agents run on this host, select one with --socket or TROUPE_SOCKET, or with
+			--data-dir and --run-dir.`),
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			d, err := newTakedown(f, socketNamed(cmd, a), streams.Out)
+			if err == nil && purge {
+				err = d.decide(volumes)
+			}
+			if err == nil && shutdown {
+				d.shutDown, err = d.agent.ShutDown(cmd.Context())
+			}
+			if err != nil {
+				return err
+			}
+			return d.run(cmd.Context(), purge, grace)
+		},
+	}
+	f = AddAgentFlags(cmd.Flags(), "data-dir", "run-dir")
+	cmd.Flags().BoolVar(&purge, "purge", false, "Also delete everything that the agent created on this host, including its data directory")
+	cmd.Flags().BoolVar(&shutdown, "host-shutdown", false, "First terminate the pods gracefully and in order of priority, within the agent's shutdown grace period")
+	volumes.add(cmd)
+	cmd.Flags().DurationVar(&grace, "grace", endGrace, "Time that containers get to exit after SIGTERM, before they are killed")
+	return cmd
+}
+
+// takedown ends the agent of this machine with all that it runs, and says so.
+type takedown struct {
+	out    io.Writer
+	agent  *teardown.Agent
+	socket string
+	left   bool // its machine is no node any more
+
+	shutDown bool // the agent has terminated its pods and exited
+}
+
+// newTakedown makes sure that it can be done, and changes nothing.
+func newTakedown(f *AgentFlags, socket string, out io.Writer) (*takedown, error) {
+	if os.Getuid() != 0 {
+		return nil, errors.New("this command stops processes and unmounts file systems: run it as root")
+	}
+	if err := f.locate(socket); err != nil {
+		return nil, err
+	}
+	a, err := teardown.Find(f.config.Dirs())
+	if err != nil {
+		return nil, err
+	}
+	return &takedown{out: out, agent: a, socket: f.config.Socket}, nil
+}
+
+// volumeFlags say what a purge does with the data of claims.
+type volumeFlags struct{ delete, keep bool }
+
+func (f *volumeFlags) add(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.delete, "delete-volumes", false, "With --purge: also delete the data of PVCs")
+	cmd.Flags().BoolVar(&f.keep, "keep-volumes", false, "With --purge: keep the data of PVCs for a later agent, which must use the same --name")
+	cmd.MarkFlagsMutuallyExclusive("delete-volumes", "keep-volumes")
+}
+
+// decide names the volumes that a purge would remove, unless the flags say what becomes of them.
+func (d *takedown) decide(f volumeFlags) error {
+	if d.agent.KeepVolumes = f.keep; f.keep || f.delete {
+		return nil
+	}
+	var list strings.Builder
+	for _, v := range d.agent.Volumes() {
+		fmt.Fprintf(&list, "  %s (%s)\n", v.Claim, output.BinarySize(v.Size))
+	}
+	if list.Len() == 0 {
+		return nil
+	}
+	return fmt.Errorf("nothing was changed: --purge would permanently delete the data of these PVCs:\n%smove or back up what you need (\"troupe volume\") and add --delete-volumes, or add --keep-volumes", &list)
+}
+
+// rest is what a purge has left on purpose, as the end of a sentence.
+func (d *takedown) rest() string {
+	if len(d.agent.Volumes()) > 0 {
+		return ", except the volumes in " + d.agent.Dirs.Data
+	}
+	return ""
+}
+
+func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) error {
+	defer d.agent.Dirs.MarkStopping()()
+	served, err := stopService(ctx, d.agent.Dirs)
+	if err != nil {
+		return err
+	}
+	ran, err := d.agent.End(ctx)
+	if err != nil {
+		return err
+	}
+	if ran || served || d.shutDown {
+		fmt.Fprintln(d.out, "agent stopped")
+	}
+	switch {
+	case !d.agent.CameUp:
+		return d.early(purge)
+	case purge:
+		return d.purge(ctx, grace)
+	}
+	return d.stop(ctx, grace)
+}
+
+// early is for an agent that has made nothing but its directories.
+func (d *takedown) early(purge bool) error {
+	if !purge || !exists(d.agent.Dirs.Lockfile()) {
+		fmt.Fprintf(d.out, "no agent came up with the data directory %s: nothing else to do\n", d.agent.Dirs.Data)
+		return nil
+	}
+	if err := d.agent.PurgeEarly(); err != nil {
+		return err
+	}
+	fmt.Fprintln(d.out, "everything removed"+d.rest())
+	return nil
+}
+
+func (d *takedown) purge(ctx context.Context, grace time.Duration) error {
+	if err := d.agent.Purge(ctx, grace); err != nil {
+		return fmt.Errorf("purge: %w", err)
+	}
+	if err := d.agent.Dirs.Forget(d.socket); err != nil {
+		return err
+	}
+	if d.agent.Orphaned {
+		fmt.Fprintln(d.out, "containerd is no longer installed: images and layers that it kept stay in its own directory, /var/lib/containerd unless told otherwise")
+	}
+	if !d.agent.Here {
+		fmt.Fprintln(d.out, "everything removed, except what stands in the network namespace that the agent ran in, which is not this one"+d.rest())
+		return nil
+	}
+	fmt.Fprintln(d.out, "everything removed"+d.rest())
+	return nil
+}
+
+func (d *takedown) stop(ctx context.Context, grace time.Duration) error {
+	n, err := d.agent.Stop(ctx, grace)
+	if err != nil {
+		return err
+	}
+	after := "\"troupe up\" starts them again"
+	if d.left {
+		after = "\"troupe down --purge\" removes what is left on this machine"
+	}
+	fmt.Fprintf(d.out, "%d containers stopped; %s\n", n, after)
+	return d.agent.Dirs.Tell(d.socket) // which went with the run directory
+}

@@ -1,0 +1,56 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// localLeave implements "troupe leave" without a node name.
+type localLeave struct {
+	dirs    *AgentFlags
+	volumes volumeFlags
+}
+
+func (l *localLeave) addFlags(cmd *cobra.Command) {
+	l.dirs = AddAgentFlags(cmd.Flags(), "data-dir", "run-dir")
+	l.volumes.add(cmd)
+}
+
+// run removes this host's node from the cluster and stops its agent.
+func (l *localLeave) run(cmd *cobra.Command, a *connection.Agent, streams genericiooptions.IOStreams, o leaveOptions) error {
+	if a.Credential != "" {
+		return errors.New("specify the node to remove: with --credential, the command cannot identify the local node")
+	}
+	if err := a.RestrictToHost(`"troupe leave" without a node name`); err != nil {
+		return err
+	}
+	d, err := newTakedown(l.dirs, socketNamed(cmd, a), streams.Out)
+	if err == nil && o.purge {
+		err = d.decide(l.volumes)
+	}
+	if err != nil {
+		return err
+	}
+	a.Socket = d.socket
+	return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
+		v, err := c.Version(ctx)
+		if err != nil {
+			return err
+		}
+		if d.agent.CameUp && d.agent.Settings.Node != v.GetNode() {
+			return fmt.Errorf("the agent at the socket is node %s, but %s belongs to node %s: --socket, --data-dir and --run-dir must refer to the same agent", v.GetNode(), d.agent.Dirs.Data, d.agent.Settings.Node)
+		}
+		if err := leave(ctx, c, v.GetNode(), o.force, streams); err != nil {
+			return err
+		}
+		d.left = true
+		return d.run(ctx, o.purge, endGrace)
+	})
+}

@@ -1,0 +1,52 @@
+//go:build linux
+
+package node
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+)
+
+// NewRecover returns "troupe recover".
+func NewRecover(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	var f *AgentFlags
+	var force bool
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Continue from this server's data after losing quorum or part of the journal",
+		Long: templates.LongDesc(`
+			Make this server the only one of its cluster, with all the state that is readable on its
+			disk. Use it when a majority of the servers is permanently lost, or when a single node
+			refuses to start because its journal is damaged. The agent must be stopped. The command
+			fails if it finds that the other servers have a quorum.
+
+			Changes that only other servers have, or that follow a damaged log entry, are lost. The
+			old files are kept in the journal's directory. Servers that still have the old journal
+			are refused until you move their journal directory aside.
+
+			Afterwards, start the agent with "troupe up".`),
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := f.locate(socketNamed(cmd, a)); err != nil {
+				return err
+			}
+			if taken, err := f.config.Dirs().Taken(); err != nil || taken {
+				return errors.Join(err, fmt.Errorf("an agent is running on %s: stop it first, and make sure that the other servers are permanently lost", f.config.DataDir))
+			}
+			if err := RunOffline(cmd.Context(), f, streams, "--recover", fmt.Sprint("--force-new-cluster=", force)); err != nil {
+				return err
+			}
+			fmt.Fprintln(streams.Out, "this server is the only one of its cluster now: start its agent, then join others")
+			return nil
+		},
+	}
+	f = AddAgentFlags(cmd.Flags(), "data-dir", "run-dir", "cluster", "consul", "name")
+	cmd.Flags().BoolVar(&force, "force", false, "Recover even if the other servers have a quorum, which creates a second cluster")
+	return cmd
+}

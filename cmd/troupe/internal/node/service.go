@@ -1,0 +1,95 @@
+//go:build linux
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/troupe-sh/troupe/cmd/internal/config"
+	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+)
+
+// What the package installs.
+const (
+	serviceName   = "troupe.service"
+	serviceConfig = "/etc/troupe/agent.yaml"
+	serviceJoin   = "/run/troupe-join.env" // which the service reads as it starts
+)
+
+// scriptServiceUnit is where install.sh puts the unit.
+const scriptServiceUnit = "/usr/local/lib/systemd/system/" + serviceName
+
+// systemctl asks systemd; false where it does not run the machine.
+func systemctl(ctx context.Context, args ...string) (said string, runs bool, err error) {
+	if !exists("/run/systemd/system") {
+		return "", false, nil
+	}
+	out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput()
+	said = strings.TrimSpace(string(out))
+	if err != nil {
+		err = fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, said)
+	}
+	return said, true, err
+}
+
+// installed tells whether the agent is a service of this machine.
+func installed(ctx context.Context) bool {
+	state, runs, err := systemctl(ctx, "show", "--value", "--property=LoadState", serviceName)
+	return runs && err == nil && state == "loaded"
+}
+
+// startService has systemd start or restart the agent, and returns when its node is Ready.
+func startService(ctx context.Context, a *connection.Agent, d place.Dirs, verb, join string, out io.Writer) (err error) {
+	started := time.Now()
+	if err := d.SetRemoved(""); err != nil { // of before
+		return err
+	}
+	if join != "" {
+		defer func() { err = errors.Join(err, os.Remove(serviceJoin)) }()
+		if err := os.WriteFile(serviceJoin, []byte(place.JoinToken+"="+join+"\n"), 0o600); err != nil {
+			return err
+		}
+	}
+	if _, _, err := systemctl(ctx, verb, serviceName); err != nil {
+		return fmt.Errorf("%w\n%s", err, serviceLog(ctx, started))
+	}
+	node, err := waitReady(ctx, a, d)
+	if err != nil {
+		return fmt.Errorf("the troupe service has started, but: %w\n%s", err, serviceLog(ctx, started))
+	}
+	fmt.Fprintf(out, "service troupe started; node %s is Ready after %s\n", node, time.Since(started).Round(10*time.Millisecond))
+	return nil
+}
+
+// serviceLog returns the end of what the service has logged since a time.
+func serviceLog(ctx context.Context, since time.Time) string {
+	out, err := exec.CommandContext(context.WithoutCancel(ctx), "journalctl", "--unit", serviceName, "--output=cat", "--no-pager",
+		fmt.Sprint("--lines=", logTail), fmt.Sprint("--since=@", since.Unix())).Output()
+	if err != nil {
+		return `see "journalctl -u troupe" for the cause`
+	}
+	return `the last lines of "journalctl -u troupe":` + "\n" + strings.TrimSpace(string(out))
+}
+
+// stopService has systemd stop the agent with these directories, if it is the service:
+// systemd would start it again otherwise. It says whether it ran.
+func stopService(ctx context.Context, d place.Dirs) (ran bool, err error) {
+	c := config.Default()
+	if config.Load(c, serviceConfig) != nil || c.Complete() != nil || c.Dirs() != d {
+		return false, nil // not this agent's
+	}
+	state, runs, err := systemctl(ctx, "show", "--value", "--property=ActiveState", serviceName)
+	if !runs || err != nil || state == "inactive" || state == "failed" {
+		return false, err
+	}
+	_, _, err = systemctl(ctx, "stop", serviceName)
+	return err == nil, err
+}

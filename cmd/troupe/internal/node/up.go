@@ -1,0 +1,425 @@
+//go:build linux
+
+package node
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/cmd/internal/doctor"
+	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// pollInterval is how often a command looks whether the agent is where it
+// should be; logTail is how much of its log is shown when it is not.
+const (
+	pollInterval = 25 * time.Millisecond
+	logTail      = 20
+)
+
+// upCommand is one run of "troupe up".
+type upCommand struct {
+	genericiooptions.IOStreams
+	agent           *connection.Agent
+	flags           *AgentFlags
+	detach, restart bool
+	wait            time.Duration
+	join            string
+
+	dirs    place.Dirs
+	trouped string // its path
+}
+
+// NewUp returns "troupe up".
+func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	u := &upCommand{IOStreams: streams, agent: a}
+	cmd := &cobra.Command{
+		Use:   "up",
+		Short: "Start the agent on this host",
+		Long: templates.LongDesc(`
+			Start the agent (trouped) on this host. The trouped binary must be in the same directory as
+			troupe, or on the PATH.
+
+			The agent runs in the foreground unless you pass --detach. With --detach, the command waits
+			until the node is Ready and, for a joining server, until the server is a voting member of the
+			control plane.
+
+			The command first runs the host checks of "troupe doctor", and prints a warning for each
+			one that fails. If the host cannot run pods, for example without the memory cgroup, the
+			node does not become Ready, and the command fails with the cause.
+
+			If a detached agent crashes, is killed or receives SIGTERM, the keeper (a helper process that
+			also collects container logs) restarts it. Pods keep running meanwhile, for example during an
+			upgrade. To stop the agent permanently, use "troupe down" or "troupe leave". Sending SIGTERM to
+			both the agent and the keeper, as a host shutdown does, also stops it.
+
+			If the agent is already running, "troupe up --detach" applies changed flags by restarting only
+			the agent. Flags that you omit keep their values, and an empty value unsets one. If the agent
+			does not start with the new flags, it is started with the previous ones again.
+
+			If the systemd service troupe is installed, "troupe up --detach" starts it, and stores flags in
+			its file /etc/troupe/agent.yaml. With a deb or rpm package whose service is stopped, flags
+			other than those of a joining node start an agent outside systemd instead.
+
+			To add a node, run "troupe token create" on a server, and pass the token to --join on the new
+			node. Nodes then find each other without further services. To use Consul as well, pass
+			--cluster and --consul.
+
+			To run several agents on one host, give each its own network namespace, directories and name.`),
+		Example: templates.Examples(`
+			# Start a single-node cluster in the background
+			troupe up --detach
+
+			# Join a cluster, with a token from "troupe token create" on one of its servers
+			troupe up --detach --join TOKEN
+
+			# Make the API of a running node reachable under a DNS name
+			troupe up --detach --advertise 10.0.0.1 --tls-san api.example.org
+
+			# Create a cluster whose nodes also discover each other through Consul
+			troupe up --detach --consul 10.0.0.9:8500 --cluster main
+
+			# Start a second agent on this host, in its own network namespace
+			nsenter --net=/run/netns/b troupe up --detach --name b --data-dir /var/lib/b --run-dir /run/b`),
+		Args: cobra.NoArgs,
+	}
+	u.flags = AddAgentFlags(cmd.Flags())
+	cmd.Flags().StringVar(&u.join, "join", "", "Join token from \"troupe token create\"; a node that has already joined only takes the servers' addresses from it")
+	cmd.Flags().BoolVar(&u.detach, "detach", false, "Run the agent in the background")
+	cmd.Flags().BoolVar(&u.restart, "restart", true, "With --detach: restart the agent if it exits for any reason other than \"troupe down\" or \"troupe leave\"")
+	cmd.Flags().DurationVar(&u.wait, "wait", time.Minute, "With --detach: maximum time to wait for the node to become Ready")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if u.join = strings.TrimSpace(u.join); u.join == "" && cmd.Flags().Changed("join") {
+			return errors.New("--join is empty: pass a token from \"troupe token create\", or omit --join to create a new cluster")
+		}
+		err := u.run(cmd)
+		u.checkJoinedRanges(cmd.Context())
+		if err != nil || u.join == "" {
+			return err
+		}
+		return waitVote(cmd.Context(), a, streams.ErrOut)
+	}
+	return cmd
+}
+
+func (u *upCommand) run(cmd *cobra.Command) (err error) {
+	f, socket := u.flags, socketNamed(cmd, u.agent)
+	given := changedFlags(f.flags)
+	service := u.detach && u.restart && socket == "" && u.suitsService(given) && installed(cmd.Context())
+	if service {
+		f.file = serviceConfig
+	}
+	if cmd.Flags().Changed("restart") {
+		given["restart"] = strconv.FormatBool(u.restart)
+	}
+	invalid := f.begin(socket)
+	if invalid != nil && !(u.detach && f.completeForRunningAgent()) {
+		return invalid
+	}
+	if u.join != "" {
+		if err := os.Setenv(place.JoinToken, u.join); err != nil { // other users can read arguments, but not the environment
+			return err
+		}
+	}
+	u.dirs, u.agent.Socket = f.config.Dirs(), f.config.Socket
+	if u.trouped, err = findAgent(); err != nil {
+		return err
+	}
+	if invalid == nil {
+		u.preflight(cmd.Context())
+	}
+	ctx, cancel := u.withWait(cmd.Context())
+	defer cancel()
+	if pid, err := runningAgent(ctx, u.dirs); err != nil {
+		return err
+	} else if pid != 0 && u.detach {
+		return u.update(ctx, pid, given)
+	} else if invalid != nil { // the agent has just exited
+		return invalid
+	} else if pid != 0 {
+		return fmt.Errorf("an agent with the run directory %s is already running as process %d: stop it with \"troupe down\", or choose other directories", u.dirs.Run, pid)
+	}
+	// Two agents would keep undoing each other's Service rules.
+	served := doctor.Served(ctx, doctor.Machine{}, netip.MustParsePrefix(f.config.ServiceCIDR), f.config.ClusterDomain)
+	if pid, err := runningAgent(ctx, u.dirs); err != nil {
+		return err
+	} else if served && pid == 0 { // otherwise the keeper was quicker, which startDetached handles
+		return errors.New("another agent, with other directories, is running in this network namespace: stop it with \"troupe down\", or start this agent in its own network namespace (see \"troupe up --help\")")
+	}
+	u.warnOfRename()
+	args := f.args()
+	switch {
+	case service:
+		return u.startService(ctx, given)
+	case !u.detach:
+		return fmt.Errorf("run %s: %w", u.trouped, syscall.Exec(u.trouped, append([]string{u.trouped}, args...), os.Environ()))
+	case u.restart:
+		args = append(args, "--restart")
+	}
+	return startDetached(ctx, u.agent, u.dirs, exec.Command(u.trouped, args...), u.Out)
+}
+
+// withWait limits ctx to --wait.
+func (u *upCommand) withWait(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, u.wait, fmt.Errorf("its node is not Ready after %s", u.wait))
+}
+
+// suitsService reports whether the flags are meant for the systemd service. With a package, only
+// those of a node that joins without Consul are: other flags have always started a separate agent.
+func (u *upCommand) suitsService(given flagValues) bool {
+	if given["config"]+given["data-dir"]+given["run-dir"] != "" {
+		return false
+	}
+	return len(given) == 0 || exists(scriptServiceUnit) || u.join != "" && given["cluster"] == ""
+}
+
+// startService stores the given flags in the service's configuration file, and starts it. If the
+// agent does not come up, the service is stopped and the file restored, so that the command can
+// be corrected and repeated.
+func (u *upCommand) startService(ctx context.Context, given flagValues) error {
+	service := &agentProcess{flags: flagValues{"config": serviceConfig}, dir: "/"}
+	next, err := service.with(given)
+	if err != nil {
+		return err
+	}
+	stored, storedErr := service.flags.config(service.dir)
+	wanted, wantedErr := next.config(service.dir)
+	if err := cmp.Or(storedErr, wantedErr); err != nil {
+		return err
+	}
+	restore, err := storeServiceFlags(stored.Changes(wanted))
+	if err != nil {
+		return err
+	}
+	err = startService(ctx, u.agent, u.dirs, "start", u.join, u.Out)
+	if err == nil || u.cameUp() || u.join == "" && restore == nil {
+		return err
+	}
+	_, _, stopErr := systemctl(context.WithoutCancel(ctx), "stop", serviceName)
+	if restore != nil {
+		stopErr = errors.Join(stopErr, restore())
+	}
+	return errors.Join(err, stopErr)
+}
+
+// cameUp reports whether an agent has finished starting, even if its node is not Ready.
+func (u *upCommand) cameUp() bool {
+	pid, _ := u.dirs.PID() // 0 with an error
+	return pid != 0
+}
+
+// runningAgent is the agent's process id, 0 if none runs. One that is coming up,
+// because the keeper has started it again, is waited for.
+func runningAgent(ctx context.Context, d place.Dirs) (int, error) {
+	for {
+		pid, err := d.PID()
+		if pid != 0 || err != nil {
+			return pid, err
+		}
+		if coming, err := comesBack(d); err != nil || !coming {
+			return 0, err
+		}
+		select {
+		case <-ctx.Done():
+			return 0, context.Cause(ctx)
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// comesBack tells whether the keeper has started an agent again that has not
+// come so far as to write its process id: the file is of the one before.
+func comesBack(d place.Dirs) (bool, error) {
+	if !exists(d.PIDFile()) {
+		return false, nil
+	}
+	return d.Taken()
+}
+
+// findAgent is the path of trouped: beside this command, or on the PATH.
+func findAgent() (string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	if p := filepath.Join(filepath.Dir(self), "trouped"); exists(p) {
+		return p, nil
+	}
+	p, err := exec.LookPath("trouped")
+	if err != nil {
+		return "", fmt.Errorf("trouped was not found in %s or on the PATH: install it there, or build it with \"make build\"", filepath.Dir(self))
+	}
+	return filepath.Abs(p)
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// startDetached runs the agent in a session of its own and returns when its
+// node is Ready.
+func startDetached(ctx context.Context, a *connection.Agent, d place.Dirs, agent *exec.Cmd, out io.Writer) error {
+	started := time.Now()
+	if err := d.Own(); err != nil { // before the log is put there
+		return err
+	}
+	if err := d.SetRemoved(""); err != nil { // of before
+		return err
+	}
+	syscall.Umask(0o022) // as in the agent
+	if err := os.MkdirAll(d.Data, 0o755); err != nil {
+		return err
+	}
+	log, err := os.OpenFile(d.Log(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	from, err := log.Seek(0, io.SeekEnd)
+	if err != nil {
+		return err
+	}
+	agent.Stdout, agent.Stderr = log, log
+	agent.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := agent.Start(); err != nil {
+		return fmt.Errorf("start %s: %w", agent.Path, err)
+	}
+	fmt.Fprintf(out, "agent started: process %d, log %s\n", agent.Process.Pid, d.Log())
+
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	go func() {
+		err := agent.Wait()
+		if coming, _ := comesBack(d); coming {
+			return // the keeper was quicker: its agent is waited for
+		}
+		fail(fmt.Errorf("it exited: %v", ended(err)))
+	}()
+	node, err := waitReady(ctx, a, d)
+	if removed := removedError(""); errors.As(err, &removed) {
+		return err
+	}
+	if isBlockedError(err) {
+		return err
+	}
+	if _, running := errors.AsType[notReadyError](err); running || err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("the agent keeps running, but %w\nthe last lines of %s:\n%s", err, d.Log(), tail(d.Log(), from, logTail))
+	}
+	if err != nil {
+		return fmt.Errorf("the agent did not start: %w\nthe last lines of %s:\n%s", err, d.Log(), tail(d.Log(), from, logTail))
+	}
+	fmt.Fprintf(out, "node %s is Ready after %s\n", node, time.Since(started).Round(10*time.Millisecond))
+	return nil
+}
+
+func ended(err error) string {
+	if err == nil {
+		return "exit status 0"
+	}
+	return err.Error()
+}
+
+// removedError says that the machine is no member of its cluster any more, and
+// what to do, in the words of its agent.
+type removedError string
+
+func (e removedError) Error() string { return string(e) }
+
+// waitReady returns the node's name once it is Ready and its agent has begun: the
+// object is Ready for some seconds after an agent was killed.
+func waitReady(ctx context.Context, a *connection.Agent, d place.Dirs) (string, error) {
+	c, err := a.ToRESTConfig()
+	if err != nil {
+		return "", err
+	}
+	nodes, err := kubernetes.NewForConfig(c)
+	if err != nil {
+		return "", err
+	}
+	own, err := sdk.Dial(a.Socket)
+	if err != nil {
+		return "", err
+	}
+	defer own.Close()
+	for name, message, connected := "", "", false; ; {
+		if word, err := d.Removed(); word != "" || err != nil {
+			return "", cmp.Or[error](err, removedError(word))
+		}
+		if name == "" && a.Check() == nil {
+			if v, err := own.Version(ctx); err == nil {
+				name = v.Node
+			}
+		}
+		if name != "" {
+			problem, ok := agentReadiness(ctx, nodes)
+			message = cmp.Or(problem, message)
+			connected = ok
+		}
+		if connected { // otherwise the local copy of the Node may be out of date
+			n, err := nodes.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+			if err == nil {
+				pid, err := d.PID()
+				switch {
+				case err != nil || pid != 0 && isReady(n):
+					return name, err
+				case pid != 0:
+					if message = readyMessage(n); isBlocked(ctx, message) {
+						return "", notReadyError{node: name, message: message}
+					}
+				}
+			}
+		}
+		select {
+		case <-ctx.Done():
+			if message != "" && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				return "", notReadyError{node: name, message: message, cause: context.Cause(ctx)}
+			}
+			return "", context.Cause(ctx)
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+func isReady(n *corev1.Node) bool {
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady {
+			return c.Status == corev1.ConditionTrue
+		}
+	}
+	return false
+}
+
+// tail is the last n lines of the file, from an offset on.
+func tail(path string, from int64, n int) string {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return err.Error()
+	}
+	if from <= int64(len(b)) { // else it was begun anew
+		b = b[from:]
+	}
+	lines := strings.Split(string(bytes.TrimSpace(b)), "\n")
+	return strings.Join(lines[max(0, len(lines)-n):], "\n")
+}

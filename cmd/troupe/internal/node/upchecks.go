@@ -1,0 +1,125 @@
+//go:build linux
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/troupe-sh/troupe/cmd/internal/doctor"
+)
+
+// preflight prints what "troupe doctor" would find wrong with the host. It never stops the
+// command: many hosts that fail a check can still run some pods.
+func (u *upCommand) preflight(ctx context.Context) {
+	if os.Geteuid() != 0 {
+		return // the agent reports that, and most checks need root
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	for _, f := range doctor.Preflight(ctx, doctor.Machine{}, u.subject()) {
+		if f.Check != doctor.AddressesCheck || u.join == "" { // see checkJoinedRanges
+			u.warn(f)
+		}
+	}
+}
+
+// checkJoinedRanges compares the host's networks with the cluster's ranges, which a node
+// learns only when it joins.
+func (u *upCommand) checkJoinedRanges(ctx context.Context) {
+	if u.join == "" || u.dirs.Data == "" || !u.dirs.IsMember() {
+		return
+	}
+	if _, known, _ := u.dirs.Read(); !known { // the agent has failed before it recorded them
+		return
+	}
+	if f := doctor.Addresses(ctx, doctor.Machine{}, u.subject()); f.Status != doctor.OK {
+		u.warn(f)
+	}
+}
+
+// subject describes the node as it will be when the user reads the advice: it exists.
+func (u *upCommand) subject() doctor.Subject {
+	s := u.flags.subject()
+	if s.Role == doctor.NewNode {
+		s.Role = doctor.SingleNode
+	}
+	if u.flags.config.Cluster != "" {
+		s.Role = doctor.Member
+	}
+	if last, known, _ := u.dirs.Read(); known && u.dirs.IsMember() { // the cluster's ranges override a member's flags
+		s.SetRanges(last.PodCIDR, last.ServiceCIDR)
+	}
+	return s
+}
+
+// warnOfRename explains what a single node loses by starting under another name. A member's
+// agent refuses to.
+func (u *upCommand) warnOfRename() {
+	last, known, _ := u.dirs.Read()
+	if name := u.flags.config.Name; known && name != last.Node && u.join == "" && !u.dirs.IsMember() {
+		fmt.Fprintf(u.ErrOut, "Warning: this host was node %s and becomes node %s; existing local volumes can be used only with --name %[1]s\n", last.Node, name)
+	}
+}
+
+func (u *upCommand) warn(f doctor.Finding) {
+	fmt.Fprintf(u.ErrOut, "Warning: check %s: %s => %s\n", f.Check, f.Found, f.Remedy)
+}
+
+// notReadyError reports that the agent is running, but its node is not Ready.
+type notReadyError struct {
+	node, message string
+	cause         error // why the command stopped waiting; nil if waiting cannot help
+}
+
+func (e notReadyError) Error() string {
+	if e.cause != nil {
+		return fmt.Sprintf("%v: %s", e.cause, e.message)
+	}
+	return fmt.Sprintf("the agent is running, but node %s is not Ready: %s", e.node, e.message)
+}
+
+func (e notReadyError) Unwrap() error { return e.cause }
+
+// isBlockedError reports whether err says that the host cannot run pods.
+func isBlockedError(err error) bool {
+	var notReady notReadyError
+	return errors.As(err, &notReady) && notReady.cause == nil
+}
+
+// agentReadiness queries the agent's /readyz. problem is empty if the agent did not respond.
+func agentReadiness(ctx context.Context, c *kubernetes.Clientset) (problem string, ready bool) {
+	body, err := c.CoreV1().RESTClient().Get().AbsPath("/readyz").DoRaw(ctx)
+	if apierrors.IsServiceUnavailable(err) {
+		problem = strings.TrimSpace(string(body))
+	}
+	return problem, err == nil
+}
+
+// readyMessage returns the message of the node's Ready condition.
+func readyMessage(n *corev1.Node) string {
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady {
+			return c.Message
+		}
+	}
+	return "the node has not reported its status yet"
+}
+
+// isBlocked reports whether the message of a Ready condition names a missing prerequisite that
+// is still missing. After a repair and a reboot, the Node has the old message for a moment.
+func isBlocked(ctx context.Context, message string) bool {
+	if !strings.Contains(message, doctor.Blocked) {
+		return false
+	}
+	monitor := doctor.Monitor{Probe: doctor.Machine{}, NeedsRunc: true}
+	return slices.ContainsFunc(monitor.Inspect(ctx).Blockers, func(b string) bool { return strings.Contains(message, b) })
+}

@@ -1,0 +1,282 @@
+//go:build linux
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/troupe-sh/troupe/cmd/internal/config"
+	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/cmd/internal/teardown"
+)
+
+// flagValues are flags of trouped, by name.
+type flagValues map[string]string
+
+func changedFlags(flags *pflag.FlagSet) flagValues {
+	values := flagValues{}
+	flags.VisitAll(func(fl *pflag.Flag) {
+		if fl.Changed {
+			values[fl.Name] = fl.Value.String()
+		}
+	})
+	return values
+}
+
+func (v flagValues) args() (args []string) {
+	for _, name := range slices.Sorted(maps.Keys(v)) {
+		args = append(args, "--"+name+"="+v[name])
+	}
+	return args
+}
+
+// parseAgentArgs parses a command line of trouped.
+func parseAgentArgs(args []string) (*AgentFlags, flagValues, error) {
+	flags := pflag.NewFlagSet("trouped", pflag.ContinueOnError)
+	f := AddAgentFlags(flags)
+	flags.String("socket", "", "")
+	flags.Bool("restart", false, "")
+	err := flags.Parse(args)
+	return f, changedFlags(flags), err
+}
+
+// config returns the configuration of an agent with these flags and that working directory.
+func (v flagValues) config(dir string) (config.Values, error) {
+	f, _, err := parseAgentArgs(v.args())
+	if err != nil {
+		return nil, err
+	}
+	if f.file != "" && !filepath.IsAbs(f.file) {
+		f.file = filepath.Join(dir, f.file)
+	}
+	if err := f.load(v["socket"]); err != nil {
+		return nil, err
+	}
+	return f.config.Values(), nil
+}
+
+// agentProcess is how a running agent was started.
+type agentProcess struct {
+	pid      int
+	flags    flagValues
+	dir      string
+	env      []string
+	detached bool // by "troupe up --detach", or by the keeper after that
+}
+
+func inspectAgent(pid int, d place.Dirs) (*agentProcess, error) {
+	proc := fmt.Sprintf("/proc/%d/", pid)
+	split := func(text []byte) []string { return strings.Split(strings.TrimSuffix(string(text), "\x00"), "\x00") }
+	args, argsErr := os.ReadFile(proc + "cmdline")
+	env, envErr := os.ReadFile(proc + "environ")
+	dir, dirErr := os.Readlink(proc + "cwd")
+	output, outputErr := os.Readlink(proc + "fd/1")
+	_, flags, flagsErr := parseAgentArgs(split(args)[1:])
+	if err := errors.Join(argsErr, envErr, dirErr, outputErr, flagsErr); err != nil {
+		return nil, fmt.Errorf("inspect the running agent, process %d: %w", pid, err)
+	}
+	p := &agentProcess{pid: pid, flags: flags, dir: dir, detached: strings.HasPrefix(output, d.Log())}
+	p.env = slices.DeleteFunc(split(env), func(v string) bool { return strings.HasPrefix(v, place.JoinToken+"=") })
+	if _, err := os.Stat(dir); err != nil { // it was deleted
+		p.dir = "/"
+	}
+	return p, nil
+}
+
+// with returns the agent's flags with the given ones in their place.
+func (p *agentProcess) with(given flagValues) (flagValues, error) {
+	cwd, err := os.Getwd()
+	if err != nil {
+		return nil, err
+	}
+	next := maps.Clone(p.flags)
+	for name, value := range given {
+		if value != "" && config.IsPath(name) && !filepath.IsAbs(value) && cwd != p.dir {
+			value = filepath.Join(cwd, value)
+		}
+		next[name] = value
+	}
+	return next, nil
+}
+
+// changes compares the settings in force with those that the flags next would give.
+func (p *agentProcess) changes(next flagValues, d place.Dirs) ([]config.Change, error) {
+	wanted, err := next.config(p.dir)
+	if err != nil {
+		return nil, err
+	}
+	current := config.Default().Values()
+	if current.Read(d.RunningConfig()) != nil { // an earlier release does not write it
+		if current, err = p.flags.config(p.dir); err != nil {
+			return nil, err
+		}
+	}
+	last, known, err := d.Read()
+	if err != nil {
+		return nil, err
+	}
+	resolved := map[string]string{ // the running agent's values, where it has filled in a default
+		"name": last.Node, "socket": last.Socket, "containerd": last.Containerd, "containerd-namespace": last.ContainerdNamespace,
+		"cgroup-parent": last.CgroupParent, "pod-cidr": last.PodCIDR, "service-cidr": last.ServiceCIDR, "cluster-domain": last.ClusterDomain,
+	}
+	return slices.DeleteFunc(current.Changes(wanted), func(c config.Change) bool {
+		if c.Flag == "data-dir" || c.Flag == "run-dir" { // the paths may be spelled differently
+			return known && last.RunDir == d.Run
+		}
+		return c.Fixed && c.To == resolved[c.Flag]
+	}), nil
+}
+
+// update applies the command's flags to the agent that is running. Flags that the command
+// omits keep their values.
+func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error {
+	rejoin, err := u.checkJoin(ctx)
+	if err != nil {
+		return err
+	}
+	running, err := inspectAgent(pid, u.dirs)
+	if err != nil {
+		return err
+	}
+	asService := running.flags["config"] == serviceConfig && !running.detached && installed(ctx)
+	next, err := running.with(given)
+	if err != nil {
+		return err
+	}
+	var changes []config.Change
+	if len(given) > 0 || asService {
+		if changes, err = running.changes(next, u.dirs); err != nil {
+			return err
+		}
+	}
+	var names []string
+	for _, c := range changes {
+		if c.Fixed {
+			return fmt.Errorf("%s cannot change from %q to %q while the agent is running, because its pods depend on it: omit it, or stop the agent and its pods with \"troupe down\" first", c.Name(), c.From, c.To)
+		}
+		names = append(names, c.Name())
+	}
+	if running.detached && (next["restart"] == "true") != (running.flags["restart"] == "true") {
+		names = append(names, "--restart")
+	}
+	if rejoin {
+		names = append(names, "--join")
+	}
+	switch {
+	case len(names) == 0:
+		node, err := waitReady(ctx, u.agent, u.dirs)
+		if isBlockedError(err) {
+			return err
+		}
+		if err != nil {
+			return fmt.Errorf("the agent is already running as process %d, but: %w", pid, err)
+		}
+		fmt.Fprintf(u.Out, "node %s is Ready: the agent, process %d, runs already\n", node, pid)
+		return nil
+	case asService && next["config"] == serviceConfig:
+		return u.restartService(ctx, changes, given, names)
+	case running.detached:
+		return u.restartDetached(ctx, running, next, names)
+	}
+	return fmt.Errorf("cannot apply %s: the agent, process %d, was not started by \"troupe up --detach\" with such flags: change its settings where it is started, and restart it there; pods keep running", strings.Join(names, ", "), pid)
+}
+
+// checkJoin fails if the running agent is not a member of the token's cluster. It reports
+// whether the agent needs the token to find that cluster's servers.
+func (u *upCommand) checkJoin(ctx context.Context) (needed bool, err error) {
+	if u.join == "" {
+		return false, nil
+	}
+	check := exec.CommandContext(ctx, u.trouped, "--check-join", "--data-dir="+u.dirs.Data, "--run-dir="+u.dirs.Run)
+	check.Env = []string{place.JoinToken + "=" + u.join}
+	out, err := check.Output()
+	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+		return false, errors.New(strings.TrimPrefix(strings.TrimSpace(string(exit.Stderr)), "trouped: "))
+	}
+	return strings.TrimSpace(string(out)) == "true", err
+}
+
+func (u *upCommand) announceRestart(names []string) {
+	fmt.Fprintf(u.ErrOut, "restarting the agent to apply %s; pods keep running\n", strings.Join(names, ", "))
+}
+
+// restartDetached replaces the agent, and restores the previous one if the new one fails.
+func (u *upCommand) restartDetached(ctx context.Context, running *agentProcess, next flagValues, names []string) error {
+	old, err := teardown.Find(u.dirs)
+	if err != nil {
+		return err
+	}
+	restart := func(ctx context.Context, flags flagValues, env []string) error {
+		if _, err := old.End(ctx); err != nil {
+			return err
+		}
+		agent := exec.Command(u.trouped, flags.args()...)
+		agent.Dir, agent.Env = running.dir, env
+		return startDetached(ctx, u.agent, u.dirs, agent, u.Out)
+	}
+	u.announceRestart(names)
+	if err = restart(ctx, next, append(slices.Clone(running.env), os.Environ()...)); err == nil {
+		return nil
+	}
+	return u.rollBack(ctx, err, func(ctx context.Context) error { return restart(ctx, running.flags, running.env) })
+}
+
+// restartService stores the given flags in the service's configuration file, and restores
+// that file if the agent fails with them.
+func (u *upCommand) restartService(ctx context.Context, changes []config.Change, given flagValues, names []string) error {
+	restore, err := storeServiceFlags(slices.DeleteFunc(changes, func(c config.Change) bool {
+		_, isGiven := given[c.Flag]
+		return !isGiven // the file has it already
+	}))
+	if err != nil {
+		return err
+	}
+	u.announceRestart(names)
+	if err = startService(ctx, u.agent, u.dirs, "restart", u.join, u.Out); err == nil || restore == nil {
+		return err
+	}
+	return u.rollBack(ctx, err, func(ctx context.Context) error {
+		if err := restore(); err != nil {
+			return err
+		}
+		return startService(ctx, u.agent, u.dirs, "restart", "", u.Out)
+	})
+}
+
+// storeServiceFlags edits the service's configuration file. restore is nil without changes.
+func storeServiceFlags(changes []config.Change) (restore func() error, err error) {
+	if len(changes) == 0 {
+		return nil, nil
+	}
+	if restore, err = config.EditFile(serviceConfig, changes); err != nil {
+		return nil, fmt.Errorf("the agent runs as a systemd service: %w, then run \"troupe up --detach\"", err)
+	}
+	return restore, nil
+}
+
+// rollBack runs restore with a new deadline, because the failure may have been the timeout. An
+// agent that is up keeps its new settings: it may be waiting for other servers to get theirs.
+func (u *upCommand) rollBack(ctx context.Context, failure error, restore func(context.Context) error) error {
+	if isBlockedError(failure) {
+		return failure // the host is at fault, not the settings
+	}
+	if u.cameUp() {
+		return fmt.Errorf("%w\nthe agent keeps running with the new settings; the control plane may lack a quorum", failure)
+	}
+	ctx, cancel := u.withWait(context.WithoutCancel(ctx))
+	defer cancel()
+	if err := restore(ctx); err != nil {
+		return fmt.Errorf("%w\nit did not start with its previous settings either: %w", failure, err)
+	}
+	return fmt.Errorf("%w\nthe agent is running with its previous settings again", failure)
+}

@@ -1,0 +1,195 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	schedulingv1 "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/klog/v2"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// volumeGroup is the volumes that must be on one node because pods share them, and those pods.
+type volumeGroup struct {
+	volumes []owned
+	pods    []*corev1.Pod
+	// tenants must be able to run on the destination: the pods, or else those that their workloads will create.
+	tenants []*corev1.Pod
+}
+
+func (g *volumeGroup) hasBarePod() bool {
+	return slices.ContainsFunc(g.pods, func(pod *corev1.Pod) bool { return metav1.GetControllerOf(pod) == nil })
+}
+
+// findVolumes groups the bound volumes of the source nodes. It leaves out ephemeral volumes, and
+// volumes of a pod that the drain does not remove.
+func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, err error) {
+	all, err := ownedVolumes(ctx, d.client)
+	if err != nil {
+		return nil, err
+	}
+	d.namespace, d.count = metav1.NamespaceAll, map[string]int{}
+	users, err := d.users(ctx)
+	if err != nil {
+		return nil, err
+	}
+	pending := map[string]owned{}
+	for _, o := range all {
+		if d.count[o.status.Node]++; d.sources[o.status.Node] != nil && o.Status.Phase == corev1.VolumeBound && o.DeletionTimestamp == nil {
+			pending[persistent.ClaimOf(o.PersistentVolume)] = o
+		}
+	}
+	for _, o := range all {
+		g := &volumeGroup{}
+		g.collect(persistent.ClaimOf(o.PersistentVolume), pending, users)
+		stays := slices.IndexFunc(g.pods, func(pod *corev1.Pod) bool { return pod.Spec.NodeName != "" && !d.evicted[pod.Namespace+"/"+pod.Name] })
+		switch {
+		case len(g.volumes) == 0, len(g.pods) == 0 && d.helper.PodSelector != "":
+		case stays >= 0:
+			fmt.Fprintf(d.ErrOut, "Warning: PVC %s stays, because pod %s is not drained\n", persistent.ClaimOf(o.PersistentVolume), g.pods[stays].Name)
+		default:
+			if g.tenants = g.pods; len(g.pods) == 0 {
+				if g.tenants, err = d.futurePods(ctx, o.Spec.ClaimRef); err != nil {
+					return nil, err
+				}
+			}
+			groups = append(groups, g)
+		}
+	}
+	return groups, nil
+}
+
+// futurePods returns a pod of each StatefulSet and Deployment that uses a PVC, such as a sleeping one.
+func (d *volumeDrain) futurePods(ctx context.Context, claim *corev1.ObjectReference) (pods []*corev1.Pod, err error) {
+	apps := d.helper.Client.AppsV1()
+	sets, err := apps.StatefulSets(claim.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	deployments, err := apps.Deployments(claim.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	return podsUsing(claim.Name, sets.Items, deployments.Items), nil
+}
+
+func podsUsing(claim string, sets []appsv1.StatefulSet, deployments []appsv1.Deployment) (pods []*corev1.Pod) {
+	add := func(t corev1.PodTemplateSpec, generated bool) {
+		if generated || slices.ContainsFunc(t.Spec.Volumes, func(v corev1.Volume) bool {
+			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
+		}) {
+			pods = append(pods, &corev1.Pod{ObjectMeta: t.ObjectMeta, Spec: t.Spec})
+		}
+	}
+	for _, s := range sets {
+		add(s.Spec.Template, slices.ContainsFunc(s.Spec.VolumeClaimTemplates, func(t corev1.PersistentVolumeClaim) bool {
+			ordinal, ok := strings.CutPrefix(claim, t.Name+"-"+s.Name+"-")
+			return ok && strings.Trim(ordinal, "0123456789") == ""
+		}))
+	}
+	for _, d := range deployments {
+		add(d.Spec.Template, false)
+	}
+	return pods
+}
+
+// collect moves a PVC's volume from pending into g, together with the other volumes of its pods.
+func (g *volumeGroup) collect(claim string, pending map[string]owned, users map[string][]*corev1.Pod) {
+	o, ok := pending[claim]
+	delete(pending, claim)
+	if !ok || slices.ContainsFunc(users[claim], func(pod *corev1.Pod) bool {
+		return !slices.ContainsFunc(api.LastingClaimsOf(pod), func(key api.Key) bool { return key.Name == o.Spec.ClaimRef.Name })
+	}) {
+		return
+	}
+	g.volumes = append(g.volumes, o)
+	for _, pod := range users[claim] {
+		if !slices.Contains(g.pods, pod) {
+			g.pods = append(g.pods, pod)
+		}
+		for _, key := range api.LastingClaimsOf(pod) {
+			g.collect(key.Namespace+"/"+key.Name, pending, users)
+		}
+	}
+}
+
+// rankTargets returns the nodes on which g's pods can run, best first: by fewest pods of the same
+// controllers, then the node with a standby copy, then by fewest volumes.
+func (d *volumeDrain) rankTargets(ctx context.Context, g *volumeGroup) (names []string, err error) {
+	var neighbours []*corev1.Pod
+	first := g.volumes[0]
+	for pod, err := range sdk.For[*corev1.Pod](d.client).Namespace(first.Spec.ClaimRef.Namespace).All(ctx, metav1.ListOptions{}) {
+		if err != nil {
+			return nil, err
+		}
+		if !api.Ended(pod.Status.Phase) && d.sources[pod.Spec.NodeName] == nil {
+			neighbours = append(neighbours, pod)
+		}
+	}
+	siblings := map[string]int{}
+	for _, pod := range g.pods {
+		for _, other := range neighbours {
+			if pod.GenerateName != "" && other.GenerateName == pod.GenerateName {
+				siblings[other.Spec.NodeName]++
+			}
+		}
+	}
+	for _, node := range d.targets {
+		if !slices.ContainsFunc(g.tenants, func(pod *corev1.Pod) bool { return !admits(node, pod) || repelled(pod, node, neighbours, d.targets) }) {
+			names = append(names, node.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil, fmt.Errorf("PVC %s cannot move: no other node is Ready, schedulable and allowed by its pod's tolerations and affinity; add or uncordon a node, or drain without --move-volumes",
+			persistent.ClaimOf(first.PersistentVolume))
+	}
+	lacksCopy := func(node string) int {
+		if node == first.status.Copy.Node {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(names, func(a, b string) int {
+		return cmp.Or(cmp.Compare(siblings[a], siblings[b]), cmp.Compare(lacksCopy(a), lacksCopy(b)), cmp.Compare(d.count[a], d.count[b]))
+	})
+	return names, nil
+}
+
+// admits checks pod's node selector, node affinity and tolerations. The move itself checks resources.
+func admits(node *corev1.Node, pod *corev1.Pod) bool {
+	_, tainted := schedulingv1.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
+		return t.Effect != corev1.TaintEffectPreferNoSchedule
+	}, false)
+	matches, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node)
+	return matches && !tainted
+}
+
+// repelled reports whether pod's required anti-affinity to neighbours in its namespace excludes node.
+func repelled(pod *corev1.Pod, node *corev1.Node, neighbours []*corev1.Pod, nodes []*corev1.Node) bool {
+	if pod.Spec.Affinity == nil || pod.Spec.Affinity.PodAntiAffinity == nil {
+		return false
+	}
+	for _, term := range pod.Spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution {
+		selector, err := metav1.LabelSelectorAsSelector(term.LabelSelector)
+		domain, labelled := node.Labels[term.TopologyKey]
+		if err == nil && labelled && slices.ContainsFunc(neighbours, func(other *corev1.Pod) bool {
+			return selector.Matches(labels.Set(other.Labels)) && slices.ContainsFunc(nodes, func(n *corev1.Node) bool {
+				return n.Name == other.Spec.NodeName && n.Labels[term.TopologyKey] == domain
+			})
+		}) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,253 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// volumeRow is a claim, or data that had one.
+type volumeRow struct {
+	Namespace string    `json:"namespace"`
+	Claim     string    `json:"claim"`
+	Status    string    `json:"status"`
+	Volume    string    `json:"volume,omitempty"`
+	Node      string    `json:"node,omitempty"`
+	Path      string    `json:"path,omitempty"`
+	Size      int64     `json:"size"`
+	Used      *int64    `json:"used,omitempty"`
+	Pods      []string  `json:"pods,omitempty"`
+	BackedUp  time.Time `json:"backedUp,omitzero"`
+	CopyOn    string    `json:"copyOn,omitempty"`
+	Copied    time.Time `json:"copied,omitzero"`
+	KeptUntil time.Time `json:"keptUntil,omitzero"`
+	Warning   string    `json:"warning,omitempty"`
+
+	disk *messages.Disk // of orphaned data
+}
+
+func (v *volumes) newList() *cobra.Command {
+	var format string
+	var everywhere bool
+	cmd := &cobra.Command{
+		Use: "ls", Aliases: []string{"list"}, Short: "List PVCs with their usage, pods and last backup, and the retained data of deleted PVCs", Args: cobra.NoArgs,
+		RunE: v.run(func(ctx context.Context, _ []string) error {
+			if everywhere {
+				v.namespace = metav1.NamespaceAll
+			}
+			rows, err := v.rows(ctx)
+			switch {
+			case err != nil:
+				return err
+			case format != "" && format != "wide":
+				return output.Value(v.Out, format, map[string]any{"items": append([]volumeRow{}, rows...)})
+			case len(rows) == 0:
+				fmt.Fprintln(v.ErrOut, "No PVCs found in "+cmp.Or(v.namespace, "any")+" namespace.")
+				return nil
+			}
+			table := [][]string{{"NAMESPACE", "CLAIM", "STATUS", "NODE", "SIZE", "USED", "PODS", "BACKUP", "COPY", "VOLUME", "PATH"}}
+			for _, r := range rows {
+				table = append(table, r.cells())
+			}
+			for i := range table {
+				if format != "wide" {
+					table[i] = table[i][:len(table[i])-2]
+				}
+				if !everywhere {
+					table[i] = table[i][1:]
+				}
+			}
+			err = output.Table(v.Out, table)
+			for _, r := range rows {
+				v.warnOfClaim(r.Namespace, r.Claim, r.Warning)
+			}
+			return err
+		}),
+	}
+	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: wide, json or yaml")
+	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "List the PVCs of all namespaces")
+	return cmd
+}
+
+func (r volumeRow) cells() []string {
+	var used, backup, warm string
+	if r.Used != nil {
+		used = fmt.Sprintf("%s (%d%%)", output.BinarySize(*r.Used), *r.Used*100/max(r.Size, 1))
+	}
+	if !r.BackedUp.IsZero() {
+		backup = duration.HumanDuration(time.Since(r.BackedUp)) + " ago"
+	}
+	if r.Copied.Unix() == 0 { // the standby copy was rolled back
+		warm = "unknown age on " + r.CopyOn
+	} else if !r.Copied.IsZero() {
+		warm = duration.HumanDuration(time.Since(r.Copied)) + " ago on " + r.CopyOn
+	}
+	if !r.KeptUntil.IsZero() {
+		r.Status += ", kept " + duration.HumanDuration(max(time.Until(r.KeptUntil), 0))
+	}
+	cells := []string{r.Namespace, r.Claim, r.Status, r.Node, output.BinarySize(r.Size), used, strings.Join(r.Pods, ","), backup, warm, r.Volume, r.Path}
+	for i := range cells {
+		cells[i] = cmp.Or(cells[i], "-")
+	}
+	return cells
+}
+
+func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
+	data, err := v.readableData(ctx)
+	if err != nil {
+		return nil, err
+	}
+	pods, err := v.users(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for c, err := range v.claims().All(ctx, metav1.ListOptions{}) {
+		if err != nil {
+			return nil, err
+		}
+		r, ours := data[c.Spec.VolumeName]
+		if ours && c.Status.Phase == corev1.ClaimBound {
+			delete(data, r.Volume)
+		} else {
+			r = volumeRow{
+				Namespace: c.Namespace, Claim: c.Name, Status: string(c.Status.Phase), Volume: c.Spec.VolumeName,
+				Size: cmp.Or(c.Status.Capacity.Storage().Value(), c.Spec.Resources.Requests.Storage().Value()),
+			}
+		}
+		for _, p := range pods[c.Namespace+"/"+c.Name] {
+			r.Pods = append(r.Pods, p.Name)
+		}
+		rows = append(rows, r)
+	}
+	for _, r := range data {
+		if v.namespace == metav1.NamespaceAll || r.Namespace == v.namespace {
+			rows = append(rows, r)
+		}
+	}
+	slices.SortFunc(rows, func(a, b volumeRow) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Claim, b.Claim), a.KeptUntil.Compare(b.KeptUntil), cmp.Compare(a.Path, b.Path))
+	})
+	return rows, nil
+}
+
+// busy is the status of a volume that carries out a request.
+var busy = map[persistent.Verb]string{persistent.BackUp: "BackingUp", persistent.Restore: "Restoring", persistent.Move: "Moving", persistent.FailOver: "FailingOver", persistent.Adopt: "Adopting"}
+
+// data has a row for each of Troupe's own volumes, by its name, and for each disk that none names.
+func (v *volumes) data(ctx context.Context) (map[string]volumeRow, error) {
+	rows, err := v.disks(ctx)
+	if err != nil {
+		return nil, err
+	}
+	volumes, err := ownedVolumes(ctx, v.client)
+	for _, o := range volumes {
+		s := o.status
+		r := volumeRow{
+			Status: cmp.Or(s.Trouble, string(o.Status.Phase)), Volume: o.Name, Node: s.Node, Path: s.Path, Size: o.Spec.Capacity.Storage().Value(), Used: rows[s.Node+"/"+s.Disk].Used,
+			BackedUp: s.BackedUp, CopyOn: s.Copy.Node, Copied: s.Copied, KeptUntil: persistent.KeptUntil(o.PersistentVolume, s),
+		}
+		r.Namespace, r.Claim, _ = strings.Cut(persistent.ClaimOf(o.PersistentVolume), "/")
+		r.Warning = s.BackupWarning(v.knownRepositories(ctx))
+		if s.Job != nil {
+			r.Status = busy[s.Job.Verb]
+		} else if o.Status.Phase == corev1.VolumeReleased {
+			r.Status, r.Warning = "Deleted", ""
+		}
+		for _, at := range s.Places() {
+			delete(rows, at.Node+"/"+at.Disk)
+		}
+		rows[o.Name] = r
+	}
+	return rows, err
+}
+
+const disksTimeout = 5 * time.Second
+
+// disks are those of all machines that answer, by NODE/ID.
+func (v *volumes) disks(ctx context.Context) (map[string]volumeRow, error) {
+	type found struct {
+		node string
+		*messages.Disk
+	}
+	all, err := connection.FromAllNodes(ctx, v.client, v.ErrOut, "its volume usage", func(c *sdk.Client, node string) (there []found, err error) {
+		ctx, cancel := context.WithTimeout(ctx, disksTimeout)
+		defer cancel()
+		disks, err := c.Disks(ctx)
+		for _, d := range disks {
+			there = append(there, found{node, d})
+		}
+		return there, err
+	})
+	rows := map[string]volumeRow{}
+	for _, d := range all {
+		r := volumeRow{Status: "Orphaned", Node: d.node, Path: d.Path, Size: d.Size, Used: &d.Used, disk: d.Disk}
+		r.Namespace, r.Claim, _ = strings.Cut(d.Claim, "/")
+		r.Warning = fmt.Sprintf("node %s has orphaned data of it: \"troupe volume adopt -n %s %s\" binds it again", d.node, r.Namespace, r.Claim)
+		rows[d.node+"/"+d.Id] = r
+	}
+	return rows, err
+}
+
+// users are the pods that have not ended, by NAMESPACE/NAME of their claims.
+func (v *volumes) users(ctx context.Context) (map[string][]*corev1.Pod, error) {
+	all := map[string][]*corev1.Pod{}
+	for p, err := range sdk.For[*corev1.Pod](v.client).Namespace(v.namespace).All(ctx, metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed"}) {
+		if err != nil {
+			return nil, err
+		}
+		for _, claim := range api.ClaimsOf(p) {
+			all[p.Namespace+"/"+claim.Name] = append(all[p.Namespace+"/"+claim.Name], p)
+		}
+	}
+	return all, nil
+}
+
+// readableData is [volumes.data] for any user. A restricted user gets neither host paths nor orphaned data.
+func (v *volumes) readableData(ctx context.Context) (map[string]volumeRow, error) {
+	restricted, err := v.agent.Restricted(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !restricted {
+		return v.data(ctx)
+	}
+	summaries, err := v.client.Volumes(ctx, v.namespace)
+	rows := map[string]volumeRow{}
+	for _, s := range summaries {
+		r := volumeRow{
+			Status: cmp.Or(s.Trouble, s.Phase), Volume: s.Name, Node: s.Node, Size: s.Size, Used: s.Used, Warning: s.Warning,
+			BackedUp: timeOrZero(s.BackedUp), CopyOn: s.CopyNode, Copied: timeOrZero(s.Copied), KeptUntil: timeOrZero(s.KeptUntil),
+		}
+		r.Namespace, r.Claim, _ = strings.Cut(s.Claim, "/")
+		if s.Job != "" {
+			r.Status = busy[persistent.Verb(s.Job)]
+		} else if s.Phase == string(corev1.VolumeReleased) {
+			r.Status, r.Warning = "Deleted", ""
+		}
+		rows[s.Name] = r
+	}
+	return rows, err
+}
+
+func timeOrZero(t *timestamppb.Timestamp) time.Time {
+	if t == nil {
+		return time.Time{}
+	}
+	return t.AsTime()
+}

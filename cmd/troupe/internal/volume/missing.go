@@ -1,0 +1,156 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// restoreMissing restores each bound PVC, in all namespaces, whose node has left the cluster or
+// does not have its disk. A PVC that fails does not stop the others.
+func (v *volumes) restoreMissing(ctx context.Context, from, to string) error {
+	all, err := ownedVolumes(ctx, v.client)
+	if err != nil {
+		return err
+	}
+	disks, err := v.disksByNode(ctx)
+	if err != nil {
+		return err
+	}
+	here, err := v.client.Version(ctx)
+	if err != nil {
+		return err
+	}
+	missing, failed := 0, 0
+	for _, o := range all {
+		if o.Status.Phase != corev1.VolumeBound || disks.has(o.status.Place) {
+			continue
+		}
+		r := persistent.Request{Verb: persistent.Restore, Of: persistent.ClaimOf(o.PersistentVolume), Repository: from, Node: to}
+		if _, member := disks[o.status.Node]; !member {
+			r.Node = cmp.Or(to, here.Node)
+		}
+		missing++
+		err := disks.newerData(o, all)
+		if err == nil {
+			err = v.restoreNewest(ctx, o, r)
+		}
+		if err != nil {
+			failed++
+			fmt.Fprintf(v.ErrOut, "%s is not restored: %v\n", r.Of, err)
+		}
+	}
+	if missing == 0 {
+		fmt.Fprintln(v.ErrOut, "No PVC is missing its data.")
+	}
+	if failed > 0 {
+		return fmt.Errorf("%d of %d PVCs are not restored: fix the causes above and run the command again", failed, missing)
+	}
+	return nil
+}
+
+// nodeDisks has an entry for each node of the cluster, which is nil if the node is unreachable.
+type nodeDisks map[string]*messages.DiskList
+
+func (n nodeDisks) has(at persistent.Place) bool {
+	return slices.ContainsFunc(n[at.Node].GetDisks(), func(d *messages.Disk) bool { return d.Id == at.Disk })
+}
+
+// newerData fails if the cluster may have data of o that is newer than a backup.
+func (n nodeDisks) newerData(o owned, all []owned) error {
+	s, named := o.status, "-n "+o.Spec.ClaimRef.Namespace+" "+o.Spec.ClaimRef.Name
+	if list, member := n[s.Node]; member && list == nil {
+		return fmt.Errorf("its node %s is unreachable: \"troupe why pvc %s\" lists the options", s.Node, named)
+	}
+	for _, node := range slices.Sorted(maps.Keys(n)) {
+		for _, d := range n[node].GetDisks() {
+			refers := func(o owned) bool {
+				return slices.ContainsFunc(o.status.Places(), func(at persistent.Place) bool { return at.Node == node && at.Disk == d.Id })
+			}
+			if d.Live && d.Claim == persistent.ClaimOf(o.PersistentVolume) && !slices.ContainsFunc(all, refers) {
+				return fmt.Errorf("node %s has orphaned data of it: run \"troupe volume adopt %s\", or \"troupe volume restore %[2]s\" to use a backup anyway", node, named)
+			}
+		}
+	}
+	if !s.Copied.IsZero() && n.has(s.Copy) {
+		return fmt.Errorf("node %s has a standby copy of it: run \"troupe volume failover --force %s\", or \"troupe volume restore %[2]s\" to use a backup anyway", s.Copy.Node, named)
+	}
+	return nil
+}
+
+func (v *volumes) disksByNode(ctx context.Context) (nodeDisks, error) {
+	type answer struct {
+		node string
+		list *messages.DiskList
+	}
+	answers, err := connection.FromAllNodes(ctx, v.client, v.ErrOut, "its volumes", func(c *sdk.Client, node string) ([]answer, error) {
+		ctx, cancel := context.WithTimeout(ctx, disksTimeout)
+		defer cancel()
+		disks, err := c.Disks(ctx)
+		if err != nil {
+			return []answer{{node, nil}}, err
+		}
+		return []answer{{node, &messages.DiskList{Disks: disks}}}, nil
+	})
+	all := nodeDisks{}
+	for _, a := range answers {
+		all[a.node] = a.list
+	}
+	return all, err
+}
+
+// restoreNewest restores the newest backup of o in r.Repository, or else in the repositories that o is known to use.
+func (v *volumes) restoreNewest(ctx context.Context, o owned, r persistent.Request) error {
+	names := []string{r.Repository}
+	if r.Repository == "" {
+		options, _ := persistent.OptionsOf(o.status.Parameters, o.status.Annotations) // the API has validated them
+		names = []string{options.BackupTo}
+		for _, b := range o.status.Backups {
+			names = append(names, b.Repository)
+		}
+		slices.Sort(names)
+	}
+	var newest *messages.Backup
+	var unlisted error
+	for _, name := range slices.Compact(names) {
+		all, err := v.backups(ctx, name, r.Of)
+		unlisted = errors.Join(unlisted, err)
+		if n := len(all); n > 0 && (newest == nil || all[n-1].Moment.AsTime().After(newest.Moment.AsTime())) {
+			newest, r.Repository, r.Backup = all[n-1], name, all[n-1].Id
+		}
+	}
+	switch {
+	case newest == nil:
+		return cmp.Or(unlisted, errors.New("it has no backup: name another repository with --from, or delete the PVC to start with an empty volume"))
+	case unlisted != nil:
+		fmt.Fprintf(v.ErrOut, "Warning: %s may have a newer backup: %v\n", r.Of, unlisted)
+	}
+	v.awaitStaleRequest(ctx, o.Name)
+	return v.restore(ctx, r.Of, o.PersistentVolume, r, newest)
+}
+
+// awaitStaleRequest waits for a backup or move that was running when the restored snapshot was
+// taken. Without the volume's data it soon fails.
+func (v *volumes) awaitStaleRequest(ctx context.Context, volume string) {
+	_ = wait.PollUntilContextTimeout(ctx, lookEvery, time.Minute, true, func(ctx context.Context) (bool, error) { // the restore reports what remains
+		pv, err := v.all().Get(ctx, volume, metav1.GetOptions{})
+		if err != nil {
+			return false, err
+		}
+		r := persistent.RequestOf(pv)
+		return r == nil || r.Verb == persistent.Restore, nil
+	})
+}

@@ -1,0 +1,130 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/kubectl/pkg/util/podutils"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+func (v *volumes) newMove() *cobra.Command {
+	var to string
+	var patience time.Duration
+	cmd := v.onClaim(&cobra.Command{
+		Use:   "move PVC --to NODE",
+		Short: "Move a PVC's data and pod to another node",
+		Long: templates.LongDesc(`
+			Move a PVC's data to another node. The data is copied while the pod is running. Then the pod
+			is stopped, the remaining changes are copied, and the pod's controller re-creates it on the
+			new node. The pod's other PVCs move with it.`),
+	}, func(ctx context.Context, claim string) error {
+		if to == "" {
+			return errors.New("specify the destination with --to NODE; \"troupe get nodes\" lists the nodes")
+		}
+		var stopped time.Time
+		pods, err := v.together(ctx, claim, persistent.Request{Verb: persistent.Move, Node: to}, func(name string, s persistent.Status) {
+			f := s.Outcome.Figures
+			fmt.Fprintf(v.Out, "%s is on %s: %s; held for %s\n", name, s.Node, speed(f.Sent, f.Took), f.Paused.Round(time.Millisecond))
+			stopped = time.Now().Add(-f.Paused)
+			v.warnOfClaim(v.namespace, name, s.BackupWarning(v.knownRepositories(ctx)))
+		})
+		if err != nil || patience == 0 || !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return metav1.GetControllerOf(p) != nil && p.DeletionTimestamp == nil }) {
+			return err
+		}
+		return v.awaitPod(ctx, claim, stopped, patience)
+	})
+	cmd.Flags().StringVar(&to, "to", "", "Node to move the PVC to")
+	cmd.Flags().DurationVar(&patience, "wait", 5*time.Minute, "Maximum time to wait for the pod to become ready on the new node; 0 does not wait")
+	return cmd
+}
+
+func (v *volumes) awaitPod(ctx context.Context, claim string, stopped time.Time, patience time.Duration) error {
+	if err := wait.PollUntilContextTimeout(ctx, 2*lookEvery, patience, false, func(ctx context.Context) (bool, error) {
+		users, _ := v.users(ctx) // it is asked again
+		for _, p := range users[v.namespace+"/"+claim] {
+			if podutils.IsPodReady(p) {
+				fmt.Fprintf(v.Out, "pod %s is ready on %s, after a stop of %s\n", p.Name, p.Spec.NodeName, time.Since(stopped).Round(lookEvery))
+				return true, nil
+			}
+		}
+		return false, nil
+	}); err != nil {
+		return fmt.Errorf("PVC %s was moved, but its pod is not ready after %s: \"troupe why\" shows what the pod is waiting for", claim, patience)
+	}
+	return nil
+}
+
+func (v *volumes) newFailover() *cobra.Command {
+	var force bool
+	cmd := v.onClaim(&cobra.Command{
+		Use:   "failover PVC",
+		Short: "Fail over a PVC to its standby copy",
+		Long: templates.LongDesc(`
+			Fail over a PVC whose node is lost to its standby copy. The other PVCs of its pod fail over
+			with it. Writes made after the last copy are missing: run "troupe why pvc NAME" first to see
+			how old the copy is.
+
+			The data on the lost node is retained like that of a deleted PVC.`),
+	}, func(ctx context.Context, claim string) error {
+		_, err := v.together(ctx, claim, persistent.Request{Verb: persistent.FailOver, Force: force}, func(name string, s persistent.Status) {
+			asOf := s.Outcome.Moment.Local().Format(time.DateTime)
+			if s.Outcome.Moment.Unix() == 0 { // the standby copy was rolled back
+				asOf = "an unknown time"
+			}
+			fmt.Fprintf(v.Out, "%s is on %s, as of %s\n", name, s.Node, asOf)
+		})
+		return err
+	})
+	cmd.Flags().BoolVar(&force, "force", false, "Fail over even if the PVC's node is reachable (for example, after a disk failure) or the pod cannot run on the standby node")
+	return cmd
+}
+
+// together asks the same of a claim and of all that its pods have beside it on its
+// machine. It returns those pods.
+func (v *volumes) together(ctx context.Context, claim string, r persistent.Request, done func(claim string, s persistent.Status)) ([]*corev1.Pod, error) {
+	first, err := v.of(ctx, claim)
+	if err != nil {
+		return nil, err
+	}
+	users, err := v.users(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all, seen := []owned{first}, map[string]bool{claim: true}
+	for i := 0; i < len(all); i++ {
+		for _, p := range users[persistent.ClaimOf(all[i].PersistentVolume)] {
+			for _, other := range slices.DeleteFunc(api.LastingClaimsOf(p), func(k api.Key) bool { return seen[k.Name] }) {
+				seen[other.Name] = true
+				if o, err := v.of(ctx, other.Name); err == nil && o.status.Node == first.status.Node {
+					all = append(all, o)
+				}
+			}
+		}
+	}
+	var asking sync.WaitGroup
+	var mu sync.Mutex
+	for _, o := range all {
+		asking.Go(func() {
+			s, failed := v.ask(ctx, o.PersistentVolume, r)
+			mu.Lock()
+			defer mu.Unlock()
+			if err = errors.Join(err, failed); failed == nil {
+				done(o.Spec.ClaimRef.Name, s)
+			}
+		})
+	}
+	asking.Wait()
+	return users[v.namespace+"/"+claim], err
+}

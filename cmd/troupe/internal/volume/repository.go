@@ -1,0 +1,252 @@
+package volume
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+type repositoryOptions struct {
+	keyFile                string
+	readOnly, reinitialize bool
+}
+
+func (v *volumes) newRepository() *cobra.Command {
+	var o repositoryOptions
+	cmd := &cobra.Command{
+		Use:     "repository [NAME LOCATION]",
+		Aliases: []string{"repositories"},
+		Short:   "List, add or update backup repositories",
+		Long: templates.LongDesc(`
+			Without arguments, list the backup repositories. With NAME and LOCATION, add or update one. A
+			location is a directory on this node, a directory on another node (NODE:PATH), or an S3 bucket.
+			PVCs that specify no repository use the one named default.
+
+			A new repository gets an encryption key, which the command prints. An updated repository keeps
+			its key. The location is verified first: a file is written and read back, and the key must
+			decrypt any existing backups.
+
+			S3 keys are taken from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. If these
+			are not set, each node uses its own credentials from the default AWS credential chain.`),
+		Example: templates.Examples(`
+			# Add a directory on this node, and one on node n3
+			troupe volume repository default /srv/backups
+			troupe volume repository second n3:/srv/backups
+
+			# Add an existing S3 bucket
+			troupe volume repository offsite s3:https://s3.example.com/bucket/troupe
+
+			# In a new cluster, add the repository of the old cluster to restore from it
+			troupe volume repository default /srv/backups --key-file key.txt`),
+		RunE: v.run(func(ctx context.Context, args []string) error {
+			switch len(args) {
+			case 0:
+				return v.listRepositories(ctx)
+			case 2:
+				return v.setRepository(ctx, args[0], args[1], o)
+			}
+			return errors.New("specify a name and a location, for example \"troupe volume repository default /srv/backups\"")
+		}),
+	}
+	cmd.Flags().StringVar(&o.keyFile, "key-file", "", "File with the repository's encryption key (default a newly generated key)")
+	cmd.Flags().BoolVar(&o.readOnly, "read-only", false, "Only restore from this repository; nothing is written to it")
+	cmd.Flags().BoolVar(&o.reinitialize, "reinitialize", false, "Start an empty repository at a location whose backups are gone")
+	return cmd
+}
+
+func (v *volumes) repositories() sdk.Objects[*corev1.Secret] {
+	return sdk.For[*corev1.Secret](v.client).Namespace(metav1.NamespaceSystem)
+}
+
+func checkRepository(name string) error {
+	if len(validation.IsDNS1123Label(name)) > 0 {
+		return fmt.Errorf("%q is not a valid repository name: use lowercase letters, digits and dashes; \"troupe volume repository NAME LOCATION\" adds a repository", name)
+	}
+	return nil
+}
+
+// repository returns the Secret of the named repository.
+func (v *volumes) repository(ctx context.Context, name string) (*corev1.Secret, error) {
+	if err := checkRepository(name); err != nil {
+		return nil, err
+	}
+	secret, err := v.repositories().Get(ctx, persistent.RepositoryPrefix+name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		err = persistent.NoRepository(name)
+	}
+	return secret, err
+}
+
+func (v *volumes) allRepositories(ctx context.Context) (all []*corev1.Secret, err error) {
+	for s, err := range v.repositories().All(ctx, metav1.ListOptions{}) {
+		if err != nil {
+			return nil, err
+		}
+		if strings.HasPrefix(s.Name, persistent.RepositoryPrefix) {
+			all = append(all, s)
+		}
+	}
+	return all, nil
+}
+
+// knownRepositories is for warnings, so a repository that cannot be read counts as absent.
+func (v *volumes) knownRepositories(ctx context.Context) persistent.Repositories {
+	return func(name string) *corev1.Secret {
+		if secret, err := v.repository(ctx, name); err == nil {
+			return secret
+		}
+		return nil
+	}
+}
+
+func (v *volumes) listRepositories(ctx context.Context) error {
+	all, err := v.allRepositories(ctx)
+	if err != nil {
+		return err
+	}
+	rows := [][]string{{"NAME", "LOCATION"}}
+	for _, s := range all {
+		v.warnOfStateError(s)
+		rows = append(rows, []string{persistent.RepositoryName(s), persistent.LocationOf(s)})
+	}
+	return output.Table(v.Out, rows)
+}
+
+func (v *volumes) setRepository(ctx context.Context, name, location string, o repositoryOptions) error {
+	here, err := v.client.Version(ctx)
+	key, unread := readKey(o.keyFile)
+	if err := errors.Join(err, unread, checkRepository(name)); err != nil {
+		return err
+	}
+	if strings.HasPrefix(location, "/") {
+		location = here.Node + ":" + location
+	}
+	s := &corev1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Name: persistent.RepositoryPrefix + name}, Type: persistent.RepositoryType,
+		Data: map[string][]byte{persistent.Location: []byte(location), persistent.Key: key},
+	}
+	if persistent.NodeOf(location) == "" {
+		v.addS3Credentials(s)
+	}
+	was, err := v.repositories().Get(ctx, s.Name, metav1.GetOptions{})
+	isNew := apierrors.IsNotFound(err)
+	switch {
+	case isNew:
+	case err != nil:
+		return err
+	case o.keyFile != "" && !bytes.Equal(bytes.TrimSpace(was.Data[persistent.Key]), key):
+		return errOtherKey(was)
+	default:
+		s.Data[persistent.Key] = was.Data[persistent.Key]
+		if !o.reinitialize {
+			s.Annotations = was.Annotations
+		}
+	}
+	status, err := v.verifyRepository(ctx, s, o, isNew)
+	if err != nil {
+		return fmt.Errorf("%s cannot be used: %w", location, err)
+	}
+	if err := v.saveRepository(ctx, s, status); err != nil {
+		return err
+	}
+	fmt.Fprintf(v.Out, "repository %s is at %s\n", name, location)
+	if isNew && o.keyFile == "" {
+		fmt.Fprintf(v.Out, "Keep its key outside the cluster; no backup can be read without it: %s\n", key)
+	}
+	return nil
+}
+
+// addS3Credentials copies the AWS variables of this process into s.
+func (v *volumes) addS3Credentials(s *corev1.Secret) {
+	s.Data[persistent.Region] = []byte(cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")))
+	s.Data[persistent.AccessKey], s.Data[persistent.SecretKey] = []byte(os.Getenv("AWS_ACCESS_KEY_ID")), []byte(os.Getenv("AWS_SECRET_ACCESS_KEY"))
+	if token := os.Getenv("AWS_SESSION_TOKEN"); token != "" && len(s.Data[persistent.AccessKey]) > 0 {
+		s.Data[persistent.SessionToken] = []byte(token)
+		fmt.Fprintln(v.ErrOut, "Warning: backups fail once AWS_SESSION_TOKEN expires. For scheduled backups, give the nodes a role or profile and add the repository without keys.")
+	}
+}
+
+// verifyRepository has a node check the location and key of s, and returns the status to store.
+// Adding an existing repository again makes its state backup due.
+func (v *volumes) verifyRepository(ctx context.Context, s *corev1.Secret, o repositoryOptions, isNew bool) (status persistent.RepositoryStatus, err error) {
+	r, node, err := persistent.RepositoryOf(s, persistent.StatePath)
+	if err != nil {
+		return status, err
+	}
+	verifying, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	verified, err := v.client.On(node).VerifyRepository(verifying, &messages.VerifyRepository{Repository: r, ReadOnly: o.readOnly})
+	if err != nil {
+		return status, err
+	}
+	if verified.Created && (o.keyFile != "" || !isNew) {
+		fmt.Fprintf(v.ErrOut, "Warning: %s held no backups; an empty repository was created there.\n", persistent.LocationOf(s))
+	}
+	status = persistent.RepositoryStatus{Initialized: true, ReadOnly: o.readOnly}
+	own, err := v.clusterUID(ctx)
+	if all := verified.StateBackups; isNew && len(all) > 0 && !slices.ContainsFunc(all, func(b *messages.Backup) bool { return b.ClusterUid == own }) {
+		status.Attached = time.Now()
+	}
+	return status, err
+}
+
+// saveRepository creates s, or updates a repository that has the same key.
+func (v *volumes) saveRepository(ctx context.Context, s *corev1.Secret, status persistent.RepositoryStatus) error {
+	persistent.SetRepositoryStatus(s, status)
+	_, err := v.repositories().Create(ctx, s, metav1.CreateOptions{})
+	if apierrors.IsAlreadyExists(err) {
+		_, err = v.repositories().Modify(ctx, s.Name, func(was *corev1.Secret) error {
+			if !bytes.Equal(bytes.TrimSpace(was.Data[persistent.Key]), bytes.TrimSpace(s.Data[persistent.Key])) {
+				return errOtherKey(was)
+			}
+			was.Data = s.Data
+			persistent.SetRepositoryStatus(was, status)
+			return nil
+		})
+	}
+	return err
+}
+
+func errOtherKey(s *corev1.Secret) error {
+	return fmt.Errorf("repository %s has a different key, which would be lost: choose another name, or run \"troupe delete secret -n kube-system %s\" first", persistent.RepositoryName(s), s.Name)
+}
+
+// readKey reads one as any editor saves it; without a file it is a new one.
+func readKey(file string) ([]byte, error) {
+	if file == "" {
+		return []byte(rand.Text()), nil
+	}
+	text, err := os.ReadFile(file)
+	if err == nil {
+		text, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), text)
+	}
+	if err == nil && (!utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0) {
+		err = errors.New("the key must be text: save the file as UTF-8")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("--key-file: %w", err)
+	}
+	return bytes.TrimSpace(text), nil
+}

@@ -1,0 +1,80 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+func (v *volumes) newUndelete() *cobra.Command {
+	var as, which string
+	cmd := v.onClaim(&cobra.Command{
+		Use:   "undelete PVC",
+		Short: "Recover a deleted PVC with its data",
+		Long: templates.LongDesc(`
+			Recover a deleted PVC with its data, or the data that a PVC had before a restore or failover.
+			"troupe volume ls -o wide" shows the retained data and how long it is kept.`),
+	}, func(ctx context.Context, name string) error {
+		o, err := v.deleted(ctx, name, which)
+		if err != nil {
+			return err
+		}
+		as = cmp.Or(as, name)
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: as}, Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes: o.Spec.AccessModes, StorageClassName: &o.Spec.StorageClassName, Resources: corev1.VolumeResourceRequirements{Requests: o.Spec.Capacity},
+		}}
+		if as == name {
+			claim.Labels, claim.Annotations = o.status.Labels, o.status.Annotations
+		}
+		err = v.bind(ctx, claim, o.Name, func() error {
+			_, err := v.all().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
+				if !kept(pv) {
+					return fmt.Errorf("volume %s was just bound or deleted", pv.Name)
+				}
+				pv.Spec.ClaimRef = &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.namespace, Name: as}
+				return nil
+			})
+			return err
+		})
+		if apierrors.IsAlreadyExists(err) {
+			return fmt.Errorf("PVC %s already exists: choose another name with --as, or stop its pods, delete it and run the command again with --volume %s", as, o.Name)
+		}
+		if err == nil {
+			fmt.Fprintf(v.Out, "%s is back, on %s\n", as, o.status.Node)
+		}
+		return err
+	})
+	cmd.Flags().StringVar(&as, "as", "", "Name for the recovered PVC (default its original name)")
+	cmd.Flags().StringVar(&which, "volume", "", "PersistentVolume to recover, if several are retained for the PVC")
+	return cmd
+}
+
+func kept(pv *corev1.PersistentVolume) bool {
+	return pv.DeletionTimestamp == nil && (pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeAvailable)
+}
+
+// deleted is the volume that is kept of a claim.
+func (v *volumes) deleted(ctx context.Context, claim, which string) (owned, error) {
+	all, err := ownedVolumes(ctx, v.client)
+	all = slices.DeleteFunc(all, func(o owned) bool {
+		return !kept(o.PersistentVolume) || persistent.ClaimOf(o.PersistentVolume) != v.namespace+"/"+claim || which != "" && o.Name != which
+	})
+	switch {
+	case err != nil:
+		return owned{}, err
+	case len(all) == 0:
+		return owned{}, fmt.Errorf("no matching data is retained for PVC %s/%s: \"troupe volume ls -A -o wide\" lists the retained data", v.namespace, claim)
+	case len(all) > 1:
+		return owned{}, fmt.Errorf("%d volumes are retained for PVC %s: choose one with --volume; \"troupe volume ls -o wide\" lists them", len(all), claim)
+	}
+	return all[0], nil
+}

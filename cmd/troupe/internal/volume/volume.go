@@ -1,0 +1,193 @@
+// Package volume implements "troupe volume" and the commands that build on it: drain, which can
+// move volumes, and the snapshot subcommands that read a backup repository.
+package volume
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/kubectl/pkg/util/templates"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// NewCommand returns "troupe volume".
+func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "volume",
+		Aliases: []string{"volumes"},
+		Short:   "List, back up, restore and move the data of PVCs",
+		Long: templates.LongDesc(`
+			List, back up, restore and move the data of PersistentVolumeClaims (PVCs).
+
+			These operations run in the cluster. They continue if you interrupt the command or an agent
+			restarts. To stop one, use "troupe volume cancel".`),
+	}
+	v := &volumes{agent: a, IOStreams: streams}
+	cmd.AddCommand(v.newList(), v.newRepository(), v.newBackup(), v.newBackups(), v.newRestore(), v.newMove(), v.newFailover(), v.newUndelete(), v.newAdopt(), v.newCancel())
+	return cmd
+}
+
+// volumes is what those commands work with.
+type volumes struct {
+	genericiooptions.IOStreams
+	agent     *connection.Agent
+	client    *sdk.Client
+	namespace string
+}
+
+func (v *volumes) run(f func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) (err error) {
+		if v.namespace, _, err = v.agent.ToRawKubeConfigLoader().Namespace(); err != nil {
+			return err
+		}
+		if v.client, err = v.agent.Client(); err != nil {
+			return err
+		}
+		defer v.client.Close()
+		return f(cmd.Context(), args)
+	}
+}
+
+// onClaim makes cmd one that is about the claim that it is given.
+func (v *volumes) onClaim(cmd *cobra.Command, f func(ctx context.Context, claim string) error) *cobra.Command {
+	cmd.RunE = v.run(func(ctx context.Context, args []string) error {
+		if len(args) != 1 || args[0] == "" {
+			return fmt.Errorf("specify one PVC: troupe volume %s; \"troupe volume ls\" lists the PVCs", cmd.Use)
+		}
+		return f(ctx, strings.TrimPrefix(strings.TrimPrefix(args[0], "pvc/"), "persistentvolumeclaim/"))
+	})
+	return cmd
+}
+
+func (v *volumes) claims() sdk.Objects[*corev1.PersistentVolumeClaim] {
+	return sdk.For[*corev1.PersistentVolumeClaim](v.client).Namespace(v.namespace)
+}
+
+func (v *volumes) all() sdk.Objects[*corev1.PersistentVolume] {
+	return sdk.For[*corev1.PersistentVolume](v.client)
+}
+
+// owned is one of Troupe's own volumes.
+type owned struct {
+	*corev1.PersistentVolume
+	status persistent.Status
+}
+
+var errNotOwned = errors.New("no Troupe-managed volume")
+
+// of is the volume of a claim.
+func (v *volumes) of(ctx context.Context, name string) (o owned, err error) {
+	claim, err := v.claims().Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return o, err
+	}
+	if claim.Status.Phase != corev1.ClaimBound {
+		return o, fmt.Errorf("PVC %s has %w yet: \"troupe why pvc %[1]s\" shows the reason", name, errNotOwned)
+	}
+	if o.PersistentVolume, err = v.all().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{}); err != nil {
+		return o, err
+	}
+	if !persistent.Ours(o.PersistentVolume) {
+		return o, fmt.Errorf("PVC %s has %w: this command requires a StorageClass with the provisioner %s", name, errNotOwned, persistent.Provisioner)
+	}
+	o.status, err = persistent.StatusOf(o.PersistentVolume)
+	return o, err
+}
+
+// ownedVolumes are all that there are.
+func ownedVolumes(ctx context.Context, c *sdk.Client) (all []owned, err error) {
+	for pv, err := range sdk.For[*corev1.PersistentVolume](c).All(ctx, metav1.ListOptions{}) {
+		if err != nil {
+			return nil, err
+		}
+		if s, err := persistent.StatusOf(pv); err == nil && persistent.Ours(pv) {
+			all = append(all, owned{pv, s})
+		}
+	}
+	return all, nil
+}
+
+const lookEvery = 100 * time.Millisecond
+
+// ask has a volume carry out a request, and returns when it has.
+func (v *volumes) ask(ctx context.Context, volume *corev1.PersistentVolume, r persistent.Request) (s persistent.Status, err error) {
+	r.ID = rand.Text()
+	if _, err := v.all().Modify(ctx, volume.Name, func(pv *corev1.PersistentVolume) error {
+		if busy := persistent.RequestOf(pv); busy != nil && busy.ID != r.ID {
+			return fmt.Errorf("PVC %s has a %s in progress: wait for it, or stop it with \"troupe volume cancel\"", persistent.ClaimOf(pv), busy.Verb)
+		}
+		persistent.Ask(pv, r)
+		return nil
+	}); err != nil {
+		return s, err
+	}
+	seen := time.Now()
+	err = wait.PollUntilContextCancel(ctx, lookEvery, false, func(ctx context.Context) (bool, error) {
+		pv, err := v.all().Get(ctx, volume.Name, metav1.GetOptions{})
+		if err != nil && !apierrors.IsNotFound(err) && time.Since(seen) < time.Minute { // an agent or a leader is on its way
+			return false, nil
+		}
+		if seen = time.Now(); err != nil {
+			return false, err
+		}
+		s, err = persistent.StatusOf(pv)
+		asked := persistent.RequestOf(pv)
+		return (asked == nil || asked.ID != r.ID) && (s.Job == nil || s.Job.ID != r.ID), err
+	})
+	switch claim := persistent.ClaimOf(volume); {
+	case err != nil:
+		return s, fmt.Errorf("the %s of PVC %s might still be running (check \"troupe volume ls\"): %w", r.Verb, claim, err)
+	case s.Outcome == nil || s.Outcome.ID != r.ID:
+		return s, fmt.Errorf("another request followed the %s of PVC %s: see the PVC's events for the result", r.Verb, claim)
+	case s.Outcome.Error != "":
+		return s, fmt.Errorf("the %s of PVC %s failed, and the PVC is unchanged: %s", r.Verb, claim, s.Outcome.Error)
+	}
+	return s, nil
+}
+
+func (v *volumes) newCancel() *cobra.Command {
+	return v.onClaim(&cobra.Command{Use: "cancel PVC", Short: "Cancel a PVC's running backup, restore or move"}, func(ctx context.Context, claim string) error {
+		o, err := v.of(ctx, claim)
+		if err != nil {
+			return err
+		}
+		var was *persistent.Request
+		if _, err := v.all().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
+			if was = persistent.RequestOf(pv); was == nil {
+				return fmt.Errorf("PVC %s has no operation in progress", claim)
+			}
+			delete(pv.Annotations, persistent.RequestAnnotation)
+			return nil
+		}); err != nil {
+			return err
+		}
+		fmt.Fprintf(v.Out, "%s: the %s is called off\n", claim, was.Verb)
+		return nil
+	})
+}
+
+// warnOfClaim prints a warning about a PVC, unless it is empty.
+func (v *volumes) warnOfClaim(namespace, claim, warning string) {
+	if warning != "" {
+		fmt.Fprintf(v.ErrOut, "Warning: PVC %s/%s: %s\n", namespace, claim, warning)
+	}
+}
+
+// speed is "120 MB in 1.2s, 100 MB/s".
+func speed(n int64, took time.Duration) string {
+	return fmt.Sprintf("%s in %s, %s/s", humanize.Bytes(uint64(n)), took.Round(time.Millisecond), humanize.Bytes(uint64(float64(n)/max(took.Seconds(), 0.001))))
+}
