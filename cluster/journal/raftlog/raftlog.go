@@ -13,6 +13,7 @@
 //	servers.go     membership changes; autopilot.go automates them
 //	compact.go     snapshots; stock.go and room.go handle a full disk
 //	stall.go       a leader whose disk has stalled resigns
+//	unreadable.go  retries of failed reads of the log
 //	restore.go     saving and restoring state while the journal runs
 //	inspect.go     detection of data loss at startup, using watermark.go
 //	repair.go      how Open repairs damage; catchup.go: catching up as a non-voter
@@ -59,6 +60,7 @@ type Journal struct {
 	prober       *diskprobe.Prober
 	resignedTerm atomic.Uint64 // the last term in which this server resigned
 	resigning    chan struct{}
+	retriedRead  writeTimer // set by retryingLog
 
 	room      *room
 	snapshots chan struct{} // asks for one

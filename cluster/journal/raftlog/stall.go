@@ -45,15 +45,15 @@ func (w *writeTimer) pending() time.Duration {
 	return 0
 }
 
-// pendingWrite returns the age of the oldest unfinished write that commits depend on.
+// pendingWrite returns the age of the oldest unfinished write or retried read that commits depend on.
 func (j *Journal) pendingWrite() time.Duration {
-	return max(j.disk.writes.pending(), j.mark.writes.pending(), j.ballot.writes.pending())
+	return max(j.disk.writes.pending(), j.mark.writes.pending(), j.ballot.writes.pending(), j.retriedRead.pending())
 }
 
 // stallTimeout is longer than an election, which is the cost of acting on a stall.
 func (j *Journal) stallTimeout() time.Duration { return 2*time.Second + 2*j.options.Heartbeat }
 
-// Stalled reports whether the replica cannot advance, because writes to its disk hang or fail.
+// Stalled reports whether the replica cannot advance, because its disk hangs or fails.
 func (j *Journal) Stalled() bool {
 	return j.pendingWrite() >= j.stallTimeout() || j.disk.writes.failed.Load()
 }

@@ -31,7 +31,7 @@ func (j *Journal) start() error {
 	j.recalled = j.Hub().Seq() > 0 && !j.CatchingUp()
 	transport := j.transport()
 	j.wire = transport.(raft.WithClose)
-	if j.raft, err = raft.NewRaft(config, j.machine, j.logStore(), j.ballot, j.kept, transport); err != nil {
+	if j.raft, err = raft.NewRaft(config, j.machine, retryingLog{j.logStore(), j}, j.ballot, j.kept, transport); err != nil {
 		return errors.Join(err, j.wire.Close())
 	}
 	close(j.started)

@@ -1,0 +1,65 @@
+package raftlog
+
+import (
+	"os"
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// reopenLog changes the access mode of the server's open log segments.
+func (s *server) reopenLog(t *testing.T, mode int) {
+	t.Helper()
+	log := s.Journal.disk
+	log.mu.RLock()
+	defer log.mu.RUnlock()
+	for _, segment := range log.segments {
+		f, err := os.OpenFile(segment.f.Name(), mode, 0)
+		must(t, err)
+		must(t, unix.Dup3(int(f.Fd()), int(segment.f.Fd()), unix.O_CLOEXEC))
+		must(t, f.Close())
+	}
+}
+
+func TestAFollowerSurvivesAnUnreadableLog(t *testing.T) {
+	t.Parallel()
+	for _, repair := range []string{"in place", "restart"} {
+		t.Run(repair, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, nil)
+			c.start(3)
+			c.same()
+			follower := c.followers(c.leader())[0]
+			follower.reopenLog(t, os.O_WRONLY)
+			c.write("a", "1")
+			eventually(t, "the follower reports its disk", follower.Stalled)
+			c.write("b", "2")
+			if repair == "restart" {
+				must(t, follower.Close())
+				must(t, c.open(follower, true))
+			} else {
+				follower.reopenLog(t, os.O_RDWR)
+			}
+			c.same()
+			follower.mustShow(t, "a", "1")
+			eventually(t, "the follower is healthy", func() bool { return !follower.Stalled() })
+		})
+	}
+}
+
+func TestALeaderWhoseDiskFailsDuringReplicationIsReplaced(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, nil)
+	c.start(3)
+	old := c.leader()
+	old.reopenLog(t, os.O_WRONLY)
+	last := old.raft.LastIndex()
+	old.raft.Barrier(0)
+	eventually(t, "the leader has an entry to replicate", func() bool { return old.raft.LastIndex() > last })
+	old.disk.lost.Store(true)
+	old.raft.Barrier(0)
+	eventually(t, "another server leads", func() bool {
+		return slices.ContainsFunc(c.followers(old), func(s *server) bool { return s.announced().Leader })
+	})
+}
