@@ -327,7 +327,7 @@ func (c *checkpoint) invalidate() error {
 
 func (c *checkpoint) closeFile() {
 	if c.file != nil {
-		_ = c.file.Close() // what must be on disk was synced
+		_ = c.file.Close() // updates that must be durable are already synced
 		c.file = nil
 	}
 }

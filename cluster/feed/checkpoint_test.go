@@ -46,7 +46,7 @@ func after(seq, to uint64, changes ...journal.Placed) *update {
 	return &update{after: seq, to: Position{held, to}, changes: changes}
 }
 
-// keeper takes updates over as a Remote does.
+// keeper applies and checkpoints updates as a Remote does.
 type keeper struct {
 	t   *testing.T
 	c   *checkpoint
@@ -74,7 +74,7 @@ func (k *keeper) take(u *update) error {
 	return nil
 }
 
-// loaded is what an agent would begin with.
+// loaded returns the replica that a restarted agent would load.
 func (k *keeper) loaded() (replica, error) {
 	k.t.Helper()
 	c := *k.c
@@ -178,7 +178,7 @@ func of(seq uint64, resource, name, value string) journal.Placed {
 	return journal.Placed{Change: changed(0, resource, name, value).Change, Seq: seq}
 }
 
-// spoiled is a file on a full disk, or one that is worn out.
+// spoiled simulates a file on a full or failing disk.
 type spoiled struct {
 	*os.File
 	full, dead bool
@@ -301,7 +301,7 @@ func TestAnUpdateInPartsIsOne(t *testing.T) {
 	}
 }
 
-// FuzzParts is what a server sends: two updates, one after the other.
+// FuzzParts fuzzes two consecutive updates from a server.
 func FuzzParts(f *testing.F) {
 	all := samples(f)
 	for i := range len(all) - 1 {
@@ -343,7 +343,7 @@ func FuzzParts(f *testing.F) {
 	})
 }
 
-// FuzzCheckpoint is a file that an agent finds.
+// FuzzCheckpoint fuzzes the checkpoint file.
 func FuzzCheckpoint(f *testing.F) {
 	all := []proto.Message{&messages.FeedCheckpoint{Cluster: "c", Node: "n"}}
 	for _, p := range samples(f) {

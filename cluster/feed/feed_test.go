@@ -90,7 +90,7 @@ func TestPodsOfThisMachineAlone(t *testing.T) {
 	}
 }
 
-// The machine of a cluster runs what is bound to it for as long as it is a member.
+// A node runs its pods only while it is a member of the cluster.
 func TestAMemberWithoutANodeGetsNoPods(t *testing.T) {
 	w := begin(t)
 	w.write(pod("a", "n1"), node("n2", ""))

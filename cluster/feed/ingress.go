@@ -18,7 +18,7 @@ import (
 
 // A node sees the IngressClasses, the Ingresses that the built-in ingress serves, and the Secrets
 // and the ConfigMap that those refer to, unless it has the ingress turned off. It gets a new base
-// when an IngressClass or that setting changes.
+// (a full snapshot) when an IngressClass or that setting changes.
 
 // viewHeader names the view version that a node's agent understands. An agent that does not send
 // it would drop the Ingresses from its checkpoint, so it gets [viewWithoutIngress].

@@ -12,8 +12,7 @@ import (
 	"testing"
 )
 
-// A machine goes on with its pods when its disk is full, and knows them at its
-// next start.
+// A node with a full disk keeps applying pod changes, and has them after a restart.
 func TestTheCheckpointHasRoomOnAFullDisk(t *testing.T) {
 	k := keep(t)
 	dir := filepath.Dir(k.c.path)

@@ -38,7 +38,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// history is what the servers of a cluster have agreed on.
+// history is the cluster's committed state.
 type history struct {
 	t      testing.TB
 	sealer *seal.Sealer
@@ -93,7 +93,7 @@ func (h *history) apply(changes ...journal.Change) {
 	h.state = next
 }
 
-// restore goes back to an old state, as of a change past all there were.
+// restore installs an old state at a higher sequence number.
 func (h *history) restore(to *journal.State, past uint64) {
 	h.t.Helper()
 	var records []journal.Placed
@@ -115,7 +115,7 @@ func everything(s *journal.State) (all []*journal.Record) {
 	return all
 }
 
-// server is one of the cluster, on a listener in memory.
+// server is a feed server on an in-memory listener.
 type server struct {
 	address string
 	hub     *journal.Hub
@@ -211,14 +211,14 @@ func (s *server) dial(machine string) (*grpc.ClientConn, error) {
 		}))
 }
 
-// machine follows some of them.
+// machine is a worker node that follows a feed.
 type machine struct {
 	*feed.Remote
 	t   testing.TB
 	log *lines
 }
 
-// lines is a log.
+// lines captures log output.
 type lines struct {
 	mu  sync.Mutex
 	all bytes.Buffer
@@ -280,7 +280,7 @@ func follow(t testing.TB, node, dir string, servers ...*server) *machine {
 
 func damaged(t testing.TB) bool { return strings.Contains(t.Name(), "Damaged") }
 
-// eventually waits for what comes over a connection; the deadline is for a hang.
+// eventually polls a condition. The deadline only catches hangs.
 func eventually(t testing.TB, what string, f func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !f(); time.Sleep(2 * time.Millisecond) {
@@ -290,7 +290,7 @@ func eventually(t testing.TB, what string, f func() bool) {
 	}
 }
 
-// reaches waits until m has come as far as h, and compares what it holds.
+// reaches waits until m has caught up with h, and checks its replica.
 func (m *machine) reaches(h *history, node string) {
 	m.t.Helper()
 	want := feed.Position{Epoch: h.state.Epoch(), Seq: h.state.Seq()}
@@ -305,7 +305,7 @@ func (m *machine) holds(h *history, node string) {
 	}
 }
 
-// visible is what a machine may see of s, found in the plainest way.
+// visible is a naive reference implementation of a node's view of s.
 func visible(t testing.TB, s *journal.State, node string) []*journal.Record {
 	var all []*journal.Record
 	refs := map[api.Key]bool{}
@@ -354,7 +354,7 @@ func visible(t testing.TB, s *journal.State, node string) []*journal.Record {
 	return all
 }
 
-// foreign is the record of another's node, whose number says nothing.
+// foreign builds the record of another node's object, whose sequence number is not compared.
 func foreign(t testing.TB, key api.Key, value []byte) *journal.Record {
 	t.Helper()
 	s, err := journal.NewState(api.Decode).Apply(1, journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Changes: []journal.Change{{Key: key, Value: value}}})
@@ -374,7 +374,7 @@ func object(t testing.TB, r *journal.Record) api.Object {
 	return o
 }
 
-// shown is every object with all that is in it, a line for each.
+// shown formats the objects in full, one per line.
 func shown(t testing.TB, records []*journal.Record) string {
 	t.Helper()
 	var b strings.Builder
@@ -388,8 +388,7 @@ func shown(t testing.TB, records []*journal.Record) string {
 	return b.String()
 }
 
-// watcher folds every change that a hub tells of, and fails if one is missing,
-// doubled or out of order.
+// watcher accumulates a hub's events, and fails if one is missing, duplicated or out of order.
 type watcher struct {
 	t      testing.TB
 	hub    *journal.Hub
@@ -750,8 +749,7 @@ func TestARestoredClusterIsObeyedAndTheOldOneIsNot(t *testing.T) {
 	}
 }
 
-// A server in the same process as the deposed leader may send anything: the
-// machine itself refuses it.
+// A deposed leader may send stale updates, so the node itself must reject them.
 func TestAMachineRefusesWhatIsOlder(t *testing.T) {
 	h := newHistory(t)
 	h.set(reading("a", "n1", 1))
@@ -997,8 +995,8 @@ func TestADamagedCheckpointWaitsForAServer(t *testing.T) {
 	}
 }
 
-// Every change once and in order, whatever happens to streams and servers; and
-// what the machine holds is what it may see.
+// Despite stream and server failures, each change arrives once and in order, and the replica matches
+// the node's view.
 func TestRandomHistories(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// services are n of them with ten endpoints each.
+// services creates n Services with ten endpoints each.
 func (h *history) services(n int) {
 	addresses := make([]string, 10)
 	for i := range addresses {
@@ -149,7 +149,7 @@ func TestAMachineThatTakesNothingIsCutOff(t *testing.T) {
 	}
 }
 
-// A machine that cannot keep up is sent the past from the hub, and misses nothing.
+// A slow node catches up from the hub's history and misses nothing.
 func TestASlowMachineMissesNothing(t *testing.T) {
 	h := newHistory(t)
 	h.set(reading("a", "n1", 1))
@@ -230,8 +230,8 @@ func TestTwoHundredMachines(t *testing.T) {
 	}
 }
 
-// BenchmarkFanOut is one change on its way to all machines (a service's) and to one of them
-// (a pod's). The machines' side is in this process too; nothing is sent but changes.
+// BenchmarkFanOut measures delivering a Service change to all nodes, and a pod change to one. The
+// nodes run in this process, and only changes are sent.
 func BenchmarkFanOut(b *testing.B) {
 	for _, machines := range []int{200, 5000} {
 		b.Run(fmt.Sprint(machines, " machines"), func(b *testing.B) {
@@ -272,8 +272,7 @@ func BenchmarkFanOut(b *testing.B) {
 	}
 }
 
-// BenchmarkIdle tells what a stream costs on which nothing happens: bytes a
-// minute, without TLS and TCP.
+// BenchmarkIdle measures an idle stream's bytes per minute, excluding TLS and TCP.
 func BenchmarkIdle(b *testing.B) {
 	h := newHistory(b)
 	h.set(namespace("default"))

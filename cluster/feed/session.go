@@ -37,7 +37,7 @@ type session struct {
 	// Guarded by Server.mu while synced, and otherwise owned by the session's goroutine.
 	view *view // nil until catchUp computes it
 
-	// Guarded by the server's mutex.
+	// Guarded by Server.mu.
 	synced bool
 	queue  sendQueue
 }

@@ -7,13 +7,13 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// authorTable numbers authors from 1 on, in the order in which they come: each
-// stands once in what is written.
+// authorTable deduplicates the authors of changes in an encoded entry or snapshot. It numbers them
+// from 1, in order of appearance.
 type authorTable struct {
-	all     []*messages.Author
-	numbers map[command.Author]uint32
-	last    *command.Author
-	was     uint32
+	all        []*messages.Author
+	numbers    map[command.Author]uint32
+	last       *command.Author
+	lastNumber uint32
 }
 
 func (t *authorTable) number(a *command.Author) uint32 {
@@ -21,7 +21,7 @@ func (t *authorTable) number(a *command.Author) uint32 {
 	case a == nil:
 		return 0
 	case a == t.last: // one command's changes share it
-		return t.was
+		return t.lastNumber
 	}
 	n := t.numbers[*a]
 	if n == 0 {
@@ -32,11 +32,11 @@ func (t *authorTable) number(a *command.Author) uint32 {
 		n = uint32(len(t.all))
 		t.numbers[*a] = n
 	}
-	t.last, t.was = a, n
+	t.last, t.lastNumber = a, n
 	return n
 }
 
-// authors are a table that was read.
+// authors is a decoded authorTable.
 type authors []*command.Author
 
 func readAuthors(all []*messages.Author) authors {
@@ -48,17 +48,17 @@ func readAuthors(all []*messages.Author) authors {
 	return read
 }
 
-// of is the author of that number; nil: not known.
-func (a authors) of(number uint32) *command.Author {
+// get returns the author with that number, or nil if unknown.
+func (a authors) get(number uint32) *command.Author {
 	if number == 0 || int(number) > len(a) {
 		return nil
 	}
 	return a[number-1]
 }
 
-// fromAuthors are those of an entry. Older agents wrote one name, that of the last
-// command: who asked is certain if there was no other.
-func fromAuthors(m *messages.JournalEntry) authors {
+// entryAuthors returns an entry's author table. Older agents recorded only the last command's author,
+// which is reliable only if the entry has a single command.
+func entryAuthors(m *messages.JournalEntry) authors {
 	if m.GetActor() == "" || len(m.GetAuthors()) > 0 || len(m.GetCommands()) != 1 {
 		return readAuthors(m.GetAuthors())
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// An agent of before 2027 wrote who asked last, for all of an entry.
+// Older agents recorded only the last command's author for a whole entry.
 func TestWhoAskedInAnEntryOfAnOlderAgent(t *testing.T) {
 	entry := func(actor string, commands int) []byte {
 		m := &messages.JournalEntry{Incarnation: 1, Term: 1, Actor: actor, Changes: []*messages.JournalChange{{Key: toKey(pod("a")), Value: []byte("1")}}}

@@ -16,10 +16,10 @@ import (
 // messages.JournalEntry.
 const entryVersion = 1
 
-// EntryLimit is the largest encoded entry that the adapters take.
+// EntryLimit is the maximum size of an encoded entry.
 const EntryLimit = 16 << 20
 
-// EncodeEntry returns what stands in the log for e.
+// EncodeEntry serializes e for the log.
 func EncodeEntry(e Entry) ([]byte, error) {
 	m := &messages.JournalEntry{
 		Incarnation: e.Epoch.Incarnation,
@@ -50,7 +50,7 @@ func EncodeEntry(e Entry) ([]byte, error) {
 	return data, nil
 }
 
-// DecodeEntry is the inverse of EncodeEntry. The entry shares nothing with data.
+// DecodeEntry is the inverse of EncodeEntry. The entry shares no memory with data.
 func DecodeEntry(data []byte) (Entry, error) {
 	if len(data) == 0 {
 		return Entry{}, errors.New("decode entry: empty")
@@ -69,9 +69,9 @@ func DecodeEntry(data []byte) (Entry, error) {
 		Changes:  make([]Change, len(m.GetChanges())),
 		Commands: make([]Command, len(m.GetCommands())),
 	}
-	authors := fromAuthors(&m)
+	authors := entryAuthors(&m)
 	for i, c := range m.GetChanges() {
-		e.Changes[i] = Change{Key: fromKey(c.GetKey()), Value: c.GetValue(), Index: c.GetIndex(), Author: authors.of(c.GetAuthor())}
+		e.Changes[i] = Change{Key: fromKey(c.GetKey()), Value: c.GetValue(), Index: c.GetIndex(), Author: authors.get(c.GetAuthor())}
 	}
 	for i, c := range m.GetCommands() {
 		e.Commands[i] = Command{ID: c.GetId(), Result: c.GetResult()}

@@ -38,7 +38,7 @@ func TestCountsAndSizeFollowTheObjects(t *testing.T) {
 				t.Fatalf("round %d: %d pods are counted, of %d", round, got, want)
 			}
 		}
-		if got := next.Size(); got < size || got > size+20*framing || got != read.Size() {
+		if got := next.Size(); got < size || got > size+20*frameOverhead || got != read.Size() {
 			t.Fatalf("round %d: the size is %d, and %d when it is read again; the snapshot has %d", round, got, read.Size(), size)
 		}
 		s = next

@@ -12,66 +12,61 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// ErrGone says that changes were asked for which are no longer remembered:
-// list again, and watch from there.
+// ErrGone means that the requested changes were compacted, like HTTP 410 Gone. Relist and watch again.
 var ErrGone = errors.New("gone")
 
-// Hub lets this machine read and watch its replica. It starts no goroutine:
-// whoever publishes a state runs the wakes.
+// Hub serves reads and watches from a node's local replica, like the API server's watch cache. It
+// starts no goroutines: wake callbacks run in the caller of Publish.
 type Hub struct {
 	state atomic.Pointer[State]
 
-	mu     sync.Mutex
-	issued uint64                          // cursors
-	parked map[string]map[*Cursor]struct{} // those to wake, by resource; under "" those of all resources
-	awaits map[*awaited]struct{}
+	mu           sync.Mutex
+	lastCursorID uint64
+	parked       map[string]map[*Cursor]struct{} // cursors waiting for changes, by resource or Everything
+	waiters      map[*seqWaiter]struct{}
 }
 
-// awaited is a number that somebody waits for.
-type awaited struct {
+// seqWaiter is a blocked call of Reached.
+type seqWaiter struct {
 	seq     uint64
 	reached chan struct{}
 }
 
-// NewHub returns a hub that shows s.
+// NewHub returns a hub that serves s.
 func NewHub(s *State) *Hub {
-	h := &Hub{parked: make(map[string]map[*Cursor]struct{}), awaits: make(map[*awaited]struct{})}
+	h := &Hub{parked: make(map[string]map[*Cursor]struct{}), waiters: make(map[*seqWaiter]struct{})}
 	h.state.Store(s)
 	return h
 }
 
-// Snapshot is the present state; it can be read for as long as it is held.
+// Snapshot returns the current state, which is immutable and stays readable.
 func (h *Hub) Snapshot() *State { return h.state.Load() }
 
-// Seq is the number of the last change.
+// Seq returns the sequence number of the last change.
 func (h *Hub) Seq() uint64 { return h.Snapshot().Seq() }
 
 // Get returns one object.
 func (h *Hub) Get(k api.Key) (*Record, bool) { return h.Snapshot().Get(k) }
 
-// List returns the objects of a resource, sorted by key: those of one
-// namespace, or all if namespace is empty.
+// List calls [State.List] on the current state.
 func (h *Hub) List(resource, namespace string) []*Record {
 	return h.Snapshot().List(resource, namespace)
 }
 
-// Index returns the objects of a resource that were stored with the index term
-// ("node=n1", "owner=<uid>"), sorted by key.
+// Index calls [State.Index] on the current state. Terms look like "node=n1" or "owner=<uid>".
 func (h *Hub) Index(term, resource string) []*Record { return h.Snapshot().Index(term, resource) }
 
-// Command returns the result of a command that was carried out in the last ten
-// minutes, so that a repeated one gets the same answer.
+// Command returns the result of a command executed within [CommandAge], for responding to a retry.
 func (h *Hub) Command(id string) (result []byte, ok bool) { return h.Snapshot().Command(id) }
 
-// Publish shows s from now on and wakes who waits for what is new in it. The
-// adapters call it, one call at a time.
+// Publish makes s the current state and wakes the affected watchers. Calls must not be concurrent.
 func (h *Hub) Publish(s *State) {
 	h.mu.Lock()
 	before := h.state.Swap(s)
-	for a := range h.awaits {
+	for a := range h.waiters {
 		if s.seq >= a.seq {
 			close(a.reached)
-			delete(h.awaits, a)
+			delete(h.waiters, a)
 		}
 	}
 	var woken []*Cursor
@@ -86,7 +81,7 @@ func (h *Hub) Publish(s *State) {
 		}
 	}
 	slices.SortFunc(woken, func(a, b *Cursor) int { return cmp.Compare(a.id, b.id) })
-	woken = slices.Compact(woken) // one of several resources may stand there twice
+	woken = slices.Compact(woken) // a cursor is listed once per changed resource
 	for _, c := range woken {
 		h.unpark(c)
 	}
@@ -96,36 +91,35 @@ func (h *Hub) Publish(s *State) {
 	}
 }
 
-// Reached returns once the replica shows change seq, or with ctx's error.
+// Reached blocks until the replica has applied seq or ctx is done.
 func (h *Hub) Reached(ctx context.Context, seq uint64) error {
 	if h.Seq() >= seq {
 		return nil
 	}
-	a := &awaited{seq: seq, reached: make(chan struct{})}
+	a := &seqWaiter{seq: seq, reached: make(chan struct{})}
 	h.mu.Lock()
 	if h.Seq() >= seq { // published meanwhile
 		h.mu.Unlock()
 		return nil
 	}
-	h.awaits[a] = struct{}{}
+	h.waiters[a] = struct{}{}
 	h.mu.Unlock()
 	select {
 	case <-a.reached:
 		return nil
 	case <-ctx.Done():
 		h.mu.Lock()
-		delete(h.awaits, a)
+		delete(h.waiters, a)
 		h.mu.Unlock()
 		return fmt.Errorf("wait for change %d, the replica is at %d: %w", seq, h.Seq(), ctx.Err())
 	}
 }
 
-// Until returns once the replica is as met wants it, or with ctx's error. It looks
-// whenever one of the resources has changed.
-func (h *Hub) Until(ctx context.Context, met func(*State) bool, resources ...string) error {
+// Until blocks until condition holds or ctx is done. It rechecks whenever one of the resources changes.
+func (h *Hub) Until(ctx context.Context, condition func(*State) bool, resources ...string) error {
 	for {
 		now := h.Snapshot()
-		if met(now) {
+		if condition(now) {
 			return nil
 		}
 		changed := make(chan struct{})
@@ -140,22 +134,21 @@ func (h *Hub) Until(ctx context.Context, met func(*State) bool, resources ...str
 	}
 }
 
-// Everything stands for all resources, also those that are yet to be defined.
+// Everything subscribes to all resources, including those of future CRDs.
 const Everything = ""
 
-// Subscribe returns a cursor over the changes past from: those of the
-// resources, or of all if none is named, or [Everything]. wake is called once when there is
-// something to read, perhaps before Subscribe returns, and again only after
-// Next has returned less than it was asked for. It must not block; it runs
-// where the change is applied.
+// Subscribe starts a watch of the changes after from. With no resources, or with [Everything], it
+// watches all resources. wake is called once when changes are available, possibly before Subscribe
+// returns, and again only after Next has returned fewer than max changes. wake must not block, because
+// it runs on the goroutine that applies the log.
 func (h *Hub) Subscribe(from uint64, wake func(), resources ...string) *Cursor {
 	c := &Cursor{hub: h, upTo: from, wake: wake}
 	if !slices.Contains(resources, Everything) {
 		c.resources = slices.Compact(slices.Sorted(slices.Values(resources)))
 	}
 	h.mu.Lock()
-	h.issued++
-	c.id = h.issued
+	h.lastCursorID++
+	c.id = h.lastCursorID
 	ready := c.pending(h.state.Load())
 	if !ready {
 		h.park(c)
@@ -168,7 +161,7 @@ func (h *Hub) Subscribe(from uint64, wake func(), resources ...string) *Cursor {
 }
 
 func (h *Hub) park(c *Cursor) {
-	for _, resource := range c.places() {
+	for _, resource := range c.parkKeys() {
 		if h.parked[resource] == nil {
 			h.parked[resource] = make(map[*Cursor]struct{})
 		}
@@ -177,9 +170,9 @@ func (h *Hub) park(c *Cursor) {
 }
 
 func (h *Hub) unpark(c *Cursor) {
-	for _, resource := range c.places() {
+	for _, resource := range c.parkKeys() {
 		delete(h.parked[resource], c)
-		if len(h.parked[resource]) == 0 && c.closed { // else it is about to come back
+		if len(h.parked[resource]) == 0 && c.closed { // an open cursor will park again, so keep its map
 			delete(h.parked, resource)
 		}
 	}
@@ -190,25 +183,24 @@ func (h *Hub) unpark(c *Cursor) {
 type Cursor struct {
 	hub       *Hub
 	id        uint64
-	resources []string // none: all
+	resources []string // empty means all
 	wake      func()
 
-	// Guarded by hub.mu while parked, and the reader's own otherwise.
+	// Guarded by hub.mu while parked, and otherwise owned by the reader.
 	upTo   uint64
 	closed bool
 }
 
-// Next returns the next changes, at most max, and the number up to which there
-// are no others: what a watcher that comes back later starts from. Changes of
-// one number, which only a partial replica has, come together, also past max.
-// An error is ErrGone: the cursor was too slow, or began too far back.
+// Next returns up to max changes, and the sequence number from which a later watch can resume. Changes
+// that share a number, as in a partial replica, are returned together even beyond max. The only error
+// is ErrGone: the cursor fell behind or started too far back.
 func (c *Cursor) Next(max int) (changes []Changed, upTo uint64, err error) {
 	return c.AppendNext(nil, max)
 }
 
-// AppendNext is Next for who has room for the changes: an empty slice.
+// AppendNext is Next with a reusable buffer, whose length must be zero.
 func (c *Cursor) AppendNext(changes []Changed, max int) (_ []Changed, upTo uint64, err error) {
-	c.take()
+	c.unpark()
 	for {
 		s := c.hub.Snapshot()
 		changes, err = c.read(s, changes, max)
@@ -221,7 +213,7 @@ func (c *Cursor) AppendNext(changes []Changed, max int) (_ []Changed, upTo uint6
 	}
 }
 
-// Close ends the subscription. A wake that is under way may still come.
+// Close ends the subscription. A concurrent wake may still be delivered.
 func (c *Cursor) Close() {
 	c.hub.mu.Lock()
 	defer c.hub.mu.Unlock()
@@ -229,14 +221,14 @@ func (c *Cursor) Close() {
 	c.hub.unpark(c)
 }
 
-// take makes c its reader's own, who may come without having been woken.
-func (c *Cursor) take() {
+// unpark gives the reader exclusive access to c. A reader may call Next without having been woken.
+func (c *Cursor) unpark() {
 	c.hub.mu.Lock()
 	defer c.hub.mu.Unlock()
 	c.hub.unpark(c)
 }
 
-// parkAt waits for what comes after s, unless something has come already.
+// parkAt registers c for a wake. It returns false if changes for c were published after s.
 func (c *Cursor) parkAt(s *State) bool {
 	c.hub.mu.Lock()
 	defer c.hub.mu.Unlock()
@@ -249,24 +241,24 @@ func (c *Cursor) parkAt(s *State) bool {
 	return true
 }
 
-// read appends what s has for c and moves c on.
+// read appends c's unread changes in s, merged in sequence order, and advances c.
 func (c *Cursor) read(s *State, changes []Changed, max int) ([]Changed, error) {
-	pasts := c.pasts(s)
-	next, there := make([]int, len(pasts)), 0
-	for i, p := range pasts {
-		if c.upTo < p.floor {
+	histories := c.unreadHistories(s)
+	next, unread := make([]int, len(histories)), 0
+	for i, p := range histories {
+		if c.upTo < p.compactedSeq {
 			return nil, fmt.Errorf("%w: the changes of %s between %d and %d were compacted: list again",
-				ErrGone, p.resource, c.upTo, p.floor)
+				ErrGone, p.resource, c.upTo, p.compactedSeq)
 		}
-		next[i] = p.after(c.upTo)
-		there += p.changes.length - next[i]
+		next[i] = p.indexAfter(c.upTo)
+		unread += p.changes.length - next[i]
 	}
-	changes = slices.Grow(changes, min(there, max-len(changes)))
+	changes = slices.Grow(changes, min(unread, max-len(changes)))
 	for {
 		first := -1
-		for i, p := range pasts {
+		for i, p := range histories {
 			if next[i] < p.changes.length &&
-				(first < 0 || p.changes.at(next[i]).Seq < pasts[first].changes.at(next[first]).Seq) {
+				(first < 0 || p.changes.at(next[i]).Seq < histories[first].changes.at(next[first]).Seq) {
 				first = i
 			}
 		}
@@ -276,7 +268,7 @@ func (c *Cursor) read(s *State, changes []Changed, max int) ([]Changed, error) {
 			}
 			return changes, nil
 		}
-		change := pasts[first].changes.at(next[first])
+		change := histories[first].changes.at(next[first])
 		if len(changes) >= max && change.Seq != c.upTo {
 			return changes, nil
 		}
@@ -286,40 +278,40 @@ func (c *Cursor) read(s *State, changes []Changed, max int) ([]Changed, error) {
 	}
 }
 
-// pending tells whether Next would return something, be it an error.
+// pending reports whether Next would return changes or an error.
 func (c *Cursor) pending(s *State) bool {
 	if len(c.resources) > 0 {
 		return slices.ContainsFunc(c.resources, func(resource string) bool { return s.Last(resource) > c.upTo })
 	}
 	found := false
-	s.pasts.Root().Walk(func(_ []byte, p past) bool {
-		found = p.last() > c.upTo
+	s.histories.Root().Walk(func(_ []byte, p watchHistory) bool {
+		found = p.lastSeq() > c.upTo
 		return found
 	})
 	return found
 }
 
-// pasts are those that have something for c, sorted by resource.
-func (c *Cursor) pasts(s *State) []past {
-	var found []past
+// unreadHistories returns the watched histories with changes after c.upTo, sorted by resource.
+func (c *Cursor) unreadHistories(s *State) []watchHistory {
+	var found []watchHistory
 	if len(c.resources) == 0 {
-		s.pasts.Root().Walk(func(_ []byte, p past) bool {
-			if p.last() > c.upTo {
+		s.histories.Root().Walk(func(_ []byte, p watchHistory) bool {
+			if p.lastSeq() > c.upTo {
 				found = append(found, p)
 			}
 			return false
 		})
 	}
 	for _, resource := range c.resources {
-		if p, ok := s.pasts.Get([]byte(resource)); ok && p.last() > c.upTo {
+		if p, ok := s.histories.Get([]byte(resource)); ok && p.lastSeq() > c.upTo {
 			found = append(found, p)
 		}
 	}
 	return found
 }
 
-// places are where c parks.
-func (c *Cursor) places() []string {
+// parkKeys returns c's keys in Hub.parked.
+func (c *Cursor) parkKeys() []string {
 	if len(c.resources) == 0 {
 		return []string{""}
 	}

@@ -125,7 +125,7 @@ func TestTheSlowAreCutOffAndTheIdleAreNot(t *testing.T) {
 	}
 }
 
-// Readers of every kind beside one writer: each change once, in order.
+// Watchers that run concurrently with a writer get each change once and in order.
 func TestManyWatchersBesideAWriter(t *testing.T) {
 	const watchers, batches = 100, 300
 	h := NewHub(NewState(decode))
@@ -202,7 +202,7 @@ func TestObjectsAreDecodedOnceAndShared(t *testing.T) {
 	if _, err := bad.Object(); err == nil {
 		t.Error("a broken value was decoded without an error")
 	}
-	for range warm + 1 {
+	for range decodedOldLimit + 1 {
 		s = must(t, s, set(pod("a"), "2"))
 	}
 	if r.object != nil {
@@ -245,8 +245,7 @@ func BenchmarkPublishTo1000(b *testing.B) {
 	}
 }
 
-// A reader may come without having been woken: a message of an earlier wake
-// that lay in its mailbox. The race detector looks on.
+// A reader may call Next without a wake, after a stale message in its mailbox. This is for the race detector.
 func TestAReaderMayComeUncalled(t *testing.T) {
 	const changes = 500
 	h := NewHub(NewState(decode))

@@ -1,7 +1,9 @@
-// Package journal defines the journal, the ordered and durable log that stores all
-// cluster state. [State] is its deterministic state machine, [Hub] serves local reads
-// and watches, and [Journal] is the interface for writing batches. The implementations
-// are raftlog (hashicorp/raft) and model (seeded, for simulation).
+// Package journal defines the journal, the ordered and durable log that stores all cluster state.
+// [State] is its deterministic state machine, [Hub] serves local reads and watches, and [Journal] is
+// the interface for writing batches. The implementations are raftlog (hashicorp/raft) and model
+// (seeded, for simulation).
+//
+// Each change gets the next sequence number (Seq), which corresponds to etcd's revision.
 package journal
 
 import (
@@ -13,63 +15,59 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// Epoch orders the terms of leaders: restore and recovery raise Incarnation,
-// elections raise Term.
+// Epoch is a leader's fencing token. Term is the Raft term. Incarnation increases with each snapshot
+// restore and each recovery from quorum loss.
 type Epoch struct{ Incarnation, Term uint64 }
 
-// String is the epoch as it stands in messages.
+// String formats the epoch for logs and errors.
 func (e Epoch) String() string { return fmt.Sprintf("%d.%d", e.Incarnation, e.Term) }
 
-// Before tells whether e is an earlier epoch than o.
+// Before reports whether e precedes o.
 func (e Epoch) Before(o Epoch) bool {
 	return e.Incarnation < o.Incarnation || e.Incarnation == o.Incarnation && e.Term < o.Term
 }
 
-// Change sets (Value) or deletes (nil Value) one object. The state machine
-// numbers changes; the number is the object's resourceVersion, and is not part
-// of Value.
+// Change puts one object, or deletes it if Value is nil. The state machine assigns its sequence
+// number, which becomes the object's resourceVersion and is not stored in Value.
 type Change struct {
 	Key   api.Key
-	Value []byte   // api.Encode, sealed for secrets
+	Value []byte   // from api.Encode; encrypted for Secrets
 	Index []string // api.Indexes: "node=n1", "owner=<uid>"
-	// Author is who asked for it; nil: not known.
+	// Author is the user or actor that requested the change, or nil if unknown.
 	Author *command.Author
-	// Vital says that this change is taken when the disk is nearly full: the object
-	// is hardly larger than it was, or is one that must get through. It is not
-	// written.
+	// Vital admits the change even if the disk is nearly full, because the object barely grows or is
+	// essential. It is not persisted.
 	Vital bool
 }
 
-// Command remembers that a command was carried out, so that asking again
-// changes nothing. It is kept for ten minutes of entry time.
+// Command records an executed write request and its result, so that a retry is idempotent. It expires
+// after [CommandAge], measured by Entry.Time.
 type Command struct {
 	ID     string
 	Result []byte
 }
 
-// Entry is one batch: applied as a whole or refused as a whole, equally on
-// every server.
+// Entry is one log entry: a transaction that every server applies or rejects atomically and identically.
 type Entry struct {
 	Epoch    Epoch
-	Base     uint64 // the last sequence number that the proposer knew
+	Base     uint64 // precondition: the state's current sequence number
 	Time     int64  // the proposer's wall clock, Unix nanoseconds; drives the expiry of commands
 	Changes  []Change
 	Commands []Command
 	Restore  *Restore // instead of changes and commands
 }
 
-// Restore is one part of a saved state (State.Encode) that is to replace the
-// present one. Nothing may stand in the log between the parts; with the last
-// one the state is replaced (State.Raised says what it is then).
+// Restore is one chunk of a snapshot (State.Encode) that replaces the cluster state. The chunks must
+// be consecutive in the log. The last one installs the snapshot in a new incarnation; see
+// [State.Raised].
 type Restore struct {
 	ID   string
-	Part int // from 0 on
+	Part int // zero-based
 	Last bool
 	Data []byte
 }
 
-// Vital tells whether e is taken when the disk is nearly full: it deletes, or
-// sets what is vital.
+// Vital reports whether e is accepted on a nearly full disk: it has only deletions and vital changes.
 func (e Entry) Vital() bool {
 	if e.Restore != nil {
 		return false
@@ -82,40 +80,39 @@ func (e Entry) Vital() bool {
 	return true
 }
 
-// Why a proposal failed.
+// Errors of [Journal.Propose].
 var (
-	// ErrNotLeader: nothing was written, ask the leader.
+	// ErrNotLeader means that nothing was written. Retry on the leader.
 	ErrNotLeader = errors.New("not the leader")
-	// ErrUnknownOutcome: leadership was lost with the batch in flight; it may or may not be written.
+	// ErrUnknownOutcome means that leadership was lost in flight. The entry may or may not commit.
 	ErrUnknownOutcome = errors.New("outcome unknown")
-	// ErrRefused: epoch or base were not current; nothing was written.
+	// ErrRefused means that the entry was invalid, or its Epoch or Base stale. Nothing changed.
 	ErrRefused = errors.New("refused: stale epoch or base")
-	// ErrNoRoom: the disk is nearly full; nothing was written. Batches that are vital (Entry.Vital) are still taken.
+	// ErrNoRoom means that the disk is nearly full and nothing was written. See [Entry.Vital].
 	ErrNoRoom = errors.New("not enough disk space")
 )
 
-// Leadership tells whether this member may propose, and under which epoch.
+// Leadership reports whether this member is the leader, and in which epoch.
 type Leadership struct {
 	Leader bool
 	Epoch  Epoch
 }
 
-// Journal is the port.
+// Journal is one member's interface to the replicated log.
 type Journal interface {
-	// Propose returns when e is durable and applied to Hub, or failed with one of the errors above.
+	// Propose blocks until e is durable and applied to Hub, or fails with one of the errors above.
 	Propose(ctx context.Context, e Entry) error
 	// Hub is this member's replica.
 	Hub() *Hub
-	// Leadership calls f with the present leadership and at every change of it, in order, until the journal is closed.
+	// Leadership calls f with the current leadership and then with each change, in order, until Close.
 	Leadership(f func(Leadership))
-	// Barrier returns when everything committed before it is applied here.
+	// Barrier blocks until all previously committed entries are applied locally.
 	Barrier(ctx context.Context) error
-	// VerifyLeader returns nil if this member still leads.
+	// VerifyLeader returns nil if this member is still the leader.
 	VerifyLeader(ctx context.Context) error
-	// ReadIndex returns a number that covers every write that was acknowledged
-	// anywhere before the call: a replica that has reached it (Hub.Reached)
-	// shows them all. An error wraps ErrNotLeader: nobody leads, or this member
-	// cannot ask the one that does.
+	// ReadIndex returns a sequence number that covers every write acknowledged before the call. A read
+	// after [Hub.Reached] for that number is linearizable. An error wraps ErrNotLeader: there is no
+	// leader, or it is unreachable.
 	ReadIndex(ctx context.Context) (seq uint64, err error)
 	Close() error
 }

@@ -8,60 +8,58 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// customs are the kinds of custom resources. States share them until a definition
-// changes, or an object that has none.
-type customs struct {
+// customKinds lazily caches the kinds of custom resources. Successive states share it until a CRD
+// changes, or a custom object whose CRD is missing.
+type customKinds struct {
 	once       sync.Once
 	all        []*api.Kind
 	byResource map[string]*api.Kind
 	byKind     map[schema.GroupKind]*api.Kind
 }
 
-// Kinds lists every kind that objects here can have: the built-in ones, then those of
-// custom resources, in a fixed order.
+// Kinds lists the built-in kinds and then the custom kinds, in a fixed order.
 func (s *State) Kinds() []*api.Kind {
-	built, own := api.Kinds(), s.custom().all
-	return append(built[:len(built):len(built)], own...)
+	builtin, custom := api.Kinds(), s.customKinds().all
+	return append(builtin[:len(builtin):len(builtin)], custom...)
 }
 
-// KindFor is the kind of a [api.Key]'s resource; nil if there is none.
+// KindFor returns the kind of an [api.Key]'s resource, or nil.
 func (s *State) KindFor(resource string) *api.Kind {
 	if k := api.KindFor(resource); k != nil {
 		return k
 	}
-	return s.custom().byResource[resource]
+	return s.customKinds().byResource[resource]
 }
 
-// KindNamed is the kind that references to objects name so, in whatever version; nil
-// if there is none.
+// KindNamed returns the kind with that group and name, as used in object references, or nil.
 func (s *State) KindNamed(name schema.GroupKind) *api.Kind {
 	for _, k := range api.Kinds() {
 		if k.Kind == name.Kind && k.Group == name.Group {
 			return k
 		}
 	}
-	return s.custom().byKind[name]
+	return s.customKinds().byKind[name]
 }
 
-func (s *State) defines(resource string) bool {
+func (s *State) hasCRD(resource string) bool {
 	_, ok := s.Get(api.Key{Resource: api.Definitions, Name: resource})
 	return ok
 }
 
-func (s *State) custom() *customs {
-	s.customs.once.Do(func() { s.customs.read(s) })
-	return s.customs
+func (s *State) customKinds() *customKinds {
+	s.kindCache.once.Do(func() { s.kindCache.load(s) })
+	return s.kindCache
 }
 
-func (c *customs) read(s *State) {
+func (c *customKinds) load(s *State) {
 	c.byResource, c.byKind = map[string]*api.Kind{}, map[schema.GroupKind]*api.Kind{}
 	for _, r := range s.List(api.Definitions, "") {
 		if outline := r.Outline(); outline != nil {
 			c.add(r.Key.Name, api.Defined(outline))
 		}
 	}
-	// Objects whose definition was taken away by force are still there.
-	s.pasts.Root().Walk(func(name []byte, _ past) bool {
+	// Objects can outlive a CRD that was force-deleted.
+	s.histories.Root().Walk(func(name []byte, _ watchHistory) bool {
 		if resource := string(name); api.IsCustom(resource) && c.byResource[resource] == nil {
 			if all := s.List(resource, ""); len(all) > 0 {
 				if o, err := all[0].Peek(); err == nil {
@@ -73,13 +71,13 @@ func (c *customs) read(s *State) {
 	})
 }
 
-func (c *customs) add(resource string, k *api.Kind) {
+func (c *customKinds) add(resource string, k *api.Kind) {
 	if k == nil {
 		return
 	}
 	c.all = append(c.all, k)
 	c.byResource[resource] = k
-	if c.byKind[k.GroupKind()] == nil { // of two that want the same name the first has it
+	if c.byKind[k.GroupKind()] == nil { // on a name conflict the first CRD wins
 		c.byKind[k.GroupKind()] = k
 	}
 }

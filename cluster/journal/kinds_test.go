@@ -39,8 +39,8 @@ func thing(n, name int) api.Object {
 	}}}
 }
 
-// Definitions and objects come and go in any order, and in snapshots: every object can
-// be read, and its kind is known, whether or not its definition is there.
+// Custom objects stay readable and keep their kind with or without their CRD, in any order of creation
+// and deletion, and across snapshots.
 func TestCustomObjectsAreReadInWhateverOrderTheyCome(t *testing.T) {
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 0))

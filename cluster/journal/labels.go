@@ -14,36 +14,36 @@ const (
 	services = "services"
 )
 
-// selection finds pods by their labels, and services by the pods that they select. It is read
-// from the values and never stored. It has keys alone, so that most changes leave it as it is.
-type selection struct {
+// labelIndex finds pods by label, and Services by the pods that they select. It is derived from the
+// stored values and never persisted. It holds only keys, so most updates do not touch it.
+type labelIndex struct {
 	labels    tree[struct{}] // label=value, then the object's key
 	selectors tree[struct{}] // namespace, the selector's keys, their values, then the object's key
 }
 
-func newSelection() selection { return selection{newTree[struct{}](), newTree[struct{}]()} }
+func newLabelIndex() labelIndex { return labelIndex{newTree[struct{}](), newTree[struct{}]()} }
 
-func (x selection) copy() selection { return selection{x.labels.copy(), x.selectors.copy()} }
+func (x labelIndex) copy() labelIndex { return labelIndex{x.labels.copy(), x.selectors.copy()} }
 
-// put notes that an object's value was one and is another; nil: none.
-func (x selection) put(k api.Key, was, is []byte) {
+// update reindexes an object. A nil value means that the object does not exist.
+func (x labelIndex) update(k api.Key, oldValue, newValue []byte) {
 	switch k.Resource {
 	case pods:
-		replace(x.labels, k, api.LabelsIn(was), api.LabelsIn(is), labelKeys)
+		reindex(x.labels, k, api.LabelsIn(oldValue), api.LabelsIn(newValue), labelKeys)
 	case services:
-		replace(x.selectors, k, api.SelectorIn(was), api.SelectorIn(is), selectorKeys)
+		reindex(x.selectors, k, api.SelectorIn(oldValue), api.SelectorIn(newValue), selectorKeys)
 	}
 }
 
-func replace(in tree[struct{}], k api.Key, was, is api.Pairs, keys func(api.Key, api.Pairs) []string) {
-	if bytes.Equal(was, is) {
+func reindex(index tree[struct{}], k api.Key, oldValue, newValue api.Pairs, keys func(api.Key, api.Pairs) []string) {
+	if bytes.Equal(oldValue, newValue) {
 		return
 	}
-	for _, key := range keys(k, was) {
-		in.delete(key)
+	for _, key := range keys(k, oldValue) {
+		index.delete(key)
 	}
-	for _, key := range keys(k, is) {
-		in.set(key, struct{}{})
+	for _, key := range keys(k, newValue) {
+		index.set(key, struct{}{})
 	}
 }
 
@@ -66,41 +66,41 @@ func selectorKeys(k api.Key, selector api.Pairs) []string {
 	return []string{k.Namespace + sep + strings.Join(labels, ",") + sep + strings.Join(values, ",") + sep + objectKey(k)}
 }
 
-// Labelled returns pods among which are all that have these labels, sorted by key: those of
-// one namespace, or of all if namespace is empty. They are those with the rarest of the labels.
+// Labelled returns the pods that have the rarest of the labels, sorted by key. That is a superset of
+// the matching pods, which the caller must filter. An empty namespace means all namespaces.
 func (s *State) Labelled(namespace string, labels map[string]string) []*Record {
 	if len(labels) == 0 {
 		return s.List(pods, namespace)
 	}
-	within := pods + sep
+	keyPrefix := pods + sep
 	if namespace != "" {
-		within += namespace + sep
+		keyPrefix += namespace + sep
 	}
 	names := slices.Sorted(maps.Keys(labels))
-	for most := 128; ; most *= 4 { // no label is counted much further than the rarest
+	for limit := 128; ; limit *= 4 { // no label is counted much further than the rarest
 		for _, name := range names {
-			if pair := name + "=" + labels[name] + sep; s.selection.labels.fewer(pair+within, most) {
-				return s.named(s.selection.labels, pair, within)
+			if pair := name + "=" + labels[name] + sep; s.labelIndex.labels.hasFewerThan(pair+keyPrefix, limit) {
+				return s.lookup(s.labelIndex.labels, pair, keyPrefix)
 			}
 		}
 	}
 }
 
-// Selecting returns the services of a namespace whose selector these labels meet, sorted by key.
-// It looks once for each set of keys by which any of them selects.
+// Selecting returns the Services in namespace whose selector matches labels, sorted by key. It does
+// one lookup per distinct set of selector keys.
 func (s *State) Selecting(namespace string, labels map[string]string) (found []*Record) {
-	in := namespace + sep
-	for from := in; ; {
-		rest, more := strings.CutPrefix(s.selection.selectors.from(from), in)
+	prefix := namespace + sep
+	for from := prefix; ; {
+		rest, more := strings.CutPrefix(s.labelIndex.selectors.seek(from), prefix)
 		if !more {
 			slices.SortFunc(found, func(a, b *Record) int { return a.Key.Compare(b.Key) })
 			return found
 		}
 		keys, _, _ := strings.Cut(rest, sep)
 		if values, all := valuesOf(labels, keys); all {
-			found = append(found, s.named(s.selection.selectors, in+keys+sep+values+sep, "")...)
+			found = append(found, s.lookup(s.labelIndex.selectors, prefix+keys+sep+values+sep, "")...)
 		}
-		from = in + keys + afterSep
+		from = prefix + keys + afterSep
 	}
 }
 
@@ -116,9 +116,9 @@ func valuesOf(labels map[string]string, keys string) (joined string, all bool) {
 	return strings.Join(values, ","), true
 }
 
-// named are the objects whose keys follow a prefix in an index, and begin with within.
-func (s *State) named(index tree[struct{}], prefix, within string) (records []*Record) {
-	for key := range index.keys(prefix + within) {
+// lookup returns the objects that are indexed under prefix and whose keys start with keyPrefix.
+func (s *State) lookup(index tree[struct{}], prefix, keyPrefix string) (records []*Record) {
+	for key := range index.keys(prefix + keyPrefix) {
 		if r, ok := s.objects.get(key[len(prefix):]); ok {
 			records = append(records, r)
 		}

@@ -22,7 +22,7 @@ func written(t *testing.T, o api.Object) Change {
 	return Change{Key: api.KeyOf(o), Value: value}
 }
 
-// those are the records whose objects are so.
+// those filters records by a predicate on their objects.
 func those(t *testing.T, records []*Record, are func(api.Object) bool) []string {
 	return names(slices.DeleteFunc(records, func(r *Record) bool {
 		o, err := r.Object()
@@ -99,7 +99,7 @@ func TestPodsAreLookedForByTheRarestLabel(t *testing.T) {
 	for i := range all {
 		all[i].Value = nil
 	}
-	if n := must(t, s, all...).selection.labels.items.Len(); n > 0 {
+	if n := must(t, s, all...).labelIndex.labels.items.Len(); n > 0 {
 		t.Errorf("%d labels outlive their pods", n)
 	}
 }

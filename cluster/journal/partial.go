@@ -7,22 +7,20 @@ import (
 	"slices"
 )
 
-// Placed is a change of a partial replica: one of a machine that holds only
-// what it may see.
+// Placed is a change with explicit sequence numbers, for a partial replica: the subset of the cluster
+// state that a worker node receives.
 type Placed struct {
 	Change
-	// At is the number of the change that brought the object here or took it away.
+	// At is the sequence number at which the change takes effect in this replica.
 	At uint64
-	// Seq is the number of the change that made the object what it is, its
-	// resourceVersion. It is less than At if the object was there before this
-	// machine might see it.
+	// Seq is the object's resourceVersion. It is less than At if the object existed before it became
+	// visible to this node.
 	Seq uint64
 }
 
-// Follow returns the state of a partial replica after changes, in the order of
-// their numbers, that reach up to seq. What is held already as a change has it
-// is no change. It keeps the values: nothing may change them afterwards. An
-// error wraps ErrRefused; s stands then.
+// Follow applies changes, sorted by At, to a partial replica and advances it to seq. It skips object
+// versions that the replica already has. It retains the values, so the caller must not modify them. An
+// error wraps ErrRefused, and s remains current.
 func (s *State) Follow(epoch Epoch, seq uint64, changes []Placed) (*State, error) {
 	if seq < s.seq {
 		return nil, fmt.Errorf("%w: update ends at change %d, but the replica is at %d", ErrRefused, seq, s.seq)
@@ -37,30 +35,30 @@ func (s *State) Follow(epoch Epoch, seq uint64, changes []Placed) (*State, error
 		}
 		at = c.At
 	}
-	next := s.follows(epoch, seq)
-	e := next.edit()
+	next := s.withPosition(epoch, seq)
+	e := next.beginWrite()
 	for _, c := range changes {
 		if old, ok := e.objects.get(objectKey(c.Key)); ok && c.same(old) {
 			continue
 		}
 		e.put(c.Change, c.At, c.Seq)
 	}
-	e.done()
+	e.commit()
 	return next, nil
 }
 
-// Replace returns the state of a partial replica that holds records, all as of
-// seq, and nothing else. Watchers of s see the difference: an object that was
-// set at its own number, one that came into view or left it at seq, and one that
-// is another by its UID first as deleted. They get ErrGone if that is more than
-// a state remembers. At is not looked at. An error wraps ErrRefused; s stands
-// then. That is so as well for a difference at the seq of s, past which its
-// watchers look.
+// Replace returns a partial replica that holds exactly records as of seq, like an informer's relist.
+// Their At is ignored. Watchers of s see the difference: a modified object at its resourceVersion, an
+// object that entered or left the view at seq, and an object with a new UID as a deletion and a
+// creation. They get ErrGone if the difference overflows the history.
+//
+// An error wraps ErrRefused, and s remains current. Any difference at seq == s.Seq() is an error,
+// because watchers are already past that number.
 func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, error) {
 	if seq < s.seq {
 		return nil, fmt.Errorf("%w: snapshot is at change %d, but this node is already at %d", ErrRefused, seq, s.seq)
 	}
-	next := s.follows(epoch, seq)
+	next := s.withPosition(epoch, seq)
 	kept := make(map[string]struct{}, len(records))
 	var changes []Placed
 	for _, r := range records {
@@ -80,7 +78,7 @@ func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, erro
 		if r.At <= s.seq {
 			r.At = seq
 		}
-		if ok && reborn(old, r, s.decode) {
+		if ok && isRecreated(old, r, s.decode) {
 			changes = append(changes, Placed{Change: Change{Key: r.Key}, At: r.At})
 		}
 		changes = append(changes, r)
@@ -94,15 +92,15 @@ func (s *State) Replace(epoch Epoch, seq uint64, records []Placed) (*State, erro
 		return nil, fmt.Errorf("%w: snapshot at change %d differs from this node's state at the same change (%s)", ErrRefused, seq, changes[0].Key)
 	}
 	slices.SortStableFunc(changes, func(a, b Placed) int { return cmp.Compare(a.At, b.At) })
-	e := next.edit()
+	e := next.beginWrite()
 	for _, c := range changes {
 		e.put(c.Change, c.At, c.Seq)
 	}
-	e.done()
+	e.commit()
 	return next, nil
 }
 
-func (s *State) follows(epoch Epoch, seq uint64) *State {
+func (s *State) withPosition(epoch Epoch, seq uint64) *State {
 	next := *s
 	next.incarnation, next.term = epoch.Incarnation, epoch.Term
 	next.seq = seq
@@ -120,19 +118,18 @@ func (p Placed) same(r *Record) bool {
 	return p.Value != nil && r.Seq == p.Seq && bytes.Equal(r.Value, p.Value)
 }
 
-// reborn tells whether r is another object than the one of the same name that
-// was there before. Who cannot read one of them learns it from the other.
-func reborn(old *Record, r Placed, decode Decoder) bool {
-	was, err := old.Object()
+// isRecreated reports whether r has another UID than old. It is false if either cannot be decoded.
+func isRecreated(old *Record, r Placed, decode Decoder) bool {
+	oldObject, err := old.Object()
 	if err != nil {
 		return false
 	}
-	is, err := decode(r.Key, r.Value, r.Seq)
-	return err == nil && was.GetUID() != is.GetUID()
+	newObject, err := decode(r.Key, r.Value, r.Seq)
+	return err == nil && oldObject.GetUID() != newObject.GetUID()
 }
 
-// Since returns the changes of the resources past from, or of all if none is
-// named, each once and in order. ErrGone: some are no longer remembered.
+// Since returns the changes after from to the given resources, or to all if none is given, in order.
+// It returns ErrGone if some were compacted.
 func (s *State) Since(from uint64, resources ...string) ([]Changed, error) {
 	c := Cursor{resources: slices.Compact(slices.Sorted(slices.Values(resources))), upTo: from}
 	return c.read(s, nil, int(^uint(0)>>1))

@@ -33,7 +33,7 @@ func placed(at, seq uint64, resource, name, value string) Placed {
 
 var first = Epoch{Incarnation: 1, Term: 1}
 
-// told is what a cursor tells.
+// told returns a cursor's events.
 func told(t *testing.T, c *Cursor, most int) (lines []string) {
 	t.Helper()
 	for {
@@ -150,7 +150,7 @@ func TestAPartialReplicaRefuses(t *testing.T) {
 	}
 }
 
-// A watcher that folds the difference holds what was put in place of all.
+// A watcher that applies the events of Replace ends up with the replacement state.
 func TestReplaceTellsTheDifference(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 1))

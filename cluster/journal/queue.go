@@ -2,12 +2,11 @@ package journal
 
 import "slices"
 
-// queue is an immutable list that grows at its end and shrinks at its start. Most
-// changes copy one of its ends and no more.
+// queue is an immutable FIFO list, stored in chunks so that most operations copy only one end.
 type queue[T any] struct {
-	head   []T   // what is left of a chunk
+	head   []T   // remainder of a partly dropped chunk
 	chunks [][]T // all full
-	tail   []T   // not yet one
+	tail   []T   // incomplete chunk
 	length int
 }
 
@@ -26,7 +25,7 @@ func (q queue[T]) at(i int) T {
 // push returns q with items at its end.
 func (q queue[T]) push(items []T) queue[T] {
 	q.length += len(items)
-	q.chunks = slices.Clip(q.chunks) // others share what is behind them
+	q.chunks = slices.Clip(q.chunks) // other queues share the spare capacity
 	for len(q.tail)+len(items) >= chunkSize {
 		take := chunkSize - len(q.tail)
 		q.chunks = append(q.chunks, slices.Concat(q.tail, items[:take]))
@@ -36,7 +35,7 @@ func (q queue[T]) push(items []T) queue[T] {
 	return q
 }
 
-// drop returns q without its first n items, and keeps nothing of them alive.
+// drop returns q without its first n items, and holds no reference to them.
 func (q queue[T]) drop(n int) queue[T] {
 	if n >= q.length {
 		return queue[T]{}

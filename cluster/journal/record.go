@@ -14,36 +14,34 @@ import (
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
-// Decoder makes the object of a record's value and sets its resourceVersion
-// from seq: api.Decode, behind seal.Decoder where values are sealed.
+// Decoder decodes a stored value and sets its resourceVersion to seq. It is normally api.Decode,
+// wrapped by package seal for decryption.
 type Decoder func(key api.Key, value []byte, seq uint64) (api.Object, error)
 
-// Record is an object as one change left it. It never changes.
+// Record is one immutable version of an object, with a cache of its decoded form.
 type Record struct {
 	Key   api.Key
-	Seq   uint64 // the change that made it: its resourceVersion
+	Seq   uint64 // the resourceVersion
 	Value []byte
 	Index []string
 
-	decode Decoder
-	mu     sync.Mutex
-	object api.Object // the decoded value, once somebody asked for it
-	asked  bool       // since the last [State.Tidy]
-	// pod is one that was forgotten here. While a worker or an informer has it, it is not
-	// decoded a second time.
+	decode   Decoder
+	mu       sync.Mutex
+	object   api.Object // decoded on first use
+	accessed bool       // since the last [State.Tidy]
+	// pod is the evicted object. It avoids a second decode while a pod worker or an informer holds it.
 	pod weak.Pointer[corev1.Pod]
 	crd *decodedCRD // takes the place of object in the record of a CustomResourceDefinition
 }
 
-// Object is the decoded value. It is decoded on first touch and shared by all
-// readers: DeepCopyObject it before changing it.
+// Object returns the decoded value, which is cached and shared. Deep-copy it before modifying it.
 func (r *Record) Object() (api.Object, error) {
 	if r.Key.Resource == api.Definitions {
 		return r.wholeCRD()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.asked = true
+	r.accessed = true
 	if r.object = r.decoded(); r.object == nil {
 		object, err := r.decode(r.Key, r.Value, r.Seq)
 		if err != nil {
@@ -54,7 +52,7 @@ func (r *Record) Object() (api.Object, error) {
 	return r.object, nil
 }
 
-// Peek is Object for who looks at many, once: what had to be decoded is not kept.
+// Peek is Object without filling the cache, for one-off scans.
 func (r *Record) Peek() (api.Object, error) {
 	if r.Key.Resource == api.Definitions {
 		return r.wholeCRD()
@@ -68,8 +66,8 @@ func (r *Record) Peek() (api.Object, error) {
 	return r.decode(r.Key, r.Value, r.Seq)
 }
 
-// Mentions tells without decoding whether a text may stand in the object: if not, no label, name
-// or other string of it is that text. It is not for Secrets, which are sealed.
+// Mentions is a prefilter that needs no decoding: if it returns false, no label, name or other string
+// of the object equals text. It does not work for Secrets, which are encrypted.
 func (r *Record) Mentions(text string) bool { return bytes.Contains(r.Value, []byte(text)) }
 
 func (r *Record) decoded() api.Object {
@@ -81,8 +79,8 @@ func (r *Record) decoded() api.Object {
 	return r.object
 }
 
-// forget drops the decoded object, which most likely nobody asks for again.
-func (r *Record) forget() {
+// evictDecoded drops the cached object to save memory.
+func (r *Record) evictDecoded() {
 	r.mu.Lock()
 	if p, ok := r.object.(*corev1.Pod); ok {
 		r.pod = weak.Make(p)
@@ -91,33 +89,32 @@ func (r *Record) forget() {
 	r.mu.Unlock()
 }
 
-// Tidy forgets the decoded objects of a resource that nobody has asked for since the last time.
+// Tidy evicts a resource's decoded objects that were not accessed since the previous call.
 func (s *State) Tidy(resource string) {
-	for r := range s.objects.below(resource + sep) {
+	for r := range s.objects.values(resource + sep) {
 		r.mu.Lock()
-		idle := !r.asked && r.object != nil
-		r.asked = false
+		idle := !r.accessed && r.object != nil
+		r.accessed = false
 		r.mu.Unlock()
 		if idle {
-			r.forget()
+			r.evictDecoded()
 		}
 	}
 }
 
-// Changed is one change of an object: New is nil if it was deleted, Old if it
-// was created.
+// Changed is a watch event. New is nil for a deletion, and Old is nil for a creation.
 type Changed struct {
 	Seq uint64
 	Old *Record
 	New *Record
-	// Time is the leader's clock when it was asked for, Unix nanoseconds; 0: not
-	// known, as in what older agents and partial replicas have of the past.
+	// Time is the leader's clock at the proposal, in Unix nanoseconds. It is 0 in partial replicas and in
+	// history from older agents.
 	Time int64
 
 	author unique.Handle[command.Author]
 }
 
-// Author is who asked for the change, if that is known.
+// Author returns the user or actor that requested the change, if known.
 func (c Changed) Author() (a command.Author, known bool) {
 	if c.author == (unique.Handle[command.Author]{}) {
 		return a, false
@@ -125,28 +122,27 @@ func (c Changed) Author() (a command.Author, known bool) {
 	return c.author.Value(), true
 }
 
-// Because is the trace that the change is a part of, if it is one of any.
+// Because returns the trace context of the write that caused the change, if it was traced.
 func (c Changed) Because() tracing.Context {
 	a, _ := c.Author()
 	return tracing.FromBinary(a.Trace)
 }
 
-// Differ tells whether by these changes an object has come or gone, or differs in one aspect.
+// Differ reports whether any change creates or deletes an object, or alters the result of aspect.
 func Differ[T comparable](changes []Changed, aspect func(api.Object) T) bool {
 	return slices.ContainsFunc(changes, func(c Changed) bool {
 		if c.Old == nil || c.New == nil {
 			return true
 		}
-		was, err := c.Old.Object()
-		is, also := c.New.Object()
-		return err != nil || also != nil || aspect(was) != aspect(is)
+		oldObject, err := c.Old.Object()
+		newObject, newErr := c.New.Object()
+		return err != nil || newErr != nil || aspect(oldObject) != aspect(newObject)
 	})
 }
 
-// replaced is the size of the value that c took out of the present: what its
-// being remembered costs. What it made is of the present, or replaced by a
-// later change.
-func (c Changed) replaced() int {
+// retainedBytes is the memory cost of keeping c in the history: the size of its old value. The new
+// value is either current or counted by a later change.
+func (c Changed) retainedBytes() int {
 	if c.Old == nil {
 		return 0
 	}

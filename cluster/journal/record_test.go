@@ -22,7 +22,7 @@ func TestAnOldPodStaysDecodedWhileSomebodyHasIt(t *testing.T) {
 		return o
 	}
 	held, _ := read("held"), read("seen")
-	for i := range fresh {
+	for i := range decodedNewLimit {
 		s = must(t, s, set(pod("busy"), fmt.Sprint(i)))
 	}
 	runtime.GC()

@@ -33,7 +33,7 @@ func TestTheEpochIsThatOfTheLastEntry(t *testing.T) {
 	}
 }
 
-// reencoded is s as it comes back from a snapshot.
+// reencoded returns s after a round trip through a snapshot.
 func reencoded(t *testing.T, s *journal.State) *journal.State {
 	t.Helper()
 	var b bytes.Buffer
@@ -47,7 +47,7 @@ func reencoded(t *testing.T, s *journal.State) *journal.State {
 	return again
 }
 
-// A restore is parts in the log; snapshots between them keep those there were.
+// A snapshot taken during a restore keeps the parts received so far.
 func TestRestoreTakesItsPartsInOrderOrNotAtAll(t *testing.T) {
 	epoch := journal.Epoch{Incarnation: 1, Term: 2}
 	apply := func(s *journal.State, e journal.Entry) (*journal.State, error) {

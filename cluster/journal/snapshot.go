@@ -15,39 +15,39 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// A snapshot is this line, which names its version, and then frames, each
-// behind its length: messages.SnapshotFrame says in which order.
+// A snapshot is snapshotMagic followed by length-prefixed frames, in the order that
+// messages.SnapshotFrame documents.
 const snapshotMagic = "troupe journal snapshot 1\n"
 
-// frameLimit is above everything that an entry can hold.
+// frameLimit exceeds the size of any entry.
 const frameLimit = EntryLimit + 1<<20
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Encode writes s as a stream. The same state is always the same bytes.
+// Encode writes a snapshot of s. The encoding is deterministic.
 func (s *State) Encode(w io.Writer) error {
 	e := &encoder{w: bufio.NewWriterSize(w, 64<<10)}
 	e.write([]byte(snapshotMagic))
 	e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Header{Header: &messages.SnapshotHeader{
 		Incarnation: s.incarnation, Sequence: s.seq, Time: toTimestamp(s.time), Term: s.term,
 	}}})
-	object := &messages.SnapshotRecord{Key: &messages.ObjectKey{}} // one for all of them
+	object := &messages.SnapshotRecord{Key: &messages.ObjectKey{}} // reused for every object
 	frame := &messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Object{Object: object}}
 	for r := range s.All() {
-		fill(object, r)
+		fillRecord(object, r)
 		e.frame(frame)
 	}
-	s.pasts.Root().Walk(func(_ []byte, p past) bool {
+	s.histories.Root().Walk(func(_ []byte, p watchHistory) bool {
 		authors := authorTable{}
 		numbers := make([]uint32, p.changes.length)
 		for i := range numbers {
 			if a, known := p.changes.at(i).Author(); known {
-				a.Trace = "" // which nobody goes on with
+				a.Trace = "" // traces are not continued from a snapshot
 				numbers[i] = authors.number(&a)
 			}
 		}
 		e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Past{Past: &messages.SnapshotPast{
-			Resource: p.resource, Floor: p.floor, Authors: authors.all,
+			Resource: p.resource, Floor: p.compactedSeq, Authors: authors.all,
 		}}})
 		for i := 0; i < p.changes.length && e.err == nil; i++ {
 			change := s.toChange(p, p.changes.at(i))
@@ -62,7 +62,7 @@ func (s *State) Encode(w io.Writer) error {
 			Id: c.id, Result: c.result, Time: toTimestamp(c.time),
 		}}})
 	}
-	for _, part := range s.staged {
+	for _, part := range s.restoreParts {
 		e.frame(&messages.SnapshotFrame{Frame: &messages.SnapshotFrame_Restore{Restore: toRestore(part)}})
 	}
 	e.end()
@@ -75,16 +75,16 @@ func (s *State) Encode(w io.Writer) error {
 	return nil
 }
 
-// toChange writes each state of an object once: the present one with the
-// objects, a past one with the change that made it, and what stood before the
-// whole remembered past with the change that ended it.
-func (s *State) toChange(p past, c Changed) *messages.SnapshotChange {
+// toChange encodes a history event so that each object version is stored once: a current version in
+// its object frame, a superseded one in the event that created it, and one that predates the history
+// in the event that replaced it.
+func (s *State) toChange(p watchHistory, c Changed) *messages.SnapshotChange {
 	m := &messages.SnapshotChange{Sequence: c.Seq}
 	if c.Time != 0 {
 		m.Time = toTimestamp(c.Time)
 	}
 	if c.Old != nil {
-		if c.Old.Seq > p.floor {
+		if c.Old.Seq > p.compactedSeq {
 			m.OldSequence = c.Old.Seq
 		} else {
 			m.Old = toRecord(c.Old)
@@ -129,11 +129,11 @@ func (e *encoder) frame(m *messages.SnapshotFrame) {
 
 func toRecord(r *Record) *messages.SnapshotRecord {
 	m := &messages.SnapshotRecord{Key: &messages.ObjectKey{}}
-	fill(m, r)
+	fillRecord(m, r)
 	return m
 }
 
-func fill(m *messages.SnapshotRecord, r *Record) {
+func fillRecord(m *messages.SnapshotRecord, r *Record) {
 	m.Key.Resource, m.Key.Namespace, m.Key.Name = r.Key.Resource, r.Key.Namespace, r.Key.Name
 	m.Sequence, m.Value, m.Index = r.Seq, r.Value, r.Index
 }
@@ -145,9 +145,9 @@ func (e *encoder) end() {
 // DecodeState reads what Encode wrote.
 func DecodeState(r io.Reader, decode Decoder) (*State, error) {
 	d := &decoder{
-		r:     &summed{r: bufio.NewReaderSize(r, 64<<10)},
+		r:     &checksumReader{r: bufio.NewReaderSize(r, 64<<10)},
 		state: NewState(decode),
-		made:  make(map[uint64]*Record),
+		bySeq: make(map[uint64]*Record),
 	}
 	if err := d.run(); err != nil {
 		return nil, fmt.Errorf("read snapshot: %w", err)
@@ -156,14 +156,14 @@ func DecodeState(r io.Reader, decode Decoder) (*State, error) {
 }
 
 type decoder struct {
-	r     *summed
+	r     *checksumReader
 	state *State
-	made  map[uint64]*Record // every state that a change made, by its number
+	bySeq map[uint64]*Record // every object version read so far
 
-	past     *messages.SnapshotPast // the one that is being read
-	authors  authors                // and who asked for its changes
+	history  *messages.SnapshotPast // header of the history being read
+	authors  authors                // that history's author table
 	changes  []Changed
-	commands []*remembered
+	commands []*commandResult
 }
 
 func (d *decoder) run() error {
@@ -186,7 +186,7 @@ func (d *decoder) run() error {
 	d.state.seq = header.GetSequence()
 	d.state.time = fromTimestamp(header.GetTime())
 	d.state.term = header.GetTerm()
-	objects, terms := d.state.objects.copy(), d.state.terms.copy()
+	objects, index := d.state.objects.copy(), d.state.index.copy()
 	for {
 		f, sum, err := d.frame()
 		if err != nil {
@@ -203,23 +203,23 @@ func (d *decoder) run() error {
 			d.state.counts[r.Key.Resource]++
 			d.state.bytes += r.size()
 			d.state.objectSum += r.checksum()
-			d.state.selection.put(r.Key, nil, r.Value)
+			d.state.labelIndex.update(r.Key, nil, r.Value)
 			for _, term := range r.Index {
-				terms.set(termKey(term, key), r)
+				index.set(indexKey(term, key), r)
 			}
 		case *messages.SnapshotFrame_Past:
-			d.endPast()
-			d.past, d.authors = f.Past, readAuthors(f.Past.GetAuthors())
+			d.endHistory()
+			d.history, d.authors = f.Past, readAuthors(f.Past.GetAuthors())
 		case *messages.SnapshotFrame_Change:
 			if err := d.change(f.Change); err != nil {
 				return err
 			}
 		case *messages.SnapshotFrame_Command:
-			d.commands = append(d.commands, &remembered{
+			d.commands = append(d.commands, &commandResult{
 				f.Command.GetId(), f.Command.GetResult(), fromTimestamp(f.Command.GetTime()),
 			})
 		case *messages.SnapshotFrame_Restore:
-			d.state.staged = append(d.state.staged, fromRestore(f.Restore))
+			d.state.restoreParts = append(d.state.restoreParts, fromRestore(f.Restore))
 		case *messages.SnapshotFrame_End:
 			if f.End.GetChecksum() != sum {
 				return fmt.Errorf("damaged: checksum is %08x, expected %08x", sum, f.End.GetChecksum())
@@ -227,8 +227,8 @@ func (d *decoder) run() error {
 			if _, err := d.r.ReadByte(); !errors.Is(err, io.EOF) {
 				return errors.New("damaged: unexpected data after the end")
 			}
-			d.state.objects, d.state.terms = objects, terms
-			d.endPast()
+			d.state.objects, d.state.index = objects, index
+			d.endHistory()
 			d.endCommands()
 			return nil
 		default:
@@ -237,7 +237,7 @@ func (d *decoder) run() error {
 	}
 }
 
-// frame reads the next frame and the checksum of all before it.
+// frame returns the next frame and the checksum of all preceding bytes.
 func (d *decoder) frame() (*messages.SnapshotFrame, uint32, error) {
 	sum := d.r.sum
 	var f messages.SnapshotFrame
@@ -250,7 +250,7 @@ func (d *decoder) frame() (*messages.SnapshotFrame, uint32, error) {
 
 func (d *decoder) record(m *messages.SnapshotRecord) (*Record, error) {
 	r := &Record{
-		Key: canonical(fromKey(m.GetKey()), nil), Seq: m.GetSequence(), Value: m.GetValue(), Index: m.GetIndex(),
+		Key: internKey(fromKey(m.GetKey()), nil), Seq: m.GetSequence(), Value: m.GetValue(), Index: m.GetIndex(),
 		decode: d.state.decode,
 	}
 	if err := Check(Change{Key: r.Key, Index: r.Index}); err != nil {
@@ -259,12 +259,12 @@ func (d *decoder) record(m *messages.SnapshotRecord) (*Record, error) {
 	if r.Seq == 0 || r.Seq > d.state.seq {
 		return nil, fmt.Errorf("damaged: %s has version %d, but the last change is %d", r.Key, r.Seq, d.state.seq)
 	}
-	d.made[r.Seq] = r
+	d.bySeq[r.Seq] = r
 	return r, nil
 }
 
 func (d *decoder) change(m *messages.SnapshotChange) error {
-	after := d.past.GetFloor()
+	after := d.history.GetFloor()
 	if n := len(d.changes); n > 0 {
 		after = d.changes[n-1].Seq
 	}
@@ -272,10 +272,10 @@ func (d *decoder) change(m *messages.SnapshotChange) error {
 	if m.GetTime() != nil {
 		c.Time = fromTimestamp(m.GetTime())
 	}
-	if a := d.authors.of(m.GetAuthor()); a != nil {
+	if a := d.authors.get(m.GetAuthor()); a != nil {
 		c.author = unique.Make(*a)
 	}
-	if d.past == nil || c.Seq <= after || c.Seq > d.state.seq {
+	if d.history == nil || c.Seq <= after || c.Seq > d.state.seq {
 		return fmt.Errorf("damaged: change %d out of order", c.Seq)
 	}
 	var err error
@@ -284,14 +284,14 @@ func (d *decoder) change(m *messages.SnapshotChange) error {
 			return err
 		}
 	} else {
-		c.Old = d.made[m.GetOldSequence()]
+		c.Old = d.bySeq[m.GetOldSequence()]
 	}
 	if m.GetMade() != nil {
 		if c.New, err = d.record(m.GetMade()); err != nil {
 			return err
 		}
 	} else if m.GetCurrent() {
-		c.New = d.made[c.Seq]
+		c.New = d.bySeq[c.Seq]
 	}
 	if (c.Old == nil) != (m.GetOld() == nil && m.GetOldSequence() == 0) ||
 		(c.New == nil) != (m.GetMade() == nil && !m.GetCurrent()) || c.Old == nil && c.New == nil {
@@ -301,17 +301,17 @@ func (d *decoder) change(m *messages.SnapshotChange) error {
 	return nil
 }
 
-func (d *decoder) endPast() {
-	if d.past == nil {
+func (d *decoder) endHistory() {
+	if d.history == nil {
 		return
 	}
-	p := past{resource: d.past.GetResource(), floor: d.past.GetFloor()}
+	p := watchHistory{resource: d.history.GetResource(), compactedSeq: d.history.GetFloor()}
 	p.changes = p.changes.push(d.changes)
 	for _, c := range d.changes {
-		p.bytes += c.replaced()
+		p.bytes += c.retainedBytes()
 	}
-	d.state.pasts, _, _ = d.state.pasts.Insert([]byte(p.resource), p)
-	d.past, d.changes = nil, nil
+	d.state.histories, _, _ = d.state.histories.Insert([]byte(p.resource), p)
+	d.history, d.changes = nil, nil
 }
 
 func (d *decoder) endCommands() {
@@ -323,19 +323,19 @@ func (d *decoder) endCommands() {
 	d.state.expiry = d.state.expiry.push(d.commands)
 }
 
-// summed keeps the checksum of what was read from r.
-type summed struct {
+// checksumReader computes the CRC-32C of the bytes read from r.
+type checksumReader struct {
 	r   *bufio.Reader
 	sum uint32
 }
 
-func (s *summed) Read(p []byte) (int, error) {
+func (s *checksumReader) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
 	s.sum = crc32.Update(s.sum, castagnoli, p[:n])
 	return n, err
 }
 
-func (s *summed) ReadByte() (byte, error) {
+func (s *checksumReader) ReadByte() (byte, error) {
 	b, err := s.r.ReadByte()
 	if err == nil {
 		s.sum = crc32.Update(s.sum, castagnoli, []byte{b})

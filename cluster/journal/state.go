@@ -16,117 +16,114 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// What a State remembers.
+// Retention limits of a State.
 const (
-	// PastLimit is how many changes of each resource can be watched again.
+	// PastLimit is the number of changes in each resource's watch history.
 	PastLimit = 10_000
-	// PastBytes is how much of each resource is kept for that alone: the values
-	// that those changes replaced. Older changes are forgotten past it.
+	// PastBytes limits the superseded values in each resource's watch history. Older changes are compacted.
 	PastBytes = 64 << 20
 	// CommandAge is how long, in entry time, a command and its result are kept.
 	CommandAge = 10 * time.Minute
-	// CommandLimit is how many commands are kept at most; the oldest go first.
+	// CommandLimit is the maximum number of commands kept. The oldest are evicted first.
 	CommandLimit = 200_000
 
-	// warm is how many changes of each resource keep the decoded object that
-	// they replaced: watchers that keep up read no older ones.
-	warm = 256
-	// fresh is how many keep the one that they made: all who follow changes have seen it then.
-	fresh = 2048
+	// decodedOldLimit is how many recent changes per resource keep their old object decoded. Watchers that
+	// keep up read no older changes.
+	decodedOldLimit = 256
+	// decodedNewLimit is the same for new objects. By then every watcher has seen them.
+	decodedNewLimit = 2048
 
 	// maxSkew is how far an entry's time can be behind an earlier entry's without dating its changes
 	// back. Beyond that, the leader's clock is or was wrong.
 	maxSkew = time.Minute
 
-	// raise is how far the sequence moves on with the incarnation: further than
-	// anything that may have been numbered and is not known here.
-	raise = 1_000_000_000
+	// incarnationSeqBump is added to the sequence number with each new incarnation, like etcd's
+	// --bump-revision. It exceeds any number that lost entries may have used.
+	incarnationSeqBump = 1_000_000_000
 )
 
-// State is everything that the log says: the objects, their indexes, the past
-// of each resource, and the commands that were carried out. It never changes;
-// Apply returns the next one. The same entries make the same State on every
-// server.
+// State is the replicated state machine: the objects, their indexes, each resource's watch history,
+// and the results of recent commands. It is immutable; Apply returns a new State. The same entries
+// produce the same State on every server.
 type State struct {
-	decode      Decoder
-	incarnation uint64
-	term        uint64 // of the last entry
-	seq         uint64
-	time        int64 // the highest time of any entry; commands expire by it
-	setBack     int64 // how far the last entry's time was before that, if more than maxSkew
-	objects     tree[*Record]
-	terms       tree[*Record]
-	selection   selection
-	counts      map[string]int     // of objects, by resource
-	bytes       int64              // that they take in a snapshot, at most
-	objectSum   uint64             // sum of their checksums
-	pasts       *iradix.Tree[past] // by resource
-	commands    tree[*remembered]
-	expiry      queue[*remembered] // oldest first
-	staged      []*Restore         // the parts so far of a state that is to replace this one
-	customs     *customs
+	decode       Decoder
+	incarnation  uint64
+	term         uint64 // of the last entry
+	seq          uint64
+	time         int64 // the highest time of any entry; commands expire by it
+	clockSetBack int64 // how far the last entry's time was before that, if more than maxSkew
+	objects      tree[*Record]
+	index        tree[*Record]
+	labelIndex   labelIndex
+	counts       map[string]int             // of objects, by resource
+	bytes        int64                      // upper bound of the objects' size in a snapshot
+	objectSum    uint64                     // sum of their checksums
+	histories    *iradix.Tree[watchHistory] // by resource
+	commands     tree[*commandResult]
+	expiry       queue[*commandResult] // oldest first
+	restoreParts []*Restore            // chunks of a restore in progress
+	kindCache    *customKinds
 }
 
-// past is what happened to one resource. Changes up to floor are forgotten.
-type past struct {
-	resource string
-	floor    uint64
-	changes  queue[Changed]
-	bytes    int // of the values that the changes replaced
+// watchHistory holds one resource's changes after compactedSeq.
+type watchHistory struct {
+	resource     string
+	compactedSeq uint64
+	changes      queue[Changed]
+	bytes        int // of the values that the changes replaced
 }
 
-type remembered struct {
+type commandResult struct {
 	id     string
 	result []byte
 	time   int64
 }
 
-// NewState returns the state before the first entry.
+// NewState returns an empty state.
 func NewState(decode Decoder) *State {
 	return &State{
 		decode:      decode,
 		incarnation: 1,
 		objects:     newTree[*Record](),
-		terms:       newTree[*Record](),
-		selection:   newSelection(),
+		index:       newTree[*Record](),
+		labelIndex:  newLabelIndex(),
 		counts:      map[string]int{},
-		pasts:       iradix.New[past](),
-		commands:    newTree[*remembered](),
-		customs:     &customs{},
+		histories:   iradix.New[watchHistory](),
+		commands:    newTree[*commandResult](),
+		kindCache:   &customKinds{},
 	}
 }
 
-// Incarnation is raised by restore and by recovery from a lost quorum.
+// Incarnation increases with each snapshot restore and each recovery from quorum loss.
 func (s *State) Incarnation() uint64 { return s.incarnation }
 
-// Epoch is that of the last entry that was applied, in the present incarnation.
-// Its term is 0 before the first entry.
+// Epoch returns the current incarnation and the last applied entry's term, which is initially 0.
 func (s *State) Epoch() Epoch { return Epoch{s.incarnation, s.term} }
 
-// Seq is the number of the last change.
+// Seq returns the sequence number of the last change.
 func (s *State) Seq() uint64 { return s.seq }
 
-// Time is that of the last entry, in Unix nanoseconds. It decreases when the leader's clock is set back.
-func (s *State) Time() int64 { return s.time - s.setBack }
+// Time returns the last entry's time in Unix nanoseconds. It decreases if the leader's clock is set back.
+func (s *State) Time() int64 { return s.time - s.clockSetBack }
 
 // advanceTime applies an entry's time, which is 0 if unknown. s.time never decreases, because
 // replicas of all versions must remember the same commands.
 func (s *State) advanceTime(t int64) {
-	s.time, s.setBack = max(s.time, t), 0
+	s.time, s.clockSetBack = max(s.time, t), 0
 	if t != 0 && s.time-t > int64(maxSkew) {
-		s.setBack = s.time - t
+		s.clockSetBack = s.time - t
 	}
 }
 
-// All are the objects, sorted by key.
-func (s *State) All() iter.Seq[*Record] { return s.objects.below("") }
+// All yields every object, sorted by key.
+func (s *State) All() iter.Seq[*Record] { return s.objects.values("") }
 
-// Remembered is the number past which all changes are remembered, with their times.
+// Remembered returns the sequence number after which the history has every change, with its timestamp.
 func (s *State) Remembered() (from uint64) {
-	s.pasts.Root().Walk(func(_ []byte, p past) bool {
-		from = max(from, p.floor)
+	s.histories.Root().Walk(func(_ []byte, p watchHistory) bool {
+		from = max(from, p.compactedSeq)
 		for i := p.changes.length - 1; i >= 0 && p.changes.at(i).Seq > from; i-- {
-			if p.changes.at(i).Time == 0 { // of an older agent
+			if p.changes.at(i).Time == 0 { // written by an older agent
 				from = p.changes.at(i).Seq
 			}
 		}
@@ -135,7 +132,7 @@ func (s *State) Remembered() (from uint64) {
 	return from
 }
 
-// Len is how many objects there are.
+// Len returns the number of objects.
 func (s *State) Len() int { return s.objects.items.Len() }
 
 // Get returns one object.
@@ -143,23 +140,21 @@ func (s *State) Get(k api.Key) (*Record, bool) {
 	return s.objects.get(objectKey(k))
 }
 
-// List returns the objects of a resource, sorted by key: those of one
-// namespace, or all if namespace is empty.
+// List returns a resource's objects in namespace, or in all namespaces if it is empty, sorted by key.
 func (s *State) List(resource, namespace string) []*Record {
 	prefix := resource + sep
 	if namespace != "" {
 		prefix += namespace + sep
 	}
-	return slices.Collect(s.objects.below(prefix))
+	return slices.Collect(s.objects.values(prefix))
 }
 
-// Index returns the objects of a resource that were stored with the index
-// term, sorted by key.
+// Index returns a resource's objects whose Change.Index contains term, sorted by key.
 func (s *State) Index(term, resource string) []*Record {
-	return slices.Collect(s.terms.below(term + sep + resource + sep))
+	return slices.Collect(s.index.values(term + sep + resource + sep))
 }
 
-// Command returns the result of a command that was carried out.
+// Command returns the result of a recently executed command.
 func (s *State) Command(id string) (result []byte, ok bool) {
 	c, ok := s.commands.get(id)
 	if !ok {
@@ -168,13 +163,12 @@ func (s *State) Command(id string) (result []byte, ok bool) {
 	return c.result, true
 }
 
-// Apply returns the state after e, which stands in the log under term. It
-// keeps the values of e: nothing may change them afterwards. An error wraps
-// ErrRefused; s stands then.
+// Apply returns the state after e, which was logged in the given Raft term. It retains e's values, so
+// the caller must not modify them. An error wraps ErrRefused, and s remains current.
 func (s *State) Apply(term uint64, e Entry) (*State, error) {
-	if own := (Epoch{s.incarnation, term}); e.Epoch != own {
+	if current := (Epoch{s.incarnation, term}); e.Epoch != current {
 		return nil, fmt.Errorf("%w: entry has epoch %d.%d, but the current epoch is %d.%d",
-			ErrRefused, e.Epoch.Incarnation, e.Epoch.Term, own.Incarnation, own.Term)
+			ErrRefused, e.Epoch.Incarnation, e.Epoch.Term, current.Incarnation, current.Term)
 	}
 	if e.Base != s.seq {
 		return nil, fmt.Errorf("%w: entry is based on change %d, but the last change is %d", ErrRefused, e.Base, s.seq)
@@ -188,16 +182,16 @@ func (s *State) Apply(term uint64, e Entry) (*State, error) {
 		}
 	}
 	next := *s
-	next.term, next.staged = term, nil
+	next.term, next.restoreParts = term, nil
 	next.advanceTime(e.Time)
 	next.applyChanges(e.Changes)
 	next.applyCommands(e.Commands)
 	return &next, nil
 }
 
-// restore takes one part of another state, and with the last one becomes it.
+// restore buffers one chunk of a snapshot. For the last chunk it returns the restored state.
 func (s *State) restore(e Entry) (*State, error) {
-	part, staged := e.Restore, s.staged
+	part, staged := e.Restore, s.restoreParts
 	if part.Part == 0 {
 		staged = nil
 	}
@@ -207,7 +201,7 @@ func (s *State) restore(e Entry) (*State, error) {
 	staged = append(slices.Clone(staged), part)
 	if !part.Last {
 		next := *s
-		next.term, next.staged = e.Epoch.Term, staged
+		next.term, next.restoreParts = e.Epoch.Term, staged
 		return &next, nil
 	}
 	parts := make([]io.Reader, len(staged))
@@ -218,66 +212,66 @@ func (s *State) restore(e Entry) (*State, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: restore %q: %w", ErrRefused, part.ID, err)
 	}
-	next := saved.above(s)
+	next := saved.supersede(s)
 	next.term = e.Epoch.Term
 	next.advanceTime(e.Time)
 	return next, nil
 }
 
-// WithoutPast is s for a disk that has room for no more: whoever asks it for
-// older changes has to list again.
+// WithoutPast returns s with all watch history compacted, for a smaller snapshot on a full disk.
+// Watchers that need older changes must relist.
 func (s *State) WithoutPast() *State {
 	next := *s
-	pasts := iradix.New[past]().Txn()
-	s.pasts.Root().Walk(func(resource []byte, p past) bool {
-		pasts.Insert(resource, past{resource: p.resource, floor: p.last()})
+	histories := iradix.New[watchHistory]().Txn()
+	s.histories.Root().Walk(func(resource []byte, p watchHistory) bool {
+		histories.Insert(resource, watchHistory{resource: p.resource, compactedSeq: p.lastSeq()})
 		return false
 	})
-	next.pasts = pasts.CommitOnly()
+	next.histories = histories.CommitOnly()
 	return &next
 }
 
-// Raised is s in the next incarnation. No number up to there is given again,
-// and whoever watches is told that what it saw is gone.
-func (s *State) Raised() *State { return s.above(s) }
+// Raised returns s in the next incarnation. The sequence number jumps ahead so that none is reused,
+// and all watchers get [ErrGone].
+func (s *State) Raised() *State { return s.supersede(s) }
 
 // RaisedAbove is Raised for a state that replaces a lost one, of which only the
 // incarnation and the sequence number are known.
 func (s *State) RaisedAbove(incarnation, seq uint64) *State {
 	lost := *s
 	lost.incarnation, lost.seq = incarnation, seq
-	return s.above(&lost)
+	return s.supersede(&lost)
 }
 
-// Amended returns s with changes that stand in no log.
+// Amended returns s with changes applied outside the log.
 func (s *State) Amended(changes []Change) (*State, error) {
 	return s.Apply(s.term, Entry{Epoch: s.Epoch(), Base: s.seq, Changes: changes})
 }
 
-// above is s in an incarnation above both its own and that of before, whose
-// watchers go on with it.
-func (s *State) above(before *State) *State {
+// supersede returns s with an incarnation and sequence number above both its own and those of before.
+// It compacts the history of every resource of either state, so that existing watchers relist.
+func (s *State) supersede(before *State) *State {
 	next := *s
 	next.incarnation = max(s.incarnation, before.incarnation) + 1
-	next.seq = max(s.seq, before.seq) + raise
+	next.seq = max(s.seq, before.seq) + incarnationSeqBump
 	next.time = max(s.time, before.time)
-	next.staged = nil
-	pasts := iradix.New[past]().Txn()
-	forget := func(resource string) {
-		pasts.Insert([]byte(resource), past{resource: strings.Clone(resource), floor: next.seq})
+	next.restoreParts = nil
+	histories := iradix.New[watchHistory]().Txn()
+	compact := func(resource string) {
+		histories.Insert([]byte(resource), watchHistory{resource: strings.Clone(resource), compactedSeq: next.seq})
 	}
 	for _, state := range []*State{s, before} {
-		state.pasts.Root().Walk(func(resource []byte, _ past) bool {
-			forget(string(resource))
+		state.histories.Root().Walk(func(resource []byte, _ watchHistory) bool {
+			compact(string(resource))
 			return false
 		})
 	}
-	next.pasts = pasts.CommitOnly()
+	next.histories = histories.CommitOnly()
 	return &next
 }
 
-// Check refuses what would not come back from the trees as it went in. An entry
-// with such a change is refused as a whole.
+// Check rejects a change whose key or index terms cannot be stored unambiguously in the trees. One
+// such change invalidates its whole entry.
 func Check(c Change) error {
 	if c.Key.Resource == "" || c.Key.Name == "" {
 		return fmt.Errorf("%w: change has an incomplete key %q", ErrRefused, c.Key)
@@ -294,127 +288,127 @@ func (s *State) applyChanges(changes []Change) {
 	if len(changes) == 0 {
 		return
 	}
-	e := s.edit()
+	e := s.beginWrite()
 	e.time = s.Time()
 	for _, c := range changes {
-		s.seq++ // a deletion of what is not there takes a number all the same, so that the proposer can count
+		s.seq++ // also for deleting a missing object, so that the proposer can predict the numbers
 		e.put(c, s.seq, s.seq)
 	}
-	e.done()
+	e.commit()
 }
 
-// edit changes the objects of a state that nobody else sees yet.
-type edit struct {
+// writeTxn modifies the objects of a State that has not been published yet.
+type writeTxn struct {
 	state          *State
-	objects, terms tree[*Record]
-	selection      selection
-	happened       map[string][]Changed // by resource
-	time           int64                // of all of them; 0: not known
+	objects, index tree[*Record]
+	labelIndex     labelIndex
+	events         map[string][]Changed // by resource
+	time           int64                // timestamp of all events; 0 if unknown
 
-	last   *command.Author // whom author stands for
-	author unique.Handle[command.Author]
+	lastAuthor *command.Author // the value that is interned in author
+	author     unique.Handle[command.Author]
 }
 
-func (s *State) edit() *edit {
-	return &edit{state: s, objects: s.objects.copy(), terms: s.terms.copy(), selection: s.selection.copy(), happened: make(map[string][]Changed)}
+func (s *State) beginWrite() *writeTxn {
+	return &writeTxn{state: s, objects: s.objects.copy(), index: s.index.copy(), labelIndex: s.labelIndex.copy(), events: make(map[string][]Changed)}
 }
 
-// put carries out c as the change number at; seq is what the record that it
-// makes is known by.
-func (e *edit) put(c Change, at, seq uint64) {
+// put applies c. at is the watch event's sequence number and seq the object's resourceVersion; they
+// differ only in a partial replica.
+func (e *writeTxn) put(c Change, at, seq uint64) {
 	key := objectKey(c.Key)
 	old, _ := e.objects.get(key)
-	var was []byte
+	var oldValue []byte
 	if old != nil {
-		was = old.Value
+		oldValue = old.Value
 		for _, term := range old.Index {
-			e.terms.delete(termKey(term, key))
+			e.index.delete(indexKey(term, key))
 		}
 	}
-	e.selection.put(c.Key, was, c.Value)
+	e.labelIndex.update(c.Key, oldValue, c.Value)
 	if c.Value == nil {
 		if old != nil {
 			e.objects.delete(key)
-			e.happened[c.Key.Resource] = append(e.happened[c.Key.Resource], e.changed(c, at, old, nil))
+			e.events[c.Key.Resource] = append(e.events[c.Key.Resource], e.newEvent(c, at, old, nil))
 		}
 		return
 	}
-	made := &Record{Key: canonical(c.Key, old), Seq: seq, Value: c.Value, Index: c.Index, decode: e.state.decode}
-	e.objects.set(key, made)
-	for _, term := range made.Index {
-		e.terms.set(termKey(term, key), made)
+	record := &Record{Key: internKey(c.Key, old), Seq: seq, Value: c.Value, Index: c.Index, decode: e.state.decode}
+	e.objects.set(key, record)
+	for _, term := range record.Index {
+		e.index.set(indexKey(term, key), record)
 	}
-	e.happened[c.Key.Resource] = append(e.happened[c.Key.Resource], e.changed(c, at, old, made))
+	e.events[c.Key.Resource] = append(e.events[c.Key.Resource], e.newEvent(c, at, old, record))
 }
 
-func (e *edit) changed(c Change, at uint64, old, made *Record) Changed {
-	if c.Author != e.last { // one command's changes share it
-		e.last, e.author = c.Author, unique.Handle[command.Author]{}
+func (e *writeTxn) newEvent(c Change, at uint64, old, record *Record) Changed {
+	if c.Author != e.lastAuthor { // one command's changes share it
+		e.lastAuthor, e.author = c.Author, unique.Handle[command.Author]{}
 		if c.Author != nil {
 			e.author = unique.Make(*c.Author)
 		}
 	}
-	return Changed{Seq: at, Old: old, New: made, Time: e.time, author: e.author}
+	return Changed{Seq: at, Old: old, New: record, Time: e.time, author: e.author}
 }
 
-func (e *edit) done() {
+func (e *writeTxn) commit() {
 	s := e.state
-	s.objects, s.terms, s.selection = e.objects, e.terms, e.selection
-	s.count(e.happened)
-	pasts := s.pasts.Txn()
-	for resource, changed := range e.happened {
-		p, ok := pasts.Get([]byte(resource))
-		if resource == api.Definitions || api.IsCustom(resource) && !s.defines(resource) {
-			s.customs = &customs{}
+	s.objects, s.index, s.labelIndex = e.objects, e.index, e.labelIndex
+	s.updateTotals(e.events)
+	histories := s.histories.Txn()
+	for resource, changed := range e.events {
+		p, ok := histories.Get([]byte(resource))
+		if resource == api.Definitions || api.IsCustom(resource) && !s.hasCRD(resource) {
+			s.kindCache = &customKinds{}
 		}
 		if !ok {
 			p.resource = strings.Clone(resource)
 		}
-		pasts.Insert([]byte(resource), p.with(changed))
+		histories.Insert([]byte(resource), p.append(changed))
 	}
-	s.pasts = pasts.CommitOnly()
+	s.histories = histories.CommitOnly()
 }
 
-// with returns p after changed happened.
-func (p past) with(changed []Changed) past {
+// append returns p with changed added and its oldest changes compacted to fit the limits.
+func (p watchHistory) append(changed []Changed) watchHistory {
 	before := p.changes.length
 	p.changes = p.changes.push(changed)
-	for i := max(0, before-warm); i < p.changes.length-warm; i++ {
+	for i := max(0, before-decodedOldLimit); i < p.changes.length-decodedOldLimit; i++ {
 		if old := p.changes.at(i).Old; old != nil {
-			old.forget()
+			old.evictDecoded()
 		}
 	}
-	for i := max(0, before-fresh); i < p.changes.length-fresh; i++ {
-		if made := p.changes.at(i).New; made != nil {
-			made.forget()
+	for i := max(0, before-decodedNewLimit); i < p.changes.length-decodedNewLimit; i++ {
+		if record := p.changes.at(i).New; record != nil {
+			record.evictDecoded()
 		}
 	}
 	for _, c := range changed {
-		p.bytes += c.replaced()
+		p.bytes += c.retainedBytes()
 	}
-	gone := 0
-	for p.changes.length-gone > PastLimit || p.bytes > PastBytes {
-		oldest := p.changes.at(gone)
-		p.bytes -= oldest.replaced()
-		p.floor = oldest.Seq
-		gone++
+	dropped := 0
+	for p.changes.length-dropped > PastLimit || p.bytes > PastBytes {
+		oldest := p.changes.at(dropped)
+		p.bytes -= oldest.retainedBytes()
+		p.compactedSeq = oldest.Seq
+		dropped++
 	}
-	if gone > 0 {
-		p.changes = p.changes.drop(gone)
+	if dropped > 0 {
+		p.changes = p.changes.drop(dropped)
 	}
 	return p
 }
 
-// last is the number of the last change, whether or not it is remembered.
-func (p past) last() uint64 {
+// lastSeq returns the sequence number of the last change, even if it was compacted.
+func (p watchHistory) lastSeq() uint64 {
 	if p.changes.length == 0 {
-		return p.floor
+		return p.compactedSeq
 	}
 	return p.changes.at(p.changes.length - 1).Seq
 }
 
-// after is the position of the first change past seq.
-func (p past) after(seq uint64) int {
+// indexAfter returns the position of the first change after seq.
+func (p watchHistory) indexAfter(seq uint64) int {
 	low, high := 0, p.changes.length
 	for low < high {
 		if middle := (low + high) / 2; p.changes.at(middle).Seq > seq {
@@ -426,35 +420,35 @@ func (p past) after(seq uint64) int {
 	return low
 }
 
-// Last is the number of the last change of a resource, 0 if there was none.
+// Last returns the sequence number of a resource's last change, or 0 if there was none.
 func (s *State) Last(resource string) uint64 {
-	p, _ := s.pasts.Get([]byte(resource))
-	return p.last()
+	p, _ := s.histories.Get([]byte(resource))
+	return p.lastSeq()
 }
 
 func (s *State) applyCommands(done []Command) {
 	commands := s.commands.copy()
 	if len(done) > 0 {
-		added := make([]*remembered, len(done))
+		added := make([]*commandResult, len(done))
 		for i, c := range done {
-			added[i] = &remembered{c.ID, c.Result, s.time}
+			added[i] = &commandResult{c.ID, c.Result, s.time}
 			commands.set(c.ID, added[i])
 		}
 		s.expiry = s.expiry.push(added)
 	}
-	gone := 0
-	for gone < s.expiry.length {
-		oldest := s.expiry.at(gone)
-		if s.expiry.length-gone <= CommandLimit && s.time-oldest.time <= int64(CommandAge) {
+	dropped := 0
+	for dropped < s.expiry.length {
+		oldest := s.expiry.at(dropped)
+		if s.expiry.length-dropped <= CommandLimit && s.time-oldest.time <= int64(CommandAge) {
 			break
 		}
 		if kept, _ := commands.get(oldest.id); kept == oldest {
 			commands.delete(oldest.id)
 		}
-		gone++
+		dropped++
 	}
-	if gone > 0 {
-		s.expiry = s.expiry.drop(gone)
+	if dropped > 0 {
+		s.expiry = s.expiry.drop(dropped)
 	}
 	s.commands = commands
 }
@@ -468,10 +462,10 @@ const (
 
 func objectKey(k api.Key) string { return k.Resource + sep + k.Namespace + sep + k.Name }
 
-func termKey(term, object string) string { return term + sep + object }
+func indexKey(term, object string) string { return term + sep + object }
 
-// canonical shares the strings that many keys have in common.
-func canonical(k api.Key, old *Record) api.Key {
+// internKey deduplicates the strings that many keys share.
+func internKey(k api.Key, old *Record) api.Key {
 	if old != nil {
 		return old.Key
 	}

@@ -499,7 +499,7 @@ func FuzzDecodeEntry(f *testing.F) {
 	})
 }
 
-// The checksum would keep the fuzzer out, so that it writes all but the end.
+// The fuzzer cannot guess the checksum, so it supplies everything except the end frame.
 func FuzzDecodeState(f *testing.F) {
 	const end = 8 // bytes of the last frame
 	r := rand.New(rand.NewPCG(1, 4))

@@ -7,8 +7,7 @@ import (
 	"github.com/google/btree"
 )
 
-// tree is a sorted map that shares with its copies what they have not changed. Only who has
-// made a copy changes it, and only until others see it.
+// tree is a copy-on-write sorted map. Only the creator of a copy may modify it, and only before sharing it.
 type tree[V any] struct{ items *btree.BTreeG[item[V]] }
 
 type item[V any] struct {
@@ -24,8 +23,8 @@ func newTree[V any]() tree[V] {
 }
 
 func (t tree[V]) copy() tree[V] {
-	own := *t.items // Clone writes to what it is called on
-	return tree[V]{own.Clone()}
+	shallow := *t.items // Clone modifies its receiver
+	return tree[V]{shallow.Clone()}
 }
 
 func (t tree[V]) get(key string) (V, bool) {
@@ -37,22 +36,22 @@ func (t tree[V]) set(key string, value V) { t.items.ReplaceOrInsert(item[V]{key,
 
 func (t tree[V]) delete(key string) { t.items.Delete(item[V]{key: key}) }
 
-// below are the values whose keys begin so, in the order of those.
-func (t tree[V]) below(prefix string) iter.Seq[V] {
+// values yields the values whose keys have the prefix, in key order.
+func (t tree[V]) values(prefix string) iter.Seq[V] {
 	return func(yield func(V) bool) {
 		t.items.AscendGreaterOrEqual(item[V]{key: prefix}, func(i item[V]) bool { return strings.HasPrefix(i.key, prefix) && yield(i.value) })
 	}
 }
 
-// keys are those that begin so, in their order.
+// keys yields the keys that have the prefix, in order.
 func (t tree[V]) keys(prefix string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		t.items.AscendGreaterOrEqual(item[V]{key: prefix}, func(i item[V]) bool { return strings.HasPrefix(i.key, prefix) && yield(i.key) })
 	}
 }
 
-// fewer tells whether fewer than n keys begin so.
-func (t tree[V]) fewer(prefix string, n int) bool {
+// hasFewerThan reports whether fewer than n keys have the prefix.
+func (t tree[V]) hasFewerThan(prefix string, n int) bool {
 	for range t.keys(prefix) {
 		if n--; n == 0 {
 			return false
@@ -61,8 +60,8 @@ func (t tree[V]) fewer(prefix string, n int) bool {
 	return true
 }
 
-// from is the first key that is not less than this one; empty: there is none.
-func (t tree[V]) from(key string) (first string) {
+// seek returns the first key at or after key, or "" if there is none.
+func (t tree[V]) seek(key string) (first string) {
 	t.items.AscendGreaterOrEqual(item[V]{key: key}, func(i item[V]) bool {
 		first = i.key
 		return false

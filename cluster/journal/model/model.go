@@ -14,33 +14,31 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Options says how a Journal behaves.
+// Options configures a Journal.
 type Options struct {
 	Decode journal.Decoder
-	// After runs f once d of virtual time has passed, never at once. Without
-	// it, a lost leadership comes back by Elect alone.
+	// After schedules f after d of virtual time, never synchronously. If it is nil, only Elect restores a
+	// lost leadership.
 	After func(d time.Duration, f func())
-	// Seed and Faults decide what befalls each proposal.
+	// Seed and Faults determine which proposals fail.
 	Seed   uint64
 	Faults Faults
 }
 
-// Faults are the shares of proposals that fail, each from 0 to 1.
+// Faults holds the probabilities, from 0 to 1, that a proposal fails.
 type Faults struct {
-	// Lose: leadership is lost with the batch in flight. A third of these
-	// batches is committed, a third is committed when leadership returns, and
-	// a third is gone.
+	// Lose is for losing leadership with the entry in flight. Each [Fate] is then equally likely.
 	Lose float64
-	// NoRoom: the batch is refused as on a full disk, unless it only deletes.
+	// NoRoom is for rejecting a non-vital entry as on a full disk.
 	NoRoom float64
 	// Away is the longest time without a leader.
 	Away time.Duration
 }
 
-// Fate is what becomes of a batch whose proposer hears ErrUnknownOutcome.
+// Fate is the actual outcome of a proposal that returned ErrUnknownOutcome.
 type Fate uint8
 
-// The fates.
+// The possible outcomes.
 const (
 	Gone      Fate = iota // never written
 	Committed             // written and applied
@@ -51,41 +49,41 @@ const (
 type Journal struct {
 	options Options
 
-	mu      sync.Mutex
-	random  *rand.Rand
-	hub     *journal.Hub
-	term    uint64
-	leads   bool
-	full    bool
-	closed  bool
-	next    *Fate          // of the next proposal
-	late    *journal.Entry // to be applied when the next term begins
-	heard   []func(journal.Leadership)
-	held    chan struct{} // closed when proposals go on; nil: they do
-	notices []func()      // to be given in order, by whoever does it first
-	giving  bool
+	mu          sync.Mutex
+	random      *rand.Rand
+	hub         *journal.Hub
+	term        uint64
+	isLeader    bool
+	full        bool
+	closed      bool
+	nextOutcome *Fate          // set by Lose
+	late        *journal.Entry // to be applied when the next term begins
+	listeners   []func(journal.Leadership)
+	held        chan struct{} // blocks proposals until closed; nil outside Hold
+	callbacks   []func()      // pending listener calls, in order
+	notifying   bool
 }
 
 var _ journal.Journal = (*Journal)(nil)
 
-// New returns an empty journal that leads in term 1.
+// New returns an empty journal that is the leader in term 1.
 func New(o Options) *Journal {
 	return open(o, journal.NewState(o.Decode), 1, rand.New(rand.NewPCG(o.Seed, 0)))
 }
 
 func open(o Options, s *journal.State, term uint64, random *rand.Rand) *Journal {
-	return &Journal{options: o, random: random, hub: journal.NewHub(s), term: term, leads: true}
+	return &Journal{options: o, random: random, hub: journal.NewHub(s), term: term, isLeader: true}
 }
 
-// Reopen is what the member is after a restart of its agent: what was durable,
-// in a new hub, leading in the next term. The old one is closed.
+// Reopen simulates an agent restart. It closes j and returns a journal with the durable state in a new
+// hub, as the leader of the next term.
 func (j *Journal) Reopen() (*Journal, error) {
 	j.mu.Lock()
 	if err := j.applyLate(); err != nil {
 		j.mu.Unlock()
 		return nil, err
 	}
-	j.leads, j.closed, j.heard = false, true, nil
+	j.isLeader, j.closed, j.listeners = false, true, nil
 	var disk bytes.Buffer
 	err := j.hub.Snapshot().Encode(&disk)
 	term := j.term
@@ -100,8 +98,8 @@ func (j *Journal) Reopen() (*Journal, error) {
 	return open(j.options, s, term+1, j.random), nil
 }
 
-// Hold makes proposals wait until release is called. It is for tests whose
-// actors run on goroutines: a simulation would stand still.
+// Hold blocks proposals until release is called. It is for tests whose actors run on goroutines; it
+// would deadlock a simulation.
 func (j *Journal) Hold() (release func()) {
 	held := make(chan struct{})
 	j.mu.Lock()
@@ -115,7 +113,7 @@ func (j *Journal) Hold() (release func()) {
 	}
 }
 
-// Propose implements [journal.Journal]. It returns at once, unless held.
+// Propose implements [journal.Journal]. It blocks only during Hold.
 func (j *Journal) Propose(ctx context.Context, e journal.Entry) error {
 	j.mu.Lock()
 	held := j.held
@@ -130,12 +128,12 @@ func (j *Journal) Propose(ctx context.Context, e journal.Entry) error {
 	j.mu.Lock()
 	err := j.propose(e)
 	j.mu.Unlock()
-	j.give()
+	j.runCallbacks()
 	return err
 }
 
 func (j *Journal) propose(e journal.Entry) error {
-	if !j.leads {
+	if !j.isLeader {
 		return journal.ErrNotLeader
 	}
 	if (j.full || j.chance(j.options.Faults.NoRoom)) && !e.Vital() {
@@ -148,7 +146,7 @@ func (j *Journal) propose(e journal.Entry) error {
 	if e, err = journal.DecodeEntry(data); err != nil {
 		return err
 	}
-	fate, lost := j.draw()
+	fate, lost := j.drawFault()
 	if !lost {
 		return j.apply(e)
 	}
@@ -161,11 +159,11 @@ func (j *Journal) propose(e journal.Entry) error {
 	if err != nil {
 		return err
 	}
-	j.depose()
+	j.stepDown()
 	return journal.ErrUnknownOutcome
 }
 
-// apply publishes the state after e. The hub's wakes may read, but not propose.
+// apply publishes the state after e. The hub's wake callbacks may read, but must not propose.
 func (j *Journal) apply(e journal.Entry) error {
 	s, err := j.hub.Snapshot().Apply(j.term, e)
 	if err != nil {
@@ -175,10 +173,10 @@ func (j *Journal) apply(e journal.Entry) error {
 	return nil
 }
 
-// draw decides whether leadership is lost now, and what then becomes of the batch.
-func (j *Journal) draw() (Fate, bool) {
-	if next := j.next; next != nil {
-		j.next = nil
+// drawFault returns the proposal's outcome and true if it is to lose leadership.
+func (j *Journal) drawFault() (Fate, bool) {
+	if next := j.nextOutcome; next != nil {
+		j.nextOutcome = nil
 		return *next, true
 	}
 	if !j.chance(j.options.Faults.Lose) {
@@ -187,41 +185,43 @@ func (j *Journal) draw() (Fate, bool) {
 	return Fate(j.random.IntN(3)), true
 }
 
-func (j *Journal) chance(share float64) bool { return share > 0 && j.random.Float64() < share }
+func (j *Journal) chance(probability float64) bool {
+	return probability > 0 && j.random.Float64() < probability
+}
 
 // Lose makes the next proposal lose leadership while it is in flight.
 func (j *Journal) Lose(fate Fate) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.next = &fate
+	j.nextOutcome = &fate
 }
 
-// Depose takes leadership away, with nothing in flight.
+// Depose makes the leader step down with no proposal in flight.
 func (j *Journal) Depose() {
 	j.mu.Lock()
-	j.depose()
+	j.stepDown()
 	j.mu.Unlock()
-	j.give()
+	j.runCallbacks()
 }
 
-func (j *Journal) depose() {
-	if !j.leads {
+func (j *Journal) stepDown() {
+	if !j.isLeader {
 		return
 	}
-	j.leads = false
-	j.announce()
+	j.isLeader = false
+	j.queueCallbacks()
 	if j.options.After == nil {
 		return
 	}
-	away := time.Duration(0)
+	delay := time.Duration(0)
 	if longest := j.options.Faults.Away; longest > 0 {
-		away = time.Duration(j.random.Int64N(int64(longest))) + 1
+		delay = time.Duration(j.random.Int64N(int64(longest))) + 1
 	}
 	term := j.term
-	j.options.After(away, func() { j.elect(term) })
+	j.options.After(delay, func() { j.elect(term) })
 }
 
-// Elect gives leadership back, in a higher term.
+// Elect restores leadership in a higher term.
 func (j *Journal) Elect() error {
 	j.mu.Lock()
 	term := j.term
@@ -229,19 +229,19 @@ func (j *Journal) Elect() error {
 	return j.elect(term)
 }
 
-// elect ends the leadership of term, unless another did.
+// elect starts the term after the given one, unless that has already happened.
 func (j *Journal) elect(term uint64) error {
 	j.mu.Lock()
-	if j.closed || j.leads || j.term != term {
+	if j.closed || j.isLeader || j.term != term {
 		j.mu.Unlock()
 		return nil
 	}
 	err := j.applyLate()
 	j.term++
-	j.leads = true
-	j.announce()
+	j.isLeader = true
+	j.queueCallbacks()
 	j.mu.Unlock()
-	j.give()
+	j.runCallbacks()
 	return err
 }
 
@@ -254,14 +254,14 @@ func (j *Journal) applyLate() error {
 	return j.apply(*e)
 }
 
-// SetFull fills the disk, or makes room again.
+// SetFull sets whether the simulated disk is full.
 func (j *Journal) SetFull(full bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.full = full
 }
 
-// SetFaults changes the shares of failing proposals.
+// SetFaults changes the failure probabilities.
 func (j *Journal) SetFaults(f Faults) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -271,23 +271,23 @@ func (j *Journal) SetFaults(f Faults) {
 // Hub implements [journal.Journal].
 func (j *Journal) Hub() *journal.Hub { return j.hub }
 
-// Leadership implements [journal.Journal]. It calls f before it returns, and
-// later from whatever changes leadership.
+// Leadership implements [journal.Journal]. It calls f before returning, and later on the goroutine
+// that changes leadership.
 func (j *Journal) Leadership(f func(journal.Leadership)) {
 	j.mu.Lock()
 	if j.closed {
 		j.mu.Unlock()
 		return
 	}
-	j.heard = append(j.heard, f)
+	j.listeners = append(j.listeners, f)
 	now := j.leadership()
-	j.notices = append(j.notices, func() { f(now) })
+	j.callbacks = append(j.callbacks, func() { f(now) })
 	j.mu.Unlock()
-	j.give()
+	j.runCallbacks()
 }
 
 func (j *Journal) leadership() journal.Leadership {
-	if !j.leads {
+	if !j.isLeader {
 		return journal.Leadership{}
 	}
 	return journal.Leadership{Leader: true, Epoch: journal.Epoch{
@@ -295,29 +295,29 @@ func (j *Journal) leadership() journal.Leadership {
 	}}
 }
 
-func (j *Journal) announce() {
+func (j *Journal) queueCallbacks() {
 	now := j.leadership()
-	for _, f := range j.heard {
-		j.notices = append(j.notices, func() { f(now) })
+	for _, f := range j.listeners {
+		j.callbacks = append(j.callbacks, func() { f(now) })
 	}
 }
 
-// give runs the notices outside the lock, in their order.
-func (j *Journal) give() {
+// runCallbacks runs the pending callbacks in order, outside the lock.
+func (j *Journal) runCallbacks() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.giving {
-		return // whoever gives now gives these too
+	if j.notifying {
+		return // the call in progress runs these too
 	}
-	j.giving = true
-	for len(j.notices) > 0 {
-		notice := j.notices[0]
-		j.notices = j.notices[1:]
+	j.notifying = true
+	for len(j.callbacks) > 0 {
+		callback := j.callbacks[0]
+		j.callbacks = j.callbacks[1:]
 		j.mu.Unlock()
-		notice()
+		callback()
 		j.mu.Lock()
 	}
-	j.giving = false
+	j.notifying = false
 }
 
 // Barrier implements [journal.Journal].
@@ -327,14 +327,13 @@ func (j *Journal) Barrier(ctx context.Context) error { return j.VerifyLeader(ctx
 func (j *Journal) VerifyLeader(context.Context) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !j.leads {
+	if !j.isLeader {
 		return journal.ErrNotLeader
 	}
 	return nil
 }
 
-// ReadIndex implements [journal.Journal]. There is one member, so that its own
-// replica shows all that was acknowledged.
+// ReadIndex implements [journal.Journal]. The only member's replica has every acknowledged write.
 func (j *Journal) ReadIndex(ctx context.Context) (uint64, error) {
 	if err := j.VerifyLeader(ctx); err != nil {
 		return 0, err
@@ -346,6 +345,6 @@ func (j *Journal) ReadIndex(ctx context.Context) (uint64, error) {
 func (j *Journal) Close() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.leads, j.closed, j.heard = false, true, nil
+	j.isLeader, j.closed, j.listeners = false, true, nil
 	return nil
 }

@@ -9,12 +9,11 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// batch is the number of changes that are read at a time.
-const batch = 1000
+const batchSize = 1000
 
-// Aspect calls look with the current state, and again whenever an object of the resource is
-// created or deleted, or its aspect changes. It returns when ctx ends.
-func Aspect[T comparable](ctx context.Context, hub *journal.Hub, resource string, aspect func(api.Object) T, look func(*journal.State)) {
+// Aspect calls onChange with the current state, and again whenever an object of the resource is
+// created or deleted, or the value that aspect extracts from it changes. It returns when ctx is done.
+func Aspect[T comparable](ctx context.Context, hub *journal.Hub, resource string, aspect func(api.Object) T, onChange func(*journal.State)) {
 	wake := make(chan struct{}, 1)
 	subscribe := func() *journal.Cursor {
 		return hub.Subscribe(hub.Seq(), func() {
@@ -28,7 +27,7 @@ func Aspect[T comparable](ctx context.Context, hub *journal.Hub, resource string
 	defer func() { cursor.Close() }()
 	for changed := true; ; {
 		if changed {
-			look(hub.Snapshot())
+			onChange(hub.Snapshot())
 		}
 		select {
 		case <-ctx.Done():
@@ -36,13 +35,13 @@ func Aspect[T comparable](ctx context.Context, hub *journal.Hub, resource string
 		case <-wake:
 		}
 		for changed = false; ; {
-			changes, _, err := cursor.Next(batch)
+			changes, _, err := cursor.Next(batchSize)
 			changed = changed || err != nil || journal.Differ(changes, aspect)
-			if err != nil { // the state was restored
+			if err != nil { // the history was compacted, as by a restore
 				cursor.Close()
 				cursor = subscribe()
 			}
-			if len(changes) < batch {
+			if len(changes) < batchSize {
 				break
 			}
 		}

@@ -13,7 +13,7 @@ type Peer struct {
 }
 
 // admitted returns conn, whose reads fail once Options.Admit rejects peer.
-func (l *layer) admitted(conn net.Conn, peer Peer) net.Conn {
+func (l *streamLayer) admitted(conn net.Conn, peer Peer) net.Conn {
 	return admittedConn{conn, func() error { return l.admit(peer) }}
 }
 
@@ -38,13 +38,13 @@ func (j *Journal) admit(peer Peer) error {
 	return j.options.Admit(peer)
 }
 
-func (g greeting) peer() Peer { return Peer{g.From, g.Address, g.Leads} }
+func (g handshake) peer() Peer { return Peer{g.From, g.Address, g.Leads} }
 
 // CallerAddress returns the address of the server that has opened conn, a connection of a
 // [Stream] without a journal; "" if the server does not send it.
 func CallerAddress(conn net.Conn) string {
-	var from greeting
-	if conn.SetDeadline(time.Now().Add(dialTime)) != nil || receive(conn, &from) != nil {
+	var from handshake
+	if conn.SetDeadline(time.Now().Add(dialTimeout)) != nil || receive(conn, &from) != nil {
 		return ""
 	}
 	return from.Address

@@ -12,47 +12,48 @@ import (
 	autopilot "github.com/hashicorp/raft-autopilot"
 )
 
-// pilot is the autopilot of one journal. It runs while its server leads.
-type pilot struct {
+// autopilotDelegate connects the journal to raft-autopilot, which promotes stable non-voters and
+// removes dead servers. It runs only on the leader.
+type autopilotDelegate struct {
 	journal *Journal
 	pilot   *autopilot.Autopilot
 	autopilot.StablePromoter
 
-	mu    sync.Mutex
-	dead  map[raft.ServerID]time.Time // since when they are known not to be alive
-	moves bool                        // addresses are being looked after
+	mu                sync.Mutex
+	deadSince         map[raft.ServerID]time.Time // when Options.Known first reported the server dead
+	updatingAddresses bool
 }
 
-const minVoters = 3 // autopilot leaves so many, if there are
+const minVoters = 3 // autopilot removes no voter below this count
 
-func (p *pilot) init(j *Journal) {
+func (p *autopilotDelegate) init(j *Journal) {
 	p.journal = j
-	p.dead = make(map[raft.ServerID]time.Time)
+	p.deadSince = make(map[raft.ServerID]time.Time)
 	interval := min(max(j.options.StableTime/5, 20*time.Millisecond), 2*time.Second)
 	p.pilot = autopilot.New(j.raft, p, autopilot.WithPromoter(p), autopilot.WithLogger(raftLogger(j.log)),
 		autopilot.WithUpdateInterval(interval), autopilot.WithReconcileInterval(interval))
 }
 
-func (p *pilot) start() {
+func (p *autopilotDelegate) start() {
 	p.mu.Lock()
-	clear(p.dead)
+	clear(p.deadSince)
 	p.mu.Unlock()
 	if p.journal.layer != nil {
-		p.pilot.Start(p.journal.stopped)
+		p.pilot.Start(p.journal.ctx)
 	}
 }
 
-func (p *pilot) stop() { p.pilot.Stop() }
+func (p *autopilotDelegate) stop() { p.pilot.Stop() }
 
-// close stops it, and waits for what it has begun.
-func (p *pilot) close() {
+// close stops autopilot and waits for its operations to finish.
+func (p *autopilotDelegate) close() {
 	select {
 	case <-p.pilot.Stop():
-	case <-time.After(transferTime): // raft does not answer it any more
+	case <-time.After(transferTimeout): // Raft no longer responds to autopilot
 	}
 }
 
-func (p *pilot) healths() map[raft.ServerID]autopilot.ServerHealth {
+func (p *autopilotDelegate) healths() map[raft.ServerID]autopilot.ServerHealth {
 	healths := make(map[raft.ServerID]autopilot.ServerHealth)
 	for id, s := range p.pilot.GetState().Servers {
 		healths[id] = s.Health
@@ -61,22 +62,21 @@ func (p *pilot) healths() map[raft.ServerID]autopilot.ServerHealth {
 }
 
 // AutopilotConfig implements [autopilot.ApplicationIntegration].
-func (p *pilot) AutopilotConfig() *autopilot.Config {
+func (p *autopilotDelegate) AutopilotConfig() *autopilot.Config {
 	return &autopilot.Config{
 		CleanupDeadServers:      p.journal.options.Known != nil,
-		LastContactThreshold:    p.journal.inContact(),
-		MaxTrailingLogs:         trailing / 8,
+		LastContactThreshold:    p.journal.contactTimeout(),
+		MaxTrailingLogs:         trailingLogs / 8,
 		MinQuorum:               uint(min(minVoters, len(p.journal.voters()))),
 		ServerStabilizationTime: p.journal.options.StableTime,
 	}
 }
 
-// KnownServers implements [autopilot.ApplicationIntegration]. Whoever is not
-// known to be dead counts as alive as long as it is in contact; so a membership
-// that is empty or away removes nobody.
-func (p *pilot) KnownServers() map[raft.ServerID]*autopilot.Server {
+// KnownServers implements [autopilot.ApplicationIntegration]. A server counts as alive unless
+// Options.Known reports it dead, so empty or unavailable membership data removes no server.
+func (p *autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
 	servers := make(map[raft.ServerID]*autopilot.Server)
-	for _, s := range p.journal.configured() {
+	for _, s := range p.journal.configuredServers() {
 		servers[s.ID] = &autopilot.Server{
 			ID: s.ID, Address: s.Address, NodeStatus: autopilot.NodeAlive, NodeType: autopilot.NodeVoter,
 			RaftVersion: int(raft.ProtocolVersionMax), IsLeader: s.ID == p.journal.id,
@@ -85,9 +85,9 @@ func (p *pilot) KnownServers() map[raft.ServerID]*autopilot.Server {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	before := maps.Clone(p.dead)
-	clear(p.dead)
-	for _, known := range p.journal.known() {
+	before := maps.Clone(p.deadSince)
+	clear(p.deadSince)
+	for _, known := range p.journal.knownServers() {
 		id := raft.ServerID(known.ID)
 		server := servers[id]
 		if server == nil || known.Alive || id == p.journal.id {
@@ -97,36 +97,36 @@ func (p *pilot) KnownServers() map[raft.ServerID]*autopilot.Server {
 		if !ok {
 			since = now
 		}
-		p.dead[id] = since
+		p.deadSince[id] = since
 		server.NodeStatus = autopilot.NodeFailed
 	}
 	return servers
 }
 
-// FilterFailedServerRemovals implements [autopilot.Promoter]: only those go
-// that have been dead for a while, to others and to this server alike.
-func (p *pilot) FilterFailedServerRemovals(_ *autopilot.Config, _ *autopilot.State, failed *autopilot.FailedServers) *autopilot.FailedServers {
+// FilterFailedServerRemovals implements [autopilot.Promoter]. A server is removed only if, for
+// Options.DeadTime, it has been reported dead and has not responded to this leader.
+func (p *autopilotDelegate) FilterFailedServerRemovals(_ *autopilot.Config, _ *autopilot.State, failed *autopilot.FailedServers) *autopilot.FailedServers {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	keep := func(servers []*autopilot.Server) (gone []*autopilot.Server) {
+	removable := func(servers []*autopilot.Server) (gone []*autopilot.Server) {
 		for _, s := range servers {
-			since, ok := p.dead[s.ID]
-			one, heard := p.journal.peers.get(s.ID, p.journal.term.Load())
+			since, ok := p.deadSince[s.ID]
+			progress, responded := p.journal.followers.get(s.ID, p.journal.leaderTerm.Load())
 			if ok && time.Since(since) >= p.journal.options.DeadTime &&
-				(!heard || time.Since(one.heard) >= p.journal.options.DeadTime) {
+				(!responded || time.Since(progress.lastContact) >= p.journal.options.DeadTime) {
 				gone = append(gone, s)
 			}
 		}
 		return gone
 	}
 	return &autopilot.FailedServers{
-		FailedNonVoters: keep(failed.FailedNonVoters), FailedVoters: keep(failed.FailedVoters),
+		FailedNonVoters: removable(failed.FailedNonVoters), FailedVoters: removable(failed.FailedVoters),
 	}
 }
 
 // CalculatePromotionsAndDemotions implements [autopilot.Promoter]: a stable server is
 // promoted only when it reports that it has caught up.
-func (p *pilot) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) autopilot.RaftChanges {
+func (p *autopilotDelegate) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) autopilot.RaftChanges {
 	changes := p.StablePromoter.CalculatePromotionsAndDemotions(c, s)
 	changes.Promotions = slices.DeleteFunc(changes.Promotions, func(id raft.ServerID) bool {
 		return !p.journal.caughtUp(raft.Server{ID: id, Address: s.Servers[id].Server.Address})
@@ -134,11 +134,10 @@ func (p *pilot) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilo
 	return changes
 }
 
-// FetchServerStats implements [autopilot.ApplicationIntegration]: from what the
-// followers answered anyway.
-func (p *pilot) FetchServerStats(_ context.Context, servers map[raft.ServerID]*autopilot.Server) map[raft.ServerID]*autopilot.ServerStats {
+// FetchServerStats implements [autopilot.ApplicationIntegration] from recorded AppendEntries responses.
+func (p *autopilotDelegate) FetchServerStats(_ context.Context, servers map[raft.ServerID]*autopilot.Server) map[raft.ServerID]*autopilot.ServerStats {
 	stats := make(map[raft.ServerID]*autopilot.ServerStats)
-	term := p.journal.term.Load()
+	term := p.journal.leaderTerm.Load()
 	for id := range servers {
 		if id == p.journal.id {
 			last, _ := strconv.ParseUint(p.journal.raft.Stats()["last_log_term"], 10, 64)
@@ -146,18 +145,18 @@ func (p *pilot) FetchServerStats(_ context.Context, servers map[raft.ServerID]*a
 			continue
 		}
 		stats[id] = &autopilot.ServerStats{LastContact: -1}
-		if one, ok := p.journal.peers.get(id, term); ok {
-			stats[id] = &autopilot.ServerStats{LastContact: time.Since(one.heard), LastTerm: one.indexTerm, LastIndex: one.index}
+		if progress, ok := p.journal.followers.get(id, term); ok {
+			stats[id] = &autopilot.ServerStats{LastContact: time.Since(progress.lastContact), LastTerm: progress.matchTerm, LastIndex: progress.matchIndex}
 		}
 	}
 	return stats
 }
 
 // RemoveFailedServer implements [autopilot.ApplicationIntegration].
-func (p *pilot) RemoveFailedServer(s *autopilot.Server) {
+func (p *autopilotDelegate) RemoveFailedServer(s *autopilot.Server) {
 	j := p.journal
 	j.spawn(func() {
-		ctx, cancel := context.WithTimeout(j.stopped, enqueueTime)
+		ctx, cancel := context.WithTimeout(j.ctx, enqueueTimeout)
 		defer cancel()
 		if err := j.removeServer(ctx, s.ID); err != nil {
 			j.log.Warn("journal: cannot remove a dead server", "server", string(s.ID), "error", err)
@@ -168,16 +167,16 @@ func (p *pilot) RemoveFailedServer(s *autopilot.Server) {
 }
 
 // NotifyState implements [autopilot.ApplicationIntegration].
-func (p *pilot) NotifyState(*autopilot.State) {
+func (p *autopilotDelegate) NotifyState(*autopilot.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.moves {
+	if p.updatingAddresses {
 		return
 	}
-	p.moves = p.journal.spawn(func() {
-		p.journal.readdress()
+	p.updatingAddresses = p.journal.spawn(func() {
+		p.journal.updateAddresses()
 		p.mu.Lock()
-		p.moves = false
+		p.updatingAddresses = false
 		p.mu.Unlock()
 	})
 }

@@ -17,8 +17,7 @@ import (
 
 const objectSize = 1000 // bytes, as a small pod's
 
-// BenchmarkDisk is what the disk itself does: one write and fdatasync after
-// the other into a file that has its room.
+// BenchmarkDisk is the baseline: sequential writes with fdatasync to a preallocated file.
 func BenchmarkDisk(b *testing.B) {
 	f, err := os.Create(filepath.Join(b.TempDir(), "file"))
 	if err != nil {
@@ -117,7 +116,7 @@ func BenchmarkChanges(b *testing.B) {
 	}
 }
 
-// BenchmarkOpen is from nothing, and from 1,000 objects, to leadership.
+// BenchmarkOpen measures the time to leadership, with no objects and with 1,000.
 func BenchmarkOpen(b *testing.B) {
 	for _, objects := range []int{0, 1000} {
 		b.Run(fmt.Sprint(objects), func(b *testing.B) {

@@ -29,23 +29,23 @@ func (j *Journal) CatchingUp() bool { return j.catchingUp.Load() }
 // Rebuilding reports whether this server is catching up after its journal was damaged.
 func (j *Journal) Rebuilding() bool { return j.CatchingUp() && j.rebuilt.at != 0 }
 
-// finishCatchUp lets this server vote again. Its replica must already show a read index.
+// finishCatchUp lets this server vote again. Its replica must already have reached a read index.
 func (j *Journal) finishCatchUp() error {
 	if !j.CatchingUp() {
 		return nil
 	}
-	// A read index says nothing about changes of the configuration.
-	leader := j.leads()
+	// A read index does not cover configuration changes.
+	leader := j.currentLeader()
 	status, err := j.layer.status(leader.id, leader.address, 0)
 	if err != nil {
 		return err
 	}
 	for j.raft.LastIndex() < status.LastIndex {
-		if j.leads() != leader {
+		if j.currentLeader() != leader {
 			return raft.ErrLeadershipLost
 		}
 		select {
-		case <-time.After(settlePause):
+		case <-time.After(syncRetryInterval):
 		case <-j.closed:
 			return raft.ErrRaftShutdown
 		}
@@ -54,7 +54,7 @@ func (j *Journal) finishCatchUp() error {
 		c.HeartbeatTimeout, c.ElectionTimeout = j.options.Heartbeat, j.options.Heartbeat
 	})
 	if err == nil {
-		err = j.ballot.Set([]byte(catchUpKey), nil)
+		err = j.stable.Set([]byte(catchUpKey), nil)
 	}
 	if err != nil {
 		return err
@@ -73,10 +73,10 @@ func (j *Journal) reconfigure(change func(*raft.ReloadableConfig)) error {
 	return j.raft.ReloadConfig(config)
 }
 
-// demote takes the vote from a server that has refused this one because it is catching up.
-// It does nothing unless this server leads.
+// demote makes a non-voter of a server that refused a connection because it is catching up. It does
+// nothing unless this server is the leader.
 func (j *Journal) demote(id string) {
-	if j.term.Load() == 0 || !j.demoting.CompareAndSwap(false, true) {
+	if j.leaderTerm.Load() == 0 || !j.demoting.CompareAndSwap(false, true) {
 		return
 	}
 	j.spawn(func() {
@@ -84,8 +84,8 @@ func (j *Journal) demote(id string) {
 		if !j.isVoter(raft.ServerID(id)) {
 			return
 		}
-		j.peers.forget(raft.ServerID(id))
-		if err := j.change(j.stopped, j.raft.DemoteVoter(raft.ServerID(id), 0, enqueueTime)); err != nil {
+		j.followers.forget(raft.ServerID(id))
+		if err := j.waitConfigChange(j.ctx, j.raft.DemoteVoter(raft.ServerID(id), 0, enqueueTimeout)); err != nil {
 			j.log.Warn("journal: cannot demote a server that has lost its replica", "server", id, "error", err)
 			return
 		}
@@ -101,6 +101,6 @@ func (j *Journal) isVoter(id raft.ServerID) bool {
 
 // caughtUp asks a non-voter whether it may be promoted.
 func (j *Journal) caughtUp(s raft.Server) bool {
-	status, err := j.layer.status(string(s.ID), string(j.where(s.ID, s.Address)), 0)
+	status, err := j.layer.status(string(s.ID), string(j.resolveAddress(s.ID, s.Address)), 0)
 	return err == nil && !status.CatchingUp
 }

@@ -37,7 +37,7 @@ func (c *cluster) awaitVote(s *server) {
 }
 
 func segments(t *testing.T, s *server) []string {
-	names, err := filepath.Glob(filepath.Join(s.dir, logDir, "*"+suffix))
+	names, err := filepath.Glob(filepath.Join(s.dir, logDir, "*"+segmentSuffix))
 	if err != nil || len(names) == 0 {
 		t.Fatalf("segments of %s: %v, %v", s.name, names, err)
 	}
@@ -76,7 +76,7 @@ func TestAHalfRebuiltFounderStartsNoElection(t *testing.T) {
 	founder := c.server()
 	must(t, c.open(founder, false))
 	c.write("a", "1")
-	must(t, founder.ballot.Set([]byte(catchUpKey), []byte("true")))
+	must(t, founder.stable.Set([]byte(catchUpKey), []byte("true")))
 	term := founder.raft.CurrentTerm()
 	c.kill(founder)
 	must(t, c.open(founder, false))
@@ -105,7 +105,7 @@ func TestAServerWithAShortenedLogDoesNotElectOneThatIsBehind(t *testing.T) {
 	eventually(t, "the server that is behind campaigns", func() bool { return behind.raft.State() != raft.Follower })
 	vote := &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte(behind.id)}}
 	eventually(t, "the server with the shortened log refuses to vote", func() bool {
-		err := behind.wire.(*wire).RequestVote(shortened.id, raft.ServerAddress(shortened.address), vote, &raft.RequestVoteResponse{})
+		err := behind.transport.(*raftTransport).RequestVote(shortened.id, raft.ServerAddress(shortened.address), vote, &raft.RequestVoteResponse{})
 		if err == nil {
 			t.Fatal("it accepts a request for its vote")
 		}

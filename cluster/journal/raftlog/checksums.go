@@ -58,7 +58,7 @@ func (j *Journal) compareChecksums() {
 		}
 	}
 	for pause(j.options.CompareInterval) {
-		own := j.machine.checksums.latest()
+		own := j.fsm.checksums.latest()
 		if own.index == 0 || j.CatchingUp() {
 			continue
 		}
@@ -68,7 +68,7 @@ func (j *Journal) compareChecksums() {
 		if j.compareChecksum(own) {
 			continue
 		}
-		if err := j.ballot.Set([]byte(divergedKey), []byte("true")); err == nil { // otherwise the journal is closed
+		if err := j.stable.Set([]byte(divergedKey), []byte("true")); err == nil { // otherwise the journal is closed
 			j.diverged <- fmt.Errorf("the replica's checksum after log entry %d differs from that of a majority of the servers: the agent stops, and rebuilds the replica when it starts again", own.index)
 		}
 		return
@@ -79,14 +79,14 @@ func (j *Journal) compareChecksums() {
 func (j *Journal) compareChecksum(own indexedChecksum) bool {
 	votes := map[uint64]int{}
 	voters := 0
-	for _, s := range j.configured() {
+	for _, s := range j.configuredServers() {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
 		if voters++; s.ID == j.id {
 			continue
 		}
-		status, err := j.layer.status(string(s.ID), string(j.where(s.ID, s.Address)), own.index)
+		status, err := j.layer.status(string(s.ID), string(j.resolveAddress(s.ID, s.Address)), own.index)
 		if err != nil || status.Checksum == 0 {
 			continue
 		}

@@ -21,8 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
 )
 
-// network is plain TCP on loopback whose links a test can cut: what is written
-// on a link that is cut waits, as on a cable that was pulled.
+// network is loopback TCP that a test can partition. Writes on a cut link block.
 type network struct {
 	mu      sync.Mutex
 	changed chan struct{}
@@ -33,7 +32,7 @@ func newNetwork() *network {
 	return &network{changed: make(chan struct{}), cut: make(map[[2]string]bool)}
 }
 
-// set cuts or mends what goes from one server to another.
+// set cuts or restores one direction of a link.
 func (n *network) set(cut bool, from, to string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -42,7 +41,7 @@ func (n *network) set(cut bool, from, to string) {
 	n.changed = make(chan struct{})
 }
 
-// pass waits until something can go from one server to another.
+// pass blocks while that direction of the link is cut.
 func (n *network) pass(from, to string, closed <-chan struct{}) error {
 	for {
 		n.mu.Lock()
@@ -59,7 +58,7 @@ func (n *network) pass(from, to string, closed <-chan struct{}) error {
 	}
 }
 
-// port is a server's place in the network: a Stream.
+// port is a server's Stream on the network.
 type port struct {
 	net.Listener
 	network *network
@@ -199,7 +198,7 @@ func (c *cluster) all() []*server {
 	return slices.Clone(c.servers)
 }
 
-// known is what a membership would say.
+// known implements Options.Known.
 func (c *cluster) known() []KnownServer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -221,7 +220,7 @@ func (c *cluster) name(address string) string {
 // hosts are the addresses that were given to servers.
 var hosts atomic.Uint32
 
-// server makes one more directory.
+// server creates a server with its own directory.
 func (c *cluster) server() *server {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -291,7 +290,7 @@ func (c *cluster) add(s *server) {
 	eventually(c.t, "it is added", func() bool { return c.join(s.ID(), s.address) == nil })
 }
 
-// crash is a process that dies: nothing is handed on.
+// crash stops the server without a leadership transfer.
 func (s *server) crash() error {
 	var err error
 	s.once.Do(func() { err = s.shutdown() })
@@ -306,7 +305,7 @@ func (c *cluster) kill(s *server) {
 	c.mu.Unlock()
 }
 
-// leader waits for the one that leads among those that run and are not cut off.
+// leader waits for a leader among the running, connected servers.
 func (c *cluster) leader() *server {
 	c.t.Helper()
 	var leader *server
@@ -328,7 +327,7 @@ func (c *cluster) leader() *server {
 	return leader
 }
 
-// led does something on the leader, again if that was none any more.
+// led runs f on the leader, and retries if leadership was lost.
 func (c *cluster) led(f func(l *server) error) error {
 	c.t.Helper()
 	var err error
@@ -348,7 +347,7 @@ func (c *cluster) join(id, address string) error {
 	return c.led(func(l *server) error { return l.AddServer(c.t.Context(), id, address) })
 }
 
-// followers are the others that run.
+// followers returns the running servers other than leader.
 func (c *cluster) followers(leader *server) []*server {
 	var others []*server
 	for _, s := range c.all() {
@@ -359,7 +358,7 @@ func (c *cluster) followers(leader *server) []*server {
 	return others
 }
 
-// write sets an object through whoever leads, until that is acknowledged.
+// write sets an object on the leader, retrying until it is acknowledged.
 func (c *cluster) write(name, value string) {
 	c.t.Helper()
 	eventually(c.t, "a write is taken", func() bool {
@@ -368,11 +367,11 @@ func (c *cluster) write(name, value string) {
 	})
 }
 
-// announced is what those who listen were told last.
+// announced returns the last leadership sent to listeners.
 func (s *server) announced() journal.Leadership {
-	s.announcer.mu.Lock()
-	defer s.announcer.mu.Unlock()
-	return s.announcer.leadership.now
+	s.notifier.mu.Lock()
+	defer s.notifier.mu.Unlock()
+	return s.notifier.leadership.value
 }
 
 // propose writes through s as its registry would.
@@ -386,7 +385,7 @@ func (s *server) propose(ctx context.Context, changes ...journal.Change) error {
 	})
 }
 
-// read asks until there is an answer: leadership may be lost meanwhile.
+// read retries until it succeeds, because leadership may change.
 func (c *cluster) read(whom func() *server) (seq uint64) {
 	c.t.Helper()
 	eventually(c.t, "a read", func() bool {
@@ -397,7 +396,7 @@ func (c *cluster) read(whom func() *server) (seq uint64) {
 	return seq
 }
 
-// same waits until all that run show what the leader shows.
+// same waits until all running servers have the leader's state.
 func (c *cluster) same() {
 	c.t.Helper()
 	seq := c.read(c.leader)
@@ -423,7 +422,7 @@ func (s *server) mustShow(t *testing.T, name, value string) {
 
 const patience = 3 * time.Minute
 
-// eventually polls: raft's clock rules.
+// eventually polls, because Raft uses the real clock.
 func eventually(t testing.TB, what string, is func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(patience); !is(); time.Sleep(10 * time.Millisecond) {
@@ -586,7 +585,7 @@ func TestARollingRestartLosesAndDoublesNothing(t *testing.T) {
 	t.Logf("%d writes acknowledged", n)
 }
 
-// links cuts or mends the links of s, those out of it and those into it.
+// links cuts or restores s's outbound and inbound links.
 func (c *cluster) links(s *server, out, in bool) {
 	for _, other := range c.all() {
 		if other != s {
@@ -631,8 +630,7 @@ func TestACutOffLeaderNeitherWritesNorReads(t *testing.T) {
 	}
 }
 
-// A leader that leads again under a later term does not write what it decided
-// under the one before.
+// A re-elected leader cannot write proposals from its earlier term.
 func TestALeaderAgainCannotWriteFromItsEarlierTerm(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -708,7 +706,7 @@ func TestAServerThatWasAwayForLongGetsASnapshot(t *testing.T) {
 }
 
 // disk0 is the log's store.
-func (s *server) disk0() *diskLog { return s.Journal.disk }
+func (s *server) disk0() *diskLog { return s.Journal.wal }
 
 func TestAFollowerWhoseDiskFails(t *testing.T) {
 	t.Parallel()
@@ -910,8 +908,7 @@ func TestAServerIsNotTakenForAnother(t *testing.T) {
 	mustSay(t, other.open(named, false), "was never added")
 }
 
-// A server at an address that was another's is not taken for that one, and
-// takes its place when it joins.
+// A server that reuses a member's address is not mistaken for it, and replaces it on joining.
 func TestAServerInThePlaceOfAnother(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.Known = nil })
@@ -930,36 +927,35 @@ func TestAServerInThePlaceOfAnother(t *testing.T) {
 	c.same()
 }
 
-// The answers of servers without a vote, and those to what was sent before,
-// prove nothing.
+// Responses from non-voters, or to earlier requests, do not confirm leadership.
 func TestWhatProvesThatALeaderLeads(t *testing.T) {
-	p := newPeers()
+	p := newProgressTracker()
 	voters := func() ([]raft.ServerID, error) { return []raft.ServerID{"self", "b", "c"}, nil }
 	proved := func(ticket uint64) bool {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		return p.confirmed(ctx, ticket, 7, "self", voters) == nil
+		return p.waitForQuorum(ctx, ticket, 7, "self", voters) == nil
 	}
 	heartbeat := &raft.AppendEntriesRequest{Term: 7}
-	sent := p.last()
-	ticket := p.next()
-	p.hear("b", sent, heartbeat, true) // was on its way
+	sent := p.lastReadID()
+	ticket := p.nextReadID()
+	p.recordResponse("b", sent, heartbeat, true) // was on its way
 	if proved(ticket) {
 		t.Error("an answer from before the question proves it")
 	}
-	p.hear("d", p.last(), heartbeat, true)
+	p.recordResponse("d", p.lastReadID(), heartbeat, true)
 	if proved(ticket) {
 		t.Error("a server without a vote proves it")
 	}
-	p.hear("c", p.last(), &raft.AppendEntriesRequest{Term: 6}, true)
+	p.recordResponse("c", p.lastReadID(), &raft.AppendEntriesRequest{Term: 6}, true)
 	if proved(ticket) {
 		t.Error("an answer in an earlier term proves it")
 	}
-	p.hear("b", p.last(), heartbeat, false)
+	p.recordResponse("b", p.lastReadID(), heartbeat, false)
 	if !proved(ticket) {
 		t.Error("a majority does not prove it")
 	}
-	if proved(p.next()) {
+	if proved(p.nextReadID()) {
 		t.Error("the next question is answered already")
 	}
 }
@@ -1022,8 +1018,7 @@ func TestNothingIsSettledWithoutAMajority(t *testing.T) {
 	s.mustShow(t, "a", "2")
 }
 
-// What a server recalls by itself is what raft gives it again later, however far
-// the last snapshot is behind.
+// Local replay matches what Raft applies later, however old the last snapshot is.
 func TestAServerRecallsWhatItHadApplied(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.SnapshotBytes = 4 << 10 })

@@ -7,23 +7,22 @@ import (
 )
 
 const (
-	// trailing is how many entries stay behind a snapshot at most, for servers
-	// that were away for a moment; and no more than are logged between two
-	// snapshots. One that is further behind gets the snapshot, which holds the
-	// past as well.
-	trailing    = 8192
-	trailingLow = 64 // on a disk that is nearly full
+	// trailingLogs is the most entries retained behind a snapshot for slow followers. No more are retained
+	// than were logged between the last two snapshots. A follower that is further behind gets the
+	// snapshot, which includes the watch history.
+	trailingLogs         = 8192
+	trailingLogsLowSpace = 64 // on a disk that is nearly full
 )
 
-// compact takes a snapshot, and cuts the log behind it, whenever enough was logged.
-func (j *Journal) compact() {
+// compactLoop takes a snapshot and truncates the log on each request.
+func (j *Journal) compactLoop() {
 	for {
 		select {
-		case <-j.snapshots:
-			over := j.room.compacting()
-			keep := min(trailing, j.machine.between.Load())
-			if j.room.isLow() {
-				keep = min(trailingLow, keep)
+		case <-j.snapshotRequests:
+			done := j.space.beginCompaction()
+			keep := min(trailingLogs, j.fsm.entriesPerSnapshot.Load())
+			if j.space.isLow() {
+				keep = min(trailingLogsLowSpace, keep)
 			}
 			if err := j.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = keep }); err != nil {
 				j.log.Warn("journal: cannot reduce the number of retained log entries", "error", err)
@@ -31,7 +30,7 @@ func (j *Journal) compact() {
 			if err := j.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !j.isClosed() {
 				j.log.Warn("journal: cannot take a snapshot; the log keeps growing", "error", err)
 			}
-			over()
+			done()
 		case <-j.closed:
 			return
 		}

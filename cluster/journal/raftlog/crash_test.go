@@ -182,7 +182,7 @@ func written(t *testing.T, dir string, n int) (file string, ends []int64) {
 			t.Fatal(err)
 		}
 	}
-	tail := j.disk.segments[len(j.disk.segments)-1]
+	tail := j.wal.segments[len(j.wal.segments)-1]
 	ends = append(slices.Clone(tail.offsets[1:]), tail.end)
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
@@ -255,7 +255,7 @@ func markBefore(t *testing.T, dir string, index uint64) {
 	must(t, err)
 	w.Index = index - 1
 	must(t, os.WriteFile(path, w.encode(), 0o600))
-	applied, err := openMark(filepath.Join(dir, appliedFile))
+	applied, err := openAppliedIndex(filepath.Join(dir, appliedFile))
 	must(t, err)
 	must(t, errors.Join(applied.set(index-1), applied.f.Close()))
 }
@@ -279,7 +279,7 @@ func TestADamagedOlderRecordIsNoTornOne(t *testing.T) {
 func TestATornVoteIsTheOneBefore(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ballot")
 	for turn := range uint64(6) {
-		b, err := openBallot(path, testLog(t))
+		b, err := openStableStore(path, testLog(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -294,7 +294,7 @@ func TestATornVoteIsTheOneBefore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = f.WriteAt([]byte("torn"), int64(b.turn%2)*slotSize+20)
+		_, err = f.WriteAt([]byte("torn"), int64(b.generation%2)*slotSize+20)
 		if err := errors.Join(err, f.Close()); err != nil {
 			t.Fatal(err)
 		}
@@ -302,7 +302,7 @@ func TestATornVoteIsTheOneBefore(t *testing.T) {
 	if err := os.WriteFile(path, bytes.Repeat([]byte{1}, 2*slotSize), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openBallot(path, testLog(t)); !errors.Is(err, errDamaged) {
+	if _, err := openStableStore(path, testLog(t)); !errors.Is(err, errDamaged) {
 		t.Errorf("both slots damaged: got %v", err)
 	}
 }
@@ -310,19 +310,19 @@ func TestATornVoteIsTheOneBefore(t *testing.T) {
 func TestAVoteIsWrittenAsOne(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ballot")
 	for term := range uint64(3) {
-		b, err := openBallot(path, testLog(t))
+		b, err := openStableStore(path, testLog(t))
 		if err != nil {
 			t.Fatal(err)
 		}
 		last, err := b.GetUint64([]byte(voteTermKey))
-		if candidate := b.text("LastVoteCand"); err != nil || last != term || term > 0 && candidate != fmt.Sprint(term) {
+		if candidate := b.getString("LastVoteCand"); err != nil || last != term || term > 0 && candidate != fmt.Sprint(term) {
 			t.Fatalf("voted for %q in %d, %v; want %d", candidate, last, err, term)
 		}
-		turn := b.turn
+		turn := b.generation
 		must(t, b.SetUint64([]byte(voteTermKey), term+1))
 		must(t, b.Set([]byte("LastVoteCand"), fmt.Append(nil, term+1)))
-		if b.turn != turn+1 {
-			t.Errorf("%d writes", b.turn-turn)
+		if b.generation != turn+1 {
+			t.Errorf("%d writes", b.generation-turn)
 		}
 		must(t, b.SetUint64([]byte(voteTermKey), 99)) // and a crash before the candidate
 		must(t, b.Close())
@@ -332,7 +332,7 @@ func TestAVoteIsWrittenAsOne(t *testing.T) {
 // A bootstrap that was cut short is done again.
 func TestACrashWhileTheJournalIsMade(t *testing.T) {
 	dir := t.TempDir()
-	b, err := openBallot(filepath.Join(dir, "ballot"), testLog(t))
+	b, err := openStableStore(filepath.Join(dir, "ballot"), testLog(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -349,8 +349,7 @@ func TestACrashWhileTheJournalIsMade(t *testing.T) {
 	}
 }
 
-// The log beside a list in memory: random writes, failures, deletions at both
-// ends, and restarts.
+// The log matches an in-memory list under random writes, failures, deletions at both ends, and restarts.
 func TestTheLogIsAList(t *testing.T) {
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -457,7 +456,7 @@ func TestTheLogIsAList(t *testing.T) {
 	}
 }
 
-// Followers are sent what is old while the start of the log is cut.
+// Old entries can be read for followers while the log is being compacted.
 func TestReadersBesideACut(t *testing.T) {
 	l, err := openDiskLog(t.TempDir(), 4<<10, 2, testLog(t))
 	if err != nil {

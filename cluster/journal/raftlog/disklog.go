@@ -21,10 +21,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// diskLog is raft's log on disk (docs/internals/adr/0001 says why it is ours): segments
-// of records, each file named after the first index that it can hold. Files
-// get their space before they are used, and spare ones are kept ready (spare.go),
-// so that an append asks the disk for a sync and never for room.
+// diskLog is Raft's write-ahead log (docs/internals/adr/0001 explains why it is not a library's).
+// It consists of segment files, each named after its first index. Segments are preallocated and
+// spares are kept ready (spare.go), so an append needs a sync but no free space.
 //
 // A record is
 //
@@ -38,22 +37,21 @@ import (
 //	extra   uint32  length of the extensions
 //	extensions, data
 //
-// The one batch that was being written in a crash may be damaged: it was never
-// acknowledged, and is cut off. A damaged record before a later batch is loss
-// of what was acknowledged: an error.
+// A crash may tear the last batch, which was never acknowledged and is discarded. A corrupt record
+// that precedes a later batch means that acknowledged data was lost, which is an error.
 type diskLog struct {
-	dir         string
-	segmentSize int64
-	spares      int // so many are kept ready
-	log         *slog.Logger
-	fault       func() error // tests: makes writes fail
-	syncs       prometheus.Histogram
-	writes      writeTimer // of Raft's appends
+	dir          string
+	segmentSize  int64
+	wantSpares   int // number of spare segment files to keep
+	log          *slog.Logger
+	fault        func() error // injects write errors in tests
+	syncDuration prometheus.Histogram
+	writes       writeTimer // of Raft's appends
 
-	writing sync.Mutex // held by whoever changes the log
-	ready   int        // spare files, guarded by writing
+	writeMu     sync.Mutex // serializes changes to the log
+	readySpares int        // guarded by writeMu
 
-	mu       sync.RWMutex // guards what follows; never held during I/O of writes
+	mu       sync.RWMutex // guards the fields below; not held during an append's I/O
 	segments []*segment   // by index, the last one is written to
 	first    uint64       // 0: empty
 	last     uint64
@@ -61,21 +59,21 @@ type diskLog struct {
 
 // segment is one file. Only the last one changes.
 type segment struct {
-	f     *os.File
-	start uint64 // the index in its name
-	size  int64  // that was allocated
-	end   int64  // of the records
-	dirty int64  // up to here a failed write may have left something
+	f        *os.File
+	start    uint64 // the index in its name
+	size     int64  // allocated bytes
+	end      int64  // offset after the last record
+	dirtyEnd int64  // a failed write may have left data up to here
 
-	once    sync.Once // offsets of all but the last are read when they are needed
+	once    sync.Once // loads offsets lazily, except for the last segment
 	err     error
 	offsets []int64 // of each record
 }
 
 const (
-	headSize = 8
-	metaSize = 8 + 8 + 8 + 8 + 1 + 4
-	suffix   = ".log"
+	recordHeaderSize = 8
+	metaSize         = 8 + 8 + 8 + 8 + 1 + 4
+	segmentSuffix    = ".log"
 )
 
 var (
@@ -86,17 +84,17 @@ var (
 
 var _ raft.MonotonicLogStore = (*diskLog)(nil)
 
-// openDiskLog opens the log in dir and mends its end.
+// openDiskLog opens the log in dir and discards a torn final write.
 func openDiskLog(dir string, segmentSize int64, spares int, log *slog.Logger) (*diskLog, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	l := &diskLog{dir: dir, segmentSize: segmentSize, spares: max(spares, 1), log: log, syncs: newSyncs()}
+	l := &diskLog{dir: dir, segmentSize: segmentSize, wantSpares: max(spares, 1), log: log, syncDuration: newSyncHistogram()}
 	if err := errors.Join(l.countSpares(), l.open()); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("open log %s: %w", dir, err)
 	}
-	if l.ready == 0 {
+	if l.readySpares == 0 {
 		l.prepareSpare()
 	}
 	return l, nil
@@ -129,7 +127,7 @@ func (l *diskLog) open() error {
 		return nil
 	}
 	tail := l.segments[len(l.segments)-1]
-	if err := l.mend(tail); err != nil {
+	if err := l.repairTail(tail); err != nil {
 		return err
 	}
 	l.first, l.last = l.segments[0].start, tail.last()
@@ -141,7 +139,7 @@ func (l *diskLog) open() error {
 
 // segmentStart returns the first index of the segment with that file name; ok is false for other files.
 func segmentStart(name string) (start uint64, ok bool, err error) {
-	base, ok := strings.CutSuffix(name, suffix)
+	base, ok := strings.CutSuffix(name, segmentSuffix)
 	if !ok {
 		return 0, false, nil
 	}
@@ -151,31 +149,30 @@ func segmentStart(name string) (start uint64, ok bool, err error) {
 	return start, true, nil
 }
 
-// mend reads the last segment up to where its records end, and clears what
-// stands behind them.
-func (l *diskLog) mend(s *segment) error {
+// repairTail finds the end of the last segment's valid records and zeroes the rest.
+func (l *diskLog) repairTail(s *segment) error {
 	data := make([]byte, s.size)
 	if _, err := s.f.ReadAt(data, 0); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 	s.once.Do(func() {})
-	s.offsets, s.end = scan(data, s.start)
+	s.offsets, s.end = scanRecords(data, s.start)
 	rest := data[s.end:]
 	garbage := !allZero(rest)
 	if garbage {
 		next := s.last() + 1
-		if index, ok := laterBatch(rest, next); ok {
+		if index, ok := findLaterBatch(rest, next); ok {
 			return fmt.Errorf("%w: %s: record %d is unreadable, but record %d, which was written after it was synced, is intact",
 				errDamaged, s.f.Name(), next, index)
 		}
 		l.log.Warn("journal: dropped an unfinished write", "file", s.f.Name(), "index", next)
 	}
 	if garbage || s.size < l.segmentSize {
-		if err := s.cut(s.end, max(l.segmentSize, s.end)); err != nil {
+		if err := s.truncate(s.end, max(l.segmentSize, s.end)); err != nil {
 			return err
 		}
 	}
-	s.dirty = s.end
+	s.dirtyEnd = s.end
 	return nil
 }
 
@@ -191,10 +188,10 @@ func allZero(data []byte) bool {
 	return true
 }
 
-// scan returns where the records of a segment stand, and where they end.
-func scan(data []byte, start uint64) (offsets []int64, end int64) {
+// scanRecords returns the offsets of a segment's consecutive valid records, and their end.
+func scanRecords(data []byte, start uint64) (offsets []int64, end int64) {
 	for {
-		size, index, _, ok := parse(data[end:])
+		size, index, _, ok := parseRecord(data[end:])
 		if !ok || index != start+uint64(len(offsets)) {
 			return offsets, end
 		}
@@ -203,46 +200,47 @@ func scan(data []byte, start uint64) (offsets []int64, end int64) {
 	}
 }
 
-// parse reads the record at the start of data as far as its place is concerned.
-func parse(data []byte) (size int64, index, batch uint64, ok bool) {
-	if len(data) < headSize+metaSize {
+// parseRecord verifies the record at the start of data and returns its size and indexes.
+func parseRecord(data []byte) (size int64, index, batch uint64, ok bool) {
+	if len(data) < recordHeaderSize+metaSize {
 		return 0, 0, 0, false
 	}
 	length := int64(endian.Uint32(data))
-	if length < metaSize || length > int64(len(data)-headSize) {
+	if length < metaSize || length > int64(len(data)-recordHeaderSize) {
 		return 0, 0, 0, false
 	}
-	body := data[headSize : headSize+length]
+	body := data[recordHeaderSize : recordHeaderSize+length]
 	if crc32.Checksum(body, castagnoli) != endian.Uint32(data[4:]) {
 		return 0, 0, 0, false
 	}
-	return headSize + length, endian.Uint64(body[8:]), endian.Uint64(body), true
+	return recordHeaderSize + length, endian.Uint64(body[8:]), endian.Uint64(body), true
 }
 
-// laterBatch looks for a record of a batch that began after index lost.
-func laterBatch(data []byte, lost uint64) (uint64, bool) {
-	for ; len(data) >= headSize+metaSize; data = data[1:] {
+// findLaterBatch searches for an intact record of a batch that started after index lost. Such a record
+// proves that lost had been synced.
+func findLaterBatch(data []byte, lost uint64) (uint64, bool) {
+	for ; len(data) >= recordHeaderSize+metaSize; data = data[1:] {
 		// Cheap tests first: the checksum runs over megabytes.
-		batch, index := endian.Uint64(data[headSize:]), endian.Uint64(data[headSize+8:])
+		batch, index := endian.Uint64(data[recordHeaderSize:]), endian.Uint64(data[recordHeaderSize+8:])
 		if batch <= lost || index < batch || index-lost > uint64(len(data)) {
 			continue
 		}
-		if _, index, _, ok := parse(data); ok {
+		if _, index, _, ok := parseRecord(data); ok {
 			return index, true
 		}
 	}
 	return 0, false
 }
 
-// cut removes what stands behind end, and sees to it that the file has size bytes.
-func (s *segment) cut(end, size int64) error {
-	if err := zero(s.f, end, s.size); err != nil {
+// truncate zeroes the segment from end, and extends the file to size bytes.
+func (s *segment) truncate(end, size int64) error {
+	if err := zeroRange(s.f, end, s.size); err != nil {
 		return err
 	}
 	if err := allocate(s.f, size); err != nil && !errors.Is(err, unix.ENOSPC) {
-		return err // without room the file grows when it is written to
+		return err // ENOSPC is tolerated: the file then grows with each write
 	}
-	s.end, s.size, s.dirty = end, max(size, s.size), end
+	s.end, s.size, s.dirtyEnd = end, max(size, s.size), end
 	return s.f.Sync()
 }
 
@@ -254,12 +252,12 @@ func (s *segment) load() error {
 			return
 		}
 		s.err = nil
-		s.offsets, s.end = scan(data, s.start)
+		s.offsets, s.end = scanRecords(data, s.start)
 	})
 	return s.err
 }
 
-// last is the index of the last record; of an empty segment, the one before it.
+// last returns the index of the last record, or start-1 if the segment is empty.
 func (s *segment) last() uint64 { return s.start + uint64(len(s.offsets)) - 1 }
 
 // IsMonotonic implements [raft.MonotonicLogStore].
@@ -308,15 +306,15 @@ func (l *diskLog) GetLog(index uint64, into *raft.Log) error {
 	if _, err := s.f.ReadAt(data, from); err != nil {
 		return fmt.Errorf("read log %d: %w", index, err)
 	}
-	if _, got, _, ok := parse(data); !ok || got != index || !decodeRecord(data, into) {
+	if _, got, _, ok := parseRecord(data); !ok || got != index || !decodeRecord(data, into) {
 		return fmt.Errorf("read log %d: %w: %s at %d", index, errDamaged, s.f.Name(), from)
 	}
 	return nil
 }
 
-// decodeRecord decodes a record that parse has accepted. The entry shares memory with data.
+// decodeRecord decodes a record that parseRecord has accepted. The entry shares memory with data.
 func decodeRecord(data []byte, into *raft.Log) bool {
-	body := data[headSize:]
+	body := data[recordHeaderSize:]
 	extra := int(endian.Uint32(body[metaSize-4:]))
 	if extra > len(body)-metaSize {
 		return false
@@ -352,14 +350,13 @@ func (l *diskLog) find(index uint64) int {
 // StoreLog implements [raft.LogStore].
 func (l *diskLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements [raft.LogStore]. After an error nothing of logs is
-// there, and the next call may try again.
+// StoreLogs implements [raft.LogStore]. After an error none of logs is visible, and a retry is safe.
 func (l *diskLog) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
-	l.writing.Lock()
-	defer l.writing.Unlock()
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
 	if err := l.store(logs); err != nil {
 		return fmt.Errorf("write log %d: %w", logs[0].Index, err)
 	}
@@ -379,23 +376,23 @@ func (l *diskLog) store(logs []*raft.Log) error {
 		*buffer = data
 		buffers.Put(buffer)
 	}()
-	var places []int64
+	var offsets []int64
 	for i, log := range logs {
 		if log.Index != first+uint64(i) {
 			return fmt.Errorf("found index %d, expected %d", log.Index, first+uint64(i))
 		}
-		places = append(places, int64(len(data)))
+		offsets = append(offsets, int64(len(data)))
 		data = appendRecord(data, first, log)
 	}
-	s, err := l.room(first, int64(len(data)))
+	s, err := l.segmentForAppend(first, int64(len(data)))
 	if err != nil {
 		return err
 	}
 	records := int64(len(data))
-	if behind := s.dirty - s.end - records; behind > 0 {
-		data = append(data, make([]byte, behind)...)
+	if leftover := s.dirtyEnd - s.end - records; leftover > 0 {
+		data = append(data, make([]byte, leftover)...)
 	}
-	s.dirty = max(s.dirty, s.end+int64(len(data)))
+	s.dirtyEnd = max(s.dirtyEnd, s.end+int64(len(data)))
 	if l.fault != nil {
 		if err := l.fault(); err != nil {
 			return err
@@ -404,19 +401,19 @@ func (l *diskLog) store(logs []*raft.Log) error {
 	if _, err := s.f.WriteAt(data, s.end); err != nil {
 		return err
 	}
-	begun := time.Now()
+	start := time.Now()
 	if err := unix.Fdatasync(int(s.f.Fd())); err != nil {
 		return fmt.Errorf("sync %s: %w", s.f.Name(), err)
 	}
-	l.syncs.Observe(time.Since(begun).Seconds())
+	l.syncDuration.Observe(time.Since(start).Seconds())
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, place := range places {
-		s.offsets = append(s.offsets, s.end+place)
+	for _, offset := range offsets {
+		s.offsets = append(s.offsets, s.end+offset)
 	}
 	s.end += records
-	s.dirty = s.end
+	s.dirtyEnd = s.end
 	s.size = max(s.size, s.end)
 	if l.first == 0 {
 		l.first = first
@@ -427,7 +424,7 @@ func (l *diskLog) store(logs []*raft.Log) error {
 
 func appendRecord(data []byte, batch uint64, log *raft.Log) []byte {
 	at := len(data)
-	data = append(data, make([]byte, headSize)...)
+	data = append(data, make([]byte, recordHeaderSize)...)
 	data = endian.AppendUint64(data, batch)
 	data = endian.AppendUint64(data, log.Index)
 	data = endian.AppendUint64(data, log.Term)
@@ -436,18 +433,18 @@ func appendRecord(data []byte, batch uint64, log *raft.Log) []byte {
 	data = endian.AppendUint32(data, uint32(len(log.Extensions)))
 	data = append(data, log.Extensions...)
 	data = append(data, log.Data...)
-	body := data[at+headSize:]
+	body := data[at+recordHeaderSize:]
 	endian.PutUint32(data[at:], uint32(len(body)))
 	endian.PutUint32(data[at+4:], crc32.Checksum(body, castagnoli))
 	return data
 }
 
-// room returns the segment that takes size bytes from index first on.
-func (l *diskLog) room(first uint64, size int64) (*segment, error) {
+// segmentForAppend returns the segment for size bytes from index first, starting a new one if needed.
+func (l *diskLog) segmentForAppend(first uint64, size int64) (*segment, error) {
 	if n := len(l.segments); n > 0 {
 		s := l.segments[n-1]
 		if len(s.offsets) == 0 && s.start != first {
-			if err := l.remove(n - 1); err != nil { // an empty one, of before the log was replaced by a snapshot
+			if err := l.remove(n - 1); err != nil { // left over from before a snapshot replaced the log
 				return nil, err
 			}
 		} else if len(s.offsets) == 0 || s.end+size <= l.segmentSize {
@@ -458,7 +455,7 @@ func (l *diskLog) room(first uint64, size int64) (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
-	name := filepath.Join(l.dir, fmt.Sprintf("%020d%s", first, suffix))
+	name := filepath.Join(l.dir, fmt.Sprintf("%020d%s", first, segmentSuffix))
 	if err := os.Rename(f.Name(), name); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -476,25 +473,25 @@ func (l *diskLog) room(first uint64, size int64) (*segment, error) {
 	l.mu.Lock()
 	l.segments = append(l.segments, s)
 	l.mu.Unlock()
-	if l.ready == 0 {
+	if l.readySpares == 0 {
 		l.prepareSpare()
 	}
 	return s, nil
 }
 
-// DeleteRange implements [raft.LogStore]: the start or the end of the log.
+// DeleteRange implements [raft.LogStore] for a prefix or a suffix of the log.
 func (l *diskLog) DeleteRange(from, to uint64) error {
-	l.writing.Lock()
-	defer l.writing.Unlock()
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
 	if l.first == 0 || from > to || to < l.first || from > l.last {
 		return nil
 	}
 	var err error
 	switch {
 	case from <= l.first:
-		err = l.deleteStart(to)
+		err = l.deletePrefix(to)
 	case to >= l.last:
-		err = l.deleteEnd(from)
+		err = l.deleteSuffix(from)
 	default:
 		err = fmt.Errorf("the log spans %d to %d, and only a prefix or a suffix can be deleted", l.first, l.last)
 	}
@@ -504,7 +501,7 @@ func (l *diskLog) DeleteRange(from, to uint64) error {
 	return nil
 }
 
-func (l *diskLog) deleteStart(to uint64) error {
+func (l *diskLog) deletePrefix(to uint64) error {
 	whole := to >= l.last
 	for len(l.segments) > 0 && (whole || len(l.segments) > 1 && l.segments[1].start <= to+1) {
 		if err := l.remove(0); err != nil {
@@ -520,8 +517,8 @@ func (l *diskLog) deleteStart(to uint64) error {
 	return syncDir(l.dir)
 }
 
-func (l *diskLog) deleteEnd(from uint64) error {
-	l.mu.Lock() // also during I/O: readers may not see a segment that is being cut
+func (l *diskLog) deleteSuffix(from uint64) error {
+	l.mu.Lock() // lower last first: readers must not see a segment that is being truncated
 	l.last = from - 1
 	keep := l.find(l.last)
 	l.mu.Unlock()
@@ -540,7 +537,7 @@ func (l *diskLog) deleteEnd(from uint64) error {
 		return err
 	}
 	if n := int(from - s.start); n < len(s.offsets) {
-		if err := s.cut(s.offsets[n], max(l.segmentSize, s.offsets[n])); err != nil {
+		if err := s.truncate(s.offsets[n], max(l.segmentSize, s.offsets[n])); err != nil {
 			return err
 		}
 		s.offsets = s.offsets[:n]
@@ -548,33 +545,32 @@ func (l *diskLog) deleteEnd(from uint64) error {
 	return nil
 }
 
-// remove deletes the segment at position i. Its room stays the log's where a
-// spare file is missing.
+// remove deletes the segment at position i. Its file is recycled if a spare is needed.
 func (l *diskLog) remove(i int) error {
 	s := l.segments[i]
-	again := l.ready < l.spares && s.size == l.segmentSize
-	if err := l.unname(s, again); err != nil {
+	recycle := l.readySpares < l.wantSpares && s.size == l.segmentSize
+	if err := l.unlinkSegment(s, recycle); err != nil {
 		return err
 	}
 	l.mu.Lock()
 	l.segments = slices.Delete(slices.Clone(l.segments), i, i+1)
-	switch { // at once: readers look for what lies between first and last
+	switch { // under the same lock: readers expect every index from first to last to exist
 	case len(l.segments) == 0:
 		l.first, l.last = 0, 0
 	case l.first != 0:
 		l.first = max(l.first, l.segments[0].start)
 	}
 	l.mu.Unlock()
-	if again {
-		l.reuse(s.f)
+	if recycle {
+		l.recycle(s.f)
 	}
 	return s.f.Close()
 }
 
 // Close closes the files.
 func (l *diskLog) Close() error {
-	l.writing.Lock()
-	defer l.writing.Unlock()
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var errs []error

@@ -9,8 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
 )
 
-// BenchmarkFailover is from the death of the leader of three to the next write
-// that is taken.
+// BenchmarkFailover measures the time from a leader's crash to the next write, with three servers.
 func BenchmarkFailover(b *testing.B) {
 	c := newCluster(b, func(o *Options) { o.Heartbeat = 0 })
 	c.start(3)

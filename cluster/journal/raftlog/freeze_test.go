@@ -64,9 +64,8 @@ func serveCommands(dir string) error {
 	return j.Close()
 }
 
-// A leader is stopped by SIGSTOP, with what its followers answered last in its
-// sockets; others lead and write meanwhile. When it goes on it finds a write
-// and a read to do at once, and knows of nothing.
+// A leader is paused by SIGSTOP with its followers' responses still in its sockets, and a new leader
+// writes meanwhile. On resuming, it gets a read and a write before it learns of the new term.
 func TestALeaderThatWasFrozen(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(o *Options) { o.Known = nil })

@@ -11,37 +11,37 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftLogger lets raft write to log. Its running commentary is for debugging,
-// and so is what it repeats: a server that is away fails several times a second.
+// raftLogger adapts log for Raft. Info messages are logged at debug level, and so are repeated
+// warnings and errors: an unreachable server causes several per second.
 func raftLogger(log *slog.Logger) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off, Output: io.Discard})
-	l.RegisterSink(&sink{log: log, said: make(map[string]time.Time)})
+	l.RegisterSink(&slogSink{log: log, lastLogged: make(map[string]time.Time)})
 	return l
 }
 
-// sayAgain is when a message may be logged again.
-const sayAgain = time.Minute
+// repeatInterval is how long repeats of a message stay at debug level.
+const repeatInterval = time.Minute
 
-type sink struct {
+type slogSink struct {
 	log *slog.Logger
 
-	mu   sync.Mutex
-	said map[string]time.Time // raft's constant messages
+	mu         sync.Mutex
+	lastLogged map[string]time.Time // bounded, because Raft's messages are constants
 }
 
-func (s *sink) repeats(message string) bool {
+func (s *slogSink) repeats(message string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	if now.Sub(s.said[message]) < sayAgain {
+	if now.Sub(s.lastLogged[message]) < repeatInterval {
 		return true
 	}
-	s.said[message] = now
+	s.lastLogged[message] = now
 	return false
 }
 
 // Accept implements [hclog.SinkAdapter].
-func (s *sink) Accept(_ string, level hclog.Level, message string, args ...any) {
+func (s *slogSink) Accept(_ string, level hclog.Level, message string, args ...any) {
 	to := slog.LevelDebug
 	switch level {
 	case hclog.Warn:

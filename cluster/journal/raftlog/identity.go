@@ -10,19 +10,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The ballot's values beside raft's.
+// Keys in the stable store, in addition to Raft's own.
 const (
 	serverKey  = "ServerID"
 	clusterKey = "Cluster"
-	// historyKey names what the servers of a journal have in common: made with
-	// the journal, and anew by Recover. A server that waits to be added has none.
+	// historyKey holds a random ID that all servers of one log share, like etcd's cluster ID. Bootstrap
+	// and Recover generate it. A server that is waiting to be added has none.
 	historyKey = "History"
 	joinKey    = "Join" // this server waits to be added
 
-	catchUpKey    = "CatchingUp"    // set until the server has received the journal from a leader
-	divergedKey   = "Diverged"      // set when the replica's checksum differs from the majority's
-	rebuiltKey    = "Rebuilt"       // when the last rebuild began, in Unix seconds
-	rebuiltWhyKey = "RebuildReason" // reasonDamage or reasonChecksum
+	catchUpKey       = "CatchingUp"    // set until the server has received the journal from a leader
+	divergedKey      = "Diverged"      // set when the replica's checksum differs from the majority's
+	rebuiltKey       = "Rebuilt"       // when the last rebuild began, in Unix seconds
+	rebuildReasonKey = "RebuildReason" // reasonDamage or reasonChecksum
 )
 
 // Why a replica was rebuilt.
@@ -37,95 +37,94 @@ type lastRebuild struct {
 	at     int64 // Unix seconds
 }
 
-// aloneAddress is the address of a server without a stream.
-const aloneAddress = "alone"
+// singleNodeAddress is the Raft address of a server without a network transport.
+const singleNodeAddress = "alone"
 
-// identify reads who this server is, and decides it for a new one.
-func (j *Journal) identify() error {
-	cluster := j.ballot.text(clusterKey)
+// loadIdentity checks the cluster name and loads the server ID, storing both on first use.
+func (j *Journal) loadIdentity() error {
+	cluster := j.stable.getString(clusterKey)
 	if cluster != "" && j.options.Cluster != "" && cluster != j.options.Cluster {
 		return fmt.Errorf("it belongs to cluster %q, not %q: specify that cluster name, or use a separate directory for this server",
 			cluster, j.options.Cluster)
 	}
 	if cluster == "" && j.options.Cluster != "" {
-		if err := j.ballot.Set([]byte(clusterKey), []byte(j.options.Cluster)); err != nil {
+		if err := j.stable.Set([]byte(clusterKey), []byte(j.options.Cluster)); err != nil {
 			return err
 		}
 	}
-	id := j.ballot.text(serverKey)
+	id := j.stable.getString(serverKey)
 	if id == "" {
 		id = cmp.Or(j.options.ID, uuid.NewString())
-		if err := j.ballot.Set([]byte(serverKey), []byte(id)); err != nil {
+		if err := j.stable.Set([]byte(serverKey), []byte(id)); err != nil {
 			return err
 		}
 	}
 	j.id = raft.ServerID(id)
-	j.rebuilt.reason = j.ballot.text(rebuiltWhyKey)
-	j.rebuilt.at, _ = strconv.ParseInt(j.ballot.text(rebuiltKey), 10, 64) // 0 if there was none
+	j.rebuilt.reason = j.stable.getString(rebuildReasonKey)
+	j.rebuilt.at, _ = strconv.ParseInt(j.stable.getString(rebuiltKey), 10, 64) // 0 if there was none
 	return nil
 }
 
-// ID is this server's id among the servers: that of its directory.
+// ID returns this server's Raft ID, which is stored in its directory.
 func (j *Journal) ID() string { return string(j.id) }
 
-// bootstrap makes this server the only voter of a new journal, unless it is to
-// join one.
+// bootstrap initializes a new journal with this server as its only voter, unless the server is joining.
 func (j *Journal) bootstrap(c *raft.Config) error {
-	begun, err := j.begun()
+	exists, err := j.hasState()
 	if err != nil {
 		return err
 	}
-	if begun {
-		if j.ballot.text(historyKey) == "" { // created by an old release, or its ballot was regenerated
-			return j.ballot.Set([]byte(historyKey), []byte(uuid.NewString()))
+	if exists {
+		if j.stable.getString(historyKey) == "" { // created by an old release, or its ballot was regenerated
+			return j.stable.Set([]byte(historyKey), []byte(uuid.NewString()))
 		}
 		return nil
 	}
-	waits := j.ballot.text(joinKey) != ""
-	if waits && !j.options.Join && !j.options.HasPeers {
+	joining := j.stable.getString(joinKey) != ""
+	if joining && !j.options.Join && !j.options.HasPeers {
 		return errors.New("this server started to join a cluster but was never added: join again, or remove the directory to create a new cluster")
 	}
-	if j.options.Join && !waits {
-		if err := j.ballot.Set([]byte(joinKey), []byte("true")); err != nil {
+	if j.options.Join && !joining {
+		if err := j.stable.Set([]byte(joinKey), []byte("true")); err != nil {
 			return err
 		}
 	}
-	if j.ballot.text(catchUpKey) != "" {
+	if j.stable.getString(catchUpKey) != "" {
 		return nil
 	}
-	if waits || j.options.Join {
-		return j.ballot.Set([]byte(catchUpKey), []byte("true"))
+	if joining || j.options.Join {
+		return j.stable.Set([]byte(catchUpKey), []byte("true"))
 	}
-	if err := j.ballot.SetUint64([]byte(termKey), 0); err != nil {
+	if err := j.stable.SetUint64([]byte(termKey), 0); err != nil {
 		return err
 	}
-	if err := j.ballot.Set([]byte(historyKey), []byte(uuid.NewString())); err != nil {
+	if err := j.stable.Set([]byte(historyKey), []byte(uuid.NewString())); err != nil {
 		return err
 	}
-	_, alone := raft.NewInmemTransport(aloneAddress)
-	address := alone.LocalAddr()
+	_, inmem := raft.NewInmemTransport(singleNodeAddress)
+	address := inmem.LocalAddr()
 	if j.options.Stream != nil {
 		address = raft.ServerAddress(j.options.Address)
 	}
-	return raft.BootstrapCluster(c, j.logStore(), j.ballot, j.kept, alone, raft.Configuration{
+	return raft.BootstrapCluster(c, j.logStore(), j.stable, j.snapshots, inmem, raft.Configuration{
 		Servers: []raft.Server{{Suffrage: raft.Voter, ID: c.LocalID, Address: address}},
 	})
 }
 
-// greeting is what this server says of itself.
-func (j *Journal) greeting() greeting {
-	return greeting{
-		Version: wireVersion, From: string(j.id), Leads: j.term.Load() != 0,
-		Cluster: j.ballot.text(clusterKey), History: j.ballot.text(historyKey),
+// localHandshake returns this server's identity, as sent to peers.
+func (j *Journal) localHandshake() handshake {
+	return handshake{
+		Version: wireVersion, From: string(j.id), Leads: j.leaderTerm.Load() != 0,
+		Cluster: j.stable.getString(clusterKey), History: j.stable.getString(historyKey),
 	}
 }
 
-// check tells whether this server talks to the one that greets.
-func (j *Journal) check(from greeting) error {
-	if j.ballot.writes.pending() > 2*j.stallTimeout() {
-		return errDiskStalled // connections would pile up behind the ballot's lock
+// checkHandshake returns an error if this server must reject the peer.
+func (j *Journal) checkHandshake(from handshake) error {
+	if j.stable.writes.pending() > 2*j.stallTimeout() {
+		return errDiskStalled // connections would pile up on the stable store's lock
 	}
-	own := j.greeting()
+	own := j.localHandshake()
 	switch {
 	case from.Version != wireVersion:
 		return fmt.Errorf("server %s uses version %d of the server protocol, and this server uses %d: run the same release on both", from.From, from.Version, wireVersion)
@@ -143,7 +142,7 @@ func (j *Journal) check(from greeting) error {
 		if from.Purpose != purposeRaft {
 			return nil
 		}
-		return j.ballot.Set([]byte(historyKey), []byte(from.History)) // it was added
+		return j.stable.Set([]byte(historyKey), []byte(from.History)) // just added: adopt the cluster's history ID
 	}
 	return fmt.Errorf("the journals of server %s and server %s have different histories (the cluster was recovered without one of them, or they were never in the same cluster): stop the server whose data you want to discard, move its journal directory aside, and start it again", own.From, from.From)
 }

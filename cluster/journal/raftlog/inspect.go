@@ -35,10 +35,10 @@ type inspection struct {
 	dir       string
 	watermark watermark
 
-	ballot        ballotSlot // zero if the ballot is missing or corrupt
+	ballot        ballotSlot // Raft's stable store; zero if its file is missing or corrupt
 	ballotCorrupt bool
 
-	snapshot *head         // the newest intact one; nil if there is none
+	snapshot *snapshotMeta // the newest intact one; nil if there is none
 	segments []segmentSpan // in order
 
 	readable uint64 // the snapshot and the log cover all entries up to this index
@@ -61,7 +61,7 @@ func inspect(dir string, mark watermark) (*inspection, error) {
 	if err != nil {
 		return nil, err
 	}
-	i.required = max(mark.Index, parseMark(applied))
+	i.required = max(mark.Index, parseAppliedIndex(applied))
 	ballot, err := readOptional(filepath.Join(dir, ballotFile))
 	if err != nil {
 		return nil, err
@@ -71,7 +71,7 @@ func inspect(dir string, mark watermark) (*inspection, error) {
 	if err := errors.Join(i.readSnapshots(), i.readSegments()); err != nil {
 		return nil, err
 	}
-	i.followLog()
+	i.findReadable()
 	return i, nil
 }
 
@@ -98,7 +98,7 @@ func (i *inspection) readSnapshots() error {
 	}
 	for _, e := range entries {
 		var term, index uint64
-		if _, err := fmt.Sscanf(e.Name(), "%d-%d-", &term, &index); err != nil || strings.HasSuffix(e.Name(), unfinished) {
+		if _, err := fmt.Sscanf(e.Name(), "%d-%d-", &term, &index); err != nil || strings.HasSuffix(e.Name(), tmpSuffix) {
 			continue
 		}
 		i.required = max(i.required, index)
@@ -117,12 +117,12 @@ func (i *inspection) readSnapshots() error {
 }
 
 // verifySnapshot compares the snapshot in dir with its checksums.
-func verifySnapshot(dir string) (*head, error) {
-	text, err := os.ReadFile(filepath.Join(dir, headFile))
+func verifySnapshot(dir string) (*snapshotMeta, error) {
+	text, err := os.ReadFile(filepath.Join(dir, metaFile))
 	if err != nil {
 		return nil, err
 	}
-	var h head
+	var h snapshotMeta
 	if err := checkedjson.Unmarshal(text, &h); err != nil {
 		return nil, fmt.Errorf("%w: %w", errDamaged, err)
 	}
@@ -157,11 +157,11 @@ func (i *inspection) readSegments() error {
 		if err != nil {
 			return err
 		}
-		offsets, end := scan(data, start)
+		offsets, end := scanRecords(data, start)
 		span := segmentSpan{name: name, start: start, last: start + uint64(len(offsets)) - 1}
 		i.required = max(i.required, start-1)
 		if rest := data[end:]; !allZero(rest) {
-			if index, ok := laterBatch(rest, span.last+1); ok {
+			if index, ok := findLaterBatch(rest, span.last+1); ok {
 				i.required = max(i.required, index)
 			}
 		}
@@ -173,8 +173,8 @@ func (i *inspection) readSegments() error {
 	return nil
 }
 
-// followLog finds how far the log continues the snapshot.
-func (i *inspection) followLog() {
+// findReadable determines how far the log continues the snapshot, and which segments are obsolete.
+func (i *inspection) findReadable() {
 	if i.snapshot != nil {
 		i.readable = i.snapshot.Index
 	}
@@ -196,11 +196,11 @@ func (i *inspection) followLog() {
 }
 
 // catchingUp reports whether the server has yet to receive the journal from a leader.
-func (i *inspection) catchingUp() bool { return i.ballot.text(catchUpKey) != "" }
+func (i *inspection) catchingUp() bool { return i.ballot.getString(catchUpKey) != "" }
 
 // ballotLost reports whether the ballot is missing, unreadable or an older copy.
 func (i *inspection) ballotLost() bool {
-	return i.ballotCorrupt || i.ballot.turn < i.watermark.Turn || i.readable > 0 && i.ballot.text(serverKey) == ""
+	return i.ballotCorrupt || i.ballot.generation < i.watermark.Generation || i.readable > 0 && i.ballot.getString(serverKey) == ""
 }
 
 // damage returns a [*DamageError] if the journal has lost data that cannot be regenerated.
@@ -219,9 +219,9 @@ func (i *inspection) damage(o Options) error {
 		causes = append(causes, "it has no log and no snapshot, although this node has stored data before")
 	case o.Outdated != "" && !i.catchingUp():
 		causes = append(causes, o.Outdated)
-	case i.catchingUp() && i.ballot.text(rebuiltKey) != "" && !o.HasPeers:
+	case i.catchingUp() && i.ballot.getString(rebuiltKey) != "" && !o.HasPeers:
 		causes = append(causes, "it was being rebuilt, and no other server is left to rebuild it from")
-	case i.ballot.text(divergedKey) != "":
+	case i.ballot.getString(divergedKey) != "":
 		causes = append(causes, "its checksum differs from that of a majority of the servers")
 	case i.ballotLost() && (i.readable > 0 || existed) && !repairable:
 		causes = append(causes, lostBallot)

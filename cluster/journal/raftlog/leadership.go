@@ -8,123 +8,122 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// leader is where the leader is.
-type leader struct{ id, address string }
+type leaderInfo struct{ id, address string }
 
-// Leadership implements [journal.Journal]. A leader is announced once its
-// replica shows all that was committed before. f must not call Leadership.
+// Leadership implements [journal.Journal]. A new leader is announced only once it has applied all
+// previously committed entries. f must not call Leadership.
 func (j *Journal) Leadership(f func(journal.Leadership)) {
-	j.announcer.mu.Lock()
-	defer j.announcer.mu.Unlock()
-	j.announcer.leadership.listen(f)
+	j.notifier.mu.Lock()
+	defer j.notifier.mu.Unlock()
+	j.notifier.leadership.listen(f)
 }
 
-// Leader is the server that leads as far as this one knows; empty: nobody does.
+// Leader returns the leader known to this server, or empty strings if there is none.
 func (j *Journal) Leader() (id, address string) {
-	l := j.leads()
+	l := j.currentLeader()
 	return l.id, l.address
 }
 
-func (j *Journal) leads() leader {
+func (j *Journal) currentLeader() leaderInfo {
 	address, id := j.raft.LeaderWithID()
 	if id == j.id && j.resigned() {
-		return leader{}
+		return leaderInfo{}
 	}
-	return leader{id: string(id), address: string(address)}
+	return leaderInfo{id: string(id), address: string(address)}
 }
 
-// WatchLeader calls f with the present leader and at every change of it, in
-// order, until the journal is closed. f must not call WatchLeader.
+// WatchLeader calls f with the current leader and then with each change, in order, until Close. f must
+// not call WatchLeader.
 func (j *Journal) WatchLeader(f func(id, address string)) {
-	j.announcer.mu.Lock()
-	defer j.announcer.mu.Unlock()
-	j.announcer.leader.listen(func(l leader) { f(l.id, l.address) })
+	j.notifier.mu.Lock()
+	defer j.notifier.mu.Unlock()
+	j.notifier.leader.listen(func(l leaderInfo) { f(l.id, l.address) })
 }
 
-// watch turns raft's notices into announcements. This server follows, or it was
-// elected and waits for a barrier, or it leads: then there is an epoch.
-type watch struct {
+// leadershipWatcher turns Raft's notifications into calls of listeners. The server is a follower, or
+// elected and waiting for its barrier, or an announced leader with an epoch.
+type leadershipWatcher struct {
 	*Journal
-	notices  int // so that a late barrier is known as such
-	barriers chan barrier
-	epoch    journal.Epoch // announced; zero: does not lead
+	transitions int // counts leadership changes, to detect stale barriers
+	barriers    chan barrierResult
+	epoch       journal.Epoch // zero unless announced as leader
 }
 
-// barrier is what became of the one that was set after a notice.
-type barrier struct {
-	notice int
-	err    error
+// barrierResult is the outcome of the barrier issued after an election.
+type barrierResult struct {
+	transition int
+	err        error
 }
 
-func (j *Journal) watch(observations <-chan raft.Observation) {
-	w := watch{Journal: j, barriers: make(chan barrier, 1)}
-	j.announcer.tellLeader(j.leads())
+func (j *Journal) watchLeadership(observations <-chan raft.Observation) {
+	w := leadershipWatcher{Journal: j, barriers: make(chan barrierResult, 1)}
+	j.notifier.setLeader(j.currentLeader())
 	for {
 		select {
 		case leader := <-j.notify:
-			w.notices++
+			w.transitions++
 			if leader {
-				w.elected()
+				w.onElected()
 			} else {
-				w.deposed()
+				w.onSteppedDown()
 			}
 		case <-j.resigning:
 			if j.resigned() || j.raft.State() != raft.Leader {
-				w.notices++
-				w.deposed()
+				w.transitions++
+				w.onSteppedDown()
 			}
 		case b := <-w.barriers:
-			if b.err == nil && b.notice == w.notices {
-				w.caughtUp()
+			if b.err == nil && b.transition == w.transitions {
+				w.onBarrierApplied()
 			}
-		case <-j.raised:
-			w.raise()
+		case <-j.newIncarnation:
+			w.onNewIncarnation()
 		case <-observations:
-			j.announcer.tellLeader(j.leads())
+			j.notifier.setLeader(j.currentLeader())
 		case <-j.closed:
 			return
 		}
 	}
 }
 
-// elected finds out when this server shows what earlier leaders committed.
-func (w *watch) elected() {
-	of := w.notices
-	w.spawn(func() { // not here: raft may wait for the next notice to be taken
-		err := w.wait(context.Background(), w.raft.Barrier(0)) // which raft forgets when it shuts down
+// onElected issues a barrier, which completes when earlier leaders' entries are applied.
+func (w *leadershipWatcher) onElected() {
+	transition := w.transitions
+	w.spawn(func() { // asynchronous: Raft may be blocked sending its next notification
+		err := w.wait(context.Background(), w.raft.Barrier(0)) // Raft may abandon the future at shutdown
 		select {
-		case w.barriers <- barrier{of, err}:
+		case w.barriers <- barrierResult{transition, err}:
 		case <-w.closed:
 		}
 	})
 }
 
-func (w *watch) caughtUp() {
+func (w *leadershipWatcher) onBarrierApplied() {
 	w.epoch = journal.Epoch{Incarnation: w.Hub().Snapshot().Incarnation(), Term: w.raft.CurrentTerm()}
-	w.term.Store(w.epoch.Term)
-	w.announcer.tellLeadership(journal.Leadership{Leader: true, Epoch: w.epoch})
+	w.leaderTerm.Store(w.epoch.Term)
+	w.notifier.setLeadership(journal.Leadership{Leader: true, Epoch: w.epoch})
 	w.autopilot.start()
 }
 
-// deposed is done at once: raft goes on when its notice was taken, and may lead
-// again.
-func (w *watch) deposed() {
-	w.term.Store(0)
-	w.peers.poke()
+// onSteppedDown must not be deferred: Raft continues once its notification is received, and may be
+// elected again.
+func (w *leadershipWatcher) onSteppedDown() {
+	w.leaderTerm.Store(0)
+	w.followers.wakeWaiters()
 	w.epoch = journal.Epoch{}
-	w.announcer.tellLeadership(journal.Leadership{})
+	w.notifier.setLeadership(journal.Leadership{})
 	w.autopilot.stop()
-	w.announcer.tellLeader(w.leads())
+	w.notifier.setLeader(w.currentLeader())
 }
 
-// raise begins a new epoch with a new incarnation: what the leader has built on
-// the state before is worth nothing.
-func (w *watch) raise() {
+// onNewIncarnation announces a loss of leadership and then a new epoch, because a restore invalidates
+// everything that the leader derived from the old state.
+func (w *leadershipWatcher) onNewIncarnation() {
 	now := journal.Epoch{Incarnation: w.Hub().Snapshot().Incarnation(), Term: w.epoch.Term}
 	if w.epoch.Term == 0 || w.epoch == now {
 		return
 	}
 	w.epoch = now
-	w.announcer.tellLeadership(journal.Leadership{})
-	w.announcer.tellLeadership(journal.Leadership{Leader: true, Epoch: w.epoch})
+	w.notifier.setLeadership(journal.Leadership{})
+	w.notifier.setLeadership(journal.Leadership{Leader: true, Epoch: w.epoch})
 }

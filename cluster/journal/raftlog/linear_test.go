@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/suite"
 )
 
-// register is what one object is to its clients.
+// The model treats each object as a register.
 type (
 	registerInput struct {
 		key   int
@@ -101,7 +101,7 @@ func (c *client) run(ctx context.Context) {
 	}
 }
 
-// write is one attempt, as a registry makes it: the same id is carried out once.
+// write makes one attempt. As in the registry, a command ID is executed only once.
 func (c *client) write(ctx context.Context, s *server, in registerInput, id string) bool {
 	now := s.announced()
 	if !now.Leader {
@@ -146,9 +146,8 @@ func (s *server) read(ctx context.Context, key int) (string, error) {
 	return string(r.Value), nil
 }
 
-// Clients write under ids, repeating what they do not know the outcome of, and
-// read on any server, while servers are cut off, frozen, killed and deposed.
-// What they saw is what one copy would have shown.
+// Clients retry writes by command ID and read from any server, while servers are partitioned, paused,
+// killed and deposed. The history must be linearizable.
 func TestHistoriesAreLinearizable(t *testing.T) {
 	t.Parallel()
 	const seed = 1

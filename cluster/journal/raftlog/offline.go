@@ -24,7 +24,7 @@ type Report struct {
 
 // Check reads every file of a journal that is not open, and changes nothing.
 func Check(o Options) (Report, error) {
-	i, err := inspectOwn(o)
+	i, err := inspectWithWatermark(o)
 	if err != nil {
 		return Report{}, err
 	}
@@ -47,13 +47,13 @@ func ClusterOf(dir string) (string, error) {
 		return "", err
 	}
 	slot, _ := parseBallot(data) // Open reports damage
-	return slot.text(clusterKey), nil
+	return slot.getString(clusterKey), nil
 }
 
 // Readable returns the state that [Recover] would continue from; it is empty if nothing is
 // readable. The journal must not be open.
 func Readable(o Options) (*journal.State, error) {
-	i, err := inspectOwn(o)
+	i, err := inspectWithWatermark(o)
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func Reset(o Options, choose func(readable *journal.State) (*journal.State, erro
 }
 
 func reset(o Options, choose func(*journal.State) (*journal.State, error)) error {
-	if err := o.complete(); err != nil {
+	if err := o.applyDefaults(); err != nil {
 		return err
 	}
 	lock, err := lockFile(filepath.Join(o.Dir, lockName))
@@ -127,7 +127,7 @@ func reset(o Options, choose func(*journal.State) (*journal.State, error)) error
 		return err
 	}
 	defer lock.Close()
-	i, err := inspectOwn(o)
+	i, err := inspectWithWatermark(o)
 	if err != nil {
 		return err
 	}
@@ -143,8 +143,8 @@ func reset(o Options, choose func(*journal.State) (*journal.State, error)) error
 	index, term := max(old.index, i.required)+1, max(old.term, i.lastTerm(), 1)
 	self := raft.Server{
 		Suffrage: raft.Voter,
-		ID:       raft.ServerID(cmp.Or(i.ballot.text(serverKey), o.ID, uuid.NewString())),
-		Address:  raft.ServerAddress(cmp.Or(o.Address, aloneAddress)),
+		ID:       raft.ServerID(cmp.Or(i.ballot.getString(serverKey), o.ID, uuid.NewString())),
+		Address:  raft.ServerAddress(cmp.Or(o.Address, singleNodeAddress)),
 	}
 	if _, err := setAsideAll(o.Dir); err != nil {
 		return err

@@ -10,71 +10,64 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Options says where a Journal is and with whom it talks.
+// Options configures a Journal.
 type Options struct {
-	Dir    string // of its own; made if need be
+	Dir    string // used only by the journal; created if missing
 	Decode journal.Decoder
 	Log    *slog.Logger
 
-	// Cluster is the name of the cluster. A directory belongs to the first one
-	// that it is opened with; another is refused, by the directory and by other
-	// servers. Empty: not looked at.
+	// Cluster is the cluster's name. Dir is bound to the first name that it is opened with; both Open and
+	// other servers reject a different one. An empty name is not checked.
 	Cluster string
-	// Stream reaches the other servers, and Close closes it. nil: there are none.
+	// Stream connects to the other servers, and Close closes it. It is nil in a single-node cluster.
 	Stream Stream
-	// Address is what others reach this server by, host:port. It may be another
-	// one at each start.
+	// Address is this server's advertised host:port. It may change between restarts.
 	Address string
-	// ID is a new server's, which no other server may ever have; empty: one is
-	// made up. A directory that has a journal keeps the one that it has.
+	// ID is the Raft ID for a new server, and must never be reused. It is generated if empty. An existing
+	// journal keeps its ID.
 	ID string
-	// Join: a new server waits until the leader of a cluster adds it
-	// (Journal.AddServer). Otherwise it makes a journal of its own, as its only
-	// voter. A directory that has a journal goes on with that.
+	// Join makes a new server wait for a leader's [Journal.AddServer] instead of bootstrapping a cluster.
+	// It has no effect on an existing journal.
 	Join bool
-	// HasPeers says that other servers may have the journal. A damaged journal is then
-	// set aside and rebuilt from the leader.
+	// HasPeers means that other servers may have the journal. A damaged journal is then moved aside and
+	// rebuilt from the leader.
 	HasPeers bool
-	// Existed says that other files show that Dir has held a journal before. An empty
-	// Dir is then damage, not a new journal.
+	// Existed means that other files prove that Dir once held a journal. An empty Dir is then data loss.
 	Existed bool
-	// Outdated, if not empty, says how the caller knows that Dir is an older copy.
+	// Outdated, if not empty, is the caller's evidence that Dir is an older copy.
 	Outdated string
-	// CatchUp keeps the journal, but takes this server's vote until it has caught up with a
-	// leader. The other servers must have a quorum.
+	// CatchUp keeps the journal, but makes this server a non-voter until it has caught up with a leader.
+	// The other servers must have a quorum.
 	CatchUp bool
 	// Admit, if set, rejects a peer. It is called for each connection and each read.
 	Admit func(Peer) error
-	// Watermark is the file that records how far the journal has come. Outside Dir it
-	// also reveals the loss or rollback of all of Dir. Empty: a file in Dir.
+	// Watermark is the file that records the journal's durable progress. Outside Dir it also reveals the
+	// loss or rollback of all of Dir. The default is a file in Dir.
 	Watermark string
-	// CompareInterval is how often the server compares its state's checksum with the
-	// voters'; 0: 1 min.
+	// CompareInterval is how often the state's checksum is compared with the voters'. The default is 1 min.
 	CompareInterval time.Duration
-	// Known returns the servers that are known to be alive, or not to be, with
-	// the addresses that they were last seen at; it is asked often and must not
-	// block. Servers that it does not name are not judged. nil: nobody is ever
-	// removed, and addresses are those of AddServer.
+	// Known returns the servers' liveness and last seen addresses. It is called often and must not block.
+	// Servers that it omits are not considered dead. If it is nil, no server is removed automatically, and
+	// addresses come only from AddServer.
 	Known func() []KnownServer
-	// Heartbeat is how long followers wait for a silent leader before they start an election,
-	// and how long a leader waits for a quorum before it steps down. The default is 500 ms.
-	// Hosts that stall need more. It must be the same on all servers.
+	// Heartbeat is how long followers wait for the leader before they start an election, and how long a
+	// leader waits for a quorum before it steps down. The default is 500 ms. Hosts that stall need more.
+	// It must be the same on all servers.
 	Heartbeat time.Duration
-	// StableTime is how long a new server must have kept up before it gets a
-	// vote; 0: 10 s.
+	// StableTime is how long a new server must be healthy before it becomes a voter. The default is 10 s.
 	StableTime time.Duration
-	// DeadTime is how long a server must have been known not to be alive before
-	// it is removed, if enough others are there; 0: 1 min.
+	// DeadTime is how long a server must be dead before it is removed, provided that enough voters remain.
+	// The default is 1 min.
 	DeadTime time.Duration
 
-	Room Room // without figures: those of DefaultRoom
-	// SegmentSize is the size of the log's files; 0: 16 MB.
+	Room Room // free space thresholds; DefaultRoom if all are zero
+	// SegmentSize is the size of a log file. The default is 16 MB.
 	SegmentSize int64
-	// SnapshotBytes is after how much log a snapshot is due, unless the last was larger; 0: 64 MB.
+	// SnapshotBytes of log trigger a snapshot, unless the last snapshot was larger. The default is 64 MB.
 	SnapshotBytes int64
 }
 
-func (o *Options) complete() error {
+func (o *Options) applyDefaults() error {
 	if o.Room.Most == 0 && o.Room.Percent == 0 && o.Room.Reserve == 0 {
 		stat := o.Room.Stat
 		o.Room = DefaultRoom()
@@ -101,4 +94,6 @@ func (o *Options) complete() error {
 	return os.MkdirAll(o.Dir, 0o700)
 }
 
-func (o *Options) watermark() string { return cmp.Or(o.Watermark, filepath.Join(o.Dir, "watermark")) }
+func (o *Options) watermarkPath() string {
+	return cmp.Or(o.Watermark, filepath.Join(o.Dir, "watermark"))
+}

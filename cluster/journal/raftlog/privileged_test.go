@@ -48,9 +48,9 @@ func TestADiskThatFillsUp(t *testing.T) {
 	stocked := func() {
 		t.Helper()
 		eventually(t, "room is kept for a full disk", func() bool {
-			j.kept.mu.Lock()
-			defer j.kept.mu.Unlock()
-			return j.disk.left() >= 4<<20 && j.kept.room > int64(written*len(value))
+			j.snapshots.mu.Lock()
+			defer j.snapshots.mu.Unlock()
+			return j.wal.reserveLeft() >= 4<<20 && j.snapshots.reserved > int64(written*len(value))
 		})
 	}
 	stocked()

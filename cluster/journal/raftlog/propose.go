@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-const enqueueTime = 10 * time.Second // for raft to take an entry
+const enqueueTimeout = 10 * time.Second // for Raft to accept an operation
 
 // Propose implements [journal.Journal].
 func (j *Journal) Propose(ctx context.Context, e journal.Entry) error {
@@ -19,7 +19,7 @@ func (j *Journal) Propose(ctx context.Context, e journal.Entry) error {
 	if err != nil {
 		return err
 	}
-	if err := j.waitForRoom(ctx, len(data), e.Vital()); err != nil {
+	if err := j.waitForSpace(ctx, len(data), e.Vital()); err != nil {
 		return err
 	}
 	if j.isClosed() {
@@ -29,7 +29,7 @@ func (j *Journal) Propose(ctx context.Context, e journal.Entry) error {
 		j.proposing.RLock()
 		defer j.proposing.RUnlock()
 	}
-	future := j.raft.Apply(data, enqueueTime)
+	future := j.raft.Apply(data, enqueueTimeout)
 	err = j.wait(ctx, future)
 	switch {
 	case err == nil:
@@ -42,17 +42,15 @@ func (j *Journal) Propose(ctx context.Context, e journal.Entry) error {
 	return fmt.Errorf("%w: %w", journal.ErrUnknownOutcome, err)
 }
 
-// compactions are what a write waits for at most: the one that is under way, and the
-// one after it.
-const compactions = 2
+// maxCompactionWaits covers the compaction in progress and the next one.
+const maxCompactionWaits = 2
 
-// waitForRoom returns when size bytes can be written, or why they cannot be. On a
-// full disk vital ones wait for the log to be compacted where they come faster than
-// that goes.
-func (j *Journal) waitForRoom(ctx context.Context, size int, vital bool) error {
+// waitForSpace returns nil if size bytes can be written. On a full disk, vital writes that have used
+// up the log's reserve wait for a compaction to free it.
+func (j *Journal) waitForSpace(ctx context.Context, size int, vital bool) error {
 	for waited := 0; ; waited++ {
-		compacted, err := j.room.check(size, vital)
-		if compacted == nil || waited == compactions {
+		compacted, err := j.space.check(size, vital)
+		if compacted == nil || waited == maxCompactionWaits {
 			return err
 		}
 		select {
@@ -65,8 +63,8 @@ func (j *Journal) waitForRoom(ctx context.Context, size int, vital bool) error {
 	}
 }
 
-// wait returns what became of f, or why nobody waits for it any longer. (raft
-// never answers some of the futures that it gets around its shutdown.)
+// wait returns f's result, unless ctx is done or the journal closes first. Raft never resolves some
+// futures that are created during its shutdown.
 func (j *Journal) wait(ctx context.Context, f raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()

@@ -4,14 +4,14 @@
 // Raft elects the leader and commits entries. The files of this package add:
 //
 //	identity.go    this server's identity, and which peers it accepts
-//	wire.go        the handshake that rejects servers of other clusters
+//	transport.go   the handshake that rejects servers of other clusters
 //	admit.go       the caller's veto of a peer, such as a superseded copy of a server
-//	recall.go      local replay at startup, before a leader is known
+//	replay.go      local replay at startup, before a leader is known
 //	leadership.go  notifications of leader changes
 //	propose.go     writes
 //	read.go        reads that are confirmed by a quorum
 //	servers.go     membership changes; autopilot.go automates them
-//	compact.go     snapshots; stock.go and room.go handle a full disk
+//	compact.go     snapshots; reserve.go and diskspace.go handle a full disk
 //	stall.go       a leader whose disk has stalled resigns
 //	unreadable.go  retries of failed reads of the log
 //	restore.go     saving and restoring state while the journal runs
@@ -36,19 +36,19 @@ import (
 
 // Journal implements [journal.Journal].
 type Journal struct {
-	*life
+	*lifecycle
 	stores
 	options Options
 	id      raft.ServerID
 	log     *slog.Logger
 
-	raft     *raft.Raft
-	machine  *machine
-	layer    *layer // nil without Options.Stream
-	wire     raft.WithClose
-	recalled bool
-	started  chan struct{} // closed when raft is set
-	settled  chan struct{}
+	raft      *raft.Raft
+	fsm       *fsm
+	layer     *streamLayer // nil without Options.Stream
+	transport raft.WithClose
+	replayed  bool
+	started   chan struct{} // closed when raft is set
+	synced    chan struct{}
 
 	catchingUp atomic.Bool
 	demoting   atomic.Bool // a demotion is in progress
@@ -62,21 +62,21 @@ type Journal struct {
 	resigning    chan struct{}
 	retriedRead  writeTimer // set by retryingLog
 
-	room      *room
-	snapshots chan struct{} // asks for one
+	space            *spaceMonitor
+	snapshotRequests chan struct{}
 
-	proposing sync.RWMutex // a restore is alone
+	proposing sync.RWMutex // held exclusively by Restore
 
-	term      atomic.Uint64 // in which this server leads and shows what earlier leaders committed; 0: none
-	notify    chan bool     // from raft: this server leads, or does no longer
-	raised    chan struct{} // the incarnation is another
-	announcer announcer
-	autopilot pilot
+	leaderTerm     atomic.Uint64 // set once this leader has applied earlier terms' entries; otherwise 0
+	notify         chan bool     // Raft's leadership notifications
+	newIncarnation chan struct{} // signaled when the incarnation changes
+	notifier       notifier
+	autopilot      autopilotDelegate
 
-	peers  *peers
-	verify rounds // among the voters, on the leader
-	asks   rounds // of the leader, on others
-	asker  asker
+	followers     *progressTracker
+	leaderReads   readBatcher // read index requests confirmed by a quorum
+	followerReads readBatcher // read index requests forwarded to the leader
+	leaderConn    leaderConnCache
 
 	once     sync.Once
 	closeErr error
@@ -94,7 +94,7 @@ func Open(o Options) (*Journal, error) {
 	return j, nil
 }
 
-// open lets tests reach the stores before raft does.
+// open is Open with a hook that lets tests modify the stores before Raft starts.
 func open(o Options, prepare func(*Journal)) (_ *Journal, err error) {
 	switch {
 	case o.Stream != nil && o.Address == "":
@@ -102,7 +102,7 @@ func open(o Options, prepare func(*Journal)) (_ *Journal, err error) {
 	case o.Stream == nil && (o.Join || o.HasPeers || o.Address != ""):
 		return nil, errors.New("an address, peers and joining require a network transport")
 	}
-	j, err := assemble(o)
+	j, err := newJournal(o)
 	if err != nil {
 		if o.Stream != nil {
 			err = errors.Join(err, o.Stream.Close())
@@ -113,8 +113,8 @@ func open(o Options, prepare func(*Journal)) (_ *Journal, err error) {
 		prepare(j)
 	}
 	if err := j.start(); err != nil {
-		j.stop()
-		if j.wire == nil && o.Stream != nil {
+		j.cancel()
+		if j.transport == nil && o.Stream != nil {
 			err = errors.Join(err, o.Stream.Close())
 		}
 		return nil, errors.Join(err, j.closeStores())
@@ -122,9 +122,9 @@ func open(o Options, prepare func(*Journal)) (_ *Journal, err error) {
 	return j, nil
 }
 
-// assemble makes a journal of what is on disk, without raft.
-func assemble(o Options) (*Journal, error) {
-	if err := o.complete(); err != nil {
+// newJournal opens the stores and builds a Journal without starting Raft.
+func newJournal(o Options) (*Journal, error) {
+	if err := o.applyDefaults(); err != nil {
 		return nil, err
 	}
 	disk, err := openStores(o)
@@ -132,38 +132,38 @@ func assemble(o Options) (*Journal, error) {
 		return nil, err
 	}
 	j := &Journal{
-		life:      newLife(),
-		stores:    disk,
-		options:   o,
-		log:       o.Log,
-		started:   make(chan struct{}),
-		settled:   make(chan struct{}),
-		diverged:  make(chan error, 1),
-		snapshots: make(chan struct{}, 1),
-		notify:    make(chan bool),
-		raised:    make(chan struct{}, 1),
-		announcer: announcer{wake: make(chan struct{}, 1)},
-		peers:     newPeers(),
-		prober:    newProber(o.Dir),
-		resigning: make(chan struct{}),
+		lifecycle:        newLifecycle(),
+		stores:           disk,
+		options:          o,
+		log:              o.Log,
+		started:          make(chan struct{}),
+		synced:           make(chan struct{}),
+		diverged:         make(chan error, 1),
+		snapshotRequests: make(chan struct{}, 1),
+		notify:           make(chan bool),
+		newIncarnation:   make(chan struct{}, 1),
+		notifier:         notifier{wake: make(chan struct{}, 1)},
+		followers:        newProgressTracker(),
+		prober:           newProber(o.Dir),
+		resigning:        make(chan struct{}),
 	}
-	j.verify = rounds{ask: j.askVoters, spawn: j.spawn}
-	j.asks = rounds{ask: j.askLeader, spawn: j.spawn}
-	j.machine = &machine{
+	j.leaderReads = readBatcher{fetch: j.confirmReadIndex, spawn: j.spawn}
+	j.followerReads = readBatcher{fetch: j.forwardReadIndex, spawn: j.spawn}
+	j.fsm = &fsm{
 		decode: o.Decode, hub: journal.NewHub(journal.NewState(o.Decode)),
-		every: o.SnapshotBytes, ask: j.snapshots, raised: j.raised, mark: j.mark, watermark: j.watermark, log: o.Log,
+		snapshotThreshold: o.SnapshotBytes, snapshotRequests: j.snapshotRequests, newIncarnation: j.newIncarnation, applied: j.applied, watermark: j.watermark, log: o.Log,
 	}
 	if o.Stream != nil {
-		j.machine.checksums = &checksums{}
+		j.fsm.checksums = &checksums{}
 	}
-	j.room = newRoom(o.Room, o.Dir, j.disk.left, j.machine.taken.Load, j.snapshots, o.Log)
-	j.machine.low = j.room.isLow
-	if err := j.identify(); err != nil {
-		j.stop()
+	j.space = newSpaceMonitor(o.Room, o.Dir, j.wal.reserveLeft, j.fsm.appliedBytes.Load, j.snapshotRequests, o.Log)
+	j.fsm.lowSpace = j.space.isLow
+	if err := j.loadIdentity(); err != nil {
+		j.cancel()
 		return nil, errors.Join(err, j.closeStores())
 	}
 	return j, nil
 }
 
 // Hub implements [journal.Journal].
-func (j *Journal) Hub() *journal.Hub { return j.machine.hub }
+func (j *Journal) Hub() *journal.Hub { return j.fsm.hub }

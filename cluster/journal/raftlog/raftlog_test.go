@@ -17,7 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/diskprobe"
 )
 
-// disk is what a test does to the disk under a journal.
+// disk injects disk faults into a journal.
 type disk struct {
 	full  atomic.Bool
 	fails atomic.Int64 // so many writes of the log fail
@@ -34,14 +34,14 @@ func (d *disk) stat(string) (free, total uint64, err error) {
 }
 
 func (d *disk) prepare(j *Journal) {
-	j.disk.fault = func() error {
+	j.wal.fault = func() error {
 		if d.lost.Load() || d.fails.Add(-1) >= 0 {
 			return unix.ENOSPC
 		}
 		d.fails.Store(0)
 		return d.awaitResume()
 	}
-	j.ballot.fault = func() error {
+	j.stable.fault = func() error {
 		if d.lost.Load() {
 			return unix.ENOSPC
 		}
@@ -86,8 +86,8 @@ func TestSuite(t *testing.T) {
 	})
 }
 
-// Neither the log nor the term can be written: the process lives, shows what
-// it knows, and leads again when the disk is back.
+// While neither the log nor the term is writable, the server keeps serving its replica. It becomes
+// leader again when the disk recovers.
 func TestADiskThatFailsAltogether(t *testing.T) {
 	d := &disk{}
 	j := openTest(t, t.TempDir(), d)
@@ -106,8 +106,8 @@ func TestADiskThatFailsAltogether(t *testing.T) {
 		}
 	})
 	tried := make(chan struct{}, 100)
-	write := j.ballot.fault
-	j.ballot.fault = func() error {
+	write := j.stable.fault
+	j.stable.fault = func() error {
 		select {
 		case tried <- struct{}{}:
 		default:

@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	askTime     = 5 * time.Second        // the leader has to answer a question
-	movedEvery  = 100 * time.Millisecond // whether another leads is looked at, while one does not answer
-	settlePause = 50 * time.Millisecond
+	readIndexTimeout    = 5 * time.Second
+	leaderCheckInterval = 100 * time.Millisecond // while waiting for the leader's response
+	syncRetryInterval   = 50 * time.Millisecond
 )
 
 // Barrier implements [journal.Journal].
 func (j *Journal) Barrier(ctx context.Context) error {
-	err := j.wait(ctx, j.raft.Barrier(enqueueTime))
+	err := j.wait(ctx, j.raft.Barrier(enqueueTimeout))
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
@@ -30,77 +30,75 @@ func (j *Journal) Barrier(ctx context.Context) error {
 
 // VerifyLeader implements [journal.Journal].
 func (j *Journal) VerifyLeader(ctx context.Context) error {
-	_, err := j.verify.join(ctx, journal.ErrNotLeader)
+	_, err := j.leaderReads.readIndex(ctx, journal.ErrNotLeader)
 	return err
 }
 
-// ReadIndex implements [journal.Journal], on every server: those that do not
-// lead ask the one that does.
+// ReadIndex implements [journal.Journal]. Followers forward the request to the leader.
 func (j *Journal) ReadIndex(ctx context.Context) (uint64, error) {
 	if j.raft.State() == raft.Leader {
-		return j.verify.join(ctx, journal.ErrNotLeader)
+		return j.leaderReads.readIndex(ctx, journal.ErrNotLeader)
 	}
-	return j.asks.join(ctx, journal.ErrNotLeader)
+	return j.followerReads.readIndex(ctx, journal.ErrNotLeader)
 }
 
-// Settled is closed when this server's replica shows everything that was
-// committed before it was opened. That takes a majority of the voters.
-func (j *Journal) Settled() <-chan struct{} { return j.settled }
+// Settled is closed once the replica has applied everything committed before Open. That needs a quorum.
+func (j *Journal) Settled() <-chan struct{} { return j.synced }
 
-// Recalled tells whether the replica began with what this server knew when it
-// last ran: as good as that of a server that has been cut off since.
-func (j *Journal) Recalled() bool { return j.recalled }
+// Recalled reports whether startup restored the previous run's state from disk. That state may be
+// stale, like a partitioned server's.
+func (j *Journal) Recalled() bool { return j.replayed }
 
-func (j *Journal) settle() {
+func (j *Journal) initialSync() {
 	for {
-		seq, err := j.ReadIndex(j.stopped)
+		seq, err := j.ReadIndex(j.ctx)
 		if err == nil {
-			err = j.Hub().Reached(j.stopped, seq)
+			err = j.Hub().Reached(j.ctx, seq)
 		}
 		if err == nil {
 			err = j.finishCatchUp()
 		}
 		if err == nil {
-			close(j.settled)
+			close(j.synced)
 			return
 		}
 		select {
-		case <-time.After(settlePause):
+		case <-time.After(syncRetryInterval):
 		case <-j.closed:
 			return
 		}
 	}
 }
 
-// askVoters proves that this server leads at some moment after the call, and
-// returns the number that covers all that was acknowledged before it.
-func (j *Journal) askVoters() (uint64, error) {
-	ctx, cancel := context.WithTimeout(j.stopped, askTime)
+// confirmReadIndex confirms with a quorum that this server is the leader at some time after the call,
+// and returns a sequence number that covers all writes acknowledged before the call.
+func (j *Journal) confirmReadIndex() (uint64, error) {
+	ctx, cancel := context.WithTimeout(j.ctx, readIndexTimeout)
 	defer cancel()
 	if j.resigned() {
 		return 0, fmt.Errorf("%w: %w", journal.ErrNotLeader, errDiskStalled)
 	}
-	term := j.term.Load()
+	term := j.leaderTerm.Load()
 	if term == 0 {
-		// Not leading, or only just: what was committed before may not show yet.
-		if err := j.wait(ctx, j.raft.Barrier(enqueueTime)); err != nil {
+		// Not the leader, or newly elected: earlier commits may not be applied yet.
+		if err := j.wait(ctx, j.raft.Barrier(enqueueTimeout)); err != nil {
 			return 0, fmt.Errorf("%w: %w", journal.ErrNotLeader, err)
 		}
 		return j.Hub().Seq(), nil
 	}
-	ticket := j.peers.next()
+	readID := j.followers.nextReadID()
 	err := j.triggerHeartbeats(ctx)
 	if err == nil {
-		err = j.peers.confirmed(ctx, ticket, term, j.id, func() ([]raft.ServerID, error) {
-			if j.term.Load() != term {
+		err = j.followers.waitForQuorum(ctx, readID, term, j.id, func() ([]raft.ServerID, error) {
+			if j.leaderTerm.Load() != term {
 				return nil, raft.ErrLeadershipLost
 			}
 			return j.voters(), nil
 		})
 	}
-	// A later term of this server may not show yet what came between. Raft's own state
-	// changes before this server votes for another, and j.term only afterwards.
-	if err == nil && (j.term.Load() != term || j.raft.State() != raft.Leader || j.raft.CurrentTerm() != term) {
+	// If re-elected, this server may not have applied the intervening terms yet. Check Raft's own state
+	// too: it changes before this server votes for another, and j.leaderTerm only afterwards.
+	if err == nil && (j.leaderTerm.Load() != term || j.raft.State() != raft.Leader || j.raft.CurrentTerm() != term) {
 		err = raft.ErrLeadershipLost
 	}
 	if err != nil {
@@ -123,7 +121,6 @@ func (j *Journal) triggerHeartbeats(ctx context.Context) error {
 	return nil
 }
 
-// voters are the ids of those who vote.
 func (j *Journal) voters() []raft.ServerID {
 	var ids []raft.ServerID
 	for _, s := range j.raft.GetConfiguration().Configuration().Servers {
@@ -134,7 +131,7 @@ func (j *Journal) voters() []raft.ServerID {
 	return ids
 }
 
-// otherVoters is how many there are beside this server.
+// otherVoters counts the voters other than this server.
 func (j *Journal) otherVoters() int {
 	n := 0
 	for _, id := range j.voters() {
@@ -145,15 +142,15 @@ func (j *Journal) otherVoters() int {
 	return n
 }
 
-// asker is a connection to the leader that questions go over.
-type asker struct {
+// leaderConnCache keeps one idle connection to the leader for read index requests.
+type leaderConnCache struct {
 	mu     sync.Mutex
 	conn   net.Conn
-	to     leader
+	to     leaderInfo
 	closed bool
 }
 
-func (a *asker) close() {
+func (a *leaderConnCache) close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.closed = true
@@ -163,8 +160,8 @@ func (a *asker) close() {
 	}
 }
 
-// take returns the connection to a leader, if there is one, and takes it away.
-func (a *asker) take(to leader) net.Conn {
+// take removes and returns the cached connection, or nil if there is none to that leader.
+func (a *leaderConnCache) take(to leaderInfo) net.Conn {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	conn := a.conn
@@ -176,7 +173,7 @@ func (a *asker) take(to leader) net.Conn {
 	return conn
 }
 
-func (a *asker) give(conn net.Conn, to leader) {
+func (a *leaderConnCache) put(conn net.Conn, to leaderInfo) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.closed {
@@ -186,48 +183,48 @@ func (a *asker) give(conn net.Conn, to leader) {
 	a.conn, a.to = conn, to
 }
 
-// askLeader asks the leader for its read index. One that is followed by another
-// before it answers, as when it is frozen, is not waited for.
-func (j *Journal) askLeader() (uint64, error) {
+// forwardReadIndex requests the leader's read index. If the leader is replaced before it responds, as
+// when it is paused, the request goes to the new leader.
+func (j *Journal) forwardReadIndex() (uint64, error) {
 	for {
-		to := j.leads()
+		to := j.currentLeader()
 		if to.id == string(j.id) {
-			return j.askVoters()
+			return j.confirmReadIndex()
 		}
-		seq, err := j.askServer(to)
-		if err == nil || !j.moved(to) {
+		seq, err := j.readIndexFrom(to)
+		if err == nil || !j.leaderChanged(to) {
 			return seq, err
 		}
 	}
 }
 
-// moved tells whether another server than that one is known to lead.
-func (j *Journal) moved(from leader) bool {
-	now := j.leads()
+// leaderChanged reports whether a leader is known and differs from the given one.
+func (j *Journal) leaderChanged(from leaderInfo) bool {
+	now := j.currentLeader()
 	return now.id != "" && now != from
 }
 
-func (j *Journal) askServer(to leader) (uint64, error) {
+func (j *Journal) readIndexFrom(to leaderInfo) (uint64, error) {
 	if to.id == "" || j.layer == nil {
 		return 0, fmt.Errorf("%w: no leader is known", journal.ErrNotLeader)
 	}
-	var reply answer
+	var reply response
 	err := errors.New("no request was sent")
-	conn := j.asker.take(to)
+	conn := j.leaderConn.take(to)
 	if conn != nil {
-		if reply, err = j.ask(conn, to); err != nil {
-			conn.Close() // it broke while nobody looked, perhaps
+		if reply, err = j.requestReadIndex(conn, to); err != nil {
+			conn.Close() // it may have broken while idle; redial below
 		}
 	}
-	if err != nil && !j.moved(to) {
-		if conn, _, err = j.layer.connect(to.address, greeting{To: to.id, Purpose: purposeRead}, dialTime); err == nil {
-			if reply, err = j.ask(conn, to); err != nil {
+	if err != nil && !j.leaderChanged(to) {
+		if conn, _, err = j.layer.connect(to.address, handshake{To: to.id, Purpose: purposeRead}, dialTimeout); err == nil {
+			if reply, err = j.requestReadIndex(conn, to); err != nil {
 				conn.Close()
 			}
 		}
 	}
 	if err == nil {
-		j.asker.give(conn, to)
+		j.leaderConn.put(conn, to)
 		if reply.Refused != "" {
 			err = errors.New(reply.Refused)
 		}
@@ -238,29 +235,29 @@ func (j *Journal) askServer(to leader) (uint64, error) {
 	return reply.Seq, nil
 }
 
-// ask waits for an answer for as long as nobody else leads.
-func (j *Journal) ask(conn net.Conn, of leader) (answer, error) {
-	answered := make(chan struct{})
-	defer close(answered)
+// requestReadIndex sends one request, and aborts it if the leader changes.
+func (j *Journal) requestReadIndex(conn net.Conn, leader leaderInfo) (response, error) {
+	done := make(chan struct{})
+	defer close(done)
 	go func() {
 		for {
 			select {
-			case <-answered:
+			case <-done:
 				return
-			case <-time.After(movedEvery):
+			case <-time.After(leaderCheckInterval):
 			}
-			if j.moved(of) {
-				_ = conn.SetDeadline(time.Now()) // one that is closed needs none
+			if j.leaderChanged(leader) {
+				_ = conn.SetDeadline(time.Now()) // fails only if conn is already closed
 				return
 			}
 		}
 	}()
-	return ask(conn)
+	return readIndexRoundTrip(conn)
 }
 
-func ask(conn net.Conn) (answer, error) {
-	var reply answer
-	if err := conn.SetDeadline(time.Now().Add(askTime)); err != nil {
+func readIndexRoundTrip(conn net.Conn) (response, error) {
+	var reply response
+	if err := conn.SetDeadline(time.Now().Add(readIndexTimeout)); err != nil {
 		return reply, err
 	}
 	if _, err := conn.Write([]byte{1}); err != nil {

@@ -17,11 +17,11 @@ import (
 // damaged or replaced. Nothing deletes them.
 const setAsidePrefix = "set-aside-"
 
-// verify inspects the journal before Raft opens it. It repairs what loses nothing, rebuilds
-// a damaged journal if other servers can send it again, and otherwise returns the damage.
-// It returns the watermark to continue from.
-func verify(o Options) (watermark, error) {
-	i, err := inspectOwn(o)
+// verifyAndRepair inspects the journal before Raft opens it. It makes lossless repairs, rebuilds a
+// damaged journal if other servers can send it again, and otherwise returns the damage. It returns the
+// watermark to continue from.
+func verifyAndRepair(o Options) (watermark, error) {
+	i, err := inspectWithWatermark(o)
 	if err != nil {
 		return watermark{}, err
 	}
@@ -42,15 +42,15 @@ func verify(o Options) (watermark, error) {
 	return i.watermark, nil
 }
 
-func inspectOwn(o Options) (*inspection, error) {
-	mark, err := readWatermark(o.watermark())
+func inspectWithWatermark(o Options) (*inspection, error) {
+	mark, err := readWatermark(o.watermarkPath())
 	if err != nil {
 		return nil, err
 	}
 	return inspect(o.Dir, mark)
 }
 
-// repair moves unnecessary damaged files aside, and regenerates a lost ballot.
+// repair moves unnecessary damaged files aside, and regenerates a lost ballot (Raft's stable store).
 func (i *inspection) repair(o Options) error {
 	files := slices.Concat(i.broken, i.obsolete)
 	var values map[string][]byte
@@ -82,36 +82,36 @@ func (i *inspection) repair(o Options) error {
 	return i.writeBallot(o, values)
 }
 
-// rebuild empties the journal, so that the server catches up from a leader as a non-voter.
-// The server keeps its ID and term. It forgets its history, because the cluster may have
-// been recovered without it.
+// rebuild empties the journal, so that the server catches up from a leader as a non-voter. The server
+// keeps its ID and term. It drops its history ID, because the cluster may have been recovered without
+// it.
 func (i *inspection) rebuild(o Options) (aside string, err error) {
 	if aside, err = setAsideAll(i.dir); err != nil {
 		return "", err
 	}
 	reason := reasonDamage
-	if i.ballot.text(divergedKey) != "" {
+	if i.ballot.getString(divergedKey) != "" {
 		reason = reasonChecksum
 	}
 	return aside, i.writeBallot(o, map[string][]byte{
-		serverKey:     []byte(cmp.Or(i.ballot.text(serverKey), o.ID)),
-		termKey:       endian.AppendUint64(nil, i.lastTerm()),
-		catchUpKey:    []byte("true"),
-		rebuiltKey:    []byte(strconv.FormatInt(time.Now().Unix(), 10)),
-		rebuiltWhyKey: []byte(reason),
+		serverKey:        []byte(cmp.Or(i.ballot.getString(serverKey), o.ID)),
+		termKey:          endian.AppendUint64(nil, i.lastTerm()),
+		catchUpKey:       []byte("true"),
+		rebuiltKey:       []byte(strconv.FormatInt(time.Now().Unix(), 10)),
+		rebuildReasonKey: []byte(reason),
 	})
 }
 
 // lastTerm is the highest term that the server is known to have seen.
 func (i *inspection) lastTerm() uint64 { return max(i.ballot.term(), i.watermark.Term) }
 
-// writeBallot creates the ballot, whose turn continues after the watermark's.
+// writeBallot creates the ballot file, with a generation after the watermark's.
 func (i *inspection) writeBallot(o Options, values map[string][]byte) error {
-	b, err := openBallot(filepath.Join(i.dir, ballotFile), o.Log)
+	b, err := openStableStore(filepath.Join(i.dir, ballotFile), o.Log)
 	if err != nil {
 		return err
 	}
-	b.turn = i.watermark.Turn
+	b.generation = i.watermark.Generation
 	maps.DeleteFunc(values, func(_ string, value []byte) bool { return len(value) == 0 })
 	return errors.Join(b.write(values), b.Close(), syncDir(i.dir))
 }
@@ -119,7 +119,7 @@ func (i *inspection) writeBallot(o Options, values map[string][]byte) error {
 // setAsideAll moves all of a journal's data aside. The ballot goes last: while it records
 // the term, an interrupted move is not mistaken for a new journal.
 func setAsideAll(dir string) (string, error) {
-	spares, err := filepath.Glob(filepath.Join(dir, logDir, spare+"*"))
+	spares, err := filepath.Glob(filepath.Join(dir, logDir, sparePrefix+"*"))
 	if err != nil {
 		return "", err
 	}

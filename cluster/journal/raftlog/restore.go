@@ -17,34 +17,33 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Saved is the head of a saved state.
+// Saved is the header of a snapshot file written by [Journal.SaveSnapshot].
 type Saved struct {
-	Cluster     string    `json:"cluster"` // its name; empty: it had none
+	Cluster     string    `json:"cluster"` // empty if the cluster has no name
 	Incarnation uint64    `json:"incarnation"`
 	Sequence    uint64    `json:"sequence"`
 	Objects     int       `json:"objects"`
 	Time        time.Time `json:"time"`
 }
 
-// A saved state is this line, then its head as JSON with the CRC-32C of that in
-// hexadecimal, and then what journal.State.Encode writes, with a checksum of
-// its own at its end.
+// A snapshot file is savedMagic, a line with the header as JSON and its CRC-32C in hexadecimal, and
+// the output of journal.State.Encode, which ends with its own checksum.
 const savedMagic = "troupe snapshot 1\n"
 
-// partSize is how much of a saved state goes into one entry.
+// partSize is the number of snapshot bytes per log entry during a restore.
 const partSize = 1 << 20
 
-// SaveSnapshot writes what this server's replica shows now, on any server. On
-// one that is cut off that may be old: ReadIndex and Hub.Reached first.
+// SaveSnapshot writes this server's current state. A partitioned server's may be stale; call ReadIndex
+// and Hub.Reached first to rule that out.
 func (j *Journal) SaveSnapshot(w io.Writer) (Saved, error) {
 	state := j.Hub().Snapshot()
 	saved := Saved{
-		Cluster: j.ballot.text(clusterKey), Incarnation: state.Incarnation(), Sequence: state.Seq(),
+		Cluster: j.stable.getString(clusterKey), Incarnation: state.Incarnation(), Sequence: state.Seq(),
 		Objects: state.Len(), Time: time.Now().UTC(),
 	}
-	head, err := json.Marshal(saved)
+	header, err := json.Marshal(saved)
 	if err == nil {
-		_, err = fmt.Fprintf(w, "%s%s %08x\n", savedMagic, head, crc32.Checksum(head, castagnoli))
+		_, err = fmt.Fprintf(w, "%s%s %08x\n", savedMagic, header, crc32.Checksum(header, castagnoli))
 	}
 	if err == nil {
 		err = state.Encode(w)
@@ -55,21 +54,19 @@ func (j *Journal) SaveSnapshot(w io.Writer) (Saved, error) {
 	return saved, nil
 }
 
-// Restore replaces the state of the whole cluster with one that SaveSnapshot
-// wrote; only the leader can do it. The state goes through the log as any other
-// entry, so that it is there on all servers or on none. It is in a new
-// incarnation, above every number that was ever given, and all watchers are
-// told that what they saw is gone. Leadership is announced anew with the new
-// epoch. r is read and checked before anything is changed. amend says what is to
-// be other than it was saved, seeing what there is now.
+// Restore replaces the cluster state with a snapshot from SaveSnapshot. It must run on the leader. The
+// snapshot is verified first and then replicated through the log, so it takes effect on all servers or
+// on none. It starts a new incarnation above all earlier sequence numbers: watchers get ErrGone, and
+// leadership is announced again with the new epoch. amend receives the saved and the current state,
+// and returns changes to apply to the saved one.
 func (j *Journal) Restore(ctx context.Context, r io.Reader, amend func(saved, now *journal.State) ([]journal.Change, error)) (Saved, error) {
-	saved, state, err := ReadSaved(r, j.ballot.text(clusterKey), j.options.Decode)
+	saved, state, err := ReadSaved(r, j.stable.getString(clusterKey), j.options.Decode)
 	if err != nil {
 		return Saved{}, fmt.Errorf("restore: %w: nothing was changed", err)
 	}
-	j.proposing.Lock() // nothing may come between the parts
+	j.proposing.Lock() // the parts must be consecutive in the log
 	defer j.proposing.Unlock()
-	term := j.term.Load()
+	term := j.leaderTerm.Load()
 	if term == 0 {
 		return Saved{}, fmt.Errorf("restore: %w", journal.ErrNotLeader)
 	}
@@ -119,11 +116,11 @@ func ReadSaved(r io.Reader, cluster string, decode journal.Decoder) (Saved, *jou
 	} else if err != nil {
 		return saved, nil, err
 	}
-	head, sum, _ := cutLast(strings.TrimSuffix(line, "\n"), " ")
-	if sum != fmt.Sprintf("%08x", crc32.Checksum([]byte(head), castagnoli)) {
+	header, sum, _ := cutLast(strings.TrimSuffix(line, "\n"), " ")
+	if sum != fmt.Sprintf("%08x", crc32.Checksum([]byte(header), castagnoli)) {
 		return saved, nil, errors.New("the snapshot header is damaged")
 	}
-	if err := json.Unmarshal([]byte(head), &saved); err != nil {
+	if err := json.Unmarshal([]byte(header), &saved); err != nil {
 		return saved, nil, fmt.Errorf("decode the snapshot header: %w", err)
 	}
 	if saved.Cluster != "" && cluster != "" && saved.Cluster != cluster {

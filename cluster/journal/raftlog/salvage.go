@@ -71,10 +71,10 @@ func (s *salvage) apply(log *raft.Log) error {
 func intactRecords(data []byte, start uint64) iter.Seq[*raft.Log] {
 	return func(yield func(*raft.Log) bool) {
 		most := uint64(len(data))
-		for rest := data; len(rest) >= headSize+metaSize; {
-			// The index rules out most offsets before parse computes a checksum.
-			if index := endian.Uint64(rest[headSize+8:]); index >= start && index-start < most {
-				if size, _, _, ok := parse(rest); ok {
+		for rest := data; len(rest) >= recordHeaderSize+metaSize; {
+			// The index rules out most offsets before parseRecord computes a checksum.
+			if index := endian.Uint64(rest[recordHeaderSize+8:]); index >= start && index-start < most {
+				if size, _, _, ok := parseRecord(rest); ok {
 					var log raft.Log
 					if decodeRecord(rest[:size], &log) && !yield(&log) {
 						return

@@ -14,42 +14,41 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// KnownServer is what others know of a server: where it was last seen, and
-// whether it lives. Nothing rests on the address being right: a server is
-// asked for its id wherever it is sought.
+// KnownServer is a server's liveness and last seen address, as reported outside Raft. A wrong address
+// is harmless, because every connection verifies the server's ID.
 type KnownServer struct {
 	ID      string
 	Address string // empty: unknown
 	Alive   bool
 }
 
-// Server is one of the journal's servers.
+// Server is the status of a Raft member.
 type Server struct {
 	ID      string
 	Address string
-	Voter   bool // false: it follows, and gets a vote when it has kept up for a while
+	Voter   bool // a non-voter replicates the log and is promoted once it is stable
 	Leader  bool
-	// LastContact is how long ago this server heard of that one; negative:
-	// never. A leader hears of all, others of the leader alone.
+	// LastContact is the time since this server heard from the member, or negative if it never did.
+	// Followers have contact only with the leader.
 	LastContact time.Duration
-	// Lag is how many entries of the log are not known to be on its disk.
-	// Leaders know it of all, others of nobody but themselves.
+	// Lag is the number of entries that the member has not acknowledged, which only the leader knows. For
+	// the local server it is the number of unapplied entries.
 	Lag uint64
-	// Healthy is what the autopilot thinks, on the leader alone: alive, in
-	// contact, and not far behind.
+	// Healthy means that autopilot finds the member alive, in contact and not far behind. Only the leader
+	// sets it.
 	Healthy bool
-	// StableSince is when Healthy last changed, on the leader alone.
+	// StableSince is when Healthy last changed. Only the leader sets it.
 	StableSince time.Time
 }
 
-// Servers are the journal's servers as this one knows them, sorted by id.
+// Servers returns the members in this server's Raft configuration, sorted by ID.
 func (j *Journal) Servers() []Server {
 	var servers []Server
-	leading := j.term.Load()
+	term := j.leaderTerm.Load()
 	leader, _ := j.Leader()
 	last := j.raft.LastIndex()
 	healths := j.autopilot.healths()
-	for _, s := range j.configured() {
+	for _, s := range j.configuredServers() {
 		server := Server{
 			ID: string(s.ID), Address: string(s.Address), Voter: s.Suffrage == raft.Voter, Leader: string(s.ID) == leader,
 			LastContact: -1,
@@ -58,17 +57,17 @@ func (j *Journal) Servers() []Server {
 		case s.ID == j.id:
 			server.LastContact = 0
 			server.Lag = last - min(last, j.raft.AppliedIndex())
-		case leading != 0:
-			if one, ok := j.peers.get(s.ID, leading); ok {
-				server.LastContact = time.Since(one.heard)
-				server.Lag = last - min(last, one.index)
+		case term != 0:
+			if progress, ok := j.followers.get(s.ID, term); ok {
+				server.LastContact = time.Since(progress.lastContact)
+				server.Lag = last - min(last, progress.matchIndex)
 			} else {
 				server.Lag = last
 			}
 		case server.Leader:
 			server.LastContact = time.Since(j.raft.LastContact())
 		}
-		if health, ok := healths[s.ID]; ok && leading != 0 {
+		if health, ok := healths[s.ID]; ok && term != 0 {
 			server.Healthy, server.StableSince = health.Healthy, health.StableSince
 		}
 		servers = append(servers, server)
@@ -77,21 +76,19 @@ func (j *Journal) Servers() []Server {
 	return servers
 }
 
-func (j *Journal) configured() []raft.Server {
+func (j *Journal) configuredServers() []raft.Server {
 	return j.raft.GetConfiguration().Configuration().Servers
 }
 
-func (j *Journal) known() []KnownServer {
+func (j *Journal) knownServers() []KnownServer {
 	if j.options.Known == nil {
 		return nil
 	}
 	return j.options.Known()
 }
 
-// AddServer makes server id, which is reached at address, one of the journal's
-// servers: it follows at once, and gets a vote when it has kept up for
-// Options.StableTime. One that is there already at another address is sought
-// at the new one from now on. Only the leader can do it.
+// AddServer adds a non-voter, which is promoted after it has been healthy for Options.StableTime. For
+// an existing member it updates the address. It must run on the leader.
 func (j *Journal) AddServer(ctx context.Context, id, address string) error {
 	if err := j.addServer(ctx, raft.ServerID(id), raft.ServerAddress(address)); err != nil {
 		return fmt.Errorf("add server %s at %s: %w", id, address, err)
@@ -106,47 +103,46 @@ func (j *Journal) addServer(ctx context.Context, id raft.ServerID, address raft.
 	if j.layer == nil {
 		return errors.New("this server was opened in single-node mode: open it with an address and a network transport")
 	}
-	if j.term.Load() == 0 {
+	if j.leaderTerm.Load() == 0 {
 		return journal.ErrNotLeader
 	}
-	var there, tenant *raft.Server
-	for _, s := range j.configured() {
+	var existing, conflicting *raft.Server
+	for _, s := range j.configuredServers() {
 		switch {
 		case s.ID == id:
-			there = &s
+			existing = &s
 		case s.Address == address:
-			tenant = &s
+			conflicting = &s
 		}
 	}
-	if there != nil && there.Address == address {
+	if existing != nil && existing.Address == address {
 		return nil
 	}
-	if there != nil && j.layer.who(string(id), string(there.Address)) == nil {
-		return fmt.Errorf("server %s is already running at %s: two servers have the same ID, perhaps because a data directory was copied; stop the other server, or remove its journal directory and join it as a new server", id, there.Address)
+	if existing != nil && j.layer.ping(string(id), string(existing.Address)) == nil {
+		return fmt.Errorf("server %s is already running at %s: two servers have the same ID, perhaps because a data directory was copied; stop the other server, or remove its journal directory and join it as a new server", id, existing.Address)
 	}
-	if err := j.layer.who(string(id), string(address)); err != nil {
+	if err := j.layer.ping(string(id), string(address)); err != nil {
 		return fmt.Errorf("cannot connect to it: %w", err)
 	}
-	if tenant != nil {
-		// Another answers at its address: it is gone, or somewhere else.
-		j.log.Info("journal: removing a server whose address now belongs to another server", "server", string(tenant.ID), "address", string(address))
-		if err := j.change(ctx, j.raft.RemoveServer(tenant.ID, 0, 0)); err != nil {
-			return fmt.Errorf("remove server %s, which had the same address: %w", tenant.ID, err)
+	if conflicting != nil {
+		// The new server responds at this member's address, so the member is gone or has moved.
+		j.log.Info("journal: removing a server whose address now belongs to another server", "server", string(conflicting.ID), "address", string(address))
+		if err := j.waitConfigChange(ctx, j.raft.RemoveServer(conflicting.ID, 0, 0)); err != nil {
+			return fmt.Errorf("remove server %s, which had the same address: %w", conflicting.ID, err)
 		}
 	}
-	return j.place(ctx, id, address, there != nil && there.Suffrage == raft.Voter)
+	return j.putServer(ctx, id, address, existing != nil && existing.Suffrage == raft.Voter)
 }
 
-// place writes where a server is.
-func (j *Journal) place(ctx context.Context, id raft.ServerID, address raft.ServerAddress, voter bool) error {
+// putServer adds a server to the Raft configuration or updates its address.
+func (j *Journal) putServer(ctx context.Context, id raft.ServerID, address raft.ServerAddress, voter bool) error {
 	if voter {
-		return j.change(ctx, j.raft.AddVoter(id, address, 0, enqueueTime))
+		return j.waitConfigChange(ctx, j.raft.AddVoter(id, address, 0, enqueueTimeout))
 	}
-	return j.change(ctx, j.raft.AddNonvoter(id, address, 0, enqueueTime))
+	return j.waitConfigChange(ctx, j.raft.AddNonvoter(id, address, 0, enqueueTimeout))
 }
 
-// change waits for a change of the configuration.
-func (j *Journal) change(ctx context.Context, f raft.Future) error {
+func (j *Journal) waitConfigChange(ctx context.Context, f raft.Future) error {
 	err := j.wait(ctx, f)
 	switch {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
@@ -157,13 +153,11 @@ func (j *Journal) change(ctx context.Context, f raft.Future) error {
 	return nil
 }
 
-// inContact is how fresh an answer must be for its server to be in contact: some
-// twenty pauses between heartbeats.
-func (j *Journal) inContact() time.Duration { return 2 * j.options.Heartbeat }
+// contactTimeout is how long a server counts as reachable after a response: about twenty heartbeats.
+func (j *Journal) contactTimeout() time.Duration { return 2 * j.options.Heartbeat }
 
-// RemoveServer takes server id out of the journal's servers. It is refused when
-// those that stay could not go on. Only the leader can do it; one that removes
-// itself leads no longer.
+// RemoveServer removes a member, unless the remaining reachable voters would have no quorum. It must
+// run on the leader. A leader that removes itself steps down.
 func (j *Journal) RemoveServer(ctx context.Context, id string) error {
 	if err := j.removeServer(ctx, raft.ServerID(id)); err != nil {
 		return fmt.Errorf("remove server %s: %w", id, err)
@@ -172,23 +166,23 @@ func (j *Journal) RemoveServer(ctx context.Context, id string) error {
 }
 
 func (j *Journal) removeServer(ctx context.Context, id raft.ServerID) error {
-	if j.term.Load() == 0 {
+	if j.leaderTerm.Load() == 0 {
 		return journal.ErrNotLeader
 	}
-	var ids, lost []string
-	voters, there, found := 0, 0, false
-	for _, s := range j.configured() {
+	var ids, unreachable []string
+	voters, reachable, found := 0, 0, false
+	for _, s := range j.configuredServers() {
 		ids = append(ids, string(s.ID))
 		switch {
 		case s.ID == id:
 			found = true
 		case s.Suffrage != raft.Voter:
-		case s.ID == j.id || j.layer.who(string(s.ID), string(j.where(s.ID, s.Address))) == nil: // now, not a moment ago
+		case s.ID == j.id || j.layer.ping(string(s.ID), string(j.resolveAddress(s.ID, s.Address))) == nil: // probe now: the last contact may be stale
 			voters++
-			there++
+			reachable++
 		default:
 			voters++
-			lost = append(lost, string(s.ID))
+			unreachable = append(unreachable, string(s.ID))
 		}
 	}
 	switch {
@@ -196,15 +190,15 @@ func (j *Journal) removeServer(ctx context.Context, id raft.ServerID) error {
 		return fmt.Errorf("the servers are %s", strings.Join(ids, ", "))
 	case voters == 0:
 		return errors.New("it is the only voter: add another server first")
-	case there <= voters/2:
+	case reachable <= voters/2:
 		return fmt.Errorf("quorum would be lost: of the %d remaining voters, these are unreachable: %s; remove them first, or bring them back online",
-			voters, strings.Join(lost, ", "))
+			voters, strings.Join(unreachable, ", "))
 	}
-	return j.change(ctx, j.raft.RemoveServer(id, 0, enqueueTime))
+	return j.waitConfigChange(ctx, j.raft.RemoveServer(id, 0, enqueueTimeout))
 }
 
-// TransferLeadership hands on to the voter that is furthest; it returns once
-// this server leads no longer.
+// TransferLeadership transfers leadership to the most up-to-date reachable voter, and returns once
+// this server has stepped down.
 func (j *Journal) TransferLeadership(ctx context.Context) error {
 	if err := j.transfer(ctx); err != nil {
 		return fmt.Errorf("transfer leadership: %w", err)
@@ -213,7 +207,7 @@ func (j *Journal) TransferLeadership(ctx context.Context) error {
 }
 
 func (j *Journal) transfer(ctx context.Context) error {
-	term := j.term.Load()
+	term := j.leaderTerm.Load()
 	if term == 0 {
 		return journal.ErrNotLeader
 	}
@@ -222,12 +216,12 @@ func (j *Journal) transfer(ctx context.Context) error {
 		index uint64
 	}
 	var candidates []candidate
-	for _, s := range j.configured() {
+	for _, s := range j.configuredServers() {
 		if s.ID == j.id || s.Suffrage != raft.Voter {
 			continue
 		}
-		if one, ok := j.peers.get(s.ID, term); ok && time.Since(one.heard) < j.inContact() {
-			candidates = append(candidates, candidate{s, one.index})
+		if progress, ok := j.followers.get(s.ID, term); ok && time.Since(progress.lastContact) < j.contactTimeout() {
+			candidates = append(candidates, candidate{s, progress.matchIndex})
 		}
 	}
 	if len(candidates) == 0 {
@@ -241,31 +235,31 @@ func (j *Journal) transfer(ctx context.Context) error {
 			return nil
 		}
 		errs = append(errs, fmt.Errorf("to server %s at %s: %w", c.ID, c.Address, err))
-		if ctx.Err() != nil || j.term.Load() != term {
+		if ctx.Err() != nil || j.leaderTerm.Load() != term {
 			break
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// readdress brings the configuration up to where the servers are.
-func (j *Journal) readdress() {
-	term := j.term.Load()
-	for _, s := range j.configured() {
-		now := s.Address
+// updateAddresses writes changed server addresses to the Raft configuration, after verifying them.
+func (j *Journal) updateAddresses() {
+	term := j.leaderTerm.Load()
+	for _, s := range j.configuredServers() {
+		current := s.Address
 		if j.layer != nil {
-			now = j.where(s.ID, s.Address)
+			current = j.resolveAddress(s.ID, s.Address)
 		}
-		if now == s.Address || s.ID != j.id && j.layer.who(string(s.ID), string(now)) != nil {
+		if current == s.Address || s.ID != j.id && j.layer.ping(string(s.ID), string(current)) != nil {
 			continue
 		}
-		if term == 0 || j.term.Load() != term {
+		if term == 0 || j.leaderTerm.Load() != term {
 			return
 		}
-		if err := j.place(j.stopped, s.ID, now, s.Suffrage == raft.Voter); err != nil {
-			j.log.Warn("journal: cannot record the new address of a server", "server", string(s.ID), "address", string(now), "error", err)
+		if err := j.putServer(j.ctx, s.ID, current, s.Suffrage == raft.Voter); err != nil {
+			j.log.Warn("journal: cannot record the new address of a server", "server", string(s.ID), "address", string(current), "error", err)
 			return
 		}
-		j.log.Info("journal: the address of a server changed", "server", string(s.ID), "address", string(now))
+		j.log.Info("journal: the address of a server changed", "server", string(s.ID), "address", string(current))
 	}
 }

@@ -22,42 +22,41 @@ import (
 	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
-// snapshotStore keeps raft's snapshots as raft's own store does, which reads them,
-// but writes each into room that was taken before: without the next snapshot the
-// log grows, and on a full disk nobody else would make room for it. A snapshot
-// that is no longer needed leaves its room to the next.
+// snapshotStore writes snapshots in the format of raft.FileSnapshotStore, which reads them, but into
+// preallocated files. Compacting the log needs a snapshot, so snapshots must succeed on a full disk.
+// An obsolete snapshot's files are recycled for the next one.
 type snapshotStore struct {
 	*raft.FileSnapshotStore
 	dir   string // of the snapshots
-	spare string // the directory that becomes the next one
+	spare string // preallocated directory for the next snapshot
 	log   *slog.Logger
 
-	mu      sync.Mutex
-	writing int            // snapshots, each of which leaves a spare directory
-	room    int64          // of the next ones; 0: not known
-	reading map[string]int // how many read a snapshot, which is not written over then
+	mu       sync.Mutex
+	writers  int            // snapshots being written; each leaves a spare directory
+	reserved int64          // bytes preallocated per snapshot; 0 if unknown
+	readers  map[string]int // by snapshot ID; a snapshot with readers is not overwritten
 }
 
 const (
-	snapshotsDir  = "snapshots" // names as raft's own store has them
-	unfinished    = ".tmp"
+	snapshotsDir  = "snapshots" // the names match raft.FileSnapshotStore's
+	tmpSuffix     = ".tmp"
 	stateFile     = "state.bin"
-	headFile      = "meta.json"
+	metaFile      = "meta.json"
 	snapshotsKept = 2
-	headRoom      = 4096 // far more than a head needs
+	metaReserve   = 4096 // bytes; far more than metaFile needs
 )
 
-// openSnapshots opens those in the journal's directory.
+// openSnapshots opens the snapshot store in the journal's directory.
 func openSnapshots(dir string, log *slog.Logger) (*snapshotStore, error) {
 	s := &snapshotStore{
-		dir: filepath.Join(dir, snapshotsDir), spare: filepath.Join(dir, "snapshot.spare"), log: log, reading: map[string]int{},
+		dir: filepath.Join(dir, snapshotsDir), spare: filepath.Join(dir, "snapshot.spare"), log: log, readers: map[string]int{},
 	}
-	left, err := filepath.Glob(filepath.Join(s.dir, "*"+unfinished)) // by a crash
+	leftovers, err := filepath.Glob(filepath.Join(s.dir, "*"+tmpSuffix)) // from a crash
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range left {
-		if err := s.reuse(name); err != nil {
+	for _, name := range leftovers {
+		if err := s.recycle(name); err != nil {
 			return nil, err
 		}
 	}
@@ -67,11 +66,11 @@ func openSnapshots(dir string, log *slog.Logger) (*snapshotStore, error) {
 	return s, s.reap()
 }
 
-// prepare gets room for a snapshot of that size, if it has not as much yet.
-func (s *snapshotStore) prepare(size int64) error {
+// preallocate ensures that space is reserved for a snapshot of size bytes.
+func (s *snapshotStore) preallocate(size int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.writing > 0 || s.room >= size {
+	if s.writers > 0 || s.reserved >= size {
 		return nil
 	}
 	all, err := s.List()
@@ -79,49 +78,47 @@ func (s *snapshotStore) prepare(size int64) error {
 		return err
 	}
 	if _, err = os.Stat(s.spare); errors.Is(err, fs.ErrNotExist) {
-		// It is the spare one once it has its room: an empty one is worth less than an
-		// old snapshot.
-		begun := s.spare + ".new"
-		if err = os.MkdirAll(begun, 0o755); err == nil {
-			err = reserveAll(begun, size)
+		// Rename only after allocating: takeSpare must not prefer an empty spare to an old snapshot.
+		tmp := s.spare + ".new"
+		if err = os.MkdirAll(tmp, 0o755); err == nil {
+			err = reserveSnapshot(tmp, size)
 		}
 		if err == nil {
-			err = os.Rename(begun, s.spare)
+			err = os.Rename(tmp, s.spare)
 		}
 	} else if err == nil {
-		err = reserveAll(s.spare, size)
+		err = reserveSnapshot(s.spare, size)
 	}
-	for _, old := range all { // each becomes the spare one in its turn
-		err = errors.Join(err, reserveAll(filepath.Join(s.dir, old.ID), size))
+	for _, old := range all { // each is eventually recycled as the spare
+		err = errors.Join(err, reserveSnapshot(filepath.Join(s.dir, old.ID), size))
 	}
 	if err == nil {
-		s.room = size
+		s.reserved = size
 	}
 	return err
 }
 
-// reserveAll gets the room of a snapshot of that size.
-func reserveAll(dir string, size int64) error {
-	return errors.Join(reserve(filepath.Join(dir, headFile), headRoom), reserve(filepath.Join(dir, stateFile), size))
+func reserveSnapshot(dir string, size int64) error {
+	return errors.Join(reserve(filepath.Join(dir, metaFile), metaReserve), reserve(filepath.Join(dir, stateFile), size))
 }
 
-// reserve gets a file size bytes of the disk, whatever it holds.
+// reserve allocates size bytes for a file without changing its content or length.
 func reserve(name string, size int64) error {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
-	var has unix.Stat_t
-	err = unix.Fstat(int(f.Fd()), &has)
-	// From what it has on: where that fails, a tmpfs takes back all of the range. One
-	// block of it may be the file system's own.
+	var stat unix.Stat_t
+	err = unix.Fstat(int(f.Fd()), &stat)
+	// Allocate only the missing part, because tmpfs releases the whole range on failure. One of the
+	// counted blocks may be file system metadata.
 	const block = 4096
-	if from := has.Blocks * 512 / block * block; err == nil && from < size {
+	if from := stat.Blocks * 512 / block * block; err == nil && from < size {
 		from = max(from-block, 0)
 		err = unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, from, size-from)
 	}
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		err = nil // such a file system promises nothing
+		err = nil // this file system cannot reserve space
 	}
 	if err != nil {
 		err = fmt.Errorf("allocate %d bytes for %s: %w", size, name, err)
@@ -129,36 +126,36 @@ func reserve(name string, size int64) error {
 	return errors.Join(err, f.Close())
 }
 
-// reuse makes a snapshot that is not needed the spare one, or removes it.
-func (s *snapshotStore) reuse(dir string) error {
+// recycle makes an obsolete snapshot the spare. It deletes it if it has readers or a spare exists.
+func (s *snapshotStore) recycle(dir string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, err := os.Stat(s.spare); !errors.Is(err, fs.ErrNotExist) || s.reading[filepath.Base(dir)] > 0 {
+	if _, err := os.Stat(s.spare); !errors.Is(err, fs.ErrNotExist) || s.readers[filepath.Base(dir)] > 0 {
 		return os.RemoveAll(dir)
 	}
-	s.room = 0 // prepare sees to what is missing
+	s.reserved = 0 // makes preallocate check again
 	return os.Rename(dir, s.spare)
 }
 
-// reap lets go of all but the newest snapshots.
+// reap recycles all but the newest snapshots.
 func (s *snapshotStore) reap() error {
 	all, err := s.List()
 	if err != nil {
 		return err
 	}
 	for _, old := range all[min(snapshotsKept, len(all)):] {
-		if err := s.reuse(filepath.Join(s.dir, old.ID)); err != nil {
+		if err := s.recycle(filepath.Join(s.dir, old.ID)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// take makes the spare directory the one of a snapshot that begins.
-func (s *snapshotStore) take(dir string) error {
+// takeSpare creates dir for a new snapshot, from the spare or the oldest snapshot if possible.
+func (s *snapshotStore) takeSpare(dir string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.room = 0
+	s.reserved = 0
 	err := os.Rename(s.spare, dir)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -167,20 +164,20 @@ func (s *snapshotStore) take(dir string) error {
 	if err != nil {
 		return err
 	}
-	if len(all) < snapshotsKept || s.reading[all[len(all)-1].ID] > 0 {
+	if len(all) < snapshotsKept || s.readers[all[len(all)-1].ID] > 0 {
 		return os.Mkdir(dir, 0o755)
 	}
-	return os.Rename(filepath.Join(s.dir, all[len(all)-1].ID), dir) // the newest is enough meanwhile
+	return os.Rename(filepath.Join(s.dir, all[len(all)-1].ID), dir) // the newest snapshot suffices meanwhile
 }
 
-// Open implements [raft.SnapshotStore]. Another server may take long to get a
-// snapshot, while there are newer ones.
+// Open implements [raft.SnapshotStore]. It counts readers, because a snapshot may become obsolete
+// while it is being sent to a slow follower.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	count := func(n int) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.reading[id] += n; s.reading[id] == 0 {
-			delete(s.reading, id)
+		if s.readers[id] += n; s.readers[id] == 0 {
+			delete(s.readers, id)
 		}
 	}
 	count(1)
@@ -204,72 +201,71 @@ func (r snapshotReader) Close() error {
 }
 
 // Create implements [raft.SnapshotStore].
-func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration, configured uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration, configIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	if version != 1 {
 		return nil, fmt.Errorf("cannot write a snapshot of version %d", version)
 	}
 	id := fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli())
-	k := &snapshotSink{store: s, dir: filepath.Join(s.dir, id+unfinished), sum: crc64.New(crc64.MakeTable(crc64.ECMA))}
-	k.head.SnapshotMeta = raft.SnapshotMeta{
-		Version: version, ID: id, Index: index, Term: term, Configuration: configuration, ConfigurationIndex: configured,
+	k := &snapshotSink{store: s, dir: filepath.Join(s.dir, id+tmpSuffix), sum: crc64.New(crc64.MakeTable(crc64.ECMA))}
+	k.meta.SnapshotMeta = raft.SnapshotMeta{
+		Version: version, ID: id, Index: index, Term: term, Configuration: configuration, ConfigurationIndex: configIndex,
 	}
-	if err := s.take(k.dir); err != nil {
+	if err := s.takeSpare(k.dir); err != nil {
 		return nil, err
 	}
 	var err error
 	if k.state, err = os.OpenFile(filepath.Join(k.dir, stateFile), os.O_RDWR|os.O_CREATE, 0o644); err != nil {
-		return nil, errors.Join(err, s.reuse(k.dir))
+		return nil, errors.Join(err, s.recycle(k.dir))
 	}
 	k.out = bufio.NewWriterSize(io.MultiWriter(k.state, k.sum), 64<<10)
-	s.write(1)
+	s.addWriters(1)
 	return k, nil
 }
 
-// write counts the snapshots that are being written.
-func (s *snapshotStore) write(more int) {
+func (s *snapshotStore) addWriters(delta int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.writing += more
+	s.writers += delta
 }
 
 // snapshotSink is a snapshot that is being written.
 type snapshotSink struct {
 	store *snapshotStore
 	dir   string
-	head  head
+	meta  snapshotMeta
 	state *os.File
 	sum   hash.Hash64
 	out   *bufio.Writer
 	done  bool
 }
 
-// head is what raft's own store expects beside a snapshot.
-type head struct {
+// snapshotMeta is the content of metaFile, as raft.FileSnapshotStore expects it.
+type snapshotMeta struct {
 	raft.SnapshotMeta
 	CRC []byte
 }
 
 // ID implements [raft.SnapshotSink].
-func (k *snapshotSink) ID() string { return k.head.ID }
+func (k *snapshotSink) ID() string { return k.meta.ID }
 
 // Write implements [raft.SnapshotSink].
 func (k *snapshotSink) Write(b []byte) (int, error) {
 	n, err := k.out.Write(b)
-	k.head.Size += int64(n)
+	k.meta.Size += int64(n)
 	return n, err
 }
 
-// Close implements [raft.SnapshotSink]: the snapshot is there, whole.
+// Close implements [raft.SnapshotSink]. It makes the snapshot durable and visible.
 func (k *snapshotSink) Close() error {
 	if k.done {
 		return nil
 	}
 	err := k.finish()
 	if err != nil {
-		return errors.Join(fmt.Errorf("write snapshot %s: %w", k.head.ID, err), k.Cancel())
+		return errors.Join(fmt.Errorf("write snapshot %s: %w", k.meta.ID, err), k.Cancel())
 	}
 	k.done = true
-	defer k.store.write(-1)
+	defer k.store.addWriters(-1)
 	if err := errors.Join(k.state.Close(), k.store.reap()); err != nil {
 		k.store.log.Warn("journal: cannot remove an old snapshot", "error", err)
 	}
@@ -280,37 +276,36 @@ func (k *snapshotSink) finish() error {
 	if err := k.out.Flush(); err != nil {
 		return err
 	}
-	if err := settle(k.state, k.head.Size); err != nil {
+	if err := truncateAndSync(k.state, k.meta.Size); err != nil {
 		return err
 	}
-	k.head.CRC = k.sum.Sum(nil)
-	text, err := checkedjson.Marshal(k.head)
+	k.meta.CRC = k.sum.Sum(nil)
+	text, err := checkedjson.Marshal(k.meta)
 	if err != nil {
 		return err
 	}
-	f, err := os.OpenFile(filepath.Join(k.dir, headFile), os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := os.OpenFile(filepath.Join(k.dir, metaFile), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
 	if _, err = f.WriteAt(text, 0); err == nil {
-		err = settle(f, int64(len(text)))
+		err = truncateAndSync(f, int64(len(text)))
 	}
 	if err := errors.Join(err, f.Close(), syncDir(k.dir)); err != nil {
 		return err
 	}
-	if err := os.Rename(k.dir, strings.TrimSuffix(k.dir, unfinished)); err != nil {
+	if err := os.Rename(k.dir, strings.TrimSuffix(k.dir, tmpSuffix)); err != nil {
 		return err
 	}
 	return syncDir(k.store.dir)
 }
 
-// settle brings f to the disk with that size. What a longer one held before goes,
-// its room stays.
-func settle(f *os.File, size int64) error {
+// truncateAndSync drops a recycled file's old data beyond size, keeps its space reserved, and syncs it.
+func truncateAndSync(f *os.File, size int64) error {
 	info, err := f.Stat()
 	if err == nil && info.Size() > size {
 		if err = f.Truncate(size); err == nil {
-			_ = reserve(f.Name(), info.Size()) // if nobody was quicker
+			_ = reserve(f.Name(), info.Size()) // best effort: another process may have taken the space
 		}
 	}
 	return errors.Join(err, f.Sync())
@@ -322,6 +317,6 @@ func (k *snapshotSink) Cancel() error {
 		return nil
 	}
 	k.done = true
-	defer k.store.write(-1)
-	return errors.Join(k.state.Close(), k.store.reuse(k.dir))
+	defer k.store.addWriters(-1)
+	return errors.Join(k.state.Close(), k.store.recycle(k.dir))
 }

@@ -48,7 +48,7 @@ func TestASnapshotIsReadWhileNewerOnesAreWritten(t *testing.T) {
 	if err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes that begin with %x, %v; want %d of %x", len(got), got[:1], err, len(want), want[:1])
 	}
-	if err := file.Close(); err != nil || len(s.reading) > 0 || s.writing != 0 {
-		t.Errorf("%v, still read: %v, written: %d", err, s.reading, s.writing)
+	if err := file.Close(); err != nil || len(s.readers) > 0 || s.writers != 0 {
+		t.Errorf("%v, still read: %v, written: %d", err, s.readers, s.writers)
 	}
 }

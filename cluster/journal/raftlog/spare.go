@@ -10,42 +10,41 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Spare files are segments to be: they have their room on the disk, so that the
-// log goes on when everybody else has filled it. That room is never given back:
-// a segment that is no longer needed becomes a spare file where one is missing.
-// They are numbered, and the last one is used first.
+// Spares are preallocated files for future log segments, so that appends continue when other processes
+// have filled the disk. Their space is never released: an obsolete segment is recycled whenever a
+// spare is missing. Spares are numbered, and the highest is used first.
 const (
-	spare = "spare"
-	// unready is a spare file that is being made, or still holds records; stocked
-	// is one that is made beside the writes.
-	unready = "spare.new"
-	stocked = "spare.stock"
+	sparePrefix = "spare"
+	// Temporary names for a spare that is being allocated or zeroed. refillSpares has its own, because it
+	// runs concurrently with appends.
+	spareTemp       = "spare.new"
+	spareRefillTemp = "spare.stock"
 )
 
 func (l *diskLog) spareName(i int) string {
-	name := spare
+	name := sparePrefix
 	if i > 0 {
-		name = fmt.Sprintf("%s.%d", spare, i)
+		name = fmt.Sprintf("%s.%d", sparePrefix, i)
 	}
 	return filepath.Join(l.dir, name)
 }
 
-// countSpares finds the spare files of an earlier life.
+// countSpares counts the usable spares from a previous run and deletes the others.
 func (l *diskLog) countSpares() error {
-	for ; ; l.ready++ {
-		info, err := os.Stat(l.spareName(l.ready))
+	for ; ; l.readySpares++ {
+		info, err := os.Stat(l.spareName(l.readySpares))
 		if errors.Is(err, fs.ErrNotExist) {
 			break
 		}
 		if err != nil {
 			return err
 		}
-		if info.Size() != l.segmentSize { // of another size of segments, or made on a full disk
+		if info.Size() != l.segmentSize { // the segment size changed, or the disk was full
 			break
 		}
 	}
-	// What stands behind a gap is not known as spare.
-	names, err := filepath.Glob(filepath.Join(l.dir, spare+"*"))
+	// Spares after a gap in the numbering were not counted.
+	names, err := filepath.Glob(filepath.Join(l.dir, sparePrefix+"*"))
 	if err != nil {
 		return err
 	}
@@ -60,7 +59,7 @@ func (l *diskLog) countSpares() error {
 }
 
 func (l *diskLog) isSpare(name string) bool {
-	for i := range l.ready {
+	for i := range l.readySpares {
 		if l.spareName(i) == name {
 			return true
 		}
@@ -68,73 +67,73 @@ func (l *diskLog) isSpare(name string) bool {
 	return false
 }
 
-// left is how much can be written whatever the disk has left.
-func (l *diskLog) left() int64 {
-	l.writing.Lock()
-	defer l.writing.Unlock()
-	left := int64(l.ready) * l.segmentSize
+// reserveLeft returns how many bytes can be appended without free disk space.
+func (l *diskLog) reserveLeft() int64 {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
+	left := int64(l.readySpares) * l.segmentSize
 	if n := len(l.segments); n > 0 {
 		left += max(l.segmentSize-l.segments[n-1].end, 0)
 	}
 	return left
 }
 
-// stock makes the spare files that are missing, as far as there is room.
-func (l *diskLog) stock() error {
+// refillSpares creates missing spares until there are enough or allocation fails.
+func (l *diskLog) refillSpares() error {
 	for {
-		l.writing.Lock()
-		enough := l.ready >= l.spares
-		l.writing.Unlock()
+		l.writeMu.Lock()
+		enough := l.readySpares >= l.wantSpares
+		l.writeMu.Unlock()
 		if enough {
 			return nil
 		}
-		// Beside the writes, which go on meanwhile.
-		f, err := l.makeSpare(stocked)
+		// Allocate outside the lock, so that appends continue.
+		f, err := l.makeSpare(spareRefillTemp)
 		if err != nil {
 			return err
 		}
-		l.writing.Lock()
-		err = l.keep(f.Name())
-		l.writing.Unlock()
+		l.writeMu.Lock()
+		err = l.addSpare(f.Name())
+		l.writeMu.Unlock()
 		if err := errors.Join(err, f.Close()); err != nil {
 			return err
 		}
 	}
 }
 
-// keep puts a file with its room to the spare ones.
-func (l *diskLog) keep(name string) error {
-	if err := os.Rename(name, l.spareName(l.ready)); err != nil {
+// addSpare renames a preallocated file to the next spare's name.
+func (l *diskLog) addSpare(name string) error {
+	if err := os.Rename(name, l.spareName(l.readySpares)); err != nil {
 		return err
 	}
-	l.ready++
+	l.readySpares++
 	return nil
 }
 
-// prepareSpare gets the next segment's room while there is some.
+// prepareSpare preallocates the next segment while the disk has space.
 func (l *diskLog) prepareSpare() {
-	f, err := l.makeSpare(unready)
+	f, err := l.makeSpare(spareTemp)
 	if err == nil {
-		err = errors.Join(l.keep(f.Name()), f.Close())
+		err = errors.Join(l.addSpare(f.Name()), f.Close())
 	}
 	if err != nil {
 		l.log.Warn("journal: cannot preallocate the next log segment yet", "error", err)
 	}
 }
 
-// takeSpare returns a spare file, made if need be.
+// takeSpare returns a spare, creating one if necessary.
 func (l *diskLog) takeSpare() (*os.File, error) {
-	if l.ready == 0 {
-		return l.makeSpare(unready)
+	if l.readySpares == 0 {
+		return l.makeSpare(spareTemp)
 	}
-	f, err := os.OpenFile(l.spareName(l.ready-1), os.O_RDWR, 0)
+	f, err := os.OpenFile(l.spareName(l.readySpares-1), os.O_RDWR, 0)
 	if err == nil {
-		l.ready--
+		l.readySpares--
 	}
 	return f, err
 }
 
-// makeSpare makes a file of that name that has a segment's room.
+// makeSpare creates a file and allocates one segment's space for it.
 func (l *diskLog) makeSpare(name string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(l.dir, name), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -146,33 +145,33 @@ func (l *diskLog) makeSpare(name string) (*os.File, error) {
 	return f, nil
 }
 
-// unname takes a segment's name away, so that it is none after a crash either.
-func (l *diskLog) unname(s *segment, again bool) error {
-	if again {
-		return os.Rename(s.f.Name(), filepath.Join(l.dir, unready))
+// unlinkSegment deletes s's file or renames it for recycling, so that it is not loaded after a crash.
+func (l *diskLog) unlinkSegment(s *segment, recycle bool) error {
+	if recycle {
+		return os.Rename(s.f.Name(), filepath.Join(l.dir, spareTemp))
 	}
 	return os.Remove(s.f.Name())
 }
 
-// reuse makes a spare file of a segment that has no name any more, and no reader.
-func (l *diskLog) reuse(f *os.File) {
-	name := filepath.Join(l.dir, unready)
-	err := syncDir(l.dir) // else a crash may leave the old name, and nothing behind it
+// recycle zeroes a segment that unlinkSegment has renamed and that has no readers, and makes it a spare.
+func (l *diskLog) recycle(f *os.File) {
+	name := filepath.Join(l.dir, spareTemp)
+	err := syncDir(l.dir) // or a crash could leave a zeroed file under the segment's name
 	if err == nil {
-		err = zero(f, 0, l.segmentSize)
+		err = zeroRange(f, 0, l.segmentSize)
 	}
 	if err == nil {
 		err = f.Sync()
 	}
 	if err == nil {
-		err = l.keep(name)
+		err = l.addSpare(name)
 	}
 	if err != nil {
 		l.log.Warn("journal: cannot recycle an obsolete log segment", "error", errors.Join(err, os.Remove(name)))
 	}
 }
 
-// allocate gives f size bytes of the disk.
+// allocate extends f to size bytes, backed by disk space.
 func allocate(f *os.File, size int64) error {
 	info, err := f.Stat()
 	if err != nil || info.Size() >= size {
@@ -180,7 +179,7 @@ func allocate(f *os.File, size int64) error {
 	}
 	err = unix.Fallocate(int(f.Fd()), 0, info.Size(), size-info.Size())
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		err = fill(f, info.Size(), size)
+		err = writeZeros(f, info.Size(), size)
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("allocate %d bytes for %s: %w", size, f.Name(), err), f.Truncate(info.Size()))
@@ -188,8 +187,8 @@ func allocate(f *os.File, size int64) error {
 	return f.Sync()
 }
 
-// fill writes zeros where the file system has no other way to reserve room.
-func fill(f *os.File, from, to int64) error {
+// writeZeros is the fallback for file systems without fallocate.
+func writeZeros(f *os.File, from, to int64) error {
 	zeros := make([]byte, 1<<20)
 	for from < to {
 		n, err := f.WriteAt(zeros[:min(int64(len(zeros)), to-from)], from)
@@ -201,11 +200,10 @@ func fill(f *os.File, from, to int64) error {
 	return nil
 }
 
-// zero overwrites what stands from one place of f to another. The file keeps its
-// room, and none is needed.
-func zero(f *os.File, from, to int64) error {
+// zeroRange zeroes a range of f in place. It neither releases nor needs disk space.
+func zeroRange(f *os.File, from, to int64) error {
 	if from >= to || unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_ZERO_RANGE|unix.FALLOC_FL_KEEP_SIZE, from, to-from) == nil {
 		return nil
 	}
-	return fill(f, from, to) // by hand, where the file system cannot
+	return writeZeros(f, from, to)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/diskprobe"
 )
 
-// Raft's heartbeats need no disk, so a leader whose disk has stalled would stay in office and
+// Raft's heartbeats need no disk, so a leader whose disk has stalled would remain leader and
 // commit nothing. It cannot transfer leadership either, because Raft's main loop is blocked in
 // the write. It resigns instead: it sends no more heartbeats in its term, and the other voters
 // hold an election. It does so only if those with a fast disk form a quorum without it.
@@ -28,7 +28,7 @@ var errDiskStalled = errors.New("the server's disk has stalled")
 // writeTimer measures the write in progress of a single writer.
 type writeTimer struct {
 	started atomic.Pointer[time.Time]
-	failed  atomic.Bool // the last write did
+	failed  atomic.Bool // the last write failed
 }
 
 func (w *writeTimer) begin() { w.started.Store(new(time.Now())) }
@@ -47,7 +47,7 @@ func (w *writeTimer) pending() time.Duration {
 
 // pendingWrite returns the age of the oldest unfinished write or retried read that commits depend on.
 func (j *Journal) pendingWrite() time.Duration {
-	return max(j.disk.writes.pending(), j.mark.writes.pending(), j.ballot.writes.pending(), j.retriedRead.pending())
+	return max(j.wal.writes.pending(), j.applied.writes.pending(), j.stable.writes.pending(), j.retriedRead.pending())
 }
 
 // stallTimeout is longer than an election, which is the cost of acting on a stall.
@@ -55,7 +55,7 @@ func (j *Journal) stallTimeout() time.Duration { return 2*time.Second + 2*j.opti
 
 // Stalled reports whether the replica cannot advance, because its disk hangs or fails.
 func (j *Journal) Stalled() bool {
-	return j.pendingWrite() >= j.stallTimeout() || j.disk.writes.failed.Load()
+	return j.pendingWrite() >= j.stallTimeout() || j.wal.writes.failed.Load()
 }
 
 // resigned reports whether this server has resigned in the current term.
@@ -94,7 +94,7 @@ func (j *Journal) resignWhenStalled() {
 // othersCanCommit reports whether the other voters with a fast disk form a quorum.
 func (j *Journal) othersCanCommit() bool {
 	able := 0
-	for id, status := range j.pollServers(true, dialTime) {
+	for id, status := range j.pollServers(true, dialTimeout) {
 		if j.isVoter(id) && !status.CatchingUp && !status.SlowDisk {
 			able++
 		}
@@ -106,7 +106,7 @@ func (j *Journal) othersCanCommit() bool {
 // needs no leader.
 func (j *Journal) Responding() []string {
 	ids := []string{j.ID()}
-	if j.layer != nil && !j.Stalled() { // a greeting reads the ballot, which a stalled write locks
+	if j.layer != nil && !j.Stalled() { // a handshake reads the stable store, which a stalled write locks
 		for id := range j.pollServers(false, time.Second) {
 			ids = append(ids, string(id))
 		}
@@ -115,17 +115,17 @@ func (j *Journal) Responding() []string {
 }
 
 // pollServers returns the statuses of the other servers that respond.
-func (j *Journal) pollServers(probeDisk bool, timeout time.Duration) map[raft.ServerID]answer {
+func (j *Journal) pollServers(probeDisk bool, timeout time.Duration) map[raft.ServerID]response {
 	var mu sync.Mutex
 	var polls sync.WaitGroup
-	statuses := map[raft.ServerID]answer{}
-	for _, s := range j.configured() {
+	statuses := map[raft.ServerID]response{}
+	for _, s := range j.configuredServers() {
 		if s.ID == j.id {
 			continue
 		}
 		polls.Go(func() {
-			hello := greeting{To: string(s.ID), Purpose: purposeWho, ProbeDisk: probeDisk}
-			if conn, status, err := j.layer.connect(string(j.where(s.ID, s.Address)), hello, timeout); err == nil {
+			hello := handshake{To: string(s.ID), Purpose: purposeStatus, ProbeDisk: probeDisk}
+			if conn, status, err := j.layer.connect(string(j.resolveAddress(s.ID, s.Address)), hello, timeout); err == nil {
 				conn.Close()
 				mu.Lock()
 				defer mu.Unlock()
@@ -144,5 +144,5 @@ func newProber(dir string) *diskprobe.Prober {
 // slowDisk reports whether this server's disk is too slow for an election, in which a voter
 // syncs twice.
 func (j *Journal) slowDisk() bool {
-	return j.Stalled() || !j.prober.Responds(min(j.options.Heartbeat, dialTime)/2)
+	return j.Stalled() || !j.prober.Responds(min(j.options.Heartbeat, dialTimeout)/2)
 }

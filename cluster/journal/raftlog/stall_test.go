@@ -62,7 +62,7 @@ func TestAStalledLeaderWithoutASuccessorKeepsServingReads(t *testing.T) {
 			go func() { written <- leader.Barrier(t.Context()) }()
 			eventually(t, "the leader has considered resigning", func() bool {
 				must(t, leader.VerifyLeader(t.Context()))
-				return leader.pendingWrite() > leader.stallTimeout()+dialTime
+				return leader.pendingWrite() > leader.stallTimeout()+dialTimeout
 			})
 			resume()
 			must(t, await(t, written, "the write"))

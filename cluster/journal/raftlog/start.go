@@ -10,29 +10,30 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
+// start replays the local state, and then starts Raft and the background loops.
 func (j *Journal) start() error {
-	config := j.config()
+	config := j.raftConfig()
 	err := j.bootstrap(config)
 	if err == nil && j.options.CatchUp {
-		err = j.ballot.Set([]byte(catchUpKey), []byte("true"))
+		err = j.stable.Set([]byte(catchUpKey), []byte("true"))
 	}
 	if err != nil {
 		return err
 	}
-	if j.catchingUp.Store(j.ballot.text(catchUpKey) != ""); j.CatchingUp() {
+	if j.catchingUp.Store(j.stable.getString(catchUpKey) != ""); j.CatchingUp() {
 		if j.options.Stream == nil {
 			return errors.New("this server has not caught up with its cluster yet: start it as a member of that cluster")
 		}
 		config.HeartbeatTimeout, config.ElectionTimeout = noElection, noElection
 	}
-	if config.NoSnapshotRestoreOnStart, err = j.recall(j.kept); err != nil {
+	if config.NoSnapshotRestoreOnStart, err = j.replay(j.snapshots); err != nil {
 		return err
 	}
-	j.recalled = j.Hub().Seq() > 0 && !j.CatchingUp()
-	transport := j.transport()
-	j.wire = transport.(raft.WithClose)
-	if j.raft, err = raft.NewRaft(config, j.machine, retryingLog{j.logStore(), j}, j.ballot, j.kept, transport); err != nil {
-		return errors.Join(err, j.wire.Close())
+	j.replayed = j.Hub().Seq() > 0 && !j.CatchingUp()
+	transport := j.buildTransport()
+	j.transport = transport.(raft.WithClose)
+	if j.raft, err = raft.NewRaft(config, j.fsm, retryingLog{j.logStore(), j}, j.stable, j.snapshots, transport); err != nil {
+		return errors.Join(err, j.transport.Close())
 	}
 	close(j.started)
 	servers := j.raft.GetConfiguration().Configuration().Servers
@@ -48,26 +49,25 @@ func (j *Journal) start() error {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	}))
-	j.spawn(func() { j.watch(observations) })
-	j.spawn(func() { j.announcer.run(j.life) })
-	j.spawn(j.compact)
-	j.spawn(j.stock)
-	j.spawn(j.settle)
+	j.spawn(func() { j.watchLeadership(observations) })
+	j.spawn(func() { j.notifier.run(j.lifecycle) })
+	j.spawn(j.compactLoop)
+	j.spawn(j.reserveLoop)
+	j.spawn(j.initialSync)
 	if j.layer != nil {
-		j.layer.running.Go(j.layer.listen) // not before there is a raft to answer with
+		j.layer.running.Go(j.layer.listen) // only now, because the handlers use j.raft
 		j.spawn(j.compareChecksums)
 		j.spawn(j.resignWhenStalled)
 	}
 	if len(servers) == 1 && servers[0].ID == j.id && !j.CatchingUp() {
-		j.spawn(func() { j.elect(config, transport) })
+		j.spawn(func() { j.campaign(config, transport) })
 	}
 	return nil
 }
 
-// elect is for the only voter: nobody else could lead, and there is no reason
-// to wait for a heartbeat. From the second voter on an election takes its
-// ordinary time.
-func (j *Journal) elect(config *raft.Config, transport raft.Transport) {
+// campaign starts an election immediately. It is only for a sole voter, which has no other leader to
+// wait for.
+func (j *Journal) campaign(config *raft.Config, transport raft.Transport) {
 	request := raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
 		ProtocolVersion: config.ProtocolVersion, ID: []byte(j.id),
 		Addr: transport.EncodePeer(j.id, transport.LocalAddr()),
@@ -85,7 +85,7 @@ func (j *Journal) elect(config *raft.Config, transport raft.Transport) {
 	}
 }
 
-func (j *Journal) config() *raft.Config {
+func (j *Journal) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = j.id
 	c.HeartbeatTimeout = j.options.Heartbeat
@@ -93,40 +93,40 @@ func (j *Journal) config() *raft.Config {
 	c.LeaderLeaseTimeout = j.options.Heartbeat // the most that Raft allows; stepping down sooner elects no other leader sooner
 	c.SnapshotInterval = 30 * time.Second
 	c.SnapshotThreshold = 8192
-	c.TrailingLogs = trailing
+	c.TrailingLogs = trailingLogs
 	c.NotifyCh = j.notify
 	c.Logger = raftLogger(j.log)
 	return c
 }
 
-// transport is raft's way to the other servers.
-func (j *Journal) transport() raft.Transport {
+// buildTransport returns Raft's transport, which is in-memory in a single-node cluster.
+func (j *Journal) buildTransport() raft.Transport {
 	if j.options.Stream == nil {
-		_, alone := raft.NewInmemTransport(aloneAddress)
-		alone.Connect(alone.LocalAddr(), alone)
-		return alone
+		_, inmem := raft.NewInmemTransport(singleNodeAddress)
+		inmem.Connect(inmem.LocalAddr(), inmem)
+		return inmem
 	}
-	j.layer = (&layer{
+	j.layer = (&streamLayer{
 		stream: j.options.Stream, address: j.options.Address, log: j.log,
-		self: j.greeting, check: j.check, read: func() (uint64, error) { return j.verify.join(j.stopped, journal.ErrNotLeader) },
-		report: j.report, demote: j.demote, admit: j.admit, slowDisk: j.slowDisk,
-	}).make()
-	w := newWire(j.layer, j.peers, j.where, j.isVoter)
+		self: j.localHandshake, check: j.checkHandshake, readIndex: func() (uint64, error) { return j.leaderReads.readIndex(j.ctx, journal.ErrNotLeader) },
+		localStatus: j.localStatus, demote: j.demote, admit: j.admit, slowDisk: j.slowDisk,
+	}).init()
+	w := newRaftTransport(j.layer, j.followers, j.resolveAddress, j.isVoter)
 	w.resignedTerm = &j.resignedTerm
 	return w
 }
 
-// report answers a greeting of purposeWho.
-func (j *Journal) report(checksumAt uint64) answer {
-	return answer{CatchingUp: j.CatchingUp(), LastIndex: j.raft.LastIndex(), Checksum: j.machine.checksums.at(checksumAt)}
+// localStatus responds to a purposeStatus handshake.
+func (j *Journal) localStatus(checksumAt uint64) response {
+	return response{CatchingUp: j.CatchingUp(), LastIndex: j.raft.LastIndex(), Checksum: j.fsm.checksums.at(checksumAt)}
 }
 
-// where is the address that a server was last seen at.
-func (j *Journal) where(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress {
+// resolveAddress returns a server's last seen address, or else the configured one.
+func (j *Journal) resolveAddress(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress {
 	if id == j.id {
 		return raft.ServerAddress(j.options.Address)
 	}
-	for _, known := range j.known() {
+	for _, known := range j.knownServers() {
 		if known.ID == string(id) && known.Address != "" {
 			return raft.ServerAddress(known.Address)
 		}

@@ -12,7 +12,7 @@ import (
 func TestLeaderLeaseIsAsLongAsTheHeartbeatTimeout(t *testing.T) {
 	for _, heartbeat := range []time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 5 * time.Second} {
 		j := &Journal{id: "a", options: Options{Heartbeat: heartbeat}, log: slog.New(slog.DiscardHandler)}
-		c := j.config()
+		c := j.raftConfig()
 		if err := raft.ValidateConfig(c); err != nil {
 			t.Errorf("heartbeat %s: %v", heartbeat, err)
 		}

@@ -9,13 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stores are what a server has on disk.
+// stores holds a server's open files.
 type stores struct {
-	lock   *os.File
-	disk   *diskLog
-	kept   *snapshotStore
-	ballot *ballot
-	mark   *mark
+	lock      *os.File
+	wal       *diskLog
+	snapshots *snapshotStore
+	stable    *stableStore
+	applied   *appliedIndexFile
 
 	watermark *watermarkFile
 }
@@ -37,46 +37,46 @@ func openStores(o Options) (s stores, err error) {
 	if s.lock, err = lockFile(filepath.Join(o.Dir, lockName)); err != nil {
 		return s, err
 	}
-	reached, err := verify(o)
+	reached, err := verifyAndRepair(o)
 	if err != nil {
 		return s, err
 	}
-	if s.watermark, err = openWatermark(o.watermark(), reached, o.Log); err != nil {
+	if s.watermark, err = openWatermark(o.watermarkPath(), reached, o.Log); err != nil {
 		return s, err
 	}
-	if err := dropReserve(o.Dir); err != nil {
+	if err := removeLegacyReserve(o.Dir); err != nil {
 		return s, err
 	}
 	spares := int((o.Room.Reserve + uint64(o.SegmentSize) - 1) / uint64(o.SegmentSize))
-	if s.disk, err = openDiskLog(filepath.Join(o.Dir, logDir), o.SegmentSize, spares, o.Log); err != nil {
+	if s.wal, err = openDiskLog(filepath.Join(o.Dir, logDir), o.SegmentSize, spares, o.Log); err != nil {
 		return s, err
 	}
-	if s.kept, err = openSnapshots(o.Dir, o.Log); err != nil {
+	if s.snapshots, err = openSnapshots(o.Dir, o.Log); err != nil {
 		return s, err
 	}
-	if s.ballot, err = openBallot(filepath.Join(o.Dir, ballotFile), o.Log); err != nil {
+	if s.stable, err = openStableStore(filepath.Join(o.Dir, ballotFile), o.Log); err != nil {
 		return s, err
 	}
-	s.ballot.written = s.watermark.ballotWritten
-	if s.mark, err = openMark(filepath.Join(o.Dir, appliedFile)); err != nil {
+	s.stable.onWrite = s.watermark.ballotWritten
+	if s.applied, err = openAppliedIndex(filepath.Join(o.Dir, appliedFile)); err != nil {
 		return s, err
 	}
-	return s, errors.Join(syncDir(o.Dir), syncDir(filepath.Dir(o.Dir))) // the names of new files
+	return s, errors.Join(syncDir(o.Dir), syncDir(filepath.Dir(o.Dir))) // persist new directory entries
 }
 
 // logStore is the log for Raft.
-func (s *stores) logStore() watermarkedLog { return watermarkedLog{s.disk, s.watermark, s.kept} }
+func (s *stores) logStore() watermarkedLog { return watermarkedLog{s.wal, s.watermark, s.snapshots} }
 
 func (s *stores) closeStores() error {
 	var errs []error
-	if s.disk != nil {
-		errs = append(errs, s.disk.Close())
+	if s.wal != nil {
+		errs = append(errs, s.wal.Close())
 	}
-	if s.ballot != nil {
-		errs = append(errs, s.ballot.Close())
+	if s.stable != nil {
+		errs = append(errs, s.stable.Close())
 	}
-	if s.mark != nil {
-		errs = append(errs, s.mark.f.Close())
+	if s.applied != nil {
+		errs = append(errs, s.applied.f.Close())
 	}
 	if s.watermark != nil {
 		errs = append(errs, s.watermark.close())
@@ -87,15 +87,15 @@ func (s *stores) closeStores() error {
 	return errors.Join(errs...)
 }
 
-// begun tells whether there is a journal. What is left of an attempt to make one
-// that did not get to the log's first record is none yet.
-func (s *stores) begun() (bool, error) {
-	taken, err := s.kept.List()
+// hasState reports whether a log entry or snapshot exists. A bootstrap that was interrupted before its
+// first entry does not count.
+func (s *stores) hasState() (bool, error) {
+	metas, err := s.snapshots.List()
 	if err != nil {
 		return false, err
 	}
-	last, err := s.disk.LastIndex()
-	return last > 0 || len(taken) > 0, err
+	last, err := s.wal.LastIndex()
+	return last > 0 || len(metas) > 0, err
 }
 
 // lockFile keeps a second process out of the directory.

@@ -11,7 +11,7 @@ import (
 // reopenLog changes the access mode of the server's open log segments.
 func (s *server) reopenLog(t *testing.T, mode int) {
 	t.Helper()
-	log := s.Journal.disk
+	log := s.Journal.wal
 	log.mu.RLock()
 	defer log.mu.RUnlock()
 	for _, segment := range log.segments {

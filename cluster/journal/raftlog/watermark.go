@@ -16,12 +16,12 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// watermark records how far a server's durable state has come. A field rises only after the
-// state that it describes is on disk, so the watermark needs no sync: it may be behind the
+// watermark records a server's durable progress, to detect data loss at startup. A field rises only
+// after the state that it describes is on disk, so the watermark needs no sync: it may be behind the
 // journal, and a journal that is behind its watermark has lost data.
 type watermark struct {
 	Index       uint64 // last log entry stored
-	Turn        uint64 // last ballot write
+	Generation  uint64 // of the last write to the ballot file (Raft's stable store)
 	Term        uint64 // Raft term in that ballot
 	Incarnation uint64 // of the applied state
 	Seq         uint64 // of the applied state, approximately
@@ -32,7 +32,7 @@ const watermarkSize = 5*8 + 4
 
 func (w watermark) encode() []byte {
 	data := make([]byte, 0, watermarkSize)
-	for _, n := range [...]uint64{w.Index, w.Turn, w.Term, w.Incarnation, w.Seq} {
+	for _, n := range [...]uint64{w.Index, w.Generation, w.Term, w.Incarnation, w.Seq} {
 		data = endian.AppendUint64(data, n)
 	}
 	return endian.AppendUint32(data, crc32.Checksum(data, castagnoli))
@@ -117,9 +117,9 @@ func (w *watermarkFile) logStored(index uint64) {
 	})
 }
 
-func (w *watermarkFile) ballotWritten(turn, term uint64) {
+func (w *watermarkFile) ballotWritten(generation, term uint64) {
 	w.advance(func(v *watermark) bool {
-		v.Turn, v.Term = turn, term
+		v.Generation, v.Term = generation, term
 		return true
 	})
 }

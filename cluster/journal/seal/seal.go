@@ -21,11 +21,11 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Sealer seals the values of the resource "secrets"; others pass through it.
-// A sealed value is a version byte, the id of its key, and AES-256-GCM's nonce
-// and text, which is bound to the object's key: it opens under no other name.
+// Sealer encrypts Secrets and passes other resources through. An encrypted value is a version byte,
+// the key ID, and the AES-256-GCM nonce and ciphertext. The object's key is authenticated as
+// additional data, so the value cannot be decrypted under another name.
 type Sealer struct {
-	current string // the id of the key that seals
+	current string // ID of the key used for encryption
 	keys    map[string]cipher.AEAD
 }
 
@@ -37,9 +37,9 @@ const (
 	separator = " "
 )
 
-// Load reads the key file, and makes it (mode 0600) if there is none. It has a
-// line for each key, its id and the key in hexadecimal: the first one seals,
-// all of them open. So a key is rotated by a new first line.
+// Load reads the key file, creating it with mode 0600 if it is missing. Each line has a key ID and a
+// key in hexadecimal. The first key encrypts and all keys decrypt, so prepending a line rotates the
+// key.
 func Load(path string) (*Sealer, error) {
 	s, err := Read(path)
 	if !errors.Is(err, os.ErrNotExist) {
@@ -130,20 +130,20 @@ func Export(path string) ([]byte, error) {
 	return text, nil
 }
 
-// Import makes a key file of the text that another server exported. One that
-// is there must be the same: its keys open what is on this disk.
+// Import creates the key file from another server's Export. An existing file must be identical,
+// because the data on this disk depends on its keys.
 func Import(path string, text []byte) error {
 	if _, err := Parse(bytes.NewReader(text)); err != nil {
 		return fmt.Errorf("invalid encryption keys for %s: %w", path, err)
 	}
-	if err := write(path, text); err != nil {
+	if err := writeIfAbsent(path, text); err != nil {
 		return fmt.Errorf("write encryption keys %s: %w", path, err)
 	}
-	there, err := os.ReadFile(path)
+	existing, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	if !bytes.Equal(there, text) {
+	if !bytes.Equal(existing, text) {
 		return fmt.Errorf("the encryption keys in %s differ from the cluster's, so this node has data of its own: reset it with \"troupe down --purge\"", path)
 	}
 	return nil
@@ -152,12 +152,11 @@ func Import(path string, text []byte) error {
 func create(path string) error {
 	random := make([]byte, idSize+keySize)
 	rand.Read(random) // never fails
-	return write(path, fmt.Appendf(nil, "%x%s%x\n", random[:idSize], separator, random[idSize:]))
+	return writeIfAbsent(path, fmt.Appendf(nil, "%x%s%x\n", random[:idSize], separator, random[idSize:]))
 }
 
-// write makes a file that is whole whenever it can be seen; one that is there
-// already stays as it is.
-func write(path string, text []byte) error {
+// writeIfAbsent creates a file atomically. It leaves an existing file unchanged.
+func writeIfAbsent(path string, text []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
@@ -180,42 +179,41 @@ func write(path string, text []byte) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// Seal returns what the journal keeps of plain.
+// Seal encrypts plain if key names a Secret, and otherwise returns it unchanged.
 func (s *Sealer) Seal(key api.Key, plain []byte) []byte {
 	if key.Resource != resource {
 		return plain
 	}
-	return s.seal(plain, bound(key))
+	return s.encrypt(plain, objectAAD(key))
 }
 
-// SealFile returns what a server's disk keeps of plain in the file of that
-// name, under which alone it opens.
-func (s *Sealer) SealFile(name string, plain []byte) []byte { return s.seal(plain, file(name)) }
+// SealFile encrypts a file's content. Decryption requires the same name.
+func (s *Sealer) SealFile(name string, plain []byte) []byte { return s.encrypt(plain, fileAAD(name)) }
 
-// OpenFile returns what was sealed for the file of that name.
+// OpenFile decrypts the result of SealFile.
 func (s *Sealer) OpenFile(name string, sealed []byte) ([]byte, error) {
-	return s.open(name, sealed, file(name))
+	return s.decrypt(name, sealed, fileAAD(name))
 }
 
-// Current tells whether sealed was sealed with the key that seals now.
+// Current reports whether sealed was encrypted with the current key.
 func (s *Sealer) Current(sealed []byte) bool {
 	return bytes.HasPrefix(sealed, append([]byte{version}, s.current...))
 }
 
-func (s *Sealer) seal(plain, bound []byte) []byte {
+func (s *Sealer) encrypt(plain, aad []byte) []byte {
 	sealed := append([]byte{version}, s.current...)
-	return s.keys[s.current].Seal(sealed, nil, plain, bound)
+	return s.keys[s.current].Seal(sealed, nil, plain, aad)
 }
 
-// Open returns what was sealed under key.
+// Open decrypts the result of Seal.
 func (s *Sealer) Open(key api.Key, sealed []byte) ([]byte, error) {
 	if key.Resource != resource {
 		return sealed, nil
 	}
-	return s.open(key.String(), sealed, bound(key))
+	return s.decrypt(key.String(), sealed, objectAAD(key))
 }
 
-func (s *Sealer) open(name string, sealed, bound []byte) ([]byte, error) {
+func (s *Sealer) decrypt(name string, sealed, aad []byte) ([]byte, error) {
 	if len(sealed) < 1+idSize || sealed[0] != version {
 		return nil, fmt.Errorf("decrypt %s: unknown encryption format", name)
 	}
@@ -224,14 +222,14 @@ func (s *Sealer) open(name string, sealed, bound []byte) ([]byte, error) {
 	if aead == nil {
 		return nil, fmt.Errorf("decrypt %s: it is encrypted with key %x, which is not in the key file: restore the original key file", name, id)
 	}
-	plain, err := aead.Open(nil, nil, text, bound)
+	plain, err := aead.Open(nil, nil, text, aad)
 	if err != nil {
 		return nil, fmt.Errorf("decrypt %s: %w", name, err)
 	}
 	return plain, nil
 }
 
-// Decoder opens values before decode sees them.
+// Decoder wraps decode so that values are decrypted first.
 func (s *Sealer) Decoder(decode journal.Decoder) journal.Decoder {
 	return func(key api.Key, value []byte, seq uint64) (api.Object, error) {
 		plain, err := s.Open(key, value)
@@ -242,10 +240,10 @@ func (s *Sealer) Decoder(decode journal.Decoder) journal.Decoder {
 	}
 }
 
-// file is a file's name as additional data; no object's key begins so.
-func file(name string) []byte { return append([]byte{0}, name...) }
+// fileAAD returns a file's additional authenticated data. No object's starts with a zero byte.
+func fileAAD(name string) []byte { return append([]byte{0}, name...) }
 
-// bound is key as additional data.
-func bound(key api.Key) []byte {
+// objectAAD returns an object's additional authenticated data.
+func objectAAD(key api.Key) []byte {
 	return bytes.Join([][]byte{[]byte(key.Resource), []byte(key.Namespace), []byte(key.Name)}, []byte{0})
 }

@@ -16,16 +16,16 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Subject is a journal under test, and what the suite does to it.
+// Subject is a journal under test, with hooks for injecting faults.
 type Subject struct {
 	Journal journal.Journal
 	// LoseNext makes the next proposal lose leadership while it is in flight.
 	LoseNext func()
-	// Elect lets this member lead again, if it does not by itself.
+	// Elect restores this member's leadership, if that does not happen automatically.
 	Elect func()
-	// SetFull fills the disk, or makes room again.
+	// SetFull sets whether the disk is full.
 	SetFull func(full bool)
-	// Reopen is a restart of the member: what the journal is then.
+	// Reopen restarts the member and returns its new journal.
 	Reopen func() journal.Journal
 }
 
@@ -48,20 +48,20 @@ func Set(name, value string) journal.Change {
 // Delete is a change that deletes an object.
 func Delete(name string) journal.Change { return journal.Change{Key: Pod(name)} }
 
-// Led waits until j leads and returns its epoch.
+// Led waits until j is the leader and returns its epoch.
 func Led(t testing.TB, j journal.Journal) journal.Epoch {
 	t.Helper()
-	led := make(chan journal.Epoch, 1)
+	elected := make(chan journal.Epoch, 1)
 	j.Leadership(func(l journal.Leadership) {
 		if l.Leader {
 			select {
-			case led <- l.Epoch:
+			case elected <- l.Epoch:
 			default:
 			}
 		}
 	})
 	select {
-	case epoch := <-led:
+	case epoch := <-elected:
 		return epoch
 	case <-time.After(3 * time.Minute):
 		t.Fatal("nobody leads")
@@ -69,7 +69,7 @@ func Led(t testing.TB, j journal.Journal) journal.Epoch {
 	}
 }
 
-// Propose proposes changes on top of what j shows.
+// Propose proposes changes based on j's current state.
 func Propose(t testing.TB, j journal.Journal, epoch journal.Epoch, changes ...journal.Change) error {
 	t.Helper()
 	return j.Propose(t.Context(), journal.Entry{
@@ -91,7 +91,7 @@ func mustBe(t *testing.T, err, want error) {
 	}
 }
 
-func content(h *journal.Hub) []string {
+func listPods(h *journal.Hub) []string {
 	var lines []string
 	for _, r := range h.List("pods", "") {
 		lines = append(lines, fmt.Sprintf("%s@%d=%s", r.Key.Name, r.Seq, r.Value))
@@ -99,26 +99,26 @@ func content(h *journal.Hub) []string {
 	return lines
 }
 
-func mustShow(t *testing.T, j journal.Journal, want ...string) {
+func mustHavePods(t *testing.T, j journal.Journal, want ...string) {
 	t.Helper()
-	if got := content(j.Hub()); !slices.Equal(got, want) {
+	if got := listPods(j.Hub()); !slices.Equal(got, want) {
 		t.Fatalf("shows %v, want %v", got, want)
 	}
 }
 
-// Run runs the suite; open makes an empty journal.
+// Run runs the suite. open creates an empty journal.
 func Run(t *testing.T, open func(t *testing.T) *Subject) {
 	for _, c := range []struct {
 		name string
 		test func(t *testing.T, s *Subject)
 	}{
-		{"what was proposed shows when it is answered", shows},
-		{"a stale epoch or base is refused as a whole", refuses},
-		{"many proposers at once each write once", contends},
-		{"leadership lost in flight leaves all of a batch or nothing", loses},
-		{"a full disk takes deletions only and loses nothing", fills},
-		{"a restart keeps objects, past and commands", reopens},
-		{"a closed journal writes nothing", closes},
+		{"what was proposed shows when it is answered", testReadAfterWrite},
+		{"a stale epoch or base is refused as a whole", testStaleProposals},
+		{"many proposers at once each write once", testConcurrentProposals},
+		{"leadership lost in flight leaves all of a batch or nothing", testLeadershipLoss},
+		{"a full disk takes deletions only and loses nothing", testFullDisk},
+		{"a restart keeps objects, past and commands", testRestart},
+		{"a closed journal writes nothing", testClose},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := open(t)
@@ -132,15 +132,15 @@ func Run(t *testing.T, open func(t *testing.T) *Subject) {
 	}
 }
 
-func shows(t *testing.T, s *Subject) {
+func testReadAfterWrite(t *testing.T, s *Subject) {
 	j := s.Journal
 	epoch := Led(t, j)
 	var woken int
 	cursor := j.Hub().Subscribe(0, func() { woken++ }, "pods")
 	must(t, Propose(t, j, epoch, Set("a", "1"), Set("b", "1")))
-	mustShow(t, j, "a@1=1", "b@2=1")
+	mustHavePods(t, j, "a@1=1", "b@2=1")
 	must(t, Propose(t, j, epoch, Delete("a"), Set("b", "2"), Set("c", "1")))
-	mustShow(t, j, "b@4=2", "c@5=1")
+	mustHavePods(t, j, "b@4=2", "c@5=1")
 	changes, upTo, err := cursor.Next(100)
 	must(t, err)
 	if len(changes) != 5 || upTo != 5 || woken != 1 {
@@ -168,7 +168,7 @@ func shows(t *testing.T, s *Subject) {
 	}
 }
 
-func refuses(t *testing.T, s *Subject) {
+func testStaleProposals(t *testing.T, s *Subject) {
 	j := s.Journal
 	epoch := Led(t, j)
 	must(t, Propose(t, j, epoch, Set("a", "1")))
@@ -183,14 +183,14 @@ func refuses(t *testing.T, s *Subject) {
 		e.Commands = []journal.Command{{ID: "refused"}}
 		mustBe(t, j.Propose(t.Context(), e), journal.ErrRefused)
 	}
-	mustShow(t, j, "a@1=1")
+	mustHavePods(t, j, "a@1=1")
 	if _, ok := j.Hub().Command("refused"); ok {
 		t.Error("a command of a refused entry is remembered")
 	}
 	must(t, Propose(t, j, epoch, Set("b", "1")))
 }
 
-func contends(t *testing.T, s *Subject) {
+func testConcurrentProposals(t *testing.T, s *Subject) {
 	const proposers, each = 8, 20
 	j := s.Journal
 	epoch := Led(t, j)
@@ -217,14 +217,14 @@ func contends(t *testing.T, s *Subject) {
 	}
 }
 
-func loses(t *testing.T, s *Subject) {
+func testLeadershipLoss(t *testing.T, s *Subject) {
 	j := s.Journal
 	var mu sync.Mutex
-	var heard []journal.Leadership
+	var notifications []journal.Leadership
 	j.Leadership(func(l journal.Leadership) {
 		mu.Lock()
 		defer mu.Unlock()
-		heard = append(heard, l)
+		notifications = append(notifications, l)
 	})
 	epoch := Led(t, j)
 	cursor := j.Hub().Subscribe(0, func() {}, "pods")
@@ -232,7 +232,7 @@ func loses(t *testing.T, s *Subject) {
 	for range 3 {
 		s.LoseNext()
 		base := j.Hub().Seq()
-		before := content(j.Hub())
+		before := listPods(j.Hub())
 		mustBe(t, Propose(t, j, epoch, Set("x", "1"), Set("y", "1")), journal.ErrUnknownOutcome)
 		s.Elect()
 		deadline := time.Now().Add(3 * time.Minute)
@@ -245,7 +245,7 @@ func loses(t *testing.T, s *Subject) {
 		}
 		if seq := j.Hub().Seq(); seq != base && seq != base+2 {
 			t.Fatalf("half a batch was written: %d after %d", seq, base)
-		} else if seq == base && !slices.Equal(before, content(j.Hub())) {
+		} else if seq == base && !slices.Equal(before, listPods(j.Hub())) {
 			t.Fatal("something was written without a number")
 		}
 		mustBe(t, Propose(t, j, epoch, Set("z", "1")), journal.ErrRefused)
@@ -260,8 +260,8 @@ func loses(t *testing.T, s *Subject) {
 	mu.Lock()
 	defer mu.Unlock()
 	var last uint64
-	for i, l := range heard {
-		if i > 0 && l == heard[i-1] {
+	for i, l := range notifications {
+		if i > 0 && l == notifications[i-1] {
 			t.Errorf("heard %v twice", l)
 		}
 		if l.Leader && l.Epoch.Term <= last {
@@ -276,7 +276,7 @@ func loses(t *testing.T, s *Subject) {
 	}
 }
 
-func fills(t *testing.T, s *Subject) {
+func testFullDisk(t *testing.T, s *Subject) {
 	j := s.Journal
 	epoch := Led(t, j)
 	must(t, Propose(t, j, epoch, Set("a", "1"), Set("b", "1")))
@@ -288,13 +288,13 @@ func fills(t *testing.T, s *Subject) {
 	ending.Vital = true
 	must(t, Propose(t, j, epoch, ending))
 	must(t, j.VerifyLeader(t.Context()))
-	mustShow(t, j, "b@4=ending")
+	mustHavePods(t, j, "b@4=ending")
 	s.SetFull(false)
 	must(t, Propose(t, j, epoch, Set("c", "1")))
-	mustShow(t, j, "b@4=ending", "c@5=1")
+	mustHavePods(t, j, "b@4=ending", "c@5=1")
 }
 
-func reopens(t *testing.T, s *Subject) {
+func testRestart(t *testing.T, s *Subject) {
 	epoch := Led(t, s.Journal)
 	var want []string
 	for round := range 4 {
@@ -315,7 +315,7 @@ func reopens(t *testing.T, s *Subject) {
 		}
 		epoch = next
 		want = append(want, fmt.Sprintf("%d@%d=x", round, 3*round+2))
-		mustShow(t, s.Journal, append(slices.Clone(want), fmt.Sprintf("a@%d=%d", 3*round+1, round))...)
+		mustHavePods(t, s.Journal, append(slices.Clone(want), fmt.Sprintf("a@%d=%d", 3*round+1, round))...)
 		for i := range round + 1 {
 			if result, ok := s.Journal.Hub().Command(fmt.Sprint("command ", i)); !ok || string(result) != fmt.Sprint(i) {
 				t.Errorf("command %d: got %q, %t", i, result, ok)
@@ -334,7 +334,7 @@ func reopens(t *testing.T, s *Subject) {
 	}
 }
 
-func closes(t *testing.T, s *Subject) {
+func testClose(t *testing.T, s *Subject) {
 	j := s.Journal
 	epoch := Led(t, j)
 	must(t, Propose(t, j, epoch, Set("a", "1")))
@@ -343,5 +343,5 @@ func closes(t *testing.T, s *Subject) {
 	mustBe(t, j.VerifyLeader(context.Background()), journal.ErrNotLeader)
 	_, err := j.ReadIndex(context.Background())
 	mustBe(t, err, journal.ErrNotLeader)
-	mustShow(t, j, "a@1=1")
+	mustHavePods(t, j, "a@1=1")
 }

@@ -16,56 +16,55 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ballot is raft's stable store: its term and vote, and who this server is. It
-// is one file of two slots, written in turns, so that one is whole whenever
-// the other is being written, and no write needs room on the disk.
+// stableStore keeps Raft's term and vote, and this server's identity, in the ballot file. The file has
+// two preallocated slots that are written alternately, so one always survives a torn write and no
+// write needs free space.
 //
-// raft panics when it cannot write its term. So a write is tried again until
-// it succeeds: this server neither votes nor leads meanwhile, and still shows
-// what it knows.
-type ballot struct {
+// Raft panics if it cannot persist its term, so writes are retried until they succeed. Meanwhile the
+// server neither votes nor leads, but still serves its replica.
+type stableStore struct {
 	f      *os.File
 	log    *slog.Logger
-	fault  func() error // tests: makes writes fail
+	fault  func() error // injects write errors in tests
 	closed chan struct{}
 	writes writeTimer
 
-	written func(turn, term uint64) // called after each durable write; may be nil
+	onWrite func(generation, term uint64) // called after each durable write; may be nil
 
-	mu     sync.Mutex
-	turn   uint64 // of the last write; its slot is turn modulo 2
-	values map[string][]byte
+	mu         sync.Mutex
+	generation uint64 // counts writes; the last one is in slot generation%2
+	values     map[string][]byte
 }
 
 // A slot is
 //
-//	length  uint32  of the values
-//	sum     uint32  CRC-32C of what follows
-//	turn    uint64
-//	values  JSON
+//	length      uint32  of the values
+//	sum         uint32  CRC-32C of what follows
+//	generation  uint64
+//	values      JSON
 const slotSize = 4096
 
-// raft's keys of its term, and of the term that it voted in last.
+// Raft's keys for the current term and the term of the last vote.
 const (
 	termKey     = "CurrentTerm"
 	voteTermKey = "LastVoteTerm"
 )
 
-var _ raft.StableStore = (*ballot)(nil)
+var _ raft.StableStore = (*stableStore)(nil)
 
-func openBallot(path string, log *slog.Logger) (*ballot, error) {
+func openStableStore(path string, log *slog.Logger) (*stableStore, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	b := &ballot{f: f, log: log, closed: make(chan struct{}), values: make(map[string][]byte)}
+	b := &stableStore{f: f, log: log, closed: make(chan struct{}), values: make(map[string][]byte)}
 	if err := b.read(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open %s: %w", path, err), f.Close())
 	}
 	return b, nil
 }
 
-func (b *ballot) read() error {
+func (b *stableStore) read() error {
 	data, err := io.ReadAll(io.LimitReader(b.f, 2*slotSize))
 	if err != nil {
 		return err
@@ -74,19 +73,19 @@ func (b *ballot) read() error {
 	if err != nil {
 		return err
 	}
-	if slot.turn > 0 {
-		b.turn, b.values = slot.turn, slot.values
+	if slot.generation > 0 {
+		b.generation, b.values = slot.generation, slot.values
 	}
 	return allocate(b.f, 2*slotSize)
 }
 
 // ballotSlot is the content of one write of the ballot.
 type ballotSlot struct {
-	turn   uint64
-	values map[string][]byte
+	generation uint64
+	values     map[string][]byte
 }
 
-func (s ballotSlot) text(key string) string { return string(s.values[key]) }
+func (s ballotSlot) getString(key string) string { return string(s.values[key]) }
 
 func (s ballotSlot) term() uint64 {
 	if value := s.values[termKey]; len(value) == 8 {
@@ -104,23 +103,22 @@ func parseBallot(file []byte) (newest ballotSlot, err error) {
 		if length == 0 || length > slotSize-16 || crc32.Checksum(slot[8:16+length], castagnoli) != endian.Uint32(slot[4:]) {
 			continue
 		}
-		if turn := endian.Uint64(slot[8:]); turn > newest.turn {
-			newest = ballotSlot{turn: turn}
+		if generation := endian.Uint64(slot[8:]); generation > newest.generation {
+			newest = ballotSlot{generation: generation}
 			if err := json.Unmarshal(slot[16:16+length], &newest.values); err != nil {
 				return ballotSlot{}, err
 			}
 		}
 	}
-	// The second turn's slot is empty until the second write: one bad slot is a
-	// crash, two are damage.
-	if newest.turn == 0 && !allZero(data[:slotSize]) && !allZero(data[slotSize:]) {
+	// One slot stays empty until the second write. One bad slot is a torn write; two are corruption.
+	if newest.generation == 0 && !allZero(data[:slotSize]) && !allZero(data[slotSize:]) {
 		return newest, fmt.Errorf("%w: cannot read the term and vote", errDamaged)
 	}
 	return newest, nil
 }
 
 // write makes values durable.
-func (b *ballot) write(values map[string][]byte) error {
+func (b *stableStore) write(values map[string][]byte) error {
 	text, err := json.Marshal(values)
 	if err != nil {
 		return err
@@ -130,7 +128,7 @@ func (b *ballot) write(values map[string][]byte) error {
 	}
 	slot := make([]byte, 16, slotSize)
 	endian.PutUint32(slot, uint32(len(text)))
-	endian.PutUint64(slot[8:], b.turn+1)
+	endian.PutUint64(slot[8:], b.generation+1)
 	slot = append(slot, text...)
 	endian.PutUint32(slot[4:], crc32.Checksum(slot[8:], castagnoli))
 	if b.fault != nil {
@@ -138,14 +136,14 @@ func (b *ballot) write(values map[string][]byte) error {
 			return err
 		}
 	}
-	if _, err := b.f.WriteAt(slot, int64((b.turn+1)%2)*slotSize); err != nil {
+	if _, err := b.f.WriteAt(slot, int64((b.generation+1)%2)*slotSize); err != nil {
 		return err
 	}
 	return unix.Fdatasync(int(b.f.Fd()))
 }
 
 // Set implements [raft.StableStore].
-func (b *ballot) Set(key, value []byte) error {
+func (b *stableStore) Set(key, value []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.writes.begin()
@@ -155,10 +153,10 @@ func (b *ballot) Set(key, value []byte) error {
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		err := b.write(values)
 		if err == nil {
-			b.turn++
+			b.generation++
 			b.values = values
-			if b.written != nil {
-				b.written(b.turn, ballotSlot{values: values}.term())
+			if b.onWrite != nil {
+				b.onWrite(b.generation, ballotSlot{values: values}.term())
 			}
 			return nil
 		}
@@ -167,31 +165,29 @@ func (b *ballot) Set(key, value []byte) error {
 		case <-time.After(pause):
 		case <-b.closed:
 			if string(key) == termKey {
-				return nil // nothing else is written any more that could rest on it
+				return nil // avoids Raft's panic; safe, because no later write can depend on this term
 			}
 			return fmt.Errorf("write %s: %w", b.f.Name(), err)
 		}
 	}
 }
 
-// text is a value of ours.
-func (b *ballot) text(key string) string {
+func (b *stableStore) getString(key string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return string(b.values[key])
 }
 
 // Get implements [raft.StableStore].
-func (b *ballot) Get(key []byte) ([]byte, error) {
+func (b *stableStore) Get(key []byte) ([]byte, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.values[string(key)], nil
 }
 
-// SetUint64 implements [raft.StableStore]. The term of a vote goes to the disk
-// with the candidate, which raft sets right after it and before it answers: on a
-// slow disk each write counts in an election.
-func (b *ballot) SetUint64(key []byte, value uint64) error {
+// SetUint64 implements [raft.StableStore]. A vote's term is only buffered: Raft sets the candidate
+// next, before it responds, and that write persists both. This shortens elections on slow disks.
+func (b *stableStore) SetUint64(key []byte, value uint64) error {
 	if string(key) == voteTermKey {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -203,7 +199,7 @@ func (b *ballot) SetUint64(key []byte, value uint64) error {
 }
 
 // GetUint64 implements [raft.StableStore].
-func (b *ballot) GetUint64(key []byte) (uint64, error) {
+func (b *stableStore) GetUint64(key []byte) (uint64, error) {
 	value, err := b.Get(key)
 	if err != nil || len(value) == 0 {
 		return 0, err
@@ -214,8 +210,8 @@ func (b *ballot) GetUint64(key []byte) (uint64, error) {
 	return endian.Uint64(value), nil
 }
 
-// release lets go of writes that do not succeed. Call it before raft is shut down.
-func (b *ballot) release() { close(b.closed) }
+// stopRetries unblocks failing writes. Call it before shutting Raft down.
+func (b *stableStore) stopRetries() { close(b.closed) }
 
 // Close closes the file.
-func (b *ballot) Close() error { return b.f.Close() }
+func (b *stableStore) Close() error { return b.f.Close() }

@@ -20,7 +20,7 @@ func TestRoom(t *testing.T) {
 	compact := make(chan struct{}, 1)
 	room := DefaultRoom()
 	room.Stat = func(string) (uint64, uint64, error) { return free, total, nil }
-	r := newRoom(room, t.TempDir(), func() int64 { return left }, func() int64 { return logged }, compact, testLog(t))
+	r := newSpaceMonitor(room, t.TempDir(), func() int64 { return left }, func() int64 { return logged }, compact, testLog(t))
 	for _, step := range []struct {
 		what         string
 		free, total  uint64
@@ -54,14 +54,13 @@ func TestRoom(t *testing.T) {
 	}
 }
 
-// What is vital waits for a snapshot that gives the log its room back, and is
-// refused where one does not.
+// A vital write waits for a compaction, and is rejected if that frees no space.
 func TestRoomComesBack(t *testing.T) {
 	var left, logged int64
 	compact := make(chan struct{}, 1)
 	room := DefaultRoom()
 	room.Stat = func(string) (uint64, uint64, error) { return 0, 1 << 30, nil }
-	r := newRoom(room, t.TempDir(), func() int64 { return left }, func() int64 { return logged }, compact, testLog(t))
+	r := newSpaceMonitor(room, t.TempDir(), func() int64 { return left }, func() int64 { return logged }, compact, testLog(t))
 	check := func(what string, waits, refused bool) <-chan struct{} {
 		t.Helper()
 		wait, err := r.check(100, true)
@@ -72,7 +71,7 @@ func TestRoomComesBack(t *testing.T) {
 	}
 	wait := check("the log is full", true, true)
 	<-compact
-	over := r.compacting()
+	over := r.beginCompaction()
 	logged += 40 << 20
 	check("a snapshot is being taken", true, true)
 	left = 20 << 20
@@ -84,7 +83,7 @@ func TestRoomComesBack(t *testing.T) {
 	left = 0
 	wait = check("full again, by what was logged meanwhile", true, true)
 	<-compact
-	r.compacting()()
+	r.beginCompaction()()
 	<-wait
 	check("the snapshot gave nothing back", false, true)
 	if len(compact) > 0 {
@@ -92,8 +91,8 @@ func TestRoomComesBack(t *testing.T) {
 	}
 }
 
-// A snapshot that takes long, and gives nothing back, is not taken again at once; one
-// that was begun before the disk was full is, because it keeps more of the log.
+// A slow snapshot that frees nothing is not repeated immediately. A snapshot that started before the
+// disk was full is repeated, because it retains more of the log.
 func TestSnapshotsOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		free := uint64(1 << 30)
@@ -101,25 +100,25 @@ func TestSnapshotsOnAFullDisk(t *testing.T) {
 		room := DefaultRoom()
 		room.Stat = func(string) (uint64, uint64, error) { return free, 1 << 30, nil }
 		none := func() int64 { return 0 }
-		r := newRoom(room, t.TempDir(), none, none, compact, testLog(t))
+		r := newSpaceMonitor(room, t.TempDir(), none, none, compact, testLog(t))
 		if _, err := r.check(100, true); err != nil {
 			t.Fatal(err)
 		}
-		over := r.compacting()
+		over := r.beginCompaction()
 		free = 0
 		first, _ := r.check(100, true)
 		over()
 		<-first
 		<-compact // asked for again
-		over = r.compacting()
+		over = r.beginCompaction()
 		second, _ := r.check(100, true)
-		time.Sleep(3 * compactEvery)
+		time.Sleep(3 * minCompactInterval)
 		over()
 		<-second
 		if wait, err := r.check(100, true); wait != nil || !errors.Is(err, journal.ErrNoRoom) || len(compact) > 0 {
 			t.Errorf("it waits %t, %v, %d more asked for", wait != nil, err, len(compact))
 		}
-		time.Sleep(2 * compactEvery)
+		time.Sleep(2 * minCompactInterval)
 		if wait, _ := r.check(100, true); wait == nil || len(compact) != 1 {
 			t.Error("it is not tried again")
 		}
@@ -159,12 +158,12 @@ func fillUp(t *testing.T, dir string) (file string) {
 	}
 }
 
-// outrun holds the next snapshot up until the log has no room left for what is vital.
+// outrun delays the next snapshot until the log's reserve is used up.
 func outrun(j *Journal) {
-	j.kept.mu.Lock()
+	j.snapshots.mu.Lock()
 	go func() {
-		defer j.kept.mu.Unlock()
-		for tick := time.Tick(time.Millisecond); j.disk.left() >= int64(j.room.Reserve)/4+10_000; {
+		defer j.snapshots.mu.Unlock()
+		for tick := time.Tick(time.Millisecond); j.wal.reserveLeft() >= int64(j.space.Reserve)/4+10_000; {
 			<-tick
 		}
 	}()

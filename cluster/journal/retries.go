@@ -11,8 +11,8 @@ const (
 	maxCarried  = 256 << 10 // bytes
 )
 
-// CommandsToCarry returns the latest commands that an entry dated t would expire at once, as after
-// a step of the leader's clock. The entry must record them again, or a retry would run twice.
+// CommandsToCarry returns the recent commands that an entry with time t would expire prematurely, as
+// after a jump of the leader's clock. The entry must record them again, or a retry would run twice.
 func (s *State) CommandsToCarry(t int64) (carried []Command) {
 	if t-s.time <= int64(CommandAge-retryWindow) {
 		return nil
