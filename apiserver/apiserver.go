@@ -224,7 +224,7 @@ func (s *Server) filtered(h http.Handler) http.Handler {
 	h = filters.WithRequestInfo(h, requestInfos)
 	h = filters.WithRequestReceivedTimestamp(h)
 	h = filters.WithAuditInit(h) // the handlers of patches rely on it
-	return withGrownStack(h)
+	return h
 }
 
 // Handles returns the REST handler for clients within the process, which are exempt from

@@ -134,7 +134,7 @@ func (s *Server) installVersion(gv schema.GroupVersion, storages map[string]rest
 		Serializer:                  codecs{factory},
 		ParameterCodec:              runtime.NewParameterCodec(scheme),
 		Typer:                       scheme,
-		Creater:                     stackGrower{scheme},
+		Creater:                     scheme,
 		Convertor:                   scheme,
 		ConvertabilityChecker:       scheme,
 		UnsafeConvertor:             runtime.UnsafeObjectConvertor(scheme),

@@ -21,7 +21,6 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/internal/stack"
 )
 
 // kindStorage is Kubernetes' storage of one kind. Above it objects have their
@@ -212,7 +211,6 @@ func (s *kindStorage) Delete(ctx context.Context, path string, out runtime.Objec
 func (s *kindStorage) GuaranteedUpdate(ctx context.Context, path string, out runtime.Object, ignoreNotFound bool,
 	preconditions *storage.Preconditions, update storage.UpdateFunc, _ runtime.Object,
 ) error {
-	stack.Grow() // patches and validation run below this call
 	key, err := s.key(path)
 	if err != nil {
 		return err
