@@ -14,7 +14,7 @@ import (
 func TestDoctor(t *testing.T) {
 	dir := t.TempDir()
 	args := []string{"doctor", "--data-dir", filepath.Join(dir, "data"), "--run-dir", filepath.Join(dir, "run")}
-	// This test's binary stands alone: at least its programs are missing.
+	// No other program is installed beside the test binary, so at least that check fails.
 	r := troupe(t, filepath.Join(dir, "s"), "", args...)
 	r.failed(t, 1)
 	if r.err != "" {
@@ -47,7 +47,7 @@ func TestDoctor(t *testing.T) {
 	troupe(t, filepath.Join(dir, "s"), "", append(args, "--pod-cidr", "x")...).failed(t, 1, "--pod-cidr")
 }
 
-// TestDoctorKnowsWhatTheAgentWasStartedWith, also when that is down.
+// Doctor uses the recorded settings of a stopped agent.
 func TestDoctorKnowsWhatTheAgentWasStartedWith(t *testing.T) {
 	d := place.Dirs{Data: t.TempDir(), Run: t.TempDir()}
 	own := filepath.Join(d.Run, "containerd", "containerd.sock")

@@ -12,8 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/internal/place"
 )
 
-// apart runs the command where the directories of an agent that was told no others
-// are nobody's.
+// apart runs the command in isolation from the host's default agent directories.
 func apart(t *testing.T, socket string, args ...string) result {
 	t.Helper()
 	// The temporary directory, $0, stays visible: test/isolate puts it in /run.
@@ -23,7 +22,7 @@ mkdir -p "$0"; mount --no-canonicalize --bind /proc/self/fd/3 "$0"; exec "$@" 3<
 	return troupeAs(t, c, socket, "")
 }
 
-// TestASecondAgentIsMeantByItsSocket: nothing of the first is touched.
+// A command with a second agent's socket leaves the first agent untouched.
 func TestASecondAgentIsMeantByItsSocket(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a", "b"} {
@@ -34,7 +33,7 @@ func TestASecondAgentIsMeantByItsSocket(t *testing.T) {
 		err := d.Write(place.Settings{
 			Node: name, RunDir: d.Run, Socket: d.Socket(), Containerd: dir + "/none.sock", PrivateContainerd: true,
 			ContainerdNamespace: "test-" + name, CgroupParent: filepath.Base(dir) + name,
-			Network: strings.SplitN(network(t), " ", 2)[0] + " net:[1]", // none that is here
+			Network: strings.SplitN(network(t), " ", 2)[0] + " net:[1]", // another network namespace
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 )
 
-// What somebody did stands behind more changes of the status than are shown.
+// --spec finds a change that is followed by more status updates than --limit.
 func TestHistoryFindsWhatStandsBehindTheStatus(t *testing.T) {
 	s := apiservertest.Start(t, nil)
 	p := s.Must(&corev1.Pod{

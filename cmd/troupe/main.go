@@ -16,7 +16,7 @@ import (
 func main() {
 	streams := genericiooptions.IOStreams{In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr}
 	if err := newRoot(streams).Execute(); err != nil && !errors.Is(err, pflag.ErrHelp) {
-		if !errors.Is(err, cmdutil.ErrExit) { // then all has been said
+		if !errors.Is(err, cmdutil.ErrExit) { // with ErrExit, the command has printed its error
 			fmt.Fprintln(os.Stderr, "error: "+err.Error())
 		}
 		os.Exit(1)

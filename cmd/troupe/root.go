@@ -54,7 +54,7 @@ import (
 // warningCode is the code of the Warning headers that the Kubernetes API sends.
 const warningCode = 299
 
-// newRoot is the whole command line.
+// newRoot returns the root command with all its subcommands.
 func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "troupe",
@@ -94,7 +94,7 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 		return client.PostRun()
 	}
 
-	f := cmdutil.NewFactory(cmdutil.NewMatchVersionFlags(a)) // which also names the version that exec and logs speak
+	f := cmdutil.NewFactory(cmdutil.NewMatchVersionFlags(a)) // the wrapper also sets the default API version, which exec and logs need
 	groups := templates.CommandGroups{
 		{Message: "Node Commands:", Commands: []*cobra.Command{
 			node.NewUp(a, streams),
@@ -178,8 +178,8 @@ func newRoot(streams genericiooptions.IOStreams) *cobra.Command {
 	templates.ActsAsRootCommand(root, []string{"options"}, groups...)
 	root.AddCommand(kubectl.Upstream(options.NewCmdOptions(streams.Out)))
 	utilcomp.SetFactoryForCompletion(f)
-	cmdutil.CheckErr(root.RegisterFlagCompletionFunc("namespace", func(_ *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
-		return utilcomp.CompGetResource(f, "namespace", begun), cobra.ShellCompDirectiveNoFileComp
+	cmdutil.CheckErr(root.RegisterFlagCompletionFunc("namespace", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		return utilcomp.CompGetResource(f, "namespace", prefix), cobra.ShellCompDirectiveNoFileComp
 	}))
 	kubectl.RewriteHelp(root)
 	cmdutil.CheckErr(a.ApplyKuberc(root, os.Args, streams.ErrOut))

@@ -30,7 +30,7 @@ func (machine) Exec(ctx context.Context, _ string, e container.ExecSpec) (int, e
 		if err != nil {
 			return 0, err
 		}
-		go func() { // the end of the process is not that of its standard input
+		go func() { // the process can exit before its standard input ends
 			defer in.Close()
 			_, _ = io.Copy(in, e.Stdin)
 		}()

@@ -33,12 +33,10 @@ var update = flag.Bool("update", false, "write the golden files")
 //go:embed testdata/verbs
 var transcripts embed.FS
 
-// TestVerbs runs the transcripts in testdata/verbs. Each is a shell session
-// against an API of its own: lines that begin with "$ " are typed, and what
-// stands between them is what is printed (standard output, then with "! " what
-// goes to standard error, then the exit code if it is not 0). The files that
-// follow in the archive are there when it begins. Controllers act in those whose
-// names begin with roll, and a machine makes pods ready there; in no others.
+// TestVerbs runs the transcripts in testdata/verbs. Each is a shell session with its own API server. A
+// line that starts with "$ " is a command. Its expected output follows: standard output, standard error
+// prefixed with "! ", and any nonzero exit code. The archive's files exist from the start. Only
+// transcripts named roll* have running controllers and pods that become ready.
 func TestVerbs(t *testing.T) { replayTranscripts(t, "testdata/verbs") }
 
 func replayTranscripts(t *testing.T, dir string) {
@@ -73,15 +71,15 @@ func replayTranscripts(t *testing.T, dir string) {
 
 // session is a shell.
 type session struct {
-	t        *testing.T
-	dir      string
-	env      []string
-	patience time.Duration // how long controllers get to make a look come true
+	t       *testing.T
+	dir     string
+	env     []string
+	timeout time.Duration // how long a read-only command is retried
 }
 
-// linked puts troupe into a directory, as users have it: hundreds of processes of
-// this test's own binary, which has the whole API in it and perhaps the race
-// detector, would need several times as long. The other tests run that.
+// linked installs the real troupe binary in a directory. The other tests run the test binary, but it
+// contains the API server and perhaps the race detector, so hundreds of runs would take several times as
+// long.
 func linked(t *testing.T) (dir string) {
 	t.Helper()
 	if _, err := exec.LookPath("go"); err != nil { // the virtual machine of test/kernel has only bin
@@ -129,8 +127,7 @@ func newSession(t *testing.T, bin string, files []txtar.File, controlled bool) *
 		"PATH="+bin+":"+os.Getenv("PATH"), "HOME="+dir, "KUBECONFIG=", "LC_ALL=C", "TZ=UTC", "HTTP_PROXY=http://127.0.0.1:1"), patience}
 }
 
-// makeReady does to each new pod what a machine does, but to those of a broken
-// image. They are bound to none.
+// makeReady marks each new pod ready, unless its image is broken. The pods are not bound to a node.
 func makeReady(t *testing.T, s *apiservertest.Server) {
 	t.Helper()
 	pods := s.Client(runtime.ContentTypeProtobuf).CoreV1().Pods(metav1.NamespaceDefault)
@@ -157,7 +154,7 @@ func makeReady(t *testing.T, s *apiservertest.Server) {
 
 const ready = `{"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}}`
 
-// replay types the lines of a transcript and returns it with what is said now.
+// replay runs a transcript's commands and returns the transcript with the actual output.
 func (s *session) replay(transcript string) string {
 	var b strings.Builder
 	rest := transcript
@@ -180,17 +177,17 @@ var (
 	onlyLooks = regexp.MustCompile(`^troupe (get|describe|why|history|rollout (history|status))\b`)
 )
 
-// settled types a line, and one that only looks again until it says what is
-// wanted: controllers act after the command before it has returned.
+// settled runs a command. It repeats a read-only command until the output matches, because controllers
+// act after the previous command has returned.
 func (s *session) settled(line, want string) string {
-	end := time.Now().Add(s.patience)
+	end := time.Now().Add(s.timeout)
 	for {
 		got := s.run(line)
 		if got == want || !onlyLooks.MatchString(line) {
 			return got
 		}
 		if !time.Now().Before(end) {
-			s.patience = min(s.patience, 2*time.Second) // the test has failed, or writes anew
+			s.timeout = min(s.timeout, 2*time.Second) // the test has failed, or runs with -update
 			return got
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -202,7 +199,7 @@ func (s *session) run(line string) string {
 	c.Dir, c.Env = s.dir, s.env
 	var out, errs strings.Builder
 	c.Stdout, c.Stderr = &out, &errs
-	_ = c.Run() // the exit code is part of what is said
+	_ = c.Run() // the transcript includes the exit code
 	var b strings.Builder
 	b.WriteString(s.mask(out.String()))
 	for said := range strings.Lines(s.mask(errs.String())) {
@@ -218,7 +215,7 @@ func (s *session) run(line string) string {
 	return text
 }
 
-// masks replace what is another each time.
+// masks replace output that varies between runs.
 var masks = []struct {
 	found *regexp.Regexp
 	by    string
@@ -232,7 +229,7 @@ var masks = []struct {
 	{regexp.MustCompile(`/tmp/(LIVE|MERGED)-\d+`), "/tmp/$1"},
 	{regexp.MustCompile(`(debugger|debugger-n1)-[a-z0-9]{5}`), "$1-RANDOM"},
 	{regexp.MustCompile(`it has namespaces, nodes, [a-z, ]*`), "it has KINDS"},
-	{regexp.MustCompile(`10\.96\.((\d*[0-689]|\d+7)\.\d+|7\.(\d\d+|[0-689])) *`), "10.96.N.N "}, // a service's, but for one that is asked for
+	{regexp.MustCompile(`10\.96\.((\d*[0-689]|\d+7)\.\d+|7\.(\d\d+|[0-689])) *`), "10.96.N.N "}, // a ClusterIP, unless the transcript requests it
 	{regexp.MustCompile(`\b(3008[6-9]|3009\d|30[1-9]\d\d|3[12]\d{3})\b`), "NPORT"},
 	{regexp.MustCompile(`[ \t]+(?m:$)`), ""},
 }

@@ -114,7 +114,7 @@ func newCAFinish(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 
 // awaitCA repeats step until the status is done and every node has applied it, then prints the status.
 func awaitCA(ctx context.Context, streams genericiooptions.IOStreams, timeout time.Duration, step func() (*messages.CAStatus, error), done func(*messages.CAStatus) bool) error {
-	const quiet = 3 * time.Second // before it says which nodes it waits for
+	const quiet = 3 * time.Second // delay before the first progress message
 	began, reported := time.Now(), ""
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		s, err := step()
@@ -156,11 +156,11 @@ func anyBehind(s *messages.CAStatus) bool {
 }
 
 func pendingNodes(s *messages.CAStatus) string {
-	const most = 10
+	const maxShown = 10
 	var names []string
 	for i, n := range s.GetPendingNodes() {
-		if i == most {
-			names = append(names, fmt.Sprintf("%d more", len(s.GetPendingNodes())-most))
+		if i == maxShown {
+			names = append(names, fmt.Sprintf("%d more", len(s.GetPendingNodes())-maxShown))
 			break
 		}
 		name := "node " + n.GetName()

@@ -89,7 +89,7 @@ func newCredentialList(a *connection.Agent, streams genericiooptions.IOStreams) 
 				rows := [][]string{{"ID", "USER", "GROUPS", "STATUS", "CA", "ISSUED BY", "AGE", "EXPIRES IN"}}
 				for _, c := range all {
 					rows = append(rows, []string{
-						c.GetId(), oneLine(c.GetUser()), orNone(oneLine(strings.Join(c.GetGroups(), ","))), credentialStatus(c), c.GetCa(), orNone(oneLine(c.GetIssuedBy())),
+						c.GetId(), oneLine(c.GetUser()), orDash(oneLine(strings.Join(c.GetGroups(), ","))), credentialStatus(c), c.GetCa(), orDash(oneLine(c.GetIssuedBy())),
 						duration.HumanDuration(time.Since(c.GetIssued().AsTime())), duration.HumanDuration(time.Until(c.GetExpires().AsTime())),
 					})
 				}

@@ -26,8 +26,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// kubeconfigLife is as long as that of kubeadm's.
-const kubeconfigLife = 365 * 24 * time.Hour
+// defaultKubeconfigTTL matches kubeadm's.
+const defaultKubeconfigTTL = 365 * 24 * time.Hour
 
 // NewKubeconfig returns "troupe kubeconfig".
 func NewKubeconfig(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
@@ -57,7 +57,7 @@ func NewKubeconfig(a *connection.Agent, streams genericiooptions.IOStreams) *cob
 				groups = []string{"system:masters"}
 			}
 			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				config, _, err := certify(ctx, c, user, groups, ttl, ownNames)
+				config, _, err := issueKubeconfig(ctx, c, user, groups, ttl, prefixedNames)
 				if err != nil {
 					return err
 				}
@@ -75,7 +75,7 @@ func NewKubeconfig(a *connection.Agent, streams genericiooptions.IOStreams) *cob
 	}
 	cmd.Flags().StringVar(&user, "user", "admin", "User name in the client certificate")
 	cmd.Flags().StringSliceVar(&groups, "group", nil, "Group of the user; can be repeated (default system:masters, unless --user is set)")
-	cmd.Flags().DurationVar(&ttl, "ttl", kubeconfigLife, "Lifetime of the client certificate")
+	cmd.Flags().DurationVar(&ttl, "ttl", defaultKubeconfigTTL, "Lifetime of the client certificate")
 	cmd.Flags().BoolVar(&merge, "merge", false, "Merge the result into $KUBECONFIG or ~/.kube/config and make it the current context")
 	return cmd
 }
@@ -104,15 +104,17 @@ func mergeConfig(added *clientcmdapi.Config, streams genericiooptions.IOStreams)
 	return nil
 }
 
-// names are those of a kubeconfig's parts.
-type names struct{ cluster, user, context string }
+// entryNames are the names of the entries in a kubeconfig.
+type entryNames struct{ cluster, user, context string }
 
-// plainNames are for a file of its own.
-func plainNames(cluster, user string) names { return names{cluster, user, user + "@" + cluster} }
+// plainNames names the entries of a standalone kubeconfig.
+func plainNames(cluster, user string) entryNames {
+	return entryNames{cluster, user, user + "@" + cluster}
+}
 
-// ownNames are for a file where others may be, too.
-func ownNames(cluster, user string) names {
-	n := names{"troupe-" + cluster, user + "@troupe-" + cluster, ""}
+// prefixedNames names entries so that they can be merged with those of other clusters.
+func prefixedNames(cluster, user string) entryNames {
+	n := entryNames{"troupe-" + cluster, user + "@troupe-" + cluster, ""}
 	n.context = n.user
 	if user == "admin" {
 		n.context = n.cluster
@@ -120,8 +122,9 @@ func ownNames(cluster, user string) names {
 	return n
 }
 
-// certify makes a user's key and has it certified.
-func certify(ctx context.Context, c *sdk.Client, user string, groups []string, ttl time.Duration, named func(cluster, user string) names) (*clientcmdapi.Config, time.Time, error) {
+// issueKubeconfig generates a key, has the cluster sign a client certificate for it, and returns a
+// kubeconfig and the certificate's expiry time.
+func issueKubeconfig(ctx context.Context, c *sdk.Client, user string, groups []string, ttl time.Duration, named func(cluster, user string) entryNames) (*clientcmdapi.Config, time.Time, error) {
 	none := time.Time{}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -131,11 +134,11 @@ func certify(ctx context.Context, c *sdk.Client, user string, groups []string, t
 	if err != nil {
 		return nil, none, err
 	}
-	made, err := c.CreateCredential(ctx, user, groups, ttl, request)
+	issued, err := c.CreateCredential(ctx, user, groups, ttl, request)
 	if err != nil {
 		return nil, none, err
 	}
-	addresses := made.GetServers()
+	addresses := issued.GetServers()
 	if len(addresses) == 0 {
 		if addresses, err = clusterServers(ctx, c); err != nil {
 			return nil, none, err
@@ -150,15 +153,15 @@ func certify(ctx context.Context, c *sdk.Client, user string, groups []string, t
 		return nil, none, err
 	}
 	certificate := func(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
-	config, n := clientcmdapi.NewConfig(), named(made.GetCluster(), user)
+	config, n := clientcmdapi.NewConfig(), named(issued.GetCluster(), user)
 	config.Clusters[n.cluster] = &clientcmdapi.Cluster{
-		Server: "https://" + addresses[0], TLSServerName: made.GetServerName(), CertificateAuthorityData: certificate(made.GetCa()),
+		Server: "https://" + addresses[0], TLSServerName: issued.GetServerName(), CertificateAuthorityData: certificate(issued.GetCa()),
 		Extensions: map[string]runtime.Object{sdk.ServersExtension: &runtime.Unknown{Raw: list, ContentType: runtime.ContentTypeJSON}},
 	}
-	config.AuthInfos[n.user] = &clientcmdapi.AuthInfo{ClientCertificateData: certificate(made.GetCertificate()), ClientKeyData: private}
+	config.AuthInfos[n.user] = &clientcmdapi.AuthInfo{ClientCertificateData: certificate(issued.GetCertificate()), ClientKeyData: private}
 	config.Contexts[n.context] = &clientcmdapi.Context{Cluster: n.cluster, AuthInfo: n.user}
 	config.CurrentContext = n.context
-	return config, made.GetExpires().AsTime(), nil
+	return config, issued.GetExpires().AsTime(), nil
 }
 
 func clusterServers(ctx context.Context, c *sdk.Client) (addresses []string, err error) {
@@ -182,7 +185,7 @@ func createCredential(ctx context.Context, c *sdk.Client, user string, groups []
 	if _, err := os.Stat(file); err == nil {
 		return time.Time{}, fmt.Errorf("%s already exists: specify another file, or remove it first", file)
 	}
-	config, expires, err := certify(ctx, c, user, groups, ttl, plainNames)
+	config, expires, err := issueKubeconfig(ctx, c, user, groups, ttl, plainNames)
 	if err != nil {
 		return time.Time{}, err
 	}

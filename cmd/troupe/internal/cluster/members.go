@@ -53,7 +53,7 @@ func printMembers(w io.Writer, format string, l *messages.MemberList) error {
 	}
 	rows := [][]string{{"NAME", "ROLES", "ADDRESS", "STATE", "LEADER", "JOURNAL", "LAG", "HEARD", "VERSION"}}
 	for _, m := range l.GetMembers() {
-		row := []string{m.GetNode(), strings.Join(m.GetRoles(), ","), orNone(m.GetAddress()), m.GetState(), "", orNone(m.GetJournal()), "-", "-", orNone(m.GetVersion())}
+		row := []string{m.GetNode(), strings.Join(m.GetRoles(), ","), orDash(m.GetAddress()), m.GetState(), "", orDash(m.GetJournal()), "-", "-", orDash(m.GetVersion())}
 		if m.GetNode() == l.GetLeader() {
 			row[4] = "*"
 		}
@@ -76,13 +76,13 @@ func printMembers(w io.Writer, format string, l *messages.MemberList) error {
 	if l.GetLeader() == "" {
 		fmt.Fprintln(w, "Without a leader, workers and servers that do not respond are Unknown. An election needs a majority of the voters.")
 	}
-	if servers := servers(l); servers == 2 {
+	if servers := countServers(l); servers == 2 {
 		fmt.Fprintln(w, "Two servers do not survive the loss of one; three do.")
 	}
 	return nil
 }
 
-func servers(l *messages.MemberList) (n int) {
+func countServers(l *messages.MemberList) (n int) {
 	for _, m := range l.GetMembers() {
 		if slices.Contains(m.GetRoles(), "server") {
 			n++
@@ -91,7 +91,7 @@ func servers(l *messages.MemberList) (n int) {
 	return n
 }
 
-func orNone(s string) string {
+func orDash(s string) string {
 	if s == "" {
 		return "-"
 	}

@@ -42,7 +42,7 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 				}
 				err = errors.Join(c.SaveSnapshot(ctx, f), f.Sync(), f.Close())
 				if err != nil {
-					return errors.Join(err, os.Remove(args[0])) // a part of a snapshot is none
+					return errors.Join(err, os.Remove(args[0])) // a partial snapshot is unusable
 				}
 				info, err := os.Stat(args[0])
 				if err == nil {

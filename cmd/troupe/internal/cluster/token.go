@@ -50,7 +50,7 @@ func NewToken(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Co
 				if err != nil {
 					return err
 				}
-				if role == "server" && servers(members) == 1 {
+				if role == "server" && countServers(members) == 1 {
 					fmt.Fprint(streams.ErrOut, "Two servers do not survive the loss of one: add a third.\n\n")
 				}
 				printJoinHelp(ctx, a, streams.ErrOut, t.GetToken())

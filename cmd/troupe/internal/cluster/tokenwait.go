@@ -21,7 +21,7 @@ func awaitMembers(ctx context.Context, c *sdk.Client) (*messages.MemberList, err
 	defer cancel()
 	for {
 		l, err := c.Members(ctx)
-		if err == nil && servers(l) > 0 {
+		if err == nil && countServers(l) > 0 {
 			return l, nil
 		}
 		select {

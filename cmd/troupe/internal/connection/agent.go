@@ -38,16 +38,16 @@ import (
 	"github.com/troupe-sh/troupe/cmd/internal/place"
 )
 
-// host stands in URLs for the agent behind the socket.
-const host = "http://troupe"
+// socketURL is the placeholder base URL of requests to the agent's socket.
+const socketURL = "http://troupe"
 
-// Agent is the one that a command talks to. It gives kubectl's commands their
-// connection, as a kubeconfig does elsewhere.
+// Agent is the local or remote agent that a command connects to. It takes the place of kubectl's
+// ConfigFlags.
 type Agent struct {
 	Socket, namespace, timeout string
 	Credential                 string    // the kubeconfig file of --credential
-	Node                       string    // whose agent is asked; empty: whoever answers
-	At                         time.Time // of the past that is asked for; zero: the present
+	Node                       string    // gRPC calls are forwarded to this node, if set
+	At                         time.Time // REST requests read the state as of this time, if set
 	warnings                   *printers.WarningPrinter
 
 	kube        kubeFlags
@@ -59,9 +59,9 @@ type Agent struct {
 	selectionErr error
 	warned       sync.Once
 
-	once      sync.Once
-	discovery discovery.CachedDiscoveryInterface
-	err       error
+	discoveryOnce sync.Once
+	discovery     discovery.CachedDiscoveryInterface
+	discoveryErr  error
 }
 
 var _ genericclioptions.RESTClientGetter = (*Agent)(nil)
@@ -82,7 +82,7 @@ func New(root *cobra.Command, errOut io.Writer) *Agent {
 	return a
 }
 
-// NoAgentError says that nothing answers at the socket, and what to do.
+// NoAgentError reports that the agent's socket cannot be reached.
 type NoAgentError struct {
 	socket string
 	cause  error
@@ -156,7 +156,7 @@ func (a *Agent) ToRESTConfig() (*rest.Config, error) {
 	c.Dial, c.Proxy = a.dial, a.proxy
 	c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return webSocketOnly{rt} })
 	if !a.At.IsZero() {
-		c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return then{rt, a.At} })
+		c.Wrap(func(rt http.RoundTripper) http.RoundTripper { return pastTimeTransport{rt, a.At} })
 	}
 	return c, nil
 }
@@ -171,7 +171,7 @@ func (a *Agent) socketConfig() (*rest.Config, error) {
 		return nil, fmt.Errorf("--%s requires --as", flag)
 	}
 	c := &rest.Config{
-		Host:               host,
+		Host:               socketURL,
 		BearerToken:        a.kube.overrides.AuthInfo.Token,
 		Impersonate:        as,
 		DisableCompression: a.kube.overrides.ClusterInfo.DisableCompression,
@@ -207,22 +207,21 @@ func (a *Agent) ProxyTransport() (*url.URL, http.RoundTripper, error) {
 	return base, transport, err
 }
 
-// byProxy is the scheme of the proxy that WebSockets take to the socket.
-const byProxy = "troupe"
+// proxyScheme is the URL scheme of a pseudo-proxy whose dialer is [Agent.dial].
+const proxyScheme = "troupe"
 
-// proxy leads WebSockets to the agent: what kubectl's commands open them with
-// asks for a proxy, but not for a way to dial. All else has Dial, whatever
-// HTTP_PROXY says.
+// proxy routes WebSockets through proxyScheme, because client-go's WebSocket transport honours
+// rest.Config.Proxy but not Dial. Other requests use Dial and ignore HTTP_PROXY.
 func (a *Agent) proxy(r *http.Request) (*url.URL, error) {
 	if r.Header.Get("Upgrade") == "" {
 		return nil, nil
 	}
-	return &url.URL{Scheme: byProxy, Path: a.Socket}, nil
+	return &url.URL{Scheme: proxyScheme, Path: a.Socket}, nil
 }
 
-// registerProxy makes byProxy known to those who dial through proxies.
+// registerProxy registers the dialer for proxyScheme.
 func (a *Agent) registerProxy() {
-	proxy.RegisterDialerType(byProxy, func(*url.URL, proxy.Dialer) (proxy.Dialer, error) { return dialer(a.dial), nil })
+	proxy.RegisterDialerType(proxyScheme, func(*url.URL, proxy.Dialer) (proxy.Dialer, error) { return dialer(a.dial), nil })
 }
 
 type dialer func(ctx context.Context, network, address string) (net.Conn, error)
@@ -237,8 +236,8 @@ func (d dialer) DialContext(ctx context.Context, network, address string) (net.C
 	return d(ctx, network, address)
 }
 
-// webSocketOnly makes a refusal final: kubectl's commands would try SPDY next,
-// which has no way to the socket, and tell of that.
+// webSocketOnly disables kubectl's fallback to SPDY after a rejected upgrade. SPDY cannot reach the
+// socket, and its error would hide the server's.
 type webSocketOnly struct{ http.RoundTripper }
 
 // RoundTrip implements [http.RoundTripper].
@@ -253,20 +252,20 @@ func (w webSocketOnly) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // ToDiscoveryClient implements [genericclioptions.RESTClientGetter].
 func (a *Agent) ToDiscoveryClient() (discovery.CachedDiscoveryInterface, error) {
-	a.once.Do(func() {
-		if a.err = a.Check(); a.err != nil {
+	a.discoveryOnce.Do(func() {
+		if a.discoveryErr = a.Check(); a.discoveryErr != nil {
 			return
 		}
 		var c *rest.Config
-		if c, a.err = a.ToRESTConfig(); a.err != nil {
+		if c, a.discoveryErr = a.ToRESTConfig(); a.discoveryErr != nil {
 			return
 		}
 		var d *discovery.DiscoveryClient
-		if d, a.err = discovery.NewDiscoveryClientForConfig(c); a.err == nil {
-			a.discovery = inOrder{memory.NewMemCacheClient(d)}
+		if d, a.discoveryErr = discovery.NewDiscoveryClientForConfig(c); a.discoveryErr == nil {
+			a.discovery = sortedDiscovery{memory.NewMemCacheClient(d)}
 		}
 	})
-	return a.discovery, a.err
+	return a.discovery, a.discoveryErr
 }
 
 // ToRESTMapper implements [genericclioptions.RESTClientGetter].
@@ -283,7 +282,7 @@ func (a *Agent) ToRESTMapper() (meta.RESTMapper, error) {
 func (a *Agent) ToRawKubeConfigLoader() clientcmd.ClientConfig {
 	t, _ := a.target() // an error is reported when the command connects
 	c := clientcmdapi.NewConfig()
-	c.Clusters["troupe"] = &clientcmdapi.Cluster{Server: host}
+	c.Clusters["troupe"] = &clientcmdapi.Cluster{Server: socketURL}
 	c.Contexts["troupe"] = &clientcmdapi.Context{Cluster: "troupe", Namespace: cmp.Or(os.Getenv("TROUPE_NAMESPACE"), t.namespace)}
 	c.CurrentContext = "troupe"
 	o := &clientcmd.ConfigOverrides{}
@@ -291,19 +290,19 @@ func (a *Agent) ToRawKubeConfigLoader() clientcmd.ClientConfig {
 	return clientcmd.NewDefaultClientConfig(*c, o)
 }
 
-// AddNodeFlag is for verbs that ask an agent, not the cluster.
+// AddNodeFlag adds --node, for commands that query one node's agent.
 func (a *Agent) AddNodeFlag(flags *pflag.FlagSet) {
 	flags.StringVar(&a.Node, "node", "", "Send the request to this node's agent (default the agent that the command connects to)")
 }
 
-// inOrder lists groups by their names, those of core first, so that "get all"
-// prints the same twice: the library lists them in another order each time.
-type inOrder struct {
+// sortedDiscovery sorts resources by API group, with the core group first. client-go's order is random,
+// which would reorder the output of "get all".
+type sortedDiscovery struct {
 	discovery.CachedDiscoveryInterface
 }
 
 // ServerGroupsAndResources implements [discovery.DiscoveryInterface].
-func (d inOrder) ServerGroupsAndResources() ([]*metav1.APIGroup, []*metav1.APIResourceList, error) {
+func (d sortedDiscovery) ServerGroupsAndResources() ([]*metav1.APIGroup, []*metav1.APIResourceList, error) {
 	groups, resources, err := d.CachedDiscoveryInterface.ServerGroupsAndResources()
 	slices.SortFunc(resources, func(a, b *metav1.APIResourceList) int {
 		return cmp.Or(cmp.Compare(strings.Count(a.GroupVersion, "/"), strings.Count(b.GroupVersion, "/")), cmp.Compare(a.GroupVersion, b.GroupVersion))
@@ -311,7 +310,7 @@ func (d inOrder) ServerGroupsAndResources() ([]*metav1.APIGroup, []*metav1.APIRe
 	return groups, resources, err
 }
 
-// defaultSocket is where the agent is looked for when no flag says so.
+// defaultSocket returns the default of --socket.
 func defaultSocket() string {
 	if s := os.Getenv("TROUPE_SOCKET"); s != "" {
 		return s
@@ -319,14 +318,14 @@ func defaultSocket() string {
 	return place.Dirs{Run: place.RunDir}.Socket()
 }
 
-// then asks for objects as they were.
-type then struct {
+// pastTimeTransport requests objects as they were at a past time.
+type pastTimeTransport struct {
 	http.RoundTripper
 	at time.Time
 }
 
 // RoundTrip implements [http.RoundTripper].
-func (t then) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t pastTimeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set("Troupe-At", t.at.UTC().Format(time.RFC3339Nano))
 	return t.RoundTripper.RoundTrip(r)

@@ -65,7 +65,7 @@ func authorizationFor(config *rest.Config) (func(context.Context) (string, error
 		return nil, err
 	}
 	return func(ctx context.Context) (string, error) {
-		request, err := http.NewRequestWithContext(ctx, http.MethodPost, host, nil)
+		request, err := http.NewRequestWithContext(ctx, http.MethodPost, socketURL, nil)
 		if err != nil {
 			return "", err
 		}
@@ -95,20 +95,21 @@ func (echoRequest) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody, Request: r}, nil
 }
 
-// alone says what an agent without a cluster cannot answer.
-func alone(err error) error {
+// explainUnsupported rewrites the error of a call that only a server of a multi-node cluster supports.
+func explainUnsupported(err error) error {
 	if errors.Is(err, errors.ErrUnsupported) {
 		return errors.New("this node is a worker or a single-node cluster: run the command on a server of a multi-node cluster (\"troupe token create\" on a single node creates one)")
 	}
 	return err
 }
 
-// WithClient calls f with a client of the agent.
+// WithClient calls f with a gRPC client. It takes errors.ErrUnsupported from f to mean that the agent is
+// not a server of a multi-node cluster.
 func (a *Agent) WithClient(ctx context.Context, f func(context.Context, *sdk.Client) error) error {
 	c, err := a.Client()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	return alone(f(ctx, c))
+	return explainUnsupported(f(ctx, c))
 }

@@ -13,21 +13,21 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-const nodesAtOnce = 32 // that are asked
+const maxConcurrentNodes = 32
 
-// FromAllNodes is what the agents of all nodes answer. Who does not answer is told of, and
-// does not hide the others.
-func FromAllNodes[M any](ctx context.Context, c *sdk.Client, warn io.Writer, what string, ask func(c *sdk.Client, node string) ([]M, error)) (all []M, err error) {
+// FromAllNodes runs query concurrently for every node and concatenates the results. A node that fails
+// causes only a warning, in which what names the requested data.
+func FromAllNodes[M any](ctx context.Context, c *sdk.Client, warn io.Writer, what string, query func(c *sdk.Client, node string) ([]M, error)) (all []M, err error) {
 	nodes, err := sdk.For[*corev1.Node](c).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}
 	var mu sync.Mutex
-	var asking errgroup.Group
-	asking.SetLimit(nodesAtOnce)
+	var group errgroup.Group
+	group.SetLimit(maxConcurrentNodes)
 	for _, n := range nodes.Items {
-		asking.Go(func() error {
-			found, err := ask(c.On(n.Name), n.Name)
+		group.Go(func() error {
+			found, err := query(c.On(n.Name), n.Name)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -37,6 +37,6 @@ func FromAllNodes[M any](ctx context.Context, c *sdk.Client, warn io.Writer, wha
 			return nil
 		})
 	}
-	_ = asking.Wait() // none fails
+	_ = group.Wait() // the goroutines return no errors
 	return all, ctx.Err()
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// longestPassword is more than any registry takes.
-const longestPassword = 64 << 10
+// maxPasswordBytes exceeds what any registry accepts.
+const maxPasswordBytes = 64 << 10
 
 func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
 	var format, username string
@@ -46,7 +46,7 @@ func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 			}
 			password := ""
 			if stdin {
-				b, err := io.ReadAll(io.LimitReader(streams.In, longestPassword))
+				b, err := io.ReadAll(io.LimitReader(streams.In, maxPasswordBytes))
 				if err != nil {
 					return fmt.Errorf("--password-stdin: %w", err)
 				}
@@ -65,7 +65,7 @@ func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 			for _, image := range args {
 				m := &messages.PullImage{Name: image, Username: username, Password: password}
 				if !stdin {
-					if m.Username, m.Password, err = login(image); err != nil {
+					if m.Username, m.Password, err = savedCredentials(image); err != nil {
 						failed = append(failed, err)
 						continue
 					}
@@ -94,11 +94,11 @@ func newImagePull(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 	return cmd
 }
 
-// login is what this user has for the registry of an image.
-func login(image string) (username, password string, err error) {
+// savedCredentials returns the user's Docker or Podman credentials for an image's registry.
+func savedCredentials(image string) (username, password string, err error) {
 	ref, err := name.ParseReference(image)
 	if err != nil {
-		return "", "", nil // the agent says what is wrong with it
+		return "", "", nil // the agent reports the invalid name
 	}
 	found, err := authn.DefaultKeychain.Resolve(ref.Context())
 	if err == nil {
@@ -113,8 +113,7 @@ func login(image string) (username, password string, err error) {
 	return "", "", fmt.Errorf("look up saved credentials for %s: %w; use --username and --password-stdin instead", ref.Context().RegistryStr(), err)
 }
 
-// pullDisplay shows how far a pull is: on a terminal by a line that changes,
-// elsewhere by a line for each layer.
+// pullDisplay shows the progress of a pull: one updating line on a terminal, otherwise a line per layer.
 type pullDisplay struct {
 	out      io.Writer
 	terminal bool

@@ -54,7 +54,7 @@ func TestAPullUsesTheLoginOfDocker(t *testing.T) {
 		"other.example.com/web:1":         {},
 		"not a name":                      {},
 	} {
-		user, password, err := login(image)
+		user, password, err := savedCredentials(image)
 		if err != nil || user != want[0] || password != want[1] {
 			t.Errorf("%s: %q, %q, %v", image, user, password, err)
 		}

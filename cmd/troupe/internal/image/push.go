@@ -271,7 +271,7 @@ type pushProgress struct {
 	terminal    bool
 	name        string
 	done, total int64
-	line        string // that the terminal shows
+	line        string // currently displayed
 }
 
 func (p *pushProgress) begin(missing, layers int, size int64) {

@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	watchInterval = time.Second // how often "actors -w" looks again
-	hotRows       = 10          // of each list of --hot
+	watchInterval = time.Second // poll interval of "actors -w"
+	hotRows       = 10          // rows in each table of --hot
 )
 
-// actorsAsked are the flags of "actors".
-type actorsAsked struct {
+// actorsOptions are the flags of "actors".
+type actorsOptions struct {
 	format          string
 	watch, all, hot bool
 	match           string
@@ -33,7 +33,7 @@ type actorsAsked struct {
 
 // NewActors returns "troupe actors".
 func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
-	var asked actorsAsked
+	var opts actorsOptions
 	cmd := &cobra.Command{
 		Use:   "actors [PATH]",
 		Short: "Show the agent's actors and their status",
@@ -73,16 +73,16 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				asked.match = args[0]
+				opts.match = args[0]
 			}
-			return showActors(cmd.Context(), a, streams, asked)
+			return showActors(cmd.Context(), a, streams, opts)
 		},
 	}
-	cmd.Flags().StringVarP(&asked.format, "output", "o", "", "Output format: wide, name, json or yaml")
+	cmd.Flags().StringVarP(&opts.format, "output", "o", "", "Output format: wide, name, json or yaml")
 	a.AddNodeFlag(cmd.PersistentFlags())
-	cmd.Flags().BoolVarP(&asked.watch, "watch", "w", false, "After listing the actors, watch for changes")
-	cmd.Flags().BoolVarP(&asked.all, "all-nodes", "A", false, "Show the actors of all nodes")
-	cmd.Flags().BoolVar(&asked.hot, "hot", false, "Show only the actors with the longest mailboxes, the slowest messages and the most restarts, on all nodes unless --node is set")
+	cmd.Flags().BoolVarP(&opts.watch, "watch", "w", false, "After listing the actors, watch for changes")
+	cmd.Flags().BoolVarP(&opts.all, "all-nodes", "A", false, "Show the actors of all nodes")
+	cmd.Flags().BoolVar(&opts.hot, "hot", false, "Show only the actors with the longest mailboxes, the slowest messages and the most restarts, on all nodes unless --node is set")
 	cmd.AddCommand(&cobra.Command{
 		Use:   "restart ACTOR",
 		Short: "Make an actor fail, so that its supervisor restarts it",
@@ -138,46 +138,45 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 	return cmd
 }
 
-// showActors prints those that were asked for.
-func showActors(ctx context.Context, a *connection.Agent, streams genericiooptions.IOStreams, asked actorsAsked) error {
+func showActors(ctx context.Context, a *connection.Agent, streams genericiooptions.IOStreams, opts actorsOptions) error {
 	c, err := a.Client()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	q := &messages.ListActors{Match: asked.match}
+	q := &messages.ListActors{Match: opts.match}
 	list := func(ctx context.Context) ([]*messages.Actor, error) { return c.FindActors(ctx, q) }
-	if a.Node == "" && (asked.all || asked.hot) {
+	if a.Node == "" && (opts.all || opts.hot) {
 		list = func(ctx context.Context) ([]*messages.Actor, error) {
 			return connection.FromAllNodes(ctx, c, streams.ErrOut, "its actors", func(c *sdk.Client, _ string) ([]*messages.Actor, error) { return c.FindActors(ctx, q) })
 		}
 	}
 	switch {
-	case asked.hot && asked.watch:
+	case opts.hot && opts.watch:
 		return errors.New("--hot and --watch cannot be used together; \"troupe top\" shows the busiest actors continuously")
-	case asked.hot:
+	case opts.hot:
 		q.Hottest = hotRows
 		actors, err := list(ctx)
 		if err != nil {
 			return err
 		}
-		return printHot(streams.Out, asked.format, actors)
-	case asked.watch:
-		return watchActors(ctx, list, streams.Out, asked)
+		return printHot(streams.Out, opts.format, actors)
+	case opts.watch:
+		return watchActors(ctx, list, streams.Out, opts)
 	}
 	actors, err := list(ctx)
 	if err != nil {
 		return err
 	}
-	if len(actors) == 0 && asked.match != "" {
-		_, err := fmt.Fprintf(streams.ErrOut, "No actors match %q.\n", asked.match)
+	if len(actors) == 0 && opts.match != "" {
+		_, err := fmt.Fprintf(streams.ErrOut, "No actors match %q.\n", opts.match)
 		return err
 	}
-	return printActors(streams.Out, asked, actors)
+	return printActors(streams.Out, opts, actors)
 }
 
-// withActor calls f with the path of the actor that somebody names, and a client
-// of its machine's agent.
+// withActor resolves name, given as [NODE:]PATH-SUFFIX, and calls f with the actor's full path and a
+// client for its node.
 func withActor(ctx context.Context, a *connection.Agent, name string, f func(c *sdk.Client, path string) error) error {
 	c, err := a.Client()
 	if err != nil {
@@ -191,7 +190,7 @@ func withActor(ctx context.Context, a *connection.Agent, name string, f func(c *
 	if err != nil {
 		return err
 	}
-	path, err := meant(actors, name)
+	path, err := resolveActor(actors, name)
 	if err != nil {
 		return err
 	}
@@ -199,7 +198,7 @@ func withActor(ctx context.Context, a *connection.Agent, name string, f func(c *
 }
 
 func completeActors(a *connection.Agent) cobra.CompletionFunc {
-	return func(cmd *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
+	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
@@ -207,7 +206,7 @@ func completeActors(a *connection.Agent) cobra.CompletionFunc {
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}
-		return completions(actors, begun), cobra.ShellCompDirectiveNoFileComp
+		return completions(actors, prefix), cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
@@ -220,9 +219,9 @@ func listActors(ctx context.Context, a *connection.Agent) ([]*messages.Actor, er
 	return c.Actors(ctx)
 }
 
-// meant is the path of the actor that somebody names by the end of it. What none has
-// is left to the agent to refuse.
-func meant(actors []*messages.Actor, name string) (string, error) {
+// resolveActor expands a unique path suffix to the full path. It returns an unknown name unchanged, for
+// the agent to reject.
+func resolveActor(actors []*messages.Actor, name string) (string, error) {
 	var found []string
 	for _, a := range actors {
 		if a.Path == name {
@@ -238,21 +237,21 @@ func meant(actors []*messages.Actor, name string) (string, error) {
 	case 1:
 		return found[0], nil
 	}
-	const most = 10 // candidates
+	const maxShown = 10
 	slices.Sort(found)
 	more := ""
-	if len(found) > most {
-		more = fmt.Sprintf(" and %d more", len(found)-most)
-		found = found[:most]
+	if len(found) > maxShown {
+		more = fmt.Sprintf(" and %d more", len(found)-maxShown)
+		found = found[:maxShown]
 	}
 	return "", fmt.Errorf("actor %q is ambiguous: it matches %s%s; specify more of its path", name, strings.Join(found, ", "), more)
 }
 
-// completions are the paths that begin so, or else the shortest ends of paths that
-// do and name one actor alone.
-func completions(actors []*messages.Actor, begun string) (all []string) {
+// completions returns the paths that start with prefix or, if there are none, the shortest unique path
+// suffixes that do.
+func completions(actors []*messages.Actor, prefix string) (all []string) {
 	for _, a := range actors {
-		if strings.HasPrefix(a.Path, begun) {
+		if strings.HasPrefix(a.Path, prefix) {
 			all = append(all, a.Path)
 		}
 	}
@@ -263,10 +262,10 @@ func completions(actors []*messages.Actor, begun string) (all []string) {
 		for at := len(a.Path); at > 0; {
 			at = strings.LastIndexByte(a.Path[:at], '/')
 			end := a.Path[at+1:]
-			if !strings.HasPrefix(end, begun) {
+			if !strings.HasPrefix(end, prefix) {
 				continue
 			}
-			if path, err := meant(actors, end); err == nil && path == a.Path {
+			if path, err := resolveActor(actors, end); err == nil && path == a.Path {
 				all = append(all, end)
 				break
 			}

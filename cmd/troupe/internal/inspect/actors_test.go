@@ -28,26 +28,26 @@ func TestAnActorIsNamedByTheEndOfItsPath(t *testing.T) {
 		"default.web":       "node/pods/default.web",
 		"default.web/web":   "node/pods/default.web/web",
 		"control":           "control",
-		"uler":              "uler", // the agent says that there is none
+		"uler":              "uler", // left for the agent to reject
 	} {
-		if got, err := meant(someActors(), name); got != want || err != nil {
+		if got, err := resolveActor(someActors(), name); got != want || err != nil {
 			t.Errorf("%s: %q, %v; want %q", name, got, err, want)
 		}
 	}
-	if _, err := meant(someActors(), "pods"); err == nil || !strings.Contains(err.Error(), "control/pods, node/pods;") {
+	if _, err := resolveActor(someActors(), "pods"); err == nil || !strings.Contains(err.Error(), "control/pods, node/pods;") {
 		t.Errorf("two of a name: %v", err)
 	}
 }
 
 func TestActorsAreCompleted(t *testing.T) {
-	for begun, want := range map[string][]string{
+	for prefix, want := range map[string][]string{
 		"control/": {"control/pods", "control/scheduler"},
 		"sch":      {"scheduler"},
-		"pod":      {"pods/default.web", "pods/default.web/web"}, // "pods" is of two
+		"pod":      {"pods/default.web", "pods/default.web/web"}, // "pods" is ambiguous
 		"x":        nil,
 	} {
-		if d := cmp.Diff(want, completions(someActors(), begun)); d != "" {
-			t.Errorf("%q: %s", begun, d)
+		if d := cmp.Diff(want, completions(someActors(), prefix)); d != "" {
+			t.Errorf("%q: %s", prefix, d)
 		}
 	}
 }
@@ -56,7 +56,7 @@ func TestPathsOfActorsAreShown(t *testing.T) {
 	print := func(format string) string {
 		t.Helper()
 		var out bytes.Buffer
-		if err := printActors(&out, actorsAsked{format: format}, someActors()[:3]); err != nil {
+		if err := printActors(&out, actorsOptions{format: format}, someActors()[:3]); err != nil {
 			t.Fatal(err)
 		}
 		return out.String()

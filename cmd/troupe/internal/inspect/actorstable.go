@@ -18,39 +18,39 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-func printActors(w io.Writer, asked actorsAsked, actors []*messages.Actor) error {
-	switch asked.format {
+func printActors(w io.Writer, opts actorsOptions, actors []*messages.Actor) error {
+	switch opts.format {
 	case "", output.Wide:
 	case output.Name:
 		for _, a := range actors {
-			if _, err := fmt.Fprintln(w, pathOf(asked, a)); err != nil {
+			if _, err := fmt.Fprintln(w, pathOf(opts, a)); err != nil {
 				return err
 			}
 		}
 		return nil
 	default:
-		return output.Messages(w, asked.format, actors)
+		return output.Messages(w, opts.format, actors)
 	}
 	head := []string{"ACTOR", "STATE", "MAILBOX", "RESTARTS", "LAST FAILURE"}
-	if asked.format == output.Wide {
+	if opts.format == output.Wide {
 		head = append(head, "WHY", "PATH", "OLDEST", "HANDLED", "BUSY", "SLOWEST")
 	}
-	if asked.all {
+	if opts.all {
 		head = append([]string{"NODE"}, head...)
 	}
-	return output.Table(w, append([][]string{head}, rows(asked, actors)...))
+	return output.Table(w, append([][]string{head}, treeRows(opts, actors)...))
 }
 
 // pathOf is an actor's path as "actors restart" takes it.
-func pathOf(asked actorsAsked, a *messages.Actor) string {
-	if asked.all {
+func pathOf(opts actorsOptions, a *messages.Actor) string {
+	if opts.all {
 		return a.Node + ":" + a.Path
 	}
 	return a.Path
 }
 
-// rows draws the trees: each actor under its parent, machine by machine.
-func rows(asked actorsAsked, actors []*messages.Actor) [][]string {
+// treeRows returns the supervision tree of each node, with actors indented below their parents.
+func treeRows(opts actorsOptions, actors []*messages.Actor) [][]string {
 	actors = slices.SortedFunc(slices.Values(actors), func(a, b *messages.Actor) int {
 		return cmp.Or(strings.Compare(a.Node, b.Node), slices.Compare(strings.Split(a.Path, "/"), strings.Split(b.Path, "/")))
 	})
@@ -58,14 +58,14 @@ func rows(asked actorsAsked, actors []*messages.Actor) [][]string {
 	for _, a := range actors {
 		depth := strings.Count(a.Path, "/")
 		name := strings.Repeat("  ", depth) + a.Path[strings.LastIndexByte(a.Path, '/')+1:]
-		if asked.match != "" {
-			name = a.Path // its parents may not be there
+		if opts.match != "" {
+			name = a.Path // the filter may have excluded its parents
 		}
-		row := []string{name, a.State, strconv.FormatInt(a.Mailbox, 10), strconv.FormatInt(a.Restarts, 10), failure(asked.format, a)}
-		if asked.format == output.Wide {
-			row = append(row, a.Why, pathOf(asked, a), short(a.Oldest), strconv.FormatInt(a.Handled, 10), short(a.Busy), slowest(a))
+		row := []string{name, a.State, strconv.FormatInt(a.Mailbox, 10), strconv.FormatInt(a.Restarts, 10), lastFailure(opts.format, a)}
+		if opts.format == output.Wide {
+			row = append(row, a.Why, pathOf(opts, a), formatProtoDuration(a.Oldest), strconv.FormatInt(a.Handled, 10), formatProtoDuration(a.Busy), slowestMessage(a))
 		}
-		if asked.all {
+		if opts.all {
 			row = append([]string{a.Node}, row...)
 		}
 		out = append(out, row)
@@ -73,10 +73,10 @@ func rows(asked actorsAsked, actors []*messages.Actor) [][]string {
 	return out
 }
 
-func short(m *durationpb.Duration) string { return took(m.AsDuration()) }
+func formatProtoDuration(m *durationpb.Duration) string { return formatDuration(m.AsDuration()) }
 
-// took is a duration with three digits.
-func took(d time.Duration) string {
+// formatDuration rounds d to three significant digits.
+func formatDuration(d time.Duration) string {
 	step := time.Nanosecond
 	for d/step >= 1000 {
 		step *= 10
@@ -84,8 +84,8 @@ func took(d time.Duration) string {
 	return d.Round(step).String()
 }
 
-// slowest is what took an actor longest, which it may be busy with still.
-func slowest(a *messages.Actor) string {
+// slowestMessage describes the message that took an actor longest, including the one in progress.
+func slowestMessage(a *messages.Actor) string {
 	took, what := a.Slowest, a.SlowestMessage
 	if a.Handling != "" && a.HandlingFor.AsDuration() > took.AsDuration() {
 		took, what = a.HandlingFor, a.Handling
@@ -93,12 +93,11 @@ func slowest(a *messages.Actor) string {
 	if what == "" {
 		return "<none>"
 	}
-	return short(took) + " " + what
+	return formatProtoDuration(took) + " " + what
 }
 
-// failure is an actor's last one: its first words and how long ago, in full
-// when there is room.
-func failure(format string, a *messages.Actor) string {
+// lastFailure describes an actor's last failure and its age. Only wide output has the full text.
+func lastFailure(format string, a *messages.Actor) string {
 	if a.LastFailure == "" {
 		return "<none>"
 	}
@@ -112,40 +111,40 @@ func failure(format string, a *messages.Actor) string {
 	return fmt.Sprintf("%s (%s ago)", text, duration.HumanDuration(time.Since(a.LastFailureTime.AsTime())))
 }
 
-// hotLists are what --hot shows, each with how hot an actor is in it.
+// hotLists are the tables of --hot. Each ranks the actors by score.
 var hotLists = []struct {
 	title, column string
-	heat          func(*messages.Actor) int64
+	score         func(*messages.Actor) int64
 	shown         func(*messages.Actor) string
 }{
 	{
 		"Longest waiting messages", "OLDEST", func(a *messages.Actor) int64 { return int64(a.Oldest.AsDuration()) },
-		func(a *messages.Actor) string { return short(a.Oldest) },
+		func(a *messages.Actor) string { return formatProtoDuration(a.Oldest) },
 	},
 	{
 		"Slowest", "ONE MESSAGE", func(a *messages.Actor) int64 { return int64(max(a.Slowest.AsDuration(), a.HandlingFor.AsDuration())) },
-		slowest,
+		slowestMessage,
 	},
 	{
 		"Most restarted", "LAST FAILURE", func(a *messages.Actor) int64 { return a.Restarts },
-		func(a *messages.Actor) string { return failure("", a) },
+		func(a *messages.Actor) string { return lastFailure("", a) },
 	},
 }
 
 func printHot(w io.Writer, format string, actors []*messages.Actor) error {
 	if format != "" && format != output.Wide {
-		return printActors(w, actorsAsked{format: format, all: true}, actors)
+		return printActors(w, actorsOptions{format: format, all: true}, actors)
 	}
 	for i, list := range hotLists {
 		hot := slices.SortedFunc(slices.Values(actors), func(a, b *messages.Actor) int {
-			return cmp.Or(cmp.Compare(list.heat(b), list.heat(a)), strings.Compare(a.Node, b.Node), strings.Compare(a.Path, b.Path))
+			return cmp.Or(cmp.Compare(list.score(b), list.score(a)), strings.Compare(a.Node, b.Node), strings.Compare(a.Path, b.Path))
 		})
 		table := [][]string{{"ACTOR", "STATE", "MAILBOX", "HANDLED", "BUSY", "RESTARTS", list.column}}
 		for _, a := range hot[:min(len(hot), hotRows)] {
-			if list.heat(a) > 0 {
+			if list.score(a) > 0 {
 				table = append(table, []string{
 					a.Node + ":" + a.Path, a.State, strconv.FormatInt(a.Mailbox, 10), strconv.FormatInt(a.Handled, 10),
-					short(a.Busy), strconv.FormatInt(a.Restarts, 10), list.shown(a),
+					formatProtoDuration(a.Busy), strconv.FormatInt(a.Restarts, 10), list.shown(a),
 				})
 			}
 		}
@@ -164,7 +163,6 @@ func printHot(w io.Writer, format string, actors []*messages.Actor) error {
 	return nil
 }
 
-// describeActor prints all there is to know of one.
 func describeActor(w io.Writer, a *messages.Actor, now time.Time) error {
 	line := func(name, format string, values ...any) {
 		fmt.Fprintf(w, "%-14s %s\n", name+":", fmt.Sprintf(format, values...))
@@ -175,14 +173,14 @@ func describeActor(w io.Writer, a *messages.Actor, now time.Time) error {
 	line("Why", "%s", a.Why)
 	line("State", "%s", a.State)
 	if a.Handling != "" {
-		line("Busy with", "%s for %s", a.Handling, short(a.HandlingFor))
+		line("Busy with", "%s for %s", a.Handling, formatProtoDuration(a.HandlingFor))
 	}
 	line("Mailbox", "%d", a.Mailbox)
 	if a.Mailbox > 0 {
-		line("Oldest", "waits for %s", short(a.Oldest))
+		line("Oldest", "waits for %s", formatProtoDuration(a.Oldest))
 	}
-	line("Handled", "%d in %s", a.Handled, short(a.Busy))
-	line("Slowest", "%s", slowest(a))
+	line("Handled", "%d in %s", a.Handled, formatProtoDuration(a.Busy))
+	line("Slowest", "%s", slowestMessage(a))
 	line("Restarts", "%d", a.Restarts)
 	label := "Waits for:"
 	for _, p := range a.Pending {
@@ -211,7 +209,7 @@ func indent(text string) string {
 
 // watchActors prints all actors, and then each that is new, changed or gone.
 // The table's columns stay as wide as the first one made them.
-func watchActors(ctx context.Context, list func(context.Context) ([]*messages.Actor, error), w io.Writer, asked actorsAsked) error {
+func watchActors(ctx context.Context, list func(context.Context) ([]*messages.Actor, error), w io.Writer, opts actorsOptions) error {
 	type id struct{ node, path string }
 	known := map[id]*messages.Actor{}
 	for first := true; ; first = false {
@@ -224,7 +222,7 @@ func watchActors(ctx context.Context, list func(context.Context) ([]*messages.Ac
 		for _, a := range actors {
 			at := id{a.Node, a.Path}
 			seen[at] = true
-			if old, ok := known[at]; !ok || differ(old, a) {
+			if old, ok := known[at]; !ok || actorChanged(old, a) {
 				changed = append(changed, a)
 			}
 			known[at] = a
@@ -241,12 +239,12 @@ func watchActors(ctx context.Context, list func(context.Context) ([]*messages.Ac
 		})
 		switch {
 		case first:
-			err = printActors(w, asked, changed)
-		case asked.format != "" && asked.format != output.Wide && len(changed) > 0:
-			err = printActors(w, asked, changed)
+			err = printActors(w, opts, changed)
+		case opts.format != "" && opts.format != output.Wide && len(changed) > 0:
+			err = printActors(w, opts, changed)
 		default:
 			for _, a := range changed {
-				if _, err = fmt.Fprintf(w, "%s  %s  mailbox %d, %d restarts, last failure %s\n", pathOf(asked, a), a.State, a.Mailbox, a.Restarts, failure(asked.format, a)); err != nil {
+				if _, err = fmt.Fprintf(w, "%s  %s  mailbox %d, %d restarts, last failure %s\n", pathOf(opts, a), a.State, a.Mailbox, a.Restarts, lastFailure(opts.format, a)); err != nil {
 					break
 				}
 			}
@@ -262,9 +260,9 @@ func watchActors(ctx context.Context, list func(context.Context) ([]*messages.Ac
 	}
 }
 
-// differ tells whether two looks at an actor are worth telling: how much it has
-// handled changes all the time.
-func differ(a, b *messages.Actor) bool {
+// actorChanged reports whether a watch prints an update. It ignores the statistics of handled messages,
+// which change constantly.
+func actorChanged(a, b *messages.Actor) bool {
 	return a.State != b.State || a.Mailbox != b.Mailbox || a.Restarts != b.Restarts ||
 		a.LastFailure != b.LastFailure || !a.LastFailureTime.AsTime().Equal(b.LastFailureTime.AsTime())
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 )
 
-// dashboardPath is where an agent has its page.
+// dashboardPath is the dashboard's URL path on the agent.
 const dashboardPath = "/dashboard/"
 
 // NewDashboard returns "troupe dashboard".
@@ -56,7 +56,7 @@ func NewDashboard(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 			at := fmt.Sprintf("http://%s/%s/", l.Addr(), key)
 			fmt.Fprintf(streams.Out, "%s\n", at)
 			if open {
-				go func() { // it may last as long as the browser
+				go func() { // the command may block until the browser exits
 					browser := browserCommand(at)
 					if err := browser.Run(); err != nil {
 						fmt.Fprintf(streams.ErrOut, "--open: %s: %v\n", browser.Args[0], err)
@@ -72,8 +72,8 @@ func NewDashboard(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 	return cmd
 }
 
-// DashboardHandler serves the agent's page below a key that nobody guesses: loopback is
-// open to every user and every web page on the machine.
+// DashboardHandler proxies the agent's dashboard below the secret path /key/, because every local user
+// and every web page can reach a loopback port.
 func DashboardHandler(a *connection.Agent, key string) (http.Handler, error) {
 	if err := a.Check(); err != nil {
 		return nil, err
@@ -84,14 +84,14 @@ func DashboardHandler(a *connection.Agent, key string) (http.Handler, error) {
 	}
 	to := base.JoinPath(dashboardPath)
 	c := http.Client{Transport: transport}
-	answer, err := c.Get(to.String())
+	response, err := c.Get(to.String())
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		said, _ := io.ReadAll(io.LimitReader(answer.Body, 1000)) // what there is of it
-		return nil, fmt.Errorf("cannot load the dashboard from the agent: %s: %s", answer.Status, strings.TrimSpace(string(said)))
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		body, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // a partial body is enough for the error
+		return nil, fmt.Errorf("cannot load the dashboard from the agent: %s: %s", response.Status, strings.TrimSpace(string(body)))
 	}
 	page := &httputil.ReverseProxy{
 		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(to) },

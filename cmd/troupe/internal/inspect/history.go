@@ -61,7 +61,7 @@ func NewHistory(a *connection.Agent, f cmdutil.Factory, streams genericiooptions
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			m, err := o.question(f, args, time.Now())
+			m, err := o.request(f, args, time.Now())
 			if err != nil {
 				return err
 			}
@@ -83,9 +83,9 @@ func NewHistory(a *connection.Agent, f cmdutil.Factory, streams genericiooptions
 				return err
 			case stopped != nil:
 				fmt.Fprintf(streams.ErrOut, "Warning: the search stopped at %s; use --until %s to search older changes.\n",
-					local(stopped), stopped.AsTime().Format(time.RFC3339Nano))
+					formatLocalTime(stopped), stopped.AsTime().Format(time.RFC3339Nano))
 				if len(l.Changes) == 0 && o.output != output.JSON && o.output != output.YAML {
-					return nil // there may be some
+					return nil // do not print "No changes found": older ones may exist
 				}
 			}
 			return o.print(streams.Out, streams.ErrOut, m.Key, l)
@@ -102,8 +102,8 @@ func NewHistory(a *connection.Agent, f cmdutil.Factory, streams genericiooptions
 	return cmd
 }
 
-// question is what the arguments ask for.
-func (o historyOptions) question(f cmdutil.Factory, args []string, now time.Time) (*messages.ListChanges, error) {
+// request builds the API request from the flags and arguments.
+func (o historyOptions) request(f cmdutil.Factory, args []string, now time.Time) (*messages.ListChanges, error) {
 	if !slices.Contains([]string{"", output.Wide, output.JSON, output.YAML}, o.output) {
 		return nil, fmt.Errorf("-o %s: use wide, json or yaml", o.output)
 	}
@@ -168,38 +168,38 @@ func mappingOf(f cmdutil.Factory, kind string) (*meta.RESTMapping, error) {
 	return mapper.RESTMapping(gvk.GroupKind(), gvk.Version)
 }
 
-func (o historyOptions) print(w, errors io.Writer, asked *messages.ObjectKey, l *messages.ChangeList) error {
+func (o historyOptions) print(w, errors io.Writer, key *messages.ObjectKey, l *messages.ChangeList) error {
 	if o.output == output.JSON || o.output == output.YAML {
-		return output.Value(w, o.output, wholeHistory(l))
+		return output.Value(w, o.output, historyDocument(l))
 	}
 	for _, g := range slices.Backward(l.Gaps) {
-		fmt.Fprintf(errors, "Warning: the history is incomplete between %s and %s: %s\n", local(g.Since), local(g.Until), g.Reason)
+		fmt.Fprintf(errors, "Warning: the history is incomplete between %s and %s: %s\n", formatLocalTime(g.Since), formatLocalTime(g.Until), g.Reason)
 	}
 	if len(l.Changes) == 0 {
-		what := asked.Resource
-		if asked.Name != "" {
-			what += " " + asked.Name
+		what := key.Resource
+		if key.Name != "" {
+			what += " " + key.Name
 		}
-		if asked.Namespace != "" {
-			what += " in namespace " + asked.Namespace
+		if key.Namespace != "" {
+			what += " in namespace " + key.Namespace
 		}
-		fmt.Fprintf(errors, "No changes found for %s; the history begins at %s.\n", what, local(l.Begins))
+		fmt.Fprintf(errors, "No changes found for %s; the history begins at %s.\n", what, formatLocalTime(l.Begins))
 		return nil
 	}
 	rows := [][]string{{"TIME", "WHO", "WHAT", "CHANGE"}}
-	if asked.Name != "" {
+	if key.Name != "" {
 		rows[0] = []string{"TIME", "WHO", "CHANGE"}
 	}
 	for _, c := range slices.Backward(l.Changes) {
 		for i, change := range o.lines(c) {
-			row := []string{local(c.Time), who(c.Author), c.Key.Name, change}
-			if asked.Namespace == "" && c.Key.Namespace != "" {
+			row := []string{formatLocalTime(c.Time), formatAuthor(c.Author), c.Key.Name, change}
+			if key.Namespace == "" && c.Key.Namespace != "" {
 				row[2] = c.Key.Namespace + "/" + row[2]
 			}
 			if i > 0 {
 				row = []string{"", "", "", change}
 			}
-			if asked.Name != "" {
+			if key.Name != "" {
 				row = slices.Delete(row, 2, 3)
 			}
 			rows = append(rows, row)
@@ -214,10 +214,11 @@ func (o historyOptions) print(w, errors io.Writer, asked *messages.ObjectKey, l 
 	return nil
 }
 
-func local(t *timestamppb.Timestamp) string { return t.AsTime().Local().Format(time.DateTime) }
+func formatLocalTime(t *timestamppb.Timestamp) string {
+	return t.AsTime().Local().Format(time.DateTime)
+}
 
-// who asked, and where.
-func who(a *messages.Author) string {
+func formatAuthor(a *messages.Author) string {
 	if a == nil {
 		return "(not known)"
 	}
@@ -232,11 +233,11 @@ func who(a *messages.Author) string {
 }
 
 const (
-	linesMost = 8  // of one change
-	valueMost = 60 // characters
+	maxChangeLines = 8
+	maxValueLength = 60 // characters
 )
 
-// lines say what a change was.
+// lines describes a change, with one line per field.
 func (o historyOptions) lines(c *messages.PastChange) (all []string) {
 	switch c.Verb {
 	case messages.PastVerb_PAST_VERB_CREATED:
@@ -246,13 +247,13 @@ func (o historyOptions) lines(c *messages.PastChange) (all []string) {
 	}
 	fields := c.Fields
 	if o.output != output.Wide {
-		fields = slices.DeleteFunc(slices.Clone(fields), aside)
+		fields = slices.DeleteFunc(slices.Clone(fields), isStatusTimestamp)
 		if len(fields) == 0 {
 			fields = c.Fields
 		}
 	}
 	for i, f := range fields {
-		if o.output != output.Wide && i == linesMost-1 && len(fields) > linesMost {
+		if o.output != output.Wide && i == maxChangeLines-1 && len(fields) > maxChangeLines {
 			return append(all, fmt.Sprintf("and %d more fields (-o wide)", len(fields)-i))
 		}
 		all = append(all, o.line(f))
@@ -260,8 +261,7 @@ func (o historyOptions) lines(c *messages.PastChange) (all []string) {
 	return all
 }
 
-// aside tells whether a field only says when another one changed.
-func aside(f *messages.FieldChange) bool {
+func isStatusTimestamp(f *messages.FieldChange) bool {
 	return strings.HasPrefix(f.Path, "status.") && strings.HasSuffix(f.Path, "Time")
 }
 
@@ -281,20 +281,20 @@ func (o historyOptions) line(f *messages.FieldChange) string {
 	return f.Path + ": " + o.value(f.GetOld()) + " → " + o.value(f.GetNew())
 }
 
-// value is a field's as people read it: in one line, and a plain text without quotes.
+// value formats a JSON value on one line. Strings without control characters lose their quotes.
 func (o historyOptions) value(text string) string {
 	var plain string
 	if json.Unmarshal([]byte(text), &plain) == nil && plain != "" && !strings.ContainsFunc(plain, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		text = plain
 	}
-	if r := []rune(text); o.output != output.Wide && len(r) > valueMost {
-		text = string(r[:valueMost-1]) + "…"
+	if r := []rune(text); o.output != output.Wide && len(r) > maxValueLength {
+		text = string(r[:maxValueLength-1]) + "…"
 	}
 	return text
 }
 
-// wholeHistory is the list for scripts, the latest change first.
-func wholeHistory(l *messages.ChangeList) any {
+// historyDocument returns the value for JSON and YAML output, with the newest change first.
+func historyDocument(l *messages.ChangeList) any {
 	type field struct {
 		Path   string          `json:"path"`
 		Old    json.RawMessage `json:"old,omitempty"`
@@ -343,15 +343,15 @@ func wholeHistory(l *messages.ChangeList) any {
 			item.Author = &author{a.User, a.Client, a.Actor, a.Node}
 		}
 		for _, f := range c.Fields {
-			item.Fields = append(item.Fields, field{f.Path, valid(f.Old), valid(f.New), f.Secret})
+			item.Fields = append(item.Fields, field{f.Path, rawJSON(f.Old), rawJSON(f.New), f.Secret})
 		}
 		out.Items = append(out.Items, item)
 	}
 	return out
 }
 
-// valid is a value as JSON, also if it was cut.
-func valid(text *string) json.RawMessage {
+// rawJSON returns text as JSON. A truncated value, which is not valid JSON, becomes a string.
+func rawJSON(text *string) json.RawMessage {
 	switch {
 	case text == nil:
 		return nil
@@ -360,7 +360,7 @@ func valid(text *string) json.RawMessage {
 	}
 	b, err := json.Marshal(*text)
 	if err != nil {
-		return nil // a text always has JSON
+		return nil // unreachable: every string can be encoded
 	}
 	return b
 }

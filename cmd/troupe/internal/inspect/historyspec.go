@@ -13,19 +13,19 @@ import (
 )
 
 const (
-	specPage  = 2000 // changes that are asked for at once, where the first page had too few
-	specPages = 25   // at most
-	limitElse = 500  // changes, where 0 are asked for: the agent's own number
+	specPageSize = 2000 // changes per request, after the first
+	maxSpecPages = 25
+	defaultLimit = 500 // the agent's default for a limit of 0
 )
 
-// specChanges are those that do not only tell how an object fares. It asks on until
-// there are as many as wanted. stopped is where it gave up; nil: it did not have to.
-func specChanges(ctx context.Context, ask func(context.Context, *messages.ListChanges) (*messages.ChangeList, error), m *messages.ListChanges) (l *messages.ChangeList, stopped *timestamppb.Timestamp, err error) {
-	wanted := int(cmp.Or(m.Limit, limitElse))
+// specChanges pages through the history until it has m.Limit changes outside the status. If it gives up
+// after maxSpecPages, stopped is the time of the oldest change that it read.
+func specChanges(ctx context.Context, list func(context.Context, *messages.ListChanges) (*messages.ChangeList, error), m *messages.ListChanges) (l *messages.ChangeList, stopped *timestamppb.Timestamp, err error) {
+	wanted := int(cmp.Or(m.Limit, defaultLimit))
 	m = proto.CloneOf(m)
 	var all []*messages.PastChange
-	for range specPages {
-		if l, err = ask(ctx, m); err != nil {
+	for range maxSpecPages {
+		if l, err = list(ctx, m); err != nil {
 			return nil, nil, err
 		}
 		if n := len(l.Changes); n > 0 {
@@ -40,9 +40,9 @@ func specChanges(ctx context.Context, ask func(context.Context, *messages.ListCh
 		if l.Before == 0 || len(all) == wanted {
 			return l, nil, nil
 		}
-		m.Before, m.Limit = l.Before, specPage
+		m.Before, m.Limit = l.Before, specPageSize
 	}
-	l.Before = 0 // the way on is from where it stopped
+	l.Before = 0 // the user continues from stopped instead
 	return l, stopped, nil
 }
 
@@ -50,7 +50,7 @@ func isStatus(f *messages.FieldChange) bool {
 	return f.Path == "status" || strings.HasPrefix(f.Path, "status.")
 }
 
-// withoutStatus leaves out what only tells how an object fares.
+// withoutStatus removes status fields, and the changes that have no other fields.
 func withoutStatus(changes []*messages.PastChange) (all []*messages.PastChange) {
 	for _, c := range changes {
 		had := len(c.Fields)

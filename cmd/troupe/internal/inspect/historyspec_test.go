@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// pages answers as an agent with so many changes, each fiftieth of them of the spec.
+// pages serves a paginated history in which every fiftieth change affects the spec.
 func pages(changes uint64, asked *int) func(context.Context, *messages.ListChanges) (*messages.ChangeList, error) {
 	return func(_ context.Context, m *messages.ListChanges) (*messages.ChangeList, error) {
 		*asked++
@@ -43,7 +43,7 @@ func TestSpecChangesAreAskedForUntilThereAreEnough(t *testing.T) {
 		{changes: 49, limit: 10, asked: 2},
 		{changes: 1000, limit: 10, found: 10, asked: 2, before: 550, last: 550},
 		{changes: 1000, limit: 100, found: 20, asked: 2, last: 50},
-		{changes: 1_000_000, limit: 2000, found: 1000, asked: specPages, stopped: 1_000_001 - specPages*specPage, last: 950_050},
+		{changes: 1_000_000, limit: 2000, found: 1000, asked: maxSpecPages, stopped: 1_000_001 - maxSpecPages*specPageSize, last: 950_050},
 	} {
 		asked := 0
 		l, stopped, err := specChanges(t.Context(), pages(c.changes, &asked), &messages.ListChanges{Limit: c.limit})

@@ -19,7 +19,7 @@ func NewTop(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOS
 		kubectl.Upstream(c)
 	}
 	cmd.Args = cobra.NoArgs
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return topAll(cmd.Context(), a, streams) }
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return runOverview(cmd.Context(), a, streams) }
 	cmd.Run = nil
 	cmd.Short = "Show the CPU and memory usage of nodes and pods"
 	cmd.Long = templates.LongDesc(`

@@ -28,36 +28,36 @@ import (
 )
 
 const (
-	pageEvery = 2 * time.Second
-	pageRows  = 10 // of pods, and of actors, where there is no terminal
+	refreshInterval = 2 * time.Second
+	pageRows        = 10 // rows per table if the output is not a terminal
 )
 
-// topPage is what "troupe top" shows of the whole cluster.
+// topPage is the live overview of "troupe top".
 type topPage struct {
-	client  *sdk.Client
-	usage   metricsclient.Interface
-	byMem   bool   // pods by memory, not by CPU
-	filter  string // what stands in the name or namespace of pods and actors
-	typing  bool   // the filter
-	refused error  // of the last look: what is shown is older
+	client     *sdk.Client
+	usage      metricsclient.Interface
+	byMem      bool   // sort pods by memory instead of CPU
+	filter     string // substring that pods and actors must match
+	typing     bool   // the user is editing the filter
+	refreshErr error  // if set, the displayed sample is stale
 
 	namespace string // for a user who cannot list nodes and all events; otherwise empty
 }
 
-// look is all that one picture is made of.
-type look struct {
-	at     time.Time
-	nodes  []corev1.Node
-	used   map[string]corev1.ResourceList // by node
-	full   map[string]forecast.Filling    // memory, by node
-	pods   []v1beta1.PodMetrics
-	on     map[string]string // node of each pod, by namespace/name
-	actors []*messages.Actor
-	events []corev1.Event
+// topSample is the data of one refresh.
+type topSample struct {
+	at        time.Time
+	nodes     []corev1.Node
+	used      map[string]corev1.ResourceList // by node
+	forecasts map[string]forecast.Filling    // memory, by node
+	pods      []v1beta1.PodMetrics
+	on        map[string]string // node of each pod, by namespace/name
+	actors    []*messages.Actor
+	events    []corev1.Event
 }
 
-// topAll shows the cluster until somebody ends it, or once where there is no terminal.
-func topAll(ctx context.Context, a *connection.Agent, streams genericiooptions.IOStreams) error {
+// runOverview shows the overview until the user quits. Without a terminal, it prints it once.
+func runOverview(ctx context.Context, a *connection.Agent, streams genericiooptions.IOStreams) error {
 	c, err := a.Client()
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func topAll(ctx context.Context, a *connection.Agent, streams genericiooptions.I
 	}
 	restricted, err := a.Restricted(ctx)
 	if restricted {
-		if _, err = p.take(ctx); apierrors.IsForbidden(err) {
+		if _, err = p.sample(ctx); apierrors.IsForbidden(err) {
 			p.namespace, _, err = a.ToRawKubeConfigLoader().Namespace()
 		}
 	}
@@ -82,7 +82,7 @@ func topAll(ctx context.Context, a *connection.Agent, streams genericiooptions.I
 	}
 	in, out := fileOf(streams.In), fileOf(streams.Out)
 	if in == nil || out == nil || !term.IsTerminal(int(in.Fd())) || !term.IsTerminal(int(out.Fd())) {
-		now, err := p.take(ctx)
+		now, err := p.sample(ctx)
 		if err != nil {
 			return err
 		}
@@ -97,15 +97,15 @@ func fileOf(stream any) *os.File {
 	return f
 }
 
-// What the terminal is told.
+// ANSI escape sequences.
 const (
-	ownScreen  = "\x1b[?1049h\x1b[?25l" // another screen, without cursor
-	screenBack = "\x1b[?25h\x1b[?1049l"
-	home       = "\x1b[H"
-	restOf     = "\x1b[K" // clear it, of the line
-	restAll    = "\x1b[J" // and of the screen
-	bold       = "\x1b[1m"
-	boldOff    = "\x1b[0m"
+	enterAltScreen = "\x1b[?1049h\x1b[?25l" // also hides the cursor
+	leaveAltScreen = "\x1b[?25h\x1b[?1049l"
+	cursorHome     = "\x1b[H"
+	clearLineEnd   = "\x1b[K"
+	clearBelow     = "\x1b[J"
+	bold           = "\x1b[1m"
+	boldOff        = "\x1b[0m"
 )
 
 // run draws the page every two seconds, and after each key.
@@ -114,17 +114,17 @@ func (p *topPage) run(ctx context.Context, in, out *os.File) error {
 	if err != nil {
 		return err
 	}
-	defer term.Restore(int(in.Fd()), before) //nolint:errcheck // there is nobody to tell
+	defer term.Restore(int(in.Fd()), before) //nolint:errcheck // the command is exiting
 	resized := make(chan os.Signal, 1)
 	restore, err := prepareScreen(out, resized)
 	if err != nil {
 		return err
 	}
 	defer restore()
-	fmt.Fprint(out, ownScreen)
-	defer fmt.Fprint(out, screenBack)
+	fmt.Fprint(out, enterAltScreen)
+	defer fmt.Fprint(out, leaveAltScreen)
 	keys := make(chan byte)
-	go func() { // which ends with the process: a read of the terminal cannot be ended
+	go func() { // runs until the process exits: a terminal read cannot be cancelled
 		b := make([]byte, 1)
 		for {
 			if _, err := in.Read(b); err != nil {
@@ -134,39 +134,39 @@ func (p *topPage) run(ctx context.Context, in, out *os.File) error {
 			keys <- b[0]
 		}
 	}()
-	looks := make(chan look)
+	samples := make(chan topSample)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	failed := make(chan error)
-	go p.follow(ctx, looks, failed)
-	var now look
+	go p.poll(ctx, samples, failed)
+	var now topSample
 	for {
 		width, height, err := term.GetSize(int(out.Fd()))
 		if err != nil {
 			return err
 		}
-		if !now.at.IsZero() || p.refused != nil {
-			fmt.Fprint(out, home+strings.Join(p.draw(now, width, height), restOf+"\r\n")+restOf+restAll)
+		if !now.at.IsZero() || p.refreshErr != nil {
+			fmt.Fprint(out, cursorHome+strings.Join(p.draw(now, width, height), clearLineEnd+"\r\n")+clearLineEnd+clearBelow)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-resized:
-		case now = <-looks:
-			p.refused = nil
-		case p.refused = <-failed:
+		case now = <-samples:
+			p.refreshErr = nil
+		case p.refreshErr = <-failed:
 		case key, ok := <-keys:
-			if !ok || p.press(key) {
+			if !ok || p.handleKey(key) {
 				return nil
 			}
 		}
 	}
 }
 
-// follow looks again and again.
-func (p *topPage) follow(ctx context.Context, looks chan<- look, failed chan<- error) {
+// poll sends a sample or an error every refreshInterval.
+func (p *topPage) poll(ctx context.Context, samples chan<- topSample, failed chan<- error) {
 	for {
-		now, err := p.take(ctx)
+		now, err := p.sample(ctx)
 		if err != nil {
 			select {
 			case failed <- err:
@@ -175,20 +175,20 @@ func (p *topPage) follow(ctx context.Context, looks chan<- look, failed chan<- e
 			}
 		} else {
 			select {
-			case looks <- now:
+			case samples <- now:
 			case <-ctx.Done():
 				return
 			}
 		}
 		select {
-		case <-time.After(pageEvery):
+		case <-time.After(refreshInterval):
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// The keys that are no characters.
+// Control keys.
 const (
 	interrupt = 3 // Ctrl-C
 	endOfText = 4 // Ctrl-D
@@ -198,8 +198,8 @@ const (
 	deletion  = 127
 )
 
-// press takes a key, and tells whether it ends the page.
-func (p *topPage) press(key byte) (end bool) {
+// handleKey applies a key press and reports whether to quit.
+func (p *topPage) handleKey(key byte) (end bool) {
 	if key == interrupt || key == endOfText {
 		return true
 	}
@@ -229,12 +229,12 @@ func (p *topPage) press(key byte) (end bool) {
 	return false
 }
 
-// take looks at the cluster. What cannot be had of a machine is left out.
-func (p *topPage) take(ctx context.Context) (l look, err error) {
+// sample queries the cluster. It omits data that a node fails to provide.
+func (p *topPage) sample(ctx context.Context) (l topSample, err error) {
 	if p.namespace != "" {
-		return p.takeNamespace(ctx)
+		return p.sampleNamespace(ctx)
 	}
-	l = look{at: time.Now(), used: map[string]corev1.ResourceList{}, full: map[string]forecast.Filling{}, on: map[string]string{}}
+	l = topSample{at: time.Now(), used: map[string]corev1.ResourceList{}, forecasts: map[string]forecast.Filling{}, on: map[string]string{}}
 	nodes, err := sdk.For[*corev1.Node](p.client).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return l, err
@@ -250,18 +250,18 @@ func (p *topPage) take(ctx context.Context) (l look, err error) {
 	if used, err := p.usage.MetricsV1beta1().PodMetricses("").List(ctx, metav1.ListOptions{}); err == nil {
 		l.pods = used.Items
 	}
-	pasts, err := connection.FromAllNodes(ctx, p.client, io.Discard, "", func(c *sdk.Client, node string) ([]past, error) {
+	histories, err := connection.FromAllNodes(ctx, p.client, io.Discard, "", func(c *sdk.Client, node string) ([]usageHistory, error) {
 		used, err := c.UsagePast(ctx, "")
-		return []past{{node, used}}, err
+		return []usageHistory{{node, used}}, err
 	})
 	if err != nil {
 		return l, err
 	}
 	for _, n := range l.nodes {
-		for _, one := range pasts {
+		for _, one := range histories {
 			if one.node == n.Name {
 				if f, growing := forecast.Memory(one.used, n.Status.Capacity.Memory().Value()); growing {
-					l.full[n.Name] = f
+					l.forecasts[n.Name] = f
 				}
 			}
 		}
@@ -280,15 +280,13 @@ func (p *topPage) take(ctx context.Context) (l look, err error) {
 	return l, nil
 }
 
-// past is what a machine has used.
-type past struct {
+type usageHistory struct {
 	node string
 	used *messages.UsagePast
 }
 
-// draw is the page, line by line: no wider and higher than the terminal; 0: it may be
-// of any size.
-func (p *topPage) draw(l look, width, height int) []string {
+// draw returns the page's lines, cropped to width and height. Zero means that there is no terminal.
+func (p *topPage) draw(l topSample, width, height int) []string {
 	title := fmt.Sprintf("%d nodes, %d pods measured, %s", len(l.nodes), len(l.pods), l.at.Format(time.TimeOnly))
 	if p.namespace != "" {
 		title = fmt.Sprintf("namespace %s, %d pods measured, %s", p.namespace, len(l.pods), l.at.Format(time.TimeOnly))
@@ -303,35 +301,35 @@ func (p *topPage) draw(l look, width, height int) []string {
 			title += "   c by CPU   m by memory   / filter   q quit"
 		}
 	}
-	if p.refused != nil {
-		title = "Refresh failed: " + strings.Join(strings.Fields(p.refused.Error()), " ")
+	if p.refreshErr != nil {
+		title = "Refresh failed: " + strings.Join(strings.Fields(p.refreshErr.Error()), " ")
 	}
 	pods, actors := p.podRows(l), p.actorRows(l)
 	warnings := warningRows(l)
-	room := pageRows
-	if height > 0 { // what the machines leave, shared by the others
-		machines := min(len(l.nodes)+1, height/3)
-		room = max(1, (height-machines-1-3*2)/3)
+	maxRows := pageRows
+	if height > 0 { // the other three tables share the space below the nodes
+		nodeLines := min(len(l.nodes)+1, height/3)
+		maxRows = max(1, (height-nodeLines-1-3*2)/3)
 	}
 	lines := []string{title}
 	for _, part := range []struct {
-		rows [][]string
-		most int
-	}{{p.machineRows(l), max(room, height/3)}, {pods, room}, {actors, room}, {warnings, room}} {
+		rows     [][]string
+		maxShown int
+	}{{p.nodeRows(l), max(maxRows, height/3)}, {pods, maxRows}, {actors, maxRows}, {warnings, maxRows}} {
 		if len(part.rows) < 2 {
 			continue
 		}
 		var b strings.Builder
-		_ = output.Table(&b, part.rows[:min(len(part.rows), part.most+1)]) // a builder takes all
+		_ = output.Table(&b, part.rows[:min(len(part.rows), part.maxShown+1)]) // strings.Builder never fails
 		table := strings.Split(strings.TrimRight(b.String(), "\n"), "\n")
 		if height > 0 {
-			table[0] = bold + fit(table[0], width) + boldOff
+			table[0] = bold + truncate(table[0], width) + boldOff
 		}
 		lines = append(append(lines, ""), table...)
 	}
 	for i, line := range lines {
 		if width > 0 && !strings.HasPrefix(line, bold) {
-			lines[i] = fit(line, width)
+			lines[i] = truncate(line, width)
 		}
 	}
 	if height > 0 {
@@ -340,14 +338,14 @@ func (p *topPage) draw(l look, width, height int) []string {
 	return lines
 }
 
-func fit(line string, width int) string {
+func truncate(line string, width int) string {
 	if r := []rune(line); len(r) > width && width > 0 {
 		return string(r[:width-1]) + "…"
 	}
 	return line
 }
 
-func (p *topPage) machineRows(l look) [][]string {
+func (p *topPage) nodeRows(l topSample) [][]string {
 	rows := [][]string{{"MACHINE", "STATE", "CPU", "CPU%", "MEMORY", "MEMORY%", "MEMORY IS FULL"}}
 	for _, n := range l.nodes {
 		state := "NotReady"
@@ -357,7 +355,7 @@ func (p *topPage) machineRows(l look) [][]string {
 			}
 		}
 		used, full := l.used[n.Name], "not soon"
-		if f, ok := l.full[n.Name]; ok {
+		if f, ok := l.forecasts[n.Name]; ok {
 			full = strings.TrimPrefix(f.String(), "full ")
 		}
 		row := []string{n.Name, state, "<unknown>", "", "<unknown>", "", full}
@@ -378,7 +376,7 @@ func percent(part, whole int64) string {
 	return strconv.FormatInt(100*part/whole, 10) + "%"
 }
 
-func (p *topPage) podRows(l look) [][]string {
+func (p *topPage) podRows(l topSample) [][]string {
 	used := func(m v1beta1.PodMetrics) (cpu, memory int64) {
 		for _, c := range m.Containers {
 			cpu, memory = cpu+c.Usage.Cpu().MilliValue(), memory+c.Usage.Memory().Value()
@@ -403,22 +401,22 @@ func (p *topPage) podRows(l look) [][]string {
 	return rows
 }
 
-// actorRows are the hottest: first those that hold up others, then the slowest.
-func (p *topPage) actorRows(l look) [][]string {
-	heat := func(a *messages.Actor) time.Duration { return a.Oldest.AsDuration() + a.HandlingFor.AsDuration() }
+// actorRows sorts actors by their current delay, then by their slowest message.
+func (p *topPage) actorRows(l topSample) [][]string {
+	score := func(a *messages.Actor) time.Duration { return a.Oldest.AsDuration() + a.HandlingFor.AsDuration() }
 	actors := slices.SortedFunc(slices.Values(l.actors), func(a, b *messages.Actor) int {
-		return cmp.Or(cmp.Compare(heat(b), heat(a)), cmp.Compare(b.Slowest.AsDuration(), a.Slowest.AsDuration()), strings.Compare(a.Path, b.Path))
+		return cmp.Or(cmp.Compare(score(b), score(a)), cmp.Compare(b.Slowest.AsDuration(), a.Slowest.AsDuration()), strings.Compare(a.Path, b.Path))
 	})
 	rows := [][]string{{"ACTOR", "STATE", "MAILBOX", "OLDEST", "RESTARTS", "SLOWEST"}}
 	for _, a := range actors {
 		if name := a.Node + ":" + a.Path; strings.Contains(name, p.filter) {
-			rows = append(rows, []string{name, a.State, strconv.FormatInt(a.Mailbox, 10), short(a.Oldest), strconv.FormatInt(a.Restarts, 10), slowest(a)})
+			rows = append(rows, []string{name, a.State, strconv.FormatInt(a.Mailbox, 10), formatProtoDuration(a.Oldest), strconv.FormatInt(a.Restarts, 10), slowestMessage(a)})
 		}
 	}
 	return rows
 }
 
-func warningRows(l look) [][]string {
+func warningRows(l topSample) [][]string {
 	last := func(e corev1.Event) time.Time {
 		if e.LastTimestamp.IsZero() {
 			return cmp.Or(e.EventTime.Time, e.CreationTimestamp.Time)
@@ -436,9 +434,9 @@ func warningRows(l look) [][]string {
 	return rows
 }
 
-// takeNamespace is [topPage.take] for a restricted user: the pods and warnings of one namespace.
-func (p *topPage) takeNamespace(ctx context.Context) (look, error) {
-	l := look{at: time.Now()}
+// sampleNamespace is [topPage.sample] for a restricted user: the pods and warnings of one namespace.
+func (p *topPage) sampleNamespace(ctx context.Context) (topSample, error) {
+	l := topSample{at: time.Now()}
 	used, err := p.usage.MetricsV1beta1().PodMetricses(p.namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return l, err

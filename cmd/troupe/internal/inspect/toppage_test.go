@@ -21,8 +21,7 @@ func amounts(cpu, memory string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
 }
 
-// aLook is one at two machines.
-func aLook() look {
+func twoNodeSample() topSample {
 	pod := func(name, cpu, memory string) v1beta1.PodMetrics {
 		return v1beta1.PodMetrics{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name}, Containers: []v1beta1.ContainerMetrics{{Usage: amounts(cpu, memory)}},
@@ -34,11 +33,11 @@ func aLook() look {
 		}}
 	}
 	at := time.Unix(1700000000, 0)
-	return look{
+	return topSample{
 		at: at, nodes: []corev1.Node{node("n1", corev1.ConditionTrue), node("n2", corev1.ConditionUnknown)},
-		used: map[string]corev1.ResourceList{"n1": amounts("1", "6Gi")},
-		full: map[string]forecast.Filling{"n1": {In: 40 * time.Minute, Grew: 1 << 30, Over: 15 * time.Minute, Left: 2 << 30}},
-		pods: []v1beta1.PodMetrics{pod("idle", "1m", "10Mi"), pod("fat", "20m", "500Mi"), pod("busy", "700m", "10Mi")},
+		used:      map[string]corev1.ResourceList{"n1": amounts("1", "6Gi")},
+		forecasts: map[string]forecast.Filling{"n1": {In: 40 * time.Minute, Grew: 1 << 30, Over: 15 * time.Minute, Left: 2 << 30}},
+		pods:      []v1beta1.PodMetrics{pod("idle", "1m", "10Mi"), pod("fat", "20m", "500Mi"), pod("busy", "700m", "10Mi")},
 		actors: []*messages.Actor{
 			{Node: "n1", Path: "control/registry", State: "Running", Slowest: durationpb.New(time.Second), SlowestMessage: "command.Commit"},
 			{Node: "n1", Path: "node/images", State: "Running", Mailbox: 4, Oldest: durationpb.New(3 * time.Second)},
@@ -50,7 +49,7 @@ func aLook() look {
 }
 
 func TestThePageOfTop(t *testing.T) {
-	l := aLook()
+	l := twoNodeSample()
 	want := `2 nodes, 3 pods measured, ` + l.at.Format(time.TimeOnly) + `
 
 MACHINE   STATE      CPU         CPU%   MEMORY      MEMORY%   MEMORY IS FULL
@@ -75,20 +74,20 @@ WARNED    OBJECT     WHY
 
 func TestKeysOfTop(t *testing.T) {
 	p := &topPage{}
-	shown := func() string { return strings.Join(p.draw(aLook(), 100, 20), "\n") }
+	shown := func() string { return strings.Join(p.draw(twoNodeSample(), 100, 20), "\n") }
 	if text := shown(); strings.Index(text, "busy") > strings.Index(text, "fat") || !strings.Contains(text, "q quit") {
 		t.Errorf("by CPU: %s", text)
 	}
 	for _, key := range []byte("mx") {
-		if p.press(key) {
+		if p.handleKey(key) {
 			t.Errorf("%c ends it", key)
 		}
 	}
 	if text := shown(); strings.Index(text, "shop/fat") > strings.Index(text, "shop/busy") {
 		t.Errorf("by memory: %s", text)
 	}
-	for _, key := range []byte("/fqt\x7f\r") { // a q that is typed does not end it
-		if p.press(key) {
+	for _, key := range []byte("/fqt\x7f\r") { // q does not quit while the filter is being edited
+		if p.handleKey(key) {
 			t.Errorf("%q ends it", key)
 		}
 	}
@@ -99,16 +98,16 @@ func TestKeysOfTop(t *testing.T) {
 	if text := shown(); strings.Contains(text, "shop/idle") || !strings.Contains(text, "shop/fat") {
 		t.Errorf("filtered: %s", text)
 	}
-	p.refused = errors.New("no agent\nanswers")
-	for _, line := range p.draw(aLook(), 30, 12) {
+	p.refreshErr = errors.New("no agent\nanswers")
+	for _, line := range p.draw(twoNodeSample(), 30, 12) {
 		if line = strings.NewReplacer(bold, "", boldOff, "").Replace(line); len([]rune(line)) > 30 {
 			t.Errorf("too wide: %q", line)
 		}
 	}
-	if lines := p.draw(aLook(), 30, 12); len(lines) > 12 || lines[0] != "Refresh failed: no agent answ…" {
+	if lines := p.draw(twoNodeSample(), 30, 12); len(lines) > 12 || lines[0] != "Refresh failed: no agent answ…" {
 		t.Errorf("%d lines: %q", len(lines), lines)
 	}
-	if !p.press('q') || !p.press(interrupt) {
+	if !p.handleKey('q') || !p.handleKey(interrupt) {
 		t.Error("nothing ends it")
 	}
 }

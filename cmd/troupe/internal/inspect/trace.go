@@ -23,15 +23,15 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// traceAsked are the flags of "trace".
-type traceAsked struct {
+// traceOptions are the flags of "trace".
+type traceOptions struct {
 	format, id string
 	list, all  bool
 }
 
 // NewTrace returns "troupe trace".
 func NewTrace(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
-	var asked traceAsked
+	var opts traceOptions
 	cmd := &cobra.Command{
 		Use:   "trace (TYPE NAME | TYPE/NAME | --id TRACE)",
 		Short: "Trace a change through actors and nodes",
@@ -56,17 +56,17 @@ func NewTrace(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 				return err
 			}
 			defer c.Close()
-			t := tracer{client: c, streams: streams, asked: asked}
+			t := tracer{client: c, streams: streams, opts: opts}
 			if t.restricted, err = a.Restricted(cmd.Context()); err != nil {
 				return err
 			}
-			if asked.id != "" {
+			if opts.id != "" {
 				if len(args) > 0 {
 					return cmdutil.UsageErrorf(cmd, "--id cannot be used with an object")
 				}
-				id, err := hex.DecodeString(asked.id)
+				id, err := hex.DecodeString(opts.id)
 				if err != nil || len(id) != 16 {
-					return fmt.Errorf("--id %s: expected 32 hexadecimal digits, as shown by \"troupe trace OBJECT --list\"", asked.id)
+					return fmt.Errorf("--id %s: expected 32 hexadecimal digits, as shown by \"troupe trace OBJECT --list\"", opts.id)
 				}
 				return t.show(cmd.Context(), id, "")
 			}
@@ -81,17 +81,17 @@ func NewTrace(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 			if err != nil {
 				return err
 			}
-			return t.last(cmd.Context(), key)
+			return t.showLatest(cmd.Context(), key)
 		},
 	}
-	cmd.Flags().StringVarP(&asked.format, "output", "o", "", "Output format: json or yaml")
-	cmd.Flags().StringVar(&asked.id, "id", "", "Show the trace with this ID")
-	cmd.Flags().BoolVar(&asked.list, "list", false, "List the recorded traces of the object")
-	cmd.Flags().BoolVar(&asked.all, "all", false, "Show all steps, including short ones")
+	cmd.Flags().StringVarP(&opts.format, "output", "o", "", "Output format: json or yaml")
+	cmd.Flags().StringVar(&opts.id, "id", "", "Show the trace with this ID")
+	cmd.Flags().BoolVar(&opts.list, "list", false, "List the recorded traces of the object")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "Show all steps, including short ones")
 	return cmd
 }
 
-// keyOf names one object as agents do. It may be gone.
+// keyOf returns an object's key in spans, RESOURCE[/NAMESPACE]/NAME. The object need not exist.
 func keyOf(f cmdutil.Factory, namespace string, args []string) (string, error) {
 	kind, name, ok := strings.Cut(args[0], "/")
 	switch {
@@ -112,11 +112,11 @@ func keyOf(f cmdutil.Factory, namespace string, args []string) (string, error) {
 	return key + "/" + name, nil
 }
 
-// tracer asks all agents for what they remember.
+// tracer collects spans from all agents and prints them.
 type tracer struct {
 	client  *sdk.Client
 	streams genericiooptions.IOStreams
-	asked   traceAsked
+	opts    traceOptions
 
 	restricted bool // the user cannot query the agents
 }
@@ -128,46 +128,46 @@ func (t tracer) spans(ctx context.Context, q *messages.ListSpans) ([]*messages.S
 	return connection.FromAllNodes(ctx, t.client, t.streams.ErrOut, "its traces", func(c *sdk.Client, _ string) ([]*messages.Span, error) { return c.Spans(ctx, q) })
 }
 
-// last shows the last change of an object.
-func (t tracer) last(ctx context.Context, key string) error {
-	wrote, err := t.spans(ctx, &messages.ListSpans{Object: key})
+// showLatest prints the trace of an object's last change or, with --list, lists its traces.
+func (t tracer) showLatest(ctx context.Context, key string) error {
+	writes, err := t.spans(ctx, &messages.ListSpans{Object: key})
 	if err != nil {
 		return err
 	}
-	if len(wrote) == 0 {
+	if len(writes) == 0 {
 		return fmt.Errorf("no trace found for %s: its last change is too old, or was not sampled", key)
 	}
-	slices.SortFunc(wrote, func(a, b *messages.Span) int { return b.Begin.AsTime().Compare(a.Begin.AsTime()) })
-	if t.asked.list {
-		if t.asked.format != "" {
-			return output.Messages(t.streams.Out, t.asked.format, wrote)
+	slices.SortFunc(writes, func(a, b *messages.Span) int { return b.Begin.AsTime().Compare(a.Begin.AsTime()) })
+	if t.opts.list {
+		if t.opts.format != "" {
+			return output.Messages(t.streams.Out, t.opts.format, writes)
 		}
 		table := [][]string{{"TRACE", "AGE", "TOOK", "WHAT"}}
-		for _, s := range wrote {
+		for _, s := range writes {
 			table = append(table, []string{
-				hex.EncodeToString(s.Trace), duration.HumanDuration(time.Since(s.Begin.AsTime())), took(s.End.AsTime().Sub(s.Begin.AsTime())), s.What,
+				hex.EncodeToString(s.Trace), duration.HumanDuration(time.Since(s.Begin.AsTime())), formatDuration(s.End.AsTime().Sub(s.Begin.AsTime())), s.What,
 			})
 		}
 		return output.Table(t.streams.Out, table)
 	}
-	return t.show(ctx, chosen(wrote), key)
+	return t.show(ctx, latestTrace(writes), key)
 }
 
-// chosen is the trace of the last change that was asked for: what comes after it,
-// such as reports of the status, is mostly a part of it.
-func chosen(wrote []*messages.Span) []byte {
-	for _, s := range wrote {
-		if !strings.HasPrefix(s.What, reports) {
+// latestTrace returns the trace of the newest write that is not a status update, or else of the newest
+// write. Later status updates usually belong to that trace. writes is sorted newest first.
+func latestTrace(writes []*messages.Span) []byte {
+	for _, s := range writes {
+		if !strings.HasPrefix(s.What, statusSpanPrefix) {
 			return s.Trace
 		}
 	}
-	return wrote[0].Trace
+	return writes[0].Trace
 }
 
-// reports begins the name of a span that wrote a status and nothing else.
-const reports = "report"
+// statusSpanPrefix starts the name of a span that wrote only a status.
+const statusSpanPrefix = "report"
 
-// show prints a trace, or what of it has to do with an object.
+// show prints a trace. If key is set, it prints only the spans related to that object.
 func (t tracer) show(ctx context.Context, id []byte, key string) error {
 	spans, err := t.spans(ctx, &messages.ListSpans{Trace: id})
 	if err != nil {
@@ -177,15 +177,15 @@ func (t tracer) show(ctx context.Context, id []byte, key string) error {
 		return fmt.Errorf("trace %x not found", id)
 	}
 	if key != "" {
-		spans = about(spans, key)
+		spans = relatedSpans(spans, key)
 	}
-	if t.asked.format != "" {
-		return output.Messages(t.streams.Out, t.asked.format, spans)
+	if t.opts.format != "" {
+		return output.Messages(t.streams.Out, t.opts.format, spans)
 	}
-	return printTrace(t.streams.Out, spans, t.asked.all, time.Now())
+	return printTrace(t.streams.Out, spans, t.opts.all, time.Now())
 }
 
-// printTrace draws the steps under what they follow from, in the order of time.
+// printTrace prints spans as a tree, with siblings in chronological order.
 func printTrace(w io.Writer, spans []*messages.Span, all bool, now time.Time) error {
 	first, last := spans[0].Begin.AsTime(), spans[0].End.AsTime()
 	for _, s := range spans {
@@ -197,15 +197,15 @@ func printTrace(w io.Writer, spans []*messages.Span, all bool, now time.Time) er
 		}
 	}
 	whole := last.Sub(first)
-	shown := func(s *messages.Span) bool { return all || matters(s, whole) }
-	after := tree(spans, shown)
-	fmt.Fprintf(w, "Trace %x, %s ago, %s in all\n\n", spans[0].Trace, duration.HumanDuration(now.Sub(first)), took(whole))
+	shown := func(s *messages.Span) bool { return all || isSignificant(s, whole) }
+	after := spansByParent(spans, shown)
+	fmt.Fprintf(w, "Trace %x, %s ago, %s in all\n\n", spans[0].Trace, duration.HumanDuration(now.Sub(first)), formatDuration(whole))
 	table := [][]string{{"AT", "TOOK", "WAITED", "NODE", "STEP"}}
 	var draw func(parent string, depth int)
 	draw = func(parent string, depth int) {
 		for _, s := range after[parent] {
 			table = append(table, []string{
-				took(s.Begin.AsTime().Sub(first)), took(spent(s)), waited(s), s.Node, strings.Repeat("  ", depth) + told(s, all),
+				formatDuration(s.Begin.AsTime().Sub(first)), formatDuration(spanDuration(s)), waited(s), s.Node, strings.Repeat("  ", depth) + describeSpan(s, all),
 			})
 			draw(string(s.Span), depth+1)
 		}
@@ -220,10 +220,9 @@ func printTrace(w io.Writer, spans []*messages.Span, all bool, now time.Time) er
 	return nil
 }
 
-// tree are the steps that are shown, by the one that is shown above them, in the
-// order of time.
-func tree(spans []*messages.Span, shown func(*messages.Span) bool) map[string][]*messages.Span {
-	by := ids(spans)
+// spansByParent groups the shown spans by their nearest shown ancestor, in chronological order.
+func spansByParent(spans []*messages.Span, shown func(*messages.Span) bool) map[string][]*messages.Span {
+	by := spansByID(spans)
 	after := map[string][]*messages.Span{}
 	for _, s := range spans {
 		if !shown(s) {
@@ -241,7 +240,7 @@ func tree(spans []*messages.Span, shown func(*messages.Span) bool) map[string][]
 	return after
 }
 
-func ids(spans []*messages.Span) map[string]*messages.Span {
+func spansByID(spans []*messages.Span) map[string]*messages.Span {
 	by := make(map[string]*messages.Span, len(spans))
 	for _, s := range spans {
 		by[string(s.Span)] = s
@@ -249,13 +248,13 @@ func ids(spans []*messages.Span) map[string]*messages.Span {
 	return by
 }
 
-// about are the steps that have to do with an object: those that wrote it, what its
-// actors did and what followed from that, and what led there.
-func about(spans []*messages.Span, key string) []*messages.Span {
+// relatedSpans returns the spans that wrote an object, the spans of its actors with their descendants,
+// and the ancestors of all these.
+func relatedSpans(spans []*messages.Span, key string) []*messages.Span {
 	resource, name, _ := strings.Cut(key, "/")
 	kind, _, _ := strings.Cut(resource, ".") // without its group
 	own := "/" + kind + "/" + strings.ReplaceAll(name, "/", ".")
-	by := ids(spans)
+	by := spansByID(spans)
 	keep := map[*messages.Span]bool{}
 	for _, s := range spans {
 		follows := false
@@ -272,39 +271,37 @@ func about(spans []*messages.Span, key string) []*messages.Span {
 	return slices.DeleteFunc(spans, func(s *messages.Span) bool { return !keep[s] })
 }
 
-func spent(s *messages.Span) time.Duration { return s.End.AsTime().Sub(s.Begin.AsTime()) }
+func spanDuration(s *messages.Span) time.Duration { return s.End.AsTime().Sub(s.Begin.AsTime()) }
 
-// matters tells whether a step is worth a line: it wrote something that people know,
-// went wrong, or took a part of the whole that can be seen.
-func matters(s *messages.Span, whole time.Duration) bool {
+// isSignificant reports whether a span is shown without --all: it is an API request, failed, took a
+// noticeable part of the trace, or wrote more than statuses and Events.
+func isSignificant(s *messages.Span, whole time.Duration) bool {
 	const visible = 100
-	return s.Who == "api" || s.Error != "" || spent(s) > whole/visible && spent(s) > time.Millisecond ||
-		!strings.HasPrefix(s.What, reports) && slices.ContainsFunc(s.Objects, known)
+	return s.Who == "api" || s.Error != "" || spanDuration(s) > whole/visible && spanDuration(s) > time.Millisecond ||
+		!strings.HasPrefix(s.What, statusSpanPrefix) && slices.ContainsFunc(s.Objects, isNonEvent)
 }
 
-// known tells an object that people wrote or see from what is noted about it.
-func known(object string) bool { return !strings.HasPrefix(object, "events/") }
+func isNonEvent(object string) bool { return !strings.HasPrefix(object, "events/") }
 
 func waited(s *messages.Span) string {
 	if s.Waited.AsDuration() == 0 {
 		return ""
 	}
-	return took(s.Waited.AsDuration())
+	return formatDuration(s.Waited.AsDuration())
 }
 
-// told is a step in words.
-func told(s *messages.Span, all bool) string {
+func describeSpan(s *messages.Span, all bool) string {
 	text := s.Who + "  " + s.What
 	if s.Why != "" {
 		text += " by " + s.Why
 	}
 	objects := s.Objects
-	if !all && slices.ContainsFunc(objects, known) {
-		objects = slices.DeleteFunc(slices.Clone(objects), func(o string) bool { return !known(o) })
+	if !all && slices.ContainsFunc(objects, isNonEvent) {
+		objects = slices.DeleteFunc(slices.Clone(objects), func(o string) bool { return !isNonEvent(o) })
 	}
-	const most = 3
-	if n := len(objects); n > most && !all {
-		text += fmt.Sprintf(" %s and %d more", strings.Join(objects[:most], ", "), n-most)
+	const maxShown = 3
+	if n := len(objects); n > maxShown && !all {
+		text += fmt.Sprintf(" %s and %d more", strings.Join(objects[:maxShown], ", "), n-maxShown)
 	} else if n > 0 {
 		text += " " + strings.Join(objects, ", ")
 	}

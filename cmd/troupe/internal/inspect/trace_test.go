@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// someSpans are of a controller that was created and made two pods.
+// someSpans returns the trace of a new controller that creates two pods.
 func someSpans() []*messages.Span {
 	begin := time.Unix(1700000000, 0)
 	span := func(id, parent string, at, took, waited int, who, what string, objects ...string) *messages.Span {
@@ -63,7 +63,7 @@ func TestATraceIsAboutAnObject(t *testing.T) {
 		"pods/a/web-1": "728361", "replicationcontrollers/a/web": "57283461", "pods/a/web": "", "pods/b/web-1": "",
 	} {
 		got := ""
-		for _, s := range about(someSpans(), key) {
+		for _, s := range relatedSpans(someSpans(), key) {
 			got += string(s.Span)
 		}
 		if got != want {

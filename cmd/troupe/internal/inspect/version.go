@@ -32,7 +32,7 @@ func NewVersion(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 				Client version  `json:"client"`
 				Agent  *version `json:"agent,omitempty"`
 			}{Client: version{Troupe: build.Version(), Kubernetes: build.Kubernetes(), Go: runtime.Version()}}
-			ask := func() error {
+			queryAgent := func() error {
 				c, err := a.Client()
 				if err != nil {
 					return err
@@ -46,7 +46,7 @@ func NewVersion(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			}
 			var err error
 			if !client {
-				err = ask()
+				err = queryAgent()
 			}
 			var none connection.NoAgentError
 			// A kubeconfig that the user did not select must not hide the client's version.

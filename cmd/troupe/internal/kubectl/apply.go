@@ -29,7 +29,7 @@ func NewApply(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Comm
 		o, err := flags.ToOptions(f, cmd, "troupe", args)
 		cmdutil.CheckErr(err)
 		cmdutil.CheckErr(o.Validate())
-		cmdutil.CheckErr(applyWithKinds(f, o))
+		cmdutil.CheckErr(applyWithCRDs(f, o))
 	}
 	return cmd
 }

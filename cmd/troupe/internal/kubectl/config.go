@@ -16,10 +16,9 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 )
 
-// NewConfig is kubectl's config, which looks at files alone, and beside it what
-// is about an agent's own.
+// NewConfig is kubectl's config, with subcommands for the agent's configuration file.
 func NewConfig(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
-	streams.ErrOut = renaming{streams.ErrOut}
+	streams.ErrOut = renamingWriter{streams.ErrOut}
 	cmd := Upstream(kubeconfig.NewCmdConfig(f, clientcmd.NewDefaultPathOptions(), streams))
 	cmd.Short = "Modify kubeconfig files, or validate an agent configuration file"
 	for _, c := range cmd.Commands() {
@@ -66,11 +65,11 @@ func NewConfig(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Com
 	return cmd
 }
 
-// renaming puts troupe's name into what is said of kubectl.
-type renaming struct{ io.Writer }
+// renamingWriter replaces kubectl's name with troupe's.
+type renamingWriter struct{ io.Writer }
 
 // Write implements [io.Writer].
-func (r renaming) Write(p []byte) (int, error) {
+func (r renamingWriter) Write(p []byte) (int, error) {
 	if _, err := r.Writer.Write(bytes.ReplaceAll(p, []byte("kubectl "), []byte("troupe "))); err != nil {
 		return 0, err
 	}

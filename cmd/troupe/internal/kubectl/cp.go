@@ -16,12 +16,11 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 )
 
-// NewCp is kubectl's cp, and fails when what it copies out of a container is
-// not there: kubectl's ends with the archive, which is whole and empty then,
-// and never hears what became of the tar that wrote it.
+// NewCp is kubectl's cp, but fails if the source does not exist in the container. kubectl then reads a
+// valid empty archive and ignores tar's exit status.
 func NewCp(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := cp.NewCmdCp(f, streams)
-	streams.Out = streams.ErrOut // where tar complains
+	streams.Out = streams.ErrOut // for tar's error messages
 	cmd.Run = func(cmd *cobra.Command, args []string) {
 		o := cp.NewCopyOptions(streams)
 		o.Container = cmdutil.GetFlagString(cmd, "container")
@@ -29,53 +28,53 @@ func NewCp(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command
 		o.MaxTries = cmdutil.GetFlagInt(cmd, "retries")
 		cmdutil.CheckErr(o.Complete(f, cmd, args))
 		cmdutil.CheckErr(o.Validate())
-		c := &copying{over: make(chan struct{}), ended: make(chan error, 1)}
+		c := &tarExecutor{readerDone: make(chan struct{}), result: make(chan error, 1)}
 		o.Executor = c
-		cmdutil.CheckErr(c.end(o.Run()))
+		cmdutil.CheckErr(c.wait(o.Run()))
 	}
 	return cmd
 }
 
-// copying runs tar in containers and remembers how the one ended that writes.
-type copying struct {
+// tarExecutor runs tar in a container and records the result of a download.
+type tarExecutor struct {
 	exec.DefaultRemoteExecutor
-	writes atomic.Bool
-	over   chan struct{} // closed when nobody reads any more
-	ended  chan error
+	downloading atomic.Bool
+	readerDone  chan struct{} // closed when kubectl has stopped reading the archive
+	result      chan error
 }
 
-// end is how it all ended, where err is how it went on this side.
-func (c *copying) end(err error) error {
-	close(c.over)
-	if !c.writes.Load() {
+// wait returns the remote tar's error, or else the local error err.
+func (c *tarExecutor) wait(err error) error {
+	close(c.readerDone)
+	if !c.downloading.Load() {
 		return err
 	}
 	if err == nil {
-		return <-c.ended
+		return <-c.result
 	}
 	select {
-	case cause := <-c.ended:
+	case cause := <-c.result:
 		if cause != nil {
 			return cause
 		}
-	default: // it may wait for a reader for ever
+	default: // do not wait: tar may be blocked on its output forever
 	}
 	return err
 }
 
 // Execute implements [exec.RemoteExecutor].
-func (c *copying) Execute(u *url.URL, config *rest.Config, stdin io.Reader, stdout, stderr io.Writer, tty bool, sizes remotecommand.TerminalSizeQueue) error {
+func (c *tarExecutor) Execute(u *url.URL, config *rest.Config, stdin io.Reader, stdout, stderr io.Writer, tty bool, sizes remotecommand.TerminalSizeQueue) error {
 	return c.ExecuteWithContext(context.Background(), u, config, stdin, stdout, stderr, tty, sizes)
 }
 
 // ExecuteWithContext implements [exec.RemoteExecutor].
-func (c *copying) ExecuteWithContext(ctx context.Context, u *url.URL, config *rest.Config, stdin io.Reader, stdout, stderr io.Writer, tty bool, sizes remotecommand.TerminalSizeQueue) error {
+func (c *tarExecutor) ExecuteWithContext(ctx context.Context, u *url.URL, config *rest.Config, stdin io.Reader, stdout, stderr io.Writer, tty bool, sizes remotecommand.TerminalSizeQueue) error {
 	if stdin != nil || u.Query().Get("command") == "test" {
 		return c.DefaultRemoteExecutor.ExecuteWithContext(ctx, u, config, stdin, stdout, stderr, tty, sizes)
 	}
-	c.writes.Store(true)
-	// What pads an archive is not read; it must not hold up the one who sends it.
-	padding := make(buffered, 64)
+	c.downloading.Store(true)
+	// kubectl does not read the archive's trailing padding. Buffer it, so that tar can exit.
+	padding := make(chunkWriter, 64)
 	copied := make(chan struct{})
 	go func() {
 		defer close(copied)
@@ -89,20 +88,20 @@ func (c *copying) ExecuteWithContext(ctx context.Context, u *url.URL, config *re
 	close(padding)
 	select {
 	case <-copied:
-	case <-c.over:
+	case <-c.readerDone:
 	}
 	select {
-	case <-c.ended: // of an attempt before this
+	case <-c.result: // discard the previous attempt's result
 	default:
 	}
-	c.ended <- err
-	return nil // said once, by end
+	c.result <- err
+	return nil // wait reports the error
 }
 
-type buffered chan []byte
+type chunkWriter chan []byte
 
 // Write implements [io.Writer].
-func (b buffered) Write(p []byte) (int, error) {
+func (b chunkWriter) Write(p []byte) (int, error) {
 	b <- bytes.Clone(p)
 	return len(p), nil
 }

@@ -13,17 +13,17 @@ import (
 // NewDescribe is kubectl's describe without the error about a node's missing Lease. Nodes
 // send their heartbeats to the leader and have no Lease objects.
 func NewDescribe(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
-	streams.Out = leaseless{streams.Out}
+	streams.Out = leaseErrorFilter{streams.Out}
 	return describe.NewCmdDescribe("troupe", f, streams)
 }
 
 var noLease = regexp.MustCompile(`(?m)^Lease: +Failed to get lease: leases\.coordination\.k8s\.io ".*" not found\n`)
 
-// leaseless leaves that line out. An object comes in one piece.
-type leaseless struct{ io.Writer }
+// leaseErrorFilter removes lines that match noLease. kubectl prints each object in a single write.
+type leaseErrorFilter struct{ io.Writer }
 
 // Write implements [io.Writer].
-func (l leaseless) Write(p []byte) (int, error) {
+func (l leaseErrorFilter) Write(p []byte) (int, error) {
 	if _, err := l.Writer.Write(noLease.ReplaceAll(p, nil)); err != nil {
 		return 0, err
 	}

@@ -17,7 +17,7 @@ var hints = []struct {
 	{regexp.MustCompile(`no current context is set`), ` in the kubeconfig; to set troupe's own namespace, use -n or TROUPE_NAMESPACE`},
 }
 
-// noAgentPrefix matches what client-go puts before [NoAgentError] on the same line, such as a
+// noAgentPrefix matches what client-go puts before connection.NoAgentError on the same line, such as a
 // placeholder URL.
 var noAgentPrefix = regexp.MustCompile(`(?m)^.*?(no agent answers at )`)
 

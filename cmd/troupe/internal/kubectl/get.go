@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 )
 
-// NewGet is kubectl's get, which can also ask for the past.
+// NewGet is kubectl's get with --at, which shows objects as of a past time.
 func NewGet(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := WithResourceCompletion(f, get.NewCmdGet("troupe", f, streams))
 	cmd.Example += templates.Examples(`

@@ -17,7 +17,7 @@ const kubectlAnnotation = "fromKubectl"
 // Upstream marks cmd and its current subcommands as kubectl's. Their help gets
 // troupe's name, and docs/reference/cli.md lists only their usage lines.
 func Upstream(cmd *cobra.Command) *cobra.Command {
-	cmd.Annotations = with(cmd.Annotations, map[string]string{kubectlAnnotation: "true"})
+	cmd.Annotations = mergeMaps(cmd.Annotations, map[string]string{kubectlAnnotation: "true"})
 	for _, c := range cmd.Commands() {
 		Upstream(c)
 	}
@@ -27,24 +27,24 @@ func Upstream(cmd *cobra.Command) *cobra.Command {
 // IsUpstream reports whether [Upstream] has marked cmd.
 func IsUpstream(cmd *cobra.Command) bool { return cmd.Annotations[kubectlAnnotation] != "" }
 
-var renamed = strings.NewReplacer("kubectl ", "troupe ", "completion.d/kubectl", "completion.d/troupe")
+var helpReplacer = strings.NewReplacer("kubectl ", "troupe ", "completion.d/kubectl", "completion.d/troupe")
 
 // RewriteHelp puts troupe's name into the help of kubectl's commands. Troupe's own commands
 // are left alone: where their help mentions kubectl, it means kubectl.
 func RewriteHelp(cmd *cobra.Command) {
 	if IsUpstream(cmd) {
 		for _, text := range []*string{&cmd.Long, &cmd.Example, &cmd.Short} {
-			*text = renamed.Replace(*text)
+			*text = helpReplacer.Replace(*text)
 		}
-		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { f.Usage = renamed.Replace(f.Usage) })
+		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { f.Usage = helpReplacer.Replace(f.Usage) })
 	}
 	for _, c := range cmd.Commands() {
 		RewriteHelp(c)
 	}
 }
 
-// WithResourceCompletion gives a command completion that kubectl's own constructor, which
-// would import itself, leaves to its root.
+// WithResourceCompletion completes the arguments of cmd with resource types and names. kubectl adds this
+// in its root command, to avoid an import cycle.
 func WithResourceCompletion(f cmdutil.Factory, cmd *cobra.Command) *cobra.Command {
 	cmd.ValidArgsFunction = utilcomp.ResourceTypeAndNameCompletionFunc(f)
 	return cmd

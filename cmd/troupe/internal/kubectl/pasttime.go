@@ -8,16 +8,14 @@ import (
 	"time"
 )
 
-// clocks are the times of day that are understood.
-var clocks = []string{"15:04", "15:04:05"}
+var timeOfDayLayouts = []string{"15:04", "15:04:05"}
 
-var spans = regexp.MustCompile(`^(?:(\d+)d)?(\d.*)?$`)
+var durationPattern = regexp.MustCompile(`^(?:(\d+)d)?(\d.*)?$`)
 
-// ParsePastTime is a time in the past as people write it: 2h or 1d (ago), 22:00 (the
-// last one that was), yesterday, yesterday 22:00, monday 9:00, 2026-01-31 22:00, or
-// RFC 3339. Without a zone it is now's.
+// ParsePastTime parses 2h or 1d (ago), 22:00 (the most recent), yesterday, yesterday 22:00, monday 9:00,
+// 2026-01-31 22:00, or RFC 3339. The default time zone is that of now.
 func ParsePastTime(text string, now time.Time) (time.Time, error) {
-	at, ok := moment(strings.ToLower(strings.TrimSpace(text)), now)
+	at, ok := parseTime(strings.ToLower(strings.TrimSpace(text)), now)
 	switch {
 	case !ok:
 		return at, fmt.Errorf("%q is not a valid time: use a value such as 2h, 1d, 22:00, \"yesterday 22:00\", \"2026-01-31 22:00\" or 2026-01-31T22:00:00Z", text)
@@ -27,34 +25,34 @@ func ParsePastTime(text string, now time.Time) (time.Time, error) {
 	return at, nil
 }
 
-func moment(text string, now time.Time) (time.Time, bool) {
+func parseTime(text string, now time.Time) (time.Time, bool) {
 	if at, err := time.Parse(time.RFC3339, strings.ToUpper(text)); err == nil {
 		return at, true
 	}
-	if d, ok := span(strings.TrimSuffix(text, " ago")); ok {
+	if d, ok := parseDuration(strings.TrimSuffix(text, " ago")); ok {
 		return now.Add(-d), true
 	}
 	word, rest, both := strings.Cut(text, " ")
 	midnight := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location())
-	if day, ok := dayOf(word, midnight); ok {
+	if day, ok := parseDay(word, midnight); ok {
 		if !both {
 			return day, true
 		}
-		return clock(strings.TrimSpace(rest), day)
+		return parseTimeOfDay(strings.TrimSpace(rest), day)
 	}
 	if both {
 		return now, false
 	}
-	at, ok := clock(word, midnight)
-	if at.After(now) { // the last one that was
-		at, ok = clock(word, midnight.AddDate(0, 0, -1))
+	at, ok := parseTimeOfDay(word, midnight)
+	if at.After(now) {
+		at, ok = parseTimeOfDay(word, midnight.AddDate(0, 0, -1))
 	}
 	return at, ok
 }
 
-// span is a duration, also of days: 1d12h.
-func span(text string) (time.Duration, bool) {
-	m := spans.FindStringSubmatch(text)
+// parseDuration also accepts days, as in 1d12h.
+func parseDuration(text string) (time.Duration, bool) {
+	m := durationPattern.FindStringSubmatch(text)
 	if m == nil || text == "" {
 		return 0, false
 	}
@@ -67,8 +65,8 @@ func span(text string) (time.Duration, bool) {
 	return d + rest, err == nil
 }
 
-// dayOf is the beginning of the day that a word names: the last one that was.
-func dayOf(word string, today time.Time) (time.Time, bool) {
+// parseDay returns the start of the named day. A weekday means the last one before today.
+func parseDay(word string, today time.Time) (time.Time, bool) {
 	switch word {
 	case "today":
 		return today, true
@@ -84,9 +82,8 @@ func dayOf(word string, today time.Time) (time.Time, bool) {
 	return at, err == nil
 }
 
-// clock is a time of that day.
-func clock(text string, day time.Time) (time.Time, bool) {
-	for _, layout := range clocks {
+func parseTimeOfDay(text string, day time.Time) (time.Time, bool) {
+	for _, layout := range timeOfDayLayouts {
 		if at, err := time.Parse(layout, text); err == nil {
 			return time.Date(day.Year(), day.Month(), day.Day(), at.Hour(), at.Minute(), at.Second(), 0, day.Location()), true
 		}

@@ -19,9 +19,8 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 )
 
-// NewProxy is kubectl's proxy, its flags, its filter and its listeners, with a
-// way of its own to the agent: kubectl's has none to a unix socket for what is
-// upgraded, such as port-forward.
+// NewProxy is kubectl's proxy with a different transport: kubectl's cannot send upgraded requests, such
+// as port-forward, to a unix socket.
 func NewProxy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := proxycmd.NewCmdProxy(f, streams)
 	flags := cmd.Flags()
@@ -46,7 +45,7 @@ func NewProxy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 		if path := text("unix-socket"); path != "" {
 			l, err = (&proxy.Server{}).ListenUnix(path)
 		} else {
-			port, _ := flags.GetInt("port") // it is one
+			port, _ := flags.GetInt("port") // kubectl defines the flag as an int
 			l, err = (&proxy.Server{}).Listen(text("address"), port)
 		}
 		if err != nil {
@@ -59,7 +58,7 @@ func NewProxy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 	return cmd
 }
 
-// ProxyHandler answers with what the agent answers, as flags have it.
+// ProxyHandler returns the handler of "troupe proxy". flag returns the value of a flag by name.
 func ProxyHandler(a *connection.Agent, flag func(name string) string) (http.Handler, error) {
 	to, transport, err := a.ProxyTransport()
 	if err != nil {
@@ -68,7 +67,7 @@ func ProxyHandler(a *connection.Agent, flag func(name string) string) (http.Hand
 	var api http.Handler = &httputil.ReverseProxy{
 		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(to) },
 		Transport:     transport,
-		FlushInterval: -1, // a watch's events, as they come
+		FlushInterval: -1, // do not buffer watch events
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			http.Error(w, err.Error(), http.StatusBadGateway)
 		},
@@ -87,7 +86,7 @@ func ProxyHandler(a *connection.Agent, flag func(name string) string) (http.Hand
 	}
 	slashed := func(prefix string) string { return strings.TrimSuffix(prefix, "/") + "/" }
 	under, files := slashed(flag("api-prefix")), slashed(flag("www-prefix"))
-	if !strings.HasPrefix(under, "/api") { // which is part of the API's own paths
+	if !strings.HasPrefix(under, "/api") { // /api is part of the upstream path
 		api = http.StripPrefix(strings.TrimSuffix(under, "/"), api)
 	}
 	dir := flag("www")
@@ -99,7 +98,7 @@ func ProxyHandler(a *connection.Agent, flag func(name string) string) (http.Hand
 	static := http.StripPrefix(files, http.FileServer(http.Dir(dir)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		isAPI, isFile := strings.HasPrefix(r.URL.Path, under), dir != "" && strings.HasPrefix(r.URL.Path, files)
-		switch { // the longer prefix goes first
+		switch { // the longer prefix wins
 		case isFile && (!isAPI || len(files) > len(under)):
 			static.ServeHTTP(w, r)
 		case isAPI:

@@ -15,7 +15,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
 
-// The agent says which path it was asked for.
+// The test's server echoes the request path.
 func TestProxyPutsTheAPIAndFilesUnderTheirPrefixes(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "f"), []byte("a file"), 0o600); err != nil {

@@ -15,9 +15,9 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// roll takes pods from one controller and gives them to the other, step by step.
+// roll alternately scales the controller to up and the controller from down.
 func (u *rollingUpdate) roll(ctx context.Context, from, to string) error {
-	old, next, err := u.both(ctx, from, to)
+	old, next, err := u.getControllers(ctx, from, to)
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (u *rollingUpdate) roll(ctx context.Context, from, to string) error {
 		to, *next.Spec.Replicas, desired, from, *old.Spec.Replicas, desired, desired+1)
 	for deadline := time.Now().Add(u.timeout); *next.Spec.Replicas != desired || *old.Spec.Replicas != 0; {
 		moved := false
-		if n := grow(*old.Spec.Replicas, *next.Spec.Replicas, desired); n != *next.Spec.Replicas {
+		if n := scaleUpTarget(*old.Spec.Replicas, *next.Spec.Replicas, desired); n != *next.Spec.Replicas {
 			moved = true
 			if err := u.scale(ctx, to, *next.Spec.Replicas, n); err != nil {
 				return err
@@ -44,10 +44,10 @@ func (u *rollingUpdate) roll(ctx context.Context, from, to string) error {
 				return err
 			}
 		}
-		if old, next, err = u.both(ctx, from, to); err != nil {
+		if old, next, err = u.getControllers(ctx, from, to); err != nil {
 			return err
 		}
-		if n := shrink(*old.Spec.Replicas, *next.Spec.Replicas, next.Status.AvailableReplicas, desired); n != *old.Spec.Replicas {
+		if n := scaleDownTarget(*old.Spec.Replicas, *next.Spec.Replicas, next.Status.AvailableReplicas, desired); n != *old.Spec.Replicas {
 			moved = true
 			if err := u.scale(ctx, from, *old.Spec.Replicas, n); err != nil {
 				return err
@@ -64,34 +64,33 @@ func (u *rollingUpdate) roll(ctx context.Context, from, to string) error {
 				return err
 			}
 		}
-		if old, next, err = u.both(ctx, from, to); err != nil {
+		if old, next, err = u.getControllers(ctx, from, to); err != nil {
 			return err
 		}
 	}
-	return u.until(ctx, fmt.Sprintf("the pods of %s", to), func() (bool, error) {
+	return u.waitFor(ctx, fmt.Sprintf("the pods of %s", to), func() (bool, error) {
 		next, err := u.controllers.Get(ctx, to, metav1.GetOptions{})
 		return err == nil && next.Status.AvailableReplicas >= desired, err
 	})
 }
 
-// grow is how many pods the new controller may have: one more than wanted in all.
-func grow(old, next, desired int32) int32 {
+// scaleUpTarget returns the new controller's next replica count, with a surge of one pod.
+func scaleUpTarget(old, next, desired int32) int32 {
 	if old == 0 || next > desired {
 		return desired
 	}
 	return max(next, min(desired, desired+1-old))
 }
 
-// shrink is how many pods the old controller still needs, so that as many are
-// available as are wanted in all.
-func shrink(old, next, available, desired int32) int32 {
+// scaleDownTarget returns the replicas that the old controller needs to keep desired pods available.
+func scaleDownTarget(old, next, available, desired int32) int32 {
 	if next >= desired && available >= desired {
 		return 0
 	}
 	return max(0, min(old, desired-available))
 }
 
-func (u *rollingUpdate) both(ctx context.Context, from, to string) (old, next *corev1.ReplicationController, err error) {
+func (u *rollingUpdate) getControllers(ctx context.Context, from, to string) (old, next *corev1.ReplicationController, err error) {
 	if old, err = u.controllers.Get(ctx, from, metav1.GetOptions{}); err != nil {
 		return nil, nil, err
 	}
@@ -99,7 +98,7 @@ func (u *rollingUpdate) both(ctx context.Context, from, to string) (old, next *c
 	return old, next, err
 }
 
-// scale gives a controller another number of pods and waits until it has it.
+// scale sets a controller's replicas and waits until its status matches.
 func (u *rollingUpdate) scale(ctx context.Context, name string, was, is int32) error {
 	way := "up"
 	if is < was {
@@ -113,7 +112,7 @@ func (u *rollingUpdate) scale(ctx context.Context, name string, was, is int32) e
 	if err != nil {
 		return err
 	}
-	return u.until(ctx, fmt.Sprintf("replicationcontroller %s to have %d pods", name, is), func() (bool, error) {
+	return u.waitFor(ctx, fmt.Sprintf("replicationcontroller %s to have %d pods", name, is), func() (bool, error) {
 		rc, err := u.controllers.Get(ctx, name, metav1.GetOptions{})
 		return err == nil && rc.Status.ObservedGeneration >= scaled.Generation && rc.Status.Replicas == is, err
 	})
@@ -121,7 +120,7 @@ func (u *rollingUpdate) scale(ctx context.Context, name string, was, is int32) e
 
 // finish deletes the old controller, which has no pods any more.
 func (u *rollingUpdate) finish(ctx context.Context, from, to string) error {
-	if err := u.forget(ctx, to); err != nil {
+	if err := u.clearAnnotations(ctx, to); err != nil {
 		return err
 	}
 	fmt.Fprintf(u.out, "Update succeeded. Deleting %s\n", from)
@@ -132,9 +131,9 @@ func (u *rollingUpdate) finish(ctx context.Context, from, to string) error {
 	return nil
 }
 
-// handOver writes on the old controller what it becomes: from here on a command
-// that is given again needs nothing else, whatever was deleted meanwhile.
-func (u *rollingUpdate) handOver(ctx context.Context, from, to string) error {
+// beginRename stores the new spec in an annotation of the old controller, then calls rename. An
+// interrupted command can then resume even if the new controller is already deleted.
+func (u *rollingUpdate) beginRename(ctx context.Context, from, to string) error {
 	next, err := u.controllers.Get(ctx, to, metav1.GetOptions{})
 	if err != nil {
 		return err
@@ -143,7 +142,7 @@ func (u *rollingUpdate) handOver(ctx context.Context, from, to string) error {
 	if err != nil {
 		return fmt.Errorf("record the new spec of %s: %w", from, err)
 	}
-	if err := u.annotate(ctx, from, map[string]string{becomes: string(spec), nextController: to}); err != nil {
+	if err := u.annotate(ctx, from, map[string]string{pendingSpec: string(spec), nextController: to}); err != nil {
 		return err
 	}
 	old, err := u.controllers.Get(ctx, from, metav1.GetOptions{})
@@ -153,12 +152,12 @@ func (u *rollingUpdate) handOver(ctx context.Context, from, to string) error {
 	return u.rename(ctx, old)
 }
 
-// rename lets the old controller become the new one: that one is deleted without
-// its pods, and this one takes them.
+// rename deletes the new controller, orphaning its pods, and gives its spec to the old controller, which
+// adopts them.
 func (u *rollingUpdate) rename(ctx context.Context, old *corev1.ReplicationController) error {
 	var spec corev1.ReplicationControllerSpec
-	if err := json.Unmarshal([]byte(old.Annotations[becomes]), &spec); err != nil {
-		return fmt.Errorf("the annotation %s of replicationcontroller %s: %w", becomes, old.Name, err)
+	if err := json.Unmarshal([]byte(old.Annotations[pendingSpec]), &spec); err != nil {
+		return fmt.Errorf("the annotation %s of replicationcontroller %s: %w", pendingSpec, old.Name, err)
 	}
 	if spec.Template == nil || !slices.ContainsFunc(spec.Template.Spec.Containers, func(c corev1.Container) bool { return c.Image == u.image }) {
 		return fmt.Errorf("an update of %s to another image is complete except for the rename: run that update's command again, then this one", old.Name)
@@ -169,7 +168,7 @@ func (u *rollingUpdate) rename(ctx context.Context, old *corev1.ReplicationContr
 	if err != nil && !errors.Is(err, sdk.ErrNotFound) {
 		return err
 	}
-	if err := u.until(ctx, fmt.Sprintf("replicationcontroller %s to orphan its pods", next), func() (bool, error) {
+	if err := u.waitFor(ctx, fmt.Sprintf("replicationcontroller %s to orphan its pods", next), func() (bool, error) {
 		_, err := u.controllers.Get(ctx, next, metav1.GetOptions{})
 		if errors.Is(err, sdk.ErrNotFound) {
 			return true, nil
@@ -180,7 +179,7 @@ func (u *rollingUpdate) rename(ctx context.Context, old *corev1.ReplicationContr
 	}
 	if _, err := u.controllers.Modify(ctx, old.Name, func(rc *corev1.ReplicationController) error {
 		rc.Spec = spec
-		clean(rc)
+		deleteUpdateAnnotations(rc)
 		return nil
 	}); err != nil {
 		return err
@@ -189,15 +188,15 @@ func (u *rollingUpdate) rename(ctx context.Context, old *corev1.ReplicationContr
 	return nil
 }
 
-func clean(rc *corev1.ReplicationController) {
-	for _, a := range []string{sourceID, desiredReplicas, originalReplicas, nextController, becomes} {
+func deleteUpdateAnnotations(rc *corev1.ReplicationController) {
+	for _, a := range []string{sourceID, desiredReplicas, originalReplicas, nextController, pendingSpec} {
 		delete(rc.Annotations, a)
 	}
 }
 
-func (u *rollingUpdate) forget(ctx context.Context, name string) error {
+func (u *rollingUpdate) clearAnnotations(ctx context.Context, name string) error {
 	_, err := u.controllers.Modify(ctx, name, func(rc *corev1.ReplicationController) error {
-		clean(rc)
+		deleteUpdateAnnotations(rc)
 		return nil
 	})
 	return err
@@ -205,14 +204,14 @@ func (u *rollingUpdate) forget(ctx context.Context, name string) error {
 
 func (u *rollingUpdate) annotate(ctx context.Context, name string, annotations map[string]string) error {
 	_, err := u.controllers.Modify(ctx, name, func(rc *corev1.ReplicationController) error {
-		rc.Annotations = with(rc.Annotations, annotations)
+		rc.Annotations = mergeMaps(rc.Annotations, annotations)
 		return nil
 	})
 	return err
 }
 
-// until looks at every interval whether something is so.
-func (u *rollingUpdate) until(ctx context.Context, what string, is func() (bool, error)) error {
+// waitFor polls a condition until u.timeout. what describes the condition in the error.
+func (u *rollingUpdate) waitFor(ctx context.Context, what string, is func() (bool, error)) error {
 	for deadline := time.Now().Add(u.timeout); ; {
 		if yes, err := is(); yes || err != nil {
 			return err

@@ -25,15 +25,14 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// The annotations by which an update that was interrupted is found again, as
-// kubectl had them until 1.17. The last is ours: while the new controller takes
-// the old one's name, the old one holds what it is to be.
+// These annotations let an interrupted update resume. The first four are those of kubectl up to 1.17.
+// pendingSpec holds the new spec on the old controller during the final rename.
 const (
 	sourceID         = "kubectl.kubernetes.io/update-source-id"
 	desiredReplicas  = "kubectl.kubernetes.io/desired-replicas"
 	originalReplicas = "kubectl.kubernetes.io/original-replicas"
 	nextController   = "kubectl.kubernetes.io/next-controller-id"
-	becomes          = "troupe.sh/rolling-update-becomes"
+	pendingSpec      = "troupe.sh/rolling-update-becomes"
 )
 
 // rollingUpdate replaces one replication controller by another, a pod at a time.
@@ -154,14 +153,13 @@ func readController(f cmdutil.Factory, file, namespace string, enforce bool) (*c
 	return rc, nil
 }
 
-// run finds both controllers, wherever an earlier attempt has left them, and
-// brings them to the end.
+// run starts, resumes or rolls back an update.
 func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted *corev1.ReplicationController) error {
 	old, err := u.controllers.Get(ctx, oldName, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
-	if old.Annotations[becomes] != "" { // all but the name is done
+	if old.Annotations[pendingSpec] != "" { // only the rename remains
 		return u.rename(ctx, old)
 	}
 	name := newName
@@ -184,21 +182,21 @@ func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted
 		}
 	}
 	source := fmt.Sprintf("%s:%s", old.Name, old.UID)
-	if next != nil && next.Annotations[sourceID] != source { // whatever is to be done with it
+	if next != nil && next.Annotations[sourceID] != source { // this also protects it from a rollback
 		return fmt.Errorf("replicationcontroller %s exists and is not an update of %s: choose another name, or delete it", next.Name, old.Name)
 	}
 	if u.rollback {
-		return u.back(ctx, old, next, name)
+		return u.rollBack(ctx, old, next, name)
 	}
 	if u.image != "" {
 		if wanted, err = u.withImage(old, next, name); err != nil {
 			return err
 		}
-		if old, err = u.distinguish(ctx, old, wanted.Name); err != nil {
+		if old, err = u.labelOldController(ctx, old, wanted.Name); err != nil {
 			return err
 		}
 	}
-	if !distinct(old.Spec.Selector, wanted.Spec.Selector) {
+	if !disjointSelectors(old.Spec.Selector, wanted.Spec.Selector) {
 		return fmt.Errorf("the selectors of %s and %s can match the same pods: they must have a common label with different values", old.Name, wanted.Name)
 	}
 	if next == nil {
@@ -213,13 +211,13 @@ func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted
 		return err
 	}
 	if u.image != "" && newName == "" {
-		return u.handOver(ctx, old.Name, next.Name)
+		return u.beginRename(ctx, old.Name, next.Name)
 	}
 	return u.finish(ctx, old.Name, next.Name)
 }
 
-// back makes the old controller the new one, with as many pods as it had.
-func (u *rollingUpdate) back(ctx context.Context, old, next *corev1.ReplicationController, name string) error {
+// rollBack runs the update in reverse, up to the old controller's original replica count.
+func (u *rollingUpdate) rollBack(ctx context.Context, old, next *corev1.ReplicationController, name string) error {
 	original, err := strconv.Atoi(old.Annotations[originalReplicas])
 	switch {
 	case next == nil && name == "":
@@ -239,7 +237,7 @@ func (u *rollingUpdate) back(ctx context.Context, old, next *corev1.ReplicationC
 	return u.finish(ctx, next.Name, old.Name)
 }
 
-// withImage is the old controller with another image.
+// withImage returns a copy of old with the new image, or next if an update to that image is in progress.
 func (u *rollingUpdate) withImage(old, next *corev1.ReplicationController, name string) (*corev1.ReplicationController, error) {
 	rc := &corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: old.Namespace, Labels: old.Labels}, Spec: *old.Spec.DeepCopy()}
 	containers := rc.Spec.Template.Spec.Containers
@@ -282,21 +280,21 @@ func fingerprint(version string, template *corev1.PodTemplateSpec) string {
 	return strconv.FormatUint(uint64(sum.Sum32()), 36)
 }
 
-// distinguish gives the old controller and its pods a label that the new one's
-// have with another value, and notes on it which one that is.
-func (u *rollingUpdate) distinguish(ctx context.Context, old *corev1.ReplicationController, next string) (*corev1.ReplicationController, error) {
+// labelOldController adds the label u.key to the old controller's template, pods and selector, so that
+// it does not select the new pods. It also records the new controller's name.
+func (u *rollingUpdate) labelOldController(ctx context.Context, old *corev1.ReplicationController, next string) (*corev1.ReplicationController, error) {
 	value := fingerprint(string(old.UID), &corev1.PodTemplateSpec{}) + "-orig" // the same at each attempt
 	old, err := u.controllers.Modify(ctx, old.Name, func(rc *corev1.ReplicationController) error {
-		rc.Annotations = with(rc.Annotations, map[string]string{nextController: next})
+		rc.Annotations = mergeMaps(rc.Annotations, map[string]string{nextController: next})
 		if rc.Spec.Selector[u.key] == "" { // first the template, so that new pods have it
-			rc.Spec.Template.Labels = with(rc.Spec.Template.Labels, map[string]string{u.key: value})
+			rc.Spec.Template.Labels = mergeMaps(rc.Spec.Template.Labels, map[string]string{u.key: value})
 		}
 		return nil
 	})
 	if err != nil || old.Spec.Selector[u.key] != "" {
 		return old, err
 	}
-	if err := u.until(ctx, fmt.Sprintf("replicationcontroller %s to use its new template", old.Name), func() (bool, error) {
+	if err := u.waitFor(ctx, fmt.Sprintf("replicationcontroller %s to use its new template", old.Name), func() (bool, error) {
 		now, err := u.controllers.Get(ctx, old.Name, metav1.GetOptions{})
 		return err == nil && now.Status.ObservedGeneration >= old.Generation, err
 	}); err != nil {
@@ -311,20 +309,20 @@ func (u *rollingUpdate) distinguish(ctx context.Context, old *corev1.Replication
 			continue
 		}
 		if _, err := u.pods.Modify(ctx, pod.Name, func(p *corev1.Pod) error {
-			p.Labels = with(p.Labels, map[string]string{u.key: value})
+			p.Labels = mergeMaps(p.Labels, map[string]string{u.key: value})
 			return nil
 		}); err != nil && !errors.Is(err, sdk.ErrNotFound) {
 			return nil, err
 		}
 	}
 	return u.controllers.Modify(ctx, old.Name, func(rc *corev1.ReplicationController) error {
-		rc.Spec.Selector = with(rc.Spec.Selector, map[string]string{u.key: value})
+		rc.Spec.Selector = mergeMaps(rc.Spec.Selector, map[string]string{u.key: value})
 		return nil
 	})
 }
 
-// with is a copy of a map with more in it.
-func with(m, more map[string]string) map[string]string {
+// mergeMaps returns a copy of m with the entries of more.
+func mergeMaps(m, more map[string]string) map[string]string {
 	out := maps.Clone(m)
 	if out == nil {
 		out = map[string]string{}
@@ -333,8 +331,8 @@ func with(m, more map[string]string) map[string]string {
 	return out
 }
 
-// distinct tells whether no pod can match both selectors.
-func distinct(a, b map[string]string) bool {
+// disjointSelectors reports whether no pod can match both selectors.
+func disjointSelectors(a, b map[string]string) bool {
 	for key, value := range a {
 		if other, ok := b[key]; ok && other != value {
 			return true
@@ -343,7 +341,7 @@ func distinct(a, b map[string]string) bool {
 	return false
 }
 
-// create makes the new controller, with no pods yet.
+// create creates the new controller with zero replicas.
 func (u *rollingUpdate) create(ctx context.Context, old, wanted *corev1.ReplicationController, source string) (*corev1.ReplicationController, error) {
 	if wanted.Namespace != "" && wanted.Namespace != old.Namespace {
 		return nil, fmt.Errorf("replicationcontroller %s is in namespace %s, but %s is in namespace %s", wanted.Name, wanted.Namespace, old.Name, old.Namespace)
@@ -353,7 +351,7 @@ func (u *rollingUpdate) create(ctx context.Context, old, wanted *corev1.Replicat
 		desired = *wanted.Spec.Replicas
 	}
 	next := wanted.DeepCopy()
-	next.Annotations = with(next.Annotations, map[string]string{desiredReplicas: strconv.Itoa(int(desired)), sourceID: source})
+	next.Annotations = mergeMaps(next.Annotations, map[string]string{desiredReplicas: strconv.Itoa(int(desired)), sourceID: source})
 	next.Spec.Replicas = new(int32)
 	return u.controllers.Create(ctx, next, metav1.CreateOptions{})
 }

@@ -20,10 +20,10 @@ func TestTheStepsOfARollingUpdate(t *testing.T) {
 		{"to none", 5, 0, 0, 0, 0, 0},
 		{"back to fewer than there are", 1, 4, 4, 3, 3, 0},
 	} {
-		if got := grow(c.old, c.next, c.desired); got != c.growsTo {
+		if got := scaleUpTarget(c.old, c.next, c.desired); got != c.growsTo {
 			t.Errorf("%s: grows to %d, want %d", c.name, got, c.growsTo)
 		}
-		if got := shrink(c.old, c.next, c.available, c.desired); got != c.shrinksTo {
+		if got := scaleDownTarget(c.old, c.next, c.available, c.desired); got != c.shrinksTo {
 			t.Errorf("%s: shrinks to %d, want %d", c.name, got, c.shrinksTo)
 		}
 	}

@@ -18,18 +18,18 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 )
 
-// AgentFlags are an agent's settings: from flags, over those of a file. "up"
-// passes the flags that were given on to trouped as they are.
+// AgentFlags holds the agent's configuration. Flags override the configuration file. "troupe up" passes
+// the flags that were set to trouped unchanged.
 type AgentFlags struct {
 	flags  *pflag.FlagSet
 	config config.Config
 	file   string
 }
 
-// AddAgentFlags adds --config and the flags of settings: all, or the named ones.
+// AddAgentFlags adds --config and the named agent flags, or all of them if only is empty.
 func AddAgentFlags(flags *pflag.FlagSet, only ...string) *AgentFlags {
 	f := &AgentFlags{flags: pflag.NewFlagSet("trouped", pflag.ContinueOnError), config: *config.Default()}
-	config.AddFlags(f.flags, &f.config, "socket") // which every command has
+	config.AddFlags(f.flags, &f.config, "socket") // omit --socket, which is a global flag
 	defaults.Unset(&f.config)
 	f.flags.StringVar(&f.file, "config", "", "Agent configuration file (YAML); flags override it, and \"troupe config schema\" lists its keys")
 	f.flags.VisitAll(func(fl *pflag.Flag) {
@@ -40,7 +40,7 @@ func AddAgentFlags(flags *pflag.FlagSet, only ...string) *AgentFlags {
 	return f
 }
 
-// complete reads the file, over which flags go, and fills in the rest.
+// complete loads the configuration file, applies the flags over it and fills in defaults.
 func (f *AgentFlags) complete(socket string) error {
 	if err := f.load(socket); err != nil {
 		return err
@@ -78,50 +78,50 @@ func (f *AgentFlags) load(socket string) error {
 	return nil
 }
 
-// locate is complete for a command that acts on an agent that is there, or was:
-// what is not said of where it lives, the agent itself has left word of. The error
-// is [place.ErrElsewhere] if another may be meant than the one that is found.
+// locate completes the configuration of an existing agent, running or stopped. Paths that the user
+// omitted come from what the agent recorded on disk. It returns [place.ErrElsewhere] if the user may
+// mean a different agent than the one found.
 func (f *AgentFlags) locate(socket string) error {
 	for flag, dir := range map[string]*string{"data-dir": &f.config.DataDir, "run-dir": &f.config.RunDir} {
 		if !f.flags.Changed(flag) {
-			*dir = "" // not the default: the file may say it
+			*dir = "" // clear the default, to detect whether the file sets it
 		}
 	}
 	if err := f.load(socket); err != nil {
 		return err
 	}
-	whole := f.config.DataDir != "" && f.config.RunDir != ""
-	dirs, at, unsure := place.Find(f.config.Dirs(), f.config.Socket)
-	if unsure != nil && !errors.Is(unsure, place.ErrElsewhere) {
-		return unsure
+	bothDirsSet := f.config.DataDir != "" && f.config.RunDir != ""
+	dirs, at, findErr := place.Find(f.config.Dirs(), f.config.Socket)
+	if findErr != nil && !errors.Is(findErr, place.ErrElsewhere) {
+		return findErr
 	}
-	if whole && !f.flags.Changed("socket") { // an environment that nothing is known of changes nothing then
-		unsure = nil
+	if bothDirsSet && !f.flags.Changed("socket") { // explicit directories take precedence over an unknown TROUPE_SOCKET
+		findErr = nil
 	}
 	f.config.Socket = at
 	if err := errors.Join(f.flags.Set("data-dir", dirs.Data), f.flags.Set("run-dir", dirs.Run), f.resolve()); err != nil {
 		return err
 	}
-	return unsure
+	return findErr
 }
 
-// begin is complete for the start of an agent. A socket alone names one that was
-// there before: it begins again as it was, unless flags say otherwise.
-func (f *AgentFlags) begin(socket string) error {
+// completeForStart completes the configuration of an agent that is about to start. If only a socket
+// identifies the agent, its previous settings apply unless flags override them.
+func (f *AgentFlags) completeForStart(socket string) error {
 	if socket == "" || f.file != "" || f.flags.Changed("data-dir") || f.flags.Changed("run-dir") {
 		return f.complete(socket)
 	}
-	unsure := f.locate(socket)
-	if unsure != nil && !errors.Is(unsure, place.ErrElsewhere) {
-		return unsure
+	findErr := f.locate(socket)
+	if findErr != nil && !errors.Is(findErr, place.ErrElsewhere) {
+		return findErr
 	}
 	last, _, err := f.config.Dirs().Read()
-	if err != nil || last.Socket == "" { // none was there, or one that left no word
+	if err != nil || last.Socket == "" { // no previous agent, or it recorded no socket
 		return err
 	}
-	if unsure != nil { // an agent that is down may begin again at another socket
+	if findErr != nil { // only a stopped agent can move to another socket
 		if running, err := f.config.Dirs().Taken(); err != nil || running {
-			return errors.Join(err, unsure)
+			return errors.Join(err, findErr)
 		}
 	}
 	for flag, was := range map[string]string{
@@ -157,13 +157,13 @@ func (f *AgentFlags) completeForRunningAgent() bool {
 	return true
 }
 
-// args are the flags that were given, for trouped.
+// args returns the arguments for trouped.
 func (f *AgentFlags) args() []string {
 	return append([]string{"--socket=" + f.config.Socket}, changedFlags(f.flags).args()...)
 }
 
-// socketNamed is the socket that a flag or the environment names.
-func socketNamed(cmd *cobra.Command, a *connection.Agent) string {
+// explicitSocket returns the socket from --socket or TROUPE_SOCKET, or "" if neither is set.
+func explicitSocket(cmd *cobra.Command, a *connection.Agent) string {
 	if cmd.Flags().Changed("socket") || os.Getenv("TROUPE_SOCKET") != "" {
 		return a.Socket
 	}

@@ -28,8 +28,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// askTimeout is how long an agent has to say how it fares.
-const askTimeout = 5 * time.Second
+// checkTimeout limits a status query to the agent, and the preflight checks.
+const checkTimeout = 5 * time.Second
 
 // NewDoctor returns "troupe doctor".
 func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
@@ -57,16 +57,18 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 	f := AddAgentFlags(cmd.Flags(), "data-dir", "run-dir", "name", "containerd", "pod-cidr", "service-cidr", "cluster-domain")
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := f.locate(socketNamed(cmd, a)); err != nil && !errors.Is(err, place.ErrElsewhere) { // it may be of one that does not live yet
+		if err := f.locate(explicitSocket(cmd, a)); err != nil && !errors.Is(err, place.ErrElsewhere) { // the socket may be for an agent that has never run
 			return err
 		}
 		s := f.subject()
 		a.Socket = s.Socket
-		// One that the keeper has just started again is no agent that is missing.
-		coming, cancel := context.WithTimeout(cmd.Context(), askTimeout)
-		_, _ = runningAgent(coming, s.Dirs) // what is wrong is found below
+		// Wait for an agent that the keeper is restarting, rather than report it as missing.
+		starting, cancel := context.WithTimeout(cmd.Context(), checkTimeout)
+		_, _ = runningAgent(starting, s.Dirs) // Examine reports any problem
 		cancel()
-		found := doctor.Examine(cmd.Context(), doctor.Machine{Ask: func(ctx context.Context, s doctor.Subject) (out doctor.Agent, err error) { return fares(ctx, a, s) }}, s)
+		found := doctor.Examine(cmd.Context(), doctor.Machine{Ask: func(ctx context.Context, s doctor.Subject) (out doctor.Agent, err error) {
+			return agentStatus(ctx, a, s)
+		}}, s)
 		if err := printFindings(streams.Out, format, found); err != nil {
 			return err
 		}
@@ -115,9 +117,9 @@ func printFindings(w io.Writer, format string, all []doctor.Finding) error {
 	return output.Table(w, rows)
 }
 
-// fares asks the agent how it does.
-func fares(ctx context.Context, a *connection.Agent, s doctor.Subject) (out doctor.Agent, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+// agentStatus queries the agent's version, clock skew and node readiness.
+func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (out doctor.Agent, err error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	own, err := sdk.Dial(s.Socket)
 	if err != nil {

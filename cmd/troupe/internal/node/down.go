@@ -20,8 +20,8 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 )
 
-// endGrace is how long containers have to end after SIGTERM, if nothing else is said.
-const endGrace = 10 * time.Second
+// defaultGracePeriod is how long containers have to exit after SIGTERM.
+const defaultGracePeriod = 10 * time.Second
 
 // NewDown returns "troupe down".
 func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Command {
@@ -50,9 +50,9 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 			--data-dir and --run-dir.`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			d, err := newTakedown(f, socketNamed(cmd, a), streams.Out)
+			d, err := newTakedown(f, explicitSocket(cmd, a), streams.Out)
 			if err == nil && purge {
-				err = d.decide(volumes)
+				err = d.applyVolumeFlags(volumes)
 			}
 			if err == nil && shutdown {
 				d.shutDown, err = d.agent.ShutDown(cmd.Context())
@@ -67,21 +67,21 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 	cmd.Flags().BoolVar(&purge, "purge", false, "Also delete everything that the agent created on this host, including its data directory")
 	cmd.Flags().BoolVar(&shutdown, "host-shutdown", false, "First terminate the pods gracefully and in order of priority, within the agent's shutdown grace period")
 	volumes.add(cmd)
-	cmd.Flags().DurationVar(&grace, "grace", endGrace, "Time that containers get to exit after SIGTERM, before they are killed")
+	cmd.Flags().DurationVar(&grace, "grace", defaultGracePeriod, "Time that containers get to exit after SIGTERM, before they are killed")
 	return cmd
 }
 
-// takedown ends the agent of this machine with all that it runs, and says so.
+// takedown stops this host's agent and its pods, and prints the progress.
 type takedown struct {
 	out    io.Writer
 	agent  *teardown.Agent
 	socket string
-	left   bool // its machine is no node any more
+	left   bool // the node has left its cluster
 
 	shutDown bool // the agent has terminated its pods and exited
 }
 
-// newTakedown makes sure that it can be done, and changes nothing.
+// newTakedown checks for root and locates the agent. It changes nothing.
 func newTakedown(f *AgentFlags, socket string, out io.Writer) (*takedown, error) {
 	if os.Getuid() != 0 {
 		return nil, errors.New("this command stops processes and unmounts file systems: run it as root")
@@ -96,7 +96,7 @@ func newTakedown(f *AgentFlags, socket string, out io.Writer) (*takedown, error)
 	return &takedown{out: out, agent: a, socket: f.config.Socket}, nil
 }
 
-// volumeFlags say what a purge does with the data of claims.
+// volumeFlags specify what --purge does with the data of PVCs.
 type volumeFlags struct{ delete, keep bool }
 
 func (f *volumeFlags) add(cmd *cobra.Command) {
@@ -105,8 +105,8 @@ func (f *volumeFlags) add(cmd *cobra.Command) {
 	cmd.MarkFlagsMutuallyExclusive("delete-volumes", "keep-volumes")
 }
 
-// decide names the volumes that a purge would remove, unless the flags say what becomes of them.
-func (d *takedown) decide(f volumeFlags) error {
+// applyVolumeFlags fails, listing the PVCs, if a purge would delete volumes and neither flag is set.
+func (d *takedown) applyVolumeFlags(f volumeFlags) error {
 	if d.agent.KeepVolumes = f.keep; f.keep || f.delete {
 		return nil
 	}
@@ -120,8 +120,8 @@ func (d *takedown) decide(f volumeFlags) error {
 	return fmt.Errorf("nothing was changed: --purge would permanently delete the data of these PVCs:\n%smove or back up what you need (\"troupe volume\") and add --delete-volumes, or add --keep-volumes", &list)
 }
 
-// rest is what a purge has left on purpose, as the end of a sentence.
-func (d *takedown) rest() string {
+// keptVolumesSuffix returns the end of the result line if a purge has kept volumes.
+func (d *takedown) keptVolumesSuffix() string {
 	if len(d.agent.Volumes()) > 0 {
 		return ", except the volumes in " + d.agent.Dirs.Data
 	}
@@ -143,15 +143,15 @@ func (d *takedown) run(ctx context.Context, purge bool, grace time.Duration) err
 	}
 	switch {
 	case !d.agent.CameUp:
-		return d.early(purge)
+		return d.cleanUpUnstarted(purge)
 	case purge:
 		return d.purge(ctx, grace)
 	}
 	return d.stop(ctx, grace)
 }
 
-// early is for an agent that has made nothing but its directories.
-func (d *takedown) early(purge bool) error {
+// cleanUpUnstarted handles an agent that never finished starting, and so created only its directories.
+func (d *takedown) cleanUpUnstarted(purge bool) error {
 	if !purge || !exists(d.agent.Dirs.Lockfile()) {
 		fmt.Fprintf(d.out, "no agent came up with the data directory %s: nothing else to do\n", d.agent.Dirs.Data)
 		return nil
@@ -159,7 +159,7 @@ func (d *takedown) early(purge bool) error {
 	if err := d.agent.PurgeEarly(); err != nil {
 		return err
 	}
-	fmt.Fprintln(d.out, "everything removed"+d.rest())
+	fmt.Fprintln(d.out, "everything removed"+d.keptVolumesSuffix())
 	return nil
 }
 
@@ -174,10 +174,10 @@ func (d *takedown) purge(ctx context.Context, grace time.Duration) error {
 		fmt.Fprintln(d.out, "containerd is no longer installed: images and layers that it kept stay in its own directory, /var/lib/containerd unless told otherwise")
 	}
 	if !d.agent.Here {
-		fmt.Fprintln(d.out, "everything removed, except what stands in the network namespace that the agent ran in, which is not this one"+d.rest())
+		fmt.Fprintln(d.out, "everything removed, except what stands in the network namespace that the agent ran in, which is not this one"+d.keptVolumesSuffix())
 		return nil
 	}
-	fmt.Fprintln(d.out, "everything removed"+d.rest())
+	fmt.Fprintln(d.out, "everything removed"+d.keptVolumesSuffix())
 	return nil
 }
 
@@ -191,5 +191,5 @@ func (d *takedown) stop(ctx context.Context, grace time.Duration) error {
 		after = "\"troupe down --purge\" removes what is left on this machine"
 	}
 	fmt.Fprintf(d.out, "%d containers stopped; %s\n", n, after)
-	return d.agent.Dirs.Tell(d.socket) // which went with the run directory
+	return d.agent.Dirs.Tell(d.socket) // record the directories again: Stop removed the run directory
 }

@@ -68,17 +68,17 @@ func NewLeave(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Co
 	return cmd
 }
 
-// leave tells how far it is.
+// leave removes a node from the cluster and prints the progress.
 func leave(ctx context.Context, c *sdk.Client, node string, force bool, streams genericiooptions.IOStreams) error {
-	const most = 5 // pods in a line
+	const maxShown = 5
 	return c.Leave(ctx, node, force, func(l *messages.Leaving) {
 		switch l.GetStage() {
 		case messages.Leaving_STAGE_PODS:
 			pods := l.GetPods()
 			more := ""
-			if len(pods) > most {
-				more = fmt.Sprintf(" and %d more", len(pods)-most)
-				pods = pods[:most]
+			if len(pods) > maxShown {
+				more = fmt.Sprintf(" and %d more", len(pods)-maxShown)
+				pods = pods[:maxShown]
 			}
 			fmt.Fprintf(streams.ErrOut, "%s is cordoned; waiting for pods to terminate: %s%s\n", node, strings.Join(pods, ", "), more)
 		case messages.Leaving_STAGE_JOURNAL:

@@ -31,9 +31,9 @@ func (l *localLeave) run(cmd *cobra.Command, a *connection.Agent, streams generi
 	if err := a.RestrictToHost(`"troupe leave" without a node name`); err != nil {
 		return err
 	}
-	d, err := newTakedown(l.dirs, socketNamed(cmd, a), streams.Out)
+	d, err := newTakedown(l.dirs, explicitSocket(cmd, a), streams.Out)
 	if err == nil && o.purge {
-		err = d.decide(l.volumes)
+		err = d.applyVolumeFlags(l.volumes)
 	}
 	if err != nil {
 		return err
@@ -51,6 +51,6 @@ func (l *localLeave) run(cmd *cobra.Command, a *connection.Agent, streams generi
 			return err
 		}
 		d.left = true
-		return d.run(ctx, o.purge, endGrace)
+		return d.run(ctx, o.purge, defaultGracePeriod)
 	})
 }

@@ -42,7 +42,7 @@ func IsStopped(cmd *cobra.Command, a *connection.Agent, f *AgentFlags) (bool, er
 	if !named && (remote != "" || os.Geteuid() != 0) {
 		return false, nil
 	}
-	if err := f.locate(socketNamed(cmd, a)); err != nil {
+	if err := f.locate(explicitSocket(cmd, a)); err != nil {
 		if named {
 			return false, err
 		}

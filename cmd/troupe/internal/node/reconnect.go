@@ -42,7 +42,7 @@ func NewReconnect(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 					return fmt.Errorf("invalid address %q: specify IP or IP:PORT", server)
 				}
 			}
-			if err := f.locate(socketNamed(cmd, a)); err != nil {
+			if err := f.locate(explicitSocket(cmd, a)); err != nil {
 				return err
 			}
 			dirs := f.config.Dirs()

@@ -33,7 +33,7 @@ func NewRecover(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			Afterwards, start the agent with "troupe up".`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := f.locate(socketNamed(cmd, a)); err != nil {
+			if err := f.locate(explicitSocket(cmd, a)); err != nil {
 				return err
 			}
 			if taken, err := f.config.Dirs().Taken(); err != nil || taken {

@@ -17,39 +17,39 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 )
 
-// What the package installs.
+// The systemd service that the distribution packages install.
 const (
 	serviceName   = "troupe.service"
 	serviceConfig = "/etc/troupe/agent.yaml"
-	serviceJoin   = "/run/troupe-join.env" // which the service reads as it starts
+	serviceJoin   = "/run/troupe-join.env" // environment file with the join token
 )
 
 // scriptServiceUnit is where install.sh puts the unit.
 const scriptServiceUnit = "/usr/local/lib/systemd/system/" + serviceName
 
-// systemctl asks systemd; false where it does not run the machine.
-func systemctl(ctx context.Context, args ...string) (said string, runs bool, err error) {
+// systemctl runs systemctl and returns its output. It does nothing on a host without systemd.
+func systemctl(ctx context.Context, args ...string) (text string, hasSystemd bool, err error) {
 	if !exists("/run/systemd/system") {
 		return "", false, nil
 	}
 	out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput()
-	said = strings.TrimSpace(string(out))
+	text = strings.TrimSpace(string(out))
 	if err != nil {
-		err = fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, said)
+		err = fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, text)
 	}
-	return said, true, err
+	return text, true, err
 }
 
-// installed tells whether the agent is a service of this machine.
-func installed(ctx context.Context) bool {
-	state, runs, err := systemctl(ctx, "show", "--value", "--property=LoadState", serviceName)
-	return runs && err == nil && state == "loaded"
+// serviceInstalled reports whether systemd has loaded the agent's unit.
+func serviceInstalled(ctx context.Context) bool {
+	state, hasSystemd, err := systemctl(ctx, "show", "--value", "--property=LoadState", serviceName)
+	return hasSystemd && err == nil && state == "loaded"
 }
 
 // startService has systemd start or restart the agent, and returns when its node is Ready.
 func startService(ctx context.Context, a *connection.Agent, d place.Dirs, verb, join string, out io.Writer) (err error) {
 	started := time.Now()
-	if err := d.SetRemoved(""); err != nil { // of before
+	if err := d.SetRemoved(""); err != nil { // clear the record of an earlier removal
 		return err
 	}
 	if join != "" {
@@ -79,15 +79,15 @@ func serviceLog(ctx context.Context, since time.Time) string {
 	return `the last lines of "journalctl -u troupe":` + "\n" + strings.TrimSpace(string(out))
 }
 
-// stopService has systemd stop the agent with these directories, if it is the service:
-// systemd would start it again otherwise. It says whether it ran.
+// stopService stops the systemd service if it uses the directories d, because systemd would restart an
+// agent that is only signalled. It reports whether the service was running.
 func stopService(ctx context.Context, d place.Dirs) (ran bool, err error) {
 	c := config.Default()
 	if config.Load(c, serviceConfig) != nil || c.Complete() != nil || c.Dirs() != d {
-		return false, nil // not this agent's
+		return false, nil // the service is another agent
 	}
-	state, runs, err := systemctl(ctx, "show", "--value", "--property=ActiveState", serviceName)
-	if !runs || err != nil || state == "inactive" || state == "failed" {
+	state, hasSystemd, err := systemctl(ctx, "show", "--value", "--property=ActiveState", serviceName)
+	if !hasSystemd || err != nil || state == "inactive" || state == "failed" {
 		return false, err
 	}
 	_, _, err = systemctl(ctx, "stop", serviceName)

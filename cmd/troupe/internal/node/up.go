@@ -31,8 +31,8 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// pollInterval is how often a command looks whether the agent is where it
-// should be; logTail is how much of its log is shown when it is not.
+// pollInterval is how often a command checks the agent's state. logTail is the number of log lines shown
+// after a failed start.
 const (
 	pollInterval = 25 * time.Millisecond
 	logTail      = 20
@@ -48,7 +48,7 @@ type upCommand struct {
 	join            string
 
 	dirs    place.Dirs
-	trouped string // its path
+	trouped string // path of the executable
 }
 
 // NewUp returns "troupe up".
@@ -118,22 +118,22 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 		if err != nil || u.join == "" {
 			return err
 		}
-		return waitVote(cmd.Context(), a, streams.ErrOut)
+		return waitForVoter(cmd.Context(), a, streams.ErrOut)
 	}
 	return cmd
 }
 
 func (u *upCommand) run(cmd *cobra.Command) (err error) {
-	f, socket := u.flags, socketNamed(cmd, u.agent)
+	f, socket := u.flags, explicitSocket(cmd, u.agent)
 	given := changedFlags(f.flags)
-	service := u.detach && u.restart && socket == "" && u.suitsService(given) && installed(cmd.Context())
+	service := u.detach && u.restart && socket == "" && u.suitsService(given) && serviceInstalled(cmd.Context())
 	if service {
 		f.file = serviceConfig
 	}
 	if cmd.Flags().Changed("restart") {
 		given["restart"] = strconv.FormatBool(u.restart)
 	}
-	invalid := f.begin(socket)
+	invalid := f.completeForStart(socket)
 	if invalid != nil && !(u.detach && f.completeForRunningAgent()) {
 		return invalid
 	}
@@ -229,15 +229,15 @@ func (u *upCommand) cameUp() bool {
 	return pid != 0
 }
 
-// runningAgent is the agent's process id, 0 if none runs. One that is coming up,
-// because the keeper has started it again, is waited for.
+// runningAgent returns the agent's PID, or 0 if it is not running. It waits for an agent that the keeper
+// is restarting.
 func runningAgent(ctx context.Context, d place.Dirs) (int, error) {
 	for {
 		pid, err := d.PID()
 		if pid != 0 || err != nil {
 			return pid, err
 		}
-		if coming, err := comesBack(d); err != nil || !coming {
+		if starting, err := isRestarting(d); err != nil || !starting {
 			return 0, err
 		}
 		select {
@@ -248,16 +248,16 @@ func runningAgent(ctx context.Context, d place.Dirs) (int, error) {
 	}
 }
 
-// comesBack tells whether the keeper has started an agent again that has not
-// come so far as to write its process id: the file is of the one before.
-func comesBack(d place.Dirs) (bool, error) {
+// isRestarting reports whether an agent holds the lock while the previous agent's PID file still exists:
+// the keeper has restarted it, and it has not written its own PID yet.
+func isRestarting(d place.Dirs) (bool, error) {
 	if !exists(d.PIDFile()) {
 		return false, nil
 	}
 	return d.Taken()
 }
 
-// findAgent is the path of trouped: beside this command, or on the PATH.
+// findAgent looks for trouped in this executable's directory, then on the PATH.
 func findAgent() (string, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -282,10 +282,10 @@ func exists(path string) bool {
 // node is Ready.
 func startDetached(ctx context.Context, a *connection.Agent, d place.Dirs, agent *exec.Cmd, out io.Writer) error {
 	started := time.Now()
-	if err := d.Own(); err != nil { // before the log is put there
+	if err := d.Own(); err != nil { // must precede the creation of the log file
 		return err
 	}
-	if err := d.SetRemoved(""); err != nil { // of before
+	if err := d.SetRemoved(""); err != nil { // clear the record of an earlier removal
 		return err
 	}
 	syscall.Umask(0o022) // as in the agent
@@ -312,10 +312,10 @@ func startDetached(ctx context.Context, a *connection.Agent, d place.Dirs, agent
 	defer fail(nil)
 	go func() {
 		err := agent.Wait()
-		if coming, _ := comesBack(d); coming {
-			return // the keeper was quicker: its agent is waited for
+		if starting, _ := isRestarting(d); starting {
+			return // the keeper started an agent first, so wait for that one
 		}
-		fail(fmt.Errorf("it exited: %v", ended(err)))
+		fail(fmt.Errorf("it exited: %v", exitStatus(err)))
 	}()
 	node, err := waitReady(ctx, a, d)
 	if removed := removedError(""); errors.As(err, &removed) {
@@ -334,21 +334,20 @@ func startDetached(ctx context.Context, a *connection.Agent, d place.Dirs, agent
 	return nil
 }
 
-func ended(err error) string {
+func exitStatus(err error) string {
 	if err == nil {
 		return "exit status 0"
 	}
 	return err.Error()
 }
 
-// removedError says that the machine is no member of its cluster any more, and
-// what to do, in the words of its agent.
+// removedError is the agent's message that this node was removed from its cluster.
 type removedError string
 
 func (e removedError) Error() string { return string(e) }
 
-// waitReady returns the node's name once it is Ready and its agent has begun: the
-// object is Ready for some seconds after an agent was killed.
+// waitReady returns the node's name once the Node is Ready and its agent has started. The condition
+// alone is not enough: it stays true for some seconds after an agent is killed.
 func waitReady(ctx context.Context, a *connection.Agent, d place.Dirs) (string, error) {
 	c, err := a.ToRESTConfig()
 	if err != nil {
@@ -364,8 +363,8 @@ func waitReady(ctx context.Context, a *connection.Agent, d place.Dirs) (string, 
 	}
 	defer own.Close()
 	for name, message, connected := "", "", false; ; {
-		if word, err := d.Removed(); word != "" || err != nil {
-			return "", cmp.Or[error](err, removedError(word))
+		if reason, err := d.Removed(); reason != "" || err != nil {
+			return "", cmp.Or[error](err, removedError(reason))
 		}
 		if name == "" && a.Check() == nil {
 			if v, err := own.Version(ctx); err == nil {
@@ -411,13 +410,13 @@ func isReady(n *corev1.Node) bool {
 	return false
 }
 
-// tail is the last n lines of the file, from an offset on.
+// tail returns the last n lines of a file that follow the offset from.
 func tail(path string, from int64, n int) string {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return err.Error()
 	}
-	if from <= int64(len(b)) { // else it was begun anew
+	if from <= int64(len(b)) { // otherwise the log was rotated
 		b = b[from:]
 	}
 	lines := strings.Split(string(bytes.TrimSpace(b)), "\n")

@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
 
-// TestAnAgentBeginsAgainAsItWas when its socket alone says which one is meant.
+// An agent that is identified only by its socket restarts with its previous settings.
 func TestAnAgentBeginsAgainAsItWas(t *testing.T) {
 	dir := t.TempDir()
 	d := place.Dirs{Data: filepath.Join(dir, "data"), Run: filepath.Join(dir, "run")}
@@ -37,7 +37,7 @@ func TestAnAgentBeginsAgainAsItWas(t *testing.T) {
 	if err := f.flags.Set("name", "other"); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.begin(d.Socket()); err != nil {
+	if err := f.completeForStart(d.Socket()); err != nil {
 		t.Fatal(err)
 	}
 	args := f.args()

@@ -23,7 +23,7 @@ func (u *upCommand) preflight(ctx context.Context) {
 	if os.Geteuid() != 0 {
 		return // the agent reports that, and most checks need root
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	for _, f := range doctor.Preflight(ctx, doctor.Machine{}, u.subject()) {
 		if f.Check != doctor.AddressesCheck || u.join == "" { // see checkJoinedRanges

@@ -148,7 +148,7 @@ func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error
 	if err != nil {
 		return err
 	}
-	asService := running.flags["config"] == serviceConfig && !running.detached && installed(ctx)
+	asService := running.flags["config"] == serviceConfig && !running.detached && serviceInstalled(ctx)
 	next, err := running.with(given)
 	if err != nil {
 		return err

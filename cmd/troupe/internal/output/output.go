@@ -8,14 +8,14 @@ import (
 	"strconv"
 	"strings"
 
-	humanize "github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"k8s.io/cli-runtime/pkg/printers"
 	"sigs.k8s.io/yaml"
 )
 
-// machine formats for scripts; "" and "wide" are for people.
+// Values of the -o flag.
 const (
 	Name = "name"
 	JSON = "json"
@@ -23,7 +23,7 @@ const (
 	Wide = "wide"
 )
 
-// Messages prints what the agent answered in a format for scripts.
+// Messages prints API responses as a JSON or YAML list of items.
 func Messages[M proto.Message](w io.Writer, format string, all []M) error {
 	items := make([]json.RawMessage, 0, len(all))
 	for _, m := range all {
@@ -71,12 +71,13 @@ func Table(w io.Writer, rows [][]string) error {
 	return t.Flush()
 }
 
-// BinarySize is a size as claims write it, about: 1.2Gi.
+// BinarySize formats n bytes as a rounded quantity, such as 1.2Gi.
 func BinarySize(n int64) string {
 	return strings.NewReplacer(".0 ", "", " ", "", "B", "").Replace(humanize.IBytes(uint64(n)))
 }
 
-// Printable is text in one line, without what a terminal takes for a command.
+// Printable replaces newlines and other unprintable characters with spaces, so that text cannot control
+// the terminal.
 func Printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if !strconv.IsPrint(r) {

@@ -15,7 +15,7 @@ import (
 
 func (v *volumes) newAdopt() *cobra.Command {
 	var disk, class string
-	cmd := v.onClaim(&cobra.Command{
+	cmd := v.pvcCommand(&cobra.Command{
 		Use:   "adopt PVC",
 		Short: "Bind a PVC to its orphaned data",
 		Long: templates.LongDesc(`
@@ -29,11 +29,11 @@ func (v *volumes) newAdopt() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		volume, err := v.target(ctx, claim, class, orphan.Node, orphan.Size)
+		volume, err := v.ensureVolume(ctx, claim, class, orphan.Node, orphan.Size)
 		if err != nil {
 			return err
 		}
-		s, err := v.ask(ctx, volume, persistent.Request{Verb: persistent.Adopt, Node: orphan.Node, Disk: orphan.disk.Id})
+		s, err := v.execute(ctx, volume, persistent.Request{Verb: persistent.Adopt, Node: orphan.Node, Disk: orphan.disk.Id})
 		if err == nil {
 			fmt.Fprintf(v.Out, "%s is on %s, with the data of %s\n", claim, s.Node, s.Disk)
 		}
@@ -46,7 +46,7 @@ func (v *volumes) newAdopt() *cobra.Command {
 
 // orphanOf returns the orphaned disk of a PVC: the chosen one, or else the only one.
 func (v *volumes) orphanOf(ctx context.Context, claim, chosen string) (volumeRow, error) {
-	rows, err := v.data(ctx)
+	rows, err := v.volumeRows(ctx)
 	if err != nil {
 		return volumeRow{}, err
 	}

@@ -20,7 +20,7 @@ const repositoryFlag = "Name of the backup repository (default the PVC's reposit
 
 func (v *volumes) newBackup() *cobra.Command {
 	r := persistent.Request{Verb: persistent.BackUp}
-	cmd := v.onClaim(&cobra.Command{
+	cmd := v.pvcCommand(&cobra.Command{
 		Use:   "backup PVC",
 		Short: "Back up a PVC while its pod is running",
 		Long: templates.LongDesc(`
@@ -37,15 +37,15 @@ func (v *volumes) newBackup() *cobra.Command {
 		if r.Keep < 0 {
 			return errors.New("--keep must be the number of backups to keep, or 0 to keep all")
 		}
-		o, err := v.of(ctx, claim)
+		o, err := v.volumeOf(ctx, claim)
 		if err := errors.Join(err, checkRepository(cmp.Or(r.Repository, persistent.DefaultRepository))); err != nil {
 			return err
 		}
-		s, err := v.ask(ctx, o.PersistentVolume, r)
+		s, err := v.execute(ctx, o.PersistentVolume, r)
 		if err == nil {
 			f := s.Outcome.Figures
 			fmt.Fprintf(v.Out, "backup %s of %s is written and read back: %s; %s stored; paused for %s\n",
-				f.Backup, claim, speed(f.Bytes, f.Took), humanize.Bytes(uint64(f.Sent)), f.Paused.Round(time.Millisecond))
+				f.Backup, claim, formatTransfer(f.Bytes, f.Took), humanize.Bytes(uint64(f.Sent)), f.Paused.Round(time.Millisecond))
 			v.warnOfClaim(v.namespace, claim, s.BackupWarning(v.knownRepositories(ctx)))
 		}
 		return err
@@ -57,7 +57,7 @@ func (v *volumes) newBackup() *cobra.Command {
 
 func (v *volumes) newBackups() *cobra.Command {
 	var from, format string
-	cmd := v.onClaim(&cobra.Command{Use: "backups PVC", Short: "List the backups of an existing or deleted PVC"}, func(ctx context.Context, claim string) error {
+	cmd := v.pvcCommand(&cobra.Command{Use: "backups PVC", Short: "List the backups of an existing or deleted PVC"}, func(ctx context.Context, claim string) error {
 		from = cmp.Or(from, v.repositoryOf(ctx, claim))
 		all, err := v.backups(ctx, from, v.namespace+"/"+claim)
 		switch {
@@ -84,14 +84,14 @@ func (v *volumes) newBackups() *cobra.Command {
 	return cmd
 }
 
-// repositoryOf is where a claim's backups go; the default for one without a volume.
+// repositoryOf returns the name of a PVC's backup repository, or the default if the PVC has no volume.
 func (v *volumes) repositoryOf(ctx context.Context, claim string) string {
-	o, _ := v.of(ctx, claim)
+	o, _ := v.volumeOf(ctx, claim)
 	options, _ := persistent.OptionsOf(o.status.Parameters, o.status.Annotations)
 	return options.BackupTo
 }
 
-// backups are those of a claim, NAMESPACE/NAME.
+// backups lists the backups of a PVC, given as NAMESPACE/NAME.
 func (v *volumes) backups(ctx context.Context, repository, claim string) ([]*messages.Backup, error) {
 	secret, err := v.repository(ctx, repository)
 	if err != nil {

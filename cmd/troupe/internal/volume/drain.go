@@ -186,9 +186,9 @@ func (d *volumeDrain) move(ctx context.Context, g *volumeGroup) error {
 	var failures error
 	for _, target := range targets {
 		moved := 0
-		_, err := d.together(ctx, claim.Name, persistent.Request{Verb: persistent.Move, Node: target}, func(name string, s persistent.Status) {
+		_, err := d.executeForGroup(ctx, claim.Name, persistent.Request{Verb: persistent.Move, Node: target}, func(name string, s persistent.Status) {
 			moved++
-			fmt.Fprintf(d.Out, "PVC %s/%s moved to %s: %s\n", claim.Namespace, name, s.Node, speed(s.Outcome.Figures.Sent, s.Outcome.Figures.Took))
+			fmt.Fprintf(d.Out, "PVC %s/%s moved to %s: %s\n", claim.Namespace, name, s.Node, formatTransfer(s.Outcome.Figures.Sent, s.Outcome.Figures.Took))
 		})
 		if d.count[target] += moved; err == nil {
 			return nil

@@ -22,10 +22,10 @@ import (
 
 // volumeGroup is the volumes that must be on one node because pods share them, and those pods.
 type volumeGroup struct {
-	volumes []owned
+	volumes []managedVolume
 	pods    []*corev1.Pod
-	// tenants must be able to run on the destination: the pods, or else those that their workloads will create.
-	tenants []*corev1.Pod
+	// podsToPlace must fit the destination: pods or, if there are none, the pods that workloads will create.
+	podsToPlace []*corev1.Pod
 }
 
 func (g *volumeGroup) hasBarePod() bool {
@@ -35,16 +35,16 @@ func (g *volumeGroup) hasBarePod() bool {
 // findVolumes groups the bound volumes of the source nodes. It leaves out ephemeral volumes, and
 // volumes of a pod that the drain does not remove.
 func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, err error) {
-	all, err := ownedVolumes(ctx, d.client)
+	all, err := listManagedVolumes(ctx, d.client)
 	if err != nil {
 		return nil, err
 	}
 	d.namespace, d.count = metav1.NamespaceAll, map[string]int{}
-	users, err := d.users(ctx)
+	users, err := d.podsByPVC(ctx)
 	if err != nil {
 		return nil, err
 	}
-	pending := map[string]owned{}
+	pending := map[string]managedVolume{}
 	for _, o := range all {
 		if d.count[o.status.Node]++; d.sources[o.status.Node] != nil && o.Status.Phase == corev1.VolumeBound && o.DeletionTimestamp == nil {
 			pending[persistent.ClaimOf(o.PersistentVolume)] = o
@@ -59,8 +59,8 @@ func (d *volumeDrain) findVolumes(ctx context.Context) (groups []*volumeGroup, e
 		case stays >= 0:
 			fmt.Fprintf(d.ErrOut, "Warning: PVC %s stays, because pod %s is not drained\n", persistent.ClaimOf(o.PersistentVolume), g.pods[stays].Name)
 		default:
-			if g.tenants = g.pods; len(g.pods) == 0 {
-				if g.tenants, err = d.futurePods(ctx, o.Spec.ClaimRef); err != nil {
+			if g.podsToPlace = g.pods; len(g.pods) == 0 {
+				if g.podsToPlace, err = d.futurePods(ctx, o.Spec.ClaimRef); err != nil {
 					return nil, err
 				}
 			}
@@ -105,7 +105,7 @@ func podsUsing(claim string, sets []appsv1.StatefulSet, deployments []appsv1.Dep
 }
 
 // collect moves a PVC's volume from pending into g, together with the other volumes of its pods.
-func (g *volumeGroup) collect(claim string, pending map[string]owned, users map[string][]*corev1.Pod) {
+func (g *volumeGroup) collect(claim string, pending map[string]managedVolume, users map[string][]*corev1.Pod) {
 	o, ok := pending[claim]
 	delete(pending, claim)
 	if !ok || slices.ContainsFunc(users[claim], func(pod *corev1.Pod) bool {
@@ -146,7 +146,9 @@ func (d *volumeDrain) rankTargets(ctx context.Context, g *volumeGroup) (names []
 		}
 	}
 	for _, node := range d.targets {
-		if !slices.ContainsFunc(g.tenants, func(pod *corev1.Pod) bool { return !admits(node, pod) || repelled(pod, node, neighbours, d.targets) }) {
+		if !slices.ContainsFunc(g.podsToPlace, func(pod *corev1.Pod) bool {
+			return !admits(node, pod) || violatesAntiAffinity(pod, node, neighbours, d.targets)
+		}) {
 			names = append(names, node.Name)
 		}
 	}
@@ -175,8 +177,8 @@ func admits(node *corev1.Node, pod *corev1.Pod) bool {
 	return matches && !tainted
 }
 
-// repelled reports whether pod's required anti-affinity to neighbours in its namespace excludes node.
-func repelled(pod *corev1.Pod, node *corev1.Node, neighbours []*corev1.Pod, nodes []*corev1.Node) bool {
+// violatesAntiAffinity reports whether pod's required anti-affinity to neighbours in its namespace excludes node.
+func violatesAntiAffinity(pod *corev1.Pod, node *corev1.Node, neighbours []*corev1.Pod, nodes []*corev1.Node) bool {
 	if pod.Spec.Affinity == nil || pod.Spec.Affinity.PodAntiAffinity == nil {
 		return false
 	}

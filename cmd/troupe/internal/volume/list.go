@@ -22,7 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// volumeRow is a claim, or data that had one.
+// volumeRow describes a PVC, or retained or orphaned data of a former PVC.
 type volumeRow struct {
 	Namespace string    `json:"namespace"`
 	Claim     string    `json:"claim"`
@@ -44,11 +44,11 @@ type volumeRow struct {
 
 func (v *volumes) newList() *cobra.Command {
 	var format string
-	var everywhere bool
+	var allNamespaces bool
 	cmd := &cobra.Command{
 		Use: "ls", Aliases: []string{"list"}, Short: "List PVCs with their usage, pods and last backup, and the retained data of deleted PVCs", Args: cobra.NoArgs,
 		RunE: v.run(func(ctx context.Context, _ []string) error {
-			if everywhere {
+			if allNamespaces {
 				v.namespace = metav1.NamespaceAll
 			}
 			rows, err := v.rows(ctx)
@@ -69,7 +69,7 @@ func (v *volumes) newList() *cobra.Command {
 				if format != "wide" {
 					table[i] = table[i][:len(table[i])-2]
 				}
-				if !everywhere {
+				if !allNamespaces {
 					table[i] = table[i][1:]
 				}
 			}
@@ -81,12 +81,12 @@ func (v *volumes) newList() *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: wide, json or yaml")
-	cmd.Flags().BoolVarP(&everywhere, "all-namespaces", "A", false, "List the PVCs of all namespaces")
+	cmd.Flags().BoolVarP(&allNamespaces, "all-namespaces", "A", false, "List the PVCs of all namespaces")
 	return cmd
 }
 
 func (r volumeRow) cells() []string {
-	var used, backup, warm string
+	var used, backup, standby string
 	if r.Used != nil {
 		used = fmt.Sprintf("%s (%d%%)", output.BinarySize(*r.Used), *r.Used*100/max(r.Size, 1))
 	}
@@ -94,14 +94,14 @@ func (r volumeRow) cells() []string {
 		backup = duration.HumanDuration(time.Since(r.BackedUp)) + " ago"
 	}
 	if r.Copied.Unix() == 0 { // the standby copy was rolled back
-		warm = "unknown age on " + r.CopyOn
+		standby = "unknown age on " + r.CopyOn
 	} else if !r.Copied.IsZero() {
-		warm = duration.HumanDuration(time.Since(r.Copied)) + " ago on " + r.CopyOn
+		standby = duration.HumanDuration(time.Since(r.Copied)) + " ago on " + r.CopyOn
 	}
 	if !r.KeptUntil.IsZero() {
 		r.Status += ", kept " + duration.HumanDuration(max(time.Until(r.KeptUntil), 0))
 	}
-	cells := []string{r.Namespace, r.Claim, r.Status, r.Node, output.BinarySize(r.Size), used, strings.Join(r.Pods, ","), backup, warm, r.Volume, r.Path}
+	cells := []string{r.Namespace, r.Claim, r.Status, r.Node, output.BinarySize(r.Size), used, strings.Join(r.Pods, ","), backup, standby, r.Volume, r.Path}
 	for i := range cells {
 		cells[i] = cmp.Or(cells[i], "-")
 	}
@@ -109,15 +109,15 @@ func (r volumeRow) cells() []string {
 }
 
 func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
-	data, err := v.readableData(ctx)
+	data, err := v.authorizedRows(ctx)
 	if err != nil {
 		return nil, err
 	}
-	pods, err := v.users(ctx)
+	pods, err := v.podsByPVC(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for c, err := range v.claims().All(ctx, metav1.ListOptions{}) {
+	for c, err := range v.pvcs().All(ctx, metav1.ListOptions{}) {
 		if err != nil {
 			return nil, err
 		}
@@ -146,16 +146,16 @@ func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
 	return rows, nil
 }
 
-// busy is the status of a volume that carries out a request.
-var busy = map[persistent.Verb]string{persistent.BackUp: "BackingUp", persistent.Restore: "Restoring", persistent.Move: "Moving", persistent.FailOver: "FailingOver", persistent.Adopt: "Adopting"}
+// statusByVerb is the STATUS column of a volume with an operation in progress.
+var statusByVerb = map[persistent.Verb]string{persistent.BackUp: "BackingUp", persistent.Restore: "Restoring", persistent.Move: "Moving", persistent.FailOver: "FailingOver", persistent.Adopt: "Adopting"}
 
-// data has a row for each of Troupe's own volumes, by its name, and for each disk that none names.
-func (v *volumes) data(ctx context.Context) (map[string]volumeRow, error) {
-	rows, err := v.disks(ctx)
+// volumeRows returns a row for each managed volume, by name, and for each orphaned disk, by NODE/ID.
+func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) {
+	rows, err := v.diskRows(ctx)
 	if err != nil {
 		return nil, err
 	}
-	volumes, err := ownedVolumes(ctx, v.client)
+	volumes, err := listManagedVolumes(ctx, v.client)
 	for _, o := range volumes {
 		s := o.status
 		r := volumeRow{
@@ -165,7 +165,7 @@ func (v *volumes) data(ctx context.Context) (map[string]volumeRow, error) {
 		r.Namespace, r.Claim, _ = strings.Cut(persistent.ClaimOf(o.PersistentVolume), "/")
 		r.Warning = s.BackupWarning(v.knownRepositories(ctx))
 		if s.Job != nil {
-			r.Status = busy[s.Job.Verb]
+			r.Status = statusByVerb[s.Job.Verb]
 		} else if o.Status.Phase == corev1.VolumeReleased {
 			r.Status, r.Warning = "Deleted", ""
 		}
@@ -179,8 +179,8 @@ func (v *volumes) data(ctx context.Context) (map[string]volumeRow, error) {
 
 const disksTimeout = 5 * time.Second
 
-// disks are those of all machines that answer, by NODE/ID.
-func (v *volumes) disks(ctx context.Context) (map[string]volumeRow, error) {
+// diskRows returns a row for each disk of each reachable node, by NODE/ID.
+func (v *volumes) diskRows(ctx context.Context) (map[string]volumeRow, error) {
 	type found struct {
 		node string
 		*messages.Disk
@@ -204,8 +204,8 @@ func (v *volumes) disks(ctx context.Context) (map[string]volumeRow, error) {
 	return rows, err
 }
 
-// users are the pods that have not ended, by NAMESPACE/NAME of their claims.
-func (v *volumes) users(ctx context.Context) (map[string][]*corev1.Pod, error) {
+// podsByPVC returns the non-terminal pods that use each PVC, by NAMESPACE/NAME.
+func (v *volumes) podsByPVC(ctx context.Context) (map[string][]*corev1.Pod, error) {
 	all := map[string][]*corev1.Pod{}
 	for p, err := range sdk.For[*corev1.Pod](v.client).Namespace(v.namespace).All(ctx, metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed"}) {
 		if err != nil {
@@ -218,14 +218,15 @@ func (v *volumes) users(ctx context.Context) (map[string][]*corev1.Pod, error) {
 	return all, nil
 }
 
-// readableData is [volumes.data] for any user. A restricted user gets neither host paths nor orphaned data.
-func (v *volumes) readableData(ctx context.Context) (map[string]volumeRow, error) {
+// authorizedRows is [volumes.volumeRows] for any user. A restricted user gets neither host paths nor
+// orphaned data.
+func (v *volumes) authorizedRows(ctx context.Context) (map[string]volumeRow, error) {
 	restricted, err := v.agent.Restricted(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if !restricted {
-		return v.data(ctx)
+		return v.volumeRows(ctx)
 	}
 	summaries, err := v.client.Volumes(ctx, v.namespace)
 	rows := map[string]volumeRow{}
@@ -236,7 +237,7 @@ func (v *volumes) readableData(ctx context.Context) (map[string]volumeRow, error
 		}
 		r.Namespace, r.Claim, _ = strings.Cut(s.Claim, "/")
 		if s.Job != "" {
-			r.Status = busy[persistent.Verb(s.Job)]
+			r.Status = statusByVerb[persistent.Verb(s.Job)]
 		} else if s.Phase == string(corev1.VolumeReleased) {
 			r.Status, r.Warning = "Deleted", ""
 		}

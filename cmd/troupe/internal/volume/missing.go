@@ -22,7 +22,7 @@ import (
 // restoreMissing restores each bound PVC, in all namespaces, whose node has left the cluster or
 // does not have its disk. A PVC that fails does not stop the others.
 func (v *volumes) restoreMissing(ctx context.Context, from, to string) error {
-	all, err := ownedVolumes(ctx, v.client)
+	all, err := listManagedVolumes(ctx, v.client)
 	if err != nil {
 		return err
 	}
@@ -70,14 +70,14 @@ func (n nodeDisks) has(at persistent.Place) bool {
 }
 
 // newerData fails if the cluster may have data of o that is newer than a backup.
-func (n nodeDisks) newerData(o owned, all []owned) error {
+func (n nodeDisks) newerData(o managedVolume, all []managedVolume) error {
 	s, named := o.status, "-n "+o.Spec.ClaimRef.Namespace+" "+o.Spec.ClaimRef.Name
 	if list, member := n[s.Node]; member && list == nil {
 		return fmt.Errorf("its node %s is unreachable: \"troupe why pvc %s\" lists the options", s.Node, named)
 	}
 	for _, node := range slices.Sorted(maps.Keys(n)) {
 		for _, d := range n[node].GetDisks() {
-			refers := func(o owned) bool {
+			refers := func(o managedVolume) bool {
 				return slices.ContainsFunc(o.status.Places(), func(at persistent.Place) bool { return at.Node == node && at.Disk == d.Id })
 			}
 			if d.Live && d.Claim == persistent.ClaimOf(o.PersistentVolume) && !slices.ContainsFunc(all, refers) {
@@ -113,7 +113,7 @@ func (v *volumes) disksByNode(ctx context.Context) (nodeDisks, error) {
 }
 
 // restoreNewest restores the newest backup of o in r.Repository, or else in the repositories that o is known to use.
-func (v *volumes) restoreNewest(ctx context.Context, o owned, r persistent.Request) error {
+func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r persistent.Request) error {
 	names := []string{r.Repository}
 	if r.Repository == "" {
 		options, _ := persistent.OptionsOf(o.status.Parameters, o.status.Annotations) // the API has validated them
@@ -145,8 +145,8 @@ func (v *volumes) restoreNewest(ctx context.Context, o owned, r persistent.Reque
 // awaitStaleRequest waits for a backup or move that was running when the restored snapshot was
 // taken. Without the volume's data it soon fails.
 func (v *volumes) awaitStaleRequest(ctx context.Context, volume string) {
-	_ = wait.PollUntilContextTimeout(ctx, lookEvery, time.Minute, true, func(ctx context.Context) (bool, error) { // the restore reports what remains
-		pv, err := v.all().Get(ctx, volume, metav1.GetOptions{})
+	_ = wait.PollUntilContextTimeout(ctx, pollInterval, time.Minute, true, func(ctx context.Context) (bool, error) { // the restore reports what remains
+		pv, err := v.pvs().Get(ctx, volume, metav1.GetOptions{})
 		if err != nil {
 			return false, err
 		}

@@ -21,8 +21,8 @@ import (
 
 func (v *volumes) newMove() *cobra.Command {
 	var to string
-	var patience time.Duration
-	cmd := v.onClaim(&cobra.Command{
+	var timeout time.Duration
+	cmd := v.pvcCommand(&cobra.Command{
 		Use:   "move PVC --to NODE",
 		Short: "Move a PVC's data and pod to another node",
 		Long: templates.LongDesc(`
@@ -34,41 +34,41 @@ func (v *volumes) newMove() *cobra.Command {
 			return errors.New("specify the destination with --to NODE; \"troupe get nodes\" lists the nodes")
 		}
 		var stopped time.Time
-		pods, err := v.together(ctx, claim, persistent.Request{Verb: persistent.Move, Node: to}, func(name string, s persistent.Status) {
+		pods, err := v.executeForGroup(ctx, claim, persistent.Request{Verb: persistent.Move, Node: to}, func(name string, s persistent.Status) {
 			f := s.Outcome.Figures
-			fmt.Fprintf(v.Out, "%s is on %s: %s; held for %s\n", name, s.Node, speed(f.Sent, f.Took), f.Paused.Round(time.Millisecond))
+			fmt.Fprintf(v.Out, "%s is on %s: %s; held for %s\n", name, s.Node, formatTransfer(f.Sent, f.Took), f.Paused.Round(time.Millisecond))
 			stopped = time.Now().Add(-f.Paused)
 			v.warnOfClaim(v.namespace, name, s.BackupWarning(v.knownRepositories(ctx)))
 		})
-		if err != nil || patience == 0 || !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return metav1.GetControllerOf(p) != nil && p.DeletionTimestamp == nil }) {
+		if err != nil || timeout == 0 || !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return metav1.GetControllerOf(p) != nil && p.DeletionTimestamp == nil }) {
 			return err
 		}
-		return v.awaitPod(ctx, claim, stopped, patience)
+		return v.awaitPod(ctx, claim, stopped, timeout)
 	})
 	cmd.Flags().StringVar(&to, "to", "", "Node to move the PVC to")
-	cmd.Flags().DurationVar(&patience, "wait", 5*time.Minute, "Maximum time to wait for the pod to become ready on the new node; 0 does not wait")
+	cmd.Flags().DurationVar(&timeout, "wait", 5*time.Minute, "Maximum time to wait for the pod to become ready on the new node; 0 does not wait")
 	return cmd
 }
 
-func (v *volumes) awaitPod(ctx context.Context, claim string, stopped time.Time, patience time.Duration) error {
-	if err := wait.PollUntilContextTimeout(ctx, 2*lookEvery, patience, false, func(ctx context.Context) (bool, error) {
-		users, _ := v.users(ctx) // it is asked again
+func (v *volumes) awaitPod(ctx context.Context, claim string, stopped time.Time, timeout time.Duration) error {
+	if err := wait.PollUntilContextTimeout(ctx, 2*pollInterval, timeout, false, func(ctx context.Context) (bool, error) {
+		users, _ := v.podsByPVC(ctx) // the next poll retries
 		for _, p := range users[v.namespace+"/"+claim] {
 			if podutils.IsPodReady(p) {
-				fmt.Fprintf(v.Out, "pod %s is ready on %s, after a stop of %s\n", p.Name, p.Spec.NodeName, time.Since(stopped).Round(lookEvery))
+				fmt.Fprintf(v.Out, "pod %s is ready on %s, after a stop of %s\n", p.Name, p.Spec.NodeName, time.Since(stopped).Round(pollInterval))
 				return true, nil
 			}
 		}
 		return false, nil
 	}); err != nil {
-		return fmt.Errorf("PVC %s was moved, but its pod is not ready after %s: \"troupe why\" shows what the pod is waiting for", claim, patience)
+		return fmt.Errorf("PVC %s was moved, but its pod is not ready after %s: \"troupe why\" shows what the pod is waiting for", claim, timeout)
 	}
 	return nil
 }
 
 func (v *volumes) newFailover() *cobra.Command {
 	var force bool
-	cmd := v.onClaim(&cobra.Command{
+	cmd := v.pvcCommand(&cobra.Command{
 		Use:   "failover PVC",
 		Short: "Fail over a PVC to its standby copy",
 		Long: templates.LongDesc(`
@@ -78,7 +78,7 @@ func (v *volumes) newFailover() *cobra.Command {
 
 			The data on the lost node is retained like that of a deleted PVC.`),
 	}, func(ctx context.Context, claim string) error {
-		_, err := v.together(ctx, claim, persistent.Request{Verb: persistent.FailOver, Force: force}, func(name string, s persistent.Status) {
+		_, err := v.executeForGroup(ctx, claim, persistent.Request{Verb: persistent.FailOver, Force: force}, func(name string, s persistent.Status) {
 			asOf := s.Outcome.Moment.Local().Format(time.DateTime)
 			if s.Outcome.Moment.Unix() == 0 { // the standby copy was rolled back
 				asOf = "an unknown time"
@@ -91,33 +91,33 @@ func (v *volumes) newFailover() *cobra.Command {
 	return cmd
 }
 
-// together asks the same of a claim and of all that its pods have beside it on its
-// machine. It returns those pods.
-func (v *volumes) together(ctx context.Context, claim string, r persistent.Request, done func(claim string, s persistent.Status)) ([]*corev1.Pod, error) {
-	first, err := v.of(ctx, claim)
+// executeForGroup runs r concurrently for a PVC and for the PVCs on its node that are connected to it
+// through shared pods. It calls done after each success, and returns the pods of the first PVC.
+func (v *volumes) executeForGroup(ctx context.Context, claim string, r persistent.Request, done func(claim string, s persistent.Status)) ([]*corev1.Pod, error) {
+	first, err := v.volumeOf(ctx, claim)
 	if err != nil {
 		return nil, err
 	}
-	users, err := v.users(ctx)
+	users, err := v.podsByPVC(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all, seen := []owned{first}, map[string]bool{claim: true}
+	all, seen := []managedVolume{first}, map[string]bool{claim: true}
 	for i := 0; i < len(all); i++ {
 		for _, p := range users[persistent.ClaimOf(all[i].PersistentVolume)] {
 			for _, other := range slices.DeleteFunc(api.LastingClaimsOf(p), func(k api.Key) bool { return seen[k.Name] }) {
 				seen[other.Name] = true
-				if o, err := v.of(ctx, other.Name); err == nil && o.status.Node == first.status.Node {
+				if o, err := v.volumeOf(ctx, other.Name); err == nil && o.status.Node == first.status.Node {
 					all = append(all, o)
 				}
 			}
 		}
 	}
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	var mu sync.Mutex
 	for _, o := range all {
-		asking.Go(func() {
-			s, failed := v.ask(ctx, o.PersistentVolume, r)
+		wg.Go(func() {
+			s, failed := v.execute(ctx, o.PersistentVolume, r)
 			mu.Lock()
 			defer mu.Unlock()
 			if err = errors.Join(err, failed); failed == nil {
@@ -125,6 +125,6 @@ func (v *volumes) together(ctx context.Context, claim string, r persistent.Reque
 			}
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	return users[v.namespace+"/"+claim], err
 }

@@ -233,7 +233,7 @@ func errOtherKey(s *corev1.Secret) error {
 	return fmt.Errorf("repository %s has a different key, which would be lost: choose another name, or run \"troupe delete secret -n kube-system %s\" first", persistent.RepositoryName(s), s.Name)
 }
 
-// readKey reads one as any editor saves it; without a file it is a new one.
+// readKey reads a repository key from a UTF-8 or UTF-16 file. If file is empty, it generates a key.
 func readKey(file string) ([]byte, error) {
 	if file == "" {
 		return []byte(rand.Text()), nil

@@ -25,7 +25,7 @@ import (
 
 func (v *volumes) newRestore() *cobra.Command {
 	r, class := persistent.Request{Verb: persistent.Restore}, ""
-	cmd := v.onClaim(&cobra.Command{
+	cmd := v.pvcCommand(&cobra.Command{
 		Use:   "restore PVC",
 		Short: "Restore a PVC from a backup",
 		Long: templates.LongDesc(`
@@ -43,11 +43,11 @@ func (v *volumes) newRestore() *cobra.Command {
 			# After losing a node or the cluster, restore every PVC whose data is gone
 			troupe volume restore --missing`),
 	}, func(ctx context.Context, claim string) error {
-		b, err := v.choose(ctx, claim, &r)
+		b, err := v.resolveBackup(ctx, claim, &r)
 		if err != nil {
 			return err
 		}
-		volume, err := v.target(ctx, claim, class, r.Node, b.Size)
+		volume, err := v.ensureVolume(ctx, claim, class, r.Node, b.Size)
 		if err != nil {
 			return err
 		}
@@ -72,15 +72,15 @@ func (v *volumes) newRestore() *cobra.Command {
 }
 
 func (v *volumes) restore(ctx context.Context, claim string, volume *corev1.PersistentVolume, r persistent.Request, b *messages.Backup) error {
-	s, err := v.ask(ctx, volume, r)
+	s, err := v.execute(ctx, volume, r)
 	if err == nil {
-		fmt.Fprintf(v.Out, "%s is on %s as it was at %s: %s\n", claim, s.Node, b.Moment.AsTime().Local().Format(time.DateTime), speed(b.Bytes, s.Outcome.Took))
+		fmt.Fprintf(v.Out, "%s is on %s as it was at %s: %s\n", claim, s.Node, b.Moment.AsTime().Local().Format(time.DateTime), formatTransfer(b.Bytes, s.Outcome.Took))
 	}
 	return err
 }
 
-// choose finds the backup that is meant, and says it in full in r.
-func (v *volumes) choose(ctx context.Context, claim string, r *persistent.Request) (*messages.Backup, error) {
+// resolveBackup finds the backup that r selects, and stores its repository, source PVC and full ID in r.
+func (v *volumes) resolveBackup(ctx context.Context, claim string, r *persistent.Request) (*messages.Backup, error) {
 	r.Of = cmp.Or(r.Of, claim)
 	if r.Repository = cmp.Or(r.Repository, v.repositoryOf(ctx, r.Of)); !strings.Contains(r.Of, "/") {
 		r.Of = v.namespace + "/" + r.Of
@@ -100,10 +100,10 @@ func (v *volumes) choose(ctx context.Context, claim string, r *persistent.Reques
 	return last, nil
 }
 
-// target is the volume of a claim. Where there is none it is made without a disk, so
-// that no pod starts on an empty one.
-func (v *volumes) target(ctx context.Context, name, className, node string, size int64) (*corev1.PersistentVolume, error) {
-	claim, err := v.claims().Get(ctx, name, metav1.GetOptions{})
+// ensureVolume returns a PVC's volume, and creates the PVC and the volume if necessary. A new volume has
+// no disk, so that no pod starts before the data is there.
+func (v *volumes) ensureVolume(ctx context.Context, name, className, node string, size int64) (*corev1.PersistentVolume, error) {
+	claim, err := v.pvcs().Get(ctx, name, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
 		claim = &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: v.namespace, Name: name}, Spec: corev1.PersistentVolumeClaimSpec{
@@ -113,7 +113,7 @@ func (v *volumes) target(ctx context.Context, name, className, node string, size
 	case err != nil:
 		return nil, err
 	case claim.Spec.VolumeName != "" || claim.Spec.StorageClassName == nil:
-		o, err := v.of(ctx, name)
+		o, err := v.volumeOf(ctx, name)
 		return o.PersistentVolume, err
 	}
 	class, err := sdk.For[*storagev1.StorageClass](v.client).Get(ctx, *claim.Spec.StorageClassName, metav1.GetOptions{})
@@ -121,7 +121,7 @@ func (v *volumes) target(ctx context.Context, name, className, node string, size
 		return nil, err
 	}
 	if class.Provisioner != persistent.Provisioner {
-		return nil, fmt.Errorf("StorageClass %s provides %w: specify a class with the provisioner %s", class.Name, errNotOwned, persistent.Provisioner)
+		return nil, fmt.Errorf("StorageClass %s provides %w: specify a class with the provisioner %s", class.Name, errNotManaged, persistent.Provisioner)
 	}
 	there, err := v.client.On(node).Version(ctx)
 	if err != nil {
@@ -129,23 +129,23 @@ func (v *volumes) target(ctx context.Context, name, className, node string, size
 	}
 	volume := persistent.New("restored-"+string(uuid.NewUUID()), claim, class, persistent.Status{Place: persistent.Place{Node: there.Node}, Parameters: class.Parameters})
 	return volume, v.bind(ctx, claim, volume.Name, func() error {
-		_, err := v.all().Create(ctx, volume, metav1.CreateOptions{})
+		_, err := v.pvs().Create(ctx, volume, metav1.CreateOptions{})
 		return err
 	})
 }
 
-// bind writes a claim that names a volume, after offer has made the volume name the claim.
-// Nothing is offered to one that would be refused.
-func (v *volumes) bind(ctx context.Context, claim *corev1.PersistentVolumeClaim, volume string, offer func() error) (err error) {
-	if claim.UID != "" { // the binder does the rest
-		return offer()
+// bind calls reserve, which must set the volume's claimRef, and then creates the PVC if it is new. A dry
+// run comes first, so that no volume is reserved for a PVC that the API would reject.
+func (v *volumes) bind(ctx context.Context, claim *corev1.PersistentVolumeClaim, volume string, reserve func() error) (err error) {
+	if claim.UID != "" { // the PersistentVolume controller binds an existing PVC
+		return reserve()
 	}
 	claim.Spec.VolumeName = volume
-	if _, err = v.claims().Create(ctx, claim, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err == nil {
-		err = offer()
+	if _, err = v.pvcs().Create(ctx, claim, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err == nil {
+		err = reserve()
 	}
 	if err == nil {
-		_, err = v.claims().Create(ctx, claim, metav1.CreateOptions{})
+		_, err = v.pvcs().Create(ctx, claim, metav1.CreateOptions{})
 	}
 	return err
 }

@@ -16,15 +16,15 @@ import (
 )
 
 func (v *volumes) newUndelete() *cobra.Command {
-	var as, which string
-	cmd := v.onClaim(&cobra.Command{
+	var as, volumeName string
+	cmd := v.pvcCommand(&cobra.Command{
 		Use:   "undelete PVC",
 		Short: "Recover a deleted PVC with its data",
 		Long: templates.LongDesc(`
 			Recover a deleted PVC with its data, or the data that a PVC had before a restore or failover.
 			"troupe volume ls -o wide" shows the retained data and how long it is kept.`),
 	}, func(ctx context.Context, name string) error {
-		o, err := v.deleted(ctx, name, which)
+		o, err := v.retainedVolume(ctx, name, volumeName)
 		if err != nil {
 			return err
 		}
@@ -36,8 +36,8 @@ func (v *volumes) newUndelete() *cobra.Command {
 			claim.Labels, claim.Annotations = o.status.Labels, o.status.Annotations
 		}
 		err = v.bind(ctx, claim, o.Name, func() error {
-			_, err := v.all().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
-				if !kept(pv) {
+			_, err := v.pvs().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
+				if !isRetained(pv) {
 					return fmt.Errorf("volume %s was just bound or deleted", pv.Name)
 				}
 				pv.Spec.ClaimRef = &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.namespace, Name: as}
@@ -54,27 +54,27 @@ func (v *volumes) newUndelete() *cobra.Command {
 		return err
 	})
 	cmd.Flags().StringVar(&as, "as", "", "Name for the recovered PVC (default its original name)")
-	cmd.Flags().StringVar(&which, "volume", "", "PersistentVolume to recover, if several are retained for the PVC")
+	cmd.Flags().StringVar(&volumeName, "volume", "", "PersistentVolume to recover, if several are retained for the PVC")
 	return cmd
 }
 
-func kept(pv *corev1.PersistentVolume) bool {
+func isRetained(pv *corev1.PersistentVolume) bool {
 	return pv.DeletionTimestamp == nil && (pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeAvailable)
 }
 
-// deleted is the volume that is kept of a claim.
-func (v *volumes) deleted(ctx context.Context, claim, which string) (owned, error) {
-	all, err := ownedVolumes(ctx, v.client)
-	all = slices.DeleteFunc(all, func(o owned) bool {
-		return !kept(o.PersistentVolume) || persistent.ClaimOf(o.PersistentVolume) != v.namespace+"/"+claim || which != "" && o.Name != which
+// retainedVolume returns the volume of a deleted PVC. volumeName, if set, selects one of several.
+func (v *volumes) retainedVolume(ctx context.Context, claim, volumeName string) (managedVolume, error) {
+	all, err := listManagedVolumes(ctx, v.client)
+	all = slices.DeleteFunc(all, func(o managedVolume) bool {
+		return !isRetained(o.PersistentVolume) || persistent.ClaimOf(o.PersistentVolume) != v.namespace+"/"+claim || volumeName != "" && o.Name != volumeName
 	})
 	switch {
 	case err != nil:
-		return owned{}, err
+		return managedVolume{}, err
 	case len(all) == 0:
-		return owned{}, fmt.Errorf("no matching data is retained for PVC %s/%s: \"troupe volume ls -A -o wide\" lists the retained data", v.namespace, claim)
+		return managedVolume{}, fmt.Errorf("no matching data is retained for PVC %s/%s: \"troupe volume ls -A -o wide\" lists the retained data", v.namespace, claim)
 	case len(all) > 1:
-		return owned{}, fmt.Errorf("%d volumes are retained for PVC %s: choose one with --volume; \"troupe volume ls -o wide\" lists them", len(all), claim)
+		return managedVolume{}, fmt.Errorf("%d volumes are retained for PVC %s: choose one with --volume; \"troupe volume ls -o wide\" lists them", len(all), claim)
 	}
 	return all[0], nil
 }

@@ -41,7 +41,7 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 	return cmd
 }
 
-// volumes is what those commands work with.
+// volumes holds the state that the subcommands share. run sets client and namespace.
 type volumes struct {
 	genericiooptions.IOStreams
 	agent     *connection.Agent
@@ -62,8 +62,8 @@ func (v *volumes) run(f func(ctx context.Context, args []string) error) func(*co
 	}
 }
 
-// onClaim makes cmd one that is about the claim that it is given.
-func (v *volumes) onClaim(cmd *cobra.Command, f func(ctx context.Context, claim string) error) *cobra.Command {
+// pvcCommand makes cmd take one PVC as its argument and call f with the PVC's name.
+func (v *volumes) pvcCommand(cmd *cobra.Command, f func(ctx context.Context, claim string) error) *cobra.Command {
 	cmd.RunE = v.run(func(ctx context.Context, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return fmt.Errorf("specify one PVC: troupe volume %s; \"troupe volume ls\" lists the PVCs", cmd.Use)
@@ -73,60 +73,59 @@ func (v *volumes) onClaim(cmd *cobra.Command, f func(ctx context.Context, claim 
 	return cmd
 }
 
-func (v *volumes) claims() sdk.Objects[*corev1.PersistentVolumeClaim] {
+func (v *volumes) pvcs() sdk.Objects[*corev1.PersistentVolumeClaim] {
 	return sdk.For[*corev1.PersistentVolumeClaim](v.client).Namespace(v.namespace)
 }
 
-func (v *volumes) all() sdk.Objects[*corev1.PersistentVolume] {
+func (v *volumes) pvs() sdk.Objects[*corev1.PersistentVolume] {
 	return sdk.For[*corev1.PersistentVolume](v.client)
 }
 
-// owned is one of Troupe's own volumes.
-type owned struct {
+// managedVolume is a PersistentVolume of Troupe's provisioner, with its decoded status.
+type managedVolume struct {
 	*corev1.PersistentVolume
 	status persistent.Status
 }
 
-var errNotOwned = errors.New("no Troupe-managed volume")
+var errNotManaged = errors.New("no Troupe-managed volume")
 
-// of is the volume of a claim.
-func (v *volumes) of(ctx context.Context, name string) (o owned, err error) {
-	claim, err := v.claims().Get(ctx, name, metav1.GetOptions{})
+// volumeOf returns the managed volume that is bound to a PVC.
+func (v *volumes) volumeOf(ctx context.Context, name string) (o managedVolume, err error) {
+	claim, err := v.pvcs().Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return o, err
 	}
 	if claim.Status.Phase != corev1.ClaimBound {
-		return o, fmt.Errorf("PVC %s has %w yet: \"troupe why pvc %[1]s\" shows the reason", name, errNotOwned)
+		return o, fmt.Errorf("PVC %s has %w yet: \"troupe why pvc %[1]s\" shows the reason", name, errNotManaged)
 	}
-	if o.PersistentVolume, err = v.all().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{}); err != nil {
+	if o.PersistentVolume, err = v.pvs().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{}); err != nil {
 		return o, err
 	}
 	if !persistent.Ours(o.PersistentVolume) {
-		return o, fmt.Errorf("PVC %s has %w: this command requires a StorageClass with the provisioner %s", name, errNotOwned, persistent.Provisioner)
+		return o, fmt.Errorf("PVC %s has %w: this command requires a StorageClass with the provisioner %s", name, errNotManaged, persistent.Provisioner)
 	}
 	o.status, err = persistent.StatusOf(o.PersistentVolume)
 	return o, err
 }
 
-// ownedVolumes are all that there are.
-func ownedVolumes(ctx context.Context, c *sdk.Client) (all []owned, err error) {
+func listManagedVolumes(ctx context.Context, c *sdk.Client) (all []managedVolume, err error) {
 	for pv, err := range sdk.For[*corev1.PersistentVolume](c).All(ctx, metav1.ListOptions{}) {
 		if err != nil {
 			return nil, err
 		}
 		if s, err := persistent.StatusOf(pv); err == nil && persistent.Ours(pv) {
-			all = append(all, owned{pv, s})
+			all = append(all, managedVolume{pv, s})
 		}
 	}
 	return all, nil
 }
 
-const lookEvery = 100 * time.Millisecond
+const pollInterval = 100 * time.Millisecond
 
-// ask has a volume carry out a request, and returns when it has.
-func (v *volumes) ask(ctx context.Context, volume *corev1.PersistentVolume, r persistent.Request) (s persistent.Status, err error) {
+// execute stores a request on a PersistentVolume and waits for its outcome.
+func (v *volumes) execute(ctx context.Context, volume *corev1.PersistentVolume, r persistent.Request) (s persistent.Status, err error) {
 	r.ID = rand.Text()
-	if _, err := v.all().Modify(ctx, volume.Name, func(pv *corev1.PersistentVolume) error {
+	if _, err := v.pvs().Modify(ctx, volume.Name, func(pv *corev1.PersistentVolume) error {
 		if busy := persistent.RequestOf(pv); busy != nil && busy.ID != r.ID {
 			return fmt.Errorf("PVC %s has a %s in progress: wait for it, or stop it with \"troupe volume cancel\"", persistent.ClaimOf(pv), busy.Verb)
 		}
@@ -136,17 +135,17 @@ func (v *volumes) ask(ctx context.Context, volume *corev1.PersistentVolume, r pe
 		return s, err
 	}
 	seen := time.Now()
-	err = wait.PollUntilContextCancel(ctx, lookEvery, false, func(ctx context.Context) (bool, error) {
-		pv, err := v.all().Get(ctx, volume.Name, metav1.GetOptions{})
-		if err != nil && !apierrors.IsNotFound(err) && time.Since(seen) < time.Minute { // an agent or a leader is on its way
+	err = wait.PollUntilContextCancel(ctx, pollInterval, false, func(ctx context.Context) (bool, error) {
+		pv, err := v.pvs().Get(ctx, volume.Name, metav1.GetOptions{})
+		if err != nil && !apierrors.IsNotFound(err) && time.Since(seen) < time.Minute { // tolerate an agent restart or a leader election
 			return false, nil
 		}
 		if seen = time.Now(); err != nil {
 			return false, err
 		}
 		s, err = persistent.StatusOf(pv)
-		asked := persistent.RequestOf(pv)
-		return (asked == nil || asked.ID != r.ID) && (s.Job == nil || s.Job.ID != r.ID), err
+		pending := persistent.RequestOf(pv)
+		return (pending == nil || pending.ID != r.ID) && (s.Job == nil || s.Job.ID != r.ID), err
 	})
 	switch claim := persistent.ClaimOf(volume); {
 	case err != nil:
@@ -160,13 +159,13 @@ func (v *volumes) ask(ctx context.Context, volume *corev1.PersistentVolume, r pe
 }
 
 func (v *volumes) newCancel() *cobra.Command {
-	return v.onClaim(&cobra.Command{Use: "cancel PVC", Short: "Cancel a PVC's running backup, restore or move"}, func(ctx context.Context, claim string) error {
-		o, err := v.of(ctx, claim)
+	return v.pvcCommand(&cobra.Command{Use: "cancel PVC", Short: "Cancel a PVC's running backup, restore or move"}, func(ctx context.Context, claim string) error {
+		o, err := v.volumeOf(ctx, claim)
 		if err != nil {
 			return err
 		}
 		var was *persistent.Request
-		if _, err := v.all().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
+		if _, err := v.pvs().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
 			if was = persistent.RequestOf(pv); was == nil {
 				return fmt.Errorf("PVC %s has no operation in progress", claim)
 			}
@@ -187,7 +186,7 @@ func (v *volumes) warnOfClaim(namespace, claim, warning string) {
 	}
 }
 
-// speed is "120 MB in 1.2s, 100 MB/s".
-func speed(n int64, took time.Duration) string {
+// formatTransfer returns text such as "120 MB in 1.2s, 100 MB/s".
+func formatTransfer(n int64, took time.Duration) string {
 	return fmt.Sprintf("%s in %s, %s/s", humanize.Bytes(uint64(n)), took.Round(time.Millisecond), humanize.Bytes(uint64(float64(n)/max(took.Seconds(), 0.001))))
 }

@@ -21,18 +21,17 @@ import (
 )
 
 const (
-	kindWait  = 10 * time.Second // for what was just defined
-	kindAgain = 50 * time.Millisecond
+	discoveryTimeout  = 10 * time.Second // until a new CRD is served
+	discoveryInterval = 50 * time.Millisecond
 )
 
-// applyWithKinds runs kubectl's apply, which looks up all kinds before it writes the
-// first object, and then applies what it has left out because its kind was only defined
-// by the same manifests.
-func applyWithKinds(f cmdutil.Factory, o *apply.ApplyOptions) error {
-	if o.DryRunStrategy != cmdutil.DryRunNone || o.ApplySet != nil { // nothing gets defined; a set is written as a whole
+// applyWithCRDs runs kubectl's apply, which resolves all kinds before it writes any object. A second
+// pass applies the custom resources that failed because their CRDs are in the same manifests.
+func applyWithCRDs(f cmdutil.Factory, o *apply.ApplyOptions) error {
+	if o.DryRunStrategy != cmdutil.DryRunNone || o.ApplySet != nil { // a dry run creates no CRD, and an ApplySet needs a single pass
 		return o.Run()
 	}
-	read := &documents{Schema: o.Validator}
+	read := &recordingValidator{Schema: o.Validator}
 	o.Validator = read
 	finish := o.PostProcessorFn
 	o.PostProcessorFn = nil
@@ -40,12 +39,12 @@ func applyWithKinds(f cmdutil.Factory, o *apply.ApplyOptions) error {
 	if failed == nil {
 		return finish()
 	}
-	first, err := o.GetObjects() // those that it has read
+	first, err := o.GetObjects() // cached from the first pass
 	if err != nil {
 		return failed
 	}
-	late, others := read.late(first, failed)
-	if len(late) == 0 || !served(o.Mapper, late) {
+	late, others := read.deferred(first, failed)
+	if len(late) == 0 || !waitForKinds(o.Mapper, late) {
 		return failed
 	}
 	b := f.NewBuilder().Unstructured().Schema(read.Schema).ContinueOnError().NamespaceParam(o.Namespace).DefaultNamespace()
@@ -76,9 +75,9 @@ func applyWithKinds(f cmdutil.Factory, o *apply.ApplyOptions) error {
 	return finish()
 }
 
-// documents keeps what is read on its way to be validated: objects of unknown kinds are
-// nowhere else.
-type documents struct {
+// recordingValidator records the documents that it validates. kubectl offers no other access to objects
+// of unknown kinds.
+type recordingValidator struct {
 	validation.Schema
 	all []document
 }
@@ -89,7 +88,7 @@ type document struct {
 }
 
 // ValidateBytes implements [validation.Schema].
-func (d *documents) ValidateBytes(data []byte) error {
+func (d *recordingValidator) ValidateBytes(data []byte) error {
 	var is metav1.TypeMeta
 	if json.Unmarshal(data, &is) == nil {
 		d.all = append(d.all, document{schema.FromAPIVersionAndKind(is.APIVersion, is.Kind), bytes.Clone(data)})
@@ -97,14 +96,14 @@ func (d *documents) ValidateBytes(data []byte) error {
 	return d.Schema.ValidateBytes(data)
 }
 
-// late are the documents whose kinds the first objects define, and others the errors that
-// are not about them.
-func (d *documents) late(first []*resource.Info, failed error) (late []document, others []error) {
+// deferred returns the documents whose CRDs the first pass applied, and the errors of that pass that
+// have another cause.
+func (d *recordingValidator) deferred(first []*resource.Info, failed error) (late []document, others []error) {
 	defined, known := map[schema.GroupKind]bool{}, map[schema.GroupVersionKind]bool{}
 	for _, info := range first {
 		known[info.Mapping.GroupVersionKind] = true
 		u, ok := info.Object.(*unstructured.Unstructured)
-		if !ok || info.Mapping.Resource.GroupResource() != definitions || u.GetUID() == "" { // it was refused
+		if !ok || info.Mapping.Resource.GroupResource() != crdResource || u.GetUID() == "" { // a CRD without a UID was rejected
 			continue
 		}
 		group, _, _ := unstructured.NestedString(u.Object, "spec", "group")
@@ -123,13 +122,13 @@ func (d *documents) late(first []*resource.Info, failed error) (late []document,
 	return late, others
 }
 
-var definitions = schema.GroupResource{Group: "apiextensions.k8s.io", Resource: "customresourcedefinitions"}
+var crdResource = schema.GroupResource{Group: "apiextensions.k8s.io", Resource: "customresourcedefinitions"}
 
-// served waits until the kinds of all documents are.
-func served(kinds meta.RESTMapper, of []document) bool {
-	return wait.PollUntilContextTimeout(context.Background(), kindAgain, kindWait, true, func(context.Context) (bool, error) {
+// waitForKinds reports whether discovery lists the kinds of all docs within discoveryTimeout.
+func waitForKinds(kinds meta.RESTMapper, docs []document) bool {
+	return wait.PollUntilContextTimeout(context.Background(), discoveryInterval, discoveryTimeout, true, func(context.Context) (bool, error) {
 		meta.MaybeResetRESTMapper(kinds)
-		for _, d := range of {
+		for _, d := range docs {
 			if _, err := kinds.RESTMapping(d.kind.GroupKind(), d.kind.Version); meta.IsNoMatchError(err) {
 				return false, nil
 			} else if err != nil {
