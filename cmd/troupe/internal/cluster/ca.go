@@ -35,19 +35,17 @@ func newCAStatus(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 		Use:   "status",
 		Short: "Show the cluster's CA and the progress of a rotation",
 		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				s, err := c.CAStatus(ctx)
-				if err != nil {
-					return err
-				}
-				if format != "" {
-					return output.Messages(streams.Out, format, []*messages.CAStatus{s})
-				}
-				printCAStatus(streams.Out, s)
-				return nil
-			})
-		},
+		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, _ []string) error {
+			s, err := c.CAStatus(ctx)
+			if err != nil {
+				return err
+			}
+			if format != "" {
+				return output.Messages(streams.Out, format, []*messages.CAStatus{s})
+			}
+			printCAStatus(streams.Out, s)
+			return nil
+		}),
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	return cmd
@@ -70,15 +68,13 @@ func newCARotate(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 			troupe kubeconfig --merge    # and new kubeconfigs for all other users
 			troupe ca finish`),
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				if _, err := c.RotateCA(ctx, &messages.RotateCA{Start: true, Restart: restart}); err != nil {
-					return err
-				}
-				step := func() (*messages.CAStatus, error) { return c.RotateCA(ctx, &messages.RotateCA{}) }
-				return awaitCA(ctx, streams, timeout, step, func(s *messages.CAStatus) bool { return s.GetNext() == "" })
-			})
-		},
+		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, _ []string) error {
+			if _, err := c.RotateCA(ctx, &messages.RotateCA{Start: true, Restart: restart}); err != nil {
+				return err
+			}
+			step := func() (*messages.CAStatus, error) { return c.RotateCA(ctx, &messages.RotateCA{}) }
+			return awaitCA(ctx, streams, timeout, step, func(s *messages.CAStatus) bool { return s.GetNext() == "" })
+		}),
 	}
 	cmd.Flags().BoolVar(&restart, "restart", false, "Discard a new CA that does not sign yet and create another; use it if the server that created the key is lost")
 	cmd.Flags().DurationVar(&timeout, "timeout", caTimeout, caTimeoutUsage)
@@ -99,12 +95,10 @@ func newCAFinish(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 			running, the API server therefore presents pods a certificate from the old CA. Run this
 			command again after those pods have been replaced.`),
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				step := func() (*messages.CAStatus, error) { return c.FinishCARotation(ctx, &request) }
-				return awaitCA(ctx, streams, timeout, step, func(s *messages.CAStatus) bool { return s.GetPrevious() == "" })
-			})
-		},
+		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, _ []string) error {
+			step := func() (*messages.CAStatus, error) { return c.FinishCARotation(ctx, &request) }
+			return awaitCA(ctx, streams, timeout, step, func(s *messages.CAStatus) bool { return s.GetPrevious() == "" })
+		}),
 	}
 	cmd.Flags().BoolVar(&request.Force, "force", false, "Do not wait for pods that still have a token of the old key; those tokens stop working")
 	cmd.Flags().BoolVar(&request.WithdrawFromPods, "withdraw-from-pods", false, "Stop using the old CA for pods now; programs that read their CA bundle only at startup then need a restart")

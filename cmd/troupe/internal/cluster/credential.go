@@ -47,16 +47,14 @@ func newCredentialCreate(a *connection.Agent, streams genericiooptions.IOStreams
 			troupe credential create --user ann --group system:masters --ttl 720h ann.kubeconfig
 			troupe --kubeconfig ann.kubeconfig get pods`),
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				expires, err := createCredential(ctx, c, user, groups, ttl, args[0])
-				if err != nil {
-					return err
-				}
-				fmt.Fprintf(streams.Out, "%s: user %s, until %s\n", args[0], user, expires.Local().Format(time.RFC1123))
-				return nil
-			})
-		},
+		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, args []string) error {
+			expires, err := createCredential(ctx, c, user, groups, ttl, args[0])
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(streams.Out, "%s: user %s, until %s\n", args[0], user, expires.Local().Format(time.RFC1123))
+			return nil
+		}),
 	}
 	cmd.Flags().StringVar(&user, "user", "", "User name in the certificate")
 	cmd.Flags().StringSliceVar(&groups, "group", nil, "Group of the user; can be repeated")
@@ -77,25 +75,23 @@ func newCredentialList(a *connection.Agent, streams genericiooptions.IOStreams) 
 			A certificate from a CertificateSigningRequest or from an earlier release of Troupe appears
 			after its first use, with no ISSUED BY. You can revoke it before that by its file or its user.`),
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				all, err := c.Credentials(ctx)
-				if err != nil {
-					return err
-				}
-				if format != "" {
-					return output.Messages(streams.Out, format, all)
-				}
-				rows := [][]string{{"ID", "USER", "GROUPS", "STATUS", "CA", "ISSUED BY", "AGE", "EXPIRES IN"}}
-				for _, c := range all {
-					rows = append(rows, []string{
-						c.GetId(), oneLine(c.GetUser()), orDash(oneLine(strings.Join(c.GetGroups(), ","))), credentialStatus(c), c.GetCa(), orDash(oneLine(c.GetIssuedBy())),
-						duration.HumanDuration(time.Since(c.GetIssued().AsTime())), duration.HumanDuration(time.Until(c.GetExpires().AsTime())),
-					})
-				}
-				return output.Table(streams.Out, rows)
-			})
-		},
+		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, _ []string) error {
+			all, err := c.Credentials(ctx)
+			if err != nil {
+				return err
+			}
+			if format != "" {
+				return output.Messages(streams.Out, format, all)
+			}
+			rows := [][]string{{"ID", "USER", "GROUPS", "STATUS", "CA", "ISSUED BY", "AGE", "EXPIRES IN"}}
+			for _, c := range all {
+				rows = append(rows, []string{
+					c.GetId(), oneLine(c.GetUser()), orDash(oneLine(strings.Join(c.GetGroups(), ","))), credentialStatus(c), c.GetCa(), orDash(oneLine(c.GetIssuedBy())),
+					duration.HumanDuration(time.Since(c.GetIssued().AsTime())), duration.HumanDuration(time.Until(c.GetExpires().AsTime())),
+				})
+			}
+			return output.Table(streams.Out, rows)
+		}),
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	return cmd

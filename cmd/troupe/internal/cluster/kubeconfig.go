@@ -10,6 +10,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"time"
@@ -87,15 +88,9 @@ func mergeConfig(added *clientcmdapi.Config, streams genericiooptions.IOStreams)
 	if err != nil {
 		return fmt.Errorf("your kubeconfig: %w", err)
 	}
-	for name, c := range added.Clusters {
-		own.Clusters[name] = c
-	}
-	for name, u := range added.AuthInfos {
-		own.AuthInfos[name] = u
-	}
-	for name, c := range added.Contexts {
-		own.Contexts[name] = c
-	}
+	maps.Copy(own.Clusters, added.Clusters)
+	maps.Copy(own.AuthInfos, added.AuthInfos)
+	maps.Copy(own.Contexts, added.Contexts)
 	own.CurrentContext = added.CurrentContext
 	if err := clientcmd.ModifyConfig(where, *own, true); err != nil {
 		return fmt.Errorf("your kubeconfig: %w", err)

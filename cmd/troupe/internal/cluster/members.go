@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -33,15 +34,13 @@ func NewMembers(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			For servers, JOURNAL is the role in the Raft datastore, LAG is the number of log entries
 			that the server has not confirmed, and HEARD is the time since its last contact with the leader.`),
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				l, err := c.Members(ctx)
-				if err != nil {
-					return err
-				}
-				return printMembers(streams.Out, format, l)
-			})
-		},
+		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, _ []string) error {
+			l, err := c.Members(ctx)
+			if err != nil {
+				return err
+			}
+			return printMembers(streams.Out, format, l)
+		}),
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	return cmd
@@ -91,9 +90,11 @@ func countServers(l *messages.MemberList) (n int) {
 	return n
 }
 
-func orDash(s string) string {
-	if s == "" {
-		return "-"
+func orDash(s string) string { return cmp.Or(s, "-") }
+
+// runWithClient returns a RunE function that calls f through [connection.Agent.WithClient].
+func runWithClient(a *connection.Agent, f func(context.Context, *sdk.Client, []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error { return f(ctx, c, args) })
 	}
-	return s
 }

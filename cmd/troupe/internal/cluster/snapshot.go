@@ -31,26 +31,24 @@ func NewSnapshot(a *connection.Agent, streams genericiooptions.IOStreams) *cobra
 		Use:   "save FILE",
 		Short: "Save a snapshot of the cluster state to a file",
 		Args:  cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				f, err := os.OpenFile(args[0], os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-				if errors.Is(err, os.ErrExist) {
-					return fmt.Errorf("%s already exists: choose another file name, or delete the file first", args[0])
-				}
-				if err != nil {
-					return err
-				}
-				err = errors.Join(c.SaveSnapshot(ctx, f), f.Sync(), f.Close())
-				if err != nil {
-					return errors.Join(err, os.Remove(args[0])) // a partial snapshot is unusable
-				}
-				info, err := os.Stat(args[0])
-				if err == nil {
-					fmt.Fprintf(streams.Out, "%s: %d bytes\n", args[0], info.Size())
-				}
+		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, args []string) error {
+			f, err := os.OpenFile(args[0], os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+			if errors.Is(err, os.ErrExist) {
+				return fmt.Errorf("%s already exists: choose another file name, or delete the file first", args[0])
+			}
+			if err != nil {
 				return err
-			})
-		},
+			}
+			err = errors.Join(c.SaveSnapshot(ctx, f), f.Sync(), f.Close())
+			if err != nil {
+				return errors.Join(err, os.Remove(args[0])) // a partial snapshot is unusable
+			}
+			info, err := os.Stat(args[0])
+			if err == nil {
+				fmt.Fprintf(streams.Out, "%s: %d bytes\n", args[0], info.Size())
+			}
+			return err
+		}),
 	}
 	var keyFile string
 	var forceNewCluster bool

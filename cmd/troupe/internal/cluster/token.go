@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -66,24 +67,45 @@ func NewToken(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Co
 		Use:   "list",
 		Short: "List the join tokens that are still valid",
 		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.WithClient(cmd.Context(), func(ctx context.Context, c *sdk.Client) error {
-				all, err := c.Tokens(ctx)
-				if err != nil {
-					return err
-				}
-				if format != "" {
-					return output.Messages(streams.Out, format, all)
-				}
-				rows := [][]string{{"ID", "ROLE", "EXPIRES IN"}}
-				for _, t := range all {
-					rows = append(rows, []string{t.GetId(), t.GetRole(), duration.HumanDuration(time.Until(t.GetExpires().AsTime()))})
-				}
-				return output.Table(streams.Out, rows)
-			})
-		},
+		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, _ []string) error {
+			all, err := c.Tokens(ctx)
+			if err != nil {
+				return err
+			}
+			if format != "" {
+				return output.Messages(streams.Out, format, all)
+			}
+			rows := [][]string{{"ID", "ROLE", "EXPIRES IN"}}
+			for _, t := range all {
+				rows = append(rows, []string{t.GetId(), t.GetRole(), duration.HumanDuration(time.Until(t.GetExpires().AsTime()))})
+			}
+			return output.Table(streams.Out, rows)
+		}),
 	}
 	list.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	cmd.AddCommand(create, list)
 	return cmd
+}
+
+const (
+	acceptTimeout = time.Minute
+	acceptPoll    = 100 * time.Millisecond
+)
+
+// awaitMembers returns the members once the cluster accepts other nodes. A single node
+// restarts its agent for that after it has created its first token.
+func awaitMembers(ctx context.Context, c *sdk.Client) (*messages.MemberList, error) {
+	ctx, cancel := context.WithTimeout(ctx, acceptTimeout)
+	defer cancel()
+	for {
+		l, err := c.Members(ctx)
+		if err == nil && countServers(l) > 0 {
+			return l, nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("the token was created, but the cluster does not accept other nodes after %s: see the agent's log", acceptTimeout)
+		case <-time.After(acceptPoll):
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httputil"
 	"net/url"
 	"os"
 	"slices"
@@ -189,9 +190,9 @@ func (a *Agent) configure(c *rest.Config) (err error) {
 	return nil
 }
 
-// ProxyTransport returns the base URL and the transport of a reverse proxy to the command's target.
-// The transport adds the command's credentials.
-func (a *Agent) ProxyTransport() (*url.URL, http.RoundTripper, error) {
+// ReverseProxy returns a proxy to the command's target that adds the command's credentials. It
+// forwards requests to the returned URL, which is path on the target.
+func (a *Agent) ReverseProxy(path string) (*httputil.ReverseProxy, *url.URL, error) {
 	c, err := a.ToRESTConfig()
 	if err != nil {
 		return nil, nil, err
@@ -204,7 +205,14 @@ func (a *Agent) ProxyTransport() (*url.URL, http.RoundTripper, error) {
 	}
 	base.Path = cmp.Or(base.Path, "/")
 	transport, err := rest.TransportFor(c)
-	return base, transport, err
+	to := base.JoinPath(path)
+	return &httputil.ReverseProxy{
+		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(to) },
+		Transport: transport,
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			http.Error(w, err.Error(), http.StatusBadGateway)
+		},
+	}, to, err
 }
 
 // proxyScheme is the URL scheme of a pseudo-proxy whose dialer is [Agent.dial].

@@ -156,17 +156,15 @@ func showActors(ctx context.Context, a *connection.Agent, streams genericiooptio
 		return errors.New("--hot and --watch cannot be used together; \"troupe top\" shows the busiest actors continuously")
 	case opts.hot:
 		q.Hottest = hotRows
-		actors, err := list(ctx)
-		if err != nil {
-			return err
-		}
-		return printHot(streams.Out, opts.format, actors)
 	case opts.watch:
 		return watchActors(ctx, list, streams.Out, opts)
 	}
 	actors, err := list(ctx)
 	if err != nil {
 		return err
+	}
+	if opts.hot {
+		return printHot(streams.Out, opts.format, actors)
 	}
 	if len(actors) == 0 && opts.match != "" {
 		_, err := fmt.Fprintf(streams.ErrOut, "No actors match %q.\n", opts.match)

@@ -102,8 +102,8 @@ func lastFailure(format string, a *messages.Actor) string {
 		return "<none>"
 	}
 	text := strings.Join(strings.Fields(a.LastFailure), " ")
-	if r := []rune(text); format != output.Wide && len(r) > 60 {
-		text = string(r[:59]) + "…"
+	if format != output.Wide {
+		text = truncate(text, 60)
 	}
 	if a.LastFailureTime == nil {
 		return text

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/httputil"
 	"os/exec"
 	"runtime"
 	"strconv"
@@ -78,12 +77,11 @@ func DashboardHandler(a *connection.Agent, key string) (http.Handler, error) {
 	if err := a.Check(); err != nil {
 		return nil, err
 	}
-	base, transport, err := a.ProxyTransport()
+	page, to, err := a.ReverseProxy(dashboardPath)
 	if err != nil {
 		return nil, err
 	}
-	to := base.JoinPath(dashboardPath)
-	c := http.Client{Transport: transport}
+	c := http.Client{Transport: page.Transport}
 	response, err := c.Get(to.String())
 	if err != nil {
 		return nil, err
@@ -92,13 +90,6 @@ func DashboardHandler(a *connection.Agent, key string) (http.Handler, error) {
 	if response.StatusCode != http.StatusOK {
 		body, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // a partial body is enough for the error
 		return nil, fmt.Errorf("cannot load the dashboard from the agent: %s: %s", response.Status, strings.TrimSpace(string(body)))
-	}
-	page := &httputil.ReverseProxy{
-		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(to) },
-		Transport: transport,
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			http.Error(w, err.Error(), http.StatusBadGateway)
-		},
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /"+key+"/", http.StripPrefix("/"+key, page))

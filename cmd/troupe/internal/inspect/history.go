@@ -287,8 +287,8 @@ func (o historyOptions) value(text string) string {
 	if json.Unmarshal([]byte(text), &plain) == nil && plain != "" && !strings.ContainsFunc(plain, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		text = plain
 	}
-	if r := []rune(text); o.output != output.Wide && len(r) > maxValueLength {
-		text = string(r[:maxValueLength-1]) + "…"
+	if o.output != output.Wide {
+		return truncate(text, maxValueLength)
 	}
 	return text
 }

@@ -51,7 +51,6 @@ type topSample struct {
 	used      map[string]corev1.ResourceList // by node
 	forecasts map[string]forecast.Filling    // memory, by node
 	pods      []v1beta1.PodMetrics
-	on        map[string]string // node of each pod, by namespace/name
 	actors    []*messages.Actor
 	events    []corev1.Event
 }
@@ -234,7 +233,7 @@ func (p *topPage) sample(ctx context.Context) (l topSample, err error) {
 	if p.namespace != "" {
 		return p.sampleNamespace(ctx)
 	}
-	l = topSample{at: time.Now(), used: map[string]corev1.ResourceList{}, forecasts: map[string]forecast.Filling{}, on: map[string]string{}}
+	l = topSample{at: time.Now(), used: map[string]corev1.ResourceList{}, forecasts: map[string]forecast.Filling{}}
 	nodes, err := sdk.For[*corev1.Node](p.client).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return l, err

@@ -1,10 +1,9 @@
 package kubectl
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
+	"regexp"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
@@ -18,7 +17,7 @@ import (
 
 // NewConfig is kubectl's config, with subcommands for the agent's configuration file.
 func NewConfig(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Command {
-	streams.ErrOut = renamingWriter{streams.ErrOut}
+	streams.ErrOut = replacingWriter{streams.ErrOut, regexp.MustCompile("kubectl "), "troupe "}
 	cmd := Upstream(kubeconfig.NewCmdConfig(f, clientcmd.NewDefaultPathOptions(), streams))
 	cmd.Short = "Modify kubeconfig files, or validate an agent configuration file"
 	for _, c := range cmd.Commands() {
@@ -63,15 +62,4 @@ func NewConfig(f cmdutil.Factory, streams genericiooptions.IOStreams) *cobra.Com
 		},
 	)
 	return cmd
-}
-
-// renamingWriter replaces kubectl's name with troupe's.
-type renamingWriter struct{ io.Writer }
-
-// Write implements [io.Writer].
-func (r renamingWriter) Write(p []byte) (int, error) {
-	if _, err := r.Writer.Write(bytes.ReplaceAll(p, []byte("kubectl "), []byte("troupe "))); err != nil {
-		return 0, err
-	}
-	return len(p), nil
 }

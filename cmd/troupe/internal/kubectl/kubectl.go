@@ -3,10 +3,13 @@
 package kubectl
 
 import (
+	"io"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"k8s.io/apimachinery/pkg/labels"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	utilcomp "k8s.io/kubectl/pkg/util/completion"
 )
@@ -17,7 +20,7 @@ const kubectlAnnotation = "fromKubectl"
 // Upstream marks cmd and its current subcommands as kubectl's. Their help gets
 // troupe's name, and docs/reference/cli.md lists only their usage lines.
 func Upstream(cmd *cobra.Command) *cobra.Command {
-	cmd.Annotations = mergeMaps(cmd.Annotations, map[string]string{kubectlAnnotation: "true"})
+	cmd.Annotations = labels.Merge(cmd.Annotations, map[string]string{kubectlAnnotation: "true"})
 	for _, c := range cmd.Commands() {
 		Upstream(c)
 	}
@@ -48,4 +51,19 @@ func RewriteHelp(cmd *cobra.Command) {
 func WithResourceCompletion(f cmdutil.Factory, cmd *cobra.Command) *cobra.Command {
 	cmd.ValidArgsFunction = utilcomp.ResourceTypeAndNameCompletionFunc(f)
 	return cmd
+}
+
+// replacingWriter edits kubectl's output. A match must lie within one write.
+type replacingWriter struct {
+	out         io.Writer
+	match       *regexp.Regexp
+	replacement string
+}
+
+// Write implements [io.Writer].
+func (w replacingWriter) Write(p []byte) (int, error) {
+	if _, err := w.out.Write(w.match.ReplaceAllLiteral(p, []byte(w.replacement))); err != nil {
+		return 0, err
+	}
+	return len(p), nil
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/httputil"
 	"os"
 	"regexp"
 	"strings"
@@ -60,18 +59,12 @@ func NewProxy(a *connection.Agent, f cmdutil.Factory, streams genericiooptions.I
 
 // ProxyHandler returns the handler of "troupe proxy". flag returns the value of a flag by name.
 func ProxyHandler(a *connection.Agent, flag func(name string) string) (http.Handler, error) {
-	to, transport, err := a.ProxyTransport()
+	upstream, _, err := a.ReverseProxy("/")
 	if err != nil {
 		return nil, err
 	}
-	var api http.Handler = &httputil.ReverseProxy{
-		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(to) },
-		Transport:     transport,
-		FlushInterval: -1, // do not buffer watch events
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			http.Error(w, err.Error(), http.StatusBadGateway)
-		},
-	}
+	upstream.FlushInterval = -1 // do not buffer watch events
+	var api http.Handler = upstream
 	if flag("disable-filter") != "true" {
 		filter := &proxy.FilterServer{}
 		for name, into := range map[string]*[]*regexp.Regexp{

@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -204,7 +205,7 @@ func (u *rollingUpdate) clearAnnotations(ctx context.Context, name string) error
 
 func (u *rollingUpdate) annotate(ctx context.Context, name string, annotations map[string]string) error {
 	_, err := u.controllers.Modify(ctx, name, func(rc *corev1.ReplicationController) error {
-		rc.Annotations = mergeMaps(rc.Annotations, annotations)
+		rc.Annotations = labels.Merge(rc.Annotations, annotations)
 		return nil
 	})
 	return err

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
-	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/cli-runtime/pkg/resource"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
@@ -196,7 +196,7 @@ func (u *rollingUpdate) run(ctx context.Context, oldName, newName string, wanted
 			return err
 		}
 	}
-	if !disjointSelectors(old.Spec.Selector, wanted.Spec.Selector) {
+	if !labels.Conflicts(old.Spec.Selector, wanted.Spec.Selector) {
 		return fmt.Errorf("the selectors of %s and %s can match the same pods: they must have a common label with different values", old.Name, wanted.Name)
 	}
 	if next == nil {
@@ -285,9 +285,9 @@ func fingerprint(version string, template *corev1.PodTemplateSpec) string {
 func (u *rollingUpdate) labelOldController(ctx context.Context, old *corev1.ReplicationController, next string) (*corev1.ReplicationController, error) {
 	value := fingerprint(string(old.UID), &corev1.PodTemplateSpec{}) + "-orig" // the same at each attempt
 	old, err := u.controllers.Modify(ctx, old.Name, func(rc *corev1.ReplicationController) error {
-		rc.Annotations = mergeMaps(rc.Annotations, map[string]string{nextController: next})
+		rc.Annotations = labels.Merge(rc.Annotations, map[string]string{nextController: next})
 		if rc.Spec.Selector[u.key] == "" { // first the template, so that new pods have it
-			rc.Spec.Template.Labels = mergeMaps(rc.Spec.Template.Labels, map[string]string{u.key: value})
+			rc.Spec.Template.Labels = labels.Merge(rc.Spec.Template.Labels, map[string]string{u.key: value})
 		}
 		return nil
 	})
@@ -309,36 +309,16 @@ func (u *rollingUpdate) labelOldController(ctx context.Context, old *corev1.Repl
 			continue
 		}
 		if _, err := u.pods.Modify(ctx, pod.Name, func(p *corev1.Pod) error {
-			p.Labels = mergeMaps(p.Labels, map[string]string{u.key: value})
+			p.Labels = labels.Merge(p.Labels, map[string]string{u.key: value})
 			return nil
 		}); err != nil && !errors.Is(err, sdk.ErrNotFound) {
 			return nil, err
 		}
 	}
 	return u.controllers.Modify(ctx, old.Name, func(rc *corev1.ReplicationController) error {
-		rc.Spec.Selector = mergeMaps(rc.Spec.Selector, map[string]string{u.key: value})
+		rc.Spec.Selector = labels.Merge(rc.Spec.Selector, map[string]string{u.key: value})
 		return nil
 	})
-}
-
-// mergeMaps returns a copy of m with the entries of more.
-func mergeMaps(m, more map[string]string) map[string]string {
-	out := maps.Clone(m)
-	if out == nil {
-		out = map[string]string{}
-	}
-	maps.Copy(out, more)
-	return out
-}
-
-// disjointSelectors reports whether no pod can match both selectors.
-func disjointSelectors(a, b map[string]string) bool {
-	for key, value := range a {
-		if other, ok := b[key]; ok && other != value {
-			return true
-		}
-	}
-	return false
 }
 
 // create creates the new controller with zero replicas.
@@ -351,7 +331,7 @@ func (u *rollingUpdate) create(ctx context.Context, old, wanted *corev1.Replicat
 		desired = *wanted.Spec.Replicas
 	}
 	next := wanted.DeepCopy()
-	next.Annotations = mergeMaps(next.Annotations, map[string]string{desiredReplicas: strconv.Itoa(int(desired)), sourceID: source})
+	next.Annotations = labels.Merge(next.Annotations, map[string]string{desiredReplicas: strconv.Itoa(int(desired)), sourceID: source})
 	next.Spec.Replicas = new(int32)
 	return u.controllers.Create(ctx, next, metav1.CreateOptions{})
 }

@@ -6,15 +6,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/troupe-sh/troupe/cmd/internal/doctor"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/messages"
 )
 
 // preflight prints what "troupe doctor" would find wrong with the host. It never stops the
@@ -122,4 +126,38 @@ func isBlocked(ctx context.Context, message string) bool {
 	}
 	monitor := doctor.Monitor{Probe: doctor.Machine{}, NeedsRunc: true}
 	return slices.ContainsFunc(monitor.Inspect(ctx).Blockers, func(b string) bool { return strings.Contains(message, b) })
+}
+
+// voterTimeout limits the wait for a new server to become a Raft voter.
+const voterTimeout = 30 * time.Second
+
+// waitForVoter waits until a server that has joined is a Raft voter, because until then it adds no fault
+// tolerance. It returns immediately on a worker. The join has succeeded, so a timeout is only a warning.
+func waitForVoter(ctx context.Context, a *connection.Agent, warnings io.Writer) error {
+	c, err := a.Client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	v, err := c.Version(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, voterTimeout)
+	defer cancel()
+	for {
+		l, err := c.Members(ctx)
+		if errors.Is(err, errors.ErrUnsupported) {
+			return nil // a worker node
+		}
+		if err == nil && slices.ContainsFunc(l.GetMembers(), func(m *messages.Member) bool { return m.GetNode() == v.GetNode() && m.GetJournal() == "voter" }) {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			fmt.Fprintf(warnings, "Warning: node %s is Ready, but is not a voting member of the control plane after %s, so it adds no fault tolerance yet; \"troupe members\" shows its status and replication lag\n", v.GetNode(), voterTimeout)
+			return nil
+		case <-time.After(pollInterval):
+		}
+	}
 }

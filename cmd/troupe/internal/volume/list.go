@@ -16,7 +16,6 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
-	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
@@ -177,29 +176,17 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 	return rows, err
 }
 
-const disksTimeout = 5 * time.Second
-
 // diskRows returns a row for each disk of each reachable node, by NODE/ID.
 func (v *volumes) diskRows(ctx context.Context) (map[string]volumeRow, error) {
-	type found struct {
-		node string
-		*messages.Disk
-	}
-	all, err := connection.FromAllNodes(ctx, v.client, v.ErrOut, "its volume usage", func(c *sdk.Client, node string) (there []found, err error) {
-		ctx, cancel := context.WithTimeout(ctx, disksTimeout)
-		defer cancel()
-		disks, err := c.Disks(ctx)
-		for _, d := range disks {
-			there = append(there, found{node, d})
-		}
-		return there, err
-	})
+	all, err := v.disksByNode(ctx, "its volume usage")
 	rows := map[string]volumeRow{}
-	for _, d := range all {
-		r := volumeRow{Status: "Orphaned", Node: d.node, Path: d.Path, Size: d.Size, Used: &d.Used, disk: d.Disk}
-		r.Namespace, r.Claim, _ = strings.Cut(d.Claim, "/")
-		r.Warning = fmt.Sprintf("node %s has orphaned data of it: \"troupe volume adopt -n %s %s\" binds it again", d.node, r.Namespace, r.Claim)
-		rows[d.node+"/"+d.Id] = r
+	for node, list := range all {
+		for _, d := range list.GetDisks() {
+			r := volumeRow{Status: "Orphaned", Node: node, Path: d.Path, Size: d.Size, Used: &d.Used, disk: d}
+			r.Namespace, r.Claim, _ = strings.Cut(d.Claim, "/")
+			r.Warning = fmt.Sprintf("node %s has orphaned data of it: \"troupe volume adopt -n %s %s\" binds it again", node, r.Namespace, r.Claim)
+			rows[node+"/"+d.Id] = r
+		}
 	}
 	return rows, err
 }

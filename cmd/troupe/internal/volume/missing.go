@@ -26,7 +26,7 @@ func (v *volumes) restoreMissing(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	disks, err := v.disksByNode(ctx)
+	disks, err := v.disksByNode(ctx, "its volumes")
 	if err != nil {
 		return err
 	}
@@ -91,22 +91,25 @@ func (n nodeDisks) newerData(o managedVolume, all []managedVolume) error {
 	return nil
 }
 
-func (v *volumes) disksByNode(ctx context.Context) (nodeDisks, error) {
-	type answer struct {
+const disksTimeout = 5 * time.Second
+
+// disksByNode queries every node. what names the data in the warning about a node that fails.
+func (v *volumes) disksByNode(ctx context.Context, what string) (nodeDisks, error) {
+	type response struct {
 		node string
 		list *messages.DiskList
 	}
-	answers, err := connection.FromAllNodes(ctx, v.client, v.ErrOut, "its volumes", func(c *sdk.Client, node string) ([]answer, error) {
+	responses, err := connection.FromAllNodes(ctx, v.client, v.ErrOut, what, func(c *sdk.Client, node string) ([]response, error) {
 		ctx, cancel := context.WithTimeout(ctx, disksTimeout)
 		defer cancel()
 		disks, err := c.Disks(ctx)
 		if err != nil {
-			return []answer{{node, nil}}, err
+			return []response{{node, nil}}, err
 		}
-		return []answer{{node, &messages.DiskList{Disks: disks}}}, nil
+		return []response{{node, &messages.DiskList{Disks: disks}}}, nil
 	})
 	all := nodeDisks{}
-	for _, a := range answers {
+	for _, a := range responses {
 		all[a.node] = a.list
 	}
 	return all, err
