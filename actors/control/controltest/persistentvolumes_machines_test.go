@@ -26,6 +26,7 @@ type diskNodes struct {
 
 	generations map[string]uint64 // by NODE/ID
 	unfenced    bool              // a pod that is not fenced uses a disk
+	unreadable  string            // a node that cannot list its disks
 	keeps       []int32           // the retention of each backup
 
 	mustExist []bool   // for each backup, whether its repository had to exist
@@ -118,6 +119,9 @@ func (m diskNode) RestoreDisk(_ context.Context, r *messages.RestoreDisk, _ ...g
 }
 
 func (m diskNode) ListDisks(context.Context, *emptypb.Empty, ...grpc.CallOption) (*messages.DiskList, error) {
+	if m.node == m.unreadable {
+		return nil, status.Error(codes.Unknown, "input/output error")
+	}
 	list := &messages.DiskList{}
 	for disk := range m.data {
 		if id, ok := strings.CutPrefix(disk, m.node+"/"); ok {

@@ -277,3 +277,17 @@ func TestRolledBackStandbyDoesNotTakeOver(t *testing.T) {
 		})
 	}
 }
+
+func TestFailedStandbyCheckIsExplained(t *testing.T) {
+	runWithDisks(t, map[string]string{"copySchedule": "@every 10s", "copyTo": "c", "failoverAfter": "30s"}, func(w *volumeWorld) {
+		w.Advance(time.Minute)
+		w.Silence("b")
+		w.with(func() { w.unreadable = "c" })
+		w.Advance(2 * time.Minute)
+		w.expectNodes("b", "c")
+		w.explains("is being retried: node c: input/output error", "takes over")
+		w.with(func() { w.unreadable = "" })
+		w.Advance(5 * time.Minute)
+		w.expectNodes("c", "a")
+	})
+}

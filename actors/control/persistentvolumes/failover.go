@@ -52,6 +52,9 @@ func (v *volume) manualOnly() error {
 			return errors.New("another volume of its pod does not")
 		}
 	}
+	if e := v.all[verifying]; e != nil && e.err != nil {
+		return fmt.Errorf("the check of the copy failed and is being retried: %w", e.err)
+	}
 	return nil
 }
 
