@@ -141,7 +141,7 @@ format:
 # Compiles the CLI's macOS files against this host's libraries, which takes seconds instead of
 # a cross-compilation. It finds a file that lacks "//go:build linux".
 portable:
-	@for dir in cmd/internal/place cmd/troupe cmd/troupe/internal/*; do \
+	@for dir in internal/place cmd/troupe cmd/troupe/internal/*; do \
 		(cd $$dir && $(GO) list -export $$(GOOS=darwin go list -f '{{join .GoFiles " "}}') >/dev/null); \
 	done
 
@@ -351,7 +351,7 @@ bench: build images consul ## run the benchmarks and compare with baselines: pla
 	@go test ./actors/control/scheduler -run '^$$' -bench . -benchtime 5x
 
 docs: ## regenerate the generated pages in docs/ and the OpenAPI description
-	@go test -count=1 ./actors ./api ./apiserver ./cmd/internal/config ./cmd/troupe -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
+	@go test -count=1 ./actors ./api ./apiserver ./agent/config ./cmd/troupe -run 'Docs|PodSpec|Manifests|OpenAPI|Schema' -args -update
 
 generate: ## regenerate the Go code from messages/*.proto
 	$(call install,protoc:protobuf-compiler protoc:libprotobuf-dev)

@@ -15,7 +15,7 @@ import (
 	"os/signal"
 	"runtime/debug"
 
-	"github.com/troupe-sh/troupe/cmd/internal/logqueue"
+	"github.com/troupe-sh/troupe/internal/logqueue"
 	"github.com/troupe-sh/troupe/runtime/keeper/daemon"
 	"golang.org/x/sys/unix"
 )

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/troupe-sh/troupe/cmd/internal/doctor"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/agent/doctor"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 func TestDoctor(t *testing.T) {

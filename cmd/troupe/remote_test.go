@@ -16,10 +16,10 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver/apiservertest"
 	webdashboard "github.com/troupe-sh/troupe/apiserver/dashboard"
-	"github.com/troupe-sh/troupe/cmd/internal/build"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/inspect"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/kubectl"
+	"github.com/troupe-sh/troupe/internal/build"
 )
 
 // testCluster is an agent behind a TLS port. A client without a token is root, as on the socket.

@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/troupe-sh/troupe/cmd/internal/journald"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
 	"github.com/troupe-sh/troupe/cmd/trouped/local"
+	"github.com/troupe-sh/troupe/internal/journald"
+	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/runtime/volume/external"
 	"github.com/troupe-sh/troupe/runtime/volume/mounter"
 )

@@ -10,14 +10,14 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/agent/defaults"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/oidc"
 	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cmd/internal/auditpolicy"
-	"github.com/troupe-sh/troupe/cmd/internal/config"
-	"github.com/troupe-sh/troupe/cmd/internal/defaults"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
 	"github.com/troupe-sh/troupe/cmd/trouped/local"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // parse reads the agent's settings and checks them: from the file of --config, then

@@ -135,13 +135,13 @@ var foreigners = []struct {
 	{"github.com/hashicorp/raft-boltdb", []string{"cluster/journal/raftlog"}},
 	{"github.com/hashicorp/consul", []string{"cluster/consul"}},
 	// troupe down --purge cleans up after an agent that is gone, and troupe doctor tries what one needs.
-	{"github.com/containerd/containerd", []string{"runtime", "cmd/internal/teardown", "cmd/internal/doctor"}},
+	{"github.com/containerd/containerd", []string{"runtime", "cmd/internal/teardown", "agent/doctor"}},
 	{"github.com/florianl/go-nfqueue", []string{"netproxy/nfqueue"}},
-	{"github.com/google/nftables", []string{"netproxy", "cmd/internal/doctor"}},
+	{"github.com/google/nftables", []string{"netproxy", "agent/doctor"}},
 	{"github.com/libdns", []string{"cluster/issuer"}},
 	{"github.com/mholt/acmez", []string{"cluster/issuer"}},
 	{"github.com/miekg/dns", []string{"dns", "cluster/issuer", "runtime/host"}}, // the last reads resolv.conf
-	{"github.com/vishvananda/netlink", []string{"runtime", "netproxy", "cmd/internal/doctor"}},
+	{"github.com/vishvananda/netlink", []string{"runtime", "netproxy", "agent/doctor"}},
 }
 
 // foreign finds libraries where they must not be. Tests use what they like,

@@ -19,8 +19,8 @@ import (
 	auditv1 "k8s.io/apiserver/pkg/apis/audit/v1"
 	"k8s.io/apiserver/pkg/audit/policy"
 
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api/yamlsize"
-	"github.com/troupe-sh/troupe/cmd/internal/config"
 )
 
 // largest is how long a file may be.

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"k8s.io/apiserver/pkg/apis/audit"
 
-	"github.com/troupe-sh/troupe/cmd/internal/config"
+	"github.com/troupe-sh/troupe/agent/config"
 )
 
 func TestAPolicyIsRead(t *testing.T) {

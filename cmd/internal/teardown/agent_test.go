@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 func TestOneAgentIsNotStoppedWithTheSettingsOfAnother(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // shutdownWait exceeds the longest shutdown.gracePeriod that an agent accepts.

@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/cluster/snapshots"
-	"github.com/troupe-sh/troupe/cmd/internal/advice"
+	"github.com/troupe-sh/troupe/internal/advice"
 )
 
 // Each function in this file adds to a problem with the data directory the commands that

@@ -13,7 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/snapshots"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 func TestARefusalNamesTheNewestIntactSnapshot(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/members"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/rights"
-	"github.com/troupe-sh/troupe/cmd/internal/build"
+	"github.com/troupe-sh/troupe/internal/build"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 	"github.com/troupe-sh/troupe/runtime/poddir"

@@ -16,12 +16,12 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cmd/internal/config"
 	"github.com/troupe-sh/troupe/internal/loopback"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/container/fake"

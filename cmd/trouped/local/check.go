@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
-	"github.com/troupe-sh/troupe/cmd/internal/advice"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/advice"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // CheckDataDir verifies the journal, keys and certificates of a stopped agent as its next

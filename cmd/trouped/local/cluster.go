@@ -26,7 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/membership"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/cluster/removed"
-	"github.com/troupe-sh/troupe/cmd/internal/build"
+	"github.com/troupe-sh/troupe/internal/build"
 )
 
 // cluster is this machine's part in a group of machines. An agent that runs

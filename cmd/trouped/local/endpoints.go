@@ -8,10 +8,10 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/discovery"
 	"github.com/troupe-sh/troupe/cluster/listener"
-	"github.com/troupe-sh/troupe/cmd/internal/config"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 

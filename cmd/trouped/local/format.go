@@ -9,8 +9,8 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
-	"github.com/troupe-sh/troupe/cmd/internal/build"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/build"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // recordFormatRetry is the delay after the format could not be written, as on a full disk.

@@ -6,9 +6,9 @@ import (
 	utilwait "k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/troupe-sh/troupe/actors/node/heartbeat"
+	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/agent/doctor"
 	"github.com/troupe-sh/troupe/cluster/liveness"
-	"github.com/troupe-sh/troupe/cmd/internal/config"
-	"github.com/troupe-sh/troupe/cmd/internal/doctor"
 	"github.com/troupe-sh/troupe/internal/diskprobe"
 	"github.com/troupe-sh/troupe/runtime/host"
 )

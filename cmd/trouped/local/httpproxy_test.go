@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/cmd/internal/config"
 )
 
 func TestOnlyOutsideHostsUseTheProxy(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/cluster/installer"
-	"github.com/troupe-sh/troupe/cmd/internal/build"
+	"github.com/troupe-sh/troupe/internal/build"
 )
 
 // offerPrograms lets new hosts download this node's programs, if the node is a server. It adds

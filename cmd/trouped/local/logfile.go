@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/klog/v2"
 
-	"github.com/troupe-sh/troupe/cmd/internal/journald"
-	"github.com/troupe-sh/troupe/cmd/internal/logqueue"
+	"github.com/troupe-sh/troupe/internal/journald"
+	"github.com/troupe-sh/troupe/internal/logqueue"
 )
 
 // logMax is how large the log of an agent in the background grows; as much is

@@ -9,9 +9,9 @@ import (
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/node/images"
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/cluster/feed"
-	"github.com/troupe-sh/troupe/cmd/internal/build"
-	"github.com/troupe-sh/troupe/cmd/internal/config"
+	"github.com/troupe-sh/troupe/internal/build"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/firewall"
 	"github.com/troupe-sh/troupe/netproxy/healthcheck"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/identity"
-	"github.com/troupe-sh/troupe/cmd/internal/advice"
+	"github.com/troupe-sh/troupe/internal/advice"
 )
 
 const (

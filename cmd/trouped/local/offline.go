@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/cluster/restore"
-	"github.com/troupe-sh/troupe/cmd/internal/advice"
+	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 	"github.com/troupe-sh/troupe/cluster/listener"
 	"github.com/troupe-sh/troupe/cluster/pki"
-	"github.com/troupe-sh/troupe/cmd/internal/advice"
+	"github.com/troupe-sh/troupe/internal/advice"
 )
 
 // leaderCallTimeout is how long a stopped server listens for a leader. A leader dials an

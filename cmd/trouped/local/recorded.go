@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 
 	"github.com/troupe-sh/troupe/cluster/pki"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // Recorded returns the name and the ranges that the data directory's node has; the other fields

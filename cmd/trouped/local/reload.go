@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/troupe-sh/troupe/actors/node/images"
-	"github.com/troupe-sh/troupe/cmd/internal/config"
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/runtime/host"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )

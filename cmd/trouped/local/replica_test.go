@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/cmd/internal/config"
 )
 
 func TestAJournalWithoutItsKeyIsNotOpened(t *testing.T) {

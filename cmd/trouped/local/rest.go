@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // Rest is the end of a service that has failed, after the time that it lived. systemd

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/troupe-sh/troupe/cmd/internal/config"
+	"github.com/troupe-sh/troupe/agent/config"
 )
 
 // TestAContainerdThatNeverAnsweredIsNotRemembered: the next start without --containerd

@@ -7,12 +7,12 @@ import (
 
 	"k8s.io/apiserver/pkg/apis/audit"
 
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
 	"github.com/troupe-sh/troupe/apiserver/oidc"
 	"github.com/troupe-sh/troupe/cluster/history"
 	"github.com/troupe-sh/troupe/cluster/liveness"
-	"github.com/troupe-sh/troupe/cmd/internal/config"
 )
 
 // Settings are an agent's: those of its configuration, checked, and what follows

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/troupe-sh/troupe/cmd/internal/place"
 	"github.com/troupe-sh/troupe/dns/server"
+	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/troupe-sh/troupe/cmd/internal/build"
+	"github.com/troupe-sh/troupe/internal/build"
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/internal/tracing/otlp"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/discovery"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/pki"
-	"github.com/troupe-sh/troupe/cmd/internal/build"
+	"github.com/troupe-sh/troupe/internal/build"
 )
 
 const (

@@ -35,8 +35,8 @@ import (
 	"k8s.io/kubectl/pkg/util/term"
 	"k8s.io/streaming/pkg/httpstream"
 
-	"github.com/troupe-sh/troupe/cmd/internal/build"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/build"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // socketURL is the placeholder base URL of requests to the agent's socket.

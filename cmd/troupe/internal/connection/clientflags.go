@@ -18,7 +18,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/kubectl/pkg/kuberc"
 
-	"github.com/troupe-sh/troupe/cmd/internal/build"
+	"github.com/troupe-sh/troupe/internal/build"
 )
 
 // ClientFlags are kubectl's global flags that do not select a cluster or a user.

@@ -11,7 +11,7 @@ import (
 	kubeconfig "k8s.io/kubectl/pkg/cmd/config"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
-	"github.com/troupe-sh/troupe/cmd/internal/config"
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 )
 

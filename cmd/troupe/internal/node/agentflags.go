@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/troupe-sh/troupe/cmd/internal/config"
-	"github.com/troupe-sh/troupe/cmd/internal/defaults"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/agent/defaults"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // AgentFlags holds the agent's configuration. Flags override the configuration file. "troupe up" passes

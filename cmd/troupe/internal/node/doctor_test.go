@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/troupe-sh/troupe/cmd/internal/doctor"
+	"github.com/troupe-sh/troupe/agent/doctor"
 )
 
 func TestFindingsAreALineEach(t *testing.T) {

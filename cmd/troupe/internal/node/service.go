@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/troupe-sh/troupe/cmd/internal/config"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // The systemd service that the distribution packages install.

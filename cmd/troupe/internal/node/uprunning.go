@@ -15,9 +15,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/troupe-sh/troupe/cmd/internal/config"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/cmd/internal/teardown"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // flagValues are flags of trouped, by name.

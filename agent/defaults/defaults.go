@@ -8,8 +8,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/troupe-sh/troupe/cmd/internal/config"
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/host"
 )

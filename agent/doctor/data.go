@@ -9,7 +9,7 @@ import (
 	"os"
 	"os/exec"
 
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // dataIntact verifies the data directory of a stopped agent.

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/troupe-sh/troupe/cmd/internal/advice"
+	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/internal/checkedjson"
 )

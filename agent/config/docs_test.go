@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	docsPage = "../../../docs/reference/configuration.md"
+	docsPage = "../../docs/reference/configuration.md"
 	// The text before this line of docsPage is written by hand.
-	generatedMarker = "<!-- \"make docs\" generates this table from the type Config in cmd/internal/config. -->\n"
+	generatedMarker = "<!-- \"make docs\" generates this table from the type Config in agent/config. -->\n"
 )
 
 func TestDocsListEveryKey(t *testing.T) {

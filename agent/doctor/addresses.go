@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/troupe-sh/troupe/cmd/internal/defaults"
+	"github.com/troupe-sh/troupe/agent/defaults"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 

@@ -5,7 +5,7 @@ package place
 import (
 	"strings"
 
-	"github.com/troupe-sh/troupe/cmd/internal/advice"
+	"github.com/troupe-sh/troupe/internal/advice"
 )
 
 // DataCheck is the result of "trouped --check-data", which "troupe doctor" shows.

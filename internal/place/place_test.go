@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/troupe-sh/troupe/cmd/internal/place"
+	"github.com/troupe-sh/troupe/internal/place"
 )
 
 func TestSettingsAreReadAsWritten(t *testing.T) {

@@ -288,7 +288,7 @@ func TestChanged(t *testing.T) {
 	}
 }
 
-const schemaFile = "../../../docs/config.schema.json"
+const schemaFile = "../../docs/config.schema.json"
 
 // TestTheSchemaIsWhatIsChecked compares docs/config.schema.json with the type,
 // and its defaults and examples with the parser.
