@@ -12,7 +12,6 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/between/gate"
 	"github.com/troupe-sh/troupe/actors/between/link"
-	"github.com/troupe-sh/troupe/actors/control/addresses"
 	"github.com/troupe-sh/troupe/actors/control/guests"
 	heartbeats "github.com/troupe-sh/troupe/actors/control/liveness"
 	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
@@ -22,7 +21,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/servers"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
-	nodeaddresses "github.com/troupe-sh/troupe/actors/node/addresses"
 	"github.com/troupe-sh/troupe/actors/node/clock"
 	"github.com/troupe-sh/troupe/actors/node/containerworker"
 	"github.com/troupe-sh/troupe/actors/node/eviction"
@@ -31,7 +29,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/history"
 	"github.com/troupe-sh/troupe/actors/node/imagecopies"
 	"github.com/troupe-sh/troupe/actors/node/images"
-	"github.com/troupe-sh/troupe/actors/node/ingress"
 	"github.com/troupe-sh/troupe/actors/node/machine"
 	"github.com/troupe-sh/troupe/actors/node/pods"
 	"github.com/troupe-sh/troupe/actors/node/podworker"
@@ -41,12 +38,10 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/resolver"
 	"github.com/troupe-sh/troupe/actors/node/routes"
 	"github.com/troupe-sh/troupe/actors/node/servicerules"
-	nodesleep "github.com/troupe-sh/troupe/actors/node/sleep"
 	"github.com/troupe-sh/troupe/actors/node/snapshots"
 	"github.com/troupe-sh/troupe/actors/node/usage"
 	"github.com/troupe-sh/troupe/actors/node/volumes"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/certificate"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -60,78 +55,79 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Well-known actors, by their paths.
+// The paths of actors that receive messages from other packages.
 const (
 	RegistryPath    = "control/registry"
 	LivenessPath    = "control/controllers/liveness"
+	AddressesPath   = "node/addresses"
 	ImagesPath      = "node/images"
 	ImageCopiesPath = "node/imagecopies"
-	UsagePath       = "node/usage"
-	ProxyPath       = "node/proxy"
 	IngressPath     = "node/ingress"
+	MachinePath     = "node/machine"
+	PodsPath        = "node/pods"
+	ProxyPath       = "node/proxy"
+	UsagePath       = "node/usage"
 	LinkPath        = "cluster/link"
 	GatePath        = "cluster/gate"
 	volumesPath     = "node/volumes"
 	routesPath      = "node/routes"
-	machinePath     = "node/machine"
 	policiesPath    = "node/policies"
-	podsPath        = "node/pods"
 )
 
-// Shared is what all trees of an agent work with.
+// Shared holds the dependencies of all trees.
 type Shared struct {
-	Heartbeats *liveness.Local // nil on a single node
-
-	System *actor.ActorSystem
-	Node   string // this machine's name
 	Network
-	Kernel mailbox.Kernel
-	Log    *slog.Logger
+	System     *actor.ActorSystem
+	Node       string // this node's name
+	Kernel     mailbox.Kernel
+	Log        *slog.Logger
+	Heartbeats *liveness.Local // nil on a single node
 }
 
-// Network is what all machines of a cluster have in common.
+// PID returns a function for the address of the local actor at path.
+func (s Shared) PID(path string) func() *actor.PID {
+	pid := s.System.NewLocalPID(path)
+	return func() *actor.PID { return pid }
+}
+
+// Network holds the settings that all nodes of a cluster share.
 type Network struct {
-	Pods     netip.Prefix     // the addresses of all pods; each node gets a part
-	NodeBits int              // the length of such a part's prefix; 0: 24
-	Services api.ServiceRange // of all services
-	Domain   string           // of the services' names
+	Pods     netip.Prefix // the cluster CIDR
+	NodeBits int          // the prefix length of a node's pod CIDR; 0: 24
+	Services api.ServiceRange
+	Domain   string // of the cluster DNS
 }
 
 // Ranges are the addresses that the cluster allocates.
 func (n Network) Ranges() api.Ranges { return api.Ranges{Pods: n.Pods, Services: n.Services.Prefix} }
 
-// ControlDeps is what the control tree works with.
+// ControlDeps holds the dependencies of the control tree.
 type ControlDeps struct {
 	Shared
 	Journal  journal.Journal
-	Epoch    journal.Epoch // the term of leadership that this tree serves
-	Seal     func(key api.Key, value []byte) []byte
-	API      netip.AddrPort          // where a machine that is in no cluster serves it to its pods
-	Servers  servers.Port            // of the journal; nil where there is one alone
-	Patience liveness.Patience       // with machines that say nothing
-	Awake    int                     // pods that have an actor here though it has nothing to do; 0: the usual number
-	Admit    reconcile.Admit         // what users' rules say of pods that actors make; nil: there are none
-	Guests   []guests.Guest          // Kubernetes' own controllers that run here
-	CA       func() []byte           // by which clients know the API, in PEM; nil: there is none
-	Signer   func() *pki.Authority   // issues users' certificates; nil: there is no CA
-	Disks    persistentvolumes.Disks // of the machines; nil: there are none
-	Issuer   certificate.Issuer      // of the certificates of Ingresses; nil: no automatic HTTPS
-	// Leadership lets a leader with a network fault step down; nil on a single node.
-	Leadership *heartbeats.Leadership
-	// NodeLeases gives each node a Lease in kube-node-lease.
-	NodeLeases bool
-	// Addresses is the leader's host, for floating addresses; without a Prober there are none.
-	Addresses addresses.Host
-	// NoLoadBalancer leaves all LoadBalancer Services to other controllers.
-	NoLoadBalancer bool
-	// Logs reads a failed container's output for the report of a rollback; nil: the report has none.
-	Logs rollouts.Logs
-	// Evict stops the pods that the rebalancer has replaced.
-	Evict rebalance.Evict
-	// StateBackups go to the repositories of the volumes, and need Disks.
-	StateBackups persistentvolumes.StateBackups
-	// Client is what they ask the API with; see [guests.Config].
-	Client func(life context.Context, account string) *rest.Config
+	Epoch    journal.Epoch                          // the term of leadership that this tree serves
+	Seal     func(key api.Key, value []byte) []byte // encrypts a Secret
+	Patience liveness.Patience                      // the timeouts of failure detection
+	Awake    int                                    // how many idle pods keep an actor; 0: the default
+	CA       func() []byte                          // the API's CA bundle, in PEM; nil: there is no CA
+	Signer   func() *pki.Authority                  // issues users' certificates; nil: there is no CA
+	Disks    persistentvolumes.Disks                // calls the nodes' disk services; nil: no local volumes
+
+	StateBackups   persistentvolumes.StateBackups // these need Disks
+	NodeLeases     bool                           // each node gets a Lease in kube-node-lease
+	NoLoadBalancer bool                           // LoadBalancer Services are left to other controllers
+
+	// A single node has only API, where it serves its pods. A cluster has the other two.
+	API        netip.AddrPort
+	Servers    servers.Port           // changes Raft's configuration
+	Leadership *heartbeats.Leadership // lets a leader with a network fault step down
+
+	// These go through the API server. Tests without one leave them empty.
+	Admit  reconcile.Admit // runs admission for the pods that actors create
+	Logs   rollouts.Logs   // reads a failed container's output for the report of a rollback
+	Evict  rebalance.Evict // stops the pods that the rebalancer has replaced
+	Guests []guests.Guest
+	Client func(life context.Context, account string) *rest.Config // of the guests
 }
 
 func (d ControlDeps) guests() guests.Config {
@@ -145,84 +141,89 @@ func (d ControlDeps) registry() registry.Config {
 }
 
 func (d ControlDeps) liveness() heartbeats.Config {
-	return heartbeats.Config{Deps: d.shell(), Patience: d.Patience, Epoch: d.Epoch, Verify: d.Journal.VerifyLeader, Node: d.Node, Log: d.Log, Leadership: d.Leadership}
+	return heartbeats.Config{Deps: d.Reconciler(), Patience: d.Patience, Epoch: d.Epoch, Verify: d.Journal.VerifyLeader, Node: d.Node, Log: d.Log, Leadership: d.Leadership}
 }
 
-func (d ControlDeps) shell() reconcile.Deps {
-	return reconcile.Deps{Hub: d.Journal.Hub(), Registry: at(d.System, RegistryPath), Kernel: d.Kernel, Admit: d.Admit, PreparePod: preparePod}
+// Reconciler returns the dependencies of a reconcile loop.
+func (d ControlDeps) Reconciler() reconcile.Deps {
+	return reconcile.Deps{Hub: d.Journal.Hub(), Registry: d.PID(RegistryPath), Kernel: d.Kernel, Admit: d.Admit, PreparePod: preparePod}
 }
 
-// MachineDeps is what the node tree works with.
+// MachineDeps holds the dependencies of the node tree.
 type MachineDeps struct {
-	Inspect func(context.Context) host.Health // finds problems of the host; nil: it has none
-	Health  func() heartbeat.Health           // of the disk and the replica; nil: they are healthy
-
 	Shared
-	Registry    func() *actor.PID // on the leader
-	Liveness    func() *actor.PID // likewise: where heartbeats go
-	Lease       heartbeat.Lease   // what at-most-once pods run under
-	Feed        feed.Feed
-	Runtime     container.Runtime
-	Volumes     volumes.Port
-	Probes      Probes
+	Hooks Hooks
+
+	// The cluster.
+	Registry func() *actor.PID // receives writes
+	Liveness func() *actor.PID // receives heartbeats
+	Lease    heartbeat.Lease   // for at-most-once pods
+	Feed     feed.Feed
+	Hub      *journal.Hub
+	Joined   bool        // the node is a member of a cluster, which created its Node
+	Clocks   clock.Peers // nil: clocks are not compared
+
+	// The Node object. The functions can be nil.
 	Host        Host
-	Disk        Disk
-	Machine     pod.Machine
-	DNS         resolver.DNS
-	Public      netip.Addr            // the machine's address to others
-	Private     netip.Addr            // its own, if others translate the public one to it (NAT)
-	Table       netproxy.Table        // by which this machine forwards to services
-	Checks      netproxy.HealthChecks // of load balancers
-	Filter      netproxy.Filter       // by which it keeps pods apart
-	Routes      netproxy.Routes       // to the pods of other machines
-	Firewalls   netproxy.Firewalls    // that others have on this machine
-	History     history.Store         // nil on a machine that is no server
-	Hub         *journal.Hub          // what it is the history of
-	Annotations map[string]string     // of the Node object
-	Labels      map[string]string     // likewise
-	Joined      bool                  // to a cluster, which made the Node object
+	Annotations map[string]string
+	Labels      map[string]string
 	Version     string
-	MaxPods     int64         // 0: 110
-	Backoff     time.Duration // before a container's second restart; 0: 10 s
-	ImageGC     func() images.GC
+	MaxPods     int64 // 0: 110
 	Devices     func() map[string]container.Offer
-	ImageKeys   func() *pod.Keyring
-	Reserved    func(context.Context) (api.Reserved, error) // what Services must not take from this node; nil: nothing
+	KubeletPort func() int32                                // 0 while the kubelet API is not served
+	Reserved    func(context.Context) (api.Reserved, error) // what Services must not take from this node
+	Inspect     func(context.Context) host.Health           // finds problems of the host
+	Health      func() heartbeat.Health                     // of the disk and the replica
 
-	KubeletPort func() int32      // of the kubelet API, or 0 while it is not served; may be nil
-	Evicted     func(*corev1.Pod) // counts node-pressure evictions; may be nil
+	// Pods and images. The functions can be nil.
+	Runtime   container.Runtime
+	Volumes   volumes.Port
+	Probes    Probes
+	Disk      Disk
+	Machine   pod.Machine
+	Backoff   time.Duration // before a container's second restart; 0: 10 s
+	ImageGC   func() images.GC
+	ImageKeys func() *pod.Keyring
+	Evicted   func(*corev1.Pod) // counts node-pressure evictions
 
-	DNSListener        netip.AddrPort // where the DNS server listens; invalid: port 53 is not translated
+	// The network.
+	Public             netip.Addr            // the address at which others reach the node
+	Private            netip.Addr            // the host's own address, behind NAT
+	Table              netproxy.Table        // for Services
+	Checks             netproxy.HealthChecks // of load balancers
+	Filter             netproxy.Filter       // for NetworkPolicies
+	Routes             netproxy.Routes       // to the pods of other nodes
+	Firewalls          netproxy.Firewalls    // of the host
+	DNS                resolver.DNS
+	DNSListener        netip.AddrPort // invalid: port 53 is not translated
 	LocalhostNodePorts bool
 
-	Ingress *ingress.Deps   // nil: the node has no ingress proxy
-	Sleep   *nodesleep.Deps // nil: the node holds no connections to sleeping Services
-
-	Snapshots        snapshots.Store // nil on a worker node, and where they are turned off
+	// Only servers have these.
+	History          history.Store
+	Snapshots        snapshots.Store // also nil if they are turned off
 	SnapshotInterval time.Duration
-
-	Clocks clock.Peers // nil: clocks are not compared
-
-	ClusterImages ClusterImages // nil: all images are local to the node
-
-	ARP         nodeaddresses.Network // nil: the node holds no floating addresses
-	AddressPool string                // a server's setting
 }
 
-// Host is the machine itself. runtime/host implements it.
+// Hooks are the points at which features take part in a pod's lifecycle. Each can be nil.
+type Hooks struct {
+	Images     images.Cluster          // is asked for an image before its registry
+	CheckPorts func(*corev1.Pod) error // can withhold a pod's host ports
+	Drain      func() *actor.PID       // is asked to drain a terminating pod
+}
+
+// Host inspects the operating system. runtime/host implements it.
 type Host interface {
 	machine.Host
 	usage.Host
 }
 
-// Probes asks containers how they are, and does what their hooks say.
-// runtime/probe implements it.
+// Probes runs probes and lifecycle hooks. runtime/probe implements it.
 type Probes interface {
 	probe.Port
 	containerworker.Hooks
 }
 
-// Disk is what the node tree keeps in files. runtime/poddir implements it.
+// Disk stores the pods' files. runtime/poddir implements it.
 type Disk interface {
 	pods.Disk
 	podworker.Disk
@@ -233,7 +234,7 @@ type Disk interface {
 func (d MachineDeps) images() images.Config {
 	return images.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Feed: d.Feed, GC: d.ImageGC, Keys: d.ImageKeys,
-		Cluster: d.ClusterImages, Copies: at(d.System, ImageCopiesPath),
+		Cluster: d.Hooks.Images, Copies: d.PID(ImageCopiesPath),
 	}
 }
 
@@ -243,16 +244,9 @@ type ClusterImages interface {
 	imagecopies.Port
 }
 
-func (d MachineDeps) imageCopies() imagecopies.Config {
-	return imagecopies.Config{
-		Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Runtime: d.Runtime, Port: d.ClusterImages,
-		Images: at(d.System, ImagesPath), LowPercent: d.images().LowPercent,
-	}
-}
-
 func (d MachineDeps) eviction() eviction.Config {
 	return eviction.Config{
-		Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Images: at(d.System, ImagesPath), Pods: at(d.System, podsPath),
+		Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Images: d.PID(ImagesPath), Pods: d.PID(PodsPath),
 		Feed: d.Feed, Runtime: d.Runtime, Host: d.Host, Disk: d.Disk, Evicted: d.Evicted,
 	}
 }
@@ -263,13 +257,12 @@ func (d MachineDeps) machine() machine.Config {
 		Version: d.Version, MaxPods: d.MaxPods, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
 		KubeletPort: d.KubeletPort, Inspect: d.Inspect, Heartbeats: d.Heartbeats,
 		Labels: d.Labels,
-		Routes: at(d.System, routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices, Reserved: d.Reserved,
+		Routes: d.PID(routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices, Reserved: d.Reserved,
 	}
 }
 
-// others is how long another machine may take to learn of a commit, and to write
-// its table: a server that follows hears of it within 100 ms.
-const others = 250 * time.Millisecond
+// ruleLag is how long another node can take to receive a commit and update its Service rules.
+const ruleLag = 250 * time.Millisecond
 
 func (d MachineDeps) proxy() proxy.Config {
 	c := proxy.Config{
@@ -281,13 +274,9 @@ func (d MachineDeps) proxy() proxy.Config {
 		Service: servicerules.New(d.Node),
 	}
 	if d.Joined {
-		c.Others = others
+		c.Others = ruleLag
 	}
 	return c
-}
-
-func (d MachineDeps) ingress() ingress.Config {
-	return ingress.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Deps: *d.Ingress}
 }
 
 func (d MachineDeps) policies() policies.Config {
@@ -307,37 +296,34 @@ func (d MachineDeps) heartbeat() heartbeat.Config {
 }
 
 func (d MachineDeps) routes() routes.Config {
-	return routes.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Feed: d.Feed, Routes: d.Routes, Machine: at(d.System, machinePath)}
+	return routes.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Feed: d.Feed, Routes: d.Routes, Machine: d.PID(MachinePath)}
 }
 
 func (d MachineDeps) firewall() firewall.Config {
 	return firewall.Config{
-		Kernel: d.Kernel, Log: d.Log, Firewalls: d.Firewalls, Feed: d.Feed, Machine: at(d.System, machinePath),
+		Kernel: d.Kernel, Log: d.Log, Firewalls: d.Firewalls, Feed: d.Feed, Machine: d.PID(MachinePath),
 		Passage: netproxy.Passage{Pods: d.Pods, DNS: d.Machine.ClusterDNS},
 	}
 }
 
 func (d MachineDeps) workers(worker actor.Producer) pods.Config {
 	return pods.Config{
-		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Volumes: at(d.System, volumesPath),
+		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Volumes: d.PID(volumesPath),
 		Feed: d.Feed, Runtime: d.Runtime, Disk: d.Disk, Worker: worker, Confinement: d.Machine.Confinement,
 	}
 }
 
 func (d MachineDeps) podWorker(container, probe actor.Producer) podworker.Config {
-	c := podworker.Config{
-		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Volumes: at(d.System, volumesPath), Proxy: at(d.System, ProxyPath),
-		Policies: at(d.System, policiesPath), Container: container, Probe: probe, Machine: d.Machine,
+	return podworker.Config{
+		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Volumes: d.PID(volumesPath), Proxy: d.PID(ProxyPath),
+		Policies: d.PID(policiesPath), Container: container, Probe: probe, Machine: d.Machine,
+		Ingress: d.Hooks.Drain, CheckPorts: d.Hooks.CheckPorts,
 	}
-	if d.Ingress != nil {
-		c.Ingress, c.CheckPorts = at(d.System, IngressPath), d.Ingress.CheckPorts
-	}
-	return c
 }
 
 func (d MachineDeps) containerWorker() containerworker.Config {
 	return containerworker.Config{
-		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Hooks: d.Probes, Images: at(d.System, ImagesPath),
+		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Hooks: d.Probes, Images: d.PID(ImagesPath),
 		Machine: d.Machine, Backoff: d.Backoff,
 	}
 }
@@ -352,24 +338,22 @@ func (d MachineDeps) resolver() resolver.Config {
 	}}
 }
 
-// BetweenDeps is what the tree between machines works with.
+// BetweenDeps holds the dependencies of the cluster tree.
 type BetweenDeps struct {
 	Shared
-	// Gate is where a node takes envelopes in; nil if its address is not known.
+	// Gate returns a node's gate actor; nil if its address is not known.
 	Gate func(node string) *actor.PID
 	// Servers are the nodes that may know who leads, sorted.
 	Servers func() []string
-	// Leadership tells whether this machine leads, or who does.
+	// Leadership returns the current leader.
 	Leadership func() gate.Leadership
-	// Authorize judges what the machine at the other end of a connection wants to
-	// write.
+	// Authorize checks another node's changes.
 	Authorize func(who pki.Identity, changes ...command.Change) error
-	// ReadIndex is the sequence that a read of the present must have reached, once
-	// it is certain that this machine leads.
+	// ReadIndex confirms this node's leadership, and returns the sequence number for a linearizable read.
 	ReadIndex func(context.Context) (uint64, error)
-	// Sequence is what this machine's replica has applied.
+	// Sequence returns the last sequence number in the local replica.
 	Sequence func() uint64
-	// Reached waits until it has applied that.
+	// Reached waits until the local replica has a sequence number.
 	Reached func(ctx context.Context, sequence uint64) error
 }
 
@@ -382,13 +366,7 @@ func (d BetweenDeps) link() link.Config {
 
 func (d BetweenDeps) gate() gate.Config {
 	return gate.Config{
-		Kernel: d.Kernel, Log: d.Log, Registry: at(d.System, RegistryPath), Liveness: at(d.System, LivenessPath), Link: at(d.System, LinkPath), Gate: d.Gate,
+		Kernel: d.Kernel, Log: d.Log, Registry: d.PID(RegistryPath), Liveness: d.PID(LivenessPath), Link: d.PID(LinkPath), Gate: d.Gate,
 		Leadership: d.Leadership, Authorize: d.Authorize, ReadIndex: d.ReadIndex, Sequence: d.Sequence,
 	}
-}
-
-// at names an actor of this system by its path.
-func at(system *actor.ActorSystem, path string) func() *actor.PID {
-	pid := system.NewLocalPID(path)
-	return func() *actor.PID { return pid }
 }

@@ -1,5 +1,5 @@
-// Package actors declares the agent's three supervision trees: [Control], [Machine]
-// and [Between].
+// Package actors declares the supervision trees [Control], [Machine] and [Between]. The
+// optional features add their actors in agent/builtin, and agent/lifecycle runs the host tree.
 //
 // The directories below it show where an actor runs: control on the leader, node on
 // every node, and between on every node of a multi-node cluster, where the tree is
@@ -17,18 +17,13 @@ import (
 	"github.com/troupe-sh/troupe/actors/between/gate"
 	"github.com/troupe-sh/troupe/actors/between/link"
 	"github.com/troupe-sh/troupe/actors/control/accounts"
-	"github.com/troupe-sh/troupe/actors/control/addresses"
 	"github.com/troupe-sh/troupe/actors/control/aggregation"
 	"github.com/troupe-sh/troupe/actors/control/apiservice"
-	"github.com/troupe-sh/troupe/actors/control/certificates"
 	"github.com/troupe-sh/troupe/actors/control/clusterroles"
 	"github.com/troupe-sh/troupe/actors/control/deployments"
 	"github.com/troupe-sh/troupe/actors/control/dnsservice"
 	"github.com/troupe-sh/troupe/actors/control/garbage"
-	"github.com/troupe-sh/troupe/actors/control/gateways"
 	"github.com/troupe-sh/troupe/actors/control/guests"
-	"github.com/troupe-sh/troupe/actors/control/ingresses"
-	"github.com/troupe-sh/troupe/actors/control/ingressservice"
 	"github.com/troupe-sh/troupe/actors/control/initial"
 	"github.com/troupe-sh/troupe/actors/control/liveness"
 	"github.com/troupe-sh/troupe/actors/control/namespaces"
@@ -44,20 +39,16 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/scheduler"
 	"github.com/troupe-sh/troupe/actors/control/servers"
 	"github.com/troupe-sh/troupe/actors/control/services"
-	"github.com/troupe-sh/troupe/actors/control/sleep"
 	"github.com/troupe-sh/troupe/actors/kit/family"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
-	nodeaddresses "github.com/troupe-sh/troupe/actors/node/addresses"
 	"github.com/troupe-sh/troupe/actors/node/clock"
 	"github.com/troupe-sh/troupe/actors/node/containerworker"
 	"github.com/troupe-sh/troupe/actors/node/eviction"
 	"github.com/troupe-sh/troupe/actors/node/firewall"
 	"github.com/troupe-sh/troupe/actors/node/heartbeat"
 	"github.com/troupe-sh/troupe/actors/node/history"
-	"github.com/troupe-sh/troupe/actors/node/imagecopies"
 	"github.com/troupe-sh/troupe/actors/node/images"
-	"github.com/troupe-sh/troupe/actors/node/ingress"
 	"github.com/troupe-sh/troupe/actors/node/machine"
 	nodepods "github.com/troupe-sh/troupe/actors/node/pods"
 	"github.com/troupe-sh/troupe/actors/node/podworker"
@@ -66,33 +57,31 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/proxy"
 	"github.com/troupe-sh/troupe/actors/node/resolver"
 	"github.com/troupe-sh/troupe/actors/node/routes"
-	nodesleep "github.com/troupe-sh/troupe/actors/node/sleep"
 	"github.com/troupe-sh/troupe/actors/node/snapshots"
 	"github.com/troupe-sh/troupe/actors/node/usage"
 	"github.com/troupe-sh/troupe/actors/node/volumes"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-var (
-	few  = supervise.Budget{Restarts: 5, Within: time.Minute}
-	many = supervise.Budget{Restarts: 5, Within: 10 * time.Minute} // of each child of a family
-)
+var groupBudget = supervise.Budget{Restarts: 5, Within: time.Minute}
+
+// FamilyBudget is the restart limit of each child of a family.
+var FamilyBudget = supervise.Budget{Restarts: 5, Within: 10 * time.Minute}
 
 // Control is the control plane's tree, which runs on the Raft leader. The registry
 // starts first, because all other actors write through it.
-func Control(d ControlDeps) supervise.Node {
+func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 	hub := d.Journal.Hub()
-	shell := d.shell()
-	sites, forecast := ingresses.NewController(hub), scheduler.NewForecast(hub)
+	shell := d.Reconciler()
+	forecast := scheduler.NewForecast(hub)
 	controllers := []supervise.Node{
 		supervise.Leaf("initial", "creates the default namespaces, RBAC roles and PriorityClasses", reconcile.New(shell, initial.New(hub, d.Services.Prefix), "namespaces")),
 		supervise.Leaf("apiservice", "maintains the kubernetes Service, through which pods reach the API", reconcile.New(shell, apiservice.New(hub, d.Services, d.API), apiservice.Resources...)),
 		supervise.Leaf("scheduler", "assigns pending pods to nodes", reconcile.New(shell, scheduler.New(hub, d.Node), scheduler.Resources...)),
 		supervise.Leaf("rebalancer", "moves pods to less loaded nodes, on request or automatically", reconcile.New(shell, rebalance.New(hub, scheduler.Planner(hub), d.Evict), api.ConfigMaps)),
 		supervise.Leaf("liveness", "tracks heartbeats and marks unreachable nodes", liveness.New(d.liveness())),
-		d.family("nodes", "sets taints from node conditions", nil, nil, func(key api.Key) actor.Producer {
+		d.Family("nodes", "sets taints from node conditions", nil, nil, func(key api.Key) actor.Producer {
 			return reconcile.New(shell, nodes.New(hub, key))
 		}),
 		d.familyOf(family.Config{
@@ -101,26 +90,20 @@ func Control(d ControlDeps) supervise.Node {
 				return reconcile.New(shell, pods.New(hub, key, d.Patience, forecast))
 			},
 		}),
-		d.family("replicationcontrollers", "maintains the desired number of pods", []string{"pods"}, replicationcontrollers.Route(hub), func(key api.Key) actor.Producer {
+		d.Family("replicationcontrollers", "maintains the desired number of pods", []string{"pods"}, replicationcontrollers.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, replicationcontrollers.New(hub, key))
 		}),
-		d.family("services", "maintains Endpoints, EndpointSlices and load balancer status", services.Also(), services.Route(hub), func(key api.Key) actor.Producer {
+		d.Family("services", "maintains Endpoints, EndpointSlices and load balancer status", services.Also(), services.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, services.New(hub, key, services.Config{Domain: d.Domain, Ranges: d.Ranges(), NoLoadBalancer: d.NoLoadBalancer}))
 		}),
-		d.family(ingressapi.Ingresses, "publishes its addresses and reports conflicts", ingresses.Also(), sites.Route, func(key api.Key) actor.Producer {
-			return reconcile.New(shell, sites.Decider(key))
-		}),
-		supervise.Leaf("ingressservice", "maintains the troupe-ingress Service, which also reserves the ingress's ports", reconcile.New(shell, ingressservice.New(hub), ingressservice.Resources...)),
-		supervise.Leaf("gateways", "translates Gateways and their routes for the nodes, and maintains their status", reconcile.New(shell, gateways.New(hub), gateways.Resources...)),
-		d.family("replicasets.apps", "maintains the desired number of pods", []string{"pods"}, replicasets.Route(hub), func(key api.Key) actor.Producer {
+		d.Family("replicasets.apps", "maintains the desired number of pods", []string{"pods"}, replicasets.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, replicasets.New(hub, key))
 		}),
-		d.family("deployments.apps", "rolls out pod template changes", deployments.Also(), deployments.Route(hub), func(key api.Key) actor.Producer {
+		d.Family("deployments.apps", "rolls out pod template changes", deployments.Also(), deployments.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, deployments.New(hub, key))
 		}),
-		supervise.Leaf("sleep", "scales idle workloads to zero and wakes them", reconcile.New(shell, sleep.New(hub), sleep.Resources...)),
-		supervise.Family("rollouts", "one actor per workload that opts in: rolls back failed rollouts, restarts on configuration changes", many, rollouts.New(shell, d.Logs)),
-		d.family("namespaces", "deletes the contents of a terminating namespace", []string{journal.Everything}, namespaces.Route(hub), func(key api.Key) actor.Producer {
+		supervise.Family("rollouts", "one actor per workload that opts in: rolls back failed rollouts, restarts on configuration changes", FamilyBudget, rollouts.New(shell, d.Logs)),
+		d.Family("namespaces", "deletes the contents of a terminating namespace", []string{journal.Everything}, namespaces.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, namespaces.New(hub, key))
 		}),
 		supervise.Leaf("garbage", "deletes expired events and objects whose owners are gone", reconcile.New(shell, garbage.New(hub), journal.Everything)),
@@ -133,21 +116,15 @@ func Control(d ControlDeps) supervise.Node {
 			Hub: hub, Port: d.Servers, Kernel: d.Kernel, Log: d.Log,
 		})))
 	}
-	if d.Addresses.Prober != nil {
-		controllers = append(controllers, supervise.Leaf("addresses", "allocates floating addresses and selects their holders", reconcile.New(shell, addresses.New(d.addresses()), addresses.Resources...)))
-	}
 	if d.Disks != nil {
 		controllers = append(controllers,
 			supervise.Leaf("storageclass", "creates the default StorageClass", reconcile.New(shell, persistentvolumes.NewClass(hub))),
-			d.family(api.Claims, "provisions a local volume", []string{api.StorageClasses}, persistentvolumes.RouteClaims(hub), func(key api.Key) actor.Producer {
+			d.Family(api.Claims, "provisions a local volume", []string{api.StorageClasses}, persistentvolumes.RouteClaims(hub), func(key api.Key) actor.Producer {
 				return reconcile.New(shell, persistentvolumes.NewClaim(hub, key, d.Disks))
 			}),
-			d.family(api.Volumes, "expands, copies, backs up, moves and deletes a local volume", []string{api.Claims, "nodes", "pods"}, persistentvolumes.Route(hub), func(key api.Key) actor.Producer {
+			d.Family(api.Volumes, "expands, copies, backs up, moves and deletes a local volume", []string{api.Claims, "nodes", "pods"}, persistentvolumes.Route(hub), func(key api.Key) actor.Producer {
 				return reconcile.New(shell, persistentvolumes.New(hub, key, d.Disks, d.Patience.Filled().Silence))
 			}))
-	}
-	if d.Issuer != nil {
-		controllers = append(controllers, supervise.Family("certificates", "one actor per TLS certificate of an Ingress: obtains and renews it", many, certificates.New(shell, d.Issuer)))
 	}
 	if d.StateBackups.Interval > 0 {
 		controllers = append(controllers, supervise.Leaf("statebackup", "backs up the cluster state to a repository",
@@ -159,21 +136,21 @@ func Control(d ControlDeps) supervise.Node {
 			supervise.Leaf("dnsservice", "maintains the kube-dns Service", reconcile.New(shell, dnsservice.New(hub, d.Services.DNS()), dnsservice.Resources...)),
 			supervise.Leaf("clusterroles", "aggregates ClusterRoles", reconcile.New(shell, clusterroles.New(hub), clusterroles.Resource)),
 			supervise.Leaf("aggregation", "maintains local APIServices and the authentication ConfigMap for extension API servers", reconcile.New(shell, aggregation.New(hub, d.Signer), aggregation.Resources...)))
-		controllers = append(controllers, supervise.Family("guests", "runs embedded Kubernetes controllers on demand", many, guests.New(d.guests())))
+		controllers = append(controllers, supervise.Family("guests", "runs embedded Kubernetes controllers on demand", FamilyBudget, guests.New(d.guests())))
 	}
-	return control(d, supervise.Group("controllers", supervise.OneForOne, few, controllers...))
+	return control(d, supervise.Group("controllers", supervise.OneForOne, groupBudget, append(controllers, features...)...))
 }
 
 // Registry is a control tree without controllers: it only stores writes.
-func Registry(d ControlDeps) supervise.Node { return control(d) }
+func Registry(d ControlDeps, _ ...supervise.Node) supervise.Node { return control(d) }
 
 func control(d ControlDeps, more ...supervise.Node) supervise.Node {
 	orders := supervise.Leaf("registry", "orders all writes", registry.New(d.registry()))
-	return supervise.Group("control", supervise.RestForOne, few, append([]supervise.Node{orders}, more...)...)
+	return supervise.Group("control", supervise.RestForOne, groupBudget, append([]supervise.Node{orders}, more...)...)
 }
 
 // Machine is the node tree, which runs this node's pods, volumes and network.
-func Machine(d MachineDeps) supervise.Node {
+func Machine(d MachineDeps, features ...supervise.Node) supervise.Node {
 	children := []supervise.Node{
 		supervise.Leaf("images", "pulls and garbage-collects images", images.New(d.images())),
 		supervise.Leaf("volumes", "mounts and unmounts pod volumes", volumes.New(volumes.Config{Kernel: d.Kernel, Port: d.Volumes})),
@@ -185,21 +162,10 @@ func Machine(d MachineDeps) supervise.Node {
 		supervise.Leaf("usage", "measures the resource usage of the node and its pods", usage.New(usage.Config{Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Host: d.Host})),
 		supervise.Leaf("resolver", "maintains the cluster DNS records", resolver.New(d.resolver())),
 		supervise.Leaf("policies", "enforces NetworkPolicies", policies.New(d.policies())),
-		supervise.Family("proxy", "maintains the nftables rules for Services", many, proxy.New(d.proxy())),
-		supervise.Family("pods", "runs a worker for each pod on this node", many, nodepods.New(d.workers(podworker.New(d.podWorker(containerworker.New(d.containerWorker()), probe.New(d.probe())))))),
+		supervise.Family("proxy", "maintains the nftables rules for Services", FamilyBudget, proxy.New(d.proxy())),
+		supervise.Family("pods", "runs a worker for each pod on this node", FamilyBudget, nodepods.New(d.workers(podworker.New(d.podWorker(containerworker.New(d.containerWorker()), probe.New(d.probe())))))),
 	}
-	if d.Ingress != nil { // before the pods, whose workers call it
-		children = slices.Insert(children, len(children)-1, supervise.Leaf("ingress", "runs the proxy that serves Ingresses", ingress.New(d.ingress())))
-	}
-	if d.Sleep != nil {
-		children = append(children, supervise.Leaf("sleep", "holds connections to sleeping Services, and reports which are in use", nodesleep.New(d.sleep())))
-	}
-	if d.ClusterImages != nil {
-		children = append(children, supervise.Leaf("imagecopies", "maintains this node's copies of pushed and loaded images", imagecopies.New(d.imageCopies())))
-	}
-	if d.ARP != nil {
-		children = append(children, supervise.Leaf("addresses", "holds and announces this node's floating addresses", nodeaddresses.New(d.addresses())))
-	}
+	children = slices.Insert(children, len(children)-1, features...) // before the pods, whose workers call the hooks
 	if d.History != nil {
 		children = append(children, supervise.Leaf("history", "records the change history; on servers", history.New(d.history())))
 	}
@@ -209,24 +175,25 @@ func Machine(d MachineDeps) supervise.Node {
 	if d.Snapshots != nil {
 		children = append(children, supervise.Leaf("snapshots", "saves the cluster state to disk on a schedule; on servers", snapshots.New(d.snapshots())))
 	}
-	return supervise.Group("node", supervise.OneForOne, few, children...)
+	return supervise.Group("node", supervise.OneForOne, groupBudget, children...)
 }
 
 // Between is the tree that exchanges commands with other nodes. A single-node
 // cluster does not run it.
 func Between(d BetweenDeps) supervise.Node {
-	return supervise.Group("cluster", supervise.OneForOne, few,
+	return supervise.Group("cluster", supervise.OneForOne, groupBudget,
 		supervise.Leaf("link", "forwards commands to the leader", link.New(d.link())),
 		supervise.Leaf("gate", "receives requests from other nodes", gate.New(d.gate())),
 	)
 }
 
-func (d ControlDeps) family(resource, why string, also []string, route family.Route, child func(api.Key) actor.Producer) supervise.Node {
+// Family declares one actor per object of a resource. route maps a change of the resources in also to the objects that it affects.
+func (d ControlDeps) Family(resource, why string, also []string, route family.Route, child func(api.Key) actor.Producer) supervise.Node {
 	return d.familyOf(family.Config{Resource: resource, Why: why, Also: also, Route: route, Child: child})
 }
 
 func (d ControlDeps) familyOf(c family.Config) supervise.Node {
-	c.Deps = d.shell()
+	c.Deps = d.Reconciler()
 	name, _, _ := strings.Cut(c.Resource, ".") // without its group
-	return supervise.Family(name, "one actor per object: "+c.Why, many, family.New(c))
+	return supervise.Family(name, "one actor per object: "+c.Why, FamilyBudget, family.New(c))
 }

@@ -13,22 +13,19 @@ import (
 	"testing"
 
 	"github.com/troupe-sh/troupe/actors"
-	"github.com/troupe-sh/troupe/actors/control/addresses"
 	"github.com/troupe-sh/troupe/actors/control/guests"
 	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/node/clock"
-	"github.com/troupe-sh/troupe/actors/node/ingress"
-	"github.com/troupe-sh/troupe/actors/node/sleep"
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/builtin"
+	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/apiserver/clusterimages"
 	"github.com/troupe-sh/troupe/cluster/history"
-	"github.com/troupe-sh/troupe/cluster/issuer"
 	"github.com/troupe-sh/troupe/cluster/journal/model"
 	"github.com/troupe-sh/troupe/cluster/snapshots"
 	"github.com/troupe-sh/troupe/messages"
-	"github.com/troupe-sh/troupe/netproxy/arp"
 )
 
 var update = flag.Bool("update", false, "regenerate docs/internals/actors.md")
@@ -37,8 +34,8 @@ const page = "../docs/internals/actors.md"
 
 const introduction = `# Actors and supervision trees
 
-This page lists the agent's actors. ` + "`make docs` generates it from `actors/tree.go`" + ` and the package comments.
-Read [the architecture](../ARCHITECTURE.md#supervision-trees) first.
+This page lists the agent's actors. ` + "`make docs` generates it from `actors/tree.go`, `agent/builtin`" + ` and the package comments.
+Read [the architecture](../ARCHITECTURE.md#supervision-trees) first. [Host services](../reference/host-services.md) lists the fourth tree.
 
 In the diagrams, italics give a supervisor's strategy and restart limit. *One for one* restarts only the failed child.
 *Rest for one* also restarts the children that were started after it. *5 in 1m* allows five restarts within a minute.
@@ -66,14 +63,20 @@ func draw(t *testing.T) string {
 	defer system.Shutdown()
 	shared := actors.Shared{System: system, Kernel: mailbox.Real()}
 	shared.Services.Prefix = netip.MustParsePrefix("10.96.0.0/16")
+	all := builtin.All(builtin.Host{Agent: agent.New(agent.Config{Shared: shared}), Settings: &settings.Settings{}, Peers: struct{ builtin.Peers }{}})
+	control := actors.ControlDeps{
+		Shared: shared, NodeLeases: true, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All,
+		StateBackups: persistentvolumes.StateBackups{Interval: 1}, Disks: func(string, func(messages.DisksClient) error) error { return nil },
+	}
+	node := actors.MachineDeps{Shared: shared, Clocks: struct{ clock.Peers }{}, History: &history.Store{}, Snapshots: &snapshots.Store{}}
 	var b strings.Builder
 	b.WriteString(introduction)
 	for _, tree := range []struct {
 		title string
 		node  supervise.Node
 	}{
-		{"Control tree (on the leader)", actors.Control(actors.ControlDeps{Shared: shared, NodeLeases: true, Journal: model.New(model.Options{Decode: api.Decode}), Guests: guests.All, Addresses: addresses.Host{Prober: &arp.Host{}}, Issuer: issuer.New(issuer.Options{}), StateBackups: persistentvolumes.StateBackups{Interval: 1}, Disks: func(string, func(messages.DisksClient) error) error { return nil }})},
-		{"Node tree (on every node)", actors.Machine(actors.MachineDeps{Shared: shared, Clocks: struct{ clock.Peers }{}, History: &history.Store{}, ARP: &arp.Host{}, Snapshots: &snapshots.Store{}, Ingress: &ingress.Deps{}, Sleep: &sleep.Deps{}, ClusterImages: &clusterimages.Service{}})},
+		{"Control tree (on the leader)", actors.Control(control, all.Control(control)...)},
+		{"Node tree (on every node)", actors.Machine(node, all.Node(&node)...)},
 		{"Cluster tree (on every node of a multi-node cluster)", actors.Between(actors.BetweenDeps{Shared: shared})},
 	} {
 		b.WriteString("\n## " + tree.title + "\n\n```mermaid\n")
@@ -107,7 +110,7 @@ func contracts(t *testing.T) (all []contract) {
 			t.Fatal(err)
 		}
 		text := f.Doc.Text()
-		if !strings.Contains(text, "Supervisor ") && !strings.Contains(text, "shell of package reconcile") {
+		if !strings.Contains(text, "Supervisor ") && !strings.Contains(text, "package reconcile") {
 			continue // no actor of its own
 		}
 		all = append(all, contract{filepath.Dir(file), string(new(doc.Package).Markdown(text))})

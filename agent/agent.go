@@ -36,8 +36,10 @@ import (
 // Config is what all parts of an agent stand on.
 type Config struct {
 	actors.Shared
-	Replica func() *journal.Hub // what this machine has of the journal
-	Journal journal.Journal     // that the replica is of; nil on a machine that is no server
+	Features Features
+	Host     *supervise.Running  // the host tree; nil without a real host
+	Replica  func() *journal.Hub // what this machine has of the journal
+	Journal  journal.Journal     // that the replica is of; nil on a machine that is no server
 	// Leader is the node that leads, empty if that is not known. Nil: this machine
 	// is in no cluster.
 	Leader func() string
@@ -52,7 +54,7 @@ type Config struct {
 	// Listeners lists the listening sockets of a container on this node; nil: it cannot.
 	Listeners func(ctx context.Context, container string) (tcp, udp []netip.AddrPort, err error)
 	// Decides declares the control tree; nil: [actors.Control].
-	Decides func(actors.ControlDeps) supervise.Node
+	Decides func(actors.ControlDeps, ...supervise.Node) supervise.Node
 	// Trees is how trees run; of it, Log, Fell and Spans are the agent's own.
 	Trees supervise.Options
 	Spans *tracing.Recorder // of what is traced; nil: nothing
@@ -111,7 +113,7 @@ func (a *Agent) start(tree supervise.Node) (*supervise.Running, error) {
 // StartMachine starts the node tree. Whom it asks for the leader's actors follows
 // from where the leader is, unless d says something else.
 func (a *Agent) StartMachine(d actors.MachineDeps) error {
-	d.Shared, d.Joined = a.Shared, a.joined()
+	d.Shared, d.Joined, d.Hub = a.Shared, a.joined(), a.Replica()
 	if d.Registry == nil {
 		d.Registry = a.Registry
 	}
@@ -119,10 +121,14 @@ func (a *Agent) StartMachine(d actors.MachineDeps) error {
 		d.Liveness = a.Liveness
 	}
 	if a.History != nil {
-		d.History, d.Hub = a.History, a.Replica()
+		d.History = a.History
 	}
-	return a.keep(&a.node, actors.Machine(d))
+	children := a.Features.Node(&d)
+	return a.keep(&a.node, actors.Machine(d, children...))
 }
+
+// StopMachine stops the node tree. Containers keep running.
+func (a *Agent) StopMachine() { a.Machine().Stop() }
 
 // StartBetween starts the tree between machines.
 func (a *Agent) StartBetween(d actors.BetweenDeps) error {
@@ -179,7 +185,7 @@ func (a *Agent) Machine() *supervise.Running {
 func (a *Agent) Running() (trees []*supervise.Running) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, t := range []*supervise.Running{a.control.Load(), a.node, a.between} {
+	for _, t := range []*supervise.Running{a.control.Load(), a.node, a.between, a.Host} {
 		if t != nil {
 			trees = append(trees, t)
 		}

@@ -79,10 +79,18 @@ func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 	messages.RegisterInspectionServer(api.GRPC, inspection.New(inspection.Config{Hub: a.Replica(), Viewer: api.viewer, Calls: calls}))
 	messages.RegisterObjectsServer(api.GRPC, objects.New(api.REST.Handler(nil), a.Replica()))
 	messages.RegisterWhyServer(api.GRPC, explainer)
+	for _, f := range a.Features {
+		if f.RegisterGRPC != nil {
+			f.RegisterGRPC(api.GRPC)
+		}
+	}
 	a.api = api
 	close(a.serves)
 	return api, nil
 }
+
+// Served returns the result of [Agent.API], which must have been called.
+func (a *Agent) Served() *API { return a.api }
 
 // Admit holds the pods of actors to the rules of the cluster's users, as the API does
 // those of clients. An agent that starts has them wait until it serves one.

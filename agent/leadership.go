@@ -85,7 +85,7 @@ func (a *Agent) begin(epoch journal.Epoch) {
 	d := a.terms.deps
 	d.Epoch, d.Client = epoch, a.client(epoch)
 	d = podSubresources{a, epoch}.addTo(d)
-	tree, err := a.start(a.Decides(d))
+	tree, err := a.start(a.Decides(d, a.Features.Control(d)...))
 	if err != nil {
 		a.Fell("control", err)
 		return

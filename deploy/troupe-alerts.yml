@@ -19,7 +19,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} actors of kind {{ $labels.kind }} on {{ $labels.instance }} exceeded their restart limit and are suspended."
+          summary: "{{ $value }} actors of kind {{ $labels.kind }} on {{ $labels.instance }} have failed and wait for a retry."
       - alert: TroupeActorBehind
         expr: troupe_actor_oldest_message_seconds > 10
         for: 1m

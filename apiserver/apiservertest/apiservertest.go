@@ -31,7 +31,9 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/guests"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	nodeingress "github.com/troupe-sh/troupe/actors/node/ingress"
 	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/builtin"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/strategy"
@@ -81,7 +83,7 @@ type Server struct {
 	log     *slog.Logger
 	past    string // the directory of the history
 	streams apiserver.Streams
-	control func(actors.ControlDeps) supervise.Node
+	control func(actors.ControlDeps, ...supervise.Node) supervise.Node
 	guests  []guests.Guest
 	usage   atomic.Pointer[pod.Usage]
 
@@ -176,7 +178,7 @@ var network = actors.Network{
 	Domain:   "cluster.local",
 }
 
-func prepare(t TB, streams apiserver.Streams, control func(actors.ControlDeps) supervise.Node) *Server {
+func prepare(t TB, streams apiserver.Streams, control func(actors.ControlDeps, ...supervise.Node) supervise.Node) *Server {
 	if streams == nil {
 		streams = noStreams{}
 	}
@@ -236,7 +238,7 @@ func (s *Server) Up() {
 		s.t.Fatal(err)
 	}
 	s.agent = agent.New(agent.Config{
-		History: past, Dashboard: s.dashboard,
+		History: past, Dashboard: s.dashboard, Features: agent.Features{builtin.Ingress(nodeingress.Deps{}), builtin.ScaleToZero(nil)},
 		Shared:  actors.Shared{System: supervise.NewSystem(s.log), Node: Node, Network: network, Kernel: mailbox.Real(), Log: s.log},
 		Replica: s.Journal.Hub, Journal: s.Journal, Decides: s.control, Spans: tracing.New(time.Now, nil),
 		Fell: func(tree string, err error) { s.t.Errorf("the %s tree fell: %v", tree, err) },

@@ -102,7 +102,7 @@ func (s *Server) CheckCredential(c *x509.Certificate) error {
 	return nil
 }
 
-// WatchRevocations calls changed whenever a credential may have been revoked, until ctx ends.
+// WatchRevocations calls changed immediately and whenever a credential may have been revoked, until ctx ends.
 func (s *Server) WatchRevocations(ctx context.Context, changed func()) {
 	seq := s.c.Hub.Seq()
 	revoked := func(replica *journal.State) bool {
@@ -116,10 +116,7 @@ func (s *Server) WatchRevocations(ctx context.Context, changed func()) {
 			return !r.Revoked.IsZero()
 		})
 	}
-	for {
-		if s.c.Hub.Until(ctx, revoked, api.Secrets) != nil {
-			return
-		}
+	for changed(); s.c.Hub.Until(ctx, revoked, api.Secrets) == nil; {
 		changed()
 	}
 }

@@ -56,10 +56,9 @@ const (
 // Listener is an open port.
 type Listener struct {
 	config   Config
-	listener net.Listener
+	listener Socket
 	journal  *stream
 	server   atomic.Pointer[http.Server]
-	own      *handed // connections for the machine itself, where it is no server
 }
 
 // Listen opens the port; who connects waits for Serve.
@@ -72,9 +71,8 @@ func Listen(c Config) (*Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for other nodes and clients: %w: free the port, or choose another with --port", err)
 	}
-	e := &Listener{config: c, listener: limit(l, c.Limit)}
+	e := &Listener{config: c, listener: l.(Socket)}
 	e.journal = &stream{shared: e, accepted: make(chan net.Conn), closed: make(chan struct{})}
-	e.own = &handed{address: l.Addr(), accepted: make(chan net.Conn), closed: make(chan struct{})}
 	return e, nil
 }
 
@@ -85,21 +83,33 @@ func early(_, _ string, raw syscall.RawConn) error {
 	return cmp.Or(failed, err)
 }
 
-// Serve answers requests with s until Close. Only the first call does something.
-func (l *Listener) Serve(s *http.Server) error {
-	s.TLSConfig = l.config.Store.Listener("h2", "http/1.1", journalProtocol)
-	s.TLSNextProto = map[string]func(*http.Server, *tls.Conn, http.Handler){journalProtocol: l.journal.take}
-	s.Protocols = new(http.Protocols)
-	s.Protocols.SetHTTP1(true)
-	s.Protocols.SetHTTP2(true)
-	l.config.Clients.track(s)
-	l.server.Store(s)
-	listener := l.listener
-	if l.config.Servers != nil {
-		go l.sort()
-		listener = l.own
+// Serve is [Listener.Run] until Close.
+func (l *Listener) Serve(s *http.Server) error { return l.Run(context.Background(), s) }
+
+// Run accepts connections for s until ctx ends or l is closed. The end of ctx leaves the port and
+// its connections open, and Run can then be called again with the same server.
+func (l *Listener) Run(ctx context.Context, s *http.Server) error {
+	if l.server.Load() == nil {
+		s.TLSConfig = l.config.Store.Listener("h2", "http/1.1", journalProtocol)
+		s.TLSNextProto = map[string]func(*http.Server, *tls.Conn, http.Handler){journalProtocol: l.journal.take}
+		s.Protocols = new(http.Protocols)
+		s.Protocols.SetHTTP1(true)
+		s.Protocols.SetHTTP2(true)
+		l.config.Clients.track(s)
+		l.server.Store(s)
 	}
-	err := s.ServeTLS(listener, "", "")
+	var routing sync.WaitGroup
+	defer routing.Wait()
+	all := limit(Borrow(l.listener), l.config.Limit)
+	defer all.Close()
+	defer context.AfterFunc(ctx, func() { _ = all.Close() })()
+	var served net.Listener = all
+	if l.config.Servers != nil {
+		own := &handed{address: all.Addr(), accepted: make(chan net.Conn), closed: make(chan struct{})}
+		routing.Go(func() { l.route(all, own) })
+		served = own
+	}
+	err := s.ServeTLS(served, "", "")
 	if errors.Is(err, http.ErrServerClosed) || errors.Is(err, net.ErrClosed) {
 		return nil
 	}
@@ -109,7 +119,6 @@ func (l *Listener) Serve(s *http.Server) error {
 // Close ends all connections.
 func (l *Listener) Close() error {
 	l.journal.Close()
-	l.own.Close()
 	var errs []error
 	if s := l.server.Load(); s != nil {
 		errs = append(errs, s.Close())
@@ -120,10 +129,11 @@ func (l *Listener) Close() error {
 	return errors.Join(errs...)
 }
 
-// sort tells the connections for this machine from those for a server.
-func (l *Listener) sort() {
+// route passes the connections for this worker node to own, and forwards the others to a server.
+func (l *Listener) route(from net.Listener, own *handed) {
+	defer own.Close()
 	for {
-		c, err := l.listener.Accept()
+		c, err := from.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -139,7 +149,7 @@ func (l *Listener) sort() {
 				l.config.Log.Debug("closed a connection that does not use TLS", "peer", c.RemoteAddr(), "error", err)
 				c.Close()
 			case name == MachineName:
-				l.own.hand(all)
+				own.hand(all)
 			default:
 				l.pass(all)
 			}

@@ -14,7 +14,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/troupe-sh/troupe/cmd/trouped/local"
+	"github.com/troupe-sh/troupe/agent/daemon"
+	"github.com/troupe-sh/troupe/agent/datadir"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/agent/servicemanager"
 	"github.com/troupe-sh/troupe/internal/journald"
 	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/runtime/volume/external"
@@ -24,8 +27,7 @@ import (
 // exitRestart makes systemd start the agent again.
 const exitRestart = 75
 
-// Ends after which it does not help to start again before somebody has done something.
-// The unit of systemd knows them.
+// After these exit codes a restart does not help, so the systemd unit does not attempt one.
 const (
 	exitTaken    = 69 // another agent runs on the data directory
 	exitSettings = 78 // the settings are wrong
@@ -50,14 +52,14 @@ func run(args []string) (code int) {
 		return exitSettings
 	}
 	if o.CheckData {
-		if err := json.NewEncoder(os.Stdout).Encode(local.CheckDataDir(o.Dirs())); err != nil {
+		if err := json.NewEncoder(os.Stdout).Encode(datadir.Check(o.Dirs())); err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped:", err)
 			return 1
 		}
 		return 0
 	}
 	if o.CheckJoin {
-		newServers, err := local.CheckJoin(o)
+		newServers, err := datadir.CheckJoin(o)
 		if err != nil {
 			fmt.Fprintln(journald.Stderr(), "trouped:", err)
 			return exitSettings
@@ -67,16 +69,16 @@ func run(args []string) (code int) {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	service, began := local.UnderSystemd(), time.Now()
-	err = local.Run(ctx, o, service, hangups())
+	service, began := servicemanager.UnderSystemd(), time.Now()
+	err = daemon.Run(ctx, o, service, hangups())
 	if err != nil {
 		fmt.Fprintln(journald.Stderr(), "trouped:", err)
 	}
-	refused := local.RefusedError{}
+	refused := lifecycle.RefusedError{}
 	switch {
-	case errors.Is(err, local.ErrRestart) && service == nil:
+	case errors.Is(err, lifecycle.ErrRestart) && service == nil:
 		fmt.Fprintln(journald.Stderr(), "trouped: cannot restart; start the agent again:", replaceProcess())
-	case errors.Is(err, local.ErrRestart):
+	case errors.Is(err, lifecycle.ErrRestart):
 		return exitRestart
 	case errors.Is(err, place.ErrTaken):
 		return exitTaken
@@ -113,8 +115,7 @@ func mount(settings string) (code int) {
 	return 0
 }
 
-// hangups are the SIGHUPs from now on. One that comes while the agent starts
-// would end it, if nobody asked for them yet.
+// hangups subscribes to SIGHUP, which would otherwise terminate an agent that is still starting.
 func hangups() chan os.Signal {
 	c := make(chan os.Signal, 1)
 	signal.Notify(c, syscall.SIGHUP)

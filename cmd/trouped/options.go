@@ -11,24 +11,25 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/agent/datadir"
 	"github.com/troupe-sh/troupe/agent/defaults"
+	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/apiserver/oidc"
 	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cmd/internal/auditpolicy"
-	"github.com/troupe-sh/troupe/cmd/trouped/local"
 	"github.com/troupe-sh/troupe/internal/place"
 )
 
 // parse reads the agent's settings and checks them: from the file of --config, then
 // from the flags that were given.
-func parse(args []string) (*local.Settings, error) { return parseWith(args, local.Recorded) }
+func parse(args []string) (*settings.Settings, error) { return parseWith(args, datadir.Recorded) }
 
 // parseWith is parse for a node whose name and ranges default to those that recorded returns.
-func parseWith(args []string, recorded func(dirs place.Dirs, join string) place.Settings) (*local.Settings, error) {
-	o := &local.Settings{Config: *config.Default()}
+func parseWith(args []string, recorded func(dirs place.Dirs, join string) place.Settings) (*settings.Settings, error) {
+	o := &settings.Settings{Config: *config.Default()}
 	defaults.Unset(&o.Config)
-	o.Again = func() (*local.Settings, error) {
+	o.Again = func() (*settings.Settings, error) {
 		return parseWith(args, func(place.Dirs, string) place.Settings {
 			return place.Settings{Node: o.Name, PodCIDR: o.PodCIDR, ServiceCIDR: o.ServiceCIDR}
 		})
@@ -65,8 +66,8 @@ func parseWith(args []string, recorded func(dirs place.Dirs, join string) place.
 	if o.CheckData || o.CheckJoin || o.Restore.File != "" {
 		o.Name = "offline" // unused: the data directory has the name, and the host name may be invalid
 	}
-	o.Join = os.Getenv(place.JoinToken) // from the environment: it is seen by nobody else there
-	os.Unsetenv(place.JoinToken)        // what starts this agent again has no use for it
+	o.Join = os.Getenv(place.JoinToken) // unlike a flag, it is hidden from other users
+	os.Unsetenv(place.JoinToken)        // a restarted agent does not need it
 	defaults.Apply(&o.Config, recorded(o.Dirs(), o.Join))
 	if o.Name == "" {
 		host, err := os.Hostname()
@@ -78,8 +79,8 @@ func parseWith(args []string, recorded func(dirs place.Dirs, join string) place.
 	return o, complete(o)
 }
 
-// complete checks what is there together, and fills in what follows from it.
-func complete(o *local.Settings) (err error) {
+// complete validates the settings and parses their values.
+func complete(o *settings.Settings) (err error) {
 	if err := o.Complete(); err != nil {
 		return err
 	}
@@ -109,7 +110,7 @@ func complete(o *local.Settings) (err error) {
 			return err
 		}
 	}
-	// The agent removes what it finds in either and nobody wants.
+	// The agent deletes unknown containers and cgroups there, so two agents must not share them.
 	o.ContainerdNamespace, o.CgroupParent = cmp.Or(o.ContainerdNamespace, o.Dirs().Name()), cmp.Or(o.CgroupParent, o.Dirs().Name())
 	return o.Level.UnmarshalText([]byte(o.LogLevel))
 }

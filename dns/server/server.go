@@ -32,8 +32,6 @@ const (
 	connectionsMax = 1000
 	// packetsWait is how long the socket of packets is read at once, though nothing comes.
 	packetsWait = time.Hour
-	retryMin    = time.Second // after the address could not be had; doubles
-	retryMax    = 30 * time.Second
 )
 
 // Config is what a server works with.
@@ -92,35 +90,13 @@ func (s *Server) Customize(records custom.Records, upstreams custom.Upstreams) {
 // are others now, or say something else.
 func (s *Server) Forget() { s.upstream.forget() }
 
-// Run serves until ctx ends. What keeps it from its address is logged, and
-// tried again.
-func (s *Server) Run(ctx context.Context) {
-	wait := retryMin
-	for {
-		listening, err := s.serve(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		if listening {
-			wait = retryMin
-		}
-		s.config.Log.Error("cluster DNS is not serving on this node; retrying", "address", s.config.Addr.String(), "after", wait, "error", err)
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		}
-		wait = min(2*wait, retryMax)
-	}
-}
-
-// serve listens, and answers until ctx ends or the sockets break.
-func (s *Server) serve(ctx context.Context) (listening bool, err error) {
+// Run listens and serves until ctx ends or a socket fails.
+func (s *Server) Run(ctx context.Context) error {
 	packets, connections, err := s.config.Listen(ctx, s.config.Addr)
 	if err != nil {
-		return false, err
+		return fmt.Errorf("cluster DNS is not serving on this node: %w", err)
 	}
-	return true, s.Serve(ctx, packets, connections)
+	return s.Serve(ctx, packets, connections)
 }
 
 // Serve answers on a pair of sockets until ctx ends or they break, and then closes them.

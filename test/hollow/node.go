@@ -37,7 +37,7 @@ import (
 // resource metrics do not work. Actor messages use the next port.
 const port = 7443
 
-// node is one hollow node. It is assembled like a worker node in cmd/trouped/local, and runs
+// node is one hollow node. It is assembled like a worker node in agent/daemon, and runs
 // until the process exits.
 type node struct {
 	name    string

@@ -146,6 +146,8 @@ func TestEachLawFindsWhatBreaksIt(t *testing.T) {
 		"protoactor's cluster, tested": {Laws[5].Name, map[string]string{"actors/control/pods/x_test.go": "package pods\n\nimport _ \"github.com/asynkron/protoactor-go/router\"\n"}, "router"},
 		"Kubernetes in an actor":       {Laws[5].Name, importing(t, "actors/control/pods", "k8s.io/kubernetes/pkg/apis/core"), "k8s.io/kubernetes"},
 		"containerd in an actor":       {Laws[5].Name, importing(t, "actors/control/pods", "github.com/containerd/containerd/v2/client"), "containerd"},
+		"a goroutine in the agent":     {Laws[14].Name, map[string]string{"agent/member/a.go": "// Package member is.\npackage member\n\nfunc f() { go f() }\n"}, "unsupervised"},
+		"agent code below cmd":         {Laws[14].Name, importing(t, "cmd/trouped/host", "fmt"), "below agent"},
 		"raft in the agent":            {Laws[5].Name, importing(t, "cmd/trouped", "github.com/hashicorp/raft"), "raft"},
 
 		"os in api":            {Laws[6].Name, body("api", "api", "import \"os\"\n\nvar x = os.Args\n"), "os.Args"},

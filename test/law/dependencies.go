@@ -17,8 +17,9 @@ var assemblies = []string{Module + "/actors", Module + "/agent"}
 // adds a large test binary that every change to an actor invalidates.
 var assemblyUsers = []string{
 	"actors", "actors/control/controltest", "actors/control/guests", "actors/node/nodetest",
-	"agent", "apiserver", "apiserver/apiservertest", "cluster/join",
-	"cmd/troupe", "cmd/trouped", "cmd/trouped/local", "examples/controller", "sdk",
+	"agent", "agent/builtin", "agent/credentials", "agent/daemon", "agent/member", "agent/nodehost", "agent/replica", "agent/serving", "agent/singlenode",
+	"apiserver", "apiserver/apiservertest", "cluster/join",
+	"cmd/troupe", "cmd/trouped", "examples/controller", "sdk",
 	"test/bench", "test/e2e/security", "test/hollow", "test/member", "test/sim",
 }
 
@@ -38,7 +39,7 @@ func wholeAgent(s Source) (wrong []string) {
 
 // dashboardUsers are the only packages whose code or tests can depend on the dashboard.
 // The tests of apiserver check the authorization of every route.
-var dashboardUsers = []string{"apiserver", "apiserver/dashboard", "cmd/troupe", "cmd/trouped", "cmd/trouped/local"}
+var dashboardUsers = []string{"apiserver", "apiserver/dashboard", "cmd/troupe", "cmd/trouped", "agent/daemon"}
 
 // dashboardImports finds the other packages that depend on the dashboard.
 func dashboardImports(s Source) (wrong []string) {

@@ -31,7 +31,7 @@ func height(dir string) (layer int, roof string) {
 	return len(layers), ""
 }
 
-// adapters are known to commands and tests alone: who else needs one needs its port.
+// adapters are only for commands, tests and the packages below agent. Other code uses their ports.
 var adapters = []string{
 	"cluster/journal/raftlog", "cluster/consul", "cluster/issuer", "runtime/ctrd", "netproxy/arp", "netproxy/firewall", "netproxy/healthcheck", "netproxy/ingress/peers", "netproxy/ingress/process", "netproxy/ingress/server", "netproxy/nfqueue", "netproxy/nft", "netproxy/route", "dns/server",
 }
@@ -43,8 +43,8 @@ var shownPorts = []string{"runtime/container"} // its host ports are rules of ne
 var clients = map[string][]string{
 	"sdk":               {"sdk", "messages"},
 	"messages":          {"messages"},
-	"cmd/troupe":        {"cmd/internal", "cmd/troupe/internal", "sdk", "messages", "api"},
-	"cmd/troupe-keeper": {"cmd/internal", "runtime/keeper"},
+	"cmd/troupe":        {"cmd/internal", "cmd/troupe/internal", "agent/config", "agent/defaults", "agent/doctor", "internal", "sdk", "messages", "api"},
+	"cmd/troupe-keeper": {"internal", "runtime/keeper"},
 
 	"cmd/troupe-ingress":            {"netproxy/ingress/server"},
 	"cmd/containerd-shim-troupe-v2": {"runtime/shim"},
@@ -86,14 +86,14 @@ func forbidden(p *pkg, layer int, roof, dir string) string {
 		return "that is for tests"
 	case imported.under("sdk") && !p.under("cmd", "examples", "sdk"):
 		return "the SDK is for clients"
-	case p.forTests() && dir == "agent":
+	case p.forTests() && (dir == "agent" || dir == "agent/builtin"):
 		return "" // it assembles what they test
 	case target > layer && !imported.under("sdk"):
 		return "imports point down"
 	case target == layer && targetRoof != roof && !(within(p.dir, adapters...) && slices.Contains(shownPorts, dir)):
 		return fmt.Sprintf("%s and %s do not know each other", roof, targetRoof)
-	case within(dir, adapters...) && !p.under("cmd") && !p.forTests() && !sameAdapter(p.dir, dir):
-		return "an adapter is known to commands alone: use its port"
+	case within(dir, adapters...) && !p.under("cmd") && !strings.HasPrefix(p.dir, "agent/") && !p.forTests() && !sameAdapter(p.dir, dir):
+		return "an adapter is only for commands and the packages below agent: use its port"
 	case isKind(p.dir) && isKind(dir) && p.dir != dir:
 		return "actor kinds meet in messages and api"
 	case p.under(shared...) && isKind(dir) && !p.forTests():
@@ -127,7 +127,7 @@ var foreigners = []struct {
 	{"github.com/asynkron/protoactor-go/router", nil},
 	{"github.com/asynkron/protoactor-go/persistence", nil},
 	{"github.com/asynkron/protoactor-go/stream", nil},
-	{"github.com/asynkron/protoactor-go", []string{"actors", "cluster", "apiserver", "agent", "cmd/trouped"}},
+	{"github.com/asynkron/protoactor-go", []string{"actors", "cluster", "apiserver", "agent"}},
 	{"github.com/kopia/kopia", []string{"runtime/disk/backup"}},
 	{"k8s.io/kubernetes", []string{"api", "cluster/storage", "apiserver", "actors/control/guests", "actors/control/initial", "actors/control/persistentvolumes", "cluster/rights", "actors/control/scheduler", "actors/control/services", "actors/control/deployments", "actors/node/pods", "actors/node/podworker", "runtime/pod", "runtime/probe", "runtime/volume", "runtime/stream"}},
 	{"k8s.io/kubectl", []string{"cmd/troupe", "cmd/internal/english"}},

@@ -40,6 +40,7 @@ var Laws = []Law{
 	{"few test binaries link every actor", wholeAgent},
 	{"widely used packages avoid large libraries", heavyLibraries},
 	{"few packages link the dashboard", dashboardImports},
+	{"the agent's goroutines are supervised", unsupervised},
 }
 
 // Source is the module as it is written.

@@ -210,6 +210,7 @@ func (m *machine) assemble(j journal.Journal, replica func() *journal.Hub, leade
 			Network: actors.Network{Pods: netip.MustParsePrefix(podRange), Services: api.ServiceRange{Prefix: netip.MustParsePrefix(serviceRange)}, Domain: m.self.ClusterDomain},
 		},
 		Replica: replica, Leader: leader, Trees: m.host.Trees(), Fell: m.fell, Stepped: true, Ask: m.ask,
+		Features: append(m.publishing.features(), m.scaleToZero()),
 	}
 	if j != nil {
 		c.Journal = heard{j, m, m.host.life}
@@ -240,7 +241,7 @@ func (j heard) Leadership(f func(journal.Leadership)) {
 // lead runs the control tree whenever the machine leads.
 func (m *machine) lead(l *heartbeats.Leadership) {
 	awake := int(m.w.Seed() % 3) // 0: all, in so small a world
-	m.agent.Lead(m.publishing.control(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }, Patience: m.patience, Awake: awake, Leadership: l}))
+	m.agent.Lead(actors.ControlDeps{Seal: func(_ api.Key, value []byte) []byte { return value }, Patience: m.patience, Awake: awake, Leadership: l})
 }
 
 // startNode starts the node tree on what the machine has.
@@ -249,9 +250,7 @@ func (m *machine) startNode(d actors.MachineDeps) {
 	d.Lease, d.Runtime, d.Volumes, d.Probes, d.Disk, d.Host = &m.lease, newPortal(m), m.volumes, m.probes, m.disk, facts{m}
 	d.Table, d.Routes, d.Firewalls, d.DNS = newTablePortal(m), newRoutesPortal(m), &netfake.Firewalls{}, m.names
 	d.Filter = &netfake.Filter{}
-	m.holdPackets(&d)
 	m.compareClocks(&d)
-	m.publishing.node(&d)
 	d.Machine, d.Version, d.Backoff = m.self, "v1.36.3+troupe.test", 500*time.Millisecond
 	if err := m.agent.StartMachine(d); err != nil {
 		m.w.Failf("%v", err)

@@ -12,9 +12,11 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/control/addresses"
+	nodeaddresses "github.com/troupe-sh/troupe/actors/node/addresses"
 	nodeingress "github.com/troupe-sh/troupe/actors/node/ingress"
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/builtin"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/floating"
@@ -99,17 +101,15 @@ func (t *routeTable) apply(u *table.Update) *routeTable {
 	return t
 }
 
-func (p *publishing) control(d actors.ControlDeps) actors.ControlDeps {
-	if p != nil {
-		d.Issuer, d.Addresses = issuer.New(issuer.Options{}), addresses.Host{Prober: emptySubnet{}, APIPort: 7420}
+func (p *publishing) features() agent.Features {
+	if p == nil {
+		return agent.Features{{Control: builtin.Ingress(nodeingress.Deps{}).Control}}
 	}
-	return d
-}
-
-func (p *publishing) node(d *actors.MachineDeps) {
-	if p != nil {
-		port := publishingPortal{p, p.m.host.life}
-		d.Ingress, d.ARP, d.AddressPool = &nodeingress.Deps{Hub: p.m.hub(), Proxy: port}, arpPortal{port}, "192.0.2.200-192.0.2.203"
+	port := publishingPortal{p, p.m.host.life}
+	return agent.Features{
+		builtin.Ingress(nodeingress.Deps{Proxy: port}),
+		builtin.HTTPS(issuer.New(issuer.Options{})),
+		builtin.FloatingAddresses(addresses.Host{Prober: emptySubnet{}, APIPort: 7420}, func(netip.Addr) nodeaddresses.Network { return arpPortal{port} }, "192.0.2.200-192.0.2.203"),
 	}
 }
 

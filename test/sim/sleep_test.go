@@ -14,12 +14,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/troupe-sh/troupe/actors"
 	nodesleep "github.com/troupe-sh/troupe/actors/node/sleep"
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/builtin"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/sleep"
+	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/hold"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 const sleepAfter = 8 * time.Second
@@ -217,12 +220,15 @@ type packetQueue struct {
 	ids     uint32
 }
 
-// holdPackets lets the agent that is starting hold connections, if the scenario has any.
-func (m *machine) holdPackets(d *actors.MachineDeps) {
-	if m.packets != nil {
-		d.Sleep = &nodesleep.Deps{Table: hold.Track(d.Table, func() error { return nil }), Packets: m.packets}
-		d.Table = d.Sleep.Table
+// scaleToZero lets the agent that is starting hold connections, if the scenario has any.
+func (m *machine) scaleToZero() agent.Feature {
+	f := builtin.ScaleToZero(func(t netproxy.Table) nodesleep.Deps {
+		return nodesleep.Deps{Table: hold.Track(t, func() error { return nil }), Packets: m.packets}
+	})
+	if m.packets == nil {
+		f.Node = nil
 	}
+	return f
 }
 
 // Listen implements [hold.Kernel].

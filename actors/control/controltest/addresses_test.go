@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/control/addresses"
 	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/agent/builtin"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -76,7 +77,7 @@ func (l *lan) Probe(_ context.Context, targets []netip.Addr) (map[netip.Addr]flo
 // runOnLAN starts a control tree with the servers leader, n2 and n3.
 func runOnLAN(t *testing.T, body func(w *controltest.World, l *lan)) {
 	l := &lan{hosts: []string{"10.0.0.2", "10.0.0.3"}}
-	controltest.RunWith(t, actors.ControlDeps{Addresses: addresses.Host{Prober: l, APIPort: 7420}}, func(w *controltest.World) {
+	controltest.RunWith(t, actors.ControlDeps{}, func(w *controltest.World) {
 		for i, name := range []string{"leader", "n2", "n3"} {
 			w.Put(&corev1.Node{
 				ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{api.JournalAnnotation: name}},
@@ -87,7 +88,7 @@ func runOnLAN(t *testing.T, body func(w *controltest.World, l *lan)) {
 			})
 		}
 		body(w, l)
-	})
+	}, builtin.FloatingAddresses(addresses.Host{Prober: l, APIPort: 7420}, nil, ""))
 }
 
 func setPool(w *controltest.World, node, pool string) {

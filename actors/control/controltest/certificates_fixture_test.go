@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/agent/builtin"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/certificate"
 	"github.com/troupe-sh/troupe/api/command"
@@ -175,13 +176,13 @@ func runWithIssuer(t *testing.T, body func(w certificateWorld)) {
 
 func runSeriallyWithIssuer(t *testing.T, body func(w certificateWorld)) {
 	ca := &fakeCA{Issuer: issuer.New(issuer.Options{}), caState: caState{txt: map[string]bool{}}}
-	controltest.RunWith(t, actors.ControlDeps{Issuer: ca}, func(w *controltest.World) {
+	controltest.RunWith(t, actors.ControlDeps{}, func(w *controltest.World) {
 		ca.edit(func(*caState) { ca.w = w })
 		w.Advance(time.Second)
 		status := ingressapi.NodeStatus{Ports: []uint16{80, 443}}
 		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Annotations: map[string]string{ingressapi.NodeAnnotation: status.Annotation()}}})
 		body(certificateWorld{w, ca})
-	})
+	}, builtin.HTTPS(ca))
 }
 
 func secretKey(namespace, name string) api.Key {

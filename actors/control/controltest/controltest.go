@@ -21,7 +21,9 @@ import (
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/kit/actortest"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	nodeingress "github.com/troupe-sh/troupe/actors/node/ingress"
 	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/builtin"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/kubescheme"
@@ -59,8 +61,8 @@ func Run(t *testing.T, body func(w *World)) {
 	RunWith(t, actors.ControlDeps{}, body)
 }
 
-// RunWith is Run for a tree that has more to work with.
-func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World)) {
+// RunWith is Run with further dependencies, and with features that need adapters.
+func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World), features ...agent.Feature) {
 	t.Helper()
 	d.Seal = func(_ api.Key, value []byte) []byte { return value }
 	synctest.Test(t, func(t *testing.T) {
@@ -72,7 +74,8 @@ func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World)) {
 				Network: actors.Network{Pods: netip.MustParsePrefix("10.244.0.0/16"), Services: api.ServiceRange{Prefix: netip.MustParsePrefix("10.96.0.0/16")}, Domain: "cluster.local"},
 			},
 			Replica: w.Journal.Hub, Journal: oneTerm{w.Journal},
-			Fell: func(tree string, err error) { t.Errorf("the %s tree fell: %v", tree, err) },
+			Features: append(features, builtin.Ingress(nodeingress.Deps{}), builtin.ScaleToZero(nil)),
+			Fell:     func(tree string, err error) { t.Errorf("the %s tree fell: %v", tree, err) },
 		})
 		w.Agent.Lead(d)
 		w.Tree = w.Agent.Control()

@@ -98,7 +98,7 @@ func (w *World) StartAgent() {
 	w.T.Helper()
 	w.lives++
 	c := w.Agent.Config
-	c.Node = Node
+	c.Node, c.Features = Node, nil
 	w.agent = agent.New(c)
 	err := w.agent.StartMachine(actors.MachineDeps{
 		Registry: func() *actor.PID { return w.gate }, Liveness: w.liveness, Lease: &w.Lease,

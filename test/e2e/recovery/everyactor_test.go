@@ -3,9 +3,15 @@
 package recovery_test
 
 import (
+	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
+	"net"
+	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/troupe-sh/troupe/test/e2e"
@@ -32,24 +38,11 @@ func TestEveryActorFails(t *testing.T) {
 		}
 	}
 	slices.Sort(paths)
-	if len(paths) < 8 {
+	if len(paths) < 8 || !slices.Contains(paths, "host/dns") {
 		t.Fatalf("only these actors: %v", paths)
 	}
 	for _, path := range paths {
-		was := e2e.Actors(t, h)
-		h.Troupe("actors", "restart", path)
-		lab.Eventually(t, e2e.Timeout, path+" runs again", func() error {
-			now, ok := e2e.Actors(t, h)[path]
-			if !ok || now.State != "Running" || now.Restarts != was[path].Restarts+1 {
-				return fmt.Errorf("%+v", now)
-			}
-			return nil
-		})
-		for p, a := range e2e.Actors(t, h) {
-			if b, ok := was[p]; ok && p != path && a.Restarts != b.Restarts {
-				t.Errorf("%s failed, and %s was restarted", path, p)
-			}
-		}
+		failActor(t, h, path)
 		// The work is done, once.
 		replicas++
 		h.Troupe("scale", "rc", "web", fmt.Sprintf("--replicas=%d", replicas))
@@ -60,5 +53,68 @@ func TestEveryActorFails(t *testing.T) {
 		if lives[name] != l {
 			t.Errorf("pod %s was %+v, is %+v", name, l, lives[name])
 		}
+	}
+}
+
+// failActor injects a failure, and checks that only this actor restarts.
+func failActor(t *testing.T, h *lab.Host, path string) {
+	t.Helper()
+	was := e2e.Actors(t, h)
+	h.Troupe("actors", "restart", path)
+	var now map[string]e2e.Actor
+	lab.Eventually(t, e2e.Timeout, path+" runs again", func() error {
+		if now = e2e.Actors(t, h); now[path].State != "Running" || now[path].Restarts != was[path].Restarts+1 {
+			return fmt.Errorf("%+v", now[path])
+		}
+		return nil
+	})
+	for p, a := range now {
+		if b, ok := was[p]; ok && p != path && a.Restarts != b.Restarts {
+			t.Errorf("%s failed, and %s was restarted", path, p)
+		}
+	}
+}
+
+func TestEveryActorFailsInTheHostTreesOfACluster(t *testing.T) {
+	t.Parallel()
+	manual, err := os.ReadFile("../../../docs/reference/host-services.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := e2e.StartCluster(t, 1, 1)
+	server, worker := c.Hosts[0], c.Hosts[1]
+	for _, h := range c.Hosts {
+		pid, failed := h.PID(), 0
+		for path := range e2e.Actors(t, h) {
+			if name, ok := strings.CutPrefix(path, "host/"); ok {
+				if failed++; !strings.Contains(string(manual), "`"+name+"`") {
+					t.Errorf("the manual does not list %s", path)
+				}
+				failActor(t, h, path)
+			}
+		}
+		if failed < 15 || h.PID() != pid {
+			t.Errorf("%d services failed, and the agent's PID went from %d to %d", failed, pid, h.PID())
+		}
+		resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return h.Dial(ctx, network, "10.96.0.10:53")
+		}}
+		lab.Eventually(t, e2e.Timeout, "DNS and the kubelet API work", func() error {
+			if _, err := resolver.LookupHost(t.Context(), "kubernetes.default.svc.cluster.local."); err != nil {
+				return err
+			}
+			_, err := h.HTTP().Get("https://127.0.0.1:10250/healthz")
+			if untrusted := (*tls.CertificateVerificationError)(nil); !errors.As(err, &untrusted) {
+				return fmt.Errorf("got %v, want a TLS handshake", err)
+			}
+			return nil
+		})
+	}
+	// Both TLS ports accept new connections, and both nodes discover a new one.
+	late := c.Host("m3")
+	c.Invite(late, "node")
+	late.Up()
+	for _, h := range []*lab.Host{worker, late} {
+		e2e.WaitOutput(t, server, "api-cluster", "actors", "--node", h.Name)
 	}
 }

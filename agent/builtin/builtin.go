@@ -1,0 +1,49 @@
+// Package builtin declares Troupe's optional features. Each has one file, with a function that
+// declares it in terms of its ports, and a method of [Host] that supplies the real adapters.
+package builtin
+
+import (
+	"context"
+	"net/http"
+	"net/netip"
+	"time"
+
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/apiserver/clusterimages"
+	"github.com/troupe-sh/troupe/netproxy/nft"
+	"github.com/troupe-sh/troupe/runtime/layers"
+)
+
+// All is the list of features of an agent on a real host.
+func All(h Host) agent.Features {
+	proxy := h.ingressProxy()
+	return agent.Features{
+		h.ingress(proxy),
+		h.https(),
+		h.floatingAddresses(),
+		h.scaleToZero(proxy),
+		h.clusterImages(),
+	}
+}
+
+// Host is what features can use of the agent and its host.
+type Host struct {
+	Agent     *agent.Agent
+	Settings  *settings.Settings
+	Peers     Peers
+	HostPorts *nft.HostPorts
+	Images    *clusterimages.Service
+	OpenLayer layers.Open
+
+	// LastContact returns, on the leader, how long ago each server responded, by Raft ID.
+	LastContact func() map[string]time.Duration
+	// ServeAPI serves the API at a further address until ctx ends.
+	ServeAPI func(ctx context.Context, at netip.AddrPort) error
+}
+
+// Peers connects to other nodes and authenticates them.
+type Peers interface {
+	Transport(node string) (*http.Transport, error)
+	Sender(*http.Request) (node string)
+}

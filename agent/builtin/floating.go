@@ -1,0 +1,145 @@
+package builtin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/control/addresses"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	nodeaddresses "github.com/troupe-sh/troupe/actors/node/addresses"
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/netproxy/arp"
+	"github.com/troupe-sh/troupe/netproxy/nft"
+)
+
+const (
+	// handOverTimeout bounds the wait for other nodes to take this node's floating addresses.
+	handOverTimeout = 2 * time.Second
+	// startupRenewal bounds renewAddresses, which does not hear of a newer holder.
+	startupRenewal = 30 * time.Second
+)
+
+// FloatingAddresses declares the addresses that move between nodes. network returns the adapter for
+// a node with the address own, and pool is a server's --address-pool.
+func FloatingAddresses(leader addresses.Host, network func(own netip.Addr) nodeaddresses.Network, pool string) agent.Feature {
+	return agent.Feature{
+		Control: func(d actors.ControlDeps) []supervise.Node {
+			return []supervise.Node{supervise.Leaf("addresses", "allocates floating addresses and selects their holders", reconcile.New(d.Reconciler(), addresses.New(addresses.Config{
+				Host: leader, Hub: d.Journal.Hub(), Log: d.Log, Node: d.Node, Ranges: d.Ranges(), Silence: d.Patience.Filled().Silence, NoLoadBalancer: d.NoLoadBalancer,
+			}), addresses.Resources...))}
+		},
+		Node: func(d *actors.MachineDeps) []supervise.Node {
+			return []supervise.Node{supervise.Leaf("addresses", "holds and announces this node's floating addresses", nodeaddresses.New(nodeaddresses.Config{
+				Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Feed: d.Feed, Network: network(cmp.Or(d.Private, d.Public)), Pool: pool,
+			}))}
+		},
+	}
+}
+
+func (h Host) floatingAddresses() agent.Feature {
+	leader := addresses.Host{Prober: arp.New(netip.Addr{}), APIPort: uint16(h.Settings.Port), Contact: h.LastContact}
+	f := FloatingAddresses(leader, func(own netip.Addr) nodeaddresses.Network { return floatingNetwork{arp.New(own), h.HostPorts} }, h.addressPool())
+	deadline := time.Now().Add(startupRenewal)
+	f.Startup = []lifecycle.Service{{Name: "address-leases", Purpose: "renews the floating addresses while the agent starts", Run: func(ctx context.Context) error {
+		return h.renewAddresses(ctx, deadline)
+	}}}
+	if h.Agent.Journal != nil {
+		f.Services = []lifecycle.Service{{Name: "api-floating", Purpose: "serves the API at its floating address, if it has one", Run: h.serveFloatingAPI}}
+	}
+	f.Stopping = h.handOverAddresses
+	return f
+}
+
+// floatingNetwork holds floating addresses, and keeps the pods' host ports off them.
+type floatingNetwork struct {
+	*arp.Host
+	hostPorts *nft.HostPorts
+}
+
+// Hold excludes the addresses from host ports before the kernel answers for them.
+func (n floatingNetwork) Hold(ctx context.Context, grants []floating.Grant) error {
+	held := make([]netip.Addr, len(grants))
+	for i, g := range grants {
+		held[i] = g.Address
+	}
+	return errors.Join(n.hostPorts.Exclude(held), n.Host.Hold(ctx, grants))
+}
+
+// renewAddresses renews the leases of this node's floating addresses during the start of the agent,
+// which outlasts a lease if there is no quorum. The first renewal is delayed, so that an agent in a
+// crash loop lets the leases expire.
+func (h Host) renewAddresses(ctx context.Context, deadline time.Time) error {
+	for kernel := arp.New(netip.Addr{}); lifecycle.Sleep(ctx, 500*time.Millisecond) && time.Now().Before(deadline); {
+		var object api.Object
+		if record, ok := h.Agent.Replica().Get(api.Key{Resource: "nodes", Name: h.Agent.Node}); ok {
+			object, _ = record.Object() // an unreadable Node has no grants
+		}
+		node, _ := object.(*corev1.Node)
+		if err := kernel.Renew(ctx, floating.GrantsOf(node)); err != nil {
+			return fmt.Errorf("cannot renew the leases of floating addresses: %w", err)
+		}
+	}
+	return nil
+}
+
+// addressPool returns the setting that this node publishes, and warns of likely mistakes.
+func (h Host) addressPool() string {
+	setting := h.Settings.AddressPool
+	if setting == "" {
+		return ""
+	}
+	if h.Agent.Journal == nil {
+		h.Agent.Log.Warn("--address-pool is ignored on a worker node: set it on a server")
+		return ""
+	}
+	pool, _ := floating.ParsePool(setting) // the configuration was validated
+	if outside, _ := arp.OutsideSubnets(pool); outside.IsValid() {
+		h.Agent.Log.Warn("--address-pool has addresses outside this host's subnets: clients reach them only if a router delivers them to this network", "first", outside)
+	}
+	return setting
+}
+
+// serveFloatingAPI keeps this server listening at the API's floating address, ready to take it over.
+func (h Host) serveFloatingAPI(ctx context.Context) error {
+	moved := errors.New("the API's floating address has changed")
+	for hub := h.Agent.Replica(); ; {
+		at := floating.Read(hub).APIEndpoint()
+		group, ctx := errgroup.WithContext(ctx)
+		if at.IsValid() {
+			group.Go(func() error { return h.ServeAPI(ctx, at) })
+		}
+		group.Go(func() error {
+			return cmp.Or(hub.Until(ctx, func(s *journal.State) bool { return floating.Read(s).APIEndpoint() != at }, api.ConfigMaps), moved)
+		})
+		if err := group.Wait(); !errors.Is(err, moved) {
+			return err
+		}
+	}
+}
+
+// handOverAddresses moves the floating addresses that the agent's exit would interrupt: all of
+// them for "troupe down" or a host shutdown, and otherwise only the API's.
+func (h Host) handOverAddresses() {
+	m := floating.HandOver{Because: floating.Restarting}
+	dirs := h.Settings.Dirs()
+	if _, err := os.Stat(dirs.PIDFile()); err != nil || dirs.IsStopping() { // a host shutdown removes the PID file
+		m.Because = floating.Stopping
+	}
+	if _, err := h.Agent.Ask(h.Agent.System.NewLocalPID(actors.AddressesPath), m, handOverTimeout); err != nil {
+		h.Agent.Log.Warn("exiting before another node has taken this node's floating addresses", "error", err)
+	}
+}

@@ -1,0 +1,84 @@
+package builtin
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/control/gateways"
+	"github.com/troupe-sh/troupe/actors/control/ingresses"
+	"github.com/troupe-sh/troupe/actors/control/ingressservice"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	nodeingress "github.com/troupe-sh/troupe/actors/node/ingress"
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/netproxy/ingress"
+	"github.com/troupe-sh/troupe/netproxy/ingress/peers"
+	proxyprocess "github.com/troupe-sh/troupe/netproxy/ingress/process"
+	"github.com/troupe-sh/troupe/netproxy/ingress/table"
+)
+
+// portReclaim is how long a port that a host process has used must stay free before the ingress takes it.
+const portReclaim = 10 * time.Second
+
+// Ingress declares the built-in ingress with Gateway API.
+func Ingress(node nodeingress.Deps) agent.Feature {
+	return agent.Feature{
+		Control: func(d actors.ControlDeps) []supervise.Node {
+			hub, shell := d.Journal.Hub(), d.Reconciler()
+			sites := ingresses.NewController(hub)
+			return []supervise.Node{
+				d.Family(ingressapi.Ingresses, "publishes its addresses and reports conflicts", ingresses.Also(), sites.Route, func(key api.Key) actor.Producer {
+					return reconcile.New(shell, sites.Decider(key))
+				}),
+				supervise.Leaf("ingressservice", "maintains the troupe-ingress Service, which also reserves the ingress's ports", reconcile.New(shell, ingressservice.New(hub), ingressservice.Resources...)),
+				supervise.Leaf("gateways", "translates Gateways and their routes for the nodes, and maintains their status", reconcile.New(shell, gateways.New(hub), gateways.Resources...)),
+			}
+		},
+		Node: func(d *actors.MachineDeps) []supervise.Node {
+			c := nodeingress.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Deps: node}
+			c.Hub = d.Hub
+			d.Hooks.Drain, d.Hooks.CheckPorts = d.PID(actors.IngressPath), c.CheckPorts
+			return []supervise.Node{supervise.Leaf("ingress", "runs the proxy that serves Ingresses", nodeingress.New(c))}
+		},
+	}
+}
+
+func (h Host) ingressProxy() *proxyprocess.Proxy {
+	return proxyprocess.New(proxyprocess.Config{
+		Log: h.Agent.Log, RunDir: h.Settings.RunDir, DataDir: h.Settings.DataDir, Reclaim: portReclaim,
+		Program: func() (string, error) { return settings.Program("troupe-ingress") },
+	})
+}
+
+func (h Host) ingress(proxy *proxyprocess.Proxy) agent.Feature {
+	a, c, others := h.Agent, h.Settings.Ingress, peers.Client(h.Peers.Transport)
+	balancers, _ := ingress.ParseRanges(c.ProxyProtocolFrom) // the configuration has been validated
+	proxies, proxyServices := ingress.ParseTrustedProxies(c.TrustedProxies)
+	f := Ingress(nodeingress.Deps{
+		Proxy: proxy, Peers: others, Disabled: !c.Enabled, TrustedServices: proxyServices,
+		Settings: table.Settings{
+			MaxConnections: c.MaxConnections, MaxClientConnections: c.MaxClientConnections, ProxyProtocolFrom: balancers, TrustedProxies: proxies, AccessLog: c.AccessLog,
+		},
+	})
+	own := peers.Local{Stats: proxy.Stats, Drain: func(m ingress.Drain) ingress.Drained {
+		reply, _ := a.Ask(a.System.NewLocalPID(actors.IngressPath), m, 3*ingress.DrainAttempt) // without a reply, the pod is not drained
+		drained, _ := reply.(ingress.Drained)
+		return drained
+	}}
+	f.ServePeers = func(next http.Handler) http.Handler { return peers.Serve(next, h.Peers.Sender, own) }
+	a.Metrics.MustRegister(proxy)
+	a.RouteStats = func(ctx context.Context, node, namespace, name string) ([]table.RouteStats, error) {
+		if node == a.Node {
+			return own.RouteStats(ctx, namespace, name)
+		}
+		return others.RouteStats(ctx, node, namespace, name)
+	}
+	return f
+}

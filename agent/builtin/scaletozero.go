@@ -1,0 +1,36 @@
+package builtin
+
+import (
+	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/control/sleep"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	nodesleep "github.com/troupe-sh/troupe/actors/node/sleep"
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/netproxy"
+	"github.com/troupe-sh/troupe/netproxy/hold"
+	proxyprocess "github.com/troupe-sh/troupe/netproxy/ingress/process"
+	"github.com/troupe-sh/troupe/netproxy/nfqueue"
+	"github.com/troupe-sh/troupe/netproxy/nft"
+)
+
+// ScaleToZero declares the sleep of idle workloads. node returns the node actor's dependencies,
+// whose Table wraps the given one and replaces it for all other actors.
+func ScaleToZero(node func(netproxy.Table) nodesleep.Deps) agent.Feature {
+	return agent.Feature{
+		Control: func(d actors.ControlDeps) []supervise.Node {
+			return []supervise.Node{supervise.Leaf("sleep", "scales idle workloads to zero and wakes them", reconcile.New(d.Reconciler(), sleep.New(d.Journal.Hub()), sleep.Resources...))}
+		},
+		Node: func(d *actors.MachineDeps) []supervise.Node {
+			c := nodesleep.Config{Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Feed: d.Feed, Public: d.Public, Private: d.Private, Deps: node(d.Table)}
+			d.Table = c.Table
+			return []supervise.Node{supervise.Leaf("sleep", "holds connections to sleeping Services, and reports which are in use", nodesleep.New(c))}
+		},
+	}
+}
+
+func (h Host) scaleToZero(proxy *proxyprocess.Proxy) agent.Feature {
+	return ScaleToZero(func(t netproxy.Table) nodesleep.Deps {
+		return nodesleep.Deps{Table: hold.Track(t, nft.New(0).CheckQueue), Packets: nfqueue.Kernel{}, Ingress: proxy.IdleTimes}
+	})
+}

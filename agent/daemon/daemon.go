@@ -1,0 +1,219 @@
+// Package daemon runs the agent on a real host. [Run] is the start-up sequence: each step opens one
+// part from the results of earlier steps and defers its Close, so the agent stops in reverse order.
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+
+	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/agent/builtin"
+	"github.com/troupe-sh/troupe/agent/credentials"
+	"github.com/troupe-sh/troupe/agent/datadir"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/agent/logging"
+	"github.com/troupe-sh/troupe/agent/member"
+	"github.com/troupe-sh/troupe/agent/nodehost"
+	"github.com/troupe-sh/troupe/agent/servicemanager"
+	"github.com/troupe-sh/troupe/agent/serving"
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/apiserver/clusterimages"
+	"github.com/troupe-sh/troupe/cluster/listener"
+	"github.com/troupe-sh/troupe/internal/build"
+	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/runtime/disk"
+)
+
+// Run runs the agent until signaled ends or a part fails. It reloads the settings at each hangup.
+// systemd is nil unless the agent is a systemd service.
+func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager.Systemd, hangups <-chan os.Signal) error {
+	level := &slog.LevelVar{}
+	level.Set(s.Level)
+	log := logging.New(s.Name, s.Dirs().Log(), level)
+	unlock, err := lockDirs(s.Dirs())
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	switch {
+	case s.Recover:
+		return datadir.Recover(s, log)
+	case s.Restore.File != "":
+		return datadir.Restore(s, log, os.Stdout)
+	}
+	if err := datadir.Prepare(s, log); err != nil {
+		return err
+	}
+	if err := s.Unchanged(); err != nil {
+		return err
+	}
+	manager, err := servicemanager.Open(signaled, servicemanager.Config{Dirs: s.Dirs(), Socket: s.Socket, Systemd: systemd, Restart: s.Restart, Log: log})
+	if err != nil {
+		return err
+	}
+	defer manager.Close()
+	err = run(signaled, s, manager, level, hangups)
+	if signaled.Err() != nil && errors.Is(err, context.Canceled) { // stopped while waiting for other nodes
+		return nil
+	}
+	return err
+}
+
+func lockDirs(dirs place.Dirs) (unlock func(), err error) {
+	if err := dirs.Own(); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(os.MkdirAll(dirs.Data, 0o755), os.MkdirAll(dirs.Run, 0o755)); err != nil {
+		return nil, err
+	}
+	return dirs.Lock()
+}
+
+func run(signaled context.Context, s *settings.Settings, manager *servicemanager.Manager, level *slog.LevelVar, hangups <-chan os.Signal) (err error) {
+	closeAndReport := func(c io.Closer) { err = errors.Join(err, c.Close()) }
+	ctx, cancel := context.WithCancelCause(signaled) // ends when the agent must stop
+	defer cancel(nil)
+	log, exit := manager.Log, lifecycle.Exit(cancel)
+
+	// The actor system and the host tree.
+	system := supervise.NewSystem(log)
+	defer system.Shutdown()
+	tree, err := lifecycle.StartTree(system, log, func(err error) { exit.Failed("host", err) })
+	if err != nil {
+		return err
+	}
+	defer tree.Stop()
+
+	// The volumes come early, because this resumes pods that an interrupted backup left paused.
+	disks := disk.Open(disk.Dir(s.DataDir), s.CgroupParent, log)
+	disks.Watchdog = func() (string, error) { return settings.Program("troupe-backup") }
+	defer disks.Close()
+
+	// Cluster membership.
+	clients := &listener.Clients{}
+	cluster, err := member.Open(ctx, member.Config{Settings: s, System: system, Clients: clients, Exit: exit, Log: log})
+	if err != nil {
+		return err
+	}
+	defer closeAndReport(cluster)
+	if cluster != nil {
+		defer tree.Start(cluster.PortService(), priorityService(log))()
+	}
+
+	// The cluster state and the container runtime.
+	state, containers, err := openStateAndRuntime(ctx, s, cluster, log)
+	defer closeAndReport(state)
+	defer containers.Close()
+	if err != nil {
+		return err
+	}
+	manager.UseKeeper(containers.Keeper)
+	defer tree.Start(append(containers.Services(), state.CacheService())...)()
+	if err := datadir.CheckFeatures(state.Hub().Snapshot()); err != nil { // before this server can lead
+		return err
+	}
+	if err := s.BypassProxy(); err != nil { // a joining node has just learned the cluster's ranges
+		return err
+	}
+
+	// The agent with its features, the cluster tree and the control tree.
+	spans, closeTraces, err := openTraces(ctx, s, log)
+	if err != nil {
+		return err
+	}
+	defer closeTraces()
+	a := newAgent(s, system, cluster, state, exit, log)
+	a.Host, a.Spans, a.Listeners = tree.Running, spans, containers.Listeners
+	defer a.Stop()
+	single, renewer := openIdentity(ctx, s, cluster, state, exit, log)
+	keys, err := credentials.Open(a, renewer, clients)
+	if err != nil {
+		return err
+	}
+	ports := &serving.Listeners{Agent: a, Credentials: keys, Clients: clients}
+	pushed := a.ClusterImages(clusterimages.Config{Store: containers.Containers, Servers: cluster.Servers, Workers: cluster.Workers})
+	a.Features = builtin.All(builtin.Host{
+		Agent: a, Settings: s, Peers: cluster, LastContact: state.LastContact, ServeAPI: ports.CertifyAndServe,
+		HostPorts: containers.HostPorts, Images: pushed, OpenLayer: containers.Containers.Layer,
+	})
+	startup, permanent := a.Features.Services()
+	endStartup := tree.Start(startup...)
+	defer endStartup()
+	if cluster != nil {
+		following, err := cluster.Start(a)
+		if err != nil {
+			return err
+		}
+		defer tree.Start(following...)()
+	}
+	if state.Journal != nil {
+		a.Lead(controlDeps(s, a, cluster, state, keys))
+	}
+
+	// The API. The remaining steps ignore signals, so that a host shutdown finds a working node.
+	running, stopRunning := context.WithCancel(context.Background())
+	defer stopRunning()
+	served, err := serving.Open(running, serving.Config{
+		Settings: s, Agent: a, Cluster: cluster, Single: single, Credentials: keys, Listeners: ports,
+		Replica: state, Runtime: containers, Disks: disks, Images: pushed, LogLevel: level,
+	})
+	if err != nil {
+		return err
+	}
+	defer served.Close()
+	defer tree.Start(append(permanent, served.Services(manager.API)...)...)()
+	if err := state.Await(ctx); err != nil || ctx.Err() != nil {
+		return cmp.Or(signaled.Err(), context.Cause(ctx), err)
+	}
+	if err := datadir.CheckFeatures(state.Hub().Snapshot()); err != nil {
+		return err
+	}
+	defer tree.Start(datadir.FormatService(s.Dirs(), state.Hub(), exit))()
+
+	// The node tree.
+	endStartup()
+	node, err := nodehost.Open(running, nodehost.Config{
+		Settings: s, Agent: a, Cluster: cluster, Credentials: keys, Replica: state, Runtime: containers, API: served,
+		Disks: disks, ListenDNS: manager.ListenDNS, Exit: exit,
+	})
+	if err != nil {
+		return err
+	}
+	defer tree.Start(node.Services...)()
+	if err := a.StartMachine(node.Deps); err != nil {
+		return err
+	}
+	defer a.StopMachine()
+
+	// Readiness.
+	s.Record(log)
+	reload := reloader{settings: s, level: level, api: served, node: node, history: state.History, log: log}
+	defer tree.Start(reloadService(hangups, reload.run), memoryService())()
+	if err := manager.Guard(running); err != nil {
+		return err
+	}
+	if cluster != nil {
+		<-cluster.RemovalChecked() // so that "troupe up" can report a removal
+	}
+	if err := manager.Started(statusLine(a)); err != nil {
+		return err
+	}
+	log.Info("agent is up", "version", build.Version(), "socket", s.Socket)
+	if cluster != nil && manager.Systemd != nil {
+		defer tree.Start(manager.Systemd.StatusService(func() string { return statusLine(a) }))()
+	}
+
+	if <-ctx.Done(); signaled.Err() == nil {
+		return manager.Failed(context.Cause(ctx))
+	}
+	if manager.HostIsShuttingDown(running) {
+		stopPods(running, a, s, manager)
+	}
+	a.Features.Stopping()
+	manager.Signaled()
+	return nil
+}

@@ -1,0 +1,93 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/cluster/discovery"
+	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/advice"
+	"github.com/troupe-sh/troupe/internal/place"
+)
+
+// Check verifies the journal, keys and certificates of a stopped agent as its next
+// start will, and changes nothing.
+func Check(dirs place.Dirs) place.DataCheck {
+	check, err := verify(dirs)
+	var advised *advice.Error
+	switch {
+	case errors.As(err, &advised):
+		return place.DataCheck{Refused: true, Found: advised.Problem.Error(), Remedy: advised.Remedy()}
+	case errors.As(err, &lifecycle.RefusedError{}):
+		return place.DataCheck{Refused: true, Found: err.Error(), Remedy: "upgrade Troupe on this node"}
+	case err != nil:
+		return place.DataCheck{Refused: true, Found: err.Error(), Remedy: "check the disk and the permissions of " + dirs.Data}
+	}
+	return check
+}
+
+func verify(dirs place.Dirs) (check place.DataCheck, err error) {
+	d, err := Read(dirs, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return check, err
+	}
+	repairs, err := d.checkKeys(false)
+	if err != nil {
+		return check, err
+	}
+	var problems []string
+	for _, r := range repairs {
+		problems = append(problems, r.problem.Error())
+	}
+	check.Found = "keys and certificates are intact"
+	if !d.isMember() || d.isServer() {
+		report, err := raftlog.Check(d.JournalOptions())
+		if err != nil {
+			return check, err
+		}
+		switch {
+		case report.Damage != nil && !d.hasPeers() && d.FindQuorum() == nil:
+			return check, d.AdviseOnJournal(report.Damage)
+		case report.Damage != nil:
+			return place.DataCheck{Found: report.Damage.Error(), Remedy: "start the agent: it rebuilds the journal from the leader, if a majority of the servers is intact"}, nil
+		case len(report.Repairable) > 0:
+			problems = append(problems, "damaged files that the journal does not need: "+strings.Join(report.Repairable, ", "))
+		}
+		check.Found = fmt.Sprintf("keys, certificates and %d journal entries are intact", report.Entries)
+		if len(report.SetAside) > 0 {
+			check.Found += "; earlier repairs left old files in " + strings.Join(report.SetAside, ", ")
+		}
+	}
+	if len(problems) > 0 {
+		return place.DataCheck{Found: strings.Join(problems, "; "), Remedy: "start the agent: it repairs this and loses nothing"}, nil
+	}
+	return check, nil
+}
+
+// CheckJoin fails unless the node is a member of the cluster of its join token. It reports
+// whether the token has a server address that the node needs. An agent may be running.
+func CheckJoin(s *settings.Settings) (newServers bool, err error) {
+	token, err := pki.ParseToken(s.Join)
+	if err != nil {
+		return false, fmt.Errorf("--join: %w", err)
+	}
+	if !HasJoined(s.DataDir) {
+		return false, errors.New(`--join: this host runs a single-node cluster, and a joining node must be empty: run "troupe down --purge" first, which deletes that cluster's objects and images`)
+	}
+	store, err := pki.Open(filepath.Join(s.DataDir, PKIDir), nil)
+	if err != nil {
+		return false, err
+	}
+	if err := store.Belongs(token.CA); err != nil {
+		return false, fmt.Errorf("--join: %w", err)
+	}
+	known := discovery.OpenSeeds(filepath.Join(s.DataDir, SeedsFile), slog.New(slog.DiscardHandler)).Addresses()
+	return len(token.Servers()) > 0 && !slices.Contains(known, token.Servers()[0]), nil // the first has created the token
+}

@@ -1,0 +1,139 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"path/filepath"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/agent/credentials"
+	"github.com/troupe-sh/troupe/agent/datadir"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/apiserver"
+	"github.com/troupe-sh/troupe/apiserver/agentapi"
+	"github.com/troupe-sh/troupe/apiserver/members"
+	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/join"
+	"github.com/troupe-sh/troupe/cluster/listener"
+	"github.com/troupe-sh/troupe/cluster/rights"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// ConfigureAPI adds authentication by the cluster's CA, and the relays to other nodes.
+func (c *Cluster) ConfigureAPI(rest *apiserver.Config, rpc *agentapi.Deps) {
+	rest.Identify, rest.MayGet = c.identify, c.mayGet
+	rest.Streams = &apiserver.Relay{
+		Local: rest.Streams, Node: c.settings.Name, Address: c.addressOf, Transport: listener.Transport(c.store, c.nodeAt, false), Log: c.log,
+	}
+	rpc.Relay = &agentapi.Relay{Address: c.addressOf, Transport: listener.Transport(c.store, c.nodeAt, true), Connect: c.Connect}
+	if !c.IsServer() { // only a server's unix socket grants an administrator's permissions
+		rest.Local = rights.UserInfo(c.store.Identity())
+	}
+}
+
+// PortService accepts the connections of other nodes and of clients, once [Cluster.Serve] has been
+// called. Raft uses the same port, so the service must outlive the journal.
+func (c *Cluster) PortService() lifecycle.Service {
+	return lifecycle.Service{Name: "api-cluster", Purpose: "accepts TLS connections from other nodes and from clients", Run: func(ctx context.Context) error {
+		select {
+		case <-c.serving:
+			return c.listener.Run(ctx, c.http)
+		case <-ctx.Done():
+			return nil
+		}
+	}}
+}
+
+// Serve supplies the server for the TLS port.
+func (c *Cluster) Serve(s *http.Server) {
+	s.Handler, c.http = c.serveIdentity(s.Handler), s
+	close(c.serving)
+}
+
+// RegisterServer adds a server's gRPC services. The caller must close the feed server.
+func (c *Cluster) RegisterServer(r grpc.ServiceRegistrar, d members.Deps) (*join.Server, *feed.Server) {
+	feeds := feed.NewServer(feed.ServerConfig{
+		Log: c.log, Hub: c.Hub(), Open: c.sealer.Open,
+		Leader: func() string {
+			if c.raft.Stalled() && !c.agent.Leads() {
+				return "" // which sends the workers to another server
+			}
+			at, _ := c.addressOf(c.Leader())
+			return at
+		},
+		Caller: c.caller,
+	})
+	messages.RegisterFeedsServer(r, feeds)
+	d.Cluster, d.Servers, d.Leader, d.LeaderName = c.store.Cluster().Name, c.journalServers, c.toLeader, c.Leader
+	d.Responding = c.raft.Responding
+	messages.RegisterMembersServer(r, members.New(d))
+	c.service = credentials.JoinServer(c.agent, join.Config{
+		Store: c.store, SealPath: filepath.Join(c.settings.DataDir, datadir.SealKey),
+		Servers: func() (ids []string) {
+			for _, s := range c.raft.Servers() {
+				ids = append(ids, s.ID)
+			}
+			return ids
+		},
+		Former: c.removedServers.Journal, Unseated: c.hasLeftRaft, TokenServers: c.tokenServers, ClientServers: c.clientServers,
+	})
+	messages.RegisterClusterServer(r, c.service)
+	return c.service, feeds
+}
+
+// RegisterWorker adds a worker node's gRPC services.
+func (c *Cluster) RegisterWorker(r grpc.ServiceRegistrar) {
+	messages.RegisterClusterServer(r, leaveForwarder{c: c})
+}
+
+// leaveForwarder forwards "troupe leave" from a worker's unix socket to a server, as the node.
+type leaveForwarder struct {
+	messages.UnimplementedClusterServer
+	c *Cluster
+}
+
+// Leave implements [messages.ClusterServer].
+func (p leaveForwarder) Leave(m *messages.Leave, to grpc.ServerStreamingServer[messages.Leaving]) error {
+	ctx := to.Context()
+	if from, ok := peer.FromContext(ctx); !ok || from.AuthInfo != nil {
+		return status.Error(codes.PermissionDenied, "this node is not a server: send the request to a server")
+	}
+	last := status.Error(codes.Unavailable, "no server of the cluster is known: try again")
+	for _, address := range p.c.serverAddresses() {
+		conn, err := p.c.connection(address)
+		if err != nil {
+			return err
+		}
+		steps, err := messages.NewClusterClient(conn).Leave(ctx, m)
+		for err == nil {
+			var step *messages.Leaving
+			if step, err = steps.Recv(); err == nil {
+				err = to.Send(step)
+			}
+		}
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if last = err; status.Code(err) != codes.Unavailable {
+			break
+		}
+	}
+	return last
+}
+
+// registerFounder creates the Node of a cluster's first server. Other nodes get theirs by joining.
+func (c *Cluster) registerFounder(ctx context.Context) error {
+	if c == nil || c.service == nil || !c.isFounder() {
+		return nil
+	}
+	name := c.settings.Name
+	return c.service.Enrol(ctx, &corev1.Node{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: name}})
+}

@@ -1,0 +1,282 @@
+// Package member makes a node a member of a multi-node cluster. It joins or creates the cluster,
+// guards the node's identity, discovers and authenticates the other nodes, and connects to them.
+package member
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+	"google.golang.org/grpc"
+
+	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/datadir"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/discovery"
+	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/identity"
+	"github.com/troupe-sh/troupe/cluster/join"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
+	"github.com/troupe-sh/troupe/cluster/journal/seal"
+	"github.com/troupe-sh/troupe/cluster/listener"
+	"github.com/troupe-sh/troupe/cluster/membership"
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/cluster/removed"
+	"github.com/troupe-sh/troupe/internal/build"
+)
+
+const (
+	maxConnections = 8000 // from other nodes and from clients
+	// QuorumTimeout is how long a server waits for the others before it uses its last known state.
+	QuorumTimeout = 5 * time.Second
+)
+
+// Config is what [Open] needs.
+type Config struct {
+	Settings *settings.Settings // Open replaces the ranges and the domain with the cluster's
+	System   *actor.ActorSystem
+	Clients  *listener.Clients // tracks the connections
+	Exit     lifecycle.Exit
+	Log      *slog.Logger
+}
+
+// Cluster is this node's connection to its cluster. It is nil on a single node. After [Open], call
+// [Cluster.OpenJournal] or [Cluster.OpenFeed], then [Cluster.Start], then [Cluster.Serve].
+type Cluster struct {
+	settings *settings.Settings
+	system   *actor.ActorSystem
+	exit     lifecycle.Exit
+	log      *slog.Logger
+
+	store          *pki.Store
+	sealer         *seal.Sealer // nil on a worker node
+	address        netip.Addr   // for other nodes
+	public         netip.Addr   // for clients outside a NAT; invalid without one
+	seeds          *discovery.Seeds
+	discovery      *discovery.Provider
+	listener       *listener.Listener
+	members        *membership.Membership
+	removedServers *removed.Servers
+	identity       *identity.File
+	journal        raftlog.Options // of a server, as its data directory determines them
+
+	// Callbacks from the network can arrive early. They read these three only if started is set.
+	raft    *raftlog.Journal // of a server
+	remote  *feed.Remote     // of a worker node
+	agent   *agent.Agent
+	started atomic.Bool
+
+	service *join.Server // nil on a worker node
+	http    *http.Server
+	serving chan struct{} // closed once http is set
+
+	hub         atomic.Pointer[journal.Hub]
+	lastLeader  atomic.Pointer[cachedLeader]
+	hints       sync.Map // by machine ID: the TLS address that a server has reported last
+	serverNodes serverNodes
+	removal     removal
+
+	mu               sync.Mutex
+	conns            map[string]*grpc.ClientConn // to servers, by address
+	connsCertificate *x509.Certificate           // this node's certificate when conns were opened
+}
+
+// Open joins, creates or resumes the cluster, and opens the ports for other nodes. It returns nil
+// if the settings and the data directory are those of a single node.
+func Open(ctx context.Context, config Config) (*Cluster, error) {
+	s := config.Settings
+	if !datadir.MultiNode(s) {
+		return nil, nil
+	}
+	c := &Cluster{
+		settings: s, system: config.System, exit: config.Exit, log: config.Log,
+		conns: map[string]*grpc.ClientConn{}, serving: make(chan struct{}), removal: newRemoval(),
+	}
+	c.clearReplica()
+	if err := c.open(ctx, config.Clients); err != nil {
+		if s.Join != "" && s.Cluster == "" && !datadir.HasJoined(s.DataDir) {
+			err = lifecycle.RefusedError{Err: err} // systemd would restart it without the token, as a single node
+		}
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+func (c *Cluster) open(ctx context.Context, clients *listener.Clients) error {
+	o := c.settings
+	addresses, err := o.FindAddresses(ctx)
+	if err != nil {
+		return err
+	}
+	c.address, c.public = addresses.Own, addresses.Public
+	c.seeds = discovery.OpenSeeds(filepath.Join(o.DataDir, datadir.SeedsFile), c.log)
+	if err := addresses.CheckNAT(slices.Contains(c.seeds.Addresses(), o.WithPort(c.public).String())); err != nil {
+		return err
+	}
+	if err := c.openStore(ctx); err != nil {
+		return err
+	}
+	if err := c.ensureCertificate(ctx); err != nil {
+		return err
+	}
+	if o.Name != c.store.Identity().Node {
+		return fmt.Errorf("--name %s: this host is node %s of cluster %s; start it with that name, or remove it from the cluster first", o.Name, c.store.Identity().Node, c.store.Cluster().Name)
+	}
+	if o.Cluster != "" && o.Cluster != c.store.Cluster().Name {
+		return fmt.Errorf("--cluster %s: %s belongs to cluster %s; use that name, or another --data-dir", o.Cluster, o.DataDir, c.store.Cluster().Name)
+	}
+	d, err := datadir.Read(o.Dirs(), c.log)
+	if err != nil {
+		return err
+	}
+	c.removedServers, c.identity = d.Servers, d.Identity
+	c.store.Refuse(c.removedServers.Refuse)
+	if err := c.claimIdentity(ctx, d); err != nil {
+		return err
+	}
+	if c.IsServer() {
+		c.journal = d.JournalOptions()
+		c.findPeers(ctx, d, &c.journal)
+	}
+	o.Pods, o.Services.Prefix, o.ClusterDomain = c.store.Cluster().Pods, c.store.Cluster().Services, c.store.Cluster().Domain
+	listen := listener.Config{Listen: c.at(o.Port), Store: c.store, Peer: c.authorizeRaftPeer, Limit: maxConnections, Clients: clients, Log: c.log}
+	if !c.IsServer() {
+		listen.Servers = c.serverAddresses
+	}
+	if c.listener, err = listener.Listen(listen); err != nil {
+		return err
+	}
+	if c.discovery, err = c.newDiscovery(); err != nil {
+		return err
+	}
+	c.members, err = membership.Start(c.system, membership.Config{
+		Name: c.store.Cluster().Name, Listen: c.at(o.Port + 1), Provider: c.discovery, Gate: actors.GatePath, Leader: c.Leader, Log: c.log,
+		Server: c.store.MachineListener(nil, "h2"),
+		Client: c.toMember,
+		Who:    c.authenticate,
+		Admit:  c.admitMember,
+		Lost:   c.lost,
+	})
+	return err
+}
+
+func (c *Cluster) at(port int) string {
+	return net.JoinHostPort(c.address.String(), strconv.Itoa(port))
+}
+
+// IsServer reports whether this node has the server role.
+func (c *Cluster) IsServer() bool { return c.store.Identity().Server }
+
+// IsWorker reports whether this is a worker node. c can be nil.
+func (c *Cluster) IsWorker() bool { return c != nil && !c.IsServer() }
+
+// Address returns the IP address at which other nodes reach this one.
+func (c *Cluster) Address() netip.Addr { return c.address }
+
+// Hub returns the local replica. It is empty until the replica is opened, and on a removed node.
+func (c *Cluster) Hub() *journal.Hub { return c.hub.Load() }
+
+func (c *Cluster) clearReplica() { c.hub.Store(journal.NewHub(journal.NewState(api.Decode))) }
+
+func (c *Cluster) self() membership.Member {
+	m := membership.Member{
+		Node: c.settings.Name, Machine: c.store.Machine(), Cluster: c.store.Identity().Cluster,
+		TLS: c.tlsAddress(), Version: build.Version(),
+	}
+	if c.IsServer() {
+		m.Roles = []string{membership.Server}
+	}
+	return m
+}
+
+// Start starts the cluster tree, and returns the services that follow the other nodes. The replica
+// need not have caught up.
+func (c *Cluster) Start(a *agent.Agent) ([]lifecycle.Service, error) {
+	if err := c.checkConsulDropped(); err != nil {
+		return nil, err
+	}
+	c.agent = a
+	c.started.Store(true)
+	if err := a.StartBetween(actors.BetweenDeps{Gate: c.members.Gate, Servers: c.members.Servers}); err != nil {
+		return nil, err
+	}
+	hub := c.Hub()
+	all := []lifecycle.Service{
+		{Name: "server-list", Purpose: "records the current and the removed servers", Run: lifecycle.Loop(func(ctx context.Context) { c.removedServers.Follow(ctx, hub) })},
+		{Name: "discovery", Purpose: "finds the other nodes through their Node objects", Run: lifecycle.Loop(func(ctx context.Context) { c.discovery.Follow(ctx, hub) })},
+		{Name: "identity", Purpose: "reconnects to servers that have moved, and detects a copy of this node", Run: lifecycle.Loop(c.followIdentity)},
+		{Name: "removal", Purpose: "detects that this node was removed from the cluster", Run: lifecycle.Loop(c.watchForRemoval)},
+	}
+	if c.raft == nil {
+		return all, nil
+	}
+	c.raft.WatchLeader(c.onLeaderChange())
+	return append(all, lifecycle.Service{Name: "journal-health", Purpose: "has a diverged journal rebuilt", Run: lifecycle.Loop(c.watchJournal)}), nil
+}
+
+// Renewer returns the parameters for renewing this node's certificate.
+func (c *Cluster) Renewer() join.Renewer {
+	return join.Renewer{Store: c.store, Address: c.address, Servers: c.serverAddresses}
+}
+
+// Annotations returns the annotations of this node's Node: its current addresses and its Raft ID.
+func (c *Cluster) Annotations() map[string]string {
+	all := map[string]string{api.AddressAnnotation: c.tlsAddress()}
+	if own := c.identity.State().Own; own.Generation > 0 {
+		all[api.AddressClaimAnnotation] = own.String()
+	}
+	if c.raft != nil {
+		all[api.JournalAnnotation] = c.raft.ID()
+		c.annotatePublicAddress(all)
+	}
+	return all
+}
+
+// annotatePublicAddress adds this server's public address, or clears the one that it had.
+func (c *Cluster) annotatePublicAddress(annotations map[string]string) {
+	o := c.settings
+	if c.public.IsValid() {
+		annotations[discovery.PublicAddressAnnotation] = o.WithPort(c.public).String()
+		return
+	}
+	if r, ok := c.Hub().Get(api.Key{Resource: "nodes", Name: o.Name}); ok {
+		if node, err := r.Object(); err == nil && node.GetAnnotations()[discovery.PublicAddressAnnotation] != "" {
+			annotations[discovery.PublicAddressAnnotation] = ""
+		}
+	}
+}
+
+// Close closes all connections to other nodes. c can be nil.
+func (c *Cluster) Close() (err error) {
+	if c == nil {
+		return nil
+	}
+	if c.members != nil {
+		err = c.members.Leave()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, conn := range c.conns {
+		err = errors.Join(err, conn.Close())
+	}
+	if c.listener != nil {
+		err = errors.Join(err, c.listener.Close())
+	}
+	return err
+}

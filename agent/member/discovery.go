@@ -1,0 +1,120 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/troupe-sh/troupe/agent/datadir"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/cluster/consul"
+	"github.com/troupe-sh/troupe/cluster/discovery"
+	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/membership"
+	"github.com/troupe-sh/troupe/cluster/pki"
+)
+
+// newDiscovery returns the provider of members: the Node objects, and Consul if it is configured.
+func (c *Cluster) newDiscovery() (_ *discovery.Provider, err error) {
+	config := discovery.Config{Self: c.self(), Seeds: c.seeds, MovedTo: c.movedTo, Log: c.log}
+	if c.settings.Consul != "" {
+		where := c.consul()
+		where.Self, where.Known, where.Client = c.self(), filepath.Join(c.settings.DataDir, datadir.ConsulMembersFile), c.toMember
+		if config.Directory, err = consul.New(where); err != nil {
+			return nil, err
+		}
+	}
+	return discovery.New(config), nil
+}
+
+// checkConsulDropped refuses to take a server out of Consul while other nodes can find it only there.
+func (c *Cluster) checkConsulDropped() error {
+	o := c.settings
+	file := filepath.Join(o.DataDir, datadir.ConsulMembersFile)
+	if _, err := os.Stat(file); err != nil || o.Consul != "" {
+		return nil
+	}
+	var old *features.UnsupportedError
+	if c.IsServer() && errors.As(features.Check(c.Hub(), features.NodeDiscovery), &old) {
+		if old.Nodes = slices.DeleteFunc(old.Nodes, func(node string) bool { return node == o.Name }); len(old.Nodes) > 0 {
+			return lifecycle.RefusedError{Err: fmt.Errorf("%s: start with --cluster %s and --consul until all nodes are upgraded", old.Problem(), c.store.Cluster().Name)}
+		}
+	}
+	c.log.Info("this node no longer uses Consul; it finds the other nodes through their Node objects")
+	return os.Remove(file)
+}
+
+// consul configures requests to Consul.
+func (c *Cluster) consul() consul.Config {
+	o := c.settings
+	return consul.Config{
+		Address: o.Consul, TokenFile: o.ConsulToken, CA: o.ConsulCA, Cert: o.ConsulCert, Key: o.ConsulKey, ServerName: o.ConsulServerName,
+		Name: o.Cluster, Self: membership.Member{Node: o.Name, Machine: c.store.Machine()}, Log: c.log,
+	}
+}
+
+// checkNameUnused fails if Consul lists a cluster with the name of the one that this node is
+// about to create. Without Consul, names need not be unique.
+func (c *Cluster) checkNameUnused(ctx context.Context) error {
+	o := c.settings
+	if o.Consul == "" {
+		return nil
+	}
+	found, err := consul.Begin(ctx, c.consul())
+	if errors.Is(err, consul.ErrRights) || errors.Is(err, consul.ErrBegun) {
+		return err
+	}
+	if err != nil {
+		return fmt.Errorf("%w; a new cluster is created only if Consul confirms that the name is unused: start Consul, or correct --consul", err)
+	}
+	if _, err := os.Stat(filepath.Join(o.DataDir, datadir.JournalDir)); err == nil {
+		// A server that gets a new CA may still be registered under its old key.
+		found = slices.DeleteFunc(found, func(m membership.Member) bool { return m.Node == o.Name && m.TLS == c.at(o.Port) })
+	}
+	if len(found) > 0 {
+		return fmt.Errorf("cluster %s already exists, with node %s at %s: to join it, run \"troupe token create\" on one of its servers and pass the token to --join; to create another cluster, choose another --cluster", o.Cluster, found[0].Node, found[0].TLS)
+	}
+	return nil
+}
+
+// joinServers returns the addresses at which a new node asks to join.
+func (c *Cluster) joinServers(ctx context.Context, token pki.Token) (servers []string, err error) {
+	o := c.settings
+	if o.Consul == "" {
+		return token.Servers(), nil
+	}
+	found, err := consul.Find(ctx, c.consul())
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range found {
+		if m.Is(membership.Server) {
+			servers = append(servers, m.TLS)
+		}
+	}
+	if len(servers) == 0 {
+		return nil, fmt.Errorf("no server of cluster %s is registered in Consul at %s: check that the first server is running (it starts without --join), and check --consul", o.Cluster, o.Consul)
+	}
+	return servers, nil
+}
+
+// tokenServers returns the addresses for a join token. This server comes first, because it
+// is certainly up. There are none while a node runs a release that cannot read such a token.
+func (c *Cluster) tokenServers() []netip.AddrPort {
+	if features.Check(c.Hub(), features.NodeDiscovery) != nil {
+		return nil
+	}
+	own := c.settings.WithPort(c.address)
+	_, all := discovery.ServerAddresses(c.Hub().Snapshot(), c.log)
+	return slices.Insert(slices.DeleteFunc(all, func(at netip.AddrPort) bool { return at == own }), 0, own)
+}
+
+// clientServers returns the addresses for a kubeconfig of a multi-node cluster.
+func (c *Cluster) clientServers() []netip.AddrPort {
+	public, internal := discovery.ServerAddresses(c.Hub().Snapshot(), c.log)
+	return append(public, internal...)
+}

@@ -1,0 +1,197 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/troupe-sh/troupe/agent/datadir"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/cluster/consul"
+	"github.com/troupe-sh/troupe/cluster/join"
+	"github.com/troupe-sh/troupe/cluster/journal/seal"
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/atomicfile"
+	"github.com/troupe-sh/troupe/internal/build"
+)
+
+const (
+	joinTimeout = time.Minute
+	joinRetry   = time.Second
+)
+
+// openStore opens this node's key and certificate. A single node that creates a cluster keeps its own.
+func (c *Cluster) openStore(ctx context.Context) (err error) {
+	o := c.settings
+	dir := filepath.Join(o.DataDir, datadir.PKIDir)
+	if own := pki.Inspect(dir); o.Join == "" && !own.Issued && !own.HasCAKey && pki.Inspect(filepath.Join(o.DataDir, datadir.SingleNodeDir)).Issued {
+		if err := c.promote(ctx); err != nil {
+			return err
+		}
+	}
+	if c.store, err = pki.Open(dir, nil); err != nil {
+		return err
+	}
+	c.store.AddSANs(o.ExtraSANs()...)
+	return nil
+}
+
+// ensureCertificate joins the cluster with the given token or creates one, unless the node is a member already.
+func (c *Cluster) ensureCertificate(ctx context.Context) error {
+	o := c.settings
+	switch {
+	case c.store.Joined():
+		if o.Join != "" {
+			token, err := pki.ParseToken(o.Join)
+			if err != nil {
+				return fmt.Errorf("--join: %w", err)
+			}
+			if err := c.store.Belongs(token.CA); err != nil {
+				return fmt.Errorf("--join: %w", err)
+			}
+			if err := c.seeds.Add(token.Servers()); err != nil {
+				return err
+			}
+			c.log.Info("this node has already joined: the token was not used, except for its server addresses", "cluster", c.store.Cluster().Name)
+		}
+	case o.Join != "":
+		if err := c.join(ctx); err != nil {
+			return err
+		}
+	default:
+		return c.createCluster(ctx)
+	}
+	if !c.IsServer() {
+		return nil
+	}
+	err := c.openSealer()
+	if err != nil {
+		return err
+	}
+	ca, err := c.store.OpenCA(c.sealer)
+	if err != nil {
+		return err
+	}
+	return c.store.IssueOwn(ca, c.address) // even an expired server can start without the others
+}
+
+func (c *Cluster) createCluster(ctx context.Context) error {
+	o := c.settings
+	if err := c.checkNameUnused(ctx); err != nil {
+		return err
+	}
+	if err := c.openSealer(); err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(o.DataDir, datadir.PKIDir, datadir.FounderFile), nil, 0o600); err != nil {
+		return err
+	}
+	ca, err := c.store.Found(c.sealer, pki.Cluster{Name: cmp.Or(o.Cluster, o.Name), Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain}, o.Name, c.address)
+	if err != nil {
+		return err
+	}
+	c.log.Info("created a new cluster with this node as its first server", "cluster", c.store.Cluster().Name, "id", ca.Cluster())
+	return nil
+}
+
+// isFounder reports whether this node created the cluster instead of joining it.
+func (c *Cluster) isFounder() bool {
+	_, err := os.Stat(filepath.Join(c.settings.DataDir, datadir.PKIDir, datadir.FounderFile))
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// join exchanges the join token for a certificate.
+func (c *Cluster) join(ctx context.Context) error {
+	o := c.settings
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	token, err := pki.ParseToken(o.Join)
+	if err != nil {
+		return fmt.Errorf("--join: %w", err)
+	}
+	// Such a node's encryption keys differ from the cluster's, which would be noticed only after
+	// the token is spent. Keys without a journal can be left from an interrupted join.
+	if _, err := os.Stat(filepath.Join(o.DataDir, datadir.JournalDir)); token.Role == pki.RoleServer && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("--join: %s exists, so this node has data of its own, and a joining server must be empty: run \"troupe down --purge\" first", filepath.Join(o.DataDir, datadir.JournalDir))
+	}
+	if o.Consul == "" && len(token.Servers()) == 0 {
+		return lifecycle.RefusedError{Err: errors.New("--join: the token has no server addresses, because some nodes of its cluster run a release that needs Consul: upgrade them and create a new token, or add --cluster and --consul")}
+	}
+	if err := c.seeds.Add(token.Servers()); err != nil {
+		return err
+	}
+	for {
+		err := c.tryToJoin(ctx, token)
+		if err == nil {
+			c.log.Info("joined the cluster", "cluster", c.store.Cluster().Name, "role", token.Role)
+			return nil
+		}
+		if errors.Is(err, join.ErrRefused) || errors.Is(err, consul.ErrRights) {
+			return err
+		}
+		c.log.Warn("cannot join the cluster yet; retrying", "error", err)
+		select {
+		case <-time.After(joinRetry):
+		case <-ctx.Done():
+			return fmt.Errorf("could not join the cluster within %s: %w; check that a server is running and that this host can reach its port", joinTimeout, err)
+		}
+	}
+}
+
+func (c *Cluster) tryToJoin(ctx context.Context, token pki.Token) error {
+	o := c.settings
+	servers, err := c.joinServers(ctx, token)
+	if err != nil {
+		return err
+	}
+	return join.Join(ctx, join.Options{
+		Store: c.store, SealPath: filepath.Join(o.DataDir, datadir.SealKey), Token: o.Join, Servers: servers, Node: o.Name,
+		Address: o.WithPort(c.address), Version: build.KubeletVersion(),
+	})
+}
+
+// promote makes a single node's CA the CA of a new cluster. After a crash it can run again.
+func (c *Cluster) promote(ctx context.Context) (err error) {
+	o := c.settings
+	from, to := filepath.Join(o.DataDir, datadir.SingleNodeDir), filepath.Join(o.DataDir, datadir.PKIDir)
+	if c.store, err = pki.Open(from, nil); err != nil {
+		return err
+	}
+	if err := c.checkNameUnused(ctx); err != nil {
+		return err
+	}
+	if err := c.openSealer(); err != nil {
+		return err
+	}
+	ca, err := c.store.OpenCA(c.sealer)
+	if err != nil {
+		return err
+	}
+	cluster := pki.Cluster{Name: cmp.Or(o.Cluster, o.Name), Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain}
+	if err := c.store.Recertify(ca, cluster, o.Name); err != nil {
+		return err
+	}
+	if err := atomicfile.WriteSync(filepath.Join(from, datadir.FounderFile), nil, 0o600); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(to); err != nil { // it holds a key that nothing has certified
+		return err
+	}
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	c.log.Info("this node is now the first server of a multi-node cluster", "cluster", cluster.Name, "id", ca.Cluster())
+	return atomicfile.SyncDir(o.DataDir)
+}
+
+// openSealer creates the keys of a new node; datadir.Prepare has refused a node that lost them.
+func (c *Cluster) openSealer() (err error) {
+	if c.sealer == nil {
+		c.sealer, err = seal.Load(filepath.Join(c.settings.DataDir, datadir.SealKey))
+	}
+	return err
+}

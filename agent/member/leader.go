@@ -1,0 +1,88 @@
+package member
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/between/link"
+	heartbeats "github.com/troupe-sh/troupe/actors/control/liveness"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/liveness"
+)
+
+// cachedLeader maps the leader's Raft ID to its node.
+type cachedLeader struct{ id, node string }
+
+// Leader returns the leader's node name; "" if it is not known.
+func (c *Cluster) Leader() string {
+	if !c.started.Load() {
+		return ""
+	}
+	if c.raft == nil {
+		return c.nodeAt(c.remote.Status().Leader)
+	}
+	id, _ := c.raft.Leader()
+	if last := c.lastLeader.Load(); last != nil && last.id == id { // this runs for each message, and an ID never moves to another node
+		return last.node
+	}
+	node := c.nodeOf(id)
+	if node != "" {
+		c.lastLeader.Store(&cachedLeader{id, node})
+	}
+	return node
+}
+
+// nodeOf returns the node with a Raft ID; "" if it is not known.
+func (c *Cluster) nodeOf(id string) string {
+	switch {
+	case id == "":
+		return ""
+	case id == c.raft.ID():
+		return c.settings.Name
+	}
+	for _, r := range c.raft.Hub().List("nodes", "") {
+		if o, err := r.Object(); err == nil && o.(*corev1.Node).Annotations[api.JournalAnnotation] == id {
+			return r.Key.Name
+		}
+	}
+	for _, m := range c.members.Members() {
+		if m.Machine == id { // a replica that is behind knows no nodes yet
+			return m.Node
+		}
+	}
+	return ""
+}
+
+// onLeaderChange returns a callback that abandons the requests to the previous leader, which may
+// be frozen or cut off.
+func (c *Cluster) onLeaderChange() func(id, address string) {
+	last := ""
+	return func(id, _ string) {
+		node := c.nodeOf(id)
+		if node == "" {
+			return
+		}
+		if last != "" && last != node {
+			c.lost(last)
+		}
+		last = node
+	}
+}
+
+// lost fails the pending requests to a node.
+func (c *Cluster) lost(node string) {
+	c.system.Root.Send(c.system.NewLocalPID(actors.LinkPath), link.Lost{Node: node})
+}
+
+// Leadership lets the liveness controller compare heartbeats with Raft's contact to the voters.
+func (c *Cluster) Leadership() *heartbeats.Leadership {
+	recent := max(liveness.Every, c.settings.Failure.Election.Duration)
+	return &heartbeats.Leadership{Transfer: c.raft.TransferLeadership, Responding: func() (ids []string) {
+		for _, s := range c.raft.Servers() {
+			if s.Voter && !s.Leader && s.LastContact >= 0 && s.LastContact < recent {
+				ids = append(ids, s.ID)
+			}
+		}
+		return ids
+	}}
+}

@@ -1,0 +1,102 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/cluster/identity"
+	"github.com/troupe-sh/troupe/internal/place"
+)
+
+// A node that has lost its cluster asks the servers at intervals that double between these bounds.
+const (
+	reconnectEvery = 2 * time.Second
+	reconnectMax   = 16 * time.Second
+)
+
+// followIdentity exchanges claims and addresses with the servers at the start, and whenever this
+// node is out of contact. If another copy has taken over, it restarts the agent, which is then
+// refused unless that copy has stopped.
+func (c *Cluster) followIdentity(ctx context.Context) {
+	own, machine := c.identity.State().Own, c.store.Machine()
+	check := func(holder identity.Claim) {
+		if holder.Supersedes(own) {
+			_ = c.recordClaims(identity.Claims{machine: holder}) // otherwise the next agent finds out again
+			c.exit(lifecycle.RestartError(fmt.Sprintf("the host at %s has claimed the identity of node %s", holder.Address, c.settings.Name)))
+		}
+	}
+	var due time.Time
+	for pause := reconnectEvery; ; {
+		check(c.holder(c.settings.Name, machine))
+		requested := len(c.takeReconnect().Servers) > 0 || due.IsZero()
+		switch {
+		case !requested && c.inContact():
+			pause, due = reconnectEvery, time.Now().Add(2*reconnectEvery) // an election needs no requests
+		case requested || time.Now().After(due):
+			c.askServers(ctx, c.serverAddresses(), identity.Request{Address: c.tlsAddress(), Claim: own}, func(r identity.Response) { check(r.Holder) })
+			pause, due = min(2*pause, reconnectMax), time.Now().Add(pause)
+		}
+		if !lifecycle.Sleep(ctx, reconnectEvery) {
+			return
+		}
+	}
+}
+
+// inContact reports whether this node has a leader that accepts it at its address.
+func (c *Cluster) inContact() bool {
+	name, machine := c.settings.Name, c.store.Machine()
+	n := c.nodeObject(name, machine)
+	return n != nil && c.Leader() != "" && (c.IsServer() || c.remote.Status().Current) && c.published(name, machine).Address == c.tlsAddress() &&
+		!slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable })
+}
+
+// takeReconnect adopts the addresses of a pending "troupe reconnect".
+func (c *Cluster) takeReconnect() place.Reconnect {
+	request, err := c.settings.Dirs().TakeReconnect()
+	if err != nil {
+		c.log.Warn("cannot read the request of \"troupe reconnect\": run it again", "error", err)
+	}
+	for _, server := range request.Servers {
+		if ip, err := netip.ParseAddr(server); err == nil {
+			server = c.settings.WithPort(ip).String()
+		}
+		c.log.Info("looking for a server at a new address", "address", server)
+		c.addSeed(server)
+	}
+	return request
+}
+
+func (c *Cluster) addSeed(address string) {
+	if known := c.seeds.Addresses(); !slices.Contains(known, address) {
+		if err := c.seeds.Add(append(known, address)); err != nil {
+			c.log.Warn("cannot save the server addresses for the next start", "error", err)
+		}
+	}
+}
+
+// askServers sends request to addresses and to every other address at which a server may be. It
+// adopts the addresses and claims of each response, and then calls each, if that is not nil.
+func (c *Cluster) askServers(ctx context.Context, addresses []string, request identity.Request, each func(identity.Response)) []identity.Response {
+	addresses = slices.Concat(addresses, c.seeds.Addresses())
+	for _, hint := range c.hints.Range {
+		addresses = append(addresses, hint.(string))
+	}
+	return identity.Client{Store: c.store}.AskAll(ctx, addresses, request, func(r identity.Response) {
+		c.hints.Store(r.Machine, r.Address)
+		if !r.Moving {
+			c.addSeed(r.Address)
+		}
+		if c.IsServer() {
+			_ = c.recordClaims(r.Claims) // logged, and repeated while this server is out of contact
+		}
+		if each != nil {
+			each(r)
+		}
+	})
+}

@@ -1,0 +1,175 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+const (
+	removalInterval = time.Second           // between checks that this node's Node exists
+	feedTimeout     = 2 * time.Second       // for a worker's feed to become current
+	feedInterval    = 50 * time.Millisecond // between checks of that
+)
+
+// removal is the result of watchForRemoval.
+type removal struct {
+	checked, confirmed       <-chan struct{}
+	setChecked, setConfirmed func()
+}
+
+func newRemoval() removal {
+	checked, confirmed := make(chan struct{}), make(chan struct{})
+	return removal{checked, confirmed, sync.OnceFunc(func() { close(checked) }), sync.OnceFunc(func() { close(confirmed) })}
+}
+
+// RemovalChecked is closed after the first check that this node is still a member.
+func (c *Cluster) RemovalChecked() <-chan struct{} { return c.removal.checked }
+
+// watchForRemoval checks the node's membership whenever its Node is missing. It also checks at the
+// start, because a removed server receives no more journal entries.
+func (c *Cluster) watchForRemoval(ctx context.Context) {
+	for gone := c.isRemoved(ctx); !gone; gone = !c.hasNode() && c.isRemoved(ctx) {
+		if c.removal.setChecked(); !lifecycle.Sleep(ctx, removalInterval) {
+			return
+		}
+	}
+	c.reportRemoval()
+	c.removal.setConfirmed()
+	c.removal.setChecked()
+}
+
+// AwaitReplica waits for settled, and registers a founder's Node. It returns earlier if noQuorum
+// fires, or with an empty replica if the node was removed, so that its pods are stopped.
+// c can be nil.
+func (c *Cluster) AwaitReplica(ctx context.Context, settled <-chan struct{}, noQuorum <-chan time.Time) (current bool, err error) {
+	var confirmed <-chan struct{}
+	if c != nil {
+		confirmed = c.removal.confirmed
+	}
+	select {
+	case <-settled:
+		return true, c.registerFounder(ctx)
+	case <-ctx.Done():
+		return false, ctx.Err()
+	case <-noQuorum:
+		if c == nil || !c.removed(ctx) {
+			return false, nil
+		}
+	case <-confirmed:
+	}
+	c.clearReplica()
+	return true, nil
+}
+
+// isRemoved reports whether the node is certainly no longer a member. A server asks the other
+// servers, and a worker node waits for its feed.
+func (c *Cluster) isRemoved(ctx context.Context) bool {
+	if c.IsServer() {
+		return c.removed(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, feedTimeout)
+	defer cancel()
+	select {
+	case <-c.remote.Settled():
+	case <-ctx.Done():
+		return false
+	}
+	for c.hasNode() && !c.remote.Status().Current {
+		if !lifecycle.Sleep(ctx, feedInterval) {
+			return false
+		}
+	}
+	return !c.hasNode()
+}
+
+// hasNode reports whether the replica has this node's Node.
+func (c *Cluster) hasNode() bool {
+	_, found := c.Hub().Get(api.Key{Resource: "nodes", Name: c.settings.Name})
+	return found
+}
+
+// reportRemoval logs the removal with the next steps, and saves the text for "troupe up".
+func (c *Cluster) reportRemoval() {
+	o := c.settings
+	text := fmt.Sprintf(`this host is no longer a member of cluster %s: node %s has left or was deleted. Run "troupe down --purge" here. Then join again with "troupe up" and --join TOKEN ("troupe token create" on a server prints one), or start a single-node cluster with "troupe up", without --cluster and --consul`, c.store.Cluster().Name, o.Name)
+	c.log.Error(text)
+	if err := o.Dirs().SetRemoved(text); err != nil {
+		c.log.Warn("cannot record the removal for the next start", "error", err)
+	}
+}
+
+// removed asks the other servers whether this one was deleted while it was down, which
+// its own replica cannot show. A response counts only if a quorum has confirmed the state
+// that it comes from, and that state continues this server's.
+func (c *Cluster) removed(ctx context.Context) bool {
+	return c.anyServerConfirms(ctx, c.confirmsRemoval)
+}
+
+// hasLeftRaft asks the other servers whether this one, whose Node is deleted, has left Raft's configuration.
+func (c *Cluster) hasLeftRaft(ctx context.Context) bool {
+	return c.anyServerConfirms(ctx, c.confirmsLeftRaft)
+}
+
+// anyServerConfirms calls ask for all other servers concurrently, until one call returns true.
+func (c *Cluster) anyServerConfirms(ctx context.Context, ask func(context.Context, *grpc.ClientConn) bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, QuorumTimeout)
+	defer cancel()
+	var confirmed atomic.Bool
+	var asking sync.WaitGroup
+	for _, address := range c.serverAddresses() {
+		if address != c.tlsAddress() {
+			asking.Go(func() {
+				conn, err := c.dial(address)
+				if err != nil {
+					return
+				}
+				defer conn.Close()
+				if ask(ctx, conn) {
+					confirmed.Store(true)
+					cancel()
+				}
+			})
+		}
+	}
+	asking.Wait()
+	return confirmed.Load()
+}
+
+func (c *Cluster) confirmsLeftRaft(ctx context.Context, conn *grpc.ClientConn) bool {
+	steps, err := messages.NewClusterClient(conn).Leave(ctx, &messages.Leave{Node: c.settings.Name})
+	for err == nil {
+		var step *messages.Leaving
+		if step, err = steps.Recv(); step.GetStage() == messages.Leaving_STAGE_LEFT {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *Cluster) confirmsRemoval(ctx context.Context, conn *grpc.ClientConn) bool {
+	stream, err := messages.NewFeedsClient(conn).FollowFeed(ctx, &messages.FollowFeed{Node: c.settings.Name})
+	if err != nil {
+		return false
+	}
+	part, err := stream.Recv() // a removed node gets an empty snapshot, and then the reason
+	if err != nil || !part.GetBase() {
+		return false
+	}
+	if header, err := stream.Header(); err != nil || !feed.ConfirmsRemoval(c.raft.Hub().Snapshot(), header, part) {
+		return false
+	}
+	_, err = stream.Recv()
+	return status.Code(err) == codes.PermissionDenied
+}

@@ -1,0 +1,70 @@
+package nodehost
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/dns/server"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/host"
+)
+
+// resolvConfInterval is the time between two reads of the host's resolv.conf.
+const resolvConfInterval = 5 * time.Second
+
+// openDNS creates the DNS server. The Service rules translate port 53 to at.
+func (n *Node) openDNS(at netip.AddrPort) error {
+	current, err := host.DNS()
+	n.resolvConf.Store(&current)
+	n.dns = server.New(server.Config{Addr: at, Upstreams: n.upstreams, Clients: n.Settings.Pods, Log: n.Agent.Log, Listen: n.ListenDNS})
+	return err
+}
+
+func (n *Node) upstreams() (addrs []string) {
+	for _, ip := range n.resolvConf.Load().Servers {
+		addrs = append(addrs, net.JoinHostPort(ip, "53"))
+	}
+	return addrs
+}
+
+// ReloadResolvers reads the host's resolv.conf and empties the DNS cache.
+func (n *Node) ReloadResolvers() {
+	if read, err := host.DNS(); err != nil {
+		n.Agent.Log.Error("resolvers not reloaded", "error", err)
+	} else {
+		n.setResolvers(read)
+	}
+}
+
+func (n *Node) setResolvers(c container.DNS) {
+	n.resolvConf.Store(&c)
+	n.dns.Forget()
+	n.Agent.Log.Info("resolvers reloaded", "servers", strings.Join(c.Servers, " "))
+}
+
+// followResolvConf applies changes of the host's resolv.conf until ctx ends. It polls, because
+// the file is often a symbolic link or a mount, and programs replace it in many ways.
+func (n *Node) followResolvConf(ctx context.Context) {
+	for previous := *n.resolvConf.Load(); lifecycle.Sleep(ctx, resolvConfInterval); {
+		read, err := host.DNS()
+		if err != nil {
+			n.Agent.Log.Debug("resolvers not reloaded", "error", err)
+			continue
+		}
+		if replacesResolvers(*n.resolvConf.Load(), previous, read) {
+			n.setResolvers(read)
+		}
+		previous = read
+	}
+}
+
+// replacesResolvers reports whether read should replace current. A file without nameservers may
+// be half written, so it counts only if the previous read found none either.
+func replacesResolvers(current, previous, read container.DNS) bool {
+	return !reflect.DeepEqual(current, read) && (len(read.Servers) > 0 || len(previous.Servers) == 0)
+}

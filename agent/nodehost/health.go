@@ -1,0 +1,39 @@
+package nodehost
+
+import (
+	"context"
+
+	"github.com/troupe-sh/troupe/actors/node/heartbeat"
+	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/agent/doctor"
+	"github.com/troupe-sh/troupe/internal/diskprobe"
+	"github.com/troupe-sh/troupe/runtime/host"
+)
+
+// hostHealth returns the inspection whose results the node reports in its Ready condition and in Events.
+func (n *Node) hostHealth() func(context.Context) host.Health {
+	o := n.Settings
+	monitor := &doctor.Monitor{Probe: doctor.Machine{}, Subject: doctor.Subject{PodCIDR: o.Pods, Services: o.Services.Prefix, Role: doctor.SingleNode}}
+	if n.Cluster != nil {
+		monitor.Subject.Role = doctor.Member
+	}
+	// Neither fails: this agent has written the file and validated the setting.
+	last, _, _ := o.Dirs().Read()
+	handlers, _ := config.Handlers(o.Runtimes)
+	monitor.NeedsRunc = last.PrivateContainerd && handlers["runc"] == ""
+	return monitor.Inspect
+}
+
+// memberHealth returns the observations behind the faults that a node reports in its heartbeats.
+func (n *Node) memberHealth() func() heartbeat.Health {
+	if n.Cluster == nil {
+		return nil
+	}
+	file := n.Settings.Dirs().Lockfile()
+	disk := diskprobe.New(func() error { return diskprobe.Write(file) })
+	return func() (h heartbeat.Health) {
+		h.DiskPending, h.DiskError = disk.Status()
+		h.Disconnected = n.Replica.Disconnected()
+		return h
+	}
+}

@@ -1,0 +1,32 @@
+package nodehost
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/runtime/nodemetrics"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+// measured returns d with its ports wrapped, so that the node reports kubelet's metrics.
+func (n *Node) measured(d actors.MachineDeps) actors.MachineDeps {
+	m := nodemetrics.New(n.Agent.Metrics, n.Agent.ProbeMetrics, n.nodePods)
+	d.Runtime, d.Volumes, d.Probes, d.Evicted = m.Runtime(d.Runtime), m.Volumes(d.Volumes), measuredProbes{d.Probes, m}, m.Evicted
+	return d
+}
+
+type measuredProbes struct {
+	actors.Probes
+	metrics *nodemetrics.Metrics
+}
+
+// Probe implements [actors.Probes].
+func (m measuredProbes) Probe(ctx context.Context, t pod.Target, spec *corev1.Probe) pod.Answer {
+	start := time.Now()
+	answer := m.Probes.Probe(ctx, t, spec)
+	m.metrics.Probed(ctx, t, spec, answer, start)
+	return answer
+}

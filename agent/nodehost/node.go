@@ -1,0 +1,200 @@
+// Package nodehost connects the node tree to a real host: its volumes, kernel tables, DNS server
+// and health checks.
+package nodehost
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+
+	"github.com/moby/sys/userns"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/node/images"
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/agent/credentials"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/agent/member"
+	"github.com/troupe-sh/troupe/agent/noderuntime"
+	"github.com/troupe-sh/troupe/agent/replica"
+	"github.com/troupe-sh/troupe/agent/serving"
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/dns/server"
+	"github.com/troupe-sh/troupe/internal/build"
+	"github.com/troupe-sh/troupe/netproxy"
+	"github.com/troupe-sh/troupe/netproxy/firewall"
+	"github.com/troupe-sh/troupe/netproxy/healthcheck"
+	"github.com/troupe-sh/troupe/netproxy/nft"
+	"github.com/troupe-sh/troupe/netproxy/route"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/ctrd"
+	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/disk/freezeorder"
+	"github.com/troupe-sh/troupe/runtime/host"
+	"github.com/troupe-sh/troupe/runtime/pod"
+	"github.com/troupe-sh/troupe/runtime/poddir"
+	"github.com/troupe-sh/troupe/runtime/podresources"
+	"github.com/troupe-sh/troupe/runtime/probe"
+)
+
+// Config is what the node tree needs of the rest of the agent.
+type Config struct {
+	Settings    *settings.Settings
+	Agent       *agent.Agent
+	Cluster     *member.Cluster // nil on a single node
+	Credentials *credentials.Credentials
+	Replica     *replica.Replica
+	Runtime     *noderuntime.Runtime
+	API         *serving.Server
+	Disks       *disk.Store
+	ListenDNS   func(context.Context, netip.AddrPort) (*net.UDPConn, *net.TCPListener, error)
+	Exit        lifecycle.Exit
+}
+
+// Node is the host's side of the node tree.
+type Node struct {
+	Config
+	Deps     actors.MachineDeps
+	Services []lifecycle.Service
+
+	dns          *server.Server
+	resolvConf   atomic.Pointer[container.DNS] // the host's
+	imageGC      atomic.Pointer[images.GC]
+	registryAuth atomic.Pointer[pod.Keyring]
+}
+
+// Open inspects the host and creates the adapters. The mounter process runs until ctx ends.
+func Open(ctx context.Context, c Config) (*Node, error) {
+	n, s, log := &Node{Config: c}, c.Settings, c.Agent.Log
+	d := actors.MachineDeps{
+		Feed: feed.FromHub(c.Replica.Hub(), s.Name), Lease: c.Cluster.Lease(c.Runtime.Keeper), Clocks: member.Clocks{Cluster: c.Cluster},
+		Inspect: n.hostHealth(), Health: n.memberHealth(),
+		Runtime: c.Runtime.Containers, Probes: probe.New(c.Runtime.Containers), Devices: c.Runtime.Devices.Offers,
+		Disk:    archivingDisk{poddir.New(s.DataDir, log), c.Runtime.DeletedLogs, log},
+		ImageGC: func() images.GC { return *n.imageGC.Load() }, ImageKeys: n.registryAuth.Load,
+		Checks: healthcheck.New(log), Filter: nft.NewFilter(0), Firewalls: firewall.New(0),
+		DNSListener: netip.AddrPortFrom(s.Services.DNS(), server.Port), LocalhostNodePorts: n.localhostNodePorts(),
+		Snapshots: c.Replica.ScheduledSnapshots(c.Agent), SnapshotInterval: s.Snapshots.Interval.Duration,
+		Version: build.KubeletVersion(), MaxPods: int64(s.MaxPods), Backoff: s.RestartBackoff.Duration,
+	}
+	address := s.Address
+	if c.Cluster != nil {
+		address, d.Annotations, d.Feed = c.Cluster.Address(), c.Cluster.Annotations(), feed.OfMember(c.Replica.Hub(), s.Name)
+	} else { // in a cluster, joining sets the role
+		d.Labels = map[string]string{"node-role.kubernetes.io/control-plane": ""}
+	}
+	h := host.New(s.DataDir, address)
+	h.Cgroup, h.ExclusiveCores = s.CgroupParent, s.ExclusiveCores
+	facts, err := h.Facts(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("inspect the host: %w", err)
+	}
+	d.Host, d.Public, d.Machine = reclaimingHost{h, c.Runtime.DeletedLogs}, facts.Addr, n.podEnvironment(h, facts, d.Feed)
+	if d.Private, err = h.Behind(); err != nil {
+		return nil, err
+	}
+	if err := n.openDNS(d.DNSListener); err != nil {
+		return nil, err
+	}
+	auth, err := ReadRegistryAuth(s.RegistryAuth)
+	if err != nil {
+		return nil, err
+	}
+	n.Reload(s, auth)
+	if d.Routes, err = route.Open(0); err != nil {
+		return nil, err
+	}
+	if d.Volumes, err = n.openVolumes(ctx, d.Machine); err != nil {
+		return nil, err
+	}
+	n.Services, d.KubeletPort = c.API.KubeletAPI(ctx, h.Addrs, d.Private)
+	reserved := &host.Reservations{Ranges: c.Agent.Ranges(), APIPort: uint16(s.Port), KubeletPort: d.KubeletPort, Public: d.Public, Private: d.Private}
+	reserved.ConsulHost, reserved.ConsulPort = s.ConsulEndpoint()
+	rules := netproxy.Measure(nft.New(0))
+	c.Agent.Metrics.MustRegister(n.dns, rules, c.Disks)
+	d.DNS, d.Table, d.Reserved = n.dns, rules, reserved.Scan
+	n.Deps, n.Services = n.measured(d), append(n.Services, n.services(facts.Addr)...)
+	return n, nil
+}
+
+func (n *Node) services(address netip.Addr) []lifecycle.Service {
+	resources := &podresources.Server{Pods: n.nodePods, Devices: n.Runtime.Devices, CPUs: n.Runtime.Containers}
+	watch := &addressWatch{own: address}
+	return []lifecycle.Service{
+		{Name: "dns", Purpose: "serves the cluster DNS", Run: n.dns.Run},
+		{Name: "resolv-conf", Purpose: "applies changes of the host's resolv.conf", Run: lifecycle.Loop(n.followResolvConf)},
+		{Name: "pod-resources", Purpose: "serves the pod-resources API", Run: func(ctx context.Context) error { return resources.Serve(ctx, n.podResourcesDir()) }},
+		{Name: "mount-order", Purpose: "orders the volumes' mounts, so that a VM snapshot can freeze them", Run: func(ctx context.Context) error {
+			return freezeorder.Keep(ctx, disk.Dir(n.Settings.DataDir), n.Agent.Log)
+		}},
+		{Name: "address-change", Purpose: "restarts the agent when the host gets another address", Run: lifecycle.Loop(func(ctx context.Context) { n.followAddress(ctx, watch) })},
+	}
+}
+
+// podEnvironment returns the properties of the node that go into the specs of its containers.
+func (n *Node) podEnvironment(h *host.Host, facts host.Facts, objects feed.Feed) pod.Machine {
+	s := n.Settings
+	_, allocatable := facts.Capacity()
+	return pod.Machine{
+		Name: s.Name, Addrs: h.Addrs, Memory: facts.Memory, PIDs: int64(s.PodPidsLimit), Allocatable: allocatable, LogDir: poddir.LogDir(s.DataDir),
+		ClusterDomain: s.ClusterDomain, ClusterDNS: s.Services.DNS(), Services: objects.Services,
+		Shared: objects.All, DevicePlugins: n.Runtime.DevicePluginDir(), PodResources: n.podResourcesDir(),
+		DNS: func() container.DNS { return *n.resolvConf.Load() },
+		Confinement: pod.Confinement{
+			SeccompUnconfined: !s.SeccompDefault, AppArmor: ctrd.AppArmorEnabled(),
+			RestrictSysctls: s.UnsafeSysctls != "*", UnsafeSysctls: config.Sysctls(s.UnsafeSysctls),
+		},
+	}
+}
+
+// Reload applies the node's settings that can change at run time.
+func (n *Node) Reload(s *settings.Settings, registryAuth *pod.Keyring) {
+	n.registryAuth.Store(registryAuth)
+	n.imageGC.Store(&images.GC{High: s.ImageGC.HighPercent, Low: s.ImageGC.LowPercent, MinAge: s.ImageGC.MinAge.Duration})
+	n.dns.Customize(s.DNS.Parse())
+}
+
+// ReadRegistryAuth reads the node's credentials for image registries; nil if file is empty.
+func ReadRegistryAuth(file string) (*pod.Keyring, error) {
+	if file == "" {
+		return nil, nil
+	}
+	b, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("registryAuth: %w", err)
+	}
+	keys, err := pod.ParseKeyring(b)
+	if err != nil {
+		return nil, fmt.Errorf("registryAuth: %s: %w", file, err)
+	}
+	return keys, nil
+}
+
+// podResourcesDir is what pods get when they mount kubelet's pod-resources directory.
+func (n *Node) podResourcesDir() string { return filepath.Join(n.Settings.RunDir, "pod-resources") }
+
+// nodePods returns the pods that are bound to this node.
+func (n *Node) nodePods() ([]*corev1.Pod, error) {
+	pods, _, err := feed.FromHub(n.Replica.Hub(), n.Settings.Name).Pods()
+	return pods, err
+}
+
+// localhostNodePorts reports whether node ports are served at 127.0.0.1. Recent kernels refuse
+// the rules for that in a user namespace, and with them the whole table.
+func (n *Node) localhostNodePorts() bool {
+	if !n.Settings.LocalhostNodePorts {
+		return false
+	}
+	if userns.RunningInUserNS() {
+		n.Agent.Log.Info("node ports are not served at localhost, because the agent runs in a user namespace")
+		return false
+	}
+	return true
+}

@@ -1,0 +1,110 @@
+package nodehost
+
+import (
+	"context"
+	"log/slog"
+	"net/http/httputil"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"time"
+
+	authenticationv1 "k8s.io/api/authentication/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apiserver/pkg/authentication/user"
+	clientcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/runtime/pod"
+	"github.com/troupe-sh/troupe/runtime/volume"
+	"github.com/troupe-sh/troupe/runtime/volume/external"
+)
+
+const tokenTimeout = 10 * time.Second
+
+func (n *Node) openVolumes(ctx context.Context, m pod.Machine) (*volume.Volumes, error) {
+	client, err := clientcorev1.NewForConfig(n.API.NodeClient())
+	if err != nil {
+		return nil, err
+	}
+	v := volume.New(n.Settings.DataDir, m, podTokens{client, n.Credentials.Store, n.Replica.Hub})
+	v.SaveTokens(n.Replica.Sealer)
+	n.Credentials.TrackOldTokens(v.OldTokens)
+	v.Storage, err = n.storage(ctx)
+	return v, err
+}
+
+// storage returns the source of the pods' persistent volumes.
+func (n *Node) storage(ctx context.Context) (*volume.Storage, error) {
+	config := n.API.NodeClient(user.SystemPrivilegedGroup) // which a server's certificate grants too
+	client, err := clientcorev1.NewForConfig(config)
+	if err != nil {
+		return nil, err
+	}
+	server, err := url.Parse(config.Host)
+	if err != nil {
+		return nil, err
+	}
+	o := n.Settings
+	return &volume.Storage{API: client, Log: n.Agent.Log, Disks: n.Disks, RunDir: filepath.Join(o.RunDir, "claims"), Counts: n.isActivePod, External: external.New(ctx, external.Config{
+		Settings: external.Settings{Node: o.Name, Dir: filepath.Clean(o.KubeletDir), RunDir: filepath.Join(o.RunDir, "mounts")}, DataDir: o.DataDir, Log: n.Agent.Log,
+		API: &httputil.ReverseProxy{
+			Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(server) }, Transport: config.Transport, FlushInterval: -1,
+			ErrorLog: slog.NewLogLogger(n.Agent.Log.Handler(), slog.LevelDebug),
+		},
+	})}, nil
+}
+
+// isActivePod reports whether a pod is bound to this node and has not terminated.
+func (n *Node) isActivePod(uid types.UID) bool {
+	return slices.ContainsFunc(n.Replica.Hub().Index(api.OnNode(n.Settings.Name), "pods"), func(r *journal.Record) bool {
+		o, _ := r.Object()
+		pod, ok := o.(*corev1.Pod)
+		return ok && pod.UID == uid && !api.Ended(pod.Status.Phase)
+	})
+}
+
+// podTokens requests the service account tokens of this node's pods.
+type podTokens struct {
+	api   clientcorev1.CoreV1Interface
+	store *pki.Store // can be nil
+	hub   func() *journal.Hub
+}
+
+// Old implements [volume.Tokens].
+func (t podTokens) Old(token string) bool {
+	return t.store != nil && t.store.Latest(t.hub().Snapshot()).Previous.IssuedToken(token)
+}
+
+// Token implements [volume.Tokens].
+func (t podTokens) Token(ctx context.Context, p *corev1.Pod, source *corev1.ServiceAccountTokenProjection) (string, time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, tokenTimeout)
+	defer cancel()
+	r := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
+		ExpirationSeconds: source.ExpirationSeconds,
+		BoundObjectRef:    &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: p.Name, UID: p.UID},
+	}}
+	if source.Audience != "" {
+		r.Spec.Audiences = []string{source.Audience}
+	}
+	made, err := t.api.ServiceAccounts(p.Namespace).CreateToken(ctx, p.Spec.ServiceAccountName, r, metav1.CreateOptions{})
+	if err != nil {
+		return "", 0, err
+	}
+	return made.Status.Token, tokenLifetime(made, time.Now()), nil
+}
+
+// tokenLifetime returns how long a new token can be relied on. That is short if the server's clock
+// disagrees with this node's, because correcting the server's clock invalidates the token.
+func tokenLifetime(r *authenticationv1.TokenRequest, now time.Time) time.Duration {
+	const leeway = time.Minute // of the API server, for a token's validity
+	life := time.Duration(*r.Spec.ExpirationSeconds) * time.Second
+	if (r.Status.ExpirationTimestamp.Sub(now) - life).Abs() > leeway {
+		return leeway
+	}
+	return life
+}

@@ -1,0 +1,116 @@
+// Package noderuntime starts or finds what runs a node's containers: containerd, the keeper, the
+// registry of device plugins, and the directories for container logs.
+package noderuntime
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/netip"
+	"path/filepath"
+
+	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/netproxy/nft"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/ctrd"
+	"github.com/troupe-sh/troupe/runtime/deletedlogs"
+	"github.com/troupe-sh/troupe/runtime/devices"
+	"github.com/troupe-sh/troupe/runtime/host"
+	"github.com/troupe-sh/troupe/runtime/keeper"
+)
+
+// Runtime is a node's open container runtime. Containers outlive it.
+type Runtime struct {
+	Containers  *ctrd.Runtime
+	Keeper      *keeper.Client
+	Devices     *devices.Plugins
+	HostPorts   *nft.HostPorts
+	DeletedLogs *deletedlogs.Archive
+
+	daemon   *ctrd.Daemon // the private containerd; nil if the host's is used
+	settings *settings.Settings
+	log      *slog.Logger
+}
+
+// Open connects to containerd and the keeper. peers returns nodes that may have an image's layers.
+func Open(ctx context.Context, s *settings.Settings, peers func() map[string]http.RoundTripper, log *slog.Logger) (*Runtime, error) {
+	r := &Runtime{settings: s, log: log, HostPorts: nft.NewHostPorts(0)}
+	r.HostPorts.Log = log
+	if err := r.open(ctx, peers); err != nil {
+		r.Close()
+		return nil, err
+	}
+	r.DeletedLogs = OpenDeletedLogs(s, log)
+	return r, nil
+}
+
+func (r *Runtime) open(ctx context.Context, peers func() map[string]http.RoundTripper) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	keeperPath, err := settings.Program("troupe-keeper")
+	if err != nil {
+		return err
+	}
+	address, err := r.findContainerd(ctx)
+	if err != nil {
+		return err
+	}
+	o := r.settings
+	r.Keeper, err = keeper.Start(ctx, keeper.Config{Path: keeperPath, RunDir: o.RunDir, DataDir: o.DataDir, Log: r.log})
+	if err != nil {
+		return err
+	}
+	handlers, err := config.Handlers(o.Runtimes)
+	if err != nil {
+		return err
+	}
+	if r.Devices, err = devices.Open(filepath.Join(o.DataDir, "devices.json"), r.log); err != nil {
+		return err
+	}
+	if err := r.Devices.Listen(r.DevicePluginDir()); err != nil {
+		r.log.Warn("device plugins cannot register", "error", err)
+	}
+	shimPath, err := settings.Program(container.Shim)
+	if err != nil {
+		r.log.Warn("using containerd's default shim, so containers start more slowly", "error", err)
+	}
+	r.Containers, err = ctrd.Connect(ctx, ctrd.Config{
+		Address: address, Namespace: o.ContainerdNamespace, RunDir: o.RunDir, DataDir: o.DataDir, ExclusiveCores: o.ExclusiveCores,
+		CgroupParent: o.CgroupParent, Logs: r.publishLogs(), KeeperPath: keeperPath, CertsDir: o.CertsDir, HostPorts: r.HostPorts, Log: r.log,
+		ShimPath: shimPath, Runtimes: handlers, Peers: peers, Node: o.Name, Devices: r.Devices, CDIDirs: filepath.SplitList(o.CDIDirs),
+	})
+	return err
+}
+
+// Close closes the connections. r can be nil.
+func (r *Runtime) Close() {
+	if r == nil {
+		return
+	}
+	if r.Containers != nil {
+		r.Containers.Close()
+	}
+	if r.Devices != nil {
+		r.Devices.Close()
+	}
+	if r.Keeper != nil {
+		r.Keeper.Close()
+	}
+}
+
+// DevicePluginDir is where device plugins register.
+func (r *Runtime) DevicePluginDir() string { return filepath.Join(r.settings.RunDir, "device-plugins") }
+
+// Listeners lists the listening sockets in the network namespace of a running container.
+func (r *Runtime) Listeners(ctx context.Context, id string) (tcp, udp []netip.AddrPort, err error) {
+	c, err := r.Containers.Container(ctx, id)
+	if err != nil {
+		return nil, nil, err
+	}
+	if c.State != container.Running || c.PID == 0 {
+		return nil, nil, fmt.Errorf("container %s is not running", id)
+	}
+	return host.ListenersOf(c.PID)
+}

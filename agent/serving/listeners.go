@@ -1,0 +1,82 @@
+package serving
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"sync"
+
+	"golang.org/x/net/netutil"
+
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/credentials"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/cluster/listener"
+)
+
+// maxConnections applies to each listener. Connections use file descriptors, which the journal
+// and the containers need too.
+const maxConnections = 4000
+
+// Listeners serves the API on TLS addresses other than the port for other nodes.
+type Listeners struct {
+	Agent       *agent.Agent
+	Credentials *credentials.Credentials
+	Clients     *listener.Clients
+
+	open sync.Map // keyed by netip.AddrPort
+}
+
+// Serve serves the API at an address until ctx ends. The host need not have the address yet.
+func (l *Listeners) Serve(ctx context.Context, at netip.AddrPort) error {
+	port, err := listener.Listen(listener.Config{Listen: at.String(), Early: true, Store: l.Credentials.Store, Limit: maxConnections, Clients: l.Clients, Log: l.Agent.Log})
+	if err != nil {
+		return err
+	}
+	l.open.Store(at, true)
+	defer l.open.Delete(at)
+	defer port.Close()
+	return port.Run(ctx, l.Agent.Served().Server())
+}
+
+// CertifyAndServe adds the address to the node's certificate, and then calls [Listeners.Serve].
+// It does nothing on a node without the CA's key.
+func (l *Listeners) CertifyAndServe(ctx context.Context, at netip.AddrPort) error {
+	c := l.Credentials
+	if c.Signer() == nil {
+		return nil
+	}
+	if c.Store.AddSANs(at.Addr().String()); !c.Store.HasSANs() {
+		if err := c.Renew(ctx); err != nil { // the renewal service tries again
+			c.Log.Warn("cannot add an address to the API certificate", "address", at.Addr(), "error", err)
+		}
+	}
+	return l.Serve(ctx, at)
+}
+
+func (l *Listeners) isOpen(at netip.AddrPort) bool {
+	_, open := l.open.Load(at)
+	return open
+}
+
+// Services returns the API's listeners, and the loops that maintain their credentials.
+func (s *Server) Services(socket *net.UnixListener) []lifecycle.Service {
+	var ports map[string]netip.AddrPort
+	if s.Single != nil {
+		ports = s.Single.Listen
+	} else if s.Cluster != nil && s.Cluster.IsServer() {
+		ports = map[string]netip.AddrPort{"loopback": s.Settings.WithPort(settings.Loopback)}
+	}
+	all := s.Credentials.Services(s.join)
+	for name, at := range ports {
+		all = append(all, lifecycle.Service{Name: "api-" + name, Purpose: "serves the API at " + at.String(), Run: func(ctx context.Context) error {
+			return s.Listeners.Serve(ctx, at)
+		}})
+	}
+	return append(all, lifecycle.Service{Name: "api-socket", Purpose: "serves the API on the unix socket", Run: func(ctx context.Context) error {
+		accepting := netutil.LimitListener(listener.Borrow(socket), maxConnections)
+		defer context.AfterFunc(ctx, func() { _ = accepting.Close() })()
+		return s.local.Serve(accepting)
+	}})
+}

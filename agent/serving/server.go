@@ -1,0 +1,180 @@
+// Package serving builds a node's API server and the kubelet API, and serves them on the node's
+// sockets.
+package serving
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	goruntime "runtime"
+	"time"
+
+	"k8s.io/apimachinery/pkg/version"
+
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/credentials"
+	"github.com/troupe-sh/troupe/agent/member"
+	"github.com/troupe-sh/troupe/agent/noderuntime"
+	"github.com/troupe-sh/troupe/agent/replica"
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/agent/singlenode"
+	"github.com/troupe-sh/troupe/apiserver"
+	"github.com/troupe-sh/troupe/apiserver/agentapi"
+	"github.com/troupe-sh/troupe/apiserver/auditlog"
+	"github.com/troupe-sh/troupe/apiserver/clusterimages"
+	"github.com/troupe-sh/troupe/apiserver/members"
+	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/installer"
+	"github.com/troupe-sh/troupe/cluster/join"
+	"github.com/troupe-sh/troupe/internal/build"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/disk/service"
+	"github.com/troupe-sh/troupe/runtime/poddir"
+	"github.com/troupe-sh/troupe/runtime/stream"
+)
+
+// Config is what the API needs of the node.
+type Config struct {
+	Settings    *settings.Settings
+	Agent       *agent.Agent
+	Cluster     *member.Cluster  // nil on a single node
+	Single      *singlenode.Node // nil in a cluster, and on a single node without the TLS API
+	Credentials *credentials.Credentials
+	Listeners   *Listeners
+	Replica     *replica.Replica
+	Runtime     *noderuntime.Runtime
+	Disks       *disk.Store
+	Images      *clusterimages.Service
+	LogLevel    *slog.LevelVar
+}
+
+// Server is a node's API server.
+type Server struct {
+	Config
+	API *agent.API
+
+	audit *auditlog.Log
+	local *http.Server // on the unix socket
+	join  *join.Server // nil on a node that issues no credentials
+	feeds *feed.Server // nil except on the servers of a cluster
+}
+
+// Open builds the API server. Its listeners are in [Server.Services].
+func Open(ctx context.Context, c Config) (s *Server, err error) {
+	o, a, r := c.Settings, c.Agent, c.Runtime
+	s = &Server{Config: c, audit: auditlog.New(a.Log)}
+	if err := s.audit.Set(o.AuditConfig()); err != nil {
+		return nil, err
+	}
+	rest := apiserver.Config{
+		Audit: s.audit, Usage: s.usages, Tokens: c.Credentials.Tokens,
+		Streams: stream.New(stream.Config{Runtime: r.Containers, LogDir: poddir.LogDir(o.DataDir), Drain: r.Keeper.Drain, Attach: r.Keeper.Attach, Log: a.Log}),
+		Version: version.Info{Major: "1", Minor: "36", GitVersion: build.Served(), Platform: "linux"},
+	}
+	rest.ExternalIPs.Deny, rest.DeletedPods.Logs = o.DenyExternalIPs, r.DeletedLogs
+	rpc := agentapi.Deps{
+		Version: &messages.Version{Troupe: build.Version(), Kubernetes: build.Kubernetes(), Go: goruntime.Version(), Node: o.Name},
+		Runtime: r.Containers, Catalog: c.Images, Level: c.LogLevel,
+	}
+	if c.Cluster != nil {
+		c.Cluster.ConfigureAPI(&rest, &rpc)
+	} else if c.Single != nil {
+		rest.Identify = c.Single.Identify
+	}
+	if signer := c.Credentials.Signer(); signer != nil {
+		rest.FrontProxy = func() ([]byte, error) { return signer().FrontProxyClient(time.Now()) }
+	}
+	withDownloads := s.offerPrograms(&rest)
+	if s.API, err = a.API(rest, rpc); err == nil {
+		err = s.configure(o)
+	}
+	if err != nil {
+		s.audit.Close()
+		return nil, err
+	}
+	disks := service.New(service.Config{
+		Node: o.Name, Store: c.Disks, Runtime: r.Containers, RunDir: filepath.Join(o.RunDir, "backups"), To: c.Cluster.Transport, Log: a.Log,
+		Program: c.Disks.Watchdog, State: c.Replica.State(a), Images: c.Images, Disks: DiskClients(o, c.Cluster),
+	})
+	disks.Recover(ctx)
+	messages.RegisterDisksServer(s.API.GRPC, disks)
+	s.registerMembership()
+	s.local = s.API.Server()
+	if c.Cluster != nil {
+		others := s.API.Server()
+		others.Handler = disks.Before(withDownloads(others.Handler), c.Cluster.Sender)
+		others.Handler = s.withKubeletService(a.Features.ServePeers(others.Handler))
+		c.Cluster.Serve(others)
+	}
+	return s, nil
+}
+
+// registerMembership adds the gRPC services that depend on the node's role.
+func (s *Server) registerMembership() {
+	switch {
+	case s.Cluster.IsWorker():
+		s.Cluster.RegisterWorker(s.API.GRPC)
+	case s.Cluster != nil:
+		s.join, s.feeds = s.Cluster.RegisterServer(s.API.GRPC, s.Replica.Members(s.Agent))
+	default:
+		messages.RegisterMembersServer(s.API.GRPC, members.New(s.Replica.Members(s.Agent)))
+		if s.Single != nil {
+			s.join = s.Single.Register(s.API.GRPC, s.Agent, s.Listeners.isOpen)
+		}
+	}
+}
+
+// Reload applies the API's settings that can change at run time.
+func (s *Server) Reload(o *settings.Settings) error {
+	if err := s.audit.Set(o.AuditConfig()); err != nil {
+		return err
+	}
+	return s.configure(o)
+}
+
+func (s *Server) configure(o *settings.Settings) error {
+	if err := s.API.REST.SetOIDC(o.OIDC); err != nil {
+		return err
+	}
+	s.API.REST.Limit(o.Limits.Reads, o.Limits.Writes)
+	s.API.REST.LimitWatches(o.Limits.Watches)
+	s.API.REST.PublicMetrics(o.PublicMetrics)
+	return nil
+}
+
+// Close disconnects the local clients and the worker nodes.
+func (s *Server) Close() {
+	s.local.Close()
+	if s.feeds != nil {
+		s.feeds.Close()
+	}
+	s.audit.Close()
+}
+
+// offerPrograms lets new hosts download this node's programs, if the node is a server. It adds
+// the offer to the API, and returns the function that adds the downloads to the TLS handler.
+func (s *Server) offerPrograms(api *apiserver.Config) (withDownloads func(http.Handler) http.Handler) {
+	unchanged := func(h http.Handler) http.Handler { return h }
+	c := s.Cluster
+	if c == nil || c.IsWorker() {
+		return unchanged
+	}
+	self, err := os.Executable()
+	if err != nil {
+		s.Agent.Log.Warn("cannot offer the programs to new hosts", "error", err)
+		return unchanged
+	}
+	downloads := installer.New(installer.Config{
+		Dir: filepath.Dir(self), Version: build.Version(), Log: s.Agent.Log,
+		Certificate: s.Credentials.Store.Certificate, Address: s.Settings.WithPort(c.Address()),
+		ValidToken: func(token string) bool { return s.join.ValidToken(token) }, // s.join is set later
+	})
+	if api.Also == nil {
+		api.Also = map[string]http.Handler{}
+	}
+	api.Also["GET "+installer.OfferPath] = http.HandlerFunc(downloads.ServeOffer)
+	return downloads.Before
+}

@@ -1,0 +1,66 @@
+package settings
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+
+	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/runtime/host"
+)
+
+// Loopback is 127.0.0.1.
+var Loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+
+// Addresses are the addresses at which others reach this host.
+type Addresses struct {
+	Own    netip.Addr // on one of its interfaces
+	Public netip.Addr // that a NAT translates to Own; invalid without NAT
+}
+
+// FindAddresses resolves --advertise, whose default is the address of the default route.
+func (s *Settings) FindAddresses(ctx context.Context) (Addresses, error) {
+	if s.Address.IsValid() {
+		private, err := host.New(s.DataDir, s.Address).Behind()
+		if private.IsValid() && !private.IsLoopback() {
+			return Addresses{Own: private, Public: s.Address}, err
+		}
+		return Addresses{Own: s.Address}, err
+	}
+	facts, err := host.New(s.DataDir, netip.Addr{}).Facts(ctx)
+	if err != nil {
+		return Addresses{}, fmt.Errorf("inspect the host: %w", err)
+	}
+	if !facts.Addr.IsValid() || facts.Addr.IsLoopback() {
+		return Addresses{}, errors.New("this host has no address that other nodes can reach: specify one with --advertise")
+	}
+	return Addresses{Own: facts.Addr}, nil
+}
+
+// sharedAddressSpace (RFC 6598) is private in practice: VPNs use it.
+var sharedAddressSpace = netip.MustParsePrefix("100.64.0.0/10")
+
+// CheckNAT refuses an advertised address that the host lacks, unless it can be a NAT's public
+// address. A private one is mistyped, or its interface is not up yet; so is one at which this
+// server has listened before. A member must not fall back to another network then.
+func (a Addresses) CheckNAT(listenedBefore bool) error {
+	if a.Public.IsPrivate() || sharedAddressSpace.Contains(a.Public) || listenedBefore {
+		return fmt.Errorf("--advertise %s: no network interface of this host has that address: specify a local address that the other nodes can reach, such as %s", a.Public, a.Own)
+	}
+	return nil
+}
+
+// ExtraSANs are the names that the settings add to a server's certificate.
+func (s *Settings) ExtraSANs() []string {
+	sans := config.List(s.TLSSANs)
+	if s.Address.IsValid() {
+		sans = append(sans, s.Address.String())
+	}
+	return sans
+}
+
+// WithPort is the agent's TLS port at a.
+func (s *Settings) WithPort(a netip.Addr) netip.AddrPort {
+	return netip.AddrPortFrom(a, uint16(s.Port))
+}
