@@ -24,15 +24,15 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ReasonState is how somebody stands who may wait.
+// ReasonState tells whether the subject of a Reason is making progress.
 type ReasonState int32
 
 const (
 	ReasonState_REASON_STATE_UNSPECIFIED ReasonState = 0
 	ReasonState_REASON_STATE_DONE        ReasonState = 1 // waits for nothing
-	ReasonState_REASON_STATE_WAITING     ReasonState = 2 // goes on by itself, as far as can be told
-	ReasonState_REASON_STATE_STUCK       ReasonState = 3 // goes on when somebody does something, or by luck
-	ReasonState_REASON_STATE_SILENT      ReasonState = 4 // who should know does not answer
+	ReasonState_REASON_STATE_WAITING     ReasonState = 2 // is expected to make progress without help
+	ReasonState_REASON_STATE_STUCK       ReasonState = 3 // probably needs a person to act
+	ReasonState_REASON_STATE_SILENT      ReasonState = 4 // the responsible component does not respond
 )
 
 // Enum value maps for ReasonState.
@@ -78,6 +78,118 @@ func (x ReasonState) Number() protoreflect.EnumNumber {
 // Deprecated: Use ReasonState.Descriptor instead.
 func (ReasonState) EnumDescriptor() ([]byte, []int) {
 	return file_why_proto_rawDescGZIP(), []int{0}
+}
+
+// Severity tells how much attention a Reason needs. A higher value is more severe.
+type Severity int32
+
+const (
+	Severity_SEVERITY_UNSPECIFIED Severity = 0
+	Severity_SEVERITY_OK          Severity = 1
+	Severity_SEVERITY_INFO        Severity = 2 // normal operation, such as a rollout or a cordoned node
+	Severity_SEVERITY_WARNING     Severity = 3 // degraded, recently failed, or of unknown status
+	Severity_SEVERITY_ERROR       Severity = 4 // does not work as specified
+)
+
+// Enum value maps for Severity.
+var (
+	Severity_name = map[int32]string{
+		0: "SEVERITY_UNSPECIFIED",
+		1: "SEVERITY_OK",
+		2: "SEVERITY_INFO",
+		3: "SEVERITY_WARNING",
+		4: "SEVERITY_ERROR",
+	}
+	Severity_value = map[string]int32{
+		"SEVERITY_UNSPECIFIED": 0,
+		"SEVERITY_OK":          1,
+		"SEVERITY_INFO":        2,
+		"SEVERITY_WARNING":     3,
+		"SEVERITY_ERROR":       4,
+	}
+)
+
+func (x Severity) Enum() *Severity {
+	p := new(Severity)
+	*p = x
+	return p
+}
+
+func (x Severity) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Severity) Descriptor() protoreflect.EnumDescriptor {
+	return file_why_proto_enumTypes[1].Descriptor()
+}
+
+func (Severity) Type() protoreflect.EnumType {
+	return &file_why_proto_enumTypes[1]
+}
+
+func (x Severity) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Severity.Descriptor instead.
+func (Severity) EnumDescriptor() ([]byte, []int) {
+	return file_why_proto_rawDescGZIP(), []int{1}
+}
+
+// TextKind decides who can see a TextPart. An unknown kind counts as TEXT_KIND_ADMIN.
+type TextKind int32
+
+const (
+	TextKind_TEXT_KIND_UNSPECIFIED TextKind = 0
+	TextKind_TEXT_KIND_PLAIN       TextKind = 1 // users who can read the Reason's object
+	TextKind_TEXT_KIND_REFERENCE   TextKind = 2 // users who can also read the object that the part refers to
+	TextKind_TEXT_KIND_LOG         TextKind = 3 // users who can get pods/log
+	TextKind_TEXT_KIND_ADMIN       TextKind = 4 // cluster administrators
+)
+
+// Enum value maps for TextKind.
+var (
+	TextKind_name = map[int32]string{
+		0: "TEXT_KIND_UNSPECIFIED",
+		1: "TEXT_KIND_PLAIN",
+		2: "TEXT_KIND_REFERENCE",
+		3: "TEXT_KIND_LOG",
+		4: "TEXT_KIND_ADMIN",
+	}
+	TextKind_value = map[string]int32{
+		"TEXT_KIND_UNSPECIFIED": 0,
+		"TEXT_KIND_PLAIN":       1,
+		"TEXT_KIND_REFERENCE":   2,
+		"TEXT_KIND_LOG":         3,
+		"TEXT_KIND_ADMIN":       4,
+	}
+)
+
+func (x TextKind) Enum() *TextKind {
+	p := new(TextKind)
+	*p = x
+	return p
+}
+
+func (x TextKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TextKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_why_proto_enumTypes[2].Descriptor()
+}
+
+func (TextKind) Type() protoreflect.EnumType {
+	return &file_why_proto_enumTypes[2]
+}
+
+func (x TextKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TextKind.Descriptor instead.
+func (TextKind) EnumDescriptor() ([]byte, []int) {
+	return file_why_proto_rawDescGZIP(), []int{2}
 }
 
 // CheckConnection is answered by ConnectionCheck.
@@ -400,11 +512,14 @@ func (x *ListReasons) GetNamespace() string {
 
 // AskActor is answered by Reason.
 type AskActor struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Resource      string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"` // what is meant, of those that it looks after
-	Namespace     string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Path      string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Resource  string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"` // what is meant, of those that it looks after
+	Namespace string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name      string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	// The caller authorizes Reason.parts. If unset, the response has no code, severity
+	// or parts, because an older agent would pass them on to any user as unknown fields.
+	Typed         bool `protobuf:"varint,5,opt,name=typed,proto3" json:"typed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -465,6 +580,13 @@ func (x *AskActor) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *AskActor) GetTyped() bool {
+	if x != nil {
+		return x.Typed
+	}
+	return false
 }
 
 // ReasonList holds the worst ones.
@@ -528,22 +650,25 @@ func (x *ReasonList) GetUnchecked() int64 {
 	return 0
 }
 
-// Reason is what somebody waits for. Subject and text are one sentence:
+// Reason is what an object, or a part of one, waits for. Subject and text are one sentence:
 // "pod web-3" "is Pending: 2 nodes lack memory (needs 4Gi, most free 1.2Gi on n2)".
 type Reason struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"` // as in GetReason; "": no object, but who is called name
+	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"` // as in GetReason; "": the subject is not an object, and name describes it
 	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Text          string                 `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"` // begins with a verb; no times, which follow
+	Text          string                 `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"` // for people; begins with a verb, and omits since and next_try
 	State         ReasonState            `protobuf:"varint,5,opt,name=state,proto3,enum=troupe.v1.ReasonState" json:"state,omitempty"`
-	Since         *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`                    // it is so; unset: not known
-	NextTry       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=next_try,json=nextTry,proto3" json:"next_try,omitempty"` // unset: none is planned
-	Node          string                 `protobuf:"bytes,8,opt,name=node,proto3" json:"node,omitempty"`                      // whose agent said so
-	Actor         string                 `protobuf:"bytes,9,opt,name=actor,proto3" json:"actor,omitempty"`                    // which of its actors, as its path; "": the object itself tells
-	Causes        []*Reason              `protobuf:"bytes,10,rep,name=causes,proto3" json:"causes,omitempty"`                 // what it waits for in turn, the worst first
-	Subject       string                 `protobuf:"bytes,11,opt,name=subject,proto3" json:"subject,omitempty"`               // as people call it: "pod web-3", "container app"
-	Output        []string               `protobuf:"bytes,12,rep,name=output,proto3" json:"output,omitempty"`                 // a failed container's last log lines; requires pods/log
+	Since         *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`                                 // unset: not known
+	NextTry       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=next_try,json=nextTry,proto3" json:"next_try,omitempty"`              // unset: none is planned
+	Node          string                 `protobuf:"bytes,8,opt,name=node,proto3" json:"node,omitempty"`                                   // whose agent reported it
+	Actor         string                 `protobuf:"bytes,9,opt,name=actor,proto3" json:"actor,omitempty"`                                 // the path of the actor that reported it, if one did
+	Causes        []*Reason              `protobuf:"bytes,10,rep,name=causes,proto3" json:"causes,omitempty"`                              // what it waits for in turn, the worst first
+	Subject       string                 `protobuf:"bytes,11,opt,name=subject,proto3" json:"subject,omitempty"`                            // as people call it: "pod web-3", "container app"
+	Output        []string               `protobuf:"bytes,12,rep,name=output,proto3" json:"output,omitempty"`                              // a failed container's last log lines; requires pods/log
+	Code          string                 `protobuf:"bytes,13,opt,name=code,proto3" json:"code,omitempty"`                                  // for programs, such as "ImagePullFailed"; never contains user data
+	Severity      Severity               `protobuf:"varint,14,opt,name=severity,proto3,enum=troupe.v1.Severity" json:"severity,omitempty"` // at least that of each cause
+	Parts         []*TextPart            `protobuf:"bytes,15,rep,name=parts,proto3" json:"parts,omitempty"`                                // what text was rendered from, in order
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -662,6 +787,113 @@ func (x *Reason) GetOutput() []string {
 	return nil
 }
 
+func (x *Reason) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *Reason) GetSeverity() Severity {
+	if x != nil {
+		return x.Severity
+	}
+	return Severity_SEVERITY_UNSPECIFIED
+}
+
+func (x *Reason) GetParts() []*TextPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+// TextPart is a part of a Reason's text. A client receives only the parts that its user
+// is authorized to see, and plain parts in place of the others.
+type TextPart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          TextKind               `protobuf:"varint,1,opt,name=kind,proto3,enum=troupe.v1.TextKind" json:"kind,omitempty"`
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	Resource      string                 `protobuf:"bytes,3,opt,name=resource,proto3" json:"resource,omitempty"` // with namespace and name, the object of TEXT_KIND_REFERENCE
+	Namespace     string                 `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name          string                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
+	Fallback      string                 `protobuf:"bytes,6,opt,name=fallback,proto3" json:"fallback,omitempty"` // replaces text for an unauthorized user; set only between agents
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TextPart) Reset() {
+	*x = TextPart{}
+	mi := &file_why_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TextPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TextPart) ProtoMessage() {}
+
+func (x *TextPart) ProtoReflect() protoreflect.Message {
+	mi := &file_why_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TextPart.ProtoReflect.Descriptor instead.
+func (*TextPart) Descriptor() ([]byte, []int) {
+	return file_why_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *TextPart) GetKind() TextKind {
+	if x != nil {
+		return x.Kind
+	}
+	return TextKind_TEXT_KIND_UNSPECIFIED
+}
+
+func (x *TextPart) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *TextPart) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *TextPart) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *TextPart) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TextPart) GetFallback() string {
+	if x != nil {
+		return x.Fallback
+	}
+	return ""
+}
+
 var File_why_proto protoreflect.FileDescriptor
 
 const file_why_proto_rawDesc = "" +
@@ -685,17 +917,18 @@ const file_why_proto_rawDesc = "" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\"+\n" +
 	"\vListReasons\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"l\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\x82\x01\n" +
 	"\bAskActor\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x04 \x01(\tR\x04name\"k\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\x12\x14\n" +
+	"\x05typed\x18\x05 \x01(\bR\x05typed\"k\n" +
 	"\n" +
 	"ReasonList\x12+\n" +
 	"\areasons\x18\x01 \x03(\v2\x11.troupe.v1.ReasonR\areasons\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\x03R\x04more\x12\x1c\n" +
-	"\tunchecked\x18\x03 \x01(\x03R\tunchecked\"\x88\x03\n" +
+	"\tunchecked\x18\x03 \x01(\x03R\tunchecked\"\xf8\x03\n" +
 	"\x06Reason\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -709,13 +942,35 @@ const file_why_proto_rawDesc = "" +
 	"\x06causes\x18\n" +
 	" \x03(\v2\x11.troupe.v1.ReasonR\x06causes\x12\x18\n" +
 	"\asubject\x18\v \x01(\tR\asubject\x12\x16\n" +
-	"\x06output\x18\f \x03(\tR\x06output*\x8d\x01\n" +
+	"\x06output\x18\f \x03(\tR\x06output\x12\x12\n" +
+	"\x04code\x18\r \x01(\tR\x04code\x12/\n" +
+	"\bseverity\x18\x0e \x01(\x0e2\x13.troupe.v1.SeverityR\bseverity\x12)\n" +
+	"\x05parts\x18\x0f \x03(\v2\x13.troupe.v1.TextPartR\x05parts\"\xb1\x01\n" +
+	"\bTextPart\x12'\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x13.troupe.v1.TextKindR\x04kind\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x1a\n" +
+	"\bresource\x18\x03 \x01(\tR\bresource\x12\x1c\n" +
+	"\tnamespace\x18\x04 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x05 \x01(\tR\x04name\x12\x1a\n" +
+	"\bfallback\x18\x06 \x01(\tR\bfallback*\x8d\x01\n" +
 	"\vReasonState\x12\x1c\n" +
 	"\x18REASON_STATE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11REASON_STATE_DONE\x10\x01\x12\x18\n" +
 	"\x14REASON_STATE_WAITING\x10\x02\x12\x16\n" +
 	"\x12REASON_STATE_STUCK\x10\x03\x12\x17\n" +
-	"\x13REASON_STATE_SILENT\x10\x042\xb6\x02\n" +
+	"\x13REASON_STATE_SILENT\x10\x04*r\n" +
+	"\bSeverity\x12\x18\n" +
+	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vSEVERITY_OK\x10\x01\x12\x11\n" +
+	"\rSEVERITY_INFO\x10\x02\x12\x14\n" +
+	"\x10SEVERITY_WARNING\x10\x03\x12\x12\n" +
+	"\x0eSEVERITY_ERROR\x10\x04*{\n" +
+	"\bTextKind\x12\x19\n" +
+	"\x15TEXT_KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fTEXT_KIND_PLAIN\x10\x01\x12\x17\n" +
+	"\x13TEXT_KIND_REFERENCE\x10\x02\x12\x11\n" +
+	"\rTEXT_KIND_LOG\x10\x03\x12\x13\n" +
+	"\x0fTEXT_KIND_ADMIN\x10\x042\xb6\x02\n" +
 	"\x03Why\x124\n" +
 	"\tGetReason\x12\x14.troupe.v1.GetReason\x1a\x11.troupe.v1.Reason\x12<\n" +
 	"\vListReasons\x12\x16.troupe.v1.ListReasons\x1a\x15.troupe.v1.ReasonList\x122\n" +
@@ -735,43 +990,49 @@ func file_why_proto_rawDescGZIP() []byte {
 	return file_why_proto_rawDescData
 }
 
-var file_why_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_why_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_why_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_why_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_why_proto_goTypes = []any{
 	(ReasonState)(0),              // 0: troupe.v1.ReasonState
-	(*CheckConnection)(nil),       // 1: troupe.v1.CheckConnection
-	(*ConnectionCheck)(nil),       // 2: troupe.v1.ConnectionCheck
-	(*ListSockets)(nil),           // 3: troupe.v1.ListSockets
-	(*SocketList)(nil),            // 4: troupe.v1.SocketList
-	(*GetReason)(nil),             // 5: troupe.v1.GetReason
-	(*ListReasons)(nil),           // 6: troupe.v1.ListReasons
-	(*AskActor)(nil),              // 7: troupe.v1.AskActor
-	(*ReasonList)(nil),            // 8: troupe.v1.ReasonList
-	(*Reason)(nil),                // 9: troupe.v1.Reason
-	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
+	(Severity)(0),                 // 1: troupe.v1.Severity
+	(TextKind)(0),                 // 2: troupe.v1.TextKind
+	(*CheckConnection)(nil),       // 3: troupe.v1.CheckConnection
+	(*ConnectionCheck)(nil),       // 4: troupe.v1.ConnectionCheck
+	(*ListSockets)(nil),           // 5: troupe.v1.ListSockets
+	(*SocketList)(nil),            // 6: troupe.v1.SocketList
+	(*GetReason)(nil),             // 7: troupe.v1.GetReason
+	(*ListReasons)(nil),           // 8: troupe.v1.ListReasons
+	(*AskActor)(nil),              // 9: troupe.v1.AskActor
+	(*ReasonList)(nil),            // 10: troupe.v1.ReasonList
+	(*Reason)(nil),                // 11: troupe.v1.Reason
+	(*TextPart)(nil),              // 12: troupe.v1.TextPart
+	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
 }
 var file_why_proto_depIdxs = []int32{
-	9,  // 0: troupe.v1.ConnectionCheck.steps:type_name -> troupe.v1.Reason
-	9,  // 1: troupe.v1.ReasonList.reasons:type_name -> troupe.v1.Reason
+	11, // 0: troupe.v1.ConnectionCheck.steps:type_name -> troupe.v1.Reason
+	11, // 1: troupe.v1.ReasonList.reasons:type_name -> troupe.v1.Reason
 	0,  // 2: troupe.v1.Reason.state:type_name -> troupe.v1.ReasonState
-	10, // 3: troupe.v1.Reason.since:type_name -> google.protobuf.Timestamp
-	10, // 4: troupe.v1.Reason.next_try:type_name -> google.protobuf.Timestamp
-	9,  // 5: troupe.v1.Reason.causes:type_name -> troupe.v1.Reason
-	5,  // 6: troupe.v1.Why.GetReason:input_type -> troupe.v1.GetReason
-	6,  // 7: troupe.v1.Why.ListReasons:input_type -> troupe.v1.ListReasons
-	7,  // 8: troupe.v1.Why.AskActor:input_type -> troupe.v1.AskActor
-	1,  // 9: troupe.v1.Why.CheckConnection:input_type -> troupe.v1.CheckConnection
-	3,  // 10: troupe.v1.Why.ListSockets:input_type -> troupe.v1.ListSockets
-	9,  // 11: troupe.v1.Why.GetReason:output_type -> troupe.v1.Reason
-	8,  // 12: troupe.v1.Why.ListReasons:output_type -> troupe.v1.ReasonList
-	9,  // 13: troupe.v1.Why.AskActor:output_type -> troupe.v1.Reason
-	2,  // 14: troupe.v1.Why.CheckConnection:output_type -> troupe.v1.ConnectionCheck
-	4,  // 15: troupe.v1.Why.ListSockets:output_type -> troupe.v1.SocketList
-	11, // [11:16] is the sub-list for method output_type
-	6,  // [6:11] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	13, // 3: troupe.v1.Reason.since:type_name -> google.protobuf.Timestamp
+	13, // 4: troupe.v1.Reason.next_try:type_name -> google.protobuf.Timestamp
+	11, // 5: troupe.v1.Reason.causes:type_name -> troupe.v1.Reason
+	1,  // 6: troupe.v1.Reason.severity:type_name -> troupe.v1.Severity
+	12, // 7: troupe.v1.Reason.parts:type_name -> troupe.v1.TextPart
+	2,  // 8: troupe.v1.TextPart.kind:type_name -> troupe.v1.TextKind
+	7,  // 9: troupe.v1.Why.GetReason:input_type -> troupe.v1.GetReason
+	8,  // 10: troupe.v1.Why.ListReasons:input_type -> troupe.v1.ListReasons
+	9,  // 11: troupe.v1.Why.AskActor:input_type -> troupe.v1.AskActor
+	3,  // 12: troupe.v1.Why.CheckConnection:input_type -> troupe.v1.CheckConnection
+	5,  // 13: troupe.v1.Why.ListSockets:input_type -> troupe.v1.ListSockets
+	11, // 14: troupe.v1.Why.GetReason:output_type -> troupe.v1.Reason
+	10, // 15: troupe.v1.Why.ListReasons:output_type -> troupe.v1.ReasonList
+	11, // 16: troupe.v1.Why.AskActor:output_type -> troupe.v1.Reason
+	4,  // 17: troupe.v1.Why.CheckConnection:output_type -> troupe.v1.ConnectionCheck
+	6,  // 18: troupe.v1.Why.ListSockets:output_type -> troupe.v1.SocketList
+	14, // [14:19] is the sub-list for method output_type
+	9,  // [9:14] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_why_proto_init() }
@@ -784,8 +1045,8 @@ func file_why_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_why_proto_rawDesc), len(file_why_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   9,
+			NumEnums:      3,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
