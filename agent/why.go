@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/apiserver/agentapi"
 	"github.com/troupe-sh/troupe/apiserver/reasons"
 	"github.com/troupe-sh/troupe/messages"
@@ -42,10 +43,10 @@ func (a *Agent) Why(ctx context.Context, path string, about api.Key) (*messages.
 		}
 		s, _ := a.status(path)
 		if s.Handling != "" {
-			r := why.Silent("is managed by the actor %s, which does not respond: it is handling %s, with %s waiting", path, s.Handling, why.Count(s.Mailbox, "message"))
+			r := why.Silent("ActorUnresponsive", "is managed by %s", actorDetail("the actor %s, which does not respond: it is handling %s, with %s waiting", path, s.Handling, why.Count(s.Mailbox, "message")))
 			return why.Since(r, time.Now().Add(-s.HandlingFor), time.Time{}), nil
 		}
-		return why.Silent("is managed by the actor %s, which does not respond, with %s waiting", path, why.Count(s.Mailbox, "message")), nil
+		return why.Silent("ActorUnresponsive", "is managed by %s", actorDetail("the actor %s, which does not respond, with %s waiting", path, why.Count(s.Mailbox, "message"))), nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, supervise.ErrUnknown) // it has ended meanwhile
@@ -53,7 +54,7 @@ func (a *Agent) Why(ctx context.Context, path string, about api.Key) (*messages.
 	told := answer.(why.Told)
 	if told.Err != nil {
 		a.Log.Error("an actor failed to report what it is waiting for", slog.String("actor", path), slog.Any("error", told.Err))
-		return why.Silent("is managed by the actor %s, which hit an internal error; see the agent's log", path), nil
+		return why.Silent("ActorFailed", "is managed by %s", actorDetail("the actor %s, which hit an internal error; see the agent's log", path)), nil
 	}
 	return told.Reason, nil
 }
@@ -133,14 +134,19 @@ func (a *Agent) halted(path string) (*messages.Reason, error) {
 		case !ok || s.State == supervise.Active:
 			continue
 		case !s.RetryAt.IsZero():
-			r := why.Stuck("is managed by the actor %s, which failed too often and is backing off (%s); \"troupe actors restart %s\" retries immediately",
-				at, s.LastFailure, at)
+			r := why.Stuck("ActorFailed", "is managed by %s", actorDetail("the actor %s, which failed too often and is backing off (%s); \"troupe actors restart %s\" retries immediately",
+				at, s.LastFailure, at))
 			return why.Since(r, s.LastFailureAt, s.RetryAt), nil
 		}
-		return why.Since(why.Waiting("is managed by the actor %s, which is %s", at, strings.ToLower(string(s.State))), s.LastFailureAt, time.Time{}), nil
+		return why.Since(why.Waiting("ActorInactive", "is managed by %s", actorDetail("the actor %s, which is %s", at, strings.ToLower(string(s.State)))), s.LastFailureAt, time.Time{}), nil
 	}
 	if !there {
 		return nil, fmt.Errorf("%s: %w", path, supervise.ErrUnknown)
 	}
 	return nil, nil
+}
+
+// actorDetail describes an actor to administrators only, because a shared actor's failure can name any object.
+func actorDetail(format string, args ...any) phrase.Text {
+	return phrase.Admin(fmt.Sprintf(format, args...), "a component that is failing or not responding: ask an administrator")
 }

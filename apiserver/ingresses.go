@@ -56,7 +56,7 @@ func (a admission) admitIngress(ctx context.Context, req kadmission.Attributes, 
 			host, owner.Namespace, owner.Name, ingressapi.ShareAnnotation))
 	}
 	for _, p := range problems {
-		warning.AddWarning(ctx, "", p.Message)
+		warning.AddWarning(ctx, "", p.Message.String())
 	}
 	return nil
 }

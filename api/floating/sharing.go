@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 )
 
 // sharing is what decides whether Services can have the same address. It is zero if a Service does not share.
@@ -80,7 +81,7 @@ func (t Table) ServiceProblem(r Request, lookup func(api.Key) api.Object) Proble
 		other, _ := RequestOf(svc)
 		obstacle := r.sharing.obstacle(other.sharing)
 		if joinable[a.Address.String()] = obstacle == ""; obstacle != "" && r.Address != "" {
-			problem.Message = fmt.Sprintf("%s %s cannot be shared with %s: %s; change that, or choose another address", r.field(), a.Address, a.Owner.Describe(), obstacle)
+			problem.Message = phrase.Format("%s %s cannot be shared with %s: %s; change that, or choose another address", r.field(), a.Address, a.Owner.Describe(), obstacle)
 		}
 	}
 	for _, ok := range joinable {

@@ -3,7 +3,6 @@ package floating
 import (
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -11,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 )
 
 // Key is the ConfigMap that stores the [Table]. A cluster that never had a pool has none.
@@ -27,7 +28,7 @@ const (
 	Ingress Owner = "ingress"
 )
 
-const servicePrefix = "service/"
+const servicePrefix, gatewayPrefix = "service/", "gateway/"
 
 // ServiceOwner returns the Owner for a Service.
 func ServiceOwner(namespace, name string) Owner { return Owner(servicePrefix + namespace + "/" + name) }
@@ -40,14 +41,18 @@ func (o Owner) Service() (key api.Key, ok bool) {
 }
 
 // Describe names the owner in a message.
-func (o Owner) Describe() string {
+func (o Owner) Describe() phrase.Text {
 	if key, ok := o.Service(); ok {
-		return "the Service " + key.Namespace + "/" + key.Name
+		return phrase.Format("the Service %s", key)
+	}
+	if rest, ok := strings.CutPrefix(string(o), gatewayPrefix); ok {
+		namespace, name, _ := strings.Cut(rest, "/")
+		return phrase.Format("the Gateway %s", api.Key{Resource: gatewayapi.Gateways, Namespace: namespace, Name: name})
 	}
 	if o == API {
-		return "the API"
+		return phrase.Plain("the API")
 	}
-	return "the " + string(o)
+	return phrase.Plain("the " + o)
 }
 
 // Request is an owner's need for an address.
@@ -69,7 +74,12 @@ func RequestOf(svc *corev1.Service) (r Request, ok bool) {
 }
 
 // field names the source of r.Address in a message.
-func (r Request) field() string { return cmp.Or(r.annotation, "loadBalancerIP") }
+func (r Request) field() string {
+	if strings.HasPrefix(string(r.Owner), gatewayPrefix) {
+		return "the address"
+	}
+	return cmp.Or(r.annotation, "loadBalancerIP")
+}
 
 // Tolerates reports whether r keeps the address a while it cannot get the requested one. An
 // annotation may have been written for an add-on's pool, so it does not take a working address away.
@@ -155,7 +165,10 @@ func (t Table) APIEndpoint() netip.AddrPort {
 }
 
 // Problem is why a request cannot be satisfied, as the reason and message of an event.
-type Problem struct{ Reason, Message string }
+type Problem struct {
+	Reason  string
+	Message phrase.Text
+}
 
 // The reasons of a [Problem].
 const (
@@ -179,15 +192,15 @@ func (t Table) Problem(r Request) Problem {
 				return Problem{}
 			}
 		}
-		return Problem{PoolExhausted, fmt.Sprintf("no floating address: every address of the pool %s is in use; extend --address-pool, or delete a LoadBalancer Service", t.Pool)}
+		return Problem{PoolExhausted, phrase.Format("no floating address: every address of the pool %s is in use; extend --address-pool, or delete a LoadBalancer Service", t.Pool)}
 	}
 	switch a, _ := netip.ParseAddr(r.Address); { // no pool contains the zero Addr
 	case !t.Pool.Contains(a):
-		return Problem{NotInPool, fmt.Sprintf("%s %q is not in the address pool %s; choose an address of the pool, or remove the field", r.field(), r.Address, t.Pool)}
+		return Problem{NotInPool, phrase.Format("%s %q is not in the address pool %s; choose an address of the pool, or remove the field", r.field(), r.Address, t.Pool)}
 	case owners[a] != "":
-		return Problem{AddressTaken, fmt.Sprintf("%s %s is allocated to %s; choose another address, or remove the field", r.field(), a, owners[a].Describe())}
+		return Problem{AddressTaken, phrase.Format("%s %s is allocated to %s; choose another address, or remove the field", r.field(), a, owners[a].Describe())}
 	case slices.Contains(t.InUse, a):
-		return Problem{AddressTaken, fmt.Sprintf("%s %s is used by a host on the network or is in a Service's externalIPs; choose another address, or free this one", r.field(), a)}
+		return Problem{AddressTaken, phrase.Format("%s %s is used by a host on the network or is in a Service's externalIPs; choose another address, or free this one", r.field(), a)}
 	}
 	return Problem{}
 }

@@ -4,6 +4,9 @@ import (
 	"encoding/json"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 )
 
 // NodeAnnotation of a Node holds its [NodeStatus] as JSON. The node's agent writes it.
@@ -37,4 +40,10 @@ func (s NodeStatus) Annotation() string {
 		return ""
 	}
 	return string(text)
+}
+
+// PortHolder returns a value of [NodeStatus.Conflicts] for the users who can list Nodes. It can
+// name an object of any namespace.
+func PortHolder(holder string) phrase.Text {
+	return phrase.About(api.Key{Resource: "nodes"}, holder, "a pod, a Service or a host process")
 }

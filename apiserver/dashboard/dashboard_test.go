@@ -83,16 +83,16 @@ func TestTheFirstPageCountsWhatWhyReports(t *testing.T) {
 	}{
 		"all pods are refused": {func(w *world) []api.Object {
 			d, r := w.deployment("web", 3, 0)
-			w.why[key] = why.Since(why.Stuck("has 0 of 3 pods: violates PodSecurity"), w.ago(5*time.Minute).Time, time.Time{})
+			w.why[key] = why.Since(why.Stuck("Test", "has 0 of 3 pods: violates PodSecurity"), w.ago(5*time.Minute).Time, time.Time{})
 			return []api.Object{d, r}
 		}, []string{"1 problem<", "Stuck", "object?of=deployments.apps%2Fdefault%2Fweb", "for 5m", "violates PodSecurity"}},
 		"the old pods keep running": {func(w *world) []api.Object {
 			d, r := w.deployment("web", 3, 3)
-			d.Status.UpdatedReplicas, w.why[key] = 0, why.Stuck("cannot roll out: violates PodSecurity")
+			d.Status.UpdatedReplicas, w.why[key] = 0, why.Stuck("Test", "cannot roll out: violates PodSecurity")
 			return []api.Object{d, r}
 		}, []string{"1 problem<", "Stuck", "deployments.apps%2Fdefault%2Fweb"}},
 		"a ReplicationController without pods": {func(w *world) []api.Object {
-			w.why["replicationcontrollers/default/old"] = why.Stuck("has 0 of 3 pods")
+			w.why["replicationcontrollers/default/old"] = why.Stuck("Test", "has 0 of 3 pods")
 			return []api.Object{&corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "old"}, Spec: corev1.ReplicationControllerSpec{Replicas: ptr.To(int32(3))}}}
 		}, []string{"1 problem<", "replicationcontrollers%2Fdefault%2Fold", "0 of 3 pods"}},
 		"a pod is the cause": {func(w *world) []api.Object {

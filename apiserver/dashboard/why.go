@@ -67,7 +67,7 @@ func stateOf(o api.Object, r *messages.Reason) state {
 
 // unknown is the reason of an object for which "why" failed.
 func unknown(err error) *messages.Reason {
-	return why.Silent("has an unknown status: %s", status.Convert(err).Message())
+	return why.Silent("StatusUnknown", "has an unknown status: %s", status.Convert(err).Message())
 }
 
 // why returns what "troupe why OBJECT" reports.
@@ -157,14 +157,11 @@ type reason struct {
 }
 
 func (p *Page) reasonOf(r *messages.Reason, depth int) reason {
-	out := reason{State: verdictOf(r), Subject: cell{Text: r.Subject}, Text: r.Text}
+	out := reason{State: verdictOf(r), Subject: cell{Text: r.Subject}}
 	if key := why.KeyOf(r); p.get(key) != nil {
 		out.Subject.Link = linkTo(key)
 	}
-	if len(r.Output) > 1 { // the text ends with the last of these lines
-		out.Text, _, _ = strings.Cut(r.Text, "; last output: ")
-		out.Output = r.Output
-	}
+	out.Text, out.Output = rootcause.SplitOutput(r)
 	var times []string
 	if r.Since != nil {
 		times = append(times, "for "+age(r.Since.AsTime()))

@@ -177,13 +177,13 @@ func (w *world) askActor(_ context.Context, _ string, about api.Key) (*messages.
 	switch o := reconcile.Lookup(w.hub)(about).(type) {
 	case *corev1.Pod:
 		if c := o.Status.ContainerStatuses[0]; c.State.Waiting != nil {
-			r := why.Stuck("cannot start: %s", c.State.Waiting.Message)
+			r := why.Stuck("Test", "cannot start: %s", c.State.Waiting.Message)
 			if exit := c.LastTerminationState.Terminated; exit != nil {
-				r = why.Stuck("has exited with code %d", exit.ExitCode)
+				r = why.Stuck(why.CrashLoopBackOff, "has exited with code %d", exit.ExitCode)
 			} else if c.State.Waiting.Reason == "ContainerCreating" {
-				r = why.Waiting("is being started")
+				r = why.Waiting("Test", "is being started")
 			}
-			return why.For(why.Waiting("is not ready"), why.Of("container "+c.Name, r)), nil
+			return why.For(why.Waiting("Test", "is not ready"), why.Of("container "+c.Name, r)), nil
 		}
 	case *appsv1.Deployment:
 		var pods []*corev1.Pod
@@ -191,7 +191,7 @@ func (w *world) askActor(_ context.Context, _ string, about api.Key) (*messages.
 			pods = append(pods, reconcile.Object(record).(*corev1.Pod))
 		}
 		if ready, since, unready := reconcile.Unready(pods); ready < len(pods) {
-			return why.For(why.Since(why.Waiting("is not complete: %s", reconcile.OfPods(ready, len(pods))), since, time.Time{}), unready...), nil
+			return why.For(why.Since(why.Waiting("Test", "is not complete: %s", reconcile.OfPods(ready, len(pods))), since, time.Time{}), unready...), nil
 		}
 	}
 	return why.Done("is ready"), nil
@@ -459,15 +459,11 @@ func busy(t testing.TB) *world {
 	slow := actor("control/controllers/scheduler", "places pending pods")
 	slow.Handled, slow.Busy, slow.Slowest, slow.SlowestMessage = 1200, durationpb.New(9*time.Second), durationpb.New(840*time.Millisecond), "reconcile.look"
 	w.actors["n1"][3] = slow
-	w.why["nodes/n3"] = why.Stuck("is unreachable")
-	w.why["services/shop/payments"] = why.Stuck("has no endpoints: no pod has the labels app=db")
-	w.why["pods/shop/report-27"] = &messages.Reason{
-		Text: "is not scheduled", State: messages.ReasonState_REASON_STATE_STUCK, Since: timestamppb.New(w.now.Add(-4 * time.Minute)),
-		Causes: []*messages.Reason{
-			{Name: "the scheduler", Text: "finds no node: 2 nodes lack memory (needs 4Gi, most free 1.2Gi on n2)", State: messages.ReasonState_REASON_STATE_STUCK, NextTry: timestamppb.New(w.now.Add(time.Minute))},
-			why.Object(api.Key{Resource: "nodes", Name: "n3"}),
-		},
-	}
+	w.why["nodes/n3"] = why.Stuck("Test", "is unreachable")
+	w.why["services/shop/payments"] = why.Stuck("Test", "has no endpoints: no pod has the labels app=db")
+	w.why["pods/shop/report-27"] = why.For(why.Since(why.Stuck("Unschedulable", "is not scheduled"), w.now.Add(-4*time.Minute), time.Time{}),
+		why.Of("the scheduler", why.Since(why.Stuck("Unschedulable", "finds no node: 2 nodes lack memory (needs 4Gi, most free 1.2Gi on n2)"), time.Time{}, w.now.Add(time.Minute))),
+		why.Object(api.Key{Resource: "nodes", Name: "n3"}))
 	text := func(s string) *string { return &s }
 	ann, cartKey := &messages.Author{User: "ann", Client: "kubectl/v1.36"}, api.KeyOf(cart)
 	scheduler := &messages.Author{Actor: "control/controllers/deployments/default.cart", Node: "n1"}

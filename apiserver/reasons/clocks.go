@@ -5,29 +5,30 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 )
 
 // clockSkews describes the skew of each Node whose clock this agent has found to be wrong.
-func (d Deps) clockSkews(ctx context.Context) map[api.Key]string {
-	skews := map[api.Key]string{}
+func (d Deps) clockSkews(ctx context.Context) map[api.Key]phrase.Text {
+	skews := map[api.Key]phrase.Text{}
 	r, _ := d.Actor(ctx, why.Clock, api.Key{}) // the node tree may not have started yet
 	for _, c := range r.GetCauses() {
-		skews[why.KeyOf(c)] = c.Text
+		skews[why.KeyOf(c)] = why.TextOf(c)
 	}
 	return skews
 }
 
-// clockSkew returns "" unless key is a Node with a wrong clock.
-func (q *inquiry) clockSkew(key api.Key) string {
+// clockSkew is empty unless key is a Node with a wrong clock.
+func (q *inquiry) clockSkew(key api.Key) phrase.Text {
 	if key.Resource != "nodes" {
-		return ""
+		return phrase.Text{}
 	}
 	return q.skews()[key]
 }
 
 func (q *inquiry) addClockSkew(r *messages.Reason, key api.Key) {
-	if skew := q.clockSkew(key); skew != "" {
-		contradict(r, "its clock is skewed", why.Of("its host", why.Stuck("%s: synchronize the clocks (NTP)", skew)))
+	if skew := q.clockSkew(key); !skew.Empty() {
+		contradict(r, "ClockSkew", "its clock is skewed", why.Of("its host", why.Warn(why.Stuck("ClockSkew", "%s: synchronize the clocks (NTP)", skew))))
 	}
 }

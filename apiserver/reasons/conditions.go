@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"encoding/json"
 	"slices"
-	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -52,7 +52,8 @@ func refineConditions(r *messages.Reason, o api.Object) {
 		return
 	}
 	if c := failedCondition(o); c != nil {
-		failed := why.Since(why.Stuck("has the condition %s=%s: %s", c.Type, c.Status, cmp.Or(c.Message, c.Reason, "no reason is given")), c.LastTransitionTime.Time, time.Time{})
-		r.State, r.Text, r.Since = failed.State, failed.Text, failed.Since
+		why.SetState(r, stuck, "ConditionFailed")
+		why.SetText(r, phrase.Format("has the condition %s=%s: %s", c.Type, c.Status, cmp.Or(c.Message, c.Reason, "no reason is given")))
+		r.Since = why.Time(c.LastTransitionTime.Time)
 	}
 }

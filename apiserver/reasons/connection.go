@@ -73,7 +73,8 @@ func (s *Server) CheckConnection(ctx context.Context, m *messages.CheckConnectio
 		{"socket", c.checkSocket},
 	} {
 		r := step.run(ctx)
-		r.Name, r.Subject, r.Text = step.name, step.name, line(r.Text)
+		r.Name, r.Subject = step.name, step.name
+		c.render(r, source)
 		if check.Steps = append(check.Steps, r); r.State != done {
 			break
 		}
@@ -93,7 +94,7 @@ func parseHost(host, namespace string) api.Key {
 func (c *connection) checkClient(ctx context.Context) *messages.Reason {
 	p := c.client
 	if p.Status.PodIP == "" || api.Ended(p.Status.Phase) {
-		return why.For(why.Stuck("pod %s is not running", p.Name), c.explain(ctx, api.KeyOf(p)))
+		return why.For(why.Stuck("ClientNotRunning", "pod %s is not running", p.Name), c.diagnose(ctx, api.KeyOf(p)))
 	}
 	return why.Done("pod %s has the address %s", p.Name, p.Status.PodIP)
 }
@@ -102,7 +103,7 @@ func (c *connection) checkDNS(context.Context) *messages.Reason {
 	host, spec, domain := c.request.Host, &c.client.Spec, c.deps.Domain
 	for _, alias := range spec.HostAliases {
 		if slices.Contains(alias.Hostnames, host) {
-			return why.Stuck("the pod's hostAliases map %s to %s, so it does not use the Service", host, alias.IP)
+			return why.Stuck("ClusterDNSBypassed", "the pod's hostAliases map %s to %s, so it does not use the Service", host, alias.IP)
 		}
 	}
 	config := ptr.Deref(spec.DNSConfig, corev1.PodDNSConfig{})
@@ -111,17 +112,17 @@ func (c *connection) checkDNS(context.Context) *messages.Reason {
 	case clusterFirst:
 		config.Searches = append([]string{c.client.Namespace + ".svc." + domain, "svc." + domain, domain}, config.Searches...)
 	case spec.DNSPolicy == corev1.DNSClusterFirst:
-		return why.Stuck("the pod uses hostNetwork and therefore the host's resolvers: set dnsPolicy to ClusterFirstWithHostNet")
+		return why.Stuck("ClusterDNSBypassed", "the pod uses hostNetwork and therefore the host's resolvers: set dnsPolicy to ClusterFirstWithHostNet")
 	case !slices.Contains(config.Nameservers, c.deps.ClusterDNS.String()):
-		return why.Stuck("the pod has dnsPolicy %s and does not use cluster DNS (%s): set dnsPolicy to ClusterFirst", spec.DNSPolicy, c.deps.ClusterDNS)
+		return why.Stuck("ClusterDNSBypassed", "the pod has dnsPolicy %s and does not use cluster DNS (%s): set dnsPolicy to ClusterFirst", spec.DNSPolicy, c.deps.ClusterDNS)
 	}
 	full := c.key.Name + "." + c.key.Namespace + ".svc." + domain
 	name, absolute := strings.CutSuffix(strings.ToLower(host), ".")
 	if name != full && (absolute || !slices.ContainsFunc(config.Searches, func(s string) bool { return name+"."+strings.TrimSuffix(s, ".") == full })) {
-		return why.Stuck("%s is not the name of a Service with the pod's search path: the full name has the form SERVICE.NAMESPACE.svc.%s", host, domain)
+		return why.Stuck("ServiceNotFound", "%s is not the name of a Service with the pod's search path: the full name has the form SERVICE.NAMESPACE.svc.%s", host, domain)
 	}
 	if c.service, _ = c.object(c.key).(*corev1.Service); c.service == nil {
-		return why.Stuck("%s does not resolve: there is no Service %s in the namespace %s%s", host, c.key.Name, c.key.Namespace, c.suggestNamespace())
+		return why.Stuck("ServiceNotFound", "%s does not resolve: there is no Service %s in the namespace %s%s", host, c.key.Name, c.key.Namespace, c.suggestNamespace())
 	}
 	switch {
 	case c.service.Spec.Type == corev1.ServiceTypeExternalName:
@@ -147,7 +148,7 @@ func (c *connection) headless() bool { return c.service.Spec.ClusterIP == corev1
 func (c *connection) checkService(context.Context) *messages.Reason {
 	svc, wanted := c.service, c.request.Port
 	if svc.Spec.Type == corev1.ServiceTypeExternalName {
-		return why.Silent("Service %s is of type ExternalName, and the connection to %s is not followed", svc.Name, svc.Spec.ExternalName)
+		return why.Silent("NotChecked", "Service %s is of type ExternalName, and the connection to %s is not followed", svc.Name, svc.Spec.ExternalName)
 	}
 	var names []string
 	hint := ""
@@ -168,9 +169,9 @@ func (c *connection) checkService(context.Context) *messages.Reason {
 	}
 	switch {
 	case c.port == nil && wanted == "":
-		return why.Silent("specify one of the ports of Service %s: %s", svc.Name, strings.Join(names, ", "))
+		return why.Silent("PortAmbiguous", "specify one of the ports of Service %s: %s", svc.Name, strings.Join(names, ", "))
 	case c.port == nil:
-		return why.Stuck("Service %s has no port %s, only %s%s", svc.Name, wanted, strings.Join(names, ", "), hint)
+		return why.Stuck("PortNotFound", "Service %s has no port %s, only %s%s", svc.Name, wanted, strings.Join(names, ", "), hint)
 	case c.headless():
 		return why.Done("Service %s is headless, so the client connects to port %d of a pod", svc.Name, c.port.Port)
 	}
@@ -180,15 +181,15 @@ func (c *connection) checkService(context.Context) *messages.Reason {
 func (c *connection) checkEndpoints(ctx context.Context) *messages.Reason {
 	c.endpoints = c.readyEndpoints(c.service, c.port)
 	if len(c.endpoints) == 0 {
-		cause := c.explain(ctx, c.key)
+		cause := c.diagnose(ctx, c.key)
 		if cause.State == done { // it may be asleep, for example
-			return why.For(why.Silent("Service %s has no ready endpoint at the moment", c.key.Name), cause)
+			return why.For(why.Silent("NoReadyEndpoints", "Service %s has no ready endpoint at the moment", c.key.Name), cause)
 		}
-		return why.For(why.Stuck("Service %s has no ready endpoint for port %d", c.key.Name, c.port.Port), cause)
+		return why.For(why.Stuck("NoReadyEndpoints", "Service %s has no ready endpoint for port %d", c.key.Name, c.port.Port), cause)
 	}
 	if node := c.client.Spec.NodeName; !c.headless() && ptr.Deref(c.service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal {
 		if c.endpoints = slices.DeleteFunc(c.endpoints, func(e endpoint) bool { return e.node != node }); len(c.endpoints) == 0 {
-			return why.Stuck("Service %s has internalTrafficPolicy Local, and no ready endpoint on the client's node %s", c.key.Name, node)
+			return why.Stuck("NoLocalEndpoints", "Service %s has internalTrafficPolicy Local, and no ready endpoint on the client's node %s", c.key.Name, node)
 		}
 	}
 	if remote := func(e endpoint) bool { return e.node != c.client.Spec.NodeName }; c.toIngress() {
@@ -227,7 +228,7 @@ func (c *connection) checkEgress(context.Context) *messages.Reason {
 			e.pod = ingressnet.ProxyPod(uint16(e.port))
 		}
 		if !c.exempt(e) && !i.allows(e.target, c.isPeer(e.pod, e.address)) {
-			return why.Stuck("pod %s is isolated by %s, and no egress rule allows %s", c.client.Name, c.policyNames(i), e)
+			return why.Stuck("EgressDenied", "pod %s is isolated by %s, and no egress rule allows %s", c.client.Name, c.policyNames(i), e)
 		}
 	}
 	if len(i.policies) == 0 {
@@ -244,7 +245,7 @@ func (c *connection) checkIngress(context.Context) *messages.Reason {
 		case c.exempt(e) || i.allows(e.target, c.isPeer(c.client, c.client.Status.PodIP)):
 			r = why.Done("the connection is allowed under %s", c.policyNames(i))
 		default:
-			return why.Stuck("the endpoint is isolated by %s, and no ingress rule allows pod %s to reach %s", c.policyNames(i), c.client.Name, e)
+			return why.Stuck("IngressDenied", "the endpoint is isolated by %s, and no ingress rule allows pod %s to reach %s", c.policyNames(i), c.client.Name, e)
 		}
 	}
 	return r
@@ -262,15 +263,15 @@ func (c *connection) checkSocket(ctx context.Context) *messages.Reason {
 	}
 	checked := c.endpoints[:min(len(c.endpoints), maxEndpoints)]
 	if c.headless() && !c.viewer.Unrestricted() && slices.ContainsFunc(checked, undeclaredHostPort) { // or the user could scan the host
-		return why.Silent("an endpoint uses hostNetwork and does not declare port %d, so its sockets are not checked", c.port.Port)
+		return why.Silent("NotChecked", "an endpoint uses hostNetwork and does not declare port %d, so its sockets are not checked", c.port.Port)
 	}
 	switch check := c.checkSockets(ctx, checked); {
 	case check.failed > 0:
-		return why.Stuck("%s", check.problem)
+		return why.Stuck("NotListening", "%s", check.problem)
 	case check.unreachable > 0:
-		return why.Silent("the sockets of %s could not be read: a node is not responding, or a container has just exited", why.Count(check.unreachable, "pod"))
+		return why.Silent("StatusUnknown", "the sockets of %s could not be read: a node is not responding, or a container has just exited", why.Count(check.unreachable, "pod"))
 	case check.verified < len(checked):
-		return why.Silent("the sockets do not decide: an endpoint is not a pod, is privileged, has NET_ADMIN or a RuntimeClass, or uses SCTP")
+		return why.Silent("NotChecked", "the sockets do not decide: an endpoint is not a pod, is privileged, has NET_ADMIN or a RuntimeClass, or uses SCTP")
 	}
 	return why.Done("the app listens on port %d (%s checked)", checked[0].port, why.Count(len(checked), "pod"))
 }

@@ -73,7 +73,7 @@ func (q *inquiry) warnings(o api.Object, r *messages.Reason) (shown []*corev1.Ev
 	for _, e := range events {
 		at := eventTime(e)
 		switch {
-		case e.Type != corev1.EventTypeWarning, r.State == done && !q.isRecent(at), mentions(r, e.Message):
+		case e.Type != corev1.EventTypeWarning, r.State == done && !q.isRecent(at), q.shows(r, api.KeyOf(o), q.eventText(e)):
 		case len(shown) == maxWarnings || slices.ContainsFunc(shown, func(other *corev1.Event) bool { return other.Reason == e.Reason }):
 		case slices.Contains(pastReasons, e.Reason), resource == "nodes", r.State != done && isCurrentSkip(e, events):
 			shown = append(shown, e)
@@ -106,15 +106,16 @@ func superseded(warning *corev1.Event, events []*corev1.Event, healthy bool) boo
 }
 
 func (q *inquiry) addWarnings(r *messages.Reason, o api.Object) {
-	state := waiting
-	if _, isPod := o.(*corev1.Pod); r.State == waiting && len(r.Causes) == 0 && !isPod {
-		state = stuck // the warning is the only explanation
-	}
+	_, isPod := o.(*corev1.Pod)
 	var causes []*messages.Reason
 	for _, e := range q.warnings(o, r) {
-		causes = append(causes, &messages.Reason{Name: "event " + e.Reason, State: state, Text: "reports: " + e.Message, Since: why.Time(eventTime(e))})
+		cause := why.Warn(why.Waiting("WarningEvent", "reports: %s", q.eventText(e)))
+		if r.State == waiting && len(r.Causes) == 0 && !isPod { // the warning is the only explanation
+			why.SetState(cause, stuck, "WarningEvent")
+		}
+		causes = append(causes, why.Of("event "+e.Reason, why.Since(cause, eventTime(e), time.Time{})))
 	}
-	contradict(r, "it has a recent warning", causes...)
+	contradict(r, "WarningEvent", "it has a recent warning", causes...)
 }
 
 // warnedObjects returns the keys of the objects that have a recent warning.

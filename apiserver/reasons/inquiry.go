@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -15,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/apiserver/rights"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
@@ -40,7 +42,7 @@ type inquiry struct {
 	now    time.Time
 	brief  bool // for a list: no logs, and fewer pods of each Service
 
-	skews func() map[api.Key]string // see clockSkews
+	skews func() map[api.Key]phrase.Text // see clockSkews
 
 	listsMu sync.Mutex
 	lists   map[api.Key][]*journal.Record
@@ -52,7 +54,7 @@ func (s *Server) inquire(ctx context.Context) *inquiry {
 		agents: &agents{deps: s.deps, open: map[string]Agent{}},
 		hub:    s.deps.Hub().Snapshot(), viewer: rights.Unrestricted(), now: time.Now(), lists: map[api.Key][]*journal.Record{},
 	}
-	q.skews = sync.OnceValue(func() map[api.Key]string { return s.deps.clockSkews(ctx) })
+	q.skews = sync.OnceValue(func() map[api.Key]phrase.Text { return s.deps.clockSkews(ctx) })
 	if s.deps.Viewer != nil {
 		q.viewer = s.deps.Viewer(ctx)
 	}
@@ -82,11 +84,17 @@ func (q *inquiry) isRecent(t time.Time) bool { return q.now.Sub(t).Abs() < recen
 
 // explain returns the complete reason of an object, as the user is allowed to see it.
 func (q *inquiry) explain(ctx context.Context, key api.Key) *messages.Reason {
+	r := q.diagnose(ctx, key)
+	q.render(r, key)
+	return r
+}
+
+// diagnose returns the complete reason of an object. The caller must pass it to [inquiry.render].
+func (q *inquiry) diagnose(ctx context.Context, key api.Key) *messages.Reason {
 	r := q.why(ctx, key)
 	(&diagnosis{inquiry: q, seen: map[api.Key]bool{}}).refine(ctx, r)
 	addHoldProblem(r, q.object(key))
 	finish(r)
-	q.redact(r, key)
 	return r
 }
 
@@ -147,19 +155,27 @@ func (d *diagnosis) follow(ctx context.Context, keys ...api.Key) (causes []*mess
 	return causes
 }
 
-// contradict adds causes to r. If r reported no problem, its text is continued with ", but" and summary.
-func contradict(r *messages.Reason, summary string, causes ...*messages.Reason) {
+// contradict adds causes to r. If r reported no problem, it gets code, and its text is continued with ", but" and summary.
+func contradict(r *messages.Reason, code why.Code, summary string, causes ...*messages.Reason) {
 	if len(causes) == 0 {
 		return
 	}
 	if r.State == done {
-		r.State, r.Since = waiting, causes[0].Since
-		r.Text += ", but " + summary
+		r.Since = causes[0].Since
+		why.SetState(r, waiting, code)
+		why.Append(r, ", but %s", summary)
 	}
 	r.Causes = append(r.Causes, causes...)
 }
 
-// mentions reports whether the text of r or of any of its causes contains text.
-func mentions(r *messages.Reason, text string) bool {
-	return strings.Contains(r.Text, line(text)) || slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return mentions(c, text) })
+// shows reports whether the user already sees text in r or in one of its causes, so that adding it
+// would be a repetition. It ignores hidden parts, which a user could otherwise guess with events.
+func (q *inquiry) shows(r *messages.Reason, about api.Key, text phrase.Text) bool {
+	r = proto.CloneOf(r)
+	q.render(r, about)
+	return contains(r, line(text.String())) || contains(r, line(q.authorize(text, about).String()))
+}
+
+func contains(r *messages.Reason, text string) bool {
+	return strings.Contains(r.Text, text) || slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return contains(c, text) })
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/apiserver/reasons"
 	"github.com/troupe-sh/troupe/apiserver/rights"
@@ -94,15 +95,15 @@ func TestAUserSeesOnlyWhatTheirRolesAllow(t *testing.T) {
 		says           *messages.Reason
 		want           string
 	}{
-		{"a node", "pods", []string{"*"}, why.For(why.Stuck("waits"), why.Object(node)), "pod x waits | a node is a cause, but you do not have permission to read it"},
-		{"a pod of another namespace", "pods", []string{"*"}, why.For(why.Stuck("waits"), why.Object(foreign)), "pod x waits | a pod is a cause, but you do not have permission to read it"},
-		{"a log line with pods/log", "pods", []string{"pods", "pods/log"}, why.Stuck("crashed; last output: key"), "pod x crashed; last output: key"},
-		{"a log line without pods/log", "pods", []string{"pods"}, why.For(why.Stuck("waits"), why.Of("container c", why.Stuck("crashed; last output: key"))), "pod x waits | container c crashed"},
-		{"advice", "pods", []string{"*"}, why.Stuck(`waits: run "troupe taint nodes n2 a", then "troupe volume failover x"`), `pod x waits: run "troupe taint nodes n2 a" (needs an administrator), then "troupe volume failover x" (needs an administrator)`},
-		{"a conflict", "services", []string{"*"}, why.Stuck("conflicts with other/payroll and team/x on 80/TCP"), "service x conflicts with (in another namespace) and team/x on 80/TCP"},
-		{"a shared actor's failure", "pods", []string{"*"}, why.Stuck("is managed by the actor a, which failed (payroll)"), "pod x is managed by a component that is failing or not responding: ask an administrator"},
+		{"a node", "pods", []string{"*"}, why.For(why.Stuck("Test", "waits"), why.Object(node)), "pod x waits | a node is a cause, but you do not have permission to read it"},
+		{"a pod of another namespace", "pods", []string{"*"}, why.For(why.Stuck("Test", "waits"), why.Object(foreign)), "pod x waits | a pod is a cause, but you do not have permission to read it"},
+		{"a log line with pods/log", "pods", []string{"pods", "pods/log"}, why.Stuck("Test", "crashed%s", phrase.LastOutput("key")), "pod x crashed; last output: key"},
+		{"a log line without pods/log", "pods", []string{"pods"}, why.For(why.Stuck("Test", "waits"), why.Of("container c", why.Stuck("Test", "crashed%s", phrase.LastOutput("key")))), "pod x waits | container c crashed"},
+		{"advice", "pods", []string{"*"}, why.Stuck("Test", "waits: run %s, then %s", phrase.AdminCommand("troupe taint nodes n2 a"), phrase.AdminCommand("troupe volume failover x")), `pod x waits: run "troupe taint nodes n2 a" (needs an administrator), then "troupe volume failover x" (needs an administrator)`},
+		{"a conflict", "services", []string{"*"}, why.Stuck("Test", "conflicts with %s and %s on 80/TCP", foreign, api.Key{Resource: "services", Namespace: "team", Name: "x"}), "service x conflicts with (in another namespace) and team/x on 80/TCP"},
+		{"a shared actor's failure", "pods", []string{"*"}, why.Stuck("Test", "is managed by %s", phrase.Admin("the actor a, which failed (payroll)", "a component that is failing or not responding: ask an administrator")), "pod x is managed by a component that is failing or not responding: ask an administrator"},
 	} {
-		says := map[string]*messages.Reason{"x": c.says, "n2": why.Stuck("is down"), "payroll": why.Stuck("is down")}
+		says := map[string]*messages.Reason{"x": c.says, "n2": why.Stuck("Test", "is down"), "payroll": why.Stuck("Test", "is down")}
 		s := serve(t, c.can, says, &corev1.Pod{ObjectMeta: meta("team", "x")}, &corev1.Service{ObjectMeta: meta("team", "x")}, &corev1.Pod{ObjectMeta: meta("other", "payroll")})
 		r, err := s.GetReason(t.Context(), &messages.GetReason{Resource: c.resource, Namespace: "team", Name: "x"})
 		if err != nil || flatten(r) != c.want {
@@ -155,7 +156,7 @@ func TestAnOperatorsObjectsAreListed(t *testing.T) {
 	}}}
 	pod := &corev1.Pod{ObjectMeta: meta("team", "db-0")}
 	pod.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(database, database.GroupVersionKind())}
-	list, err := serve(t, []string{"*"}, map[string]*messages.Reason{"db-0": why.Stuck("is Pending")}, database, pod).ListReasons(t.Context(), &messages.ListReasons{})
+	list, err := serve(t, []string{"*"}, map[string]*messages.Reason{"db-0": why.Stuck("Test", "is Pending")}, database, pod).ListReasons(t.Context(), &messages.ListReasons{})
 	got := ""
 	for _, r := range list.GetReasons() {
 		got += flatten(r) + "\n"

@@ -138,7 +138,7 @@ func (q *inquiry) suspects(namespace string) (keys, otherServices []api.Key) {
 				continue
 			}
 			o := reconcile.Object(record)
-			failing := q.fails(o) || q.clockSkew(record.Key) != "" || warned[record.Key] && len(q.warnings(o, why.Done(""))) > 0
+			failing := q.fails(o) || !q.clockSkew(record.Key).Empty() || warned[record.Key] && len(q.warnings(o, why.Done(""))) > 0
 			if p, ok := o.(*corev1.Pod); ok && failing && reportedByOwner(p) {
 				// The owner reports a pod that is not ready. Of its other failing pods, one stands for all.
 				owner := metav1.GetControllerOfNoCopy(p).UID

@@ -12,14 +12,12 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 const (
-	// lastOutput precedes a log line at the end of a reason's text.
-	lastOutput = "; last output: "
-
 	logLines      = 10
 	maxLogLine    = 300 // characters
 	maxLogs       = 3   // containers in one tree
@@ -82,7 +80,7 @@ func (q *inquiry) podFails(p *corev1.Pod) bool {
 
 func (d *diagnosis) refinePod(ctx context.Context, r *messages.Reason, p *corev1.Pod) {
 	if p.Status.Phase == corev1.PodFailed && r.State == done {
-		r.State = stuck
+		why.SetState(r, stuck, "PodFailed")
 	}
 	for _, c := range containerStatuses(p) {
 		name, t := "container "+c.Name, lastExit(&c)
@@ -90,23 +88,20 @@ func (d *diagnosis) refinePod(ctx context.Context, r *messages.Reason, p *corev1
 			continue
 		}
 		var cause *messages.Reason
-		if i := slices.IndexFunc(r.Causes, func(c *messages.Reason) bool { return c.Name == name && strings.HasPrefix(c.Text, "has exited with") }); i >= 0 {
+		if i := slices.IndexFunc(r.Causes, func(c *messages.Reason) bool { return c.Name == name && c.Code == why.CrashLoopBackOff }); i >= 0 {
 			cause = r.Causes[i]
 		} else if d.failedExit(p, &c) != nil {
 			cause = why.Of(name, why.Since(exitReason(&c, t), t.FinishedAt.Time, time.Time{}))
-			contradict(r, "a container was restarted recently", cause)
+			contradict(r, "ContainerRestarted", "a container was restarted recently", cause)
 		} else {
 			continue
 		}
-		if detail := d.exitDetail(p, c.Name, t); detail != "" && !mentions(cause, detail) {
-			text, output, found := strings.Cut(cause.Text, lastOutput)
-			if cause.Text = text + ": " + detail; found {
-				cause.Text += lastOutput + output
-			}
+		if detail := d.exitDetail(p, c.Name, t); detail != "" && !d.shows(cause, api.KeyOf(p), phrase.Plain(detail)) {
+			why.Append(cause, ": %s", detail)
 		}
 		cause.Output = d.readLog(ctx, LogQuery{Pod: api.KeyOf(p), Container: c.Name, Previous: c.State.Running != nil, Lines: logLines})
-		if n := len(cause.Output); n > 0 && !strings.Contains(cause.Text, lastOutput) {
-			cause.Text += lastOutput + cause.Output[n-1]
+		if n := len(cause.Output); n > 0 && !slices.ContainsFunc(cause.Parts, phrase.IsLog) {
+			why.Append(cause, "%s", phrase.LastOutput(cause.Output[n-1]))
 		}
 	}
 }
@@ -117,11 +112,11 @@ func exitReason(c *corev1.ContainerStatus, t *corev1.ContainerStateTerminated) *
 		code += " (" + t.Reason + ")"
 	}
 	if c.State.Terminated != nil {
-		return why.Stuck("has exited %s", code)
+		return why.Stuck("ContainerFailed", "has exited %s", code)
 	}
-	r := why.Waiting("has been restarted %s, and last exited %s", why.Count(max(int(c.RestartCount), 1), "time"), code)
+	r := why.Warn(why.Waiting("ContainerRestarted", "has been restarted %s, and last exited %s", why.Count(max(int(c.RestartCount), 1), "time"), code))
 	if c.RestartCount >= crashRestarts {
-		r.State = stuck
+		why.SetState(r, stuck, "ContainerRestarted")
 	}
 	return r
 }

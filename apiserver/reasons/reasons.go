@@ -98,7 +98,7 @@ func (a *agents) ask(ctx context.Context, q question) (*messages.Reason, error) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, agentMay)
 	defer cancel()
-	r, err := to.AskActor(ctx, &messages.AskActor{Path: q.actor, Resource: q.about.Resource, Namespace: q.about.Namespace, Name: q.about.Name})
+	r, err := to.AskActor(ctx, &messages.AskActor{Path: q.actor, Resource: q.about.Resource, Namespace: q.about.Namespace, Name: q.about.Name, Typed: true})
 	switch {
 	case status.Code(err) == codes.NotFound:
 		return nil, supervise.ErrUnknown
@@ -124,7 +124,7 @@ func (a *agents) why(ctx context.Context, key api.Key) *messages.Reason {
 	r := why.Object(key)
 	a.walk(ctx, r, false)
 	if why.Open(r) {
-		r = why.Silent("has an unknown status: its actors did not respond in time")
+		r = why.Silent("StatusUnknown", "has an unknown status: its actors did not respond in time")
 		r.Resource, r.Namespace, r.Name = key.Resource, key.Namespace, key.Name
 	}
 	finish(r)
@@ -181,5 +181,8 @@ func (s *Server) AskActor(ctx context.Context, m *messages.AskActor) (*messages.
 	}
 	r := said(a, nil, q)
 	(&agents{deps: s.deps}).walk(ctx, r, true)
+	if !m.Typed {
+		stripTypes(r)
+	}
 	return r, nil
 }

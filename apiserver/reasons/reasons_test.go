@@ -54,18 +54,18 @@ func TestWhomIsAsked(t *testing.T) {
 		{"its actor", map[string]*messages.Reason{own + "a": why.Done("is ready")}, "pod a is ready done"},
 		{"one without an opinion", map[string]*messages.Reason{own + "a": nil}, "pod a waits for nothing that Troupe tracks done"},
 		{"the collector, where there is none", map[string]*messages.Reason{why.Garbage: why.Done("waits for nothing")}, "pod a waits for nothing done"},
-		{"another one in its place", map[string]*messages.Reason{own + "a": why.Actor("x", key("a")), "x": why.Stuck("is stuck")}, "pod a is stuck stuck"},
+		{"another one in its place", map[string]*messages.Reason{own + "a": why.Actor("x", key("a")), "x": why.Stuck("Test", "is stuck")}, "pod a is stuck stuck"},
 		{"one who refers to himself", map[string]*messages.Reason{own + "a": why.Actor(own+"a", key("a"))}, "pod a has an unknown status: its actors did not respond in time silent"},
 		{"in a circle", map[string]*messages.Reason{
-			own + "a": why.For(why.Waiting("waits for b"), why.Object(key("b"))),
-			own + "b": why.For(why.Waiting("waits for a"), why.Object(key("a"))),
+			own + "a": why.For(why.Waiting("Test", "waits for b"), why.Object(key("b"))),
+			own + "b": why.For(why.Waiting("Test", "waits for a"), why.Object(key("a"))),
 		}, "pod a waits for b waiting, pod b waits for a waiting"},
 		{"the worst first, and not what is well", map[string]*messages.Reason{
-			own + "a": why.For(why.Waiting("waits"), why.Object(key("b")), why.Object(key("c")), why.Object(key("d"))),
-			own + "b": why.Done("is ready"), own + "c": why.Waiting("begins"), own + "d": why.Stuck("is stuck"),
+			own + "a": why.For(why.Waiting("Test", "waits"), why.Object(key("b")), why.Object(key("c")), why.Object(key("d"))),
+			own + "b": why.Done("is ready"), own + "c": why.Waiting("Test", "begins"), own + "d": why.Stuck("Test", "is stuck"),
 		}, "pod a waits stuck, pod d is stuck stuck, pod c begins waiting"},
 		{"a machine that is away", map[string]*messages.Reason{own + "a": why.On("n2", why.Actor(why.Pods, key("a")))}, "pod a has an unknown status: it is managed on node n2, which is not responding: no route silent"},
-		{"with words that would act on a terminal", map[string]*messages.Reason{own + "a": why.Stuck("says \x1b[2J\nand %s", "\u202eback")}, `pod a says \x1b[2J and \u202eback stuck`},
+		{"with words that would act on a terminal", map[string]*messages.Reason{own + "a": why.Stuck("Test", "says \x1b[2J\nand %s", "\u202eback")}, `pod a says \x1b[2J and \u202eback stuck`},
 	} {
 		if got := asked(c.says, away); got != c.want {
 			t.Errorf("%s: %s\nwant %s", c.name, got, c.want)
@@ -74,7 +74,7 @@ func TestWhomIsAsked(t *testing.T) {
 }
 
 func TestAListHasTheWorstFirstAndThenTheOldest(t *testing.T) {
-	says := map[string]*messages.Reason{"a": why.Waiting("begins"), "b": why.Stuck("is stuck"), "c": why.Done("is ready"), "d": why.Waiting("begins")}
+	says := map[string]*messages.Reason{"a": why.Waiting("Test", "begins"), "b": why.Stuck("Test", "is stuck"), "c": why.Done("is ready"), "d": why.Waiting("Test", "begins")}
 	e := journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}}
 	for age, name := range []string{"a", "b", "c", "d"} {
 		value, err := api.Encode(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, CreationTimestamp: metav1.Unix(int64(100-age), 0)}})

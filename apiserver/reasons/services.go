@@ -130,16 +130,16 @@ func (d *diagnosis) refineService(ctx context.Context, r *messages.Reason, svc *
 		}
 		check := d.checkSockets(ctx, endpoints)
 		if check.failed > 0 {
-			causes = append(causes, why.Of(name, why.Stuck("has targetPort %s, but %s", port.TargetPort.String(), check.problem)))
+			causes = append(causes, why.Of(name, why.Stuck("NotListening", "has targetPort %s, but %s", port.TargetPort.String(), check.problem)))
 		}
 		unchecked = unchecked || check.unreachable > 0
 		if blocked := d.blockedForAll(endpoints); blocked != nil {
 			causes = append(causes, why.Of(name, blocked))
 		}
 	}
-	contradict(r, "connections can fail", causes...)
+	contradict(r, "ConnectionsFail", "connections can fail", causes...)
 	if unchecked && r.State == done {
-		r.Text += "; the sockets of some pods could not be checked"
+		why.Append(r, "; the sockets of some pods could not be checked")
 	}
 }
 
@@ -148,9 +148,9 @@ func (q *inquiry) blockedForAll(endpoints []endpoint) *messages.Reason {
 	for _, e := range endpoints {
 		switch i := q.isolationOf(e.pod, networkingv1.PolicyTypeIngress); {
 		case !i.allows(e.target, anyPeer):
-			return why.Stuck("is blocked by %s: no ingress rule allows %s port %d of pod %s, so only the pod's own node can connect", q.policyNames(i), e.protocol, e.port, e.pod.Name)
+			return why.Stuck("IngressDenied", "is blocked by %s: no ingress rule allows %s port %d of pod %s, so only the pod's own node can connect", q.policyNames(i), e.protocol, e.port, e.pod.Name)
 		case !i.allows(e.target, q.peerExists):
-			return why.Waiting("is blocked by %s: the ingress rules for %s port %d of pod %s select no existing pod as a client", q.policyNames(i), e.protocol, e.port, e.pod.Name)
+			return why.Warn(why.Waiting("NoAllowedClient", "is blocked by %s: the ingress rules for %s port %d of pod %s select no existing pod as a client", q.policyNames(i), e.protocol, e.port, e.pod.Name))
 		}
 	}
 	return nil
@@ -159,5 +159,5 @@ func (q *inquiry) blockedForAll(endpoints []endpoint) *messages.Reason {
 // refineIngress adds the backends that have ready endpoints and still fail.
 func (d *diagnosis) refineIngress(ctx context.Context, r *messages.Reason, ing *networkingv1.Ingress) {
 	backends := slices.DeleteFunc(ingressapi.ServiceKeys(ing), func(key api.Key) bool { return d.object(key) == nil })
-	contradict(r, "a backend has a problem", d.follow(ctx, backends[:min(len(backends), maxBackends)]...)...)
+	contradict(r, "BackendFailing", "a backend has a problem", d.follow(ctx, backends[:min(len(backends), maxBackends)]...)...)
 }

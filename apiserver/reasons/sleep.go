@@ -39,13 +39,14 @@ func (w *walk) withSleep(ctx context.Context, about api.Key, own *messages.Reaso
 	}
 	q := question{w.deps.Leader(), sleepActor, about}
 	answer, err := w.agents.ask(ctx, q)
-	switch {
-	case answer == nil || err != nil:
+	if answer == nil || err != nil {
 		return own
-	case asleep:
-		return said(answer, nil, q)
 	}
-	own.State, own.Text = answer.State, own.Text+"; it "+answer.Text
+	if answer = said(answer, nil, q); asleep {
+		return answer
+	}
+	own.State, own.Code, own.Severity = answer.State, answer.Code, answer.Severity
+	why.Append(own, "; it %s", why.TextOf(answer))
 	return own
 }
 
@@ -61,7 +62,7 @@ func holdProblem(o api.Object) string {
 // object of an inquiry, because the problem is not a cause for the node's pods.
 func addHoldProblem(r *messages.Reason, o api.Object) {
 	if problem := holdProblem(o); problem != "" && r.State != silent {
-		contradict(r, "no workload can scale to zero", why.Of("its agent", why.Stuck("cannot hold connections: %s", problem)))
+		contradict(r, "CannotHoldConnections", "no workload can scale to zero", why.Of("its agent", why.Warn(why.Stuck("CannotHoldConnections", "cannot hold connections: %s", problem))))
 	}
 }
 

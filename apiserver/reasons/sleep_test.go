@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -38,7 +39,7 @@ func TestAWorkloadThatCannotSleepIsListed(t *testing.T) {
 		{"with neither obstacle", []api.Object{web, marked}, false},
 		{"without the annotation", []api.Object{completeDeployment("web"), broken}, false},
 	} {
-		s := serve(t, []string{"*"}, map[string]*messages.Reason{"web": why.Stuck("cannot scale to zero")}, c.objects...)
+		s := serve(t, []string{"*"}, map[string]*messages.Reason{"web": why.Stuck("Test", "cannot scale to zero")}, c.objects...)
 		list, err := s.ListReasons(t.Context(), &messages.ListReasons{Namespace: "team"})
 		if err != nil || strings.Contains(list.String(), "cannot scale to zero") != c.listed {
 			t.Errorf("%s: %v, %v", c.name, list, err)
@@ -76,12 +77,12 @@ func TestRollbackWarnings(t *testing.T) {
 		{
 			"log lines with pods/log", set,
 			[]string{"*"},
-			why.Stuck("was rolled back; last output: key"),
+			why.Stuck("Test", "was rolled back%s", phrase.LastOutput("key")),
 			"db was rolled back; last output: key | event RolledBack reports: Restored; last output: key",
 		},
-		{"log lines without pods/log", set, withoutLogs, why.Stuck("was rolled back; last output: key"), "db was rolled back | event RolledBack reports: Restored"},
-		{"a skipped rollback", web, withoutLogs, why.Stuck("is rolling out"), "web is rolling out | event RollbackSkipped reports: Not rolling back"},
-		{"a skipped rollback during the next rollout", fixed, withoutLogs, why.Stuck("is rolling out"), "fixed is rolling out"},
+		{"log lines without pods/log", set, withoutLogs, why.Stuck("Test", "was rolled back%s", phrase.LastOutput("key")), "db was rolled back | event RolledBack reports: Restored"},
+		{"a skipped rollback", web, withoutLogs, why.Stuck("Test", "is rolling out"), "web is rolling out | event RollbackSkipped reports: Not rolling back"},
+		{"a skipped rollback during the next rollout", fixed, withoutLogs, why.Stuck("Test", "is rolling out"), "fixed is rolling out"},
 		{"a skipped rollback after the correction", web, withoutLogs, why.Done("is ready"), "web is ready"},
 	} {
 		key := api.KeyOf(c.about)

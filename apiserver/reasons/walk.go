@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -117,7 +118,7 @@ func (w *walk) answer(ctx context.Context, r *messages.Reason) *messages.Reason 
 	}
 	leader := w.deps.Leader()
 	if leader == "" {
-		return why.Silent("has an unknown status: there is no leader, and electing one requires a quorum of servers")
+		return why.Silent("NoLeader", "has an unknown status: there is no leader, and electing one requires a quorum of servers")
 	}
 	own := question{leader, ownActor(q.about), q.about}
 	if a, err := w.agents.ask(ctx, own); !errors.Is(err, supervise.ErrUnknown) {
@@ -145,15 +146,16 @@ func (w *walk) told(ctx context.Context, q question) *messages.Reason {
 func said(a *messages.Reason, err error, q question) *messages.Reason {
 	switch {
 	case errors.Is(err, supervise.ErrUnknown):
-		a = why.Waiting("is waiting for its actor %s to start", q.actor)
+		a = why.Waiting("ActorStarting", "is waiting for its actor%s to start", phrase.Admin(" "+q.actor, ""))
 	case err != nil:
-		a = why.Silent("has an unknown status: it is managed on node %s, which is not responding: %v", q.node, err)
+		a = why.Silent("AgentUnreachable", "has an unknown status: it is managed on node %s, which is not responding%s", q.node, phrase.Admin(": "+err.Error(), ""))
 	case a == nil:
 		a = why.Done("waits for nothing that Troupe tracks")
 	}
 	if !why.Open(a) {
 		a.Actor = q.actor
 	}
+	restrictUntyped(a)
 	located(a, q.node)
 	return a
 }
@@ -182,8 +184,8 @@ func ownActor(key api.Key) string {
 	return fmt.Sprintf("control/controllers/%s/%s", resource, name)
 }
 
-// finish leaves out what holds nothing up, or was never asked, puts the worst first,
-// and makes of each who is stuck for another one that is stuck too.
+// finish drops the causes that are done or unresolved, and sorts the rest, worst first. A reason
+// inherits the highest severity of its causes, and is stuck if it waits for a stuck or silent one.
 func finish(r *messages.Reason) {
 	if why.Open(r) {
 		return
@@ -195,17 +197,27 @@ func finish(r *messages.Reason) {
 	r.Causes = slices.DeleteFunc(r.Causes, func(c *messages.Reason) bool {
 		return why.Open(c) || c.State == messages.ReasonState_REASON_STATE_DONE
 	})
+	for _, c := range r.Causes {
+		r.Severity = max(r.Severity, c.Severity)
+	}
 	slices.SortStableFunc(r.Causes, func(a, b *messages.Reason) int { return cmp.Compare(badness(b), badness(a)) })
 	if r.State == messages.ReasonState_REASON_STATE_WAITING && len(r.Causes) > 0 && badness(r.Causes[0]) > 1 {
 		r.State = messages.ReasonState_REASON_STATE_STUCK
 	}
 }
 
-// line is text on one line, on which nothing acts on a terminal.
-func line(text string) string {
+// line is [printable] without spaces at the ends.
+func line(text string) string { return strings.TrimSpace(printable(text)) }
+
+// printable collapses whitespace into single spaces, and escapes what could control a terminal.
+func printable(text string) string {
 	var b strings.Builder
-	for _, r := range strings.Join(strings.Fields(text), " ") {
-		if unicode.IsPrint(r) {
+	for _, r := range text {
+		if unicode.IsSpace(r) {
+			if !strings.HasSuffix(b.String(), " ") {
+				b.WriteByte(' ')
+			}
+		} else if unicode.IsPrint(r) {
 			b.WriteRune(r)
 		} else {
 			quoted := strconv.QuoteRune(r)

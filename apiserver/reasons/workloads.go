@@ -10,7 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -37,12 +39,12 @@ func (d *diagnosis) refineWorkload(ctx context.Context, r *messages.Reason, o ap
 		for _, set := range owned[*appsv1.ReplicaSet](d.hub, o, "replicasets.apps") {
 			pods = append(pods, owned[*corev1.Pod](d.hub, set, "pods")...)
 		}
-		if r.State != done && !mentions(r, "deadline") && slices.ContainsFunc(deployment.Status.Conditions, func(c appsv1.DeploymentCondition) bool { return c.Reason == "ProgressDeadlineExceeded" }) {
-			r.Text += "; its progress deadline has passed"
+		if r.State != done && r.Code != why.RolledBack && slices.ContainsFunc(deployment.Status.Conditions, func(c appsv1.DeploymentCondition) bool { return c.Reason == "ProgressDeadlineExceeded" }) {
+			why.Append(r, "; its progress deadline has passed")
 		}
 	}
 	if len(r.Causes) == 0 {
-		contradict(r, "a pod failed recently", d.followFailingPods(ctx, pods)...)
+		contradict(r, "PodFailed", "a pod failed recently", d.followFailingPods(ctx, pods)...)
 	}
 }
 
@@ -74,6 +76,7 @@ func markWaiting(reasons []*messages.Reason) {
 		if r.State == stuck {
 			r.State = waiting
 		}
+		r.Severity = min(r.Severity, messages.Severity_SEVERITY_WARNING)
 		markWaiting(r.Causes)
 	}
 }
@@ -95,9 +98,10 @@ func podLabels(o api.Object) map[string]string {
 
 func (d *diagnosis) refineCronJob(ctx context.Context, r *messages.Reason, cron *batchv1.CronJob) {
 	if slices.ContainsFunc(r.Causes, func(c *messages.Reason) bool { return finished(c).State == stuck }) {
-		r.State, r.Text = stuck, "has a Job that is stuck"
+		why.SetState(r, stuck, "JobStuck")
+		why.SetText(r, phrase.Plain("has a Job that is stuck"))
 	} else if job := d.lastFailedJob(cron); job != nil {
-		contradict(r, "its last Job failed", d.follow(ctx, api.KeyOf(job))...)
+		contradict(r, "JobFailed", "its last Job failed", d.follow(ctx, api.KeyOf(job))...)
 	}
 }
 

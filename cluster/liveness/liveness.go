@@ -14,6 +14,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -83,6 +84,6 @@ func (p Patience) Filled() Patience {
 const LeaseEnded = "troupe.sh/lease-ended"
 
 // Fencing tells an operator how to vouch that nothing runs on a silent machine.
-func Fencing(node string) string {
-	return "once you have confirmed that the node is powered off, run \"troupe taint nodes " + node + " node.kubernetes.io/out-of-service=nodeshutdown:NoExecute\""
+func Fencing(node string) phrase.Text {
+	return phrase.Format("once you have confirmed that the node is powered off, run %s", phrase.AdminCommand("troupe taint nodes "+node+" node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"))
 }

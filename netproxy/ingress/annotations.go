@@ -12,6 +12,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -102,7 +103,7 @@ func (o *options) report(reason string, restricts bool, message string) {
 	} else {
 		message += " and is ignored"
 	}
-	o.problems = append(o.problems, Problem{reason, message, restricts})
+	o.problems = append(o.problems, Problem{reason, phrase.Plain(message), restricts})
 }
 
 // AnnotationProblems returns the problems with the annotations of ing.

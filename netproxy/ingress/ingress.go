@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -73,7 +74,7 @@ type List func(resource, namespace string) []api.Object
 // Problem is something that keeps an Ingress from being served as written.
 type Problem struct {
 	Reason  string // of the event
-	Message string
+	Message phrase.Text
 	// Blocks is set if some of the Ingress's requests are not served at all.
 	Blocks bool
 }

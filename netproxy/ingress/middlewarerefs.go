@@ -8,6 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -45,10 +46,18 @@ func (t *translation) include(m *ingressapi.Middleware) error {
 			err = t.include(next)
 		}
 		if err != nil {
-			return err
+			return t.aboutMiddleware(m.Key, phrase.Plain(err))
 		}
 	}
 	return nil
+}
+
+// aboutMiddleware restricts text, which can quote the spec of a Middleware, if that is in another namespace.
+func (t *translation) aboutMiddleware(key api.Key, text phrase.Text) phrase.Text {
+	if key.Namespace == t.key.Namespace {
+		return text
+	}
+	return text.Restrict(key, "a Middleware in another namespace does not work")
 }
 
 func controlsAccess(m *ingressapi.Middleware) bool {

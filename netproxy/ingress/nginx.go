@@ -10,6 +10,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -196,7 +197,7 @@ func isCanary(ing *networkingv1.Ingress) bool {
 // checkNginx reports the annotations that do not work together.
 func (o *options) checkNginx(ing *networkingv1.Ingress) {
 	if isCanary(ing) {
-		o.problems = append(o.problems, Problem{"UnsupportedAnnotation", "canary Ingresses are not supported, so this one gets no traffic", true})
+		o.problems = append(o.problems, Problem{"UnsupportedAnnotation", phrase.Plain("canary Ingresses are not supported, so this one gets no traffic"), true})
 	}
 	if o.basicAuth && ingressapi.AuthSecret(ing) == "" {
 		o.report("InvalidAnnotation", true, "annotation "+ingressapi.NginxPrefix+"auth-secret does not name a Secret in the Ingress's namespace")

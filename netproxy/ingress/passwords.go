@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -54,7 +55,7 @@ func (t *translation) addBasicAuth(source passwordSource, auth table.BasicAuth) 
 func (s passwordSource) load(c cluster) (_ *table.Passwords, problems []Problem) {
 	file, err := s.file(c)
 	if err != nil {
-		return nil, []Problem{{"InvalidSecret", fmt.Sprintf("the Secret %.253s for basic authentication %v; the routes respond with status 503", s.secret.Name, err), true}}
+		return nil, []Problem{{"InvalidSecret", phrase.Format("the Secret %.253s for basic authentication %v; the routes respond with status 503", s.secret.Name, err.Error()), true}}
 	}
 	var usable strings.Builder
 	for i, line := range strings.Split(lineEnds.Replace(file), "\n") {
@@ -65,7 +66,7 @@ func (s passwordSource) load(c cluster) (_ *table.Passwords, problems []Problem)
 		case len(line) <= maxPasswordLine && usableHash.MatchString(hash):
 			usable.WriteString(user + ":" + hash + "\n")
 		case problems == nil:
-			problems = []Problem{{"InvalidSecret", fmt.Sprintf(
+			problems = []Problem{{"InvalidSecret", phrase.Format(
 				"the password in line %d of the Secret %s has an unsupported format or too high a cost, so its user cannot log in: hash it with \"htpasswd -B\"", i+1, s.secret.Name), false}}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -50,7 +51,7 @@ func Problems(ing *networkingv1.Ingress, index *ingressapi.Index, lookup Lookup,
 		}
 		included := c.translateMiddleware(m)
 		for _, p := range slices.Concat(included.problems, included.filterProblems(list), included.authRouteProblems(ing, t.ssoNamespaces)) {
-			problems = append(problems, Problem{InvalidMiddleware, fmt.Sprintf("Middleware %s/%s: %s", m.Key.Namespace, m.Key.Name, p.Message), p.Blocks})
+			problems = append(problems, Problem{InvalidMiddleware, t.aboutMiddleware(m.Key, phrase.Format("Middleware %s/%s: %s", m.Key.Namespace, m.Key.Name, p.Message)), p.Blocks})
 		}
 	}
 	return mostSevere(problems)
@@ -72,9 +73,9 @@ func HostProblems(ing *networkingv1.Ingress, index *ingressapi.Index) (problems 
 	for _, host := range ingressapi.Hosts(ing) {
 		if !index.Allows(ing, host) {
 			owner := index.Owner(host)
-			problems = append(problems, Problem{"HostTaken", fmt.Sprintf(
-				"host %s is not served: it belongs to the older Ingress %s/%s, which can share it with the annotation %s",
-				host, owner.Namespace, owner.Name, ingressapi.ShareAnnotation), true})
+			problems = append(problems, Problem{"HostTaken", phrase.Format(
+				"host %s is not served: it belongs to the older Ingress %s, which can share it with the annotation %s",
+				host, ingressapi.KeyOf(owner), ingressapi.ShareAnnotation), true})
 		}
 	}
 	return mostSevere(problems)
@@ -112,7 +113,7 @@ func takenPaths(ing *networkingv1.Ingress, index *ingressapi.Index) (problems []
 			}
 			own, older := optionsOf(ing), optionsOf(other)
 			if index.Allows(other, path.Host()) && !isCanary(other) && own.httpOnly() == older.httpOnly() && own.priority == older.priority {
-				problems = append(problems, Problem{"PathTaken", fmt.Sprintf("%.400s is not served: the older Ingress %s/%s has the same one", path, other.Namespace, other.Name), true})
+				problems = append(problems, Problem{"PathTaken", phrase.Format("%.400s is not served: the older Ingress %s has the same one", path, ingressapi.KeyOf(other)), true})
 				break
 			}
 		}
@@ -128,7 +129,7 @@ func (t *translation) filterProblems(list List) (problems []Problem) {
 	}
 	unreachable := func(cause string) {
 		if cause != "" {
-			problems = append(problems, Problem{AuthServerUnreachable, "forward authentication fails with status 500: " + cause, true})
+			problems = append(problems, Problem{AuthServerUnreachable, phrase.Plain("forward authentication fails with status 500: " + cause), true})
 		}
 	}
 	for _, port := range t.uses.backends {
@@ -151,13 +152,14 @@ func (t *translation) authRouteProblems(ing *networkingv1.Ingress, ssoNamespaces
 	if i < 0 {
 		return nil
 	}
-	var host, cause string
+	var host string
+	var cause phrase.Text
 	var claimants []*networkingv1.Ingress
 	if server := t.filters[i].ForwardAuth.Server; server.External {
 		host = strings.TrimSuffix(strings.TrimSuffix(server.Host, ":443"), ":80")
 		claimants = t.index.Claimants(host)
 	} else if server.Host == "" && len(ing.Spec.Rules) > 0 {
-		host, cause = ing.Spec.Rules[0].Host, "its URL needs a second Ingress without authentication that serves the path on this host"
+		host, cause = ing.Spec.Rules[0].Host, phrase.Plain("its URL needs a second Ingress without authentication that serves the path on this host")
 		claimants = append(t.index.Claimants(host), t.index.Claimants(ingressapi.Wildcard(host))...)
 	}
 	for _, other := range claimants {
@@ -166,14 +168,14 @@ func (t *translation) authRouteProblems(ing *networkingv1.Ingress, ssoNamespaces
 		case other.Namespace == ing.Namespace, other.Namespace == t.key.Namespace, slices.Contains(ssoNamespaces, other.Namespace):
 			return nil
 		default:
-			cause = fmt.Sprintf("at this ingress, the host %q is served by the namespace %s: if that namespace runs your authentication server, list it in the annotation %s of this Ingress or its IngressClass",
-				host, other.Namespace, ingressapi.SSOAnnotation)
+			cause = phrase.Format("at this ingress, the host %q is served by the namespace %s: if that namespace runs your authentication server, list it in the annotation %s of this Ingress or its IngressClass",
+				host, phrase.About(ingressapi.KeyOf(other), other.Namespace, "(name hidden)"), ingressapi.SSOAnnotation)
 		}
 	}
-	if cause == "" {
+	if cause.Empty() {
 		return nil
 	}
-	return []Problem{{AuthServerUnreachable, "forward authentication fails with status 500: " + cause, true}}
+	return []Problem{{AuthServerUnreachable, phrase.Format("forward authentication fails with status 500: %s", cause), true}}
 }
 
 func (c cluster) authServiceProblem(port servicePort, list List) string {
@@ -213,7 +215,7 @@ func certificateProblems(ing *networkingv1.Ingress, index *ingressapi.Index, loo
 		}
 		checked[c.Secret] = true
 		if CertificateIn(secret).Size() > limit {
-			problems = append(problems, Problem{"LimitExceeded", fmt.Sprintf(
+			problems = append(problems, Problem{"LimitExceeded", phrase.Format(
 				"the Secret %s exceeds its namespace's limit of %d bytes per certificate, so clients get the default certificate: shorten the chain, or use fewer TLS Secrets in the namespace", c.Secret, limit), true})
 			continue
 		}
@@ -221,7 +223,7 @@ func certificateProblems(ing *networkingv1.Ingress, index *ingressapi.Index, loo
 			continue
 		}
 		if _, err := CertificateIn(secret).Parse(); err != nil {
-			problems = append(problems, Problem{"InvalidSecret", fmt.Sprintf("the Secret %s has no valid certificate and key (%v), so clients get the default certificate", c.Secret, err), true})
+			problems = append(problems, Problem{"InvalidSecret", phrase.Format("the Secret %s has no valid certificate and key (%v), so clients get the default certificate", c.Secret, err.Error()), true})
 		}
 	}
 	return problems

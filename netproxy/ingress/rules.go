@@ -2,7 +2,6 @@ package ingress
 
 import (
 	"cmp"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/internal/pattern"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -147,7 +147,7 @@ func (b ruleBuilder) pathRule(host string, path networkingv1.HTTPIngressPath) ra
 	problem, found := pathProblem(b.ing, path)
 	if b.protects && r.Match.PathType == table.PathPrefix { // an open route must not get what the original controller protects
 		if found {
-			problem.Message, problem.Blocks = problem.Message+"; the Ingress restricts access, so the path responds with status 503", true
+			problem.Message, problem.Blocks = phrase.Format("%s; the Ingress restricts access, so the path responds with status 503", problem.Message), true
 		} else if !strings.HasSuffix(r.Match.Path, "/") && (o.forTraefik || ptr.Deref(path.PathType, "") != networkingv1.PathTypePrefix) {
 			r.Match.PathType = table.PathText
 		}
@@ -212,7 +212,7 @@ func (b ruleBuilder) setBackend(r *rankedRule, backend networkingv1.IngressBacke
 		err = applyTraefikService(&ref, svc, spec, b.options)
 	}
 	if err != nil {
-		r.Backends, b.problems = []table.BackendRef{{Weight: 1}}, append(b.problems, Problem{backendReason(err), err.Error(), true})
+		r.Backends, b.problems = []table.BackendRef{{Weight: 1}}, append(b.problems, Problem{backendReason(err), phrase.Plain(err), true})
 		return
 	}
 	if ref.Protocol = ptr.Deref(b.options.protocol, ref.Protocol); b.options.affinity {
@@ -231,11 +231,11 @@ func pathProblem(ing *networkingv1.Ingress, path networkingv1.HTTPIngressPath) (
 		if !strings.ContainsAny(path.Path, "*|?") && !strings.Contains(path.Path, ".+") {
 			return Problem{}, false
 		}
-		return Problem{"InvalidPath", fmt.Sprintf("path %.80s is matched literally: a regular expression needs the annotation %suse-regex on this Ingress, and a pathType other than Exact",
+		return Problem{"InvalidPath", phrase.Format("path %.80s is matched literally: a regular expression needs the annotation %suse-regex on this Ingress, and a pathType other than Exact",
 			path.Path, ingressapi.NginxPrefix), false}, true
 	}
 	if _, err := pattern.Size(expression); err != nil {
-		return Problem{"InvalidPath", fmt.Sprintf("path %.80s responds with status 503: it is not a usable RE2 expression: %.160v", path.Path, err), true}, true
+		return Problem{"InvalidPath", phrase.Format("path %.80s responds with status 503: it is not a usable RE2 expression: %.160v", path.Path, err.Error()), true}, true
 	}
 	return Problem{}, false
 }

@@ -12,6 +12,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -63,8 +64,8 @@ func (o *options) httpOnly() bool {
 
 func (o *options) checkTraefik(ing *networkingv1.Ingress) {
 	if o.httpOnly() && len(ing.Spec.TLS) > 0 && len(o.middlewares) == 0 {
-		o.problems = append(o.problems, Problem{"InvalidAnnotation", "annotation " + ingressapi.TraefikPrefix +
-			"router.entrypoints limits the routes to HTTP, although the Ingress has spec.tls: add websecure to serve HTTPS", false})
+		o.problems = append(o.problems, Problem{"InvalidAnnotation", phrase.Plain("annotation " + ingressapi.TraefikPrefix +
+			"router.entrypoints limits the routes to HTTP, although the Ingress has spec.tls: add websecure to serve HTTPS"), false})
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -72,7 +73,7 @@ func (t *translation) add(f table.Filter) { t.filters = append(t.filters, f) }
 
 func (t *translation) refuse(reason string, err error) {
 	t.refused = true
-	t.problems = append(t.problems, Problem{reason, err.Error() + "; the routes respond with status 503", true})
+	t.problems = append(t.problems, Problem{reason, phrase.Format("%s; the routes respond with status 503", phrase.Plain(err)), true})
 }
 
 // chain returns the table's entry for the filters, or nil. Rules that need a missing chain fail closed.

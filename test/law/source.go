@@ -41,6 +41,7 @@ var Laws = []Law{
 	{"widely used packages avoid large libraries", heavyLibraries},
 	{"few packages link the dashboard", dashboardImports},
 	{"the agent's goroutines are supervised", unsupervised},
+	{"every reason has a code", reasonCodes},
 }
 
 // Source is the module as it is written.

@@ -24,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -197,7 +198,7 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 	for _, r := range requestsOf(in) {
 		if _, isService := r.Owner.Service(); want.Active() && !isService {
 			if p := want.Problem(r.Request); p.Reason != "" {
-				p.Message = r.Owner.Describe() + " has " + p.Message
+				p.Message = phrase.Format("%s has %s", r.Owner.Describe(), p.Message)
 				warnings = append(warnings, warning{floating.Key, p})
 			}
 		}
@@ -220,7 +221,7 @@ func (c *controller) pool(replica *journal.State, stored floating.Table, setting
 	for _, s := range settings {
 		if s.pool.String() != pool.String() {
 			message := fmt.Sprintf("the address pool %s of server %s is ignored, and the cluster's pool is %s: %s", s.pool, s.node, pool, cause)
-			warnings = append(warnings, warning{api.Key{Resource: "nodes", Name: s.node}, floating.Problem{Reason: "AddressPoolIgnored", Message: message}})
+			warnings = append(warnings, warning{api.Key{Resource: "nodes", Name: s.node}, floating.Problem{Reason: "AddressPoolIgnored", Message: phrase.Plain(message)}})
 		}
 	}
 	return pool, warnings
@@ -287,7 +288,7 @@ func (c *controller) warn(warnings []warning, now time.Time) (changes []command.
 	lookup := reconcile.Lookup(c.config.Hub)
 	for _, w := range warnings {
 		if about := lookup(w.about); about != nil && !slices.Contains(c.warnings, w) {
-			changes = append(changes, command.Event(about, lookup, component, "", corev1.EventTypeWarning, w.Reason, w.Message, now))
+			changes = append(changes, command.Event(about, lookup, component, "", corev1.EventTypeWarning, w.Reason, w.Message.String(), now))
 		}
 	}
 	c.warnings = warnings

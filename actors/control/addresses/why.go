@@ -1,23 +1,23 @@
 package addresses
 
 import (
-	"strings"
 	"time"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 )
 
 // Explain implements [reconcile.Explainer].
 func (c *controller) Explain(api.Key, time.Time) *messages.Reason {
-	var problems []string
+	var problems []phrase.Text
 	for _, w := range c.warnings {
 		problems = append(problems, w.Message)
 	}
 	if len(problems) > 0 {
-		return why.Stuck("has a problem: %s", strings.Join(problems, "; "))
+		return why.Warn(why.Stuck(why.Code(c.warnings[0].Reason), "has a problem: %s", phrase.Join(problems, "; ")))
 	}
 	if t := floating.Read(c.config.Hub); t.Active() {
 		return why.Done("has allocated %d of the addresses in the pool %s", len(distinct(t.Allocations)), t.Pool)

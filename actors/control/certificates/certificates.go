@@ -174,7 +174,7 @@ func (s *supervisor) Why(about api.Key) *messages.Reason {
 		return nil
 	}
 	if _, refused := s.quota.refused[about.Namespace][about]; refused {
-		return why.Stuck("gets no certificate from Troupe: %s", quotaProblem(about.Namespace).Message)
+		return why.Stuck("CertificateLimit", "gets no certificate from Troupe: %s", quotaProblem(about.Namespace).Message)
 	}
 	return s.explainUndesired(about, s.request(about))
 }

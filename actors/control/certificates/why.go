@@ -22,13 +22,13 @@ func (v view) explainUndesired(key api.Key, r request) *messages.Reason {
 	case r.declined != "" && v.secret(key) != nil:
 		return why.Done("is not renewed by Troupe: %s", r.declined)
 	case r.declined != "":
-		return why.Stuck("does not exist, and Troupe does not create it: %s", r.declined)
+		return why.Stuck("CertificateDeclined", "does not exist, and Troupe does not create it: %s", r.declined)
 	case len(r.hosts) == 0 && r.oldest.ingress == nil:
-		return why.Stuck("gets no certificate from Troupe: its listener must be accepted, and needs a hostname that no other namespace owns")
+		return why.Stuck("NoUsableHost", "gets no certificate from Troupe: its listener must be accepted, and needs a hostname that no other namespace owns")
 	case len(r.hosts) == 0:
-		return why.Stuck("gets no certificate from Troupe: its TLS entry lists no host that this namespace may use")
+		return why.Stuck("NoUsableHost", "gets no certificate from Troupe: its TLS entry lists no host that this namespace may use")
 	}
-	return why.Waiting("is waiting for its actor to start")
+	return why.Waiting("ActorStarting", "is waiting for its actor to start")
 }
 
 // Explain implements [reconcile.Explainer].
@@ -41,23 +41,23 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	switch problem := r.Problem(); {
 	case problem != nil:
 		since, next := s.problemTimes(r, now)
-		reason := why.Stuck("%s: %s", describeContent(r, now), problem.Message)
+		reason := why.Stuck("CertificateFailed", "%s: %s", describeContent(r, now), problem.Message)
 		if r.Paused != "" || o != nil && next.IsZero() {
-			reason.Text += "; it is now waiting for " + awaited
+			why.Append(reason, "; it is now waiting for %s", awaited)
 		}
 		return why.Since(reason, since, next)
 	case awaited == "":
 		return why.Done("holds a certificate that is valid until %s", formatExpiry(r.Issued, now))
 	case r.Paused != "":
-		return why.Waiting("%s: it is waiting for %s", describeContent(r, now), awaited)
+		return why.Waiting("CertificatePaused", "%s: it is waiting for %s", describeContent(r, now), awaited)
 	case o == nil:
-		return why.Waiting("is waiting for %s", awaited)
+		return why.Waiting("CertificatePending", "is waiting for %s", awaited)
 	}
 	var next time.Time
 	if s.nextRun.After(now) {
 		next = s.nextRun
 	}
-	return why.Since(why.Waiting("is waiting for %s", awaited), cmp.Or(o.Validating, o.Placed), next)
+	return why.Since(why.Waiting("CertificatePending", "is waiting for %s", awaited), cmp.Or(o.Validating, o.Placed), next)
 }
 
 // formatExpiry includes the time of day if the expiry is near.

@@ -289,6 +289,7 @@ func (w *World) Why(key api.Key, besides ...*agent.Agent) string {
 	var lines []string
 	var write func(r *messages.Reason, indent string)
 	write = func(r *messages.Reason, indent string) {
+		w.checkReason(r)
 		lines = append(lines, indent+r.Subject+" "+r.Text)
 		for _, c := range r.Causes {
 			write(c, indent+"  ")

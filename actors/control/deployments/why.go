@@ -30,10 +30,10 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	sets, _ := replicas.Claim[*appsv1.ReplicaSet](hub, d, replicas.Selector(d.Spec.Selector), replicaSets)
 	r := newRollout(d, sets, now)
 	if s.failure != "" && r.current == nil {
-		return why.Stuck("cannot roll out: %s", s.failure)
+		return why.Stuck("FailedCreate", "cannot roll out: %s", s.failure)
 	}
 	if d.Spec.Paused && r.current == nil {
-		return why.Stuck(`is paused with a pending change: run "troupe rollout resume deployment %s" to continue`, d.Name)
+		return why.Warn(why.Stuck("RolloutPaused", `is paused with a pending change: run "troupe rollout resume deployment %s" to continue`, d.Name))
 	}
 	return rolledback.Explain(d, s.rollout(hub, d, r))
 }
@@ -65,18 +65,18 @@ func (s *state) rollout(hub *journal.State, d *appsv1.Deployment, r *rollout) *m
 	case complete && old == 0:
 		return why.Since(why.Done("is complete: %s", reconcile.OfPods(ready, wanted)), since, time.Time{})
 	case old == 0 && len(pods) == wanted:
-		return s.late(d, why.For(why.Waiting("is not complete: %s", reconcile.OfPods(ready, wanted)), sets...))
+		return s.late(d, why.For(why.Waiting("PodsNotReady", "is not complete: %s", reconcile.OfPods(ready, wanted)), sets...))
 	case old == 0:
-		return s.late(d, why.For(why.Waiting("is scaling to %s: %d %s ready", why.Count(wanted, "pod"), ready, why.Are(ready)), sets...))
+		return s.late(d, why.For(why.Waiting("Scaling", "is scaling to %s: %d %s ready", why.Count(wanted, "pod"), ready, why.Are(ready)), sets...))
 	}
-	return s.late(d, why.For(why.Waiting("is rolling out: %d of %s with the new template %s ready, and %d with an old template %s still present",
+	return s.late(d, why.For(why.Waiting("RollingOut", "is rolling out: %d of %s with the new template %s ready, and %d with an old template %s still present",
 		ready, why.Count(wanted, "pod"), why.Are(ready), old, why.Are(old)), sets...))
 }
 
 // late notes when the rollout has not got on for as long as it may take.
 func (s *state) late(d *appsv1.Deployment, r *messages.Reason) *messages.Reason {
 	if c := util.GetDeploymentCondition(d.Status, appsv1.DeploymentProgressing); c != nil && c.Reason == util.TimedOutReason {
-		r.State = messages.ReasonState_REASON_STATE_STUCK
+		why.SetState(r, messages.ReasonState_REASON_STATE_STUCK, "ProgressDeadlineExceeded")
 	}
 	if c := util.GetDeploymentCondition(d.Status, appsv1.DeploymentProgressing); c != nil {
 		r.Since = why.Time(c.LastUpdateTime.Time) // of its last progress

@@ -156,8 +156,8 @@ type event struct {
 func (s *state) events(now time.Time) (changes []command.Change) {
 	reported := map[event]bool{}
 	for _, o := range s.view.objects {
-		for _, c := range problems(s.view.result, o.record.Key) {
-			e := event{o.record.Key, c.Reason, c.Message}
+		for _, c := range s.view.result.Problems[o.record.Key] {
+			e := event{o.record.Key, c.Reason, c.Message.String()}
 			if c.Reason == gateway.Pending || reported[e] {
 				continue
 			}

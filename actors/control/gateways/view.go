@@ -74,27 +74,26 @@ func observe(replica *journal.State, configs []*corev1.ConfigMap, ingresses *ing
 			v.keyPairs[s.ResourceVersion] = err
 			return err
 		},
-		IngressOwner: func(namespace, hostname string) (name string) {
+		IngressOwner: func(namespace, hostname string) (owner api.Key) {
 			v.readIngresses = true
 			ingresses.Read(func(_ *journal.State, index *ingressapi.Index) {
 				if !index.Allows(&networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: namespace}}, hostname) {
-					owner := index.Owner(hostname)
-					name = owner.Namespace + "/" + owner.Name
+					owner = ingressapi.KeyOf(index.Owner(hostname))
 				}
 			})
-			return name
+			return owner
 		},
-		CoveredIngress: func(wildcard string, namespaces ...string) string {
+		CoveredIngress: func(wildcard string, namespaces ...string) api.Key {
 			v.readIngresses = true
 			if hostsBelow == nil {
 				ingresses.Read(func(_ *journal.State, index *ingressapi.Index) { hostsBelow = ingressesByDomain(index) })
 			}
 			for _, key := range hostsBelow[strings.TrimPrefix(wildcard, "*.")] {
 				if !slices.Contains(namespaces, key.Namespace) {
-					return key.Namespace + "/" + key.Name
+					return key
 				}
 			}
-			return ""
+			return api.Key{}
 		},
 		Allocation: allocations(floating.Read(replica)),
 	}
@@ -157,7 +156,7 @@ func allocations(table floating.Table) func(api.Key, string) gateway.Allocation 
 		if a := table.Of(request.Owner); a.Address.IsValid() && request.Accepts(a.Address) {
 			return gateway.Allocation{Address: a.Address, Node: a.Node}
 		}
-		return gateway.Allocation{Problem: strings.Replace(table.Problem(request).Message, "loadBalancerIP", "the address", 1)}
+		return gateway.Allocation{Problem: table.Problem(request).Message}
 	}
 }
 

@@ -1,47 +1,23 @@
 package gateways
 
 import (
+	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/netproxy/ingress/gateway"
 )
-
-// problems returns the conditions of an object that report a problem. It omits those that repeat another.
-func problems(result gateway.Result, key api.Key) (all []metav1.Condition) {
-	add := func(prefix string, conditions []metav1.Condition) {
-		for _, c := range conditions {
-			if c.Message != "" && !slices.ContainsFunc(all, func(known metav1.Condition) bool { return strings.HasSuffix(known.Message, c.Message) }) {
-				c.Message = prefix + c.Message
-				all = append(all, c)
-			}
-		}
-	}
-	add("", result.Classes[key])
-	status := result.Gateways[key]
-	for _, l := range status.Listeners {
-		add("listener "+l.Name+": ", slices.DeleteFunc(slices.Clone(l.Conditions), func(c metav1.Condition) bool {
-			return c.Type == gateway.Programmed && c.Message == status.Conditions[1].Message // the whole Gateway's problem
-		}))
-	}
-	add("", status.Conditions)
-	for _, p := range result.Routes[key].Parents {
-		add("", p.Conditions)
-	}
-	return all
-}
 
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
@@ -55,25 +31,26 @@ func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 		return r
 	}
 	if o.err != nil {
-		return why.Stuck("is ignored because it does not follow the Gateway API schema: %v", o.err)
+		return why.Stuck("InvalidSpec", "is ignored because it does not follow the Gateway API schema: %v", phrase.Plain(o.err))
 	}
-	var stuck, pending []string
-	for _, c := range problems(v.result, about) {
+	var stuck, pending []phrase.Text
+	var code string
+	for _, c := range v.result.Problems[about] {
 		if c.Reason == gateway.Pending {
 			pending = append(pending, c.Message)
 		} else {
-			stuck = append(stuck, c.Message)
+			stuck, code = append(stuck, c.Message), cmp.Or(code, c.Reason)
 		}
 	}
 	certificates := v.awaitedCertificates(replica, o)
 	if len(stuck) > 0 {
-		return why.For(why.Stuck("has a problem: %s", strings.Join(stuck[:min(len(stuck), reconcile.Named)], "; ")), certificates...)
+		return why.For(why.Stuck(why.Code(code), "has a problem: %s", phrase.Join(stuck[:min(len(stuck), reconcile.Named)], "; ")), certificates...)
 	}
 	if len(pending) > 0 {
-		return why.Waiting("is not served yet: %s", pending[0])
+		return why.Waiting("ProxyPending", "is not served yet: %s", pending[0])
 	}
 	if len(certificates) > 0 {
-		return why.For(why.Waiting("is served, and is waiting for a certificate"), certificates...)
+		return why.For(why.Waiting("CertificatePending", "is served, and is waiting for a certificate"), certificates...)
 	}
 	switch decoded := o.decoded.(type) {
 	case *gatewayapi.Class:
@@ -93,7 +70,7 @@ func (v *view) explainGateway(g *gatewayapi.Gateway) *messages.Reason {
 	status, ours := v.result.Gateways[g.Key]
 	switch {
 	case v.class(g) == nil:
-		return why.Stuck("has no controller: the GatewayClass %s does not exist; for the built-in ingress, create it with controllerName: %s", g.Spec.GatewayClassName, gatewayapi.Controller)
+		return why.Stuck("ClassNotFound", "has no controller: the GatewayClass %s does not exist; for the built-in ingress, create it with controllerName: %s", g.Spec.GatewayClassName, gatewayapi.Controller)
 	case !ours:
 		return why.Done("belongs to the controller of the GatewayClass %s", g.Spec.GatewayClassName)
 	case len(status.Addresses) == 1:
@@ -104,7 +81,7 @@ func (v *view) explainGateway(g *gatewayapi.Gateway) *messages.Reason {
 
 func (s *state) explainRoute(v *view, r *gatewayapi.Route) *messages.Reason {
 	if len(r.Spec.ParentRefs) == 0 {
-		return why.Stuck("is not attached to a Gateway: set spec.parentRefs")
+		return why.Stuck("NoParent", "is not attached to a Gateway: set spec.parentRefs")
 	}
 	var causes []*messages.Reason
 	for _, ref := range r.Spec.ParentRefs {
@@ -114,9 +91,9 @@ func (s *state) explainRoute(v *view, r *gatewayapi.Route) *messages.Reason {
 		}
 		parent := v.byKey[key]
 		if parent == nil || parent.err != nil {
-			return why.Stuck("is not attached: the Gateway %s/%s does not exist", key.Namespace, key.Name)
+			return why.Stuck("ParentNotFound", "is not attached: the Gateway %s/%s does not exist", key.Namespace, key.Name)
 		}
-		if len(problems(v.result, key)) > 0 || v.class(parent.decoded.(*gatewayapi.Gateway)) == nil {
+		if len(v.result.Problems[key]) > 0 || v.class(parent.decoded.(*gatewayapi.Gateway)) == nil {
 			causes = append(causes, why.Object(key))
 		}
 	}
@@ -128,7 +105,7 @@ func (s *state) explainRoute(v *view, r *gatewayapi.Route) *messages.Reason {
 	}
 	switch {
 	case len(causes) > 0:
-		return why.For(why.Waiting("is waiting for a Gateway, or for a ready endpoint of a backend"), causes[:min(len(causes), reconcile.Named)]...)
+		return why.For(why.Waiting("BackendNotReady", "is waiting for a Gateway, or for a ready endpoint of a backend"), causes[:min(len(causes), reconcile.Named)]...)
 	case !ours:
 		return why.Done("belongs to the controller of its parents")
 	}

@@ -44,7 +44,7 @@ func (f *family) Why(about api.Key) *messages.Reason {
 		return ofRequest(o)
 	case *policyv1.PodDisruptionBudget:
 		if o.Status.DisruptionsAllowed == 0 && o.Status.ExpectedPods > 0 {
-			return why.Waiting("allows no evictions: %d of its pods are healthy, and %d are required", o.Status.CurrentHealthy, o.Status.DesiredHealthy)
+			return why.Waiting("NoDisruptionsAllowed", "allows no evictions: %d of its pods are healthy, and %d are required", o.Status.CurrentHealthy, o.Status.DesiredHealthy)
 		}
 		return why.Done("allows the eviction of %s", why.Count(int(o.Status.DisruptionsAllowed), "pod"))
 	}
@@ -61,15 +61,15 @@ func ofRequest(o *capi.CertificateSigningRequest) *messages.Reason {
 		return why.Since(why.Done("was denied: %s", cmp.Or(c.Message, c.Reason)), c.LastTransitionTime.Time, time.Time{})
 	}
 	if c, ok := is[capi.CertificateFailed]; ok {
-		return why.Since(why.Stuck("cannot be signed: %s", cmp.Or(c.Message, c.Reason)), c.LastTransitionTime.Time, time.Time{})
+		return why.Since(why.Stuck("SigningFailed", "cannot be signed: %s", cmp.Or(c.Message, c.Reason)), c.LastTransitionTime.Time, time.Time{})
 	}
 	if len(o.Status.Certificate) > 0 {
 		return why.Done("is signed")
 	}
 	if c, ok := is[capi.CertificateApproved]; ok {
-		return why.Since(why.Waiting("is approved and waiting for signer %s", o.Spec.SignerName), c.LastTransitionTime.Time, time.Time{})
+		return why.Since(why.Waiting("SigningPending", "is approved and waiting for signer %s", o.Spec.SignerName), c.LastTransitionTime.Time, time.Time{})
 	}
-	return why.Waiting("is waiting for approval: run \"troupe certificate approve %s\"", o.Name)
+	return why.Waiting("ApprovalPending", "is waiting for approval: run \"troupe certificate approve %s\"", o.Name)
 }
 
 // podsOf are those that an object made and that have not ended.
@@ -91,15 +91,15 @@ func ofJob(now *journal.State, o *batchv1.Job) *messages.Reason {
 		case batchv1.JobComplete:
 			return why.Since(why.Done("has completed"), c.LastTransitionTime.Time, time.Time{})
 		case batchv1.JobFailed:
-			return why.Since(why.Stuck("has failed: %s", c.Message), c.LastTransitionTime.Time, time.Time{})
+			return why.Since(why.Stuck("JobFailed", "has failed: %s", c.Message), c.LastTransitionTime.Time, time.Time{})
 		case batchv1.JobSuspended:
 			return why.Since(why.Done("is suspended"), c.LastTransitionTime.Time, time.Time{})
 		}
 	}
 	_, since, others := reconcile.Unready(podsOf(now, o))
-	r := why.Waiting("is running: %s so far", why.Count(int(o.Status.Succeeded), "pod")+" succeeded")
+	r := why.Waiting("JobRunning", "is running: %s so far", why.Count(int(o.Status.Succeeded), "pod")+" succeeded")
 	if n := o.Spec.Completions; n != nil {
-		r = why.Waiting("is running: %d of %s succeeded", o.Status.Succeeded, why.Count(int(*n), "pod"))
+		r = why.Waiting("JobRunning", "is running: %d of %s succeeded", o.Status.Succeeded, why.Count(int(*n), "pod"))
 	}
 	return why.For(why.Since(r, since, time.Time{}), others...)
 }
@@ -110,7 +110,7 @@ func ofCronJob(o *batchv1.CronJob, now time.Time) *messages.Reason {
 	}
 	r := why.Done("is waiting for its next scheduled run: %s", o.Spec.Schedule)
 	if last := o.Status.LastScheduleTime; last != nil && wallclock.IsFuture(last.Time, now) {
-		r.Text += "; its last run is ignored, because it is dated " + wallclock.Describe(last.Sub(now)) + " the leader's clock"
+		why.Append(r, "; its last run is ignored, because it is dated %s the leader's clock", wallclock.Describe(last.Sub(now)))
 	}
 	for _, j := range o.Status.Active {
 		r = why.For(r, why.Object(api.Key{Resource: "jobs.batch", Namespace: o.Namespace, Name: j.Name}))
@@ -124,13 +124,13 @@ func ofPods(now *journal.State, o api.Object, wanted, updated int, unseen bool) 
 	ready, since, others := reconcile.Unready(pods)
 	switch {
 	case unseen:
-		return why.Waiting("has a change that its controller has not observed yet")
+		return why.Waiting("ChangePending", "has a change that its controller has not observed yet")
 	case len(pods) != wanted:
-		return why.For(why.Since(why.Waiting("has %s, desired %d", why.Count(len(pods), "pod"), wanted), since, time.Time{}), others...)
+		return why.For(why.Since(why.Waiting("Scaling", "has %s, desired %d", why.Count(len(pods), "pod"), wanted), since, time.Time{}), others...)
 	case ready < wanted:
-		return why.For(why.Since(why.Waiting("has %s: %s", why.Count(wanted, "pod"), reconcile.OfPods(ready, wanted)), since, time.Time{}), others...)
+		return why.For(why.Since(why.Waiting("PodsNotReady", "has %s: %s", why.Count(wanted, "pod"), reconcile.OfPods(ready, wanted)), since, time.Time{}), others...)
 	case updated < wanted:
-		return why.Waiting("is rolling out: %d of %s have the new template", updated, why.Count(wanted, "pod"))
+		return why.Waiting("RollingOut", "is rolling out: %d of %s have the new template", updated, why.Count(wanted, "pod"))
 	case wanted == 0:
 		return why.Done("has no pods, and none are desired")
 	}

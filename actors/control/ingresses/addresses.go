@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
@@ -39,6 +40,7 @@ func (s *state) addresses(nodes nodeSummary) (all []networkingv1.IngressLoadBala
 func summarize(hub *journal.Hub) nodeSummary {
 	sum := nodeSummary{known: map[string]bool{}}
 	holders := map[string][]string{} // nodes, by what uses which port
+	conflicts := map[string]phrase.Text{}
 	failures := map[string][]string{}
 	for _, record := range hub.List("nodes", "") {
 		n := reconcile.Object(record).(*corev1.Node)
@@ -57,7 +59,9 @@ func summarize(hub *journal.Hub) nodeSummary {
 			sum.addresses = append(sum.addresses, publicAddresses(n)...)
 		}
 		for port, holder := range status.Conflicts {
-			conflict := fmt.Sprintf("port %d is not served because %s uses it", port, holder)
+			text := phrase.Format("port %d is not served because %s uses it", port, ingressapi.PortHolder(holder))
+			conflict := text.String()
+			conflicts[conflict] = text
 			holders[conflict], sum.conflicts = append(holders[conflict], n.Name), true
 		}
 		if status.Error != "" {
@@ -67,16 +71,16 @@ func summarize(hub *journal.Hub) nodeSummary {
 	slices.Sort(sum.addresses)
 	sum.addresses = slices.Compact(sum.addresses)
 	for _, conflict := range firstKeys(holders) {
-		sum.problems = append(sum.problems, ingress.Problem{Reason: "PortTaken", Blocks: true, Message: fmt.Sprintf(
-			"on %s, %s: free the port, or turn the ingress off there with --ingress=false", nodeList(holders[conflict]), conflict)})
+		sum.problems = append(sum.problems, ingress.Problem{Reason: "PortTaken", Blocks: true, Message: phrase.Format(
+			"on %s, %s: free the port, or turn the ingress off there with --ingress=false", nodeList(holders[conflict]), conflicts[conflict])})
 	}
 	for _, failure := range firstKeys(failures) {
-		sum.problems = append(sum.problems, ingress.Problem{Reason: "ProxyFailed", Blocks: true, Message: fmt.Sprintf(
+		sum.problems = append(sum.problems, ingress.Problem{Reason: "ProxyFailed", Blocks: true, Message: phrase.Format(
 			"on %s, the proxy does not run: %s", nodeList(failures[failure]), failure)})
 	}
 	sum.useFloatingAddress(floating.Read(hub))
 	if unsupported := (*features.UnsupportedError)(nil); errors.As(features.Check(hub, features.Ingress), &unsupported) {
-		sum.problems = append(sum.problems, ingress.Problem{Reason: "NodeOutdated", Message: unsupported.Problem()})
+		sum.problems = append(sum.problems, ingress.Problem{Reason: "NodeOutdated", Message: phrase.Plain(unsupported.Problem())})
 	}
 	return sum
 }

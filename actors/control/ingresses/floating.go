@@ -3,6 +3,7 @@ package ingresses
 import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
@@ -15,7 +16,7 @@ func (sum *nodeSummary) useFloatingAddress(t floating.Table) {
 	}
 	switch address, problem := floatingAddress(t); {
 	case problem.Reason != "":
-		sum.problems = append(sum.problems, ingress.Problem{Reason: problem.Reason, Message: "it uses the nodes' addresses, because there is " + problem.Message})
+		sum.problems = append(sum.problems, ingress.Problem{Reason: problem.Reason, Message: phrase.Format("it uses the nodes' addresses, because there is %s", problem.Message)})
 	case address == "": // it is about to be allocated
 		sum.addresses = nil
 	default:

@@ -95,7 +95,7 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 		}
 		if !s.reported[p] && !reported[p] {
 			// An event that exists is not repeated by each new leader.
-			if e := command.Event(a.ing, reconcile.Lookup(s.hub), component, "", corev1.EventTypeWarning, p.Reason, p.Message, now); e.Op == command.Create {
+			if e := command.Event(a.ing, reconcile.Lookup(s.hub), component, "", corev1.EventTypeWarning, p.Reason, p.Message.String(), now); e.Op == command.Create {
 				d.Changes = append(d.Changes, e)
 			}
 		}

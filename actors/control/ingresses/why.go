@@ -1,8 +1,8 @@
 package ingresses
 
 import (
+	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/messages"
@@ -33,10 +34,11 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	if !a.served {
 		return explainUnserved(a)
 	}
-	var blocking, ignored []string
+	var blocking, ignored []phrase.Text
+	var code string
 	for _, p := range a.problems {
 		if p.Blocks {
-			blocking = append(blocking, p.Message)
+			blocking, code = append(blocking, p.Message), cmp.Or(code, p.Reason)
 		} else {
 			ignored = append(ignored, p.Message)
 		}
@@ -54,20 +56,20 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	var r *messages.Reason
 	switch {
 	case len(blocking) > 0:
-		r = why.Stuck("has a problem: %s", strings.Join(blocking, "; "))
+		r = why.Stuck(why.Code(code), "has a problem: %s", phrase.Join(blocking, "; "))
 	case a.nodes.enabled == 0:
-		r = why.Stuck("is not served: the ingress is turned off on every node (--ingress=false)")
+		r = why.Stuck("IngressDisabled", "is not served: the ingress is turned off on every node (--ingress=false)")
 	case a.nodes.serving == 0:
-		r = why.Waiting("is waiting for a node to start its proxy")
+		r = why.Waiting("ProxyPending", "is waiting for a node to start its proxy")
 	case len(idle) > 0:
-		r = why.Waiting("is served by %s, but %s %s without a ready endpoint", why.Count(a.nodes.serving, "node"), why.Count(len(idle), "backend"), why.Are(len(idle)))
+		r = why.Waiting("BackendNotReady", "is served by %s, but %s %s without a ready endpoint", why.Count(a.nodes.serving, "node"), why.Count(len(idle), "backend"), why.Are(len(idle)))
 	case uncertified:
-		r = why.Waiting("is served by %s, and is waiting for a certificate", why.Count(a.nodes.serving, "node"))
+		r = why.Waiting("CertificatePending", "is served by %s, and is waiting for a certificate", why.Count(a.nodes.serving, "node"))
 	default:
 		r = why.Done("is served by %s", why.Count(a.nodes.serving, "node"))
 	}
 	if len(ignored) > 0 {
-		r.Text += "; " + strings.Join(ignored, "; ")
+		why.Append(r, "; %s", phrase.Join(ignored, "; "))
 	}
 	return why.For(r, causes...)
 }
@@ -105,7 +107,7 @@ func explainUnserved(a assessment) *messages.Reason {
 	case len(a.ing.Status.LoadBalancer.Ingress) > 0:
 		return why.Done("is served by another ingress controller")
 	case exists:
-		return why.Waiting("is waiting for the controller %s of its class %s to publish an address", controller, class)
+		return why.Waiting("AddressPending", "is waiting for the controller %s of its class %s to publish an address", controller, class)
 	}
-	return why.Stuck("%s", ingress.Unserved(a.ing, a.classes))
+	return why.Stuck("ClassNotFound", "%s", ingress.Unserved(a.ing, a.classes))
 }

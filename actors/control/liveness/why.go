@@ -20,19 +20,19 @@ func (s *state) explain(node string, now time.Time) *messages.Reason {
 	case m == nil:
 		return nil
 	case m.past:
-		return why.Stuck("is unreachable: it has sent no heartbeat since before the current leader was elected")
+		return why.Stuck("NodeUnreachable", "is unreachable: it has sent no heartbeat since before the current leader was elected")
 	case m.fault.Message() != "":
-		return why.Since(why.Waiting("is sending heartbeats, but reports a fault: %s", m.fault.Message()), m.fault.since, time.Time{})
+		return why.Since(why.Warn(why.Waiting("NodeFault", "is sending heartbeats, but reports a fault: %s", m.fault.Message())), m.fault.since, time.Time{})
 	case m.silent.IsZero() && !m.unknown:
 		return why.Since(why.Done("is sending heartbeats"), m.heard, time.Time{})
 	case m.silent.IsZero():
-		return why.Since(why.Waiting("has resumed sending heartbeats and will report its status shortly"), m.heard, time.Time{})
+		return why.Since(why.Waiting("NodeRecovering", "has resumed sending heartbeats and will report its status shortly"), m.heard, time.Time{})
 	case m.held:
-		r := why.Stuck("is unreachable along with many other nodes, which may be a network failure: the eviction of its pods is delayed")
+		r := why.Stuck("NodeUnreachable", "is unreachable along with many other nodes, which may be a network failure: the eviction of its pods is delayed")
 		return why.Since(r, m.heard, s.held.Add(s.patience.Hold))
 	}
 	if lease := m.answered.Add(s.patience.Lease + liveness.Margin); now.Before(lease) {
-		return why.Since(why.Stuck("is unreachable: pods that can move are replaced, at-most-once pods only after its lease has expired"), m.heard, lease)
+		return why.Since(why.Stuck("NodeUnreachable", "is unreachable: pods that can move are replaced, at-most-once pods only after its lease has expired"), m.heard, lease)
 	}
-	return why.Since(why.Stuck("is unreachable, and pods that can move are replaced"), m.heard, time.Time{})
+	return why.Since(why.Stuck("NodeUnreachable", "is unreachable, and pods that can move are replaced"), m.heard, time.Time{})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -27,7 +28,7 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	since := ns.DeletionTimestamp.Time
 	switch held, left, n := s.remains(hub); {
 	case len(left) > 0:
-		return why.For(why.Since(why.Waiting("is being deleted: %s left in it", why.Count(n, "object")), since, time.Time{}), left...)
+		return why.For(why.Since(why.Waiting("Deleting", "is being deleted: %s left in it", why.Count(n, "object")), since, time.Time{}), left...)
 	case len(held) > 0:
 		return stays(held, since)
 	}
@@ -41,9 +42,9 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 		}
 	}
 	if len(others) > 0 {
-		return why.Since(why.Stuck("is blocked from deletion by %s in spec.finalizers, which the responsible controller must remove", strings.Join(others, ", ")), since, time.Time{})
+		return why.Since(why.Stuck("FinalizerPending", "is blocked from deletion by %s in spec.finalizers, which the responsible controller must remove", strings.Join(others, ", ")), since, time.Time{})
 	}
-	return why.Since(why.Waiting("is empty and about to be deleted"), since, time.Time{})
+	return why.Since(why.Waiting("Deleting", "is empty and about to be deleted"), since, time.Time{})
 }
 
 // remains are what holds the namespace up: objects with finalizers, or the first of
@@ -77,7 +78,7 @@ func stays(held []api.Object, since time.Time) *messages.Reason {
 	if len(held) > 1 {
 		more = ", and " + why.Count(len(held)-1, "object") + " more"
 	}
-	r := why.Stuck("is blocked from deletion by finalizer %s on %s %s%s", first.GetFinalizers()[0], why.Kind(api.KeyOf(first).Resource), first.GetName(), more)
+	r := why.Stuck("FinalizerPending", "is blocked from deletion by finalizer %s on %s %s%s", first.GetFinalizers()[0], why.Kind(api.KeyOf(first).Resource), phrase.Name(api.KeyOf(first)), more)
 	for _, o := range held[1:min(len(held), reconcile.Named)] {
 		r = why.For(r, why.Object(api.KeyOf(o)))
 	}

@@ -52,9 +52,13 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	case ready.Status == corev1.ConditionUnknown:
 		return why.Actor(why.Liveness, s.key)
 	case ready.Status == corev1.ConditionFalse:
-		return why.Since(why.Stuck("is not ready: %s", ready.Message), since, time.Time{})
+		return why.Since(why.Stuck("NodeNotReady", "is not ready: %s", ready.Message), since, time.Time{})
 	case len(against) > 0:
-		return why.Since(why.Stuck("is ready, but accepts no new pods: %s", strings.Join(against, ", ")), time.Time{}, time.Time{})
+		r := why.Stuck("NodePressure", "is ready, but accepts no new pods: %s", strings.Join(against, ", "))
+		if len(short) == 0 { // an administrator intends this
+			r.Code, r.Severity = "NodeCordoned", messages.Severity_SEVERITY_INFO
+		}
+		return r
 	}
 	return why.Since(why.Done("is ready"), since, time.Time{})
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -67,16 +68,16 @@ func (v *volume) findDisk() []command.Change {
 // missing reports whether the last search did not find the volume's disk.
 func (v *volume) missing() bool { return v.searched.missing && v.searched.disk == v.status.Disk }
 
-func (v *volume) missingAdvice() string {
+func (v *volume) missingAdvice() phrase.Text {
 	s, named := v.status, "-n "+v.claim.Namespace+" "+v.claim.Name
 	text := "has no data on node " + s.Node
 	switch orphans := v.searched.orphans; {
 	case len(orphans) > 0:
-		return fmt.Sprintf("%s, but node %s has orphaned data of this PVC: \"troupe volume adopt %s\" uses it", text, orphans[0].Node, named)
+		return phrase.Format("%s, but node %s has orphaned data of this PVC: %s uses it", text, orphans[0].Node, phrase.AdminCommand("troupe volume adopt "+named))
 	case !s.Copied.IsZero():
-		return fmt.Sprintf("%s: mount the node's volumes directory if it is a separate disk, or use the copy on node %s with \"troupe volume failover --force %s\"", text, s.Copy.Node, named)
+		return phrase.Format("%s: mount the node's volumes directory if it is a separate disk, or use the copy on node %s with %s", text, s.Copy.Node, phrase.AdminCommand("troupe volume failover --force "+named))
 	}
-	return fmt.Sprintf("%s: mount the node's volumes directory if it is a separate disk, or restore a backup with \"troupe volume restore %s\"", text, named)
+	return phrase.Format("%s: mount the node's volumes directory if it is a separate disk, or restore a backup with %s", text, phrase.AdminCommand("troupe volume restore "+named))
 }
 
 // lookUp returns nil if the node does not have the disk.

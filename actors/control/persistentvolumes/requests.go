@@ -11,8 +11,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -35,7 +37,7 @@ func (v *volume) accept() []command.Change {
 	case j.Verb == persistent.Move && j.Node == s.Node:
 		return v.finish(fmt.Errorf("the volume is already on node %s", s.Node))
 	case j.Verb == persistent.Move && s.CopyNewer && v.claim != nil:
-		return v.finish(errors.New("the volume " + v.rolledBackAdvice()))
+		return v.finish(errors.New("the volume " + v.rolledBackAdvice().String()))
 	case j.Verb == persistent.Move && j.Node == s.Copy.Node && !s.Copied.IsZero():
 		j.Next = s.Copy
 	case j.Verb == persistent.Move, j.Verb == persistent.Restore:
@@ -120,7 +122,7 @@ func (v *volume) obstacle(j *persistent.Job) error {
 		}
 		if to := v.node(j.Next.Node); j.Verb == persistent.Move {
 			if why := cmp.Or(shuns(v.hub, to, p), lacks(v.hub, to, p)); why != "" {
-				return fmt.Errorf("pod %s cannot run on node %s: %s", p.Name, to.Name, why)
+				return phrase.Format("pod %s cannot run on node %s: %s", phrase.Name(api.KeyOf(p)), to.Name, why)
 			}
 		}
 	}
@@ -144,7 +146,7 @@ func (v *volume) stranded() error {
 	to := v.node(v.status.Copy.Node)
 	for _, p := range v.pods {
 		if why := shuns(v.hub, to, p); why != "" {
-			return fmt.Errorf("pod %s cannot run on node %s: %s", p.Name, to.Name, why)
+			return phrase.Format("pod %s cannot run on node %s: %s", phrase.Name(api.KeyOf(p)), to.Name, why)
 		}
 	}
 	for _, other := range v.siblings() {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -186,10 +187,10 @@ func (v *volume) compareGenerations() []command.Change {
 	return v.save(v.event(corev1.EventTypeWarning, dataRolledBack, "The volume %s", v.rolledBackAdvice()))
 }
 
-func (v *volume) rolledBackAdvice() string {
-	return fmt.Sprintf("went back to older data on node %s, as after the restore of a VM snapshot. The standby copy on node %s has writes that the volume lacks, and is no longer updated. "+
-		`To switch to the copy, run "troupe volume failover --force -n %s %s". To keep the current data, set the annotation troupe.sh/copy-schedule to "never" and then back`,
-		v.status.Node, v.status.Copy.Node, v.claim.Namespace, v.claim.Name)
+func (v *volume) rolledBackAdvice() phrase.Text {
+	return phrase.Format("went back to older data on node %s, as after the restore of a VM snapshot. The standby copy on node %s has writes that the volume lacks, and is no longer updated. "+
+		`To switch to the copy, run %s. To keep the current data, set the annotation troupe.sh/copy-schedule to "never" and then back`,
+		v.status.Node, v.status.Copy.Node, phrase.AdminCommand("troupe volume failover --force -n "+v.claim.Namespace+" "+v.claim.Name))
 }
 
 // standbyOverdue reports whether the volume should have a recent standby copy and has none.

@@ -1,6 +1,7 @@
 package persistentvolumes
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -24,14 +26,14 @@ func (c *claim) Explain(api.Key, time.Time) *messages.Reason {
 		return nil
 	}
 	if pods := c.hub.Index(api.Claiming(c.key), "pods"); o.DeletionTimestamp != nil && len(pods) > 0 {
-		return why.Since(why.Stuck("is blocked from deletion while pod %s uses it", pods[0].Key.Name), o.DeletionTimestamp.Time, time.Time{})
+		return why.Since(why.Warn(why.Stuck("VolumeInUse", "is blocked from deletion while pod %s uses it", phrase.Name(pods[0].Key))), o.DeletionTimestamp.Time, time.Time{})
 	}
 	if r := reconcile.Leaving(c.hub.Snapshot(), o); r != nil {
 		return r
 	}
 	switch {
 	case o.Spec.VolumeName != "" && volumeOf(c.hub, c.key) == nil:
-		return why.Stuck("refers to volume %s, which does not exist", o.Spec.VolumeName)
+		return why.Stuck("VolumeNotFound", "refers to volume %s, which does not exist", o.Spec.VolumeName)
 	case o.Status.Phase == corev1.ClaimBound:
 		return why.Actor(why.Volumes+"/"+o.Spec.VolumeName, c.key)
 	}
@@ -42,17 +44,17 @@ func (c *claim) pending(o *corev1.PersistentVolumeClaim, class *storagev1.Storag
 	node, ours := o.Annotations[storagehelpers.AnnSelectedNode], class != nil && class.Provisioner == persistent.Provisioner
 	switch pods := podsOf(c.hub, c.key); {
 	case o.Spec.VolumeName != "":
-		return why.Waiting("is not bound to volume %s yet: the volume must be available and match the PVC", o.Spec.VolumeName)
+		return why.Waiting("VolumeBinding", "is not bound to volume %s yet: the volume must be available and match the PVC", o.Spec.VolumeName)
 	case class == nil:
-		return why.Stuck("has no volume: no PersistentVolume matches it, and there is no StorageClass %q to provision one", storagehelpers.GetPersistentVolumeClaimClass(o))
+		return why.Stuck("ClassNotFound", "has no volume: no PersistentVolume matches it, and there is no StorageClass %q to provision one", storagehelpers.GetPersistentVolumeClaimClass(o))
 	case ours && node != "":
-		return why.Waiting("is being provisioned on node %s", node)
+		return why.Waiting("Provisioning", "is being provisioned on node %s", node)
 	case ours && c.refusal != "":
-		return why.Stuck("cannot be provisioned: %s", c.refusal)
+		return why.Stuck("ProvisioningFailed", "cannot be provisioned: %s", c.refusal)
 	case node != "" || !ours && *class.VolumeBindingMode == storagev1.VolumeBindingImmediate:
-		return why.Waiting("is waiting for provisioner %s to create a volume: check that the provisioner is running", class.Provisioner)
+		return why.Waiting("Provisioning", "is waiting for provisioner %s to create a volume: check that the provisioner is running", class.Provisioner)
 	case len(pods) > 0 && pods[0].Spec.NodeName != "":
-		return why.Stuck("is provisioned when the scheduler places its first pod, but pod %s sets nodeName and bypasses the scheduler: use a nodeSelector instead", pods[0].Name)
+		return why.Stuck("SchedulerBypassed", "is provisioned when the scheduler places its first pod, but pod %s sets nodeName and bypasses the scheduler: use a nodeSelector instead", phrase.Name(api.KeyOf(pods[0])))
 	}
 	return why.Done("will be provisioned when its first pod is scheduled")
 }
@@ -61,7 +63,7 @@ func (c *claim) pending(o *corev1.PersistentVolumeClaim, class *storagev1.Storag
 func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	v, err := s.read()
 	if err != nil {
-		return why.Stuck("is not being reconciled: %v", err)
+		return why.Stuck("InvalidVolume", "is not being reconciled: %v", phrase.Plain(err))
 	}
 	if v != nil {
 		return v.why()
@@ -73,7 +75,7 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	case o.DeletionTimestamp != nil:
 		return reconcile.Leaving(s.hub.Snapshot(), o)
 	case o.Status.Phase == corev1.VolumeFailed:
-		return why.Stuck("cannot be reclaimed: %s", o.Status.Message)
+		return why.Stuck("ReclaimFailed", "cannot be reclaimed: %s", o.Status.Message)
 	}
 	return why.Done("is %s", o.Status.Phase)
 }
@@ -81,38 +83,38 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 func (v *volume) why() *messages.Reason {
 	s := v.status
 	if v.claim != nil && s.Job == nil && v.missing() {
-		return why.Stuck("%s", v.missingAdvice())
+		return why.Stuck("DataMissing", "%s", v.missingAdvice())
 	}
 	for _, c := range v.chores() {
 		if e := v.all[c]; e.err != nil && c != requesting && c != searching && c != fencing && c != verifying {
-			return why.Since(why.Stuck("cannot be %s: %v", c, e.err), time.Time{}, e.next)
+			return why.Since(why.Stuck(why.Code(cmp.Or(reasons[c], "VolumeFailed")), "cannot be %s: %v", c, phrase.Plain(e.err)), time.Time{}, e.next)
 		}
 	}
 	switch until := persistent.KeptUntil(v.object, s); {
 	case s.Job != nil:
 		return why.Since(v.whyBusy(s.Job), s.Job.Began, time.Time{})
 	case v.object.DeletionTimestamp != nil && len(s.Waste) > 0:
-		return why.For(why.Waiting("is waiting for node %s to delete its data", s.Waste[0].Node), why.Object(api.Key{Resource: "nodes", Name: s.Waste[0].Node}))
+		return why.For(why.Waiting("Deleting", "is waiting for node %s to delete its data", s.Waste[0].Node), why.Object(api.Key{Resource: "nodes", Name: s.Waste[0].Node}))
 	case v.object.DeletionTimestamp != nil && v.claim != nil:
-		return why.Stuck("will lose its data as soon as the PVC is deleted, because volume %s is marked for deletion", v.object.Name)
+		return why.Warn(why.Stuck("VolumeMarkedForDeletion", "will lose its data as soon as the PVC is deleted, because volume %s is marked for deletion", v.object.Name))
 	case !until.IsZero():
-		return why.Done("has no PVC and is retained until %s: run \"troupe volume undelete\" to recover it", stamp(until))
+		return why.Done("has no PVC and is retained until %s: run %s to recover it", stamp(until), phrase.AdminCommand("troupe volume undelete"))
 	case v.claim == nil:
 		return why.Done("has no PVC and is retained until you delete it")
 	case s.Disk == "":
-		return why.Stuck("has no data because its restore failed: restore it again, or delete the PVC")
+		return why.Stuck("RestoreFailed", "has no data because its restore failed: restore it again, or delete the PVC")
 	case !v.usable():
 		return v.whyLost()
 	case s.CopyNewer:
-		return why.Stuck("%s", v.rolledBackAdvice())
+		return why.Stuck("DataRolledBack", "%s", v.rolledBackAdvice())
 	case v.failoverInactive() != nil:
-		return why.Stuck("does not fail over automatically yet, because %v", v.failoverInactive())
+		return why.Warn(why.Stuck("FailoverInactive", "does not fail over automatically yet, because %v", phrase.Plain(v.failoverInactive())))
 	case slices.ContainsFunc(v.claim.Status.Conditions, awaitsRestart):
-		return why.Stuck("will be expanded when its pod is re-created: its node cannot expand a mounted file system")
+		return why.Warn(why.Stuck("ResizePending", "will be expanded when its pod is re-created: its node cannot expand a mounted file system"))
 	}
 	r := v.whyWarm()
 	if warning := s.BackupWarning(repositoriesIn(v.hub)); warning != "" {
-		r.Text += "; " + warning
+		why.Append(r, "; %s", warning)
 	}
 	return r
 }
@@ -120,13 +122,13 @@ func (v *volume) why() *messages.Reason {
 func (v *volume) whyBusy(j *persistent.Job) *messages.Reason {
 	switch pods := v.placed(); {
 	case j.Verb == persistent.BackUp:
-		return why.Waiting("is being backed up")
+		return why.Waiting("BackingUp", "is being backed up")
 	case j.Verb == persistent.Adopt && (j.Stopped.IsZero() || len(pods) == 0):
-		return why.Waiting("is adopting disk %s on node %s", j.Disk, j.Node)
+		return why.Waiting("AdoptingDisk", "is adopting disk %s on node %s", j.Disk, j.Node)
 	case j.Stopped.IsZero() || len(pods) == 0:
-		return why.Waiting("has a %s in progress: its data is being copied to node %s", j.Verb, j.Next.Node)
+		return why.Waiting("CopyingData", "has a %s in progress: its data is being copied to node %s", j.Verb, j.Next.Node)
 	default:
-		return why.For(why.Waiting("has a %s in progress and is waiting for its pods to terminate", j.Verb), why.Object(api.KeyOf(pods[0])))
+		return why.For(why.Waiting("StoppingPods", "has a %s in progress and is waiting for its pods to terminate", j.Verb), why.Object(api.KeyOf(pods[0])))
 	}
 }
 
@@ -135,17 +137,17 @@ func (v *volume) whyWarm() *messages.Reason {
 	case v.options.CopySchedule == nil:
 		return why.Done("is on node %s", s.Node)
 	case s.Copy.Disk == "":
-		return why.Stuck("has no standby copy: no other node has enough free space and can run its pod")
+		return why.Warn(why.Stuck("NoStandby", "has no standby copy: no other node has enough free space and can run its pod"))
 	case s.Replacement.Disk != "":
-		return why.Waiting("is getting a new standby copy on node %s, because node %s is down", s.Replacement.Node, s.Copy.Node)
+		return why.Warn(why.Waiting("ReplacingStandby", "is getting a new standby copy on node %s, because node %s is down", s.Replacement.Node, s.Copy.Node))
 	case v.away(s.Copy.Node) != nil && v.options.CopyTo != s.Copy.Node:
-		return why.Stuck("has a standby copy that is not being updated: %v; it is replaced after %s if another node has enough free space and can run its pod", v.away(s.Copy.Node), replaceAfter)
+		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy that is not being updated: %v; it is replaced after %s if another node has enough free space and can run its pod", phrase.Plain(v.away(s.Copy.Node)), replaceAfter))
 	case v.away(s.Copy.Node) != nil:
-		return why.Stuck("has a standby copy that is not being updated: %v; set the annotation troupe.sh/copy-to to use another node", v.away(s.Copy.Node))
+		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy that is not being updated: %v; set the annotation troupe.sh/copy-to to use another node", phrase.Plain(v.away(s.Copy.Node))))
 	case s.Trouble != "":
-		return why.Stuck("has a standby copy as of %s, and its update is overdue: a backup or the update itself is taking long", stamp(s.Copied))
+		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy as of %s, and its update is overdue: a backup or the update itself is taking long", stamp(s.Copied)))
 	case s.Copied.IsZero():
-		return why.Waiting("is getting its first standby copy on node %s", s.Copy.Node)
+		return why.Waiting("CreatingStandby", "is getting its first standby copy on node %s", s.Copy.Node)
 	default:
 		return why.Done("is on node %s, with a standby copy as of %s on node %s", s.Node, stamp(s.Copied), s.Copy.Node)
 	}
@@ -166,31 +168,32 @@ func (v *volume) whyLost() *messages.Reason {
 		}
 		return "lacks data written after " + stamp(at)
 	}
-	first := ""
+	var first phrase.Text
 	if !v.fenced() {
-		first = liveness.Fencing(s.Node) + "; then "
+		first = phrase.Format("%s; then ", liveness.Fencing(s.Node))
 	}
 	named := "-n " + v.claim.Namespace + " " + v.claim.Name
-	r := why.Stuck("%s, and has neither a standby copy nor a backup: bring the node back", text)
+	failover := phrase.AdminCommand("troupe volume failover " + named)
+	r := why.Stuck("VolumeNodeLost", "%s, and has neither a standby copy nor a backup: bring the node back", text)
 	backups := s.LastBackups(repositoriesIn(v.hub))
 	reachable := slices.IndexFunc(backups, v.restorable)
 	switch {
 	case !s.Copied.IsZero() && v.away(s.Copy.Node) == nil && v.stranded() != nil:
-		r = why.Stuck("%s; the copy on node %s %s, and cannot take over: %v", text, s.Copy.Node, lacks(s.Copied), v.stranded())
+		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s, and cannot take over: %v", text, s.Copy.Node, lacks(s.Copied), phrase.Plain(v.stranded()))
 	case !s.Copied.IsZero() && v.options.FailOver && v.manualOnly() != nil:
-		r = why.Stuck("%s; the copy on node %s %s. The volume does not fail over automatically, because %v. Wait for the node, or %srun \"troupe volume failover %s\"",
-			text, s.Copy.Node, lacks(s.Copied), v.manualOnly(), first, named)
+		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s. The volume does not fail over automatically, because %v. Wait for the node, or %srun %s",
+			text, s.Copy.Node, lacks(s.Copied), phrase.Plain(v.manualOnly()), first, failover)
 	case !s.Copied.IsZero() && v.options.FailOver && v.away(s.Copy.Node) == nil:
-		r = why.Waiting("%s; the copy on node %s %s, and takes over after %s, once no pod can still be running on the failed node", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter)
+		r = why.Warn(why.Waiting("FailoverPending", "%s; the copy on node %s %s, and takes over after %s, once no pod can still be running on the failed node", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter))
 	case !s.Copied.IsZero():
-		r = why.Stuck("%s; the copy on node %s %s. Wait for the node, or %srun \"troupe volume failover %s\"", text, s.Copy.Node, lacks(s.Copied), first, named)
+		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s. Wait for the node, or %srun %s", text, s.Copy.Node, lacks(s.Copied), first, failover)
 	case reachable >= 0:
 		b := backups[reachable]
-		r = why.Stuck("%s; the last backup %s. Wait for the node, or %srun \"troupe volume restore %s --from %s --to NODE\"", text, lacks(b.Time), first, named, b.Repository)
+		r = why.Stuck("VolumeNodeLost", "%s; the last backup %s. Wait for the node, or %srun %s", text, lacks(b.Time), first, phrase.AdminCommand("troupe volume restore "+named+" --from "+b.Repository+" --to NODE"))
 	case len(backups) > 0 && backups[0].Node() == s.Node:
-		r = why.Stuck("%s, and its backups are on that node too: bring the node back, or attach its backup disk to another node and run \"troupe volume repository %s NODE:/PATH\"", text, backups[0].Repository)
+		r = why.Stuck("VolumeNodeLost", "%s, and its backups are on that node too: bring the node back, or attach its backup disk to another node and run %s", text, phrase.AdminCommand("troupe volume repository "+backups[0].Repository+" NODE:/PATH"))
 	case len(backups) > 0:
-		r = why.Stuck("%s, and its backups in repository %s (%s) are unavailable too: bring back the node or the repository", text, backups[0].Repository, backups[0].Location)
+		r = why.Stuck("VolumeNodeLost", "%s, and its backups in repository %s%s are unavailable too: bring back the node or the repository", text, backups[0].Repository, phrase.Admin(" ("+backups[0].Location+")", ""))
 	}
 	return why.Since(r, since, time.Time{})
 }

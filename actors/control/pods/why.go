@@ -30,7 +30,7 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	case pod.Spec.NodeName == "":
 		return s.unplaced(pod)
 	case node == nil:
-		r := why.Waiting("was on node %s, which has been deleted: the pod will be removed shortly", pod.Spec.NodeName)
+		r := why.Waiting("NodeDeleted", "was on node %s, which has been deleted: the pod will be removed shortly", pod.Spec.NodeName)
 		return why.Since(r, s.lostAt, s.lostAt.Add(quarantine))
 	}
 	n := reconcile.Object(node).(*corev1.Node)
@@ -41,12 +41,12 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 		return ended(pod)
 	}
 	if fault := liveness.FaultOf(n).Reason; fault != "" { // the node's own view may be stale
-		r := why.Since(why.Stuck("is on node %s, which is not ready (%s)", n.Name, fault), readyCondition(n).LastTransitionTime.Time, s.evictAt)
+		r := why.Since(why.Stuck("NodeNotReady", "is on node %s, which is not ready (%s)", n.Name, fault), readyCondition(n).LastTransitionTime.Time, s.evictAt)
 		return why.For(r, append(s.claimCauses(pod), why.Object(node.Key))...)
 	}
 	onNode := why.On(pod.Spec.NodeName, why.Actor(why.Pods, s.key))
 	if s.obstacle != "" {
-		r := why.Stuck("stays on node %s, which is not ready, because a replacement could not run: %s", pod.Spec.NodeName, s.obstacle)
+		r := why.Stuck("NodeNotReady", "stays on node %s, which is not ready, because a replacement could not run: %s", pod.Spec.NodeName, s.obstacle)
 		return why.For(r, why.Object(node.Key), onNode)
 	}
 	return onNode
@@ -59,10 +59,10 @@ func (s *state) unplaced(pod *corev1.Pod) *messages.Reason {
 	}
 	switch {
 	case len(gates) > 0:
-		r := why.Stuck("is Pending: its scheduling gates must be removed first (%s)", strings.Join(gates, ", "))
+		r := why.Warn(why.Stuck("SchedulingGated", "is Pending: its scheduling gates must be removed first (%s)", strings.Join(gates, ", ")))
 		return why.Since(r, pod.CreationTimestamp.Time, time.Time{})
 	case pod.Spec.SchedulerName != corev1.DefaultSchedulerName:
-		r := why.Stuck("is Pending: its scheduler %q has not scheduled it", pod.Spec.SchedulerName)
+		r := why.Stuck("OtherScheduler", "is Pending: its scheduler %q has not scheduled it", pod.Spec.SchedulerName)
 		return why.Since(r, pod.CreationTimestamp.Time, time.Time{})
 	}
 	return why.Actor(why.Scheduler, s.key)
@@ -75,19 +75,19 @@ func (s *state) explainUnreachable(pod *corev1.Pod, node *corev1.Node) *messages
 	switch exclusive := s.exclusiveUse(pod); {
 	case !hasNoExecuteTaint(node, corev1.TaintNodeUnreachable) || isOutOfService(node) || s.isStopped(pod, node):
 	case api.AtMostOnce(pod):
-		r = why.Waiting("may still be running on node %s, which is unreachable: it is not replaced until the node's lease has expired", node.Name)
+		r = why.Warn(why.Waiting("NodeUnreachable", "may still be running on node %s, which is unreachable: it is not replaced until the node's lease has expired", node.Name))
 	case exclusive != "":
 		causes = append(causes, s.claimCauses(pod)...)
-		r = why.Stuck("may still be running on node %s, which is unreachable, and no second pod may use %s: wait for the node, or %s", node.Name, exclusive, liveness.Fencing(node.Name))
+		r = why.Stuck("NodeUnreachable", "may still be running on node %s, which is unreachable, and no second pod may use %s: wait for the node, or %s", node.Name, exclusive, liveness.Fencing(node.Name))
 	case pod.DeletionTimestamp != nil && !s.isReplica(pod):
-		r = why.Stuck("is Terminating on node %s, which is unreachable and cannot confirm that it has stopped: wait for the node, or %s", node.Name, liveness.Fencing(node.Name))
+		r = why.Stuck("NodeUnreachable", "is Terminating on node %s, which is unreachable and cannot confirm that it has stopped: wait for the node, or %s", node.Name, liveness.Fencing(node.Name))
 	case s.obstacle != "":
-		r = why.Stuck("stays on node %s, which is unreachable, because a replacement could not run: %s", node.Name, s.obstacle)
+		r = why.Stuck("NodeUnreachable", "stays on node %s, which is unreachable, because a replacement could not run: %s", node.Name, s.obstacle)
 	case isBare(pod) && s.evictAt.IsZero():
-		r = why.Stuck("is on node %s, which is unreachable, and no controller would replace it: wait for the node, or %s", node.Name, liveness.Fencing(node.Name))
+		r = why.Stuck("NodeUnreachable", "is on node %s, which is unreachable, and no controller would replace it: wait for the node, or %s", node.Name, liveness.Fencing(node.Name))
 	}
 	if r == nil {
-		r = why.Since(why.Stuck("is on node %s, which is unreachable", node.Name), readyCondition(node).LastTransitionTime.Time, s.evictAt)
+		r = why.Since(why.Stuck("NodeUnreachable", "is on node %s, which is unreachable", node.Name), readyCondition(node).LastTransitionTime.Time, s.evictAt)
 	}
 	return why.For(r, causes...)
 }

@@ -29,21 +29,21 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	ready, since, others := reconcile.Unready(have)
 	switch wait := rest(mine, now); {
 	case s.failure != nil && len(have) != wanted:
-		r := why.Stuck("has %d of %s: %s", len(have), why.Count(wanted, "pod"), s.failure.Message)
+		r := why.Stuck("ReplicaFailure", "has %d of %s: %s", len(have), why.Count(wanted, "pod"), s.failure.Message)
 		return why.Since(r, s.failure.LastTransitionTime.Time, time.Time{})
 	case len(have) < wanted && wait > 0:
-		r := why.Stuck("has %d of %s: nodes rejected the latest pods, and it is backing off before it creates more", len(have), why.Count(wanted, "pod"))
+		r := why.Stuck("PodsRejected", "has %d of %s: nodes rejected the latest pods, and it is backing off before it creates more", len(have), why.Count(wanted, "pod"))
 		return why.Since(r, time.Time{}, now.Add(wait))
 	case len(have) != wanted:
-		return why.For(why.Waiting("has %d pods, desired %d", len(have), wanted), leaving(mine)...)
+		return why.For(why.Waiting("Scaling", "has %d pods, desired %d", len(have), wanted), leaving(mine)...)
 	case ready < wanted:
-		return why.For(why.Since(why.Waiting("has %s: %s", why.Count(wanted, "pod"), reconcile.OfPods(ready, wanted)), since, time.Time{}), others...)
+		return why.For(why.Since(why.Waiting("PodsNotReady", "has %s: %s", why.Count(wanted, "pod"), reconcile.OfPods(ready, wanted)), since, time.Time{}), others...)
 	}
 	if ends := leaving(mine); len(ends) > 0 {
-		return why.For(why.Waiting("has terminating pods"), ends...)
+		return why.For(why.Waiting("PodsTerminating", "has terminating pods"), ends...)
 	}
 	if settle := time.Duration(rs.Spec.MinReadySeconds) * time.Second; wanted > 0 && now.Sub(since) < settle {
-		return why.Since(why.Waiting("has %s, which must stay ready for %s (minReadySeconds) to count as available", why.Count(wanted, "pod"), settle), since, since.Add(settle))
+		return why.Since(why.Waiting("MinReadySeconds", "has %s, which must stay ready for %s (minReadySeconds) to count as available", why.Count(wanted, "pod"), settle), since, since.Add(settle))
 	}
 	if wanted == 0 {
 		return why.Done("is scaled to zero")

@@ -66,14 +66,6 @@ type rollback struct {
 	Applied  bool      `json:"applied,omitempty"` // the workload was updated
 }
 
-// withOutput appends the output to text, in the form that "troupe why" hides from users who cannot read logs.
-func (r *rollback) withOutput(text string) string {
-	if r.Output == "" {
-		return text
-	}
-	return text + "; last output: " + r.Output
-}
-
 func recordKey(workload api.Key) api.Key {
 	return api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: rollouts.RecordPrefix + digest(workload.String())[:24]}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/rollouts"
 )
 
@@ -146,7 +147,7 @@ func (s *step) finishRollback() {
 	switch {
 	case !last.Applied && applied:
 		last.Applied = true
-		s.event(corev1.EventTypeWarning, "RolledBack", last.withOutput("Restored the last good pod template because "+last.Cause+last.Images))
+		s.event(corev1.EventTypeWarning, "RolledBack", "Restored the last good pod template because "+last.Cause+last.Images+phrase.LastOutput(last.Output).String())
 	case !last.Applied && s.digest == last.Template && r.Good != nil:
 		s.writes = append(s.writes, s.restore())
 	case !applied || s.digest != digest(r.Good):

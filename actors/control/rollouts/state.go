@@ -9,6 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/rollouts"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
@@ -105,8 +106,8 @@ func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	secret, _ := s.hub.Get(recordKey(s.key))
 	r := recordIn(secret)
 	if r == nil || r.Last == nil {
-		return why.Waiting("has a new pod template since its last rollback")
+		return why.Waiting("ChangePending", "has a new pod template since its last rollback")
 	}
 	text := fmt.Sprintf("was rolled back because %s; apply a corrected pod template, or remove the annotation %s to keep the restored one", r.Last.Cause+r.Last.Images, rollouts.RolledBackAnnotation)
-	return why.Since(why.Stuck("%s", r.Last.withOutput(text)), r.Last.Time, time.Time{})
+	return why.Since(why.Warn(why.Stuck(why.RolledBack, "%s%s", text, phrase.LastOutput(r.Last.Output))), r.Last.Time, time.Time{})
 }

@@ -40,22 +40,22 @@ func (s *state) Explain(about api.Key, now time.Time) *messages.Reason {
 
 func (s *state) pendingFor(pod *corev1.Pod) *messages.Reason {
 	if at, kept := s.assigned[api.KeyOf(pod)]; kept && len(api.ClaimsOf(pod)) > 0 {
-		return why.Waiting("is Pending: it will be scheduled to node %s once its PVCs are bound", at.node)
+		return why.Waiting("VolumeBinding", "is Pending: it will be scheduled to node %s once its PVCs are bound", at.node)
 	}
 	cycle := s.newCycleState(pod)
 	if waits := cycle.blockedByPVC(); waits != "" {
-		return why.Stuck("is Pending: %s", waits)
+		return why.Stuck("Unschedulable", "is Pending: %s", waits)
 	}
 	fits, obstacles := s.groupFailures(cycle)
 	switch {
 	case !fits && pod.Status.NominatedNodeName != "":
-		return why.Waiting("is Pending: lower-priority pods are being preempted on node %s", pod.Status.NominatedNodeName)
+		return why.Waiting("Preempting", "is Pending: lower-priority pods are being preempted on node %s", pod.Status.NominatedNodeName)
 	case fits:
-		return why.Waiting("is Pending: it is about to be scheduled")
+		return why.Waiting("Scheduling", "is Pending: it is about to be scheduled")
 	case len(obstacles) == 0:
-		return why.Stuck("is Pending: the cluster has no nodes")
+		return why.Stuck("NoNodes", "is Pending: the cluster has no nodes")
 	}
-	return why.Stuck("is Pending: %s", obstacles)
+	return why.Stuck("Unschedulable", "is Pending: %s", obstacles)
 }
 
 // failureGroup summarizes the nodes that reject a pod for the same reason.

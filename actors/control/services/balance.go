@@ -2,7 +2,6 @@ package services
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -12,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/api/phrase"
 )
 
 // balance is where a load balancer is reached: at its addresses, by the ports that
@@ -97,14 +97,14 @@ func (s *state) taken(svc *corev1.Service, p corev1.ServicePort) *wrong {
 		return ptr.To(agentPortTaken(p))
 	}
 	other := s.rival(svc, term, func(o *corev1.Service) bool { return holds(o, term) && (!holds(svc, term) || precedes(o, svc)) })
-	if other == "" {
+	if other.Name == "" {
 		return nil
 	}
-	return &wrong{portTaken, fmt.Sprintf("port %d/%s is not exposed externally: the LoadBalancer Service %s already uses it on the nodes; give one of the two another port", p.Port, p.Protocol, other)}
+	return &wrong{portTaken, phrase.Format("port %d/%s is not exposed externally: the LoadBalancer Service %s already uses it on the nodes; give one of the two another port", p.Port, p.Protocol, other)}
 }
 
 func agentPortTaken(p corev1.ServicePort) wrong {
-	return wrong{portTaken, fmt.Sprintf("port %d/%s is not exposed externally: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)}
+	return wrong{portTaken, phrase.Format("port %d/%s is not exposed externally: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)}
 }
 
 // yields tells whether an older load balancer can take a port that nobody has.
@@ -116,7 +116,7 @@ func (s *state) yields(svc *corev1.Service, p corev1.ServicePort) bool {
 		}
 		free, _ := s.reservations(o, p.Protocol, p.Port).free(s.addresses(o))
 		return len(free) > 0
-	}) != ""
+	}).Name != ""
 }
 
 // holds tells whether a load balancer has a port at the machines, by its term.
@@ -156,13 +156,13 @@ func (s *state) external(svc *corev1.Service) (lost []wrong) {
 	agents := s.agentPorts()
 	for _, p := range svc.Spec.Ports {
 		if agents[api.BalancerTerm(p)] {
-			lost = append(lost, wrong{portTaken, fmt.Sprintf("port %d/%s is not forwarded at external addresses: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)})
+			lost = append(lost, wrong{portTaken, phrase.Format("port %d/%s is not forwarded at external addresses: the nodes use it to communicate with each other; give the Service another port", p.Port, p.Protocol)})
 			continue
 		}
 		for _, ip := range svc.Spec.ExternalIPs {
 			older := func(o *corev1.Service) bool { return precedes(o, svc) } // as in netproxy/ruleset
-			if other := s.rival(svc, api.ExternalTerm(ip, p), older); other != "" {
-				lost = append(lost, wrong{portTaken, fmt.Sprintf("port %d/%s of the external address %s is used by the older Service %s; give one of the two another port", p.Port, p.Protocol, ip, other)})
+			if other := s.rival(svc, api.ExternalTerm(ip, p), older); other.Name != "" {
+				lost = append(lost, wrong{portTaken, phrase.Format("port %d/%s of the external address %s is used by the older Service %s; give one of the two another port", p.Port, p.Protocol, ip, other)})
 			}
 		}
 	}
@@ -170,13 +170,13 @@ func (s *state) external(svc *corev1.Service) (lost []wrong) {
 }
 
 // rival is another service with a term that svc has too, and that wins.
-func (s *state) rival(svc *corev1.Service, term string, wins func(*corev1.Service) bool) string {
+func (s *state) rival(svc *corev1.Service, term string, wins func(*corev1.Service) bool) api.Key {
 	for _, record := range s.hub.Index(term, "services") {
 		if other := reconcile.Object(record).(*corev1.Service); other.UID != svc.UID && wins(other) {
-			return other.Namespace + "/" + other.Name
+			return record.Key
 		}
 	}
-	return ""
+	return api.Key{}
 }
 
 // precedes tells whether a gets what a and b want.

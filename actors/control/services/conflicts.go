@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/phrase"
 )
 
 // addressReserved is the reason of events about an external address inside the cluster's ranges.
@@ -26,14 +27,14 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 	}
 	for _, ip := range addresses {
 		if in := s.config.Ranges.Containing(ip); in != "" {
-			all = append(all, wrong{addressReserved, fmt.Sprintf("external address %s is not forwarded: it is in %s; use an address outside it", ip, in)})
+			all = append(all, wrong{addressReserved, phrase.Format("external address %s is not forwarded: it is in %s; use an address outside it", ip, in)})
 		}
 	}
 	for _, p := range svc.Spec.Ports {
 		reserved := sync.OnceValue(func() reservations { return s.reservations(svc, p.Protocol, p.Port) })
 		for _, ip := range svc.Spec.ExternalIPs {
 			all = append(all, reserved().conflict(ip)...)
-			if other := s.rival(svc, api.BalancerTerm(p), func(o *corev1.Service) bool { return precedes(o, svc) && serves(o.Status.LoadBalancer, ip, p) }); other != "" {
+			if other := s.rival(svc, api.BalancerTerm(p), func(o *corev1.Service) bool { return precedes(o, svc) && serves(o.Status.LoadBalancer, ip, p) }); other.Name != "" {
 				all = append(all, takenBy(ip, p, other))
 			}
 		}
@@ -44,7 +45,7 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 			if !serves(status, ingress.IP, p) || !api.WantsBuiltInBalancer(svc) && len(ingress.Ports) == 0 {
 				continue
 			}
-			if other := s.rival(svc, api.ExternalTerm(ingress.IP, p), func(o *corev1.Service) bool { return precedes(o, svc) }); other != "" {
+			if other := s.rival(svc, api.ExternalTerm(ingress.IP, p), func(o *corev1.Service) bool { return precedes(o, svc) }); other.Name != "" {
 				all = append(all, takenBy(ingress.IP, p, other))
 			}
 		}
@@ -53,15 +54,15 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 		}
 		all = append(all, s.reservations(svc, p.Protocol, p.NodePort).conflict("")...)
 		term := api.BalancerTerm(corev1.ServicePort{Protocol: p.Protocol, Port: p.NodePort})
-		if other := s.rival(svc, term, func(o *corev1.Service) bool { return holds(o, term) }); other != "" {
-			all = append(all, wrong{portTaken, fmt.Sprintf("node port %d/%s is not forwarded: the LoadBalancer Service %s uses that port; choose another node port", p.NodePort, p.Protocol, other)})
+		if other := s.rival(svc, term, func(o *corev1.Service) bool { return holds(o, term) }); other.Name != "" {
+			all = append(all, wrong{portTaken, phrase.Format("node port %d/%s is not forwarded: the LoadBalancer Service %s uses that port; choose another node port", p.NodePort, p.Protocol, other)})
 		}
 	}
 	return all
 }
 
-func takenBy(ip string, p corev1.ServicePort, other string) wrong {
-	return wrong{portTaken, fmt.Sprintf("%s:%d/%s is not forwarded: the older Service %s uses it; give one of the two another port", ip, p.Port, p.Protocol, other)}
+func takenBy(ip string, p corev1.ServicePort, other api.Key) wrong {
+	return wrong{portTaken, phrase.Format("%s:%d/%s is not forwarded: the older Service %s uses it; give one of the two another port", ip, p.Port, p.Protocol, other)}
 }
 
 // serves reports whether the status of a built-in load balancer has a port at an address.
@@ -116,9 +117,9 @@ func (r reservations) conflict(ip string) []wrong {
 	for i, reserved := range r.reserved {
 		switch reserved.Conflict(addr, r.protocol, r.port, r.backends) {
 		case api.HostListens:
-			return []wrong{{portTaken, fmt.Sprintf("%s is not forwarded: a host process on node %s listens there; give the Service another port or stop that process", what, r.nodes[i])}}
+			return []wrong{{portTaken, phrase.Format("%s is not forwarded: a host process on node %s listens there; give the Service another port or stop that process", what, r.nodes[i])}}
 		case api.ClusterEndpoint:
-			return []wrong{{portTaken, fmt.Sprintf("%s is not forwarded: the cluster's API or Consul is reached there; give the Service another port or address", what)}}
+			return []wrong{{portTaken, phrase.Format("%s is not forwarded: the cluster's API or Consul is reached there; give the Service another port or address", what)}}
 		case api.NoConflict:
 		}
 	}

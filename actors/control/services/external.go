@@ -48,14 +48,14 @@ func (s *state) withdrawn(svc *corev1.Service) (status corev1.LoadBalancerStatus
 // explainBalancer adds the provider of the Service's address to r, which is about its backends.
 func (s *state) explainBalancer(svc *corev1.Service, r *messages.Reason) *messages.Reason {
 	if manager, ok := api.ExternalBalancer(svc); ok {
-		r.Text += "; its address was set by " + manager
+		why.Append(r, "; its address was set by %s", manager)
 		return r
 	}
 	if !s.config.NoLoadBalancer {
 		return s.explainAddress(svc, r)
 	}
 	if api.WantsBuiltInBalancer(svc) && len(svc.Status.LoadBalancer.Ingress) == 0 && r.State == messages.ReasonState_REASON_STATE_DONE {
-		return why.Waiting("is waiting for another controller to set its address: the built-in load balancer is turned off")
+		return why.Waiting("AddressPending", "is waiting for another controller to set its address: the built-in load balancer is turned off")
 	}
 	return r
 }

@@ -72,12 +72,12 @@ func (s *state) explainAddress(svc *corev1.Service, r *messages.Reason) *message
 	switch a := table.Of(request.Owner); {
 	case !table.Active():
 	case a.Node != "":
-		r.Text += "; node " + a.Node + " holds its address " + a.Address.String()
+		why.Append(r, "; node %s holds its address %s", a.Node, a.Address)
 	case r.State != messages.ReasonState_REASON_STATE_DONE: // the backends are the first problem
 	case !a.Address.IsValid():
-		return why.Waiting("is waiting for a floating address")
+		return why.Waiting("AddressPending", "is waiting for a floating address")
 	default:
-		return why.Stuck("has no node for its address %s: none is ready, in that subnet, not excluded from load balancers and, with externalTrafficPolicy: Local, runs an endpoint", a.Address)
+		return why.Stuck("NoNodeForAddress", "has no node for its address %s: none is ready, in that subnet, not excluded from load balancers and, with externalTrafficPolicy: Local, runs an endpoint", a.Address)
 	}
 	return r
 }

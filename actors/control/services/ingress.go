@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -34,7 +35,7 @@ func (s *state) ingressNodes(svc *corev1.Service, protocol corev1.Protocol, port
 func (r reservations) ingressConflict(what string, addr netip.Addr) []wrong {
 	for _, n := range r.ingress {
 		if !addr.IsValid() || n.Covers(r.service, addr.Unmap()) {
-			return []wrong{{portTaken, what + " is not forwarded: " + ingressnet.Refusal(n.Name)}}
+			return []wrong{{portTaken, phrase.Format("%s is not forwarded: %s", what, ingressnet.Refusal(n.Name))}}
 		}
 	}
 	return nil
@@ -58,12 +59,12 @@ func exposedServices(hub *journal.Hub) (keys []api.Key) {
 
 // explainIngress explains the backends of the ingress's own Service.
 func (s *state) explainIngress(svc *corev1.Service) *messages.Reason {
-	r := why.Stuck("has no endpoints: no ready node runs the ingress proxy")
+	r := why.Stuck("NoEndpoints", "has no endpoints: no ready node runs the ingress proxy")
 	if slices.ContainsFunc(s.slices(svc.UID, svc.Name), func(slice *discoveryv1.EndpointSlice) bool { return len(slice.Endpoints) > 0 }) {
 		r = why.Done("routes to the nodes' ingress proxies")
 	}
 	if yielded := ingressnet.ClaimOf(svc).Annotation(); yielded != "" {
-		r.Text += "; these namespaces have precedence on its ports: " + yielded
+		why.Append(r, "; these namespaces have precedence on its ports: %s", yielded)
 	}
 	return r
 }

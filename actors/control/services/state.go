@@ -9,7 +9,6 @@ package services
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -31,6 +30,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -234,7 +234,10 @@ type state struct {
 const portTaken = "PortTaken"
 
 // wrong is what a service's owner has to know.
-type wrong struct{ reason, message string }
+type wrong struct {
+	reason  string
+	message phrase.Text
+}
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
@@ -256,7 +259,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		if endpoints != nil && endpoints.Labels[endpointsManagedBy] == byEndpoints {
 			changes = append(changes, command.Change{Op: command.Delete, Key: api.KeyOf(endpoints), UID: endpoints.UID})
 		}
-		if cycle := s.cycle(svc); cycle != "" {
+		if cycle := s.cycle(svc); !cycle.Empty() {
 			all = append(all, wrong{"CyclicName", cycle})
 		}
 	case len(svc.Spec.Selector) == 0:
@@ -270,7 +273,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		pods := s.pods(svc)
 		all = portsMissing(svc, pods)
 		if again = s.lonely(pods, now); again == 0 && len(pods) == 0 && !s.meant(svc) {
-			all = append(all, wrong{"NoPods", fmt.Sprintf("no endpoints: no pod has the labels %s; compare the selector with the labels of the intended pods",
+			all = append(all, wrong{"NoPods", phrase.Format("no endpoints: no pod has the labels %s; compare the selector with the labels of the intended pods",
 				metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector}))})
 		}
 		changes = remove(mirrored)
@@ -368,7 +371,7 @@ func portsMissing(svc *corev1.Service, pods []*corev1.Pod) (all []wrong) {
 			continue
 		}
 		if !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { _, err := endpointslice.FindPort(p, port); return err == nil }) {
-			all = append(all, wrong{"TargetPortMissing", fmt.Sprintf("port %d has no endpoints: no container of its pods has a port named %q; add that port name, or set targetPort to a number",
+			all = append(all, wrong{"TargetPortMissing", phrase.Format("port %d has no endpoints: no container of its pods has a port named %q; add that port name, or set targetPort to a number",
 				port.Port, port.TargetPort.StrVal)})
 		}
 	}
@@ -376,22 +379,22 @@ func portsMissing(svc *corev1.Service, pods []*corev1.Pod) (all []wrong) {
 }
 
 // cycle says how a name leads back to itself; empty if it does not.
-func (s *state) cycle(svc *corev1.Service) string {
-	way := []string{svc.Namespace + "/" + svc.Name}
+func (s *state) cycle(svc *corev1.Service) phrase.Text {
+	way := []api.Key{api.KeyOf(svc)}
 	for at := svc; ; {
 		labels := strings.SplitN(strings.TrimSuffix(at.Spec.ExternalName, "."), ".", 4)
 		if len(labels) < 4 || labels[2] != "svc" || labels[3] != s.config.Domain {
-			return ""
+			return phrase.Text{}
 		}
 		next, ok := reconcile.Lookup(s.hub)(api.Key{Resource: "services", Namespace: labels[1], Name: labels[0]}).(*corev1.Service)
 		if !ok || next.Spec.Type != corev1.ServiceTypeExternalName {
-			return ""
+			return phrase.Text{}
 		}
-		name := next.Namespace + "/" + next.Name
-		if i := slices.Index(way, name); i >= 0 {
-			return fmt.Sprintf("the name does not resolve: %s form a loop; change the externalName of one of them", strings.Join(append(way[i:], name), " → "))
+		key := api.KeyOf(next)
+		if i := slices.Index(way, key); i >= 0 {
+			return phrase.Format("the name does not resolve: %s form a loop; change the externalName of one of them", phrase.Join(append(way[i:], key), " → "))
 		}
-		way, at = append(way, name), next
+		way, at = append(way, key), next
 	}
 }
 
@@ -407,7 +410,7 @@ func (s *state) warn(svc *corev1.Service, all []wrong, now time.Time) (changes [
 		if slices.Contains([]string{portTaken, addressReserved, floating.PoolExhausted, floating.AddressTaken, floating.NotInPool}, w.reason) {
 			by = balancer
 		}
-		e := command.Event(svc, reconcile.Lookup(s.hub), by, "", corev1.EventTypeWarning, w.reason, w.message, now)
+		e := command.Event(svc, reconcile.Lookup(s.hub), by, "", corev1.EventTypeWarning, w.reason, w.message.String(), now)
 		if e.Op == command.Create { // not again by every leader
 			changes = append(changes, e)
 		}

@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressnet"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -30,14 +32,15 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 		return r
 	}
 	r := s.backends(svc)
-	var all []string // what its events say too
-	for _, w := range slices.SortedFunc(maps.Keys(s.said), func(a, b wrong) int { return strings.Compare(a.message, b.message) }) {
+	var code string
+	var all []phrase.Text // what its events say too
+	for _, w := range slices.SortedFunc(maps.Keys(s.said), func(a, b wrong) int { return strings.Compare(a.message.String(), b.message.String()) }) {
 		if w.reason != "NoPods" { // told already
-			all = append(all, w.message)
+			all, code = append(all, w.message), cmp.Or(code, w.reason)
 		}
 	}
 	if len(all) > 0 {
-		return why.For(why.Stuck("has a problem: %s", strings.Join(all, "; ")), r.Causes...)
+		return why.For(why.Stuck(why.Code(code), "has a problem: %s", phrase.Join(all, "; ")), r.Causes...)
 	}
 	return s.explainBalancer(svc, r)
 }
@@ -54,7 +57,7 @@ func (s *state) backends(svc *corev1.Service) *messages.Reason {
 	}
 	if len(svc.Spec.Selector) == 0 {
 		if _, written := s.hub.Get(api.Key{Resource: "endpoints", Namespace: s.key.Namespace, Name: s.key.Name}); !written && !s.sliced() {
-			return why.Stuck("has no endpoints: it has no selector, and no Endpoints or EndpointSlice was created for it")
+			return why.Stuck("NoEndpoints", "has no endpoints: it has no selector, and no Endpoints or EndpointSlice was created for it")
 		}
 		return why.Done("routes to manually managed endpoints")
 	}
@@ -63,15 +66,15 @@ func (s *state) backends(svc *corev1.Service) *messages.Reason {
 	labels := metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: svc.Spec.Selector})
 	switch {
 	case len(pods) == 0 && s.meant(svc):
-		return why.Since(why.Waiting("has no endpoints: the workload that creates pods with the labels %s currently has none", labels), s.alone, time.Time{})
+		return why.Since(why.Waiting("WorkloadHasNoPods", "has no endpoints: the workload that creates pods with the labels %s currently has none", labels), s.alone, time.Time{})
 	case len(pods) == 0:
-		return why.Since(why.Stuck("has no endpoints: no pod has the labels %s", labels), s.alone, time.Time{})
+		return why.Since(why.Stuck("NoPods", "has no endpoints: no pod has the labels %s", labels), s.alone, time.Time{})
 	case svc.Spec.PublishNotReadyAddresses:
 		return why.Done("routes to %s, ready or not", why.Count(len(pods), "pod"))
 	case ready == 0:
-		return why.For(why.Since(why.Stuck("has no ready endpoint: %s", reconcile.OfPods(ready, len(pods))), since, time.Time{}), others...)
+		return why.For(why.Since(why.Stuck("NoReadyEndpoints", "has no ready endpoint: %s", reconcile.OfPods(ready, len(pods))), since, time.Time{}), others...)
 	case ready < len(pods):
-		return why.For(why.Since(why.Waiting("routes to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{}), others...)
+		return why.For(why.Since(why.Waiting("PodsNotReady", "routes to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{}), others...)
 	}
 	return why.Since(why.Done("routes to %s: %s", why.Count(ready, "pod"), reconcile.OfPods(ready, len(pods))), since, time.Time{})
 }

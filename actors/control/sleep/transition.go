@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -50,8 +51,8 @@ func (s *state) reconcile(hub *journal.State, key api.Key, now time.Time) []comm
 	if enable, _ := features.Enable(hub, features.ScaleToZero); len(enable) > 0 { // obstacle reports the error
 		return enable
 	}
-	if obstacle, watch := s.obstacle(w); obstacle != "" {
-		return s.block(w, m, obstacle, watch, now)
+	if obstacle, watch := s.obstacle(w); !obstacle.Empty() {
+		return s.block(w, m, obstacle.String(), watch, now)
 	}
 	m.warned = ""
 	switch active := s.activeService(w); {
@@ -95,21 +96,21 @@ func (s *state) disable(key api.Key, w *workload, m *memory, now time.Time) []co
 	return s.wake(w, cause)
 }
 
-// obstacle describes why a workload must not sleep, or returns "". With watch set, its Services
+// obstacle describes why a workload must not sleep, or is empty. With watch set, its Services
 // keep their markers, because a node tests its kernel only while a Service has one.
-func (s *state) obstacle(w *workload) (obstacle string, watch bool) {
+func (s *state) obstacle(w *workload) (obstacle phrase.Text, watch bool) {
 	if _, err := features.Enable(w.hub, features.ScaleToZero); err != nil {
-		return err.Error(), false
+		return phrase.Plain(err), false
 	}
 	for _, svc := range w.services {
 		if owner, ok := s.owners[api.KeyOf(svc)]; ok && owner != api.KeyOf(w.Object) {
-			return fmt.Sprintf("Service %s also selects %s %s: give the workload a Service of its own", svc.Name, why.Kind(owner.Resource), owner.Name), false
+			return phrase.Format("Service %s also selects %s %s: give the workload a Service of its own", phrase.Name(api.KeyOf(svc)), why.Kind(owner.Resource), phrase.Name(owner)), false
 		}
 	}
-	if obstacle = w.obstacle(len(s.reports.nodes) > 1); obstacle != "" {
+	if obstacle = w.obstacle(len(s.reports.nodes) > 1); !obstacle.Empty() {
 		return obstacle, false
 	}
-	return s.reports.problem(), true
+	return phrase.Plain(s.reports.problem()), true
 }
 
 func (s *state) activeService(w *workload) *corev1.Service {

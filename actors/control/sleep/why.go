@@ -10,6 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -28,7 +29,7 @@ func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 		return nil
 	}
 	since, _ := time.Parse(time.RFC3339, w.GetAnnotations()[sleep.SinceAnnotation]) // zero is shown as unknown
-	name := why.Kind(key.Resource) + " " + key.Name
+	name := phrase.Format("%s %s", why.Kind(key.Resource), phrase.Name(key))
 	var r *messages.Reason
 	switch svc, isService := reconcile.Lookup(s.hub)(about).(*corev1.Service); {
 	case isService && sleep.CanWake(svc):
@@ -41,6 +42,7 @@ func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 		r = why.Done("is sleeping: it had no connection for %s, and the next one to %s starts %s",
 			w.GetAnnotations()[sleep.AfterAnnotation], wakers(w), why.Count(int(w.replicas), "pod"))
 	}
+	r.Code = "Sleeping"
 	return why.Since(r, since, time.Time{})
 }
 
@@ -57,26 +59,26 @@ func (s *state) workloadOf(about api.Key) api.Key {
 }
 
 func (s *state) explainAwake(w *workload, m *memory) *messages.Reason {
-	if obstacle, _ := s.obstacle(w); obstacle != "" {
-		return why.Stuck("cannot scale to zero: %s", obstacle)
+	if obstacle, _ := s.obstacle(w); !obstacle.Empty() {
+		return why.Warn(why.Stuck("CannotSleep", "cannot scale to zero: %s", obstacle))
 	}
 	if nodes := s.undrained(w); !m.steady.IsZero() && sleep.MarkerOf(w.services[0]).Phase == sleep.Draining && len(nodes) > 0 {
-		return why.Waiting("is about to sleep, once these nodes confirm that no connection is open: %s", strings.Join(nodes[:min(len(nodes), reconcile.Named)], ", "))
+		return why.Waiting("PreparingToSleep", "is about to sleep, once these nodes confirm that no connection is open: %s", strings.Join(nodes[:min(len(nodes), reconcile.Named)], ", "))
 	}
 	after := w.GetAnnotations()[sleep.AfterAnnotation]
 	if svc := s.activeService(w); svc != nil {
-		return why.Done("sleeps after %s without a connection, and Service %s is in use", after, svc.Name)
+		return why.Done("sleeps after %s without a connection, and Service %s is in use", after, phrase.Name(api.KeyOf(svc)))
 	}
 	return why.Done("sleeps after %s without a connection", after)
 }
 
 // wakers names the Services whose connections wake a workload.
-func wakers(w *workload) string {
-	var names []string
+func wakers(w *workload) phrase.Text {
+	var names []phrase.Text
 	for _, svc := range w.services {
 		if sleep.CanWake(svc) {
-			names = append(names, svc.Name)
+			names = append(names, phrase.Name(api.KeyOf(svc)))
 		}
 	}
-	return "Service " + strings.Join(names, " or ")
+	return phrase.Format("Service %s", phrase.Join(names, " or "))
 }

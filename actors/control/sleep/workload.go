@@ -1,7 +1,6 @@
 package sleep
 
 import (
-	"fmt"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -101,47 +101,47 @@ func (w *workload) selecting(labels map[string]string) (found []*corev1.Service)
 	return found
 }
 
-// obstacle describes what in the workload's Services would lose traffic if it slept, or returns "".
-func (w *workload) obstacle(multiNode bool) string {
+// obstacle describes what in the workload's Services would lose traffic if it slept, or is empty.
+func (w *workload) obstacle(multiNode bool) phrase.Text {
 	if !slices.ContainsFunc(w.services, sleep.CanWake) {
-		return "no Service with a cluster IP selects its pods, so no connection could wake it: create one"
+		return phrase.Plain("no Service with a cluster IP selects its pods, so no connection could wake it: create one")
 	}
 	for _, svc := range w.services {
-		if problem := w.serviceObstacle(svc, multiNode); problem != "" {
-			return "Service " + svc.Name + " " + problem
+		if problem := w.serviceObstacle(svc, multiNode); !problem.Empty() {
+			return phrase.Format("Service %s %s", phrase.Name(api.KeyOf(svc)), problem)
 		}
 	}
 	for _, pod := range w.pods {
 		for _, svc := range w.selecting(pod.Labels) {
 			if sleep.CanWake(svc) && !slices.Contains(w.services, svc) {
-				return fmt.Sprintf("Service %s selects its pods by a label that the pod template lacks: select by the template's labels", svc.Name)
+				return phrase.Format("Service %s selects its pods by a label that the pod template lacks: select by the template's labels", phrase.Name(api.KeyOf(svc)))
 			}
 		}
 	}
-	return ""
+	return phrase.Text{}
 }
 
-func (w *workload) serviceObstacle(svc *corev1.Service, multiNode bool) string {
+func (w *workload) serviceObstacle(svc *corev1.Service, multiNode bool) phrase.Text {
 	for _, r := range w.hub.Labelled(svc.Namespace, svc.Spec.Selector) {
 		pod := reconcile.Object(r).(*corev1.Pod)
 		if sleep.Selects(svc, pod.Labels) && !w.controls(pod) && !api.Ended(pod.Status.Phase) && pod.DeletionTimestamp == nil {
-			return fmt.Sprintf("also selects pod %s of another owner: give the workload a Service of its own", pod.Name)
+			return phrase.Format("also selects pod %s of another owner: give the workload a Service of its own", phrase.Name(api.KeyOf(pod)))
 		}
 	}
 	if !sleep.CanWake(svc) {
-		return ""
+		return phrase.Text{}
 	}
 	for _, port := range svc.Spec.Ports {
 		if port.Protocol != corev1.ProtocolTCP {
-			return fmt.Sprintf("has the %s port %d, and only TCP connections can wake a workload: remove the port", port.Protocol, port.Port)
+			return phrase.Format("has the %s port %d, and only TCP connections can wake a workload: remove the port", port.Protocol, port.Port)
 		}
 	}
 	local := svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal ||
 		ptr.Deref(svc.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 	if local && multiNode {
-		return "has a Local traffic policy, and the pods could start on another node than the connection: set the policy to Cluster"
+		return phrase.Plain("has a Local traffic policy, and the pods could start on another node than the connection: set the policy to Cluster")
 	}
-	return ""
+	return phrase.Text{}
 }
 
 // awaitingEndpoints returns the marked Services that have no running pod to serve a connection.

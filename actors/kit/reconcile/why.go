@@ -44,13 +44,13 @@ func (r *reconciler) Why(about api.Key) *messages.Reason {
 // writeBlocked returns why the actor's writes are not taking effect, or nil.
 func (r *reconciler) writeBlocked() *messages.Reason {
 	if since := r.writer.Waits(); !since.IsZero() {
-		return why.Since(why.Waiting("is waiting for the leader to commit its update"), since, time.Time{})
+		return why.Since(why.Waiting("CommitPending", "is waiting for the leader to commit its update"), since, time.Time{})
 	}
 	// A conflict resolves itself, because the competing write triggers another reconcile.
 	if r.failingSince.IsZero() || r.lastErr == nil || apierrors.IsConflict(r.lastErr) {
 		return nil
 	}
-	return why.Since(why.Stuck("cannot make progress because its update was rejected: %v", r.lastErr), r.failingSince, r.requeueAt)
+	return why.Since(why.Stuck("UpdateRejected", "cannot make progress because its update was rejected: %v", r.lastErr), r.failingSince, r.requeueAt)
 }
 
 // Leaving explains what blocks the deletion of o: its finalizers or, with foreground deletion, its
@@ -79,11 +79,11 @@ func Leaving(hub *journal.State, o api.Object) *messages.Reason {
 	var r *messages.Reason
 	switch {
 	case len(others) > 0:
-		r = why.Stuck("is blocked from deletion by %s %s, which the responsible controller must remove", noun("finalizer", len(others)), strings.Join(others, ", "))
+		r = why.Stuck("FinalizerPending", "is blocked from deletion by %s %s, which the responsible controller must remove", noun("finalizer", len(others)), strings.Join(others, ", "))
 	case len(owned) > 0:
-		r = why.Waiting("is waiting for its dependents to be deleted: %s left", why.Count(len(owned)+more, "object"))
+		r = why.Waiting("Deleting", "is waiting for its dependents to be deleted: %s left", why.Count(len(owned)+more, "object"))
 	default:
-		r = why.Waiting("is being deleted")
+		r = why.Waiting("Deleting", "is being deleted")
 	}
 	return why.For(why.Since(r, began, time.Time{}), owned...)
 }

@@ -1,14 +1,14 @@
 package why
 
-// Where those stand who know of objects that others look after too.
+// The paths of the actors that explain more than one object.
 const (
-	Scheduler = "control/controllers/scheduler"         // of pods that have no node yet
-	Liveness  = "control/controllers/liveness"          // of nodes
-	Guests    = "control/controllers/guests"            // of those that Kubernetes' own controllers look after
-	Dormant   = "control/controllers/pods"              // of pods that have no actor there
-	Garbage   = "control/controllers/garbage"           // of objects that have no actor of their own
-	Volumes   = "control/controllers/persistentvolumes" // its children, of the claims that they are bound to
-	Pods      = "node/pods"                             // of the pods of its machine
-	Clock     = "node/clock"                            // of clock skew, as its node measures it
-	Images    = "node/images"                           // of images, on its machine
+	Scheduler = "control/controllers/scheduler"         // unscheduled pods
+	Liveness  = "control/controllers/liveness"          // nodes
+	Guests    = "control/controllers/guests"            // objects of the embedded Kubernetes controllers
+	Dormant   = "control/controllers/pods"              // pods that currently have no control actor
+	Garbage   = "control/controllers/garbage"           // objects that have no actor of their own
+	Volumes   = "control/controllers/persistentvolumes" // each child explains its volume's PVC
+	Pods      = "node/pods"                             // the pods of its node
+	Clock     = "node/clock"                            // clock skew, as its node measures it
+	Images    = "node/images"                           // the images of its node
 )

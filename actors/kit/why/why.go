@@ -16,28 +16,28 @@ import (
 )
 
 type (
-	// Question asks an actor what it waits for. The answer is Told.
+	// Question requests the reason of an actor. The response is Told.
 	Question struct {
-		About api.Key // which of those that it looks after; zero: itself
+		About api.Key // one of the objects that the actor manages; zero for the actor itself
 	}
 
-	// Told answers Question.
+	// Told is the response to Question.
 	Told struct {
-		Reason *messages.Reason // nil: no opinion
-		Err    error            // a bug: the actor goes on as it was
+		Reason *messages.Reason // nil if the actor has nothing to report
+		Err    error            // Why panicked; the actor keeps running
 	}
 )
 
-// Teller is an actor that knows what it waits for. Why reads its state and changes
-// nothing; it is called for the actor's mailbox.
+// Teller is an actor that can report what it is waiting for. Why runs like a message handler
+// of the actor, and must not change its state.
 //
-// What others know it leaves to them, by [Object] and [Actor] among the causes; an
-// answer that is one of these is theirs alone.
+// To refer to what other actors know, add [Object] or [Actor] as a cause. Return one of them
+// directly to delegate the whole response.
 type Teller interface {
 	Why(about api.Key) *messages.Reason
 }
 
-// Answer asks the actor whose ctx this is, and tells whoever sent the question.
+// Answer calls the Why method of the actor of ctx, and sends the result to sender.
 func Answer(ctx actor.ReceiverContext, sender *actor.PID, q Question) {
 	if sender == nil {
 		return
@@ -57,63 +57,40 @@ func tell(a actor.Actor, q Question) (t Told) {
 	return t
 }
 
-// Done is the reason of somebody who waits for nothing.
-func Done(format string, args ...any) *messages.Reason {
-	return reason(messages.ReasonState_REASON_STATE_DONE, format, args)
-}
-
-// Waiting is that of somebody who goes on by itself.
-func Waiting(format string, args ...any) *messages.Reason {
-	return reason(messages.ReasonState_REASON_STATE_WAITING, format, args)
-}
-
-// Stuck is that of somebody who needs help, or luck.
-func Stuck(format string, args ...any) *messages.Reason {
-	return reason(messages.ReasonState_REASON_STATE_STUCK, format, args)
-}
-
-// Silent is that of somebody who should know and says nothing.
-func Silent(format string, args ...any) *messages.Reason {
-	return reason(messages.ReasonState_REASON_STATE_SILENT, format, args)
-}
-
-func reason(state messages.ReasonState, format string, args []any) *messages.Reason {
-	return &messages.Reason{State: state, Text: fmt.Sprintf(format, args...)}
-}
-
-// Object is what an object waits for, to be asked.
+// Object returns an unresolved reason, which the actor that manages the object will fill in.
 func Object(key api.Key) *messages.Reason {
 	return &messages.Reason{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}
 }
 
-// Actor is what an actor of this machine says about an object, to be asked.
+// Actor returns an unresolved reason about an object, which the actor at path on this node will fill in.
 func Actor(path string, about api.Key) *messages.Reason {
 	r := Object(about)
 	r.Actor = path
 	return r
 }
 
-// On is r of a machine: to be asked there.
+// On sets the node on which r is resolved.
 func On(node string, r *messages.Reason) *messages.Reason {
 	r.Node = node
 	return r
 }
 
-// Of is r of somebody who is no object, such as a container.
+// Of names the subject of r if that is not an object, such as a container. The name is shown to
+// every user who can read the enclosing object.
 func Of(name string, r *messages.Reason) *messages.Reason {
 	r.Name = name
 	return r
 }
 
-// KeyOf is the object that a reason is about.
+// KeyOf returns the object that r is about.
 func KeyOf(r *messages.Reason) api.Key {
 	return api.Key{Resource: r.GetResource(), Namespace: r.GetNamespace(), Name: r.GetName()}
 }
 
-// Open tells whether a reason is yet to be asked.
+// Open reports whether r is unresolved.
 func Open(r *messages.Reason) bool { return r.GetText() == "" }
 
-// Time is t in a reason; zero is not known.
+// Time converts t to a timestamp, and the zero time to nil.
 func Time(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
@@ -121,14 +98,13 @@ func Time(t time.Time) *timestamppb.Timestamp {
 	return timestamppb.New(t)
 }
 
-// Since is r with since when it is so, and when the next try is; zero is not known,
-// and none.
+// Since sets when the condition of r began, and when the next retry is due. Either can be zero.
 func Since(r *messages.Reason, since, next time.Time) *messages.Reason {
 	r.Since, r.NextTry = Time(since), Time(next)
 	return r
 }
 
-// For is r with what it waits for.
+// For adds causes to r.
 func For(r *messages.Reason, causes ...*messages.Reason) *messages.Reason {
 	r.Causes = append(r.Causes, causes...)
 	return r

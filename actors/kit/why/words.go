@@ -10,8 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Amount is so much of a resource as people write it, about: 1.2Gi, 250m. CPU is in
-// thousandths, as in package fit.
+// Amount formats a rounded quantity of a resource, such as 1.2Gi or 250m. CPU is in millicores.
 func Amount(name corev1.ResourceName, n int64) string {
 	switch {
 	case name == corev1.ResourceCPU && n%1000 == 0:
@@ -24,7 +23,7 @@ func Amount(name corev1.ResourceName, n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-// Bytes is a number of bytes as people write it, about: 4Gi, 1.2Gi, 512.
+// Bytes formats a rounded number of bytes, such as 4Gi, 1.2Gi or 512.
 func Bytes(n int64) string {
 	const units = "KMGTPE"
 	f, unit := float64(n), -1
@@ -42,7 +41,7 @@ func Bytes(n int64) string {
 	return strings.TrimSuffix(text, ".0") + units[unit:unit+1] + "i"
 }
 
-// Count is a number of things: 1 pod, 2 pods.
+// Count formats a number with its noun: 1 pod, 2 pods.
 func Count(n int, one string) string {
 	if n == 1 {
 		return "1 " + one
@@ -58,7 +57,7 @@ func Are(n int) string {
 	return "are"
 }
 
-// Kind is what people call an object's kind: config map, for configmaps.
+// Kind returns the kind of a resource in lowercase words, such as "config map" for configmaps.
 func Kind(resource string) string {
 	k := api.KindFor(resource)
 	if k == nil {

@@ -13,7 +13,7 @@ import (
 // Why implements [why.Teller].
 func (h *holder) Why(api.Key) *messages.Reason {
 	if err := h.state.err; err != nil {
-		return why.Since(why.Stuck("cannot hold a floating address: %v", err), h.state.firstError, time.Time{})
+		return why.Since(why.Stuck("FloatingAddressFailed", "cannot hold a floating address: %v", err), h.state.firstError, time.Time{})
 	}
 	var held []string
 	for ip, a := range h.state.addresses {

@@ -115,7 +115,7 @@ func (c *monitor) record(m measured) {
 func (c *monitor) Why(api.Key) *messages.Reason {
 	r := why.Done("has compared its clock with %s", why.Count(len(c.state.offsets), "node"))
 	for _, s := range c.state.skews() {
-		cause := why.Stuck("has a clock that is %s that of node %s", wallclock.Describe(s.offset), s.reference)
+		cause := why.Warn(why.Stuck("ClockSkew", "has a clock that is %s that of node %s", wallclock.Describe(s.offset), s.reference))
 		cause.Resource, cause.Name = "nodes", s.node
 		r = why.For(r, cause)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -44,31 +45,31 @@ func (s *state) reason() *messages.Reason {
 	}
 	switch {
 	case s.ending.goal == stop && s.phase.live():
-		return why.Waiting("is terminating, and is killed if it does not exit in time")
+		return why.Waiting("Terminating", "is terminating, and is killed if it does not exit in time")
 	case s.ending.goal != keep && s.phase.live():
-		return why.Waiting("is stopping for a restart: %s", s.ending.why)
+		return why.Waiting("Restarting", "is stopping for a restart: %s", s.ending.why)
 	case s.phase == backingOff:
 		return s.crashed()
 	case s.phase == ended:
 		return s.over()
 	case s.phase == starting:
-		return why.Waiting("is running its postStart hook, and is not reported as running until the hook finishes")
+		return why.Waiting("PostStartHook", "is running its postStart hook, and is not reported as running until the hook finishes")
 	case s.phase == running:
 		return why.Done("is running")
 	case s.phase != waiting:
-		return why.Waiting("is being started")
+		return why.Waiting("Starting", "is being started")
 	case s.images.phase == asked:
-		return why.Waiting("is waiting for its image")
+		return why.Waiting("ImagePending", "is waiting for its image")
 	case !s.images.here() && s.images.failures > 0:
-		return why.Stuck("cannot pull image %s: %s", s.want().image, s.images.wrong)
+		return why.Stuck("ImagePullFailed", "cannot pull image %s: %s", s.want().image, s.images.wrong)
 	case !s.images.here() && shown != "":
-		return why.Stuck("cannot get its image: %s", shown)
+		return why.Stuck("ImageUnavailable", "cannot get its image: %s", shown)
 	case s.start.failures > 0 || s.sandbox.barred != nil:
-		return why.Stuck("cannot be created: %s", shown)
+		return why.Stuck("CreateContainerFailed", "cannot be created: %s", shown)
 	case s.sandbox.entered == 0:
 		return nil
 	}
-	return why.Waiting("is about to start")
+	return why.Waiting("Starting", "is about to start")
 }
 
 // crashed tells of a container that ended, and starts again after a while.
@@ -78,20 +79,16 @@ func (s *state) crashed() *messages.Reason {
 		t = s.status.LastTerminationState.Terminated
 	}
 	if t == nil {
-		return why.Waiting("has exited and will be restarted after a back-off")
+		return why.Warn(why.Waiting("Restarting", "has exited and will be restarted after a back-off"))
 	}
-	how := "with code %d"
+	r := why.Stuck(why.CrashLoopBackOff, "has exited with code %d%s", t.ExitCode, phrase.LastOutput(s.watch.last))
 	if t.Reason != "" && t.Reason != "Error" && t.Reason != "Completed" {
-		how += " (" + strings.ReplaceAll(t.Reason, "%", "%%") + ")"
+		why.Append(r, " (%s)", t.Reason)
 	}
-	text, args := "has exited "+how, []any{t.ExitCode}
 	if n := s.restarts.streak; n > 1 {
-		text, args = text+", %d times in a row", append(args, n)
+		why.Append(r, ", %d times in a row", n)
 	}
-	if s.watch.last != "" {
-		text, args = text+"; last output: %s", append(args, s.watch.last)
-	}
-	return why.Stuck(text, args...)
+	return r
 }
 
 func (s *state) over() *messages.Reason {

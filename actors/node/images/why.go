@@ -19,7 +19,7 @@ func (s *state) reason(name string) *messages.Reason {
 	case n == nil:
 		return why.Done("is not requested by any container")
 	case len(n.pulls) == 0:
-		return why.Waiting("is being looked up on the node")
+		return why.Waiting("ImagePending", "is being looked up on the node")
 	}
 	for _, p := range n.pulls {
 		if !p.running {
@@ -27,12 +27,12 @@ func (s *state) reason(name string) *messages.Reason {
 		}
 		step := p.progress.Step()
 		if step.Layers == 0 && p.entry.Name != "" {
-			return why.Since(why.Waiting("is a cluster image: looking for a node that has a copy"), p.begun, time.Time{})
+			return why.Since(why.Waiting("Pulling", "is a cluster image: looking for a node that has a copy"), p.begun, time.Time{})
 		}
 		if step.Layers == 0 {
-			return why.Since(why.Waiting("is being pulled: waiting for the manifest from the registry"), p.begun, time.Time{})
+			return why.Since(why.Waiting("Pulling", "is being pulled: waiting for the manifest from the registry"), p.begun, time.Time{})
 		}
-		return why.Since(why.Waiting("is being pulled: %s of %s, %d of %d layers downloaded", why.Bytes(step.BytesHere), why.Bytes(step.Bytes), step.LayersHere, step.Layers), p.begun, time.Time{})
+		return why.Since(why.Waiting("Pulling", "is being pulled: %s of %s, %d of %d layers downloaded", why.Bytes(step.BytesHere), why.Bytes(step.Bytes), step.LayersHere, step.Layers), p.begun, time.Time{})
 	}
-	return why.Waiting("is queued: at most %d images are pulled concurrently", pullsMax)
+	return why.Waiting("PullQueued", "is queued: at most %d images are pulled concurrently", pullsMax)
 }

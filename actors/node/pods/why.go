@@ -11,7 +11,7 @@ import (
 // Why implements [why.Teller], about a pod of this machine. Its worker knows it.
 func (w *workers) Why(about api.Key) *messages.Reason {
 	if since := w.writer.Waits(); !w.begun {
-		return why.Since(why.Waiting("is waiting for its node to reach the leader"), since, time.Time{})
+		return why.Since(why.Waiting("NodeStarting", "is waiting for its node to reach the leader"), since, time.Time{})
 	}
 	var e *entry
 	for _, other := range w.state.entries { // one of that name may be on its way out, and another be there
@@ -21,21 +21,21 @@ func (w *workers) Why(about api.Key) *messages.Reason {
 	}
 	switch {
 	case e == nil:
-		return why.Waiting("is scheduled, but its node has not received it yet")
+		return why.Waiting("Starting", "is scheduled, but its node has not received it yet")
 	case e.refused != nil:
-		return why.Stuck("was rejected by its node: %s", e.refused.Message)
+		return why.Stuck("PodRejected", "was rejected by its node: %s", e.refused.Message)
 	case e.postponed && !w.state.shutdown.active:
-		return why.Waiting("is waiting for a deleted pod to stop, which can still use its name, PVC or host port")
+		return why.Waiting("PreviousPodStopping", "is waiting for a deleted pod to stop, which can still use its name, PVC or host port")
 	case e.postponed:
-		return why.Waiting("is not started because its node is shutting down")
+		return why.Waiting("NodeShutdown", "is not started because its node is shutting down")
 	case !w.state.survey.done || e.phase < kept && w.unreachable:
-		return why.Waiting("is waiting for its node's container runtime, which is not responding")
+		return why.Warn(why.Waiting("RuntimeUnavailable", "is waiting for its node's container runtime, which is not responding"))
 	case e.phase < kept && !e.judged:
-		return why.Waiting("is waiting for its node to determine its allocatable resources")
+		return why.Waiting("NodeStarting", "is waiting for its node to determine its allocatable resources")
 	}
 	r := why.Actor(w.children[e.pod.UID].Id, about)
 	if since := w.writer.Waits(); !since.IsZero() {
-		return why.For(why.Since(why.Waiting("has a status update on its node that the leader has not committed"), since, time.Time{}), r)
+		return why.For(why.Since(why.Waiting("CommitPending", "has a status update on its node that the leader has not committed"), since, time.Time{}), r)
 	}
 	return r
 }

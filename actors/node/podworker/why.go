@@ -10,6 +10,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -18,7 +19,7 @@ import (
 func (w *worker) Why(api.Key) *messages.Reason {
 	s := &w.state
 	if s.phase == idle {
-		return why.Waiting("is waiting for its node to inspect its existing containers")
+		return why.Waiting("NodeStarting", "is waiting for its node to inspect its existing containers")
 	}
 	r := s.reason()
 	if r.State == messages.ReasonState_REASON_STATE_STUCK {
@@ -35,7 +36,7 @@ func (w *worker) Why(api.Key) *messages.Reason {
 		}
 		since = c.LastTransitionTime.Time
 		if c.Status != corev1.ConditionTrue && len(culprits) == 0 && c.Message != "" { // a readiness gate
-			r = why.Stuck("is not ready: %s", c.Message)
+			r = why.Stuck("ReadinessGate", "is not ready: %s", c.Message)
 		}
 	}
 	if r.Since == nil {
@@ -50,40 +51,40 @@ func (s *state) reason() *messages.Reason {
 	case preparing:
 		switch {
 		case s.sandbox.phase != ready && s.sandbox.failures > 0:
-			return why.Stuck("is Pending: its sandbox and network cannot be created: %v", s.sandbox.lastErr)
+			return why.Stuck("SandboxFailed", "is Pending: its sandbox and network cannot be created: %v", phrase.Plain(s.sandbox.lastErr))
 		case s.isolation.lastErr != nil:
-			return why.Stuck("is Pending: its network policies cannot be applied: %v", s.isolation.lastErr)
+			return why.Stuck("NetworkPolicyFailed", "is Pending: its network policies cannot be applied: %v", phrase.Plain(s.isolation.lastErr))
 		case !s.volumes.mounted && s.volumes.failures > 0:
-			return why.Stuck("is Pending: %s", describeMountError(s.volumes.lastErr))
+			return why.Stuck("FailedMount", "is Pending: %s", describeMountError(s.volumes.lastErr))
 		case !s.volumes.mounted:
-			return why.Waiting("is Pending: its volumes are being set up")
+			return why.Waiting("Mounting", "is Pending: its volumes are being set up")
 		}
-		return why.Waiting("is Pending: its sandbox and network are being created")
+		return why.Waiting("Starting", "is Pending: its sandbox and network are being created")
 	case active:
 		switch {
 		case !s.ready():
 		case s.resize.pending != nil:
-			return why.Stuck("is running with its previous resources: its node has not granted the resize: %s", s.resize.pending.Message)
+			return why.Warn(why.Stuck("ResizePending", "is running with its previous resources: its node has not granted the resize: %s", s.resize.pending.Message))
 		case s.resizeError() != "":
-			return why.Stuck("is running with its previous resources: the resize failed: %s", s.resizeError())
+			return why.Warn(why.Stuck("ResizeFailed", "is running with its previous resources: the resize failed: %s", s.resizeError()))
 		default:
 			return why.Done("is ready")
 		}
-		return why.Waiting("is not ready")
+		return why.Waiting("NotReady", "is not ready")
 	case recreating:
 		if s.sandbox.restartAll {
-			return why.Waiting("is restarting because of the restart rule of a container that exited")
+			return why.Waiting("Restarting", "is restarting because of the restart rule of a container that exited")
 		}
-		return why.Waiting("is restarting because its sandbox failed")
+		return why.Warn(why.Waiting("SandboxFailed", "is restarting because its sandbox failed"))
 	case finishing:
-		return why.Waiting("has terminated, and its status is being reported to the leader")
+		return why.Waiting("CommitPending", "has terminated, and its status is being reported to the leader")
 	case stopping:
 		if s.suspended() {
-			return why.Waiting("is stopped because its node is shutting down")
+			return why.Waiting("NodeShutdown", "is stopped because its node is shutting down")
 		}
-		r := why.Waiting("is terminating")
+		r := why.Waiting("Terminating", "is terminating")
 		if s.termination.phase == draining {
-			r = why.Waiting("is terminating, and waits for the ingress to finish its requests to the pod")
+			r = why.Waiting("Terminating", "is terminating, and waits for the ingress to finish its requests to the pod")
 		}
 		if s.termination.phase >= draining {
 			r.NextTry = why.Time(s.termination.killAt)
@@ -91,12 +92,12 @@ func (s *state) reason() *messages.Reason {
 		return r
 	case removing:
 		if s.removal.failures > 0 {
-			return why.Stuck("has terminated, but its %s cannot be removed: %v", s.removal.next, s.removal.lastErr)
+			return why.Stuck("CleanupFailed", "has terminated, but its %s cannot be removed: %v", s.removal.next, phrase.Plain(s.removal.lastErr))
 		}
-		return why.Waiting("has terminated and is being removed from its node")
+		return why.Waiting("Deleting", "has terminated and is being removed from its node")
 	}
 	if s.deleted() {
-		return why.Waiting("has terminated, and the leader is about to delete it")
+		return why.Waiting("Deleting", "has terminated, and the leader is about to delete it")
 	}
 	return why.Done("has terminated: %s", s.lastStatus.Phase)
 }

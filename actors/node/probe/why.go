@@ -21,11 +21,11 @@ func (s *state) reason() *messages.Reason {
 	kind := strings.ToLower(string(s.kind))
 	switch {
 	case !s.failing.IsZero():
-		return why.Since(why.Stuck("is failing its %s probe: %s", kind, strings.TrimSpace(s.said)), s.failing, s.next)
+		return why.Since(why.Stuck("ProbeFailed", "is failing its %s probe: %s", kind, strings.TrimSpace(s.said)), s.failing, s.next)
 	case s.last == "":
-		return why.Since(why.Waiting("has no result from its %s probe yet", kind), time.Time{}, s.next)
+		return why.Since(why.Waiting("ProbePending", "has no result from its %s probe yet", kind), time.Time{}, s.next)
 	case s.run < s.threshold():
-		return why.Since(why.Waiting("has passed its %s probe %s, and needs %d consecutive successes", kind, times(s.run), s.threshold()), time.Time{}, s.next)
+		return why.Since(why.Waiting("ProbePending", "has passed its %s probe %s, and needs %d consecutive successes", kind, times(s.run), s.threshold()), time.Time{}, s.next)
 	}
 	return why.Done("is passing its %s probe", kind)
 }

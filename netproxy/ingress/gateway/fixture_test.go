@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/netproxy/ingress/gateway"
 )
 
@@ -50,19 +51,19 @@ func newCluster(t *testing.T) *cluster {
 			}
 			return nil
 		},
-		CoveredIngress: func(wildcard string, namespaces ...string) string {
+		CoveredIngress: func(wildcard string, namespaces ...string) api.Key {
 			for host, owner := range c.ingresses {
 				if gatewayapi.Covers(wildcard, host) && !slices.Contains(namespaces, owner) {
-					return owner + "/site"
+					return api.Key{Resource: "ingresses.networking.k8s.io", Namespace: owner, Name: "site"}
 				}
 			}
-			return ""
+			return api.Key{}
 		},
-		IngressOwner: func(namespace, hostname string) string {
+		IngressOwner: func(namespace, hostname string) api.Key {
 			if owner := c.ingresses[hostname]; owner != "" && owner != namespace {
-				return owner + "/site"
+				return api.Key{Resource: "ingresses.networking.k8s.io", Namespace: owner, Name: "site"}
 			}
-			return ""
+			return api.Key{}
 		},
 	}
 	c.Classes = append(c.Classes, decode[gatewayapi.ClassSpec](c, "GatewayClass", "/troupe", "controllerName: "+gatewayapi.Controller))
@@ -108,7 +109,7 @@ func (c *cluster) grant(namespace, fromKind, from, to string) {
 func (c *cluster) usePool(address, problem string) {
 	ip, _ := netip.ParseAddr(address)
 	c.Allocation = func(api.Key, string) gateway.Allocation {
-		return gateway.Allocation{Address: ip, Node: "n1", Problem: problem}
+		return gateway.Allocation{Address: ip, Node: "n1", Problem: phrase.Plain(problem)}
 	}
 }
 

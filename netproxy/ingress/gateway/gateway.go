@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -42,10 +43,10 @@ type Input struct {
 	Lookup func(api.Key) api.Object
 	// CheckKeyPair returns an error unless a Secret holds a certificate and its key.
 	CheckKeyPair func(*corev1.Secret) error
-	// IngressOwner names the Ingress that keeps a namespace from using a hostname, or returns "".
-	IngressOwner func(namespace, hostname string) string
-	// CoveredIngress names an Ingress outside the namespaces with a host that a wildcard covers, or returns "".
-	CoveredIngress func(wildcard string, namespaces ...string) string
+	// IngressOwner names the Ingress that keeps a namespace from using a hostname, or returns the zero Key.
+	IngressOwner func(namespace, hostname string) api.Key
+	// CoveredIngress names an Ingress outside the namespaces with a host that a wildcard covers, or returns the zero Key.
+	CoveredIngress func(wildcard string, namespaces ...string) api.Key
 	// Allocation returns a Gateway's floating address. It is nil if the cluster has no pool.
 	Allocation func(gateway api.Key, requested string) Allocation
 	// Gate, if set, is why no further Gateway may be published.
@@ -65,7 +66,7 @@ type Node struct {
 type Allocation struct {
 	Address netip.Addr
 	Node    string
-	Problem string // why there will be no address
+	Problem phrase.Text // why there will be no address
 }
 
 // Result has an entry for each object that the built-in ingress is responsible for.
@@ -73,7 +74,8 @@ type Result struct {
 	Classes  map[api.Key][]metav1.Condition
 	Gateways map[api.Key]GatewayStatus
 	Routes   map[api.Key]RouteStatus
-	Configs  map[api.Key]Config // by Gateway
+	Configs  map[api.Key]Config    // by Gateway
+	Problems map[api.Key][]Problem // what the conditions report, without repetitions
 }
 
 // Config is what the nodes get of a Gateway.
@@ -91,6 +93,7 @@ type translation struct {
 	Input
 	gateways map[api.Key]*gateway
 	grants   map[string][]*gatewayapi.Grant // by namespace
+	problems map[api.Key][]Problem
 	quotas
 }
 
@@ -119,13 +122,13 @@ func Translate(in Input) Result {
 }
 
 func newTranslation(in Input, shares map[api.Key]int) *translation {
-	return &translation{Input: in, gateways: map[api.Key]*gateway{}, grants: map[string][]*gatewayapi.Grant{}, quotas: newQuotas(shares)}
+	return &translation{Input: in, gateways: map[api.Key]*gateway{}, grants: map[string][]*gatewayapi.Grant{}, problems: map[api.Key][]Problem{}, quotas: newQuotas(shares)}
 }
 
 func (t *translation) run() Result {
 	result := Result{
 		Classes: map[api.Key][]metav1.Condition{}, Gateways: map[api.Key]GatewayStatus{},
-		Routes: map[api.Key]RouteStatus{}, Configs: map[api.Key]Config{},
+		Routes: map[api.Key]RouteStatus{}, Configs: map[api.Key]Config{}, Problems: t.problems,
 	}
 	for _, g := range t.Grants {
 		t.grants[g.Namespace] = append(t.grants[g.Namespace], g)
@@ -139,6 +142,7 @@ func (t *translation) run() Result {
 		if c.Spec.ParametersRef != nil {
 			refusal = problemf("InvalidParameters", "the GatewayClass %s has a parametersRef, but Troupe takes no parameters: remove it", c.Name)
 		}
+		t.report(c.Key, "", refusal)
 		classes[c.Name], result.Classes[c.Key] = refusal, []metav1.Condition{refusal.condition(Accepted)}
 	}
 	var gateways []*gateway
@@ -209,7 +213,7 @@ func (t *translation) place(g *gateway) {
 	was, published := t.Published[g.Key]
 	switch {
 	case !published && t.Gate != nil:
-		g.unplaced = problemf("NoResources", "%v", t.Gate)
+		g.unplaced = problemf("NoResources", "%v", phrase.Plain(t.Gate))
 	case t.Allocation == nil && g.requested != "":
 		g.unplaced = problemf("AddressNotUsable", "the cluster has no address pool for %s: set --address-pool, or remove spec.addresses", g.requested)
 	case t.Allocation == nil:
@@ -219,7 +223,7 @@ func (t *translation) place(g *gateway) {
 		case g.allocation.Address.IsValid():
 		case !was.Address.IsValid() && len(was.Listeners) > 0:
 			g.shared = true
-		case g.allocation.Problem == "":
+		case g.allocation.Problem.Empty():
 			g.unplaced = problemf(Pending, "waiting for a floating address")
 		case g.requested != "":
 			g.unplaced = problemf("AddressNotUsable", "%s", g.allocation.Problem)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -89,7 +90,7 @@ func (t *translation) certificates(namespace string, refs []gatewayapi.Reference
 			return nil, problemf(invalid, "the Gateways of the namespace %s exceed its limit of %d TLS Secrets: remove some, or use another namespace", namespace, maxCertificates)
 		}
 		if err := t.CheckKeyPair(secret); err != nil {
-			return nil, problemf(invalid, "the Secret %s has no valid tls.crt and tls.key: %v", name, err)
+			return nil, problemf(invalid, "the Secret %s has no valid tls.crt and tls.key: %v", name, phrase.Plain(err))
 		}
 		names = append(names, name)
 	}
@@ -118,11 +119,11 @@ func (t *translation) resolveConflicts(gateways []*gateway) {
 	for i, l := range slices.Concat(incumbents, newcomers) {
 		if k := slices.IndexFunc(shared, l.conflictsWith); k >= 0 {
 			other := shared[k]
-			l.conflict = problemf(hostnameConflict, "its hostname overlaps with that of the listener %s of the Gateway %s/%s: %s",
-				other.Name, other.gateway.Namespace, other.gateway.Name, advice)
-		} else if owner := t.IngressOwner(l.gateway.Namespace, l.Hostname); owner != "" && i >= len(incumbents) {
+			l.conflict = problemf(hostnameConflict, "its hostname overlaps with that of the listener %s of the Gateway %s: %s",
+				phrase.About(other.gateway.Key, other.Name, "(name hidden)"), other.gateway.Key, advice)
+		} else if owner := t.IngressOwner(l.gateway.Namespace, l.Hostname); owner.Name != "" && i >= len(incumbents) {
 			l.conflict = problemf(hostnameConflict, "the Ingress %s owns the hostname %s: %s", owner, l.Hostname, advice)
-		} else if covered := t.coveredIngress(l.gateway, l.gateway.Namespace, l.Hostname); covered != "" {
+		} else if covered := t.coveredIngress(l.gateway, l.gateway.Namespace, l.Hostname); covered.Name != "" {
 			l.conflict = problemf(hostnameConflict, "the hostname %s covers a host of the Ingress %s: %s", l.Hostname, covered, advice)
 		} else {
 			shared = append(shared, l)
@@ -139,12 +140,12 @@ func (t *translation) resolveConflicts(gateways []*gateway) {
 }
 
 // coveredIngress names an Ingress of a third namespace below a wildcard that g does not serve yet.
-func (t *translation) coveredIngress(g *gateway, namespace, hostname string) string {
+func (t *translation) coveredIngress(g *gateway, namespace, hostname string) api.Key {
 	if !strings.HasPrefix(hostname, "*") {
-		return ""
+		return api.Key{}
 	}
 	if _, served := slices.BinarySearch(t.Published[g.Key].Hostnames, hostname); served {
-		return ""
+		return api.Key{}
 	}
 	return t.CoveredIngress(hostname, g.Namespace, namespace)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 )
 
 // hostOverhead bounds the encoded size of a host without its names.
@@ -36,8 +37,10 @@ func (t *translation) attach(r *gatewayapi.Route) (status RouteStatus) {
 		if rules.allUnsupported() {
 			refusal = cmp.Or(refusal, rules.unsupported)
 		}
+		t.report(r.Key, "", refusal, rules.badRef)
 		conditions := []metav1.Condition{refusal.condition(Accepted), rules.badRef.condition(resolvedRefs)}
 		if partial = cmp.Or(rules.unsupported, partial); refusal.none() && !partial.none() {
+			t.report(r.Key, "", partial)
 			conditions = append(conditions, partial.negativeCondition(PartiallyInvalid, ""))
 		}
 		status.Parents = append(status.Parents, ParentStatus{ParentRef: ref, ControllerName: gatewayapi.Controller, Conditions: conditions})
@@ -69,13 +72,13 @@ func (t *translation) attachTo(g *gateway, ref gatewayapi.ParentRef, r *gatewaya
 			if refusal = t.overLimit(r.Namespace); !refusal.none() {
 				return refusal, problem{}
 			}
-			if owner := t.foreignIngress(g, r, hostname); owner != "" {
+			if owner := t.foreignIngress(g, r, hostname); owner.Name != "" {
 				partial = problemf(hostnameConflict, "the Ingress %s owns the hostname %s, or a name that it covers: use another hostname, or delete that Ingress", owner, hostname)
 				continue
 			}
 			if kind := l.otherKindAt(hostname, r.Kind); kind != "" {
 				return problemf(hostnameConflict, "an older %s uses the hostname %s on the listener %s of the Gateway %s: use another hostname, or one kind of route for both",
-					kind, hostname, l.Name, name), problem{}
+					kind, hostname, phrase.About(g.Key, l.Name, "(name hidden)"), name), problem{}
 			}
 			if matched[l] = append(matched[l], hostname); !l.routes[r.Key] {
 				size += l.hostSize(hostname) + rules.cost.Bytes + len(rules.rules)*(len(hostname)+len(`"host":"",`))
@@ -108,11 +111,11 @@ func hostnamesOn(l *listener, r *gatewayapi.Route) (all []string) {
 }
 
 // foreignIngress names the Ingress that owns a hostname or a name below it, unless it permits the Gateway's or the route's namespace.
-func (t *translation) foreignIngress(g *gateway, r *gatewayapi.Route, hostname string) string {
+func (t *translation) foreignIngress(g *gateway, r *gatewayapi.Route, hostname string) api.Key {
 	if !g.shared {
-		return ""
+		return api.Key{}
 	}
-	if t.IngressOwner(g.Namespace, hostname) == "" {
+	if t.IngressOwner(g.Namespace, hostname).Name == "" {
 		return t.coveredIngress(g, r.Namespace, hostname)
 	}
 	return t.IngressOwner(r.Namespace, hostname)

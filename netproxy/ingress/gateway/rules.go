@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/internal/pattern"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -93,7 +94,7 @@ func (t *translation) translateRules(r *gatewayapi.Route) *ruleSet {
 		if err == nil {
 			set.valid++
 		} else {
-			set.unsupported = cmp.Or(set.unsupported, problemf("UnsupportedValue", "Dropped Rule spec.rules[%d]: %v", i, err)) // Gateway API prescribes the prefix
+			set.unsupported = cmp.Or(set.unsupported, problemf("UnsupportedValue", "Dropped Rule spec.rules[%d]: %v", i, phrase.Plain(err))) // Gateway API prescribes the prefix
 		}
 	}
 	set.cost.Rules = max(len(set.rules), 1)

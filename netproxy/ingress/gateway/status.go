@@ -2,13 +2,15 @@ package gateway
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/phrase"
 )
 
 // The types of conditions.
@@ -70,10 +72,28 @@ type ParentStatus struct {
 }
 
 // problem is the reason and message of a condition. The zero value means that there is none.
-type problem struct{ reason, message string }
+type problem struct {
+	reason  string
+	message phrase.Text
+}
+
+// Problem is the reason and message of a condition that reports a problem.
+type Problem struct {
+	Reason  string
+	Message phrase.Text
+}
+
+// report adds problems to those of an object, unless they repeat an earlier one.
+func (t *translation) report(key api.Key, prefix string, problems ...problem) {
+	for _, p := range problems {
+		if !p.none() && !slices.ContainsFunc(t.problems[key], func(known Problem) bool { return strings.HasSuffix(known.Message.String(), p.message.String()) }) {
+			t.problems[key] = append(t.problems[key], Problem{p.reason, phrase.Format("%s%s", prefix, p.message)})
+		}
+	}
+}
 
 func problemf(reason, format string, args ...any) problem {
-	return problem{reason, fmt.Sprintf(format, args...)}
+	return problem{reason, phrase.Format(format, args...)}
 }
 
 func (p problem) none() bool { return p.reason == "" }
@@ -83,7 +103,7 @@ func (p problem) condition(kind string) metav1.Condition {
 	if p.none() {
 		return metav1.Condition{Type: kind, Status: metav1.ConditionTrue, Reason: kind}
 	}
-	return metav1.Condition{Type: kind, Status: metav1.ConditionFalse, Reason: p.reason, Message: p.message}
+	return metav1.Condition{Type: kind, Status: metav1.ConditionFalse, Reason: p.reason, Message: p.message.String()}
 }
 
 // negativeCondition returns a condition that is true if there is a problem.
@@ -91,7 +111,7 @@ func (p problem) negativeCondition(kind, otherwise string) metav1.Condition {
 	if p.none() {
 		return metav1.Condition{Type: kind, Status: metav1.ConditionFalse, Reason: otherwise}
 	}
-	return metav1.Condition{Type: kind, Status: metav1.ConditionTrue, Reason: p.reason, Message: p.message}
+	return metav1.Condition{Type: kind, Status: metav1.ConditionTrue, Reason: p.reason, Message: p.message.String()}
 }
 
 // invalid turns a problem into that of a Programmed condition.
@@ -133,6 +153,11 @@ func (t *translation) status(g *gateway) (s GatewayStatus) {
 		if !programmed.none() {
 			unserved = cmp.Or(unserved, problemf(programmed.reason, "listener %s: %s", l.Name, programmed.message))
 		}
+		prefix := "listener " + l.Name + ": "
+		t.report(g.Key, prefix, l.refusal, l.conflict, cmp.Or(l.badCertificate, l.badKinds))
+		if programmed.message != blocked.message { // which is the whole Gateway's problem
+			t.report(g.Key, prefix, programmed)
+		}
 		s.Listeners = append(s.Listeners, l.status(programmed))
 	}
 	if len(ports) == 0 {
@@ -140,8 +165,9 @@ func (t *translation) status(g *gateway) (s GatewayStatus) {
 	}
 	accepted := g.refusal.condition(Accepted)
 	if p := g.listenerProblem(); g.refusal.none() && !p.none() {
-		accepted.Reason, accepted.Message = p.reason, p.message
+		accepted.Reason, accepted.Message = p.reason, p.message.String()
 	}
+	t.report(g.Key, "", cmp.Or(g.refusal, g.listenerProblem()), blocked)
 	s.Conditions = []metav1.Condition{accepted, blocked.condition(Programmed)}
 	s.Addresses = g.addresses(nodes, ports)
 	return s
@@ -171,7 +197,7 @@ func (t *translation) portProblem(port uint16, serving []Node) problem {
 	for _, n := range serving {
 		switch {
 		case n.Conflicts[port] != "":
-			stuck = problemf("NoResources", "on node %s, %s uses port %d: free the port, or use another", n.Name, n.Conflicts[port], port)
+			stuck = problemf("NoResources", "on node %s, %s uses port %d: free the port, or use another", n.Name, ingressapi.PortHolder(n.Conflicts[port]), port)
 		case n.Problem != "":
 			stuck = cmp.Or(stuck, problemf("NoResources", "on node %s, %s", n.Name, n.Problem))
 		default:

@@ -26,7 +26,7 @@ func (t *translation) assignTLSHostnames(gateways []*gateway) {
 	}
 	for _, l := range newcomers {
 		namespace := l.gateway.Namespace
-		if cmp.Or(owners[l.Hostname], owners[ingressapi.Wildcard(l.Hostname)], namespace) == namespace && t.IngressOwner(namespace, l.Hostname) == "" {
+		if cmp.Or(owners[l.Hostname], owners[ingressapi.Wildcard(l.Hostname)], namespace) == namespace && t.IngressOwner(namespace, l.Hostname).Name == "" {
 			l.ownsTLSHostname, owners[l.Hostname] = true, namespace
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	utilcomp "k8s.io/kubectl/pkg/util/completion"
 	"k8s.io/kubectl/pkg/util/templates"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
@@ -155,7 +156,11 @@ func whoWaits(ctx context.Context, c *sdk.Client, streams genericiooptions.IOStr
 		if r.Since != nil {
 			age = ago(r.Since)
 		}
-		row := []string{strings.ReplaceAll(r.Subject[:len(r.Subject)-len(r.Name)-1], " ", "") + "/" + r.Name, age, rootcause.Text(r)}
+		kind, _, _ := strings.Cut(r.Resource, ".")
+		if k := api.KindFor(r.Resource); k != nil {
+			kind = strings.ToLower(k.Kind)
+		}
+		row := []string{kind + "/" + r.Name, age, rootcause.Text(r)}
 		if everywhere {
 			row = append([]string{r.Namespace}, row...)
 		}
@@ -181,12 +186,7 @@ func printReason(w io.Writer, r *messages.Reason) error {
 }
 
 func writeReason(b *strings.Builder, r *messages.Reason, indent string) {
-	text, output := r.Text, r.Output
-	if len(output) > 1 { // the text ends with the last of these lines
-		text, _, _ = strings.Cut(text, "; last output: ")
-	} else {
-		output = nil
-	}
+	text, output := rootcause.SplitOutput(r)
 	writeWrapped(b, indent, indent+"    ", r.Subject+" "+text+times(r))
 	for _, line := range output {
 		b.WriteString(indent + "    | " + line + "\n")

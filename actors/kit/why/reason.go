@@ -1,0 +1,82 @@
+package why
+
+import (
+	"slices"
+
+	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// Code identifies a kind of reason for programs, in UpperCamelCase. Codes are a stable interface
+// and must be usable as metric labels, so never derive one from user data.
+type Code string
+
+// The codes that other packages act on. All others are literals where they are reported.
+const (
+	CrashLoopBackOff = "CrashLoopBackOff"
+	RolledBack       = "RolledBack"
+)
+
+// Done reports that nothing is awaited. Like the other constructors, it formats with
+// [phrase.Format], so the type of each argument decides which users see it.
+func Done(format string, args ...any) *messages.Reason {
+	return reason(messages.ReasonState_REASON_STATE_DONE, "OK", phrase.Format(format, args...))
+}
+
+// Waiting reports normal progress that needs no help.
+func Waiting(code Code, format string, args ...any) *messages.Reason {
+	return reason(messages.ReasonState_REASON_STATE_WAITING, code, phrase.Format(format, args...))
+}
+
+// Stuck reports an error that probably needs a person to act.
+func Stuck(code Code, format string, args ...any) *messages.Reason {
+	return reason(messages.ReasonState_REASON_STATE_STUCK, code, phrase.Format(format, args...))
+}
+
+// Silent warns that the status is unknown, usually because a component does not respond.
+func Silent(code Code, format string, args ...any) *messages.Reason {
+	return reason(messages.ReasonState_REASON_STATE_SILENT, code, phrase.Format(format, args...))
+}
+
+// Warn makes r a warning: its subject is stuck but still works, or is waiting after a failure.
+func Warn(r *messages.Reason) *messages.Reason {
+	r.Severity = messages.Severity_SEVERITY_WARNING
+	return r
+}
+
+var severities = map[messages.ReasonState]messages.Severity{
+	messages.ReasonState_REASON_STATE_DONE:    messages.Severity_SEVERITY_OK,
+	messages.ReasonState_REASON_STATE_WAITING: messages.Severity_SEVERITY_INFO,
+	messages.ReasonState_REASON_STATE_SILENT:  messages.Severity_SEVERITY_WARNING,
+	messages.ReasonState_REASON_STATE_STUCK:   messages.Severity_SEVERITY_ERROR,
+}
+
+func reason(state messages.ReasonState, code Code, text phrase.Text) *messages.Reason {
+	r := &messages.Reason{}
+	SetState(r, state, code)
+	SetText(r, text)
+	return r
+}
+
+// SetState sets the state and the code of r, and the state's default severity.
+func SetState(r *messages.Reason, state messages.ReasonState, code Code) {
+	r.State, r.Code, r.Severity = state, string(code), severities[state]
+}
+
+// SetText replaces the text of r. Never assign r.Text: users see what is rendered from r.Parts.
+func SetText(r *messages.Reason, text phrase.Text) {
+	r.Parts = text.Parts()
+	r.Text = TextOf(r).String()
+}
+
+// TextOf returns the text of r, for use in another reason.
+func TextOf(r *messages.Reason) phrase.Text { return phrase.FromParts(r.Parts...) }
+
+// Append continues the text of r. A log line stays at the end.
+func Append(r *messages.Reason, format string, args ...any) {
+	at := slices.IndexFunc(r.Parts, phrase.IsLog)
+	if at < 0 {
+		at = len(r.Parts)
+	}
+	SetText(r, phrase.FromParts(slices.Insert(r.Parts, at, phrase.Format(format, args...).Parts()...)...))
+}

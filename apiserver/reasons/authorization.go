@@ -1,0 +1,99 @@
+package reasons
+
+import (
+	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/api/rootcause"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// certificatesActor explains a TLS Secret by the state of its certificate, which the events of the Ingress report too.
+const certificatesActor = "control/controllers/certificates"
+
+// render reduces r and its causes to what the user can read, and renders their texts from the
+// remaining parts. about is the object that r belongs to if r is about a part of one, such as a container.
+func (q *inquiry) render(r *messages.Reason, about api.Key) {
+	if r.Resource != "" {
+		about = why.KeyOf(r)
+		if !q.viewer.CanRead(about) && (r.Resource != api.Secrets || r.Actor != certificatesActor) {
+			name := "a " + why.Kind(r.Resource)
+			*r = messages.Reason{Name: name, Subject: name, State: r.State, Severity: r.Severity, Code: rootcause.Hidden}
+			why.SetText(r, phrase.Plain("is a cause, but you do not have permission to read it"))
+			return
+		}
+	}
+	if !q.viewer.Unrestricted() {
+		r.Node, r.Actor = "", ""
+		r.ProtoReflect().SetUnknown(nil) // fields of a newer agent cannot be authorized
+	}
+	if !q.canReadLogs(about) {
+		r.Output = nil
+	}
+	why.SetText(r, q.authorize(why.TextOf(r), about))
+	r.Text = line(r.Text)
+	for _, p := range r.Parts {
+		p.Text = printable(p.Text)
+	}
+	for _, c := range r.Causes {
+		q.render(c, about)
+	}
+}
+
+// authorize replaces each part of text that the user cannot read with its fallback.
+func (q *inquiry) authorize(text phrase.Text, about api.Key) phrase.Text {
+	parts := text.Parts()
+	for i, p := range parts {
+		allowed, fallback := q.viewer.Unrestricted(), p.Fallback
+		switch p.Kind {
+		case messages.TextKind_TEXT_KIND_PLAIN:
+			allowed = true
+		case messages.TextKind_TEXT_KIND_LOG:
+			allowed = q.canReadLogs(about)
+		case messages.TextKind_TEXT_KIND_REFERENCE:
+			allowed = q.viewer.CanRead(api.Key{Resource: p.Resource, Namespace: p.Namespace, Name: p.Name})
+			if fallback == "" {
+				fallback = placeholder(p.Namespace, about.Namespace)
+			}
+		}
+		if p.Fallback = ""; !allowed {
+			parts[i] = &messages.TextPart{Kind: messages.TextKind_TEXT_KIND_PLAIN, Text: fallback}
+		}
+	}
+	return phrase.FromParts(parts...)
+}
+
+func placeholder(namespace, own string) string {
+	if namespace != own && namespace != "" && own != "" {
+		return "(in another namespace)"
+	}
+	return "(name hidden)"
+}
+
+// canReadLogs reports whether the user can read the log of a pod, or for another object, all logs in its namespace.
+func (q *inquiry) canReadLogs(about api.Key) bool {
+	if about.Resource != "pods" {
+		about = api.Key{Resource: "pods", Namespace: about.Namespace}
+	}
+	return q.viewer.CanReadLogs(about)
+}
+
+// restrictUntyped completes the reasons of an older agent. Their texts have no parts and can name
+// anything, so only administrators see them.
+func restrictUntyped(r *messages.Reason) {
+	if !why.Open(r) && len(r.Parts) == 0 {
+		why.SetState(r, r.State, "Unclassified")
+		why.SetText(r, phrase.Admin(r.Text, "has a status that only an administrator can see until all nodes are upgraded"))
+	}
+	for _, c := range r.Causes {
+		restrictUntyped(c)
+	}
+}
+
+// stripTypes prepares r for an older agent, which would pass fields that it does not know on to any user.
+func stripTypes(r *messages.Reason) {
+	r.Code, r.Severity, r.Parts = "", messages.Severity_SEVERITY_UNSPECIFIED, nil
+	for _, c := range r.Causes {
+		stripTypes(c)
+	}
+}
