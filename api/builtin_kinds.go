@@ -29,8 +29,8 @@ import (
 
 // kinds is every built-in kind that Kubernetes stores and serves by default. Those
 // that Troupe's actors act on come first; of the others Kubernetes' own code knows
-// every field, and where nothing acts on them yet, that is said.
-var kinds = []*Kind{
+// every field, and where nothing acts on them yet, that is said. The group troupe.sh comes last.
+var kinds = append([]*Kind{
 	ours[corev1.Namespace](corev1.SchemeGroupVersion, "namespaces", cluster),
 	ours[corev1.Node](corev1.SchemeGroupVersion, "nodes", cluster),
 	ours[corev1.Pod](corev1.SchemeGroupVersion, "pods", namespaced),
@@ -90,7 +90,7 @@ var kinds = []*Kind{
 	theirs[resourcev1.ResourceClaim](resourcev1.SchemeGroupVersion, "resourceclaims", namespaced, "Dynamic Resource Allocation is not implemented"),
 	theirs[resourcev1.ResourceClaimTemplate](resourcev1.SchemeGroupVersion, "resourceclaimtemplates", namespaced, "Dynamic Resource Allocation is not implemented"),
 	theirs[resourcev1.ResourceSlice](resourcev1.SchemeGroupVersion, "resourceslices", cluster, "Dynamic Resource Allocation is not implemented"),
-}
+}, troupeKinds()...)
 
 // RuntimeClasses is their resource.
 const RuntimeClasses = "runtimeclasses.node.k8s.io"

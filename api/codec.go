@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"strconv"
@@ -21,7 +22,7 @@ var codec = func() *protobuf.Serializer {
 	return protobuf.NewSerializer(stored, stored)
 }()
 
-// message is what all built-in kinds are.
+// message is implemented by all of Kubernetes' kinds.
 type message interface {
 	Size() int
 	Marshal() ([]byte, error)
@@ -36,7 +37,7 @@ const (
 
 // Encode is the object as it is kept and sent: Kubernetes' protobuf encoding
 // of its external version with the usual envelope, without resourceVersion. One of
-// a custom resource is JSON.
+// a custom resource or of the group troupe.sh is JSON.
 func Encode(o Object) ([]byte, error) {
 	if c, ok := o.(*Custom); ok {
 		return c.encode()
@@ -44,6 +45,9 @@ func Encode(o Object) ([]byte, error) {
 	k := KindOf(o)
 	if k == nil {
 		return nil, fmt.Errorf("encode %T: no such kind", o)
+	}
+	if k.JSON {
+		return encodeJSON(k, o)
 	}
 	if o.GetResourceVersion() != "" {
 		o = Shallow(o)
@@ -75,7 +79,9 @@ func Decode(key Key, value []byte, seq uint64) (Object, error) {
 	}
 	// A quantity remembers its text when it is first encoded. That is a write, and has to
 	// be over before readers share the object.
-	o.(message).Size()
+	if m, ok := o.(message); ok {
+		m.Size()
+	}
 	o.GetObjectKind().SetGroupVersionKind(k.GroupVersionKind)
 	o.SetResourceVersion(strconv.FormatUint(seq, 10))
 	return o, nil
@@ -84,6 +90,11 @@ func Decode(key Key, value []byte, seq uint64) (Object, error) {
 // Same tells whether two objects of a built-in kind are stored alike, and have one version. It
 // is far quicker than a comparison by reflection.
 func Same(a, b Object) bool {
+	if _, ok := a.(message); !ok {
+		one, err := Encode(a)
+		other, also := Encode(b)
+		return err == nil && also == nil && bytes.Equal(one, other) && a.GetResourceVersion() == b.GetResourceVersion()
+	}
 	if a.(message).Size() != b.(message).Size() {
 		return false
 	}
@@ -93,6 +104,9 @@ func Same(a, b Object) bool {
 }
 
 func unmarshal(k *Kind, value []byte, into Object) error {
+	if k.JSON {
+		return json.Unmarshal(value, into)
+	}
 	if rest, usual := bytes.CutPrefix(value, openingOf(k, make([]byte, 0, envelopeRoom))); usual {
 		if object, n := protowire.ConsumeBytes(rest); n >= 0 && string(rest[n:]) == closing {
 			return into.(message).Unmarshal(object)

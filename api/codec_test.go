@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"maps"
 	"math/rand"
+	"slices"
 	"sync"
 	"testing"
 
@@ -19,10 +20,14 @@ import (
 	"github.com/troupe-sh/troupe/api/kubescheme"
 )
 
+func protobufKinds() []*api.Kind {
+	return slices.DeleteFunc(slices.Clone(api.Kinds()), func(k *api.Kind) bool { return k.JSON })
+}
+
 // anyObjects has some of each kind, filled by chance.
 func anyObjects(t *testing.T, each func(k *api.Kind, o api.Object, value []byte)) {
 	filler := fuzzer.FuzzerFor(metafuzzer.Funcs, rand.NewSource(1), serializer.NewCodecFactory(kubescheme.Scheme)).MaxDepth(8)
-	for _, k := range api.Kinds() {
+	for _, k := range protobufKinds() {
 		for range 10 {
 			o := k.New()
 			filler.Fill(o)

@@ -18,6 +18,8 @@ type Kind struct {
 
 	// Idle says what does not come of an object yet; empty: Troupe acts on it.
 	Idle string
+	// JSON is set for the built-in kinds that have no protobuf encoding: those of troupe.sh.
+	JSON bool
 
 	theirs bool // Kubernetes' own code acts on it, with every field of it
 }

@@ -250,6 +250,9 @@ var rules = map[string]rule{
 var specs = func() map[string]reflect.Type {
 	m := map[string]reflect.Type{}
 	for _, k := range kinds {
+		if k.JSON { // clients cannot write these kinds
+			continue
+		}
 		if f, ok := reflect.TypeOf(k.New()).Elem().FieldByName("Spec"); ok && (!k.theirs || makers[k.Kind]) {
 			m[k.Kind] = f.Type
 		}

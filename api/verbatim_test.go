@@ -16,7 +16,7 @@ import (
 
 func TestAnItemIsTheObjectWithItsVersion(t *testing.T) {
 	chance := rand.New(rand.NewPCG(1, 2))
-	for _, kind := range api.Kinds() {
+	for _, kind := range protobufKinds() {
 		for length := range 140 { // past where lengths take a second byte
 			o, seq := kind.New(), chance.Uint64()>>chance.IntN(64)
 			o.SetName(strings.Repeat("n", length))
@@ -44,7 +44,7 @@ func taken(value []byte) bool {
 }
 
 func TestAllListsHaveTheirItemsInTheSameField(t *testing.T) {
-	for _, kind := range api.Kinds() {
+	for _, kind := range protobufKinds() {
 		list, err := kubescheme.Scheme.New(kind.GroupVersion().WithKind(kind.Kind + "List"))
 		if err != nil {
 			t.Fatal(err)

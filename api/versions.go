@@ -9,6 +9,8 @@ import (
 	eventsv1 "k8s.io/api/events/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	apiregistration "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
+
+	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
 // APIServices is the resource of the objects that say who serves a version of a group.
@@ -33,6 +35,9 @@ const (
 func GroupPriority(group string) int {
 	if group == apiregistration.GroupName {
 		return firstGroup + 2001 // before all that an APIService can ask for
+	}
+	if group == troupev1.Group {
+		return 900 // after CRDs, which have 1000, so that a new kind takes no resource name from them
 	}
 	if i := slices.Index(precedence, group); i >= 0 {
 		return firstGroup - 100*i

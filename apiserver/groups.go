@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/api/troupev1"
 	rules "github.com/troupe-sh/troupe/apiserver/admission"
 	"github.com/troupe-sh/troupe/apiserver/aggregation"
 	"github.com/troupe-sh/troupe/apiserver/customresources"
@@ -146,6 +147,9 @@ func (s *Server) installVersion(gv schema.GroupVersion, storages map[string]rest
 		Admit:                       s.admission,
 		MinRequestTimeout:           watchAtLeast,
 		MaxRequestBodyBytes:         maxBody,
+	}
+	if gv == troupev1.GroupVersion {
+		group.Serializer = withoutProtobuf{group.Serializer}
 	}
 	resources, _, err := group.InstallREST(s.container)
 	if err != nil {

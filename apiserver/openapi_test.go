@@ -34,6 +34,7 @@ import (
 	generated "k8s.io/kubernetes/pkg/generated/openapi"
 	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
+	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
@@ -77,7 +78,7 @@ func TestOpenAPIIsKubernetesCutToWhatIsServed(t *testing.T) {
 		}
 	}
 	want := map[string][]byte{}
-	v2 := cut(t, published(t, filepath.Join(specs, "swagger.json")), served)
+	v2 := cut(t, withTroupeKinds(t, published(t, filepath.Join(specs, "swagger.json")), true), served)
 	doc2, err := openapi_v2.ParseDocument(v2)
 	if err != nil {
 		t.Fatal(err)
@@ -86,9 +87,12 @@ func TestOpenAPIIsKubernetesCutToWhatIsServed(t *testing.T) {
 	for group, s := range groups {
 		name := strings.ReplaceAll(group, "/", "__")
 		var whole []byte
-		if group == "apis/"+v1beta1.SchemeGroupVersion.String() {
+		switch group {
+		case "apis/" + v1beta1.SchemeGroupVersion.String():
 			whole = made(t, s)
-		} else {
+		case "apis/" + troupev1.GroupVersion.String():
+			whole = withTroupeKinds(t, []byte("{}"), false)
+		default:
 			whole = published(t, filepath.Join(specs, "v3", name+"_openapi.json"))
 		}
 		v3 := cut(t, whole, served)

@@ -59,7 +59,7 @@ func listedAsStored(r *http.Request) *api.Kind {
 		return nil
 	}
 	kind := api.KindFor(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String())
-	if kind == nil || kind.Group != info.APIGroup || kind.Version != info.APIVersion {
+	if kind == nil || kind.JSON || kind.Group != info.APIGroup || kind.Version != info.APIVersion {
 		return nil
 	}
 	return kind

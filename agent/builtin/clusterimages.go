@@ -6,6 +6,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/control/clusterimages"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/node/imagecopies"
 	"github.com/troupe-sh/troupe/actors/node/images"
@@ -16,6 +18,10 @@ import (
 // ClusterImages declares the distribution of pushed and loaded images.
 func ClusterImages(store actors.ClusterImages) agent.Feature {
 	return agent.Feature{
+		Control: func(d actors.ControlDeps) []supervise.Node {
+			return []supervise.Node{supervise.Leaf("clusterimages", "migrates the image catalog to ClusterImage objects, and copies them to its annotation",
+				reconcile.New(d.Reconciler(), clusterimages.New(d.Journal.Hub()), clusterimages.Resources...))}
+		},
 		Node: func(d *actors.MachineDeps) []supervise.Node {
 			d.Hooks.Images = store
 			return []supervise.Node{supervise.Leaf("imagecopies", "maintains this node's copies of pushed and loaded images", imagecopies.New(imagecopies.Config{

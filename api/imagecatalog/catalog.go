@@ -1,9 +1,11 @@
 // Package imagecatalog defines the catalog of cluster images: the images that an administrator
 // has pushed or loaded, and that nodes fetch from each other instead of from a registry.
 //
-// The catalog maps names to digests. It is an annotation of the namespace kube-system, which is
-// part of every node's feed. Only servers write it: neither worker nodes nor API clients can. A
-// node therefore learns each digest from the control plane, and verifies what other nodes send it.
+// The catalog maps names to digests. It is stored as one ClusterImage object per entry, with a copy
+// in an annotation of the namespace kube-system. While a node is too old for the objects, the
+// annotation is the catalog itself; see [Catalog.CopyOf]. Both are part of every node's feed, and
+// neither worker nodes nor API clients can write them. A node therefore learns each digest from the
+// control plane, and verifies what other nodes send it.
 package imagecatalog
 
 import (
@@ -18,6 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
 // Annotation holds the encoded [Catalog].
@@ -27,7 +30,9 @@ const Annotation = "troupe.sh/cluster-images"
 var Holder = api.Key{Resource: "namespaces", Name: metav1.NamespaceSystem}
 
 const (
-	// MaxEntries limits the number of entries.
+	// MaxObjects limits the entries of a catalog in objects. Every node holds them in memory.
+	MaxObjects = 5000
+	// MaxEntries limits the entries in the annotation.
 	MaxEntries = 500
 	// maxBytes leaves part of an object's 256 KiB of annotations to others.
 	maxBytes = 200 << 10
@@ -35,9 +40,9 @@ const (
 	maxIDLength = 32
 )
 
-// ErrFull means that the catalog cannot take another entry.
-var ErrFull = fmt.Errorf(`the cluster has reached its limit of %d pushed and loaded image names (%d KiB): `+
-	`list them with "troupe image ls --cluster", and remove unused ones with "troupe image rm"`, MaxEntries, maxBytes>>10)
+// ErrFull means that the catalog, or the annotation, cannot take another entry.
+var ErrFull = fmt.Errorf(`the cluster has reached its limit of %d pushed and loaded image names (%d names or %d KiB until every node is upgraded): `+
+	`list them with "troupe image ls --cluster", and remove unused ones with "troupe image rm"`, MaxObjects, MaxEntries, maxBytes>>10)
 
 // Entry is the image that a name refers to on the nodes of one architecture.
 type Entry struct {
@@ -89,7 +94,13 @@ type Catalog struct {
 	// removed from one that was lost and started again.
 	ID     string  `json:"id"`
 	Images []Entry `json:"images"` // sorted by name and architecture
+	// CopyOf is the catalog's ID if the objects are authoritative and the annotation is their copy.
+	// An older agent drops this field when it writes the annotation, and so makes it authoritative.
+	CopyOf string `json:"copyOf,omitempty"`
 }
+
+// InObjects reports whether the catalog is stored in ClusterImage objects.
+func (c Catalog) InObjects() bool { return c.CopyOf != "" }
 
 // Parse decodes the value of the [Annotation]. An empty value is an empty catalog.
 func Parse(value string) (Catalog, error) {
@@ -99,7 +110,9 @@ func Parse(value string) (Catalog, error) {
 	}
 	err := json.Unmarshal([]byte(value), &c)
 	for _, e := range c.Images {
-		err = cmp.Or(err, e.ID.Validate(), e.Manifest.Validate(), cmp.Or(e.Index, e.Manifest).Validate())
+		if errs := troupev1.ClusterImageSpec(e).Validate(nil); err == nil && len(errs) > 0 {
+			err = errs[0]
+		}
 	}
 	if err != nil {
 		return Catalog{}, fmt.Errorf(`the annotation %[1]s of the namespace kube-system is invalid: %[2]w; `+
@@ -112,7 +125,11 @@ func Parse(value string) (Catalog, error) {
 // Encode returns the value of the [Annotation], or [ErrFull].
 func (c Catalog) Encode() (string, error) {
 	value, err := json.Marshal(c)
-	if len(c.Images) > MaxEntries || len(value) > maxBytes {
+	limit := maxBytes
+	if c.InObjects() { // a full annotation still fits as a copy
+		limit += len(`,"copyOf":""`) + len(c.CopyOf)
+	}
+	if len(c.Images) > MaxEntries || len(value) > limit {
 		return "", ErrFull
 	}
 	return string(value), err
@@ -120,6 +137,9 @@ func (c Catalog) Encode() (string, error) {
 
 // Fits reports whether c is within the limits.
 func (c Catalog) Fits() bool {
+	if c.InObjects() {
+		return len(c.Images) <= MaxObjects
+	}
 	c.ID = cmp.Or(c.ID, strings.Repeat("x", maxIDLength))
 	_, err := c.Encode()
 	return err == nil
@@ -135,8 +155,12 @@ func (c Catalog) Fitting(entries []Entry) []Entry {
 func (c Catalog) Trimmed(expendable func(Entry) bool) Catalog {
 	oldest := c.Without(func(e Entry) bool { return !expendable(e) }).Images
 	slices.SortStableFunc(oldest, func(a, b Entry) int { return cmp.Compare(a.Loaded, b.Loaded) })
+	rank := make(map[Entry]int, len(oldest))
+	for i, e := range oldest {
+		rank[e] = i + 1
+	}
 	without := func(n int) Catalog {
-		return c.Without(func(e Entry) bool { return slices.Contains(oldest[:n], e) })
+		return c.Without(func(e Entry) bool { return rank[e] > 0 && rank[e] <= n })
 	}
 	return without(sort.Search(len(oldest), func(n int) bool { return without(n).Fits() }))
 }
@@ -156,8 +180,8 @@ func (c Catalog) Get(name, arch string) (Entry, bool) {
 
 // With returns c with the entries added. Each replaces an entry of its name and architecture.
 func (c Catalog) With(entries ...Entry) Catalog {
-	c.Images = slices.Clone(c.Images)
-	for _, e := range entries {
+	c.Images = slices.Grow(slices.Clip(c.Images), len(entries)) // copies c.Images if there are entries
+	for _, e := range slices.SortedStableFunc(slices.Values(entries), compare) {
 		if i, found := slices.BinarySearchFunc(c.Images, e, compare); found {
 			c.Images[i] = e
 		} else {

@@ -30,6 +30,8 @@ import (
 	_ "k8s.io/kubernetes/pkg/apis/storage/install"
 	"k8s.io/kubernetes/pkg/capabilities"
 	"k8s.io/kubernetes/pkg/features"
+
+	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
 // Scheme has every version of every built-in kind, with its defaults and conversions.
@@ -39,6 +41,7 @@ func setUp() *runtime.Scheme {
 	// The other groups install themselves when they are imported.
 	apiextensions.Install(legacyscheme.Scheme)
 	apiregistration.Install(legacyscheme.Scheme)
+	troupev1.Install(legacyscheme.Scheme)
 
 	// Kubernetes silently drops the fields of a disabled feature, and Troupe implements this one.
 	const gate = string(features.ContainerStopSignals)

@@ -41,9 +41,9 @@ func (s *Service) Export(ctx context.Context, entries []imagecatalog.Entry, dir 
 		}
 		exported = append(exported, e)
 	}
-	text, err := imagecatalog.Catalog{Images: exported}.Encode()
+	text, err := json.Marshal(imagecatalog.Catalog{Images: exported})
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, catalogFile), []byte(text), 0o600)
+		err = os.WriteFile(filepath.Join(dir, catalogFile), text, 0o600)
 	}
 	if err != nil {
 		return nil, err

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/layers"
@@ -31,23 +32,26 @@ func entry(name, version string) imagecatalog.Entry {
 
 // cluster is the committed state, and the nodes.
 type cluster struct {
-	t        *testing.T
-	catalog  imagecatalog.Catalog
-	used     []string // the images of pods
-	noQuorum bool
-	nodes    []*node
+	t          *testing.T
+	catalog    imagecatalog.Catalog
+	used       []string // the images of pods
+	noQuorum   bool
+	nodes      []*node
+	nodeStatus corev1.NodeStatus
+	written    []api.Key
 }
 
 // node is a Service with its Store. Its replica changes only in refresh.
 type node struct {
 	Store
-	service *Service
-	hub     *journal.Hub
-	copies  []imagecatalog.Copy
-	down    bool
-	log     strings.Builder
-	archive []imagecatalog.Entry // what Load imports
-	unpack  func()
+	service    *Service
+	hub        *journal.Hub
+	copies     []imagecatalog.Copy
+	copiesRead int
+	down       bool
+	log        strings.Builder
+	archive    []imagecatalog.Entry // what Load imports
+	unpack     func()
 }
 
 // newCluster starts a node for each name. Names that start with "s" are servers.
@@ -79,7 +83,17 @@ func newCluster(t *testing.T, listed []imagecatalog.Entry, names ...string) *clu
 				return nil
 			},
 			Commit: func(_ context.Context, m *command.Commit) (done *command.Committed, err error) {
-				c.catalog, err = imagecatalog.Parse(m.Changes[0].Object.GetAnnotations()[imagecatalog.Annotation])
+				for _, change := range m.Changes {
+					c.written = append(c.written, change.Key)
+					switch o := change.Object.(type) {
+					case *corev1.Namespace:
+						c.catalog, err = imagecatalog.Parse(o.Annotations[imagecatalog.Annotation])
+					case *troupev1.ClusterImage:
+						c.catalog = c.catalog.With(imagecatalog.Entry(o.Spec))
+					default:
+						c.catalog = c.catalog.Without(func(e imagecatalog.Entry) bool { return e.Object().Name == change.Key.Name })
+					}
+				}
 				return &command.Committed{Results: []command.Result{{}}}, err
 			},
 		})
@@ -97,7 +111,11 @@ func (c *cluster) must(err error) {
 }
 
 func (c *cluster) refresh(nodes ...*node) {
-	catalog, err := c.catalog.Encode()
+	annotated, inObjects := c.catalog, []imagecatalog.Entry(nil)
+	if annotated.InObjects() {
+		annotated.Images, inObjects = nil, annotated.Images
+	}
+	catalog, err := annotated.Encode()
 	c.must(err)
 	kind := func(name string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: name} }
 	pod := &corev1.Pod{TypeMeta: kind("Pod"), ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "pod"}}
@@ -108,7 +126,10 @@ func (c *cluster) refresh(nodes ...*node) {
 		TypeMeta: kind("Namespace"), ObjectMeta: metav1.ObjectMeta{Name: imagecatalog.Holder.Name, Annotations: map[string]string{imagecatalog.Annotation: catalog}},
 	}}
 	for _, n := range c.nodes {
-		objects = append(objects, &corev1.Node{TypeMeta: kind("Node"), ObjectMeta: metav1.ObjectMeta{Name: n.service.c.Node}})
+		objects = append(objects, &corev1.Node{TypeMeta: kind("Node"), ObjectMeta: metav1.ObjectMeta{Name: n.service.c.Node}, Status: c.nodeStatus})
+	}
+	for _, e := range inObjects {
+		objects = append(objects, e.Object())
 	}
 	var placed []journal.Placed
 	for i, o := range objects {
@@ -137,8 +158,11 @@ func (n *node) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func (n *node) Copies(context.Context) ([]imagecatalog.Copy, error) {
-	return slices.Clone(n.copies), nil
+func (n *node) Copies(_ context.Context, only ...imagecatalog.Entry) ([]imagecatalog.Copy, error) {
+	wanted := copyOfAny(only)
+	copies := slices.DeleteFunc(slices.Clone(n.copies), func(c imagecatalog.Copy) bool { return len(only) > 0 && !wanted(c) })
+	n.copiesRead += len(copies)
+	return copies, nil
 }
 
 func (n *node) RemoveCopy(_ context.Context, c imagecatalog.Copy) error {

@@ -21,7 +21,7 @@ import (
 const (
 	statusRoute   = "/troupe/image-status"
 	statusTimeout = 10 * time.Second
-	statusLimit   = 4 << 20 // bytes of a request or a response
+	statusLimit   = 8 << 20 // bytes of a request or a response
 )
 
 // errUnsupported is the response of a node on a release without cluster images.
@@ -79,7 +79,7 @@ func (s *Service) Serve(next http.Handler, sender func(*http.Request) string, pu
 
 func (s *Service) status(ctx context.Context, q statusRequest) ([]imageStatus, error) {
 	changing := s.names.locked() // before the copies are listed: a push writes the catalog first
-	copies, err := s.c.Store.Copies(ctx)
+	copies, err := s.c.Store.Copies(ctx, q.Images...)
 	if err != nil {
 		return nil, err
 	}

@@ -82,10 +82,10 @@ func (s *Service) PushImage(stream pushStream) error {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
 	audit.AddAuditAnnotation(ctx, "troupe.sh/image", strings.Join(first.GetHeader().Names, " "))
-	catalog, _ := s.read()
+	_, catalog, _ := s.readForUpdate()
 	setLoaded(entries)
-	if _, err := s.withEntries(catalog, entries).Encode(); err != nil { // before the upload
-		return status.Error(codes.ResourceExhausted, err.Error())
+	if !s.withEntries(catalog, entries).Fits() { // before the upload
+		return status.Error(codes.ResourceExhausted, imagecatalog.ErrFull.Error())
 	}
 	err = s.c.Store.Receive(ctx, layers.Upload{
 		Config: first.GetHeader().Config, DiffIDs: config.RootFS.DiffIDs,

@@ -4,6 +4,7 @@
 package clusterimages
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -19,12 +20,12 @@ import (
 	"github.com/opencontainers/go-digest"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/imagecatalog"
 	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/imageindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -50,7 +51,7 @@ type Store interface {
 	NameCopy(ctx context.Context, c imagecatalog.Copy) error
 	MarkCopy(ctx context.Context, c imagecatalog.Copy) error
 	RemoveCopy(ctx context.Context, c imagecatalog.Copy) error
-	Copies(ctx context.Context) ([]imagecatalog.Copy, error)
+	Copies(ctx context.Context, only ...imagecatalog.Entry) ([]imagecatalog.Copy, error)
 	Unpack(ctx context.Context, name string) (container.Image, error)
 	ClusterBlob(ctx context.Context, manifest digest.Digest, wanted func(digest.Digest) bool) (layers.Blob, error)
 }
@@ -82,13 +83,15 @@ type Service struct {
 	// write that justifies the change. Otherwise a download could undo a concurrent load.
 	names nameLocks
 
-	mu      sync.Mutex
-	record  *journal.Record // that catalog was parsed from
-	catalog imagecatalog.Catalog
+	mu    sync.Mutex
+	index imageindex.Index
+
+	copiesMu sync.Mutex
+	copies   []imagecatalog.Copy // as of the last inventory
 }
 
 // New returns a Service.
-func New(c Config) *Service { return &Service{c: c} }
+func New(c Config) *Service { return &Service{c: c, index: imageindex.Index{Worker: !c.Server}} }
 
 // read returns the catalog in this node's replica, and the mark for copies of its images. An
 // invalid catalog reads as empty; writes report it.
@@ -96,30 +99,32 @@ func New(c Config) *Service { return &Service{c: c} }
 // The mark changes when the cluster is restored from a snapshot. Nodes then keep the images that
 // the restored catalog lacks.
 func (s *Service) read() (c imagecatalog.Catalog, mark string) {
-	state := s.c.Hub().Snapshot()
-	r, _ := state.Get(imagecatalog.Holder)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r != s.record {
-		s.record = r
-		_, s.catalog, _ = parse(r)
+	state, c, _ := s.readState()
+	if c.ID != "" {
+		mark = fmt.Sprintf("%s/%d", c.ID, state.Incarnation())
 	}
-	if s.catalog.ID != "" {
-		mark = fmt.Sprintf("%s/%d", s.catalog.ID, state.Incarnation())
-	}
-	return s.catalog, mark
+	return c, mark
 }
 
-func parse(r *journal.Record) (*corev1.Namespace, imagecatalog.Catalog, error) {
-	if r == nil {
-		return nil, imagecatalog.Catalog{}, apierrors.NewServiceUnavailable("the namespace kube-system does not exist yet")
+func (s *Service) readState() (*journal.State, imagecatalog.Catalog, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	state := s.c.Hub().Snapshot()
+	c, err := s.index.Read(state)
+	return state, c, err
+}
+
+// readForUpdate returns the catalog in the form in which it must be written. It goes back to the
+// annotation after an older node has joined or a node was downgraded.
+func (s *Service) readForUpdate() (*journal.State, imagecatalog.Catalog, error) {
+	state, c, err := s.readState()
+	if _, unsupported := features.Enable(state, features.ClusterImageObjects); unsupported != nil {
+		annotated := imagecatalog.Catalog{ID: c.ID, Images: c.Images}
+		if annotated.Fits() {
+			c = annotated
+		}
 	}
-	o, err := r.Object()
-	if err != nil {
-		return nil, imagecatalog.Catalog{}, err
-	}
-	c, err := imagecatalog.Parse(o.GetAnnotations()[imagecatalog.Annotation])
-	return o.(*corev1.Namespace), c, err
+	return state, c, err
 }
 
 // Resolve looks up an image reference, as a pod has it, for this node.
@@ -179,42 +184,63 @@ func (s *Service) update(ctx context.Context, change func(imagecatalog.Catalog) 
 }
 
 func retriable(err error) bool {
-	return apierrors.IsConflict(err) || apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err) || errors.Is(err, journal.ErrUnknownOutcome)
+	return apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || apierrors.IsNotFound(err) ||
+		apierrors.IsServiceUnavailable(err) || apierrors.IsTooManyRequests(err) || errors.Is(err, journal.ErrUnknownOutcome)
 }
 
 func (s *Service) tryUpdate(ctx context.Context, change func(imagecatalog.Catalog) imagecatalog.Catalog) (done bool, err error) {
-	r, _ := s.c.Hub().Get(imagecatalog.Holder)
-	holder, before, err := parse(r)
+	state, before, err := s.readForUpdate()
 	if err != nil {
 		return false, err
 	}
-	after := change(before)
-	if slices.Equal(before.Images, after.Images) {
-		return true, nil
+	changes, err := changesFor(state, before, change(before))
+	if err != nil || len(changes) == 0 {
+		return err == nil, err
 	}
-	if after.ID == "" {
-		after.ID = rand.Text()
+	for part := range slices.Chunk(changes, imageindex.MaxChanges) {
+		if err := s.commit(ctx, part); err != nil {
+			return false, err
+		}
 	}
-	value, err := after.Encode()
+	if s.c.Verify(ctx) != nil {
+		return false, nil
+	}
+	now, _ := s.read()
+	return now.InObjects() || !before.InObjects(), nil // else the catalog has left the objects meanwhile
+}
+
+func changesFor(state *journal.State, before, after imagecatalog.Catalog) ([]command.Change, error) {
+	switch {
+	case slices.Equal(before.Images, after.Images):
+		return nil, nil
+	case len(after.Images) > len(before.Images) && !after.Fits(): // concurrent pushes can exceed the limit; removals must still work
+		return nil, imagecatalog.ErrFull
+	case after.InObjects():
+		return imageindex.ObjectChanges(state, before, after)
+	}
+	holder, _, err := imageindex.Annotation(state)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
-	changed := holder.DeepCopy()
-	metav1.SetMetaDataAnnotation(&changed.ObjectMeta, imagecatalog.Annotation, value)
+	after.ID = cmp.Or(after.ID, rand.Text())
+	return imageindex.AnnotationChanges(holder, after)
+}
+
+func (s *Service) commit(ctx context.Context, changes []command.Change) error {
 	author := command.Author{Actor: "node/imagecopies", Node: s.c.Node}
 	if user, ok := request.UserFrom(ctx); ok {
 		author = command.Author{User: user.GetName(), Node: s.c.Node}
 	}
-	result, err := s.c.Commit(ctx, &command.Commit{ID: rand.Text(), Author: author, Changes: []command.Change{command.Replace(holder, changed)}})
-	switch {
-	case err != nil:
-		return false, err
-	case result.Err != nil:
-		return false, result.Err
-	case result.Results[0].Err != nil:
-		return false, result.Results[0].Err
+	result, err := s.c.Commit(ctx, &command.Commit{ID: rand.Text(), Author: author, Changes: changes})
+	if err != nil {
+		return err
 	}
-	return s.c.Verify(ctx) == nil, nil
+	for _, r := range result.Results {
+		if r.Err != nil {
+			return r.Err
+		}
+	}
+	return result.Err
 }
 
 // publish adds entries to the catalog, sets their time, and returns the mark for their copies.
@@ -223,8 +249,9 @@ func (s *Service) publish(ctx context.Context, entries []imagecatalog.Entry) (ma
 	var dropped []imagecatalog.Entry
 	err = s.update(ctx, func(before imagecatalog.Catalog) imagecatalog.Catalog {
 		after := s.withEntries(before, entries)
-		for _, e := range before.Images {
-			if _, kept := after.Get(e.Name, e.Arch); !kept && !slices.Contains(dropped, e) {
+		_, trimmed := before.Diff(after)
+		for _, e := range trimmed {
+			if !slices.Contains(dropped, e) {
 				dropped = append(dropped, e)
 			}
 		}

@@ -28,7 +28,7 @@ type store struct {
 	opened []digest.Digest
 }
 
-func (s *store) Copies(context.Context) ([]imagecatalog.Copy, error) {
+func (s *store) Copies(context.Context, ...imagecatalog.Entry) ([]imagecatalog.Copy, error) {
 	return []imagecatalog.Copy{{Entry: web}}, nil
 }
 

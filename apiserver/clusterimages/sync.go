@@ -12,16 +12,18 @@ import (
 )
 
 // Sync carries out the changes that plan returns for the node's copies, and returns the inventory.
+// If entries are given, it rereads only their copies and takes the others from the last inventory.
 //
 // A replica can be stale, for example after a restart without quorum. A server therefore verifies
 // its replica and plans again, and a worker node has a server confirm each removal.
-func (s *Service) Sync(ctx context.Context, plan func(imagecopies.Inventory) imagecopies.Changes) (imagecopies.Inventory, error) {
-	v, err := s.inventory(ctx)
+func (s *Service) Sync(ctx context.Context, plan func(imagecopies.Inventory) imagecopies.Changes, only ...imagecatalog.Entry) (imagecopies.Inventory, error) {
+	v, err := s.inventory(ctx, only)
 	if err != nil {
 		return v, err
 	}
 	changes := plan(v)
-	names := namesOf(slices.Concat(entriesOf(changes.Mark), entriesOf(changes.Remove), changes.Publish))
+	affected := slices.Concat(entriesOf(changes.Mark), entriesOf(changes.Remove), changes.Publish)
+	names := namesOf(affected)
 	if len(names) == 0 {
 		return v, nil
 	}
@@ -31,23 +33,41 @@ func (s *Service) Sync(ctx context.Context, plan func(imagecopies.Inventory) ima
 		err = s.verify(ctx)
 	}
 	if err == nil {
-		v, err = s.inventory(ctx)
+		v, err = s.inventory(ctx, affected)
 	}
 	if err != nil {
 		return v, err
 	}
+	reread := copyOfAny(affected)
 	locked := v // whatever changed another name also starts another pass
-	locked.Copies = slices.DeleteFunc(slices.Clone(v.Copies), func(c imagecatalog.Copy) bool { return !slices.Contains(names, c.Name) })
+	locked.Copies = slices.DeleteFunc(slices.Clone(v.Copies), func(c imagecatalog.Copy) bool { return !reread(c) })
 	err = s.apply(ctx, plan(locked), v.Mark)
 	v.Catalog, v.Mark = s.read()
 	return v, err
 }
 
-func (s *Service) inventory(ctx context.Context) (v imagecopies.Inventory, err error) {
+func (s *Service) inventory(ctx context.Context, only []imagecatalog.Entry) (v imagecopies.Inventory, err error) {
 	v.Server, v.SingleNode = s.c.Server, s.singleNode()
 	v.Catalog, v.Mark = s.read()
-	v.Copies, err = s.c.Store.Copies(ctx)
-	return v, err
+	s.copiesMu.Lock()
+	defer s.copiesMu.Unlock()
+	if v.Copies, err = s.c.Store.Copies(ctx, only...); err != nil {
+		return v, err
+	}
+	if len(only) > 0 {
+		v.Copies = append(slices.DeleteFunc(slices.Clone(s.copies), copyOfAny(only)), v.Copies...)
+	}
+	s.copies = v.Copies
+	return v, nil
+}
+
+// copyOfAny returns a function that reports whether a copy has the name and architecture of an entry.
+func copyOfAny(entries []imagecatalog.Entry) func(imagecatalog.Copy) bool {
+	sorted := imagecatalog.Catalog{}.With(entries...)
+	return func(c imagecatalog.Copy) bool {
+		_, ok := sorted.Get(c.Name, c.Arch)
+		return ok
+	}
 }
 
 func (s *Service) apply(ctx context.Context, changes imagecopies.Changes, mark string) (err error) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/kubescheme"
+	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
@@ -204,6 +205,9 @@ func (p *Page) printed(ctx context.Context, k *api.Kind, objects []api.Object) (
 func (p *Page) row(k *api.Kind, o api.Object) (*metav1.Table, error) {
 	if c, ok := o.(*api.Custom); ok {
 		return p.customRow(c)
+	}
+	if own, ok := o.(troupev1.Any); ok {
+		return storage.TroupeTable{Example: own}.ConvertToTable(context.Background(), o, nil)
 	}
 	in, err := kubescheme.Scheme.ConvertToVersion(o, schema.GroupVersions{{Group: k.Group, Version: runtime.APIVersionInternal}})
 	if err != nil {

@@ -196,7 +196,7 @@ func (c call) path(replica *journal.Hub) (string, error) {
 		return "", refused(metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusNotAcceptable, Reason: metav1.StatusReasonNotAcceptable,
 			Details: &metav1.StatusDetails{Group: gvk.Group, Kind: gvk.Kind},
-			Message: fmt.Sprintf("%s (%s) is a custom resource or not the storage version, so it has no protobuf encoding; use the REST API, as kubectl and client-go's dynamic client do", gvk.Kind, gvk.GroupVersion()),
+			Message: fmt.Sprintf("%s (%s) is a custom resource, in the group troupe.sh or not the storage version, so it has no protobuf encoding; use the REST API, as kubectl and client-go's dynamic client do", gvk.Kind, gvk.GroupVersion()),
 		}, nil)
 	}
 	if kind == nil {
@@ -238,7 +238,7 @@ func (c call) path(replica *journal.Hub) (string, error) {
 
 func kindOf(gvk schema.GroupVersionKind) *api.Kind {
 	for _, k := range api.Kinds() {
-		if k.GroupVersionKind == gvk {
+		if k.GroupVersionKind == gvk && !k.JSON {
 			return k
 		}
 	}

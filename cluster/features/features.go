@@ -23,6 +23,7 @@ type Feature string
 // The features of this agent. Each one also needs a row in descriptions and in docs/reference/compatibility.md.
 const (
 	CARotation           Feature = "Troupe/caRotation"
+	ClusterImageObjects  Feature = "Troupe/clusterImageObjects"
 	ClusterImages        Feature = "Troupe/clusterImages"
 	CredentialRevocation Feature = "Troupe/credentialRevocation"
 	FloatingAddresses    Feature = "Troupe/floatingAddresses"
@@ -40,6 +41,7 @@ const (
 // descriptions complete the sentence "Node a does not support ...".
 var descriptions = map[Feature]string{
 	CARotation:           "CA rotation",
+	ClusterImageObjects:  "ClusterImage objects",
 	ClusterImages:        "cluster images",
 	CredentialRevocation: "credential revocation",
 	FloatingAddresses:    "floating addresses",

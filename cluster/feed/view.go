@@ -11,17 +11,18 @@ import (
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/podrefs"
+	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
 
 // viewVersion is raised when the objects or fields that nodes receive change. A node whose replica has
 // another version gets a new base (a full snapshot).
-const viewVersion = 4
+const viewVersion = 5
 
 // sharedResources are sent unfiltered to every node. Other nodes' Node objects and pods are trimmed by
 // encodePeerNode and encodePeerPod.
-var sharedResources = []string{"endpointslices.discovery.k8s.io", "namespaces", api.NetworkPolicies, api.RuntimeClasses, serviceResource}
+var sharedResources = []string{troupev1.ClusterImages, "endpointslices.discovery.k8s.io", "namespaces", api.NetworkPolicies, api.RuntimeClasses, serviceResource}
 
 // feedResources are all resources that can appear in a feed.
 var feedResources = slices.Concat([]string{api.ConfigMaps, nodeResource, podResource, api.Secrets}, ingressapi.IndexResources, sharedResources)

@@ -38,6 +38,7 @@ import (
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/troupev1"
 )
 
 // Around is what some of the storages ask besides this store.
@@ -71,6 +72,9 @@ func (s *Store) Storages(a Around) (map[schema.GroupVersion]map[string]rest.Stor
 	}
 	all[gv] = of
 	all[apiregistrationv1.SchemeGroupVersion] = registrations(o)
+	if all[troupev1.GroupVersion], err = troupeStorages(o); err != nil {
+		return nil, err
+	}
 	for _, p := range []provider{
 		admissionregistration.RESTStorageProvider{Authorizer: a.Authorizer, DiscoveryClient: a.Client.Discovery()},
 		apps.StorageProvider{},

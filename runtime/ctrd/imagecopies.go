@@ -121,10 +121,11 @@ func entryOf(d ocispec.Descriptor, m ocispec.Manifest) imagecatalog.Entry {
 	return e
 }
 
-// Copies lists the images that did not come from a registry, one for each name.
-func (r *Runtime) Copies(ctx context.Context) ([]imagecatalog.Copy, error) {
+// Copies lists the images that did not come from a registry, one for each name. If entries are
+// given, it reads only the images with their names and architectures.
+func (r *Runtime) Copies(ctx context.Context, only ...imagecatalog.Entry) ([]imagecatalog.Copy, error) {
 	ctx = r.in(ctx)
-	records, err := r.client.ImageService().List(ctx)
+	records, err := r.recordsOf(ctx, only)
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", kind(err))
 	}
@@ -141,6 +142,21 @@ func (r *Runtime) Copies(ctx context.Context) ([]imagecatalog.Copy, error) {
 		}
 	}
 	return copies, nil
+}
+
+// recordsOf returns the image records of the entries, or all records if there are no entries.
+func (r *Runtime) recordsOf(ctx context.Context, entries []imagecatalog.Entry) (records []coreimages.Image, err error) {
+	if len(entries) == 0 {
+		return r.client.ImageService().List(ctx)
+	}
+	for _, e := range (imagecatalog.Catalog{}).With(entries...).Images { // without duplicates
+		if record, err := r.client.ImageService().Get(ctx, recordName(e)); err == nil {
+			records = append(records, record)
+		} else if !errdefs.IsNotFound(err) {
+			return nil, err
+		}
+	}
+	return records, nil
 }
 
 // MarkCopy sets the Mark of a copy, if it still exists.

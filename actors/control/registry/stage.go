@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -134,6 +135,11 @@ func (b *batch) put(key api.Key, prev staged, object api.Object) (api.Object, er
 			return nil, err
 		}
 		object = s
+	}
+	if o, ok := object.(troupev1.Any); ok { // these kinds never pass through the API server's validation
+		if errs := o.Validate(); len(errs) > 0 {
+			return nil, apierrors.NewInvalid(api.KindOf(o).GroupKind(), key.Name, errs)
+		}
 	}
 	object.SetResourceVersion("")
 	value, err := api.Encode(object)

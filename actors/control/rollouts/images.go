@@ -8,8 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/cluster/imageindex"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -56,10 +56,7 @@ func (s *step) refreshGoodImages() {
 // image. It leaves the other tags alone, so that the remaining good pods need no replacement.
 // It returns the value of rollback.Images.
 func (s *step) pinMovedTags() string {
-	var catalog imagecatalog.Catalog
-	if holder, ok := s.hub.Get(imagecatalog.Holder); ok {
-		catalog, _ = imagecatalog.Parse(reconcile.Object(holder).GetAnnotations()[imagecatalog.Annotation]) // pushes report an invalid one
-	}
+	catalog, _ := new(imageindex.Index).Read(s.hub) // pushes report an invalid one
 	r := s.record
 	r.Good = r.Good.DeepCopy()
 	var notes []string

@@ -13,7 +13,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 
 	"github.com/asynkron/protoactor-go/actor"
 
@@ -22,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -29,8 +29,9 @@ import (
 
 // Port is the node's store of cluster images. apiserver/clusterimages implements it.
 type Port interface {
-	// Sync carries out the changes that plan returns. No name changes in between.
-	Sync(ctx context.Context, plan func(Inventory) Changes) (Inventory, error)
+	// Sync carries out the changes that plan returns. No name changes in between. If entries are
+	// given, only their copies are read again.
+	Sync(ctx context.Context, plan func(Inventory) Changes, only ...imagecatalog.Entry) (Inventory, error)
 	// InUse returns those of the entries that a workload refers to.
 	InUse(entries []imagecatalog.Entry) ([]imagecatalog.Entry, error)
 	// Expire removes the unused entries of which no node has a copy.
@@ -54,7 +55,7 @@ type Config struct {
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		a := &copies{config: c, work: c.Kernel.New(), state: newState()}
-		a.changes = follow.Objects(c.Feed, "the catalog of cluster images", a.listed, a.changed, imagecatalog.Holder.Resource)
+		a.changes = follow.Objects(c.Feed, "the catalog of cluster images", a.listed, a.changed, imagecatalog.Holder.Resource, troupev1.ClusterImages)
 		return a
 	}
 }
@@ -65,12 +66,13 @@ type copies struct {
 	changes *follow.Changes[feed.ObjectChange]
 	state   state
 
-	syncing bool
-	again   bool   // another pass is needed after the current one
-	pass    uint64 // counts the passes; a timer of an earlier one is ignored
+	syncing    bool
+	syncFailed bool   // the next pass reads every copy
+	toSync     scope  // of the pass after the current one
+	pass       uint64 // counts the passes; a timer of an earlier one is ignored
 
-	expiring    bool
-	expireAgain bool
+	expiring bool
+	toExpire scope
 }
 
 type (
@@ -91,17 +93,16 @@ func (a *copies) Receive(ctx actor.Context) {
 		a.changes.Read(ctx, m)
 	case syncDue:
 		if m.pass == a.pass {
-			a.sync(ctx)
+			a.sync(ctx, everything)
 		}
 	case pod.ImagesCollected: // no pass, which would download the deleted copies again immediately
-		a.expire(ctx)
+		a.expire(ctx, everything)
 	case expired:
 		if m.err != nil {
 			a.config.Log.Warn("failed to remove cluster images of which no node has a copy", "error", m.err)
 		}
-		if a.expiring = false; a.expireAgain {
-			a.expire(ctx)
-		}
+		a.expiring = false
+		a.expire(ctx, scope{})
 	case synced:
 		a.synced(ctx, m)
 	case downloaded:
@@ -114,29 +115,40 @@ func (a *copies) Receive(ctx actor.Context) {
 	}
 }
 
-func (a *copies) listed(ctx actor.Context, _ []api.Object, _ uint64) { a.catalogChanged(ctx) }
+func (a *copies) listed(ctx actor.Context, _ []api.Object, _ uint64) {
+	a.catalogChanged(ctx, everything)
+}
 
 func (a *copies) changed(ctx actor.Context, changes []feed.ObjectChange) {
-	if slices.ContainsFunc(changes, func(c feed.ObjectChange) bool { return c.Key == imagecatalog.Holder }) {
-		a.catalogChanged(ctx)
+	var s scope
+	for _, c := range changes {
+		if image, ok := c.Object.(*troupev1.ClusterImage); ok {
+			s.entries = append(s.entries, imagecatalog.Entry(image.Spec))
+		} else if c.Key == imagecatalog.Holder || c.Key.Resource == troupev1.ClusterImages { // a deletion has no object
+			s.all = true
+		}
+	}
+	if !s.empty() {
+		a.catalogChanged(ctx, s)
 	}
 }
 
-func (a *copies) catalogChanged(ctx actor.Context) {
+func (a *copies) catalogChanged(ctx actor.Context, s scope) {
 	ctx.Send(a.config.Images(), pod.ImagesLoaded{})
-	a.sync(ctx)
+	a.sync(ctx, s)
 }
 
-func (a *copies) sync(ctx actor.Context) {
-	if a.syncing {
-		a.again = true
+func (a *copies) sync(ctx actor.Context, s scope) {
+	if a.toSync.add(s); a.syncing {
 		return
 	}
-	a.syncing, a.again = true, false
+	a.toSync.add(scope{all: a.syncFailed})
+	only := a.toSync.take()
+	a.syncing = true
 	a.pass++
 	port, runtime := a.config.Port, a.config.Runtime
 	a.work.Go(ctx, func(c context.Context) any {
-		v, err := port.Sync(c, plan)
+		v, err := port.Sync(c, plan, only...)
 		if err != nil {
 			return synced{err: err}
 		}
@@ -155,8 +167,9 @@ func (a *copies) synced(ctx actor.Context, m synced) {
 	if m.err != nil {
 		a.config.Log.Warn("failed to synchronize the node's copies of cluster images", "error", m.err)
 	}
-	if a.again { // the result is outdated
-		a.sync(ctx)
+	a.syncFailed = m.err != nil
+	if !a.toSync.empty() { // the result is outdated
+		a.sync(ctx, scope{})
 		return
 	}
 	start, next := a.state.schedule(m, a.config.LowPercent(), a.work.Now())
@@ -167,21 +180,19 @@ func (a *copies) synced(ctx actor.Context, m synced) {
 	if next > 0 {
 		a.work.After(ctx, next, syncDue{a.pass})
 	}
-	if len(m.absent) > 0 {
-		a.expire(ctx)
-	}
+	a.expire(ctx, scope{entries: m.absent})
 }
 
 // expire removes the entries of which no node has a copy. It runs beside the passes, so that an
 // unreachable node does not delay downloads.
-func (a *copies) expire(ctx actor.Context) {
-	if a.expireAgain = a.expiring; a.expiring {
+func (a *copies) expire(ctx actor.Context, s scope) {
+	if a.toExpire.add(s); a.expiring || a.toExpire.empty() {
 		return
 	}
 	a.expiring = true
-	port := a.config.Port
+	port, only := a.config.Port, a.toExpire.take()
 	a.work.Go(ctx, func(c context.Context) any {
-		v, err := port.Sync(c, func(Inventory) Changes { return Changes{} })
+		v, err := port.Sync(c, func(Inventory) Changes { return Changes{} }, only...)
 		if absent := compare(v).absent; err == nil && len(absent) > 0 {
 			err = port.Expire(c, absent)
 		}
@@ -196,5 +207,5 @@ func (a *copies) downloaded(ctx actor.Context, m downloaded) {
 	if m.err == nil {
 		ctx.Send(a.config.Images(), pod.ImagesLoaded{})
 	}
-	a.sync(ctx)
+	a.sync(ctx, scope{entries: []imagecatalog.Entry{m.entry}})
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/troupe-sh/troupe/api/imagecatalog"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -29,6 +30,29 @@ type Inventory struct {
 	Copies     []imagecatalog.Copy
 	Server     bool
 	SingleNode bool
+}
+
+// scope selects the copies that a pass reads from the runtime, so that a push does not read them all.
+type scope struct {
+	all     bool
+	entries []imagecatalog.Entry
+}
+
+var everything = scope{all: true}
+
+func (s *scope) empty() bool { return !s.all && len(s.entries) == 0 }
+
+func (s *scope) add(other scope) {
+	s.entries = append(s.entries, other.entries...)
+	if s.all || other.all || len(s.entries) > imagecatalog.MaxEntries {
+		*s = everything
+	}
+}
+
+// take empties s, and returns the last argument of [Port.Sync].
+func (s *scope) take() (only []imagecatalog.Entry) {
+	only, *s = s.entries, scope{}
+	return only
 }
 
 // Changes bring the copies and the catalog into agreement, except for downloads.
@@ -132,13 +156,14 @@ func (s *state) schedule(r synced, lowPercent int, now time.Time) (start []image
 			next = after
 		}
 	}
+	missing, inUse := sets.New(r.missing...), sets.New(r.inUse...)
 	if r.err != nil {
 		s.syncFailed = s.syncFailed.next(now)
 		wake(s.syncFailed.delay)
 	} else {
 		s.syncFailed = backoff{}
-		maps.DeleteFunc(s.failed, func(e imagecatalog.Entry, _ backoff) bool { return !slices.Contains(r.missing, e) })
-		maps.DeleteFunc(s.seen, func(e imagecatalog.Entry, _ bool) bool { return !slices.Contains(r.missing, e) })
+		maps.DeleteFunc(s.failed, func(e imagecatalog.Entry, _ backoff) bool { return !missing.Has(e) })
+		maps.DeleteFunc(s.seen, func(e imagecatalog.Entry, _ bool) bool { return !missing.Has(e) })
 	}
 	for _, e := range r.stored {
 		s.seen[e] = true
@@ -148,7 +173,7 @@ func (s *state) schedule(r synced, lowPercent int, now time.Time) (start []image
 		wake(recheck) // in case the entries cannot be expired now
 	}
 	for _, e := range r.missing {
-		spare := !slices.Contains(r.inUse, e) && (s.seen[e] || now.Sub(time.Unix(e.Loaded, 0)) > recent)
+		spare := !inUse.Has(e) && (s.seen[e] || now.Sub(time.Unix(e.Loaded, 0)) > recent)
 		switch wait := s.failed[e].until.Sub(now); {
 		case wait > 0:
 			wake(wait)

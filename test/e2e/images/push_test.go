@@ -150,6 +150,7 @@ func TestClusterImages(t *testing.T) {
 		startOn(first, worker, "on-worker", "web", "Never")
 		finish(t, first, "on-server", "1")
 		finish(t, first, "on-worker", "1")
+		contains(t, second.Troupe("get", "clusterimages"), "docker.io/library/web:latest")
 	})
 
 	step("a push through a kubeconfig sends only the new layer", func(t *testing.T, first, second, worker *lab.Host) {

@@ -1,0 +1,88 @@
+// Package clusterimages migrates the image catalog from its annotation to ClusterImage objects, and
+// then maintains the annotation as a copy. It is one actor, run by package reconcile.
+//
+// The annotation stays authoritative until the objects equal it. One conditional write then marks
+// it as a copy, so a new leader can resume at any point and no reader sees a partial catalog.
+package clusterimages
+
+import (
+	"errors"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/imageindex"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// Resources are those that the controller watches.
+var Resources = []string{imagecatalog.Holder.Resource, troupev1.ClusterImages}
+
+// recheck is how often a blocked step is tried again. Nodes change too often to watch them for this.
+const recheck = 5 * time.Second
+
+// New returns the constructor of the controller's decider.
+func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
+	return func(mailbox.Work) reconcile.Decider { return state{hub} }
+}
+
+type state struct{ hub *journal.Hub }
+
+// Decide implements [reconcile.Decider].
+func (s state) Decide(time.Time) reconcile.Decision {
+	changes, err := nextStep(s.hub.Snapshot())
+	if err != nil {
+		return reconcile.Decision{Again: recheck}
+	}
+	return reconcile.Decision{Changes: changes[:min(len(changes), imageindex.MaxChanges)]}
+}
+
+func nextStep(now *journal.State) ([]command.Change, error) {
+	holder, annotated, _ := imageindex.Annotation(now) // pushes report an invalid annotation
+	switch {
+	case annotated.InObjects():
+		return updateCopy(now, holder, annotated.CopyOf)
+	case annotated.ID == "":
+		return nil, nil
+	}
+	if _, taken := now.Get(api.Key{Resource: api.Definitions, Name: troupev1.ClusterImages}); taken {
+		return nil, errors.New("the objects belong to a user's CRD")
+	}
+	if err := features.Check(now, features.ClusterImageObjects); err != nil {
+		return nil, err
+	}
+	stored, err := imageindex.Objects(now, annotated.ID)
+	if err != nil {
+		return nil, err
+	}
+	if changes, err := imageindex.ObjectChanges(now, stored, annotated); err != nil || len(changes) > 0 {
+		return changes, err
+	}
+	return updateCopy(now, holder, annotated.ID)
+}
+
+// updateCopy copies the objects to the annotation. If they do not fit, it first locks out older
+// agents, which read only the annotation, and then empties the copy.
+func updateCopy(now *journal.State, holder *corev1.Namespace, id string) ([]command.Change, error) {
+	if now.Count(troupev1.ClusterImages) <= imagecatalog.MaxEntries {
+		stored, err := imageindex.Objects(now, id)
+		if err != nil {
+			return nil, err
+		}
+		if changes, err := imageindex.AnnotationChanges(holder, stored); !errors.Is(err, imagecatalog.ErrFull) {
+			return changes, err
+		}
+	}
+	if changes, err := features.Enable(now, features.ClusterImageObjects); err != nil || len(changes) > 0 {
+		return changes, err
+	}
+	// Without an ID, an older agent that has not exited yet deletes none of its copies.
+	return imageindex.AnnotationChanges(holder, imagecatalog.Catalog{CopyOf: id})
+}

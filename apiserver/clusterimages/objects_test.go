@@ -1,0 +1,54 @@
+package clusterimages
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/api/troupev1"
+)
+
+// migratedCluster has one server, which stores n images. The oldest is app:0.
+func migratedCluster(t *testing.T, n int) (*cluster, *node) {
+	var all []imagecatalog.Entry
+	c := newCluster(t, nil, "server")
+	for i := range n {
+		all = append(all, entry(fmt.Sprint("app:", i), "1"))
+		c.nodes[0].copies = append(c.nodes[0].copies, imagecatalog.Copy{Entry: all[i], Mark: testMark})
+	}
+	c.catalog = imagecatalog.Catalog{ID: "id", CopyOf: "id"}.With(all...)
+	c.refresh(c.nodes...)
+	return c, c.nodes[0]
+}
+
+func TestANewImageCostsOneWriteAndOneReadOfACopy(t *testing.T) {
+	for _, size := range []int{1, 2 * imagecatalog.MaxEntries} {
+		c, n := migratedCluster(t, size)
+		_, err := n.service.Sync(t.Context(), forUnlisted(false))
+		c.must(err)
+		n.copiesRead = 0
+		c.must(n.service.share(t.Context(), []imagecatalog.Entry{web}))
+		v, err := n.service.Sync(t.Context(), forUnlisted(false), web)
+		c.must(err)
+		if len(c.written) != 1 || c.written[0].Resource != troupev1.ClusterImages || n.copiesRead != 1 || len(v.Copies) != size+1 || len(v.Catalog.Images) != size+1 {
+			t.Errorf("with %d images: wrote %v, read %d of %d copies", size, c.written, n.copiesRead, len(v.Copies))
+		}
+	}
+}
+
+func TestTheLimitOfObjects(t *testing.T) {
+	c, n := migratedCluster(t, imagecatalog.MaxObjects)
+	c.must(n.service.share(t.Context(), []imagecatalog.Entry{web}))
+	if !c.lists(web) || c.lists(entry("app:0", "1")) || len(c.catalog.Images) != imagecatalog.MaxObjects {
+		t.Errorf("%d images after the writes %v", len(c.catalog.Images), c.written)
+	}
+}
+
+func TestAnOlderNodeReturnsTheCatalogToTheAnnotation(t *testing.T) {
+	c, n := migratedCluster(t, 2)
+	c.nodeStatus.NodeInfo.KubeletVersion, c.nodeStatus.DeclaredFeatures = "v1.36.8+troupe.old", []string{"Troupe/clusterImages"}
+	c.must(n.service.share(t.Context(), []imagecatalog.Entry{web}))
+	if len(c.written) != 1 || c.catalog.InObjects() || c.catalog.ID != "id" || len(c.catalog.Images) != 3 {
+		t.Errorf("wrote %v: %+v", c.written, c.catalog)
+	}
+}
