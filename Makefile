@@ -56,7 +56,7 @@ endef
 .PHONY: all help build deb dist dist-check nfpm up demo down lab bench docs generate clean clean-cache
 .PHONY: unit test gate test-all slowest format portable vet check vulncheck race race-all integration sim e2e e2e-quick e2e-consul
 .PHONY: soak stress faults containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs storage kernel
-.PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous operator kubectl alerts clients conformance-suite
+.PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous operator kubectl alerts clients conformance-suite control-plane
 
 all: build
 
@@ -342,7 +342,10 @@ lab: build images consul ## start a local three-node cluster with a shell for ea
 	$(call install,$(TEST_NEEDS))
 	@go run ./test/lab/play
 
-bench: build images consul ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (built on first use), …
+control-plane:
+	@test/cached test/bench/controlplane bin/control-plane ./build
+
+bench: build images consul control-plane ## run the benchmarks and compare with baselines: plain containerd, rsync, Kubernetes (needs micromamba), …
 	$(call install,$(TEST_NEEDS) rsync:rsync openssl:openssl wrk:wrk)
 	@go run ./test/bench
 	@go test -tags integration $(ISOLATED) ./netproxy/nft -run '^$$' -bench . -benchtime 2s

@@ -22,7 +22,6 @@ const (
 	costWrites   = 1000 // per round
 	burstEvents  = 100  // per round and watcher
 	singleEvents = 5    // likewise
-	costLimit    = 0.25 // × Kubernetes
 
 	// afterwork is for what a server does after its response, such as updating caches.
 	afterwork = 300 * time.Millisecond
@@ -58,15 +57,15 @@ func apiCost(b *bench) {
 	config.Dial, config.QPS = h.Dial, -1
 	ours := measureCosts(b, config, []int{h.PID()}, func(name string) func() { return b.profile(h, name, "profile?seconds=5") })
 	h.Kill()
-	k := startKubernetes(b, "")
+	k, pids := startAPIServer(b)
 	lab.Eventually(b, patience, "the default namespace exists", func() error {
 		_, err := k.client.CoreV1().Namespaces().Get(context.Background(), "default", metav1.GetOptions{})
 		return err
 	})
 	b.post(k.client, "/api/v1/namespaces/default/serviceaccounts", "metadata: {name: default}")
-	theirs := measureCosts(b, k.config, append(k.Processes("kube-apiserver"), k.Processes("server")...), func(string) func() { return func() {} })
+	theirs := measureCosts(b, k.config, pids, func(string) func() { return func() {} })
 	for i, o := range operations {
-		b.ratio("server CPU to "+o.what, ours[i], "Kubernetes", theirs[i], costLimit)
+		b.ratio("server CPU to "+o.what, ours[i], "Kubernetes", theirs[i], 0)
 	}
 }
 

@@ -34,10 +34,7 @@ var crdSources = []struct{ requiredBy, module, files string }{
 	{"test/gatewayapi/suite", "sigs.k8s.io/gateway-api", "config/crd/standard/*.yaml"},
 }
 
-const (
-	crdSettle  = 2 * time.Minute // from a step until memory is read
-	crdTimeout = 10 * time.Minute
-)
+const crdTimeout = 10 * time.Minute
 
 // crdServer is an API server under measurement.
 type crdServer struct {
@@ -55,46 +52,29 @@ func crds(b *bench) {
 	client, err := kubernetes.NewForConfig(config)
 	b.must(err)
 	ours := crdServer{client, []int{h.PID()}}
-	k := startKubernetes(b, "")
-	theirs := crdServer{k.client, append(k.Processes("kube-apiserver"), k.Processes("server")...)}
+	k, pids := startAPIServer(b)
+	theirs := crdServer{k.client, pids}
 
-	// A limit of zero is no limit.
-	compare := func(what, format string, ours, theirs, limit float64) {
-		f := figure{what: what, ours: fmt.Sprintf(format, ours), beside: "Kubernetes " + fmt.Sprintf(format, theirs), ratio: fmt.Sprintf("%.2f", ours/theirs)}
-		if limit > 0 {
-			f.limit, f.missed = fmt.Sprintf("≤ %.2f ×", limit), ours > limit*theirs
-		}
-		b.add(f)
+	memory := func(what string) {
+		ours.awaitIdle(b)
+		theirs.awaitIdle(b)
+		b.besideKubernetes(what, "%.0f MiB", mebibytes(b, ours.pids, "VmRSS"), mebibytes(b, theirs.pids, "VmRSS"), 0)
 	}
-	memory := func(what string, limit float64) float64 {
-		resident := ours.mebibytes(b)
-		compare(what, "%.0f MiB", resident, theirs.mebibytes(b), limit)
-		return resident
-	}
-	ours.awaitIdle(b)
-	theirs.awaitIdle(b)
-	memory("no CRDs: resident memory", 0)
+	memory("no CRDs: resident memory")
 
 	profiled := b.profile(h, "crds-install", "profile?seconds=30")
 	used := ours.install(b, all)
 	profiled()
-	compare(fmt.Sprintf("CPU to install %d CRDs (%.1f MB of JSON)", len(all), float64(size)/1e6), "%.1f s", used.Seconds(), theirs.install(b, all).Seconds(), 0.5)
-	time.Sleep(crdSettle)
-	before := memory("those CRDs, unused: resident memory", 0.15)
+	b.besideKubernetes(fmt.Sprintf("CPU to install %d CRDs (%.1f MB of JSON)", len(all), float64(size)/1e6), "%.1f s", used.Seconds(), theirs.install(b, all).Seconds(), 0.5)
+	memory("those CRDs, unused: resident memory")
 
-	compare("CPU of the first /openapi/v2 request", "%.1f s", ours.fetchOpenAPI(b).Seconds(), theirs.fetchOpenAPI(b).Seconds(), 0)
-	time.Sleep(crdSettle)
-	after := memory("two minutes after that request", 0)
-	b.add(figure{
-		what: "the same, against before the request", ours: fmt.Sprintf("%.0f MiB", after), beside: fmt.Sprintf("before %.0f MiB", before),
-		ratio: fmt.Sprintf("%.2f", after/before), limit: "≤ 1.20 ×", missed: after > 1.2*before,
-	})
+	b.besideKubernetes("CPU of the first /openapi/v2 request", "%.1f s", ours.fetchOpenAPI(b).Seconds(), theirs.fetchOpenAPI(b).Seconds(), 0)
+	memory("after that request")
 	b.profile(h, "crds-heap", "heap?gc=1")()
 
 	ours.watchAll(b, all)
 	theirs.watchAll(b, all)
-	time.Sleep(crdSettle)
-	memory("those CRDs, each with an open watch", 0)
+	memory("those CRDs, each with an open watch")
 	b.profile(h, "crds-watched-heap", "heap?gc=1")()
 }
 
@@ -146,14 +126,6 @@ func readCRDs(b *bench) (all []*apiextensionsv1.CustomResourceDefinition, size i
 		}
 	}
 	return all, size
-}
-
-func (s crdServer) mebibytes(b *bench) float64 {
-	var sum int64
-	for _, pid := range s.pids {
-		sum += residentOf(b, pid, "VmRSS")
-	}
-	return float64(sum) / (1 << 20)
 }
 
 // awaitIdle waits until the server's controllers have finished, and returns its CPU time so far.

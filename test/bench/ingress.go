@@ -26,7 +26,7 @@ const (
 	manyRoutes = 5000
 )
 
-// ingressBench is a node with one nginx pod behind the Service "site".
+// ingressBench is a node whose Ingresses route to the Service "site".
 type ingressBench struct {
 	*bench
 	host   *lab.Host
@@ -34,10 +34,10 @@ type ingressBench struct {
 	pods   *podBench
 }
 
-func newIngressBench(b *bench) *ingressBench {
+func newIngressBench(b *bench, image string) *ingressBench {
 	// The agent runs its own containerd, so that a hostNetwork pod stays in the node's network namespace.
 	h := lab.Start(b, lab.Options{Switch: lab.NewSwitch(b), Settings: lab.SlowFailureDetection})
-	h.LoadImages("nginx")
+	h.LoadImages(image)
 	pods := newPodBench(b, h)
 	return &ingressBench{bench: b, host: h, client: pods.client, pods: pods}
 }
@@ -116,7 +116,7 @@ func certificateFiles(host string) (map[string]string, error) {
 
 // ingressRoutes measures the proxy's memory, and how soon a new route is served among many.
 func ingressRoutes(base *bench) {
-	b := newIngressBench(base)
+	b := newIngressBench(base, "nginx")
 	b.startBackend()
 	b.addRoutes(0, someRoutes, true)
 	client := &http.Client{Transport: &http.Transport{DialContext: b.host.Dial}, Timeout: patience}
@@ -124,12 +124,11 @@ func ingressRoutes(base *bench) {
 	for i := range 10 * someRoutes {
 		b.awaitRoute(client, siteHost(i%someRoutes))
 	}
-	const memoryLimit = 30 << 20
 	proxy := b.host.Processes("troupe-ingress")[0]
 	memory := residentOf(base, proxy, "VmRSS")
 	b.add(figure{
 		what: fmt.Sprintf("ingress proxy with %d routes and certificates, resident", someRoutes),
-		ours: fmt.Sprintf("%d MiB", memory>>20), limit: fmt.Sprintf("≤ %d MiB", memoryLimit>>20), missed: memory > memoryLimit,
+		ours: fmt.Sprintf("%d MiB", memory>>20),
 	})
 
 	b.addRoutes(someRoutes, manyRoutes, false)

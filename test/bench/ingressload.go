@@ -34,7 +34,7 @@ type contender struct {
 // ingressLoad compares the proxy with Traefik and nginx in front of the same pod. The proxies take
 // turns under wrk. Traefik is measured only if it is on the PATH.
 func ingressLoad(base *bench) {
-	b := newIngressBench(base)
+	b := newIngressBench(base, "nginx")
 	backend := b.startBackend()
 	b.must(b.addRoute("default", "", true))
 	b.addRoutes(0, someRoutes, true)

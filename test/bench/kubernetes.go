@@ -2,10 +2,13 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
@@ -15,7 +18,7 @@ import (
 )
 
 // prebuiltKubernetes is the environment variable that names a directory with Kubernetes'
-// programs, which the benchmarks then do not build. etcd has the name "server" there.
+// programs, which the benchmarks then do not build.
 const prebuiltKubernetes = "TROUPE_BENCH_KUBERNETES"
 
 // rival is Kubernetes itself, on a host of the lab.
@@ -26,22 +29,66 @@ type rival struct {
 	stop   func()
 }
 
-// startKubernetes builds and starts it; with an image it has a kubelet, and metrics.
-func startKubernetes(b *bench, image string) rival {
+// repositoryPath returns the absolute path of a file of this repository.
+func (b *bench) repositoryPath(path string) string {
 	root, err := lab.Root()
 	b.must(err)
-	source, programs := filepath.Join(root, "test/bench/kubernetes"), os.Getenv(prebuiltKubernetes)
-	if programs == "" {
-		programs = filepath.Join(root, ".cache/kubernetes")
-		if said, err := exec.Command("go", "build", "-C", source, "-ldflags=-s -w", "-o", programs+"/", "tool").CombinedOutput(); err != nil {
-			b.Fatalf("build Kubernetes: %v: %s", err, said)
-		}
+	return filepath.Join(root, path)
+}
+
+// installedKubernetes returns the directory of the programs that "make control-plane" installs.
+func installedKubernetes(b *bench) string {
+	programs := b.repositoryPath("bin/control-plane")
+	if _, err := os.Stat(filepath.Join(programs, "kube-apiserver")); err != nil {
+		b.Fatalf("%v: run \"make control-plane\"", err)
 	}
+	return programs
+}
+
+// startAPIServer starts kube-apiserver and etcd, and returns their process IDs too.
+func startAPIServer(b *bench) (rival, []int) {
+	k := startKubernetes(b, builtKubernetes(b), "api")
+	return k, pidsOf(findPrograms(b, k.Host, 1, "kube-apiserver", "etcd"))
+}
+
+// startControlPlane starts a control plane without nodes, and returns once its startup work is done.
+func startControlPlane(b *bench) []program {
+	k := startKubernetes(b, installedKubernetes(b), "control-plane")
+	lab.Eventually(b, patience, "the controllers and the scheduler run", func() error {
+		_, err := k.client.CoreV1().ServiceAccounts("default").Get(context.Background(), "default", metav1.GetOptions{})
+		if err == nil {
+			_, err = k.client.CoordinationV1().Leases("kube-system").Get(context.Background(), "kube-scheduler", metav1.GetOptions{})
+		}
+		return err
+	})
+	time.Sleep(10 * time.Second) // or the controllers' first pass would count as idle CPU usage
+	return findPrograms(b, k.Host, 1, "kube-apiserver", "etcd", "kube-controller-manager", "kube-scheduler")
+}
+
+// builtKubernetes builds current releases from source, and returns their directory. Comparisons
+// of speed use them, because with conda-forge's old etcd kube-apiserver does not serve
+// consistent lists from its cache.
+func builtKubernetes(b *bench) string {
+	if programs := os.Getenv(prebuiltKubernetes); programs != "" {
+		return programs
+	}
+	programs := b.repositoryPath(".cache/kubernetes")
+	build := exec.Command("go", "build", "-C", b.repositoryPath("test/bench/kubernetes"), "-ldflags=-s -w", "-o", programs+"/", "tool")
+	if output, err := build.CombinedOutput(); err != nil {
+		b.Fatalf("build Kubernetes: %v: %s", err, output)
+	}
+	b.must(os.Rename(filepath.Join(programs, "server"), filepath.Join(programs, "etcd")))
+	return programs
+}
+
+// startKubernetes runs the script kubernetes/run on a new host. args are the script's last arguments.
+func startKubernetes(b *bench, programs string, args ...string) rival {
 	h := lab.NewHost(b, lab.Options{})
 	h.Exec("sh", "-ec", "ip link add eth0 type veth peer name eth0p; ip addr add 192.0.2.1/24 dev eth0; ip link set eth0p up; ip link set eth0 up; ip route add default dev eth0")
 	b.must(cgroup.Make("/"+h.Cgroup, runtime.Resources{}))
 	ctx, cancel := context.WithCancel(context.Background())
-	c := h.Command(ctx, "unshare", "--pid", "--kill-child", "--mount-proc", filepath.Join(source, "run"), programs, h.Dir, h.Cgroup, image)
+	c := h.Command(ctx, "unshare", "--pid", "--kill-child", "--mount-proc", b.repositoryPath("test/bench/kubernetes/run"), programs, h.Dir, h.Cgroup)
+	c.Args = append(c.Args, args...)
 	c.Stderr = os.Stderr
 	b.must(c.Start())
 	r := rival{Host: h, config: &rest.Config{Host: "https://127.0.0.1:6443", BearerToken: "bench", Dial: h.Dial, QPS: -1, TLSClientConfig: rest.TLSClientConfig{Insecure: true}}}
@@ -51,10 +98,16 @@ func startKubernetes(b *bench, image string) rival {
 		lab.Eventually(b, patience, "Kubernetes has ended", func() error { return cgroup.Remove("/" + h.Cgroup) })
 	}
 	b.Cleanup(r.stop)
+	var err error
 	r.client, err = kubernetes.NewForConfig(r.config)
 	b.must(err)
 	lab.Eventually(b, patience, "Kubernetes is ready", func() error { return r.client.RESTClient().Get().AbsPath("/readyz").Do(ctx).Error() })
 	return r
+}
+
+// besideKubernetes adds a figure that must stay below limit × that of Kubernetes, unless limit is 0.
+func (b *bench) besideKubernetes(what, format string, ours, theirs, limit float64) {
+	b.add(figure{what: what, ours: fmt.Sprintf(format, ours), beside: "Kubernetes " + fmt.Sprintf(format, theirs)}.withRatio(ours/theirs, limit))
 }
 
 // post creates an object that is written in YAML.

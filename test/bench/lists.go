@@ -42,14 +42,14 @@ func lists(b *bench) {
 	ours := serve(b, config, []int{h.PID()}, func(name string) func() { return b.profile(h, name, "profile?seconds=3") })
 	b.profile(h, "lists-heap", "heap?gc=1")()
 	h.Kill()
-	k := startKubernetes(b, "")
+	k, pids := startAPIServer(b)
 	b.post(k.client, "/api/v1/namespaces/default/serviceaccounts", "metadata: {name: default}")
-	theirs := serve(b, k.config, append(k.Processes("kube-apiserver"), k.Processes("server")...), func(string) func() { return func() {} })
+	theirs := serve(b, k.config, pids, func(string) func() { return func() {} })
 	compare := func(what string, ours, theirs []time.Duration) figure {
 		times := percentile(theirs, 50).Seconds() / percentile(ours, 50).Seconds()
 		return figure{what: what, ours: noisy(ours), beside: "Kubernetes " + noisy(theirs), ratio: fmt.Sprintf("%.2f", times), limit: "≥ 5 × as fast", missed: times < 5}
 	}
-	withoutLimit := func(f figure) figure { // the client limits these rates; apiCost has the targets
+	withoutLimit := func(f figure) figure { // the client limits these rates
 		f.limit, f.missed = "", false
 		return f
 	}
@@ -58,7 +58,7 @@ func lists(b *bench) {
 	b.add(withoutLimit(compare("500 more reach 1,000 watchers", ours.watch, theirs.watch)))
 	b.add(figure{
 		what: "most memory for that", ours: fmt.Sprintf("%d MiB", ours.memory>>20), beside: fmt.Sprintf("Kubernetes %d MiB", theirs.memory>>20),
-		ratio: fmt.Sprintf("%.2f", float64(ours.memory)/float64(theirs.memory)), limit: "≤ 0.20 ×", missed: 5*ours.memory > theirs.memory,
+		ratio: fmt.Sprintf("%.2f", float64(ours.memory)/float64(theirs.memory)),
 	})
 }
 

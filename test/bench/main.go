@@ -1,6 +1,6 @@
 // Command bench measures Troupe and prints each figure next to a baseline, such as bare
 // containerd or the disk's fsync rate. Ratios carry over to other hardware better than
-// times do. It needs root and the output of "make build images".
+// times do. It needs root and the output of "make build images control-plane".
 package main
 
 import (
@@ -32,6 +32,9 @@ func main() {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(2)
 	}
+	// The measured programs inherit the environment, and must run with their defaults.
+	os.Unsetenv("GOGC")
+	os.Unsetenv("GOMEMLIMIT")
 	b := &bench{profiles: *profiles}
 	ok := b.run(interruptContext(), selected)
 	b.print()
@@ -71,7 +74,7 @@ var measures = []measure{
 	{"writes", writes},
 	{"names", names},
 	{"endpoints", freshNames},
-	{"idle", idle},
+	{"node in use", nodeInUse},
 	{"memory of pods", podMemory},
 	{"machines", machines},
 	{"starvation", starvation},
@@ -82,8 +85,8 @@ var measures = []measure{
 	{"neighbours on shared cores", neighbours(false)},
 	{"neighbours on exclusive cores", neighbours(true)},
 	{"CRDs", crds},
-	{"volumes with large files", volumes(largeFiles, 0.5)},
-	{"volumes with small files", volumes(smallFiles, 0)},
+	{"volumes with large files", volumes(largeFiles)},
+	{"volumes with small files", volumes(smallFiles)},
 	{"lists", lists},
 	{"api cost", apiCost},
 	{"hollow nodes", hollowNodes},
@@ -116,6 +119,15 @@ type figure struct {
 	missed                           bool
 }
 
+// withRatio sets the figure's ratio to its baseline, and its upper limit unless that is 0.
+func (f figure) withRatio(ratio, limit float64) figure {
+	f.ratio = fmt.Sprintf("%.2f", ratio)
+	if limit > 0 {
+		f.limit, f.missed = fmt.Sprintf("≤ %.2f ×", limit), ratio > limit
+	}
+	return f
+}
+
 // bench collects figures.
 type bench struct {
 	lab.TB   // of the measure that runs
@@ -144,13 +156,10 @@ func (b *bench) run(ctx context.Context, all []measure) bool {
 	return ok
 }
 
-// ratio adds a figure whose median has to stay below limit × that of what stands beside it.
+// ratio adds a figure whose median must stay below limit × the baseline's, unless limit is 0.
 func (b *bench) ratio(what string, ours []time.Duration, name string, beside []time.Duration, limit float64) {
 	r := float64(percentile(ours, 50)) / float64(percentile(beside, 50))
-	b.add(figure{
-		what: what, ours: noisy(ours), beside: name + " " + noisy(beside),
-		ratio: fmt.Sprintf("%.2f", r), limit: fmt.Sprintf("≤ %.2f ×", limit), missed: r > limit,
-	})
+	b.add(figure{what: what, ours: noisy(ours), beside: name + " " + noisy(beside)}.withRatio(r, limit))
 }
 
 // shown adds a figure that has no limit.

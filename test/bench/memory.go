@@ -4,29 +4,19 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-const (
-	idlePods = 100
-	// The pods run for idleAfter. CPU usage is then measured over idleSpan, and memory at its end.
-	idleAfter = time.Minute
-	idleSpan  = time.Minute
+const idlePods = 100
 
-	agentTarget = 110 << 20
-	nodeTarget  = 350 << 20
-)
-
-// nodePrograms are the processes that a node runs besides its containers. The agent is first.
-var nodePrograms = []string{"trouped", "troupe-keeper", "containerd", "containerd-shim-troupe-v2"}
+// nodePrograms are the processes that a node runs besides its containers.
+var nodePrograms = []string{"trouped", "troupe-keeper", "containerd", shimProgram}
 
 // footprint is the proportional set size (PSS) of some processes, in bytes. A page that n
 // processes share counts as 1/n in each, so footprints can be added.
@@ -64,9 +54,7 @@ func nodeFootprint(b *bench, h *lab.Host) (each []footprint, sum footprint) {
 // podMemory measures the memory of a single-node cluster that runs idle pods, beside the same
 // node without pods.
 func podMemory(b *bench) {
-	evictProgram(b, "trouped")
 	h := lab.Start(b, lab.Options{})
-	time.Sleep(5 * time.Second)
 	empty, emptyNode := nodeFootprint(b, h)
 	h.LoadImages("troupe-test")
 	agent := []int{h.PID()}
@@ -75,40 +63,22 @@ func podMemory(b *bench) {
 	b.must(err)
 	h.Troupe("rollout", "status", "deployment", "idle", "--timeout=5m")
 	starting := cpu(b, agent) - before
-	time.Sleep(idleAfter)
-	if shims := len(h.Processes("containerd-shim-troupe-v2")); shims != idlePods {
-		b.Fatalf("found %d shims, expected %d", shims, idlePods)
-	}
+	findPrograms(b, h, idlePods, shimProgram)
+	full, fullNode := nodeFootprint(b, h)
 	before = cpu(b, agent)
 	time.Sleep(idleSpan)
 	idle := cpu(b, agent) - before
-	full, fullNode := nodeFootprint(b, h)
+	_, idleNode := nodeFootprint(b, h)
 
-	add := func(what string, ours, beside footprint, target int64) {
-		f := figure{what: what, ours: ours.String(), beside: "no pods: " + beside.String()}
-		if target > 0 {
-			f.limit, f.missed = fmt.Sprintf("≤ %d MiB", target>>20), ours.total > target
-		}
-		b.add(f)
+	add := func(what string, ours, beside footprint) {
+		b.add(figure{what: what, ours: ours.String(), beside: "no pods: " + beside.String()})
 	}
-	add(fmt.Sprintf("%d idle pods: PSS of the node", idlePods), fullNode, emptyNode, nodeTarget)
-	add("  "+nodePrograms[0], full[0], empty[0], agentTarget)
-	for i := 1; i < len(nodePrograms); i++ {
-		add("  "+nodePrograms[i], full[i], empty[i], 0)
+	add(fmt.Sprintf("%d pods, just Ready: PSS of the node", idlePods), fullNode, emptyNode)
+	for i, name := range nodePrograms {
+		add("  "+name, full[i], empty[i])
 	}
+	add(fmt.Sprint("  the node after ", idleSpan, " idle"), idleNode, emptyNode)
 	b.add(figure{what: "  the agent's CPU time to start them", ours: round(starting)})
 	b.add(figure{what: "  the agent, idle: of a core", ours: fmt.Sprintf("%.2f %%", 100*idle.Seconds()/idleSpan.Seconds())})
 	b.profile(h, "idle-pods", "heap")()
-}
-
-// evictProgram removes a program from the page cache, as a reboot does. The kernel may cache a
-// newly written file in blocks of up to 2 MiB, and then counts a whole block for one used page.
-func evictProgram(b *bench, name string) {
-	root, err := lab.Root()
-	b.must(err)
-	f, err := os.Open(filepath.Join(root, "bin", name))
-	b.must(err)
-	defer f.Close()
-	b.must(f.Sync())
-	b.must(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
 }

@@ -37,7 +37,7 @@ spec:
 
 // scaling measures how soon a load that doubles gets a second pod.
 func scaling(b *bench) {
-	k := startKubernetes(b, lab.Image(b, "troupe-test"))
+	k := startKubernetes(b, builtKubernetes(b), "node", lab.Image(b, "troupe-test"))
 	k.serveMetrics(b)
 	theirs := doubled(b, k.client)
 	k.stop()

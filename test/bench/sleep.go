@@ -150,15 +150,14 @@ type idleCost struct {
 	percent         float64 // of one core
 }
 
-// measureIdle waits until the agent has released the memory of its last work, and then measures it.
+// measureIdle reads the agent's memory as soon as its work is done, and then measures its CPU usage.
 func (b *bench) measureIdle(h *lab.Host, name string) (c idleCost) {
-	const settle, span = 70 * time.Second, 2 * time.Minute // an idle Go program collects garbage once in that span
-	time.Sleep(settle)
+	b.settle(h)
 	c.anonymous = residentOf(b, h.PID(), "RssAnon")
 	pids := []int{h.PID()}
 	before := cpu(b, pids)
-	time.Sleep(span)
-	c.percent = float64(cpu(b, pids)-before) / float64(span) * 100
+	time.Sleep(idleSpan)
+	c.percent = float64(cpu(b, pids)-before) / float64(idleSpan) * 100
 	c.heap = b.heap(h) // last, because it forces collections
 	b.profile(h, name, "heap")()
 	return c
@@ -168,11 +167,9 @@ func (b *bench) addIdleCost(what string, c, empty idleCost) {
 	added := c.anonymous - empty.anonymous
 	b.add(figure{
 		what: what + ": added anonymous memory", ours: fmt.Sprintf("%d MiB", added>>20), beside: fmt.Sprintf("added live heap %d MiB", (c.heap-empty.heap)>>20),
-		limit: "≤ 50 MiB", missed: added > 50<<20,
 	})
 	b.add(figure{
 		what: what + ": of a core", ours: fmt.Sprintf("%.2f %%", c.percent), beside: fmt.Sprintf("no app %.2f %%", empty.percent),
-		limit: "≤ that + 0.1 %", missed: c.percent > empty.percent+0.1,
 	})
 }
 

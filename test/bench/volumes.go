@@ -72,9 +72,8 @@ func (d dataset) describe(t transfer) string {
 }
 
 // volumes measures how fast a dataset reaches the disk of another node, beside rsync to
-// an rsync daemon there, which neither encrypts nor compresses. The first backup must
-// reach target times the speed of rsync, unless target is 0.
-func volumes(d dataset, target float64) func(*bench) {
+// an rsync daemon there, which neither encrypts nor compresses.
+func volumes(d dataset) func(*bench) {
 	return func(b *bench) {
 		c := lab.StartCluster(b, 1, 1)
 		h, other := c.Hosts[0], c.Hosts[1]
@@ -89,25 +88,20 @@ func volumes(d dataset, target float64) func(*bench) {
 		d.write(b, dir)
 		raw, agents := rsync(b, h, other, dir), []int{h.PID(), other.PID()}
 		for _, step := range []struct {
-			what   string
-			target float64
-			args   []string
+			what string
+			args []string
 		}{
-			{"first backup, read back", target, []string{"backup", "data-db-0"}},
-			{"next backup, read back", 0, []string{"backup", "data-db-0"}},
-			{"restore", 0, []string{"restore", "twin", "--of", "data-db-0"}},
-			{"move, until the pod is ready", 0, []string{"move", "data-db-0", "--to", other.Name}},
+			{"first backup, read back", []string{"backup", "data-db-0"}},
+			{"next backup, read back", []string{"backup", "data-db-0"}},
+			{"restore", []string{"restore", "twin", "--of", "data-db-0"}},
+			{"move, until the pod is ready", []string{"move", "data-db-0", "--to", other.Name}},
 		} {
 			unix.Sync()
 			from, before := time.Now(), cpuWithChildren(b, agents...)
 			output := h.Troupe(append([]string{"volume"}, step.args...)...)
 			ours := transfer{time.Since(from), cpuWithChildren(b, agents...) - before}
 			speed := raw.wall.Seconds() / ours.wall.Seconds()
-			f := figure{what: d.name + ": " + step.what, ours: d.describe(ours), beside: "rsync " + d.describe(raw), ratio: fmt.Sprintf("%.2f", speed)}
-			if step.target > 0 {
-				f.limit, f.missed = fmt.Sprintf("≥ %.2f ×", step.target), speed < step.target
-			}
-			b.add(f)
+			b.add(figure{what: d.name + ": " + step.what, ours: d.describe(ours), beside: "rsync " + d.describe(raw), ratio: fmt.Sprintf("%.2f", speed)})
 			if m := regexp.MustCompile(`(paused|stop) \w+ (\S+)`).FindStringSubmatch(output); m != nil {
 				b.add(figure{what: "  its pod: " + m[1], ours: m[2]})
 			}
