@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -67,6 +69,7 @@ type file interface {
 // is missing (os.ErrNotExist), corrupt (errCorrupt) or another node's. The replica is then empty, but
 // has the last position that could be read.
 func (c *checkpoint) load(empty replica) (r replica, truncated bool, err error) {
+	c.removeTempFiles()
 	f, err := os.OpenFile(c.path, os.O_RDWR, 0)
 	if err != nil {
 		return empty, false, err
@@ -224,12 +227,12 @@ var errFailing = errors.New("a recent write failed")
 // rewrite atomically replaces the file with a base of r.
 func (c *checkpoint) rewrite(r replica) (err error) {
 	dir := filepath.Dir(c.path)
-	f, err := os.CreateTemp(dir, filepath.Base(c.path)+".new-*") // 0600
+	f, err := os.CreateTemp(dir, c.tempPrefix()) // 0600
 	if err != nil {
 		return err
 	}
 	defer func() {
-		if err != nil {
+		if c.file != f { // after the rename, f must stay open so that it can be invalidated
 			err = errors.Join(err, f.Close(), os.Remove(f.Name()))
 		}
 	}()
@@ -264,14 +267,29 @@ func (c *checkpoint) rewrite(r replica) (err error) {
 	if err := os.Rename(f.Name(), c.path); err != nil {
 		return err
 	}
+	if err = syncDir(dir); err != nil {
+		err = errors.Join(err, c.invalidate()) // a host crash could bring the previous file back
+	}
 	c.closeFile()
 	c.file, c.size = f, int64(len(checkpointMagic))+frames.size
 	c.baseSize, c.lastSeq = c.size, r.at.Seq
-	d, err := os.Open(dir)
-	if err != nil {
-		return nil //nolint:nilerr // the file itself is complete
+	return err
+}
+
+// syncDir is a variable so that tests can make it fail.
+var syncDir = atomicfile.SyncDir
+
+func (c *checkpoint) tempPrefix() string { return filepath.Base(c.path) + ".new-" }
+
+// removeTempFiles deletes the files of rewrites that a crash interrupted. It is best effort.
+func (c *checkpoint) removeTempFiles() {
+	dir := filepath.Dir(c.path)
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), c.tempPrefix()) {
+			_ = os.Remove(filepath.Join(dir, e.Name()))
+		}
 	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // append adds u to the file, and fsyncs if sync is set.

@@ -1,0 +1,39 @@
+package feed
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+)
+
+func TestAFailedDirectorySyncInvalidatesTheCheckpoint(t *testing.T) {
+	k := keep(t)
+	k.c.path = filepath.Join(t.TempDir(), "checkpoint")
+	original := syncDir
+	t.Cleanup(func() { syncDir = original })
+	syncDir = func(string) error { return syscall.EIO }
+	if err := k.take(baseOf(5, of(3, "pods", "a", "1"))); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := k.loaded(); !errors.Is(err, errCorrupt) {
+		t.Errorf("load: %v, want an invalidated checkpoint", err)
+	}
+}
+
+func TestLoadRemovesAnInterruptedRewrite(t *testing.T) {
+	k := keep(t)
+	k.c.path = filepath.Join(t.TempDir(), "checkpoint")
+	defer k.c.closeFile()
+	leftover := k.c.path + ".new-123"
+	if err := errors.Join(k.take(baseOf(5)), os.WriteFile(leftover, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := k.loaded(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(leftover); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("%s is still there: %v", leftover, err)
+	}
+}
