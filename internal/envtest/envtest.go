@@ -72,7 +72,8 @@ func goDirectories() (map[string]string, error) {
 	case err != nil:
 		return nil, fmt.Errorf("go env: %w", err)
 	}
-	return settings, json.Unmarshal(out, &settings)
+	err = json.Unmarshal(out, &settings)
+	return settings, err
 }
 
 // Isolated reports whether the process runs under test/isolate.

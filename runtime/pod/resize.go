@@ -59,7 +59,8 @@ func (g Grant) String() string {
 
 // ParseGrant reads what String wrote; false: a container of an older agent has none.
 func ParseGrant(text string) (g Grant, ok bool) {
-	return g, json.Unmarshal([]byte(text), &g) == nil
+	err := json.Unmarshal([]byte(text), &g)
+	return g, err == nil
 }
 
 // Equal tells whether both are the same, however they are written.

@@ -263,5 +263,6 @@ func readIndexRoundTrip(conn net.Conn) (response, error) {
 	if _, err := conn.Write([]byte{1}); err != nil {
 		return reply, err
 	}
-	return reply, receive(conn, &reply)
+	err := receive(conn, &reply)
+	return reply, err
 }
