@@ -234,7 +234,7 @@ func (cell *actorCell) receive(next actor.ReceiverFunc) actor.ReceiverFunc {
 		defer func() {
 			reason := recover()
 			if reason != nil {
-				cell.recordPanic(reason, original)
+				cell.recordPanic(reason, mailbox.Peek(original))
 			}
 			if _, last := original.(*actor.Stopped); last {
 				cell.markStopped()

@@ -568,6 +568,25 @@ func TestPanicOfWorkIsThePanicOfItsActor(t *testing.T) {
 	})
 }
 
+func TestAPanicAtAResultOfWorkNamesTheResult(t *testing.T) {
+	run(t, func(j *journal) supervise.Node {
+		return supervise.Group("node", supervise.OneForOne, minute, supervise.Leaf("x", "", func() actor.Actor {
+			work, inner := mailbox.Real().New(), j.scripted("x")()
+			return actor.ReceiveFunc(func(ctx actor.Context) {
+				if ctx.Message() == "work" {
+					work.Go(ctx, func(context.Context) any { return crash{errBoom} })
+				}
+				inner.Receive(ctx)
+			})
+		}))
+	}, func(w *world) {
+		w.tell("node/x", "work")
+		if got := w.status("node/x").LastMessage; got != "supervise_test.crash" {
+			t.Errorf("the message is %q", got)
+		}
+	})
+}
+
 func TestStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		system := supervise.NewSystem(nil)
