@@ -13,7 +13,7 @@ import (
 // nodeInfo is a node with its pods and their resource usage.
 type nodeInfo struct {
 	name     string
-	index    int          // stable, in order of creation; indexes topology.domainOf
+	index    int          // unique among the cached nodes; indexes topology.domainOf
 	node     *corev1.Node // nil if the Node does not exist
 	used     fit.Used[api.Key]
 	pods     map[api.Key]*podInfo
@@ -49,11 +49,23 @@ func (s *state) ensureNodeInfo(name string) *nodeInfo {
 	ni := s.nodes[name]
 	if ni == nil {
 		ni = &nodeInfo{name: name, index: len(s.sortedNodes), used: fit.New[api.Key](), pods: map[api.Key]*podInfo{}}
+		if last := len(s.freeIndexes) - 1; last >= 0 {
+			ni.index, s.freeIndexes = s.freeIndexes[last], s.freeIndexes[:last]
+		}
 		s.nodes[name] = ni
 		i, _ := slices.BinarySearchFunc(s.sortedNodes, name, func(ni *nodeInfo, name string) int { return cmp.Compare(ni.name, name) })
 		s.sortedNodes = slices.Insert(s.sortedNodes, i, ni)
 	}
 	return ni
+}
+
+// dropIfUnused removes a deleted node from the cache once no pod or VolumeAttachment refers to it.
+func (s *state) dropIfUnused(ni *nodeInfo) {
+	if ni.node == nil && len(ni.pods) == 0 && len(ni.attached) == 0 {
+		delete(s.nodes, ni.name)
+		s.sortedNodes = slices.DeleteFunc(s.sortedNodes, func(other *nodeInfo) bool { return other == ni })
+		s.freeIndexes = append(s.freeIndexes, ni.index)
+	}
 }
 
 // recompute refreshes the cached fields after a change to ni.node or ni.used.

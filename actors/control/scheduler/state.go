@@ -48,6 +48,7 @@ type state struct {
 	instance       string // the reporting instance of Events
 	nodes          map[string]*nodeInfo
 	sortedNodes    []*nodeInfo // by name
+	freeIndexes    []int       // the nodeInfo.index values of dropped nodes
 	nextStartIndex int         // where in sortedNodes the next search starts
 	nodeCount      int         // the entries of nodes whose Node exists
 	images         map[string]imageSizes
@@ -102,7 +103,7 @@ type assignment struct {
 func (s *state) Reset() {
 	s.nodes, s.sortedNodes, s.nodeCount, s.images = map[string]*nodeInfo{}, nil, 0, map[string]imageSizes{}
 	s.podIndex, s.countIndex, s.termIndex = labelIndex[*podInfo]{}, labelIndex[*podCount]{}, labelIndex[*existingTerm]{}
-	s.attachments = map[string]*nodeInfo{}
+	s.attachments, s.freeIndexes = map[string]*nodeInfo{}, nil
 	s.services, s.serviceIndex = map[api.Key]*serviceSelector{}, labelIndex[*serviceSelector]{}
 	s.assigned, s.priorityCounts = map[api.Key]assignment{}, map[int32]int{}
 	s.activeQueue, s.unschedulable, s.nominated = map[api.Key]queueOrder{}, map[api.Key]unschedulablePod{}, map[api.Key]nomination{}
@@ -147,6 +148,7 @@ func (s *state) updateObject(key api.Key, object api.Object) {
 			s.requeueAll()
 		}
 		ni.node = node
+		s.dropIfUnused(ni)
 	case "pods":
 		pod, _ := object.(*corev1.Pod)
 		s.updatePod(key, pod)
@@ -214,7 +216,7 @@ func (s *state) assign(key api.Key, pod *corev1.Pod, node string) {
 		return
 	}
 	s.unassignAndRequeue(key)
-	s.addPod(ni, key, s.newPodInfo(pod))
+	s.addPod(s.ensureNodeInfo(node), key, s.newPodInfo(pod)) // unassigning may have dropped ni
 	s.podsChanged = true
 	s.assigned[key] = at
 	s.priorityCounts[at.priority]++
@@ -234,6 +236,7 @@ func (s *state) unassign(key api.Key) string {
 		return ""
 	}
 	s.releaseTerms(s.removePod(s.nodes[at.node], key))
+	s.dropIfUnused(s.nodes[at.node])
 	delete(s.assigned, key)
 	if s.priorityCounts[at.priority]--; s.priorityCounts[at.priority] == 0 {
 		delete(s.priorityCounts, at.priority)

@@ -100,6 +100,7 @@ func (s *state) updateAttachment(name string, a *storagev1.VolumeAttachment) {
 	if old := s.attachments[name]; old != nil {
 		delete(old.attached, name)
 		delete(s.attachments, name)
+		s.dropIfUnused(old)
 	}
 	if s.storageChanged = s.storageChanged || a == nil; a == nil || a.Spec.Source.PersistentVolumeName == nil {
 		return
