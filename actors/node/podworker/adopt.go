@@ -30,7 +30,7 @@ func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	effects := append(s.adopt(m.Found.Containers), s.spawnProbes()...)
 	for _, c := range m.Found.Containers {
 		if s.children[c.Name] == nil {
-			effects = append(effects, discard{c.ID})
+			effects = append(effects, removeContainer{c.ID})
 		}
 	}
 	if s.deleted() {

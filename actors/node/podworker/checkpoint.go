@@ -32,7 +32,7 @@ func (s *state) saveCheckpoint(now time.Time) []effect {
 		return nil
 	}
 	s.checkpoint = checkpoint{killAt: s.termination.killAt, entries: done, writing: true}
-	return []effect{saveEnding{end}}
+	return []effect{writeCheckpoint{end}}
 }
 
 // checkpointSaved handles the end of a write, whether or not it succeeded.
@@ -48,7 +48,7 @@ func (s *state) checkpointSaved(now time.Time) []effect {
 }
 
 // checkpointLoaded resumes termination with the remaining grace period, or starts it if nothing was saved.
-func (s *state) checkpointLoaded(m endingLoaded, now time.Time) []effect {
+func (s *state) checkpointLoaded(m checkpointRead, now time.Time) []effect {
 	if s.phase != stopping || s.termination.phase != loadingCheckpoint {
 		return nil
 	}

@@ -35,8 +35,8 @@ func TestHowFarAnEndHasComeIsWrittenDown(t *testing.T) {
 	// A restarted agent resumes from the checkpoint.
 	next := scene(stopping, "side s started", "main c started", "main d started")
 	next.pod.DeletionTimestamp = s.pod.DeletionTimestamp
-	todo := next.checkpointLoaded(endingLoaded{end: pod.Ending{Left: 4 * time.Second, Hooked: []string{"c", "x"}, Signaled: []string{"d"}}, ok: true}, noon)
-	if got, want := line(todo), "stop d 4s signaled, stop c 4s hooked, wait 4s graceOver"; got != want {
+	todo := next.checkpointLoaded(checkpointRead{end: pod.Ending{Left: 4 * time.Second, Hooked: []string{"c", "x"}, Signaled: []string{"d"}}, ok: true}, noon)
+	if got, want := line(todo), "stop d 4s signaled, stop c 4s hooked, wait 4s gracePeriodExpired"; got != want {
 		t.Errorf("in another life:\n got  %s\n want %s", got, want)
 	}
 }
@@ -50,7 +50,7 @@ func TestNothingIsToldBeforeItIsKnownWhatWasDone(t *testing.T) {
 	if got := line(s.updatePod(pod.Desired{Pod: p}, noon)); got != "" {
 		t.Errorf("while it is read: %s", got)
 	}
-	if got := line(s.checkpointLoaded(endingLoaded{end: pod.Ending{Left: time.Minute, Signaled: []string{"c"}}, ok: true}, noon)); got != "stop c 2s signaled" {
+	if got := line(s.checkpointLoaded(checkpointRead{end: pod.Ending{Left: time.Minute, Signaled: []string{"c"}}, ok: true}, noon)); got != "stop c 2s signaled" {
 		t.Errorf("when it is: %s", got)
 	}
 }

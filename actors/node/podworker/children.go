@@ -98,13 +98,13 @@ func (s *state) childStarted(name string, now time.Time) []effect {
 	for n := max(count-1, 0); n <= count+2; n++ {
 		ids = append(ids, pod.ContainerID(s.pod.UID, name, uint32(n)))
 	}
-	return append(s.resetProbes(name), search{name, ids})
+	return append(s.resetProbes(name), lookupContainers{name, ids})
 }
 
 // containersFound handles the result of the lookup for a restarted worker.
-func (s *state) containersFound(m searched, now time.Time) []effect {
+func (s *state) containersFound(m lookupResult, now time.Time) []effect {
 	if m.err != nil {
-		return []effect{s.retryRuntime(searchAgain{search{m.name, m.ids}})}
+		return []effect{s.retryRuntime(lookupRetry{lookupContainers{m.name, m.ids}})}
 	}
 	s.runtimeFailures = 0
 	return s.sendRun(m.name, m.found, now)

@@ -34,7 +34,7 @@ func TestTheDeadline(t *testing.T) {
 	if got := line(s.deadlineExpired(was, noon)); got != "" {
 		t.Errorf("the former deadline: %s", got)
 	}
-	if got := line(s.deadlineExpired(s.armedDeadline, noon)); got != "DeadlineExceeded, loadEnding" || s.phase != stopping {
+	if got := line(s.deadlineExpired(s.armedDeadline, noon)); got != "DeadlineExceeded, readCheckpoint" || s.phase != stopping {
 		t.Errorf("it is over: %s", got)
 	}
 	if got := line(s.deadlineExpired(s.armedDeadline, noon)); got != "" {
@@ -57,5 +57,5 @@ func TestAClockAheadDoesNotShortenTheDeadline(t *testing.T) {
 	expect("after the correction", s.deadlineExpired(s.armedDeadline, began.Add(time.Hour)), "wait 4h0m0s expired")
 	*s.pod.Spec.ActiveDeadlineSeconds = 4 * 3600
 	expect("a new limit after a step", s.armDeadline(clocktest.Stepped(began.Add(2*time.Hour), ahead)), "wait 2h0m0s expired")
-	expect("at the limit", s.deadlineExpired(s.armedDeadline, clocktest.Stepped(began.Add(4*time.Hour), ahead)), "DeadlineExceeded, loadEnding")
+	expect("at the limit", s.deadlineExpired(s.armedDeadline, clocktest.Stepped(began.Add(4*time.Hour), ahead)), "DeadlineExceeded, readCheckpoint")
 }

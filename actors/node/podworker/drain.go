@@ -20,8 +20,8 @@ type requestDrain struct{ request ingress.Drain }
 
 func (requestDrain) effect() {}
 
-// drainAgain is the worker's timer for the next step of a drain.
-type drainAgain struct{ epoch uint64 }
+// drainDue is the worker's timer for the next step of a drain.
+type drainDue struct{ epoch uint64 }
 
 // drain delays the stop signal while the ingress proxies have requests in flight to the pod.
 // The grace period runs meanwhile, and ends at killAt.
@@ -33,7 +33,7 @@ func (s *state) drain(killAt, now time.Time) []effect {
 		return s.stopContainers(killAt, now)
 	}
 	s.termination.phase, s.termination.killAt = draining, killAt
-	return []effect{requestDrain{ingress.Drain{Pod: api.KeyOf(s.pod), UID: s.pod.UID, Addr: addr}}, wait{min(left, drainRetry), drainAgain{s.epoch}}}
+	return []effect{requestDrain{ingress.Drain{Pod: api.KeyOf(s.pod), UID: s.pod.UID, Addr: addr}}, wait{min(left, drainRetry), drainDue{s.epoch}}}
 }
 
 func (s *state) drainAgain(epoch uint64, now time.Time) []effect {

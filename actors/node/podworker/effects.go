@@ -19,54 +19,54 @@ type (
 		name    string
 		message any
 	}
-	search struct { // look up a restarted child's containers in the runtime
+	lookupContainers struct { // look up a restarted child's containers in the runtime
 		name string
 		ids  []string
 	}
-	runSandbox    struct{ spec container.SandboxSpec }
-	seekSandbox   struct{} // inspect the sandbox
-	removeSandbox struct{}
-	purge         struct { // remove the previous sandbox's init containers
+	runSandbox     struct{ spec container.SandboxSpec }
+	inspectSandbox struct{} // inspect the sandbox
+	removeSandbox  struct{}
+	purge          struct { // remove the previous sandbox's init containers
 		ids   []string
 		epoch uint64
 	}
-	mount      struct{}
-	unmount    struct{}
-	withdraw   struct{}                 // remove the pod from the Service rules
-	dismiss    struct{}                 // stop all child actors
-	loadEnding struct{}                 // read the termination checkpoint
-	saveEnding struct{ end pod.Ending } // write the termination checkpoint
-	removeDisk struct{}                 // remove the pod's logs and checkpoint
-	discard    struct{ id string }      // remove a container that is not in the spec
-	report     struct {                 // send the pod's status to the parent
+	mount           struct{}
+	unmount         struct{}
+	withdraw        struct{}                 // remove the pod from the Service rules
+	stopChildren    struct{}                 // stop all child actors
+	readCheckpoint  struct{}                 // read the termination checkpoint
+	writeCheckpoint struct{ end pod.Ending } // write the termination checkpoint
+	removeFiles     struct{}                 // remove the pod's logs and checkpoint
+	removeContainer struct{ id string }      // remove a container that is not in the spec
+	report          struct {                 // send the pod's status to the parent
 		status *corev1.PodStatus
 		number uint64
 	}
-	recordEvent struct{ kind, reason, message string }
-	ended       struct{} // notify the parent that a deleted pod is cleaned up
-	wait        struct { // send a message to this worker after a delay
+	recordEvent     struct{ kind, reason, message string }
+	reportCleanedUp struct{} // notify the parent that a deleted pod is cleaned up
+	wait            struct { // send a message to this worker after a delay
 		delay   time.Duration
 		message any
 	}
 )
 
-func (spawn) effect()         {}
-func (spawnProbe) effect()    {}
-func (send) effect()          {}
-func (search) effect()        {}
-func (runSandbox) effect()    {}
-func (seekSandbox) effect()   {}
-func (removeSandbox) effect() {}
-func (purge) effect()         {}
-func (mount) effect()         {}
-func (unmount) effect()       {}
-func (withdraw) effect()      {}
-func (dismiss) effect()       {}
-func (loadEnding) effect()    {}
-func (saveEnding) effect()    {}
-func (removeDisk) effect()    {}
-func (discard) effect()       {}
-func (report) effect()        {}
-func (recordEvent) effect()   {}
-func (ended) effect()         {}
-func (wait) effect()          {}
+func (spawn) effect()            {}
+func (spawnProbe) effect()       {}
+func (send) effect()             {}
+func (lookupContainers) effect() {}
+func (runSandbox) effect()       {}
+func (inspectSandbox) effect()   {}
+func (removeSandbox) effect()    {}
+func (purge) effect()            {}
+func (mount) effect()            {}
+func (unmount) effect()          {}
+func (withdraw) effect()         {}
+func (stopChildren) effect()     {}
+func (readCheckpoint) effect()   {}
+func (writeCheckpoint) effect()  {}
+func (removeFiles) effect()      {}
+func (removeContainer) effect()  {}
+func (report) effect()           {}
+func (recordEvent) effect()      {}
+func (reportCleanedUp) effect()  {}
+func (wait) effect()             {}

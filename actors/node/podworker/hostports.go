@@ -9,12 +9,12 @@ import (
 )
 
 // createSandbox checks a pod's host ports first, because the sandbox installs their rules.
-func createSandbox(ctx context.Context, c Config, p *corev1.Pod, spec container.SandboxSpec) sandboxMade {
+func createSandbox(ctx context.Context, c Config, p *corev1.Pod, spec container.SandboxSpec) sandboxCreated {
 	if c.CheckPorts != nil {
 		if err := c.CheckPorts(p); err != nil {
-			return sandboxMade{err: err}
+			return sandboxCreated{err: err}
 		}
 	}
 	s, err := c.Runtime.RunSandbox(ctx, spec)
-	return sandboxMade{s, err}
+	return sandboxCreated{s, err}
 }

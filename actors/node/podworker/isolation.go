@@ -19,7 +19,7 @@ type isolation struct {
 
 type (
 	isolate      struct{}
-	isolateAgain struct {
+	isolateRetry struct {
 		epoch   uint64
 		attempt int
 	}
@@ -34,10 +34,10 @@ func (s *state) needsIsolation() bool {
 
 func (s *state) isolate() []effect {
 	s.isolation.attempts++
-	return []effect{isolate{}, wait{backoff(s.isolation.attempts), isolateAgain{s.epoch, s.isolation.attempts}}}
+	return []effect{isolate{}, wait{backoff(s.isolation.attempts), isolateRetry{s.epoch, s.isolation.attempts}}}
 }
 
-func (s *state) isolateAgain(m isolateAgain) []effect {
+func (s *state) isolateAgain(m isolateRetry) []effect {
 	if m.epoch != s.epoch || m.attempt != s.isolation.attempts || !s.needsIsolation() {
 		return nil
 	}

@@ -45,43 +45,43 @@ type worker struct {
 // Results of asynchronous calls, and timers, that the worker sends to itself. A message with an outdated
 // epoch is ignored. The type names appear in traces and in `troupe actors`.
 type (
-	sandboxMade struct {
+	sandboxCreated struct {
 		sandbox container.Sandbox
 		err     error
 	}
-	sandboxSeen struct {
+	sandboxInspected struct {
 		generation uint64
 		sandbox    *container.Sandbox
 		err        error
 	}
-	cleared struct { // the result of purge
+	purged struct { // the result of purge
 		ids   []string
 		epoch uint64
 		err   error
 	}
 	sandboxRemoved struct{ err error }
-	diskRemoved    struct{ err error }
-	endingLoaded   struct {
+	filesRemoved   struct{ err error }
+	checkpointRead struct {
 		end pod.Ending
 		ok  bool
 	}
-	searched struct {
+	lookupResult struct {
 		name  string
 		ids   []string
 		found []container.Container
 		err   error
 	}
-	endingSaved  struct{}
-	sandboxRetry struct{ epoch uint64 }
-	mountRetry   struct{ epoch uint64 }
-	removeRetry  struct{ epoch uint64 }
-	seekAgain    struct{ epoch uint64 }
-	remakeDue    struct{ epoch uint64 }
-	searchAgain  struct{ request search }
-	clearAgain   struct{ request purge }
-	graceOver    struct{ at time.Time }
-	expired      struct{ at time.Time }
-	withdrawLate struct{ epoch uint64 }
+	checkpointWritten  struct{}
+	sandboxRetry       struct{ epoch uint64 }
+	mountRetry         struct{ epoch uint64 }
+	removeRetry        struct{ epoch uint64 }
+	inspectRetry       struct{ epoch uint64 }
+	recreateDue        struct{ epoch uint64 }
+	lookupRetry        struct{ request lookupContainers }
+	purgeRetry         struct{ request purge }
+	gracePeriodExpired struct{ at time.Time }
+	expired            struct{ at time.Time }
+	withdrawTimedOut   struct{ epoch uint64 }
 )
 
 // Receive implements [actor.Actor].
@@ -113,55 +113,55 @@ func (w *worker) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.removalStepDone(cleanupVolumes, m.Err, w.work.Now()))
 	case pod.Withdrawn: // always for this worker's pod
 		w.apply(ctx, w.state.withdrawn(w.work.Now()))
-	case withdrawLate:
+	case withdrawTimedOut:
 		w.apply(ctx, w.state.withdrawTimedOut(m.epoch, w.work.Now()))
 	case ingress.Drained:
 		w.apply(ctx, w.state.drained(m, w.work.Now()))
-	case drainAgain:
+	case drainDue:
 		w.apply(ctx, w.state.drainAgain(m.epoch, w.work.Now()))
 	case pod.Isolated:
 		w.apply(ctx, w.state.isolated(m, w.work.Now()))
-	case isolateAgain:
+	case isolateRetry:
 		w.apply(ctx, w.state.isolateAgain(m))
 	case container.Event:
 		w.apply(ctx, w.state.runtimeEvent(m))
-	case searched:
+	case lookupResult:
 		w.apply(ctx, w.state.containersFound(m, w.work.Now()))
-	case searchAgain:
+	case lookupRetry:
 		w.apply(ctx, []effect{m.request})
-	case cleared:
+	case purged:
 		w.apply(ctx, w.state.initContainersPurged(m))
-	case clearAgain:
+	case purgeRetry:
 		w.apply(ctx, []effect{m.request})
-	case sandboxMade:
+	case sandboxCreated:
 		w.apply(ctx, w.state.sandboxCreated(m, w.work.Now()))
-	case sandboxSeen:
+	case sandboxInspected:
 		w.apply(ctx, w.state.sandboxInspected(m, w.work.Now()))
 	case sandboxRemoved:
 		w.apply(ctx, w.state.removalStepDone(cleanupSandbox, m.err, w.work.Now()))
-	case diskRemoved:
+	case filesRemoved:
 		w.apply(ctx, w.state.removalStepDone(cleanupFiles, m.err, w.work.Now()))
-	case endingLoaded:
+	case checkpointRead:
 		w.apply(ctx, w.state.checkpointLoaded(m, w.work.Now()))
-	case graceOver:
+	case gracePeriodExpired:
 		w.apply(ctx, w.state.graceOver(m.at, w.work.Now()))
 	case expired:
 		w.apply(ctx, w.state.deadlineExpired(m.at, w.work.Now()))
-	case endingSaved:
+	case checkpointWritten:
 		w.apply(ctx, w.state.checkpointSaved(w.work.Now()))
 	case sandboxRetry:
 		w.apply(ctx, w.state.sandboxRetry(m.epoch))
-	case remakeDue:
+	case recreateDue:
 		w.apply(ctx, w.state.recreateDue(m.epoch))
 	case mountRetry:
 		w.apply(ctx, w.state.mountRetry(m.epoch))
-	case limited:
+	case cgroupUpdated:
 		w.apply(ctx, w.state.podCgroupUpdated(m, w.work.Now()))
-	case limitAgain:
+	case cgroupRetry:
 		w.apply(ctx, w.state.retryPodCgroup(m.epoch))
 	case removeRetry:
 		w.apply(ctx, w.state.removeRetry(m.epoch, w.work.Now()))
-	case seekAgain:
+	case inspectRetry:
 		w.apply(ctx, w.state.retryInspection(m.epoch))
 	case *actor.Stopping, *actor.Restarting:
 		w.work.Cancel()
@@ -190,16 +190,16 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 			w.spawn(ctx, e.name, "runs one probe of a container", w.config.Probe)
 		case send:
 			ctx.Send(w.children[e.name], e.message)
-		case dismiss:
+		case stopChildren:
 			for _, pid := range ctx.Children() {
 				ctx.Stop(pid)
 			}
-		case search:
+		case lookupContainers:
 			w.work.Go(ctx, func(c context.Context) any { return findContainers(c, runtime, e) })
 		case runSandbox:
 			config, p := w.config, w.state.pod
 			w.work.Go(ctx, func(c context.Context) any { return createSandbox(c, config, p, e.spec) })
-		case seekSandbox:
+		case inspectSandbox:
 			generation, id := w.state.sandbox.generation, string(w.state.pod.UID)
 			w.work.Go(ctx, func(c context.Context) any { return findSandbox(c, runtime, generation, id) })
 		case purge:
@@ -208,15 +208,17 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 				for _, id := range e.ids {
 					errs = append(errs, runtime.Remove(c, id))
 				}
-				return cleared{e.ids, e.epoch, errors.Join(errs...)}
+				return purged{e.ids, e.epoch, errors.Join(errs...)}
 			})
-		case limit:
+		case updateCgroup:
 			id := string(w.state.pod.UID)
-			w.work.Go(ctx, func(c context.Context) any { return limited{e.resources, runtime.LimitSandbox(c, id, e.resources)} })
+			w.work.Go(ctx, func(c context.Context) any {
+				return cgroupUpdated{e.resources, runtime.LimitSandbox(c, id, e.resources)}
+			})
 		case removeSandbox:
 			id := string(w.state.pod.UID)
 			w.work.Go(ctx, func(c context.Context) any { return sandboxRemoved{runtime.RemoveSandbox(c, id)} })
-		case discard:
+		case removeContainer:
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := runtime.Remove(c, e.id); err != nil {
 					w.config.Log.Warn("failed to remove a container that is not in the pod's spec", slog.String("container", e.id), slog.Any("error", err))
@@ -234,32 +236,32 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 			ctx.Request(w.config.Proxy(), pod.Withdraw{UID: w.state.pod.UID})
 		case requestDrain:
 			ctx.Request(w.config.Ingress(), e.request)
-		case loadEnding:
+		case readCheckpoint:
 			uid := w.state.pod.UID
 			w.work.Go(ctx, func(c context.Context) any {
 				end, ok, err := disk.Ending(c, uid)
 				if err != nil {
 					w.config.Log.Warn("failed to read the termination grace period record", slog.String("pod", string(uid)), slog.Any("error", err))
 				}
-				return endingLoaded{end, ok && err == nil}
+				return checkpointRead{end, ok && err == nil}
 			})
-		case saveEnding:
+		case writeCheckpoint:
 			uid := w.state.pod.UID
 			w.work.Go(ctx, func(c context.Context) any {
 				if err := disk.SaveEnding(c, uid, e.end); err != nil {
 					// Not fatal: a restarted agent would repeat the hooks and signals, with a new grace period.
 					w.config.Log.Warn("failed to record the termination grace period", slog.String("pod", string(uid)), slog.Any("error", err))
 				}
-				return endingSaved{}
+				return checkpointWritten{}
 			})
-		case removeDisk:
+		case removeFiles:
 			uid := w.state.pod.UID
-			w.work.Go(ctx, func(c context.Context) any { return diskRemoved{disk.Remove(c, uid)} })
+			w.work.Go(ctx, func(c context.Context) any { return filesRemoved{disk.Remove(c, uid)} })
 		case report:
 			ctx.Request(ctx.Parent(), pod.Report{UID: w.state.pod.UID, Status: e.status, Number: e.number})
 		case recordEvent:
 			ctx.Send(ctx.Parent(), pod.Note{Type: e.kind, Reason: e.reason, Message: e.message, Pod: w.state.pod, At: w.work.Now()})
-		case ended:
+		case reportCleanedUp:
 			ctx.Request(ctx.Parent(), pod.Ended{UID: w.state.pod.UID})
 		case wait:
 			switch e.message.(type) {
@@ -291,8 +293,8 @@ func (w *worker) spawn(ctx actor.Context, name, purpose string, p actor.Producer
 }
 
 // findContainers looks for containers by their IDs.
-func findContainers(ctx context.Context, r container.Runtime, s search) searched {
-	m := searched{name: s.name, ids: s.ids}
+func findContainers(ctx context.Context, r container.Runtime, s lookupContainers) lookupResult {
+	m := lookupResult{name: s.name, ids: s.ids}
 	for _, id := range s.ids {
 		c, err := r.Container(ctx, id)
 		switch {
@@ -306,9 +308,9 @@ func findContainers(ctx context.Context, r container.Runtime, s search) searched
 	return m
 }
 
-func findSandbox(ctx context.Context, r container.Runtime, generation uint64, id string) sandboxSeen {
+func findSandbox(ctx context.Context, r container.Runtime, generation uint64, id string) sandboxInspected {
 	all, err := r.Sandboxes(ctx)
-	m := sandboxSeen{generation: generation, err: err}
+	m := sandboxInspected{generation: generation, err: err}
 	for _, s := range all {
 		if s.ID == id {
 			m.sandbox = &s

@@ -53,7 +53,7 @@ func (s *state) statusWritten(m pod.Written, now time.Time) []effect {
 func (s *state) remove(now time.Time) []effect {
 	s.setPhase(removing)
 	s.removal = removal{}
-	effects := append([]effect{dismiss{}}, s.reportStatus(now)...)
+	effects := append([]effect{stopChildren{}}, s.reportStatus(now)...)
 	return append(effects, s.continueRemoval(now)...)
 }
 
@@ -71,13 +71,13 @@ func (s *state) continueRemoval(now time.Time) []effect {
 		if s.checkpoint.writing {
 			return nil // wait, or the checkpoint file would leak
 		}
-		return []effect{removeDisk{}}
+		return []effect{removeFiles{}}
 	}
 	s.setPhase(cleanedUp)
 	s.sandbox.observe(nil)
 	effects := s.reportStatus(now)
 	if s.deleted() {
-		effects = append(effects, ended{})
+		effects = append(effects, reportCleanedUp{})
 	}
 	return effects
 }

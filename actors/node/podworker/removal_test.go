@@ -23,7 +23,7 @@ func TestASandboxIsNotRemovedWhileItIsBeingMade(t *testing.T) {
 	if todo := s.statusWritten(pod.Written{Number: s.sent}, noon); s.phase != removing || removes(todo) {
 		t.Errorf("phase %s, todo %v", s.phase, todo)
 	}
-	if todo := s.sandboxCreated(sandboxMade{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon); !removes(todo) || s.sandbox.last != nil {
+	if todo := s.sandboxCreated(sandboxCreated{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon); !removes(todo) || s.sandbox.last != nil {
 		t.Errorf("once it is made: %v, and it shows %+v", todo, s.sandbox.last)
 	}
 }

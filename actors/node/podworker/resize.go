@@ -77,7 +77,7 @@ func (s *state) syncPodCgroup() []effect {
 		return nil
 	}
 	s.resize.busy = true
-	return []effect{limit{want}}
+	return []effect{updateCgroup{want}}
 }
 
 // containersResized reports whether every running container has its allocated resources.
@@ -98,7 +98,7 @@ func (s *state) containersResized() bool {
 }
 
 // podCgroupUpdated handles the result of a cgroup update.
-func (s *state) podCgroupUpdated(m limited, now time.Time) []effect {
+func (s *state) podCgroupUpdated(m cgroupUpdated, now time.Time) []effect {
 	s.resize.busy = false
 	if s.phase != preparing && s.phase != active || s.sandbox.phase != ready {
 		return s.sendDeferredUpdate() // the next sandbox is created with the new limits
@@ -107,7 +107,7 @@ func (s *state) podCgroupUpdated(m limited, now time.Time) []effect {
 		s.resize.lastErr = m.err.Error()
 		s.resize.failures++
 		s.resize.epoch++
-		effects := []effect{wait{mailbox.Pause(s.resize.failures, retryMin, retryMax), limitAgain{s.resize.epoch}}}
+		effects := []effect{wait{mailbox.Pause(s.resize.failures, retryMin, retryMax), cgroupRetry{s.resize.epoch}}}
 		return append(append(effects, s.reportResizeError()...), s.reportStatus(now)...)
 	}
 	s.resize.lastErr, s.resize.failures = "", 0
@@ -197,12 +197,12 @@ func (s *state) resizeConditions() (all []corev1.PodCondition) {
 }
 
 type (
-	limit   struct{ resources container.Resources } // the effect that updates the pod's cgroup
-	limited struct {                                // its result
+	updateCgroup  struct{ resources container.Resources } // the effect that updates the pod's cgroup
+	cgroupUpdated struct {                                // its result
 		set container.Resources
 		err error
 	}
-	limitAgain struct{ epoch uint64 }
+	cgroupRetry struct{ epoch uint64 }
 )
 
-func (limit) effect() {}
+func (updateCgroup) effect() {}

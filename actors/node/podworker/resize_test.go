@@ -35,7 +35,7 @@ func runs(p *corev1.Pod, name string) pod.ContainerReport {
 func activeWith(p *corev1.Pod) *state {
 	s := &state{}
 	s.initialize(pod.Keep{Pod: p}, noon)
-	s.sandboxCreated(sandboxMade{sandbox: container.Sandbox{ID: "u1", Ready: true, Resources: pod.Limits(p, s.machine)}}, noon)
+	s.sandboxCreated(sandboxCreated{sandbox: container.Sandbox{ID: "u1", Ready: true, Resources: pod.Limits(p, s.machine)}}, noon)
 	s.volumesMounted(pod.Mounted{UID: "u1"}, noon)
 	for _, name := range s.names {
 		s.childStarted(name, noon)
@@ -47,7 +47,7 @@ func activeWith(p *corev1.Pod) *state {
 // quota returns the CPU quota that todo sets on the pod's cgroup, or 0.
 func quota(todo []effect) int64 {
 	for _, e := range todo {
-		if l, ok := e.(limit); ok {
+		if l, ok := e.(updateCgroup); ok {
 			return l.resources.CPUQuota
 		}
 	}
@@ -69,10 +69,10 @@ func TestLimitsGrowFromOutsideAndShrinkFromInside(t *testing.T) {
 	s := activeWith(sized(1, "100m", "100m"))
 	is := sized(2, "300m", "50m")
 	todo := s.updatePod(pod.Desired{Pod: is}, noon)
-	if line(todo) != "ResizeStarted, limit, report" || quota(todo) != 35_000 || resizing(s) != "PodResizeInProgress" {
+	if line(todo) != "ResizeStarted, updateCgroup, report" || quota(todo) != 35_000 || resizing(s) != "PodResizeInProgress" {
 		t.Fatalf("%s to %d, %s", line(todo), quota(todo), resizing(s))
 	}
-	todo = s.podCgroupUpdated(limited{set: todo[1].(limit).resources}, noon)
+	todo = s.podCgroupUpdated(cgroupUpdated{set: todo[1].(updateCgroup).resources}, noon)
 	if line(todo) != "tell a pod.Revise, tell b pod.Revise" {
 		t.Errorf("the pod is wide enough: %s", line(todo))
 	}
@@ -88,11 +88,11 @@ func TestLimitsGrowFromOutsideAndShrinkFromInside(t *testing.T) {
 	if todo = s.containerReported("a", runs(is, "a"), noon); quota(todo) != 15_000 || resizing(s) != "PodResizeInProgress" {
 		t.Errorf("the pod's limit comes last: %s, %s", line(todo), resizing(s))
 	}
-	if todo = s.podCgroupUpdated(limited{err: errors.New("no")}, noon); line(todo) != "wait 1s limitAgain, ResizeError, report" || resizing(s) != "PodResizeInProgress Error" {
+	if todo = s.podCgroupUpdated(cgroupUpdated{err: errors.New("no")}, noon); line(todo) != "wait 1s cgroupRetry, ResizeError, report" || resizing(s) != "PodResizeInProgress Error" {
 		t.Errorf("it cannot be set: %s, %s", line(todo), resizing(s))
 	}
 	todo = s.retryPodCgroup(s.resize.epoch)
-	if todo = s.podCgroupUpdated(limited{set: todo[0].(limit).resources}, noon); line(todo) != "ResizeCompleted, report" || resizing(s) != "" {
+	if todo = s.podCgroupUpdated(cgroupUpdated{set: todo[0].(updateCgroup).resources}, noon); line(todo) != "ResizeCompleted, report" || resizing(s) != "" {
 		t.Errorf("it can: %s, %s", line(todo), resizing(s))
 	}
 }
@@ -108,7 +108,7 @@ func TestAPodThatWaitsForRoom(t *testing.T) {
 		t.Errorf("%s, %s", line(todo), resizing(s))
 	}
 	todo = s.updatePod(pod.Desired{Pod: sized(2, "200m", "100m")}, noon)
-	if line(todo) != "ResizeStarted, limit, report" || resizing(s) != "PodResizeInProgress" {
+	if line(todo) != "ResizeStarted, updateCgroup, report" || resizing(s) != "PodResizeInProgress" {
 		t.Errorf("there is room: %s, %s", line(todo), resizing(s))
 	}
 }
@@ -131,7 +131,7 @@ func TestAnAgentThatDiedInAResize(t *testing.T) {
 	if todo := append(s.childStarted("a", noon), s.childStarted("b", noon)...); strings.Contains(line(todo), "enter") {
 		t.Errorf("too early: %s", line(todo))
 	}
-	if todo := s.podCgroupUpdated(limited{set: pod.Limits(is, s.machine)}, noon); !strings.HasPrefix(line(todo), "enter a, enter b") {
+	if todo := s.podCgroupUpdated(cgroupUpdated{set: pod.Limits(is, s.machine)}, noon); !strings.HasPrefix(line(todo), "enter a, enter b") {
 		t.Errorf("%s", line(todo))
 	}
 	s.containerReported("a", runs(is, "a"), noon)

@@ -24,7 +24,7 @@ func (s *state) resync(f pod.Found, now time.Time) []effect {
 	byName := map[string][]container.Container{}
 	for _, c := range f.Containers {
 		if s.children[c.Name] == nil {
-			effects = append(effects, discard{c.ID})
+			effects = append(effects, removeContainer{c.ID})
 		}
 		byName[c.Name] = append(byName[c.Name], c)
 	}
@@ -34,7 +34,7 @@ func (s *state) resync(f pod.Found, now time.Time) []effect {
 		}
 	}
 	if s.phase == active && (f.Sandbox == nil || !f.Sandbox.Ready) {
-		effects = append(effects, seekSandbox{})
+		effects = append(effects, inspectSandbox{})
 	}
 	return effects
 }
@@ -47,7 +47,7 @@ func (s *state) runtimeEvent(e container.Event) []effect {
 	case e.Kind != container.Removed || e.ContainerID != string(s.pod.UID):
 		return s.broadcast(e)
 	case s.phase == active:
-		return []effect{seekSandbox{}}
+		return []effect{inspectSandbox{}}
 	}
 	return nil
 }

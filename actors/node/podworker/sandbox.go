@@ -19,7 +19,7 @@ const (
 	ready
 )
 
-func (p sandboxPhase) String() string { return [...]string{"absent", "making", "ready"}[p] }
+func (p sandboxPhase) String() string { return [...]string{"absent", "creating", "ready"}[p] }
 
 // sandbox tracks the pod sandbox. pod.Enter lets a container worker run in it, and pod.Leave stops the
 // container for a restart. Both carry an increasing generation, which identifies stale reports.
@@ -57,7 +57,7 @@ func (s *state) ensureSandbox() []effect {
 }
 
 // sandboxCreated handles the result of ensureSandbox.
-func (s *state) sandboxCreated(m sandboxMade, now time.Time) []effect {
+func (s *state) sandboxCreated(m sandboxCreated, now time.Time) []effect {
 	s.sandbox.phase = absent
 	if s.phase == removing {
 		return s.continueRemoval(now)
@@ -114,12 +114,12 @@ func (s *state) activate(now time.Time) []effect {
 }
 
 // sandboxInspected re-creates a sandbox that seemed broken if the runtime confirms it.
-func (s *state) sandboxInspected(m sandboxSeen, now time.Time) []effect {
+func (s *state) sandboxInspected(m sandboxInspected, now time.Time) []effect {
 	switch {
 	case s.phase != active || m.generation != s.sandbox.generation:
 		return nil
 	case m.err != nil:
-		return []effect{s.retryRuntime(seekAgain{s.epoch})}
+		return []effect{s.retryRuntime(inspectRetry{s.epoch})}
 	case m.sandbox != nil && m.sandbox.Ready:
 		return nil
 	}
@@ -130,7 +130,7 @@ func (s *state) retryInspection(epoch uint64) []effect {
 	if epoch != s.epoch || s.phase != active {
 		return nil
 	}
-	return []effect{seekSandbox{}}
+	return []effect{inspectSandbox{}}
 }
 
 var sandboxChanged = recordEvent{corev1.EventTypeNormal, "SandboxChanged", "Pod sandbox changed, it will be killed and re-created."}
@@ -171,7 +171,7 @@ func (s *state) leaveMessage() pod.Leave {
 func (s *state) sandboxVacated() []effect {
 	s.setPhase(preparing)
 	if s.sandbox.recreations > 1 {
-		return []effect{wait{backoff(s.sandbox.recreations - 1), remakeDue{s.epoch}}}
+		return []effect{wait{backoff(s.sandbox.recreations - 1), recreateDue{s.epoch}}}
 	}
 	return s.purgeAndCreateSandbox()
 }
@@ -207,12 +207,12 @@ func (s *state) initContainerIDs() (ids []string) {
 }
 
 // initContainersPurged creates the sandbox, or retries a failed purge.
-func (s *state) initContainersPurged(m cleared) []effect {
+func (s *state) initContainersPurged(m purged) []effect {
 	switch {
 	case m.epoch != s.epoch || s.phase != preparing:
 		return nil
 	case m.err != nil:
-		return []effect{s.retryRuntime(clearAgain{purge{m.ids, m.epoch}})}
+		return []effect{s.retryRuntime(purgeRetry{purge{m.ids, m.epoch}})}
 	}
 	s.runtimeFailures = 0
 	return s.ensureSandbox()

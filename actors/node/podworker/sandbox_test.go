@@ -38,13 +38,13 @@ func TestASandboxThatIsLostAgainAndAgain(t *testing.T) {
 		todo := s.containerReported("a", *r, noon)
 		got := line(todo)
 		if due, ok := todo[len(todo)-1].(wait); ok {
-			got += ", " + line(s.recreateDue(due.message.(remakeDue).epoch))
+			got += ", " + line(s.recreateDue(due.message.(recreateDue).epoch))
 		}
-		s.sandboxCreated(sandboxMade{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon)
+		s.sandboxCreated(sandboxCreated{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon)
 		return got
 	}
 	s.volumes.mounted = true
-	for _, want := range []string{"runSandbox", "wait 1s remakeDue, runSandbox", "wait 2s remakeDue, runSandbox", "wait 4s remakeDue, runSandbox"} {
+	for _, want := range []string{"runSandbox", "wait 1s recreateDue, runSandbox", "wait 2s recreateDue, runSandbox", "wait 4s recreateDue, runSandbox"} {
 		if got := lose(); got != want {
 			t.Errorf("todo %s, want %s", got, want)
 		}
@@ -62,12 +62,12 @@ func TestARuntimeThatDoesNotAnswer(t *testing.T) {
 	s.volumes.mounted = true
 	for _, want := range []string{"200ms", "400ms", "800ms", "1.6s", "3.2s", "5s", "5s"} {
 		s.sandbox.phase = creating
-		if got := line(s.sandboxCreated(sandboxMade{err: container.ErrGone}, noon)); got != "wait "+want+" sandboxRetry" {
+		if got := line(s.sandboxCreated(sandboxCreated{err: container.ErrGone}, noon)); got != "wait "+want+" sandboxRetry" {
 			t.Errorf("todo %s, want to wait %s", got, want)
 		}
 	}
-	s.sandboxCreated(sandboxMade{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon)
-	if got := line(s.sandboxInspected(sandboxSeen{generation: s.sandbox.generation, err: container.ErrGone}, noon)); got != "wait 200ms seekAgain" {
+	s.sandboxCreated(sandboxCreated{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon)
+	if got := line(s.sandboxInspected(sandboxInspected{generation: s.sandbox.generation, err: container.ErrGone}, noon)); got != "wait 200ms inspectRetry" {
 		t.Errorf("after an answer: %s", got)
 	}
 }

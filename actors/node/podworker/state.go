@@ -36,7 +36,7 @@ const (
 )
 
 func (p phase) String() string {
-	return [...]string{"idle", "preparing", "active", "remaking", "finishing", "stopping", "removing", "over"}[p]
+	return [...]string{"idle", "preparing", "active", "recreating", "finishing", "stopping", "removing", "cleaned up"}[p]
 }
 
 // state is the pod worker's state machine. Its methods read no clock and do no I/O; they return effects for

@@ -146,7 +146,7 @@ func line(todo []effect) string {
 			default:
 				parts = append(parts, fmt.Sprintf("tell %s %T", e.name, m))
 			}
-		case saveEnding:
+		case writeCheckpoint:
 			parts = append(parts, fmt.Sprintf("save %s %v %v", e.end.Left, e.end.Hooked, e.end.Signaled))
 		case recordEvent:
 			parts = append(parts, e.reason)
@@ -171,7 +171,7 @@ func TestStages(t *testing.T) {
 	}
 	then(nil)
 	then(s.initialize(pod.Keep{Pod: p}, noon))
-	then(s.sandboxCreated(sandboxMade{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon))
+	then(s.sandboxCreated(sandboxCreated{sandbox: container.Sandbox{ID: "u1", Ready: true}}, noon))
 	then(s.volumesMounted(pod.Mounted{UID: "u1"}, noon))
 	for _, name := range s.names {
 		then(s.childStarted(name, noon))
@@ -189,8 +189,8 @@ func TestStages(t *testing.T) {
 	then(s.removalStepDone(cleanupVolumes, nil, noon))
 	then(s.removalStepDone(cleanupFiles, nil, noon))
 	want := []string{
-		"idle", "preparing, sandbox making, volumes asked", "preparing, sandbox ready, volumes asked", "active",
-		"stopping, withdrawing", "stopping, telling", "removing sandbox", "removing volumes", "removing files", "over",
+		"idle", "preparing, sandbox creating, volumes pending", "preparing, sandbox ready, volumes pending", "active",
+		"stopping, withdrawing", "stopping, terminating containers", "removing sandbox", "removing volumes", "removing files", "cleaned up",
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)

@@ -24,7 +24,7 @@ const (
 )
 
 func (p terminationPhase) String() string {
-	return [...]string{"untold", "recalling", "withdrawing", "draining", "telling"}[p]
+	return [...]string{"not terminating", "loading checkpoint", "withdrawing", "draining", "terminating containers"}[p]
 }
 
 // termination tracks the graceful termination of the pod's containers.
@@ -66,7 +66,7 @@ func (s *state) advance(now time.Time) []effect {
 func (s *state) beginTermination() []effect {
 	s.setPhase(stopping)
 	s.termination.phase = loadingCheckpoint
-	return []effect{loadEnding{}}
+	return []effect{readCheckpoint{}}
 }
 
 // handleDeletion starts or continues terminating a deleted pod. The grace period can only get shorter.
@@ -107,7 +107,7 @@ func (s *state) withdraw() []effect {
 		return nil // already requested
 	}
 	s.termination.phase = withdrawing
-	effects := []effect{withdraw{}, wait{withdrawTimeout, withdrawLate{s.epoch}}}
+	effects := []effect{withdraw{}, wait{withdrawTimeout, withdrawTimedOut{s.epoch}}}
 	return append(effects, s.syncProbes()...)
 }
 
@@ -153,13 +153,13 @@ func (s *state) stopContainers(killAt, now time.Time) []effect {
 	s.termination.phase, s.termination.killAt = stoppingContainers, killAt
 	effects := s.stopEligible(now)
 	if left := killAt.Sub(now); left > 0 && slices.ContainsFunc(s.names, func(name string) bool { return s.children[name].role == pod.Sidecar }) {
-		effects = append(effects, wait{left, graceOver{killAt}})
+		effects = append(effects, wait{left, gracePeriodExpired{killAt}})
 	}
 	effects = append(effects, s.syncProbes()...)
 	return append(effects, s.advance(now)...)
 }
 
-// graceOver stops the sidecars that are still waiting for other containers when the grace period expires.
+// gracePeriodExpired stops the sidecars that are still waiting for other containers when the grace period expires.
 func (s *state) graceOver(at, now time.Time) []effect {
 	if s.phase != stopping || !at.Equal(s.termination.killAt) {
 		return nil

@@ -20,7 +20,7 @@ const (
 	mountOutdated                     // its inputs have changed, so another request must follow
 )
 
-func (p volumesPhase) String() string { return [...]string{"answered", "asked", "outdated"}[p] }
+func (p volumesPhase) String() string { return [...]string{"idle", "pending", "outdated"}[p] }
 
 // volumes tracks the setup of the pod's volumes.
 type volumes struct {

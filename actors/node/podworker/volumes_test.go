@@ -77,8 +77,8 @@ func TestMountsThatAreWrongConcernTheirContainerAlone(t *testing.T) {
 		t.Errorf("before there is a sandbox: %s", got)
 	}
 	// The error may be caused by the missing pod IP.
-	made := sandboxMade{sandbox: container.Sandbox{ID: "u1", Addr: netip.MustParseAddr("10.0.0.7"), Ready: true}}
-	if got := line(s.sandboxCreated(made, noon)); got != "isolate, wait 1s isolateAgain" {
+	made := sandboxCreated{sandbox: container.Sandbox{ID: "u1", Addr: netip.MustParseAddr("10.0.0.7"), Ready: true}}
+	if got := line(s.sandboxCreated(made, noon)); got != "isolate, wait 1s isolateRetry" {
 		t.Errorf("with a sandbox: %s", got)
 	}
 	if got := line(s.isolated(pod.Isolated{Addr: made.sandbox.Addr}, noon)); got != "mount, wait 1m0s mountRetry, enter a, report" {
