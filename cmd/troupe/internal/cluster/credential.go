@@ -72,8 +72,8 @@ func newCredentialList(a *connection.Agent, streams genericiooptions.IOStreams) 
 		Long: templates.LongDesc(`
 			List the users' client certificates that have not expired.
 
-			A certificate from a CertificateSigningRequest or from an earlier release of Troupe appears
-			after its first use, with no ISSUED BY. You can revoke it before that by its file or its user.`),
+			A certificate from a CertificateSigningRequest appears after its first use, with no ISSUED BY.
+			You can revoke it before that by its file or its user.`),
 		Args: cobra.NoArgs,
 		RunE: runWithClient(a, func(ctx context.Context, c *sdk.Client, _ []string) error {
 			all, err := c.Credentials(ctx)
