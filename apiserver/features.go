@@ -9,8 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
-	"k8s.io/apiserver/pkg/warning"
-	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 	psadmission "k8s.io/pod-security-admission/admission"
 
 	"github.com/troupe-sh/troupe/api"
@@ -18,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/features"
 )
 
-// gateFeatures rejects an object that a node with an older agent would mishandle.
+// gateFeatures records the features that o requires of every agent, and rejects o if a node lacks one.
 func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, o api.Object) (err error) {
 	switch o := o.(type) {
 	case *corev1.Namespace:
@@ -27,15 +25,14 @@ func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, 
 				return kadmission.NewForbidden(req, err)
 			}
 		}
-	case *corev1.PersistentVolume:
-		if r := persistent.RequestOf(o); r != nil && r.Verb == persistent.Adopt {
-			err = features.Check(a.store.Hub(), features.VolumeAdoption)
-		}
 	case *corev1.Secret:
-		err = a.gateRepository(ctx, req, o)
+		if o.Namespace == metav1.NamespaceSystem && strings.HasPrefix(o.Name, persistent.RepositoryPrefix) && persistent.RepositoryStatusOf(o).ReadOnly {
+			err = a.enableFeature(ctx, req, features.RepositoryOptions)
+		}
 	default:
-		if _, spec, _ := (psadmission.DefaultPodSpecExtractor{}).ExtractPodSpec(o); spec != nil { // an error: o has no pod template
-			err = a.gatePodSpec(ctx, req, spec)
+		_, spec, _ := (psadmission.DefaultPodSpecExtractor{}).ExtractPodSpec(o) // an error: o has no pod template
+		if spec != nil && spec.HostUsers != nil && !*spec.HostUsers {
+			err = a.enableFeature(ctx, req, features.UserNamespaces)
 		}
 	}
 	if unsupported := (*features.UnsupportedError)(nil); errors.As(err, &unsupported) {
@@ -64,43 +61,4 @@ func (a admission) checkRequiredFeatures(ns *corev1.Namespace) error {
 		}
 	}
 	return nil
-}
-
-func (a admission) gateRepository(ctx context.Context, req kadmission.Attributes, s *corev1.Secret) error {
-	if s.Namespace != metav1.NamespaceSystem || !strings.HasPrefix(s.Name, persistent.RepositoryPrefix) {
-		return nil
-	}
-	if persistent.RepositoryStatusOf(s).ReadOnly { // an older leader would write to it
-		return a.enableFeature(ctx, req, features.RepositoryOptions)
-	}
-	if r, _, err := persistent.RepositoryOf(s, ""); err == nil && r.GetBucket() != nil && (r.GetBucket().AccessKey == "" || r.GetBucket().SessionToken != "") {
-		return features.Check(a.store.Hub(), features.RepositoryOptions)
-	}
-	return nil
-}
-
-func (a admission) gatePodSpec(ctx context.Context, req kadmission.Attributes, spec *corev1.PodSpec) error {
-	// Older agents accept these fields with a warning, so existing workloads have them. Rejecting
-	// their pods would stop those workloads during an upgrade.
-	if hasSecurityProfile(spec) {
-		if unsupported := (*features.UnsupportedError)(nil); errors.As(features.Check(a.store.Hub(), features.SecurityProfiles), &unsupported) {
-			warning.AddWarning(ctx, "", unsupported.Problem()+": pods run without them there until Troupe is upgraded")
-		}
-	}
-	if spec.HostUsers != nil && !*spec.HostUsers { // an older agent would run the pod with the host's users
-		return a.enableFeature(ctx, req, features.UserNamespaces)
-	}
-	return nil
-}
-
-func hasSecurityProfile(spec *corev1.PodSpec) bool {
-	isSet := func(apparmor *corev1.AppArmorProfile, selinux *corev1.SELinuxOptions) bool {
-		return apparmor != nil || selinux != nil && *selinux != corev1.SELinuxOptions{}
-	}
-	for c := range podutil.ContainerIter(spec, podutil.AllContainers) {
-		if sc := c.SecurityContext; sc != nil && isSet(sc.AppArmorProfile, sc.SELinuxOptions) {
-			return true
-		}
-	}
-	return spec.SecurityContext != nil && isSet(spec.SecurityContext.AppArmorProfile, spec.SecurityContext.SELinuxOptions)
 }

@@ -7,7 +7,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
@@ -34,12 +33,12 @@ func TestFeaturesWaitForEveryNode(t *testing.T) {
 		_, err := client.CoreV1().Namespaces().Patch(ctx, metav1.NamespaceSystem, types.MergePatchType, []byte(patch), metav1.PatchOptions{DryRun: dryRun})
 		return err
 	}
-	repository := func(name string, readOnly bool, o metav1.CreateOptions) error {
+	repository := func(o metav1.CreateOptions) error {
 		secret := &corev1.Secret{
-			ObjectMeta: metav1.ObjectMeta{Name: persistent.RepositoryPrefix + name},
+			ObjectMeta: metav1.ObjectMeta{Name: persistent.RepositoryPrefix + "theirs"},
 			Data:       map[string][]byte{persistent.Location: []byte("s3:https://s3.example/bucket"), persistent.Key: []byte("key")},
 		}
-		persistent.SetRepositoryStatus(secret, persistent.RepositoryStatus{ReadOnly: readOnly})
+		persistent.SetRepositoryStatus(secret, persistent.RepositoryStatus{ReadOnly: true})
 		_, err := client.CoreV1().Secrets(metav1.NamespaceSystem).Create(ctx, secret, o)
 		return err
 	}
@@ -52,17 +51,7 @@ func TestFeaturesWaitForEveryNode(t *testing.T) {
 			}}, o)
 			return err
 		},
-		"a read-only repository":    func(o metav1.CreateOptions) error { return repository("theirs", true, o) },
-		"a repository without keys": func(o metav1.CreateOptions) error { return repository("ours", false, o) },
-		"adoption": func(o metav1.CreateOptions) error {
-			v := &corev1.PersistentVolume{ObjectMeta: meta, Spec: corev1.PersistentVolumeSpec{
-				Capacity: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}, AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
-				PersistentVolumeSource: corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/data"}},
-			}}
-			persistent.Ask(v, persistent.Request{ID: "1", Verb: persistent.Adopt})
-			_, err := client.CoreV1().PersistentVolumes().Create(ctx, v, o)
-			return err
-		},
+		"a read-only repository": repository,
 		"the annotation": func(metav1.CreateOptions) error {
 			return annotate(string(features.CARotation), []string{metav1.DryRunAll})
 		},
@@ -79,10 +68,6 @@ func TestFeaturesWaitForEveryNode(t *testing.T) {
 		if err := request(metav1.CreateOptions{}); !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "node w1 does not support") {
 			t.Errorf("%s, with an old node: %v", name, err)
 		}
-	}
-	const selinux = `{apiVersion: v1, kind: PodTemplate, metadata: {name: t}, template: {spec: {containers: [{name: c, image: i, securityContext: {seLinuxOptions: {type: t}}}]}}}`
-	if out, failed := kubectl(t, s, selinux, "create"); failed || !strings.Contains(out, "created") {
-		t.Errorf("seLinuxOptions, with an old node: %s", out)
 	}
 
 	report("v1.36.3+troupe.v0.2.0")

@@ -511,14 +511,14 @@ const dnsPort = 53
 // cluster's DNS already. It looks at this machine alone.
 func Served(ctx context.Context, p Probe, services netip.Prefix, domain string) bool {
 	at := netip.AddrPortFrom(api.ServiceRange{Prefix: services}.DNS(), dnsPort)
-	return errors.Is(dnsFree(ctx, p, at, domain), ErrTaken) && p.Names(ctx, at, domain) == nil
+	return errors.Is(p.Free(ctx, dnsListener(at)), ErrTaken) && p.Names(ctx, at, domain) == nil
 }
 
 // names looks at who answers, or could, at the address of the cluster's DNS.
 func names(ctx context.Context, e *examination) Finding {
 	at := netip.AddrPortFrom(api.ServiceRange{Prefix: e.Services}.DNS(), dnsPort)
 	log := filepath.Join(e.Dirs.Data, "trouped.log")
-	err := dnsFree(ctx, e.Probe, at, e.Domain)
+	err := e.Probe.Free(ctx, dnsListener(at))
 	switch {
 	case err == nil && e.agent.PID == 0:
 		return ok(fmt.Sprintf("%s is free for the cluster's DNS", at))

@@ -208,7 +208,7 @@ func (c *Cluster) self() membership.Member {
 // Start starts the cluster tree, and returns the services that follow the other nodes. The replica
 // need not have caught up.
 func (c *Cluster) Start(a *agent.Agent) ([]lifecycle.Service, error) {
-	if err := c.checkConsulDropped(); err != nil {
+	if err := c.removeConsulCache(); err != nil {
 		return nil, err
 	}
 	c.agent = a

@@ -10,10 +10,8 @@ import (
 	"slices"
 
 	"github.com/troupe-sh/troupe/agent/datadir"
-	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/discovery"
-	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/membership"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
@@ -31,18 +29,12 @@ func (c *Cluster) newDiscovery() (_ *discovery.Provider, err error) {
 	return discovery.New(config), nil
 }
 
-// checkConsulDropped refuses to take a server out of Consul while other nodes can find it only there.
-func (c *Cluster) checkConsulDropped() error {
+// removeConsulCache deletes the cached list of Consul's members once Consul is no longer configured.
+func (c *Cluster) removeConsulCache() error {
 	o := c.settings
 	file := filepath.Join(o.DataDir, datadir.ConsulMembersFile)
 	if _, err := os.Stat(file); err != nil || o.Consul != "" {
 		return nil
-	}
-	var old *features.UnsupportedError
-	if c.IsServer() && errors.As(features.Check(c.Hub(), features.NodeDiscovery), &old) {
-		if old.Nodes = slices.DeleteFunc(old.Nodes, func(node string) bool { return node == o.Name }); len(old.Nodes) > 0 {
-			return lifecycle.RefusedError{Err: fmt.Errorf("%s: start with --cluster %s and --consul until all nodes are upgraded", old.Problem(), c.store.Cluster().Name)}
-		}
 	}
 	c.log.Info("this node no longer uses Consul; it finds the other nodes through their Node objects")
 	return os.Remove(file)
@@ -103,11 +95,8 @@ func (c *Cluster) joinServers(ctx context.Context, token pki.Token) (servers []s
 }
 
 // tokenServers returns the addresses for a join token. This server comes first, because it
-// is certainly up. There are none while a node runs a release that cannot read such a token.
+// is certainly up.
 func (c *Cluster) tokenServers() []netip.AddrPort {
-	if features.Check(c.Hub(), features.NodeDiscovery) != nil {
-		return nil
-	}
 	own := c.settings.WithPort(c.address)
 	_, all := discovery.ServerAddresses(c.Hub().Snapshot(), c.log)
 	return slices.Insert(slices.DeleteFunc(all, func(at netip.AddrPort) bool { return at == own }), 0, own)

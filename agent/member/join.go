@@ -119,7 +119,7 @@ func (c *Cluster) join(ctx context.Context) error {
 		return fmt.Errorf("--join: %s exists, so this node has data of its own, and a joining server must be empty: run \"troupe down --purge\" first", filepath.Join(o.DataDir, datadir.JournalDir))
 	}
 	if o.Consul == "" && len(token.Servers()) == 0 {
-		return lifecycle.RefusedError{Err: errors.New("--join: the token has no server addresses, because some nodes of its cluster run a release that needs Consul: upgrade them and create a new token, or add --cluster and --consul")}
+		return lifecycle.RefusedError{Err: errors.New("--join: the token has no server addresses: create a new one with \"troupe token create\", or add --cluster and --consul")}
 	}
 	if err := c.seeds.Add(token.Servers()); err != nil {
 		return err

@@ -42,7 +42,7 @@ func (s *Service) Load(ctx context.Context, archive io.Reader) (images []contain
 			unshared = s.share(ctx, entries)
 		}
 		if unshared == nil {
-			return images, s.versionWarning(), nil
+			return images, "", nil
 		}
 	}
 	catalog, mark := s.read()

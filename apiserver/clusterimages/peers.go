@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -23,9 +22,6 @@ const (
 	statusTimeout = 10 * time.Second
 	statusLimit   = 8 << 20 // bytes of a request or a response
 )
-
-// errUnsupported is the response of a node on a release without cluster images.
-var errUnsupported = errors.New("the node does not support cluster images")
 
 // statusRequest asks a node about images.
 type statusRequest struct {
@@ -125,15 +121,12 @@ func requestStatus(ctx context.Context, node string, transport http.RoundTripper
 		return nil, err
 	}
 	defer response.Body.Close()
-	switch {
-	case response.StatusCode >= http.StatusInternalServerError:
+	if response.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("node %s responded with %s", node, response.Status)
-	case response.StatusCode != http.StatusOK:
-		return nil, errUnsupported
 	}
 	var all []imageStatus
 	if err := json.NewDecoder(io.LimitReader(response.Body, statusLimit)).Decode(&all); err != nil || len(all) != len(q.Images) {
-		return nil, errUnsupported
+		return nil, fmt.Errorf("node %s sent an invalid image status", node)
 	}
 	return all, nil
 }
@@ -150,9 +143,6 @@ func awaitCopy(ctx context.Context, servers layers.Nodes, e imagecatalog.Entry) 
 				if err == nil && all[0].Stored {
 					results <- node
 					return
-				}
-				if errors.Is(err, errUnsupported) {
-					break
 				}
 				time.Sleep(retryAfter)
 			}

@@ -179,10 +179,7 @@ func (s *Service) result(ctx context.Context, entries []imagecatalog.Entry) *mes
 	if other := awaitCopy(ctx, servers, e); other != "" {
 		pushed.Nodes = append(pushed.Nodes, other)
 	} else if len(servers) > 0 {
-		pushed.Warnings = append(pushed.Warnings, fmt.Sprintf("only server %s has confirmed a copy: the others are unreachable, short of disk space or on an earlier release", s.c.Node))
-	}
-	if warning := s.versionWarning(); warning != "" {
-		pushed.Warnings = append(pushed.Warnings, warning)
+		pushed.Warnings = append(pushed.Warnings, fmt.Sprintf("only server %s has confirmed a copy: the others are unreachable or short of disk space", s.c.Node))
 	}
 	catalog, _ := s.read()
 	lacking := slices.DeleteFunc(s.architectures(), func(arch string) bool {

@@ -329,15 +329,6 @@ func (s *Service) inUse() (func(imagecatalog.Entry) bool, error) {
 	}, nil
 }
 
-// versionWarning names the nodes whose release ignores the catalog. It is empty if there are none.
-func (s *Service) versionWarning() string {
-	var unsupported *features.UnsupportedError
-	if !errors.As(features.Check(s.c.Hub(), features.ClusterImages), &unsupported) {
-		return ""
-	}
-	return unsupported.Problem() + `: until you upgrade, pods there get this image only from "troupe image load FILE --node NODE"`
-}
-
 // architectures returns those of the cluster's nodes, sorted.
 func (s *Service) architectures() []string {
 	all := []string{runtime.GOARCH}

@@ -97,7 +97,7 @@ func TestAWorkerKeepsAnImageUnlessAServerReleasesIt(t *testing.T) {
 		{http.StatusOK, `[{"unused": true}]`}: false,
 		{http.StatusOK, `[{}]`}:               true,
 		{http.StatusOK, `[]`}:                 true,
-		{http.StatusForbidden, ""}:            true, // an earlier release
+		{http.StatusForbidden, ""}:            true,
 		{http.StatusServiceUnavailable, ""}:   true,
 	} {
 		s := New(Config{Store: &store{}, Hub: listingWeb(t), Servers: func() layers.Nodes { return layers.Nodes{"server": server} }})

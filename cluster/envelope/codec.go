@@ -98,11 +98,6 @@ func DecodeCommit(data []byte) (*command.Commit, error) {
 	if c.ID == "" {
 		return nil, errors.New("decode a commit: missing ID")
 	}
-	if m.GetAuthor() == nil { // of an older agent
-		if c.Author.Actor = m.GetActor(); !strings.Contains(c.Author.Actor, "/") { // which all actors' paths have
-			c.Author = command.Author{User: m.GetActor()}
-		}
-	}
 	for i, change := range m.GetChanges() {
 		op, ok := ops[change.GetKind()]
 		if !ok {

@@ -21,6 +21,7 @@ import (
 type Feature string
 
 // The features of this agent. Each one also needs a row in descriptions and in docs/reference/compatibility.md.
+// A feature stays declared when nothing here checks it any more, because older agents do.
 const (
 	CARotation           Feature = "Troupe/caRotation"
 	ClusterImageObjects  Feature = "Troupe/clusterImageObjects"

@@ -18,7 +18,7 @@ import (
 
 const legacy, current = "v1.36.3+troupe", "v1.36.3+troupe.v0.2.0"
 
-func node(name, version string, declared ...string) api.Object {
+func node(name, version string, declared ...string) *corev1.Node {
 	return &corev1.Node{
 		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: name},
 		Status: corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{KubeletVersion: version}, DeclaredFeatures: declared},
@@ -94,12 +94,14 @@ func TestEnable(t *testing.T) {
 }
 
 func TestAgentsThatAreTooOld(t *testing.T) {
-	unused, used, newer := replica(t, ""), replica(t, string(CARotation)), replica(t, "Troupe/caRotation,Troupe/future")
-	if err := errors.Join(CheckJoin(unused, legacy), CheckJoin(used, current), CheckAgent(used, "the cluster")); err != nil {
+	used, newer := replica(t, string(CARotation)), replica(t, "Troupe/caRotation,Troupe/future")
+	if err := errors.Join(CheckVersion(node("joining", current)), CheckVersion(node("current", current, Declared()...)), CheckAgent(used, "the cluster")); err != nil {
 		t.Error(err)
 	}
-	if err := CheckJoin(used, legacy); err == nil || !strings.Contains(err.Error(), "uses Troupe/caRotation:") {
-		t.Errorf("join: %v", err)
+	for _, n := range []*corev1.Node{node("legacy", legacy), node("older", current, string(CARotation))} {
+		if err := CheckVersion(n); err == nil || !strings.Contains(err.Error(), "too old for this cluster") {
+			t.Errorf("node %s: %v", n.Name, err)
+		}
 	}
 	if err := CheckAgent(newer, "the cluster"); err == nil || !strings.Contains(err.Error(), "too old for the cluster, which uses Troupe/future:") {
 		t.Errorf("start: %v", err)

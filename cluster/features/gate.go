@@ -125,11 +125,10 @@ func CheckAgent(r Replica, subject string) error {
 	return nil
 }
 
-// CheckJoin returns an error if a joining agent lacks an enabled feature and is too old to call
-// [CheckAgent] itself.
-func CheckJoin(r Replica, kubeletVersion string) error {
-	if enabled := Enabled(r); len(enabled) > 0 && isLegacy(kubeletVersion) {
-		return fmt.Errorf("this node's version of Troupe is too old for the cluster, which uses %s: install the version that the servers run, then join again", strings.Join(enabled, ", "))
+// CheckVersion returns an error if the agent of n is known to be too old for a cluster with this one.
+func CheckVersion(n *corev1.Node) error {
+	if Lacks(n, GatewayAPI) || Lacks(n, ScaleToZero) { // the newest features of the oldest supported version
+		return fmt.Errorf("node %s reports version %s, which is too old for this cluster: upgrade Troupe on that node", n.Name, n.Status.NodeInfo.KubeletVersion)
 	}
 	return nil
 }

@@ -212,7 +212,7 @@ func (s *Server) admit(ctx context.Context, r request) (pki.Role, error) {
 	if !r.token.Proves(t.id, t.role, t.proof) || !now.Before(t.expires) || t.machine != "" && t.machine != r.machine {
 		return "", errToken
 	}
-	if err := errors.Join(pki.Clocks(now, r.clock), features.CheckJoin(s.c.Hub, r.node.Status.NodeInfo.KubeletVersion)); err != nil {
+	if err := errors.Join(pki.Clocks(now, r.clock), features.CheckVersion(r.node)); err != nil {
 		return "", status.Error(codes.FailedPrecondition, err.Error())
 	}
 	switch {

@@ -25,12 +25,12 @@ const (
 )
 
 // Questions are those that a machine may ask: one for each other on its link, by
-// their names, the next one after its own first. So each is asked by few. An older
-// one's firewall may keep the question out, and nothing else.
+// their names, the next one after its own first. So each is asked by few. A joining
+// node is skipped, because its firewall may still drop the probe.
 func Questions(own Machine, others []Machine, links []Link) (all []Question) {
 	under := underlay(own.Addr, links)
 	for _, m := range others {
-		if under.shares(m.Addr) && m.Addr != own.Addr && !m.Pods.Overlaps(own.Pods) && m.Agent.IsValid() && !m.Older {
+		if under.shares(m.Addr) && m.Addr != own.Addr && !m.Pods.Overlaps(own.Pods) && m.Agent.IsValid() && !m.Joining {
 			all = append(all, Question{Link: under.link.Name, From: Hop(own.Pods), To: m})
 		}
 	}

@@ -40,7 +40,7 @@ type Machine struct {
 
 	// Tunnelled: its network drops packets that have addresses of pods.
 	Tunnelled bool
-	Older     bool           // its agent knows no tunnel to a machine on its link
+	Joining   bool           // its agent has not reported yet
 	Agent     netip.AddrPort // where its agent listens; may be invalid
 }
 
@@ -135,7 +135,7 @@ func For(own Machine, others []Machine, links []Link) Desired {
 			continue
 		}
 		taken = slices.Insert(taken, at, &others[i])
-		if under.shares(m.Addr) && (m.Older || !own.Tunnelled && !m.Tunnelled) {
+		if under.shares(m.Addr) && !own.Tunnelled && !m.Tunnelled {
 			w.Paths.Routes[m.Pods] = Route{Link: under.link.Name, Via: m.Addr, Src: src}
 			w.MTU = under.link.MTU
 			continue

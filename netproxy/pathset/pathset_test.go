@@ -158,12 +158,9 @@ func TestATunnelWhereTheNetworkDropsAddressesOfPods(t *testing.T) {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}
-	a.Older, a.Agent = true, netip.AddrPortFrom(a.Addr, 7420)
-	if got := ways(b, a, c); got != "a by eth0, c by troupe.116" {
-		t.Errorf("a has an older agent: %s", got)
-	}
+	a.Joining, a.Agent = true, netip.AddrPortFrom(a.Addr, 7420)
 	if q := pathset.Questions(b, []pathset.Machine{a}, []pathset.Link{link("eth0", 1500, "192.0.2.2/24")}); len(q) != 0 {
-		t.Errorf("an older agent is asked: %+v", q)
+		t.Errorf("a joining node is asked: %+v", q)
 	}
 }
 

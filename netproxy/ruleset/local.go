@@ -46,9 +46,6 @@ func (s SetDestination) String() string { return fmt.Sprintf("ip daddr set %v", 
 
 func (a Addr) prefix() netip.Prefix { return netip.PrefixFrom(netip.AddrFrom4(a), 32) }
 
-// ServesDNS reports whether the table translates queries for the cluster DNS address.
-func (r Rules) ServesDNS() bool { return len(r.Chains[dnsChain].Rules) > 0 }
-
 // UntranslatedDNS is the flow of the queries that reached port 53 of the cluster DNS address
 // while the table did not translate them.
 func UntranslatedDNS(dns Addr) Flow {

@@ -25,7 +25,6 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/phrase"
-	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -168,7 +167,7 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 	}
 	in := cluster{table: stored, sequence: replica.Seq(), noIngresses: !replica.Any(ingressapi.Ingresses)}
 	var warnings []warning
-	if in.pool, warnings = c.pool(replica, stored, settings); !in.pool.Empty() {
+	if in.pool, warnings = c.pool(stored, settings); !in.pool.Empty() {
 		if !c.config.NoLoadBalancer {
 			in.services = serviceRequests(replica)
 		}
@@ -207,15 +206,11 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 }
 
 // pool returns the cluster's pool, with a warning for each setting that does not take effect.
-func (c *controller) pool(replica *journal.State, stored floating.Table, settings []setting) (floating.Pool, []warning) {
+func (c *controller) pool(stored floating.Table, settings []setting) (floating.Pool, []warning) {
 	pool := choosePool(stored.Pool, stored.Active(), settings)
 	cause := "another server sets a different one; set the same --address-pool on all servers, or on only one"
 	if ranges := c.config.Ranges; pool.Overlaps(ranges.Pods) || pool.Overlaps(ranges.Services) {
 		pool, cause = stored.Pool, fmt.Sprintf("it overlaps the pod range %s or the service range %s; use addresses of the nodes' subnet", ranges.Pods, ranges.Services)
-	} else if !stored.Active() && !pool.Empty() {
-		if err := features.Check(replica, features.FloatingAddresses); err != nil {
-			pool, cause = stored.Pool, err.Error()
-		}
 	}
 	var warnings []warning
 	for _, s := range settings {

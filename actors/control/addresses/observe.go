@@ -15,7 +15,6 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
-	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -42,7 +41,7 @@ func nodeOf(n *corev1.Node) node {
 	out := node{
 		name: n.Name, journalID: n.Annotations[api.JournalAnnotation], cordoned: n.Spec.Unschedulable, excluded: excluded,
 		refusal: floating.Refusal(n.Labels[floating.RefusalLabel]), ingress: len(ingressapi.NodeStatusOf(n).ForIngresses().Ports),
-		ready: n.DeletionTimestamp == nil && !features.Lacks(n, features.FloatingAddresses) &&
+		ready: n.DeletionTimestamp == nil &&
 			slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 				return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 			}),

@@ -23,7 +23,7 @@ import (
 var Resources = []string{"namespaces", "services"}
 
 // proxyNameLabel keeps the Service out of the nodes' rules. The Service has no endpoints, because
-// each node answers for itself, so an agent of an earlier release would otherwise reject all queries.
+// each node answers for itself, and the rules reject traffic to a Service without endpoints.
 const proxyNameLabel = "service.kubernetes.io/service-proxy-name"
 
 // New returns the constructor of the decider. dns is the cluster DNS address.

@@ -16,7 +16,6 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
-	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
@@ -57,7 +56,6 @@ func observe(replica *journal.State, configs []*corev1.ConfigMap, ingresses *ing
 		Routes:    list[gatewayapi.RouteSpec](v, previous, replica, gatewayapi.HTTPRoutes, gatewayapi.GRPCRoutes),
 		Grants:    list[gatewayapi.GrantSpec](v, previous, replica, gatewayapi.Grants),
 		Published: map[api.Key]gatewayapi.Summary{},
-		Gate:      features.Check(replica, features.GatewayAPI),
 		Lookup: func(key api.Key) api.Object {
 			v.read[key] = true
 			record, _ := replica.Get(key)
@@ -192,5 +190,5 @@ func publicAddresses(n *corev1.Node) []string {
 // nodeAspect is what [observe] reads of a Node.
 func nodeAspect(o api.Object) string {
 	n, ready := nodeOf(o.(*corev1.Node))
-	return fmt.Sprint(n, ready, features.Lacks(o.(*corev1.Node), features.GatewayAPI))
+	return fmt.Sprint(n, ready)
 }

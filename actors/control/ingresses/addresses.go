@@ -1,7 +1,6 @@
 package ingresses
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,7 +13,6 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/phrase"
-	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
@@ -51,7 +49,7 @@ func summarize(hub *journal.Hub) nodeSummary {
 		if !status.Disabled {
 			sum.enabled++
 		}
-		if !ready(n) || features.Lacks(n, features.Ingress) { // a downgraded node keeps its annotation
+		if !ready(n) {
 			continue
 		}
 		if len(status.Ports) > 0 {
@@ -79,9 +77,6 @@ func summarize(hub *journal.Hub) nodeSummary {
 			"on %s, the proxy does not run: %s", nodeList(failures[failure]), failure)})
 	}
 	sum.useFloatingAddress(floating.Read(hub))
-	if unsupported := (*features.UnsupportedError)(nil); errors.As(features.Check(hub, features.Ingress), &unsupported) {
-		sum.problems = append(sum.problems, ingress.Problem{Reason: "NodeOutdated", Message: phrase.Plain(unsupported.Problem())})
-	}
 	return sum
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
-	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -62,7 +61,7 @@ func (c Controller) users(key api.Key) (keys []api.Key) {
 // nodeAspect is what [summarize] reads of a Node.
 func nodeAspect(o api.Object) string {
 	n := o.(*corev1.Node)
-	return fmt.Sprint(ready(n), features.Lacks(n, features.Ingress), publicAddresses(n), n.Annotations[ingressapi.NodeAnnotation])
+	return fmt.Sprint(ready(n), publicAddresses(n), n.Annotations[ingressapi.NodeAnnotation])
 }
 
 // rivals returns the Ingresses that may gain or lose a host or a path through a change of another.

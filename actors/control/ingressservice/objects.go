@@ -15,7 +15,6 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
-	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -54,7 +53,7 @@ func servedPorts(n *corev1.Node) []uint16 {
 	ready := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 	})
-	if !ready || n.DeletionTimestamp != nil || features.Lacks(n, features.Ingress) || !ingressnet.ProxyAddress(n).IsValid() {
+	if !ready || n.DeletionTimestamp != nil || !ingressnet.ProxyAddress(n).IsValid() {
 		return nil
 	}
 	return ingressapi.NodeStatusOf(n).Ports

@@ -142,7 +142,7 @@ func machineOf(n *corev1.Node) (m pathset.Machine, ok bool) {
 	agent, _ := netip.ParseAddrPort(api.AddressOf(n)) // a machine that is alone has none
 	way := n.Labels[api.PodNetworkLabel]
 	return pathset.Machine{
-		Name: n.Name, Addr: addr, Pods: pods.Masked(), Agent: agent, Tunnelled: way == api.PodNetworkTunnel, Older: way == "",
+		Name: n.Name, Addr: addr, Pods: pods.Masked(), Agent: agent, Tunnelled: way == api.PodNetworkTunnel, Joining: way == "",
 	}, true
 }
 

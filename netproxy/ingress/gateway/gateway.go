@@ -49,8 +49,6 @@ type Input struct {
 	CoveredIngress func(wildcard string, namespaces ...string) api.Key
 	// Allocation returns a Gateway's floating address. It is nil if the cluster has no pool.
 	Allocation func(gateway api.Key, requested string) Allocation
-	// Gate, if set, is why no further Gateway may be published.
-	Gate error
 }
 
 // Node is the state of a node's proxy.
@@ -162,7 +160,7 @@ func (t *translation) run() Result {
 	for _, g := range gateways {
 		result.Gateways[g.Key] = t.status(g)
 		// A published Gateway keeps its ConfigMap, and so its floating address, through an invalid edit.
-		if was, published := t.Published[g.Key]; published || g.refusal.none() && t.Gate == nil {
+		if was, published := t.Published[g.Key]; published || g.refusal.none() {
 			if !g.refusal.none() {
 				g.requested = was.Requested
 			}
@@ -210,10 +208,8 @@ func checkGateway(spec gatewayapi.GatewaySpec) problem {
 // place selects the Gateway's address. A Gateway that is served on the nodes' addresses when the
 // cluster gets a pool stays there until it has an address of its own.
 func (t *translation) place(g *gateway) {
-	was, published := t.Published[g.Key]
+	was := t.Published[g.Key]
 	switch {
-	case !published && t.Gate != nil:
-		g.unplaced = problemf("NoResources", "%v", phrase.Plain(t.Gate))
 	case t.Allocation == nil && g.requested != "":
 		g.unplaced = problemf("AddressNotUsable", "the cluster has no address pool for %s: set --address-pool, or remove spec.addresses", g.requested)
 	case t.Allocation == nil:

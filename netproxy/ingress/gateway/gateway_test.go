@@ -2,7 +2,6 @@ package gateway_test
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -191,19 +190,6 @@ func TestAddresses(t *testing.T) {
 
 	c.Nodes[0].Ports, c.Nodes[0].Conflicts = nil, map[uint16]string{80: "a host process"}
 	c.wantProblems("Gateway", "infra/web", "Programmed:NoResources l.Programmed:NoResources")
-}
-
-func TestTheFeatureGateHoldsBackOnlyNewGateways(t *testing.T) {
-	c := newCluster(t)
-	c.gateway("infra/web", listening("a.org"))
-	c.translate()
-	c.Gate = errors.New("node n2 does not support Gateway API")
-	c.gateway("infra/new", listening("b.org"))
-	c.wantProblems("Gateway", "infra/new", "Programmed:NoResources l.Programmed:Pending")
-	c.wantProblems("Gateway", "infra/web", "")
-	if len(c.result.Configs) != 1 {
-		t.Errorf("%+v", c.result.Configs)
-	}
 }
 
 func TestRouteConditions(t *testing.T) {

@@ -5,7 +5,6 @@ package peers
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -29,8 +28,6 @@ const (
 	maxConcurrent    = 64
 	maxResponseBytes = 16 << 20
 )
-
-var errUnsupported = errors.New("its agent does not serve ingress calls")
 
 // Local is this node's proxy, as other nodes use it.
 type Local struct {
@@ -89,9 +86,6 @@ func (c Client) Drain(ctx context.Context, nodes []string, uid types.UID, addr n
 		calls.Go(func() error {
 			var response ingress.Drained
 			err := c.get(ctx, node, drainPath, url.Values{"uid": {string(uid)}, "address": {addr.String()}}, &response)
-			if errors.Is(err, errUnsupported) { // a downgraded agent has left its status on its Node
-				return nil
-			}
 			if err == nil && !response.Done {
 				err = fmt.Errorf("node %s has requests in flight", node)
 			}
@@ -122,9 +116,6 @@ func (c Client) get(ctx context.Context, node, path string, query url.Values, re
 		return fmt.Errorf("node %s: %w", node, err)
 	}
 	defer response.Body.Close()
-	if response.StatusCode == http.StatusNotFound || response.StatusCode == http.StatusForbidden {
-		return fmt.Errorf("node %s: %w", node, errUnsupported)
-	}
 	if response.StatusCode != http.StatusOK {
 		return fmt.Errorf("node %s: %s", node, response.Status)
 	}

@@ -188,9 +188,8 @@ func TestClusterImages(t *testing.T) {
 
 	step("an image of another architecture is stored and not run", func(t *testing.T, first, second, worker *lab.Host) {
 		first.TroupeIn(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "mainframe", "labels": {"kubernetes.io/arch": "s390x"}}}`, "create", "-f", "-")
-		first.Troupe("patch", "node", "mainframe", "--subresource", "status", "-p", `{"status": {"nodeInfo": {"kubeletVersion": "v1.36.3+troupe"}}}`) // an earlier release
 		out, said, _ := first.TryTroupe("", "image", "push", versionArchive(t, "other:1", "1", "s390x"))
-		contains(t, out+said, "linux/s390x", "does not support cluster images", runtime.GOARCH+" nodes cannot run")
+		contains(t, out+said, "linux/s390x", runtime.GOARCH+" nodes cannot run")
 		if strings.Contains(said, "only server") {
 			t.Fatalf("the second server has no copy: %s", said)
 		}

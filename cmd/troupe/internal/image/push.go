@@ -71,9 +71,6 @@ func newImagePush(a *connection.Agent, streams genericiooptions.IOStreams) *cobr
 			}
 			defer c.Close()
 			cluster, err := c.ClusterImages(cmd.Context()) // also checks the permissions before the slow export
-			if errors.Is(err, errors.ErrUnsupported) {
-				return errors.New(`the server runs a release without "troupe image push": upgrade it, or use "troupe image load" for each node`)
-			}
 			if err != nil {
 				return err
 			}

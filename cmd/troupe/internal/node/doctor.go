@@ -150,7 +150,7 @@ func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (ou
 	return out, nil
 }
 
-// clockSkew describes the skew that the agent has measured. An older agent reports none.
+// clockSkew describes the skew that the agent has measured.
 func clockSkew(ctx context.Context, socket string) string {
 	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
