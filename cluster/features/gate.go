@@ -127,7 +127,7 @@ func CheckAgent(r Replica, subject string) error {
 
 // CheckVersion returns an error if the agent of n is known to be too old for a cluster with this one.
 func CheckVersion(n *corev1.Node) error {
-	if Lacks(n, GatewayAPI) || Lacks(n, ScaleToZero) { // the newest features of the oldest supported version
+	if Lacks(n, ScaleToZero) { // the newest feature of the oldest supported version
 		return fmt.Errorf("node %s reports version %s, which is too old for this cluster: upgrade Troupe on that node", n.Name, n.Status.NodeInfo.KubeletVersion)
 	}
 	return nil

@@ -3,11 +3,8 @@
 package upgrade_test
 
 import (
-	"errors"
-	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -18,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// The previous agent serves DNS on port 53 itself, and its keeper holds those sockets.
+// The keeper holds the DNS sockets while one version of the agent replaces the other.
 func TestDNSQueriesWaitDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
 	programs := t.TempDir()
@@ -58,40 +55,16 @@ func TestDNSQueriesWaitDuringAnUpgrade(t *testing.T) {
 	ask("udp")
 	expectAnswer("udp", "before the upgrade")
 
-	unpack(filepath.Dir(previous(t)))
-	h.Freeze()
-	ask("udp")
-	ask("tcp")
-	h.Kill()
-	expectAnswer("udp", "during the upgrade")
-	expectAnswer("tcp", "during the upgrade")
-
-	lab.Eventually(t, e2e.Timeout, "port 53 is free", func() error {
-		return h.In(func() error {
-			c, err := net.ListenPacket("udp4", "0.0.0.0:53")
-			if err != nil {
-				return err
-			}
-			return c.Close()
-		})
-	})
-	for _, network := range []string{"udp", "tcp"} {
-		ask(network)
-		expectAnswer(network, "after the upgrade")
-	}
-
-	h.Exec("umount", filepath.Join(h.LogDir(), "pods"), filepath.Join(h.LogDir(), "containers")) // as docs/operate/upgrades.md says
-	unpack(previous(t))
-	h.Kill()
-	lab.Eventually(t, e2e.Timeout, "the previous agent removes the DNS rules", func() error {
-		if rules := h.Exec("nft", "list", "ruleset"); strings.Contains(rules, "chain dns") {
-			return errors.New(rules)
+	for _, step := range []struct{ name, programs string }{{"upgrade", filepath.Dir(previous(t))}, {"downgrade", previous(t)}} {
+		unpack(step.programs)
+		h.Freeze()
+		ask("udp")
+		ask("tcp")
+		h.Kill()
+		for _, network := range []string{"udp", "tcp"} {
+			expectAnswer(network, "during the "+step.name)
+			ask(network)
+			expectAnswer(network, "after the "+step.name)
 		}
-		return nil
-	})
-	clear(clients)
-	for _, network := range []string{"udp", "tcp"} {
-		ask(network)
-		expectAnswer(network, "after a downgrade")
 	}
 }

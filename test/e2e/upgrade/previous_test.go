@@ -12,12 +12,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
 // current is the value of [lab.Options.Programs] for this checkout's programs.
 const current = ""
+
+// newFeature is a feature that the previous version lacks.
+const newFeature = features.GatewayHTTPS
+
+// requireNewFeature is the command that records newFeature, as its first use would.
+var requireNewFeature = []string{"annotate", "--overwrite", "namespace", features.Holder.Name, features.Annotation + "=" + string(newFeature)}
 
 // previous returns the directory with the programs of the version in test/previous/build.
 func previous(t *testing.T) string {
@@ -50,24 +57,15 @@ func startPod(t *testing.T, client *lab.Host, node string) {
 	client.Troupe("delete", "pod", name)
 }
 
-func versions(t *testing.T, h *lab.Host) map[string]string {
-	t.Helper()
-	nodes, err := h.Client().CoreV1().Nodes().List(e2e.RequestContext(t), metav1.ListOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	all := map[string]string{}
-	for _, n := range nodes.Items {
-		all[n.Name] = n.Status.NodeInfo.KubeletVersion
-	}
-	return all
-}
-
 // awaitVersion waits until the node reports the version of the programs that it runs.
 func awaitVersion(t *testing.T, client, h *lab.Host) (version string) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, h.Name+" reports its version", func() error {
-		if version = versions(t, client)[h.Name]; strings.Contains(version, "+troupe.") != (h.Options.Programs == current) {
+		n, err := client.Client().CoreV1().Nodes().Get(e2e.RequestContext(t), h.Name, metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		if version = n.Status.NodeInfo.KubeletVersion; features.Lacks(n, newFeature) == (h.Options.Programs == current) {
 			return fmt.Errorf("it is %s", version)
 		}
 		return nil
@@ -75,9 +73,9 @@ func awaitVersion(t *testing.T, client, h *lab.Host) (version string) {
 	return version
 }
 
-func expectRefusal(t *testing.T, h *lab.Host, want, stdin string, args ...string) {
+func expectRefusal(t *testing.T, h *lab.Host, want string, args ...string) {
 	t.Helper()
-	if out, said, code := h.TryTroupe(stdin, args...); code == 0 || !strings.Contains(said, want) {
+	if out, said, code := h.TryTroupe("", args...); code == 0 || !strings.Contains(said, want) {
 		t.Errorf("troupe %s: exit code %d, want an error with %q: %s%s", strings.Join(args, " "), code, want, out, said)
 	}
 }
@@ -87,7 +85,7 @@ func expectDowngradeRefused(t *testing.T, h *lab.Host) {
 	t.Helper()
 	lab.Eventually(t, e2e.Timeout, h.Name+" has recorded its format", func() error {
 		text, err := os.ReadFile(filepath.Join(h.Data, "agent.json"))
-		if err == nil && !strings.Contains(string(text), `"requires"`) {
+		if err == nil && !strings.Contains(string(text), string(newFeature)) {
 			err = fmt.Errorf("agent.json is %s", text)
 		}
 		return err
@@ -95,7 +93,7 @@ func expectDowngradeRefused(t *testing.T, h *lab.Host) {
 	h.End()
 	h.Options.Programs = previous(t)
 	_, said, code := h.TryUp()
-	if code == 0 || !strings.Contains(said, "this version of Troupe is too old for this data directory") {
+	if code == 0 || !strings.Contains(said, "is too old for the data directory") {
 		t.Fatalf("the previous agent on %s: exit code %d: %s", h.Name, code, said)
 	}
 	t.Log(said)

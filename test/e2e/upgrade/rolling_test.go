@@ -17,7 +17,7 @@ import (
 // starts on each node. Running pods are not restarted, and their Service loses no request.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	c := lab.NewCluster(t) // the previous version needs Consul, and has no failure.election
+	c := lab.NewCluster(t)
 	c.Settings = lab.SlowFailureDetection
 	for i, role := range []string{"", "server", "server", "node"} {
 		h := c.Host(fmt.Sprintf("m%d", i+1))
@@ -33,7 +33,7 @@ func TestRollingUpgrade(t *testing.T) {
 	url := e2e.DeployWeb(t, first, 4)
 	web := e2e.Identities(e2e.WaitReady(t, first, "web", 4))
 	e2e.WaitRoundRobin(t, worker, url, 4)
-	first.Troupe("create", "ingress", "web", "--rule=/*=web:80") // upgraded servers add it to the feed of an old worker node
+	first.Troupe("create", "ingress", "web", "--rule=/*=web:80")
 	traffic := e2e.StartTraffic(t, worker, url)
 
 	change := func(h *lab.Host, programs string) {
@@ -51,13 +51,6 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		traffic.WaitResponses(t, 10)
 	}
-	userNamespace := e2e.PodManifest("isolated", "busybox", []string{"true"}, "hostUsers: false")
-	expectGated := func(nodes string) {
-		t.Helper()
-		expectRefusal(t, first, nodes+" not support credential revocation", "", "credential", "revoke", "--user", "leaked")
-		expectRefusal(t, first, nodes+" not support CA rotation", "", "ca", "rotate")
-		expectRefusal(t, first, nodes+" not support hostUsers: false", userNamespace, "create", "-f", "-")
-	}
 
 	// The leader goes last, so that an old leader has upgraded followers.
 	servers := slices.Clone(c.Hosts[:3])
@@ -65,7 +58,7 @@ func TestRollingUpgrade(t *testing.T) {
 	servers[leader], servers[2] = servers[2], servers[leader]
 	for _, h := range append(servers, worker) {
 		if h == worker {
-			expectGated("node m4 does")
+			expectRefusal(t, first, "node m4 does not support", requireNewFeature...)
 		}
 		change(h, current)
 	}
@@ -77,20 +70,21 @@ func TestRollingUpgrade(t *testing.T) {
 	// No new feature is in use, so the nodes can go back.
 	change(worker, previous(t))
 	change(last, previous(t))
-	expectGated("nodes m3, m4 do")
-	late := c.Host("late")
-	late.Options.Programs = previous(t)
-	c.Invite(late, "node") // now, because the previous agent cannot read the tokens of an upgraded cluster
+	expectRefusal(t, first, "nodes m3, m4 do not support", requireNewFeature...)
+	first.Troupe("credential", "revoke", "--user", "leaked") // both versions support these
+	first.Troupe("ca", "rotate")
 	change(last, current)
 	change(worker, current)
 
-	first.Troupe("credential", "revoke", "--user", "leaked")
+	first.Troupe(requireNewFeature...)
 	expectDowngradeRefused(t, last)
 	expectDowngradeRefused(t, worker)
-	if _, said, code := late.TryUp(); code == 0 || !strings.Contains(said, "too old for the cluster, which uses Troupe/credentialRevocation") {
+	late := c.Host("late")
+	late.Options.Programs = previous(t)
+	c.Invite(late, "node")
+	if _, said, code := late.TryUp(); code == 0 || !strings.Contains(said, "too old for the cluster, which uses "+string(newFeature)) {
 		t.Errorf("the previous agent joins: exit code %d: %s", code, said)
 	}
-	first.Troupe("ca", "rotate")
 	startPod(t, first, worker.Name)
 
 	traffic.StopAndCheck(t)

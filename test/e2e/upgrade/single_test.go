@@ -70,18 +70,14 @@ func TestAnUpgradedSingleNodeAcceptsASecondNode(t *testing.T) {
 		e2e.WaitHTTP(t, second, "http://"+p.Status.PodIP+":8080/")
 	}
 
-	first.End()
-	first.Options.Programs = previous(t)
-	if _, said, code := first.TryUp(); code == 0 || !strings.Contains(said, "start with --cluster m1 and --consul") {
-		t.Errorf("the previous agent without Consul: exit code %d: %s", code, said)
+	for _, programs := range []string{previous(t), current} {
+		install(first, programs)
+		startPod(t, first, second.Name)
+		check()
 	}
-	first.Options.Programs = current
-	first.Up()
-	check()
 }
 
-// The previous agent would delete a CA that has been rotated, and with it every credential.
-func TestASingleNodeCanBeDowngradedUntilItsCAIsRotated(t *testing.T) {
+func TestASingleNodeCanBeDowngradedUntilItUsesANewFeature(t *testing.T) {
 	t.Parallel()
 	h, check := startPreviousNode(t, lab.NewSwitch(t))
 	for _, programs := range []string{current, previous(t), current} {
@@ -91,6 +87,7 @@ func TestASingleNodeCanBeDowngradedUntilItsCAIsRotated(t *testing.T) {
 		check()
 	}
 	h.Troupe("ca", "rotate")
+	h.Troupe(requireNewFeature...)
 	expectDowngradeRefused(t, h)
 	check()
 }

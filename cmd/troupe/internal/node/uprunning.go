@@ -116,7 +116,7 @@ func (p *agentProcess) changes(next flagValues, d place.Dirs) ([]config.Change, 
 		return nil, err
 	}
 	current := config.Default().Values()
-	if current.Read(d.RunningConfig()) != nil { // an earlier release does not write it
+	if current.Read(d.RunningConfig()) != nil { // the agent could not write it
 		if current, err = p.flags.config(p.dir); err != nil {
 			return nil, err
 		}
