@@ -47,3 +47,22 @@ func (s NodeStatus) Annotation() string {
 func PortHolder(holder string) phrase.Text {
 	return phrase.About(api.Key{Resource: "nodes"}, holder, "a pod, a Service or a host process")
 }
+
+// PublicAddresses returns a node's external addresses, or else its internal ones. A node that is
+// excluded from load balancers has none.
+func PublicAddresses(n *corev1.Node) (all []string) {
+	if _, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]; excluded {
+		return nil
+	}
+	for _, kind := range []corev1.NodeAddressType{corev1.NodeExternalIP, corev1.NodeInternalIP} {
+		for _, a := range n.Status.Addresses {
+			if a.Type == kind {
+				all = append(all, a.Address)
+			}
+		}
+		if len(all) > 0 {
+			break
+		}
+	}
+	return all
+}

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -86,20 +86,13 @@ func toActor(a supervise.Status) *messages.Actor {
 		Mailbox: int64(a.Mailbox), Oldest: toDuration(a.Oldest),
 		Handled: int64(a.Handled), Busy: toDuration(a.Busy), Slowest: toDuration(a.Slowest), SlowestMessage: a.SlowestMessage,
 		Handling: a.Handling, HandlingFor: toDuration(a.HandlingFor),
-		Restarts: int64(a.Restarts), LastFailure: a.LastFailure, LastFailureTime: toTime(a.LastFailureAt),
+		Restarts: int64(a.Restarts), LastFailure: a.LastFailure, LastFailureTime: why.Time(a.LastFailureAt),
 		LastMessage: a.LastMessage, LastStack: a.LastStack,
 	}
 	for _, p := range a.Pending {
-		m.Pending = append(m.Pending, &messages.ActorPending{What: p.What, Since: toTime(p.Since), Due: toTime(p.Due)})
+		m.Pending = append(m.Pending, &messages.ActorPending{What: p.What, Since: why.Time(p.Since), Due: why.Time(p.Due)})
 	}
 	return m
-}
-
-func toTime(t time.Time) *timestamppb.Timestamp {
-	if t.IsZero() {
-		return nil
-	}
-	return timestamppb.New(t)
 }
 
 func toDuration(d time.Duration) *durationpb.Duration {

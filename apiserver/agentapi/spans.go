@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -31,7 +32,7 @@ func (s *Server) ListSpans(_ context.Context, q *messages.ListSpans) (*messages.
 	for i, f := range found {
 		l.Spans[i] = &messages.Span{
 			Trace: f.Trace[:], Span: f.Span[:], What: f.What, Who: f.Who, Why: f.Why,
-			Begin: toTime(f.Begin), Waited: toDuration(f.Waited), End: toTime(f.End), Objects: f.Objects, Error: f.Error, Node: s.d.Version.GetNode(),
+			Begin: why.Time(f.Begin), Waited: toDuration(f.Waited), End: why.Time(f.End), Objects: f.Objects, Error: f.Error, Node: s.d.Version.GetNode(),
 		}
 		if f.Parent != [8]byte{} {
 			l.Spans[i].Parent = f.Parent[:]

@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/forecast"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -53,7 +54,7 @@ func (p *Page) machines(ctx context.Context, nodes []*corev1.Node) []machine {
 	asking.Go(func() { usage = p.usage(ctx, nodes) })
 	var names []string
 	for _, n := range nodes {
-		if alive(n) {
+		if liveness.IsReady(n) {
 			names = append(names, n.Name)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -154,7 +155,7 @@ func (p *Page) describePod(ctx context.Context, v *object, o *corev1.Pod, why *m
 	v.Facts = append(v.Facts, p.usageFacts(ctx, o)...)
 	v.Facts.add("PVCs", p.references(api.ClaimsOf(o))...)
 	v.Tables = append(v.Tables, p.containers(o, why))
-	if n := p.nodeToQuery(o.Spec.NodeName); n != nil && alive(n) {
+	if n := p.nodeToQuery(o.Spec.NodeName); n != nil && liveness.IsReady(n) {
 		if past, err := p.past(ctx, n.Name, string(o.UID)); err == nil {
 			v.Plots = plots(past, limit(o, corev1.ResourceCPU)*1e6, limit(o, corev1.ResourceMemory)/1000)
 		}

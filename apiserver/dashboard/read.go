@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -73,20 +74,11 @@ func (p *Page) refers(apiVersion, kind, namespace, name string) (api.Key, bool) 
 	return k.Key(namespace, name), true
 }
 
-func alive(n *corev1.Node) bool {
-	for _, c := range n.Status.Conditions {
-		if c.Type == corev1.NodeReady {
-			return c.Status == corev1.ConditionTrue
-		}
-	}
-	return false
-}
-
 // usage is what machines and their pods use, of those that say so in time.
 func (p *Page) usage(ctx context.Context, nodes []*corev1.Node) map[string]*pod.Usage {
 	var names []string
 	for _, n := range nodes {
-		if alive(n) && len(names) < mostAsked {
+		if liveness.IsReady(n) && len(names) < mostAsked {
 			names = append(names, n.Name)
 		}
 	}
@@ -106,7 +98,7 @@ func (p *Page) usage(ctx context.Context, nodes []*corev1.Node) map[string]*pod.
 func (p *Page) machinesAlive() []string {
 	names := []string{p.Node}
 	for _, n := range p.nodesToQuery() {
-		if alive(n) && n.Name != p.Node {
+		if liveness.IsReady(n) && n.Name != p.Node {
 			names = append(names, n.Name)
 		}
 	}

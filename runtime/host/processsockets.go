@@ -11,16 +11,17 @@ import (
 // ListenersOf lists the listening TCP sockets and the unconnected UDP sockets in the network
 // namespace of a process.
 func ListenersOf(pid uint32) (tcp, udp []netip.AddrPort, err error) {
-	if tcp, err = socketsOf(pid, "tcp", tcpListen); err != nil {
+	if tcp, err = socketsOf(fmt.Sprint(pid), "tcp", tcpListen); err != nil {
 		return nil, nil, err
 	}
-	udp, err = socketsOf(pid, "udp", unconnected)
+	udp, err = socketsOf(fmt.Sprint(pid), "udp", unconnected)
 	return tcp, udp, err
 }
 
-func socketsOf(pid uint32, protocol, state string) (all []netip.AddrPort, err error) {
+// socketsOf is [sockets] for the network namespace of /proc/PROCESS.
+func socketsOf(process, protocol, state string) (all []netip.AddrPort, err error) {
 	for _, table := range []string{protocol, protocol + "6"} {
-		f, err := os.Open(fmt.Sprintf("/proc/%d/net/%s", pid, table))
+		f, err := os.Open(fmt.Sprintf("/proc/%s/net/%s", process, table))
 		if errors.Is(err, fs.ErrNotExist) && table != protocol { // a kernel without IPv6
 			continue
 		}

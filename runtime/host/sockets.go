@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/netip"
-	"os"
 	"strconv"
 	"strings"
 
@@ -64,22 +62,8 @@ func diagListeners(family uint8) (found []netip.AddrPort, err error) {
 
 // sockets lists the local endpoints of a protocol's IPv4 and IPv6 sockets in a state.
 func sockets(protocol, state string) (all []netip.AddrPort, err error) {
-	for _, table := range []string{protocol, protocol + "6"} {
-		// Not /proc/net, which follows the main thread even into a pod's network namespace.
-		f, err := os.Open("/proc/thread-self/net/" + table)
-		if errors.Is(err, fs.ErrNotExist) { // a kernel without IPv6
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		found, err := parseSockets(f, state)
-		if err = errors.Join(err, f.Close()); err != nil {
-			return nil, fmt.Errorf("read %s: %w", f.Name(), err)
-		}
-		all = append(all, found...)
-	}
-	return all, nil
+	// Not /proc/net, which follows the main thread even into a pod's network namespace.
+	return socketsOf("thread-self", protocol, state)
 }
 
 // parseSockets reads a socket table in the format of /proc/net/tcp.

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 const endpointSlices = "endpointslices.discovery.k8s.io"
@@ -41,10 +42,7 @@ func nodeOf(n *corev1.Node) node {
 	out := node{
 		name: n.Name, journalID: n.Annotations[api.JournalAnnotation], cordoned: n.Spec.Unschedulable, excluded: excluded,
 		refusal: floating.Refusal(n.Labels[floating.RefusalLabel]), ingress: len(ingressapi.NodeStatusOf(n).ForIngresses().Ports),
-		ready: n.DeletionTimestamp == nil &&
-			slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-				return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-			}),
+		ready: liveness.InService(n),
 	}
 	for _, a := range n.Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is4() {

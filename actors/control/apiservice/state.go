@@ -87,10 +87,7 @@ func (s *state) look(name string, o api.Object) {
 	if !ok || n.DeletionTimestamp != nil || n.Annotations[api.JournalAnnotation] == "" {
 		return
 	}
-	silent := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
-	})
-	if at, err := netip.ParseAddrPort(api.AddressOf(n)); err == nil && !silent && liveness.FaultOf(n).Reason == "" {
+	if at, err := netip.ParseAddrPort(api.AddressOf(n)); err == nil && !liveness.IsUnreachable(n) && liveness.FaultOf(n).Reason == "" {
 		s.servers[name] = at
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 	"github.com/troupe-sh/troupe/netproxy/ingress/gateway"
 )
@@ -160,31 +161,13 @@ func allocations(table floating.Table) func(api.Key, string) gateway.Allocation 
 
 func nodeOf(n *corev1.Node) (out gateway.Node, ready bool) {
 	status := ingressapi.NodeStatusOf(n)
-	out = gateway.Node{Name: n.Name, Addresses: publicAddresses(n), Ports: status.Ports, Conflicts: status.Conflicts}
+	out = gateway.Node{Name: n.Name, Addresses: ingressapi.PublicAddresses(n), Ports: status.Ports, Conflicts: status.Conflicts}
 	if status.Disabled {
 		out.Problem = "the ingress is turned off (--ingress=false)"
 	} else if status.Error != "" {
 		out.Problem = "the proxy does not run: " + status.Error
 	}
-	return out, n.DeletionTimestamp == nil && slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
-}
-
-// publicAddresses returns a node's external addresses, or else its internal ones. A node that is
-// excluded from load balancers has none.
-func publicAddresses(n *corev1.Node) []string {
-	if _, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]; excluded {
-		return nil
-	}
-	byType := map[corev1.NodeAddressType][]string{}
-	for _, a := range n.Status.Addresses {
-		byType[a.Type] = append(byType[a.Type], a.Address)
-	}
-	if external := byType[corev1.NodeExternalIP]; len(external) > 0 {
-		return external
-	}
-	return byType[corev1.NodeInternalIP]
+	return out, liveness.InService(n)
 }
 
 // nodeAspect is what [observe] reads of a Node.

@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
@@ -49,12 +50,12 @@ func summarize(hub *journal.Hub) nodeSummary {
 		if !status.Disabled {
 			sum.enabled++
 		}
-		if !ready(n) {
+		if !liveness.InService(n) {
 			continue
 		}
 		if len(status.Ports) > 0 {
 			sum.serving++
-			sum.addresses = append(sum.addresses, publicAddresses(n)...)
+			sum.addresses = append(sum.addresses, ingressapi.PublicAddresses(n)...)
 		}
 		for port, holder := range status.Conflicts {
 			text := phrase.Format("port %d is not served because %s uses it", port, ingressapi.PortHolder(holder))
@@ -93,29 +94,4 @@ func nodeList(names []string) string {
 		return fmt.Sprintf("nodes %s and %d more", strings.Join(names[:reconcile.Named], ", "), n-reconcile.Named)
 	}
 	return "nodes " + strings.Join(names, ", ")
-}
-
-func ready(n *corev1.Node) bool {
-	return n.DeletionTimestamp == nil && slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
-}
-
-// publicAddresses returns a node's external addresses, or else its internal ones. A node that is
-// excluded from load balancers has none.
-func publicAddresses(n *corev1.Node) (all []string) {
-	if _, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]; excluded {
-		return nil
-	}
-	for _, kind := range []corev1.NodeAddressType{corev1.NodeExternalIP, corev1.NodeInternalIP} {
-		for _, a := range n.Status.Addresses {
-			if a.Type == kind {
-				all = append(all, a.Address)
-			}
-		}
-		if len(all) > 0 {
-			break
-		}
-	}
-	return all
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 // Also returns the resources, besides Ingresses, whose changes [Controller.Route] looks at.
@@ -61,7 +62,7 @@ func (c Controller) users(key api.Key) (keys []api.Key) {
 // nodeAspect is what [summarize] reads of a Node.
 func nodeAspect(o api.Object) string {
 	n := o.(*corev1.Node)
-	return fmt.Sprint(ready(n), publicAddresses(n), n.Annotations[ingressapi.NodeAnnotation])
+	return fmt.Sprint(liveness.InService(n), ingressapi.PublicAddresses(n), n.Annotations[ingressapi.NodeAnnotation])
 }
 
 // rivals returns the Ingresses that may gain or lose a host or a path through a change of another.

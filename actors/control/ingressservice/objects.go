@@ -1,8 +1,6 @@
 package ingressservice
 
 import (
-	"slices"
-
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -16,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 // maxEndpoints is Kubernetes' limit for one EndpointSlice. Pods on further nodes use another node's proxy.
@@ -50,10 +49,7 @@ func service(was *corev1.Service, claim ingressnet.Claim) *corev1.Service {
 
 // servedPorts returns the ports for which a node is an endpoint.
 func servedPorts(n *corev1.Node) []uint16 {
-	ready := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
-	if !ready || n.DeletionTimestamp != nil || !ingressnet.ProxyAddress(n).IsValid() {
+	if !liveness.InService(n) || !ingressnet.ProxyAddress(n).IsValid() {
 		return nil
 	}
 	return ingressapi.NodeStatusOf(n).Ports

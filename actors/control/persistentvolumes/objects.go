@@ -94,18 +94,6 @@ func presenceOf(n *corev1.Node) presence {
 	return silent
 }
 
-// readyCondition returns the zero condition if n is nil or has none.
-func readyCondition(n *corev1.Node) corev1.NodeCondition {
-	if n != nil {
-		for _, c := range n.Status.Conditions {
-			if c.Type == corev1.NodeReady {
-				return c
-			}
-		}
-	}
-	return corev1.NodeCondition{}
-}
-
 // diskFailed reports whether n is reachable, but cannot use its data directory.
 func diskFailed(n *corev1.Node) bool {
 	return n != nil && liveness.FaultOf(n).Reason == liveness.DataDirectoryFailed
@@ -113,7 +101,7 @@ func diskFailed(n *corev1.Node) bool {
 
 // downSince returns when n became unreachable or was fenced, or nil.
 func downSince(n *corev1.Node) *time.Time {
-	if c := readyCondition(n); c.Status == corev1.ConditionUnknown || n != nil && liveness.Fenced(n) {
+	if c := liveness.ReadyCondition(n); c.Status == corev1.ConditionUnknown || n != nil && liveness.Fenced(n) {
 		return &c.LastTransitionTime.Time
 	}
 	return nil

@@ -68,7 +68,7 @@ func Route(hub *journal.Hub, forecast Forecast) func(journal.Changed) []api.Key 
 		if record.Key.Resource != "nodes" || c.Old != nil && c.New != nil && evictionInputs(c.Old) == evictionInputs(c.New) {
 			return nil
 		}
-		if c.New == nil || isReady(reconcile.Object(c.New).(*corev1.Node)) {
+		if c.New == nil || liveness.IsReady(reconcile.Object(c.New).(*corev1.Node)) {
 			forecast.Release()
 		}
 		for _, pod := range hub.Index(api.OnNode(record.Key.Name), "pods") {
@@ -87,7 +87,7 @@ func evictionInputs(record *journal.Record) string {
 			fmt.Fprintf(&b, "%s=%s,", t.Key, t.Value)
 		}
 	}
-	fmt.Fprint(&b, readyCondition(n).Status, n.Annotations[liveness.LeaseEnded])
+	fmt.Fprint(&b, liveness.ReadyCondition(n).Status, n.Annotations[liveness.LeaseEnded])
 	return b.String()
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/shutdown"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 const (
@@ -109,7 +110,7 @@ func (s *state) replacementObstacle(pod *corev1.Pod, node *corev1.Node, t corev1
 	switch _, explicit := explicitToleration(pod, t); {
 	case pod.DeletionTimestamp != nil || s.isStopped(pod, node):
 		return ""
-	case !slices.ContainsFunc(s.hub.List("nodes", ""), func(r *journal.Record) bool { return isReady(reconcile.Object(r).(*corev1.Node)) }):
+	case !slices.ContainsFunc(s.hub.List("nodes", ""), func(r *journal.Record) bool { return liveness.IsReady(reconcile.Object(r).(*corev1.Node)) }):
 		return "no node is Ready"
 	case explicit:
 		return ""

@@ -33,6 +33,7 @@ import (
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 const (
@@ -118,7 +119,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		case *corev1.Node:
 			a, _ := was.(*corev1.Node)
 			b, _ := is.(*corev1.Node)
-			if a == nil || b == nil || unreachable(a) != unreachable(b) || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone] { // its pods serve no more, again, or elsewhere
+			if a == nil || b == nil || liveness.IsUnreachable(a) != liveness.IsUnreachable(b) || a.Labels[corev1.LabelTopologyZone] != b.Labels[corev1.LabelTopologyZone] { // its pods serve no more, again, or elsewhere
 				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods")...)
 			}
 			reserves := reservedText(a) != reservedText(b) || ingressChanged(hub, a, b)
@@ -191,7 +192,7 @@ func sameEndpoint(a, b *corev1.Pod) bool {
 // reachableAt are the addresses of a machine at which those outside reach it now:
 // none while it is not ready.
 func reachableAt(n *corev1.Node) []string {
-	if n == nil || !ready(n) {
+	if n == nil || !liveness.InService(n) {
 		return nil
 	}
 	return outside(n)
@@ -213,12 +214,6 @@ func outside(n *corev1.Node) (all []string) {
 		}
 	}
 	return nil
-}
-
-func ready(n *corev1.Node) bool {
-	return n.DeletionTimestamp == nil && slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
 }
 
 // state is what one service's actor knows beside the hub.

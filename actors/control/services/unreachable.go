@@ -1,29 +1,22 @@
 package services
 
 import (
-	"slices"
-
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
 // withNodeReachability returns p, or a copy that is not ready if its node is unreachable. An
 // operator's pod keeps its Ready condition for longer, but must get no traffic meanwhile.
 func withNodeReachability(hub *journal.State, p *corev1.Pod) *corev1.Pod {
 	record, _ := hub.Get(api.Key{Resource: "nodes", Name: p.Spec.NodeName})
-	if node, ok := reconcile.Object(record).(*corev1.Node); !ok || !unreachable(node) {
+	if node, ok := reconcile.Object(record).(*corev1.Node); !ok || !liveness.IsUnreachable(node) {
 		return p
 	}
 	p = new(*p)
 	p.Status.Conditions = nil
 	return p
-}
-
-func unreachable(n *corev1.Node) bool {
-	return slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
-	})
 }

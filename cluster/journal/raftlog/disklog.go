@@ -19,6 +19,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
 // diskLog is Raft's write-ahead log (docs/internals/adr/0001 explains why it is not a library's).
@@ -465,7 +467,7 @@ func (l *diskLog) segmentForAppend(first uint64, size int64) (*segment, error) {
 	if f, err = os.OpenFile(name, os.O_RDWR, 0); err != nil { // under its new name
 		return nil, err
 	}
-	if err := syncDir(l.dir); err != nil {
+	if err := atomicfile.SyncDir(l.dir); err != nil {
 		return nil, errors.Join(err, f.Close(), os.Remove(name))
 	}
 	s := &segment{f: f, start: first, size: l.segmentSize}
@@ -514,7 +516,7 @@ func (l *diskLog) deletePrefix(to uint64) error {
 		l.first, l.last = 0, 0
 	}
 	l.mu.Unlock()
-	return syncDir(l.dir)
+	return atomicfile.SyncDir(l.dir)
 }
 
 func (l *diskLog) deleteSuffix(from uint64) error {
@@ -527,7 +529,7 @@ func (l *diskLog) deleteSuffix(from uint64) error {
 			return err
 		}
 	}
-	if err := syncDir(l.dir); err != nil {
+	if err := atomicfile.SyncDir(l.dir); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -579,12 +581,4 @@ func (l *diskLog) Close() error {
 	}
 	l.segments, l.first, l.last = nil, 0, 0
 	return errors.Join(errs...)
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

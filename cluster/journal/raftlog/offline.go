@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
 // Report describes a journal on disk.
@@ -168,5 +169,5 @@ func reset(o Options, choose func(*journal.State) (*journal.State, error)) error
 	if err := state.Encode(sink); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
-	return errors.Join(sink.Close(), syncDir(o.Dir))
+	return errors.Join(sink.Close(), atomicfile.SyncDir(o.Dir))
 }

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
 // setAsidePrefix starts the names of the directories to which files are moved when they are
@@ -113,7 +115,7 @@ func (i *inspection) writeBallot(o Options, values map[string][]byte) error {
 	}
 	b.generation = i.watermark.Generation
 	maps.DeleteFunc(values, func(_ string, value []byte) bool { return len(value) == 0 })
-	return errors.Join(b.write(values), b.Close(), syncDir(i.dir))
+	return errors.Join(b.write(values), b.Close(), atomicfile.SyncDir(i.dir))
 }
 
 // setAsideAll moves all of a journal's data aside. The ballot goes last: while it records
@@ -151,7 +153,7 @@ func setAside(dir string, names []string) (aside string, err error) {
 		if err := os.Rename(from, to); err != nil {
 			return "", err
 		}
-		if err := errors.Join(syncDir(filepath.Dir(to)), syncDir(filepath.Dir(from))); err != nil {
+		if err := errors.Join(atomicfile.SyncDir(filepath.Dir(to)), atomicfile.SyncDir(filepath.Dir(from))); err != nil {
 			return "", err
 		}
 	}

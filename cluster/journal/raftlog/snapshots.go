@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
@@ -291,13 +292,13 @@ func (k *snapshotSink) finish() error {
 	if _, err = f.WriteAt(text, 0); err == nil {
 		err = truncateAndSync(f, int64(len(text)))
 	}
-	if err := errors.Join(err, f.Close(), syncDir(k.dir)); err != nil {
+	if err := errors.Join(err, f.Close(), atomicfile.SyncDir(k.dir)); err != nil {
 		return err
 	}
 	if err := os.Rename(k.dir, strings.TrimSuffix(k.dir, tmpSuffix)); err != nil {
 		return err
 	}
-	return syncDir(k.store.dir)
+	return atomicfile.SyncDir(k.store.dir)
 }
 
 // truncateAndSync drops a recycled file's old data beyond size, keeps its space reserved, and syncs it.

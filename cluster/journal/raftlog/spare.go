@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
 // Spares are preallocated files for future log segments, so that appends continue when other processes
@@ -156,7 +158,7 @@ func (l *diskLog) unlinkSegment(s *segment, recycle bool) error {
 // recycle zeroes a segment that unlinkSegment has renamed and that has no readers, and makes it a spare.
 func (l *diskLog) recycle(f *os.File) {
 	name := filepath.Join(l.dir, spareTemp)
-	err := syncDir(l.dir) // or a crash could leave a zeroed file under the segment's name
+	err := atomicfile.SyncDir(l.dir) // or a crash could leave a zeroed file under the segment's name
 	if err == nil {
 		err = zeroRange(f, 0, l.segmentSize)
 	}

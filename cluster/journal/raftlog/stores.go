@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
 // stores holds a server's open files.
@@ -61,7 +63,7 @@ func openStores(o Options) (s stores, err error) {
 	if s.applied, err = openAppliedIndex(filepath.Join(o.Dir, appliedFile)); err != nil {
 		return s, err
 	}
-	return s, errors.Join(syncDir(o.Dir), syncDir(filepath.Dir(o.Dir))) // persist new directory entries
+	return s, errors.Join(atomicfile.SyncDir(o.Dir), atomicfile.SyncDir(filepath.Dir(o.Dir))) // persist new directory entries
 }
 
 // logStore is the log for Raft.

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
 // watermark records a server's durable progress, to detect data loss at startup. A field rises only
@@ -73,7 +74,7 @@ func openWatermark(path string, value watermark, log *slog.Logger) (*watermarkFi
 		return nil, err
 	}
 	if w.f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600); err == nil && (before != value || value == watermark{}) {
-		if err = errors.Join(w.sync(), syncDir(filepath.Dir(path))); err != nil {
+		if err = errors.Join(w.sync(), atomicfile.SyncDir(filepath.Dir(path))); err != nil {
 			err = errors.Join(err, w.f.Close())
 		}
 	}
