@@ -91,20 +91,8 @@ func (i *inspection) bestSalvage(decode journal.Decoder) (*salvage, error) {
 	return best, nil
 }
 
-// ErrNothingReadable is the error of [Recover] for a directory without readable state.
+// ErrNothingReadable reports that [Reset] found no state to recover.
 var ErrNothingReadable = errors.New("the directory contains no journal")
-
-// Recover makes the server of o.Dir, which is not running, the only voter of its cluster,
-// with all the state that is readable on its disk. That includes entries that were never
-// acknowledged; entries that only other servers have are lost. See [Reset].
-func Recover(o Options) error {
-	return Reset(o, func(readable *journal.State) (*journal.State, error) {
-		if readable.Seq() == 0 {
-			return nil, ErrNothingReadable
-		}
-		return readable, nil
-	})
-}
 
 // Reset replaces the journal in o.Dir, which is not open and may be damaged, with one whose
 // only voter is this server, at o.Address. choose receives the readable state and returns the

@@ -189,3 +189,13 @@ func TestRecoveryFromALostQuorum(t *testing.T) {
 		t.Errorf("epoch %v, want incarnation %d", e, now.Incarnation())
 	}
 }
+
+// Recover resets the journal to all its readable state, as "troupe recover" does.
+func Recover(o Options) error {
+	return Reset(o, func(readable *journal.State) (*journal.State, error) {
+		if readable.Seq() == 0 {
+			return nil, ErrNothingReadable
+		}
+		return readable, nil
+	})
+}
