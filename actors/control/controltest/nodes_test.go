@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 )
@@ -52,6 +53,19 @@ func TestTaintsFollowConditions(t *testing.T) {
 			if got := taints(); !slices.Equal(got, step.want) {
 				t.Errorf("taints %v, want %v", got, step.want)
 			}
+		}
+	})
+}
+
+func TestAnUnsupportedVersionIsReported(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addNodeWithVersion(w, "old", "v1.36.3+troupe")
+		addNodeWithVersion(w, "new", "v1.36.3+troupe.v0.2.0")
+		for _, want := range []string{"NodeOutdated×1", "NodeOutdated×2"} {
+			if old, current := w.Reasons("default", "old"), w.Reasons("default", "new"); !slices.Contains(old, want) || slices.Contains(current, want) {
+				t.Errorf("events: %v and %v, want %s for the old node only", old, current, want)
+			}
+			w.Advance(reconcile.Reminder)
 		}
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -26,8 +27,9 @@ func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 }
 
 type state struct {
-	hub *journal.Hub
-	key api.Key
+	hub         *journal.Hub
+	key         api.Key
+	nextWarning time.Time // the earliest time of the next NodeOutdated Event
 }
 
 // Decide implements [reconcile.Decider].
@@ -51,9 +53,24 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	keep(update, corev1.TaintNodePIDPressure, corev1.TaintEffectNoSchedule, status[corev1.NodePIDPressure] == corev1.ConditionTrue, now)
 	keep(update, corev1.TaintNodeUnschedulable, corev1.TaintEffectNoSchedule, node.Spec.Unschedulable, now)
 	if len(update.Spec.Taints) == len(node.Spec.Taints) && slices.EqualFunc(update.Spec.Taints, node.Spec.Taints, func(a, b corev1.Taint) bool { return a.MatchTaint(&b) }) {
-		return reconcile.Decision{}
+		return s.warnIfOutdated(node, now)
 	}
 	return reconcile.Decision{Changes: []command.Change{{Op: command.Update, Key: s.key, Object: update, UID: node.UID, Version: record.Seq}}}
+}
+
+// warnIfOutdated repeats an Event for as long as the node's agent is too old for the cluster.
+func (s *state) warnIfOutdated(node *corev1.Node, now time.Time) (d reconcile.Decision) {
+	err := features.CheckVersion(node)
+	if err == nil {
+		return d
+	}
+	if now.Before(s.nextWarning) {
+		d.Again = s.nextWarning.Sub(now)
+	} else {
+		s.nextWarning = now.Add(reconcile.Reminder)
+		d.Changes = append(d.Changes, command.Event(node, reconcile.Lookup(s.hub), "node-controller", "", corev1.EventTypeWarning, "NodeOutdated", err.Error(), now))
+	}
+	return d
 }
 
 // keep adds or removes one of the taints that this actor looks after.
