@@ -20,7 +20,7 @@ import (
 // Kubernetes requires the form Troupe/lowerCamelCase.
 type Feature string
 
-// The features of this agent. Each one also needs a row in descriptions and in docs/reference/compatibility.md.
+// The features of this agent. Each one also needs an entry in descriptions and in docs/reference/compatibility.md.
 // A feature stays declared when nothing here checks it any more, because older agents do.
 const (
 	CARotation           Feature = "Troupe/caRotation"

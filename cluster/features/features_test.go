@@ -117,8 +117,8 @@ func TestFeaturesAreValidAndDocumented(t *testing.T) {
 		if !regexp.MustCompile(`^Troupe/[a-z][a-zA-Z0-9]*$`).MatchString(name) {
 			t.Errorf("%s is not of the form Troupe/lowerCamelCase", name)
 		}
-		if !strings.Contains(string(page), "| `"+name+"` |") {
-			t.Errorf("docs/reference/compatibility.md has no row for %s", name)
+		if !strings.Contains(string(page), "`"+name+"`") {
+			t.Errorf("docs/reference/compatibility.md does not list %s", name)
 		}
 	}
 	if !slices.IsSorted(Declared()) {

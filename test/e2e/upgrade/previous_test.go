@@ -21,7 +21,7 @@ import (
 const current = ""
 
 // newFeature is a feature that the previous version lacks.
-const newFeature = features.GatewayHTTPS
+const newFeature = features.ClusterImageObjects
 
 // requireNewFeature is the command that records newFeature, as its first use would.
 var requireNewFeature = []string{"annotate", "--overwrite", "namespace", features.Holder.Name, features.Annotation + "=" + string(newFeature)}
