@@ -29,7 +29,7 @@ import (
 const (
 	// handOverTimeout bounds the wait for other nodes to take this node's floating addresses.
 	handOverTimeout = 2 * time.Second
-	// startupRenewal bounds renewAddresses, which does not hear of a newer holder.
+	// startupRenewal bounds renewAddresses, which cannot detect a newer holder.
 	startupRenewal = 30 * time.Second
 )
 

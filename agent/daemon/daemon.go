@@ -88,10 +88,9 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	}
 	defer tree.Stop()
 
-	// The volumes come early, because this resumes pods that an interrupted backup left paused.
+	// The volumes. Opening them resumes pods that an interrupted backup left paused.
 	disks := disk.Open(disk.Dir(s.DataDir), s.CgroupParent, log)
 	disks.Watchdog = func() (string, error) { return settings.Program("troupe-backup") }
-	defer disks.Close()
 
 	// Cluster membership.
 	clients := &listener.Clients{}
@@ -154,7 +153,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 		a.Lead(controlDeps(s, a, cluster, state, keys))
 	}
 
-	// The API. The remaining steps ignore signals, so that a host shutdown finds a working node.
+	// The API. running outlasts a signal, so that a host shutdown finds a working node.
 	running, stopRunning := context.WithCancel(context.Background())
 	defer stopRunning()
 	served, err := serving.Open(running, serving.Config{
@@ -164,6 +163,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	if err != nil {
 		return err
 	}
+	defer disks.Close() // the API is the only way to pause pods
 	defer served.Close()
 	defer tree.Start(append(permanent, served.Services(manager.API)...)...)()
 	if err := state.Await(ctx); err != nil || ctx.Err() != nil {
@@ -197,12 +197,15 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 		return err
 	}
 	if cluster != nil {
-		<-cluster.RemovalChecked() // so that "troupe up" can report a removal
+		select {
+		case <-cluster.RemovalChecked(): // so that "troupe up" can report a removal
+		case <-ctx.Done():
+		}
 	}
+	log.Info("agent is up", "version", build.Version(), "socket", s.Socket)
 	if err := manager.Started(statusLine(a)); err != nil {
 		return err
 	}
-	log.Info("agent is up", "version", build.Version(), "socket", s.Socket)
 	if cluster != nil && manager.Systemd != nil {
 		defer tree.Start(manager.Systemd.StatusService(func() string { return statusLine(a) }))()
 	}

@@ -58,10 +58,10 @@ type Tree struct {
 	log *slog.Logger
 }
 
-// StartTree starts the host tree without services. fell is called if one exceeds the restart limit.
-func StartTree(system *actor.ActorSystem, log *slog.Logger, fell func(error)) (Tree, error) {
+// StartTree starts the host tree without services. onFailure is called if a service exceeds the restart limit.
+func StartTree(system *actor.ActorSystem, log *slog.Logger, onFailure func(error)) (Tree, error) {
 	root := supervise.Group("host", supervise.OneForOne, supervise.Budget{Restarts: 5, Within: time.Minute})
-	running, err := supervise.Start(system, root, supervise.Options{Log: log, Fell: fell})
+	running, err := supervise.Start(system, root, supervise.Options{Log: log, Fell: onFailure})
 	return Tree{running, log}, err
 }
 

@@ -76,7 +76,7 @@ type Cluster struct {
 	identity       *identity.File
 	journal        raftlog.Options // of a server, as its data directory determines them
 
-	// Callbacks from the network can arrive early. They read these three only if started is set.
+	// Callbacks that can run before Serve read these three only if started is set.
 	raft    *raftlog.Journal // of a server
 	remote  *feed.Remote     // of a worker node
 	agent   *agent.Agent
@@ -227,7 +227,7 @@ func (c *Cluster) Start(a *agent.Agent) ([]lifecycle.Service, error) {
 		return all, nil
 	}
 	c.raft.WatchLeader(c.onLeaderChange())
-	return append(all, lifecycle.Service{Name: "journal-health", Purpose: "has a diverged journal rebuilt", Run: lifecycle.Loop(c.watchJournal)}), nil
+	return append(all, lifecycle.Service{Name: "journal-health", Purpose: "restarts the agent to rebuild a diverged journal", Run: lifecycle.Loop(c.watchJournal)}), nil
 }
 
 // Renewer returns the parameters for renewing this node's certificate.

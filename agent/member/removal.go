@@ -64,7 +64,7 @@ func (c *Cluster) AwaitReplica(ctx context.Context, settled <-chan struct{}, noQ
 	case <-ctx.Done():
 		return false, ctx.Err()
 	case <-noQuorum:
-		if c == nil || !c.removed(ctx) {
+		if c == nil || !c.peersConfirmRemoval(ctx) {
 			return false, nil
 		}
 	case <-confirmed:
@@ -77,7 +77,7 @@ func (c *Cluster) AwaitReplica(ctx context.Context, settled <-chan struct{}, noQ
 // servers, and a worker node waits for its feed.
 func (c *Cluster) isRemoved(ctx context.Context) bool {
 	if c.IsServer() {
-		return c.removed(ctx)
+		return c.peersConfirmRemoval(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, feedTimeout)
 	defer cancel()
@@ -110,10 +110,10 @@ func (c *Cluster) reportRemoval() {
 	}
 }
 
-// removed asks the other servers whether this one was deleted while it was down, which
+// peersConfirmRemoval asks the other servers whether this one was deleted while it was down, which
 // its own replica cannot show. A response counts only if a quorum has confirmed the state
 // that it comes from, and that state continues this server's.
-func (c *Cluster) removed(ctx context.Context) bool {
+func (c *Cluster) peersConfirmRemoval(ctx context.Context) bool {
 	return c.anyServerConfirms(ctx, c.confirmsRemoval)
 }
 

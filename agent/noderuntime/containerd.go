@@ -73,7 +73,7 @@ func (r *Runtime) Services() []lifecycle.Service {
 	}
 	return []lifecycle.Service{{Name: "containerd", Purpose: "restarts the private containerd", Run: func(ctx context.Context) (err error) {
 		if daemon == nil {
-			starting, cancel := context.WithTimeout(ctx, startTimeout)
+			starting, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout) // cancellation would kill the daemon
 			defer cancel()
 			if daemon, err = ctrd.Private(starting, r.private()); err != nil {
 				return err

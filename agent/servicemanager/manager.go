@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
-// startTimeout is when systemd is told that an agent has started which still waits for others.
+// startTimeout is how long start-up can take before the agent reports READY to systemd anyway.
 const startTimeout = 30 * time.Second
 
 // Config describes how the agent was started.

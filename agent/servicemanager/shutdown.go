@@ -17,7 +17,7 @@ func (m *Manager) HostIsShuttingDown(ctx context.Context) bool {
 	if requested := os.Remove(m.Dirs.ShutdownMarker()) == nil; !requested && !m.systemdIsStopping(ctx) {
 		return false
 	}
-	os.Remove(m.Dirs.PIDFile()) // or the keeper would start the next agent, and that the pods
+	os.Remove(m.Dirs.PIDFile()) // or the keeper would start the next agent, which would restart the pods
 	return true
 }
 

@@ -22,8 +22,8 @@ type Systemd struct {
 	held sockets // from its file descriptor store
 }
 
-// listenFrom is the first descriptor that systemd hands over.
-const listenFrom = 3
+// listenFDsStart is the first descriptor that systemd hands over.
+const listenFDsStart = 3
 
 // UnderSystemd returns nil unless systemd has started this process. It removes systemd's variables
 // from the environment, so that child processes cannot send notifications.
@@ -38,8 +38,8 @@ func UnderSystemd() *Systemd {
 	held := sockets{}
 	if pid == strconv.Itoa(os.Getpid()) {
 		for i, name := range strings.Split(names, ":") {
-			unix.CloseOnExec(listenFrom + i)
-			held[name] = os.NewFile(uintptr(listenFrom+i), name)
+			unix.CloseOnExec(listenFDsStart + i)
+			held[name] = os.NewFile(uintptr(listenFDsStart+i), name)
 		}
 	}
 	return &Systemd{at, held}
@@ -80,9 +80,9 @@ const (
 	maxBackoff = 30 * time.Second
 )
 
-// Rest delays the exit of an agent in a crash loop, because the unit restarts it after a fixed
+// BackOff delays the exit of an agent in a crash loop, because the unit restarts it after a fixed
 // second. The delay doubles with each agent that failed within maxBackoff, and ends with ctx.
-func (s *Systemd) Rest(ctx context.Context, d place.Dirs, lived time.Duration, failed error) {
+func (s *Systemd) BackOff(ctx context.Context, d place.Dirs, lived time.Duration, failed error) {
 	if s == nil {
 		return
 	}

@@ -18,7 +18,7 @@ func TestACrashLoopBacksOff(t *testing.T) {
 		s := &Systemd{at: filepath.Join(dirs.Run, "nobody")}
 		rest := func(ctx context.Context, lived time.Duration, failed error) time.Duration {
 			began := time.Now()
-			s.Rest(ctx, dirs, lived, failed)
+			s.BackOff(ctx, dirs, lived, failed)
 			return time.Since(began)
 		}
 		var rests []time.Duration
@@ -40,7 +40,7 @@ func TestACrashLoopBacksOff(t *testing.T) {
 		if got := rest(t.Context(), 0, failed); got != 0 {
 			t.Errorf("after one that ended in order it rests for %s", got)
 		}
-		(*Systemd)(nil).Rest(t.Context(), dirs, 0, failed)
+		(*Systemd)(nil).BackOff(t.Context(), dirs, 0, failed)
 	})
 }
 

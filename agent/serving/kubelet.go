@@ -54,6 +54,7 @@ func (s *Server) KubeletAPI(ctx context.Context, addrs func() []netip.Addr, priv
 	case len(o.ExtraSANs()) == 0: // like its API, such a single node is closed to other hosts
 		k.accept = func(c net.Conn) bool { return fromHostOrPod(c, o.Pods) }
 	}
+	context.AfterFunc(ctx, func() { _ = k.server.Close() })
 	_ = k.listen(ctx) // in time for the Node's first status; run reports a failure
 	return []lifecycle.Service{{Name: "kubelet-api", Purpose: "serves the kubelet API", Run: k.run}}, k.published.Load
 }

@@ -26,22 +26,20 @@ import (
 // The protocols (ALPN) of the listener beside HTTP's.
 const journalProtocol = "troupe-journal"
 
-// MachineName is the name (SNI) by which other machines ask for the machine
-// itself.
+// MachineName is the name (SNI) with which a client addresses the node itself instead of the API server.
 const MachineName = pki.MachineName
 
-// Config is what a Listener is made of.
+// Config configures a Listener.
 type Config struct {
 	Listen string // host:port
-	Early  bool   // the machine may get that address later
+	Early  bool   // the host may get that address later
 	Store  *pki.Store
 	// Servers are the addresses of servers, in the order in which they are tried;
 	// nil on a server.
 	Servers func() []string
-	// Peer says why a server has no business with the journal, at any time; nil:
-	// every server has.
+	// Peer can refuse a server access to the journal, also on an open connection; nil: none is refused.
 	Peer func(pki.Identity) error
-	// Limit is how many connections there are at once; one address has an eighth of them.
+	// Limit is the number of concurrent connections; one address can use an eighth of them.
 	Limit int
 	// Clients, if set, tracks the requests and the journal's connections.
 	Clients *Clients
@@ -57,11 +55,12 @@ const (
 type Listener struct {
 	config   Config
 	listener Socket
+	limited  *limited // counts connections across calls of Run
 	journal  *stream
 	server   atomic.Pointer[http.Server]
 }
 
-// Listen opens the port; who connects waits for Serve.
+// Listen opens the port. Connections queue until Run.
 func Listen(c Config) (*Listener, error) {
 	var how net.ListenConfig
 	if c.Early {
@@ -71,12 +70,12 @@ func Listen(c Config) (*Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for other nodes and clients: %w: free the port, or choose another with --port", err)
 	}
-	e := &Listener{config: c, listener: l.(Socket)}
+	e := &Listener{config: c, listener: l.(Socket), limited: limit(l, c.Limit)}
 	e.journal = &stream{shared: e, accepted: make(chan net.Conn), closed: make(chan struct{})}
 	return e, nil
 }
 
-// early lets a socket have an address before the machine has it.
+// early lets a socket have an address before the host has it.
 func early(_, _ string, raw syscall.RawConn) error {
 	var err error
 	failed := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
@@ -100,9 +99,10 @@ func (l *Listener) Run(ctx context.Context, s *http.Server) error {
 	}
 	var routing sync.WaitGroup
 	defer routing.Wait()
-	all := limit(Borrow(l.listener), l.config.Limit)
-	defer all.Close()
-	defer context.AfterFunc(ctx, func() { _ = all.Close() })()
+	socket, all := Borrow(l.listener), l.limited
+	all.Listener = socket
+	defer socket.Close()
+	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
 	var served net.Listener = all
 	if l.config.Servers != nil {
 		own := &handed{address: all.Addr(), accepted: make(chan net.Conn), closed: make(chan struct{})}
@@ -171,7 +171,7 @@ func (l *Listener) pass(c net.Conn) {
 	l.config.Log.Warn("closed a client's connection: no server is reachable", "peer", c.RemoteAddr())
 }
 
-// ToMachine is how a machine is asked for itself, be it a server or not.
+// ToMachine returns the TLS configuration for a request to the node itself.
 func ToMachine(s *pki.Store, node, protocol string) *tls.Config {
 	config := s.ToNode(node, protocol)
 	config.ServerName = MachineName
@@ -180,8 +180,7 @@ func ToMachine(s *pki.Store, node, protocol string) *tls.Config {
 
 type wanted struct{}
 
-// Want is the context of a request that a node alone may answer, whoever else says
-// that he is found at its address.
+// Want returns a context whose requests only the named node can answer, whichever host has its address.
 func Want(ctx context.Context, node string) context.Context {
 	return context.WithValue(ctx, wanted{}, node)
 }
@@ -192,9 +191,8 @@ func Wanted(ctx context.Context) string {
 	return node
 }
 
-// Transport asks machines for themselves, by HTTP/1.1 or HTTP/2 alone, and shows
-// them this one's certificate. The host of a URL is a machine's address; node
-// names who must answer there, where the request does not (Want).
+// Transport calls other nodes with this node's certificate, over either HTTP/1.1 or HTTP/2. A URL's host
+// is the node's address. node returns the name to expect there, unless [Want] has set it.
 func Transport(s *pki.Store, node func(address string) string, http2 bool) *http.Transport {
 	protocols, protocol := new(http.Protocols), "http/1.1"
 	if http2 {
@@ -218,7 +216,7 @@ func Transport(s *pki.Store, node func(address string) string, http2 bool) *http
 	}
 }
 
-// stream is the journal's way to the other servers.
+// stream is the journal's transport to the other servers.
 type stream struct {
 	shared   *Listener
 	accepted chan net.Conn
@@ -238,12 +236,12 @@ func (s *stream) take(_ *http.Server, c *tls.Conn, _ http.Handler) {
 	if err == nil && !who.Server {
 		err = fmt.Errorf("%s is not a server", who)
 	}
-	judge := func() error { return nil }
+	authorize := func() error { return nil }
 	if peer := s.shared.config.Peer; peer != nil {
-		judge = func() error { return peer(who) }
+		authorize = func() error { return peer(who) }
 	}
 	if err == nil {
-		err = judge()
+		err = authorize()
 	}
 	if err != nil {
 		s.shared.config.Log.Warn("journal: refused a connection", "peer", c.RemoteAddr(), "error", err)
@@ -251,24 +249,24 @@ func (s *stream) take(_ *http.Server, c *tls.Conn, _ http.Handler) {
 	}
 	ended := make(chan struct{})
 	select {
-	case s.accepted <- &taken{Conn: c, judge: judge, ended: ended}:
+	case s.accepted <- &taken{Conn: c, authorize: authorize, ended: ended}:
 		<-ended
 	case <-s.closed:
 	}
 }
 
-// taken is a connection whose end has to be told.
+// taken is a connection that signals when it is closed.
 type taken struct {
 	net.Conn
-	judge func() error // who is at the other end may have been removed meanwhile
-	ended chan struct{}
-	once  sync.Once
+	authorize func() error // the peer may have been removed meanwhile
+	ended     chan struct{}
+	once      sync.Once
 }
 
 // Read implements [net.Conn].
 func (t *taken) Read(b []byte) (int, error) {
 	n, err := t.Conn.Read(b)
-	if refused := t.judge(); refused != nil {
+	if refused := t.authorize(); refused != nil {
 		return 0, refused
 	}
 	return n, err
@@ -316,7 +314,7 @@ func (s *stream) Dial(address string, timeout time.Duration) (net.Conn, error) {
 	return c, nil
 }
 
-// handed is a listener of connections that somebody else accepted.
+// handed is a listener of connections that route has accepted.
 type handed struct {
 	address  net.Addr
 	accepted chan net.Conn

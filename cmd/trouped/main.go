@@ -85,7 +85,7 @@ func run(args []string) (code int) {
 	case errors.As(err, &refused):
 		return exitSettings
 	}
-	service.Rest(ctx, o.Dirs(), time.Since(began), err)
+	service.BackOff(ctx, o.Dirs(), time.Since(began), err)
 	if err != nil {
 		return 1
 	}

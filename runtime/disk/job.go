@@ -208,3 +208,10 @@ func (s *Store) Close() {
 	defer s.pause.Unlock()
 	s.closed = true
 }
+
+// Closed reports whether Close has been called.
+func (s *Store) Closed() bool {
+	s.pause.Lock()
+	defer s.pause.Unlock()
+	return s.closed
+}

@@ -22,8 +22,8 @@ const hookTimeout = 5 * time.Minute
 // owed ends the names of files with a hook whose second command is still to be run.
 const owed = ".hook"
 
-// hooked calls f between the commands of pods. That after it is run whatever happens,
-// if need be by the next agent: a database may be locked until then.
+// hooked calls f between the pods' before and after commands. The after commands always run, if
+// necessary in the next agent: a database may be locked until then.
 func (s *Server) hooked(ctx context.Context, hooks []*messages.BackupHook, f func() error) error {
 	if len(hooks) == 0 {
 		return f()
@@ -36,7 +36,11 @@ func (s *Server) hooked(ctx context.Context, hooks []*messages.BackupHook, f fun
 	if err = s.command(ctx, h, "before", h.Before); err == nil {
 		err = s.hooked(ctx, hooks[1:], f)
 	}
-	return errors.Join(err, s.command(context.WithoutCancel(ctx), h, "after", h.After), os.Remove(note))
+	afterErr := s.command(context.WithoutCancel(ctx), h, "after", h.After)
+	if afterErr != nil && s.config.Store.Closed() { // the agent is stopping, so the next one must run it
+		return errors.Join(err, afterErr)
+	}
+	return errors.Join(err, afterErr, os.Remove(note))
 }
 
 // Recover clears away what the last agent left of backups, and begins the commands that
