@@ -43,6 +43,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/volumes"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -168,7 +169,8 @@ type MachineDeps struct {
 	Annotations map[string]string
 	Labels      map[string]string
 	Version     string
-	MaxPods     int64 // 0: 110
+	Gates       []features.Feature // of the optional features
+	MaxPods     int64              // 0: 110
 	Devices     func() map[string]container.Offer
 	KubeletPort func() int32                                // 0 while the kubelet API is not served
 	Reserved    func(context.Context) (api.Reserved, error) // what Services must not take from this node
@@ -256,7 +258,7 @@ func (d MachineDeps) machine() machine.Config {
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime, Host: d.Host,
 		Version: d.Version, MaxPods: d.MaxPods, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
 		KubeletPort: d.KubeletPort, Inspect: d.Inspect, Heartbeats: d.Heartbeats,
-		Labels: d.Labels,
+		Labels: d.Labels, Gates: d.Gates,
 		Routes: d.PID(routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices, Reserved: d.Reserved,
 	}
 }

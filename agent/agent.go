@@ -1,13 +1,13 @@
-// Package agent assembles an agent: three supervision trees and the API server. Everything
+// Package agent assembles an agent: its supervision trees and the API server. Everything
 // external is behind an interface, so real hosts, tests and the simulation share this wiring.
 //
 //	a := agent.New(agent.Config{…})
-//	a.Lead(actors.ControlDeps{…})         // the control tree, whenever this machine leads
+//	a.Lead(actors.ControlDeps{…})         // the control tree, whenever this node leads
 //	a.StartBetween(actors.BetweenDeps{…}) // in a cluster
 //	a.StartMachine(actors.MachineDeps{…})
 //	a.API(apiserver.Config{…}, agentapi.Deps{…})
 //
-// Of the dependencies that a method takes, it fills in what the agent knows itself.
+// Each method completes its argument with the agent's own dependencies.
 package agent
 
 import (
@@ -33,17 +33,16 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Config is what all parts of an agent stand on.
+// Config holds the dependencies of all parts of an agent.
 type Config struct {
 	actors.Shared
 	Features Features
 	Host     *supervise.Running  // the host tree; nil without a real host
-	Replica  func() *journal.Hub // what this machine has of the journal
-	Journal  journal.Journal     // that the replica is of; nil on a machine that is no server
-	// Leader is the node that leads, empty if that is not known. Nil: this machine
-	// is in no cluster.
+	Replica  func() *journal.Hub // this node's copy of the cluster state
+	Journal  journal.Journal     // nil on a worker node
+	// Leader returns the leader's name, or "" if it is not known. It is nil on a single node.
 	Leader func() string
-	// History is what this server keeps of the past; nil: it is none.
+	// History is this server's change history; nil on a worker node.
 	History *history.Store
 	// Histories are those of the cluster's other servers, by node; nil: there are none.
 	Histories func() map[string]messages.HistoryClient
@@ -55,24 +54,22 @@ type Config struct {
 	Listeners func(ctx context.Context, container string) (tcp, udp []netip.AddrPort, err error)
 	// Decides declares the control tree; nil: [actors.Control].
 	Decides func(actors.ControlDeps, ...supervise.Node) supervise.Node
-	// Trees is how trees run; of it, Log, Fell and Spans are the agent's own.
+	// Trees are the options of all trees. The agent sets Log, Fell and Spans.
 	Trees supervise.Options
-	Spans *tracing.Recorder // of what is traced; nil: nothing
-	// Fell hears of a tree that cannot go on. It must not wait for the agent.
+	Spans *tracing.Recorder // nil: no tracing
+	// Fell is called when a root supervisor fails. It must not wait for the agent.
 	Fell func(tree string, err error)
-	// Stepped is for a simulation, in whose one goroutine nothing can wait for a
-	// tree: it calls Step after each of its steps.
+	// Stepped is for the single-threaded simulation, which cannot wait for a tree and calls Step instead.
 	Stepped bool
-	// Ask sends an actor a message and waits for the answer; nil: by the library's
-	// future. A simulation lets time pass meanwhile.
+	// Ask sends an actor a message and waits for the reply. Only the simulation sets it.
 	Ask func(to *actor.PID, message any, wait time.Duration) (any, error)
 }
 
-// Agent is one agent, as far as it was started.
+// Agent is one node's agent.
 type Agent struct {
 	Config
-	Metrics *prometheus.Registry              // of whatever the agent measures
-	control atomic.Pointer[supervise.Running] // nil unless this machine leads
+	Metrics *prometheus.Registry              // of /metrics
+	control atomic.Pointer[supervise.Running] // nil unless this node leads
 
 	ProbeMetrics *prometheus.Registry // of /metrics/probes, which has series for each container
 
@@ -88,7 +85,7 @@ type Agent struct {
 	serve   []*apiserver.Server
 }
 
-// New returns an agent of which nothing runs yet.
+// New returns an agent without running trees.
 func New(c Config) *Agent {
 	if c.Decides == nil {
 		c.Decides = actors.Control
@@ -110,8 +107,7 @@ func (a *Agent) start(tree supervise.Node) (*supervise.Running, error) {
 	return supervise.Start(a.System, tree, o)
 }
 
-// StartMachine starts the node tree. Whom it asks for the leader's actors follows
-// from where the leader is, unless d says something else.
+// StartMachine starts the node tree. By default its writes and heartbeats go to the current leader.
 func (a *Agent) StartMachine(d actors.MachineDeps) error {
 	d.Shared, d.Joined, d.Hub = a.Shared, a.joined(), a.Replica()
 	if d.Registry == nil {
@@ -130,7 +126,7 @@ func (a *Agent) StartMachine(d actors.MachineDeps) error {
 // StopMachine stops the node tree. Containers keep running.
 func (a *Agent) StopMachine() { a.Machine().Stop() }
 
-// StartBetween starts the tree between machines.
+// StartBetween starts the cluster tree.
 func (a *Agent) StartBetween(d actors.BetweenDeps) error {
 	d.Shared = a.Shared
 	d.Leadership, d.Authorize, d.ReadIndex = a.leadership, a.authorize, a.readIndex
@@ -151,7 +147,7 @@ func (a *Agent) keep(running **supervise.Running, tree supervise.Node) error {
 	return err
 }
 
-// Stop stops all trees, those first that ask the others.
+// Stop stops all trees, each before the trees that it calls.
 func (a *Agent) Stop() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -171,7 +167,7 @@ func (a *Agent) Stop() {
 	}
 }
 
-// Control is the control tree; nil while another machine leads.
+// Control is the control tree; nil while another node leads.
 func (a *Agent) Control() *supervise.Running { return a.control.Load() }
 
 // Machine is the node tree; nil until it was started.
@@ -193,16 +189,15 @@ func (a *Agent) Running() (trees []*supervise.Running) {
 	return trees
 }
 
-// Leads tells whether the control tree runs here.
+// Leads reports whether the control tree runs here.
 func (a *Agent) Leads() bool { return a.control.Load() != nil }
 
 func (a *Agent) joined() bool { return a.Leader != nil }
 
-// Registry is who takes commands: the actor itself on the leader, elsewhere the
-// one that brings them there.
+// Registry returns the receiver of commands: the registry on the leader, and otherwise the link to it.
 func (a *Agent) Registry() *actor.PID { return a.onLeader(actors.RegistryPath) }
 
-// Liveness is who hears this machine's heartbeats, as Registry is.
+// Liveness is like Registry, for heartbeats.
 func (a *Agent) Liveness() *actor.PID { return a.onLeader(actors.LivenessPath) }
 
 func (a *Agent) onLeader(path string) *actor.PID {
@@ -215,7 +210,7 @@ func (a *Agent) onLeader(path string) *actor.PID {
 // Verify returns once the replica shows all that was committed before the call.
 func (a *Agent) Verify(ctx context.Context) error {
 	if a.Journal == nil {
-		return nil // what such a machine shows is what it goes by
+		return nil // a worker node serves its replica as it is
 	}
 	seq, err := a.Journal.ReadIndex(ctx)
 	if err != nil {

@@ -43,6 +43,11 @@ func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 	c.Ready, c.Done, c.Log, c.Spans, own.Spans = a.ready, a.done, a.Log, a.Spans, a.Spans
 	c.ExternalIPs.Ranges = a.Ranges()
 	c.DeletedPods.Last = was.DeletedPod
+	for _, f := range a.Features {
+		if f.Admission != nil {
+			c.Admission = append(c.Admission, f.Admission(a.Replica()))
+		}
+	}
 	api := &API{Store: c.Store}
 	calls, err := inside(func() http.Handler { return api.REST.Handler(api.GRPC) })
 	if err != nil {

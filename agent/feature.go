@@ -8,6 +8,11 @@ import (
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/apiserver"
+	"github.com/troupe-sh/troupe/apiserver/reasons"
+	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // Feature declares everything that an optional feature adds to an agent. All fields are optional.
@@ -17,6 +22,17 @@ type Feature struct {
 	Control func(actors.ControlDeps) []supervise.Node
 	// Node returns actors for the node tree. It can set hooks and wrap ports for the core's actors.
 	Node func(*actors.MachineDeps) []supervise.Node
+
+	// Gates are declared in the Node's status, so that controllers can wait until all nodes have them.
+	Gates []features.Feature
+	// Admission returns the feature's checks of API requests.
+	Admission func(*journal.Hub) apiserver.Admission
+	// Feed selects the objects that the node actors need on a worker node.
+	Feed feed.Selector
+	// NodeAnnotations are those that the node actors can write on their own Node.
+	NodeAnnotations []string
+	// Explainer adds to "troupe why" what the actors do not report themselves.
+	Explainer reasons.Explainer
 
 	// RegisterGRPC adds gRPC services to the API. Only administrators can call them.
 	RegisterGRPC func(grpc.ServiceRegistrar)
@@ -42,14 +58,27 @@ func (all Features) Control(d actors.ControlDeps) (children []supervise.Node) {
 	return children
 }
 
-// Node returns the features' node actors.
+// Node returns the features' node actors, and adds their gates to d.
 func (all Features) Node(d *actors.MachineDeps) (children []supervise.Node) {
 	for _, f := range all {
+		d.Gates = append(d.Gates, f.Gates...)
 		if f.Node != nil {
 			children = append(children, f.Node(d)...)
 		}
 	}
 	return children
+}
+
+// FeedSelectors returns the features' selectors.
+func (all Features) FeedSelectors() []feed.Selector {
+	return collect(all, func(f Feature) feed.Selector { return f.Feed })
+}
+
+func collect[T any](all Features, field func(Feature) T) (values []T) {
+	for _, f := range all {
+		values = append(values, field(f))
+	}
+	return values
 }
 
 // ServePeers adds the features' routes to h.

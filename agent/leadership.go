@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/troupe-sh/troupe/actors"
@@ -140,9 +141,9 @@ func (a *Agent) leadership() gate.Leadership {
 
 // authorize judges what another machine wants to write.
 func (a *Agent) authorize(who pki.Identity, changes ...command.Change) error {
-	replica := a.Replica()
+	replica, annotations := a.Replica(), slices.Concat(collect(a.Features, func(f Feature) []string { return f.NodeAnnotations })...)
 	for _, change := range changes {
-		if err := rights.Write(replica, who, change); err != nil {
+		if err := rights.Write(replica, who, change, annotations...); err != nil {
 			return err
 		}
 	}

@@ -17,7 +17,7 @@ import (
 func (a *Agent) metrics(own agentapi.Deps, served version.Info) map[string]http.Handler {
 	a.Metrics.MustRegister(
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), replica(a.Replica), health(a.Running), kubelet{a.Replica, a.Node},
-		certificateMetrics(a.Replica), apiServices(a.Replica), workQueues(a.Control),
+		apiServices(a.Replica), workQueues(a.Control),
 		fact("troupe_build_info", "The agent's version.", prometheus.Labels{"version": own.Version.GetTroupe(), "goversion": own.Version.GetGo()}),
 		fact("kubelet_node_name", "The name of this node.", prometheus.Labels{"node": a.Node}),
 		fact("kubernetes_build_info", "The version of Kubernetes' API.", prometheus.Labels{"major": served.Major, "minor": served.Minor, "git_version": served.GitVersion}),

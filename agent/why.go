@@ -63,6 +63,7 @@ func (a *Agent) Why(ctx context.Context, path string, about api.Key) (*messages.
 // machine that is in no cluster.
 func (a *Agent) reasons(others *agentapi.Relay) reasons.Deps {
 	d := reasons.Deps{Node: a.Node, Hub: a.Replica, Leader: a.leaderNode, Actor: a.Why, InTurn: a.Stepped}
+	d.Explainers = collect(a.Features, func(f Feature) reasons.Explainer { return f.Explainer })
 	if others != nil {
 		d.Agent = func(node string) (reasons.Agent, error) {
 			conn, err := others.Connect(node)

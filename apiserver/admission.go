@@ -18,11 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/kubescheme"
-	"github.com/troupe-sh/troupe/api/persistent"
-	"github.com/troupe-sh/troupe/api/rollouts"
-	"github.com/troupe-sh/troupe/api/sleep"
 	rules "github.com/troupe-sh/troupe/apiserver/admission"
-	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
@@ -37,7 +33,7 @@ type admission struct {
 	audiences  []string // of tokens for this API
 
 	externalIPs ExternalIPs
-	ingresses   *ingressindex.Tracker
+	features    []Admission
 }
 
 var (
@@ -61,7 +57,12 @@ func (a admission) Admit(ctx context.Context, req kadmission.Attributes, o kadmi
 	if err := a.rules.Admit(ctx, req, o); err != nil {
 		return err
 	}
-	keepSystemAnnotations(ctx, req)
+	keepRequiredFeatures(req)
+	for _, f := range a.features {
+		if f.Mutate != nil {
+			f.Mutate(ctx, req)
+		}
+	}
 	return nil
 }
 
@@ -117,7 +118,7 @@ func (a admission) validateOwn(ctx context.Context, req kadmission.Attributes) e
 func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Object, error) {
 	switch req.GetOperation() {
 	case kadmission.Delete:
-		return nil, cmp.Or(mayDelete(req), protectGatewayConfig(req), protectRevocation(req))
+		return nil, cmp.Or(mayDelete(req), a.checkFeatures(req), protectRevocation(req))
 	case kadmission.Connect:
 		return nil, nil
 	}
@@ -142,7 +143,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Obje
 		err = a.mayHaveToken(ctx, req)
 	}
 	if err == nil {
-		err = cmp.Or(mayCertify(req), mayMount(req), keepsLease(req), protectGatewayConfig(req), protectRevocation(req), protectTroupeGroup(req), a.authorizeBackupHooks(ctx, req))
+		err = cmp.Or(mayCertify(req), mayMount(req), keepsLease(req), a.checkFeatures(req), protectRevocation(req), protectTroupeGroup(req), a.authorizeBackupHooks(ctx, req))
 	}
 	if err == nil && o != nil {
 		err = a.secure(ctx, req, o, in)
@@ -153,14 +154,8 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Obje
 	if p, ok := o.(*corev1.Pod); ok && req.GetSubresource() == ephemeralContainers {
 		p.Spec = corev1.PodSpec{EphemeralContainers: p.Spec.EphemeralContainers} // the rest was looked at when it came
 	}
-	warnings, errs := api.Unsupported(o)
-	warnings = a.addressWarnings(o, warnings)
-	misplaced, invalid := rollouts.Check(o)
-	warnings = append(warnings, misplaced...)
-	if errs = slices.Concat(errs, persistent.Check(o), sleep.Check(o), invalid); len(errs) > 0 {
-		return nil, apierrors.NewInvalid(kind.GroupKind(), req.GetName(), errs)
-	}
-	if err := a.admitIngress(ctx, req, o); err != nil {
+	warnings, err := a.validateObject(req, kind, o)
+	if err != nil {
 		return nil, err
 	}
 	if creates && kind.Idle != "" && req.GetSubresource() == "" {

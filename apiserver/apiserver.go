@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/emicklei/go-restful/v3"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
@@ -23,6 +22,7 @@ import (
 	genericfilters "k8s.io/apiserver/pkg/server/filters"
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
+	"github.com/emicklei/go-restful/v3"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/apiserver/aggregation"
@@ -83,6 +83,8 @@ type Config struct {
 	// Done ends what runs beside requests; nil: the process does.
 	Done <-chan struct{}
 	Log  *slog.Logger
+
+	Admission []Admission // of the features
 }
 
 // The limits on what clients may ask.

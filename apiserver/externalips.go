@@ -1,10 +1,7 @@
 package apiserver
 
 import (
-	"cmp"
 	"context"
-	"fmt"
-	"net/netip"
 	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -14,7 +11,6 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/admission/network/denyserviceexternalips"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/floating"
 )
 
 // ExternalIPs is the policy for the externalIPs of Services. It applies only to addresses
@@ -22,8 +18,6 @@ import (
 type ExternalIPs struct {
 	Ranges api.Ranges // addresses in them are invalid
 	Deny   bool       // enables Kubernetes' admission plugin DenyServiceExternalIPs
-
-	pool func() floating.Pool // of floating addresses, which are invalid too; may be nil
 }
 
 func externalIPsOf(svc *core.Service) []string {
@@ -34,17 +28,8 @@ func externalIPsOf(svc *core.Service) []string {
 	return svc.Spec.ExternalIPs
 }
 
-// poolContaining describes the address pool if it contains ip, and otherwise returns "".
-func (e ExternalIPs) poolContaining(ip string) string {
-	if addr, err := netip.ParseAddr(ip); err == nil && e.pool != nil {
-		if pool := e.pool(); pool.Contains(addr.Unmap()) {
-			return fmt.Sprintf("the address pool %s: use a LoadBalancer Service with loadBalancerIP instead", pool)
-		}
-	}
-	return ""
-}
-
-func (e ExternalIPs) validate(ctx context.Context, req kadmission.Attributes) error {
+// RejectExternalIPs rejects the new externalIPs of a Service for which reserved describes a range.
+func RejectExternalIPs(req kadmission.Attributes, reserved func(ip string) string) error {
 	svc, ok := req.GetObject().(*core.Service)
 	if !ok || req.GetSubresource() != "" {
 		return nil
@@ -52,15 +37,20 @@ func (e ExternalIPs) validate(ctx context.Context, req kadmission.Attributes) er
 	old, _ := req.GetOldObject().(*core.Service)
 	var errs field.ErrorList
 	for i, ip := range externalIPsOf(svc) {
-		if in := cmp.Or(e.Ranges.Containing(ip), e.poolContaining(ip)); in != "" && !slices.Contains(externalIPsOf(old), ip) {
+		if in := reserved(ip); in != "" && !slices.Contains(externalIPsOf(old), ip) {
 			errs = append(errs, field.Invalid(field.NewPath("spec", "externalIPs").Index(i), ip, "must not be in "+in))
 		}
 	}
 	if len(errs) > 0 {
 		return apierrors.NewInvalid(core.Kind("Service"), svc.Name, errs)
 	}
-	if !e.Deny {
-		return nil
+	return nil
+}
+
+func (e ExternalIPs) validate(ctx context.Context, req kadmission.Attributes) error {
+	_, isService := req.GetObject().(*core.Service)
+	if err := RejectExternalIPs(req, e.Ranges.Containing); err != nil || !e.Deny || !isService {
+		return err
 	}
 	plugins := kadmission.NewPlugins()
 	denyserviceexternalips.Register(plugins)

@@ -12,7 +12,6 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/floating"
 )
 
 func TestExternalIPsPolicy(t *testing.T) {
@@ -20,10 +19,6 @@ func TestExternalIPsPolicy(t *testing.T) {
 	service := func(ips string) *core.Service {
 		//lint:ignore SA1019 the field is what is tested
 		return &core.Service{Spec: core.ServiceSpec{ExternalIPs: strings.Fields(ips)}}
-	}
-	pool, err := floating.ParsePool("192.0.2.200-192.0.2.209")
-	if err != nil {
-		t.Fatal(err)
 	}
 	for _, c := range []struct {
 		deny        bool
@@ -34,15 +29,12 @@ func TestExternalIPsPolicy(t *testing.T) {
 		{false, "", "192.0.2.7 10.96.0.10", invalid},
 		{false, "192.0.2.7", "10.244.3.4", invalid},
 		{false, "10.96.0.10", "10.96.0.10 192.0.2.7", allowed},
-		{false, "", "192.0.2.205", invalid},
-		{false, "192.0.2.205", "192.0.2.205 192.0.2.7", allowed},
 		{true, "", "", allowed},
 		{true, "", "192.0.2.7", forbidden},
 		{true, "192.0.2.7 10.96.0.10", "10.96.0.10", allowed},
 		{true, "192.0.2.7", "192.0.2.7 192.0.2.8", forbidden},
 	} {
 		policy := ExternalIPs{Deny: c.deny, Ranges: api.Ranges{Pods: netip.MustParsePrefix("10.244.0.0/16"), Services: netip.MustParsePrefix("10.96.0.0/16")}}
-		policy.pool = func() floating.Pool { return pool }
 		var old runtime.Object
 		operation := kadmission.Create
 		if c.stored != "" {

@@ -23,7 +23,6 @@ import (
 	rules "github.com/troupe-sh/troupe/apiserver/admission"
 	"github.com/troupe-sh/troupe/apiserver/aggregation"
 	"github.com/troupe-sh/troupe/apiserver/customresources"
-	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/storage"
 	"github.com/troupe-sh/troupe/internal/loopback"
 )
@@ -42,9 +41,7 @@ func (s *Server) install() error {
 			return err
 		}
 	}
-	s.admission = admission{store: s.config.Store, log: s.config.Log, authorizer: s.authorizer, audiences: s.audiences(), externalIPs: s.config.ExternalIPs}
-	s.admission.externalIPs.pool = s.admission.addressPool
-	s.admission.ingresses = ingressindex.New(s.config.Store.Hub())
+	s.admission = admission{store: s.config.Store, log: s.config.Log, authorizer: s.authorizer, audiences: s.audiences(), externalIPs: s.config.ExternalIPs, features: s.config.Admission}
 	s.admission.rules = rules.New(rules.Config{Hub: s.config.Store.Hub(), API: own, Authorizer: s.authorizer, Done: s.config.Done, BuiltIn: s.admission.validateOwn})
 	storages, err := s.config.Store.Storages(around)
 	if err != nil {

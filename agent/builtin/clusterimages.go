@@ -1,9 +1,14 @@
 package builtin
 
 import (
+	"context"
+	"fmt"
 	"net/http"
 
 	"google.golang.org/grpc"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	kadmission "k8s.io/apiserver/pkg/admission"
+	"k8s.io/apiserver/pkg/warning"
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/control/clusterimages"
@@ -12,12 +17,21 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/imagecopies"
 	"github.com/troupe-sh/troupe/actors/node/images"
 	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/api/imagecatalog"
+	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/apiserver"
+	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
 
 // ClusterImages declares the distribution of pushed and loaded images.
 func ClusterImages(store actors.ClusterImages) agent.Feature {
 	return agent.Feature{
+		Gates:     []features.Feature{features.ClusterImages, features.ClusterImageObjects},
+		Admission: func(*journal.Hub) apiserver.Admission { return apiserver.Admission{Mutate: keepImageCatalog} },
+		Feed:      feed.Selector{Shared: []string{troupev1.ClusterImages}},
 		Control: func(d actors.ControlDeps) []supervise.Node {
 			return []supervise.Node{supervise.Leaf("clusterimages", "migrates the image catalog to ClusterImage objects, and copies them to its annotation",
 				reconcile.New(d.Reconciler(), clusterimages.New(d.Journal.Hub()), clusterimages.Resources...))}
@@ -37,4 +51,26 @@ func (h Host) clusterImages() agent.Feature {
 	f.RegisterGRPC = func(r grpc.ServiceRegistrar) { messages.RegisterImagesServer(r, h.Images) }
 	f.ServePeers = func(next http.Handler) http.Handler { return h.Images.Serve(next, h.Peers.Sender, h.OpenLayer) }
 	return f
+}
+
+// keepImageCatalog ignores every change of the catalog, except the removal of an invalid one.
+func keepImageCatalog(ctx context.Context, req kadmission.Attributes) {
+	stored, updated, ok := apiserver.UpdatesSystemNamespace(req)
+	if !ok {
+		return
+	}
+	kept, requested := stored.Annotations[imagecatalog.Annotation], updated.Annotations[imagecatalog.Annotation]
+	if requested == kept {
+		return
+	}
+	if requested != "" {
+		warning.AddWarning(ctx, "", fmt.Sprintf(`the annotation %s was left unchanged: use "troupe image" to change it`, imagecatalog.Annotation))
+	} else if _, err := imagecatalog.Parse(kept); err != nil {
+		return
+	}
+	if kept == "" {
+		delete(updated.Annotations, imagecatalog.Annotation)
+	} else {
+		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, imagecatalog.Annotation, kept)
+	}
 }

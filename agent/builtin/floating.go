@@ -7,10 +7,13 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	kadmission "k8s.io/apiserver/pkg/admission"
 
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/control/addresses"
@@ -21,6 +24,8 @@ import (
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/apiserver"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/arp"
 	"github.com/troupe-sh/troupe/netproxy/nft"
@@ -37,6 +42,8 @@ const (
 // a node with the address own, and pool is a server's --address-pool.
 func FloatingAddresses(leader addresses.Host, network func(own netip.Addr) nodeaddresses.Network, pool string) agent.Feature {
 	return agent.Feature{
+		Gates:     []features.Feature{features.FloatingAddresses},
+		Admission: floatingAdmission,
 		Control: func(d actors.ControlDeps) []supervise.Node {
 			return []supervise.Node{supervise.Leaf("addresses", "allocates floating addresses and selects their holders", reconcile.New(d.Reconciler(), addresses.New(addresses.Config{
 				Host: leader, Hub: d.Journal.Hub(), Log: d.Log, Node: d.Node, Ranges: d.Ranges(), Silence: d.Patience.Filled().Silence, NoLoadBalancer: d.NoLoadBalancer,
@@ -48,6 +55,33 @@ func FloatingAddresses(leader addresses.Host, network func(own netip.Addr) nodea
 			}))}
 		},
 	}
+}
+
+// floatingAdmission keeps externalIPs out of the address pool, and warns about a LoadBalancer's
+// annotations. With a pool, it removes the warning that loadBalancerIP is ignored.
+func floatingAdmission(hub *journal.Hub) apiserver.Admission {
+	return apiserver.Admission{
+		Check: func(req kadmission.Attributes) error {
+			return rejectPoolAddresses(req, func() floating.Pool { return floating.Read(hub).Pool })
+		},
+		Validate: func(_ kadmission.Attributes, o api.Object, found *apiserver.Findings) error {
+			if svc, ok := o.(*corev1.Service); ok && svc.Spec.Type == corev1.ServiceTypeLoadBalancer {
+				hasPool := floating.Read(hub).Active()
+				found.Warnings = slices.DeleteFunc(found.Warnings, func(w string) bool { return hasPool && strings.HasPrefix(w, "spec.loadBalancerIP:") })
+				found.Warnings = append(found.Warnings, floating.AnnotationWarnings(svc, hasPool)...)
+			}
+			return nil
+		},
+	}
+}
+
+func rejectPoolAddresses(req kadmission.Attributes, pool func() floating.Pool) error {
+	return apiserver.RejectExternalIPs(req, func(ip string) string {
+		if addr, err := netip.ParseAddr(ip); err != nil || !pool().Contains(addr.Unmap()) {
+			return ""
+		}
+		return fmt.Sprintf("the address pool %s: use a LoadBalancer Service with loadBalancerIP instead", pool())
+	})
 }
 
 func (h Host) floatingAddresses() agent.Feature {

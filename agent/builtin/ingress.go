@@ -18,6 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/apiserver/reasons"
+	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 	"github.com/troupe-sh/troupe/netproxy/ingress/peers"
 	proxyprocess "github.com/troupe-sh/troupe/netproxy/ingress/process"
@@ -30,6 +33,11 @@ const portReclaim = 10 * time.Second
 // Ingress declares the built-in ingress with Gateway API.
 func Ingress(node nodeingress.Deps) agent.Feature {
 	return agent.Feature{
+		Gates:           []features.Feature{features.Ingress, features.GatewayAPI},
+		Admission:       ingressAdmission,
+		Feed:            ingressindex.FeedSelector(),
+		Explainer:       reasons.Ingress(),
+		NodeAnnotations: []string{ingressapi.NodeAnnotation},
 		Control: func(d actors.ControlDeps) []supervise.Node {
 			hub, shell := d.Journal.Hub(), d.Reconciler()
 			sites := ingresses.NewController(hub)

@@ -1,12 +1,20 @@
 package builtin
 
 import (
+	kadmission "k8s.io/apiserver/pkg/admission"
+
 	"github.com/troupe-sh/troupe/actors"
 	"github.com/troupe-sh/troupe/actors/control/sleep"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	nodesleep "github.com/troupe-sh/troupe/actors/node/sleep"
 	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/api"
+	sleepapi "github.com/troupe-sh/troupe/api/sleep"
+	"github.com/troupe-sh/troupe/apiserver"
+	"github.com/troupe-sh/troupe/apiserver/reasons"
+	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/hold"
 	proxyprocess "github.com/troupe-sh/troupe/netproxy/ingress/process"
@@ -18,6 +26,15 @@ import (
 // whose Table wraps the given one and replaces it for all other actors.
 func ScaleToZero(node func(netproxy.Table) nodesleep.Deps) agent.Feature {
 	return agent.Feature{
+		Gates:           []features.Feature{features.ScaleToZero},
+		Explainer:       reasons.ScaleToZero(),
+		NodeAnnotations: []string{sleepapi.NodeAnnotation},
+		Admission: func(*journal.Hub) apiserver.Admission {
+			return apiserver.Admission{Validate: func(_ kadmission.Attributes, o api.Object, found *apiserver.Findings) error {
+				found.Errors = append(found.Errors, sleepapi.Check(o)...)
+				return nil
+			}}
+		},
 		Control: func(d actors.ControlDeps) []supervise.Node {
 			return []supervise.Node{supervise.Leaf("sleep", "scales idle workloads to zero and wakes them", reconcile.New(d.Reconciler(), sleep.New(d.Journal.Hub()), sleep.Resources...))}
 		},

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
 
 	"github.com/troupe-sh/troupe/agent/credentials"
 	"github.com/troupe-sh/troupe/agent/datadir"
@@ -69,7 +70,7 @@ func (c *Cluster) RegisterServer(r grpc.ServiceRegistrar, d members.Deps) (*join
 			at, _ := c.addressOf(c.Leader())
 			return at
 		},
-		Caller: c.caller,
+		Caller: c.caller, Selectors: c.agent.Features.FeedSelectors(),
 	})
 	messages.RegisterFeedsServer(r, feeds)
 	d.Cluster, d.Servers, d.Leader, d.LeaderName = c.store.Cluster().Name, c.journalServers, c.toLeader, c.Leader

@@ -28,6 +28,7 @@ import (
 	"k8s.io/kubernetes/pkg/apis/scheduling"
 
 	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/actors/control/addresses"
 	"github.com/troupe-sh/troupe/actors/control/guests"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
@@ -238,7 +239,14 @@ func (s *Server) Up() {
 		s.t.Fatal(err)
 	}
 	s.agent = agent.New(agent.Config{
-		History: past, Dashboard: s.dashboard, Features: agent.Features{builtin.Ingress(nodeingress.Deps{}), builtin.ScaleToZero(nil)},
+		History: past, Dashboard: s.dashboard,
+		Features: agent.Features{
+			builtin.Ingress(nodeingress.Deps{}), builtin.ScaleToZero(nil),
+			// The actors of these need a host.
+			{Explainer: builtin.HTTPS(nil).Explainer},
+			{Admission: builtin.FloatingAddresses(addresses.Host{}, nil, "").Admission},
+			{Admission: builtin.ClusterImages(nil).Admission},
+		},
 		Shared:  actors.Shared{System: supervise.NewSystem(s.log), Node: Node, Network: network, Kernel: mailbox.Real(), Log: s.log},
 		Replica: s.Journal.Hub, Journal: s.Journal, Decides: s.control, Spans: tracing.New(time.Now, nil),
 		Fell: func(tree string, err error) { s.t.Errorf("the %s tree fell: %v", tree, err) },

@@ -71,7 +71,8 @@ func newWorld(t testing.TB) *world {
 	judge := rights.New(rights.Config{Objects: w.hub})
 	viewer := func(ctx context.Context) *rights.Viewer { return judge.Viewer(ctx, userOf(ctx)) }
 	w.reasons = reasons.New(reasons.Deps{
-		Node: "n1", Leader: func() string { return "n1" }, Hub: func() *journal.Hub { return w.hub }, Actor: w.askActor, Viewer: viewer,
+		Explainers: []reasons.Explainer{reasons.Ingress(), reasons.HTTPS(), reasons.ScaleToZero()},
+		Node:       "n1", Leader: func() string { return "n1" }, Hub: func() *journal.Hub { return w.hub }, Actor: w.askActor, Viewer: viewer,
 		Log: func(_ context.Context, q reasons.LogQuery) string {
 			w.mu.Lock()
 			defer w.mu.Unlock()

@@ -11,7 +11,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
@@ -93,7 +92,11 @@ func (q *inquiry) explain(ctx context.Context, key api.Key) *messages.Reason {
 func (q *inquiry) diagnose(ctx context.Context, key api.Key) *messages.Reason {
 	r := q.why(ctx, key)
 	(&diagnosis{inquiry: q, seen: map[api.Key]bool{}}).refine(ctx, r)
-	addHoldProblem(r, q.object(key))
+	for _, e := range q.deps.Explainers {
+		if e.refineRoot != nil {
+			e.refineRoot(r, q.object(key))
+		}
+	}
 	finish(r)
 	return r
 }
@@ -126,8 +129,6 @@ func (d *diagnosis) refine(ctx context.Context, r *messages.Reason) {
 			d.refinePod(ctx, r, o)
 		case *corev1.Service:
 			d.refineService(ctx, r, o)
-		case *networkingv1.Ingress:
-			d.refineIngress(ctx, r, o)
 		case *batchv1.Job:
 			d.refineJob(ctx, r, o)
 		case *batchv1.CronJob:
@@ -136,6 +137,11 @@ func (d *diagnosis) refine(ctx context.Context, r *messages.Reason) {
 			d.refineWorkload(ctx, r, o)
 		default:
 			refineConditions(r, o)
+		}
+		for _, e := range d.deps.Explainers {
+			if e.refine != nil {
+				e.refine(d, ctx, r, o)
+			}
 		}
 	}
 	d.addWarnings(r, o)

@@ -31,6 +31,7 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/rights"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 func meta(namespace, name string) metav1.ObjectMeta {
@@ -60,7 +61,8 @@ func serve(t *testing.T, resources []string, says map[string]*messages.Reason, o
 	}
 	hub := journal.NewHub(state)
 	return reasons.New(reasons.Deps{
-		Node: "n1", Leader: func() string { return "n1" }, Hub: func() *journal.Hub { return hub }, Domain: "cluster.local",
+		Explainers: []reasons.Explainer{reasons.Ingress(), reasons.HTTPS(), reasons.ScaleToZero()},
+		Node:       "n1", Leader: func() string { return "n1" }, Hub: func() *journal.Hub { return hub }, Domain: "cluster.local",
 		Actor: func(_ context.Context, path string, about api.Key) (*messages.Reason, error) {
 			if !strings.HasPrefix(path, "control/") {
 				return nil, supervise.ErrUnknown

@@ -18,7 +18,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/rolledback"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
@@ -120,7 +119,7 @@ func (q *inquiry) suspects(namespace string) (keys, otherServices []api.Key) {
 	var all []suspect
 	represented := map[types.UID]bool{}
 	var sleeping []api.Key // Services, which have no pods to check
-	ingressWaits, cannotSleep := ingressWaits(hub), q.sleepSuspects()
+	suspected := q.featureSuspects()
 	for _, k := range hub.Kinds() {
 		resource := k.GroupResource().String()
 		if resource == "events" || !k.Namespaced && namespace != "" && resource != namespaces {
@@ -147,7 +146,7 @@ func (q *inquiry) suspects(namespace string) (keys, otherServices []api.Key) {
 					represented[owner] = true
 				}
 			}
-			if failing || waits(hub, o) || ingressWaits(o) || cannotSleep(o) {
+			if failing || waits(hub, o) || suspected(o) {
 				since := o.GetCreationTimestamp().Time
 				if at := o.GetDeletionTimestamp(); at != nil {
 					since = at.Time
@@ -193,8 +192,6 @@ func waits(hub *journal.State, o api.Object) bool {
 	switch o := o.(type) {
 	case *corev1.Pod:
 		return !api.Ended(o.Status.Phase) && !slices.ContainsFunc(o.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue })
-	case *api.Custom:
-		return gatewayapi.Unsettled(o) || gatewayAwaitsCertificate(hub, o)
 	case *corev1.Node:
 		return o.Spec.Unschedulable || !slices.ContainsFunc(o.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue

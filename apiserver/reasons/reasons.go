@@ -41,6 +41,8 @@ type Deps struct {
 	Agent func(node string) (Agent, error)
 	// InTurn asks one after another, whatever time that takes, for a simulation.
 	InTurn bool
+	// Explainers are those of the features.
+	Explainers []Explainer
 
 	// Viewer returns what the user of a call can read; nil: everything.
 	Viewer func(context.Context) *rights.Viewer

@@ -15,7 +15,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -154,10 +153,4 @@ func (q *inquiry) blockedForAll(endpoints []endpoint) *messages.Reason {
 		}
 	}
 	return nil
-}
-
-// refineIngress adds the backends that have ready endpoints and still fail.
-func (d *diagnosis) refineIngress(ctx context.Context, r *messages.Reason, ing *networkingv1.Ingress) {
-	backends := slices.DeleteFunc(ingressapi.ServiceKeys(ing), func(key api.Key) bool { return d.object(key) == nil })
-	contradict(r, "BackendFailing", "a backend has a problem", d.follow(ctx, backends[:min(len(backends), maxBackends)]...)...)
 }

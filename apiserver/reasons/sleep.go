@@ -20,6 +20,11 @@ const sleepActor = "control/controllers/sleep"
 
 var sleepResources = []string{"deployments.apps", "replicasets.apps", "statefulsets.apps", services}
 
+// ScaleToZero returns the explainer of sleeping workloads.
+func ScaleToZero() Explainer {
+	return Explainer{answer: (*walk).withSleep, refineRoot: addHoldProblem, suspects: (*inquiry).sleepSuspects}
+}
+
 // withSleep adds the state of scale to zero to the answer of an object's own actor. That actor
 // would report the missing pods of a sleeping workload as a problem.
 func (w *walk) withSleep(ctx context.Context, about api.Key, own *messages.Reason) *messages.Reason {

@@ -16,7 +16,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -100,8 +99,10 @@ func (w *walk) askAll(ctx context.Context, open []*messages.Reason) {
 func (w *walk) fill(ctx context.Context, r *messages.Reason) {
 	about, causes := why.KeyOf(r), r.Causes
 	answer := w.answer(ctx, r)
-	if r.Actor == "" {
-		answer = w.withSleep(ctx, about, answer)
+	for _, e := range w.deps.Explainers {
+		if e.answer != nil && r.Actor == "" {
+			answer = e.answer(w, ctx, about, answer)
+		}
 	}
 	proto.Reset(r)
 	proto.Merge(r, answer)
@@ -120,7 +121,7 @@ func (w *walk) answer(ctx context.Context, r *messages.Reason) *messages.Reason 
 	if leader == "" {
 		return why.Silent("NoLeader", "has an unknown status: there is no leader, and electing one requires a quorum of servers")
 	}
-	own := question{leader, ownActor(q.about), q.about}
+	own := question{leader, w.ownActor(q.about), q.about}
 	if a, err := w.agents.ask(ctx, own); !errors.Is(err, supervise.ErrUnknown) {
 		return said(a, err, own)
 	}
@@ -172,9 +173,11 @@ func located(r *messages.Reason, node string) {
 
 // ownActor is the path of the actor that the control tree keeps for an object, if
 // it keeps one for each of its kind.
-func ownActor(key api.Key) string {
-	if gatewayapi.HasStatus(key.Resource) {
-		return "control/controllers/gateways" // one actor for all of them
+func (w *walk) ownActor(key api.Key) string {
+	for _, e := range w.deps.Explainers {
+		if e.actor != nil && e.actor(key) != "" {
+			return e.actor(key)
+		}
 	}
 	resource, _, _ := strings.Cut(key.Resource, ".")
 	name := key.Name

@@ -57,12 +57,22 @@ var descriptions = map[Feature]string{
 	VolumeAdoption:       "adopting orphaned volume data",
 }
 
-// Declared returns this agent's value of status.declaredFeatures, which must be sorted.
-func Declared() (names []string) {
-	for _, f := range slices.Sorted(maps.Keys(descriptions)) {
+// core are the features that every agent runs. An agent.Feature declares each of the others.
+var core = []Feature{CARotation, CredentialRevocation, NodeDiscovery, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption}
+
+// All returns the features that this version knows.
+func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }
+
+// Declared returns status.declaredFeatures of an agent that runs all features.
+func Declared() []string { return With(All()...) }
+
+// With returns status.declaredFeatures, which must be sorted, of an agent with the optional features.
+func With(optional ...Feature) (names []string) {
+	for _, f := range slices.Concat(core, optional) {
 		names = append(names, string(f))
 	}
-	return names
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // Unknown returns the names of features that this agent does not implement.

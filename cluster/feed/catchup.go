@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -48,9 +47,8 @@ func (c *session) sendMissing(to snapshot) error {
 	if c.replicaVersion != c.version || to.at.Incarnation != c.at.Incarnation {
 		return c.sendBase(to)
 	}
-	changes, err := to.state.Since(c.at.Seq, feedResources...)
-	if errors.Is(err, journal.ErrGone) || togglesPeerPods(to.state, changes) || changesClasses(changes) ||
-		slices.ContainsFunc(changes, func(change journal.Changed) bool { return togglesIngress(change, c.node) }) {
+	changes, err := to.state.Since(c.at.Seq, c.server.selectors.resources...)
+	if errors.Is(err, journal.ErrGone) || togglesPeerPods(to.state, changes) || c.server.selectors.invalidate(c.node, changes...) {
 		return c.sendBase(to)
 	}
 	if err != nil {
@@ -66,7 +64,7 @@ func (c *session) sendMissing(to snapshot) error {
 // encodeMissing filters and encodes, for this node, the changes that led to state.
 func (c *session) encodeMissing(state *journal.State, changes []journal.Changed) ([]encodedChange, error) {
 	if c.view == nil {
-		v, err := newView(c.node, c.version, state)
+		v, err := c.server.selectors.newView(c.node, c.version, state)
 		if err != nil {
 			return nil, err
 		}
@@ -102,7 +100,7 @@ func dataOf(encoded []encodedChange) iter.Seq[[]byte] {
 
 // sendBase sends a full snapshot of the objects that the node sees.
 func (c *session) sendBase(snap snapshot) error {
-	v, err := newView(c.node, c.version, snap.state)
+	v, err := c.server.selectors.newView(c.node, c.version, snap.state)
 	if err != nil {
 		return status.Error(codes.Internal, err.Error())
 	}

@@ -245,11 +245,9 @@ func (c *checkpoint) rewrite(r replica) (err error) {
 		return err
 	}
 	objects := func(yield func([]byte, error) bool) {
-		for _, resource := range feedResources {
-			for _, record := range r.state.List(resource, "") {
-				if !yield(encodeChange(0, record.Key, record, record.Value, tracing.Context{})) {
-					return
-				}
+		for record := range r.state.All() {
+			if !yield(encodeChange(0, record.Key, record, record.Value, tracing.Context{})) {
+				return
 			}
 		}
 	}

@@ -86,10 +86,8 @@ func (k *keeper) loaded() (replica, error) {
 }
 
 func contents(s *journal.State) (all string) {
-	for _, resource := range feedResources {
-		for _, r := range s.List(resource, "") {
-			all += fmt.Sprintf("%s=%s@%d%v ", r.Key.Name, r.Value, r.Seq, r.Index)
-		}
+	for r := range s.All() {
+		all += fmt.Sprintf("%s=%s@%d%v ", r.Key.Name, r.Value, r.Seq, r.Index)
 	}
 	return all
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"iter"
 	"log/slog"
+	"slices"
 
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
 
@@ -30,9 +31,10 @@ func positionOf(state *journal.State) Position { return Position{state.Epoch(), 
 
 // encoder converts journal changes and states to feed messages.
 type encoder struct {
-	decrypt func(key api.Key, sealed []byte) ([]byte, error)
-	log     *slog.Logger
-	peers   *peerPodCache
+	sharedResources []string
+	decrypt         func(key api.Key, sealed []byte) ([]byte, error)
+	log             *slog.Logger
+	peers           *peerPodCache
 }
 
 func (e encoder) snapshot(state *journal.State) snapshot {
@@ -57,7 +59,7 @@ func (e encoder) common(c journal.Changed, w sourceHistory) (encodedChange, bool
 	var p encodedChange
 	var err error
 	switch {
-	case isShared(key.Resource):
+	case slices.Contains(e.sharedResources, key.Resource):
 		p, err = e.event(viewEvent{seq: c.Seq, key: key, record: c.New, trace: c.Because()})
 	case key.Resource == podResource && includesPeerPods(w.state):
 		p, err = peerPodChange(c)
@@ -111,7 +113,7 @@ func (e encoder) event(o viewEvent) (encodedChange, error) {
 // base yields every object that a node sees: shared resources, other nodes' pods and Nodes, and its view.
 func (e encoder) base(v *view, from snapshot) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
-		for _, resource := range sharedResources {
+		for _, resource := range e.sharedResources {
 			for _, r := range from.state.List(resource, "") {
 				if p, err := e.event(viewEvent{key: r.Key, record: r}); !yield(p.data, err) {
 					return

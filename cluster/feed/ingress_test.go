@@ -2,6 +2,7 @@ package feed_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"google.golang.org/grpc/metadata"
@@ -68,7 +69,7 @@ func TestANodeSeesOnlyServedIngressesAndTheirSecrets(t *testing.T) {
 	expect("after the deletion")
 }
 
-func TestAnOlderAgentGetsNoIngresses(t *testing.T) {
+func TestAnAgentWithoutAViewVersionIsRefused(t *testing.T) {
 	h := newHistory(t)
 	h.set(node("n1", ""), secret("a", "1"), secured("shop", "", "a"))
 	conn, err := h.serve("s1", mark).dial("n1")
@@ -80,8 +81,8 @@ func TestAnOlderAgentGetsNoIngresses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if base, err := stream.Recv(); err != nil || base.GetView() != 2 || len(base.GetChanges()) != 1 {
-		t.Errorf("view %d with %d objects: %v", base.GetView(), len(base.GetChanges()), err)
+	if _, err := stream.Recv(); err == nil || !strings.Contains(err.Error(), "upgrade Troupe") {
+		t.Errorf("got %v, want a refusal", err)
 	}
 }
 

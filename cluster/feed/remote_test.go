@@ -33,6 +33,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/podrefs"
 	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/messages"
@@ -166,7 +167,8 @@ func (h *history) serve(address string, mark time.Duration) *server {
 	leader := "10.0.0.1:7420"
 	s.leader.Store(&leader)
 	s.feed = feed.NewServer(feed.ServerConfig{
-		Log: slog.New(slog.NewTextHandler(io.MultiWriter(&s.log, h.t.Output()), nil)), Hub: s.hub, Open: h.sealer.Open, Mark: mark,
+		Selectors: []feed.Selector{ingressindex.FeedSelector()},
+		Log:       slog.New(slog.NewTextHandler(io.MultiWriter(&s.log, h.t.Output()), nil)), Hub: s.hub, Open: h.sealer.Open, Mark: mark,
 		Patience: max(100*mark, 2*time.Second),
 		Leader:   func() string { return *s.leader.Load() },
 		Caller: func(ctx context.Context) (string, error) {

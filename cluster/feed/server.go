@@ -29,6 +29,8 @@ type ServerConfig struct {
 	Caller func(context.Context) (node string, err error)
 	// Open decrypts stored values; see seal.Sealer.Open.
 	Open func(key api.Key, sealed []byte) ([]byte, error)
+	// Selectors add the objects of features.
+	Selectors []Selector
 	// Mark is the interval between bookmarks on an idle stream, with 25% jitter. The default is 1 s.
 	Mark time.Duration
 	// Patience is how long a send may block before the node is disconnected. The default is 30 s.
@@ -44,10 +46,11 @@ var ErrRemoved = errors.New("the node was removed from the cluster")
 // from a new base (a full snapshot).
 type Server struct {
 	messages.UnimplementedFeedsServer
-	config ServerConfig
-	encode encoder
-	stop   chan struct{}
-	done   chan struct{}
+	config    ServerConfig
+	encode    encoder
+	selectors *selectors
+	stop      chan struct{}
+	done      chan struct{}
 
 	mu         sync.Mutex
 	dispatched snapshot // all changes up to here are queued for the synced sessions
@@ -67,8 +70,9 @@ func NewServer(c ServerConfig) *Server {
 	if c.Patience == 0 {
 		c.Patience = 30 * time.Second
 	}
+	all := newSelectors(c.Selectors)
 	s := &Server{
-		config: c, encode: encoder{decrypt: c.Open, log: c.Log, peers: &peerPodCache{}}, stop: make(chan struct{}), done: make(chan struct{}),
+		config: c, selectors: all, encode: encoder{sharedResources: all.shared, decrypt: c.Open, log: c.Log, peers: &peerPodCache{}}, stop: make(chan struct{}), done: make(chan struct{}),
 		sessions: sessionIndex{byNode: map[string]*session{}, bySource: map[api.Key]map[*session]struct{}{}},
 	}
 	s.dispatched = s.encode.snapshot(c.Hub.Snapshot())
@@ -104,7 +108,7 @@ func (s *Server) dispatchLoop() {
 			case woken <- struct{}{}:
 			default:
 			}
-		}, feedResources...)
+		}, s.selectors.resources...)
 		select {
 		case <-woken:
 		case <-tick.C:
@@ -124,8 +128,8 @@ func (s *Server) dispatch() uint64 {
 	if state == s.dispatched.state {
 		return s.dispatched.at.Seq
 	}
-	changes, err := state.Since(s.dispatched.state.Seq(), feedResources...)
-	if err != nil || state.Incarnation() != s.dispatched.state.Incarnation() || togglesPeerPods(state, changes) || changesClasses(changes) { // compacted, restored, or all views changed
+	changes, err := state.Since(s.dispatched.state.Seq(), s.selectors.resources...)
+	if err != nil || state.Incarnation() != s.dispatched.state.Incarnation() || togglesPeerPods(state, changes) || s.selectors.invalidate("", changes...) { // compacted, restored, or all views changed
 		for _, c := range s.sessions.byNode {
 			c.resync()
 		}
@@ -175,10 +179,10 @@ func (s *Server) stageForNodes(c journal.Changed, w sourceHistory) []*session {
 	if own := s.sessions.byNode[key.Name]; own != nil && key.Resource == nodeResource && c.New == nil {
 		own.terminate(status.Errorf(codes.Aborted, "node %s was removed", own.node)) // the node learns the details when it reconnects
 	}
-	if own := s.sessions.byNode[key.Name]; own != nil && togglesIngress(c, own.node) {
+	if own := s.sessions.byNode[key.Name]; own != nil && s.selectors.invalidate(own.node, c) {
 		own.resync()
 	}
-	affected := s.sessions.affectedBy(c)
+	affected := s.sessions.affectedBy(c, s.selectors)
 	for _, to := range affected {
 		own, err := s.encode.forNode(to.view, c, w)
 		if err != nil {

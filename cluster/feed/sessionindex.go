@@ -4,8 +4,6 @@ import (
 	"strings"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/gatewayapi"
-	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -16,7 +14,7 @@ type sessionIndex struct {
 }
 
 // affectedBy returns the synced sessions whose node-specific view c may change.
-func (s *sessionIndex) affectedBy(c journal.Changed) (all []*session) {
+func (s *sessionIndex) affectedBy(c journal.Changed, features *selectors) (all []*session) {
 	add := func(node string) {
 		if sess := s.byNode[node]; sess != nil && sess.synced && (len(all) == 0 || all[0] != sess) {
 			all = append(all, sess)
@@ -36,7 +34,7 @@ func (s *sessionIndex) affectedBy(c journal.Changed) (all []*session) {
 				}
 			}
 		}
-	case key.Resource == ingressapi.Ingresses, ingressapi.IsMiddleware(key.Resource), gatewayapi.IsConfig(key):
+	case features.isCandidate(key):
 		for node := range s.byNode {
 			add(node)
 		}

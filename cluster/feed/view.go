@@ -2,16 +2,16 @@ package feed
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
+	"strconv"
 
+	"google.golang.org/grpc/metadata"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/gatewayapi"
-	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/podrefs"
-	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/internal/tracing"
 )
@@ -20,31 +20,31 @@ import (
 // another version gets a new base (a full snapshot).
 const viewVersion = 5
 
-// sharedResources are sent unfiltered to every node. Other nodes' Node objects and pods are trimmed by
-// encodePeerNode and encodePeerPod.
-var sharedResources = []string{troupev1.ClusterImages, "endpointslices.discovery.k8s.io", "namespaces", api.NetworkPolicies, api.RuntimeClasses, serviceResource}
+// viewHeader names the view version that a node's agent understands.
+const viewHeader = "troupe-feed-view"
 
-// feedResources are all resources that can appear in a feed.
-var feedResources = slices.Concat([]string{api.ConfigMaps, nodeResource, podResource, api.Secrets}, ingressapi.IndexResources, sharedResources)
-
-func isShared(resource string) bool { return slices.Contains(sharedResources, resource) }
+// requestedView returns the view version for the node that opens a feed; 0 if its agent is too old.
+func requestedView(ctx context.Context) uint32 {
+	requested, _ := strconv.ParseUint(cmp.Or(metadata.ValueFromIncomingContext(ctx, viewHeader)...), 10, 32)
+	return uint32(min(requested, viewVersion))
+}
 
 func isSource(resource string) bool { return resource == api.ConfigMaps || resource == api.Secrets }
 
-func isReferrer(key api.Key) bool {
-	return key.Resource == podResource || key.Resource == ingressapi.Ingresses || ingressapi.IsMiddleware(key.Resource) || gatewayapi.IsConfig(key)
-}
-
-// view selects the node-specific part of a feed: the node's full Node object, its pods, the Ingresses
-// that it serves, and their sources (the ConfigMaps and Secrets that they reference).
+// view selects the node-specific part of a feed: the node's full Node object, its pods, what the
+// selectors add, and their sources (the ConfigMaps and Secrets that they reference).
 type view struct {
-	node    string
-	version uint32
-	refs    map[api.Key]int // reference count per source
-	// classes decide which Ingresses the node sees; nil: none.
-	classes ingressapi.ClassSet
+	node   string
+	refs   map[api.Key]int // reference count per source
+	active []activeSelector
 	// onReference, if set, is called when a source gains its first reference or loses its last.
 	onReference func(source api.Key, referenced bool)
+}
+
+// activeSelector is a selector that applies to the node.
+type activeSelector struct {
+	Selector
+	selects Selection
 }
 
 // viewEvent adds or updates an object in a node's replica, or removes it if record is nil.
@@ -56,17 +56,53 @@ type viewEvent struct {
 }
 
 // newView returns the view of node as of s.
-func newView(node string, version uint32, s *journal.State) (*view, error) {
-	v := &view{node: node, version: version, refs: map[api.Key]int{}}
-	for _, r := range s.Index(api.OnNode(node), podResource) {
+func (all *selectors) newView(node string, version uint32, s *journal.State) (*view, error) {
+	v := &view{node: node, refs: map[api.Key]int{}}
+	for _, one := range all.perNode {
+		if selects := one.ForNode(s, node, version); selects != nil {
+			v.active = append(v.active, activeSelector{one, selects})
+		}
+	}
+	for _, r := range v.referrers(s) {
 		if err := v.addRefs(r, 1); err != nil {
 			return nil, err
 		}
 	}
-	if version == viewWithoutIngress {
-		return v, nil
+	return v, nil
+}
+
+// referrers returns the node's pods and the selected objects.
+func (v *view) referrers(s *journal.State) []*journal.Record {
+	all := slices.Clone(s.Index(api.OnNode(v.node), podResource))
+	for _, one := range v.active {
+		for _, scope := range one.Scopes {
+			for _, r := range s.List(scope.Resource, scope.Namespace) {
+				if one.Candidate(r.Key) && v.includes(r) {
+					all = append(all, r)
+				}
+			}
+		}
 	}
-	return v, v.addIngresses(s)
+	return all
+}
+
+// selection returns nil unless key is a candidate of an active selector.
+func (v *view) selection(key api.Key) Selection {
+	for _, one := range v.active {
+		if one.Candidate(key) {
+			return one.selects
+		}
+	}
+	return nil
+}
+
+func (v *view) selected(r *journal.Record) (sources []api.Key, ok bool) {
+	if r != nil {
+		if selects := v.selection(r.Key); selects != nil {
+			return selects(r)
+		}
+	}
+	return nil, false
 }
 
 // addRefs adds n to the reference count of each of r's sources. r may be nil or out of view.
@@ -81,14 +117,8 @@ func (v *view) addRefs(r *journal.Record, n int) error {
 }
 
 func (v *view) sources(r *journal.Record) ([]api.Key, error) {
-	if ing := v.servedIngress(r); ing != nil {
-		return ingressapi.Sources(ing), nil
-	}
-	if r != nil && v.seesMiddlewares(r.Key.Resource) {
-		return middlewareSecrets(r), nil
-	}
-	if r != nil && v.seesGateway(r.Key) {
-		return gatewaySecrets(r), nil
+	if keys, ok := v.selected(r); ok {
+		return keys, nil
 	}
 	if !v.bound(r) {
 		return nil, nil
@@ -97,24 +127,23 @@ func (v *view) sources(r *journal.Record) ([]api.Key, error) {
 	if err != nil {
 		return nil, err
 	}
-	return v.withoutGateways(podrefs.SourcesOf(p)), nil
+	// A selected ConfigMap must stay in view when the pod that mounts it is gone.
+	return slices.DeleteFunc(podrefs.SourcesOf(p), func(key api.Key) bool { return v.selection(key) != nil }), nil
 }
 
 func (v *view) bound(r *journal.Record) bool {
-	return r != nil && slices.Contains(r.Index, api.OnNode(v.node))
+	return r != nil && r.Key.Resource == podResource && slices.Contains(r.Index, api.OnNode(v.node))
 }
 
-// includes reports whether r is a pod, Ingress, Middleware or Gateway ConfigMap that the node sees.
+// includes reports whether r is a pod of the node or a selected object.
 func (v *view) includes(r *journal.Record) bool {
-	return v.bound(r) || v.servedIngress(r) != nil || r != nil && (v.seesGateway(r.Key) || v.seesMiddlewares(r.Key.Resource))
+	_, selected := v.selected(r)
+	return selected || v.bound(r)
 }
 
 // rewind undoes the effect of changes on the reference counts.
 func (v *view) rewind(changes []journal.Changed) error {
 	for _, c := range slices.Backward(changes) {
-		if !isReferrer(keyOf(c)) {
-			continue
-		}
 		if err := v.addRefs(c.Old, 1); err != nil {
 			return err
 		}
@@ -127,8 +156,8 @@ func (v *view) rewind(changes []journal.Changed) error {
 
 // list returns the objects in the view as of s, sorted by key.
 func (v *view) list(s *journal.State) []viewEvent {
-	all := slices.Concat(v.ingresses(s), v.gateways(s), v.middlewares(s))
-	for _, r := range s.Index(api.OnNode(v.node), podResource) {
+	var all []viewEvent
+	for _, r := range v.referrers(s) {
 		all = append(all, viewEvent{key: r.Key, record: r})
 	}
 	for key := range v.refs {
@@ -148,7 +177,7 @@ func (v *view) list(s *journal.State) []viewEvent {
 func (v *view) apply(c journal.Changed, history sourceHistory) ([]viewEvent, error) {
 	key := keyOf(c)
 	switch {
-	case isReferrer(key) && (v.includes(c.Old) || v.includes(c.New)):
+	case v.includes(c.Old) || v.includes(c.New):
 		return v.applyReferrer(c, history)
 	case isSource(key.Resource) && v.refs[key] > 0, key.Resource == nodeResource && key.Name == v.node:
 		return []viewEvent{{seq: c.Seq, key: key, record: c.New}}, nil

@@ -24,9 +24,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/podrefs"
-	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
@@ -108,8 +106,9 @@ func decode[T api.Object](r *journal.Record) (none T, err error) {
 // (Conflict); or what stands in the way of judging. What it allows of pods and
 // nodes is still allowed when the registry carries c out, for c must name the
 // UID or version that was judged.
-func Write(o Objects, who pki.Identity, c command.Change) error {
-	return judge(o, who, c.Key, "write", func() error { return machineWrites(o, who, c) })
+// annotations are those of features that a node can set on its own Node.
+func Write(o Objects, who pki.Identity, c command.Change, annotations ...string) error {
+	return judge(o, who, c.Key, "write", func() error { return machineWrites(o, who, c, annotations) })
 }
 
 // Read says whether who may read the object of that key.
@@ -164,14 +163,14 @@ func userMay(name string, groups []string) error {
 
 // machineWrites is NodeRestriction for the changes of the node tree; all else
 // is refused.
-func machineWrites(o Objects, who pki.Identity, c command.Change) error {
+func machineWrites(o Objects, who pki.Identity, c command.Change, annotations []string) error {
 	switch {
 	case c.Key.Resource == nodes && c.Key.Name != who.Node:
 		return errors.New("the object belongs to another node")
 	case c.Key.Resource == nodes && c.Op == command.Status:
 		return nodeStatus(o, who, c)
 	case c.Key.Resource == nodes && c.Op == command.Update:
-		return nodeLabels(o, who, c)
+		return nodeLabels(o, who, c, annotations)
 	case c.Key.Resource == pods && c.Op == command.Status:
 		return podStatus(o, who, c)
 	case c.Key.Resource == pods && c.Op == command.Delete:
@@ -218,7 +217,7 @@ func named(c command.Change, o api.Object) error {
 
 // nodeLabels lets a machine change its labels, and not those that would bring
 // it pods which it is not meant to have.
-func nodeLabels(o Objects, who pki.Identity, c command.Change) error {
+func nodeLabels(o Objects, who pki.Identity, c command.Change, annotations []string) error {
 	want, err := is[*corev1.Node](c)
 	if err != nil {
 		return err
@@ -245,7 +244,7 @@ func nodeLabels(o Objects, who pki.Identity, c command.Change) error {
 	if was, ok := node.Annotations[api.AddressAnnotation]; ok && api.AddressOf(want) != "" {
 		rest.Annotations[api.AddressAnnotation] = was // whoever answers there has to prove that it is this machine
 	}
-	for _, name := range []string{api.AddressClaimAnnotation, api.ReservedAnnotation, ingressapi.NodeAnnotation, sleep.NodeAnnotation} {
+	for _, name := range append([]string{api.AddressClaimAnnotation, api.ReservedAnnotation}, annotations...) {
 		if was, ok := node.Annotations[name]; ok {
 			metav1.SetMetaDataAnnotation(&rest.ObjectMeta, name, was)
 		} else {
@@ -253,7 +252,7 @@ func nodeLabels(o Objects, who pki.Identity, c command.Change) error {
 		}
 	}
 	if !equality.Semantic.DeepEqual(rest, node) {
-		return errors.New("a node can change only its labels, address, reserved endpoints, Service activity and ingress status, not its taints, other annotations or spec")
+		return errors.New("a node can change only its labels, address and status annotations, not its taints, other annotations or spec")
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
@@ -158,7 +159,7 @@ func TestWhatAMachineMayWrite(t *testing.T) {
 		"an event that expired":         change(command.Update, event("expired", "n1", ofMine)),
 		"an event of its pod's earlier": change(command.Create, event("e", "n1", corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "other", UID: "earlier"})),
 	} {
-		if err := rights.Write(s, n1, c); err != nil {
+		if err := rights.Write(s, n1, c, sleep.NodeAnnotation, ingressapi.NodeAnnotation); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

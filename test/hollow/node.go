@@ -20,6 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/discovery"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/join"
 	"github.com/troupe-sh/troupe/cluster/membership"
@@ -102,8 +103,9 @@ func (n *node) start(ctx context.Context, crew *mailbox.Crew) (err error) {
 	go provider.Follow(context.WithoutCancel(ctx), n.remote.Hub())
 	network := actors.Network{Pods: cluster.Pods, Services: api.ServiceRange{Prefix: cluster.Services}, Domain: cluster.Domain}
 	a := agent.New(agent.Config{
-		Shared:  actors.Shared{System: system, Node: n.name, Kernel: crew.Kernel(), Log: n.log, Network: network},
-		Replica: n.remote.Hub, Leader: leader, Trees: supervise.Options{Dispatcher: crew},
+		Features: agent.Features{{Gates: features.All()}},
+		Shared:   actors.Shared{System: system, Node: n.name, Kernel: crew.Kernel(), Log: n.log, Network: network},
+		Replica:  n.remote.Hub, Leader: leader, Trees: supervise.Options{Dispatcher: crew},
 		Fell: func(tree string, err error) { panic(fmt.Errorf("node %s: tree %s failed: %w", n.name, tree, err)) },
 	})
 	if err := a.StartBetween(actors.BetweenDeps{Gate: members.Gate, Servers: members.Servers}); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -36,15 +37,16 @@ type Config struct {
 	// KubeletPort returns the port of the kubelet API, or 0 while it is not served. It may be nil.
 	KubeletPort func() int32
 
-	Labels      map[string]string // further ones of the Node object
-	Annotations map[string]string // the same
-	Joined      bool              // to a cluster, which made the Node object: where there is none, the machine was removed
-	Taints      []corev1.Taint    // of a Node object that does not exist yet
-	MaxPods     int64             // 0: 110
-	Version     string            // Troupe's own, reported as the kubelet's
-	ClusterCIDR netip.Prefix      // addresses of all pods of all machines
-	ServiceCIDR netip.Prefix      // may be invalid
-	DNS         netip.Addr        // of the cluster's DNS; may be invalid
+	Labels      map[string]string  // further ones of the Node object
+	Annotations map[string]string  // the same
+	Joined      bool               // to a cluster, which made the Node object: where there is none, the machine was removed
+	Taints      []corev1.Taint     // of a Node object that does not exist yet
+	MaxPods     int64              // 0: 110
+	Version     string             // Troupe's own, reported as the kubelet's
+	Gates       []features.Feature // of the optional features
+	ClusterCIDR netip.Prefix       // addresses of all pods of all machines
+	ServiceCIDR netip.Prefix       // may be invalid
+	DNS         netip.Addr         // of the cluster's DNS; may be invalid
 }
 
 // Feed tells what is wanted of the machine. cluster/feed implements it.

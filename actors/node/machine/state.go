@@ -196,7 +196,7 @@ func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 	st.NodeInfo.OperatingSystem = s.facts.OS
 	st.NodeInfo.Architecture = s.facts.Arch
 	st.NodeInfo.KubeletVersion = s.config.Version
-	st.DeclaredFeatures = features.Declared()
+	st.DeclaredFeatures = features.With(s.config.Gates...)
 	if s.runtime != "" {
 		st.NodeInfo.ContainerRuntimeVersion = s.runtime
 	}

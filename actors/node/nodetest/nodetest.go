@@ -24,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/cluster/rights"
@@ -98,7 +99,7 @@ func (w *World) StartAgent() {
 	w.T.Helper()
 	w.lives++
 	c := w.Agent.Config
-	c.Node, c.Features = Node, nil
+	c.Node, c.Features = Node, agent.Features{{Gates: features.All()}} // a current agent, without the actors that need a host
 	w.agent = agent.New(c)
 	err := w.agent.StartMachine(actors.MachineDeps{
 		Registry: func() *actor.PID { return w.gate }, Liveness: w.liveness, Lease: &w.Lease,

@@ -1,4 +1,4 @@
-package apiserver
+package builtin
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
 	"k8s.io/kubernetes/pkg/apis/core"
@@ -15,8 +16,61 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/apiserver"
+	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
+
+func ingressAdmission(hub *journal.Hub) apiserver.Admission {
+	return apiserver.Admission{Check: protectGatewayConfig, Validate: ingressValidator{ingressindex.New(hub)}.validate}
+}
+
+type ingressValidator struct{ *ingressindex.Tracker }
+
+// validate rejects an Ingress that would take a host from another namespace or exceed its
+// namespace's limit, and warns about what the built-in ingress will not serve. It ignores other objects.
+func (v ingressValidator) validate(req kadmission.Attributes, o api.Object, found *apiserver.Findings) error {
+	ing, ok := o.(*networkingv1.Ingress)
+	if !ok {
+		return nil
+	}
+	if ing.CreationTimestamp.IsZero() {
+		ing.CreationTimestamp = metav1.Now()
+	}
+	ing.CreationTimestamp = ing.CreationTimestamp.Rfc3339Copy() // as it is stored
+
+	var host string
+	var owner *networkingv1.Ingress
+	var problems []ingress.Problem
+	var refusal error
+	v.Read(func(state *journal.State, index *ingressapi.Index) {
+		if !index.Serves(ing) {
+			return
+		}
+		if refusal = index.CheckLimit(ing); refusal == nil {
+			host, owner = index.Takeover(ing)
+			refusal = checkGatewayHosts(state, index, ing)
+			problems = slices.Concat(ingress.HostProblems(ing, index), ingress.AnnotationProblems(ing, index), ingress.PathProblems(ing))
+		}
+	})
+	switch {
+	case refusal != nil:
+		return kadmission.NewForbidden(req, refusal)
+	case owner == nil:
+	case req.GetOperation() == kadmission.Create:
+		// Creation times have whole seconds. Clients retry on this status, and the new Ingress is then the younger one.
+		return apierrors.NewTooManyRequests(fmt.Sprintf("the Ingress %s/%s has only just claimed the host %s: try again", owner.Namespace, owner.Name, host), 1)
+	default:
+		return kadmission.NewForbidden(req, fmt.Errorf(
+			"the host %s belongs to the Ingress %s/%s, and this older Ingress would take it over: choose another host, or have the owner share it with the annotation %s and create a new Ingress",
+			host, owner.Namespace, owner.Name, ingressapi.ShareAnnotation))
+	}
+	for _, p := range problems {
+		found.Warnings = append(found.Warnings, p.Message.String())
+	}
+	return nil
+}
 
 // protectGatewayConfig rejects a client's change or deletion of a translated Gateway. Until the leader
 // reverts it, a forged one would route any hostname and send any Secret to the worker nodes, and a

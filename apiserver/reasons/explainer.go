@@ -1,0 +1,36 @@
+package reasons
+
+import (
+	"context"
+	"slices"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// Explainer is a feature's part in explanations. Each feature builds its own in a file of this
+// package, so that all output passes the same authorization. Every field is optional.
+type Explainer struct {
+	// actor returns the path of the actor that manages an object, if it is not the child of a family.
+	actor func(api.Key) string
+	// answer can replace the answer of an object's own actor.
+	answer func(w *walk, ctx context.Context, about api.Key, own *messages.Reason) *messages.Reason
+	// refine adds to the reason of each object in a tree, and refineRoot only to the root's.
+	refine     func(*diagnosis, context.Context, *messages.Reason, api.Object)
+	refineRoot func(*messages.Reason, api.Object)
+	// suspects returns a cheap test for the objects that a list of problems must examine.
+	suspects func(*inquiry) func(api.Object) bool
+}
+
+// featureSuspects combines the explainers' suspects.
+func (q *inquiry) featureSuspects() func(api.Object) bool {
+	var tests []func(api.Object) bool
+	for _, e := range q.deps.Explainers {
+		if e.suspects != nil {
+			tests = append(tests, e.suspects(q))
+		}
+	}
+	return func(o api.Object) bool {
+		return slices.ContainsFunc(tests, func(suspect func(api.Object) bool) bool { return suspect(o) })
+	}
+}

@@ -1,0 +1,67 @@
+package feed
+
+import (
+	"slices"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// Selector adds a feature's objects to the feeds. Raise viewVersion when the selection changes.
+type Selector struct {
+	// Shared are resources that every node receives in full.
+	Shared []string
+
+	// Scopes are the resources, each optionally with a namespace, from which the functions below
+	// select for each node. They can be nil if there are no scopes.
+	Scopes []api.Key
+	// Candidate reports whether an object with this key can be selected for any node.
+	Candidate func(api.Key) bool
+	// ForNode returns the selection for a node that has asked for a view version; nil: nothing.
+	ForNode func(s *journal.State, node string, version uint32) Selection
+	// Invalidates reports whether a change outdates the results of ForNode: all of them or, for a
+	// change of a Node, that node's. The nodes then get a new base (a full snapshot).
+	Invalidates func(api.Key, journal.Changed) bool
+}
+
+// Selection reports whether a node receives a candidate, and with which ConfigMaps and Secrets.
+type Selection func(*journal.Record) (sources []api.Key, selected bool)
+
+// selectors are all of a server's selectors, with the resources that follow from them.
+type selectors struct {
+	perNode   []Selector
+	shared    []string // sent unfiltered to every node
+	resources []string // all that can appear in a feed
+}
+
+func newSelectors(all []Selector) *selectors {
+	s := &selectors{
+		shared:    []string{"endpointslices.discovery.k8s.io", "namespaces", api.NetworkPolicies, api.RuntimeClasses, serviceResource},
+		resources: []string{api.ConfigMaps, nodeResource, podResource, api.Secrets},
+	}
+	for _, one := range all {
+		s.shared = append(s.shared, one.Shared...)
+		for _, scope := range one.Scopes {
+			s.resources = append(s.resources, scope.Resource)
+		}
+		if len(one.Scopes) > 0 {
+			s.perNode = append(s.perNode, one)
+		}
+	}
+	s.resources = append(s.resources, s.shared...)
+	slices.Sort(s.resources)
+	s.resources = slices.Compact(s.resources)
+	return s
+}
+
+func (s *selectors) isCandidate(key api.Key) bool {
+	return slices.ContainsFunc(s.perNode, func(one Selector) bool { return one.Candidate(key) })
+}
+
+// invalidate reports whether the changes give a node a new base; for "", whether they do so for all.
+func (s *selectors) invalidate(node string, changes ...journal.Changed) bool {
+	return slices.ContainsFunc(changes, func(c journal.Changed) bool {
+		key := keyOf(c)
+		return (key.Resource != nodeResource || key.Name == node) && slices.ContainsFunc(s.perNode, func(one Selector) bool { return one.Invalidates(key, c) })
+	})
+}

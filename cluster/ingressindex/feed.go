@@ -1,0 +1,85 @@
+package ingressindex
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/gatewayapi"
+	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// viewWithoutMiddlewares is the last view version whose agents cannot decode Middlewares.
+const viewWithoutMiddlewares = 3
+
+// FeedSelector gives each node that has the ingress turned on the IngressClasses, the served
+// Ingresses, Traefik's Middlewares, the translated Gateways, and what those refer to. Nodes get no
+// object of Gateway API itself. An unreadable object refers to nothing, so that it cannot cut a
+// node off from its pods.
+func FeedSelector() feed.Selector {
+	scopes := []api.Key{{Resource: api.ConfigMaps, Namespace: metav1.NamespaceSystem}}
+	for _, resource := range ingressapi.IndexResources {
+		scopes = append(scopes, api.Key{Resource: resource})
+	}
+	return feed.Selector{
+		Scopes: scopes, ForNode: selectForNode,
+		Candidate: func(key api.Key) bool {
+			return slices.Contains(ingressapi.IndexResources, key.Resource) || gatewayapi.IsConfig(key)
+		},
+		Invalidates: func(key api.Key, c journal.Changed) bool {
+			return key.Resource == ingressapi.Classes || key.Resource == "nodes" && isDisabled(c.Old) != isDisabled(c.New)
+		},
+	}
+}
+
+func selectForNode(s *journal.State, node string, version uint32) feed.Selection {
+	if r, _ := s.Get(api.Key{Resource: "nodes", Name: node}); isDisabled(r) {
+		return nil
+	}
+	classes := ingressapi.ClassSet{}
+	for _, r := range s.List(ingressapi.Classes, "") {
+		if o, err := r.Object(); err == nil {
+			classes[r.Key.Name] = o.(*networkingv1.IngressClass).Spec.Controller
+		}
+	}
+	return func(r *journal.Record) ([]api.Key, bool) {
+		switch o, _ := r.Object(); o := o.(type) {
+		case *networkingv1.IngressClass:
+			return nil, true
+		case *networkingv1.Ingress:
+			return ingressapi.Sources(o), classes.Serves(o)
+		case *api.Custom:
+			return ingressapi.DecodeMiddleware(o).Sources(), version > viewWithoutMiddlewares
+		case *corev1.ConfigMap:
+			return gatewaySources(o), true
+		}
+		return nil, false
+	}
+}
+
+// gatewaySources returns a Gateway's Secrets, and the ACME challenges if it may need them. The
+// leader lists a Secret of another namespace only while a ReferenceGrant permits it.
+func gatewaySources(translated *corev1.ConfigMap) (keys []api.Key) {
+	summary, _ := gatewayapi.SummaryOf(translated)
+	for _, name := range summary.Secrets {
+		keys = append(keys, name.Key())
+	}
+	if len(summary.TLSHostnames) > 0 {
+		keys = append(keys, ingressapi.Challenges)
+	}
+	return keys
+}
+
+func isDisabled(node *journal.Record) bool {
+	if node == nil {
+		return false
+	}
+	o, _ := node.Object() // an unreadable Node is reported when it is encoded
+	n, ok := o.(*corev1.Node)
+	return ok && ingressapi.NodeStatusOf(n).Disabled
+}
