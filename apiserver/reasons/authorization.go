@@ -1,12 +1,15 @@
 package reasons
 
 import (
+	"strings"
+
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/rootcause"
 	"github.com/troupe-sh/troupe/messages"
 )
+
 
 // certificatesActor explains a TLS Secret by the state of its certificate, which the events of the Ingress report too.
 const certificatesActor = "control/controllers/certificates"
@@ -16,7 +19,7 @@ const certificatesActor = "control/controllers/certificates"
 func (q *inquiry) render(r *messages.Reason, about api.Key) {
 	if r.Resource != "" {
 		about = why.KeyOf(r)
-		if !q.viewer.CanRead(about) && (r.Resource != api.Secrets || r.Actor != certificatesActor) {
+		if !q.viewer.CanRead(about) && (r.Resource != api.Secrets || !strings.HasPrefix(r.Actor, certificatesActor)) {
 			name := "a " + why.Kind(r.Resource)
 			*r = messages.Reason{Name: name, Subject: name, State: r.State, Severity: r.Severity, Code: rootcause.Hidden}
 			why.SetText(r, phrase.Plain("is a cause, but you do not have permission to read it"))
