@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/rest"
 
 	"github.com/troupe-sh/troupe/agent/credentials"
 	"github.com/troupe-sh/troupe/agent/datadir"

@@ -31,7 +31,6 @@ import (
 	"github.com/troupe-sh/troupe/apiserver/rights"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
-	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 func meta(namespace, name string) metav1.ObjectMeta {

@@ -22,7 +22,6 @@ import (
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/hold"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
-	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 const sleepAfter = 8 * time.Second
