@@ -1,6 +1,7 @@
 package server
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -65,11 +66,7 @@ const timed = 16
 func (c *counts) ask(q *dns.Msg, udp bool) (begun time.Time) {
 	kind := 0
 	if len(q.Question) == 1 {
-		for i, t := range types {
-			if t == q.Question[0].Qtype {
-				kind = i
-			}
-		}
+		kind = max(0, slices.Index(types[:], q.Question[0].Qtype))
 	}
 	if c.asked[which(udp)][kind].Add(1)%timed == 1 {
 		return time.Now()

@@ -1,6 +1,7 @@
 package zone
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/miekg/dns"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
 )
 
 // service is one with its endpoints, or endpoints that wait for their service.
@@ -113,9 +115,7 @@ func label(e discoveryv1.Endpoint, a netip.Addr) string {
 
 // port is a named one, as SRV records name it: _http._tcp.
 func port(name string, protocol corev1.Protocol) string {
-	if protocol == "" {
-		protocol = corev1.ProtocolTCP
-	}
+	protocol = cmp.Or(protocol, corev1.ProtocolTCP)
 	return "_" + strings.ToLower(name) + "._" + strings.ToLower(string(protocol))
 }
 
@@ -189,16 +189,8 @@ func (b *builder) endpoint(slice *discoveryv1.EndpointSlice, e discoveryv1.Endpo
 			if p.Port == nil {
 				continue
 			}
-			var portName string
-			var protocol corev1.Protocol
-			if p.Name != nil {
-				portName = *p.Name
-			}
-			if p.Protocol != nil {
-				protocol = *p.Protocol
-			}
 			target := []dns.RR{address(name, a)}
-			b.port(portName, protocol, *p.Port, name, target)
+			b.port(ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, ""), *p.Port, name, target)
 			b.srv("", b.s.apex, *p.Port, name, target)
 		}
 	}

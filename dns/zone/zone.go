@@ -144,14 +144,11 @@ type node struct {
 }
 
 func (n node) records(qtype uint16) []dns.RR {
-	if qtype == dns.TypeANY {
-		if n.alias != nil {
-			return []dns.RR{n.alias}
-		}
-		return n.set
-	}
-	if qtype == dns.TypeCNAME && n.alias != nil {
+	if n.alias != nil && (qtype == dns.TypeANY || qtype == dns.TypeCNAME) {
 		return []dns.RR{n.alias}
+	}
+	if qtype == dns.TypeANY {
+		return n.set
 	}
 	is := func(r dns.RR) bool { return r.Header().Rrtype == qtype }
 	from := slices.IndexFunc(n.set, is) // records of a type stand together

@@ -24,8 +24,6 @@ func options() Options {
 	}
 }
 
-func ptr[T any](v T) *T { return &v }
-
 func object(name string, change func(*corev1.ServiceSpec)) *corev1.Service {
 	s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}}
 	change(&s.Spec)
@@ -60,7 +58,7 @@ func slice(service, name string, ports []string, endpoints ...discoveryv1.Endpoi
 		if _, err := fmt.Sscanf(rest, "%d/%s", &number, &protocol); err != nil {
 			panic(err)
 		}
-		s.Ports = append(s.Ports, discoveryv1.EndpointPort{Name: &name, Port: &number, Protocol: ptr(corev1.Protocol(protocol))})
+		s.Ports = append(s.Ports, discoveryv1.EndpointPort{Name: &name, Port: &number, Protocol: new(corev1.Protocol(protocol))})
 	}
 	return s
 }
@@ -76,7 +74,7 @@ func hosted(addr, hostname string) discoveryv1.Endpoint {
 }
 
 func unready(e discoveryv1.Endpoint) discoveryv1.Endpoint {
-	e.Conditions.Ready = ptr(false)
+	e.Conditions.Ready = new(false)
 	return e
 }
 
