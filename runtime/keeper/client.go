@@ -145,9 +145,7 @@ func (c *Client) Forget(ctx context.Context, id string) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, fd := range c.held[id] {
-		unix.Close(fd)
-	}
+	CloseAll(c.held[id])
 	delete(c.held, id)
 	delete(c.leased, id)
 	return nil
@@ -184,12 +182,6 @@ func (c *Client) Attach(ctx context.Context, id string, attached func()) error {
 func (c *Client) List(ctx context.Context) ([]Log, error) {
 	a, err := c.ask(ctx, Request{Op: OpList})
 	return a.Logs, err
-}
-
-// Ping returns when the keeper answers.
-func (c *Client) Ping(ctx context.Context) error {
-	_, err := c.ask(ctx, Request{Op: OpPing})
-	return err
 }
 
 // Guard has the keeper, and each one after it, start agent a again when it ends
@@ -545,9 +537,7 @@ func (c *Client) hold(l Log) error {
 	for _, path := range l.FIFOs() {
 		fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 		if err != nil {
-			for _, fd := range fds {
-				unix.Close(fd)
-			}
+			CloseAll(fds)
 			return fmt.Errorf("hold %s: %w", path, err)
 		}
 		fds = append(fds, fd)
@@ -560,9 +550,7 @@ func (c *Client) release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, fds := range c.held {
-		for _, fd := range fds {
-			unix.Close(fd)
-		}
+		CloseAll(fds)
 	}
 	clear(c.held)
 	for _, fd := range c.sockets {

@@ -435,7 +435,7 @@ func TestKeeperKilledUnderLoad(t *testing.T) {
 		next.Broadcast()
 	}
 	for i := range kills {
-		if err := c.Ping(t.Context()); err != nil {
+		if _, err := c.List(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		pid, err := keeperPID(dir)

@@ -47,9 +47,7 @@ func Take(ctx context.Context, runDir string) map[string]*os.File {
 	fds := Received(control[:controls])
 	var a Response
 	if err != nil || json.Unmarshal(line[:n], &a) != nil || len(a.Sockets) != len(fds) {
-		for _, fd := range fds {
-			unix.Close(fd)
-		}
+		CloseAll(fds)
 		return nil
 	}
 	all := map[string]*os.File{}
@@ -71,6 +69,13 @@ func Received(control []byte) (fds []int) {
 		}
 	}
 	return fds
+}
+
+// CloseAll closes file descriptors.
+func CloseAll(fds []int) {
+	for _, fd := range fds {
+		unix.Close(fd)
+	}
 }
 
 // Hold has the keeper hold a socket that this process listens on while the agent that

@@ -2,6 +2,7 @@ package shim
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -60,10 +61,7 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	defer null.Close()
 	attr := &syscall.ProcAttr{Dir: dir, Env: environment()}
 	for _, f := range files.theirs {
-		if f == nil {
-			f = null
-		}
-		attr.Files = append(attr.Files, f.Fd())
+		attr.Files = append(attr.Files, cmp.Or(f, null).Fd())
 	}
 	root, log := filepath.Join(runcRoot, r.namespace), filepath.Join(dir, "log")
 	if err := os.MkdirAll(root, 0o700); err != nil {

@@ -1,6 +1,7 @@
 package shim
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"sync"
@@ -79,15 +80,17 @@ func (s *service) forget(id, execID string) {
 
 // awaitDiscards waits until the exec processes of deleted containers are gone, for at most
 // startFor. A shim that exited earlier would orphan a "runc exec" that is still starting.
-func (s *service) awaitDiscards() {
+func (s *service) awaitDiscards() { waitAtMost(&s.discards, startFor) }
+
+func waitAtMost(group *sync.WaitGroup, timeout time.Duration) {
 	done := make(chan struct{})
 	go func() {
-		s.discards.Wait()
+		group.Wait()
 		close(done)
 	}()
 	select {
 	case <-done:
-	case <-time.After(startFor):
+	case <-time.After(timeout):
 	}
 }
 
@@ -156,11 +159,8 @@ func (s *service) State(_ context.Context, r *task.StateRequest) (*task.StateRes
 		return nil, err
 	}
 	state := &task.StateResponse{
-		ID: r.ID, ExecID: r.ExecID, Bundle: string(p.runc.bundle), Status: p.status(), Pid: p.pid(),
+		ID: cmp.Or(r.ExecID, r.ID), ExecID: r.ExecID, Bundle: string(p.runc.bundle), Status: p.status(), Pid: p.pid(),
 		Stdin: p.streams.in, Stdout: p.streams.out, Stderr: p.streams.err, Terminal: p.streams.terminal,
-	}
-	if r.ExecID != "" {
-		state.ID = r.ExecID
 	}
 	if state.Status == states.Status_STOPPED {
 		state.ExitStatus, state.ExitedAt = p.exit.code, timestamppb.New(p.exit.at)

@@ -167,15 +167,7 @@ func (s *stdio) endInput() { closeAll(s.writer) }
 // finish waits a moment for the end of the output of a process that has ended. What it has
 // written by then still goes to a reader who is slow.
 func (s *stdio) finish() {
-	done := make(chan struct{})
-	go func() {
-		s.copying.Wait()
-		close(done)
-	}()
-	select {
-	case <-done:
-	case <-time.After(drainFor):
-	}
+	waitAtMost(&s.copying, drainFor)
 	for _, f := range s.ours[unix.Stdout:] {
 		_ = f.SetReadDeadline(time.Now()) // unless it is closed, or there is none
 	}

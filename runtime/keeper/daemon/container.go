@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -67,12 +68,8 @@ func newTurns(n int) turns {
 // follow opens everything that want names and starts reading. What an earlier
 // keeper left is gone on with.
 func follow(want keeper.Log, state string, t turns, log *slog.Logger) (*container, error) {
-	if want.MaxSize == 0 {
-		want.MaxSize = keeper.DefaultMaxSize
-	}
-	if want.MaxFiles == 0 {
-		want.MaxFiles = keeper.DefaultMaxFiles
-	}
+	want.MaxSize = cmp.Or(want.MaxSize, keeper.DefaultMaxSize)
+	want.MaxFiles = cmp.Or(want.MaxFiles, keeper.DefaultMaxFiles)
 	c := &container{want: want, state: state, turns: t, log: log.With("container", want.ContainerID)}
 	if err := c.open(); err != nil {
 		c.close()

@@ -125,13 +125,9 @@ func lockDir(dir string) (*os.File, error) {
 	}
 	locked := make(chan error, 1)
 	go func() {
-		err := unix.EINTR
+		var err error = unix.EINTR
 		for err == unix.EINTR {
-			err, _ = unix.Flock(int(f.Fd()), unix.LOCK_EX).(unix.Errno)
-		}
-		if err == 0 {
-			locked <- nil
-			return
+			err = unix.Flock(int(f.Fd()), unix.LOCK_EX)
 		}
 		locked <- err
 	}()
@@ -247,7 +243,7 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 			rights = unix.UnixRights(given...)
 		}
 		_, _, err = conn.WriteMsgUnix(append(b, '\n'), rights, nil)
-		closeAll(append(given, came...))
+		keeper.CloseAll(append(given, came...))
 		if err != nil {
 			return
 		}

@@ -22,12 +22,12 @@ type sockets struct {
 // hold holds these and no others.
 func (s *sockets) hold(names []string, fds []int) error {
 	if len(names) != len(fds) {
-		closeAll(fds)
+		keeper.CloseAll(fds)
 		return errors.New("hold: the numbers of names and sockets must match")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	closeAll(s.fds)
+	keeper.CloseAll(s.fds)
 	s.names, s.fds = names, fds
 	return nil
 }
@@ -44,12 +44,6 @@ func (s *sockets) take() (names []string, fds []int) {
 // drop lets them go: who connects is refused again, and an agent that knows nothing
 // of them finds its addresses free.
 func (s *sockets) drop() { _ = s.hold(nil, nil) }
-
-func closeAll(fds []int) {
-	for _, fd := range fds {
-		unix.Close(fd)
-	}
-}
 
 // receiver is a connection over which sockets come with the bytes.
 type receiver struct {
