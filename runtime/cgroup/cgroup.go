@@ -5,6 +5,7 @@ package cgroup
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -37,6 +38,14 @@ const (
 
 // Unified tells whether the machine has version 2 alone.
 func Unified() bool { return cgroups.Mode() == cgroups.Unified }
+
+// dirOf returns the directory that holds a controller's files for a cgroup.
+func dirOf(controller, group string) string {
+	if Unified() {
+		return filepath.Join(mountpoint, group)
+	}
+	return filepath.Join(mountpoint, controller, group)
+}
 
 // Path is the group of a pod.
 func Path(parent, qos, uid string) string {
@@ -119,10 +128,7 @@ func OCI(pod string, r container.Resources) *specs.LinuxResources {
 		out.CPU.Shares = &r.CPUShares
 	}
 	if r.CPUQuota != 0 {
-		period := r.CPUPeriod
-		if period == 0 {
-			period = 100_000
-		}
+		period := cmp.Or(r.CPUPeriod, 100_000)
 		out.CPU.Quota, out.CPU.Period = &r.CPUQuota, &period
 	}
 	if r.Memory > 0 {
@@ -165,10 +171,7 @@ func LiftAllCPU(group string) error {
 	if path.Clean("/"+group) == "/" {
 		return fmt.Errorf("cgroup %q is the root cgroup of the host", group)
 	}
-	root := mountpoint
-	if !Unified() {
-		root = filepath.Join(mountpoint, "cpu")
-	}
+	root := dirOf("cpu", "/")
 	return filepath.WalkDir(filepath.Join(root, group), func(path string, e fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) || err == nil && !e.IsDir() {
 			return nil
@@ -195,23 +198,15 @@ func write(file, value string) error {
 
 // Exists tells whether the group is there, with its limit of memory.
 func Exists(group string) bool {
-	root := mountpoint
-	if !Unified() {
-		root = filepath.Join(mountpoint, "memory")
-	}
-	_, err := os.Stat(filepath.Join(root, group))
+	_, err := os.Stat(dirOf("memory", group))
 	return err == nil
 }
 
 // Busy tells whether a process is in the group or below it.
 func Busy(group string) bool {
-	root := mountpoint
-	if !Unified() {
-		root = filepath.Join(mountpoint, "memory")
-	}
 	busy := false
 	// What goes while it is looked at has no process.
-	_ = filepath.WalkDir(filepath.Join(root, group), func(path string, e fs.DirEntry, err error) error {
+	_ = filepath.WalkDir(dirOf("memory", group), func(path string, e fs.DirEntry, err error) error {
 		if err == nil && e.Name() == "cgroup.procs" {
 			b, _ := os.ReadFile(path)
 			busy = busy || len(b) > 0

@@ -39,12 +39,7 @@ func enableCPUSets(parent string) error {
 	return err
 }
 
-func cpusetDir(group string) string {
-	if Unified() {
-		return filepath.Join(mountpoint, group)
-	}
-	return filepath.Join(mountpoint, "cpuset", group)
-}
+func cpusetDir(group string) string { return dirOf("cpuset", group) }
 
 // cpusOf are those that a group runs on.
 func cpusOf(group string) (cpuset.CPUSet, error) {

@@ -19,10 +19,7 @@ func MemoryRoom(group string, most int64) (limit, used int64, ok bool) {
 
 // ProcessRoom is how many processes a group may have, and has; false if it has no limit.
 func ProcessRoom(group string) (limit, used int64, ok bool) {
-	dir := filepath.Join(mountpoint, "pids", group)
-	if Unified() {
-		dir = filepath.Join(mountpoint, group)
-	}
+	dir := dirOf("pids", group)
 	limit, err := number(filepath.Join(dir, "pids.max"))
 	if err == nil {
 		used, err = number(filepath.Join(dir, "pids.current"))

@@ -182,11 +182,7 @@ func Links(group string) ([]container.Link, error) {
 
 // someProcess is one of a group itself.
 func someProcess(group string) (int, error) {
-	dir := filepath.Join(mountpoint, group)
-	if !Unified() {
-		dir = filepath.Join(mountpoint, "memory", group)
-	}
-	procs, err := read(filepath.Join(dir, "cgroup.procs"))
+	procs, err := read(filepath.Join(dirOf("memory", group), "cgroup.procs"))
 	if err != nil {
 		return 0, err
 	}

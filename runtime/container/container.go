@@ -139,7 +139,6 @@ type Spec struct {
 	Mounts                 []Mount
 	Resources              Resources
 	Stdin                  bool
-	StdinOnce              bool
 	TTY                    bool
 	LogPath                string // CRI-format log, written by the keeper
 	Hash                   string // of the container's spec in the pod, to tell a changed one

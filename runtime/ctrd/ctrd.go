@@ -18,12 +18,14 @@
 package ctrd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -92,7 +94,7 @@ type Runtime struct {
 	groups      groups
 	turns       turns
 	known       memory
-	strays      strays
+	strays      sync.Map // IDs of tasks without a container record, which containerd lists but does not manage
 	limits      cpuLimits
 	appArmor    appArmorHost
 	rateLimits  rateLimits
@@ -106,9 +108,7 @@ var _ container.Runtime = (*Runtime)(nil)
 // Connect joins the containerd at an address. It fails when none answers until
 // ctx ends. It must be called in the machine's network namespace.
 func Connect(ctx context.Context, c Config) (*Runtime, error) {
-	if c.Namespace == "" {
-		c.Namespace = "troupe"
-	}
+	c.Namespace = cmp.Or(c.Namespace, "troupe")
 	r, err := connect(ctx, c)
 	if err != nil {
 		return nil, fmt.Errorf("containerd at %s: %w", c.Address, err)

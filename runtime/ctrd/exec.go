@@ -1,6 +1,7 @@
 package ctrd
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -57,12 +58,8 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	}
 	stdout, stderr := e.Stdout, e.Stderr
 	if e.Stdin != nil || e.Stdout != nil || e.Stderr != nil { // the shim takes all or none
-		if stdout == nil {
-			stdout = io.Discard
-		}
-		if stderr == nil {
-			stderr = io.Discard
-		}
+		stdout = cmp.Or(stdout, io.Discard)
+		stderr = cmp.Or(stderr, io.Discard)
 	}
 	var out execOutput
 	stdout, stderr = out.track(stdout), out.track(stderr)

@@ -19,9 +19,7 @@ const defaultRuntime = "io.containerd.runc.v2"
 // One that needs the machine's lease has to stand in its control group before it is started,
 // where the keeper ends it if the lease does: our shim makes no such process.
 func (r *Runtime) runtimeOf(handler string, leased bool) (containers.RuntimeInfo, error) {
-	if handler == "" {
-		handler = "runc"
-	}
+	handler = cmp.Or(handler, "runc")
 	switch name, ok := r.c.Runtimes[handler]; {
 	case filepath.IsAbs(name):
 		program, err := typeurl.MarshalAny(&options.Options{BinaryName: name})

@@ -20,7 +20,6 @@ import (
 
 // PrivateConfig says where a containerd of our own stands.
 type PrivateConfig struct {
-	Binary  string // containerd if empty, found in PATH
 	RunDir  string // socket, state, process ID, under containerd/
 	DataDir string // images and roots, under containerd/
 	Log     *slog.Logger
@@ -107,11 +106,7 @@ func private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		return nil, err
 	}
-	binary := c.Binary
-	if binary == "" {
-		binary = "containerd"
-	}
-	binary, err := exec.LookPath(binary)
+	binary, err := exec.LookPath("containerd")
 	if err != nil {
 		return nil, fmt.Errorf("%w: install containerd and runc", err)
 	}

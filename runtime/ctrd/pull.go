@@ -65,15 +65,11 @@ func (r *Runtime) pullImage(ctx context.Context, name string, auth container.Aut
 		return container.Image{}, fmt.Errorf("pull %s: %w", full, err)
 	}
 	r.images.invalidate()
-	img, err := r.images.find(ctx, full)
+	img, err := r.Unpack(ctx, full) // reads its users now, so that the first container need not wait
 	if err != nil {
 		return container.Image{}, fmt.Errorf("pull %s: %w", full, err)
 	}
-	// Its users are read now, so that the first container need not wait.
-	if _, err := r.images.user(ctx, img, container.Security{User: "0"}); err != nil {
-		return container.Image{}, fmt.Errorf("pull %s: %w", full, err)
-	}
-	return img.view(), nil
+	return img, nil
 }
 
 // quiet throws away what containerd's client would print: it is in the error too.

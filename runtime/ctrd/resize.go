@@ -45,8 +45,7 @@ func (r *Runtime) update(ctx context.Context, id string, res container.Resources
 	}
 	oci := cgroup.OCI(path.Dir(group), res)
 	if res.CPUQuota == 0 { // none from now on
-		none, period := int64(-1), uint64(100_000)
-		oci.CPU.Quota, oci.CPU.Period = &none, &period
+		oci.CPU.Quota, oci.CPU.Period = new(int64(-1)), new(uint64(100_000))
 	}
 	settings, err := typeurl.MarshalAnyToProto(oci)
 	if err != nil {

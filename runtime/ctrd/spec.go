@@ -288,11 +288,12 @@ func capabilities(sec container.Security) ([]string, error) {
 	for _, c := range defaultCaps {
 		set[c] = true
 	}
-	// ALL first, so that one can be taken from it, or left.
-	for _, list := range []struct {
+	changes := []struct {
 		names []string
 		on    bool
-	}{{sec.AddCaps, true}, {sec.DropCaps, false}} {
+	}{{sec.AddCaps, true}, {sec.DropCaps, false}}
+	// ALL first, so that one can be taken from it, or left.
+	for _, list := range changes {
 		for _, name := range list.names {
 			if strings.EqualFold(name, "ALL") {
 				for _, c := range known {
@@ -301,10 +302,7 @@ func capabilities(sec container.Security) ([]string, error) {
 			}
 		}
 	}
-	for _, list := range []struct {
-		names []string
-		on    bool
-	}{{sec.AddCaps, true}, {sec.DropCaps, false}} {
+	for _, list := range changes {
 		for _, name := range list.names {
 			if strings.EqualFold(name, "ALL") {
 				continue

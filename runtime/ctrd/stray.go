@@ -2,7 +2,6 @@ package ctrd
 
 import (
 	"context"
-	"sync"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/api/types/task"
@@ -13,31 +12,6 @@ import (
 
 	"github.com/troupe-sh/troupe/runtime/container"
 )
-
-// strays are the tasks that were seen without a record: containerd lists them, and
-// does nothing with them.
-type strays struct {
-	mu  sync.Mutex
-	ids map[string]bool
-}
-
-func (s *strays) add(id string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ids == nil {
-		s.ids = map[string]bool{}
-	}
-	s.ids[id] = true
-}
-
-// take tells whether a task is one, and forgets it.
-func (s *strays) take(id string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	was := s.ids[id]
-	delete(s.ids, id)
-	return was
-}
 
 // listStrays finds the tasks of a list that have no record. seen are the IDs of all
 // records, read after that list.
@@ -65,7 +39,7 @@ func (r *Runtime) listStrays(ctx context.Context, listed []*task.Process, seen m
 			c.State, c.PID = container.Running, p.Pid
 		}
 		all = append(all, c)
-		r.strays.add(p.ID)
+		r.strays.Store(p.ID, true)
 	}
 	return all, nil
 }
@@ -73,7 +47,7 @@ func (r *Runtime) listStrays(ctx context.Context, listed []*task.Process, seen m
 // recordStray makes a record for a task that has lost its own, so that containerd lets
 // it be removed.
 func (r *Runtime) recordStray(ctx context.Context, id string) error {
-	if !r.strays.take(id) {
+	if _, listed := r.strays.LoadAndDelete(id); !listed {
 		return nil
 	}
 	spec, err := typeurl.MarshalAny(&specs.Spec{})

@@ -29,9 +29,7 @@ func (d *disk) fencedFile(pod types.UID) string {
 
 // Fenced reports whether every pod that uses a disk was fenced when it got the disk.
 func (s *Store) Fenced(id string) bool {
-	s.mu.Lock()
-	d := s.disks[id]
-	s.mu.Unlock()
+	d := s.lookup(id)
 	return !slices.ContainsFunc(s.podsOf(d), func(pod types.UID) bool {
 		_, err := os.Stat(d.fencedFile(pod))
 		return err != nil
@@ -153,10 +151,7 @@ func (s *Store) Pods() []types.UID {
 
 // Users are those that have one disk.
 func (s *Store) Users(id string) []types.UID {
-	s.mu.Lock()
-	d := s.disks[id]
-	s.mu.Unlock()
-	return s.podsOf(d)
+	return s.podsOf(s.lookup(id))
 }
 
 func (s *Store) podsOf(d *disk) (pods []types.UID) {

@@ -85,6 +85,12 @@ func (s *Store) all() []*disk {
 	return slices.Collect(maps.Values(s.disks))
 }
 
+func (s *Store) lookup(id string) *disk {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.disks[id]
+}
+
 // List says how they are now, by ID.
 func (s *Store) List() (all []Record) {
 	for _, d := range s.all() {
@@ -96,9 +102,7 @@ func (s *Store) List() (all []Record) {
 
 // with calls f with a disk that is locked.
 func (s *Store) with(id string, f func(*disk) error) error {
-	s.mu.Lock()
-	d := s.disks[id]
-	s.mu.Unlock()
+	d := s.lookup(id)
 	err := ErrNotFound
 	if d != nil {
 		d.mu.Lock()
@@ -129,9 +133,7 @@ func (s *Store) Make(r Record) (Record, error) {
 	}
 	s.room.Lock()
 	defer s.room.Unlock()
-	s.mu.Lock()
-	d := s.disks[r.ID]
-	s.mu.Unlock()
+	d := s.lookup(r.ID)
 	if d != nil {
 		return d.now(), nil
 	}

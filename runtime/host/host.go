@@ -2,8 +2,6 @@
 package host
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -202,8 +200,8 @@ func memory() (total, free int64, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
-	for s := bufio.NewScanner(bytes.NewReader(b)); s.Scan(); {
-		fields := strings.Fields(s.Text())
+	for l := range strings.Lines(string(b)) {
+		fields := strings.Fields(l)
 		if len(fields) < 2 {
 			continue
 		}

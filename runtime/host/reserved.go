@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -100,10 +101,7 @@ func (r *Reservations) reachable(all []netip.AddrPort) (out []netip.AddrPort) {
 		}
 	}
 	slices.SortFunc(out, func(a, b netip.AddrPort) int {
-		if a.Port() != b.Port() {
-			return int(a.Port()) - int(b.Port())
-		}
-		return a.Compare(b)
+		return cmp.Or(cmp.Compare(a.Port(), b.Port()), a.Compare(b))
 	})
 	out = slices.Compact(out)
 	return out[:min(len(out), maxListeners)]

@@ -21,6 +21,7 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 )
 
 // Options say which part of a log is wanted, with the meanings that
@@ -40,13 +41,7 @@ type Options struct {
 
 // OptionsOf translates what a client asks for; now is when it asked.
 func OptionsOf(o *corev1.PodLogOptions, now time.Time) Options {
-	r := Options{Tail: -1, Timestamps: o.Timestamps, Follow: o.Follow}
-	if o.TailLines != nil {
-		r.Tail = *o.TailLines
-	}
-	if o.LimitBytes != nil {
-		r.Limit = *o.LimitBytes
-	}
+	r := Options{Tail: ptr.Deref(o.TailLines, -1), Limit: ptr.Deref(o.LimitBytes, 0), Timestamps: o.Timestamps, Follow: o.Follow}
 	if o.SinceTime != nil {
 		r.Since = o.SinceTime.Time
 	}

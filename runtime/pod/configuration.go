@@ -1,6 +1,7 @@
 package pod
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -22,33 +23,22 @@ import (
 // it cannot be told, err says why of the first, and the rest is there.
 func Environment(p *corev1.Pod, c *corev1.Container, in Setting) (env []string, values map[string]string, err error) {
 	values = map[string]string{}
-	failed := func(e error) {
-		if err == nil {
-			err = e
-		}
-	}
 	for _, from := range c.EnvFrom {
 		all, e := everything(from, in.Sources)
-		if e != nil {
-			failed(e)
-		}
+		err = cmp.Or(err, e)
 		for key, value := range all {
 			values[from.Prefix+key] = value
 		}
 	}
 	names := slices.Sorted(maps.Keys(values))
 	links, e := serviceLinks(p, in.Machine)
-	if e != nil {
-		failed(e)
-	}
+	err = cmp.Or(err, e)
 	for _, v := range c.Env {
 		value, e := expansion.Expand(v.Value, expansion.MappingFuncFor(values, links)), error(nil)
 		if v.Value == "" && v.ValueFrom != nil {
 			var told bool
 			if value, told, e = variable(p, c, v.ValueFrom, in); !told || e != nil {
-				if e != nil {
-					failed(e)
-				}
+				err = cmp.Or(err, e)
 				continue
 			}
 		}

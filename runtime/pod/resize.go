@@ -2,6 +2,7 @@ package pod
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -103,13 +104,9 @@ func (g Grant) Restarts(c *corev1.Container, to Grant) bool {
 
 // limits are those that hold, whoever has them.
 func limits(g Grant) corev1.ResourceList {
-	all := g.Limits.DeepCopy()
-	for name, q := range g.Pod {
-		if all == nil {
-			all = corev1.ResourceList{}
-		}
-		all[name] = q
-	}
+	all := corev1.ResourceList{}
+	maps.Copy(all, g.Limits.DeepCopy())
+	maps.Copy(all, g.Pod)
 	return all
 }
 

@@ -115,12 +115,9 @@ func hostPorts(p *corev1.Pod) ([]container.HostPort, error) {
 				continue
 			}
 			h := container.HostPort{
-				Protocol:      string(port.Protocol),
+				Protocol:      string(cmp.Or(port.Protocol, corev1.ProtocolTCP)),
 				HostPort:      uint16(port.HostPort),
 				ContainerPort: uint16(port.ContainerPort),
-			}
-			if h.Protocol == "" {
-				h.Protocol = string(corev1.ProtocolTCP)
 			}
 			if port.HostIP != "" {
 				addr, err := netip.ParseAddr(port.HostIP)
@@ -178,7 +175,6 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		Devices:                devices,
 		Resources:              ContainerResources(p, c, in.Machine),
 		Stdin:                  c.Stdin,
-		StdinOnce:              c.StdinOnce,
 		TTY:                    c.TTY,
 		LogPath:                LogPath(p, c.Name, in.Machine, attempt),
 		Hash:                   Hash(c),

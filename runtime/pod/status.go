@@ -130,7 +130,6 @@ func RestartsAll(c *corev1.Container, code int32) bool {
 // ContainerStatus is the status of a container of p before anything is known of
 // it but what the registry has.
 func ContainerStatus(p *corev1.Pod, c *corev1.Container, old *corev1.ContainerStatus) corev1.ContainerStatus {
-	no := false
 	reason := ReasonCreating
 	if len(p.Spec.InitContainers) > 0 {
 		reason = ReasonInitializing
@@ -141,13 +140,12 @@ func ContainerStatus(p *corev1.Pod, c *corev1.Container, old *corev1.ContainerSt
 		State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason}},
 	}
 	if PartOf(p, c.Name).Role != Ephemeral { // nobody asks those
-		s.Started = &no
+		s.Started = new(false)
 	}
 	for _, v := range c.VolumeMounts {
 		mount := corev1.VolumeMountStatus{Name: v.Name, MountPath: v.MountPath, ReadOnly: v.ReadOnly}
 		if v.ReadOnly {
-			disabled := corev1.RecursiveReadOnlyDisabled
-			mount.RecursiveReadOnly = &disabled
+			mount.RecursiveReadOnly = new(corev1.RecursiveReadOnlyDisabled)
 		}
 		s.VolumeMounts = append(s.VolumeMounts, mount)
 	}
@@ -208,8 +206,7 @@ func Status(f Facts) *corev1.PodStatus {
 		}
 	}
 	if s.StartTime == nil {
-		now := Time(f.Now)
-		s.StartTime = &now
+		s.StartTime = new(Time(f.Now))
 	}
 	addresses(s, f)
 	s.Phase = phase(f, s)

@@ -12,6 +12,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -128,12 +129,7 @@ func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	for _, file := range records {
 		all[types.UID(filepath.Base(filepath.Dir(file)))] = true
 	}
-	var uids []types.UID
-	for uid := range all {
-		uids = append(uids, uid)
-	}
-	slices.Sort(uids)
-	return uids, nil
+	return slices.Sorted(maps.Keys(all)), nil
 }
 
 // Remove removes a pod's record and logs, and its directory if nothing else is in it.

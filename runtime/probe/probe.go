@@ -4,6 +4,7 @@
 package probe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	tcpprobe "k8s.io/kubernetes/pkg/probe/tcp"
 	"k8s.io/kubernetes/third_party/forked/golang/expansion"
 	"k8s.io/utils/exec"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -76,17 +78,9 @@ func (p *Prober) ask(ctx context.Context, t pod.Target, spec *corev1.Probe) (kub
 		if err != nil {
 			return kubeprobe.Unknown, "", err
 		}
-		host := spec.TCPSocket.Host
-		if host == "" {
-			host = t.Addr
-		}
-		return p.tcp.Probe(host, port, timeout)
+		return p.tcp.Probe(cmp.Or(spec.TCPSocket.Host, t.Addr), port, timeout)
 	case spec.GRPC != nil:
-		service := ""
-		if spec.GRPC.Service != nil {
-			service = *spec.GRPC.Service
-		}
-		return p.grpc.Probe(t.Addr, service, int(spec.GRPC.Port), timeout)
+		return p.grpc.Probe(t.Addr, ptr.Deref(spec.GRPC.Service, ""), int(spec.GRPC.Port), timeout)
 	}
 	return kubeprobe.Unknown, "", fmt.Errorf("missing probe handler for %s:%s", pod.Format(t.Pod), t.Container.Name)
 }

@@ -15,6 +15,7 @@ package sandbox
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -87,9 +88,7 @@ func validID(id string) bool { return len(id) <= 128 && validName.MatchString(id
 
 // Open reads what there is. It must be called in the machine's network namespace.
 func Open(c Config) (*Store, error) {
-	if c.CgroupParent == "" {
-		c.CgroupParent = "/troupe"
-	}
+	c.CgroupParent = cmp.Or(c.CgroupParent, "/troupe")
 	s := &Store{c: c, busy: locker.New()}
 	for _, dir := range []string{s.pinDir(""), s.podDir("")} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -146,10 +145,7 @@ func (s *Store) Paths(spec container.SandboxSpec) Paths {
 }
 
 func qos(spec container.SandboxSpec) string {
-	if spec.QOS == "" {
-		return "BestEffort"
-	}
-	return spec.QOS
+	return cmp.Or(spec.QOS, "BestEffort")
 }
 
 // Run makes the sandbox, or mends what is missing of it. alive names a process

@@ -14,6 +14,7 @@ import (
 
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/logs"
+	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
 // ServeAttach connects a client to a container's first process: what it prints
@@ -38,7 +39,7 @@ func (s *Streams) ServeAttach(w http.ResponseWriter, r *http.Request, p *corev1.
 		refuse(w, err)
 		return
 	}
-	c := specOf(p, name)
+	c := pod.PartOf(p, name).Container
 	// What a container has not is not taken from the client either; it may be sent all the same.
 	var stdin io.WriteCloser
 	if o.Stdin && c.Stdin {
@@ -149,21 +150,4 @@ func (s *Streams) resize(ctx context.Context, id string, sizes <-chan remotecomm
 			s.c.Log.Debug("cannot resize the terminal", "container", id, "error", err)
 		}
 	}
-}
-
-// specOf a container of p, which has it.
-func specOf(p *corev1.Pod, name string) *corev1.Container {
-	for _, of := range [][]corev1.Container{p.Spec.Containers, p.Spec.InitContainers} {
-		for i := range of {
-			if of[i].Name == name {
-				return &of[i]
-			}
-		}
-	}
-	for i := range p.Spec.EphemeralContainers {
-		if e := &p.Spec.EphemeralContainers[i]; e.Name == name {
-			return (*corev1.Container)(&e.EphemeralContainerCommon)
-		}
-	}
-	return &corev1.Container{Name: name}
 }

@@ -119,8 +119,7 @@ func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do 
 func (do action) ExecInContainer(ctx context.Context, _, _, _ string, _ []string, in io.Reader, out, errs io.WriteCloser, _ bool, resize <-chan remotecommand.TerminalSize, _ time.Duration) error {
 	err := do(ctx, in, out, errs, resize)
 	// remotecommand looks at the error itself, not at what it wraps.
-	var exit utilexec.CodeExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[utilexec.CodeExitError](err); ok {
 		return exit
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/http"
+	"path"
 	"strconv"
 	"strings"
 	"sync"
@@ -190,19 +191,12 @@ func (b *body) Flush() {
 
 // path of the log of one container of p.
 func (s *Streams) path(p *corev1.Pod, name, id string) (string, error) {
-	_, attempt, _ := cutLast(id, ".")
+	attempt := strings.TrimPrefix(path.Ext(id), ".")
 	n, err := strconv.ParseUint(attempt, 10, 32)
 	if err != nil {
 		return "", apierrors.NewInternalError(fmt.Errorf("container ID %q of container %q in pod %q has no attempt number", id, name, p.Name))
 	}
 	return pod.LogPath(p, name, pod.Machine{LogDir: s.c.LogDir}, uint32(n)), nil
-}
-
-func cutLast(s, sep string) (before, after string, found bool) {
-	if i := strings.LastIndex(s, sep); i >= 0 {
-		return s[:i], s[i+len(sep):], true
-	}
-	return s, "", false
 }
 
 // defaultContainer is the annotation by which a pod says which of its
@@ -223,19 +217,10 @@ func containerName(p *corev1.Pod, name string) (string, error) {
 		return names[0], nil
 	case name == "":
 		return "", apierrors.NewBadRequest(fmt.Sprintf("a container name must be specified for pod %s, choose one of: %v", p.Name, names))
+	case pod.PartOf(p, name).Container == nil:
+		return "", apierrors.NewBadRequest(fmt.Sprintf("container %s is not valid for pod %s", name, p.Name))
 	}
-	for _, c := range p.Spec.InitContainers {
-		names = append(names, c.Name)
-	}
-	for _, c := range p.Spec.EphemeralContainers {
-		names = append(names, c.Name)
-	}
-	for _, n := range names {
-		if n == name {
-			return name, nil
-		}
-	}
-	return "", apierrors.NewBadRequest(fmt.Sprintf("container %s is not valid for pod %s", name, p.Name))
+	return name, nil
 }
 
 // status of a container; without one it is just being made.
@@ -259,7 +244,7 @@ func logOf(p *corev1.Pod, name string, previous bool) (string, error) {
 	c := status(p, name)
 	last := ""
 	if t := c.LastTerminationState.Terminated; t != nil {
-		last = runtimeID(p, name, t.ContainerID)
+		last = pod.RuntimeID(p.UID, name, t.ContainerID)
 	}
 	switch {
 	case previous && last == "":
@@ -267,9 +252,9 @@ func logOf(p *corev1.Pod, name string, previous bool) (string, error) {
 	case previous:
 		return last, nil
 	case c.State.Running != nil:
-		return runtimeID(p, name, c.ContainerID), nil
+		return pod.RuntimeID(p.UID, name, c.ContainerID), nil
 	case c.State.Terminated != nil && c.State.Terminated.ContainerID != "":
-		return runtimeID(p, name, c.State.Terminated.ContainerID), nil
+		return pod.RuntimeID(p.UID, name, c.State.Terminated.ContainerID), nil
 	case last != "":
 		return last, nil
 	case c.State.Terminated != nil || c.LastTerminationState.Terminated != nil:
@@ -285,7 +270,7 @@ func runningOf(p *corev1.Pod, name string) (string, error) {
 	last := c.LastTerminationState.Terminated
 	switch {
 	case c.State.Running != nil, c.State.Waiting != nil && c.ContainerID != "" && (last == nil || last.ContainerID != c.ContainerID):
-		return runtimeID(p, name, c.ContainerID), nil
+		return pod.RuntimeID(p.UID, name, c.ContainerID), nil
 	case c.State.Terminated != nil:
 		return "", &apierrors.StatusError{ErrStatus: metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusNotFound, Reason: metav1.StatusReasonNotFound,
@@ -309,9 +294,6 @@ func waiting(p *corev1.Pod, c corev1.ContainerStatus) error {
 	}
 	return apierrors.NewBadRequest(text)
 }
-
-// runtimeID returns the runtime's ID for an ID in the status of the container name.
-func runtimeID(p *corev1.Pod, name, id string) string { return pod.RuntimeID(p.UID, name, id) }
 
 // refuse answers with an error as Kubernetes' API does.
 func refuse(w http.ResponseWriter, err error) {

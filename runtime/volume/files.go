@@ -3,6 +3,7 @@ package volume
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -114,9 +115,7 @@ func projectedFiles(p *corev1.Pod, v *corev1.ProjectedVolumeSource, s api.Source
 			errs = append(errs, err)
 			continue
 		}
-		for path, f := range files {
-			all[path] = f
-		}
+		maps.Copy(all, files)
 	}
 	return all, utilerrors.NewAggregate(errs)
 }

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/kubernetes/pkg/volume/util"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
@@ -148,10 +149,7 @@ func (h *held) get(ctx context.Context, p *corev1.Pod, path, saved string, sourc
 // tokenFile is the file of a projected token. Where the pod says who runs in it, nobody
 // else reads it.
 func tokenFile(p *corev1.Pod, text string, mode *int32) util.FileProjection {
-	f := util.FileProjection{Data: []byte(text), Mode: corev1.ProjectedVolumeSourceDefaultMode, FsUser: util.FsUserFrom(p)}
-	if mode != nil {
-		f.Mode = *mode
-	}
+	f := util.FileProjection{Data: []byte(text), Mode: ptr.Deref(mode, corev1.ProjectedVolumeSourceDefaultMode), FsUser: util.FsUserFrom(p)}
 	if c := p.Spec.SecurityContext; f.FsUser != nil || c != nil && c.FSGroup != nil {
 		f.Mode = 0o600 // the group gets its right with the volume's
 	}

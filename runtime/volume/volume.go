@@ -32,6 +32,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/kubernetes/pkg/apis/core/v1/helper"
 	"k8s.io/kubernetes/third_party/forked/golang/expansion"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -266,10 +267,7 @@ func tmpfsOptions(p *corev1.Pod, e *corev1.EmptyDirVolumeSource) string {
 
 // hostPath checks, and makes where the type says so, a path of the machine.
 func hostPath(h *corev1.HostPathVolumeSource) error {
-	want := corev1.HostPathUnset
-	if h.Type != nil {
-		want = *h.Type
-	}
+	want := ptr.Deref(h.Type, corev1.HostPathUnset)
 	st, err := os.Stat(h.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		switch want {

@@ -126,8 +126,7 @@ func (s *Server) proxy(ctx context.Context, node string, fail func(error)) (http
 			r.Out.Host = r.In.Host // which MOVE names in its destination
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			var dial *net.OpError
-			if errors.As(err, &dial) && dial.Op == "dial" {
+			if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" {
 				fail(fmt.Errorf("node %s %w: %w", node, errAway, err))
 			}
 			w.WriteHeader(http.StatusBadGateway)
