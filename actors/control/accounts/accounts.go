@@ -4,6 +4,7 @@
 package accounts
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -55,10 +56,7 @@ func (s *state) Reset() {
 // Changed implements [reconcile.Follower].
 func (s *state) Changed(changes []journal.Changed) {
 	for _, c := range changes {
-		record := c.New
-		if record == nil {
-			record = c.Old
-		}
+		record := cmp.Or(c.New, c.Old)
 		switch key := record.Key; {
 		case key == pki.StateHolder: // a CA rotation changes every namespace's bundle
 			s.Reset()

@@ -152,9 +152,8 @@ func (c *controller) probe(r round) *reconcile.Task {
 // immediately that the grants are committed.
 func (c *controller) reconcile(now time.Time) []command.Change {
 	replica := c.config.Hub.Snapshot()
-	record, _ := replica.Get(floating.Key)
-	object := reconcile.Object(record)
-	nodes := list[*corev1.Node](replica, "nodes", "")
+	object := reconcile.Lookup(replica)(floating.Key)
+	nodes := reconcile.Objects[*corev1.Node](replica.List("nodes", ""))
 	settings := settingsOf(nodes)
 	stored, isStored := floating.Decode(object)
 	if !isStored {
@@ -172,7 +171,7 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 			in.services = serviceRequests(replica)
 		}
 		in.services = append(in.services, gatewayRequests(replica, nodes)...)
-		for _, svc := range list[*corev1.Service](replica, "services", "") {
+		for _, svc := range reconcile.Objects[*corev1.Service](replica.List("services", "")) {
 			in.external = append(in.external, externalIPs(svc)...)
 		}
 	}

@@ -24,13 +24,6 @@ const endpointSlices = "endpointslices.discovery.k8s.io"
 // Resources are those that the controller follows.
 var Resources = []string{"nodes", "services", endpointSlices, api.ConfigMaps, ingressapi.Ingresses}
 
-func list[T api.Object](replica *journal.State, resource, namespace string) (all []T) {
-	for _, record := range replica.List(resource, namespace) {
-		all = append(all, reconcile.Object(record).(T))
-	}
-	return all
-}
-
 func oldestFirst[T api.Object](all []T) []T {
 	return slices.SortedStableFunc(slices.Values(all), func(a, b T) int {
 		return a.GetCreationTimestamp().Compare(b.GetCreationTimestamp().Time)
@@ -93,7 +86,7 @@ func externalIPs(svc *corev1.Service) (all []netip.Addr) {
 
 // serviceRequests returns the requests of the LoadBalancer Services, oldest first.
 func serviceRequests(replica *journal.State) (all []request) {
-	services := slices.DeleteFunc(list[*corev1.Service](replica, "services", ""), func(svc *corev1.Service) bool {
+	services := slices.DeleteFunc(reconcile.Objects[*corev1.Service](replica.List("services", "")), func(svc *corev1.Service) bool {
 		_, ok := floating.RequestOf(svc)
 		return !ok
 	})
@@ -110,7 +103,7 @@ func serviceRequests(replica *journal.State) (all []request) {
 // servingNodes returns the value of request.endpoints, by the rules of netproxy/ruleset.
 func servingNodes(replica *journal.State, svc *corev1.Service) map[string]bool {
 	nodes := map[string]bool{}
-	for _, slice := range list[*discoveryv1.EndpointSlice](replica, endpointSlices, svc.Namespace) {
+	for _, slice := range reconcile.Objects[*discoveryv1.EndpointSlice](replica.List(endpointSlices, svc.Namespace)) {
 		if slice.Labels[discoveryv1.LabelServiceName] != svc.Name {
 			continue
 		}

@@ -5,6 +5,7 @@
 package aggregation
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -55,10 +56,7 @@ func (s *state) Reset() { s.look = true }
 // Changed implements [reconcile.Follower].
 func (s *state) Changed(changes []journal.Changed) {
 	for _, c := range changes {
-		record := c.New
-		if record == nil {
-			record = c.Old
-		}
+		record := cmp.Or(c.New, c.Old)
 		switch key := record.Key; key.Resource {
 		case api.ConfigMaps:
 			s.look = s.look || key == trust

@@ -1,6 +1,8 @@
 package certificates
 
 import (
+	"cmp"
+
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
@@ -61,7 +63,7 @@ func (x *index) catchUp(state *journal.State) {
 }
 
 func (x *index) apply(c journal.Changed) {
-	key := changedKey(c)
+	key := cmp.Or(c.New, c.Old).Key
 	if key.Resource == certManagerCertificates {
 		x.countCertificate(c.Old, -1)
 		x.countCertificate(c.New, 1)

@@ -1,6 +1,7 @@
 package certificates
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -38,7 +39,7 @@ func (o *orders) Reset() { o.dirty = true }
 // Changed implements [reconcile.Follower].
 func (o *orders) Changed(changes []journal.Changed) {
 	for _, c := range changes {
-		key := changedKey(c)
+		key := cmp.Or(c.New, c.Old).Key
 		o.dirty = o.dirty || isRecordKey(key) || key == settingsKey || key == ingressapi.Challenges
 	}
 }

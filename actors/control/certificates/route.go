@@ -1,6 +1,7 @@
 package certificates
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -17,7 +18,7 @@ import (
 
 // affectsAll reports whether a change may concern any TLS Secret. No object of a tenant does.
 func (v view) affectsAll(c journal.Changed) bool {
-	key := changedKey(c)
+	key := cmp.Or(c.New, c.Old).Key
 	switch key.Resource {
 	case ingressapi.Classes:
 		return true
@@ -51,7 +52,7 @@ func (v view) hasConsumers() bool {
 func (v view) affected(changes []journal.Changed) (keys []api.Key) {
 	hosts := map[string]bool{}
 	for _, c := range changes {
-		if changedKey(c).Resource == ingressapi.Ingresses && c.Old != nil && c.New != nil && ingressapi.SameRoutes(ingressIn(c.Old), ingressIn(c.New)) {
+		if cmp.Or(c.New, c.Old).Key.Resource == ingressapi.Ingresses && c.Old != nil && c.New != nil && ingressapi.SameRoutes(ingressIn(c.Old), ingressIn(c.New)) {
 			continue
 		}
 		for _, stored := range []*journal.Record{c.Old, c.New} {

@@ -53,13 +53,6 @@ func recordIn(stored *journal.Record) *certificate.Record {
 	return certificate.RecordOf(reconcile.Object(stored).(*corev1.Secret))
 }
 
-func changedKey(c journal.Changed) api.Key {
-	if c.New != nil {
-		return c.New.Key
-	}
-	return c.Old.Key
-}
-
 // view reads the cluster's state. The supervisor and its children share one.
 type view struct {
 	hub       *journal.Hub

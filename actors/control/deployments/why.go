@@ -19,8 +19,7 @@ import (
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	record, _ := hub.Get(s.key)
-	d, ok := reconcile.Object(record).(*appsv1.Deployment)
+	d, ok := reconcile.Lookup(hub)(s.key).(*appsv1.Deployment)
 	if !ok {
 		return nil
 	}
@@ -84,12 +83,7 @@ func (s *state) late(d *appsv1.Deployment, r *messages.Reason) *messages.Reason 
 	return r
 }
 
-// podsOf are those of a replica set that have not ended.
-func podsOf(hub *journal.State, set *appsv1.ReplicaSet) (pods []*corev1.Pod) {
-	for _, record := range hub.Index(api.OwnedBy(set.UID), "pods") {
-		if pod := reconcile.Object(record).(*corev1.Pod); !api.Ended(pod.Status.Phase) {
-			pods = append(pods, pod)
-		}
-	}
-	return replicas.WithoutSurge(pods)
+// podsOf returns the non-terminal pods of a ReplicaSet, without the surge pods of rebalancing.
+func podsOf(hub *journal.State, set *appsv1.ReplicaSet) []*corev1.Pod {
+	return replicas.WithoutSurge(reconcile.NonTerminalPods(hub, api.OwnedBy(set.UID)))
 }

@@ -13,8 +13,7 @@ import (
 // their own: nothing becomes of them but their end.
 func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	record, _ := hub.Get(about)
-	object := reconcile.Object(record)
+	object := reconcile.Lookup(hub)(about)
 	if object == nil {
 		return nil
 	}

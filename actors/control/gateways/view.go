@@ -59,8 +59,7 @@ func observe(replica *journal.State, configs []*corev1.ConfigMap, ingresses *ing
 		Published: map[api.Key]gatewayapi.Summary{},
 		Lookup: func(key api.Key) api.Object {
 			v.read[key] = true
-			record, _ := replica.Get(key)
-			return reconcile.Object(record)
+			return reconcile.Lookup(replica)(key)
 		},
 		CheckKeyPair: func(s *corev1.Secret) error {
 			err, known := knownPairs[s.ResourceVersion]

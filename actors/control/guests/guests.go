@@ -12,6 +12,7 @@ package guests
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -120,10 +121,8 @@ func (f *family) Receive(ctx actor.Context) {
 // needed tells whether there is something to do for a guest.
 func (f *family) needed(g *Guest) bool {
 	now := f.config.Hub.Snapshot()
-	for _, kind := range g.Kinds {
-		if now.Any(kind) {
-			return true
-		}
+	if slices.ContainsFunc(g.Kinds, now.Any) {
+		return true
 	}
 	return g.Left != nil && g.Left(now)
 }
@@ -174,10 +173,6 @@ func (f *family) ended(ctx actor.Context, pid *actor.PID) {
 	if f.stopping {
 		return
 	}
-	for name, of := range f.running {
-		if of.Equal(pid) {
-			delete(f.running, name)
-		}
-	}
+	maps.DeleteFunc(f.running, func(_ string, child *actor.PID) bool { return child.Equal(pid) })
 	f.fit(ctx)
 }

@@ -23,8 +23,7 @@ import (
 // themselves. Of all others it has no opinion.
 func (f *family) Why(about api.Key) *messages.Reason {
 	now := f.config.Hub.Snapshot()
-	record, _ := now.Get(about)
-	object := reconcile.Object(record)
+	object := reconcile.Lookup(now)(about)
 	if object == nil {
 		return nil
 	}
@@ -72,16 +71,6 @@ func ofRequest(o *capi.CertificateSigningRequest) *messages.Reason {
 	return why.Waiting("ApprovalPending", "is waiting for approval: run \"troupe certificate approve %s\"", o.Name)
 }
 
-// podsOf are those that an object made and that have not ended.
-func podsOf(now *journal.State, o api.Object) (pods []*corev1.Pod) {
-	for _, r := range now.Index(api.OwnedBy(o.GetUID()), "pods") {
-		if p := reconcile.Object(r).(*corev1.Pod); !api.Ended(p.Status.Phase) {
-			pods = append(pods, p)
-		}
-	}
-	return pods
-}
-
 func ofJob(now *journal.State, o *batchv1.Job) *messages.Reason {
 	for _, c := range o.Status.Conditions {
 		if c.Status != corev1.ConditionTrue {
@@ -96,7 +85,7 @@ func ofJob(now *journal.State, o *batchv1.Job) *messages.Reason {
 			return why.Since(why.Done("is suspended"), c.LastTransitionTime.Time, time.Time{})
 		}
 	}
-	_, since, others := reconcile.Unready(podsOf(now, o))
+	_, since, others := reconcile.Unready(reconcile.NonTerminalPods(now, api.OwnedBy(o.GetUID())))
 	r := why.Waiting("JobRunning", "is running: %s so far", why.Count(int(o.Status.Succeeded), "pod")+" succeeded")
 	if n := o.Spec.Completions; n != nil {
 		r = why.Waiting("JobRunning", "is running: %d of %s succeeded", o.Status.Succeeded, why.Count(int(*n), "pod"))
@@ -120,7 +109,7 @@ func ofCronJob(o *batchv1.CronJob, now time.Time) *messages.Reason {
 
 // ofPods says how far an object has come that keeps pods.
 func ofPods(now *journal.State, o api.Object, wanted, updated int, unseen bool) *messages.Reason {
-	pods := podsOf(now, o)
+	pods := reconcile.NonTerminalPods(now, api.OwnedBy(o.GetUID()))
 	ready, since, others := reconcile.Unready(pods)
 	switch {
 	case unseen:

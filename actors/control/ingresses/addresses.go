@@ -41,8 +41,7 @@ func summarize(hub *journal.Hub) nodeSummary {
 	holders := map[string][]string{} // nodes, by what uses which port
 	conflicts := map[string]phrase.Text{}
 	failures := map[string][]string{}
-	for _, record := range hub.List("nodes", "") {
-		n := reconcile.Object(record).(*corev1.Node)
+	for _, n := range reconcile.Objects[*corev1.Node](hub.List("nodes", "")) {
 		status := ingressapi.NodeStatusOf(n).ForIngresses()
 		for _, a := range n.Status.Addresses {
 			sum.known[a.Address] = true

@@ -1,6 +1,7 @@
 package ingresses
 
 import (
+	"cmp"
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
@@ -24,10 +25,7 @@ func (c Controller) Route(change journal.Changed) (keys []api.Key) {
 	if !c.hub.Snapshot().Any(ingressapi.Ingresses) {
 		return nil
 	}
-	record := change.New
-	if record == nil {
-		record = change.Old
-	}
+	record := cmp.Or(change.New, change.Old)
 	switch record.Key.Resource {
 	case ingressapi.Ingresses:
 		return c.rivals(change)

@@ -45,7 +45,7 @@ func (s *state) nextClaim(replica *journal.State, nodes []*corev1.Node, was ingr
 // and does not serve it.
 func currentUsers(replica *journal.State, nodes []*corev1.Node, ports []uint16) map[ingressnet.Exception]bool {
 	users, served := map[ingressnet.Exception]bool{}, map[uint16]bool{}
-	services := slices.DeleteFunc(list[*corev1.Service](replica, "services", ""), func(svc *corev1.Service) bool { return !ingressnet.IsExposed(svc) })
+	services := slices.DeleteFunc(reconcile.Objects[*corev1.Service](replica.List("services", "")), func(svc *corev1.Service) bool { return !ingressnet.IsExposed(svc) })
 	addServices := func(port uint16, uses func(*corev1.Service) bool) {
 		for _, svc := range services {
 			if uses(svc) {
@@ -80,6 +80,6 @@ func currentUsers(replica *journal.State, nodes []*corev1.Node, ports []uint16) 
 
 // isRequested reports whether an object in the exception's namespace asks for its port.
 func isRequested(replica *journal.State, e ingressnet.Exception) bool {
-	return slices.ContainsFunc(list[*corev1.Service](replica, "services", e.Namespace), func(svc *corev1.Service) bool { return ingressnet.Exposes(svc, e.Port) }) ||
-		slices.ContainsFunc(list[*corev1.Pod](replica, "pods", e.Namespace), func(pod *corev1.Pod) bool { return slices.Contains(ingressnet.HostPorts(pod), e.Port) })
+	return slices.ContainsFunc(reconcile.Objects[*corev1.Service](replica.List("services", e.Namespace)), func(svc *corev1.Service) bool { return ingressnet.Exposes(svc, e.Port) }) ||
+		slices.ContainsFunc(reconcile.Objects[*corev1.Pod](replica.List("pods", e.Namespace)), func(pod *corev1.Pod) bool { return slices.Contains(ingressnet.HostPorts(pod), e.Port) })
 }

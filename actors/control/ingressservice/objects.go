@@ -71,8 +71,7 @@ func sliceChanges(replica *journal.State, svc *corev1.Service, nodes []*corev1.N
 	for _, port := range svc.Spec.Ports {
 		key := api.Key{Resource: endpointSlices, Namespace: svc.Namespace, Name: svc.Name + "-" + port.Name}
 		wanted[key] = true
-		record, _ := replica.Get(key)
-		was, exists := reconcile.Object(record).(*discoveryv1.EndpointSlice)
+		was, exists := reconcile.Lookup(replica)(key).(*discoveryv1.EndpointSlice)
 		is := was.DeepCopy()
 		if !exists {
 			is = &discoveryv1.EndpointSlice{

@@ -84,8 +84,7 @@ func (s *state) Decide(now time.Time) (d reconcile.Decision) {
 }
 
 func (s *state) reconcile(replica *journal.State, ports []uint16, now time.Time) []command.Change {
-	record, _ := replica.Get(ingressnet.Service)
-	was, exists := reconcile.Object(record).(*corev1.Service)
+	was, exists := reconcile.Lookup(replica)(ingressnet.Service).(*corev1.Service)
 	s.active, s.checkAt = len(ports) > 0, time.Time{}
 	switch {
 	case exists && (!ingressnet.IsManaged(was) || was.DeletionTimestamp != nil), !exists && !s.active:
@@ -93,7 +92,7 @@ func (s *state) reconcile(replica *journal.State, ports []uint16, now time.Time)
 	case !s.active: // the garbage collector deletes its EndpointSlices
 		return []command.Change{{Op: command.Delete, Key: ingressnet.Service, UID: was.UID}}
 	}
-	nodes := list[*corev1.Node](replica, "nodes", "")
+	nodes := reconcile.Objects[*corev1.Node](replica.List("nodes", ""))
 	is := service(was, s.nextClaim(replica, nodes, ingressnet.ClaimOf(was), ports, now))
 	switch {
 	case !exists:
@@ -117,11 +116,4 @@ func wantedPorts(replica *journal.State, index *ingressapi.Index) (ports []uint1
 	}
 	slices.Sort(ports)
 	return slices.Compact(ports)
-}
-
-func list[T api.Object](replica *journal.State, resource, namespace string) (all []T) {
-	for _, record := range replica.List(resource, namespace) {
-		all = append(all, reconcile.Object(record).(T))
-	}
-	return all
 }

@@ -5,6 +5,7 @@
 package namespaces
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -37,10 +38,7 @@ func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 // new ones may be defined.
 func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) []api.Key {
-		record := c.New
-		if record == nil {
-			record = c.Old
-		}
+		record := cmp.Or(c.New, c.Old)
 		if record.Key.Namespace == "" {
 			return nil
 		}

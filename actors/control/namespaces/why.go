@@ -17,8 +17,7 @@ import (
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	record, _ := hub.Get(s.key)
-	ns, ok := reconcile.Object(record).(*corev1.Namespace)
+	ns, ok := reconcile.Lookup(hub)(s.key).(*corev1.Namespace)
 	switch {
 	case !ok:
 		return nil

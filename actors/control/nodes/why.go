@@ -22,8 +22,7 @@ var pressures = map[corev1.NodeConditionType]string{
 // actor knows more, which listens.
 func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	record, _ := hub.Get(s.key)
-	node, ok := reconcile.Object(record).(*corev1.Node)
+	node, ok := reconcile.Lookup(hub)(s.key).(*corev1.Node)
 	if !ok {
 		return nil
 	}

@@ -35,16 +35,6 @@ func volumeOf(hub *journal.Hub, claim api.Key) *corev1.PersistentVolume {
 	return nil
 }
 
-// podsOf are those that name a claim and have not ended.
-func podsOf(hub *journal.Hub, claim api.Key) (pods []*corev1.Pod) {
-	for _, r := range hub.Index(api.Claiming(claim), "pods") {
-		if p := reconcile.Object(r).(*corev1.Pod); !api.Ended(p.Status.Phase) {
-			pods = append(pods, p)
-		}
-	}
-	return pods
-}
-
 func event(hub *journal.Hub, about api.Object, kind, reason, message string, now time.Time) command.Change {
 	return command.Event(about, reconcile.Lookup(hub), persistent.Provisioner, "", kind, reason, message, now)
 }

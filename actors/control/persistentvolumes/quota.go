@@ -19,10 +19,7 @@ func (v *volume) enforceQuota() []command.Change {
 		return nil
 	}
 	for _, record := range v.hub.List("resourcequotas", v.object.Spec.ClaimRef.Namespace) {
-		var volumes []*corev1.PersistentVolume
-		for _, r := range v.hub.List(api.Volumes, "") {
-			volumes = append(volumes, reconcile.Object(r).(*corev1.PersistentVolume))
-		}
+		volumes := reconcile.Objects[*corev1.PersistentVolume](v.hub.List(api.Volumes, ""))
 		quota := reconcile.Object(record).(*corev1.ResourceQuota)
 		if oldest := persistent.OverQuota(quota, volumes); oldest != nil {
 			message := fmt.Sprintf("Removing volume %s of deleted PVC %s early: the volumes kept for deleted PVCs exceed this quota", oldest.Name, oldest.Spec.ClaimRef.Name)

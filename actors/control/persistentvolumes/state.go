@@ -81,7 +81,7 @@ func (s *state) read() (*volume, error) {
 	var annotations map[string]string
 	if ref := o.Spec.ClaimRef; ref != nil {
 		if c := get[*corev1.PersistentVolumeClaim](s.hub, api.Claims, ref.Namespace, ref.Name); c != nil && c.UID == ref.UID {
-			v.claim, v.pods, annotations = c, podsOf(s.hub, api.KeyOf(c)), c.Annotations
+			v.claim, v.pods, annotations = c, reconcile.NonTerminalPods(s.hub.Snapshot(), api.Claiming(api.KeyOf(c))), c.Annotations
 		}
 	}
 	v.options, err = persistent.OptionsOf(status.Parameters, annotations)

@@ -42,7 +42,7 @@ func (c *claim) Explain(api.Key, time.Time) *messages.Reason {
 
 func (c *claim) pending(o *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) *messages.Reason {
 	node, ours := o.Annotations[storagehelpers.AnnSelectedNode], class != nil && class.Provisioner == persistent.Provisioner
-	switch pods := podsOf(c.hub, c.key); {
+	switch pods := reconcile.NonTerminalPods(c.hub.Snapshot(), api.Claiming(c.key)); {
 	case o.Spec.VolumeName != "":
 		return why.Waiting("VolumeBinding", "is not bound to volume %s yet: the volume must be available and match the PVC", o.Spec.VolumeName)
 	case class == nil:

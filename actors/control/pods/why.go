@@ -17,8 +17,7 @@ import (
 // to the node for a pod whose node is reachable.
 func (s *state) Explain(api.Key, time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	record, _ := hub.Get(s.key)
-	pod, ok := reconcile.Object(record).(*corev1.Pod)
+	pod, ok := reconcile.Lookup(hub)(s.key).(*corev1.Pod)
 	if !ok {
 		return nil
 	}

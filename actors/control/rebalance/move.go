@@ -178,9 +178,9 @@ func (s *state) nextEviction(now time.Time) *reconcile.Task {
 			if m.Error != "" || replacement == nil || now.Before(m.nextEvict) {
 				return false
 			}
-			since, ready := readySince(replacement)
+			since, ready := reconcile.ReadySince(replacement)
 			minReady := s.minReady(replacement)
-			return ready && (minReady == 0 || now.Sub(since.Time) >= minReady)
+			return ready && (minReady == 0 || now.Sub(since) >= minReady)
 		})
 	}
 	if at < 0 {

@@ -31,19 +31,19 @@ func (s *state) policy(now time.Time, maxMoves int) rebalance.Policy {
 	if s.run.ID == "" {
 		p.Tolerance, settle = autoTolerance, autoSettle
 	}
-	settled := func(since metav1.Time) bool {
-		return settle == 0 || now.Sub(since.Time) >= settle || wallclock.IsFuture(since.Time, now)
+	settled := func(since time.Time) bool {
+		return settle == 0 || now.Sub(since) >= settle || wallclock.IsFuture(since, now)
 	}
 	p.Receives = func(node *corev1.Node) bool {
 		return !node.Spec.Unschedulable && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue && settled(c.LastTransitionTime)
+			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue && settled(c.LastTransitionTime.Time)
 		})
 	}
 	p.Pinned = func(pod *corev1.Pod) string {
 		if reason := s.pinned(pod); reason != "" {
 			return reason
 		}
-		if since, _ := readySince(pod); !settled(since) {
+		if since, _ := reconcile.ReadySince(pod); !settled(since) {
 			return "started recently"
 		}
 		return ""
@@ -54,7 +54,7 @@ func (s *state) policy(now time.Time, maxMoves int) rebalance.Policy {
 // pinned returns why a second copy of pod cannot or must not be started, or "".
 func (s *state) pinned(pod *corev1.Pod) string {
 	ref, owner := metav1.GetControllerOfNoCopy(pod), ownerOf(s.hub, pod)
-	_, ready := readySince(pod)
+	_, ready := reconcile.ReadySince(pod)
 	optedIn := pod.Annotations[rebalance.Annotation] == "true"
 	switch {
 	case ref == nil:
@@ -145,14 +145,4 @@ func controllerOf(hub *journal.Hub, o api.Object, resources ...string) api.Objec
 		}
 	}
 	return nil
-}
-
-// readySince returns when pod became ready, and whether it is ready.
-func readySince(pod *corev1.Pod) (metav1.Time, bool) {
-	for _, c := range pod.Status.Conditions {
-		if c.Type == corev1.PodReady {
-			return c.LastTransitionTime, c.Status == corev1.ConditionTrue
-		}
-	}
-	return metav1.Time{}, false
 }

@@ -73,8 +73,7 @@ type note struct{ kind, reason, message string }
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
-	record, _ := s.hub.Get(s.key)
-	object := reconcile.Object(record)
+	object := reconcile.Lookup(s.hub)(s.key)
 	rs := s.kind.View(object)
 	if rs == nil {
 		return reconcile.Decision{}

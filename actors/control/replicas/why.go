@@ -15,8 +15,7 @@ import (
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	record, _ := hub.Get(s.key)
-	object := reconcile.Object(record)
+	object := reconcile.Lookup(hub)(s.key)
 	rs := s.kind.View(object)
 	if rs == nil {
 		return nil

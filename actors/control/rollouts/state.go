@@ -56,11 +56,7 @@ func (s *step) wakeAt(t time.Time) bool {
 }
 
 func (s *step) event(kind, reason, message string) {
-	lookup := func(key api.Key) api.Object {
-		stored, _ := s.hub.Get(key)
-		return reconcile.Object(stored)
-	}
-	s.events = append(s.events, command.Event(s.Object, lookup, component, "", kind, reason, message, s.now))
+	s.events = append(s.events, command.Event(s.Object, reconcile.Lookup(s.hub), component, "", kind, reason, message, s.now))
 }
 
 // Decide implements [reconcile.Decider]. The changes of a commit are not atomic, so it never

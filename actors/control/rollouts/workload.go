@@ -143,7 +143,7 @@ func (w *workload) complete() bool {
 // lastReady returns when the last pod of a complete workload became ready.
 func (w *workload) lastReady() (last time.Time) {
 	for _, pod := range w.pods {
-		if ready, _ := readySince(pod); ready.After(last) {
+		if ready, _ := reconcile.ReadySince(pod); ready.After(last) {
 			last = ready
 		}
 	}
@@ -195,18 +195,8 @@ func workloadOfPod(hub *journal.Hub, stored *journal.Record) api.Key {
 	return api.Key{}
 }
 
-// readySince returns when pod became ready, and whether it is ready.
-func readySince(pod *corev1.Pod) (time.Time, bool) {
-	for _, c := range pod.Status.Conditions {
-		if c.Type == corev1.PodReady {
-			return c.LastTransitionTime.Time, c.Status == corev1.ConditionTrue
-		}
-	}
-	return time.Time{}, false
-}
-
 func isReady(pod *corev1.Pod) bool {
-	_, ready := readySince(pod)
+	_, ready := reconcile.ReadySince(pod)
 	return ready
 }
 

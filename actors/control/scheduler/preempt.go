@@ -240,8 +240,7 @@ type pdb struct {
 
 func (s *state) listPDBs() pdbsByNamespace {
 	all := pdbsByNamespace{}
-	for _, r := range s.hub.List("poddisruptionbudgets.policy", "") {
-		b := reconcile.Object(r).(*policyv1.PodDisruptionBudget)
+	for _, b := range reconcile.Objects[*policyv1.PodDisruptionBudget](s.hub.List("poddisruptionbudgets.policy", "")) {
 		if selector := compileSelector(b.Spec.Selector); !selector.Empty() {
 			all[b.Namespace] = append(all[b.Namespace], pdb{selector, &b.Status})
 		}

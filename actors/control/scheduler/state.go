@@ -119,11 +119,7 @@ func (s *state) Reset() {
 // Changed implements [reconcile.Follower].
 func (s *state) Changed(changes []journal.Changed) {
 	for _, c := range changes {
-		if c.New != nil {
-			s.updateObject(c.New.Key, reconcile.Object(c.New))
-		} else {
-			s.updateObject(c.Old.Key, nil)
-		}
+		s.updateObject(cmp.Or(c.New, c.Old).Key, reconcile.Object(c.New))
 	}
 }
 
@@ -375,8 +371,7 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 		if c.Key.Resource != "events" && (err != nil || results[i].Err != nil) {
 			s.unassignAndRequeue(c.Key)
 			delete(s.unschedulable, c.Key) // first, because updatePod does not requeue an unschedulable pod
-			record, _ := s.hub.Get(c.Key)
-			s.updateObject(c.Key, reconcile.Object(record))
+			s.updateObject(c.Key, reconcile.Lookup(s.hub)(c.Key))
 		}
 	}
 }

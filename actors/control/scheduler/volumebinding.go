@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -42,8 +43,8 @@ type unboundClaim struct {
 }
 
 func lookup[T api.Object](s *state, resource, namespace, name string) T {
-	failure, _ := reconcile.Lookup(s.hub)(api.Key{Resource: resource, Namespace: namespace, Name: name}).(T)
-	return failure
+	object, _ := reconcile.Lookup(s.hub)(api.Key{Resource: resource, Namespace: namespace, Name: name}).(T)
+	return object
 }
 
 func (s *state) podVolumesOf(pod *corev1.Pod) *podVolumes {
@@ -57,9 +58,7 @@ func (s *state) podVolumesOf(pod *corev1.Pod) *podVolumes {
 		}
 	}
 	if len(c.unbound) > 0 {
-		for _, v := range s.volumes {
-			c.available = append(c.available, v)
-		}
+		c.available = slices.AppendSeq(c.available, maps.Values(s.volumes))
 	}
 	slices.SortFunc(c.available, func(a, b *corev1.PersistentVolume) int { return strings.Compare(a.Name, b.Name) })
 	slices.SortStableFunc(c.unbound, func(a, b unboundClaim) int {
@@ -129,8 +128,7 @@ func (s *state) newUnboundClaim(claim *corev1.PersistentVolumeClaim, class *stor
 	if u.tracksCapacity = driver != nil && driver.Spec.StorageCapacity != nil && *driver.Spec.StorageCapacity; !u.tracksCapacity {
 		return u
 	}
-	for _, r := range s.hub.List(api.Capacities, "") {
-		capacity := reconcile.Object(r).(*storagev1.CSIStorageCapacity)
+	for _, capacity := range reconcile.Objects[*storagev1.CSIStorageCapacity](s.hub.List(api.Capacities, "")) {
 		maxSize := cmp.Or(capacity.MaximumVolumeSize, capacity.Capacity)
 		if capacity.StorageClassName != class.Name || maxSize == nil || maxSize.Cmp(*claim.Spec.Resources.Requests.Storage()) < 0 {
 			continue

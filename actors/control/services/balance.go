@@ -71,8 +71,7 @@ func (s *state) addresses(svc *corev1.Service) (all []string) {
 	local := svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	serves := map[string]bool{}
 	if local {
-		for _, record := range s.hub.List(endpointSlices, svc.Namespace) {
-			slice := reconcile.Object(record).(*discoveryv1.EndpointSlice)
+		for _, slice := range reconcile.Objects[*discoveryv1.EndpointSlice](s.hub.List(endpointSlices, svc.Namespace)) {
 			for _, e := range slice.Endpoints {
 				if slice.Labels[discoveryv1.LabelServiceName] == svc.Name && (ptr.Deref(e.Conditions.Ready, true) || ptr.Deref(e.Conditions.Serving, false)) {
 					serves[ptr.Deref(e.NodeName, "")] = true

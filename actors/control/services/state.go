@@ -19,6 +19,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	kubelabels "k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/endpointslice"
@@ -86,7 +87,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 			return nil
 		}
 		was, is := reconcile.Object(c.Old), reconcile.Object(c.New)
-		switch one := some(was, is).(type) {
+		switch one := cmp.Or(is, was).(type) {
 		case *corev1.Pod:
 			a, _ := was.(*corev1.Pod)
 			b, _ := is.(*corev1.Pod)
@@ -161,25 +162,13 @@ func selecting(hub *journal.Hub, pods ...*journal.Record) (keys []api.Key) {
 	return keys
 }
 
-func some(was, is api.Object) api.Object {
-	if is != nil {
-		return is
-	}
-	return was
-}
-
 // selects tells whether a service's selector matches a pod. No selector
 // matches none.
 func selects(s *corev1.Service, p *corev1.Pod) bool {
 	if len(s.Spec.Selector) == 0 || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return false
 	}
-	for k, v := range s.Spec.Selector {
-		if is, ok := p.Labels[k]; !ok || is != v {
-			return false
-		}
-	}
-	return true
+	return kubelabels.ValidatedSetSelector(s.Spec.Selector).Matches(kubelabels.Set(p.Labels))
 }
 
 // sameEndpoint tells whether two states of a pod are the same to every service.
@@ -296,8 +285,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 
 // slices are those that owner has, of one who looks after them.
 func (s *state) slices(owner types.UID, managedBy string) (all []*discoveryv1.EndpointSlice) {
-	for _, record := range s.hub.Index(api.OwnedBy(owner), endpointSlices) {
-		slice := reconcile.Object(record).(*discoveryv1.EndpointSlice)
+	for _, slice := range reconcile.Objects[*discoveryv1.EndpointSlice](s.hub.Index(api.OwnedBy(owner), endpointSlices)) {
 		if slice.Namespace == s.key.Namespace && slice.Labels[discoveryv1.LabelManagedBy] == managedBy {
 			all = append(all, slice)
 		}

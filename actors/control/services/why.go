@@ -23,8 +23,7 @@ import (
 // Explain implements [reconcile.Explainer].
 func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
-	record, _ := hub.Get(s.key)
-	svc, ok := reconcile.Object(record).(*corev1.Service)
+	svc, ok := reconcile.Lookup(hub)(s.key).(*corev1.Service)
 	if !ok {
 		return nil
 	}

@@ -42,14 +42,12 @@ func templateLabels(o api.Object) map[string]string {
 
 // readWorkload returns nil if the object does not exist.
 func readWorkload(hub *journal.State, key api.Key) *workload {
-	record, _ := hub.Get(key)
-	w := &workload{Object: reconcile.Object(record), hub: hub}
+	w := &workload{Object: reconcile.Lookup(hub)(key), hub: hub}
 	switch o := w.Object.(type) {
 	case *appsv1.Deployment:
 		n, s := *o.Spec.Replicas, o.Status
 		w.replicas, w.complete = n, s.ObservedGeneration == o.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
-		for _, r := range hub.Index(api.OwnedBy(o.UID), replicaSets) {
-			set := reconcile.Object(r).(*appsv1.ReplicaSet)
+		for _, set := range reconcile.Objects[*appsv1.ReplicaSet](hub.Index(api.OwnedBy(o.UID), replicaSets)) {
 			if !metav1.IsControlledBy(set, o) || set.Namespace != o.Namespace {
 				continue
 			}

@@ -10,7 +10,6 @@ package reconcile
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -276,30 +275,4 @@ func (r *reconciler) handleResults(ctx actor.Context, done []command.Change, res
 	// Wait as long as writes have been failing, which doubles the delay with each retry. Counting attempts
 	// instead would reach backoffMax in one short outage, because every watch event also triggers an attempt.
 	r.requeueAfter(ctx, min(max(now.Sub(r.failingSince), backoffMin), backoffMax))
-}
-
-// Object decodes record, or returns nil if record is nil. It panics if a stored record cannot be decoded.
-func Object(record *journal.Record) api.Object {
-	if record == nil {
-		return nil
-	}
-	object, err := record.Object()
-	if err != nil {
-		panic(fmt.Errorf("read %s: %w", record.Key, err))
-	}
-	return object
-}
-
-// Closing reports whether a namespace is terminating or missing, and so accepts no new objects.
-func Closing(hub *journal.Hub, namespace string) bool {
-	ns := Lookup(hub)(api.Key{Resource: "namespaces", Name: namespace})
-	return ns == nil || ns.GetDeletionTimestamp() != nil
-}
-
-// Lookup returns a function that gets an object from hub, or nil if it does not exist.
-func Lookup(hub *journal.Hub) func(api.Key) api.Object {
-	return func(key api.Key) api.Object {
-		record, _ := hub.Get(key)
-		return Object(record)
-	}
 }
