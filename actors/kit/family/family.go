@@ -9,6 +9,7 @@
 package family
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -110,7 +111,7 @@ func (f *family) changed(ctx actor.Context, changes []journal.Changed) {
 }
 
 func (f *family) affectedKeys(c journal.Changed) []api.Key {
-	key := keyOf(c)
+	key := cmp.Or(c.New, c.Old).Key
 	if key.Resource == f.config.Resource {
 		keys := []api.Key{key}
 		if f.config.Route != nil {
@@ -119,13 +120,6 @@ func (f *family) affectedKeys(c journal.Changed) []api.Key {
 		return keys
 	}
 	return f.config.Route(c)
-}
-
-func keyOf(c journal.Changed) api.Key {
-	if c.New != nil {
-		return c.New.Key
-	}
-	return c.Old.Key
 }
 
 // syncChild starts or stops the child for key as needed, or else asks it to reconcile.

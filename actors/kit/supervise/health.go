@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -118,10 +119,7 @@ func (r *Running) Kinds() []Kind {
 	for _, k := range r.kinds {
 		all[k] = &Kind{Path: k.path, Actors: map[State]int{}}
 	}
-	cells := make([]*actorCell, 0, len(r.cells))
-	for _, cell := range r.cells {
-		cells = append(cells, cell)
-	}
+	cells := slices.Collect(maps.Values(r.cells))
 	r.mu.Unlock()
 	for _, cell := range cells {
 		k := all[cell.kind]

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -149,10 +150,7 @@ func Spawn(ctx actor.Context, n Node) (*actor.PID, error) {
 // Actors lists the tree's actors, sorted by path.
 func (r *Running) Actors() []Status {
 	r.mu.Lock()
-	cells := make([]*actorCell, 0, len(r.cells))
-	for _, cell := range r.cells {
-		cells = append(cells, cell)
-	}
+	cells := slices.Collect(maps.Values(r.cells))
 	r.mu.Unlock()
 	out := make([]Status, len(cells))
 	for i, cell := range cells {

@@ -8,6 +8,7 @@
 package containerworker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -23,9 +24,7 @@ import (
 
 // New returns what spawns a container's worker.
 func New(c Config) actor.Producer {
-	if c.Backoff == 0 {
-		c.Backoff = backoffBase
-	}
+	c.Backoff = cmp.Or(c.Backoff, backoffBase)
 	return func() actor.Actor {
 		return &worker{config: c, work: c.Kernel.New(), state: state{machine: c.Machine, backoff: c.Backoff}}
 	}

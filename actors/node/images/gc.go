@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -108,11 +109,7 @@ func (s *state) choose(v survey, now time.Time) collection {
 			s.used[i.ID] = now
 		}
 	}
-	for id := range s.used {
-		if !present[id] {
-			delete(s.used, id)
-		}
-	}
+	maps.DeleteFunc(s.used, func(id string, _ time.Time) bool { return !present[id] })
 	if !s.gc.due(v.disk, len(s.needy) > 0) {
 		return collection{}
 	}

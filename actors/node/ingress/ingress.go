@@ -10,6 +10,7 @@
 package ingress
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -191,10 +192,7 @@ func (a *ingressActor) list(resources []string) {
 
 // see decodes only the objects whose content the plan needs.
 func (a *ingressActor) see(c journal.Changed) {
-	r := c.New
-	if r == nil {
-		r = c.Old
-	}
+	r := cmp.Or(c.New, c.Old)
 	switch r.Key.Resource {
 	case nodes:
 	case api.Secrets, api.ConfigMaps, "namespaces":
@@ -210,11 +208,8 @@ func (a *ingressActor) see(c journal.Changed) {
 	}
 }
 
-func (a *ingressActor) nodes() (all []*corev1.Node) {
-	for _, r := range a.config.Hub.List(nodes, "") {
-		all = append(all, reconcile.Object(r).(*corev1.Node))
-	}
-	return all
+func (a *ingressActor) nodes() []*corev1.Node {
+	return reconcile.Objects[*corev1.Node](a.config.Hub.List(nodes, ""))
 }
 
 // run carries out what the state machine decided.

@@ -81,8 +81,7 @@ type (
 		err    error
 	}
 	configured struct {
-		network container.Network
-		err     error
+		err error
 	}
 )
 
@@ -261,7 +260,7 @@ func (m *machine) look(ctx actor.Context) {
 	node := m.node(ctx)
 	if n, ok := m.state.configure(node); ok {
 		runtime := m.config.Runtime
-		m.work.Go(ctx, func(c context.Context) any { return configured{n, runtime.Configure(c, n)} })
+		m.work.Go(ctx, func(c context.Context) any { return configured{runtime.Configure(c, n)} })
 	}
 	m.report(ctx)
 }

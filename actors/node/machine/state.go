@@ -217,10 +217,7 @@ func largest(images []container.Image) (told []corev1.ContainerImage) {
 }
 
 func (s *state) capacity(n *corev1.Node) (all, allocatable corev1.ResourceList) {
-	pods := s.config.MaxPods
-	if pods == 0 {
-		pods = podsMax
-	}
+	pods := cmp.Or(s.config.MaxPods, podsMax)
 	if part, err := netip.ParsePrefix(n.Spec.PodCIDR); err == nil && part.Addr().Is4() && pods > podsMax {
 		pods = min(pods, 1<<(32-part.Bits())-3) // the first, the last, and the machine's own
 	}

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -121,7 +122,7 @@ func (e *events) change(v *event) command.Change {
 		ReportingInstance:   e.node,
 	}
 	o.Namespace, o.Name = v.pod.Namespace, v.name
-	c := command.Change{Op: command.Create, Key: eventKey(o), Object: o}
+	c := command.Change{Op: command.Create, Key: api.KeyOf(o), Object: o}
 	if v.stored {
 		c.Op = command.Update
 	}

@@ -10,6 +10,7 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,9 +36,7 @@ import (
 
 // New returns what spawns the actor. Spawn it as a supervise.Family.
 func New(c Config) actor.Producer {
-	if c.Sweep == 0 {
-		c.Sweep = sweepEvery
-	}
+	c.Sweep = cmp.Or(c.Sweep, sweepEvery)
 	return func() actor.Actor {
 		work := c.Kernel.New()
 		w := &workers{

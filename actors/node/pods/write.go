@@ -95,8 +95,6 @@ func statusOf(e *entry) *corev1.Pod {
 	}
 }
 
-func eventKey(e *corev1.Event) api.Key { return api.KeyOf(e) }
-
 // answered takes what became of a batch.
 func (s *state) answered(changes []command.Change, results []command.Result, err error) []effect {
 	flight := s.flight

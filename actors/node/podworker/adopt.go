@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -21,7 +22,7 @@ func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	// A pod that was failed while the agent was down can still be running.
 	abandoned := pod.FailedEarly(m.Pod) && slices.ContainsFunc(m.Found.Containers, func(c container.Container) bool { return c.State == container.Running })
 	s.gone = s.gone || abandoned
-	if terminal(m.Pod.Status.Phase) && !abandoned || s.deleted() && nothingFound {
+	if api.Ended(m.Pod.Status.Phase) && !abandoned || s.deleted() && nothingFound {
 		return s.remove(now)
 	}
 	s.sandbox.observe(m.Found.Sandbox)

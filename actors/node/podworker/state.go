@@ -130,8 +130,6 @@ func (s stage) String() string {
 // deleted reports whether the pod must be removed from the node.
 func (s *state) deleted() bool { return s.gone || s.pod.DeletionTimestamp != nil }
 
-func terminal(p corev1.PodPhase) bool { return p == corev1.PodSucceeded || p == corev1.PodFailed }
-
 func backoff(n int) time.Duration { return mailbox.Pause(n, retryMin, retryMax) }
 
 // retryRuntime schedules message m with the backoff for an unavailable runtime.

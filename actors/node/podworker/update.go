@@ -56,7 +56,7 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 func (s *state) handleExternalStatus(before *corev1.Pod) {
 	_, ready := podutil.GetPodCondition(&s.pod.Status, corev1.PodReady)
 	switch {
-	case pod.FailedEarly(s.pod) && !terminal(before.Status.Phase):
+	case pod.FailedEarly(s.pod) && !api.Ended(before.Status.Phase):
 		s.gone = true
 	case ready != nil && ready.Status == corev1.ConditionFalse && ready.Reason == api.ReasonNodeSilent:
 		// Copying the condition into lastStatus makes reportStatus report again. Do that even if the previous pod

@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
@@ -103,12 +104,7 @@ func (s *state) reason() *messages.Reason {
 }
 
 func (s *state) ready() bool {
-	for _, c := range s.lastStatus.Conditions {
-		if c.Type == corev1.PodReady {
-			return c.Status == corev1.ConditionTrue
-		}
-	}
-	return false
+	return podutil.IsPodReadyConditionTrue(*s.lastStatus)
 }
 
 // blockingChildren returns the children that the pod is waiting for: containers that have yet to start or
