@@ -142,31 +142,31 @@ type Audit struct {
 	MaxAge     int    `json:"maxAge,omitempty" flag:"audit-log-maxage" min:"0" max:"36500" default:"366" reload:"true" doc:"Number of days to keep rotated audit logs; 0 means no age limit"`
 }
 
-// Duration is one as people write it: 10s.
+// Duration is a [time.Duration] that is encoded as text, such as 10s.
 type Duration struct{ time.Duration }
 
 // MarshalText implements [encoding.TextMarshaler].
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// Dirs are its directories.
+// Dirs returns the data and run directories.
 func (c *Config) Dirs() place.Dirs { return place.Dirs{Data: c.DataDir, Run: c.RunDir} }
 
-// key is one field that holds a value.
+// key is a leaf field of [Config].
 type key struct {
-	path  string // as a file nests it: limits.reads
+	path  string // dotted path in the file, such as limits.reads
 	field reflect.StructField
 	value reflect.Value
 }
 
 func (k key) flag() string { return k.field.Tag.Get("flag") }
 
-// keys are all of them, in order.
+// keys returns the leaf fields of c in declaration order.
 func keys(c *Config) (all []key) {
 	var add func(path string, v reflect.Value)
 	add = func(path string, v reflect.Value) {
 		for i := range v.NumField() {
 			f := v.Type().Field(i)
-			k := key{path: path + name(f), field: f, value: v.Field(i)}
+			k := key{path: path + keyName(f), field: f, value: v.Field(i)}
 			if isObject(f.Type) {
 				add(k.path+".", k.value)
 			} else {
@@ -178,17 +178,17 @@ func keys(c *Config) (all []key) {
 	return all
 }
 
-// name is a field's key.
-func name(f reflect.StructField) string {
+// keyName returns the field's key in the file.
+func keyName(f reflect.StructField) string {
 	n, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 	return n
 }
 
-var durations = reflect.TypeFor[Duration]()
+var durationType = reflect.TypeFor[Duration]()
 
-func isObject(t reflect.Type) bool { return t.Kind() == reflect.Struct && t != durations }
+func isObject(t reflect.Type) bool { return t.Kind() == reflect.Struct && t != durationType }
 
-// Default is the configuration of an agent that is told nothing.
+// Default returns the default configuration.
 func Default() *Config {
 	c := &Config{}
 	for _, k := range keys(c) {
@@ -201,10 +201,10 @@ func Default() *Config {
 	return c
 }
 
-// set gives the key a value from its text, if it is one that it may have.
+// set parses text, stores the value and validates it.
 func (k key) set(text string) error {
 	switch {
-	case k.field.Type == durations:
+	case k.field.Type == durationType:
 		d, err := time.ParseDuration(text)
 		if err != nil {
 			return fmt.Errorf("%q is not a duration: use a value such as 500ms, 10s or 5m", text)
@@ -217,18 +217,18 @@ func (k key) set(text string) error {
 		}
 		k.value.SetInt(int64(n))
 	case k.field.Type.Kind() == reflect.Bool:
-		is, err := strconv.ParseBool(text)
+		enabled, err := strconv.ParseBool(text)
 		if err != nil {
 			return fmt.Errorf("%q is neither true nor false", text)
 		}
-		k.value.SetBool(is)
+		k.value.SetBool(enabled)
 	default:
 		k.value.SetString(text)
 	}
 	return k.check()
 }
 
-// check says what is wrong with the value of the key.
+// check validates the key's value against its tags.
 func (k key) check() error {
 	tag := k.field.Tag
 	switch v := k.value.Interface().(type) {
@@ -264,12 +264,12 @@ func bounds[T any](tag reflect.StructTag, parse func(string) (T, error)) (low, h
 	return low, high
 }
 
-// longestSocket is what the kernel takes as a unix socket's path.
-const longestSocket = 107
+// maxSocketPath is the kernel's limit on the length of a unix socket's path.
+const maxSocketPath = 107
 
 var containerdNamespace = regexp.MustCompile(`^[A-Za-z0-9]+([._-][A-Za-z0-9]+)*$`)
 
-// formats are what texts have to be, besides not empty.
+// formats maps each format tag to its validation.
 var formats = map[string]func(string) error{
 	"name": func(s string) error {
 		if errs := validation.IsDNS1123Subdomain(s); len(errs) > 0 {
@@ -277,7 +277,7 @@ var formats = map[string]func(string) error{
 		}
 		return nil
 	},
-	"consul":  consulAddress,
+	"consul":  checkConsulAddress,
 	"sans":    checkSANs,
 	"sysctls": checkSysctls,
 	"ranges":  checkRanges,
@@ -326,8 +326,8 @@ var formats = map[string]func(string) error{
 		switch {
 		case s == "" || strings.ContainsRune(s, 0):
 			return fmt.Errorf("%q is not a valid path", s)
-		case len(s) > longestSocket:
-			return fmt.Errorf("%s: a socket path must not be longer than %d characters", s, longestSocket)
+		case len(s) > maxSocketPath:
+			return fmt.Errorf("%s: a socket path must not be longer than %d characters", s, maxSocketPath)
 		}
 		return nil
 	},
@@ -341,7 +341,7 @@ var formats = map[string]func(string) error{
 		return nil
 	},
 	"cgroup": func(s string) error {
-		path := strings.Trim(filepath.Clean("/"+s), "/") // as it is used
+		path := strings.Trim(filepath.Clean("/"+s), "/") // normalized as the agent uses it
 		top, _, _ := strings.Cut(path, "/")
 		if top == "" || slices.Contains([]string{"init.scope", "kubepods", "docker"}, top) || strings.HasSuffix(path, ".slice") {
 			return fmt.Errorf("%s is used by other programs: the agent kills the processes that it finds in its cgroup, so choose a dedicated one", s)
@@ -378,11 +378,10 @@ var formats = map[string]func(string) error{
 	},
 }
 
-// AddFlags adds the flags that set c, with its values as their defaults, but
-// those of some names.
-func AddFlags(flags *pflag.FlagSet, c *Config, but ...string) {
+// AddFlags adds the flags that set c, except for the named ones. Their defaults are c's values.
+func AddFlags(flags *pflag.FlagSet, c *Config, except ...string) {
 	for _, k := range keys(c) {
-		if k.flag() != "" && !slices.Contains(but, k.flag()) {
+		if k.flag() != "" && !slices.Contains(except, k.flag()) {
 			f := flags.VarPF(&flagValue{key: k}, k.flag(), "", k.field.Tag.Get("doc"))
 			if k.field.Type.Kind() == reflect.Bool {
 				f.NoOptDefVal = "true"
@@ -391,7 +390,7 @@ func AddFlags(flags *pflag.FlagSet, c *Config, but ...string) {
 	}
 }
 
-// flagValue is a key as a flag: it refuses what a file would be refused for.
+// flagValue adapts a key to a flag, with the same validation as in a file.
 type flagValue struct {
 	key
 	items []string // of a list, from all occurrences of the flag
@@ -399,7 +398,7 @@ type flagValue struct {
 
 // String implements [pflag.Value].
 func (f *flagValue) String() string {
-	if !f.value.IsValid() { // the zero one that pflag compares with
+	if !f.value.IsValid() { // pflag calls String on a zero flagValue
 		return ""
 	}
 	return fmt.Sprint(f.value.Interface())
@@ -426,7 +425,7 @@ func (f *flagValue) Set(text string) error {
 // Type implements [pflag.Value].
 func (f *flagValue) Type() string {
 	switch {
-	case f.field.Type == durations:
+	case f.field.Type == durationType:
 		return "duration"
 	case f.field.Type.Kind() == reflect.Int:
 		return "int"
@@ -436,8 +435,7 @@ func (f *flagValue) Type() string {
 	return "string"
 }
 
-// Changed lists the keys that two configurations differ in, and whether a
-// running agent takes them over.
+// Changed returns the keys that differ, split by whether a change needs a reload or a restart.
 func Changed(old, new *Config) (reload, restart []string) {
 	before := keys(old)
 	for i, k := range keys(new) {
@@ -453,7 +451,7 @@ func Changed(old, new *Config) (reload, restart []string) {
 	return reload, restart
 }
 
-// Load reads a file over what c says. The error is Problems if it can be read.
+// Load reads file into c, like [Parse].
 func Load(c *Config, file string) error {
 	b, err := read(file)
 	if err != nil {
@@ -462,18 +460,18 @@ func Load(c *Config, file string) error {
 	return Parse(c, file, b)
 }
 
-// Check says what is wrong with a file alone, without flags.
+// Check validates a file on its own, without flags.
 func Check(file string) error {
 	b, err := read(file)
 	if err != nil {
 		return err
 	}
 	c, p := Default(), parse(file, b)
-	if err := p.result(c); err != nil {
+	if err := p.applyTo(c); err != nil {
 		return err
 	}
 	if err := c.Complete(); err != nil {
-		return p.together(err)
+		return p.crossKeyProblem(err)
 	}
 	return nil
 }
@@ -486,12 +484,12 @@ func read(file string) ([]byte, error) {
 	return b, nil
 }
 
-// Complete checks what is said together, and fills in what follows from it:
-// directories without links, and the socket.
+// Complete validates the constraints between keys, resolves symbolic links in the directories,
+// and fills in derived defaults such as the socket.
 func (c *Config) Complete() error {
 	c.PodCIDR, c.ServiceCIDR = cmp.Or(c.PodCIDR, Default().PodCIDR), cmp.Or(c.ServiceCIDR, Default().ServiceCIDR)
 	for _, k := range keys(c) {
-		if !k.value.IsZero() { // what is not said has a default of its own
+		if !k.value.IsZero() { // an unset key gets its default later
 			if err := k.check(); err != nil {
 				return fmt.Errorf("--%s: %w", k.flag(), err)
 			}

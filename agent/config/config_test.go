@@ -203,7 +203,7 @@ func TestProblems(t *testing.T) {
 			t.Errorf("%q changed what was there: %s", text, d)
 		}
 	}
-	// All at once, by line.
+	// All problems are reported together, sorted by line.
 	err := Parse(Default(), "f", []byte("nmae: a\nlogLevel: x\nlimits:\n  writes: -1\n  reads: {}\n"))
 	want := `f:1: unknown key "nmae": did you mean name?
 f:2: logLevel: "x" is not one of debug, info, warn, error
@@ -212,7 +212,7 @@ f:5: limits.reads: must be an integer, not a mapping`
 	if err == nil || err.Error() != want {
 		t.Errorf("got %v\nwant %s", err, want)
 	}
-	if err := Parse(Default(), "f", make([]byte, largest+1)); err == nil || !strings.Contains(err.Error(), "exceeds the limit") {
+	if err := Parse(Default(), "f", make([]byte, maxFileSize+1)); err == nil || !strings.Contains(err.Error(), "exceeds the limit") {
 		t.Errorf("a file that is too long: %v", err)
 	}
 }
@@ -316,9 +316,9 @@ func TestTheSchemaIsWhatIsChecked(t *testing.T) {
 		t.Fatalf("%v: %s", err, have)
 	}
 	for _, f := range fieldsOf(reflect.TypeFor[Config]()) {
-		p, ok := s.Properties[name(f)]
+		p, ok := s.Properties[keyName(f)]
 		if !ok || p.Description == "" {
-			t.Errorf("%s: %+v", name(f), p)
+			t.Errorf("%s: %+v", keyName(f), p)
 		}
 	}
 	if len(s.Properties["limits"].Properties) != 3 {
@@ -352,7 +352,7 @@ func FuzzParse(f *testing.F) {
 			}
 			return
 		}
-		// What was accepted is in its ranges.
+		// Accepted values are within their ranges.
 		for _, k := range keys(c) {
 			if !k.value.IsZero() {
 				if err := k.check(); err != nil {

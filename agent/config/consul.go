@@ -11,22 +11,20 @@ import (
 	"strings"
 )
 
-// Variables of Consul's own programs that no key stands for. The others are in
-// the env tags of [Config].
+// Consul's environment variables that have no key. The others are in the env tags of [Config].
 const (
-	consulSSL    = "CONSUL_HTTP_SSL"        // an address without a scheme is one of TLS
-	consulVerify = "CONSUL_HTTP_SSL_VERIFY" // false: whoever answers is believed
+	consulSSL    = "CONSUL_HTTP_SSL"        // an address without a scheme uses TLS
+	consulVerify = "CONSUL_HTTP_SSL_VERIFY" // false skips certificate verification
 )
 
-// consulTLS are the flags that only a Consul with TLS has a use for.
+// consulTLS are the flags that require a TLS connection to Consul.
 var consulTLS = []string{"consul-ca", "consul-cert", "consul-key", "consul-server-name"}
 
-// consulAddress says what is wrong with an address of Consul.
-func consulAddress(s string) error {
-	wrong := fmt.Errorf("%q is not a valid address: use HOST:PORT, such as 10.0.0.1:8500, https://HOST:PORT or unix:///PATH", s)
+func checkConsulAddress(s string) error {
+	invalid := fmt.Errorf("%q is not a valid address: use HOST:PORT, such as 10.0.0.1:8500, https://HOST:PORT or unix:///PATH", s)
 	if path, ok := strings.CutPrefix(s, "unix://"); ok {
 		if !filepath.IsAbs(path) {
-			return wrong
+			return invalid
 		}
 		return nil
 	}
@@ -36,10 +34,10 @@ func consulAddress(s string) error {
 	}
 	u, err := url.Parse(full)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return wrong
+		return invalid
 	}
 	if _, err := strconv.ParseUint(u.Port(), 10, 16); err != nil && (full != s || u.Port() != "") {
-		return wrong
+		return invalid
 	}
 	return nil
 }
@@ -64,11 +62,11 @@ func (c *Config) ConsulEndpoint() (host string, port uint16) {
 	return u.Hostname(), 80
 }
 
-// completeConsul checks how Consul is reached, and fills in from the variables
-// what is not said. A machine that is alone has no use for them.
+// completeConsul validates the Consul settings, and fills in unset keys from the environment.
+// Without a cluster name, the environment is ignored.
 func (c *Config) completeConsul() error {
 	if c.Cluster != "" {
-		if err := c.consulVariables(); err != nil {
+		if err := c.readConsulEnv(); err != nil {
 			return err
 		}
 	}
@@ -81,18 +79,18 @@ func (c *Config) completeConsul() error {
 	return nil
 }
 
-func (c *Config) consulVariables() error {
-	ssl, err := variable(consulSSL)
+func (c *Config) readConsulEnv() error {
+	ssl, err := boolEnv(consulSSL)
 	if err != nil {
 		return err
 	}
-	if _, err := variable(consulVerify); err != nil {
+	if _, err := boolEnv(consulVerify); err != nil {
 		return err
 	}
-	for _, k := range keys(c) { // the address before what depends on it
-		said := !k.value.IsZero()
+	for _, k := range keys(c) { // the address precedes the keys that depend on it
+		explicit := !k.value.IsZero()
 		if slices.Contains(consulTLS, k.flag()) && c.Consul != "" && !strings.HasPrefix(c.Consul, "https://") {
-			if said {
+			if explicit {
 				return fmt.Errorf("--%s requires a TLS connection to Consul: use --consul https://HOST:PORT", k.flag())
 			}
 			continue
@@ -105,31 +103,31 @@ func (c *Config) consulVariables() error {
 			}
 		}
 		if k.flag() == "consul" && ssl {
-			c.Consul = withTLS(c.Consul, !said)
+			c.Consul = withTLS(c.Consul, !explicit)
 		}
 	}
 	return nil
 }
 
-// withTLS is an address that is to be one of TLS. Consul's own programs
-// take it so even where it begins with http://; here that is so for a variable.
-func withTLS(address string, variable bool) string {
+// withTLS gives an address without a scheme the scheme https. Like Consul's CLI, it also
+// replaces http://, but only in an address from the environment.
+func withTLS(address string, fromEnv bool) string {
 	host, plain := strings.CutPrefix(address, "http://")
-	if address == "" || strings.Contains(address, "://") && !(plain && variable) {
+	if address == "" || strings.Contains(address, "://") && !(plain && fromEnv) {
 		return address
 	}
 	return "https://" + host
 }
 
-// variable is a variable that is true or false.
-func variable(name string) (bool, error) {
+// boolEnv parses a boolean environment variable, which is false if unset.
+func boolEnv(name string) (bool, error) {
 	text := os.Getenv(name)
 	if text == "" {
 		return false, nil
 	}
-	is, err := strconv.ParseBool(text)
+	enabled, err := strconv.ParseBool(text)
 	if err != nil {
 		return false, fmt.Errorf("%s: %q is neither true nor false", name, text)
 	}
-	return is, nil
+	return enabled, nil
 }

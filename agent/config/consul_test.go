@@ -9,7 +9,7 @@ import (
 func TestConsulsVariables(t *testing.T) {
 	for name, c := range map[string]struct {
 		variables map[string]string
-		says      Config // of Consul
+		says      Config // the Consul settings
 		want      Config
 	}{
 		"none": {says: Config{Consul: "10.0.0.1:8500"}, want: Config{Consul: "10.0.0.1:8500"}},
@@ -92,7 +92,7 @@ type completed struct {
 	err error
 }
 
-// complete is a cluster's configuration that says that of Consul.
+// complete completes a cluster's configuration with the given Consul settings.
 func complete(t *testing.T, variables map[string]string, says Config) completed {
 	t.Helper()
 	c := completed{Config: *Default()}

@@ -15,11 +15,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Problem is one thing that is wrong with a file.
+// Problem is one error in a configuration file.
 type Problem struct {
 	File string
-	Line int    // 0: of the file as a whole
-	Key  string // "" likewise
+	Line int    // 0 if the problem concerns the whole file
+	Key  string // empty if the problem concerns no single key
 	Text string
 }
 
@@ -37,111 +37,110 @@ func (p Problem) String() string {
 	return b.String()
 }
 
-// Problems are all of them, by line.
+// Problems are all errors of a file, sorted by line.
 type Problems []Problem
 
 func (p Problems) Error() string {
 	lines := make([]string, len(p))
-	for i, one := range p {
-		lines[i] = one.String()
+	for i, problem := range p {
+		lines[i] = problem.String()
 	}
 	return strings.Join(lines, "\n")
 }
 
-// Parse reads text over what c says. The error is Problems: all that is wrong,
-// and c is as it was then.
-func Parse(c *Config, file string, text []byte) error { return parse(file, text).result(c) }
+// Parse overwrites the keys of c that text sets. If text is invalid, Parse returns [Problems]
+// and leaves c unchanged.
+func Parse(c *Config, file string, text []byte) error { return parse(file, text).applyTo(c) }
 
-// largest is how long a file may be.
-const largest = 1 << 20
+const maxFileSize = 1 << 20
 
 type parser struct {
 	file     string
-	said     map[string]string // by key
+	values   map[string]string // by key
 	lines    map[string]int
 	problems Problems
 }
 
 func parse(file string, text []byte) *parser {
-	p := &parser{file: file, said: map[string]string{}, lines: map[string]int{}}
+	p := &parser{file: file, values: map[string]string{}, lines: map[string]int{}}
 	p.document(text)
 	slices.SortStableFunc(p.problems, func(a, b Problem) int { return cmp.Compare(a.Line, b.Line) })
 	return p
 }
 
-func (p *parser) result(c *Config) error {
+func (p *parser) applyTo(c *Config) error {
 	if len(p.problems) > 0 {
 		return p.problems
 	}
 	for _, k := range keys(c) {
-		if text, ok := p.said[k.path]; ok {
+		if text, ok := p.values[k.path]; ok {
 			if err := k.set(text); err != nil {
-				return err // it was tried before
+				return err // unreachable: parse has validated the value
 			}
 		}
 	}
 	return nil
 }
 
-// flagNamed is how a text names a flag.
-var flagNamed = regexp.MustCompile(`--[a-z][-a-z]*`)
+// flagPattern matches a flag in an error message.
+var flagPattern = regexp.MustCompile(`--[a-z][-a-z]*`)
 
-// together is a problem of what each for itself is right; its text speaks of flags.
-func (p *parser) together(err error) Problems {
+// crossKeyProblem converts an error of [Config.Complete], replacing its flags with keys.
+func (p *parser) crossKeyProblem(err error) Problems {
 	paths := map[string]string{}
 	for _, k := range keys(Default()) {
 		if k.flag() != "" {
 			paths["--"+k.flag()] = k.path
 		}
 	}
-	one := Problem{File: p.file}
-	one.Text = flagNamed.ReplaceAllStringFunc(err.Error(), func(flag string) string {
+	problem := Problem{File: p.file}
+	problem.Text = flagPattern.ReplaceAllStringFunc(err.Error(), func(flag string) string {
 		path, ok := paths[flag]
 		if !ok {
 			return flag
 		}
-		one.Line = cmp.Or(one.Line, p.lines[path])
+		problem.Line = cmp.Or(problem.Line, p.lines[path])
 		return path
 	})
-	return Problems{one}
+	return Problems{problem}
 }
 
-func (p *parser) wrong(line int, key, format string, args ...any) {
+func (p *parser) report(line int, key, format string, args ...any) {
 	p.problems = append(p.problems, Problem{p.file, line, key, fmt.Sprintf(format, args...)})
 }
 
-// syntax is how the library says where it cannot go on.
-var syntax = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
+// syntaxError matches the YAML library's error messages.
+var syntaxError = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
 
 func (p *parser) document(text []byte) {
-	if len(text) > largest {
-		p.wrong(0, "", "the file exceeds the limit of %d bytes", largest)
+	if len(text) > maxFileSize {
+		p.report(0, "", "the file exceeds the limit of %d bytes", maxFileSize)
 		return
 	}
 	d := yaml.NewDecoder(bytes.NewReader(text))
-	var root, further yaml.Node
+	var root, second yaml.Node
 	err := d.Decode(&root)
 	if err == nil {
-		var tried Config
-		p.value(root.Content[0], key{field: reflect.StructField{Type: reflect.TypeFor[Config]()}, value: reflect.ValueOf(&tried).Elem()})
-		err = d.Decode(&further)
+		var scratch Config
+		p.value(root.Content[0], key{field: reflect.StructField{Type: reflect.TypeFor[Config]()}, value: reflect.ValueOf(&scratch).Elem()})
+		err = d.Decode(&second)
 		if err == nil {
-			p.wrong(further.Line, "", "found a second YAML document: the file must contain only one")
+			p.report(second.Line, "", "found a second YAML document: the file must contain only one")
 			return
 		}
 	}
 	if errors.Is(err, io.EOF) {
-		return // an empty file says nothing
+		return // an empty file is valid
 	}
-	line, said := 0, err.Error()
-	if m := syntax.FindStringSubmatch(said); m != nil {
-		line, _ = strconv.Atoi(m[1]) // none: of the whole file
-		said = m[2]
+	line, message := 0, err.Error()
+	if m := syntaxError.FindStringSubmatch(message); m != nil {
+		line, _ = strconv.Atoi(m[1]) // 0 if the message has no line
+		message = m[2]
 	}
-	if line == 0 && strings.Contains(said, "end of stream") {
+	if line == 0 && strings.Contains(message, "end of stream") {
 		line = 1 + bytes.Count(text, []byte("\n"))
 	}
-	p.wrong(line, "", "invalid YAML: %s", strings.Join(strings.Fields(said), " "))
+	p.report(line, "", "invalid YAML: %s", strings.Join(strings.Fields(message), " "))
 }
 
 func (p *parser) value(n *yaml.Node, k key) {
@@ -150,7 +149,7 @@ func (p *parser) value(n *yaml.Node, k key) {
 		n = n.Alias
 	}
 	if n.Kind == yaml.ScalarNode && n.Tag == "!!null" {
-		return // a key without a value says nothing
+		return // a key without a value is ignored
 	}
 	if isObject(k.field.Type) {
 		p.object(n, line, k)
@@ -158,7 +157,7 @@ func (p *parser) value(n *yaml.Node, k key) {
 	}
 	want, tags := "a string", []string{"!!str"}
 	switch {
-	case k.field.Type == durations:
+	case k.field.Type == durationType:
 		want = "a duration, such as 10s"
 	case k.field.Type.Kind() == reflect.Int:
 		want, tags = "an integer", []string{"!!int"}
@@ -167,22 +166,22 @@ func (p *parser) value(n *yaml.Node, k key) {
 	}
 	switch {
 	case n.Kind != yaml.ScalarNode:
-		p.wrong(line, k.path, "must be %s, not %s", want, kindOf(n))
+		p.report(line, k.path, "must be %s, not %s", want, kindOf(n))
 	case !slices.Contains(tags, n.Tag) && want == "a string":
-		p.wrong(line, k.path, "must be a string: write %q, in quotes", n.Value)
+		p.report(line, k.path, "must be a string: write %q, in quotes", n.Value)
 	case !slices.Contains(tags, n.Tag):
-		p.wrong(line, k.path, "must be %s, not %s", want, shown(n.Value))
+		p.report(line, k.path, "must be %s, not %s", want, quoteShort(n.Value))
 	default:
-		p.said[k.path], p.lines[k.path] = n.Value, line
+		p.values[k.path], p.lines[k.path] = n.Value, line
 		if err := k.set(n.Value); err != nil {
-			p.wrong(line, k.path, "%v", err)
+			p.report(line, k.path, "%v", err)
 		}
 	}
 }
 
 func (p *parser) object(n *yaml.Node, line int, k key) {
 	if n.Kind != yaml.MappingNode {
-		p.wrong(line, k.path, "must be a mapping, not %s", kindOf(n))
+		p.report(line, k.path, "must be a mapping, not %s", kindOf(n))
 		return
 	}
 	prefix := ""
@@ -191,20 +190,20 @@ func (p *parser) object(n *yaml.Node, line int, k key) {
 	}
 	first := map[string]int{}
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		said := n.Content[i]
-		path := prefix + said.Value
-		if said.Kind != yaml.ScalarNode {
-			p.wrong(said.Line, k.path, "a key must be a string, not %s", kindOf(said))
+		keyNode := n.Content[i]
+		path := prefix + keyNode.Value
+		if keyNode.Kind != yaml.ScalarNode {
+			p.report(keyNode.Line, k.path, "a key must be a string, not %s", kindOf(keyNode))
 			continue
 		}
-		if before, twice := first[said.Value]; twice {
-			p.wrong(said.Line, path, "duplicate key, first set in line %d", before)
+		if before, duplicate := first[keyNode.Value]; duplicate {
+			p.report(keyNode.Line, path, "duplicate key, first set in line %d", before)
 			continue
 		}
-		first[said.Value] = said.Line
-		j := slices.IndexFunc(fieldsOf(k.field.Type), func(f reflect.StructField) bool { return name(f) == said.Value })
+		first[keyNode.Value] = keyNode.Line
+		j := slices.IndexFunc(fieldsOf(k.field.Type), func(f reflect.StructField) bool { return keyName(f) == keyNode.Value })
 		if j < 0 {
-			p.wrong(said.Line, "", "unknown key %s: %s", shown(path), instead(said.Value, prefix, k.field.Type))
+			p.report(keyNode.Line, "", "unknown key %s: %s", quoteShort(path), suggestKey(keyNode.Value, prefix, k.field.Type))
 			continue
 		}
 		f := fieldsOf(k.field.Type)[j]
@@ -214,8 +213,8 @@ func (p *parser) object(n *yaml.Node, line int, k key) {
 
 func fieldsOf(t reflect.Type) []reflect.StructField { return reflect.VisibleFields(t) }
 
-// shown is a text as messages show it, cut where it gets long.
-func shown(s string) string {
+// quoteShort truncates and quotes s for an error message.
+func quoteShort(s string) string {
 	if r := []rune(s); len(r) > 60 {
 		s = string(r[:59]) + "…"
 	}
@@ -229,19 +228,19 @@ func kindOf(n *yaml.Node) string {
 	case yaml.SequenceNode:
 		return "a list"
 	case yaml.ScalarNode:
-		return shown(n.Value)
+		return quoteShort(n.Value)
 	}
 	return "another kind of value"
 }
 
-// instead says which keys there are: the nearest, if one is near, or all.
-func instead(said, prefix string, t reflect.Type) string {
-	nearest, far := "", 1+len(said)/2
+// suggestKey names the key of t that is most similar to given, or all keys if none is similar.
+func suggestKey(given, prefix string, t reflect.Type) string {
+	nearest, limit := "", 1+len(given)/2
 	var all []string
 	for _, f := range fieldsOf(t) {
-		all = append(all, prefix+name(f))
-		if d := distance(strings.ToLower(said), strings.ToLower(name(f)), far); d < far {
-			nearest, far = prefix+name(f), d
+		all = append(all, prefix+keyName(f))
+		if d := editDistance(strings.ToLower(given), strings.ToLower(keyName(f)), limit); d < limit {
+			nearest, limit = prefix+keyName(f), d
 		}
 	}
 	if nearest != "" {
@@ -250,12 +249,11 @@ func instead(said, prefix string, t reflect.Type) string {
 	return "valid keys are " + strings.Join(all, ", ")
 }
 
-// distance is how many letters have to be put in, taken out or changed to make
-// b of a; not looked at closely if that is far.
-func distance(a, b string, far int) int {
+// editDistance returns the Levenshtein distance, or limit if the lengths differ by that much.
+func editDistance(a, b string, limit int) int {
 	x, y := []rune(a), []rune(b)
-	if max(len(x), len(y))-min(len(x), len(y)) >= far {
-		return far
+	if max(len(x), len(y))-min(len(x), len(y)) >= limit {
+		return limit
 	}
 	row := make([]int, len(y)+1)
 	for j := range row {

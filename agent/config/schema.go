@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// Schema is the JSON schema of a file, for editors and whoever checks files
-// without this program. It cannot say everything: "troupe config check" does.
+// Schema returns the JSON schema of the configuration file, for editors and linters.
+// "troupe config check" also validates the constraints that a schema cannot express.
 func Schema() []byte {
-	s := object(reflect.TypeFor[Config]())
+	s := objectSchema(reflect.TypeFor[Config]())
 	s["$schema"] = "https://json-schema.org/draft/2020-12/schema"
 	s["title"] = "Configuration of a Troupe agent"
 	b, err := json.MarshalIndent(s, "", "  ")
@@ -21,26 +21,26 @@ func Schema() []byte {
 	return append(b, '\n')
 }
 
-func object(t reflect.Type) map[string]any {
+func objectSchema(t reflect.Type) map[string]any {
 	properties := map[string]any{}
 	for _, f := range fieldsOf(t) {
-		properties[name(f)] = property(f)
+		properties[keyName(f)] = propertySchema(f)
 	}
 	return map[string]any{"type": "object", "additionalProperties": false, "properties": properties}
 }
 
-// patterns are what formats look like, as far as a pattern can say.
+// patterns approximates formats with JSON schema constraints.
 var patterns = map[string]map[string]any{
 	"name":                 {"pattern": `^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`, "maxLength": 253},
 	"path":                 {"minLength": 1},
-	"socket":               {"minLength": 1, "maxLength": longestSocket},
+	"socket":               {"minLength": 1, "maxLength": maxSocketPath},
 	"containerd-namespace": {"pattern": containerdNamespace.String(), "maxLength": 76, "not": map[string]any{"enum": []string{"default", "k8s.io", "moby"}}},
 	"cgroup":               {"minLength": 1},
 	"pod-cidr":             {"pattern": `^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+/([0-9]|1[0-9]|2[0-4])$`},
 	"service-cidr":         {"pattern": `^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+/(1[2-9]|2[0-8])$`},
 }
 
-func property(f reflect.StructField) map[string]any {
+func propertySchema(f reflect.StructField) map[string]any {
 	tag := f.Tag
 	doc := tag.Get("doc") + ". "
 	if tag.Get("reload") != "" {
@@ -51,9 +51,9 @@ func property(f reflect.StructField) map[string]any {
 	p := map[string]any{"type": "string", "description": doc}
 	switch {
 	case isObject(f.Type):
-		p = object(f.Type)
+		p = objectSchema(f.Type)
 		p["description"] = tag.Get("doc") + "."
-	case f.Type == durations:
+	case f.Type == durationType:
 		p["pattern"] = `^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$`
 		p["description"] = fmt.Sprintf("%s From %s to %s.", doc, tag.Get("min"), tag.Get("max"))
 	case f.Type.Kind() == reflect.Int:
@@ -72,8 +72,8 @@ func property(f reflect.StructField) map[string]any {
 	if d := tag.Get("default"); d != "" {
 		if n, err := strconv.Atoi(d); err == nil && p["type"] == "integer" {
 			p["default"] = n
-		} else if is, err := strconv.ParseBool(d); err == nil && p["type"] == "boolean" {
-			p["default"] = is
+		} else if enabled, err := strconv.ParseBool(d); err == nil && p["type"] == "boolean" {
+			p["default"] = enabled
 		} else {
 			p["default"] = d
 		}

@@ -22,43 +22,43 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// checks are what makes a machine fit, what everything else needs first.
+// checks lists all checks, prerequisites first.
 var checks = []check{
-	{"rights", rights},
+	{"rights", privileges},
 	{userNamespaceCheck, userNamespace},
 	{"kernel", kernel},
 	{"cgroups", cgroups},
 	{"overlay", overlay},
 	{"namespaces", namespaces},
-	{"links", linkPairs},
+	{"links", vethPairs},
 	{"nftables", natRules},
 	{queueCheck, packetQueue},
 	{"firewall", firewalls},
 	{"programs", programs},
-	{"containerd", containerdAnswers},
+	{"containerd", containerdVersion},
 	{"runc", runc},
 	{"disk", disk},
 	{"memory", memory},
 	{"limits", limits},
 	{"clock", clock},
-	{"name", name},
+	{"name", nodeName},
 	{"resolver", resolver},
 	{AddressesCheck, addresses},
 	{"cni", cniPlugins},
-	{"names", names},
+	{"names", clusterDNS},
 	{"socket", socket},
 	{"data", dataIntact},
 	{"agent", agentReady},
 }
 
-// needed are the capabilities without which an agent cannot make pods.
-var needed = map[string]int{
+// requiredCapabilities are those that the agent needs to create pods.
+var requiredCapabilities = map[string]int{
 	"CAP_CHOWN": unix.CAP_CHOWN, "CAP_DAC_OVERRIDE": unix.CAP_DAC_OVERRIDE, "CAP_KILL": unix.CAP_KILL, "CAP_MKNOD": unix.CAP_MKNOD,
 	"CAP_NET_ADMIN": unix.CAP_NET_ADMIN, "CAP_SETGID": unix.CAP_SETGID, "CAP_SETUID": unix.CAP_SETUID,
 	"CAP_SYS_ADMIN": unix.CAP_SYS_ADMIN, "CAP_SYS_CHROOT": unix.CAP_SYS_CHROOT, "CAP_SYS_PTRACE": unix.CAP_SYS_PTRACE,
 }
 
-func rights(_ context.Context, e *examination) Finding {
+func privileges(_ context.Context, e *examination) Finding {
 	if !e.Root() {
 		return warn("not running as root: the agent requires root, and so do some checks", `run "troupe doctor" as root`)
 	}
@@ -71,7 +71,7 @@ func rights(_ context.Context, e *examination) Finding {
 		return unknown(fmt.Errorf("/proc/self/status: CapEff: %w", err))
 	}
 	var missing []string
-	for name, bit := range needed {
+	for name, bit := range requiredCapabilities {
 		if mask&(1<<bit) == 0 {
 			missing = append(missing, name)
 		}
@@ -87,7 +87,7 @@ func rights(_ context.Context, e *examination) Finding {
 	return ok("root, with all required capabilities")
 }
 
-// field is what follows a key in a file of keys and values, a line each.
+// field returns the value of key in text, which has one key and value per line.
 func field(text, key string) string {
 	for line := range strings.Lines(text) {
 		if f := strings.Fields(line); len(f) > 1 && f[0] == key {
@@ -97,7 +97,7 @@ func field(text, key string) string {
 	return ""
 }
 
-// oldestKernel is the oldest that a distribution with our containerd has.
+// oldestKernel is the oldest kernel of a distribution that ships a supported containerd.
 var oldestKernel = version.MustParseGeneric("5.10")
 
 func kernel(_ context.Context, e *examination) Finding {
@@ -148,7 +148,7 @@ func cgroups(_ context.Context, e *examination) Finding {
 	return controllers("version 1"+hybrid, have, []string{"cpu", "cpuacct", "devices", "memory", "pids"}, []string{"blkio", "cpuset", "freezer", "hugetlb"})
 }
 
-func controllers(what string, have, needed, nice []string) Finding {
+func controllers(what string, have, needed, optional []string) Finding {
 	without := func(wanted []string) (missing []string) {
 		for _, c := range wanted {
 			if !slices.Contains(have, c) {
@@ -164,7 +164,7 @@ func controllers(what string, have, needed, nice []string) Finding {
 		}
 		return fail("cgroups "+what+" without "+strings.Join(missing, ", "), remedy)
 	}
-	if missing := without(nice); len(missing) > 0 {
+	if missing := without(optional); len(missing) > 0 {
 		return ok(what + "; missing optional controllers, needed only by pods that use them: " + strings.Join(missing, ", "))
 	}
 	return ok(what + " with all controllers")
@@ -192,21 +192,20 @@ func overlay(_ context.Context, e *examination) Finding {
 }
 
 func namespaces(_ context.Context, e *examination) Finding {
-	return tried(e.Namespaces(), "network, IPC and UTS namespaces can be created",
+	return probeFinding(e.Namespaces(), "network, IPC and UTS namespaces can be created",
 		"use a kernel with CONFIG_NET_NS, CONFIG_IPC_NS and CONFIG_UTS_NS; in a container, run it with --privileged")
 }
 
-func linkPairs(_ context.Context, e *examination) Finding {
-	return tried(e.Links(), "veth pairs can be created", "modprobe veth, or use a kernel with CONFIG_VETH")
+func vethPairs(_ context.Context, e *examination) Finding {
+	return probeFinding(e.Links(), "veth pairs can be created", "modprobe veth, or use a kernel with CONFIG_VETH")
 }
 
 func natRules(_ context.Context, e *examination) Finding {
-	return tried(e.Nftables(), "nftables accepts NAT rules",
+	return probeFinding(e.Nftables(), "nftables accepts NAT rules",
 		"modprobe nf_tables nft_chain_nat nft_masq nft_nat nft_ct nft_numgen nft_fib_ipv4 nft_reject_ipv4, or use a kernel with CONFIG_NF_TABLES, CONFIG_NFT_NAT, CONFIG_NFT_MASQ, CONFIG_NFT_CT, CONFIG_NFT_NUMGEN, CONFIG_NFT_FIB_IPV4 and CONFIG_NFT_REJECT")
 }
 
-// firewalls looks for those of others that refuse what pods send. An agent makes
-// room in them where it can.
+// firewalls looks for host firewalls that block pod traffic. The agent adds allow rules where it can.
 func firewalls(ctx context.Context, e *examination) Finding {
 	found, err := e.Firewalls(ctx, netproxy.Passage{Pods: e.PodCIDR, DNS: api.ServiceRange{Prefix: e.Services}.DNS()})
 	if err != nil {
@@ -228,10 +227,10 @@ func firewalls(ctx context.Context, e *examination) Finding {
 	return ok("the agent will add allow rules for pods to " + strings.Join(found.Made, ", "))
 }
 
-func tried(err error, well, remedy string) Finding {
+func probeFinding(err error, success, remedy string) Finding {
 	switch {
 	case err == nil:
-		return ok(well)
+		return ok(success)
 	case errors.Is(err, ErrNotRoot):
 		return unknown(err)
 	}
@@ -251,36 +250,36 @@ func programs(_ context.Context, e *examination) Finding {
 	return ok("trouped and troupe-keeper")
 }
 
-// machineContainerd is where a machine's own containerd listens.
-const machineContainerd = "/run/containerd/containerd.sock"
+// hostContainerd is the default socket of the host's containerd.
+const hostContainerd = "/run/containerd/containerd.sock"
 
 var oldestContainerd = version.MustParseGeneric("1.6")
 
-func containerdAnswers(ctx context.Context, e *examination) Finding {
-	asked := e.Subject.Containerd
-	address := asked
+func containerdVersion(ctx context.Context, e *examination) Finding {
+	configured := e.Subject.Containerd
+	address := configured
 	if address == "" {
-		address = machineContainerd
+		address = hostContainerd
 	}
-	said, err := e.Probe.Containerd(ctx, address)
+	reported, err := e.Probe.Containerd(ctx, address)
 	if err == nil {
-		v, err := version.ParseGeneric(strings.TrimPrefix(said, "v"))
+		v, err := version.ParseGeneric(strings.TrimPrefix(reported, "v"))
 		switch {
 		case err != nil:
-			return unknown(fmt.Errorf("version %q of containerd at %s: %w", said, address, err))
+			return unknown(fmt.Errorf("version %q of containerd at %s: %w", reported, address, err))
 		case v.LessThan(oldestContainerd):
-			return fail(fmt.Sprintf("containerd %s at %s: older than %s", said, address, oldestContainerd), "install a newer containerd")
+			return fail(fmt.Sprintf("containerd %s at %s: older than %s", reported, address, oldestContainerd), "install a newer containerd")
 		}
-		return ok(fmt.Sprintf("containerd %s at %s", said, address))
+		return ok(fmt.Sprintf("containerd %s at %s", reported, address))
 	}
 	if errors.Is(err, ErrNotRoot) {
 		return unknown(err)
 	}
-	if asked != "" && e.Private && e.agent.PID != 0 {
-		return fail(fmt.Sprintf("%s, the agent's own containerd: %v", asked, err), "the agent restarts it; if it stays down, check its log: "+filepath.Join(e.Dirs.Containerd(), "containerd.log"))
+	if configured != "" && e.Private && e.agent.PID != 0 {
+		return fail(fmt.Sprintf("%s, the agent's own containerd: %v", configured, err), "the agent restarts it; if it stays down, check its log: "+filepath.Join(e.Dirs.Containerd(), "containerd.log"))
 	}
-	if asked != "" && !e.Private {
-		return fail(fmt.Sprintf("%s: %v", asked, err), "start that containerd, or omit --containerd so that the agent runs its own")
+	if configured != "" && !e.Private {
+		return fail(fmt.Sprintf("%s: %v", configured, err), "start that containerd, or omit --containerd so that the agent runs its own")
 	}
 	path, missing := e.Program("containerd")
 	switch {
@@ -303,11 +302,11 @@ func runc(ctx context.Context, e *examination) Finding {
 	if err != nil {
 		return fail("runc: "+err.Error(), "install it: "+e.packages().runc)
 	}
-	said, err := e.Output(ctx, path, "--version")
+	output, err := e.Output(ctx, path, "--version")
 	if err != nil {
 		return fail(fmt.Sprintf("%s --version: %v", path, err), "reinstall it: "+e.packages().reinstallRunc)
 	}
-	first, _, _ := strings.Cut(said, "\n")
+	first, _, _ := strings.Cut(output, "\n")
 	f := strings.Fields(first)
 	if len(f) == 0 {
 		return unknown(fmt.Errorf("%s --version printed nothing", path))
@@ -324,12 +323,11 @@ func runc(ctx context.Context, e *examination) Finding {
 
 const (
 	mib = 1 << 20
-	// Below that, and of a large disk below roomLeast, the journal takes nothing new
-	// (cluster/journal/raftlog).
-	roomLeast, roomLeastShare = 1024 * mib, 5
-	roomNice, roomNiceShare   = 2048 * mib, 15
-	runLeast                  = 16 * mib
-	filesNiceShare            = 5
+	// The journal rejects new data below the smaller of these two (see cluster/journal/raftlog).
+	minDisk, minDiskPercent = 1024 * mib, 5
+	lowDisk, lowDiskPercent = 2048 * mib, 15
+	minRunDisk              = 16 * mib
+	lowInodesPercent        = 5
 )
 
 func disk(_ context.Context, e *examination) Finding {
@@ -343,7 +341,7 @@ func disk(_ context.Context, e *examination) Finding {
 	}
 	found := fmt.Sprintf("%d MiB of %d free for %s", data.Free/mib, data.Total/mib, e.Dirs.Data)
 	const remedy = "free some disk space, or choose another directory with --data-dir"
-	least := min(roomLeast, data.Total/100*roomLeastShare)
+	minimum := min(minDisk, data.Total/100*minDiskPercent)
 	for _, at := range []struct {
 		flag, dir string
 		room      Room
@@ -354,21 +352,21 @@ func disk(_ context.Context, e *examination) Finding {
 		}
 	}
 	switch {
-	case data.Free < least:
-		return fail(fmt.Sprintf("%s: below %d MiB the datastore rejects new data", found, least/mib), remedy)
-	case run.Free < runLeast:
+	case data.Free < minimum:
+		return fail(fmt.Sprintf("%s: below %d MiB the datastore rejects new data", found, minimum/mib), remedy)
+	case run.Free < minRunDisk:
 		return fail(fmt.Sprintf("%d MiB free for %s", run.Free/mib, e.Dirs.Run), "free some disk space, or choose another directory with --run-dir")
 	case int64(data.Free) < host.StorageLeast(int64(data.Total)):
 		return fail(fmt.Sprintf("%s: below %d MiB the node accepts no new pods and evicts running ones", found, host.StorageLeast(int64(data.Total))/mib), remedy)
-	case data.Free < min(roomNice, data.Total/100*roomNiceShare):
+	case data.Free < min(lowDisk, data.Total/100*lowDiskPercent):
 		return warn(found+", which images can fill quickly", remedy)
-	case data.TotalFiles > 0 && data.FreeFiles < data.TotalFiles/100*filesNiceShare:
+	case data.TotalFiles > 0 && data.FreeFiles < data.TotalFiles/100*lowInodesPercent:
 		return warn(fmt.Sprintf("%d of %d inodes free for %s", data.FreeFiles, data.TotalFiles, e.Dirs.Data), "delete unneeded files, or choose another directory with --data-dir")
 	}
 	return ok(found)
 }
 
-const memoryNice = 256 * mib
+const lowMemory = 256 * mib
 
 func memory(_ context.Context, e *examination) Finding {
 	text, err := e.ReadFile("/proc/meminfo")
@@ -383,16 +381,16 @@ func memory(_ context.Context, e *examination) Finding {
 	if kib<<10 < host.MemoryReserved {
 		return fail(fmt.Sprintf("%s: below %d MiB the node accepts only pods that request memory or CPU", found, host.MemoryReserved/mib), "stop other processes, or add memory to the host")
 	}
-	if kib<<10 < memoryNice {
+	if kib<<10 < lowMemory {
 		return warn(found+": the agent itself needs up to 80 MiB", "stop other processes, or add memory to the host")
 	}
 	return ok(found)
 }
 
 const (
-	filesLeast, filesNice = 1024, 65536
-	inotifyNice           = 128
-	pidsNice              = 32768
+	minOpenFiles, lowOpenFiles = 1024, 65536
+	lowInotify                 = 128
+	lowPIDs                    = 32768
 )
 
 func limits(_ context.Context, e *examination) Finding {
@@ -400,19 +398,19 @@ func limits(_ context.Context, e *examination) Finding {
 	if err != nil {
 		return unknown(err)
 	}
-	if files < filesLeast {
+	if files < minOpenFiles {
 		return fail(fmt.Sprintf("at most %d open files", files), "raise it: ulimit -Hn 1048576, or LimitNOFILE=1048576 in a systemd unit")
 	}
 	var low, raise []string
-	if files < filesNice {
+	if files < lowOpenFiles {
 		low, raise = append(low, fmt.Sprintf("at most %d open files, enough for about %d pods", files, files/20)), append(raise, "ulimit -Hn 1048576")
 	}
 	for _, s := range []struct {
 		file, key, what string
-		nice            int64
+		recommended     int64
 	}{
-		{"/proc/sys/fs/inotify/max_user_instances", "fs.inotify.max_user_instances", "inotify instances", inotifyNice},
-		{"/proc/sys/kernel/pid_max", "kernel.pid_max", "processes", pidsNice},
+		{"/proc/sys/fs/inotify/max_user_instances", "fs.inotify.max_user_instances", "inotify instances", lowInotify},
+		{"/proc/sys/kernel/pid_max", "kernel.pid_max", "processes", lowPIDs},
 	} {
 		text, err := e.ReadFile(s.file)
 		if err != nil {
@@ -422,8 +420,8 @@ func limits(_ context.Context, e *examination) Finding {
 		if err != nil {
 			return unknown(fmt.Errorf("%s: %w", s.file, err))
 		}
-		if n < s.nice {
-			low, raise = append(low, fmt.Sprintf("at most %d %s", n, s.what)), append(raise, fmt.Sprintf("sysctl -w %s=%d", s.key, 4*s.nice))
+		if n < s.recommended {
+			low, raise = append(low, fmt.Sprintf("at most %d %s", n, s.what)), append(raise, fmt.Sprintf("sysctl -w %s=%d", s.key, 4*s.recommended))
 		}
 	}
 	if len(low) > 0 {
@@ -435,21 +433,21 @@ func limits(_ context.Context, e *examination) Finding {
 func clock(_ context.Context, e *examination) Finding {
 	remedy := "set the clock and keep it synchronised: " + e.packages().timeSync
 	now, synchronised, err := e.Now()
-	said := now.UTC().Format(time.RFC3339)
+	timestamp := now.UTC().Format(time.RFC3339)
 	switch {
 	case now.Before(wallclock.Earliest):
-		return fail("the clock is wrong: it reads "+said, remedy)
+		return fail("the clock is wrong: it reads "+timestamp, remedy)
 	case e.agent.Skew != "":
-		return warn(said+"; "+e.agent.Skew, "on each node, "+remedy)
+		return warn(timestamp+"; "+e.agent.Skew, "on each node, "+remedy)
 	case err != nil:
 		return unknown(err)
 	case !synchronised:
-		return warn(said+", not synchronised with a time server", remedy)
+		return warn(timestamp+", not synchronised with a time server", remedy)
 	}
-	return ok(said + ", synchronised")
+	return ok(timestamp + ", synchronised")
 }
 
-func name(_ context.Context, e *examination) Finding {
+func nodeName(_ context.Context, e *examination) Finding {
 	node := e.Name
 	if node == "" {
 		host, err := e.ReadFile("/proc/sys/kernel/hostname")
@@ -473,29 +471,29 @@ func resolver(_ context.Context, e *examination) Finding {
 		return unknown(err)
 	}
 	servers := nameservers(text)
-	if slices.Equal(servers, []string{"127.0.0.53"}) { // then the agent looks there as well
-		behind, err := e.ReadFile("/run/systemd/resolve/resolv.conf")
-		if all := nameservers(behind); err == nil && len(all) > 0 {
+	if slices.Equal(servers, []string{"127.0.0.53"}) { // systemd-resolved's stub: the agent uses its upstreams
+		upstreams, err := e.ReadFile("/run/systemd/resolve/resolv.conf")
+		if all := nameservers(upstreams); err == nil && len(all) > 0 {
 			servers = all
 		}
 	}
-	var own []string
+	var loopback []string
 	for _, s := range servers {
 		if a, err := netip.ParseAddr(s); err == nil && a.IsLoopback() {
-			own = append(own, s)
+			loopback = append(loopback, s)
 		}
 	}
 	switch {
 	case len(servers) == 0:
 		return warn("/etc/resolv.conf lists no nameserver: pods with dnsPolicy Default cannot resolve names", "add a nameserver that pods can reach")
-	case len(own) == len(servers):
-		return warn("/etc/resolv.conf lists only "+strings.Join(own, ", ")+", and pods cannot reach the host's loopback: pods with dnsPolicy Default cannot resolve names",
+	case len(loopback) == len(servers):
+		return warn("/etc/resolv.conf lists only "+strings.Join(loopback, ", ")+", and pods cannot reach the host's loopback: pods with dnsPolicy Default cannot resolve names",
 			"add a nameserver that pods can reach")
 	}
 	return ok(strings.Join(servers, ", "))
 }
 
-// nameservers are those of a resolv.conf.
+// nameservers returns the servers that a resolv.conf lists.
 func nameservers(text string) (all []string) {
 	for line := range strings.Lines(text) {
 		if f := strings.Fields(line); len(f) > 1 && f[0] == "nameserver" {
@@ -507,15 +505,14 @@ func nameservers(text string) (all []string) {
 
 const dnsPort = 53
 
-// Served tells whether an agent answers for a domain at the address of the
-// cluster's DNS already. It looks at this machine alone.
+// Served reports whether an agent on this host already serves domain at the cluster DNS address.
 func Served(ctx context.Context, p Probe, services netip.Prefix, domain string) bool {
 	at := netip.AddrPortFrom(api.ServiceRange{Prefix: services}.DNS(), dnsPort)
 	return errors.Is(p.Free(ctx, dnsListener(at)), ErrTaken) && p.Names(ctx, at, domain) == nil
 }
 
-// names looks at who answers, or could, at the address of the cluster's DNS.
-func names(ctx context.Context, e *examination) Finding {
+// clusterDNS checks that the cluster DNS address is free, or is served by this agent.
+func clusterDNS(ctx context.Context, e *examination) Finding {
 	at := netip.AddrPortFrom(api.ServiceRange{Prefix: e.Services}.DNS(), dnsPort)
 	log := filepath.Join(e.Dirs.Data, "trouped.log")
 	err := e.Probe.Free(ctx, dnsListener(at))
@@ -539,12 +536,12 @@ func names(ctx context.Context, e *examination) Finding {
 		`configure that server to listen only on its own addresses ("ss -lntup" shows the process), or pass the agent's --cluster-domain`)
 }
 
-// longestSocket is what the kernel takes as a unix socket's path.
-const longestSocket = 107
+// maxSocketPath is the kernel's limit on the length of a unix socket's path.
+const maxSocketPath = 107
 
 func socket(ctx context.Context, e *examination) Finding {
-	if len(e.Socket) > longestSocket {
-		return fail(fmt.Sprintf("%s: a socket path must not be longer than %d characters", e.Socket, longestSocket), "choose a shorter --socket or --run-dir")
+	if len(e.Socket) > maxSocketPath {
+		return fail(fmt.Sprintf("%s: a socket path must not be longer than %d characters", e.Socket, maxSocketPath), "choose a shorter --socket or --run-dir")
 	}
 	err := e.Listens(ctx, e.Socket)
 	switch {

@@ -33,7 +33,7 @@ func dataIntact(ctx context.Context, e *examination) Finding {
 // CheckData implements [Probe]. Only trouped can read the journal.
 func (m Machine) CheckData(ctx context.Context, dirs place.Dirs) (check place.DataCheck, err error) {
 	if entries, err := os.ReadDir(dirs.Data); err != nil || len(entries) == 0 {
-		return check, cmp.Or(plain(err), ErrNotFound)
+		return check, cmp.Or(probeError(err), ErrNotFound)
 	}
 	if !m.Root() {
 		return check, ErrNotRoot

@@ -19,34 +19,33 @@ type Status string
 // The statuses.
 const (
 	OK   Status = "OK"
-	Warn Status = "WARN" // it works, but not everything, or not for ever
-	Fail Status = "FAIL" // an agent, or its pods, do not run like this
+	Warn Status = "WARN" // the node works, but is limited or at risk
+	Fail Status = "FAIL" // the agent or its pods cannot run
 )
 
-// Finding is what a check found.
+// Finding is the result of a check.
 type Finding struct {
 	Check  string `json:"check"`
 	Status Status `json:"status"`
 	Found  string `json:"found"`
-	Remedy string `json:"remedy,omitempty"` // what to do about it
+	Remedy string `json:"remedy,omitempty"` // how to fix the problem
 }
 
-// Subject is whose place is looked at: an agent that runs, or would be started
-// with this.
+// Subject has the settings of the agent to check, which need not be running.
 type Subject struct {
 	Dirs       place.Dirs
 	Socket     string
-	Name       string // of the node; empty: the host's
-	Containerd string // address; empty: the machine's own, or one that the agent runs itself
-	Private    bool   // that one is the agent's own, which goes with it
+	Name       string // node name; empty for the host name
+	Containerd string // socket path; empty for the host's containerd or a private one
+	Private    bool   // the agent starts and stops that containerd
 	PodCIDR    netip.Prefix
-	Services   netip.Prefix // where services get their addresses of
-	Domain     string       // that their names end in
-	Version    string       // of the command that asks
+	Services   netip.Prefix // Service range
+	Domain     string       // cluster domain
+	Version    string       // version of the CLI
 	Role       Role
 }
 
-// Role is how far a node has come, which determines the settings that can still change.
+// Role is a node's cluster membership, which determines the settings that can still change.
 type Role uint8
 
 // The roles.
@@ -66,81 +65,77 @@ func (s *Subject) SetRanges(pods, services string) {
 	}
 }
 
-// Room is what a file system holds.
+// Room is the capacity and free space of a file system.
 type Room struct {
 	Free, Total, FreeFiles, TotalFiles uint64
 	ReadOnly                           bool
 }
 
-// Agent is how an agent fares.
+// Agent is the status of an agent.
 type Agent struct {
-	PID      int // 0: none runs
+	PID      int // 0 if no agent is running
 	Version  string
 	Node     string
 	Ready    bool
-	NotReady string // why
+	NotReady string // the reason, unless Ready
 	Skew     string // describes the nodes whose clocks are skewed; empty if there are none
 }
 
-// What a probe cannot tell.
+// Errors of a [Probe]. Each method's comment lists those that it returns.
 var (
 	ErrNotFound = errors.New("not found")
 	ErrNotRoot  = errors.New("needs root")
 	ErrTaken    = errors.New("already in use")
 )
 
-// Probe looks at the machine. Machine is the real one.
+// Probe inspects a host. [Machine] implements it for the local host.
 type Probe interface {
-	// ReadFile reads one of the kernel's or the system's files. ErrNotFound.
+	// ReadFile reads a kernel or system file. ErrNotFound.
 	ReadFile(path string) (string, error)
 	// ReadDir returns the names in a directory. ErrNotFound.
 	ReadDir(path string) ([]string, error)
-	// Program finds one that is installed. ErrNotFound.
+	// Program returns the path of an installed program. ErrNotFound.
 	Program(name string) (string, error)
-	// Output runs one and returns what it prints.
+	// Output runs a program and returns its standard output.
 	Output(ctx context.Context, program string, args ...string) (string, error)
-	// Room is that of the file system that a directory is on, or would be.
+	// Room describes the file system of dir, which need not exist yet.
 	Room(dir string) (Room, error)
-	// OpenFiles is how many files a process may have open at most.
+	// OpenFiles returns the limit on a process's open files.
 	OpenFiles() (uint64, error)
-	// Root tells whether the checks run as root.
+	// Root reports whether the checks run as root.
 	Root() bool
-	// Namespaces makes network, IPC and UTS namespaces that go at once. ErrNotRoot.
+	// Namespaces creates temporary network, IPC and UTS namespaces. ErrNotRoot.
 	Namespaces() error
-	// Links makes a pair of links in a network namespace that goes at once. ErrNotRoot.
+	// Links creates a veth pair in a temporary network namespace. ErrNotRoot.
 	Links() error
-	// Nftables makes NAT rules in a network namespace that goes at once. ErrNotRoot.
+	// Nftables creates NAT rules in a temporary network namespace. ErrNotRoot.
 	Nftables() error
 	// PacketQueue opens a netfilter queue, and adds a rule for it, in a temporary network namespace. ErrNotRoot.
 	PacketQueue() error
-	// Firewalls looks for those that keep pods from what they need: Made are those
-	// in which room for them can be made. ErrNotRoot.
+	// Firewalls finds the firewalls that block pod traffic. The result's Made lists those
+	// to which the agent can add allow rules. ErrNotRoot.
 	Firewalls(ctx context.Context, p netproxy.Passage) (netproxy.Admission, error)
 	// Networks returns the host's addresses and routes, without Troupe's own.
 	Networks() ([]host.Network, error)
-	// Free tells whether nobody answers over UDP and TCP at an address, which need
-	// not stand on the machine. ErrTaken, ErrNotRoot.
+	// Free checks that an address, which need not be assigned to the host, has no UDP or TCP
+	// listener. ErrTaken, ErrNotRoot.
 	Free(ctx context.Context, at netip.AddrPort) error
-	// Names asks the one who answers DNS questions there for what every cluster's
-	// DNS says of a domain. ErrNotFound: he does not say it.
+	// Names queries a DNS server for the dns-version record that every cluster domain has. ErrNotFound.
 	Names(ctx context.Context, at netip.AddrPort, domain string) error
-	// Now is what the clock says, and whether somebody keeps it right.
+	// Now returns the time, and whether the clock is synchronised.
 	Now() (now time.Time, synchronised bool, err error)
-	// Listens tells whether somebody answers at a unix socket. ErrNotFound: it
-	// is not there, or nobody does.
+	// Listens connects to a unix socket. ErrNotFound: the socket is missing or has no listener.
 	Listens(ctx context.Context, socket string) error
-	// Containerd asks for the version of the one at a socket. ErrNotFound: none
-	// is there; ErrNotRoot: it is not open to this user.
+	// Containerd returns the version of the containerd at socket. ErrNotFound, ErrNotRoot.
 	Containerd(ctx context.Context, socket string) (string, error)
 	// CheckData verifies the data directory. ErrNotFound: it is empty; [place.ErrTaken]: an
 	// agent runs on it; ErrNotRoot.
 	CheckData(ctx context.Context, dirs place.Dirs) (place.DataCheck, error)
-	// Agent looks for the agent of these directories and asks how it fares; the
-	// error says why it does not answer.
+	// Agent returns the status of the subject's agent, with an error if it does not respond.
 	Agent(ctx context.Context, s Subject) (Agent, error)
 }
 
-// Examine makes every check, in order.
+// Examine runs every check, in order.
 func Examine(ctx context.Context, p Probe, s Subject) []Finding {
 	e := &examination{Probe: p, Subject: s}
 	e.agent, e.agentErr = p.Agent(ctx, s)
@@ -151,7 +146,7 @@ func Examine(ctx context.Context, p Probe, s Subject) []Finding {
 	return findings
 }
 
-// Fit tells whether no check failed.
+// Fit reports whether no check failed.
 func Fit(all []Finding) bool {
 	for _, f := range all {
 		if f.Status == Fail {
@@ -169,14 +164,13 @@ type examination struct {
 	agentErr error
 }
 
-// check is one thing that is looked at.
 type check struct {
-	name string
-	look func(context.Context, *examination) Finding
+	name    string
+	inspect func(context.Context, *examination) Finding
 }
 
 func (c check) run(ctx context.Context, e *examination) Finding {
-	f := c.look(ctx, e)
+	f := c.inspect(ctx, e)
 	f.Check = c.name
 	return f
 }
@@ -187,7 +181,7 @@ func warn(found, remedy string) Finding { return Finding{Status: Warn, Found: fo
 
 func fail(found, remedy string) Finding { return Finding{Status: Fail, Found: found, Remedy: remedy} }
 
-// unknown is the finding of what could not be looked at.
+// unknown returns the finding of a check that could not run.
 func unknown(err error) Finding {
 	if errors.Is(err, ErrNotRoot) {
 		return warn("not checked: requires root", `run "troupe doctor" as root`)

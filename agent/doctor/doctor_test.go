@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// fit is a machine on which everything is well; a case breaks one thing.
+// fit is a host that passes every check; a case breaks one thing.
 type fit struct {
 	files      map[string]string
 	programs   map[string]string
@@ -162,8 +162,8 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 	for name, c := range map[string]struct {
 		check  string
 		status Status
-		found  string // part of it
-		remedy string // part of it
+		found  string // expected substring
+		remedy string // expected substring
 		broken func(*fit, *Subject)
 	}{
 		"not root":                   {"rights", Warn, "not running as root", "as root", func(f *fit, _ *Subject) { f.root = false }},

@@ -26,11 +26,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// dialTimeout is how long whoever is asked has to answer.
+// dialTimeout limits each connection attempt and query.
 const dialTimeout = 2 * time.Second
 
-// Machine is the Probe of this machine; the agent is asked by the one who has
-// its clients.
+// Machine is the [Probe] of the local host. Ask queries the agent's API with the caller's clients.
 type Machine struct {
 	Ask func(context.Context, Subject) (Agent, error)
 }
@@ -40,7 +39,7 @@ var _ Probe = Machine{}
 // ReadFile implements [Probe].
 func (Machine) ReadFile(path string) (string, error) {
 	b, err := os.ReadFile(path)
-	return string(b), plain(err)
+	return string(b), probeError(err)
 }
 
 // ReadDir implements [Probe].
@@ -49,11 +48,11 @@ func (Machine) ReadDir(path string) (names []string, err error) {
 	for _, e := range entries {
 		names = append(names, e.Name())
 	}
-	return names, plain(err)
+	return names, probeError(err)
 }
 
-// plain is an error in the words of a probe.
-func plain(err error) error {
+// probeError maps an operating system error to the errors of [Probe].
+func probeError(err error) error {
 	switch {
 	case errors.Is(err, os.ErrNotExist), errors.Is(err, exec.ErrNotFound):
 		return ErrNotFound
@@ -63,7 +62,7 @@ func plain(err error) error {
 	return err
 }
 
-// Program implements [Probe]: beside this command, then on the PATH.
+// Program implements [Probe]. It searches this executable's directory, then the PATH.
 func (Machine) Program(name string) (string, error) {
 	if self, err := os.Executable(); err == nil {
 		path := filepath.Join(filepath.Dir(self), name)
@@ -72,7 +71,7 @@ func (Machine) Program(name string) (string, error) {
 		}
 	}
 	path, err := exec.LookPath(name)
-	return path, plain(err)
+	return path, probeError(err)
 }
 
 // Output implements [Probe].
@@ -90,9 +89,9 @@ func (Machine) Room(dir string) (Room, error) {
 			break
 		}
 		if !errors.Is(err, unix.ENOENT) || dir == filepath.Dir(dir) {
-			return Room{}, plain(fmt.Errorf("file system of %s: %w", dir, err))
+			return Room{}, probeError(fmt.Errorf("file system of %s: %w", dir, err))
 		}
-		dir = filepath.Dir(dir) // it is made there
+		dir = filepath.Dir(dir) // dir would be created on its parent's file system
 	}
 	size := uint64(fs.Bsize)
 	return Room{
@@ -101,7 +100,7 @@ func (Machine) Room(dir string) (Room, error) {
 	}, nil
 }
 
-// OpenFiles implements [Probe]: the Go runtime raises its own limit to the most.
+// OpenFiles implements [Probe] with the hard limit, to which Go raises the soft limit.
 func (Machine) OpenFiles() (uint64, error) {
 	var l unix.Rlimit
 	err := unix.Getrlimit(unix.RLIMIT_NOFILE, &l)
@@ -113,12 +112,12 @@ func (Machine) Root() bool { return os.Geteuid() == 0 }
 
 // Namespaces implements [Probe].
 func (Machine) Namespaces() error {
-	return apart(unix.CLONE_NEWNET|unix.CLONE_NEWIPC|unix.CLONE_NEWUTS, func() error { return nil })
+	return inNewNamespaces(unix.CLONE_NEWNET|unix.CLONE_NEWIPC|unix.CLONE_NEWUTS, func() error { return nil })
 }
 
 // Links implements [Probe].
 func (Machine) Links() error {
-	return apart(unix.CLONE_NEWNET, func() error {
+	return inNewNamespaces(unix.CLONE_NEWNET, func() error {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = "a"
 		if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: "b"}); err != nil {
@@ -130,7 +129,7 @@ func (Machine) Links() error {
 
 // Nftables implements [Probe].
 func (Machine) Nftables() error {
-	return apart(unix.CLONE_NEWNET, func() error {
+	return inNewNamespaces(unix.CLONE_NEWNET, func() error {
 		if err := nft.New(0).Change(context.Background(), everyRule()); err != nil {
 			return fmt.Errorf("create NAT rules: %w", err)
 		}
@@ -146,14 +145,14 @@ func (Machine) Firewalls(ctx context.Context, p netproxy.Passage) (netproxy.Admi
 	return firewall.New(0).Look(ctx, p)
 }
 
-// everyRule leads to a table that has every kind of rule that an agent writes.
+// everyRule returns a change that creates every kind of rule that an agent writes.
 func everyRule() ruleset.Change {
-	some := netip.MustParsePrefix("192.0.2.0/24")
-	plan := ruleset.NewPlan(ruleset.Env{ServiceCIDR: some, ClusterCIDR: some}, ruleset.NewRules())
-	here := []ruleset.Endpoint{{Backend: ruleset.Backend{Addr: ruleset.Addr{192, 0, 2, 1}, Port: 1}, Local: true, Self: true}}
-	// One service alone always gets its slots.
+	cidr := netip.MustParsePrefix("192.0.2.0/24")
+	plan := ruleset.NewPlan(ruleset.Env{ServiceCIDR: cidr, ClusterCIDR: cidr}, ruleset.NewRules())
+	local := []ruleset.Endpoint{{Backend: ruleset.Backend{Addr: ruleset.Addr{192, 0, 2, 1}, Port: 1}, Local: true, Self: true}}
+	// Slot allocation cannot fail for a single Service.
 	_, _, _ = plan.Set("doctor", ruleset.Service{Ports: []ruleset.Port{{
-		Name: "0-doctor", Proto: ruleset.TCP, Any: here, Local: here, Affinity: time.Minute, Sources: []netip.Prefix{some},
+		Name: "0-doctor", Proto: ruleset.TCP, Any: local, Local: local, Affinity: time.Minute, Sources: []netip.Prefix{cidr},
 		Fronts: []ruleset.Front{
 			{Addr: ruleset.Addr{192, 0, 2, 2}, Port: 1},
 			{Port: 1, Way: ruleset.OutsideLocal},
@@ -163,8 +162,8 @@ func everyRule() ruleset.Change {
 	return plan.Repair(ruleset.NewRules())
 }
 
-// apart runs f in namespaces of its own, which go with its thread.
-func apart(flags int, f func() error) error {
+// inNewNamespaces runs f in new namespaces, which are deleted when its thread exits.
+func inNewNamespaces(flags int, f func() error) error {
 	if os.Geteuid() != 0 {
 		return ErrNotRoot
 	}
@@ -185,11 +184,11 @@ func (Machine) Free(ctx context.Context, at netip.AddrPort) error {
 	if errors.Is(err, unix.EADDRINUSE) {
 		return ErrTaken
 	}
-	return plain(err)
+	return probeError(err)
 }
 
-// Names implements [Probe]. It asks from the address itself: where that does not
-// stand on this machine, no question goes out into the network.
+// Names implements [Probe]. It uses at as the source address, so no query leaves the host
+// if the address is not local.
 func (Machine) Names(ctx context.Context, at netip.AddrPort, domain string) error {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -201,8 +200,8 @@ func (Machine) Names(ctx context.Context, at netip.AddrPort, domain string) erro
 		return d.DialContext(ctx, network, at.String())
 	}}
 	_, err := r.LookupTXT(ctx, "dns-version."+domain+".")
-	var wrong *net.DNSError
-	if errors.As(err, &wrong) && wrong.IsNotFound {
+	var dnsErr *net.DNSError
+	if errors.As(err, &dnsErr) && dnsErr.IsNotFound {
 		return ErrNotFound
 	}
 	return err
@@ -222,11 +221,11 @@ func (Machine) Listens(ctx context.Context, socket string) error {
 	c, err := d.DialContext(ctx, "unix", socket)
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		if info, statErr := os.Stat(socket); statErr == nil && info.Mode().Type() == os.ModeSocket {
-			return ErrNotFound // left by one that was killed
+			return ErrNotFound // stale socket of a killed process
 		}
 	}
 	if err != nil {
-		return plain(err)
+		return probeError(err)
 	}
 	return c.Close()
 }
@@ -251,7 +250,7 @@ func (m Machine) Containerd(ctx context.Context, socket string) (string, error) 
 func (m Machine) Agent(ctx context.Context, s Subject) (Agent, error) {
 	pid, err := s.Dirs.PID()
 	if err != nil || pid == 0 {
-		return Agent{PID: pid}, plain(err)
+		return Agent{PID: pid}, probeError(err)
 	}
 	a, err := m.Ask(ctx, s)
 	a.PID = pid

@@ -13,13 +13,13 @@ import (
 const Blocked = "the host cannot run pods: "
 
 // monitorEvery is how long the result of an inspection without blockers is reused.
-const monitorEvery = 30 * time.Second
+const monitorInterval = 30 * time.Second
 
 // Monitor runs the checks that a running agent reports on its Node.
 type Monitor struct {
 	Probe   Probe
 	Subject Subject
-	// NeedsRunc says that containers run with the runc on this process's PATH. That is unknown
+	// NeedsRunc is set if containers run with the runc on this process's PATH. That is unknown
 	// for a containerd that the agent has not started.
 	NeedsRunc bool
 
@@ -33,7 +33,7 @@ type Monitor struct {
 func (m *Monitor) Inspect(ctx context.Context) host.Health {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.health.Blockers) == 0 && time.Since(m.inspected) < monitorEvery {
+	if len(m.health.Blockers) == 0 && time.Since(m.inspected) < monitorInterval {
 		return m.health
 	}
 	e := &examination{Probe: m.Probe, Subject: m.Subject}
@@ -61,7 +61,7 @@ func (m *Monitor) prerequisites(ctx context.Context, e *examination) []Finding {
 	if !m.hasLinks {
 		f := namespaces(ctx, e)
 		if f.Status == OK {
-			f = linkPairs(ctx, e)
+			f = vethPairs(ctx, e)
 		}
 		all, m.hasLinks = append(all, f), f.Status == OK
 	}

@@ -36,7 +36,7 @@ func TestMonitorNoticesLaterProblems(t *testing.T) {
 		m.Inspect(t.Context())
 		f.route("10.96.7.0/24")
 		f.files["/opt/cni/bin/cilium-cni"] = ""
-		time.Sleep(monitorEvery)
+		time.Sleep(monitorInterval)
 		got := m.Inspect(t.Context())
 		if len(got.Blockers) > 0 || len(got.Warnings) != 2 || got.Warnings[0].Reason != "AddressRangeConflict" || got.Warnings[1].Reason != "CNIPluginIgnored" {
 			t.Errorf("%+v", got)

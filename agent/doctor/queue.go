@@ -28,7 +28,7 @@ func packetQueue(_ context.Context, e *examination) Finding {
 
 // PacketQueue implements [Probe] with the calls that the agent makes for its first sleeping Service.
 func (Machine) PacketQueue() error {
-	return apart(unix.CLONE_NEWNET, func() error {
+	return inNewNamespaces(unix.CLONE_NEWNET, func() error {
 		if err := nft.New(0).CheckQueue(); err != nil {
 			return err
 		}

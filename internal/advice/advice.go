@@ -24,7 +24,7 @@ type Option struct {
 // New returns an [*Error].
 func New(problem error, options ...Option) error { return &Error{problem, options} }
 
-// Error implements error. Each command stands on an indented line of its own.
+// Error implements error. Each command is on its own indented line.
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString(e.Problem.Error())
@@ -44,7 +44,7 @@ func (e *Error) Error() string {
 // Unwrap returns the problem.
 func (e *Error) Unwrap() error { return e.Problem }
 
-// Remedy is the options on one line.
+// Remedy returns the options on one line.
 func (e *Error) Remedy() string {
 	var options []string
 	for _, o := range e.Options {
@@ -53,7 +53,7 @@ func (e *Error) Remedy() string {
 	return strings.Join(options, ". Or, ")
 }
 
-// Quote returns word as a shell reads it.
+// Quote quotes word for a shell, if necessary.
 func Quote(word string) string {
 	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789@%+=:,./_-"
 	if word != "" && strings.Trim(word, plain) == "" {

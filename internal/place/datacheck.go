@@ -15,7 +15,7 @@ type DataCheck struct {
 	Remedy  string `json:"remedy,omitempty"` // empty if there is no problem
 }
 
-// Command is the troupe command with args that acts on these directories, as a shell reads it.
+// Command returns the shell-quoted troupe command with args that acts on these directories.
 func (d Dirs) Command(args ...string) string {
 	words := append([]string{"troupe"}, args...)
 	if d != (Dirs{Data: DataDir, Run: RunDir}) {

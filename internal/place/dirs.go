@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// The directories of an agent that was told no others.
+// The default directories.
 const (
 	DataDir = "/var/lib/troupe"
 	RunDir  = "/run/troupe"
@@ -21,12 +21,11 @@ const (
 // Dirs are the two directories of one agent.
 type Dirs struct {
 	Data string `json:"dataDir"` // survives a reboot
-	Run  string `json:"runDir"`  // does not
+	Run  string `json:"runDir"`  // cleared on reboot
 }
 
-// Resolve makes both directories absolute and free of symbolic links, so that
-// whoever unmounts and removes what stands in them sees what the kernel sees.
-// It refuses what cannot be an agent's own: both are removed with it.
+// Resolve makes both directories absolute and resolves symbolic links, so that they match the
+// kernel's mount table. It rejects system directories, because teardown deletes both.
 func (d Dirs) Resolve() (Dirs, error) {
 	for flag, dir := range map[string]*string{"--data-dir": &d.Data, "--run-dir": &d.Run} {
 		if *dir == "" {
@@ -47,7 +46,7 @@ func (d Dirs) Resolve() (Dirs, error) {
 	return d, nil
 }
 
-// resolve follows the links of the part of a path that is there.
+// resolve makes path absolute, and follows the symbolic links in the part that exists.
 func resolve(path string) (string, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -66,11 +65,11 @@ func resolve(path string) (string, error) {
 	}
 }
 
-// Socket is where the agent listens unless told otherwise.
+// Socket is the default path of the agent's socket.
 func (d Dirs) Socket() string { return filepath.Join(d.Run, "troupe.sock") }
 
-// Audit is the audit log, unless it is to stand elsewhere.
+// Audit is the default path of the audit log.
 func (d Dirs) Audit() string { return filepath.Join(d.Data, "audit", "audit.log") }
 
-// Lockfile is what Lock locks: it is there once an agent was.
+// Lockfile is the file that [Dirs.Lock] locks. It remains after the agent exits.
 func (d Dirs) Lockfile() string { return filepath.Join(d.Data, "lock") }

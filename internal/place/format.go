@@ -52,7 +52,7 @@ func (d Dirs) Require(version string, features ...string) error {
 		return err
 	}
 	if !known {
-		return fmt.Errorf("%s is missing: restart the agent to write it again", d.settings())
+		return fmt.Errorf("%s is missing: restart the agent to write it again", d.settingsPath())
 	}
 	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(f.Requires.Features, features))))
 	if slices.Equal(all, f.Requires.Features) {

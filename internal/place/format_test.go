@@ -18,7 +18,7 @@ func TestFormatOutlivesSettingsAndStopsLegacyAgents(t *testing.T) {
 		}
 	}
 	legacyCIDR := func() string {
-		text, err := os.ReadFile(d.settings())
+		text, err := os.ReadFile(d.settingsPath())
 		must(err)
 		var s Settings
 		must(json.Unmarshal(text, &s))

@@ -21,21 +21,20 @@ import (
 	"github.com/troupe-sh/troupe/internal/checkedjson"
 )
 
-// JoinToken is the variable of the environment in which "troupe up" hands a join
-// token to the agent.
+// JoinToken is the environment variable in which "troupe up" passes a join token to the agent.
 const JoinToken = "TROUPE_JOIN_TOKEN"
 
-// What an agent puts into its directories, and what its operator may have put
-// there before: a log, seccomp profiles, the root of a file system.
+// The entries that an agent creates in its directories, and those that an administrator may have
+// created earlier: a log, seccomp profiles and lost+found.
 var (
-	inData = []string{
+	dataEntries = []string{
 		"addresses", "agent.json.new", "api", "audit", "containerd", "devices.json", "devices.json.new", "feed", "history", "ingress", "ingress.log", "journal", "journal.watermark", "keeper.log", "lock", "logs", "lost+found", "members.json", "members.json.new", "pki", "pods", "seal.key", "seccomp", "seeds.json", "seeds.json.new", "trouped.log", "trouped.log.1",
 	}
-	inRun = []string{"blank-mounts", "config.json", "config.json.new", "containerd", "device-plugins", "io", "keeper", "keeper.sock", "netns", "pod-resources", "proxy", "reconnect", "reconnect.new", "removed", "removed.new", "failures", "stopping", "troupe.pid", "troupe.pid.new", "troupe.sock", "troupe.sock.json", "troupe.sock.json.new"}
+	runEntries = []string{"blank-mounts", "config.json", "config.json.new", "containerd", "device-plugins", "io", "keeper", "keeper.sock", "netns", "pod-resources", "proxy", "reconnect", "reconnect.new", "removed", "removed.new", "failures", "stopping", "troupe.pid", "troupe.pid.new", "troupe.sock", "troupe.sock.json", "troupe.sock.json.new"}
 )
 
-// Own refuses directories that hold what is not an agent's, before one starts
-// there for the first time: "troupe down --purge" removes them.
+// Own rejects directories that contain unrelated files before an agent first uses them,
+// because "troupe down --purge" would delete those files.
 func (d Dirs) Own() error {
 	s, known, err := d.Read()
 	if err != nil {
@@ -45,14 +44,14 @@ func (d Dirs) Own() error {
 	hasKey := exists(filepath.Join(d.Data, "pki", "machine.key")) || exists(filepath.Join(d.Data, "api", "machine.key"))
 	used := !known && exists(d.Lockfile()) && hasKey
 	if !known && !used {
-		if err := onlyHolds("--data-dir", d.Data, inData); err != nil {
+		if err := checkEntries("--data-dir", d.Data, dataEntries); err != nil {
 			return err
 		}
 	}
 	if s.RunDir == d.Run || used && exists(filepath.Join(d.Run, "keeper.sock")) {
 		return nil
 	}
-	return onlyHolds("--run-dir", d.Run, inRun)
+	return checkEntries("--run-dir", d.Run, runEntries)
 }
 
 func exists(path string) bool {
@@ -60,13 +59,13 @@ func exists(path string) bool {
 	return err == nil
 }
 
-func onlyHolds(flag, dir string, known []string) error {
+func checkEntries(flag, dir string, known []string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("%s: %w", flag, err)
 	}
 	for _, e := range entries {
-		if !slices.Contains(known, e.Name()) && !strings.HasPrefix(e.Name(), "seal.key.new-") && !onlyDisks(filepath.Join(dir, e.Name())) {
+		if !slices.Contains(known, e.Name()) && !strings.HasPrefix(e.Name(), "seal.key.new-") && !isVolumesDir(filepath.Join(dir, e.Name())) {
 			return fmt.Errorf("%s %s contains %q, which does not belong to an agent and which \"troupe down\" would delete: use a dedicated directory, such as %s",
 				flag, dir, e.Name(), filepath.Join(dir, "troupe"))
 		}
@@ -74,9 +73,9 @@ func onlyHolds(flag, dir string, known []string) error {
 	return nil
 }
 
-// onlyDisks tells the folder of volumes that a purge has kept, or where a disk is mounted for
-// them, from somebody's own of that name.
-func onlyDisks(dir string) bool {
+// isVolumesDir reports whether dir holds the volumes that a purge has kept, or is an empty disk
+// mounted for volumes, rather than an unrelated directory of the same name.
+func isVolumesDir(dir string) bool {
 	if filepath.Base(dir) != "volumes" {
 		return false
 	}
@@ -86,8 +85,7 @@ func onlyDisks(dir string) bool {
 	})
 }
 
-// Name is what an agent calls its cgroup and its containerd namespace unless
-// told otherwise: no two data directories have the same.
+// Name is the default name of the agent's cgroup and containerd namespace, unique per data directory.
 func (d Dirs) Name() string {
 	if d.Data == DataDir {
 		return "troupe"
@@ -96,8 +94,7 @@ func (d Dirs) Name() string {
 	return "troupe-" + hex.EncodeToString(sum[:4])
 }
 
-// Network names the network namespace of the calling process, and the boot
-// that the name belongs to.
+// Network identifies the calling process's network namespace, qualified by the boot ID.
 func Network() (string, error) {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
@@ -110,28 +107,26 @@ func Network() (string, error) {
 // PIDFile holds the agent's process id.
 func (d Dirs) PIDFile() string { return filepath.Join(d.Run, "troupe.pid") }
 
-// Log is where an agent in the background writes. What stood there before it grew
-// too large is in the file of that name with ".1".
+// Log is the log file of a detached agent. The rotated log has the suffix ".1".
 func (d Dirs) Log() string { return filepath.Join(d.Data, "trouped.log") }
 
 // RunningConfig holds the settings of the running agent.
 func (d Dirs) RunningConfig() string { return filepath.Join(d.Run, "config.json") }
 
-// Failures counts the agents that have ended too soon, one after another.
+// Failures is the file that counts the agent's consecutive early exits.
 func (d Dirs) Failures() string { return filepath.Join(d.Run, "failures") }
 
-// Containerd is the directory of the containerd that the agent runs itself
-// when the machine has none: configuration, state and socket.
+// Containerd is the directory for the configuration, state and socket of the private containerd,
+// which the agent runs if the host has none.
 func (d Dirs) Containerd() string { return filepath.Join(d.Run, "containerd") }
 
-// Lock is taken by the agent that runs on the data directory, or is about to.
-// The error is ErrTaken if there is one already.
+// Lock locks the data directory for an agent. It returns [ErrTaken] if another agent has the lock.
 func (d Dirs) Lock() (unlock func(), err error) {
 	f, err := os.OpenFile(d.Lockfile(), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	// Unlike flock's, this lock can be asked for without being taken.
+	// Unlike flock, an OFD lock can be tested without acquiring it.
 	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK}); err != nil {
 		f.Close()
 		if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EACCES) {
@@ -142,11 +137,11 @@ func (d Dirs) Lock() (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// ErrTaken is a data directory that an agent runs on.
+// ErrTaken means that an agent has locked the data directory.
 var ErrTaken = errors.New("in use by another agent: stop that agent with \"troupe down\", or choose another --data-dir")
 
-// Taken tells whether an agent runs on the data directory, or is about to: it
-// may have no process id file yet. It is in no agent's way.
+// Taken reports whether an agent has locked the data directory, which precedes writing the PID
+// file. Taken does not acquire the lock, so it cannot make a starting agent fail.
 func (d Dirs) Taken() (bool, error) {
 	f, err := os.Open(d.Lockfile())
 	if errors.Is(err, os.ErrNotExist) {
@@ -163,9 +158,8 @@ func (d Dirs) Taken() (bool, error) {
 	return held.Type != unix.F_UNLCK, nil
 }
 
-// WritePID writes the calling process's id and returns what removes it again.
-// The process holds a lock on the file, so that one left by a process that was
-// killed is told from one that is in use.
+// WritePID writes the PID file and returns a function that removes it. The process keeps the
+// file locked, which distinguishes it from the stale file of a killed process.
 func (d Dirs) WritePID() (remove func(), err error) {
 	if err := os.MkdirAll(d.Run, 0o755); err != nil {
 		return nil, err
@@ -183,7 +177,7 @@ func (d Dirs) WritePID() (remove func(), err error) {
 		_, err = fmt.Fprintln(f, os.Getpid())
 	}
 	if err == nil {
-		err = d.alone(func() error { return os.Rename(tmp, d.PIDFile()) })
+		err = d.withPIDLock(func() error { return os.Rename(tmp, d.PIDFile()) })
 	}
 	if err != nil {
 		f.Close()
@@ -195,11 +189,10 @@ func (d Dirs) WritePID() (remove func(), err error) {
 	}, nil
 }
 
-// TakePID is PID, and removes the file, be it held or not: the keeper starts no
-// agent in place of one that ended without it. The file of an agent that comes
-// up meanwhile stays, for the next call.
+// TakePID is like [Dirs.PID], but also removes the file, locked or not, so that the keeper does
+// not restart the agent. The file of an agent that starts concurrently remains for the next call.
 func (d Dirs) TakePID() (pid int, err error) {
-	err = d.alone(func() error {
+	err = d.withPIDLock(func() error {
 		if pid, err = d.PID(); err != nil {
 			return err
 		}
@@ -214,8 +207,8 @@ func (d Dirs) TakePID() (pid int, err error) {
 	return pid, err
 }
 
-// alone runs f while nobody else puts the process id file there or takes it away.
-func (d Dirs) alone(f func() error) error {
+// withPIDLock runs f under the lock that serializes WritePID and TakePID.
+func (d Dirs) withPIDLock(f func() error) error {
 	dir, err := os.Open(d.Run)
 	if err != nil {
 		return err
@@ -227,8 +220,8 @@ func (d Dirs) alone(f func() error) error {
 	return f()
 }
 
-// PID is the running agent's process id, 0 if none runs: a file that no process
-// holds counts as none, whatever has its process id by now.
+// PID returns the running agent's process ID, or 0. An unlocked file is stale, even if another
+// process has reused the ID.
 func (d Dirs) PID() (int, error) {
 	f, err := os.Open(d.PIDFile())
 	if errors.Is(err, os.ErrNotExist) {
@@ -258,7 +251,7 @@ func (d Dirs) PID() (int, error) {
 	return pid, nil
 }
 
-// IsAgent says whether that process is an agent, and not a zombie.
+// IsAgent reports whether the process is an agent, and not a zombie.
 func IsAgent(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -271,25 +264,24 @@ func IsAgent(pid int) bool {
 	return string(stat[open+1:end]) == "trouped" && stat[end+2] != 'Z'
 }
 
-// Settings are what an agent was started with, as far as somebody else has to
-// know it to stop it or to remove what it made.
+// Settings are the agent's settings that other programs need to stop it and clean up after it.
 type Settings struct {
 	Node                string `json:"node"`
 	RunDir              string `json:"runDir"`
-	Socket              string `json:"socket,omitempty"` // where clients find it; empty: not known
+	Socket              string `json:"socket,omitempty"` // empty if unknown
 	Containerd          string `json:"containerd"`       // address of the daemon's socket
 	ContainerdNamespace string `json:"containerdNamespace"`
 	PrivateContainerd   bool   `json:"privateContainerd"` // the agent's own, to be stopped with it
 	CgroupParent        string `json:"cgroupParent"`
-	PodCIDR             string `json:"podCIDR"` // of all machines
+	PodCIDR             string `json:"podCIDR"` // of the whole cluster
 	ServiceCIDR         string `json:"serviceCIDR"`
 	ClusterDomain       string `json:"clusterDomain,omitempty"`
-	Network             string `json:"network"` // of the namespace that the agent runs in
+	Network             string `json:"network"` // the agent's network namespace; see [Network]
 }
 
-func (d Dirs) settings() string { return filepath.Join(d.Data, "agent.json") }
+func (d Dirs) settingsPath() string { return filepath.Join(d.Data, "agent.json") }
 
-// Write keeps s in the data directory, and beside its socket where that is.
+// Write stores s in the data directory, and writes the owner file of its socket.
 func (d Dirs) Write(s Settings) error {
 	if s.Socket != "" {
 		if err := d.Tell(s.Socket); err != nil {
@@ -306,11 +298,10 @@ func (d Dirs) writeSettings(f settingsFile) error {
 	if err != nil {
 		return err
 	}
-	return replace(d.settings(), b)
+	return replace(d.settingsPath(), b)
 }
 
-// Read is what the last agent with this data directory wrote, and false if
-// there was none.
+// Read returns the settings of the directory's last agent, and false if there was none.
 func (d Dirs) Read() (Settings, bool, error) {
 	f, known, err := d.readSettings()
 	return f.Settings, known, err
@@ -318,7 +309,7 @@ func (d Dirs) Read() (Settings, bool, error) {
 
 func (d Dirs) readSettings() (settingsFile, bool, error) {
 	var s settingsFile
-	b, err := os.ReadFile(d.settings())
+	b, err := os.ReadFile(d.settingsPath())
 	if errors.Is(err, os.ErrNotExist) {
 		return s, false, nil
 	}
@@ -326,13 +317,13 @@ func (d Dirs) readSettings() (settingsFile, bool, error) {
 		return s, false, err
 	}
 	if err := checkedjson.Unmarshal(b, &s); err != nil {
-		return settingsFile{}, false, advice.New(fmt.Errorf("%s is damaged: %w", d.settings(), err), advice.Option{
+		return settingsFile{}, false, advice.New(fmt.Errorf("%s is damaged: %w", d.settingsPath(), err), advice.Option{
 			Purpose:  "let the agent write it again, which loses nothing if you start the agent with the same flags as before",
-			Commands: []string{advice.MoveAside(d.settings())},
+			Commands: []string{advice.MoveAside(d.settingsPath())},
 		})
 	}
 	return s.withoutLegacyGuard(), true, nil
 }
 
-// replace writes a file so that a reader sees the old or the new one, whole.
+// replace writes a file atomically and durably.
 func replace(path string, b []byte) error { return atomicfile.WriteSync(path, b, 0o644) }

@@ -40,7 +40,7 @@ func TestAProcessThatIsNoAgentIsNotTakenForOne(t *testing.T) {
 	if err != nil || string(b) != strconv.Itoa(os.Getpid())+"\n" {
 		t.Fatalf("pid file: %q, %v", b, err)
 	}
-	// The file names this test, which lives but is no trouped.
+	// The file names this test's process, which is running but is not trouped.
 	if pid, err := d.PID(); pid != 0 || err != nil {
 		t.Fatalf("PID of another process: %d, %v", pid, err)
 	}
@@ -115,8 +115,8 @@ func TestWhoLooksForAnAgentIsInNoAgentsWay(t *testing.T) {
 	looking.Wait()
 }
 
-// TestTheFileOfAnAgentThatComesUpMeanwhile: who takes the file away has seen
-// the process that it is of.
+// TakePID never removes the file of a concurrently starting agent without returning
+// that agent's process ID.
 func TestTheFileOfAnAgentThatComesUpMeanwhile(t *testing.T) {
 	if err := os.WriteFile("/proc/self/comm", []byte("trouped"), 0o644); err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/place"
 )
 
-// TestTheWordOfAnotherUserDoesNotCount: it leads to what is removed.
+// Another user's owner file is rejected, because it selects the directories to delete.
 func TestTheWordOfAnotherUserDoesNotCount(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Fatal("run it as root: it gives a file to another user")

@@ -28,19 +28,19 @@ func (d Dirs) RequestReconnect(r Reconnect) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(d.reconnect(), text, 0o600)
+	return atomicfile.Write(d.reconnectPath(), text, 0o600)
 }
 
 // TakeReconnect removes and returns the pending request; the zero value if there is none.
 func (d Dirs) TakeReconnect() (r Reconnect, err error) {
-	text, err := os.ReadFile(d.reconnect())
+	text, err := os.ReadFile(d.reconnectPath())
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	}
 	if err == nil {
-		err = errors.Join(json.Unmarshal(text, &r), os.Remove(d.reconnect()))
+		err = errors.Join(json.Unmarshal(text, &r), os.Remove(d.reconnectPath()))
 	}
 	return r, err
 }
 
-func (d Dirs) reconnect() string { return filepath.Join(d.Run, "reconnect") }
+func (d Dirs) reconnectPath() string { return filepath.Join(d.Run, "reconnect") }

@@ -11,25 +11,24 @@ import (
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
-// Removed is what an agent whose machine is no member of its cluster any more
-// says of that, for who starts it; "" while it is one.
+// Removed returns the agent's message that its node was removed from the cluster, or "".
 func (d Dirs) Removed() (string, error) {
-	text, err := os.ReadFile(d.removed())
+	text, err := os.ReadFile(d.removedPath())
 	if errors.Is(err, os.ErrNotExist) {
 		return "", nil
 	}
 	return strings.TrimSpace(string(text)), err
 }
 
-// SetRemoved writes what Removed reads.
+// SetRemoved stores the message that [Dirs.Removed] returns. An empty text deletes it.
 func (d Dirs) SetRemoved(text string) error {
 	if text == "" {
-		if err := os.Remove(d.removed()); !errors.Is(err, os.ErrNotExist) {
+		if err := os.Remove(d.removedPath()); !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 		return nil
 	}
-	return atomicfile.Write(d.removed(), []byte(text+"\n"), 0o644)
+	return atomicfile.Write(d.removedPath(), []byte(text+"\n"), 0o644)
 }
 
-func (d Dirs) removed() string { return filepath.Join(d.Run, "removed") }
+func (d Dirs) removedPath() string { return filepath.Join(d.Run, "removed") }

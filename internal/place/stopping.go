@@ -7,8 +7,8 @@ import (
 
 func (d Dirs) stopMarker() string { return filepath.Join(d.Run, "stopping") }
 
-// MarkStopping tells the agent that its next exit is no restart: its pods stop too. Without the
-// mark, which needs a run directory, other nodes take longer to notice.
+// MarkStopping signals to the agent that its next exit is not a restart: its pods stop too. Without
+// the marker, which needs a run directory, other nodes take longer to notice.
 func (d Dirs) MarkStopping() (unmark func()) {
 	_ = os.WriteFile(d.stopMarker(), nil, 0o600)
 	return func() { _ = os.Remove(d.stopMarker()) }

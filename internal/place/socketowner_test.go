@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/place"
 )
 
-// TestAnAgentIsFoundByWhatIsSaidOfIt: it has left word beside its socket and in its
+// An agent is found through its socket's owner file, or through the settings in its
 // data directory.
 func TestAnAgentIsFoundByWhatIsSaidOfIt(t *testing.T) {
 	dir := t.TempDir()
@@ -28,7 +28,7 @@ func TestAnAgentIsFoundByWhatIsSaidOfIt(t *testing.T) {
 	}
 	a := agent("a", filepath.Join(dir, "run", "a", "troupe.sock"))
 	b := agent("b", filepath.Join(dir, "sockets", "b"))
-	old := agent("old", "") // of a version that leaves no word
+	old := agent("old", "") // has no owner file
 	link := filepath.Join(dir, "link")
 	if err := os.Symlink(filepath.Join(dir, "sockets"), link); err != nil {
 		t.Fatal(err)
@@ -44,7 +44,7 @@ func TestAnAgentIsFoundByWhatIsSaidOfIt(t *testing.T) {
 		socket string
 		want   place.Dirs
 		at     string
-		wrong  string // what the error says
+		wrong  string // expected error
 		unsure bool
 	}{
 		"by its socket":                      {socket: a.Socket(), want: a, at: a.Socket()},

@@ -15,16 +15,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// beside is the file beside an agent's socket that says whose that is, also while
-// the agent is down.
-func beside(socket string) (string, error) {
+// ownerFile returns the path of the file that records which agent owns socket, even while it is down.
+func ownerFile(socket string) (string, error) {
 	path, err := resolve(socket)
 	return path + ".json", err
 }
 
-// Tell says beside a socket that it is of the agent with these directories.
+// Tell records d in the owner file of socket.
 func (d Dirs) Tell(socket string) error {
-	path, err := beside(socket)
+	path, err := ownerFile(socket)
 	if err != nil {
 		return err
 	}
@@ -38,14 +37,13 @@ func (d Dirs) Tell(socket string) error {
 	return replace(path, append(b, '\n'))
 }
 
-// Forget takes away what stands at a socket, and beside it, of an agent that is
-// no more.
+// Forget deletes a stopped agent's socket and its owner file, if they belong to d.
 func (d Dirs) Forget(socket string) error {
-	own, known, err := At(socket)
-	if err != nil || !known || own != d {
+	owner, known, err := At(socket)
+	if err != nil || !known || owner != d {
 		return err
 	}
-	path, err := beside(socket)
+	path, err := ownerFile(socket)
 	if err != nil {
 		return err
 	}
@@ -57,10 +55,9 @@ func (d Dirs) Forget(socket string) error {
 	return nil
 }
 
-// At are the directories of the agent that has a socket, or had it last; false:
-// nothing is said there.
+// At returns the directories of the socket's current or last agent, if an owner file exists.
 func At(socket string) (d Dirs, known bool, err error) {
-	path, err := beside(socket)
+	path, err := ownerFile(socket)
 	if err != nil {
 		return d, false, err
 	}
@@ -72,7 +69,7 @@ func At(socket string) (d Dirs, known bool, err error) {
 		return d, false, err
 	}
 	defer f.Close()
-	// It leads to what is removed: nobody else's word counts.
+	// Callers delete these directories, so trust only a file of root or of the current user.
 	info, err := f.Stat()
 	if err != nil {
 		return d, false, err
@@ -89,14 +86,14 @@ func At(socket string) (d Dirs, known bool, err error) {
 	return d, true, nil
 }
 
-// Same tells whether two paths lead to the same place.
+// Same reports whether two paths are equal after resolving symbolic links.
 func Same(a, b string) bool {
 	a, errA := resolve(a)
 	b, errB := resolve(b)
 	return errA == nil && errB == nil && a == b
 }
 
-// Listener is the process that opened a socket; 0: nobody listens there.
+// Listener returns the ID of the process that listens on socket, or 0 if there is none.
 func Listener(socket string) int {
 	c, err := net.Dial("unix", socket)
 	if err != nil {
@@ -109,8 +106,8 @@ func Listener(socket string) int {
 	}
 	pid := 0
 	if err := raw.Control(func(fd uintptr) {
-		if who, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
-			pid = int(who.Pid)
+		if peer, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+			pid = int(peer.Pid)
 		}
 	}); err != nil {
 		return 0
@@ -118,34 +115,32 @@ func Listener(socket string) int {
 	return pid
 }
 
-// ErrElsewhere is a socket of which nothing says that it is of the agent with the
-// directories that were found.
+// ErrElsewhere means that a socket is not known to belong to the directories that [Find] returns.
 var ErrElsewhere = errors.New("specify the agent with --data-dir and --run-dir")
 
-// Find is where the agent lives that somebody speaks of by some of its
-// directories, by its socket, by both or by nothing: what is not said is empty. The
-// agent has left word itself. What is said of two agents is an error, and
-// ErrElsewhere, with the likeliest, if it may be.
-func Find(said Dirs, socket string) (d Dirs, at string, err error) {
-	ask := socket
-	if ask == "" && said.Run != "" {
-		ask = said.Socket()
+// Find completes an agent's directories and socket from the files that the agent wrote. Any
+// argument may be empty. Find fails if the arguments belong to different agents. If they only
+// might, it returns the likeliest agent and [ErrElsewhere].
+func Find(given Dirs, socket string) (d Dirs, at string, err error) {
+	lookup := socket
+	if lookup == "" && given.Run != "" {
+		lookup = given.Socket()
 	}
-	if ask != "" {
-		home, known, err := At(ask)
+	if lookup != "" {
+		owner, known, err := At(lookup)
 		if err != nil {
 			return d, "", err
 		}
 		if known {
-			for flag, dir := range map[string][2]string{"--data-dir": {said.Data, home.Data}, "--run-dir": {said.Run, home.Run}} {
+			for flag, dir := range map[string][2]string{"--data-dir": {given.Data, owner.Data}, "--run-dir": {given.Run, owner.Run}} {
 				if dir[0] != "" && !Same(dir[0], dir[1]) {
-					return d, "", fmt.Errorf("the agent at %s has %s %s, not %s: the directories and the socket must belong to the same agent", ask, flag, dir[1], dir[0])
+					return d, "", fmt.Errorf("the agent at %s has %s %s, not %s: the directories and the socket must belong to the same agent", lookup, flag, dir[1], dir[0])
 				}
 			}
-			return home, ask, nil
+			return owner, lookup, nil
 		}
 	}
-	d = Dirs{Data: cmp.Or(said.Data, DataDir), Run: said.Run}
+	d = Dirs{Data: cmp.Or(given.Data, DataDir), Run: given.Run}
 	last, known, err := d.Read()
 	if err != nil {
 		return d, "", err
@@ -154,11 +149,11 @@ func Find(said Dirs, socket string) (d Dirs, at string, err error) {
 	if d, err = d.Resolve(); err != nil {
 		return d, "", err
 	}
-	own := cmp.Or(last.Socket, d.Socket())
-	if socket == "" || Same(socket, own) {
-		return d, cmp.Or(socket, own), nil
+	recorded := cmp.Or(last.Socket, d.Socket())
+	if socket == "" || Same(socket, recorded) {
+		return d, cmp.Or(socket, recorded), nil
 	}
-	// Agents of a version that leaves no word are known by their process.
+	// Without an owner file, identify the agent by the listening process.
 	running, err := d.PID()
 	if err != nil {
 		return d, "", err
@@ -170,8 +165,8 @@ func Find(said Dirs, socket string) (d Dirs, at string, err error) {
 	case listener != 0:
 		err = fmt.Errorf("process %d listens at %s, but is not the agent with the data directory %s: %w", listener, socket, d.Data, ErrElsewhere)
 	case known && last.Socket != "":
-		err = fmt.Errorf("the agent with the data directory %s listens at %s, not at %s: %w", d.Data, own, socket, ErrElsewhere)
-	case said.Data == "":
+		err = fmt.Errorf("the agent with the data directory %s listens at %s, not at %s: %w", d.Data, recorded, socket, ErrElsewhere)
+	case given.Data == "":
 		err = fmt.Errorf("cannot determine whether the socket %s belongs to the agent with the data directory %s: %w", socket, d.Data, ErrElsewhere)
 	}
 	return d, socket, err
