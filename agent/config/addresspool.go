@@ -7,11 +7,6 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
-func checkAddressPool(text string) error {
-	_, err := floating.ParsePool(text)
-	return err
-}
-
 // completeAddressPool rejects a pool with addresses that have another use, and makes its form canonical.
 func (c *Config) completeAddressPool() error {
 	if c.AddressPool == "" {

@@ -19,6 +19,9 @@ import (
 	"github.com/spf13/pflag"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/dns/custom"
 	"github.com/troupe-sh/troupe/internal/place"
 )
 
@@ -164,9 +167,8 @@ func (k key) flag() string { return k.field.Tag.Get("flag") }
 func keys(c *Config) (all []key) {
 	var add func(path string, v reflect.Value)
 	add = func(path string, v reflect.Value) {
-		for i := range v.NumField() {
-			f := v.Type().Field(i)
-			k := key{path: path + keyName(f), field: f, value: v.Field(i)}
+		for f, value := range v.Fields() {
+			k := key{path: path + keyName(f), field: f, value: value}
 			if isObject(f.Type) {
 				add(k.path+".", k.value)
 			} else {
@@ -277,15 +279,12 @@ var formats = map[string]func(string) error{
 		}
 		return nil
 	},
-	"consul":  checkConsulAddress,
-	"sans":    checkSANs,
-	"sysctls": checkSysctls,
-	"ranges":  checkRanges,
-	"proxies": checkProxies,
-	"runtimes": func(s string) error {
-		_, err := Handlers(s)
-		return err
-	},
+	"consul":   checkConsulAddress,
+	"sans":     checkSANs,
+	"sysctls":  checkSysctls,
+	"ranges":   checkRanges,
+	"proxies":  checkProxies,
+	"runtimes": parsesWith(Handlers),
 	"http": func(s string) error {
 		if u, err := url.Parse(s); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
 			return fmt.Errorf("%q is not a valid URL: use http://HOST:PORT or https://HOST:PORT", s)
@@ -348,10 +347,10 @@ var formats = map[string]func(string) error{
 		}
 		return nil
 	},
-	"address-pool":  checkAddressPool,
-	"port-range":    checkPortRange,
-	"dns-records":   checkDNSRecords,
-	"dns-upstreams": checkDNSUpstreams,
+	"address-pool":  parsesWith(floating.ParsePool),
+	"port-range":    parsesWith(api.ParsePortRange),
+	"dns-records":   parsesWith(custom.ParseRecords),
+	"dns-upstreams": parsesWith(custom.ParseUpstreams),
 	"pod-cidr": func(s string) error {
 		p, err := netip.ParsePrefix(s)
 		switch {
@@ -376,6 +375,14 @@ var formats = map[string]func(string) error{
 		}
 		return nil
 	},
+}
+
+// parsesWith turns a parser into a validation.
+func parsesWith[T any](parse func(string) (T, error)) func(string) error {
+	return func(s string) error {
+		_, err := parse(s)
+		return err
+	}
 }
 
 // AddFlags adds the flags that set c, except for the named ones. Their defaults are c's values.

@@ -315,7 +315,7 @@ func TestTheSchemaIsWhatIsChecked(t *testing.T) {
 	if err := json.Unmarshal(have, &s); err != nil || s.AdditionalProperties {
 		t.Fatalf("%v: %s", err, have)
 	}
-	for _, f := range fieldsOf(reflect.TypeFor[Config]()) {
+	for _, f := range reflect.VisibleFields(reflect.TypeFor[Config]()) {
 		p, ok := s.Properties[keyName(f)]
 		if !ok || p.Description == "" {
 			t.Errorf("%s: %+v", keyName(f), p)

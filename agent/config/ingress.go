@@ -31,8 +31,8 @@ func checkRanges(list string) error {
 var serviceName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]*/[a-z][a-z0-9-]*$`)
 
 func checkProxies(list string) error {
-	for text := range strings.SplitSeq(list, ",") {
-		if text = strings.TrimSpace(text); checkRanges(text) != nil && !serviceName.MatchString(text) {
+	for _, text := range List(list) {
+		if checkRanges(text) != nil && !serviceName.MatchString(text) {
 			return fmt.Errorf("%q is not an IP address, a CIDR range such as 10.0.0.0/24, or NAMESPACE/SERVICE", text)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/dns/custom"
 )
 
@@ -14,21 +13,6 @@ import (
 type DNS struct {
 	Records   string `json:"records,omitempty" flag:"dns-record" format:"dns-records" list:"true" reload:"true" doc:"Comma-separated DNS records for pods, each NAME=ADDRESS or NAME=OTHER-NAME; a NAME can start with a wildcard label"`
 	Upstreams string `json:"upstreams,omitempty" flag:"dns-upstream" format:"dns-upstreams" list:"true" reload:"true" doc:"Comma-separated upstream resolvers, each DOMAIN=ADDRESS[:PORT]; one without a domain replaces the resolvers in the host's resolv.conf"`
-}
-
-func checkDNSRecords(text string) error {
-	_, err := custom.ParseRecords(text)
-	return err
-}
-
-func checkDNSUpstreams(text string) error {
-	_, err := custom.ParseUpstreams(text)
-	return err
-}
-
-func checkPortRange(text string) error {
-	_, err := api.ParsePortRange(text)
-	return err
 }
 
 // Parse returns the records and upstream resolvers of a configuration that has been validated.

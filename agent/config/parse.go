@@ -155,21 +155,21 @@ func (p *parser) value(n *yaml.Node, k key) {
 		p.object(n, line, k)
 		return
 	}
-	want, tags := "a string", []string{"!!str"}
+	want, tag := "a string", "!!str"
 	switch {
 	case k.field.Type == durationType:
 		want = "a duration, such as 10s"
 	case k.field.Type.Kind() == reflect.Int:
-		want, tags = "an integer", []string{"!!int"}
+		want, tag = "an integer", "!!int"
 	case k.field.Type.Kind() == reflect.Bool:
-		want, tags = "true or false", []string{"!!bool"}
+		want, tag = "true or false", "!!bool"
 	}
 	switch {
 	case n.Kind != yaml.ScalarNode:
 		p.report(line, k.path, "must be %s, not %s", want, kindOf(n))
-	case !slices.Contains(tags, n.Tag) && want == "a string":
+	case n.Tag != tag && want == "a string":
 		p.report(line, k.path, "must be a string: write %q, in quotes", n.Value)
-	case !slices.Contains(tags, n.Tag):
+	case n.Tag != tag:
 		p.report(line, k.path, "must be %s, not %s", want, quoteShort(n.Value))
 	default:
 		p.values[k.path], p.lines[k.path] = n.Value, line
@@ -201,17 +201,14 @@ func (p *parser) object(n *yaml.Node, line int, k key) {
 			continue
 		}
 		first[keyNode.Value] = keyNode.Line
-		j := slices.IndexFunc(fieldsOf(k.field.Type), func(f reflect.StructField) bool { return keyName(f) == keyNode.Value })
+		j := slices.IndexFunc(reflect.VisibleFields(k.field.Type), func(f reflect.StructField) bool { return keyName(f) == keyNode.Value })
 		if j < 0 {
 			p.report(keyNode.Line, "", "unknown key %s: %s", quoteShort(path), suggestKey(keyNode.Value, prefix, k.field.Type))
 			continue
 		}
-		f := fieldsOf(k.field.Type)[j]
-		p.value(n.Content[i+1], key{path: path, field: f, value: k.value.Field(j)})
+		p.value(n.Content[i+1], key{path: path, field: k.field.Type.Field(j), value: k.value.Field(j)})
 	}
 }
-
-func fieldsOf(t reflect.Type) []reflect.StructField { return reflect.VisibleFields(t) }
 
 // quoteShort truncates and quotes s for an error message.
 func quoteShort(s string) string {
@@ -237,7 +234,7 @@ func kindOf(n *yaml.Node) string {
 func suggestKey(given, prefix string, t reflect.Type) string {
 	nearest, limit := "", 1+len(given)/2
 	var all []string
-	for _, f := range fieldsOf(t) {
+	for _, f := range reflect.VisibleFields(t) {
 		all = append(all, prefix+keyName(f))
 		if d := editDistance(strings.ToLower(given), strings.ToLower(keyName(f)), limit); d < limit {
 			nearest, limit = prefix+keyName(f), d

@@ -3,6 +3,7 @@ package config
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"reflect"
 	"strconv"
 	"strings"
@@ -23,7 +24,7 @@ func Schema() []byte {
 
 func objectSchema(t reflect.Type) map[string]any {
 	properties := map[string]any{}
-	for _, f := range fieldsOf(t) {
+	for _, f := range reflect.VisibleFields(t) {
 		properties[keyName(f)] = propertySchema(f)
 	}
 	return map[string]any{"type": "object", "additionalProperties": false, "properties": properties}
@@ -62,9 +63,7 @@ func propertySchema(f reflect.StructField) map[string]any {
 	case f.Type.Kind() == reflect.Bool:
 		p["type"] = "boolean"
 	default:
-		for k, v := range patterns[tag.Get("format")] {
-			p[k] = v
-		}
+		maps.Copy(p, patterns[tag.Get("format")])
 	}
 	if values := strings.Fields(tag.Get("enum")); len(values) > 0 {
 		p["enum"] = values

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -257,10 +258,7 @@ var oldestContainerd = version.MustParseGeneric("1.6")
 
 func containerdVersion(ctx context.Context, e *examination) Finding {
 	configured := e.Subject.Containerd
-	address := configured
-	if address == "" {
-		address = hostContainerd
-	}
+	address := cmp.Or(configured, hostContainerd)
 	reported, err := e.Probe.Containerd(ctx, address)
 	if err == nil {
 		v, err := version.ParseGeneric(strings.TrimPrefix(reported, "v"))
@@ -514,7 +512,7 @@ func Served(ctx context.Context, p Probe, services netip.Prefix, domain string) 
 // clusterDNS checks that the cluster DNS address is free, or is served by this agent.
 func clusterDNS(ctx context.Context, e *examination) Finding {
 	at := netip.AddrPortFrom(api.ServiceRange{Prefix: e.Services}.DNS(), dnsPort)
-	log := filepath.Join(e.Dirs.Data, "trouped.log")
+	log := e.Dirs.Log()
 	err := e.Probe.Free(ctx, dnsListener(at))
 	switch {
 	case err == nil && e.agent.PID == 0:
@@ -559,11 +557,9 @@ func socket(ctx context.Context, e *examination) Finding {
 
 func agentReady(_ context.Context, e *examination) Finding {
 	a := e.agent
-	log := filepath.Join(e.Dirs.Data, "trouped.log")
+	log := e.Dirs.Log()
 	switch {
-	case errors.Is(e.agentErr, ErrNotRoot):
-		return unknown(e.agentErr)
-	case e.agentErr != nil && a.PID == 0:
+	case errors.Is(e.agentErr, ErrNotRoot), e.agentErr != nil && a.PID == 0:
 		return unknown(e.agentErr)
 	case e.agentErr != nil:
 		return fail(fmt.Sprintf("process %d does not respond: %v", a.PID, e.agentErr), "check its log, "+log)

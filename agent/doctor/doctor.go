@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/troupe-sh/troupe/internal/place"
@@ -148,12 +149,7 @@ func Examine(ctx context.Context, p Probe, s Subject) []Finding {
 
 // Fit reports whether no check failed.
 func Fit(all []Finding) bool {
-	for _, f := range all {
-		if f.Status == Fail {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(all, func(f Finding) bool { return f.Status == Fail })
 }
 
 // examination is one run of the checks.

@@ -200,8 +200,7 @@ func (Machine) Names(ctx context.Context, at netip.AddrPort, domain string) erro
 		return d.DialContext(ctx, network, at.String())
 	}}
 	_, err := r.LookupTXT(ctx, "dns-version."+domain+".")
-	var dnsErr *net.DNSError
-	if errors.As(err, &dnsErr) && dnsErr.IsNotFound {
+	if dnsErr, found := errors.AsType[*net.DNSError](err); found && dnsErr.IsNotFound {
 		return ErrNotFound
 	}
 	return err
