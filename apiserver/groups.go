@@ -88,8 +88,9 @@ func (s *Server) install() error {
 func (s *Server) installGroup(d *directory, versions map[schema.GroupVersion]map[string]rest.Storage, scheme *runtime.Scheme, factory serializer.CodecFactory,
 	structure managedfields.TypeConverter,
 ) error {
-	preferred := scheme.PrioritizedVersionsForGroup(anyOf(versions).Group)
-	ordered := slices.SortedFunc(maps.Keys(versions), func(a, b schema.GroupVersion) int {
+	ordered := slices.Collect(maps.Keys(versions))
+	preferred := scheme.PrioritizedVersionsForGroup(ordered[0].Group)
+	slices.SortFunc(ordered, func(a, b schema.GroupVersion) int {
 		return cmp.Compare(slices.Index(preferred, a), slices.Index(preferred, b))
 	})
 	served := map[string][]string{}
@@ -107,13 +108,6 @@ func (s *Server) installGroup(d *directory, versions map[schema.GroupVersion]map
 		d.add(gv, resources)
 	}
 	return nil
-}
-
-func anyOf[K comparable, V any](m map[K]V) (k K) {
-	for k = range m {
-		break
-	}
-	return k
 }
 
 // installVersion puts one version of a group into the container.

@@ -71,9 +71,9 @@ func (s *Server) impersonatedCall(h http.Handler) http.Handler {
 			who, _ := request.UserFrom(r.Context())
 			h.ServeHTTP(w, r.WithContext(request.WithUser(r.Context(), &byToken{Info: who, impersonated: true})))
 		})
-		refusal := &statusRecorder{header: http.Header{}}
+		refusal := &answer{header: http.Header{}}
 		if impersonation.WithImpersonation(next, s.authorizer, s.codecs).ServeHTTP(refusal, r); !allowed {
-			refuseCall(w, http.StatusForbidden, codes.PermissionDenied, refusal.err())
+			refuseCall(w, http.StatusForbidden, codes.PermissionDenied, statusMessage(refusal.body))
 		}
 	})
 }
@@ -87,28 +87,11 @@ func Impersonated(ctx context.Context) user.Info {
 	return nil
 }
 
-// statusRecorder takes the response with which a Kubernetes filter refuses a request.
-type statusRecorder struct {
-	header http.Header
-	body   []byte
-}
-
-// Header implements [http.ResponseWriter].
-func (s *statusRecorder) Header() http.Header { return s.header }
-
-// WriteHeader implements [http.ResponseWriter].
-func (s *statusRecorder) WriteHeader(int) {}
-
-// Write implements [http.ResponseWriter].
-func (s *statusRecorder) Write(b []byte) (int, error) {
-	s.body = append(s.body, b...)
-	return len(b), nil
-}
-
-func (s *statusRecorder) err() error {
+// statusMessage returns the message of an encoded Status, or else the whole body, as an error.
+func statusMessage(body []byte) error {
 	var status metav1.Status
-	if json.Unmarshal(s.body, &status) != nil {
-		return errors.New(strings.TrimSpace(string(s.body)))
+	if json.Unmarshal(body, &status) != nil {
+		return errors.New(strings.TrimSpace(string(body)))
 	}
 	return errors.New(status.Message)
 }

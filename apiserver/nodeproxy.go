@@ -107,9 +107,7 @@ func podsOn(state *journal.State, node string, which func(*corev1.Pod) bool) (*c
 
 func (p *nodeProxy) paths() []string {
 	all := append(slices.Collect(maps.Keys(podLists)), healthzPath)
-	for path := range p.metrics {
-		all = append(all, path)
-	}
+	all = slices.AppendSeq(all, maps.Keys(p.metrics))
 	slices.Sort(all)
 	return all
 }

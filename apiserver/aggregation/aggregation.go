@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
@@ -61,12 +62,10 @@ func New(c Config) *Server {
 			if c.Identity == nil {
 				return false
 			}
-			for _, r := range now.List(api.APIServices, "") {
-				if s := service(r); s != nil && s.Spec.Service != nil {
-					return true
-				}
-			}
-			return false
+			return slices.ContainsFunc(now.List(api.APIServices, ""), func(r *journal.Record) bool {
+				s := service(r)
+				return s != nil && s.Spec.Service != nil
+			})
 		},
 	})}
 }

@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"cmp"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -161,9 +162,7 @@ func cutTo[T any](pageSize int, page string, asked url.Values, all []T) ([]T, pa
 	p := pages{From: min(from+1, len(all)), To: to, Of: len(all)}
 	at := func(n int) string {
 		v := url.Values{}
-		for name, values := range asked {
-			v[name] = values
-		}
+		maps.Copy(v, asked)
 		v.Set("from", strconv.Itoa(n))
 		return page + "?" + v.Encode()
 	}
@@ -198,11 +197,8 @@ func ordered[T any](asked url.Values, columns []column, rows []T, by map[string]
 			next = "-" + next
 		}
 		v := url.Values{}
-		for name, values := range asked {
-			if name != "from" {
-				v[name] = values
-			}
-		}
+		maps.Copy(v, asked)
+		v.Del("from")
 		v.Set("sort", next)
 		c.Sort = "?" + v.Encode()
 	}

@@ -181,7 +181,7 @@ func (c call) request(replica *journal.Hub) (*http.Request, error) {
 	if len(md.Get("user-agent")) > 0 {
 		r.Header.Set("User-Agent", md.Get("user-agent")[0]) // names the manager of fields
 	}
-	if md, _ := metadata.FromIncomingContext(c.ctx); len(md.Get("troupe-at")) > 0 {
+	if len(md.Get("troupe-at")) > 0 {
 		r.Header.Set("Troupe-At", md.Get("troupe-at")[0]) // the time that is asked for
 	}
 	return r.WithContext(c.ctx), nil

@@ -1,6 +1,7 @@
 package reasons
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -43,10 +44,7 @@ func containerStatuses(p *corev1.Pod) []corev1.ContainerStatus {
 
 // lastExit returns the container's latest exit, or nil.
 func lastExit(c *corev1.ContainerStatus) *corev1.ContainerStateTerminated {
-	if c.State.Terminated != nil {
-		return c.State.Terminated
-	}
-	return c.LastTerminationState.Terminated
+	return cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)
 }
 
 // failedExit returns the exit of a container that has failed, or that recently failed and was restarted.

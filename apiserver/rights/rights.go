@@ -5,7 +5,6 @@ package rights
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -191,7 +190,6 @@ func IsMachine(who user.Info) bool {
 
 func forbidden(why string) *apierrors.StatusError {
 	err := apierrors.NewForbidden(schema.GroupResource{}, "", nil)
-	err.ErrStatus.Code = http.StatusForbidden
 	err.ErrStatus.Message = "forbidden: " + why
 	return err
 }
