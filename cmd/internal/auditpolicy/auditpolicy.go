@@ -98,8 +98,7 @@ func (r *reader) refused(err error) {
 		return
 	}
 	for _, one := range all.Errors() {
-		var at *field.Error
-		if errors.As(one, &at) {
+		if at, ok := errors.AsType[*field.Error](one); ok {
 			r.wrong(at.Field, "%s", at.ErrorBody())
 		} else {
 			r.wrong("", "%v", one)

@@ -251,8 +251,7 @@ type webSocketOnly struct{ http.RoundTripper }
 // RoundTrip implements [http.RoundTripper].
 func (w webSocketOnly) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := w.RoundTripper.RoundTrip(r)
-	var refused *httpstream.UpgradeFailureError
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*httpstream.UpgradeFailureError](err); ok {
 		err = refused.Cause
 	}
 	return resp, err
@@ -320,10 +319,7 @@ func (d sortedDiscovery) ServerGroupsAndResources() ([]*metav1.APIGroup, []*meta
 
 // defaultSocket returns the default of --socket.
 func defaultSocket() string {
-	if s := os.Getenv("TROUPE_SOCKET"); s != "" {
-		return s
-	}
-	return place.Dirs{Run: place.RunDir}.Socket()
+	return cmp.Or(os.Getenv("TROUPE_SOCKET"), place.Dirs{Run: place.RunDir}.Socket())
 }
 
 // pastTimeTransport requests objects as they were at a past time.

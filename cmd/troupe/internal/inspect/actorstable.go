@@ -238,9 +238,7 @@ func watchActors(ctx context.Context, list func(context.Context) ([]*messages.Ac
 			return cmp.Or(strings.Compare(a.Node, b.Node), strings.Compare(a.Path, b.Path))
 		})
 		switch {
-		case first:
-			err = printActors(w, opts, changed)
-		case opts.format != "" && opts.format != output.Wide && len(changed) > 0:
+		case first, opts.format != "" && opts.format != output.Wide && len(changed) > 0:
 			err = printActors(w, opts, changed)
 		default:
 			for _, a := range changed {

@@ -47,12 +47,12 @@ type topPage struct {
 // topSample is the data of one refresh.
 type topSample struct {
 	at        time.Time
-	nodes     []corev1.Node
+	nodes     []*corev1.Node
 	used      map[string]corev1.ResourceList // by node
 	forecasts map[string]forecast.Filling    // memory, by node
 	pods      []v1beta1.PodMetrics
 	actors    []*messages.Actor
-	events    []corev1.Event
+	events    []*corev1.Event
 }
 
 // runOverview shows the overview until the user quits. Without a terminal, it prints it once.
@@ -238,9 +238,7 @@ func (p *topPage) sample(ctx context.Context) (l topSample, err error) {
 	if err != nil {
 		return l, err
 	}
-	for _, n := range nodes.Items {
-		l.nodes = append(l.nodes, *n)
-	}
+	l.nodes = nodes.Items
 	if used, err := p.usage.MetricsV1beta1().NodeMetricses().List(ctx, metav1.ListOptions{}); err == nil {
 		for _, n := range used.Items {
 			l.used[n.Name] = n.Usage
@@ -273,9 +271,7 @@ func (p *topPage) sample(ctx context.Context) (l topSample, err error) {
 	if err != nil {
 		return l, err
 	}
-	for _, e := range events.Items {
-		l.events = append(l.events, *e)
-	}
+	l.events = events.Items
 	return l, nil
 }
 
@@ -416,13 +412,13 @@ func (p *topPage) actorRows(l topSample) [][]string {
 }
 
 func warningRows(l topSample) [][]string {
-	last := func(e corev1.Event) time.Time {
+	last := func(e *corev1.Event) time.Time {
 		if e.LastTimestamp.IsZero() {
 			return cmp.Or(e.EventTime.Time, e.CreationTimestamp.Time)
 		}
 		return e.LastTimestamp.Time
 	}
-	events := slices.SortedFunc(slices.Values(l.events), func(a, b corev1.Event) int { return last(b).Compare(last(a)) })
+	events := slices.SortedFunc(slices.Values(l.events), func(a, b *corev1.Event) int { return last(b).Compare(last(a)) })
 	rows := [][]string{{"WARNED", "OBJECT", "WHY"}}
 	for _, e := range events {
 		rows = append(rows, []string{
@@ -445,8 +441,6 @@ func (p *topPage) sampleNamespace(ctx context.Context) (topSample, error) {
 	if err != nil {
 		return l, err
 	}
-	for _, e := range events.Items {
-		l.events = append(l.events, *e)
-	}
+	l.events = events.Items
 	return l, nil
 }

@@ -27,14 +27,14 @@ func twoNodeSample() topSample {
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name}, Containers: []v1beta1.ContainerMetrics{{Usage: amounts(cpu, memory)}},
 		}
 	}
-	node := func(name string, ready corev1.ConditionStatus) corev1.Node {
-		return corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Status: corev1.NodeStatus{
+	node := func(name string, ready corev1.ConditionStatus) *corev1.Node {
+		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Status: corev1.NodeStatus{
 			Capacity: amounts("4", "8Gi"), Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready}},
 		}}
 	}
 	at := time.Unix(1700000000, 0)
 	return topSample{
-		at: at, nodes: []corev1.Node{node("n1", corev1.ConditionTrue), node("n2", corev1.ConditionUnknown)},
+		at: at, nodes: []*corev1.Node{node("n1", corev1.ConditionTrue), node("n2", corev1.ConditionUnknown)},
 		used:      map[string]corev1.ResourceList{"n1": amounts("1", "6Gi")},
 		forecasts: map[string]forecast.Filling{"n1": {In: 40 * time.Minute, Grew: 1 << 30, Over: 15 * time.Minute, Left: 2 << 30}},
 		pods:      []v1beta1.PodMetrics{pod("idle", "1m", "10Mi"), pod("fat", "20m", "500Mi"), pod("busy", "700m", "10Mi")},
@@ -42,7 +42,7 @@ func twoNodeSample() topSample {
 			{Node: "n1", Path: "control/registry", State: "Running", Slowest: durationpb.New(time.Second), SlowestMessage: "command.Commit"},
 			{Node: "n1", Path: "node/images", State: "Running", Mailbox: 4, Oldest: durationpb.New(3 * time.Second)},
 		},
-		events: []corev1.Event{{
+		events: []*corev1.Event{{
 			InvolvedObject: corev1.ObjectReference{Kind: "Pod", Name: "busy"}, Reason: "BackOff", Message: "again\x1b[2J\nand again", LastTimestamp: metav1.NewTime(at.Add(-time.Minute)),
 		}},
 	}

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
-	"k8s.io/cli-runtime/pkg/resource"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	utilcomp "k8s.io/kubectl/pkg/util/completion"
 	"k8s.io/kubectl/pkg/util/templates"
@@ -113,17 +112,13 @@ func whyAll(ctx context.Context, c *sdk.Client, f cmdutil.Factory, namespace str
 		return nil, err
 	}
 	for _, info := range infos {
-		r, err := why(ctx, c, info)
+		r, err := c.Why(ctx, info.Mapping.Resource.GroupResource().String(), info.Namespace, info.Name)
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, r)
 	}
 	return all, nil
-}
-
-func why(ctx context.Context, c *sdk.Client, info *resource.Info) (*messages.Reason, error) {
-	return c.Why(ctx, info.Mapping.Resource.GroupResource().String(), info.Namespace, info.Name)
 }
 
 // whoWaits prints a line for each object that waits.

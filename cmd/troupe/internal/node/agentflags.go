@@ -56,20 +56,15 @@ func (f *AgentFlags) resolve() error {
 }
 
 func (f *AgentFlags) load(socket string) error {
-	given := map[*pflag.Flag]string{}
-	f.flags.VisitAll(func(fl *pflag.Flag) {
-		if fl.Changed {
-			given[fl] = fl.Value.String()
-		}
-	})
+	given := changedFlags(f.flags)
 	if f.file != "" {
 		if err := config.Load(&f.config, f.file); err != nil {
 			return err
 		}
 	}
-	for fl, value := range given {
-		if err := fl.Value.Set(value); err != nil {
-			return fmt.Errorf("--%s: %w", fl.Name, err)
+	for name, value := range given {
+		if err := f.flags.Lookup(name).Value.Set(value); err != nil {
+			return fmt.Errorf("--%s: %w", name, err)
 		}
 	}
 	if socket != "" {

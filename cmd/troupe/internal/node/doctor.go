@@ -144,8 +144,9 @@ func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (ou
 	if err != nil {
 		return out, err
 	}
-	if out.Ready = isReady(node); !out.Ready {
-		out.NotReady = readyMessage(node)
+	ready, message := nodeReadiness(node)
+	if out.Ready = ready; !ready {
+		out.NotReady = message
 	}
 	return out, nil
 }

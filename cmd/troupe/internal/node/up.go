@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/kubernetes"
@@ -318,10 +317,7 @@ func startDetached(ctx context.Context, a *connection.Agent, d place.Dirs, agent
 		fail(fmt.Errorf("it exited: %v", exitStatus(err)))
 	}()
 	node, err := waitReady(ctx, a, d)
-	if removed := removedError(""); errors.As(err, &removed) {
-		return err
-	}
-	if isBlockedError(err) {
+	if _, removed := errors.AsType[removedError](err); removed || isBlockedError(err) {
 		return err
 	}
 	if _, running := errors.AsType[notReadyError](err); running || err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -379,12 +375,13 @@ func waitReady(ctx context.Context, a *connection.Agent, d place.Dirs) (string, 
 		if connected { // otherwise the local copy of the Node may be out of date
 			n, err := nodes.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 			if err == nil {
+				ready, reason := nodeReadiness(n)
 				pid, err := d.PID()
 				switch {
-				case err != nil || pid != 0 && isReady(n):
+				case err != nil || pid != 0 && ready:
 					return name, err
 				case pid != 0:
-					if message = readyMessage(n); isBlocked(ctx, message) {
+					if message = reason; isBlocked(ctx, message) {
 						return "", notReadyError{node: name, message: message}
 					}
 				}
@@ -399,15 +396,6 @@ func waitReady(ctx context.Context, a *connection.Agent, d place.Dirs) (string, 
 		case <-time.After(pollInterval):
 		}
 	}
-}
-
-func isReady(n *corev1.Node) bool {
-	for _, c := range n.Status.Conditions {
-		if c.Type == corev1.NodeReady {
-			return c.Status == corev1.ConditionTrue
-		}
-	}
-	return false
 }
 
 // tail returns the last n lines of a file that follow the offset from.

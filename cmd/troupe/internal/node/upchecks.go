@@ -108,14 +108,14 @@ func agentReadiness(ctx context.Context, c *kubernetes.Clientset) (problem strin
 	return problem, err == nil
 }
 
-// readyMessage returns the message of the node's Ready condition.
-func readyMessage(n *corev1.Node) string {
+// nodeReadiness returns the status and message of the node's Ready condition.
+func nodeReadiness(n *corev1.Node) (ready bool, message string) {
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady {
-			return c.Message
+			return c.Status == corev1.ConditionTrue, c.Message
 		}
 	}
-	return "the node has not reported its status yet"
+	return false, "the node has not reported its status yet"
 }
 
 // isBlocked reports whether the message of a Ready condition names a missing prerequisite that
