@@ -25,9 +25,6 @@ const (
 // it, since it is in no range.
 const AnyClusterIP = "0.0.0.0"
 
-// AnyNodePort is [PortRange.Placeholder] for the default range.
-func AnyNodePort(request uint32) int { return PortRange{}.Placeholder(request) }
-
 // ServiceRange is what services are given their addresses of: an IPv4 prefix
 // of /12 to /28.
 type ServiceRange struct {
@@ -67,9 +64,6 @@ func (r ServiceRange) Check(a netip.Addr) error {
 	}
 	return nil
 }
-
-// CheckNodePort is [PortRange.Check] for the default range.
-func CheckNodePort(port int) error { return PortRange{}.Check(port) }
 
 // AddressTerm is the index term of a service's address.
 func AddressTerm(a string) string { return "clusterip=" + a }
@@ -128,18 +122,14 @@ func nodePorts(s *corev1.Service) (ports []int32) {
 	return append(ports, s.Spec.HealthCheckNodePort)
 }
 
-// Allocate gives a service what it may have any of, and checks what it asks
-// for by name. taken tells whether another service has a term; free is
-// [ServiceRange.Free], or knows without looking that there is none. What is
-// chosen follows from the service's UID and from what is free; the lower part of
-// each range, which Kubernetes keeps for those who choose for themselves, is
-// used last.
-func (r ServiceRange) Allocate(s *corev1.Service, taken func(term string) bool, free func(seed uint64) (netip.Addr, bool)) error {
-	return r.Reallocate(s, nil, taken, free)
-}
-
-// Reallocate is [ServiceRange.Allocate] for a Service that replaces old, which may be nil. The
-// Service keeps the node ports of old, even if the range no longer has them.
+// Reallocate assigns the cluster IP and node ports that a Service leaves open, and checks
+// those that it requests. taken reports whether another Service has an index term; free is
+// [ServiceRange.Free], or a shortcut if the range is known to be full. The choice depends
+// on the Service's UID and on what is free. The lower part of each range, which Kubernetes
+// reserves for explicit requests, is used last.
+//
+// The Service replaces old, which may be nil. It keeps the node ports of old, even
+// if the range no longer has them.
 func (r ServiceRange) Reallocate(s, old *corev1.Service, taken func(term string) bool, free func(seed uint64) (netip.Addr, bool)) error {
 	seed := fnv.New64a()
 	_, _ = seed.Write([]byte(s.UID))

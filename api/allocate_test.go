@@ -28,7 +28,7 @@ func newPool(cidr string) *pool {
 
 func (p *pool) give(s *corev1.Service) error {
 	taken := func(term string) bool { p.asked++; u, ok := p.held[term]; return ok && u != s.UID }
-	err := p.Allocate(s, taken, func(seed uint64) (netip.Addr, bool) { return p.Free(seed, taken) })
+	err := p.Reallocate(s, nil, taken, func(seed uint64) (netip.Addr, bool) { return p.Free(seed, taken) })
 	if err == nil {
 		for _, term := range api.ServiceTerms(s) {
 			p.held[term] = s.UID
@@ -81,7 +81,7 @@ func TestEveryNodePortIsGivenOnce(t *testing.T) {
 			t.Fatalf("service %d: %v", i, err)
 		}
 		for _, port := range s.Spec.Ports {
-			if seen[port.NodePort] || api.CheckNodePort(int(port.NodePort)) != nil {
+			if seen[port.NodePort] || (api.PortRange{}).Check(int(port.NodePort)) != nil {
 				t.Errorf("service %d has port %d", i, port.NodePort)
 			}
 			seen[port.NodePort] = true

@@ -80,7 +80,7 @@ func TestDecodeRefusesAnotherKind(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	p, err := strategy.NewPod("default", template, owner)
+	p, err := newPod("default", template, owner)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -101,7 +101,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 func TestNewPodIsWhatKubernetesWouldCreate(t *testing.T) {
-	p, err := strategy.NewPod("default", template, owner)
+	p, err := newPod("default", template, owner)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +135,7 @@ func TestNewPodNamesEveryMistake(t *testing.T) {
 	bad := template.DeepCopy()
 	bad.Spec.Containers[0].Image = ""
 	bad.Spec.Containers[0].Name = "No Name"
-	_, err := strategy.NewPod("default", bad, owner)
+	_, err := newPod("default", bad, owner)
 	if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.containers[0].image") || !strings.Contains(err.Error(), "spec.containers[0].name") {
 		t.Errorf("got %v", err)
 	}
@@ -227,14 +227,14 @@ func TestBeginDelete(t *testing.T) {
 func BenchmarkNewPod(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := strategy.NewPod("default", template, owner); err != nil {
+		if _, err := newPod("default", template, owner); err != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
 func BenchmarkEncode(b *testing.B) {
-	p, err := strategy.NewPod("default", template, owner)
+	p, err := newPod("default", template, owner)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -247,7 +247,7 @@ func BenchmarkEncode(b *testing.B) {
 }
 
 func BenchmarkDecode(b *testing.B) {
-	p, err := strategy.NewPod("default", template, owner)
+	p, err := newPod("default", template, owner)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -262,4 +262,11 @@ func BenchmarkDecode(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+}
+
+// newPod returns the prepared pod of a template.
+func newPod(namespace string, t *corev1.PodTemplateSpec, owner *metav1.OwnerReference) (*corev1.Pod, error) {
+	o, err := strategy.Prepare(strategy.PodFromTemplate(namespace, t, owner))
+	p, _ := o.(*corev1.Pod)
+	return p, err
 }

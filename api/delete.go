@@ -36,10 +36,7 @@ func BeginDelete(o Object, grace *int64, now time.Time) (updated Object, gone bo
 		return deleting(o, at, period, o.GetGeneration() > 0), false
 
 	case wasPeriod == nil || *wasPeriod == 0:
-		if finalized {
-			return o, true
-		}
-		return o, false // waits for its finalizers
+		return o, finalized // it waits only for its finalizers
 
 	case grace != nil && period < *wasPeriod: // grace can only be shortened
 		if period == 0 && finalized {
@@ -94,8 +91,7 @@ func beginDeleteNamespace(n *corev1.Namespace, now time.Time) (updated Object, g
 	}
 	c := n.DeepCopy()
 	if c.DeletionTimestamp == nil {
-		at := metav1.NewTime(now.Truncate(time.Second))
-		c.DeletionTimestamp = &at
+		c.DeletionTimestamp = new(metav1.NewTime(now.Truncate(time.Second)))
 	}
 	c.Status.Phase = corev1.NamespaceTerminating
 	return c, false

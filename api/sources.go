@@ -1,6 +1,8 @@
 package api
 
 import (
+	"maps"
+
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
@@ -40,13 +42,7 @@ func (s Sources) Equal(o Sources) bool {
 }
 
 func same[T Object](a, b map[string]T) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for name, was := range a {
-		if is, ok := b[name]; !ok || is.GetUID() != was.GetUID() || is.GetResourceVersion() != was.GetResourceVersion() {
-			return false
-		}
-	}
-	return true
+	return maps.EqualFunc(a, b, func(was, is T) bool {
+		return is.GetUID() == was.GetUID() && is.GetResourceVersion() == was.GetResourceVersion()
+	})
 }

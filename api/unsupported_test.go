@@ -16,7 +16,7 @@ import (
 )
 
 func TestUnsupported(t *testing.T) {
-	plain, err := strategy.NewPod("default", template, owner)
+	plain, err := newPod("default", template, owner)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func TestAStopSignalIsNotDropped(t *testing.T) {
 		p := &corev1.PodTemplateSpec{Spec: corev1.PodSpec{OS: os, Containers: []corev1.Container{{
 			Name: "web", Image: "nginx", Lifecycle: &corev1.Lifecycle{StopSignal: &s},
 		}}}}
-		return strategy.NewPod("default", p, owner)
+		return newPod("default", p, owner)
 	}
 	linux := &corev1.PodOS{Name: corev1.Linux}
 	p, err := with(linux, corev1.SIGUSR1)
@@ -109,7 +109,7 @@ func TestEphemeralContainersComeLater(t *testing.T) {
 	p.Spec.EphemeralContainers = []corev1.EphemeralContainer{{EphemeralContainerCommon: corev1.EphemeralContainerCommon{
 		Name: "look", Image: "busybox", ImagePullPolicy: corev1.PullIfNotPresent, TerminationMessagePolicy: corev1.TerminationMessageReadFile,
 	}}}
-	if _, err := strategy.NewPod("default", p, owner); err == nil || !strings.Contains(err.Error(), "spec.ephemeralContainers: Forbidden: cannot be set on create") {
+	if _, err := newPod("default", p, owner); err == nil || !strings.Contains(err.Error(), "spec.ephemeralContainers: Forbidden: cannot be set on create") {
 		t.Errorf("in a new pod: %v", err)
 	}
 	rc := &corev1.ReplicationController{

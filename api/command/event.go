@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"strings"
@@ -23,10 +24,7 @@ import (
 func Event(about api.Object, last func(api.Key) api.Object, component, instance, kind, reason, message string, now time.Time) Change {
 	const longest = 1024 // of a message, as in Kubernetes
 	message = strings.ToValidUTF8(message[:min(len(message), longest)], "")
-	namespace := about.GetNamespace()
-	if namespace == "" {
-		namespace = metav1.NamespaceDefault
-	}
+	namespace := cmp.Or(about.GetNamespace(), metav1.NamespaceDefault)
 	sum := fnv.New64a()
 	fmt.Fprintf(sum, "%s\x00%s\x00%s\x00%s\x00%s", about.GetUID(), component, kind, reason, message)
 	key := api.Key{Resource: "events", Namespace: namespace, Name: fmt.Sprintf("%s.%016x", about.GetName(), sum.Sum64()>>4)}

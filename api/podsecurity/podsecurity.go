@@ -4,6 +4,7 @@
 package podsecurity
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -51,10 +52,7 @@ func Judge(ctx context.Context, c Cluster, r api.Attributes) Verdict {
 
 // MayCreate says why a controller must not make a pod in its namespace.
 func MayCreate(in *corev1.Namespace, p *corev1.Pod) error {
-	name := p.Name
-	if name == "" {
-		name = p.GenerateName
-	}
+	name := cmp.Or(p.Name, p.GenerateName)
 	return Judge(context.Background(), alone{in}, &api.AttributesRecord{
 		Name: name, Namespace: p.Namespace, Operation: admissionv1.Create, Object: p,
 		Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Resource: corev1.SchemeGroupVersion.WithResource("pods"),

@@ -60,15 +60,6 @@ func Prepare(o api.Object) (api.Object, error) {
 	return out, nil
 }
 
-// NewPod is [PodFromTemplate] followed by [Prepare].
-func NewPod(namespace string, t *corev1.PodTemplateSpec, owner *metav1.OwnerReference) (*corev1.Pod, error) {
-	o, err := Prepare(PodFromTemplate(namespace, t, owner))
-	if err != nil {
-		return nil, err
-	}
-	return o.(*corev1.Pod), nil
-}
-
 // PodFromTemplate returns the pod that a controller submits for admission: defaulted, but not
 // validated. With an owner, its generateName derives from the owner's name. Without one, the
 // template's name or generateName is used.
