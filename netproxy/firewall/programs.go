@@ -70,8 +70,7 @@ func (w work) zone(ctx context.Context, done *netproxy.Admission) {
 
 // answer is what a query of firewall-cmd says: no is an exit code of 1.
 func answer(_ string, err error) (bool, error) {
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && exit.ExitCode() == 1 {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {
 		return false, nil
 	}
 	return err == nil, err

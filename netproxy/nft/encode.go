@@ -58,12 +58,6 @@ func storeOf(name string, s ruleset.Store) *nftables.Set {
 	}
 }
 
-func sorted[K comparable, T any](m map[K]T, compare func(a, b K) int) []K {
-	return slices.SortedFunc(maps.Keys(m), compare)
-}
-
-func byName(a, b string) int { return slices.Compare([]byte(a), []byte(b)) }
-
 // encode adds a change's messages. What others refer to comes before them and
 // goes after them.
 func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
@@ -71,13 +65,13 @@ func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 		conn.AddTable(table)
 		conn.DelTable(table) // what there is of it cannot be gone on with
 		conn.AddTable(table)
-		for _, m := range sorted(bases, func(a, b ruleset.Map) int { return byName(string(a), string(b)) }) {
+		for _, m := range slices.Sorted(maps.Keys(bases)) {
 			if err := conn.AddSet(setOf(m), nil); err != nil {
 				return err
 			}
 		}
 	}
-	stores, chains := sorted(c.Stores, byName), sorted(c.Chains, byName)
+	stores, chains := slices.Sorted(maps.Keys(c.Stores)), slices.Sorted(maps.Keys(c.Chains))
 	for _, name := range stores {
 		// One with another timeout has another name.
 		if e := c.Stores[name]; e.Is != nil && e.Was == nil {

@@ -116,9 +116,6 @@ func isService(e *netlink.ConntrackFlow) bool {
 }
 
 func addrOf(ip []byte) (ruleset.Addr, bool) {
-	a, ok := netip.AddrFromSlice(ip)
-	if !ok {
-		return ruleset.Addr{}, false
-	}
+	a, _ := netip.AddrFromSlice(ip) // AddrOf rejects the zero Addr
 	return ruleset.AddrOf(a)
 }

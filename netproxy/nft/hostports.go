@@ -102,12 +102,7 @@ func portsTableExists(conn *nftables.Conn) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	for _, t := range tables {
-		if t.Name == portsTable.Name {
-			return true, nil
-		}
-	}
-	return false, nil
+	return slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == portsTable.Name }), nil
 }
 
 // rulesOf returns the rules of a pod, and whether other pods have some.

@@ -71,27 +71,22 @@ func (t *Table) Count(_ context.Context, chains []string) (map[string]uint64, er
 
 // counter is how many packets a rule's counter has seen; false if it has none.
 func counter(rule []byte) (n uint64, ok bool) {
-	nested := func(ad *netlink.AttributeDecoder, of uint16, f func(*netlink.AttributeDecoder)) {
+	inside := func(ad *netlink.AttributeDecoder, of uint16, f func(*netlink.AttributeDecoder)) {
 		if ad.Type() == of {
-			ad.Nested(func(ad *netlink.AttributeDecoder) error {
-				for ad.Next() {
-					f(ad)
-				}
-				return nil
-			})
+			nested(ad, f)
 		}
 	}
 	err := attributes(rule, func(ad *netlink.AttributeDecoder) {
-		nested(ad, unix.NFTA_RULE_EXPRESSIONS, func(ad *netlink.AttributeDecoder) {
+		inside(ad, unix.NFTA_RULE_EXPRESSIONS, func(ad *netlink.AttributeDecoder) {
 			name := ""
-			nested(ad, unix.NFTA_LIST_ELEM, func(ad *netlink.AttributeDecoder) {
+			inside(ad, unix.NFTA_LIST_ELEM, func(ad *netlink.AttributeDecoder) {
 				if ad.Type() == unix.NFTA_EXPR_NAME {
 					name = ad.String()
 				}
 				if name != "counter" {
 					return
 				}
-				nested(ad, unix.NFTA_EXPR_DATA, func(ad *netlink.AttributeDecoder) {
+				inside(ad, unix.NFTA_EXPR_DATA, func(ad *netlink.AttributeDecoder) {
 					if ad.Type() == unix.NFTA_COUNTER_PACKETS {
 						n, ok = ad.Uint64(), true
 					}
@@ -130,7 +125,7 @@ func (r *reader) dump(kind int, attributes ...netlink.Attribute) ([]netlink.Mess
 
 func text(s string) []byte { return append([]byte(s), 0) }
 
-// attributes calls f for each, and then the decoder's own complaint is returned.
+// attributes calls f for each attribute and returns the decoder's error.
 func attributes(data []byte, f func(*netlink.AttributeDecoder)) error {
 	ad, err := netlink.NewAttributeDecoder(data)
 	if err != nil {
@@ -141,6 +136,16 @@ func attributes(data []byte, f func(*netlink.AttributeDecoder)) error {
 		f(ad)
 	}
 	return ad.Err()
+}
+
+// nested calls f for each attribute inside the current one.
+func nested(ad *netlink.AttributeDecoder, f func(*netlink.AttributeDecoder)) {
+	ad.Nested(func(ad *netlink.AttributeDecoder) error {
+		for ad.Next() {
+			f(ad)
+		}
+		return nil
+	})
 }
 
 const header = 4 // bytes before a message's attributes
@@ -187,16 +192,13 @@ func (r *reader) chains() error {
 			case unix.NFTA_CHAIN_TYPE:
 				kind = ad.String()
 			case unix.NFTA_CHAIN_HOOK:
-				ad.Nested(func(ad *netlink.AttributeDecoder) error {
-					for ad.Next() {
-						switch ad.Type() {
-						case unix.NFTA_HOOK_HOOKNUM:
-							hook = ad.Int32()
-						case unix.NFTA_HOOK_PRIORITY:
-							priority = ad.Int32()
-						}
+				nested(ad, func(ad *netlink.AttributeDecoder) {
+					switch ad.Type() {
+					case unix.NFTA_HOOK_HOOKNUM:
+						hook = ad.Int32()
+					case unix.NFTA_HOOK_PRIORITY:
+						priority = ad.Int32()
 					}
-					return nil
 				})
 			}
 		})
@@ -314,18 +316,9 @@ func (r *reader) elements(m ruleset.Map) error {
 	}
 	for _, msg := range all {
 		err := attributes(msg.Data[header:], func(ad *netlink.AttributeDecoder) {
-			if ad.Type() != unix.NFTA_SET_ELEM_LIST_ELEMENTS {
-				return
+			if ad.Type() == unix.NFTA_SET_ELEM_LIST_ELEMENTS {
+				nested(ad, func(ad *netlink.AttributeDecoder) { r.element(m, ad) })
 			}
-			ad.Nested(func(ad *netlink.AttributeDecoder) error {
-				for ad.Next() {
-					ad.Nested(func(ad *netlink.AttributeDecoder) error {
-						r.element(m, ad)
-						return nil
-					})
-				}
-				return nil
-			})
 		})
 		if err != nil {
 			return err
@@ -337,31 +330,20 @@ func (r *reader) elements(m ruleset.Map) error {
 func (r *reader) element(m ruleset.Map, ad *netlink.AttributeDecoder) {
 	var key, data []byte
 	var v ruleset.Value
-	for ad.Next() {
+	nested(ad, func(ad *netlink.AttributeDecoder) {
 		switch ad.Type() {
 		case unix.NFTA_SET_ELEM_KEY:
-			ad.Nested(func(ad *netlink.AttributeDecoder) error {
-				for ad.Next() {
-					key = ad.Bytes()
-				}
-				return nil
-			})
+			nested(ad, func(ad *netlink.AttributeDecoder) { key = ad.Bytes() })
 		case unix.NFTA_SET_ELEM_DATA:
-			ad.Nested(func(ad *netlink.AttributeDecoder) error {
-				for ad.Next() {
-					if ad.Type() == unix.NFTA_DATA_VERDICT {
-						ad.Nested(func(ad *netlink.AttributeDecoder) error {
-							v.Chain = verdict(ad)
-							return nil
-						})
-						continue
-					}
+			nested(ad, func(ad *netlink.AttributeDecoder) {
+				if ad.Type() == unix.NFTA_DATA_VERDICT {
+					v.Chain = verdict(ad)
+				} else {
 					data = ad.Bytes()
 				}
-				return nil
 			})
 		}
-	}
+	})
 	k, ok := keyFrom(m, key)
 	if !ok {
 		return
@@ -375,18 +357,18 @@ func (r *reader) element(m ruleset.Map, ad *netlink.AttributeDecoder) {
 	r.rules.Elements[k] = v
 }
 
-// verdict is the chain that an element leads to; what no element of ours does
-// is no chain's name.
+// verdict returns the target of a goto verdict. Any other verdict yields a text that
+// cannot be the name of a chain.
 func verdict(ad *netlink.AttributeDecoder) (chain string) {
 	var code int32
-	for ad.Next() {
+	nested(ad, func(ad *netlink.AttributeDecoder) {
 		switch ad.Type() {
 		case unix.NFTA_VERDICT_CODE:
 			code = ad.Int32()
 		case unix.NFTA_VERDICT_CHAIN:
 			chain = ad.String()
 		}
-	}
+	})
 	if code != int32(expr.VerdictGoto) {
 		return fmt.Sprintf("verdict %d %s", code, chain)
 	}

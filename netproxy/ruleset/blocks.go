@@ -1,7 +1,9 @@
 package ruleset
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"math/bits"
 	"slices"
 )
@@ -71,15 +73,8 @@ func (b *blocks) giveRange(from, to uint32) {
 // adopt begins with blocks that are in use. Those that cannot be, because they
 // overlap or are no blocks, are left out and not in the result.
 func (b *blocks) adopt(used map[string]block) map[string]block {
-	names := make([]string, 0, len(used))
-	for name := range used {
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(x, y string) int {
-		if used[x].base != used[y].base {
-			return int(int64(used[x].base) - int64(used[y].base))
-		}
-		return slices.Compare([]byte(x), []byte(y))
+	names := slices.SortedFunc(maps.Keys(used), func(x, y string) int {
+		return cmp.Or(cmp.Compare(used[x].base, used[y].base), cmp.Compare(x, y))
 	})
 	adopted := map[string]block{}
 	for _, name := range names {

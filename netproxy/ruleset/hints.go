@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
 )
 
 // hint is whose clients an endpoint is meant for, by a service's trafficDistribution.
@@ -11,7 +12,7 @@ type hint struct{ given, ours bool }
 
 // hintsOf are an endpoint's for nodes, and for zones.
 func hintsOf(e discoveryv1.Endpoint, node, zone string) [2]hint {
-	h := value(e.Hints)
+	h := ptr.Deref(e.Hints, discoveryv1.EndpointHints{})
 	return [2]hint{
 		{len(h.ForNodes) > 0, slices.Contains(h.ForNodes, discoveryv1.ForNode{Name: node})},
 		{len(h.ForZones) > 0, slices.Contains(h.ForZones, discoveryv1.ForZone{Name: zone})},

@@ -283,14 +283,7 @@ func then[K comparable, T any](first, second map[K]Edit[T], equal func(a, b T) b
 // Apply is r after c: what was to be changed must be there, and what is to be
 // made must not.
 func (r Rules) Apply(c Change) error {
-	for _, err := range []error{
-		apply(r.Chains, c.Chains, "chain"), apply(r.Stores, c.Stores, "map"), apply(r.Elements, c.Elements, "element"),
-	} {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return cmp.Or(apply(r.Chains, c.Chains, "chain"), apply(r.Stores, c.Stores, "map"), apply(r.Elements, c.Elements, "element"))
 }
 
 func apply[K comparable, T any](m map[K]T, edits map[K]Edit[T], what string) error {

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 )
 
 // Service is what one service asks of the table.
@@ -182,7 +184,7 @@ func endpoints(sp corev1.ServicePort, slicesOf []*discoveryv1.EndpointSlice, nod
 			continue
 		}
 		for _, port := range s.Ports {
-			if value(port.Name) != sp.Name || cmp.Or(value(port.Protocol), corev1.ProtocolTCP) != cmp.Or(sp.Protocol, corev1.ProtocolTCP) || port.Port == nil {
+			if ptr.Deref(port.Name, "") != sp.Name || cmp.Or(ptr.Deref(port.Protocol, ""), corev1.ProtocolTCP) != cmp.Or(sp.Protocol, corev1.ProtocolTCP) || port.Port == nil {
 				continue
 			}
 			for _, e := range s.Endpoints {
@@ -198,17 +200,9 @@ func endpoints(sp corev1.ServicePort, slicesOf []*discoveryv1.EndpointSlice, nod
 			}
 		}
 	}
-	out := make([]candidate, 0, len(byBackend))
-	for _, c := range byBackend {
-		out = append(out, c)
-	}
-	slices.SortFunc(out, func(a, b candidate) int {
-		if a.Local != b.Local {
-			return cmp.Compare(rank(a), rank(b))
-		}
-		return a.compare(b.Backend)
+	return slices.SortedFunc(maps.Values(byBackend), func(a, b candidate) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.compare(b.Backend))
 	})
-	return out
 }
 
 func rank(c candidate) int {
@@ -230,25 +224,15 @@ func candidateOf(e discoveryv1.Endpoint, node string) (c candidate, ok bool) {
 		return c, false
 	}
 	// What a slice does not say is so: ready, serving as it is ready, not leaving.
-	c.ready = e.Conditions.Ready == nil || *e.Conditions.Ready
-	c.serving = c.ready
-	if e.Conditions.Serving != nil {
-		c.serving = *e.Conditions.Serving
-	}
-	c.Leaving = value(e.Conditions.Terminating)
-	c.Local = value(e.NodeName) == node
+	c.ready = ptr.Deref(e.Conditions.Ready, true)
+	c.serving = ptr.Deref(e.Conditions.Serving, c.ready)
+	c.Leaving = ptr.Deref(e.Conditions.Terminating, false)
+	c.Local = ptr.Deref(e.NodeName, "") == node
 	c.Self = c.Local || e.NodeName == nil
 	if e.TargetRef != nil && e.TargetRef.Kind == "Pod" {
 		c.Pod = e.TargetRef.UID
 	}
 	return c, true
-}
-
-func value[T any](p *T) (v T) {
-	if p != nil {
-		v = *p
-	}
-	return v
 }
 
 // ProtoOf is the number of a protocol; false: Kubernetes has no such one.

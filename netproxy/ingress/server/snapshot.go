@@ -4,6 +4,7 @@ import (
 	"iter"
 	"log/slog"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
@@ -74,9 +75,7 @@ func (s *snapshot) with(u *table.Update, endpoints *endpointSet, log *slog.Logge
 		}
 	}
 	if u.Reset {
-		for _, b := range s.backends {
-			released = append(released, b)
-		}
+		released = slices.AppendSeq(released, maps.Values(s.backends))
 	}
 	for name, b := range u.Backends {
 		if old := next.backends[name]; old != nil {
