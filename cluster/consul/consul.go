@@ -142,24 +142,29 @@ func (a *agent) brief(ctx context.Context) (context.Context, context.CancelFunc)
 
 // register tells Consul of this machine, whose agent lives that life.
 func (a *agent) register(ctx context.Context, self membership.Member, life string) error {
-	ctx, cancel := a.brief(ctx)
-	defer cancel()
-	token, err := a.token()
-	if err != nil {
-		return err
-	}
 	host, port, err := splitPort(self.Address)
 	if err != nil {
 		return err
 	}
-	err = a.client.Agent().ServiceRegisterOpts(&api.AgentServiceRegistration{
+	return a.put(ctx, &api.AgentServiceRegistration{
 		ID: a.id(), Name: a.service(), Address: host, Port: port,
 		Meta: map[string]string{
 			metaNode: self.Node, metaMachine: self.Machine, metaCluster: self.Cluster, metaRoles: strings.Join(self.Roles, ","),
 			metaTLS: self.TLS, metaVersion: self.Version, metaLife: life,
 		},
 		Check: &api.AgentServiceCheck{TTL: a.config.TTL.String(), Status: api.HealthPassing, DeregisterCriticalServiceAfter: forget.String()},
-	}, api.ServiceRegisterOpts{ReplaceExistingChecks: true, Token: token}.WithContext(ctx))
+	})
+}
+
+// put creates or replaces a registration and its check.
+func (a *agent) put(ctx context.Context, r *api.AgentServiceRegistration) error {
+	ctx, cancel := a.brief(ctx)
+	defer cancel()
+	token, err := a.token()
+	if err != nil {
+		return err
+	}
+	err = a.client.Agent().ServiceRegisterOpts(r, api.ServiceRegisterOpts{ReplaceExistingChecks: true, Token: token}.WithContext(ctx))
 	if err != nil {
 		return a.rules(fmt.Errorf("register with Consul: %w", err))
 	}

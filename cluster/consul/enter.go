@@ -107,20 +107,10 @@ func (a *agent) enter(ctx context.Context, meta map[string]string) (all answer, 
 
 // announce registers the machine as one that is no member yet.
 func (a *agent) announce(ctx context.Context, meta map[string]string) error {
-	ctx, cancel := a.brief(ctx)
-	defer cancel()
-	token, err := a.token()
-	if err != nil {
-		return err
-	}
-	err = a.client.Agent().ServiceRegisterOpts(&api.AgentServiceRegistration{
+	return a.put(ctx, &api.AgentServiceRegistration{
 		ID: a.id(), Name: a.service(), Meta: meta,
 		Check: &api.AgentServiceCheck{TTL: forget.String(), DeregisterCriticalServiceAfter: forget.String()},
-	}, api.ServiceRegisterOpts{ReplaceExistingChecks: true, Token: token}.WithContext(ctx))
-	if err != nil {
-		return a.rules(fmt.Errorf("register with Consul: %w", err))
-	}
-	return nil
+	})
 }
 
 // blind is why an answer does not count that is not all there is.

@@ -276,13 +276,11 @@ func (p *Provider) read(ctx context.Context, index uint64) (answer, error) {
 	}
 	c, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	done := make(chan struct{})
-	defer close(done)
 	go func() {
 		select {
 		case <-p.back:
 			cancel(errBack)
-		case <-done:
+		case <-c.Done():
 		}
 	}()
 	all, err := p.agent.read(c, via, index, wait)

@@ -1,6 +1,7 @@
 package consul
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -140,9 +141,9 @@ func (v *view) pick(records []record) (present map[string]record, warnings []str
 	// machine the newer counts, and stands first therefore.
 	slices.SortFunc(records, func(a, b record) int {
 		if a.Machine == b.Machine {
-			return int(min(1, max(-1, int64(b.Created)-int64(a.Created))))
+			return cmp.Compare(b.Created, a.Created)
 		}
-		return int(min(1, max(-1, int64(a.Created)-int64(b.Created))))
+		return cmp.Compare(a.Created, b.Created)
 	})
 	for _, r := range records {
 		_, twice := present[r.Machine]

@@ -83,10 +83,5 @@ func (p *past) add(c *Change) {
 // lost tells whether that change was made after the time, and is not known: it says
 // nothing of how the object was.
 func (p *past) lost(version uint64) bool {
-	for _, g := range p.gaps {
-		if g.after < version && version <= g.upTo {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(p.gaps, func(g Gap) bool { return g.after < version && version <= g.upTo })
 }

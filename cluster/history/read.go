@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -127,10 +128,7 @@ func (l *place) gap(head *messages.HistoryHead) (Gap, bool) {
 	case head.After <= before.upTo: // each object's changes are known as one
 		return Gap{Since: time.UnixMilli(head.Since), Until: time.UnixMilli(head.Until), Reason: head.Gap, after: head.After, upTo: head.After}, true
 	}
-	reason := head.Gap
-	if reason == "" {
-		reason = "a history file is damaged"
-	}
+	reason := cmp.Or(head.Gap, "a history file is damaged")
 	return Gap{Since: time.UnixMilli(before.until), Until: time.UnixMilli(head.Since), Reason: reason, after: before.upTo, upTo: head.After}, true
 }
 
@@ -243,8 +241,7 @@ func unpack(head *messages.HistoryHead, block *messages.HistoryBlock, which Sele
 		}
 		c := &Change{Key: key, Version: version, Time: time.UnixMilli(at), Several: r.Several, Old: present[key]}
 		if r.Author > 0 {
-			a := command.AuthorOf(block.Authors[r.Author-1])
-			c.Author = &a
+			c.Author = new(command.AuthorOf(block.Authors[r.Author-1]))
 		}
 		if r.First {
 			c.Old = nil
@@ -279,10 +276,7 @@ func (v *view) unwritten(which Select) iter.Seq2[*Change, error] {
 	return func(yield func(*Change, error) bool) {
 		for _, b := range v.tail {
 			for _, c := range b.changes {
-				one := c.New
-				if one == nil {
-					one = c.Old
-				}
+				one := cmp.Or(c.New, c.Old)
 				if !which.has(one.Key) {
 					continue
 				}

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -218,10 +219,7 @@ func (s *Store) encode(head *messages.HistoryHead, changes []journal.Changed, se
 	records := make([]messages.HistoryRecord, len(changes))
 	for i, c := range changes {
 		r := &records[i]
-		one := c.New
-		if one == nil {
-			one = c.Old
-		}
+		one := cmp.Or(c.New, c.Old)
 		number, ok := keys[one.Key]
 		if !ok {
 			number = uint32(len(keys))

@@ -3,6 +3,7 @@
 package issuer
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/netip"
@@ -50,15 +51,9 @@ var _ certificate.Issuer = (*Issuer)(nil)
 
 // New returns an Issuer.
 func New(o Options) *Issuer {
-	if o.HTTPPort == 0 {
-		o.HTTPPort = 80
-	}
-	if o.DNSPort == 0 {
-		o.DNSPort = 53
-	}
-	if o.HostsTimeout == 0 {
-		o.HostsTimeout = hostsTimeout
-	}
+	o.HTTPPort = cmp.Or(o.HTTPPort, 80)
+	o.DNSPort = cmp.Or(o.DNSPort, 53)
+	o.HostsTimeout = cmp.Or(o.HostsTimeout, hostsTimeout)
 	return &Issuer{options: o, calls: make(semaphore, maxCalls), checks: make(semaphore, maxChecks), registering: make(semaphore, 1)}
 }
 

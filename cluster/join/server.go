@@ -297,17 +297,11 @@ func (s *Server) enrol(ctx context.Context, node *corev1.Node, r request, role p
 }
 
 func annotate(n *corev1.Node, machine string, server bool) {
-	if n.Annotations == nil {
-		n.Annotations = map[string]string{}
-	}
-	n.Annotations[pki.MachineAnnotation] = machine
+	metav1.SetMetaDataAnnotation(&n.ObjectMeta, pki.MachineAnnotation, machine)
 	n.Labels = maps.Clone(n.Labels)
 	delete(n.Labels, serverLabel)
 	if server {
-		if n.Labels == nil {
-			n.Labels = map[string]string{}
-		}
-		n.Labels[serverLabel] = ""
+		metav1.SetMetaDataLabel(&n.ObjectMeta, serverLabel, "")
 	}
 }
 

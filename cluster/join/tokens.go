@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,9 +91,7 @@ func (s *Server) findToken(id string) (*token, error) {
 // NewToken makes a token for one machine, for whoever asks. 0 is
 // [TokenLife].
 func (s *Server) NewToken(ctx context.Context, role pki.Role, ttl time.Duration, author command.Author) (pki.Token, time.Time, error) {
-	if ttl == 0 {
-		ttl = TokenLife
-	}
+	ttl = cmp.Or(ttl, TokenLife)
 	if ttl < TokenLifeMin || ttl > TokenLifeMax {
 		return pki.Token{}, time.Time{}, fmt.Errorf("a join token's lifetime must be between %s and %dh, not %s", TokenLifeMin, int(TokenLifeMax.Hours()), ttl)
 	}

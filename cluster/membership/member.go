@@ -1,8 +1,8 @@
 package membership
 
 import (
+	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/asynkron/protoactor-go/cluster"
 )
@@ -34,10 +34,7 @@ func (m Member) Equal(o Member) bool {
 // Sort orders members by node, then machine.
 func Sort(members []Member) {
 	slices.SortFunc(members, func(a, b Member) int {
-		if c := strings.Compare(a.Node, b.Node); c != 0 {
-			return c
-		}
-		return strings.Compare(a.Machine, b.Machine)
+		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Machine, b.Machine))
 	})
 }
 

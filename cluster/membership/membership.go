@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -292,11 +293,7 @@ func (m *Membership) called(node, address string, s *screened) {
 func (m *Membership) hungUp(s *screened) {
 	m.noted.Lock()
 	defer m.noted.Unlock()
-	for node, c := range m.callers {
-		if c.stream == s {
-			delete(m.callers, node)
-		}
-	}
+	maps.DeleteFunc(m.callers, func(_ string, c caller) bool { return c.stream == s })
 }
 
 // at is the member that is found at an address, or that says so of itself.

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -179,9 +180,7 @@ func (c *CA) machine(i Identity, key crypto.PublicKey, now, expires time.Time, n
 // User certifies a user for ttl from now; 0 is [UserLife]. Names that are
 // Kubernetes' for machines are refused.
 func (c *CA) User(name string, groups []string, key crypto.PublicKey, ttl time.Duration, now time.Time) (*x509.Certificate, error) {
-	if ttl == 0 {
-		ttl = UserLife
-	}
+	ttl = cmp.Or(ttl, UserLife)
 	printable := func(s string) bool {
 		return s != "" && len(s) <= 256 && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f || r == '\ufffd' })
 	}

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/tls"
 	"crypto/x509"
@@ -13,10 +14,7 @@ import (
 // KubeletIssuer returns the CA that signs serving certificates of the kubelet API. During a
 // rotation it is the CA that pods trust even if they have not read their CA bundle again.
 func (s *CAState) KubeletIssuer() *PublicCA {
-	if s.ForPods != nil {
-		return s.ForPods
-	}
-	return s.Signer
+	return cmp.Or(s.ForPods, s.Signer)
 }
 
 // SignKubelet issues the serving certificate of a node's kubelet API. The certificate names

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/authentication/user"
 	kubelet "k8s.io/kubelet/pkg/apis"
@@ -261,7 +262,7 @@ func nodeLabels(o Objects, who pki.Identity, c command.Change, annotations []str
 // Kubernetes are reserved but for the kubelet's own, as NodeRestriction has it:
 // https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction
 func MayLabel(was, is map[string]string) error {
-	for _, key := range slices.Sorted(maps.Keys(union(was, is))) {
+	for _, key := range slices.Sorted(maps.Keys(labels.Merge(was, is))) {
 		before, had := was[key]
 		after, has := is[key]
 		if had == has && before == after {
@@ -274,15 +275,6 @@ func MayLabel(was, is map[string]string) error {
 		}
 	}
 	return nil
-}
-
-func union(a, b map[string]string) map[string]string {
-	all := maps.Clone(a)
-	if all == nil {
-		all = map[string]string{}
-	}
-	maps.Copy(all, b)
-	return all
 }
 
 func under(name, domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"time"
 
 	"k8s.io/apiserver/pkg/authorization/authorizerfactory"
@@ -30,11 +31,7 @@ import (
 // its allocators of addresses and ports, which here are the registry's.
 func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 	var failed error
-	must := func(err error) {
-		if err != nil && failed == nil {
-			failed = err
-		}
-	}
+	must := func(err error) { failed = cmp.Or(failed, err) }
 	configMaps, err := configmap.NewREST(o)
 	must(err)
 	endpoints, err := endpoint.NewREST(o)

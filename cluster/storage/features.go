@@ -15,7 +15,7 @@ func (s *Store) EnableFeature(ctx context.Context, f features.Feature) error {
 		return nil
 	}
 	for tries := 5; ; tries-- {
-		state, err := s.present(ctx)
+		state, err := s.State(ctx)
 		if err != nil {
 			return err
 		}

@@ -73,8 +73,8 @@ const (
 	leaderAgain = 100 * time.Millisecond
 )
 
-// present is the state once all that was written before now is in it.
-func (s *Store) present(ctx context.Context) (*journal.State, error) {
+// State returns a state that includes every write that completed before the call.
+func (s *Store) State(ctx context.Context) (*journal.State, error) {
 	err := s.fresh.wait(ctx)
 	for late := time.Now().Add(leaderWait); errors.Is(err, journal.ErrNotLeader) && time.Now().Before(late); {
 		select {

@@ -13,7 +13,7 @@ import (
 // Get is an object as it stands, which is shared: never change it. One that
 // does not exist is a NotFound of Kubernetes.
 func (s *Store) Get(ctx context.Context, key api.Key) (api.Object, error) {
-	state, err := s.present(ctx)
+	state, err := s.State(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -28,9 +28,6 @@ func (s *Store) Known(_ context.Context, key api.Key) (api.Object, error) {
 	}
 	return of(state, key)
 }
-
-// State is all that there is once what was written before now is in it.
-func (s *Store) State(ctx context.Context) (*journal.State, error) { return s.present(ctx) }
 
 func of(state *journal.State, key api.Key) (api.Object, error) {
 	record, ok := state.Get(key)
@@ -47,7 +44,7 @@ func of(state *journal.State, key api.Key) (api.Object, error) {
 // List are the objects of a kind in a namespace as they stand, which are shared:
 // never change them.
 func (s *Store) List(ctx context.Context, kind *api.Kind, namespace string) ([]api.Object, error) {
-	state, err := s.present(ctx)
+	state, err := s.State(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -72,8 +72,7 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 				return storage.NewInternalError(err)
 			}
 			if all {
-				n := int64(len(records) - i)
-				remaining = &n
+				remaining = new(int64(len(records) - i))
 			}
 			s.store.pins.hold(state)
 			break
@@ -106,7 +105,7 @@ func (s *kindStorage) page(ctx context.Context, prefix string, opts storage.List
 	if after != "" {
 		after = strings.TrimSuffix(strings.TrimPrefix(after, prefix), "\x00")
 		if seq == 0 { // a token for whatever is there now
-			state, err = s.store.present(ctx)
+			state, err = s.store.State(ctx)
 			return state, after, err
 		}
 		if state, ok := s.store.pins.at(uint64(seq)); ok {

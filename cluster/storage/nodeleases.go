@@ -82,7 +82,7 @@ func (w *watcher) renewals() <-chan time.Time {
 // sendRenewals sends the Leases of the reachable nodes. The events carry seq, the version that the
 // watch has reached, so that a client resumes from there. It returns false if the watch is over.
 func (w *watcher) sendRenewals(seq uint64) bool {
-	state, err := w.storage.store.present(w.ctx)
+	state, err := w.storage.store.State(w.ctx)
 	if err != nil {
 		return true // without a leader, no heartbeats are tracked
 	}

@@ -26,8 +26,7 @@ func (o once) CheckGracefulDelete(ctx context.Context, object runtime.Object, op
 	}
 	runs := p.Spec.NodeName != "" && p.Status.Phase != core.PodSucceeded && p.Status.Phase != core.PodFailed
 	if runs && p.Annotations[api.AtMostOnceAnnotation] == "true" {
-		least := int64(1)
-		options.GracePeriodSeconds = &least
+		options.GracePeriodSeconds = new(int64(1))
 	}
 	return graceful
 }

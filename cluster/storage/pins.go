@@ -46,12 +46,7 @@ func (p *pins) hold(s *journal.State) {
 func (p *pins) drop(n *pin) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for i, old := range p.states {
-		if old == n {
-			p.states = append(p.states[:i:i], p.states[i+1:]...)
-			return
-		}
-	}
+	p.states = slices.DeleteFunc(p.states, func(old *pin) bool { return old == n })
 }
 
 // at is the state of that moment, if it is still held.

@@ -222,7 +222,7 @@ func (s *kindStorage) GuaranteedUpdate(ctx context.Context, path string, out run
 		}
 		// This machine may be behind, as it is after a start: what is refused must
 		// be refused by the present.
-		if _, behind := s.store.present(ctx); behind != nil {
+		if _, behind := s.store.State(ctx); behind != nil {
 			return behind
 		}
 		// The same request again may fail at what the first has changed: it gets the
@@ -340,7 +340,7 @@ func (r *retry) wait(ctx context.Context, tried uint64) error {
 func (s *kindStorage) notOlder(ctx context.Context, version string) (*journal.State, error) {
 	switch version {
 	case "":
-		return s.store.present(ctx)
+		return s.store.State(ctx)
 	case "0":
 		return s.store.any()
 	}
@@ -393,7 +393,7 @@ func (s *kindStorage) ReadinessCheck() error {
 
 // GetCurrentResourceVersion implements [storage.Interface].
 func (s *kindStorage) GetCurrentResourceVersion(ctx context.Context) (uint64, error) {
-	state, err := s.store.present(ctx)
+	state, err := s.store.State(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,14 +90,13 @@ type watcher struct {
 	cancel          context.CancelFunc
 	bundles         bool // its client takes them
 	slow            *time.Timer
-	once            sync.Once
 }
 
 // ResultChan implements [watch.Interface].
 func (w *watcher) ResultChan() <-chan watch.Event { return w.result }
 
 // Stop implements [watch.Interface].
-func (w *watcher) Stop() { w.once.Do(w.cancel) }
+func (w *watcher) Stop() { w.cancel() }
 
 func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-chan struct{}) {
 	defer close(w.result)
@@ -197,10 +197,7 @@ func (w *watcher) nextBookmark() time.Duration {
 
 // event is what a change means to this client; no object: nothing.
 func (w *watcher) event(c journal.Changed) (watch.Event, error) {
-	record := c.New
-	if record == nil {
-		record = c.Old
-	}
+	record := cmp.Or(c.New, c.Old)
 	if w.namespace != "" && record.Key.Namespace != w.namespace || w.name != "" && record.Key.Name != w.name {
 		return watch.Event{}, nil
 	}
@@ -271,11 +268,9 @@ func (w *watcher) fail(err error) {
 	var api apierrors.APIStatus
 	switch {
 	case errors.Is(err, journal.ErrGone):
-		s := apierrors.NewResourceExpired("too old resource version: the changes since then are no longer kept; list again and watch from there").Status()
-		status = &s
+		status = new(apierrors.NewResourceExpired("too old resource version: the changes since then are no longer kept; list again and watch from there").Status())
 	case errors.As(err, &api):
-		s := api.Status()
-		status = &s
+		status = new(api.Status())
 	}
 	w.send(watch.Event{Type: watch.Error, Object: status})
 }
