@@ -2,7 +2,6 @@ package feed_test
 
 import (
 	"slices"
-	"strings"
 	"testing"
 
 	"google.golang.org/grpc/metadata"
@@ -69,7 +68,7 @@ func TestANodeSeesOnlyServedIngressesAndTheirSecrets(t *testing.T) {
 	expect("after the deletion")
 }
 
-func TestAnAgentWithoutAViewVersionIsRefused(t *testing.T) {
+func TestTheDefaultViewIsTheOldestSupported(t *testing.T) {
 	h := newHistory(t)
 	h.set(node("n1", ""), secret("a", "1"), secured("shop", "", "a"))
 	conn, err := h.serve("s1", mark).dial("n1")
@@ -81,8 +80,8 @@ func TestAnAgentWithoutAViewVersionIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := stream.Recv(); err == nil || !strings.Contains(err.Error(), "upgrade Troupe") {
-		t.Errorf("got %v, want a refusal", err)
+	if base, err := stream.Recv(); err != nil || base.GetView() != 3 || len(base.GetChanges()) != 3 {
+		t.Errorf("view %d with %d objects: %v", base.GetView(), len(base.GetChanges()), err)
 	}
 }
 

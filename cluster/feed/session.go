@@ -62,9 +62,6 @@ func (s *Server) FollowFeed(m *messages.FollowFeed, stream grpc.ServerStreamingS
 		version: requestedView(stream.Context()),
 		at:      Position{journal.Epoch{Incarnation: m.GetIncarnation(), Term: m.GetTerm()}, m.GetSequence()},
 	}
-	if c.version == 0 {
-		return status.Errorf(codes.FailedPrecondition, "the agent of node %q is too old for this server: upgrade Troupe on that node", node)
-	}
 	if err := s.register(c); err != nil {
 		return err
 	}

@@ -20,13 +20,16 @@ import (
 // another version gets a new base (a full snapshot).
 const viewVersion = 5
 
+// oldestView is the version of the oldest supported agent, and the default.
+const oldestView = 3
+
 // viewHeader names the view version that a node's agent understands.
 const viewHeader = "troupe-feed-view"
 
-// requestedView returns the view version for the node that opens a feed; 0 if its agent is too old.
+// requestedView returns the view version for the node that opens a feed.
 func requestedView(ctx context.Context) uint32 {
 	requested, _ := strconv.ParseUint(cmp.Or(metadata.ValueFromIncomingContext(ctx, viewHeader)...), 10, 32)
-	return uint32(min(requested, viewVersion))
+	return uint32(min(max(requested, oldestView), viewVersion))
 }
 
 func isSource(resource string) bool { return resource == api.ConfigMaps || resource == api.Secrets }

@@ -606,7 +606,7 @@ func TestALoopEnds(t *testing.T) {
 	}
 }
 
-func TestAPortThatIsTakenIsTriedAgain(t *testing.T) {
+func TestRunCanBeRepeatedAfterThePortWasInUse(t *testing.T) {
 	for _, network := range []string{"udp", "tcp"} {
 		t.Run(network, func(t *testing.T) {
 			addr := free(t)
@@ -620,10 +620,12 @@ func TestAPortThatIsTakenIsTriedAgain(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			log := &lines{}
-			start(t, Config{Addr: addr, Log: slog.New(slog.NewTextHandler(log, nil))})
-			eventually(t, "a word about it", func() bool { return log.has("another program is listening on this port") && log.has(addr.String()) })
+			s := configured(t, Config{Addr: addr})
+			if err := s.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "another program is listening on this port") || !strings.Contains(err.Error(), addr.String()) {
+				t.Errorf("while the port is in use: %v", err)
+			}
 			held.Close()
+			run(t, s)
 			for _, network := range []string{"udp", "tcp"} {
 				if m := ask(t, network, addr.String(), query("web.default.svc.cluster.local.", dns.TypeA)); len(addresses(m)) != 1 {
 					t.Error(m)
