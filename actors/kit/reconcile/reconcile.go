@@ -126,6 +126,7 @@ type reconciler struct {
 	requeueAt     time.Time // zero if no requeue is scheduled
 	failingSince  time.Time // the first of the consecutive failed commits; zero after a success
 	lastErr       error     // of the last commit
+	notAdmitted   bool      // lastErr is from the admission of the object's pods, so its owner can see it
 
 	task runningTask
 
@@ -253,6 +254,7 @@ func (r *reconciler) handleResults(ctx actor.Context, done []command.Change, res
 			results = append(slices.Clip(results), r.admission.rejections...)
 		}
 	}
+	r.notAdmitted = err == nil && len(r.admission.rejections) > 0
 	r.admission = admitted{}
 	r.lastErr = err
 	for i, result := range results {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -50,7 +51,11 @@ func (r *reconciler) writeBlocked() *messages.Reason {
 	if r.failingSince.IsZero() || r.lastErr == nil || apierrors.IsConflict(r.lastErr) {
 		return nil
 	}
-	return why.Since(why.Stuck("UpdateRejected", "cannot make progress because its update was rejected: %v", r.lastErr), r.failingSince, r.requeueAt)
+	cause := r.lastErr
+	if r.notAdmitted {
+		cause = phrase.Plain(cause)
+	}
+	return why.Since(why.Stuck("UpdateRejected", "cannot make progress because its update was rejected: %v", cause), r.failingSince, r.requeueAt)
 }
 
 // Leaving explains what blocks the deletion of o: its finalizers or, with foreground deletion, its

@@ -252,6 +252,7 @@ func TestAUserWithViewFindsEachMistake(t *testing.T) {
 			return nil
 		})
 	})
+	t.Run("the list names a rejection by admission", func(t *testing.T) { viewer.sees(t, "why", "exceeded quota") })
 	t.Run("a connection is followed to its first failing step", func(t *testing.T) {
 		for args, want := range map[string][]string{
 			"--from closed --to web:80":         {"listens on port 8080", "All steps pass."},
