@@ -21,8 +21,8 @@ func migratedCluster(t *testing.T, n int) (*cluster, *node) {
 	return c, c.nodes[0]
 }
 
-func TestANewImageCostsOneWriteAndOneReadOfACopy(t *testing.T) {
-	for _, size := range []int{1, 2 * imagecatalog.MaxEntries} {
+func TestANewImageCostsOneObjectAndOneReadOfACopy(t *testing.T) {
+	for size, writes := range map[int]int{1: 2, 2 * imagecatalog.MaxEntries: 1} { // a small catalog is also copied to the annotation
 		c, n := migratedCluster(t, size)
 		_, err := n.service.Sync(t.Context(), forUnlisted(false))
 		c.must(err)
@@ -30,7 +30,7 @@ func TestANewImageCostsOneWriteAndOneReadOfACopy(t *testing.T) {
 		c.must(n.service.share(t.Context(), []imagecatalog.Entry{web}))
 		v, err := n.service.Sync(t.Context(), forUnlisted(false), web)
 		c.must(err)
-		if len(c.written) != 1 || c.written[0].Resource != troupev1.ClusterImages || n.copiesRead != 1 || len(v.Copies) != size+1 || len(v.Catalog.Images) != size+1 {
+		if len(c.written) != writes || c.written[0].Resource != troupev1.ClusterImages || n.copiesRead != 1 || len(v.Copies) != size+1 || len(v.Catalog.Images) != size+1 {
 			t.Errorf("with %d images: wrote %v, read %d of %d copies", size, c.written, n.copiesRead, len(v.Copies))
 		}
 	}

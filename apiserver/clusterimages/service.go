@@ -194,8 +194,8 @@ func (s *Service) tryUpdate(ctx context.Context, change func(imagecatalog.Catalo
 		return false, err
 	}
 	changes, err := changesFor(state, before, change(before))
-	if err != nil || len(changes) == 0 {
-		return err == nil, err
+	if err != nil {
+		return false, err
 	}
 	for part := range slices.Chunk(changes, imageindex.MaxChanges) {
 		if err := s.commit(ctx, part); err != nil {
@@ -205,8 +205,29 @@ func (s *Service) tryUpdate(ctx context.Context, change func(imagecatalog.Catalo
 	if s.c.Verify(ctx) != nil {
 		return false, nil
 	}
-	now, _ := s.read()
-	return now.InObjects() || !before.InObjects(), nil // else the catalog has left the objects meanwhile
+	state, now, _ := s.readState()
+	if !now.InObjects() || !before.InObjects() {
+		return !before.InObjects(), nil // else the catalog has left the objects meanwhile
+	}
+	err = s.updateCopy(ctx, state, now)
+	return err == nil, err
+}
+
+// updateCopy writes the annotation before a push is acknowledged. The leader's controller does that
+// too, but a downgraded leader would not, and would then delete the image everywhere.
+func (s *Service) updateCopy(ctx context.Context, state *journal.State, c imagecatalog.Catalog) error {
+	if features.IsEnabled(state, features.ClusterImageObjects) {
+		return nil
+	}
+	holder, _, err := imageindex.Annotation(state)
+	if err != nil {
+		return err
+	}
+	changes, _ := imageindex.AnnotationChanges(holder, c) // if c is too large, the controller requires the feature
+	if len(changes) == 0 {
+		return nil
+	}
+	return s.commit(ctx, changes)
 }
 
 func changesFor(state *journal.State, before, after imagecatalog.Catalog) ([]command.Change, error) {
