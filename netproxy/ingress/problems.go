@@ -168,7 +168,7 @@ func (t *translation) authRouteProblems(ing *networkingv1.Ingress, ssoNamespaces
 		case other.Namespace == ing.Namespace, other.Namespace == t.key.Namespace, slices.Contains(ssoNamespaces, other.Namespace):
 			return nil
 		default:
-			cause = phrase.Format("at this ingress, the host %q is served by the namespace %s: if that namespace runs your authentication server, list it in the annotation %s of this Ingress or its IngressClass",
+			cause = phrase.Format("the host %q is served by the namespace %s, unless DNS leads elsewhere: only if that namespace runs your authentication server, list it in the annotation %s of this Ingress or its IngressClass",
 				host, phrase.About(ingressapi.KeyOf(other), other.Namespace, "(name hidden)"), ingressapi.SSOAnnotation)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -112,6 +113,27 @@ func TestAnIngressLearnsThatItLostAPathOrAHost(t *testing.T) {
 		w.Delete(oldest)
 		if got := strings.Join(append(w.Reasons("default", "b"), w.Reasons("kube-public", "c")...), " "); got != "PathTaken×1 HostTaken×1" {
 			t.Errorf("events: %s", got)
+		}
+	})
+}
+
+func TestAnEventHidesTheNamespaceThatServesALoginHost(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addIngressNode(w, "a", "192.0.2.1", serving)
+		login := w.Get(addIngress(w, "kube-public", "login", nil)).(*networkingv1.Ingress)
+		shop := login.DeepCopy()
+		shop.ObjectMeta = metav1.ObjectMeta{Namespace: "default", Name: "shop", Annotations: map[string]string{
+			ingressapi.NginxPrefix + "auth-url": "https://" + login.Spec.Rules[0].Host + "/auth",
+		}}
+		shop.Spec.Rules[0].Host = "protected.example.org"
+		w.Put(shop)
+		w.Advance(11 * time.Second)
+		var events string
+		for _, r := range w.Journal.Hub().List("events", "default") {
+			events += reconcile.Object(r).(*corev1.Event).Message + "\n"
+		}
+		if !strings.Contains(events, ingressapi.SSOAnnotation) || strings.Contains(events, "kube-public") {
+			t.Errorf("events: %s", events)
 		}
 	})
 }
