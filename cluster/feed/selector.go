@@ -17,15 +17,14 @@ type Selector struct {
 	Scopes []api.Key
 	// Candidate reports whether an object with this key can be selected for any node.
 	Candidate func(api.Key) bool
-	// ForNode returns the selection for a node that has asked for a view version; nil: nothing.
-	ForNode func(s *journal.State, node string, version uint32) Selection
+	// ForNode returns the filter of the candidates for a node with a view version; nil selects none.
+	ForNode func(s *journal.State, node string, version uint32) func(*journal.Record) bool
+	// Sources returns the ConfigMaps and Secrets that come with a selected object.
+	Sources func(*journal.Record) []api.Key
 	// Invalidates reports whether a change outdates the results of ForNode: all of them or, for a
 	// change of a Node, that node's. The nodes then get a new base (a full snapshot).
 	Invalidates func(api.Key, journal.Changed) bool
 }
-
-// Selection reports whether a node receives a candidate, and with which ConfigMaps and Secrets.
-type Selection func(*journal.Record) (sources []api.Key, selected bool)
 
 // selectors are all of a server's selectors, with the resources that follow from them.
 type selectors struct {

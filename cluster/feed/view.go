@@ -47,7 +47,7 @@ type view struct {
 // activeSelector is a selector that applies to the node.
 type activeSelector struct {
 	Selector
-	selects Selection
+	selects func(*journal.Record) bool
 }
 
 // viewEvent adds or updates an object in a node's replica, or removes it if record is nil.
@@ -80,7 +80,7 @@ func (v *view) referrers(s *journal.State) []*journal.Record {
 	for _, one := range v.active {
 		for _, scope := range one.Scopes {
 			for _, r := range s.List(scope.Resource, scope.Namespace) {
-				if one.Candidate(r.Key) && v.includes(r) {
+				if one.Candidate(r.Key) && one.selects(r) {
 					all = append(all, r)
 				}
 			}
@@ -89,23 +89,22 @@ func (v *view) referrers(s *journal.State) []*journal.Record {
 	return all
 }
 
-// selection returns nil unless key is a candidate of an active selector.
-func (v *view) selection(key api.Key) Selection {
-	for _, one := range v.active {
-		if one.Candidate(key) {
-			return one.selects
+// selector returns nil unless key is a candidate of an active selector.
+func (v *view) selector(key api.Key) *activeSelector {
+	for i := range v.active {
+		if v.active[i].Candidate(key) {
+			return &v.active[i]
 		}
 	}
 	return nil
 }
 
-func (v *view) selected(r *journal.Record) (sources []api.Key, ok bool) {
-	if r != nil {
-		if selects := v.selection(r.Key); selects != nil {
-			return selects(r)
-		}
+func (v *view) selected(r *journal.Record) bool {
+	if r == nil {
+		return false
 	}
-	return nil, false
+	s := v.selector(r.Key)
+	return s != nil && s.selects(r)
 }
 
 // addRefs adds n to the reference count of each of r's sources. r may be nil or out of view.
@@ -120,8 +119,8 @@ func (v *view) addRefs(r *journal.Record, n int) error {
 }
 
 func (v *view) sources(r *journal.Record) ([]api.Key, error) {
-	if keys, ok := v.selected(r); ok {
-		return keys, nil
+	if v.selected(r) {
+		return v.selector(r.Key).Sources(r), nil
 	}
 	if !v.bound(r) {
 		return nil, nil
@@ -131,7 +130,7 @@ func (v *view) sources(r *journal.Record) ([]api.Key, error) {
 		return nil, err
 	}
 	// A selected ConfigMap must stay in view when the pod that mounts it is gone.
-	return slices.DeleteFunc(podrefs.SourcesOf(p), func(key api.Key) bool { return v.selection(key) != nil }), nil
+	return slices.DeleteFunc(podrefs.SourcesOf(p), func(key api.Key) bool { return v.selector(key) != nil }), nil
 }
 
 func (v *view) bound(r *journal.Record) bool {
@@ -140,8 +139,7 @@ func (v *view) bound(r *journal.Record) bool {
 
 // includes reports whether r is a pod of the node or a selected object.
 func (v *view) includes(r *journal.Record) bool {
-	_, selected := v.selected(r)
-	return selected || v.bound(r)
+	return v.selected(r) || v.bound(r)
 }
 
 // rewind undoes the effect of changes on the reference counts.

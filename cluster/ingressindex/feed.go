@@ -27,7 +27,7 @@ func FeedSelector() feed.Selector {
 		scopes = append(scopes, api.Key{Resource: resource})
 	}
 	return feed.Selector{
-		Scopes: scopes, ForNode: selectForNode,
+		Scopes: scopes, ForNode: selectForNode, Sources: sources,
 		Candidate: func(key api.Key) bool {
 			return slices.Contains(ingressapi.IndexResources, key.Resource) || gatewayapi.IsConfig(key)
 		},
@@ -37,7 +37,7 @@ func FeedSelector() feed.Selector {
 	}
 }
 
-func selectForNode(s *journal.State, node string, version uint32) feed.Selection {
+func selectForNode(s *journal.State, node string, version uint32) func(*journal.Record) bool {
 	if r, _ := s.Get(api.Key{Resource: "nodes", Name: node}); isDisabled(r) {
 		return nil
 	}
@@ -47,19 +47,25 @@ func selectForNode(s *journal.State, node string, version uint32) feed.Selection
 			classes[r.Key.Name] = o.(*networkingv1.IngressClass).Spec.Controller
 		}
 	}
-	return func(r *journal.Record) ([]api.Key, bool) {
-		switch o, _ := r.Object(); o := o.(type) {
-		case *networkingv1.IngressClass:
-			return nil, true
-		case *networkingv1.Ingress:
-			return ingressapi.Sources(o), classes.Serves(o)
-		case *api.Custom:
-			return ingressapi.DecodeMiddleware(o).Sources(), version > viewWithoutMiddlewares
-		case *corev1.ConfigMap:
-			return gatewaySources(o), true
+	return func(r *journal.Record) bool {
+		if r.Key.Resource != ingressapi.Ingresses {
+			return version > viewWithoutMiddlewares || !ingressapi.IsMiddleware(r.Key.Resource)
 		}
-		return nil, false
+		o, err := r.Object()
+		return err == nil && classes.Serves(o.(*networkingv1.Ingress))
 	}
+}
+
+func sources(r *journal.Record) []api.Key {
+	switch o, _ := r.Object(); o := o.(type) {
+	case *networkingv1.Ingress:
+		return ingressapi.Sources(o)
+	case *api.Custom:
+		return ingressapi.DecodeMiddleware(o).Sources()
+	case *corev1.ConfigMap:
+		return gatewaySources(o)
+	}
+	return nil
 }
 
 // gatewaySources returns a Gateway's Secrets, and the ACME challenges if it may need them. The
