@@ -20,7 +20,7 @@ func HTTPS() Explainer {
 func (q *inquiry) awaitsCertificate(o api.Object) bool {
 	switch o := o.(type) {
 	case *networkingv1.Ingress:
-		return slices.ContainsFunc(ingressapi.Certificates(o), func(c ingressapi.Certificate) bool {
+		return q.ingresses().Serves(o) && slices.ContainsFunc(ingressapi.Certificates(o), func(c ingressapi.Certificate) bool {
 			return ingressindex.AwaitsCertificate(q.hub, ingressapi.SecretKey(o, c.Secret)) && !ingressindex.DefaultCovers(q.hub, c)
 		})
 	case *api.Custom:

@@ -29,8 +29,7 @@ func Ingress() Explainer {
 }
 
 func (q *inquiry) ingressSuspects() func(api.Object) bool {
-	hub := q.hub
-	index := sync.OnceValue(func() *ingressapi.Index { return ingressindex.Build(hub) })
+	hub, index := q.hub, q.ingresses
 	proxyTrouble := sync.OnceValue(func() bool {
 		return slices.ContainsFunc(hub.List("nodes", ""), func(r *journal.Record) bool {
 			status := ingressapi.NodeStatusOf(reconcile.Object(r).(*corev1.Node))

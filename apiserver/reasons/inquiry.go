@@ -15,8 +15,10 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/apiserver/rights"
+	"github.com/troupe-sh/troupe/cluster/ingressindex"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -41,7 +43,8 @@ type inquiry struct {
 	now    time.Time
 	brief  bool // for a list: no logs, and fewer pods of each Service
 
-	skews func() map[api.Key]phrase.Text // see clockSkews
+	skews     func() map[api.Key]phrase.Text // see clockSkews
+	ingresses func() *ingressapi.Index
 
 	listsMu sync.Mutex
 	lists   map[api.Key][]*journal.Record
@@ -53,6 +56,7 @@ func (s *Server) inquire(ctx context.Context) *inquiry {
 		agents: &agents{deps: s.deps, open: map[string]Agent{}},
 		hub:    s.deps.Hub().Snapshot(), viewer: rights.Unrestricted(), now: time.Now(), lists: map[api.Key][]*journal.Record{},
 	}
+	q.ingresses = sync.OnceValue(func() *ingressapi.Index { return ingressindex.Build(q.hub) })
 	q.skews = sync.OnceValue(func() map[api.Key]phrase.Text { return s.deps.clockSkews(ctx) })
 	if s.deps.Viewer != nil {
 		q.viewer = s.deps.Viewer(ctx)
