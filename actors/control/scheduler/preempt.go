@@ -83,7 +83,7 @@ func (c preemptionCandidate) compare(other preemptionCandidate) int {
 	highest := func(c preemptionCandidate) int32 { return schedulingv1.PodPriority(c.victims[0]) }
 	sum := func(c preemptionCandidate) (n int64) {
 		for _, v := range c.victims {
-			n += int64(schedulingv1.PodPriority(v)) + 1<<31
+			n += int64(schedulingv1.PodPriority(v)) + 1<<31 // no victim counts as negative
 		}
 		return n
 	}

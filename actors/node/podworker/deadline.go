@@ -14,7 +14,7 @@ func (s *state) deadline() time.Time {
 		return time.Time{}
 	}
 	limit := time.Duration(*s.pod.Spec.ActiveDeadlineSeconds) * time.Second
-	return s.activeFor.Start(limit).Add(limit)
+	return s.activeFor.Start(limit).Add(limit) // a wrong wall clock does not shorten the limit
 }
 
 // armDeadline sets a timer if the deadline has changed.

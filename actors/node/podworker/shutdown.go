@@ -78,7 +78,7 @@ func (s *state) markShutdown(status *corev1.PodStatus, now time.Time) {
 	}
 }
 
-// justStopped reports once that the pod no longer delays the shutdown. A deleted pod does until
+// justStopped reports once that the pod no longer delays the shutdown. A deleted pod delays it until
 // its volumes are unmounted, because a CSI driver's pod may stop next.
 func (s *state) justStopped() bool {
 	if s.shutdown.deadline.IsZero() || s.shutdown.reported {

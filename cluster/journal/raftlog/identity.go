@@ -75,7 +75,7 @@ func (j *Journal) bootstrap(c *raft.Config) error {
 		return err
 	}
 	if exists {
-		if j.stable.getString(historyKey) == "" { // created by an old release, or its ballot was regenerated
+		if j.stable.getString(historyKey) == "" { // created by an old release, or its stable store was regenerated
 			return j.stable.Set([]byte(historyKey), []byte(uuid.NewString()))
 		}
 		return nil
@@ -119,7 +119,7 @@ func (j *Journal) localHandshake() handshake {
 	}
 }
 
-// checkHandshake returns an error if this server must reject the peer.
+// checkHandshake returns an error if this server must reject the peer. A new server adopts the peer's history ID.
 func (j *Journal) checkHandshake(from handshake) error {
 	if j.stable.writes.pending() > 2*j.stallTimeout() {
 		return errDiskStalled // connections would pile up on the stable store's lock
@@ -132,7 +132,7 @@ func (j *Journal) checkHandshake(from handshake) error {
 		return fmt.Errorf("this is server %s, not %s", own.From, from.To)
 	case from.Cluster != "" && own.Cluster != "" && from.Cluster != own.Cluster:
 		return fmt.Errorf("server %s belongs to cluster %q, but server %s belongs to %q", own.From, own.Cluster, from.From, from.Cluster)
-	case from.Voter && j.CatchingUp():
+	case from.Voter && j.CatchingUp(): // the peer must not count the vote of a server that has lost its log
 		return errCatchingUp
 	case from.History == own.History:
 		return j.admit(from.peer())
