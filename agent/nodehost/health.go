@@ -2,6 +2,7 @@ package nodehost
 
 import (
 	"context"
+	"time"
 
 	"github.com/troupe-sh/troupe/actors/node/heartbeat"
 	"github.com/troupe-sh/troupe/agent/config"
@@ -21,7 +22,21 @@ func (n *Node) hostHealth() func(context.Context) host.Health {
 	last, _, _ := o.Dirs().Read()
 	handlers, _ := config.Handlers(o.Runtimes)
 	monitor.NeedsRunc = last.PrivateContainerd && handlers["runc"] == ""
-	return monitor.Inspect
+	return func(ctx context.Context) host.Health {
+		h := monitor.Inspect(ctx)
+		h.Warnings = append(n.failedServices(), h.Warnings...)
+		return h
+	}
+}
+
+// failedServices warns of the host services whose immediate retry has failed too.
+func (n *Node) failedServices() (warnings []host.Warning) {
+	for _, s := range n.Agent.Host.Actors() {
+		if s.RetryAt.Sub(s.LastFailureAt) >= time.Second {
+			warnings = append(warnings, host.Warning{Reason: "HostServiceFailed", Message: s.Path + " has failed: " + s.LastFailure})
+		}
+	}
+	return warnings
 }
 
 // memberHealth returns the observations behind the faults that a node reports in its heartbeats.

@@ -117,7 +117,7 @@ func (k *kubeletPort) close() {
 
 func (k *kubeletPort) run(ctx context.Context) error {
 	if err := k.listen(ctx); err != nil {
-		return fmt.Errorf("cannot serve the kubelet API, so Prometheus and metrics-server cannot scrape this node: %w: free the port, or choose another with --kubelet-port", err)
+		return fmt.Errorf("%w, so Prometheus and metrics-server cannot scrape this node: free the port, or choose another with --kubelet-port", err)
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	for _, l := range k.listeners {
