@@ -159,7 +159,7 @@ func (s *state) ownsStatus(a assessment, want networkingv1.IngressLoadBalancerSt
 func eventMessage(text phrase.Text, namespace string) string {
 	parts := text.Parts()
 	for _, p := range parts {
-		if p.Fallback != "" && p.Namespace != namespace {
+		if p.Fallback != "" && p.Namespace != namespace && p.Resource != "nodes" { // the holder of a port stays
 			p.Text = p.Fallback
 		}
 	}
