@@ -10,7 +10,6 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-
 // certificatesActor explains a TLS Secret by the state of its certificate, which the events of the Ingress report too.
 const certificatesActor = "control/controllers/certificates"
 
