@@ -26,17 +26,17 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// API answers clients.
+// API is the API server of an agent.
 type API struct {
 	Store *storage.Store
 	REST  *apiserver.Server
 	GRPC  *agentapi.Server // more services may be added to it before it serves
 }
 
-// Server is for one listener.
+// Server returns a new HTTP server, for one listener.
 func (a *API) Server() *http.Server { return a.REST.Server(a.GRPC) }
 
-// API builds what answers clients from the replica as it is now.
+// API builds the API server on the current replica.
 func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 	was := past.New(past.Config{Store: a.History, Node: a.Node, Others: a.Histories})
 	c.Store = storage.New(storage.Config{Hub: a.Replica(), Commit: a.commit, Verify: a.Verify, Past: was.State, Services: a.Services})
@@ -97,8 +97,7 @@ func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 // Served returns the result of [Agent.API], which must have been called.
 func (a *Agent) Served() *API { return a.api }
 
-// Admit holds the pods of actors to the rules of the cluster's users, as the API does
-// those of clients. An agent that starts has them wait until it serves one.
+// Admit runs admission for the pods that actors create. It waits until the API server exists.
 func (a *Agent) Admit(ctx context.Context, changes []command.Change) (may, refused []command.Change, why []command.Result) {
 	select {
 	case <-a.serves:
@@ -115,10 +114,10 @@ func (a *Agent) trees() (trees []agentapi.Trees) {
 	return trees
 }
 
-// Asker asks the leader on behalf of clients.
+// Asker sends commits to the leader for callers that are not actors.
 func (a *Agent) Asker() storage.Asker { return storage.Asker{System: a.System, To: a.Registry} }
 
-// ready says why the agent does not serve yet.
+// ready is the check behind /readyz.
 func (a *Agent) ready() error {
 	if a.joined() {
 		if problem := a.Heartbeats.Problem(); problem != "" {
@@ -134,32 +133,32 @@ func (a *Agent) ready() error {
 	return nil
 }
 
-// judges are the services that judge themselves who asks; but for the last of them
-// they look at the connection, and know nothing of tokens.
-var judges = []string{messages.Cluster_ServiceDesc.ServiceName, messages.Feeds_ServiceDesc.ServiceName, messages.Objects_ServiceDesc.ServiceName}
+// selfAuthorizing are the gRPC services that authorize their own calls. Except for Objects, they use
+// only the connection's certificate, and no tokens.
+var selfAuthorizing = []string{messages.Cluster_ServiceDesc.ServiceName, messages.Feeds_ServiceDesc.ServiceName, messages.Objects_ServiceDesc.ServiceName}
 
-// ofAll are those that tell of the whole cluster, by service or by method. Of another
-// machine than a server its replica would give a part of the answer.
-var ofAll = []string{
+// clusterWide are the services and methods that describe the whole cluster. A worker node's replica
+// would give incomplete results.
+var clusterWide = []string{
 	messages.History_ServiceDesc.ServiceName, messages.Inspection_ServiceDesc.ServiceName,
 	strings.TrimPrefix(messages.Why_ListReasons_FullMethodName, "/"), strings.TrimPrefix(messages.Why_CheckConnection_FullMethodName, "/"),
 }
 
-// allow says why a call by gRPC is refused: what is not for everybody is for
-// administrators, and what is of this machine alone for root on it.
+// allow authorizes a gRPC call. By default it needs an administrator. Root on the unix socket can
+// also make the calls that concern only this node.
 func (a *API) allow(ctx context.Context, method string) error {
 	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
 	// This service authorizes the connection's user, so the impersonated one must pass the same test.
 	if as := apiserver.Impersonated(ctx); as != nil && service == messages.Cluster_ServiceDesc.ServiceName && !slices.Contains(as.GetGroups(), user.SystemPrivilegedGroup) {
 		return fmt.Errorf("user %q is not in the group %s", as.GetName(), user.SystemPrivilegedGroup)
 	}
-	if slices.Contains(judges, service) && (service == messages.Objects_ServiceDesc.ServiceName || !apiserver.ByToken(ctx)) {
+	if slices.Contains(selfAuthorizing, service) && (service == messages.Objects_ServiceDesc.ServiceName || !apiserver.ByToken(ctx)) {
 		return nil
 	}
 	if authorizedPerObject(ctx, method) {
 		return nil
 	}
-	whole := slices.Contains(ofAll, service) || slices.Contains(ofAll, strings.TrimPrefix(method, "/"))
+	whole := slices.Contains(clusterWide, service) || slices.Contains(clusterWide, strings.TrimPrefix(method, "/"))
 	if p, ok := peer.FromContext(ctx); ok && p.AuthInfo == nil && !apiserver.ByToken(ctx) && !whole { // by the unix socket
 		return nil
 	}

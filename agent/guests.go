@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/loopback"
 )
 
-// client is what guests of a term ask the API with, each as a service account.
+// client returns the API clients for the guests of a term, each with its own ServiceAccount.
 func (a *Agent) client(term journal.Epoch) func(context.Context, string) *rest.Config {
 	return func(life context.Context, account string) *rest.Config {
 		const namespace = "kube-system"
@@ -30,8 +30,7 @@ func (a *Agent) client(term journal.Epoch) func(context.Context, string) *rest.C
 
 type termKey struct{}
 
-// during answers requests, as the agent's API does once there is one, for as long as
-// life lasts. What they write is written in that term or not at all.
+// during serves the API until life ends, and waits for it to exist. Writes succeed only in term.
 func (a *Agent) during(life context.Context, term string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(context.WithValue(r.Context(), termKey{}, term))
@@ -49,8 +48,8 @@ func (a *Agent) during(life context.Context, term string) http.Handler {
 	})
 }
 
-// commit asks the leader for what a request writes. What belongs to a term is for the
-// registry of this machine alone, which knows whether that is over.
+// commit sends a request's write to the leader. A write that is bound to a term goes only to the
+// local registry, which knows whether the term has ended.
 func (a *Agent) commit(ctx context.Context, c *command.Commit) (*command.Committed, error) {
 	asker := a.Asker()
 	if term, ok := ctx.Value(termKey{}).(string); ok {

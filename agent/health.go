@@ -22,8 +22,7 @@ var (
 	handlingDesc = actorDesc("_handling_seconds", "How long messages took to handle.")
 )
 
-// health is that of all actors by their kind: it does not grow with the objects that
-// they are for.
+// health reports actor metrics by kind, so the number of series does not grow with the objects.
 type health func() []*supervise.Running
 
 // Describe implements [prometheus.Collector].
@@ -36,7 +35,7 @@ func (h health) Collect(to chan<- prometheus.Metric) {
 	}
 	for _, tree := range h() {
 		for _, k := range tree.Kinds() {
-			for _, state := range []supervise.State{supervise.Active, supervise.Failed} { // alerts ask for them, also where there are none
+			for _, state := range []supervise.State{supervise.Active, supervise.Failed} { // alerts need these series even at zero
 				put(actorsDesc, prometheus.GaugeValue, float64(k.Actors[state]), k.Path, strings.ToLower(string(state)))
 			}
 			put(mailboxDesc, prometheus.GaugeValue, float64(k.Mailbox), k.Path)
@@ -49,7 +48,7 @@ func (h health) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// histogram is h as Prometheus has them: each bucket counts those below it, too.
+// histogram converts h to Prometheus' cumulative buckets.
 func histogram(d *prometheus.Desc, h supervise.Histogram, labels ...string) prometheus.Metric {
 	buckets, all := map[float64]uint64{}, uint64(0)
 	for i, n := range h.Counts {

@@ -14,11 +14,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// askAgain is how often a pull is asked for that is not answered: the actor may
-// have forgotten it.
-const askAgain = 10 * time.Second
+// pullResend is the interval for repeating a pull request, which a restarted actor has lost.
+const pullResend = 10 * time.Second
 
-// announcing tells the node tree of images that were imported.
+// announcing notifies the node tree of imported images.
 type announcing struct {
 	container.Runtime
 	agent *Agent
@@ -44,13 +43,13 @@ func (a *Agent) ClusterImages(c clusterimages.Config) *clusterimages.Service {
 	return clusterimages.New(c)
 }
 
-// pull has the node tree pull an image, once for all who want it.
+// pull has the node tree pull an image. Concurrent requests share one pull.
 func (a *Agent) pull(ctx context.Context, name string, auth container.Auth, step func(container.Step)) (container.Image, error) {
 	return pullImage(ctx, a.System.Root, a.System.NewLocalPID(actors.ImagesPath), pod.PullImage{Name: name, Auth: auth}, step)
 }
 
-// pullImage has the actor at images pull an image, for one who is no actor. step is
-// told now and then how far it is. The pull goes on after ctx if others want it.
+// pullImage calls the images actor from outside the actors, and reports progress to step. The pull
+// continues after ctx ends if other callers wait for it.
 func pullImage(ctx context.Context, root *actor.RootContext, images *actor.PID, m pod.PullImage, step func(container.Step)) (container.Image, error) {
 	steps := make(chan container.Step, 1)
 	found := make(chan pod.ImageFound, 1)
@@ -59,7 +58,7 @@ func pullImage(ctx context.Context, root *actor.RootContext, images *actor.PID, 
 		case pod.ImageStep:
 			select {
 			case steps <- m.Step:
-			default: // the next one says more
+			default: // a later step supersedes it
 			}
 		case pod.ImageFound:
 			select {
@@ -74,7 +73,7 @@ func pullImage(ctx context.Context, root *actor.RootContext, images *actor.PID, 
 		}
 	}))
 	defer root.Stop(asker)
-	tick := time.NewTicker(askAgain)
+	tick := time.NewTicker(pullResend)
 	defer tick.Stop()
 	for {
 		root.RequestWithCustomSender(images, m, asker)

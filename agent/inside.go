@@ -16,9 +16,7 @@ const insideIdle = time.Minute
 
 const insideMost = 32 << 20 // bytes of one answer, as of the SDK
 
-// inside brings gRPC calls to the agent's own services without leaving the process:
-// answered, and passed on to other machines, like those of the command line. There
-// is no connection until somebody calls.
+// inside returns an in-process gRPC connection to the agent's own services. It connects at the first call.
 func inside(served func() http.Handler) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///this agent",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),

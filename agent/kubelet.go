@@ -8,8 +8,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// kubelet says of this machine's pods what dashboards made for Kubernetes ask its
-// agent for.
+// kubelet reports kubelet's counts of this node's pods and containers, for Kubernetes dashboards.
 type kubelet struct {
 	replica func() *journal.Hub
 	node    string
@@ -33,7 +32,7 @@ func (k kubelet) Collect(to chan<- prometheus.Metric) {
 		o, err := r.Object()
 		pod, ok := o.(*corev1.Pod)
 		if err != nil || !ok {
-			continue // whoever works with it says so
+			continue // its actors report an unreadable pod
 		}
 		if pod.Status.Phase == corev1.PodRunning {
 			pods++

@@ -14,8 +14,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/rights"
 )
 
-// terms are this machine's terms of leadership: each has a control tree of its
-// own, which begins when the one before has ended.
+// terms are this node's terms of leadership. Each has its own control tree, which starts after the
+// previous one has stopped.
 type terms struct {
 	deps     actors.ControlDeps
 	epoch    journal.Epoch        // of tree
@@ -24,7 +24,7 @@ type terms struct {
 	stopping bool                 // tree
 }
 
-// Lead runs the control tree whenever the journal says that this machine leads.
+// Lead runs the control tree whenever this node is the leader.
 func (a *Agent) Lead(d actors.ControlDeps) {
 	d.Shared, d.Journal = a.Shared, a.Journal
 	a.mu.Lock()
@@ -42,15 +42,14 @@ func (a *Agent) lead(l journal.Leadership) {
 	}
 }
 
-// Step goes on with what waits for a tree.
+// Step continues a change of leadership that was waiting for a tree. Only the simulation calls it.
 func (a *Agent) Step() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.turn()
 }
 
-// turn does what can be done now for the leadership to be as it was last heard. It
-// returns false if that takes a tree that has yet to start or to stop.
+// turn applies the pending changes of leadership. It returns false if a tree must first start or stop.
 func (a *Agent) turn() bool {
 	t := &a.terms
 	for {
@@ -66,7 +65,7 @@ func (a *Agent) turn() bool {
 			}
 			return false
 		case t.tree != nil:
-			if a.control.Load() == nil && closed(t.tree.Ready()) { // from then on the registry hears what it is sent
+			if a.control.Load() == nil && closed(t.tree.Ready()) { // the registry now receives messages
 				a.control.Store(t.tree)
 			}
 			return a.control.Load() != nil
@@ -113,7 +112,7 @@ func (a *Agent) AwaitControl(ctx context.Context) error {
 	}
 }
 
-// wait returns when turn can go on.
+// wait returns when turn can make progress.
 func (t *terms) wait() {
 	ready := t.tree.Ready()
 	if t.stopping {
@@ -134,12 +133,12 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-// leadership is who leads, for the actors between machines.
+// leadership returns the current leader, for the cluster tree.
 func (a *Agent) leadership() gate.Leadership {
 	return gate.Leadership{Leads: a.Leads(), Leader: a.Leader(), Epoch: a.Replica().Snapshot().Epoch()}
 }
 
-// authorize judges what another machine wants to write.
+// authorize checks another node's writes.
 func (a *Agent) authorize(who pki.Identity, changes ...command.Change) error {
 	replica, annotations := a.Replica(), slices.Concat(collect(a.Features, func(f Feature) []string { return f.NodeAnnotations })...)
 	for _, change := range changes {

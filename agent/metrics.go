@@ -12,8 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// metrics are the pages for Prometheus. What parts of the agent measure, they
-// register with a.Metrics themselves.
+// metrics returns the handlers for Prometheus. Other parts register their own collectors with a.Metrics.
 func (a *Agent) metrics(own agentapi.Deps, served version.Info) map[string]http.Handler {
 	a.Metrics.MustRegister(
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), replica(a.Replica), health(a.Running), kubelet{a.Replica, a.Node},
@@ -27,12 +26,12 @@ func (a *Agent) metrics(own agentapi.Deps, served version.Info) map[string]http.
 	})
 }
 
-// fact is what its labels say.
+// fact returns an info metric: a constant 1 with labels.
 func fact(name, help string, labels prometheus.Labels) prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 { return 1 })
 }
 
-// replica is what this machine has of the journal.
+// replica reports the metrics of this node's replica.
 type replica func() *journal.Hub
 
 var (

@@ -14,24 +14,24 @@ import (
 
 const usageWait = 10 * time.Second
 
-// Usage is what this machine and its pods use, as the node tree says.
+// Usage returns the current resource usage of this node and its pods.
 func (a *Agent) Usage(ctx context.Context) (*pod.Usage, error) {
 	u, err := ask[pod.UsageOf](ctx, a, actors.UsagePath, pod.AskUsage{})
 	return u.Usage, errors.Join(err, u.Err)
 }
 
-// UsagePast is what one of this machine's pods has used, or without a UID the machine.
+// UsagePast returns a local pod's usage history, or the node's if uid is empty.
 func (a *Agent) UsagePast(ctx context.Context, uid types.UID) (*pod.UsagePast, error) {
 	return ask[*pod.UsagePast](ctx, a, actors.UsagePath, pod.AskUsagePast{Pod: uid})
 }
 
-// Connections are how many are opened to services by way of this machine.
+// Connections returns the rates of new connections to Services through this node.
 func (a *Agent) Connections(ctx context.Context, services []string) (map[string]netproxy.Rate, error) {
 	c, err := ask[netproxy.Connections](ctx, a, actors.ProxyPath, netproxy.AskConnections{Services: services})
 	return c.Of, errors.Join(err, c.Err)
 }
 
-// ask asks an actor of this machine's.
+// ask sends a request to a local actor and waits for the reply.
 func ask[A any](ctx context.Context, a *Agent, path string, question any) (answer A, err error) {
 	wait := usageWait
 	if deadline, ok := ctx.Deadline(); ok {

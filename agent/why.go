@@ -21,13 +21,12 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// whyWait is how long an actor has to say what it waits for: one that is at work
-// answers within milliseconds.
+// whyWait is the timeout for an actor's explanation. A healthy actor responds within milliseconds.
 const whyWait = 2 * time.Second
 
-// Why asks the actor at path what it waits for, about one of those that it looks
-// after. An actor that cannot answer is an answer as well. Nil: it has no opinion.
-// The error is [supervise.ErrUnknown] where no actor stands at that path.
+// Why asks the actor at path to explain an object; the result is nil if it has nothing to report.
+// If the actor has failed or does not respond, the reason says so. The error is
+// [supervise.ErrUnknown] if there is no such actor.
 func (a *Agent) Why(ctx context.Context, path string, about api.Key) (*messages.Reason, error) {
 	if halted, err := a.halted(path); halted != nil || err != nil {
 		return halted, err
@@ -59,8 +58,7 @@ func (a *Agent) Why(ctx context.Context, path string, about api.Key) (*messages.
 	return told.Reason, nil
 }
 
-// reasons are whom answers to what objects wait for come from; others is nil on a
-// machine that is in no cluster.
+// reasons returns the sources of explanations. others is nil on a single node.
 func (a *Agent) reasons(others *agentapi.Relay) reasons.Deps {
 	d := reasons.Deps{Node: a.Node, Hub: a.Replica, Leader: a.leaderNode, Actor: a.Why, InTurn: a.Stepped}
 	d.Explainers = collect(a.Features, func(f Feature) reasons.Explainer { return f.Explainer })
@@ -73,14 +71,13 @@ func (a *Agent) reasons(others *agentapi.Relay) reasons.Deps {
 	return d
 }
 
-// other is another machine's agent.
+// other is a connection to another node's agent.
 type other struct {
 	messages.WhyClient
 	io.Closer
 }
 
-// WhyObject says what an object waits for, as clients are told, of agents that run in
-// this process: a itself and those beside it, by their nodes.
+// WhyObject explains an object in tests whose agents, a and besides, all run in this process.
 func (a *Agent) WhyObject(ctx context.Context, key api.Key, besides ...*Agent) *messages.Reason {
 	d := a.reasons(nil)
 	d.Agent = func(node string) (reasons.Agent, error) {
@@ -105,7 +102,7 @@ func (b beside) AskActor(ctx context.Context, m *messages.AskActor, _ ...grpc.Ca
 // Close implements io.Closer.
 func (beside) Close() error { return nil }
 
-// leaderNode is the machine on which the control tree runs; "" while none leads.
+// leaderNode returns the leader's name; "" if there is none.
 func (a *Agent) leaderNode() string {
 	switch {
 	case a.Leads():
@@ -126,7 +123,7 @@ func (a *Agent) status(path string) (s supervise.Status, ok bool) {
 	return s, false
 }
 
-// halted is why an actor, or one above it, can say nothing itself.
+// halted returns a reason if the actor at path, or one of its supervisors, is not running.
 func (a *Agent) halted(path string) (*messages.Reason, error) {
 	_, there := a.status(path)
 	for at := path; at != ""; at = at[:max(strings.LastIndexByte(at, '/'), 0)] {
