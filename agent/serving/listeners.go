@@ -2,8 +2,10 @@ package serving
 
 import (
 	"context"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 
 	"golang.org/x/net/netutil"
@@ -69,7 +71,8 @@ func (s *Server) Services(socket *net.UnixListener) []lifecycle.Service {
 		ports = map[string]netip.AddrPort{"loopback": s.Settings.WithPort(settings.Loopback)}
 	}
 	all := s.Credentials.Services(s.join)
-	for name, at := range ports {
+	for _, name := range slices.Sorted(maps.Keys(ports)) {
+		at := ports[name]
 		all = append(all, lifecycle.Service{Name: "api-" + name, Purpose: "serves the API at " + at.String(), Run: func(ctx context.Context) error {
 			return s.Listeners.Serve(ctx, at)
 		}})
