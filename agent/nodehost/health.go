@@ -33,7 +33,7 @@ func (n *Node) hostHealth() func(context.Context) host.Health {
 func (n *Node) failedServices() (warnings []host.Warning) {
 	for _, s := range n.Agent.Host.Actors() {
 		if s.RetryAt.Sub(s.LastFailureAt) >= time.Second {
-			warnings = append(warnings, host.Warning{Reason: "HostServiceFailed", Message: s.Path + " has failed: " + s.LastFailure})
+			warnings = append(warnings, host.Warning{Reason: "HostServiceFailed", Message: s.Path + " has failed: " + s.LastFailure, Repeat: true})
 		}
 	}
 	return warnings

@@ -7,4 +7,7 @@ type Health struct {
 }
 
 // Warning is a problem that is reported as an Event of the Node.
-type Warning struct{ Reason, Message string }
+type Warning struct {
+	Reason, Message string
+	Repeat          bool // the Event is repeated while the problem lasts
+}

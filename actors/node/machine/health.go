@@ -12,6 +12,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
+// repeatInterval is half of the time for which "troupe why" shows a warning of a Ready node.
+const repeatInterval = 5 * time.Minute
+
 // inspected takes the host's health. A problem is logged when it appears, and a warning is
 // also queued for an Event then.
 func (m *machine) inspected(h host.Health) {
@@ -20,9 +23,15 @@ func (m *machine) inspected(h host.Health) {
 			m.config.Log.Error("the node is not Ready", slog.String("cause", b))
 		}
 	}
+	due := m.work.Now().Sub(m.repeated) >= repeatInterval
+	if due {
+		m.repeated = m.work.Now()
+	}
 	for _, w := range h.Warnings {
 		if !slices.Contains(m.state.health.Warnings, w) {
 			m.config.Log.Warn("found a problem on the host", slog.String("reason", w.Reason), slog.String("problem", w.Message))
+			m.state.warn(w)
+		} else if w.Repeat && due {
 			m.state.warn(w)
 		}
 	}

@@ -57,7 +57,8 @@ type machine struct {
 	reported    time.Time // when the status was last written
 	removed     bool      // from its cluster, and that was said
 
-	warningsSent int // how many of state.warnings are in the pending commit
+	warningsSent int       // how many of state.warnings are in the pending commit
+	repeated     time.Time // when lasting warnings were last repeated
 }
 
 // What the actor tells itself.

@@ -42,6 +42,7 @@ type world struct {
 	wake    func()
 
 	reserved func(context.Context) (api.Reserved, error)
+	inspect  func(context.Context) host.Health
 }
 
 // set changes what the world is.
@@ -161,7 +162,7 @@ func runAs(t *testing.T, w *world, joined bool, body func(w *world)) {
 	var kit *actortest.Kit
 	producer := func() actor.Actor {
 		return machine.New(machine.Config{
-			Joined: joined, Reserved: w.reserved,
+			Joined: joined, Reserved: w.reserved, Inspect: w.inspect,
 			Kernel: mailbox.Real(), Log: kit.Log(), Node: "n1", Feed: w, Runtime: w.runtime, Host: w, Version: "v1", MaxPods: 50,
 			Registry: func() *actor.PID { return kit.PID("control/registry") }, Routes: func() *actor.PID { return kit.PID("node/routes") }, Labels: map[string]string{"zone": "a"},
 			Taints: []corev1.Taint{{Key: "k", Effect: corev1.TaintEffectNoSchedule}}, ClusterCIDR: netip.MustParsePrefix("10.1.0.0/16"),
@@ -172,6 +173,25 @@ func runAs(t *testing.T, w *world, joined bool, body func(w *world)) {
 		k.Play("control/registry", w.registry)
 		k.Play("node/routes", func(actor.Context) {})
 		body(w)
+	})
+}
+
+func TestAWarningIsRepeatedOnRequestWhileItLasts(t *testing.T) {
+	w, warnings := newWorld(), []host.Warning{{Reason: "Once"}, {Reason: "Lasting", Repeat: true}}
+	w.inspect = func(context.Context) (h host.Health) {
+		w.set(func() { h.Warnings = warnings })
+		return h
+	}
+	runAs(t, w, false, func(w *world) {
+		w.Start()
+		w.Advance(12 * time.Minute)
+		w.set(func() { warnings = nil })
+		w.Advance(12 * time.Minute)
+		w.set(func() {
+			if all := strings.Join(w.events, " "); strings.Count(all, "Once") != 1 || strings.Count(all, "Lasting") != 3 {
+				t.Errorf("events: %s", all)
+			}
+		})
 	})
 }
 
