@@ -107,7 +107,9 @@ require (
 )
 
 require (
+	github.com/containernetworking/cni v1.3.0
 	github.com/mdlayher/genetlink v1.3.2 // indirect
+	github.com/mdlayher/ndp v1.1.0
 	golang.zx2c4.com/wintun v0.0.0-20230126152724-0fa3db229ce2 // indirect
 )
 

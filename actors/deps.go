@@ -24,7 +24,6 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/clock"
 	"github.com/troupe-sh/troupe/actors/node/containerworker"
 	"github.com/troupe-sh/troupe/actors/node/eviction"
-	"github.com/troupe-sh/troupe/actors/node/firewall"
 	"github.com/troupe-sh/troupe/actors/node/heartbeat"
 	"github.com/troupe-sh/troupe/actors/node/history"
 	"github.com/troupe-sh/troupe/actors/node/imagecopies"
@@ -32,25 +31,20 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/machine"
 	"github.com/troupe-sh/troupe/actors/node/pods"
 	"github.com/troupe-sh/troupe/actors/node/podworker"
-	"github.com/troupe-sh/troupe/actors/node/policies"
 	"github.com/troupe-sh/troupe/actors/node/probe"
-	"github.com/troupe-sh/troupe/actors/node/proxy"
 	"github.com/troupe-sh/troupe/actors/node/resolver"
-	"github.com/troupe-sh/troupe/actors/node/routes"
-	"github.com/troupe-sh/troupe/actors/node/servicerules"
 	"github.com/troupe-sh/troupe/actors/node/snapshots"
 	"github.com/troupe-sh/troupe/actors/node/usage"
 	"github.com/troupe-sh/troupe/actors/node/volumes"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/cluster/pki"
-	"github.com/troupe-sh/troupe/dns/zone"
 	"github.com/troupe-sh/troupe/netproxy"
-	"github.com/troupe-sh/troupe/netproxy/ruleset"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/host"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -97,10 +91,18 @@ type Network struct {
 	NodeBits int          // the prefix length of a node's pod CIDR; 0: 24
 	Services api.ServiceRange
 	Domain   string // of the cluster DNS
+	clusternet.Options
+}
+
+// Mapping derives the IPv6 addresses of the built-in pod network.
+func (n Network) Mapping() clusternet.Mapping {
+	return clusternet.Mapping{Pods4: n.Pods, Pods6: n.Pods6}
 }
 
 // Ranges are the addresses that the cluster allocates.
-func (n Network) Ranges() api.Ranges { return api.Ranges{Pods: n.Pods, Services: n.Services.Prefix} }
+func (n Network) Ranges() api.Ranges {
+	return api.Ranges{Pods: n.Pods, Services: n.Services.Prefix, Pods6: n.Pods6, Services6: n.Services6}
+}
 
 // ControlDeps holds the dependencies of the control tree.
 type ControlDeps struct {
@@ -137,7 +139,7 @@ func (d ControlDeps) guests() guests.Config {
 
 func (d ControlDeps) registry() registry.Config {
 	return registry.Config{
-		Journal: d.Journal, Epoch: d.Epoch, Node: d.Node, Seal: d.Seal, PodCIDR: d.Pods, NodeBits: d.NodeBits, Services: d.Services, Kernel: d.Kernel,
+		Journal: d.Journal, Epoch: d.Epoch, Node: d.Node, Seal: d.Seal, PodCIDR: d.Pods, PodCIDR6: d.Pods6, NodeBits: d.NodeBits, Services: d.Services, Kernel: d.Kernel,
 	}
 }
 
@@ -194,16 +196,21 @@ type MachineDeps struct {
 
 	// The network.
 	Public             netip.Addr            // the address at which others reach the node
+	Public6            netip.Addr            // its IPv6 address; invalid if it has none, or the cluster is not dual-stack
 	Private            netip.Addr            // the host's own address, behind NAT
 	MeshAddress        netip.Addr            // invalid unless other nodes reach the agent through WireGuard
 	Table              netproxy.Table        // for Services
+	Table6             netproxy.Table        // the same for IPv6; nil unless the cluster is dual-stack
 	Checks             netproxy.HealthChecks // of load balancers
 	Filter             netproxy.Filter       // for NetworkPolicies
+	Filter6            netproxy.Filter       // the same for IPv6; nil unless the cluster is dual-stack
 	Routes             netproxy.Routes       // to the pods of other nodes
 	Firewalls          netproxy.Firewalls    // of the host
 	DNS                resolver.DNS
 	DNSListener        netip.AddrPort // invalid: port 53 is not translated
 	LocalhostNodePorts bool
+	NoServiceRules     bool // another program forwards the traffic of Services
+	NoNetworkPolicies  bool // another program enforces NetworkPolicies
 
 	// Only servers have these.
 	History          history.Store
@@ -258,38 +265,6 @@ func (d MachineDeps) eviction() eviction.Config {
 	}
 }
 
-func (d MachineDeps) machine() machine.Config {
-	return machine.Config{
-		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime, Host: d.Host,
-		Version: d.Version, MaxPods: d.MaxPods, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
-		KubeletPort: d.KubeletPort, Inspect: d.Inspect, Heartbeats: d.Heartbeats,
-		Labels: d.Labels, Registration: d.Registration, Gates: d.Gates, MeshAddress: d.MeshAddress,
-		Routes: d.PID(routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices, Reserved: d.Reserved,
-	}
-}
-
-// ruleLag is how long another node can take to receive a commit and update its Service rules.
-const ruleLag = 250 * time.Millisecond
-
-func (d MachineDeps) proxy() proxy.Config {
-	c := proxy.Config{
-		Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Table: d.Table, Checks: d.Checks,
-		Env: ruleset.Env{
-			Node: d.Node, ServiceCIDR: d.Services.Prefix, ClusterCIDR: d.Pods, Agents: api.AgentPorts(d.Annotations[api.AddressAnnotation]),
-			Public: d.Public, Private: d.Private, DNS: d.DNSListener, Localhost: d.LocalhostNodePorts,
-		},
-		Service: servicerules.New(d.Node),
-	}
-	if d.Joined {
-		c.Others = ruleLag
-	}
-	return c
-}
-
-func (d MachineDeps) policies() policies.Config {
-	return policies.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Feed: d.Feed, Runtime: d.Runtime, Filter: d.Filter}
-}
-
 func (d MachineDeps) history() history.Config {
 	return history.Config{Kernel: d.Kernel, Hub: d.Hub, Store: d.History}
 }
@@ -300,49 +275,6 @@ func (d MachineDeps) snapshots() snapshots.Config {
 
 func (d MachineDeps) heartbeat() heartbeat.Config {
 	return heartbeat.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Leader: d.Liveness, Registry: d.Registry, Lease: d.Lease, Local: d.Heartbeats, Health: d.Health}
-}
-
-func (d MachineDeps) routes() routes.Config {
-	return routes.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Feed: d.Feed, Routes: d.Routes, Machine: d.PID(MachinePath)}
-}
-
-func (d MachineDeps) firewall() firewall.Config {
-	return firewall.Config{
-		Kernel: d.Kernel, Log: d.Log, Firewalls: d.Firewalls, Feed: d.Feed, Machine: d.PID(MachinePath),
-		Passage: netproxy.Passage{Pods: d.Pods, DNS: d.Machine.ClusterDNS},
-	}
-}
-
-func (d MachineDeps) workers(worker actor.Producer) pods.Config {
-	return pods.Config{
-		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Volumes: d.PID(volumesPath),
-		Feed: d.Feed, Runtime: d.Runtime, Disk: d.Disk, Worker: worker, Confinement: d.Machine.Confinement,
-	}
-}
-
-func (d MachineDeps) podWorker(container, probe actor.Producer) podworker.Config {
-	return podworker.Config{
-		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Volumes: d.PID(volumesPath), Proxy: d.PID(ProxyPath),
-		Policies: d.PID(policiesPath), Container: container, Probe: probe, Machine: d.Machine,
-		Ingress: d.Hooks.Drain, CheckPorts: d.Hooks.CheckPorts,
-	}
-}
-
-func (d MachineDeps) containerWorker() containerworker.Config {
-	return containerworker.Config{
-		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Hooks: d.Probes, Images: d.PID(ImagesPath),
-		Machine: d.Machine, Backoff: d.Backoff,
-	}
-}
-
-func (d MachineDeps) probe() probe.Config {
-	return probe.Config{Kernel: d.Kernel, Port: d.Probes}
-}
-
-func (d MachineDeps) resolver() resolver.Config {
-	return resolver.Config{Feed: d.Feed, DNS: d.DNS, Zone: zone.Options{
-		Domain: d.Machine.ClusterDomain, Server: d.Machine.ClusterDNS, Own: []netip.Prefix{d.Services.Prefix, d.Pods},
-	}}
 }
 
 // BetweenDeps holds the dependencies of the cluster tree.

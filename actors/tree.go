@@ -76,7 +76,7 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 	shell := d.Reconciler()
 	forecast := scheduler.NewForecast(hub)
 	controllers := []supervise.Node{
-		supervise.Leaf("initial", "creates the default namespaces, RBAC roles and PriorityClasses", reconcile.New(shell, initial.New(hub, d.Services.Prefix), "namespaces")),
+		supervise.Leaf("initial", "creates the default namespaces, RBAC roles and PriorityClasses", reconcile.New(shell, initial.New(hub, d.Services.Prefix, d.Services.Prefix6), "namespaces")),
 		supervise.Leaf("apiservice", "maintains the kubernetes Service, through which pods reach the API", reconcile.New(shell, apiservice.New(hub, d.Services, d.API), apiservice.Resources...)),
 		supervise.Leaf("scheduler", "assigns pending pods to nodes", reconcile.New(shell, scheduler.New(hub, d.Node), scheduler.Resources...)),
 		supervise.Leaf("rebalancer", "moves pods to less loaded nodes, on request or automatically", reconcile.New(shell, rebalance.New(hub, scheduler.Planner(hub), d.Evict), api.ConfigMaps)),

@@ -44,7 +44,7 @@ func (a *Agent) API(c apiserver.Config, own agentapi.Deps) (*API, error) {
 	was := past.New(past.Config{Store: a.History, Node: a.Node, Others: a.Histories})
 	c.Store = storage.New(storage.Config{Hub: a.Replica(), Commit: a.commit, Verify: a.Verify, Past: was.State, Services: a.Services})
 	c.Ready, c.Done, c.Log, c.Spans, own.Spans = a.ready, a.done, a.Log, a.Spans, a.Spans
-	c.ExternalIPs.Ranges = a.Ranges()
+	c.Network, c.ExternalIPs.Ranges = a.Options, a.Ranges()
 	c.DeletedPods.Last = was.DeletedPod
 	for _, f := range a.Features {
 		if f.Admission != nil {

@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"hash/fnv"
 	"net/netip"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // The default range of node ports, as in Kubernetes.
@@ -20,16 +23,23 @@ const (
 	NodePortLast  = 32767
 )
 
-// AnyClusterIP is what a service is written with whose address may be any that
-// is free: the registry, which alone knows, puts one in. No client can ask for
-// it, since it is in no range.
-const AnyClusterIP = "0.0.0.0"
+// AnyClusterIP and AnyClusterIP6 ask the registry for any free cluster IP of their family. No client
+// can request them, because they are in no range.
+const (
+	AnyClusterIP  = "0.0.0.0"
+	AnyClusterIP6 = "::"
+)
 
-// ServiceRange is what services are given their addresses of: an IPv4 prefix
-// of /12 to /28.
+// ServiceRange holds the ranges from which Services get their cluster IPs and node ports.
 type ServiceRange struct {
-	netip.Prefix
-	NodePorts PortRange
+	netip.Prefix // IPv4, a /12 to a /28
+	NodePorts    PortRange
+	Prefix6      netip.Prefix // a /108 to a /124; invalid unless the cluster is dual-stack
+}
+
+// Of returns the range of one family, as the Prefix on which the methods of the result work.
+func (r ServiceRange) Of(f clusternet.Family) ServiceRange {
+	return ServiceRange{Prefix: clusternet.Select(f, r.Prefix, r.Prefix6), NodePorts: r.NodePorts}
 }
 
 // APIService is the service by which pods find the API.
@@ -45,17 +55,21 @@ func (r ServiceRange) API() netip.Addr { return r.nth(1) }
 func (r ServiceRange) DNS() netip.Addr { return r.nth(10) }
 
 func (r ServiceRange) nth(n uint32) netip.Addr {
-	base := r.Masked().Addr().As4()
-	var a [4]byte
-	binary.BigEndian.PutUint32(a[:], binary.BigEndian.Uint32(base[:])+n)
-	return netip.AddrFrom4(a)
+	bytes := r.Masked().Addr().AsSlice()
+	low := bytes[len(bytes)-4:]
+	binary.BigEndian.PutUint32(low, binary.BigEndian.Uint32(low)+n)
+	a, _ := netip.AddrFromSlice(bytes)
+	return a
 }
 
-// size is how many addresses there are, without the first and the last.
-func (r ServiceRange) size() uint32 { return 1<<(32-r.Bits()) - 2 }
+// size is the number of addresses, without the first and the last.
+func (r ServiceRange) size() uint32 { return 1<<(r.Addr().BitLen()-r.Bits()) - 2 }
 
-// Check tells why a service may not have an address, whoever else has it.
+// Check returns an error if no Service can have the address, even if it is free.
 func (r ServiceRange) Check(a netip.Addr) error {
+	if a.Is6() && r.Prefix6.IsValid() {
+		r = r.Of(clusternet.IPv6)
+	}
 	switch {
 	case !r.Contains(a) || a == r.nth(0) || a == r.nth(r.size()+1):
 		return fmt.Errorf("the provided IP (%s) is not in the valid range. The range of valid IPs is %s", a, r.Masked())
@@ -65,16 +79,25 @@ func (r ServiceRange) Check(a netip.Addr) error {
 	return nil
 }
 
-// AddressTerm is the index term of a service's address.
-func AddressTerm(a string) string { return "clusterip=" + a }
+// AddressTerm is the index term of a cluster IP. All spellings of an IPv6 address have the same one.
+func AddressTerm(a string) string {
+	if strings.Contains(a, ":") {
+		if parsed, err := netip.ParseAddr(a); err == nil {
+			a = parsed.String()
+		}
+	}
+	return "clusterip=" + a
+}
 
 // NodePortTerm is the term of a port on every machine.
 func NodePortTerm(port int32) string { return fmt.Sprintf("nodeport=%d", port) }
 
 // ServiceTerms are the index terms of all that a service has alone.
 func ServiceTerms(s *corev1.Service) (terms []string) {
-	if a := s.Spec.ClusterIP; a != "" && a != corev1.ClusterIPNone {
-		terms = append(terms, AddressTerm(a))
+	for _, a := range clusterIPs(s) {
+		if a != "" && a != corev1.ClusterIPNone {
+			terms = append(terms, AddressTerm(a))
+		}
 	}
 	seen := map[int32]bool{0: true}
 	for _, p := range nodePorts(s) {
@@ -84,6 +107,15 @@ func ServiceTerms(s *corev1.Service) (terms []string) {
 		}
 	}
 	return terms
+}
+
+// clusterIPs returns a new slice with a Service's primary cluster IP, which can be empty, and its secondary one.
+func clusterIPs(s *corev1.Service) []string {
+	all := []string{s.Spec.ClusterIP}
+	if len(s.Spec.ClusterIPs) > 1 {
+		all = append(all, s.Spec.ClusterIPs[1:]...)
+	}
+	return all
 }
 
 // OutsideTerms are the index terms of where clients from outside look for a
@@ -122,29 +154,33 @@ func nodePorts(s *corev1.Service) (ports []int32) {
 	return append(ports, s.Spec.HealthCheckNodePort)
 }
 
-// Reallocate assigns the cluster IP and node ports that a Service leaves open, and checks
-// those that it requests. taken reports whether another Service has an index term; free is
-// [ServiceRange.Free], or a shortcut if the range is known to be full. The choice depends
-// on the Service's UID and on what is free. The lower part of each range, which Kubernetes
-// reserves for explicit requests, is used last.
-//
-// The Service replaces old, which may be nil. It keeps the node ports of old, even
-// if the range no longer has them.
-func (r ServiceRange) Reallocate(s, old *corev1.Service, taken func(term string) bool, free func(seed uint64) (netip.Addr, bool)) error {
-	seed := fnv.New64a()
-	_, _ = seed.Write([]byte(s.UID))
-	var errs field.ErrorList
-	spec := field.NewPath("spec")
-	switch a := s.Spec.ClusterIP; {
-	case s.Spec.Type == corev1.ServiceTypeExternalName, a == corev1.ClusterIPNone:
-	case a == "", a == AnyClusterIP:
-		address, ok := free(seed.Sum64())
-		if !ok {
-			return apierrors.NewInvalid(KindOf(s).GroupKind(), s.Name, field.ErrorList{field.Invalid(spec.Child("clusterIPs"), a,
-				fmt.Sprintf("failed to allocate IP: every address of the service range %s is taken; delete unused Services, or make them headless", r.Masked()))})
+// FreeAddress returns a cluster IP of a family that no Service has.
+type FreeAddress func(f clusternet.Family, seed uint64) (netip.Addr, bool)
+
+// allocateClusterIPs replaces the requests for any cluster IP in s, and checks the other addresses.
+func (r ServiceRange) allocateClusterIPs(s *corev1.Service, seed uint64, taken func(term string) bool, free FreeAddress) (errs field.ErrorList) {
+	if s.Spec.Type == corev1.ServiceTypeExternalName || s.Spec.ClusterIP == corev1.ClusterIPNone {
+		return nil
+	}
+	path, all := field.NewPath("spec", "clusterIPs"), clusterIPs(s)
+	for i, a := range all {
+		if a == "" || a == AnyClusterIP || a == AnyClusterIP6 {
+			family := clusternet.IPv4
+			if a == AnyClusterIP6 {
+				family = clusternet.IPv6
+			}
+			if !r.Of(family).IsValid() {
+				return field.ErrorList{field.Invalid(path, a, "failed to allocate IP: the leader has no IPv6 Service range yet; try again when all servers have restarted")}
+			}
+			address, ok := free(family, seed)
+			if !ok {
+				return field.ErrorList{field.Invalid(path, a,
+					fmt.Sprintf("failed to allocate IP: every address of the service range %s is taken; delete unused Services, or make them headless", r.Of(family).Masked()))}
+			}
+			all[i] = address.String()
+			s.Spec.ClusterIP, s.Spec.ClusterIPs = all[0], all
+			continue
 		}
-		s.Spec.ClusterIP, s.Spec.ClusterIPs = address.String(), []string{address.String()}
-	default:
 		address, err := netip.ParseAddr(a)
 		if err == nil && (address != r.DNS() || s.Namespace != DNSService.Namespace || s.Name != DNSService.Name) {
 			err = r.Check(address)
@@ -153,9 +189,25 @@ func (r ServiceRange) Reallocate(s, old *corev1.Service, taken func(term string)
 			err = errAddressTaken
 		}
 		if err != nil {
-			errs = append(errs, field.Invalid(spec.Child("clusterIPs"), s.Spec.ClusterIPs, fmt.Sprintf("failed to allocate IP %s: %v", a, err)))
+			errs = append(errs, field.Invalid(path, s.Spec.ClusterIPs, fmt.Sprintf("failed to allocate IP %s: %v", a, err)))
 		}
 	}
+	return errs
+}
+
+// Reallocate assigns the cluster IPs and node ports that a Service leaves open, and checks
+// those that it requests. taken reports whether another Service has an index term; free is
+// [ServiceRange.Free] of a family, or a shortcut if its range is known to be full. The choice depends
+// on the Service's UID and on what is free. The lower part of each range, which Kubernetes
+// reserves for explicit requests, is used last.
+//
+// The Service replaces old, which may be nil. It keeps the node ports of old, even
+// if the range no longer has them.
+func (r ServiceRange) Reallocate(s, old *corev1.Service, taken func(term string) bool, free FreeAddress) error {
+	seed := fnv.New64a()
+	_, _ = seed.Write([]byte(s.UID))
+	errs := r.allocateClusterIPs(s, seed.Sum64(), taken, free)
+	spec := field.NewPath("spec")
 	used := map[int32]bool{} // by this service
 	for _, p := range nodePorts(s) {
 		used[p] = true

@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // pool gives services their addresses and ports, and remembers who has what.
@@ -28,7 +29,7 @@ func newPool(cidr string) *pool {
 
 func (p *pool) give(s *corev1.Service) error {
 	taken := func(term string) bool { p.asked++; u, ok := p.held[term]; return ok && u != s.UID }
-	err := p.Reallocate(s, nil, taken, func(seed uint64) (netip.Addr, bool) { return p.Free(seed, taken) })
+	err := p.Reallocate(s, nil, taken, func(f clusternet.Family, seed uint64) (netip.Addr, bool) { return p.Of(f).Free(seed, taken) })
 	if err == nil {
 		for _, term := range api.ServiceTerms(s) {
 			p.held[term] = s.UID

@@ -23,7 +23,7 @@ func cniWarnings(spec *corev1.PodSpec) []string {
 		}
 		for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
 			if slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly }) {
-				return []string{fmt.Sprintf("spec.template.spec.volumes[%d].hostPath: Troupe never calls CNI plugins that are installed in %s: the pod network and NetworkPolicies are built in", i, v.HostPath.Path)}
+				return []string{fmt.Sprintf("spec.template.spec.volumes[%d].hostPath: installing a CNI plugin in %s does not replace the built-in pod network and NetworkPolicies: that needs a cluster with --pod-network cni", i, v.HostPath.Path)}
 			}
 		}
 	}

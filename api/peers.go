@@ -5,19 +5,23 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // NetworkPolicies is their resource.
 const NetworkPolicies = "networkpolicies.networking.k8s.io"
 
-// PeerAddress is the address by which network policies know a pod; invalid if it has
-// none of its own. That of a pod that has ended may be another's by now.
-func PeerAddress(p *corev1.Pod) netip.Addr {
-	addr, err := netip.ParseAddr(p.Status.PodIP)
-	if err != nil || !addr.Is4() || p.Spec.HostNetwork || Ended(p.Status.Phase) {
+// PeerAddress is [PeerAddressOf] for IPv4, which every pod on the pod network has.
+func PeerAddress(p *corev1.Pod) netip.Addr { return PeerAddressOf(clusternet.IPv4, p) }
+
+// PeerAddressOf returns the address of a family by which NetworkPolicies know a pod. It is invalid for
+// a pod on the host's network, and for a terminated pod, whose address another pod may have by now.
+func PeerAddressOf(f clusternet.Family, p *corev1.Pod) netip.Addr {
+	if p.Spec.HostNetwork || Ended(p.Status.Phase) {
 		return netip.Addr{}
 	}
-	return addr
+	return f.PodIP(&p.Status)
 }
 
 // NamedPorts are those of a pod's containers, then of its sidecars.

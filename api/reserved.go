@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // ReservedAnnotation of a Node holds its [Reserved] endpoints as JSON. The node's agent writes it.
@@ -15,9 +17,9 @@ const ReservedAnnotation = "troupe.sh/reserved-endpoints"
 
 // Reserved lists the endpoints that no Service may take over from a node.
 type Reserved struct {
-	// Addresses are the node's IPv4 addresses.
+	// Addresses are the node's addresses: those of IPv6 only in a dual-stack cluster.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
-	// TCP and UDP are where host processes listen. 0.0.0.0 stands for all Addresses.
+	// TCP and UDP are where host processes listen. 0.0.0.0 and :: stand for all Addresses of their family.
 	TCP []netip.AddrPort `json:"tcp,omitempty"`
 	UDP []netip.AddrPort `json:"udp,omitempty"`
 	// Cluster are TCP endpoints that the cluster depends on, such as Consul's.
@@ -69,7 +71,7 @@ func (r Reserved) Conflict(addr netip.Addr, protocol corev1.Protocol, port int32
 		case int32(e.Port()) != port:
 			return false
 		case e.Addr().IsUnspecified():
-			return !addr.IsValid() || slices.Contains(r.Addresses, addr)
+			return !addr.IsValid() || addr.Is4() == e.Addr().Is4() && slices.Contains(r.Addresses, addr)
 		case !addr.IsValid():
 			return slices.Contains(r.Addresses, e.Addr())
 		}
@@ -111,12 +113,21 @@ func (r Reserved) isBackend(protocol corev1.Protocol, port int32, backends []*di
 }
 
 // Ranges are the addresses that the cluster allocates. No Service may use one as an external address.
-type Ranges struct{ Pods, Services netip.Prefix }
+type Ranges struct {
+	Pods, Services   netip.Prefix
+	Pods6, Services6 netip.Prefix // invalid unless the cluster is dual-stack
+}
+
+// Of returns the ranges of one family, as Pods and Services.
+func (r Ranges) Of(f clusternet.Family) Ranges {
+	return Ranges{Pods: clusternet.Select(f, r.Pods, r.Pods6), Services: clusternet.Select(f, r.Services, r.Services6)}
+}
 
 // Containing names the range that contains ip; it is empty if none does.
 func (r Ranges) Containing(ip string) string {
 	addr, _ := netip.ParseAddr(ip) // no prefix contains the zero Addr
-	switch addr = addr.Unmap(); {
+	addr = addr.Unmap()
+	switch r = r.Of(clusternet.FamilyOf(addr)); {
 	case r.Pods.Contains(addr):
 		return fmt.Sprintf("the pod range %s", r.Pods)
 	case r.Services.Contains(addr):

@@ -13,6 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // verdict is what Troupe does with a field of a spec.
@@ -34,7 +36,7 @@ type rule struct {
 const (
 	noVolume = "use a persistentVolumeClaim with the default StorageClass or this storage system's CSI driver"
 	noBundle = "store the data in a ConfigMap or Secret and project that instead"
-	onlyIPv4 = "endpoint addresses must be IPv4"
+	onlyIPv4 = "endpoint addresses must be IPv4, because the cluster has no IPv6 ranges"
 )
 
 // rules is every field of the specs of the kinds, by its path. A field that is
@@ -268,6 +270,11 @@ var makers = map[string]bool{"CronJob": true, "DaemonSet": true, "Job": true, "S
 // each field that is ignored, and an error for each field without which the object
 // would misbehave.
 func Unsupported(o Object) (warnings []string, errs field.ErrorList) {
+	return UnsupportedWith(clusternet.Options{}, o)
+}
+
+// UnsupportedWith is [Unsupported] for a cluster with the given network.
+func UnsupportedWith(network clusternet.Options, o Object) (warnings []string, errs field.ErrorList) {
 	visit := func(at *field.Path, r rule) {
 		if r.verdict == refuses {
 			errs = append(errs, field.Forbidden(at, "not supported by Troupe: "+r.advice))
@@ -283,18 +290,23 @@ func Unsupported(o Object) (warnings []string, errs field.ErrorList) {
 	}
 	switch o := o.(type) {
 	case *appsv1.DaemonSet:
-		warnings = append(warnings, cniWarnings(&o.Spec.Template.Spec)...)
+		if !network.CNI {
+			warnings = append(warnings, cniWarnings(&o.Spec.Template.Spec)...)
+		}
 	case *corev1.Service:
 		if o.Spec.Type != corev1.ServiceTypeLoadBalancer || o.Spec.LoadBalancerClass != nil { // Troupe's load balancer is not addressed
 			warnings = slices.DeleteFunc(warnings, func(w string) bool { return strings.HasPrefix(w, "spec.loadBalancerIP:") })
 		}
 	case *corev1.Endpoints:
-		errs = endpointsApart(o)
+		if !network.DualStack() {
+			errs = endpointsApart(o)
+		}
 	case *discoveryv1.EndpointSlice:
-		if o.AddressType == discoveryv1.AddressTypeIPv6 { // dual-stack manifests have an IPv4 slice too
-			visit(field.NewPath("addressType"), rule{ignores, "Services and the ingress forward only to IPv4 endpoints", nil})
-		} else if o.AddressType != discoveryv1.AddressTypeIPv4 {
-			visit(field.NewPath("addressType"), rule{refuses, onlyIPv4, nil})
+		switch {
+		case o.AddressType == discoveryv1.AddressTypeFQDN:
+			visit(field.NewPath("addressType"), rule{refuses, "endpoint addresses must be IP addresses", nil})
+		case o.AddressType == discoveryv1.AddressTypeIPv6 && !network.DualStack(): // dual-stack manifests have an IPv4 slice too
+			visit(field.NewPath("addressType"), rule{ignores, "the cluster has no IPv6 ranges, so Services and the ingress forward only to IPv4 endpoints", nil})
 		}
 	}
 	return warnings, errs

@@ -16,6 +16,7 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/kubescheme"
 	rules "github.com/troupe-sh/troupe/apiserver/admission"
@@ -32,6 +33,7 @@ type admission struct {
 	authorizer authorizer.Authorizer
 	audiences  []string // of tokens for this API
 
+	network     clusternet.Options
 	externalIPs ExternalIPs
 	features    []Admission
 }

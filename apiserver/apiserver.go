@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/emicklei/go-restful/v3"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
@@ -22,8 +23,8 @@ import (
 	genericfilters "k8s.io/apiserver/pkg/server/filters"
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
-	"github.com/emicklei/go-restful/v3"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/dashboardlink"
 	"github.com/troupe-sh/troupe/api/kubescheme"
 	"github.com/troupe-sh/troupe/apiserver/aggregation"
@@ -81,6 +82,7 @@ type Config struct {
 	DeletedPods DeletedPods
 	// ExternalIPs restricts the externalIPs of Services.
 	ExternalIPs ExternalIPs
+	Network     clusternet.Options // decides which addresses and plugins have an effect
 	// Audit hears of all requests; nil: there is none.
 	Audit *auditlog.Log
 	// Done ends what runs beside requests; nil: the process does.

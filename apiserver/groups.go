@@ -42,7 +42,7 @@ func (s *Server) install() error {
 			return err
 		}
 	}
-	s.admission = admission{store: s.config.Store, log: s.config.Log, authorizer: s.authorizer, audiences: s.audiences(), externalIPs: s.config.ExternalIPs}
+	s.admission = admission{store: s.config.Store, log: s.config.Log, authorizer: s.authorizer, audiences: s.audiences(), network: s.config.Network, externalIPs: s.config.ExternalIPs}
 	s.admission.features = append([]Admission{{Check: s.checkSessionSecret}}, s.config.Admission...)
 	s.admission.rules = rules.New(rules.Config{Hub: s.config.Store.Hub(), API: own, Authorizer: s.authorizer, Done: s.config.Done, BuiltIn: s.admission.validateOwn})
 	storages, err := s.config.Store.Storages(around)

@@ -41,7 +41,7 @@ func (a admission) checkFeatures(req kadmission.Attributes) (err error) {
 
 // validateObject checks the fields and annotations that Troupe does not support or adds.
 func (a admission) validateObject(req kadmission.Attributes, kind *api.Kind, o api.Object) (warnings []string, err error) {
-	ignored, unsupported := api.Unsupported(o)
+	ignored, unsupported := api.UnsupportedWith(a.network, o)
 	found := Findings{ignored, slices.Concat(unsupported, persistent.Check(o), rollouts.Check(o))}
 	for _, f := range a.features {
 		if f.Validate != nil {

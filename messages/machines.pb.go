@@ -336,6 +336,7 @@ type Joined struct {
 	CaKey         []byte `protobuf:"bytes,8,opt,name=ca_key,json=caKey,proto3" json:"ca_key,omitempty"`
 	CaState       string `protobuf:"bytes,9,opt,name=ca_state,json=caState,proto3" json:"ca_state,omitempty"` // signed; empty if the CA was never rotated
 	Mesh          []byte `protobuf:"bytes,10,opt,name=mesh,proto3" json:"mesh,omitempty"`                     // the nodes of the WireGuard mesh, as JSON; empty without a mesh
+	Network       []byte `protobuf:"bytes,11,opt,name=network,proto3" json:"network,omitempty"`               // the IPv6 ranges and the source of the pod network, as JSON; empty for the defaults
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -436,6 +437,13 @@ func (x *Joined) GetCaState() string {
 func (x *Joined) GetMesh() []byte {
 	if x != nil {
 		return x.Mesh
+	}
+	return nil
+}
+
+func (x *Joined) GetNetwork() []byte {
+	if x != nil {
+		return x.Network
 	}
 	return nil
 }
@@ -1848,7 +1856,7 @@ const file_machines_proto_rawDesc = "" +
 	"\x05Taint\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x16\n" +
-	"\x06effect\x18\x03 \x01(\tR\x06effect\"\x93\x02\n" +
+	"\x06effect\x18\x03 \x01(\tR\x06effect\"\xad\x02\n" +
 	"\x06Joined\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x18\n" +
@@ -1860,7 +1868,8 @@ const file_machines_proto_rawDesc = "" +
 	"\x06ca_key\x18\b \x01(\fR\x05caKey\x12\x19\n" +
 	"\bca_state\x18\t \x01(\tR\acaState\x12\x12\n" +
 	"\x04mesh\x18\n" +
-	" \x01(\fR\x04mesh\"\a\n" +
+	" \x01(\fR\x04mesh\x12\x18\n" +
+	"\anetwork\x18\v \x01(\fR\anetwork\"\a\n" +
 	"\x05Renew\"+\n" +
 	"\aRenewed\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\"1\n" +

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/nodemesh"
 	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/apiserver/clusterimages"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/runtime/layers"
@@ -27,6 +29,7 @@ func All(h Host) agent.Features {
 		h.clusterImages(),
 		h.notifications(),
 		h.wireGuard(),
+		h.clusterNetwork(),
 	}
 }
 
@@ -40,7 +43,10 @@ type Host struct {
 	HostPorts *nft.HostPorts
 	Images    *clusterimages.Service
 	OpenLayer layers.Open
+	Exit      lifecycle.Exit
 
+	// SaveNetwork stores the network options with which the next agent starts.
+	SaveNetwork func(clusternet.Options) error
 	// LastContact returns, on the leader, how long ago each server responded, by Raft ID.
 	LastContact func() map[string]time.Duration
 	// ServeAPI serves the API at a further address until ctx ends.

@@ -16,13 +16,16 @@ func (c *Config) completeAddressPool() error {
 	if err != nil {
 		return fmt.Errorf("addressPool: %w", err)
 	}
-	for _, r := range []struct{ name, cidr string }{{"pod", c.PodCIDR}, {"service", c.ServiceCIDR}} {
-		if pool.Overlaps(netip.MustParsePrefix(r.cidr)) {
+	for _, r := range c.ranges() {
+		if pool.Overlaps(r.cidr) {
 			return fmt.Errorf("addressPool: %s overlaps the %s range %s: set --address-pool to unused addresses of the nodes' subnet", pool, r.name, r.cidr)
 		}
 	}
-	if own, err := netip.ParseAddr(c.Advertise); err == nil && pool.Contains(own) {
-		return fmt.Errorf("addressPool: %s includes this node's address %s: set --address-pool to unused addresses of the nodes' subnet", pool, own)
+	ipv4, ipv6, _ := AdvertiseAddresses(c.Advertise) // both are invalid if it is not set
+	for _, own := range []netip.Addr{ipv4, ipv6} {
+		if own.IsValid() && pool.Contains(own) {
+			return fmt.Errorf("addressPool: %s includes this node's address %s: set --address-pool to unused addresses of the nodes' subnet", pool, own)
+		}
 	}
 	c.AddressPool = pool.String()
 	return nil

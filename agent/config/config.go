@@ -5,7 +5,6 @@ package config
 import (
 	"cmp"
 	"fmt"
-	"net/netip"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -45,10 +44,10 @@ type Config struct {
 	Containerd          string   `json:"containerd,omitempty" flag:"containerd" format:"path" doc:"Path of containerd's socket (default the host's containerd if it is running, otherwise the agent starts its own)"`
 	ContainerdNamespace string   `json:"containerdNamespace,omitempty" flag:"containerd-namespace" format:"containerd-namespace" doc:"containerd namespace for this agent's exclusive use (default troupe, with a suffix if the data directory is not the default one)"`
 	CgroupParent        string   `json:"cgroupParent,omitempty" flag:"cgroup-parent" format:"cgroup" doc:"Parent cgroup of all pods, for this agent's exclusive use (default troupe, with a suffix if the data directory is not the default one)"`
-	PodCIDR             string   `json:"podCIDR,omitempty" flag:"pod-cidr" format:"pod-cidr" default:"10.244.0.0/16" doc:"IPv4 range for the pods of the whole cluster; each node gets a subnet of it. If it is not set, an existing node keeps its range, and a new node avoids the host's networks"`
+	PodCIDR             string   `json:"podCIDR,omitempty" flag:"pod-cidr" format:"pod-cidr" default:"10.244.0.0/16" doc:"IPv4 range for the pods of the whole cluster, and for dual-stack a comma and an IPv6 range; each node gets a subnet of each. If it is not set, an existing node keeps its range, and a new node avoids the host's networks"`
 	NodeCIDRMaskSize    int      `json:"nodeCIDRMaskSize,omitempty" flag:"node-cidr-mask-size" min:"16" max:"24" default:"24" doc:"Prefix length of the pod subnet of new nodes: 24 fits 253 pods, 23 fits 509. Set the same value on every server"`
 	MaxPods             int      `json:"maxPods,omitempty" flag:"max-pods" min:"1" max:"5000" default:"110" doc:"Maximum number of pods on this node; the size of its pod subnet also limits the number"`
-	ServiceCIDR         string   `json:"serviceCIDR,omitempty" flag:"service-cidr" format:"service-cidr" default:"10.96.0.0/16" doc:"IPv4 range for the cluster IPs of Services; it must not overlap the pod range. Cluster DNS uses its tenth address. If it is not set, an existing node keeps its range, and a new node avoids the host's networks"`
+	ServiceCIDR         string   `json:"serviceCIDR,omitempty" flag:"service-cidr" format:"service-cidr" default:"10.96.0.0/16" doc:"IPv4 range for the cluster IPs of Services, and for dual-stack a comma and an IPv6 range; they must not overlap the pod ranges. Cluster DNS uses the tenth IPv4 address. If it is not set, an existing node keeps its range, and a new node avoids the host's networks"`
 	ClusterDomain       string   `json:"clusterDomain,omitempty" flag:"cluster-domain" format:"name" default:"cluster.local" doc:"DNS domain of the cluster; a Service is named SERVICE.NAMESPACE.svc.DOMAIN"`
 	Cluster             string   `json:"cluster,omitempty" flag:"cluster" format:"name" doc:"Name of the cluster (default the name of its first server); Consul requires it"`
 	Consul              string   `json:"consul,omitempty" flag:"consul" env:"CONSUL_HTTP_ADDR" format:"consul" doc:"Address of Consul, if nodes should also discover each other through it: HOST:PORT, https://HOST:PORT or unix:///PATH (default $CONSUL_HTTP_ADDR)"`
@@ -57,7 +56,7 @@ type Config struct {
 	ConsulCert          string   `json:"consulCert,omitempty" flag:"consul-cert" env:"CONSUL_CLIENT_CERT" format:"path" doc:"File with the TLS client certificate for Consul (default $CONSUL_CLIENT_CERT)"`
 	ConsulKey           string   `json:"consulKey,omitempty" flag:"consul-key" env:"CONSUL_CLIENT_KEY" format:"path" doc:"File with the private key of the TLS client certificate for Consul (default $CONSUL_CLIENT_KEY)"`
 	ConsulServerName    string   `json:"consulServerName,omitempty" flag:"consul-server-name" env:"CONSUL_TLS_SERVER_NAME" format:"name" doc:"Server name expected in Consul's certificate, if it differs from the host in Consul's address (default $CONSUL_TLS_SERVER_NAME)"`
-	Advertise           string   `json:"advertise,omitempty" flag:"advertise" format:"ip" doc:"IPv4 address at which other nodes and clients reach this node (default the address from which the node joined, otherwise that of the host's default route); if it is a public address behind NAT, only clients use it"`
+	Advertise           string   `json:"advertise,omitempty" flag:"advertise" format:"advertise" doc:"IPv4 address at which other nodes and clients reach this node, and for dual-stack optionally a comma and its IPv6 address (default the address from which the node joined, otherwise that of the host's default route); if it is a public address behind NAT, only clients use it"`
 	TLSSANs             string   `json:"tlsSAN,omitempty" flag:"tls-san" format:"sans" list:"true" doc:"Comma-separated DNS names and IP addresses to add to this server's API certificate; the flag can be repeated"`
 	Port                int      `json:"port,omitempty" flag:"port" min:"1" max:"65534" default:"7420" doc:"TLS port of the API, for clients and other nodes; the next higher port carries actor messages between nodes"`
 	KubeletPort         int      `json:"kubeletPort,omitempty" flag:"kubelet-port" min:"0" max:"65535" default:"10250" doc:"TLS port of the kubelet API, which Prometheus and metrics-server scrape; 0 turns it off"`
@@ -88,6 +87,11 @@ type Config struct {
 	LocalhostNodePorts bool   `json:"localhostNodePorts,omitempty" flag:"localhost-node-ports" default:"true" doc:"Serve node ports at 127.0.0.1 as well, to this host only"`
 	LoadBalancer       bool   `json:"loadBalancer,omitempty" flag:"load-balancer" default:"true" doc:"Give LoadBalancer Services their addresses; false leaves that to an add-on such as MetalLB. Set the same value on every server"`
 	DNS                DNS    `json:"dns,omitempty" doc:"Additions to the cluster DNS; set the same on every node"`
+
+	PodNetwork      string `json:"podNetwork,omitempty" flag:"pod-network" enum:"builtin cni" doc:"Source of the pods' interfaces and addresses: builtin, or cni for CNI plugins (default that of the node's cluster; for a new cluster, builtin)"`
+	ServiceRules    bool   `json:"serviceRules,omitempty" flag:"service-rules" default:"true" doc:"Forward the traffic of Services on this node; false leaves that to a CNI plugin or to kube-proxy"`
+	NetworkPolicies bool   `json:"networkPolicies,omitempty" flag:"network-policies" default:"true" doc:"Enforce NetworkPolicies on this node; false leaves that to a CNI plugin"`
+	CNI             CNI    `json:"cni,omitempty" doc:"CNI plugins, which replace or extend the built-in pod network"`
 
 	Node Node `json:"node,omitempty" doc:"Labels, taints and cloud settings of this node"`
 
@@ -297,18 +301,7 @@ var formats = map[string]func(string) error{
 		}
 		return nil
 	},
-	"ip": func(s string) error {
-		a, err := netip.ParseAddr(s)
-		switch {
-		case err != nil:
-			return fmt.Errorf("%q is not an IP address such as 10.0.0.1", s)
-		case !a.Is4():
-			return fmt.Errorf("%s: only IPv4 is supported", s)
-		case a.IsUnspecified() || a.IsLoopback() || a.IsMulticast():
-			return fmt.Errorf("%s: other nodes cannot reach this address", s)
-		}
-		return nil
-	},
+	"advertise": checkAdvertise,
 	"path": func(s string) error {
 		if s == "" || strings.ContainsRune(s, 0) {
 			return fmt.Errorf("%q is not a valid path", s)
@@ -362,30 +355,8 @@ var formats = map[string]func(string) error{
 	"port-range":    parsesWith(api.ParsePortRange),
 	"dns-records":   parsesWith(custom.ParseRecords),
 	"dns-upstreams": parsesWith(custom.ParseUpstreams),
-	"pod-cidr": func(s string) error {
-		p, err := netip.ParsePrefix(s)
-		switch {
-		case err != nil:
-			return fmt.Errorf("%q is not a CIDR range such as 10.244.0.0/16", s)
-		case !p.Addr().Is4():
-			return fmt.Errorf("%s: only IPv4 is supported", s)
-		case p.Bits() > 24:
-			return fmt.Errorf("%s: must be a /24 or larger, because each node gets at least a /24", s)
-		}
-		return nil
-	},
-	"service-cidr": func(s string) error {
-		p, err := netip.ParsePrefix(s)
-		switch {
-		case err != nil:
-			return fmt.Errorf("%q is not a CIDR range such as 10.96.0.0/16", s)
-		case !p.Addr().Is4():
-			return fmt.Errorf("%s: only IPv4 is supported", s)
-		case p.Bits() < 12 || p.Bits() > 28:
-			return fmt.Errorf("%s: must be between a /12 and a /28", s)
-		}
-		return nil
-	},
+	"pod-cidr":      checkPodRanges,
+	"service-cidr":  checkServiceRanges,
 }
 
 // parsesWith turns a parser into a validation.
@@ -523,11 +494,8 @@ func (c *Config) Complete() error {
 	if d := c.Snapshots.Interval.Duration; d > 0 && d < time.Second {
 		return fmt.Errorf("snapshots.interval: %s is too short: set at least 1s, or 0s to turn snapshots off", d)
 	}
-	if pods, services := netip.MustParsePrefix(c.PodCIDR), netip.MustParsePrefix(c.ServiceCIDR); pods.Overlaps(services) {
-		return fmt.Errorf("serviceCIDR: %s overlaps the pod range %s: change --service-cidr or --pod-cidr", services, pods)
-	}
-	if pods := netip.MustParsePrefix(c.PodCIDR); c.NodeCIDRMaskSize != 0 && c.NodeCIDRMaskSize < pods.Bits() {
-		return fmt.Errorf("nodeCIDRMaskSize: a node's /%d subnet does not fit into the pod range %s: raise --node-cidr-mask-size, or choose a larger --pod-cidr", c.NodeCIDRMaskSize, pods)
+	if err := c.completeNetwork(); err != nil {
+		return err
 	}
 	if err := c.completeConsul(); err != nil {
 		return err

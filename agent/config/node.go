@@ -131,9 +131,9 @@ func (c *Config) completeNode() error {
 	if err != nil {
 		return fmt.Errorf("--node-external-ip: %w", err)
 	}
-	for _, cidr := range []string{c.PodCIDR, c.ServiceCIDR} {
-		if i := slices.IndexFunc(external, netip.MustParsePrefix(cidr).Contains); i >= 0 {
-			return fmt.Errorf("--node-external-ip: %s is in %s, which the cluster uses for pods or Services", external[i], cidr)
+	for _, r := range c.ranges() {
+		if i := slices.IndexFunc(external, r.cidr.Contains); i >= 0 {
+			return fmt.Errorf("--node-external-ip: %s is in %s, which the cluster uses for pods or Services", external[i], r.cidr)
 		}
 	}
 	if p := c.ImageCredentialProvider; (p.Config == "") != (p.BinDir == "") {

@@ -37,8 +37,8 @@ var patterns = map[string]map[string]any{
 	"socket":               {"minLength": 1, "maxLength": maxSocketPath},
 	"containerd-namespace": {"pattern": containerdNamespace.String(), "maxLength": 76, "not": map[string]any{"enum": []string{"default", "k8s.io", "moby"}}},
 	"cgroup":               {"minLength": 1},
-	"pod-cidr":             {"pattern": `^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+/([0-9]|1[0-9]|2[0-4])$`},
-	"service-cidr":         {"pattern": `^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+/(1[2-9]|2[0-8])$`},
+	"pod-cidr":             {"pattern": `^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+/([0-9]|1[0-9]|2[0-4])(, *[0-9A-Fa-f:]+/[0-9]+)?$`},
+	"service-cidr":         {"pattern": `^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+/(1[2-9]|2[0-8])(, *[0-9A-Fa-f:]+/[0-9]+)?$`},
 }
 
 func propertySchema(f reflect.StructField) map[string]any {

@@ -31,7 +31,7 @@ func (v Values) Read(file string) error {
 // fixedFlags are the settings that existing pods depend on.
 var fixedFlags = []string{
 	"name", "data-dir", "run-dir", "socket", "containerd", "containerd-namespace", "cgroup-parent",
-	"pod-cidr", "service-cidr", "cluster-domain", "kubelet-dir",
+	"pod-cidr", "service-cidr", "cluster-domain", "kubelet-dir", "pod-network",
 }
 
 // Change is a key whose value differs between two configurations.

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/apiserver/tokens"
 	"github.com/troupe-sh/troupe/cluster/join"
@@ -70,6 +71,14 @@ func (c *Credentials) Signer() func() *pki.Authority {
 		return nil
 	}
 	return func() *pki.Authority { return store.LatestAuthority(c.agent.Replica().Snapshot()) }
+}
+
+// SaveNetwork stores the cluster's network options beside the node's certificate.
+func (c *Credentials) SaveNetwork(o clusternet.Options) error {
+	if c.Store == nil {
+		return errors.New("the node's certificates could not be written: see the agent's log")
+	}
+	return c.Store.SetNetwork(o)
 }
 
 // CABundle returns the CAs that pods trust, in PEM; nil if there is no CA.

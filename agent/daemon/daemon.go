@@ -51,6 +51,9 @@ func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager
 	if err := s.Unchanged(); err != nil {
 		return err
 	}
+	if err := datadir.ResumeNetwork(s); err != nil {
+		return err
+	}
 	manager, err := servicemanager.Open(signaled, servicemanager.Config{Dirs: s.Dirs(), Socket: s.Socket, Systemd: systemd, Restart: s.Restart, Log: log})
 	if err != nil {
 		return err
@@ -137,7 +140,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	pushed := a.ClusterImages(clusterimages.Config{Store: containers.Containers, Servers: cluster.Servers, Workers: cluster.Workers})
 	a.Features = builtin.All(builtin.Host{
 		Agent: a, Settings: s, Cluster: cluster.Name(), Peers: cluster, Mesh: cluster.Mesh(), LastContact: state.LastContact, ServeAPI: ports.CertifyAndServe,
-		HostPorts: containers.HostPorts, Images: pushed, OpenLayer: containers.Containers.Layer,
+		HostPorts: containers.HostPorts, Images: pushed, OpenLayer: containers.Containers.Layer, Exit: exit, SaveNetwork: keys.SaveNetwork,
 	})
 	startup, permanent := a.Features.Services()
 	endStartup := tree.Start(startup...)

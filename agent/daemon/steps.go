@@ -57,7 +57,7 @@ func newAgent(s *settings.Settings, system *actor.ActorSystem, cluster *member.C
 	c := agent.Config{
 		Shared: actors.Shared{
 			System: system, Node: s.Name, Kernel: crew.Kernel(), Log: log,
-			Network: actors.Network{Pods: s.Pods, NodeBits: s.NodeCIDRMaskSize, Services: s.Services, Domain: s.ClusterDomain},
+			Network: actors.Network{Pods: s.Pods, NodeBits: s.NodeCIDRMaskSize, Services: s.Services, Domain: s.ClusterDomain, Options: s.Network},
 		},
 		Replica: state.Hub, History: state.History, Dashboard: dashboard.Handler, Fell: exit.Failed, Trees: supervise.Options{Dispatcher: crew},
 	}

@@ -84,7 +84,7 @@ func (d *Dir) checkServer() ([]repair, error) {
 
 // lastCluster is the cluster as the previous agent knew it; its ranges are invalid if there was none.
 func (d *Dir) lastCluster(name string) pki.Cluster {
-	c := pki.Cluster{Name: name, Domain: d.last.ClusterDomain}
+	c := pki.Cluster{Name: name, Domain: d.last.ClusterDomain, Network: lastNetwork(d.last)}
 	c.Pods, _ = netip.ParsePrefix(d.last.PodCIDR)
 	c.Services, _ = netip.ParsePrefix(d.last.ServiceCIDR)
 	return c

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net/netip"
 	"os"
 	"path/filepath"
 
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/cluster/identity"
@@ -138,7 +138,7 @@ func Restore(s *settings.Settings, log *slog.Logger, out io.Writer) error {
 	}
 	here := restore.Here{Services: d.pki.Cluster.Services, Own: sealer}
 	if !here.Services.IsValid() {
-		if here.Services, err = netip.ParsePrefix(cmp.Or(d.last.ServiceCIDR, s.ServiceCIDR)); err != nil {
+		if here.Services, _, err = config.ParseRanges(cmp.Or(d.last.ServiceCIDR, s.ServiceCIDR)); err != nil {
 			return err
 		}
 	}

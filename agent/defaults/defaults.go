@@ -39,7 +39,7 @@ func (c Candidates) choose(networks []host.Network, other string) string {
 	if !overlaps(networks, netip.MustParsePrefix(c[0])) {
 		return c[0]
 	}
-	taken, _ := netip.ParsePrefix(other) // invalid while it is empty
+	taken, _, _ := config.ParseRanges(other) // invalid while it is empty
 	free, _ := c.Free(networks, taken)
 	return cmp.Or(free, c[0])
 }

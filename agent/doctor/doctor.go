@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -58,10 +59,10 @@ const (
 
 // SetRanges sets the pod range and the Service range. An invalid one is left unchanged.
 func (s *Subject) SetRanges(pods, services string) {
-	if p, err := netip.ParsePrefix(pods); err == nil {
+	if p, _, err := config.ParseRanges(pods); err == nil {
 		s.PodCIDR = p
 	}
-	if p, err := netip.ParsePrefix(services); err == nil {
+	if p, _, err := config.ParseRanges(services); err == nil {
 		s.Services = p
 	}
 }

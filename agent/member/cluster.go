@@ -153,6 +153,9 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 	c.removedServers, c.identity = d.Servers, d.Identity
 	c.store.Refuse(c.removedServers.Refuse)
 	o.Pods, o.Services.Prefix, o.ClusterDomain = c.store.Cluster().Pods, c.store.Cluster().Services, c.store.Cluster().Domain
+	if err := o.ResumeNetwork(c.store.Cluster().Network, true, false); err != nil {
+		return err
+	}
 	if err := c.startMesh(ctx, d, joinedBefore, config.Start); err != nil {
 		return err
 	}

@@ -91,7 +91,7 @@ func (c *Cluster) createCluster(ctx context.Context) error {
 	if err := os.WriteFile(filepath.Join(o.DataDir, datadir.PKIDir, datadir.FounderFile), nil, 0o600); err != nil {
 		return err
 	}
-	ca, err := c.store.Found(c.sealer, pki.Cluster{Name: cmp.Or(o.Cluster, o.Name), Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain}, o.Name, c.address)
+	ca, err := c.store.Found(c.sealer, pki.Cluster{Name: cmp.Or(o.Cluster, o.Name), Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain, Network: o.Network}, o.Name, c.address)
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func (c *Cluster) promote(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	cluster := pki.Cluster{Name: cmp.Or(o.Cluster, o.Name), Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain}
+	cluster := pki.Cluster{Name: cmp.Or(o.Cluster, o.Name), Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain, Network: o.Network}
 	if err := c.store.Recertify(ca, cluster, o.Name); err != nil {
 		return err
 	}

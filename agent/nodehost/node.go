@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"sync/atomic"
 
-	"github.com/moby/sys/userns"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors"
@@ -29,10 +28,6 @@ import (
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/internal/build"
-	"github.com/troupe-sh/troupe/netproxy"
-	"github.com/troupe-sh/troupe/netproxy/firewall"
-	"github.com/troupe-sh/troupe/netproxy/healthcheck"
-	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/netproxy/route"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/credentialprovider"
@@ -83,8 +78,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 		Runtime: c.Runtime.Containers, Probes: probe.New(c.Runtime.Containers), Devices: c.Runtime.Devices.Offers,
 		Disk:    archivingDisk{poddir.New(s.DataDir, log), c.Runtime.DeletedLogs, log},
 		ImageGC: func() images.GC { return *n.imageGC.Load() }, ImageKeys: n.registryAuth.Load,
-		Checks: healthcheck.New(log), Filter: nft.NewFilter(0), Firewalls: firewall.New(0),
-		DNSListener: netip.AddrPortFrom(s.Services.DNS(), server.Port), LocalhostNodePorts: n.localhostNodePorts(),
+		DNSListener: netip.AddrPortFrom(s.Services.DNS(), server.Port), NoServiceRules: !s.ServiceRules, NoNetworkPolicies: !s.NetworkPolicies,
 		Snapshots: c.Replica.ScheduledSnapshots(c.Agent), SnapshotInterval: s.Snapshots.Interval.Duration,
 		Version: build.KubeletVersion(), MaxPods: int64(s.MaxPods), Backoff: s.RestartBackoff.Duration,
 		MeshAddress: c.Cluster.MeshAddress(),
@@ -95,6 +89,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	} else { // in a cluster, joining sets the role
 		d.Labels = map[string]string{"node-role.kubernetes.io/control-plane": ""}
 	}
+	d.Annotations = n.withNetworkAnnotation(d.Annotations)
 	d.Registration = machine.Registration{
 		Labels: s.Registration.Labels, Taints: s.NewNode().Spec.Taints, ProviderID: s.Node.ProviderID,
 		ExternalIPs: s.Registration.ExternalIPs, ExternalCloud: s.ExternalCloud(),
@@ -137,9 +132,10 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	n.Services, d.KubeletPort = c.API.KubeletAPI(ctx, d.Machine.Addrs, d.Private)
 	reserved := &host.Reservations{Ranges: c.Agent.Ranges(), APIPort: uint16(s.Port), KubeletPort: d.KubeletPort, Public: d.Public, Private: d.Private}
 	reserved.ConsulHost, reserved.ConsulPort = s.ConsulEndpoint()
-	rules := netproxy.Measure(nft.New(0))
-	c.Agent.Metrics.MustRegister(n.dns, rules, c.Disks)
-	d.DNS, d.Table, d.Routes, d.Reserved = n.dns, rules, routes, reserved.Scan
+	c.Agent.Metrics.MustRegister(n.dns, c.Disks)
+	d.DNS, d.Routes, d.Reserved = n.dns, routes, reserved.Scan
+	n.openServiceRules(&d)
+	n.openPolicies(&d)
 	n.writes.track(&d)
 	n.setObservers(routes)
 	n.Deps, n.Services = n.measured(d), append(n.Services, n.services(facts.Addr)...)
@@ -206,17 +202,4 @@ func (n *Node) podResourcesDir() string { return filepath.Join(n.Settings.RunDir
 func (n *Node) nodePods() ([]*corev1.Pod, error) {
 	pods, _, err := feed.FromHub(n.Replica.Hub(), n.Settings.Name).Pods()
 	return pods, err
-}
-
-// localhostNodePorts reports whether node ports are served at 127.0.0.1. Recent kernels refuse
-// the rules for that in a user namespace, and with them the whole table.
-func (n *Node) localhostNodePorts() bool {
-	if !n.Settings.LocalhostNodePorts {
-		return false
-	}
-	if userns.RunningInUserNS() {
-		n.Agent.Log.Info("node ports are not served at localhost, because the agent runs in a user namespace")
-		return false
-	}
-	return true
 }

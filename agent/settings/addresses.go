@@ -57,6 +57,9 @@ func (s *Settings) ExtraSANs() []string {
 	if s.Address.IsValid() {
 		sans = append(sans, s.Address.String())
 	}
+	if s.Address6.IsValid() {
+		sans = append(sans, s.Address6.String())
+	}
 	return sans
 }
 

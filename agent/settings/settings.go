@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/apiserver/auditlog"
 	"github.com/troupe-sh/troupe/apiserver/oidc"
 	"github.com/troupe-sh/troupe/cluster/history"
@@ -38,7 +39,9 @@ type Settings struct {
 	Given       config.Values // the configuration before its defaults were resolved
 	Pods        netip.Prefix
 	Services    api.ServiceRange
-	Address     netip.Addr // of --advertise; invalid if that is not set
+	Network     clusternet.Options // in force; see [Settings.SetNetwork]
+	Address     netip.Addr         // of --advertise; invalid if that is not set
+	Address6    netip.Addr         // the IPv6 address of --advertise; invalid if it has none
 	Level       slog.Level
 	AuditPolicy *audit.Policy // nil: there is no audit log
 	OIDC        oidc.Config
@@ -105,7 +108,11 @@ func (s *Settings) BypassProxy() error {
 		return nil
 	}
 	hosts := strings.FieldsFunc(env.NoProxy, func(r rune) bool { return r == ',' })
-	for _, host := range []string{".svc", "." + s.ClusterDomain, s.Pods.String(), s.Services.Prefix.String()} {
+	direct := []string{".svc", "." + s.ClusterDomain, s.Pods.String(), s.Services.Prefix.String()}
+	if s.Network.DualStack() {
+		direct = append(direct, s.Network.Pods6.String(), s.Network.Services6.String())
+	}
+	for _, host := range direct {
 		if !slices.Contains(hosts, host) {
 			hosts = append(hosts, host)
 		}

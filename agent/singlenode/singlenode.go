@@ -71,7 +71,7 @@ func Open(ctx context.Context, s *settings.Settings, sealer *seal.Sealer, exit l
 
 func (n *Node) openCA(sealer *seal.Sealer, address netip.Addr) (err error) {
 	o := n.settings
-	c := pki.Cluster{Name: o.Name, Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain}
+	c := pki.Cluster{Name: o.Name, Pods: o.Pods, Services: o.Services.Prefix, Domain: o.ClusterDomain, Network: o.Network}
 	if n.Store, err = pki.Open(filepath.Join(o.DataDir, datadir.SingleNodeDir), nil); err != nil {
 		return err
 	}

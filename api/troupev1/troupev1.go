@@ -24,6 +24,10 @@ var Kinds = []Kind{
 		Name: "ClusterImage", Resource: "clusterimages",
 		Description: `ClusterImage is a pushed or loaded image for one architecture. Use "troupe image" to change it.`,
 	}),
+	withSpec[ClusterNetworkSpec](Kind{
+		Name: "ClusterNetwork", Resource: "clusternetworks",
+		Description: `ClusterNetwork has the IPv6 ranges and the source of the pod network. Use "troupe up" on a server to set them.`,
+	}),
 	withSpec[MeshSpec](Kind{
 		Name: "Mesh", Resource: "meshes",
 		Description: `Mesh is the state of the WireGuard mesh between the nodes. Use "troupe wireguard" to change it.`,

@@ -27,13 +27,16 @@ const (
 	ClusterImageObjects  Feature = "Troupe/clusterImageObjects"
 	ClusterImages        Feature = "Troupe/clusterImages"
 	CredentialRevocation Feature = "Troupe/credentialRevocation"
+	DualStack            Feature = "Troupe/dualStack"
 	FloatingAddresses    Feature = "Troupe/floatingAddresses"
 	GatewayAPI           Feature = "Troupe/gatewayAPI"
 	GatewayHTTPS         Feature = "Troupe/gatewayHTTPS"
 	Ingress              Feature = "Troupe/ingress"
+	NetworkAttachments   Feature = "Troupe/networkAttachments"
 	NodeDiscovery        Feature = "Troupe/nodeDiscovery"
 	NodeTimeouts         Feature = "Troupe/nodeTimeouts"
 	Notifications        Feature = "Troupe/notifications"
+	PodNetworkCNI        Feature = "Troupe/podNetworkCNI"
 	RepositoryOptions    Feature = "Troupe/repositoryOptions"
 	ScaleToZero          Feature = "Troupe/scaleToZero"
 	SecurityProfiles     Feature = "Troupe/securityProfiles"
@@ -49,13 +52,16 @@ var descriptions = map[Feature]string{
 	ClusterImageObjects:  "ClusterImage objects",
 	ClusterImages:        "cluster images",
 	CredentialRevocation: "credential revocation",
+	DualStack:            "IPv6",
 	FloatingAddresses:    "floating addresses",
 	GatewayAPI:           "Gateway API",
 	GatewayHTTPS:         "automatic HTTPS for Gateways",
 	Ingress:              "the built-in ingress",
+	NetworkAttachments:   "additional pod networks",
 	NodeDiscovery:        "clusters without Consul",
 	NodeTimeouts:         "failure timeouts for single nodes",
 	Notifications:        "notifications",
+	PodNetworkCNI:        "--pod-network cni",
 	RepositoryOptions:    "backup repositories that are read-only or have no static access key",
 	ScaleToZero:          "scale to zero",
 	SecurityProfiles:     "appArmorProfile and seLinuxOptions",
@@ -66,7 +72,7 @@ var descriptions = map[Feature]string{
 }
 
 // core are the features that every agent runs. An agent.Feature declares each of the others.
-var core = []Feature{CARotation, CredentialRevocation, NodeDiscovery, NodeTimeouts, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, WireGuard, Witness}
+var core = []Feature{CARotation, CredentialRevocation, DualStack, NetworkAttachments, NodeDiscovery, NodeTimeouts, PodNetworkCNI, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, WireGuard, Witness}
 
 // All returns the features that this version knows.
 func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }

@@ -172,6 +172,11 @@ func (o Options) keep(m *messages.Joined) error {
 	if cluster.Services, err = netip.ParsePrefix(m.ServiceCidr); err != nil {
 		return fmt.Errorf("invalid service CIDR in the server's response: %w", err)
 	}
+	if len(m.Network) > 0 {
+		if err := json.Unmarshal(m.Network, &cluster.Network); err != nil {
+			return fmt.Errorf("invalid network options in the server's response: %w", err)
+		}
+	}
 	if len(m.Mesh) > 0 {
 		var t mesh.Topology
 		if err := json.Unmarshal(m.Mesh, &t); err != nil {

@@ -7,6 +7,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -26,6 +27,7 @@ import (
 	"k8s.io/utils/lru"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/api/strategy"
@@ -419,6 +421,11 @@ func (s *Server) joined(ctx context.Context, r request, role pki.Role) (*message
 	m := &messages.Joined{
 		Certificate: c.Raw, Ca: ca.Certificate().Raw, CaState: ca.State.Signed(), Cluster: cluster.Name,
 		PodCidr: cluster.Pods.String(), ServiceCidr: cluster.Services.String(), Domain: cluster.Domain,
+	}
+	if cluster.Network != (clusternet.Options{}) {
+		if m.Network, err = json.Marshal(cluster.Network); err != nil {
+			return nil, s.answer("join", r.node.Name, err)
+		}
 	}
 	if r.announcement != nil {
 		if m.Mesh, err = s.topology(ctx); err != nil {

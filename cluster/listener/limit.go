@@ -33,6 +33,9 @@ func (l *limited) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		from := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
+		if from.Is6() { // one client can have a whole /64
+			from = netip.PrefixFrom(from.WithZone(""), 64).Masked().Addr()
+		}
 		if l.take(from) {
 			return &counted{Conn: c, done: sync.OnceFunc(func() { l.give(from) })}, nil
 		}

@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/util/cert"
 	"k8s.io/client-go/util/keyutil"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/internal/checkedjson"
@@ -56,6 +57,8 @@ type Cluster struct {
 	Pods     netip.Prefix `json:"pods"`     // addresses of pods
 	Services netip.Prefix `json:"services"` // addresses of services
 	Domain   string       `json:"domain"`   // names of services
+
+	Network clusternet.Options `json:"network,omitzero"`
 }
 
 // The files of a Store. The machine's certificate is written last: where it is,
@@ -331,6 +334,22 @@ func (s *Store) replace(certificate *x509.Certificate, c Cluster) error {
 		return fmt.Errorf("the new certificate is from CA %s, which is being retired", state.Previous.ID())
 	}
 	return s.keep(state, certificate, c)
+}
+
+// SetNetwork replaces the network options of the node's cluster.
+func (s *Store) SetNetwork(o clusternet.Options) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	h := s.held.Load()
+	switch {
+	case h == nil:
+		return errNotJoined
+	case h.cluster.Network == o:
+		return nil
+	}
+	c := h.cluster
+	c.Network = o
+	return s.keep(h.state, h.certificate.Leaf, c)
 }
 
 // keep verifies its arguments and writes what has changed. The caller holds mu.

@@ -7,6 +7,7 @@
 package rights
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -25,8 +26,10 @@ import (
 	kubelet "k8s.io/kubelet/pkg/apis"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/podrefs"
+	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
@@ -320,8 +323,8 @@ func podStatus(o Objects, who pki.Identity, c command.Change) error {
 	return podAddresses(o, who, pod, want.Status)
 }
 
-// podAddresses says why a pod cannot have the addresses that its machine reports.
-// Services lead there, from every machine: to its own loopback, if that is said.
+// podAddresses checks the pod IPs that a node reports, because Services on all nodes forward to them.
+// CNI plugins can allocate addresses outside the node's pod CIDRs.
 func podAddresses(o Objects, who pki.Identity, pod *corev1.Pod, is corev1.PodStatus) error {
 	node, err := nodeOf(o, who)
 	if err != nil {
@@ -339,11 +342,16 @@ func podAddresses(o Objects, who pki.Identity, pod *corev1.Pod, is corev1.PodSta
 		if err != nil || !a.IsGlobalUnicast() {
 			return errors.New("the pod IP is invalid")
 		}
-		if own, err := netip.ParsePrefix(node.Spec.PodCIDR); err != nil || !own.Contains(a) && !pod.Spec.HostNetwork {
-			return fmt.Errorf("the address %s is outside the node's pod CIDR, %s", a, node.Spec.PodCIDR)
+		if !pod.Spec.HostNetwork && !clusternet.FamilyOf(a).PodCIDR(node).Contains(a) && !usesCNI(o) {
+			return fmt.Errorf("the address %s is outside the node's pod CIDR, %s", a, cmp.Or(strings.Join(node.Spec.PodCIDRs, " and "), node.Spec.PodCIDR))
 		}
 	}
 	return nil
+}
+
+func usesCNI(o Objects) bool {
+	network, err := get[*troupev1.ClusterNetwork](o, api.Key{Resource: troupev1.ClusterNetworks, Name: troupev1.ClusterNetworkName})
+	return err == nil && network != nil && network.Spec.CNI
 }
 
 // podDelete is the last word on a pod that was told to end.

@@ -21,7 +21,6 @@ import (
 	replicationcontroller "k8s.io/kubernetes/pkg/registry/core/replicationcontroller/storage"
 	resourcequota "k8s.io/kubernetes/pkg/registry/core/resourcequota/storage"
 	secret "k8s.io/kubernetes/pkg/registry/core/secret/storage"
-	"k8s.io/kubernetes/pkg/registry/core/service/ipallocator"
 	service "k8s.io/kubernetes/pkg/registry/core/service/storage"
 	serviceaccount "k8s.io/kubernetes/pkg/registry/core/serviceaccount/storage"
 	tokens "k8s.io/kubernetes/pkg/serviceaccount"
@@ -64,8 +63,7 @@ func (s *Store) core(o options, a Around) (map[string]rest.Storage, error) {
 		return nil, failed
 	}
 	pods.Pod.DeleteStrategy = once{pods.Pod.DeleteStrategy}
-	services, serviceStatus, _, err := service.NewREST(o, core.IPv4Protocol,
-		map[core.IPFamily]ipallocator.Interface{core.IPv4Protocol: addresses{store: s}}, ports{store: s}, endpoints, pods.Pod, nil)
+	services, serviceStatus, _, err := service.NewREST(o, core.IPv4Protocol, s.allocators(), ports{store: s}, endpoints, pods.Pod, nil)
 	if err != nil {
 		return nil, err
 	}

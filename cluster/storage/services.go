@@ -9,15 +9,25 @@ import (
 	"k8s.io/kubernetes/pkg/registry/core/service/portallocator"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// addresses stands where Kubernetes' storage of services allocates cluster
-// IPs. The registry does that, within the write: what may be any is passed on
-// as a request, what is asked for by name is refused here only if nobody may have
-// it. A dry run, which never gets to the registry, sees what is free now.
+// addresses replaces Kubernetes' allocator of one family's cluster IPs. The registry allocates them
+// within the write, so a request for any address is passed on, and a specific address is refused here
+// only if no Service can have it. A dry run never reaches the registry, and sees what is free now.
 type addresses struct {
-	store *Store
-	dry   bool
+	store  *Store
+	family clusternet.Family
+	dry    bool
+}
+
+// allocators returns the allocators of the cluster's families.
+func (s *Store) allocators() map[core.IPFamily]ipallocator.Interface {
+	all := map[core.IPFamily]ipallocator.Interface{core.IPv4Protocol: addresses{store: s}}
+	if s.services.Prefix6.IsValid() {
+		all[core.IPv6Protocol] = addresses{store: s, family: clusternet.IPv6}
+	}
+	return all
 }
 
 var _ ipallocator.Interface = addresses{}
@@ -38,9 +48,9 @@ func (a addresses) Allocate(ip net.IP) error {
 // AllocateNext implements [ipallocator.Interface].
 func (a addresses) AllocateNext() (net.IP, error) {
 	if !a.dry {
-		return net.ParseIP(api.AnyClusterIP), nil
+		return net.ParseIP(clusternet.Select(a.family, api.AnyClusterIP, api.AnyClusterIP6)), nil
 	}
-	address, ok := a.store.services.Free(0, a.store.held)
+	address, ok := a.store.services.Of(a.family).Free(0, a.store.held)
 	if !ok {
 		return nil, ipallocator.ErrFull
 	}
@@ -55,15 +65,17 @@ func (s *Store) held(term string) bool { return len(s.hub.Index(term, "services"
 
 // CIDR implements [ipallocator.Interface].
 func (a addresses) CIDR() net.IPNet {
-	r := a.store.services
-	return net.IPNet{IP: r.Masked().Addr().AsSlice(), Mask: net.CIDRMask(r.Bits(), 32)}
+	r := a.store.services.Of(a.family)
+	return net.IPNet{IP: r.Masked().Addr().AsSlice(), Mask: net.CIDRMask(r.Bits(), a.family.Bits())}
 }
 
 // IPFamily implements [ipallocator.Interface].
-func (addresses) IPFamily() core.IPFamily { return core.IPv4Protocol }
+func (a addresses) IPFamily() core.IPFamily { return core.IPFamily(a.family.Core()) }
 
 // DryRun implements [ipallocator.Interface].
-func (a addresses) DryRun() ipallocator.Interface { return addresses{store: a.store, dry: true} }
+func (a addresses) DryRun() ipallocator.Interface {
+	return addresses{store: a.store, family: a.family, dry: true}
+}
 
 // Release implements [ipallocator.Interface]: what no service has any more is free.
 func (addresses) Release(net.IP) error { return nil }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"strings"
 
@@ -84,19 +83,14 @@ func complete(o *settings.Settings) (err error) {
 	if err := o.Complete(); err != nil {
 		return err
 	}
-	if o.Pods, err = netip.ParsePrefix(o.PodCIDR); err != nil {
-		return fmt.Errorf("--pod-cidr: %w", err)
-	}
-	o.Pods = o.Pods.Masked()
-	if o.Services.Prefix, err = netip.ParsePrefix(o.ServiceCIDR); err != nil {
-		return fmt.Errorf("--service-cidr: %w", err)
-	}
-	o.Services.Prefix = o.Services.Masked()
+	o.Pods, _ = o.PodRanges()
+	o.Services.Prefix, _ = o.ServiceRanges()
+	o.SetNetwork(o.NetworkOptions())
 	if o.Services.NodePorts, err = api.ParsePortRange(o.NodePortRange); err != nil {
 		return fmt.Errorf("--service-node-port-range: %w", err)
 	}
 	if o.Advertise != "" {
-		if o.Address, err = netip.ParseAddr(o.Advertise); err != nil {
+		if o.Address, o.Address6, err = config.AdvertiseAddresses(o.Advertise); err != nil {
 			return fmt.Errorf("--advertise: %w", err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -277,6 +278,11 @@ type Settings struct {
 	ServiceCIDR         string `json:"serviceCIDR"`
 	ClusterDomain       string `json:"clusterDomain,omitempty"`
 	Network             string `json:"network"` // the agent's network namespace; see [Network]
+
+	// The cluster's network options, which are zero for IPv4 on the built-in pod network.
+	PodCIDR6     netip.Prefix `json:"podCIDR6,omitzero"`
+	ServiceCIDR6 netip.Prefix `json:"serviceCIDR6,omitzero"`
+	CNI          bool         `json:"cni,omitempty"`
 }
 
 func (d Dirs) settingsPath() string { return filepath.Join(d.Data, "agent.json") }

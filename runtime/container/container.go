@@ -54,6 +54,24 @@ type SandboxSpec struct {
 
 	// UserNamespace maps its users to unprivileged ones of the host. It excludes HostNetwork, HostIPC and HostPID.
 	UserNamespace bool `json:",omitempty"`
+
+	// Attachments are the pod's further interfaces, which CNI plugins create in this order.
+	Attachments []Attachment `json:",omitempty"`
+}
+
+// Attachment is one interface of a pod in addition to that of the pod network.
+type Attachment struct {
+	Network   string   // NAMESPACE/NAME of its definition
+	Config    string   // a CNI configuration or configuration list, as JSON
+	Interface string   // such as net1
+	IPs       []string `json:",omitempty"` // for the capability ips
+	MAC       string   `json:",omitempty"` // for the capability mac
+}
+
+// Attached is the result of an [Attachment].
+type Attached struct {
+	Network, Interface, MAC string
+	IPs                     []netip.Addr
 }
 
 // DNS is a resolver configuration. Zero means the machine's own.
@@ -99,6 +117,9 @@ type Network struct {
 	ServiceCIDR netip.Prefix // may be invalid: no services yet
 	DNS         netip.Addr   // of the cluster's DNS: it stands on every machine; may be invalid
 	MTU         int          // 0: of the machine's default route
+
+	// The same ranges in IPv6, which are invalid until the node has an IPv6 pod CIDR.
+	PodCIDR6, ClusterCIDR6, ServiceCIDR6 netip.Prefix
 }
 
 // Sandbox is one as it stands.
@@ -106,9 +127,11 @@ type Sandbox struct {
 	ID    string
 	Pod   Pod
 	Addr  netip.Addr // invalid with HostNetwork
+	Addr6 netip.Addr // invalid unless the pod has an IPv6 address too
 	Ready bool       // false after a reboot or when somebody removed a part of it: RunSandbox mends it
 
-	Resources Resources // that its cgroup was last given
+	Resources Resources  // that its cgroup was last given
+	Attached  []Attached // in the order of [SandboxSpec.Attachments]
 }
 
 // Mount puts a path of the machine, or the files of an image, into a container.

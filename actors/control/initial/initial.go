@@ -22,15 +22,15 @@ import (
 // namespaces are those that every cluster has.
 var namespaces = []string{metav1.NamespaceDefault, "kube-node-lease", metav1.NamespacePublic, metav1.NamespaceSystem}
 
-// New returns what decides about them; services is where those get their addresses. It
-// follows namespaces.
-func New(hub *journal.Hub, services netip.Prefix) func(mailbox.Work) reconcile.Decider {
+// New returns the constructor of the decider, which follows namespaces. services are the ranges of
+// cluster IPs; invalid ones are ignored.
+func New(hub *journal.Hub, services ...netip.Prefix) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &founder{hub: hub, services: services} }
 }
 
 type founder struct {
 	hub      *journal.Hub
-	services netip.Prefix
+	services []netip.Prefix
 	settled  bool // the policy is looked at once for each leader, as Kubernetes does at each start
 }
 

@@ -14,6 +14,7 @@ import (
 	"k8s.io/kubernetes/pkg/controlplane/controller/defaultservicecidr"
 	"k8s.io/kubernetes/plugin/pkg/auth/authorizer/rbac/bootstrappolicy"
 
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/strategy"
@@ -24,7 +25,7 @@ import (
 // classes. What users took out of them comes back with the next leader, what they
 // added stays, and a role annotated rbac.authorization.kubernetes.io/autoupdate=false
 // is left alone.
-func policy(hub *journal.Hub, services netip.Prefix) (changes []command.Change) {
+func policy(hub *journal.Hub, services []netip.Prefix) (changes []command.Change) {
 	w := &writes{hub: hub}
 	roles := append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...)
 	for i := range roles {
@@ -53,14 +54,23 @@ func policy(hub *journal.Hub, services netip.Prefix) (changes []command.Change) 
 	return w.changes
 }
 
-// addresses says where services get theirs, for clients that look there: nothing in
-// Troupe reads it.
-func (w *writes) addresses(services netip.Prefix) {
-	o := &networkingv1.ServiceCIDR{
-		ObjectMeta: metav1.ObjectMeta{Name: defaultservicecidr.DefaultServiceCIDRName},
-		Spec:       networkingv1.ServiceCIDRSpec{CIDRs: []string{services.String()}},
+// addresses publishes the ranges of cluster IPs for clients; Troupe does not read the object.
+func (w *writes) addresses(services []netip.Prefix) {
+	o := &networkingv1.ServiceCIDR{ObjectMeta: metav1.ObjectMeta{Name: defaultservicecidr.DefaultServiceCIDRName}}
+	for _, p := range services {
+		if p.IsValid() {
+			o.Spec.CIDRs = append(o.Spec.CIDRs, p.String())
+		}
 	}
-	if _, ok := w.hub.Get(api.KeyOf(o)); ok || !services.IsValid() {
+	if was, ok := reconcile.Lookup(w.hub)(api.KeyOf(o)).(*networkingv1.ServiceCIDR); ok {
+		if len(was.Spec.CIDRs) < len(o.Spec.CIDRs) { // the cluster has become dual-stack
+			is := was.DeepCopy()
+			is.Spec = o.Spec
+			w.changes = append(w.changes, command.Replace(was, is))
+		}
+		return
+	}
+	if len(o.Spec.CIDRs) == 0 {
 		return
 	}
 	w.create(o).(*networkingv1.ServiceCIDR).Status.Conditions = []metav1.Condition{{

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
@@ -19,32 +20,32 @@ import (
 type serviceAllocations struct {
 	owners   map[string]api.Key // the Service for each IP or port, by index term (api.ServiceTerms)
 	released bool               // the batch may have released the IP of a stored Service
-	full     bool               // no IP is free, given the changes staged so far
-	// exhaustedAt is the sequence number of the latest Service change when the range was last found full. It is
-	// shared between batches.
-	exhaustedAt *uint64
+	full     [2]bool            // by family: no IP is free, given the changes staged so far
+	// exhaustedAt is the sequence number of the latest Service change when a family's range was last found full.
+	// It is shared between batches.
+	exhaustedAt *[2]uint64
 }
 
 // markReleased records that updating or deleting prev may have freed a cluster IP.
 func (b *batch) markReleased(prev api.Object) {
 	if _, ok := prev.(*corev1.Service); ok {
-		b.allocations.released, b.allocations.full = true, false
+		b.allocations.released, b.allocations.full = true, [2]bool{}
 	}
 }
 
 // clusterIPAllocator returns a function that finds a free IP for the Service key. A full range is not
 // scanned again until a Service has changed.
-func (b *batch) clusterIPAllocator(key api.Key) func(seed uint64) (netip.Addr, bool) {
+func (b *batch) clusterIPAllocator(key api.Key) api.FreeAddress {
 	a := &b.allocations
-	return func(seed uint64) (netip.Addr, bool) {
+	return func(f clusternet.Family, seed uint64) (netip.Addr, bool) {
 		last := b.hub.Snapshot().Last(key.Resource)
-		if a.full || last != 0 && last == *a.exhaustedAt && !a.released {
+		if a.full[f] || last != 0 && last == a.exhaustedAt[f] && !a.released {
 			return netip.Addr{}, false
 		}
-		address, ok := b.config.Services.Free(seed, b.allocatedToOthers(key))
-		a.full = !ok
+		address, ok := b.config.Services.Of(f).Free(seed, b.allocatedToOthers(key))
+		a.full[f] = !ok
 		if !ok && len(a.owners) == 0 && !a.released {
-			*a.exhaustedAt = last
+			a.exhaustedAt[f] = last
 		}
 		return address, ok
 	}
@@ -64,6 +65,15 @@ func (b *batch) allocatedToOthers(key api.Key) func(term string) bool {
 			return record.Key != key && !changed
 		})
 	}
+}
+
+// podCIDRs returns the pod CIDRs of a new Node in all families of the cluster.
+func (b *batch) podCIDRs(ipv4 string) []string {
+	cidr, _ := netip.ParsePrefix(ipv4) // an invalid one maps to none
+	if ipv6 := (clusternet.Mapping{Pods4: b.config.PodCIDR, Pods6: b.config.PodCIDR6}).Prefix(cidr); ipv6.IsValid() {
+		return []string{ipv4, ipv6.String()}
+	}
+	return []string{ipv4}
 }
 
 // allocatePodCIDR returns the lowest subnet of the cluster's pod range that no Node uses.

@@ -33,6 +33,7 @@ type Config struct {
 	Node     string                                 // the local node's name
 	Seal     func(key api.Key, value []byte) []byte // applies encryption at rest
 	PodCIDR  netip.Prefix                           // the cluster's pod range
+	PodCIDR6 netip.Prefix                           // the same in IPv6; invalid unless the cluster is dual-stack
 	NodeBits int                                    // the prefix length of a new Node's pod CIDR; 0 means 24
 	Services api.ServiceRange                       // for cluster IPs and node ports
 	Kernel   mailbox.Kernel
@@ -46,7 +47,7 @@ type Registry struct {
 	awaitingBarrier bool // see settle
 	lingering       bool // the next batch is delayed by lingerTime
 	queue           []request
-	exhaustedAt     uint64 // see serviceAllocations.exhaustedAt
+	exhaustedAt     [2]uint64 // see serviceAllocations.exhaustedAt
 }
 
 // request is a queued Commit or Sync. A Sync gets its reply once all earlier writes are resolved.

@@ -121,7 +121,7 @@ func (b *batch) create(key api.Key, prev staged, object api.Object) (api.Object,
 		if err != nil {
 			return nil, err
 		}
-		node.Spec.PodCIDR, node.Spec.PodCIDRs = cidr, []string{cidr}
+		node.Spec.PodCIDR, node.Spec.PodCIDRs = cidr, b.podCIDRs(cidr)
 	}
 	return b.put(key, prev, object)
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // addressesMax is how many addresses Endpoints have at most, as in Kubernetes;
@@ -57,15 +59,27 @@ func owned(svc *corev1.Service) []metav1.OwnerReference {
 
 func headless(svc *corev1.Service) bool { return svc.Spec.ClusterIP == corev1.ClusterIPNone }
 
+// podIP returns a pod's address of a family, or "" if it has none.
+func podIP(f clusternet.Family, p *corev1.Pod) string {
+	if f == clusternet.IPv4 && !strings.Contains(p.Status.PodIP, ":") {
+		return p.Status.PodIP
+	}
+	if ip := f.PodIP(&p.Status); ip.IsValid() {
+		return ip.String()
+	}
+	return ""
+}
+
 // subsets are the endpoints as the older of the two kinds has them: ready
 // ones, and those that are not, by ports.
 func subsets(svc *corev1.Service, pods []*corev1.Pod) (all []corev1.EndpointSubset) {
 	for _, p := range pods {
-		if !endpointsutil.ShouldPodBeInEndpoints(p, svc.Spec.PublishNotReadyAddresses) {
+		ip := podIP(clusternet.ServiceFamilies(svc)[0], p) // Endpoints have only the primary family
+		if ip == "" || !endpointsutil.ShouldPodBeInEndpoints(p, svc.Spec.PublishNotReadyAddresses) {
 			continue
 		}
 		address := corev1.EndpointAddress{
-			IP:        p.Status.PodIP,
+			IP:        ip,
 			TargetRef: &corev1.ObjectReference{Kind: "Pod", Namespace: p.Namespace, Name: p.Name, UID: p.UID},
 		}
 		if p.Spec.NodeName != "" {
@@ -121,19 +135,43 @@ func truncate(all []corev1.EndpointSubset) (cut bool) {
 	return cut
 }
 
-// group are the endpoints that have the same ports.
+// groupKey identifies the endpoints that can share a slice.
+type groupKey struct {
+	family discoveryv1.AddressType
+	ports  endpointsutil.PortMapKey
+}
+
+// group are the endpoints that have the same family and ports.
 type group struct {
+	family    discoveryv1.AddressType
 	ports     []discoveryv1.EndpointPort
 	endpoints []discoveryv1.Endpoint
 }
 
-// groups are the endpoints of a service with a selector, those of pods that
-// stop included.
-func (s *state) groups(svc *corev1.Service, pods []*corev1.Pod) map[endpointsutil.PortMapKey]*group {
-	same := map[string]*group{} // by the numbers of the ports: all else is the service's
+// groups returns the endpoints of a Service with a selector, including those of terminating pods.
+// A family without endpoints has one empty group.
+func (s *state) groups(svc *corev1.Service, pods []*corev1.Pod) map[groupKey]*group {
+	all := map[groupKey]*group{}
+	for _, f := range clusternet.ServiceFamilies(svc) {
+		found := s.groupsOf(f, svc, pods)
+		for _, g := range found {
+			trafficdist.ReconcileHints(svc.Spec.TrafficDistribution, []*discoveryv1.EndpointSlice{{Endpoints: g.endpoints}}, nil, nil)
+			add(all, f, g.ports, g.endpoints...)
+		}
+		if len(found) == 0 {
+			add(all, f, []discoveryv1.EndpointPort{})
+		}
+	}
+	return all
+}
+
+// groupsOf returns the endpoints of one family, by their port numbers.
+func (s *state) groupsOf(f clusternet.Family, svc *corev1.Service, pods []*corev1.Pod) map[string]*group {
+	same := map[string]*group{}
 	var numbers []byte
 	for _, p := range pods {
-		if !endpointsutil.ShouldPodBeInEndpoints(p, true) {
+		ip := podIP(f, p)
+		if ip == "" || !endpointsutil.ShouldPodBeInEndpoints(p, true) {
 			continue
 		}
 		ports := []discoveryv1.EndpointPort{}
@@ -156,7 +194,7 @@ func (s *state) groups(svc *corev1.Service, pods []*corev1.Pod) map[endpointsuti
 		}
 		serving, stopping := endpointsutil.IsPodReady(p), p.DeletionTimestamp != nil
 		e := discoveryv1.Endpoint{
-			Addresses: []string{p.Status.PodIP},
+			Addresses: []string{ip},
 			Conditions: discoveryv1.EndpointConditions{
 				Ready: ptr.To(svc.Spec.PublishNotReadyAddresses || serving && !stopping), Serving: &serving, Terminating: &stopping,
 			},
@@ -173,18 +211,13 @@ func (s *state) groups(svc *corev1.Service, pods []*corev1.Pod) map[endpointsuti
 		}
 		g.endpoints = append(g.endpoints, e)
 	}
-	all := map[endpointsutil.PortMapKey]*group{}
-	for _, g := range same {
-		trafficdist.ReconcileHints(svc.Spec.TrafficDistribution, []*discoveryv1.EndpointSlice{{Endpoints: g.endpoints}}, nil, nil)
-		add(all, g.ports, g.endpoints...)
-	}
-	return all
+	return same
 }
 
-func add(all map[endpointsutil.PortMapKey]*group, ports []discoveryv1.EndpointPort, endpoints ...discoveryv1.Endpoint) {
-	key := endpointsutil.NewPortMapKey(ports)
+func add(all map[groupKey]*group, f clusternet.Family, ports []discoveryv1.EndpointPort, endpoints ...discoveryv1.Endpoint) {
+	key := groupKey{f.AddressType(), endpointsutil.NewPortMapKey(ports)}
 	if all[key] == nil {
-		all[key] = &group{ports: ports}
+		all[key] = &group{family: key.family, ports: ports}
 	}
 	all[key].endpoints = append(all[key].endpoints, endpoints...)
 }
@@ -196,8 +229,8 @@ func mirrors(e *corev1.Endpoints) bool {
 }
 
 // mirror are the endpoints that others wrote.
-func mirror(e *corev1.Endpoints) map[endpointsutil.PortMapKey]*group {
-	all := map[endpointsutil.PortMapKey]*group{}
+func mirror(e *corev1.Endpoints) map[groupKey]*group {
+	all := map[groupKey]*group{}
 	for _, subset := range e.Subsets {
 		ports := []discoveryv1.EndpointPort{}
 		for _, p := range subset.Ports {
@@ -212,7 +245,11 @@ func mirror(e *corev1.Endpoints) map[endpointsutil.PortMapKey]*group {
 				if a.Hostname != "" {
 					one.Hostname = ptr.To(a.Hostname)
 				}
-				add(all, ports, one)
+				family := clusternet.IPv4
+				if ip := clusternet.IPv6.First(a.IP); ip.IsValid() {
+					family, one.Addresses[0] = clusternet.IPv6, ip.String()
+				}
+				add(all, family, ports, one)
 			}
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	endpointsutil "k8s.io/endpointslice/util"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 )
 
@@ -47,8 +48,7 @@ func blank(svc *corev1.Service, managedBy string) *discoveryv1.EndpointSlice {
 			Namespace: svc.Namespace, GenerateName: svc.Name + "-", Generation: 1,
 			Labels: map[string]string{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: managedBy},
 		},
-		AddressType: discoveryv1.AddressTypeIPv4,
-		Endpoints:   []discoveryv1.Endpoint{},
+		Endpoints: []discoveryv1.Endpoint{},
 	}
 }
 
@@ -65,21 +65,22 @@ func labels(s *discoveryv1.EndpointSlice, of map[string]string) {
 // is in, new ones go where something changes anyway or where there is room, and
 // what is left makes new slices. Those without endpoints go; but one stays, so
 // that a service without endpoints can be told from one that nobody looked at.
-func spread(have []*discoveryv1.EndpointSlice, want map[endpointsutil.PortMapKey]*group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
+func spread(have []*discoveryv1.EndpointSlice, want map[groupKey]*group, blank func() *discoveryv1.EndpointSlice) (changes []command.Change) {
 	if len(want) == 0 {
-		want = map[endpointsutil.PortMapKey]*group{}
-		add(want, []discoveryv1.EndpointPort{})
+		want = map[groupKey]*group{}
+		add(want, clusternet.IPv4, []discoveryv1.EndpointPort{})
 	}
-	of := map[endpointsutil.PortMapKey][]*discoveryv1.EndpointSlice{}
+	of := map[groupKey][]*discoveryv1.EndpointSlice{}
 	for _, s := range have {
-		key := endpointsutil.NewPortMapKey(slices.Clone(s.Ports)) // which it sorts
-		if want[key] == nil || s.AddressType != discoveryv1.AddressTypeIPv4 {
+		key := groupKey{s.AddressType, endpointsutil.NewPortMapKey(slices.Clone(s.Ports))} // which it sorts
+		if want[key] == nil {
 			changes = append(changes, remove([]*discoveryv1.EndpointSlice{s})...)
 			continue
 		}
 		of[key] = append(of[key], s)
 	}
-	for _, key := range slices.Sorted(maps.Keys(want)) {
+	order := func(a, b groupKey) int { return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.ports, b.ports)) }
+	for _, key := range slices.SortedFunc(maps.Keys(want), order) {
 		changes = append(changes, fill(of[key], want[key], blank)...)
 	}
 	return changes
@@ -134,7 +135,7 @@ func fill(have []*discoveryv1.EndpointSlice, want *group, blank func() *discover
 	for len(fresh) > 0 || kept == 0 {
 		s := blank()
 		n := min(len(fresh), sliceMax)
-		s.Ports, s.Endpoints, fresh = want.ports, append(s.Endpoints, fresh[:n]...), fresh[n:]
+		s.AddressType, s.Ports, s.Endpoints, fresh = want.family, want.ports, append(s.Endpoints, fresh[:n]...), fresh[n:]
 		changes = append(changes, command.Change{Op: command.Create, Key: api.Key{Resource: endpointSlices, Namespace: s.Namespace}, Object: s})
 		kept++
 	}

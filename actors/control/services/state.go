@@ -174,7 +174,7 @@ func selects(s *corev1.Service, p *corev1.Pod) bool {
 
 // sameEndpoint tells whether two states of a pod are the same to every service.
 func sameEndpoint(a, b *corev1.Pod) bool {
-	return a.UID == b.UID && a.Status.PodIP == b.Status.PodIP && a.Status.Phase == b.Status.Phase &&
+	return a.UID == b.UID && a.Status.PodIP == b.Status.PodIP && slices.Equal(a.Status.PodIPs, b.Status.PodIPs) && a.Status.Phase == b.Status.Phase &&
 		(a.DeletionTimestamp == nil) == (b.DeletionTimestamp == nil) && endpointsutil.IsPodReady(a) == endpointsutil.IsPodReady(b) &&
 		a.Spec.NodeName == b.Spec.NodeName && maps.Equal(a.Labels, b.Labels)
 }

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -167,7 +166,8 @@ func (u *upCommand) run(cmd *cobra.Command) (err error) {
 		return fmt.Errorf("an agent with the run directory %s is already running as process %d: stop it with \"troupe down\", or choose other directories", u.dirs.Run, pid)
 	}
 	// Two agents would keep undoing each other's Service rules.
-	served := doctor.Served(ctx, doctor.Machine{}, netip.MustParsePrefix(f.config.ServiceCIDR), f.config.ClusterDomain)
+	services, _ := f.config.ServiceRanges()
+	served := doctor.Served(ctx, doctor.Machine{}, services, f.config.ClusterDomain)
 	if pid, err := runningAgent(ctx, u.dirs); err != nil {
 		return err
 	} else if served && pid == 0 { // otherwise the keeper was quicker, which startDetached handles

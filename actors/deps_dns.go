@@ -1,0 +1,14 @@
+package actors
+
+import (
+	"net/netip"
+
+	"github.com/troupe-sh/troupe/actors/node/resolver"
+	"github.com/troupe-sh/troupe/dns/zone"
+)
+
+func (d MachineDeps) resolver() resolver.Config {
+	return resolver.Config{Feed: d.Feed, DNS: d.DNS, Zone: zone.Options{
+		Domain: d.Machine.ClusterDomain, Server: d.Machine.ClusterDNS, Own: []netip.Prefix{d.Services.Prefix, d.Pods},
+	}}
+}

@@ -1,0 +1,36 @@
+package actors
+
+import (
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/actors/node/containerworker"
+	"github.com/troupe-sh/troupe/actors/node/pods"
+	"github.com/troupe-sh/troupe/actors/node/podworker"
+	"github.com/troupe-sh/troupe/actors/node/probe"
+)
+
+func (d MachineDeps) workers(worker actor.Producer) pods.Config {
+	return pods.Config{
+		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Volumes: d.PID(volumesPath),
+		Feed: d.Feed, Runtime: d.Runtime, Disk: d.Disk, Worker: worker, Confinement: d.Machine.Confinement,
+	}
+}
+
+func (d MachineDeps) podWorker(container, probe actor.Producer) podworker.Config {
+	return podworker.Config{
+		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Volumes: d.PID(volumesPath), Proxy: d.PID(ProxyPath),
+		Policies: d.PID(policiesPath), Container: container, Probe: probe, Machine: d.Machine,
+		Ingress: d.Hooks.Drain, CheckPorts: d.Hooks.CheckPorts,
+	}
+}
+
+func (d MachineDeps) containerWorker() containerworker.Config {
+	return containerworker.Config{
+		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Hooks: d.Probes, Images: d.PID(ImagesPath),
+		Machine: d.Machine, Backoff: d.Backoff,
+	}
+}
+
+func (d MachineDeps) probe() probe.Config {
+	return probe.Config{Kernel: d.Kernel, Port: d.Probes}
+}

@@ -1,0 +1,31 @@
+package datadir
+
+import (
+	"path/filepath"
+
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/cluster/pki"
+	"github.com/troupe-sh/troupe/internal/place"
+	"github.com/troupe-sh/troupe/runtime/sandbox"
+)
+
+// ResumeNetwork puts the network options in force with which a single node starts, or with which a new
+// cluster is created. A member, and a node that joins, get theirs from the cluster later.
+func ResumeNetwork(s *settings.Settings) error {
+	if s.Join != "" || s.Dirs().IsMember() {
+		return nil
+	}
+	last, _, _ := s.Dirs().Read() // Prepare has reported a damaged file
+	recorded := lastNetwork(last)
+	if files := pki.Inspect(filepath.Join(s.DataDir, SingleNodeDir)); files.Issued && files.Cluster.Pods.IsValid() {
+		recorded = files.Cluster.Network
+	}
+	namespaces, _ := filepath.Glob(sandbox.NetworkNamespace(s.RunDir, "*")) // fails only for a malformed pattern
+	return s.ResumeNetwork(recorded, false, len(namespaces) > 0)
+}
+
+// lastNetwork returns the options with which the previous agent ran.
+func lastNetwork(last place.Settings) clusternet.Options {
+	return clusternet.Options{Pods6: last.PodCIDR6, Services6: last.ServiceCIDR6, CNI: last.CNI}
+}

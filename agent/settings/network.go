@@ -1,0 +1,66 @@
+package settings
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/api/clusternet"
+)
+
+// SetNetwork puts the network options of the node's cluster in force.
+func (s *Settings) SetNetwork(o clusternet.Options) { s.Network, s.Services.Prefix6 = o, o.Services6 }
+
+// NodeNetwork returns how this agent runs the network.
+func (s *Settings) NodeNetwork() clusternet.Node {
+	return clusternet.Node{IPv6: s.Network.DualStack(), CNI: s.Network.CNI, NoServiceRules: !s.ServiceRules, NoNetworkPolicies: !s.NetworkPolicies}
+}
+
+// ResumeNetwork puts the options in force that a node has from earlier agents or from its cluster,
+// and refuses settings that contradict them. A single node also takes new options from its
+// settings; those of a server take effect through the ClusterNetwork object. hasPods reports whether
+// pods have sandboxes on the pod network.
+func (s *Settings) ResumeNetwork(recorded clusternet.Options, member, hasPods bool) error {
+	next, err := s.resumedNetwork(recorded, member, hasPods)
+	if err != nil {
+		return lifecycle.RefusedError{Err: err}
+	}
+	s.SetNetwork(next)
+	return nil
+}
+
+func (s *Settings) resumedNetwork(recorded clusternet.Options, member, hasPods bool) (clusternet.Options, error) {
+	given, next := s.NetworkOptions(), recorded
+	switch {
+	case !given.DualStack():
+	case !recorded.DualStack() && !member:
+		next.Pods6, next.Services6 = given.Pods6, given.Services6
+	case recorded.DualStack() && (given.Pods6 != recorded.Pods6 || given.Services6 != recorded.Services6):
+		return next, fmt.Errorf("--pod-cidr and --service-cidr: the cluster has the IPv6 ranges %s and %s, which cannot change: specify those, or omit the IPv6 ranges", recorded.Pods6, recorded.Services6)
+	}
+	switch {
+	case s.PodNetwork == "" || given.CNI == recorded.CNI:
+	case member:
+		return next, fmt.Errorf("--pod-network %s: the cluster was created with --pod-network %s, and a multi-node cluster cannot change that: omit the flag", s.PodNetwork, podNetwork(recorded))
+	case hasPods:
+		return next, fmt.Errorf("--pod-network %s: pods are running on the pod network %s: stop them with \"troupe down\" first", s.PodNetwork, podNetwork(recorded))
+	default:
+		next.CNI = given.CNI
+	}
+	if next.CNI && s.WireGuard.Enabled {
+		return next, errors.New("--wireguard: the mesh is part of the built-in pod network, and this cluster uses --pod-network cni: use the encryption of the CNI plugin instead")
+	}
+	if next.CNI && s.CNI.Chain != "" {
+		return next, errors.New("--cni-chain extends the built-in pod network, and this cluster uses --pod-network cni: add the plugins to the network's configuration list instead")
+	}
+	return next, cmp.Or(next.Validate(s.Pods), given.Validate(s.Pods))
+}
+
+func podNetwork(o clusternet.Options) string {
+	if o.CNI {
+		return config.CNINetwork
+	}
+	return config.BuiltinNetwork
+}
