@@ -68,6 +68,7 @@ type Host struct {
 	Run       string
 	Socket    string
 	Addr      netip.Addr // on its switch
+	Addr6     netip.Addr // invalid unless its switch has IPv6
 	Cgroup    string     // under which its pods' stand
 	ID        string     // its containerd namespace
 	ns        string     // its network namespace, pinned
@@ -100,6 +101,7 @@ func NewHost(t TB, o Options) *Host {
 	}
 	if o.Switch != nil {
 		h.Addr = o.Switch.Next()
+		h.Addr6 = o.Switch.IPv6Of(h.Addr)
 		if err := o.Switch.plug(h); err != nil {
 			t.Fatalf("connect %s to the switch: %v", h.Name, err)
 		}

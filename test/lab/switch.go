@@ -13,6 +13,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/thread"
 )
@@ -20,13 +21,14 @@ import (
 // Switch is a link that hosts share: a bridge in a network namespace of its
 // own, from which nothing leads to the machine or out of it.
 type Switch struct {
-	t      TB
-	dir    string
-	ns     string
-	Prefix netip.Prefix      // the addresses on it
-	last   netip.Addr        // that was given out
-	ports  map[string]string // of hosts, by ID
-	routed bool              // the hosts' default route leads to the switch's own address
+	t       TB
+	dir     string
+	ns      string
+	Prefix  netip.Prefix      // the addresses on it
+	Prefix6 netip.Prefix      // invalid until [Switch.EnableIPv6]
+	last    netip.Addr        // that was given out
+	ports   map[string]string // of hosts, by ID
+	routed  bool              // the hosts' default route leads to the switch's own address
 }
 
 const bridge = "switch"
@@ -75,6 +77,9 @@ func address(l netlink.Link, p netip.Prefix) error {
 	a, err := netlink.ParseAddr(p.String())
 	if err != nil {
 		return err
+	}
+	if p.Addr().Is6() {
+		a.Flags = unix.IFA_F_NODAD // usable immediately
 	}
 	return netlink.AddrAdd(l, a)
 }
@@ -159,7 +164,10 @@ func (s *Switch) plug(h *Host) error {
 			if err := address(eth0, netip.PrefixFrom(h.Addr, s.Prefix.Bits())); err != nil {
 				return err
 			}
-			if err := netlink.LinkSetUp(eth0); err != nil || !s.routed {
+			if err := netlink.LinkSetUp(eth0); err != nil {
+				return err
+			}
+			if err := s.configureIPv6(h); err != nil || !s.routed {
 				return err
 			}
 			return netlink.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: s.Addr().AsSlice()})
@@ -227,6 +235,9 @@ func (s *Switch) Heal() {
 func (s *Switch) Drop(from, to *Host) {
 	s.t.Helper()
 	s.nft(fmt.Sprintf("add rule bridge lab forward ip saddr %s ip daddr %s drop", from.Addr, to.Addr))
+	if from.Addr6.IsValid() && to.Addr6.IsValid() {
+		s.nft(fmt.Sprintf("add rule bridge lab forward ip6 saddr %s ip6 daddr %s drop", from.Addr6, to.Addr6))
+	}
 }
 
 // Confine drops what does not come from an address of the switch's own, as the
@@ -234,6 +245,9 @@ func (s *Switch) Drop(from, to *Host) {
 func (s *Switch) Confine() {
 	s.t.Helper()
 	s.nft(fmt.Sprintf("add rule bridge lab forward ip saddr != %s drop", s.Prefix))
+	if s.Prefix6.IsValid() {
+		s.ConfineIPv6()
+	}
 }
 
 // Slow lets a host receive no more than so many kilobits in a second.
