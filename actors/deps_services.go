@@ -6,6 +6,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/proxy"
 	"github.com/troupe-sh/troupe/actors/node/servicerules"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
@@ -14,15 +15,23 @@ const ruleLag = 250 * time.Millisecond
 
 func (d MachineDeps) proxy() proxy.Config {
 	c := proxy.Config{
-		Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Table: d.Table, Checks: d.Checks,
-		Env: ruleset.Env{
-			Node: d.Node, ServiceCIDR: d.Services.Prefix, ClusterCIDR: d.Pods, Agents: api.AgentPorts(d.Annotations[api.AddressAnnotation]),
-			Public: d.Public, Private: d.Private, DNS: d.DNSListener, Localhost: d.LocalhostNodePorts,
-		},
-		Service: servicerules.New(d.Node),
+		Kernel: d.Kernel, Log: d.Log, Feed: d.Feed, Checks: d.Checks, Service: servicerules.New(d.Node),
+		Table: d.Table, Env: d.serviceEnv(clusternet.IPv4), Table6: d.Table6, Env6: d.serviceEnv(clusternet.IPv6),
 	}
 	if d.Joined {
 		c.Others = ruleLag
 	}
 	return c
+}
+
+func (d MachineDeps) serviceEnv(f clusternet.Family) ruleset.Env {
+	ranges := d.Ranges().Of(f)
+	env := ruleset.Env{
+		Node: d.Node, Family: f, ServiceCIDR: ranges.Services, ClusterCIDR: ranges.Pods, Agents: api.AgentPorts(d.Annotations[api.AddressAnnotation]),
+		CNI: d.CNI, OtherProxy: d.NoServiceRules,
+	}
+	if f == clusternet.IPv4 {
+		env.Public, env.Private, env.DNS, env.Localhost = d.Public, d.Private, d.DNSListener, d.LocalhostNodePorts
+	}
+	return env
 }

@@ -14,10 +14,16 @@ import (
 // for something, it has that one.
 type Measured struct {
 	Table
-	took            prometheus.Histogram
-	failures        prometheus.Counter
-	last            atomic.Int64
+	*totals
 	rules, elements atomic.Int64
+}
+
+// totals are shared by the tables of a node.
+type totals struct {
+	tables   []*Measured
+	took     prometheus.Histogram
+	failures prometheus.Counter
+	last     atomic.Int64
 }
 
 var (
@@ -28,8 +34,7 @@ var (
 
 // Measure counts what is done to t.
 func Measure(t Table) *Measured {
-	return &Measured{
-		Table: t,
+	return (&totals{
 		took: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "kubeproxy_sync_proxy_rules_duration_seconds", Help: "Time taken by each transaction that changes the Service rules.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 4, 8),
@@ -37,7 +42,14 @@ func Measure(t Table) *Measured {
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "kubeproxy_sync_proxy_rules_nftables_sync_failures_total", Help: "Transactions that the kernel rejected.",
 		}),
-	}
+	}).Add(t)
+}
+
+// Add measures another table, whose figures count towards the same metrics. Call it before registering them.
+func (all *totals) Add(t Table) *Measured {
+	m := &Measured{Table: t, totals: all}
+	all.tables = append(all.tables, m)
+	return m
 }
 
 // Read implements [Table].
@@ -91,8 +103,12 @@ func (m *Measured) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByC
 
 // Collect implements [prometheus.Collector].
 func (m *Measured) Collect(to chan<- prometheus.Metric) {
-	to <- prometheus.MustNewConstMetric(rulesDesc, prometheus.GaugeValue, float64(m.rules.Load()))
-	to <- prometheus.MustNewConstMetric(elementsDesc, prometheus.GaugeValue, float64(m.elements.Load()))
+	var rules, elements int64
+	for _, t := range m.tables {
+		rules, elements = rules+t.rules.Load(), elements+t.elements.Load()
+	}
+	to <- prometheus.MustNewConstMetric(rulesDesc, prometheus.GaugeValue, float64(rules))
+	to <- prometheus.MustNewConstMetric(elementsDesc, prometheus.GaugeValue, float64(elements))
 	to <- prometheus.MustNewConstMetric(lastDesc, prometheus.GaugeValue, float64(m.last.Load())/1e9)
 	m.took.Collect(to)
 	m.failures.Collect(to)

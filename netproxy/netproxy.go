@@ -1,5 +1,5 @@
 // Package netproxy defines the interfaces to the kernel's packet forwarding. Service
-// traffic is forwarded by one table of rules, whose content package ruleset computes.
+// traffic is forwarded by one table of rules for each IP family, whose content package ruleset computes.
 package netproxy
 
 import (

@@ -34,7 +34,8 @@ type (
 	// Computed answers Work.
 	Computed struct {
 		Number uint64
-		Rules  ruleset.Service
+		Rules  ruleset.Service // for the IPv4 table
+		Rules6 ruleset.Service // for the IPv6 table
 	}
 )
 

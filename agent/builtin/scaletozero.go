@@ -23,7 +23,7 @@ import (
 )
 
 // ScaleToZero declares the sleep of idle workloads. node returns the node actor's dependencies,
-// whose Table wraps the given one and replaces it for all other actors.
+// whose Table wraps the given one and replaces it for all other actors. It is called for each IP family.
 func ScaleToZero(node func(netproxy.Table) nodesleep.Deps) agent.Feature {
 	return agent.Feature{
 		Gates:           []features.Feature{features.ScaleToZero},
@@ -41,6 +41,10 @@ func ScaleToZero(node func(netproxy.Table) nodesleep.Deps) agent.Feature {
 		Node: func(d *actors.MachineDeps) []supervise.Node {
 			c := nodesleep.Config{Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Feed: d.Feed, Public: d.Public, Private: d.Private, Deps: node(d.Table)}
 			d.Table = c.Table
+			if d.Table6 != nil {
+				c.Table6 = node(d.Table6).Table
+				d.Table6 = c.Table6
+			}
 			return []supervise.Node{supervise.Leaf("sleep", "holds connections to sleeping Services, and reports which are in use", nodesleep.New(c))}
 		},
 	}

@@ -17,19 +17,36 @@ import (
 
 // kernelWrites tracks the failures of the actors that configure the kernel's network.
 type kernelWrites struct {
-	serviceReads, services, policies, routes, firewalls nodehealth.Streak
+	services, services6                    tableStreaks
+	policies, policies6, routes, firewalls nodehealth.Streak
+	bridges                                error // of filterBridgedTraffic, at the start
+}
+
+type tableStreaks struct{ reads, changes nodehealth.Streak }
+
+func (t *tableStreaks) reason(subject string, now time.Time) *messages.Reason {
+	return cmp.Or(t.reads.Reason(subject, "ServiceRulesFailed", now), t.changes.Reason(subject, "ServiceRulesFailed", now))
 }
 
 // track wraps the ports of d.
 func (k *kernelWrites) track(d *actors.MachineDeps) {
-	d.Table, d.Filter = trackedTable{d.Table, k}, trackedFilter{d.Filter, k}
+	d.Table, d.Filter = trackedTable{d.Table, &k.services}, trackedFilter{d.Filter, &k.policies}
+	if d.Table6 != nil {
+		d.Table6 = trackedTable{d.Table6, &k.services6}
+	}
+	if d.Filter6 != nil {
+		d.Filter6 = trackedFilter{d.Filter6, &k.policies6}
+	}
 	d.Routes, d.Firewalls = trackedRoutes{d.Routes, k}, trackedFirewalls{d.Firewalls, k}
 }
 
 func (k *kernelWrites) reasons(now time.Time) []*messages.Reason {
 	return []*messages.Reason{
-		cmp.Or(k.serviceReads.Reason("its Service rules", "ServiceRulesFailed", now), k.services.Reason("its Service rules", "ServiceRulesFailed", now)),
+		k.services.reason("its Service rules", now),
+		k.services6.reason("its IPv6 Service rules", now),
+		unfilteredBridge(k.bridges),
 		k.policies.Reason("its NetworkPolicy rules", "NetworkPolicyFailed", now),
+		k.policies6.Reason("its IPv6 NetworkPolicy rules", "NetworkPolicyFailed", now),
 		k.routes.Reason("its routes to other nodes", "RoutesFailed", now),
 		k.firewalls.Reason("the allow rules for its pods", "FirewallKeepsPodsOut", now),
 	}
@@ -37,28 +54,28 @@ func (k *kernelWrites) reasons(now time.Time) []*messages.Reason {
 
 type trackedTable struct {
 	netproxy.Table
-	writes *kernelWrites
+	streaks *tableStreaks
 }
 
 // Read implements [netproxy.Table].
 func (t trackedTable) Read(ctx context.Context) (ruleset.Rules, error) {
 	rules, err := t.Table.Read(ctx)
-	return rules, t.writes.serviceReads.Record(err, time.Now())
+	return rules, t.streaks.reads.Record(err, time.Now())
 }
 
 // Change implements [netproxy.Table].
 func (t trackedTable) Change(ctx context.Context, c ruleset.Change) error {
-	return t.writes.services.Record(t.Table.Change(ctx, c), time.Now())
+	return t.streaks.changes.Record(t.Table.Change(ctx, c), time.Now())
 }
 
 type trackedFilter struct {
 	netproxy.Filter
-	writes *kernelWrites
+	streak *nodehealth.Streak
 }
 
 // Change implements [netproxy.Filter].
 func (t trackedFilter) Change(ctx context.Context, was, is *policyset.Rules) error {
-	return t.writes.policies.Record(t.Filter.Change(ctx, was, is), time.Now())
+	return t.streak.Record(t.Filter.Change(ctx, was, is), time.Now())
 }
 
 type trackedRoutes struct {

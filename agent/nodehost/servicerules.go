@@ -4,6 +4,7 @@ import (
 	"github.com/moby/sys/userns"
 
 	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/healthcheck"
 	"github.com/troupe-sh/troupe/netproxy/nft"
@@ -12,17 +13,28 @@ import (
 // openServiceRules creates the adapters that forward the traffic of Services.
 func (n *Node) openServiceRules(d *actors.MachineDeps) {
 	rules := netproxy.Measure(nft.New(0))
+	if n.Settings.Network.DualStack() {
+		d.Table6 = rules.Add(nft.NewOf(0, clusternet.IPv6))
+	}
 	n.Agent.Metrics.MustRegister(rules)
-	d.Table, d.Checks, d.LocalhostNodePorts = rules, healthcheck.New(n.Agent.Log), n.localhostNodePorts()
+	d.Table, d.Checks, d.LocalhostNodePorts = rules, healthcheck.New(n.Agent.Log), n.rewritesLocalhost()
+	if n.Settings.Network.CNI && !d.NoServiceRules {
+		if n.writes.bridges = filterBridgedTraffic(n.Settings.Network.Families()); n.writes.bridges != nil {
+			n.Agent.Log.Warn("cannot turn on br_netfilter, so Services will not work between pods on one Linux bridge", "error", n.writes.bridges)
+		}
+	}
 }
 
-// localhostNodePorts reports whether node ports are served at 127.0.0.1. Recent kernels refuse
-// the rules for that in a user namespace, and with them the whole table.
-func (n *Node) localhostNodePorts() bool {
-	if !n.Settings.LocalhostNodePorts {
+// rewritesLocalhost reports whether the table gets the rules for 127.0.0.1. They serve node ports there,
+// or carry the host's DNS queries past another Service proxy. Recent kernels refuse these rules in a
+// user namespace, and with them the whole table.
+func (n *Node) rewritesLocalhost() bool {
+	switch {
+	case !n.Settings.ServiceRules:
+		return !userns.RunningInUserNS()
+	case !n.Settings.LocalhostNodePorts:
 		return false
-	}
-	if userns.RunningInUserNS() {
+	case userns.RunningInUserNS():
 		n.Agent.Log.Info("node ports are not served at localhost, because the agent runs in a user namespace")
 		return false
 	}

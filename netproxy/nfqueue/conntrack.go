@@ -42,7 +42,7 @@ func (Kernel) Idle(context.Context) (map[netip.AddrPort]time.Duration, error) {
 		timeouts[state] = time.Duration(seconds) * time.Second
 	}
 	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP)
-	request.AddData(&nl.Nfgenmsg{NfgenFamily: unix.AF_INET, Version: unix.NFNETLINK_V0})
+	request.AddData(&nl.Nfgenmsg{NfgenFamily: unix.AF_UNSPEC, Version: unix.NFNETLINK_V0}) // both families
 	request.AddData(nl.NewRtAttr(nl.CTA_MARK, binary.BigEndian.AppendUint32(nil, ruleset.Plain)))
 	request.AddData(nl.NewRtAttr(ctaMarkMask, binary.BigEndian.AppendUint32(nil, serviceMask)))
 	idle := map[netip.AddrPort]time.Duration{}
@@ -90,7 +90,7 @@ func parseFlow(message []byte) (f flow, err error) {
 		case nl.CTA_TUPLE_ORIG:
 			eachNested(ad, func(part uint16, field *netlink.AttributeDecoder) {
 				switch {
-				case part == nl.CTA_TUPLE_IP && field.Type() == nl.CTA_IP_V4_DST:
+				case part == nl.CTA_TUPLE_IP && (field.Type() == nl.CTA_IP_V4_DST || field.Type() == nl.CTA_IP_V6_DST):
 					addr, _ = netip.AddrFromSlice(field.Bytes())
 				case part == nl.CTA_TUPLE_PROTO && field.Type() == nl.CTA_PROTO_DST_PORT:
 					port = field.Uint16()

@@ -4,14 +4,11 @@ package nfqueue
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"net/netip"
 
 	"github.com/florianl/go-nfqueue/v2"
 	"github.com/mdlayher/netlink"
-	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/netproxy/hold"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
@@ -21,7 +18,7 @@ const (
 	// queueLength leaves space for the packets that are about to be refused or discarded.
 	queueLength   = 2 * hold.MaxPerNode
 	receiveBuffer = 32 << 20 // a limit, not an allocation
-	headerBytes   = 60 + 20  // the longest IPv4 header, and a TCP header without options
+	headerBytes   = 256      // for the IP header with its options or extension headers, and the TCP header
 )
 
 // Kernel implements [hold.Kernel].
@@ -35,7 +32,7 @@ type queue struct {
 // Listen implements [hold.Kernel].
 func (Kernel) Listen(arrived func(hold.Packet)) (hold.Queue, error) {
 	conn, err := nfqueue.Open(&nfqueue.Config{
-		NfQueue: ruleset.HoldQueue, MaxQueueLen: queueLength, MaxPacketLen: headerBytes, Copymode: nfqueue.NfQnlCopyPacket, AfFamily: unix.AF_INET,
+		NfQueue: ruleset.HoldQueue, MaxQueueLen: queueLength, MaxPacketLen: headerBytes, Copymode: nfqueue.NfQnlCopyPacket,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open netfilter queue %d: %w", ruleset.HoldQueue, err)
@@ -64,27 +61,6 @@ func (Kernel) Listen(arrived func(hold.Packet)) (hold.Queue, error) {
 		return nil, fmt.Errorf("bind netfilter queue %d, which needs the module nfnetlink_queue and must not be in use: %w", ruleset.HoldQueue, err)
 	}
 	return q, nil
-}
-
-// parseSYN returns false unless packet is an IPv4 packet that opens a TCP connection.
-func parseSYN(id uint32, packet []byte) (hold.Packet, bool) {
-	const (
-		minHeader = 20
-		flagsAt   = 13
-		syn, ack  = 0x02, 0x10
-	)
-	if len(packet) < minHeader || packet[9] != unix.IPPROTO_TCP {
-		return hold.Packet{}, false
-	}
-	tcp := packet[min(int(packet[0]&0x0f)*4, len(packet)):]
-	if len(tcp) <= flagsAt || tcp[flagsAt]&(syn|ack) != syn {
-		return hold.Packet{}, false
-	}
-	return hold.Packet{
-		ID:   id,
-		From: netip.AddrPortFrom(netip.AddrFrom4([4]byte(packet[12:])), binary.BigEndian.Uint16(tcp)),
-		To:   netip.AddrPortFrom(netip.AddrFrom4([4]byte(packet[16:])), binary.BigEndian.Uint16(tcp[2:])),
-	}, true
 }
 
 // Decide implements [hold.Queue]. NF_ACCEPT would skip the translation, so packets repeat the NAT hook.

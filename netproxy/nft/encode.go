@@ -2,16 +2,13 @@ package nft
 
 import (
 	"encoding/binary"
-	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
-	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
@@ -19,54 +16,54 @@ import (
 // clients is how many a map of clients knows at the most.
 const clients = 1 << 16
 
-// chunk is how many elements go into one message: its attribute of them all
-// has 64 KiB at the most, and no element has more than 200 bytes.
+// chunk is the number of elements in one message. Their attribute is limited to 64 KiB, and the
+// largest element, an IPv6 front with the longest chain name, has 180 bytes.
 const chunk = 320
 
 func concat(types ...nftables.SetDatatype) nftables.SetDatatype {
 	return nftables.MustConcatSetType(types...)
 }
 
-// bases are the maps that there always are.
-var bases = map[ruleset.Map]nftables.Set{
-	ruleset.Services: {
-		IsMap: true, DataType: nftables.TypeVerdict,
-		KeyType: concat(nftables.TypeIPAddr, nftables.TypeInetProto, nftables.TypeInetService),
-	},
-	ruleset.NodePorts: {IsMap: true, DataType: nftables.TypeVerdict, KeyType: concat(nftables.TypeInetProto, nftables.TypeInetService)},
-	ruleset.Slots: {
-		IsMap: true, KeyType: nftables.TypeMark, DataType: concat(nftables.TypeIPAddr, nftables.TypeInetService),
-		KeyByteOrder: binaryutil.NativeEndian,
-	},
-	ruleset.Hairpin: {KeyType: concat(nftables.TypeMark, nftables.TypeIPAddr)},
-	ruleset.Sticky: {
-		IsMap: true, DataType: nftables.TypeMark,
-		KeyType: concat(nftables.TypeMark, nftables.TypeIPAddr, nftables.TypeInetService),
-	},
+// bases has, for each family, the maps that always exist.
+var bases = [...]map[ruleset.Map]nftables.Set{ipv4: ipv4.bases(), ipv6: ipv6.bases()}
+
+func (f family) bases() map[ruleset.Map]nftables.Set {
+	return map[ruleset.Map]nftables.Set{
+		ruleset.Services:  {IsMap: true, DataType: nftables.TypeVerdict, KeyType: concat(f.addrType(), nftables.TypeInetProto, nftables.TypeInetService)},
+		ruleset.NodePorts: {IsMap: true, DataType: nftables.TypeVerdict, KeyType: concat(nftables.TypeInetProto, nftables.TypeInetService)},
+		ruleset.Slots:     {IsMap: true, KeyType: nftables.TypeMark, DataType: f.backendType(), KeyByteOrder: binaryutil.NativeEndian},
+		ruleset.Hairpin:   {KeyType: concat(nftables.TypeMark, f.addrType())},
+		ruleset.Sticky:    {IsMap: true, DataType: nftables.TypeMark, KeyType: concat(nftables.TypeMark, f.addrType(), nftables.TypeInetService)},
+	}
 }
 
-func setOf(m ruleset.Map) *nftables.Set {
-	s := bases[m]
-	s.Table, s.Name = table, string(m)
+func (f family) backendType() nftables.SetDatatype {
+	return concat(f.addrType(), nftables.TypeInetService)
+}
+
+func (t *Table) setOf(m ruleset.Map) *nftables.Set {
+	s := bases[t.family][m]
+	s.Table, s.Name = t.table, string(m)
 	return &s
 }
 
-func storeOf(name string, s ruleset.Store) *nftables.Set {
+func (t *Table) storeOf(name string, s ruleset.Store) *nftables.Set {
 	return &nftables.Set{
-		Table: table, Name: name, IsMap: true, Dynamic: true, HasTimeout: true, Timeout: s.Timeout, Size: clients,
-		KeyType: nftables.TypeIPAddr, DataType: concat(nftables.TypeIPAddr, nftables.TypeInetService),
+		Table: t.table, Name: name, IsMap: true, Dynamic: true, HasTimeout: true, Timeout: s.Timeout, Size: clients,
+		KeyType: t.family.addrType(), DataType: t.family.backendType(),
 	}
 }
 
 // encode adds a change's messages. What others refer to comes before them and
 // goes after them.
 func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
+	table := t.table
 	if e := c.Chains["prerouting"]; e.Was == nil && e.Is != nil {
 		conn.AddTable(table)
 		conn.DelTable(table) // what there is of it cannot be gone on with
 		conn.AddTable(table)
-		for _, m := range slices.Sorted(maps.Keys(bases)) {
-			if err := conn.AddSet(setOf(m), nil); err != nil {
+		for _, m := range slices.Sorted(maps.Keys(bases[t.family])) {
+			if err := conn.AddSet(t.setOf(m), nil); err != nil {
 				return err
 			}
 		}
@@ -75,7 +72,7 @@ func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 	for _, name := range stores {
 		// One with another timeout has another name.
 		if e := c.Stores[name]; e.Is != nil && e.Was == nil {
-			if err := conn.AddSet(storeOf(name, *e.Is), nil); err != nil {
+			if err := conn.AddSet(t.storeOf(name, *e.Is), nil); err != nil {
 				return err
 			}
 		}
@@ -104,7 +101,7 @@ func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 			})
 		}
 	}
-	if err := encodeElements(conn, c.Elements); err != nil {
+	if err := t.encodeElements(conn, c.Elements); err != nil {
 		return err
 	}
 	for _, name := range chains {
@@ -142,9 +139,12 @@ var hooks = map[ruleset.Hook]hook{
 	ruleset.LoopbackPrerouting: {nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest + 50)},
 	ruleset.LoopbackInput:      {nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource + 50)},
 	ruleset.LoopbackOutput:     {nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest - 10)},
+	ruleset.BeforeOutputFilter: {nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter - 1)},
+	ruleset.AfterOutputFilter:  {nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter + 1)},
+	ruleset.SourceCheck:        {nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw},
 }
 
-func encodeElements(conn *nftables.Conn, edits map[ruleset.Key]ruleset.Edit[ruleset.Value]) error {
+func (t *Table) encodeElements(conn *nftables.Conn, edits map[ruleset.Key]ruleset.Edit[ruleset.Value]) error {
 	del, add := map[ruleset.Map][]nftables.SetElement{}, map[ruleset.Map][]nftables.SetElement{}
 	for k, e := range edits {
 		if e.Was != nil {
@@ -160,14 +160,14 @@ func encodeElements(conn *nftables.Conn, edits map[ruleset.Key]ruleset.Edit[rule
 			for i := range part { // the key is enough, and a value that was read may be one that cannot be written
 				part[i] = nftables.SetElement{Key: part[i].Key}
 			}
-			if err := conn.SetDeleteElements(setOf(m), part); err != nil {
+			if err := conn.SetDeleteElements(t.setOf(m), part); err != nil {
 				return err
 			}
 		}
 	}
 	for _, m := range maps {
 		for part := range slices.Chunk(add[m], chunk) {
-			if err := conn.SetAddElements(setOf(m), part); err != nil {
+			if err := conn.SetAddElements(t.setOf(m), part); err != nil {
 				return err
 			}
 		}
@@ -192,15 +192,15 @@ func elementOf(k ruleset.Key, v ruleset.Value) nftables.SetElement {
 func keyOf(k ruleset.Key) []byte {
 	switch k.Map {
 	case ruleset.Services:
-		return slices.Concat(k.Addr[:], []byte{k.Proto, 0, 0, 0}, padded(k.Port))
+		return slices.Concat(k.Addr.Bytes(), []byte{k.Proto, 0, 0, 0}, padded(k.Port))
 	case ruleset.NodePorts:
 		return slices.Concat([]byte{k.Proto, 0, 0, 0}, padded(k.Port))
 	case ruleset.Slots:
 		return native(k.Mark)
 	case ruleset.Hairpin:
-		return slices.Concat(native(k.Mark), k.Addr[:])
+		return slices.Concat(native(k.Mark), k.Addr.Bytes())
 	default:
-		return slices.Concat(native(k.Mark), k.Addr[:], padded(k.Port))
+		return slices.Concat(native(k.Mark), k.Addr.Bytes(), padded(k.Port))
 	}
 }
 
@@ -208,192 +208,4 @@ func native(v uint32) []byte { return binaryutil.NativeEndian.PutUint32(v) }
 
 func padded(port uint16) []byte { return append(binary.BigEndian.AppendUint16(nil, port), 0, 0) }
 
-func backendOf(b ruleset.Backend) []byte { return append(b.Addr[:], padded(b.Port)...) }
-
-// The registers of four bytes each.
-const (
-	r0 = unix.NFT_REG32_00 + iota
-	r1
-	r2
-	r3
-	r4
-)
-
-// Where addresses, protocol and port stand in a packet.
-const (
-	protoAt = 9
-	srcAt   = 12
-	dstAt   = 16
-	portAt  = 2 // of the header of TCP, UDP and SCTP
-)
-
-func (t *Table) exprsOf(r ruleset.Rule) (out []expr.Any, err error) {
-	for _, s := range r.Do {
-		if _, queues := s.(ruleset.Queue); !queues {
-			out = append(out, exprs(s)...)
-			continue
-		}
-		queue, err := t.queueExpression()
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, queue)
-	}
-	return out, nil
-}
-
-func exprs(s ruleset.Statement) []expr.Any {
-	switch s := s.(type) {
-	case ruleset.From:
-		return within(address(srcAt, r0), s.Prefix, s.Not)
-	case ruleset.To:
-		return within(address(dstAt, r0), s.Prefix, s.Not)
-	case ruleset.Meant:
-		return within(&expr.Ct{Register: r0, Key: expr.CtKeyDST}, s.Prefix, false)
-	case ruleset.FromMachine:
-		return local(&expr.Fib{Register: r0, FlagSADDR: true, ResultADDRTYPE: true}, s.Not)
-	case ruleset.ToMachine:
-		return local(&expr.Fib{Register: r0, FlagDADDR: true, ResultADDRTYPE: true}, false)
-	case ruleset.Over:
-		return []expr.Any{
-			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: r0},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: []byte{s.Proto}},
-		}
-	case ruleset.Tagged:
-		return []expr.Any{
-			loadMark(r0), masked(r0, ruleset.TagMask, 0),
-			&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: native(s.Tag)},
-		}
-	case ruleset.Returns:
-		return []expr.Any{loadMark(r0), address(srcAt, r1), &expr.Lookup{SourceRegister: r0, SetName: string(ruleset.Hairpin)}}
-	case ruleset.Dispatch:
-		proto := &expr.Payload{DestRegister: r1, Base: expr.PayloadBaseNetworkHeader, Offset: protoAt, Len: 1}
-		port := &expr.Payload{DestRegister: r2, Base: expr.PayloadBaseTransportHeader, Offset: portAt, Len: 2}
-		verdict := &expr.Lookup{SourceRegister: r0, IsDestRegSet: true, SetName: string(s.In)}
-		if s.In == ruleset.NodePorts {
-			verdict.SourceRegister = r1
-			return []expr.Any{proto, port, verdict}
-		}
-		return []expr.Any{address(dstAt, r0), proto, port, verdict}
-	case ruleset.Count:
-		return []expr.Any{&expr.Counter{}}
-	case ruleset.Pick:
-		return []expr.Any{
-			&expr.Numgen{Register: r0, Modulus: s.Of, Type: unix.NFT_NG_INCREMENTAL, Offset: s.First},
-			setMark(r0),
-		}
-	case ruleset.Recall:
-		return slices.Concat(
-			[]expr.Any{address(srcAt, r4), room(r2), lookup(s.Store, r4, r1), &expr.Immediate{Register: r0, Data: native(s.Number)}},
-			plain(r0), plain(r1), plain(r2),
-			[]expr.Any{lookup(string(ruleset.Sticky), r0, r0), masked(r0, 0xffffffff, s.Xor), setMark(r0)},
-		)
-	case ruleset.Keep:
-		return slices.Concat(learnt(), []expr.Any{dynset(s.Store, unix.NFT_DYNSET_OP_UPDATE)})
-	case ruleset.Learn:
-		// Updating would keep the backend that there was.
-		return slices.Concat(learnt(), []expr.Any{dynset(s.Store, dynsetDelete), dynset(s.Store, unix.NFT_DYNSET_OP_ADD)})
-	case ruleset.Forward:
-		return []expr.Any{
-			loadMark(r0), masked(r0, ruleset.SlotMask, 0), lookup(string(ruleset.Slots), r0, r0),
-			&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: r0, RegProtoMin: r1, Specified: true},
-		}
-	case ruleset.ToPort:
-		return toPort(s.Port)
-	case ruleset.Reply:
-		return reply(s.Not)
-	case ruleset.FromPodLink:
-		return fromPodLink()
-	case ruleset.Translate:
-		return translate(s.To)
-	case ruleset.SetSource:
-		return setAddress(srcAt, s.Addr)
-	case ruleset.SetDestination:
-		return setAddress(dstAt, s.Addr)
-	case ruleset.Masquerade:
-		return []expr.Any{&expr.Masq{FullyRandom: true}}
-	case ruleset.Marked:
-		return markedExprs(s.Mark)
-	case ruleset.Reset:
-		return []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}
-	case ruleset.Unreachable:
-		return []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: portUnreachable}}
-	case ruleset.Drop:
-		return []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}
-	case ruleset.Return:
-		return []expr.Any{&expr.Verdict{Kind: expr.VerdictReturn}}
-	case ruleset.Goto:
-		return []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: s.Chain}}
-	case ruleset.Jump:
-		return []expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: s.Chain}}
-	}
-	// The statements are ruleset's, and the tests bring each of them here.
-	panic(fmt.Sprintf("no expression for a %T", s))
-}
-
-const (
-	dynsetDelete    = 2 // NFT_DYNSET_OP_DELETE, which the package unix lacks
-	portUnreachable = 3 // the code of ICMP
-)
-
-func address(at, register uint32) *expr.Payload {
-	return &expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: 4}
-}
-
-// within compares the address that load puts into r0.
-func within(load expr.Any, p netip.Prefix, not bool) []expr.Any {
-	mask := binary.BigEndian.AppendUint32(nil, uint32(uint64(0xffffffff)<<(32-p.Bits())))
-	return []expr.Any{
-		load,
-		&expr.Bitwise{SourceRegister: r0, DestRegister: r0, Len: 4, Mask: mask, Xor: make([]byte, 4)},
-		&expr.Cmp{Op: equal(not), Register: r0, Data: p.Masked().Addr().AsSlice()},
-	}
-}
-
-func local(load *expr.Fib, not bool) []expr.Any {
-	return []expr.Any{load, &expr.Cmp{Op: equal(not), Register: r0, Data: native(unix.RTN_LOCAL)}}
-}
-
-func equal(not bool) expr.CmpOp {
-	if not {
-		return expr.CmpOpNeq
-	}
-	return expr.CmpOpEq
-}
-
-func loadMark(register uint32) *expr.Ct { return &expr.Ct{Register: register, Key: expr.CtKeyMARK} }
-
-func setMark(register uint32) *expr.Ct {
-	return &expr.Ct{Register: register, SourceRegister: true, Key: expr.CtKeyMARK}
-}
-
-func masked(register, mask, xor uint32) *expr.Bitwise {
-	return &expr.Bitwise{SourceRegister: register, DestRegister: register, Len: 4, Mask: native(mask), Xor: native(xor)}
-}
-
-func lookup(name string, from, to uint32) *expr.Lookup {
-	return &expr.Lookup{SourceRegister: from, DestRegister: to, IsDestRegSet: true, SetName: name}
-}
-
-// learnt puts the client into r0 and the backend of the mark's slot behind it.
-func learnt() []expr.Any {
-	return slices.Concat(
-		[]expr.Any{loadMark(r3), loadMark(r4), masked(r4, ruleset.SlotMask, 0), room(r2), lookup(string(ruleset.Slots), r4, r1)},
-		plain(r1), plain(r2),
-		[]expr.Any{setMark(r3), address(srcAt, r0)},
-	)
-}
-
-// plain takes what is in a register to the connection's mark and back, and
-// changes nothing by it but what the command nft believes: it aborts when it has
-// to list a key or a value of which a map gave a part.
-func plain(register uint32) []expr.Any { return []expr.Any{setMark(register), loadMark(register)} }
-
-// room is for the second half of what a map gives: nft knows of the first alone.
-func room(register uint32) *expr.Immediate {
-	return &expr.Immediate{Register: register, Data: make([]byte, 4)}
-}
-
-func dynset(store string, op uint32) *expr.Dynset {
-	return &expr.Dynset{SrcRegKey: r0, SrcRegData: r1, SetName: store, Operation: op}
-}
+func backendOf(b ruleset.Backend) []byte { return slices.Concat(b.Addr.Bytes(), padded(b.Port)) }

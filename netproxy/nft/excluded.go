@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// excludedName names the set of excluded addresses in portsTable, and tags the first rule of
+// excludedName names the set of excluded addresses in a [portsTable], and tags the first rule of
 // portsChain, which returns for them. Neither exists until an address is excluded.
 const excludedName = "excluded"
 
@@ -20,47 +20,51 @@ const excludedName = "excluded"
 func (h *HostPorts) Exclude(addresses []netip.Addr) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.excludedApplied && slices.Equal(addresses, h.excluded) {
-		return nil
+	var errs []error
+	for _, t := range h.tables {
+		own := slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return !t.has(a) })
+		if t.excludedApplied && slices.Equal(own, t.excluded) {
+			continue
+		}
+		t.excluded = own
+		err := t.applyExcluded()
+		if t.excludedApplied = err == nil; err != nil {
+			errs = append(errs, fmt.Errorf("exclude addresses from host ports: %w", err))
+		}
 	}
-	h.excluded = slices.Clone(addresses)
-	err := h.applyExcluded()
-	if h.excludedApplied = err == nil; err != nil {
-		return fmt.Errorf("exclude addresses from host ports: %w", err)
-	}
-	return nil
+	return errors.Join(errs...)
 }
 
-func (h *HostPorts) applyExcluded() error {
-	conn, err := nftables.New(nftables.WithNetNSFd(h.ns))
+func (t *portsTable) applyExcluded() error {
+	conn, err := nftables.New(nftables.WithNetNSFd(t.ns))
 	if err != nil {
 		return err
 	}
-	if exists, err := portsTableExists(conn); err != nil || !exists {
+	if exists, err := t.exists(conn); err != nil || !exists {
 		return err
 	}
-	if err := addExcluded(conn, h.excluded); err != nil {
+	if err := t.addExcluded(conn); err != nil {
 		return err
 	}
 	return conn.Flush()
 }
 
 // addExcluded adds the messages that fill the set, and that insert its rule if that is missing.
-func addExcluded(conn *nftables.Conn, addresses []netip.Addr) error {
-	rules, err := conn.GetRules(portsTable, portsChainOf(portsChain))
+func (t *portsTable) addExcluded(conn *nftables.Conn) error {
+	rules, err := conn.GetRules(t.table, t.chain(portsChain))
 	if err != nil && !errors.Is(err, unix.ENOENT) {
 		return err
 	}
 	hasRule := slices.ContainsFunc(rules, isExclusion)
-	if !hasRule && len(addresses) == 0 {
+	if !hasRule && len(t.excluded) == 0 {
 		return nil
 	}
-	set := &nftables.Set{Table: portsTable, Name: excludedName, KeyType: nftables.TypeIPAddr}
+	set := &nftables.Set{Table: t.table, Name: excludedName, KeyType: t.addrType()}
 	if err := conn.AddSet(set, nil); err != nil {
 		return err
 	}
 	conn.FlushSet(set)
-	for part := range slices.Chunk(addresses, chunk) {
+	for part := range slices.Chunk(t.excluded, chunk) {
 		elements := make([]nftables.SetElement, len(part))
 		for i, a := range part {
 			elements[i].Key = a.AsSlice()
@@ -70,8 +74,8 @@ func addExcluded(conn *nftables.Conn, addresses []netip.Addr) error {
 		}
 	}
 	if !hasRule {
-		conn.InsertRule(&nftables.Rule{Table: portsTable, Chain: portsChainOf(portsChain), UserData: []byte(excludedName), Exprs: []expr.Any{
-			address(dstAt, r0), &expr.Lookup{SourceRegister: r0, SetName: excludedName}, &expr.Verdict{Kind: expr.VerdictReturn},
+		conn.InsertRule(&nftables.Rule{Table: t.table, Chain: t.chain(portsChain), UserData: []byte(excludedName), Exprs: []expr.Any{
+			t.destination(r0), &expr.Lookup{SourceRegister: r0, SetName: excludedName}, &expr.Verdict{Kind: expr.VerdictReturn},
 		}})
 	}
 	return nil

@@ -19,7 +19,7 @@ func (t *Table) Cut(_ context.Context, flows []ruleset.Flow) error {
 	if len(flows) == 0 {
 		return nil
 	}
-	handle, local, err := openConntrack(t.ns)
+	handle, local, err := t.family.openConntrack(t.ns)
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func (t *Table) Cut(_ context.Context, flows []ruleset.Flow) error {
 		}
 		f.flows[flow] = true
 	}
-	_, err = handle.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.FAMILY_V4, f)
+	_, err = handle.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(t.family.number()), f)
 	// Who ends meanwhile interrupts the reading: what there is no more need not be cut.
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return fmt.Errorf("delete conntrack entries for %d flows: %w", len(flows), err)
@@ -40,8 +40,8 @@ func (t *Table) Cut(_ context.Context, flows []ruleset.Flow) error {
 	return nil
 }
 
-// openConntrack returns a handle for a network namespace, and the addresses of that namespace.
-func openConntrack(ns int) (handle *netlink.Handle, local map[ruleset.Addr]bool, err error) {
+// openConntrack returns a handle for a network namespace, and its addresses of the family.
+func (f family) openConntrack(ns int) (handle *netlink.Handle, local map[ruleset.Addr]bool, err error) {
 	families := []int{unix.NETLINK_NETFILTER, unix.NETLINK_ROUTE}
 	if ns == 0 {
 		handle, err = netlink.NewHandle(families...)
@@ -51,7 +51,7 @@ func openConntrack(ns int) (handle *netlink.Handle, local map[ruleset.Addr]bool,
 	if err != nil {
 		return nil, nil, fmt.Errorf("open conntrack: %w", err)
 	}
-	addrs, err := handle.AddrList(nil, netlink.FAMILY_V4)
+	addrs, err := handle.AddrList(nil, int(f.number()))
 	if err != nil {
 		handle.Close()
 		return nil, nil, fmt.Errorf("read the host's addresses: %w", err)
@@ -80,7 +80,7 @@ func (f filter) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 	if !ok || !ok2 {
 		return false
 	}
-	if from == to && !f.local[to] && slices.ContainsFunc(f.astray, func(p netip.Prefix) bool { return p.Contains(netip.AddrFrom4(to)) }) {
+	if from == to && !f.local[to] && slices.ContainsFunc(f.astray, func(p netip.Prefix) bool { return p.Contains(to.IP()) }) {
 		return true
 	}
 	backend := ruleset.Backend{Addr: from, Port: e.Reverse.SrcPort}

@@ -21,6 +21,8 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/netproxy/addrtest"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 	"github.com/troupe-sh/troupe/netproxy/suite"
@@ -31,6 +33,7 @@ import (
 // and another machine's pods behind one link.
 type lab struct {
 	t                     testing.TB
+	family                addrtest.Family // into which the lab's methods translate IPv4 addresses
 	host, outside, others netns.NsHandle
 	pods                  map[string]netns.NsHandle
 	table                 *nft.Table
@@ -49,42 +52,91 @@ var labEnv = ruleset.Env{
 	Node: "n1", ServiceCIDR: netip.MustParsePrefix("10.96.0.0/16"), ClusterCIDR: netip.MustParsePrefix("10.64.0.0/10"),
 }
 
-func newLab(t testing.TB, pods ...string) *lab {
-	l := &lab{t: t, host: suite.NewNS(t), outside: suite.NewNS(t), others: suite.NewNS(t), pods: map[string]netns.NsHandle{}}
-	l.sh(l.host, `ip link set lo up
-		echo 1 > /proc/sys/net/ipv4/ip_forward
-		ip addr add %s/32 dev lo
-		ip rule add iif lo to 10.96.0.0/16 lookup 116
-		ip route add 10.96.0.0/16 dev lo src %s table 116
+// labScripts has the commands that differ between the families.
+var labScripts = [...]struct{ namespace, host, pod string }{
+	addrtest.IPv4: {
+		namespace: "true",
+		host: `echo 1 > /proc/sys/net/ipv4/ip_forward
+			ip addr add 10.64.0.1/32 dev lo
+			ip rule add iif lo to 10.96.0.0/16 lookup 116
+			ip route add 10.96.0.0/16 dev lo src 10.64.0.1 table 116`,
+		pod: `ip route add 169.254.1.1 dev eth0 scope link
+			ip route add default via 169.254.1.1
+			ip neigh replace 169.254.1.1 lladdr ee:ee:ee:ee:ee:ee dev eth0 nud permanent`,
+	},
+	addrtest.IPv6: {
+		namespace: "echo 0 > /proc/sys/net/ipv6/conf/default/accept_dad",
+		host: `echo 1 > /proc/sys/net/ipv6/conf/all/forwarding
+			ip link add name own up arp off type veth peer name own-peer
+			ip link set own-peer up
+			ip addr add 10.64.0.1/32 dev own nodad
+			ip -6 rule add iif lo to 10.96.0.0/16 lookup 116
+			ip route add 10.96.0.0/16 dev own src 10.64.0.1 table 116`,
+		pod: `ip route add default via fe80::1 dev eth0
+			ip neigh replace fe80::1 lladdr ee:ee:ee:ee:ee:ee dev eth0 nud permanent`,
+	},
+}
+
+func newLab(t testing.TB, pods ...string) *lab { return newLabOf(t, addrtest.IPv4, pods...) }
+
+func newLabOf(t testing.TB, f addrtest.Family, pods ...string) *lab {
+	l := &lab{t: t, family: f, pods: map[string]netns.NsHandle{}}
+	l.host, l.outside, l.others = l.newNS(), l.newNS(), l.newNS()
+	l.sh(l.host, `%s
 		ip route add unreachable 10.96.0.0/16
-		ip route add unreachable 10.64.0.0/10`, gatewayIP, gatewayIP)
+		ip route add unreachable 10.64.0.0/10`, labScripts[f].host)
 	l.join(l.outside, "out")
 	l.sh(l.host, "ip addr add %s/24 dev out", machineIP)
 	l.sh(l.outside, "ip addr add %s/24 dev eth0; ip route add default via %s", outsideIP, machineIP)
 	l.join(l.others, "oth")
-	l.sh(l.host, "ip addr add 198.51.100.1/24 dev oth; ip route add 10.64.1.0/24 dev oth")
+	l.sh(l.host, "ip addr add 198.51.100.1/24 dev oth; ip route add 10.64.1.0/24 via 198.51.100.2")
 	l.sh(l.others, "ip addr add 198.51.100.2/24 dev eth0; ip addr add %s/32 dev lo; ip route add default via 198.51.100.1", otherPod)
 	for i, p := range pods {
-		ns := suite.NewNS(t)
+		ns := l.newNS()
 		link := fmt.Sprint(container.LinkPrefix, i)
 		l.join(ns, link)
-		l.sh(ns, `ip addr add %s/32 dev eth0
-			ip route add 169.254.1.1 dev eth0 scope link
-			ip route add default via 169.254.1.1
-			ip neigh replace 169.254.1.1 lladdr ee:ee:ee:ee:ee:ee dev eth0 nud permanent`, p)
+		l.sh(ns, "ip addr add %s/32 dev eth0\n%s", p, labScripts[f].pod)
 		l.sh(l.host, "ip link set %s address ee:ee:ee:ee:ee:ee; ip route add %s dev %s src %s", link, p, link, gatewayIP)
 		l.pods[p] = ns
 	}
-	l.table = nft.New(int(l.host))
-	l.plan = ruleset.NewPlan(labEnv, ruleset.NewRules())
+	l.table = nft.NewOf(int(l.host), f.Family())
+	l.plan = ruleset.NewPlan(l.env(), ruleset.NewRules())
 	l.change(l.plan.Repair(ruleset.NewRules()))
 	return l
 }
 
+func (l *lab) env() ruleset.Env {
+	e := labEnv
+	e.Family, e.ServiceCIDR, e.ClusterCIDR = l.family.Family(), l.family.Prefix(e.ServiceCIDR), l.family.Prefix(e.ClusterCIDR)
+	return e
+}
+
+func (l *lab) newNS() netns.NsHandle {
+	ns := suite.NewNS(l.t)
+	l.sh(ns, "ip link set lo up; %s", labScripts[l.family].namespace)
+	return ns
+}
+
+// network returns "tcp4" or "udp4" in the lab's family.
+func (l *lab) network(name string) string {
+	return strings.TrimSuffix(name, "4") + clusternet.Select(l.family.Family(), "4", "6")
+}
+
+func (l *lab) addr(a ruleset.Addr) ruleset.Addr {
+	if a != (ruleset.Addr{}) {
+		a, _ = ruleset.AddrOf(l.family.Addr(a.IP()))
+	}
+	return a
+}
+
 func (l *lab) sh(ns netns.NsHandle, script string, arg ...any) {
 	l.t.Helper()
-	if out, err := in(ns, "sh", "-ec", fmt.Sprintf(script, arg...)); err != nil {
-		l.t.Fatalf("%v: %s", err, out)
+	script = l.family.Text(fmt.Sprintf(script, arg...))
+	if l.family == addrtest.IPv6 {
+		script = strings.NewReplacer("ip troupe", "ip6 troupe", "ip saddr", "ip6 saddr", "ip daddr", "ip6 daddr", "ipv4_addr", "ipv6_addr").Replace(script)
+	}
+	if out, err := in(ns, "sh", "-ec", script); err != nil {
+		l.t.Fatalf("%s: %v: %s", script, err, out)
 	}
 }
 
@@ -113,6 +165,14 @@ func (l *lab) set(name string, with func(*ruleset.Port), endpoints ...string) {
 		p.Any = append(p.Any, endpointAt(e))
 	}
 	with(&p)
+	for i := range p.Fronts {
+		p.Fronts[i].Addr = l.addr(p.Fronts[i].Addr)
+	}
+	for _, endpoints := range [][]ruleset.Endpoint{p.Any, p.Local} {
+		for i := range endpoints {
+			endpoints[i].Addr = l.addr(endpoints[i].Addr)
+		}
+	}
 	c, _, err := l.plan.Set(name, ruleset.Service{Ports: []ruleset.Port{p}})
 	if err != nil {
 		l.t.Fatal(err)
@@ -165,7 +225,7 @@ func inside(t testing.TB, ns netns.NsHandle, f func()) {
 func (l *lab) serve(ns netns.NsHandle, ip string) {
 	l.t.Helper()
 	inside(l.t, ns, func() {
-		tcp, err := net.Listen("tcp4", ip+":8080")
+		tcp, err := net.Listen(l.network("tcp4"), l.family.Text(ip+":8080"))
 		if err != nil {
 			l.t.Error(err)
 			return
@@ -179,13 +239,13 @@ func (l *lab) serve(ns netns.NsHandle, ip string) {
 				}
 				go func() {
 					defer c.Close()
-					host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
+					host := l.family.Original(netip.MustParseAddrPort(c.RemoteAddr().String()).Addr())
 					fmt.Fprintf(c, "%s %s\n", ip, host)
 					_, _ = io.Copy(c, c)
 				}()
 			}
 		}()
-		udp, err := net.ListenPacket("udp4", ip+":8080")
+		udp, err := net.ListenPacket(l.network("udp4"), l.family.Text(ip+":8080"))
 		if err != nil {
 			l.t.Error(err)
 			return
@@ -214,7 +274,7 @@ func (l *lab) servePods() {
 const patience = 3 * time.Minute
 
 func (l *lab) dial(ns netns.NsHandle, network, to string) (c net.Conn, err error) {
-	inside(l.t, ns, func() { c, err = net.DialTimeout(network, to, patience) })
+	inside(l.t, ns, func() { c, err = net.DialTimeout(l.network(network), l.family.Text(to), patience) })
 	if err == nil {
 		l.t.Cleanup(func() { c.Close() })
 	}
@@ -238,261 +298,273 @@ func (l *lab) ask(ns netns.NsHandle, to string) (server, client string) {
 }
 
 func TestExactlyInTurn(t *testing.T) {
-	l := newLab(t, "10.64.0.2", "10.64.0.3", "10.64.0.4", "10.64.0.9")
-	l.servePods()
-	client := l.pods["10.64.0.9"]
-	l.set("three", at(serviceIP, 80), "10.64.0.2", "10.64.0.3", "10.64.0.4")
-	l.set("a", at("10.96.0.21", 80), "10.64.0.2", "10.64.0.3")
-	l.set("b", at("10.96.0.22", 80), "10.64.0.2", "10.64.0.3")
-	got := map[string]int{}
-	for range 300 {
-		server, source := l.ask(client, serviceIP+":80")
-		if source != "10.64.0.9" {
-			t.Fatalf("the server sees %s", source)
+	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
+		l := newLabOf(t, f, "10.64.0.2", "10.64.0.3", "10.64.0.4", "10.64.0.9")
+		l.servePods()
+		client := l.pods["10.64.0.9"]
+		l.set("three", at(serviceIP, 80), "10.64.0.2", "10.64.0.3", "10.64.0.4")
+		l.set("a", at("10.96.0.21", 80), "10.64.0.2", "10.64.0.3")
+		l.set("b", at("10.96.0.22", 80), "10.64.0.2", "10.64.0.3")
+		got := map[string]int{}
+		for range 300 {
+			server, source := l.ask(client, serviceIP+":80")
+			if source != "10.64.0.9" {
+				t.Fatalf("the server sees %s", source)
+			}
+			got[server]++
 		}
-		got[server]++
-	}
-	if d := cmp.Diff(map[string]int{"10.64.0.2": 100, "10.64.0.3": 100, "10.64.0.4": 100}, got); d != "" {
-		t.Error(d)
-	}
-	got = map[string]int{}
-	for range 20 {
-		a, _ := l.ask(client, "10.96.0.21:80")
-		b, _ := l.ask(client, "10.96.0.22:80")
-		got["a "+a]++
-		got["b "+b]++
-	}
-	if d := cmp.Diff(map[string]int{"a 10.64.0.2": 10, "a 10.64.0.3": 10, "b 10.64.0.2": 10, "b 10.64.0.3": 10}, got); d != "" {
-		t.Error(d)
-	}
+		if d := cmp.Diff(map[string]int{"10.64.0.2": 100, "10.64.0.3": 100, "10.64.0.4": 100}, got); d != "" {
+			t.Error(d)
+		}
+		got = map[string]int{}
+		for range 20 {
+			a, _ := l.ask(client, "10.96.0.21:80")
+			b, _ := l.ask(client, "10.96.0.22:80")
+			got["a "+a]++
+			got["b "+b]++
+		}
+		if d := cmp.Diff(map[string]int{"a 10.64.0.2": 10, "a 10.64.0.3": 10, "b 10.64.0.2": 10, "b 10.64.0.3": 10}, got); d != "" {
+			t.Error(d)
+		}
+	})
 }
 
 // TestWhoSeesWhom: by what address a server sees its client, and that answers
 // find their way.
 func TestWhoSeesWhom(t *testing.T) {
-	l := newLab(t, "10.64.0.2", "10.64.0.9")
-	l.servePods()
-	l.serve(l.others, otherPod)
-	l.serve(l.outside, outsideIP)
-	l.set("self", at(serviceIP, 80), "10.64.0.2")
-	l.set("cluster", atNode(30080, ruleset.Outside), otherPod)
-	l.set("local", atNode(30081, ruleset.OutsideLocal), "10.64.0.2", otherPod)
-	pod := l.pods["10.64.0.9"]
-	for name, c := range map[string]struct {
-		from           netns.NsHandle
-		to             string
-		server, client string
-	}{
-		"a pod":                                {pod, serviceIP + ":80", "10.64.0.2", "10.64.0.9"},
-		"a pod that calls itself":              {l.pods["10.64.0.2"], serviceIP + ":80", "10.64.0.2", gatewayIP},
-		"the machine":                          {l.host, serviceIP + ":80", "10.64.0.2", gatewayIP},
-		"from outside to a node port":          {l.outside, machineIP + ":30080", otherPod, "198.51.100.1"},
-		"from outside to a local node port":    {l.outside, machineIP + ":30081", "10.64.0.2", outsideIP},
-		"from outside to a cluster IP":         {l.outside, serviceIP + ":80", "10.64.0.2", gatewayIP},
-		"a pod to a node port":                 {pod, machineIP + ":30080", otherPod, "198.51.100.1"},
-		"the machine to its node port":         {l.host, machineIP + ":30080", otherPod, "198.51.100.1"},
-		"a pod to another machine's pod":       {pod, otherPod + ":8080", otherPod, "10.64.0.9"},
-		"a pod to the world":                   {pod, outsideIP + ":8080", outsideIP, machineIP},
-		"the machine to the world":             {l.host, outsideIP + ":8080", outsideIP, machineIP},
-		"the machine to a pod of this machine": {l.host, "10.64.0.2:8080", "10.64.0.2", gatewayIP},
-	} {
-		t.Run(name, func(t *testing.T) {
-			server, client := l.ask(c.from, c.to)
-			if server != c.server || client != c.client {
-				t.Errorf("%s sees %s, want %s to see %s", server, client, c.server, c.client)
-			}
-		})
-	}
+	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
+		l := newLabOf(t, f, "10.64.0.2", "10.64.0.9")
+		l.servePods()
+		l.serve(l.others, otherPod)
+		l.serve(l.outside, outsideIP)
+		l.set("self", at(serviceIP, 80), "10.64.0.2")
+		l.set("cluster", atNode(30080, ruleset.Outside), otherPod)
+		l.set("local", atNode(30081, ruleset.OutsideLocal), "10.64.0.2", otherPod)
+		pod := l.pods["10.64.0.9"]
+		for name, c := range map[string]struct {
+			from           netns.NsHandle
+			to             string
+			server, client string
+		}{
+			"a pod":                                {pod, serviceIP + ":80", "10.64.0.2", "10.64.0.9"},
+			"a pod that calls itself":              {l.pods["10.64.0.2"], serviceIP + ":80", "10.64.0.2", gatewayIP},
+			"the machine":                          {l.host, serviceIP + ":80", "10.64.0.2", gatewayIP},
+			"from outside to a node port":          {l.outside, machineIP + ":30080", otherPod, "198.51.100.1"},
+			"from outside to a local node port":    {l.outside, machineIP + ":30081", "10.64.0.2", outsideIP},
+			"from outside to a cluster IP":         {l.outside, serviceIP + ":80", "10.64.0.2", gatewayIP},
+			"a pod to a node port":                 {pod, machineIP + ":30080", otherPod, "198.51.100.1"},
+			"the machine to its node port":         {l.host, machineIP + ":30080", otherPod, "198.51.100.1"},
+			"a pod to another machine's pod":       {pod, otherPod + ":8080", otherPod, "10.64.0.9"},
+			"a pod to the world":                   {pod, outsideIP + ":8080", outsideIP, machineIP},
+			"the machine to the world":             {l.host, outsideIP + ":8080", outsideIP, machineIP},
+			"the machine to a pod of this machine": {l.host, "10.64.0.2:8080", "10.64.0.2", gatewayIP},
+		} {
+			t.Run(name, func(t *testing.T) {
+				server, client := l.ask(c.from, c.to)
+				if server != c.server || client != c.client {
+					t.Errorf("%s sees %s, want %s to see %s", server, client, c.server, c.client)
+				}
+			})
+		}
+	})
 }
 
 // TestNobodyThereIsSaidAtOnce, by an answer and not by silence.
 func TestNobodyThereIsSaidAtOnce(t *testing.T) {
-	l := newLab(t, "10.64.0.9")
-	l.set("none", func(p *ruleset.Port) {
-		at(serviceIP, 80)(p)
-		at("203.0.113.9", 80)(p)
-		atNode(30080, ruleset.OutsideLocal)(p)
-	})
-	l.set("dns", func(p *ruleset.Port) {
-		p.Proto = ruleset.UDP
-		at(serviceIP, 53)(p)
-		atNode(30053, ruleset.Outside)(p)
-	})
-	pod := l.pods["10.64.0.9"]
-	for name, c := range map[string]struct {
-		from        netns.NsHandle
-		network, to string
-	}{
-		"a pod":                              {pod, "tcp4", serviceIP + ":80"},
-		"a pod, at no service":               {pod, "tcp4", "10.96.77.1:80"},
-		"the machine":                        {l.host, "tcp4", serviceIP + ":80"},
-		"the machine, at no service":         {l.host, "tcp4", "10.96.77.1:80"},
-		"outside, at a node port":            {l.outside, "tcp4", machineIP + ":30080"},
-		"outside, at an external IP":         {l.outside, "tcp4", "203.0.113.9:80"},
-		"outside, at a cluster IP":           {l.outside, "tcp4", serviceIP + ":80"},
-		"a pod, over UDP":                    {pod, "udp4", serviceIP + ":53"},
-		"the machine, over UDP":              {l.host, "udp4", serviceIP + ":53"},
-		"outside, at a node port, over UDP":  {l.outside, "udp4", machineIP + ":30053"},
-		"a pod, at no service, over UDP":     {pod, "udp4", "10.96.77.1:53"},
-		"the machine, at a port of nobody's": {l.host, "tcp4", machineIP + ":30099"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			conn, err := l.dial(c.from, c.network, c.to)
-			if err == nil {
-				if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
-					t.Fatal(err)
-				}
-				if _, err = conn.Write([]byte("x")); err == nil {
-					_, err = conn.Read(make([]byte, 1))
-				}
-			}
-			if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, syscall.EPERM) {
-				t.Errorf("error %v", err)
-			}
+	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
+		l := newLabOf(t, f, "10.64.0.9")
+		l.set("none", func(p *ruleset.Port) {
+			at(serviceIP, 80)(p)
+			at("203.0.113.9", 80)(p)
+			atNode(30080, ruleset.OutsideLocal)(p)
 		})
-	}
+		l.set("dns", func(p *ruleset.Port) {
+			p.Proto = ruleset.UDP
+			at(serviceIP, 53)(p)
+			atNode(30053, ruleset.Outside)(p)
+		})
+		pod := l.pods["10.64.0.9"]
+		for name, c := range map[string]struct {
+			from        netns.NsHandle
+			network, to string
+		}{
+			"a pod":                              {pod, "tcp4", serviceIP + ":80"},
+			"a pod, at no service":               {pod, "tcp4", "10.96.77.1:80"},
+			"the machine":                        {l.host, "tcp4", serviceIP + ":80"},
+			"the machine, at no service":         {l.host, "tcp4", "10.96.77.1:80"},
+			"outside, at a node port":            {l.outside, "tcp4", machineIP + ":30080"},
+			"outside, at an external IP":         {l.outside, "tcp4", "203.0.113.9:80"},
+			"outside, at a cluster IP":           {l.outside, "tcp4", serviceIP + ":80"},
+			"a pod, over UDP":                    {pod, "udp4", serviceIP + ":53"},
+			"the machine, over UDP":              {l.host, "udp4", serviceIP + ":53"},
+			"outside, at a node port, over UDP":  {l.outside, "udp4", machineIP + ":30053"},
+			"a pod, at no service, over UDP":     {pod, "udp4", "10.96.77.1:53"},
+			"the machine, at a port of nobody's": {l.host, "tcp4", machineIP + ":30099"},
+		} {
+			t.Run(name, func(t *testing.T) {
+				conn, err := l.dial(c.from, c.network, c.to)
+				if err == nil {
+					if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+						t.Fatal(err)
+					}
+					if _, err = conn.Write([]byte("x")); err == nil {
+						_, err = conn.Read(make([]byte, 1))
+					}
+				}
+				if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, syscall.EPERM) {
+					t.Errorf("error %v", err)
+				}
+			})
+		}
+	})
 }
 
 // TestAConnectionOutlivesChanges of others, of its service, and of the table.
 func TestAConnectionOutlivesChanges(t *testing.T) {
-	l := newLab(t, "10.64.0.2", "10.64.0.3", "10.64.0.9")
-	l.servePods()
-	l.set("web", at(serviceIP, 80), "10.64.0.2")
-	c, err := l.dial(l.pods["10.64.0.9"], "tcp4", serviceIP+":80")
-	if err != nil {
-		t.Fatal(err)
-	}
-	r := bufio.NewReader(c)
-	if _, err := r.ReadString('\n'); err != nil {
-		t.Fatal(err)
-	}
-	for _, what := range []func(){
-		func() { l.set("other", at("10.96.0.99", 80), "10.64.0.3") },
-		func() { l.set("web", at(serviceIP, 80), "10.64.0.2", "10.64.0.3") },
-		func() { l.set("web", at(serviceIP, 80), "10.64.0.3") },
-		func() {
-			l.sh(l.host, "nft delete table ip %s", nft.TableName)
-			kernel, err := l.table.Read(context.Background())
-			if err != nil {
+	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
+		l := newLabOf(t, f, "10.64.0.2", "10.64.0.3", "10.64.0.9")
+		l.servePods()
+		l.set("web", at(serviceIP, 80), "10.64.0.2")
+		c, err := l.dial(l.pods["10.64.0.9"], "tcp4", serviceIP+":80")
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := bufio.NewReader(c)
+		if _, err := r.ReadString('\n'); err != nil {
+			t.Fatal(err)
+		}
+		for _, what := range []func(){
+			func() { l.set("other", at("10.96.0.99", 80), "10.64.0.3") },
+			func() { l.set("web", at(serviceIP, 80), "10.64.0.2", "10.64.0.3") },
+			func() { l.set("web", at(serviceIP, 80), "10.64.0.3") },
+			func() {
+				l.sh(l.host, "nft delete table ip troupe")
+				kernel, err := l.table.Read(context.Background())
+				if err != nil {
+					t.Fatal(err)
+				}
+				l.change(l.plan.Repair(kernel))
+			},
+		} {
+			what()
+			if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
 				t.Fatal(err)
 			}
-			l.change(l.plan.Repair(kernel))
-		},
-	} {
-		what()
-		if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
-			t.Fatal(err)
+			if _, err := fmt.Fprintln(c, "still"); err != nil {
+				t.Fatal(err)
+			}
+			if line, err := r.ReadString('\n'); line != "still\n" {
+				t.Fatalf("%q, %v", line, err)
+			}
 		}
-		if _, err := fmt.Fprintln(c, "still"); err != nil {
-			t.Fatal(err)
+		if server, _ := l.ask(l.pods["10.64.0.9"], serviceIP+":80"); server != "10.64.0.3" {
+			t.Errorf("a new one goes to %s", server)
 		}
-		if line, err := r.ReadString('\n'); line != "still\n" {
-			t.Fatalf("%q, %v", line, err)
-		}
-	}
-	if server, _ := l.ask(l.pods["10.64.0.9"], serviceIP+":80"); server != "10.64.0.3" {
-		t.Errorf("a new one goes to %s", server)
-	}
+	})
 }
 
 // TestAUDPFlowFindsItsNewEndpoint although its client goes on with one socket.
 func TestAUDPFlowFindsItsNewEndpoint(t *testing.T) {
-	udp := func(p *ruleset.Port) {
-		p.Proto = ruleset.UDP
-		at(serviceIP, 53)(p)
-		atNode(30053, ruleset.Outside)(p)
-	}
-	l := newLab(t, "10.64.0.2", "10.64.0.3", "10.64.0.9")
-	l.servePods()
-	type client struct {
-		name string
-		conn net.Conn
-	}
-	var clients []client
-	for name, from := range map[string]netns.NsHandle{serviceIP + ":53": l.pods["10.64.0.9"], machineIP + ":30053": l.outside} {
-		c, err := l.dial(from, "udp4", name)
-		if err != nil {
-			t.Fatal(err)
+	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
+		udp := func(p *ruleset.Port) {
+			p.Proto = ruleset.UDP
+			at(serviceIP, 53)(p)
+			atNode(30053, ruleset.Outside)(p)
 		}
-		clients = append(clients, client{name, c})
-	}
-	// Without a service the node port's flow goes to the machine itself, where
-	// nobody is. The kernel remembers it all the same.
-	for _, c := range clients {
-		_, _ = c.conn.Write([]byte("early"))
-	}
-	for _, want := range []string{"10.64.0.2", "10.64.0.3", "10.64.0.2"} {
-		l.set("dns", udp, want)
+		l := newLabOf(t, f, "10.64.0.2", "10.64.0.3", "10.64.0.9")
+		l.servePods()
+		type client struct {
+			name string
+			conn net.Conn
+		}
+		var clients []client
+		for name, from := range map[string]netns.NsHandle{serviceIP + ":53": l.pods["10.64.0.9"], machineIP + ":30053": l.outside} {
+			c, err := l.dial(from, "udp4", name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			clients = append(clients, client{name, c})
+		}
+		// Without a service the node port's flow goes to the machine itself, where
+		// nobody is. The kernel remembers it all the same.
 		for _, c := range clients {
-			got := ""
-			buf := make([]byte, 100)
-			for end := time.Now().Add(patience); got != want && time.Now().Before(end); {
-				_, _ = c.conn.Write([]byte("x"))
-				if err := c.conn.SetReadDeadline(time.Now().Add(100 * time.Millisecond)); err != nil {
-					t.Fatal(err)
+			_, _ = c.conn.Write([]byte("early"))
+		}
+		for _, want := range []string{"10.64.0.2", "10.64.0.3", "10.64.0.2"} {
+			l.set("dns", udp, want)
+			for _, c := range clients {
+				got := ""
+				buf := make([]byte, 100)
+				for end := time.Now().Add(patience); got != want && time.Now().Before(end); {
+					_, _ = c.conn.Write([]byte("x"))
+					if err := c.conn.SetReadDeadline(time.Now().Add(100 * time.Millisecond)); err != nil {
+						t.Fatal(err)
+					}
+					if n, err := c.conn.Read(buf); err == nil {
+						got = string(buf[:n])
+					}
 				}
-				if n, err := c.conn.Read(buf); err == nil {
-					got = string(buf[:n])
+				if got != want {
+					t.Errorf("%s is answered by %q, want %s", c.name, got, want)
 				}
-			}
-			if got != want {
-				t.Errorf("%s is answered by %q, want %s", c.name, got, want)
 			}
 		}
-	}
+	})
 }
 
 // TestAClientKeepsItsBackendInTheKernel, and finds another one when it is gone.
 func TestAClientKeepsItsBackendInTheKernel(t *testing.T) {
-	l := newLab(t, "10.64.0.2", "10.64.0.3", "10.64.0.4", "10.64.0.9", "10.64.0.8")
-	l.servePods()
-	sticky := func(p *ruleset.Port) {
-		p.Affinity = time.Hour
-		at(serviceIP, 80)(p)
-		atNode(30080, ruleset.Outside)(p)
-	}
-	all := []string{"10.64.0.2", "10.64.0.3", "10.64.0.4"}
-	l.set("web", sticky, all...)
-	client := l.pods["10.64.0.9"]
-	keeps := func(want string) string {
-		t.Helper()
-		for i := range 6 {
-			to := serviceIP + ":80"
-			if i%2 == 1 {
-				to = machineIP + ":30080"
+	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
+		l := newLabOf(t, f, "10.64.0.2", "10.64.0.3", "10.64.0.4", "10.64.0.9", "10.64.0.8")
+		l.servePods()
+		sticky := func(p *ruleset.Port) {
+			p.Affinity = time.Hour
+			at(serviceIP, 80)(p)
+			atNode(30080, ruleset.Outside)(p)
+		}
+		all := []string{"10.64.0.2", "10.64.0.3", "10.64.0.4"}
+		l.set("web", sticky, all...)
+		client := l.pods["10.64.0.9"]
+		keeps := func(want string) string {
+			t.Helper()
+			for i := range 6 {
+				to := serviceIP + ":80"
+				if i%2 == 1 {
+					to = machineIP + ":30080"
+				}
+				server, _ := l.ask(client, to)
+				if want == "" {
+					want = server
+				}
+				if server != want {
+					t.Fatalf("answered by %s, before by %s", server, want)
+				}
 			}
-			server, _ := l.ask(client, to)
-			if want == "" {
-				want = server
-			}
-			if server != want {
-				t.Fatalf("answered by %s, before by %s", server, want)
+			return want
+		}
+		first := keeps("")
+		if other, _ := l.ask(l.pods["10.64.0.8"], serviceIP+":80"); other == first {
+			t.Errorf("the next client is answered by %s too", other)
+		}
+		var rest []string
+		for _, ip := range all {
+			if ip != first {
+				rest = append(rest, ip)
 			}
 		}
-		return want
-	}
-	first := keeps("")
-	if other, _ := l.ask(l.pods["10.64.0.8"], serviceIP+":80"); other == first {
-		t.Errorf("the next client is answered by %s too", other)
-	}
-	var rest []string
-	for _, ip := range all {
-		if ip != first {
-			rest = append(rest, ip)
+		l.set("web", sticky, append(rest[:1:1], first)...)
+		keeps(first)
+		l.set("web", sticky, rest...)
+		next := keeps("")
+		if next == first {
+			t.Errorf("answered by %s, which is gone", next)
 		}
-	}
-	l.set("web", sticky, append(rest[:1:1], first)...)
-	keeps(first)
-	l.set("web", sticky, rest...)
-	next := keeps("")
-	if next == first {
-		t.Errorf("answered by %s, which is gone", next)
-	}
-	l.set("web", sticky, all...)
-	keeps(next)
-	if out, err := in(l.host, "nft", "list", "ruleset"); err != nil {
-		t.Errorf("whoever looks at his firewall: %v: %s", err, out)
-	}
+		l.set("web", sticky, all...)
+		keeps(next)
+		if out, err := in(l.host, "nft", "list", "ruleset"); err != nil {
+			t.Errorf("whoever looks at his firewall: %v: %s", err, out)
+		}
+	})
 }
 
 // TestOtherTablesAreLeftAlone, also those of the same name in another family.
@@ -533,67 +605,69 @@ func TestOtherTablesAreLeftAlone(t *testing.T) {
 // the socket that it has: TCP sends its first packet again, UDP the next one.
 // What went to the machine itself goes on.
 func TestWhatBeginsWhileTheTableIsGone(t *testing.T) {
-	for name, script := range map[string]string{
-		"deleted":                 "nft delete table ip troupe",
-		"its rules flushed":       "nft flush table ip troupe",
-		"its hook's rule flushed": "nft flush chain ip troupe output",
-	} {
-		t.Run(name, func(t *testing.T) {
-			const own = "10.96.0.10"
-			l := newLab(t, "10.64.0.2")
-			l.servePods()
-			l.sh(l.host, "ip addr add %s/32 dev lo", own)
-			// The kernel remembers connections as long as somebody's rules ask for it.
-			l.sh(l.host, `nft add table ip mine
-				nft 'add chain ip mine c { type filter hook output priority 0; }'
-				nft add rule ip mine c ct state new accept`)
-			l.serve(l.host, own)
-			stays, err := l.dial(l.host, "tcp4", own+":8080")
-			if err != nil {
-				t.Fatal(err)
-			}
-			l.set("web", at(serviceIP, 80), "10.64.0.2")
-			l.set("dns", func(p *ruleset.Port) { p.Proto = ruleset.UDP; at(serviceIP, 53)(p) }, "10.64.0.2")
-			l.sh(l.host, "%s", script)
-			fd := begin(t, l.host, serviceIP, 80)
-			udp, err := l.dial(l.host, "udp4", serviceIP+":53")
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, err := udp.Write([]byte("early")); err != nil {
-				t.Fatal(err)
-			}
-			kernel, err := l.table.Read(context.Background())
-			if err != nil {
-				t.Fatal(err)
-			}
-			l.change(l.plan.Repair(kernel))
-			if _, err := udp.Write([]byte("x")); err != nil {
-				t.Fatal(err)
-			}
-			if err := udp.SetReadDeadline(time.Now().Add(patience)); err != nil {
-				t.Fatal(err)
-			}
-			if n, err := udp.Read(make([]byte, 100)); err != nil || n == 0 {
-				t.Errorf("over UDP: %v", err)
-			}
-			poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-			if n, err := unix.Poll(poll, int(patience.Milliseconds())); err != nil || n == 0 {
-				t.Fatalf("the connection does not come about: %v", err)
-			}
-			buf := make([]byte, 100)
-			n, err := unix.Read(fd, buf)
-			if got := string(buf[:max(n, 0)]); err != nil || !strings.HasPrefix(got, "10.64.0.2 ") {
-				t.Errorf("answered %q, error %v", got, err)
-			}
-			if _, err := stays.Write([]byte("x")); err != nil {
-				t.Error(err)
-			}
-			if out, err := in(l.host, "conntrack", "-L", "-d", own); err == nil && !strings.Contains(string(out), "ESTABLISHED") {
-				t.Errorf("a connection to the machine itself is cut: %s", out)
-			}
-		})
-	}
+	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
+		for name, script := range map[string]string{
+			"deleted":                 "nft delete table ip troupe",
+			"its rules flushed":       "nft flush table ip troupe",
+			"its hook's rule flushed": "nft flush chain ip troupe output",
+		} {
+			t.Run(name, func(t *testing.T) {
+				const own = "10.96.0.10"
+				l := newLabOf(t, f, "10.64.0.2")
+				l.servePods()
+				l.sh(l.host, "ip addr add %s/32 dev lo", own)
+				// The kernel remembers connections as long as somebody's rules ask for it.
+				l.sh(l.host, `nft add table inet mine
+				nft 'add chain inet mine c { type filter hook output priority 0; }'
+				nft add rule inet mine c ct state new accept`)
+				l.serve(l.host, own)
+				stays, err := l.dial(l.host, "tcp4", own+":8080")
+				if err != nil {
+					t.Fatal(err)
+				}
+				l.set("web", at(serviceIP, 80), "10.64.0.2")
+				l.set("dns", func(p *ruleset.Port) { p.Proto = ruleset.UDP; at(serviceIP, 53)(p) }, "10.64.0.2")
+				l.sh(l.host, "%s", script)
+				fd := begin(t, l.host, f.Text(serviceIP), 80)
+				udp, err := l.dial(l.host, "udp4", serviceIP+":53")
+				if err != nil {
+					t.Fatal(err)
+				}
+				if _, err := udp.Write([]byte("early")); err != nil {
+					t.Fatal(err)
+				}
+				kernel, err := l.table.Read(context.Background())
+				if err != nil {
+					t.Fatal(err)
+				}
+				l.change(l.plan.Repair(kernel))
+				if _, err := udp.Write([]byte("x")); err != nil {
+					t.Fatal(err)
+				}
+				if err := udp.SetReadDeadline(time.Now().Add(patience)); err != nil {
+					t.Fatal(err)
+				}
+				if n, err := udp.Read(make([]byte, 100)); err != nil || n == 0 {
+					t.Errorf("over UDP: %v", err)
+				}
+				poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+				if n, err := unix.Poll(poll, int(patience.Milliseconds())); err != nil || n == 0 {
+					t.Fatalf("the connection does not come about: %v", err)
+				}
+				buf := make([]byte, 100)
+				n, err := unix.Read(fd, buf)
+				if got := string(buf[:max(n, 0)]); err != nil || !strings.HasPrefix(got, "10.64.0.2 ") {
+					t.Errorf("answered %q, error %v", got, err)
+				}
+				if _, err := stays.Write([]byte("x")); err != nil {
+					t.Error(err)
+				}
+				if out, err := in(l.host, "conntrack", "-L", "-d", f.Text(own)); err == nil && !strings.Contains(string(out), "ESTABLISHED") {
+					t.Errorf("a connection to the machine itself is cut: %s", out)
+				}
+			})
+		}
+	})
 }
 
 // begin sends a connection's first packet from a namespace, and does not wait.
@@ -601,12 +675,17 @@ func begin(t *testing.T, ns netns.NsHandle, ip string, port int) (fd int) {
 	t.Helper()
 	inside(t, ns, func() {
 		var err error
-		if fd, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0); err != nil {
+		addr := netip.MustParseAddr(ip)
+		domain, to := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: port, Addr: addr.As16()})
+		if addr.Is4() {
+			domain, to = unix.AF_INET, &unix.SockaddrInet4{Port: port, Addr: addr.As4()}
+		}
+		if fd, err = unix.Socket(domain, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0); err != nil {
 			t.Error(err)
 			return
 		}
 		t.Cleanup(func() { _ = unix.Close(fd) })
-		err = unix.Connect(fd, &unix.SockaddrInet4{Port: port, Addr: netip.MustParseAddr(ip).As4()})
+		err = unix.Connect(fd, to)
 		if !errors.Is(err, unix.EINPROGRESS) {
 			t.Errorf("connect: %v", err)
 		}
@@ -617,57 +696,60 @@ func begin(t *testing.T, ns netns.NsHandle, ip string, port int) (fd int) {
 // TestWhateverSomebodyPutsIntoTheTable is taken out, and what he breaks is
 // made anew.
 func TestWhateverSomebodyPutsIntoTheTable(t *testing.T) {
-	for name, script := range map[string]string{
-		"a chain":                      "nft add chain ip troupe other; nft add rule ip troupe other accept",
-		"a chain with a hook":          "nft 'add chain ip troupe other { type filter hook input priority 0; }'",
-		"rules with sets of their own": "nft add rule ip troupe services ip saddr '{ 1.1.1.1, 2.2.2.2 }' tcp dport '{ 1, 2 }' drop",
-		"sets of other types":          "nft 'add set ip troupe other { type ifname; }'; nft 'add set ip troupe m { typeof ip saddr . ct state; flags interval; }'",
-		"a rule in a service's chain":  "nft insert rule ip troupe any-0-web drop",
-		"an element that drops":        "nft delete element ip troupe services '{ 10.96.0.20 . tcp . 80 }'; nft add element ip troupe services '{ 10.96.0.20 . tcp . 80 : drop }'",
-		"another backend":              "nft delete element ip troupe slots '{ 0 }'; nft add element ip troupe slots '{ 0 : 1.2.3.4 . 5 }'",
-		"a flush of all chains":        "nft flush table ip troupe",
-		"no hook":                      "nft delete chain ip troupe prerouting",
-		"a map of another shape": `nft flush chain ip troupe postrouting
+	addrtest.Run(t, func(t *testing.T, f addrtest.Family) {
+		for name, script := range map[string]string{
+			"a chain":                      "nft add chain ip troupe other; nft add rule ip troupe other accept",
+			"a chain with a hook":          "nft 'add chain ip troupe other { type filter hook input priority 0; }'",
+			"rules with sets of their own": "nft add rule ip troupe services ip saddr '{ 1.1.1.1, 2.2.2.2 }' tcp dport '{ 1, 2 }' drop",
+			"sets of other types":          "nft 'add set ip troupe other { type ifname; }'; nft 'add set ip troupe m { typeof ip saddr . ct state; flags interval; }'",
+			"a rule in a service's chain":  "nft insert rule ip troupe any-0-web drop",
+			"an element that drops":        "nft delete element ip troupe services '{ 10.96.0.20 . tcp . 80 }'; nft add element ip troupe services '{ 10.96.0.20 . tcp . 80 : drop }'",
+			"a foreign element":            "nft add element ip troupe services '{ 192.0.2.9 . tcp . 1 : drop }'",
+			"another backend":              "nft delete element ip troupe slots '{ 0 }'; nft add element ip troupe slots '{ 0 : 1.2.3.4 . 5 }'",
+			"a flush of all chains":        "nft flush table ip troupe",
+			"no hook":                      "nft delete chain ip troupe prerouting",
+			"a map of another shape": `nft flush chain ip troupe postrouting
 			nft delete set ip troupe hairpin
 			nft 'add set ip troupe hairpin { type ipv4_addr; }'`,
-		"nothing": "nft delete table ip troupe",
-		"sleep":   "nft 'add table ip troupe { flags dormant; }'",
-		"another table, asleep": `nft delete table ip troupe
+			"nothing": "nft delete table ip troupe",
+			"sleep":   "nft 'add table ip troupe { flags dormant; }'",
+			"another table, asleep": `nft delete table ip troupe
 			nft 'add table ip troupe { flags dormant; }'`,
-	} {
-		t.Run(name, func(t *testing.T) {
-			l := newLab(t, "10.64.0.2", "10.64.0.9")
-			l.servePods()
-			l.set("web", at(serviceIP, 80), "10.64.0.2")
-			heard := make(chan struct{}, 1000)
-			stop, err := l.table.Watch(func() { heard <- struct{}{} })
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer stop()
-			l.sh(l.host, "%s", script)
-			select {
-			case <-heard:
-			case <-time.After(patience):
-				t.Fatal("not heard")
-			}
-			for range 2 { // the second time there must be nothing left to do
+		} {
+			t.Run(name, func(t *testing.T) {
+				l := newLabOf(t, f, "10.64.0.2", "10.64.0.9")
+				l.servePods()
+				l.set("web", at(serviceIP, 80), "10.64.0.2")
+				heard := make(chan struct{}, 1000)
+				stop, err := l.table.Watch(func() { heard <- struct{}{} })
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer stop()
+				l.sh(l.host, "%s", script)
+				select {
+				case <-heard:
+				case <-time.After(patience):
+					t.Fatal("not heard")
+				}
+				for range 2 { // the second time there must be nothing left to do
+					kernel, err := l.table.Read(context.Background())
+					if err != nil {
+						t.Fatal(err)
+					}
+					l.change(l.plan.Repair(kernel))
+				}
 				kernel, err := l.table.Read(context.Background())
 				if err != nil {
 					t.Fatal(err)
 				}
-				l.change(l.plan.Repair(kernel))
-			}
-			kernel, err := l.table.Read(context.Background())
-			if err != nil {
-				t.Fatal(err)
-			}
-			if c := l.plan.Repair(kernel); !c.Empty() {
-				t.Errorf("still to repair: chains %v, maps %v, elements %v", c.Chains, c.Stores, c.Elements)
-			}
-			if server, _ := l.ask(l.pods["10.64.0.9"], serviceIP+":80"); server != "10.64.0.2" {
-				t.Errorf("answered by %s", server)
-			}
-		})
-	}
+				if c := l.plan.Repair(kernel); !c.Empty() {
+					t.Errorf("still to repair: chains %v, maps %v, elements %v", c.Chains, c.Stores, c.Elements)
+				}
+				if server, _ := l.ask(l.pods["10.64.0.9"], serviceIP+":80"); server != "10.64.0.2" {
+					t.Errorf("answered by %s", server)
+				}
+			})
+		}
+	})
 }

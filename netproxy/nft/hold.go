@@ -30,10 +30,10 @@ func (t *Table) queueExpression() (_ expr.Any, err error) {
 	if known := t.queue.Load(); known != nil {
 		return *known, nil
 	}
-	probe := socket{ns: t.ns, name: TableName + "-check"} // a failure would close the table's own socket
+	probe := socket{ns: t.ns, family: t.family, name: TableName + "-check"} // a failure would close the table's own socket
 	for _, candidate := range queueExpressions() {
 		err = probe.transact(func(conn *nftables.Conn) error {
-			scratch := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: probe.name})
+			scratch := conn.AddTable(t.family.table(probe.name))
 			conn.AddRule(&nftables.Rule{Table: scratch, Chain: conn.AddChain(&nftables.Chain{Table: scratch, Name: "queue"}), Exprs: []expr.Any{candidate}})
 			conn.DelTable(scratch)
 			return nil

@@ -3,7 +3,6 @@ package nft
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -18,16 +17,16 @@ import (
 func keepsSourcePort(p container.HostPort) bool { return protocols[p.Protocol] != unix.IPPROTO_TCP }
 
 // deleteStaleFlows deletes the conntrack entries that bypass a pod's rules after they have changed from was to is.
-func (h *HostPorts) deleteStaleFlows(was, is container.Published) error {
+func (t *portsTable) deleteStaleFlows(was, is container.Published) error {
 	if !slices.ContainsFunc(slices.Concat(was.Ports, is.Ports), keepsSourcePort) {
 		return nil
 	}
-	handle, local, err := openConntrack(h.ns)
+	handle, local, err := t.openConntrack(t.ns)
 	if err != nil {
 		return err
 	}
 	defer handle.Close()
-	_, err = handle.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.FAMILY_V4, staleHostFlows{was, is, local})
+	_, err = handle.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(t.number()), staleHostFlows{was, is, local})
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return fmt.Errorf("delete conntrack entries: %w", err)
 	}
@@ -44,7 +43,7 @@ type staleHostFlows struct {
 func (f staleHostFlows) MatchConntrackFlow(e *netlink.ConntrackFlow) bool {
 	dst, ok := addrOf(e.Forward.DstIP)
 	replier, ok2 := addrOf(e.Reverse.SrcIP)
-	to, backend := netip.AddrFrom4(dst), netip.AddrFrom4(replier)
+	to, backend := dst.IP(), replier.IP()
 	if !ok || !ok2 || isService(e) || !f.local[dst] && !to.IsLoopback() || to == f.is.DNS {
 		return false
 	}

@@ -18,7 +18,7 @@ func TestStaleHostFlows(t *testing.T) {
 	}
 	filter := staleHostFlows{
 		is:    container.Published{Addr: netip.MustParseAddr(pod), Ports: ports, DNS: netip.MustParseAddr(dns)},
-		local: map[ruleset.Addr]bool{netip.MustParseAddr(node).As4(): true, netip.MustParseAddr(dns).As4(): true},
+		local: map[ruleset.Addr]bool{{192, 0, 2, 1}: true, {10, 96, 0, 10}: true},
 	}
 	for name, c := range map[string]struct {
 		proto       uint8

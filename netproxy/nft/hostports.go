@@ -16,17 +16,24 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// HostPorts implements [container.HostPorts] by a table of its own (hostrules.go).
+// HostPorts implements [container.HostPorts] with one table for each family (hostrules.go).
 type HostPorts struct {
 	// Log receives the failures that leave the rules intact. Set it before the first call.
 	Log *slog.Logger
 
-	ns int
-	mu sync.Mutex // what is read must still be so when it is changed
+	mu     sync.Mutex // what is read must still be so when it is changed
+	tables []*portsTable
+}
+
+// portsTable holds the host ports of one family. Its methods take the result of [family.published].
+type portsTable struct {
+	family
+	ns    int
+	table *nftables.Table
 
 	published map[string]container.Published // by pod, as of the last successful call
 
-	excluded        []netip.Addr // see Exclude
+	excluded        []netip.Addr // see [HostPorts.Exclude]
 	excludedApplied bool
 }
 
@@ -34,55 +41,97 @@ var _ container.HostPorts = (*HostPorts)(nil)
 
 // NewHostPorts returns those of a network namespace, as [New] does.
 func NewHostPorts(ns int) *HostPorts {
-	return &HostPorts{Log: slog.New(slog.DiscardHandler), ns: ns, published: map[string]container.Published{}}
+	h := &HostPorts{Log: slog.New(slog.DiscardHandler)}
+	for _, f := range []family{ipv4, ipv6} {
+		h.tables = append(h.tables, &portsTable{family: f, ns: ns, table: f.table(portsName), published: map[string]container.Published{}})
+	}
+	return h
 }
 
-// Lead implements [container.HostPorts], in one transaction.
-func (h *HostPorts) Lead(p container.Published) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	changed, err := h.lead(p)
-	if err != nil {
+// Lead implements [container.HostPorts], in one transaction for each family.
+func (h *HostPorts) Lead(pod container.Published) error {
+	if err := validateHostPorts(pod); err != nil {
 		return fmt.Errorf("host ports: %w", err)
 	}
-	// An unknown pod's rules may be those of an agent that exited before it deleted the entries.
-	if was, known := h.published[p.Pod]; changed || !known {
-		if err := h.deleteStaleFlows(was, p); err != nil {
-			h.Log.Warn("failed to delete stale conntrack entries of host ports", "sandbox", p.Pod, "error", err)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, t := range h.tables {
+		p := t.family.published(pod)
+		changed, err := t.lead(p)
+		if err != nil {
+			return fmt.Errorf("host ports: table %s %s: %w", t.family, portsName, err)
 		}
-	}
-	if h.published[p.Pod] = p; len(p.Ports) == 0 {
-		delete(h.published, p.Pod)
+		// An unknown pod's rules may be those of an agent that exited before it deleted the entries.
+		if was, known := t.published[p.Pod]; changed || !known {
+			if err := t.deleteStaleFlows(was, p); err != nil {
+				h.Log.Warn("failed to delete stale conntrack entries of host ports", "sandbox", p.Pod, "error", err)
+			}
+		}
+		if t.published[p.Pod] = p; len(p.Ports) == 0 {
+			delete(t.published, p.Pod)
+		}
 	}
 	return nil
 }
 
-func (h *HostPorts) lead(p container.Published) (changed bool, err error) {
-	conn, err := nftables.New(nftables.WithNetNSFd(h.ns))
+func validateHostPorts(pod container.Published) error {
+	for _, p := range pod.Ports {
+		if _, ok := protocols[p.Protocol]; !ok {
+			return fmt.Errorf("protocol %q of port %d: %w", p.Protocol, p.HostPort, container.ErrInvalid)
+		}
+		switch {
+		case !hasHostIP(p) || p.HostIP.Unmap().Is4():
+		case p.HostIP.IsLoopback() || p.HostIP.IsLinkLocalUnicast():
+			return fmt.Errorf("host IP %v of port %d: %w: the kernel cannot forward from this address; use another one, or 127.0.0.1", p.HostIP, p.HostPort, container.ErrInvalid)
+		case !pod.Addr6.IsValid():
+			return fmt.Errorf("host IP %v of port %d: %w: the pod has no IPv6 address, so an IPv4 address is needed", p.HostIP, p.HostPort, container.ErrInvalid)
+		}
+	}
+	return nil
+}
+
+// published returns the part of a pod that concerns the family, with its address in Addr.
+func (f family) published(pod container.Published) container.Published {
+	p := container.Published{Pod: pod.Pod, Addr: pod.Addr6}
+	if f == ipv4 {
+		p = pod
+		p.Ports = nil
+	}
+	for _, port := range pod.Ports {
+		port.HostIP = port.HostIP.Unmap()
+		if both := !port.HostIP.IsValid() || port.HostIP == netip.IPv6Unspecified(); p.Addr.IsValid() && (both || f.has(port.HostIP)) {
+			p.Ports = append(p.Ports, port)
+		}
+	}
+	return p
+}
+
+func (t *portsTable) lead(p container.Published) (changed bool, err error) {
+	conn, err := nftables.New(nftables.WithNetNSFd(t.ns))
 	if err != nil {
 		return false, err
 	}
-	there, err := portsTableExists(conn)
+	there, err := t.exists(conn)
 	if err != nil || !there && len(p.Ports) == 0 {
 		return false, err
 	}
 	var old []*nftables.Rule
 	if there {
 		var others bool
-		if old, others, err = rulesOf(conn, p.Pod); err != nil {
+		if old, others, err = t.rulesOf(conn, p.Pod); err != nil {
 			return false, err
 		}
 		if len(p.Ports) == 0 && !others {
-			conn.DelTable(portsTable)
+			conn.DelTable(t.table)
 			return true, conn.Flush()
 		}
-		if stand(conn, old, p) {
+		if t.stand(conn, old, p) {
 			return false, nil
 		}
 	}
-	addPortsBase(conn, p.DNS, there)
-	if len(h.excluded) > 0 {
-		if err := addExcluded(conn, h.excluded); err != nil {
+	t.addBase(conn, p, there)
+	if len(t.excluded) > 0 {
+		if err := t.addExcluded(conn); err != nil {
 			return false, err
 		}
 	}
@@ -91,24 +140,22 @@ func (h *HostPorts) lead(p container.Published) (changed bool, err error) {
 			return false, err
 		}
 	}
-	if err := addPorts(conn, p); err != nil {
-		return false, err
-	}
+	t.addPorts(conn, p)
 	return true, conn.Flush()
 }
 
-func portsTableExists(conn *nftables.Conn) (bool, error) {
-	tables, err := conn.ListTablesOfFamily(portsTable.Family)
+func (t *portsTable) exists(conn *nftables.Conn) (bool, error) {
+	tables, err := conn.ListTablesOfFamily(t.table.Family)
 	if err != nil {
 		return false, err
 	}
-	return slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == portsTable.Name }), nil
+	return slices.ContainsFunc(tables, func(o *nftables.Table) bool { return o.Name == portsName }), nil
 }
 
 // rulesOf returns the rules of a pod, and whether other pods have some.
-func rulesOf(conn *nftables.Conn, pod string) (own []*nftables.Rule, others bool, err error) {
+func (t *portsTable) rulesOf(conn *nftables.Conn, pod string) (own []*nftables.Rule, others bool, err error) {
 	for _, name := range []string{portsChain, hairpinChain} {
-		rules, err := conn.GetRules(portsTable, portsChainOf(name))
+		rules, err := conn.GetRules(t.table, t.chain(name))
 		if err != nil && !errors.Is(err, unix.ENOENT) {
 			return nil, false, err
 		}
@@ -124,7 +171,7 @@ func rulesOf(conn *nftables.Conn, pod string) (own []*nftables.Rule, others bool
 }
 
 // stand tells whether the rules of a pod are there, and what leads to them.
-func stand(conn *nftables.Conn, own []*nftables.Rule, p container.Published) bool {
+func (t *portsTable) stand(conn *nftables.Conn, own []*nftables.Rule, p container.Published) bool {
 	want := len(p.Ports)
 	if want > 0 {
 		want++ // the hairpin
@@ -137,9 +184,9 @@ func stand(conn *nftables.Conn, own []*nftables.Rule, p container.Published) boo
 			return false
 		}
 	}
-	for name, n := range map[string]int{"prerouting": 1, "output": 1, "postrouting": 2} {
-		rules, err := conn.GetRules(portsTable, portsChainOf(name))
-		if err != nil || len(rules) != n || string(rules[0].UserData) != baseTag(p.DNS) {
+	for hook, base := range t.baseRules(p) {
+		rules, err := conn.GetRules(t.table, t.chain(hook.String()))
+		if err != nil || len(rules) != len(base) || string(rules[0].UserData) != baseTag(p.DNS) {
 			return false
 		}
 	}

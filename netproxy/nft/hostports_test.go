@@ -84,7 +84,7 @@ func TestHostPortsOfAnEarlierAgentStay(t *testing.T) {
 
 func TestHostPortsThatCannotBe(t *testing.T) {
 	h := nft.NewHostPorts(int(suite.NewNS(t)))
-	for _, port := range []container.HostPort{{Protocol: "ICMP"}, {HostIP: netip.MustParseAddr("::1")}} {
+	for _, port := range []container.HostPort{{Protocol: "ICMP"}, {HostIP: netip.MustParseAddr("::1")}, {HostIP: netip.MustParseAddr("fd00::1")}} {
 		p := published
 		p.Ports = []container.HostPort{port}
 		if err := h.Lead(p); !errors.Is(err, container.ErrInvalid) {

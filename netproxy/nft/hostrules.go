@@ -1,7 +1,7 @@
 package nft
 
 import (
-	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -9,75 +9,88 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// portsTable is there while a pod has host ports:
+// A family's table exists while a pod has host ports in that family:
 //
-//	chain prerouting, output   what goes to the machine itself, but not to the DNS → ports
+//	chain prerouting, output   traffic to the node's own addresses, except cluster DNS and ::1 → ports
 //	chain ports                return for the set excluded (excluded.go); a rule for each host port: dnat to the pod
 //	chain postrouting          masquerade what came from 127.0.0.0/8 → hairpin
 //	chain hairpin              a rule for each such pod: masquerade what it sends to itself
 //
 // Each rule of a pod carries the pod's ID, so it is found again; the others carry
 // the DNS's address.
-var portsTable = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: "troupe-hostports"}
-
 const (
 	portsChain   = "ports"
 	hairpinChain = "hairpin"
 )
 
-var portsBase = []ruleset.Hook{ruleset.Prerouting, ruleset.Output, ruleset.Postrouting}
+func (t *portsTable) chain(name string) *nftables.Chain {
+	return &nftables.Chain{Table: t.table, Name: name}
+}
 
-func portsChainOf(name string) *nftables.Chain { return &nftables.Chain{Table: portsTable, Name: name} }
-
-// addPortsBase adds what leads to the rules of pods. Where it stood it is made anew.
-func addPortsBase(conn *nftables.Conn, dns netip.Addr, there bool) {
-	conn.AddTable(portsTable)
-	for _, name := range []string{portsChain, hairpinChain} {
-		conn.AddChain(portsChainOf(name))
+// baseRules returns the rules that lead to those of pods.
+func (t *portsTable) baseRules(p container.Published) map[ruleset.Hook][][]expr.Any {
+	toNode := t.exprs(ruleset.ToMachine{})
+	except := func(p netip.Prefix) { toNode = append(toNode, t.exprs(ruleset.To{Prefix: p, Not: true})...) }
+	if p.DNS.IsValid() { // it is on lo, and others do not know it as the node's address
+		except(whole(p.DNS))
 	}
-	for _, h := range portsBase {
-		chain := conn.AddChain(chainOf(portsTable, h.String(), h))
-		if there {
+	var postrouting [][]expr.Any
+	switch fromLoopback := ipv4.exprs(ruleset.From{Prefix: loopback}); {
+	case t.family == ipv6: // which has no route_localnet
+		for _, p := range ruleset.Unroutable(clusternet.IPv6) {
+			except(p)
+		}
+	case p.CNI:
+		postrouting = append(postrouting, slices.Concat(fromLoopback, translated(false), t.exprs(ruleset.To{Prefix: loopback, Not: true}), []expr.Any{&expr.Masq{}}))
+	default:
+		postrouting = append(postrouting, append(fromLoopback,
+			&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: r0},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: []byte(container.LinkPrefix)}, // compares only the prefix
+			&expr.Masq{},
+		))
+	}
+	dispatch := [][]expr.Any{append(toNode, t.exprs(ruleset.Jump{Chain: portsChain})...)}
+	return map[ruleset.Hook][][]expr.Any{
+		ruleset.Prerouting: dispatch, ruleset.Output: dispatch,
+		ruleset.Postrouting: append(postrouting, t.exprs(ruleset.Jump{Chain: hairpinChain})),
+	}
+}
+
+// addBase adds the table, its chains and [portsTable.baseRules], which replace those that exist.
+func (t *portsTable) addBase(conn *nftables.Conn, p container.Published, exists bool) {
+	conn.AddTable(t.table)
+	for _, name := range []string{portsChain, hairpinChain} {
+		conn.AddChain(t.chain(name))
+	}
+	base := t.baseRules(p)
+	for _, h := range slices.Sorted(maps.Keys(base)) {
+		if chain := conn.AddChain(chainOf(t.table, h.String(), h)); exists {
 			conn.FlushChain(chain)
 		}
+		for _, do := range base[h] {
+			t.addRule(conn, h.String(), baseTag(p.DNS), do)
+		}
 	}
-	add := func(h ruleset.Hook, do ...[]expr.Any) { addPortsRule(conn, h.String(), baseTag(dns), do...) }
-	toMachine := exprs(ruleset.ToMachine{})
-	if dns.IsValid() { // it stands on lo, and is no address of the machine's to others
-		toMachine = append(toMachine, exprs(ruleset.To{Prefix: whole(dns), Not: true})...)
-	}
-	add(ruleset.Prerouting, toMachine, exprs(ruleset.Jump{Chain: portsChain}))
-	add(ruleset.Output, toMachine, exprs(ruleset.Jump{Chain: portsChain}))
-	add(ruleset.Postrouting, exprs(ruleset.From{Prefix: loopback}), []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: r0},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: []byte(container.LinkPrefix)}, // the name's end is not compared
-		&expr.Masq{},
-	})
-	add(ruleset.Postrouting, exprs(ruleset.Jump{Chain: hairpinChain}))
 }
 
 // addPorts adds the rules of a pod.
-func addPorts(conn *nftables.Conn, p container.Published) error {
+func (t *portsTable) addPorts(conn *nftables.Conn, p container.Published) {
 	for _, port := range p.Ports {
-		do, err := portRule(p, port)
-		if err != nil {
-			return err
-		}
-		addPortsRule(conn, portsChain, portTag(p), do)
+		t.addRule(conn, portsChain, portTag(p), t.portRule(p, port))
 	}
 	if len(p.Ports) > 0 {
-		addPortsRule(conn, hairpinChain, portTag(p),
-			exprs(ruleset.From{Prefix: whole(p.Addr)}), exprs(ruleset.To{Prefix: whole(p.Addr)}), []expr.Any{&expr.Masq{}})
+		t.addRule(conn, hairpinChain, portTag(p),
+			t.exprs(ruleset.From{Prefix: whole(p.Addr)}), t.exprs(ruleset.To{Prefix: whole(p.Addr)}), []expr.Any{&expr.Masq{}})
 	}
-	return nil
 }
 
-func addPortsRule(conn *nftables.Conn, chain, tag string, do ...[]expr.Any) {
-	conn.AddRule(&nftables.Rule{Table: portsTable, Chain: portsChainOf(chain), UserData: []byte(tag), Exprs: slices.Concat(do...)})
+func (t *portsTable) addRule(conn *nftables.Conn, chain, tag string, do ...[]expr.Any) {
+	conn.AddRule(&nftables.Rule{Table: t.table, Chain: t.chain(chain), UserData: []byte(tag), Exprs: slices.Concat(do...)})
 }
 
 var protocols = map[string]byte{"": unix.IPPROTO_TCP, "TCP": unix.IPPROTO_TCP, "UDP": unix.IPPROTO_UDP, "SCTP": unix.IPPROTO_SCTP}
@@ -89,24 +102,19 @@ func hasHostIP(p container.HostPort) bool { return p.HostIP.IsValid() && !p.Host
 // isDNS reports whether p asks for port 53 on all addresses.
 func isDNS(p container.HostPort) bool { return p.HostPort == ruleset.DNSPort && !hasHostIP(p) }
 
-func portRule(pod container.Published, p container.HostPort) ([]expr.Any, error) {
-	proto, ok := protocols[p.Protocol]
-	if !ok {
-		return nil, fmt.Errorf("protocol %q of port %d: %w", p.Protocol, p.HostPort, container.ErrInvalid)
-	}
+func (t *portsTable) portRule(pod container.Published, p container.HostPort) []expr.Any {
 	var to []expr.Any
 	switch {
-	case hasHostIP(p) && !p.HostIP.Is4():
-		return nil, fmt.Errorf("host IP %v of port %d: %w: an IPv4 address is needed", p.HostIP, p.HostPort, container.ErrInvalid)
 	case hasHostIP(p):
-		to = exprs(ruleset.To{Prefix: whole(p.HostIP)})
-	case isDNS(p) && pod.HostResolver:
-		to = exprs(ruleset.To{Prefix: loopback, Not: true})
-	case isDNS(p): // stub resolvers use the other loopback addresses, such as 127.0.0.53
-		to = []expr.Any{address(dstAt, r0), &expr.Range{Op: expr.CmpOpNeq, Register: r0, FromData: []byte{127, 0, 0, 2}, ToData: []byte{127, 255, 255, 255}}}
+		to = t.exprs(ruleset.To{Prefix: whole(p.HostIP)})
+	case !isDNS(p) || t.family != ipv4:
+	case pod.HostResolver:
+		to = t.exprs(ruleset.To{Prefix: loopback, Not: true})
+	default: // stub resolvers use the other loopback addresses, such as 127.0.0.53
+		to = []expr.Any{t.destination(r0), &expr.Range{Op: expr.CmpOpNeq, Register: r0, FromData: []byte{127, 0, 0, 2}, ToData: []byte{127, 255, 255, 255}}}
 	}
-	addr, _ := ruleset.AddrOf(pod.Addr) // pods have IPv4 addresses
-	return slices.Concat(exprs(ruleset.Over{Proto: proto}), to, toPort(p.HostPort), translate(ruleset.Backend{Addr: addr, Port: p.ContainerPort})), nil
+	addr, _ := ruleset.AddrOf(pod.Addr) // valid, because the pod has ports in this family
+	return slices.Concat(t.exprs(ruleset.Over{Proto: protocols[p.Protocol]}), to, toPort(p.HostPort), t.translate(ruleset.Backend{Addr: addr, Port: p.ContainerPort}))
 }
 
 // whole is the prefix of one address.

@@ -54,7 +54,7 @@ func (l *lab) repair() { l.change(l.plan.Repair(l.read())) }
 func (l *lab) respond(ns netns.NsHandle, address, name string) (socket net.PacketConn) {
 	l.t.Helper()
 	var err error
-	if inside(l.t, ns, func() { socket, err = net.ListenPacket("udp4", address) }); err != nil {
+	if inside(l.t, ns, func() { socket, err = net.ListenPacket(l.network("udp4"), l.family.Text(address)) }); err != nil {
 		l.t.Fatal(err)
 	}
 	l.t.Cleanup(func() { socket.Close() })

@@ -10,6 +10,8 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/netproxy/addrtest"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 	"github.com/troupe-sh/troupe/netproxy/suite"
@@ -20,8 +22,13 @@ func in(ns netns.NsHandle, arg ...string) ([]byte, error) {
 	return exec.Command("nsenter", append([]string{fmt.Sprintf("--net=/proc/%d/fd/%d", os.Getpid(), int(ns))}, arg...)...).CombinedOutput()
 }
 
-func TestSuite(t *testing.T) {
-	suite.Run(t, func(t *testing.T) suite.Subject {
+// keyword returns the family as the nft command names it.
+func keyword(f addrtest.Family) string { return clusternet.Select(f.Family(), "ip", "ip6") }
+
+func TestSuite(t *testing.T) { addrtest.Run(t, runSuite) }
+
+func runSuite(t *testing.T, f addrtest.Family) {
+	suite.RunIn(t, f, func(t *testing.T) suite.Subject {
 		ns := suite.NewNS(t)
 		run := func(t *testing.T, arg ...string) {
 			t.Helper()
@@ -31,18 +38,19 @@ func TestSuite(t *testing.T) {
 		}
 		element := func(a ruleset.Addr, rest string) string { return fmt.Sprintf("{ %v . tcp . 80 %s }", a, rest) }
 		return suite.Subject{
-			Table:  nft.New(int(ns)),
-			Remove: func(t *testing.T) { run(t, "nft", "delete", "table", "ip", nft.TableName) },
+			Table:  nft.NewOf(int(ns), f.Family()),
+			Remove: func(t *testing.T) { run(t, "nft", "delete", "table", keyword(f), nft.TableName) },
 			RemoveOne: func(t *testing.T, a ruleset.Addr) {
-				run(t, "nft", "delete", "element", "ip", nft.TableName, "services", element(a, ""))
+				run(t, "nft", "delete", "element", keyword(f), nft.TableName, "services", element(a, ""))
 			},
 			Lead: func(t *testing.T, a ruleset.Addr, chain string) {
-				run(t, "nft", "add", "element", "ip", nft.TableName, "services", element(a, ": goto "+chain))
+				run(t, "nft", "add", "element", keyword(f), nft.TableName, "services", element(a, ": goto "+chain))
 			},
 			Connect: func(t *testing.T, a ruleset.Addr) {
 				run(t, "ip", "link", "set", "lo", "up")
-				run(t, "ip", "route", "replace", "default", "dev", "lo")
-				// Nobody answers, and a second try would be counted as well.
+				run(t, "ip", "route", "replace", "local", a.String(), "dev", "lo")
+				run(t, "ip", "addr", "replace", f.Text("192.0.2.1"), "dev", "lo")
+				// No backend responds, and a second attempt would be counted as well.
 				_, _ = in(ns, "timeout", "0.3", "bash", "-c", fmt.Sprintf(": > /dev/tcp/%v/80", a))
 			},
 		}

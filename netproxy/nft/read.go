@@ -28,13 +28,13 @@ func (t *Table) Read(context.Context) (ruleset.Rules, error) {
 	if err := buffers(conn); err != nil {
 		return ruleset.Rules{}, err
 	}
-	r := reader{conn: conn, rules: ruleset.NewRules(), sound: true}
+	r := reader{family: t.family, conn: conn, rules: ruleset.NewRules(), sound: true}
 	for _, read := range []func() error{r.tables, r.chains, r.tags, r.sets} {
 		if err := read(); err != nil {
-			return ruleset.Rules{}, fmt.Errorf("read table %s: %w", TableName, err)
+			return ruleset.Rules{}, fmt.Errorf("read table %s: %w", t.describe(), err)
 		}
 	}
-	for m := range bases {
+	for m := range bases[t.family] {
 		r.sound = r.sound && r.bases[m]
 	}
 	for _, h := range []ruleset.Hook{ruleset.Prerouting, ruleset.Output, ruleset.Postrouting} {
@@ -53,12 +53,12 @@ func (t *Table) Count(_ context.Context, chains []string) (map[string]uint64, er
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}
 	defer conn.Close()
-	r, all := reader{conn: conn}, map[string]uint64{}
+	r, all := reader{family: t.family, conn: conn}, map[string]uint64{}
 	for _, chain := range chains {
 		rules, err := r.dump(unix.NFT_MSG_GETRULE,
 			netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: text(TableName)}, netlink.Attribute{Type: unix.NFTA_RULE_CHAIN, Data: text(chain)})
 		if err != nil {
-			return nil, fmt.Errorf("read chain %s of table %s: %w", chain, TableName, err)
+			return nil, fmt.Errorf("read chain %s of table %s: %w", chain, t.describe(), err)
 		}
 		for _, m := range rules {
 			if n, ok := counter(m.Data[header:]); ok {
@@ -98,10 +98,11 @@ func counter(rule []byte) (n uint64, ok bool) {
 }
 
 type reader struct {
-	conn  *netlink.Conn
-	rules ruleset.Rules
-	bases map[ruleset.Map]bool // those that are as they must be
-	sound bool
+	family family
+	conn   *netlink.Conn
+	rules  ruleset.Rules
+	bases  map[ruleset.Map]bool // those that are as they must be
+	sound  bool
 }
 
 // dump asks for all of a kind. Attributes are those of the request.
@@ -115,7 +116,7 @@ func (r *reader) dump(kind int, attributes ...netlink.Attribute) ([]netlink.Mess
 			Type:  netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8 | kind),
 			Flags: netlink.Request | netlink.Dump,
 		},
-		Data: append([]byte{unix.NFPROTO_IPV4, unix.NFNETLINK_V0, 0, 0}, data...),
+		Data: append([]byte{r.family.number(), unix.NFNETLINK_V0, 0, 0}, data...),
 	})
 	if errors.Is(err, unix.ENOENT) {
 		return nil, nil
@@ -283,10 +284,10 @@ func (r *reader) sets() error {
 		case of != TableName || flags&unix.NFT_SET_ANONYMOUS != 0: // the latter goes with its rule
 			continue
 		}
-		base, ok := bases[ruleset.Map(name)]
+		base, ok := bases[r.family][ruleset.Map(name)]
 		if !ok {
 			s := ruleset.Store{}
-			if flags == unix.NFT_SET_MAP|unix.NFT_SET_TIMEOUT|unix.NFT_SET_EVAL && key == 4 && data == 8 {
+			if flags == unix.NFT_SET_MAP|unix.NFT_SET_TIMEOUT|unix.NFT_SET_EVAL && key == r.family.bytes() && data == r.family.backendType().Bytes {
 				s.Timeout = timeout
 			}
 			r.rules.Stores[name] = s
@@ -344,13 +345,13 @@ func (r *reader) element(m ruleset.Map, ad *netlink.AttributeDecoder) {
 			})
 		}
 	})
-	k, ok := keyFrom(m, key)
+	k, ok := r.family.keyFrom(m, key)
 	if !ok {
 		return
 	}
 	switch {
-	case m == ruleset.Slots && len(data) == 8:
-		v.Backend = ruleset.Backend{Addr: ruleset.Addr(data[:4]), Port: binary.BigEndian.Uint16(data[4:])}
+	case m == ruleset.Slots && len(data) == int(r.family.bytes())+4:
+		v.Backend = r.family.backendFrom(data)
 	case m == ruleset.Sticky && len(data) == 4:
 		v.Mark = binaryutil.NativeEndian.Uint32(data)
 	}
@@ -375,22 +376,35 @@ func verdict(ad *netlink.AttributeDecoder) (chain string) {
 	return chain
 }
 
-func keyFrom(m ruleset.Map, b []byte) (k ruleset.Key, ok bool) {
+func (f family) keyFrom(m ruleset.Map, b []byte) (k ruleset.Key, ok bool) {
 	k.Map = m
-	if len(b) != int(bases[m].KeyType.Bytes) {
+	if len(b) != int(bases[f][m].KeyType.Bytes) {
 		return k, false
 	}
 	switch m {
 	case ruleset.Services:
-		k.Addr, k.Proto, k.Port = ruleset.Addr(b[:4]), b[4], binary.BigEndian.Uint16(b[8:])
+		k.Addr, k.Proto, k.Port = f.addrFrom(b), b[f.bytes()], binary.BigEndian.Uint16(b[f.bytes()+4:])
 	case ruleset.NodePorts:
 		k.Proto, k.Port = b[0], binary.BigEndian.Uint16(b[4:])
 	case ruleset.Slots:
 		k.Mark = binaryutil.NativeEndian.Uint32(b)
 	case ruleset.Hairpin:
-		k.Mark, k.Addr = binaryutil.NativeEndian.Uint32(b), ruleset.Addr(b[4:])
+		k.Mark, k.Addr = binaryutil.NativeEndian.Uint32(b), f.addrFrom(b[4:])
 	default:
-		k.Mark, k.Addr, k.Port = binaryutil.NativeEndian.Uint32(b), ruleset.Addr(b[4:8]), binary.BigEndian.Uint16(b[8:])
+		backend := f.backendFrom(b[4:])
+		k.Mark, k.Addr, k.Port = binaryutil.NativeEndian.Uint32(b), backend.Addr, backend.Port
 	}
 	return k, true
+}
+
+// addrFrom decodes the address at the start of b. Unlike [ruleset.AddrOf], it keeps an IPv4-mapped
+// address in its family, so that such an element of another program can be deleted.
+func (f family) addrFrom(b []byte) (a ruleset.Addr) {
+	copy(a[:], b[:f.bytes()])
+	a[len(a)-1] = byte(f)
+	return a
+}
+
+func (f family) backendFrom(b []byte) ruleset.Backend {
+	return ruleset.Backend{Addr: f.addrFrom(b), Port: binary.BigEndian.Uint16(b[f.bytes():])}
 }

@@ -22,13 +22,17 @@ const (
 
 // socket is by which one table is changed.
 type socket struct {
-	ns   int
-	name string // of the table
+	ns     int
+	family family
+	name   string // of the table
 
 	mu   sync.Mutex
 	conn *netlink.Conn // nil: none is open
 	port uint32        // its number: changes that come from there are ours
 }
+
+// describe names the table in errors.
+func (s *socket) describe() string { return s.family.String() + " " + s.name }
 
 // open opens the socket of changes, if it is not. Call with the lock held.
 func (s *socket) open() error {
@@ -75,7 +79,7 @@ func portOf(c *netlink.Conn) (port uint32, err error) {
 func (s *socket) transact(encode func(*nftables.Conn) error) error {
 	batch, err := messages(encode)
 	if err != nil {
-		return fmt.Errorf("rules of table %s: %w", s.name, err)
+		return fmt.Errorf("rules of table %s: %w", s.describe(), err)
 	}
 	if len(batch) == 0 {
 		return nil
@@ -89,10 +93,10 @@ func (s *socket) transact(encode func(*nftables.Conn) error) error {
 		s.close() // answers that were not read would be taken for those of the next
 		for _, differs := range []error{unix.ENOENT, unix.EEXIST, unix.EBUSY, os.ErrNotExist, os.ErrExist} {
 			if errors.Is(err, differs) {
-				return fmt.Errorf("change table %s: %w: %w", s.name, netproxy.ErrDiffers, err)
+				return fmt.Errorf("change table %s: %w: %w", s.describe(), netproxy.ErrDiffers, err)
 			}
 		}
-		return fmt.Errorf("change table %s: %w", s.name, err)
+		return fmt.Errorf("change table %s: %w", s.describe(), err)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func (s *socket) Watch(changed func()) (stop func(), err error) {
 // foreign tells whether a message says that somebody else has changed the
 // table. The first attribute of all that are about one is its name.
 func (s *socket) foreign(m netlink.Message) bool {
-	if m.Header.Type>>8 != unix.NFNL_SUBSYS_NFTABLES || m.Header.Type&0xff == unix.NFT_MSG_NEWGEN || len(m.Data) < header || m.Data[0] != unix.NFPROTO_IPV4 {
+	if m.Header.Type>>8 != unix.NFNL_SUBSYS_NFTABLES || m.Header.Type&0xff == unix.NFT_MSG_NEWGEN || len(m.Data) < header || m.Data[0] != s.family.number() {
 		return false
 	}
 	ad, err := netlink.NewAttributeDecoder(m.Data[header:])

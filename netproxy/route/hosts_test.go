@@ -219,9 +219,10 @@ func TestPodsOfMachinesBehindARouter(t *testing.T) {
 	a.setMTU(t, 1500) // a pod that was made before there was a tunnel
 	check(t, "a pod with too large an MTU", a.pod, c.podAddr, a.podAddr)
 
+	backend, _ := ruleset.AddrOf(c.podAddr)
 	service := ruleset.Service{Ports: []ruleset.Port{{
 		Name: "s", Proto: ruleset.TCP, Fronts: []ruleset.Front{{Port: 80, Way: ruleset.Outside}},
-		Any: []ruleset.Endpoint{{Backend: ruleset.Backend{Addr: c.podAddr.As4(), Port: 80}}},
+		Any: []ruleset.Endpoint{{Backend: ruleset.Backend{Addr: backend, Port: 80}}},
 	}}}
 	change, _, err := a.plan.Set("default/s", service)
 	if err == nil {

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // The protocols of services, by their numbers.
@@ -32,9 +34,10 @@ const (
 	discard = "discard" // nobody is there who may answer: another machine may have one
 )
 
-// Env is the machine that the rules are for.
+// Env is the node and the IP family that the rules are for. All its addresses are of that family.
 type Env struct {
 	Node        string
+	Family      clusternet.Family
 	ServiceCIDR netip.Prefix // what goes there and is no service is refused
 	ClusterCIDR netip.Prefix // of all pods: they reach each other untranslated
 	// Agents are the ports by which machines reach each other.
@@ -45,8 +48,12 @@ type Env struct {
 	// DNS is where the node's DNS server listens, at the cluster DNS address. If it is invalid,
 	// the table has no rules for DNS and for loopback addresses.
 	DNS netip.AddrPort
-	// Localhost allows fronts at 127.0.0.1.
+	// Localhost allows the rules that rewrite packets to or from 127.0.0.1, and so fronts at that address.
 	Localhost bool
+	// CNI means that plugins create the pods' interfaces, and masquerade traffic that leaves the cluster.
+	CNI bool
+	// OtherProxy means that another program forwards the traffic of Services.
+	OtherProxy bool
 }
 
 // fronts are a port's as this machine has them. Not those outside of the cluster by
@@ -58,7 +65,7 @@ func (e Env) fronts(port Port) []Front {
 		if f.Way == Inside || f.Way == InsideLocal {
 			return false
 		}
-		addr := netip.AddrFrom4(f.Addr)
+		addr := f.Addr.IP()
 		if f.Addr == Localhost && !e.Localhost {
 			return true
 		}
@@ -69,7 +76,7 @@ func (e Env) fronts(port Port) []Front {
 	})
 	if private, ok := AddrOf(e.Private); ok {
 		for _, f := range port.Fronts {
-			if netip.AddrFrom4(f.Addr) == e.Public && !slices.Contains(port.UnlessLocal, f.Addr) {
+			if f.Addr.IP() == e.Public && !slices.Contains(port.UnlessLocal, f.Addr) {
 				port.add([]Addr{private}, int32(f.Port), f.Way)
 			}
 		}
@@ -79,44 +86,68 @@ func (e Env) fronts(port Port) []Front {
 
 var (
 	loopback  = netip.MustParsePrefix("127.0.0.0/8")
-	multicast = netip.MustParsePrefix("224.0.0.0/4")
+	multicast = [...]netip.Prefix{clusternet.IPv4: netip.MustParsePrefix("224.0.0.0/4"), clusternet.IPv6: netip.MustParsePrefix("ff00::/8")}
 )
 
-// base is the part of the table that no service changes.
+// Unroutable returns the ranges of a node's own addresses at which it cannot forward connections to pods.
+func Unroutable(f clusternet.Family) []netip.Prefix {
+	return clusternet.Select(f, []netip.Prefix{loopback}, []netip.Prefix{netip.MustParsePrefix("::1/128"), netip.MustParsePrefix("fe80::/10")})
+}
+
+// base is the part of the table that no Service changes.
 func (e Env) base() Rules {
 	r := NewRules()
-	services := []Rule{
-		rule(Dispatch{Services}),
-		rule(ToMachine{}, Goto{"machine"}),
-	}
-	var postrouting []Rule
-	add := func(do ...Statement) { postrouting = append(postrouting, rule(do...)) }
-	add(Tagged{Masked}, Masquerade{})
-	// A pod that reaches itself must not hear itself answer.
-	add(Returns{}, Masquerade{})
-	if e.ServiceCIDR.IsValid() {
-		services = append(services, rule(To{Prefix: e.ServiceCIDR}, Goto{refuse}))
-		if e.ClusterCIDR.IsValid() {
-			// Who is no pod and came to a cluster IP by a route to this machine.
-			add(Meant{e.ServiceCIDR}, From{e.ClusterCIDR, true}, FromMachine{true}, Masquerade{})
-		}
-	}
-	if e.ClusterCIDR.IsValid() {
-		// Out there nobody has a route to a pod.
-		add(From{Prefix: e.ClusterCIDR}, To{e.ClusterCIDR, true}, To{multicast, true}, Masquerade{})
-	}
 	r.Chains["prerouting"] = Chain{Prerouting, []Rule{rule(Jump{"services"})}}
 	r.Chains["output"] = Chain{Output, []Rule{rule(Jump{"services"})}}
-	r.Chains["postrouting"] = Chain{Postrouting, postrouting}
-	r.Chains["services"] = Chain{Rules: services}
-	r.Chains["machine"] = Chain{Rules: []Rule{
-		// Of the loopback addresses only 127.0.0.1 has node ports, as fronts of their own.
-		rule(To{Prefix: loopback}, Return{}),
-		rule(Dispatch{NodePorts}),
-	}}
+	r.Chains["postrouting"] = Chain{Hook: Postrouting}
+	r.Chains["services"] = Chain{}
+	if !e.OtherProxy {
+		e.addDispatch(r)
+		e.addMasquerading(r)
+	}
+	if e.ClusterCIDR.IsValid() && !e.CNI {
+		// Other hosts have no route to a pod.
+		r.append("postrouting", From{Prefix: e.ClusterCIDR}, To{e.ClusterCIDR, true}, To{multicast[e.Family], true}, Masquerade{})
+	}
+	if e.Family == clusternet.IPv6 && !e.CNI { // in IPv4, rp_filter does this
+		r.Chains[SourceCheck.String()] = Chain{SourceCheck, []Rule{rule(FromPodLink{}, Spoofed{}, Drop{})}}
+	}
+	e.addLocal(r)
+	return r
+}
+
+// addMasquerading adds the rules for connections to Services whose replies would bypass this node.
+func (e Env) addMasquerading(r Rules) {
+	r.append("postrouting", Tagged{Masked}, Masquerade{})
+	r.append("postrouting", Returns{}, Masquerade{}) // a pod that reaches itself
+	switch {
+	case !e.ServiceCIDR.IsValid() || !e.ClusterCIDR.IsValid():
+	case e.CNI: // the host's own connections too: their source is not on the pod network
+		r.append("postrouting", Tagged{Plain}, Meant{e.ServiceCIDR}, From{e.ClusterCIDR, true}, Masquerade{})
+	default: // an external client that has a route to the cluster IPs
+		r.append("postrouting", Meant{e.ServiceCIDR}, From{e.ClusterCIDR, true}, FromMachine{true}, Masquerade{})
+	}
+}
+
+// addDispatch adds the chains that lead to the ports of Services, and those that the ports share.
+func (e Env) addDispatch(r Rules) {
+	r.append("services", Dispatch{Services})
+	r.append("services", ToMachine{}, Goto{"machine"})
+	if e.ServiceCIDR.IsValid() {
+		r.append("services", To{Prefix: e.ServiceCIDR}, Goto{refuse})
+	}
+	// Of these addresses only 127.0.0.1 has node ports, as fronts of their own.
+	for _, p := range Unroutable(e.Family) {
+		r.append("machine", To{Prefix: p}, Return{})
+	}
+	r.append("machine", Dispatch{NodePorts})
 	r.Chains[forward] = Chain{Rules: []Rule{rule(Forward{})}}
 	r.Chains[refuse] = Chain{Rules: []Rule{rule(Over{TCP}, Reset{}), rule(Unreachable{})}}
 	r.Chains[discard] = Chain{Rules: []Rule{rule(Drop{})}}
-	e.addLocal(r)
-	return r
+}
+
+func (r Rules) append(chain string, do ...Statement) {
+	c := r.Chains[chain]
+	c.Rules = append(c.Rules, rule(do...))
+	r.Chains[chain] = c
 }

@@ -31,7 +31,7 @@ func TestHeldConnections(t *testing.T) {
 			s := service("web", balanced, limited)
 			plan := planOf(t, s, ready)
 			table := plan.Wanted()
-			rules := Compute(s, []*discoveryv1.EndpointSlice{slice(s, c.endpoint)}, env.Node, "")
+			rules := compute(t, s, c.endpoint)
 			rules.Hold(c.always)
 			change, _, err := plan.Set("default/web", rules)
 			if err == nil {

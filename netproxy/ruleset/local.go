@@ -2,7 +2,6 @@ package ruleset
 
 import (
 	"fmt"
-	"net/netip"
 )
 
 // DNSPort is the port of the cluster DNS address that clients query.
@@ -22,6 +21,12 @@ type (
 	Reply struct{ Not bool }
 	// FromPodLink matches packets that arrive on a pod's interface.
 	FromPodLink struct{}
+	// Spoofed matches packets whose source is not routed through the interface on which they arrive.
+	Spoofed struct{}
+	// FromNetwork matches packets that arrive on any interface but the loopback interface.
+	FromNetwork struct{}
+	// Translated matches packets of connections whose destination was translated.
+	Translated struct{ Not bool }
 	// Translate translates the connection's destination to a fixed backend.
 	Translate struct{ To Backend }
 	// SetSource overwrites the source address of one packet. Conntrack does not see the change.
@@ -33,6 +38,9 @@ type (
 func (ToPort) statement()         {}
 func (Reply) statement()          {}
 func (FromPodLink) statement()    {}
+func (Spoofed) statement()        {}
+func (FromNetwork) statement()    {}
+func (Translated) statement()     {}
 func (Translate) statement()      {}
 func (SetSource) statement()      {}
 func (SetDestination) statement() {}
@@ -40,11 +48,12 @@ func (SetDestination) statement() {}
 func (s ToPort) String() string         { return fmt.Sprintf("th dport %d", s.Port) }
 func (s Reply) String() string          { return "ct direction " + not(s.Not) + "reply" }
 func (FromPodLink) String() string      { return "iifname pod" }
+func (Spoofed) String() string          { return "fib saddr . iif oif missing" }
+func (FromNetwork) String() string      { return "iif != lo" }
+func (s Translated) String() string     { return "ct status " + not(s.Not) + "dnat" }
 func (s Translate) String() string      { return fmt.Sprintf("dnat to %v:%d", s.To.Addr, s.To.Port) }
 func (s SetSource) String() string      { return fmt.Sprintf("ip saddr set %v", s.Addr) }
 func (s SetDestination) String() string { return fmt.Sprintf("ip daddr set %v", s.Addr) }
-
-func (a Addr) prefix() netip.Prefix { return netip.PrefixFrom(netip.AddrFrom4(a), 32) }
 
 // UntranslatedDNS is the flow of the queries that reached port 53 of the cluster DNS address
 // while the table did not translate them.
@@ -52,7 +61,7 @@ func UntranslatedDNS(dns Addr) Flow {
 	return Flow{Proto: UDP, Addr: dns, Port: DNSPort, Backend: Backend{dns, DNSPort}}
 }
 
-// addLocal adds the rules for the cluster DNS address and for loopback addresses.
+// addLocal adds the rules for the cluster DNS address and for loopback addresses, which only IPv4 has.
 func (e Env) addLocal(r Rules) {
 	dns, ok := AddrOf(e.DNS.Addr())
 	if !ok {
@@ -63,11 +72,19 @@ func (e Env) addLocal(r Rules) {
 	// A pod with a host port has route_localnet on its interface, so the kernel would deliver
 	// its packets to the host's loopback services (CVE-2020-8558).
 	arriving := []Rule{rule(To{loopback, true}, Return{})}
-	if e.Localhost {
+	switch {
+	case !e.Localhost:
+	case e.OtherProxy:
+		addHostDNS(r, dns)
+	default:
 		arriving = append(arriving, rule(To{Prefix: Localhost.prefix()}, Reply{}, Tagged{Masked}, SetDestination{dns}, Return{}))
 		addLocalhost(r, dns)
 	}
-	arriving = append(arriving, rule(Reply{}, Return{}), rule(FromPodLink{}, Drop{}))
+	guard := rule(FromPodLink{}, Drop{})
+	if e.CNI { // the names of the pods' interfaces are unknown
+		guard = rule(FromNetwork{}, Translated{Not: true}, Drop{})
+	}
+	arriving = append(arriving, rule(Reply{}, Return{}), guard)
 	r.Chains[LoopbackPrerouting.String()] = Chain{LoopbackPrerouting, arriving}
 }
 

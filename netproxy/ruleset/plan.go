@@ -134,7 +134,7 @@ func (p *Plan) Repair(kernel Rules) Change {
 			c.Flows = append(c.Flows, Flow{Proto: UDP, Backend: e.Was.Backend})
 		}
 	}
-	if p.env.ServiceCIDR.IsValid() && !c.Empty() {
+	if p.env.ServiceCIDR.IsValid() && !p.env.OtherProxy && !c.Empty() {
 		c.Flows = append(c.Flows, Flow{Astray: p.env.ServiceCIDR})
 	}
 	if dns, ok := AddrOf(p.env.DNS.Addr()); ok && !c.Empty() {

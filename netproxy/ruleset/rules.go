@@ -1,7 +1,7 @@
 // Package ruleset compiles Services and their endpoints into the forwarding rules of a
 // node. It reads no clock and does no I/O.
 //
-// The rules form one table:
+// The rules form one table for each IP family:
 //
 //	prerouting, output → services      address, protocol and port → a port's chain
 //	                     machine       protocol and node port → a port's chain
@@ -10,6 +10,8 @@
 //	postrouting                        masquerades traffic whose replies would not return
 //	dns                                translates port 53 of the cluster DNS address
 //	loopback-*                         carry connections from 127.0.0.1 to node ports
+//	source-check                       drops IPv6 packets that a pod sends from another's address
+//	*-output-filter                    carry the host's DNS queries past another Service proxy
 //
 // Each Service port has its own chains and slots, so a change to one Service never
 // touches the rules of another.
@@ -25,19 +27,6 @@ import (
 	"time"
 )
 
-// Addr is an IPv4 address.
-type Addr [4]byte
-
-// AddrOf is a as an Addr; false if it is no IPv4 address.
-func AddrOf(a netip.Addr) (Addr, bool) {
-	if a = a.Unmap(); !a.Is4() {
-		return Addr{}, false
-	}
-	return a.As4(), true
-}
-
-func (a Addr) String() string { return netip.AddrFrom4(a).String() }
-
 // Backend is where a connection ends.
 type Backend struct {
 	Addr Addr
@@ -45,7 +34,7 @@ type Backend struct {
 }
 
 func (b Backend) compare(o Backend) int {
-	return cmp.Or(slices.Compare(b.Addr[:], o.Addr[:]), cmp.Compare(b.Port, o.Port))
+	return cmp.Or(b.Addr.compare(o.Addr), cmp.Compare(b.Port, o.Port))
 }
 
 func (b Backend) String() string { return fmt.Sprintf("%v . %d", b.Addr, b.Port) }
@@ -74,7 +63,7 @@ type Key struct {
 }
 
 func (k Key) compare(o Key) int {
-	return cmp.Or(cmp.Compare(k.Map, o.Map), cmp.Compare(k.Mark, o.Mark), slices.Compare(k.Addr[:], o.Addr[:]),
+	return cmp.Or(cmp.Compare(k.Map, o.Map), cmp.Compare(k.Mark, o.Mark), k.Addr.compare(o.Addr),
 		cmp.Compare(k.Proto, o.Proto), cmp.Compare(k.Port, o.Port))
 }
 
@@ -131,10 +120,16 @@ const (
 	LoopbackPrerouting // after NAT, before routing
 	LoopbackInput      // after NAT
 	LoopbackOutput     // after conntrack, before NAT
+	BeforeOutputFilter // after NAT
+	AfterOutputFilter
+	SourceCheck // before conntrack
 )
 
 func (h Hook) String() string {
-	return [...]string{"", "prerouting", "output", "postrouting", "loopback-prerouting", "loopback-input", "loopback-output"}[h]
+	return [...]string{
+		"", "prerouting", "output", "postrouting", "loopback-prerouting", "loopback-input", "loopback-output",
+		"before-output-filter", "after-output-filter", "source-check",
+	}[h]
 }
 
 // Chain is a chain with its rules.

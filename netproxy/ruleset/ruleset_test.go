@@ -117,7 +117,7 @@ func planOf(t *testing.T, s *corev1.Service, endpoints ...discoveryv1.Endpoint) 
 
 func set(t *testing.T, p *Plan, s *corev1.Service, endpoints ...discoveryv1.Endpoint) Change {
 	t.Helper()
-	c, _, err := p.Set(s.Namespace+"/"+s.Name, Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoints...)}, env.Node, ""))
+	c, _, err := p.Set(s.Namespace+"/"+s.Name, compute(t, s, endpoints...))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -358,7 +358,7 @@ func TestAClientKeepsItsBackend(t *testing.T) {
 	if got := k.send(tcp("10.64.0.10", "10.96.0.20", 80)); got.to == first.to {
 		t.Errorf("the next client gets %v too", got)
 	}
-	keep := netip.AddrFrom4(first.to.Addr).String()
+	keep := first.to.Addr.String()
 	set(t, p, s, endpoint("10.64.7.7", "n7"), endpoint(keep, "n1"))
 	k.rules = p.Wanted()
 	if got := k.send(cluster); got != first {
@@ -588,7 +588,7 @@ func (w *world) step(t *testing.T) {
 		}
 		endpoints = append(endpoints, e)
 	}
-	computed := Compute(s, []*discoveryv1.EndpointSlice{slice(s, endpoints...)}, env.Node, "")
+	computed := compute(t, s, endpoints...)
 	if w.r.IntN(5) == 0 {
 		computed = Service{}
 	}

@@ -15,6 +15,8 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // Service is what one service asks of the table.
@@ -91,20 +93,24 @@ const (
 	headlessLabel  = corev1.IsHeadlessService
 )
 
-// Compute turns a service and its EndpointSlices into what it asks of the table
-// of the machine named node, in that zone. Services that nobody can connect to, headless ones
-// among them, ask for nothing.
+// Compute is [ComputeFor] for IPv4.
 func Compute(s *corev1.Service, slicesOf []*discoveryv1.EndpointSlice, node, zone string) Service {
+	return ComputeFor(clusternet.IPv4, s, slicesOf, node, zone)
+}
+
+// ComputeFor turns a Service and its EndpointSlices into what it needs in one family's table, on a
+// node in a zone. A Service without a cluster IP of the family, such as a headless one, needs nothing.
+func ComputeFor(f clusternet.Family, s *corev1.Service, slicesOf []*discoveryv1.EndpointSlice, node, zone string) Service {
 	out := Service{Since: s.CreationTimestamp.Time}
 	if _, others := s.Labels[proxyNameLabel]; others || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return out
 	}
-	ips := clusterIPs(s)
+	ips := clusterIPs(f, s)
 	if len(ips) == 0 {
 		return out
 	}
 	affinity := affinityOf(s)
-	limited := len(s.Spec.LoadBalancerSourceRanges) > 0 // also if none of them is one of ours
+	limited := len(s.Spec.LoadBalancerSourceRanges) > 0 // without a range of this family, no client of it is allowed
 	insideLocal := s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal
 	outsideLocal := s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	for _, sp := range s.Spec.Ports {
@@ -114,16 +120,16 @@ func Compute(s *corev1.Service, slicesOf []*discoveryv1.EndpointSlice, node, zon
 		}
 		p := Port{Name: portName(s, sp), Proto: proto, Affinity: affinity}
 		p.add(ips, sp.Port, pick(insideLocal, InsideLocal, Inside))
-		p.add(addrs(s.Spec.ExternalIPs), sp.Port, pick(outsideLocal, OutsideLocal, Outside))
+		p.add(addrs(f, s.Spec.ExternalIPs), sp.Port, pick(outsideLocal, OutsideLocal, Outside))
 		balanced := pick(outsideLocal, OutsideLocal, Outside)
 		if limited {
-			balanced, p.Sources = pick(outsideLocal, BalancedLocal, Balanced), sourcesOf(s)
+			balanced, p.Sources = pick(outsideLocal, BalancedLocal, Balanced), sourcesOf(f, s)
 		}
-		p.add(ingressIPs(s, sp), sp.Port, balanced)
+		p.add(ingressIPs(f, s, sp), sp.Port, balanced)
 		if sp.NodePort != 0 {
 			p.add([]Addr{{}}, sp.NodePort, pick(outsideLocal, OutsideLocal, Outside))
 		}
-		p.serve(endpoints(sp, slicesOf, node, zone), insideLocal || outsideLocal)
+		p.serve(endpoints(f, sp, slicesOf, node, zone), insideLocal || outsideLocal)
 		out.Ports = append(out.Ports, p)
 		if out.Check.Port = uint16(s.Spec.HealthCheckNodePort); out.Check.Port != 0 && slices.ContainsFunc(p.Local, func(e Endpoint) bool { return !e.Leaving }) {
 			out.Check.Local = max(out.Check.Local, len(p.Local))
@@ -177,10 +183,10 @@ func serving(all []candidate) (out []Endpoint) {
 
 // endpoints are those of a service's port, each once, sorted: this machine's
 // come first.
-func endpoints(sp corev1.ServicePort, slicesOf []*discoveryv1.EndpointSlice, node, zone string) []candidate {
+func endpoints(f clusternet.Family, sp corev1.ServicePort, slicesOf []*discoveryv1.EndpointSlice, node, zone string) []candidate {
 	byBackend := map[Backend]candidate{}
 	for _, s := range slicesOf {
-		if _, headless := s.Labels[headlessLabel]; headless || s.AddressType != discoveryv1.AddressTypeIPv4 {
+		if _, headless := s.Labels[headlessLabel]; headless || s.AddressType != f.AddressType() {
 			continue
 		}
 		for _, port := range s.Ports {
@@ -189,7 +195,7 @@ func endpoints(sp corev1.ServicePort, slicesOf []*discoveryv1.EndpointSlice, nod
 			}
 			for _, e := range s.Endpoints {
 				c, ok := candidateOf(e, node)
-				if !ok {
+				if !ok || c.Addr.Family() != f {
 					continue
 				}
 				c.hints = hintsOf(e, node, zone)
@@ -249,42 +255,41 @@ func ProtoOf(p corev1.Protocol) (uint8, bool) {
 	}
 }
 
-func clusterIPs(s *corev1.Service) []Addr {
+func clusterIPs(f clusternet.Family, s *corev1.Service) []Addr {
 	if len(s.Spec.ClusterIPs) > 0 {
-		return addrs(s.Spec.ClusterIPs)
+		return addrs(f, s.Spec.ClusterIPs)
 	}
-	return addrs([]string{s.Spec.ClusterIP})
+	return addrs(f, []string{s.Spec.ClusterIP})
 }
 
 // ingressIPs are where a load balancer has a port; one that does not say which
 // ports it has somewhere has all.
-func ingressIPs(s *corev1.Service, p corev1.ServicePort) (out []Addr) {
+func ingressIPs(f clusternet.Family, s *corev1.Service, p corev1.ServicePort) (out []Addr) {
 	for _, i := range s.Status.LoadBalancer.Ingress {
 		if len(i.Ports) > 0 && !slices.ContainsFunc(i.Ports, func(has corev1.PortStatus) bool { return has.Port == p.Port && has.Protocol == p.Protocol }) {
 			continue
 		}
 		if i.IPMode == nil || *i.IPMode == corev1.LoadBalancerIPModeVIP {
-			out = append(out, addrs([]string{i.IP})...)
+			out = append(out, addrs(f, []string{i.IP})...)
 		}
 	}
 	return out
 }
 
-// addrs are the IPv4 addresses among texts: None and those of another family are not.
-func addrs(texts []string) (out []Addr) {
+// addrs returns the texts that are addresses of a family.
+func addrs(f clusternet.Family, texts []string) (out []Addr) {
 	for _, t := range texts {
-		if a, err := netip.ParseAddr(t); err == nil && !a.IsUnspecified() {
-			if a, ok := AddrOf(a); ok {
-				out = append(out, a)
-			}
+		ip := f.First(t)
+		if a, ok := AddrOf(ip); ok && !ip.IsUnspecified() {
+			out = append(out, a)
 		}
 	}
 	return out
 }
 
-func sourcesOf(s *corev1.Service) (out []netip.Prefix) {
+func sourcesOf(f clusternet.Family, s *corev1.Service) (out []netip.Prefix) {
 	for _, t := range s.Spec.LoadBalancerSourceRanges {
-		if p, err := netip.ParsePrefix(strings.TrimSpace(t)); err == nil && p.Addr().Is4() {
+		if p, err := netip.ParsePrefix(strings.TrimSpace(t)); err == nil && p.Addr().BitLen() == f.Bits() {
 			out = append(out, p.Masked())
 		}
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // Statement is one step of a rule: it asks, and ends the rule if the answer is
-// no, or acts. Its text is nft's, as far as nft has words for it.
+// no, or acts. Its text is nft's for an IPv4 table, as far as nft has words for it.
 type Statement interface {
 	fmt.Stringer
 	statement()

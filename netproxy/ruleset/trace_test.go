@@ -54,7 +54,7 @@ func (e end) String() string {
 func newKernel(t *testing.T, rules Rules, local ...string) *kernel {
 	k := &kernel{t: t, rules: rules, now: time.Unix(1000, 0), turn: map[string]uint32{}, knows: map[string]map[Addr]learned{}}
 	for _, l := range local {
-		k.local = append(k.local, netip.MustParseAddr(l))
+		k.local = append(k.local, family.Addr(netip.MustParseAddr(l)))
 	}
 	return k
 }
@@ -70,6 +70,7 @@ type flight struct {
 
 // send is what becomes of the first packet of a connection.
 func (k *kernel) send(p packet) end {
+	p.from, p.to = family.Addr(p.from), family.Addr(p.to)
 	f := &flight{packet: p, original: p.to, end: end{verdict: "passed"}}
 	first := "prerouting"
 	if slices.Contains(k.local, p.from) {
@@ -151,7 +152,8 @@ func (k *kernel) rule(f *flight, name string, do []Statement) (done bool) {
 			v, ok := k.rules.Elements[Key{Map: Slots, Mark: f.mark & SlotMask}]
 			if fits = ok; ok {
 				f.end.verdict, f.end.to = "forwarded", v.Backend
-				f.to, f.port = netip.AddrFrom4(v.Backend.Addr), v.Backend.Port
+				f.end.to.Addr, _ = AddrOf(family.Original(v.Backend.Addr.IP()))
+				f.to, f.port = v.Backend.Addr.IP(), v.Backend.Port
 				f.over = true
 			}
 		case Masquerade:

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/netproxy"
+	"github.com/troupe-sh/troupe/netproxy/addrtest"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
@@ -27,13 +28,27 @@ type Subject struct {
 	Connect func(t *testing.T, addr ruleset.Addr)
 }
 
-var env = ruleset.Env{
-	Node: "n1", ServiceCIDR: netip.MustParsePrefix("10.96.0.0/16"), ClusterCIDR: netip.MustParsePrefix("10.64.0.0/10"),
+// fixtures creates the tests' objects in one family.
+type fixtures struct{ addrtest.Family }
+
+func (f fixtures) env() ruleset.Env {
+	return ruleset.Env{Node: "n1", Family: f.Family.Family(), ServiceCIDR: f.prefix("10.96.0.0/16"), ClusterCIDR: f.prefix("10.64.0.0/10")}
 }
 
-// Run runs the suite.
-func Run(t *testing.T, subject func(t *testing.T) Subject) {
-	ctx := context.Background()
+func (f fixtures) prefix(text string) netip.Prefix { return f.Prefix(netip.MustParsePrefix(text)) }
+
+func (f fixtures) addr(bytes ...byte) ruleset.Addr {
+	a, _ := ruleset.AddrOf(f.Addr(netip.AddrFrom4([4]byte(bytes))))
+	return a
+}
+
+// Run runs the suite on an IPv4 table.
+func Run(t *testing.T, subject func(t *testing.T) Subject) { RunIn(t, addrtest.IPv4, subject) }
+
+// RunIn runs the suite on a table of one family.
+func RunIn(t *testing.T, family addrtest.Family, subject func(t *testing.T) Subject) {
+	f := fixtures{family}
+	ctx, env, front, service := context.Background(), f.env(), f.front, f.service
 	for name, test := range map[string]func(t *testing.T, s Subject){
 		"an empty one": func(t *testing.T, s Subject) {
 			r, err := s.Table.Read(ctx)
@@ -44,14 +59,14 @@ func Run(t *testing.T, subject func(t *testing.T) Subject) {
 		"what is read is what was written": func(t *testing.T, s Subject) {
 			seed := rand.Uint64()
 			t.Logf("seed %d", seed)
-			w := newWorld(rand.New(rand.NewPCG(seed, 0)))
+			w := f.newWorld(rand.New(rand.NewPCG(seed, 0)))
 			w.begin(t, s.Table)
 			for range 60 {
 				w.step(t, s.Table)
 			}
 		},
 		"a table that stands is gone on with": func(t *testing.T, s Subject) {
-			w := newWorld(rand.New(rand.NewPCG(1, 2)))
+			w := f.newWorld(rand.New(rand.NewPCG(1, 2)))
 			w.begin(t, s.Table)
 			for range 20 {
 				w.step(t, s.Table)
@@ -212,17 +227,17 @@ func same(t *testing.T, got, want ruleset.Rules) {
 	}
 }
 
-func front(n int) ruleset.Addr { return ruleset.Addr{10, 96, 0, byte(10 + n)} }
+func (f fixtures) front(n int) ruleset.Addr { return f.addr(10, 96, 0, byte(10+n)) }
 
 // service is one with n endpoints.
-func service(id, n int) ruleset.Service {
+func (f fixtures) service(id, n int) ruleset.Service {
 	p := ruleset.Port{
 		Name:  fmt.Sprintf("%012x-default/s%d/tcp/80", id, id),
-		Proto: ruleset.TCP, Fronts: []ruleset.Front{{Addr: front(id), Port: 80}},
+		Proto: ruleset.TCP, Fronts: []ruleset.Front{{Addr: f.front(id), Port: 80}},
 	}
 	for i := range n {
 		p.Any = append(p.Any, ruleset.Endpoint{
-			Backend: ruleset.Backend{Addr: ruleset.Addr{10, 64, byte(id), byte(i)}, Port: 8080}, Local: i == 0, Self: i == 0,
+			Backend: ruleset.Backend{Addr: f.addr(10, 64, byte(id), byte(i)), Port: 8080}, Local: i == 0, Self: i == 0,
 		})
 	}
 	return ruleset.Service{Ports: []ruleset.Port{p}}
@@ -230,13 +245,14 @@ func service(id, n int) ruleset.Service {
 
 // world is a plan whose services come and go.
 type world struct {
+	fixtures
 	r     *rand.Rand
 	plan  *ruleset.Plan
 	asked map[string]ruleset.Service
 }
 
-func newWorld(r *rand.Rand) *world {
-	return &world{r: r, plan: ruleset.NewPlan(env, ruleset.NewRules()), asked: map[string]ruleset.Service{}}
+func (f fixtures) newWorld(r *rand.Rand) *world {
+	return &world{fixtures: f, r: r, plan: ruleset.NewPlan(f.env(), ruleset.NewRules()), asked: map[string]ruleset.Service{}}
 }
 
 func (w *world) begin(t *testing.T, table netproxy.Table) {
@@ -249,16 +265,16 @@ func (w *world) begin(t *testing.T, table netproxy.Table) {
 
 func (w *world) step(t *testing.T, table netproxy.Table) {
 	id := w.r.IntN(8)
-	s := service(id, w.r.IntN(7))
+	s := w.service(id, w.r.IntN(7))
 	p := &s.Ports[0]
 	way := ruleset.Way(w.r.IntN(int(ruleset.BalancedLocal) + 1))
 	p.Fronts = append(p.Fronts, ruleset.Front{Port: uint16(30000 + w.r.IntN(4)), Way: way})
-	p.Sources = []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}
+	p.Sources = []netip.Prefix{w.prefix("198.51.100.0/24")}
 	switch {
 	case len(p.Any) > 0 && w.r.IntN(2) == 0:
 		p.Local = p.Any[:1]
 	case len(p.Any) > 0 && w.r.IntN(4) == 0:
-		p.Local = []ruleset.Endpoint{{Backend: ruleset.Backend{Addr: ruleset.Addr{10, 64, 9, 9}, Port: 1}, Local: true, Self: true}}
+		p.Local = []ruleset.Endpoint{{Backend: ruleset.Backend{Addr: w.addr(10, 64, 9, 9), Port: 1}, Local: true, Self: true}}
 	}
 	if w.r.IntN(3) == 0 {
 		p.Affinity = time.Duration(1+w.r.IntN(2)) * time.Minute

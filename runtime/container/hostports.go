@@ -16,6 +16,8 @@ type HostPorts interface {
 type Published struct {
 	Pod   string // its sandbox's ID
 	Addr  netip.Addr
+	Addr6 netip.Addr // invalid unless the pod has an IPv6 address too
+	CNI   bool       // a plugin has created the pod's link, whose name lacks LinkPrefix
 	Ports []HostPort
 	DNS   netip.Addr // the cluster's, which stands on the machine: no pod gets its ports; may be invalid
 	// HostResolver means that a host process serves DNS at 127.0.0.1, which a host port 53 leaves alone.
@@ -24,8 +26,8 @@ type Published struct {
 
 // HostPort sends a port of the machine to a port of the pod.
 type HostPort struct {
-	Protocol      string // TCP, UDP
-	HostIP        netip.Addr
+	Protocol      string     // TCP, UDP
+	HostIP        netip.Addr // invalid or "::": all addresses; 0.0.0.0: all IPv4 addresses
 	HostPort      uint16
 	ContainerPort uint16
 }

@@ -286,7 +286,8 @@ func (p *packets) connect() {
 
 // chain is the Service's entry in the node's table; empty after a reboot.
 func (p *packets) chain() string {
-	key := ruleset.Key{Map: ruleset.Services, Addr: p.s.address.Addr().As4(), Proto: ruleset.TCP, Port: p.s.address.Port()}
+	addr, _ := ruleset.AddrOf(p.s.address.Addr())
+	key := ruleset.Key{Map: ruleset.Services, Addr: addr, Proto: ruleset.TCP, Port: p.s.address.Port()}
 	return p.m.table.Rules().Elements[key].Chain
 }
 

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -14,9 +15,10 @@ import (
 
 // reports are the reports of the reachable nodes. A lost node must not keep workloads awake forever.
 type reports struct {
-	nodes  map[string]nodeReport
-	active map[sleep.ID]int  // how many nodes list each Service
-	broken map[string]string // why each node that cannot hold connections cannot
+	nodes    map[string]nodeReport
+	active   map[sleep.ID]int  // how many nodes list each Service
+	broken   map[string]string // why each node that cannot hold connections cannot
+	ruleless map[string]bool   // the nodes without Service rules, reachable or not
 }
 
 type nodeReport struct {
@@ -34,7 +36,7 @@ type reportChange struct {
 }
 
 func readReports(hub *journal.State) *reports {
-	r := &reports{nodes: map[string]nodeReport{}, active: map[sleep.ID]int{}, broken: map[string]string{}}
+	r := &reports{nodes: map[string]nodeReport{}, active: map[sleep.ID]int{}, broken: map[string]string{}, ruleless: map[string]bool{}}
 	for _, record := range hub.List(nodes, "") {
 		r.see(record.Key.Name, reconcile.Object(record).(*corev1.Node))
 	}
@@ -58,6 +60,10 @@ func (r *reports) see(name string, node *corev1.Node) (c reportChange) {
 	if delete(r.broken, name); is.Error != "" {
 		r.broken[name] = is.Error
 	}
+	hadNoRules := r.ruleless[name]
+	if delete(r.ruleless, name); node != nil && clusternet.OfNode(node).NoServiceRules {
+		r.ruleless[name] = true
+	}
 	delta := map[sleep.ID]int{}
 	for _, id := range was.Active {
 		delta[id]--
@@ -76,7 +82,7 @@ func (r *reports) see(name string, node *corev1.Node) (c reportChange) {
 	}
 	c.lost = was.reachable && !is.reachable
 	c.drained = c.lost || was.Drained != is.Drained
-	c.cluster = existed != (node != nil) || was.outdated != is.outdated || was.Error != is.Error
+	c.cluster = existed != (node != nil) || was.outdated != is.outdated || was.Error != is.Error || hadNoRules != r.ruleless[name]
 	return c
 }
 
@@ -89,6 +95,15 @@ func (r *reports) undrained(version uint64) (names []string) {
 	}
 	slices.Sort(names)
 	return names
+}
+
+// withoutRules describes the first node on which another program forwards Service traffic, or returns "".
+func (r *reports) withoutRules() string {
+	if len(r.ruleless) == 0 {
+		return ""
+	}
+	name := slices.Min(slices.Collect(maps.Keys(r.ruleless)))
+	return "node " + name + " runs with --service-rules=false, so a connection there could not wake it: turn the rules on, or remove the annotation " + sleep.AfterAnnotation
 }
 
 // problem describes the first node that cannot hold connections, or returns "".

@@ -102,6 +102,9 @@ func (s *state) obstacle(w *workload) (obstacle phrase.Text, watch bool) {
 	if _, err := features.Enable(w.hub, features.ScaleToZero); err != nil {
 		return phrase.Plain(err), false
 	}
+	if problem := s.reports.withoutRules(); problem != "" {
+		return phrase.Plain(problem), false
+	}
 	for _, svc := range w.services {
 		if owner, ok := s.owners[api.KeyOf(svc)]; ok && owner != api.KeyOf(w.Object) {
 			return phrase.Format("Service %s also selects %s %s: give the workload a Service of its own", phrase.Name(api.KeyOf(svc)), why.Kind(owner.Resource), phrase.Name(owner)), false

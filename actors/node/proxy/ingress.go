@@ -30,7 +30,7 @@ func (s *state) followIngress(changes []feed.ObjectChange, touched map[string]bo
 			delete(s.ingressNodes, c.Key.Name)
 		}
 		changed = changed || len(s.ingressClaim.Ports)+len(was.Serving)+len(is.Serving) > 0 ||
-			c.Key.Name == s.env.Node && !reflect.DeepEqual(was.NAT, is.NAT)
+			c.Key.Name == s.node && !reflect.DeepEqual(was.NAT, is.NAT)
 	}
 	if !changed {
 		return

@@ -1,7 +1,7 @@
-// Package proxy maintains the nftables table that forwards Service traffic on this node. It
-// watches Services and EndpointSlices, has one child actor per Service compute the rules, and
-// applies the changes in one transaction. A pod's worker has it withdraw the pod from the
-// table before the pod terminates.
+// Package proxy maintains the nftables tables that forward Service traffic on this node, one for
+// each IP family. It watches Services and EndpointSlices, has one child actor per Service compute the
+// rules, and applies each table's changes in one transaction. A pod's worker has it withdraw the pod
+// from the tables before the pod terminates. If another program forwards Service traffic, it watches no objects.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     netproxy.Hello netproxy.Computed pod.Withdraw netproxy.AskConnections
@@ -14,6 +14,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -22,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
@@ -30,12 +33,15 @@ import (
 
 // Config is what the actor needs.
 type Config struct {
-	Kernel  mailbox.Kernel
-	Log     *slog.Logger
-	Feed    follow.Feed
-	Table   netproxy.Table
-	Checks  netproxy.HealthChecks // nil: nobody asks
-	Env     ruleset.Env
+	Kernel mailbox.Kernel
+	Log    *slog.Logger
+	Feed   follow.Feed
+	Table  netproxy.Table
+	Checks netproxy.HealthChecks // nil: nobody asks
+	Env    ruleset.Env
+	// Table6 and Env6 are the same for IPv6. Table6 is nil unless the cluster is dual-stack.
+	Table6  netproxy.Table
+	Env6    ruleset.Env
 	Service actor.Producer // servicerules.New(…)
 	// Others is how long other machines have to let go of a pod as well, before who
 	// waits for that is told; 0: there are none.
@@ -45,8 +51,12 @@ type Config struct {
 // New returns what spawns the actor. Spawn it as a supervise.Family.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
+		tables, envs := []netproxy.Table{c.Table}, []ruleset.Env{c.Env}
+		if c.Table6 != nil {
+			tables, envs = append(tables, c.Table6), append(envs, c.Env6)
+		}
 		p := &proxy{
-			config: c, work: c.Kernel.New(), state: newState(c.Env, c.Others),
+			config: c, work: c.Kernel.New(), state: newState(envs, c.Others), tables: tables, failing: make([]bool, len(tables)),
 			children: map[string]*actor.PID{}, names: map[string]string{}, rates: rates{},
 		}
 		p.services = follow.Objects(c.Feed, "services",
@@ -62,27 +72,32 @@ type proxy struct {
 	work     mailbox.Work
 	state    *state
 	services *follow.Changes[feed.ObjectChange]
-	unwatch  func()
+	tables   []netproxy.Table // by family
+	unwatch  []func()
 	children map[string]*actor.PID // by the service's name
 	names    map[string]string     // of services, by the child's PID
 	rates    rates                 // of services that somebody looks at
-	failing  bool                  // the table could not be read or changed last time
+	failing  []bool                // by family: the last read or change has failed
 }
 
 // What the actor tells itself.
 type (
-	touched struct{}                   // somebody else has changed the table
-	look    struct{}                   // it is time to look at the table
-	settled struct{ answers []effect } // the other machines have had their time
-	late    struct{}                   // who has not answered by now is not waited for
+	touched struct{ family clusternet.Family } // somebody else has changed the table
+	look    struct{ family clusternet.Family } // it is time to look at the table
+	settled struct{ answers []effect }         // the other machines have had their time
+	late    struct{}                           // who has not answered by now is not waited for
 	seen    struct {
-		rules ruleset.Rules
-		err   error
+		family clusternet.Family
+		rules  ruleset.Rules
+		err    error
 	}
-	changed struct{ err error }
+	changed struct {
+		family clusternet.Family
+		err    error
+	}
 	counted struct {
 		who    *actor.PID
-		counts map[string]map[string]uint64 // by service and chain
+		counts map[string]map[string]uint64 // by Service, then by family and chain
 		err    error
 	}
 )
@@ -105,19 +120,19 @@ func (p *proxy) Receive(ctx actor.Context) {
 	case counted:
 		ctx.Send(m.who, netproxy.Connections{Of: p.rates.seen(m.counts, p.work.Now()), Err: m.err})
 	case touched:
-		p.apply(ctx, p.state.touched())
+		p.apply(ctx, p.state.tables[m.family].touched())
 	case look:
-		p.apply(ctx, p.state.look())
+		p.apply(ctx, p.state.tables[m.family].look())
 	case settled:
 		p.apply(ctx, m.answers)
 	case late:
 		p.apply(ctx, p.state.late())
 	case seen:
-		p.reach("failed to read the nftables rules for Services", m.err)
+		p.reach(m.family, "failed to read the nftables rules for Services", m.err)
 		p.apply(ctx, p.state.seen(m))
 	case changed:
-		p.reach("failed to update the nftables rules for Services", m.err)
-		p.apply(ctx, p.state.changed(m.err))
+		p.reach(m.family, "failed to update the nftables rules for Services", m.err)
+		p.apply(ctx, p.state.changed(m))
 	case *actor.Terminated:
 		p.ended(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
@@ -129,28 +144,30 @@ func (p *proxy) Receive(ctx actor.Context) {
 
 // count asks the kernel how many connections services have had.
 func (p *proxy) count(ctx actor.Context, services []string) {
-	who, table := ctx.Sender(), p.config.Table
+	who := ctx.Sender()
 	if who == nil {
 		return
 	}
-	of := map[string]string{} // chains' services
-	var chains []string
-	for _, name := range services {
-		for _, chain := range p.state.counting(name) {
-			of[chain] = name
-			chains = append(chains, chain)
-		}
+	owners := make([]map[string]string, len(p.tables)) // by family and chain
+	for f := range owners {
+		owners[f] = p.state.counting(clusternet.Family(f), services)
 	}
 	p.work.Go(ctx, func(c context.Context) any {
-		n, err := table.Count(c, chains)
-		counts := map[string]map[string]uint64{}
-		for chain, n := range n {
-			if counts[of[chain]] == nil {
-				counts[of[chain]] = map[string]uint64{}
+		result := counted{who: who, counts: map[string]map[string]uint64{}}
+		for f, owner := range owners {
+			if len(owner) == 0 {
+				continue
 			}
-			counts[of[chain]][chain] = n
+			counts, err := p.tables[f].Count(c, slices.Sorted(maps.Keys(owner)))
+			result.err = errors.Join(result.err, err)
+			for chain, n := range counts {
+				if result.counts[owner[chain]] == nil {
+					result.counts[owner[chain]] = map[string]uint64{}
+				}
+				result.counts[owner[chain]][fmt.Sprint(f, chain)] = n
+			}
 		}
-		return counted{who, counts, err}
+		return result
 	})
 }
 
@@ -161,20 +178,25 @@ func (p *proxy) close(ctx actor.Context) {
 	p.names = nil // children that stop now stop with their parent
 	p.work.Cancel()
 	p.services.Close()
-	if p.unwatch != nil {
-		p.unwatch()
+	for _, stop := range p.unwatch {
+		stop()
 	}
 }
 
 // begin listens to the kernel before it looks, so that nothing falls between.
 func (p *proxy) begin(ctx actor.Context) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
-	var err error
-	if p.unwatch, err = p.config.Table.Watch(func() { root.Send(self, touched{}) }); err != nil {
-		panic(err)
+	for f, table := range p.tables {
+		stop, err := table.Watch(func() { root.Send(self, touched{clusternet.Family(f)}) })
+		if err != nil {
+			panic(err)
+		}
+		p.unwatch = append(p.unwatch, stop)
 	}
 	p.apply(ctx, p.state.begin())
-	p.services.Follow(ctx)
+	if !p.config.Env.OtherProxy {
+		p.services.Follow(ctx)
+	}
 }
 
 // name is the service whose actor sent the message.
@@ -186,22 +208,22 @@ func (p *proxy) name(ctx actor.Context) string {
 }
 
 // reach logs when the table cannot be had, and when it can be again.
-func (p *proxy) reach(what string, err error) {
+func (p *proxy) reach(f clusternet.Family, what string, err error) {
+	family := slog.String("family", f.String())
 	switch {
 	case errors.Is(err, netproxy.ErrDiffers):
-		p.config.Log.Warn(what, slog.Any("error", err))
-	case err != nil && !p.failing:
-		p.config.Log.Error(what, slog.Any("error", err))
-		p.failing = true
-	case err == nil && p.failing:
-		p.config.Log.Info("updates of the nftables rules for Services recovered")
-		p.failing = false
+		p.config.Log.Warn(what, family, slog.Any("error", err))
+	case err != nil && !p.failing[f]:
+		p.config.Log.Error(what, family, slog.Any("error", err))
+		p.failing[f] = true
+	case err == nil && p.failing[f]:
+		p.config.Log.Info("updates of the nftables rules for Services recovered", family)
+		p.failing[f] = false
 	}
 }
 
 // apply carries out what the state machine decided.
 func (p *proxy) apply(ctx actor.Context, todo []effect) {
-	table := p.config.Table
 	for _, e := range todo {
 		switch e := e.(type) {
 		case spawn:
@@ -216,18 +238,18 @@ func (p *proxy) apply(ctx actor.Context, todo []effect) {
 			}
 		case read:
 			p.work.Go(ctx, func(c context.Context) any {
-				r, err := table.Read(c)
-				return seen{r, err}
+				r, err := p.tables[e.family].Read(c)
+				return seen{e.family, r, err}
 			})
 		case write:
-			p.work.Go(ctx, func(c context.Context) any { return changed{p.write(c, e.change)} })
+			p.work.Go(ctx, func(c context.Context) any { return changed{e.family, p.write(c, p.tables[e.family], e.change)} })
 		case answer:
 			ctx.Send(e.who, pod.Withdrawn{UID: e.uid})
 		case note:
 			p.config.Log.Warn(e.text, slog.String("service", e.service), slog.Any("error", e.err))
 		case repaired:
 			p.config.Log.Warn("another process changed the nftables rules for Services, restoring them",
-				slog.Int("chains", e.chains), slog.Int("elements", e.elements))
+				slog.String("family", e.family.String()), slog.Int("chains", e.chains), slog.Int("elements", e.elements))
 		case wait:
 			p.work.After(ctx, e.delay, e.message)
 		}
@@ -236,11 +258,11 @@ func (p *proxy) apply(ctx actor.Context, todo []effect) {
 
 // write changes the table, and then lets go of flows that it leaves behind. It
 // runs off the mailbox.
-func (p *proxy) write(ctx context.Context, c ruleset.Change) error {
-	if err := p.config.Table.Change(ctx, c); err != nil {
+func (p *proxy) write(ctx context.Context, table netproxy.Table, c ruleset.Change) error {
+	if err := table.Change(ctx, c); err != nil {
 		return err
 	}
-	if err := p.config.Table.Cut(ctx, c.Flows); err != nil {
+	if err := table.Cut(ctx, c.Flows); err != nil {
 		// They end by themselves once their clients have been silent for a while.
 		p.config.Log.Warn("failed to delete stale conntrack entries", slog.Any("error", err))
 	}

@@ -627,7 +627,7 @@ func TestReservedEndpointsAreNotForwarded(t *testing.T) {
 			var fronts []string
 			for k := range w.table.Rules().Elements {
 				if k.Map == ruleset.Services || k.Map == ruleset.NodePorts {
-					fronts = append(fronts, netip.AddrPortFrom(netip.AddrFrom4(k.Addr), k.Port).String())
+					fronts = append(fronts, netip.AddrPortFrom(k.Addr.IP(), k.Port).String())
 				}
 			}
 			slices.Sort(fronts)

@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -14,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/netproxy"
@@ -27,58 +26,28 @@ const (
 	endpointSlices = "endpointslices.discovery.k8s.io"
 )
 
-// The delays of the state machine.
-const (
-	settleFor = 50 * time.Millisecond // after somebody else's change, until it is looked at: he may not be done
-	loadWait  = 5 * time.Second       // how long the first table waits for services that do not answer
-	retryMin  = 200 * time.Millisecond
-	retryMax  = 30 * time.Second // between two tries of what fails
-)
-
-// phase is where the table stands.
-type phase uint8
-
-const (
-	loading phase = iota // the kernel or a service has not answered yet, for the first time
-	idle                 // the kernel has what is wanted, but for what waits
-	reading              // it is being read, because it may have another
-	writing              // a change is under way
-	waiting              // it could not be read or changed, and is tried again later
-)
+// loadWait is how long the first tables wait for Services that do not respond.
+const loadWait = 5 * time.Second
 
 // state is the proxy's whole memory. Its methods read no clock and do no I/O;
 // they return what must happen next.
 type state struct {
-	env      ruleset.Env
+	node     string
 	zone     string
 	others   time.Duration
-	services map[string]*service        // by namespace/name; those gone are here until their actor is
-	owners   map[api.Key]string         // of slices, the service's name
-	open     map[string]bool            // services that have not answered
-	asked    map[string]ruleset.Service // loading: what was computed before there was a plan
-	number   uint64                     // of the last Work
-	reserved map[string]api.Reserved    // by node; replaced, never modified, because children read it
-	reserves map[string]string          // the annotations that reserved was read from
+	tables   []*table                // by family
+	services map[string]*service     // by namespace/name; those gone are here until their actor is
+	owners   map[api.Key]string      // of slices, the service's name
+	open     map[string]bool         // services that have not answered
+	patient  bool                    // the first tables still wait for the open Services
+	number   uint64                  // of the last Work
+	reserved map[string]api.Reserved // by node; replaced, never modified, because children read it
+	reserves map[string]string       // the annotations that reserved was read from
 
 	ingressClaim ingressnet.Claim
 	ingressNodes map[string]ingressnet.Node // all nodes; replaced, never modified
 
-	phase   phase
-	kernel  ruleset.Rules  // loading: what it had
-	patient bool           // loading: who has not answered is waited for
-	plan    *ruleset.Plan  // nil: the kernel has not been read yet
-	change  ruleset.Change // waits to be written
-	flows   []ruleset.Flow // of the change under way
-	stale   bool           // the kernel's table may be another than believed
-	looking bool           // a look is due
-	loaded  bool           // the kernel has had what is wanted, once
-	fails   int            // times in a row
-
-	// Pods of this machine, as long as rules lead to them.
-	leads  map[types.UID]int          // the services that do
-	fading map[types.UID]bool         // none does; the kernel is not told yet
-	flying map[types.UID]bool         // none does; the kernel is being told
-	askers map[types.UID][]*actor.PID // who waits until none does
+	askers map[types.UID][]*actor.PID // the actors that wait until no rule leads to a pod
 }
 
 // service is one of them, with its actor.
@@ -105,8 +74,11 @@ type (
 		name string
 		is   ruleset.HealthCheck
 	}
-	read   struct{}
-	write  struct{ change ruleset.Change }
+	read  struct{ family clusternet.Family }
+	write struct {
+		family clusternet.Family
+		change ruleset.Change
+	}
 	answer struct {
 		who *actor.PID
 		uid types.UID
@@ -115,8 +87,11 @@ type (
 		text, service string
 		err           error
 	}
-	repaired struct{ chains, elements int }
-	wait     struct {
+	repaired struct {
+		family           clusternet.Family
+		chains, elements int
+	}
+	wait struct {
 		delay   time.Duration
 		message any
 	}
@@ -133,23 +108,37 @@ func (note) effect()     {}
 func (repaired) effect() {}
 func (wait) effect()     {}
 
-func newState(env ruleset.Env, others time.Duration) *state {
-	return &state{
-		env: env, others: others, services: map[string]*service{}, owners: map[api.Key]string{}, open: map[string]bool{},
-		asked: map[string]ruleset.Service{}, reserves: map[string]string{}, ingressNodes: map[string]ingressnet.Node{}, patient: true,
-		leads: map[types.UID]int{}, fading: map[types.UID]bool{}, flying: map[types.UID]bool{}, askers: map[types.UID][]*actor.PID{},
+// newState takes one Env for each family, IPv4 first.
+func newState(envs []ruleset.Env, others time.Duration) *state {
+	s := &state{
+		node: envs[0].Node, others: others, services: map[string]*service{}, owners: map[api.Key]string{}, open: map[string]bool{},
+		reserves: map[string]string{}, ingressNodes: map[string]ingressnet.Node{}, patient: true, askers: map[types.UID][]*actor.PID{},
 	}
+	for _, env := range envs {
+		s.tables = append(s.tables, newTable(env))
+	}
+	return s
 }
 
-// counting are the chains that count a service's connections.
-func (s *state) counting(name string) []string {
-	if s.plan == nil {
-		return nil
+// counting maps the chains that count the connections of Services in one table to their Services.
+func (s *state) counting(f clusternet.Family, names []string) map[string]string {
+	of := map[string]string{}
+	if plan := s.tables[f].plan; plan != nil {
+		for _, name := range names {
+			for _, chain := range plan.Counting(name) {
+				of[chain] = name
+			}
+		}
 	}
-	return s.plan.Counting(name)
+	return of
 }
 
-func (s *state) begin() []effect { return []effect{read{}, wait{loadWait, late{}}} }
+func (s *state) begin() (todo []effect) {
+	for _, t := range s.tables {
+		todo = append(todo, read{t.env.Family})
+	}
+	return append(todo, wait{loadWait, late{}})
+}
 
 // actorName is the name of a service's actor.
 func actorName(service string) string { return strings.Replace(service, "/", ".", 1) }
@@ -209,7 +198,7 @@ func (s *state) reserve(changes []feed.ObjectChange, touched map[string]bool) {
 			delete(next, c.Key.Name)
 			delete(s.reserves, c.Key.Name)
 		}
-		own = own || c.Key.Name == s.env.Node
+		own = own || c.Key.Name == s.node
 	}
 	if next == nil {
 		return
@@ -230,7 +219,7 @@ func (s *state) follow(changes []feed.ObjectChange) []effect {
 	s.followIngress(changes, touched)
 	for _, c := range changes {
 		if c.Key.Resource == nodes {
-			if c.Key.Name == s.env.Node && c.Object != nil && c.Object.GetLabels()[corev1.LabelTopologyZone] != s.zone {
+			if c.Key.Name == s.node && c.Object != nil && c.Object.GetLabels()[corev1.LabelTopologyZone] != s.zone {
 				s.zone = c.Object.GetLabels()[corev1.LabelTopologyZone]
 				for name := range s.services {
 					touched[name] = true
@@ -283,7 +272,7 @@ func (s *state) ask(name string) []effect {
 	if v.object == nil {
 		s.number++
 		v.number = s.number // an answer that is under way means nothing
-		todo := append(s.take(name, ruleset.Service{}), s.check(name, ruleset.HealthCheck{})...)
+		todo := append(s.take(name, netproxy.Computed{}), s.check(name, ruleset.HealthCheck{})...)
 		if v.actor {
 			return append(todo, end{name})
 		}
@@ -359,193 +348,51 @@ func (s *state) computed(name string, m netproxy.Computed) []effect {
 	if v == nil || v.object == nil || m.Number != v.number {
 		return nil
 	}
-	return append(append(s.take(name, m.Rules), s.check(name, m.Rules.Check)...), s.proceed()...)
+	return slices.Concat(s.take(name, m), s.check(name, healthCheck(m)), s.proceed())
 }
 
-// take puts a service's rules into the plan.
-func (s *state) take(name string, rules ruleset.Service) []effect {
+// healthCheck returns the one health check of a Service, which is served in all families.
+func healthCheck(m netproxy.Computed) ruleset.HealthCheck {
+	four, six := m.Rules.Check, m.Rules6.Check
+	return ruleset.HealthCheck{Port: max(four.Port, six.Port), Local: max(four.Local, six.Local)}
+}
+
+// take puts a Service's rules into the plans.
+func (s *state) take(name string, m netproxy.Computed) (todo []effect) {
 	delete(s.open, name)
-	if s.plan == nil {
-		s.asked[name] = rules
-		return nil
-	}
-	return s.set(name, rules)
-}
-
-func (s *state) set(name string, rules ruleset.Service) []effect {
-	before := pods(s.plan.Service(name))
-	change, lost, err := s.plan.Set(name, rules)
-	after := pods(s.plan.Service(name)) // without those of a port that gets no rules
-	for uid := range after {
-		if !before[uid] {
-			s.leads[uid]++
-			delete(s.fading, uid)
-		}
-	}
-	for uid := range before {
-		if after[uid] {
-			continue
-		}
-		if s.leads[uid]--; s.leads[uid] == 0 {
-			delete(s.leads, uid)
-			s.fading[uid] = true
-		}
-	}
-	s.change = s.change.Then(change)
-	var todo []effect
-	if err != nil {
-		todo = append(todo, note{"failed to compute the rules for a Service port", name, err})
-	}
-	for _, l := range lost {
-		todo = append(todo, note{"address and port are already used by another Service", l.Service, fmt.Errorf("%v is used by the older Service %s: give one of the two another address or port", l.Front, l.To)})
+	for _, t := range s.tables {
+		todo = append(todo, t.take(name, clusternet.Select(t.env.Family, m.Rules, m.Rules6))...)
 	}
 	return todo
 }
 
-// pods are those of this machine that a service's rules lead to because they
-// are wanted, and not because there is nobody else.
-func pods(rules ruleset.Service) map[types.UID]bool {
-	out := map[types.UID]bool{}
-	for _, p := range rules.Ports {
-		for _, list := range [][]ruleset.Endpoint{p.Any, p.Local} {
-			for _, e := range list {
-				if e.Local && !e.Leaving && e.Pod != "" {
-					out[e.Pod] = true
-				}
-			}
-		}
+// proceed writes the pending changes, and releases the pods for which no table has any.
+func (s *state) proceed() (todo []effect) {
+	anySynced := false
+	for _, t := range s.tables {
+		more, synced := t.proceed(!s.patient || len(s.open) == 0)
+		todo, anySynced = append(todo, more...), anySynced || synced
 	}
-	return out
-}
-
-// proceed writes what there is to write, once the kernel has nothing else to do.
-func (s *state) proceed() []effect {
-	if s.phase == loading {
-		if s.plan == nil || s.patient && len(s.open) > 0 {
-			return nil
-		}
-		s.plan.Settle()
-		s.change = s.plan.Repair(s.kernel)
-		s.kernel = ruleset.Rules{}
-		s.phase = idle
+	if anySynced {
+		todo = append(todo, s.release(s.others)...)
 	}
-	if s.phase != idle {
-		return nil
-	}
-	if s.change.Empty() {
-		s.loaded, s.fails = true, 0
-		clear(s.fading)
-		return append(s.release(s.others), s.again()...)
-	}
-	todo := []effect{write{s.change}}
-	s.phase = writing
-	s.flows, s.change = s.change.Flows, ruleset.Change{}
-	s.flying, s.fading = s.fading, map[types.UID]bool{}
 	return todo
 }
 
-// late gives up on services that have not answered: others have waited long
-// enough for their rules.
+// late stops waiting for the Services that have not responded, so that the others get their rules.
 func (s *state) late() []effect {
 	s.patient = false
 	return s.proceed()
 }
 
-// seen takes what the kernel has.
+// seen takes the result of reading a table.
 func (s *state) seen(m seen) []effect {
-	if m.err != nil {
-		return s.retry()
-	}
-	switch s.phase {
-	case loading:
-		if s.plan != nil {
-			return nil
-		}
-		s.fails = 0
-		s.kernel, s.plan = m.rules, ruleset.NewPlan(s.env, m.rules)
-		var todo []effect
-		for _, name := range slices.Sorted(maps.Keys(s.asked)) {
-			todo = append(todo, s.set(name, s.asked[name])...)
-		}
-		s.asked = nil
-		return append(todo, s.proceed()...)
-	case reading:
-		c := s.plan.Repair(m.rules)
-		var todo []effect
-		if differs := len(c.Chains) + len(c.Stores) + len(c.Elements); differs > 0 && s.fails == 0 && s.change.Empty() {
-			todo = append(todo, repaired{len(c.Chains), len(c.Elements)})
-		}
-		c.Flows = append(c.Flows, s.change.Flows...)
-		s.change, s.phase = c, idle
-		return append(todo, s.proceed()...)
-	}
-	return nil
+	return slices.Concat(s.tables[m.family].seen(m.rules, m.err), s.release(s.others), s.proceed())
 }
 
-// changed says what became of a change.
-func (s *state) changed(err error) []effect {
-	if s.phase != writing {
-		return nil
-	}
-	if err != nil {
-		maps.Copy(s.fading, s.flying)
-		s.flying = map[types.UID]bool{}
-		s.change.Flows = append(s.flows, s.change.Flows...)
-		if errors.Is(err, netproxy.ErrDiffers) && s.fails == 0 {
-			s.fails++
-			return s.read()
-		}
-		return s.retry()
-	}
-	s.phase, s.fails, s.loaded = idle, 0, true
-	s.flying = map[types.UID]bool{}
-	todo := append(s.release(s.others), s.again()...)
-	return append(todo, s.proceed()...)
-}
-
-// retry reads the kernel's table after a while.
-func (s *state) retry() []effect {
-	s.fails++
-	delay := min(retryMin<<min(s.fails-1, 10), retryMax)
-	if s.phase != loading {
-		s.phase = waiting
-	}
-	s.looking = true
-	return []effect{wait{delay, look{}}}
-}
-
-// read looks at the kernel's table.
-func (s *state) read() []effect {
-	s.phase, s.stale = reading, false
-	return []effect{read{}}
-}
-
-// touched: somebody else has changed the table.
-func (s *state) touched() []effect {
-	s.stale = true
-	return s.again()
-}
-
-// again looks at the kernel's table soon, if it may be another.
-func (s *state) again() []effect {
-	if !s.stale || s.looking || s.phase == loading {
-		return nil
-	}
-	s.looking = true
-	return []effect{wait{settleFor, look{}}}
-}
-
-// look: it is time to do so, unless the kernel is busy still; then it is
-// looked at afterwards.
-func (s *state) look() []effect {
-	s.looking = false
-	switch {
-	case s.phase == loading && s.plan == nil:
-		return []effect{read{}}
-	case s.phase == idle, s.phase == waiting:
-		return s.read()
-	}
-	return nil
+// changed takes the result of writing a table.
+func (s *state) changed(m changed) []effect {
+	return slices.Concat(s.tables[m.family].changed(m.err), s.release(s.others), s.proceed())
 }
 
 // withdraw answers once no rule leads to a pod that it could be kept from.
@@ -553,17 +400,17 @@ func (s *state) withdraw(uid types.UID, who *actor.PID) []effect {
 	if who == nil {
 		return nil
 	}
+	if s.tables[0].env.OtherProxy {
+		return []effect{answer{who, uid}}
+	}
 	s.askers[uid] = append(s.askers[uid], who)
 	return s.release(0)
 }
 
 // release answers, after a while, who has waited for pods that no rule leads to.
 func (s *state) release(after time.Duration) (todo []effect) {
-	if !s.loaded {
-		return nil
-	}
 	for _, uid := range slices.Sorted(maps.Keys(s.askers)) {
-		if s.leads[uid] > 0 || s.fading[uid] || s.flying[uid] || s.coming(uid) {
+		if slices.ContainsFunc(s.tables, func(t *table) bool { return t.delays(uid) }) || s.coming(uid) {
 			continue
 		}
 		for _, who := range s.askers[uid] {

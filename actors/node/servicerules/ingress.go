@@ -1,7 +1,6 @@
 package servicerules
 
 import (
-	"net/netip"
 	"slices"
 
 	"github.com/troupe-sh/troupe/api/gatewayapi"
@@ -21,7 +20,7 @@ func dropIngressPorts(rules *ruleset.Service, w netproxy.Work, node string) {
 	for i := range rules.Ports {
 		port := &rules.Ports[i]
 		port.Fronts = slices.DeleteFunc(port.Fronts, func(f ruleset.Front) bool {
-			addr := netip.AddrFrom4(f.Addr)
+			addr := f.Addr.IP()
 			switch {
 			case port.Proto != ruleset.TCP, f.Way == ruleset.Inside, f.Way == ruleset.InsideLocal, gatewayapi.PortProtocol(f.Port) == "":
 				return false

@@ -1,8 +1,6 @@
 package servicerules
 
 import (
-	"net/netip"
-
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
@@ -12,7 +10,7 @@ func addLocalhost(rules ruleset.Service, reserved api.Reserved) {
 	for i := range rules.Ports {
 		port := &rules.Ports[i]
 		for _, f := range port.Fronts {
-			if f.Addr == (ruleset.Addr{}) && reserved.Conflict(netip.AddrFrom4(ruleset.Localhost), protocols[port.Proto], int32(f.Port), nil) == api.NoConflict {
+			if f.Addr == (ruleset.Addr{}) && reserved.Conflict(ruleset.Localhost.IP(), protocols[port.Proto], int32(f.Port), nil) == api.NoConflict {
 				port.Fronts = append(port.Fronts, ruleset.Front{Addr: ruleset.Localhost, Port: f.Port, Way: ruleset.Outside})
 			}
 		}

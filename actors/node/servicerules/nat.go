@@ -1,7 +1,6 @@
 package servicerules
 
 import (
-	"net/netip"
 	"slices"
 
 	"github.com/troupe-sh/troupe/api"
@@ -20,7 +19,7 @@ func addTranslated(rules ruleset.Service, w netproxy.Work, node string) {
 	for i := range rules.Ports {
 		port := &rules.Ports[i]
 		for _, f := range port.Fronts {
-			if slices.Contains(nat.External, netip.AddrFrom4(f.Addr)) &&
+			if slices.Contains(nat.External, f.Addr.IP()) &&
 				!slices.ContainsFunc(port.Fronts, func(o ruleset.Front) bool { return o.Addr == internal && o.Port == f.Port }) &&
 				w.Reserved[node].Conflict(nat.Internal, protocols[port.Proto], int32(f.Port), w.Slices) == api.NoConflict {
 				port.Fronts = append(port.Fronts, ruleset.Front{Addr: internal, Port: f.Port, Way: f.Way})

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
@@ -22,12 +23,12 @@ func dropReserved(rules ruleset.Service, w netproxy.Work, node string) {
 			conflicts := func(r api.Reserved, addr netip.Addr) bool {
 				return r.Conflict(addr, protocols[port.Proto], int32(f.Port), w.Slices) != api.NoConflict
 			}
-			addr := netip.AddrFrom4(f.Addr)
+			addr := f.Addr.IP()
 			switch {
 			case f.Way == ruleset.Inside || f.Way == ruleset.InsideLocal:
 			case addr.IsUnspecified():
 				return conflicts(w.Reserved[node], netip.Addr{})
-			case slices.Contains(w.Service.Spec.ExternalIPs, addr.String()):
+			case ingressnet.IsExternalIP(w.Service, addr):
 				for _, r := range w.Reserved {
 					if conflicts(r, addr) {
 						return true

@@ -12,6 +12,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
@@ -30,16 +31,26 @@ func (s *service) Receive(ctx actor.Context) {
 	case *actor.Started:
 		ctx.Request(ctx.Parent(), netproxy.Hello{})
 	case netproxy.Work:
-		rules := ruleset.Compute(m.Service, m.Slices, s.node, m.Zone)
-		dropReserved(rules, m, s.node)
-		dropIngressPorts(&rules, m, s.node)
-		addTranslated(rules, m, s.node)
-		addLocalhost(rules, m.Reserved[s.node])
-		if marker := sleep.MarkerOf(m.Service); marker.Phase != "" {
-			rules.Hold(marker.Stopped())
-		}
-		ctx.Request(ctx.Parent(), netproxy.Computed{Number: m.Number, Rules: rules})
+		ctx.Request(ctx.Parent(), netproxy.Computed{Number: m.Number, Rules: s.compute(clusternet.IPv4, m), Rules6: s.compute(clusternet.IPv6, m)})
 	default:
 		supervise.Unknown(ctx)
 	}
+}
+
+// compute returns the Service's rules for one family.
+func (s *service) compute(f clusternet.Family, w netproxy.Work) ruleset.Service {
+	rules := ruleset.ComputeFor(f, w.Service, w.Slices, s.node, w.Zone)
+	if len(rules.Ports) == 0 {
+		return rules
+	}
+	dropReserved(rules, w, s.node)
+	dropIngressPorts(&rules, w, s.node)
+	if f == clusternet.IPv4 {
+		addTranslated(rules, w, s.node)
+		addLocalhost(rules, w.Reserved[s.node])
+	}
+	if marker := sleep.MarkerOf(w.Service); marker.Phase != "" {
+		rules.Hold(marker.Stopped())
+	}
+	return rules
 }

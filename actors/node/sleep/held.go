@@ -15,7 +15,7 @@ const strayDelay = 20 * time.Millisecond
 
 // heldPackets are the packets that wait in the kernel's queue.
 type heldPackets struct {
-	byChain     map[string]*backlog
+	byChain     map[holdChain]*backlog
 	byNamespace map[string]int // the number of packets in byChain
 	strays      []uint32
 	count       int       // including the strays
@@ -67,7 +67,7 @@ func (s *state) arrived(packet hold.Packet, now time.Time) []effect {
 
 // release returns the packets of the ports that no longer hold connections to the kernel.
 func (s *state) release(now time.Time) (todo []effect) {
-	for _, chain := range slices.Sorted(maps.Keys(s.held.byChain)) {
+	for _, chain := range slices.SortedFunc(maps.Keys(s.held.byChain), holdChain.compare) {
 		if b := s.held.byChain[chain]; !s.holds(chain) {
 			s.use(b.service, now, now)
 			todo = append(todo, decide{hold.Release, s.held.take(chain, len(b.packets))})
@@ -87,7 +87,7 @@ func (s *state) expire(now time.Time) (todo []effect) {
 		h.strays, h.count = nil, h.count-len(h.strays)
 	}
 	h.due = time.Time{}
-	for _, chain := range slices.Sorted(maps.Keys(h.byChain)) {
+	for _, chain := range slices.SortedFunc(maps.Keys(h.byChain), holdChain.compare) {
 		packets := h.byChain[chain].packets
 		n := slices.IndexFunc(packets, func(p heldPacket) bool { return p.deadline.After(now) })
 		if n < 0 {
@@ -103,7 +103,7 @@ func (s *state) expire(now time.Time) (todo []effect) {
 }
 
 // take removes the oldest n packets of a port.
-func (h *heldPackets) take(chain string, n int) (ids []uint32) {
+func (h *heldPackets) take(chain holdChain, n int) (ids []uint32) {
 	b := h.byChain[chain]
 	for _, p := range b.packets[:n] {
 		ids = append(ids, p.ID)

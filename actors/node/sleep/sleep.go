@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -36,6 +37,8 @@ type Config struct {
 	Feed     feed.Feed
 	// Public is the node's address. Private, if valid, is where traffic to Public arrives behind NAT.
 	Public, Private netip.Addr
+	// Table6 is the IPv6 counterpart of [Deps.Table]; nil unless the cluster is dual-stack.
+	Table6 *hold.Table
 	Deps
 }
 
@@ -51,7 +54,12 @@ type Deps struct {
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
-		a := &sleepActor{config: c, work: work, writer: writer.New(c.Registry, work), state: newState(c.Table.Holds, c.Public, c.Private)}
+		families, tables := []clusternet.Family{clusternet.IPv4}, []*hold.Table{c.Table}
+		if c.Table6 != nil {
+			families, tables = append(families, clusternet.IPv6), append(tables, c.Table6)
+		}
+		holds := func(chain holdChain) bool { return tables[chain.family].Holds(chain.name) }
+		a := &sleepActor{config: c, tables: tables, work: work, writer: writer.New(c.Registry, work), state: newState(families, holds, c.Public, c.Private)}
 		a.services = follow.Objects(c.Feed, "services",
 			func(_ actor.Context, all []api.Object, _ uint64) { a.state.relist(all, work.Now()) },
 			func(_ actor.Context, changes []feed.ObjectChange) {
@@ -65,6 +73,7 @@ func New(c Config) actor.Producer {
 
 type sleepActor struct {
 	config    Config
+	tables    []*hold.Table // by family
 	work      mailbox.Work
 	writer    *writer.Writer
 	state     *state
@@ -123,7 +132,9 @@ func (a *sleepActor) Receive(ctx actor.Context) {
 
 func (a *sleepActor) begin(ctx actor.Context) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
-	a.config.Table.Notify(func() { root.Send(self, rulesChanged{}) })
+	for _, t := range a.tables {
+		t.Notify(func() { root.Send(self, rulesChanged{}) })
+	}
 	a.watchNode(ctx)
 	a.services.Follow(ctx)
 	a.readNode(ctx)
@@ -133,7 +144,9 @@ func (a *sleepActor) begin(ctx actor.Context) {
 func (a *sleepActor) close() {
 	a.work.Cancel()
 	a.services.Close()
-	a.config.Table.Notify(nil)
+	for _, t := range a.tables {
+		t.Notify(nil)
+	}
 	if a.node != nil {
 		a.node.Close()
 	}

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/netproxy/hold"
@@ -20,12 +21,13 @@ const listenRetry = 10 * time.Second
 
 // state is the actor's memory. Its methods read no clock and do no I/O.
 type state struct {
-	holds           func(chain string) bool
+	holds           func(holdChain) bool
+	families        []clusternet.Family // for which the node has Service rules
 	public, private netip.Addr
 
 	services map[api.Key]*service // that have a marker
 	running  map[api.Key]*service // the subset that is not sleeping
-	// ports are found by destination, the oldest Service first. A node port has no address.
+	// ports are found by destination, the oldest Service first. A node port has its family's unspecified address.
 	ports map[netip.AddrPort][]*port
 
 	held     heldPackets
@@ -46,9 +48,20 @@ type service struct {
 	used    time.Time // when a connection was last open or held
 }
 
+// holdChain names the chain that holds a port's connections in one family's table.
+type holdChain struct {
+	family clusternet.Family
+	name   string
+}
+
+func (c holdChain) compare(o holdChain) int {
+	return cmp.Or(cmp.Compare(c.family, o.family), cmp.Compare(c.name, o.name))
+}
+
+// port is a TCP port of a Service in one family.
 type port struct {
 	service      *service
-	chain        string
+	chain        holdChain
 	destinations []netip.AddrPort
 }
 
@@ -76,11 +89,11 @@ func (setTimer) effect()   {}
 func (retryLater) effect() {}
 func (warn) effect()       {}
 
-func newState(holds func(string) bool, public, private netip.Addr) *state {
+func newState(families []clusternet.Family, holds func(holdChain) bool, public, private netip.Addr) *state {
 	return &state{
-		holds: holds, public: public, private: private,
+		families: families, holds: holds, public: public, private: private,
 		services: map[api.Key]*service{}, running: map[api.Key]*service{}, ports: map[netip.AddrPort][]*port{},
-		held:     heldPackets{byChain: map[string]*backlog{}, byNamespace: map[string]int{}},
+		held:     heldPackets{byChain: map[holdChain]*backlog{}, byNamespace: map[string]int{}},
 		activity: activity{active: map[api.Key]*service{}, draining: map[api.Key]*service{}},
 	}
 }
@@ -132,18 +145,24 @@ func (s *state) index(v *service, svc *corev1.Service) {
 	if v.marker.Phase == sleep.Draining {
 		s.activity.draining[v.key] = v
 	}
-	for _, spec := range ruleset.Compute(svc, nil, "", "").Ports {
+	for _, family := range s.families {
+		s.indexPorts(v, family, svc)
+	}
+}
+
+func (s *state) indexPorts(v *service, family clusternet.Family, svc *corev1.Service) {
+	for _, spec := range ruleset.ComputeFor(family, svc, nil, "", "").Ports {
 		if spec.Proto != ruleset.TCP {
 			continue
 		}
-		p := &port{service: v, chain: spec.HoldChain()}
+		p := &port{service: v, chain: holdChain{family, spec.HoldChain()}}
 		for _, f := range spec.Fronts {
-			addr := netip.AddrFrom4(f.Addr)
+			addr := f.Addr.IP()
 			if addr == s.public && s.private.IsValid() {
 				p.destinations = append(p.destinations, netip.AddrPortFrom(s.private, f.Port))
 			}
 			if addr.IsUnspecified() {
-				addr = netip.Addr{}
+				addr = family.Unspecified()
 			}
 			p.destinations = append(p.destinations, netip.AddrPortFrom(addr, f.Port))
 		}
@@ -172,7 +191,7 @@ func (s *state) unindex(v *service) {
 
 // portAt returns the port that receives connections to a destination, or nil.
 func (s *state) portAt(to netip.AddrPort) *port {
-	for _, key := range []netip.AddrPort{to, netip.AddrPortFrom(netip.Addr{}, to.Port())} {
+	for _, key := range []netip.AddrPort{to, netip.AddrPortFrom(clusternet.FamilyOf(to.Addr()).Unspecified(), to.Port())} {
 		if ports := s.ports[key]; len(ports) > 0 {
 			return ports[0]
 		}

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/netproxy/hold"
@@ -37,7 +38,7 @@ type fixture struct {
 
 func newFixture(t *testing.T, phase sleep.Phase) *fixture {
 	f := &fixture{t: t, now: time.Unix(1000, 0), holding: phase == sleep.Sleeping, verdicts: map[hold.Verdict]int{}}
-	f.state = newState(func(string) bool { return f.holding }, netip.Addr{}, netip.Addr{})
+	f.state = newState([]clusternet.Family{clusternet.IPv4, clusternet.IPv6}, func(holdChain) bool { return f.holding }, netip.Addr{}, netip.Addr{})
 	f.report.node = &corev1.Node{}
 	f.mark(phase, "7")
 	return f

@@ -1,0 +1,238 @@
+package proxy
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/netproxy"
+	"github.com/troupe-sh/troupe/netproxy/ruleset"
+)
+
+// The delays of a table's state machine.
+const (
+	settleFor = 50 * time.Millisecond // between another program's change and the read, because more may follow
+	retryMin  = 200 * time.Millisecond
+	retryMax  = 30 * time.Second
+)
+
+// phase is the state of a table.
+type phase uint8
+
+const (
+	loading phase = iota // the kernel or a Service has not responded for the first time yet
+	idle                 // the kernel has the wanted rules, except for the pending change
+	reading              // the kernel may have other rules, and is being read
+	writing              // a change is in flight
+	waiting              // a read or a change has failed, and is retried later
+)
+
+// table keeps the kernel's table of one IP family in line with a plan. Each table reads, writes
+// and retries on its own, so the failure of one does not delay the other.
+type table struct {
+	env ruleset.Env
+
+	phase   phase
+	asked   map[string]ruleset.Service // loading: what was computed before there was a plan
+	kernel  ruleset.Rules              // loading: what the kernel had
+	plan    *ruleset.Plan              // nil: the kernel has not been read yet
+	change  ruleset.Change             // waits to be written
+	flows   []ruleset.Flow             // of the change in flight
+	stale   bool                       // another program may have changed the kernel's table
+	looking bool                       // a read is scheduled
+	loaded  bool                       // the kernel has had the wanted rules at least once
+	fails   int                        // consecutive failures
+	broken  bool                       // a retry was needed, and none has succeeded
+
+	// The pods of this node to which rules lead.
+	leads  map[types.UID]int  // the number of Services that do
+	fading map[types.UID]bool // none does, but the change is not written yet
+	flying map[types.UID]bool // none does, and the change is in flight
+}
+
+func newTable(env ruleset.Env) *table {
+	return &table{
+		env: env, asked: map[string]ruleset.Service{},
+		leads: map[types.UID]int{}, fading: map[types.UID]bool{}, flying: map[types.UID]bool{},
+	}
+}
+
+// take puts a Service's rules into the plan.
+func (t *table) take(name string, rules ruleset.Service) []effect {
+	if t.plan == nil {
+		t.asked[name] = rules
+		return nil
+	}
+	if len(rules.Ports) == 0 && len(t.plan.Service(name).Ports) == 0 {
+		return nil // most Services have only one family
+	}
+	before := pods(t.plan.Service(name))
+	change, lost, err := t.plan.Set(name, rules)
+	after := pods(t.plan.Service(name)) // without those of a port that gets no rules
+	for uid := range after {
+		if !before[uid] {
+			t.leads[uid]++
+			delete(t.fading, uid)
+		}
+	}
+	for uid := range before {
+		if after[uid] {
+			continue
+		}
+		if t.leads[uid]--; t.leads[uid] == 0 {
+			delete(t.leads, uid)
+			t.fading[uid] = true
+		}
+	}
+	t.change = t.change.Then(change)
+	var todo []effect
+	if err != nil {
+		todo = append(todo, note{"failed to compute the rules for a Service port", name, err})
+	}
+	for _, l := range lost {
+		todo = append(todo, note{"address and port are already used by another Service", l.Service, fmt.Errorf("%v is used by the older Service %s: give one of the two another address or port", l.Front, l.To)})
+	}
+	return todo
+}
+
+// pods returns the pods of this node to which a Service's rules lead, except terminating ones.
+func pods(rules ruleset.Service) map[types.UID]bool {
+	out := map[types.UID]bool{}
+	for _, p := range rules.Ports {
+		for _, list := range [][]ruleset.Endpoint{p.Any, p.Local} {
+			for _, e := range list {
+				if e.Local && !e.Leaving && e.Pod != "" {
+					out[e.Pod] = true
+				}
+			}
+		}
+	}
+	return out
+}
+
+// delays reports whether a pod's termination must wait for this table. A broken IPv6 table delays
+// no pod, because every pod has IPv4 and most need nothing else.
+func (t *table) delays(uid types.UID) bool {
+	if t.broken && t.env.Family != clusternet.IPv4 {
+		return false
+	}
+	return !t.loaded || t.leads[uid] > 0 || t.fading[uid] || t.flying[uid]
+}
+
+// proceed writes the pending change, unless the kernel is busy. The first change also waits
+// until complete is set. synced reports that the kernel has the wanted rules.
+func (t *table) proceed(complete bool) (todo []effect, synced bool) {
+	if t.phase == loading {
+		if t.plan == nil || !complete {
+			return nil, false
+		}
+		t.plan.Settle()
+		t.change = t.plan.Repair(t.kernel)
+		t.kernel = ruleset.Rules{}
+		t.phase = idle
+	}
+	if t.phase != idle {
+		return nil, false
+	}
+	if t.change.Empty() {
+		t.loaded, t.fails, t.broken = true, 0, false
+		clear(t.fading)
+		return t.again(), true
+	}
+	todo = []effect{write{t.env.Family, t.change}}
+	t.phase = writing
+	t.flows, t.change = t.change.Flows, ruleset.Change{}
+	t.flying, t.fading = t.fading, map[types.UID]bool{}
+	return todo, false
+}
+
+// seen takes the result of a read.
+func (t *table) seen(rules ruleset.Rules, err error) (todo []effect) {
+	switch {
+	case err != nil:
+		return t.retry()
+	case t.phase == loading && t.plan == nil:
+		t.fails = 0
+		t.kernel, t.plan = rules, ruleset.NewPlan(t.env, rules)
+		for _, name := range slices.Sorted(maps.Keys(t.asked)) {
+			todo = append(todo, t.take(name, t.asked[name])...)
+		}
+		t.asked = nil
+	case t.phase == reading:
+		c := t.plan.Repair(rules)
+		if differs := len(c.Chains) + len(c.Stores) + len(c.Elements); differs > 0 && t.fails == 0 && t.change.Empty() {
+			todo = append(todo, repaired{t.env.Family, len(c.Chains), len(c.Elements)})
+		}
+		c.Flows = append(c.Flows, t.change.Flows...)
+		t.change, t.phase = c, idle
+	}
+	return todo
+}
+
+// changed takes the result of a write.
+func (t *table) changed(err error) []effect {
+	if t.phase != writing {
+		return nil
+	}
+	flown := t.flying
+	t.flying = map[types.UID]bool{}
+	if err == nil {
+		t.phase, t.fails, t.loaded, t.broken = idle, 0, true, false
+		return t.again()
+	}
+	maps.Copy(t.fading, flown)
+	t.change.Flows = append(t.flows, t.change.Flows...)
+	if errors.Is(err, netproxy.ErrDiffers) && t.fails == 0 {
+		t.fails++
+		return t.read()
+	}
+	return t.retry()
+}
+
+// retry schedules a read after a failure.
+func (t *table) retry() []effect {
+	t.fails++
+	delay := min(retryMin<<min(t.fails-1, 10), retryMax)
+	if t.phase != loading {
+		t.phase = waiting
+	}
+	t.looking, t.broken = true, true
+	return []effect{wait{delay, look{t.env.Family}}}
+}
+
+func (t *table) read() []effect {
+	t.phase, t.stale = reading, false
+	return []effect{read{t.env.Family}}
+}
+
+// touched records that another program has changed the table.
+func (t *table) touched() []effect {
+	t.stale = true
+	return t.again()
+}
+
+// again schedules a read if the table is stale.
+func (t *table) again() []effect {
+	if !t.stale || t.looking || t.phase == loading {
+		return nil
+	}
+	t.looking = true
+	return []effect{wait{settleFor, look{t.env.Family}}}
+}
+
+// look starts the scheduled read. While the kernel is busy, the read is scheduled again afterwards.
+func (t *table) look() []effect {
+	t.looking = false
+	switch {
+	case t.phase == loading && t.plan == nil:
+		return []effect{read{t.env.Family}}
+	case t.phase == idle, t.phase == waiting:
+		return t.read()
+	}
+	return nil
+}
