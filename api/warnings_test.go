@@ -34,7 +34,7 @@ func TestOnlyFieldsThatAskForSomethingGetWarnings(t *testing.T) {
 		"a load balancer's IP":        {service(corev1.ServiceTypeLoadBalancer, nil), "--address-pool"},
 		"an IP for another class":     {service(corev1.ServiceTypeLoadBalancer, new("example.org/lb")), ""},
 		"an IP without load balancer": {service(corev1.ServiceTypeClusterIP, nil), ""},
-		"a CNI plugin":                {daemonSet("/etc/cni/net.d/", false), "never calls CNI plugins"},
+		"a CNI plugin":                {daemonSet("/etc/cni/net.d/", false), "needs a cluster with --pod-network cni"},
 		"a reader of CNI files":       {daemonSet("/etc/cni/net.d", true), ""},
 		"another host path":           {daemonSet("/var/log", false), ""},
 	} {

@@ -10,6 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
+const minIPv6MTU = 1280
+
 // SetNetwork puts the network options of the node's cluster in force.
 func (s *Settings) SetNetwork(o clusternet.Options) { s.Network, s.Services.Prefix6 = o, o.Services6 }
 
@@ -51,6 +53,9 @@ func (s *Settings) resumedNetwork(recorded clusternet.Options, member, hasPods b
 	}
 	if next.CNI && s.WireGuard.Enabled {
 		return next, errors.New("--wireguard: the mesh is part of the built-in pod network, and this cluster uses --pod-network cni: use the encryption of the CNI plugin instead")
+	}
+	if (next.DualStack() || given.DualStack()) && s.WireGuard.MTU < minIPv6MTU {
+		return next, fmt.Errorf("--wireguard-mtu %d: IPv6 needs at least %d", s.WireGuard.MTU, minIPv6MTU)
 	}
 	if next.CNI && s.CNI.Chain != "" {
 		return next, errors.New("--cni-chain extends the built-in pod network, and this cluster uses --pod-network cni: add the plugins to the network's configuration list instead")

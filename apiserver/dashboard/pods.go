@@ -155,7 +155,7 @@ func (p *Page) listPods(r *http.Request) view {
 func (p *Page) describePod(ctx context.Context, v *object, o *corev1.Pod, why *messages.Reason) {
 	v.Logs = p.logsCell(o, "").Link
 	v.Facts.add("Node", p.nodeCell(o.Spec.NodeName))
-	v.Facts.add("Address", cell{Text: o.Status.PodIP})
+	v.Facts.add("Address", cell{Text: podIPs(o)})
 	v.Facts = append(v.Facts, p.usageFacts(ctx, o)...)
 	v.Facts.add("PVCs", p.references(api.ClaimsOf(o))...)
 	v.Tables = append(v.Tables, p.containers(o, why))
@@ -242,4 +242,12 @@ func containerPhase(c corev1.ContainerStatus) state {
 		}
 	}
 	return s
+}
+
+// podIPs lists a pod's addresses.
+func podIPs(p *corev1.Pod) string {
+	if len(p.Status.PodIPs) < 2 {
+		return p.Status.PodIP
+	}
+	return p.Status.PodIPs[0].IP + ", " + p.Status.PodIPs[1].IP
 }

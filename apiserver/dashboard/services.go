@@ -14,6 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -73,7 +74,7 @@ func (p *Page) describeService(ctx context.Context, v *object, s *corev1.Service
 		ports = append(ports, c)
 	}
 	v.Facts.add("Type", cell{Text: string(s.Spec.Type)})
-	v.Facts.add("Cluster IP", cell{Text: s.Spec.ClusterIP})
+	v.Facts.add("Cluster IP", cell{Text: cmp.Or(strings.Join(s.Spec.ClusterIPs, ", "), s.Spec.ClusterIP)})
 	v.Facts.add("External addresses", textItems(externalAddresses(s)))
 	v.Facts.add("Hosts", p.hostsOf(s.Namespace, []api.Key{api.KeyOf(s)})...)
 	v.Facts.add("Ports", ports...)
@@ -121,6 +122,9 @@ func (p *Page) slicesOf(s *corev1.Service) []*discoveryv1.EndpointSlice {
 func (p *Page) readyEndpoints(s *corev1.Service) string {
 	ready, all := 0, 0
 	for _, slice := range p.slicesOf(s) {
+		if (slice.AddressType == discoveryv1.AddressTypeIPv6) != (clusternet.ServiceFamilies(s)[0] == clusternet.IPv6) { // a pod is in the slices of both families
+			continue
+		}
 		for _, e := range slice.Endpoints {
 			if all++; ptr.Deref(e.Conditions.Ready, true) {
 				ready++

@@ -1,6 +1,7 @@
 package reasons
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -136,7 +137,7 @@ func (c *connection) checkDNS(ctx context.Context) *messages.Reason {
 	case c.headless():
 		return why.Done("%s resolves to the addresses of the ready pods", host)
 	}
-	return why.Done("%s resolves to %s", host, c.service.Spec.ClusterIP)
+	return why.Done("%s resolves to %s", host, cmp.Or(strings.Join(c.service.Spec.ClusterIPs, " and "), c.service.Spec.ClusterIP))
 }
 
 // suggestNamespace names a Service of the same name in another namespace that the user can list.
@@ -211,9 +212,14 @@ func (c *connection) toIngress() bool {
 	return c.key == ingressnet.Service && ingressnet.IsManaged(c.service)
 }
 
+// clientAddress returns the client's address in the family of an endpoint.
+func (c *connection) clientAddress(e endpoint) string {
+	return e.family().PodIP(&c.client.Status).String()
+}
+
 // exempt reports whether no policy applies: a pod can always reach itself, and it and its node can always reach each other.
 func (c *connection) exempt(e endpoint) bool {
-	if e.address == c.client.Status.PodIP || e.address == c.client.Status.HostIP {
+	if e.address == c.clientAddress(e) || e.address == c.client.Status.HostIP || slices.Contains(c.client.Status.HostIPs, corev1.HostIP{IP: e.address}) {
 		return true
 	}
 	return (c.client.Spec.HostNetwork || c.toIngress()) && e.node == c.client.Spec.NodeName
@@ -251,7 +257,7 @@ func (c *connection) checkIngress(context.Context) *messages.Reason {
 	for _, e := range c.endpoints {
 		switch i := c.isolationOf(e.pod, networkingv1.PolicyTypeIngress); {
 		case len(i.policies) == 0:
-		case c.exempt(e) || i.allows(e.target, c.isPeer(c.client, c.client.Status.PodIP)):
+		case c.exempt(e) || i.allows(e.target, c.isPeer(c.client, c.clientAddress(e))):
 			r = why.Done("the connection is allowed under %s", c.policyNames(i))
 		default:
 			return why.Stuck("IngressDenied", "the endpoint is isolated by %s, and no ingress rule allows pod %s to reach %s", c.policyNames(i), c.client.Name, e)

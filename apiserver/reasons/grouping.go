@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -87,6 +88,8 @@ func (g grouping) add(affected api.Key, r *messages.Reason) {
 			id = problem.Cluster.Name + "/" + r.Name
 		} else if g.isDown(o.object) { // or an earlier, lesser problem would stand for the outage
 			id += "/down"
+		} else if source, ok := g.missingConfig(o.reason); ok { // several workloads can wait for it
+			id = source.Resource + "/" + source.Namespace + "/" + source.Name + "/missing"
 		}
 		p := g.problems[id]
 		if p == nil {
@@ -99,7 +102,10 @@ func (g grouping) add(affected api.Key, r *messages.Reason) {
 				p.Since = since.AsTime()
 			}
 		}
-		if affected != o.object && affected != problem.Cluster {
+		if o.object != p.Object && o.object != affected {
+			p.Affected = append(p.Affected, o.object)
+		}
+		if affected != p.Object && affected != problem.Cluster {
 			p.Affected = append(p.Affected, affected)
 			g.breaksOthers[id] = g.breaksOthers[id] || isErrorSeverity(o.severity)
 		}
@@ -128,6 +134,26 @@ func (g grouping) origins(r *messages.Reason, owner api.Key) (all []origin) {
 		return all
 	}
 	return append(all, origin{owner, r, rootcause.Of(r), r.Severity})
+}
+
+// missingConfig returns the ConfigMap or Secret whose absence keeps the pod behind r from starting.
+func (g grouping) missingConfig(r *messages.Reason) (api.Key, bool) {
+	cause := rootcause.Of(r)
+	for r.Resource != "pods" && r != cause {
+		r = r.Causes[0]
+	}
+	p, ok := g.object(why.KeyOf(r)).(*corev1.Pod)
+	if !ok || p.Status.Phase != corev1.PodPending {
+		return api.Key{}, false
+	}
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+		for _, ref := range configRefs(p, &c) {
+			if !ref.optional && !g.exists(ref.source) && strings.Contains(cause.Text, ref.source.Name) {
+				return ref.source, true
+			}
+		}
+	}
+	return api.Key{}, false
 }
 
 // nodeBehind returns the reason of the failing node that explains r, or nil.

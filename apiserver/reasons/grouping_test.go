@@ -82,3 +82,21 @@ func TestAReadyPodDoesNotHideAnOutage(t *testing.T) {
 		}
 	}
 }
+
+func TestAMissingSecretIsOneProblemForAllWorkloads(t *testing.T) {
+	w := newWatched()
+	var pods []api.Key
+	for i, secret := range []string{"database", "database", "mail"} {
+		p := w.pod(fmt.Sprint("app-", i))
+		p.Status.Phase, p.Status.Conditions[0].Status = corev1.PodPending, corev1.ConditionFalse
+		p.Spec.Containers = []corev1.Container{{Name: "c", EnvFrom: []corev1.EnvFromSource{{
+			SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: secret}},
+		}}}}
+		w.says[api.KeyOf(p)] = why.For(why.Waiting("NotReady", "is not ready"), why.Of("container c", why.Stuck("CreateContainerConfigError", "cannot start: secret %q not found", secret)))
+		pods = append(pods, api.KeyOf(p))
+	}
+	found := checkProblems(t, w.serve(t)).Problems
+	if len(found) != 2 || found[0].Object != pods[0] || !slices.Equal(found[0].Affected, pods[1:2]) || found[1].Object != pods[2] || len(found[1].Affected) > 0 {
+		t.Errorf("got %+v, want one problem for each Secret", found)
+	}
+}

@@ -17,7 +17,7 @@ var (
 	// liveNodeReasons are the warnings whose cause a condition or an observer reports while it lasts.
 	liveNodeReasons = []string{
 		liveness.DataDirectoryFailed, liveness.DataDirectoryStalled, liveness.ReplicaStale, liveness.UnreachableFromLeader,
-		"AddressRangeConflict", "FirewallKeepsPodsOut", "HostServiceFailed", "NodeNotReady",
+		"AddressRangeConflict", "FirewallKeepsPodsOut", "HostServiceFailed", "NetworkPolicyNotEnforced", "NodeNotReady",
 	}
 	// notedNodeReasons are the warnings that are history or advice once the node works.
 	notedNodeReasons = []string{"CNIPluginIgnored", "DeletingNodeFailed", "DuplicateNode", "FloatingAddressFailed", "LeaderIsolated", "NodeSettingIgnored", "Rebooted", "VolumeSizesNotEnforced"}

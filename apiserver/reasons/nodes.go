@@ -15,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/fit"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -86,8 +87,9 @@ func taints(n *corev1.Node) (all []*messages.Reason) {
 }
 
 // podAddresses excludes the first and the last address of the pod CIDR, and the node's own.
+// CNI plugins have their own allocators.
 func podAddresses(n *corev1.Node) int64 {
-	if cidr, err := netip.ParsePrefix(n.Spec.PodCIDR); err == nil && cidr.Addr().Is4() {
+	if cidr, err := netip.ParsePrefix(n.Spec.PodCIDR); err == nil && cidr.Addr().Is4() && !clusternet.OfNode(n).CNI {
 		return 1<<(32-cidr.Bits()) - 3
 	}
 	return math.MaxInt64

@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -26,6 +27,14 @@ type target struct {
 	address  string
 	port     int32
 	protocol corev1.Protocol
+}
+
+// family returns the IP family of the address; IPv4 if there is none.
+func (t target) family() clusternet.Family {
+	if strings.Contains(t.address, ":") {
+		return clusternet.IPv6
+	}
+	return clusternet.IPv4
 }
 
 // policyRule is an ingress or egress rule of a NetworkPolicy.

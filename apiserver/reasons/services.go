@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -36,15 +37,20 @@ type endpoint struct {
 	node string
 }
 
-// readyEndpoints returns the endpoints that the Service rules use for a port, sorted by address.
-func (q *inquiry) readyEndpoints(svc *corev1.Service, port *corev1.ServicePort) (all []endpoint) {
+// readyEndpoints is [inquiry.readyEndpointsOf] for the Service's primary family.
+func (q *inquiry) readyEndpoints(svc *corev1.Service, port *corev1.ServicePort) []endpoint {
+	return q.readyEndpointsOf(clusternet.ServiceFamilies(svc)[0], svc, port)
+}
+
+// readyEndpointsOf returns the endpoints that the Service rules of a family use for a port, sorted by address.
+func (q *inquiry) readyEndpointsOf(f clusternet.Family, svc *corev1.Service, port *corev1.ServicePort) (all []endpoint) {
 	records := q.hub.Index(api.OwnedBy(svc.UID), endpointSlices)
 	if len(svc.Spec.Selector) == 0 {
 		records = q.list(endpointSlices, svc.Namespace)
 	}
 	for _, record := range records {
 		slice, ok := reconcile.Object(record).(*discoveryv1.EndpointSlice)
-		if !ok || slice.Namespace != svc.Namespace || slice.Labels[discoveryv1.LabelServiceName] != svc.Name {
+		if !ok || slice.Namespace != svc.Namespace || slice.Labels[discoveryv1.LabelServiceName] != svc.Name || (slice.AddressType == discoveryv1.AddressTypeIPv6) != (f == clusternet.IPv6) {
 			continue
 		}
 		number := port.Port // a headless Service translates nothing
@@ -62,7 +68,7 @@ func (q *inquiry) readyEndpoints(svc *corev1.Service, port *corev1.ServicePort) 
 			one := endpoint{target{address: e.Addresses[0], port: number, protocol: port.Protocol}, ptr.Deref(e.NodeName, "")}
 			if ref := e.TargetRef; ref != nil && ref.Kind == "Pod" {
 				// Only in the Service's namespace: users write EndpointSlices, and can name any pod in them.
-				if p, ok := q.object(api.Key{Resource: "pods", Namespace: svc.Namespace, Name: ref.Name}).(*corev1.Pod); ok && p.Status.PodIP == one.address {
+				if p, ok := q.object(api.Key{Resource: "pods", Namespace: svc.Namespace, Name: ref.Name}).(*corev1.Pod); ok && f.PodIP(&p.Status).String() == one.address {
 					one.pod = p
 				}
 			}
@@ -145,6 +151,11 @@ func (d *diagnosis) refineService(ctx context.Context, r *messages.Reason, svc *
 		if check.failed > 0 {
 			causes = append(causes, why.Of(name, why.Stuck("NotListening", "has targetPort %s, but %s", port.TargetPort.String(), check.problem)))
 		}
+		if check.failed == 0 {
+			if r := d.secondFamilyFailure(ctx, svc, port, limit); r != nil {
+				causes = append(causes, why.Of(name, r))
+			}
+		}
 		unchecked = unchecked || check.unreachable > 0
 		if blocked := d.blockedForAll(ctx, endpoints); blocked != nil {
 			causes = append(causes, why.Of(name, blocked))
@@ -154,6 +165,23 @@ func (d *diagnosis) refineService(ctx context.Context, r *messages.Reason, svc *
 	if unchecked && r.State == done {
 		why.Append(r, "; the sockets of some pods could not be checked")
 	}
+}
+
+// secondFamilyFailure explains why a port of a dual-stack Service works only in its primary family, or
+// returns nil. It is a warning, because most clients fall back to the other family.
+func (d *diagnosis) secondFamilyFailure(ctx context.Context, svc *corev1.Service, port *corev1.ServicePort, limit int) *messages.Reason {
+	families := clusternet.ServiceFamilies(svc)
+	if len(families) < 2 {
+		return nil
+	}
+	endpoints := d.readyEndpointsOf(families[1], svc, port)
+	if len(endpoints) == 0 {
+		return why.Warn(why.Waiting("NoEndpointsOfFamily", "has no ready %s endpoint: give its backends such addresses, or set ipFamilyPolicy to SingleStack", families[1]))
+	}
+	if check := d.checkSockets(ctx, endpoints[:min(len(endpoints), limit)]); check.failed > 0 {
+		return why.Warn(why.Waiting("NotListening", "refuses %s connections, because %s", families[1], check.problem))
+	}
+	return nil
 }
 
 // servesWithout reports whether r is about a Service that has ready pods besides the pod of cause.

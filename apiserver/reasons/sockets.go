@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -88,10 +89,12 @@ func notListening(p *corev1.Pod, list *messages.SocketList, to target) string {
 	if to.protocol == corev1.ProtocolUDP {
 		same, other, otherProtocol = list.Udp, list.Tcp, corev1.ProtocolTCP
 	}
+	family := to.family()
 	var bound netip.AddrPort
 	var ports []uint16
 	for _, s := range parseSockets(same) {
-		reachable := s.Addr().IsUnspecified() || s.Addr().Unmap().String() == p.Status.PodIP
+		// A socket at :: accepts IPv4 too, unless it has IPV6_V6ONLY, which the list does not show.
+		reachable := s.Addr() == netip.IPv6Unspecified() || s.Addr().Unmap() == family.Unspecified() || s.Addr().Unmap() == family.PodIP(&p.Status)
 		switch {
 		case int32(s.Port()) == to.port && reachable:
 			return ""
@@ -101,6 +104,9 @@ func notListening(p *corev1.Pod, list *messages.SocketList, to target) string {
 			ports = append(ports, s.Port())
 		}
 	}
+	if bound.Addr().Unmap().IsUnspecified() {
+		return fmt.Sprintf("pod %s listens only on IPv4: make the app listen on [::], or use only IPv4 in the Service's ipFamilies", p.Name)
+	}
 	if bound.IsValid() {
 		where := "another address"
 		if bound.Addr().Unmap().IsLoopback() {
@@ -109,7 +115,7 @@ func notListening(p *corev1.Pod, list *messages.SocketList, to target) string {
 		if !p.Spec.HostNetwork { // whose addresses are the host's
 			where += " (" + bound.String() + ")"
 		}
-		return fmt.Sprintf("pod %s listens only on %s: make the app listen on 0.0.0.0", p.Name, where)
+		return fmt.Sprintf("pod %s listens only on %s: make the app listen on %s", p.Name, where, clusternet.Select(family, "0.0.0.0", "[::]"))
 	}
 	text := fmt.Sprintf("nothing in pod %s listens on %s port %d", p.Name, to.protocol, to.port)
 	switch {

@@ -6,16 +6,44 @@ import (
 	"io/fs"
 	"net/netip"
 	"os"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/thread"
 )
 
 // ListenersOf lists the listening TCP sockets and the unconnected UDP sockets in the network
 // namespace of a process.
 func ListenersOf(pid uint32) (tcp, udp []netip.AddrPort, err error) {
-	if tcp, err = socketsOf(fmt.Sprint(pid), "tcp", tcpListen); err != nil {
+	namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
+	if err != nil {
 		return nil, nil, err
 	}
-	udp, err = socketsOf(fmt.Sprint(pid), "udp", unconnected)
+	defer namespace.Close()
+	// sock_diag, which is many times cheaper than /proc/PID/net/tcp, reports the caller's namespace.
+	err = thread.Apart(func() (err error) {
+		if !isOwnNamespace(namespace) {
+			if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err != nil {
+				return fmt.Errorf("join the network namespace of process %d: %w", pid, err)
+			}
+		}
+		if tcp, err = tcpListeners(); err != nil {
+			return err
+		}
+		udp, err = sockets("udp", unconnected)
+		return err
+	})
 	return tcp, udp, err
+}
+
+// isOwnNamespace reports whether the calling thread is in a network namespace already.
+func isOwnNamespace(namespace *os.File) bool {
+	other, err := namespace.Stat()
+	if err != nil {
+		return false
+	}
+	own, err := os.Stat("/proc/thread-self/ns/net")
+	return err == nil && os.SameFile(own, other)
 }
 
 // socketsOf is [sockets] for the network namespace of /proc/PROCESS.

@@ -61,7 +61,7 @@ func Run(t *testing.T, body func(w *World)) {
 	RunWith(t, actors.ControlDeps{}, body)
 }
 
-// RunWith is Run with further dependencies, and with features that need adapters.
+// RunWith is Run with further dependencies, including the network options, and with features that need adapters.
 func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World), features ...agent.Feature) {
 	t.Helper()
 	d.Seal = func(_ api.Key, value []byte) []byte { return value }
@@ -71,7 +71,10 @@ func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World), features .
 		w.Agent = agent.New(agent.Config{
 			Shared: actors.Shared{
 				System: w.System, Node: "leader", Kernel: actortest.Kernel(&w.Clock), Log: log,
-				Network: actors.Network{Pods: netip.MustParsePrefix("10.244.0.0/16"), Services: api.ServiceRange{Prefix: netip.MustParsePrefix("10.96.0.0/16")}, Domain: "cluster.local"},
+				Network: actors.Network{
+					Pods: netip.MustParsePrefix("10.244.0.0/16"), Domain: "cluster.local", Options: d.Options,
+					Services: api.ServiceRange{Prefix: netip.MustParsePrefix("10.96.0.0/16"), Prefix6: d.Services6},
+				},
 			},
 			Replica: w.Journal.Hub, Journal: oneTerm{w.Journal},
 			Features: append(features, builtin.Ingress(nodeingress.Deps{}), builtin.ScaleToZero(nil)),

@@ -3,12 +3,14 @@ package registry
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"reflect"
 	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
@@ -82,6 +84,7 @@ func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 		}
 		object := api.Shallow(prev.object)
 		reflect.ValueOf(object).Elem().FieldByName("Status").Set(reflect.ValueOf(c.Object).Elem().FieldByName("Status"))
+		copyNetworkStatus(object, c.Object)
 		object, err := b.put(key, prev, object)
 		return key, object, err
 	case command.Delete:
@@ -94,6 +97,24 @@ func (b *batch) stage(c command.Change) (api.Key, api.Object, error) {
 		return key, b.remove(key, prev), nil
 	}
 	return key, nil, apierrors.NewBadRequest(fmt.Sprintf("%s: unknown operation %d", key, c.Op))
+}
+
+// networkStatusAnnotation lists a pod's interfaces. It is an annotation by the standard for additional
+// networks, but a node reports it with the pod's status.
+const networkStatusAnnotation = "k8s.v1.cni.cncf.io/network-status"
+
+// copyNetworkStatus sets the annotation of a reported pod in pod, which is a shallow copy.
+func copyNetworkStatus(pod, reported api.Object) {
+	value := reported.GetAnnotations()[networkStatusAnnotation]
+	if _, isPod := pod.(*corev1.Pod); !isPod || value == "" || value == pod.GetAnnotations()[networkStatusAnnotation] {
+		return
+	}
+	annotations := map[string]string{}
+	maps.Copy(annotations, pod.GetAnnotations())
+	annotations[networkStatusAnnotation] = value
+	if validation.ValidateAnnotationsSize(annotations) == nil {
+		pod.SetAnnotations(annotations)
+	}
 }
 
 func (b *batch) create(key api.Key, prev staged, object api.Object) (api.Object, error) {
