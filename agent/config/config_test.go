@@ -44,6 +44,10 @@ addressPool: 10.0.0.200-10.0.0.209
 serviceNodePortRange: 8000-8999
 localhostNodePorts: false
 loadBalancer: false
+podNetwork: cni
+serviceRules: false
+networkPolicies: false
+cni: {confDir: /srv/net.d, binDir: "/srv/cni:/usr/lib/cni", netnsDir: /run/pods, chain: /etc/chain.conflist, timeout: 30s}
 dns: {records: nas.lan=10.0.0.5, upstreams: corp.example=10.0.0.53}
 authenticationConfig: /etc/oidc.yaml
 publicMetrics: true
@@ -116,6 +120,8 @@ func TestEveryKeyIsRead(t *testing.T) {
 		Limits:  Limits{Reads: 4, Writes: 2, Watches: 9},
 		Audit:   Audit{PolicyFile: "/etc/policy.yaml", LogPath: "/var/log/audit.log", MaxSize: 1, MaxBackups: 2, MaxAge: 3},
 
+		PodNetwork: "cni",
+		CNI:        CNI{ConfDir: "/srv/net.d", BinDir: "/srv/cni:/usr/lib/cni", NetnsDir: "/run/pods", Chain: "/etc/chain.conflist", Timeout: Duration{30 * time.Second}},
 		HostLogDir: "/srv/log",
 		Node:       Node{Labels: "disk=ssd", Taints: "gpu:NoSchedule", ExternalIPs: "203.0.113.1", ProviderID: "cloud://1", CloudProvider: "external"},
 		WireGuard:  WireGuard{Enabled: true, Port: 51821, Endpoints: "vpn.example.org", MTU: 1400},

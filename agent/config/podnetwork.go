@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -58,17 +57,22 @@ func (c *Config) NetworkOptions() clusternet.Options {
 
 // ParseRanges parses an IPv4 range that can be followed by a comma and an IPv6 range, and masks both.
 func ParseRanges(text string) (ipv4, ipv6 netip.Prefix, _ error) {
+	return parseRanges(text, "10.244.0.0/16")
+}
+
+// parseRanges names example in its errors.
+func parseRanges(text, example string) (ipv4, ipv6 netip.Prefix, _ error) {
 	var ranges []netip.Prefix
 	for _, item := range List(text) {
 		p, err := netip.ParsePrefix(item)
 		if err != nil || p.Addr().Is4In6() {
-			return ipv4, ipv6, fmt.Errorf("%q is not a CIDR range such as 10.244.0.0/16 or fd77:1::/56", item)
+			return ipv4, ipv6, fmt.Errorf("%q is not a CIDR range such as %s", item, example)
 		}
 		ranges = append(ranges, p.Masked())
 	}
 	switch {
 	case len(ranges) == 0:
-		return ipv4, ipv6, errors.New("the range is empty: use a CIDR range such as 10.244.0.0/16")
+		return ipv4, ipv6, fmt.Errorf("the range is empty: use a CIDR range such as %s", example)
 	case len(ranges) == 1 && ranges[0].Addr().Is4():
 		return ranges[0], ipv6, nil
 	case len(ranges) == 1:
@@ -90,7 +94,7 @@ func checkPodRanges(text string) error {
 }
 
 func checkServiceRanges(text string) error {
-	p, _, err := ParseRanges(text)
+	p, _, err := parseRanges(text, "10.96.0.0/16")
 	if err == nil && (p.Bits() < 12 || p.Bits() > 28) {
 		return fmt.Errorf("%s: must be between a /12 and a /28", p)
 	}
