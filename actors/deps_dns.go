@@ -9,6 +9,6 @@ import (
 
 func (d MachineDeps) resolver() resolver.Config {
 	return resolver.Config{Feed: d.Feed, DNS: d.DNS, Zone: zone.Options{
-		Domain: d.Machine.ClusterDomain, Server: d.Machine.ClusterDNS, Own: []netip.Prefix{d.Services.Prefix, d.Pods},
+		Domain: d.Machine.ClusterDomain, Server: d.Machine.ClusterDNS, Own: []netip.Prefix{d.Services.Prefix, d.Pods, d.Services6, d.Pods6},
 	}}
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/apiserver"
 	"github.com/troupe-sh/troupe/cluster/features"
@@ -41,6 +42,10 @@ const (
 // FloatingAddresses declares the addresses that move between nodes. network returns the adapter for
 // a node with the address own, and pool is a server's --address-pool.
 func FloatingAddresses(leader addresses.Host, network func(own netip.Addr) nodeaddresses.Network, pool string) agent.Feature {
+	return floatingAddresses(leader, func(own, _ netip.Addr) nodeaddresses.Network { return network(own) }, pool)
+}
+
+func floatingAddresses(leader addresses.Host, network func(own, own6 netip.Addr) nodeaddresses.Network, pool string) agent.Feature {
 	return agent.Feature{
 		Gates:     []features.Feature{features.FloatingAddresses},
 		Admission: floatingAdmission,
@@ -51,7 +56,7 @@ func FloatingAddresses(leader addresses.Host, network func(own netip.Addr) nodea
 		},
 		Node: func(d *actors.MachineDeps) []supervise.Node {
 			return []supervise.Node{supervise.Leaf("addresses", "holds and announces this node's floating addresses", nodeaddresses.New(nodeaddresses.Config{
-				Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Feed: d.Feed, Network: network(cmp.Or(d.Private, d.Public)), Pool: pool,
+				Kernel: d.Kernel, Log: d.Log, Registry: d.Registry, Feed: d.Feed, Network: network(cmp.Or(d.Private, d.Public), d.Public6), Pool: pool,
 			}))}
 		},
 	}
@@ -66,7 +71,7 @@ func floatingAdmission(hub *journal.Hub) apiserver.Admission {
 		},
 		Validate: func(_ kadmission.Attributes, o api.Object, found *apiserver.Findings) error {
 			if svc, ok := o.(*corev1.Service); ok && svc.Spec.Type == corev1.ServiceTypeLoadBalancer {
-				hasPool := floating.Read(hub).Active()
+				hasPool := floating.Read(hub).Pool.Has(clusternet.ServiceFamilies(svc)[0])
 				found.Warnings = slices.DeleteFunc(found.Warnings, func(w string) bool { return hasPool && strings.HasPrefix(w, "spec.loadBalancerIP:") })
 				found.Warnings = append(found.Warnings, floating.AnnotationWarnings(svc, hasPool)...)
 			}
@@ -86,7 +91,9 @@ func rejectPoolAddresses(req kadmission.Attributes, pool func() floating.Pool) e
 
 func (h Host) floatingAddresses() agent.Feature {
 	leader := addresses.Host{Prober: arp.New(netip.Addr{}), APIPort: uint16(h.Settings.Port), Contact: h.LastContact}
-	f := FloatingAddresses(leader, func(own netip.Addr) nodeaddresses.Network { return floatingNetwork{arp.New(own), h.HostPorts} }, h.addressPool())
+	f := floatingAddresses(leader, func(own, own6 netip.Addr) nodeaddresses.Network {
+		return floatingNetwork{h.neighbors(own, own6), h.HostPorts}
+	}, h.addressPool())
 	deadline := time.Now().Add(startupRenewal)
 	f.Startup = []lifecycle.Service{{Name: "address-leases", Purpose: "renews the floating addresses while the agent starts", Run: func(ctx context.Context) error {
 		return h.renewAddresses(ctx, deadline)
@@ -96,6 +103,14 @@ func (h Host) floatingAddresses() agent.Feature {
 	}
 	f.Stopping = h.handOverAddresses
 	return f
+}
+
+// neighbors returns the adapter that holds floating addresses in the cluster's families.
+func (h Host) neighbors(own, own6 netip.Addr) *arp.Host {
+	if h.Settings.Network.DualStack() {
+		return arp.NewDualStack(own, own6)
+	}
+	return arp.New(own)
 }
 
 // floatingNetwork holds floating addresses, and keeps the pods' host ports off them.
@@ -117,7 +132,7 @@ func (n floatingNetwork) Hold(ctx context.Context, grants []floating.Grant) erro
 // which outlasts a lease if there is no quorum. The first renewal is delayed, so that an agent in a
 // crash loop lets the leases expire.
 func (h Host) renewAddresses(ctx context.Context, deadline time.Time) error {
-	for kernel := arp.New(netip.Addr{}); lifecycle.Sleep(ctx, 500*time.Millisecond) && time.Now().Before(deadline); {
+	for kernel := h.neighbors(netip.Addr{}, netip.Addr{}); lifecycle.Sleep(ctx, 500*time.Millisecond) && time.Now().Before(deadline); {
 		var object api.Object
 		if record, ok := h.Agent.Replica().Get(api.Key{Resource: "nodes", Name: h.Agent.Node}); ok {
 			object, _ = record.Object() // an unreadable Node has no grants
@@ -147,17 +162,25 @@ func (h Host) addressPool() string {
 	return setting
 }
 
-// serveFloatingAPI keeps this server listening at the API's floating address, ready to take it over.
+// serveFloatingAPI keeps this server listening at the API's floating addresses, ready to take them over.
 func (h Host) serveFloatingAPI(ctx context.Context) error {
+	group, ctx := errgroup.WithContext(ctx)
+	for _, f := range h.Settings.Network.Families() {
+		group.Go(func() error { return h.serveFloatingAPIOf(ctx, f) })
+	}
+	return group.Wait()
+}
+
+func (h Host) serveFloatingAPIOf(ctx context.Context, f clusternet.Family) error {
 	moved := errors.New("the API's floating address has changed")
 	for hub := h.Agent.Replica(); ; {
-		at := floating.Read(hub).APIEndpoint()
+		at := floating.Read(hub).APIEndpointOf(f)
 		group, ctx := errgroup.WithContext(ctx)
 		if at.IsValid() {
 			group.Go(func() error { return h.ServeAPI(ctx, at) })
 		}
 		group.Go(func() error {
-			return cmp.Or(hub.Until(ctx, func(s *journal.State) bool { return floating.Read(s).APIEndpoint() != at }, api.ConfigMaps), moved)
+			return cmp.Or(hub.Until(ctx, func(s *journal.State) bool { return floating.Read(s).APIEndpointOf(f) != at }, api.ConfigMaps), moved)
 		})
 		if err := group.Wait(); !errors.Is(err, moved) {
 			return err

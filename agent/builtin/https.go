@@ -27,5 +27,7 @@ func HTTPS(ca certificate.Issuer) agent.Feature {
 
 func (h Host) https() agent.Feature {
 	h.Agent.Metrics.MustRegister(certificateMetrics(h.Agent.Replica))
-	return HTTPS(issuer.New(issuer.Options{UserAgent: "troupe/" + build.Version(), ClusterRanges: []netip.Prefix{h.Settings.Pods, h.Settings.Services.Prefix}}))
+	s := h.Settings
+	ranges := []netip.Prefix{s.Pods, s.Services.Prefix, s.Network.Pods6, s.Network.Services6} // a missing one contains no address
+	return HTTPS(issuer.New(issuer.Options{UserAgent: "troupe/" + build.Version(), ClusterRanges: ranges}))
 }

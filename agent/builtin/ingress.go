@@ -2,7 +2,10 @@ package builtin
 
 import (
 	"context"
+	"net"
 	"net/http"
+	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -45,13 +48,16 @@ func Ingress(node nodeingress.Deps) agent.Feature {
 				d.Family(ingressapi.Ingresses, "publishes its addresses and reports conflicts", ingresses.Also(), sites.Route, func(key api.Key) actor.Producer {
 					return reconcile.New(shell, sites.Decider(key))
 				}),
-				supervise.Leaf("ingressservice", "maintains the troupe-ingress Service, which also reserves the ingress's ports", reconcile.New(shell, ingressservice.New(hub), ingressservice.Resources...)),
+				supervise.Leaf("ingressservice", "maintains the troupe-ingress Service, which also reserves the ingress's ports", reconcile.New(shell, ingressservice.New(hub, d.Options), ingressservice.Resources...)),
 				supervise.Leaf("gateways", "translates Gateways and their routes for the nodes, and maintains their status", reconcile.New(shell, gateways.New(hub), gateways.Resources...)),
 			}
 		},
 		Node: func(d *actors.MachineDeps) []supervise.Node {
 			c := nodeingress.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Deps: node}
-			c.Hub = d.Hub
+			c.Hub, c.Network = d.Hub, ingress.PodNetwork{Mapping: d.Mapping(), CNI: d.CNI}
+			if d.DualStack() {
+				c.Settings.ClusterRanges = []netip.Prefix{d.Pods6, d.Services6}
+			}
 			d.Hooks.Drain, d.Hooks.CheckPorts = d.PID(actors.IngressPath), c.CheckPorts
 			return []supervise.Node{supervise.Leaf("ingress", "runs the proxy that serves Ingresses", nodeingress.New(c))}
 		},
@@ -69,8 +75,12 @@ func (h Host) ingress(proxy *proxyprocess.Proxy) agent.Feature {
 	a, c, others := h.Agent, h.Settings.Ingress, peers.Client(h.Peers.Transport)
 	balancers, _ := ingress.ParseRanges(c.ProxyProtocolFrom) // the configuration has been validated
 	proxies, proxyServices := ingress.ParseTrustedProxies(c.TrustedProxies)
+	var hostAddresses func() ([]netip.Addr, error)
+	if h.Settings.Network.CNI {
+		hostAddresses = func() ([]netip.Addr, error) { return addressesIn(h.Settings.Pods, h.Settings.Network.Pods6) }
+	}
 	f := Ingress(nodeingress.Deps{
-		Proxy: proxy, Peers: others, Disabled: !c.Enabled, TrustedServices: proxyServices,
+		Proxy: proxy, Peers: others, Disabled: !c.Enabled, TrustedServices: proxyServices, HostAddresses: hostAddresses,
 		Settings: table.Settings{
 			MaxConnections: c.MaxConnections, MaxClientConnections: c.MaxClientConnections, ProxyProtocolFrom: balancers, TrustedProxies: proxies, AccessLog: c.AccessLog,
 		},
@@ -90,4 +100,20 @@ func (h Host) ingress(proxy *proxyprocess.Proxy) agent.Feature {
 		return others.RouteStats(ctx, node, namespace, name)
 	}
 	return f
+}
+
+// maxHostAddresses bounds the Node's annotation.
+const maxHostAddresses = 16
+
+// addressesIn returns the host's lowest addresses in the ranges, sorted.
+func addressesIn(ranges ...netip.Prefix) (found []netip.Addr, _ error) {
+	all, err := net.InterfaceAddrs()
+	for _, a := range all {
+		if p, _ := netip.ParsePrefix(a.String()); slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Contains(p.Addr()) }) {
+			found = append(found, p.Addr())
+		}
+	}
+	slices.SortFunc(found, netip.Addr.Compare)
+	found = slices.Compact(found)
+	return found[:min(len(found), maxHostAddresses)], err
 }

@@ -1,24 +1,30 @@
 package config
 
 import (
+	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-func TestAddressPoolMustBeUnused(t *testing.T) {
-	for pool, want := range map[string]string{
-		"10.244.0.5":          "overlaps the pod range",
-		"10.95.255.250/31":    "",
-		"10.96.0.0/28":        "overlaps the service range",
-		"10.0.0.1-10.0.0.9":   "includes this node's address 10.0.0.2",
-		"10.0.0.9-10.0.0.1":   "ends before it starts",
-		"10.0.0.3-10.0.0.200": "",
-		"none":                "",
+func TestAnIPv6PoolNeedsDualStack(t *testing.T) {
+	dualStack := clusternet.Options{Pods6: netip.MustParsePrefix("fd77:1::/56"), Services6: netip.MustParsePrefix("fd77:2::/112")}
+	for _, c := range []struct {
+		pool, pods string
+		cluster    clusternet.Options
+		want       string
+	}{
+		{want: "<nil>"},
+		{pool: "10.0.0.200", want: "<nil>"},
+		{pool: "10.0.0.200,fd00::200", want: "fd00::200 is IPv6, but the cluster is not dual-stack"},
+		{pool: "fd00::200", cluster: dualStack, want: "<nil>"},
+		{pool: "fd00::200", pods: "10.244.0.0/16,fd77:1::/56", want: "<nil>"},
+		{pool: "fd77:2::/64", cluster: dualStack, want: "overlaps the cluster's range fd77:2::/112"},
 	} {
-		c := Default()
-		c.AddressPool, c.Advertise = pool, "10.0.0.2"
-		if err := c.Complete(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want %q", pool, err, want)
+		if err := (&Config{AddressPool: c.pool, PodCIDR: c.pods}).CheckAddressPool(c.cluster); !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%+v: got %v", c, err)
 		}
 	}
 }

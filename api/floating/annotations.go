@@ -1,6 +1,7 @@
 package floating
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -10,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // The Service annotations of MetalLB and kube-vip.
@@ -32,20 +34,33 @@ func metalLBKey(svc *corev1.Service, name string) string {
 }
 
 // annotatedAddress returns the address that an annotation of svc requests, and that annotation's key.
-// Of a list, it returns the first item that is not an IPv6 address.
-func annotatedAddress(svc *corev1.Service) (address, key string) {
+// Of a list, it returns the first item in the family. A malformed item counts as IPv4.
+func annotatedAddress(svc *corev1.Service, f clusternet.Family) (address, key string) {
 	for _, key := range []string{metalLBKey(svc, metalLBAddresses), kubeVIPAddresses} {
 		if key != kubeVIPAddresses && svc.Spec.LoadBalancerIP != "" { // MetalLB does not accept both
 			continue
 		}
 		for item := range strings.SplitSeq(svc.Annotations[key], ",") {
 			item = strings.TrimSpace(item)
-			if a, _ := netip.ParseAddr(item); item != "" && !a.Is6() && !a.IsUnspecified() { // 0.0.0.0 asks kube-vip for DHCP
-				return item, key
+			if a, _ := netip.ParseAddr(item); item != "" && a.Is6() == (f == clusternet.IPv6) && !a.IsUnspecified() { // 0.0.0.0 asks kube-vip for DHCP
+				return canonical(item), key
 			}
 		}
 	}
 	return "", ""
+}
+
+// canonical returns the standard form of an address, and any other text unchanged.
+func canonical(text string) string {
+	if a, err := netip.ParseAddr(text); err == nil {
+		return a.String()
+	}
+	return text
+}
+
+// usesAll reports whether every item of a list is one of the used addresses.
+func usesAll(list string, used []string) bool {
+	return !slices.ContainsFunc(strings.Split(list, ","), func(item string) bool { return !slices.Contains(used, canonical(strings.TrimSpace(item))) })
 }
 
 // AnnotationWarnings names the annotations of MetalLB and kube-vip on svc that the built-in load
@@ -54,7 +69,13 @@ func AnnotationWarnings(svc *corev1.Service, hasPool bool) (warnings []string) {
 	if !api.WantsBuiltInBalancer(svc) {
 		return nil
 	}
-	r, _ := RequestOf(svc)
+	var used []string
+	var field string
+	for _, r := range RequestsOf(svc) {
+		if r.Address != "" {
+			used, field = append(used, r.Address), cmp.Or(field, r.field())
+		}
+	}
 	for _, key := range slices.Sorted(maps.Keys(svc.Annotations)) {
 		prefix, name, _ := strings.Cut(key, "/")
 		isMetalLB := prefix+"/" == metalLB || prefix+"/" == oldMetalLB
@@ -69,12 +90,12 @@ func AnnotationWarnings(svc *corev1.Service, hasPool bool) (warnings []string) {
 			text = "ignores it; to leave the Service to an add-on, set spec.loadBalancerClass"
 		case !hasPool:
 			text = "ignores it and uses the nodes' addresses; set --address-pool on a server"
-		case !requests || strings.TrimSpace(svc.Annotations[key]) == r.Address:
+		case !requests || usesAll(svc.Annotations[key], used) || len(used) == 0 && strings.TrimSpace(svc.Annotations[key]) == "":
 			continue
-		case r.Address == "":
-			text = "supports neither DHCP nor IPv6, and chooses an address of the pool; specify one IPv4 address"
+		case len(used) == 0:
+			text = "does not use DHCP or families that the Service lacks, and chooses an address of the pool; specify one address for each of the Service's ipFamilies"
 		default:
-			text = fmt.Sprintf("uses only %q from %s; specify one IPv4 address in one place", r.Address, r.field())
+			text = fmt.Sprintf("uses only %q from %s; specify one address for each of the Service's ipFamilies, in one place", strings.Join(used, ","), field)
 		}
 		warnings = append(warnings, fmt.Sprintf("metadata.annotations[%s]: the built-in load balancer %s", key, text))
 	}

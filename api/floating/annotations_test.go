@@ -40,3 +40,37 @@ func TestAnnotationsOfAddOns(t *testing.T) {
 		}
 	}
 }
+
+func TestRequestsOfEachFamily(t *testing.T) {
+	const dual = "10.0.0.1,fd00::/64"
+	for _, c := range []struct{ pool, families, policy, field, annotation, want, warning string }{
+		{pool: dual, families: "IPv4", want: "IPv4="},
+		{pool: dual, families: "IPv6,IPv4", want: "IPv6= IPv4="},
+		{pool: dual, families: "IPv4,IPv6", field: "FD00:0::5", want: "IPv4= IPv6=fd00::5"},
+		{pool: dual, families: "IPv4", field: "fd00::5", want: "IPv4=fd00::5"},
+		{pool: dual, families: "IPv4,IPv6", annotation: "fd00:0::5, 10.0.0.1", want: "IPv4=10.0.0.1 IPv6=fd00::5"},
+		{pool: dual, families: "IPv6", annotation: "fd00::5,10.0.0.1", want: "IPv6=fd00::5", warning: "uses only"},
+		{pool: "10.0.0.1", families: "IPv4,IPv6", policy: "PreferDualStack", want: "IPv4="},
+		{pool: "10.0.0.1", families: "IPv4,IPv6", policy: "RequireDualStack", want: "IPv4= IPv6="},
+		{pool: "10.0.0.1", families: "IPv6"},
+		{pool: "fd00::/64", families: "IPv4,IPv6"},
+	} {
+		svc := &corev1.Service{Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, LoadBalancerIP: c.field, IPFamilyPolicy: new(corev1.IPFamilyPolicy(c.policy))}}
+		svc.Annotations = map[string]string{"metallb.io/loadBalancerIPs": c.annotation}
+		if c.annotation == "" {
+			svc.Annotations = nil
+		}
+		for f := range strings.SplitSeq(c.families, ",") {
+			svc.Spec.IPFamilies = append(svc.Spec.IPFamilies, corev1.IPFamily(f))
+		}
+		pool, _ := floating.ParsePool(c.pool)
+		var got []string
+		for _, r := range pool.Serves(floating.RequestsOf(svc)) {
+			got = append(got, r.Family.String()+"="+r.Address)
+		}
+		warnings := strings.Join(floating.AnnotationWarnings(svc, true), "\n")
+		if strings.Join(got, " ") != c.want || !strings.Contains(warnings, c.warning) || c.warning == "" && warnings != "" {
+			t.Errorf("%+v: requests %q, warnings %q", c, got, warnings)
+		}
+	}
+}

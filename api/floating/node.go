@@ -18,8 +18,16 @@ const (
 	RefusalLabel = "troupe.sh/floating-refusal"
 )
 
-// InterfaceLabel marks the floating addresses on a host's loopback interface.
+// InterfaceLabel marks the floating IPv4 addresses on a host's loopback interface.
 const InterfaceLabel = "lo:floating"
+
+// KernelFlags6 mark a floating IPv6 address on a host, because IPv6 addresses have no labels. They are
+// Linux's IFA_F_NODAD, IFA_F_HOMEADDRESS, IFA_F_DEPRECATED and IFA_F_NOPREFIXROUTE. The second has no
+// effect on a deprecated address, and tells it from those of keepalived and similar programs.
+const KernelFlags6 = 0x02 | 0x10 | 0x20 | 0x200
+
+// IsKernelAddress6 reports whether a host's IPv6 address with this prefix length and these flags is a floating one.
+func IsKernelAddress6(bits, flags int) bool { return bits == 128 && flags&KernelFlags6 == KernelFlags6 }
 
 // Refusal is why a node wants the leader to move its addresses.
 type Refusal string
@@ -74,7 +82,7 @@ type Claim struct {
 	Generation uint64
 }
 
-// ProbeResult is the outcome of the ARP requests for one address.
+// ProbeResult is the outcome of the ARP requests or neighbor solicitations for one address.
 type ProbeResult struct {
 	Subnet   netip.Prefix // invalid if the prober is not attached to the address's subnet
 	Answered bool

@@ -62,6 +62,9 @@ func (s sharing) obstacle(other sharing) string {
 	return ""
 }
 
+// Shares reports whether r can have the same address as any other request.
+func (r Request) Shares() bool { return r.sharing.key != "" }
+
 // CanJoin reports whether r can have the same address as all of owners.
 func (r Request) CanJoin(owners []Request) bool {
 	return !slices.ContainsFunc(owners, func(o Request) bool { return r.sharing.obstacle(o.sharing) != "" })
@@ -70,7 +73,7 @@ func (r Request) CanJoin(owners []Request) bool {
 // ServiceProblem is [Table.Problem] for a Service, which may be about to share an allocated address.
 func (t Table) ServiceProblem(r Request, lookup func(api.Key) api.Object) Problem {
 	problem := t.Problem(r)
-	if problem.Reason == "" || r.sharing.key == "" {
+	if problem.Reason == "" || !r.Shares() {
 		return problem
 	}
 	joinable := map[string]bool{} // by address
@@ -80,7 +83,12 @@ func (t Table) ServiceProblem(r Request, lookup func(api.Key) api.Object) Proble
 			continue
 		}
 		svc, _ := lookup(key).(*corev1.Service)
-		other, _ := RequestOf(svc)
+		var other Request
+		for _, o := range RequestsOf(svc) {
+			if o.Family == r.Family {
+				other = o
+			}
+		}
 		obstacle := r.sharing.obstacle(other.sharing)
 		if key.Namespace != r.sharing.namespace { // any other obstacle would describe that Service
 			obstacle = otherNamespace

@@ -8,8 +8,10 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/phrase"
 )
@@ -55,22 +57,58 @@ func (o Owner) Describe() phrase.Text {
 	return phrase.Plain("the " + o)
 }
 
-// Request is an owner's need for an address.
+// Request is an owner's need for an address of one family.
 type Request struct {
 	Owner   Owner
+	Family  clusternet.Family
 	Address string // may be malformed; empty means any
 
 	annotation string // from which Address comes, if it does
 	sharing    sharing
+	optional   bool // the owner does without, if the pool lacks the family
 }
 
-// RequestOf returns the request of a Service that the built-in load balancer serves.
+// Requests returns the requests of the API or the ingress.
+func (o Owner) Requests() []Request {
+	return []Request{{Owner: o}, {Owner: o, Family: clusternet.IPv6, optional: true}}
+}
+
+// RequestOf returns the first of [RequestsOf].
 func RequestOf(svc *corev1.Service) (r Request, ok bool) {
-	if svc == nil || !api.WantsBuiltInBalancer(svc) {
-		return r, false
+	if all := RequestsOf(svc); len(all) > 0 {
+		return all[0], true
 	}
-	address, key := annotatedAddress(svc)
-	return Request{Owner: ServiceOwner(svc.Namespace, svc.Name), Address: cmp.Or(address, svc.Spec.LoadBalancerIP), annotation: key, sharing: sharingOf(svc, key)}, true
+	return r, false
+}
+
+// RequestsOf returns one request for each family of a Service that the built-in load balancer serves.
+func RequestsOf(svc *corev1.Service) (all []Request) {
+	if svc == nil || !api.WantsBuiltInBalancer(svc) {
+		return nil
+	}
+	families, required := clusternet.ServiceFamilies(svc), ptr.Deref(svc.Spec.IPFamilyPolicy, "") == corev1.IPFamilyPolicyRequireDualStack
+	for i, f := range families {
+		address, key := annotatedAddress(svc, f)
+		address = cmp.Or(address, requestedIn(f, families, svc.Spec.LoadBalancerIP))
+		all = append(all, Request{
+			Owner: ServiceOwner(svc.Namespace, svc.Name), Family: f, Address: address,
+			annotation: key, sharing: sharingOf(svc, key), optional: i > 0 && !required && address == "",
+		})
+	}
+	return all
+}
+
+// requestedIn returns a requested address if it belongs to the request of the family f. An address that
+// is malformed, or in none of the owner's families, belongs to the primary one, which reports it.
+func requestedIn(f clusternet.Family, families []clusternet.Family, text string) string {
+	a, err := netip.ParseAddr(text)
+	switch known := err == nil && slices.Contains(families, clusternet.FamilyOf(a)); {
+	case known && f.Has(a):
+		return a.String()
+	case !known && f == families[0]:
+		return text
+	}
+	return ""
 }
 
 // field names the source of r.Address in a message.
@@ -83,10 +121,14 @@ func (r Request) field() string {
 
 // Tolerates reports whether r keeps the address a while it cannot get the requested one. An
 // annotation may have been written for an add-on's pool, so it does not take a working address away.
-func (r Request) Tolerates(a netip.Addr) bool { return r.annotation != "" || r.Accepts(a) }
+func (r Request) Tolerates(a netip.Addr) bool {
+	return r.annotation != "" && r.Family.Has(a) || r.Accepts(a)
+}
 
 // Accepts reports whether a satisfies the request.
-func (r Request) Accepts(a netip.Addr) bool { return r.Address == "" || r.Address == a.String() }
+func (r Request) Accepts(a netip.Addr) bool {
+	return r.Family.Has(a) && (r.Address == "" || r.Address == a.String())
+}
 
 // Table is the cluster's pool and its allocations. Only the leader writes it.
 type Table struct {
@@ -145,7 +187,7 @@ func (t Table) Data() map[string]string {
 // Active reports whether the cluster has a pool.
 func (t Table) Active() bool { return !t.Pool.Empty() }
 
-// Of returns an owner's allocation, or the zero Allocation.
+// Of returns an owner's first allocation, which is that of IPv4 if it has two, or the zero Allocation.
 func (t Table) Of(o Owner) Allocation {
 	if i := slices.IndexFunc(t.Allocations, func(a Allocation) bool { return a.Owner == o }); i >= 0 {
 		return t.Allocations[i]
@@ -153,12 +195,23 @@ func (t Table) Of(o Owner) Allocation {
 	return Allocation{}
 }
 
-// AddressOf returns an owner's address, which is invalid if it has none.
+// For returns the allocation of a request's owner in the request's family, or the zero Allocation.
+func (t Table) For(r Request) Allocation {
+	if i := slices.IndexFunc(t.Allocations, func(a Allocation) bool { return a.Owner == r.Owner && r.Family.Has(a.Address) }); i >= 0 {
+		return t.Allocations[i]
+	}
+	return Allocation{}
+}
+
+// AddressOf returns an owner's first address, which is invalid if it has none.
 func (t Table) AddressOf(o Owner) netip.Addr { return t.Of(o).Address }
 
-// APIEndpoint returns the API's floating address and port, which are invalid if it has none.
-func (t Table) APIEndpoint() netip.AddrPort {
-	if a := t.AddressOf(API); a.IsValid() {
+// APIEndpoint is [Table.APIEndpointOf] for IPv4.
+func (t Table) APIEndpoint() netip.AddrPort { return t.APIEndpointOf(clusternet.IPv4) }
+
+// APIEndpointOf returns the API's floating address and port, which are invalid if it has none in the family.
+func (t Table) APIEndpointOf(f clusternet.Family) netip.AddrPort {
+	if a := t.For(Request{Owner: API, Family: f}).Address; a.IsValid() {
 		return netip.AddrPortFrom(a, t.APIPort)
 	}
 	return netip.AddrPort{}
@@ -186,17 +239,23 @@ func (t Table) Problem(r Request) Problem {
 		}
 		owners[a.Address] = a.Owner
 	}
+	pool := t.Pool.Of(r.Family)
 	if r.Address == "" {
-		for a := range t.Pool.All() {
+		if pool.Empty() && t.Active() {
+			return Problem{PoolExhausted, phrase.Format("no floating %s address: the pool %s has none; add a range to --address-pool, or set ipFamilyPolicy to PreferDualStack", r.Family, t.Pool)}
+		}
+		for a := range pool.All() {
 			if owners[a] == "" && !slices.Contains(t.InUse, a) {
 				return Problem{}
 			}
 		}
-		return Problem{PoolExhausted, phrase.Format("no floating address: every address of the pool %s is in use; extend --address-pool, or delete a LoadBalancer Service", t.Pool)}
+		return Problem{PoolExhausted, phrase.Format("no floating address: every address of the pool %s is in use; extend --address-pool, or delete a LoadBalancer Service", pool)}
 	}
 	switch a, _ := netip.ParseAddr(r.Address); { // no pool contains the zero Addr
 	case !t.Pool.Contains(a):
 		return Problem{NotInPool, phrase.Format("%s %q is not in the address pool %s; choose an address of the pool, or remove the field", r.field(), r.Address, t.Pool)}
+	case !pool.Contains(a):
+		return Problem{NotInPool, phrase.Format("%s %s is not an %s address; change it or spec.ipFamilies", r.field(), a, r.Family)}
 	case owners[a] != "":
 		return Problem{AddressTaken, phrase.Format("%s %s is allocated to %s; choose another address, or remove the field", r.field(), a, owners[a].Describe())}
 	case slices.Contains(t.InUse, a):

@@ -43,6 +43,8 @@ type Summary struct {
 	Requested string `json:"requested,omitempty"`
 	// Address is the Gateway's floating address. Without one, Listeners are on the nodes' addresses.
 	Address netip.Addr `json:"address,omitzero"`
+	// Address6 is its floating IPv6 address, which it has only together with Address.
+	Address6 netip.Addr `json:"address6,omitzero"`
 	// Listeners are the accepted listeners. There are none while the Gateway waits for an address.
 	Listeners []Binding `json:"listeners,omitempty"`
 	// Hostnames are the sorted hostnames of the listeners and routes on the nodes' addresses.

@@ -1,11 +1,15 @@
 package ingressapi
 
 import (
+	"cmp"
 	"encoding/json"
+	"net/netip"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/api/phrase"
 )
@@ -23,6 +27,8 @@ type NodeStatus struct {
 	Conflicts map[uint16]string `json:"conflicts,omitempty"`
 	// Error explains why the proxy does not run.
 	Error string `json:"error,omitempty"`
+	// Addresses are those that a CNI plugin has given the host in the cluster's pod ranges, sorted.
+	Addresses []netip.Addr `json:"addresses,omitempty"`
 }
 
 // NodeStatusOf reads a Node's annotation. A missing or invalid annotation yields the zero status.
@@ -51,19 +57,56 @@ func PortHolder(holder string) phrase.Text {
 
 // PublicAddresses returns a node's external addresses, or else its internal ones. A node that is
 // excluded from load balancers has none.
-func PublicAddresses(n *corev1.Node) (all []string) {
+func PublicAddresses(n *corev1.Node) []string {
+	if !clusternet.OfNode(n).IPv6 { // a cloud provider may report IPv6 addresses nevertheless
+		all, _ := outermost(n, func(string) bool { return true })
+		return all
+	}
+	all, external := outermost(n, isIPv4)
+	ipv6, external6 := outermost(n, isIPv6)
+	for _, ip := range ipv6 {
+		// The clients of an external IPv4 address would not reach a private IPv6 address in the same DNS name.
+		if !external || external6 || !clusternet.IPv6.First(ip).IsPrivate() {
+			all = append(all, ip)
+		}
+	}
+	return all
+}
+
+// BalancerAddresses returns the addresses at which a node serves LoadBalancer Services: for each of
+// its families, the external addresses, or else the internal ones.
+func BalancerAddresses(n *corev1.Node) []string {
+	all, _ := outermost(n, isIPv4)
+	if clusternet.OfNode(n).IPv6 {
+		ipv6, _ := outermost(n, isIPv6)
+		all = append(all, ipv6...)
+	}
+	return all
+}
+
+// CompareAddresses orders the addresses of a status. IPv4 comes first, because many tools use only the first.
+func CompareAddresses(a, b string) int {
+	return cmp.Or(cmp.Compare(min(strings.Count(a, ":"), 1), min(strings.Count(b, ":"), 1)), cmp.Compare(a, b))
+}
+
+func isIPv6(ip string) bool { return strings.Contains(ip, ":") }
+
+func isIPv4(ip string) bool { return !isIPv6(ip) }
+
+// outermost returns the external addresses that match, or else the internal ones.
+func outermost(n *corev1.Node, matches func(ip string) bool) (all []string, external bool) {
 	if _, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]; excluded {
-		return nil
+		return nil, false
 	}
 	for _, kind := range []corev1.NodeAddressType{corev1.NodeExternalIP, corev1.NodeInternalIP} {
 		for _, a := range mesh.HostAddresses(n) {
-			if a.Type == kind {
+			if a.Type == kind && matches(a.Address) {
 				all = append(all, a.Address)
 			}
 		}
 		if len(all) > 0 {
-			break
+			return all, kind == corev1.NodeExternalIP
 		}
 	}
-	return all
+	return nil, false
 }

@@ -3,9 +3,11 @@ package ingressnet
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 )
 
@@ -19,11 +21,32 @@ func Labels() map[string]string {
 	return map[string]string{"app.kubernetes.io/name": Service.Name, managedByLabel: manager}
 }
 
-// ProxyAddress returns the address of a node's proxy in the pod network. Traffic between it and
-// pods is not masqueraded. It is invalid if the node has no pod CIDR.
-func ProxyAddress(n *corev1.Node) netip.Addr {
-	cidr, _ := netip.ParsePrefix(n.Spec.PodCIDR)
-	return cidr.Masked().Addr().Next()
+// ProxyAddress is [ProxyAddressOf] for IPv4.
+func ProxyAddress(n *corev1.Node) netip.Addr { return ProxyAddressOf(clusternet.IPv4, n) }
+
+// ProxyAddressOf returns the address of a node's proxy in the pod network: the first host address of the
+// pod CIDR. Traffic between it and pods is not masqueraded. It is invalid if the node has no pod CIDR in
+// the family, or if a CNI plugin has not put that address on the host, and so may give it to a pod.
+func ProxyAddressOf(f clusternet.Family, n *corev1.Node) netip.Addr {
+	first := f.PodCIDR(n).Masked().Addr().Next()
+	if clusternet.OfNode(n).CNI && !slices.Contains(ingressapi.NodeStatusOf(n).Addresses, first) {
+		return netip.Addr{}
+	}
+	return first
+}
+
+// EndpointOf returns the address at which [Service] reaches a node's proxy; it is invalid if there is
+// none. With a CNI plugin, the node's internal address replaces a missing [ProxyAddressOf].
+func EndpointOf(f clusternet.Family, n *corev1.Node) netip.Addr {
+	if addr := ProxyAddressOf(f, n); addr.IsValid() || !clusternet.OfNode(n).CNI {
+		return addr
+	}
+	for _, a := range n.Status.Addresses {
+		if addr := f.First(a.Address); addr.IsValid() && a.Type == corev1.NodeInternalIP {
+			return addr
+		}
+	}
+	return netip.Addr{}
 }
 
 // PortName returns the name of one of the proxy's ports.

@@ -18,7 +18,7 @@ import (
 
 const (
 	probeTimeout = 5 * time.Second
-	maxProbes    = 4 // addresses of a host, or nodes, that one check connects to
+	maxProbes    = 4 // nodes, or addresses of a host in one family, that one check connects to
 
 	// checkTimeout bounds how long a self-check holds one of the maxChecks slots. Its hosts get
 	// only hostsTimeout, which leaves time to probe the nodes.
@@ -132,21 +132,38 @@ func (c checker) checkHost(ctx context.Context, challenge certificate.Challenge)
 	advice := "the ingress is at " + joinAddrs(own[:min(len(own), maxProbes)])
 	addrs, err := c.resolve(ctx, host)
 	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok && dnsErr.IsNotFound {
-		return problemf(certificate.WrongDNS, "%s has no DNS record: create an A record (%s)", host, advice)
+		kind := "A"
+		if slices.ContainsFunc(own, netip.Addr.Is6) {
+			kind = "A or AAAA"
+		}
+		return problemf(certificate.WrongDNS, "%s has no DNS record: create an %s record (%s)", host, kind, advice)
 	}
 	if err != nil {
 		return problemf(certificate.WrongDNS, "the DNS lookup of %s failed: check its name servers and the leader's resolver", host)
 	}
+	served := false
 	for _, addr := range addrs {
 		if !c.mayConnect(addr) {
 			return problemf(certificate.WrongDNS, "%s resolves to %s, which a CA cannot reach: correct its DNS record (%s)", host, addr, advice)
 		}
-		if err := c.fetch(ctx, addr, challenge); err != nil {
+		switch err := c.fetch(ctx, addr, challenge); {
+		case err == nil:
+			served = true
+		case addr.Is6() && lacksRoute(err): // the leader has no IPv6, so the CA decides
+		default:
 			problem := c.describeFetch(host, addr, err, advice)
 			return problemf(problem.Reason, "%s; %s", problem.Message, proxyAdvice)
 		}
 	}
+	if !served {
+		return c.checkNodes(ctx, []certificate.Challenge{challenge})
+	}
 	return nil
+}
+
+// lacksRoute reports whether a connection has failed because this host has no route or no source address for it.
+func lacksRoute(err error) bool {
+	return errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EAFNOSUPPORT)
 }
 
 // describeFetch explains a failed request to an address of host. The Ingress's author chooses
@@ -176,7 +193,8 @@ func (c checker) mayConnect(addr netip.Addr) bool {
 	return addr.IsGlobalUnicast() || addr.IsLoopback() && c.options.AllowLoopback
 }
 
-// resolve returns the first sorted addresses of host.
+// resolve returns the first sorted addresses of host in each family. A CA prefers IPv6, so many A
+// records must not hide a wrong AAAA record.
 func (c checker) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
@@ -185,7 +203,9 @@ func (c checker) resolve(ctx context.Context, host string) ([]netip.Addr, error)
 		addrs[i] = addr.Unmap()
 	}
 	slices.SortFunc(addrs, netip.Addr.Compare)
-	return addrs[:min(len(addrs), maxProbes)], err
+	ipv4 := slices.DeleteFunc(slices.Clone(addrs), netip.Addr.Is6)
+	ipv6 := addrs[len(ipv4):]
+	return append(ipv4[:min(len(ipv4), maxProbes)], ipv6[:min(len(ipv6), maxProbes)]...), err
 }
 
 // wrongAnswer is the status of an HTTP response that does not hold the challenge's value.

@@ -38,7 +38,7 @@ const (
 type Config struct {
 	Addr      netip.AddrPort  // that it answers at, over UDP and TCP; it need not stand on the machine yet
 	Upstreams func() []string // resolvers for all other names, as they are now: host:port
-	Clients   netip.Prefix    // where pods ask from; nobody in it forwards to this server what comes from this server
+	Clients   netip.Prefix    // the pod range, whose queries start no check for a forwarding loop; other clients are answered too
 	Log       *slog.Logger
 	// Listen opens both sockets; nil: [Listen]. It is called again when they broke.
 	Listen func(context.Context, netip.AddrPort) (*net.UDPConn, *net.TCPListener, error)

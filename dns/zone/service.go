@@ -105,12 +105,16 @@ func (s *service) ready(e discoveryv1.Endpoint) bool {
 	return e.Conditions.Ready == nil || *e.Conditions.Ready || s.object.Spec.PublishNotReadyAddresses
 }
 
-// label is an endpoint's name within its service: its hostname, else its address.
+// label returns an endpoint's name within its Service: its hostname, or else its address with dashes.
 func label(e discoveryv1.Endpoint, a netip.Addr) string {
 	if e.Hostname != nil && *e.Hostname != "" {
 		return strings.ToLower(*e.Hostname)
 	}
-	return strings.NewReplacer(".", "-", ":", "-").Replace(a.String())
+	dashed := strings.NewReplacer(".", "-", ":", "-").Replace(a.String())
+	if strings.HasSuffix(dashed, "-") { // resolvers reject a label that ends with a dash
+		dashed += "0"
+	}
+	return dashed
 }
 
 // port is a named one, as SRV records name it: _http._tcp.

@@ -20,7 +20,7 @@ var update = flag.Bool("update", false, "write the golden file anew")
 func options() Options {
 	return Options{
 		Domain: "cluster.local", Server: netip.MustParseAddr("10.96.0.10"),
-		Own: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("10.244.0.0/16")},
+		Own: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd77:1::/56"), netip.MustParsePrefix("fd77:2::/112"), {}},
 	}
 }
 
@@ -93,6 +93,13 @@ func world() *Zone {
 	e.Service(headless("db"))
 	e.Slice(slice("db", "db-2", []string{"sql:5432/TCP"}, hosted("10.244.0.8", "db-1"), unready(hosted("10.244.0.9", "db-2"))))
 	e.Slice(slice("db", "db-1", []string{"sql:5432/TCP", "1234/UDP"}, hosted("10.244.0.7", "db-0"), endpoint("10.244.0.10"), endpoint("fd00::7")))
+	both := cluster("both", "fd77:2::4", corev1.ServicePort{Name: "http", Port: 80})
+	both.Spec.ClusterIPs = append(both.Spec.ClusterIPs, "10.96.1.4")
+	e.Service(both)
+	e.Service(cluster("six", "fd77:2::5", corev1.ServicePort{Port: 80}))
+	e.Service(headless("peers"))
+	e.Slice(slice("peers", "peers-4", []string{"gossip:7000/TCP"}, hosted("10.244.3.7", "p-0")))
+	e.Slice(slice("peers", "peers-6", []string{"gossip:7000/TCP"}, hosted("fd77:1:0:3::7", "p-0"), endpoint("fd77:1:0:4::"), unready(hosted("fd77:1:0:3::8", "p-1"))))
 	e.Service(headless("portless"))
 	e.Slice(slice("portless", "portless-1", nil, endpoint("10.244.0.14")))
 	e.Service(headless("starting"))

@@ -1,8 +1,9 @@
-// Package arp holds and announces floating addresses on a Linux host, and probes other hosts.
+// Package arp holds and announces floating addresses on a Linux host, and probes other hosts. It uses
+// ARP for IPv4, and Neighbor Discovery (package ndp) for IPv6.
 //
-// A floating address is on the loopback interface, so the kernel answers ARP requests for it,
-// also while the agent is down. This package sends only announcements and probes. It opens a
-// socket on an interface when it first sends there, and keeps it.
+// The kernel has the floating addresses, so it answers requests for them, also while the agent is
+// down. This package sends only announcements and probes. It opens a socket for a family on an
+// interface when it first sends there, and keeps it.
 package arp
 
 import (
@@ -14,37 +15,60 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mdlayher/arp"
 	"github.com/mdlayher/packet"
-	"golang.org/x/sys/unix"
+	"golang.org/x/net/bpf"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
 // maxClaims bounds the received claims that wait for [Host.Claims]. Holders repeat theirs.
 const maxClaims = 4 * floating.MaxPoolSize
 
-// Host is this host's side of ARP. Its methods may be called concurrently.
+// maxFrame is the size of the receive buffer, which fits any message of interest.
+const maxFrame = 256
+
+// Host is this host's side of ARP and NDP. Its methods may be called concurrently.
 type Host struct {
-	own netip.Addr
+	own      []netip.Addr
+	families []clusternet.Family // in which it holds addresses
 
 	mu      sync.Mutex
-	sockets map[int]*packet.Conn // by interface index
+	sockets map[socketKey]*packet.Conn
 	claims  []floating.Claim
 	wake    func()
 	probes  map[*probe]bool
 	macs    map[netip.Addr]net.HardwareAddr // of the targets that answered the last probe
 }
 
-// New returns a Host. An address outside all of the host's subnets is announced on the
-// interface that has the address own.
+type socketKey struct{ link, etherType int }
+
+// New returns a Host that holds IPv4 addresses. An address outside all of the host's subnets is
+// announced on the interface that has the address own.
 func New(own netip.Addr) *Host {
-	return &Host{own: own, sockets: map[int]*packet.Conn{}, probes: map[*probe]bool{}}
+	return &Host{own: []netip.Addr{own}, families: []clusternet.Family{clusternet.IPv4}, sockets: map[socketKey]*packet.Conn{}, probes: map[*probe]bool{}}
+}
+
+// NewDualStack is like [New] for both families.
+func NewDualStack(own, own6 netip.Addr) *Host {
+	h := New(own)
+	h.own, h.families = append(h.own, own6), append(h.families, clusternet.IPv6)
+	return h
+}
+
+// attachmentFor returns where a floating address belongs.
+func (h *Host) attachmentFor(all attachments, a netip.Addr) (attachment, error) {
+	for _, candidate := range append([]netip.Addr{a}, h.own...) {
+		if at, ok := all.containing(candidate); ok && candidate.Is4() == a.Is4() {
+			return at, nil
+		}
+	}
+	return attachment{}, errors.New("this host has no Ethernet interface in its subnet")
 }
 
 // Announce broadcasts claims, each in the subnet of its address.
 func (h *Host) Announce(_ context.Context, claims []floating.Claim) error {
-	all, err := listAttachments()
+	all, err := listAttachments(h.families...)
 	if err != nil {
 		return err
 	}
@@ -58,16 +82,13 @@ func (h *Host) Announce(_ context.Context, claims []floating.Claim) error {
 }
 
 func (h *Host) announce(all attachments, c floating.Claim) error {
-	at, ok := all.containing(c.Address)
-	if !ok {
-		at, ok = all.containing(h.own)
+	at, err := h.attachmentFor(all, c.Address)
+	if err != nil {
+		return err
 	}
-	if !ok {
-		return errors.New("this host has no Ethernet interface in its subnet")
-	}
-	frame, err := encodeClaim(at.HardwareAddr, at.own.Addr(), c)
+	frame, to, err := protocolOf(c.Address).claim(at.HardwareAddr, at.own.Addr(), c)
 	if err == nil {
-		err = h.send(at, broadcast, frame)
+		err = h.send(at, to, frame)
 	}
 	if err != nil {
 		return err
@@ -110,45 +131,50 @@ func (h *Host) send(at attachment, to net.HardwareAddr, frame []byte) error {
 func (h *Host) socket(at attachment) (*packet.Conn, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if socket := h.sockets[at.Index]; socket != nil {
+	p := protocolOf(at.own.Addr())
+	key := socketKey{at.Index, p.etherType}
+	if socket := h.sockets[key]; socket != nil {
 		return socket, nil
 	}
-	socket, err := packet.Listen(&at.Interface, packet.Datagram, unix.ETH_P_ARP, nil)
+	filter, err := bpf.Assemble(p.filter)
 	if err != nil {
-		return nil, fmt.Errorf("open an ARP socket on %s: %w", at.Name, err)
+		return nil, err
 	}
-	h.sockets[at.Index] = socket
-	go h.read(at.Index, socket)
+	socket, err := packet.Listen(&at.Interface, packet.Datagram, p.etherType, &packet.Config{Filter: filter})
+	if err != nil {
+		return nil, fmt.Errorf("open an %s socket on %s: %w", p.name, at.Name, err)
+	}
+	h.sockets[key] = socket
+	go h.read(key, p, socket)
 	return socket, nil
 }
 
 // read receives until the socket fails, as when its interface goes down. The next send opens another.
-func (h *Host) read(index int, socket *packet.Conn) {
-	buffer := make([]byte, 128)
+func (h *Host) read(key socketKey, p protocol, socket *packet.Conn) {
+	buffer := make([]byte, maxFrame)
 	for {
-		n, _, err := socket.ReadFrom(buffer)
+		n, from, err := socket.ReadFrom(buffer)
 		if err != nil {
 			break
 		}
-		h.receive(buffer[:n])
+		if from, ok := from.(*packet.Addr); ok {
+			h.receive(p, from.HardwareAddr, buffer[:n])
+		}
 	}
 	h.mu.Lock()
-	delete(h.sockets, index)
+	delete(h.sockets, key)
 	h.mu.Unlock()
 	socket.Close()
 }
 
-func (h *Host) receive(frame []byte) {
-	var p arp.Packet
-	if p.UnmarshalBinary(frame) != nil || !p.SenderIP.Is4() || len(p.SenderHardwareAddr) != len(broadcast) {
-		return
-	}
+func (h *Host) receive(p protocol, from net.HardwareAddr, frame []byte) {
+	sender, c := p.decode(frame)
 	var wake func()
 	h.mu.Lock()
 	for probe := range h.probes {
-		probe.heard(p.SenderIP, p.SenderHardwareAddr)
+		probe.heard(sender, from)
 	}
-	if c, ok := decodeClaim(&p, frame); ok && h.wake != nil && len(h.claims) < maxClaims {
+	if c.Address.IsValid() && h.wake != nil && len(h.claims) < maxClaims {
 		if h.claims = append(h.claims, c); len(h.claims) == 1 {
 			wake = h.wake
 		}

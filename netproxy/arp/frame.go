@@ -21,32 +21,37 @@ const (
 
 var broadcast = net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
-func encodeRequest(mac net.HardwareAddr, sender, target netip.Addr) ([]byte, error) {
+func encodeRequest(mac net.HardwareAddr, sender, target netip.Addr) ([]byte, net.HardwareAddr, error) {
 	p, err := arp.NewPacket(arp.OperationRequest, mac, sender, make(net.HardwareAddr, len(broadcast)), target)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return p.MarshalBinary()
+	frame, err := p.MarshalBinary()
+	return frame, broadcast, err
 }
 
 // encodeClaim returns a gratuitous ARP request (RFC 5227, section 2.3). A query is sent from
 // the host's own address instead, so that it changes no neighbour's entry for c.Address.
-func encodeClaim(mac net.HardwareAddr, own netip.Addr, c floating.Claim) ([]byte, error) {
+func encodeClaim(mac net.HardwareAddr, own netip.Addr, c floating.Claim) ([]byte, net.HardwareAddr, error) {
 	sender := c.Address
 	if c.Generation == 0 {
 		sender = own
 	}
-	b, err := encodeRequest(mac, sender, c.Address)
+	b, to, err := encodeRequest(mac, sender, c.Address)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return binary.BigEndian.AppendUint64(append(b, claimMagic...), c.Generation), nil
+	return binary.BigEndian.AppendUint64(append(b, claimMagic...), c.Generation), to, nil
 }
 
-// decodeClaim returns the claim in the packet p, which was parsed from b.
-func decodeClaim(p *arp.Packet, b []byte) (c floating.Claim, ok bool) {
-	if len(b) < claimSize || p.Operation != arp.OperationRequest || !bytes.HasPrefix(b[packetSize:], []byte(claimMagic)) {
-		return c, false
+// decode returns the sender's address in an ARP packet, and the claim if it has one.
+func decode(b []byte) (sender netip.Addr, c floating.Claim) {
+	var p arp.Packet
+	if p.UnmarshalBinary(b) != nil || !p.SenderIP.Is4() || len(p.SenderHardwareAddr) != len(broadcast) {
+		return sender, c
 	}
-	return floating.Claim{Address: p.TargetIP, Generation: binary.BigEndian.Uint64(b[packetSize+len(claimMagic):])}, true
+	if len(b) >= claimSize && p.Operation == arp.OperationRequest && bytes.HasPrefix(b[packetSize:], []byte(claimMagic)) {
+		c = floating.Claim{Address: p.TargetIP, Generation: binary.BigEndian.Uint64(b[packetSize+len(claimMagic):])}
+	}
+	return p.SenderIP, c
 }

@@ -21,7 +21,7 @@ func TestAClaimIsAnOrdinaryRequestInAMinimalFrame(t *testing.T) {
 	const minimalPayload = 46
 	for generation, sender := range map[uint64]netip.Addr{0: testOwn, 1 << 40: testAddress} {
 		claim := floating.Claim{Address: testAddress, Generation: generation}
-		frame, err := encodeClaim(testMAC, testOwn, claim)
+		frame, _, err := encodeClaim(testMAC, testOwn, claim)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -32,14 +32,14 @@ func TestAClaimIsAnOrdinaryRequestInAMinimalFrame(t *testing.T) {
 		h, woken := New(testOwn), 0
 		h.Watch(func() { woken++ })
 		for n := range frame {
-			h.receive(frame[:n])
+			h.receive(protocolOf(testOwn), testMAC, frame[:n])
 		}
-		h.receive(append(slices.Clone(frame[:packetSize]), make([]byte, minimalPayload-packetSize)...))
+		h.receive(protocolOf(testOwn), testMAC, append(slices.Clone(frame[:packetSize]), make([]byte, minimalPayload-packetSize)...))
 		if got := h.Claims(); len(got) > 0 {
 			t.Errorf("truncated and plain requests gave the claims %v", got)
 		}
 		for range 2 * maxClaims {
-			h.receive(append(frame, 0, 0, 0, 0))
+			h.receive(protocolOf(testOwn), testMAC, append(frame, 0, 0, 0, 0))
 		}
 		if got := h.Claims(); len(got) != maxClaims || got[0] != claim || woken != 1 {
 			t.Errorf("got %d claims and %d wakeups, want %d of %v and one", len(got), woken, maxClaims, claim)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/troupe-sh/troupe/api/floating"
@@ -35,11 +36,11 @@ func (p *probe) heard(sender netip.Addr, mac net.HardwareAddr) {
 	}
 }
 
-// Probe sends ARP requests to the targets until all have answered, for at most 700 ms.
+// Probe sends ARP requests or neighbor solicitations to the targets until all have answered, for at most 700 ms.
 // Targets outside this host's subnets have the zero result, and those on an interface without
 // carrier have none.
 func (h *Host) Probe(ctx context.Context, targets []netip.Addr) (map[netip.Addr]floating.ProbeResult, error) {
-	all, err := listAttachments()
+	all, err := listAttachments(familiesOf(targets)...)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +50,7 @@ func (h *Host) Probe(ctx context.Context, targets []netip.Addr) (map[netip.Addr]
 		if at, ok := all.containing(target); !ok {
 			results[target] = floating.ProbeResult{}
 		} else if at.hasCarrier() {
-			own := at.own.Addr() == target
+			own := slices.ContainsFunc(all, func(at attachment) bool { return at.own.Addr() == target })
 			if results[target] = (floating.ProbeResult{Subnet: at.own.Masked(), Answered: own}); !own {
 				p.pending[target] = at
 			}
@@ -86,11 +87,10 @@ func (h *Host) repeat(ctx context.Context, p *probe, known map[netip.Addr]net.Ha
 		pending := maps.Clone(p.pending)
 		h.mu.Unlock()
 		for target, at := range pending {
-			to := known[target]
-			if attempt > 0 || to == nil {
-				to = broadcast
+			frame, to, err := protocolOf(target).request(at.HardwareAddr, at.own.Addr(), target)
+			if attempt == 0 && known[target] != nil {
+				to = known[target]
 			}
-			frame, err := encodeRequest(at.HardwareAddr, at.own.Addr(), target)
 			if err == nil {
 				err = h.send(at, to, frame)
 			}

@@ -62,12 +62,17 @@ func (p *Plan) flushAddresses(u *table.Update) (changed bool) {
 				for _, e := range slice.Endpoints { // a tunnel forwards requests even while it is not ready
 					if addr := addressOf(e); addr.IsValid() {
 						is.TrustedPods = append(is.TrustedPods, addr)
+						// The pod can connect over IPv6, even if its Service has only IPv4.
+						if mapped := p.network.Addr(addr); mapped.IsValid() && !p.network.CNI {
+							is.TrustedPods = append(is.TrustedPods, mapped)
+						}
 					}
 				}
 			}
 		}
 	}
 	slices.SortFunc(is.TrustedPods, netip.Addr.Compare)
+	is.TrustedPods = slices.Compact(is.TrustedPods)
 	changed = !slices.Equal(is.Ingress, s.flushed.Ingress) || !slices.Equal(is.TrustedPods, s.flushed.TrustedPods)
 	s.flushed = *is
 	return changed

@@ -143,7 +143,9 @@ func (s gatewaySet) addListeners(listeners []table.Listener) []table.Listener {
 			if l.ScopesAt == nil {
 				l.ScopesAt = map[netip.Addr][]string{}
 			}
-			l.ScopesAt[g.Address] = scopes
+			if l.ScopesAt[g.Address] = scopes; g.Address6.IsValid() {
+				l.ScopesAt[g.Address6] = scopes
+			}
 		}
 	}
 	return listeners

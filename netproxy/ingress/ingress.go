@@ -58,12 +58,21 @@ type (
 		Pod       api.Key // not needed with LocalOnly
 		UID       types.UID
 		Addr      netip.Addr
-		LocalOnly bool // the pod is on another node, which asks each node itself
+		Addr6     netip.Addr // invalid unless the pod has an IPv6 address as well
+		LocalOnly bool       // the pod is on another node, which asks each node itself
 	}
 
 	// Drained answers [Drain]. If Done is false, the requester may ask again.
 	Drained struct{ Done bool }
 )
+
+// Addrs returns the addresses of the pod.
+func (d Drain) Addrs() []netip.Addr {
+	if d.Addr6.IsValid() {
+		return []netip.Addr{d.Addr, d.Addr6}
+	}
+	return []netip.Addr{d.Addr}
+}
 
 // Lookup returns the object with a key, or nil.
 type Lookup func(api.Key) api.Object

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // loopID differs between clusters, so that one cluster's ingress can be a backend of another's.
@@ -21,13 +22,14 @@ func (p *Plan) loopID() string {
 	return fmt.Sprintf("troupe-%x", sum[:8])
 }
 
-// isPodAddress reports whether addr is in a node's pod CIDR, and is not one of the first two
-// addresses, which the node itself uses. It trusts nothing else that an EndpointSlice states.
+// isPodAddress reports whether addr is in a node's pod CIDR, and is neither one of the first two
+// addresses, which the node itself uses, nor one that a CNI plugin has given a host. It trusts nothing
+// else that an EndpointSlice states.
 func (p *Plan) isPodAddress(addr netip.Addr, node string) bool {
-	n, ok := p.lookup(api.Key{Resource: "nodes", Name: node}).(*corev1.Node)
+	n, ok := p.lookup(api.Key{Resource: nodes, Name: node}).(*corev1.Node)
 	if !ok {
 		return false
 	}
-	cidr, err := netip.ParsePrefix(n.Spec.PodCIDR)
-	return err == nil && cidr.Contains(addr) && cidr.Masked().Addr().Next().Less(addr)
+	cidr := clusternet.FamilyOf(addr).PodCIDR(n)
+	return cidr.Contains(addr) && cidr.Masked().Addr().Next().Less(addr) && p.hostAddresses.counts[addr] == 0
 }

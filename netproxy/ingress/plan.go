@@ -35,6 +35,9 @@ type Plan struct {
 	node  string
 	ports portUsers
 
+	network       PodNetwork
+	hostAddresses hostSet
+
 	gateways  gatewaySet
 	addresses addressSet
 
@@ -66,7 +69,8 @@ func NewPlan(node string, lookup Lookup) *Plan {
 	p := &Plan{
 		sourceSet: newSourceSet(), addresses: addressSet{published: map[api.Key][]netip.Addr{}, counts: map[netip.Addr]int{}},
 		node: node, ports: portUsers{pods: map[api.Key]*corev1.Pod{}, services: map[api.Key]*corev1.Service{}},
-		gateways: newGatewaySet(), sliceOwner: map[api.Key]api.Key{}, slices: map[api.Key][]api.Key{},
+		hostAddresses: hostSet{byNode: map[string][]netip.Addr{}, counts: map[netip.Addr]int{}},
+		gateways:      newGatewaySet(), sliceOwner: map[api.Key]api.Key{}, slices: map[api.Key][]api.Key{},
 		hosts: map[string]*hostEntry{}, backends: map[api.Key]map[servicePort]*backendEntry{}, certificates: map[api.Key]int{ingressapi.DefaultCertificate: 1},
 		routed: map[types.UID]int{}, wasEndpoint: map[api.Key]bool{},
 		dirtyHosts: map[string]bool{}, dirtyBackends: map[servicePort]bool{}, dirtySecrets: map[api.Key]bool{},
@@ -93,6 +97,8 @@ func (p *Plan) See(key api.Key, o api.Object) {
 		p.seeSource(key, o)
 	case api.NetworkPolicies:
 		p.seePolicy(key, o)
+	case nodes:
+		p.seeNode(key.Name, o)
 	case namespaces:
 		p.touchGuarded(key.Name)
 	case services:
@@ -285,9 +291,11 @@ func (p *Plan) flushBackend(port servicePort, u *table.Update) {
 // the terminating endpoints that still serve, as kube-proxy does.
 func (p *Plan) endpoints(port servicePort) (ready []table.Endpoint, uids []types.UID) {
 	var terminating []table.Endpoint
+	family := p.familyOf(port.service)
+	source := p.sourceFor(family)
 	for _, key := range p.slices[port.service] {
 		slice, ok := p.lookup(key).(*discoveryv1.EndpointSlice)
-		if !ok || slice.AddressType == discoveryv1.AddressTypeIPv6 {
+		if !ok || !isOfFamily(slice, family) {
 			continue
 		}
 		i := port.indexIn(slice)
@@ -301,7 +309,9 @@ func (p *Plan) endpoints(port servicePort) (ready []table.Endpoint, uids []types
 			}
 			p.noteEndpoint(e)
 			endpoint := table.Endpoint{Address: netip.AddrPortFrom(addr, uint16(*slice.Ports[i].Port)), Terminating: ptr.Deref(e.Conditions.Terminating, false)}
-			endpoint.External = !p.isPodAddress(addr, ptr.Deref(e.NodeName, ""))
+			if endpoint.External = !p.isPodAddress(addr, ptr.Deref(e.NodeName, "")); !endpoint.External {
+				endpoint.Source = source
+			}
 			switch {
 			case endpoint.Terminating && ptr.Deref(e.Conditions.Serving, true):
 				terminating = append(terminating, endpoint)

@@ -99,9 +99,9 @@ func TestEndpoints(t *testing.T) {
 		endpoints, want string
 		routed          bool
 	}{
-		{"10.0.0.1 10.0.0.2! 10.0.0.3- 127.0.0.1 169.254.0.1 example.org", "[{10.0.0.1:8080 false true 0s}]", true},
-		{"10.0.0.1- 10.0.0.2!", "[{10.0.0.1:8080 true true 0s}]", false},
-		{"10.0.0.2", "[{10.0.0.2:8080 false true 0s}]", false},
+		{"10.0.0.1 10.0.0.2! 10.0.0.3- 127.0.0.1 169.254.0.1 example.org", "[{10.0.0.1:8080 false true invalid IP 0s}]", true},
+		{"10.0.0.1- 10.0.0.2!", "[{10.0.0.1:8080 true true invalid IP 0s}]", false},
+		{"10.0.0.2", "[{10.0.0.2:8080 false true invalid IP 0s}]", false},
 	} {
 		w.put(slice("a/web-1", strings.Fields(c.endpoints)...))
 		w.flush()

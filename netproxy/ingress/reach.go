@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // The proxy connects from the node, which NetworkPolicies often admit. Before it calls an
@@ -26,8 +27,9 @@ func policiesKey(namespace string) api.Key {
 
 // destination is a TCP port of a pod, or of an address that is not a pod's.
 type destination struct {
-	pod  *corev1.Pod // may be nil
-	port int32
+	pod    *corev1.Pod // may be nil
+	port   int32
+	family clusternet.Family
 }
 
 // isGuarded reports whether policies may keep a backend's client from its endpoints.
@@ -37,7 +39,7 @@ func (c cluster) isGuarded(port servicePort) bool {
 
 // reaches reports whether a pod of a namespace could connect to an endpoint.
 func (c cluster) reaches(namespace string, e discoveryv1.Endpoint, port int32) bool {
-	to := destination{port: port}
+	to := destination{port: port, family: clusternet.FamilyOf(addressOf(e))}
 	if ref := e.TargetRef; ref != nil {
 		to.pod, _ = c.lookup(api.Key{Resource: pods, Namespace: ref.Namespace, Name: ref.Name}).(*corev1.Pod)
 		if len(c.policies(ref.Namespace)) > 0 && (to.pod == nil || !c.admits(to, namespace)) {
@@ -79,7 +81,7 @@ func (c cluster) permitsEgress(namespace string, to destination, isPeer func(net
 // admits reports whether the policies of the destination's pod admit another namespace.
 func (c cluster) admits(to destination, namespace string) bool {
 	isPeer := func(peer networkingv1.NetworkPolicyPeer) bool {
-		return c.selectsNamespace(peer, namespace) || peer.IPBlock != nil && peer.IPBlock.CIDR == "0.0.0.0/0" && len(peer.IPBlock.Except) == 0
+		return c.selectsNamespace(peer, namespace) || peer.IPBlock != nil && peer.IPBlock.CIDR == clusternet.Select(to.family, "0.0.0.0/0", "::/0") && len(peer.IPBlock.Except) == 0
 	}
 	isolated, isPeer := false, limitPeers(isPeer)
 	for _, policy := range c.policies(to.pod.Namespace) {

@@ -56,8 +56,12 @@ func StartDNS(t *testing.T, n Network) *DNS {
 	return d
 }
 
-// SetAddress replaces the A record of host.
+// SetAddress replaces the A or AAAA record of host.
 func (d *DNS) SetAddress(host string, addr netip.Addr) {
+	if addr.Is6() {
+		d.replace(&dns.AAAA{Hdr: dns.RR_Header{Name: host + ".", Rrtype: dns.TypeAAAA, Class: dns.ClassINET}, AAAA: addr.AsSlice()})
+		return
+	}
 	d.replace(&dns.A{Hdr: dns.RR_Header{Name: host + ".", Rrtype: dns.TypeA, Class: dns.ClassINET}, A: addr.AsSlice()})
 }
 

@@ -1,6 +1,6 @@
 // Package addresses allocates floating addresses from the cluster's pool to the API, the ingress
-// and LoadBalancer Services, and selects the node that holds each. It probes the holders by ARP,
-// which their kernels answer, so a host failure moves an address and an agent restart does not.
+// and LoadBalancer Services, and selects the node that holds each. It probes the holders by ARP or
+// NDP, which their kernels answer, so a host failure moves an address and an agent restart does not.
 // It writes only when an allocation or a holder changes. The Decider runs in the shell of
 // package reconcile.
 package addresses
@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -62,7 +63,7 @@ type Config struct {
 // New returns the constructor of the controller's decider.
 func New(c Config) func(mailbox.Work) reconcile.Decider {
 	return func(work mailbox.Work) reconcile.Decider {
-		return &controller{config: c, work: work, state: newState(c.Node, work.Now()), moved: map[floating.Owner]bool{}}
+		return &controller{config: c, work: work, state: newState(c.Node, work.Now()), moved: map[slot]bool{}}
 	}
 }
 
@@ -71,11 +72,11 @@ type controller struct {
 	work   mailbox.Work
 	state  state
 
-	configured bool                    // a server has the setting, or a table exists
-	stale      bool                    // something has changed since the last plan
-	replanAt   time.Time               // zero: only after a change
-	warnings   []warning               // that hold now
-	moved      map[floating.Owner]bool // have a new grant, but no event yet
+	configured bool          // a server has the setting, or a table exists
+	stale      bool          // something has changed since the last plan
+	replanAt   time.Time     // zero: only after a change
+	warnings   []warning     // that hold now
+	moved      map[slot]bool // have a new grant, but no event yet
 
 	next      round
 	probing   *reconcile.Task // nil between rounds
@@ -138,7 +139,7 @@ func (c *controller) probe(r round) *reconcile.Task {
 		},
 		Done: func(result any, err error) {
 			if err != nil && !c.probeFail {
-				c.config.Log.Warn("cannot send ARP probes: floating addresses are not allocated, and fail over slowly", "error", err)
+				c.config.Log.Warn("cannot send ARP or NDP probes: floating addresses are not allocated, and fail over slowly", "error", err)
 			}
 			o := result.(outcome)
 			c.probing, c.probeFail = nil, err != nil
@@ -168,9 +169,9 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 	var warnings []warning
 	if in.pool, warnings = c.pool(stored, settings); !in.pool.Empty() {
 		if !c.config.NoLoadBalancer {
-			in.services = serviceRequests(replica)
+			in.services = serviceRequests(replica, in.pool)
 		}
-		in.services = append(in.services, gatewayRequests(replica, nodes)...)
+		in.services = append(in.services, gatewayRequests(replica, nodes, in.pool)...)
 		for _, svc := range reconcile.Objects[*corev1.Service](replica.List("services", "")) {
 			in.external = append(in.external, externalIPs(svc)...)
 		}
@@ -208,8 +209,13 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 func (c *controller) pool(stored floating.Table, settings []setting) (floating.Pool, []warning) {
 	pool := choosePool(stored.Pool, stored.Active(), settings)
 	cause := "another server sets a different one; set the same --address-pool on all servers, or on only one"
-	if ranges := c.config.Ranges; pool.Overlaps(ranges.Pods) || pool.Overlaps(ranges.Services) {
-		pool, cause = stored.Pool, fmt.Sprintf("it overlaps the pod range %s or the service range %s; use addresses of the nodes' subnet", ranges.Pods, ranges.Services)
+	for _, f := range []clusternet.Family{clusternet.IPv4, clusternet.IPv6} {
+		switch ranges := c.config.Ranges.Of(f); {
+		case f == clusternet.IPv6 && pool.Has(f) && !ranges.Pods.IsValid():
+			pool, cause = stored.Pool, "it has IPv6 addresses, but the cluster is not dual-stack; remove them, or add IPv6 ranges to --pod-cidr and --service-cidr"
+		case pool.Overlaps(ranges.Pods) || pool.Overlaps(ranges.Services):
+			pool, cause = stored.Pool, fmt.Sprintf("it overlaps the pod range %s or the service range %s; use addresses of the nodes' subnet", ranges.Pods, ranges.Services)
+		}
 	}
 	var warnings []warning
 	for _, s := range settings {
@@ -245,7 +251,7 @@ func (c *controller) annotate(nodes []*corev1.Node, grants map[string][]floating
 		before := floating.GrantsOf(was)
 		for _, g := range grants[was.Name] {
 			if !slices.ContainsFunc(before, func(b floating.Grant) bool { return b.Address == g.Address && b.Generation == g.Generation }) {
-				c.moved[g.Owner] = true
+				c.moved[slot{g.Owner, clusternet.FamilyOf(g.Address)}] = true
 			}
 		}
 		is := was.DeepCopy()
@@ -261,7 +267,7 @@ func (c *controller) annotate(nodes []*corev1.Node, grants map[string][]floating
 func (c *controller) reportMoves(t floating.Table, now time.Time) (changes []command.Change) {
 	lookup := reconcile.Lookup(c.config.Hub)
 	for _, a := range t.Allocations {
-		if !c.moved[a.Owner] || a.Node == "" {
+		if !c.moved[slot{a.Owner, clusternet.FamilyOf(a.Address)}] || a.Node == "" {
 			continue
 		}
 		key, isService := a.Owner.Service()

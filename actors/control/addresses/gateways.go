@@ -16,7 +16,7 @@ import (
 
 // gatewayRequests returns the requests of the accepted Gateways, oldest first. A Gateway's
 // endpoints are the nodes that serve one of its ports, and are ready if they serve all.
-func gatewayRequests(replica *journal.State, nodes []*corev1.Node) (all []request) {
+func gatewayRequests(replica *journal.State, nodes []*corev1.Node, pool floating.Pool) (all []request) {
 	if !replica.Any(gatewayapi.Gateways) {
 		return nil
 	}
@@ -25,14 +25,14 @@ func gatewayRequests(replica *journal.State, nodes []*corev1.Node) (all []reques
 		if !ok {
 			continue
 		}
-		r, ports := request{Request: floating.GatewayRequest(summary.Gateway(), summary.Requested), endpoints: map[string]bool{}}, summary.Ports()
+		endpoints, ports := map[string]bool{}, summary.Ports()
 		for _, n := range nodes {
 			open := slices.DeleteFunc(ingressapi.NodeStatusOf(n).Ports, func(port uint16) bool { return !slices.Contains(ports, port) })
 			if len(open) > 0 {
-				r.endpoints[n.Name] = len(open) == len(ports)
+				endpoints[n.Name] = len(open) == len(ports)
 			}
 		}
-		all = append(all, r)
+		all = append(all, withEndpoints(pool.GatewayRequests(summary.Gateway(), summary.Requested), endpoints)...)
 	}
 	return all
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -39,12 +40,14 @@ func nodeOf(n *corev1.Node) node {
 		refusal: floating.Refusal(n.Labels[floating.RefusalLabel]), ingress: len(ingressapi.NodeStatusOf(n).ForIngresses().Ports),
 		ready: liveness.InService(n), witness: witness.Is(n), silence: liveness.OwnSilence(n),
 	}
+	dualStack := clusternet.OfNode(n).IPv6
 	for _, a := range mesh.HostAddresses(n) {
-		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is4() {
+		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && (ip.Is4() || dualStack) {
 			out.addresses = append(out.addresses, ip)
 		}
 	}
 	out.addresses = append(out.addresses, api.ReservedOf(n).Addresses...)
+	slices.SortStableFunc(out.addresses, func(a, b netip.Addr) int { return a.BitLen() - b.BitLen() })
 	return out
 }
 
@@ -87,17 +90,16 @@ func externalIPs(svc *corev1.Service) (all []netip.Addr) {
 }
 
 // serviceRequests returns the requests of the LoadBalancer Services, oldest first.
-func serviceRequests(replica *journal.State) (all []request) {
+func serviceRequests(replica *journal.State, pool floating.Pool) (all []request) {
 	services := slices.DeleteFunc(reconcile.Objects[*corev1.Service](replica.List("services", "")), func(svc *corev1.Service) bool {
-		_, ok := floating.RequestOf(svc)
-		return !ok
+		return !api.WantsBuiltInBalancer(svc)
 	})
 	for _, svc := range oldestFirst(services) {
-		var r request
-		if r.Request, _ = floating.RequestOf(svc); isLocal(svc) {
-			r.endpoints = servingNodes(replica, svc)
+		var endpoints map[string]bool
+		if isLocal(svc) {
+			endpoints = servingNodes(replica, svc)
 		}
-		all = append(all, r)
+		all = append(all, withEndpoints(pool.Serves(floating.RequestsOf(svc)), endpoints)...)
 	}
 	return all
 }
@@ -144,9 +146,8 @@ func concerns(hub *journal.Hub, c journal.Changed, configured bool) bool {
 	case "services":
 		a, _ := was.(*corev1.Service)
 		b, _ := is.(*corev1.Service)
-		before, _ := floating.RequestOf(a)
-		after, requests := floating.RequestOf(b)
-		return !reflect.DeepEqual(before, after) || requests && isLocal(a) != isLocal(b) || !slices.Equal(externalIPs(a), externalIPs(b))
+		before, after := floating.RequestsOf(a), floating.RequestsOf(b)
+		return !reflect.DeepEqual(before, after) || len(after) > 0 && isLocal(a) != isLocal(b) || !slices.Equal(externalIPs(a), externalIPs(b))
 	}
 	return slices.ContainsFunc([]api.Object{was, is}, func(slice api.Object) bool {
 		if slice == nil {

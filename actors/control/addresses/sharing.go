@@ -1,6 +1,7 @@
 package addresses
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -10,11 +11,14 @@ import (
 // share adds r to the owners of the lowest address that it can share, and reports whether there is
 // one. If that address is still being probed, r waits with its other owners.
 func share(t *floating.Table, r floating.Request, owners map[netip.Addr][]floating.Request) bool {
-	for address := range t.Pool.All() {
-		if owners[address] == nil || !r.CanJoin(owners[address]) || !r.Accepts(address) {
+	if !r.Shares() {
+		return false
+	}
+	for _, address := range slices.SortedFunc(maps.Keys(owners), netip.Addr.Compare) {
+		if !r.CanJoin(owners[address]) || !r.Accepts(address) {
 			continue
 		}
-		if a := t.Of(owners[address][0].Owner); a.Address.IsValid() {
+		if a := t.For(owners[address][0]); a.Address.IsValid() {
 			a.Owner = r.Owner
 			t.Allocations = append(t.Allocations, a)
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/floating"
 )
 
@@ -53,6 +54,20 @@ func (n node) addressIn(subnet netip.Prefix) netip.Addr {
 		}
 	}
 	return netip.Addr{}
+}
+
+// addressFor returns the address with which the node would be attached to an allocation's subnet.
+func (n node) addressFor(a floating.Allocation) netip.Addr {
+	if !a.Subnet.IsValid() && a.Address.Is6() {
+		return n.addressIn(netip.PrefixFrom(netip.IPv6Unspecified(), 0))
+	}
+	return n.addressIn(a.Subnet)
+}
+
+// slot identifies an allocation: an owner has at most one in each family.
+type slot struct {
+	owner  floating.Owner
+	family clusternet.Family
 }
 
 // request is a [floating.Request] with its constraint on the holder.
@@ -160,15 +175,8 @@ func (s *state) plan(c cluster, now time.Time) (floating.Table, round) {
 	for _, r := range requests {
 		byOwner[r.Owner] = r
 	}
-	for i := range t.Allocations {
-		a := &t.Allocations[i]
-		if i > 0 && t.Allocations[i-1].Address == a.Address { // its owners have the same possible holders
-			a.Node, a.Generation = t.Allocations[i-1].Node, t.Allocations[i-1].Generation
-		} else if holder := s.holder(*a, byOwner[a.Owner], c.nodes, load); holder != a.Node {
-			load[a.Node]--
-			load[holder]++
-			a.Node, a.Generation = holder, max(c.sequence, a.Generation)+1
-		}
+	for _, g := range groupsOf(t.Allocations) { // the owners in a group have the same possible holders
+		g.move(s.holder(*g[0], byOwner[g[0].Owner], c.nodes, load, g[1:]...), c, load)
 	}
 	r := s.watch(t, c.nodes)
 	r.vacant = vacant
@@ -179,9 +187,9 @@ func (s *state) plan(c cluster, now time.Time) (floating.Table, round) {
 // address first. The ingress requests an address once a node serves it, and then keeps it.
 func requestsOf(c cluster) []request {
 	var specific []request
-	rest := []request{{Request: floating.Request{Owner: floating.API}}}
+	rest := withEndpoints(c.pool.Serves(floating.API.Requests()), nil)
 	if c.table.AddressOf(floating.Ingress).IsValid() || !c.noIngresses && slices.ContainsFunc(c.nodes, func(n node) bool { return n.ingress > 0 }) {
-		rest = append(rest, request{Request: floating.Request{Owner: floating.Ingress}})
+		rest = append(rest, withEndpoints(c.pool.Serves(floating.Ingress.Requests()), nil)...)
 	}
 	for _, r := range c.services {
 		if r.Address != "" {
@@ -191,6 +199,29 @@ func requestsOf(c cluster) []request {
 		}
 	}
 	return append(specific, rest...)
+}
+
+func withEndpoints(requests []floating.Request, endpoints map[string]bool) (all []request) {
+	for _, r := range requests {
+		all = append(all, request{r, endpoints})
+	}
+	return all
+}
+
+// candidates returns the addresses that pending requests can get: those that the pool allocates by
+// itself, and the requested ones, which can lie beyond them.
+func candidates(pool floating.Pool, pending []request) []netip.Addr {
+	if len(pending) == 0 {
+		return nil
+	}
+	all := slices.Collect(pool.All())
+	for _, r := range pending {
+		if a, err := netip.ParseAddr(r.Address); err == nil && pool.Contains(a) {
+			all = append(all, a)
+		}
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	return slices.Compact(all)
 }
 
 // allocate keeps the valid allocations and adds new ones. An address is allocated only after
@@ -211,19 +242,19 @@ func (s *state) allocate(c cluster, requests []request, now time.Time) (t floati
 			reserved[a] = true
 		}
 	}
-	stored := make(map[floating.Owner]floating.Allocation, len(c.table.Allocations))
+	stored := make(map[slot]floating.Allocation, len(c.table.Allocations))
 	for _, a := range c.table.Allocations {
-		stored[a.Owner] = a
+		stored[slot{a.Owner, clusternet.FamilyOf(a.Address)}] = a
 	}
 	before := map[netip.Addr][]floating.Request{}
 	for _, r := range requests {
-		if a, ok := stored[r.Owner]; ok {
+		if a, ok := stored[slot{r.Owner, r.Family}]; ok {
 			before[a.Address] = append(before[a.Address], r.Request)
 		}
 	}
 	var pending []request
 	for _, r := range requests {
-		if a, ok := stored[r.Owner]; ok && keeps(r.Request, a.Address, c.pool, before) && r.CanJoin(owners[a.Address]) {
+		if a, ok := stored[slot{r.Owner, r.Family}]; ok && keeps(r.Request, a.Address, c.pool, before) && r.CanJoin(owners[a.Address]) {
 			t.Allocations, owners[a.Address] = append(t.Allocations, a), append(owners[a.Address], r.Request)
 		} else {
 			pending = append(pending, r)
@@ -234,7 +265,7 @@ func (s *state) allocate(c cluster, requests []request, now time.Time) (t floati
 			s.vacancies[a.Address] = vacancy{subnet: a.Subnet, expires: now.Add(vacancyTTL)}
 		}
 	}
-	free := slices.DeleteFunc(slices.Collect(c.pool.All()), func(a netip.Addr) bool { return owners[a] != nil })
+	free := slices.DeleteFunc(candidates(c.pool, pending), func(a netip.Addr) bool { return owners[a] != nil })
 	for _, r := range pending {
 		if share(&t, r.Request, owners) {
 			continue
@@ -294,21 +325,21 @@ type rank int
 
 const (
 	cordoned   rank = 1 << iota
-	degraded        // it has only terminating endpoints, or serves only one of the ingress's ports
+	degraded        // it has only terminating endpoints, or serves only one of the ingress's ports or of the owner's addresses
 	failing         // it reports that it cannot announce
 	unfit           // it cannot serve now: it gets no address, but keeps one that no other node can take
 	ineligible      // it must not hold the address
 )
 
-func (s *state) rank(n node, a floating.Allocation, r request) (k rank) {
-	at, isAPI := n.addressIn(a.Subnet), a.Owner == floating.API
+func (s *state) rank(n node, a floating.Allocation, r request, others []*floating.Allocation) (k rank) {
+	at, isAPI := n.addressFor(a), a.Owner == floating.API
 	ready, serves := r.endpoints[n.name]
 	switch {
 	case !at.IsValid() || n.witness || n.refusal == floating.Stopping,
 		isAPI && (n.journalID == "" || n.refusal == floating.Restarting),
 		!isAPI && n.excluded:
 		return ineligible
-	case !n.ready || s.silent[at],
+	case !n.ready || s.silent[at] || at.Is6() && s.silent[n.addresses[0]],
 		isAPI && s.lagging[n.journalID],
 		a.Owner == floating.Ingress && n.ingress == 0,
 		r.endpoints != nil && !serves:
@@ -320,23 +351,28 @@ func (s *state) rank(n node, a floating.Allocation, r request) (k rank) {
 	if r.endpoints != nil && !ready || a.Owner == floating.Ingress && n.ingress == 1 {
 		k |= degraded
 	}
+	for _, other := range others { // a missing second family must not take the first out of service
+		if at := n.addressFor(*other); !at.IsValid() || s.silent[at] {
+			k |= degraded
+		}
+	}
 	if n.refusal == floating.Failing {
 		k |= failing
 	}
 	return k
 }
 
-// holder selects the node for an address. A move breaks connections, so the current holder
-// stays unless another node has a better rank. Among equals, the fewest addresses win.
-func (s *state) holder(a floating.Allocation, r request, nodes []node, load map[string]int) string {
+// holder selects the node for an address and the others of its group. A move breaks connections, so the
+// current holder stays unless another node has a better rank. Among equals, the fewest addresses win.
+func (s *state) holder(a floating.Allocation, r request, nodes []node, load map[string]int, others ...*floating.Allocation) string {
 	current, best, bestRank := ineligible, "", unfit
 	if n, ok := findNode(nodes, a.Node); ok {
-		if current = s.rank(n, a, r); current == 0 {
+		if current = s.rank(n, a, r, others); current == 0 {
 			return a.Node
 		}
 	}
 	for _, n := range nodes {
-		if k := s.rank(n, a, r); k < unfit && cmp.Or(cmp.Compare(k, bestRank), cmp.Compare(load[n.name], load[best])) < 0 {
+		if k := s.rank(n, a, r, others); k < unfit && cmp.Or(cmp.Compare(k, bestRank), cmp.Compare(load[n.name], load[best])) < 0 {
 			best, bestRank = n.name, k
 		}
 	}
@@ -362,7 +398,9 @@ func (s *state) watch(t floating.Table, nodes []node) (r round) {
 	witnessed := map[netip.Prefix]bool{}
 	for _, a := range t.Allocations {
 		if n, ok := findNode(nodes, a.Node); ok && n.name != s.self && n.ready {
-			r.nodes = append(r.nodes, n.addressIn(a.Subnet))
+			if r.nodes = append(r.nodes, n.addressFor(a)); a.Address.Is6() { // the internal subnet needs no witness
+				r.nodes = append(r.nodes, n.addressIn(netip.Prefix{}))
+			}
 			r.servers = r.servers || a.Owner == floating.API
 			if a.Subnet.IsValid() && !a.Subnet.Contains(r.leader) && !witnessed[a.Subnet] {
 				r.nodes, witnessed[a.Subnet] = append(r.nodes, s.witnesses(a.Subnet, nodes)...), true

@@ -89,16 +89,19 @@ func (c *consumer) summary(state *journal.State) (gatewayapi.Summary, bool) {
 	config, ok := state.Get(gatewayapi.ConfigKey(c.key))
 	if config != c.config {
 		s, _ := gatewayapi.SummaryOf(reconcile.Object(config))
-		c.config, c.translated = config, gatewayapi.Summary{Address: s.Address, TLSHostnames: s.TLSHostnames}
+		c.config, c.translated = config, gatewayapi.Summary{Address: s.Address, Address6: s.Address6, TLSHostnames: s.TLSHostnames}
 	}
 	return c.translated, ok
 }
 
-// addresses returns those in an Ingress's status, or a Gateway's floating address.
+// addresses returns those in an Ingress's status, or a Gateway's floating addresses.
 func (c *consumer) addresses(state *journal.State) (all []netip.Addr) {
 	if c.ingress == nil {
-		if s, _ := c.summary(state); s.Address.IsValid() {
-			all = append(all, s.Address)
+		s, _ := c.summary(state)
+		for _, addr := range []netip.Addr{s.Address, s.Address6} {
+			if addr.IsValid() {
+				all = append(all, addr)
+			}
 		}
 		return all
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -146,15 +147,21 @@ func list[Spec any](v, previous *view, replica *journal.State, resources ...stri
 }
 
 func allocations(table floating.Table) func(api.Key, string) gateway.Allocation {
-	if !table.Active() {
+	if !table.Pool.Has(clusternet.IPv4) {
 		return nil
 	}
-	return func(key api.Key, requested string) gateway.Allocation {
-		request := floating.GatewayRequest(key, requested)
-		if a := table.Of(request.Owner); a.Address.IsValid() && request.Accepts(a.Address) {
-			return gateway.Allocation{Address: a.Address, Node: a.Node}
+	return func(key api.Key, requested string) (out gateway.Allocation) {
+		for _, r := range table.Pool.GatewayRequests(key, requested) {
+			switch a := table.For(r); {
+			case !r.Accepts(a.Address) && (r.Family == clusternet.IPv4 || r.Address != ""):
+				return gateway.Allocation{Problem: table.Problem(r).Message}
+			case r.Family == clusternet.IPv4:
+				out.Address, out.Node = a.Address, a.Node
+			default:
+				out.Address6 = a.Address
+			}
 		}
-		return gateway.Allocation{Problem: table.Problem(request).Message}
+		return out
 	}
 }
 

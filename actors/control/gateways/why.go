@@ -75,6 +75,8 @@ func (v *view) explainGateway(g *gatewayapi.Gateway) *messages.Reason {
 		return why.Done("belongs to the controller of the GatewayClass %s", g.Spec.GatewayClassName)
 	case len(status.Addresses) == 1:
 		return why.Done("is served at %s", status.Addresses[0].Value)
+	case len(status.Addresses) == 2 && v.result.Configs[g.Key].Summary.Address6.IsValid():
+		return why.Done("is served at %s and %s", status.Addresses[0].Value, status.Addresses[1].Value)
 	}
 	return why.Done("is served at the nodes' addresses")
 }

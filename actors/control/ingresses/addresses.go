@@ -10,8 +10,11 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
+	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -26,6 +29,7 @@ type nodeSummary struct {
 	known     map[string]bool
 	conflicts bool
 	problems  []ingress.Problem
+	anonymous []string // the serving nodes whose proxy has no address in the pod network
 }
 
 // addresses returns the addresses that an Ingress's status lists.
@@ -53,7 +57,9 @@ func summarize(hub *journal.Hub) nodeSummary {
 			continue
 		}
 		if len(status.Ports) > 0 {
-			sum.serving++
+			if sum.serving++; clusternet.OfNode(n).CNI && !clusternet.OfNode(n).NoNetworkPolicies && !ingressnet.ProxyAddress(n).IsValid() {
+				sum.anonymous = append(sum.anonymous, n.Name)
+			}
 			sum.addresses = append(sum.addresses, ingressapi.PublicAddresses(n)...)
 		}
 		for port, holder := range status.Conflicts {
@@ -66,7 +72,7 @@ func summarize(hub *journal.Hub) nodeSummary {
 			failures[status.Error] = append(failures[status.Error], n.Name)
 		}
 	}
-	slices.Sort(sum.addresses)
+	slices.SortFunc(sum.addresses, ingressapi.CompareAddresses)
 	sum.addresses = slices.Compact(sum.addresses)
 	for _, conflict := range firstKeys(holders) {
 		sum.problems = append(sum.problems, ingress.Problem{Reason: "PortTaken", Blocks: true, Message: phrase.Format(
@@ -78,6 +84,16 @@ func summarize(hub *journal.Hub) nodeSummary {
 	}
 	sum.useFloatingAddress(floating.Read(hub))
 	return sum
+}
+
+// policyProblems warns a namespace with NetworkPolicies about the proxies that no selector matches.
+// A proxy always reaches the pods on its own node.
+func (sum nodeSummary) policyProblems(replica *journal.State, namespace string) []ingress.Problem {
+	if len(sum.anonymous) == 0 || sum.enabled < 2 || len(replica.List(api.NetworkPolicies, namespace)) == 0 {
+		return nil
+	}
+	return []ingress.Problem{{Reason: "ProxyNotSelectable", Message: phrase.Format(
+		"NetworkPolicies cannot select the proxy on %s by its labels, because the CNI plugin has not given the host the first address of its pod CIDR: admit the host's addresses with an ipBlock", nodeList(sum.anonymous))}}
 }
 
 func firstKeys(m map[string][]string) []string {

@@ -1,41 +1,53 @@
 package ingresses
 
 import (
+	"slices"
+
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
-// useFloatingAddress replaces the nodes' addresses with the ingress's floating address, if the
-// cluster has a pool. The nodes' addresses remain if the pool is exhausted.
+// useFloatingAddress replaces the nodes' addresses with the ingress's floating addresses, if the
+// cluster has a pool with IPv4 addresses. The nodes' addresses remain if those are exhausted.
 func (sum *nodeSummary) useFloatingAddress(t floating.Table) {
-	if !t.Active() {
+	if !t.Pool.Has(clusternet.IPv4) {
 		return
 	}
-	switch address, problem := floatingAddress(t); {
-	case problem.Reason != "":
-		sum.problems = append(sum.problems, ingress.Problem{Reason: problem.Reason, Message: phrase.Format("it uses the nodes' addresses, because there is %s", problem.Message)})
-	case address == "": // it is about to be allocated
-		sum.addresses = nil
-	default:
-		sum.addresses, sum.known[address] = []string{address}, true
+	addresses, problem := floatingAddresses(t)
+	if problem.Reason != "" {
+		text := phrase.Format("it has no IPv6 address, because there is %s", problem.Message)
+		if len(addresses) == 0 {
+			text, addresses = phrase.Format("it uses the nodes' addresses, because there is %s", problem.Message), sum.addresses
+		}
+		sum.problems = append(sum.problems, ingress.Problem{Reason: problem.Reason, Message: text})
+	}
+	sum.addresses = addresses // none while the first is about to be allocated
+	for _, address := range addresses {
+		sum.known[address] = true
 	}
 }
 
-func floatingAddress(t floating.Table) (address string, problem floating.Problem) {
-	if a := t.AddressOf(floating.Ingress); a.IsValid() {
-		return a.String(), problem
+// floatingAddresses returns the ingress's addresses up to the first family in which it has none.
+func floatingAddresses(t floating.Table) (addresses []string, problem floating.Problem) {
+	for _, r := range t.Pool.Serves(floating.Ingress.Requests()) {
+		a := t.For(r).Address
+		if !a.IsValid() {
+			return addresses, t.Problem(r)
+		}
+		addresses = append(addresses, a.String())
 	}
-	return "", t.Problem(floating.Request{Owner: floating.Ingress})
+	return addresses, problem
 }
 
 // floatingAddressChanged reports whether a change of the address table concerns the Ingresses.
 func floatingAddressChanged(change journal.Changed) bool {
 	was, _ := floating.Decode(reconcile.Object(change.Old))
 	is, _ := floating.Decode(reconcile.Object(change.New))
-	before, problemBefore := floatingAddress(was)
-	after, problemAfter := floatingAddress(is)
-	return before != after || problemBefore != problemAfter
+	before, problemBefore := floatingAddresses(was)
+	after, problemAfter := floatingAddresses(is)
+	return was.Pool.Has(clusternet.IPv4) != is.Pool.Has(clusternet.IPv4) || !slices.Equal(before, after) || problemBefore != problemAfter
 }

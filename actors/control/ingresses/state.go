@@ -75,7 +75,7 @@ func (s *state) assess() (a assessment, ok bool) {
 	})
 	if a.served {
 		a.nodes = summarize(s.hub)
-		a.problems = append(a.problems, a.nodes.problems...)
+		a.problems = slices.Concat(a.problems, a.nodes.problems, a.nodes.policyProblems(s.hub.Snapshot(), s.key.Namespace))
 	}
 	return a, true
 }

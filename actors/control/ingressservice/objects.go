@@ -1,6 +1,8 @@
 package ingressservice
 
 import (
+	"cmp"
+
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
@@ -21,7 +24,7 @@ import (
 const maxEndpoints = 1000
 
 // service returns was, which may be nil, with the fields that the cluster owns.
-func service(was *corev1.Service, claim ingressnet.Claim) *corev1.Service {
+func service(was *corev1.Service, claim ingressnet.Claim, dualStack bool) *corev1.Service {
 	svc := was.DeepCopy()
 	if svc == nil {
 		svc = &corev1.Service{
@@ -39,6 +42,14 @@ func service(was *corev1.Service, claim ingressnet.Claim) *corev1.Service {
 		SessionAffinity: corev1.ServiceAffinityNone, InternalTrafficPolicy: new(corev1.ServiceInternalTrafficPolicyCluster),
 		TrafficDistribution: new(corev1.ServiceTrafficDistributionPreferSameNode),
 	}
+	// After an election, the leader can be a server that has not been restarted with the IPv6 ranges yet.
+	if hasIPv6 := len(svc.Spec.ClusterIPs) > 1; dualStack || hasIPv6 {
+		svc.Spec.IPFamilies, svc.Spec.IPFamilyPolicy = append(svc.Spec.IPFamilies, corev1.IPv6Protocol), new(corev1.IPFamilyPolicyPreferDualStack)
+		if !hasIPv6 {
+			svc.Spec.ClusterIP = cmp.Or(svc.Spec.ClusterIP, api.AnyClusterIP)
+			svc.Spec.ClusterIPs = []string{svc.Spec.ClusterIP, api.AnyClusterIP6}
+		}
+	}
 	for _, port := range claim.Ports {
 		svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{
 			Name: ingressnet.PortName(port), Protocol: corev1.ProtocolTCP, Port: int32(port), TargetPort: intstr.FromInt32(int32(port)),
@@ -49,44 +60,56 @@ func service(was *corev1.Service, claim ingressnet.Claim) *corev1.Service {
 
 // servedPorts returns the ports for which a node is an endpoint.
 func servedPorts(n *corev1.Node) []uint16 {
-	if !liveness.InService(n) || !ingressnet.ProxyAddress(n).IsValid() {
+	if !liveness.InService(n) {
 		return nil
 	}
 	return ingressapi.NodeStatusOf(n).Ports
 }
 
-// sliceChanges maintains one EndpointSlice per port, because a node may serve only some of the ports.
-func sliceChanges(replica *journal.State, svc *corev1.Service, nodes []*corev1.Node) (changes []command.Change) {
+// endpointsOf returns the nodes' proxies of one family, by port.
+func endpointsOf(f clusternet.Family, nodes []*corev1.Node) map[uint16][]discoveryv1.Endpoint {
 	endpoints := map[uint16][]discoveryv1.Endpoint{}
 	for _, n := range nodes {
+		address := ingressnet.EndpointOf(f, n)
+		if !address.IsValid() {
+			continue
+		}
 		for _, port := range servedPorts(n) {
 			endpoints[port] = append(endpoints[port], discoveryv1.Endpoint{
-				Addresses: []string{ingressnet.ProxyAddress(n).String()}, NodeName: new(n.Name),
+				Addresses: []string{address.String()}, NodeName: new(n.Name),
 				Conditions: discoveryv1.EndpointConditions{Ready: new(true)},
 				Hints:      &discoveryv1.EndpointHints{ForNodes: []discoveryv1.ForNode{{Name: n.Name}}},
 			})
 		}
 	}
+	return endpoints
+}
+
+// sliceChanges maintains one EndpointSlice per port and family, because a node may serve only some of the ports.
+func sliceChanges(replica *journal.State, svc *corev1.Service, nodes []*corev1.Node) (changes []command.Change) {
 	wanted := map[api.Key]bool{}
-	for _, port := range svc.Spec.Ports {
-		key := api.Key{Resource: endpointSlices, Namespace: svc.Namespace, Name: svc.Name + "-" + port.Name}
-		wanted[key] = true
-		was, exists := reconcile.Lookup(replica)(key).(*discoveryv1.EndpointSlice)
-		is := was.DeepCopy()
-		if !exists {
-			is = &discoveryv1.EndpointSlice{
-				TypeMeta:   metav1.TypeMeta{APIVersion: "discovery.k8s.io/v1", Kind: "EndpointSlice"},
-				ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, AddressType: discoveryv1.AddressTypeIPv4,
+	for _, f := range clusternet.ServiceFamilies(svc) {
+		endpoints := endpointsOf(f, nodes)
+		for _, port := range svc.Spec.Ports {
+			key := api.Key{Resource: endpointSlices, Namespace: svc.Namespace, Name: svc.Name + "-" + port.Name + clusternet.Select(f, "", "-ipv6")}
+			wanted[key] = true
+			was, exists := reconcile.Lookup(replica)(key).(*discoveryv1.EndpointSlice)
+			is := was.DeepCopy()
+			if !exists {
+				is = &discoveryv1.EndpointSlice{
+					TypeMeta:   metav1.TypeMeta{APIVersion: "discovery.k8s.io/v1", Kind: "EndpointSlice"},
+					ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, AddressType: f.AddressType(),
+				}
 			}
-		}
-		is.Labels = labels.Merge(is.Labels, labels.Set{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: svc.Name})
-		is.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(svc, corev1.SchemeGroupVersion.WithKind("Service"))}
-		is.Ports = []discoveryv1.EndpointPort{{Name: &port.Name, Protocol: &port.Protocol, Port: &port.Port}}
-		all := endpoints[uint16(port.Port)]
-		if is.Endpoints = all[:min(len(all), maxEndpoints)]; !exists {
-			changes = append(changes, command.Change{Op: command.Create, Key: key, Object: is})
-		} else if !equality.Semantic.DeepEqual(was, is) {
-			changes = append(changes, command.Replace(was, is))
+			is.Labels = labels.Merge(is.Labels, labels.Set{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: svc.Name})
+			is.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(svc, corev1.SchemeGroupVersion.WithKind("Service"))}
+			is.Ports = []discoveryv1.EndpointPort{{Name: &port.Name, Protocol: &port.Protocol, Port: &port.Port}}
+			all := endpoints[uint16(port.Port)]
+			if is.Endpoints = all[:min(len(all), maxEndpoints)]; !exists {
+				changes = append(changes, command.Change{Op: command.Create, Key: key, Object: is})
+			} else if !equality.Semantic.DeepEqual(was, is) {
+				changes = append(changes, command.Replace(was, is))
+			}
 		}
 	}
 	for _, record := range replica.Index(api.OwnedBy(svc.UID), endpointSlices) {

@@ -16,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/gatewayapi"
 	"github.com/troupe-sh/troupe/api/ingressapi"
@@ -30,12 +31,15 @@ const endpointSlices = "endpointslices.discovery.k8s.io"
 var Resources = []string{ingressapi.Classes, ingressapi.Ingresses, api.ConfigMaps, "nodes", "services", endpointSlices}
 
 // New returns the constructor of the decider.
-func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
-	return func(mailbox.Work) reconcile.Decider { return &state{ingresses: ingressindex.New(hub)} }
+func New(hub *journal.Hub, network clusternet.Options) func(mailbox.Work) reconcile.Decider {
+	return func(mailbox.Work) reconcile.Decider {
+		return &state{ingresses: ingressindex.New(hub), dualStack: network.DualStack()}
+	}
 }
 
 type state struct {
 	ingresses *ingressindex.Tracker
+	dualStack bool
 
 	stale   bool      // something has changed since the last decision
 	active  bool      // there is something to serve
@@ -63,7 +67,7 @@ func (s *state) concerns(c journal.Changed) bool {
 	case "nodes":
 		return s.active && journal.Differ([]journal.Changed{c}, func(o api.Object) string {
 			n := o.(*corev1.Node)
-			return fmt.Sprint(n.Spec.PodCIDR, servedPorts(n))
+			return fmt.Sprint(ingressnet.EndpointOf(clusternet.IPv4, n), ingressnet.EndpointOf(clusternet.IPv6, n), servedPorts(n))
 		})
 	}
 	return true
@@ -93,7 +97,7 @@ func (s *state) reconcile(replica *journal.State, ports []uint16, now time.Time)
 		return []command.Change{{Op: command.Delete, Key: ingressnet.Service, UID: was.UID}}
 	}
 	nodes := reconcile.Objects[*corev1.Node](replica.List("nodes", ""))
-	is := service(was, s.nextClaim(replica, nodes, ingressnet.ClaimOf(was), ports, now))
+	is := service(was, s.nextClaim(replica, nodes, ingressnet.ClaimOf(was), ports, now), s.dualStack)
 	switch {
 	case !exists:
 		return []command.Change{{Op: command.Create, Key: ingressnet.Service, Object: is}}

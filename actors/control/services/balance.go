@@ -10,7 +10,9 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/phrase"
 )
 
@@ -27,14 +29,15 @@ func (s *state) balance(svc *corev1.Service) (status corev1.LoadBalancerStatus, 
 	if s.config.NoLoadBalancer {
 		return s.withdrawn(svc), nil, false
 	}
-	if table := floating.Read(s.hub); table.Active() {
-		status, lost = s.floatingStatus(svc, table)
+	table := floating.Read(s.hub)
+	if requests := table.Pool.Serves(floating.RequestsOf(svc)); len(requests) > 0 {
+		status, lost = s.floatingStatus(svc, table, requests)
 		return status, lost, false
 	}
 	at := s.addresses(svc)
 	if len(at) == 0 { // for a moment, perhaps: its ports stay its own
 		for _, record := range s.hub.List("nodes", "") {
-			for _, a := range outside(reconcile.Object(record).(*corev1.Node)) {
+			for _, a := range ingressapi.BalancerAddresses(reconcile.Object(record).(*corev1.Node)) {
 				if slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return i.IP == a }) {
 					at = append(at, a)
 				}
@@ -64,10 +67,10 @@ func (s *state) balance(svc *corev1.Service) (status corev1.LoadBalancerStatus, 
 	return status, lost, waits
 }
 
-// addresses are those of the machines at which a load balancer serves: with the
-// traffic policy Local those with an endpoint that takes connections, as
-// netproxy/ruleset sees it.
-func (s *state) addresses(svc *corev1.Service) (all []string) {
+// addresses returns the nodes' addresses at which a load balancer serves, in the order of its families.
+// With the traffic policy Local, a node needs an endpoint that netproxy/ruleset would use.
+func (s *state) addresses(svc *corev1.Service) (found []string) {
+	var all []string
 	local := svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	serves := map[string]bool{}
 	if local {
@@ -84,7 +87,14 @@ func (s *state) addresses(svc *corev1.Service) (all []string) {
 			all = append(all, reachableAt(reconcile.Object(record).(*corev1.Node))...)
 		}
 	}
-	return all
+	for _, f := range clusternet.ServiceFamilies(svc) {
+		for _, ip := range all {
+			if f.First(ip).IsValid() {
+				found = append(found, ip)
+			}
+		}
+	}
+	return found
 }
 
 // taken says why a load balancer cannot have a port: machines reach each other by

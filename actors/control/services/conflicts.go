@@ -2,6 +2,7 @@ package services
 
 import (
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -41,7 +42,7 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 		}
 		for _, ingress := range status.Ingress {
 			if addr, err := netip.ParseAddr(ingress.IP); err == nil && !api.WantsBuiltInBalancer(svc) {
-				all = append(all, reserved().ingressConflict(fmt.Sprintf("%s:%d/%s", addr, p.Port, p.Protocol), addr)...)
+				all = append(all, reserved().ingressConflict(endpointText(addr.String(), p.Port, p.Protocol), addr)...)
 			}
 			if !serves(status, ingress.IP, p) || !api.WantsBuiltInBalancer(svc) && len(ingress.Ports) == 0 {
 				continue
@@ -63,7 +64,11 @@ func (s *state) conflicts(svc *corev1.Service, status corev1.LoadBalancerStatus)
 }
 
 func takenBy(ip string, p corev1.ServicePort, other api.Key) wrong {
-	return wrong{portTaken, phrase.Format("%s:%d/%s is not forwarded: the older Service %s uses it; give one of the two another port", ip, p.Port, p.Protocol, other)}
+	return wrong{portTaken, phrase.Format("%s is not forwarded: the older Service %s uses it; give one of the two another port", endpointText(ip, p.Port, p.Protocol), other)}
+}
+
+func endpointText(ip string, port int32, protocol corev1.Protocol) string {
+	return net.JoinHostPort(ip, fmt.Sprintf("%d/%s", port, protocol))
 }
 
 // serves reports whether the status of a built-in load balancer has a port at an address.
@@ -110,7 +115,7 @@ func (r reservations) conflict(ip string) []wrong {
 	what := fmt.Sprintf("node port %d/%s", r.port, r.protocol)
 	addr, err := netip.ParseAddr(ip)
 	if err == nil {
-		what = fmt.Sprintf("%s:%d/%s", ip, r.port, r.protocol)
+		what = endpointText(ip, r.port, r.protocol)
 	} else if ip != "" {
 		return nil
 	}

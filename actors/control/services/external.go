@@ -11,6 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -34,7 +35,7 @@ func (s *state) withdrawn(svc *corev1.Service) (status corev1.LoadBalancerStatus
 	pool := floating.Read(s.hub).Pool
 	var nodes []string
 	for _, record := range s.hub.List("nodes", "") {
-		nodes = append(nodes, outside(reconcile.Object(record).(*corev1.Node))...)
+		nodes = append(nodes, ingressapi.BalancerAddresses(reconcile.Object(record).(*corev1.Node))...)
 	}
 	for _, i := range svc.Status.LoadBalancer.Ingress {
 		address, _ := netip.ParseAddr(i.IP) // no pool contains the zero Addr

@@ -16,15 +16,18 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// floatingStatus returns the status of a load balancer in a cluster with an address pool. The
-// Service has all ports of its address and none on the nodes, so the status lists no ports.
-func (s *state) floatingStatus(svc *corev1.Service, table floating.Table) (status corev1.LoadBalancerStatus, problems []wrong) {
-	r, _ := floating.RequestOf(svc)
-	a := table.AddressOf(r.Owner)
-	if p := table.ServiceProblem(r, reconcile.Lookup(s.hub)); p.Reason != "" {
-		problems = append(problems, wrong{p.Reason, p.Message})
+// floatingStatus returns the status of a load balancer whose requests the pool serves. The
+// Service has all ports of its addresses and none on the nodes, so the status lists no ports.
+func (s *state) floatingStatus(svc *corev1.Service, table floating.Table, requests []floating.Request) (status corev1.LoadBalancerStatus, problems []wrong) {
+	for _, r := range requests {
+		if p := table.ServiceProblem(r, reconcile.Lookup(s.hub)); p.Reason != "" {
+			problems = append(problems, wrong{p.Reason, p.Message})
+		}
+		if a := table.For(r).Address; r.Tolerates(a) {
+			status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a.String(), IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)})
+		}
 	}
-	if !a.IsValid() || !r.Tolerates(a) {
+	if len(status.Ingress) == 0 {
 		return status, problems
 	}
 	agents := s.agentPorts()
@@ -33,7 +36,6 @@ func (s *state) floatingStatus(svc *corev1.Service, table floating.Table) (statu
 			problems = append(problems, agentPortTaken(p))
 		}
 	}
-	status.Ingress = []corev1.LoadBalancerIngress{{IP: a.String(), IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)}}
 	return status, problems
 }
 
@@ -42,42 +44,42 @@ func balancersAfter(hub *journal.Hub, c journal.Changed) (keys []api.Key) {
 	was, _ := floating.Decode(reconcile.Object(c.Old))
 	is, _ := floating.Decode(reconcile.Object(c.New))
 	before, after, samePool := addressesOf(was), addressesOf(is), was.Pool.String() == is.Pool.String()
-	if samePool && slices.Equal(was.InUse, is.InUse) && maps.Equal(before, after) {
+	if samePool && slices.Equal(was.InUse, is.InUse) && maps.EqualFunc(before, after, slices.Equal) {
 		return nil // only a holder has changed
 	}
 	for _, record := range hub.List("services", "") {
-		r, ok := floating.RequestOf(reconcile.Object(record).(*corev1.Service))
-		if address := after[r.Owner]; ok && (!samePool || !address.IsValid() || address != before[r.Owner]) {
+		requests, owner := floating.RequestsOf(reconcile.Object(record).(*corev1.Service)), floating.ServiceOwner(record.Key.Namespace, record.Key.Name)
+		if addresses := after[owner]; len(requests) > 0 && (!samePool || len(addresses) < len(requests) || !slices.Equal(addresses, before[owner])) {
 			keys = append(keys, record.Key)
 		}
 	}
 	return keys
 }
 
-func addressesOf(t floating.Table) map[floating.Owner]netip.Addr {
-	all := map[floating.Owner]netip.Addr{}
+func addressesOf(t floating.Table) map[floating.Owner][]netip.Addr {
+	all := map[floating.Owner][]netip.Addr{}
 	for _, a := range t.Allocations {
-		all[a.Owner] = a.Address
+		all[a.Owner] = append(all[a.Owner], a.Address)
 	}
 	return all
 }
 
-// explainAddress adds the state of the Service's floating address to r, which is about its backends.
+// explainAddress adds the state of the Service's floating addresses to r, which is about its backends.
 func (s *state) explainAddress(svc *corev1.Service, r *messages.Reason) *messages.Reason {
-	request, ok := floating.RequestOf(svc)
-	if !ok {
+	if !api.WantsBuiltInBalancer(svc) {
 		return r
 	}
 	table := floating.Read(s.hub)
-	switch a := table.Of(request.Owner); {
-	case !table.Active():
-	case a.Node != "":
-		why.Append(r, "; node %s holds its address %s", a.Node, a.Address)
-	case r.State != messages.ReasonState_REASON_STATE_DONE: // the backends are the first problem
-	case !a.Address.IsValid():
-		return why.Waiting("AddressPending", "is waiting for a floating address")
-	default:
-		return why.Stuck("NoNodeForAddress", "has no node for its address %s: none is ready, in that subnet, not excluded from load balancers and, with externalTrafficPolicy: Local, runs an endpoint", a.Address)
+	for _, request := range table.Pool.Serves(floating.RequestsOf(svc)) {
+		switch a := table.For(request); {
+		case a.Node != "":
+			why.Append(r, "; node %s holds its address %s", a.Node, a.Address)
+		case r.State != messages.ReasonState_REASON_STATE_DONE: // the backends are the first problem
+		case !a.Address.IsValid():
+			return why.Waiting("AddressPending", "is waiting for a floating address")
+		default:
+			return why.Stuck("NoNodeForAddress", "has no node for its address %s: none is ready, in that subnet, not excluded from load balancers and, with externalTrafficPolicy: Local, runs an endpoint", a.Address)
+		}
 	}
 	return r
 }

@@ -30,8 +30,8 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/floating"
+	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
-	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -185,25 +185,7 @@ func reachableAt(n *corev1.Node) []string {
 	if n == nil || !liveness.InService(n) {
 		return nil
 	}
-	return outside(n)
-}
-
-// outside are those addresses, ready or not; none if its label excludes it.
-func outside(n *corev1.Node) (all []string) {
-	if _, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]; excluded {
-		return nil
-	}
-	for _, kind := range []corev1.NodeAddressType{corev1.NodeExternalIP, corev1.NodeInternalIP} {
-		for _, a := range mesh.HostAddresses(n) {
-			if a.Type == kind && !strings.Contains(a.Address, ":") {
-				all = append(all, a.Address)
-			}
-		}
-		if len(all) > 0 {
-			return all
-		}
-	}
-	return nil
+	return ingressapi.BalancerAddresses(n)
 }
 
 // state is what one service's actor knows beside the hub.

@@ -1,6 +1,6 @@
 // Package addresses holds the floating addresses that the leader has granted to this node. It
-// adds them to the kernel, renews their leases and announces them by ARP. It keeps them while
-// there is no leader, unless another node announces a newer grant. Without a grant it has no
+// adds them to the kernel, renews their leases and announces them by ARP or NDP. It keeps them
+// while there is no leader, unless another node announces a newer grant. Without a grant it has no
 // timer and no socket.
 //
 //	Supervisor  node: 5 restarts in 1m

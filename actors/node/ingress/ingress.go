@@ -13,6 +13,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"net/netip"
 	"slices"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -50,6 +51,9 @@ type Deps struct {
 	Settings table.Settings
 	// TrustedServices are the Services whose endpoints are trusted proxies.
 	TrustedServices []api.Key
+	Network         ingress.PodNetwork
+	// HostAddresses returns the host's sorted addresses in the pod ranges. It is nil unless a CNI plugin assigns them.
+	HostAddresses func() ([]netip.Addr, error)
 }
 
 // New returns the actor's producer.
@@ -80,6 +84,11 @@ type (
 	retryApply   struct{ timer uint64 }
 	retryReport  struct{}
 	reserveEnded struct{}
+	scanDue      struct{}
+	scanned      struct {
+		addresses []netip.Addr
+		err       error
+	}
 	drainExpired struct{ id uint64 }
 	drainEnded   struct {
 		who *actor.PID
@@ -112,6 +121,10 @@ func (a *ingressActor) Receive(ctx actor.Context) {
 		}
 	case reserveEnded:
 		a.state.proxy.reserved = nil
+	case scanned:
+		a.run(ctx, a.state.scanned(m))
+	case scanDue:
+		a.state.host.busy = false
 	case retryReport:
 		a.state.report.busy = false
 	case writer.Retry:
@@ -142,6 +155,7 @@ func (a *ingressActor) begin(ctx actor.Context) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	a.unwatch = a.config.Proxy.Watch(func() { root.Send(self, proxyLost{}) })
 	a.state = newState(a.config.Node, a.config.Disabled, a.config.Settings, reconcile.Lookup(a.config.Hub), a.nodes)
+	a.state.host.watched = a.config.HostAddresses != nil
 	if len(a.state.proxy.reserved) > 0 {
 		a.work.After(ctx, startupReserve, reserveEnded{})
 	}
@@ -187,6 +201,7 @@ func (a *ingressActor) follow(ctx actor.Context, all bool) {
 func (a *ingressActor) list(resources []string) {
 	a.state.relist()
 	a.state.plan.Trust(a.config.TrustedServices)
+	a.state.plan.SetNetwork(a.config.Network)
 	now := a.config.Hub.Snapshot()
 	for _, resource := range resources {
 		for _, r := range now.List(resource, "") {
@@ -200,6 +215,9 @@ func (a *ingressActor) see(c journal.Changed) {
 	r := cmp.Or(c.New, c.Old)
 	switch r.Key.Resource {
 	case nodes:
+		if a.config.Network.CNI {
+			a.state.plan.See(r.Key, reconcile.Object(c.New))
+		}
 	case api.Secrets, api.ConfigMaps, "namespaces":
 		a.state.plan.See(r.Key, nil)
 	case "pods":
@@ -233,11 +251,22 @@ func (a *ingressActor) run(ctx actor.Context, todo []effect) {
 			a.work.Go(ctx, func(c context.Context) any {
 				c, cancel := context.WithTimeout(c, ingress.DrainAttempt)
 				defer cancel()
-				err := proxy.Drain(c, e.Addr)
-				if err == nil && len(e.nodes) > 0 {
-					err = peers.Drain(c, e.nodes, e.UID, e.Addr)
+				for _, addr := range e.Addrs() {
+					err := proxy.Drain(c, addr)
+					if err == nil && len(e.nodes) > 0 {
+						err = peers.Drain(c, e.nodes, e.UID, addr)
+					}
+					if err != nil {
+						return drainEnded{e.who, err}
+					}
 				}
-				return drainEnded{e.who, err}
+				return drainEnded{who: e.who}
+			})
+		case scanHost:
+			scan := a.config.HostAddresses
+			a.work.Go(ctx, func(context.Context) any {
+				addresses, err := scan()
+				return scanned{addresses, err}
 			})
 		case send:
 			ctx.Send(e.to, e.message)

@@ -46,6 +46,7 @@ type state struct {
 	proxy  proxyState
 	report reportState
 	drains drainState
+	host   hostState
 }
 
 type proxyState struct {
@@ -122,7 +123,7 @@ func (s *state) relist() {
 
 // next returns what to do after any message.
 func (s *state) next() []effect {
-	return slices.Concat(s.releaseDrains(), s.sync(), s.releaseDrains(), s.writeStatus())
+	return slices.Concat(s.releaseDrains(), s.sync(), s.releaseDrains(), s.scan(), s.writeStatus())
 }
 
 // sync sends the proxy what has changed.
@@ -231,7 +232,14 @@ func (s *state) writeStatus() []effect {
 	if r.status == nil || r.busy {
 		return nil
 	}
-	node, want := s.ownNode(), r.status.Annotation()
+	status := *r.status
+	if s.host.watched && !s.plan.Empty() {
+		if !s.host.known {
+			return nil
+		}
+		status.Addresses = s.host.addresses
+	}
+	node, want := s.ownNode(), status.Annotation()
 	if node == nil || node.Annotations[ingressapi.NodeAnnotation] == want {
 		return nil
 	}

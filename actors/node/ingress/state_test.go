@@ -203,3 +203,21 @@ func TestTheProxyKeepsItsPortsAgainstLaterObjects(t *testing.T) {
 	claim.Annotations = map[string]string{ingressnet.YieldAnnotation: "80=other, 443=edge"}
 	s.expect(nil, "apply reset=false ports=1")
 }
+
+func TestWithCNITheStatusHasTheHostsAddresses(t *testing.T) {
+	s := newScene(t, false, node("n1", ""))
+	if s.host.watched = true; len(s.scan()) > 0 {
+		t.Error("the host is scanned without an Ingress")
+	}
+	s.putSite(false)
+	s.applied(bothPorts, noon)
+	if first, second := s.scan(), s.scan(); len(first) != 1 || len(second) > 0 || len(s.writeStatus()) > 0 {
+		t.Errorf("the scans are %v and %v, or the status does not wait for the first", first, second)
+	}
+	s.scanned(scanned{addresses: []netip.Addr{netip.MustParseAddr("10.244.0.1")}})
+	s.scanned(scanned{err: errors.New("interrupted")})
+	written := s.writeStatus()[0].(commit).change.Object.(*corev1.Node)
+	if got := fmt.Sprint(ingressapi.NodeStatusOf(written).Addresses); got != "[10.244.0.1]" {
+		t.Errorf("the status has the addresses %s", got)
+	}
+}

@@ -62,9 +62,10 @@ type Node struct {
 
 // Allocation is a floating address and its holder. Both are zero while they are pending.
 type Allocation struct {
-	Address netip.Addr
-	Node    string
-	Problem phrase.Text // why there will be no address
+	Address  netip.Addr
+	Address6 netip.Addr // valid only together with Address, if the pool has both families
+	Node     string
+	Problem  phrase.Text // why there will be no address
 }
 
 // Result has an entry for each object that the built-in ingress is responsible for.

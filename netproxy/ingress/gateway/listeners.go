@@ -184,7 +184,7 @@ func (t *translation) allows(l *listener, r *gatewayapi.Route) bool {
 }
 
 func (g *gateway) config() Config {
-	c := Config{Summary: gatewayapi.Summary{Namespace: g.Namespace, Name: g.Name, Requested: g.requested, Address: g.allocation.Address}}
+	c := Config{Summary: gatewayapi.Summary{Namespace: g.Namespace, Name: g.Name, Requested: g.requested, Address: g.allocation.Address, Address6: g.allocation.Address6}}
 	s := &c.Summary
 	s.TLSHostnames = g.tlsHostnames()
 	for _, l := range g.listeners {

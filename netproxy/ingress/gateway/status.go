@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -208,10 +209,15 @@ func (t *translation) portProblem(port uint16, serving []Node) problem {
 	return cmp.Or(stuck, waiting)
 }
 
-// addresses returns the floating address, or those of the nodes that serve all the ports.
+// addresses returns the floating addresses, or those of the nodes that serve all the ports.
 func (g *gateway) addresses(nodes []Node, ports []uint16) (all []Address) {
-	if g.allocation.Address.IsValid() {
-		return []Address{{ipAddress, g.allocation.Address.String()}}
+	for _, a := range []netip.Addr{g.allocation.Address, g.allocation.Address6} {
+		if a.IsValid() {
+			all = append(all, Address{ipAddress, a.String()})
+		}
+	}
+	if len(all) > 0 {
+		return all
 	}
 	var values []string
 	for _, n := range nodes {
@@ -219,7 +225,7 @@ func (g *gateway) addresses(nodes []Node, ports []uint16) (all []Address) {
 			values = append(values, n.Addresses...)
 		}
 	}
-	slices.Sort(values)
+	slices.SortFunc(values, ingressapi.CompareAddresses)
 	for _, value := range slices.Compact(values) {
 		all = append(all, Address{ipAddress, value})
 	}

@@ -9,7 +9,10 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
@@ -148,7 +151,8 @@ func (e *endpoint) transport(key transportKey) *http.Transport {
 	}
 	t := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			dialer := net.Dialer{Timeout: key.timeouts.Connect, KeepAliveConfig: backendProbes}
+			dialer := e.dialer()
+			dialer.Timeout, dialer.KeepAliveConfig = key.timeouts.Connect, backendProbes
 			conn, err := dialer.DialContext(ctx, "tcp", e.address)
 			if err != nil {
 				return nil, connectError{err}
@@ -177,6 +181,20 @@ func (e *endpoint) transport(key transportKey) *http.Transport {
 	}
 	e.transports[key] = t
 	return t
+}
+
+// dialer returns a dialer that connects from the endpoint's source address, if it has one.
+func (e *endpoint) dialer() *net.Dialer {
+	if !e.spec.Source.IsValid() {
+		return new(net.Dialer)
+	}
+	return &net.Dialer{
+		LocalAddr: &net.TCPAddr{IP: e.spec.Source.AsSlice()},
+		// Without this option, all endpoints together could have only one range of ephemeral ports.
+		Control: func(_, _ string, raw syscall.RawConn) error {
+			return raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1) })
+		},
+	}
 }
 
 // connectError reports that an endpoint could not be reached.

@@ -34,6 +34,9 @@ func (s *Server) externalDialer() *net.Dialer {
 		if err != nil {
 			return err
 		}
+		if !own && contains(s.snapshot.Load().settings.ClusterRanges, to.Addr().WithZone("")) {
+			return errNotPublic(to)
+		}
 		return checkExternal(to, own)
 	}}
 }
@@ -63,9 +66,13 @@ func checkExternal(to netip.AddrPort, own bool) error {
 	case own && addr.IsGlobalUnicast() && (to.Port() == 80 || to.Port() == 443):
 		return errOwnIngress
 	case own, !addr.IsGlobalUnicast(), addr.IsPrivate(), contains(internalRanges, addr):
-		return fmt.Errorf("%s is neither a public address nor the ingress: name a Service instead", to)
+		return errNotPublic(to)
 	}
 	return nil
+}
+
+func errNotPublic(to netip.AddrPort) error {
+	return fmt.Errorf("%s is neither a public address nor the ingress: name a Service instead", to)
 }
 
 // isOwnAddress reports whether addr belongs to this node or to the cluster's ingress.

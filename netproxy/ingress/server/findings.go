@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"net"
 	"net/http"
 	"slices"
 	"sync"
@@ -73,7 +72,9 @@ func (s *snapshot) probeDoubtful(ctx context.Context) map[*endpoint]outcome.Kind
 }
 
 func (e *endpoint) probe(ctx context.Context) outcome.Kind {
-	conn, err := (&net.Dialer{Timeout: probeTimeout}).DialContext(ctx, "tcp", e.address)
+	dialer := e.dialer()
+	dialer.Timeout = probeTimeout
+	conn, err := dialer.DialContext(ctx, "tcp", e.address)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return outcome.Refused

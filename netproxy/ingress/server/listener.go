@@ -76,12 +76,13 @@ func (l *listener) Accept() (net.Conn, error) {
 		remote, _ := tcp.RemoteAddr().(*net.TCPAddr)
 		source := remote.AddrPort().Addr().Unmap().WithZone("")
 		balancer := contains(now.settings.ProxyProtocolFrom, source)
-		if !l.server.clients.admit(source, now.settings, balancer || now.trusts(source)) {
+		counted := clientKey(source)
+		if !l.server.clients.admit(counted, now.settings, balancer || now.trusts(source)) {
 			tcp.Close()
 			continue
 		}
 		l.open.Add(1)
-		var conn net.Conn = &clientConn{stallConn: stallConn{Conn: tcp, timeout: l.server.config.Limits.Stall}, listener: l, source: source}
+		var conn net.Conn = &clientConn{stallConn: stallConn{Conn: tcp, timeout: l.server.config.Limits.Stall}, listener: l, source: counted}
 		if balancer {
 			conn = proxyproto.NewConn(conn, proxyproto.WithPolicy(proxyproto.USE), proxyproto.SetReadHeaderTimeout(l.server.config.Limits.Header))
 		}
@@ -129,6 +130,15 @@ func contains(prefixes []netip.Prefix, addr netip.Addr) bool {
 	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
+// clientKey returns the address under which a client's connections are counted. A client on the
+// Internet has a whole /64, whereas a private /64 is a LAN or the pods of a node.
+func clientKey(source netip.Addr) netip.Addr {
+	if source.Is6() && source.IsGlobalUnicast() && !source.IsPrivate() {
+		return netip.PrefixFrom(source, 64).Masked().Addr()
+	}
+	return source
+}
+
 // clientCounter enforces the limits on connections.
 type clientCounter struct {
 	mu       sync.Mutex
@@ -166,7 +176,7 @@ func (c *clientCounter) release(source netip.Addr) {
 type clientConn struct {
 	stallConn
 	listener *listener
-	source   netip.Addr
+	source   netip.Addr // see clientKey
 	once     sync.Once
 }
 

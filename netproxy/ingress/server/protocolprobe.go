@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"io"
-	"net"
 
 	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
@@ -40,7 +39,7 @@ func (e *endpoint) protocols(ctx context.Context) (s spoken) {
 	if known := e.spoken.Load(); known != nil {
 		return *known
 	}
-	secure := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2", "http/1.1"}}}
+	secure := tls.Dialer{NetDialer: e.dialer(), Config: &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2", "http/1.1"}}}
 	if conn, err := secure.DialContext(ctx, "tcp", e.address); err == nil {
 		s.tls, s.http1, s.http2 = true, true, conn.(*tls.Conn).ConnectionState().NegotiatedProtocol == "h2"
 		conn.Close()
@@ -57,7 +56,7 @@ func (e *endpoint) protocols(ctx context.Context) (s spoken) {
 
 // greet returns the start of the response to text, or zeros.
 func (e *endpoint) greet(ctx context.Context, text string) (start [4]byte) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", e.address)
+	conn, err := e.dialer().DialContext(ctx, "tcp", e.address)
 	if err != nil {
 		return start
 	}

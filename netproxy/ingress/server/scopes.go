@@ -27,5 +27,5 @@ func localAddr(conn net.Conn) netip.Addr {
 		conn = c.Raw()
 	}
 	local, _ := conn.LocalAddr().(*net.TCPAddr)
-	return local.AddrPort().Addr().Unmap()
+	return local.AddrPort().Addr().Unmap().WithZone("")
 }

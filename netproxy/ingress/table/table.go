@@ -49,7 +49,7 @@ type Addresses struct {
 // Settings apply to the whole proxy.
 type Settings struct {
 	// MaxConnections limits all client connections, and MaxClientConnections those from one
-	// address. Zero means no limit.
+	// address, or from one public IPv6 /64. Zero means no limit.
 	MaxConnections       int `json:"maxConnections,omitempty"`
 	MaxClientConnections int `json:"maxClientConnections,omitempty"`
 	// ProxyProtocolFrom are the sources that may send a PROXY protocol header. They are exempt
@@ -57,6 +57,9 @@ type Settings struct {
 	ProxyProtocolFrom []netip.Prefix `json:"proxyProtocolFrom,omitempty"`
 	// TrustedProxies are the sources whose X-Forwarded headers describe the client. They are exempt too.
 	TrustedProxies []netip.Prefix `json:"trustedProxies,omitempty"`
+	// ClusterRanges are the IPv6 ranges of pods and Services, which can be public. No external
+	// authentication server may be in them.
+	ClusterRanges []netip.Prefix `json:"clusterRanges,omitempty"`
 	// AccessLog logs the requests of all rules, and those that match no rule.
 	AccessLog bool `json:"accessLog,omitempty"`
 }
@@ -236,6 +239,8 @@ type Endpoint struct {
 	// External marks an address that is not known to be a pod's, and so may lead back to a proxy.
 	// Requests to it carry [Update.LoopID], and no proxy serves a request that does.
 	External bool `json:"external,omitempty"`
+	// Source, if set, is the local address of the connections.
+	Source netip.Addr `json:"source,omitzero"`
 	// MinConnect raises the connect timeout, for an address at which the node holds connections.
 	MinConnect time.Duration `json:"minConnect,omitempty"`
 }

@@ -1,0 +1,47 @@
+package server
+
+import (
+	"log/slog"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/troupe-sh/troupe/netproxy/ingress/table"
+)
+
+func TestAPublicIPv6SubnetIsOneClient(t *testing.T) {
+	for source, want := range map[string]string{"2001:db8::1:2": "2001:db8::", "fd77:1::7": "fd77:1::7", "fe80::1": "fe80::1", "192.0.2.1": "192.0.2.1"} {
+		if got := clientKey(netip.MustParseAddr(source)); got.String() != want {
+			t.Errorf("%s is counted as %s", source, got)
+		}
+	}
+}
+
+// The test calls only the dialer's check, so it connects to nothing.
+func TestAPublicPodRangeIsNotExternal(t *testing.T) {
+	s := New(Config{Log: slog.New(slog.DiscardHandler)})
+	if err := s.Apply(&table.Update{Settings: table.Settings{ClusterRanges: []netip.Prefix{netip.MustParsePrefix("2001:db8:1::/56")}}}, nil); err != nil {
+		t.Fatal(err)
+	}
+	check := s.externalDialer().Control
+	if inside, outside := check("tcp6", "[2001:db8:1::7]:443", nil), check("tcp6", "[2001:db8:2::7]:443", nil); inside == nil || outside != nil {
+		t.Errorf("a pod: %v; another host: %v", inside, outside)
+	}
+}
+
+func TestAnEndpointIsDialedFromItsSource(t *testing.T) {
+	backend, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer backend.Close()
+	conn, err := (&endpoint{spec: table.Endpoint{Source: netip.MustParseAddr("127.0.0.9")}}).dialer().Dial("tcp", backend.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if local := conn.LocalAddr().String(); !strings.HasPrefix(local, "127.0.0.9:") {
+		t.Errorf("connected from %s", local)
+	}
+}
