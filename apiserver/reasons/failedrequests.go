@@ -21,6 +21,8 @@ func requestAdvice(f outcome.Finding, cors string) string {
 		return " instead of upgrading to WebSocket; check the path and the app's allowed origins, and that a proxy in the pod passes on the Upgrade and Connection headers"
 	case f.Method == outcome.Preflight:
 		return " to a CORS preflight, which needs status 2xx and Access-Control-Allow-Origin without authentication; allow the origin in the app or with " + cors
+	case f.Method == outcome.Asset && f.Status == http.StatusOK:
+		return " but a content type that browsers refuse for a script or style sheet; add the file's extension to its MIME types, or, if it responds with HTML, check that the file exists under the app's base path"
 	case f.Status == http.StatusNotFound && (f.Rewritten || len(f.Route.Path) > 1):
 		return " for some paths; check that the app's base path agrees with the rule's prefix and rewrite, and that a single-page app falls back to index.html"
 	case f.Status == http.StatusNotFound:

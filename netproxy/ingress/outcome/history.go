@@ -16,6 +16,7 @@ const (
 
 // The values of [Sample.Method] for requests that need a special response.
 const (
+	Asset     = 253 // a script, a style sheet or a WebAssembly module
 	WebSocket = 254
 	Preflight = 255
 )

@@ -30,13 +30,16 @@ func (x *exchange) method() uint8 {
 	case x.r.Method == http.MethodOptions && x.r.Header.Get("Access-Control-Request-Method") != "":
 		return outcome.Preflight
 	}
+	if _, isAsset := x.assetType(); isAsset && x.status != http.StatusNotModified { // which does not show that it works
+		return outcome.Asset
+	}
 	return uint8(slices.Index(sampledMethods, x.r.Method) + 1)
 }
 
 // failedForClient reports whether the client did not get what it requested, even if the rule works.
 func (x *exchange) failedForClient(kind outcome.Kind) bool {
 	switch {
-	case kind != outcome.Success, x.status >= http.StatusBadRequest:
+	case kind != outcome.Success, x.status >= http.StatusBadRequest, x.refusedType() != "":
 		return true
 	case x.upgrade != "":
 		return x.status != http.StatusSwitchingProtocols && x.method() == outcome.WebSocket
@@ -65,6 +68,9 @@ func (x *exchange) describeFailure(s *outcome.Sample) {
 		if to, err := url.Parse(x.w.Header().Get("Location")); err == nil {
 			result += " to " + (&url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path}).String()
 		}
+	}
+	if refused := x.refusedType(); refused != "" {
+		result += " as " + refused
 	}
 	s.Request = fmt.Sprintf("%.16s %.80s (%.100s)", method, path, result)
 	s.FromPage = s.Method >= outcome.WebSocket || strings.Contains(x.r.Referer(), "//"+x.r.Host+"/")

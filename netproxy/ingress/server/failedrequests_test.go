@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/troupe-sh/troupe/netproxy/ingress/outcome"
 	"github.com/troupe-sh/troupe/netproxy/ingress/table"
 )
 
@@ -55,6 +56,30 @@ func TestAHostWithOnlyExactRules(t *testing.T) {
 		p.get("http://shop.test/a.js", "Referer: "+appURL)
 		if got := p.Findings(t.Context()); len(got) != 1 || got[0].OnlyExact != (pathType == table.PathExact) {
 			t.Errorf("path type %v: %+v", pathType, got)
+		}
+	}
+}
+
+func TestFindingsListFilesThatBrowsersRefuse(t *testing.T) {
+	_, app := backend(t, func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Content-Type", r.URL.RawQuery) })
+	for _, c := range []struct {
+		path, want string
+		headers    []string
+	}{
+		{"/a.mjs?application/octet-stream", "GET /a.mjs (200 as application/octet-stream)", nil},
+		{"/a.mjs?text/javascript;charset=utf-8", "", nil},
+		{"/a.js?text/html", "GET /a.js (200 as text/html)", nil},
+		{"/a.js?text/html", "", []string{"Accept: text/html,*/*"}},
+		{"/a.js?text/plain", "", nil},
+		{"/a.js?text/plain", "GET /a.js (200 as text/plain)", []string{"Sec-Fetch-Dest: script", "Sec-Fetch-Mode: cors"}},
+		{"/a.css?text/plain", "GET /a.css (200 as text/plain)", nil},
+		{"/a.css?Text/CSS", "", nil},
+	} {
+		p := start(t)
+		p.route(table.Rule{}, app)
+		p.get("http://shop.test"+c.path, append(c.headers, "Referer: "+appURL)...)
+		if got := p.Findings(t.Context()); len(got) != min(len(c.want), 1) || len(got) == 1 && (got[0].Requests != c.want || got[0].Method != outcome.Asset) {
+			t.Errorf("%s %q: got %+v, want %q", c.path, c.headers, got, c.want)
 		}
 	}
 }

@@ -1,0 +1,35 @@
+package server
+
+import (
+	"net/http"
+	"path"
+	"strings"
+)
+
+// assetTypes maps the extensions of a page's files to a part of the content type without which a browser
+// refuses them. Any type but HTML will do for a classic script.
+var assetTypes = map[string]string{".js": "", ".mjs": "script", ".css": "text/css", ".wasm": "application/wasm"}
+
+// assetType returns the entry of [assetTypes] for a request that is not a browser's navigation.
+func (x *exchange) assetType() (required string, isAsset bool) {
+	if required, isAsset = assetTypes[path.Ext(x.requested.path)]; !isAsset || x.r.Method != http.MethodGet {
+		return "", false
+	}
+	if required == "" && x.r.Header.Get("Sec-Fetch-Dest") == "script" && x.r.Header.Get("Sec-Fetch-Mode") == "cors" { // a module
+		required = "script"
+	}
+	return required, !strings.Contains(x.r.Header.Get("Accept"), "text/html")
+}
+
+// refusedType returns the content type of a successful response that a browser refuses, or "".
+func (x *exchange) refusedType() string {
+	required, isAsset := x.assetType()
+	if !isAsset || x.status != http.StatusOK {
+		return ""
+	}
+	given, _, _ := strings.Cut(strings.ToLower(x.w.Header().Get("Content-Type")), ";")
+	if given == "text/html" || !strings.Contains(given, required) {
+		return given
+	}
+	return ""
+}
