@@ -60,7 +60,7 @@ func (s *Settings) resumedNetwork(recorded clusternet.Options, member, hasPods b
 	if next.CNI && s.CNI.Chain != "" {
 		return next, errors.New("--cni-chain extends the built-in pod network, and this cluster uses --pod-network cni: add the plugins to the network's configuration list instead")
 	}
-	return next, cmp.Or(next.Validate(s.Pods), given.Validate(s.Pods))
+	return next, cmp.Or(next.Validate(s.Pods), given.Validate(s.Pods), s.CheckAddressPool(next))
 }
 
 func podNetwork(o clusternet.Options) string {
