@@ -10,11 +10,11 @@ func (d MachineDeps) machine() machine.Config {
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime, Host: d.Host,
 		Version: d.Version, MaxPods: d.MaxPods, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
 		KubeletPort: d.KubeletPort, Inspect: d.Inspect, Heartbeats: d.Heartbeats,
-		Labels: d.Labels, Registration: d.Registration, Gates: d.Gates, MeshAddress: d.MeshAddress,
+		Labels: d.Labels, Registration: d.Registration, Gates: d.Gates, MeshAddress: d.MeshAddress, Network: d.Options,
 		Routes: d.PID(routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices, Reserved: d.Reserved,
 	}
 }
 
 func (d MachineDeps) routes() routes.Config {
-	return routes.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Feed: d.Feed, Routes: d.Routes, Machine: d.PID(MachinePath)}
+	return routes.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Feed: d.Feed, Routes: d.Routes, Machine: d.PID(MachinePath), CNI: d.CNI}
 }

@@ -24,7 +24,7 @@ func keepAgentAddresses(req kadmission.Attributes) {
 		return // other nodes do not route to it, and it expects no cloud controller
 	}
 	own := nodeaddress.OfAgent(&corev1.Node{
-		Spec: corev1.NodeSpec{PodCIDR: firstOrEmpty(stored.Spec.PodCIDRs)}, Status: corev1.NodeStatus{Addresses: versionedAddresses(stored)},
+		Spec: corev1.NodeSpec{PodCIDRs: stored.Spec.PodCIDRs}, Status: corev1.NodeStatus{Addresses: versionedAddresses(stored)},
 	})
 	all := nodeaddress.Prepend(own, versionedAddresses(updated))
 	updated.Status.Addresses = nil
@@ -38,11 +38,4 @@ func versionedAddresses(n *core.Node) (all []corev1.NodeAddress) {
 		all = append(all, corev1.NodeAddress{Type: corev1.NodeAddressType(a.Type), Address: a.Address})
 	}
 	return all
-}
-
-func firstOrEmpty(all []string) string {
-	if len(all) == 0 {
-		return ""
-	}
-	return all[0]
 }

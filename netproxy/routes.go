@@ -11,7 +11,9 @@ import (
 // called from any goroutine, but one Change at a time. Routes and links of
 // others are never touched.
 type Routes interface {
-	// Links are those of this machine that are up and have an IPv4 address,
+	// HasIPv6 reports whether IPv6 routes can be written at present.
+	HasIPv6() bool
+	// Links are those of this machine that are up and have an address,
 	// without loopback and those of Troupe's own, sorted by name.
 	Links(ctx context.Context) ([]pathset.Link, error)
 	// Read is what there is of ours.

@@ -5,13 +5,14 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/troupe-sh/troupe/agent/defaults"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// addressRange is one of the cluster's two ranges.
+// addressRange is one of the cluster's ranges.
 type addressRange struct {
 	name, flag, key string
 	prefix, other   netip.Prefix
@@ -25,13 +26,24 @@ func addresses(_ context.Context, e *examination) Finding {
 	if err != nil {
 		return unknown(err)
 	}
-	var found, remedies []string
-	status := Warn
-	for _, r := range []addressRange{
+	ranges := []addressRange{
 		{"pod", "--pod-cidr", "podCIDR", e.PodCIDR, e.Services, defaults.Pods, true},
 		{"Service", "--service-cidr", "serviceCIDR", e.Services, e.PodCIDR, defaults.Services, false},
-	} {
-		n, severity := r.conflict(networks)
+	}
+	pods, services := e.PodCIDR.String(), e.Services.String()
+	if e.Network.DualStack() {
+		networks6, err := e.Networks6()
+		if err != nil {
+			return unknown(err)
+		}
+		networks = slices.Concat(networks, networks6)
+		ranges = append(ranges, addressRange{name: "pod", flag: "--pod-cidr", prefix: e.Network.Pods6}, addressRange{name: "Service", flag: "--service-cidr", prefix: e.Network.Services6})
+		pods, services = pods+","+e.Network.Pods6.String(), services+","+e.Network.Services6.String()
+	}
+	var found, remedies []string
+	status := Warn
+	for _, r := range ranges {
+		n, severity := r.conflict(networks, e.Network.CNI)
 		if severity == OK {
 			continue
 		}
@@ -42,18 +54,20 @@ func addresses(_ context.Context, e *examination) Finding {
 		remedies = append(remedies, r.remedy(e.Role, networks))
 	}
 	if len(found) == 0 {
-		return ok(fmt.Sprintf("no address or route of this host overlaps the pod range %s or the Service range %s", e.PodCIDR, e.Services))
+		return ok(fmt.Sprintf("no address or route of this host overlaps the pod range %s or the Service range %s", pods, services))
 	}
 	return Finding{Status: status, Found: strings.Join(found, "; ") + ", so hosts in the overlap can be unreachable", Remedy: strings.Join(remedies, "; ")}
 }
 
 // conflict returns the network with the most severe overlap. A route that is wider than the
-// range is only a warning: the addresses in the overlap are probably unused.
-func (r addressRange) conflict(networks []host.Network) (worst host.Network, status Status) {
+// range is only a warning: the addresses in the overlap are probably unused. CNI plugins add
+// routes and virtual interfaces within the range, which are no conflict.
+func (r addressRange) conflict(networks []host.Network, cni bool) (worst host.Network, status Status) {
 	status = OK
 	for _, n := range networks {
 		switch {
 		case !n.Prefix.Overlaps(r.prefix):
+		case cni && !n.Uplink && n.Prefix.Bits() >= r.prefix.Bits():
 		case !n.Routed || n.Prefix.Bits() >= r.prefix.Bits():
 			return n, Fail
 		case status == OK:
@@ -64,6 +78,11 @@ func (r addressRange) conflict(networks []host.Network) (worst host.Network, sta
 }
 
 func (r addressRange) remedy(role Role, networks []host.Network) string {
+	if r.prefix.Addr().Is6() && role == NewNode {
+		return "start the agent with another IPv6 range in " + r.flag
+	} else if r.prefix.Addr().Is6() {
+		return fmt.Sprintf("renumber that network or remove its route; a cluster's IPv6 %s range cannot be changed", r.name)
+	}
 	free, _ := r.candidates.Free(networks, r.other)
 	setting := fmt.Sprintf("%s %s (%s in the configuration file; the systemd service's is /etc/troupe/agent.yaml)", r.flag, cmp.Or(free, "FREE-RANGE"), r.key)
 	switch {

@@ -45,6 +45,7 @@ var checks = []check{
 	{"name", nodeName},
 	{"resolver", resolver},
 	{AddressesCheck, addresses},
+	{"ipv6", ipv6},
 	{"cni", cniPlugins},
 	{"names", clusterDNS},
 	{"socket", socket},

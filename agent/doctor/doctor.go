@@ -7,9 +7,11 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/troupe-sh/troupe/agent/config"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -45,6 +47,10 @@ type Subject struct {
 	Domain     string       // cluster domain
 	Version    string       // version of the CLI
 	Role       Role
+
+	Network    clusternet.Options
+	CNIConfDir string // empty for the default
+	CNIBinDir  string // colon-separated; empty for the default
 }
 
 // Role is a node's cluster membership, which determines the settings that can still change.
@@ -57,14 +63,18 @@ const (
 	Member                 // of a multi-node cluster
 )
 
-// SetRanges sets the pod range and the Service range. An invalid one is left unchanged.
+// SetRanges sets the pod ranges and the Service ranges, each from a comma-separated list. A range that is
+// missing or invalid is left unchanged.
 func (s *Subject) SetRanges(pods, services string) {
-	if p, _, err := config.ParseRanges(pods); err == nil {
-		s.PodCIDR = p
+	set := func(list string, ipv4, ipv6 *netip.Prefix) {
+		for text := range strings.SplitSeq(list, ",") {
+			if p, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
+				*clusternet.Select(clusternet.FamilyOf(p.Addr()), ipv4, ipv6) = p
+			}
+		}
 	}
-	if p, _, err := config.ParseRanges(services); err == nil {
-		s.Services = p
-	}
+	set(pods, &s.PodCIDR, &s.Network.Pods6)
+	set(services, &s.Services, &s.Network.Services6)
 }
 
 // Room is the capacity and free space of a file system.
@@ -119,6 +129,8 @@ type Probe interface {
 	Firewalls(ctx context.Context, p netproxy.Passage) (netproxy.Admission, error)
 	// Networks returns the host's addresses and routes, without Troupe's own.
 	Networks() ([]host.Network, error)
+	// Networks6 is Networks for IPv6.
+	Networks6() ([]host.Network, error)
 	// Free checks that an address, which need not be assigned to the host, has no UDP or TCP
 	// listener. ErrTaken, ErrNotRoot.
 	Free(ctx context.Context, at netip.AddrPort) error

@@ -29,6 +29,7 @@ type fit struct {
 	queue      error
 	firewalls  netproxy.Admission
 	networks   []host.Network
+	networks6  []host.Network
 	free       error
 	names      error
 	now        time.Time
@@ -89,6 +90,8 @@ func (f *fit) ReadDir(dir string) (names []string, err error) {
 	}
 	return names, nil
 }
+
+func (f *fit) Networks6() ([]host.Network, error) { return f.networks6, nil }
 
 func (f *fit) address(prefix string) {
 	f.networks = append(f.networks, host.Network{Prefix: netip.MustParsePrefix(prefix), Interface: "eth1"})

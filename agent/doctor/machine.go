@@ -178,6 +178,9 @@ func inNewNamespaces(flags int, f func() error) error {
 // Networks implements [Probe].
 func (Machine) Networks() ([]host.Network, error) { return host.Networks() }
 
+// Networks6 implements [Probe].
+func (Machine) Networks6() ([]host.Network, error) { return host.Networks6() }
+
 // Free implements [Probe].
 func (Machine) Free(ctx context.Context, at netip.AddrPort) error {
 	err := server.Free(ctx, at)

@@ -46,7 +46,12 @@ func (m *Monitor) Inspect(ctx context.Context) host.Health {
 	for _, w := range []struct {
 		reason  string
 		finding Finding
-	}{{"AddressRangeConflict", addresses(ctx, e)}, {"CNIPluginIgnored", cniPlugins(ctx, e)}, {"VolumeSizesNotEnforced", userNamespace(ctx, e)}} {
+	}{
+		{"AddressRangeConflict", addresses(ctx, e)},
+		{"CNIPluginIgnored", ignoredPlugins(e)},
+		{"IPv6Disabled", ipv6(ctx, e)},
+		{"VolumeSizesNotEnforced", userNamespace(ctx, e)},
+	} {
 		if w.finding.Status != OK && !w.finding.unchecked() {
 			m.health.Warnings = append(m.health.Warnings, host.Warning{Reason: w.reason, Message: w.finding.sentence()})
 		}

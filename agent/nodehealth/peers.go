@@ -13,6 +13,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
@@ -52,8 +53,9 @@ type Peers struct {
 }
 
 type peer struct {
-	name    string
-	address netip.Addr // in the pod network
+	name     string
+	address  netip.Addr // in the pod network
+	address6 netip.Addr // invalid unless both nodes have an IPv6 pod CIDR
 }
 
 // next selects the peers of one call. Each node begins after its own name, which spreads the probes.
@@ -64,12 +66,16 @@ func (p *Peers) next(nodes []*corev1.Node, now time.Time) (selected []peer) {
 	}
 	var others []peer
 	for _, n := range slices.Concat(nodes[own+1:], nodes[:own]) {
-		switch pods, err := netip.ParsePrefix(n.Spec.PodCIDR); {
-		case err != nil || !expectsTraffic(n, now):
+		to := peer{name: n.Name, address: pathset.Hop(clusternet.IPv4.PodCIDR(n))}
+		if clusternet.IPv6.PodCIDR(nodes[own]).IsValid() {
+			to.address6 = pathset.Hop(clusternet.IPv6.PodCIDR(n))
+		}
+		switch {
+		case !to.address.IsValid() || !expectsTraffic(n, now):
 		case p.failing[n.Name] && len(selected) < peersPerCall:
-			selected = append(selected, peer{n.Name, pathset.Hop(pods)})
+			selected = append(selected, to)
 		default:
-			others = append(others, peer{n.Name, pathset.Hop(pods)})
+			others = append(others, to)
 		}
 	}
 	for range min(len(others), peersPerCall) {
@@ -85,20 +91,25 @@ func (p *Peers) Observe(ctx context.Context, nodes []*corev1.Node) (found []*mes
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	peers := p.next(nodes, time.Now())
-	results, errs := make([]route.Probe, len(peers)), make([]error, len(peers))
+	results, errs := make([]*messages.Reason, len(peers)), make([]error, len(peers))
 	var probes sync.WaitGroup
 	var firstReached sync.Once
 	for i, to := range peers {
 		probes.Go(func() {
-			if results[i], errs[i] = p.Routes.Probe(ctx, to.address); results[i].Reached {
+			var result route.Probe
+			if result, errs[i] = p.Routes.Probe(ctx, to.address); result.Reached {
 				firstReached.Do(func() { found = p.observeForwarding(ctx, to) })
+			}
+			if results[i] = explainProbe(p.Node, to.name, result); results[i] == nil && to.address6.IsValid() && p.Routes.HasIPv6() {
+				result, errs[i] = p.Routes.Probe(ctx, to.address6)
+				results[i] = explainProbe6(p.Node, to.name, result)
 			}
 		})
 	}
 	probes.Wait()
 	p.failing = map[string]bool{}
 	for i, to := range peers {
-		if r := explainProbe(p.Node, to.name, results[i]); r != nil && errs[i] == nil {
+		if r := results[i]; r != nil && errs[i] == nil {
 			p.failing[to.name] = true
 			found = append(found, why.Observation(nodeKey(to.name), "", why.Of("the pod network", r)))
 		}
@@ -140,6 +151,21 @@ func explainProbe(from, to string, p route.Probe) *messages.Reason {
 		return why.Warn(why.Stuck("PacketsTooLarge", "loses packets of %d bytes %s over %s, so large transfers hang: lower the MTU of the hosts' interfaces to that of the network, then re-create the pods", p.LostSize, between, path))
 	}
 	return nil
+}
+
+// explainProbe6 explains the result of an IPv6 probe between two nodes whose IPv4 path works.
+func explainProbe6(from, to string, p route.Probe) *messages.Reason {
+	between := phrase.Format("from node %s to node %s", nodeKey(from), nodeKey(to))
+	path, remedy := describePath(p.Link)
+	switch {
+	case p.Link == "":
+		return why.Stuck("PeerUnreachable", `has no IPv6 route %s: check "ip -6 route", "ip -6 rule" and the agent's log on the first`, between)
+	case p.Reached:
+		return nil
+	case p.Link != pathset.TunnelName && p.Link != pathset.MeshName:
+		remedy += fmt.Sprintf(", or label one of the nodes %s=%s", api.PodNetworkLabel, api.PodNetworkTunnel)
+	}
+	return why.Stuck("PeerUnreachable", `carries no IPv6 traffic %s over %s: run "troupe doctor" on both hosts; in the network, %s`, between, path, remedy)
 }
 
 // describePath is the only part of the probe that depends on the kind of path.

@@ -14,7 +14,7 @@ import (
 // hostHealth returns the inspection whose results the node reports in its Ready condition and in Events.
 func (n *Node) hostHealth() func(context.Context) host.Health {
 	o := n.Settings
-	monitor := &doctor.Monitor{Probe: doctor.Machine{}, Subject: doctor.Subject{PodCIDR: o.Pods, Services: o.Services.Prefix, Role: doctor.SingleNode}}
+	monitor := &doctor.Monitor{Probe: doctor.Machine{}, Subject: doctor.Subject{PodCIDR: o.Pods, Services: o.Services.Prefix, Role: doctor.SingleNode, Network: o.Network}}
 	if n.Cluster != nil {
 		monitor.Subject.Role = doctor.Member
 	}

@@ -103,13 +103,21 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	}
 	h := host.New(s.DataDir, address)
 	h.Cgroup, h.ExclusiveCores = s.CgroupParent, s.ExclusiveCores
+	h.DualStack, h.Advertise6 = s.Network.DualStack(), s.Address6
+	if s.Network.CNI {
+		h.PluginRange = s.Pods
+	}
 	facts, err := h.Facts(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("inspect the host: %w", err)
 	}
 	d.Host, d.Public, d.Machine = reclaimingHost{h, c.Runtime.DeletedLogs}, facts.Addr, n.podEnvironment(h, facts, d.Feed)
-	if d.MeshAddress.IsValid() {
-		d.Machine.Addrs = func() []netip.Addr { return []netip.Addr{d.MeshAddress} }
+	if d.Public6 = facts.Addr6; d.MeshAddress.IsValid() {
+		addrs := []netip.Addr{d.MeshAddress}
+		if s.Network.DualStack() {
+			addrs = append(addrs, c.Agent.Mapping().Addr(d.MeshAddress))
+		}
+		d.Machine.Addrs = func() []netip.Addr { return addrs }
 	}
 	if d.Private, err = h.Behind(); err != nil {
 		return nil, err
@@ -122,7 +130,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 		return nil, err
 	}
 	n.Reload(s, auth)
-	routes, err := route.Open(0)
+	routes, err := route.OpenFor(0, s.Network)
 	if err != nil {
 		return nil, err
 	}

@@ -30,7 +30,7 @@ func (n *Node) setObservers(routes *route.Routes) {
 	n.Agent.SetObserver("node", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, n.nodeFailures))
 	n.Agent.SetObserver("control plane", observer(problem.Cluster, n.controlPlaneFailures))
 	n.Agent.SetObserver("expiries", observer(problem.Cluster, n.expiries))
-	if n.Cluster == nil {
+	if n.Cluster == nil || n.Settings.Network.CNI { // with plugins, the probed addresses need not exist
 		return
 	}
 	peers := &nodehealth.Peers{Node: n.Settings.Name, Routes: routes, PodNamespaces: n.unrestrictedPodNamespaces}
@@ -68,8 +68,11 @@ func (n *Node) nodeFailures(ctx context.Context) ([]*messages.Reason, error) {
 	}
 	if h := n.inspected.Load(); h != nil {
 		for _, w := range h.Warnings {
-			if w.Reason == "AddressRangeConflict" {
+			switch w.Reason {
+			case "AddressRangeConflict":
 				all = append(all, why.Of("its host", why.Warn(why.Stuck("AddressRangeConflict", "has an address conflict: %s", w.Message))))
+			case "IPv6Disabled":
+				all = append(all, why.Of("its host", why.Warn(why.Stuck("IPv6Disabled", "cannot run a dual-stack node: %s", w.Message))))
 			}
 		}
 	}

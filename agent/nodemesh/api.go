@@ -50,6 +50,8 @@ func (a API) GetMesh(ctx context.Context, request *messages.GetMesh) (*messages.
 	return response, nil
 }
 
+var errCNI = status.Error(codes.FailedPrecondition, "the WireGuard mesh is part of the built-in pod network, and this cluster uses --pod-network cni: use the encryption of the CNI plugin instead")
+
 var errWorker = status.Error(codes.Unimplemented, "this node is not a server: send the request to a server")
 
 func forEach(peers []mesh.Peer, f func(int, mesh.Peer) error) error {
@@ -69,6 +71,8 @@ func (a API) SetMesh(ctx context.Context, request *messages.SetMesh) (*messages.
 	case a.Mesh == nil:
 	case !a.Mesh.cluster.Load().Server:
 		return nil, errWorker
+	case request.Enabled && a.Mesh.config.Settings.Network.CNI:
+		return nil, errCNI
 	default:
 		if err := a.Mesh.set(ctx, request.Enabled); err != nil {
 			return nil, err

@@ -79,7 +79,7 @@ func (r *runner) turn(ctx context.Context) (<-chan time.Time, error) {
 	}
 	r.close()
 	r.mu.Lock()
-	r.own, r.plan, r.learned = mesh.Announcement{}, meshplan.New(), nil
+	r.own, r.plan, r.learned, r.failure6 = mesh.Announcement{}, meshplan.New(), nil, nil
 	r.mu.Unlock()
 	return nil, wireguard.Remove(r.config.Settings.RunDir)
 }
@@ -109,12 +109,23 @@ func (r *runner) step(ctx context.Context, now time.Time) (time.Duration, error)
 			return 0, err
 		}
 		r.network = network
+		r.recordIPv6(r.device.SetNetwork6(network))
 	}
 	for _, probe := range step.Probes {
 		r.prober.Send(probe, network.MTU)
 	}
 	r.logChanges(paths)
 	return step.Next, nil
+}
+
+// recordIPv6 keeps the result of the IPv6 configuration, whose failure does not stop the mesh.
+func (r *runner) recordIPv6(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err != nil && (r.failure6 == nil || r.failure6.Error() != err.Error()) {
+		r.config.Log.Warn("the WireGuard mesh carries no IPv6", "error", err)
+	}
+	r.failure6 = err
 }
 
 func (r *runner) open(ctx context.Context) (err error) {
@@ -164,7 +175,7 @@ func (r *runner) decide(now time.Time, peers map[mesh.Key]meshplan.DevicePeer) (
 	self, _ := r.topology.Peer(r.node)
 	return step, wireguard.Network{
 		Cluster: r.config.Settings.Pods, Own: cmp.Or(self.Pods, r.network.Own), Peers: step.Routes, MTU: min(r.own.MTU, cmp.Or(r.topology.MTU(), r.own.MTU)),
-		Exclusive: r.meshed && r.topology.Phase == troupev1.MeshOn,
+		Cluster6: r.config.Settings.Network.Pods6, Exclusive: r.meshed && r.topology.Phase == troupev1.MeshOn,
 	}, r.plan.Paths(now)
 }
 

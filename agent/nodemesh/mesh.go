@@ -15,6 +15,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/netproxy"
@@ -54,6 +55,7 @@ type Mesh struct {
 	handshakes     map[mesh.Key]bool // the peers of the interface that have completed one
 	implementation string
 	failure        error // of the interface
+	failure6       error // why the interface carries no IPv6 in a dual-stack cluster
 }
 
 // New returns a mesh with the saved peers.
@@ -121,6 +123,7 @@ func (m *Mesh) adopt(t mesh.Topology, force bool) {
 func (m *Mesh) updatePlan() {
 	if self, ok := m.topology.Peer(m.node); ok && m.own.PublicKey != (mesh.Key{}) {
 		self.Announcement = m.own
+		m.plan.Mapping = clusternet.Mapping{Pods4: m.config.Settings.Pods, Pods6: m.config.Settings.Network.Pods6}
 		m.plan.Update(time.Now(), self, m.topology.Peers, m.learned)
 	}
 }

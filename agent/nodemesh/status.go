@@ -39,6 +39,8 @@ func (m *Mesh) view() *messages.MeshNode {
 	view := &messages.MeshNode{Node: m.node, Implementation: m.implementation, Mtu: uint32(m.topology.MTU())}
 	if m.failure != nil {
 		view.Error = strings.ToValidUTF8(m.failure.Error(), "")
+	} else if m.failure6 != nil {
+		view.Error = "the mesh carries no IPv6: " + strings.ToValidUTF8(m.failure6.Error(), "")
 	}
 	m.mu.Unlock()
 	for _, p := range m.paths() {
@@ -66,11 +68,15 @@ func (m *Mesh) view() *messages.MeshNode {
 // Observe implements [reasons.Observer].
 func (m *Mesh) Observe(context.Context) (found []*messages.Observation, _ error) {
 	m.mu.Lock()
-	t, since := m.topology, m.phaseSince
+	t, since, failure6 := m.topology, m.phaseSince, m.failure6
 	m.mu.Unlock()
 	c := m.cluster.Load()
+	if t.Active() && failure6 != nil {
+		r := why.Stuck("IPv6Disabled", "carries no IPv6: %s", strings.ToValidUTF8(failure6.Error(), ""))
+		found = append(found, why.Observation(nodeKey(m.node), "", why.Of("WireGuard", why.Warn(r))))
+	}
 	if !t.Active() || c == nil || !c.Server {
-		return nil, nil
+		return found, nil
 	}
 	for _, p := range m.paths() {
 		if p.Server && p.Kind == meshplan.Relayed && p.Peer < m.node { // the other end would report the same

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // Address returns a node's mesh address, at which its agent listens while the mesh is on. It is
@@ -34,13 +35,19 @@ func IsAddress(n *corev1.Node, address string) bool {
 // Meshed reports whether the agent of n listens at its mesh address.
 func Meshed(n *corev1.Node) bool { return IsAddress(n, api.AddressOf(n)) }
 
-// HostAddresses returns the addresses of n without its mesh address, which clients cannot reach.
+// IsOwn reports whether a is the mesh address of n, in either family.
+func IsOwn(n *corev1.Node, a corev1.NodeAddress) bool {
+	addr, err := netip.ParseAddr(a.Address)
+	return err == nil && a.Type == corev1.NodeInternalIP && addr == Address(clusternet.FamilyOf(addr).PodCIDR(n))
+}
+
+// HostAddresses returns the addresses of n without its mesh addresses, which clients cannot reach.
 func HostAddresses(n *corev1.Node) []corev1.NodeAddress {
-	own := corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: Address(PodCIDR(n)).String()}
-	if !slices.Contains(n.Status.Addresses, own) {
+	isOwn := func(a corev1.NodeAddress) bool { return IsOwn(n, a) }
+	if !slices.ContainsFunc(n.Status.Addresses, isOwn) {
 		return n.Status.Addresses
 	}
-	return slices.DeleteFunc(slices.Clone(n.Status.Addresses), func(a corev1.NodeAddress) bool { return a == own })
+	return slices.DeleteFunc(slices.Clone(n.Status.Addresses), isOwn)
 }
 
 // AtOtherSite reports whether n is in the mesh, and shares no private network with the named server.

@@ -1,6 +1,6 @@
 // Package nodeaddress divides a Node's status.addresses between its agent and a cloud controller
 // manager. The agent owns the first InternalIPs, to which other nodes route pod traffic: the mesh
-// address, if there is one, and then the host's. It does no I/O.
+// address, if there is one, and then the host's. The IPv6 mesh address follows them. It does no I/O.
 package nodeaddress
 
 import (
@@ -10,21 +10,29 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/mesh"
 )
 
 // OfAgent returns the addresses of n that its agent owns.
 func OfAgent(n *corev1.Node) (own []corev1.NodeAddress) {
-	meshAddress := mesh.Address(mesh.PodCIDR(n)).String()
+	hasHost := false
 	for _, a := range n.Status.Addresses {
-		if a.Type != corev1.NodeInternalIP {
-			continue
-		}
-		if own = append(own, a); a.Address != meshAddress {
-			break
+		if isMesh := mesh.IsOwn(n, a); isMesh || !hasHost && a.Type == corev1.NodeInternalIP {
+			own, hasHost = append(own, a), hasHost || !isMesh
 		}
 	}
 	return own
+}
+
+// Host returns the first InternalIP of a family that is not a mesh address; it is invalid if n has none.
+func Host(n *corev1.Node, f clusternet.Family) netip.Addr {
+	for _, a := range mesh.HostAddresses(n) {
+		if addr := f.First(a.Address); addr.IsValid() && a.Type == corev1.NodeInternalIP {
+			return addr
+		}
+	}
+	return netip.Addr{}
 }
 
 // Without returns a copy of all that omits the given addresses.

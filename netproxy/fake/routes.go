@@ -23,11 +23,27 @@ type Routes struct {
 	issued   int
 	answer   pathset.Answer
 	asked    []string
+	noIPv6   bool
 }
 
 // NewRoutes returns one of a machine with links.
 func NewRoutes(links ...pathset.Link) *Routes {
 	return &Routes{links: links, paths: pathset.None(), watchers: map[int]func(){}}
+}
+
+// HasIPv6 implements [netproxy.Routes].
+func (r *Routes) HasIPv6() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.noIPv6
+}
+
+// SetIPv6 enables or disables IPv6 on the host. It is enabled at first.
+func (r *Routes) SetIPv6(enabled bool) {
+	r.mu.Lock()
+	r.noIPv6 = !enabled
+	r.mu.Unlock()
+	r.tell()
 }
 
 // Links implements [netproxy.Routes].
@@ -79,7 +95,7 @@ func (r *Routes) refuses(p pathset.Paths) error {
 			return fmt.Errorf("route to %v: link %s: not found", pods, route.Link)
 		}
 		on := func(p netip.Prefix) bool { return p.Masked().Contains(route.Via) && p.Addr() != route.Via }
-		if !slices.ContainsFunc(r.links[i].Prefixes, on) {
+		if route.Via.Is4() && !slices.ContainsFunc(r.links[i].Prefixes, on) { // IPv6 routes have the flag onlink
 			return fmt.Errorf("route to %v: next hop %v has invalid gateway", pods, route.Via)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/mesh"
 )
 
@@ -29,6 +30,9 @@ const (
 
 // Plan is one node's view of the mesh.
 type Plan struct {
+	// Mapping derives the peers' IPv6 pod CIDRs, which take the same paths. It is zero in an IPv4 cluster.
+	Mapping clusternet.Mapping
+
 	self   mesh.Peer
 	links  map[string]*link        // by node
 	byAddr map[netip.Addr]*link    // by mesh address and by link address
@@ -122,7 +126,7 @@ type Probe struct {
 type Step struct {
 	Changes []Change
 	Probes  []Probe
-	Routes  []netip.Prefix // the pod CIDRs of the peers
+	Routes  []netip.Prefix // the IPv4 pod CIDRs of the peers
 	Next    time.Duration  // until the next step
 }
 
@@ -141,7 +145,11 @@ func (p *Plan) Step(now time.Time, device map[mesh.Key]DevicePeer, keep func(mes
 	for _, l := range links {
 		l.via = p.route(now, l)
 		allowed[l] = append(allowed[l], netip.PrefixFrom(mesh.LinkAddress(l.Pods), 32))
-		allowed[cmp.Or(l.via, l)] = append(allowed[cmp.Or(l.via, l)], l.Pods)
+		next := cmp.Or(l.via, l)
+		allowed[next] = append(allowed[next], l.Pods)
+		if pods6 := p.Mapping.Prefix(l.Pods); pods6.IsValid() {
+			allowed[next] = append(allowed[next], pods6)
+		}
 		step.Routes = append(step.Routes, l.Pods)
 	}
 	step.Changes = p.changes(now, links, allowed, device)

@@ -7,6 +7,9 @@
 // with one remote endpoint per node. The MAC address of an endpoint is derived from the
 // node's IP, so nodes exchange nothing but Node objects.
 //
+// IPv6 takes a direct route where IPv4 does, if both nodes have IPv6 addresses in one /64. Otherwise it
+// uses the same tunnel, so the network between the nodes needs no IPv6.
+//
 // A node in the WireGuard mesh needs neither. The mesh exists before the agent can read any Node,
 // so package netproxy/wireguard writes its routes, and they apply once this package wants none.
 package pathset
@@ -38,7 +41,7 @@ const (
 const (
 	// MeshName is the name of the WireGuard interface.
 	MeshName = TunnelPrefix + "wg"
-	// TunnelPrefix begins both TunnelName and MeshName.
+	// TunnelPrefix begins TunnelName, MeshName and the names of Troupe's other host interfaces.
 	TunnelPrefix = "troupe."
 )
 
@@ -47,6 +50,9 @@ type Machine struct {
 	Name string
 	Addr netip.Addr   // its InternalIP
 	Pods netip.Prefix // its pod CIDR
+
+	Addr6 netip.Addr   // its IPv6 InternalIP; invalid if it has none
+	Pods6 netip.Prefix // its IPv6 pod CIDR; invalid if it has none
 
 	// Tunnelled: its network drops packets that have addresses of pods.
 	Tunnelled bool
@@ -87,6 +93,7 @@ type Tunnel struct {
 	Local netip.Addr // what its packets are sent from; invalid: whatever routing says
 	MAC   MAC
 	Own   netip.Addr // its address on the inside: packets that are masqueraded into it come from there
+	Own6  netip.Addr // the same for IPv6; invalid: IPv6 is disabled on the link
 	MTU   int
 	Up    bool
 }
@@ -130,7 +137,6 @@ type Desired struct {
 func For(own Machine, others []Machine, links []Link) Desired {
 	w := Desired{Paths: None(), Unreached: map[string]string{}}
 	under := underlay(own.Addr, links)
-	src := Hop(own.Pods)
 	others = slices.SortedFunc(slices.Values(others), func(a, b Machine) int { return cmp.Compare(a.Name, b.Name) })
 	taken := claims{&own}
 	for i, m := range others {
@@ -151,29 +157,61 @@ func For(own Machine, others []Machine, links []Link) Desired {
 			continue
 		}
 		taken = slices.Insert(taken, at, &others[i])
+		var direct hop
 		if under.shares(m.Addr) && !own.Tunnelled && !m.Tunnelled {
-			w.Paths.Routes[m.Pods] = Route{Link: under.link.Name, Via: m.Addr, Src: src}
-			w.MTU = under.link.MTU
-			continue
+			direct = hop{under.link, m.Addr}
 		}
-		hop, end := Hop(m.Pods), EndOf(m.Addr)
-		w.Paths.Routes[m.Pods] = Route{Link: TunnelName, Via: hop, Src: src}
-		w.Paths.Neighbours[hop], w.Paths.Ends[end] = end, m.Addr
+		w.addRoute(m, m.Pods, Hop(own.Pods), direct)
+		if own.Pods6.IsValid() && m.Pods6.IsValid() {
+			w.addRoute(m, m.Pods6, Hop(own.Pods6), directIPv6(own, m, direct, links))
+		}
+	}
+	floor := 0
+	if own.Pods6.IsValid() {
+		floor = MinMTU6 // the tunnel's packets are fragmented if the link carries less
 	}
 	if len(w.Paths.Ends) > 0 {
-		w.MTU = under.link.MTU - Overhead
-		w.Paths.Tunnel = &Tunnel{Local: under.addr, MAC: EndOf(own.Addr), Own: src, MTU: w.MTU, Up: true}
+		tunnel := &Tunnel{Local: under.addr, MAC: EndOf(own.Addr), Own: Hop(own.Pods), Own6: Hop(own.Pods6), MTU: max(under.link.MTU-Overhead, floor), Up: true}
+		w.Paths.Tunnel = tunnel
+		w.limitMTU(tunnel.MTU)
 	}
 	if all := append(others, own); slices.ContainsFunc(all, func(m Machine) bool { return m.Meshed }) {
 		for _, m := range all {
-			w.MTU = min(cmp.Or(w.MTU, m.MeshMTU), cmp.Or(m.MeshMTU, w.MTU))
+			w.limitMTU(m.MeshMTU)
 		}
 	}
 	if i := slices.IndexFunc(links, func(l Link) bool { return l.Default }); i >= 0 && w.MTU > 0 {
-		w.MTU = min(w.MTU, links[i].MTU) // else every packet to the outside were too large
+		w.limitMTU(links[i].MTU) // or every full packet to the outside would be too large
+	}
+	if w.MTU > 0 {
+		w.MTU = max(w.MTU, floor)
 	}
 	return w
 }
+
+// hop is the next hop of a direct route. The zero value stands for the tunnel.
+type hop struct {
+	link Link
+	addr netip.Addr
+}
+
+// addRoute adds the route to one of m's pod CIDRs.
+func (w *Desired) addRoute(m Machine, pods netip.Prefix, src netip.Addr, direct hop) {
+	if direct.addr.IsValid() {
+		w.Paths.Routes[pods] = Route{Link: direct.link.Name, Via: direct.addr, Src: src}
+		w.limitMTU(direct.link.MTU)
+		return
+	}
+	via, end := Hop(m.Pods), EndOf(m.Addr)
+	if pods.Addr().Is6() {
+		via = linkLocal(via)
+	}
+	w.Paths.Routes[pods] = Route{Link: TunnelName, Via: via, Src: src}
+	w.Paths.Neighbours[via], w.Paths.Ends[end] = end, m.Addr
+}
+
+// limitMTU lowers w.MTU to mtu. In both, 0 means no limit.
+func (w *Desired) limitMTU(mtu int) { w.MTU = min(cmp.Or(w.MTU, mtu), cmp.Or(mtu, w.MTU)) }
 
 // claims are nodes whose pod CIDRs do not overlap, sorted by address.
 type claims []*Machine
@@ -316,6 +354,9 @@ func (p Paths) String() string {
 	if t := p.Tunnel; t != nil {
 		fmt.Fprintf(&b, "link %s vxlan id %d local %v dstport %d lladdr %v mtu %d up %v\n", TunnelName, VNI, t.Local, Port, t.MAC, t.MTU, t.Up)
 		fmt.Fprintf(&b, "addr %v/32 dev %s\n", t.Own, TunnelName)
+		if t.Own6.IsValid() {
+			fmt.Fprintf(&b, "addr %v/128 dev %s\n", t.Own6, TunnelName)
+		}
 	}
 	for _, pods := range slices.SortedFunc(maps.Keys(p.Routes), netip.Prefix.Compare) {
 		r := p.Routes[pods]

@@ -49,7 +49,7 @@ func (r *Routes) Probe(ctx context.Context, to netip.Addr) (p Probe, err error) 
 		return p, fmt.Errorf("read the link of the route to %v: %w", to, err)
 	}
 	p.Link = link.Attrs().Name
-	if p.Reached, err = r.responds(ctx, to); p.Reached {
+	if p.Reached, err = r.responds(ctx, to); p.Reached && to.Is4() { // both families share the links
 		p.LostSize = r.lostSize(ctx, to)
 	}
 	return p, err
@@ -101,7 +101,7 @@ func (r *Routes) responds(ctx context.Context, to netip.Addr) (bool, error) {
 }
 
 func connect(ctx context.Context, to netip.Addr) (reached bool, err error) {
-	c, err := new(net.Dialer).DialContext(ctx, "tcp4", netip.AddrPortFrom(to, pathset.Port).String())
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", netip.AddrPortFrom(to, pathset.Port).String())
 	var failure net.Error
 	switch {
 	case err == nil:

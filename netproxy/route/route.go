@@ -10,9 +10,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -21,6 +23,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -33,18 +36,25 @@ const (
 	// loose lets the kernel take a packet whose source it would answer by another
 	// link (Documentation/networking/ip-sysctl.rst, rp_filter).
 	loose = "2"
+
+	// Metric6 is the metric of the IPv6 routes. It is the kernel's default, as 0 is for IPv4.
+	Metric6 = 1024
 )
 
 // Routes implements [netproxy.Routes].
 type Routes struct {
-	ns     int
-	handle *netlink.Handle
-	tunnel atomic.Int32 // the index of the tunnel's link, as last seen; 0: none
+	ns       int
+	handle   *netlink.Handle
+	families []clusternet.Family
+	tunnel   atomic.Int32 // the index of the tunnel's link, as last seen; 0: none
 }
 
-// Open returns the routes of a network namespace, given as a file descriptor; 0
-// is the one that the process is in.
-func Open(ns int) (*Routes, error) {
+// Open is [OpenFor] an IPv4 cluster.
+func Open(ns int) (*Routes, error) { return OpenFor(ns, clusternet.Options{}) }
+
+// OpenFor returns the routes of the cluster's IP families in a network namespace. ns is a file
+// descriptor, or 0 for the namespace of the process.
+func OpenFor(ns int, cluster clusternet.Options) (*Routes, error) {
 	var h *netlink.Handle
 	var err error
 	if ns == 0 {
@@ -55,15 +65,44 @@ func Open(ns int) (*Routes, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open rtnetlink: %w", err)
 	}
-	return &Routes{ns: ns, handle: h}, nil
+	return &Routes{ns: ns, handle: h, families: cluster.Families()}, nil
 }
 
 // Close lets go of the kernel. What was written stays.
 func (r *Routes) Close() { r.handle.Close() }
 
+// HasIPv6 implements [netproxy.Routes]. Disabling IPv6 for all interfaces shows on the loopback interface.
+func (r *Routes) HasIPv6() bool {
+	var disabled []byte
+	return r.dualStack() && r.within(func() (err error) {
+		disabled, err = os.ReadFile("/proc/sys/net/ipv6/conf/lo/disable_ipv6")
+		return err
+	}) == nil && strings.TrimSpace(string(disabled)) == "0"
+}
+
+func (r *Routes) dualStack() bool { return slices.Contains(r.families, clusternet.IPv6) }
+
+// ofAllFamilies concatenates the results of list for the address families of r.
+func ofAllFamilies[T any](r *Routes, list func(family int) ([]T, error)) (all []T, _ error) {
+	for _, f := range r.families {
+		some, err := whole(func() ([]T, error) { return list(clusternet.Select(f, netlink.FAMILY_V4, netlink.FAMILY_V6)) })
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, some...)
+	}
+	return all, nil
+}
+
+// addresses returns those of a link, or of all links if it is nil. It omits link-local IPv6 addresses.
+func (r *Routes) addresses(link netlink.Link) ([]netlink.Addr, error) {
+	all, err := ofAllFamilies(r, func(family int) ([]netlink.Addr, error) { return r.handle.AddrList(link, family) })
+	return slices.DeleteFunc(all, func(a netlink.Addr) bool { return addrOf(a.IP).Is6() && a.IP.IsLinkLocalUnicast() }), err
+}
+
 // Links implements [netproxy.Routes].
 func (r *Routes) Links(context.Context) ([]pathset.Link, error) {
-	addrs, err := whole(func() ([]netlink.Addr, error) { return r.handle.AddrList(nil, netlink.FAMILY_V4) })
+	addrs, err := r.addresses(nil)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -83,16 +122,13 @@ func (r *Routes) Links(context.Context) ([]pathset.Link, error) {
 				return nil, fmt.Errorf("read link %d: %w", a.LinkIndex, err)
 			}
 			at := link.Attrs()
-			if at.Flags&net.FlagUp == 0 || at.Flags&net.FlagLoopback != 0 || at.Name == pathset.TunnelName || at.Name == pathset.MeshName || isPodLink(at.Name) {
+			if at.Flags&net.FlagUp == 0 || at.Flags&net.FlagLoopback != 0 || strings.HasPrefix(at.Name, pathset.TunnelPrefix) || isPodLink(at.Name) {
 				continue
 			}
 			l = &pathset.Link{Name: at.Name, MTU: at.MTU, Default: at.Index == first}
 			links[a.LinkIndex] = l
 		}
-		ip, ok := netip.AddrFromSlice(a.IP.To4())
-		if ones, _ := a.Mask.Size(); ok {
-			l.Prefixes = append(l.Prefixes, netip.PrefixFrom(ip, ones))
-		}
+		l.Prefixes = append(l.Prefixes, prefixOf(a.IPNet))
 	}
 	var out []pathset.Link
 	for _, l := range links {
@@ -104,7 +140,9 @@ func (r *Routes) Links(context.Context) ([]pathset.Link, error) {
 
 // defaultLink is the one of the default route; 0 if there is none.
 func (r *Routes) defaultLink() (index int, err error) {
-	routes, err := r.routes(&netlink.Route{}, netlink.RT_FILTER_DST)
+	routes, err := whole(func() ([]netlink.Route, error) {
+		return r.handle.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{}, netlink.RT_FILTER_DST)
+	})
 	if err != nil {
 		return 0, fmt.Errorf("read the default route: %w", err)
 	}
@@ -118,7 +156,7 @@ func (r *Routes) defaultLink() (index int, err error) {
 }
 
 func (r *Routes) routes(filter *netlink.Route, mask uint64) ([]netlink.Route, error) {
-	return whole(func() ([]netlink.Route, error) { return r.handle.RouteListFiltered(netlink.FAMILY_V4, filter, mask) })
+	return ofAllFamilies(r, func(family int) ([]netlink.Route, error) { return r.handle.RouteListFiltered(family, filter, mask) })
 }
 
 // whole lists again what changed while it was being listed.
@@ -154,10 +192,9 @@ func (r *Routes) Read(context.Context) (pathset.Paths, error) {
 	}
 	names := map[int]string{}
 	for _, route := range routes {
-		if route.Dst == nil || route.Priority != 0 || route.Tos != 0 {
+		if route.Dst == nil || route.Priority != metricOf(prefixOf(route.Dst)) || route.Tos != 0 {
 			continue // none that Change makes, and no hindrance to one
 		}
-		ones, _ := route.Dst.Mask.Size()
 		if _, ok := names[route.LinkIndex]; !ok && route.LinkIndex > 0 {
 			l, err := r.handle.LinkByIndex(route.LinkIndex)
 			if gone(err) {
@@ -168,9 +205,13 @@ func (r *Routes) Read(context.Context) (pathset.Paths, error) {
 			}
 			names[route.LinkIndex] = l.Attrs().Name
 		}
-		p.Routes[netip.PrefixFrom(addrOf(route.Dst.IP), ones)] = pathset.Route{Link: names[route.LinkIndex], Via: addrOf(route.Gw), Src: addrOf(route.Src)}
+		p.Routes[prefixOf(route.Dst)] = pathset.Route{Link: names[route.LinkIndex], Via: addrOf(route.Gw), Src: addrOf(route.Src)}
 	}
 	return p, nil
+}
+
+func metricOf(to netip.Prefix) int {
+	return clusternet.Select(clusternet.FamilyOf(to.Addr()), 0, Metric6)
 }
 
 // link is that of the tunnel; nil if there is none.
@@ -194,14 +235,12 @@ func (r *Routes) readTunnel(p *pathset.Paths, link netlink.Link) error {
 	if v, ok := link.(*netlink.Vxlan); ok && v.VxlanId == pathset.VNI && v.Port == pathset.Port && !v.Learning && len(v.Group) == 0 {
 		p.Tunnel.Local = addrOf(v.SrcAddr) // else it is made anew: nobody wants an unspecified address
 	}
-	addrs, err := r.handle.AddrList(link, netlink.FAMILY_V4)
+	addrs, err := r.addresses(link)
 	if err != nil {
 		return err
 	}
-	if ones, _ := only(addrs).Mask.Size(); ones == 32 {
-		p.Tunnel.Own = addrOf(addrs[0].IP)
-	}
-	neighbours, err := whole(func() ([]netlink.Neigh, error) { return r.handle.NeighList(at.Index, netlink.FAMILY_V4) })
+	p.Tunnel.Own, p.Tunnel.Own6 = only(addrs, clusternet.IPv4), only(addrs, clusternet.IPv6)
+	neighbours, err := ofAllFamilies(r, func(family int) ([]netlink.Neigh, error) { return r.handle.NeighList(at.Index, family) })
 	if err != nil {
 		return err
 	}
@@ -220,12 +259,13 @@ func (r *Routes) readTunnel(p *pathset.Paths, link netlink.Link) error {
 	return nil
 }
 
-// only is the address if there is one alone.
-func only(addrs []netlink.Addr) *net.IPNet {
-	if len(addrs) != 1 {
-		return &net.IPNet{}
+// only returns the address of a family, if it is the only one and has no subnet.
+func only(addrs []netlink.Addr, f clusternet.Family) netip.Addr {
+	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a netlink.Addr) bool { return !f.Has(addrOf(a.IP)) })
+	if len(addrs) != 1 || !prefixOf(addrs[0].IPNet).IsSingleIP() {
+		return netip.Addr{}
 	}
-	return addrs[0].IPNet
+	return addrOf(addrs[0].IP)
 }
 
 // Change implements [netproxy.Routes].
@@ -244,25 +284,29 @@ func (r *Routes) Change(_ context.Context, c pathset.Change) error {
 		}
 		return err
 	}
+	var ipv6Err error // does not hold back the IPv4 routes
 	if c.Tunnel != nil {
 		if err := r.changeTunnel(c); err != nil {
 			return fmt.Errorf("link %s: %w", pathset.TunnelName, err)
 		}
+		if err := r.setTunnelIPv6(c.Tunnel.Is.Own6); err != nil {
+			ipv6Err = fmt.Errorf("link %s: %w", pathset.TunnelName, err)
+		}
 	}
 	if len(c.Neighbours)+len(c.Ends) > 0 {
-		if err := r.changeEnds(c); err != nil {
+		if err := r.changeEnds(c, ipv6Err == nil); err != nil {
 			return fmt.Errorf("link %s: %w", pathset.TunnelName, err)
 		}
 	}
-	return r.changeRoutes(c)
+	return cmp.Or(ipv6Err, r.changeRoutes(c))
 }
 
-// changeRoutes makes and changes routes.
+// changeRoutes adds and replaces routes. One that fails does not hold back the others.
 func (r *Routes) changeRoutes(c pathset.Change) error {
-	links := map[string]int{}
-	var errs []error // a machine that says it is where it cannot be keeps nobody else from being reached
+	links, lacking := map[string]int{}, map[netip.Addr]error{}
+	var errs []error
 	for pods, e := range c.Routes {
-		if e.Is == nil {
+		if e.Is == nil || lacking[e.Is.Src] != nil {
 			continue
 		}
 		if _, ok := links[e.Is.Link]; !ok {
@@ -273,23 +317,24 @@ func (r *Routes) changeRoutes(c pathset.Change) error {
 			links[e.Is.Link] = link.Attrs().Index
 		}
 		route := &netlink.Route{
-			Dst: ipNet(pods), Gw: e.Is.Via.AsSlice(), Src: e.Is.Src.AsSlice(), LinkIndex: links[e.Is.Link], Protocol: Protocol,
+			Dst: ipNet(pods), Gw: e.Is.Via.AsSlice(), Src: e.Is.Src.AsSlice(), LinkIndex: links[e.Is.Link], Protocol: Protocol, Priority: metricOf(pods),
 		}
-		if e.Is.Link == pathset.TunnelName {
-			route.Flags = int(netlink.FLAG_ONLINK) // no address of the link says that its hops are there
+		// Neither the tunnel nor a link with an address from DHCPv6 has a subnet that contains the next hop.
+		if via := e.Is.Via; via.Is4() && e.Is.Link == pathset.TunnelName || via.Is6() && !via.IsLinkLocalUnicast() {
+			route.Flags = int(netlink.FLAG_ONLINK)
 		}
 		if err := r.handle.RouteReplace(route); errors.Is(err, unix.EINVAL) && r.lacks(e.Is.Src) {
-			return fmt.Errorf("route to %v: the host does not have its pod network address %v yet: %w", pods, e.Is.Src, container.ErrNotReady)
+			lacking[e.Is.Src] = fmt.Errorf("route to %v: the host does not have its pod network address %v yet: %w", pods, e.Is.Src, container.ErrNotReady)
 		} else if err != nil {
 			errs = append(errs, fmt.Errorf("route to %v via %v: %w", pods, e.Is.Via, err))
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(slices.AppendSeq(errs, maps.Values(lacking))...)
 }
 
 // lacks reports whether no interface has addr, which the kernel then rejects as a route's source.
 func (r *Routes) lacks(addr netip.Addr) bool {
-	addrs, err := r.handle.AddrList(nil, netlink.FAMILY_V4)
+	addrs, err := r.addresses(nil)
 	return err == nil && !slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return addrOf(a.IP) == addr })
 }
 
@@ -322,30 +367,19 @@ func (r *Routes) changeTunnel(c pathset.Change) error {
 			return errors.Join(err, netlink.LinkNotFoundError{})
 		}
 	}
-	if err := r.settings(); err != nil {
-		return err
-	}
 	if err := r.handle.LinkSetMTU(link, is.MTU); err != nil {
 		return fmt.Errorf("MTU %d: %w", is.MTU, err)
 	}
-	if err := r.handle.LinkSetHardwareAddr(link, is.MAC[:]); err != nil {
-		return fmt.Errorf("hardware address %v: %w", is.MAC, err)
+	if macOf(link.Attrs().HardwareAddr) != is.MAC { // setting even the same one flushes the neighbours
+		if err := r.handle.LinkSetHardwareAddr(link, is.MAC[:]); err != nil {
+			return fmt.Errorf("hardware address %v: %w", is.MAC, err)
+		}
 	}
-	own := &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(is.Own, 32))}
-	addrs, err := r.handle.AddrList(link, netlink.FAMILY_V4)
-	if err != nil {
+	if err := r.setSysctls(is.Own6.IsValid()); err != nil {
 		return err
 	}
-	for _, a := range addrs {
-		if a.IPNet.String() == own.IPNet.String() {
-			continue
-		}
-		if err := r.handle.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-			return fmt.Errorf("remove address %v: %w", a.IPNet, err)
-		}
-	}
-	if err := r.handle.AddrReplace(link, own); err != nil {
-		return fmt.Errorf("address %v: %w", own.IPNet, err)
+	if err := r.setAddress(link, is.Own); err != nil {
+		return err
 	}
 	if err := r.handle.LinkSetUp(link); err != nil {
 		return fmt.Errorf("set the link up: %w", err)
@@ -353,13 +387,50 @@ func (r *Routes) changeTunnel(c pathset.Change) error {
 	return nil
 }
 
-// settings of the tunnel's link: no IPv6, and what comes out of it is not held
-// against the routes of this machine.
-func (r *Routes) settings() error {
+// setTunnelIPv6 gives the tunnel its IPv6 address, if that is valid.
+func (r *Routes) setTunnelIPv6(own netip.Addr) error {
+	if !own.IsValid() {
+		return nil
+	}
+	link, err := r.handle.LinkByName(pathset.TunnelName)
+	if err != nil {
+		return err
+	}
+	return r.setAddress(link, own)
+}
+
+// setAddress makes addr the link's only address of its family.
+func (r *Routes) setAddress(link netlink.Link, addr netip.Addr) error {
+	own := netip.PrefixFrom(addr, addr.BitLen())
+	addrs, err := r.addresses(link)
+	if err != nil {
+		return err
+	}
+	for _, a := range addrs {
+		if p := prefixOf(a.IPNet); p == own || p.Addr().Is4() != addr.Is4() {
+			continue
+		}
+		if err := r.handle.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+			return fmt.Errorf("remove address %v: %w", a.IPNet, err)
+		}
+	}
+	flags := clusternet.Select(clusternet.FamilyOf(addr), 0, unix.IFA_F_NODAD|unix.IFA_F_NOPREFIXROUTE)
+	if err := r.handle.AddrReplace(link, &netlink.Addr{IPNet: ipNet(own), Flags: flags}); err != nil {
+		return fmt.Errorf("address %v: %w", own, err)
+	}
+	return nil
+}
+
+// setSysctls relaxes the tunnel's reverse path filter, and enables or disables IPv6 there. The tunnel
+// needs no link-local address, and trusts no router advertisement.
+func (r *Routes) setSysctls(ipv6 bool) error {
+	sysctls := [][3]string{{"ipv4", "rp_filter", loose}, {"ipv6", "disable_ipv6", "1"}}
+	if ipv6 {
+		sysctls = append(sysctls[:1], [][3]string{{"ipv6", "addr_gen_mode", "1"}, {"ipv6", "accept_ra", "0"}, {"ipv6", "disable_ipv6", "0"}}...)
+	}
 	return r.within(func() error {
-		for key, value := range map[string]string{"ipv6/conf/" + pathset.TunnelName + "/disable_ipv6": "1", "ipv4/conf/" + pathset.TunnelName + "/rp_filter": loose} {
-			// The name has a dot, which stands in no way: the files have it too.
-			if err := os.WriteFile("/proc/sys/net/"+key, []byte(value), 0o644); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		for _, s := range sysctls {
+			if err := os.WriteFile(path.Join("/proc/sys/net", s[0], "conf", pathset.TunnelName, s[1]), []byte(s[2]), 0o644); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err // a kernel without IPv6 has no such file
 			}
 		}
@@ -380,7 +451,8 @@ func (r *Routes) within(f func() error) error {
 	})
 }
 
-func (r *Routes) changeEnds(c pathset.Change) error {
+// changeEnds changes the FDB entries and the neighbours, those of IPv6 only if ipv6 is set.
+func (r *Routes) changeEnds(c pathset.Change, ipv6 bool) error {
 	link, err := r.handle.LinkByName(pathset.TunnelName)
 	if err != nil {
 		return err
@@ -401,6 +473,9 @@ func (r *Routes) changeEnds(c pathset.Change) error {
 		}
 	}
 	for hop, e := range c.Neighbours {
+		if hop.Is6() && !ipv6 {
+			continue
+		}
 		neighbour := &netlink.Neigh{LinkIndex: index, State: netlink.NUD_PERMANENT, IP: hop.AsSlice()}
 		if e.Is == nil {
 			if err := r.handle.NeighDel(neighbour); err != nil && !errors.Is(err, unix.ENOENT) {
@@ -424,6 +499,7 @@ func Remove() error {
 		return err
 	}
 	defer r.Close()
+	r.families = []clusternet.Family{clusternet.IPv4, clusternet.IPv6} // a kernel without IPv6 lists no such routes
 	// Of all tables and metrics: whatever has the number is ours.
 	routes, err := r.routes(&netlink.Route{Protocol: Protocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	if err != nil {
@@ -449,10 +525,15 @@ func gone(err error) bool {
 	return errors.As(err, &notFound) || errors.Is(err, unix.ENODEV)
 }
 
-// addrOf is ip as an IPv4 address; invalid if it is none.
+// addrOf converts ip; the result is invalid if ip is empty.
 func addrOf(ip net.IP) netip.Addr {
-	a, _ := netip.AddrFromSlice(ip.To4())
-	return a
+	a, _ := netip.AddrFromSlice(ip)
+	return a.Unmap()
+}
+
+func prefixOf(n *net.IPNet) netip.Prefix {
+	bits, _ := n.Mask.Size()
+	return netip.PrefixFrom(addrOf(n.IP), bits)
 }
 
 func macOf(a net.HardwareAddr) (m pathset.MAC) {
@@ -461,5 +542,5 @@ func macOf(a net.HardwareAddr) (m pathset.MAC) {
 }
 
 func ipNet(p netip.Prefix) *net.IPNet {
-	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), 32)}
+	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }

@@ -22,7 +22,11 @@ func (r *Routes) Watch(changed func()) (stop func(), err error) {
 		return nil, fmt.Errorf("watch routes: %w", err)
 	}
 	err = conn.SetReadBuffer(receiveBuffer)
-	for _, group := range []uint32{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH} {
+	groups := []uint32{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH}
+	if r.dualStack() {
+		groups = append(groups, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV6_IFADDR)
+	}
+	for _, group := range groups {
 		err = errors.Join(err, conn.JoinGroup(group))
 	}
 	if err != nil {
@@ -47,12 +51,15 @@ func (r *Routes) concerns(m netlink.Message) bool {
 	data := m.Data
 	switch m.Header.Type {
 	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
-		if len(data) < rtmsg || data[0] != unix.AF_INET {
+		if len(data) < rtmsg {
 			return false
 		}
-		isDefault := data[1] == 0 && data[4] == unix.RT_TABLE_MAIN
+		isDefault := data[0] == unix.AF_INET && data[1] == 0 && data[4] == unix.RT_TABLE_MAIN
 		return data[5] == Protocol || isDefault
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
+		if len(data) >= ifaddrmsg && data[0] == unix.AF_INET6 { // ::1 comes and goes with HasIPv6
+			return data[3] != unix.RT_SCOPE_LINK
+		}
 		const lo = 1 // always the first link of its network namespace
 		return len(data) >= ifaddrmsg && binary.NativeEndian.Uint32(data[4:]) != lo
 	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:

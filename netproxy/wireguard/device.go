@@ -15,6 +15,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/netproxy/meshplan"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
@@ -192,7 +193,8 @@ func (d *Device) Apply(changes []meshplan.Change) error {
 
 // Remove removes the interface with its routes and rules, and ends troupe-wireguard.
 func Remove(runDir string) error {
-	if err := errors.Join(setGuard(netip.Prefix{}), removeLink(runDir), removeRoutes()); err != nil {
+	guardErr := errors.Join(setGuard(clusternet.IPv4, netip.Prefix{}), setGuard(clusternet.IPv6, netip.Prefix{}))
+	if err := errors.Join(guardErr, removeLink(runDir), removeRoutes()); err != nil {
 		return fmt.Errorf("remove the WireGuard interface %s: %w", pathset.MeshName, err)
 	}
 	return nil

@@ -10,20 +10,18 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-var (
-	guardTable = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: "troupe-mesh"}
-	guardChain = &nftables.Chain{
+// setGuard makes the host drop packets with a source in cluster that come neither from the mesh, nor
+// from a local pod, nor from the host itself. An invalid prefix removes the family's rule.
+func setGuard(f clusternet.Family, cluster netip.Prefix) error {
+	guardTable := &nftables.Table{Family: clusternet.Select(f, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6), Name: "troupe-mesh"}
+	guardChain := &nftables.Chain{
 		Table: guardTable, Name: "unencrypted", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: nftables.ChainPriorityRaw,
 	}
-)
-
-// setGuard makes the host drop packets with a source in cluster that come neither from the mesh, nor
-// from a local pod, nor from the host itself. An invalid prefix removes the rule.
-func setGuard(cluster netip.Prefix) error {
 	conn, err := nftables.New()
 	if err != nil {
 		return err
@@ -43,7 +41,7 @@ func setGuard(cluster netip.Prefix) error {
 	}
 	if cluster.IsValid() {
 		conn.AddTable(guardTable)
-		conn.AddRule(&nftables.Rule{Table: guardTable, Chain: conn.AddChain(guardChain), Exprs: guardRule(cluster)})
+		conn.AddRule(&nftables.Rule{Table: guardTable, Chain: conn.AddChain(guardChain), Exprs: guardRule(f, cluster)})
 	}
 	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("write the nftables table %s: %w", guardTable.Name, err)
@@ -51,11 +49,12 @@ func setGuard(cluster netip.Prefix) error {
 	return nil
 }
 
-func guardRule(cluster netip.Prefix) []expr.Any {
-	const register, sourceOffset = unix.NFT_REG_1, 12
+func guardRule(f clusternet.Family, cluster netip.Prefix) []expr.Any {
+	const register = unix.NFT_REG_1
+	sourceOffset, size := clusternet.Select[uint32](f, 12, 8), uint32(f.Bits()/8)
 	rule := []expr.Any{
-		&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: sourceOffset, Len: 4},
-		&expr.Bitwise{SourceRegister: register, DestRegister: register, Len: 4, Mask: net.CIDRMask(cluster.Bits(), 32), Xor: make([]byte, 4)},
+		&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: sourceOffset, Len: size},
+		&expr.Bitwise{SourceRegister: register, DestRegister: register, Len: size, Mask: net.CIDRMask(cluster.Bits(), f.Bits()), Xor: make([]byte, size)},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: register, Data: cluster.Masked().Addr().AsSlice()},
 	}
 	for _, name := range []string{pathset.MeshName + "\x00", "lo\x00", container.LinkPrefix} { // without a NUL, only the prefix is compared

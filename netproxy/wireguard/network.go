@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -12,15 +13,17 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
+	"github.com/troupe-sh/troupe/netproxy/route"
 )
 
 const (
 	// protocol marks the routes of this package.
 	protocol = 118
 	// metric lets the routes of package route win while the mesh is prepared or stopped.
-	metric = 1
+	metric, metric6 = 1, route.Metric6 + 1
 	// unreachableMetric lets every other route win.
 	unreachableMetric = 1<<16 + 1
 )
@@ -31,13 +34,15 @@ type Network struct {
 	Own     netip.Prefix   // this node's pod CIDR
 	Peers   []netip.Prefix // the pod CIDRs of the other nodes
 	MTU     int
+	// Cluster6 is the IPv6 pod range of a dual-stack cluster. The IPv6 pod CIDRs derive from the IPv4 ones.
+	Cluster6 netip.Prefix
 	// Exclusive drops packets with pod addresses that arrive outside the mesh.
 	Exclusive bool
 }
 
 // Equal reports whether n and other are the same.
 func (n Network) Equal(other Network) bool {
-	return n.Cluster == other.Cluster && n.Own == other.Own && n.MTU == other.MTU && n.Exclusive == other.Exclusive && slices.Equal(n.Peers, other.Peers)
+	return n.Cluster == other.Cluster && n.Cluster6 == other.Cluster6 && n.Own == other.Own && n.MTU == other.MTU && n.Exclusive == other.Exclusive && slices.Equal(n.Peers, other.Peers)
 }
 
 // Confine keeps packets for the pod range from taking the default route, also while the interface is missing.
@@ -48,29 +53,90 @@ func Confine(cluster netip.Prefix) error {
 	return nil
 }
 
-// SetNetwork corrects the interface's MTU, addresses, routes and rules. It changes nothing that is right.
+// layout is what one IP family needs on the interface.
+type layout struct {
+	family  clusternet.Family
+	cluster netip.Prefix
+	scopes  map[netip.Addr]int          // by address
+	sources map[netip.Prefix]netip.Addr // by the destination of a route
+}
+
+func (n Network) layout4() layout {
+	l := layout{
+		family: clusternet.IPv4, cluster: n.Cluster, sources: map[netip.Prefix]netip.Addr{},
+		// Masquerading selects the mesh address, because the link address has a narrower scope.
+		scopes: map[netip.Addr]int{mesh.Address(n.Own): unix.RT_SCOPE_UNIVERSE, mesh.LinkAddress(n.Own): unix.RT_SCOPE_LINK},
+	}
+	for _, pods := range n.Peers {
+		l.sources[pods], l.sources[netip.PrefixFrom(mesh.LinkAddress(pods), 32)] = mesh.Address(n.Own), mesh.LinkAddress(n.Own)
+	}
+	return l
+}
+
+// layout6 has no link addresses, because the probes use IPv4.
+func (n Network) layout6() layout {
+	mapping := clusternet.Mapping{Pods4: n.Cluster, Pods6: n.Cluster6}
+	own := mapping.Addr(mesh.Address(n.Own))
+	l := layout{family: clusternet.IPv6, cluster: n.Cluster6, scopes: map[netip.Addr]int{own: unix.RT_SCOPE_UNIVERSE}, sources: map[netip.Prefix]netip.Addr{}}
+	for _, pods := range n.Peers {
+		if pods6 := mapping.Prefix(pods); pods6.IsValid() {
+			l.sources[pods6] = own
+		}
+	}
+	return l
+}
+
+// SetNetwork corrects the interface's MTU, and its IPv4 addresses, routes and rules. It changes nothing that is right.
 func (d *Device) SetNetwork(n Network) error {
 	link, err := netlink.LinkByIndex(d.index)
 	if err == nil {
 		err = setLink(link, n)
 	}
-	if err == nil {
-		err = errors.Join(Confine(n.Cluster), setRoutes(link, n))
+	return n.layout4().apply(link, n.Exclusive, err)
+}
+
+// SetNetwork6 is [Device.SetNetwork] for IPv6, and must follow it. It does nothing in an IPv4 cluster.
+// After an error IPv4 still works, and IPv6 pod traffic is dropped.
+func (d *Device) SetNetwork6(n Network) error {
+	if !n.Cluster6.IsValid() {
+		return nil
 	}
-	guarded := n.Cluster
-	if !n.Exclusive {
+	link, err := netlink.LinkByIndex(d.index)
+	if err == nil && n.MTU < pathset.MinMTU6 {
+		err = fmt.Errorf("its MTU is %d, and IPv6 needs %d: on every node, raise --wireguard-mtu to that, and the MTU of the host's interface to %d", n.MTU, pathset.MinMTU6, pathset.MinMTU6+overhead)
+	}
+	return n.layout6().apply(link, n.Exclusive, err)
+}
+
+// apply writes l. If linkErr makes the interface unusable, it still keeps the traffic from going unencrypted.
+func (l layout) apply(link netlink.Link, exclusive bool, linkErr error) error {
+	err := linkErr
+	if err == nil {
+		err = l.setAddresses(link)
+	}
+	if err == nil {
+		err = l.setRoutes(link)
+	}
+	guarded := l.cluster
+	if !exclusive {
 		guarded = netip.Prefix{}
 	}
-	if err := errors.Join(err, setGuard(guarded)); err != nil {
+	if err := errors.Join(err, Confine(l.cluster), setGuard(l.family, guarded)); err != nil {
 		return fmt.Errorf("WireGuard interface %s: %w", pathset.MeshName, err)
 	}
 	return nil
 }
 
-// sysctls of the interface. A relay forwards packets out of the interface on which they arrived.
-var sysctls = map[string]string{
-	"ipv4/conf/%s/forwarding": "1", "ipv4/conf/%s/send_redirects": "0", "ipv4/conf/%s/accept_redirects": "0",
-	"ipv4/conf/%s/rp_filter": "2", "ipv6/conf/%s/disable_ipv6": "1",
+// sysctls returns the settings of the interface in order. A relay forwards packets out of the interface
+// on which they arrived. Without a link-local address, the kernel sends no IPv6 redirects for those.
+func sysctls(dualStack bool) [][2]string {
+	all := [][2]string{
+		{"ipv4/conf/%s/forwarding", "1"}, {"ipv4/conf/%s/send_redirects", "0"}, {"ipv4/conf/%s/accept_redirects", "0"}, {"ipv4/conf/%s/rp_filter", "2"},
+	}
+	if !dualStack {
+		return append(all, [2]string{"ipv6/conf/%s/disable_ipv6", "1"})
+	}
+	return append(all, [][2]string{{"ipv6/conf/%s/addr_gen_mode", "1"}, {"ipv6/conf/%s/accept_ra", "0"}, {"ipv6/conf/%s/disable_ipv6", "0"}}...)
 }
 
 func setLink(link netlink.Link, n Network) error {
@@ -84,56 +150,64 @@ func setLink(link netlink.Link, n Network) error {
 			return err
 		}
 	}
-	for key, value := range sysctls {
-		if err := os.WriteFile("/proc/sys/net/"+fmt.Sprintf(key, pathset.MeshName), []byte(value), 0o644); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for _, s := range sysctls(n.Cluster6.IsValid()) {
+		if err := os.WriteFile("/proc/sys/net/"+fmt.Sprintf(s[0], pathset.MeshName), []byte(s[1]), 0o644); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err // a kernel without IPv6 lacks a file
 		}
 	}
-	// Masquerading selects the mesh address, because the link address has a narrower scope.
-	wanted := map[netip.Addr]int{mesh.Address(n.Own): unix.RT_SCOPE_UNIVERSE, mesh.LinkAddress(n.Own): unix.RT_SCOPE_LINK}
-	addrs, err := netlink.AddrList(link, netlink.FAMILY_V4)
+	return nil
+}
+
+func (l layout) netlinkFamily() int {
+	return clusternet.Select(l.family, netlink.FAMILY_V4, netlink.FAMILY_V6)
+}
+
+func (l layout) setAddresses(link netlink.Link) error {
+	addrs, err := netlink.AddrList(link, l.netlinkFamily())
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return err
 	}
+	missing := maps.Clone(l.scopes)
 	for _, a := range addrs {
 		addr := prefixOf(a.IPNet).Addr()
-		if _, ok := wanted[addr]; ok {
-			delete(wanted, addr)
+		if _, ok := missing[addr]; ok {
+			delete(missing, addr)
 		} else if err := netlink.AddrDel(link, &a); err != nil {
 			return fmt.Errorf("remove the address %v: %w", addr, err)
 		}
 	}
-	for addr, scope := range wanted {
-		if err := netlink.AddrReplace(link, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(addr, 32)), Scope: scope}); err != nil {
+	flags := clusternet.Select(l.family, 0, unix.IFA_F_NODAD|unix.IFA_F_NOPREFIXROUTE)
+	for addr, scope := range missing {
+		if err := netlink.AddrReplace(link, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(addr, l.family.Bits())), Scope: scope, Flags: flags}); err != nil {
 			return fmt.Errorf("add the address %v: %w", addr, err)
 		}
 	}
 	return nil
 }
 
-func setRoutes(link netlink.Link, n Network) error {
-	wanted := map[netip.Prefix]netip.Addr{} // the source address by destination
-	for _, pods := range n.Peers {
-		wanted[pods], wanted[netip.PrefixFrom(mesh.LinkAddress(pods), 32)] = mesh.Address(n.Own), mesh.LinkAddress(n.Own)
-	}
-	routes, err := ownRoutes()
+func (l layout) setRoutes(link netlink.Link) error {
+	routes, err := ownRoutes(l.netlinkFamily())
 	if err != nil {
 		return err
 	}
+	missing := maps.Clone(l.sources)
 	for _, r := range routes {
 		switch to := prefixOf(r.Dst); {
 		case r.Type != unix.RTN_UNICAST:
-		case wanted[to].IsValid() && r.Src.Equal(wanted[to].AsSlice()) && r.LinkIndex == link.Attrs().Index:
-			delete(wanted, to)
+		case missing[to].IsValid() && r.Src.Equal(missing[to].AsSlice()) && r.LinkIndex == link.Attrs().Index:
+			delete(missing, to)
 		default:
 			if err := removeRoute(r); err != nil {
 				return err
 			}
 		}
 	}
-	for to, source := range wanted {
-		route := &netlink.Route{Dst: ipNet(to), Src: source.AsSlice(), LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK, Protocol: protocol, Priority: metric}
-		if err := netlink.RouteReplace(route); err != nil {
+	for to, source := range missing {
+		err := netlink.RouteReplace(&netlink.Route{
+			Dst: ipNet(to), Src: source.AsSlice(), LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK, Protocol: protocol,
+			Priority: clusternet.Select(l.family, metric, metric6),
+		})
+		if err != nil {
 			return fmt.Errorf("add the route to %v: %w", to, err)
 		}
 	}
@@ -141,8 +215,8 @@ func setRoutes(link netlink.Link, n Network) error {
 }
 
 // ownRoutes can miss a route that changes meanwhile, which the next call finds.
-func ownRoutes() ([]netlink.Route, error) {
-	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Protocol: protocol}, netlink.RT_FILTER_PROTOCOL)
+func ownRoutes(family int) ([]netlink.Route, error) {
+	routes, err := netlink.RouteListFiltered(family, &netlink.Route{Protocol: protocol}, netlink.RT_FILTER_PROTOCOL)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
@@ -157,7 +231,7 @@ func removeRoute(r netlink.Route) error {
 }
 
 func removeRoutes() error {
-	routes, err := ownRoutes()
+	routes, err := ownRoutes(netlink.FAMILY_ALL)
 	for _, r := range routes {
 		err = errors.Join(err, removeRoute(r))
 	}

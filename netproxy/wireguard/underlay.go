@@ -36,14 +36,21 @@ func Underlay(own netip.Addr) (networks []netip.Prefix, mtu int, err error) {
 	const unusable = unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 	for _, a := range addrs {
 		p, sameLink := prefixOf(a.IPNet), a.LinkIndex == link.Attrs().Index
-		if p.Addr() == own || a.Flags&unusable != 0 || a.LinkIndex == loopback || strings.HasPrefix(a.Label, pathset.TunnelPrefix) {
+		if p.Addr() == own || a.Flags&unusable != 0 || a.LinkIndex == loopback {
 			continue
 		}
-		if sameLink && p.Addr().IsGlobalUnicast() || mesh.IsPublic(p.Addr()) {
+		if sameLink && p.Addr().IsGlobalUnicast() || mesh.IsPublic(p.Addr()) && !isOnTunnel(a) {
 			networks = append(networks, p)
 		}
 	}
 	slices.SortFunc(networks, netip.Prefix.Compare)
 	networks = slices.Insert(networks, 0, prefixOf(addrs[first].IPNet))
 	return networks[:min(len(networks), mesh.MaxAddresses)], min(max(link.Attrs().MTU-overhead, mesh.MinMTU), mesh.MaxMTU), nil
+}
+
+// isOnTunnel reports whether a is on the mesh's interface or on the VXLAN link. Such an address of a
+// public pod range must not become an endpoint.
+func isOnTunnel(a netlink.Addr) bool {
+	link, err := netlink.LinkByIndex(a.LinkIndex) // IPv6 addresses have no labels
+	return err != nil || strings.HasPrefix(link.Attrs().Name, pathset.TunnelPrefix)
 }

@@ -26,6 +26,7 @@ import (
 // Facts are a machine's.
 type Facts struct {
 	Addr          netip.Addr // by which other machines reach this one; invalid if there is none
+	Addr6         netip.Addr // invalid if there is none, or the cluster is not dual-stack
 	OS            string     // linux
 	Arch          string     // amd64
 	OSImage       string     // the distribution's name for itself
@@ -86,10 +87,16 @@ type Host struct {
 	Cgroup string
 	// ExclusiveCores keeps a part of one core from pods' requests, so that one is left to share.
 	ExclusiveCores bool
+	// DualStack makes Facts report an IPv6 address: Advertise6 if that is valid, or else one of the
+	// interface that has the IPv4 address.
+	DualStack  bool
+	Advertise6 netip.Addr
+	// PluginRange is the pod range if CNI plugins provide the pod network. Their interfaces have addresses in it.
+	PluginRange netip.Prefix
 
 	dataDir string
 	addr    netip.Addr
-	seen    atomic.Pointer[netip.Addr] // by the last Facts
+	seen    atomic.Pointer[Facts] // the last ones
 }
 
 // New returns a Host whose pods are kept below dataDir. addr, if valid, is the
@@ -125,11 +132,14 @@ func (h *Host) Facts(context.Context) (Facts, error) {
 	f.HugePages = hugePages()
 	h.confine(&f)
 	if !f.Addr.IsValid() {
-		if f.Addr, err = address(); err != nil {
+		if f.Addr, err = h.address(); err != nil {
 			return Facts{}, err
 		}
 	}
-	h.seen.Store(&f.Addr)
+	if f.Addr6, err = h.address6(f.Addr); err != nil {
+		return Facts{}, err
+	}
+	h.seen.Store(&f)
 	return f, nil
 }
 
@@ -145,13 +155,17 @@ func (h *Host) confine(f *Facts) {
 	}
 }
 
-// Addrs are the machine's as Facts last saw it: one, or none. It may be called
-// at the same time as Facts.
+// Addrs returns the IPv4 address of the last Facts, followed by the IPv6 address if there is one. It
+// returns none without an IPv4 address, and may be called concurrently with Facts.
 func (h *Host) Addrs() []netip.Addr {
-	if a := h.seen.Load(); a != nil && a.IsValid() {
-		return []netip.Addr{*a}
+	switch f := h.seen.Load(); {
+	case f == nil || !f.Addr.IsValid():
+		return nil
+	case f.Addr6.IsValid():
+		return []netip.Addr{f.Addr, f.Addr6}
+	default:
+		return []netip.Addr{f.Addr}
 	}
-	return nil
 }
 
 // Behind is the machine's own address if the operator's word is one that stands on
@@ -164,7 +178,7 @@ func (h *Host) Behind() (netip.Addr, error) {
 	if !h.addr.IsValid() || slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(h.addr.AsSlice()) }) {
 		return netip.Addr{}, nil
 	}
-	return address()
+	return h.address()
 }
 
 // Usage is what the whole machine has used, whoever used it: CPU since it
@@ -240,7 +254,7 @@ func processes() (now, most int64, err error) {
 
 // address is the IPv4 address on the link of the default route, or else on the
 // first link that has one.
-func address() (netip.Addr, error) {
+func (h *Host) address() (netip.Addr, error) {
 	routes, err := netlink.RouteList(nil, netlink.FAMILY_V4)
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("list routes: %w", err)
@@ -263,7 +277,8 @@ func address() (netip.Addr, error) {
 	})
 	for _, a := range addrs {
 		addr, ok := netip.AddrFromSlice(a.IP.To4())
-		if ok && addr.IsGlobalUnicast() && rank(a, first) < loopback && !isOwnInterface(a.Label) {
+		isPlugins := h.PluginRange.Contains(addr) && a.LinkIndex != first
+		if ok && addr.IsGlobalUnicast() && rank(a, first) < loopback && !isOwnInterface(a.Label) && !isPlugins {
 			return addr, nil
 		}
 	}

@@ -24,12 +24,15 @@ const (
 	shortestNetwork = 8
 )
 
-// Network is an IPv4 network that the host uses: the subnet of one of its addresses, or the
+// Network is a network that the host uses: the subnet of one of its addresses, or the
 // destination of one of its routes.
 type Network struct {
 	Prefix    netip.Prefix // of an address, it keeps the host bits
 	Interface string       // empty for a route with several next hops
 	Routed    bool         // a route's destination
+	// Uplink marks an address on a physical interface, or on one with a default route, which no CNI
+	// plugin has created. Only [Networks] looks at the routes.
+	Uplink bool
 }
 
 func (n Network) String() string {
@@ -44,8 +47,10 @@ func (n Network) String() string {
 }
 
 // Addresses returns the host's IPv4 addresses, except loopback, link-local and Troupe's own ones.
-func Addresses() ([]Network, error) {
-	addrs, err := netlink.AddrList(nil, netlink.FAMILY_V4)
+func Addresses() ([]Network, error) { return addresses(netlink.FAMILY_V4) }
+
+func addresses(family int) ([]Network, error) {
+	addrs, err := netlink.AddrList(nil, family)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -64,7 +69,7 @@ func Addresses() ([]Network, error) {
 			return nil, fmt.Errorf("get the interface of address %s: %w", p, err)
 		}
 		if name := link.Attrs().Name; !isOwnInterface(name) {
-			all = append(all, Network{Prefix: p, Interface: name})
+			all = append(all, Network{Prefix: p, Interface: name, Uplink: link.Type() == "device"})
 		}
 	}
 	return all, nil
@@ -72,30 +77,38 @@ func Addresses() ([]Network, error) {
 
 // Networks returns [Addresses] and then the routes of all routing tables, because VPN clients
 // use tables of their own. It omits default routes and Troupe's routes.
-func Networks() ([]Network, error) {
+func Networks() ([]Network, error) { return networks(netlink.FAMILY_V4) }
+
+// Networks6 is [Networks] for IPv6.
+func Networks6() ([]Network, error) { return networks(netlink.FAMILY_V6) }
+
+func networks(family int) ([]Network, error) {
 	names, err := interfaceNames()
 	if err != nil {
 		return nil, err
 	}
-	addresses, err := Addresses()
+	subnets, err := addresses(family)
 	if err != nil {
 		return nil, err
 	}
-	all := slices.Clone(addresses)
-	err = netlink.RouteListFilteredIter(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+	var routed []Network
+	err = netlink.RouteListFilteredIter(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 		to, name := prefixOf(r.Dst), names[r.LinkIndex]
+		for i, a := range subnets {
+			subnets[i].Uplink = a.Uplink || to.Bits() <= 0 && a.Interface == name
+		}
 		if r.Type != unix.RTN_UNICAST || r.Protocol == sandboxProtocol || r.Protocol == podRouteProtocol || isOwnInterface(name) || to.Bits() < shortestNetwork {
 			return true
 		}
-		if !slices.ContainsFunc(addresses, func(a Network) bool { return a.Prefix.Masked() == to }) {
-			all = append(all, Network{Prefix: to, Interface: name, Routed: true})
+		if !slices.ContainsFunc(subnets, func(a Network) bool { return a.Prefix.Masked() == to }) {
+			routed = append(routed, Network{Prefix: to, Interface: name, Routed: true})
 		}
 		return true
 	})
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // pods' routes change all the time
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
-	return all, nil
+	return append(subnets, routed...), nil
 }
 
 func interfaceNames() (map[int]string, error) {
@@ -115,14 +128,14 @@ func isOwnInterface(name string) bool {
 	return name == "lo" || strings.HasPrefix(name, container.LinkPrefix) || strings.HasPrefix(name, tunnelPrefix)
 }
 
-// prefixOf converts n. The result is invalid, with -1 bits, unless n is an IPv4 network.
+// prefixOf converts n. The result is invalid, with -1 bits, if n is nil.
 func prefixOf(n *net.IPNet) netip.Prefix {
 	if n == nil {
 		return netip.Prefix{}
 	}
-	addr, _ := netip.AddrFromSlice(n.IP.To4())
+	addr, _ := netip.AddrFromSlice(n.IP)
 	bits, _ := n.Mask.Size()
-	return netip.PrefixFrom(addr, bits)
+	return netip.PrefixFrom(addr.Unmap(), bits)
 }
 
 // SourceFor returns the address from which the host sends to addr; it is invalid without a route.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/floating"
@@ -47,13 +48,18 @@ type Reservations struct {
 func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	links, err := netlink.AddrList(nil, netlink.FAMILY_V4)
+	family := netlink.FAMILY_V4
+	if r.dualStack() {
+		family = netlink.FAMILY_ALL
+	}
+	links, err := netlink.AddrList(nil, family)
 	if err != nil {
 		return api.Reserved{}, fmt.Errorf("list addresses: %w", err)
 	}
 	var out api.Reserved
 	for _, a := range links {
-		if addr, ok := netip.AddrFromSlice(a.IP.To4()); ok && r.external(addr) && a.Label != floating.InterfaceLabel {
+		// Temporary addresses change often, and accept no connections that anyone depends on.
+		if addr := prefixOf(a.IPNet).Addr(); r.external(addr) && !isFloating(a) && (addr.Is4() || a.Flags&unix.IFA_F_TEMPORARY == 0) {
 			out.Addresses = append(out.Addresses, addr)
 		}
 	}
@@ -71,9 +77,9 @@ func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
 	if err != nil {
 		return api.Reserved{}, err
 	}
-	cluster := []netip.AddrPort{netip.AddrPortFrom(netip.IPv4Unspecified(), r.APIPort)}
+	cluster := []netip.AddrPort{netip.AddrPortFrom(netip.IPv6Unspecified(), r.APIPort)}
 	if r.KubeletPort != nil && r.KubeletPort() != 0 { // its clients send their tokens
-		cluster = append(cluster, netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(r.KubeletPort())))
+		cluster = append(cluster, netip.AddrPortFrom(netip.IPv6Unspecified(), uint16(r.KubeletPort())))
 	}
 	for _, addr := range r.consulAddrs(ctx) {
 		cluster = append(cluster, netip.AddrPortFrom(addr, r.ConsulPort))
@@ -83,9 +89,17 @@ func (r *Reservations) Scan(ctx context.Context) (api.Reserved, error) {
 	return out, nil
 }
 
+func (r *Reservations) dualStack() bool { return r.Ranges.Pods6.IsValid() }
+
+// isFloating reports whether a is a floating address. IPv6 addresses have no labels, so a
+// floating one is a deprecated /128.
+func isFloating(a netlink.Addr) bool {
+	return a.Label == floating.InterfaceLabel || prefixOf(a.IPNet).Bits() == 128 && a.Flags&unix.IFA_F_DEPRECATED != 0
+}
+
 // external reports whether a Service could claim addr.
 func (r *Reservations) external(addr netip.Addr) bool {
-	return addr.Is4() && addr.IsGlobalUnicast() && r.Ranges.Containing(addr.String()) == ""
+	return (addr.Is4() || r.dualStack()) && addr.IsGlobalUnicast() && r.Ranges.Containing(addr.String()) == ""
 }
 
 // reachable keeps the endpoints that a Service could take over, and sorts them by port.
@@ -94,6 +108,9 @@ func (r *Reservations) reachable(all []netip.AddrPort) (out []netip.AddrPort) {
 		switch addr := e.Addr().Unmap(); {
 		case addr.IsUnspecified(): // also [::], which accepts IPv4 by default
 			out = append(out, netip.AddrPortFrom(netip.IPv4Unspecified(), e.Port()))
+			if addr.Is6() && r.dualStack() {
+				out = append(out, netip.AddrPortFrom(addr, e.Port()))
+			}
 		case addr == r.Private:
 			out = append(out, netip.AddrPortFrom(addr, e.Port()), netip.AddrPortFrom(r.Public, e.Port()))
 		case r.external(addr):
@@ -104,6 +121,9 @@ func (r *Reservations) reachable(all []netip.AddrPort) (out []netip.AddrPort) {
 		return cmp.Or(cmp.Compare(a.Port(), b.Port()), a.Compare(b))
 	})
 	out = slices.Compact(out)
+	if r.dualStack() { // most listeners have two entries
+		return out[:min(len(out), 2*maxListeners)]
+	}
 	return out[:min(len(out), maxListeners)]
 }
 
@@ -123,7 +143,11 @@ func (r *Reservations) consulAddrs(ctx context.Context) []netip.Addr {
 	if r.ConsulHost != "" && time.Since(r.resolved) >= resolveEvery {
 		ctx, cancel := context.WithTimeout(ctx, resolveWait)
 		defer cancel()
-		if addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip4", r.ConsulHost); err == nil {
+		network := "ip4"
+		if r.dualStack() {
+			network = "ip"
+		}
+		if addrs, err := net.DefaultResolver.LookupNetIP(ctx, network, r.ConsulHost); err == nil {
 			r.consul = addrs
 		}
 		r.resolved = time.Now()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -48,6 +49,7 @@ type Config struct {
 	ClusterCIDR netip.Prefix       // addresses of all pods of all machines
 	ServiceCIDR netip.Prefix       // may be invalid
 	DNS         netip.Addr         // of the cluster's DNS; may be invalid
+	Network     clusternet.Options
 
 	Registration Registration
 }

@@ -53,6 +53,7 @@ type machine struct {
 	unsubscribe func()
 	checking    bool
 	deferred    bool      // a recheckFault is pending
+	polling     bool      // a pollPlugin is pending
 	listing     bool      // the runtime is asked for its images
 	reported    time.Time // when the status was last written
 	removed     bool      // from its cluster, and that was said
@@ -83,6 +84,7 @@ type (
 		images []container.Image
 		err    error
 	}
+	pollPlugin struct{} // it is time to look for a CNI configuration
 	configured struct {
 		err error
 	}
@@ -138,6 +140,9 @@ func (m *machine) Receive(ctx actor.Context) {
 			m.state.images, m.state.listed = largest(msg.images), true
 			m.look(ctx)
 		}
+	case pollPlugin:
+		m.polling, m.state.refused = false, false
+		m.look(ctx)
 	case configured:
 		m.configured(ctx, msg)
 	case *actor.Stopping, *actor.Restarting:
@@ -234,6 +239,7 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	}
 	m.state.runtime, m.state.runtimeErr = c.runtime, c.down
 	m.state.refused, m.state.registerTried = false, false
+	m.state.ipv6Refused, m.state.recheck = false, m.config.Network.CNI
 	if runtime := m.config.Runtime; c.down == nil && !m.listing { // by itself: it may wait for a pull
 		m.listing = true
 		m.work.Go(ctx, func(c context.Context) any {
@@ -245,14 +251,25 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 }
 
 func (m *machine) configured(ctx actor.Context, c configured) {
-	m.state.configures = false
-	m.state.configured, m.state.networkErr, m.state.refused = c.err == nil, c.err, c.err != nil
-	if c.err != nil {
-		m.config.Log.Warn("failed to configure the pod network", slog.Any("error", c.err))
-		m.report(ctx)
-		return // the next check tries again
+	before := m.state.networkErr
+	if w, warn := m.state.takeResult(c.err); warn {
+		m.config.Log.Warn("failed to configure IPv6 for the pod network", slog.Any("error", m.state.ipv6Err))
+		m.state.warn(w)
 	}
-	m.look(ctx)
+	switch {
+	case !m.state.refused:
+		m.look(ctx)
+		return
+	case !m.state.awaitsPlugin(): // the next check tries again
+		m.config.Log.Warn("failed to configure the pod network", slog.Any("error", c.err))
+	case before == nil || before.Error() != c.err.Error():
+		m.config.Log.Warn("the node is not Ready until it has a CNI configuration", slog.Any("cause", c.err))
+	}
+	if m.state.awaitsPlugin() && !m.polling {
+		m.polling = true
+		m.work.After(ctx, pluginPoll, pollPlugin{})
+	}
+	m.report(ctx)
 }
 
 // look compares the Node object with the machine.
@@ -313,7 +330,7 @@ func (m *machine) report(ctx actor.Context) {
 	}
 	if !m.compared {
 		m.compared = true
-		if w, ignored := m.config.Registration.ignoredSettings(node); ignored {
+		if w, ignored := m.config.Registration.ignoredSettings(node, m.config.Network.DualStack()); ignored {
 			m.config.Log.Warn("a setting does not apply to the existing node", slog.String("problem", w.Message))
 			m.state.warn(w)
 		}
@@ -329,7 +346,7 @@ func (m *machine) report(ctx actor.Context) {
 	}
 	var changes []command.Change
 	if labeled := m.state.labeled(node); labeled != nil {
-		if m.config.Registration.ExternalCloud { // the status needs the version that results from this
+		if m.config.Registration.ExternalCloud || m.config.Network.CNI { // the status needs the version that results from this
 			m.writer.Commit(ctx, command.Replace(node, labeled))
 			return
 		}
@@ -340,7 +357,8 @@ func (m *machine) report(ctx actor.Context) {
 		m.reported = now
 		var version uint64
 		// Controllers write the attached volumes only once, and the cloud's addresses only every few minutes.
-		if node.Annotations[api.AttachAnnotation] != "" || m.config.Registration.ExternalCloud {
+		// A network add-on sets the condition NetworkUnavailable once, just as the node becomes Ready.
+		if node.Annotations[api.AttachAnnotation] != "" || m.config.Registration.ExternalCloud || m.config.Network.CNI {
 			version = api.VersionOf(node)
 		}
 		changes = append(changes, command.Change{Op: command.Status, Key: key, UID: node.UID, Version: version, Object: &corev1.Node{

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	cloudapi "k8s.io/cloud-provider/api"
 
+	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/api/nodeaddress"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
@@ -56,13 +57,22 @@ func (s *state) register(n *corev1.Node) *corev1.Node {
 
 // addresses returns the status.addresses that n should have.
 func (s *state) addresses(n *corev1.Node) (all []corev1.NodeAddress) {
-	for _, addr := range []netip.Addr{s.config.MeshAddress, s.facts.Addr} {
+	var mesh6, host6 netip.Addr
+	if s.config.MeshAddress.IsValid() {
+		mesh6 = mesh.Address(s.podCIDR6(n))
+	}
+	if s.facts.Addr.IsValid() && !s.config.Registration.ExternalCloud { // IPv4 must stay the primary family
+		host6 = s.facts.Addr6
+	}
+	for _, addr := range []netip.Addr{s.config.MeshAddress, s.facts.Addr, mesh6, host6} {
 		if addr.IsValid() {
 			all = append(all, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: addr.String()})
 		}
 	}
 	for _, addr := range s.config.Registration.ExternalIPs {
-		all = append(all, corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: addr.String()})
+		if addr.Is4() || s.config.Network.DualStack() {
+			all = append(all, corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: addr.String()})
+		}
 	}
 	if s.config.Registration.ExternalCloud {
 		all = nodeaddress.Prepend(all, nodeaddress.Without(n.Status.Addresses, nodeaddress.OfAgent(n)))
@@ -75,8 +85,11 @@ func (s *state) addresses(n *corev1.Node) (all []corev1.NodeAddress) {
 
 // ignoredSettings returns a warning about the settings that the existing Node n cannot take. It
 // returns false if there are none.
-func (r Registration) ignoredSettings(n *corev1.Node) (host.Warning, bool) {
+func (r Registration) ignoredSettings(n *corev1.Node, dualStack bool) (host.Warning, bool) {
 	var ignored, missing []string
+	if i := slices.IndexFunc(r.ExternalIPs, netip.Addr.Is6); i >= 0 && !dualStack {
+		ignored = append(ignored, fmt.Sprintf("--node-external-ip %s is ignored, because the cluster has no IPv6 ranges: remove the address, or make the cluster dual-stack", r.ExternalIPs[i]))
+	}
 	if r.ProviderID != "" && n.Spec.ProviderID != "" && n.Spec.ProviderID != r.ProviderID {
 		ignored = append(ignored, fmt.Sprintf("--provider-id %s is ignored, because the node's provider ID %s cannot be changed: correct the setting, or remove the node and add it again", r.ProviderID, n.Spec.ProviderID))
 	}

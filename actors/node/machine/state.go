@@ -15,6 +15,7 @@ import (
 	kubelet "k8s.io/kubelet/pkg/apis"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/fit"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -24,6 +25,7 @@ import (
 const (
 	checkEvery  = 5 * time.Second
 	reportEvery = 5 * time.Minute
+	pluginPoll  = 500 * time.Millisecond // while there is no CNI configuration
 
 	podsMax = 110
 
@@ -51,6 +53,11 @@ type state struct {
 	configured bool // the runtime has network
 	configures bool // and is being told
 	refused    bool // telling it failed; the next check tries again
+	recheck    bool // the CNI configuration can have disappeared, so the runtime is configured again
+
+	ipv6Err     error  // why the runtime has refused the IPv6 ranges
+	ipv6Refused bool   // the network is configured without them until the next check
+	ipv6Warned  string // the last warning about ipv6Err
 
 	reserved     string // the value of [api.ReservedAnnotation]; empty: not known
 	scanErr      error  // of the last scan for it
@@ -67,33 +74,6 @@ type state struct {
 	warnings []host.Warning // for which no Event has been written yet
 }
 
-// wanted is the network that the runtime should have; false while the Node has
-// no pod CIDR.
-func (s *state) wanted(n *corev1.Node) (container.Network, bool) {
-	if n == nil {
-		return container.Network{}, false
-	}
-	cidr, err := netip.ParsePrefix(n.Spec.PodCIDR)
-	if _, moved := s.movedPodCIDR(n); err != nil || moved {
-		return container.Network{}, false
-	}
-	return container.Network{PodCIDR: cidr, ClusterCIDR: s.config.ClusterCIDR, ServiceCIDR: s.config.ServiceCIDR, DNS: s.config.DNS, MTU: s.mtu}, true
-}
-
-// configure returns the network to tell the runtime of; false if there is none
-// or it knows.
-func (s *state) configure(n *corev1.Node) (container.Network, bool) {
-	net, ok := s.wanted(n)
-	if !ok || s.configures || s.refused || s.configured && net == s.network {
-		return net, false
-	}
-	was := s.network
-	was.MTU = net.MTU
-	s.configured = s.configured && was == net // with another MTU for the pods to come it is configured all the same
-	s.network, s.configures = net, true
-	return net, true
-}
-
 // labels are those that every machine has, and the operator's. now are the Node
 // object's.
 func (s *state) labels(now map[string]string) map[string]string {
@@ -107,6 +87,9 @@ func (s *state) labels(now map[string]string) map[string]string {
 		kubelet.LabelOS:        s.facts.OS, // many published manifests select by the old ones
 		kubelet.LabelArch:      s.facts.Arch,
 		api.PodNetworkLabel:    cmp.Or(s.podNetwork, now[api.PodNetworkLabel], api.PodNetworkDirect),
+	}
+	if s.config.Network.CNI {
+		delete(l, api.PodNetworkLabel)
 	}
 	maps.Copy(l, s.config.Labels)
 	return l
@@ -278,6 +261,8 @@ func (s *state) unready(n *corev1.Node) []string {
 	switch _, ok := s.wanted(n); {
 	case !ok:
 		why = append(why, "container runtime network not ready: the node has no pod CIDR yet")
+	case s.awaitsPlugin():
+		why = append(why, clusternet.PluginNotReady+s.networkErr.Error())
 	case s.networkErr != nil:
 		why = append(why, "container runtime network not ready: "+s.networkErr.Error())
 	case !s.configured:

@@ -1,7 +1,7 @@
 // Package routes maintains the kernel's routes to the pods on other nodes. It watches Nodes
 // and the phase of the WireGuard mesh, compares the routes that package netproxy/pathset computes with the kernel's, and applies
 // the difference. It also probes neighbors to learn whether the network passes pod traffic
-// without a tunnel.
+// without a tunnel. It does nothing if CNI plugins provide the pod network.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     netproxy.AskMTU
@@ -36,6 +36,7 @@ type Config struct {
 	Machine func() *actor.PID // the machine's actor
 	Feed    follow.Feed
 	Routes  netproxy.Routes
+	CNI     bool // plugins route the pods' traffic
 }
 
 // New returns what spawns the actor.
@@ -66,6 +67,7 @@ type (
 	seen    struct {
 		links []pathset.Link
 		paths pathset.Paths
+		ipv6  bool // the host can have IPv6 routes
 		err   error
 	}
 	changed  struct{ err error }
@@ -122,6 +124,9 @@ func (r *routes) close() {
 
 // begin listens to the kernel before it looks, so that nothing falls between.
 func (r *routes) begin(ctx actor.Context) {
+	if r.config.CNI {
+		return
+	}
 	self, root := ctx.Self(), ctx.ActorSystem().Root
 	var err error
 	if r.unwatch, err = r.config.Routes.Watch(func() { root.Send(self, touched{}) }); err != nil {
@@ -149,7 +154,7 @@ func (r *routes) apply(ctx actor.Context, todo []effect) {
 		switch e := e.(type) {
 		case read:
 			r.work.Go(ctx, func(c context.Context) any {
-				var s seen
+				s := seen{ipv6: kernel.HasIPv6()}
 				if s.links, s.err = kernel.Links(c); s.err == nil {
 					s.paths, s.err = kernel.Read(c)
 				}

@@ -10,7 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/mesh"
+	"github.com/troupe-sh/troupe/api/nodeaddress"
 	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
@@ -156,6 +158,7 @@ func machineOf(n *corev1.Node) (m pathset.Machine, ok bool) {
 	way := n.Labels[api.PodNetworkLabel]
 	announced, _ := mesh.AnnouncementOf(n)
 	return pathset.Machine{
+		Addr6: nodeaddress.Host(n, clusternet.IPv6), Pods6: clusternet.IPv6.PodCIDR(n).Masked(),
 		Name: n.Name, Addr: addr, Pods: pods.Masked(), Agent: agent, Tunnelled: way == api.PodNetworkTunnel, Joining: way == "",
 		Meshed: addr == mesh.Address(pods), MeshMTU: announced.MTU,
 	}, true
@@ -219,7 +222,7 @@ func (s *state) seen(m seen) []effect {
 	if m.err != nil {
 		return s.failed()
 	}
-	w := s.desired(m.links)
+	w := s.desired(m)
 	todo := append(s.learn(w.MTU), s.notes(w.Unreached)...)
 	todo = append(todo, s.asking.of(s.nodes[s.node], s.questions(m.links))...)
 	c := pathset.Diff(m.paths, w.Paths)
@@ -236,12 +239,15 @@ func (s *state) seen(m seen) []effect {
 }
 
 // desired is nothing while this machine itself has no part of the pod network.
-func (s *state) desired(links []pathset.Link) pathset.Desired {
+func (s *state) desired(host seen) pathset.Desired {
 	own, ok := s.own()
 	if !ok {
 		return pathset.Desired{Paths: pathset.None()}
 	}
-	return pathset.For(own, s.others(), links)
+	if !host.ipv6 {
+		own.Pods6 = netip.Prefix{}
+	}
+	return pathset.For(own, s.others(), host.links)
 }
 
 func (s *state) questions(links []pathset.Link) []pathset.Question {

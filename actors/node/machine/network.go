@@ -1,0 +1,80 @@
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/host"
+)
+
+// wanted returns the network that the runtime should have; false while the Node has no pod CIDR.
+func (s *state) wanted(n *corev1.Node) (container.Network, bool) {
+	if n == nil {
+		return container.Network{}, false
+	}
+	cidr, err := netip.ParsePrefix(n.Spec.PodCIDR)
+	if _, moved := s.movedPodCIDR(n); err != nil || moved {
+		return container.Network{}, false
+	}
+	net := container.Network{PodCIDR: cidr, ClusterCIDR: s.config.ClusterCIDR, ServiceCIDR: s.config.ServiceCIDR, DNS: s.config.DNS, MTU: s.mtu}
+	if cidr6 := s.podCIDR6(n); cidr6.IsValid() && !s.ipv6Refused {
+		net.PodCIDR6, net.ClusterCIDR6, net.ServiceCIDR6 = cidr6, s.config.Network.Pods6, s.config.Network.Services6
+	}
+	return net, true
+}
+
+// podCIDR6 returns the node's IPv6 pod CIDR. It is invalid until the leader has assigned one, and this
+// agent runs with the IPv6 ranges.
+func (s *state) podCIDR6(n *corev1.Node) netip.Prefix {
+	if !clusternet.IPv6.PodCIDR(n).IsValid() {
+		return netip.Prefix{}
+	}
+	return clusternet.Mapping{Pods4: s.config.ClusterCIDR, Pods6: s.config.Network.Pods6}.Prefix(clusternet.IPv4.PodCIDR(n))
+}
+
+// configure returns the network with which to configure the runtime now; false if there is no need.
+func (s *state) configure(n *corev1.Node) (container.Network, bool) {
+	net, ok := s.wanted(n)
+	if !ok || s.configures || s.refused || s.configured && net == s.network && !s.recheck {
+		return net, false
+	}
+	s.configured = s.configured && essentials(s.network) == essentials(net)
+	s.network, s.configures, s.recheck = net, true, false
+	return net, true
+}
+
+// essentials returns the part of n without which no pod starts. The rest changes while the node stays Ready.
+func essentials(n container.Network) container.Network {
+	return container.Network{PodCIDR: n.PodCIDR, ClusterCIDR: n.ClusterCIDR, ServiceCIDR: n.ServiceCIDR, DNS: n.DNS}
+}
+
+// takeResult records the result of configuring the runtime. After a failure with IPv6 the runtime is
+// configured without it, so that the node does not lose its IPv4 pods. If that works, IPv6 was the cause,
+// and the result is a warning, once for each error.
+func (s *state) takeResult(err error) (_ host.Warning, warn bool) {
+	s.configures = false
+	withIPv6 := s.network.PodCIDR6.IsValid()
+	if err != nil && withIPv6 && !errors.Is(err, container.ErrNotReady) {
+		s.ipv6Err, s.ipv6Refused = err, true
+		return host.Warning{}, false
+	}
+	s.configured, s.networkErr, s.refused = err == nil, err, err != nil
+	if withIPv6 {
+		s.ipv6Err, s.ipv6Warned = nil, ""
+	}
+	if err != nil || s.ipv6Err == nil || s.ipv6Err.Error() == s.ipv6Warned {
+		return host.Warning{}, false
+	}
+	s.ipv6Warned = s.ipv6Err.Error()
+	return host.Warning{Reason: "IPv6Unavailable", Message: fmt.Sprintf(`pods on this node get no IPv6 addresses: %v; run "troupe doctor" on the node`, s.ipv6Err)}, true
+}
+
+// awaitsPlugin reports whether the runtime lacks only a CNI configuration.
+func (s *state) awaitsPlugin() bool {
+	return errors.Is(s.networkErr, container.ErrNotReady)
+}

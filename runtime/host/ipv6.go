@@ -1,0 +1,69 @@
+package host
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// unstable are the flags of an IPv6 address that cannot be the node's. A floating address is deprecated.
+const unstable = unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
+
+// address6 returns the IPv6 address of a node with the IPv4 address own; it is invalid if there is none.
+func (h *Host) address6(own netip.Addr) (netip.Addr, error) {
+	if !h.DualStack {
+		return netip.Addr{}, nil
+	}
+	if h.Advertise6.IsValid() {
+		return h.Advertise6, nil
+	}
+	private, err := h.Behind()
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	var last netip.Addr
+	if f := h.seen.Load(); f != nil {
+		last = f.Addr6
+	}
+	addrs, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	if errors.Is(err, netlink.ErrDumpInterrupted) && last.IsValid() { // the list can lack it
+		return last, nil
+	}
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+		return netip.Addr{}, fmt.Errorf("list addresses: %w", err)
+	}
+	return selectIPv6(addrs, cmp.Or(private, own), last), nil
+}
+
+// selectIPv6 selects a stable global address on the interface that has ipv4. It keeps last for as long as
+// it can. Otherwise it prefers a static address, and then the lowest, which puts public before unique
+// local ones: the nodes of one network thus select the same subnet.
+func selectIPv6(addrs []netlink.Addr, ipv4, last netip.Addr) netip.Addr {
+	at := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return prefixOf(a.IPNet).Addr() == ipv4 })
+	if at < 0 {
+		return netip.Addr{}
+	}
+	var static, dynamic []netip.Addr
+	for _, a := range addrs {
+		switch addr := prefixOf(a.IPNet).Addr(); {
+		case a.LinkIndex != addrs[at].LinkIndex || !addr.Is6() || !addr.IsGlobalUnicast() || a.Flags&unstable != 0:
+		case addr == last:
+			return addr
+		case a.Flags&unix.IFA_F_PERMANENT != 0:
+			static = append(static, addr)
+		default:
+			dynamic = append(dynamic, addr)
+		}
+	}
+	for _, candidates := range [][]netip.Addr{static, dynamic} {
+		if len(candidates) > 0 {
+			return slices.MinFunc(candidates, netip.Addr.Compare)
+		}
+	}
+	return netip.Addr{}
+}
