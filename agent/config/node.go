@@ -24,7 +24,7 @@ const (
 type Node struct {
 	Labels        string `json:"labels,omitempty" flag:"node-label" format:"node-labels" list:"true" doc:"Comma-separated KEY=VALUE labels that the agent sets on this node whenever it starts; the flag can be repeated"`
 	Taints        string `json:"taints,omitempty" flag:"node-taint" format:"node-taints" list:"true" doc:"Comma-separated KEY[=VALUE]:EFFECT taints with which this node registers; they are not added to an existing node. The flag can be repeated"`
-	ExternalIPs   string `json:"externalIPs,omitempty" flag:"node-external-ip" format:"external-ips" list:"true" doc:"Comma-separated public IPv4 addresses of this node, which become its ExternalIPs; LoadBalancer Services and Ingresses publish them"`
+	ExternalIPs   string `json:"externalIPs,omitempty" flag:"node-external-ip" format:"external-ips" list:"true" doc:"Comma-separated public IP addresses of this node, which become its ExternalIPs (IPv6 only in a dual-stack cluster); LoadBalancer Services and Ingresses publish them"`
 	ProviderID    string `json:"providerID,omitempty" flag:"provider-id" format:"provider-id" doc:"ID by which a cloud identifies this node, such as aws:///eu-west-1a/i-0123456789; it cannot be changed once the node has one"`
 	CloudProvider string `json:"cloudProvider,omitempty" flag:"cloud-provider" enum:"external" doc:"Set to external if a cloud controller manager initializes this node and sets its addresses; a new node is tainted until then"`
 }
@@ -103,11 +103,9 @@ func ExternalIPs(text string) (all []netip.Addr, err error) {
 	for _, item := range List(text) {
 		addr, err := netip.ParseAddr(item)
 		switch {
-		case err != nil:
+		case err != nil || addr.Is4In6():
 			return nil, fmt.Errorf("%q is not an IP address such as 203.0.113.1", item)
-		case !addr.Is4():
-			return nil, fmt.Errorf("%s: only IPv4 is supported", item)
-		case !addr.IsGlobalUnicast():
+		case !addr.IsGlobalUnicast() || addr.Zone() != "":
 			return nil, fmt.Errorf("%s: clients cannot reach this address", item)
 		case !slices.Contains(all, addr):
 			all = append(all, addr)

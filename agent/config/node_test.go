@@ -55,7 +55,7 @@ func TestInvalidNodeFlags(t *testing.T) {
 		"--node-taint=a=1:NoSchedule,a=2:NoSchedule":               "listed twice",
 		"--node-taint=" + strings.Join(many, ","):                  "at most 63",
 		"--node-external-ip=example.org":                           "not an IP address",
-		"--node-external-ip=2001:db8::1":                           "only IPv4",
+		"--node-external-ip=fe80::1":                               "cannot reach",
 		"--node-external-ip=127.0.0.1":                             "cannot reach",
 		"--node-external-ip=10.244.0.1":                            "pods or Services",
 		"--node-external-ip=203.0.113.1 --cloud-provider=external": "remove one of the two",

@@ -3,11 +3,11 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/troupe-sh/troupe/agent/config"
@@ -63,18 +63,15 @@ const (
 	Member                 // of a multi-node cluster
 )
 
-// SetRanges sets the pod ranges and the Service ranges, each from a comma-separated list. A range that is
+// SetRanges sets the pod ranges and the Service ranges from the values of their flags. A range that is
 // missing or invalid is left unchanged.
 func (s *Subject) SetRanges(pods, services string) {
-	set := func(list string, ipv4, ipv6 *netip.Prefix) {
-		for text := range strings.SplitSeq(list, ",") {
-			if p, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
-				*clusternet.Select(clusternet.FamilyOf(p.Addr()), ipv4, ipv6) = p
-			}
-		}
+	if p, p6, err := config.ParseRanges(pods); err == nil {
+		s.PodCIDR, s.Network.Pods6 = p, cmp.Or(p6, s.Network.Pods6)
 	}
-	set(pods, &s.PodCIDR, &s.Network.Pods6)
-	set(services, &s.Services, &s.Network.Services6)
+	if p, p6, err := config.ParseRanges(services); err == nil {
+		s.Services, s.Network.Services6 = p, cmp.Or(p6, s.Network.Services6)
+	}
 }
 
 // Room is the capacity and free space of a file system.

@@ -198,11 +198,12 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 			f.files["/proc/filesystems"] = "\text4\n"
 			f.files["/lib/modules/6.1.0-18-amd64/modules.dep"] = "kernel/fs/overlayfs/overlay.ko:\n"
 		}},
-		"no namespaces":   {"namespaces", Fail, "create namespaces", "CONFIG_NET_NS", func(f *fit, _ *Subject) { f.namespaces = errors.New("create namespaces: invalid argument") }},
-		"no veth":         {"links", Fail, "not supported", "modprobe veth", func(f *fit, _ *Subject) { f.links = errors.New("not supported") }},
-		"links need root": {"links", Warn, "requires root", "as root", func(f *fit, _ *Subject) { f.links = ErrNotRoot }},
-		"no NFQUEUE":      {"nfqueue", Warn, "scale to zero", "xt_NFQUEUE", func(f *fit, _ *Subject) { f.queue = errors.New("no such file") }},
-		"no nftables":     {"nftables", Fail, "no such file", "nf_tables", func(f *fit, _ *Subject) { f.nftables = errors.New("create NAT rules: no such file") }},
+		"no namespaces":                  {"namespaces", Fail, "create namespaces", "CONFIG_NET_NS", func(f *fit, _ *Subject) { f.namespaces = errors.New("create namespaces: invalid argument") }},
+		"a dual-stack node without IPv6": {"ipv6", Fail, "the kernel has no IPv6", "ipv6.disable", func(_ *fit, s *Subject) { s.SetRanges("10.244.0.0/16,fd77:1::/56", "10.96.0.0/16,fd77:2::/112") }},
+		"no veth":                        {"links", Fail, "not supported", "modprobe veth", func(f *fit, _ *Subject) { f.links = errors.New("not supported") }},
+		"links need root":                {"links", Warn, "requires root", "as root", func(f *fit, _ *Subject) { f.links = ErrNotRoot }},
+		"no NFQUEUE":                     {"nfqueue", Warn, "scale to zero", "xt_NFQUEUE", func(f *fit, _ *Subject) { f.queue = errors.New("no such file") }},
+		"no nftables":                    {"nftables", Fail, "no such file", "nf_tables", func(f *fit, _ *Subject) { f.nftables = errors.New("create NAT rules: no such file") }},
 		"a firewall for itself": {"firewall", Warn, "chain forward", "accept", func(f *fit, _ *Subject) {
 			f.firewalls.Left = []netproxy.Barrier{{Firewall: "chain forward", Why: "owned", Remedy: "accept pods"}}
 		}},

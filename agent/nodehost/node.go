@@ -101,12 +101,8 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 		}
 		d.ImageProviders = providers
 	}
-	h := host.New(s.DataDir, address)
+	h := s.NewHost(address)
 	h.Cgroup, h.ExclusiveCores = s.CgroupParent, s.ExclusiveCores
-	h.DualStack, h.Advertise6 = s.Network.DualStack(), s.Address6
-	if s.Network.CNI {
-		h.PluginRange = s.Pods
-	}
 	facts, err := h.Facts(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("inspect the host: %w", err)

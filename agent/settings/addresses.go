@@ -19,16 +19,27 @@ type Addresses struct {
 	Public netip.Addr // that a NAT translates to Own; invalid without NAT
 }
 
+// NewHost returns the reader of the host's facts. If address is valid, it is the node's IPv4 address.
+func (s *Settings) NewHost(address netip.Addr) *host.Host {
+	h := host.New(s.DataDir, address)
+	h.DualStack, h.Advertise6 = s.Network.DualStack(), s.Address6
+	if s.Network.CNI {
+		h.PluginRange = s.Pods
+	}
+	return h
+}
+
 // FindAddresses resolves --advertise, whose default is the address of the default route.
 func (s *Settings) FindAddresses(ctx context.Context) (Addresses, error) {
+	h := s.NewHost(s.Address)
 	if s.Address.IsValid() {
-		private, err := host.New(s.DataDir, s.Address).Behind()
+		private, err := h.Behind()
 		if private.IsValid() && !private.IsLoopback() {
 			return Addresses{Own: private, Public: s.Address}, err
 		}
 		return Addresses{Own: s.Address}, err
 	}
-	facts, err := host.New(s.DataDir, netip.Addr{}).Facts(ctx)
+	facts, err := h.Facts(ctx)
 	if err != nil {
 		return Addresses{}, fmt.Errorf("inspect the host: %w", err)
 	}

@@ -291,5 +291,9 @@ func (p *Plan) Report() (reaches []netip.Addr) {
 	return reaches
 }
 
-// IsNode reports whether addr is the mesh address or the link address of a peer.
-func (p *Plan) IsNode(addr netip.Addr) bool { return p.byAddr[addr] != nil }
+// IsNode reports whether addr is the mesh address or the link address of a peer. It is false until a step
+// has seen the peer, so that a restarted relay does not report that it has no links.
+func (p *Plan) IsNode(addr netip.Addr) bool {
+	l := p.byAddr[addr]
+	return l != nil && l.observed
+}

@@ -174,10 +174,11 @@ func (w *world) probe(n *node, p meshplan.Probe) {
 		source = mesh.LinkAddress(n.Pods)
 	}
 	target := w.send(n, source, p.To)
-	if target == nil || p.Large && w.dropsLarge || target.plan == nil && !p.Echo || w.send(target, p.To, source) != n {
+	answers := target != nil && target.plan != nil && target.plan.IsNode(source)
+	if target == nil || p.Large && w.dropsLarge || !answers && !p.Echo || w.send(target, p.To, source) != n {
 		return
 	}
-	reply := meshplan.Reply{From: p.To, RoundTrip: time.Millisecond, Large: p.Large, Echo: target.plan == nil, Report: p.Report && target.plan != nil}
+	reply := meshplan.Reply{From: p.To, RoundTrip: time.Millisecond, Large: p.Large, Echo: !answers, Report: p.Report && answers}
 	if reply.Report {
 		reply.Reaches = target.plan.Report()
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/netproxy/route"
@@ -120,7 +121,7 @@ const patience = 3 * time.Minute
 func listen(t testing.TB, ns netns.NsHandle, at netip.AddrPort) {
 	t.Helper()
 	within(t, ns, func() {
-		l, err := net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(at))
+		l, err := net.ListenTCP(clusternet.Select(clusternet.FamilyOf(at.Addr()), "tcp4", "tcp6"), net.TCPAddrFromAddrPort(at))
 		if err != nil {
 			t.Error(err)
 			return
@@ -134,7 +135,7 @@ func listen(t testing.TB, ns netns.NsHandle, at netip.AddrPort) {
 				}
 				go func() {
 					defer c.Close()
-					from := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().As4()
+					from := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().As16()
 					c.Write(from[:])
 					io.Copy(c, c)
 				}()
@@ -149,16 +150,16 @@ func call(t testing.TB, ns netns.NsHandle, to netip.AddrPort, size int) (seen ne
 	t.Helper()
 	within(t, ns, func() {
 		var c net.Conn
-		if c, err = net.DialTimeout("tcp4", to.String(), patience); err != nil {
+		if c, err = net.DialTimeout("tcp", to.String(), patience); err != nil {
 			return
 		}
 		defer c.Close()
 		c.SetDeadline(time.Now().Add(patience))
-		var from [4]byte
+		var from [16]byte
 		if _, err = io.ReadFull(c, from[:]); err != nil {
 			return
 		}
-		seen = netip.AddrFrom4(from)
+		seen = netip.AddrFrom16(from).Unmap()
 		sent := bytes.Repeat([]byte("0123456789abcdef"), size/16)
 		go c.Write(sent)
 		got := make([]byte, len(sent))

@@ -81,6 +81,7 @@ func (h *Host) Left() []string {
 			left = append(left, what+" "+strings.TrimSpace(line))
 		}
 	}
+	left = append(left, h.leftOfIPv6(ctx)...)
 	if c := h.Options.Containerd; c != nil {
 		out, err := c.ctr("namespace", "ls", "-q")
 		if err != nil {

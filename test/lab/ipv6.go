@@ -1,8 +1,11 @@
 package lab
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
+	"os"
+	"regexp"
 
 	"github.com/vishvananda/netlink"
 )
@@ -57,4 +60,22 @@ func (s *Switch) configureIPv6(h *Host) error {
 		return err
 	}
 	return netlink.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: s.Addr6().AsSlice()})
+}
+
+// agentsIPv6 matches the protocols of an agent's routes, the table of its rule, and a global address on lo.
+var agentsIPv6 = regexp.MustCompile(`(?m)^.*(proto 11[678] |lookup 116|: lo +inet6 .* scope global).*$`)
+
+// leftOfIPv6 returns the IPv6 routes, rules and addresses of the host's agent.
+func (h *Host) leftOfIPv6(ctx context.Context) (left []string) {
+	if _, err := os.Stat("/proc/sys/net/ipv6"); err != nil {
+		return nil
+	}
+	out, err := output(h.Command(ctx, "sh", "-ec", "ip -6 route show table all; ip -6 rule; ip -o -6 address"))
+	if err != nil {
+		return []string{err.Error()}
+	}
+	for _, line := range agentsIPv6.FindAllString(out, -1) {
+		left = append(left, "IPv6 "+line)
+	}
+	return left
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/features"
@@ -50,7 +51,8 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	ready := status[corev1.NodeReady]
 	update := node.DeepCopy()
 	keep(update, corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule, ready == corev1.ConditionFalse, now)
-	keep(update, corev1.TaintNodeNotReady, corev1.TaintEffectNoExecute, ready == corev1.ConditionFalse, now)
+	// Network add-ons delete their configuration while they upgrade, and running pods do not need it.
+	keep(update, corev1.TaintNodeNotReady, corev1.TaintEffectNoExecute, ready == corev1.ConditionFalse && !clusternet.AwaitsPlugin(node), now)
 	keep(update, corev1.TaintNodeUnreachable, corev1.TaintEffectNoSchedule, ready == corev1.ConditionUnknown, now)
 	keep(update, corev1.TaintNodeMemoryPressure, corev1.TaintEffectNoSchedule, status[corev1.NodeMemoryPressure] == corev1.ConditionTrue, now)
 	keep(update, corev1.TaintNodeDiskPressure, corev1.TaintEffectNoSchedule, status[corev1.NodeDiskPressure] == corev1.ConditionTrue, now)

@@ -18,6 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/node/machine"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/netproxy"
@@ -47,6 +48,9 @@ type world struct {
 	registration  machine.Registration
 	mesh          netip.Addr
 	refuseUpdates bool
+
+	network   clusternet.Options
+	configure func(container.Network) error // called before the runtime's Configure, under mu; may be nil
 }
 
 // set changes what the world is.
@@ -171,7 +175,7 @@ func runAs(t *testing.T, w *world, joined bool, body func(w *world)) {
 	producer := func() actor.Actor {
 		return machine.New(machine.Config{
 			Joined: joined, Reserved: w.reserved, Inspect: w.inspect, Registration: w.registration, MeshAddress: w.mesh,
-			Kernel: mailbox.Real(), Log: kit.Log(), Node: "n1", Feed: w, Runtime: w.runtime, Host: w, Version: "v1", MaxPods: 50,
+			Kernel: mailbox.Real(), Log: kit.Log(), Node: "n1", Feed: w, Runtime: scriptedRuntime{w.runtime, w}, Network: w.network, Host: w, Version: "v1", MaxPods: 50,
 			Registry: func() *actor.PID { return kit.PID("control/registry") }, Routes: func() *actor.PID { return kit.PID("node/routes") }, Labels: map[string]string{"zone": "a"},
 			Taints: []corev1.Taint{{Key: "k", Effect: corev1.TaintEffectNoSchedule}}, ClusterCIDR: netip.MustParsePrefix("10.1.0.0/16"),
 		})()

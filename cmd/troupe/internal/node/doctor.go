@@ -19,7 +19,9 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	"k8s.io/kubectl/pkg/util/templates"
 
+	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/doctor"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/internal/build"
@@ -85,8 +87,10 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 func (f *AgentFlags) subject() doctor.Subject {
 	c := f.config
 	s := doctor.Subject{Dirs: c.Dirs(), Socket: c.Socket, Name: c.Name, Containerd: c.Containerd, Domain: c.ClusterDomain, Version: build.Version()}
-	s.SetRanges(c.PodCIDR, c.ServiceCIDR)
 	last, known, _ := s.Dirs.Read() // the data check reports a damaged file
+	s.Network = clusternet.Options{Pods6: last.PodCIDR6, Services6: last.ServiceCIDR6, CNI: c.PodNetwork == config.CNINetwork || c.PodNetwork == "" && last.CNI}
+	s.CNIConfDir, s.CNIBinDir = c.CNI.ConfDir, c.CNI.BinDir
+	s.SetRanges(c.PodCIDR, c.ServiceCIDR)
 	switch {
 	case s.Dirs.IsMember():
 		s.Role = doctor.Member

@@ -65,7 +65,7 @@ func startService(ctx context.Context, a *connection.Agent, d place.Dirs, verb, 
 	if err != nil {
 		return fmt.Errorf("the troupe service has started, but: %w\n%s", err, serviceLog(ctx, started))
 	}
-	fmt.Fprintf(out, "service troupe started; node %s is Ready after %s\n", node, time.Since(started).Round(10*time.Millisecond))
+	fmt.Fprintf(out, "service troupe started; %s\n", node.after(started))
 	return nil
 }
 

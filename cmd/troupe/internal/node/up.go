@@ -24,6 +24,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/agent/doctor"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/sdk"
@@ -333,7 +334,7 @@ func startDetached(ctx context.Context, a *connection.Agent, d place.Dirs, agent
 	if err != nil {
 		return fmt.Errorf("the agent did not start: %w\nthe last lines of %s:\n%s", err, d.Log(), tail(d.Log(), from, logTail))
 	}
-	fmt.Fprintf(out, "node %s is Ready after %s\n", node, time.Since(started).Round(10*time.Millisecond))
+	fmt.Fprintf(out, "%s\n", node.after(started))
 	return nil
 }
 
@@ -349,25 +350,52 @@ type removedError string
 
 func (e removedError) Error() string { return string(e) }
 
-// waitReady returns the node's name once the Node is Ready and its agent has started. The condition
-// alone is not enough: it stays true for some seconds after an agent is killed.
-func waitReady(ctx context.Context, a *connection.Agent, d place.Dirs) (string, error) {
+// pluginWait is how long a node must report that it has no CNI configuration. Just after a start, the
+// report can be that of the previous agent.
+const pluginWait = 2 * time.Second
+
+// startedNode is a node whose agent has started.
+type startedNode struct {
+	name   string
+	awaits string // the message of the Ready condition if only a CNI configuration is missing
+}
+
+func (n startedNode) String() string {
+	if n.awaits != "" {
+		return fmt.Sprintf("node %s starts only pods with hostNetwork, and becomes Ready once it has a CNI configuration: %s", n.name, strings.TrimPrefix(n.awaits, clusternet.PluginNotReady))
+	}
+	return fmt.Sprintf("node %s is Ready", n.name)
+}
+
+// after is String with the time that the node has taken to become Ready.
+func (n startedNode) after(started time.Time) string {
+	if n.awaits != "" {
+		return n.String()
+	}
+	return fmt.Sprintf("%s after %s", n, time.Since(started).Round(10*time.Millisecond))
+}
+
+// waitReady returns once the Node is Ready and its agent has started. The condition alone is not enough:
+// it stays true for some seconds after an agent is killed. It also returns if the node lacks only a CNI
+// configuration, because the user installs the network add-on next.
+func waitReady(ctx context.Context, a *connection.Agent, d place.Dirs) (startedNode, error) {
 	c, err := a.ToRESTConfig()
 	if err != nil {
-		return "", err
+		return startedNode{}, err
 	}
 	nodes, err := kubernetes.NewForConfig(c)
 	if err != nil {
-		return "", err
+		return startedNode{}, err
 	}
 	own, err := sdk.Dial(a.Socket)
 	if err != nil {
-		return "", err
+		return startedNode{}, err
 	}
 	defer own.Close()
+	var awaitsSince time.Time
 	for name, message, connected := "", "", false; ; {
 		if reason, err := d.Removed(); reason != "" || err != nil {
-			return "", cmp.Or[error](err, removedError(reason))
+			return startedNode{}, cmp.Or[error](err, removedError(reason))
 		}
 		if name == "" && a.Check() == nil {
 			if v, err := own.Version(ctx); err == nil {
@@ -386,10 +414,14 @@ func waitReady(ctx context.Context, a *connection.Agent, d place.Dirs) (string, 
 				pid, err := d.PID()
 				switch {
 				case err != nil || pid != 0 && ready:
-					return name, err
+					return startedNode{name: name}, err
+				case pid != 0 && clusternet.AwaitsPlugin(n):
+					if message, awaitsSince = reason, cmp.Or(awaitsSince, time.Now()); time.Since(awaitsSince) >= pluginWait {
+						return startedNode{name: name, awaits: reason}, nil
+					}
 				case pid != 0:
 					if message = reason; isBlocked(ctx, message) {
-						return "", notReadyError{node: name, message: message}
+						return startedNode{}, notReadyError{node: name, message: message}
 					}
 				}
 			}
@@ -397,9 +429,9 @@ func waitReady(ctx context.Context, a *connection.Agent, d place.Dirs) (string, 
 		select {
 		case <-ctx.Done():
 			if message != "" && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				return "", notReadyError{node: name, message: message, cause: context.Cause(ctx)}
+				return startedNode{}, notReadyError{node: name, message: message, cause: context.Cause(ctx)}
 			}
-			return "", context.Cause(ctx)
+			return startedNode{}, context.Cause(ctx)
 		case <-time.After(pollInterval):
 		}
 	}

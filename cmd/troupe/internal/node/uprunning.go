@@ -201,7 +201,7 @@ func (u *upCommand) update(ctx context.Context, pid int, given flagValues) error
 		if err != nil {
 			return fmt.Errorf("the agent is already running as process %d, but: %w", pid, err)
 		}
-		fmt.Fprintf(u.Out, "node %s is Ready: the agent, process %d, runs already\n", node, pid)
+		fmt.Fprintf(u.Out, "%s: the agent, process %d, runs already\n", node, pid)
 		return nil
 	case asService && next["config"] == serviceConfig:
 		return u.restartService(ctx, changes, given, names)

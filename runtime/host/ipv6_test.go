@@ -1,0 +1,56 @@
+package host
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/api"
+)
+
+func TestSelectIPv6(t *testing.T) {
+	on := func(link int, text string, flags int) netlink.Addr {
+		a, err := netlink.ParseAddr(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.LinkIndex, a.Flags = link, flags
+		return *a
+	}
+	unusable := []netlink.Addr{
+		on(2, "192.0.2.1/24", unix.IFA_F_PERMANENT),
+		on(2, "fe80::1/64", unix.IFA_F_PERMANENT),
+		on(2, "2001:db8::1/64", unix.IFA_F_TEMPORARY),
+		on(2, "2001:db8::2/64", unix.IFA_F_TENTATIVE),
+		on(2, "2001:db8::3/128", unix.IFA_F_PERMANENT|unix.IFA_F_DEPRECATED), // a floating address
+		on(3, "2001:db8::4/64", unix.IFA_F_PERMANENT),
+	}
+	public, local, static := on(2, "2001:db8::9/64", 0), on(2, "fd00::9/64", 0), on(2, "fd00::a/64", unix.IFA_F_PERMANENT)
+	for name, c := range map[string]struct {
+		addrs      []netlink.Addr
+		last, want string
+	}{
+		"none":                       {},
+		"public before unique local": {addrs: []netlink.Addr{local, public}, want: "2001:db8::9"},
+		"static before dynamic":      {addrs: []netlink.Addr{public, static}, want: "fd00::a"},
+		"the last one stays":         {addrs: []netlink.Addr{public, static, local}, last: "fd00::9", want: "fd00::9"},
+		"the last one is deprecated": {addrs: []netlink.Addr{local}, last: "2001:db8::3", want: "fd00::9"},
+	} {
+		last, _ := netip.ParseAddr(c.last)
+		want, _ := netip.ParseAddr(c.want)
+		if got := selectIPv6(slices.Concat(unusable, c.addrs), netip.MustParseAddr("192.0.2.1"), last); got != want {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+}
+
+func TestADualStackNodeReservesIPv6Listeners(t *testing.T) {
+	r := Reservations{Ranges: api.Ranges{Pods6: netip.MustParsePrefix("fd77:1::/56")}}
+	got := r.reachable(endpoints("[::]:22", "0.0.0.0:23", "[::1]:25", "[fd77:1::1]:80", "[fe80::1]:80", "[2001:db8::1]:81"))
+	if want := endpoints("0.0.0.0:22", "[::]:22", "0.0.0.0:23", "[2001:db8::1]:81"); !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
