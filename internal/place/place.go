@@ -283,6 +283,10 @@ type Settings struct {
 	PodCIDR6     netip.Prefix `json:"podCIDR6,omitzero"`
 	ServiceCIDR6 netip.Prefix `json:"serviceCIDR6,omitzero"`
 	CNI          bool         `json:"cni,omitempty"`
+
+	// The agent's --cni-conf-dir and --cni-bin-dir; empty if unknown.
+	CNIConfDir string `json:"cniConfDir,omitempty"`
+	CNIBinDir  string `json:"cniBinDir,omitempty"`
 }
 
 func (d Dirs) settingsPath() string { return filepath.Join(d.Data, "agent.json") }

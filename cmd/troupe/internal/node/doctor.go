@@ -41,7 +41,7 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 		Short: "Check this host for problems and suggest fixes",
 		Long: templates.LongDesc(`
 			Check whether this host can run an agent. The checks cover the kernel, cgroups, networking,
-			containerd, free space, resource limits, the clock, address conflicts, unused CNI plugins,
+			containerd, free space, resource limits, the clock, address conflicts, IPv6, CNI plugins,
 			and the agent if one is running. While the agent is stopped, the command also verifies the
 			journal (the datastore), keys and certificates in the data directory.
 
@@ -56,7 +56,7 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 			troupe doctor -o json`),
 		Args: cobra.NoArgs,
 	}
-	f := AddAgentFlags(cmd.Flags(), "data-dir", "run-dir", "name", "containerd", "pod-cidr", "service-cidr", "cluster-domain")
+	f := AddAgentFlags(cmd.Flags(), "data-dir", "run-dir", "name", "containerd", "pod-cidr", "service-cidr", "cluster-domain", "pod-network", "cni-conf-dir", "cni-bin-dir")
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := f.locate(explicitSocket(cmd, a)); err != nil && !errors.Is(err, place.ErrElsewhere) { // the socket may be for an agent that has never run
@@ -86,10 +86,9 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 // unless a flag or the file specifies otherwise.
 func (f *AgentFlags) subject() doctor.Subject {
 	c := f.config
-	s := doctor.Subject{Dirs: c.Dirs(), Socket: c.Socket, Name: c.Name, Containerd: c.Containerd, Domain: c.ClusterDomain, Version: build.Version()}
+	s := doctor.Subject{Dirs: c.Dirs(), Socket: c.Socket, Name: c.Name, Containerd: c.Containerd, Version: build.Version()}
 	last, known, _ := s.Dirs.Read() // the data check reports a damaged file
 	s.Network = clusternet.Options{Pods6: last.PodCIDR6, Services6: last.ServiceCIDR6, CNI: c.PodNetwork == config.CNINetwork || c.PodNetwork == "" && last.CNI}
-	s.CNIConfDir, s.CNIBinDir = c.CNI.ConfDir, c.CNI.BinDir
 	s.SetRanges(c.PodCIDR, c.ServiceCIDR)
 	switch {
 	case s.Dirs.IsMember():
@@ -100,9 +99,14 @@ func (f *AgentFlags) subject() doctor.Subject {
 	if known && s.Containerd == "" {
 		s.Containerd, s.Private = last.Containerd, last.PrivateContainerd
 	}
-	if known && f.file == "" && !f.flags.Changed("cluster-domain") {
-		s.Domain = cmp.Or(last.ClusterDomain, s.Domain)
+	setting := func(flag, given, recorded string) string {
+		if f.file != "" || f.flags.Changed(flag) {
+			return given
+		}
+		return cmp.Or(recorded, given)
 	}
+	s.Domain = setting("cluster-domain", c.ClusterDomain, last.ClusterDomain)
+	s.CNIConfDir, s.CNIBinDir = setting("cni-conf-dir", c.CNI.ConfDir, last.CNIConfDir), setting("cni-bin-dir", c.CNI.BinDir, last.CNIBinDir)
 	return s
 }
 
