@@ -1,0 +1,97 @@
+package cni
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	retryMin = 15 * time.Second
+	retryMax = time.Hour
+
+	// maxRetries limits the DELs after a failed ADD, because a configuration that a plugin rejects for
+	// ADD is usually rejected for DEL too. After a successful ADD there is no limit.
+	maxRetries = 12
+
+	detachAllTimeout = time.Minute
+	detachAllWorkers = 8
+)
+
+// retryDelay is zero before the first retry, and then doubles.
+func retryDelay(retries int) time.Duration {
+	if retries == 0 {
+		return 0
+	}
+	return min(retryMin<<min(retries-1, 10), retryMax)
+}
+
+// RetryAbandoned starts the DELs of abandoned attempts that are due, and does not wait for them.
+func (p *Plugins) RetryAbandoned() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for id, due := range p.retries {
+		if p.life.Err() != nil || time.Now().Before(due) {
+			continue
+		}
+		p.retries[id] = time.Now().Add(retryMax) // until save sets it
+		p.background.Go(func() {
+			err := p.withRecord(p.life, id, func(r *record) error { return r.retry(p.life) })
+			if err != nil && p.life.Err() == nil {
+				p.config.Log.Warn("failed to detach a pod from a CNI network; retrying in the background", "record", p.dir(id), "error", err)
+			}
+		})
+	}
+}
+
+// retry calls DEL for the abandoned attempts.
+func (r *record) retry(ctx context.Context) (errs error) {
+	for _, a := range r.attempts {
+		if !a.Abandoned {
+			continue
+		}
+		err := r.caller(a).delete(ctx)
+		switch {
+		case err == nil:
+		case !a.Complete && a.Retries >= maxRetries:
+			r.plugins.config.Log.Error("giving up the cleanup after a failed CNI ADD; the plugin may keep an address allocated", "pod", a.podName(), "container_id", a.ContainerID, "error", err)
+			a.Networks = nil
+		default:
+			a.Retries++
+			errs = errors.Join(errs, fmt.Errorf("pod %s: %w", a.podName(), err))
+		}
+	}
+	return errors.Join(errs, r.save())
+}
+
+// DetachAll calls DEL for every attempt in the data directory of a stopped agent, and unmounts the namespaces
+// that the plugins saw. Attempts whose DEL fails stay recorded for the next agent.
+func DetachAll(ctx context.Context, dataDir string, log *slog.Logger) error {
+	p, err := Open(Config{DataDir: dataDir, Log: log})
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	ids, err := p.recorded()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, detachAllTimeout)
+	defer cancel()
+	var group errgroup.Group
+	group.SetLimit(detachAllWorkers)
+	for _, id := range ids {
+		group.Go(func() error {
+			return p.withRecord(ctx, id, func(r *record) error {
+				earlierErr := r.retry(ctx)
+				delErr, err := r.abandon(ctx)
+				return errors.Join(earlierErr, delErr, err)
+			})
+		})
+	}
+	return group.Wait()
+}
