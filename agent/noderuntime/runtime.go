@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/devices"
 	"github.com/troupe-sh/troupe/runtime/host"
 	"github.com/troupe-sh/troupe/runtime/keeper"
+	"github.com/troupe-sh/troupe/runtime/sandbox"
 )
 
 // Runtime is a node's open container runtime. Containers outlive it.
@@ -80,8 +81,20 @@ func (r *Runtime) open(ctx context.Context, peers func() map[string]http.RoundTr
 		Address: address, Namespace: o.ContainerdNamespace, RunDir: o.RunDir, DataDir: o.DataDir, ExclusiveCores: o.ExclusiveCores,
 		CgroupParent: o.CgroupParent, Logs: r.publishLogs(), KeeperPath: keeperPath, CertsDir: o.CertsDir, HostPorts: r.HostPorts, Log: r.log,
 		ShimPath: shimPath, Runtimes: handlers, Peers: peers, Node: o.Name, Devices: r.Devices, CDIDirs: filepath.SplitList(o.CDIDirs),
+		CNI: cniSettings(o),
 	})
 	return err
+}
+
+func cniSettings(s *settings.Settings) sandbox.CNI {
+	c := sandbox.CNI{
+		Chain: s.CNI.Chain, BinDirs: filepath.SplitList(s.CNI.BinDir), NetnsDir: s.CNI.NetnsDir, Timeout: s.CNI.Timeout.Duration,
+		NoServiceRoutes: !s.ServiceRules,
+	}
+	if s.Network.CNI {
+		c.ConfDir = s.CNI.ConfDir
+	}
+	return c
 }
 
 // Close closes the connections. r can be nil.

@@ -7,11 +7,14 @@ package container
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"syscall"
 	"time"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // Shim is the program of package shim, which stands beside the agent.
@@ -26,6 +29,9 @@ var (
 	ErrNotReady = errors.New("not ready")                     // RunSandbox, or Start, comes first (again)
 	ErrNoTarget = errors.New("not running")                   // the target container, whose PID namespace is to be shared, is not running
 	ErrInUse    = errors.New("memory in use")
+
+	// ErrNoPodNetwork is the ErrNotReady of a node whose CNI configuration is missing or invalid.
+	ErrNoPodNetwork = fmt.Errorf("no pod network: %w", ErrNotReady)
 
 	ErrDenied      = errors.New("denied")      // the registry gives it to others, or to nobody
 	ErrUnreachable = errors.New("unreachable") // the registry does not answer as one
@@ -56,7 +62,10 @@ type SandboxSpec struct {
 	UserNamespace bool `json:",omitempty"`
 
 	// Attachments are the pod's further interfaces, which CNI plugins create in this order.
+	// An intact sandbox keeps those that it was created with.
 	Attachments []Attachment `json:",omitempty"`
+	// Annotations of the pod are passed to CNI plugins. They are not stored.
+	Annotations map[string]string `json:"-"`
 }
 
 // Attachment is one interface of a pod in addition to that of the pod network.
@@ -122,6 +131,15 @@ type Network struct {
 	PodCIDR6, ClusterCIDR6, ServiceCIDR6 netip.Prefix
 }
 
+// IPv6Of returns the IPv6 address of the pod with an IPv4 address on the built-in network. It is invalid if the
+// node has no IPv6 pod CIDR.
+func (n Network) IPv6Of(a netip.Addr) netip.Addr {
+	if a := (clusternet.Mapping{Pods4: n.ClusterCIDR, Pods6: n.ClusterCIDR6}).Addr(a); n.PodCIDR6.Contains(a) {
+		return a
+	}
+	return netip.Addr{}
+}
+
 // Sandbox is one as it stands.
 type Sandbox struct {
 	ID    string
@@ -129,6 +147,9 @@ type Sandbox struct {
 	Addr  netip.Addr // invalid with HostNetwork
 	Addr6 netip.Addr // invalid unless the pod has an IPv6 address too
 	Ready bool       // false after a reboot or when somebody removed a part of it: RunSandbox mends it
+
+	// LacksIPv6 means that it predates the node's IPv6 pod CIDR; see [Runtime.AddIPv6].
+	LacksIPv6 bool
 
 	Resources Resources  // that its cgroup was last given
 	Attached  []Attached // in the order of [SandboxSpec.Attachments]
@@ -317,11 +338,15 @@ type Runtime interface {
 	Version(ctx context.Context) (string, error)
 
 	// Configure tells where pods of this machine get their addresses. It is
-	// called before the first RunSandbox, and again whenever it changes.
+	// called before the first RunSandbox, and again whenever it changes. When it adds
+	// IPv6, subscribers get a Gap. ErrNoPodNetwork: only host-network pods can start.
 	Configure(ctx context.Context, n Network) error
 
 	// RunSandbox makes or mends the sandbox and returns it as it stands.
 	RunSandbox(ctx context.Context, s SandboxSpec) (Sandbox, error)
+	// AddIPv6 gives a sandbox that LacksIPv6 its address while containers run in it, and
+	// returns the sandbox. Its NetworkPolicies must already be in force for that address.
+	AddIPv6(ctx context.Context, id string) (Sandbox, error)
 	// LimitSandbox gives its cgroup other limits of CPU and memory, while
 	// containers run in it. ErrInUse: more memory is in use than is to be allowed.
 	LimitSandbox(ctx context.Context, id string, r Resources) error

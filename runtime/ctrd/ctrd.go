@@ -72,6 +72,7 @@ type Config struct {
 	Devices   container.Devices // nil: there are none
 	CDIDirs   []string          // where devices are described; a later one counts
 	HostPorts container.HostPorts
+	CNI       sandbox.CNI
 	CertsDir  string // how to reach registries: HOST/hosts.toml, as containerd reads it
 	// Peers are the machines that a pull asks for layers, by name; nil: there are none.
 	Peers func() map[string]http.RoundTripper
@@ -156,7 +157,7 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	}
 	r.containers, r.tasks, r.snapshots = cl.ContainerService(), cl.TaskService(), cl.SnapshotService(r.snapshotter)
 	r.boxes, err = sandbox.Open(sandbox.Config{
-		RunDir: c.RunDir, DataDir: c.DataDir, CgroupParent: c.CgroupParent, ExclusiveCores: c.ExclusiveCores, HostPorts: c.HostPorts, Log: c.Log,
+		RunDir: c.RunDir, DataDir: c.DataDir, CgroupParent: c.CgroupParent, ExclusiveCores: c.ExclusiveCores, HostPorts: c.HostPorts, CNI: c.CNI, Log: c.Log,
 	})
 	if err != nil {
 		return nil, err

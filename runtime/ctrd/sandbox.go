@@ -15,7 +15,17 @@ import (
 
 // Configure implements [container.Runtime].
 func (r *Runtime) Configure(ctx context.Context, n container.Network) error {
-	return r.boxes.Configure(ctx, n)
+	before := r.boxes.IPv6()
+	err := r.boxes.Configure(ctx, n)
+	if !before && r.boxes.IPv6() { // existing sandboxes may lack IPv6 now
+		r.events.emit(container.Event{Kind: container.Gap, At: time.Now()})
+	}
+	return err
+}
+
+// AddIPv6 implements [container.Runtime].
+func (r *Runtime) AddIPv6(ctx context.Context, id string) (container.Sandbox, error) {
+	return r.boxes.AddIPv6(ctx, id)
 }
 
 // RunSandbox implements [container.Runtime].

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -128,7 +129,7 @@ func unlessOptional(err error, optional *bool) error {
 func variable(p *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, in Setting) (value string, ok bool, err error) {
 	switch {
 	case from.FieldRef != nil:
-		value, err = Field(p, from.FieldRef, in.Machine, in.Addr)
+		value, err = Field(p, from.FieldRef, in.Machine, in.Addr, in.Addr6)
 		return value, err == nil, err
 	case from.ResourceFieldRef != nil:
 		value, err = bound(p, c, from.ResourceFieldRef, in.Machine)
@@ -191,9 +192,8 @@ func podLimits(p *corev1.Pod) corev1.ResourceList {
 	return limits
 }
 
-// Field is what a pod's environment may say of the pod itself, which has the
-// address addr on machine m.
-func Field(p *corev1.Pod, f *corev1.ObjectFieldSelector, m Machine, addr netip.Addr) (string, error) {
+// Field returns a value of the downward API for a pod on node m, whose sandbox has the addresses addrs.
+func Field(p *corev1.Pod, f *corev1.ObjectFieldSelector, m Machine, addrs ...netip.Addr) (string, error) {
 	name, _, err := pods.ConvertDownwardAPIFieldLabel(f.APIVersion, f.FieldPath, "")
 	if err != nil {
 		return "", err
@@ -203,20 +203,22 @@ func Field(p *corev1.Pod, f *corev1.ObjectFieldSelector, m Machine, addr netip.A
 		return p.Spec.NodeName, nil
 	case "spec.serviceAccountName":
 		return p.Spec.ServiceAccountName, nil
-	case "status.hostIP", "status.hostIPs":
-		addrs := m.addrs()
-		if len(addrs) == 0 {
-			return "", fmt.Errorf("%s: node %s has no IP address", name, m.Name)
+	case "status.hostIP", "status.hostIPs", "status.podIP", "status.podIPs":
+		missing := "the pod has no IP address yet"
+		if strings.HasPrefix(name, "status.host") || p.Spec.HostNetwork {
+			addrs, missing = m.addrs(), "node "+m.Name+" has no IP address"
 		}
-		return addrs[0].String(), nil
-	case "status.podIP", "status.podIPs":
-		if p.Spec.HostNetwork {
-			return Field(p, &corev1.ObjectFieldSelector{APIVersion: f.APIVersion, FieldPath: "status.hostIP"}, m, addr)
+		var texts []string
+		for _, a := range valid(addrs...) {
+			texts = append(texts, a.String())
 		}
-		if !addr.IsValid() {
-			return "", fmt.Errorf("%s: the pod has no IP address yet", name)
+		switch {
+		case len(texts) == 0:
+			return "", fmt.Errorf("%s: %s", name, missing)
+		case strings.HasSuffix(name, "IPs"):
+			return strings.Join(texts, ","), nil
 		}
-		return addr.String(), nil
+		return texts[0], nil
 	}
 	return fieldpath.ExtractFieldPathAsString(p, name)
 }

@@ -17,7 +17,7 @@ import (
 // Machine is what the rules have to know of the machine that a pod runs on.
 type Machine struct {
 	Name          string
-	Addrs         func() []netip.Addr  // present InternalIPs of the Node, the first is the one of host-network pods; nil: none
+	Addrs         func() []netip.Addr  // the Node's current InternalIPs, at most one per family and IPv4 first; nil: none
 	Memory        int64                // bytes: OOM scores are shares of it
 	Allocatable   corev1.ResourceList  // of the Node: the limits of what has none
 	LogDir        string               // DATA/logs/pods

@@ -60,6 +60,7 @@ func SandboxSpec(p *corev1.Pod, m Machine) (container.SandboxSpec, error) {
 		}
 	}
 	if !p.Spec.HostNetwork {
+		s.Annotations = p.Annotations
 		var err error
 		if s.HostPorts, err = hostPorts(p); err != nil {
 			return s, err
@@ -136,6 +137,7 @@ func hostPorts(p *corev1.Pod) ([]container.HostPort, error) {
 type Setting struct {
 	Machine Machine
 	Addr    netip.Addr  // of the pod
+	Addr6   netip.Addr  // invalid unless the pod has an IPv6 address
 	Sources api.Sources // what the pod refers to
 	Image   container.Image
 	Mounts  []container.Mount

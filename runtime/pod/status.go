@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -241,14 +242,12 @@ func addresses(s *corev1.PodStatus, f Facts) {
 		}
 		s.HostIPs = append(s.HostIPs, corev1.HostIP{IP: a.String()})
 	}
-	switch {
-	case f.Pod.Spec.HostNetwork:
-		if s.HostIP != "" {
-			s.PodIP, s.PodIPs = s.HostIP, []corev1.PodIP{{IP: s.HostIP}}
-		}
-	case f.Sandbox != nil && f.Sandbox.Addr.IsValid():
-		s.PodIP = f.Sandbox.Addr.String()
-		s.PodIPs = []corev1.PodIP{{IP: s.PodIP}}
+	var sandbox []netip.Addr
+	if f.Sandbox != nil {
+		sandbox = []netip.Addr{f.Sandbox.Addr, f.Sandbox.Addr6}
+	}
+	if ips := IPs(f.Pod, f.Machine, sandbox...); len(ips) > 0 {
+		s.PodIP, s.PodIPs = ips[0].IP, ips
 	}
 }
 

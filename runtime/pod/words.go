@@ -75,9 +75,10 @@ type (
 	// Report is a pod's status as its worker sees it. The reply is Written once
 	// this one or a later one is in the registry.
 	Report struct {
-		UID    types.UID
-		Status *corev1.PodStatus
-		Number uint64
+		UID      types.UID
+		Status   *corev1.PodStatus
+		Number   uint64
+		Networks string // see [NetworkStatus]
 	}
 
 	// Written says that the registry has the report of that number.
@@ -123,6 +124,7 @@ type (
 	Enter struct {
 		Number uint64
 		Addr   netip.Addr // of the pod
+		Addr6  netip.Addr // an Enter is repeated when a running pod gets it
 		Mounts []container.Mount
 		Err    error // it cannot be made with such mounts
 	}
@@ -208,8 +210,9 @@ type (
 	// Isolate asks for word once the network policies that select a pod are in force
 	// for the address of its sandbox. The reply is Isolated.
 	Isolate struct {
-		Pod  *corev1.Pod
-		Addr netip.Addr
+		Pod   *corev1.Pod
+		Addr  netip.Addr
+		Addr6 netip.Addr // invalid unless the sandbox has an IPv6 address
 	}
 
 	// Isolated answers Isolate. With Err they are not: ask again.

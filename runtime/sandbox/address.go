@@ -84,7 +84,7 @@ func (a *addresses) allocatePodIP(id string, cidr netip.Prefix) (netip.Addr, err
 		return addr, nil
 	}
 	if !cidr.IsValid() {
-		return netip.Addr{}, fmt.Errorf("the pod network is not configured yet: %w", container.ErrNotReady)
+		return netip.Addr{}, errNotConfigured
 	}
 	first := gateway(cidr).Next()
 	addr := a.last.Next()

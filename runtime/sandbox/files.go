@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"strings"
 
@@ -71,11 +72,8 @@ func hostsFile(r record) ([]byte, error) {
 		b.WriteString("fe00::0\tip6-mcastprefix\n")
 		b.WriteString("fe00::1\tip6-allnodes\n")
 		b.WriteString("fe00::2\tip6-allrouters\n")
-		if r.Spec.Domain != "" {
-			short := strings.TrimSuffix(r.Spec.Hostname, "."+r.Spec.Domain)
-			fmt.Fprintf(&b, "%s\t%s.%s\t%s\n", r.Addr, short, r.Spec.Domain, short)
-		} else {
-			fmt.Fprintf(&b, "%s\t%s\n", r.Addr, r.Spec.Hostname)
+		for _, addr := range r.addrs() {
+			b.WriteString(hostsEntry(r.Spec, addr))
 		}
 	}
 	if len(r.Spec.Hosts) > 0 {
@@ -85,6 +83,25 @@ func hostsFile(r record) ([]byte, error) {
 		}
 	}
 	return b.Bytes(), nil
+}
+
+func hostsEntry(spec container.SandboxSpec, addr netip.Addr) string {
+	if spec.Domain == "" {
+		return fmt.Sprintf("%s\t%s\n", addr, spec.Hostname)
+	}
+	short := strings.TrimSuffix(spec.Hostname, "."+spec.Domain)
+	return fmt.Sprintf("%s\t%s.%s\t%s\n", addr, short, spec.Domain, short)
+}
+
+// appendHostsEntry adds an address to the /etc/hosts of running containers. They never see a truncated
+// file, and keep their own changes, which may lack a final newline.
+func (s *Store) appendHostsEntry(r record, addr netip.Addr) error {
+	f, err := os.OpenFile(s.Paths(r.Spec).Hosts, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString("\n" + hostsEntry(r.Spec, addr))
+	return errors.Join(err, f.Close())
 }
 
 // resolvConf is /etc/resolv.conf; of nothing, the machine's own.

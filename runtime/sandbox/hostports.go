@@ -8,34 +8,60 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// hostPorts has the ports of the machine lead to a sandbox that its record asks for.
+// hostPorts sets the host port rules of a sandbox to those in its record.
 func (s *Store) hostPorts(r record) error {
 	ports := r.Spec.HostPorts
-	if r.Spec.HostNetwork {
-		ports = nil // its ports are the machine's already
+	if r.Spec.HostNetwork || r.Plugins != nil && r.Plugins.HostPorts {
+		ports = nil
 	}
 	resolver := slices.ContainsFunc(ports, func(p container.HostPort) bool { return p.HostPort == dnsPort }) && hostHasResolver()
-	err := s.c.HostPorts.Lead(container.Published{Pod: r.Spec.ID, Addr: r.Addr, Ports: ports, DNS: s.network().DNS, HostResolver: resolver})
+	err := s.c.HostPorts.Lead(container.Published{
+		Pod: r.Spec.ID, Addr: r.Addr, Addr6: r.Addr6, CNI: s.c.CNI.ConfDir != "", Ports: ports, DNS: s.network().DNS, HostResolver: resolver,
+	})
 	if err != nil || !slices.ContainsFunc(ports, fromLoopback) {
 		return err
 	}
-	// What comes from 127.0.0.1 may leave through the pod's link.
-	if err := setSysctl("net/ipv4/conf/"+hostLink(r.Spec.ID)+"/route_localnet", "1"); err != nil {
+	if err := s.routeLocalnet(r); err != nil {
 		s.c.Log.Warn("cannot make a pod's host ports reachable from 127.0.0.1", "sandbox", r.Spec.ID, "error", err)
 	}
 	return nil
+}
+
+// routeLocalnet lets packets from 127.0.0.1 leave through the link that leads to a pod. That must be the pod's
+// veth or its bridge: on another link, it would expose the host's loopback listeners to the network.
+func (s *Store) routeLocalnet(r record) error {
+	routes, err := s.host.RouteGet(r.Addr.AsSlice())
+	if err != nil || len(routes) == 0 {
+		return err
+	}
+	link, err := s.host.LinkByIndex(routes[0].LinkIndex)
+	if err != nil {
+		return err
+	}
+	if r.Plugins != nil && s.c.CNI.ConfDir != "" {
+		peer, err := s.host.LinkByIndex(r.Plugins.HostLink)
+		if err != nil || peer.Attrs().Index != link.Attrs().Index && peer.Attrs().MasterIndex != link.Attrs().Index {
+			return nil
+		}
+	} else if link.Attrs().Name != hostLink(r.Spec.ID) {
+		return nil
+	}
+	return setSysctl("net/ipv4/conf/"+link.Attrs().Name+"/route_localnet", "1")
 }
 
 func fromLoopback(p container.HostPort) bool {
 	return !p.HostIP.IsValid() || p.HostIP.IsUnspecified() || p.HostIP.IsLoopback()
 }
 
-// mendPorts puts back what somebody has taken of a sandbox's rules, unless it goes.
+// mendPorts restores a sandbox's rules, unless it is being changed or removed.
 func (s *Store) mendPorts(id string) {
-	s.busy.Lock(id)
-	defer func() { _ = s.busy.Unlock(id) }()
+	unlock, _ := s.busy.tryLock(id)
+	if unlock == nil {
+		return
+	}
+	defer unlock()
 	rec, _, err := s.read(id)
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || rec.Plugins != nil && !rec.Plugins.Done {
 		return
 	}
 	if err == nil {

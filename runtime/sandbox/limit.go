@@ -2,12 +2,10 @@ package sandbox
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 
-	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -18,8 +16,7 @@ func (s *Store) Limit(_ context.Context, id string, r container.Resources) error
 	if !validID(id) {
 		return fmt.Errorf("limit sandbox %q: %w", id, container.ErrInvalid)
 	}
-	s.busy.Lock(id)
-	defer func() { _ = s.busy.Unlock(id) }()
+	defer s.busy.lock(id)()
 	rec, _, err := s.read(id)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !s.ready(rec) {
 		return fmt.Errorf("limit sandbox %s: %w", id, container.ErrNotReady)
@@ -34,11 +31,7 @@ func (s *Store) Limit(_ context.Context, id string, r container.Resources) error
 	if err != nil {
 		return fmt.Errorf("limit sandbox %s: %w", id, err)
 	}
-	raw, err := json.Marshal(rec)
-	if err == nil {
-		err = atomicfile.Write(s.recordPath(id), raw, 0o600)
-	}
-	if err != nil {
+	if err := s.write(rec); err != nil {
 		return fmt.Errorf("limit sandbox %s: %w", id, err)
 	}
 	return nil

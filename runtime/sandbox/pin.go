@@ -32,7 +32,7 @@ var pins = []struct {
 }
 
 // pin makes the namespaces that are missing, sets them up and pins them.
-func (s *Store) pin(r record, alive func() uint32) error {
+func (s *Store) pin(r record, n network, alive func() uint32) error {
 	p := s.Paths(r.Spec)
 	dir := s.pinDir(r.Spec.ID)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -41,8 +41,7 @@ func (s *Store) pin(r record, alive func() uint32) error {
 	if err := s.repin(p, alive); err != nil {
 		return err
 	}
-	// A user namespace and those that it owns can only be created together.
-	if p.User != "" && slices.ContainsFunc([]string{p.Net, p.IPC, p.UTS, p.User}, func(pin string) bool { return !pinned(pin) }) {
+	if lostUserNamespace(p) {
 		if err := errors.Join(s.unwire(r.Spec.ID), s.unpin(r.Spec.ID), os.MkdirAll(dir, 0o755)); err != nil {
 			return err
 		}
@@ -55,14 +54,16 @@ func (s *Store) pin(r record, alive func() uint32) error {
 			return fmt.Errorf("mount /dev/shm: %w", err)
 		}
 	}
-	n := s.network()
-	if p.Net != "" && !n.PodCIDR.IsValid() {
-		return fmt.Errorf("the pod network is not configured yet: %w", container.ErrNotReady)
-	}
 	if err := thread.Apart(func() error { return s.enter(r, p, n) }); err != nil || p.Net == "" {
 		return err
 	}
-	return s.wireHost(r, n)
+	return s.pods.setUpHost(r, n)
+}
+
+// lostUserNamespace reports whether all namespaces must be created again, because a user namespace and those
+// that it owns can only be created together.
+func lostUserNamespace(p Paths) bool {
+	return p.User != "" && slices.ContainsFunc([]string{p.Net, p.IPC, p.UTS, p.User}, func(pin string) bool { return !pinned(pin) })
 }
 
 // repin pins lost namespaces again from a process that still is in them.
@@ -122,7 +123,7 @@ func (s *Store) enter(r record, p Paths, n network) error {
 		return err
 	}
 	if p.Net != "" {
-		if err := s.wirePod(r, n); err != nil {
+		if err := s.setUpPod(r, n); err != nil {
 			return err
 		}
 	}

@@ -1,13 +1,14 @@
 // Package sandbox creates the resources that a pod's containers share, without a pause
-// container: network, IPC and UTS namespaces pinned by bind mounts, a pod IP on a
-// routed veth pair, /dev/shm, the pod's cgroup, and the files /etc/hosts,
+// container: network, IPC and UTS namespaces pinned by bind mounts, interfaces from the
+// built-in network or from CNI plugins, /dev/shm, the pod's cgroup, and the files /etc/hosts,
 // /etc/resolv.conf and /etc/hostname.
 //
 // All state can be recovered from these files after the agent crashes at any point:
 //
-//	DATA/pods/<id>/sandbox.json    the sandbox specification and the pod IP
+//	DATA/pods/<id>/sandbox.json    the sandbox specification and the pod IPs
 //	DATA/pods/<id>/{etc-hosts,resolv.conf,hostname}
 //	DATA/addresses/<address>       a symbolic link to the ID of the sandbox with that IP
+//	DATA/cni/<id>                  see package cni
 //	RUN/netns/<id>/{net,ipc,uts}   pinned namespaces
 //	RUN/netns/<id>/user            the pinned user namespace, with hostUsers: false
 //	RUN/netns/<id>/shm             the pod's /dev/shm
@@ -30,12 +31,12 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/moby/locker"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/runtime/cgroup"
+	"github.com/troupe-sh/troupe/runtime/cni"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
@@ -45,6 +46,7 @@ type Config struct {
 	CgroupParent    string // /troupe if empty
 	ExclusiveCores  bool   // Guaranteed pods get their whole cores for themselves
 	HostPorts       container.HostPorts
+	CNI             CNI
 	Log             *slog.Logger
 }
 
@@ -53,7 +55,9 @@ type Store struct {
 	c         Config
 	host      *netlink.Handle // in the machine's network namespace
 	hostNS    int             // the same, as a file
-	busy      *locker.Locker  // by ID
+	busy      locks
+	pods      podNetwork
+	plugins   *cni.Plugins
 	addresses *addresses
 	cores     *cgroup.Cores // nil: all pods share all
 	strays    sync.Map      // names that were warned of
@@ -74,10 +78,17 @@ type Paths struct {
 
 // record is DATA/pods/<id>/sandbox.json.
 type record struct {
-	Spec container.SandboxSpec
-	Addr netip.Addr
+	Spec  container.SandboxSpec
+	Addr  netip.Addr
+	Addr6 netip.Addr `json:",omitzero"`
 	// HostRoot is the first of the host IDs that its user namespace maps; 0: it has none.
-	HostRoot uint32 `json:",omitempty"`
+	HostRoot uint32       `json:",omitempty"`
+	Plugins  *pluginState `json:",omitempty"`
+}
+
+// addrs returns the sandbox's addresses, IPv4 first.
+func (r record) addrs() []netip.Addr {
+	return slices.DeleteFunc([]netip.Addr{r.Addr, r.Addr6}, func(a netip.Addr) bool { return !a.IsValid() })
 }
 
 // An ID becomes the name of directories, links and control groups, and what
@@ -89,7 +100,7 @@ func validID(id string) bool { return len(id) <= 128 && validName.MatchString(id
 // Open reads what there is. It must be called in the machine's network namespace.
 func Open(c Config) (*Store, error) {
 	c.CgroupParent = cmp.Or(c.CgroupParent, "/troupe")
-	s := &Store{c: c, busy: locker.New()}
+	s := &Store{c: c}
 	for _, dir := range []string{s.pinDir(""), s.podDir("")} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return nil, fmt.Errorf("open sandboxes: %w", err)
@@ -101,6 +112,17 @@ func Open(c Config) (*Store, error) {
 	}
 	if s.cores, err = s.openCores(); err != nil {
 		return nil, err
+	}
+	s.plugins, err = cni.Open(cni.Config{DataDir: c.DataDir, NetnsDir: c.CNI.NetnsDir, BinDirs: c.CNI.BinDirs, Timeout: c.CNI.Timeout, Log: c.Log})
+	if err != nil {
+		return nil, fmt.Errorf("open sandboxes: %w", err)
+	}
+	s.pods = builtinNetwork{s}
+	if c.CNI.ConfDir != "" {
+		s.pods = pluginNetwork{s}
+		if err := s.plugins.ShareNetnsDir(); err != nil { // before a plugin's daemon mounts it
+			return nil, fmt.Errorf("open sandboxes: %w", err)
+		}
 	}
 	if s.host, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return nil, fmt.Errorf("open sandboxes: netlink: %w", err)
@@ -114,6 +136,7 @@ func Open(c Config) (*Store, error) {
 
 // Close lets go of the machine's network namespace. Sandboxes stay.
 func (s *Store) Close() {
+	s.plugins.Close()
 	s.host.Close()
 	_ = unix.Close(s.hostNS)
 }
@@ -156,97 +179,137 @@ func qos(spec container.SandboxSpec) string {
 // Run makes the sandbox, or mends what is missing of it. alive names a process
 // that runs in it, or 0: a pin that was lost is made again from it, so that
 // its containers need not restart.
-func (s *Store) Run(_ context.Context, spec container.SandboxSpec, alive func() uint32) (container.Sandbox, error) {
+func (s *Store) Run(ctx context.Context, spec container.SandboxSpec, alive func() uint32) (container.Sandbox, error) {
 	if !validID(spec.ID) {
 		return container.Sandbox{}, fmt.Errorf("sandbox ID %q: %w", spec.ID, container.ErrInvalid)
 	}
-	s.busy.Lock(spec.ID)
-	defer func() { _ = s.busy.Unlock(spec.ID) }()
-	sb, err := s.run(spec, alive)
+	defer s.busy.lock(spec.ID)()
+	rec, err := s.run(ctx, spec, alive)
+	if errors.Is(err, container.ErrNoPodNetwork) { // it concerns the node, not this sandbox
+		return container.Sandbox{}, err
+	}
 	if err != nil {
 		return container.Sandbox{}, fmt.Errorf("sandbox %s: %w", spec.ID, err)
 	}
-	return sb, nil
+	return s.view(rec, true), nil
 }
 
-func (s *Store) run(spec container.SandboxSpec, alive func() uint32) (container.Sandbox, error) {
+func (s *Store) run(ctx context.Context, spec container.SandboxSpec, alive func() uint32) (record, error) {
 	old, oldRaw, err := s.read(spec.ID)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.c.Log.Warn("re-creating a sandbox whose record is unreadable", "sandbox", spec.ID, "error", err)
 	}
-	rec := record{Spec: spec, Addr: old.Addr, HostRoot: old.HostRoot}
+	rec := record{Spec: spec, HostRoot: old.HostRoot}
 	if spec.UserNamespace && (spec.HostNetwork || spec.HostIPC || spec.HostPID) {
-		return container.Sandbox{}, fmt.Errorf("hostUsers: false cannot be combined with hostNetwork, hostIPC or hostPID: %w", container.ErrInvalid)
+		return rec, fmt.Errorf("hostUsers: false cannot be combined with hostNetwork, hostIPC or hostPID: %w", container.ErrInvalid)
 	}
-	if spec.UserNamespace && rec.HostRoot == 0 {
-		s.allocating.Lock()
-		defer s.allocating.Unlock()
-		if rec.HostRoot, err = s.freeIDs(); err != nil {
-			return container.Sandbox{}, err
+	n := s.network()
+	var plan pluginPlan
+	var reset bool
+	if !spec.HostNetwork {
+		if plan, reset, err = s.planNetwork(&rec, old, n, alive); err != nil {
+			return rec, err
 		}
 	}
-	configured := s.network().PodCIDR.IsValid()
-	if spec.HostNetwork {
-		rec.Addr = netip.Addr{}
-	} else if rec.Addr, err = s.address(rec, alive); err != nil {
-		return container.Sandbox{}, err
+	// The host port rules may have been flushed. A pod without host ports has none.
+	finish := func() error {
+		if len(spec.HostPorts)+len(old.Spec.HostPorts) == 0 {
+			return s.giveCores(spec)
+		}
+		return errors.Join(s.giveCores(spec), s.hostPorts(rec))
 	}
-	raw, err := json.Marshal(rec)
-	if err != nil {
-		return container.Sandbox{}, err
-	}
-	// The table may have been flushed meanwhile. Of a pod without ports there is
-	// nothing in it.
-	ports := func() error { return nil }
-	if len(spec.HostPorts)+len(old.Spec.HostPorts) > 0 {
-		ports = func() error { return s.hostPorts(rec) }
-	}
-	whole := container.Sandbox{ID: spec.ID, Pod: spec.Pod, Addr: rec.Addr, Ready: true, Resources: spec.Resources}
-	if bytes.Equal(raw, oldRaw) && s.ready(rec) {
-		// It may have been lifted by an agent that was killed in the midst of killing.
+	if raw, err := json.Marshal(rec); err == nil && bytes.Equal(raw, oldRaw) && s.ready(rec) {
+		// An agent that was killed while it killed a container may have lifted the limit.
 		if err := cgroup.LimitCPU(s.Paths(spec).Cgroup, spec.Resources.CPUQuota); err != nil {
 			s.c.Log.Warn("cannot restore the CPU limit of a pod; it keeps running without one", "pod", spec.ID, "error", err)
 		}
-		return whole, errors.Join(s.giveCores(spec), ports())
+		return rec, finish()
 	}
-	if !spec.HostNetwork && !configured { // the address was not checked, and may be of an earlier pod CIDR
-		return container.Sandbox{}, fmt.Errorf("the pod network is not configured yet: %w", container.ErrNotReady)
+	if !spec.HostNetwork && !n.configured() { // the address was not checked, and may be of an earlier pod CIDR
+		return rec, errNotConfigured
 	}
-
-	if err := os.MkdirAll(s.podDir(spec.ID), 0o755); err != nil {
-		return container.Sandbox{}, err
+	if err := s.create(&rec); err != nil {
+		return rec, err
 	}
-	// A machine that loses its power may lose it: then it is made again.
-	if err := atomicfile.Write(s.recordPath(spec.ID), raw, 0o600); err != nil {
-		return container.Sandbox{}, err
+	if reset {
+		if err := s.resetInterfaces(ctx, old, spec.ID, alive); err != nil {
+			return rec, err
+		}
 	}
 	group := make(chan error, 1)
 	go func() { group <- cgroup.Make(s.Paths(spec).Cgroup, spec.Resources) }()
 	err = s.writeFiles(rec)
 	if err == nil {
-		err = s.pin(rec, alive)
+		err = s.pin(rec, n, alive)
 	}
 	if err := errors.Join(err, <-group); err != nil {
-		return container.Sandbox{}, err
+		return rec, err
 	}
-	return whole, errors.Join(s.giveCores(spec), ports())
-}
-
-// address is the sandbox's. One that the machine's present pod network does not
-// have leads nowhere: it is given back, unless something still runs with it.
-func (s *Store) address(r record, alive func() uint32) (netip.Addr, error) {
-	cidr := s.network().PodCIDR
-	addr, err := s.addresses.allocatePodIP(r.Spec.ID, cidr)
-	if err != nil || !cidr.IsValid() || usable(cidr, addr) || alive() != 0 || cgroup.Busy(s.Paths(r.Spec).Cgroup) {
-		return addr, err
-	}
-	s.c.Log.Info("a sandbox's IP is outside the pod CIDR; allocating a new one", "sandbox", r.Spec.ID, "address", addr, "network", cidr)
-	for _, undo := range []func(id string) error{s.unwire, s.unpin, s.addresses.release} {
-		if err := undo(r.Spec.ID); err != nil {
-			return netip.Addr{}, err
+	if len(plan.networks) > 0 {
+		if err := s.attach(ctx, &rec, plan); err != nil {
+			return rec, err
 		}
 	}
-	return s.addresses.allocatePodIP(r.Spec.ID, cidr)
+	return rec, finish()
+}
+
+// planNetwork sets the addresses of r that are already known, and returns the plugins that must be called.
+// reset means that what plugins did earlier must be undone first. An intact sandbox needs neither.
+func (s *Store) planNetwork(r *record, old record, n network, alive func() uint32) (plan pluginPlan, reset bool, err error) {
+	r.Addr, r.Addr6 = old.Addr, old.Addr6
+	if old.Plugins != nil || s.pods.usesPlugins() || len(r.Spec.Attachments) > 0 || s.plugins.Has(r.Spec.ID) {
+		if reset = !s.keepsInterfaces(old, alive); !reset {
+			r.Plugins = old.Plugins
+		}
+	}
+	if err := s.pods.assign(r, n, alive); err != nil {
+		return plan, false, err
+	}
+	if r.Plugins != nil && r.Addr != old.Addr { // assign has replaced the namespace
+		r.Plugins, reset = nil, true
+	}
+	if !reset {
+		r.Spec.Attachments = old.Spec.Attachments
+		return plan, false, nil
+	}
+	if !n.configured() {
+		return plan, false, errNotConfigured
+	}
+	if plan, err = s.planPlugins(*r, n); len(plan.networks) > 0 {
+		r.Plugins = &pluginState{}
+	}
+	return plan, true, err
+}
+
+// create writes the record of a sandbox that is about to be created or repaired.
+func (s *Store) create(r *record) (err error) {
+	if r.Spec.UserNamespace && r.HostRoot == 0 {
+		s.allocating.Lock()
+		defer s.allocating.Unlock()
+		if r.HostRoot, err = s.freeIDs(); err != nil {
+			return err
+		}
+	}
+	if err := os.MkdirAll(s.podDir(r.Spec.ID), 0o755); err != nil {
+		return err
+	}
+	return s.write(*r)
+}
+
+// write does not sync: after a power failure the sandbox is re-created anyway.
+func (s *Store) write(r record) error {
+	raw, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(s.recordPath(r.Spec.ID), raw, 0o600)
+}
+
+func (s *Store) view(r record, ready bool) container.Sandbox {
+	return container.Sandbox{
+		ID: r.Spec.ID, Pod: r.Spec.Pod, Addr: r.Addr, Addr6: r.Addr6, Ready: ready, LacksIPv6: ready && s.pods.lacksIPv6(r),
+		Resources: r.Spec.Resources, Attached: r.attached(),
+	}
 }
 
 func (s *Store) recordPath(id string) string { return filepath.Join(s.podDir(id), "sandbox.json") }
@@ -278,6 +341,9 @@ func (s *Store) Spec(id string) (container.SandboxSpec, bool, error) {
 
 // ready tells whether everything of the sandbox stands that containers join.
 func (s *Store) ready(r record) bool {
+	if r.Plugins != nil && !r.Plugins.Done {
+		return false
+	}
 	p := s.Paths(r.Spec)
 	for _, pin := range []string{p.Net, p.IPC, p.UTS, p.User} {
 		if pin != "" && !pinned(pin) {
@@ -292,7 +358,7 @@ func (s *Store) ready(r record) bool {
 			return false
 		}
 	}
-	return cgroup.Exists(p.Cgroup) && (r.Spec.HostNetwork || s.wired(r))
+	return cgroup.Exists(p.Cgroup) && (r.Spec.HostNetwork || s.pods.connected(r))
 }
 
 // List tells of everything found, also of what was only begun or half removed.
@@ -301,6 +367,7 @@ func (s *Store) List() ([]container.Sandbox, error) {
 	if err := s.restore(); err != nil {
 		return nil, fmt.Errorf("inspect the pod network: %w", err)
 	}
+	s.plugins.RetryAbandoned()
 	found := map[string]bool{}
 	for _, dir := range []string{s.pinDir(""), s.podDir("")} {
 		entries, err := os.ReadDir(dir)
@@ -318,7 +385,7 @@ func (s *Store) List() ([]container.Sandbox, error) {
 	for id := range groups {
 		found[id] = true
 	}
-	for _, id := range s.addresses.owners() {
+	for _, id := range slices.Concat(s.addresses.owners(), s.plugins.Sandboxes()) {
 		found[id] = true
 	}
 	var all []container.Sandbox
@@ -332,12 +399,13 @@ func (s *Store) List() ([]container.Sandbox, error) {
 		rec, _, err := s.read(id)
 		switch {
 		case err == nil:
+			rec.Spec.ID = id
 			whole := s.ready(rec)
 			if whole && len(rec.Spec.HostPorts) > 0 {
 				s.mendPorts(id)
 			}
-			all = append(all, container.Sandbox{ID: id, Pod: rec.Spec.Pod, Addr: rec.Addr, Ready: whole, Resources: rec.Spec.Resources})
-		case groups[id] == "" && !s.addresses.has(id) && !exists(s.pinDir(id)):
+			all = append(all, s.view(rec, whole))
+		case groups[id] == "" && !s.addresses.has(id) && !s.plugins.Has(id) && !exists(s.pinDir(id)):
 			// a directory with volumes alone is not ours
 		default:
 			all = append(all, container.Sandbox{ID: id, Pod: container.Pod{UID: id}})
@@ -353,25 +421,27 @@ func exists(path string) bool {
 
 // Remove removes everything of a sandbox; what is not there is no error. Its
 // containers are gone before.
-func (s *Store) Remove(_ context.Context, id string) error {
+func (s *Store) Remove(ctx context.Context, id string) error {
 	if !validID(id) {
 		return fmt.Errorf("remove sandbox %q: %w", id, container.ErrInvalid)
 	}
-	s.busy.Lock(id)
-	defer func() { _ = s.busy.Unlock(id) }()
-	if err := s.remove(id); err != nil {
+	defer s.busy.lock(id)()
+	if err := s.remove(ctx, id); err != nil {
 		return fmt.Errorf("remove sandbox %s: %w", id, err)
 	}
 	return nil
 }
 
-func (s *Store) remove(id string) error {
+func (s *Store) remove(ctx context.Context, id string) error {
 	// The record goes last: until then a Remove that was cut short is repeated.
 	rec, _, err := s.read(id)
 	if err != nil || len(rec.Spec.HostPorts) > 0 { // unknown: look
 		if err := s.hostPorts(record{Spec: container.SandboxSpec{ID: id}}); err != nil {
 			return err
 		}
+	}
+	if err := s.detach(ctx, id, rec); err != nil {
+		return err
 	}
 	if err := s.unwire(id); err != nil {
 		return err

@@ -32,16 +32,24 @@ import (
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 )
 
-func TestMain(m *testing.M) { os.Exit(suite.Isolate(m)) }
+func TestMain(m *testing.M) {
+	if config := os.Getenv(agentVariable); config != "" {
+		fmt.Fprintln(os.Stderr, runAgent(config))
+		os.Exit(1)
+	}
+	os.Exit(suite.Isolate(m))
+}
 
 var cidr = netip.MustParsePrefix("10.77.0.0/24")
 
 func config(t testing.TB) sandbox.Config {
-	dir := t.TempDir()
-	return sandbox.Config{
-		RunDir: filepath.Join(dir, "run"), DataDir: filepath.Join(dir, "data"),
-		CgroupParent: suite.CgroupParent(), HostPorts: nft.NewHostPorts(0), Log: slog.New(slog.DiscardHandler),
-	}
+	dir, c := t.TempDir(), bareConfig()
+	c.RunDir, c.DataDir = filepath.Join(dir, "run"), filepath.Join(dir, "data")
+	return c
+}
+
+func bareConfig() sandbox.Config {
+	return sandbox.Config{CgroupParent: suite.CgroupParent(), HostPorts: nft.NewHostPorts(0), Log: slog.New(slog.DiscardHandler)}
 }
 
 func open(t testing.TB, c sandbox.Config) *sandbox.Store {
@@ -122,7 +130,7 @@ func listen(t testing.TB, p sandbox.Paths, addr, answer string) {
 	t.Helper()
 	var l net.Listener
 	err := inside(t, p, func() (err error) {
-		l, err = net.Listen("tcp4", addr)
+		l, err = net.Listen("tcp", addr)
 		return err
 	})
 	if err != nil {
@@ -146,7 +154,7 @@ func serve(t testing.TB, l net.Listener, answer string) {
 }
 
 func dial(addr string) (string, error) {
-	c, err := net.DialTimeout("tcp4", addr, 5*time.Second)
+	c, err := net.DialTimeout("tcp", addr, 5*time.Second)
 	if err != nil {
 		return "", err
 	}

@@ -11,9 +11,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Teardown removes what Configure and RunSandbox made in the network of the
-// machine itself: the links to pods, routes and the address on lo. It needs no
-// Store: whoever removes an agent that is dead calls it.
+// Teardown removes what Configure and RunSandbox created in the host's network: links, addresses,
+// rules and routes. It needs no Store, so it works after the agent has exited.
 func Teardown() error {
 	links, err := netlink.LinkList()
 	if err != nil {
@@ -21,7 +20,7 @@ func Teardown() error {
 	}
 	for _, l := range links {
 		name := l.Attrs().Name
-		if l.Type() == "veth" && strings.HasPrefix(name, container.LinkPrefix) {
+		if l.Type() == "veth" && (strings.HasPrefix(name, container.LinkPrefix) || name == ipv6Link) {
 			if err := netlink.LinkDel(l); err != nil && !errors.Is(err, unix.ENODEV) {
 				return fmt.Errorf("remove link %s: %w", name, err)
 			}
@@ -41,7 +40,14 @@ func Teardown() error {
 			}
 		}
 	}
-	rules, err := netlink.RuleList(netlink.FAMILY_V4)
+	return errors.Join(removeRoutes(netlink.FAMILY_V4), removeRoutes(netlink.FAMILY_V6))
+}
+
+func removeRoutes(family int) error {
+	rules, err := netlink.RuleList(family)
+	if family == netlink.FAMILY_V6 && (errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP)) {
+		err = nil // the kernel has no IPv6, or no policy routing for it
+	}
 	if err != nil {
 		return err
 	}
@@ -54,7 +60,7 @@ func Teardown() error {
 		}
 	}
 	// Of all tables: those of services have one of their own.
-	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Protocol: protocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+	routes, err := netlink.RouteListFiltered(family, &netlink.Route{Protocol: protocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return err
 	}

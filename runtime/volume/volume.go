@@ -35,6 +35,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/disk"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -379,7 +380,7 @@ func (v *Volumes) subPath(p *corev1.Pod, c corev1.Container, m corev1.VolumeMoun
 	if m.SubPathExpr != "" {
 		// The pod's address is known once its status has it.
 		addr, _ := netip.ParseAddr(p.Status.PodIP)
-		_, env, failed := pod.Environment(p, &c, pod.Setting{Machine: v.machine, Addr: addr, Sources: s})
+		_, env, failed := pod.Environment(p, &c, pod.Setting{Machine: v.machine, Addr: addr, Addr6: clusternet.IPv6.PodIP(&p.Status), Sources: s})
 		var missing []string
 		sub = expansion.Expand(m.SubPathExpr, func(name string) string {
 			value, ok := env[name]

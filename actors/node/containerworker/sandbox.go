@@ -14,6 +14,7 @@ type sandbox struct {
 	lost    uint64 // of the Enter whose sandbox turned out not to be there
 	left    uint64 // of the last Leave
 	addr    netip.Addr
+	addr6   netip.Addr
 	mounts  []container.Mount
 	barred  error // what is wrong with them: it cannot be made
 }
@@ -26,6 +27,9 @@ func (b *sandbox) news(m pod.Enter) bool {
 
 // enter says that the sandbox is there.
 func (s *state) enter(m pod.Enter) []effect {
+	if m.Number >= s.sandbox.entered { // a running pod can get its IPv6 address
+		s.sandbox.addr6 = m.Addr6
+	}
 	if s.phase == idle || s.ending.goal == stop || !s.sandbox.news(m) {
 		return nil
 	}

@@ -30,7 +30,7 @@ func (s *state) try() []effect {
 		return []effect{note{corev1.EventTypeWarning, "Failed", fmt.Sprintf("Error: %v", s.sandbox.barred)}, report{}}
 	}
 	spec, err := pod.ContainerSpec(s.pod, s.spec, pod.Setting{
-		Machine: s.machine, Addr: s.sandbox.addr, Sources: s.sources, Image: s.images.own, Mounts: s.sandbox.mounts,
+		Machine: s.machine, Addr: s.sandbox.addr, Addr6: s.sandbox.addr6, Sources: s.sources, Image: s.images.own, Mounts: s.sandbox.mounts,
 	}, s.attempt)
 	if err != nil {
 		todo := s.unmade("CreateContainerConfigError", err)

@@ -7,11 +7,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// readdress makes the workers report their pods' status again if node has a new InternalIP. The
-// status has that address as hostIP, and as podIP of a hostNetwork pod. While the host has no
+// readdress makes the workers report their pods' status again if node has new InternalIPs. The
+// status has them as hostIPs, and as podIPs of a hostNetwork pod. While the host has no
 // address, pods keep the last one.
 func (s *state) readdress(node *corev1.Node) (todo []effect) {
-	if is := internalIP(node); is == "" || s.node == nil || is == internalIP(s.node) {
+	if is := internalIPs(node); len(is) == 0 || s.node == nil || slices.Equal(is, internalIPs(s.node)) {
 		return nil
 	}
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
@@ -22,11 +22,11 @@ func (s *state) readdress(node *corev1.Node) (todo []effect) {
 	return todo
 }
 
-func internalIP(node *corev1.Node) string {
+func internalIPs(node *corev1.Node) (ips []string) {
 	for _, a := range node.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP {
-			return a.Address
+			ips = append(ips, a.Address)
 		}
 	}
-	return ""
+	return ips
 }

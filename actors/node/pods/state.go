@@ -85,10 +85,11 @@ type entry struct {
 	life   uint64 // of its worker: each has reports and numbers of its own
 	ended  bool   // nothing is left of it here
 
-	status *corev1.PodStatus
-	number uint64 // of status; 0: nothing to write
-	remove bool   // its object is to be deleted
-	dirty  bool
+	status   *corev1.PodStatus
+	number   uint64 // of status; 0: nothing to write
+	networks string // the network-status annotation that goes with status
+	remove   bool   // its object is to be deleted
+	dirty    bool
 
 	postponed bool // the pod must not start yet, so its worker gets no Keep
 

@@ -66,7 +66,7 @@ func (s *state) keep(e *entry, found pod.Found) []effect {
 // happened passes on what the runtime saw.
 func (s *state) happened(e container.Event) []effect {
 	if e.Kind == container.Gap {
-		if !s.survey.done {
+		if !s.survey.done && !s.survey.running {
 			return nil
 		}
 		return s.look()

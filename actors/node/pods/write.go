@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/runtime/netattach"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
@@ -31,7 +32,7 @@ func (s *state) reported(r pod.Report) []effect {
 	if e == nil || e.phase < kept {
 		return nil // or it is of a worker that was restarted since
 	}
-	e.status, e.number = r.Status, r.Number
+	e.status, e.number, e.networks = r.Status, r.Number, r.Networks
 	return s.touch(r.UID)
 }
 
@@ -88,11 +89,15 @@ func (s *state) batch() []command.Change {
 }
 
 func statusOf(e *entry) *corev1.Pod {
-	return &corev1.Pod{
+	p := &corev1.Pod{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
 		ObjectMeta: metav1.ObjectMeta{Namespace: e.pod.Namespace, Name: e.pod.Name, UID: e.pod.UID},
 		Status:     *e.status,
 	}
+	if e.networks != "" {
+		p.Annotations = map[string]string{netattach.StatusAnnotation: e.networks}
+	}
+	return p
 }
 
 // answered takes what became of a batch.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy/ingress"
 )
 
@@ -33,7 +34,8 @@ func (s *state) drain(killAt, now time.Time) []effect {
 		return s.stopContainers(killAt, now)
 	}
 	s.termination.phase, s.termination.killAt = draining, killAt
-	return []effect{requestDrain{ingress.Drain{Pod: api.KeyOf(s.pod), UID: s.pod.UID, Addr: addr}}, wait{min(left, drainRetry), drainDue{s.epoch}}}
+	request := ingress.Drain{Pod: api.KeyOf(s.pod), UID: s.pod.UID, Addr: addr, Addr6: clusternet.IPv6.PodIP(&s.pod.Status)}
+	return []effect{requestDrain{request}, wait{min(left, drainRetry), drainDue{s.epoch}}}
 }
 
 func (s *state) drainAgain(epoch uint64, now time.Time) []effect {

@@ -23,7 +23,10 @@ type (
 		name string
 		ids  []string
 	}
-	runSandbox     struct{ spec container.SandboxSpec }
+	runSandbox struct {
+		spec           container.SandboxSpec
+		attachmentsErr error // fails the call unless the sandbox is intact, and so has its attachments already
+	}
 	inspectSandbox struct{} // inspect the sandbox
 	removeSandbox  struct{}
 	purge          struct { // remove the previous sandbox's init containers

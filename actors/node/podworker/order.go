@@ -27,7 +27,7 @@ func (s *state) startEligible() []effect {
 		case c.phase == running && s.phase == active && c.entered != s.sandbox.generation && !(c.role == pod.Init && c.initialized) && s.hasMounts(name):
 			mountErr := s.volumes.containerErrs[name]
 			c.entered, c.mountFailed = s.sandbox.generation, mountErr != nil
-			effects = append(effects, send{name, pod.Enter{Number: c.entered, Addr: s.sandbox.last.Addr, Mounts: s.volumes.mounts[name], Err: mountErr}})
+			effects = append(effects, send{name, pod.Enter{Number: c.entered, Addr: s.sandbox.last.Addr, Addr6: s.sandbox.last.Addr6, Mounts: s.volumes.mounts[name], Err: mountErr}})
 		}
 		blocked = blocked || s.children[name].blocks()
 	}

@@ -138,6 +138,8 @@ func (w *worker) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.sandboxCreated(m, w.work.Now()))
 	case sandboxInspected:
 		w.apply(ctx, w.state.sandboxInspected(m, w.work.Now()))
+	case ipv6Added:
+		w.apply(ctx, w.state.ipv6Added(m, w.work.Now()))
 	case sandboxRemoved:
 		w.apply(ctx, w.state.removalStepDone(cleanupSandbox, m.err, w.work.Now()))
 	case filesRemoved:
@@ -199,10 +201,16 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 			w.work.Go(ctx, func(c context.Context) any { return findContainers(c, runtime, e) })
 		case runSandbox:
 			config, p := w.config, w.state.pod
-			w.work.Go(ctx, func(c context.Context) any { return createSandbox(c, config, p, e.spec) })
+			w.work.Go(ctx, func(c context.Context) any { return createSandbox(c, config, p, e) })
 		case inspectSandbox:
 			generation, id := w.state.sandbox.generation, string(w.state.pod.UID)
 			w.work.Go(ctx, func(c context.Context) any { return findSandbox(c, runtime, generation, id) })
+		case addIPv6:
+			generation, id := w.state.sandbox.generation, string(w.state.pod.UID)
+			w.work.Go(ctx, func(c context.Context) any {
+				sandbox, err := runtime.AddIPv6(c, id)
+				return ipv6Added{generation, sandbox, err}
+			})
 		case purge:
 			w.work.Go(ctx, func(c context.Context) any {
 				var errs []error
@@ -229,7 +237,7 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 		case mount:
 			ctx.Request(w.config.Volumes(), pod.Mount{Pod: w.state.podForVolumes(), Sources: w.state.sources})
 		case isolate:
-			ctx.Request(w.config.Policies(), pod.Isolate{Pod: w.state.pod, Addr: w.state.sandbox.last.Addr})
+			ctx.Request(w.config.Policies(), pod.Isolate{Pod: w.state.pod, Addr: w.state.sandbox.last.Addr, Addr6: w.state.sandbox.last.Addr6})
 		case unmount: // the sandbox is already removed
 			ctx.Send(w.config.Policies(), pod.Release{UID: w.state.pod.UID})
 			ctx.Request(w.config.Volumes(), pod.Unmount{UID: w.state.pod.UID})
@@ -259,7 +267,7 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 			uid := w.state.pod.UID
 			w.work.Go(ctx, func(c context.Context) any { return filesRemoved{disk.Remove(c, uid)} })
 		case report:
-			ctx.Request(ctx.Parent(), pod.Report{UID: w.state.pod.UID, Status: e.status, Number: e.number})
+			ctx.Request(ctx.Parent(), pod.Report{UID: w.state.pod.UID, Status: e.status, Number: e.number, Networks: pod.NetworkStatus(w.state.sandbox.last)})
 		case recordEvent:
 			ctx.Send(ctx.Parent(), pod.Note{Type: e.kind, Reason: e.reason, Message: e.message, Pod: w.state.pod, At: w.work.Now()})
 		case reportCleanedUp:

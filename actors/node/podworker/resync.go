@@ -36,7 +36,8 @@ func (s *state) resync(f pod.Found, now time.Time) []effect {
 	if s.phase == active && (f.Sandbox == nil || !f.Sandbox.Ready) {
 		effects = append(effects, inspectSandbox{})
 	}
-	return effects
+	s.sandbox.noticeIPv6(f.Sandbox)
+	return append(effects, s.addIPv6()...)
 }
 
 // runtimeEvent forwards an event to the container workers, or inspects the sandbox if it was reported removed.

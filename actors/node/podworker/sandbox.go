@@ -3,6 +3,7 @@ package podworker
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -29,8 +30,10 @@ type sandbox struct {
 	generation  uint64             // of the last pod.Enter or pod.Leave
 	failures    int                // consecutive failures to create the sandbox
 	lastErr     error
-	restartAll  bool // the sandbox is intact, and a RestartAllContainers rule caused the restart
-	recreations int  // consecutive sandboxes in which no container ran
+	noNetwork   string // why the node has no pod network, if the last attempt failed for that reason
+	addingIPv6  bool   // an AddIPv6 call is in flight
+	restartAll  bool   // the sandbox is intact, and a RestartAllContainers rule caused the restart
+	recreations int    // consecutive sandboxes in which no container ran
 }
 
 // observe records the sandbox that the runtime reported, which may be nil.
@@ -47,24 +50,30 @@ func (s *state) ensureSandbox() []effect {
 	if err != nil {
 		return s.sandboxFailed(err)
 	}
+	var attachmentsErr error
+	if spec.Attachments, attachmentsErr = pod.Attachments(s.pod, s.machine); attachmentsErr != nil && !s.sandbox.restartAll {
+		return s.sandboxFailed(attachmentsErr)
+	}
 	s.sandbox.phase = creating
 	var effects []effect
 	_, omitted := pod.DNS(s.pod, s.machine)
 	for _, what := range omitted {
 		effects = append(effects, recordEvent{corev1.EventTypeWarning, "DNSConfigForming", what})
 	}
-	return append(effects, runSandbox{spec})
+	return append(effects, runSandbox{spec, attachmentsErr})
 }
 
 // sandboxCreated handles the result of ensureSandbox.
 func (s *state) sandboxCreated(m sandboxCreated, now time.Time) []effect {
-	s.sandbox.phase = absent
+	reported := s.sandbox.noNetwork
+	s.sandbox.phase, s.sandbox.noNetwork = absent, ""
 	if s.phase == removing {
 		return s.continueRemoval(now)
 	}
 	if m.err == nil {
 		s.sandbox.observe(&m.sandbox)
 		s.sandbox.failures, s.runtimeFailures = 0, 0
+		s.isolation.addr = netip.Addr{} // policies can depend on the interface, which may be new
 	}
 	switch {
 	case s.phase == stopping:
@@ -72,17 +81,34 @@ func (s *state) sandboxCreated(m sandboxCreated, now time.Time) []effect {
 	case s.phase != preparing:
 		return nil
 	case m.err == nil:
-		return s.activate(now)
+		return append(s.interfaceEvents(), s.activate(now)...)
+	case errors.Is(m.err, container.ErrNoPodNetwork):
+		effects := []effect{s.retryRuntime(sandboxRetry{s.epoch})}
+		if s.sandbox.noNetwork = m.err.Error(); s.sandbox.noNetwork != reported {
+			effects = append(effects, recordEvent{corev1.EventTypeWarning, "NetworkNotReady", "The node's network is not ready: " + s.sandbox.noNetwork})
+		}
+		return effects
 	case errors.Is(m.err, container.ErrGone), errors.Is(m.err, container.ErrNotReady):
 		return []effect{s.retryRuntime(sandboxRetry{s.epoch})}
 	}
 	return s.sandboxFailed(m.err)
 }
 
+// interfaceEvents reports the additional interfaces of a new sandbox.
+func (s *state) interfaceEvents() (effects []effect) {
+	if s.sandbox.restartAll {
+		return nil
+	}
+	for _, a := range s.sandbox.last.Attached {
+		effects = append(effects, recordEvent{corev1.EventTypeNormal, "AddedInterface", fmt.Sprintf("Added %s %v from %s", a.Interface, a.IPs, a.Network)})
+	}
+	return effects
+}
+
 // sandboxFailed emits an Event and schedules a retry with backoff.
 func (s *state) sandboxFailed(err error) []effect {
 	s.sandbox.failures++
-	s.sandbox.lastErr = err
+	s.sandbox.lastErr, s.sandbox.noNetwork = err, ""
 	return []effect{
 		recordEvent{corev1.EventTypeWarning, "FailedCreatePodSandBox", fmt.Sprintf("Failed to create pod sandbox: %v", err)},
 		wait{backoff(s.sandbox.failures), sandboxRetry{s.epoch}},
@@ -106,7 +132,7 @@ func (s *state) activate(now time.Time) []effect {
 	}
 	s.setPhase(active)
 	s.sandbox.generation++
-	effects := s.syncPodCgroup()
+	effects := append(s.syncPodCgroup(), s.addIPv6()...)
 	if len(s.volumes.containerErrs) > 0 && !s.volumes.hadPodIP { // a subPathExpr may need the pod IP
 		effects = append(effects, s.remount()...)
 	}

@@ -63,6 +63,7 @@ func (s *state) podForVolumes() *corev1.Pod {
 	p := *s.pod
 	if s.sandbox.last != nil {
 		p.Status.PodIP = pod.AddrOf(s.pod, s.machine, s.sandbox.last.Addr)
+		p.Status.PodIPs = pod.IPs(s.pod, s.machine, s.sandbox.last.Addr, s.sandbox.last.Addr6)
 	}
 	var placeholder corev1.Container // mounts the deferred volumes without subPaths, so that they count as used
 	for _, all := range []*[]corev1.Container{&p.Spec.InitContainers, &p.Spec.Containers} {

@@ -55,6 +55,8 @@ func (s *state) reason() *messages.Reason {
 	switch s.phase {
 	case preparing:
 		switch {
+		case s.sandbox.noNetwork != "":
+			return why.Stuck("NetworkNotReady", "is Pending: its node's network is not ready: %s", s.sandbox.noNetwork)
 		case s.sandbox.phase != ready && s.sandbox.failures > 0:
 			return why.Stuck("SandboxFailed", "is Pending: its sandbox and network cannot be created: %v", phrase.Plain(s.sandbox.lastErr))
 		case s.isolation.lastErr != nil:

@@ -101,6 +101,7 @@ type Runtime struct {
 type sandbox struct {
 	spec  container.SandboxSpec
 	addr  netip.Addr
+	addr6 netip.Addr
 	ready bool
 }
 
@@ -214,6 +215,9 @@ func (r *Runtime) Configure(_ context.Context, n container.Network) error {
 	if !n.PodCIDR.IsValid() {
 		return fmt.Errorf("configure pod network: pod CIDR %v: %w", n.PodCIDR, container.ErrInvalid)
 	}
+	if n.PodCIDR6.IsValid() && !r.network.PodCIDR6.IsValid() {
+		r.emit(container.Event{Kind: container.Gap})
+	}
 	r.network = n
 	return late
 }
@@ -242,11 +246,31 @@ func (r *Runtime) RunSandbox(_ context.Context, s container.SandboxSpec) (contai
 		}
 		r.sandboxes[s.ID] = b
 	}
-	b.spec, b.ready = s, !r.half
+	if b.ready {
+		s.Attachments = b.spec.Attachments
+	}
+	b.spec, b.ready, b.addr6 = s, !r.half, cmp.Or(r.network.IPv6Of(b.addr), b.addr6)
 	if late != nil {
 		return container.Sandbox{}, late
 	}
-	return b.view(), nil
+	return r.view(b), nil
+}
+
+// AddIPv6 implements [container.Runtime].
+func (r *Runtime) AddIPv6(_ context.Context, id string) (container.Sandbox, error) {
+	late, err := r.begin("AddIPv6")
+	defer r.end()
+	if err != nil {
+		return container.Sandbox{}, err
+	}
+	b, ok := r.sandboxes[id]
+	if !ok || !b.ready {
+		return container.Sandbox{}, fmt.Errorf("add an IPv6 address to sandbox %s: %w", id, container.ErrNotReady)
+	}
+	if b.addr6 = cmp.Or(b.addr6, r.network.IPv6Of(b.addr)); late != nil {
+		return container.Sandbox{}, late
+	}
+	return r.view(b), nil
 }
 
 func (r *Runtime) allocate() (netip.Addr, error) {
@@ -268,8 +292,22 @@ func (r *Runtime) allocate() (netip.Addr, error) {
 	return netip.Addr{}, fmt.Errorf("no free pod IP in %v: %w", cidr, container.ErrBusy)
 }
 
-func (b *sandbox) view() container.Sandbox {
-	return container.Sandbox{ID: b.spec.ID, Pod: b.spec.Pod, Addr: b.addr, Ready: b.ready, Resources: b.spec.Resources}
+func (r *Runtime) view(b *sandbox) container.Sandbox {
+	view := container.Sandbox{
+		ID: b.spec.ID, Pod: b.spec.Pod, Addr: b.addr, Addr6: b.addr6, Ready: b.ready, Resources: b.spec.Resources,
+		LacksIPv6: b.ready && !b.addr6.IsValid() && r.network.IPv6Of(b.addr).IsValid(),
+	}
+	for _, a := range b.spec.Attachments {
+		attached := container.Attached{Network: a.Network, Interface: a.Interface, MAC: a.MAC}
+		for _, ip := range a.IPs {
+			text, _, _ := strings.Cut(ip, "/")
+			if addr, err := netip.ParseAddr(text); err == nil {
+				attached.IPs = append(attached.IPs, addr)
+			}
+		}
+		view.Attached = append(view.Attached, attached)
+	}
+	return view
 }
 
 // LimitSandbox implements [container.Runtime].
@@ -348,7 +386,7 @@ func (r *Runtime) Sandboxes(context.Context) ([]container.Sandbox, error) {
 	}
 	var all []container.Sandbox
 	for _, id := range slices.Sorted(maps.Keys(r.sandboxes)) {
-		all = append(all, r.sandboxes[id].view())
+		all = append(all, r.view(r.sandboxes[id]))
 	}
 	return all, nil
 }

@@ -167,7 +167,7 @@ func (r *Runtime) AllSandboxes() []container.Sandbox {
 	defer r.mu.Unlock()
 	all := make([]container.Sandbox, 0, len(r.sandboxes))
 	for _, id := range slices.Sorted(maps.Keys(r.sandboxes)) {
-		all = append(all, r.sandboxes[id].view())
+		all = append(all, r.view(r.sandboxes[id]))
 	}
 	return all
 }

@@ -92,6 +92,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Subject) {
 		{"order of calls", order},
 		{"another agent finds everything", adoption},
 		{"a broken sandbox is mended", mending},
+		{"a running sandbox gets IPv6", gainsIPv6},
 		{"a start that was cut short is no hindrance", torn},
 		{"a sandbox goes with its containers", removeSandbox},
 		{"processes executed in a container", execute},
@@ -466,6 +467,29 @@ func mending(s *scene) {
 	}
 	s.start("p1", "c1", Exit3)
 	s.heard(container.ContainerExited, "c1")
+}
+
+func gainsIPv6(s *scene) {
+	before := s.sandbox("p1")
+	s.start("p1", "c1", Forever)
+	dual := Network
+	dual.PodCIDR6, dual.ClusterCIDR6 = netip.MustParsePrefix("fd88:0:0:3::/64"), netip.MustParsePrefix("fd88::/56")
+	s.must(s.Runtime.Configure(s.ctx, dual))
+	s.heard(container.Gap, "")
+	boxes, err := s.Runtime.Sandboxes(s.ctx)
+	s.must(err)
+	if len(boxes) != 1 || !boxes[0].Ready || !boxes[0].LacksIPv6 || boxes[0].Addr6.IsValid() {
+		s.Errorf("before AddIPv6: %+v", boxes)
+	}
+	after, err := s.Runtime.AddIPv6(s.ctx, "p1")
+	if before.Addr6 = dual.IPv6Of(before.Addr); err != nil || !reflect.DeepEqual(after, before) || s.container("c1").State != container.Running {
+		s.Errorf("after AddIPv6: %+v, %v; want %+v", after, err, before)
+	}
+	if next := s.sandbox("p2"); !dual.PodCIDR6.Contains(next.Addr6) || next.LacksIPv6 {
+		s.Errorf("a new sandbox: %+v", next)
+	}
+	_, err = s.Runtime.AddIPv6(s.ctx, "unknown")
+	s.is("IPv6 for an unknown sandbox", err, container.ErrNotReady)
 }
 
 func torn(s *scene) {

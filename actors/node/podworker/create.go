@@ -1,0 +1,24 @@
+package podworker
+
+import (
+	"context"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// createSandbox checks a pod's host ports first, because the sandbox installs their rules.
+func createSandbox(ctx context.Context, c Config, p *corev1.Pod, e runSandbox) sandboxCreated {
+	if c.CheckPorts != nil {
+		if err := c.CheckPorts(p); err != nil {
+			return sandboxCreated{err: err}
+		}
+	}
+	if e.attachmentsErr != nil {
+		if found := findSandbox(ctx, c.Runtime, 0, e.spec.ID).sandbox; found != nil && found.Ready {
+			return sandboxCreated{sandbox: *found}
+		}
+		return sandboxCreated{err: e.attachmentsErr}
+	}
+	s, err := c.Runtime.RunSandbox(ctx, e.spec)
+	return sandboxCreated{s, err}
+}

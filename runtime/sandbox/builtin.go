@@ -1,0 +1,253 @@
+package sandbox
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/runtime/cgroup"
+	"github.com/troupe-sh/troupe/runtime/cni"
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+// builtinNetwork connects each pod to the host with a routed veth pair. Both ends have permanent
+// neighbour entries, so a new pod does not wait for ARP or NDP.
+type builtinNetwork struct{ *Store }
+
+// gatewayMAC is the MAC address of the host's end of every pair.
+var gatewayMAC = net.HardwareAddr{0xee, 0xee, 0xee, 0xee, 0xee, 0xee}
+
+// podGateway is the next hop of every pod. No interface has this address.
+func podGateway(f clusternet.Family) netip.Addr {
+	return clusternet.Select(f, netip.AddrFrom4([4]byte{169, 254, 1, 1}), netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80, 15: 1}))
+}
+
+// hostLink is the name of the host's end of a sandbox's pair.
+func hostLink(id string) string {
+	sum := sha256.Sum256([]byte(id))
+	return container.LinkPrefix + hex.EncodeToString(sum[:6]) // a link's name has at most 15 characters
+}
+
+// podMAC embeds a pod's IPv4 address, as common plugins do.
+func podMAC(a netip.Addr) net.HardwareAddr {
+	b := a.As4()
+	return net.HardwareAddr{0x0a, 0x58, b[0], b[1], b[2], b[3]}
+}
+
+func (builtinNetwork) hostPlan(n network, f clusternet.Family) hostPlan {
+	return hostPlan{
+		family: f, own: gateway(n.podCIDR(f)), dns: clusternet.Select(f, n.DNS, netip.Addr{}),
+		pods:     cmp.Or(clusternet.Select(f, n.ClusterCIDR, n.ClusterCIDR6), n.podCIDR(f)).Masked(),
+		services: clusternet.Select(f, n.ServiceCIDR, n.ServiceCIDR6).Masked(),
+	}
+}
+
+func (b builtinNetwork) usesPlugins() bool { return b.c.CNI.Chain != "" }
+
+func (b builtinNetwork) list() (*cni.List, error) {
+	if !b.usesPlugins() {
+		return nil, nil
+	}
+	return b.checked(cni.Load(b.c.CNI.Chain))
+}
+
+// assign allocates the IPv4 address and derives the IPv6 one. It replaces an address from an earlier
+// pod CIDR, unless a process still uses it.
+func (b builtinNetwork) assign(r *record, n network, alive func() uint32) (err error) {
+	id, cidr := r.Spec.ID, n.PodCIDR
+	if r.Addr, err = b.addresses.allocatePodIP(id, cidr); err != nil {
+		return err
+	}
+	if n.configured() && !usable(cidr, r.Addr) && alive() == 0 && !cgroup.Busy(b.Paths(r.Spec).Cgroup) {
+		b.c.Log.Info("a sandbox's IP is outside the pod CIDR; allocating a new one", "sandbox", id, "address", r.Addr, "network", cidr)
+		for _, undo := range []func(id string) error{b.unwire, b.unpin, b.addresses.release} {
+			if err := undo(id); err != nil {
+				return err
+			}
+		}
+		if r.Addr, err = b.addresses.allocatePodIP(id, cidr); err != nil {
+			return err
+		}
+	}
+	if n.PodCIDR6.IsValid() {
+		r.Addr6 = n.IPv6Of(r.Addr)
+	} else if r.Addr6.IsValid() && !(pinned(NetworkNamespace(b.c.RunDir, id)) && b.connected(*r)) { // an intact sandbox keeps its address until IPv6 is configured again
+		r.Addr6 = netip.Addr{}
+	}
+	return nil
+}
+
+func (b builtinNetwork) setUpPod(pod *netlink.Handle, r record, n network) error {
+	eth, err := b.pair(pod, r, n.mtu)
+	if err != nil {
+		return fmt.Errorf("veth pair %s: %w", hostLink(r.Spec.ID), err)
+	}
+	if err := pod.LinkSetUp(eth); err != nil {
+		return fmt.Errorf("link %s up: %w", podLink, err)
+	}
+	for _, addr := range r.addrs() {
+		if err := addPodAddress(pod, eth, addr, n.mtu, pod.RouteReplace); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addPodAddress gives a pod's interface an address, and the default route of that family.
+func addPodAddress(pod *netlink.Handle, eth netlink.Link, addr netip.Addr, mtu int, addRoute func(*netlink.Route) error) error {
+	f := clusternet.FamilyOf(addr)
+	switch err := pod.AddrReplace(eth, singleAddress(addr)); {
+	case f == clusternet.IPv6 && errors.Is(err, unix.EACCES):
+		return nil // the pod has set disable_ipv6
+	case err != nil:
+		return fmt.Errorf("address %v: %w", addr, err)
+	}
+	index, via := eth.Attrs().Index, podGateway(f)
+	if err := pod.NeighSet(&netlink.Neigh{LinkIndex: index, State: netlink.NUD_PERMANENT, IP: via.AsSlice(), HardwareAddr: gatewayMAC}); err != nil {
+		return fmt.Errorf("neighbour %v: %w", via, err)
+	}
+	if f == clusternet.IPv4 { // an IPv6 link-local gateway needs no route
+		if err := pod.RouteReplace(&netlink.Route{LinkIndex: index, Scope: netlink.SCOPE_LINK, Dst: hostNet(via)}); err != nil {
+			return fmt.Errorf("route to %v of the pod: %w", via, err)
+		}
+	}
+	route := &netlink.Route{LinkIndex: index, Dst: ipNet(netip.PrefixFrom(f.Unspecified(), 0)), Gw: via.AsSlice()}
+	if eth.Attrs().MTU > mtu {
+		route.MTU = mtu // see limitMTU
+	}
+	if err := addRoute(route); err != nil && !errors.Is(err, unix.EEXIST) {
+		return fmt.Errorf("%s default route of the pod: %w", f, err)
+	}
+	return nil
+}
+
+func (b builtinNetwork) setUpHost(r record, n network) error {
+	name := hostLink(r.Spec.ID)
+	host, err := b.host.LinkByName(name)
+	if err != nil {
+		return fmt.Errorf("link %s: %w", name, err)
+	}
+	setIPv6 := disableIPv6
+	if r.Addr6.IsValid() {
+		setIPv6 = enableIPv6
+	}
+	if err := setIPv6(name); err != nil {
+		return fmt.Errorf("link %s: %w", name, err)
+	}
+	if err := b.host.LinkSetUp(host); err != nil {
+		return fmt.Errorf("link %s up: %w", name, err)
+	}
+	index := host.Attrs().Index
+	for _, addr := range r.addrs() {
+		if err := b.host.NeighSet(&netlink.Neigh{LinkIndex: index, State: netlink.NUD_PERMANENT, IP: addr.AsSlice(), HardwareAddr: podMAC(r.Addr)}); err != nil {
+			return fmt.Errorf("neighbour %v: %w", addr, err)
+		}
+		if err := b.host.RouteReplace(&netlink.Route{
+			LinkIndex: index, Scope: netlink.SCOPE_LINK, Dst: hostNet(addr),
+			Src: gateway(n.podCIDR(clusternet.FamilyOf(addr))).AsSlice(), Protocol: protocol,
+		}); err != nil {
+			return fmt.Errorf("route to %v: %w", addr, err)
+		}
+	}
+	return nil
+}
+
+// pair finds or creates the veth pair and returns the pod's end.
+func (b builtinNetwork) pair(pod *netlink.Handle, r record, mtu int) (netlink.Link, error) {
+	name := hostLink(r.Spec.ID)
+	eth, err := pod.LinkByName(podLink)
+	if err == nil {
+		if _, err = b.host.LinkByName(name); err == nil {
+			return eth, nil
+		}
+		if err := pod.LinkDel(eth); err != nil { // the other end was renamed
+			return nil, err
+		}
+	}
+	if !isLinkNotFound(err) {
+		return nil, err
+	}
+	attrs := netlink.NewLinkAttrs()
+	attrs.Name, attrs.MTU, attrs.HardwareAddr = podLink, mtu, podMAC(r.Addr)
+	veth := netlink.NewVeth(attrs)
+	veth.PeerName, veth.PeerMTU, veth.PeerHardwareAddr = name, uint32(mtu), gatewayMAC
+	veth.PeerNamespace = netlink.NsFd(b.hostNS)
+	err = pod.LinkAdd(veth)
+	if errors.Is(err, unix.EEXIST) { // the host's end belongs to a lost namespace
+		if err := b.unwire(r.Spec.ID); err != nil {
+			return nil, err
+		}
+		err = pod.LinkAdd(veth)
+	}
+	return veth, err
+}
+
+// prepare passes the veth pair to the chained plugins as their prevResult.
+func (b builtinNetwork) prepare(l cni.List, r record) (cni.List, error) {
+	veth := cni.Veth{
+		HostName: hostLink(r.Spec.ID), HostMAC: gatewayMAC.String(), Name: podLink, MAC: podMAC(r.Addr).String(),
+		Namespace: b.plugins.NamespacePath(r.Spec.ID), Addrs: r.addrs(),
+	}
+	for _, addr := range veth.Addrs {
+		veth.Gateways = append(veth.Gateways, podGateway(clusternet.FamilyOf(addr)))
+	}
+	return l.After(veth)
+}
+
+// accept rejects a changed MAC address, because the host's neighbour entries have the original one.
+func (b builtinNetwork) accept(r *record, result cni.Result) error {
+	if result.MAC != "" && result.MAC != podMAC(r.Addr).String() {
+		return fmt.Errorf("a chained plugin changed the MAC address of %s, which the built-in network does not support: remove \"mac\" from %s", podLink, b.c.CNI.Chain)
+	}
+	return nil
+}
+
+// connected restores missing routes, so that a flushed routing table does not restart pods.
+func (b builtinNetwork) connected(r record) bool {
+	link, err := b.host.LinkByName(hostLink(r.Spec.ID))
+	if err != nil || link.Attrs().Flags&net.FlagUp == 0 || link.Attrs().OperState == netlink.OperDown {
+		return false
+	}
+	routed := func(addr netip.Addr) bool {
+		routes, err := b.host.RouteGet(addr.AsSlice())
+		return err == nil && len(routes) == 1 && routes[0].LinkIndex == link.Attrs().Index
+	}
+	n := b.network()
+	if routed(r.Addr) && (!n.PodCIDR6.Contains(r.Addr6) || routed(r.Addr6)) {
+		return true
+	}
+	if !n.PodCIDR.Contains(r.Addr) {
+		return false
+	}
+	if err := b.setUpHost(r, n); err != nil {
+		b.c.Log.Warn("failed to restore the route to a pod", "sandbox", r.Spec.ID, "error", err)
+	}
+	return routed(r.Addr) // a restart would not repair IPv6 alone
+}
+
+func (b builtinNetwork) lacksIPv6(r record) bool {
+	return !r.Addr6.IsValid() && b.network().IPv6Of(r.Addr).IsValid()
+}
+
+// unwire removes a sandbox's pair, and with it the routes.
+func (s *Store) unwire(id string) error {
+	link, err := s.host.LinkByName(hostLink(id))
+	if isLinkNotFound(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if err := s.host.LinkDel(link); err != nil && !errors.Is(err, unix.ENODEV) {
+		return fmt.Errorf("remove link %s: %w", link.Attrs().Name, err)
+	}
+	return nil
+}

@@ -1,0 +1,156 @@
+package sandbox
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/troupe-sh/troupe/runtime/cni"
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+// CNI configures the use of CNI plugins. With the zero value, no plugin is called.
+type CNI struct {
+	ConfDir  string // if set, plugins replace the built-in network with the first configuration there
+	Chain    string // a configuration list whose plugins run after the built-in network
+	BinDirs  []string
+	NetnsDir string
+	Timeout  time.Duration
+	// NoServiceRoutes leaves the routes to cluster IPs to the plugins. It applies only with ConfDir.
+	NoServiceRoutes bool
+}
+
+// pluginState is the part of a record that only sandboxes with CNI plugins have.
+type pluginState struct {
+	Done      bool                 // every ADD has succeeded in the pinned namespace
+	HostLink  int                  `json:",omitempty"` // the index of the host's end of a plugin's veth pair
+	HostPorts bool                 `json:",omitempty"` // a plugin implements them
+	Attached  []container.Attached `json:",omitempty"`
+}
+
+// noPodNetwork is [container.ErrNoPodNetwork] with the text of its cause.
+type noPodNetwork struct{ error }
+
+// Unwrap returns [container.ErrNoPodNetwork].
+func (noPodNetwork) Unwrap() error { return container.ErrNoPodNetwork }
+
+// checked returns a loaded list if its plugins are installed.
+func (s *Store) checked(l cni.List, err error) (*cni.List, error) {
+	if err == nil {
+		err = s.plugins.Check(l)
+	}
+	if err != nil {
+		return nil, noPodNetwork{err}
+	}
+	return &l, nil
+}
+
+// keepsInterfaces reports whether a sandbox still has the interfaces that it was created with.
+func (s *Store) keepsInterfaces(old record, alive func() uint32) bool {
+	if !old.Addr.IsValid() || old.Plugins != nil && !old.Plugins.Done {
+		return false
+	}
+	p := s.Paths(old.Spec)
+	return s.repin(p, alive) == nil && pinned(p.Net) && !lostUserNamespace(p) && s.pods.connected(old)
+}
+
+// pluginPlan lists the networks for which a sandbox needs an ADD.
+type pluginPlan struct {
+	networks []cni.Network
+	first    bool // networks[0] is for the pod's first interface; the others are attachments
+}
+
+func (s *Store) planPlugins(r record, n network) (plan pluginPlan, _ error) {
+	list, err := s.pods.list()
+	if err != nil {
+		return plan, err
+	}
+	if plan.first = list != nil; plan.first {
+		l, err := s.pods.prepare(*list, r)
+		if err != nil {
+			return plan, err
+		}
+		var cidrs []netip.Prefix
+		for _, f := range n.families() {
+			cidrs = append(cidrs, n.podCIDR(f))
+		}
+		first, err := cni.PodNetwork(l, podLink, r.Spec, s.Paths(r.Spec).Cgroup, cidrs)
+		if plan.networks = []cni.Network{first}; err != nil || l.Uses("multus", "multus-shim") { // Multus adds the attachments itself
+			return plan, err
+		}
+	}
+	for _, a := range r.Spec.Attachments {
+		network, err := cni.AttachmentNetwork(a)
+		if err != nil {
+			return plan, err
+		}
+		plan.networks = append(plan.networks, network)
+	}
+	return plan, nil
+}
+
+// resetInterfaces undoes an earlier attempt to attach a sandbox. Plugins get a new network namespace,
+// unless a process is still in the old one.
+func (s *Store) resetInterfaces(ctx context.Context, old record, id string, alive func() uint32) error {
+	if len(old.Spec.HostPorts) > 0 { // the old address may go to another pod
+		if err := s.hostPorts(record{Spec: container.SandboxSpec{ID: id}}); err != nil {
+			return err
+		}
+	}
+	if err := s.plugins.Abandon(ctx, id); err != nil || !exists(s.pinDir(id)) {
+		return err
+	}
+	if err := s.unwire(id); err != nil || alive() != 0 {
+		return err
+	}
+	return s.unpin(id)
+}
+
+// attach calls the plugins, and records their results.
+func (s *Store) attach(ctx context.Context, r *record, plan pluginPlan) error {
+	sandbox := cni.Sandbox{ID: r.Spec.ID, Pod: r.Spec.Pod, Namespace: s.Paths(r.Spec).Net}
+	err := s.plugins.Attach(ctx, sandbox, plan.networks, func(results []cni.Result) error {
+		for i, n := range plan.networks {
+			if i > 0 || !plan.first {
+				r.Plugins.Attached = append(r.Plugins.Attached, container.Attached{Network: n.Name, Interface: n.Interface, MAC: results[i].MAC, IPs: results[i].IPs})
+				continue
+			}
+			r.Plugins.HostPorts = n.List.Declares(cni.PortMappings)
+			if err := s.pods.accept(r, results[i]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if err := s.writeFiles(*r); err != nil {
+		return err
+	}
+	r.Plugins.Done = true
+	return s.write(*r)
+}
+
+// detach calls DEL for a sandbox that is being removed. It first marks the sandbox as not ready, because
+// a DEL that fails may already have removed interfaces.
+func (s *Store) detach(ctx context.Context, id string, r record) error {
+	var err error
+	if r.Plugins != nil && r.Plugins.Done {
+		r.Plugins.Done = false
+		err = s.write(r)
+	}
+	if detachErr := s.plugins.Detach(ctx, id); detachErr != nil {
+		return errors.Join(detachErr, err)
+	}
+	return nil // the record is removed next, so a full disk does not matter
+}
+
+func (r record) attached() []container.Attached {
+	if r.Plugins == nil {
+		return nil
+	}
+	return slices.Clone(r.Plugins.Attached)
+}
