@@ -8,8 +8,9 @@ import (
 
 // Passage is what the firewalls of a machine must let through.
 type Passage struct {
-	Pods netip.Prefix // the addresses of all pods of all machines
-	DNS  netip.Addr   // that pods ask; may be invalid
+	Pods  netip.Prefix // the addresses of all pods of all machines
+	Pods6 netip.Prefix // their IPv6 addresses; invalid unless the cluster is dual-stack
+	DNS   netip.Addr   // that pods ask; may be invalid
 	// Ingress are the TCP ports on which the ingress proxy listens.
 	Ingress []uint16
 	// Kubelet is the TCP port of the kubelet API, which pods scrape; 0 if there is none.

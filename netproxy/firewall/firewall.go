@@ -4,6 +4,7 @@
 package firewall
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/internal/thread"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/heard"
@@ -36,17 +38,17 @@ func New(ns int) *Firewalls { return &Firewalls{ns: ns} }
 
 // Admit implements [netproxy.Firewalls].
 func (f *Firewalls) Admit(ctx context.Context, p netproxy.Passage) (netproxy.Admission, error) {
-	return f.run(ctx, work{passage: p, wanted: func(h hook) []pass { return passes(h, p) }})
+	return f.run(ctx, work{passage: p})
 }
 
 // Look is what Admit would find. Made are the firewalls in which there is no room.
 func (f *Firewalls) Look(ctx context.Context, p netproxy.Passage) (netproxy.Admission, error) {
-	return f.run(ctx, work{passage: p, wanted: func(h hook) []pass { return passes(h, p) }, look: true})
+	return f.run(ctx, work{passage: p, look: true})
 }
 
-// Remove takes back the room that Admit made.
-func (f *Firewalls) Remove(ctx context.Context, pods netip.Prefix) error {
-	done, err := f.run(ctx, work{passage: netproxy.Passage{Pods: pods}})
+// Remove removes the rules that Admit added. pods6 is the IPv6 pod range, if there is one.
+func (f *Firewalls) Remove(ctx context.Context, pods netip.Prefix, pods6 ...netip.Prefix) error {
+	done, err := f.run(ctx, work{passage: netproxy.Passage{Pods: pods, Pods6: cmp.Or(pods6...)}, remove: true})
 	for _, b := range done.Left {
 		err = errors.Join(err, errors.New(b.String()))
 	}
@@ -55,27 +57,44 @@ func (f *Firewalls) Remove(ctx context.Context, pods netip.Prefix) error {
 
 // work is what to do with all firewalls.
 type work struct {
-	passage netproxy.Passage
-	wanted  func(hook) []pass // nil: none
-	look    bool              // and do nothing
-	ipv6    bool
+	passage  netproxy.Passage
+	remove   bool                // all of Troupe's rules
+	look     bool                // and change nothing
+	families []clusternet.Family // that the current table filters
 }
 
-// forIPv6 restricts w to the ingress's ports, because pods and Services have no IPv6 addresses.
-func (w work) forIPv6() work {
-	all := w.wanted
-	if w.ipv6, w.wanted = true, nil; all != nil && len(w.passage.Ingress) > 0 {
-		w.wanted = func(h hook) []pass { return slices.DeleteFunc(all(h), func(p pass) bool { return !p.ingress }) }
-	}
+// in returns w for a table of a netfilter family.
+func (w work) in(family byte) work {
+	w.families = map[byte][]clusternet.Family{
+		unix.NFPROTO_IPV4: {clusternet.IPv4}, unix.NFPROTO_IPV6: {clusternet.IPv6}, unix.NFPROTO_INET: {clusternet.IPv4, clusternet.IPv6},
+	}[family]
 	return w
+}
+
+// wanted returns the rules that a chain at the hook needs if it denies by default.
+func (w work) wanted(h hook) []pass {
+	if w.remove {
+		return nil
+	}
+	return passes(h, w.passage, w.families...)
+}
+
+// podRanges returns the pod ranges in the families of w.
+func (w work) podRanges() (ranges []string) {
+	for _, f := range w.families {
+		if pods := clusternet.Select(f, w.passage.Pods, w.passage.Pods6); pods.IsValid() {
+			ranges = append(ranges, pods.String())
+		}
+	}
+	return ranges
 }
 
 // traffic describes what the rules accept.
 func (w work) traffic() string {
-	if w.ipv6 {
-		return fmt.Sprintf("IPv6 traffic to the ingress's TCP ports %v", w.passage.Ingress)
+	if ranges := w.podRanges(); len(ranges) > 0 {
+		return "traffic from and to the pod network " + strings.Join(ranges, " and ")
 	}
-	return fmt.Sprintf("traffic from and to the pod network %v", w.passage.Pods)
+	return fmt.Sprintf("IPv6 traffic to the ingress's TCP ports %v", w.passage.Ingress)
 }
 
 func (f *Firewalls) run(ctx context.Context, w work) (done netproxy.Admission, err error) {
@@ -92,19 +111,17 @@ func (f *Firewalls) run(ctx context.Context, w work) (done netproxy.Admission, e
 		for _, t := range all {
 			if t.name == firewalldTable {
 				if t.family == unix.NFPROTO_INET {
-					w.zone(ctx, &done)
+					for _, pods := range w.in(t.family).podRanges() {
+						w.zone(ctx, pods, &done)
+					}
 					f.ingressPorts(ctx, w, &done)
 				}
 				continue
 			}
-			if t.family == unix.NFPROTO_IPV6 {
-				w.forIPv6().table(t, &done)
-			} else {
-				w.table(t, &done)
-			}
+			w.in(t.family).table(t, &done)
 		}
-		w.legacy(ctx, "ip", &done)
-		w.forIPv6().legacy(ctx, "ip6", &done)
+		w.in(unix.NFPROTO_IPV4).legacy(ctx, "ip", &done)
+		w.in(unix.NFPROTO_IPV6).legacy(ctx, "ip6", &done)
 		return nil
 	})
 	if err != nil {
@@ -136,10 +153,7 @@ func (w work) changes(c chains, change func(name string, e edit, wanted []pass))
 		if w.look { // only the agent knows the ports of the ingress, the kubelet API and the mesh
 			base.rules = slices.DeleteFunc(slices.Clone(base.rules), func(r rule) bool { return isIngressRule(r) || isAgentRule(r) })
 		}
-		var wanted []pass
-		if w.wanted != nil {
-			wanted = w.wanted(base.hook)
-		}
+		wanted := w.wanted(base.hook)
 		if e, ok := c.change(base, tags(wanted)); ok {
 			change(name, e, wanted)
 		}

@@ -23,7 +23,10 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/suite"
 )
 
-var passage = netproxy.Passage{Pods: netip.MustParsePrefix("10.99.0.0/16"), DNS: netip.MustParseAddr("10.98.0.10"), Ingress: []uint16{443}, Kubelet: 10250}
+var passage = netproxy.Passage{
+	Pods: netip.MustParsePrefix("10.99.0.0/16"), Pods6: netip.MustParsePrefix("fd99::/56"),
+	DNS: netip.MustParseAddr("10.98.0.10"), Ingress: []uint16{443}, Kubelet: 10250,
+}
 
 // machine is one with a pod, on a link with a stranger, each a network namespace.
 type machine struct {
@@ -59,6 +62,10 @@ func newMachine(t *testing.T) *machine {
 	sh(t, m.stranger, "ip link set lo up; ip link set eth0 up; ip addr add 192.0.2.2/24 dev eth0; ip route add 10.99.0.0/16 via 192.0.2.1")
 	sh(t, m.host, "ip addr add 2001:db8::1/64 dev eth0 nodad")
 	sh(t, m.stranger, "ip addr add 2001:db8::2/64 dev eth0 nodad")
+	sh(t, m.host, `echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
+		ip addr add fd99::1/64 dev trp1 nodad`)
+	sh(t, m.pod, "ip addr add fd99::5/64 dev eth0 nodad; ip route add default via fd99::1")
+	sh(t, m.stranger, "ip route add fd99::/56 via 2001:db8::1")
 	for _, at := range []struct {
 		ns   netns.NsHandle
 		port string
@@ -74,6 +81,8 @@ func newMachine(t *testing.T) *machine {
 	const mac = "ip -brief link show eth0 | awk '{print $3}'"
 	sh(t, m.host, "ip neigh replace 2001:db8::2 dev eth0 lladdr "+sh(t, m.stranger, mac))
 	sh(t, m.stranger, "ip neigh replace 2001:db8::1 dev eth0 lladdr "+sh(t, m.host, mac))
+	sh(t, m.host, "ip neigh replace fd99::5 dev trp1 lladdr "+sh(t, m.pod, mac))
+	sh(t, m.pod, "ip neigh replace fd99::1 dev eth0 lladdr "+sh(t, m.host, strings.Replace(mac, "eth0", "trp1", 1)))
 	return m
 }
 
@@ -105,11 +114,13 @@ func reaches(from netns.NsHandle, to string) error {
 // ways are those that pods need.
 func (m *machine) ways() map[string]error {
 	return map[string]error{
-		"from the pod to the outside":     reaches(m.pod, "192.0.2.2:80"),
-		"from the pod to the DNS":         reaches(m.pod, "10.98.0.10:53"),
-		"from the machine to the pod":     reaches(m.host, "10.99.0.5:80"),
-		"from the outside to the ingress": reaches(m.stranger, "192.0.2.1:443"),
-		"to the ingress by IPv6":          reaches(m.stranger, "[2001:db8::1]:443"),
+		"from the pod to the outside":         reaches(m.pod, "192.0.2.2:80"),
+		"from the pod to the DNS":             reaches(m.pod, "10.98.0.10:53"),
+		"from the machine to the pod":         reaches(m.host, "10.99.0.5:80"),
+		"from the outside to the ingress":     reaches(m.stranger, "192.0.2.1:443"),
+		"from the pod to the outside by IPv6": reaches(m.pod, "[2001:db8::2]:80"),
+		"from the machine to the pod by IPv6": reaches(m.host, "[fd99::5]:80"),
+		"to the ingress by IPv6":              reaches(m.stranger, "[2001:db8::1]:443"),
 	}
 }
 
@@ -192,7 +203,7 @@ func TestPodsPassTheFirewallsOfOthers(t *testing.T) {
 			run(w.make)
 			before := run(w.show)
 			for way, err := range m.ways() {
-				if err == nil && way == "from the pod to the outside" {
+				if err == nil && strings.HasPrefix(way, "from the pod to the outside") {
 					t.Fatalf("%s is open before", way)
 				}
 			}
@@ -215,22 +226,31 @@ func TestPodsPassTheFirewallsOfOthers(t *testing.T) {
 						t.Errorf("%s, %s: %v\n%s", when, way, err, run(w.show))
 					}
 				}
-				if err := reaches(m.stranger, "10.99.0.5:80"); err == nil {
-					t.Errorf("%s, a stranger reaches the pod by its address", when)
+				for _, pod := range []string{"10.99.0.5:80", "[fd99::5]:80"} {
+					if err := reaches(m.stranger, pod); err == nil {
+						t.Errorf("%s, a stranger reaches the pod at %s", when, pod)
+					}
 				}
 				if err := reaches(m.stranger, "[2001:db8::1]:53"); err == nil {
 					t.Errorf("%s, another port is open for IPv6", when)
 				}
-				if err := reaches(m.pod, "192.0.2.1:22"); err == nil && !w.trusts {
-					t.Errorf("%s, the pod reaches a port of the machine that the firewall keeps", when)
+				for _, host := range []string{"192.0.2.1:22", "[2001:db8::1]:22"} {
+					if err := reaches(m.pod, host); err == nil && !w.trusts {
+						t.Errorf("%s, the pod reaches the blocked port %s", when, host)
+					}
 				}
+			}
+			ipv4 := passage // the cluster turns IPv6 on later
+			ipv4.Pods6 = netip.Prefix{}
+			if _, err := f.Admit(t.Context(), ipv4); err != nil || reaches(m.pod, "[2001:db8::2]:80") == nil {
+				t.Errorf("an IPv4 cluster forwards IPv6, or: %v", err)
 			}
 			mute := m.admit(f).Mute
 			check("at first")
 			if again := m.admit(f); len(again.Made) > 0 {
 				t.Errorf("room was made twice: %v", again.Made)
 			}
-			if seen, err := f.Look(t.Context(), netproxy.Passage{Pods: passage.Pods, DNS: passage.DNS}); err != nil || len(seen.Made) > 0 {
+			if seen, err := f.Look(t.Context(), netproxy.Passage{Pods: passage.Pods, Pods6: passage.Pods6, DNS: passage.DNS}); err != nil || len(seen.Made) > 0 {
 				t.Errorf("a check that does not know the ingress's ports misses rules in %v: %v", seen.Made, err)
 			}
 			for len(changed) > 0 {
@@ -244,7 +264,7 @@ func TestPodsPassTheFirewallsOfOthers(t *testing.T) {
 				t.Error("no room was made after the firewall was loaded anew")
 			}
 			check("loaded anew")
-			if err := f.Remove(t.Context(), passage.Pods); err != nil {
+			if err := f.Remove(t.Context(), passage.Pods, passage.Pods6); err != nil {
 				t.Error(err)
 			}
 			if after := run(w.show); sorted(after) != sorted(before) {

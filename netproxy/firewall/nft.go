@@ -17,6 +17,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
@@ -290,21 +291,23 @@ func (t table) apply(conn *nftables.Conn, name string, e edit, wanted []pass) er
 
 const r1 = unix.NFT_REG_1
 
-// within asks for an address, at that place of the IPv4 header.
+// within matches the address at an offset of the IP header.
 func within(at uint32, p netip.Prefix) []expr.Any {
 	if !p.IsValid() {
 		return nil
 	}
+	bits := p.Addr().BitLen()
+	size := uint32(bits / 8)
 	return []expr.Any{
-		&expr.Payload{DestRegister: r1, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: 4},
-		&expr.Bitwise{SourceRegister: r1, DestRegister: r1, Len: 4, Mask: net.CIDRMask(p.Bits(), 32), Xor: make([]byte, 4)},
+		&expr.Payload{DestRegister: r1, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: size},
+		&expr.Bitwise{SourceRegister: r1, DestRegister: r1, Len: size, Mask: net.CIDRMask(p.Bits(), bits), Xor: make([]byte, size)},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: p.Masked().Addr().AsSlice()},
 	}
 }
 
 // header is what nft and iptables ask for in the same way.
 func (p pass) header() []expr.Any {
-	const src, dst = 12, 16
+	src, dst := clusternet.Select[uint32](p.family, 12, 8), clusternet.Select[uint32](p.family, 16, 24)
 	all := slices.Concat(within(src, p.from), within(dst, p.to))
 	if p.proto != 0 {
 		all = append(all, &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: r1}, &expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: []byte{p.proto}})
@@ -315,7 +318,7 @@ func (p pass) header() []expr.Any {
 // native is the pass in nft's own expressions.
 func (p pass) native(family byte) (all []expr.Any) {
 	if family == unix.NFPROTO_INET && !p.ingress {
-		all = append(all, &expr.Meta{Key: expr.MetaKeyNFPROTO, Register: r1}, &expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: []byte{unix.NFPROTO_IPV4}})
+		all = append(all, &expr.Meta{Key: expr.MetaKeyNFPROTO, Register: r1}, &expr.Cmp{Op: expr.CmpOpEq, Register: r1, Data: []byte{clusternet.Select[byte](p.family, unix.NFPROTO_IPV4, unix.NFPROTO_IPV6)}})
 	}
 	all = append(all, p.header()...)
 	if p.port != 0 {

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/mesh"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
@@ -33,6 +34,7 @@ const (
 
 // pass admits packets for which all of it is true.
 type pass struct {
+	family   clusternet.Family
 	from, to netip.Prefix
 	proto    uint8 // 0: any; TCP and UDP need a port
 	port     uint16
@@ -41,34 +43,52 @@ type pass struct {
 	agent    bool // it lets the pod network reach a port that only the running agent knows
 }
 
-// passes are those of a hook. Who is no pod gets to one by a service or a host
-// port alone, and pods get to this machine's own ports alike: what else a firewall
-// keeps from them, it is meant to.
-func passes(h hook, p netproxy.Passage) []pass {
-	switch h {
-	case forward:
-		return []pass{{from: p.Pods}, {to: p.Pods, of: known}, {to: p.Pods, of: translated}, {of: served}}
-	case output:
-		return []pass{{to: p.Pods}, {of: served}}
-	default:
-		all := []pass{{from: p.Pods, of: known}, {of: served}, {from: p.Pods, proto: ruleset.TCP, port: pathset.Port}}
-		if p.DNS.IsValid() {
-			dns := netip.PrefixFrom(p.DNS, p.DNS.BitLen())
-			all = append(all, pass{from: p.Pods, to: dns, proto: ruleset.UDP, port: 53}, pass{from: p.Pods, to: dns, proto: ruleset.TCP, port: 53})
+// passes returns the rules for a hook of a table that filters the given families.
+func passes(h hook, p netproxy.Passage, families ...clusternet.Family) (all []pass) {
+	for _, f := range families {
+		for _, one := range podPasses(h, p, f) {
+			one.family = f
+			all = append(all, one)
 		}
-		if p.Kubelet != 0 {
-			all = append(all, pass{from: p.Pods, proto: ruleset.TCP, port: p.Kubelet, agent: true})
-		}
-		if p.Mesh != 0 {
-			all = append(all,
-				pass{from: p.Pods, proto: ruleset.TCP, port: p.Mesh, agent: true}, pass{from: p.Pods, proto: ruleset.TCP, port: p.Mesh + 1, agent: true},
-				pass{from: p.Pods, proto: ruleset.UDP, port: mesh.ProbePort, agent: true}, pass{from: p.Pods, proto: unix.IPPROTO_ICMP, agent: true})
-		}
+	}
+	if h == input {
 		for _, port := range p.Ingress {
 			all = append(all, pass{proto: ruleset.TCP, port: port, ingress: true})
 		}
-		return all
 	}
+	return all
+}
+
+// podPasses returns the rules for the pod network of one family. External clients reach a pod only through
+// a Service or a host port, and pods reach only the host's ports that the cluster needs. The rules match
+// addresses and not interfaces, so they also hold for a CNI plugin that allocates from the pod range.
+func podPasses(h hook, p netproxy.Passage, f clusternet.Family) []pass {
+	pods := clusternet.Select(f, p.Pods, p.Pods6)
+	switch {
+	case !pods.IsValid():
+		return nil
+	case h == forward:
+		return []pass{{from: pods}, {to: pods, of: known}, {to: pods, of: translated}, {of: served}}
+	case h == output:
+		return []pass{{to: pods}, {of: served}}
+	}
+	all := []pass{{from: pods, of: known}, {of: served}, {from: pods, proto: ruleset.TCP, port: pathset.Port}}
+	if f.Has(p.DNS) {
+		dns := netip.PrefixFrom(p.DNS, p.DNS.BitLen())
+		all = append(all, pass{from: pods, to: dns, proto: ruleset.UDP, port: 53}, pass{from: pods, to: dns, proto: ruleset.TCP, port: 53})
+	}
+	if p.Kubelet != 0 {
+		all = append(all, pass{from: pods, proto: ruleset.TCP, port: p.Kubelet, agent: true})
+	}
+	if f == clusternet.IPv6 { // unlike ARP, neighbour discovery passes the firewall
+		return append(all, pass{from: pods, proto: unix.IPPROTO_ICMPV6})
+	}
+	if p.Mesh != 0 { // agents connect to each other over IPv4
+		all = append(all,
+			pass{from: pods, proto: ruleset.TCP, port: p.Mesh, agent: true}, pass{from: pods, proto: ruleset.TCP, port: p.Mesh + 1, agent: true},
+			pass{from: pods, proto: ruleset.UDP, port: mesh.ProbePort, agent: true}, pass{from: pods, proto: unix.IPPROTO_ICMP, agent: true})
+	}
+	return all
 }
 
 // args are a pass in the words of iptables, without its comment.
@@ -85,6 +105,8 @@ func (p pass) args() string {
 		fmt.Fprintf(&b, "-p tcp -m tcp --dport %d ", p.port)
 	case unix.IPPROTO_ICMP:
 		b.WriteString("-p icmp ")
+	case unix.IPPROTO_ICMPV6:
+		b.WriteString("-p ipv6-icmp ")
 	case ruleset.UDP:
 		fmt.Fprintf(&b, "-p udp -m udp --dport %d ", p.port)
 	}

@@ -34,30 +34,25 @@ func run(ctx context.Context, input, name string, args ...string) (string, error
 // likes: who is to be let through is told to itself.
 const firewalldTable = "firewalld"
 
-// zone has firewalld trust all pods, or no longer. What the machine's operator has
-// it do for good stays.
-func (w work) zone(ctx context.Context, done *netproxy.Admission) {
+// zone adds a pod range to firewalld's trusted zone, or removes it unless the permanent configuration has it.
+func (w work) zone(ctx context.Context, pods string, done *netproxy.Admission) {
 	const program, zone = "firewall-cmd", "--zone=trusted"
-	if !w.passage.Pods.IsValid() {
-		return
-	}
-	pods := w.passage.Pods.String()
 	trusts, err := answer(run(ctx, "", program, zone, "--query-source="+pods))
 	switch {
-	case err != nil && w.wanted == nil:
+	case err != nil && w.remove:
 		return // it does not run, and what it was told for now is forgotten
 	case err != nil:
-	case w.wanted == nil && trusts:
+	case w.remove && trusts:
 		var forGood bool
 		if forGood, err = answer(run(ctx, "", program, "--permanent", zone, "--query-source="+pods)); err == nil && !forGood {
 			_, err = run(ctx, "", program, zone, "--remove-source="+pods)
 		}
-	case w.wanted != nil && !trusts:
+	case !w.remove && !trusts:
 		if !w.look {
 			_, err = run(ctx, "", program, zone, "--add-source="+pods)
 		}
-		if err == nil {
-			done.Made = append(done.Made, "zone trusted of firewalld")
+		if name := "zone trusted of firewalld"; err == nil && !slices.Contains(done.Made, name) {
+			done.Made = append(done.Made, name)
 		}
 	}
 	if err != nil {
@@ -83,9 +78,10 @@ func (w work) legacy(ctx context.Context, family string, done *netproxy.Admissio
 	if err != nil || !slices.Contains(strings.Fields(string(names)), "filter") {
 		return // and asking the program would make one
 	}
-	done.Mute = done.Mute || w.wanted != nil
+	needed := len(w.wanted(input)) > 0
+	done.Mute = done.Mute || needed
 	program, err := legacyProgram(ctx, family+"tables")
-	if err != nil && w.wanted == nil {
+	if err != nil && !needed {
 		return // nobody could make room there either
 	}
 	var said string
