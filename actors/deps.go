@@ -204,6 +204,7 @@ type MachineDeps struct {
 	Checks             netproxy.HealthChecks // of load balancers
 	Filter             netproxy.Filter       // for NetworkPolicies
 	Filter6            netproxy.Filter       // the same for IPv6; nil unless the cluster is dual-stack
+	LinkFilter         netproxy.LinkFilter   // nil unless CNI plugins provide the pod network
 	Routes             netproxy.Routes       // to the pods of other nodes
 	Firewalls          netproxy.Firewalls    // of the host
 	DNS                resolver.DNS

@@ -7,12 +7,19 @@ import (
 )
 
 func (d MachineDeps) policies() policies.Config {
-	return policies.Config{Kernel: d.Kernel, Log: d.Log, Node: d.Node, Feed: d.Feed, Runtime: d.Runtime, Filter: d.Filter}
+	c := policies.Config{
+		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime,
+		Filter: d.Filter, Filter6: d.Filter6, Links: d.LinkFilter, Disabled: d.NoNetworkPolicies,
+	}
+	if !d.CNI {
+		c.Mapping = d.Mapping()
+	}
+	return c
 }
 
 func (d MachineDeps) firewall() firewall.Config {
 	return firewall.Config{
 		Kernel: d.Kernel, Log: d.Log, Firewalls: d.Firewalls, Feed: d.Feed, Machine: d.PID(MachinePath),
-		Passage: netproxy.Passage{Pods: d.Pods, DNS: d.Machine.ClusterDNS},
+		Passage: netproxy.Passage{Pods: d.Pods, Pods6: d.Pods6, DNS: d.Machine.ClusterDNS},
 	}
 }

@@ -2,17 +2,27 @@ package netproxy
 
 import (
 	"context"
+	"net/netip"
 
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 )
 
-// Filter is the port to the part of the kernel that keeps pods apart, of which
-// package policyset decides what is in it.
+// Filter is the port to the kernel's NetworkPolicy rules of one IP family, which package policyset computes.
 type Filter interface {
-	// Change has it hold other rules, in one step; an error means that nothing was
-	// changed. Without was, whatever it holds is replaced; without is, it is removed.
+	// Change replaces the rules atomically; after an error, nothing has changed. If was is nil,
+	// any existing rules are replaced. If is is nil, they are removed.
 	Change(ctx context.Context, was, is *policyset.Rules) error
-	// Watch calls changed when somebody else has changed it, perhaps more than once,
-	// and when that may have gone unseen. stop ends it.
+	// Watch calls changed at least once when another program has changed the rules, or may have.
+	Watch(changed func()) (stop func(), err error)
+}
+
+// LinkFilter is the port to the pod interfaces that CNI plugins create.
+type LinkFilter interface {
+	// Inspect finds the link of a sandbox with the given addresses, by family. An error explains why a
+	// [Filter] would miss the pod's traffic. It is [io/fs.ErrNotExist] if the pod's network has been removed.
+	Inspect(ctx context.Context, sandbox string, addrs [2]netip.Addr) (policyset.Link, error)
+	// Bind replaces the rules that bind links to addresses. Without links, it removes them.
+	Bind(ctx context.Context, links []policyset.Link) error
+	// Watch is like [Filter.Watch].
 	Watch(changed func()) (stop func(), err error)
 }

@@ -43,11 +43,15 @@ func encodePeerPod(r *journal.Record) (value []byte, node string, err error) {
 	if err != nil || !api.PeerAddress(p).IsValid() {
 		return nil, "", err
 	}
+	status := corev1.PodStatus{PodIP: p.Status.PodIP}
+	if len(p.Status.PodIPs) > 1 {
+		status.PodIPs = p.Status.PodIPs
+	}
 	value, err = api.Encode(&corev1.Pod{
 		TypeMeta:   p.TypeMeta,
 		ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID, Labels: p.Labels},
 		Spec:       corev1.PodSpec{NodeName: p.Spec.NodeName, Containers: []corev1.Container{{Ports: api.NamedPorts(p)}}},
-		Status:     corev1.PodStatus{PodIP: p.Status.PodIP},
+		Status:     status,
 	})
 	return value, p.Spec.NodeName, err
 }

@@ -46,3 +46,22 @@ func TestBasesShareWhatTheySayOfAPodForAsLongAsItHolds(t *testing.T) {
 		t.Error("something is kept while no base is sent")
 	}
 }
+
+func TestAPeerPodHasItsIPv6Address(t *testing.T) {
+	pod := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a"},
+		Status:     corev1.PodStatus{PodIP: "10.0.0.1", PodIPs: []corev1.PodIP{{IP: "10.0.0.1"}, {IP: "2001:db8::1"}}},
+	}
+	value, err := api.Encode(pod)
+	if err != nil {
+		t.Fatal(err)
+	}
+	state, err := journal.NewState(api.Decode).Apply(1, journal.Entry{Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Changes: []journal.Change{{Key: api.KeyOf(pod), Value: value}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, _ := state.Get(api.KeyOf(pod))
+	if peer, _, err := encodePeerPod(r); err != nil || !bytes.Contains(peer, []byte("2001:db8::1")) {
+		t.Errorf("%q: %v", peer, err)
+	}
+}

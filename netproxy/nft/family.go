@@ -16,6 +16,10 @@ type family clusternet.Family
 const (
 	ipv4 = family(clusternet.IPv4)
 	ipv6 = family(clusternet.IPv6)
+
+	// Tables of these families filter both IP families. Only their number and keyword are defined.
+	inet   = ipv6 + 1
+	bridge = ipv6 + 2
 )
 
 // layouts has everything in which the encodings of the families differ.
@@ -28,6 +32,9 @@ var layouts = [...]struct {
 }{
 	ipv4: {nftables.TableFamilyIPv4, "ip", nftables.TypeIPAddr, 12, 16, 3},
 	ipv6: {nftables.TableFamilyIPv6, "ip6", nftables.TypeIP6Addr, 8, 24, 4},
+
+	inet:   {number: nftables.TableFamilyINet, keyword: "inet"},
+	bridge: {number: nftables.TableFamilyBridge, keyword: "bridge"},
 }
 
 // number returns the family's NFPROTO_ constant, which equals its AF_ constant.

@@ -9,71 +9,78 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 )
 
-var filterTable = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: "troupe-policies"}
-
 // Filter implements [netproxy.Filter].
-type Filter struct{ socket }
+type Filter struct {
+	socket
+	table *nftables.Table
+}
 
-// NewFilter returns the filter of a network namespace, given as with [New].
-func NewFilter(ns int) *Filter { return &Filter{socket{ns: ns, name: filterTable.Name}} }
+// NewFilter is [NewFilterOf] for IPv4.
+func NewFilter(ns int) *Filter { return NewFilterOf(ns, clusternet.IPv4) }
+
+// NewFilterOf returns one family's filter in a network namespace, given as with [NewOf].
+func NewFilterOf(ns int, f clusternet.Family) *Filter {
+	return &Filter{socket{ns: ns, family: family(f), name: filterName}, family(f).table(filterName)}
+}
 
 // Change implements [netproxy.Filter].
 func (f *Filter) Change(_ context.Context, was, is *policyset.Rules) error {
 	return f.transact(func(conn *nftables.Conn) error {
 		if was == nil || is == nil {
-			conn.AddTable(filterTable) // so that there is one to remove
-			conn.DelTable(filterTable)
+			conn.AddTable(f.table) // so that there is one to remove
+			conn.DelTable(f.table)
 		}
 		if is == nil {
 			return nil
 		}
 		if was == nil {
-			if err := encodeHooks(conn); err != nil {
+			if err := f.encodeHooks(conn); err != nil {
 				return err
 			}
 			was = &policyset.Rules{}
 		}
-		encodeTunnelSource(conn, was.ProxyCIDR, is.ProxyCIDR)
-		return encodeFilter(conn, was, is)
+		f.encodeTunnelSource(conn, was.ProxyCIDR, is.ProxyCIDR)
+		return f.encodeFilter(conn, was, is)
 	})
 }
 
 // isolatedOf is the map that leads from a pod's address to its chain.
-func isolatedOf(d policyset.Direction) *nftables.Set {
-	return &nftables.Set{Table: filterTable, Name: "pods-" + d.String(), IsMap: true, KeyType: nftables.TypeIPAddr, DataType: nftables.TypeVerdict}
+func (f *Filter) isolatedOf(d policyset.Direction) *nftables.Set {
+	return &nftables.Set{Table: f.table, Name: "pods-" + d.String(), IsMap: true, KeyType: f.family.addrType(), DataType: nftables.TypeVerdict}
 }
 
 // selfOf is the set that has the address of each of those pods twice: what a pod sends
 // to itself by a service always passes.
-func selfOf(d policyset.Direction) *nftables.Set {
-	return &nftables.Set{Table: filterTable, Name: "self-" + d.String(), KeyType: concat(nftables.TypeIPAddr, nftables.TypeIPAddr)}
+func (f *Filter) selfOf(d policyset.Direction) *nftables.Set {
+	return &nftables.Set{Table: f.table, Name: "self-" + d.String(), KeyType: concat(f.family.addrType(), f.family.addrType())}
 }
 
-func peersOf(name string, s policyset.Set) *nftables.Set {
-	set := &nftables.Set{Table: filterTable, Name: name, KeyType: nftables.TypeIPAddr}
+func (f *Filter) peersOf(name string, s policyset.Set) *nftables.Set {
+	set := &nftables.Set{Table: f.table, Name: name, KeyType: f.family.addrType()}
 	if s.WithPorts {
-		set.KeyType = concat(nftables.TypeIPAddr, nftables.TypeInetService)
+		set.KeyType = concat(f.family.addrType(), nftables.TypeInetService)
 	}
 	return set
 }
 
-// encodeHooks adds what no policy changes. Each direction has a hook of its own: what
-// the one accepts the other still judges. Services are translated by then.
-func encodeHooks(conn *nftables.Conn) error {
-	conn.AddTable(filterTable)
+// encodeHooks adds the base chains, which run after Service translation. Each direction has its own,
+// so that a packet that one accepts still passes through the other.
+func (f *Filter) encodeHooks(conn *nftables.Conn) error {
+	conn.AddTable(f.table)
 	for _, d := range policyset.Directions {
-		if err := errors.Join(conn.AddSet(isolatedOf(d), nil), conn.AddSet(selfOf(d), nil)); err != nil {
+		if err := errors.Join(conn.AddSet(f.isolatedOf(d), nil), conn.AddSet(f.selfOf(d), nil)); err != nil {
 			return err
 		}
 		chain := conn.AddChain(&nftables.Chain{
-			Table: filterTable, Name: "forward-" + d.String(),
+			Table: f.table, Name: "forward-" + d.String(),
 			Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter,
 		})
-		for _, exprs := range hookRules(d) {
-			conn.AddRule(&nftables.Rule{Table: filterTable, Chain: chain, Exprs: exprs})
+		for _, exprs := range f.hookRules(d) {
+			conn.AddRule(&nftables.Rule{Table: f.table, Chain: chain, Exprs: exprs})
 		}
 	}
 	return nil
@@ -81,28 +88,28 @@ func encodeHooks(conn *nftables.Conn) error {
 
 // encodeFilter adds the difference. What others refer to comes before them and goes
 // after them.
-func encodeFilter(conn *nftables.Conn, was, is *policyset.Rules) error {
+func (f *Filter) encodeFilter(conn *nftables.Conn, was, is *policyset.Rules) error {
 	var errs []error
 	for name, s := range is.Sets {
 		old, there := was.Sets[name]
 		if !there {
-			errs = append(errs, conn.AddSet(peersOf(name, s), nil))
+			errs = append(errs, conn.AddSet(f.peersOf(name, s), nil))
 		}
 		if gone, come := policyset.Difference(old, s); len(gone)+len(come) > 0 {
-			errs = append(errs, exchange(conn, peersOf(name, s), members(s, gone), members(s, come)))
+			errs = append(errs, exchange(conn, f.peersOf(name, s), members(s, gone), members(s, come)))
 		}
 	}
-	come, gone := chainsOnlyOf(is, was), chainsOnlyOf(was, is)
+	come, gone := f.chainsOnlyOf(is, was), f.chainsOnlyOf(was, is)
 	for _, chain := range come {
 		conn.AddChain(chain)
 	}
 	for _, chain := range come {
 		for _, r := range is.Chains[chain.Name] {
-			conn.AddRule(&nftables.Rule{Table: filterTable, Chain: chain, Exprs: filterExprs(r)})
+			conn.AddRule(&nftables.Rule{Table: f.table, Chain: chain, Exprs: f.filterExprs(r)})
 		}
 	}
 	for _, d := range policyset.Directions {
-		errs = append(errs, encodeIsolated(conn, d, was.Isolated[d], is.Isolated[d]))
+		errs = append(errs, f.encodeIsolated(conn, d, was.Isolated[d], is.Isolated[d]))
 	}
 	for _, chain := range gone {
 		conn.FlushChain(chain)
@@ -112,22 +119,22 @@ func encodeFilter(conn *nftables.Conn, was, is *policyset.Rules) error {
 	}
 	for name, s := range was.Sets {
 		if _, stays := is.Sets[name]; !stays {
-			conn.DelSet(peersOf(name, s))
+			conn.DelSet(f.peersOf(name, s))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func chainsOnlyOf(one, other *policyset.Rules) (chains []*nftables.Chain) {
+func (f *Filter) chainsOnlyOf(one, other *policyset.Rules) (chains []*nftables.Chain) {
 	for name := range one.Chains {
 		if _, both := other.Chains[name]; !both {
-			chains = append(chains, &nftables.Chain{Table: filterTable, Name: name})
+			chains = append(chains, &nftables.Chain{Table: f.table, Name: name})
 		}
 	}
 	return chains
 }
 
-func encodeIsolated(conn *nftables.Conn, d policyset.Direction, was, is map[netip.Addr]string) error {
+func (f *Filter) encodeIsolated(conn *nftables.Conn, d policyset.Direction, was, is map[netip.Addr]string) error {
 	var gone, come, selfGone, selfCome []nftables.SetElement
 	for addr, chain := range was {
 		if is[addr] != chain {
@@ -145,7 +152,7 @@ func encodeIsolated(conn *nftables.Conn, d policyset.Direction, was, is map[neti
 			selfCome = append(selfCome, nftables.SetElement{Key: slices.Repeat(addr.AsSlice(), 2)})
 		}
 	}
-	return errors.Join(exchange(conn, isolatedOf(d), gone, come), exchange(conn, selfOf(d), selfGone, selfCome))
+	return errors.Join(exchange(conn, f.isolatedOf(d), gone, come), exchange(conn, f.selfOf(d), selfGone, selfCome))
 }
 
 func members(of policyset.Set, all []netip.AddrPort) []nftables.SetElement {

@@ -13,6 +13,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/troupe-sh/troupe/netproxy/addrtest"
 )
 
 // BenchmarkPolicies changes one of 1,000 policies on 1,000 pods of one machine, from the
@@ -20,7 +22,7 @@ import (
 // of those pods, as a ratio to one without any policy.
 func BenchmarkPolicies(b *testing.B) {
 	const pods = 1000
-	p := newPoliced(b)
+	p := newPoliced(b, addrtest.IPv4)
 	app := func(n int) map[string]string { return map[string]string{"app": fmt.Sprint(n % pods)} }
 	policy := func(n int, port int32) *networkingv1.NetworkPolicy {
 		return &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: fmt.Sprint("p", n)}, Spec: networkingv1.NetworkPolicySpec{

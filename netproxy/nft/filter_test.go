@@ -4,12 +4,15 @@ package nft_test
 
 import (
 	"bufio"
+	"cmp"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -22,6 +25,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/netproxy/addrtest"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 )
@@ -32,7 +36,7 @@ var (
 	both      = []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress}
 )
 
-// policed is a lab with network policies. Pods have their addresses as names.
+// policed is a lab with network policies. Pods have their IPv4 addresses as names, in either family.
 type policed struct {
 	*lab
 	*rand.Rand
@@ -44,19 +48,19 @@ type policed struct {
 	arrived chan string
 }
 
-func newPoliced(t testing.TB) *policed {
+func newPoliced(t testing.TB, f addrtest.Family) *policed {
 	p := &policed{
-		lab: newLab(t, residents...), Rand: rand.New(rand.NewPCG(1, 0)), wanted: policyset.NewPlan(),
+		lab: newLabOf(t, f, residents...), Rand: rand.New(rand.NewPCG(1, 0)), wanted: policyset.NewPlan(),
 		objects: map[api.Key]api.Object{}, senders: map[string]net.PacketConn{}, arrived: make(chan string, 1000),
 	}
-	p.filter = nft.NewFilter(int(p.host))
+	p.filter, p.wanted.Family = nft.NewFilterOf(int(p.host), f.Family()), f.Family()
 	p.plug(p.others, otherPod)
 	p.plug(p.outside, outsideIP)
 	p.put(p.namespace("a"), p.namespace("b"), p.pod(otherPod))
 	for _, ip := range residents {
 		p.plug(p.pods[ip], ip)
 		pod := p.pod(ip)
-		p.wanted.Arrive(pod, netip.MustParseAddr(ip))
+		p.wanted.Arrive(pod, f.Addr(netip.MustParseAddr(ip)))
 		p.put(pod)
 	}
 	return p
@@ -66,7 +70,7 @@ func newPoliced(t testing.TB) *policed {
 func (p *policed) plug(ns netns.NsHandle, ip string) {
 	inside(p.t, ns, func() {
 		for _, port := range append(udpPorts, 0) {
-			c, err := net.ListenPacket("udp4", fmt.Sprint(ip, ":", port))
+			c, err := net.ListenPacket(p.network("udp4"), p.family.Text(fmt.Sprint(ip, ":", port)))
 			if err != nil {
 				p.t.Error(err)
 				return
@@ -89,8 +93,33 @@ func (p *policed) plug(ns netns.NsHandle, ip string) {
 func (p *policed) put(all ...api.Object) {
 	for _, o := range all {
 		p.objects[api.KeyOf(o)] = o
-		p.wanted.See(api.KeyOf(o), o)
+		p.wanted.See(api.KeyOf(o), p.translated(o))
 	}
+}
+
+// translated returns o with the ipBlocks of a policy moved to the lab's family, or out of it.
+func (p *policed) translated(o api.Object) api.Object {
+	np, ok := o.(*networkingv1.NetworkPolicy)
+	if !ok || p.family == addrtest.IPv4 {
+		return o
+	}
+	np = np.DeepCopy()
+	var peers []networkingv1.NetworkPolicyPeer
+	for _, r := range np.Spec.Ingress {
+		peers = append(peers, r.From...)
+	}
+	for _, r := range np.Spec.Egress {
+		peers = append(peers, r.To...)
+	}
+	for _, peer := range peers {
+		if b := peer.IPBlock; b != nil {
+			b.CIDR = cmp.Or(map[string]string{"0.0.0.0/0": "::/0", "::/0": "0.0.0.0/0"}[b.CIDR], p.family.Text(b.CIDR))
+			for i := range b.Except {
+				b.Except[i] = p.family.Text(b.Except[i])
+			}
+		}
+	}
+	return np
 }
 
 func (p *policed) write() {
@@ -103,7 +132,7 @@ func (p *policed) write() {
 
 func (p *policed) send(step int, from, to string, port int32) string {
 	text := fmt.Sprintf("step %d: %s to %s:%d", step, from, to, port)
-	if _, err := p.senders[from].WriteTo([]byte(text), &net.UDPAddr{IP: net.ParseIP(to), Port: int(port)}); err != nil {
+	if _, err := p.senders[from].WriteTo([]byte(text), &net.UDPAddr{IP: net.ParseIP(p.family.Text(to)), Port: int(port)}); err != nil {
 		p.t.Fatal(err)
 	}
 	return text
@@ -136,8 +165,10 @@ func (p *policed) listed() string {
 
 // TestPacketsPassAsPoliciesSay changes random policies and labels, and sends from
 // everybody to everybody after each change.
-func TestPacketsPassAsPoliciesSay(t *testing.T) {
-	p := newPoliced(t)
+func TestPacketsPassAsPoliciesSay(t *testing.T) { addrtest.Run(t, packetsPassAsPoliciesSay) }
+
+func packetsPassAsPoliciesSay(t *testing.T, f addrtest.Family) {
+	p := newPoliced(t, f)
 	all := append(slices.Clone(residents), otherPod, outsideIP)
 	verdicts := map[bool]int{}
 	for step := range 300 {
@@ -172,8 +203,10 @@ func TestPacketsPassAsPoliciesSay(t *testing.T) {
 	}
 }
 
-func TestWhatNoPolicyStops(t *testing.T) {
-	p := newPoliced(t)
+func TestWhatNoPolicyStops(t *testing.T) { addrtest.Run(t, whatNoPolicyStops) }
+
+func whatNoPolicyStops(t *testing.T, f addrtest.Family) {
+	p := newPoliced(t, f)
 	shut, free := residents[0], residents[2]
 	p.servePods()
 	p.set("self", at(serviceIP, 80), shut)
@@ -195,10 +228,25 @@ func TestWhatNoPolicyStops(t *testing.T) {
 	p.ask(p.pods[shut], serviceIP+":80")
 
 	const borrowed = "10.64.0.77"
+	p.sh(p.host, "nft delete table ip troupe") // it checks source addresses too
 	p.sh(p.pods[shut], "ip addr add %s/32 dev lo", borrowed)
 	p.plug(p.pods[shut], borrowed)
 	p.send(0, borrowed, free, 80)
 	p.expect(p.send(0, otherPod, free, 80))
+
+	deny.Spec.PolicyTypes = both[:1]
+	p.put(deny)
+	p.write()
+	if c, err = p.dial(p.pods[shut], "udp4", free+":9"); err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprint(c, "to a closed port")
+	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("the ICMP error did not reach the isolated pod: %v", err)
+	}
 
 	p.wanted.See(api.KeyOf(deny), nil)
 	p.write()
@@ -298,7 +346,7 @@ func (p *policed) pod(ip string) *corev1.Pod {
 		Spec: corev1.PodSpec{Containers: []corev1.Container{{
 			Ports: []corev1.ContainerPort{{Name: "named", Protocol: corev1.ProtocolUDP, ContainerPort: udpPorts[ip[len(ip)-1]%3]}},
 		}}},
-		Status: corev1.PodStatus{PodIP: ip},
+		Status: corev1.PodStatus{PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}, {IP: addrtest.IPv6.Text(ip)}}},
 	}
 }
 

@@ -1,8 +1,11 @@
 package nft
 
 import (
+	"slices"
+
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
@@ -13,50 +16,85 @@ var (
 	drop   = &expr.Verdict{Kind: expr.VerdictDrop}
 )
 
-// Where the addresses of a pod and of its peer stand, by direction.
-var (
-	podAt  = [...]uint32{policyset.Ingress: dstAt, policyset.Egress: srcAt}
-	peerAt = [...]uint32{policyset.Ingress: srcAt, policyset.Egress: dstAt}
+// ICMPv6 types.
+const (
+	listenerQuery         = 130
+	routerSolicitation    = 133
+	neighborSolicitation  = 135
+	neighborAdvertisement = 136
+	redirectMessage       = 137
+	listenerReportV2      = 143
 )
 
-// hookRules are those that every forwarded packet meets. Those of a connection that
-// was let through once leave by the first.
-func hookRules(d policyset.Direction) [][]expr.Any {
+// podAddress loads the address of the pod that a direction's rules protect.
+func podAddress(f family, d policyset.Direction, register uint32) expr.Any {
+	if d == policyset.Ingress {
+		return f.destination(register)
+	}
+	return f.source(register)
+}
+
+// peerAddress loads the address at the other end.
+func peerAddress(f family, d policyset.Direction, register uint32) expr.Any {
+	if d == policyset.Ingress {
+		return f.source(register)
+	}
+	return f.destination(register)
+}
+
+// icmpv6Types matches a range of ICMPv6 types.
+func icmpv6Types(first, last byte) []expr.Any {
+	return append(ipv6.exprs(ruleset.Over{Proto: unix.IPPROTO_ICMPV6}),
+		&expr.Payload{DestRegister: r0, Base: expr.PayloadBaseTransportHeader, Len: 1},
+		&expr.Range{Op: expr.CmpOpEq, Register: r0, FromData: []byte{first}, ToData: []byte{last}})
+}
+
+// hookRules returns the rules for every forwarded packet. The first accepts established
+// connections and their ICMP errors.
+func (f *Filter) hookRules(d policyset.Direction) [][]expr.Any {
 	rules := [][]expr.Any{{
 		&expr.Ct{Register: r0, Key: expr.CtKeySTATE}, masked(r0, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED, 0),
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: r0, Data: native(0)}, accept,
 	}}
+	if f.family == ipv6 {
+		// Neighbour discovery between pods on a bridge. A routed packet never has this hop limit.
+		const hopLimitAt = 7
+		rules = append(rules, slices.Concat(icmpv6Types(neighborSolicitation, neighborAdvertisement), []expr.Any{
+			&expr.Payload{DestRegister: r0, Base: expr.PayloadBaseNetworkHeader, Offset: hopLimitAt, Len: 1},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: []byte{255}}, accept,
+		}))
+	}
 	if d == policyset.Egress {
-		// A pod that sends under another's address would have that one's rights.
-		rules = append(rules, append(fromPodLink(),
+		// A pod that sent from another address would get that address's rules. [Links] covers CNI plugins.
+		rules = append(rules, append(f.family.exprs(ruleset.FromPodLink{}),
 			&expr.Fib{Register: r0, FlagSADDR: true, FlagIIF: true, ResultOIF: true},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: native(0)}, drop,
 		))
 	}
 	return append(rules,
-		[]expr.Any{address(srcAt, r0), address(dstAt, r1), &expr.Lookup{SourceRegister: r0, SetName: selfOf(d).Name}, accept},
-		[]expr.Any{address(podAt[d], r0), &expr.Lookup{SourceRegister: r0, IsDestRegSet: true, SetName: isolatedOf(d).Name}},
+		[]expr.Any{f.family.source(r0), f.family.destination(r0 + f.family.words()), &expr.Lookup{SourceRegister: r0, SetName: f.selfOf(d).Name}, accept},
+		[]expr.Any{podAddress(f.family, d, r0), &expr.Lookup{SourceRegister: r0, IsDestRegSet: true, SetName: f.isolatedOf(d).Name}},
 	)
 }
 
-func filterExprs(r policyset.Rule) (out []expr.Any) {
-	port := &expr.Payload{DestRegister: r1, Base: expr.PayloadBaseTransportHeader, Offset: portAt, Len: 2}
+func (f *Filter) filterExprs(r policyset.Rule) (out []expr.Any) {
+	port := &expr.Payload{DestRegister: r0 + f.family.words(), Base: expr.PayloadBaseTransportHeader, Offset: portAt, Len: 2}
 	if r.Peers != "" {
-		out = append(out, address(peerAt[r.Direction], r0), &expr.Lookup{SourceRegister: r0, SetName: r.Peers})
+		out = append(out, peerAddress(f.family, r.Direction, r0), &expr.Lookup{SourceRegister: r0, SetName: r.Peers})
 	}
 	if r.Block.First.IsValid() {
-		out = append(out, address(peerAt[r.Direction], r0),
+		out = append(out, peerAddress(f.family, r.Direction, r0),
 			&expr.Range{Op: expr.CmpOpEq, Register: r0, FromData: r.Block.First.AsSlice(), ToData: r.Block.Last.AsSlice()})
 	}
 	if r.Proto != 0 {
-		out = append(out, exprs(ruleset.Over{Proto: r.Proto})...)
+		out = append(out, f.family.exprs(ruleset.Over{Proto: r.Proto})...)
 	}
 	if r.Ports[0] != 0 {
 		put := binaryutil.BigEndian.PutUint16
-		out = append(out, port, &expr.Range{Op: expr.CmpOpEq, Register: r1, FromData: put(r.Ports[0]), ToData: put(r.Ports[1])})
+		out = append(out, port, &expr.Range{Op: expr.CmpOpEq, Register: port.DestRegister, FromData: put(r.Ports[0]), ToData: put(r.Ports[1])})
 	}
 	if r.Named != "" {
-		out = append(out, address(dstAt, r0), port, &expr.Lookup{SourceRegister: r0, SetName: r.Named})
+		out = append(out, f.family.destination(r0), port, &expr.Lookup{SourceRegister: r0, SetName: r.Named})
 	}
 	switch {
 	case r.Drop:

@@ -56,7 +56,7 @@ func Remove() error {
 		return fmt.Errorf("list nftables tables: %w", err)
 	}
 	for _, t := range tables {
-		if slices.Contains([]string{TableName, portsName, filterName}, t.Name) && slices.Contains([]byte{ipv4.number(), ipv6.number()}, byte(t.Family)) {
+		if slices.Contains([]string{TableName, portsName, filterName}, t.Name) && slices.Contains([]byte{ipv4.number(), ipv6.number(), inet.number(), bridge.number()}, byte(t.Family)) {
 			conn.AddTable(t) // another process may have deleted it since
 			conn.DelTable(t)
 		}

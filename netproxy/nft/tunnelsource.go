@@ -14,12 +14,12 @@ import (
 
 // encodeTunnelSource applies a change of [policyset.Rules.ProxyCIDR]. Its chain runs just before
 // the Service rules masquerade, and the first translation of a connection wins.
-func encodeTunnelSource(conn *nftables.Conn, was, is netip.Prefix) {
+func (f *Filter) encodeTunnelSource(conn *nftables.Conn, was, is netip.Prefix) {
 	if was == is {
 		return
 	}
 	chain := conn.AddChain(&nftables.Chain{
-		Table: filterTable, Name: "tunnel-source", Type: nftables.ChainTypeNAT,
+		Table: f.table, Name: "tunnel-source", Type: nftables.ChainTypeNAT,
 		Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource - 1),
 	})
 	if conn.FlushChain(chain); !is.IsValid() {
@@ -32,13 +32,13 @@ func encodeTunnelSource(conn *nftables.Conn, was, is netip.Prefix) {
 	}
 	snat := []expr.Any{
 		&expr.Immediate{Register: r0, Data: is.Addr().AsSlice()},
-		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: r0, FullyRandom: true},
+		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(f.family.number()), RegAddrMin: r0, FullyRandom: true},
 	}
 	for _, masqueraded := range [][]expr.Any{
-		exprs(ruleset.Tagged{Tag: ruleset.Masked}),
+		f.family.exprs(ruleset.Tagged{Tag: ruleset.Masked}),
 		// An external client that has a route to cluster IPs.
-		slices.Concat(exprs(ruleset.Tagged{Tag: ruleset.Plain}), exprs(ruleset.From{Prefix: is, Not: true}), exprs(ruleset.FromMachine{Not: true})),
+		slices.Concat(f.family.exprs(ruleset.Tagged{Tag: ruleset.Plain}), f.family.exprs(ruleset.From{Prefix: is, Not: true}), f.family.exprs(ruleset.FromMachine{Not: true})),
 	} {
-		conn.AddRule(&nftables.Rule{Table: filterTable, Chain: chain, Exprs: slices.Concat(toTunnel, masqueraded, snat)})
+		conn.AddRule(&nftables.Rule{Table: f.table, Chain: chain, Exprs: slices.Concat(toTunnel, masqueraded, snat)})
 	}
 }

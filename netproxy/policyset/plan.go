@@ -12,15 +12,33 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
 // Resources are what a [Plan] is made of.
 var Resources = []string{api.NetworkPolicies, "namespaces", "nodes", "pods"}
 
-// Plan follows policies, namespaces and pods, and knows what they mean for one machine.
+// Scope is the node and the IP family for which a [Plan] computes rules.
+type Scope struct {
+	Node   string
+	Family clusternet.Family
+	// Mapping is set for IPv6 on the built-in pod network. The rules then cover each pod's
+	// IPv6 address before the pod has it.
+	Mapping clusternet.Mapping
+}
+
+// Address returns the address in the scope's family of a pod with the given addresses. It can be invalid.
+func (s Scope) Address(ipv4, ipv6 netip.Addr) netip.Addr {
+	if s.Mapping.Pods6.IsValid() {
+		ipv6 = s.Mapping.Addr(ipv4)
+	}
+	return clusternet.Select(s.Family, ipv4, ipv6)
+}
+
+// Plan follows policies, namespaces and pods, and computes the rules of one node in one IP family.
 type Plan struct {
-	// Node is the name of this node. Set it before the first call.
-	Node string
+	// Scope must be set before the first call.
+	Scope
 
 	policies   map[string]map[string]*policy // by namespace and name
 	namespaces map[string]labels.Set
@@ -52,7 +70,7 @@ func NewPlan() *Plan {
 // Reset forgets all objects; this machine's pods stay.
 func (p *Plan) Reset() {
 	fresh := NewPlan()
-	fresh.Node = p.Node
+	fresh.Scope = p.Scope
 	for uid := range p.own {
 		fresh.own[uid], fresh.peers[uid] = &resident{}, p.peers[uid]
 	}
@@ -82,8 +100,14 @@ func (p *Plan) See(key api.Key, o api.Object) {
 	}
 }
 
-// Arrive says that a pod has a sandbox on this machine.
+// Arrive records that a pod has a sandbox on this node. addr is invalid if it has none in the plan's family.
 func (p *Plan) Arrive(pod *corev1.Pod, addr netip.Addr) {
+	if !addr.IsValid() {
+		if p.own[pod.UID] != nil {
+			p.Depart(pod.UID)
+		}
+		return
+	}
 	for uid := range p.own {
 		if uid != pod.UID && p.peers[uid].addr == addr { // word of its end was lost
 			p.Depart(uid)
@@ -117,7 +141,7 @@ func (p *Plan) seePolicy(key api.Key, np *networkingv1.NetworkPolicy) {
 	}
 	was := in[key.Name]
 	if np != nil {
-		in[key.Name] = compile(np)
+		in[key.Name] = compile(np, p.Family)
 	} else if delete(in, key.Name); len(in) == 0 {
 		delete(p.policies, key.Namespace)
 	}
@@ -158,6 +182,9 @@ func (p *Plan) seePod(key api.Key, pod *corev1.Pod) {
 	}
 	p.uids[key] = pod.UID
 	addr := api.PeerAddress(pod)
+	if p.Family == clusternet.IPv6 {
+		addr = p.Address(addr, api.PeerAddressOf(clusternet.IPv6, pod))
+	}
 	if p.own[pod.UID] != nil {
 		addr = p.peers[pod.UID].addr
 	}

@@ -13,19 +13,21 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
-// policy is a NetworkPolicy as chains.
+// policy is a NetworkPolicy as the chains of one IP family.
 type policy struct {
+	family  clusternet.Family
 	selects labels.Selector
 	entry   [2]string // its chain for each direction in which it isolates
 	chains  map[string][]Rule
 	sets    map[string]query
 }
 
-func compile(np *networkingv1.NetworkPolicy) *policy {
-	p := &policy{selects: selector(&np.Spec.PodSelector), chains: map[string][]Rule{}, sets: map[string]query{}}
+func compile(np *networkingv1.NetworkPolicy, f clusternet.Family) *policy {
+	p := &policy{family: f, selects: selector(&np.Spec.PodSelector), chains: map[string][]Rule{}, sets: map[string]query{}}
 	if slices.Contains(np.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
 		var rules []Rule
 		for _, r := range np.Spec.Ingress {
@@ -66,7 +68,7 @@ func (p *policy) allow(d Direction, namespace string, peers []networkingv1.Netwo
 	}
 	for _, peer := range peers {
 		if peer.IPBlock != nil {
-			for _, r := range ranges(peer.IPBlock) {
+			for _, r := range ranges(peer.IPBlock, p.family) {
 				rules = append(rules, Rule{Direction: d, Block: r, Jump: jump})
 			}
 			continue
@@ -111,17 +113,17 @@ func selector(s *metav1.LabelSelector) labels.Selector {
 	return compiled
 }
 
-// ranges are the IPv4 addresses of a block, without its exceptions.
-func ranges(b *networkingv1.IPBlock) (all []Range) {
-	rest, ok := rangeOf(b.CIDR)
+// ranges returns the addresses of a block without its exceptions, and none if it is of another family.
+func ranges(b *networkingv1.IPBlock, f clusternet.Family) (all []Range) {
+	rest, ok := rangeOf(b.CIDR, f)
 	if !ok {
 		return nil
 	}
 	var holes []Range
 	for _, text := range b.Except {
-		hole, ok := rangeOf(text)
+		hole, ok := rangeOf(text, f)
 		if !ok {
-			return nil // better too little than what was to be kept out
+			return nil // an invalid exception must not allow what it was meant to exclude
 		}
 		holes = append(holes, hole)
 	}
@@ -140,14 +142,15 @@ func ranges(b *networkingv1.IPBlock) (all []Range) {
 	return append(all, rest)
 }
 
-func rangeOf(cidr string) (Range, bool) {
+func rangeOf(cidr string, f clusternet.Family) (Range, bool) {
 	p, err := netip.ParsePrefix(cidr)
-	if err != nil || !p.Addr().Is4() {
+	if err != nil || p.Addr().BitLen() != f.Bits() {
 		return Range{}, false
 	}
-	last := p.Addr().As4()
-	for bit := p.Bits(); bit < 32; bit++ {
+	last := p.Addr().AsSlice()
+	for bit := p.Bits(); bit < f.Bits(); bit++ {
 		last[bit/8] |= 0x80 >> (bit % 8)
 	}
-	return Range{p.Masked().Addr(), netip.AddrFrom4(last)}, true
+	end, _ := netip.AddrFromSlice(last)
+	return Range{p.Masked().Addr(), end}, true
 }

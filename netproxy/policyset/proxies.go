@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
@@ -40,10 +41,9 @@ func (p *policy) allowProxies(d Direction, q query, jump string) []Rule {
 // seeNode makes each open port of a node's ingress proxy a peer. n is nil if the node is gone.
 func (p *Plan) seeNode(name string, n *corev1.Node) {
 	var uids []types.UID
-	var addr netip.Addr
 	if n != nil {
 		for _, port := range ingressapi.NodeStatusOf(n).Ports {
-			addr = ingressnet.ProxyAddress(n)
+			addr := ingressnet.ProxyAddressOf(p.Family, n)
 			uid, is := types.UID(fmt.Sprintf("ingress/%s/%d", name, port)), peerOf(ingressnet.ProxyPod(port), addr)
 			is.proxyPort, uids = port, append(uids, uid)
 			p.setPeer(uid, is)
@@ -58,8 +58,8 @@ func (p *Plan) seeNode(name string, n *corev1.Node) {
 		delete(p.proxies, name)
 	}
 	var cidr netip.Prefix
-	if addr.Is4() {
-		cidr = netip.MustParsePrefix(n.Spec.PodCIDR).Masked() // addr is derived from it
+	if len(uids) > 0 && !clusternet.OfNode(n).CNI {
+		cidr = p.Family.PodCIDR(n).Masked()
 	}
 	if name == p.Node && cidr != p.proxyCIDR {
 		p.proxyCIDR, p.rules = cidr, nil

@@ -1,4 +1,4 @@
-// Package policyset compiles NetworkPolicies into the packet filter rules of one node
+// Package policyset compiles NetworkPolicies into the packet filter rules of one node, for each IP family
 // (https://kubernetes.io/docs/concepts/services-networking/network-policies/). It does
 // no I/O; netproxy/nft applies the rules.
 //

@@ -217,8 +217,9 @@ type (
 
 	// Isolated answers Isolate. With Err they are not: ask again.
 	Isolated struct {
-		Addr netip.Addr
-		Err  error
+		Addr  netip.Addr
+		Addr6 netip.Addr
+		Err   error
 	}
 
 	// Release says that a pod's sandbox is gone.

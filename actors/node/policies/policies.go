@@ -1,25 +1,31 @@
 // Package policies keeps the node's packet filter in sync with the NetworkPolicies that select
-// its pods. A pod's worker calls it before starting any container, so a pod never runs without
-// its rules. While the cluster has no NetworkPolicy, the actor watches no other objects and
-// creates no nftables table.
+// its pods, in every IP family. A pod's worker calls it before starting any container, so a pod never
+// runs without its rules. While the cluster has no NetworkPolicy, the actor watches no other objects and
+// creates no nftables table. With CNI plugins, it also checks that each pod's traffic passes the filter.
 //
 //	Supervisor  node: 5 restarts in 1m
-//	Accepts     pod.Isolate pod.Release
-//	Emits       pod.Isolated to the requester
-//	On restart  lists the runtime's pods and replaces the table atomically; the kernel keeps filtering meanwhile
+//	Accepts     pod.Isolate pod.Release *command.Committed writer.Retry
+//	Emits       pod.Isolated to the requester, *command.Commit to the registry
+//	On restart  lists the runtime's pods and replaces each table atomically; the kernel keeps filtering meanwhile
 package policies
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/actors/kit/follow"
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
+	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/policyset"
@@ -27,62 +33,105 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// Config is what the actor needs.
+// recheckEvery is the interval at which the links of CNI plugins are inspected again.
+const recheckEvery = 30 * time.Second
+
+// Config holds the actor's dependencies.
 type Config struct {
-	Kernel  mailbox.Kernel
-	Log     *slog.Logger
-	Node    string
-	Feed    feed.Feed
-	Runtime container.Runtime
-	Filter  netproxy.Filter
+	Kernel   mailbox.Kernel
+	Log      *slog.Logger
+	Node     string
+	Registry func() *actor.PID
+	Feed     feed.Feed
+	Runtime  container.Runtime
+	Filter   netproxy.Filter
+	Filter6  netproxy.Filter     // nil unless the cluster is dual-stack
+	Links    netproxy.LinkFilter // nil unless CNI plugins provide the pod network
+	Mapping  clusternet.Mapping  // zero if CNI plugins provide the pod network
+	Disabled bool                // another program enforces the policies, and the actor only removes its rules
 }
 
-// New returns what spawns the actor.
+// filters returns the filter of each family.
+func (c Config) filters() []netproxy.Filter {
+	if c.Filter6 == nil {
+		return []netproxy.Filter{c.Filter}
+	}
+	return []netproxy.Filter{c.Filter, c.Filter6}
+}
+
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
-	return func() actor.Actor { return &policies{config: c, work: c.Kernel.New(), state: newState(c.Node)} }
+	scopes := []policyset.Scope{{Node: c.Node}, {Node: c.Node, Family: clusternet.IPv6, Mapping: c.Mapping}}[:len(c.filters())]
+	return func() actor.Actor {
+		work := c.Kernel.New()
+		return &policies{config: c, work: work, writer: writer.New(c.Registry, work), state: newState(scopes, c.Links != nil && !c.Disabled)}
+	}
 }
 
 type policies struct {
 	config  Config
 	work    mailbox.Work
+	writer  *writer.Writer
 	state   *state
+	report  report
 	changes *follow.Changes[feed.ObjectChange]
-	unwatch func() // nil while there is no policy
+	unwatch []func() // empty while there is no policy
 }
 
-// What the actor tells itself.
+// The actor's messages to itself.
 type (
 	listed struct {
 		sandboxes []container.Sandbox
 		err       error
 	}
-	written struct {
-		rules *policyset.Rules
+	inspected struct{ pods []inspection }
+	written   struct {
+		rules rules
 		err   error
 	}
-	touched struct{} // somebody else has changed the table
-	rested  struct{} // what failed may be tried again
+	touched struct{} // another program has changed a table
+	rested  struct{} // the failed step can be retried
+	recheck struct{}
 )
 
 // Receive implements [actor.Actor].
 func (p *policies) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
-		p.follow(ctx, api.NetworkPolicies)
+		if !p.config.Disabled {
+			p.follow(ctx, api.NetworkPolicies)
+		}
+		if p.state.links != nil {
+			p.work.After(ctx, recheckEvery, recheck{})
+		}
 	case follow.Woken:
 		p.changes.Read(ctx, m)
 	case pod.Isolate:
 		p.state.isolate(m, ctx.Sender())
 	case pod.Release:
-		p.state.plan.Depart(m.UID)
+		p.state.release(m.UID)
 	case listed:
 		p.listed(ctx, m)
+	case inspected:
+		p.state.inspected(m)
 	case written:
 		p.apply(ctx, p.state.written(m))
 	case touched:
 		p.state.foreign = true
 	case rested:
 		p.state.busy = false
+	case recheck:
+		p.state.recheck()
+		p.report.verified = false
+		p.work.After(ctx, recheckEvery, recheck{})
+	case *command.Committed:
+		p.committed(ctx, m)
+	case writer.Retry:
+		p.writer.Retry(ctx, m)
+	case *actor.DeadLetterResponse:
+		p.writer.Unheard(ctx, m)
+	case reportAgain:
+		p.report.paused = false
 	case *actor.Stopping, *actor.Restarting:
 		p.work.Cancel()
 		p.close()
@@ -93,37 +142,48 @@ func (p *policies) Receive(ctx actor.Context) {
 	}
 	p.adapt(ctx)
 	p.apply(ctx, p.state.next())
+	p.publish(ctx)
 }
 
 // adapt follows pods, namespaces and the kernel while there is a policy, and only then.
 func (p *policies) adapt(ctx actor.Context) {
-	for p.state.plan.Any() != (p.unwatch != nil) {
+	for p.state.anyPolicy() != (len(p.unwatch) > 0) {
 		p.close()
-		if !p.state.plan.Any() {
+		if !p.state.anyPolicy() {
 			p.follow(ctx, api.NetworkPolicies)
 			continue
 		}
-		self, root := ctx.Self(), ctx.ActorSystem().Root
-		var err error
-		if p.unwatch, err = p.config.Filter.Watch(func() { root.Send(self, touched{}) }); err != nil {
-			panic(err)
+		for _, filter := range p.config.filters() {
+			p.watch(ctx, filter.Watch)
+		}
+		if p.config.Links != nil {
+			p.watch(ctx, p.config.Links.Watch)
+			p.state.recheck()
 		}
 		p.follow(ctx, policyset.Resources...)
 	}
 }
 
+func (p *policies) watch(ctx actor.Context, watch func(changed func()) (stop func(), err error)) {
+	self, root := ctx.Self(), ctx.ActorSystem().Root
+	stop, err := watch(func() { root.Send(self, touched{}) })
+	if err != nil {
+		panic(err)
+	}
+	p.unwatch = append(p.unwatch, stop)
+}
+
 func (p *policies) follow(ctx actor.Context, resources ...string) {
-	plan := p.state.plan
 	p.changes = follow.Objects(p.config.Feed, "network policies",
 		func(_ actor.Context, all []api.Object, _ uint64) {
-			plan.Reset()
+			p.state.reset()
 			for _, o := range all {
-				plan.See(api.KeyOf(o), o)
+				p.state.see(api.KeyOf(o), o)
 			}
 		},
 		func(_ actor.Context, changes []feed.ObjectChange) {
 			for _, c := range changes {
-				plan.See(c.Key, c.Object)
+				p.state.see(c.Key, c.Object)
 			}
 		}, resources...)
 	p.changes.Follow(ctx)
@@ -133,10 +193,10 @@ func (p *policies) close() {
 	if p.changes != nil {
 		p.changes.Close()
 	}
-	if p.unwatch != nil {
-		p.unwatch()
-		p.unwatch = nil
+	for _, stop := range p.unwatch {
+		stop()
 	}
+	p.unwatch = nil
 }
 
 func (p *policies) listed(ctx actor.Context, m listed) {
@@ -157,8 +217,15 @@ func (p *policies) apply(ctx actor.Context, todo []effect) {
 				all, err := c.Runtime.Sandboxes(ctx)
 				return listed{all, err}
 			})
+		case inspect:
+			p.work.Go(ctx, func(ctx context.Context) any {
+				for i, pod := range e.pods {
+					e.pods[i].link, e.pods[i].err = c.Links.Inspect(ctx, string(pod.uid), pod.addrs)
+				}
+				return inspected(e)
+			})
 		case write:
-			p.work.Go(ctx, func(ctx context.Context) any { return written{e.is, c.Filter.Change(ctx, e.was, e.is)} })
+			p.work.Go(ctx, func(ctx context.Context) any { return written{e.is, c.write(ctx, e)} })
 		case answer:
 			ctx.Send(e.who, e.with)
 		case rest:
@@ -168,4 +235,17 @@ func (p *policies) apply(ctx actor.Context, todo []effect) {
 			p.work.After(ctx, e.delay, rested{})
 		}
 	}
+}
+
+// write changes each table that differs, even if another fails. It runs off the mailbox.
+func (c Config) write(ctx context.Context, w write) (err error) {
+	for f, filter := range c.filters() {
+		if w.replace || w.was.tables[f] != w.is.tables[f] {
+			err = errors.Join(err, filter.Change(ctx, w.was.tables[f], w.is.tables[f]))
+		}
+	}
+	if c.Links != nil && (w.replace || !slices.Equal(w.was.links, w.is.links)) {
+		err = errors.Join(err, c.Links.Bind(ctx, w.is.links))
+	}
+	return err
 }

@@ -1,6 +1,8 @@
 package policies
 
 import (
+	"cmp"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -9,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/netproxy/policyset"
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
@@ -21,15 +25,24 @@ const (
 
 // state is the actor's whole memory. Its methods read no clock and do no I/O.
 type state struct {
-	plan     *policyset.Plan
-	complete bool             // the plan knows the pods that were here before this actor
-	held     *policyset.Rules // by the kernel
-	foreign  bool             // unless somebody else, or an earlier life, has had a hand in it
-	busy     bool             // with the runtime, the kernel, or a pause
-	failures int              // in a row
-	waiting  []question       // for the next write
-	writing  []question       // for the one under way
+	plans    []*policyset.Plan // by family
+	links    links             // nil on the built-in network
+	complete bool              // the plans know the pods that were here before this actor
+	held     rules             // by the kernel
+	foreign  bool              // another program, or an earlier actor, may have changed the kernel's rules
+	busy     bool              // with the runtime, the kernel, or a pause
+	failures int               // in a row
+	waiting  []question        // for the next write
+	writing  []question        // for the current write
 }
+
+// rules are all that the kernel holds. The zero value is for a cluster without policies.
+type rules struct {
+	tables [2]*policyset.Rules // by family
+	links  []policyset.Link
+}
+
+func (r rules) equal(o rules) bool { return r.tables == o.tables && slices.Equal(r.links, o.links) }
 
 type question struct {
 	who *actor.PID
@@ -39,8 +52,12 @@ type question struct {
 type effect interface{ effect() }
 
 type (
-	list   struct{}
-	write  struct{ was, is *policyset.Rules }
+	list    struct{}
+	inspect struct{ pods []inspection }
+	write   struct {
+		was, is rules
+		replace bool // was is unknown
+	}
 	answer struct {
 		who  *actor.PID
 		with pod.Isolated
@@ -52,38 +69,96 @@ type (
 	}
 )
 
-func (list) effect()   {}
-func (write) effect()  {}
-func (answer) effect() {}
-func (rest) effect()   {}
+func (list) effect()    {}
+func (inspect) effect() {}
+func (write) effect()   {}
+func (answer) effect()  {}
+func (rest) effect()    {}
 
-func newState(node string) *state {
-	plan := policyset.NewPlan()
-	plan.Node = node
-	return &state{plan: plan, foreign: true}
+func newState(scopes []policyset.Scope, cni bool) *state {
+	s := &state{foreign: true}
+	for _, scope := range scopes {
+		plan := policyset.NewPlan()
+		plan.Scope = scope
+		s.plans = append(s.plans, plan)
+	}
+	if cni {
+		s.links = links{}
+	}
+	return s
+}
+
+// anyPolicy and selected use the IPv4 plan, because every pod has an IPv4 address.
+func (s *state) anyPolicy() bool             { return s.plans[clusternet.IPv4].Any() }
+func (s *state) selected(uid types.UID) bool { return s.plans[clusternet.IPv4].Selected(uid) }
+
+func (s *state) reset() {
+	for _, plan := range s.plans {
+		plan.Reset()
+	}
+}
+
+func (s *state) see(key api.Key, o api.Object) {
+	for _, plan := range s.plans {
+		plan.See(key, o)
+	}
+}
+
+func (s *state) arrive(p *corev1.Pod, ipv4, ipv6 netip.Addr) {
+	if !ipv4.IsValid() {
+		return
+	}
+	var addrs [2]netip.Addr
+	for f, plan := range s.plans {
+		addrs[f] = plan.Address(ipv4, ipv6)
+		plan.Arrive(p, addrs[f])
+	}
+	s.links.add(p.UID, addrs)
+}
+
+func (s *state) release(uid types.UID) {
+	for _, plan := range s.plans {
+		plan.Depart(uid)
+	}
+	delete(s.links, uid)
 }
 
 func (s *state) isolate(m pod.Isolate, who *actor.PID) {
-	s.plan.Arrive(m.Pod, m.Addr)
+	s.arrive(m.Pod, m.Addr, m.Addr6)
 	s.waiting = append(s.waiting, question{who, m})
 }
 
-// next is what brings the kernel closer to the plan.
+func (s *state) wanted() (r rules) {
+	for f, plan := range s.plans {
+		r.tables[f] = plan.Rules()
+	}
+	if s.anyPolicy() {
+		r.links = s.links.bound(r.tables[clusternet.IPv4], len(s.plans) > 1)
+	}
+	return r
+}
+
+// next returns the step that brings the kernel closer to the plans.
 func (s *state) next() (todo []effect) {
-	if !s.plan.Any() { // no pod waits for what no policy asks
+	if !s.anyPolicy() {
 		todo = s.answer(&s.waiting, nil)
 	}
 	if s.busy {
 		return todo
 	}
-	if s.plan.Any() && !s.complete {
+	// Links are inspected even without a policy, so that the first policy gets its warning.
+	if (s.anyPolicy() || s.links != nil) && !s.complete {
 		s.busy = true
 		return append(todo, list{})
 	}
-	w := write{s.held, s.plan.Rules()}
-	if s.foreign {
-		w.was = nil
-	} else if w.was == w.is {
+	if due := s.links.takeDue(); len(due) > 0 {
+		s.busy = true
+		return append(todo, inspect{due})
+	}
+	w := write{s.held, s.wanted(), s.foreign}
+	if w.replace {
+		w.was = rules{}
+	} else if w.was.equal(w.is) {
 		return append(todo, s.answer(&s.waiting, nil)...)
 	}
 	s.busy, s.foreign = true, false
@@ -97,15 +172,30 @@ func (s *state) listed(m listed, pods []*corev1.Pod) []effect {
 	}
 	s.busy, s.complete = false, true
 	for _, box := range m.sandboxes {
-		if i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return p.UID == types.UID(box.ID) }); i >= 0 && box.Addr.IsValid() {
-			s.plan.Arrive(pods[i], box.Addr)
+		if i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return p.UID == types.UID(box.ID) }); i >= 0 {
+			s.arrive(pods[i], box.Addr, box.Addr6)
 		}
 	}
-	for _, q := range s.waiting { // they may know better than the list
-		s.plan.Arrive(q.Pod, q.Addr)
+	for _, q := range s.waiting { // they can be newer than the list
+		s.arrive(q.Pod, q.Addr, q.Addr6)
 	}
 	return nil
 }
+
+func (s *state) inspected(m inspected) {
+	s.busy = false
+	s.links.record(m.pods)
+}
+
+// recheck has the links inspected again if that matters, because the host's settings can change.
+func (s *state) recheck() {
+	if problem, _ := s.problem(); s.anyPolicy() || problem != "" {
+		s.links.markDue()
+	}
+}
+
+// problem returns why policies cannot be enforced for a pod, and whether a policy selects that pod.
+func (s *state) problem() (text string, selected bool) { return s.links.problem(s.selected) }
 
 func (s *state) written(m written) []effect {
 	if m.err != nil {
@@ -122,12 +212,12 @@ func (s *state) failed(err error) []effect {
 		[]effect{rest{mailbox.Pause(s.failures, retryMin, retryMax), err, s.failures == 1}})
 }
 
-// answer answers all of them. A failure holds up only pods that a policy selects.
+// answer answers all questions. A failure blocks only pods that a policy selects.
 func (s *state) answer(all *[]question, err error) (todo []effect) {
 	for _, q := range *all {
-		with := pod.Isolated{Addr: q.Addr}
-		if s.plan.Selected(q.Pod.UID) {
-			with.Err = err
+		with := pod.Isolated{Addr: q.Addr, Addr6: q.Addr6}
+		if s.selected(q.Pod.UID) {
+			with.Err = cmp.Or(err, s.links[q.Pod.UID].err)
 		}
 		todo = append(todo, answer{q.who, with})
 	}

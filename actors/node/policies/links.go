@@ -1,0 +1,91 @@
+package policies
+
+import (
+	"errors"
+	"io/fs"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
+)
+
+// links has the latest inspection of each pod's interface. A nil map ignores all pods.
+type links map[types.UID]inspection
+
+// inspection is a call of [netproxy.LinkFilter.Inspect] and its result.
+type inspection struct {
+	uid   types.UID
+	addrs [2]netip.Addr
+	due   bool
+	link  policyset.Link // the last that was found, so that a pod cannot shed its rules by hiding its interface
+	err   error
+}
+
+func (all links) add(uid types.UID, addrs [2]netip.Addr) {
+	if all == nil {
+		return
+	}
+	maps.DeleteFunc(all, func(other types.UID, i inspection) bool { // its Release was lost
+		return other != uid && i.addrs[clusternet.IPv4] == addrs[clusternet.IPv4]
+	})
+	i := all[uid]
+	i.uid, i.addrs, i.due = uid, addrs, true
+	all[uid] = i
+}
+
+func (all links) markDue() {
+	for uid, i := range all {
+		i.due = true
+		all[uid] = i
+	}
+}
+
+func (all links) takeDue() (due []inspection) {
+	for uid, i := range all {
+		if i.due {
+			i.due = false
+			all[uid], due = i, append(due, i)
+		}
+	}
+	return due
+}
+
+func (all links) record(results []inspection) {
+	for _, result := range results {
+		if i, ok := all[result.uid]; ok {
+			if i.err = result.err; i.err == nil {
+				i.link = result.link
+			}
+			all[i.uid] = i
+		}
+	}
+}
+
+// bound returns the known links, sorted by name.
+func (all links) bound(ipv4 *policyset.Rules, dualStack bool) (bound []policyset.Link) {
+	for _, i := range all {
+		if i.link.Name != "" {
+			bound = append(bound, i.link.Bind(ipv4, dualStack))
+		}
+	}
+	slices.SortFunc(bound, func(a, b policyset.Link) int { return strings.Compare(a.Name, b.Name) })
+	return bound
+}
+
+// problem returns one of the errors, preferably that of a selected pod. The choice is stable.
+func (all links) problem(selected func(types.UID) bool) (text string, isSelected bool) {
+	for uid, i := range all {
+		if i.err == nil || errors.Is(i.err, fs.ErrNotExist) {
+			continue
+		}
+		if this, is := i.err.Error(), selected(uid); text == "" || is && !isSelected || is == isSelected && this < text {
+			text, isSelected = this, is
+		}
+	}
+	return text, isSelected
+}

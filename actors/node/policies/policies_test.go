@@ -1,0 +1,186 @@
+package policies_test
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/actors/kit/actortest"
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/actors/node/policies"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/cluster/feed"
+	"github.com/troupe-sh/troupe/netproxy/fake"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
+	containerfake "github.com/troupe-sh/troupe/runtime/container/fake"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+var (
+	addr    = netip.MustParseAddr("10.244.3.7")
+	mapping = clusternet.Mapping{Pods4: netip.MustParsePrefix("10.244.0.0/16"), Pods6: netip.MustParsePrefix("fd77:1::/56")}
+	remote  = &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "remote", UID: "remote"},
+		Status:     corev1.PodStatus{PodIP: "10.244.1.2", PodIPs: []corev1.PodIP{{IP: "10.244.1.2"}, {IP: "2001:db8::2"}}},
+	}
+	guard = &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "guard"}, Spec: networkingv1.NetworkPolicySpec{
+		PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress},
+		Ingress:     []networkingv1.NetworkPolicyIngressRule{{From: []networkingv1.NetworkPolicyPeer{{PodSelector: &metav1.LabelSelector{}}}}},
+	}}
+)
+
+// node is the actor's surroundings: a feed with the objects above, the links of a plugin, and a registry.
+type node struct {
+	feed.Feed
+	*actortest.Kit
+	filters [2]fake.Filter
+	object  *corev1.Node
+	events  []string
+	linkErr error
+	bound   []policyset.Link
+}
+
+func (*node) All(...string) ([]api.Object, uint64, error)      { return []api.Object{guard, remote}, 1, nil }
+func (*node) Pods() ([]*corev1.Pod, uint64, error)             { return nil, 1, nil }
+func (n *node) Follow(uint64, func(), ...string) feed.Follower { return n }
+func (*node) Next(int) ([]feed.ObjectChange, bool, error)      { return nil, false, nil }
+func (n *node) WatchNode(func()) feed.NodeWatch                { return n }
+func (n *node) Node() (*corev1.Node, bool, error)              { return n.object, true, nil }
+func (*node) Close()                                           {}
+
+type links struct{ *node }
+
+func (l links) Inspect(_ context.Context, sandbox string, addrs [2]netip.Addr) (policyset.Link, error) {
+	return policyset.Link{Name: sandbox, Addrs: addrs}, l.linkErr
+}
+
+func (l links) Bind(_ context.Context, all []policyset.Link) error {
+	l.bound = all
+	return nil
+}
+
+func (links) Watch(func()) (stop func(), err error) { return func() {}, nil }
+
+func run(t *testing.T, configure func(*node, *policies.Config), body func(*node)) {
+	n := &node{object: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}}
+	actortest.Run(t, func() actor.Actor {
+		c := policies.Config{
+			Kernel: mailbox.Real(), Log: n.Log(), Node: "n1", Feed: n, Runtime: containerfake.New(containerfake.Options{}),
+			Filter: &n.filters[0], Filter6: &n.filters[1], Registry: func() *actor.PID { return n.PID("registry") },
+		}
+		configure(n, &c)
+		return policies.New(c)()
+	}, func(k *actortest.Kit) {
+		n.Kit = k
+		k.Play("worker", nil)
+		k.Play("registry", func(ctx actor.Context) {
+			m := ctx.Message().(*command.Commit)
+			switch o := m.Changes[0].Object.(type) {
+			case *corev1.Node:
+				n.object = o
+			case *corev1.Event:
+				n.events = append(n.events, o.Reason)
+			}
+			ctx.Respond(&command.Committed{ID: m.ID, Results: []command.Result{{}}})
+		})
+		k.Start()
+		body(n)
+	})
+}
+
+// isolate asks for the rules of a pod, and returns the error in the reply.
+func (n *node) isolate(namespace string, ipv4, ipv6 netip.Addr) error {
+	n.Root().RequestWithCustomSender(n.PID(actortest.Path), pod.Isolate{
+		Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "local", UID: types.UID(namespace)}}, Addr: ipv4, Addr6: ipv6,
+	}, n.PID("worker"))
+	n.Advance(15 * time.Second)
+	replies := n.Messages("worker")
+	return replies[len(replies)-1].(pod.Isolated).Err
+}
+
+// covers reports whether the IPv6 rules isolate the local pod and allow the peer.
+func (n *node) covers(local, peer string) bool {
+	rules := n.filters[clusternet.IPv6].Rules()
+	if rules == nil || rules.Isolated[policyset.Ingress][netip.MustParseAddr(local)] == "" {
+		return false
+	}
+	for _, set := range rules.Sets {
+		for _, member := range set.Members {
+			if member.Addr().String() == peer {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func TestIPv6IsCoveredBeforeAPodHasItsAddress(t *testing.T) {
+	run(t, func(_ *node, c *policies.Config) { c.Mapping = mapping }, func(n *node) {
+		n.filters[clusternet.IPv6].Fail(errors.New("no memory"))
+		if err := n.isolate("a", addr, netip.Addr{}); err == nil {
+			t.Error("the pod can start with only its IPv4 rules")
+		}
+		if n.filters[clusternet.IPv4].Rules().Isolated[policyset.Ingress][addr] == "" {
+			t.Error("a failure in IPv6 keeps the IPv4 rules from being written")
+		}
+		n.filters[clusternet.IPv6].Fail(nil)
+		if err := n.isolate("a", addr, netip.Addr{}); err != nil || !n.covers("fd77:1:0:3::7", "fd77:1:0:1::2") {
+			t.Errorf("%v: %+v", err, n.filters[clusternet.IPv6].Rules())
+		}
+		n.filters[clusternet.IPv6].Flush()
+		if n.Advance(0); !n.covers("fd77:1:0:3::7", "fd77:1:0:1::2") {
+			t.Error("the removed IPv6 table was not restored")
+		}
+	})
+}
+
+func TestAnInterfaceThatBypassesTheFilterBlocksSelectedPodsAndIsReported(t *testing.T) {
+	run(t, func(n *node, c *policies.Config) { c.Links = links{n} }, func(n *node) {
+		n.linkErr = errors.New("it is macvlan")
+		if err := n.isolate("unselected", addr.Next(), netip.Addr{}); err != nil || len(n.events) > 0 || n.object.Annotations[policyset.ProblemAnnotation] != "it is macvlan" {
+			t.Errorf("a pod without a policy: %v, events %v, annotations %v", err, n.events, n.object.Annotations)
+		}
+		addr6 := netip.MustParseAddr("2001:db8::7")
+		for range 3 {
+			if err := n.isolate("a", addr, addr6); !errors.Is(err, n.linkErr) || len(n.events) != 1 {
+				t.Errorf("a selected pod: %v, events %v", err, n.events)
+			}
+		}
+		n.linkErr = nil
+		if n.Advance(time.Minute); len(n.object.Annotations) > 0 {
+			t.Errorf("the problem is still reported: %v", n.object.Annotations)
+		}
+		if err := n.isolate("a", addr, addr6); err != nil || !n.covers("2001:db8::7", "2001:db8::2") || len(n.bound) != 2 {
+			t.Errorf("after the repair: %v, links %v", err, n.bound)
+		}
+		n.Tell(pod.Release{UID: "a"})
+		if len(n.bound) != 1 {
+			t.Errorf("after the pod's removal: %v", n.bound)
+		}
+	})
+}
+
+func TestDisabledPoliciesAreRemovedAndBlockNoPod(t *testing.T) {
+	run(t, func(n *node, c *policies.Config) {
+		c.Links, c.Disabled, n.linkErr, n.bound = links{n}, true, errors.New("it is macvlan"), make([]policyset.Link, 1)
+		for f := range n.filters {
+			if err := n.filters[f].Change(t.Context(), nil, &policyset.Rules{}); err != nil {
+				t.Error(err)
+			}
+		}
+	}, func(n *node) {
+		if err := n.isolate("a", addr, netip.Addr{}); err != nil || n.filters[0].Rules() != nil || n.filters[1].Rules() != nil || len(n.bound) > 0 {
+			t.Errorf("%v, or rules remain", err)
+		}
+	})
+}

@@ -1,0 +1,88 @@
+package policies
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/sleep"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
+)
+
+// reportRetry is the pause after a rejected report, which usually lost a race for the Node object.
+const reportRetry = time.Second
+
+// report is what the cluster has been told about links on which policies cannot be enforced.
+type report struct {
+	verified  bool   // annotated is, or is about to be, the value on the Node
+	annotated string // the value of [policyset.ProblemAnnotation]
+	announced string // the problem of the last Event
+	paused    bool
+}
+
+type reportAgain struct{}
+
+// publish sends the next write that the report needs: the Node's annotation, then an Event if a selected pod is affected.
+func (p *policies) publish(ctx actor.Context) {
+	r := &p.report
+	if p.state.links == nil || !p.state.complete || p.state.busy || r.paused || p.writer.Busy() {
+		return
+	}
+	problem, selected := p.state.problem()
+	if !r.verified || r.annotated != problem {
+		watch := p.config.Feed.WatchNode(func() {})
+		node, ok, err := watch.Node()
+		if watch.Close(); err != nil || !ok {
+			p.pauseReport(ctx)
+			return
+		}
+		r.verified, r.annotated = true, problem
+		if changes := sleep.Annotate(node, policyset.ProblemAnnotation, problem); len(changes) > 0 {
+			p.writer.Commit(ctx, changes...)
+			return
+		}
+	}
+	if !selected {
+		r.announced = ""
+	} else if r.announced != problem {
+		r.announced = problem
+		p.config.Log.Error("cannot enforce network policies", slog.String("reason", problem))
+		p.writer.Commit(ctx, p.event("NetworkPolicies cannot be enforced for pods of this node: "+problem))
+	}
+}
+
+func (p *policies) committed(ctx actor.Context, m *command.Committed) {
+	done, results, err, ok := p.writer.Committed(ctx, m)
+	if !ok || err == nil && results[0].Err == nil {
+		return
+	}
+	if done.Changes[0].Key.Resource == "events" {
+		p.report.announced = ""
+	}
+	p.pauseReport(ctx)
+}
+
+func (p *policies) pauseReport(ctx actor.Context) {
+	p.report.verified, p.report.paused = false, true
+	p.work.After(ctx, reportRetry, reportAgain{})
+}
+
+func (p *policies) event(message string) command.Change {
+	const component = "kubelet"
+	node, at := p.config.Node, metav1.NewTime(p.work.Now().Truncate(time.Second))
+	e := &corev1.Event{
+		TypeMeta:       metav1.TypeMeta{APIVersion: "v1", Kind: "Event"},
+		ObjectMeta:     metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: node + "." + string(p.work.NewUID())[:18]},
+		InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)},
+		Type:           corev1.EventTypeWarning, Reason: "NetworkPolicyNotEnforced", Message: message,
+		Source: corev1.EventSource{Component: component, Host: node}, ReportingController: component, ReportingInstance: node,
+		FirstTimestamp: at, LastTimestamp: at, Count: 1,
+	}
+	return command.Change{Op: command.Create, Key: api.KeyOf(e), Object: e}
+}

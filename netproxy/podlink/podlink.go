@@ -1,0 +1,118 @@
+// Package podlink checks whether the traffic of a pod interface that a CNI plugin has created passes
+// the node's packet filter, and finds the host's end of that interface.
+package podlink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
+)
+
+// otherEnforcer is the next step for a network on which the built-in policies cannot work.
+const otherEnforcer = "use the bridge or ptp plugin, or a plugin that enforces policies itself together with --network-policies=false"
+
+// Inspector inspects pods from the network namespace of the calling thread.
+type Inspector struct {
+	// Namespace returns the path of a sandbox's network namespace.
+	Namespace func(sandbox string) string
+}
+
+// Inspect implements [netproxy.LinkFilter]. Its errors name no pod, because they are reported for the node.
+func (i Inspector) Inspect(_ context.Context, sandbox string, addrs [2]netip.Addr) (policyset.Link, error) {
+	link, err := hostEnd(i.Namespace(sandbox), addrs[clusternet.IPv4])
+	if err != nil {
+		return policyset.Link{}, err
+	}
+	routed := link // the interface to which the host routes the pod's address
+	master := link.Attrs().MasterIndex
+	if master != 0 {
+		if routed, err = netlink.LinkByIndex(master); err != nil {
+			return policyset.Link{}, fmt.Errorf("find the bridge of a pod's interface: %w", err)
+		}
+		if err := checkBridge(routed, addrs); err != nil {
+			return policyset.Link{}, err
+		}
+	}
+	routes, err := netlink.RouteGet(addrs[clusternet.IPv4].AsSlice())
+	if err != nil || len(routes) == 0 || routes[0].LinkIndex != routed.Attrs().Index {
+		return policyset.Link{}, errors.New("the host does not route to pods through their interfaces, so their traffic can bypass its packet filter: " + otherEnforcer)
+	}
+	filters, _ := netlink.FilterList(link, netlink.HANDLE_MIN_INGRESS) // a kernel without traffic control has none
+	if slices.ContainsFunc(filters, func(f netlink.Filter) bool { return f.Type() == "bpf" }) {
+		return policyset.Link{}, errors.New("pod interfaces have BPF programs, which can bypass the host's packet filter: " + otherEnforcer)
+	}
+	return policyset.Link{Name: link.Attrs().Name, Bridged: master != 0, Addrs: addrs}, nil
+}
+
+// hostEnd returns the peer of the veth interface that has addr in a pod's namespace.
+func hostEnd(path string, addr netip.Addr) (netlink.Link, error) {
+	ns, err := netns.GetFromPath(path)
+	if err != nil {
+		return nil, fmt.Errorf("open a pod's network namespace: %w", err)
+	}
+	defer ns.Close()
+	own, err := linkWith(ns, addr)
+	if err != nil {
+		return nil, err
+	}
+	if own.Type() != "veth" {
+		return nil, fmt.Errorf("pod interfaces of type %s bypass the host's packet filter: %s", own.Type(), otherEnforcer)
+	}
+	// An index is unique only within a namespace, so the host's link must also point back to the pod.
+	peer, peerErr := netlink.LinkByIndex(own.Attrs().ParentIndex)
+	id, err := netlink.GetNetNsIdByFd(int(ns))
+	if err != nil || peerErr != nil || peer.Type() != "veth" || peer.Attrs().ParentIndex != own.Attrs().Index || id < 0 || peer.Attrs().NetNsID != id {
+		return nil, errors.New("pod interfaces lead to another network namespace than the host's: " + otherEnforcer)
+	}
+	return peer, nil
+}
+
+func linkWith(ns netns.NsHandle, addr netip.Addr) (netlink.Link, error) {
+	var statfs unix.Statfs_t
+	if err := unix.Fstatfs(int(ns), &statfs); err == nil && statfs.Type != unix.NSFS_MAGIC {
+		return nil, fmt.Errorf("the pod's network namespace is not mounted: %w", fs.ErrNotExist)
+	}
+	pod, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
+	if err != nil {
+		return nil, fmt.Errorf("enter a pod's network namespace: %w", err)
+	}
+	defer pod.Close()
+	addrs, err := pod.AddrList(nil, netlink.FAMILY_V4)
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+		return nil, fmt.Errorf("list a pod's addresses: %w", err)
+	}
+	i := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(addr.AsSlice()) })
+	if i < 0 {
+		return nil, fmt.Errorf("no interface of the pod has its address %s: %w", addr, fs.ErrNotExist)
+	}
+	return pod.LinkByIndex(addrs[i].LinkIndex)
+}
+
+// checkBridge returns an error unless br_netfilter passes the traffic between the bridge's ports to the packet filter.
+func checkBridge(master netlink.Link, addrs [2]netip.Addr) error {
+	switch bridge, ok := master.(*netlink.Bridge); {
+	case !ok:
+		return fmt.Errorf("pods are attached to a device of type %s, which bypasses the host's packet filter: %s", master.Type(), otherEnforcer)
+	case bridge.VlanFiltering != nil && *bridge.VlanFiltering:
+		return fmt.Errorf("the bridge %s filters VLANs, whose traffic bypasses the host's packet filter: remove \"vlan\" from the CNI configuration", bridge.Name)
+	}
+	for f, setting := range []string{clusternet.IPv4: "bridge-nf-call-iptables", clusternet.IPv6: "bridge-nf-call-ip6tables"} {
+		value, _ := os.ReadFile("/proc/sys/net/bridge/" + setting) // the file is missing without the module
+		if addrs[f].IsValid() && strings.TrimSpace(string(value)) != "1" {
+			return fmt.Errorf("traffic on the bridge %s bypasses the host's packet filter: run \"modprobe br_netfilter\" and \"sysctl -w net.bridge.%s=1\"", master.Attrs().Name, setting)
+		}
+	}
+	return nil
+}
