@@ -121,7 +121,7 @@ func (a admission) validateOwn(ctx context.Context, req kadmission.Attributes) e
 func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Object, error) {
 	switch req.GetOperation() {
 	case kadmission.Delete:
-		return nil, cmp.Or(mayDelete(req), a.checkFeatures(req), protectRevocation(req))
+		return nil, cmp.Or(mayDelete(req), a.checkFeatures(ctx, req), protectRevocation(req))
 	case kadmission.Connect:
 		return nil, nil
 	}
@@ -147,7 +147,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Obje
 	}
 	if err == nil {
 		err = cmp.Or(mayCertify(req), mayMount(req), keepsLease(req), checkNodeAnnotations(req), a.keepOffWitnesses(req),
-			a.checkFeatures(req), protectRevocation(req), protectTroupeGroup(req), a.authorizeBackupHooks(ctx, req))
+			a.checkFeatures(ctx, req), protectRevocation(req), protectTroupeGroup(req), a.authorizeBackupHooks(ctx, req))
 	}
 	if err == nil && o != nil {
 		err = a.secure(ctx, req, o, in)
@@ -159,7 +159,7 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Obje
 	if p, ok := o.(*corev1.Pod); ok && req.GetSubresource() == ephemeralContainers {
 		p.Spec = corev1.PodSpec{EphemeralContainers: p.Spec.EphemeralContainers} // the rest was looked at when it came
 	}
-	warnings, err := a.validateObject(req, kind, o)
+	warnings, err := a.validateObject(ctx, req, kind, o)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kadmission "k8s.io/apiserver/pkg/admission"
 	psadmission "k8s.io/pod-security-admission/admission"
@@ -15,6 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/liveness"
+	"github.com/troupe-sh/troupe/runtime/netattach"
 )
 
 // gateFeatures records the features that o requires of every agent, and rejects o if a node lacks one.
@@ -29,6 +31,10 @@ func (a admission) gateFeatures(ctx context.Context, req kadmission.Attributes, 
 	case *corev1.Node:
 		if liveness.HasTimeouts(o.Annotations) {
 			err = a.enableFeature(ctx, req, features.NodeTimeouts)
+		}
+	case *apiextensionsv1.CustomResourceDefinition:
+		if netattach.Enables(o) { // an older server would let tenants write the definitions
+			err = a.enableFeature(ctx, req, features.NetworkAttachments)
 		}
 	case *corev1.Secret:
 		if o.Namespace == metav1.NamespaceSystem && strings.HasPrefix(o.Name, persistent.RepositoryPrefix) && persistent.RepositoryStatusOf(o).ReadOnly {

@@ -30,6 +30,8 @@ func All(h Host) agent.Features {
 		h.notifications(),
 		h.wireGuard(),
 		h.clusterNetwork(),
+		NetworkPolicies(),
+		NetworkAttachments(),
 	}
 }
 

@@ -32,6 +32,9 @@ var kindsOf = map[string][]string{
 	"share-headers-with": {"Middleware"},
 	"yield-ports":        {"Service"},
 
+	"attach-networks":    {"CustomResourceDefinition"},
+	"share-network-with": {"NetworkAttachmentDefinition"},
+
 	"backup-schedule":  {pvc},
 	"backup-to":        {pvc},
 	"backup-keep":      {pvc},
@@ -51,10 +54,10 @@ var kindsOf = map[string][]string{
 var setByTroupe = []string{
 	"address", "address-claim", "address-pool", "ca-progress", "ca-state", "certificate-checksum", "cluster-images",
 	"config-change", "floating-addresses", "floating-refusal", "ingress-status", "join-token", "journal-server",
-	"lease-ended", "longest-lease", "machine-id", "other-site", "pod-network", "public-address", "refused-by", "replaces",
+	"lease-ended", "longest-lease", "machine-id", "network", "network-policy-problem", "other-site", "pod-network", "public-address", "refused-by", "replaces",
 	"repository", "request", "required-features", "reserved-endpoints", "rolled-back", "rolling-update-becomes",
 	"service-activity", "sleep-state", "sleeping-since", "volume", "wireguard", "witness",
 }
 
 // customGroups are the API groups of the custom resources that Troupe itself implements.
-var customGroups = []string{"gateway.networking.k8s.io", "traefik.io", "traefik.containo.us"}
+var customGroups = []string{"gateway.networking.k8s.io", "k8s.cni.cncf.io", "traefik.io", "traefik.containo.us"}

@@ -241,7 +241,7 @@ func (s *Server) Up() {
 	s.agent = agent.New(agent.Config{
 		History: past, Dashboard: s.dashboard,
 		Features: agent.Features{
-			builtin.Ingress(nodeingress.Deps{}), builtin.ScaleToZero(nil),
+			builtin.Ingress(nodeingress.Deps{}), builtin.ScaleToZero(nil), builtin.NetworkPolicies(), builtin.NetworkAttachments(),
 			// The actors of these need a host.
 			{Explainer: builtin.HTTPS(nil).Explainer},
 			{Admission: builtin.FloatingAddresses(addresses.Host{}, nil, "").Admission},

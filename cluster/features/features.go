@@ -72,7 +72,7 @@ var descriptions = map[Feature]string{
 }
 
 // core are the features that every agent runs. An agent.Feature declares each of the others.
-var core = []Feature{CARotation, CredentialRevocation, DualStack, NetworkAttachments, NodeDiscovery, NodeTimeouts, PodNetworkCNI, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, WireGuard, Witness}
+var core = []Feature{CARotation, CredentialRevocation, DualStack, NodeDiscovery, NodeTimeouts, PodNetworkCNI, RepositoryOptions, SecurityProfiles, UserNamespaces, VolumeAdoption, WireGuard, Witness}
 
 // All returns the features that this version knows.
 func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }

@@ -1,0 +1,30 @@
+package builtin
+
+import (
+	networkingv1 "k8s.io/api/networking/v1"
+	kadmission "k8s.io/apiserver/pkg/admission"
+
+	"github.com/troupe-sh/troupe/agent"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/apiserver"
+	"github.com/troupe-sh/troupe/apiserver/reasons"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
+)
+
+// NetworkPolicies declares the reports about nodes that do not enforce NetworkPolicies. The actor
+// that enforces them is part of the core, because every pod waits for it.
+func NetworkPolicies() agent.Feature {
+	return agent.Feature{
+		NodeAnnotations: []string{policyset.ProblemAnnotation},
+		Explainer:       reasons.NetworkPolicies(),
+		Admission: func(hub *journal.Hub) apiserver.Admission {
+			return apiserver.Admission{Validate: func(_ kadmission.Attributes, o api.Object, found *apiserver.Findings) error {
+				if _, ok := o.(*networkingv1.NetworkPolicy); ok {
+					found.Warnings = append(found.Warnings, reasons.EnforcementWarnings(hub.Snapshot())...)
+				}
+				return nil
+			}}
+		},
+	}
+}

@@ -1,0 +1,147 @@
+package apiserver_test
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/apiserver/apiservertest"
+	"github.com/troupe-sh/troupe/cluster/features"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
+	"github.com/troupe-sh/troupe/runtime/netattach"
+)
+
+const (
+	attachmentCRDs  = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+	tenantNetworks  = "/apis/k8s.cni.cncf.io/v1/namespaces/default/network-attachment-definitions"
+	systemNetworks  = "/apis/k8s.cni.cncf.io/v1/namespaces/kube-system/network-attachment-definitions"
+	tenantPods      = "/api/v1/namespaces/default/pods"
+	tenantPolicies  = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies"
+	macvlanConfig   = `{"cniVersion": "1.0.0", "type": "macvlan"}`
+	denyAllPolicy   = `{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"generateName": "deny-"}, "spec": {"podSelector": {}}}`
+	networkRejected = "does not exist, or the namespace default is not allowed to use it"
+)
+
+func attachmentCRD(t *testing.T) string {
+	return string(must[[]byte](t)(yaml.YAMLToJSON(must[[]byte](t)(os.ReadFile("../deploy/network-attachments.yaml")))))
+}
+
+func networkDefinition(name, config string) string {
+	return fmt.Sprintf(`{"apiVersion": "k8s.cni.cncf.io/v1", "kind": "NetworkAttachmentDefinition", "metadata": {"name": %q}, "spec": {"config": %q}}`, name, config)
+}
+
+func annotationPatch(key, value string) string {
+	return fmt.Sprintf(`{"metadata": {"annotations": {%q: %q}}}`, key, value)
+}
+
+func attachedPod(name, networks string) string {
+	return strings.Replace(podOf(name, ""), `"metadata":{`, fmt.Sprintf(`"metadata":{"annotations":{%q:%q},`, netattach.Annotation, networks), 1)
+}
+
+// startWithTenant starts a server on which the user "tenant" has a wildcard Role in the namespace default.
+// expect sends a request as a user, or as root for "", and checks the response with its warnings.
+func startWithTenant(t *testing.T) (s *apiservertest.Server, expect func(user, method, path, body string, code int, text string) string) {
+	s = apiservertest.StartControl(t, echo{})
+	rbac, ask := s.Client("").RbacV1(), asking(t, s.HTTP())
+	must[*rbacv1.Role](t)(rbac.Roles("default").Create(t.Context(), &rbacv1.Role{
+		ObjectMeta: metav1.ObjectMeta{Name: "all"}, Rules: []rbacv1.PolicyRule{{Verbs: []string{"*"}, APIGroups: []string{"*"}, Resources: []string{"*"}}},
+	}, none))
+	must[*rbacv1.RoleBinding](t)(rbac.RoleBindings("default").Create(t.Context(), bound("Role", "all", "tenant"), none))
+	return s, func(user, method, path, body string, code int, text string) (got string) {
+		t.Helper()
+		var header []string
+		if user != "" {
+			header = []string{"Impersonate-User", user}
+		}
+		if method == http.MethodPatch {
+			header = append(header, "Content-Type", mergePatch)
+		}
+		var gotCode int
+		eventually(t, path+" is served", func() error { // a new CRD is established asynchronously
+			if gotCode, got = ask(method, path, body, header...); gotCode == http.StatusNotFound {
+				return errors.New(got)
+			}
+			return nil
+		})
+		if gotCode != code || !strings.Contains(got, text) {
+			t.Fatalf("%s %s as %q: got %d %s, want %d %s", method, path, user, gotCode, got, code, text)
+		}
+		return got
+	}
+}
+
+func TestOnlyAdministratorsDefineAndShareNetworks(t *testing.T) {
+	const post, patch, created, forbidden = http.MethodPost, http.MethodPatch, http.StatusCreated, http.StatusForbidden
+	s, expect := startWithTenant(t)
+	expect("tenant", post, tenantPods, attachedPod("old", "gone"), created, "has no effect")
+	expect("", post, attachmentCRDs, attachmentCRD(t), created, "")
+	if !features.IsEnabled(s.Journal.Hub(), features.NetworkAttachments) {
+		t.Error("the cluster does not require the feature of its agents")
+	}
+	expect("tenant", patch, tenantPods+"/old", annotationPatch("other", "change"), http.StatusOK, "")
+
+	expect("tenant", post, tenantNetworks, networkDefinition("own", macvlanConfig), forbidden, "ask a cluster administrator")
+	expect("", post, tenantNetworks, networkDefinition("own", `{"cniVersion": "1.0.0", "type": "../sh"}`), http.StatusUnprocessableEntity, "spec.config")
+	expect("", post, tenantNetworks, networkDefinition("own", macvlanConfig), created, "")
+	expect("tenant", patch, tenantNetworks+"/own", annotationPatch(netattach.ShareAnnotation, "*"), forbidden, "ask a cluster administrator")
+	expect("tenant", http.MethodDelete, tenantNetworks+"/own", "", forbidden, "ask a cluster administrator")
+	expect("tenant", http.MethodDelete, tenantNetworks, "", forbidden, "ask a cluster administrator")
+
+	expect("", post, systemNetworks, networkDefinition("lan", macvlanConfig), created, "")
+	expect("tenant", post, tenantPods, attachedPod("a", "own"), created, "")
+	expect("tenant", post, tenantPods, attachedPod("b", "kube-system/lan"), forbidden, networkRejected)
+	expect("tenant", post, tenantPods, attachedPod("b", "kube-system/missing"), forbidden, networkRejected)
+	expect("tenant", patch, tenantPods+"/a", annotationPatch(netattach.Annotation, "kube-system/lan"), forbidden, networkRejected)
+	expect("tenant", patch, tenantPods+"/a/status", annotationPatch(netattach.Annotation, "kube-system/lan"), forbidden, networkRejected)
+
+	deployment := fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": {"selector": {"matchLabels": {"a": "b"}},
+		"template": {"metadata": {"labels": {"a": "b"}, "annotations": {%q: "kube-system/lan"}}, "spec": {"containers": [{"name": "c", "image": "x"}]}}}}`, netattach.Annotation)
+	expect("tenant", post, "/apis/apps/v1/namespaces/default/deployments", deployment, created, "the pods of this template will be rejected")
+	eventually(t, "the ReplicaSet's pod is rejected", func() error {
+		sets := must[*appsv1.ReplicaSetList](t)(s.Client("").AppsV1().ReplicaSets("default").List(t.Context(), metav1.ListOptions{})).Items
+		if len(sets) == 0 || !strings.Contains(fmt.Sprint(sets[0].Status.Conditions), networkRejected) {
+			return fmt.Errorf("%d ReplicaSets without that condition", len(sets))
+		}
+		return nil
+	})
+
+	expect("", patch, systemNetworks+"/lan", annotationPatch(netattach.ShareAnnotation, "default"), http.StatusOK, "")
+	expect("tenant", patch, tenantPods+"/a", annotationPatch(netattach.Annotation, "kube-system/lan"), http.StatusOK, "re-create the pod")
+	expect("tenant", post, tenantPolicies, denyAllPolicy, created, "do not filter the traffic of additional pod interfaces")
+	expect("tenant", post, tenantPods, attachedPod("b", "kube-system/lan"), created, "do not filter the traffic of additional pod interfaces")
+}
+
+func TestTheNetworksOfAnotherProgramAreLeftAlone(t *testing.T) {
+	_, expect := startWithTenant(t)
+	expect("", http.MethodPost, attachmentCRDs, strings.Replace(attachmentCRD(t), netattach.EnableAnnotation, "example.org/other", 1), http.StatusCreated, "")
+	expect("tenant", http.MethodPost, tenantNetworks, networkDefinition("own", "anything"), http.StatusCreated, "")
+	if got := expect("tenant", http.MethodPost, tenantPods, attachedPod("a", "kube-system/missing"), http.StatusCreated, ""); strings.Contains(got, "299 - ") {
+		t.Errorf("the response has a warning: %s", got)
+	}
+	crd, enable := attachmentCRDs+"/"+netattach.Resource, annotationPatch(netattach.EnableAnnotation, "true")
+	expect("", http.MethodPatch, crd, enable, http.StatusForbidden, "any user may have written")
+	expect("tenant", http.MethodDelete, tenantNetworks+"/own", "", http.StatusOK, "")
+	expect("", http.MethodPatch, crd, enable, http.StatusOK, "")
+}
+
+func TestANetworkPolicyWarnsOfNodesThatDoNotEnforceIt(t *testing.T) {
+	s, expect := startWithTenant(t)
+	if got := expect("tenant", http.MethodPost, tenantPolicies, denyAllPolicy, http.StatusCreated, ""); strings.Contains(got, "299 - ") {
+		t.Errorf("the response has a warning: %s", got)
+	}
+	for name, mode := range map[string]clusternet.Node{"other": {CNI: true, NoNetworkPolicies: true}, "lan": {CNI: true}} {
+		s.Must(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{clusternet.Annotation: mode.String(), policyset.ProblemAnnotation: "it has macvlan"}}})
+	}
+	expect("tenant", http.MethodPost, tenantPolicies, denyAllPolicy, http.StatusCreated, "Troupe does not enforce NetworkPolicies on node other (--network-policies=false)")
+	expect("tenant", http.MethodPost, tenantPolicies, denyAllPolicy, http.StatusCreated, "cannot be enforced on node lan, where running pods stay unfiltered and new pods that a policy selects do not start: it has macvlan")
+}
