@@ -209,7 +209,7 @@ func natRules(_ context.Context, e *examination) Finding {
 
 // firewalls looks for host firewalls that block pod traffic. The agent adds allow rules where it can.
 func firewalls(ctx context.Context, e *examination) Finding {
-	found, err := e.Firewalls(ctx, netproxy.Passage{Pods: e.PodCIDR, DNS: api.ServiceRange{Prefix: e.Services}.DNS()})
+	found, err := e.Firewalls(ctx, netproxy.Passage{Pods: e.PodCIDR, Pods6: e.Network.Pods6, DNS: api.ServiceRange{Prefix: e.Services}.DNS()})
 	if err != nil {
 		return unknown(err)
 	}

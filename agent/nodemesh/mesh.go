@@ -81,7 +81,7 @@ func (m *Mesh) Open(ctx context.Context, admit func() error) (netip.Addr, error)
 			return netip.Addr{}, errors.Join(err, wireguard.Remove(o.RunDir))
 		}
 		// The node tree maintains these rules, but it starts only once other nodes can be reached.
-		if _, err := firewall.New(0).Admit(ctx, netproxy.Passage{Pods: o.Pods, DNS: o.Services.DNS(), Mesh: uint16(o.Port)}); err != nil {
+		if _, err := firewall.New(0).Admit(ctx, netproxy.Passage{Pods: o.Pods, Pods6: o.Network.Pods6, DNS: o.Services.DNS(), Mesh: uint16(o.Port)}); err != nil {
 			m.config.Log.Warn("cannot add allow rules for the WireGuard mesh to the host's firewalls", "error", err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 )
 
@@ -32,6 +33,7 @@ func TestTaintsFollowConditions(t *testing.T) {
 		ready := func(status corev1.ConditionStatus) {
 			says(corev1.NodeCondition{Type: corev1.NodeReady, Status: status})
 		}
+		awaitsPlugin := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionFalse, Message: clusternet.PluginNotReady + "no configuration"}
 		short := func(of corev1.NodeConditionType) {
 			says(corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, corev1.NodeCondition{Type: of, Status: corev1.ConditionTrue})
 		}
@@ -41,6 +43,7 @@ func TestTaintsFollowConditions(t *testing.T) {
 		}{
 			{func() {}, []string{"mine", corev1.TaintNodeUnreachable}},
 			{func() { ready(corev1.ConditionFalse) }, []string{"mine", corev1.TaintNodeNotReady, corev1.TaintNodeNotReady}},
+			{func() { says(awaitsPlugin) }, []string{"mine", corev1.TaintNodeNotReady}}, // without the NoExecute taint
 			{func() { ready(corev1.ConditionTrue) }, []string{"mine"}},
 			{func() { short(corev1.NodeMemoryPressure) }, []string{"mine", corev1.TaintNodeMemoryPressure}},
 			{func() { short(corev1.NodeDiskPressure) }, []string{"mine", corev1.TaintNodeDiskPressure}},

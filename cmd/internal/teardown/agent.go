@@ -3,6 +3,7 @@ package teardown
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,7 +20,8 @@ type Agent struct {
 	Here     bool // this is the network namespace that it ran in
 	Orphaned bool // containerd is no longer installed: what it kept of the agent stays on the disk
 
-	KeepVolumes bool // a purge leaves the data of claims
+	KeepVolumes bool      // a purge leaves the data of claims
+	Warnings    io.Writer // for failures that do not stop the removal; may be nil
 }
 
 // Find is the agent with these directories. It refuses what would end one agent

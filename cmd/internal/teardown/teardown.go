@@ -27,6 +27,7 @@ var things = []struct {
 	{stop, (*removal).processes},
 	{stop, (*removal).meshSocket},
 	{stop, (*removal).podProcesses},
+	{stop, (*removal).attachments},
 	{stop, (*removal).hostLogs},
 	{stop, (*removal).volumes},
 	{stop, (*removal).storage},

@@ -50,7 +50,7 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 			--data-dir and --run-dir.`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			d, err := newTakedown(f, explicitSocket(cmd, a), streams.Out)
+			d, err := newTakedown(f, explicitSocket(cmd, a), streams)
 			if err == nil && purge {
 				err = d.applyVolumeFlags(volumes)
 			}
@@ -82,7 +82,7 @@ type takedown struct {
 }
 
 // newTakedown checks for root and locates the agent. It changes nothing.
-func newTakedown(f *AgentFlags, socket string, out io.Writer) (*takedown, error) {
+func newTakedown(f *AgentFlags, socket string, streams genericiooptions.IOStreams) (*takedown, error) {
 	if os.Getuid() != 0 {
 		return nil, errors.New("this command stops processes and unmounts file systems: run it as root")
 	}
@@ -93,7 +93,8 @@ func newTakedown(f *AgentFlags, socket string, out io.Writer) (*takedown, error)
 	if err != nil {
 		return nil, err
 	}
-	return &takedown{out: out, agent: a, socket: f.config.Socket}, nil
+	a.Warnings = streams.ErrOut
+	return &takedown{out: streams.Out, agent: a, socket: f.config.Socket}, nil
 }
 
 // volumeFlags specify what --purge does with the data of PVCs.

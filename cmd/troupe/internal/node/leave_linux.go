@@ -31,7 +31,7 @@ func (l *localLeave) run(cmd *cobra.Command, a *connection.Agent, streams generi
 	if err := a.RestrictToHost(`"troupe leave" without a node name`); err != nil {
 		return err
 	}
-	d, err := newTakedown(l.dirs, explicitSocket(cmd, a), streams.Out)
+	d, err := newTakedown(l.dirs, explicitSocket(cmd, a), streams)
 	if err == nil && o.purge {
 		err = d.applyVolumeFlags(l.volumes)
 	}
