@@ -63,6 +63,7 @@ type measure struct {
 // measures are all that is measured, in the order of the table.
 var measures = []measure{
 	{"pods", pods},
+	{"dual-stack pod start", dualStackPods},
 	{"rollout", rollout},
 	{"images", images},
 	{"services", services},

@@ -31,21 +31,15 @@ const (
 	patience   = 2 * time.Minute
 )
 
-const podStartLimit = 1.1 // × bare containerd
+// The limits of a pod's start, as multiples of bare containerd.
+const (
+	podStartLimit          = 1.1
+	dualStackPodStartLimit = 1.15
+)
 
 // pods measures what becomes of pods, beside raw containers.
 func pods(b *bench) {
-	c := lab.StartContainerd(b)
-	r := newRaw(b, c)
-	b.Cleanup(r.close)
-	h := lab.Start(b, lab.Options{Containerd: c})
-	h.LoadImages("troupe-test")
-	p := newPodBench(b, h)
-
-	p.create() // the first one warms both
-	r.one(1)
-	p.clear()
-
+	p, r, _ := startPodBench(b)
 	var ours, beside, filtered []time.Duration
 	for range sequential { // in turns: what else the machine does comes and goes
 		ours, beside = append(ours, p.one(1)...), append(beside, r.one(1)...)
@@ -65,7 +59,7 @@ func pods(b *bench) {
 	inTurn("pod deleted → replacement Ready", p.replaced, func(n int) []time.Duration { return r.one(n) }, 1.5)
 	var all, together []time.Duration
 	for range 3 {
-		profiled := b.profile(h, "pods", "profile?seconds=3")
+		profiled := b.profile(p.h, "pods", "profile?seconds=3")
 		all, together = append(all, p.many(100)), append(together, r.many(100, 100))
 		profiled()
 	}
@@ -73,6 +67,33 @@ func pods(b *bench) {
 		together = []time.Duration{serial, r.many(100, 1), r.many(100, 1)}
 	}
 	b.ratio("100 pods at once", all, "raw", together, podStartLimit)
+}
+
+// dualStackPods measures the start of a pod with both IP families.
+func dualStackPods(b *bench) {
+	p, r, first := startPodBench(b, "--pod-cidr", "10.244.0.0/16,fd77:1::/56", "--service-cidr", "10.96.0.0/16,fd77:2::/112")
+	if len(first.Status.PodIPs) != 2 {
+		b.Fatalf("the pod has the addresses %v, want one of each family", first.Status.PodIPs)
+	}
+	var ours, beside []time.Duration
+	for range sequential {
+		ours, beside = append(ours, p.one(1)...), append(beside, r.one(1)...)
+	}
+	b.ratio("one dual-stack pod, created → Ready", ours, "raw", beside, dualStackPodStartLimit)
+}
+
+// startPodBench starts a node and bare containerd, and warms each up with a first pod or container.
+func startPodBench(b *bench, flags ...string) (_ *podBench, _ *raw, first *corev1.Pod) {
+	c := lab.StartContainerd(b)
+	r := newRaw(b, c)
+	b.Cleanup(r.close)
+	h := lab.Start(b, lab.Options{Containerd: c, Flags: flags})
+	h.LoadImages("troupe-test")
+	p := newPodBench(b, h)
+	first, _ = p.create()
+	r.one(1)
+	p.clear()
+	return p, r, first
 }
 
 // pause comes before what is timed by itself: the one before is cleared away by then.
