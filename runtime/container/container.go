@@ -150,6 +150,8 @@ type Sandbox struct {
 
 	// LacksIPv6 means that it predates the node's IPv6 pod CIDR; see [Runtime.AddIPv6].
 	LacksIPv6 bool
+	// Warning describes a limit of the interface that a CNI plugin has created.
+	Warning string
 
 	Resources Resources  // that its cgroup was last given
 	Attached  []Attached // in the order of [SandboxSpec.Attachments]

@@ -3,6 +3,7 @@ package sandbox
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 
@@ -53,6 +54,10 @@ func (p pluginNetwork) accept(r *record, result cni.Result) error {
 		eth, err := pod.LinkByName(podLink)
 		if err != nil {
 			return fmt.Errorf("the CNI plugins reported success, but the pod has no interface %s: %w", podLink, err)
+		}
+		if slices.Contains([]string{"macvlan", "ipvlan", "vlan", "device"}, eth.Type()) && !p.c.CNI.NoServiceRoutes {
+			r.Plugins.Warning = fmt.Sprintf("%s has the type %s, so its traffic can bypass the host, and with it cluster IPs and the cluster DNS: "+
+				"use a plugin such as bridge or ptp, and attach this network as an additional one", podLink, eth.Type())
 		}
 		if eth.Type() != "veth" {
 			return nil

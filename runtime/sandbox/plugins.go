@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/troupe-sh/troupe/runtime/cni"
@@ -27,6 +26,7 @@ type pluginState struct {
 	Done      bool                 // every ADD has succeeded in the pinned namespace
 	HostLink  int                  `json:",omitempty"` // the index of the host's end of a plugin's veth pair
 	HostPorts bool                 `json:",omitempty"` // a plugin implements them
+	Warning   string               `json:",omitempty"`
 	Attached  []container.Attached `json:",omitempty"`
 }
 
@@ -146,11 +146,4 @@ func (s *Store) detach(ctx context.Context, id string, r record) error {
 		return errors.Join(detachErr, err)
 	}
 	return nil // the record is removed next, so a full disk does not matter
-}
-
-func (r record) attached() []container.Attached {
-	if r.Plugins == nil {
-		return nil
-	}
-	return slices.Clone(r.Plugins.Attached)
 }

@@ -276,6 +276,18 @@ func TestAWrongConfigurationBlocksNeitherItsCorrectionNorDeletion(t *testing.T) 
 	})
 }
 
+func TestAFirstInterfaceThatBypassesTheHostHasAWarning(t *testing.T) {
+	n := startNode(t, ipv4Network, ptp)
+	if sb := n.run(spec("a")); sb.Warning != "" {
+		t.Errorf("ptp: %s", sb.Warning)
+	}
+	n.write("net.d/05-lan.conflist", n.lan(`{"type": "host-local", "dataDir": "$DIR/ipam", "subnet": "192.0.2.0/24"}`).Config)
+	if sb := n.run(spec("b")); sb.Addr != netip.MustParseAddr("192.0.2.2") || !strings.Contains(sb.Warning, "eth0 has the type macvlan") {
+		t.Errorf("%+v", sb)
+	}
+	must(t, n.Remove(t.Context(), "b"))
+}
+
 func TestDetachAll(t *testing.T) {
 	n := scriptedNode(t, ptp, scripted)
 	n.run(spec("a"))

@@ -306,10 +306,13 @@ func (s *Store) write(r record) error {
 }
 
 func (s *Store) view(r record, ready bool) container.Sandbox {
-	return container.Sandbox{
-		ID: r.Spec.ID, Pod: r.Spec.Pod, Addr: r.Addr, Addr6: r.Addr6, Ready: ready, LacksIPv6: ready && s.pods.lacksIPv6(r),
-		Resources: r.Spec.Resources, Attached: r.attached(),
+	view := container.Sandbox{
+		ID: r.Spec.ID, Pod: r.Spec.Pod, Addr: r.Addr, Addr6: r.Addr6, Ready: ready, LacksIPv6: ready && s.pods.lacksIPv6(r), Resources: r.Spec.Resources,
 	}
+	if r.Plugins != nil {
+		view.Attached, view.Warning = r.Plugins.Attached, r.Plugins.Warning
+	}
+	return view
 }
 
 func (s *Store) recordPath(id string) string { return filepath.Join(s.podDir(id), "sandbox.json") }

@@ -759,8 +759,12 @@ func TestManyAtOnce(t *testing.T) {
 	}
 }
 
-func BenchmarkSandbox(b *testing.B) {
+func BenchmarkSandbox(b *testing.B)          { benchmarkSandbox(b, ipv4Network) }
+func BenchmarkDualStackSandbox(b *testing.B) { benchmarkSandbox(b, dualNetwork) }
+
+func benchmarkSandbox(b *testing.B, n container.Network) {
 	s := open(b, config(b))
+	must(b, s.Configure(b.Context(), n))
 	var i int
 	var run, remove time.Duration
 	for b.Loop() {

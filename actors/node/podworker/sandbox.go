@@ -94,10 +94,13 @@ func (s *state) sandboxCreated(m sandboxCreated, now time.Time) []effect {
 	return s.sandboxFailed(m.err)
 }
 
-// interfaceEvents reports the additional interfaces of a new sandbox.
+// interfaceEvents reports the interfaces that CNI plugins have added to a new sandbox.
 func (s *state) interfaceEvents() (effects []effect) {
 	if s.sandbox.restartAll {
 		return nil
+	}
+	if warning := s.sandbox.last.Warning; warning != "" {
+		effects = append(effects, recordEvent{corev1.EventTypeWarning, "NetworkBypassesHost", warning})
 	}
 	for _, a := range s.sandbox.last.Attached {
 		effects = append(effects, recordEvent{corev1.EventTypeNormal, "AddedInterface", fmt.Sprintf("Added %s %v from %s", a.Interface, a.IPs, a.Network)})
