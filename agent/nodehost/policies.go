@@ -1,11 +1,18 @@
 package nodehost
 
 import (
+	"context"
+	"time"
+
 	"github.com/troupe-sh/troupe/actors"
+	"github.com/troupe-sh/troupe/agent/nodehealth"
+	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/netproxy/firewall"
 	"github.com/troupe-sh/troupe/netproxy/nft"
 	"github.com/troupe-sh/troupe/netproxy/podlink"
+	"github.com/troupe-sh/troupe/netproxy/policyset"
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 )
 
@@ -13,6 +20,16 @@ import (
 type linkFilter struct {
 	*nft.Links
 	podlink.Inspector
+	writes nodehealth.Streak
+}
+
+// Bind implements [netproxy.LinkFilter], and records failures for "troupe why".
+func (l *linkFilter) Bind(ctx context.Context, links []policyset.Link) error {
+	return l.writes.Record(l.Links.Bind(ctx, links), time.Now())
+}
+
+func (l *linkFilter) failures(context.Context) ([]*messages.Reason, error) {
+	return []*messages.Reason{l.writes.Reason("its NetworkPolicy rules for pod interfaces", "NetworkPolicyFailed", time.Now())}, nil
 }
 
 // openPolicies creates the adapters that enforce NetworkPolicies and add allow rules to the host's firewalls.
@@ -23,6 +40,8 @@ func (n *Node) openPolicies(d *actors.MachineDeps) {
 	}
 	if n.Settings.Network.CNI {
 		namespace := func(id string) string { return sandbox.NetworkNamespace(n.Settings.RunDir, id) }
-		d.LinkFilter = linkFilter{nft.NewLinks(0), podlink.Inspector{Namespace: namespace}}
+		links := &linkFilter{Links: nft.NewLinks(0), Inspector: podlink.Inspector{Namespace: namespace}}
+		d.LinkFilter = links
+		n.Agent.SetObserver("pod links", observer(api.Key{Resource: "nodes", Name: n.Settings.Name}, links.failures))
 	}
 }
