@@ -1,0 +1,105 @@
+//go:build integration && long
+
+package cni_test
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/test/e2e"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+const policyForFriends = `apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: web}
+spec:
+  podSelector: {matchExpressions: [{key: app, operator: In, values: [web, late]}]}
+  ingress: [{from: [{podSelector: {matchLabels: {app: friend}}}]}]
+`
+
+// startWithPolicyPods starts a node whose pod network is one plugin, with the pods web, friend and stranger.
+func startWithPolicyPods(t *testing.T, plugin string) (h *lab.Host, pods map[string]*corev1.Pod) {
+	dir := t.TempDir()
+	config := fmt.Sprintf(`{"cniVersion": "1.0.0", "name": "pods", "plugins": [{%s,
+		"ipam": {"type": "host-local", "subnet": "10.244.0.0/24", "routes": [{"dst": "0.0.0.0/0"}], "dataDir": %q}}]}`, plugin, t.TempDir())
+	if err := os.WriteFile(filepath.Join(dir, "10-pods.conflist"), []byte(config), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	h = e2e.StartWith(t, lab.Options{
+		Switch: lab.NewSwitch(t), Containerd: lab.StartContainerd(t),
+		Flags: []string{"--pod-network", "cni", "--pod-cidr", "10.244.0.0/16", "--cni-conf-dir", dir, "--cni-bin-dir", "/usr/lib/cni"},
+	}, "troupe-test")
+	pods = map[string]*corev1.Pod{}
+	for _, name := range []string{"web", "friend", "stranger"} {
+		h.TroupeIn(e2e.ShellPodManifest(name, "true", ""), "apply", "-f", "-")
+		pods[name] = e2e.WaitPod(t, h, name, "is ready", e2e.IsReady)
+	}
+	return h, pods
+}
+
+func TestNetworkPoliciesWorkWithPlugins(t *testing.T) {
+	t.Parallel()
+	for name, plugin := range map[string]string{"bridge": `"type": "bridge", "isGateway": true`, "ptp": `"type": "ptp"`} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h, pods := startWithPolicyPods(t, plugin)
+			if name == "bridge" {
+				t.Cleanup(func() { h.Exec("ip", "link", "delete", "cni0") }) // the plugin never removes its bridge
+			}
+			connect := func(client string) error {
+				return h.InPod(pods[client].UID)(func() error {
+					conn, err := net.DialTimeout("tcp", pods["web"].Status.PodIP+":8080", time.Second)
+					if err == nil {
+						conn.Close()
+					}
+					return err
+				})
+			}
+			lab.Eventually(t, e2e.Timeout, "the stranger connects", func() error { return connect("stranger") })
+			if _, warnings, code := h.TryTroupe(policyForFriends, "apply", "-f", "-"); code != 0 || warnings != "" {
+				t.Fatal(warnings)
+			}
+			lab.Eventually(t, e2e.Timeout, "only the friend connects", func() error {
+				if err := connect("stranger"); !os.IsTimeout(err) {
+					return fmt.Errorf("the stranger: %v", err)
+				}
+				return connect("friend")
+			})
+			h.TroupeIn(e2e.ShellPodManifest("late", "true", ""), "apply", "-f", "-")
+			e2e.WaitHTTP(t, h, "http://"+e2e.WaitPod(t, h, "late", "is ready", e2e.IsReady).Status.PodIP+":8080/")
+		})
+	}
+}
+
+func TestAPolicyThatCannotBeEnforcedIsReported(t *testing.T) {
+	t.Parallel()
+	const problem = "pod interfaces of type macvlan bypass the host's packet filter"
+	h, _ := startWithPolicyPods(t, `"type": "macvlan", "master": "eth0"`)
+	shows := func(stdin string, args ...string) {
+		t.Helper()
+		lab.Eventually(t, e2e.Timeout, fmt.Sprint(args, " shows the problem"), func() error {
+			if out, said, _ := h.TryTroupe(stdin, args...); !strings.Contains(strings.Join(strings.Fields(out+said), " "), problem) {
+				return errors.New(out + said)
+			}
+			return nil
+		})
+	}
+	shows(policyForFriends, "create", "--dry-run=server", "-f", "-")
+	h.TroupeIn(policyForFriends+e2e.ShellPodManifest("late", "true", ""), "apply", "-f", "-")
+	shows("", "why", "networkpolicy", "web")
+	shows("", "why", "pod", "late")
+	shows("", "why", "-A")
+	shows("", "get", "events", "--field-selector", "reason=NetworkPolicyNotEnforced")
+	if late, web := e2e.Pod(t, h, "late"), e2e.Pod(t, h, "web"); late.Status.Phase != corev1.PodPending || !e2e.IsReady(web) {
+		t.Errorf("the new pod is %s, and the running one %s", e2e.ContainerStates(late), e2e.ContainerStates(web))
+	}
+}
