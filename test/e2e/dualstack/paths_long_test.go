@@ -48,10 +48,18 @@ func startPodPair(t *testing.T, flags ...string) podPair {
 // waitPath waits until the pods have exchanged 1 MB by IPv6, with both nodes' routes on a link.
 func (p podPair) waitPath(link string) {
 	p.t.Helper()
-	var pods []*corev1.Pod
-	for _, h := range p.Hosts {
-		pods = append(pods, e2e.WaitPod(p.t, p.Hosts[0], h.Name, "has an IPv6 address", func(pod *corev1.Pod) bool { return clusternet.IPv6.PodIP(&pod.Status).IsValid() }))
-	}
+	pods := make([]*corev1.Pod, len(p.Hosts))
+	lab.Eventually(p.t, e2e.Timeout, "both pods have IPv6 addresses", func() (err error) {
+		for i, h := range p.Hosts { // the server's agent can be restarting
+			if pods[i], err = p.Hosts[0].Client().CoreV1().Pods(h.Namespace).Get(p.t.Context(), h.Name, metav1.GetOptions{}); err != nil {
+				return err
+			}
+			if !clusternet.IPv6.PodIP(&pods[i].Status).IsValid() {
+				return fmt.Errorf("pod %s has %v", h.Name, pods[i].Status.PodIPs)
+			}
+		}
+		return nil
+	})
 	lab.Eventually(p.t, e2e.Timeout, "IPv6 passes over "+link, func() error {
 		for i, h := range p.Hosts {
 			route := h.Exec("sh", "-c", fmt.Sprintf("ip route get %s 2>&1 || true", clusternet.IPv6.PodIP(&pods[1-i].Status)))
