@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -12,13 +13,20 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// services measures from one pod to another, by a service's address and by the pod's own.
+// services measures from one pod to another, by a Service's address and by the pod's own.
 // The server only echoes, so that little else hides the difference.
 func services(b *bench) {
-	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b)})
+	servicesIn(b, clusternet.IPv4, nil, "services", 1.03)
+	servicesIn(b, clusternet.IPv6, e2e.DualStackFlags(), "IPv6 services", 1.05)
+}
+
+func servicesIn(b *bench, family clusternet.Family, flags []string, what string, limit float64) {
+	h := lab.Start(b, lab.Options{Containerd: lab.StartContainerd(b), Flags: flags})
 	h.LoadImages("troupe-test")
 	p := newPodBench(b, h)
 	client, _ := p.create()
@@ -26,21 +34,24 @@ func services(b *bench) {
 	h.Troupe("label", "pod", server.Name, "app=echo")
 	var listener net.Listener
 	b.must(h.InPod(server.UID)(func() (err error) {
-		listener, err = net.Listen("tcp4", ":8080")
+		listener, err = net.Listen("tcp", ":8080")
 		return err
 	}))
 	defer listener.Close()
 	go echo(listener)
-	made := 0
+	made, direct := 0, netip.AddrPortFrom(family.PodIP(&server.Status), 8080).String()
 	for _, n := range []int{1, 10_000} {
 		addresses := make([]string, n-made)
 		b.must(each(n-made, func(i int) error {
 			s, err := p.client.CoreV1().Services("default").Create(context.Background(), &corev1.Service{
 				ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("s", made+i)},
-				Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": "echo"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}},
+				Spec: corev1.ServiceSpec{
+					Selector: map[string]string{"app": "echo"}, IPFamilies: []corev1.IPFamily{family.Core()},
+					Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}},
+				},
 			}, metav1.CreateOptions{})
 			if err == nil {
-				addresses[i] = s.Spec.ClusterIP + ":80"
+				addresses[i] = net.JoinHostPort(s.Spec.ClusterIP, "80")
 			}
 			return err
 		}))
@@ -49,7 +60,7 @@ func services(b *bench) {
 		var connect, trip [2][]time.Duration
 		b.must(h.InPod(client.UID)(func() error {
 			for i := range 10_000 {
-				c, t, err := exchange([]string{addresses[len(addresses)-1], server.Status.PodIP + ":8080"}[i%2])
+				c, t, err := exchange([]string{addresses[len(addresses)-1], direct}[i%2])
 				if err != nil {
 					return err
 				}
@@ -57,8 +68,8 @@ func services(b *bench) {
 			}
 			return nil
 		}))
-		b.ratio(fmt.Sprintf("a connection and its first answer, %d services", n), connect[0], "direct", connect[1], 1.03)
-		b.ratio(fmt.Sprintf("a round trip on it, %d services", n), trip[0], "direct", trip[1], 1.03)
+		b.ratio(fmt.Sprintf("a connection and its first answer, %d %s", n, what), connect[0], "direct", connect[1], limit)
+		b.ratio(fmt.Sprintf("a round trip on it, %d %s", n, what), trip[0], "direct", trip[1], limit)
 	}
 	h.Kill() // it would tell each service that its pod has gone
 }
@@ -103,7 +114,7 @@ func echo(l net.Listener) {
 func exchange(address string) (connect, trip time.Duration, err error) {
 	const trips = 10
 	from, one := time.Now(), make([]byte, 1)
-	c, err := net.DialTimeout("tcp4", address, patience)
+	c, err := net.DialTimeout("tcp", address, patience)
 	if err != nil {
 		return 0, 0, err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/control/controltest"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/sleep"
 	"github.com/troupe-sh/troupe/cluster/features"
@@ -195,6 +196,12 @@ func TestObstaclesKeepADeploymentAwake(t *testing.T) {
 		},
 		"also selects pod stranger": func(w *controltest.World) {
 			w.Create(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "stranger", Labels: sleeperLabels}, Spec: sleeperPodSpec})
+		},
+		"node n1 runs with --service-rules=false": func(w *controltest.World) {
+			addNodeWithVersion(w, "n1", "")
+			controltest.Update(w, api.Key{Resource: "nodes", Name: "n1"}, func(n *corev1.Node) {
+				metav1.SetMetaDataAnnotation(&n.ObjectMeta, clusternet.Annotation, clusternet.Node{NoServiceRules: true}.String())
+			})
 		},
 		"node n1 cannot hold connections: no module": func(w *controltest.World) {
 			addNodeWithVersion(w, "n1", "")

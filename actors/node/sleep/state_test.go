@@ -219,3 +219,33 @@ func TestDrainingIsConfirmedOnlyAfterTheRulesAndASample(t *testing.T) {
 	f.advance(maxSampleInterval)
 	f.expect("with a connection that slipped in", true, 9)
 }
+
+func TestEachFamilyHoldsAndReleasesOnItsOwn(t *testing.T) {
+	f := newFixture(t, sleep.Sleeping)
+	holding := map[clusternet.Family]bool{clusternet.IPv4: true}
+	f.holds = func(c holdChain) bool { return holding[c.family] }
+	svc := &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: "default", Name: "web", UID: "web", ResourceVersion: "8",
+			Annotations: map[string]string{sleep.ServiceAnnotation: sleep.Marker{Phase: sleep.Draining, After: time.Minute}.String()},
+		},
+		Spec: corev1.ServiceSpec{ClusterIPs: []string{"fd77:2::14", "10.96.0.20"}, Ports: []corev1.ServicePort{{Port: 80, NodePort: 30080}}},
+	}
+	f.see(api.KeyOf(svc), svc, f.now)
+	f.run(nil)
+	f.expect("while only IPv4 holds connections", false, 0)
+	holding[clusternet.IPv6] = true
+	f.run(f.release(f.now))
+	f.expect("when both do", false, 8)
+
+	f.connect(netip.MustParseAddrPort("[fd77:2::14]:80"), 1)
+	f.connect(netip.MustParseAddrPort("[2001:db8::1]:30080"), 2)
+	f.expect("after IPv6 connections", true, 8)
+	f.connect(clusterIP, 3)
+	holding[clusternet.IPv4] = false
+	f.run(f.release(f.now))
+	f.expectVerdicts(1, 0, 0)
+	holding[clusternet.IPv6] = false
+	f.run(f.release(f.now))
+	f.expectVerdicts(3, 0, 0)
+}
