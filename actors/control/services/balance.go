@@ -3,6 +3,7 @@ package services
 import (
 	"cmp"
 	"slices"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -14,6 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api/floating"
 	"github.com/troupe-sh/troupe/api/ingressapi"
 	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // balance is where a load balancer is reached: at its addresses, by the ports that
@@ -58,14 +60,23 @@ func (s *state) balance(svc *corev1.Service) (status corev1.LoadBalancerStatus, 
 			}
 		}
 	}
+	allOrNone := sync.OnceValue(s.hasOtherProxy)
 	for _, a := range at {
-		if len(ports[a]) > 0 { // an entry without ports would stand for all of them
+		// An entry without ports would stand for all of them, and so does every entry for kube-proxy.
+		if n := len(ports[a]); n > 0 && (n == len(svc.Spec.Ports) || !allOrNone()) {
 			status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP), Ports: ports[a]})
 			delete(ports, a)
 		}
 	}
 	return status, lost, waits
 }
+
+// hasOtherProxy reports whether another program forwards the traffic of Services on some node.
+func (s *state) hasOtherProxy() bool {
+	return slices.ContainsFunc(s.hub.List("nodes", ""), func(r *journal.Record) bool { return runsOtherProxy(reconcile.Object(r).(*corev1.Node)) })
+}
+
+func runsOtherProxy(n *corev1.Node) bool { return n != nil && clusternet.OfNode(n).NoServiceRules }
 
 // addresses returns the nodes' addresses at which a load balancer serves, in the order of its families.
 // With the traffic policy Local, a node needs an endpoint that netproxy/ruleset would use.

@@ -125,7 +125,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 				keys = selecting(hub, hub.Index(api.OnNode(one.Name), "pods")...)
 			}
 			reserves := reservedText(a) != reservedText(b) || ingressChanged(hub, a, b)
-			if !reserves && slices.Equal(reachableAt(a), reachableAt(b)) {
+			if !reserves && slices.Equal(reachableAt(a), reachableAt(b)) && runsOtherProxy(a) == runsOtherProxy(b) {
 				return keys
 			}
 			for _, record := range hub.List("services", "") {
