@@ -69,6 +69,9 @@ var _ netproxy.Routes = (*routesPortal)(nil)
 
 func newRoutesPortal(m *machine) *routesPortal { return &routesPortal{m.routes, m, m.host.life} }
 
+// HasIPv6 implements [netproxy.Routes].
+func (p *routesPortal) HasIPv6() bool { return p.routes.HasIPv6() }
+
 // Links implements [netproxy.Routes].
 func (p *routesPortal) Links(ctx context.Context) (links []pathset.Link, err error) {
 	err = p.m.call("Read links", p.life, func() (err error) { links, err = p.routes.Links(ctx); return err })
