@@ -56,15 +56,9 @@ func TestNetworkPoliciesCoverBothFamilies(t *testing.T) {
 		lab.Eventually(t, e2e.Timeout, fmt.Sprint("only these connections pass: ", passing), func() error {
 			for _, client := range []string{"friend", "stranger"} {
 				for _, f := range []clusternet.Family{clusternet.IPv4, clusternet.IPv6} {
-					err := server.InPod(pods[client].UID)(func() error {
-						conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(f.PodIP(&pods["web"].Status), 8080).String(), time.Second)
-						if err == nil {
-							conn.Close()
-						}
-						return err
-					})
+					err := dialThroughPolicy(server.InPod(pods[client].UID), f.PodIP(&pods["web"].Status), 8080)
 					name := client + " " + f.String()
-					if allowed := strings.Contains(fmt.Sprint(passing), name); allowed && err != nil || !allowed && !isPolicyDrop(err) {
+					if allowed := strings.Contains(fmt.Sprint(passing), name); allowed && err != nil || !allowed && !os.IsTimeout(err) {
 						return fmt.Errorf("%s: %v", name, err)
 					}
 				}
@@ -111,4 +105,63 @@ func TestNetworkPoliciesCoverBothFamilies(t *testing.T) {
 	}
 }
 
-func isPolicyDrop(err error) bool { return err != nil && os.IsTimeout(err) }
+const policyEntrances = `---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec:
+  type: NodePort
+  ipFamilyPolicy: RequireDualStack
+  ipFamilies: [IPv6, IPv4]
+  selector: {app: web}
+  ports: [{port: 80, targetPort: http, nodePort: 30080}]
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: web}
+spec:
+  defaultBackend: {service: {name: web, port: {number: 80}}}
+`
+
+func TestOnlyTheIngressProxyHasItsIdentityInBothFamilies(t *testing.T) {
+	t.Parallel()
+	c := e2e.NewDualStackCluster(t)
+	c.Start(1, 1)
+	server, worker := c.Hosts[0], c.Hosts[1]
+	client := e2e.OutsideClient(t, server)
+	worker.LoadImages("troupe-test")
+	server.Troupe("label", "--overwrite", "node", worker.Name, "troupe.sh/pod-network=tunnel")
+	server.TroupeIn(fmt.Sprintf(policyOfWeb, "")+fmt.Sprintf(policyPod, "web", worker.Name)+policyEntrances, "apply", "-f", "-")
+	web := e2e.WaitPod(t, server, "web", "is ready with two addresses", func(p *corev1.Pod) bool { return e2e.IsReady(p) && len(p.Status.PodIPs) == 2 })
+	addrs := []netip.Addr{server.Addr, server.Addr6}
+	for _, addr := range addrs {
+		e2e.WaitHTTP(t, client, e2e.URL(addr, 80))
+		e2e.WaitHTTP(t, client, e2e.URL(addr, 30080))
+	}
+
+	server.TroupeIn(fmt.Sprintf(policyOfWeb, "{namespaceSelector: {}, podSelector: {matchLabels: {app.kubernetes.io/name: troupe-ingress}}}"), "apply", "-f", "-")
+	for _, addr := range addrs {
+		lab.Eventually(t, e2e.Timeout, fmt.Sprint("the clients of the node port at ", addr, " are dropped"), func() error {
+			if err := dialThroughPolicy(client.In, addr, 30080); !os.IsTimeout(err) {
+				return fmt.Errorf("the connection's error is %v", err)
+			}
+			return nil
+		})
+		// The host sends from the proxy's address.
+		lab.Eventually(t, e2e.Timeout, "the proxy's address is allowed", func() error {
+			return dialThroughPolicy(server.In, clusternet.FamilyOf(addr).PodIP(&web.Status), 8080)
+		})
+		e2e.WaitHTTP(t, client, e2e.URL(addr, 80))
+	}
+}
+
+// dialThroughPolicy connects from a network namespace. A dropped connection times out.
+func dialThroughPolicy(from func(func() error) error, addr netip.Addr, port uint16) error {
+	return from(func() error {
+		conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(addr, port).String(), time.Second)
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	})
+}
