@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -350,14 +351,13 @@ func TestADaemonSeesLaterNamespaces(t *testing.T) {
 	must(t, err)
 	output, err := daemon.StdoutPipe()
 	must(t, errors.Join(err, daemon.Start()))
-	text := make([]byte, 1000)
-	_, err = output.Read(text)
+	_, err = output.Read(make([]byte, 1)) // it has its mount namespace
 	must(t, err)
 	sb := n.run(spec("a"))
 	resume.Close()
-	size, _ := output.Read(text)
-	if err := daemon.Wait(); err != nil || !strings.Contains(string(text[:size]), sb.Addr.String()) {
-		t.Errorf("%v: %s", err, text[:size])
+	text, _ := io.ReadAll(output)
+	if err := daemon.Wait(); err != nil || !strings.Contains(string(text), sb.Addr.String()) {
+		t.Errorf("%v: %s", err, text)
 	}
 }
 

@@ -66,16 +66,27 @@ func (n pluginNode) waitForReservations(count int) {
 	})
 }
 
+// waitForReason waits until "troupe why", which wraps its lines, prints a text for the pod app.
+func (n pluginNode) waitForReason(text string) {
+	n.t.Helper()
+	lab.Eventually(n.t, e2e.Timeout, "troupe why prints "+text, func() error {
+		if out, stderr, _ := n.TryTroupe("", "why", "pod", "app"); !strings.Contains(strings.Join(strings.Fields(out), " "), text) {
+			return errors.New(out + stderr)
+		}
+		return nil
+	})
+}
+
 func TestPluginsProvideThePodNetwork(t *testing.T) {
 	t.Parallel()
 	n := startPluginNode(t)
 	manifest := e2e.ShellPodManifest("app", "true", "ports: [{containerPort: 8080, hostPort: 8081}]") + "  nodeName: " + n.Name + "\n"
 	n.TroupeIn(manifest, "apply", "-f", "-")
-	e2e.WaitOutput(t, n.Host, "no CNI configuration in "+n.dir, "why", "pod", "app")
+	n.waitForReason("no CNI configuration in "+n.dir)
 
 	n.write("ADD", `{"code": 11, "msg": "the daemon is not running"}`)
 	n.configure()
-	e2e.WaitOutput(t, n.Host, `type="faulty" failed (add): the daemon is not running`, "why", "pod", "app")
+	n.waitForReason(`type="faulty" failed (add): the daemon is not running`)
 	e2e.WaitOutput(t, n.Host, "the daemon is not running", "get", "events")
 	n.remove("ADD")
 	app := e2e.WaitPod(t, n.Host, "app", "is ready", e2e.IsReady)
@@ -84,7 +95,7 @@ func TestPluginsProvideThePodNetwork(t *testing.T) {
 	n.Kill()
 	n.Up()
 	e2e.DeployWeb(t, n.Host, 1)
-	e2e.WaitOutput(t, n.Host, "host: web-", "exec", "app", "--", "wget", "-qO-", "-T5", "http://web/")
+	e2e.WaitOutput(t, n.Host, "host: web-", "exec", "app", "--", "timeout", "5", "wget", "-qO-", "http://web/")
 	if now := e2e.Pod(t, n.Host, "app"); e2e.ContainerID(now) != e2e.ContainerID(app) || now.Status.PodIP != app.Status.PodIP {
 		t.Errorf("the agent's restart changed the pod: %+v", now.Status)
 	}
@@ -93,7 +104,7 @@ func TestPluginsProvideThePodNetwork(t *testing.T) {
 	n.write("DEL", "out of order")
 	n.remove("10-pods.conflist")
 	n.Troupe("delete", "pod", "app", "--wait=false")
-	e2e.WaitOutput(t, n.Host, "failed (delete): exit status 1: out of order", "why", "pod", "app")
+	n.waitForReason("failed (delete): exit status 1: out of order")
 	n.remove("DEL")
 	e2e.WaitDeleted(t, n.Host, "app")
 	n.waitForReservations(1)
