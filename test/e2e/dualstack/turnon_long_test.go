@@ -127,7 +127,7 @@ func TestARunningClusterTurnsIPv6On(t *testing.T) {
 
 func TestARunningSingleNodeTurnsIPv6On(t *testing.T) {
 	t.Parallel()
-	h := e2e.Start(t, "troupe-test")
+	h := e2e.StartWith(t, lab.Options{}, "troupe-test") // a reboot needs its own containerd
 	url := e2e.DeployWeb(t, h, 2)
 	before, traffic := webContainers(t, h), e2e.StartTraffic(t, h, url)
 	if _, stderr, code := h.TryUp(e2e.DualStackFlags()...); code != 0 {
