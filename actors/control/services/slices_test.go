@@ -10,9 +10,9 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	endpointsutil "k8s.io/endpointslice/util"
 	"k8s.io/utils/ptr"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 )
 
@@ -26,7 +26,7 @@ func TestSpread(t *testing.T) {
 		var have []*discoveryv1.EndpointSlice
 		names := 0
 		for range 12 {
-			want := map[endpointsutil.PortMapKey]*group{}
+			want := map[groupKey]*group{}
 			wanted := map[string]bool{}
 			n := dice.IntN(350)
 			for i := range n {
@@ -39,7 +39,7 @@ func TestSpread(t *testing.T) {
 					Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(dice.IntN(4) > 0)},
 				}
 				p := dice.IntN(8) / 7
-				add(want, ports[p], e)
+				add(want, clusternet.IPv4, ports[p], e)
 				wanted[fmt.Sprint(p, identity(e))] = true
 			}
 			was := where(have)

@@ -89,8 +89,10 @@ func TestARunningClusterTurnsIPv6On(t *testing.T) {
 	for pod := range before {
 		e2e.WaitHTTP(t, worker, e2e.URL(waitIPv6(t, first, pod), 8080))
 	}
+	open := e2e.URL(waitIPv6(t, first, e2e.Pods(t, first, "web")[0].Name), 8080)
 	for pod := range before {
-		if out, _, code := first.TryTroupe("", "exec", pod, "--", "wget", "-qO-", "-T2", isolated); code == 0 {
+		first.Troupe("exec", pod, "--", "timeout", "60", "wget", "-qO-", open)
+		if out, _, code := first.TryTroupe("", "exec", pod, "--", "timeout", "2", "wget", "-qO-", isolated); code == 0 {
 			t.Errorf("pod %s reaches the isolated pod by IPv6: %s", pod, out)
 		}
 	}
