@@ -6,6 +6,9 @@ import (
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 )
 
+// RouteMetric6 is the metric of the IPv6 routes of [Routes]. It is the kernel's default, as 0 is for IPv4.
+const RouteMetric6 = 1024
+
 // Routes is the port to the part of the kernel that leads to the pods of other
 // machines, of which package pathset decides what is in it. Its methods may be
 // called from any goroutine, but one Change at a time. Routes and links of

@@ -14,7 +14,7 @@ type Ingress struct {
 	TrustedProxies       string `json:"trustedProxies,omitempty" flag:"ingress-trusted-proxies" format:"proxies" list:"true" doc:"Proxies and tunnels whose X-Forwarded-For and X-Forwarded-Proto describe the client: comma-separated addresses, CIDR ranges, and NAMESPACE/SERVICE for the pods of a Service"`
 	AccessLog            bool   `json:"accessLog,omitempty" flag:"ingress-access-log" default:"false" doc:"Log every request to DATA-DIR/ingress/access.log"`
 	MaxConnections       int    `json:"maxConnections,omitempty" min:"1" max:"1000000" default:"10000" doc:"Maximum number of client connections to this node's proxy; further connections are closed"`
-	MaxClientConnections int    `json:"maxClientConnections,omitempty" min:"1" max:"1000000" default:"2000" doc:"Maximum number of connections from one address, except for those in proxyProtocolFrom and trustedProxies"`
+	MaxClientConnections int    `json:"maxClientConnections,omitempty" min:"1" max:"1000000" default:"2000" doc:"Maximum number of connections from one address, or one public IPv6 /64, except for those in proxyProtocolFrom and trustedProxies"`
 }
 
 func checkRanges(list string) error {

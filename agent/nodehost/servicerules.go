@@ -8,6 +8,7 @@ import (
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/healthcheck"
 	"github.com/troupe-sh/troupe/netproxy/nft"
+	"github.com/troupe-sh/troupe/netproxy/podlink"
 )
 
 // openServiceRules creates the adapters that forward the traffic of Services.
@@ -19,7 +20,7 @@ func (n *Node) openServiceRules(d *actors.MachineDeps) {
 	n.Agent.Metrics.MustRegister(rules)
 	d.Table, d.Checks, d.LocalhostNodePorts = rules, healthcheck.New(n.Agent.Log), n.rewritesLocalhost()
 	if n.Settings.Network.CNI && !d.NoServiceRules {
-		if n.writes.bridges = filterBridgedTraffic(n.Settings.Network.Families()); n.writes.bridges != nil {
+		if n.writes.bridges = podlink.FilterBridges(n.Settings.Network.Families()); n.writes.bridges != nil {
 			n.Agent.Log.Warn("cannot turn on br_netfilter, so Services will not work between pods on one Linux bridge", "error", n.writes.bridges)
 		}
 	}

@@ -50,6 +50,8 @@ func nextStep(r, cause *messages.Reason) string {
 		return "Add a NetworkPolicy rule that allows the connection."
 	case "NodeUnreachable", "NodeNotReady", "NodeFault", "AgentUnreachable", "RuntimeUnavailable", "SandboxFailed", "NetworkPolicyFailed":
 		return `Check that the node's host is running and connected, and run "troupe doctor" on it. "troupe why -A" shows what is down meanwhile.`
+	case "NetworkNotReady":
+		return `An administrator must install or repair the CNI plugin on the pod's node; "troupe doctor" there checks its files.`
 	case "NodePressure":
 		return "Free memory, disk space or process IDs on the node, or move pods to other nodes."
 	case "RolledBack":

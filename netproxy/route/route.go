@@ -25,6 +25,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/internal/thread"
+	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
 	"github.com/troupe-sh/troupe/runtime/container"
 )
@@ -36,9 +37,6 @@ const (
 	// loose lets the kernel take a packet whose source it would answer by another
 	// link (Documentation/networking/ip-sysctl.rst, rp_filter).
 	loose = "2"
-
-	// Metric6 is the metric of the IPv6 routes. It is the kernel's default, as 0 is for IPv4.
-	Metric6 = 1024
 )
 
 // Routes implements [netproxy.Routes].
@@ -211,7 +209,7 @@ func (r *Routes) Read(context.Context) (pathset.Paths, error) {
 }
 
 func metricOf(to netip.Prefix) int {
-	return clusternet.Select(clusternet.FamilyOf(to.Addr()), 0, Metric6)
+	return clusternet.Select(clusternet.FamilyOf(to.Addr()), 0, netproxy.RouteMetric6)
 }
 
 // link is that of the tunnel; nil if there is none.

@@ -15,15 +15,15 @@ import (
 
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/mesh"
+	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/pathset"
-	"github.com/troupe-sh/troupe/netproxy/route"
 )
 
 const (
 	// protocol marks the routes of this package.
 	protocol = 118
 	// metric lets the routes of package route win while the mesh is prepared or stopped.
-	metric, metric6 = 1, route.Metric6 + 1
+	metric, metric6 = 1, netproxy.RouteMetric6 + 1
 	// unreachableMetric lets every other route win.
 	unreachableMetric = 1<<16 + 1
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-var quotedCode = regexp.MustCompile(`^"[A-Z][A-Za-z]+"$`)
+var quotedCode = regexp.MustCompile(`^"[A-Z][A-Za-z0-9]+"$`)
 
 // reasonCodes finds a reason whose first argument is a format, which compiles if the next is a string.
 func reasonCodes(s Source) (wrong []string) {

@@ -2,9 +2,9 @@ package services
 
 import (
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
@@ -68,7 +68,10 @@ func takenBy(ip string, p corev1.ServicePort, other api.Key) wrong {
 }
 
 func endpointText(ip string, port int32, protocol corev1.Protocol) string {
-	return net.JoinHostPort(ip, fmt.Sprintf("%d/%s", port, protocol))
+	if strings.Contains(ip, ":") {
+		ip = "[" + ip + "]"
+	}
+	return fmt.Sprintf("%s:%d/%s", ip, port, protocol)
 }
 
 // serves reports whether the status of a built-in load balancer has a port at an address.

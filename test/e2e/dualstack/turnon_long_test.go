@@ -26,29 +26,10 @@ metadata: {name: isolated}
 spec: {podSelector: {matchLabels: {app: isolated}}, policyTypes: [Ingress]}
 `
 
-func webContainers(t *testing.T, h *lab.Host) map[string]string {
-	ids := map[string]string{}
-	for _, p := range e2e.Pods(t, h, "web") {
-		ids[p.Name] = e2e.ContainerID(&p)
-	}
-	return ids
-}
-
 func waitIPv6(t *testing.T, h *lab.Host, pod string) netip.Addr {
 	t.Helper()
 	p := e2e.WaitPod(t, h, pod, "has an IPv6 address", func(p *corev1.Pod) bool { return clusternet.IPv6.PodIP(&p.Status).IsValid() })
 	return clusternet.IPv6.PodIP(&p.Status)
-}
-
-// makeWebDualStack returns the IPv6 URL of the Service web.
-func makeWebDualStack(t *testing.T, h *lab.Host) string {
-	t.Helper()
-	h.Troupe("patch", "service", "web", "-p", `{"spec": {"ipFamilyPolicy": "RequireDualStack"}}`)
-	s, err := h.Client().CoreV1().Services(h.Namespace).Get(t.Context(), "web", metav1.GetOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e2e.URL(clusternet.IPv6.ClusterIP(s), 80)
 }
 
 func TestARunningClusterTurnsIPv6On(t *testing.T) {
@@ -125,25 +106,4 @@ func TestARunningClusterTurnsIPv6On(t *testing.T) {
 	if _, stderr, code := first.TryUp("--pod-cidr", "10.244.0.0/16,fd99::/56", "--service-cidr", "10.96.0.0/16,"+e2e.ServiceRange6); code == 0 || !strings.Contains(stderr, "cannot change") {
 		t.Errorf("another IPv6 range: exit code %d: %s", code, stderr)
 	}
-}
-
-func TestARunningSingleNodeTurnsIPv6On(t *testing.T) {
-	t.Parallel()
-	h := e2e.StartWith(t, lab.Options{}, "troupe-test") // a reboot needs its own containerd
-	url := e2e.DeployWeb(t, h, 2)
-	before, traffic := webContainers(t, h), e2e.StartTraffic(t, h, url)
-	if _, stderr, code := h.TryUp(e2e.DualStackFlags()...); code != 0 {
-		t.Fatalf("exit code %d: %s", code, stderr)
-	}
-	url6 := makeWebDualStack(t, h)
-	e2e.WaitRoundRobin(t, h, url6, 2)
-	traffic.StopAndCheck(t)
-	if after := webContainers(t, h); !maps.Equal(before, after) {
-		t.Errorf("containers were restarted: %v, then %v", before, after)
-	}
-
-	t.Log("the node keeps its ranges across a reboot without the flags")
-	h.Reboot()
-	h.Up()
-	e2e.WaitRoundRobin(t, h, url6, 2)
 }

@@ -1,6 +1,6 @@
 //go:build integration
 
-package arp_test
+package announce_test
 
 import (
 	"fmt"
