@@ -55,8 +55,8 @@ endef
 
 .PHONY: all help build deb dist dist-check nfpm up demo down lab bench docs generate clean clean-cache
 .PHONY: unit test gate test-all slowest format portable vet check vulncheck race race-all integration sim e2e e2e-quick e2e-consul
-.PHONY: soak stress faults containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs storage kernel
-.PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous operator kubectl alerts clients conformance-suite control-plane
+.PHONY: soak stress faults containerd2 e2e-clients addons programs published gateway-api conformance conformance-quick specs dual-stack storage kernel
+.PHONY: test-packages test-programs firewalld nginx images consul pebble oauth2-proxy previous operator kubectl alerts clients conformance-suite flannel control-plane
 
 all: build
 
@@ -111,7 +111,7 @@ gate: ## what CI runs: test, check, race and e2e-consul
 	@.ci/run
 
 ALL := gate e2e race-all soak stress faults containerd2 dist-check e2e-clients $(if $(PUBLISHED_MANIFESTS),published) \
-	addons gateway-api conformance specs $(if $(CSI),storage) kernel
+	addons gateway-api conformance specs dual-stack $(if $(CSI),storage) kernel
 test-all: ## the gate and every long suite; continues after a failure (RESUME=1 skips what passed, ALL='stress kernel' selects parts)
 	@test/parts --keep-going test-all $(ALL) || failed=1; \
 	$(if $(PUBLISHED_MANIFESTS),,echo 'NOT RUN: published needs PUBLISHED_MANIFESTS=DIRECTORY; see test/results/manifests.md';) \
@@ -256,7 +256,7 @@ addons: test-packages build images consul alerts ## Prometheus with Troupe's ale
 	@$(MAKE) --no-print-directory programs
 
 FOCUS ?=
-programs: test-packages build images consul clients ## install well-known add-ons and check that they work (FOCUS=pattern selects some)
+programs: test-packages build images consul clients flannel ## install well-known add-ons and check that they work (FOCUS=pattern selects some)
 	@test/cached test/programs/current bin/programs '$(BUILD_ADDONS)'
 	@test/cached test/programs/certmanager bin/programs '$(BUILD_ADDONS)'
 	@test/cached test/programs/cloudnativepg bin/programs '$(BUILD_ADDONS)'
@@ -275,8 +275,11 @@ LABELS ?= Conformance
 conformance: test-packages build consul conformance-suite ## Kubernetes' conformance tests; writes test/results/conformance.md (FOCUS=pattern or LABELS='…' selects some)
 	@go run $(ISOLATED) ./test/conformance -others 1 -labels '$(LABELS)' -focus '$(FOCUS)' -page test/results/conformance.md
 
-conformance-quick: test-packages build consul conformance-suite ## about a hundred short tests from conformance and specs (WIREGUARD=1: on two nodes in a mesh)
-	@go run $(ISOLATED) ./test/conformance -quick $(if $(WIREGUARD),-others 1 -wireguard)
+conformance-quick: test-packages build consul conformance-suite $(if $(FLANNEL),flannel) ## about a hundred short tests from conformance and specs (WIREGUARD=1: on two nodes in a mesh; FLANNEL=1: on three with Flannel)
+	@go run $(ISOLATED) ./test/conformance -quick $(if $(WIREGUARD),-others 1 -wireguard) $(if $(FLANNEL),-others 2 -flannel)
+
+dual-stack: test-packages build consul conformance-suite ## Kubernetes' dual-stack tests; writes test/results/dual-stack.md (FOCUS=pattern selects some)
+	@go run $(ISOLATED) ./test/conformance -dual-stack -focus '$(FOCUS)' -page test/results/dual-stack.md
 
 specs: test-packages build consul conformance-suite ## Kubernetes' tests beyond conformance; writes test/results/e2e.md (FOCUS=pattern selects some)
 	@go run $(ISOLATED) ./test/conformance -more -focus '$(FOCUS)' -page test/results/e2e.md
@@ -337,6 +340,10 @@ alerts: ## build bin/alerts, which scrapes a cluster and evaluates alerts with P
 conformance-suite:
 	@test/cached test/conformance/suite bin/conformance ./build
 	@$(GO) run ./test/images -conformance bin/conformance >/dev/null
+
+flannel:
+	@test/cached test/programs/flannel bin/flannel ./build
+	@$(GO) run ./test/images -flannel bin/flannel >/dev/null
 
 lab: build images consul ## start a local three-node cluster with a shell for each node; Ctrl-C stops it
 	$(call install,$(TEST_NEEDS))

@@ -27,6 +27,8 @@ type options struct {
 	page, head      string
 	keep            string
 	wireGuard       bool
+	flannel         bool
+	dualStack       bool
 }
 
 func main() {
@@ -48,6 +50,11 @@ func main() {
 		o.labels, o.focus, o.skip, o.head, o.others = storageLabels, storageFocus, storageSkip, storageHead, 1
 		return nil
 	})
+	flag.BoolFunc("dual-stack", "run the dual-stack tests, on two nodes with IPv6", func(string) error {
+		o.labels, o.head, o.others, o.dualStack = dualStackLabels, dualStackHead, 1, true
+		return nil
+	})
+	flag.BoolVar(&o.flannel, "flannel", false, "use Flannel as the pod network")
 	flag.BoolVar(&o.wireGuard, "wireguard", false, "connect the nodes with WireGuard")
 	flag.IntVar(&o.procs, "procs", 6, "number of tests to run in parallel")
 	flag.DurationVar(&o.time, "time", 90*time.Minute, "timeout for the whole run")
@@ -80,13 +87,7 @@ func run(ctx context.Context, t lab.TB, o options) {
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
-	cluster := lab.NewCluster(t, "--runtimes", "test-handler=io.containerd.runc.v2") // which specs take for granted
-	cluster.Containerd = nil                                                         // with one of its own, a machine's network is that of its pods in it too
-	cluster.Settings = lab.SlowFailureDetection
-	cluster.Start(o.servers, o.others)
-	if o.wireGuard {
-		cluster.Hosts[0].Troupe("wireguard", "on")
-	}
+	cluster := startCluster(t, o)
 	for _, h := range cluster.Hosts {
 		h.LoadImages("e2e-busybox", "e2e-nonroot", "e2e-tools", "e2e-agnhost", "e2e-nautilus", "e2e-kitten", "e2e-nginx",
 			"e2e-nonewprivs", "e2e-pause", "e2e-sample-apiserver", "e2e-etcd")

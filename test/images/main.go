@@ -38,7 +38,11 @@ func main() {
 	known := flag.String("programs", "", "build the images of test/programs instead, with the programs in that folder")
 	csi := flag.String("csi", "", "build the images of the CSI hostpath driver instead, with the programs in that folder")
 	gateway := flag.String("gateway-api", "", "build the images of the Gateway API conformance suite instead, with the programs in that directory")
+	flanneld := flag.String("flannel", "", "build the images of Flannel instead, with the flanneld in that directory")
 	flag.Parse()
+	if *flanneld != "" {
+		images = flannel(*flanneld)
+	}
 	if *gateway != "" {
 		images = gatewayAPI(*gateway)
 	}

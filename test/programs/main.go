@@ -41,6 +41,9 @@ var programs = []program{
 // disruptive programs are tried with failing nodes.
 var disruptive = []program{{"cloudnative-pg", []string{"cloudnative-pg", "cloudnative-pg-postgres"}, cloudNativePG}}
 
+// networks provide the pod network, so each needs a cluster of its own.
+var networks = []program{{"flannel", nil, flannel}}
+
 // layouts are the clusters on which programs are tried. Commands go to the first node.
 var layouts = []struct {
 	name     string
@@ -63,6 +66,8 @@ var layouts = []struct {
 		c.Start(3, 0)
 		return c.Hosts
 	}},
+	{"cni", networks, startWithoutNetwork(false)},
+	{"cni-dual-stack", networks, startWithoutNetwork(true)},
 }
 
 func main() {

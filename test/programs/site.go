@@ -49,6 +49,9 @@ func (s site) passes(p program) bool {
 }
 
 func (s site) load(images ...string) {
+	if len(images) == 0 {
+		return
+	}
 	for _, h := range s.hosts {
 		h.For(s.t).LoadImages(images...)
 	}
