@@ -82,7 +82,7 @@ func TestPluginsProvideThePodNetwork(t *testing.T) {
 	n := startPluginNode(t)
 	manifest := e2e.ShellPodManifest("app", "true", "ports: [{containerPort: 8080, hostPort: 8081}]") + "  nodeName: " + n.Name + "\n"
 	n.TroupeIn(manifest, "apply", "-f", "-")
-	n.waitForReason("no CNI configuration in "+n.dir)
+	n.waitForReason("no CNI configuration in " + n.dir)
 
 	n.write("ADD", `{"code": 11, "msg": "the daemon is not running"}`)
 	n.configure()
