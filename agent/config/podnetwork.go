@@ -111,7 +111,7 @@ func (c *Config) completeNetwork() error {
 		return fmt.Errorf("nodeCIDRMaskSize: a node's /%d subnet does not fit into the pod range %s: raise --node-cidr-mask-size, or choose a larger --pod-cidr", c.NodeCIDRMaskSize, pods)
 	}
 	if err := c.NetworkOptions().Validate(pods); err != nil {
-		return fmt.Errorf("podCIDR: %w", err)
+		return fmt.Errorf("--pod-cidr and --service-cidr: %w", err)
 	}
 	return nil
 }

@@ -136,8 +136,11 @@ func Restore(s *settings.Settings, log *slog.Logger, out io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	here := restore.Here{Services: d.pki.Cluster.Services, Own: sealer}
+	here := restore.Here{Services: d.pki.Cluster.Services, Network: d.pki.Cluster.Network, Own: sealer}
 	if !here.Services.IsValid() {
+		if here.Network = lastNetwork(d.last); d.last.ServiceCIDR == "" {
+			here.Network = s.NetworkOptions()
+		}
 		if here.Services, _, err = config.ParseRanges(cmp.Or(d.last.ServiceCIDR, s.ServiceCIDR)); err != nil {
 			return err
 		}

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/runtime/host"
 )
 
 const minIPv6MTU = 1280
@@ -51,6 +53,12 @@ func (s *Settings) resumedNetwork(recorded clusternet.Options, member, hasPods b
 	default:
 		next.CNI = given.CNI
 	}
+	if given.DualStack() && !recorded.DualStack() {
+		networks, _ := host.Networks6() // "troupe doctor" reports a host without IPv6
+		if err := checkUnused(given, next.CNI, networks); err != nil {
+			return next, err
+		}
+	}
 	if next.CNI && s.WireGuard.Enabled {
 		return next, errors.New("--wireguard: the mesh is part of the built-in pod network, and this cluster uses --pod-network cni: use the encryption of the CNI plugin instead")
 	}
@@ -61,6 +69,23 @@ func (s *Settings) resumedNetwork(recorded clusternet.Options, member, hasPods b
 		return next, errors.New("--cni-chain extends the built-in pod network, and this cluster uses --pod-network cni: add the plugins to the network's configuration list instead")
 	}
 	return next, cmp.Or(next.Validate(s.Pods), given.Validate(s.Pods), s.CheckAddressPool(next))
+}
+
+// checkUnused refuses new IPv6 ranges that overlap a network of the host, because they cannot be changed
+// later. A wider route is no conflict, and neither is what a CNI plugin has set up within a range.
+func checkUnused(o clusternet.Options, cni bool, networks []host.Network) error {
+	for _, n := range networks {
+		for _, r := range []struct {
+			flag   string
+			prefix netip.Prefix
+		}{{"--pod-cidr", o.Pods6}, {"--service-cidr", o.Services6}} {
+			within := n.Prefix.Bits() >= r.prefix.Bits()
+			if n.Prefix.Overlaps(r.prefix) && (within || !n.Routed) && !(cni && within && !n.Uplink) {
+				return fmt.Errorf("%s: %s overlaps the host's %s, and an IPv6 range cannot be changed later: choose one that no network uses, such as a random prefix in fd00::/8", r.flag, r.prefix, n)
+			}
+		}
+	}
+	return nil
 }
 
 func podNetwork(o clusternet.Options) string {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/runtime/host"
 )
 
 func TestResumeNetwork(t *testing.T) {
@@ -47,6 +48,26 @@ func TestResumeNetwork(t *testing.T) {
 		err := s.ResumeNetwork(c.recorded, c.member, c.hasPods)
 		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) || s.Network != c.want || s.Services.Prefix6 != c.want.Services6 {
 			t.Errorf("%s: got %+v, %v", name, s.Network, err)
+		}
+	}
+}
+
+func TestNewIPv6RangesMustBeUnused(t *testing.T) {
+	prefix := netip.MustParsePrefix
+	ranges := clusternet.Options{Pods6: prefix("2001:db8:66::/56"), Services6: prefix("fd77:2::/112")}
+	for name, c := range map[string]struct {
+		network      host.Network
+		cni, refused bool
+	}{
+		"the LAN is in the pod range":     {network: host.Network{Prefix: prefix("2001:db8:66::13/64"), Uplink: true}, refused: true},
+		"also with CNI":                   {network: host.Network{Prefix: prefix("2001:db8:66::13/64"), Uplink: true}, cni: true, refused: true},
+		"the Service range is in the LAN": {network: host.Network{Prefix: prefix("fd77:2::1:0:1/64"), Uplink: true}, refused: true},
+		"a wider route":                   {network: host.Network{Prefix: prefix("fd00::/8"), Routed: true}},
+		"a plugin's bridge":               {network: host.Network{Prefix: prefix("2001:db8:66::1/64")}, cni: true},
+		"another network":                 {network: host.Network{Prefix: prefix("2001:db8:67::1/64"), Uplink: true}},
+	} {
+		if err := checkUnused(ranges, c.cni, []host.Network{c.network}); (err != nil) != c.refused {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func SplitOutput(r *messages.Reason) (text string, output []string) {
 		return phrase.IsLog(p) && strings.HasPrefix(p.Text, phrase.OutputPrefix)
 	}
 	if i := slices.IndexFunc(r.Parts, isLastLine); i >= 0 {
-		return phrase.FromParts(r.Parts[:i]...).String(), r.Output
+		return phrase.FromParts(slices.Delete(slices.Clone(r.Parts), i, i+1)...).String(), r.Output
 	}
 	return r.Text, r.Output
 }

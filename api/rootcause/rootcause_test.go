@@ -5,6 +5,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/troupe-sh/troupe/api/phrase"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -18,5 +19,13 @@ func TestTextOmitsTheMiddleOfALongText(t *testing.T) {
 	}
 	if fits := strings.Repeat("é", maxText); Text(&messages.Reason{Text: fits}) != fits {
 		t.Error("a text within the limit was changed")
+	}
+}
+
+func TestSplitOutputKeepsTheOtherLogParts(t *testing.T) {
+	text := phrase.Format("fails%s%s", phrase.LastOutput("b"), phrase.Output("; requests: GET /a.mjs"))
+	got, output := SplitOutput(&messages.Reason{Text: text.String(), Parts: text.Parts(), Output: []string{"a", "b"}})
+	if got != "fails; requests: GET /a.mjs" || len(output) != 2 {
+		t.Errorf("got %q and %q", got, output)
 	}
 }

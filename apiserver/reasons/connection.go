@@ -17,6 +17,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/ingressnet"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -31,6 +32,8 @@ type connection struct {
 	service   *corev1.Service
 	port      *corev1.ServicePort
 	endpoints []endpoint
+
+	secondFamily bool // the endpoints are those of the Service's second IP family
 }
 
 // CheckConnection implements [messages.WhyServer].
@@ -73,6 +76,7 @@ func (s *Server) CheckConnection(ctx context.Context, m *messages.CheckConnectio
 		{"ingress policy", c.checkIngress},
 		{"network", c.checkNetwork},
 		{"socket", c.checkSocket},
+		{"dual-stack", c.checkSecondFamily},
 	} {
 		r := step.run(ctx)
 		if r == nil { // the step does not apply
@@ -100,6 +104,9 @@ func (c *connection) checkClient(ctx context.Context) *messages.Reason {
 	p := c.client
 	if p.Status.PodIP == "" || api.Ended(p.Status.Phase) {
 		return why.For(why.Stuck("ClientNotRunning", "pod %s is not running", p.Name), c.diagnose(ctx, api.KeyOf(p)))
+	}
+	if ips := p.Status.PodIPs; len(ips) > 1 {
+		return why.Done("pod %s has the addresses %s and %s", p.Name, ips[0].IP, ips[1].IP)
 	}
 	return why.Done("pod %s has the address %s", p.Name, p.Status.PodIP)
 }
@@ -186,7 +193,11 @@ func (c *connection) checkService(context.Context) *messages.Reason {
 }
 
 func (c *connection) checkEndpoints(ctx context.Context) *messages.Reason {
-	c.endpoints = c.readyEndpoints(c.service, c.port)
+	family := clusternet.ServiceFamilies(c.service)[0]
+	if c.secondFamily {
+		family = clusternet.ServiceFamilies(c.service)[1]
+	}
+	c.endpoints = c.readyEndpointsOf(family, c.service, c.port)
 	if len(c.endpoints) == 0 {
 		cause := c.diagnose(ctx, c.key)
 		if cause.State == done { // it may be asleep, for example
@@ -240,7 +251,7 @@ func (c *connection) checkEgress(context.Context) *messages.Reason {
 			e.pod = ingressnet.ProxyPod(uint16(e.port))
 		}
 		if !c.exempt(e) && !i.allows(e.target, c.isPeer(e.pod, e.address)) {
-			return why.Stuck("EgressDenied", "pod %s is isolated by %s, and no egress rule allows %s", c.client.Name, c.policyNames(i), e)
+			return why.Stuck("EgressDenied", "pod %s is isolated by %s, and no egress rule allows %s%s", c.client.Name, c.policyNames(i), e, c.familyHint(i, c.client.Namespace, e))
 		}
 	}
 	if !c.viewer.CanList(networkPolicies, c.client.Namespace) {
@@ -260,7 +271,7 @@ func (c *connection) checkIngress(context.Context) *messages.Reason {
 		case c.exempt(e) || i.allows(e.target, c.isPeer(c.client, c.clientAddress(e))):
 			r = why.Done("the connection is allowed under %s", c.policyNames(i))
 		default:
-			return why.Stuck("IngressDenied", "the endpoint is isolated by %s, and no ingress rule allows pod %s to reach %s", c.policyNames(i), c.client.Name, e)
+			return why.Stuck("IngressDenied", "the endpoint is isolated by %s, and no ingress rule allows pod %s to reach %s%s", c.policyNames(i), c.client.Name, e, c.familyHint(i, c.key.Namespace, e))
 		}
 	}
 	if !c.viewer.CanList(networkPolicies, c.key.Namespace) {

@@ -74,7 +74,10 @@ func serve(t *testing.T, resources []string, says map[string]*messages.Reason, o
 		Viewer: func(ctx context.Context) *rights.Viewer {
 			return rights.New(rights.Config{Objects: hub}).Viewer(ctx, &user.DefaultInfo{Name: "ann"})
 		},
-		Listeners: func(context.Context, string) (tcp, udp []netip.AddrPort, err error) {
+		Listeners: func(_ context.Context, container string) (tcp, udp []netip.AddrPort, err error) {
+			if strings.Contains(container, "ipv4-only") {
+				return []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:8080")}, nil, nil
+			}
 			return []netip.AddrPort{netip.MustParseAddrPort("[::]:8080")}, nil, nil
 		},
 	})

@@ -93,7 +93,7 @@ func (t *traffic) blockedForProxy(endpoints []endpoint) *messages.Reason {
 			continue
 		}
 		if slices.ContainsFunc(t.proxies(), func(n *corev1.Node) bool {
-			return n.Name != e.pod.Spec.NodeName && !i.allows(e.target, t.isPeer(nil, ingressnet.ProxyAddress(n).String()))
+			return n.Name != e.pod.Spec.NodeName && !i.allows(e.target, t.isPeer(nil, ingressnet.ProxyAddressOf(e.family(), n).String()))
 		}) {
 			return why.Stuck("ProxyDenied", "is blocked by %s: the ingress proxies of other nodes cannot reach port %d of pod %s; allow ingress from the pods with the label app.kubernetes.io/name=%s in the namespace %s",
 				t.policyNames(i), e.port, e.pod.Name, ingressnet.Service.Name, ingressnet.Service.Namespace)

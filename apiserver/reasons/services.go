@@ -151,37 +151,19 @@ func (d *diagnosis) refineService(ctx context.Context, r *messages.Reason, svc *
 		if check.failed > 0 {
 			causes = append(causes, why.Of(name, why.Stuck("NotListening", "has targetPort %s, but %s", port.TargetPort.String(), check.problem)))
 		}
-		if check.failed == 0 {
-			if r := d.secondFamilyFailure(ctx, svc, port, limit); r != nil {
-				causes = append(causes, why.Of(name, r))
-			}
-		}
 		unchecked = unchecked || check.unreachable > 0
 		if blocked := d.blockedForAll(ctx, endpoints); blocked != nil {
 			causes = append(causes, why.Of(name, blocked))
+		} else if check.failed == 0 {
+			if r := d.secondFamilyFailure(ctx, svc, port, limit); r != nil {
+				causes = append(causes, why.Of(name, r))
+			}
 		}
 	}
 	contradict(r, "ConnectionsFail", "connections can fail", causes...)
 	if unchecked && r.State == done {
 		why.Append(r, "; the sockets of some pods could not be checked")
 	}
-}
-
-// secondFamilyFailure explains why a port of a dual-stack Service works only in its primary family, or
-// returns nil. It is a warning, because most clients fall back to the other family.
-func (d *diagnosis) secondFamilyFailure(ctx context.Context, svc *corev1.Service, port *corev1.ServicePort, limit int) *messages.Reason {
-	families := clusternet.ServiceFamilies(svc)
-	if len(families) < 2 {
-		return nil
-	}
-	endpoints := d.readyEndpointsOf(families[1], svc, port)
-	if len(endpoints) == 0 {
-		return why.Warn(why.Waiting("NoEndpointsOfFamily", "has no ready %s endpoint: give its backends such addresses, or set ipFamilyPolicy to SingleStack", families[1]))
-	}
-	if check := d.checkSockets(ctx, endpoints[:min(len(endpoints), limit)]); check.failed > 0 {
-		return why.Warn(why.Waiting("NotListening", "refuses %s connections, because %s", families[1], check.problem))
-	}
-	return nil
 }
 
 // servesWithout reports whether r is about a Service that has ready pods besides the pod of cause.
@@ -205,6 +187,8 @@ func (q *inquiry) blockedForAll(ctx context.Context, endpoints []endpoint) *mess
 		switch i := q.isolationOf(e.pod, networkingv1.PolicyTypeIngress); {
 		case !i.allows(e.target, anyPeer):
 			return why.Stuck("IngressDenied", "is blocked by %s: no ingress rule allows %s port %d of pod %s, so only the pod's own node can connect", q.policyNames(i), e.protocol, e.port, e.pod.Name)
+		case !i.allows(e.target, func(_ string, peer networkingv1.NetworkPolicyPeer) bool { return !hasOtherFamily(peer, e.family()) }):
+			return why.Stuck("IngressDenied", "is blocked by %s: no ingress rule allows %s clients of port %d of pod %s%s", q.policyNames(i), e.family(), e.port, e.pod.Name, q.familyHint(i, e.pod.Namespace, e))
 		case !i.allows(e.target, exists):
 			return why.Warn(why.Waiting("NoAllowedClient", "is blocked by %s: the ingress rules for %s port %d of pod %s select no existing pod as a client", q.policyNames(i), e.protocol, e.port, e.pod.Name))
 		}

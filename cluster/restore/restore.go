@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/join"
@@ -25,6 +26,7 @@ import (
 // Here is what takes over a saved state.
 type Here struct {
 	Services netip.Prefix // where its services have their addresses
+	Network  clusternet.Options
 	Own      *seal.Sealer // its keys
 	Theirs   *seal.Sealer // of who saved the state; nil: they are among its own
 }
@@ -32,7 +34,7 @@ type Here struct {
 // Amend says what is to be other than it was saved; it is an argument of
 // raftlog's Restore. What could not be used afterwards is an error.
 func (h Here) Amend(saved, now *journal.State) ([]journal.Change, error) {
-	if err := errors.Join(features.CheckAgent(saved, "the snapshot"), h.reaches(saved)); err != nil {
+	if err := errors.Join(features.CheckAgent(saved, "the snapshot"), h.checkAddresses(saved)); err != nil {
 		return nil, err
 	}
 	changes, err := join.Amend(saved, now)
@@ -47,23 +49,6 @@ func (h Here) Amend(saved, now *journal.State) ([]journal.Change, error) {
 		changes = append(more, changes...) // a token's Secret is removed after it was sealed anew
 	}
 	return changes, nil
-}
-
-// reaches refuses services whose addresses nobody here would serve.
-func (h Here) reaches(saved *journal.State) error {
-	for _, r := range saved.List("services", "") {
-		o, err := r.Object()
-		if err != nil {
-			return err
-		}
-		for _, ip := range o.(*corev1.Service).Spec.ClusterIPs {
-			if addr, err := netip.ParseAddr(ip); err == nil && !h.Services.Contains(addr) {
-				return fmt.Errorf("service %s/%s in the snapshot has the IP %s, which is outside this cluster's service CIDR %s: run \"troupe down --purge\" and start again with the --service-cidr that the snapshot was saved with",
-					r.Key.Namespace, r.Key.Name, ip, h.Services)
-			}
-		}
-	}
-	return nil
 }
 
 // secrets seals with the keys of here what theirs open.

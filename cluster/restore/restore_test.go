@@ -11,7 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/troupev1"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/journal/seal"
 )
@@ -131,5 +133,25 @@ func TestDeletedVolumesAreKeptAnew(t *testing.T) {
 	}
 	if s, err := persistent.StatusOf(o.(*corev1.PersistentVolume)); err != nil || !s.Trimmed.IsZero() || s.Place != place {
 		t.Errorf("%+v, %v", s, err)
+	}
+}
+
+func TestADualStackSnapshotNeedsItsRanges(t *testing.T) {
+	own, prefix := keys(t), netip.MustParsePrefix
+	options := clusternet.Options{Pods6: prefix("fd77:1::/56"), Services6: prefix("fd77:2::/112")}
+	network := &troupev1.ClusterNetwork{
+		TypeMeta: metav1.TypeMeta{APIVersion: troupev1.GroupVersion.String(), Kind: "ClusterNetwork"}, ObjectMeta: metav1.ObjectMeta{Name: troupev1.ClusterNetworkName},
+	}
+	network.Spec.SetOptions(options)
+	service := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}, Spec: corev1.ServiceSpec{ClusterIPs: []string{"10.96.0.7", "fd77:2::7"}}}
+	for here, want := range map[clusternet.Options]string{
+		options: "",
+		{}:      "fd77:1::/56 added to --pod-cidr",
+		{Pods6: prefix("fd99::/56"), Services6: options.Services6}: "restore it on a new node",
+	} {
+		_, err := Here{Services: prefix("10.96.0.0/16"), Network: here, Own: own}.Amend(holding(t, own, network, service), holding(t, own))
+		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "purge")) {
+			t.Errorf("%+v: got %v, want %q", here, err, want)
+		}
 	}
 }

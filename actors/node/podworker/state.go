@@ -91,9 +91,10 @@ type state struct {
 	armedDeadline time.Time           // when the activeDeadlineSeconds timer fires
 	activeFor     wallclock.Countdown // since the status's startTime
 
-	lastStatus *corev1.PodStatus // as last reported
-	sent       uint64            // the sequence number of the last status report
-	written    uint64            // the highest sequence number that the control plane has stored
+	lastStatus  *corev1.PodStatus // as last reported
+	sent        uint64            // the sequence number of the last status report
+	overwritten bool              // the stored status is no longer lastStatus
+	written     uint64            // the highest sequence number that the control plane has stored
 }
 
 func (s *state) setPhase(p phase) {

@@ -30,10 +30,10 @@ func (s *state) reportStatus(now time.Time) []effect {
 		Resizes: s.resizeConditions(),
 	})
 	s.markShutdown(status, now)
-	if s.gone || equality.Semantic.DeepEqual(status, s.lastStatus) {
+	if s.gone || !s.overwritten && equality.Semantic.DeepEqual(status, s.lastStatus) {
 		return nil
 	}
-	s.lastStatus = status
+	s.lastStatus, s.overwritten = status, false
 	s.sent++
 	return append([]effect{report{status, s.sent}}, s.armDeadline(now)...)
 }

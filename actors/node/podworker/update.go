@@ -52,7 +52,7 @@ func (s *state) updatePod(m pod.Desired, now time.Time) []effect {
 
 // handleExternalStatus handles a status that this worker did not write. A pod that was evicted, or failed
 // with its node, is stopped and no longer reported. A pod that was marked not ready while its node was
-// unreachable is reported again.
+// unreachable is reported again, and so is one whose status a restored snapshot has set back.
 func (s *state) handleExternalStatus(before *corev1.Pod) {
 	_, ready := podutil.GetPodCondition(&s.pod.Status, corev1.PodReady)
 	switch {
@@ -63,5 +63,17 @@ func (s *state) handleExternalStatus(before *corev1.Pod) {
 		// had the same condition: the watch stream can skip this worker's report in between.
 		s.lastStatus = s.lastStatus.DeepCopy() // a report that is still being written shares it
 		s.lastStatus.Conditions = append(slices.DeleteFunc(s.lastStatus.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady }), *ready)
+	case s.lastStatus != nil && sameRuntimeState(&before.Status, s.lastStatus) && !sameRuntimeState(&s.pod.Status, s.lastStatus) && !api.Ended(s.pod.Status.Phase):
+		// The latest report had arrived, so this status is not the echo of an earlier one.
+		s.overwritten = true
 	}
+}
+
+// sameRuntimeState compares the parts of two statuses that only the node knows.
+func sameRuntimeState(a, b *corev1.PodStatus) bool {
+	same := func(a, b corev1.ContainerStatus) bool {
+		return a.ContainerID == b.ContainerID && a.RestartCount == b.RestartCount && a.Ready == b.Ready
+	}
+	return a.Phase == b.Phase && slices.Equal(a.PodIPs, b.PodIPs) && slices.Equal(a.HostIPs, b.HostIPs) &&
+		slices.EqualFunc(a.ContainerStatuses, b.ContainerStatuses, same) && slices.EqualFunc(a.InitContainerStatuses, b.InitContainerStatuses, same)
 }

@@ -34,3 +34,23 @@ func TestEveryNotReadyMarkIsCorrected(t *testing.T) {
 		t.Errorf("after its own report: got %q with %v, want nothing to do and a ready pod", todo, corrected.Status.Conditions)
 	}
 }
+
+func TestAStatusFromARestoredSnapshotIsCorrected(t *testing.T) {
+	s := scene(active, "main c started")
+	s.children["c"].report.Status.Name = "c"
+	s.reportStatus(noon)
+	with := func(restarts int32) pod.Desired {
+		p := s.pod.DeepCopy()
+		p.Status = *s.lastStatus.DeepCopy()
+		p.Status.ContainerStatuses[0].RestartCount += restarts
+		return pod.Desired{Pod: p}
+	}
+	for i, step := range []struct {
+		restarts int32
+		want     string
+	}{{-1, ""}, {0, ""}, {-1, "report"}, {0, ""}} { // the first is the echo of an earlier report
+		if got := line(s.updatePod(with(step.restarts), noon)); got != step.want {
+			t.Errorf("step %d: got %q, want %q", i, got, step.want)
+		}
+	}
+}

@@ -4,6 +4,7 @@ package dualstack_test
 
 import (
 	"maps"
+	"path/filepath"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -36,6 +37,8 @@ func TestARunningSingleNodeTurnsIPv6On(t *testing.T) {
 	t.Parallel()
 	h := e2e.StartWith(t, lab.Options{}, "troupe-test") // a reboot needs its own containerd
 	url := e2e.DeployWeb(t, h, 2)
+	ipv4, dual := filepath.Join(h.Dir, "ipv4.snap"), filepath.Join(h.Dir, "dual.snap")
+	h.Troupe("snapshot", "save", ipv4)
 	before, traffic := webContainers(t, h), e2e.StartTraffic(t, h, url)
 	if _, stderr, code := h.TryUp(e2e.DualStackFlags()...); code != 0 {
 		t.Fatalf("exit code %d: %s", code, stderr)
@@ -46,6 +49,13 @@ func TestARunningSingleNodeTurnsIPv6On(t *testing.T) {
 	if after := webContainers(t, h); !maps.Equal(before, after) {
 		t.Errorf("containers were restarted: %v, then %v", before, after)
 	}
+
+	t.Log("the pods keep both addresses when an older or a newer snapshot is restored")
+	h.Troupe("snapshot", "save", dual)
+	h.Troupe("snapshot", "restore", ipv4)
+	e2e.WaitRoundRobin(t, h, makeWebDualStack(t, h), 2)
+	h.Troupe("snapshot", "restore", dual)
+	e2e.WaitRoundRobin(t, h, url6, 2)
 
 	t.Log("the node keeps its ranges across a reboot without the flags")
 	h.Reboot()

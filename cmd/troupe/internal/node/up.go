@@ -117,6 +117,7 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 		}
 		err := u.run(cmd)
 		u.checkJoinedRanges(cmd.Context())
+		u.warnOfIgnoredRanges()
 		switch {
 		case err != nil:
 			return err

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -134,20 +133,12 @@ func (p *agentProcess) changes(next flagValues, d place.Dirs) ([]config.Change, 
 	if last.CNI {
 		resolved["pod-network"] = config.CNINetwork
 	}
-	ipv6 := map[string]netip.Prefix{"pod-cidr": last.PodCIDR6, "service-cidr": last.ServiceCIDR6}
 	changes := current.Changes(wanted)
-	for i, c := range changes {
-		if c.Flag == "pod-network" {
-			changes[i].From = resolved[c.Flag]
-		}
-		was6, isRange := ipv6[c.Flag]
-		if is4, is6, err := config.ParseRanges(c.To); isRange && err == nil && is4.String() == resolved[c.Flag] {
-			if !is6.IsValid() || is6 == was6 { // the ranges in force, in any spelling
-				resolved[c.Flag] = c.To
-			} else if !was6.IsValid() { // running pods can get IPv6 in addition
-				changes[i].Fixed = false
-			}
-		}
+	if i := slices.IndexFunc(changes, func(c config.Change) bool { return c.Flag == "pod-network" }); i >= 0 {
+		changes[i].From = resolved["pod-network"]
+	}
+	if changes, err = rangeChanges(changes, wanted, last); err != nil {
+		return nil, err
 	}
 	return slices.DeleteFunc(changes, func(c config.Change) bool {
 		if c.Flag == "data-dir" || c.Flag == "run-dir" { // the paths may be spelled differently

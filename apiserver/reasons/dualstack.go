@@ -1,0 +1,80 @@
+package reasons
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/troupe-sh/troupe/actors/kit/why"
+	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// secondFamilyFailure explains why a port of a dual-stack Service works only in its primary family, or
+// returns nil. It is a warning, because most clients fall back to the other family.
+func (d *diagnosis) secondFamilyFailure(ctx context.Context, svc *corev1.Service, port *corev1.ServicePort, limit int) *messages.Reason {
+	families := clusternet.ServiceFamilies(svc)
+	if len(families) < 2 {
+		return nil
+	}
+	endpoints := d.readyEndpointsOf(families[1], svc, port)
+	if endpoints = endpoints[:min(len(endpoints), limit)]; len(endpoints) == 0 {
+		return why.Warn(why.Waiting("NoEndpointsOfFamily", "has no ready %s endpoint: give its backends such addresses, or set ipFamilyPolicy to SingleStack", families[1]))
+	}
+	if check := d.checkSockets(ctx, endpoints); check.failed > 0 {
+		return why.Warn(why.Waiting("NotListening", "refuses %s connections, because %s", families[1], check.problem))
+	}
+	if blocked := d.blockedForAll(ctx, endpoints); blocked != nil {
+		return why.Warn(blocked)
+	}
+	return nil
+}
+
+// checkSecondFamily repeats the steps that depend on the IP family, for a Service that has two.
+func (c *connection) checkSecondFamily(ctx context.Context) *messages.Reason {
+	families := clusternet.ServiceFamilies(c.service)
+	if len(families) < 2 {
+		return nil
+	}
+	other := *c
+	if other.secondFamily = true; !families[1].PodIP(&c.client.Status).IsValid() {
+		return why.Done("pod %s has no %s address, so it uses only %s", c.client.Name, families[1], families[0])
+	}
+	if len(c.readyEndpointsOf(families[1], c.service, c.port)) == 0 {
+		return why.Stuck("NoEndpointsOfFamily", "Service %s has no ready %s endpoint", c.key.Name, families[1])
+	}
+	for _, step := range []func(context.Context) *messages.Reason{other.checkEndpoints, other.checkEgress, other.checkIngress, other.checkSocket} {
+		if r := step(ctx); r.State != done {
+			why.Append(r, " (in %s; %s works)", families[1], families[0])
+			return r
+		}
+	}
+	return why.Done("the same holds for %s", families[1])
+}
+
+// hasOtherFamily reports whether peer is an ipBlock that cannot match addresses of the family f.
+func hasOtherFamily(peer networkingv1.NetworkPolicyPeer, f clusternet.Family) bool {
+	if peer.IPBlock == nil {
+		return false
+	}
+	block, err := netip.ParsePrefix(peer.IPBlock.CIDR)
+	return err == nil && !f.Has(block.Addr())
+}
+
+// familyHint continues a sentence about a denied connection to e, if the policies of a namespace have an
+// ipBlock of the other family and the user can read them.
+func (q *inquiry) familyHint(i isolation, namespace string, e endpoint) string {
+	f := e.family()
+	if !q.viewer.CanList(networkPolicies, namespace) {
+		return ""
+	}
+	for _, r := range i.rules {
+		if slices.ContainsFunc(r.peers, func(peer networkingv1.NetworkPolicyPeer) bool { return hasOtherFamily(peer, f) }) {
+			return "; an ipBlock applies only to its own IP family, so " + f.String() + " needs one such as " + netip.PrefixFrom(f.Unspecified(), 0).String()
+		}
+	}
+	return ""
+}

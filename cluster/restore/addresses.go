@@ -1,0 +1,53 @@
+package restore
+
+import (
+	"fmt"
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/troupev1"
+	"github.com/troupe-sh/troupe/cluster/journal"
+)
+
+// checkIPv6Ranges refuses a dual-stack snapshot unless this cluster has the same IPv6 ranges.
+func (h Here) checkIPv6Ranges(saved *journal.State) error {
+	r, ok := saved.Get(api.Key{Resource: troupev1.ClusterNetworks, Name: troupev1.ClusterNetworkName})
+	if !ok {
+		return nil
+	}
+	o, err := r.Object()
+	if err != nil {
+		return err
+	}
+	switch was := o.(*troupev1.ClusterNetwork).Spec.Options(); {
+	case !was.DualStack(), was.Pods6 == h.Network.Pods6 && was.Services6 == h.Network.Services6:
+		return nil
+	case !h.Network.DualStack():
+		return fmt.Errorf(`the snapshot is of a dual-stack cluster, and this cluster has no IPv6 ranges: run "troupe up" with %s added to --pod-cidr and %s added to --service-cidr, and restore again`, was.Pods6, was.Services6)
+	default:
+		return fmt.Errorf("the snapshot has the IPv6 ranges %s and %s, but this cluster has %s and %s, which cannot change: restore it on a new node that is started with the snapshot's ranges",
+			was.Pods6, was.Services6, h.Network.Pods6, h.Network.Services6)
+	}
+}
+
+// checkAddresses refuses a snapshot with cluster IPs that this cluster would not serve.
+func (h Here) checkAddresses(saved *journal.State) error {
+	if err := h.checkIPv6Ranges(saved); err != nil {
+		return err
+	}
+	for _, r := range saved.List("services", "") {
+		o, err := r.Object()
+		if err != nil {
+			return err
+		}
+		for _, ip := range o.(*corev1.Service).Spec.ClusterIPs {
+			if addr, err := netip.ParseAddr(ip); err == nil && !h.Services.Contains(addr) && !h.Network.Services6.Contains(addr) {
+				return fmt.Errorf("service %s/%s in the snapshot has the IP %s, which is outside this cluster's service CIDR %s: run \"troupe down --purge\" and start again with the --service-cidr that the snapshot was saved with",
+					r.Key.Namespace, r.Key.Name, ip, h.Services)
+			}
+		}
+	}
+	return nil
+}
