@@ -266,7 +266,7 @@ func (s *state) redirect(a *asker, source imagecatalog.Source) []effect {
 
 // usable reports whether the image on the node satisfies a request. A cluster image must have
 // the catalog's ID, and an imported image is always usable, whatever the pull policy is. An image
-// from a registry is usable only with the credentials that it was pulled with.
+// from a registry is usable only with the credentials that it was pulled with, also by its ID.
 func usable(a *asker, i container.Image) bool {
 	full, err := container.ImageName(a.name)
 	by, pulled := i.Pulled[full]
@@ -275,13 +275,23 @@ func usable(a *asker, i container.Image) bool {
 		return false
 	case a.source.Name != "":
 		return i.ID == a.source.ID.String()
+	case a.name == i.ID:
+		return len(i.Pulled) == 0 || slices.ContainsFunc(slices.Concat(i.Names, i.Digests), func(name string) bool {
+			by, pulled := i.Pulled[name]
+			return !pulled || a.hasOneOf(by)
+		})
 	case err != nil || !pulled:
 		return true
 	case a.policy == corev1.PullAlways, a.source.OtherArchs != "":
 		return false
 	}
-	return slices.Contains(by, container.Anyone) || slices.ContainsFunc(a.auths, func(auth container.Auth) bool {
-		return slices.Contains(by, auth.Fingerprint())
+	return a.hasOneOf(by)
+}
+
+// hasOneOf reports whether a request has one of the credentials with which an image was pulled.
+func (a *asker) hasOneOf(fingerprints []string) bool {
+	return slices.Contains(fingerprints, container.Anyone) || slices.ContainsFunc(a.auths, func(auth container.Auth) bool {
+		return slices.Contains(fingerprints, auth.Fingerprint())
 	})
 }
 

@@ -1,0 +1,29 @@
+package images
+
+import (
+	"testing"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+)
+
+func TestAnImageIDNeedsTheCredentialsOfOneOfItsNames(t *testing.T) {
+	const id, name, other = "sha256:0123", "registry.test/app:1", "registry.test/copy:1"
+	ann, bob := container.Auth{Username: "ann", Password: "a"}, container.Auth{Username: "bob", Password: "b"}
+	private := map[string][]string{name: {ann.Fingerprint()}}
+	for what, c := range map[string]struct {
+		image container.Image
+		auths []container.Auth
+		want  bool
+	}{
+		"no credentials":          {container.Image{Names: []string{name}, Pulled: private}, nil, false},
+		"other credentials":       {container.Image{Names: []string{name}, Pulled: private}, []container.Auth{bob}, false},
+		"the same credentials":    {container.Image{Names: []string{name}, Pulled: private}, []container.Auth{bob, ann}, true},
+		"a public image":          {container.Image{Names: []string{name}, Pulled: map[string][]string{name: {container.Anyone}}}, nil, true},
+		"also imported":           {container.Image{Names: []string{name, other}, Pulled: private}, nil, true},
+		"imported without a name": {container.Image{}, nil, true},
+	} {
+		if c.image.ID = id; usable(&asker{name: id, auths: c.auths}, c.image) != c.want {
+			t.Errorf("%s: usable is %t", what, !c.want)
+		}
+	}
+}
