@@ -210,6 +210,7 @@ type MachineDeps struct {
 	DNS                resolver.DNS
 	DNSListener        netip.AddrPort // invalid: port 53 is not translated
 	LocalhostNodePorts bool
+	CNIChain           bool // plugins run after the built-in pod network
 	NoServiceRules     bool // another program forwards the traffic of Services
 	NoNetworkPolicies  bool // another program enforces NetworkPolicies
 

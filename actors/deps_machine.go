@@ -10,7 +10,7 @@ func (d MachineDeps) machine() machine.Config {
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Feed: d.Feed, Runtime: d.Runtime, Host: d.Host,
 		Version: d.Version, MaxPods: d.MaxPods, ClusterCIDR: d.Pods, ServiceCIDR: d.Services.Prefix, DNS: d.Machine.ClusterDNS,
 		KubeletPort: d.KubeletPort, Inspect: d.Inspect, Heartbeats: d.Heartbeats,
-		Labels: d.Labels, Registration: d.Registration, Gates: d.Gates, MeshAddress: d.MeshAddress, Network: d.Options,
+		Labels: d.Labels, Registration: d.Registration, Gates: d.Gates, MeshAddress: d.MeshAddress, Network: d.Options, CNIChain: d.CNIChain,
 		Routes: d.PID(routesPath), Annotations: d.Annotations, Joined: d.Joined, Devices: d.Devices, Reserved: d.Reserved,
 	}
 }

@@ -33,3 +33,17 @@ spec:
               config:
                 description: The CNI configuration or configuration list, as JSON. Its plugins run as root on the pod's node.
                 type: string
+---
+# Lets the roles view, edit and admin read the definitions in the namespaces in which they are bound.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: network-attachment-definitions-view
+  labels:
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+- apiGroups: [k8s.cni.cncf.io]
+  resources: [network-attachment-definitions]
+  verbs: [get, list, watch]

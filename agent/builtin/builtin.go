@@ -32,6 +32,7 @@ func All(h Host) agent.Features {
 		h.clusterNetwork(),
 		NetworkPolicies(),
 		NetworkAttachments(),
+		CNIPlugins(),
 	}
 }
 

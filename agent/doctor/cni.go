@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/runtime/cni"
 )
 
 var (
@@ -23,45 +24,73 @@ var (
 	kubernetesPlugins = strings.Fields("antrea aws-cni calico cilium-cni istio-cni kube-ovn linkerd-cni multus multus-shim ovn-k8s-cni-overlay weave-net")
 )
 
-// cniPlugins checks that CNI plugins are installed if, and only if, they provide the pod network.
+// CNIConfiguration describes the configuration whose plugins run for each pod.
+type CNIConfiguration struct {
+	File    string
+	Plugins []string
+	Ignored []string // other networks in the configuration directory
+}
+
+// CNI implements [Probe].
+func (Machine) CNI(s Subject) (CNIConfiguration, error) {
+	load, path := cni.LoadChain, s.CNIChain
+	if s.Network.CNI {
+		load, path = cni.LoadFirst, cmp.Or(s.CNIConfDir, api.CNIConfigDir)
+	}
+	list, err := load(path)
+	if errors.Is(probeError(err), ErrNotRoot) {
+		return CNIConfiguration{}, ErrNotRoot
+	} else if err != nil {
+		return CNIConfiguration{}, err
+	}
+	c := CNIConfiguration{File: list.File, Plugins: list.Programs()}
+	for _, name := range c.Plugins {
+		if err := cni.CheckProgram(name, filepath.SplitList(cmp.Or(s.CNIBinDir, api.CNIBinDir))); err != nil {
+			return c, fmt.Errorf("CNI configuration %s: %w", c.File, err)
+		}
+	}
+	if !s.Network.CNI || list.IsMultus() {
+		return c, nil
+	}
+	files, err := cni.Files(path)
+	c.Ignored = slices.DeleteFunc(files, func(file string) bool {
+		other, err := cni.Load(file)
+		return file == c.File || err == nil && other.IsLoopback()
+	})
+	return c, err
+}
+
+// cniPlugins checks that the configured CNI plugins can run, and that no others are expected to.
 func cniPlugins(_ context.Context, e *examination) Finding {
 	if e.Network.CNI {
 		return requiredPlugins(e)
 	}
-	return ignoredPlugins(e)
+	ignored := ignoredPlugins(e)
+	if e.CNIChain == "" {
+		return ignored
+	}
+	if chain := requiredPlugins(e); chain.Status != OK || ignored.Status == OK {
+		return chain
+	}
+	return ignored
 }
 
-// requiredPlugins checks the first configuration, which is the one in use, and the plugins that it names.
+// requiredPlugins checks the configuration that is in use, and the plugins that it names.
 func requiredPlugins(e *examination) Finding {
-	confDir, binDirs := cmp.Or(e.CNIConfDir, api.CNIConfigDir), cmp.Or(e.CNIBinDir, api.CNIBinDir)
-	names, err := e.ReadDir(confDir)
-	if err != nil && !errors.Is(err, ErrNotFound) {
-		return unknown(err)
-	}
-	if names = slices.DeleteFunc(names, func(name string) bool { return !isConfiguration(name) }); len(names) == 0 {
-		return warn("no CNI configuration in "+confDir+", so the node is not Ready and starts only pods with hostNetwork", "install a network add-on, or check --cni-conf-dir")
-	}
-	path := filepath.Join(confDir, slices.Min(names))
-	types, err := pluginTypes(e.Probe, path)
+	c, err := e.Probe.CNI(e.Subject)
 	switch {
+	case errors.Is(err, cni.ErrNoConfiguration):
+		return warn("no CNI configuration in "+cmp.Or(e.CNIConfDir, api.CNIConfigDir)+", so the node is not Ready and starts only pods with hostNetwork", "install a network add-on, or check --cni-conf-dir")
 	case errors.Is(err, ErrNotRoot):
 		return unknown(err)
+	case err != nil && c.File == "":
+		return fail(err.Error(), "correct the file; until then, only pods with hostNetwork start")
 	case err != nil:
-		return fail(fmt.Sprintf("%s is not a valid CNI configuration: %v", path, err), "correct or delete the file")
+		return fail(err.Error(), "install or repair the plugin (Debian's containernetworking-plugins are in /usr/lib/cni)")
+	case len(c.Ignored) > 0:
+		return warn(fmt.Sprintf("pods use %s, which sorts first, and not %s", c.File, strings.Join(c.Ignored, ", ")), "delete the files of the networks that pods must not use")
 	}
-	missing := slices.Clone(types)
-	for _, dir := range filepath.SplitList(binDirs) {
-		installed, err := e.ReadDir(dir)
-		if err != nil && !errors.Is(err, ErrNotFound) {
-			return unknown(err)
-		}
-		missing = slices.DeleteFunc(missing, func(name string) bool { return slices.Contains(installed, name) })
-	}
-	if len(missing) > 0 {
-		return fail(fmt.Sprintf("%s needs plugins that are not in %s: %s", path, binDirs, strings.Join(missing, ", ")),
-			"install them there, or add their directory to --cni-bin-dir (Debian's containernetworking-plugins are in /usr/lib/cni)")
-	}
-	return ok(fmt.Sprintf("%s, with the plugins %s", path, strings.Join(types, ", ")))
+	return ok(fmt.Sprintf("%s, with the plugins %s", c.File, strings.Join(c.Plugins, ", ")))
 }
 
 // ignoredPlugins looks for CNI plugins that were installed for Kubernetes, on a node with the built-in pod network.
@@ -111,7 +140,7 @@ func pluginTypes(p Probe, path string) (types []string, _ error) {
 	}
 	text, err := p.ReadFile(path)
 	if err == nil {
-		err = json.Unmarshal([]byte(text), &network)
+		err = json.Unmarshal([]byte(strings.TrimPrefix(text, "\ufeff")), &network)
 	}
 	if err != nil {
 		return nil, err

@@ -51,6 +51,7 @@ type Subject struct {
 	Network    clusternet.Options
 	CNIConfDir string // empty for the default
 	CNIBinDir  string // colon-separated; empty for the default
+	CNIChain   string // empty if there is none
 }
 
 // Role is a node's cluster membership, which determines the settings that can still change.
@@ -103,6 +104,9 @@ type Probe interface {
 	ReadFile(path string) (string, error)
 	// ReadDir returns the names in a directory. ErrNotFound.
 	ReadDir(path string) ([]string, error)
+	// CNI loads the CNI configuration or chain as the agent does, and checks its plugins.
+	// ErrNotRoot, [cni.ErrNoConfiguration].
+	CNI(s Subject) (CNIConfiguration, error)
 	// Program returns the path of an installed program. ErrNotFound.
 	Program(name string) (string, error)
 	// Output runs a program and returns its standard output.

@@ -91,6 +91,8 @@ func (f *fit) ReadDir(dir string) (names []string, err error) {
 	return names, nil
 }
 
+func (f *fit) CNI(s Subject) (CNIConfiguration, error) { return Machine{}.CNI(s) }
+
 func (f *fit) Networks6() ([]host.Network, error) { return f.networks6, nil }
 
 func (f *fit) address(prefix string) {

@@ -81,7 +81,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 		DNSListener: netip.AddrPortFrom(s.Services.DNS(), server.Port), NoServiceRules: !s.ServiceRules, NoNetworkPolicies: !s.NetworkPolicies,
 		Snapshots: c.Replica.ScheduledSnapshots(c.Agent), SnapshotInterval: s.Snapshots.Interval.Duration,
 		Version: build.KubeletVersion(), MaxPods: int64(s.MaxPods), Backoff: s.RestartBackoff.Duration,
-		MeshAddress: c.Cluster.MeshAddress(),
+		MeshAddress: c.Cluster.MeshAddress(), CNIChain: s.CNI.Chain != "",
 	}
 	address := s.Address
 	if c.Cluster != nil {

@@ -58,7 +58,7 @@ func (r *Runtime) findContainerd(ctx context.Context) (address string, err error
 		Node: o.Name, RunDir: o.RunDir, Socket: o.Socket, Containerd: address, ContainerdNamespace: o.ContainerdNamespace,
 		PrivateContainerd: private, CgroupParent: o.CgroupParent, PodCIDR: o.Pods.String(), ServiceCIDR: o.Services.String(), ClusterDomain: o.ClusterDomain,
 		Network: network, PodCIDR6: o.Network.Pods6, ServiceCIDR6: o.Network.Services6, CNI: o.Network.CNI,
-		CNIConfDir: o.CNI.ConfDir, CNIBinDir: o.CNI.BinDir,
+		CNIConfDir: o.CNI.ConfDir, CNIBinDir: o.CNI.BinDir, CNIChain: o.CNI.Chain,
 	})
 }
 

@@ -60,7 +60,7 @@ func serve(t *testing.T, resources []string, says map[string]*messages.Reason, o
 	}
 	hub := journal.NewHub(state)
 	return reasons.New(reasons.Deps{
-		Explainers: []reasons.Explainer{reasons.Ingress(), reasons.HTTPS(), reasons.ScaleToZero()},
+		Explainers: []reasons.Explainer{reasons.Ingress(), reasons.HTTPS(), reasons.ScaleToZero(), reasons.CNIPlugins()},
 		Node:       "n1", Leader: func() string { return "n1" }, Hub: func() *journal.Hub { return hub }, Domain: "cluster.local",
 		Actor: func(_ context.Context, path string, about api.Key) (*messages.Reason, error) {
 			if !strings.HasPrefix(path, "control/") {

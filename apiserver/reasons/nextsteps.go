@@ -1,11 +1,16 @@
 package reasons
 
 import (
+	"regexp"
 	"strings"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/messages"
 )
+
+// failedNetwork matches the error of a sandbox for which a CNI plugin has failed.
+var failedNetwork = regexp.MustCompile(`: network \S+: `)
 
 // nextStep returns general advice for cause, the root cause of r. It is empty for the codes whose texts give their own.
 func nextStep(r, cause *messages.Reason) string {
@@ -18,6 +23,12 @@ func nextStep(r, cause *messages.Reason) string {
 		return "An administrator must check the credential provider plugin on the pod's node, and that node's permissions in the cloud."
 	case cause.Code == "PodFailed" && strings.Contains(cause.Text, "("+api.ReasonEvicted):
 		return "Raise the limit or request for the resource that caused the eviction, or make the app use less of it."
+	case cause.Code == "SandboxFailed" && strings.Contains(cause.Text, ": annotation "):
+		return "Correct the annotation in the pod or its template and re-create the pod, unless the error asks for an administrator."
+	case cause.Code == "SandboxFailed" && failedNetwork.MatchString(cause.Text):
+		return "Check what the pod's annotations request from the network that the error names. If that is correct, an administrator must check the network's CNI configuration and plugins."
+	case cause.Code == "NodeNotReady" && strings.Contains(cause.Text, clusternet.PluginNotReady), cause.Code == "NetworkNotReady":
+		return `An administrator must install the network add-on, or repair the node's CNI configuration or plugins; "troupe doctor" on the node checks their files.`
 	}
 	switch cause.Code {
 	case "CrashLoopBackOff", "ContainerRestarted", "ContainerFailed", "PodFailed", "JobFailed":
@@ -50,8 +61,6 @@ func nextStep(r, cause *messages.Reason) string {
 		return "Add a NetworkPolicy rule that allows the connection."
 	case "NodeUnreachable", "NodeNotReady", "NodeFault", "AgentUnreachable", "RuntimeUnavailable", "SandboxFailed", "NetworkPolicyFailed":
 		return `Check that the node's host is running and connected, and run "troupe doctor" on it. "troupe why -A" shows what is down meanwhile.`
-	case "NetworkNotReady":
-		return `An administrator must install or repair the CNI plugin on the pod's node; "troupe doctor" there checks its files.`
 	case "NodePressure":
 		return "Free memory, disk space or process IDs on the node, or move pods to other nodes."
 	case "RolledBack":

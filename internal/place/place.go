@@ -284,9 +284,10 @@ type Settings struct {
 	ServiceCIDR6 netip.Prefix `json:"serviceCIDR6,omitzero"`
 	CNI          bool         `json:"cni,omitempty"`
 
-	// The agent's --cni-conf-dir and --cni-bin-dir; empty if unknown.
+	// The agent's --cni-conf-dir, --cni-bin-dir and --cni-chain; empty if unknown.
 	CNIConfDir string `json:"cniConfDir,omitempty"`
 	CNIBinDir  string `json:"cniBinDir,omitempty"`
+	CNIChain   string `json:"cniChain,omitempty"`
 }
 
 func (d Dirs) settingsPath() string { return filepath.Join(d.Data, "agent.json") }

@@ -89,7 +89,23 @@ func portMappings(ports []container.HostPort) (all []portMapping) {
 
 const minBandwidth, maxBandwidth = 1e3, 1e15
 
-// bandwidth converts the standard annotations to bits per second. The limits and the burst are containerd's.
+// burst returns the bits that may be sent at once: a tenth of a second's worth, and at least two
+// segmentation offload packets of 64 KiB.
+func burst(rate uint64) uint64 {
+	const (
+		floor      = 2 * 8 * 64 << 10
+		maxSeconds = 200 // the plugin converts the burst to 32 bits of kernel ticks, which overflow at 274 s
+	)
+	return min(max(rate/10, floor), rate*maxSeconds, math.MaxUint32)
+}
+
+// CheckBandwidth returns an error if a pod has an invalid bandwidth annotation.
+func CheckBandwidth(annotations map[string]string) error {
+	_, err := bandwidth(annotations)
+	return err
+}
+
+// bandwidth converts the standard annotations to bits per second. The range of valid rates is containerd's.
 func bandwidth(annotations map[string]string) (map[string]uint64, error) {
 	limits := map[string]uint64{}
 	for _, direction := range []string{"ingress", "egress"} {
@@ -106,7 +122,7 @@ func bandwidth(annotations map[string]string) (map[string]uint64, error) {
 		if approx := rate.AsApproximateFloat64(); err != nil || approx < minBandwidth || approx > maxBandwidth {
 			return nil, fmt.Errorf("annotation %s is %q: set bits per second between 1k and 1P, such as 10M", key, excerpt(text))
 		}
-		limits[direction+"Rate"], limits[direction+"Burst"] = uint64(rate.Value()), math.MaxUint32
+		limits[direction+"Rate"], limits[direction+"Burst"] = uint64(rate.Value()), burst(uint64(rate.Value()))
 	}
 	return limits, nil
 }

@@ -110,9 +110,10 @@ func (p *Plugins) Has(id string) bool {
 	return p.attached[id]
 }
 
-// Attach calls ADD for the networks in order, and passes their results to accept. If a plugin or accept
-// fails, it calls DEL. An earlier attempt for the sandbox is detached first, as by [Plugins.Abandon].
-func (p *Plugins) Attach(ctx context.Context, sandbox Sandbox, networks []Network, accept func([]Result) error) error {
+// Attach calls ADD for the networks in order, and passes each result with its index to accept before the next
+// ADD. If a plugin or accept fails, it calls DEL. An earlier attempt for the sandbox is detached first,
+// as by [Plugins.Abandon].
+func (p *Plugins) Attach(ctx context.Context, sandbox Sandbox, networks []Network, accept func(int, Result) error) error {
 	for _, n := range networks {
 		if err := p.Check(n.List); err != nil {
 			return fmt.Errorf("network %s: %w", n.Name, err)
@@ -164,18 +165,20 @@ func (r *record) begin(a *attempt) (reused bool) {
 }
 
 // add runs an attempt, and returns the number of networks for which it called ADD.
-func (r *record) add(ctx context.Context, a *attempt, namespace string, accept func([]Result) error) (called int, _ error) {
+func (r *record) add(ctx context.Context, a *attempt, namespace string, accept func(int, Result) error) (called int, _ error) {
 	if err := r.plugins.publish(namespace, a.Netns); err != nil {
 		return 0, err
 	}
-	results := make([]Result, len(a.Networks))
 	for i, n := range a.Networks {
-		var err error
-		if results[i], err = r.caller(a).add(ctx, n); err != nil {
+		result, err := r.caller(a).add(ctx, n)
+		if err == nil {
+			err = accept(i, result)
+		}
+		if err != nil {
 			return i + 1, fmt.Errorf("network %s: %w", n.Name, err)
 		}
 	}
-	return len(results), accept(results)
+	return len(a.Networks), nil
 }
 
 // Detach calls DEL for a sandbox that is being removed. If that fails after a successful [Plugins.Attach],

@@ -2,10 +2,12 @@ package cni
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"slices"
@@ -76,6 +78,8 @@ func (e *executor) ExecPlugin(ctx context.Context, path string, config []byte, e
 	switch {
 	case interrupted != nil:
 		return nil, interrupted
+	case errors.Is(err, fs.ErrNotExist): // libcni has just found the file
+		return nil, cmp.Or(checkExecutable(path), fmt.Errorf("%w: install the interpreter or dynamic loader that the plugin needs", err))
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // ErrWaitDelay: such a daemon holds the output open
 		return nil, pluginError(err, stdout.data, stderr.data)
 	case slices.Contains(env, "CNI_COMMAND=ADD") && !isResult(stdout.data):

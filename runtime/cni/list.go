@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/containernetworking/cni/libcni"
-	"github.com/containernetworking/cni/pkg/invoke"
 	"github.com/containernetworking/cni/pkg/utils"
 	"github.com/containernetworking/cni/pkg/version"
 )
@@ -24,19 +23,49 @@ type List struct {
 	Version string            `json:"cniVersion,omitempty"`
 	Name    string            `json:"name"`
 	Plugins []json.RawMessage `json:"plugins"`
+	File    string            `json:"-"` // from which it was loaded, if any
+}
+
+// ErrNoConfiguration means that a directory has no configuration file.
+var ErrNoConfiguration = errors.New("no CNI configuration")
+
+// Files returns the configuration files of a directory in lexical order.
+func Files(dir string) ([]string, error) {
+	files, err := libcni.ConfFiles(dir, []string{".conf", ".conflist", ".json"})
+	if err != nil {
+		return nil, fmt.Errorf("read the CNI configuration directory: %w", err)
+	}
+	slices.Sort(files)
+	return files, nil
 }
 
 // LoadFirst reads the first configuration of a directory in lexical order. Like containerd, it fails if that
 // file is invalid, instead of using another network.
 func LoadFirst(dir string) (List, error) {
-	files, err := libcni.ConfFiles(dir, []string{".conf", ".conflist", ".json"})
+	files, err := Files(dir)
 	switch {
 	case err != nil:
-		return List{}, fmt.Errorf("read the CNI configuration directory: %w", err)
+		return List{}, err
 	case len(files) == 0:
-		return List{}, fmt.Errorf("no CNI configuration in %s: install a network plugin such as Flannel, or check --cni-conf-dir", dir)
+		return List{}, fmt.Errorf("%w in %s: install a network plugin such as Flannel, or check --cni-conf-dir", ErrNoConfiguration, dir)
 	}
-	return Load(slices.Min(files))
+	l, err := Load(files[0])
+	if err == nil && l.IsLoopback() {
+		return List{}, fmt.Errorf("CNI configuration %s sorts first, and its loopback plugin gives pods no address: delete the file, which Troupe does not need", l.File)
+	}
+	return l, err
+}
+
+// LoadChain reads a configuration whose plugins run after an interface exists.
+func LoadChain(file string) (List, error) {
+	l, err := Load(file)
+	if err != nil {
+		return List{}, err
+	}
+	if chains, _ := version.GreaterThanOrEqualTo(l.Version, "0.3.0"); !chains {
+		return List{}, fmt.Errorf("CNI configuration %s: cniVersion %q has no chained plugins: use 0.3.0 or later", file, l.Version)
+	}
+	return l, nil
 }
 
 // Load reads a configuration or a configuration list from a file.
@@ -45,6 +74,7 @@ func Load(file string) (List, error) {
 	if err != nil {
 		return List{}, fmt.Errorf("CNI configuration %s: %w", file, err)
 	}
+	l.File = file
 	return l, nil
 }
 
@@ -155,16 +185,33 @@ func (l List) Uses(types ...string) bool {
 	return slices.ContainsFunc(l.plugins(), func(p *libcni.PluginConfig) bool { return slices.Contains(types, p.Network.Type) })
 }
 
+// IsLoopback reports whether the list has no plugin but loopback.
+func (l List) IsLoopback() bool {
+	return !slices.ContainsFunc(l.plugins(), func(p *libcni.PluginConfig) bool { return p.Network.Type != "loopback" })
+}
+
+// IsMultus reports whether the list has Multus, which calls the plugins of other configurations itself.
+func (l List) IsMultus() bool { return l.Uses("multus", "multus-shim") }
+
+// Programs returns the names of the list's plugins, with those for IPAM.
+func (l List) Programs() (names []string) {
+	for _, p := range l.plugins() {
+		for _, name := range []string{p.Network.Type, p.Network.IPAM.Type} {
+			if name != "" && !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
 // Declares reports whether a plugin of the list has a capability.
 func (l List) Declares(capability string) bool {
 	return slices.ContainsFunc(l.plugins(), func(p *libcni.PluginConfig) bool { return p.Network.Capabilities[capability] })
 }
 
-// After returns the list with an existing veth pair as the prevResult of its first plugin.
+// After returns a list from [LoadChain] with an existing veth pair as the prevResult of its first plugin.
 func (l List) After(v Veth) (List, error) {
-	if chains, _ := version.GreaterThanOrEqualTo(l.Version, "0.3.0"); !chains {
-		return List{}, fmt.Errorf("cniVersion %q has no chained plugins: use 0.3.0 or later", l.Version)
-	}
 	previous, err := v.result().GetAsVersion(l.Version)
 	if err != nil {
 		return List{}, err
@@ -175,14 +222,4 @@ func (l List) After(v Veth) (List, error) {
 	}
 	l.Plugins = slices.Concat([]json.RawMessage{first.Bytes}, l.Plugins[1:])
 	return l, nil
-}
-
-// Check returns an error if a plugin of the list is not installed.
-func (p *Plugins) Check(l List) error {
-	for _, plugin := range l.plugins() {
-		if _, err := invoke.FindInPath(plugin.Network.Type, p.config.BinDirs); err != nil {
-			return fmt.Errorf("the CNI plugin %q is not in %s: install it, or set --cni-bin-dir", plugin.Network.Type, strings.Join(p.config.BinDirs, ":"))
-		}
-	}
-	return nil
 }

@@ -1,10 +1,12 @@
 package cni
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -68,6 +70,12 @@ func (r *record) retry(ctx context.Context) (errs error) {
 	return errors.Join(errs, r.save())
 }
 
+// Unreleased is the error of [DetachAll] if DELs have failed. It has the cause for each pod, by NAMESPACE/NAME.
+type Unreleased map[string]error
+
+// Error implements error.
+func (u Unreleased) Error() string { return fmt.Sprintf("DEL failed for %d pods", len(u)) }
+
 // DetachAll calls DEL for every attempt in the data directory of a stopped agent, and unmounts the namespaces
 // that the plugins saw. Attempts whose DEL fails stay recorded for the next agent.
 func DetachAll(ctx context.Context, dataDir string, log *slog.Logger) error {
@@ -83,15 +91,29 @@ func DetachAll(ctx context.Context, dataDir string, log *slog.Logger) error {
 	ctx, cancel := context.WithTimeout(ctx, detachAllTimeout)
 	defer cancel()
 	var group errgroup.Group
+	var mu sync.Mutex
+	failed := Unreleased{}
 	group.SetLimit(detachAllWorkers)
 	for _, id := range ids {
 		group.Go(func() error {
 			return p.withRecord(ctx, id, func(r *record) error {
+				if len(r.attempts) == 0 {
+					return nil
+				}
+				pod := r.attempts[0].podName()
 				earlierErr := r.retry(ctx)
 				delErr, err := r.abandon(ctx)
-				return errors.Join(earlierErr, delErr, err)
+				if cause := cmp.Or(delErr, earlierErr); cause != nil {
+					mu.Lock()
+					defer mu.Unlock()
+					failed[pod] = cause
+				}
+				return err
 			})
 		})
 	}
-	return group.Wait()
+	if err = group.Wait(); len(failed) > 0 {
+		return errors.Join(failed, err)
+	}
+	return err
 }

@@ -55,12 +55,31 @@ func allows(definition api.Object, namespace string) bool {
 type config struct {
 	json         string
 	capabilities map[string]bool // that any of its plugins declares
+	static       bool            // a plugin passes the pod's "ips" to the static IPAM
+	needsIPs     bool            // that IPAM has no addresses of its own
 }
 
 type plugin struct {
 	Type         string
 	Capabilities map[string]bool
-	IPAM         struct{ Type string }
+	IPAM         struct {
+		Type      string
+		Addresses json.RawMessage
+	}
+	Args json.RawMessage // can have addresses too
+}
+
+// checkIPs rejects the addresses of a request if the static IPAM would.
+func (c config) checkIPs(r request) error {
+	if c.needsIPs && len(r.IPs) == 0 {
+		return fmt.Errorf(`assigns no address by itself: request one, as in [{"name": %q, "ips": ["192.0.2.7/24"]}]`, r.Name)
+	}
+	for _, ip := range r.IPs {
+		if c.static && !strings.Contains(ip, "/") {
+			return fmt.Errorf(`needs "ips" in CIDR notation: add the subnet's prefix length to %s, as in 192.0.2.7/24`, ip)
+		}
+	}
+	return nil
 }
 
 // parseConfig validates spec.config. A configuration without a name gets that of the definition.
@@ -94,6 +113,9 @@ func parseConfig(definition *unstructured.Unstructured) (config, error) {
 	for _, p := range list.Plugins {
 		if !cniName.MatchString(p.Type) || p.IPAM.Type != "" && !cniName.MatchString(p.IPAM.Type) {
 			return config{}, errors.New(`each plugin must have a "type" that is a file name in the CNI plugin directory, such as macvlan`)
+		}
+		if p.IPAM.Type == "static" && p.Capabilities["ips"] {
+			c.static, c.needsIPs = true, p.IPAM.Addresses == nil && p.Args == nil
 		}
 		for name, on := range p.Capabilities {
 			c.capabilities[name] = c.capabilities[name] || on

@@ -83,6 +83,9 @@ func resolve(text string, pod *corev1.Pod, get Lookup) (attachments []container.
 				return nil, fmt.Errorf("the network %s does not let pods set %q: remove that field, or ask an administrator to add the capability to the network", network, field.name)
 			}
 		}
+		if err := c.checkIPs(r); err != nil {
+			return nil, fmt.Errorf("the network %s %w", network, err)
+		}
 		attachments = append(attachments, container.Attachment{Network: network, Config: c.json, Interface: r.Interface, IPs: r.IPs, MAC: r.MAC})
 	}
 	return attachments, nil

@@ -16,6 +16,7 @@ import (
 
 const (
 	plain  = `{"cniVersion":"1.0.0","name":"x","type":"macvlan"}`
+	fixed  = `{"cniVersion":"1.0.0","name":"x","type":"macvlan","capabilities":{"ips":true},"ipam":{"type":"static","addresses":[{"address":"192.0.2.7/24"}]}}`
 	static = `{"cniVersion":"1.0.0","name":"x","plugins":[{"type":"macvlan","capabilities":{"ips":true}},{"type":"tuning","capabilities":{"mac":true}}]}`
 )
 
@@ -35,6 +36,8 @@ func lookup(enabled string) netattach.Lookup {
 	return netattach.In(append(objects,
 		definition("shop", "own", plain, nil),
 		definition("shop", "unnamed", `{"type": "macvlan", "cniVersion": "0.4.0"}`, nil),
+		definition("shop", "manual", `{"cniVersion": "1.0.0", "type": "macvlan", "capabilities": {"ips": true}, "ipam": {"type": "static"}}`, nil),
+		definition("shop", "fixed", fixed, nil),
 		definition("shop", "broken", `{"password": secret}`, nil),
 		definition("net", "shared", static, map[string]string{netattach.ShareAnnotation: "blog, shop"}),
 		definition("net", "public", plain, map[string]string{netattach.ShareAnnotation: "*"}),
@@ -48,8 +51,9 @@ func pod(networks string) *corev1.Pod {
 
 func TestResolve(t *testing.T) {
 	for text, want := range map[string][]container.Attachment{
-		" ":  nil,
-		"[]": nil,
+		" ":     nil,
+		"[]":    nil,
+		"fixed": {{Network: "shop/fixed", Config: fixed, Interface: "net1"}},
 		"own, net/public@lan,unnamed": {
 			{Network: "shop/own", Config: plain, Interface: "net1"},
 			{Network: "net/public", Config: plain, Interface: "lan"},
@@ -68,9 +72,11 @@ func TestResolve(t *testing.T) {
 
 func TestResolveRejects(t *testing.T) {
 	for text, want := range map[string]string{
-		"net/private":                      "the network net/private does not exist, or the namespace shop is not allowed",
-		"net/missing":                      "the network net/missing does not exist, or the namespace shop is not allowed",
-		"broken":                           "shop/broken has an invalid configuration: ask",
+		"net/private": "the network net/private does not exist, or the namespace shop is not allowed",
+		"net/missing": "the network net/missing does not exist, or the namespace shop is not allowed",
+		"broken":      "shop/broken has an invalid configuration: ask",
+		"manual":      `assigns no address by itself: request one, as in [{"name": "manual"`,
+		`[{"name": "manual", "ips": ["192.0.2.9"]}]`: "prefix length to 192.0.2.9",
 		"own,":                             `"" is not the name of a network`,
 		"a/b/c":                            "is not the name of a network",
 		"A/own":                            "is not the name of a namespace",

@@ -56,7 +56,7 @@ func (b builtinNetwork) list() (*cni.List, error) {
 	if !b.usesPlugins() {
 		return nil, nil
 	}
-	return b.checked(cni.Load(b.c.CNI.Chain))
+	return b.checked(cni.LoadChain(b.c.CNI.Chain))
 }
 
 // assign allocates the IPv4 address and derives the IPv6 one. It replaces an address from an earlier
@@ -93,16 +93,20 @@ func (b builtinNetwork) setUpPod(pod *netlink.Handle, r record, n network) error
 	if err := pod.LinkSetUp(eth); err != nil {
 		return fmt.Errorf("link %s up: %w", podLink, err)
 	}
+	addRoute := pod.RouteReplace
+	if r.Plugins != nil && len(r.Plugins.Attached) > 0 { // a repair keeps their default route
+		addRoute = pod.RouteAdd
+	}
 	for _, addr := range r.addrs() {
-		if err := addPodAddress(pod, eth, addr, n.mtu, pod.RouteReplace); err != nil {
+		if err := addPodAddress(pod, eth, addr, r, n, addRoute); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// addPodAddress gives a pod's interface an address, and the default route of that family.
-func addPodAddress(pod *netlink.Handle, eth netlink.Link, addr netip.Addr, mtu int, addRoute func(*netlink.Route) error) error {
+// addPodAddress gives a pod's interface an address, and the routes of that family.
+func addPodAddress(pod *netlink.Handle, eth netlink.Link, addr netip.Addr, r record, n network, addRoute func(*netlink.Route) error) error {
 	f := clusternet.FamilyOf(addr)
 	switch err := pod.AddrReplace(eth, singleAddress(addr)); {
 	case f == clusternet.IPv6 && errors.Is(err, unix.EACCES):
@@ -119,14 +123,11 @@ func addPodAddress(pod *netlink.Handle, eth netlink.Link, addr netip.Addr, mtu i
 			return fmt.Errorf("route to %v of the pod: %w", via, err)
 		}
 	}
-	route := &netlink.Route{LinkIndex: index, Dst: ipNet(netip.PrefixFrom(f.Unspecified(), 0)), Gw: via.AsSlice()}
-	if eth.Attrs().MTU > mtu {
-		route.MTU = mtu // see limitMTU
+	route := netlink.Route{LinkIndex: index, Gw: via.AsSlice()}
+	if eth.Attrs().MTU > n.mtu {
+		route.MTU = n.mtu // see limitMTU
 	}
-	if err := addRoute(route); err != nil && !errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("%s default route of the pod: %w", f, err)
-	}
-	return nil
+	return addRoutes(addRoute, route, append(n.clusterRoutes(r, f), netip.PrefixFrom(f.Unspecified(), 0)))
 }
 
 func (b builtinNetwork) setUpHost(r record, n network) error {
@@ -203,9 +204,9 @@ func (b builtinNetwork) prepare(l cni.List, r record) (cni.List, error) {
 }
 
 // accept rejects a changed MAC address, because the host's neighbour entries have the original one.
-func (b builtinNetwork) accept(r *record, result cni.Result) error {
+func (b builtinNetwork) accept(r *record, l cni.List, result cni.Result) error {
 	if result.MAC != "" && result.MAC != podMAC(r.Addr).String() {
-		return fmt.Errorf("a chained plugin changed the MAC address of %s, which the built-in network does not support: remove \"mac\" from %s", podLink, b.c.CNI.Chain)
+		return fmt.Errorf("a chained plugin changed the MAC address of %s, which the built-in network does not support: remove \"mac\" from %s", podLink, l.File)
 	}
 	return nil
 }

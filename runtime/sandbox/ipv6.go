@@ -37,7 +37,7 @@ func (s *Store) addIPv6(r *record, n network) error {
 		if err != nil {
 			return fmt.Errorf("link %s: %w", podLink, err)
 		}
-		return addPodAddress(pod, eth, r.Addr6, n.mtu, pod.RouteAdd) // a default route of the pod's own stays
+		return addPodAddress(pod, eth, r.Addr6, *r, n, pod.RouteAdd) // a default route of the pod's own stays
 	})
 	if err != nil {
 		return err

@@ -3,7 +3,9 @@ package sandbox
 import (
 	"errors"
 	"io/fs"
+	"net/netip"
 	"os"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 )
@@ -24,7 +26,7 @@ func (s *Store) defaultMTU() (int, error) {
 
 // limitMTU applies a new MTU to the pods that are running. before is the previous one, or 0.
 //
-// It sets the MTU of a pod's default route and not of its link, which would drop the larger packets
+// It sets the MTU of a pod's routes and not of its link, which would drop the larger packets
 // that the peers of open connections keep sending. A pod that fails still has path MTU discovery.
 func (s *Store) limitMTU(mtu, before int) {
 	n := s.network()
@@ -38,23 +40,30 @@ func (s *Store) limitMTU(mtu, before int) {
 		if link.Attrs().MTU <= mtu {
 			limit = 0
 		}
-		err = s.inPod(entry.Name(), func(pod *netlink.Handle) error { return setDefaultRouteMTU(pod, n, limit) })
+		err = s.inPod(entry.Name(), func(pod *netlink.Handle) error { return setRouteMTU(pod, n, limit) })
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			s.c.Log.Warn("cannot change the MTU of a running pod", "pod_uid", entry.Name(), "mtu", mtu, "error", err)
 		}
 	}
 }
 
-// setDefaultRouteMTU leaves a route alone that the pod has replaced, as VPN clients do.
-func setDefaultRouteMTU(pod *netlink.Handle, n network, mtu int) error {
+// setRouteMTU changes the default route and those to the cluster's ranges. It leaves a route alone that
+// the pod has replaced, as VPN clients do, or that an additional interface has taken over.
+func setRouteMTU(pod *netlink.Handle, n network, mtu int) error {
 	for _, f := range n.families() {
-		routes, err := pod.RouteListFiltered(netlinkFamily(f), &netlink.Route{Gw: podGateway(f).AsSlice()}, netlink.RT_FILTER_DST|netlink.RT_FILTER_GW)
-		if err == nil && len(routes) > 0 && routes[0].MTU != mtu {
-			routes[0].MTU = mtu
-			err = pod.RouteReplace(&routes[0])
-		}
-		if err != nil {
-			return err
+		for _, to := range append(n.clusterRanges(f), netip.PrefixFrom(f.Unspecified(), 0)) {
+			routes, err := pod.RouteListFiltered(netlinkFamily(f), &netlink.Route{Dst: ipNet(to)}, netlink.RT_FILTER_DST)
+			if err != nil {
+				return err
+			}
+			i := slices.IndexFunc(routes, func(r netlink.Route) bool { return r.Gw.Equal(podGateway(f).AsSlice()) })
+			if i < 0 || routes[i].MTU == mtu || i > 0 && routes[i-1].Priority == routes[i].Priority { // the kernel would replace the earlier one
+				continue
+			}
+			routes[i].MTU = mtu
+			if err := pod.RouteReplace(&routes[i]); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

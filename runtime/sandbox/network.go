@@ -1,12 +1,14 @@
 package sandbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -38,8 +40,8 @@ type podNetwork interface {
 	setUpHost(r record, n network) error
 	// prepare adapts the result of list to a sandbox.
 	prepare(l cni.List, r record) (cni.List, error)
-	// accept updates r from the result of the plugins.
-	accept(r *record, result cni.Result) error
+	// accept updates r from the result of the plugins in l. It runs before additional interfaces are added.
+	accept(r *record, l cni.List, result cni.Result) error
 
 	// connected reports whether the sandbox's interface is intact.
 	connected(r record) bool
@@ -66,6 +68,34 @@ func (n network) families() []clusternet.Family {
 
 func (n network) podCIDR(f clusternet.Family) netip.Prefix {
 	return clusternet.Select(f, n.PodCIDR, n.PodCIDR6)
+}
+
+// clusterRoutes returns the ranges for which a sandbox needs routes through its first interface: none,
+// unless it has an additional one, which can take over the default route.
+func (n network) clusterRoutes(r record, f clusternet.Family) []netip.Prefix {
+	if len(r.Spec.Attachments) == 0 {
+		return nil
+	}
+	return n.clusterRanges(f)
+}
+
+// clusterRanges returns the pod range and the Service range.
+func (n network) clusterRanges(f clusternet.Family) []netip.Prefix {
+	return slices.DeleteFunc([]netip.Prefix{
+		cmp.Or(clusternet.Select(f, n.ClusterCIDR, n.ClusterCIDR6), n.podCIDR(f)).Masked(),
+		clusternet.Select(f, n.ServiceCIDR, n.ServiceCIDR6).Masked(),
+	}, func(p netip.Prefix) bool { return !p.IsValid() })
+}
+
+// addRoutes adds a copy of route for each destination that has none yet.
+func addRoutes(add func(*netlink.Route) error, route netlink.Route, destinations []netip.Prefix) error {
+	for _, to := range destinations {
+		route.Dst = ipNet(to)
+		if err := add(&route); err != nil && !errors.Is(err, unix.EEXIST) {
+			return fmt.Errorf("route to %v of the pod: %w", to, err)
+		}
+	}
+	return nil
 }
 
 func (s *Store) network() network {

@@ -41,14 +41,14 @@ func (pluginNetwork) prepare(l cni.List, _ record) (cni.List, error)  { return l
 func (pluginNetwork) lacksIPv6(record) bool                           { return false }
 
 // accept takes the first address of each family.
-func (p pluginNetwork) accept(r *record, result cni.Result) error {
+func (p pluginNetwork) accept(r *record, l cni.List, result cni.Result) error {
 	for _, addr := range result.IPs {
 		if own := clusternet.Select(clusternet.FamilyOf(addr), &r.Addr, &r.Addr6); !own.IsValid() && addr.IsGlobalUnicast() {
 			*own = addr
 		}
 	}
 	if !r.Addr.IsValid() {
-		return fmt.Errorf("the CNI plugins returned the addresses %v for %s, and pods without IPv4 are not supported: add an IPv4 range to the configuration in %s", result.IPs, podLink, p.c.CNI.ConfDir)
+		return fmt.Errorf("the CNI plugins returned the addresses %v for %s, and pods without IPv4 are not supported: add an IPv4 range to %s", result.IPs, podLink, l.File)
 	}
 	return p.inPod(r.Spec.ID, func(pod *netlink.Handle) error {
 		eth, err := pod.LinkByName(podLink)
@@ -59,6 +59,9 @@ func (p pluginNetwork) accept(r *record, result cni.Result) error {
 			r.Plugins.Warning = fmt.Sprintf("%s has the type %s, so its traffic can bypass the host, and with it cluster IPs and the cluster DNS: "+
 				"use a plugin such as bridge or ptp, and attach this network as an additional one", podLink, eth.Type())
 		}
+		if err := p.addClusterRoutes(pod, eth, *r); err != nil {
+			return err
+		}
 		if eth.Type() != "veth" {
 			return nil
 		}
@@ -67,6 +70,37 @@ func (p pluginNetwork) accept(r *record, result cni.Result) error {
 		}
 		return nil
 	})
+}
+
+// addClusterRoutes routes the cluster's ranges like the default route that the plugins have given eth.
+func (p pluginNetwork) addClusterRoutes(pod *netlink.Handle, eth netlink.Link, r record) error {
+	for _, addr := range r.addrs() {
+		f := clusternet.FamilyOf(addr)
+		ranges := p.network().clusterRoutes(r, f)
+		if len(ranges) == 0 {
+			continue
+		}
+		routes, err := pod.RouteList(eth, netlinkFamily(f))
+		if err != nil {
+			return fmt.Errorf("list the routes of the pod: %w", err)
+		}
+		if i := slices.IndexFunc(routes, isDefaultRoute); i >= 0 {
+			d := routes[i]
+			route := netlink.Route{LinkIndex: d.LinkIndex, Scope: d.Scope, Gw: d.Gw, Via: d.Via, Src: d.Src, MTU: d.MTU, Flags: d.Flags & int(netlink.FLAG_ONLINK)}
+			if err := addRoutes(pod.RouteAdd, route, ranges); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func isDefaultRoute(r netlink.Route) bool {
+	if r.Dst == nil {
+		return true
+	}
+	bits, _ := r.Dst.Mask.Size()
+	return bits == 0
 }
 
 // connected checks only that the host's end of a veth pair exists. The rest is up to the plugins.

@@ -77,7 +77,7 @@ func (s *Store) planPlugins(r record, n network) (plan pluginPlan, _ error) {
 			cidrs = append(cidrs, n.podCIDR(f))
 		}
 		first, err := cni.PodNetwork(l, podLink, r.Spec, s.Paths(r.Spec).Cgroup, cidrs)
-		if plan.networks = []cni.Network{first}; err != nil || l.Uses("multus", "multus-shim") { // Multus adds the attachments itself
+		if plan.networks = []cni.Network{first}; err != nil || l.IsMultus() { // Multus adds the attachments itself
 			return plan, err
 		}
 	}
@@ -111,18 +111,14 @@ func (s *Store) resetInterfaces(ctx context.Context, old record, id string, aliv
 // attach calls the plugins, and records their results.
 func (s *Store) attach(ctx context.Context, r *record, plan pluginPlan) error {
 	sandbox := cni.Sandbox{ID: r.Spec.ID, Pod: r.Spec.Pod, Namespace: s.Paths(r.Spec).Net}
-	err := s.plugins.Attach(ctx, sandbox, plan.networks, func(results []cni.Result) error {
-		for i, n := range plan.networks {
-			if i > 0 || !plan.first {
-				r.Plugins.Attached = append(r.Plugins.Attached, container.Attached{Network: n.Name, Interface: n.Interface, MAC: results[i].MAC, IPs: results[i].IPs})
-				continue
-			}
-			r.Plugins.HostPorts = n.List.Declares(cni.PortMappings)
-			if err := s.pods.accept(r, results[i]); err != nil {
-				return err
-			}
+	err := s.plugins.Attach(ctx, sandbox, plan.networks, func(i int, result cni.Result) error {
+		n := plan.networks[i]
+		if i > 0 || !plan.first {
+			r.Plugins.Attached = append(r.Plugins.Attached, container.Attached{Network: n.Name, Interface: n.Interface, MAC: result.MAC, IPs: result.IPs})
+			return nil
 		}
-		return nil
+		r.Plugins.HostPorts = n.List.Declares(cni.PortMappings)
+		return s.pods.accept(r, n.List, result)
 	})
 	if err != nil {
 		return err

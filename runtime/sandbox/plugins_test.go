@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -18,6 +19,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/vishvananda/netlink"
 
 	"github.com/troupe-sh/troupe/runtime/cni"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -101,7 +104,7 @@ func TestPluginsGetTheArgumentsOfContainerd(t *testing.T) {
 		}
 		var got, wanted struct{ RuntimeConfig map[string]any }
 		must(t, json.Unmarshal([]byte(n.read("input-a")), &got))
-		must(t, json.Unmarshal(fmt.Appendf(nil, `{"runtimeConfig": {"cgroupPath": %q, "bandwidth": {"egressRate": 10000000, "egressBurst": 4294967295},
+		must(t, json.Unmarshal(fmt.Appendf(nil, `{"runtimeConfig": {"cgroupPath": %q, "bandwidth": {"egressRate": 10000000, "egressBurst": 1048576},
 			"dns": {"servers": ["10.96.0.10"], "searches": ["svc"], "options": ["ndots:5"]},
 			"io.kubernetes.cri.pod-annotations": {"kubernetes.io/egress-bandwidth": "10M"},
 			"portMappings": [{"hostPort": 53, "containerPort": 5353, "protocol": "udp", "hostIP": "192.0.2.1"}]}}`, n.Paths(sp).Cgroup), &wanted))
@@ -171,7 +174,7 @@ func TestAFailedADDIsUndone(t *testing.T) {
 		`echo '{"cniVersion": "9.9.9"}'; exit`:                                  "9.9.9",
 		`echo '{"cniVersion": "0.4.0", "ips": [null]}'; exit`:                   "not a CNI result",
 		`echo '{"ips": [{"interface": 7, "address": "10.0.0.2/8"}]}'; exit`:     "pods without IPv4 are not supported",
-		`echo '{"ips": [{"address": "fd00::2/64"}]}'; exit`:                     "[fd00::2] for eth0, and pods without IPv4 are not supported",
+		`echo '{"ips": [{"address": "fd00::2/64"}]}'; exit`:                     "[fd00::2] for eth0, and pods without IPv4 are not supported: add an IPv4 range to " + n.dir + "/net.d/10-pods.conflist",
 		`head -c 5000000 /dev/zero; exit`:                                       "more than 1 MiB",
 		`nsenter --net=$CNI_NETNS ip link del eth0; echo '{"ips": [{"address": "10.0.0.2/8"}]}'; exit`: "the pod has no interface eth0",
 	} {
@@ -294,7 +297,8 @@ func TestDetachAll(t *testing.T) {
 	n.run(spec("a"))
 	n.run(spec("b"))
 	n.write("DEL-b", "exit 1")
-	if err := cni.DetachAll(t.Context(), n.config.DataDir, n.config.Log); err == nil || len(n.reserved()) != 1 || len(n.glob("netns/*")) > 0 {
+	var failed cni.Unreleased
+	if err := cni.DetachAll(t.Context(), n.config.DataDir, n.config.Log); !errors.As(err, &failed) || len(failed) != 1 || failed["default/"+spec("b").Pod.Name] == nil || len(n.reserved()) != 1 || len(n.glob("netns/*")) > 0 {
 		t.Errorf("%v, left over %v", err, n.leftovers())
 	}
 	n.remove("DEL-b")
@@ -414,4 +418,43 @@ func TestPluginsDieWithTheAgent(t *testing.T) {
 	if calls := n.read("calls"); calls != "ADD a\nDEL a\nADD a\n" || len(n.reserved()) != 1 {
 		t.Errorf("calls %q, reserved %v", calls, n.reserved())
 	}
+}
+
+func TestTheBurstIsInProportionToTheRate(t *testing.T) {
+	n := startNode(t, ipv4Network, ptp, bandwidth)
+	for rate, want := range map[string]struct{ rate, burst float64 }{ // in bytes
+		"1k": {125, 25_000}, "1M": {125e3, 128 << 10}, "100M": {12.5e6, 1.25e6}, "10G": {1.25e9, 125e6},
+	} {
+		sp := spec("a")
+		sp.Annotations = map[string]string{"kubernetes.io/ingress-bandwidth": rate, "kubernetes.io/egress-bandwidth": rate}
+		n.run(sp)
+		qdiscs, err := netlink.QdiscList(nil)
+		must(t, err)
+		found := 0
+		for _, q := range qdiscs {
+			if tbf, ok := q.(*netlink.Tbf); ok {
+				found++
+				burst := float64(tbf.Rate) * float64(tbf.Buffer) / netlink.TickInUsec() / 1e6
+				if float64(tbf.Rate) != want.rate || math.Abs(burst/want.burst-1) > 0.01 {
+					t.Errorf("%s: rate %d and burst %.0f, want %v", rate, tbf.Rate, burst, want)
+				}
+			}
+		}
+		if found != 2 {
+			t.Errorf("%s: qdiscs %v", rate, qdiscs)
+		}
+		must(t, n.Remove(t.Context(), "a"))
+	}
+}
+
+func TestAPluginThatCannotStartIsExplained(t *testing.T) {
+	n := scriptedNode(t, scripted)
+	n.write("bin/scripted", strings.ReplaceAll(scriptedSource, "\n", "\r\n"))
+	n.fails(spec("a"), "Windows line endings")
+	n.write("bin/scripted", "#!/absent/sh\n")
+	n.fails(spec("a"), "install the interpreter")
+	n.write("bin/scripted", "#!/bin/sh\n")
+	must(t, cni.DetachAll(t.Context(), n.config.DataDir, n.config.Log))
+	must(t, os.Chmod(n.dir+"/bin/scripted", 0o644))
+	n.fails(spec("a"), "is not executable")
 }

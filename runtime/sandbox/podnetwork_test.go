@@ -19,6 +19,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -273,7 +274,7 @@ func TestPodNetwork(t *testing.T) {
 	for adapter, start := range adapters {
 		for name, test := range map[string]func(*testing.T, *node){
 			"traffic": testTraffic, "host ports": testHostPorts, "restart and repair": testRepair,
-			"user namespace": testUserNamespace, "attachments": testAttachments,
+			"user namespace": testUserNamespace, "attachments": testAttachments, "attached default route": testAttachedDefaultRoute,
 		} {
 			t.Run(adapter+"/"+name, func(t *testing.T) { test(t, start(t)) })
 		}
@@ -403,4 +404,52 @@ func testAttachments(t *testing.T, n *node) {
 		t.Errorf("after the definition was deleted: %+v, want %+v", again, first)
 	}
 	must(t, n.Remove(t.Context(), "a"))
+}
+
+// defaultRouteIPAM gives an additional interface the default routes of both families.
+const defaultRouteIPAM = `{"type": "static", "routes": [{"dst": "0.0.0.0/0"}, {"dst": "::/0"}],
+	"addresses": [{"address": "192.0.2.50/24", "gateway": "192.0.2.1"}, {"address": "2001:db8::50/64", "gateway": "2001:db8::1"}]}`
+
+func testAttachedDefaultRoute(t *testing.T, n *node) {
+	sp := spec("a")
+	sp.Attachments = []container.Attachment{n.lan(defaultRouteIPAM)}
+	n.run(sp)
+	sp.Resources.Memory = 1 << 30 // a resize repairs the sandbox
+	n.expectClusterRoutes(n.run(sp))
+	must(t, n.Remove(t.Context(), "a"))
+}
+
+func TestIPv6ArrivesNextToAnAttachedDefaultRoute(t *testing.T) {
+	n := startNode(t, ipv4Network)
+	sp := spec("a")
+	sp.Attachments = []container.Attachment{n.lan(defaultRouteIPAM)}
+	n.run(sp)
+	n.network = dualNetwork
+	n.restart()
+	sb, err := n.AddIPv6(t.Context(), "a")
+	must(t, err)
+	n.network.MTU = 1300
+	must(t, n.Configure(t.Context(), n.network))
+	n.expectClusterRoutes(sb)
+	if routes := n.exec("a", "sh", "-c", "ip -4 route; ip -6 route"); strings.Count(routes, "mtu 1300") != 4 {
+		t.Errorf("the routes to the four ranges must have the new MTU:\n%s", routes)
+	}
+	must(t, n.Remove(t.Context(), "a"))
+}
+
+// expectClusterRoutes checks that only the cluster's ranges are routed through eth0.
+func (n *node) expectClusterRoutes(sb container.Sandbox) {
+	n.t.Helper()
+	if route := n.exec(sb.ID, "ip", "route", "get", "198.51.100.1"); !strings.Contains(route, "dev net1") {
+		n.t.Errorf("the default route: %s", route)
+	}
+	for _, p := range []netip.Prefix{n.network.ClusterCIDR, n.network.ServiceCIDR, n.network.ClusterCIDR6, n.network.ServiceCIDR6}[:2*len(n.addrs(sb))] {
+		if route := n.exec(sb.ID, "ip", clusternet.Select(clusternet.FamilyOf(p.Addr()), "-4", "-6"), "route", "show", p.String()); !strings.Contains(route, "dev eth0") {
+			n.t.Errorf("the route to %v: %q", p, route)
+		}
+	}
+	host, err := net.Listen("tcp", ":90")
+	must(n.t, err)
+	serve(n.t, host, "host")
+	n.expect(sb.ID, n.network.DNS, 90, "host to "+sb.Addr.String())
 }

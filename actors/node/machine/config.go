@@ -50,6 +50,7 @@ type Config struct {
 	ServiceCIDR netip.Prefix       // may be invalid
 	DNS         netip.Addr         // of the cluster's DNS; may be invalid
 	Network     clusternet.Options
+	CNIChain    bool // plugins run after the built-in pod network
 
 	Registration Registration
 }

@@ -239,7 +239,7 @@ func (m *machine) checked(ctx actor.Context, c checked) {
 	}
 	m.state.runtime, m.state.runtimeErr = c.runtime, c.down
 	m.state.refused, m.state.registerTried = false, false
-	m.state.ipv6Refused, m.state.recheck = false, m.config.Network.CNI
+	m.state.ipv6Refused, m.state.recheck = false, m.config.Network.CNI || m.config.CNIChain
 	if runtime := m.config.Runtime; c.down == nil && !m.listing { // by itself: it may wait for a pull
 		m.listing = true
 		m.work.Go(ctx, func(c context.Context) any {

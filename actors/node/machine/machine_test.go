@@ -50,6 +50,7 @@ type world struct {
 	refuseUpdates bool
 
 	network   clusternet.Options
+	chain     bool
 	configure func(container.Network) error // called before the runtime's Configure, under mu; may be nil
 }
 
@@ -175,7 +176,7 @@ func runAs(t *testing.T, w *world, joined bool, body func(w *world)) {
 	producer := func() actor.Actor {
 		return machine.New(machine.Config{
 			Joined: joined, Reserved: w.reserved, Inspect: w.inspect, Registration: w.registration, MeshAddress: w.mesh,
-			Kernel: mailbox.Real(), Log: kit.Log(), Node: "n1", Feed: w, Runtime: scriptedRuntime{w.runtime, w}, Network: w.network, Host: w, Version: "v1", MaxPods: 50,
+			Kernel: mailbox.Real(), Log: kit.Log(), Node: "n1", Feed: w, Runtime: scriptedRuntime{w.runtime, w}, Network: w.network, CNIChain: w.chain, Host: w, Version: "v1", MaxPods: 50,
 			Registry: func() *actor.PID { return kit.PID("control/registry") }, Routes: func() *actor.PID { return kit.PID("node/routes") }, Labels: map[string]string{"zone": "a"},
 			Taints: []corev1.Taint{{Key: "k", Effect: corev1.TaintEffectNoSchedule}}, ClusterCIDR: netip.MustParsePrefix("10.1.0.0/16"),
 		})()

@@ -178,3 +178,22 @@ func TestTheNodeIsReadyWhileItHasACNIConfiguration(t *testing.T) {
 		}
 	})
 }
+
+func TestTheNodeIsNotReadyWhileItsChainIsMissing(t *testing.T) {
+	w := newWorld()
+	w.chain = true
+	runAs(t, w, false, func(w *world) {
+		w.Start()
+		w.Advance(time.Minute)
+		w.set(func() { w.configure = func(container.Network) error { return container.ErrNoPodNetwork } })
+		w.Advance(10 * time.Second)
+		if !clusternet.AwaitsPlugin(w.node) {
+			t.Errorf("without the chain: %v", w.node.Status.Conditions)
+		}
+		w.set(func() { w.configure = nil })
+		w.Advance(time.Second)
+		if got := ready(w.node); got != "True" {
+			t.Errorf("Ready is %s after the chain has returned", got)
+		}
+	})
+}

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
+	"slices"
+	"strings"
 
 	"github.com/troupe-sh/troupe/netproxy/firewall"
 	"github.com/troupe-sh/troupe/netproxy/nft"
@@ -38,9 +41,38 @@ func (r *removal) attachments(ctx context.Context) error {
 		return nil
 	}
 	if err := cni.DetachAll(ctx, r.Dirs.Data, slog.New(slog.DiscardHandler)); err != nil && r.Warnings != nil {
-		fmt.Fprintf(r.Warnings, "Warning: CNI plugins have not released all interfaces and addresses of the pods: %v\n", err)
+		fmt.Fprint(r.Warnings, unreleasedWarning(err, r.on))
 	}
 	return nil
+}
+
+// Limits of the pods that a warning lists with their errors, and in all.
+const maxExplainedPods, maxNamedPods = 10, 250
+
+// unreleasedWarning describes the error of [cni.DetachAll].
+func unreleasedWarning(err error, on occasion) string {
+	consequence := `"troupe up" tries again`
+	if on == purge {
+		consequence = "nothing tries again after a purge, so release them in the plugins' IPAM (for host-local, in /var/lib/cni/networks)"
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "Warning: CNI plugins failed to detach pods, whose addresses may stay allocated; %s:\n", consequence)
+	line := strings.NewReplacer("\n", "; ").Replace
+	failed, ok := errors.AsType[cni.Unreleased](err)
+	if !ok {
+		fmt.Fprintf(&text, "  %s\n", line(err.Error()))
+	}
+	for i, pod := range slices.Sorted(maps.Keys(failed)) {
+		switch {
+		case i < maxExplainedPods:
+			fmt.Fprintf(&text, "  pod %s: %s\n", pod, line(strings.TrimPrefix(failed[pod].Error(), "pod "+pod+": ")))
+		case i < maxNamedPods:
+			fmt.Fprintf(&text, "  pod %s\n", pod)
+		case i == maxNamedPods:
+			fmt.Fprintf(&text, "  and %d more\n", len(failed)-i)
+		}
+	}
+	return text.String()
 }
 
 // meshSocket removes the control socket that troupe-wireguard leaves behind.

@@ -42,11 +42,13 @@ var things = []struct {
 // removal is one way through the things.
 type removal struct {
 	*Agent
+	on      occasion
 	grace   time.Duration // that containers have after SIGTERM
 	stopped int           // containers that ran
 }
 
 func (r *removal) run(ctx context.Context, on occasion) error {
+	r.on = on
 	for _, t := range things {
 		if t.goes > on {
 			continue

@@ -56,7 +56,7 @@ func NewDoctor(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 			troupe doctor -o json`),
 		Args: cobra.NoArgs,
 	}
-	f := AddAgentFlags(cmd.Flags(), "data-dir", "run-dir", "name", "containerd", "pod-cidr", "service-cidr", "cluster-domain", "pod-network", "cni-conf-dir", "cni-bin-dir")
+	f := AddAgentFlags(cmd.Flags(), "data-dir", "run-dir", "name", "containerd", "pod-cidr", "service-cidr", "cluster-domain", "pod-network", "cni-conf-dir", "cni-bin-dir", "cni-chain")
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := f.locate(explicitSocket(cmd, a)); err != nil && !errors.Is(err, place.ErrElsewhere) { // the socket may be for an agent that has never run
@@ -107,6 +107,7 @@ func (f *AgentFlags) subject() doctor.Subject {
 	}
 	s.Domain = setting("cluster-domain", c.ClusterDomain, last.ClusterDomain)
 	s.CNIConfDir, s.CNIBinDir = setting("cni-conf-dir", c.CNI.ConfDir, last.CNIConfDir), setting("cni-bin-dir", c.CNI.BinDir, last.CNIBinDir)
+	s.CNIChain = setting("cni-chain", c.CNI.Chain, last.CNIChain)
 	return s
 }
 

@@ -53,6 +53,7 @@ func (u *upCommand) checkJoinedRanges(ctx context.Context) {
 // subject describes the node as it will be when the user reads the advice: it exists.
 func (u *upCommand) subject() doctor.Subject {
 	s := u.flags.subject()
+	s.CNIChain = u.flags.config.CNI.Chain // not that of the last start
 	if s.Role == doctor.NewNode {
 		s.Role = doctor.SingleNode
 	}
