@@ -145,3 +145,20 @@ func TestANetworkPolicyWarnsOfNodesThatDoNotEnforceIt(t *testing.T) {
 	expect("tenant", http.MethodPost, tenantPolicies, denyAllPolicy, http.StatusCreated, "Troupe does not enforce NetworkPolicies on node other (--network-policies=false)")
 	expect("tenant", http.MethodPost, tenantPolicies, denyAllPolicy, http.StatusCreated, "cannot be enforced on node lan, where running pods stay unfiltered and new pods that a policy selects do not start: it has macvlan")
 }
+
+func TestViewersReadTheDefinitionsOfTheirNamespace(t *testing.T) {
+	s, expect := startWithTenant(t)
+	_, role, _ := strings.Cut(string(must[[]byte](t)(os.ReadFile("../deploy/network-attachments.yaml"))), "\n---\n")
+	expect("", http.MethodPost, attachmentCRDs, attachmentCRD(t), http.StatusCreated, "")
+	expect("", http.MethodPost, "/apis/rbac.authorization.k8s.io/v1/clusterroles", string(must[[]byte](t)(yaml.YAMLToJSON([]byte(role)))), http.StatusCreated, "")
+	expect("", http.MethodPost, tenantNetworks, networkDefinition("own", macvlanConfig), http.StatusCreated, "")
+	must[*rbacv1.RoleBinding](t)(s.Client("").RbacV1().RoleBindings("default").Create(t.Context(), bound("ClusterRole", "view", "ann"), none))
+	ask := asking(t, s.HTTP())
+	eventually(t, "the role is aggregated", func() error {
+		if code, got := ask(http.MethodGet, tenantNetworks, "", "Impersonate-User", "ann"); code != http.StatusOK || !strings.Contains(got, "macvlan") {
+			return errors.New(got)
+		}
+		return nil
+	})
+	expect("ann", http.MethodGet, systemNetworks, "", http.StatusForbidden, "")
+}
