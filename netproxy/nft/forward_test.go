@@ -562,7 +562,7 @@ func TestAClientKeepsItsBackendInTheKernel(t *testing.T) {
 		l.set("web", sticky, all...)
 		keeps(next)
 		if out, err := in(l.host, "nft", "list", "ruleset"); err != nil {
-			t.Errorf("whoever looks at his firewall: %v: %s", err, out)
+			t.Errorf("list the ruleset: %v: %s", err, out)
 		}
 	})
 }
@@ -616,7 +616,7 @@ func TestWhatBeginsWhileTheTableIsGone(t *testing.T) {
 				l := newLabOf(t, f, "10.64.0.2")
 				l.servePods()
 				l.sh(l.host, "ip addr add %s/32 dev lo", own)
-				// The kernel remembers connections as long as somebody's rules ask for it.
+				// The kernel remembers connections only while some rule needs that.
 				l.sh(l.host, `nft add table inet mine
 				nft 'add chain inet mine c { type filter hook output priority 0; }'
 				nft add rule inet mine c ct state new accept`)

@@ -82,10 +82,10 @@ type proxy struct {
 
 // What the actor tells itself.
 type (
-	touched struct{ family clusternet.Family } // somebody else has changed the table
+	touched struct{ family clusternet.Family } // another program has changed the table
 	look    struct{ family clusternet.Family } // it is time to look at the table
 	settled struct{ answers []effect }         // the other machines have had their time
-	late    struct{}                           // who has not answered by now is not waited for
+	late    struct{}                           // stop waiting for Services that have not responded
 	seen    struct {
 		family clusternet.Family
 		rules  ruleset.Rules
