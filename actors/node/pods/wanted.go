@@ -25,7 +25,7 @@ func (s *state) bound(all []change) []effect {
 	here := map[types.UID]bool{}
 	for _, c := range all {
 		here[c.Pod.UID] = true
-		todo = append(todo, s.changed(c)...)
+		todo = append(todo, s.update(c, true)...)
 	}
 	for _, uid := range slices.Sorted(maps.Keys(s.entries)) {
 		if e := s.entries[uid]; !here[uid] && !e.gone {
@@ -36,7 +36,10 @@ func (s *state) bound(all []change) []effect {
 }
 
 // changed takes one pod as the registry has it.
-func (s *state) changed(c change) []effect {
+func (s *state) changed(c change) []effect { return s.update(c, false) }
+
+// update is changed for a pod that can be from a full list.
+func (s *state) update(c change, listed bool) []effect {
 	uid := c.Pod.UID
 	e := s.entries[uid]
 	switch {
@@ -50,6 +53,8 @@ func (s *state) changed(c change) []effect {
 		return []effect{spawn{uid, e.worker}}
 	case e.gone:
 		return nil
+	case listed && api.VersionOf(c.Pod) < api.VersionOf(e.pod) && e.pod.DeletionTimestamp == nil:
+		// A snapshot was restored. A pod that is terminating continues to do so.
 	case !c.Gone && api.VersionOf(c.Pod) <= api.VersionOf(e.pod):
 		return s.sourced(uid, c.sources)
 	}
