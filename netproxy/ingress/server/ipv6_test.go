@@ -11,9 +11,22 @@ import (
 )
 
 func TestAPublicIPv6SubnetIsOneClient(t *testing.T) {
-	for source, want := range map[string]string{"2001:db8::1:2": "2001:db8::", "fd77:1::7": "fd77:1::7", "fe80::1": "fe80::1", "192.0.2.1": "192.0.2.1"} {
-		if got := clientKey(netip.MustParseAddr(source)); got.String() != want {
+	pods := []netip.Prefix{netip.MustParsePrefix("2001:db8:1::/56")}
+	for source, want := range map[string]string{
+		"2001:db8::1:2": "2001:db8::", "fd77:1::7": "fd77:1::7", "fe80::1": "fe80::1", "192.0.2.1": "192.0.2.1",
+		"2001:db8:1::7": "2001:db8:1::7", // a pod
+	} {
+		if got := clientKey(netip.MustParseAddr(source), pods); got.String() != want {
 			t.Errorf("%s is counted as %s", source, got)
+		}
+	}
+}
+
+func TestPodsDoNotShareARateLimit(t *testing.T) {
+	pods := []netip.Prefix{netip.MustParsePrefix("fd77:1::/56")}
+	for source, want := range map[string]string{"2001:db8::1:2": "2001:db8::/64", "fd00::7": "fd00::/64", "fd77:1::7": "fd77:1::7/128"} {
+		if got := rateLimitSubnet(netip.MustParseAddr(source), pods); got.String() != want {
+			t.Errorf("%s is limited as %s, want %s", source, got, want)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		remote, _ := tcp.RemoteAddr().(*net.TCPAddr)
 		source := remote.AddrPort().Addr().Unmap().WithZone("")
 		balancer := contains(now.settings.ProxyProtocolFrom, source)
-		counted := clientKey(source)
+		counted := clientKey(source, now.settings.ClusterRanges)
 		if !l.server.clients.admit(counted, now.settings, balancer || now.trusts(source)) {
 			tcp.Close()
 			continue
@@ -131,9 +131,10 @@ func contains(prefixes []netip.Prefix, addr netip.Addr) bool {
 }
 
 // clientKey returns the address under which a client's connections are counted. A client on the
-// Internet has a whole /64, whereas a private /64 is a LAN or the pods of a node.
-func clientKey(source netip.Addr) netip.Addr {
-	if source.Is6() && source.IsGlobalUnicast() && !source.IsPrivate() {
+// Internet has a whole /64, whereas a private /64 is a LAN, and one in the cluster's ranges holds the
+// pods of all namespaces on a node.
+func clientKey(source netip.Addr, clusterRanges []netip.Prefix) netip.Addr {
+	if source.Is6() && source.IsGlobalUnicast() && !source.IsPrivate() && !contains(clusterRanges, source) {
 		return netip.PrefixFrom(source, 64).Masked().Addr()
 	}
 	return source

@@ -3,6 +3,7 @@ package server
 import (
 	"hash/maphash"
 	"math"
+	"net/netip"
 	"strconv"
 	"sync"
 	"time"
@@ -50,6 +51,15 @@ func (s *bucketSet) get(key bucketKey) *rate.Limiter {
 	return s.byHash[hash]
 }
 
+// rateLimitSubnet returns the IPv6 addresses that share a rate limit with addr. A client has a whole
+// /64, except for a pod, which shares its /64 with the other pods of its node.
+func rateLimitSubnet(addr netip.Addr, clusterRanges []netip.Prefix) netip.Prefix {
+	if contains(clusterRanges, addr) {
+		return netip.PrefixFrom(addr, 128)
+	}
+	return netip.PrefixFrom(addr, 64).Masked()
+}
+
 func limitRate(id string, spec *table.RateLimit) filter {
 	retryAfter := strconv.Itoa(int(math.Ceil(spec.Interval.Seconds())))
 	return func(x *exchange) bool {
@@ -59,9 +69,8 @@ func limitRate(id string, spec *table.RateLimit) filter {
 			key.source = x.host
 		case spec.Header != "":
 			key.source = x.header.Get(spec.Header)
-		case x.client.addr.Is6(): // one client has a whole subnet
-			subnet, _ := x.client.addr.Prefix(64)
-			key.source = subnet.String()
+		case x.client.addr.Is6():
+			key.source = rateLimitSubnet(x.client.addr, x.table.settings.ClusterRanges).String()
 		}
 		if x.comesFrom(spec.Exempt) || x.tenant.buckets.get(key).Allow() {
 			return true

@@ -58,7 +58,7 @@ type Settings struct {
 	// TrustedProxies are the sources whose X-Forwarded headers describe the client. They are exempt too.
 	TrustedProxies []netip.Prefix `json:"trustedProxies,omitempty"`
 	// ClusterRanges are the IPv6 ranges of pods and Services, which can be public. No external
-	// authentication server may be in them.
+	// authentication server may be in them, and each address in them counts as a client of its own.
 	ClusterRanges []netip.Prefix `json:"clusterRanges,omitempty"`
 	// AccessLog logs the requests of all rules, and those that match no rule.
 	AccessLog bool `json:"accessLog,omitempty"`
