@@ -35,10 +35,11 @@ func (s *state) bound(all []change) []effect {
 	return todo
 }
 
-// changed takes one pod as the registry has it.
+// changed applies a watch event for one pod.
 func (s *state) changed(c change) []effect { return s.update(c, false) }
 
-// update is changed for a pod that can be from a full list.
+// update applies a change to one pod. If listed is true, the pod comes from a full list, and so replaces
+// even a newer version.
 func (s *state) update(c change, listed bool) []effect {
 	uid := c.Pod.UID
 	e := s.entries[uid]
