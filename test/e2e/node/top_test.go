@@ -37,17 +37,18 @@ func TestTop(t *testing.T) {
 				return fmt.Errorf("no %s in %v", name, shown)
 			}
 		}
-		// The hog may still have been filling its memory, and the burner starting.
-		if shown["burner"][0] <= 500 || shown["hog"][1] < 64<<20 {
-			return fmt.Errorf("burner %v, hog %v (mCPU, bytes)", shown["burner"], shown["hog"])
+		// As in metrics-server, a container's first CPU rate includes its start. The hog may
+		// also still be filling its memory.
+		if shown["burner"][0] <= 500 || shown["idle"][0] > 100 || shown["hog"][1] < 64<<20 {
+			return fmt.Errorf("burner %v, hog %v, idle %v (mCPU, bytes)", shown["burner"], shown["hog"], shown["idle"])
 		}
 		return nil
 	})
 	if m := shown["hog"][1]; m > 128<<20 {
 		t.Errorf("the hog of 64Mi uses %d bytes", m)
 	}
-	if i := shown["idle"]; i[0] > 100 || i[1] > 64<<20 {
-		t.Errorf("the idle one uses %v", i)
+	if m := shown["idle"][1]; m > 64<<20 {
+		t.Errorf("the idle pod uses %d bytes", m)
 	}
 	if most := strings.Fields(h.Troupe("top", "pods", "--no-headers", "--sort-by", "cpu"))[0]; most != "burner" {
 		t.Errorf("first by CPU: %s", most)
