@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -60,7 +61,7 @@ func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
 			if format != "" && format != output.JSON && format != output.YAML {
 				return fmt.Errorf("-o %s: use %s or %s", format, output.JSON, output.YAML)
 			}
-			report, err := check(cmd, &files)
+			report, err := check(cmd, files, streams.In)
 			if err != nil {
 				return err
 			}
@@ -87,7 +88,7 @@ func NewCheck(streams genericiooptions.IOStreams) *cobra.Command {
 }
 
 // check reads the files, and has trouped check their objects.
-func check(cmd *cobra.Command, files *resource.FilenameOptions) (*checkreport.Report, error) {
+func check(cmd *cobra.Command, files resource.FilenameOptions, stdin io.Reader) (*checkreport.Report, error) {
 	if len(files.Filenames) == 0 && files.Kustomize == "" {
 		return nil, errors.New("specify the manifests with -f or -k")
 	}
@@ -100,7 +101,7 @@ func check(cmd *cobra.Command, files *resource.FilenameOptions) (*checkreport.Re
 		return nil, fmt.Errorf("%w\n\"troupe check\" needs the API server in trouped. Run it on a host with Troupe's full package, "+
 			`or check against a cluster with "troupe apply --dry-run=server"`, err)
 	}
-	documents, unreadable, err := read(files)
+	documents, findings, err := read(files, stdin)
 	if err != nil {
 		return nil, err
 	}
@@ -124,6 +125,6 @@ func check(cmd *cobra.Command, files *resource.FilenameOptions) (*checkreport.Re
 	if err != nil {
 		return nil, fmt.Errorf("run %s: %w", trouped.Path, err)
 	}
-	report.Items = append(unreadable, report.Items...)
+	report.Items = append(findings, report.Items...)
 	return report, nil
 }

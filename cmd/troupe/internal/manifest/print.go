@@ -18,7 +18,7 @@ func printReport(w io.Writer, report *checkreport.Report) error {
 		if len(item.Errors)+len(item.Warnings) == 0 {
 			continue
 		}
-		title := "Unreadable document"
+		title := cmp.Or(item.Source, "Unreadable document")
 		if item.Kind != "" {
 			title = fmt.Sprintf("%s %s (%s)", item.Kind, path.Join(item.Namespace, cmp.Or(item.Name, "<no name>")), item.Source)
 		}

@@ -3,6 +3,7 @@ package manifest
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,7 +32,18 @@ func readText(t *testing.T, file, text string) ([]checkreport.Document, []checkr
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return read(&resource.FilenameOptions{Filenames: []string{filepath.Dir(file)}})
+	return read(resource.FilenameOptions{Filenames: []string{filepath.Dir(file)}}, nil)
+}
+
+// variants returns text as different editors save it.
+func variants(t *testing.T, text string) map[string]string {
+	t.Helper()
+	crlf := strings.ReplaceAll(text, "\n", "\r\n")
+	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(crlf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return map[string]string{"plain": text, "BOM": "\ufeff" + text, "CRLF": crlf, "UTF-16": utf16, "no final newline": strings.TrimSpace(text)}
 }
 
 func TestFilesAsEditorsSaveThem(t *testing.T) {
@@ -40,12 +52,7 @@ func TestFilesAsEditorsSaveThem(t *testing.T) {
 	if err != nil || len(unreadable) > 0 || len(want) != 3 || want[1].Source != file {
 		t.Fatalf("%s, %v, %v", want, unreadable, err)
 	}
-	crlf := strings.ReplaceAll(list, "\n", "\r\n")
-	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(crlf)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, text := range map[string]string{"BOM": "\ufeff" + list, "CRLF": crlf, "UTF-16": utf16, "no final newline": strings.TrimSpace(list)} {
+	for name, text := range variants(t, list) {
 		got, unreadable, err := readText(t, file, text)
 		if d := cmp.Diff(want, got); d != "" || len(unreadable) > 0 || err != nil {
 			t.Errorf("%s: %v, %v\n%s", name, unreadable, err, d)
@@ -76,11 +83,38 @@ func TestUnreadableDocumentsAreRejectedWithoutTheirContent(t *testing.T) {
 	}
 }
 
+func TestRepeatedKeysAreReported(t *testing.T) {
+	const text = `apiVersion: v1
+kind: ConfigMap
+metadata: {name: merged, labels: &labels {a: x}, annotations: {<<: *labels, a: z}}
+---
+kind: Secret
+metadata: {name: lost}
+apiVersion: v1
+kind: ConfigMap
+data: {a: x, "a": z}
+`
+	want := []string{`"kind" in line 5 is ignored, because line 8 `, `"a" in line 9 is ignored, because line 9 `}
+	file := filepath.Join(t.TempDir(), "app.yaml")
+	for name, text := range variants(t, text) {
+		check := func(source string, documents []checkreport.Document, findings []checkreport.Item, err error) {
+			if err != nil || len(documents) != 2 || len(findings) != 1 || findings[0].Source != source ||
+				findings[0].Result != checkreport.Warned || !slices.EqualFunc(findings[0].Warnings, want, strings.Contains) {
+				t.Errorf("%s from %s: %d documents, %+v, %v", name, source, len(documents), findings, err)
+			}
+		}
+		documents, findings, err := readText(t, file, text)
+		check(file, documents, findings, err)
+		documents, findings, err = read(resource.FilenameOptions{Filenames: []string{"-"}}, strings.NewReader(text))
+		check(stdinSource, documents, findings, err)
+	}
+}
+
 func TestNoInputIsAnError(t *testing.T) {
 	if _, _, err := readText(t, filepath.Join(t.TempDir(), "empty.yaml"), "# nothing\n"); err == nil {
 		t.Error("an empty file passes")
 	}
-	if _, _, err := read(&resource.FilenameOptions{Filenames: []string{filepath.Join(t.TempDir(), "missing")}}); err == nil {
+	if _, _, err := read(resource.FilenameOptions{Filenames: []string{filepath.Join(t.TempDir(), "missing")}}, nil); err == nil {
 		t.Error("a missing file passes")
 	}
 }

@@ -1,0 +1,36 @@
+package manifest
+
+import (
+	"bytes"
+	"fmt"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// maxRepeatedKeys limits the warnings for one file.
+const maxRepeatedKeys = 10
+
+// repeatedKeys returns a warning for each key that replaces an earlier one of its mapping. The API
+// server never sees the earlier value, because kubectl drops it when it converts YAML to JSON.
+func repeatedKeys(text []byte) (warnings []string) {
+	var visit func(*yaml.Node)
+	visit = func(n *yaml.Node) {
+		lines := map[string]int{}
+		for i, child := range n.Content {
+			if n.Kind == yaml.MappingNode && i%2 == 0 && child.Kind == yaml.ScalarNode && child.Tag != "!!merge" {
+				if earlier, ok := lines[child.Value]; ok && len(warnings) < maxRepeatedKeys {
+					warnings = append(warnings, fmt.Sprintf(`the key %.100q in line %d is ignored, because line %d repeats it: remove one, or put "---" between two objects`, child.Value, earlier, child.Line))
+				}
+				lines[child.Value] = child.Line
+			}
+			visit(child)
+		}
+	}
+	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var document yaml.Node
+		if d.Decode(&document) != nil { // the end, or a syntax error that reading the objects has reported
+			return warnings
+		}
+		visit(&document)
+	}
+}
