@@ -122,7 +122,9 @@ func nodeError(node string, err error) error {
 	switch s := status.Convert(err); s.Code() {
 	case codes.Unimplemented:
 		return fmt.Errorf("node %s runs a version of Troupe without volume import and export: upgrade it first", node)
-	case codes.Unavailable, codes.Internal, codes.Canceled:
+	case codes.Unavailable:
+		return fmt.Errorf("node %s is not responding (%s): try again when \"troupe why node %[1]s\" finds no problem", node, s.Message())
+	case codes.Internal, codes.Canceled:
 		return fmt.Errorf("the transfer with node %s was interrupted: %s", node, s.Message())
 	case codes.NotFound:
 		return fmt.Errorf("node %s does not have the volume's data: \"troupe why pvc\" shows the next steps", node)

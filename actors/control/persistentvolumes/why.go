@@ -103,7 +103,11 @@ func (v *volume) why(now time.Time) *messages.Reason {
 	case v.claim == nil:
 		return why.Done("has no PVC and is retained until you delete it")
 	case s.Disk == "":
-		return why.Stuck("RestoreFailed", "has no data because its restore or import failed: repeat that, or delete the PVC")
+		r := why.Stuck("RestoreFailed", "has no data because its restore or import failed: repeat that, or delete the PVC")
+		if s.Outcome != nil && s.Outcome.Error != "" {
+			why.Append(r, "; the last error was: %s", s.Outcome.Error)
+		}
+		return r
 	case !v.usable():
 		return v.whyLost()
 	case s.CopyNewer:

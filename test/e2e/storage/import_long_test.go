@@ -36,6 +36,9 @@ func TestImportAcrossNodes(t *testing.T) {
 		if err := stalled.Wait(); err == nil || !strings.Contains(stalled.stderr.String(), "the volume is unchanged") {
 			s.t.Errorf("%v: %s", err, stalled.stderr.String())
 		}
+		down := "node " + worker.Name + " is not responding"
+		s.refuses(down, "volume", "import", "data-keeper-0", source)
+		s.refuses(down, "volume", "export", "data-keeper-0", s.t.TempDir())
 		worker.Up()
 		s.says("was exported", "volume", "export", "data-keeper-0", s.t.TempDir())
 		s.holds("data-keeper-0", source)

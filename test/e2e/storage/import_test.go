@@ -101,9 +101,15 @@ func TestImportAndExport(t *testing.T) {
 	source := sourceTree(t, "first")
 	s.apply(claim("data", "16Mi"))
 	s.part("a pending PVC gets no pod until an import succeeds", func(s stores) {
+		s.refuses(`"nowhere" is not a Ready node`, "volume", "import", "data", source, "--size", "32Mi", "--to", "nowhere")
+		s.refuses("cannot expand PVC default/data", "volume", "import", "data", source, "--size", "32Mi")
+		if volumes := s.Troupe("get", "pv", "-o", "name"); strings.TrimSpace(volumes) != "" {
+			s.t.Errorf("a refused import has created %s", volumes)
+		}
 		s.refusesArchive("does not fit into the volume's 16Mi", unfinishedArchive(s.t, 17<<20)+endMarker, "data", "-")
 		s.apply(mounting("app", claiming("data")))
 		s.says("its restore or import failed", "why", "pvc", "data")
+		s.says("does not fit into the volume's 16Mi", "why", "pvc", "data")
 		s.refuses("already requests 16Mi, and cannot shrink", "volume", "import", "data", source, "--size", "8Mi")
 		s.Troupe("volume", "import", "data", source, "--size", "32Mi")
 		s.finds("first 999:998 4755", "app", `cat /data/name; stat -c ' %u:%g %a' /data/name`)
