@@ -2,6 +2,7 @@ package lab
 
 import (
 	"archive/tar"
+	"bytes"
 	"compress/gzip"
 	"crypto/sha256"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 
+	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/deploy"
 )
 
@@ -30,6 +32,8 @@ const (
 
 	// BrokenHelper is not a defect of the agent: it replaces troupe-wireguard with a program that fails.
 	BrokenHelper Defect = `exit 1`
+	// LacksVolumeImport stands for an older release: its agent does not declare [features.VolumeImport].
+	LacksVolumeImport Defect = Defect(features.VolumeImport)
 
 	awaitUp = `run=$(printf '%s\n' "$@" | sed -n '/^--run-dir$/{n;p;}; s/^--run-dir=//p' | tail -n 1)
 while [ -d /proc/$$ ] && [ "$(cat "${run:-/run/troupe}/troupe.pid")" != $$ ]; do sleep 0.05; done`
@@ -58,6 +62,12 @@ func NewRelease(t TB, version string, defect Defect) string {
 	case BrokenHelper:
 		files["bin/troupe-wireguard"] = filepath.Join(dir, "helper")
 		err = os.WriteFile(files["bin/troupe-wireguard"], []byte("#!/bin/sh\n"+defect+"\n"), 0o755)
+	case LacksVolumeImport:
+		var agent []byte
+		if agent, err = os.ReadFile(files["bin/trouped"]); err == nil { // a name of the same length keeps the program valid
+			files["bin/trouped"] = filepath.Join(dir, "older")
+			err = os.WriteFile(files["bin/trouped"], bytes.ReplaceAll(agent, []byte(defect), []byte("Troupe/olderFeature")), 0o755)
+		}
 	default:
 		script := fmt.Sprintf("#!/bin/sh\nif [ \"$1\" != --check-upgrade ]; then\n%s\nfi\nexec \"$0.real\" \"$@\"\n", defect)
 		files["bin/trouped.real"], files["bin/trouped"] = files["bin/trouped"], filepath.Join(dir, "wrapper")

@@ -101,6 +101,12 @@ func awaitTrial(t *testing.T, h *lab.Host) (pid string) {
 	return pid
 }
 
+func killWatchdog(h *lab.Host) {
+	for _, pid := range h.Processes("troupe-watchdog") {
+		_ = unix.Kill(pid, unix.SIGKILL) // the command's result shows whether it has worked
+	}
+}
+
 // TestUpgradeCommandUnderLoad upgrades three servers and a worker from a laptop with a crashing, a
 // hanging and a good release.
 func TestUpgradeCommandUnderLoad(t *testing.T) {
@@ -228,11 +234,7 @@ func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 
 	expectFailure(t, h, upgradeCommand(t, lab.NewRelease(t, "1.0.1", lab.BrokenHelper)), "troupe-wireguard does not run", "no node was restarted")
 
-	said := during(lab.NewRelease(t, "1.1.0", lab.NoDefect), func() {
-		for _, pid := range h.Processes("troupe-watchdog") {
-			_ = unix.Kill(pid, unix.SIGKILL) // the command's result shows whether it has worked
-		}
-	})
+	said := during(lab.NewRelease(t, "1.1.0", lab.NoDefect), func() { killWatchdog(h) })
 	if !strings.Contains(said, "the watchdog was stopped") {
 		t.Error(said)
 	}
@@ -244,4 +246,41 @@ func TestAnUnconfirmedReleaseIsNotKept(t *testing.T) {
 	})
 	checkRelease(t, h, old)
 	e2e.WaitOutput(t, h, "<none>", "get", "node", "m1", "--no-headers", "-o", `custom-columns=A:.metadata.annotations.troupe\.sh/upgrade-timeout`)
+}
+
+// TestANewFeatureWaitsForTheTrial uses a feature that only the new release has.
+func TestANewFeatureWaitsForTheTrial(t *testing.T) {
+	t.Parallel()
+	old, release := lab.NewRelease(t, "1.0.0", lab.LacksVolumeImport), lab.NewRelease(t, "1.1.0", lab.NoDefect)
+	h := e2e.NewHost(t, lab.Options{Name: "m1", Restart: true})
+	h.Install(old)
+	h.Up()
+	source := t.TempDir()
+	if err := os.WriteFile(filepath.Join(source, "file"), nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	useFeature := []string{"volume", "import", "data", source, "--size", "16Mi"}
+
+	command := h.TroupeCommand(t.Context(), upgradeCommand(t, release, "--min-ready=2m")...)
+	if err := command.Start(); err != nil {
+		t.Fatal(err)
+	}
+	awaitTrial(t, h)
+	// The new agent has reported its features once it has removed the one that only the old agent has.
+	lab.Eventually(t, e2e.Timeout, "the new agent reports the node's status", func() error {
+		if out, said, code := h.TryTroupe("", "get", "node", "m1", "-o", "jsonpath={.status.declaredFeatures}"); code != 0 || strings.Contains(out, "olderFeature") {
+			return errors.New(out + said)
+		}
+		return nil
+	})
+	expectFailure(t, h, useFeature, "node m1 does not support importing volume data")
+	killWatchdog(h)
+	if command.Wait() == nil {
+		t.Fatal("the upgrade has succeeded without its watchdog")
+	}
+	checkRelease(t, h, old)
+
+	h.Troupe(upgradeCommand(t, release, "--min-ready=0")...)
+	e2e.WaitOutput(t, h, "Troupe/volumeImport", "get", "node", "m1", "-o", "jsonpath={.status.declaredFeatures}")
+	h.Troupe(useFeature...)
 }
