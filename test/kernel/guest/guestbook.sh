@@ -1,20 +1,6 @@
 # Checks that the parts demo and clone share.
+source test/kernel/guest/expect.sh
 url=http://198.51.100.2/
-
-# expect NAME PATTERN COMMAND... repeats COMMAND until its output matches PATTERN.
-expect() {
-	local name=$1 pattern=$2 output deadline=$((SECONDS + 300))
-	shift 2
-	until output=$("$@" 2>&1) && [[ $output =~ $pattern ]]; do
-		if ((SECONDS > deadline)); then
-			echo "FAILED: $name: \"$*\" printed \"$output\", expected $pattern"
-			troupe get nodes,pods,events -o wide
-			exit 1
-		fi
-		sleep 3
-	done
-	echo "ok: $name"
-}
 
 sign_and_read() { curl -fsS -m 10 "${url}entries" -d "$1" && curl -fsS -m 10 "${url}entries"; }
 
