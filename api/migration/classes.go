@@ -17,6 +17,7 @@ import (
 const (
 	localPathClass       = "local-path"
 	localPathProvisioner = "rancher.io/local-path"
+	localPathProgram     = "local-path-provisioner"
 	traefikController    = "traefik.io/ingress-controller"
 
 	sizesAreEnforced = "; unlike k3s, Troupe enforces the requested size"
@@ -43,7 +44,7 @@ func claimWarnings(c Cluster, path string, spec *corev1.PersistentVolumeClaimSpe
 }
 
 func provisionerWarnings(c Cluster, path string, class *storagev1.StorageClass) []string {
-	if class.Provisioner != localPathProvisioner || runs(c, "local-path-provisioner") {
+	if class.Provisioner != localPathProvisioner || runs(c, localPathProgram) {
 		return nil
 	}
 	remedy := "re-create the class with the provisioner " + persistent.Provisioner

@@ -30,6 +30,9 @@ func ExportWarnings(c Cluster, services api.ServiceRange, o api.Object) []string
 				`unless you also create its PersistentVolume, remove spec.volumeName and copy the data with "troupe volume import"`)
 		}
 	case *corev1.PersistentVolume:
+		if o.Annotations["pv.kubernetes.io/provisioned-by"] == localPathProvisioner && !runs(c, localPathProgram) {
+			found = append(found, `metadata.annotations: the directory belongs to another cluster's local-path-provisioner: leave this object out, and copy the data with "troupe volume import"`)
+		}
 		if ref := o.Spec.ClaimRef; ref != nil && ref.UID != "" {
 			if claim := c.Get(api.Key{Resource: api.Claims, Namespace: ref.Namespace, Name: ref.Name}); claim == nil || claim.GetUID() != ref.UID {
 				found = append(found, "spec.claimRef.uid: no PVC has this UID, so the volume is released and its reclaim policy applies, which can delete its data: remove the UID")

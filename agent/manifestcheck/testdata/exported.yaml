@@ -71,10 +71,11 @@ metadata: {name: data, uid: 00000000-0000-4000-8000-000000000006, resourceVersio
 spec: {storageClassName: local-path, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}, volumeName: pvc-6}
 ---
 # warning: k3s-uninstall.sh deletes it
+# warning: belongs to another cluster's local-path-provisioner
 # warning: spec.claimRef.uid
 apiVersion: v1
 kind: PersistentVolume
-metadata: {name: pvc-6}
+metadata: {name: pvc-6, annotations: {pv.kubernetes.io/provisioned-by: rancher.io/local-path}}
 spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /var/lib/rancher/k3s/storage/pvc-6_default_data}, claimRef: {namespace: default, name: data, uid: 00000000-0000-4000-8000-000000000006}}
 ---
 # rejected: `selector` not auto-generated

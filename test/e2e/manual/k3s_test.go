@@ -15,7 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/test/lab"
 )
 
-// TestComingFromK3s follows the guide with the files that its k3s commands would have left.
+// TestComingFromK3s follows the guide with the files that its k3s commands would have left. The
+// export also has a static volume, a released one for the same PVC name, and one of another namespace.
 func TestComingFromK3s(t *testing.T) {
 	t.Parallel()
 	root, err := lab.Root()
@@ -31,7 +32,7 @@ func TestComingFromK3s(t *testing.T) {
 	sh := shell{host: h, dir: dir, variables: filepath.Join(t.TempDir(), "variables")}
 	if out, err := sh.run(t.Context(), `ROOT='`+root+`'
 PATH=$ROOT/bin:$PATH
-cp "$ROOT/test/e2e/manual/testdata/k3s-export.json" export.json
+sed "s|/var/lib/rancher/k3s|$PWD|" "$ROOT/test/e2e/manual/testdata/k3s-export.json" >export.json
 cp "$ROOT/bin/images/busybox.tar" web.tar
 mkdir -p storage/pvc-5f0c1e52_shop_data/public
 echo 'Welcome to the shop' >storage/pvc-5f0c1e52_shop_data/public/index.html`); err != nil {
@@ -61,8 +62,10 @@ echo 'Welcome to the shop' >storage/pvc-5f0c1e52_shop_data/public/index.html`); 
 	}
 
 	for _, s := range steps {
-		s.Commands = strings.ReplaceAll(s.Commands, "/var/lib/rancher/k3s", dir)
 		s.Run(t, func() (string, error) { return sh.run(t.Context(), s.Commands) })
+	}
+	if volumes := strings.Fields(h.Troupe("get", "pv", "-o", "name")); len(volumes) != 2 {
+		t.Errorf("want only the imported and the static volume: %v", volumes)
 	}
 }
 
