@@ -5,10 +5,9 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
+	"io/fs"
 	"os"
-	"slices"
 	"strings"
 
 	"golang.org/x/text/encoding/unicode"
@@ -27,13 +26,20 @@ const stdinSource = "STDIN"
 // each document that is not an object, and a warned one for each file that repeats a key.
 func read(files resource.FilenameOptions, stdin io.Reader) (documents []checkreport.Document, findings []checkreport.Item, err error) {
 	builder := resource.NewLocalBuilder().Unstructured().Schema(typeValidator{}).ContinueOnError()
-	var piped []byte
-	if slices.Contains(files.Filenames, "-") { // the builder would consume it, and it is needed twice
-		if piped, err = io.ReadAll(transform.NewReader(stdin, unicode.BOMOverride(unicode.UTF8.NewDecoder()))); err != nil {
-			return nil, nil, fmt.Errorf("read standard input: %w", err)
+	piped := map[string][]byte{} // by source; these are needed twice, but can be read only once
+	names := files.Filenames
+	files.Filenames = nil
+	for _, name := range names {
+		source, text, err := readPipe(name, stdin)
+		switch {
+		case err != nil:
+			return nil, nil, err
+		case source == "":
+			files.Filenames = append(files.Filenames, name)
+		default:
+			piped[source] = text
+			builder.Stream(transform.NewReader(bytes.NewReader(text), unicode.BOMOverride(unicode.UTF8.NewDecoder())), source)
 		}
-		builder.Stream(bytes.NewReader(piped), stdinSource)
-		files.Filenames = slices.DeleteFunc(slices.Clone(files.Filenames), func(name string) bool { return name == "-" })
 	}
 	result := builder.FilenameParam(false, &files).Flatten().Do()
 	if err := result.Err(); err != nil {
@@ -67,8 +73,8 @@ func read(files resource.FilenameOptions, stdin io.Reader) (documents []checkrep
 			continue
 		}
 		seen[d.Source] = true
-		text := piped
-		if d.Source != stdinSource {
+		text, ok := piped[d.Source]
+		if !ok {
 			text = readAgain(d.Source)
 		}
 		if warnings := repeatedKeys(text); len(warnings) > 0 {
@@ -78,7 +84,20 @@ func read(files resource.FilenameOptions, stdin io.Reader) (documents []checkrep
 	return documents, findings, nil
 }
 
-// readAgain returns the text of a regular file. It returns nil for a URL, a pipe or a kustomization.
+// readPipe returns the text of standard input or of a pipe. For any other name, source is empty.
+func readPipe(name string, stdin io.Reader) (source string, text []byte, err error) {
+	if name == "-" {
+		text, err = io.ReadAll(stdin)
+		return stdinSource, text, err
+	}
+	if info, err := os.Stat(name); err != nil || info.Mode().Type() != fs.ModeNamedPipe {
+		return "", nil, nil // the builder reports a missing file
+	}
+	text, err = os.ReadFile(name)
+	return name, text, err
+}
+
+// readAgain returns the text of a regular file. It returns nil for a URL or a kustomization.
 func readAgain(source string) []byte {
 	if info, err := os.Stat(source); err != nil || !info.Mode().IsRegular() {
 		return nil

@@ -1,6 +1,8 @@
 package manifest
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -83,6 +85,20 @@ func TestUnreadableDocumentsAreRejectedWithoutTheirContent(t *testing.T) {
 	}
 }
 
+// pipeWith returns the name of a pipe that holds a short text, as a shell's <(...) does.
+func pipeWith(t *testing.T, text string) string {
+	t.Helper()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close() })
+	if _, err := w.WriteString(text); errors.Join(err, w.Close()) != nil {
+		t.Fatal("cannot fill the pipe: ", err)
+	}
+	return fmt.Sprintf("/dev/fd/%d", r.Fd())
+}
+
 func TestRepeatedKeysAreReported(t *testing.T) {
 	const text = `apiVersion: v1
 kind: ConfigMap
@@ -94,7 +110,7 @@ apiVersion: v1
 kind: ConfigMap
 data: {a: x, "a": z}
 `
-	want := []string{`"kind" in line 5 is ignored, because line 8 `, `"a" in line 9 is ignored, because line 9 `}
+	want := []string{`line 8 repeats the key "kind" of line 5,`, `line 9 repeats the key "a" of line 9,`}
 	file := filepath.Join(t.TempDir(), "app.yaml")
 	for name, text := range variants(t, text) {
 		check := func(source string, documents []checkreport.Document, findings []checkreport.Item, err error) {
@@ -107,6 +123,9 @@ data: {a: x, "a": z}
 		check(file, documents, findings, err)
 		documents, findings, err = read(resource.FilenameOptions{Filenames: []string{"-"}}, strings.NewReader(text))
 		check(stdinSource, documents, findings, err)
+		pipe := pipeWith(t, text)
+		documents, findings, err = read(resource.FilenameOptions{Filenames: []string{pipe}}, nil)
+		check(pipe, documents, findings, err)
 	}
 }
 

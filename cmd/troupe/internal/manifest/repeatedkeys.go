@@ -19,7 +19,7 @@ func repeatedKeys(text []byte) (warnings []string) {
 		for i, child := range n.Content {
 			if n.Kind == yaml.MappingNode && i%2 == 0 && child.Kind == yaml.ScalarNode && child.Tag != "!!merge" {
 				if earlier, ok := lines[child.Value]; ok && len(warnings) < maxRepeatedKeys {
-					warnings = append(warnings, fmt.Sprintf(`the key %.100q in line %d is ignored, because line %d repeats it: remove one, or put "---" between two objects`, child.Value, earlier, child.Line))
+					warnings = append(warnings, fmt.Sprintf(`line %d repeats the key %.100q of line %d, and only the last value counts: remove one, or put "---" between two objects`, child.Line, child.Value, earlier))
 				}
 				lines[child.Value] = child.Line
 			}
