@@ -171,7 +171,7 @@ func (s *Server) checkReplaceable(ctx context.Context, v volume, replace bool) e
 	return s.onNode(v.status.Node, func(disks volumedata.DiskDataClient) error {
 		switch content, err := disks.InspectDisk(ctx, &volumedata.DiskName{Id: v.status.Disk}); {
 		case status.Code(err) == codes.Unavailable:
-			return fmt.Errorf("%w, or add --replace and choose another node with --to", nodeError(v.status.Node, err))
+			return fmt.Errorf("%w; if it is lost, add --replace and choose another node with --to", nodeError(v.status.Node, err))
 		case err != nil:
 			return fmt.Errorf("cannot check that it is empty (%w): add --replace to import anyway", nodeError(v.status.Node, err))
 		case !content.Empty:

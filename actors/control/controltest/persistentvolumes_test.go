@@ -239,6 +239,9 @@ func TestARestoreKeepsWhatALostMachineHasLeft(t *testing.T) {
 		if w.ask(persistent.Restore, "a"); !strings.Contains(w.status().Outcome.Error, "its pods may still be running") {
 			t.Errorf("without the operator's word: %+v", w.status().Outcome)
 		}
+		if w.ask(persistent.Restore, ""); !strings.Contains(w.status().Outcome.Error, "(needs an administrator), and choose another node with --to") {
+			t.Errorf("the error must name both steps: %+v", w.status().Outcome)
+		}
 		controltest.Update(w.World, api.Key{Resource: "nodes", Name: "b"}, func(n *corev1.Node) {
 			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: corev1.TaintNodeOutOfService, Effect: corev1.TaintEffectNoExecute})
 		})

@@ -92,18 +92,35 @@ func TestClaimsHaveASayInPlacement(t *testing.T) {
 				for _, p := range test.pods {
 					w.Create(p)
 				}
-				for _, s := range test.objects {
-					o := api.KindFor(s.resource).New()
-					if err := yaml.UnmarshalStrict([]byte(s.text), o); err != nil {
-						w.T.Fatal(err)
-					}
-					w.Put(o)
-				}
+				putStored(w, test.objects...)
 				if got := placement(w); !strings.Contains(got, test.want) {
 					t.Errorf("%s\nwant %s", got, test.want)
 				}
 			})
 		})
+	}
+}
+
+func TestWhyNamesAStaticVolumeThatNoNodeCanAccess(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		addNode(w, "new", "1", nil)
+		pod := claiming("p", "1", "photos")
+		w.Create(pod)
+		putStored(w, boundClaim("photos", ""), volume("photos", "2Gi", "old"))
+		const want = "1 node does not match the node affinity of its PersistentVolume photos"
+		if got := w.Why(api.Key{Resource: "pods", Namespace: "default", Name: pod.Name}); !strings.Contains(got, want) {
+			t.Errorf("%s\nwant %s", got, want)
+		}
+	})
+}
+
+func putStored(w *controltest.World, objects ...stored) {
+	for _, s := range objects {
+		o := api.KindFor(s.resource).New()
+		if err := yaml.UnmarshalStrict([]byte(s.text), o); err != nil {
+			w.T.Fatal(err)
+		}
+		w.Put(o)
 	}
 }
 

@@ -122,10 +122,14 @@ func (v *volume) obstacle(j *persistent.Job) error {
 		return fmt.Errorf("the copy lacks what was written since node %s went back to older data: add --force to use it", from)
 	case j.Verb == persistent.FailOver && gone == nil && !j.Force:
 		return fmt.Errorf("node %s is reachable and has newer data than the copy: use \"troupe volume move\" to lose no data, or add --force if the node's disk has failed", from)
+	case gone != nil && v.status.Disk != "" && !v.fenced():
+		advice := liveness.Fencing(from).In("") // the PVC's users read it
+		if j.Next.Node == from {
+			advice += ", and choose another node with --to"
+		}
+		return fmt.Errorf("%w, and its pods may still be running: %s", gone, advice)
 	case gone != nil && j.Next.Node == from:
 		return fmt.Errorf("%w: choose another node with --to", gone)
-	case gone != nil && v.status.Disk != "" && !v.fenced():
-		return fmt.Errorf("%w, and its pods may still be running: %s", gone, liveness.Fencing(from))
 	}
 	if err := v.away(j.Next.Node); err != nil || !j.Stopped.IsZero() {
 		return err

@@ -99,6 +99,7 @@ func (s *state) findNode(cycle *cycleState) (node, message string) {
 type filterFailure struct {
 	kind        failureKind
 	taint       *corev1.Taint
+	volume      *corev1.PersistentVolume // for volumeNodeConflict
 	lack        fit.Lack
 	topologyKey string // for pod affinity and topology spread failures
 }

@@ -113,6 +113,8 @@ func (c *podVolumes) addBound(claim *corev1.PersistentVolumeClaim) string {
 	switch status, err := persistent.StatusOf(v); {
 	case err != nil:
 		return err.Error()
+	case status.Disk == "":
+		return fmt.Sprintf("persistentvolumeclaim %q has no data until a restore or import succeeds", claim.Name)
 	case status.Held():
 		return fmt.Sprintf("persistentvolumeclaim %q is being moved, restored or imported", claim.Name)
 	default:
@@ -147,7 +149,7 @@ func (c *podVolumes) filterBinding(ni *nodeInfo) []filterFailure {
 	}
 	for _, v := range c.bound {
 		if storagehelpers.CheckNodeAffinity(v, ni.node.Labels) != nil {
-			return []filterFailure{{kind: volumeNodeConflict}}
+			return []filterFailure{{kind: volumeNodeConflict, volume: v}}
 		}
 		if zoneConflicts(v, ni.node) {
 			return []filterFailure{{kind: volumeZoneConflict}}

@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/fit"
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -132,6 +133,10 @@ func (o filterFailure) group() failureGroup {
 	case hostPortConflict:
 		return failureGroup{plural: "have its host port in use", singular: "has its host port in use"}
 	case volumeNodeConflict, volumeZoneConflict:
+		if o.volume != nil && !persistent.Ours(o.volume) { // the PVC of a managed volume explains itself
+			affinity := "match the node affinity of its PersistentVolume " + o.volume.Name
+			return failureGroup{plural: "do not " + affinity, singular: "does not " + affinity}
+		}
 		return failureGroup{plural: "cannot access its volume", singular: "cannot access its volume"}
 	case volumeBindConflict:
 		return having("no available volume for its PVC")

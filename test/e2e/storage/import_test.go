@@ -110,6 +110,8 @@ func TestImportAndExport(t *testing.T) {
 		s.apply(mounting("app", claiming("data")))
 		s.says("its restore or import failed", "why", "pvc", "data")
 		s.says("does not fit into the volume's 16Mi", "why", "pvc", "data")
+		s.says("has no data until", "why", "pod", "app")
+		s.says("has no data until", "volume", "ls")
 		s.refuses("already requests 16Mi, and cannot shrink", "volume", "import", "data", source, "--size", "8Mi")
 		s.Troupe("volume", "import", "data", source, "--size", "32Mi")
 		s.finds("first 999:998 4755", "app", `cat /data/name; stat -c ' %u:%g %a' /data/name`)

@@ -173,6 +173,8 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 			r.Status = statusByVerb[s.Job.Verb]
 		} else if o.Status.Phase == corev1.VolumeReleased {
 			r.Status, r.Warning = "Deleted", ""
+		} else if s.Disk == "" {
+			r.Warning = "it has no data until a restore or import succeeds, so no pod can use it"
 		}
 		for _, at := range s.Places() {
 			delete(rows, at.Node+"/"+at.Disk)
