@@ -12,10 +12,11 @@ import (
 	"testing"
 )
 
-// untidy leaves a mount, a loop device and a frozen daemon in a cgroup, and prints what it sees.
+// untidy leaves a mount, two loop devices and a frozen daemon in a cgroup, and prints what it sees.
 const untidy = `
 mkdir "$TMPDIR/mnt"; mount -t tmpfs tmpfs "$TMPDIR/mnt"
 image=$TMPDIR/image-$TROUPE_TEST_RUN; truncate -s 1M "$image"; losetup -f "$image"
+truncate -s 1M "$image-gone"; losetup -f "$image-gone"; rm "$image-gone"
 group=/sys/fs/cgroup; [ ! -d $group/freezer ] || group=$group/freezer
 group=$group/lab-$TROUPE_TEST_RUN-1; mkdir -p $group/pod
 setsid sleep 600 & echo $! >$group/pod/cgroup.procs
@@ -57,5 +58,18 @@ func TestIsolateLeavesNothingAfterAnInterrupt(t *testing.T) {
 	}
 	if devices, err := exec.Command("losetup").Output(); err != nil || strings.Contains(string(devices), seen[1]) {
 		t.Errorf("loop devices: %v\n%s", err, devices)
+	}
+}
+
+func TestIsolateKeepsTheLoopDevicesOfAnotherRun(t *testing.T) {
+	const script = `truncate -s 1M "$TMPDIR/image"; device=$(losetup --find --show "$TMPDIR/image")
+"$0" true
+losetup --detach "$device"`
+	isolate, err := filepath.Abs("isolate")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.CommandContext(t.Context(), isolate, "sh", "-ec", script, isolate).CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, out)
 	}
 }
