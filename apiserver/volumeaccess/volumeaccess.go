@@ -123,8 +123,8 @@ func nodeError(node string, err error) error {
 	case codes.Unimplemented:
 		return fmt.Errorf("node %s runs a version of Troupe without volume import and export: upgrade it first", node)
 	case codes.Unavailable:
-		return fmt.Errorf("node %s is not responding: try again when it is back", node)
-	case codes.Internal, codes.Canceled:
+		return fmt.Errorf("node %s is not responding (%s): try again when it is back", node, s.Message())
+	case codes.Aborted, codes.Internal, codes.Canceled:
 		return fmt.Errorf("the transfer with node %s was interrupted: %s", node, s.Message())
 	case codes.NotFound:
 		return fmt.Errorf("node %s does not have the volume's data: \"troupe why pvc\" shows the next steps", node)

@@ -29,6 +29,16 @@ type Archives struct {
 
 type importStream = grpc.BidiStreamingServer[volumedata.ImportPart, volumedata.ImportStep]
 
+// archiveStatus returns err as a gRPC status. It avoids Unavailable, which tells the caller that
+// this node is down.
+func archiveStatus(err error) error {
+	s := status.Convert(said(err))
+	if s.Code() == codes.Unavailable {
+		return status.Error(codes.Aborted, s.Message())
+	}
+	return s.Err()
+}
+
 // InspectDisk implements [volumedata.DiskDataServer].
 func (a Archives) InspectDisk(ctx context.Context, m *volumedata.DiskName) (*volumedata.DiskContent, error) {
 	content := &volumedata.DiskContent{}
@@ -43,7 +53,7 @@ func (a Archives) InspectDisk(ctx context.Context, m *volumedata.DiskName) (*vol
 		}
 		return err
 	})
-	return content, said(err)
+	return content, archiveStatus(err)
 }
 
 // ImportDisk implements [volumedata.DiskDataServer].
@@ -79,7 +89,7 @@ func (a Archives) ImportDisk(stream importStream) error {
 		return err
 	})
 	if err != nil {
-		return said(err)
+		return archiveStatus(err)
 	}
 	return stream.Send(&volumedata.ImportStep{Result: &volumedata.ImportResult{Entries: x.Entries, Bytes: x.Bytes, Warnings: x.Warnings.Lines()}})
 }
@@ -140,7 +150,7 @@ func (u *upload) Read(b []byte) (int, error) {
 // ExportDisk implements [volumedata.DiskDataServer].
 func (a Archives) ExportDisk(m *volumedata.DiskName, stream grpc.ServerStreamingServer[volumedata.ExportPart]) error {
 	const live = "a pod uses the volume, so the export is not a consistent snapshot: stop the pod first if it runs a database"
-	return said(a.Store.View(stream.Context(), m.Id, func(ctx context.Context, dir string) error {
+	return archiveStatus(a.Store.View(stream.Context(), m.Id, func(ctx context.Context, dir string) error {
 		t, err := tree.Open(dir)
 		if err != nil {
 			return err

@@ -1,0 +1,24 @@
+package service
+
+import (
+	"context"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/troupe-sh/troupe/runtime/disk"
+)
+
+func TestAnInterruptedTransferDoesNotLookLikeANodeThatIsDown(t *testing.T) {
+	for err, want := range map[error]codes.Code{
+		nil:                 codes.OK,
+		disk.ErrNotFound:    codes.NotFound,
+		disk.ErrInterrupted: codes.Aborted,
+		context.Canceled:    codes.Aborted,
+	} {
+		if got := status.Code(archiveStatus(err)); got != want {
+			t.Errorf("%v has the code %s, want %s", err, got, want)
+		}
+	}
+}
