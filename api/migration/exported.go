@@ -9,6 +9,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
@@ -25,12 +26,12 @@ func ExportWarnings(c Cluster, services api.ServiceRange, o api.Object) []string
 			found = append(found, "spec.clusterIP: the address is from another cluster's range: remove spec.clusterIP and spec.clusterIPs, or create the cluster with that range as --service-cidr")
 		}
 	case *corev1.PersistentVolumeClaim:
-		if o.Annotations["pv.kubernetes.io/bind-completed"] != "" {
+		if o.Annotations[storagehelpers.AnnBindCompleted] != "" {
 			found = append(found, `metadata.annotations: the PVC was bound in another cluster, and becomes Lost here: remove the annotations of pv.kubernetes.io and volume.kubernetes.io; `+
 				`unless you also create its PersistentVolume, remove spec.volumeName and copy the data with "troupe volume import"`)
 		}
 	case *corev1.PersistentVolume:
-		if o.Annotations["pv.kubernetes.io/provisioned-by"] == localPathProvisioner && !runs(c, localPathProgram) {
+		if o.Annotations[storagehelpers.AnnDynamicallyProvisioned] == localPathProvisioner && !runs(c, localPathProgram) {
 			found = append(found, `metadata.annotations: the directory belongs to another cluster's local-path-provisioner: leave this object out, and copy the data with "troupe volume import"`)
 		}
 		if ref := o.Spec.ClaimRef; ref != nil && ref.UID != "" {

@@ -33,7 +33,7 @@ const (
 	// BrokenHelper is not a defect of the agent: it replaces troupe-wireguard with a program that fails.
 	BrokenHelper Defect = `exit 1`
 	// LacksVolumeImport stands for an older release: its agent does not declare [features.VolumeImport].
-	LacksVolumeImport Defect = Defect(features.VolumeImport)
+	LacksVolumeImport = Defect(features.VolumeImport)
 
 	awaitUp = `run=$(printf '%s\n' "$@" | sed -n '/^--run-dir$/{n;p;}; s/^--run-dir=//p' | tail -n 1)
 while [ -d /proc/$$ ] && [ "$(cat "${run:-/run/troupe}/troupe.pid")" != $$ ]; do sleep 0.05; done`

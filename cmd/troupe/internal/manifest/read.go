@@ -26,7 +26,7 @@ const stdinSource = "STDIN"
 // each document that is not an object, and a warned one for each file that repeats a key.
 func read(files resource.FilenameOptions, stdin io.Reader) (documents []checkreport.Document, findings []checkreport.Item, err error) {
 	builder := resource.NewLocalBuilder().Unstructured().Schema(typeValidator{}).ContinueOnError()
-	piped := map[string][]byte{} // by source; these are needed twice, but can be read only once
+	piped := map[string][]byte{} // a pipe can be read only once, and repeatedKeyFindings needs its text too
 	names := files.Filenames
 	files.Filenames = nil
 	for _, name := range names {
@@ -67,21 +67,7 @@ func read(files resource.FilenameOptions, stdin io.Reader) (documents []checkrep
 	if len(documents)+len(findings) == 0 {
 		return nil, nil, errors.New("the input has no objects: check the path, and add -R for subdirectories")
 	}
-	seen := map[string]bool{}
-	for _, d := range documents {
-		if seen[d.Source] {
-			continue
-		}
-		seen[d.Source] = true
-		text, ok := piped[d.Source]
-		if !ok {
-			text = readAgain(d.Source)
-		}
-		if warnings := repeatedKeys(text); len(warnings) > 0 {
-			findings = append(findings, checkreport.Item{Source: d.Source, Result: checkreport.Warned, Warnings: warnings})
-		}
-	}
-	return documents, findings, nil
+	return documents, append(findings, repeatedKeyFindings(documents, piped)...), nil
 }
 
 // readPipe returns the text of standard input or of a pipe. For any other name, source is empty.
@@ -95,15 +81,6 @@ func readPipe(name string, stdin io.Reader) (source string, text []byte, err err
 	}
 	text, err = os.ReadFile(name)
 	return name, text, err
-}
-
-// readAgain returns the text of a regular file. It returns nil for a URL or a kustomization.
-func readAgain(source string) []byte {
-	if info, err := os.Stat(source); err != nil || !info.Mode().IsRegular() {
-		return nil
-	}
-	text, _ := os.ReadFile(source) // the builder has just read it
-	return text
 }
 
 // typeValidator rejects a document without a type. The decoder's own error would quote the document, which can be a secret.

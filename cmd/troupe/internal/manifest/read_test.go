@@ -93,8 +93,9 @@ func pipeWith(t *testing.T, text string) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { r.Close() })
-	if _, err := w.WriteString(text); errors.Join(err, w.Close()) != nil {
-		t.Fatal("cannot fill the pipe: ", err)
+	_, err = w.WriteString(text)
+	if err := errors.Join(err, w.Close()); err != nil {
+		t.Fatal(err)
 	}
 	return fmt.Sprintf("/dev/fd/%d", r.Fd())
 }
@@ -126,6 +127,12 @@ data: {a: x, "a": z}
 		pipe := pipeWith(t, text)
 		documents, findings, err = read(resource.FilenameOptions{Filenames: []string{pipe}}, nil)
 		check(pipe, documents, findings, err)
+	}
+}
+
+func TestRepeatedKeysAreLimited(t *testing.T) {
+	if warnings := repeatedKeys([]byte(strings.Repeat("a: 1\n", 100))); len(warnings) != maxRepeatedKeys {
+		t.Errorf("%d warnings, want %d", len(warnings), maxRepeatedKeys)
 	}
 }
 
