@@ -28,6 +28,7 @@ const (
 type actorsOptions struct {
 	format          string
 	watch, all, hot bool
+	summary         bool
 	match           string
 }
 
@@ -44,6 +45,9 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 			PATH selects the actors whose path contains it. A PATH with wildcards must match the whole
 			path: * matches one name, and ** matches any number of names.`),
 		Example: templates.Examples(`
+			# Show the supervision trees on one screen
+			troupe actors --summary
+
 			# List this node's actors
 			troupe actors
 
@@ -83,6 +87,7 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 	cmd.Flags().BoolVarP(&opts.watch, "watch", "w", false, "After listing the actors, watch for changes")
 	cmd.Flags().BoolVarP(&opts.all, "all-nodes", "A", false, "Show the actors of all nodes")
 	cmd.Flags().BoolVar(&opts.hot, "hot", false, "Show only the actors with the longest mailboxes, the slowest messages and the most restarts, on all nodes unless --node is set")
+	cmd.Flags().BoolVar(&opts.summary, "summary", false, "Count the actors of each supervisor by state, and list only those that have failed or restarted")
 	cmd.AddCommand(&cobra.Command{
 		Use:   "restart ACTOR",
 		Short: "Make an actor fail, so that its supervisor restarts it",
@@ -139,6 +144,9 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 }
 
 func showActors(ctx context.Context, a *connection.Agent, streams genericiooptions.IOStreams, opts actorsOptions) error {
+	if opts.summary && (opts.hot || opts.watch || opts.format != "") {
+		return errors.New("--summary cannot be used with --hot, --watch or --output")
+	}
 	c, err := a.Client()
 	if err != nil {
 		return err
@@ -169,6 +177,9 @@ func showActors(ctx context.Context, a *connection.Agent, streams genericiooptio
 	if len(actors) == 0 && opts.match != "" {
 		_, err := fmt.Fprintf(streams.ErrOut, "No actors match %q.\n", opts.match)
 		return err
+	}
+	if opts.summary {
+		return printActorSummary(streams.Out, opts, actors)
 	}
 	return printActors(streams.Out, opts, actors)
 }
