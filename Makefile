@@ -185,8 +185,8 @@ integration: test-packages build pebble firewalld nginx ## privileged tests of s
 RACE := export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0;
 # The race detector reports races inside hashicorp/raft. "make soak" runs the simulation with it.
 NO_RACE := ./cluster/journal/raftlog ./test/sim
-# The packages that start goroutines or synchronize them. Actors do neither.
-CONCURRENT = $(call dirs,$(filter-out %_test.go %.pb.go ./test/% ./examples/%,$(call matching,*.go,^\s+go \w|"sync(/atomic)?"|/errgroup")))
+# The packages that start goroutines or synchronize them, and the SDK's tests. Actors do neither.
+CONCURRENT = ./test/sdk $(call dirs,$(filter-out %_test.go %.pb.go ./test/% ./examples/%,$(call matching,*.go,^\s+go \w|"sync(/atomic)?"|/errgroup")))
 
 race: ## unit tests with the race detector, for the packages that share memory between goroutines
 	$(call install,gcc:gcc)

@@ -152,6 +152,8 @@ func TestEachLawFindsWhatBreaksIt(t *testing.T) {
 
 		"a format for a code": {"every reason has a code", body("agent", "agent", "import \""+us+"actors/kit/why\"\n\nvar r = why.Stuck(\"is %s\", x)\n"), "must be a code"},
 
+		"the server in a test of the SDK": {"tests of public packages import no server code", importChain("sdk/x_test.go", us+"api"), "move the test to test/sdk"},
+
 		"os in api":            {Laws[6].Name, body("api", "api", "import \"os\"\n\nvar x = os.Args\n"), "os.Args"},
 		"net in a state":       {Laws[6].Name, map[string]string{"actors/control/pods/state.go": "package pods\n\nimport \"net\"\n\nvar x = net.Dial\n"}, "net.Dial"},
 		"panic in a port":      {Laws[7].Name, body("runtime/ctrd", "ctrd", "\nfunc f() { panic(1) }\n"), "panics"},

@@ -20,7 +20,7 @@ var assemblyUsers = []string{
 	"agent", "agent/builtin", "agent/credentials", "agent/daemon", "agent/manifestcheck", "agent/member", "agent/nodehost", "agent/replica", "agent/serving", "agent/singlenode",
 	"apiserver", "apiserver/apiservertest", "cluster/join",
 	"cmd/troupe", "cmd/trouped", "examples/controller", "sdk",
-	"test/bench", "test/e2e/security", "test/hollow", "test/member", "test/sim",
+	"test/bench", "test/e2e/security", "test/hollow", "test/member", "test/sdk", "test/sim",
 }
 
 // wholeAgent finds the other packages that depend on assemblies.
@@ -32,6 +32,27 @@ func wholeAgent(s Source) (wrong []string) {
 		}
 		if chain := graph.chain(p.files, func(target string) bool { return slices.Contains(assemblies, target) }); chain != "" {
 			wrong = append(wrong, fmt.Sprintf("%s links every actor (%s): move the test to the directory of controltest, nodetest or apiservertest", p.dir, chain))
+		}
+	}
+	return wrong
+}
+
+// publicPackages are imported by other modules, whose "go mod tidy" also downloads the
+// dependencies of these packages' tests.
+var publicPackages = []string{Module + "/sdk", Module + "/messages"}
+
+// publicTests finds tests of publicPackages that import the rest of the module.
+func publicTests(s Source) (wrong []string) {
+	for _, p := range s.packages {
+		for _, f := range p.files {
+			if !f.test || !within(Module+"/"+p.dir, publicPackages...) || f.path == "sdk/example_test.go" {
+				continue
+			}
+			for _, target := range importsOf([]*file{f}) {
+				if within(target, Module) && !within(target, publicPackages...) {
+					wrong = append(wrong, fmt.Sprintf("%s imports %s: move the test to test/sdk", f.path, target))
+				}
+			}
 		}
 	}
 	return wrong

@@ -42,6 +42,7 @@ var Laws = []Law{
 	{"few packages link the dashboard", dashboardImports},
 	{"the agent's goroutines are supervised", unsupervised},
 	{"every reason has a code", reasonCodes},
+	{"tests of public packages import no server code", publicTests},
 }
 
 // Source is the module as it is written.

@@ -168,15 +168,15 @@ func publish(t *testing.T, proxy string) {
 	if err := os.MkdirAll(at, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	mod, err := os.ReadFile("../go.mod")
+	mod, err := os.ReadFile("../../go.mod")
 	if err != nil {
 		t.Fatal(err)
 	}
-	files := []zip.File{source{"../go.mod", "go.mod"}}
+	files := []zip.File{source{"../../go.mod", "go.mod"}}
 	for _, dir := range []string{"sdk", "messages"} {
-		err := fs.WalkDir(os.DirFS(".."), dir, func(name string, d fs.DirEntry, err error) error {
+		err := fs.WalkDir(os.DirFS("../.."), dir, func(name string, d fs.DirEntry, err error) error {
 			if err == nil && d.Type().IsRegular() {
-				files = append(files, source{filepath.Join("..", name), name})
+				files = append(files, source{filepath.Join("../..", name), name})
 			}
 			return err
 		})
