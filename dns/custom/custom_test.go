@@ -37,12 +37,12 @@ func TestUpstreams(t *testing.T) {
 func TestInvalidItemsAreNamed(t *testing.T) {
 	for _, item := range []string{"nas", "=10.0.0.5", "a=", "a=10.0.0.256", "10.0.0.5=a", "a..b=c", "*=10.0.0.5", "a=*.b", "a=fe80::1%eth0", "ok=alias", strings.Repeat("a", 64) + "=b"} {
 		if _, err := custom.ParseRecords("ok=10.0.0.1," + item); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", item)) {
-			t.Errorf("record %q: %v", item, err)
+			t.Errorf("record %q: got %v, want an error that quotes the item", item, err)
 		}
 	}
 	for _, item := range []string{"corp", "corp=", "corp=ns.corp", "=10.0.0.1", "*.corp=10.0.0.1", "corp=10.0.0.1:0", "corp=10.0.0.1:65536", "0.0.0.0"} {
 		if _, err := custom.ParseUpstreams(item); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", item)) {
-			t.Errorf("upstream %q: %v", item, err)
+			t.Errorf("upstream %q: got %v, want an error that quotes the item", item, err)
 		}
 	}
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/troupe-sh/troupe/dns/zone"
 )
 
-// Server has the zone that was published last.
+// Server stores the most recently published zone.
 type Server struct{ zone atomic.Pointer[zone.Zone] }
 
-// Publish is server's.
+// Publish replaces the stored zone.
 func (s *Server) Publish(z *zone.Zone) { s.zone.Store(z) }
 
-// Zone is what it would answer from; nil: nothing was published yet.
+// Zone returns the stored zone, or nil if none has been published.
 func (s *Server) Zone() *zone.Zone { return s.zone.Load() }

@@ -11,18 +11,18 @@ import (
 	"github.com/miekg/dns"
 )
 
-// udpSize is the largest answer over UDP, and the largest question: it fits
-// into one packet on any way there is. bytes
+// udpSize is the maximum size of a UDP query or response, in bytes. It avoids IP fragmentation on
+// practically all paths.
 const udpSize = 1232
 
-// ServeDNS implements [dns.Handler]. Any pod can send anything: what makes a
-// bug of ours panic ends nothing but itself.
+// ServeDNS implements [dns.Handler]. Any pod can send arbitrary data, so a panic must fail only the
+// query that caused it.
 func (s *Server) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
-	from, udp := remote(w.RemoteAddr())
-	begun := s.counts.ask(q, udp)
+	from, udp := clientAddress(w.RemoteAddr())
+	start := s.metrics.countQuery(q, udp)
 	defer func() {
 		if r := recover(); r != nil {
-			s.counts.panics.Add(1)
+			s.metrics.panics.Add(1)
 			s.config.Log.Error("recovered from a panic while answering a DNS query", "question", q.String(), "error", r, "stack", string(debug.Stack()))
 			_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeServerFailure))
 		}
@@ -36,12 +36,12 @@ func (s *Server) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 		}
 	}
 	m.Truncate(size)
-	_ = w.WriteMsg(m) // who has gone needs no answer
-	s.counts.answer(m, begun)
+	_ = w.WriteMsg(m) // fails only if the client is gone
+	s.metrics.countResponse(m, start)
 	s.lookups.record(from, m)
 }
 
-func remote(a net.Addr) (from netip.Addr, udp bool) {
+func clientAddress(a net.Addr) (from netip.Addr, udp bool) {
 	switch a := a.(type) {
 	case *net.UDPAddr:
 		return a.AddrPort().Addr().Unmap(), true
@@ -51,22 +51,22 @@ func remote(a net.Addr) (from netip.Addr, udp bool) {
 	return netip.Addr{}, false
 }
 
-// answer is the whole answer to a message that the library took for a question.
+// answer validates a query and returns the full response, before truncation.
 func (s *Server) answer(q *dns.Msg, from netip.Addr) *dns.Msg {
 	m := new(dns.Msg).SetReply(q)
 	m.RecursionAvailable = true
-	opt, ok := options(q)
+	opt, ok := findOPT(q)
 	if opt != nil {
 		m.SetEdns0(udpSize, opt.Do())
 	}
 	switch {
 	case q.Opcode != dns.OpcodeQuery:
 		m.Rcode = dns.RcodeNotImplemented
-	case !ok || len(q.Question) != 1: // a message that ends behind its header says that it has one
+	case !ok || len(q.Question) != 1: // the library checks only the count in the header
 		m.Rcode = dns.RcodeFormatError
 	case opt != nil && opt.Version() != 0:
 		m.Rcode = dns.RcodeBadVers
-	case q.Question[0].Qclass != dns.ClassINET || transfers(q.Question[0].Qtype):
+	case q.Question[0].Qclass != dns.ClassINET || isMetaType(q.Question[0].Qtype):
 		m.Rcode = dns.RcodeRefused
 	default:
 		s.resolve(m, q, opt != nil && opt.Do(), from)
@@ -74,8 +74,8 @@ func (s *Server) answer(q *dns.Msg, from netip.Addr) *dns.Msg {
 	return m
 }
 
-// options is the OPT record of a question, if it has one; false if it has more.
-func options(q *dns.Msg) (found *dns.OPT, ok bool) {
+// findOPT returns the OPT record of a query, if any. It returns false if there are several.
+func findOPT(q *dns.Msg) (found *dns.OPT, ok bool) {
 	for _, r := range q.Extra {
 		if opt, ok := r.(*dns.OPT); ok {
 			if found != nil {
@@ -87,41 +87,41 @@ func options(q *dns.Msg) (found *dns.OPT, ok bool) {
 	return found, true
 }
 
-// transfers tells the types that ask for something else than records of a name.
-func transfers(qtype uint16) bool {
+// isMetaType reports whether qtype requests something other than a name's records, such as a zone
+// transfer.
+func isMetaType(qtype uint16) bool {
 	return qtype == dns.TypeNone || qtype == dns.TypeOPT || qtype >= dns.TypeTKEY && qtype < dns.TypeANY
 }
 
-// resolve fills in m, from the zone as far as that goes.
+// resolve fills in m from the zone, and forwards names that are outside it.
 func (s *Server) resolve(m, q *dns.Msg, do bool, from netip.Addr) {
-	asked := q.Question[0]
-	name := asked.Name
-	a, own := s.zone.Load().Lookup(name, asked.Qtype)
-	if own {
+	requested := q.Question[0]
+	name := requested.Name
+	a, inZone := s.zone.Load().Lookup(name, requested.Qtype)
+	if inZone {
 		m.Authoritative = true
 		m.Rcode, m.Answer, m.Ns = a.Rcode, a.Answer, a.Ns
 		m.Extra = append(m.Extra, a.Extra...)
 		if name = a.Alias; name == "" {
-			m.Answer = shuffled(m.Answer, asked.Qtype)
+			m.Answer = shuffled(m.Answer, requested.Qtype)
 			return
 		}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	found, err := s.upstream.resolve(ctx, question{dns.CanonicalName(name), asked.Qtype, do, q.CheckingDisabled}, from)
-	if err != nil || found.Rcode > 0xf || found.Rcode == dns.RcodeFormatError { // a code of the talk between that resolver and us
+	found, err := s.upstream.resolve(ctx, question{dns.CanonicalName(name), requested.Qtype, do, q.CheckingDisabled}, from)
+	if err != nil || found.Rcode > 0xf || found.Rcode == dns.RcodeFormatError { // these codes concern the upstream query, not the client's
 		m.Rcode, m.Answer = dns.RcodeServerFailure, nil
 		return
 	}
 	m.Rcode = found.Rcode
-	m.AuthenticatedData = !own && found.AuthenticatedData && (do || q.AuthenticatedData)
-	m.Answer = shuffled(append(slices.Clip(m.Answer), found.records(found.Answer, name)...), asked.Qtype)
+	m.AuthenticatedData = !inZone && found.AuthenticatedData && (do || q.AuthenticatedData)
+	m.Answer = shuffled(append(slices.Clip(m.Answer), found.records(found.Answer, name)...), requested.Qtype)
 	m.Ns = found.records(found.Ns, name)
 	m.Extra = append(m.Extra, found.records(found.Extra, name)...)
 }
 
-// shuffled is an answer whose addresses stand in another order each time: most
-// clients take the first.
+// shuffled returns answer with its addresses in random order, because most clients use the first.
 func shuffled(answer []dns.RR, qtype uint16) []dns.RR {
 	if len(answer) < 2 || qtype != dns.TypeA && qtype != dns.TypeAAAA {
 		return answer
@@ -131,7 +131,7 @@ func shuffled(answer []dns.RR, qtype uint16) []dns.RR {
 	if from < 0 {
 		return out
 	}
-	addresses := out[from:] // behind the aliases
+	addresses := out[from:] // after the CNAMEs
 	rand.Shuffle(len(addresses), func(i, j int) { addresses[i], addresses[j] = addresses[j], addresses[i] })
 	return out
 }

@@ -8,23 +8,23 @@ import (
 	"github.com/miekg/dns"
 )
 
-// nowhere takes answers as a socket would.
-type nowhere struct{ dns.ResponseWriter }
+// discardWriter encodes responses, as a real connection does, and discards them.
+type discardWriter struct{ dns.ResponseWriter }
 
-func (nowhere) RemoteAddr() net.Addr { return &net.UDPAddr{IP: net.IPv4(10, 244, 0, 7), Port: 5} }
+func (discardWriter) RemoteAddr() net.Addr { return &net.UDPAddr{IP: net.IPv4(10, 244, 0, 7), Port: 5} }
 
-func (nowhere) WriteMsg(m *dns.Msg) error {
+func (discardWriter) WriteMsg(m *dns.Msg) error {
 	_, err := m.Pack()
 	return err
 }
 
 func BenchmarkAnswer(b *testing.B) {
-	s := configured(b, Config{})
+	s := newTestServer(b, Config{})
 	q := query("web.default.svc.cluster.local.", dns.TypeA)
 	b.Run("ours", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			s.ServeDNS(nowhere{}, q)
+			s.ServeDNS(discardWriter{}, q)
 		}
 	})
 	answers := map[string]dns.RR{}
@@ -36,7 +36,7 @@ func BenchmarkAnswer(b *testing.B) {
 		for b.Loop() {
 			m := new(dns.Msg).SetReply(q)
 			m.Answer = []dns.RR{answers[q.Question[0].Name]}
-			_ = nowhere{}.WriteMsg(m)
+			_ = discardWriter{}.WriteMsg(m)
 		}
 	})
 }

@@ -52,24 +52,24 @@ func TestHowLongAnAnswerIsRemembered(t *testing.T) {
 	}
 }
 
-func TestTimeIsTakenOffTheTTL(t *testing.T) {
+func TestTTLCountsDown(t *testing.T) {
 	c := newCache()
 	q := question{name: "a.", qtype: dns.TypeA}
 	c.put(q, &dns.Msg{Answer: []dns.RR{record(t, "a. 7 IN A 192.0.2.1")}}, began)
 	for passed, want := range map[time.Duration]uint32{0: 7, 999 * time.Millisecond: 7, 3 * time.Second: 4, 6999 * time.Millisecond: 1} {
 		r, ok := c.get(q, began.Add(passed))
 		if !ok {
-			t.Fatalf("after %s: forgotten", passed)
+			t.Fatalf("the entry expired early, after %s", passed)
 		}
 		if got := r.records(r.Answer, "A.")[0].Header(); got.Ttl != want || got.Name != "A." {
-			t.Errorf("after %s: %v", passed, got)
+			t.Errorf("after %s: got %v, want the name A. and TTL %d", passed, got, want)
 		}
 	}
 	if _, ok := c.get(q, began.Add(7*time.Second)); ok {
-		t.Error("remembered past its time")
+		t.Error("the entry outlived its TTL")
 	}
 	if c.bytes != 0 || c.entries.Len() != 0 {
-		t.Errorf("left: %d bytes, %d entries", c.bytes, c.entries.Len())
+		t.Errorf("got %d bytes in %d entries, want an empty cache", c.bytes, c.entries.Len())
 	}
 }
 
@@ -84,24 +84,24 @@ func TestTheCacheIsBounded(t *testing.T) {
 	for i := range many {
 		c.put(question{name: fmt.Sprint(i), qtype: dns.TypeTXT}, answer(i%250), began)
 		if c.bytes > cacheBytes {
-			t.Fatalf("%d bytes after %d", c.bytes, i)
+			t.Fatalf("the cache exceeds its limit with %d bytes after %d entries", c.bytes, i)
 		}
 	}
 	if _, ok := c.get(question{name: fmt.Sprint(many - 1), qtype: dns.TypeTXT}, began); !ok {
-		t.Error("the last one is forgotten")
+		t.Error("the newest entry was evicted")
 	}
 	if _, ok := c.get(question{name: "0", qtype: dns.TypeTXT}, began); ok {
-		t.Error("nothing was forgotten")
+		t.Error("the oldest entry was not evicted")
 	}
 	if c.bytes < cacheBytes/2 {
-		t.Errorf("%d bytes are used of %d", c.bytes, cacheBytes)
+		t.Errorf("the cache uses %d of %d bytes, want at least half", c.bytes, cacheBytes)
 	}
 	again := question{name: fmt.Sprint(many - 1), qtype: dns.TypeTXT}
 	for range 10 {
 		before := c.bytes
 		c.put(again, answer((many-1)%250), began)
 		if c.bytes != before {
-			t.Fatalf("the same once more: %d bytes, before %d", c.bytes, before)
+			t.Fatalf("got %d bytes after replacing an entry, want %d", c.bytes, before)
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// FuzzPacket sends anything. What comes back, if something does, is an answer
-// to it, and the server answers the next question as ever.
+// FuzzPacket sends arbitrary packets. Any response must be well-formed, and the server must still
+// answer the next query.
 func FuzzPacket(f *testing.F) {
 	packed := func(m *dns.Msg) []byte {
 		b, err := m.Pack()
@@ -26,18 +26,18 @@ func FuzzPacket(f *testing.F) {
 		{0},
 		good, edns, good[:len(good)-1], good[:12], edns[:len(edns)-3],
 		append([]byte{0, 1, 0x80, 0}, good[4:]...),                           // a response
-		append([]byte{0, 1, 0, 0, 0, 9}, good[6:]...),                        // nine questions, of which one is there
-		append([]byte{0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 2}, good[12:]...),     // records that are not there
-		{0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0xc0, 12, 0, 1, 0, 1},           // a name that leads to itself
-		{0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0xc0, 0xff, 0, 1, 0, 1},         // a name that leads out of the packet
+		append([]byte{0, 1, 0, 0, 0, 9}, good[6:]...),                        // a question count of nine, with one question
+		append([]byte{0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 2}, good[12:]...),     // a record count without records
+		{0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0xc0, 12, 0, 1, 0, 1},           // a compression pointer to itself
+		{0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0xc0, 0xff, 0, 1, 0, 1},         // a compression pointer past the end
 		{0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 63, 'a', 0, 1, 0, 1},            // a label that is longer than the packet
-		{0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 3, '.', '\\', 0, 0, 0, 1, 0, 1}, // a name of odd characters
+		{0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 3, '.', '\\', 0, 0, 0, 1, 0, 1}, // special characters in a label
 		packed(query(".", dns.TypeANY)), packed(query("web.default.svc.cluster.local.", dns.TypeOPT)),
 	} {
 		f.Add(seed)
 	}
 	_, addr := start(f, Config{})
-	ask(f, "udp", addr, query("web.default.svc.cluster.local.", dns.TypeA)) // it listens
+	send(f, "udp", addr, query("web.default.svc.cluster.local.", dns.TypeA)) // wait until the server listens
 	conn, err := net.Dial("udp4", addr)
 	if err != nil {
 		f.Fatal(err)
@@ -54,7 +54,7 @@ func FuzzPacket(f *testing.F) {
 		}
 		number++
 		if len(packet) > 1 && binary.BigEndian.Uint16(packet) == number {
-			number++ // the answers must not be taken for each other
+			number++ // keep the two responses distinguishable
 		}
 		next := query("web.default.svc.cluster.local.", dns.TypeA)
 		next.Id = number
@@ -71,11 +71,11 @@ func FuzzPacket(f *testing.F) {
 			}
 			var m dns.Msg
 			if err := m.Unpack(buffer[:n]); err != nil || !m.Response {
-				t.Fatalf("after %x came %x: %v", packet, buffer[:n], err)
+				t.Fatalf("packet %x got the malformed response %x: %v", packet, buffer[:n], err)
 			}
 			if m.Id == number {
 				if len(addresses(&m)) != 1 {
-					t.Fatalf("after %x: %v", packet, &m)
+					t.Fatalf("after packet %x: want one address, got\n%v", packet, &m)
 				}
 				return
 			}

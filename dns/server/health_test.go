@@ -8,7 +8,7 @@ import (
 )
 
 func TestFailingUpstreams(t *testing.T) {
-	upstream := other(t, func(m, q *dns.Msg) {
+	upstream := startResolver(t, func(m, q *dns.Msg) {
 		if q.Question[0].Name != "works.example." {
 			m.Rcode = dns.RcodeServerFailure
 		}
@@ -17,10 +17,10 @@ func TestFailingUpstreams(t *testing.T) {
 	expect := func(want int, names ...string) {
 		t.Helper()
 		for _, name := range names {
-			ask(t, "udp", addr, query(name, dns.TypeA))
+			send(t, "udp", addr, query(name, dns.TypeA))
 		}
 		if got := s.FailingUpstreams(); len(got) != want {
-			t.Errorf("after %v: %v", names, got)
+			t.Errorf("after %v: got failing upstreams %v, want %d", names, got, want)
 		}
 	}
 	expect(0, "db.", "web.", "cache.")
@@ -39,6 +39,6 @@ func TestFailingUpstreamsExpire(t *testing.T) {
 		all = all.with("a.example.", nil, now)
 	}
 	if !all.mostlyFail(now) || all.mostlyFail(now.Add(outcomeWindow)) {
-		t.Errorf("%+v", all)
+		t.Errorf("want %+v to count as failing until outcomeWindow has passed", all)
 	}
 }

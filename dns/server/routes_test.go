@@ -30,7 +30,7 @@ func constantResolver(t *testing.T, ip string) string {
 
 func TestCustomRecordsAndUpstreams(t *testing.T) {
 	host, corp, lab := constantResolver(t, "192.0.2.1"), constantResolver(t, "192.0.2.2"), constantResolver(t, "192.0.2.3")
-	s := configured(t, Config{Upstreams: func() []string { return []string{host} }})
+	s := newTestServer(t, Config{Upstreams: func() []string { return []string{host} }})
 	customize := func(records, upstreams string) {
 		r, err := custom.ParseRecords(records)
 		u, err2 := custom.ParseUpstreams(upstreams)
@@ -53,7 +53,7 @@ func TestCustomRecordsAndUpstreams(t *testing.T) {
 		}
 	}
 	customize("nas.corp=10.0.0.5,*.apps.test=web.default.svc.cluster.local,www.example.com=wiki.corp,loop.test=loop.test", "corp="+corp+",lab.corp="+lab)
-	s.Publish(world())
+	s.Publish(testZone())
 	expect(dns.TypeA, map[string]string{
 		"NAS.corp.":                       "NOERROR 10.0.0.5",
 		"shop.apps.test.":                 "NOERROR web.default.svc.cluster.local. 10.96.1.1",

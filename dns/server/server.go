@@ -28,30 +28,30 @@ import (
 const Port = 7453
 
 const (
-	// connectionsMax are over TCP, at once; who comes later waits.
-	connectionsMax = 1000
-	// packetsWait is how long the socket of packets is read at once, though nothing comes.
-	packetsWait = time.Hour
+	// maxConnections limits the concurrent TCP connections. Further clients wait.
+	maxConnections = 1000
+	// udpReadTimeout is long, so that an idle server rarely wakes up.
+	udpReadTimeout = time.Hour
 )
 
-// Config is what a server works with.
+// Config configures a [Server].
 type Config struct {
-	Addr      netip.AddrPort  // that it answers at, over UDP and TCP; it need not stand on the machine yet
-	Upstreams func() []string // resolvers for all other names, as they are now: host:port
+	Addr      netip.AddrPort  // the UDP and TCP listen address, which the host need not have yet
+	Upstreams func() []string // returns the host's current resolvers, each as HOST:PORT
 	Clients   netip.Prefix    // the pod range, whose queries start no check for a forwarding loop; other clients are answered too
 	Log       *slog.Logger
-	// Listen opens both sockets; nil: [Listen]. It is called again when they broke.
+	// Listen opens both sockets for each call of [Server.Run]. The default is [Listen].
 	Listen func(context.Context, netip.AddrPort) (*net.UDPConn, *net.TCPListener, error)
 }
 
-// Server is one. Its methods may be called at the same time.
+// Server is a cluster DNS server. It is safe for concurrent use.
 type Server struct {
 	config   Config
 	zone     atomic.Pointer[zone.Zone]
 	ready    chan struct{} // closed when there is a zone
 	once     sync.Once
 	upstream *upstream
-	counts   *counts
+	metrics  *metrics
 	lookups  lookups
 
 	mu      sync.Mutex // orders the writers of zone
@@ -63,11 +63,11 @@ func New(c Config) *Server {
 	if c.Listen == nil {
 		c.Listen = Listen
 	}
-	counts := newCounts()
-	return &Server{config: c, ready: make(chan struct{}), upstream: newUpstream(c, counts), counts: counts}
+	metrics := newMetrics()
+	return &Server{config: c, ready: make(chan struct{}), upstream: newUpstream(c, metrics), metrics: metrics}
 }
 
-// Publish answers from z from now on.
+// Publish replaces the zone that s serves.
 func (s *Server) Publish(z *zone.Zone) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,8 +87,8 @@ func (s *Server) Customize(records custom.Records, upstreams custom.Upstreams) {
 	s.upstream.forget()
 }
 
-// Forget forgets what other resolvers have said, and what is known of them: they
-// are others now, or say something else.
+// Forget clears the cache and the state of the upstream resolvers. Call it when the resolvers or
+// their records have changed.
 func (s *Server) Forget() { s.upstream.forget() }
 
 // Run listens and serves until ctx ends or a socket fails.
@@ -100,32 +100,32 @@ func (s *Server) Run(ctx context.Context) error {
 	return s.Serve(ctx, packets, connections)
 }
 
-// Serve answers on a pair of sockets until ctx ends or they break, and then closes them.
+// Serve serves on both sockets until ctx is done or a socket fails, and then closes them.
 func (s *Server) Serve(ctx context.Context, packets *net.UDPConn, connections *net.TCPListener) (err error) {
-	// What is asked before there is a zone waits in the sockets: to say that a
-	// name does not exist because nothing is known yet would be remembered.
+	// Queries wait in the sockets until the first zone is published, because clients would cache a
+	// premature NXDOMAIN.
 	select {
 	case <-ctx.Done():
 	case <-s.ready:
 	}
-	ended := make(chan error, 2)
+	stopped := make(chan error, 2)
 	servers := []*dns.Server{
-		{PacketConn: packets, Handler: s, UDPSize: udpSize, ReadTimeout: packetsWait},
-		{Listener: netutil.LimitListener(connections, connectionsMax), Handler: s},
+		{PacketConn: packets, Handler: s, UDPSize: udpSize, ReadTimeout: udpReadTimeout},
+		{Listener: netutil.LimitListener(connections, maxConnections), Handler: s},
 	}
 	for _, server := range servers {
-		go func() { ended <- server.ActivateAndServe() }()
+		go func() { stopped <- server.ActivateAndServe() }()
 	}
 	s.config.Log.Info("cluster DNS is serving", "address", packets.LocalAddr().String())
 	select {
 	case <-ctx.Done():
-	case err = <-ended:
+	case err = <-stopped:
 	}
 	return errors.Join(err, packets.Close(), connections.Close())
 }
 
-// Listen opens the sockets over UDP and TCP. The address may come later than they
-// do, and go and come again.
+// Listen opens the UDP and TCP sockets. The address can be added to the host later, or be removed
+// and added again.
 func Listen(ctx context.Context, at netip.AddrPort) (*net.UDPConn, *net.TCPListener, error) {
 	c := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var err error
@@ -137,17 +137,17 @@ func Listen(ctx context.Context, at netip.AddrPort) (*net.UDPConn, *net.TCPListe
 	addr := at.String()
 	packets, err := c.ListenPacket(ctx, "udp4", addr)
 	if err != nil {
-		return nil, nil, taken(err)
+		return nil, nil, explainPortConflict(err)
 	}
 	connections, err := c.Listen(ctx, "tcp4", addr)
 	if err != nil {
-		return nil, nil, errors.Join(taken(err), packets.Close())
+		return nil, nil, errors.Join(explainPortConflict(err), packets.Close())
 	}
 	return packets.(*net.UDPConn), connections.(*net.TCPListener), nil
 }
 
-// Free tells why a server could not answer at an address; its error is
-// [unix.EADDRINUSE] if somebody else does, or another server.
+// Free returns an error if a server cannot listen on an address. The error is [unix.EADDRINUSE] if
+// another program or agent uses the address.
 func Free(ctx context.Context, at netip.AddrPort) error {
 	packets, connections, err := Listen(ctx, at)
 	if err != nil {
@@ -156,7 +156,7 @@ func Free(ctx context.Context, at netip.AddrPort) error {
 	return errors.Join(packets.Close(), connections.Close())
 }
 
-func taken(err error) error {
+func explainPortConflict(err error) error {
 	if errors.Is(err, unix.EADDRINUSE) {
 		return fmt.Errorf("%w: another program is listening on this port, on this address or on all addresses of the host: configure it to listen only on its own addresses (\"ss -lntup\" shows the program)", err)
 	}

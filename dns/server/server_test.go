@@ -23,22 +23,22 @@ import (
 	"github.com/troupe-sh/troupe/dns/zone"
 )
 
-// deadline ends a test that waits for what never comes.
+// deadline limits how long a test waits for an event.
 const deadline = 3 * time.Minute
 
-// lines is a log that a test can wait for.
-type lines struct {
+// logBuffer collects log output. It is safe for concurrent use.
+type logBuffer struct {
 	mu  sync.Mutex
 	all strings.Builder
 }
 
-func (l *lines) Write(b []byte) (int, error) {
+func (l *logBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.all.Write(b)
 }
 
-func (l *lines) has(text string) bool {
+func (l *logBuffer) has(text string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return strings.Contains(l.all.String(), text)
@@ -48,13 +48,13 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(deadline); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 }
 
-// free is an address on loopback whose port nobody has, over UDP and TCP.
-func free(t testing.TB) netip.AddrPort {
+// freeAddress returns a loopback address whose UDP and TCP ports are unused.
+func freeAddress(t testing.TB) netip.AddrPort {
 	t.Helper()
 	for range 100 {
 		l, err := net.Listen("tcp4", "127.0.0.1:0")
@@ -73,8 +73,8 @@ func free(t testing.TB) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// world is a zone with a service, a headless one of many endpoints, and names of names.
-func world() *zone.Zone {
+// testZone has a ClusterIP Service, a large headless Service and ExternalName Services.
+func testZone() *zone.Zone {
 	e := zone.New(zone.Options{Domain: "cluster.local", Server: netip.MustParseAddr("10.96.0.10")}).Edit()
 	e.Namespace("default")
 	add := func(name string, spec corev1.ServiceSpec) {
@@ -96,16 +96,16 @@ func world() *zone.Zone {
 // start runs a server until the test ends.
 func start(t testing.TB, c Config) (*Server, string) {
 	t.Helper()
-	s := configured(t, c)
+	s := newTestServer(t, c)
 	run(t, s)
 	return s, s.config.Addr.String()
 }
 
-// configured is a server that does not run yet.
-func configured(t testing.TB, c Config) *Server {
+// newTestServer returns a server that has a zone but is not listening yet.
+func newTestServer(t testing.TB, c Config) *Server {
 	t.Helper()
 	if !c.Addr.IsValid() {
-		c.Addr = free(t)
+		c.Addr = freeAddress(t)
 	}
 	if c.Upstreams == nil {
 		c.Upstreams = func() []string { return nil }
@@ -114,7 +114,7 @@ func configured(t testing.TB, c Config) *Server {
 		c.Log = slog.New(slog.NewTextHandler(io.Discard, nil))
 	}
 	s := New(c)
-	s.Publish(world())
+	s.Publish(testZone())
 	return s
 }
 
@@ -133,13 +133,13 @@ func run(t testing.TB, s *Server) {
 
 func query(name string, qtype uint16) *dns.Msg { return new(dns.Msg).SetQuestion(name, qtype) }
 
-// ask sends m until it is answered: a server may not listen yet. Its port is free then,
-// and a client that gets it hears its own question.
-func ask(t testing.TB, network, addr string, m *dns.Msg) *dns.Msg {
+// send repeats m until it gets a response, because the server may not be listening yet. Until then,
+// the client can be assigned the server's port and receive its own query.
+func send(t testing.TB, network, addr string, m *dns.Msg) *dns.Msg {
 	t.Helper()
 	c := dns.Client{Net: network, Timeout: deadline}
 	var answer *dns.Msg
-	eventually(t, "an answer of "+addr, func() bool {
+	eventually(t, "a response from "+addr, func() bool {
 		var err error
 		answer, _, err = c.Exchange(m, addr)
 		return err == nil && answer.Response
@@ -147,21 +147,20 @@ func ask(t testing.TB, network, addr string, m *dns.Msg) *dns.Msg {
 	return answer
 }
 
-// resolver is another one, of the test's own. It answers names below
-// example.com, and counts what it is asked.
-type resolver struct {
+// mockResolver is a local upstream resolver that counts its queries.
+type mockResolver struct {
 	addr string
 	mu   sync.Mutex
 	seen map[string]int
 }
 
-func (r *resolver) asked(name string) int {
+func (r *mockResolver) queried(name string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.seen[name]
 }
 
-func (r *resolver) total() (n int) {
+func (r *mockResolver) total() (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, count := range r.seen {
@@ -170,10 +169,10 @@ func (r *resolver) total() (n int) {
 	return n
 }
 
-// other starts one; answer fills in the answer to q.
-func other(t testing.TB, answer func(m, q *dns.Msg)) *resolver {
+// startResolver starts a mockResolver. answer fills in the response m to the query q.
+func startResolver(t testing.TB, answer func(m, q *dns.Msg)) *mockResolver {
 	t.Helper()
-	r := &resolver{addr: free(t).String(), seen: map[string]int{}}
+	r := &mockResolver{addr: freeAddress(t).String(), seen: map[string]int{}}
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		r.mu.Lock()
 		r.seen[q.Question[0].Name]++
@@ -182,7 +181,7 @@ func other(t testing.TB, answer func(m, q *dns.Msg)) *resolver {
 		m.RecursionAvailable = true
 		answer(m, q)
 		if m.Id != q.Id {
-			return // it keeps silent
+			return // see dropQuery
 		}
 		if _, udp := w.RemoteAddr().(*net.UDPAddr); udp {
 			m.Truncate(dns.MinMsgSize)
@@ -208,8 +207,8 @@ func record(t testing.TB, text string) dns.RR {
 	return r
 }
 
-// example answers as the world outside does.
-func example(t testing.TB) func(m, q *dns.Msg) {
+// exampleZone serves example.com.
+func exampleZone(t testing.TB) func(m, q *dns.Msg) {
 	soa := record(t, "example.com. 60 IN SOA ns.example.com. root.example.com. 1 2 3 4 30")
 	return func(m, q *dns.Msg) {
 		name := q.Question[0].Name
@@ -232,7 +231,7 @@ func example(t testing.TB) func(m, q *dns.Msg) {
 	}
 }
 
-func upstreams(all ...*resolver) func() []string {
+func upstreams(all ...*mockResolver) func() []string {
 	return func() (addrs []string) {
 		for _, r := range all {
 			addrs = append(addrs, r.addr)
@@ -250,68 +249,68 @@ func addresses(m *dns.Msg) (found []string) {
 	return found
 }
 
-func TestNamesOfTheCluster(t *testing.T) {
+func TestClusterNames(t *testing.T) {
 	_, addr := start(t, Config{})
 	for _, network := range []string{"udp", "tcp"} {
-		m := ask(t, network, addr, query("Web.default.svc.cluster.local.", dns.TypeA))
+		m := send(t, network, addr, query("Web.default.svc.cluster.local.", dns.TypeA))
 		if m.Rcode != dns.RcodeSuccess || !m.Authoritative || !m.RecursionAvailable || !slices.Equal(addresses(m), []string{"10.96.1.1"}) || m.Answer[0].Header().Name != "Web.default.svc.cluster.local." {
-			t.Errorf("%s: %v", network, m)
+			t.Errorf("%s: want an authoritative answer of 10.96.1.1, spelled as in the query, got\n%v", network, m)
 		}
-		if m = ask(t, network, addr, query("none.default.svc.cluster.local.", dns.TypeA)); m.Rcode != dns.RcodeNameError || len(m.Ns) != 1 {
-			t.Errorf("%s: %v", network, m)
+		if m = send(t, network, addr, query("none.default.svc.cluster.local.", dns.TypeA)); m.Rcode != dns.RcodeNameError || len(m.Ns) != 1 {
+			t.Errorf("%s: want NXDOMAIN with an SOA record, got\n%v", network, m)
 		}
-		if m = ask(t, network, addr, query("ring.default.svc.cluster.local.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure || len(m.Answer) != 0 {
-			t.Errorf("%s: %v", network, m)
+		if m = send(t, network, addr, query("ring.default.svc.cluster.local.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure || len(m.Answer) != 0 {
+			t.Errorf("%s: want SERVFAIL for a CNAME loop, got\n%v", network, m)
 		}
-		if m = ask(t, network, addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-			t.Errorf("%s: without another resolver: %v", network, m)
+		if m = send(t, network, addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
+			t.Errorf("%s: want SERVFAIL without an upstream resolver, got\n%v", network, m)
 		}
 	}
 }
 
-func TestSizes(t *testing.T) {
+func TestResponseSizeLimits(t *testing.T) {
 	_, addr := start(t, Config{})
 	const name = "many.default.svc.cluster.local."
 	edns := func(size uint16) *dns.Msg { return query(name, dns.TypeA).SetEdns0(size, false) }
 	for _, c := range []struct {
 		what, network string
 		m             *dns.Msg
-		most          int
+		limit         int
 		all           bool
 	}{
 		{"UDP without EDNS", "udp", query(name, dns.TypeA), dns.MinMsgSize, false},
-		{"UDP with less than there must be", "udp", edns(100), dns.MinMsgSize, false},
-		{"UDP with as much as is safe", "udp", edns(udpSize), udpSize, false},
-		{"UDP with more", "udp", edns(65535), udpSize, false},
+		{"UDP with a size below the minimum", "udp", edns(100), dns.MinMsgSize, false},
+		{"UDP with the maximum size", "udp", edns(udpSize), udpSize, false},
+		{"UDP with a size above the maximum", "udp", edns(65535), udpSize, false},
 		{"TCP", "tcp", query(name, dns.TypeA), dns.MaxMsgSize, true},
 	} {
 		t.Run(c.what, func(t *testing.T) {
-			m := ask(t, c.network, addr, c.m)
+			m := send(t, c.network, addr, c.m)
 			if m.Truncated == c.all || (len(m.Answer) == 100) != c.all {
-				t.Errorf("%d addresses, cut off: %v", len(m.Answer), m.Truncated)
+				t.Errorf("got %d of 100 addresses and TC=%v, want TC=%v", len(m.Answer), m.Truncated, !c.all)
 			}
-			if m.Compress = true; m.Len() > c.most || !c.all && m.Len() < c.most/2 {
-				t.Errorf("%d bytes of %d", m.Len(), c.most)
+			if m.Compress = true; m.Len() > c.limit || !c.all && m.Len() < c.limit/2 {
+				t.Errorf("got %d bytes, want close to the limit of %d", m.Len(), c.limit)
 			}
 			if (m.IsEdns0() != nil) != (c.m.IsEdns0() != nil) {
-				t.Errorf("EDNS: %v", m.IsEdns0())
+				t.Errorf("got OPT record %v, want one only if the query has one", m.IsEdns0())
 			}
 		})
 	}
 }
 
-// Clients take the first address, so each is the first at some time.
-func TestAddressesStandInAnotherOrderEachTime(t *testing.T) {
+// Clients use the first address, so the order must vary.
+func TestAddressesAreShuffled(t *testing.T) {
 	_, addr := start(t, Config{})
 	firsts := map[string]bool{}
 	eventually(t, "fifty different first addresses", func() bool {
-		m := ask(t, "tcp", addr, query("many.default.svc.cluster.local.", dns.TypeA))
+		m := send(t, "tcp", addr, query("many.default.svc.cluster.local.", dns.TypeA))
 		firsts[addresses(m)[0]] = true
 		return len(firsts) >= 50
 	})
 }
 
-func TestWhatIsNoQuestion(t *testing.T) {
+func TestUnsupportedQueries(t *testing.T) {
 	_, addr := start(t, Config{})
 	with := func(change func(*dns.Msg)) *dns.Msg {
 		m := query("web.default.svc.cluster.local.", dns.TypeA)
@@ -322,108 +321,107 @@ func TestWhatIsNoQuestion(t *testing.T) {
 		m    *dns.Msg
 		want int
 	}{
-		"a transfer":                {with(func(m *dns.Msg) { m.Question[0].Qtype = dns.TypeAXFR }), dns.RcodeRefused},
-		"another class":             {with(func(m *dns.Msg) { m.Question[0].Qclass = dns.ClassCHAOS }), dns.RcodeRefused},
-		"a notification":            {with(func(m *dns.Msg) { m.Opcode = dns.OpcodeNotify }), dns.RcodeNotImplemented},
-		"an update":                 {with(func(m *dns.Msg) { m.Opcode = dns.OpcodeUpdate }), dns.RcodeNotImplemented},
-		"two questions":             {with(func(m *dns.Msg) { m.Question = append(m.Question, m.Question[0]) }), dns.RcodeFormatError},
-		"two OPT records":           {with(func(m *dns.Msg) { m.SetEdns0(512, false); m.Extra = append(m.Extra, m.Extra[0]) }), dns.RcodeFormatError},
-		"a version of EDNS to come": {with(func(m *dns.Msg) { m.SetEdns0(512, false); m.IsEdns0().SetVersion(1) }), dns.RcodeBadVers},
+		"a transfer":              {with(func(m *dns.Msg) { m.Question[0].Qtype = dns.TypeAXFR }), dns.RcodeRefused},
+		"another class":           {with(func(m *dns.Msg) { m.Question[0].Qclass = dns.ClassCHAOS }), dns.RcodeRefused},
+		"a notification":          {with(func(m *dns.Msg) { m.Opcode = dns.OpcodeNotify }), dns.RcodeNotImplemented},
+		"an update":               {with(func(m *dns.Msg) { m.Opcode = dns.OpcodeUpdate }), dns.RcodeNotImplemented},
+		"two questions":           {with(func(m *dns.Msg) { m.Question = append(m.Question, m.Question[0]) }), dns.RcodeFormatError},
+		"two OPT records":         {with(func(m *dns.Msg) { m.SetEdns0(512, false); m.Extra = append(m.Extra, m.Extra[0]) }), dns.RcodeFormatError},
+		"an unknown EDNS version": {with(func(m *dns.Msg) { m.SetEdns0(512, false); m.IsEdns0().SetVersion(1) }), dns.RcodeBadVers},
 	} {
-		if m := ask(t, "udp", addr, c.m); m.Rcode != c.want || len(m.Answer) != 0 {
-			t.Errorf("%s: %v", what, m)
+		if m := send(t, "udp", addr, c.m); m.Rcode != c.want || len(m.Answer) != 0 {
+			t.Errorf("%s: want response code %d and no records, got\n%v", what, c.want, m)
 		}
 	}
 }
 
-func TestOtherNamesAreAskedElsewhereOnceAndRemembered(t *testing.T) {
-	up := other(t, example(t))
+func TestForwardedResponsesAreCached(t *testing.T) {
+	up := startResolver(t, exampleZone(t))
 	_, addr := start(t, Config{Upstreams: upstreams(up)})
 	for range 3 {
-		m := ask(t, "udp", addr, query("WWW.example.com.", dns.TypeA))
+		m := send(t, "udp", addr, query("WWW.example.com.", dns.TypeA))
 		if m.Authoritative || !slices.Equal(addresses(m), []string{"192.0.2.1"}) || m.Answer[0].Header().Name != "WWW.example.com." {
-			t.Error(m)
+			t.Errorf("want a non-authoritative answer of 192.0.2.1, spelled as in the query, got\n%v", m)
 		}
-		if m = ask(t, "udp", addr, query("none.example.com.", dns.TypeA)); m.Rcode != dns.RcodeNameError || len(m.Ns) != 1 {
-			t.Error(m)
+		if m = send(t, "udp", addr, query("none.example.com.", dns.TypeA)); m.Rcode != dns.RcodeNameError || len(m.Ns) != 1 {
+			t.Errorf("want NXDOMAIN with an SOA record, got\n%v", m)
 		}
-		if m = ask(t, "udp", addr, query("www.example.com.", dns.TypeMX)); m.Rcode != dns.RcodeSuccess || len(m.Answer) != 0 || len(m.Ns) != 1 {
-			t.Error(m)
+		if m = send(t, "udp", addr, query("www.example.com.", dns.TypeMX)); m.Rcode != dns.RcodeSuccess || len(m.Answer) != 0 || len(m.Ns) != 1 {
+			t.Errorf("want an empty response with an SOA record, got\n%v", m)
 		}
-		ask(t, "udp", addr, query("fleeting.example.com.", dns.TypeA))
+		send(t, "udp", addr, query("fleeting.example.com.", dns.TypeA))
 	}
 	for name, want := range map[string]int{"www.example.com.": 2, "none.example.com.": 1, "fleeting.example.com.": 3} {
-		if n := up.asked(name); n != want {
-			t.Errorf("%s was asked for %d times", name, n)
+		if n := up.queried(name); n != want {
+			t.Errorf("%s was forwarded %d times, want %d", name, n, want)
 		}
 	}
 }
 
-// TestWhatWasSaidBeforeIsForgotten, also what is said after that to who asked
-// before.
-func TestWhatWasSaidBeforeIsForgotten(t *testing.T) {
-	asked, say := make(chan bool), make(chan string)
-	up := other(t, func(m, _ *dns.Msg) {
+// A response that arrives after Forget must not be cached either.
+func TestForgetClearsTheCache(t *testing.T) {
+	queried, respond := make(chan bool), make(chan string)
+	up := startResolver(t, func(m, _ *dns.Msg) {
 		select {
-		case asked <- true:
-			m.Answer = []dns.RR{record(t, "www.example.com. 3600 IN A "+<-say)}
-		case <-t.Context().Done(): // nobody expected this question
+		case queried <- true:
+			m.Answer = []dns.RR{record(t, "www.example.com. 3600 IN A "+<-respond)}
+		case <-t.Context().Done(): // an unexpected query
 		}
 	})
 	s, addr := start(t, Config{Upstreams: upstreams(up)})
 	answers := make(chan []string, 1)
 	begin := func() {
-		go func() { answers <- addresses(ask(t, "tcp", addr, query("www.example.com.", dns.TypeA))) }()
+		go func() { answers <- addresses(send(t, "tcp", addr, query("www.example.com.", dns.TypeA))) }()
 	}
-	is := func(want string) {
+	expect := func(want string) {
 		t.Helper()
 		if got := <-answers; !slices.Equal(got, []string{want}) {
-			t.Errorf("%v, want %s", got, want)
+			t.Errorf("got %v, want %s", got, want)
 		}
 	}
 	begin()
-	<-asked
+	<-queried
 	s.Forget()
-	say <- "192.0.2.1"
-	is("192.0.2.1")
+	respond <- "192.0.2.1"
+	expect("192.0.2.1")
 	for _, addr := range []string{"192.0.2.2", "192.0.2.3"} {
 		begin()
-		<-asked
-		say <- addr
-		is(addr)
-		begin() // it is remembered
-		is(addr)
+		<-queried
+		respond <- addr
+		expect(addr)
+		begin() // served from the cache
+		expect(addr)
 		s.Forget()
 	}
 }
 
-func TestANameOfANameElsewhere(t *testing.T) {
-	up := other(t, example(t))
+func TestExternalNameTargetIsForwarded(t *testing.T) {
+	up := startResolver(t, exampleZone(t))
 	_, addr := start(t, Config{Upstreams: upstreams(up)})
-	m := ask(t, "udp", addr, query("site.default.svc.cluster.local.", dns.TypeA))
+	m := send(t, "udp", addr, query("site.default.svc.cluster.local.", dns.TypeA))
 	if len(m.Answer) != 3 || !slices.Equal(addresses(m), []string{"192.0.2.1"}) {
-		t.Error(m)
+		t.Errorf("want two CNAMEs and 192.0.2.1, got\n%v", m)
 	}
-	m = ask(t, "udp", addr, query("lost.default.svc.cluster.local.", dns.TypeA))
+	m = send(t, "udp", addr, query("lost.default.svc.cluster.local.", dns.TypeA))
 	if m.Rcode != dns.RcodeNameError || len(m.Answer) != 1 {
-		t.Error(m)
+		t.Errorf("want NXDOMAIN with the CNAME, got\n%v", m)
 	}
 }
 
 func TestALongAnswerIsFetchedOverTCP(t *testing.T) {
-	up := other(t, example(t))
+	up := startResolver(t, exampleZone(t))
 	_, addr := start(t, Config{Upstreams: upstreams(up)})
-	m := ask(t, "tcp", addr, query("long.example.com.", dns.TypeA))
-	if len(m.Answer) != 100 || up.asked("long.example.com.") != 2 {
-		t.Errorf("%d addresses after %d questions", len(m.Answer), up.asked("long.example.com."))
+	m := send(t, "tcp", addr, query("long.example.com.", dns.TypeA))
+	if len(m.Answer) != 100 || up.queried("long.example.com.") != 2 {
+		t.Errorf("got %d addresses after %d queries, want 100 after 2", len(m.Answer), up.queried("long.example.com."))
 	}
 }
 
-func silent(m, q *dns.Msg) { m.Id = q.Id + 1 }
+func dropQuery(m, q *dns.Msg) { m.Id = q.Id + 1 }
 
 func TestAResolverThatFailsIsPassedOver(t *testing.T) {
 	for what, failing := range map[string]func(m, q *dns.Msg){
-		"it does not answer":                 silent,
+		"it does not answer":                 dropQuery,
 		"it fails":                           func(m, _ *dns.Msg) { m.Rcode = dns.RcodeServerFailure },
 		"it understands nothing":             func(m, _ *dns.Msg) { m.Rcode = dns.RcodeFormatError },
 		"it has no authority":                func(m, _ *dns.Msg) { m.Rcode = dns.RcodeNotAuth },
@@ -431,31 +429,31 @@ func TestAResolverThatFailsIsPassedOver(t *testing.T) {
 		"its answer is cut off over TCP too": func(m, _ *dns.Msg) { m.Truncated = true },
 	} {
 		t.Run(what, func(t *testing.T) {
-			bad, good := other(t, failing), other(t, example(t))
+			bad, good := startResolver(t, failing), startResolver(t, exampleZone(t))
 			_, addr := start(t, Config{Upstreams: upstreams(bad, good)})
 			for _, qtype := range []uint16{dns.TypeA, dns.TypeMX} {
-				if m := ask(t, "udp", addr, query("www.example.com.", qtype)); m.Rcode != dns.RcodeSuccess {
-					t.Error(m)
+				if m := send(t, "udp", addr, query("www.example.com.", qtype)); m.Rcode != dns.RcodeSuccess {
+					t.Errorf("want NOERROR from the second resolver, got\n%v", m)
 				}
 			}
-			if n := bad.asked("www.example.com."); n < 1 || n > 2 {
+			if n := bad.queried("www.example.com."); n < 1 || n > 2 {
 				t.Errorf("the one that fails was asked %d times", n)
 			}
 		})
 	}
 }
 
-// TestAResolverWithoutEDNS is asked without it, from then on at once.
+// After one rejection, later queries omit EDNS from the start.
 func TestAResolverWithoutEDNS(t *testing.T) {
 	for what, refuse := range map[string]func(m, q *dns.Msg){
-		"it cannot read the question":  func(m, _ *dns.Msg) { m.Rcode, m.Question = dns.RcodeFormatError, nil },
-		"it repeats the question":      func(m, _ *dns.Msg) { m.Rcode = dns.RcodeFormatError },
-		"it has not learnt it":         func(m, _ *dns.Msg) { m.Rcode = dns.RcodeNotImplemented },
-		"it speaks of another version": func(m, _ *dns.Msg) { m.SetEdns0(udpSize, false).Rcode = dns.RcodeBadVers },
+		"FORMERR without a question": func(m, _ *dns.Msg) { m.Rcode, m.Question = dns.RcodeFormatError, nil },
+		"FORMERR":                    func(m, _ *dns.Msg) { m.Rcode = dns.RcodeFormatError },
+		"NOTIMP":                     func(m, _ *dns.Msg) { m.Rcode = dns.RcodeNotImplemented },
+		"BADVERS":                    func(m, _ *dns.Msg) { m.SetEdns0(udpSize, false).Rcode = dns.RcodeBadVers },
 	} {
 		t.Run(what, func(t *testing.T) {
-			outside := example(t)
-			old := other(t, func(m, q *dns.Msg) {
+			outside := exampleZone(t)
+			old := startResolver(t, func(m, q *dns.Msg) {
 				if q.IsEdns0() != nil {
 					refuse(m, q)
 					return
@@ -463,90 +461,89 @@ func TestAResolverWithoutEDNS(t *testing.T) {
 				outside(m, q)
 			})
 			s, addr := start(t, Config{Upstreams: upstreams(old)})
-			www := func(asked int) {
+			www := func(queried int) {
 				t.Helper()
-				if m := ask(t, "udp", addr, query("www.example.com.", dns.TypeA)); len(addresses(m)) != 1 {
-					t.Error(m)
+				if m := send(t, "udp", addr, query("www.example.com.", dns.TypeA)); len(addresses(m)) != 1 {
+					t.Errorf("want one address, got\n%v", m)
 				}
-				if n := old.asked("www.example.com."); n != asked {
-					t.Errorf("asked %d times, want %d", n, asked)
+				if n := old.queried("www.example.com."); n != queried {
+					t.Errorf("the resolver got %d queries, want %d", n, queried)
 				}
 			}
 			www(2)
-			if m := ask(t, "tcp", addr, query("long.example.com.", dns.TypeA)); len(m.Answer) != 100 || old.asked("long.example.com.") != 2 {
-				t.Errorf("%d addresses after %d questions", len(m.Answer), old.asked("long.example.com."))
+			if m := send(t, "tcp", addr, query("long.example.com.", dns.TypeA)); len(m.Answer) != 100 || old.queried("long.example.com.") != 2 {
+				t.Errorf("got %d addresses after %d queries, want 100 after 2", len(m.Answer), old.queried("long.example.com."))
 			}
-			s.Forget() // it may be another program now
+			s.Forget() // the resolver may have been replaced
 			www(4)
 		})
 	}
 }
 
-func TestWhenNobodyKnows(t *testing.T) {
-	up := other(t, example(t))
+func TestAllResolversFail(t *testing.T) {
+	up := startResolver(t, exampleZone(t))
 	_, addr := start(t, Config{Upstreams: upstreams(up)})
-	if m := ask(t, "udp", addr, query("refused.example.com.", dns.TypeA)); m.Rcode != dns.RcodeRefused {
-		t.Error(m)
+	if m := send(t, "udp", addr, query("refused.example.com.", dns.TypeA)); m.Rcode != dns.RcodeRefused {
+		t.Errorf("want REFUSED, got\n%v", m)
 	}
-	log := &lines{}
-	_, addr = start(t, Config{Upstreams: upstreams(other(t, silent)), Log: slog.New(slog.NewTextHandler(log, nil))})
-	if m := ask(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-		t.Error(m)
+	log := &logBuffer{}
+	_, addr = start(t, Config{Upstreams: upstreams(startResolver(t, dropQuery)), Log: slog.New(slog.NewTextHandler(log, nil))})
+	if m := send(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
+		t.Errorf("want SERVFAIL, got\n%v", m)
 	}
 	eventually(t, "the failure is logged", func() bool { return log.has("cannot resolve names") })
 }
 
-// The same question of many clients is one question.
-func TestWhatIsBeingAskedIsNotAskedAgain(t *testing.T) {
+func TestIdenticalQueriesAreForwardedOnce(t *testing.T) {
 	begun := time.Now()
-	asked, tell := make(chan struct{}, 100), make(chan struct{})
-	up := other(t, func(m, q *dns.Msg) {
-		asked <- struct{}{}
-		<-tell
-		example(t)(m, q)
+	queried, release := make(chan struct{}, 100), make(chan struct{})
+	up := startResolver(t, func(m, q *dns.Msg) {
+		queried <- struct{}{}
+		<-release
+		exampleZone(t)(m, q)
 	})
-	// All ask from where pods do: nobody is suspected of being the resolver.
+	// The clients count as pods, so they trigger no loop probe.
 	s, addr := start(t, Config{Upstreams: upstreams(up), Clients: netip.MustParsePrefix("127.0.0.0/8")})
 	var all sync.WaitGroup
 	for range 20 {
 		all.Go(func() {
-			if m := ask(t, "udp", addr, query("www.example.com.", dns.TypeA)); len(addresses(m)) != 1 {
-				t.Error(m)
+			if m := send(t, "udp", addr, query("www.example.com.", dns.TypeA)); len(addresses(m)) != 1 {
+				t.Errorf("want one address, got\n%v", m)
 			}
 		})
 	}
-	<-asked
+	<-queried
 	eventually(t, "all twenty wait", func() bool { return len(s.upstream.waiting) == 20 })
-	close(tell)
+	close(release)
 	all.Wait()
-	if n, most := up.total(), 1+int(time.Since(begun)/tryTimeout); n < 1 || n > most { // one more for each try that took too long
+	if n, limit := up.total(), 1+int(time.Since(begun)/tryTimeout); n < 1 || n > limit { // one more for each try that took too long
 		t.Errorf("%d questions", n)
 	}
 }
 
 func TestTooManyQuestionsAtOnce(t *testing.T) {
-	up := other(t, example(t))
+	up := startResolver(t, exampleZone(t))
 	s, addr := start(t, Config{Upstreams: upstreams(up)})
 	for range waitersMax {
 		s.upstream.waiting <- struct{}{}
 	}
-	if m := ask(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-		t.Error(m)
+	if m := send(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
+		t.Errorf("want SERVFAIL, got\n%v", m)
 	}
-	if m := ask(t, "udp", addr, query("web.default.svc.cluster.local.", dns.TypeA)); m.Rcode != dns.RcodeSuccess {
+	if m := send(t, "udp", addr, query("web.default.svc.cluster.local.", dns.TypeA)); m.Rcode != dns.RcodeSuccess {
 		t.Errorf("of the cluster: %v", m)
 	}
 	<-s.upstream.waiting
-	if m := ask(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeSuccess {
+	if m := send(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeSuccess {
 		t.Errorf("when there is room again: %v", m)
 	}
 }
 
 func TestItNeverAsksItself(t *testing.T) {
-	addr := free(t)
+	addr := freeAddress(t)
 	s, _ := start(t, Config{Addr: addr, Upstreams: func() []string { return []string{addr.String()} }})
-	if m := ask(t, "udp", addr.String(), query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-		t.Error(m)
+	if m := send(t, "udp", addr.String(), query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
+		t.Errorf("want SERVFAIL, got\n%v", m)
 	}
 	if n := len(s.upstream.servers(s.upstream.routes.Load().find("."))); n != 0 {
 		t.Errorf("%d resolvers to ask", n)
@@ -555,9 +552,9 @@ func TestItNeverAsksItself(t *testing.T) {
 
 // A resolver of the machine that forwards to this server, which forwards to it.
 func TestALoopEnds(t *testing.T) {
-	log := &lines{}
-	addr := free(t)
-	loop := other(t, func(m, q *dns.Msg) {
+	log := &logBuffer{}
+	addr := freeAddress(t)
+	loop := startResolver(t, func(m, q *dns.Msg) {
 		c := dns.Client{Timeout: deadline}
 		answer, _, err := c.Exchange(query(q.Question[0].Name, q.Question[0].Qtype), addr.String())
 		if err != nil {
@@ -572,44 +569,44 @@ func TestALoopEnds(t *testing.T) {
 		Addr: addr, Clients: netip.MustParsePrefix("10.244.0.0/16"), Log: slog.New(slog.NewTextHandler(log, nil)),
 		Upstreams: func() []string {
 			all := up()
-			if other, ok := more.Load("addr"); ok {
-				all = append(all, other.(string))
+			if startResolver, ok := more.Load("addr"); ok {
+				all = append(all, startResolver.(string))
 			}
 			return all
 		},
 	})
-	if m := ask(t, "udp", addr.String(), query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-		t.Error(m)
+	if m := send(t, "udp", addr.String(), query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
+		t.Errorf("want SERVFAIL, got\n%v", m)
 	}
 	if !log.has("DNS forwarding loop") || !log.has(loop.addr) {
-		t.Error("nobody is told")
+		t.Error("the problem was not logged")
 	}
 	// It is asked once, and for one name made up; what comes now does not reach it.
 	before := loop.total()
 	if before > 4 {
 		t.Errorf("the question went round %d times", before)
 	}
-	if m := ask(t, "udp", addr.String(), query("www2.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-		t.Error(m)
+	if m := send(t, "udp", addr.String(), query("www2.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
+		t.Errorf("want SERVFAIL, got\n%v", m)
 	}
 	if n := loop.total(); n != before {
 		t.Errorf("it was asked %d times more", n-before)
 	}
 	// Its names of the cluster are no loop.
-	if m := ask(t, "udp", loop.addr, query("web.default.svc.cluster.local.", dns.TypeA)); len(addresses(m)) != 1 {
-		t.Error(m)
+	if m := send(t, "udp", loop.addr, query("web.default.svc.cluster.local.", dns.TypeA)); len(addresses(m)) != 1 {
+		t.Errorf("want one address, got\n%v", m)
 	}
 	// Another resolver is asked all the same.
-	more.Store("addr", other(t, example(t)).addr)
-	if m := ask(t, "udp", addr.String(), query("www.example.com.", dns.TypeA)); len(addresses(m)) != 1 {
-		t.Error(m)
+	more.Store("addr", startResolver(t, exampleZone(t)).addr)
+	if m := send(t, "udp", addr.String(), query("www.example.com.", dns.TypeA)); len(addresses(m)) != 1 {
+		t.Errorf("want one address, got\n%v", m)
 	}
 }
 
 func TestRunCanBeRepeatedAfterThePortWasInUse(t *testing.T) {
 	for _, network := range []string{"udp", "tcp"} {
 		t.Run(network, func(t *testing.T) {
-			addr := free(t)
+			addr := freeAddress(t)
 			var held io.Closer
 			var err error
 			if network == "udp" {
@@ -620,42 +617,40 @@ func TestRunCanBeRepeatedAfterThePortWasInUse(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s := configured(t, Config{Addr: addr})
+			s := newTestServer(t, Config{Addr: addr})
 			if err := s.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "another program is listening on this port") || !strings.Contains(err.Error(), addr.String()) {
-				t.Errorf("while the port is in use: %v", err)
+				t.Errorf("got %v, want an error that names the port conflict", err)
 			}
 			held.Close()
 			run(t, s)
 			for _, network := range []string{"udp", "tcp"} {
-				if m := ask(t, network, addr.String(), query("web.default.svc.cluster.local.", dns.TypeA)); len(addresses(m)) != 1 {
-					t.Error(m)
+				if m := send(t, network, addr.String(), query("web.default.svc.cluster.local.", dns.TypeA)); len(addresses(m)) != 1 {
+					t.Errorf("want one address, got\n%v", m)
 				}
 			}
 		})
 	}
 }
 
-// A panic is a question without an answer, and no more.
-func TestAPanicEndsNothingElse(t *testing.T) {
-	log := &lines{}
-	s := configured(t, Config{Log: slog.New(slog.NewTextHandler(log, nil))})
+func TestPanicFailsOnlyOneQuery(t *testing.T) {
+	log := &logBuffer{}
+	s := newTestServer(t, Config{Log: slog.New(slog.NewTextHandler(log, nil))})
 	s.upstream = nil
 	addr := s.config.Addr.String()
 	run(t, s)
-	if m := ask(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-		t.Error(m)
+	if m := send(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
+		t.Errorf("want SERVFAIL, got\n%v", m)
 	}
 	if !log.has("panic while answering") {
-		t.Error("nobody is told")
+		t.Error("the problem was not logged")
 	}
-	if m := ask(t, "udp", addr, query("web.default.svc.cluster.local.", dns.TypeA)); len(addresses(m)) != 1 {
-		t.Error(m)
+	if m := send(t, "udp", addr, query("web.default.svc.cluster.local.", dns.TypeA)); len(addresses(m)) != 1 {
+		t.Errorf("want one address, got\n%v", m)
 	}
 }
 
-// What is asked before anything is known is answered when it is.
-func TestItAnswersWhenItKnows(t *testing.T) {
-	addr := free(t)
+func TestQueriesWaitForTheFirstZone(t *testing.T) {
+	addr := freeAddress(t)
 	s := New(Config{Addr: addr, Upstreams: func() []string { return nil }, Log: slog.New(slog.DiscardHandler)})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -663,7 +658,7 @@ func TestItAnswersWhenItKnows(t *testing.T) {
 		defer close(done)
 		s.Run(ctx)
 	}()
-	eventually(t, "it listens", func() bool { // over TCP last
+	eventually(t, "the server listens", func() bool { // the TCP socket is opened last
 		c, err := net.Dial("tcp4", addr.String())
 		if err == nil {
 			c.Close()
@@ -678,25 +673,25 @@ func TestItAnswersWhenItKnows(t *testing.T) {
 	if err := errors.Join(c.WriteMsg(query("web.default.svc.cluster.local.", dns.TypeA)), c.SetReadDeadline(time.Now().Add(deadline))); err != nil {
 		t.Fatal(err)
 	}
-	s.Publish(world())
+	s.Publish(testZone())
 	if m, err := c.ReadMsg(); err != nil || len(addresses(m)) != 1 {
-		t.Errorf("%v, %v", m, err)
+		t.Errorf("got %v, %v; want one address", m, err)
 	}
 	cancel()
 	<-done
 	if p, err := net.ListenPacket("udp4", addr.String()); err != nil {
-		t.Errorf("after its end: %v", err)
+		t.Errorf("the port is still in use after Run returned: %v", err)
 	} else {
 		p.Close()
 	}
 }
 
-func TestQuestionsAreCounted(t *testing.T) {
-	s := configured(t, Config{})
-	for range timed + 1 {
-		s.ServeDNS(nowhere{}, query("web.default.svc.cluster.local.", dns.TypeA))
+func TestQueriesAreCounted(t *testing.T) {
+	s := newTestServer(t, Config{})
+	for range sampleEvery + 1 {
+		s.ServeDNS(discardWriter{}, query("web.default.svc.cluster.local.", dns.TypeA))
 	}
-	s.ServeDNS(nowhere{}, query("none.default.svc.cluster.local.", dns.TypeSRV))
+	s.ServeDNS(discardWriter{}, query("none.default.svc.cluster.local.", dns.TypeSRV))
 	want := `# HELP coredns_dns_responses_total DNS responses, by response code. The zone is cluster for cluster names, and . for names forwarded to upstream resolvers.
 # TYPE coredns_dns_responses_total counter
 coredns_dns_responses_total{rcode="NOERROR",zone="."} 0
@@ -709,6 +704,6 @@ coredns_dns_responses_total{rcode="SERVFAIL",zone="cluster"} 0
 		t.Error(err)
 	}
 	if n := testutil.CollectAndCount(s, "coredns_dns_requests_total"); n != 3 { // A of both protocols, SRV
-		t.Errorf("%d series of questions", n)
+		t.Errorf("got %d series of queries, want 3", n)
 	}
 }

@@ -54,7 +54,7 @@ var (
 type upstream struct {
 	config  Config
 	cache   *cache
-	counts  *counts
+	metrics *metrics
 	waiting chan struct{} // a place for each question that waits
 	routes  atomic.Pointer[routes]
 
@@ -75,9 +75,9 @@ type flight struct {
 	err    error
 }
 
-func newUpstream(c Config, counts *counts) *upstream {
+func newUpstream(c Config, metrics *metrics) *upstream {
 	u := &upstream{
-		config: c, counts: counts, cache: newCache(), waiting: make(chan struct{}, waitersMax),
+		config: c, metrics: metrics, cache: newCache(), waiting: make(chan struct{}, waitersMax),
 		flights: map[question]*flight{}, probes: map[string]string{}, probed: map[string]time.Time{}, looping: map[string]time.Time{},
 		plain: map[string]time.Time{},
 	}
@@ -88,7 +88,7 @@ func newUpstream(c Config, counts *counts) *upstream {
 // resolve finds what other resolvers say.
 func (u *upstream) resolve(ctx context.Context, q question, from netip.Addr) (*response, error) {
 	r, ok := u.cache.get(q, time.Now())
-	u.counts.cache[which(ok)].Add(1)
+	u.metrics.cache[boolIndex(ok)].Add(1)
 	if ok {
 		return r, nil
 	}

@@ -28,7 +28,7 @@ func (z *Zone) outside(name string) (node, bool) {
 	for _, inFamily := range []func(netip.Addr) bool{netip.Addr.Is4, netip.Addr.Is6} { // node.records needs them sorted by type
 		for _, a := range record.Addresses {
 			if inFamily(a) {
-				n.set = append(n.set, address(name, a))
+				n.set = append(n.set, addressRecord(name, a))
 			}
 		}
 	}

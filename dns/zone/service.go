@@ -13,27 +13,26 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// service is one with its endpoints, or endpoints that wait for their service.
+// service is a Service with its EndpointSlices, which can arrive before the Service does.
 type service struct {
 	apex   string                       // web.default.svc.cluster.local.
-	object *corev1.Service              // nil: there are slices alone
-	slices []*discoveryv1.EndpointSlice // by name
-	self   node                         // what needs no endpoints
+	object *corev1.Service              // nil if only slices exist
+	slices []*discoveryv1.EndpointSlice // sorted by name
+	self   node                         // the records that do not depend on endpoints
 
-	// names are those below apex, and apex itself of a headless service. They are
-	// made when somebody asks: a change of one endpoint costs the same in a
-	// service of ten and of ten thousand.
+	// names returns the names below apex, and apex itself for a headless Service. They are built on the
+	// first query, so that the cost of an endpoint change does not grow with the Service's size.
 	names func() map[string]node
 }
 
 func newService(apex string, o *corev1.Service, all []*discoveryv1.EndpointSlice) *service {
 	s := &service{apex: apex, object: o, slices: all}
-	s.self = s.own()
+	s.self = s.apexNode()
 	s.names = sync.OnceValue(s.compile)
 	return s
 }
 
-// node finds a path below the service.
+// node looks up a name relative to the Service's name.
 func (s *service) node(path string) node {
 	if path != "" || s.exists() && s.headless() {
 		return s.names()[path]
@@ -41,8 +40,7 @@ func (s *service) node(path string) node {
 	return s.self
 }
 
-// exists tells whether there are names below it, or are as soon as there are
-// endpoints.
+// exists reports whether the Service can have names for its ports and endpoints.
 func (s *service) exists() bool {
 	return s.object != nil && !s.external() && (s.headless() || len(s.self.set) > 0)
 }
@@ -51,7 +49,7 @@ func (s *service) headless() bool { return s.object.Spec.ClusterIP == corev1.Clu
 
 func (s *service) external() bool { return s.object.Spec.Type == corev1.ServiceTypeExternalName }
 
-// clusterIPs are those that a service has.
+// clusterIPs returns the cluster IPs of o, which may be nil.
 func clusterIPs(o *corev1.Service) (found []netip.Addr) {
 	if o == nil || o.Spec.Type == corev1.ServiceTypeExternalName {
 		return nil
@@ -61,31 +59,31 @@ func clusterIPs(o *corev1.Service) (found []netip.Addr) {
 		texts = []string{o.Spec.ClusterIP}
 	}
 	for _, text := range texts {
-		if a, err := netip.ParseAddr(text); err == nil { // else None, or none yet
+		if a, err := netip.ParseAddr(text); err == nil { // fails for None, and before allocation
 			found = append(found, a)
 		}
 	}
 	return found
 }
 
-// own is the name of a service that is not headless.
-func (s *service) own() (n node) {
+// apexNode returns the records at the name of a Service that is not headless.
+func (s *service) apexNode() (n node) {
 	if s.object == nil {
 		return node{}
 	}
 	if s.external() {
-		// As in Kubernetes, what looks like an address is no name to lead to.
+		// As in Kubernetes, an IP address is not a valid CNAME target.
 		if _, err := netip.ParseAddr(s.object.Spec.ExternalName); err != nil {
 			n = node{exists: true, alias: &dns.CNAME{Hdr: header(s.apex, dns.TypeCNAME), Target: dns.CanonicalName(s.object.Spec.ExternalName)}}
 		}
 		return n
 	}
 	for _, a := range clusterIPs(s.object) {
-		n.set = append(n.set, address(s.apex, a))
+		n.set = append(n.set, addressRecord(s.apex, a))
 	}
 	n.exists, n.targets = len(n.set) > 0, n.set
 	if n.exists {
-		seen := map[int32]bool{} // one number may be a port of TCP and of UDP
+		seen := map[int32]bool{} // TCP and UDP ports can share a number
 		for _, p := range s.object.Spec.Ports {
 			if !seen[p.Port] {
 				seen[p.Port] = true
@@ -100,7 +98,7 @@ func srv(name string, port int32, target string) dns.RR {
 	return &dns.SRV{Hdr: header(name, dns.TypeSRV), Weight: 100, Port: uint16(port), Target: target}
 }
 
-// ready tells whether an endpoint is to be named.
+// ready reports whether an endpoint gets DNS records.
 func (s *service) ready(e discoveryv1.Endpoint) bool {
 	return e.Conditions.Ready == nil || *e.Conditions.Ready || s.object.Spec.PublishNotReadyAddresses
 }
@@ -117,18 +115,18 @@ func label(e discoveryv1.Endpoint, a netip.Addr) string {
 	return dashed
 }
 
-// port is a named one, as SRV records name it: _http._tcp.
-func port(name string, protocol corev1.Protocol) string {
+// portLabels returns the SRV prefix of a named port, such as _http._tcp.
+func portLabels(name string, protocol corev1.Protocol) string {
 	protocol = cmp.Or(protocol, corev1.ProtocolTCP)
 	return "_" + strings.ToLower(name) + "._" + strings.ToLower(string(protocol))
 }
 
-// compile makes everything that depends on endpoints.
+// compile builds the records of the Service's named ports and endpoints.
 func (s *service) compile() map[string]node {
 	if !s.exists() {
 		return nil
 	}
-	b := builder{s: s, nodes: map[string]*node{}, said: map[string]bool{}}
+	b := builder{s: s, nodes: map[string]*node{}, added: map[string]bool{}}
 	if !s.headless() {
 		for _, p := range s.object.Spec.Ports {
 			b.port(p.Name, p.Protocol, p.Port, s.apex, s.self.targets)
@@ -143,7 +141,7 @@ func (s *service) compile() map[string]node {
 	}
 	all := make(map[string]node, len(b.nodes))
 	for path, n := range b.nodes {
-		// A before AAAA before SRV: records of a type stand together.
+		// node.records needs the records grouped by type.
 		slices.SortStableFunc(n.set, func(a, b dns.RR) int { return int(a.Header().Rrtype) - int(b.Header().Rrtype) })
 		all[path] = *n
 	}
@@ -154,11 +152,11 @@ func (s *service) compile() map[string]node {
 type builder struct {
 	s     *service
 	nodes map[string]*node // by path below the service
-	said  map[string]bool  // records that are there
+	added map[string]bool  // the keys of the records added so far
 }
 
-// at is the node of a path, which exists from now on.
-func (b *builder) at(path string) *node {
+// ensureNode returns the node at path, creating it if necessary.
+func (b *builder) ensureNode(path string) *node {
 	if b.nodes[path] == nil {
 		b.nodes[path] = &node{exists: true}
 	}
@@ -167,8 +165,8 @@ func (b *builder) at(path string) *node {
 
 // add adds a record once.
 func (b *builder) add(set *[]dns.RR, path, key string, r func() dns.RR) {
-	if key = path + " " + key; !b.said[key] {
-		b.said[key] = true
+	if key = path + " " + key; !b.added[key] {
+		b.added[key] = true
 		*set = append(*set, r())
 	}
 }
@@ -178,41 +176,41 @@ func (b *builder) endpoint(slice *discoveryv1.EndpointSlice, e discoveryv1.Endpo
 	for _, text := range e.Addresses {
 		a, err := netip.ParseAddr(text)
 		if err != nil {
-			continue // a slice of names
+			continue // the address type is FQDN
 		}
 		path := label(e, a)
-		own := b.at(path)
+		own := b.ensureNode(path)
 		name := path + "." + b.s.apex
-		b.add(&own.set, path, a.String(), func() dns.RR { return address(name, a) })
+		b.add(&own.set, path, a.String(), func() dns.RR { return addressRecord(name, a) })
 		if !b.s.headless() {
 			continue
 		}
-		top := b.at("")
-		b.add(&top.set, "", a.String(), func() dns.RR { return address(b.s.apex, a) })
+		top := b.ensureNode("")
+		b.add(&top.set, "", a.String(), func() dns.RR { return addressRecord(b.s.apex, a) })
 		for _, p := range slice.Ports {
 			if p.Port == nil {
 				continue
 			}
-			target := []dns.RR{address(name, a)}
+			target := []dns.RR{addressRecord(name, a)}
 			b.port(ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, ""), *p.Port, name, target)
 			b.srv("", b.s.apex, *p.Port, name, target)
 		}
 	}
 }
 
-// port adds a port by its name, if it has one.
+// port adds the SRV record of a port, if the port has a name.
 func (b *builder) port(name string, protocol corev1.Protocol, number int32, target string, targets []dns.RR) {
 	if name == "" {
 		return
 	}
-	path := port(name, protocol)
-	_, above := cut(path)
-	b.at(above)
+	path := portLabels(name, protocol)
+	_, above := cutLastLabel(path)
+	b.ensureNode(above)
 	b.srv(path, path+"."+b.s.apex, number, target, targets)
 }
 
 func (b *builder) srv(path, name string, number int32, target string, targets []dns.RR) {
-	n := b.at(path)
+	n := b.ensureNode(path)
 	r := srv(name, number, target)
 	b.add(&n.set, path, r.String(), func() dns.RR { return r })
 	for _, t := range targets {

@@ -22,23 +22,22 @@ import (
 )
 
 const (
-	// TTL of all answers, and how long one may remember that there is none; seconds.
+	// TTL is the time to live of all records and negative responses, in seconds.
 	TTL = 5
-	// version of the specification.
+	// version is the version of the Kubernetes DNS specification.
 	version = "1.1.0"
-	// aliasesMax is how many aliases are followed from one name.
-	aliasesMax = 8
+	// maxAliases limits the length of a CNAME chain.
+	maxAliases = 8
 )
 
-// Options of a zone, which stay.
+// Options are the settings that all versions of a zone share.
 type Options struct {
-	Domain string         // of the cluster: cluster.local
-	Server netip.Addr     // that answers for it
-	Own    []netip.Prefix // addresses that nobody else can name: of pods and services
+	Domain string         // the cluster domain, such as cluster.local
+	Server netip.Addr     // the cluster DNS address
+	Own    []netip.Prefix // the pod and Service ranges, whose reverse lookups are never forwarded
 }
 
-// Zone is all names of a cluster at one moment. Its methods may be called at
-// the same time.
+// Zone is a snapshot of the cluster's DNS records. It is safe for concurrent use.
 type Zone struct {
 	options    Options
 	apex       string // cluster.local.
@@ -50,7 +49,7 @@ type Zone struct {
 	custom     custom.Records
 }
 
-// New returns a zone without services.
+// New returns an empty zone.
 func New(o Options) *Zone {
 	return &Zone{
 		options:    o,
@@ -62,37 +61,37 @@ func New(o Options) *Zone {
 	}
 }
 
-// Answer is what is to be said of a name.
+// Answer is the result of a lookup.
 type Answer struct {
 	Rcode             int
-	Answer, Ns, Extra []dns.RR // shared: never change them
-	// Alias is a name outside of the zone that the last record of Answer leads
-	// to: whoever asked wants to know about it as well.
+	Answer, Ns, Extra []dns.RR // shared with the zone; must not be modified
+	// Alias is set if Answer ends with a CNAME whose target is outside the zone. The caller must resolve
+	// that target too.
 	Alias string
 }
 
-// Lookup answers a question of class IN; false if the name is not the zone's.
+// Lookup answers a query of class IN. It returns false if the name is outside the zone.
 func (z *Zone) Lookup(name string, qtype uint16) (Answer, bool) {
 	canonical := dns.CanonicalName(name)
 	n, ok := z.node(canonical)
 	if !ok {
 		return Answer{}, false
 	}
-	a := z.follow(n, canonical, qtype)
+	a := z.followAliases(n, canonical, qtype)
 	if name != canonical && len(a.Answer) > 0 {
-		a.Answer = as(name, canonical, a.Answer)
+		a.Answer = withQueryCase(name, canonical, a.Answer)
 	}
 	return a, true
 }
 
-// follow answers, through as many aliases as lead to names of the zone.
-func (z *Zone) follow(n node, name string, qtype uint16) Answer {
+// followAliases builds the answer for n, following CNAMEs while their targets are in the zone.
+func (z *Zone) followAliases(n node, name string, qtype uint16) Answer {
 	var a Answer
 	seen := []string{name}
 	for n.alias != nil && qtype != dns.TypeCNAME && qtype != dns.TypeANY {
 		a.Answer = append(a.Answer, n.alias)
 		target := n.alias.Target
-		if slices.Contains(seen, target) || len(seen) > aliasesMax {
+		if slices.Contains(seen, target) || len(seen) > maxAliases {
 			return Answer{Rcode: dns.RcodeServerFailure}
 		}
 		seen = append(seen, target)
@@ -122,8 +121,8 @@ func (z *Zone) follow(n node, name string, qtype uint16) Answer {
 	return a
 }
 
-// as is records with their owner written as it was asked for.
-func as(name, canonical string, records []dns.RR) []dns.RR {
+// withQueryCase returns records with the owner name spelled as in the query.
+func withQueryCase(name, canonical string, records []dns.RR) []dns.RR {
 	out := slices.Clone(records)
 	for i, r := range out {
 		if r.Header().Name == canonical {
@@ -134,13 +133,13 @@ func as(name, canonical string, records []dns.RR) []dns.RR {
 	return out
 }
 
-// node is what there is at one name.
+// node holds the records of one name.
 type node struct {
-	apex    string // of the zone that it is in
-	exists  bool   // it, or something below it
+	apex    string // the owner name of the SOA record in negative responses
+	exists  bool   // the name has records or subdomains
 	alias   *dns.CNAME
-	set     []dns.RR // all else
-	targets []dns.RR // addresses of what SRV records name
+	set     []dns.RR // all other records, grouped by type
+	targets []dns.RR // the address records of the SRV targets
 }
 
 func (n node) records(qtype uint16) []dns.RR {
@@ -150,19 +149,19 @@ func (n node) records(qtype uint16) []dns.RR {
 	if qtype == dns.TypeANY {
 		return n.set
 	}
-	is := func(r dns.RR) bool { return r.Header().Rrtype == qtype }
-	from := slices.IndexFunc(n.set, is) // records of a type stand together
+	hasType := func(r dns.RR) bool { return r.Header().Rrtype == qtype }
+	from := slices.IndexFunc(n.set, hasType) // set is grouped by type
 	if from < 0 {
 		return nil
 	}
 	to := from
-	for to < len(n.set) && is(n.set[to]) {
+	for to < len(n.set) && hasType(n.set[to]) {
 		to++
 	}
 	return n.set[from:to:to]
 }
 
-// node finds a canonical name; false if it is not the zone's.
+// node looks up a canonical name. It returns false if the name is outside the zone.
 func (z *Zone) node(name string) (node, bool) {
 	path, below := strings.CutSuffix(name, z.apex)
 	if !below || path != "" && path[len(path)-1] != '.' {
@@ -171,14 +170,14 @@ func (z *Zone) node(name string) (node, bool) {
 	if path == "" {
 		return node{apex: z.apex, exists: true, set: []dns.RR{z.soa(z.apex), &dns.NS{Hdr: header(z.apex, dns.TypeNS), Ns: z.server()}}}, true
 	}
-	n := z.below(path[:len(path)-1], name)
+	n := z.clusterNode(path[:len(path)-1], name)
 	n.apex = z.apex
 	return n, true
 }
 
-// below finds what stands at a path below the apex.
-func (z *Zone) below(path, name string) node {
-	rest, top := cut(path)
+// clusterNode looks up name, whose labels before the cluster domain are path.
+func (z *Zone) clusterNode(path, name string) node {
+	rest, top := cutLastLabel(path)
 	switch top {
 	case "dns-version":
 		if rest == "" {
@@ -189,13 +188,13 @@ func (z *Zone) below(path, name string) node {
 		case "":
 			return node{exists: true}
 		case "ns":
-			return node{exists: true, set: []dns.RR{address(name, z.options.Server)}}
+			return node{exists: true, set: []dns.RR{addressRecord(name, z.options.Server)}}
 		}
 	case "pod", "svc":
 		if rest == "" {
 			return node{exists: true}
 		}
-		rest, namespace := cut(rest)
+		rest, namespace := cutLastLabel(rest)
 		_, exists := z.namespaces.Get([]byte(namespace))
 		switch {
 		case rest == "":
@@ -203,7 +202,7 @@ func (z *Zone) below(path, name string) node {
 		case top == "pod":
 			return podNode(rest, name, exists)
 		}
-		rest, service := cut(rest)
+		rest, service := cutLastLabel(rest)
 		if s, ok := z.services.Get(key(namespace, service)); ok {
 			return s.node(rest)
 		}
@@ -211,19 +210,19 @@ func (z *Zone) below(path, name string) node {
 	return node{}
 }
 
-// cut takes the last label off a path. Names that have a dot within a label
-// are written with a backslash, which no name of ours contains.
-func cut(path string) (rest, last string) {
+// cutLastLabel splits off the last label of path. An escaped dot needs no special handling, because
+// its backslash matches no name in the zone.
+func cutLastLabel(path string) (rest, last string) {
 	if i := strings.LastIndexByte(path, '.'); i >= 0 {
 		return path[:i], path[i+1:]
 	}
 	return "", path
 }
 
-// podNode is the address that a name says itself: 10-244-0-7. Whether a pod
-// has it is not looked at.
+// podNode returns the address that a label such as 10-244-0-7 encodes. It does not check that a pod
+// has this address.
 func podNode(label, name string, exists bool) node {
-	if !exists || strings.Contains(label, ".") { // more than one
+	if !exists || strings.Contains(label, ".") { // more than one label
 		return node{}
 	}
 	separator := ":"
@@ -234,15 +233,15 @@ func podNode(label, name string, exists bool) node {
 	if err != nil || a.Zone() != "" {
 		return node{}
 	}
-	return node{exists: true, set: []dns.RR{address(name, a)}}
+	return node{exists: true, set: []dns.RR{addressRecord(name, a)}}
 }
 
 func header(name string, rrtype uint16) dns.RR_Header {
 	return dns.RR_Header{Name: name, Rrtype: rrtype, Class: dns.ClassINET, Ttl: TTL}
 }
 
-// address is the A or AAAA record of an address.
-func address(name string, a netip.Addr) dns.RR {
+// addressRecord returns an A or AAAA record.
+func addressRecord(name string, a netip.Addr) dns.RR {
 	a = a.Unmap()
 	if a.Is4() {
 		return &dns.A{Hdr: header(name, dns.TypeA), A: a.AsSlice()}
@@ -252,7 +251,7 @@ func address(name string, a netip.Addr) dns.RR {
 
 func (z *Zone) server() string { return "ns.dns." + z.apex }
 
-// soa is what says how long one may remember that there is nothing.
+// soa returns the SOA record, which sets the TTL of negative responses.
 func (z *Zone) soa(apex string) dns.RR {
 	return &dns.SOA{
 		Hdr: header(apex, dns.TypeSOA), Ns: z.server(), Mbox: "hostmaster." + z.apex,
@@ -262,11 +261,11 @@ func (z *Zone) soa(apex string) dns.RR {
 
 func key(namespace, name string) []byte { return []byte(namespace + "/" + name) }
 
-// owner is who has an address: a service, or an endpoint of one.
+// owner is the Service or endpoint that has an address.
 type owner struct {
-	service []byte                     // its key
-	slice   *discoveryv1.EndpointSlice // nil: the service itself
-	at      int                        // in slice
+	service []byte                     // the key in Zone.services
+	slice   *discoveryv1.EndpointSlice // nil for a cluster IP
+	index   int                        // the index in slice.Endpoints
 }
 
 // reverseKey sorts owners by address, then services before endpoints.
@@ -277,11 +276,11 @@ func reverseKey(a netip.Addr, o owner) []byte {
 		slice = o.slice.Name
 	}
 	k := bytes.Join([][]byte{b[:], []byte(slice), o.service}, []byte{0})
-	return append(k, 0, byte(o.at>>8), byte(o.at))
+	return append(k, 0, byte(o.index>>8), byte(o.index))
 }
 
-// reverseNode finds a name that stands for an address. Of those that nobody
-// has, only Own are the zone's.
+// reverseNode looks up a reverse name. An unused address belongs to the zone only if it is in
+// Options.Own.
 func (z *Zone) reverseNode(name string) (node, bool) {
 	a, bits, ok := parseReverse(name)
 	if !ok {
@@ -289,7 +288,7 @@ func (z *Zone) reverseNode(name string) (node, bool) {
 	}
 	n := node{exists: bits < a.BitLen()}
 	if !n.exists {
-		n.set = z.names(a, name)
+		n.set = z.ptrRecords(a, name)
 		n.exists = len(n.set) > 0
 	}
 	for _, p := range z.options.Own {
@@ -298,13 +297,12 @@ func (z *Zone) reverseNode(name string) (node, bool) {
 			return n, true
 		}
 	}
-	n.apex = reverseApex(a, bits) // of an address that others have names for as well
+	n.apex = reverseApex(a, bits) // outside the cluster's ranges, so other servers have names for it too
 	return n, len(n.set) > 0
 }
 
-// names are the PTR records of an address: of the services that have it, else
-// of the endpoints.
-func (z *Zone) names(a netip.Addr, name string) (found []dns.RR) {
+// ptrRecords returns the PTR records of the Services that have an address, or else of its endpoints.
+func (z *Zone) ptrRecords(a netip.Addr, name string) (found []dns.RR) {
 	b := a.As16()
 	var targets []string
 	services := false
@@ -317,10 +315,10 @@ func (z *Zone) names(a netip.Addr, name string) (found []dns.RR) {
 		switch {
 		case o.slice == nil:
 			services = true
-		case !s.ready(o.slice.Endpoints[o.at]):
+		case !s.ready(o.slice.Endpoints[o.index]):
 			return false
 		default:
-			target = label(o.slice.Endpoints[o.at], a) + "." + s.apex
+			target = label(o.slice.Endpoints[o.index], a) + "." + s.apex
 		}
 		if !slices.Contains(targets, target) {
 			targets = append(targets, target)
@@ -338,7 +336,7 @@ const (
 	reverse6 = ".ip6.arpa."
 )
 
-// parseReverse reads a name that stands for the bits that an address begins with.
+// parseReverse returns the address prefix that a full or partial reverse name encodes.
 func parseReverse(name string) (a netip.Addr, bits int, ok bool) {
 	if rest, is4 := strings.CutSuffix(name, reverse4); is4 {
 		octets := strings.Split(rest, ".")
@@ -368,21 +366,21 @@ func parseReverse(name string) (a netip.Addr, bits int, ok bool) {
 	return a, 4 * len(nibbles), err == nil && !a.Is4In6()
 }
 
-// reverseApex names the zone of the addresses that begin with some bits of a:
-// in whole labels, rounded up, and at least one less than a itself has.
+// reverseApex returns the reverse zone of the prefix a/bits. The length is rounded up to whole
+// labels, but stays at least one label short of a full address.
 func reverseApex(a netip.Addr, bits int) string {
-	full, _ := dns.ReverseAddr(a.String()) // of an address there is always one
-	each := 8
+	full, _ := dns.ReverseAddr(a.String()) // cannot fail for a valid address
+	bitsPerLabel := 8
 	if a.Is6() {
-		each = 4
+		bitsPerLabel = 4
 	}
-	labels := min(max((bits+each-1)/each, 1), a.BitLen()/each-1)
+	labels := min(max((bits+bitsPerLabel-1)/bitsPerLabel, 1), a.BitLen()/bitsPerLabel-1)
 	offsets := dns.Split(full)
-	return full[offsets[a.BitLen()/each-labels]:]
+	return full[offsets[a.BitLen()/bitsPerLabel-labels]:]
 }
 
-// Edit makes the next zone out of changes. What it is given it keeps and never
-// changes.
+// Edit collects the changes for the next version of a zone. It retains the objects that it receives,
+// and does not modify them.
 type Edit struct {
 	from       *Zone
 	namespaces *iradix.Txn[struct{}]
@@ -391,12 +389,12 @@ type Edit struct {
 	reverse    *iradix.Txn[owner]
 }
 
-// Edit begins one.
+// Edit starts a new version of z.
 func (z *Zone) Edit() *Edit {
 	return &Edit{from: z, namespaces: z.namespaces.Txn(), services: z.services.Txn(), slices: z.slices.Txn(), reverse: z.reverse.Txn()}
 }
 
-// Done is the zone after the edit, as of a version that grows.
+// Done returns the edited zone. version becomes its serial number and must increase.
 func (e *Edit) Done(version uint64) *Zone {
 	next := *e.from
 	next.serial = uint32(version)
@@ -404,16 +402,16 @@ func (e *Edit) Done(version uint64) *Zone {
 	return &next
 }
 
-// Namespace takes one that exists.
+// Namespace adds a namespace.
 func (e *Edit) Namespace(name string) { e.namespaces.Insert([]byte(name), struct{}{}) }
 
-// NoNamespace takes one that does not.
+// NoNamespace removes a namespace.
 func (e *Edit) NoNamespace(name string) { e.namespaces.Delete([]byte(name)) }
 
-// Service takes one as it now stands.
+// Service adds or updates a Service.
 func (e *Edit) Service(o *corev1.Service) { e.setService(key(o.Namespace, o.Name), o) }
 
-// NoService takes one that does not exist any more.
+// NoService removes a Service.
 func (e *Edit) NoService(namespace, name string) { e.setService(key(namespace, name), nil) }
 
 func (e *Edit) setService(k []byte, o *corev1.Service) {
@@ -434,7 +432,7 @@ func (e *Edit) setService(k []byte, o *corev1.Service) {
 	e.put(k, o, old.slices)
 }
 
-// put sets a service; what has neither object nor slices is none.
+// put stores a service, or deletes it if it has neither an object nor slices.
 func (e *Edit) put(k []byte, o *corev1.Service, all []*discoveryv1.EndpointSlice) {
 	if o == nil && len(all) == 0 {
 		e.services.Delete(k)
@@ -444,10 +442,10 @@ func (e *Edit) put(k []byte, o *corev1.Service, all []*discoveryv1.EndpointSlice
 	e.services.Insert(k, newService(name+"."+namespace+".svc."+e.from.apex, o, all))
 }
 
-// Slice takes one as it now stands.
+// Slice adds or updates an EndpointSlice.
 func (e *Edit) Slice(o *discoveryv1.EndpointSlice) { e.setSlice(key(o.Namespace, o.Name), o) }
 
-// NoSlice takes one that does not exist any more.
+// NoSlice removes an EndpointSlice.
 func (e *Edit) NoSlice(namespace, name string) { e.setSlice(key(namespace, name), nil) }
 
 func (e *Edit) setSlice(k []byte, o *discoveryv1.EndpointSlice) {
@@ -461,37 +459,37 @@ func (e *Edit) setSlice(k []byte, o *discoveryv1.EndpointSlice) {
 	}
 }
 
-func ofService(o *discoveryv1.EndpointSlice) []byte {
+func serviceKey(o *discoveryv1.EndpointSlice) []byte {
 	return key(o.Namespace, o.Labels[discoveryv1.LabelServiceName])
 }
 
 func byName(a, b *discoveryv1.EndpointSlice) int { return strings.Compare(a.Name, b.Name) }
 
 func (e *Edit) attach(o *discoveryv1.EndpointSlice) {
-	k := ofService(o)
+	k := serviceKey(o)
 	s, ok := e.services.Get(k)
 	if !ok {
 		s = &service{}
 	}
-	at, _ := slices.BinarySearchFunc(s.slices, o, byName)
-	e.put(k, s.object, slices.Insert(slices.Clone(s.slices), at, o))
-	eachOwner(k, o, func(a netip.Addr, who owner) { e.reverse.Insert(reverseKey(a, who), who) })
+	index, _ := slices.BinarySearchFunc(s.slices, o, byName)
+	e.put(k, s.object, slices.Insert(slices.Clone(s.slices), index, o))
+	eachOwner(k, o, func(a netip.Addr, endpoint owner) { e.reverse.Insert(reverseKey(a, endpoint), endpoint) })
 }
 
 func (e *Edit) detach(o *discoveryv1.EndpointSlice) {
-	k := ofService(o)
-	s, _ := e.services.Get(k) // what has a slice is there
-	at, _ := slices.BinarySearchFunc(s.slices, o, byName)
-	e.put(k, s.object, slices.Delete(slices.Clone(s.slices), at, at+1))
-	eachOwner(k, o, func(a netip.Addr, who owner) { e.reverse.Delete(reverseKey(a, who)) })
+	k := serviceKey(o)
+	s, _ := e.services.Get(k) // attach has stored it
+	index, _ := slices.BinarySearchFunc(s.slices, o, byName)
+	e.put(k, s.object, slices.Delete(slices.Clone(s.slices), index, index+1))
+	eachOwner(k, o, func(a netip.Addr, endpoint owner) { e.reverse.Delete(reverseKey(a, endpoint)) })
 }
 
-// eachOwner goes through the addresses of a slice.
+// eachOwner calls visit for each IP address in an EndpointSlice.
 func eachOwner(service []byte, o *discoveryv1.EndpointSlice, visit func(netip.Addr, owner)) {
 	for i, endpoint := range o.Endpoints {
 		for _, text := range endpoint.Addresses {
-			if a, err := netip.ParseAddr(text); err == nil { // else a slice of names
-				visit(a, owner{service: service, slice: o, at: i})
+			if a, err := netip.ParseAddr(text); err == nil { // fails for the address type FQDN
+				visit(a, owner{service: service, slice: o, index: i})
 			}
 		}
 	}

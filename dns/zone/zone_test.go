@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-var update = flag.Bool("update", false, "write the golden file anew")
+var update = flag.Bool("update", false, "regenerate the golden file")
 
 func options() Options {
 	return Options{
@@ -42,7 +42,7 @@ func external(name, target string) *corev1.Service {
 	return object(name, func(s *corev1.ServiceSpec) { s.Type, s.ExternalName = corev1.ServiceTypeExternalName, target })
 }
 
-// slice is one of a service; ports are written 80/TCP or http:80/TCP.
+// slice returns an EndpointSlice of service. Ports are written as 80/TCP or http:80/TCP.
 func slice(service, name string, ports []string, endpoints ...discoveryv1.Endpoint) *discoveryv1.EndpointSlice {
 	s := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, Labels: map[string]string{discoveryv1.LabelServiceName: service}},
@@ -67,7 +67,7 @@ func endpoint(addr string) discoveryv1.Endpoint {
 	return discoveryv1.Endpoint{Addresses: []string{addr}}
 }
 
-func hosted(addr, hostname string) discoveryv1.Endpoint {
+func withHostname(addr, hostname string) discoveryv1.Endpoint {
 	e := endpoint(addr)
 	e.Hostname = &hostname
 	return e
@@ -78,8 +78,8 @@ func unready(e discoveryv1.Endpoint) discoveryv1.Endpoint {
 	return e
 }
 
-// world is a zone with one of everything.
-func world() *Zone {
+// testZone returns a zone with every kind of Service and endpoint.
+func testZone() *Zone {
 	e := New(options()).Edit()
 	e.Namespace("default")
 	e.Namespace("empty")
@@ -91,23 +91,23 @@ func world() *Zone {
 		s.ClusterIP, s.ClusterIPs = "10.96.1.3", []string{"10.96.1.3", "fd00::1:3"}
 	}))
 	e.Service(headless("db"))
-	e.Slice(slice("db", "db-2", []string{"sql:5432/TCP"}, hosted("10.244.0.8", "db-1"), unready(hosted("10.244.0.9", "db-2"))))
-	e.Slice(slice("db", "db-1", []string{"sql:5432/TCP", "1234/UDP"}, hosted("10.244.0.7", "db-0"), endpoint("10.244.0.10"), endpoint("fd00::7")))
+	e.Slice(slice("db", "db-2", []string{"sql:5432/TCP"}, withHostname("10.244.0.8", "db-1"), unready(withHostname("10.244.0.9", "db-2"))))
+	e.Slice(slice("db", "db-1", []string{"sql:5432/TCP", "1234/UDP"}, withHostname("10.244.0.7", "db-0"), endpoint("10.244.0.10"), endpoint("fd00::7")))
 	both := cluster("both", "fd77:2::4", corev1.ServicePort{Name: "http", Port: 80})
 	both.Spec.ClusterIPs = append(both.Spec.ClusterIPs, "10.96.1.4")
 	e.Service(both)
 	e.Service(cluster("six", "fd77:2::5", corev1.ServicePort{Port: 80}))
 	e.Service(headless("peers"))
-	e.Slice(slice("peers", "peers-4", []string{"gossip:7000/TCP"}, hosted("10.244.3.7", "p-0")))
-	e.Slice(slice("peers", "peers-6", []string{"gossip:7000/TCP"}, hosted("fd77:1:0:3::7", "p-0"), endpoint("fd77:1:0:4::"), unready(hosted("fd77:1:0:3::8", "p-1"))))
+	e.Slice(slice("peers", "peers-4", []string{"gossip:7000/TCP"}, withHostname("10.244.3.7", "p-0")))
+	e.Slice(slice("peers", "peers-6", []string{"gossip:7000/TCP"}, withHostname("fd77:1:0:3::7", "p-0"), endpoint("fd77:1:0:4::"), unready(withHostname("fd77:1:0:3::8", "p-1"))))
 	e.Service(headless("portless"))
 	e.Slice(slice("portless", "portless-1", nil, endpoint("10.244.0.14")))
 	e.Service(headless("starting"))
-	e.Slice(slice("starting", "starting-1", []string{"80/TCP"}, unready(hosted("10.244.0.11", "s-0"))))
+	e.Slice(slice("starting", "starting-1", []string{"80/TCP"}, unready(withHostname("10.244.0.11", "s-0"))))
 	eager := headless("eager")
 	eager.Spec.PublishNotReadyAddresses = true
 	e.Service(eager)
-	e.Slice(slice("eager", "eager-1", []string{"80/TCP"}, unready(hosted("10.244.0.12", "e-0"))))
+	e.Slice(slice("eager", "eager-1", []string{"80/TCP"}, unready(withHostname("10.244.0.12", "e-0"))))
 	e.Slice(slice("nobody", "nobody-1", []string{"80/TCP"}, endpoint("10.244.0.13")))
 	e.Service(external("site", "WWW.example.com"))
 	e.Service(external("other", "site.default.svc.cluster.local"))
@@ -117,15 +117,15 @@ func world() *Zone {
 	e.Service(external("self", "self.default.svc.cluster.local"))
 	e.Service(external("ring-a", "ring-b.default.svc.cluster.local"))
 	e.Service(external("ring-b", "ring-a.default.svc.cluster.local"))
-	for i := range aliasesMax + 1 {
+	for i := range maxAliases + 1 {
 		e.Service(external(fmt.Sprintf("chain-%d", i), fmt.Sprintf("chain-%d.default.svc.cluster.local", i+1)))
 	}
 	return e.Done(7)
 }
 
-// The golden file is the review of what the zone says: question by question.
+// The golden file lists each query with its response, for review.
 func TestAnswers(t *testing.T) {
-	z := world()
+	z := testZone()
 	const file = "testdata/answers.txt"
 	want, err := os.ReadFile(file)
 	if err != nil {
@@ -135,7 +135,7 @@ func TestAnswers(t *testing.T) {
 	for line := range strings.Lines(string(want)) {
 		if question, ok := strings.CutPrefix(line, "? "); ok {
 			fields := strings.Fields(question)
-			fmt.Fprintf(&b, "? %s\n%s", strings.Join(fields, " "), said(z, fields[0], dns.StringToType[fields[1]]))
+			fmt.Fprintf(&b, "? %s\n%s", strings.Join(fields, " "), formatLookup(z, fields[0], dns.StringToType[fields[1]]))
 		} else if strings.HasPrefix(line, "#") || line == "\n" {
 			b.WriteString(line)
 		}
@@ -147,15 +147,15 @@ func TestAnswers(t *testing.T) {
 		return
 	}
 	if d := cmp.Diff(string(want), b.String()); d != "" {
-		t.Errorf("-want +got (-update writes it anew):\n%s", d)
+		t.Errorf("-want +got (-update regenerates the file):\n%s", d)
 	}
 }
 
-// said is an answer as the golden file has it.
-func said(z *Zone, name string, qtype uint16) string {
+// formatLookup returns a response in the format of the golden file.
+func formatLookup(z *Zone, name string, qtype uint16) string {
 	a, ok := z.Lookup(name, qtype)
 	if !ok {
-		return "  not ours\n"
+		return "  outside the zone\n"
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "  %s\n", dns.RcodeToString[a.Rcode])
@@ -168,76 +168,75 @@ func said(z *Zone, name string, qtype uint16) string {
 		}
 	}
 	if a.Alias != "" {
-		fmt.Fprintf(&b, "  then ask elsewhere for %s\n", a.Alias)
+		fmt.Fprintf(&b, "  then forward %s\n", a.Alias)
 	}
 	return b.String()
 }
 
-func TestAnEarlierZoneStaysAsItWas(t *testing.T) {
+func TestEditDoesNotChangeEarlierVersions(t *testing.T) {
 	const name = "db.default.svc.cluster.local."
-	z := world()
-	before := said(z, name, dns.TypeA)
+	z := testZone()
+	before := formatLookup(z, name, dns.TypeA)
 	e := z.Edit()
 	e.NoSlice("default", "db-1")
 	e.NoSlice("default", "db-2")
 	after := e.Done(8)
-	if now := said(z, name, dns.TypeA); now != before {
-		t.Errorf("was\n%sand is\n%s", before, now)
+	if now := formatLookup(z, name, dns.TypeA); now != before {
+		t.Errorf("the earlier version changed from\n%sto\n%s", before, now)
 	}
 	if a, _ := after.Lookup(name, dns.TypeA); a.Rcode != dns.RcodeNameError {
-		t.Errorf("after its endpoints have gone: %s", said(after, name, dns.TypeA))
+		t.Errorf("want NXDOMAIN without endpoints, got %s", formatLookup(after, name, dns.TypeA))
 	}
-	if ptr := said(after, "7.0.244.10.in-addr.arpa.", dns.TypePTR); strings.Contains(ptr, "db-0") {
-		t.Errorf("the address of an endpoint that is gone:\n%s", ptr)
+	if ptr := formatLookup(after, "7.0.244.10.in-addr.arpa.", dns.TypePTR); strings.Contains(ptr, "db-0") {
+		t.Errorf("a deleted endpoint still has a PTR record:\n%s", ptr)
 	}
 }
 
-// A slice may be given to another service, and an address to another endpoint.
-func TestASliceThatMoves(t *testing.T) {
-	e := world().Edit()
-	moved := slice("eager", "db-1", []string{"80/TCP"}, hosted("10.244.0.7", "moved"))
+// An EndpointSlice can move to another Service, and an address to another endpoint.
+func TestSliceMovesToAnotherService(t *testing.T) {
+	e := testZone().Edit()
+	moved := slice("eager", "db-1", []string{"80/TCP"}, withHostname("10.244.0.7", "moved"))
 	e.Slice(moved)
 	z := e.Done(9)
 	for question, want := range map[string]string{
 		"moved.eager.default.svc.cluster.local.": "10.244.0.7",
 		"db-0.db.default.svc.cluster.local.":     "NXDOMAIN",
 	} {
-		if got := said(z, question, dns.TypeA); !strings.Contains(got, want) {
+		if got := formatLookup(z, question, dns.TypeA); !strings.Contains(got, want) {
 			t.Errorf("%s: %s lacks %s", question, got, want)
 		}
 	}
-	if got := said(z, "7.0.244.10.in-addr.arpa.", dns.TypePTR); !strings.Contains(got, "PTR moved.eager.") || strings.Contains(got, "db-0") {
-		t.Error(got)
+	if got := formatLookup(z, "7.0.244.10.in-addr.arpa.", dns.TypePTR); !strings.Contains(got, "PTR moved.eager.") || strings.Contains(got, "db-0") {
+		t.Errorf("want only the PTR record of the new endpoint, got\n%s", got)
 	}
 }
 
-// questions are asked of zones that have to be the same.
-func questions(z *Zone) string {
+// dumpZone returns the responses to a fixed set of queries, for comparing zones.
+func dumpZone(z *Zone) string {
 	var b strings.Builder
 	for _, name := range []string{"a", "b", "c"} {
 		apex := name + ".default.svc.cluster.local."
 		for _, prefix := range []string{"", "h.", "10-244-0-1.", "_p._tcp.", "_tcp."} {
 			for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeSRV, dns.TypeANY} {
-				fmt.Fprintf(&b, "%s%s %d\n%s", prefix, apex, qtype, said(z, prefix+apex, qtype))
+				fmt.Fprintf(&b, "%s%s %d\n%s", prefix, apex, qtype, formatLookup(z, prefix+apex, qtype))
 			}
 		}
 	}
 	for i := range 4 {
 		for _, net := range []string{"244", "96"} {
 			name := fmt.Sprintf("%d.0.%s.10.in-addr.arpa.", i, net)
-			fmt.Fprintf(&b, "%s\n%s", name, said(z, name, dns.TypePTR))
+			fmt.Fprintf(&b, "%s\n%s", name, formatLookup(z, name, dns.TypePTR))
 		}
 	}
 	return b.String()
 }
 
-// FuzzEdit compares a zone that came about by changes with one that is made of
-// what stands in the end.
+// FuzzEdit compares an incrementally edited zone with one that is built from the final objects.
 func FuzzEdit(f *testing.F) {
 	f.Add([]byte{0, 1, 9, 17, 40, 3, 80, 200, 5, 6, 7, 250, 31, 12})
 	f.Add([]byte("a service that comes after its slices, and goes before them"))
 	f.Fuzz(func(t *testing.T, script []byte) {
-		services, sliced := map[string]*corev1.Service{}, map[string]*discoveryv1.EndpointSlice{}
+		services, endpointSlices := map[string]*corev1.Service{}, map[string]*discoveryv1.EndpointSlice{}
 		z := New(options())
 		e := z.Edit()
 		for i := 0; i+1 < len(script); i += 2 {
@@ -261,7 +260,7 @@ func FuzzEdit(f *testing.F) {
 				for n := range op / 8 % 4 {
 					one := endpoint(fmt.Sprintf("10.244.0.%d", (v/9+n)%4))
 					if v&1 != 0 {
-						one = hosted(one.Addresses[0], "h")
+						one = withHostname(one.Addresses[0], "h")
 					}
 					if op&64 != 0 && n == 0 {
 						one = unready(one)
@@ -269,39 +268,38 @@ func FuzzEdit(f *testing.F) {
 					endpoints = append(endpoints, one)
 				}
 				s := slice(other, "slice-"+name, []string{"p:80/TCP"}, endpoints...)
-				sliced[s.Name] = s
+				endpointSlices[s.Name] = s
 				e.Slice(s)
 			case 7:
-				delete(sliced, "slice-"+name)
+				delete(endpointSlices, "slice-"+name)
 				e.NoSlice("default", "slice-"+name)
 			}
-			if v&64 != 0 { // asked in between, as names are made when somebody asks
+			if v&64 != 0 { // query between edits, because records are built lazily
 				z = e.Done(1)
-				questions(z)
+				dumpZone(z)
 				e = z.Edit()
 			}
 		}
 		fresh := New(options()).Edit()
-		for _, s := range sliced {
+		for _, s := range endpointSlices {
 			fresh.Slice(s)
 		}
 		for _, s := range services {
 			fresh.Service(s)
 		}
-		got, want := questions(e.Done(1)), questions(fresh.Done(1))
+		got, want := dumpZone(e.Done(1)), dumpZone(fresh.Done(1))
 		if d := cmp.Diff(want, got); d != "" {
-			t.Errorf("-made at once +by changes:\n%s", d)
+			t.Errorf("-built from scratch +edited:\n%s", d)
 		}
-		if len(services)+len(sliced) == 0 {
+		if len(services)+len(endpointSlices) == 0 {
 			if left := e.Done(1); left.services.Len()+left.slices.Len()+left.reverse.Len() != 0 {
-				t.Errorf("of nothing is left: %d services, %d slices, %d addresses", left.services.Len(), left.slices.Len(), left.reverse.Len())
+				t.Errorf("an empty zone retains %d services, %d slices, %d addresses", left.services.Len(), left.slices.Len(), left.reverse.Len())
 			}
 		}
 	})
 }
 
-// FuzzLookup asks for anything: what is said can be sent, and speaks of what
-// was asked.
+// FuzzLookup checks that every response can be encoded and is about the queried name.
 func FuzzLookup(f *testing.F) {
 	for _, name := range []string{
 		".", "cluster.local.", "a.b.c.d.e.svc.cluster.local.", "1-2-3-4.default.pod.cluster.local.", "--.default.pod.cluster.local.",
@@ -312,7 +310,7 @@ func FuzzLookup(f *testing.F) {
 			f.Add(name, qtype)
 		}
 	}
-	z := world()
+	z := testZone()
 	f.Fuzz(func(t *testing.T, name string, qtype uint16) {
 		if _, ok := dns.IsDomainName(name); !ok {
 			return
@@ -323,14 +321,14 @@ func FuzzLookup(f *testing.F) {
 			return
 		}
 		if len(a.Answer) > 0 && a.Answer[0].Header().Name != name {
-			t.Errorf("%s: answered about %s", name, a.Answer[0].Header().Name)
+			t.Errorf("%s: the answer has the owner name %s", name, a.Answer[0].Header().Name)
 		}
 		if a.Rcode == dns.RcodeSuccess && len(a.Answer) == 0 && len(a.Ns) != 1 {
-			t.Errorf("%s: nothing, and no SOA", name)
+			t.Errorf("%s: the empty response has no SOA record", name)
 		}
 		m := dns.Msg{Answer: a.Answer, Ns: a.Ns, Extra: a.Extra}
 		if _, err := m.Pack(); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("encode the response for %s: %v", name, err)
 		}
 	})
 }

@@ -13,9 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// DNS is the resolver configuration of a pod on machine m by the pod's policy,
-// as Kubernetes' agent makes it. What does not fit into a resolv.conf is left
-// out, and said in Kubernetes' words.
+// DNS returns a pod's resolver configuration on node m, following its dnsPolicy as kubelet does.
+// omitted has kubelet's warnings for the entries that exceed the limits of resolv.conf.
 func DNS(p *corev1.Pod, m Machine) (d container.DNS, omitted []string) {
 	if p.Spec.DNSPolicy != corev1.DNSNone {
 		own := m.dns()
@@ -39,9 +38,9 @@ func DNS(p *corev1.Pod, m Machine) (d container.DNS, omitted []string) {
 	if c := p.Spec.DNSConfig; c != nil {
 		d.Servers = union(d.Servers, c.Nameservers)
 		d.Searches = union(d.Searches, c.Searches)
-		d.Options = merged(d.Options, c.Options)
+		d.Options = mergeOptions(d.Options, c.Options)
 	}
-	return fitting(d)
+	return applyDNSLimits(d)
 }
 
 // onlyLoopback reports whether there are servers, and all of them have loopback addresses.
@@ -52,8 +51,7 @@ func onlyLoopback(servers []string) bool {
 	})
 }
 
-// clusterFirst tells whether the cluster's names come first. On the host's
-// network that has to be asked for.
+// clusterFirst reports whether a pod uses the cluster DNS. A hostNetwork pod must opt in.
 func clusterFirst(p *corev1.Pod) bool {
 	switch p.Spec.DNSPolicy {
 	case corev1.DNSClusterFirstWithHostNet:
@@ -64,8 +62,8 @@ func clusterFirst(p *corev1.Pod) bool {
 	return false
 }
 
-// merged are options, those of b instead of those of the same name.
-func merged(a []string, b []corev1.PodDNSConfigOption) []string {
+// mergeOptions adds b to a, replacing options of the same name.
+func mergeOptions(a []string, b []corev1.PodDNSConfigOption) []string {
 	for _, o := range b {
 		a = slices.DeleteFunc(a, func(old string) bool {
 			name, _, _ := strings.Cut(old, ":")
@@ -89,9 +87,9 @@ func union(a, b []string) []string {
 	return a
 }
 
-// fitting keeps to the limits of resolvers: 3 servers, 32 searches, 2,048
-// characters of them, and none too long for a name, at which some abort.
-func fitting(d container.DNS) (fits container.DNS, omitted []string) {
+// applyDNSLimits enforces the limits of resolver libraries: 3 servers, and 32 search domains of
+// 2,048 characters in total. It also drops overlong domains, which make some libraries abort.
+func applyDNSLimits(d container.DNS) (fits container.DNS, omitted []string) {
 	fits = d
 	if len(d.Servers) > validation.MaxDNSNameservers {
 		fits.Servers = d.Servers[:validation.MaxDNSNameservers]

@@ -20,30 +20,30 @@ import (
 	"github.com/troupe-sh/troupe/dns/zone"
 )
 
-// The resources that the names come from.
+// The resources from which the zone is built.
 const (
 	namespaces     = "namespaces"
 	services       = "services"
 	endpointSlices = "endpointslices.discovery.k8s.io"
 )
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	Feed follow.Feed
 	Zone zone.Options
 	DNS  DNS
 }
 
-// DNS answers from the zone that it was given last. dns/server implements it.
+// DNS serves the most recently published zone. dns/server implements it.
 type DNS interface {
 	Publish(z *zone.Zone)
 }
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		r := &resolver{config: c}
-		r.changes = follow.Objects(c.Feed, "the objects that cluster DNS serves", r.begin, r.changed, namespaces, services, endpointSlices)
+		r.changes = follow.Objects(c.Feed, "the objects that cluster DNS serves", r.rebuild, r.update, namespaces, services, endpointSlices)
 		return r
 	}
 }
@@ -68,8 +68,8 @@ func (r *resolver) Receive(ctx actor.Context) {
 	}
 }
 
-// begin publishes what there is.
-func (r *resolver) begin(_ actor.Context, all []api.Object, seq uint64) {
+// rebuild publishes a zone built from a full list of objects.
+func (r *resolver) rebuild(_ actor.Context, all []api.Object, seq uint64) {
 	edit := zone.New(r.config.Zone).Edit()
 	for _, o := range all {
 		apply(edit, feed.ObjectChange{Object: o})
@@ -77,7 +77,7 @@ func (r *resolver) begin(_ actor.Context, all []api.Object, seq uint64) {
 	r.publish(edit.Done(seq))
 }
 
-func (r *resolver) changed(_ actor.Context, changes []feed.ObjectChange) {
+func (r *resolver) update(_ actor.Context, changes []feed.ObjectChange) {
 	edit := r.zone.Edit()
 	for _, c := range changes {
 		apply(edit, c)
@@ -90,7 +90,7 @@ func (r *resolver) publish(z *zone.Zone) {
 	r.config.DNS.Publish(z)
 }
 
-// apply takes over one change.
+// apply adds one change to e.
 func apply(e *zone.Edit, c feed.ObjectChange) {
 	switch o := c.Object.(type) {
 	case *corev1.Namespace:
