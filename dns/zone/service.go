@@ -171,7 +171,8 @@ func (b *builder) add(set *[]dns.RR, path, key string, r func() dns.RR) {
 	}
 }
 
-// endpoint adds an endpoint's addresses, and ports of a headless service.
+// endpoint adds an endpoint's addresses and ports at its own name, and for a headless Service also
+// at the Service's names.
 func (b *builder) endpoint(slice *discoveryv1.EndpointSlice, e discoveryv1.Endpoint) {
 	for _, text := range e.Addresses {
 		a, err := netip.ParseAddr(text)
@@ -182,18 +183,19 @@ func (b *builder) endpoint(slice *discoveryv1.EndpointSlice, e discoveryv1.Endpo
 		own := b.ensureNode(path)
 		name := path + "." + b.s.apex
 		b.add(&own.set, path, a.String(), func() dns.RR { return addressRecord(name, a) })
-		if !b.s.headless() {
-			continue
+		if b.s.headless() {
+			b.add(&b.ensureNode("").set, "", a.String(), func() dns.RR { return addressRecord(b.s.apex, a) })
 		}
-		top := b.ensureNode("")
-		b.add(&top.set, "", a.String(), func() dns.RR { return addressRecord(b.s.apex, a) })
 		for _, p := range slice.Ports {
 			if p.Port == nil {
 				continue
 			}
 			target := []dns.RR{addressRecord(name, a)}
-			b.port(ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, ""), *p.Port, name, target)
-			b.srv("", b.s.apex, *p.Port, name, target)
+			b.srv(path, name, *p.Port, name, target)
+			if b.s.headless() {
+				b.port(ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, ""), *p.Port, name, target)
+				b.srv("", b.s.apex, *p.Port, name, target)
+			}
 		}
 	}
 }
