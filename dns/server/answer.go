@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -107,9 +106,8 @@ func (s *Server) resolve(m, q *dns.Msg, do bool, from netip.Addr) {
 			return
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	found, err := s.upstream.resolve(ctx, question{dns.CanonicalName(name), requested.Qtype, do, q.CheckingDisabled}, from)
+	forwarded := question{name: dns.CanonicalName(name), qtype: requested.Qtype, do: do, cd: q.CheckingDisabled, ad: q.AuthenticatedData}
+	found, err := s.routes.Load().find(forwarded.name).resolve(forwarded, s.config.Clients.Contains(from))
 	if err != nil || found.Rcode > 0xf || found.Rcode == dns.RcodeFormatError { // these codes concern the upstream query, not the client's
 		m.Rcode, m.Answer = dns.RcodeServerFailure, nil
 		return

@@ -2,6 +2,7 @@ package server
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -10,42 +11,49 @@ import (
 )
 
 const (
-	cacheBytes = 16 << 20        // of all that is remembered
-	ttlMax     = time.Hour       // of what is
-	absentMax  = 5 * time.Minute // of what is not (RFC 2308)
-	// overhead is what an entry takes besides its records, about.
+	// maxTTL matches "cache 30" in Kubernetes' usual Corefile, so that upstream changes reach pods quickly.
+	maxTTL = 30 * time.Second
+	// maxFallbackTTL is shorter, because a fallback resolver may not know internal names.
+	maxFallbackTTL = 5 * time.Second
+	// serverFailureTTL shields resolvers from clients that retry in a loop (RFC 9520, section 3.2).
+	serverFailureTTL = time.Second
+
+	cacheBytes = 16 << 20
+	// overhead is the approximate size of an entry without its records, in bytes.
 	overhead = 512
 )
 
-// question is what is asked of other resolvers.
+// question holds the parts of a query that are forwarded. It is the cache key.
 type question struct {
-	name   string // canonical
-	qtype  uint16
-	do, cd bool // DNSSEC: records wanted, checks not wanted
+	name       string // canonical
+	qtype      uint16
+	do, cd, ad bool // the DNSSEC flags
 }
 
-// response is what they said. It is shared: never change it.
+// message returns a query with a random ID and without EDNS.
+func (q question) message() *dns.Msg {
+	m := new(dns.Msg).SetQuestion(q.name, q.qtype)
+	m.CheckingDisabled, m.AuthenticatedData = q.cd, q.ad
+	return m
+}
+
+// response is an upstream response. The message is shared and must not be modified.
 type response struct {
 	*dns.Msg
-	name string    // asked for
-	at   time.Time // of the answer; what time has passed since is taken off the TTLs
-	now  time.Time
+	age time.Duration // time spent in the cache
 }
 
-// records are some of it, about name as it was asked for.
-func (r *response) records(all []dns.RR, name string) []dns.RR {
-	passed := uint32(r.now.Sub(r.at) / time.Second)
+// records copies a section for a client, with the remaining TTLs and the client's spelling of name.
+func (r *response) records(section []dns.RR, name string) []dns.RR {
 	var out []dns.RR
-	for _, record := range all {
-		h := record.Header()
-		switch h.Rrtype {
-		case dns.TypeOPT, dns.TypeTSIG, dns.TypeSIG:
-			continue // between that resolver and us
+	for _, record := range section {
+		if isHopByHop(record) {
+			continue
 		}
 		record = dns.Copy(record)
-		h = record.Header()
-		h.Ttl -= min(passed, h.Ttl)
-		if h.Name == r.name {
+		h := record.Header()
+		h.Ttl -= min(uint32(r.age/time.Second), h.Ttl)
+		if strings.EqualFold(h.Name, name) {
 			h.Name = name
 		}
 		out = append(out, record)
@@ -53,7 +61,13 @@ func (r *response) records(all []dns.RR, name string) []dns.RR {
 	return out
 }
 
-// cache remembers answers for as long as they say, those asked for last.
+// isHopByHop reports whether r concerns only the exchange with the upstream resolver.
+func isHopByHop(r dns.RR) bool {
+	t := r.Header().Rrtype
+	return t == dns.TypeOPT || t == dns.TypeTSIG || t == dns.TypeSIG
+}
+
+// cache holds responses until they expire. When it is full, it evicts the least recently used.
 type cache struct {
 	mu      sync.Mutex
 	entries *simplelru.LRU[question, entry]
@@ -61,14 +75,14 @@ type cache struct {
 }
 
 type entry struct {
-	m       *dns.Msg
-	at, end time.Time
-	bytes   int
+	m               *dns.Msg
+	stored, expires time.Time
+	bytes           int
 }
 
 func newCache() *cache {
 	c := &cache{}
-	// The count bounds nothing that the bytes don't.
+	// The byte limit is always reached before this limit on entries.
 	entries, err := simplelru.NewLRU(cacheBytes/overhead, func(_ question, e entry) { c.bytes -= e.bytes })
 	if err != nil {
 		panic(err) // the size is positive
@@ -77,7 +91,7 @@ func newCache() *cache {
 	return c
 }
 
-// get is an answer that still holds.
+// get returns the response to q, unless it has expired.
 func (c *cache) get(q question, now time.Time) (*response, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,15 +99,15 @@ func (c *cache) get(q question, now time.Time) (*response, bool) {
 	if !ok {
 		return nil, false
 	}
-	if !now.Before(e.end) {
+	if !now.Before(e.expires) {
 		c.entries.Remove(q)
 		return nil, false
 	}
-	return &response{e.m, q.name, e.at, now}, true
+	return &response{e.m, max(0, now.Sub(e.stored))}, true
 }
 
 func (c *cache) put(q question, m *dns.Msg, now time.Time) {
-	ttl := keeps(m)
+	ttl := cacheTTL(m, q.qtype)
 	if ttl <= 0 {
 		return
 	}
@@ -108,35 +122,48 @@ func (c *cache) put(q question, m *dns.Msg, now time.Time) {
 	}
 }
 
-func (c *cache) forget() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.entries.Purge()
+// dataRecords returns the records of all sections whose TTL field is a time to live.
+func dataRecords(m *dns.Msg) []dns.RR {
+	return slices.DeleteFunc(slices.Concat(m.Answer, m.Ns, m.Extra), isHopByHop)
 }
 
-// keeps is how long an answer may be remembered.
-func keeps(m *dns.Msg) time.Duration {
-	if m.Truncated || m.Rcode != dns.RcodeSuccess && m.Rcode != dns.RcodeNameError {
+// findSOA returns the SOA record of a negative response, or nil.
+func findSOA(m *dns.Msg) *dns.SOA {
+	for _, r := range m.Ns {
+		if soa, ok := r.(*dns.SOA); ok {
+			return soa
+		}
+	}
+	return nil
+}
+
+// limitTTLs lowers the TTLs in m, so that the limit also applies to the caches of clients.
+func limitTTLs(m *dns.Msg, limit time.Duration) {
+	for _, r := range dataRecords(m) {
+		r.Header().Ttl = min(r.Header().Ttl, uint32(limit/time.Second))
+	}
+}
+
+// cacheTTL returns how long m may be cached. A negative response needs an SOA record, also at the
+// end of a CNAME chain (RFC 2308, section 5).
+func cacheTTL(m *dns.Msg, qtype uint16) time.Duration {
+	if m.Rcode == dns.RcodeServerFailure {
+		return serverFailureTTL
+	}
+	if isFailure(m) {
 		return 0
 	}
-	ttl := ttlMax
-	if len(m.Answer) == 0 || m.Rcode == dns.RcodeNameError {
-		at := slices.IndexFunc(m.Ns, func(r dns.RR) bool { return r.Header().Rrtype == dns.TypeSOA })
-		if at < 0 {
-			return 0 // nobody says how long there is nothing
-		}
-		soa, ok := m.Ns[at].(*dns.SOA)
-		if !ok {
+	ttl := maxTTL
+	hasType := func(r dns.RR) bool { return r.Header().Rrtype == qtype || qtype == dns.TypeANY }
+	if m.Rcode == dns.RcodeNameError || !slices.ContainsFunc(m.Answer, hasType) {
+		soa := findSOA(m)
+		if soa == nil {
 			return 0
 		}
-		ttl = min(absentMax, time.Duration(soa.Minttl)*time.Second)
+		ttl = min(ttl, time.Duration(soa.Minttl)*time.Second)
 	}
-	for _, records := range [][]dns.RR{m.Answer, m.Ns, m.Extra} {
-		for _, r := range records {
-			if r.Header().Rrtype != dns.TypeOPT { // its TTL means something else
-				ttl = min(ttl, time.Duration(r.Header().Ttl)*time.Second)
-			}
-		}
+	for _, r := range dataRecords(m) {
+		ttl = min(ttl, time.Duration(r.Header().Ttl)*time.Second)
 	}
 	return ttl
 }

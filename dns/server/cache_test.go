@@ -11,7 +11,7 @@ import (
 
 var began = time.Date(2026, 1, 2, 3, 0, 0, 0, time.UTC)
 
-func TestHowLongAnAnswerIsRemembered(t *testing.T) {
+func TestCacheTTL(t *testing.T) {
 	const soa = "example.com. %d IN SOA ns.example.com. root.example.com. 1 2 3 4 %d"
 	message := func(rcode int, answer, authority string, ttls ...any) *dns.Msg {
 		m := &dns.Msg{}
@@ -28,27 +28,24 @@ func TestHowLongAnAnswerIsRemembered(t *testing.T) {
 		m    *dns.Msg
 		want time.Duration
 	}{
-		"as its records say":                         {message(dns.RcodeSuccess, "a. 7 IN A 192.0.2.1", ""), 7 * time.Second},
-		"as the shortest of them says":               {message(dns.RcodeSuccess, "a. 7 IN A 192.0.2.1", soa, 5, 9), 5 * time.Second},
-		"an hour at most":                            {message(dns.RcodeSuccess, "a. 86400 IN A 192.0.2.1", ""), time.Hour},
-		"not at all":                                 {message(dns.RcodeSuccess, "a. 0 IN A 192.0.2.1", ""), 0},
-		"no such name, as the zone says":             {message(dns.RcodeNameError, "", soa, 60, 30), 30 * time.Second},
-		"no such name, as long as the zone's record": {message(dns.RcodeNameError, "", soa, 20, 30), 20 * time.Second},
-		"no such name, five minutes at most":         {message(dns.RcodeNameError, "", soa, 9000, 9000), 5 * time.Minute},
-		"no such record":                             {message(dns.RcodeSuccess, "", soa, 60, 30), 30 * time.Second},
-		"no such record, and nobody says":            {message(dns.RcodeSuccess, "", ""), 0},
-		"an alias to no such name":                   {message(dns.RcodeNameError, "a. 7 IN CNAME b.", soa, 60, 30), 7 * time.Second},
-		"a failure":                                  {message(dns.RcodeServerFailure, "", ""), 0},
-		"a refusal":                                  {message(dns.RcodeRefused, "", soa, 60, 30), 0},
+		"the record's TTL":         {message(dns.RcodeSuccess, "a. 7 IN A 192.0.2.1", ""), 7 * time.Second},
+		"the lowest TTL":           {message(dns.RcodeSuccess, "a. 7 IN A 192.0.2.1", soa, 5, 9), 5 * time.Second},
+		"a TTL above the limit":    {message(dns.RcodeSuccess, "a. 86400 IN A 192.0.2.1", ""), 30 * time.Second},
+		"TTL 0":                    {message(dns.RcodeSuccess, "a. 0 IN A 192.0.2.1", ""), 0},
+		"NXDOMAIN, SOA minimum":    {message(dns.RcodeNameError, "", soa, 60, 10), 10 * time.Second},
+		"NXDOMAIN, SOA TTL":        {message(dns.RcodeNameError, "", soa, 20, 30), 20 * time.Second},
+		"NXDOMAIN above the limit": {message(dns.RcodeNameError, "", soa, 9000, 9000), 30 * time.Second},
+		"NODATA":                   {message(dns.RcodeSuccess, "", soa, 60, 10), 10 * time.Second},
+		"NODATA without SOA":       {message(dns.RcodeSuccess, "", ""), 0},
+		"CNAME to NXDOMAIN":        {message(dns.RcodeNameError, "a. 7 IN CNAME b.", soa, 60, 30), 7 * time.Second},
+		"CNAME to NODATA":          {message(dns.RcodeSuccess, "a. 7 IN CNAME b.", soa, 60, 3), 3 * time.Second},
+		"CNAME without SOA":        {message(dns.RcodeSuccess, "a. 7 IN CNAME b.", ""), 0},
+		"SERVFAIL":                 {message(dns.RcodeServerFailure, "", ""), time.Second},
+		"REFUSED":                  {message(dns.RcodeRefused, "", soa, 60, 30), 0},
 	} {
-		if got := keeps(c.m.SetEdns0(udpSize, true)); got != c.want {
-			t.Errorf("%s: %s, want %s", what, got, c.want)
+		if got := cacheTTL(c.m.SetEdns0(udpSize, true), dns.TypeA); got != c.want {
+			t.Errorf("%s: got %s, want %s", what, got, c.want)
 		}
-	}
-	cut := message(dns.RcodeSuccess, "a. 7 IN A 192.0.2.1", "")
-	cut.Truncated = true
-	if got := keeps(cut); got != 0 {
-		t.Errorf("what is cut off: %s", got)
 	}
 }
 

@@ -38,7 +38,7 @@ func (all outcomes) with(name string, response *dns.Msg, now time.Time) outcomes
 	} else if len(all) == outcomeNames {
 		all = slices.Delete(all, 0, 1)
 	}
-	if o.responded && (response.Rcode == dns.RcodeSuccess || response.Rcode == dns.RcodeNameError) {
+	if o.responded && !isFailure(response) {
 		o.failures = 0
 	}
 	return append(all, o)
@@ -65,13 +65,14 @@ type FailingUpstream struct {
 
 // FailingUpstreams judges the resolvers by the recent queries of clients. It sends none itself.
 func (s *Server) FailingUpstreams() (failing []FailingUpstream) {
-	s.upstream.mu.Lock()
-	defer s.upstream.mu.Unlock()
-	all := *s.upstream.routes.Load()
+	all := *s.routes.Load()
 	for _, domain := range slices.Sorted(maps.Keys(all)) {
-		if r := all[domain]; r.outcomes.mostlyFail(time.Now()) {
-			failing = append(failing, FailingUpstream{domain, r.servers()})
+		f := all[domain]
+		f.mu.Lock()
+		if f.outcomes.mostlyFail(time.Now()) {
+			failing = append(failing, FailingUpstream{domain, f.configured})
 		}
+		f.mu.Unlock()
 	}
 	return failing
 }

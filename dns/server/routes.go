@@ -1,35 +1,40 @@
 package server
 
 import (
-	"sync/atomic"
+	"maps"
+	"net/netip"
+	"slices"
 
 	"github.com/troupe-sh/troupe/dns/custom"
 )
 
-// route holds the resolvers for the names of one domain.
-type route struct {
-	domain  string
-	servers func() []string
-	first   atomic.Uint32 // the index of the resolver that responded last
-	failing atomic.Bool   // no resolver responds
+// routes maps domains to their forwarders. It always has [custom.Root].
+type routes map[string]*forwarder
 
-	outcomes outcomes // guarded by upstream.mu
-}
-
-// routes maps domains to their resolvers. It always has [custom.Root].
-type routes map[string]*route
-
-// newRoutes uses the host's resolvers for all names that upstreams does not cover.
-func newRoutes(host func() []string, upstreams custom.Upstreams) *routes {
-	all := routes{custom.Root: {domain: custom.Root, servers: host}}
-	for domain, servers := range upstreams {
-		all[domain] = &route{domain: domain, servers: func() []string { return servers }}
+// newRoutes returns forwarders that share an empty cache. The host's resolvers get all names that
+// upstreams does not cover.
+func newRoutes(c Config, upstreams custom.Upstreams, m *metrics) *routes {
+	domains := custom.Upstreams{custom.Root: c.Upstreams()}
+	maps.Copy(domains, upstreams)
+	self := []string{c.Addr.String(), netip.AddrPortFrom(c.Addr.Addr(), 53).String()}
+	all, shared := routes{}, newCache()
+	for domain, addrs := range domains {
+		f := &forwarder{
+			domain: domain, configured: addrs, cache: shared, metrics: m, log: c.Log,
+			flights: map[question]*flight{}, loops: loopDetector{probes: map[string]probe{}},
+		}
+		for _, addr := range addrs {
+			if !slices.Contains(self, addr) {
+				f.upstreams = append(f.upstreams, &upstream{addr: addr})
+			}
+		}
+		all[domain] = f
 	}
 	return &all
 }
 
-// find returns the route of the longest domain that contains name.
-func (r routes) find(name string) (found *route) {
+// find returns the forwarder of the longest domain that contains name.
+func (r routes) find(name string) (found *forwarder) {
 	for domain := range custom.Domains(name) {
 		if found = r[domain]; found != nil {
 			break

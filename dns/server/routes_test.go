@@ -1,7 +1,6 @@
 package server
 
 import (
-	"net"
 	"net/netip"
 	"strings"
 	"testing"
@@ -13,19 +12,7 @@ import (
 
 // constantResolver starts a resolver that answers every query with one address.
 func constantResolver(t *testing.T, ip string) string {
-	packets, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { packets.Close() })
-	go func() {
-		_ = dns.ActivateAndServe(nil, packets, dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
-			m := new(dns.Msg).SetReply(q)
-			m.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Question[0].Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 600}, A: net.ParseIP(ip)}}
-			_ = w.WriteMsg(m)
-		}))
-	}()
-	return packets.LocalAddr().String()
+	return startResolver(t, answerWith(ip)).addr
 }
 
 func TestCustomRecordsAndUpstreams(t *testing.T) {

@@ -37,7 +37,7 @@ const (
 // Config configures a [Server].
 type Config struct {
 	Addr      netip.AddrPort  // the UDP and TCP listen address, which the host need not have yet
-	Upstreams func() []string // returns the host's current resolvers, each as HOST:PORT
+	Upstreams func() []string // returns the host's resolvers, each as HOST:PORT; call [Server.Forget] when they change
 	Clients   netip.Prefix    // the pod range, whose queries start no check for a forwarding loop; other clients are answered too
 	Log       *slog.Logger
 	// Listen opens both sockets for each call of [Server.Run]. The default is [Listen].
@@ -46,16 +46,17 @@ type Config struct {
 
 // Server is a cluster DNS server. It is safe for concurrent use.
 type Server struct {
-	config   Config
-	zone     atomic.Pointer[zone.Zone]
-	ready    chan struct{} // closed when there is a zone
-	once     sync.Once
-	upstream *upstream
-	metrics  *metrics
-	lookups  lookups
+	config  Config
+	zone    atomic.Pointer[zone.Zone]
+	ready   chan struct{} // closed when there is a zone
+	once    sync.Once
+	routes  atomic.Pointer[routes]
+	metrics *metrics
+	lookups lookups
 
-	mu      sync.Mutex // orders the writers of zone
-	records custom.Records
+	mu        sync.Mutex // orders the writers of zone and routes
+	records   custom.Records
+	upstreams custom.Upstreams
 }
 
 // New returns a server that has no zone yet.
@@ -63,8 +64,9 @@ func New(c Config) *Server {
 	if c.Listen == nil {
 		c.Listen = Listen
 	}
-	metrics := newMetrics()
-	return &Server{config: c, ready: make(chan struct{}), upstream: newUpstream(c, metrics), metrics: metrics}
+	s := &Server{config: c, ready: make(chan struct{}), metrics: newMetrics()}
+	s.routes.Store(newRoutes(c, nil, s.metrics))
+	return s
 }
 
 // Publish replaces the zone that s serves.
@@ -79,17 +81,27 @@ func (s *Server) Publish(z *zone.Zone) {
 func (s *Server) Customize(records custom.Records, upstreams custom.Upstreams) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.records = records
+	s.records, s.upstreams = records, upstreams
 	if z := s.zone.Load(); z != nil {
 		s.zone.Store(z.With(records))
 	}
-	s.upstream.routes.Store(newRoutes(s.config.Upstreams, upstreams))
-	s.upstream.forget()
+	s.routes.Store(newRoutes(s.config, s.upstreams, s.metrics))
+}
+
+// Records returns the custom records, which must not be modified.
+func (s *Server) Records() custom.Records {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.records
 }
 
 // Forget clears the cache and the state of the upstream resolvers. Call it when the resolvers or
 // their records have changed.
-func (s *Server) Forget() { s.upstream.forget() }
+func (s *Server) Forget() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.routes.Store(newRoutes(s.config, s.upstreams, s.metrics))
+}
 
 // Run listens and serves until ctx ends or a socket fails.
 func (s *Server) Run(ctx context.Context) error {

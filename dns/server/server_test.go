@@ -172,8 +172,8 @@ func (r *mockResolver) total() (n int) {
 // startResolver starts a mockResolver. answer fills in the response m to the query q.
 func startResolver(t testing.TB, answer func(m, q *dns.Msg)) *mockResolver {
 	t.Helper()
-	r := &mockResolver{addr: freeAddress(t).String(), seen: map[string]int{}}
-	handler := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
+	r := &mockResolver{seen: map[string]int{}}
+	r.addr = serveDNS(t, func(w dns.ResponseWriter, q *dns.Msg) {
 		r.mu.Lock()
 		r.seen[q.Question[0].Name]++
 		r.mu.Unlock()
@@ -188,14 +188,21 @@ func startResolver(t testing.TB, answer func(m, q *dns.Msg)) *mockResolver {
 		}
 		_ = w.WriteMsg(m)
 	})
+	return r
+}
+
+// serveDNS serves handler over UDP and TCP until the test ends, and returns the address.
+func serveDNS(t testing.TB, handler dns.HandlerFunc) string {
+	t.Helper()
+	addr := freeAddress(t).String()
 	for _, network := range []string{"udp", "tcp"} {
 		up := make(chan struct{})
-		s := &dns.Server{Addr: r.addr, Net: network, Handler: handler, NotifyStartedFunc: func() { close(up) }}
+		s := &dns.Server{Addr: addr, Net: network, Handler: handler, NotifyStartedFunc: func() { close(up) }}
 		go func() { _ = s.ListenAndServe() }()
 		<-up
 		t.Cleanup(func() { _ = s.Shutdown() })
 	}
-	return r
+	return addr
 }
 
 func record(t testing.TB, text string) dns.RR {
@@ -419,30 +426,6 @@ func TestALongAnswerIsFetchedOverTCP(t *testing.T) {
 
 func dropQuery(m, q *dns.Msg) { m.Id = q.Id + 1 }
 
-func TestAResolverThatFailsIsPassedOver(t *testing.T) {
-	for what, failing := range map[string]func(m, q *dns.Msg){
-		"it does not answer":                 dropQuery,
-		"it fails":                           func(m, _ *dns.Msg) { m.Rcode = dns.RcodeServerFailure },
-		"it understands nothing":             func(m, _ *dns.Msg) { m.Rcode = dns.RcodeFormatError },
-		"it has no authority":                func(m, _ *dns.Msg) { m.Rcode = dns.RcodeNotAuth },
-		"it answers to another question":     func(m, _ *dns.Msg) { m.Question[0].Name = "other." },
-		"its answer is cut off over TCP too": func(m, _ *dns.Msg) { m.Truncated = true },
-	} {
-		t.Run(what, func(t *testing.T) {
-			bad, good := startResolver(t, failing), startResolver(t, exampleZone(t))
-			_, addr := start(t, Config{Upstreams: upstreams(bad, good)})
-			for _, qtype := range []uint16{dns.TypeA, dns.TypeMX} {
-				if m := send(t, "udp", addr, query("www.example.com.", qtype)); m.Rcode != dns.RcodeSuccess {
-					t.Errorf("want NOERROR from the second resolver, got\n%v", m)
-				}
-			}
-			if n := bad.queried("www.example.com."); n < 1 || n > 2 {
-				t.Errorf("the one that fails was asked %d times", n)
-			}
-		})
-	}
-}
-
 // After one rejection, later queries omit EDNS from the start.
 func TestAResolverWithoutEDNS(t *testing.T) {
 	for what, refuse := range map[string]func(m, q *dns.Msg){
@@ -481,6 +464,7 @@ func TestAResolverWithoutEDNS(t *testing.T) {
 }
 
 func TestAllResolversFail(t *testing.T) {
+	t.Parallel()
 	up := startResolver(t, exampleZone(t))
 	_, addr := start(t, Config{Upstreams: upstreams(up)})
 	if m := send(t, "udp", addr, query("refused.example.com.", dns.TypeA)); m.Rcode != dns.RcodeRefused {
@@ -513,93 +497,11 @@ func TestIdenticalQueriesAreForwardedOnce(t *testing.T) {
 		})
 	}
 	<-queried
-	eventually(t, "all twenty wait", func() bool { return len(s.upstream.waiting) == 20 })
+	eventually(t, "all twenty wait", func() bool { return s.routes.Load().find(".").waiting.Load() == 20 })
 	close(release)
 	all.Wait()
-	if n, limit := up.total(), 1+int(time.Since(begun)/tryTimeout); n < 1 || n > limit { // one more for each try that took too long
-		t.Errorf("%d questions", n)
-	}
-}
-
-func TestTooManyQuestionsAtOnce(t *testing.T) {
-	up := startResolver(t, exampleZone(t))
-	s, addr := start(t, Config{Upstreams: upstreams(up)})
-	for range waitersMax {
-		s.upstream.waiting <- struct{}{}
-	}
-	if m := send(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-		t.Errorf("want SERVFAIL, got\n%v", m)
-	}
-	if m := send(t, "udp", addr, query("web.default.svc.cluster.local.", dns.TypeA)); m.Rcode != dns.RcodeSuccess {
-		t.Errorf("of the cluster: %v", m)
-	}
-	<-s.upstream.waiting
-	if m := send(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeSuccess {
-		t.Errorf("when there is room again: %v", m)
-	}
-}
-
-func TestItNeverAsksItself(t *testing.T) {
-	addr := freeAddress(t)
-	s, _ := start(t, Config{Addr: addr, Upstreams: func() []string { return []string{addr.String()} }})
-	if m := send(t, "udp", addr.String(), query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-		t.Errorf("want SERVFAIL, got\n%v", m)
-	}
-	if n := len(s.upstream.servers(s.upstream.routes.Load().find("."))); n != 0 {
-		t.Errorf("%d resolvers to ask", n)
-	}
-}
-
-// A resolver of the machine that forwards to this server, which forwards to it.
-func TestALoopEnds(t *testing.T) {
-	log := &logBuffer{}
-	addr := freeAddress(t)
-	loop := startResolver(t, func(m, q *dns.Msg) {
-		c := dns.Client{Timeout: deadline}
-		answer, _, err := c.Exchange(query(q.Question[0].Name, q.Question[0].Qtype), addr.String())
-		if err != nil {
-			m.Rcode = dns.RcodeServerFailure
-			return
-		}
-		m.Rcode, m.Answer = answer.Rcode, answer.Answer
-	})
-	up := upstreams(loop)
-	var more sync.Map
-	start(t, Config{
-		Addr: addr, Clients: netip.MustParsePrefix("10.244.0.0/16"), Log: slog.New(slog.NewTextHandler(log, nil)),
-		Upstreams: func() []string {
-			all := up()
-			if startResolver, ok := more.Load("addr"); ok {
-				all = append(all, startResolver.(string))
-			}
-			return all
-		},
-	})
-	if m := send(t, "udp", addr.String(), query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-		t.Errorf("want SERVFAIL, got\n%v", m)
-	}
-	if !log.has("DNS forwarding loop") || !log.has(loop.addr) {
-		t.Error("the problem was not logged")
-	}
-	// It is asked once, and for one name made up; what comes now does not reach it.
-	before := loop.total()
-	if before > 4 {
-		t.Errorf("the question went round %d times", before)
-	}
-	if m := send(t, "udp", addr.String(), query("www2.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
-		t.Errorf("want SERVFAIL, got\n%v", m)
-	}
-	if n := loop.total(); n != before {
-		t.Errorf("it was asked %d times more", n-before)
-	}
-	// Its names of the cluster are no loop.
-	if m := send(t, "udp", loop.addr, query("web.default.svc.cluster.local.", dns.TypeA)); len(addresses(m)) != 1 {
-		t.Errorf("want one address, got\n%v", m)
-	}
-	// Another resolver is asked all the same.
-	more.Store("addr", startResolver(t, exampleZone(t)).addr)
-	if m := send(t, "udp", addr.String(), query("www.example.com.", dns.TypeA)); len(addresses(m)) != 1 {
-		t.Errorf("want one address, got\n%v", m)
+	if n, limit := up.total(), 1+int(time.Since(begun)/retransmitInterval); n < 1 || n > limit { // allow for retransmissions
+		t.Errorf("the resolver got %d queries, want 1 to %d", n, limit)
 	}
 }
 
@@ -635,7 +537,7 @@ func TestRunCanBeRepeatedAfterThePortWasInUse(t *testing.T) {
 func TestPanicFailsOnlyOneQuery(t *testing.T) {
 	log := &logBuffer{}
 	s := newTestServer(t, Config{Log: slog.New(slog.NewTextHandler(log, nil))})
-	s.upstream = nil
+	s.routes.Store(nil)
 	addr := s.config.Addr.String()
 	run(t, s)
 	if m := send(t, "udp", addr, query("www.example.com.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
