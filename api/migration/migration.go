@@ -34,7 +34,7 @@ func Warnings(c Cluster, o api.Object) []string {
 		return customWarnings(c, o)
 	case *corev1.ConfigMap:
 		if o.Namespace == metav1.NamespaceSystem && o.Name == "coredns-custom" && !runs(c, "coredns") {
-			return []string{"Troupe has no CoreDNS, so this ConfigMap has no effect: set custom records and upstream resolvers in the agent's configuration (docs/apps/services.md)"}
+			return []string{"Troupe has no CoreDNS, so this ConfigMap has no effect: set custom records and upstream resolvers in the agent's configuration (docs/apps/dns.md)"}
 		}
 	case *corev1.Node:
 		return serviceLBWarnings(&o.ObjectMeta)
