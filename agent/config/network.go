@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/dns/custom"
 )
 
-// DNS configures the node's cluster DNS server; see docs/apps/services.md.
+// DNS configures the node's cluster DNS server; see docs/apps/dns.md.
 type DNS struct {
 	Records   string `json:"records,omitempty" flag:"dns-record" format:"dns-records" list:"true" reload:"true" doc:"Comma-separated DNS records for pods, each NAME=ADDRESS or NAME=OTHER-NAME; a NAME can start with a wildcard label"`
 	Upstreams string `json:"upstreams,omitempty" flag:"dns-upstream" format:"dns-upstreams" list:"true" reload:"true" doc:"Comma-separated upstream resolvers, each DOMAIN=ADDRESS[:PORT]; one without a domain replaces the resolvers in the host's resolv.conf"`

@@ -461,46 +461,6 @@ func nodeName(_ context.Context, e *examination) Finding {
 	return ok(node)
 }
 
-func resolver(_ context.Context, e *examination) Finding {
-	text, err := e.ReadFile("/etc/resolv.conf")
-	if errors.Is(err, ErrNotFound) {
-		return warn("no /etc/resolv.conf: pods with dnsPolicy Default cannot resolve names", "create it, with a nameserver that pods can reach")
-	}
-	if err != nil {
-		return unknown(err)
-	}
-	servers := nameservers(text)
-	if slices.Equal(servers, []string{"127.0.0.53"}) { // systemd-resolved's stub: the agent uses its upstreams
-		upstreams, err := e.ReadFile("/run/systemd/resolve/resolv.conf")
-		if all := nameservers(upstreams); err == nil && len(all) > 0 {
-			servers = all
-		}
-	}
-	var loopback []string
-	for _, s := range servers {
-		if a, err := netip.ParseAddr(s); err == nil && a.IsLoopback() {
-			loopback = append(loopback, s)
-		}
-	}
-	switch {
-	case len(servers) == 0:
-		return warn("/etc/resolv.conf lists no nameserver: pods with dnsPolicy Default cannot resolve names", "add a nameserver that pods can reach")
-	case len(loopback) == len(servers):
-		return ok(strings.Join(loopback, ", ") + ", which pods with dnsPolicy Default reach through the cluster DNS")
-	}
-	return ok(strings.Join(servers, ", "))
-}
-
-// nameservers returns the servers that a resolv.conf lists.
-func nameservers(text string) (all []string) {
-	for line := range strings.Lines(text) {
-		if f := strings.Fields(line); len(f) > 1 && f[0] == "nameserver" {
-			all = append(all, f[1])
-		}
-	}
-	return all
-}
-
 const dnsPort = 53
 
 // Served reports whether an agent on this host already serves domain at the cluster DNS address.

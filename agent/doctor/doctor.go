@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/agent/config"
 	"github.com/troupe-sh/troupe/api/clusternet"
+	"github.com/troupe-sh/troupe/dns/custom"
 	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -52,6 +53,9 @@ type Subject struct {
 	CNIConfDir string // empty for the default
 	CNIBinDir  string // colon-separated; empty for the default
 	CNIChain   string // empty if there is none
+
+	ResolvConf string // empty for the host's
+	DNSRecords custom.Records
 }
 
 // Role is a node's cluster membership, which determines the settings that can still change.

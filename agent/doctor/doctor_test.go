@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/troupe-sh/troupe/dns/custom"
 	"github.com/troupe-sh/troupe/internal/place"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -254,6 +255,12 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"a name that is none":       {"name", Fail, "my_machine", "--name", func(f *fit, _ *Subject) { f.files["/proc/sys/kernel/hostname"] = "my_machine\n" }},
 		"a given name that is none": {"name", Fail, "A", "--name", func(_ *fit, s *Subject) { s.Name = "A" }},
 		"a resolver on loopback":    {"resolver", OK, "through the cluster DNS", "", func(f *fit, _ *Subject) { f.files["/etc/resolv.conf"] = "nameserver 127.0.0.53\n" }},
+		"a wildcard for the search domain": {"resolver", Warn, "search domain example.org", "--resolv-conf", func(_ *fit, s *Subject) {
+			s.DNSRecords = custom.Records{"*.example.org.": {}}
+		}},
+		"an empty --resolv-conf file": {"resolver", Warn, "/dev/null lists no nameserver", "add", func(_ *fit, s *Subject) {
+			s.ResolvConf = "/dev/null"
+		}},
 		"systemd's resolver": {"resolver", OK, "192.0.2.9", "", func(f *fit, _ *Subject) {
 			f.files["/etc/resolv.conf"], f.files["/run/systemd/resolve/resolv.conf"] = "nameserver 127.0.0.53\n", "nameserver 192.0.2.9\n"
 		}},

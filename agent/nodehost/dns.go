@@ -9,17 +9,18 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/agent/lifecycle"
+	"github.com/troupe-sh/troupe/dns/custom"
 	"github.com/troupe-sh/troupe/dns/server"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
-// resolvConfInterval is the time between two reads of the host's resolv.conf.
+// resolvConfInterval is the time between two reads of the node's resolv.conf.
 const resolvConfInterval = 5 * time.Second
 
 // openDNS creates the DNS server. The Service rules translate port 53 to at.
 func (n *Node) openDNS(at netip.AddrPort) error {
-	current, err := host.DNS()
+	current, err := host.DNS(n.Settings.ResolvConf)
 	n.resolvConf.Store(&current)
 	n.dns = server.New(server.Config{Addr: at, Upstreams: n.upstreams, Clients: n.Settings.Pods, Log: n.Agent.Log, Listen: n.ListenDNS})
 	n.Agent.SetObserver("lookups", n.observeLookups)
@@ -33,9 +34,9 @@ func (n *Node) upstreams() (addrs []string) {
 	return addrs
 }
 
-// ReloadResolvers reads the host's resolv.conf and empties the DNS cache.
+// ReloadResolvers reads the node's resolv.conf and empties the DNS cache.
 func (n *Node) ReloadResolvers() {
-	if read, err := host.DNS(); err != nil {
+	if read, err := host.DNS(n.Settings.ResolvConf); err != nil {
 		n.Agent.Log.Error("resolvers not reloaded", "error", err)
 	} else {
 		n.setResolvers(read)
@@ -46,17 +47,35 @@ func (n *Node) setResolvers(c container.DNS) {
 	n.resolvConf.Store(&c)
 	n.dns.Forget()
 	n.Agent.Log.Info("resolvers reloaded", "servers", strings.Join(c.Servers, " "))
+	n.warnOfCoveredSearchDomain()
 }
 
-// followResolvConf applies changes of the host's resolv.conf until ctx ends. It polls, because
+// customizeDNS applies the custom records and upstream resolvers.
+func (n *Node) customizeDNS(records custom.Records, upstreams custom.Upstreams) {
+	n.dns.Customize(records, upstreams)
+	n.warnOfCoveredSearchDomain()
+}
+
+func (n *Node) warnOfCoveredSearchDomain() {
+	if domain, found := n.dns.Records().CoveredSearchDomain(n.resolvConf.Load().Searches); found {
+		n.Agent.Log.Warn("a wildcard DNS record covers a search domain, so pods resolve most outside names to it; set --resolv-conf to a file without that domain", "domain", domain)
+	}
+}
+
+// followResolvConf applies changes of the node's resolv.conf until ctx ends. It polls, because
 // the file is often a symbolic link or a mount, and programs replace it in many ways.
 func (n *Node) followResolvConf(ctx context.Context) {
+	failing := false
 	for previous := *n.resolvConf.Load(); lifecycle.Sleep(ctx, resolvConfInterval); {
-		read, err := host.DNS()
+		read, err := host.DNS(n.Settings.ResolvConf)
 		if err != nil {
-			n.Agent.Log.Debug("resolvers not reloaded", "error", err)
+			if !failing {
+				n.Agent.Log.Warn("resolvers not reloaded", "error", err)
+			}
+			failing = true
 			continue
 		}
+		failing = false
 		if replacesResolvers(*n.resolvConf.Load(), previous, read) {
 			n.setResolvers(read)
 		}

@@ -180,7 +180,7 @@ func (n *Node) podEnvironment(h *host.Host, facts host.Facts, objects feed.Feed)
 func (n *Node) Reload(s *settings.Settings, registryAuth *pod.Keyring) {
 	n.registryAuth.Store(registryAuth)
 	n.imageGC.Store(&images.GC{High: s.ImageGC.HighPercent, Low: s.ImageGC.LowPercent, MinAge: s.ImageGC.MinAge.Duration})
-	n.dns.Customize(s.DNS.Parse())
+	n.customizeDNS(s.DNS.Parse())
 }
 
 // ReadRegistryAuth reads the node's credentials for image registries; nil if file is empty.

@@ -70,6 +70,18 @@ func (r Records) Find(name string) (Record, bool) {
 	return Record{}, false
 }
 
+// CoveredSearchDomain returns the first of searches that a wildcard covers. Pods try a name in each
+// search domain before the name itself, so that wildcard also captures unrelated names.
+func (r Records) CoveredSearchDomain(searches []string) (domain string, found bool) {
+	for _, search := range searches {
+		name, _ := canonical(search)
+		if _, ok := r.Find("*." + name); ok {
+			return search, true
+		}
+	}
+	return "", false
+}
+
 // Upstreams maps domains to the resolvers (HOST:PORT) for their names.
 type Upstreams map[string][]string
 

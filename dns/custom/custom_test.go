@@ -46,3 +46,11 @@ func TestInvalidItemsAreNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestCoveredSearchDomain(t *testing.T) {
+	for name, want := range map[string]bool{"*.home.test.": true, "*.test.": true, "*.apps.home.test.": false, "home.test.": false} {
+		if _, got := (custom.Records{name: {}}).CoveredSearchDomain([]string{".", "lan", "Home.test."}); got != want {
+			t.Errorf("%s covers the search domain home.test: got %v, want %v", name, got, want)
+		}
+	}
+}

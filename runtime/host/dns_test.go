@@ -1,43 +1,77 @@
 package host
 
 import (
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
+	"strings"
 	"testing"
 )
 
-func TestAMachineMayResolveNoNames(t *testing.T) {
+func writeResolvConf(t *testing.T, text string) string {
 	file := filepath.Join(t.TempDir(), "resolv.conf")
-	if d, err := dnsOf(file); err != nil || len(d.Servers) > 0 {
-		t.Errorf("no file: %+v, %v", d, err)
-	}
-	if err := os.WriteFile(file, []byte("nameserver 192.0.2.53\noptions ndots:2\n"), 0o644); err != nil {
+	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if d, err := dnsOf(file); err != nil || !slices.Equal(d.Servers, []string{"192.0.2.53"}) || !slices.Equal(d.Options, []string{"ndots:2"}) {
-		t.Errorf("read: %+v, %v", d, err)
+	return file
+}
+
+func TestResolvConfAsEditorsSaveIt(t *testing.T) {
+	const plain = "nameserver 127.0.0.53\nnameserver fe80::1%eth0\ndomain old.test\nsearch a.test b.test\noptions ndots:2\noptions rotate\n"
+	const want = "[127.0.0.53 fe80::1%eth0] [a.test b.test] [ndots:2 rotate]"
+	for _, text := range []string{
+		plain, "\ufeff" + plain, strings.TrimSpace(plain),
+		strings.ReplaceAll(plain, "\n", "\r\n"), strings.ReplaceAll(plain, " ", "\t"),
+		strings.ReplaceAll(plain, "\n", " # office\n\n; note\n  "),
+	} {
+		d, err := DNS(writeResolvConf(t, text))
+		if got := fmt.Sprint(d.Servers, d.Searches, d.Options); err != nil || got != want {
+			t.Errorf("%q: got %s, %v; want %s", text, got, err, want)
+		}
 	}
 }
 
-func TestTheResolversBehindAStub(t *testing.T) {
-	dir := t.TempDir()
-	file, behind := filepath.Join(dir, "resolv.conf"), filepath.Join(dir, "behind")
-	write := func(path, text string) {
-		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
+func TestInvalidResolvConf(t *testing.T) {
+	for file, want := range map[string]string{
+		filepath.Join(t.TempDir(), "missing"):                "no such file",
+		t.TempDir():                                          "regular file",
+		writeResolvConf(t, "\nnameserver"):                   "line 2: nameserver takes",
+		writeResolvConf(t, "nameserver 192.0.2.1:53"):        "without a port",
+		writeResolvConf(t, "nameserver 192.0.2.1 192.0.2.2"): "a line for each",
+		writeResolvConf(t, "search a.test, b.test"):          "not commas",
+		writeResolvConf(t, "[Resolve]\nDNS=192.0.2.1"):       `line 1: unknown keyword "[Resolve]"`,
+		writeResolvConf(t, "\xff\xfen\x00"):                  "UTF-16",
+	} {
+		if _, err := DNS(file); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), file) {
+			t.Errorf("got %v, want an error with %q and the file's name", err, want)
 		}
 	}
-	servers := func(what string, want ...string) {
-		t.Helper()
-		if d, err := dnsBehind(file, behind); err != nil || !slices.Equal(d.Servers, want) {
-			t.Errorf("%s: %v, %v; want %v", what, d.Servers, err, want)
+}
+
+func TestEmptyResolvConfInheritsNothing(t *testing.T) {
+	d, err := DNS(os.DevNull)
+	if got, want := fmt.Sprint(d.Servers, d.Searches, d.Options), "[] [] [ndots:1]"; err != nil || got != want {
+		t.Errorf("got %s, %v; want %s", got, err, want)
+	}
+}
+
+func TestDefaultResolvConf(t *testing.T) {
+	for name, c := range map[string]struct{ host, systemd, want string }{
+		"the stub's upstreams":     {"nameserver 127.0.0.53", "nameserver 192.0.2.1", "[192.0.2.1]"},
+		"a stub without upstreams": {"nameserver 127.0.0.53", "", "[127.0.0.53]"},
+		"the stub and another":     {"nameserver 127.0.0.53\nnameserver 192.0.2.9", "nameserver 192.0.2.1", "[127.0.0.53 192.0.2.9]"},
+		"invalid lines":            {"lookup file\nnameserver router\nnameserver 192.0.2.9 office", "", "[192.0.2.9]"},
+	} {
+		files := map[string]string{DefaultResolvConf: c.host, systemdResolvConf: c.systemd}
+		d, err := DefaultDNS(func(file string) (string, error) {
+			if files[file] == "" {
+				return "", fs.ErrNotExist
+			}
+			return files[file], nil
+		})
+		if err != nil || fmt.Sprint(d.Servers) != c.want {
+			t.Errorf("%s: got %v, %v; want %s", name, d.Servers, err, c.want)
 		}
 	}
-	write(file, "nameserver 127.0.0.53\noptions edns0 trust-ad\n")
-	servers("nobody behind it", "127.0.0.53")
-	write(behind, "nameserver 192.0.2.1\nnameserver 192.0.2.2\nsearch example\n")
-	servers("two behind it", "192.0.2.1", "192.0.2.2")
-	write(file, "nameserver 127.0.0.53\nnameserver 192.0.2.9\n")
-	servers("not alone", "127.0.0.53", "192.0.2.9")
 }

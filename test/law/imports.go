@@ -144,7 +144,7 @@ var foreigners = []struct {
 	{"golang.zx2c4.com/wireguard", []string{"netproxy/wireguard", "cmd/troupe-wireguard", "test/bench"}},
 	{"github.com/libdns", []string{"cluster/issuer"}},
 	{"github.com/mholt/acmez", []string{"cluster/issuer"}},
-	{"github.com/miekg/dns", []string{"dns", "cluster/issuer", "runtime/host"}}, // the last reads resolv.conf
+	{"github.com/miekg/dns", []string{"dns", "cluster/issuer"}},
 	{"github.com/vishvananda/netlink", []string{"runtime", "netproxy", "agent/doctor"}},
 }
 

@@ -108,6 +108,10 @@ func (f *AgentFlags) subject() doctor.Subject {
 	s.Domain = setting("cluster-domain", c.ClusterDomain, last.ClusterDomain)
 	s.CNIConfDir, s.CNIBinDir = setting("cni-conf-dir", c.CNI.ConfDir, last.CNIConfDir), setting("cni-bin-dir", c.CNI.BinDir, last.CNIBinDir)
 	s.CNIChain = setting("cni-chain", c.CNI.Chain, last.CNIChain)
+	running := config.Values{}
+	_ = running.Read(s.Dirs.RunningConfig()) // missing if no agent has run since the boot
+	s.ResolvConf = setting("resolv-conf", c.ResolvConf, running["resolvConf"])
+	s.DNSRecords, _ = config.DNS{Records: setting("dns-record", c.DNS.Records, running["dns.records"])}.Parse()
 	return s
 }
 

@@ -54,6 +54,7 @@ func (u *upCommand) checkJoinedRanges(ctx context.Context) {
 func (u *upCommand) subject() doctor.Subject {
 	s := u.flags.subject()
 	s.CNIChain = u.flags.config.CNI.Chain // not that of the last start
+	s.ResolvConf = u.flags.config.ResolvConf
 	if s.Role == doctor.NewNode {
 		s.Role = doctor.SingleNode
 	}
