@@ -22,43 +22,40 @@ import (
 	"github.com/troupe-sh/troupe/cluster/membership"
 )
 
-// Config is how Consul is reached, and what it is told.
+// Config specifies the connection to Consul and this node's registration.
 type Config struct {
 	Address string // of a Consul agent: host, host:port, http://…, https://… or unix://…
-	// TokenFile is the file of an ACL token, read for each call; empty: that of the
-	// variable CONSUL_HTTP_TOKEN, if there is one. The variables for a namespace,
-	// a partition, a proxy's password and for not looking at certificates count, too.
+	// TokenFile holds an ACL token and is read for each request. If it is empty, CONSUL_HTTP_TOKEN is
+	// used. Consul's variables for the namespace, the partition, basic authentication and certificate
+	// verification also apply.
 	TokenFile string
-	// How Consul is known where it speaks TLS, and what it is shown. The files are
-	// read for each connection, since certificates are renewed.
-	CA         string // a file or a directory of them; empty: the machine's own
+	// The TLS settings. The files are read for each connection, because certificates are renewed.
+	CA         string // a file or a directory; empty for the host's CAs
 	Cert, Key  string
-	ServerName string // in its certificate; empty: as in Address
+	ServerName string // expected in Consul's certificate; empty for the host of Address
 
 	Name string // of the cluster
-	// Self is this machine; its Address is protoactor's own.
+	// Self is this node. The provider takes its Address from protoactor.
 	Self membership.Member
-	// TTL is how long a machine that is silent counts as there; 0: [DefaultTTL].
-	// It is refreshed five times as often.
+	// TTL is how long a registration stays healthy without a refresh; 0 means [DefaultTTL]. The provider
+	// refreshes it five times per TTL.
 	TTL time.Duration
-	// Known is a file with the members that were known last, for a start without
-	// Consul; empty: none.
+	// Known, if set, is the file that caches the members for a start without Consul.
 	Known string
-	// Client is for a connection to a member, as in [membership.Config]: whom
-	// Consul does not show any more is asked itself whether it is there. Nil:
-	// nobody is.
+	// Client configures a connection to a member, as in [membership.Config]. A member that Consul no
+	// longer lists is probed before it is removed. If Client is nil, every probe fails.
 	Client func(membership.Member) *tls.Config
 	Log    *slog.Logger
 }
 
-// DefaultTTL finds a dead machine in two seconds. Where processes are not
-// scheduled for longer than that, double it.
+// DefaultTTL detects a dead node in two seconds. Double it on hosts that can stall a process for
+// longer.
 const DefaultTTL = 2 * time.Second
 
-// forget is when Consul forgets a machine that is silent: its own minimum.
-const forget = time.Minute
+// deregisterAfter is how long Consul keeps an expired registration. It is Consul's minimum.
+const deregisterAfter = time.Minute
 
-// What Consul is told of a machine beside its name, and by which key.
+// The keys of a registration's service metadata.
 const (
 	metaNode    = "troupe-node"
 	metaMachine = "troupe-machine"
@@ -67,16 +64,16 @@ const (
 	metaTLS     = "troupe-tls"
 	metaOutside = "troupe-outside"
 	metaVersion = "troupe-version"
-	metaLife    = "troupe-life"   // of the agent: another each time it starts
-	metaBegins  = "troupe-begins" // the node that is about to begin the cluster, and is no member yet
+	metaLife    = "troupe-life"   // changes with each start of the agent
+	metaFounder = "troupe-begins" // the name of a node that is bootstrapping the cluster and is not a member yet
 	metaMoving  = "troupe-moving" // the TLS address of a server that waits to be accepted there
 )
 
-// agent is a Consul agent.
+// agent is a client of one Consul agent.
 type agent struct {
 	client *api.Client
 	config Config
-	close  func() // its connections
+	close  func() // closes idle connections
 }
 
 func dial(c Config) (a *agent, err error) {
@@ -97,24 +94,24 @@ func dial(c Config) (a *agent, err error) {
 	if _, err := a.token(); err != nil {
 		return nil, err
 	}
-	how := api.DefaultConfig() // what the variables say
-	how.Address, how.Scheme, how.TokenFile = address, "http", c.TokenFile
-	how.Transport.Proxy = nil // HTTP_PROXY and HTTPS_PROXY are not for cluster traffic
+	options := api.DefaultConfig() // reads the environment
+	options.Address, options.Scheme, options.TokenFile = address, "http", c.TokenFile
+	options.Transport.Proxy = nil // HTTP_PROXY and HTTPS_PROXY are not for cluster traffic
 	if strings.HasPrefix(address, "https://") {
-		if how.Transport.TLSClientConfig, err = c.tls(); err != nil {
+		if options.Transport.TLSClientConfig, err = c.tls(); err != nil {
 			return nil, err
 		}
-		how.Transport.DialTLSContext = c.dialTLS
-		how.HttpClient = &http.Client{Transport: how.Transport}
+		options.Transport.DialTLSContext = c.dialTLS
+		options.HttpClient = &http.Client{Transport: options.Transport}
 	}
-	if a.client, err = api.NewClient(how); err != nil {
+	if a.client, err = api.NewClient(options); err != nil {
 		return nil, fmt.Errorf("invalid Consul address %q: %w", c.Address, err)
 	}
-	a.close = how.HttpClient.CloseIdleConnections
+	a.close = options.HttpClient.CloseIdleConnections
 	return a, nil
 }
 
-// service is the name that all machines of the cluster are registered under.
+// service returns the Consul service under which the cluster's nodes register.
 func (a *agent) service() string { return "troupe-" + a.config.Name }
 
 func (a *agent) id() string { return a.service() + "-" + a.config.Self.Machine }
@@ -135,13 +132,13 @@ func (a *agent) options(ctx context.Context) (*api.QueryOptions, error) {
 	return (&api.QueryOptions{Token: token}).WithContext(ctx), err
 }
 
-// brief bounds a call that Consul answers at once when it is well. It is short
-// enough that a stall is noticed before it lets anybody's TTL run out.
-func (a *agent) brief(ctx context.Context) (context.Context, context.CancelFunc) {
+// withRequestTimeout limits a request that does not block. The timeout is short enough to detect a
+// stalled Consul before any node's TTL expires.
+func (a *agent) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, a.config.TTL/2)
 }
 
-// register tells Consul of this machine, whose agent lives that life.
+// register registers this node as a member. life identifies this run of the agent.
 func (a *agent) register(ctx context.Context, self membership.Member, life string) error {
 	host, port, err := splitPort(self.Address)
 	if err != nil {
@@ -153,13 +150,13 @@ func (a *agent) register(ctx context.Context, self membership.Member, life strin
 			metaNode: self.Node, metaMachine: self.Machine, metaCluster: self.Cluster, metaRoles: strings.Join(self.Roles, ","),
 			metaTLS: self.TLS, metaOutside: self.Outside, metaVersion: self.Version, metaLife: life,
 		},
-		Check: &api.AgentServiceCheck{TTL: a.config.TTL.String(), Status: api.HealthPassing, DeregisterCriticalServiceAfter: forget.String()},
+		Check: &api.AgentServiceCheck{TTL: a.config.TTL.String(), Status: api.HealthPassing, DeregisterCriticalServiceAfter: deregisterAfter.String()},
 	})
 }
 
 // put creates or replaces a registration and its check.
 func (a *agent) put(ctx context.Context, r *api.AgentServiceRegistration) error {
-	ctx, cancel := a.brief(ctx)
+	ctx, cancel := a.withRequestTimeout(ctx)
 	defer cancel()
 	token, err := a.token()
 	if err != nil {
@@ -167,17 +164,17 @@ func (a *agent) put(ctx context.Context, r *api.AgentServiceRegistration) error 
 	}
 	err = a.client.Agent().ServiceRegisterOpts(r, api.ServiceRegisterOpts{ReplaceExistingChecks: true, Token: token}.WithContext(ctx))
 	if err != nil {
-		return a.rules(fmt.Errorf("register with Consul: %w", err))
+		return a.explainDenial(fmt.Errorf("register with Consul: %w", err))
 	}
 	return nil
 }
 
-// errUnregistered says that Consul knows nothing of this machine.
+// errUnregistered means that Consul has no registration for this node.
 var errUnregistered = errors.New("this node is not registered in Consul")
 
-// refresh tells Consul that this machine is there.
+// refresh renews the TTL of this node's check.
 func (a *agent) refresh(ctx context.Context) error {
-	ctx, cancel := a.brief(ctx)
+	ctx, cancel := a.withRequestTimeout(ctx)
 	defer cancel()
 	options, err := a.options(ctx)
 	if err != nil {
@@ -188,14 +185,14 @@ func (a *agent) refresh(ctx context.Context) error {
 		return errUnregistered
 	}
 	if err != nil {
-		return a.rules(fmt.Errorf("refresh the registration with Consul: %w", err))
+		return a.explainDenial(fmt.Errorf("refresh the registration with Consul: %w", err))
 	}
 	return nil
 }
 
 // deregister removes this node from Consul. It succeeds if the node is not registered.
 func (a *agent) deregister(ctx context.Context) error {
-	ctx, cancel := a.brief(ctx)
+	ctx, cancel := a.withRequestTimeout(ctx)
 	defer cancel()
 	options, err := a.options(ctx)
 	if err != nil {
@@ -207,24 +204,24 @@ func (a *agent) deregister(ctx context.Context) error {
 	return nil
 }
 
-// answer is what Consul says of a cluster.
-type answer struct {
-	records []record
-	next    uint64 // the index to go on from
-	own     bool   // what this machine has registered is in it, of whatever life
-	partial bool   // the token does not let all be seen
-	begins  []beginner
-	moving  []string // see metaMoving
+// listing is Consul's response to a query for a cluster's registrations.
+type listing struct {
+	records  []record
+	next     uint64 // the index for the next blocking query
+	own      bool   // it includes this node's registration, from any run of the agent
+	partial  bool   // ACLs have filtered the results
+	founders []founder
+	moving   []string // see metaMoving
 }
 
 // read lists the registrations as soon as they are newer than index, or after wait.
-func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.Duration) (all answer, err error) {
+func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.Duration) (all listing, err error) {
 	// Consul adds up to a sixteenth to wait, by its documentation.
 	ctx, cancel := context.WithTimeout(ctx, wait+wait/16+a.config.TTL/2)
 	defer cancel()
 	options, err := a.options(ctx)
 	if err != nil {
-		return answer{}, err
+		return listing{}, err
 	}
 	options.WaitIndex, options.WaitTime = index, wait
 	if via == blockingQuery {
@@ -232,20 +229,20 @@ func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.D
 	}
 	entries, meta, err := a.client.Health().Service(a.service(), "", false, options)
 	if err != nil {
-		return answer{}, a.rules(fmt.Errorf("query Consul for the members of cluster %q: %w", a.config.Name, err))
+		return listing{}, a.explainDenial(fmt.Errorf("query Consul for the members of cluster %q: %w", a.config.Name, err))
 	}
 	all.next, all.partial = meta.LastIndex, meta.ResultsFilteredByACLs
 	for _, e := range entries {
 		m := e.Service.Meta
 		all.own = all.own || e.Service.ID == a.id()
-		if m[metaBegins] != "" {
-			all.begins = append(all.begins, beginner{id: e.Service.ID, node: m[metaBegins], created: e.Service.CreateIndex})
+		if m[metaFounder] != "" {
+			all.founders = append(all.founders, founder{id: e.Service.ID, node: m[metaFounder], created: e.Service.CreateIndex})
 		}
 		if m[metaMoving] != "" {
 			all.moving = append(all.moving, m[metaMoving])
 		}
 		if m[metaMachine] == "" || m[metaNode] == "" {
-			continue // not one of ours, or not yet
+			continue // not registered by Troupe, or not a member yet
 		}
 		r := record{
 			Member: membership.Member{
@@ -263,12 +260,12 @@ func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.D
 	return all, nil
 }
 
-// rules adds to an error which rules the token needs, if Consul refused it.
-func (a *agent) rules(err error) error {
+// explainDenial adds the required ACL rules to err if Consul denied the request.
+func (a *agent) explainDenial(err error) error {
 	if !hasStatus(err, http.StatusForbidden) {
 		return err
 	}
-	return fmt.Errorf("%w: %w", err, a.needs())
+	return fmt.Errorf("%w: %w", err, a.aclError())
 }
 
 // hasStatus reports whether err is a response from Consul with that HTTP status code.
@@ -277,12 +274,12 @@ func hasStatus(err error, code int) bool {
 	return errors.As(err, &status) && status.Code == code
 }
 
-// ErrRights says that Consul's ACLs keep this machine from seeing or being seen.
+// ErrRights means that Consul's ACLs keep this node from registering or from listing the members.
 var ErrRights = errors.New("denied by Consul ACLs")
 
-// needs says what the token must be allowed: Consul shows a service only where
-// its node may be read, too, and leaves out the rest without an error.
-func (a *agent) needs() error {
+// aclError names the rules that the token needs. Consul silently omits a service whose node the token
+// cannot read.
+func (a *agent) aclError() error {
 	token := "the token"
 	if a.config.TokenFile != "" {
 		token += " in " + a.config.TokenFile

@@ -22,8 +22,8 @@ import (
 const (
 	backoffMin = 50 * time.Millisecond
 	backoffMax = time.Second
-	readWait   = 30 * time.Second      // a question for news that there is none of
-	readEvery  = 50 * time.Millisecond // what many do at once is read once
+	readWait   = 30 * time.Second      // the longest wait of a blocking query
+	readEvery  = 50 * time.Millisecond // the pause between queries, which batches concurrent changes
 )
 
 // Provider implements [membership.Provider].
@@ -31,28 +31,28 @@ type Provider struct {
 	agent *agent
 	log   *slog.Logger
 
-	cluster *cluster.Cluster
-	stop    context.CancelFunc
-	running sync.WaitGroup
-	ended   sync.Once
+	cluster  *cluster.Cluster
+	stop     context.CancelFunc
+	running  sync.WaitGroup
+	shutdown sync.Once
 
-	missing chan struct{} // this machine is not where it should be
-	back    chan struct{} // Consul answers again
-	members atomic.Pointer[[]membership.Member]
+	missing   chan struct{} // signals that Consul does not list this node
+	recovered chan struct{} // signals that Consul responds again
+	members   atomic.Pointer[[]membership.Member]
 
-	publishing sync.Mutex          // so that what is newer comes last; taken before mu
+	publishing sync.Mutex          // keeps updates in order; lock it before mu
 	topology   membership.Topology // guarded by publishing
 
-	mu      sync.Mutex
-	view    *view
-	trouble map[string]error // of register and watch, while they have some
-	unseen  time.Time        // since when Consul's answers lack this machine; zero: they do not
-	unsaved bool             // the members could not be written, which was logged
+	mu            sync.Mutex
+	view          *view
+	failures      map[string]error // the current error of each loop that is failing
+	unlistedSince time.Time        // zero while Consul lists this node
+	unsaved       bool             // the last save failed and was logged
 }
 
 var _ membership.Provider = (*Provider)(nil)
 
-// New checks the configuration. It asks nobody.
+// New validates the configuration. It sends no request.
 func New(c Config) (*Provider, error) {
 	a, err := dial(c)
 	if err != nil {
@@ -62,7 +62,7 @@ func New(c Config) (*Provider, error) {
 		return nil, fmt.Errorf("a member needs a node name, a machine ID and a cluster ID: %+v", c.Self)
 	}
 	p := &Provider{
-		agent: a, log: c.Log, missing: make(chan struct{}, 1), back: make(chan struct{}, 1), trouble: map[string]error{},
+		agent: a, log: c.Log, missing: make(chan struct{}, 1), recovered: make(chan struct{}, 1), failures: map[string]error{},
 	}
 	p.members.Store(&[]membership.Member{c.Self})
 	return p, nil
@@ -71,16 +71,16 @@ func New(c Config) (*Provider, error) {
 // Members implements [membership.Provider].
 func (p *Provider) Members() []membership.Member { return *p.members.Load() }
 
-// Err says why this machine is not registered, or the others are not heard of;
-// nil if all is well.
+// Err returns the error that currently keeps this node from registering or from watching the members,
+// or nil.
 func (p *Provider) Err() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return cmp.Or(p.trouble[registering], p.trouble[watching])
+	return cmp.Or(p.failures[registering], p.failures[watching])
 }
 
-// StartMember implements [cluster.ClusterProvider]. It begins with the members
-// that were known last, and returns at once, whether or not Consul answers.
+// StartMember implements [cluster.ClusterProvider]. It starts with the cached members, and does not
+// wait for Consul.
 func (p *Provider) StartMember(c *cluster.Cluster) error {
 	host, port, err := c.ActorSystem.GetHostPort()
 	if err != nil {
@@ -102,16 +102,15 @@ func (p *Provider) StartMember(c *cluster.Cluster) error {
 	return nil
 }
 
-// StartClient implements [cluster.ClusterProvider]. No machine is a client.
+// StartClient implements [cluster.ClusterProvider]. Client mode is not supported.
 func (p *Provider) StartClient(*cluster.Cluster) error {
 	return errors.New("client mode is not supported: every node must be a member")
 }
 
-// Shutdown implements [cluster.ClusterProvider]: the registration is taken back,
-// if that is graceful, so that the others know at once. Only the first call
-// does something.
+// Shutdown implements [cluster.ClusterProvider]. A graceful shutdown deregisters this node, so that
+// the others notice immediately. Only the first call has an effect.
 func (p *Provider) Shutdown(graceful bool) (err error) {
-	p.ended.Do(func() {
+	p.shutdown.Do(func() {
 		if p.stop == nil {
 			return // it has not started
 		}
@@ -124,43 +123,43 @@ func (p *Provider) Shutdown(graceful bool) (err error) {
 	return err
 }
 
-// The parts that have trouble with Consul, each of its own.
+// The provider's loops, which fail independently.
 const (
 	registering = "register"
 	watching    = "watch"
 )
 
-// note takes the outcome of a call: what begins and what ends is logged, once.
-func (p *Provider) note(part string, err error) {
+// recordResult stores the result of a loop's request, and logs the start and the end of a failure.
+func (p *Provider) recordResult(part string, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	was := p.trouble[part]
+	previous := p.failures[part]
 	if err == nil {
-		delete(p.trouble, part)
-		if was != nil {
+		delete(p.failures, part)
+		if previous != nil {
 			p.log.Info("Consul is reachable again", "part", part)
 		}
-		if was != nil && part == registering {
+		if previous != nil && part == registering {
 			select {
-			case p.back <- struct{}{}:
+			case p.recovered <- struct{}{}:
 			default:
 			}
 		}
 		return
 	}
-	p.view.lost()
-	p.trouble[part] = err
-	if was == nil {
+	p.view.markUnavailable()
+	p.failures[part] = err
+	if previous == nil {
 		p.log.Warn("Consul request failed; keeping the current members and retrying",
 			"part", part, "address", p.agent.config.Address, "error", err)
 	}
 }
 
-// register keeps this machine registered.
+// register keeps this node registered.
 func (p *Provider) register(ctx context.Context, self membership.Member) {
 	every := p.agent.config.TTL / 5
 	var backoff time.Duration
-	var registered time.Time // zero: it is not
+	var registered time.Time // zero while unregistered
 	for ctx.Err() == nil {
 		var err error
 		if registered.IsZero() {
@@ -169,12 +168,12 @@ func (p *Provider) register(ctx context.Context, self membership.Member) {
 			}
 		} else if err = p.agent.refresh(ctx); errors.Is(err, errUnregistered) {
 			registered = time.Time{}
-			continue // it is no trouble: Consul answers
+			continue // not a failure, because Consul has responded
 		}
 		if ctx.Err() != nil {
 			return
 		}
-		p.note(registering, err)
+		p.recordResult(registering, err)
 		wait := every
 		if err != nil {
 			backoff = min(max(2*backoff, backoffMin), backoffMax)
@@ -189,7 +188,7 @@ func (p *Provider) register(ctx context.Context, self membership.Member) {
 		case <-ctx.Done():
 		case <-time.After(wait):
 		case <-p.missing:
-			// What Consul said may be older than the registration.
+			// The listing may be older than the registration.
 			if !registered.IsZero() && time.Since(registered) >= p.agent.config.TTL {
 				registered = time.Time{}
 			}
@@ -197,7 +196,7 @@ func (p *Provider) register(ctx context.Context, self membership.Member) {
 	}
 }
 
-// watch follows who is registered.
+// watch keeps the view in sync with Consul.
 func (p *Provider) watch(ctx context.Context) {
 	var index uint64
 	var backoff time.Duration
@@ -208,23 +207,22 @@ func (p *Provider) watch(ctx context.Context) {
 		}
 		wait := readEvery
 		switch {
-		case errors.Is(err, errBack):
+		case errors.Is(err, errRecovered):
 			index = 0
 		case err != nil:
-			p.note(watching, err)
+			p.recordResult(watching, err)
 			index = 0
 			backoff = min(max(2*backoff, backoffMin), backoffMax)
 			wait = backoff
 		default:
-			p.note(watching, p.doubt(all))
+			p.recordResult(watching, p.checkComplete(all))
 			backoff = 0
-			// By Consul's documentation: an index that goes back is begun anew, and
-			// none is below 1.
+			// Consul's documentation requires clients to reset an index that decreases, and to use at least 1.
 			if all.next < index {
 				all.next = 0
 			}
 			index = max(all.next, 1)
-			p.see(ctx, all.records)
+			p.apply(ctx, all.records)
 		}
 		select {
 		case <-ctx.Done():
@@ -233,44 +231,44 @@ func (p *Provider) watch(ctx context.Context) {
 	}
 }
 
-// errBack ends a question that was asked of a Consul which is gone by now.
-var errBack = errors.New("query canceled because Consul was unavailable")
+// errRecovered cancels a query that was sent before an outage, and may never get a response.
+var errRecovered = errors.New("query canceled because Consul was unavailable")
 
-// doubt says why an answer is not all there is: the members that are missing in
-// it stay then.
-func (p *Provider) doubt(all answer) error {
+// checkComplete returns an error if a listing is incomplete. The members that such a listing lacks are
+// kept.
+func (p *Provider) checkComplete(all listing) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
 	case all.partial:
-		return p.agent.blind()
+		return p.agent.filteredError()
 	case all.own:
-		p.unseen = time.Time{}
+		p.unlistedSince = time.Time{}
 		return nil
 	}
-	// A Consul that was wiped shows this machine soon, for it registers again.
-	p.view.lost()
-	if p.unseen.IsZero() {
-		p.unseen = time.Now()
+	// After Consul has lost its data, this node registers again and soon reappears.
+	p.view.markUnavailable()
+	if p.unlistedSince.IsZero() {
+		p.unlistedSince = time.Now()
 	}
-	if p.trouble[registering] == nil && time.Since(p.unseen) >= seenWithin {
-		return p.agent.hidden()
+	if p.failures[registering] == nil && time.Since(p.unlistedSince) >= listingTimeout {
+		return p.agent.unlistedError()
 	}
 	return nil
 }
 
-// read waits for news, but not past the time when who is missing is looked for.
-func (p *Provider) read(ctx context.Context, index uint64) (answer, error) {
+// read waits for a change, but not beyond the next probe of a missing member.
+func (p *Provider) read(ctx context.Context, index uint64) (listing, error) {
 	p.mu.Lock()
-	again := p.view.again()
+	nextProbe := p.view.nextProbe()
 	via := backendFor(len(p.view.members) + 1) // members excludes this node
 	wait := readWait
-	if len(p.view.missing) > 0 || !p.unseen.IsZero() {
+	if len(p.view.missing) > 0 || !p.unlistedSince.IsZero() {
 		wait = p.agent.config.TTL
 	}
 	p.mu.Unlock()
-	if !again.IsZero() {
-		if wait = min(wait, time.Until(again)); wait <= 0 {
+	if !nextProbe.IsZero() {
+		if wait = min(wait, time.Until(nextProbe)); wait <= 0 {
 			wait, index = readEvery, 0
 		}
 	}
@@ -278,22 +276,22 @@ func (p *Provider) read(ctx context.Context, index uint64) (answer, error) {
 	defer cancel(nil)
 	go func() {
 		select {
-		case <-p.back:
-			cancel(errBack)
+		case <-p.recovered:
+			cancel(errRecovered)
 		case <-c.Done():
 		}
 	}()
 	all, err := p.agent.read(c, via, index, wait)
-	if err != nil && errors.Is(context.Cause(c), errBack) {
-		return answer{}, errBack
+	if err != nil && errors.Is(context.Cause(c), errRecovered) {
+		return listing{}, errRecovered
 	}
 	return all, err
 }
 
-// see takes in what Consul says.
-func (p *Provider) see(ctx context.Context, records []record) {
+// apply updates the view with Consul's records, publishes it, and starts the probes that are due.
+func (p *Provider) apply(ctx context.Context, records []record) {
 	p.mu.Lock()
-	ask, warnings := p.view.update(time.Now(), records)
+	toProbe, warnings := p.view.update(time.Now(), records)
 	itself, another := p.view.listed(records)
 	if another {
 		warnings = p.view.warn(warnings, "another", "another agent is registered with this node's identity; check whether the data directory was copied, because each node needs its own")
@@ -309,31 +307,31 @@ func (p *Provider) see(ctx context.Context, records []record) {
 		}
 	}
 	p.publish()
-	for _, r := range ask {
-		p.running.Go(func() { p.ask(ctx, r) })
+	for _, r := range toProbe {
+		p.running.Go(func() { p.probe(ctx, r) })
 	}
 }
 
-// ask finds out from a member itself whether it is there. Consul loses machines
-// whose own Consul agent is started again.
-func (p *Provider) ask(ctx context.Context, r record) {
-	there := p.answers(ctx, r.Member)
+// probe checks directly whether a missing member is alive. Consul drops a node while that node's local
+// Consul agent restarts.
+func (p *Provider) probe(ctx context.Context, r record) {
+	alive := p.isAlive(ctx, r.Member)
 	if ctx.Err() != nil {
 		return
 	}
 	p.mu.Lock()
-	p.view.answered(time.Now(), r, there)
+	p.view.recordProbe(time.Now(), r, alive)
 	p.mu.Unlock()
-	if !there {
+	if !alive {
 		p.publish()
 	}
 }
 
-func (p *Provider) answers(ctx context.Context, m membership.Member) bool {
+func (p *Provider) isAlive(ctx context.Context, m membership.Member) bool {
 	if p.agent.config.Client == nil {
 		return false
 	}
-	ctx, cancel := p.agent.brief(ctx)
+	ctx, cancel := p.agent.withRequestTimeout(ctx)
 	defer cancel()
 	d := tls.Dialer{Config: p.agent.config.Client(m)}
 	conn, err := d.DialContext(ctx, "tcp", m.Address)
@@ -344,7 +342,7 @@ func (p *Provider) answers(ctx context.Context, m membership.Member) bool {
 	return true
 }
 
-// publish tells protoactor, and whoever asks, who is there.
+// publish passes the view's members to protoactor, to Members and to the cache file.
 func (p *Provider) publish() {
 	p.publishing.Lock()
 	defer p.publishing.Unlock()
@@ -358,7 +356,7 @@ func (p *Provider) publish() {
 		topology[i] = membership.Listed{Member: &cluster.Member{Id: p.view.id(r), Host: host, Port: int32(port)}, Server: r.Is(membership.Server)}
 	}
 	p.mu.Unlock()
-	if was := p.members.Swap(&members); !slices.EqualFunc(*was, members, membership.Member.Equal) {
+	if previous := p.members.Swap(&members); !slices.EqualFunc(*previous, members, membership.Member.Equal) {
 		p.save(all)
 	}
 	p.topology.Update(p.cluster, topology)

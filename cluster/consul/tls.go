@@ -10,19 +10,19 @@ import (
 	"github.com/hashicorp/consul/api"
 )
 
-// tls is how a connection to Consul is secured, by the files as they are now.
+// tls builds the TLS configuration from the current contents of the files.
 func (c Config) tls() (*tls.Config, error) {
-	how := api.TLSConfig{Address: c.ServerName, InsecureSkipVerify: api.DefaultConfig().TLSConfig.InsecureSkipVerify}
+	options := api.TLSConfig{Address: c.ServerName, InsecureSkipVerify: api.DefaultConfig().TLSConfig.InsecureSkipVerify}
 	if c.CA != "" {
 		info, err := os.Stat(c.CA)
 		if err != nil {
 			return nil, fmt.Errorf("read the Consul CA (--consul-ca): %w", err)
 		}
-		if how.CAFile = c.CA; info.IsDir() {
-			how.CAFile, how.CAPath = "", c.CA
+		if options.CAFile = c.CA; info.IsDir() {
+			options.CAFile, options.CAPath = "", c.CA
 		}
 	}
-	config, err := api.SetupTLSConfig(&how)
+	config, err := api.SetupTLSConfig(&options)
 	if err != nil {
 		return nil, fmt.Errorf("invalid Consul CA (--consul-ca) %s: %w", c.CA, err)
 	}

@@ -11,43 +11,42 @@ import (
 	"github.com/troupe-sh/troupe/cluster/membership"
 )
 
-// record is a machine as Consul has it.
+// record is a node's registration in Consul.
 type record struct {
 	membership.Member
-	Life    string // of its agent
+	Life    string // identifies one run of the node's agent
 	Passing bool   `json:"-"`
 	Created uint64 `json:"-"` // Consul's index
 }
 
-// view is who is believed to be there. It reads no clock and asks nobody.
+// view is the cluster's membership according to Consul. It does no I/O; callers pass in the time.
 type view struct {
-	self    record
-	ttl     time.Duration
-	members map[string]record    // by machine; without this one
-	missing map[string]*absentee // members that Consul does not show as alive
-	stood   bool                 // this machine was registered as it now lives
-	away    bool                 // Consul does not answer, or did not a moment ago
-	calm    time.Time            // from then on its word about who is missing counts
-	returns map[string]int       // how often a life was lost and came back
-	warned  map[string]bool
+	self        record
+	ttl         time.Duration
+	members     map[string]record         // by machine ID; excludes this node
+	missing     map[string]*missingMember // members that Consul does not list as healthy
+	wasListed   bool                      // Consul has listed this run of the agent
+	unavailable bool                      // a request has failed since the last update
+	graceUntil  time.Time                 // until then, members may still be registering again after an outage
+	removals    map[string]int            // how often a member was removed, by Life
+	warned      map[string]bool
 }
 
-// absentee is a member that is missing and not given up: not before until, and
-// then only if it does not answer itself.
-type absentee struct {
-	until    time.Time
-	asked    bool // and its answer is waited for
-	answered int  // how often it did
+// missingMember is a member that Consul no longer lists. It is removed only if a probe fails, and is
+// not probed before probeAt.
+type missingMember struct {
+	probeAt   time.Time
+	probing   bool // a probe is in flight
+	successes int  // the number of successful probes
 }
 
-// askedSeldom is the longest time between two questions to a member that is there
-// and that Consul does not show.
-const askedSeldom = 30 * time.Second
+// maxProbeInterval limits the backoff between probes of a live member that Consul does not list.
+const maxProbeInterval = 30 * time.Second
 
 func newView(self record, ttl time.Duration, known []record) *view {
 	v := &view{
-		self: self, ttl: ttl, away: true, // until it answers
-		members: map[string]record{}, missing: map[string]*absentee{}, returns: map[string]int{}, warned: map[string]bool{},
+		self: self, ttl: ttl, unavailable: true, // until the first response
+		members: map[string]record{}, missing: map[string]*missingMember{}, removals: map[string]int{}, warned: map[string]bool{},
 	}
 	for _, r := range known {
 		if r.Machine != self.Machine && r.Cluster == self.Cluster {
@@ -57,88 +56,84 @@ func newView(self record, ttl time.Duration, known []record) *view {
 	return v
 }
 
-// lost notes that Consul did not answer, or not with all there is.
-func (v *view) lost() { v.away = true }
+// markUnavailable records that a request failed or that its response was incomplete.
+func (v *view) markUnavailable() { v.unavailable = true }
 
-// update takes in what Consul says. It returns those that are to be asked
-// themselves whether they are there, and what an operator must know, once.
+// update applies Consul's records. It returns the members to probe, and new warnings for the operator.
 //
-// Who is missing is not asked at once when Consul was away or when half of the
-// members and more than one go in one update: then it is Consul that has lost
-// them, and they register again. They are kept for one TTL.
-func (v *view) update(now time.Time, records []record) (ask []record, warnings []string) {
-	if v.away {
-		v.away = false
-		v.calm = now.Add(v.ttl)
+// After an outage, or if at least two members and half of all disappear in one update, probes wait for
+// one TTL: Consul has probably lost the registrations, and the nodes will register again.
+func (v *view) update(now time.Time, records []record) (toProbe []record, warnings []string) {
+	if v.unavailable {
+		v.unavailable = false
+		v.graceUntil = now.Add(v.ttl)
 		for _, m := range v.missing {
-			if m.until.Before(v.calm) {
-				m.until = v.calm
+			if m.probeAt.Before(v.graceUntil) {
+				m.probeAt = v.graceUntil
 			}
 		}
 	}
-	present, warnings := v.pick(records)
-	fresh := 0
+	present, warnings := v.selectMembers(records)
+	newlyMissing := 0
 	for machine := range v.members {
 		if _, ok := present[machine]; !ok && v.missing[machine] == nil {
-			v.missing[machine] = &absentee{}
-			fresh++
+			v.missing[machine] = &missingMember{}
+			newlyMissing++
 		}
 	}
-	many := fresh > 1 && 2*fresh >= len(v.members)+1
+	massLoss := newlyMissing > 1 && 2*newlyMissing >= len(v.members)+1
 	for machine, m := range v.missing {
 		if _, ok := present[machine]; ok {
 			delete(v.missing, machine)
 			continue
 		}
 		present[machine] = v.members[machine]
-		if m.until.IsZero() && (many || now.Before(v.calm)) {
-			m.until = now.Add(v.ttl)
+		if m.probeAt.IsZero() && (massLoss || now.Before(v.graceUntil)) {
+			m.probeAt = now.Add(v.ttl)
 		}
-		if !m.asked && !now.Before(m.until) {
-			m.asked = true
-			ask = append(ask, v.members[machine])
+		if !m.probing && !now.Before(m.probeAt) {
+			m.probing = true
+			toProbe = append(toProbe, v.members[machine])
 		}
 	}
 	v.members = present
-	return ask, warnings
+	return toProbe, warnings
 }
 
-// answered takes in whether a member that was asked is there. One that is not is
-// none any more.
-func (v *view) answered(now time.Time, r record, there bool) {
+// recordProbe applies the result of a probe, and removes a member that is not alive.
+func (v *view) recordProbe(now time.Time, r record, alive bool) {
 	m := v.missing[r.Machine]
-	if m == nil || !m.asked || v.members[r.Machine].Life != r.Life {
-		return // it is back
+	if m == nil || !m.probing || v.members[r.Machine].Life != r.Life {
+		return // Consul lists the member again
 	}
-	m.asked = false
-	if there {
-		m.until = now.Add(min(v.ttl<<min(m.answered, 8), askedSeldom))
-		m.answered++
+	m.probing = false
+	if alive {
+		m.probeAt = now.Add(min(v.ttl<<min(m.successes, 8), maxProbeInterval))
+		m.successes++
 		return
 	}
-	v.returns[r.Life]++
+	v.removals[r.Life]++
 	delete(v.missing, r.Machine)
 	delete(v.members, r.Machine)
 }
 
-// again is when who is missing is to be looked for once more; zero: no one is.
-func (v *view) again() (at time.Time) {
+// nextProbe returns when the next probe is due, or zero if none is scheduled.
+func (v *view) nextProbe() (at time.Time) {
 	for _, m := range v.missing {
-		if !m.asked && (at.IsZero() || m.until.Before(at)) {
-			at = m.until
+		if !m.probing && (at.IsZero() || m.probeAt.Before(at)) {
+			at = m.probeAt
 		}
 	}
 	return at
 }
 
-// pick picks the records that count: of this cluster, alive, each machine and
-// each name once.
-func (v *view) pick(records []record) (present map[string]record, warnings []string) {
+// selectMembers returns this cluster's healthy records, at most one per machine ID and node name.
+func (v *view) selectMembers(records []record) (present map[string]record, warnings []string) {
 	present = map[string]record{}
 	byNode := map[string]record{v.self.Node: v.self}
 	records = slices.Clone(records)
-	// The older of two with one name is the one that was believed first; of one
-	// machine the newer counts, and stands first therefore.
+	// Of two nodes with the same name, the older wins, because it was a member first. Of one node's
+	// registrations, the newest wins.
 	slices.SortFunc(records, func(a, b record) int {
 		if a.Machine == b.Machine {
 			return cmp.Compare(b.Created, a.Created)
@@ -146,9 +141,9 @@ func (v *view) pick(records []record) (present map[string]record, warnings []str
 		return cmp.Compare(a.Created, b.Created)
 	})
 	for _, r := range records {
-		_, twice := present[r.Machine]
+		_, duplicate := present[r.Machine]
 		switch {
-		case !r.Passing || r.Machine == v.self.Machine || twice:
+		case !r.Passing || r.Machine == v.self.Machine || duplicate:
 			continue
 		case r.Cluster != v.self.Cluster:
 			warnings = v.warn(warnings, r.Cluster, fmt.Sprintf("another cluster with the same name is registered in Consul: %s, with node %s at %s; its nodes are ignored: rename one of the two clusters (--cluster)", r.Cluster, r.Node, r.Address))
@@ -172,9 +167,8 @@ func (v *view) warn(warnings []string, key, text string) []string {
 	return append(warnings, text)
 }
 
-// listed tells whether this machine stands among records as its agent now lives,
-// and whether another agent has taken its place. Before it has stood there, that
-// is its own of before, which was killed.
+// listed reports whether records include this run of the agent, and whether another agent has replaced
+// it. Until this run has been listed, another registration is that of a killed predecessor.
 func (v *view) listed(records []record) (itself, another bool) {
 	for _, r := range records {
 		if r.Machine == v.self.Machine {
@@ -182,21 +176,21 @@ func (v *view) listed(records []record) (itself, another bool) {
 			another = another || r.Life != v.self.Life
 		}
 	}
-	v.stood = v.stood || itself
-	return itself, another && !itself && v.stood
+	v.wasListed = v.wasListed || itself
+	return itself, another && !itself && v.wasListed
 }
 
-// all are the members, this machine among them, by node.
+// all returns the members, including this node, sorted by name.
 func (v *view) all() []record {
 	out := append(slices.Collect(maps.Values(v.members)), v.self)
 	slices.SortFunc(out, func(a, b record) int { return strings.Compare(a.Node, b.Node) })
 	return out
 }
 
-// id is what protoactor knows a member by. It never believes in one again that
-// it has lost, so who comes back has another.
+// id returns a member's ID in protoactor. A returning member gets a new ID, because protoactor blocks
+// the ID of a member that has left.
 func (v *view) id(r record) string {
-	if n := v.returns[r.Life]; n > 0 {
+	if n := v.removals[r.Life]; n > 0 {
 		return fmt.Sprintf("%s~%d", r.Life, n)
 	}
 	return r.Life

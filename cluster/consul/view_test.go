@@ -15,9 +15,9 @@ import (
 
 const ttl = 2 * time.Second
 
-var begin = time.Unix(1_700_000_000, 0)
+var start = time.Unix(1_700_000_000, 0)
 
-func machine(n int) record {
+func registration(n int) record {
 	return record{
 		Member:  membership.Member{Node: fmt.Sprintf("n%d", n), Machine: fmt.Sprintf("m%d", n), Cluster: "c1", Address: fmt.Sprintf("10.0.0.%d:7421", n)},
 		Life:    fmt.Sprintf("life%d", n),
@@ -25,14 +25,14 @@ func machine(n int) record {
 	}
 }
 
-func machines(ns ...int) (all []record) {
+func registrations(ns ...int) (all []record) {
 	for _, n := range ns {
-		all = append(all, machine(n))
+		all = append(all, registration(n))
 	}
 	return all
 }
 
-// nodes are those that v believes in, but the own one.
+// nodes returns the names of the other members in v.
 func nodes(v *view) string {
 	var names []string
 	for _, r := range v.all() {
@@ -43,182 +43,182 @@ func nodes(v *view) string {
 	return strings.Join(names, " ")
 }
 
-// update has v take in what Consul says, and what those answer whom it asks.
-func update(v *view, now time.Time, says []record, there string) (warnings []string) {
-	ask, warnings := v.update(now, says)
-	for _, r := range ask {
-		v.answered(now, r, slices.Contains(strings.Fields(there), r.Node))
+// update applies records to v. Only the probes of the nodes in alive succeed.
+func update(v *view, now time.Time, records []record, alive string) (warnings []string) {
+	toProbe, warnings := v.update(now, records)
+	for _, r := range toProbe {
+		v.recordProbe(now, r, slices.Contains(strings.Fields(alive), r.Node))
 	}
 	return warnings
 }
 
-func TestWhoIsBelievedToBeThere(t *testing.T) {
+func TestViewTracksMembers(t *testing.T) {
 	type step struct {
-		after time.Duration // since the step before
-		lost  bool          // Consul does not answer
-		says  []record
-		there string // who answers when asked
-		want  string
+		after   time.Duration // since the step before
+		outage  bool          // the request to Consul fails
+		records []record
+		alive   string // the nodes whose probes succeed
+		want    string
 	}
 	for name, steps := range map[string][]step{
-		"they come and go": {
-			{says: machines(1, 2, 3, 4, 5), want: "n2 n3 n4 n5"},
-			{after: ttl, says: machines(1, 3, 4, 5), want: "n3 n4 n5"},
-			{says: machines(1, 2, 3, 4, 5), want: "n2 n3 n4 n5"},
+		"a node leaves and returns": {
+			{records: registrations(1, 2, 3, 4, 5), want: "n2 n3 n4 n5"},
+			{after: ttl, records: registrations(1, 3, 4, 5), want: "n3 n4 n5"},
+			{records: registrations(1, 2, 3, 4, 5), want: "n2 n3 n4 n5"},
 		},
-		"one of two": {
-			{says: machines(1, 2), want: "n2"},
-			{after: ttl, says: machines(1), want: ""},
+		"one of two nodes leaves": {
+			{records: registrations(1, 2), want: "n2"},
+			{after: ttl, records: registrations(1), want: ""},
 		},
-		"half at once come back": {
-			{says: machines(1, 2, 3, 4), want: "n2 n3 n4"},
-			{after: ttl, says: machines(1, 2), want: "n2 n3 n4"},
-			{after: ttl / 2, says: machines(1, 2, 3), want: "n2 n3 n4"},
-			{after: ttl / 2, says: machines(1, 2, 3), want: "n2 n3"},
+		"half disappear and one returns within the TTL": {
+			{records: registrations(1, 2, 3, 4), want: "n2 n3 n4"},
+			{after: ttl, records: registrations(1, 2), want: "n2 n3 n4"},
+			{after: ttl / 2, records: registrations(1, 2, 3), want: "n2 n3 n4"},
+			{after: ttl / 2, records: registrations(1, 2, 3), want: "n2 n3"},
 		},
-		"half at once stay away": {
-			{says: machines(1, 2, 3, 4), want: "n2 n3 n4"},
-			{after: ttl, says: machines(1), want: "n2 n3 n4"},
-			{after: ttl - 1, says: machines(1), want: "n2 n3 n4"},
-			{after: 1, says: machines(1), want: ""},
+		"most disappear and are removed after the TTL": {
+			{records: registrations(1, 2, 3, 4), want: "n2 n3 n4"},
+			{after: ttl, records: registrations(1), want: "n2 n3 n4"},
+			{after: ttl - 1, records: registrations(1), want: "n2 n3 n4"},
+			{after: 1, records: registrations(1), want: ""},
 		},
-		"one more, while others are kept": {
-			{says: machines(1, 2, 3, 4, 5, 6), want: "n2 n3 n4 n5 n6"},
-			{after: ttl, says: machines(1, 2, 3), want: "n2 n3 n4 n5 n6"},
-			{after: ttl / 2, says: machines(1, 2), want: "n2 n4 n5 n6"},
-			{after: ttl / 2, says: machines(1, 2), want: "n2"},
+		"a node leaves during the grace period of others": {
+			{records: registrations(1, 2, 3, 4, 5, 6), want: "n2 n3 n4 n5 n6"},
+			{after: ttl, records: registrations(1, 2, 3), want: "n2 n3 n4 n5 n6"},
+			{after: ttl / 2, records: registrations(1, 2), want: "n2 n4 n5 n6"},
+			{after: ttl / 2, records: registrations(1, 2), want: "n2"},
 		},
-		"Consul away, then empty": {
-			{says: machines(1, 2, 3), want: "n2 n3"},
-			{after: time.Hour, lost: true, want: "n2 n3"},
-			{after: time.Hour, says: nil, want: "n2 n3"},
-			{after: ttl / 4, says: machines(2), want: "n2 n3"},
-			{after: ttl / 4, says: machines(1, 2, 3), want: "n2 n3"},
-			{after: time.Hour, says: machines(1, 2, 3), want: "n2 n3"},
+		"Consul returns without data": {
+			{records: registrations(1, 2, 3), want: "n2 n3"},
+			{after: time.Hour, outage: true, want: "n2 n3"},
+			{after: time.Hour, records: nil, want: "n2 n3"},
+			{after: ttl / 4, records: registrations(2), want: "n2 n3"},
+			{after: ttl / 4, records: registrations(1, 2, 3), want: "n2 n3"},
+			{after: time.Hour, records: registrations(1, 2, 3), want: "n2 n3"},
 		},
-		"Consul away, and one for good": {
-			{says: machines(1, 2, 3), want: "n2 n3"},
-			{after: time.Hour, lost: true, want: "n2 n3"},
-			{after: time.Hour, says: machines(1, 2), want: "n2 n3"},
-			{after: ttl, says: machines(1, 2), want: "n2"},
+		"a node leaves during an outage": {
+			{records: registrations(1, 2, 3), want: "n2 n3"},
+			{after: time.Hour, outage: true, want: "n2 n3"},
+			{after: time.Hour, records: registrations(1, 2), want: "n2 n3"},
+			{after: ttl, records: registrations(1, 2), want: "n2"},
 		},
-		"Consul away again while some are kept": {
-			{says: machines(1, 2, 3), want: "n2 n3"},
-			{lost: true, want: "n2 n3"},
-			{says: machines(1), want: "n2 n3"},
-			{after: ttl - 1, lost: true, want: "n2 n3"},
-			{after: time.Minute, says: machines(1), want: "n2 n3"},
-			{after: ttl - 1, says: machines(1), want: "n2 n3"},
-			{after: 1, says: machines(1), want: ""},
+		"a second outage extends the grace period": {
+			{records: registrations(1, 2, 3), want: "n2 n3"},
+			{outage: true, want: "n2 n3"},
+			{records: registrations(1), want: "n2 n3"},
+			{after: ttl - 1, outage: true, want: "n2 n3"},
+			{after: time.Minute, records: registrations(1), want: "n2 n3"},
+			{after: ttl - 1, records: registrations(1), want: "n2 n3"},
+			{after: 1, records: registrations(1), want: ""},
 		},
-		"new ones while others are kept": {
-			{says: machines(1, 2), want: "n2"},
-			{lost: true, want: "n2"},
-			{says: machines(1, 3), want: "n2 n3"},
+		"a node joins during a grace period": {
+			{records: registrations(1, 2), want: "n2"},
+			{outage: true, want: "n2"},
+			{records: registrations(1, 3), want: "n2 n3"},
 		},
-		"one whose Consul agent starts again": {
-			{says: machines(1, 2, 3), want: "n2 n3"},
-			{after: ttl, says: machines(1, 3), there: "n2", want: "n2 n3"},
-			{after: ttl / 2, says: machines(1, 3), want: "n2 n3"},
-			{after: ttl / 2, says: machines(1, 2, 3), want: "n2 n3"},
-			{after: ttl, says: machines(1, 3), want: "n3"},
+		"a node's Consul agent restarts": {
+			{records: registrations(1, 2, 3), want: "n2 n3"},
+			{after: ttl, records: registrations(1, 3), alive: "n2", want: "n2 n3"},
+			{after: ttl / 2, records: registrations(1, 3), want: "n2 n3"},
+			{after: ttl / 2, records: registrations(1, 2, 3), want: "n2 n3"},
+			{after: ttl, records: registrations(1, 3), want: "n3"},
 		},
-		"one that ends while Consul does not show it": {
-			{says: machines(1, 2, 3), want: "n2 n3"},
-			{after: ttl, says: machines(1, 3), there: "n2", want: "n2 n3"},
-			{after: ttl, says: machines(1, 3), there: "n2", want: "n2 n3"},
-			{after: ttl, says: machines(1, 3), want: "n2 n3"}, // it is asked less often by now
-			{after: ttl, says: machines(1, 3), want: "n3"},
+		"an unlisted node stops": {
+			{records: registrations(1, 2, 3), want: "n2 n3"},
+			{after: ttl, records: registrations(1, 3), alive: "n2", want: "n2 n3"},
+			{after: ttl, records: registrations(1, 3), alive: "n2", want: "n2 n3"},
+			{after: ttl, records: registrations(1, 3), want: "n2 n3"}, // the probes have backed off
+			{after: ttl, records: registrations(1, 3), want: "n3"},
 		},
-		"most of them, whose token may not write any more": {
-			{says: machines(1, 2, 3, 4), want: "n2 n3 n4"},
-			{after: ttl, says: machines(1), want: "n2 n3 n4"},
-			{after: ttl, says: machines(1), there: "n2 n3", want: "n2 n3"},
+		"most nodes lose write permission": {
+			{records: registrations(1, 2, 3, 4), want: "n2 n3 n4"},
+			{after: ttl, records: registrations(1), want: "n2 n3 n4"},
+			{after: ttl, records: registrations(1), alive: "n2 n3", want: "n2 n3"},
 		},
-		"who is critical": {
-			{says: []record{machine(1), machine(2), func() record { r := machine(3); r.Passing = false; return r }()}, want: "n2"},
+		"a critical node is not a member": {
+			{records: []record{registration(1), registration(2), func() record { r := registration(3); r.Passing = false; return r }()}, want: "n2"},
 		},
-		"a machine that moved from one Consul agent to another": {
-			{says: []record{machine(2), func() record { r := machine(2); r.Created = 9; return r }()}, want: "n2"},
+		"a node moves from one Consul agent to another": {
+			{records: []record{registration(2), func() record { r := registration(2); r.Created = 9; return r }()}, want: "n2"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			v := newView(machine(1), ttl, nil)
-			v.away = false
-			now := begin
+			v := newView(registration(1), ttl, nil)
+			v.unavailable = false
+			now := start
 			for i, s := range steps {
 				now = now.Add(s.after)
-				if s.lost {
-					v.lost()
-				} else if warned := update(v, now, s.says, s.there); warned != nil {
+				if s.outage {
+					v.markUnavailable()
+				} else if warned := update(v, now, s.records, s.alive); warned != nil {
 					t.Errorf("step %d warns %q", i, warned)
 				}
 				if got := nodes(v); got != s.want {
-					t.Errorf("step %d: %q, want %q", i, got, s.want)
+					t.Errorf("step %d: members are %q, want %q", i, got, s.want)
 				}
-				if again := v.again(); !again.IsZero() && again.Before(now) {
-					t.Errorf("step %d: to be looked for %s ago", i, now.Sub(again))
+				if again := v.nextProbe(); !again.IsZero() && again.Before(now) {
+					t.Errorf("step %d: the next probe is overdue by %s", i, now.Sub(again))
 				}
 			}
 		})
 	}
 }
 
-func TestAStartWithoutConsul(t *testing.T) {
+func TestViewStartsFromCachedMembers(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "known.json")
-	if err := write(file, machines(1, 2, 3)); err != nil {
+	if err := write(file, registrations(1, 2, 3)); err != nil {
 		t.Fatal(err)
 	}
 	known, err := load(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	foreign := machine(4)
+	foreign := registration(4)
 	foreign.Cluster = "c2"
-	v := newView(machine(1), ttl, append(known, foreign))
+	v := newView(registration(1), ttl, append(known, foreign))
 	if got := nodes(v); got != "n2 n3" {
-		t.Errorf("begins with %q", got)
+		t.Errorf("initial members are %q, want n2 n3", got)
 	}
-	update(v, begin, nil, "") // an empty one answers
+	update(v, start, nil, "") // Consul has lost its data
 	if got := nodes(v); got != "n2 n3" {
-		t.Errorf("goes on with %q", got)
+		t.Errorf("members after an empty listing are %q, want n2 n3", got)
 	}
-	update(v, begin.Add(ttl), machines(1, 3), "")
+	update(v, start.Add(ttl), registrations(1, 3), "")
 	if got := nodes(v); got != "n3" {
-		t.Errorf("ends with %q", got)
+		t.Errorf("members after the TTL are %q, want n3", got)
 	}
 	if known, err := load(filepath.Join(t.TempDir(), "none")); known != nil || err != nil {
-		t.Error(known, err)
+		t.Errorf("loading a missing file returned %v, %v; want no members and no error", known, err)
 	}
 }
 
-func TestWhoComesBackIsNew(t *testing.T) {
-	v := newView(machine(1), ttl, nil)
+func TestReturningMemberGetsNewID(t *testing.T) {
+	v := newView(registration(1), ttl, nil)
 	seen := map[string]bool{}
-	now := begin
+	now := start
 	for range 3 {
 		now = now.Add(time.Minute)
-		update(v, now, machines(1, 2, 3), "")
+		update(v, now, registrations(1, 2, 3), "")
 		for _, r := range v.all() {
 			if r.Node == "n2" {
 				if id := v.id(r); seen[id] {
-					t.Errorf("%s again", id)
+					t.Errorf("member ID %s was reused", id)
 				} else {
 					seen[id] = true
 				}
 			}
 		}
 		now = now.Add(time.Minute)
-		update(v, now, machines(1, 3), "")
+		update(v, now, registrations(1, 3), "")
 	}
 }
 
-func TestWhatAnOperatorMustKnow(t *testing.T) {
-	foreign, namesake := machine(4), machine(5)
+func TestNameConflictsAreReportedOnce(t *testing.T) {
+	foreign, sameName := registration(4), registration(5)
 	foreign.Cluster = "c2"
-	namesake.Node = "n2"
-	v := newView(machine(1), ttl, nil)
-	got := update(v, begin, append(machines(1, 2, 3), foreign, namesake), "")
+	sameName.Node = "n2"
+	v := newView(registration(1), ttl, nil)
+	got := update(v, start, append(registrations(1, 2, 3), foreign, sameName), "")
 	want := []string{
 		`another cluster with the same name is registered in Consul: c2, with node n4 at 10.0.0.4:7421; its nodes are ignored: rename one of the two clusters (--cluster)`,
 		`two nodes have the name "n2": m2 at 10.0.0.2:7421, and m5 at 10.0.0.5:7421, which is ignored: rename one of the two nodes (--name)`,
@@ -226,45 +226,45 @@ func TestWhatAnOperatorMustKnow(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
-	if again := update(v, begin, append(machines(1, 2, 3), foreign, namesake), ""); again != nil {
-		t.Errorf("said twice: %q", again)
+	if again := update(v, start, append(registrations(1, 2, 3), foreign, sameName), ""); again != nil {
+		t.Errorf("warnings were repeated: %q", again)
 	}
 	if got := nodes(v); got != "n2 n3" {
-		t.Errorf("%q", got)
+		t.Errorf("members are %q, want n2 n3", got)
 	}
 }
 
-func TestWhereThisMachineStands(t *testing.T) {
-	v := newView(machine(1), ttl, nil)
-	copied := machine(1)
+func TestViewDetectsReplacedRegistration(t *testing.T) {
+	v := newView(registration(1), ttl, nil)
+	copied := registration(1)
 	copied.Life = "another"
 	for _, c := range []struct {
 		name            string
-		says            []record
+		records         []record
 		itself, another bool
 	}{
-		{"its own of before", append(machines(2), copied), false, false},
-		{"there", machines(1, 2), true, false},
-		{"not there", machines(2), false, false},
-		{"another there", append(machines(2), copied), false, true},
-		{"both", append(machines(1), copied), true, false},
+		{"a previous run is listed", append(registrations(2), copied), false, false},
+		{"listed", registrations(1, 2), true, false},
+		{"unlisted", registrations(2), false, false},
+		{"replaced", append(registrations(2), copied), false, true},
+		{"both", append(registrations(1), copied), true, false},
 	} {
-		if itself, another := v.listed(c.says); itself != c.itself || another != c.another {
-			t.Errorf("%s: %t %t", c.name, itself, another)
+		if itself, another := v.listed(c.records); itself != c.itself || another != c.another {
+			t.Errorf("%s: listed returned %t, %t; want %t, %t", c.name, itself, another, c.itself, c.another)
 		}
 	}
 }
 
-func TestConfigurationsThatCannotBe(t *testing.T) {
-	self := machine(1).Member
-	for says, c := range map[string]Config{
+func TestNewValidatesConfig(t *testing.T) {
+	self := registration(1).Member
+	for want, c := range map[string]Config{
 		"name is empty":         {Address: "127.0.0.1", Self: self},
 		"no Consul address":     {Name: "x", Self: self},
 		"read the Consul token": {Name: "x", Address: "127.0.0.1", Self: self, TokenFile: filepath.Join(t.TempDir(), "none")},
 		"machine ID":            {Name: "x", Address: "127.0.0.1"},
 	} {
-		if _, err := New(c); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%v, want %q", err, says)
+		if _, err := New(c); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("New returned %v, want an error with %q", err, want)
 		}
 	}
 	for _, address := range []string{"127.0.0.1", "127.0.0.1:8500", "http://127.0.0.1:8500", "https://consul.example:8501", "::1", "[::1]:8500", "unix:///run/consul.sock"} {
@@ -274,7 +274,7 @@ func TestConfigurationsThatCannotBe(t *testing.T) {
 			continue
 		}
 		if !slices.EqualFunc(p.Members(), []membership.Member{self}, membership.Member.Equal) {
-			t.Errorf("%v", p.Members())
+			t.Errorf("initial members are %v, want only this node", p.Members())
 		}
 	}
 }

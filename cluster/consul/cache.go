@@ -10,8 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 )
 
-// load reads the members that were known last. There are none before the first
-// time.
+// load reads the cached members. There are none before the first start.
 func load(file string) (known []record, err error) {
 	if file == "" {
 		return nil, nil
@@ -29,7 +28,7 @@ func load(file string) (known []record, err error) {
 	return known, nil
 }
 
-// save writes the members for the next start. That it cannot is logged once.
+// save caches the members for the next start. It logs only the first of consecutive failures.
 func (p *Provider) save(known []record) {
 	file := p.agent.config.Known
 	if file == "" {
