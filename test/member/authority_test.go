@@ -21,7 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// authority is a CA of the tests: it stands for cluster/pki.
+// authority is a test CA that replaces cluster/pki.
 type authority struct {
 	Certificate []byte
 	Key         []byte // PKCS 8
@@ -44,7 +44,7 @@ func newAuthority() (*authority, error) {
 	return &authority{der, pkcs8}, err
 }
 
-// identity is a machine's certificate, and whom it believes.
+// identity is a node's certificate and the CAs that it trusts.
 type identity struct {
 	own  tls.Certificate
 	pool *x509.CertPool
@@ -77,15 +77,14 @@ func (a *authority) issue(node string) (*identity, error) {
 	return i, nil
 }
 
-// certified are files for and of Consul. They are not part of what a machine in
-// another process is told.
-type certified struct{ ca, cert, key, name string }
+// tlsFiles are the TLS settings of Consul or its client. They are not passed to a spawned node.
+type tlsFiles struct{ ca, cert, key, name string }
 
-// consulName stands in the certificates of Consul's servers.
+// consulName is the name in the certificates of Consul's servers.
 const consulName = "server.dc1.consul"
 
 // files writes a certificate with its key, and the CA's.
-func (a *authority) files(t testing.TB, name string) certified {
+func (a *authority) files(t testing.TB, name string) tlsFiles {
 	t.Helper()
 	i, err := a.issue(name)
 	if err != nil {
@@ -103,7 +102,7 @@ func (a *authority) files(t testing.TB, name string) certified {
 		}
 		return file
 	}
-	return certified{
+	return tlsFiles{
 		ca: write("ca.pem", "CERTIFICATE", a.Certificate), cert: write("cert.pem", "CERTIFICATE", i.own.Certificate[0]),
 		key: write("key.pem", "PRIVATE KEY", key), name: consulName,
 	}
@@ -124,15 +123,15 @@ func (i *identity) client(m membership.Member) *tls.Config {
 				return err
 			}
 			if name := s.PeerCertificates[0].Subject.CommonName; name != m.Node {
-				return fmt.Errorf("%s answers, %s is wanted", name, m.Node)
+				return fmt.Errorf("certificate is for node %q, expected %q", name, m.Node)
 			}
 			return nil
 		},
 	}
 }
 
-// who says that all are servers but the one that is named a worker.
-func who(s tls.ConnectionState) (pki.Identity, error) {
+// authenticate treats every node as a server, except the node named "worker".
+func authenticate(s tls.ConnectionState) (pki.Identity, error) {
 	name := s.PeerCertificates[0].Subject.CommonName
 	return pki.Identity{Node: name, Server: name != "worker"}, nil
 }

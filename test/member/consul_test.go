@@ -26,7 +26,7 @@ import (
 	"time"
 )
 
-// consulBinary is one on the PATH, else what make consul built.
+// consulBinary returns the consul on the PATH, or else the one that "make consul" built.
 func consulBinary(t testing.TB) string {
 	t.Helper()
 	if path, err := exec.LookPath("consul"); err == nil {
@@ -42,7 +42,7 @@ func consulBinary(t testing.TB) string {
 	return path
 }
 
-// consulServer is a Consul on loopback, or one of its client agents.
+// consulServer is a Consul server or client agent on loopback.
 type consulServer struct {
 	t       testing.TB
 	binary  string
@@ -56,10 +56,10 @@ type consulServer struct {
 	command *exec.Cmd
 }
 
-// hosts are the addresses that were given to servers.
+// hosts counts the loopback addresses that Consul agents have been given.
 var hosts atomic.Uint32
 
-// newConsul prepares one that Start starts; extra is more of its configuration.
+// newConsul configures a server without starting it. extra is appended to its configuration.
 func newConsul(t testing.TB, extra string) *consulServer {
 	t.Helper()
 	s := prepareConsul(t)
@@ -80,21 +80,20 @@ ports { http = %d server = %d serf_lan = %d dns = -1 grpc = -1 grpc_tls = -1 }
 	return c
 }
 
-// newSecureConsul prepares a server that speaks nothing but TLS, and only with
-// whom its CA has certified.
-func newSecureConsul(t testing.TB, ca *authority, files certified) *consulServer {
+// newSecureConsul configures a server that requires TLS and a client certificate from ca.
+func newSecureConsul(t testing.TB, ca *authority, files tlsFiles) *consulServer {
 	t.Helper()
 	s := prepareConsul(t)
 	s.configure(`server = true
 bootstrap_expect = 1
 ports { http = -1 https = %d server = %d serf_lan = %d serf_wan = -1 dns = -1 grpc = -1 grpc_tls = -1 }
 ` + fmt.Sprintf("tls { defaults { verify_incoming = true verify_outgoing = true ca_file = %q cert_file = %q key_file = %q } }\n", files.ca, files.cert, files.key))
-	asker, err := ca.issue("test")
+	client, err := ca.issue("test")
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.url = "https://" + s.address
-	s.http.Transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: asker.pool, Certificates: []tls.Certificate{asker.own}, ServerName: consulName}}
+	s.http.Transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: client.pool, Certificates: []tls.Certificate{client.own}, ServerName: consulName}}
 	return s
 }
 
@@ -109,7 +108,7 @@ func prepareConsul(t testing.TB) *consulServer {
 // configure writes the configuration, with the ports for HTTP, servers and serf.
 func (s *consulServer) configure(format string) {
 	s.t.Helper()
-	host := fmt.Sprintf("127.101.%d.%d", 1+os.Getpid()%250, 1+hosts.Add(1)%250) // whose ports nobody takes while it is down
+	host := fmt.Sprintf("127.101.%d.%d", 1+os.Getpid()%250, 1+hosts.Add(1)%250) // a separate address keeps the ports free during a restart
 	ports := freePorts(s.t, host, 3)
 	s.name = strings.ReplaceAll(host, ".", "-")
 	s.address, s.serf = net.JoinHostPort(host, strconv.Itoa(ports[0])), net.JoinHostPort(host, strconv.Itoa(ports[2]))
@@ -128,7 +127,7 @@ func startConsul(t testing.TB, extra string) *consulServer {
 	return s
 }
 
-// Start starts it and waits until it has a leader.
+// Start starts the agent and waits for a Consul leader.
 func (s *consulServer) Start() {
 	s.t.Helper()
 	var out bytes.Buffer
@@ -140,24 +139,24 @@ func (s *consulServer) Start() {
 	}
 	deadline := time.Now().Add(3 * time.Minute)
 	for {
-		answer, err := s.http.Get(s.url + "/v1/status/leader")
+		response, err := s.http.Get(s.url + "/v1/status/leader")
 		if err == nil {
 			var text []byte
-			text, err = io.ReadAll(answer.Body)
-			answer.Body.Close()
-			if err == nil && answer.StatusCode == http.StatusOK && strings.Contains(string(text), ":") {
+			text, err = io.ReadAll(response.Body)
+			response.Body.Close()
+			if err == nil && response.StatusCode == http.StatusOK && strings.Contains(string(text), ":") {
 				return
 			}
 		}
 		if time.Now().After(deadline) {
 			s.Stop()
-			s.t.Fatalf("Consul does not come up: %v\n%s", err, out.String())
+			s.t.Fatalf("Consul did not start: %v\n%s", err, out.String())
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
 }
 
-// Stop kills it; what is on its disk stays.
+// Stop kills the agent and keeps its data.
 func (s *consulServer) Stop() {
 	if s.command == nil {
 		return
@@ -167,7 +166,7 @@ func (s *consulServer) Stop() {
 	s.command = nil
 }
 
-// call asks its HTTP API, and reads the answer into out if there is one.
+// call sends a request to the HTTP API, and decodes the response into out unless that is nil.
 func (s *consulServer) call(method, path, token string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -178,17 +177,17 @@ func (s *consulServer) call(method, path, token string, in, out any) error {
 		return err
 	}
 	request.Header.Set("X-Consul-Token", token)
-	answer, err := s.http.Do(request)
+	response, err := s.http.Do(request)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	if err != nil || out == nil && answer.StatusCode == http.StatusOK {
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err != nil || out == nil && response.StatusCode == http.StatusOK {
 		return err
 	}
-	if answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s %s: %d: %s", method, path, answer.StatusCode, text)
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s %s: %d: %s", method, path, response.StatusCode, text)
 	}
 	return json.Unmarshal(text, out)
 }
@@ -200,7 +199,7 @@ func (s *consulServer) reverseProxy() *httputil.ReverseProxy {
 	return proxy
 }
 
-// registered are the machines that are alive to it, by node, and their clusters.
+// registered returns the node names and cluster IDs of the passing registrations.
 func (s *consulServer) registered() (nodes, clusters []string, err error) {
 	var all []struct {
 		Service struct{ Meta map[string]string }
@@ -216,7 +215,7 @@ func (s *consulServer) registered() (nodes, clusters []string, err error) {
 	return nodes, clusters, nil
 }
 
-// Wipe forgets what is on its disk.
+// Wipe deletes the agent's data.
 func (s *consulServer) Wipe() {
 	s.t.Helper()
 	if err := os.RemoveAll(s.dir); err != nil {
@@ -224,7 +223,7 @@ func (s *consulServer) Wipe() {
 	}
 }
 
-// Signal sends it SIGSTOP or SIGCONT.
+// Signal sends SIGSTOP or SIGCONT to the agent.
 func (s *consulServer) Signal(sig os.Signal) {
 	s.t.Helper()
 	if err := s.command.Process.Signal(sig); err != nil {
@@ -245,13 +244,13 @@ func freePorts(t testing.TB, host string, n int) (ports []int) {
 	return ports
 }
 
-// eventually waits until what holds; the time is only for what never does.
-func eventually(t testing.TB, what string, holds func() error) {
+// eventually polls until check succeeds. The timeout only ends a test that would hang.
+func eventually(t testing.TB, what string, check func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
 	for {
-		err := holds()
+		err := check()
 		if err == nil {
 			return
 		}
@@ -265,8 +264,8 @@ func eventually(t testing.TB, what string, holds func() error) {
 
 var errNotYet = errors.New("not yet")
 
-func yet(holds bool) error {
-	if holds {
+func pendingUnless(done bool) error {
+	if done {
 		return nil
 	}
 	return errNotYet

@@ -1,5 +1,4 @@
-// Package member tests how machines find each other and speak with each other:
-// the real provider, membership and link on a real Consul server, on loopback.
-// It runs without the race detector: the library's cluster code has races of its
-// own (its block list), while what is ours is tested with it elsewhere.
+// Package member tests node discovery and node-to-node messaging, with the real provider, membership
+// and link, and a real Consul on loopback. It runs without the race detector, because protoactor's
+// block list has data races. Troupe's own code is race-tested in its packages.
 package member

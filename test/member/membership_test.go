@@ -24,16 +24,16 @@ import (
 	"github.com/troupe-sh/troupe/cluster/membership"
 )
 
-// steady notes every membership that a machine is told of, until end.
-type steady struct {
+// memberHistory records every member list that a node's watchers receive, until stop is called.
+type memberHistory struct {
 	mu   sync.Mutex
 	seen []string
-	end  func()
+	stop func()
 }
 
-func watch(m *machine) *steady {
-	s := &steady{}
-	s.end = m.membership.Watch(func(members []membership.Member) {
+func watch(m *testNode) *memberHistory {
+	s := &memberHistory{}
+	s.stop = m.membership.Watch(func(members []membership.Member) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.seen = append(s.seen, names(members))
@@ -41,45 +41,45 @@ func watch(m *machine) *steady {
 	return s
 }
 
-// only fails the test if anything but want was seen.
-func (s *steady) only(t *testing.T, want string) {
+// expectOnly stops recording, and fails the test unless every member list was want.
+func (s *memberHistory) expectOnly(t *testing.T, want string) {
 	t.Helper()
-	s.end()
+	s.stop()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, got := range s.seen {
 		if got != want {
-			t.Errorf("was told of %q", got)
+			t.Errorf("the member list changed to %q, want %q", got, want)
 		}
 	}
 	if len(s.seen) == 0 {
-		t.Error("was told of nothing")
+		t.Error("the watcher received no member list")
 	}
 }
 
-// registered waits until Consul itself has exactly those.
-func (b *bench) registered(want string) {
+// registered waits until Consul lists exactly the nodes in want.
+func (b *fixture) registered(want string) {
 	b.t.Helper()
 	eventually(b.t, "registered with Consul: "+want, func() error {
 		nodes, _, err := b.consul.registered()
 		if got := strings.Join(nodes, " "); err == nil && got != want {
-			err = fmt.Errorf("registered are %q", got)
+			err = fmt.Errorf("Consul lists %q", got)
 		}
 		return err
 	})
 }
 
-func TestMachinesFindEachOther(t *testing.T) { withEachProvider(t, testMachinesFindEachOther) }
+func TestNodesDiscoverEachOther(t *testing.T) { withEachProvider(t, testNodesDiscoverEachOther) }
 
-func testMachinesFindEachOther(t *testing.T, b *bench) {
+func testNodesDiscoverEachOther(t *testing.T, b *fixture) {
 	all := b.start("a", "b", "c")
-	worker := b.run(b.setup("d"))
-	b.agree("a b c d", append(all, worker)...)
+	worker := b.run(b.nodeConfig("d"))
+	b.waitForMembers("a b c d", append(all, worker)...)
 	if got := strings.Join(worker.membership.Servers(), " "); got != "a b c" {
-		t.Errorf("servers: %s", got)
+		t.Errorf("servers are %q, want a b c", got)
 	}
 	if b.usesConsul("d") && b.nodes != nil { // the Node objects may be quicker than Consul
-		eventually(t, "Consul lists b", func() error { return yet(names(worker.provider.Members()) == "b d") })
+		eventually(t, "Consul lists b", func() error { return pendingUnless(names(worker.provider.Members()) == "b d") })
 	}
 	for _, m := range worker.membership.Members() {
 		want := membership.Member{
@@ -94,10 +94,10 @@ func testMachinesFindEachOther(t *testing.T, b *bench) {
 			want.TLS, want.Version = netip.AddrPortFrom(at.Addr(), at.Port()-1).String(), ""
 		}
 		if !m.Equal(want) || !strings.HasPrefix(m.Address, "127.0.0.1:") {
-			t.Errorf("%+v", m)
+			t.Errorf("member is %+v, want %+v on loopback", m, want)
 		}
 	}
-	// Identities are where they are, and those of the control tree where its leader is.
+	// A node's identity resolves to that node, and those of the control tree resolve to the leader.
 	for _, id := range [][3]string{{"b", membership.Machine, "b"}, {"registry", membership.Control, "a"}, {"nodes", membership.Control, "a"}} {
 		pid := worker.membership.Find(id[0], id[1])
 		if want := worker.membership.Gate(id[2]); pid == nil || !pid.Equal(want) {
@@ -105,7 +105,7 @@ func testMachinesFindEachOther(t *testing.T, b *bench) {
 		}
 	}
 	if pid := worker.membership.Gate("nobody"); pid != nil {
-		t.Error(pid)
+		t.Errorf("an unknown node has the gate %v, want none", pid)
 	}
 	withConsul := func(nodes ...string) string {
 		return strings.Join(slices.DeleteFunc(nodes, func(node string) bool { return !b.usesConsul(node) }), " ")
@@ -115,7 +115,7 @@ func testMachinesFindEachOther(t *testing.T, b *bench) {
 		t.Error(err)
 	}
 	b.nodes.remove(worker)
-	b.agree("a b c", all...)
+	b.waitForMembers("a b c", all...)
 	b.registered(withConsul("a", "b", "c"))
 }
 
@@ -124,9 +124,9 @@ const longTTL = 10 * time.Minute
 
 func TestANodeDeregistersWhenItStops(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
+	b := newFixture(t, startConsul(t, ""))
 	b.ttl = longTTL
-	a := b.run(b.setup("a"))
+	a := b.run(b.nodeConfig("a"))
 	b.registered("a")
 	if err := a.close(); err != nil {
 		t.Error(err)
@@ -136,7 +136,7 @@ func TestANodeDeregistersWhenItStops(t *testing.T) {
 
 func TestANodeStopsCleanlyBeforeItIsRegistered(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
+	b := newFixture(t, startConsul(t, ""))
 	proxy := b.consul.reverseProxy()
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/agent/service/register" {
@@ -146,41 +146,40 @@ func TestANodeStopsCleanlyBeforeItIsRegistered(t *testing.T) {
 		proxy.ServeHTTP(w, r)
 	}))
 	t.Cleanup(front.Close)
-	s := b.setup("a")
+	s := b.nodeConfig("a")
 	s.Consul, s.TTL = front.URL, longTTL
 	if err := b.run(s).close(); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestAKilledMachineIsGone(t *testing.T) {
+func TestKilledNodeIsRemoved(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
+	b := newFixture(t, startConsul(t, ""))
 	all := b.start("a", "b", "c")
-	victim := b.spawn(b.setup("v"))
-	b.agree("a b c v", all...)
+	victim := b.spawn(b.nodeConfig("v"))
+	b.waitForMembers("a b c v", all...)
 	victim.kill()
-	b.agree("a b c", all...)
+	b.waitForMembers("a b c", all...)
 }
 
-// A machine that was lost and comes back, in the same life, is a member again.
-func TestAFrozenMachineComesBack(t *testing.T) {
+// A removed node that resumes without a restart becomes a member again.
+func TestFrozenNodeRejoins(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
+	b := newFixture(t, startConsul(t, ""))
 	all := b.start("a", "b", "c")
-	frozen := b.spawn(b.setup("v"))
+	frozen := b.spawn(b.nodeConfig("v"))
 	for range 2 {
-		b.agree("a b c v", all...)
+		b.waitForMembers("a b c v", all...)
 		frozen.freeze()
-		b.agree("a b c", all...)
+		b.waitForMembers("a b c", all...)
 		frozen.signal(syscall.SIGCONT)
 	}
-	b.agree("a b c v", all...)
+	b.waitForMembers("a b c v", all...)
 }
 
-// What happens to Consul changes nothing meanwhile, and membership afterwards is
-// right: whoever comes and goes then is noticed.
-func TestConsulFails(t *testing.T) {
+// The member list is stable during a Consul outage, and follows joins and departures afterwards.
+func TestMembersSurviveConsulOutage(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(c *consulServer, while func()){
 		"stopped": func(c *consulServer, while func()) { c.Stop(); while(); c.Start() },
@@ -190,92 +189,92 @@ func TestConsulFails(t *testing.T) {
 			while()
 			c.Signal(syscall.SIGCONT)
 		},
-		"stopped for a moment": func(c *consulServer, _ func()) { c.Stop(); c.Start() },
-		"wiped in a moment":    func(c *consulServer, _ func()) { c.Stop(); c.Wipe(); c.Start() },
+		"restarted immediately":           func(c *consulServer, _ func()) { c.Stop(); c.Start() },
+		"wiped and restarted immediately": func(c *consulServer, _ func()) { c.Stop(); c.Wipe(); c.Start() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := newBench(t, startConsul(t, ""))
-			b.ttl = 6 * time.Second // all have to register again within it, beside four other servers
+			b := newFixture(t, startConsul(t, ""))
+			b.ttl = 6 * time.Second // all nodes must register again within the TTL, while four other Consul servers run
 			all := b.start("a", "b", "c", "d")
-			var told []*steady
+			var history []*memberHistory
 			for _, m := range all {
-				told = append(told, watch(m))
+				history = append(history, watch(m))
 			}
 			fail(b.consul, func() {
-				for _, m := range all { // all of them have noticed, and a while more
-					eventually(t, "Consul is away", func() error { return yet(m.provider.Err() != nil) })
+				for _, m := range all { // the outage continues after every node has noticed it
+					eventually(t, "the outage is reported", func() error { return pendingUnless(m.provider.Err() != nil) })
 				}
 				time.Sleep(2 * b.ttl)
-				write(t, all[1], "while Consul is away")
+				write(t, all[1], "during the outage")
 			})
 			for _, m := range all {
 				eventually(t, "Consul is back", m.provider.Err)
 			}
 			b.registered("a b c d")
-			time.Sleep(2 * b.ttl) // what was kept is given up by now
-			for _, s := range told {
-				s.only(t, "a b c d")
+			time.Sleep(2 * b.ttl) // longer than the grace period
+			for _, s := range history {
+				s.expectOnly(t, "a b c d")
 			}
-			late := b.run(b.setup("e"))
-			b.agree("a b c d e", append(all, late)...)
+			late := b.run(b.nodeConfig("e"))
+			b.waitForMembers("a b c d e", append(all, late)...)
 			if err := all[3].close(); err != nil {
 				t.Error(err)
 			}
-			b.agree("a b c e", append(all[:3:3], late)...)
+			b.waitForMembers("a b c e", append(all[:3:3], late)...)
 		})
 	}
 }
 
-func TestConsulIsAbsentAtStart(t *testing.T) {
+func TestNodeStartsDuringConsulOutage(t *testing.T) {
 	t.Parallel()
 	c := newConsul(t, "")
-	b := newBench(t, c)
+	b := newFixture(t, c)
 	known := filepath.Join(t.TempDir(), "known.json")
 	c.Start()
 	all := b.start("a", "b")
-	s := b.setup("c")
+	s := b.nodeConfig("c")
 	s.Known = known
 	first := b.run(s)
-	b.agree("a b c", append(all, first)...)
+	b.waitForMembers("a b c", append(all, first)...)
 	if err := first.close(); err != nil {
 		t.Fatal(err)
 	}
-	b.agree("a b", all...)
+	b.waitForMembers("a b", all...)
 	c.Stop()
 
-	// It begins with those that it knew, and speaks with them.
+	// The node starts with its cached members and can reach them.
 	again := b.run(s)
 	if got := again.nodes(); got != "a b c" {
-		t.Errorf("begins with %q", got)
+		t.Errorf("initial members are %q, want a b c", got)
 	}
 	write(t, again, "without Consul")
 	if again.provider.Err() == nil {
-		eventually(t, "Consul's absence is told", func() error { return yet(again.provider.Err() != nil) })
+		eventually(t, "the outage is reported", func() error { return pendingUnless(again.provider.Err() != nil) })
 	}
 	if err := all[1].close(); err == nil {
-		t.Error("a registration was taken back without Consul")
+		t.Error("deregistration succeeded although Consul is down")
 	}
 	c.Wipe()
 	c.Start()
-	b.agree("a c", all[0], again)
+	b.waitForMembers("a c", all[0], again)
 }
 
-// What Consul's absence costs is printed, and not judged: machines differ.
-func TestWhatConsulsAbsenceCosts(t *testing.T) {
+// The CPU usage is only logged, because it depends on the host.
+func TestCPUUsageDuringConsulOutage(t *testing.T) {
 	t.Parallel()
 	c := newConsul(t, "")
-	b := newBench(t, c)
+	b := newFixture(t, c)
 	b.ttl = consul.DefaultTTL
-	p := b.spawn(b.setup("a"))
-	time.Sleep(time.Second) // what a start costs
+	p := b.spawn(b.nodeConfig("a"))
+	time.Sleep(time.Second) // exclude the startup
 	before, begin := cpu(t, p.command.Process.Pid), time.Now()
 	time.Sleep(5 * time.Second)
 	used, took := cpu(t, p.command.Process.Pid)-before, time.Since(begin)
 	t.Logf("without Consul an agent's membership takes %.2f %% of a core", 100*used.Seconds()/took.Seconds())
 }
 
-// cpu is what a process has used.
+// cpu returns the CPU time that a process has used.
 func cpu(t *testing.T, pid int) time.Duration {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
@@ -294,17 +293,17 @@ func cpu(t *testing.T, pid int) time.Duration {
 	return time.Duration(ticks) * 10 * time.Millisecond
 }
 
-func TestTwoClustersOfOneName(t *testing.T) {
+func TestClustersWithSameNameStaySeparate(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
+	b := newFixture(t, startConsul(t, ""))
 	ours := b.start("a", "b")
-	s := b.setup("x")
+	s := b.nodeConfig("x")
 	s.Cluster = "cluster-2"
 	theirs := b.run(s)
 	b.registered("a b x")
-	late := b.run(b.setup("c"))
-	b.agree("a b c", append(ours, late)...)
-	b.agree("x", theirs)
+	late := b.run(b.nodeConfig("c"))
+	b.waitForMembers("a b c", append(ours, late)...)
+	b.waitForMembers("x", theirs)
 	members, err := consul.Find(context.Background(), consul.Config{Address: b.consul.address, Name: "test", Self: membership.Member{Machine: "new"}})
 	if err != nil {
 		t.Fatal(err)
@@ -314,20 +313,20 @@ func TestTwoClustersOfOneName(t *testing.T) {
 		clusters[m.Cluster]++
 	}
 	if clusters["cluster-1"] != 3 || clusters["cluster-2"] != 1 {
-		t.Errorf("%v", clusters)
+		t.Errorf("members by cluster are %v, want 3 in cluster-1 and 1 in cluster-2", clusters)
 	}
 }
 
 // Not parallel: it reads the goroutines of the whole process.
-func TestNothingRunsOnAfterItsEnd(t *testing.T) {
-	b := newBench(t, startConsul(t, ""))
-	m := b.run(b.setup("a"))
+func TestShutdownLeaksNoGoroutines(t *testing.T) {
+	b := newFixture(t, startConsul(t, ""))
+	m := b.run(b.nodeConfig("a"))
 	b.registered("a")
 	if err := m.close(); err != nil {
 		t.Error(err)
 	}
 	b.registered("")
-	if err := m.close(); err != nil { // twice does nothing
+	if err := m.close(); err != nil { // a second call has no effect
 		t.Error(err)
 	}
 	eventually(t, "the goroutines of the provider end", func() error {
@@ -340,15 +339,15 @@ func TestNothingRunsOnAfterItsEnd(t *testing.T) {
 	})
 }
 
-func TestAnAddressInUse(t *testing.T) {
+func TestStartFailsIfPortIsInUse(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, newConsul(t, ""))
-	m := b.run(b.setup("a"))
+	b := newFixture(t, newConsul(t, ""))
+	m := b.run(b.nodeConfig("a"))
 	_, err := membership.Start(m.system, membership.Config{
 		Name: "test", Listen: m.membership.Members()[0].Address, Provider: m.provider, Server: m.identity.server(),
-		Client: m.identity.client, Who: who, Gate: "x", Leader: func() string { return "" }, Log: b.log,
+		Client: m.identity.client, Who: authenticate, Gate: "x", Leader: func() string { return "" }, Log: b.log,
 	})
 	if err == nil || !strings.Contains(err.Error(), "free that port") {
-		t.Error(err)
+		t.Errorf("Start returned %v, want advice to free the port", err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// nodeObjects is a replica in which each machine of a test has its Node.
+// nodeObjects is a replica with a Node object for each node of a test.
 type nodeObjects struct {
 	t   testing.TB
 	mu  sync.Mutex
@@ -38,7 +38,7 @@ func (n *nodeObjects) write(name string, value []byte) {
 }
 
 // add writes the Node of m, and lets m follow the replica.
-func (n *nodeObjects) add(m *machine) {
+func (n *nodeObjects) add(m *testNode) {
 	self, _ := m.membership.Roster().Named(m.Node)
 	at := netip.MustParseAddrPort(self.Address)
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: m.Node, Annotations: map[string]string{
@@ -56,7 +56,7 @@ func (n *nodeObjects) add(m *machine) {
 }
 
 // remove deletes the Node of m, if the test has Node objects.
-func (n *nodeObjects) remove(m *machine) {
+func (n *nodeObjects) remove(m *testNode) {
 	if n != nil {
 		n.write(m.Node, nil)
 	}
@@ -64,7 +64,7 @@ func (n *nodeObjects) remove(m *machine) {
 
 // withEachProvider runs a test with Consul alone, with the Node objects alone, and with
 // nodes of both kinds.
-func withEachProvider(t *testing.T, test func(*testing.T, *bench)) {
+func withEachProvider(t *testing.T, test func(*testing.T, *fixture)) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		nodeObjects bool
@@ -76,7 +76,7 @@ func withEachProvider(t *testing.T, test func(*testing.T, *bench)) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := newBench(t, startConsul(t, ""))
+			b := newFixture(t, startConsul(t, ""))
 			b.usesConsul = c.usesConsul
 			if c.nodeObjects {
 				b.nodes = &nodeObjects{t: t, hub: journal.NewHub(journal.NewState(api.Decode))}
@@ -87,23 +87,23 @@ func withEachProvider(t *testing.T, test func(*testing.T, *bench)) {
 }
 
 func TestANodeThatReturnsIsReached(t *testing.T) {
-	withEachProvider(t, func(t *testing.T, b *bench) {
+	withEachProvider(t, func(t *testing.T, b *fixture) {
 		all := b.start("a", "b")
-		told := watch(all[0])
+		history := watch(all[0])
 		for range 2 {
-			worker := b.run(b.setup("c"))
-			b.agree("a b c", append(all, worker)...)
+			worker := b.run(b.nodeConfig("c"))
+			b.waitForMembers("a b c", append(all, worker)...)
 			write(t, worker, "by the worker")
 			if err := worker.close(); err != nil {
 				t.Error(err)
 			}
 			b.nodes.remove(worker)
-			b.agree("a b", all...)
+			b.waitForMembers("a b", all...)
 		}
-		eventually(t, "the watcher has heard of both changes", func() error {
-			told.mu.Lock()
-			defer told.mu.Unlock()
-			return yet(len(told.seen) >= 3 && told.seen[len(told.seen)-1] == "a b")
+		eventually(t, "the watcher has received both changes", func() error {
+			history.mu.Lock()
+			defer history.mu.Unlock()
+			return pendingUnless(len(history.seen) >= 3 && history.seen[len(history.seen)-1] == "a b")
 		})
 	})
 }

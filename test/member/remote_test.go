@@ -35,19 +35,19 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// creation makes a pod whose annotations take size bytes.
-func creation(id string, size int) *command.Commit {
+// createPod returns a commit that creates a pod with an annotation of size bytes.
+func createPod(id string, size int) *command.Commit {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "p", Annotations: map[string]string{"x": strings.Repeat("x", size)}}}
 	return &command.Commit{ID: id, Author: command.Author{Actor: "test"}, Changes: []command.Change{
 		{Op: command.Create, Key: api.Key{Resource: "pods", Namespace: "default", Name: "p"}, Object: pod},
 	}}
 }
 
-// write has the leader write something, through the link of m.
-func write(t testing.TB, m *machine, id string) {
+// write sends a commit to the leader through the link of m, and retries until it succeeds.
+func write(t testing.TB, m *testNode, id string) {
 	t.Helper()
 	eventually(t, "a write through "+m.Node, func() error {
-		done, err := m.ask.Commit(context.Background(), creation(id, 10))
+		done, err := m.storage.Commit(context.Background(), createPod(id, 10))
 		if err != nil {
 			return err
 		}
@@ -57,70 +57,70 @@ func write(t testing.TB, m *machine, id string) {
 
 func TestRequestsReachTheLeader(t *testing.T) { withEachProvider(t, testRequestsReachTheLeader) }
 
-func testRequestsReachTheLeader(t *testing.T, b *bench) {
+func testRequestsReachTheLeader(t *testing.T, b *fixture) {
 	all := b.start("a", "b", "c")
 	for _, m := range all[1:] {
 		write(t, m, "by "+m.Node)
-		if n, err := m.ask.ReadIndex(context.Background()); err != nil || n != 42 {
-			t.Errorf("%s: %d %v", m.Node, n, err)
+		if n, err := m.storage.ReadIndex(context.Background()); err != nil || n != 42 {
+			t.Errorf("%s: ReadIndex returned %d, %v; want 42", m.Node, n, err)
 		}
 	}
-	// One that has never heard who leads asks a server.
-	s := b.setup("d")
+	// A node that does not know the leader queries a server.
+	s := b.nodeConfig("d")
 	s.Leader = ""
 	d := b.run(s)
-	b.agree("a b c d", d)
-	write(t, d, "by who does not know")
+	b.waitForMembers("a b c d", d)
+	write(t, d, "without a known leader")
 	if n := all[0].written.Load(); n < 3 {
-		t.Errorf("%d commits", n)
+		t.Errorf("the leader received %d commits, want at least 3", n)
 	}
 }
 
 func TestBigMessages(t *testing.T) {
-	b := newBench(t, startConsul(t, ""))
+	b := newFixture(t, startConsul(t, ""))
 	all := b.start("a", "b")
-	var asking sync.WaitGroup
+	var requests sync.WaitGroup
 	for i := range 16 {
-		asking.Go(func() {
-			done, err := all[1].ask.Commit(context.Background(), creation(fmt.Sprint(i), 3<<20))
+		requests.Go(func() {
+			done, err := all[1].storage.Commit(context.Background(), createPod(fmt.Sprint(i), 3<<20))
 			switch {
-			case errors.Is(err, journal.ErrUnknownOutcome) || err == nil && errors.Is(done.Err, journal.ErrUnknownOutcome): // a slow machine
+			case errors.Is(err, journal.ErrUnknownOutcome) || err == nil && errors.Is(done.Err, journal.ErrUnknownOutcome): // a timeout on a slow host
 			case err != nil || done.Err != nil || len(done.Results) != 1:
-				t.Errorf("commit %d: %v %v", i, done, err)
+				t.Errorf("commit %d returned %v, %v; want one result", i, done, err)
 			}
 		})
 	}
-	asking.Wait()
-	eventually(t, "another one", func() error { // behind those
-		done, err := all[1].ask.Commit(context.Background(), creation("big", 3<<20))
+	requests.Wait()
+	eventually(t, "a large commit succeeds", func() error { // it queues behind the earlier commits
+		done, err := all[1].storage.Commit(context.Background(), createPod("big", 3<<20))
 		if err != nil {
 			return err
 		}
 		if done.Err == nil && len(done.Results[0].Object.GetAnnotations()["x"]) != 3<<20 {
-			t.Error("it is another object")
+			t.Error("the returned annotation has a different size")
 		}
 		return done.Err
 	})
-	done, err := all[1].ask.Commit(context.Background(), creation("too big", 20<<20))
+	done, err := all[1].storage.Commit(context.Background(), createPod("too big", 20<<20))
 	if err != nil || !apierrors.IsRequestEntityTooLargeError(done.Err) {
-		t.Errorf("%v %v", done, err)
+		t.Errorf("an oversized commit returned %v, %v; want RequestEntityTooLarge", done, err)
 	}
 }
 
-func TestALeaderThatStalls(t *testing.T) {
+func TestStalledLeaderCausesBackpressure(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
+	b := newFixture(t, startConsul(t, ""))
 	b.leader = "z"
-	m := b.run(b.setup("a", membership.Server))
-	leader := b.spawn(b.setup("z", membership.Server))
-	b.agree("a z", m)
+	m := b.run(b.nodeConfig("a", membership.Server))
+	leader := b.spawn(b.nodeConfig("z", membership.Server))
+	b.waitForMembers("a z", m)
 	write(t, m, "before")
 	leader.freeze()
 	var busy, unknown, other atomic.Int64
-	var asking sync.WaitGroup
+	var requests sync.WaitGroup
 	for i := range 3000 {
-		asking.Go(func() {
-			done, err := m.ask.Commit(context.Background(), creation(fmt.Sprint(i), 1<<10))
+		requests.Go(func() {
+			done, err := m.storage.Commit(context.Background(), createPod(fmt.Sprint(i), 1<<10))
 			switch {
 			case err == nil && apierrors.IsTooManyRequests(done.Err):
 				busy.Add(1)
@@ -132,68 +132,68 @@ func TestALeaderThatStalls(t *testing.T) {
 			}
 		})
 	}
-	asking.Wait()
+	requests.Wait()
 	if unknown.Load() < 1024 || busy.Load() == 0 {
-		t.Errorf("%d busy, %d unknown, %d other", busy.Load(), unknown.Load(), other.Load())
+		t.Errorf("%d busy, %d unknown, %d other; want some busy and at least 1024 unknown", busy.Load(), unknown.Load(), other.Load())
 	}
 	leader.signal(syscall.SIGCONT)
 	write(t, m, "after")
 }
 
-func TestALeaderThatIsKilled(t *testing.T) {
+func TestWritesResumeAfterLeaderRestarts(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
+	b := newFixture(t, startConsul(t, ""))
 	b.leader = "z"
-	m := b.run(b.setup("a", membership.Server))
-	leader := b.spawn(b.setup("z", membership.Server))
-	b.agree("a z", m)
+	m := b.run(b.nodeConfig("a", membership.Server))
+	leader := b.spawn(b.nodeConfig("z", membership.Server))
+	b.waitForMembers("a z", m)
 	write(t, m, "before")
 	leader.kill()
-	done, err := m.ask.Commit(context.Background(), creation("x", 10))
+	done, err := m.storage.Commit(context.Background(), createPod("x", 10))
 	if err != nil || done.Err == nil {
-		t.Errorf("%v %v", done, err)
+		t.Errorf("a commit to a killed leader returned %v, %v; want a failed result", done, err)
 	}
-	b.spawn(b.setup("z", membership.Server)) // at another address
+	b.spawn(b.nodeConfig("z", membership.Server)) // at another address
 	write(t, m, "after")
 }
 
-// A machine that stands in Consul under the leader's name is not spoken to.
-func TestAnImpostor(t *testing.T) {
+// A node that registers under the leader's name without its certificate receives no requests.
+func TestImpostorReceivesNoWrites(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
-	s := b.setup("a", membership.Server)
+	b := newFixture(t, startConsul(t, ""))
+	s := b.nodeConfig("a", membership.Server)
 	s.CertifiedAs = "evil"
 	impostor := b.run(s)
-	m := b.run(b.setup("b", membership.Server))
-	b.agree("a b", m, impostor)
-	done, err := m.ask.Commit(context.Background(), creation("secret", 10))
+	m := b.run(b.nodeConfig("b", membership.Server))
+	b.waitForMembers("a b", m, impostor)
+	done, err := m.storage.Commit(context.Background(), createPod("secret", 10))
 	if err != nil || done.Err == nil || impostor.written.Load() != 0 {
-		t.Errorf("%v %v, and the impostor heard %d commits", done, err, impostor.written.Load())
+		t.Errorf("Commit returned %v, %v, and the impostor received %d commits; want a failed result and none", done, err, impostor.written.Load())
 	}
 }
 
-// A machine may tell Consul what it likes. What clients write, Secrets too, is for
-// servers alone, and so is the word that it is written.
-func TestAWorkerThatCallsItselfAServer(t *testing.T) {
+// A node can register any role in Consul. Writes can contain Secrets, so only certified servers may
+// receive or acknowledge them.
+func TestWorkerRegisteredAsServerReceivesNoWrites(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
-	s := b.setup("worker", membership.Server)
+	b := newFixture(t, startConsul(t, ""))
+	s := b.nodeConfig("worker", membership.Server)
 	s.Leader = "worker"
 	worker := b.run(s)
-	s = b.setup("a", membership.Server)
-	s.Leader = "" // it is asked for
+	s = b.nodeConfig("a", membership.Server)
+	s.Leader = "" // so the node queries the servers for the leader
 	m := b.run(s)
-	b.agree("a worker", m, worker)
-	done, err := m.ask.Commit(context.Background(), creation("secret", 10))
+	b.waitForMembers("a worker", m, worker)
+	done, err := m.storage.Commit(context.Background(), createPod("secret", 10))
 	if err != nil || done.Err == nil || worker.written.Load() != 0 {
-		t.Errorf("%v %v, and the worker heard %d commits", done, err, worker.written.Load())
+		t.Errorf("Commit returned %v, %v, and the worker received %d commits; want a failed result and none", done, err, worker.written.Load())
 	}
 }
 
-func TestWhoSaysNothingIsNotWaitedFor(t *testing.T) {
+func TestConnectionWithoutHandshakeIsClosed(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
-	m := b.run(b.setup("a", membership.Server))
+	b := newFixture(t, startConsul(t, ""))
+	m := b.run(b.nodeConfig("a", membership.Server))
 	conn, err := net.Dial("tcp", m.membership.Members()[0].Address)
 	if err != nil {
 		t.Fatal(err)
@@ -204,14 +204,14 @@ func TestWhoSaysNothingIsNotWaitedFor(t *testing.T) {
 	}
 	var timeout net.Error
 	if _, err := io.Copy(io.Discard, conn); errors.As(err, &timeout) && timeout.Timeout() {
-		t.Error("after a minute the connection still stands")
+		t.Error("the idle connection is still open after a minute")
 	}
 }
 
 func TestAForeignCertificateIsRefused(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
-	m := b.run(b.setup("a", membership.Server))
+	b := newFixture(t, startConsul(t, ""))
+	m := b.run(b.nodeConfig("a", membership.Server))
 	address := m.membership.Members()[0].Address
 	foreign, err := newAuthority()
 	if err != nil {
@@ -226,14 +226,14 @@ func TestAForeignCertificateIsRefused(t *testing.T) {
 	}
 	for name, config := range map[string]*tls.Config{"another CA's": anyServer(stranger.own), "none": anyServer()} {
 		conn, err := tls.Dial("tcp", address, config)
-		if err == nil { // with TLS 1.3 the server's word comes with the first read
+		if err == nil { // with TLS 1.3, the rejection arrives with the first read
 			_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 			_, err = conn.Read(make([]byte, 1))
 			conn.Close()
 		}
 		var timeout net.Error
 		if err == nil || errors.As(err, &timeout) && timeout.Timeout() {
-			t.Errorf("%s: let in: %v", name, err)
+			t.Errorf("%s: the connection was not rejected: %v", name, err)
 		}
 	}
 	plain, err := grpc.NewClient(address, grpc.WithTransportCredentials(credentials.NewTLS(anyServer(stranger.own))))
@@ -245,16 +245,16 @@ func TestAForeignCertificateIsRefused(t *testing.T) {
 	defer cancel()
 	if stream, err := remote.NewRemotingClient(plain).Receive(ctx); err == nil {
 		if _, err := stream.Recv(); status.Code(err) != codes.Unavailable {
-			t.Errorf("the stream ends with %v", err)
+			t.Errorf("the stream failed with %v, want Unavailable", err)
 		}
 	}
 }
 
-// What a machine with a good certificate sends that is none of our envelopes
-// does no harm: not to the process, not to an actor, not to third machines.
-func TestWhatTheLibraryWouldTake(t *testing.T) {
+// Messages from an authenticated node that are not valid envelopes must not affect the process, its
+// actors or other nodes.
+func TestInvalidRemoteMessagesAreDropped(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, startConsul(t, ""))
+	b := newFixture(t, startConsul(t, ""))
 	all := b.start("a", "b")
 	leader := all[0]
 	address := leader.membership.Gate("a").Address
@@ -271,10 +271,10 @@ func TestWhatTheLibraryWouldTake(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if _, err := client.ListProcesses(ctx, &remote.ListProcessesRequest{}); status.Code(err) != codes.PermissionDenied {
-		t.Error(err)
+		t.Errorf("a diagnostic call returned %v, want PermissionDenied", err)
 	}
 	if _, err := client.GetProcessDiagnostics(ctx, &remote.GetProcessDiagnosticsRequest{}); status.Code(err) != codes.PermissionDenied {
-		t.Error(err)
+		t.Errorf("a diagnostic call returned %v, want PermissionDenied", err)
 	}
 	var over atomic.Bool
 	victim, err := leader.system.Root.SpawnNamed(actor.PropsFromFunc(func(ctx actor.Context) {
@@ -282,7 +282,7 @@ func TestWhatTheLibraryWouldTake(t *testing.T) {
 		case *actor.Started:
 		default:
 			if !over.Load() {
-				t.Errorf("an actor heard %T", m)
+				t.Errorf("an actor received an unexpected %T", m)
 			}
 		}
 	}), "victim")
@@ -298,19 +298,19 @@ func TestWhatTheLibraryWouldTake(t *testing.T) {
 	}
 	other := all[1].membership.Gate("b")
 	for name, m := range map[string]*remote.MessageBatch{
-		"an unknown type":                 batch("nobody.Knows", victim, []byte("x")),
-		"Stop":                            batch("actor.Stop", victim, nil),
-		"PoisonPill":                      batch("actor.PoisonPill", victim, nil),
-		"Watch":                           batch("actor.Watch", victim, nil),
-		"Terminated":                      batch("actor.Terminated", victim, nil),
-		"to the activator":                batch("remote.ActorPidRequest", actor.NewPID(address, "activator"), []byte{}),
-		"an envelope to an actor":         batch("troupe.v1.Envelope", victim, envelope(&messages.Envelope{Version: 1})),
-		"an envelope through to another":  batch("troupe.v1.Envelope", actor.NewPID(other.Address, "victim"), envelope(&messages.Envelope{Version: 1})),
-		"of a kind of tomorrow":           batch("troupe.v1.Envelope", actor.NewPID(other.Address, actors.GatePath), envelope(&messages.Envelope{Version: 1, Kind: 99})),
-		"of a version of tomorrow":        batch("troupe.v1.Envelope", actor.NewPID(address, actors.GatePath), envelope(&messages.Envelope{Version: 99, Kind: 1})),
-		"a commit of nonsense":            batch("troupe.v1.Envelope", actor.NewPID(address, actors.GatePath), envelope(&messages.Envelope{Version: 1, Kind: 1, Body: []byte("x")})),
-		"no envelope though it says so":   batch("troupe.v1.Envelope", actor.NewPID(address, actors.GatePath), []byte("nonsense")),
-		"numbers of nothing in the batch": {Envelopes: []*remote.MessageEnvelope{{TypeId: 7, Target: 9, Sender: 4}}},
+		"an unknown type":              batch("nobody.Knows", victim, []byte("x")),
+		"Stop":                         batch("actor.Stop", victim, nil),
+		"PoisonPill":                   batch("actor.PoisonPill", victim, nil),
+		"Watch":                        batch("actor.Watch", victim, nil),
+		"Terminated":                   batch("actor.Terminated", victim, nil),
+		"to the activator":             batch("remote.ActorPidRequest", actor.NewPID(address, "activator"), []byte{}),
+		"an envelope to an actor":      batch("troupe.v1.Envelope", victim, envelope(&messages.Envelope{Version: 1})),
+		"an envelope for another node": batch("troupe.v1.Envelope", actor.NewPID(other.Address, "victim"), envelope(&messages.Envelope{Version: 1})),
+		"an unknown envelope kind":     batch("troupe.v1.Envelope", actor.NewPID(other.Address, actors.GatePath), envelope(&messages.Envelope{Version: 1, Kind: 99})),
+		"an unknown envelope version":  batch("troupe.v1.Envelope", actor.NewPID(address, actors.GatePath), envelope(&messages.Envelope{Version: 99, Kind: 1})),
+		"a malformed commit":           batch("troupe.v1.Envelope", actor.NewPID(address, actors.GatePath), envelope(&messages.Envelope{Version: 1, Kind: 1, Body: []byte("x")})),
+		"a malformed envelope":         batch("troupe.v1.Envelope", actor.NewPID(address, actors.GatePath), []byte("nonsense")),
+		"batch indexes out of range":   {Envelopes: []*remote.MessageEnvelope{{TypeId: 7, Target: 9, Sender: 4}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			stream, err := client.Receive(ctx)
@@ -325,7 +325,7 @@ func TestWhatTheLibraryWouldTake(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for range 2 { // to what was sent before and after
+			for range 2 { // the responses to both connect requests
 				if _, err := stream.Recv(); err != nil {
 					t.Fatalf("the stream has ended: %v", err)
 				}
@@ -336,7 +336,7 @@ func TestWhatTheLibraryWouldTake(t *testing.T) {
 		})
 	}
 	if n := leader.written.Load() + all[1].written.Load(); n != 0 {
-		t.Errorf("%d commits were handed in", n)
+		t.Errorf("the registries received %d commits, want none", n)
 	}
 	write(t, all[1], "after all that")
 	over.Store(true)

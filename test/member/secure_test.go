@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/membership"
 )
 
-func TestConsulThatSpeaksTLS(t *testing.T) {
+func TestConsulWithTLS(t *testing.T) {
 	t.Parallel()
 	ca, err := newAuthority()
 	if err != nil {
@@ -27,17 +27,17 @@ func TestConsulThatSpeaksTLS(t *testing.T) {
 	c.Start()
 	own := ca.files(t, "machine")
 	for name, test := range map[string]struct {
-		change func(*certified)
+		change func(*tlsFiles)
 		want   string // in the error
 	}{
-		"all is right":              {func(*certified) {}, ""},
-		"the CA is another":         {func(f *certified) { f.ca = other.files(t, "x").ca }, "unknown authority"},
-		"the CA is missing":         {func(f *certified) { f.ca += ".none" }, "--consul-ca"},
-		"the CA is no certificate":  {func(f *certified) { f.ca = f.key }, "--consul-ca"},
-		"no certificate":            {func(f *certified) { f.cert, f.key = "", "" }, "tls: "},
-		"a certificate of others":   {func(f *certified) { o := other.files(t, "x"); f.cert, f.key = o.cert, o.key }, "tls: "},
-		"the key is of another one": {func(f *certified) { f.key = ca.files(t, "x").key }, "--consul-key"},
-		"no server name":            {func(f *certified) { f.name = "" }, "127.101."},
+		"valid settings":                   {func(*tlsFiles) {}, ""},
+		"wrong CA":                         {func(f *tlsFiles) { f.ca = other.files(t, "x").ca }, "unknown authority"},
+		"the CA is missing":                {func(f *tlsFiles) { f.ca += ".none" }, "--consul-ca"},
+		"the CA file is not a certificate": {func(f *tlsFiles) { f.ca = f.key }, "--consul-ca"},
+		"no certificate":                   {func(f *tlsFiles) { f.cert, f.key = "", "" }, "tls: "},
+		"certificate from another CA":      {func(f *tlsFiles) { o := other.files(t, "x"); f.cert, f.key = o.cert, o.key }, "tls: "},
+		"mismatched key":                   {func(f *tlsFiles) { f.key = ca.files(t, "x").key }, "--consul-key"},
+		"no server name":                   {func(f *tlsFiles) { f.name = "" }, "127.101."},
 	} {
 		f := own
 		test.change(&f)
@@ -49,12 +49,12 @@ func TestConsulThatSpeaksTLS(t *testing.T) {
 		}
 	}
 
-	// A certificate is renewed under a machine that runs.
-	b := newBench(t, c)
-	s := b.setup("a")
-	s.Consul, s.Certified = c.url, own
+	// The certificate of a running node is renewed.
+	b := newFixture(t, c)
+	s := b.nodeConfig("a")
+	s.Consul, s.ConsulTLS = c.url, own
 	m := b.run(s)
-	eventually(t, "it is registered", func() error {
+	eventually(t, "the node is registered", func() error {
 		nodes, _, err := c.registered()
 		if err == nil && len(nodes) != 1 {
 			err = errNotYet
@@ -70,30 +70,30 @@ func TestConsulThatSpeaksTLS(t *testing.T) {
 	}
 	c.Stop()
 	c.Start()
-	eventually(t, "a bad certificate is told", func() error {
+	eventually(t, "the invalid certificate is reported", func() error {
 		err := m.provider.Err()
-		return yet(err != nil && strings.Contains(err.Error(), "--consul-cert"))
+		return pendingUnless(err != nil && strings.Contains(err.Error(), "--consul-cert"))
 	})
 	if err := os.WriteFile(own.cert, good, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the new one is taken", m.provider.Err)
+	eventually(t, "the renewed certificate is used", m.provider.Err)
 }
 
-// A machine's own Consul agent that starts again takes the machine out of Consul
-// for a while, and not out of the cluster.
-func TestAConsulAgentStartsAgain(t *testing.T) {
+// A restart of a node's local Consul agent removes the node from the catalog for a while, but not from
+// the cluster.
+func TestNodeSurvivesRestartOfLocalConsulAgent(t *testing.T) {
 	t.Parallel()
 	c := startConsul(t, "")
-	b := newBench(t, c)
+	b := newFixture(t, c)
 	agent := c.newClient()
 	agent.Start()
 	all := b.start("a", "b")
-	s := b.setup("c", membership.Server)
+	s := b.nodeConfig("c", membership.Server)
 	s.Consul = agent.address
 	local := b.spawn(s)
-	b.agree("a b c", all...)
-	seen := []*steady{watch(all[0]), watch(all[1])}
+	b.waitForMembers("a b c", all...)
+	seen := []*memberHistory{watch(all[0]), watch(all[1])}
 	leave := func() {
 		agent.Stop()
 		if err := c.call(http.MethodPut, "/v1/catalog/deregister", "", map[string]string{"Node": agent.name}, nil); err != nil {
@@ -102,14 +102,14 @@ func TestAConsulAgentStartsAgain(t *testing.T) {
 		b.registered("a b")
 	}
 	leave()
-	time.Sleep(2 * b.ttl) // what Consul does not show is given up by then
+	time.Sleep(2 * b.ttl) // longer than the grace period of an unlisted member
 	agent.Start()
 	b.registered("a b c")
 	for _, s := range seen {
-		s.only(t, "a b c")
+		s.expectOnly(t, "a b c")
 	}
-	// It is another thing when the machine ends meanwhile.
+	// A node that stops while it is unlisted is removed.
 	leave()
 	local.kill()
-	b.agree("a b", all...)
+	b.waitForMembers("a b", all...)
 }

@@ -62,8 +62,8 @@ func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 	t.Parallel()
 	server := startConsul(t, "")
 	proxy := newBackendProxy(t, server)
-	b := newBench(t, server)
-	s := b.setup("a", membership.Server)
+	b := newFixture(t, server)
+	s := b.nodeConfig("a", membership.Server)
 	s.Consul = proxy.url
 	a := b.run(s)
 	b.registered("a")
@@ -90,7 +90,7 @@ func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 	growTo := func(size int) {
 		t.Helper()
 		registerUpTo(size)
-		b.agree(strings.Join(nodes, " "), a)
+		b.waitForMembers(strings.Join(nodes, " "), a)
 	}
 
 	growTo(50)
@@ -111,7 +111,7 @@ func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 
 	proxy.deny.Store(true)
 	registerUpTo(53)
-	eventually(t, "a reports the denial", func() error { return yet(errors.Is(a.provider.Err(), consul.ErrRights)) })
+	eventually(t, "a reports the denial", func() error { return pendingUnless(errors.Is(a.provider.Err(), consul.ErrRights)) })
 	proxy.deny.Store(false)
 	growTo(54)
 	if n := proxy.blocking.Load() - blocking; n != 0 {

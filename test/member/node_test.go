@@ -34,36 +34,36 @@ import (
 	"github.com/troupe-sh/troupe/cluster/storage"
 )
 
-// setup is what one machine is made of.
-type setup struct {
+// nodeConfig configures a testNode.
+type nodeConfig struct {
 	Node, Cluster string
 	CertifiedAs   string // if not Node
 	Roles         []string
 	Consul        string
 	TokenFile     string
-	Certified     certified // to Consul
+	ConsulTLS     tlsFiles // for the connection to Consul
 	TTL           time.Duration
 	Known, Seeds  string
-	Leader        string // who leads, by what this machine knows
+	Leader        string // the leader according to this node
 	CA            authority
 }
 
-// machine is what an agent has of a cluster: membership and the tree between
-// machines, and where it leads an actor in the registry's place.
-type machine struct {
-	setup
+// testNode has the cluster parts of an agent: membership, the tree for node-to-node messages and, on
+// the leader, a fake registry actor.
+type testNode struct {
+	nodeConfig
 	identity   *identity
 	system     *actor.ActorSystem
 	provider   *consul.Provider // nil without Consul
 	discovery  *discovery.Provider
 	membership *membership.Membership
 	tree       *supervise.Running
-	ask        storage.Asker
-	written    atomic.Int64 // commits that its registry was handed
+	storage    storage.Asker
+	written    atomic.Int64 // the commits that the registry has received
 }
 
-func run(s setup, log *slog.Logger) (m *machine, err error) {
-	m = &machine{setup: s, system: supervise.NewSystem(log)}
+func run(s nodeConfig, log *slog.Logger) (m *testNode, err error) {
+	m = &testNode{nodeConfig: s, system: supervise.NewSystem(log)}
 	name := s.CertifiedAs
 	if name == "" {
 		name = s.Node
@@ -75,7 +75,7 @@ func run(s setup, log *slog.Logger) (m *machine, err error) {
 	sources := discovery.Config{Self: self, Seeds: discovery.OpenSeeds(s.Seeds, log), Log: log}
 	if s.Consul != "" {
 		m.provider, err = consul.New(consul.Config{
-			Address: s.Consul, TokenFile: s.TokenFile, CA: s.Certified.ca, Cert: s.Certified.cert, Key: s.Certified.key, ServerName: s.Certified.name,
+			Address: s.Consul, TokenFile: s.TokenFile, CA: s.ConsulTLS.ca, Cert: s.ConsulTLS.cert, Key: s.ConsulTLS.key, ServerName: s.ConsulTLS.name,
 			Name: "test", TTL: s.TTL, Known: s.Known, Client: m.identity.client, Log: log, Self: self,
 		})
 		if err != nil {
@@ -85,7 +85,7 @@ func run(s setup, log *slog.Logger) (m *machine, err error) {
 	}
 	m.discovery = discovery.New(sources)
 	m.membership, err = membership.Start(m.system, membership.Config{
-		Name: "test", Listen: "127.0.0.1:0", Provider: m.discovery, Server: m.identity.server(), Client: m.identity.client, Who: who,
+		Name: "test", Listen: "127.0.0.1:0", Provider: m.discovery, Server: m.identity.server(), Client: m.identity.client, Who: authenticate,
 		Gate: actors.GatePath, Leader: func() string { return s.Leader }, Log: log,
 		Lost: func(node string) {
 			m.system.Root.Send(m.system.NewLocalPID(actors.LinkPath), link.Lost{Node: node})
@@ -108,12 +108,12 @@ func run(s setup, log *slog.Logger) (m *machine, err error) {
 		Sequence:   func() uint64 { return 41 },
 		Reached:    func(context.Context, uint64) error { return nil },
 	}), supervise.Options{Log: log, Fell: func(err error) { log.Error("the root supervisor failed", "error", err) }})
-	m.ask = storage.Asker{System: m.system, To: func() *actor.PID { return m.system.NewLocalPID(actors.LinkPath) }}
+	m.storage = storage.Asker{System: m.system, To: func() *actor.PID { return m.system.NewLocalPID(actors.LinkPath) }}
 	return m, err
 }
 
-// registry gives every object back as it came.
-func (m *machine) registry(ctx actor.Context) {
+// registry acknowledges each commit and returns its objects unchanged.
+func (m *testNode) registry(ctx actor.Context) {
 	c, ok := ctx.Message().(*command.Commit)
 	if !ok {
 		return
@@ -126,13 +126,13 @@ func (m *machine) registry(ctx actor.Context) {
 	ctx.Respond(done)
 }
 
-func (m *machine) close() error {
+func (m *testNode) close() error {
 	m.tree.Stop()
 	return m.membership.Leave()
 }
 
-// nodes are the members that it knows.
-func (m *machine) nodes() string { return names(m.membership.Members()) }
+// nodes returns the names of the members that m knows.
+func (m *testNode) nodes() string { return names(m.membership.Members()) }
 
 func names(members []membership.Member) string {
 	var all []string
@@ -142,8 +142,8 @@ func names(members []membership.Member) string {
 	return strings.Join(all, " ")
 }
 
-// bench is the world of one test.
-type bench struct {
+// fixture is the cluster of one test.
+type fixture struct {
 	t      testing.TB
 	ca     *authority
 	consul *consulServer
@@ -155,16 +155,16 @@ type bench struct {
 	nodes      *nodeObjects           // nil: there are none
 }
 
-func newBench(t testing.TB, c *consulServer) *bench {
+func newFixture(t testing.TB, c *consulServer) *fixture {
 	t.Helper()
 	ca, err := newAuthority()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &bench{t: t, ca: ca, consul: c, ttl: 5 * time.Second, leader: "a", log: slog.New(slog.NewTextHandler(output{t}, nil))}
+	return &fixture{t: t, ca: ca, consul: c, ttl: 5 * time.Second, leader: "a", log: slog.New(slog.NewTextHandler(output{t}, nil))}
 }
 
-// output is the test's log. The library logs after it has been told to end.
+// output writes to the test's log until the test ends. protoactor still logs after its shutdown.
 type output struct{ t testing.TB }
 
 func (o output) Write(p []byte) (int, error) {
@@ -174,15 +174,15 @@ func (o output) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (b *bench) setup(node string, roles ...string) setup {
-	s := setup{Node: node, Cluster: "cluster-1", Roles: roles, TTL: b.ttl, Leader: b.leader, CA: *b.ca, Seeds: filepath.Join(b.t.TempDir(), "seeds.json")}
+func (b *fixture) nodeConfig(node string, roles ...string) nodeConfig {
+	s := nodeConfig{Node: node, Cluster: "cluster-1", Roles: roles, TTL: b.ttl, Leader: b.leader, CA: *b.ca, Seeds: filepath.Join(b.t.TempDir(), "seeds.json")}
 	if b.usesConsul == nil || b.usesConsul(node) {
 		s.Consul = b.consul.address
 	}
 	return s
 }
 
-func (b *bench) run(s setup) *machine {
+func (b *fixture) run(s nodeConfig) *testNode {
 	b.t.Helper()
 	m, err := run(s, b.log.With("on", s.Node))
 	if err != nil {
@@ -195,31 +195,30 @@ func (b *bench) run(s setup) *machine {
 	return m
 }
 
-// start starts machines of those names, all of them servers, and waits until
-// each knows all.
-func (b *bench) start(nodes ...string) (all []*machine) {
+// start starts server nodes with the given names, and waits until they have discovered each other.
+func (b *fixture) start(nodes ...string) (all []*testNode) {
 	b.t.Helper()
 	for _, node := range nodes {
-		all = append(all, b.run(b.setup(node, membership.Server)))
+		all = append(all, b.run(b.nodeConfig(node, membership.Server)))
 	}
-	b.agree(strings.Join(nodes, " "), all...)
+	b.waitForMembers(strings.Join(nodes, " "), all...)
 	return all
 }
 
-// agree waits until all of them know exactly those nodes.
-func (b *bench) agree(want string, all ...*machine) {
+// waitForMembers waits until each node's member list is want.
+func (b *fixture) waitForMembers(want string, all ...*testNode) {
 	b.t.Helper()
 	for _, m := range all {
 		eventually(b.t, "on "+m.Node+" the members are "+want, func() error {
 			if got := m.nodes(); got != want {
-				return fmt.Errorf("they are %q (%w)", got, errNotYet)
+				return fmt.Errorf("got %q (%w)", got, errNotYet)
 			}
 			return nil
 		})
 	}
 }
 
-// process is a machine in a process of its own, that can be killed and frozen.
+// process is a node in a separate process, which a test can kill or freeze.
 type process struct {
 	t       testing.TB
 	command *exec.Cmd
@@ -227,15 +226,15 @@ type process struct {
 	lines   chan string
 }
 
-// spawn starts one, and waits until it is up.
-func (b *bench) spawn(s setup) *process {
+// spawn starts a node in a separate process, and waits until it is up.
+func (b *fixture) spawn(s nodeConfig) *process {
 	b.t.Helper()
 	text, err := json.Marshal(s)
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	p := &process{t: b.t, command: exec.Command(os.Args[0]), lines: make(chan string, 1024)}
-	p.command.Env = append(os.Environ(), asMachine+"="+string(text))
+	p.command.Env = append(os.Environ(), nodeConfigEnv+"="+string(text))
 	p.command.Stderr = output{b.t}
 	p.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if p.in, err = p.command.StdinPipe(); err != nil {
@@ -259,17 +258,17 @@ func (b *bench) spawn(s setup) *process {
 	return p
 }
 
-// line is the next that it prints.
+// line returns the next line of the process's output.
 func (p *process) line() string {
 	p.t.Helper()
 	select {
 	case line, ok := <-p.lines:
 		if !ok {
-			p.t.Fatal("the machine's process has ended")
+			p.t.Fatal("the node's process has exited")
 		}
 		return line
 	case <-time.After(time.Minute):
-		p.t.Fatal("the machine's process says nothing")
+		p.t.Fatal("the node's process printed nothing for a minute")
 	}
 	return ""
 }
@@ -281,7 +280,7 @@ func (p *process) signal(s os.Signal) {
 	}
 }
 
-// freeze returns when all of its threads stand still: some go on for a moment after the signal.
+// freeze returns once all threads have stopped. Some keep running briefly after the signal.
 func (p *process) freeze() {
 	p.t.Helper()
 	p.signal(unix.SIGSTOP)
@@ -295,15 +294,16 @@ func (p *process) kill() {
 	_ = p.command.Wait()
 }
 
-const asMachine = "TROUPE_TEST_MACHINE"
+const nodeConfigEnv = "TROUPE_TEST_MACHINE"
 
-// TestMain is a machine where spawn says so: it lives until its input ends.
+// TestMain runs a node instead of the tests if spawn started the process. The node stops when stdin
+// closes.
 func TestMain(m *testing.M) {
-	text := os.Getenv(asMachine)
+	text := os.Getenv(nodeConfigEnv)
 	if text == "" {
 		os.Exit(m.Run())
 	}
-	var s setup
+	var s nodeConfig
 	if err := json.Unmarshal([]byte(text), &s); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
