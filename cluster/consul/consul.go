@@ -180,7 +180,7 @@ func (a *agent) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = a.client.Agent().UpdateTTLOpts("service:"+a.id(), "", api.HealthPassing, options)
+	err = a.client.Agent().UpdateTTLOpts(ttlCheckID(a.id()), "", api.HealthPassing, options)
 	if hasStatus(err, http.StatusNotFound) {
 		return errUnregistered
 	}
@@ -249,7 +249,7 @@ func (a *agent) read(ctx context.Context, via backend, index uint64, wait time.D
 				Node: m[metaNode], Machine: m[metaMachine], Cluster: m[metaCluster], TLS: m[metaTLS], Outside: m[metaOutside], Version: m[metaVersion],
 				Address: net.JoinHostPort(e.Service.Address, fmt.Sprint(e.Service.Port)),
 			},
-			Life: m[metaLife], Passing: e.Checks.AggregatedStatus() == api.HealthPassing,
+			Life: m[metaLife], Passing: isPassing(e),
 			Created: e.Service.CreateIndex,
 		}
 		if m[metaRoles] != "" {
