@@ -131,16 +131,7 @@ func (v *view) nextProbe() (at time.Time) {
 func (v *view) selectMembers(records []record) (present map[string]record, warnings []string) {
 	present = map[string]record{}
 	byNode := map[string]record{v.self.Node: v.self}
-	records = slices.Clone(records)
-	// Of two nodes with the same name, the older wins, because it was a member first. Of one node's
-	// registrations, the newest wins.
-	slices.SortFunc(records, func(a, b record) int {
-		if a.Machine == b.Machine {
-			return cmp.Compare(b.Created, a.Created)
-		}
-		return cmp.Compare(a.Created, b.Created)
-	})
-	for _, r := range records {
+	for _, r := range byPrecedence(records) {
 		_, duplicate := present[r.Machine]
 		switch {
 		case !r.Passing || r.Machine == v.self.Machine || duplicate:
@@ -157,6 +148,24 @@ func (v *view) selectMembers(records []record) (present map[string]record, warni
 		present[r.Machine] = r
 	}
 	return present, warnings
+}
+
+// byPrecedence returns a sorted copy of records. The node that registered first comes first, so
+// that it keeps a contested name. Of one node's registrations, the newest comes first.
+func byPrecedence(records []record) []record {
+	firstCreated := make(map[string]uint64, len(records)) // by machine ID
+	for _, r := range records {
+		if first, ok := firstCreated[r.Machine]; !ok || r.Created < first {
+			firstCreated[r.Machine] = r.Created
+		}
+	}
+	return slices.SortedFunc(slices.Values(records), func(a, b record) int {
+		return cmp.Or(
+			cmp.Compare(firstCreated[a.Machine], firstCreated[b.Machine]),
+			cmp.Compare(a.Machine, b.Machine),
+			cmp.Compare(b.Created, a.Created),
+		)
+	})
 }
 
 func (v *view) warn(warnings []string, key, text string) []string {

@@ -2,6 +2,7 @@ package consul
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -275,6 +276,22 @@ func TestNewValidatesConfig(t *testing.T) {
 		}
 		if !slices.EqualFunc(p.Members(), []membership.Member{self}, membership.Member.Equal) {
 			t.Errorf("initial members are %v, want only this node", p.Members())
+		}
+	}
+}
+
+func TestSelectionDoesNotDependOnTheOrderOfRecords(t *testing.T) {
+	moved, sameName := registration(2), registration(4)
+	moved.Created, moved.Address = 9, "10.0.0.99:7421"
+	sameName.Node = moved.Node
+	records := append(registrations(2, 3), sameName, moved)
+	want := map[string]record{"m2": moved, "m3": registration(3)}
+	random := rand.New(rand.NewPCG(1, 1))
+	for range 200 {
+		random.Shuffle(len(records), func(i, j int) { records[i], records[j] = records[j], records[i] })
+		got, _ := newView(registration(1), ttl, nil).selectMembers(records)
+		if d := cmp.Diff(want, got); d != "" {
+			t.Fatalf("members of %v (-want +got):\n%s", records, d)
 		}
 	}
 }
