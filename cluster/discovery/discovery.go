@@ -1,6 +1,6 @@
-// Package discovery finds the members of a cluster in its Node objects, so that a cluster
-// needs no external directory. A directory such as Consul can be added on each node: its
-// addresses then take precedence. Neither source is trusted for identity.
+// Package discovery finds the members of a cluster in its Node objects, so that a cluster needs no
+// external directory. A directory such as Consul can be added on each node, to find nodes whose Node
+// is missing or outdated. Neither source is trusted for identity.
 package discovery
 
 import (

@@ -58,7 +58,7 @@ func stateOf(t *testing.T, nodes ...*corev1.Node) *journal.State {
 
 func TestMerge(t *testing.T) {
 	self := membership.Member{Node: "self", Address: "10.0.0.9:7421", TLS: "10.0.0.9:7420"}
-	moved := membership.Member{Node: "a", Address: "10.0.0.7:7421", TLS: "10.0.0.7:7420", Roles: []string{membership.Server}}
+	moved := membership.Member{Node: "a", Machine: "id-a", Address: "10.0.0.7:7421", TLS: "10.0.0.7:7420", Roles: []string{membership.Server}}
 	for name, c := range map[string]struct {
 		listed           []membership.Member
 		nodes            []*corev1.Node
@@ -72,8 +72,24 @@ func TestMerge(t *testing.T) {
 			nodes:   []*corev1.Node{worker("self", "10.0.0.1:7420"), server("former", "10.0.0.9:7420")},
 			members: "[self@10.0.0.9:7421]", servers: "[]",
 		},
-		"the directory takes precedence and is completed": {
-			listed: []membership.Member{moved, self}, nodes: []*corev1.Node{server("a", "10.0.0.1:7420"), server("b", "10.0.0.2:7420")},
+		"a reachable Node overrides the directory, whose server is tried last": {
+			listed: []membership.Member{moved, self}, nodes: []*corev1.Node{server("a", "10.0.0.1:7420")},
+			members: "[a@10.0.0.1:7421 self@10.0.0.9:7421]", servers: "[10.0.0.1:7420 10.0.0.7:7420]",
+		},
+		"an entry cannot take the address of a reachable Node": {
+			listed: []membership.Member{moved, self}, nodes: []*corev1.Node{worker("b", "10.0.0.7:7420")},
+			members: "[b@10.0.0.7:7421 self@10.0.0.9:7421]", servers: "[10.0.0.7:7420]",
+		},
+		"an entry cannot take a server's role": {
+			listed: []membership.Member{{Node: "a", Machine: "id-a", Address: moved.Address, TLS: moved.TLS}, self}, nodes: []*corev1.Node{server("a", moved.TLS)},
+			members: "[a@10.0.0.7:7421 self@10.0.0.9:7421]", servers: "[10.0.0.7:7420]",
+		},
+		"servers that the directory confirms come first": {
+			listed: []membership.Member{moved, self}, nodes: []*corev1.Node{server("a", moved.TLS), server("b", "10.0.0.2:7420", newer)},
+			members: "[a@10.0.0.7:7421 b@10.0.0.2:7421 self@10.0.0.9:7421]", servers: "[10.0.0.7:7420 10.0.0.2:7420]",
+		},
+		"the directory overrides an unreachable Node": {
+			listed: []membership.Member{moved, self}, nodes: []*corev1.Node{server("a", "10.0.0.1:7420", unreachable), server("b", "10.0.0.2:7420")},
 			members: "[a@10.0.0.7:7421 b@10.0.0.2:7421 self@10.0.0.9:7421]", servers: "[10.0.0.7:7420 10.0.0.2:7420]",
 		},
 		"a lost node's address is reused": {

@@ -92,28 +92,3 @@ func falseFirst(a, b bool) int {
 	}
 	return -1
 }
-
-// merge returns the members, sorted, and the TLS addresses of the servers in order of
-// precedence. A Node is left out if this node, the directory or an earlier Node has its
-// name or its address.
-func merge(self membership.Member, listed []membership.Member, nodes []node) (members []membership.Member, servers []string) {
-	if members = slices.Clone(listed); len(members) == 0 { // a directory's list includes this node
-		members = []membership.Member{self}
-	}
-	names, addresses := map[string]bool{}, map[string]bool{}
-	for _, m := range members {
-		names[m.Node], addresses[m.Address] = true, true
-	}
-	for _, n := range nodes {
-		if m := n.member(self.Cluster); !names[m.Node] && !addresses[m.Address] {
-			members, addresses[m.Address] = append(members, m), true
-		}
-	}
-	for _, m := range members {
-		if m.Is(membership.Server) && m.TLS != "" {
-			servers = append(servers, m.TLS)
-		}
-	}
-	membership.Sort(members)
-	return members, servers
-}

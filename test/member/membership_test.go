@@ -89,7 +89,7 @@ func testNodesDiscoverEachOther(t *testing.T, b *fixture) {
 		if m.Node == "d" {
 			want.Roles = nil
 		}
-		if m.Node != "d" && !(b.usesConsul("d") && b.usesConsul(m.Node)) { // it comes from its Node
+		if m.Node != "d" && b.nodes != nil { // the Node overrides the different TLS address in Consul
 			at := netip.MustParseAddrPort(m.Address)
 			want.TLS, want.Version = netip.AddrPortFrom(at.Addr(), at.Port()-1).String(), ""
 		}
