@@ -59,7 +59,7 @@ func (c *Cluster) checkNameUnused(ctx context.Context) error {
 		return nil
 	}
 	found, err := consul.Begin(ctx, c.consul())
-	if errors.Is(err, consul.ErrRights) || errors.Is(err, consul.ErrBegun) {
+	if consul.IsMisconfigured(err) || errors.Is(err, consul.ErrBegun) {
 		return err
 	}
 	if err != nil {
@@ -75,12 +75,30 @@ func (c *Cluster) checkNameUnused(ctx context.Context) error {
 	return nil
 }
 
-// joinServers returns the addresses at which a new node asks to join.
-func (c *Cluster) joinServers(ctx context.Context, token pki.Token) (servers []string, err error) {
-	o := c.settings
-	if o.Consul == "" {
+// joinServers returns the addresses at which a new node asks to join: the servers in Consul, which
+// are more recent, then those in the token.
+func (c *Cluster) joinServers(ctx context.Context, token pki.Token) ([]string, error) {
+	if c.settings.Consul == "" {
 		return token.Servers(), nil
 	}
+	servers, err := c.serversInConsul(ctx)
+	if err != nil {
+		if consul.IsMisconfigured(err) || len(token.Servers()) == 0 {
+			return nil, err
+		}
+		c.log.Warn("found no server through Consul; trying the addresses in the join token", "error", err)
+	}
+	for _, address := range token.Servers() {
+		if !slices.Contains(servers, address) {
+			servers = append(servers, address)
+		}
+	}
+	return servers, nil
+}
+
+// serversInConsul returns the join addresses of the registered servers, or an error if there are none.
+func (c *Cluster) serversInConsul(ctx context.Context) (servers []string, err error) {
+	o := c.settings
 	found, err := consul.Find(ctx, c.consul())
 	if err != nil {
 		return nil, err

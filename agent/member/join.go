@@ -131,7 +131,7 @@ func (c *Cluster) join(ctx context.Context) error {
 			c.log.Info("joined the cluster", "cluster", c.store.Cluster().Name, "role", token.Role)
 			return nil
 		}
-		if errors.Is(err, join.ErrRefused) || errors.Is(err, join.ErrHost) || errors.Is(err, consul.ErrRights) {
+		if errors.Is(err, join.ErrRefused) || errors.Is(err, join.ErrHost) || consul.IsMisconfigured(err) {
 			return err
 		}
 		c.log.Warn("cannot join the cluster yet; retrying", "error", err)

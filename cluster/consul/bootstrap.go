@@ -21,6 +21,18 @@ type founder struct {
 	created  uint64 // Consul's index
 }
 
+// configError reports an invalid [Config], such as one with a missing file.
+type configError struct{ error }
+
+func (e configError) Unwrap() error { return e.error }
+
+// IsMisconfigured reports whether an error of [Find] or [Begin] persists until an administrator
+// corrects this node's settings or its ACL policy.
+func IsMisconfigured(err error) bool {
+	_, invalid := errors.AsType[configError](err)
+	return invalid || errors.Is(err, ErrRights)
+}
+
 // Find returns the members that are registered under the cluster's name, for a node that is about to
 // join. They are not authenticated, and can belong to several clusters (Member.Cluster). Of c.Self,
 // only Machine is needed.
@@ -30,7 +42,7 @@ type founder struct {
 func Find(ctx context.Context, c Config) ([]membership.Member, error) {
 	a, err := dial(c)
 	if err != nil {
-		return nil, err
+		return nil, configError{err}
 	}
 	defer a.close() // Consul allows 200 connections per client address
 	defer a.deregister(context.WithoutCancel(ctx))
@@ -47,7 +59,7 @@ var ErrBegun = errors.New("another node is bootstrapping the cluster")
 func Begin(ctx context.Context, c Config) (members []membership.Member, err error) {
 	a, err := dial(c)
 	if err != nil {
-		return nil, err
+		return nil, configError{err}
 	}
 	defer a.close()
 	defer func() {

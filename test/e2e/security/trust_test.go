@@ -260,6 +260,7 @@ func tokens(t *testing.T, c *trusted) {
 func wrongMachines(t *testing.T, c *trusted) {
 	before := c.nodes()
 	token := strings.TrimSpace(c.Hosts[0].Troupe("token", "create", "--role", "node"))
+	withoutAddresses := pki.NewToken(pki.RoleNode, [32]byte{1}).Text()
 	for name, q := range map[string]struct {
 		host  *lab.Host
 		flags []string
@@ -270,7 +271,7 @@ func wrongMachines(t *testing.T, c *trusted) {
 		"an address that is not its own":   {c.x, []string{"--advertise", "192.168.77.7", "--join", token}, []string{"--advertise 192.168.77.7", "no network interface of this host has that address"}},
 		"no address of a Consul":           {c.x, []string{"--consul", "nowhere"}, []string{`"nowhere" for "--consul"`, "use HOST:PORT"}},
 		"a cluster that is there":          {c.x, nil, []string{"cluster lab already exists", "pass the token to --join", "choose another --cluster"}},
-		"no server of that cluster":        {c.x, []string{"--cluster", "other", "--join", token, "--wait", "3s"}, []string{"no server of cluster other is registered in Consul", "check --consul"}},
+		"no server of that cluster":        {c.x, []string{"--cluster", "other", "--join", withoutAddresses, "--wait", "3s"}, []string{"no server of cluster other is registered in Consul", "check --consul"}},
 		"the directory of another cluster": {c.foreign, []string{"--join", token}, []string{"--join", "belongs to cluster", "troupe down --purge"}},
 		"a directory, and another cluster": {c.foreign, []string{"--cluster", "other"}, []string{"--cluster other", "belongs to cluster lab"}},
 		"a directory, and another name":    {c.foreign, []string{"--name", "other"}, []string{"--name other", "node foreign of cluster lab"}},
