@@ -50,6 +50,7 @@ var checks = []check{
 	{"names", clusterDNS},
 	{"socket", socket},
 	{"data", dataIntact},
+	{discoveryCheck, nodeDiscovery},
 	{"agent", agentReady},
 }
 

@@ -87,12 +87,13 @@ type Room struct {
 
 // Agent is the status of an agent.
 type Agent struct {
-	PID      int // 0 if no agent is running
-	Version  string
-	Node     string
-	Ready    bool
-	NotReady string // the reason, unless Ready
-	Skew     string // describes the nodes whose clocks are skewed; empty if there are none
+	PID       int // 0 if no agent is running
+	Version   string
+	Node      string
+	Ready     bool
+	NotReady  string // the reason, unless Ready
+	Skew      string // describes the nodes whose clocks are skewed; empty if there are none
+	Discovery Discovery
 }
 
 // Errors of a [Probe]. Each method's comment lists those that it returns.

@@ -299,6 +299,9 @@ func TestEachCheckFindsWhatIsWrong(t *testing.T) {
 		"damage that is repaired": {"data", Warn, "machine.crt", "start the agent", func(f *fit, _ *Subject) {
 			f.data, f.dataErr = place.DataCheck{Found: "machine.crt is missing", Remedy: "start the agent"}, nil
 		}},
+		"a working Consul":           {"discovery", OK, "Consul at c:8500", "", func(f *fit, _ *Subject) { f.agent.Discovery.Consul = "c:8500" }},
+		"a failing Consul":           {"discovery", Warn, "cannot use Consul", "--consul=", func(f *fit, _ *Subject) { f.agent.Discovery.Failure = "cannot use Consul" }},
+		"unknown discovery status":   {"discovery", Warn, "deadline", "manually", func(f *fit, _ *Subject) { f.agent.Discovery.Err = errors.New("deadline") }},
 		"no agent":                   {"agent", Warn, "no agent is running", "troupe up", func(f *fit, _ *Subject) { f.agent, f.listens, f.free = Agent{}, ErrNotFound, nil }},
 		"an agent that is not Ready": {"agent", Fail, "containerd is away", "describe node n1", func(f *fit, _ *Subject) { f.agent.Ready, f.agent.NotReady = false, "containerd is away" }},
 		"an agent that is silent":    {"agent", Fail, "process 7 does not respond: deadline", "/data/trouped.log", func(f *fit, _ *Subject) { f.agentErr = errors.New("deadline") }},

@@ -28,6 +28,7 @@ import (
 	"github.com/troupe-sh/troupe/agent/nodemesh"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/discovery"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/identity"
@@ -73,6 +74,7 @@ type Cluster struct {
 	public         netip.Addr   // for clients outside a NAT; invalid without one
 	seeds          *discovery.Seeds
 	discovery      *discovery.Provider
+	consulProvider *consul.Provider // nil without Consul
 	listener       *listener.Listener
 	mesh           *nodemesh.Mesh
 	stopMesh       func()
@@ -242,6 +244,7 @@ func (c *Cluster) Start(a *agent.Agent) ([]lifecycle.Service, error) {
 	if err := c.removeConsulCache(); err != nil {
 		return nil, err
 	}
+	c.reportConsulHealth(a)
 	c.agent = a
 	c.started.Store(true)
 	if err := a.StartBetween(actors.BetweenDeps{Gate: c.members.Gate, Servers: c.members.Servers}); err != nil {

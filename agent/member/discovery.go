@@ -24,9 +24,10 @@ func (c *Cluster) newDiscovery() (_ *discovery.Provider, err error) {
 	if c.settings.Consul != "" {
 		where := c.consul()
 		where.Self, where.Known, where.Client = c.self(), filepath.Join(c.settings.DataDir, datadir.ConsulMembersFile), c.toMember
-		if config.Directory, err = consul.New(where); err != nil {
+		if c.consulProvider, err = consul.New(where); err != nil {
 			return nil, err
 		}
+		config.Directory = c.consulProvider
 	}
 	return discovery.New(config), nil
 }

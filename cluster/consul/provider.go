@@ -40,6 +40,9 @@ type Provider struct {
 	recovered chan struct{} // signals that Consul responds again
 	members   atomic.Pointer[[]membership.Member]
 
+	firstResult      chan struct{} // closed once Consul has listed this node or a request has failed
+	closeFirstResult func()
+
 	publishing sync.Mutex          // keeps updates in order; lock it before mu
 	topology   membership.Topology // guarded by publishing
 
@@ -48,6 +51,8 @@ type Provider struct {
 	failures      map[string]error // the current error of each loop that is failing
 	unlistedSince time.Time        // zero while Consul lists this node
 	unsaved       bool             // the last save failed and was logged
+	hasWorked     bool             // Consul has listed this node
+	failingSince  time.Time        // when failures last became non-empty
 }
 
 var _ membership.Provider = (*Provider)(nil)
@@ -64,6 +69,8 @@ func New(c Config) (*Provider, error) {
 	p := &Provider{
 		agent: a, log: c.Log, missing: make(chan struct{}, 1), recovered: make(chan struct{}, 1), failures: map[string]error{},
 	}
+	p.firstResult = make(chan struct{})
+	p.closeFirstResult = sync.OnceFunc(func() { close(p.firstResult) })
 	p.members.Store(&[]membership.Member{c.Self})
 	return p, nil
 }
@@ -76,6 +83,11 @@ func (p *Provider) Members() []membership.Member { return *p.members.Load() }
 func (p *Provider) Err() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	return p.failure()
+}
+
+// failure is Err for a caller that holds mu.
+func (p *Provider) failure() error {
 	return cmp.Or(p.failures[registering], p.failures[watching])
 }
 
@@ -148,7 +160,11 @@ func (p *Provider) recordResult(part string, err error) {
 		return
 	}
 	p.view.markUnavailable()
+	if len(p.failures) == 0 {
+		p.failingSince = time.Now()
+	}
 	p.failures[part] = err
+	p.closeFirstResult()
 	if previous == nil {
 		p.log.Warn("Consul request failed; keeping the current members and retrying",
 			"part", part, "address", p.agent.config.Address, "error", err)
@@ -300,7 +316,9 @@ func (p *Provider) apply(ctx context.Context, records []record) {
 	for _, w := range warnings {
 		p.log.Warn(w)
 	}
-	if !itself {
+	if itself {
+		p.recordListed()
+	} else {
 		select {
 		case p.missing <- struct{}{}:
 		default:

@@ -130,7 +130,7 @@ func printFindings(w io.Writer, format string, all []doctor.Finding) error {
 	return output.Table(w, rows)
 }
 
-// agentStatus queries the agent's version, clock skew and node readiness.
+// agentStatus queries the agent's version, clock skew, discovery status and node readiness.
 func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (out doctor.Agent, err error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -145,6 +145,7 @@ func agentStatus(ctx context.Context, a *connection.Agent, s doctor.Subject) (ou
 	}
 	out.Version, out.Node = v.Troupe, v.Node
 	out.Skew = clockSkew(ctx, s.Socket)
+	out.Discovery = discoveryStatus(ctx, s.Dirs, s.Socket)
 	c, err := a.ToRESTConfig()
 	if err != nil {
 		return out, err

@@ -118,6 +118,7 @@ func NewUp(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Comma
 		err := u.run(cmd)
 		u.checkJoinedRanges(cmd.Context())
 		u.warnOfIgnoredRanges()
+		u.warnOfConsulFailure(cmd.Context())
 		switch {
 		case err != nil:
 			return err
