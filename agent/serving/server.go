@@ -170,12 +170,13 @@ func (s *Server) offerPrograms(api *apiserver.Config) (withDownloads func(http.H
 	}
 	downloads := installer.New(installer.Config{
 		Dir: filepath.Dir(self), Version: build.Version(), Log: s.Agent.Log,
-		Certificate: s.Credentials.Store.Certificate, Address: c.JoinAddress(),
+		Certificate: s.Credentials.Store.Certificate, Address: c.JoinAddress(), JoinFlags: s.Settings.JoinFlags(),
 		ValidToken: func(token string) bool { return s.join.ValidToken(token) }, // s.join is set later
 	})
 	if api.Also == nil {
 		api.Also = map[string]http.Handler{}
 	}
 	api.Also["GET "+installer.OfferPath] = http.HandlerFunc(downloads.ServeOffer)
+	api.Also["GET "+installer.JoinFlagsPath] = http.HandlerFunc(downloads.ServeJoinFlags)
 	return downloads.Before
 }

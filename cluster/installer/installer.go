@@ -24,6 +24,9 @@ import (
 const (
 	// OfferPath is where an authenticated client gets the [Offer].
 	OfferPath = "/troupe/install-offer"
+	// JoinFlagsPath is where an authenticated client gets [Config.JoinFlags]. They are not part of
+	// the offer, because a server that cannot offer its programs still accepts nodes.
+	JoinFlagsPath = "/troupe/join-flags"
 
 	scriptPath  = "/install"
 	archivePath = "/install/troupe.tar.gz"
@@ -47,6 +50,7 @@ type Config struct {
 	Arch        string // of the programs; default runtime.GOARCH
 	Certificate func() *x509.Certificate
 	Address     netip.AddrPort // where other nodes reach this server
+	JoinFlags   []string       // further arguments for a new node's "troupe up"
 	ValidToken  func(token string) bool
 	Log         *slog.Logger
 }
@@ -79,6 +83,12 @@ func (s *Server) ServeOffer(w http.ResponseWriter, _ *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(Offer{URL: "https://" + s.c.Address.String() + scriptPath, Pin: s.pin(), Header: tokenHeader, Arch: s.c.Arch}) // fails only if the client has gone
+}
+
+// ServeJoinFlags responds with [Config.JoinFlags] as JSON. The caller authorizes the request.
+func (s *Server) ServeJoinFlags(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(s.c.JoinFlags) // fails only if the client has gone
 }
 
 func (s *Server) pin() string {
