@@ -3,6 +3,7 @@ package lab
 import (
 	"fmt"
 	"io"
+	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -20,7 +21,12 @@ type Consul struct {
 	addr    netip.Addr
 	process *exec.Cmd
 	ended   chan struct{}
+	args    []string // further arguments of "consul agent"
+	client  *http.Client
+	token   string // the management token, if ACLs are enabled
+
 	Address string // of its HTTP API
+	URL     string // Address with its scheme
 }
 
 const consulPort = 8500
@@ -28,14 +34,21 @@ const consulPort = 8500
 // StartConsul runs one until the test ends.
 func (s *Switch) StartConsul() *Consul {
 	s.t.Helper()
+	c := s.newConsul()
+	c.Start()
+	return c
+}
+
+func (s *Switch) newConsul() *Consul {
+	s.t.Helper()
 	c := &Consul{t: s.t, s: s, dir: shortDir(s.t), addr: s.Addr(), Address: netip.AddrPortFrom(s.Addr(), consulPort).String()}
+	c.client, c.URL = s.http(), "http://"+c.Address
 	s.t.Cleanup(func() {
 		if c.process != nil {
 			c.Kill()
 		}
 		removeDir(c.t, c.dir)
 	})
-	c.Start()
 	return c
 }
 
@@ -65,7 +78,8 @@ func (c *Consul) Start() {
 	}
 	defer log.Close()
 	c.process = c.s.Command(consul(c.t), "agent", "-server", "-bootstrap-expect=1", "-node=consul", "-data-dir="+filepath.Join(c.dir, "data"),
-		"-bind="+c.addr.String(), "-client="+c.addr.String(), "-log-level=warn")
+		"-bind="+c.addr.String(), "-client="+c.addr.String(), "-log-level=warn", "-hcl=disable_update_check = true")
+	c.process.Args = append(c.process.Args, c.args...)
 	c.process.Stdout, c.process.Stderr = log, log
 	c.process.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a Ctrl-C is not for it
 	if err := c.process.Start(); err != nil {
@@ -84,7 +98,7 @@ func (c *Consul) Start() {
 			return fmt.Errorf("it ended: %s", b)
 		default:
 		}
-		r, err := c.s.http().Get("http://" + c.Address + "/v1/status/leader")
+		r, err := c.client.Get(c.URL + "/v1/status/leader")
 		if err != nil {
 			return err
 		}

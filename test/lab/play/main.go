@@ -1,6 +1,5 @@
-// Command play brings up a lab of three machines that are one cluster, for
-// somebody to play with, and takes it away again when it is told to. It needs
-// root and what "make build consul images" builds.
+// Command play starts a three-node cluster for experiments, and removes it on SIGINT or SIGTERM. It
+// needs root and the output of "make build consul images".
 package main
 
 import (
@@ -20,13 +19,13 @@ func main() {
 }
 
 const (
-	machines = 3
-	scripts  = ".cache/lab" // below the repository: one for each machine
+	nodes   = 3
+	scripts = ".cache/lab" // in the repository; holds a shell script for each node
 )
 
 func play(t lab.TB) {
-	ended := make(chan os.Signal, 1)
-	signal.Notify(ended, syscall.SIGINT, syscall.SIGTERM)
+	stop := make(chan os.Signal, 1)
+	signal.Notify(stop, syscall.SIGINT, syscall.SIGTERM)
 	root, err := lab.Root()
 	if err != nil {
 		t.Fatalf("%v", err)
@@ -36,24 +35,29 @@ func play(t lab.TB) {
 		t.Fatalf("%v", err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	t.Logf("Starting %d machines, a switch between them, and Consul.", machines)
-	c := lab.StartCluster(t, machines, 0)
+	t.Logf("Starting %d nodes, a switch between them, and Consul.", nodes)
+	c := lab.StartCluster(t, nodes, 0)
+	t.Logf("\nConsul at %s reports these healthy members of the service troupe-%s:", c.Consul.Address, lab.ClusterName)
+	for _, m := range c.Consul.WaitForMembers(t, c.Hosts...) {
+		t.Logf("%s  %s  %s", m.Node, m.Address, m.Roles)
+	}
+	t.Logf("\nLoading the images.")
 	for _, h := range c.Hosts {
 		h.LoadImages("example-nginx", "busybox")
 		script := filepath.Join(dir, h.Name)
 		if err := os.WriteFile(script, []byte(h.Shell(filepath.Join(root, "bin"))), 0o755); err != nil {
 			t.Fatalf("%v", err)
 		}
-		t.Logf("%s  %s   a shell on it: %s/%s", h.Name, h.Addr, scripts, h.Name)
+		t.Logf("%s  %s   open a shell: %s/%s", h.Name, h.Addr, scripts, h.Name)
 	}
 	t.Logf(`
-In a shell, "troupe" and "kubectl" talk to that machine's agent:
+In a shell, "troupe" and "kubectl" talk to that node's agent:
 
   troupe members
   troupe apply -f examples/nginx/nginx.yaml
   troupe get pods -o wide -w
 
-The images nginx and busybox are loaded. Ctrl-C here ends the lab.`)
-	<-ended
-	fmt.Fprintln(os.Stderr, "\nThe lab ends.")
+The images nginx and busybox are loaded. Ctrl-C here stops the lab.`)
+	<-stop
+	fmt.Fprintln(os.Stderr, "\nStopping the lab.")
 }
