@@ -5,6 +5,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -18,14 +19,35 @@ import (
 // discoveryStatus returns the running agent's view of Consul. The CLI does not query Consul
 // itself, because the agent can have other credentials in its environment.
 func discoveryStatus(ctx context.Context, dirs place.Dirs, socket string) (d doctor.Discovery) {
-	running := config.Values{}
-	if d.Err = running.Read(dirs.RunningConfig()); d.Err != nil {
-		return d
-	}
-	if d.Consul = running["consul"]; d.Consul != "" {
+	if d.Consul, d.Err = consulAddress(dirs); d.Consul != "" {
 		d.Failure, d.Err = consulFailure(ctx, socket)
 	}
 	return d
+}
+
+// consulAddress returns the address of the running agent's Consul, or "" if it has none.
+func consulAddress(dirs place.Dirs) (string, error) {
+	running := config.Values{}
+	if err := running.Read(dirs.RunningConfig()); err != nil {
+		return "", err
+	}
+	if running["consul"] != "" || running["cluster"] == "" { // the agent ignores its environment
+		return running["consul"], nil
+	}
+	pid, err := dirs.PID()
+	if err != nil {
+		return "", err
+	}
+	agent, err := inspectAgent(pid, dirs)
+	if err != nil {
+		return "", err
+	}
+	for _, variable := range agent.env {
+		if address, ok := strings.CutPrefix(variable, "CONSUL_HTTP_ADDR="); ok {
+			return address, nil
+		}
+	}
+	return "", nil
 }
 
 // consulFailure returns the text of the agent's ConsulFailing observation, or "".
