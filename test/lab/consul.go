@@ -52,8 +52,8 @@ func (s *Switch) newConsul() *Consul {
 	return c
 }
 
-// consul is the program: one on the PATH, else what "make consul" built.
-func consul(t TB) string {
+// ConsulProgram returns the consul on the PATH, or else the one that "make consul" built.
+func ConsulProgram(t TB) string {
 	t.Helper()
 	if p, err := exec.LookPath("consul"); err == nil {
 		return p
@@ -77,7 +77,7 @@ func (c *Consul) Start() {
 		c.t.Fatalf("%v", err)
 	}
 	defer log.Close()
-	c.process = c.s.Command(consul(c.t), "agent", "-server", "-bootstrap-expect=1", "-node=consul", "-data-dir="+filepath.Join(c.dir, "data"),
+	c.process = c.s.Command(ConsulProgram(c.t), "agent", "-server", "-bootstrap-expect=1", "-node=consul", "-data-dir="+filepath.Join(c.dir, "data"),
 		"-bind="+c.addr.String(), "-client="+c.addr.String(), "-log-level=warn", "-hcl=disable_update_check = true")
 	c.process.Args = append(c.process.Args, c.args...)
 	c.process.Stdout, c.process.Stderr = log, log

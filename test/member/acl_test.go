@@ -27,14 +27,30 @@ const (
 // aclConsul is a Consul whose ACLs deny by default.
 type aclConsul struct{ *consulServer }
 
-func startACLConsul(t *testing.T) aclConsul {
-	g := aclConsul{startConsul(t, `acl { enabled = true
+const aclConfig = `acl { enabled = true
 default_policy = "deny"
-tokens { initial_management = "`+management+`" agent = "`+management+`" } }`)}
+tokens { initial_management = "` + management + `" agent = "` + management + `" } }
+`
+
+// waitForACLs waits until a Consul that was started with aclConfig accepts the management token.
+func waitForACLs(t *testing.T, s *consulServer) aclConsul {
+	g := aclConsul{s}
 	eventually(t, "the management token is valid", func() error { // some time after it has a leader
 		return g.call(http.MethodGet, "/v1/acl/token/self", management, nil, &struct{}{})
 	})
 	return g
+}
+
+// startHardenedConsul starts a server with ACLs and TLS.
+func startHardenedConsul(t *testing.T) aclConsul {
+	t.Helper()
+	ca, err := newAuthority()
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := newSecureConsul(t, ca, singleServer+aclConfig)
+	s.Start()
+	return waitForACLs(t, s)
 }
 
 // setPolicy creates or replaces an ACL policy.
@@ -75,7 +91,7 @@ func (g aclConsul) file(token string) string {
 // cluster.
 func TestConsulACLs(t *testing.T) {
 	t.Parallel()
-	g := startACLConsul(t)
+	g := waitForACLs(t, startConsul(t, aclConfig))
 	b := newFixture(t, g.consulServer)
 	configFor := func(testNode, token string) consul.Config {
 		return consul.Config{Address: g.address, TokenFile: token, Name: "test", Self: membership.Member{Node: "node-" + testNode, Machine: testNode}}

@@ -54,18 +54,19 @@ type consulServer struct {
 	http    *http.Client
 	url     string
 	command *exec.Cmd
+	log     bytes.Buffer // read it only after Stop
 }
 
 // hosts counts the loopback addresses that Consul agents have been given.
 var hosts atomic.Uint32
 
+const singleServer = "server = true\nbootstrap_expect = 1\n"
+
 // newConsul configures a server without starting it. extra is appended to its configuration.
 func newConsul(t testing.TB, extra string) *consulServer {
 	t.Helper()
 	s := prepareConsul(t)
-	s.configure(`server = true
-bootstrap_expect = 1
-ports { http = %d server = %d serf_lan = %d serf_wan = -1 dns = -1 grpc = -1 grpc_tls = -1 }
+	s.configure(singleServer + `ports { http = %d server = %d serf_lan = %d serf_wan = -1 dns = -1 grpc = -1 grpc_tls = -1 }
 ` + extra)
 	return s
 }
@@ -80,14 +81,13 @@ ports { http = %d server = %d serf_lan = %d dns = -1 grpc = -1 grpc_tls = -1 }
 	return c
 }
 
-// newSecureConsul configures a server that requires TLS and a client certificate from ca.
-func newSecureConsul(t testing.TB, ca *authority, files tlsFiles) *consulServer {
+// newSecureConsul configures an agent that requires TLS and a client certificate from ca. extra is
+// appended to its configuration.
+func newSecureConsul(t testing.TB, ca *authority, extra string) *consulServer {
 	t.Helper()
-	s := prepareConsul(t)
-	s.configure(`server = true
-bootstrap_expect = 1
-ports { http = -1 https = %d server = %d serf_lan = %d serf_wan = -1 dns = -1 grpc = -1 grpc_tls = -1 }
-` + fmt.Sprintf("tls { defaults { verify_incoming = true verify_outgoing = true ca_file = %q cert_file = %q key_file = %q } }\n", files.ca, files.cert, files.key))
+	s, files := prepareConsul(t), ca.files(t, consulName)
+	s.configure(`ports { http = -1 https = %d server = %d serf_lan = %d serf_wan = -1 dns = -1 grpc = -1 grpc_tls = -1 }
+` + fmt.Sprintf("tls { defaults { verify_incoming = true verify_outgoing = true ca_file = %q cert_file = %q key_file = %q } }\n", files.ca, files.cert, files.key) + extra)
 	client, err := ca.issue("test")
 	if err != nil {
 		t.Fatal(err)
@@ -130,13 +130,23 @@ func startConsul(t testing.TB, extra string) *consulServer {
 // Start starts the agent and waits for a Consul leader.
 func (s *consulServer) Start() {
 	s.t.Helper()
-	var out bytes.Buffer
+	s.launch()
+	s.waitForLeader()
+}
+
+func (s *consulServer) launch() {
+	s.t.Helper()
+	s.log.Reset()
 	s.command = exec.Command(s.binary, "agent", "-config-file", s.config, "-data-dir", s.dir)
-	s.command.Stdout, s.command.Stderr = &out, &out
+	s.command.Stdout, s.command.Stderr = &s.log, &s.log
 	s.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.command.Start(); err != nil {
 		s.t.Fatal(err)
 	}
+}
+
+func (s *consulServer) waitForLeader() {
+	s.t.Helper()
 	deadline := time.Now().Add(3 * time.Minute)
 	for {
 		response, err := s.http.Get(s.url + "/v1/status/leader")
@@ -150,7 +160,7 @@ func (s *consulServer) Start() {
 		}
 		if time.Now().After(deadline) {
 			s.Stop()
-			s.t.Fatalf("Consul did not start: %v\n%s", err, out.String())
+			s.t.Fatalf("Consul did not start: %v\n%s", err, s.log.String())
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -194,7 +204,9 @@ func (s *consulServer) call(method, path, token string, in, out any) error {
 
 // reverseProxy returns a handler that forwards to its HTTP API.
 func (s *consulServer) reverseProxy() *httputil.ReverseProxy {
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.address})
+	scheme, _, _ := strings.Cut(s.url, ":")
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: scheme, Host: s.address})
+	proxy.Transport = s.http.Transport
 	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) }
 	return proxy
 }
@@ -204,7 +216,7 @@ func (s *consulServer) registered() (nodes, clusters []string, err error) {
 	var all []struct {
 		Service struct{ Meta map[string]string }
 	}
-	if err := s.call(http.MethodGet, "/v1/health/service/troupe-test?passing", "", nil, &all); err != nil {
+	if err := s.call(http.MethodGet, "/v1/health/service/troupe-test?passing", management, nil, &all); err != nil {
 		return nil, nil, err
 	}
 	for _, one := range all {

@@ -23,7 +23,7 @@ func TestConsulWithTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := newSecureConsul(t, ca, ca.files(t, consulName))
+	c := newSecureConsul(t, ca, singleServer)
 	c.Start()
 	own := ca.files(t, "machine")
 	for name, test := range map[string]struct {

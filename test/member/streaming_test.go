@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -60,16 +61,21 @@ func newBackendProxy(t *testing.T, server *consulServer) *backendProxy {
 // checks which backend responds.
 func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 	t.Parallel()
-	server := startConsul(t, "")
-	proxy := newBackendProxy(t, server)
-	b := newFixture(t, server)
+	server := startHardenedConsul(t)
+	proxy := newBackendProxy(t, server.consulServer)
+	b := newFixture(t, server.consulServer)
 	s := b.nodeConfig("a", membership.Server)
-	s.Consul = proxy.url
+	s.Consul, s.TokenFile = proxy.url, server.token("nodes", writes+"\n"+reads)
 	a := b.run(s)
 	b.registered("a")
+	token, err := os.ReadFile(s.TokenFile)
+	if err != nil {
+		t.Fatal(err)
+	}
 	// Start Consul's shared stream while nothing changes, so that it cannot miss a registration.
+	// Each token has its own stream.
 	eventually(t, "the stream starts", func() error {
-		return server.call(http.MethodGet, "/v1/health/service/troupe-test?index=1", "", nil, nil)
+		return server.call(http.MethodGet, "/v1/health/service/troupe-test?index=1", strings.TrimSpace(string(token)), nil, nil)
 	})
 
 	nodes := []string{"a"}
@@ -79,11 +85,11 @@ func TestOnlyLargeClustersUseStreaming(t *testing.T) {
 			node := fmt.Sprintf("w%02d", len(nodes))
 			nodes = append(nodes, node)
 			service := api.AgentServiceRegistration{
-				ID: node, Name: "troupe-test", Address: "127.0.0.1", Port: 1,
+				ID: node, Name: "troupe-test", Address: "127.0.0.1", Port: len(nodes),
 				Meta: map[string]string{"troupe-node": node, "troupe-machine": "machine-of-" + node, "troupe-cluster": s.Cluster},
 			}
 			eventually(t, "register "+node, func() error {
-				return server.call(http.MethodPut, "/v1/agent/service/register", "", service, nil)
+				return server.call(http.MethodPut, "/v1/agent/service/register", management, service, nil)
 			})
 		}
 	}
