@@ -12,6 +12,7 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/agent/builtin"
+	"github.com/troupe-sh/troupe/agent/crashes"
 	"github.com/troupe-sh/troupe/agent/credentials"
 	"github.com/troupe-sh/troupe/agent/datadir"
 	"github.com/troupe-sh/troupe/agent/lifecycle"
@@ -59,7 +60,10 @@ func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager
 		return err
 	}
 	defer manager.Close()
-	err = run(signaled, s, manager, level, hangups)
+	recorder := crashes.Open(s.Dirs(), build.Version(), log)
+	defer context.AfterFunc(signaled, recorder.Stopping)()
+	err = run(signaled, s, manager, recorder, level, hangups)
+	recorder.Close()
 	if signaled.Err() != nil && errors.Is(err, context.Canceled) { // stopped while waiting for other nodes
 		return nil
 	}
@@ -76,11 +80,11 @@ func lockDirs(dirs place.Dirs) (unlock func(), err error) {
 	return dirs.Lock()
 }
 
-func run(signaled context.Context, s *settings.Settings, manager *servicemanager.Manager, level *slog.LevelVar, hangups <-chan os.Signal) (err error) {
+func run(signaled context.Context, s *settings.Settings, manager *servicemanager.Manager, recorder *crashes.Recorder, level *slog.LevelVar, hangups <-chan os.Signal) (err error) {
 	closeAndReport := func(c io.Closer) { err = errors.Join(err, c.Close()) }
 	ctx, cancel := context.WithCancelCause(signaled) // ends when the agent must stop
 	defer cancel(nil)
-	log, exit := manager.Log, lifecycle.Exit(cancel)
+	log, exit := manager.Log, recordingExit(recorder, cancel)
 
 	// The actor system and the host tree.
 	system := supervise.NewSystem(log)
@@ -131,6 +135,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	a := newAgent(s, system, cluster, state, exit, log)
 	a.Host, a.Spans, a.Listeners = tree.Running, spans, containers.Listeners
 	defer a.Stop()
+	reportCrashes(a, recorder.History(), s.Dirs().CrashReport())
 	single, renewer := openIdentity(ctx, s, cluster, state, exit, log)
 	keys, err := credentials.Open(a, renewer, clients)
 	if err != nil {

@@ -29,9 +29,9 @@ const JoinToken = "TROUPE_JOIN_TOKEN"
 // created earlier: a log, seccomp profiles and lost+found.
 var (
 	dataEntries = []string{
-		"addresses", "agent.json.new", "api", "audit", "containerd", "devices.json", "devices.json.new", "feed", "history", "ingress", "ingress.log", "journal", "journal.watermark", "keeper.log", "lock", "logs", "lost+found", "members.json", "members.json.new", "mesh.json", "mesh.json.new", "pki", "pods", "seal.key", "seccomp", "seeds.json", "seeds.json.new", "trouped.log", "trouped.log.1",
+		"addresses", "agent.json.new", "api", "audit", "containerd", "devices.json", "devices.json.new", "feed", "history", "ingress", "ingress.log", "journal", "journal.watermark", "keeper.log", "last-crash.log", "last-crash.log.new", "lock", "logs", "lost+found", "members.json", "members.json.new", "mesh.json", "mesh.json.new", "pki", "pods", "seal.key", "seccomp", "seeds.json", "seeds.json.new", "trouped.log", "trouped.log.1",
 	}
-	runEntries = []string{"blank-mounts", "config.json", "config.json.new", "containerd", "device-plugins", "io", "keeper", "keeper.sock", "netns", "pod-resources", "proxy", "reconnect", "reconnect.new", "removed", "removed.new", "failures", "stopping", "troupe.pid", "troupe.pid.new", "troupe.sock", "troupe.sock.json", "troupe.sock.json.new", "upgrade"}
+	runEntries = []string{"blank-mounts", "config.json", "config.json.new", "containerd", "crashes", "device-plugins", "io", "keeper", "keeper.sock", "netns", "pod-resources", "proxy", "reconnect", "reconnect.new", "removed", "removed.new", "failures", "stopping", "troupe.pid", "troupe.pid.new", "troupe.sock", "troupe.sock.json", "troupe.sock.json.new", "upgrade"}
 )
 
 // Own rejects directories that contain unrelated files before an agent first uses them,

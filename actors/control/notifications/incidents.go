@@ -60,7 +60,8 @@ func (d *destination) updateIncidents(c check, seen sightings) {
 	for _, p := range c.Problems {
 		i := incidentOf(seen[p.ID])
 		wanted := p.ID != ownFailure && (d.settings.MinSeverity == notify.Warning || i.Severity == notify.Error)
-		if !d.refresh(c.now, i) && wanted && seen[p.ID].observed >= reportAfter {
+		lasting := p.IsConfirmed() || seen[p.ID].observed >= reportAfter
+		if !d.refresh(c.now, i) && wanted && lasting {
 			if c.now.Sub(seen[p.ID].first) >= errorOverAfter { // an earlier incident may have that time in its ID
 				i.Since = c.now.Unix()
 			}
