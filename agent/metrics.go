@@ -22,7 +22,7 @@ func (a *Agent) metrics(own agentapi.Deps, served version.Info) map[string]http.
 		fact("kubernetes_build_info", "The version of Kubernetes' API.", prometheus.Labels{"major": served.Major, "minor": served.Minor, "git_version": served.GitVersion}),
 	)
 	return scrape.New(scrape.Config{
-		Node: a.Node, Own: a.Metrics, Probes: a.ProbeMetrics, Stats: own.Runtime.Stats, Usage: a.Usage, Disk: own.Runtime.ImageDisk, Replica: a.Replica, Log: a.Log,
+		Node: a.Node, Own: a.Metrics, Probes: a.ProbeMetrics, Stats: own.Runtime.Stats, Usage: a.Usage, Disk: own.Runtime.ImageDisk, Replica: a.Replica, Leader: a.Leader, Log: a.Log,
 	})
 }
 

@@ -54,7 +54,11 @@ func (p *nodeProxy) Connect(ctx context.Context, id string, in runtime.Object, a
 	if !ok {
 		return nil, invalid
 	}
-	node, err := p.store.Get(ctx, api.Key{Resource: "nodes", Name: name})
+	key := api.Key{Resource: "nodes", Name: name}
+	node, err := p.store.Known(ctx, key) // metrics must stay available without a leader
+	if apierrors.IsNotFound(err) {
+		node, err = p.store.Get(ctx, key)
+	}
 	if err != nil {
 		return nil, err
 	}

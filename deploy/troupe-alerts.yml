@@ -25,11 +25,17 @@ groups:
   - name: troupe-agents
     rules:
       - alert: TroupeAgentDown
-        expr: up{job="apiserver"} == 0
+        expr: max without (via) (up{job="apiserver"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The agent on {{ $labels.instance }} is not responding.
+      - alert: TroupeAgentCrashLooping
+        # The range bridges the scrapes that fail while the agent restarts.
+        expr: max_over_time(troupe_agent_crash_looping[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The agent on {{ $labels.instance }} is crashing repeatedly.
       - alert: TroupeActorFails
         expr: increase(troupe_actor_failures_total[10m]) >= 3
         for: 1m

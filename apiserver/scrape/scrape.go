@@ -32,6 +32,7 @@ type Config struct {
 	Usage   func(context.Context) (*pod.Usage, error)
 	Disk    func(context.Context) (container.Disk, error) // that holds images and what containers write
 	Replica func() *journal.Hub
+	Leader  func() string // returns "" if no leader is known; nil on a single node
 	Log     *slog.Logger
 }
 

@@ -15,6 +15,24 @@ const PublicAddressAnnotation = "troupe.sh/public-address"
 // ServerAddresses returns the TLS addresses of the servers, reachable ones first: those for
 // clients outside a NAT, and those for all other clients. None is a mesh address.
 func ServerAddresses(state *journal.State, log *slog.Logger) (public, internal []netip.AddrPort) {
+	for _, s := range ServerEndpoints(state, log) {
+		internal = append(internal, s.Internal)
+		if s.Public.IsValid() {
+			public = append(public, s.Public)
+		}
+	}
+	return public, internal
+}
+
+// ServerEndpoint has the TLS addresses at which clients reach a server.
+type ServerEndpoint struct {
+	Node     string
+	Internal netip.AddrPort
+	Public   netip.AddrPort // invalid unless the server advertises an address outside a NAT
+}
+
+// ServerEndpoints returns the addresses of [ServerAddresses] by server.
+func ServerEndpoints(state *journal.State, log *slog.Logger) (all []ServerEndpoint) {
 	for _, n := range readNodes(state, log) {
 		if !n.server {
 			continue
@@ -22,12 +40,10 @@ func ServerAddresses(state *journal.State, log *slog.Logger) (public, internal [
 		if outside := n.outside(); len(outside) > 0 {
 			n.address = outside[len(outside)-1]
 		}
-		internal = append(internal, n.address)
 		r, _ := state.Get(api.Key{Resource: "nodes", Name: n.name})
 		o, _ := r.Object() // readNodes has decoded it
-		if at, err := netip.ParseAddrPort(o.GetAnnotations()[PublicAddressAnnotation]); err == nil {
-			public = append(public, at)
-		}
+		public, _ := netip.ParseAddrPort(o.GetAnnotations()[PublicAddressAnnotation])
+		all = append(all, ServerEndpoint{Node: n.name, Internal: n.address, Public: public})
 	}
-	return public, internal
+	return all
 }

@@ -47,8 +47,9 @@ func main() {
 	wait := flag.Duration("wait", time.Minute, "how long to look for what is not found at once")
 	fires := flag.String("fires", "", "an alert to wait for")
 	interval := flag.Duration("interval", 2*time.Second, "between two scrapes, whatever the configuration says")
+	await := flag.Bool("await", false, "instead of evaluating the rules, wait for a result of each query on standard input")
 	flag.Parse()
-	f, err := run(*file, *board, *fires, *interval, *wait)
+	f, err := run(*file, *board, *fires, *interval, *wait, *await)
 	if err == nil {
 		err = json.NewEncoder(os.Stdout).Encode(f)
 	}
@@ -58,7 +59,7 @@ func main() {
 	}
 }
 
-func run(file, board, fires string, interval, wait time.Duration) (*found, error) {
+func run(file, board, fires string, interval, wait time.Duration, await bool) (*found, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
@@ -89,6 +90,9 @@ func run(file, board, fires string, interval, wait time.Duration) (*found, error
 	reads := parser.NewParser(parser.Options{})
 	engine := promql.NewEngine(promql.EngineOpts{Logger: log, MaxSamples: 1e7, Timeout: wait, EnableAtModifier: true, EnableNegativeOffset: true, Parser: reads})
 	defer engine.Close()
+	if await {
+		return &found{}, awaitQueries(ctx, engine, db, interval)
+	}
 	manager := rules.NewManager(&rules.ManagerOptions{
 		Context: ctx, QueryFunc: rules.EngineQueryFunc(engine, db), Queryable: db, AppendableV2: db, Logger: log, Parser: reads,
 		NotifyFunc: func(context.Context, string, ...*rules.Alert) {},

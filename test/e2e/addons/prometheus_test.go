@@ -42,6 +42,46 @@ spec:
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 `
 
+// configurePrometheus returns a directory with the configuration from deploy, and a credential for it.
+func configurePrometheus(t *testing.T, root string, servers ...*lab.Host) string {
+	server := servers[0]
+	dir := t.TempDir()
+	credential := filepath.Join(dir, "prometheus.kubeconfig")
+	server.Troupe("credential", "create", "--user", "prometheus", "--group", "system:monitoring", credential)
+	if out, said, code := server.TryTroupe("", "--credential", credential, "get", "pods"); code == 0 || !strings.Contains(said, "system:monitoring") && !strings.Contains(said, "orbidden") {
+		t.Errorf("it reads pods: %s%s", out, said)
+	}
+	k, err := clientcmd.LoadFromFile(credential)
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := k.Contexts[k.CurrentContext]
+	settings, err := os.ReadFile(filepath.Join(root, "deploy", "prometheus.yml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, placeholder := range []string{"//10.0.0.1:", "//10.0.0.2:", "//10.0.0.3:"} {
+		settings = bytes.ReplaceAll(settings, []byte(placeholder), []byte("//"+servers[i%len(servers)].Addr.String()+":"))
+	}
+	alerts, err := os.ReadFile(filepath.Join(root, "deploy", "troupe-alerts.yml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string][]byte{
+		"troupe-ca.crt": k.Clusters[at.Cluster].CertificateAuthorityData, "troupe-client.crt": k.AuthInfos[at.AuthInfo].ClientCertificateData,
+		"troupe-client.key": k.AuthInfos[at.AuthInfo].ClientKeyData, "troupe-alerts.yml": alerts,
+		"prometheus.yml": settings,
+	} {
+		if block, _ := pem.Decode(text); block == nil && !strings.HasSuffix(name, ".yml") {
+			t.Fatalf("%s: %s", name, text)
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
 // TestPrometheusReadsACluster has a Prometheus server's own parts read a cluster by
 // the configuration of deploy, with a credential that may do nothing else.
 func TestPrometheusReadsACluster(t *testing.T) {
@@ -65,37 +105,7 @@ func TestPrometheusReadsACluster(t *testing.T) {
 	server.TroupeIn(protectedClaim, "apply", "-f", "-")
 	server.Troupe("wait", "pvc", "data", "--for=jsonpath={.status.phase}=Bound", "--timeout=3m")
 
-	dir := t.TempDir()
-	credential := filepath.Join(dir, "prometheus.kubeconfig")
-	server.Troupe("credential", "create", "--user", "prometheus", "--group", "system:monitoring", credential)
-	if out, said, code := server.TryTroupe("", "--credential", credential, "get", "pods"); code == 0 || !strings.Contains(said, "system:monitoring") && !strings.Contains(said, "orbidden") {
-		t.Errorf("it reads pods: %s%s", out, said)
-	}
-	k, err := clientcmd.LoadFromFile(credential)
-	if err != nil {
-		t.Fatal(err)
-	}
-	at := k.Contexts[k.CurrentContext]
-	settings, err := os.ReadFile(filepath.Join(root, "deploy", "prometheus.yml"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	alerts, err := os.ReadFile(filepath.Join(root, "deploy", "troupe-alerts.yml"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, text := range map[string][]byte{
-		"troupe-ca.crt": k.Clusters[at.Cluster].CertificateAuthorityData, "troupe-client.crt": k.AuthInfos[at.AuthInfo].ClientCertificateData,
-		"troupe-client.key": k.AuthInfos[at.AuthInfo].ClientKeyData, "troupe-alerts.yml": alerts,
-		"prometheus.yml": bytes.ReplaceAll(settings, []byte("10.0.0.1"), []byte(server.Addr.String())),
-	} {
-		if block, _ := pem.Decode(text); block == nil && !strings.HasSuffix(name, ".yml") {
-			t.Fatalf("%s: %s", name, text)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
+	dir := configurePrometheus(t, root, server)
 
 	var out bytes.Buffer
 	program := server.Command(t.Context(), filepath.Join(root, "bin", "alerts"), "--config", filepath.Join(dir, "prometheus.yml"),
