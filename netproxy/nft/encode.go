@@ -142,6 +142,7 @@ var hooks = map[ruleset.Hook]hook{
 	ruleset.BeforeOutputFilter: {nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter - 1)},
 	ruleset.AfterOutputFilter:  {nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter + 1)},
 	ruleset.SourceCheck:        {nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw},
+	ruleset.TunnelGuard:        {nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest + 60)},
 }
 
 func (t *Table) encodeElements(conn *nftables.Conn, edits map[ruleset.Key]ruleset.Edit[ruleset.Value]) error {

@@ -47,7 +47,7 @@ func (f family) exprs(s ruleset.Statement) []expr.Any {
 	case ruleset.FromMachine:
 		return local(&expr.Fib{Register: r0, FlagSADDR: true, ResultADDRTYPE: true}, s.Not)
 	case ruleset.ToMachine:
-		return local(&expr.Fib{Register: r0, FlagDADDR: true, ResultADDRTYPE: true}, false)
+		return local(&expr.Fib{Register: r0, FlagDADDR: true, ResultADDRTYPE: true}, s.Not)
 	case ruleset.Over:
 		return []expr.Any{
 			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: r0},

@@ -113,6 +113,7 @@ func (e Env) base() Rules {
 		r.Chains[SourceCheck.String()] = Chain{SourceCheck, []Rule{rule(FromPodLink{}, Spoofed{}, Drop{})}}
 	}
 	e.addLocal(r)
+	e.addTunnelGuard(r)
 	return r
 }
 

@@ -33,7 +33,7 @@ type (
 	// FromMachine asks whether its source is an address of this machine.
 	FromMachine struct{ Not bool }
 	// ToMachine asks whether its destination is an address of this machine.
-	ToMachine struct{}
+	ToMachine struct{ Not bool }
 	// Over asks for its protocol.
 	Over struct{ Proto uint8 }
 	// Tagged asks whether the connection's mark has a tag.
@@ -115,7 +115,7 @@ func (s From) String() string        { return fmt.Sprintf("ip saddr %s%v", not(s
 func (s To) String() string          { return fmt.Sprintf("ip daddr %s%v", not(s.Not), s.Prefix) }
 func (s Meant) String() string       { return fmt.Sprintf("ct original ip daddr %v", s.Prefix) }
 func (s FromMachine) String() string { return fmt.Sprintf("fib saddr type %slocal", not(s.Not)) }
-func (ToMachine) String() string     { return "fib daddr type local" }
+func (s ToMachine) String() string   { return fmt.Sprintf("fib daddr type %slocal", not(s.Not)) }
 func (s Over) String() string        { return "meta l4proto " + protoName(s.Proto) }
 func (s Tagged) String() string      { return fmt.Sprintf("ct mark & %#08x == %#08x", TagMask, s.Tag) }
 func (Returns) String() string       { return fmt.Sprintf("ct mark . ip saddr @%s", Hairpin) }

@@ -115,7 +115,7 @@ func (k *kernel) rule(f *flight, name string, do []Statement) (done bool) {
 		case FromMachine:
 			fits = slices.Contains(k.local, f.from) != s.Not
 		case ToMachine:
-			fits = slices.Contains(k.local, f.to) || f.to.IsLoopback()
+			fits = (slices.Contains(k.local, f.to) || f.to.IsLoopback()) != s.Not
 		case Over:
 			fits = f.proto == s.Proto
 		case Tagged:

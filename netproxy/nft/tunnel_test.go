@@ -1,0 +1,87 @@
+//go:build integration
+
+package nft_test
+
+import (
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netns"
+
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/netproxy/ruleset"
+)
+
+func TestOnlyHostsReachTheTunnelPort(t *testing.T) {
+	const sender, receiver, forged = "10.64.0.2", "10.64.0.3", "203.0.113.9"
+	l := newLab(t, sender, receiver)
+	pod := l.pods[sender]
+	l.sh(pod, "ip addr add %s/32 dev lo", forged)
+	l.sh(l.host, "for f in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >$f; done")
+	cases := []struct {
+		name           string
+		from, to       netns.NsHandle
+		source, target string
+		allowed        bool
+	}{
+		{"a pod to its node", pod, l.host, sender, machineIP + ":8472", false},
+		{"a pod to its gateway", pod, l.host, sender, gatewayIP + ":8472", false},
+		{"a pod with a forged source", pod, l.host, forged, machineIP + ":8472", false},
+		{"a pod to another node", pod, l.outside, sender, outsideIP + ":8472", false},
+		{"a pod through a Service", pod, l.host, sender, serviceIP + ":53", false},
+		{"another node's pod", l.others, l.host, otherPod, machineIP + ":8472", false},
+		{"a client through a node port", l.outside, l.host, outsideIP, machineIP + ":30053", false},
+		{"a masqueraded client to the gateway", l.others, l.host, "198.51.100.2", gatewayIP + ":8472", false},
+		{"another node", l.outside, l.host, outsideIP, machineIP + ":8472", true},
+		{"this node", l.host, l.outside, machineIP, outsideIP + ":8472", true},
+		{"a pod to a pod", pod, l.pods[receiver], sender, receiver + ":8472", true},
+	}
+	for _, multiNode := range []bool{false, true} { // the first round proves that every path works without the guard
+		env := l.env()
+		if multiNode {
+			env.Agents = api.AgentPorts(machineIP + ":7420")
+		}
+		l.plan = ruleset.NewPlan(env, l.read())
+		l.repair()
+		l.set("tunnel", func(p *ruleset.Port) {
+			p.Proto, p.Any[0].Port = ruleset.UDP, api.TunnelPort
+			at(serviceIP, 53)(p)
+			atNode(30053, ruleset.Outside)(p)
+		}, machineIP)
+		for _, c := range cases {
+			want := c.allowed || !multiNode
+			if got := l.reachesTunnelPort(c.from, c.to, c.source, c.target, want); got != want {
+				t.Errorf("%s, multi-node %t: delivered is %t, want %t", c.name, multiNode, got, want)
+			}
+		}
+	}
+}
+
+// reachesTunnelPort sends one datagram, and reports whether it arrives at the tunnel's port in the
+// namespace to. It waits only briefly for a datagram that is not expected.
+func (l *lab) reachesTunnelPort(from, to netns.NsHandle, source, target string, expected bool) bool {
+	l.t.Helper()
+	listen := func(ns netns.NsHandle, address *net.UDPAddr) (socket *net.UDPConn) {
+		var err error
+		if inside(l.t, ns, func() { socket, err = net.ListenUDP("udp4", address) }); err != nil {
+			l.t.Fatal(err)
+		}
+		return socket
+	}
+	server := listen(to, &net.UDPAddr{Port: api.TunnelPort})
+	defer server.Close()
+	client := listen(from, &net.UDPAddr{IP: net.ParseIP(source)})
+	defer client.Close()
+	if _, err := client.WriteToUDPAddrPort([]byte("x"), netip.MustParseAddrPort(target)); err != nil {
+		l.t.Fatal(err)
+	}
+	timeout := 200 * time.Millisecond
+	if expected {
+		timeout = patience
+	}
+	_ = server.SetDeadline(time.Now().Add(timeout))
+	_, err := server.Read(make([]byte, 1))
+	return err == nil
+}
