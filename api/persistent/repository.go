@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -109,7 +110,7 @@ func StateRepository(all []*corev1.Secret) *corev1.Secret {
 
 // NoRepository says that there is none of a name.
 func NoRepository(name string) error {
-	return fmt.Errorf("backup repository %q does not exist: create it with \"troupe volume repository %s LOCATION\"", name, name)
+	return fmt.Errorf("backup repository %q does not exist: create it with \"troupe volume repository %s LOCATION\"", name, advice.QuoteUntrusted(name))
 }
 
 var errLocation = errors.New("must be /DIRECTORY, NODE:/DIRECTORY or s3:https://HOST/BUCKET[/PREFIX]")

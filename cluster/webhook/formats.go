@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/notify"
+	"github.com/troupe-sh/troupe/internal/advice"
 )
 
 // The services' limits. Slack and Discord count characters, which are never more than bytes.
@@ -67,7 +68,7 @@ func bodyLines(m notify.Message) []string {
 	}
 	var names []string
 	for _, o := range m.Affected {
-		names = append(names, api.Key(o).String())
+		names = append(names, advice.QuoteUntrusted(api.Key(o).String()))
 	}
 	if more := m.AffectedCount - int64(len(names)); more > 0 {
 		names = append(names, fmt.Sprintf("and %d more", more))

@@ -53,10 +53,32 @@ func (e *Error) Remedy() string {
 	return strings.Join(options, ". Or, ")
 }
 
+// plain has the characters that need no quoting in a shell.
+const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789@%+=:,./_-"
+
+func isPlain(word string) bool { return word != "" && strings.Trim(word, plain) == "" }
+
+// QuoteUntrusted quotes a word that a user chose, such as an object's name, for a command that an
+// administrator may paste into a shell. It writes every special character as an escape sequence, so
+// the result stays one harmless word even if a chat service truncates it or changes its quotes.
+func QuoteUntrusted(word string) string {
+	if isPlain(word) {
+		return word
+	}
+	var escaped strings.Builder
+	for _, c := range []byte(word) {
+		if strings.IndexByte(plain, c) >= 0 {
+			escaped.WriteByte(c)
+		} else {
+			fmt.Fprintf(&escaped, `\%03o`, c)
+		}
+	}
+	return "$'" + escaped.String() + "'"
+}
+
 // Quote quotes word for a shell, if necessary.
 func Quote(word string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789@%+=:,./_-"
-	if word != "" && strings.Trim(word, plain) == "" {
+	if isPlain(word) {
 		return word
 	}
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"

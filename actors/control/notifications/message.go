@@ -12,6 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/notify"
 	"github.com/troupe-sh/troupe/api/problem"
+	"github.com/troupe-sh/troupe/internal/advice"
 )
 
 // incidentID depends only on stored values, so every leader computes the same.
@@ -53,15 +54,15 @@ func testMessage(d notify.Destination) notify.Message {
 func whyCommand(i incident) string {
 	switch key := api.Key(i.Object); {
 	case i.Code == summaryCode && key != problem.Cluster:
-		return "troupe why -n " + key.Name
+		return "troupe why -n " + advice.QuoteUntrusted(key.Name)
 	case i.Code == summaryCode:
 		return "troupe why -A"
 	case key == problem.Cluster:
 		return "troupe why --cluster"
 	case key.Namespace == "":
-		return "troupe why " + key.String()
+		return "troupe why " + advice.QuoteUntrusted(key.String())
 	default:
-		return fmt.Sprintf("troupe why %s/%s -n %s", key.Resource, key.Name, key.Namespace)
+		return "troupe why " + advice.QuoteUntrusted(key.Resource+"/"+key.Name) + " -n " + advice.QuoteUntrusted(key.Namespace)
 	}
 }
 
