@@ -60,30 +60,47 @@ func rest(pods []*corev1.Pod, now time.Time) time.Duration {
 	return max(0, mailbox.Pause(refused, refusedMin, refusedMax)-now.Sub(last))
 }
 
-// victims orders pods from the least to the most useful, as Kubernetes does:
-// not yet placed, not running, not ready, cheaper by annotation, on a node with
-// more of the related ones, ready for less time, restarted more often, newer.
+// victims orders pods from the least to the most useful, by Kubernetes' criteria: unscheduled, not
+// running, not ready, lower deletion cost, on a node with more related pods, ready for less time,
+// restarted more often, newer.
+//
+// Unlike Kubernetes, it counts only the related pods that are left on a node when a pod's turn
+// comes. Otherwise a large scale-down would empty the fullest node and leave the others untouched.
 func victims(pods, related []*corev1.Pod) []*corev1.Pod {
-	together := map[string]int{}
+	remaining := map[string]int{}
 	for _, pod := range related {
-		if pod.Spec.NodeName != "" {
-			together[pod.Spec.NodeName]++
-		}
+		remaining[pod.Spec.NodeName]++
 	}
-	order := map[corev1.PodPhase]int{corev1.PodPending: 0, corev1.PodUnknown: 1, corev1.PodRunning: 2}
-	return slices.SortedStableFunc(slices.Values(pods), func(a, b *corev1.Pod) int {
-		return cmp.Or(
-			cmp.Compare(flag(a.Spec.NodeName != ""), flag(b.Spec.NodeName != "")),
-			cmp.Compare(order[a.Status.Phase], order[b.Status.Phase]),
-			cmp.Compare(flag(ready(a) != nil), flag(ready(b) != nil)),
-			cmp.Compare(cost(a), cost(b)),
-			cmp.Compare(together[b.Spec.NodeName], together[a.Spec.NodeName]),
-			readySince(b).Compare(readySince(a)),
-			cmp.Compare(restarts(b), restarts(a)),
-			b.CreationTimestamp.Compare(a.CreationTimestamp.Time),
-			strings.Compare(a.Name, b.Name),
-		)
-	})
+	sorted := slices.SortedFunc(slices.Values(pods), func(a, b *corev1.Pod) int { return cmp.Or(compareValue(a, b), compareAge(a, b)) })
+	colocated := make(map[*corev1.Pod]int, len(sorted))
+	for _, pod := range sorted {
+		colocated[pod] = remaining[pod.Spec.NodeName]
+		remaining[pod.Spec.NodeName]--
+	}
+	slices.SortStableFunc(sorted, func(a, b *corev1.Pod) int { return cmp.Or(compareValue(a, b), cmp.Compare(colocated[b], colocated[a])) })
+	return sorted
+}
+
+var phaseOrder = map[corev1.PodPhase]int{corev1.PodPending: 0, corev1.PodUnknown: 1, corev1.PodRunning: 2}
+
+// compareValue orders pods by their progress, then by their deletion cost.
+func compareValue(a, b *corev1.Pod) int {
+	return cmp.Or(
+		cmp.Compare(flag(a.Spec.NodeName != ""), flag(b.Spec.NodeName != "")),
+		cmp.Compare(phaseOrder[a.Status.Phase], phaseOrder[b.Status.Phase]),
+		cmp.Compare(flag(ready(a) != nil), flag(ready(b) != nil)),
+		cmp.Compare(cost(a), cost(b)),
+	)
+}
+
+// compareAge puts the pod first that has been stable for less time.
+func compareAge(a, b *corev1.Pod) int {
+	return cmp.Or(
+		readySince(b).Compare(readySince(a)),
+		cmp.Compare(restarts(b), restarts(a)),
+		b.CreationTimestamp.Compare(a.CreationTimestamp.Time),
+		strings.Compare(a.Name, b.Name),
+	)
 }
 
 func flag(b bool) int {

@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -38,5 +39,15 @@ func TestRestAfterRefusals(t *testing.T) {
 		if got := rest(c.pods, now); got != c.want {
 			t.Errorf("%s: %s, not %s", name, got, c.want)
 		}
+	}
+}
+
+func TestScaleDownKeepsPodsSpread(t *testing.T) {
+	var pods []*corev1.Pod
+	for i, node := range "aaaaabbb" {
+		pods = append(pods, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("web-", i)}, Spec: corev1.PodSpec{NodeName: string(node)}})
+	}
+	if kept := victims(pods, pods)[6:]; kept[0].Spec.NodeName == kept[1].Spec.NodeName {
+		t.Errorf("both remaining pods are on node %s, want one on each node", kept[0].Spec.NodeName)
 	}
 }
