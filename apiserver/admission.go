@@ -147,7 +147,8 @@ func (a admission) own(ctx context.Context, req kadmission.Attributes) (api.Obje
 	}
 	if err == nil {
 		err = cmp.Or(mayCertify(req), mayMount(req), keepsLease(req), checkNodeAnnotations(req), a.keepOffWitnesses(req),
-			a.checkFeatures(ctx, req), protectRevocation(req), protectTroupeGroup(req), a.authorizeBackupHooks(ctx, req))
+			a.checkFeatures(ctx, req), protectRevocation(req), protectTroupeGroup(req), a.authorizeBackupHooks(ctx, req),
+			a.checkControllerSelector(req))
 	}
 	if err == nil && o != nil {
 		err = a.secure(ctx, req, o, in)
