@@ -194,6 +194,7 @@ func TestPodsPassTheFirewallsOfOthers(t *testing.T) {
 			switch name {
 			case "ufw":
 				own := ownFiles(t)
+				defer sh(t, m.host, "nft flush ruleset") // nft cannot load a saved copy of ufw's own rules
 				run = func(script string) string {
 					return sh(t, m.host, "exec unshare --mount sh -ec '"+own+script+"'")
 				}
@@ -247,6 +248,9 @@ func TestPodsPassTheFirewallsOfOthers(t *testing.T) {
 			}
 			mute := m.admit(f).Mute
 			check("at first")
+			if name != "ufw" {
+				suite.CheckSavedRuleset(t, m.host)
+			}
 			if again := m.admit(f); len(again.Made) > 0 {
 				t.Errorf("room was made twice: %v", again.Made)
 			}

@@ -8,7 +8,6 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
-	"github.com/google/nftables/userdata"
 
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
@@ -33,7 +32,6 @@ func (f family) bases() map[ruleset.Map]nftables.Set {
 		ruleset.NodePorts: {IsMap: true, DataType: nftables.TypeVerdict, KeyType: concat(nftables.TypeInetProto, nftables.TypeInetService)},
 		ruleset.Slots:     {IsMap: true, KeyType: nftables.TypeMark, DataType: f.backendType(), KeyByteOrder: binaryutil.NativeEndian},
 		ruleset.Hairpin:   {KeyType: concat(nftables.TypeMark, f.addrType())},
-		ruleset.Sticky:    {IsMap: true, DataType: nftables.TypeMark, KeyType: concat(nftables.TypeMark, f.addrType(), nftables.TypeInetService)},
 	}
 }
 
@@ -50,7 +48,7 @@ func (t *Table) setOf(m ruleset.Map) *nftables.Set {
 func (t *Table) storeOf(name string, s ruleset.Store) *nftables.Set {
 	return &nftables.Set{
 		Table: t.table, Name: name, IsMap: true, Dynamic: true, HasTimeout: true, Timeout: s.Timeout, Size: clients,
-		KeyType: t.family.addrType(), DataType: t.family.backendType(),
+		KeyType: t.family.addrType(), DataType: nftables.TypeMark,
 	}
 }
 
@@ -97,7 +95,7 @@ func (t *Table) encode(conn *nftables.Conn, c ruleset.Change) error {
 			}
 			conn.AddRule(&nftables.Rule{
 				Table: table, Chain: &nftables.Chain{Table: table, Name: name}, Exprs: encoded,
-				UserData: userdata.AppendString(nil, userdata.TypeComment, r.Tag),
+				UserData: encodeTag(r.Tag),
 			})
 		}
 	}
@@ -155,7 +153,7 @@ func (t *Table) encodeElements(conn *nftables.Conn, edits map[ruleset.Key]rulese
 			add[k.Map] = append(add[k.Map], elementOf(k, *e.Is))
 		}
 	}
-	maps := []ruleset.Map{ruleset.Services, ruleset.NodePorts, ruleset.Slots, ruleset.Hairpin, ruleset.Sticky}
+	maps := []ruleset.Map{ruleset.Services, ruleset.NodePorts, ruleset.Slots, ruleset.Hairpin}
 	for _, m := range maps {
 		for part := range slices.Chunk(del[m], chunk) {
 			for i := range part { // the key is enough, and a value that was read may be one that cannot be written
@@ -183,8 +181,6 @@ func elementOf(k ruleset.Key, v ruleset.Value) nftables.SetElement {
 		e.VerdictData = &expr.Verdict{Kind: expr.VerdictGoto, Chain: v.Chain}
 	case ruleset.Slots:
 		e.Val = backendOf(v.Backend)
-	case ruleset.Sticky:
-		e.Val = native(v.Mark)
 	}
 	return e
 }
@@ -198,10 +194,8 @@ func keyOf(k ruleset.Key) []byte {
 		return slices.Concat([]byte{k.Proto, 0, 0, 0}, padded(k.Port))
 	case ruleset.Slots:
 		return native(k.Mark)
-	case ruleset.Hairpin:
+	default: // Hairpin
 		return slices.Concat(native(k.Mark), k.Addr.Bytes())
-	default:
-		return slices.Concat(native(k.Mark), k.Addr.Bytes(), padded(k.Port))
 	}
 }
 

@@ -152,7 +152,8 @@ func (t *portsTable) exists(conn *nftables.Conn) (bool, error) {
 	return slices.ContainsFunc(tables, func(o *nftables.Table) bool { return o.Name == portsName }), nil
 }
 
-// rulesOf returns the rules of a pod, and whether other pods have some.
+// rulesOf returns the rules of a pod, and whether other pods have some. A rule from a saved ruleset has
+// lost its tag. It counts as this pod's, so that it is deleted.
 func (t *portsTable) rulesOf(conn *nftables.Conn, pod string) (own []*nftables.Rule, others bool, err error) {
 	for _, name := range []string{portsChain, hairpinChain} {
 		rules, err := conn.GetRules(t.table, t.chain(name))
@@ -160,7 +161,7 @@ func (t *portsTable) rulesOf(conn *nftables.Conn, pod string) (own []*nftables.R
 			return nil, false, err
 		}
 		for _, rule := range rules {
-			if id, _, _ := strings.Cut(string(rule.UserData), " "); id == pod {
+			if id, _, _ := strings.Cut(string(rule.UserData), " "); id == pod || id == "" {
 				own = append(own, rule)
 			} else if !isExclusion(rule) {
 				others = true

@@ -12,7 +12,6 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/netproxy/ruleset"
 )
 
@@ -236,7 +235,7 @@ func (r *reader) tags() error {
 			case unix.NFTA_RULE_CHAIN:
 				chain = ad.String()
 			case unix.NFTA_RULE_USERDATA:
-				rule.Tag = netproxy.Comment(ad.Bytes())
+				rule.Tag = decodeTag(ad.Bytes())
 			}
 		})
 		if err != nil {
@@ -287,7 +286,7 @@ func (r *reader) sets() error {
 		base, ok := bases[r.family][ruleset.Map(name)]
 		if !ok {
 			s := ruleset.Store{}
-			if flags == unix.NFT_SET_MAP|unix.NFT_SET_TIMEOUT|unix.NFT_SET_EVAL && key == r.family.bytes() && data == r.family.backendType().Bytes {
+			if flags == unix.NFT_SET_MAP|unix.NFT_SET_TIMEOUT|unix.NFT_SET_EVAL && key == r.family.bytes() && data == unix.NFT_REG32_SIZE {
 				s.Timeout = timeout
 			}
 			r.rules.Stores[name] = s
@@ -349,11 +348,8 @@ func (r *reader) element(m ruleset.Map, ad *netlink.AttributeDecoder) {
 	if !ok {
 		return
 	}
-	switch {
-	case m == ruleset.Slots && len(data) == int(r.family.bytes())+4:
+	if m == ruleset.Slots && len(data) == int(r.family.bytes())+4 {
 		v.Backend = r.family.backendFrom(data)
-	case m == ruleset.Sticky && len(data) == 4:
-		v.Mark = binaryutil.NativeEndian.Uint32(data)
 	}
 	r.rules.Elements[k] = v
 }
@@ -390,9 +386,6 @@ func (f family) keyFrom(m ruleset.Map, b []byte) (k ruleset.Key, ok bool) {
 		k.Mark = binaryutil.NativeEndian.Uint32(b)
 	case ruleset.Hairpin:
 		k.Mark, k.Addr = binaryutil.NativeEndian.Uint32(b), f.addrFrom(b[4:])
-	default:
-		backend := f.backendFrom(b[4:])
-		k.Mark, k.Addr, k.Port = binaryutil.NativeEndian.Uint32(b), backend.Addr, backend.Port
 	}
 	return k, true
 }

@@ -70,12 +70,14 @@ func (f family) exprs(s ruleset.Statement) []expr.Any {
 			setMark(r0),
 		}
 	case ruleset.Recall:
-		return f.recall(s)
+		return []expr.Any{f.source(r0), lookup(s.Store, r0, r0), setMark(r0)}
+	case ruleset.MarkIs:
+		return []expr.Any{loadMark(r0), &expr.Cmp{Op: expr.CmpOpEq, Register: r0, Data: native(s.Mark)}}
 	case ruleset.Keep:
-		return append(f.learnt(), f.dynset(s.Store, unix.NFT_DYNSET_OP_UPDATE))
+		return f.changeClient(unix.NFT_DYNSET_OP_UPDATE, s.Store, s.ID)
 	case ruleset.Learn:
 		// An update would keep the previous backend.
-		return append(f.learnt(), f.dynset(s.Store, dynsetDelete), f.dynset(s.Store, unix.NFT_DYNSET_OP_ADD))
+		return slices.Concat(f.changeClient(dynsetDelete, s.Store, s.ID), f.changeClient(unix.NFT_DYNSET_OP_ADD, s.Store, s.ID))
 	case ruleset.Forward:
 		return []expr.Any{loadMark(r0), masked(r0, ruleset.SlotMask, 0), lookup(string(ruleset.Slots), r0, r0), f.dnat()}
 	case ruleset.ToPort:
@@ -167,46 +169,11 @@ func lookup(name string, from, to uint32) *expr.Lookup {
 	return &expr.Lookup{SourceRegister: from, DestRegister: to, IsDestRegSet: true, SetName: name}
 }
 
-// recall builds a key of the Sticky map from the port's number and the client's backend.
-func (f family) recall(s ruleset.Recall) []expr.Any {
-	client := r1 + f.words() + 2
-	return slices.Concat(
-		[]expr.Any{f.source(client)}, f.lookupBackend(s.Store, client, r1),
-		[]expr.Any{&expr.Immediate{Register: r0, Data: native(s.Number)}}, plain(r0, r1+f.words()),
-		[]expr.Any{lookup(string(ruleset.Sticky), r0, r0), masked(r0, 0xffffffff, s.Xor), setMark(r0)},
-	)
-}
-
-// learnt puts the client into r0, followed by the backend of the mark's slot.
-func (f family) learnt() []expr.Any {
-	backend := r0 + f.words()
-	port := backend + f.words()
-	mark, slot := port+1, port+2
-	return slices.Concat(
-		[]expr.Any{loadMark(mark), loadMark(slot), masked(slot, ruleset.SlotMask, 0)},
-		f.lookupBackend(string(ruleset.Slots), slot, backend), plain(backend, port),
-		[]expr.Any{setMark(mark), f.source(r0)},
-	)
-}
-
-// lookupBackend loads an address and a port from a map. It first clears the registers after the
-// first, because the nft command assumes that a lookup fills only one.
-func (f family) lookupBackend(name string, from, to uint32) (out []expr.Any) {
-	for i := range f.words() {
-		out = append(out, &expr.Immediate{Register: to + 1 + i, Data: native(0)})
+// changeClient applies op to the element of a store that maps the packet's source to a backend's ID.
+func (f family) changeClient(op uint32, store string, id uint32) []expr.Any {
+	value := r0 + f.words()
+	return []expr.Any{
+		f.source(r0), &expr.Immediate{Register: value, Data: native(id)},
+		&expr.Dynset{SrcRegKey: r0, SrcRegData: value, SetName: store, Operation: op},
 	}
-	return append(out, lookup(name, from, to))
-}
-
-// plain copies each of the registers to the connection's mark and back. Otherwise the nft command
-// aborts when it lists a key or a value that a map has provided in part.
-func plain(first, last uint32) (out []expr.Any) {
-	for register := first; register <= last; register++ {
-		out = append(out, setMark(register), loadMark(register))
-	}
-	return out
-}
-
-func (f family) dynset(store string, op uint32) *expr.Dynset {
-	return &expr.Dynset{SrcRegKey: r0, SrcRegData: r0 + f.words(), SetName: store, Operation: op}
 }

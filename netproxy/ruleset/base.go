@@ -142,7 +142,10 @@ func (e Env) addDispatch(r Rules) {
 		r.append("machine", To{Prefix: p}, Return{})
 	}
 	r.append("machine", Dispatch{NodePorts})
-	r.Chains[forward] = Chain{Rules: []Rule{rule(Forward{})}}
+	// Without a protocol match, the nft command cannot load a saved copy of a rule that translates a port.
+	for _, protocol := range []uint8{TCP, UDP, SCTP} {
+		r.append(forward, Over{protocol}, Forward{})
+	}
 	r.Chains[refuse] = Chain{Rules: []Rule{rule(Over{TCP}, Reset{}), rule(Unreachable{})}}
 	r.Chains[discard] = Chain{Rules: []Rule{rule(Drop{})}}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"maps"
 	"slices"
 	"strings"
@@ -405,26 +404,9 @@ func (at *place) turn(kind string, port Port, r run, tag uint32, to Rules) {
 		to.Chains[kind+port.Name] = Chain{Rules: []Rule{tagged(suffix, Count{}, next, Goto{forward})}}
 		return
 	}
-	whose := kind
-	if kind == maskedChain {
-		whose = anyChain // a client is the same one on either way
-	}
-	hash, _, _ := strings.Cut(port.Name, "-")
-	store := fmt.Sprintf("%s%s-%d", whose, hash, int(port.Affinity.Seconds()))
-	h := fnv.New32a()
-	h.Write([]byte(store))
-	number := h.Sum32()
+	store := port.storeName(kind)
 	to.Stores[store] = Store{port.Affinity}
-	for i := range r.n {
-		b := at.order[r.at+i]
-		to.Elements[Key{Map: Sticky, Mark: number, Addr: b.Addr, Port: b.Port}] = Value{Mark: Plain | (at.base + uint32(r.at+i))}
-	}
-	to.Chains[kind+port.Name] = Chain{Rules: []Rule{
-		rule(Count{}),
-		rule(Recall{Store: store, Number: number, Xor: Plain ^ tag}, Keep{store}, Goto{forward}),
-		tagged(suffix, next, Learn{store}, Goto{forward}),
-		rule(Goto{forward}), // there is no room to learn one more client: it has a mark, but keeps it for one connection
-	}}
+	to.Chains[kind+port.Name] = Chain{Rules: affinityRules(store, at.order[r.at:r.at+r.n], next.First, tagged(suffix, next))}
 }
 
 // slots adds where the port's slots lead.

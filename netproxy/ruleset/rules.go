@@ -50,14 +50,13 @@ const (
 	NodePorts Map = "nodeports" // protocol, port → chain
 	Slots     Map = "slots"     // slot → backend
 	Hairpin   Map = "hairpin"   // the marks of slots whose backend is on this machine, with its address
-	Sticky    Map = "sticky"    // a port's number, backend → mark
 )
 
 // Key is what an element of a map is found by. Fields that the map does not
 // have are zero.
 type Key struct {
 	Map   Map
-	Mark  uint32 // a slot, a mark or a port's number
+	Mark  uint32 // a slot or a mark
 	Addr  Addr
 	Proto uint8
 	Port  uint16
@@ -76,10 +75,8 @@ func (k Key) String() string {
 		return fmt.Sprintf("%s . %d", protoName(k.Proto), k.Port)
 	case Slots:
 		return fmt.Sprint(k.Mark)
-	case Hairpin:
+	default: // Hairpin
 		return fmt.Sprintf("%#08x . %v", k.Mark, k.Addr)
-	default:
-		return fmt.Sprintf("%#08x . %v . %d", k.Mark, k.Addr, k.Port)
 	}
 }
 
@@ -87,7 +84,6 @@ func (k Key) String() string {
 type Value struct {
 	Chain   string  // of Services and NodePorts
 	Backend Backend // of Slots
-	Mark    uint32  // of Sticky
 }
 
 func (v Value) text(m Map) string {
@@ -96,14 +92,12 @@ func (v Value) text(m Map) string {
 		return " : goto " + v.Chain
 	case Slots:
 		return " : " + v.Backend.String()
-	case Sticky:
-		return fmt.Sprintf(" : %#08x", v.Mark)
 	default:
 		return ""
 	}
 }
 
-// Store is the map of a port with session affinity: client → backend. The
+// Store is the map of a port with session affinity: client → backend ID. The
 // kernel fills it and forgets what is older than Timeout.
 type Store struct{ Timeout time.Duration }
 

@@ -51,18 +51,6 @@ type (
 	Dispatch struct{ In Map }
 	// Pick marks the connection with First, First+1, … First+Of-1 in turn.
 	Pick struct{ First, Of uint32 }
-	// Recall marks the connection with the slot of the backend that its client
-	// had before, if that is one still; Number is the port's in Sticky. The tag
-	// of the mark is xored with Xor.
-	Recall struct {
-		Store       string
-		Number, Xor uint32
-	}
-	// Keep lets the client keep its backend for another timeout.
-	Keep struct{ Store string }
-	// Learn notes the client's backend in place of one that it had. The rule
-	// ends if the map is full.
-	Learn struct{ Store string }
 	// Forward translates the destination to the backend of the mark's slot.
 	Forward struct{}
 	// Masquerade translates the source to the machine's own.
@@ -92,9 +80,6 @@ func (Returns) statement()     {}
 func (Count) statement()       {}
 func (Dispatch) statement()    {}
 func (Pick) statement()        {}
-func (Recall) statement()      {}
-func (Keep) statement()        {}
-func (Learn) statement()       {}
 func (Forward) statement()     {}
 func (Masquerade) statement()  {}
 func (Reset) statement()       {}
@@ -129,20 +114,6 @@ func (s Dispatch) String() string {
 
 func (s Pick) String() string {
 	return fmt.Sprintf("ct mark set numgen inc mod %d offset %#08x", s.Of, s.First)
-}
-
-func (s Recall) String() string {
-	text := fmt.Sprintf("ct mark set %#08x . (ip saddr map @%s) map @%s", s.Number, s.Store, Sticky)
-	if s.Xor != 0 {
-		text += fmt.Sprintf(" ^ %#08x", s.Xor)
-	}
-	return text
-}
-
-func (s Keep) String() string { return fmt.Sprintf("update @%s { ip saddr : slot }", s.Store) }
-
-func (s Learn) String() string {
-	return fmt.Sprintf("delete @%s { ip saddr } add @%s { ip saddr : slot }", s.Store, s.Store)
 }
 
 func (Forward) String() string {

@@ -21,7 +21,7 @@ type kernel struct {
 }
 
 type learned struct {
-	backend Backend
+	backend uint32
 	until   time.Time
 }
 
@@ -140,14 +140,15 @@ func (k *kernel) rule(f *flight, name string, do []Statement) (done bool) {
 			k.turn[name] = (k.turn[name] + 1) % s.Of
 		case Recall:
 			l, ok := k.knows[s.Store][src]
-			v, lives := k.rules.Elements[Key{Map: Sticky, Mark: s.Number, Addr: l.backend.Addr, Port: l.backend.Port}]
-			if fits = ok && lives && k.now.Before(l.until); fits {
-				f.mark = v.Mark ^ s.Xor
+			if fits = ok && k.now.Before(l.until); fits {
+				f.mark = l.backend
 			}
+		case MarkIs:
+			fits = f.mark == s.Mark
 		case Keep:
-			k.learn(s.Store, src, f)
+			k.learn(s.Store, src, s.ID)
 		case Learn:
-			k.learn(s.Store, src, f)
+			k.learn(s.Store, src, s.ID)
 		case Forward:
 			v, ok := k.rules.Elements[Key{Map: Slots, Mark: f.mark & SlotMask}]
 			if fits = ok; ok {
@@ -186,7 +187,7 @@ func (k *kernel) rule(f *flight, name string, do []Statement) (done bool) {
 	return false
 }
 
-func (k *kernel) learn(store string, client Addr, f *flight) {
+func (k *kernel) learn(store string, client Addr, backend uint32) {
 	if k.knows[store] == nil {
 		k.knows[store] = map[Addr]learned{}
 	}
@@ -194,6 +195,5 @@ func (k *kernel) learn(store string, client Addr, f *flight) {
 	if !ok {
 		k.t.Fatalf("no map %s", store)
 	}
-	backend := k.rules.Elements[Key{Map: Slots, Mark: f.mark & SlotMask}].Backend
 	k.knows[store][client] = learned{backend, k.now.Add(s.Timeout)}
 }

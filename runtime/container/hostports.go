@@ -7,8 +7,8 @@ const LinkPrefix = "trp"
 
 // HostPorts is the port to what leads ports of the machine to its pods.
 type HostPorts interface {
-	// Lead has those ports of the machine lead to a pod that p names, and no others.
-	// What stands already is left alone.
+	// Lead sets a pod's host ports to those in p, and leaves correct rules untouched. It also deletes
+	// rules that belong to no pod, such as those from a saved copy of the host's firewall.
 	Lead(p Published) error
 }
 

@@ -391,6 +391,9 @@ func (s *Store) List() ([]container.Sandbox, error) {
 	for _, id := range slices.Concat(s.addresses.owners(), s.plugins.Sandboxes()) {
 		found[id] = true
 	}
+	if err := s.hostPorts(record{}); err != nil {
+		s.c.Log.Warn("cannot delete host port rules that belong to no pod", "error", err)
+	}
 	var all []container.Sandbox
 	for _, id := range slices.Sorted(maps.Keys(found)) {
 		if !validID(id) {

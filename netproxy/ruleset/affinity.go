@@ -1,0 +1,74 @@
+package ruleset
+
+import (
+	"fmt"
+	"hash/fnv"
+	"strings"
+)
+
+// The statements of session affinity. A [Store] maps each client to the ID of its backend, because
+// a backend's slot changes when other endpoints come and go.
+type (
+	// Recall sets the connection's mark to the ID of its client's backend, if the store has the client.
+	Recall struct{ Store string }
+	// MarkIs matches the connection's whole mark.
+	MarkIs struct{ Mark uint32 }
+	// Keep restarts the timeout of a client whose backend has the ID.
+	Keep struct {
+		Store string
+		ID    uint32
+	}
+	// Learn replaces the client's backend. The rule ends if the store is full.
+	Learn struct {
+		Store string
+		ID    uint32
+	}
+)
+
+func (Recall) statement() {}
+func (MarkIs) statement() {}
+func (Keep) statement()   {}
+func (Learn) statement()  {}
+
+func (s Recall) String() string { return "ct mark set ip saddr map @" + s.Store }
+func (s MarkIs) String() string { return fmt.Sprintf("ct mark %#08x", s.Mark) }
+func (s Keep) String() string   { return fmt.Sprintf("update @%s { ip saddr : %#08x }", s.Store, s.ID) }
+
+func (s Learn) String() string {
+	return fmt.Sprintf("delete @%s { ip saddr } add @%[1]s { ip saddr : %#08x }", s.Store, s.ID)
+}
+
+// affinityID identifies a backend among those of one port. Its highest bit keeps it apart from 0 and
+// from the marks of slots. If two backends have the same ID, their clients all stay with the first.
+func (b Backend) affinityID() uint32 {
+	h := fnv.New32a()
+	fmt.Fprint(h, b)
+	return h.Sum32() | 1<<31
+}
+
+// storeName names the [Store] of the port's chain with the given prefix.
+func (port Port) storeName(prefix string) string {
+	if prefix == maskedChain {
+		prefix = anyChain // a client keeps its backend whether or not it is masqueraded
+	}
+	hash, _, _ := strings.Cut(port.Name, "-")
+	return fmt.Sprintf("clients-%s%s-%d", prefix, hash, int(port.Affinity.Seconds()))
+}
+
+// affinityRules send a known client to its backend. For any other client, the rule pick selects a slot.
+// The backends' slots have consecutive marks, starting at firstMark.
+//
+// As in kube-proxy, each backend has its own rules. The nft command could not load a saved copy of a
+// rule that builds one map's key from another map's value.
+func affinityRules(store string, backends []Backend, firstMark uint32, pick Rule) []Rule {
+	rules := []Rule{rule(Count{}, Recall{store})}
+	for i, b := range backends {
+		id := b.affinityID()
+		rules = append(rules, rule(MarkIs{id}, Keep{store, id}, Pick{First: firstMark + uint32(i), Of: 1}, Goto{forward}))
+	}
+	rules = append(rules, pick)
+	for i, b := range backends {
+		rules = append(rules, rule(MarkIs{firstMark + uint32(i)}, Learn{store, b.affinityID()}, Goto{forward}))
+	}
+	return append(rules, rule(Goto{forward})) // the store is full, so the choice lasts for one connection
+}
