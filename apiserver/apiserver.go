@@ -181,7 +181,7 @@ func New(c Config) (*Server, error) {
 		mux.Handle("POST "+sources.SignOutPath, c.Also[sources.Path])
 	}
 	mux.Handle("/", unknown)
-	g.handler = g.filtered(mux)
+	g.handler = g.filtered(g.withLeaderRequired(mux))
 	return g, nil
 }
 

@@ -101,7 +101,7 @@ func (s *Server) DeleteObject(ctx context.Context, m *messages.DeleteObject) (*m
 	})
 }
 
-// DeleteObjects implements [messages.ObjectsServer].
+// DeleteObjects implements [messages.ObjectsServer]. Its idempotency key is in the metadata.
 func (s *Server) DeleteObjects(m *messages.DeleteObjects, to grpc.ServerStreamingServer[messages.ListPart]) error {
 	body, err := deleteOptions(m.Options)
 	if err != nil {
@@ -110,6 +110,7 @@ func (s *Server) DeleteObjects(m *messages.DeleteObjects, to grpc.ServerStreamin
 	return s.many(call{
 		ctx: to.Context(), method: http.MethodDelete, place: m.Place, options: &metav1.ListOptions{}, encoded: m.Selected,
 		body: body, content: runtime.ContentTypeProtobuf,
+		id: strings.Join(metadata.ValueFromIncomingContext(to.Context(), "idempotency-key"), ","),
 	}, to)
 }
 

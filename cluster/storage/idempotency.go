@@ -30,6 +30,8 @@ type idempotency struct {
 	mu      sync.Mutex
 	written map[api.Key][]api.Object // the object after each write
 	replay  string                   // ID of the command that the request repeats; see [Store.CarriedOut]
+
+	collection string // the prefix of command IDs; see [idempotency.beginCollection]
 }
 
 // WithIdempotencyKey attaches the client's key to a request's writes, so that repeating the
@@ -114,7 +116,7 @@ func commandID(ctx context.Context, verb string, c command.Change) string {
 	name := nameOf(c)
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return fmt.Sprintf("%s %s %s %s %d", user, i.key, verb, name, len(i.written[name]))
+	return i.collection + fmt.Sprintf("%s %s %s %s %d", user, i.key, verb, name, len(i.written[name]))
 }
 
 // written returns the object as the current request last wrote it. It is nil if the request has

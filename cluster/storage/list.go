@@ -45,7 +45,10 @@ func (s *kindStorage) GetList(ctx context.Context, path string, opts storage.Lis
 	v := reflect.ValueOf(items).Elem()
 	v.Set(reflect.MakeSlice(v.Type(), 0, 0))
 
-	records := s.records(state, namespace, name, opts.Predicate)
+	records, err := s.withoutNewerObjects(ctx, state, s.records(state, namespace, name, opts.Predicate), &opts.Predicate)
+	if err != nil {
+		return err
+	}
 	if after != "" {
 		records = records[sort.Search(len(records), func(i int) bool { return s.position(records[i].Key) > after }):]
 	}

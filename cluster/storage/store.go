@@ -45,6 +45,8 @@ type Store struct {
 	fresh  shared
 	pins   pins
 
+	isolation isolation
+
 	services api.ServiceRange
 	requests atomic.Uint32 // for ports that may be any, each of its own
 }
@@ -88,10 +90,11 @@ func (s *Store) ask(ctx context.Context, verb string, c command.Change) (api.Obj
 }
 
 // send commits c under id. It retries an unknown outcome with the same id until the outcome
-// is known or ctx ends.
+// is known or ctx ends. A client with an Idempotency-Key can retry on another server, so it
+// waits only for [isolatedAfter].
 func (s *Store) send(ctx context.Context, id, verb string, c command.Change) (api.Object, error) {
 	commit := &command.Commit{ID: id, Author: author(ctx), Changes: []command.Change{c}}
-	unknown := false
+	unknown, began := false, time.Now()
 	for wait := unknownAgain; ; wait = min(2*wait, unknownAgainMax) {
 		done, err := s.commit(ctx, commit)
 		if err == nil {
@@ -108,6 +111,9 @@ func (s *Store) send(ctx context.Context, id, verb string, c command.Change) (ap
 		}
 		if !unknown {
 			return nil, err
+		}
+		if idempotencyOf(ctx) != nil && time.Since(began) >= isolatedAfter {
+			return nil, outcomeUnknown(verb, c.Key)
 		}
 		select {
 		case <-ctx.Done():

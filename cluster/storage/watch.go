@@ -66,6 +66,9 @@ func (s *kindStorage) Watch(ctx context.Context, path string, opts storage.ListO
 			seq = now.Seq()
 		}
 	}
+	if storage.IsTooLargeResourceVersion(err) && isolationOf(ctx) != nil && s.store.fresh.wait(ctx) != nil {
+		return nil, errIsolated() // the version may exist on the other servers
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -124,10 +127,13 @@ func (w *watcher) run(state *journal.State, seq uint64, announce bool, woken <-c
 	}
 	tick := time.NewTimer(w.nextBookmark())
 	defer tick.Stop()
-	renewals := w.renewals()
+	renewals, isolated := w.renewals(), isolationOf(w.ctx)
 	for {
 		select {
 		case <-w.ctx.Done():
+			return
+		case <-isolated:
+			w.fail(errIsolated())
 			return
 		case <-tick.C:
 			if w.predicate.AllowWatchBookmarks && !w.bookmark(seq, false) {
