@@ -144,8 +144,8 @@ func (c *Cache[T]) Version() string {
 }
 
 // Run keeps the cache up to date. It blocks until ctx ends and then returns the
-// context's cause, or until the agent rejects the watch with a permanent error. Run can
-// be called only once.
+// context's cause, or until the client is closed or the agent rejects the watch with a
+// permanent error. Run can be called only once.
 func (c *Cache[T]) Run(ctx context.Context) (err error) {
 	c.mu.Lock()
 	again := c.started
@@ -158,6 +158,8 @@ func (c *Cache[T]) Run(ctx context.Context) (err error) {
 		c.stand(err)
 		close(c.ended)
 	}()
+	ctx, cancel := c.follower.objects.client.conn.untilClosed(ctx)
+	defer cancel()
 	for {
 		err := c.follow(ctx)
 		switch {

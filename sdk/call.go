@@ -1,11 +1,14 @@
 package sdk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -92,15 +95,6 @@ func decodeStatus(data []byte) (*metav1.Status, error) {
 	return s, decode(data, s)
 }
 
-type idKey struct{}
-
-// WithID returns a context that sets id as the idempotency key of a write. If the same
-// call is repeated with the same id within ten minutes, the write is applied once and
-// each call returns its result. By default, every call generates its own key.
-func WithID(ctx context.Context, id string) context.Context {
-	return context.WithValue(ctx, idKey{}, id)
-}
-
 type warningsKey struct{}
 
 // WithWarnings returns a context that passes the API warnings of each request to
@@ -124,39 +118,40 @@ func warn(ctx context.Context, warnings []string) {
 // context does not end before.
 const outcomePatience = time.Minute
 
-// write makes a call that writes, again and again under one id for as long as
-// its outcome is not known. again says that it may have been carried out before.
-func write[A any](ctx context.Context, c *Client, what string, call func(ctx context.Context, id string, again bool, o ...grpc.CallOption) (A, error)) (A, error) {
-	id, ok := ctx.Value(idKey{}).(string)
-	if !ok || id == "" {
-		id = string(uuid.NewUUID())
+// maxRequestBytes is the largest gRPC message that an agent accepts.
+const maxRequestBytes = 4 << 20
+
+// write repeats call with one idempotency key until its outcome is known. content holds the
+// arguments that distinguish the write from others to the same object. call's parameter again
+// reports that an earlier attempt may have been applied.
+func write[A any](ctx context.Context, c *Client, what string, content [][]byte, call func(ctx context.Context, id string, again bool, o ...grpc.CallOption) (A, error)) (none A, _ error) {
+	// gRPC would report this with the same code as throttling.
+	if slices.ContainsFunc(content, func(part []byte) bool { return len(part) >= maxRequestBytes }) {
+		return none, statusError(http.StatusRequestEntityTooLarge, metav1.StatusReasonRequestEntityTooLarge, what+": the request exceeds the API's limit of 3 MiB")
 	}
+	id := cmp.Or(idOf(ctx), string(uuid.NewUUID()))
+	key := requestKey(ctx, id, content)
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
 	open := false // whether it was carried out
 	for wait := againAfter; ; wait = min(2*wait, againMost) {
 		var answered peer.Peer // set once the call is on its way
-		a, err := call(asking, id, open, grpc.Peer(&answered), grpc.WaitForReady(open))
+		a, err := call(asking, key, open, grpc.Peer(&answered))
 		if err == nil {
 			return a, nil
 		}
 		broke := isBroken(err)
 		err = c.plain(ctx, err)
+		sent := open || answered.Addr != nil
 		var refused *Error
 		switch {
-		case errors.Is(err, ErrOutcomeUnknown):
-		case broke:
+		case broke, sent && errors.Is(err, ErrClosed):
 			return a, &unknown{what, id, err}
-		case errors.As(err, &refused):
-			// Who cannot take the question says nothing of the first time.
-			if !open || !errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrTooManyRequests) {
-				return a, err
-			}
-		case errors.Is(err, ErrNoAgent), errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-			if !open && answered.Addr == nil {
-				return a, err // it never left
-			}
-		default:
+		case errors.Is(err, ErrOutcomeUnknown):
+		case open && (errors.Is(err, ErrUnavailable) || errors.Is(err, ErrTooManyRequests)):
+		case open && (errors.Is(err, ErrUnauthorized) || errors.Is(err, errors.ErrUnsupported)):
+			return a, &unknown{what, id, err} // the key was not looked up
+		case !sent, errors.As(err, &refused), errors.Is(err, errors.ErrUnsupported):
 			return a, err
 		}
 		if !open {
@@ -176,6 +171,20 @@ func write[A any](ctx context.Context, c *Client, what string, call func(ctx con
 func isBroken(err error) bool {
 	s := status.Convert(err)
 	return len(s.Details()) == 0 && (s.Code() == codes.Internal || s.Code() == codes.Unknown)
+}
+
+// receiveList makes a call that returns a list, with failover, and reports its warnings.
+func (c *Client) receiveList(ctx context.Context, call func() (grpc.ServerStreamingClient[messages.ListPart], error)) (data []byte, err error) {
+	var warnings []string
+	err = c.conn.withFailover(func() error {
+		parts, err := call()
+		if err == nil {
+			data, warnings, err = joined(parts)
+		}
+		return err
+	})
+	warn(ctx, warnings)
+	return data, err
 }
 
 // joined reads the parts of a list.

@@ -146,22 +146,33 @@ func (k kubeconfig) current() (cluster kubeCluster, user kubeUser, err error) {
 // Dial opens a TCP connection to the first reachable server. It does not perform the
 // TLS handshake. Most programs use [DialCluster] instead.
 func (c *Credential) Dial(ctx context.Context) (net.Conn, error) {
-	var errs []error
-	for _, address := range c.Servers {
-		d := net.Dialer{Timeout: callWait}
-		conn, err := d.DialContext(ctx, "tcp", address)
-		if err == nil {
-			return conn, nil
-		}
-		errs = append(errs, err)
+	dialers := c.dialers()
+	if len(dialers) == 0 {
+		return nil, errors.New("the credential has no server address")
 	}
-	return nil, fmt.Errorf("no server of the cluster is reachable: %w", errors.Join(errs...))
+	conn, err := firstSuccess(ctx, len(dialers),
+		func(ctx context.Context, i int) (net.Conn, error) { return dialers[i](ctx) },
+		func(late net.Conn) { late.Close() })
+	if err != nil {
+		return nil, fmt.Errorf("no server of the cluster is reachable: %w", err)
+	}
+	return conn, nil
+}
+
+func (c *Credential) dialers() (dialers []dialFunc) {
+	for _, address := range c.Servers {
+		dialers = append(dialers, func(ctx context.Context) (net.Conn, error) {
+			d := net.Dialer{Timeout: callWait}
+			return d.DialContext(ctx, "tcp", address)
+		})
+	}
+	return dialers
 }
 
 // DialCluster returns a client for a cluster. The client uses one server at a time and
-// fails over to another when that server becomes unreachable.
+// fails over to another when that server stops responding or has no leader.
 func DialCluster(c *Credential) (*Client, error) {
-	return dial(strings.Join(c.Servers, ", "), c.Dial, credentials.NewTLS(c.TLS.Clone()))
+	return dialServers(strings.Join(c.Servers, ", "), c.dialers(), credentials.NewTLS(c.TLS.Clone()))
 }
 
 // Members lists the nodes of the cluster and identifies the leader.
@@ -187,6 +198,8 @@ func (c *Client) SetMesh(ctx context.Context, enabled bool) (*messages.MeshStatu
 // Leave fails if the node has pods that no controller would replace. If ctx ends first,
 // the node stays in the cluster, cordoned.
 func (c *Client) Leave(ctx context.Context, node string, force bool, progress func(*messages.Leaving)) error {
+	ctx, cancel := context.WithCancel(ctx) // closes the stream on an early return
+	defer cancel()
 	steps, err := messages.NewClusterClient(c.conn).Leave(ctx, &messages.Leave{Node: node, Force: force})
 	for err == nil {
 		var step *messages.Leaving
@@ -234,6 +247,8 @@ func (c *Client) CreateCredential(ctx context.Context, user string, groups []str
 // single-node cluster. Secrets in the snapshot are encrypted, so restoring it requires
 // the encryption keys (the file seal.key) as well.
 func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer) error {
+	ctx, cancel := context.WithCancel(ctx) // closes the stream on an early return
+	defer cancel()
 	parts, err := messages.NewMembersClient(c.conn).SaveSnapshot(ctx, &messages.SaveSnapshot{})
 	for err == nil {
 		var part *messages.SnapshotPart
@@ -260,6 +275,8 @@ func (c *Client) RestoreSnapshot(ctx context.Context, r io.Reader) (*messages.Sn
 // different encryption keys. Pass the content of the seal.key file of the server that
 // saved the snapshot as sealKeys.
 func (c *Client) RestoreSealedSnapshot(ctx context.Context, r io.Reader, sealKeys []byte) (*messages.SnapshotRestored, error) {
+	ctx, cancel := context.WithCancel(ctx) // closes the stream on an early return
+	defer cancel()
 	up, err := messages.NewMembersClient(c.conn).RestoreSnapshot(ctx)
 	if err != nil {
 		return nil, c.plain(ctx, err)

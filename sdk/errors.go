@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -17,12 +16,14 @@ import (
 
 // Errors returned by this package. Test for them with [errors.Is].
 var (
-	// ErrNoAgent means that the agent is unreachable, or that the connection was lost
-	// during a read. Nothing was written.
+	// ErrNoAgent means that the agent is unreachable, or that the connection was lost.
+	// Nothing was written, unless the error also matches [ErrOutcomeUnknown].
 	ErrNoAgent = errors.New("no agent answers")
 	// ErrOutcomeUnknown means that a write may or may not have been applied. To get the
-	// result, repeat the call with the same key ([WithID]) within ten minutes.
+	// result of an object write, repeat the call with the same key ([WithID]) within ten minutes.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
+	// ErrClosed means that [Client.Close] was called.
+	ErrClosed = errors.New("the client is closed")
 
 	// ErrNotFound means that the object does not exist.
 	ErrNotFound = errors.New("not found")
@@ -35,6 +36,8 @@ var (
 	ErrInvalid = errors.New("invalid")
 	// ErrBadRequest means that the request is malformed or not supported.
 	ErrBadRequest = errors.New("bad request")
+	// ErrUnauthorized means that the credential is missing, expired or revoked.
+	ErrUnauthorized = errors.New("unauthorized")
 	// ErrForbidden means that authorization or admission denied the request, for example
 	// because the namespace is terminating.
 	ErrForbidden = errors.New("forbidden")
@@ -47,9 +50,9 @@ var (
 	// objects again.
 	ErrGone = errors.New("gone")
 
-	errSlowClient       = errors.New("slow client")        // a watch goes on by itself
-	errNoName           = errors.New("the name is empty")  // collections have their own methods
-	errUnknownToThisSDK = errors.New("unknown to the SDK") // a Go type without a kind
+	errSlowClient       = errors.New("slow client")         // a watch goes on by itself
+	errNoName           = badRequestf("the name is empty")  // collections have their own methods
+	errUnknownToThisSDK = badRequestf("unknown to the SDK") // a Go type without a kind
 )
 
 // Parts of a refusal that Kubernetes has no word for.
@@ -93,8 +96,10 @@ func (e *Error) Is(kind error) bool {
 		return kind == ErrConflict
 	case metav1.StatusReasonInvalid:
 		return kind == ErrInvalid
-	case metav1.StatusReasonBadRequest, metav1.StatusReasonMethodNotAllowed:
+	case metav1.StatusReasonBadRequest, metav1.StatusReasonMethodNotAllowed, metav1.StatusReasonNotAcceptable, metav1.StatusReasonRequestEntityTooLarge:
 		return kind == ErrBadRequest
+	case metav1.StatusReasonUnauthorized:
+		return kind == ErrUnauthorized
 	case metav1.StatusReasonForbidden:
 		return kind == ErrForbidden
 	case metav1.StatusReasonTooManyRequests:
@@ -142,21 +147,68 @@ func (c *Client) plain(ctx context.Context, err error) error {
 			return &Error{*st}
 		}
 	}
+	if c.conn.closed() && (s.Code() == codes.Canceled || s.Code() == codes.Unavailable) {
+		return ErrClosed
+	}
 	switch s.Code() {
 	case codes.Unavailable:
-		if strings.HasPrefix(s.Message(), "node ") { // the response of an agent that has tried to reach another
-			return fmt.Errorf("%w: %s", ErrNoAgent, s.Message())
-		}
-		return fmt.Errorf("%w at %s: %s", ErrNoAgent, c.where, s.Message())
+		return c.unavailable(err, s.Message())
 	case codes.Canceled:
-		if ctx.Err() == nil { // not by the caller: the agent ends
+		if ctx.Err() == nil { // not by the caller: the agent is stopping
 			return fmt.Errorf("%w any more at %s: %s", ErrNoAgent, c.where, s.Message())
 		}
-		return context.Canceled
+		return ctx.Err()
 	case codes.DeadlineExceeded:
 		return context.DeadlineExceeded
-	case codes.Unimplemented: // what only servers of a cluster answer
+	case codes.Unimplemented: // an older release, or a call that only servers support
 		return fmt.Errorf("%w by the agent at %s: %s", errors.ErrUnsupported, c.where, s.Message())
 	}
-	return errors.New(s.Message())
+	if st, ok := statusOfCode[s.Code()]; ok {
+		return statusError(st.Code, st.Reason, s.Message())
+	}
+	return statusError(http.StatusInternalServerError, metav1.StatusReasonInternalError, s.Message())
+}
+
+// statusOfCode translates the errors of calls that have no Kubernetes Status.
+var statusOfCode = map[codes.Code]metav1.Status{
+	codes.InvalidArgument:    {Code: http.StatusBadRequest, Reason: metav1.StatusReasonBadRequest},
+	codes.Unauthenticated:    {Code: http.StatusUnauthorized, Reason: metav1.StatusReasonUnauthorized},
+	codes.PermissionDenied:   {Code: http.StatusForbidden, Reason: metav1.StatusReasonForbidden},
+	codes.NotFound:           {Code: http.StatusNotFound, Reason: metav1.StatusReasonNotFound},
+	codes.AlreadyExists:      {Code: http.StatusConflict, Reason: metav1.StatusReasonAlreadyExists},
+	codes.Aborted:            {Code: http.StatusConflict, Reason: metav1.StatusReasonConflict},
+	codes.FailedPrecondition: {Code: http.StatusConflict, Reason: metav1.StatusReasonConflict},
+	codes.OutOfRange:         {Code: http.StatusGone, Reason: metav1.StatusReasonGone},
+	codes.ResourceExhausted:  {Code: http.StatusTooManyRequests, Reason: metav1.StatusReasonTooManyRequests},
+}
+
+// unavailable translates the code Unavailable. The result always matches [ErrNoAgent], and a more
+// specific error if the call was sent.
+func (c *Client) unavailable(cause error, message string) error {
+	err := fmt.Errorf("%w at %s: %s", ErrNoAgent, c.where, message)
+	switch f, ok := errors.AsType[*callFailure](cause); {
+	case !ok || f.stage == notSent:
+	case f.stage == rejected:
+		return classified{fmt.Errorf("%w: %s", ErrNoAgent, message), ErrUnavailable}
+	case !f.isQuery():
+		return classified{err, ErrOutcomeUnknown}
+	}
+	return err
+}
+
+// classified is an error that also matches kind, without a change to its message.
+type classified struct {
+	error
+	kind error
+}
+
+func (c classified) Unwrap() []error { return []error{c.error, c.kind} }
+
+// badRequestf reports invalid arguments that the client detects by itself.
+func badRequestf(format string, args ...any) error {
+	return classified{fmt.Errorf(format, args...), ErrBadRequest}
+}
+
+func statusError(code int32, reason metav1.StatusReason, message string) *Error {
+	return &Error{metav1.Status{Status: metav1.StatusFailure, Code: code, Reason: reason, Message: message}}
 }

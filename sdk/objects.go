@@ -9,6 +9,7 @@ import (
 	"reflect"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -115,7 +116,7 @@ func (o Objects[T]) Create(ctx context.Context, object T, options metav1.CreateO
 		return created, err
 	}
 	in := o.of(object)
-	m, err := write(ctx, o.client, in.named("create", object.GetName()+object.GetGenerateName()),
+	m, err := write(ctx, o.client, in.named("create", object.GetName()+object.GetGenerateName()), [][]byte{data, encoded},
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
 			return o.client.objects.CreateObject(ctx, &messages.CreateObject{Place: in.place("", ""), Object: data, Options: encoded, Id: id}, how...)
 		})
@@ -170,7 +171,7 @@ func (o Objects[T]) update(ctx context.Context, object T, subresource string, op
 }
 
 func (o Objects[T]) put(ctx context.Context, name, subresource string, data, options []byte) (*messages.Object, error) {
-	return write(ctx, o.client, o.named("update", name),
+	return write(ctx, o.client, o.named("update", name), [][]byte{data, options},
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
 			return o.client.objects.UpdateObject(ctx, &messages.UpdateObject{Place: o.place(name, subresource), Object: data, Options: options, Id: id}, how...)
 		})
@@ -180,6 +181,10 @@ func (o Objects[T]) put(ctx context.Context, name, subresource string, data, opt
 // another client modified the object in the meantime, Modify starts over, so change may
 // be called more than once. If change returns an error, Modify returns that error and
 // writes nothing.
+//
+// A key from [WithID] allows one Modify per object. A later Modify with that key writes nothing.
+// It returns the first result, or [ErrConflict] if change sets fields to other values. A
+// cumulative change, such as an increment, always counts as a repeat and causes a warning.
 func (o Objects[T]) Modify(ctx context.Context, name string, change func(T) error) (modified T, err error) {
 	version, conflict := "", error(nil)
 	for {
@@ -194,7 +199,10 @@ func (o Objects[T]) Modify(ctx context.Context, name string, change func(T) erro
 		if err := change(object); err != nil {
 			return modified, err
 		}
-		written, err := o.Update(ctx, object, metav1.UpdateOptions{})
+		written, err := o.Update(context.WithValue(ctx, modifyKey{}, true), object, metav1.UpdateOptions{})
+		if err == nil {
+			err = o.checkKeyReuse(ctx, version, written, change)
+		}
 		if !errors.Is(err, ErrConflict) || ctx.Err() != nil {
 			return written, err
 		}
@@ -216,9 +224,9 @@ func (o Objects[T]) Patch(ctx context.Context, name string, kind types.PatchType
 		sub = subresource[0]
 	}
 	if sub == "scale" {
-		return patched, fmt.Errorf("patch %s %s: the scale subresource is a separate object: use UpdateScale, or patch the spec", o.kind.Kind, name)
+		return patched, badRequestf("patch %s %s: the scale subresource is a separate object: use UpdateScale, or patch the spec", o.kind.Kind, name)
 	}
-	m, err := write(ctx, o.client, o.named("patch", name),
+	m, err := write(ctx, o.client, o.named("patch", name), [][]byte{[]byte(kind), patch, encoded},
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
 			return o.client.objects.PatchObject(ctx, &messages.PatchObject{
 				Place: o.place(name, sub), Type: string(kind), Patch: patch, Options: encoded, Id: id,
@@ -242,15 +250,15 @@ func (o Objects[T]) Apply(ctx context.Context, config any, options metav1.ApplyO
 	}
 	data, err := json.Marshal(config)
 	if err != nil {
-		return applied, fmt.Errorf("apply %s: %w", o.kind.Kind, err)
+		return applied, badRequestf("apply %s: %w", o.kind.Kind, err)
 	}
 	var head metav1.PartialObjectMetadata
 	var fields map[string]any
 	if err := errors.Join(json.Unmarshal(data, &head), json.Unmarshal(data, &fields)); err != nil {
-		return applied, fmt.Errorf("apply %s: %T is not an object: %w", o.kind.Kind, config, err)
+		return applied, badRequestf("apply %s: %T is not an object: %w", o.kind.Kind, config, err)
 	}
 	if head.Name == "" {
-		return applied, fmt.Errorf("apply %s: metadata.name is missing", o.kind.Kind)
+		return applied, badRequestf("apply %s: metadata.name is missing", o.kind.Kind)
 	}
 	if o.namespace == "" {
 		o.namespace = head.Namespace
@@ -275,7 +283,7 @@ func (o Objects[T]) Delete(ctx context.Context, name string, options metav1.Dele
 	if name == "" {
 		return fmt.Errorf("delete %s: %w", o.kind.Kind, errNoName)
 	}
-	m, err := write(ctx, o.client, o.named("delete", name),
+	m, err := write(ctx, o.client, o.named("delete", name), [][]byte{encoded},
 		func(ctx context.Context, id string, again bool, how ...grpc.CallOption) (*messages.Object, error) {
 			m, err := o.client.objects.DeleteObject(ctx, &messages.DeleteObject{Place: o.place(name, ""), Options: encoded, Id: id}, how...)
 			if again && errors.Is(o.client.plain(ctx, err), ErrNotFound) {
@@ -291,7 +299,8 @@ func (o Objects[T]) Delete(ctx context.Context, name string, options metav1.Dele
 }
 
 // DeleteCollection deletes all objects that match selected. Each object is deleted
-// separately, so the operation is not atomic.
+// separately, so the operation is not atomic. A repeat with the same key ([WithID])
+// finishes the deletion, and keeps objects that were created after the first call.
 func (o Objects[T]) DeleteCollection(ctx context.Context, options metav1.DeleteOptions, selected metav1.ListOptions) error {
 	encoded, err := o.options(&options)
 	if err != nil {
@@ -301,17 +310,12 @@ func (o Objects[T]) DeleteCollection(ctx context.Context, options metav1.DeleteO
 	if err != nil {
 		return err
 	}
-	_, err = write(ctx, o.client, o.named("delete all", ""),
-		func(ctx context.Context, _ string, _ bool, how ...grpc.CallOption) ([]byte, error) {
-			parts, err := o.client.objects.DeleteObjects(ctx, &messages.DeleteObjects{Place: o.place("", ""), Options: encoded, Selected: those}, how...)
-			if err != nil {
-				return nil, err
-			}
-			data, warnings, err := joined(parts)
-			if err == nil {
-				warn(ctx, warnings)
-			}
-			return data, err
+	_, err = write(ctx, o.client, o.named("delete all", ""), [][]byte{encoded, those},
+		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) ([]byte, error) {
+			ctx = metadata.AppendToOutgoingContext(ctx, "idempotency-key", id)
+			return o.client.receiveList(ctx, func() (grpc.ServerStreamingClient[messages.ListPart], error) {
+				return o.client.objects.DeleteObjects(ctx, &messages.DeleteObjects{Place: o.place("", ""), Options: encoded, Selected: those}, how...)
+			})
 		})
 	return err
 }
@@ -371,7 +375,7 @@ func (c *Client) Bind(ctx context.Context, pod *corev1.Pod, node string) error {
 	if err != nil {
 		return err
 	}
-	m, err := write(ctx, c, o.named("bind", pod.Name)+" to "+node,
+	m, err := write(ctx, c, o.named("bind", pod.Name)+" to "+node, [][]byte{data},
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {
 			return c.objects.CreateObject(ctx, &messages.CreateObject{Place: o.place(pod.Name, "binding"), Object: data, Options: encoded, Id: id}, how...)
 		})
@@ -397,17 +401,12 @@ func (o Objects[T]) List(ctx context.Context, options metav1.ListOptions) (*List
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(ctx) // closes the stream on an early return
-	defer cancel()
-	parts, err := o.client.objects.ListObjects(ctx, &messages.ListObjects{Place: o.place("", ""), Options: encoded})
+	data, err := o.client.receiveList(ctx, func() (grpc.ServerStreamingClient[messages.ListPart], error) {
+		return o.client.objects.ListObjects(ctx, &messages.ListObjects{Place: o.place("", ""), Options: encoded})
+	})
 	if err != nil {
 		return nil, o.client.plain(ctx, err)
 	}
-	data, warnings, err := joined(parts)
-	if err != nil {
-		return nil, o.client.plain(ctx, err)
-	}
-	warn(ctx, warnings)
 	decoded, _, err := codec.Decode(data, nil, nil)
 	if err != nil {
 		return nil, fmt.Errorf("decode a list of %s from the agent: %w", o.kind.Kind, err)

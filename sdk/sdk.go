@@ -61,13 +61,9 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
-	"google.golang.org/grpc/status"
 
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -86,7 +82,7 @@ const (
 type Client struct {
 	where    string // a socket, or servers
 	call     func(context.Context) (net.Conn, error)
-	conn     *grpc.ClientConn
+	conn     *serverPool
 	agent    messages.AgentClient
 	disks    messages.DisksClient
 	usages   messages.UsagesClient
@@ -105,70 +101,31 @@ func Dial(socket string) (*Client, error) {
 	}, insecure.NewCredentials())
 }
 
-// dial makes a client of whoever call connects to.
-func dial(where string, call func(context.Context) (net.Conn, error), trust credentials.TransportCredentials, options ...grpc.DialOption) (*Client, error) {
-	c := &Client{where: where, call: call}
+// dial returns a client for a single endpoint.
+func dial(where string, call dialFunc, trust credentials.TransportCredentials, options ...grpc.DialOption) (*Client, error) {
+	return dialServers(where, []dialFunc{call}, trust, options...)
+}
+
+// dialServers returns a client that fails over between servers.
+func dialServers(where string, servers []dialFunc, trust credentials.TransportCredentials, options ...grpc.DialOption) (*Client, error) {
+	if remote := trust.Info().SecurityProtocol == "tls"; remote {
+		options = append(options, keepaliveFor(len(servers)))
+	}
 	calls := backoff.Config{BaseDelay: againAfter, Multiplier: 2, Jitter: 0.2, MaxDelay: againMost}
-	conn, err := grpc.NewClient("passthrough:///troupe", append([]grpc.DialOption{
+	conn, err := newServerPool(servers, append([]grpc.DialOption{
 		grpc.WithTransportCredentials(trust),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: calls, MinConnectTimeout: callWait}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(answerMost)),
 		grpc.WithUserAgent(filepath.Base(os.Args[0]) + "/troupe-sdk"),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return c.call(ctx) }),
-		grpc.WithChainUnaryInterceptor(c.unary),
-		grpc.WithChainStreamInterceptor(c.stream),
-	}, options...)...)
+	}, options...))
 	if err != nil {
-		return nil, fmt.Errorf("agent at %s: %w", where, err)
+		return nil, fmt.Errorf("agent at %q: %w", where, err)
 	}
+	c := &Client{where: where, call: conn.dial}
 	c.conn, c.agent, c.objects = conn, messages.NewAgentClient(conn), messages.NewObjectsClient(conn)
 	c.usages, c.disks = messages.NewUsagesClient(conn), messages.NewDisksClient(conn)
 	c.upgrades = messages.NewUpgradesClient(conn)
 	return c, nil
-}
-
-// back waits for the connection when an agent answers again, for a call which
-// failed before it left: the library tries to connect only now and then, and
-// fails what is asked between.
-func (c *Client) back(ctx context.Context, err error, p *peer.Peer) bool {
-	if status.Code(err) != codes.Unavailable || p.Addr != nil {
-		return false
-	}
-	conn, err := c.call(ctx)
-	if err != nil {
-		return false
-	}
-	conn.Close()
-	c.conn.ResetConnectBackoff()
-	ctx, cancel := context.WithTimeout(ctx, callWait) // it may take no call
-	defer cancel()
-	for {
-		state := c.conn.GetState()
-		if state == connectivity.Ready {
-			return true
-		}
-		c.conn.Connect()
-		if !c.conn.WaitForStateChange(ctx, state) {
-			return false
-		}
-	}
-}
-
-func (c *Client) unary(ctx context.Context, method string, req, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
-	var p peer.Peer
-	err := invoke(ctx, method, req, answer, conn, append(o, grpc.Peer(&p))...)
-	if !c.back(ctx, err, &p) {
-		return err
-	}
-	return invoke(ctx, method, req, answer, conn, o...)
-}
-
-func (c *Client) stream(ctx context.Context, d *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
-	s, err := open(ctx, d, conn, method, o...)
-	if !c.back(ctx, err, &peer.Peer{}) { // what is on its way fails later
-		return s, err
-	}
-	return open(ctx, d, conn, method, o...)
 }
 
 // On returns a client whose node-level calls, such as [Client.Images], [Client.Actors]
@@ -200,7 +157,7 @@ func (t toNode) NewStream(ctx context.Context, d *grpc.StreamDesc, method string
 // nodeKey is the metadata that says for which node's agent a call is.
 const nodeKey = "troupe-node"
 
-// Close closes the connection and cancels all calls in progress.
+// Close closes the connection and ends all calls, watches and caches with [ErrClosed].
 func (c *Client) Close() error { return c.conn.Close() }
 
 // Version returns the agent's version information.
@@ -268,13 +225,13 @@ func (c *Client) LoadImage(ctx context.Context, archive io.Reader) ([]*messages.
 	}
 	buf := make([]byte, partSize)
 	for {
-		n, err := io.ReadFull(archive, buf)
+		n, err := archive.Read(buf) // io.ReadFull would hide the io.ErrUnexpectedEOF of a decompressor
 		if n > 0 {
 			if up.Send(&messages.ImagePart{Data: buf[:n]}) != nil {
 				break // the reason comes with the answer
 			}
 		}
-		if err == io.EOF || err == io.ErrUnexpectedEOF {
+		if err == io.EOF {
 			break
 		}
 		if err != nil {

@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"math"
 	"time"
 
-	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
@@ -32,34 +33,56 @@ type Event[T Object] struct {
 //
 //   - The changes since the last event have expired. The error is [ErrGone]: list the
 //     objects again and start a new watch.
-//   - The watch is interrupted before all initial objects have arrived.
-//   - The agent rejects the watch with a permanent error, or ctx ends.
+//   - No server delivers the initial objects. Like a list, they are received completely
+//     before the first is reported.
+//   - The agent rejects the watch with a permanent error, ctx ends, or the client is closed.
 //
 // A [Cache] recovers from the first two cases by itself.
+//
+// If options.TimeoutSeconds is positive, the iteration ends after that time. It then reports an
+// error only if the watch was not established at that moment.
 func (o Objects[T]) Watch(ctx context.Context, options metav1.ListOptions) iter.Seq2[Event[T], error] {
 	return func(yield func(Event[T], error) bool) {
+		ctx, cancel := o.client.conn.untilClosed(ctx)
+		defer cancel()
 		f := follower[T]{objects: o, options: options, version: options.ResourceVersion}
 		f.start()
+		if seconds := options.TimeoutSeconds; seconds != nil && *seconds > 0 {
+			// Not a deadline, which gRPC would pass on: the server could then end the stream first.
+			var expire context.CancelCauseFunc
+			ctx, expire = context.WithCancelCause(ctx)
+			defer time.AfterFunc(time.Duration(min(*seconds, math.MaxInt32))*time.Second, func() { expire(errWatchTimeout) }).Stop()
+		}
+		f.options.TimeoutSeconds = nil
 		for {
 			s, err := f.open(ctx)
-			for err == nil {
-				var e Event[T]
-				if e, err = s.next(); err != nil {
-					break
-				}
-				f.saw(e)
-				if (e.Type != watch.Bookmark || options.AllowWatchBookmarks) && !yield(e, nil) {
-					s.close()
+			if err == nil {
+				err = f.deliver(s, yield)
+				if err == nil || errors.Is(context.Cause(ctx), errWatchTimeout) {
 					return
 				}
-			}
-			if s != nil {
-				s.close()
 			}
 			if err = f.after(ctx, err); err != nil {
 				yield(Event[T]{}, err)
 				return
 			}
+		}
+	}
+}
+
+var errWatchTimeout = fmt.Errorf("no server was serving the watch when its timeout expired: %w", context.DeadlineExceeded)
+
+// deliver yields the events of s, and closes it. It returns nil if the consumer has stopped.
+func (f *follower[T]) deliver(s *stream[T], yield func(Event[T], error) bool) error {
+	defer s.close()
+	for {
+		e, err := s.next()
+		if err != nil {
+			return err
+		}
+		f.saw(e)
+		if wanted := e.Type != watch.Bookmark || f.options.AllowWatchBookmarks; wanted && !yield(e, nil) {
+			return nil
 		}
 	}
 }
@@ -158,33 +181,61 @@ type stream[T Object] struct {
 	arrived chan *messages.ObjectChanged // closed at the end
 	ended   error                        // why, once arrived is closed
 	taken   uint32                       // and not allowed again yet
+	initial []Event[T]                   // received, but not yet returned by next
 }
 
-// open begins a watch; it returns when it is there.
+// open starts a watch, with failover. It receives the initial objects before it returns, because
+// a watch that is disconnected among them, as one with a slow consumer would be, cannot resume.
 func (o Objects[T]) open(ctx context.Context, options metav1.ListOptions) (*stream[T], error) {
 	encoded, err := o.options(&options)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	call, err := o.client.objects.WatchObjects(ctx)
-	if err == nil {
-		err = call.Send(&messages.WatchObjects{Place: o.place("", ""), Options: encoded, More: window})
+	var s *stream[T]
+	err = o.client.conn.withFailover(func() error {
+		s = &stream[T]{objects: o, arrived: make(chan *messages.ObjectChanged, window)}
+		s.ctx, s.cancel = context.WithCancel(ctx)
+		err := s.start(encoded)
+		if err == nil && options.SendInitialEvents != nil {
+			err = s.receiveInitial()
+		}
+		if err != nil {
+			s.close()
+		}
+		return err
+	})
+	if err != nil {
+		return nil, s.translate(ctx, err)
 	}
-	if err == nil || err == io.EOF { // then the answer says why
-		var head metadata.MD
-		if head, err = call.Header(); err == nil && len(head.Get(watching)) == 0 {
-			_, err = call.Recv() // why not
+	return s, nil
+}
+
+// start returns when the server has accepted or rejected the watch.
+func (s *stream[T]) start(options []byte) (err error) {
+	if s.call, err = s.objects.client.objects.WatchObjects(s.ctx); err != nil {
+		return err
+	}
+	// After a failed Send or Header, Recv returns the reason.
+	_ = s.call.Send(&messages.WatchObjects{Place: s.objects.place("", ""), Options: options, More: window})
+	if header, _ := s.call.Header(); len(header.Get(watching)) == 0 {
+		if _, err := s.call.Recv(); err != nil {
+			return err
 		}
 	}
-	if err != nil {
-		err = o.client.plain(ctx, err) // which asks whether it was us
-		cancel()
-		return nil, err
-	}
-	s := &stream[T]{objects: o, ctx: ctx, cancel: cancel, call: call, arrived: make(chan *messages.ObjectChanged, window)}
 	go s.read()
-	return s, nil
+	return nil
+}
+
+func (s *stream[T]) receiveInitial() error {
+	for {
+		e, err := s.receive()
+		if err != nil {
+			return err
+		}
+		if s.initial = append(s.initial, e); isEndOfFirst(e) {
+			return nil
+		}
+	}
 }
 
 // read empties the connection, whatever the taker of events does: so the agent
@@ -209,12 +260,33 @@ func (s *stream[T]) read() {
 // next waits for the next event. io.EOF: the agent has ended the watch, as it
 // does after a time.
 func (s *stream[T]) next() (Event[T], error) {
+	switch {
+	case s.objects.client.conn.closed():
+		return Event[T]{}, ErrClosed
+	case s.ctx.Err() != nil:
+		return Event[T]{}, s.ctx.Err()
+	case len(s.initial) > 0:
+		e := s.initial[0]
+		s.initial[0], s.initial = Event[T]{}, s.initial[1:]
+		return e, nil
+	}
+	e, err := s.receive()
+	return e, s.translate(s.ctx, err)
+}
+
+// translate converts a gRPC error to one of this package, and leaves others, such as io.EOF.
+func (s *stream[T]) translate(ctx context.Context, err error) error {
+	if _, ok := status.FromError(err); !ok {
+		return err
+	}
+	return s.objects.client.plain(ctx, err)
+}
+
+// receive waits for the next event from the server.
+func (s *stream[T]) receive() (Event[T], error) {
 	m, ok := <-s.arrived
 	if !ok {
-		if s.ended == io.EOF {
-			return Event[T]{}, io.EOF
-		}
-		return Event[T]{}, s.objects.client.plain(s.ctx, s.ended)
+		return Event[T]{}, s.ended
 	}
 	if s.taken++; s.taken == window/2 {
 		// An error of the connection is told by read.

@@ -1,0 +1,156 @@
+package sdk
+
+import (
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// callStage is how far a failed call got.
+type callStage int
+
+const (
+	notSent callStage = iota
+	noResponse
+	rejected    // the server responded with the error
+	interrupted // a stream failed after the server had accepted it
+)
+
+// queryVerbs begin the names of the gRPC methods that change nothing.
+var queryVerbs = []string{"Get", "List", "Find", "Check", "Watch", "Save", "Fetch", "Export"}
+
+// nodeServices concern a single node, so another server cannot give a better response.
+var nodeServices = []string{
+	messages.Agent_ServiceDesc.ServiceName, messages.Disks_ServiceDesc.ServiceName,
+	messages.Usages_ServiceDesc.ServiceName, messages.Upgrades_ServiceDesc.ServiceName,
+}
+
+// callFailure is a call that ended with the code Unavailable or DeadlineExceeded.
+type callFailure struct {
+	status *status.Status
+	method string // "/package.Service/Method"
+	stage  callStage
+}
+
+func (f *callFailure) Error() string              { return f.status.String() }
+func (f *callFailure) GRPCStatus() *status.Status { return f.status }
+
+func (f *callFailure) isQuery() bool {
+	return slices.ContainsFunc(queryVerbs, func(verb string) bool { return strings.HasPrefix(path.Base(f.method), verb) })
+}
+
+// blamesServer reports whether later calls should prefer another server.
+func (f *callFailure) blamesServer() bool {
+	nodeLevel := slices.Contains(nodeServices, path.Base(path.Dir(f.method)))
+	if f.status.Code() == codes.DeadlineExceeded {
+		return f.stage == notSent || !nodeLevel && f.stage != interrupted
+	}
+	return !nodeLevel || f.stage == notSent || f.stage == noResponse
+}
+
+// repeatable reports whether it is both safe and useful to repeat the call on another server.
+func (f *callFailure) repeatable() bool {
+	rejectedByObjectAPI := len(f.status.Details()) > 0
+	safe := f.stage == notSent || f.isQuery() || rejectedByObjectAPI
+	return safe && f.status.Code() == codes.Unavailable && f.blamesServer()
+}
+
+// observe classifies the result of a call to a server, and moves on if that server is at fault.
+func (p *serverPool) observe(index int, method string, stage callStage, err error) error {
+	s := status.Convert(err)
+	if s.Code() != codes.Unavailable && s.Code() != codes.DeadlineExceeded {
+		return err
+	}
+	f := &callFailure{s, method, stage}
+	if f.blamesServer() {
+		p.skip(index)
+	}
+	return f
+}
+
+// withFailover repeats call while it fails repeatably, at most once per server. If no attempt
+// could be sent, the error has every cause and is not repeatable, so calls can be nested.
+func (p *serverPool) withFailover(call func() error) (err error) {
+	var unsent []string
+	for range p.servers {
+		err = call()
+		f, ok := errors.AsType[*callFailure](err)
+		if !ok || !f.repeatable() {
+			return err
+		}
+		if f.stage == notSent {
+			unsent = append(unsent, f.status.Message())
+		}
+	}
+	if len(unsent) == len(p.servers) {
+		return status.Error(codes.Unavailable, strings.Join(slices.Compact(unsent), "; "))
+	}
+	return err
+}
+
+// Invoke implements [grpc.ClientConnInterface].
+func (p *serverPool) Invoke(ctx context.Context, method string, request, reply any, o ...grpc.CallOption) error {
+	return p.withFailover(func() error {
+		var sentTo peer.Peer
+		var header, trailer metadata.MD
+		index := p.pick(ctx)
+		err := p.servers[index].Invoke(ctx, method, request, reply, append(o, grpc.Peer(&sentTo), grpc.Header(&header), grpc.Trailer(&trailer))...)
+		stage := notSent
+		if len(header)+len(trailer) > 0 {
+			stage = rejected
+		} else if sentTo.Addr != nil {
+			stage = noResponse
+		}
+		return p.observe(index, method, stage, err)
+	})
+}
+
+// NewStream implements [grpc.ClientConnInterface]. Once a stream is open, only the caller can repeat it.
+func (p *serverPool) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
+	s := &observedStream{pool: p, method: method}
+	err := p.withFailover(func() (err error) {
+		s.index = p.pick(ctx)
+		s.ClientStream, err = p.servers[s.index].NewStream(ctx, d, method, o...)
+		return p.observe(s.index, method, notSent, err)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// observedStream passes the error that ends a stream to [serverPool.observe].
+type observedStream struct {
+	grpc.ClientStream
+	pool     *serverPool
+	index    int
+	method   string
+	received bool
+}
+
+// RecvMsg implements [grpc.ClientStream].
+func (s *observedStream) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if err == nil {
+		s.received = true
+		return nil
+	}
+	header, _ := s.Header() // empty after an error
+	stage := noResponse
+	if s.received || len(header.Get(watching)) > 0 {
+		stage = interrupted
+	} else if len(header)+len(s.Trailer()) > 0 {
+		stage = rejected
+	}
+	return s.pool.observe(s.index, s.method, stage, err)
+}

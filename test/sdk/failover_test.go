@@ -1,0 +1,146 @@
+package sdk_test
+
+import (
+	"errors"
+	"iter"
+	"strings"
+	"sync"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"github.com/troupe-sh/troupe/internal/loopback"
+	"github.com/troupe-sh/troupe/sdk"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func errorOf[T any](_ T, err error) error { return err }
+
+func firstError[T any](events iter.Seq2[T, error]) error {
+	for _, err := range events {
+		return err
+	}
+	return errors.New("the iteration was empty")
+}
+
+func TestFailover(t *testing.T) {
+	t.Parallel()
+	for fault, inject := range map[string]func(*replica){
+		"stopped":    (*replica).stop,
+		"silent":     func(r *replica) { r.silent.Store(true) },
+		"leaderless": func(r *replica) { r.leaderless.Store(true) },
+	} {
+		t.Run(fault, func(t *testing.T) {
+			t.Parallel()
+			ctx, all := t.Context(), metav1.ListOptions{}
+			s, _ := start(t)
+			s.Must(configMap("a"))
+			first, second := startReplica(t, s), startReplica(t, s)
+			cache := sdk.NewCache(configMapsAt(t, first, second), sdk.CacheOptions[*corev1.ConfigMap]{FieldSelector: "metadata.name=a"})
+			changes := listen(cache)
+			lab.Follow(t, patience, cache)
+			pull, stop := iter.Pull2(configMapsAt(t, first, second).Watch(ctx, metav1.ListOptions{FieldSelector: "metadata.name=a"}))
+			defer stop()
+			expect(t, pull, "ADDED a=1")
+
+			type client = sdk.Objects[*corev1.ConfigMap]
+			generated := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{GenerateName: "new-"}}
+			calls := map[string]func(client) error{
+				"Get":    func(c client) error { return errorOf(c.Get(ctx, "a", metav1.GetOptions{})) },
+				"List":   func(c client) error { return errorOf(c.List(ctx, all)) },
+				"Watch":  func(c client) error { return firstError(c.Watch(ctx, all)) },
+				"Create": func(c client) error { return errorOf(c.Create(ctx, generated, metav1.CreateOptions{})) },
+				"DeleteCollection": func(c client) error {
+					return c.DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{LabelSelector: "unused"})
+				},
+			}
+			connected := map[string]client{}
+			for name := range calls {
+				connected[name] = configMapsAt(t, first, second)
+				must[*corev1.ConfigMap](t)(connected[name].Get(ctx, "a", metav1.GetOptions{}))
+			}
+
+			inject(first)
+			var running sync.WaitGroup
+			for name, call := range calls {
+				for state, c := range map[string]client{"connected": connected[name], "new": configMapsAt(t, first, second)} {
+					running.Go(func() {
+						if err := call(c); err != nil {
+							t.Errorf("%s with a %s client: %v", name, state, err)
+						}
+					})
+				}
+			}
+			running.Wait()
+			if n := len(s.Journal.Hub().List("configmaps", "default")) - 1; n != 2 {
+				t.Errorf("two calls created %d objects", n)
+			}
+			first.waitForStreams(t, 0)
+			set(t, configMapsAt(t, second), "a", "2")
+			expect(t, pull, "MODIFIED a=2")
+			changes.expect(t, "ADDED a=1", "MODIFIED a=2")
+			second.waitForStreams(t, 2)
+		})
+	}
+}
+
+func TestErrorsWhenNoServerCanServe(t *testing.T) {
+	s, _ := start(t)
+	first, second := startReplica(t, s), startReplica(t, s)
+	create := func() error {
+		return errorOf(configMapsAt(t, first, second).Create(t.Context(), configMap("a"), metav1.CreateOptions{}))
+	}
+	first.leaderless.Store(true)
+	second.stop()
+	if err := create(); !errors.Is(err, sdk.ErrUnavailable) || errors.Is(err, sdk.ErrOutcomeUnknown) {
+		t.Errorf("without quorum: got %v, want ErrUnavailable", err)
+	}
+	first.stop()
+	if err := create(); !errors.Is(err, sdk.ErrNoAgent) || errors.Is(err, sdk.ErrOutcomeUnknown) || strings.Count(err.Error(), "refused") != 2 {
+		t.Errorf("without servers: got %v, want ErrNoAgent with both causes", err)
+	}
+}
+
+func TestAnIsolatedServerEndsOnlyExternalWatches(t *testing.T) {
+	t.Parallel()
+	s, _ := start(t)
+	r := startReplica(t, s)
+	from := metav1.ListOptions{ResourceVersion: s.Must(configMap("a")).GetResourceVersion(), TimeoutSeconds: new(int64(patience.Seconds()))}
+	open := func(c *rest.Config) (watch.Interface, error) {
+		return kubernetes.NewForConfigOrDie(c).CoreV1().ConfigMaps("default").Watch(t.Context(), from)
+	}
+	remote := &rest.Config{Host: r.URL, Transport: r.Client().Transport}
+	external := must[watch.Interface](t)(open(remote))
+	defer external.Stop()
+	internal := must[watch.Interface](t)(open(loopback.Config(r.api.Handles, clusterAdmin, "test")))
+	defer internal.Stop()
+	cache := sdk.NewCache(configMapsAt(t, r), sdk.CacheOptions[*corev1.ConfigMap]{})
+	changes := listen(cache)
+	lab.Follow(t, patience, cache)
+
+	r.leaderless.Store(true)
+	if e := <-external.ResultChan(); e.Type != watch.Error || !apierrors.IsServiceUnavailable(apierrors.FromObject(e.Object)) {
+		t.Fatalf("REST watch: got %v, want status 503", e)
+	}
+	if _, err := open(remote); !apierrors.IsServiceUnavailable(err) {
+		t.Errorf("new REST watch: got %v, want status 503", err)
+	}
+	lab.Eventually(t, patience, "the cache reports that it is stale", func() error {
+		if !errors.Is(cache.Err(), sdk.ErrUnavailable) {
+			return errors.Join(errors.New("want ErrUnavailable"), cache.Err())
+		}
+		return nil
+	})
+
+	r.leaderless.Store(false)
+	s.Must(configMap("b"))
+	if e := <-internal.ResultChan(); e.Type != watch.Added {
+		t.Errorf("in-process watch: got %v, want the new object", e)
+	}
+	changes.expect(t, "ADDED a=1", "ADDED b=1")
+}

@@ -1,0 +1,110 @@
+package sdk_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/sdk"
+	"github.com/troupe-sh/troupe/test/lab"
+)
+
+func TestCloseEndsWatchesAndCaches(t *testing.T) {
+	for _, agentDown := range []bool{false, true} {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		s, c := start(t)
+		s.Must(configMap("a"))
+		maps := sdk.For[*corev1.ConfigMap](c)
+		cache := sdk.NewCache(maps, sdk.CacheOptions[*corev1.ConfigMap]{})
+		pull, stop := iter.Pull2(maps.Watch(ctx, metav1.ListOptions{}))
+		defer stop()
+		expect(t, pull, "ADDED a=1")
+		ended := make(chan error, 2)
+		go func() { ended <- cache.Run(ctx) }()
+		go func() { _, err, _ := pull(); ended <- err }()
+		if err := cache.WaitSynced(ctx); err != nil {
+			t.Error(err)
+		}
+		if agentDown {
+			s.Down()
+			defer s.Up()
+		}
+		c.On("n2").Close()
+		for range cap(ended) {
+			if err := <-ended; !errors.Is(err, sdk.ErrClosed) {
+				t.Errorf("agent down %t: got %v, want ErrClosed", agentDown, err)
+			}
+		}
+	}
+}
+
+func TestCloseEndsAWriteInProgress(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "s")
+	c := dial(t, socket)
+	ailing{create: func(context.Context) error { return c.Close() }}.listen(t, socket)
+	_, err := sdk.For[*corev1.ConfigMap](c).Create(t.Context(), configMap("a"), metav1.CreateOptions{})
+	if !errors.Is(err, sdk.ErrClosed) || !errors.Is(err, sdk.ErrOutcomeUnknown) {
+		t.Errorf("got %v, want ErrClosed and ErrOutcomeUnknown", err)
+	}
+}
+
+func TestWatchTimeout(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	s, c := start(t)
+	s.Must(configMap("a"))
+	pull, stop := iter.Pull2(sdk.For[*corev1.ConfigMap](c).Watch(ctx, metav1.ListOptions{TimeoutSeconds: new(int64(3))}))
+	defer stop()
+	expect(t, pull, "ADDED a=1", "end")
+
+	unreachable := sdk.For[*corev1.ConfigMap](dial(t, filepath.Join(t.TempDir(), "none")))
+	err := firstError(unreachable.Watch(ctx, metav1.ListOptions{ResourceVersion: "1", TimeoutSeconds: new(int64(1))}))
+	if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+		t.Errorf("without an agent: got %v, want the watch's own timeout", err)
+	}
+}
+
+// Both consumers stall at their first event until the server has disconnected them.
+func TestSlowConsumersGetEveryEvent(t *testing.T) {
+	t.Parallel()
+	s, _ := start(t)
+	r := startReplica(t, s)
+	var want []string
+	exceedWindow := func() {
+		for range 300 {
+			name := fmt.Sprintf("m%03d", len(want))
+			s.Must(configMap(name))
+			want = append(want, "ADDED "+name+"=1")
+		}
+	}
+	exceedWindow()
+	maps := configMapsAt(t, r)
+	pull, stop := iter.Pull2(maps.Watch(t.Context(), metav1.ListOptions{}))
+	defer stop()
+	expect(t, pull, want[0])
+
+	cache := sdk.NewCache(maps, sdk.CacheOptions[*corev1.ConfigMap]{})
+	changes := listen(cache)
+	stalled, resume := context.WithCancel(t.Context())
+	defer resume()
+	cache.OnChange(func(sdk.Change[*corev1.ConfigMap]) { <-stalled.Done() })
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() { _ = cache.Run(t.Context()) })
+	changes.expect(t, want[0])
+
+	exceedWindow()
+	r.waitForStreams(t, 0)
+	resume()
+	expect(t, pull, want[1:]...)
+	changes.expect(t, want...)
+	lab.Eventually(t, patience, "the cache reports no error", cache.Err)
+}
