@@ -1,7 +1,6 @@
 package member
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -31,8 +30,10 @@ const leaderTimeout = 2 * time.Second
 
 func (c *Cluster) tlsAddress() string { return c.at(c.settings.Port) }
 
+// hostAddress returns the TLS address that this host claims. Without a mesh it equals tlsAddress.
+func (c *Cluster) hostAddress() string { return c.settings.WithPort(c.address).String() }
+
 // meshedAddress returns the TLS address of a node whose agent listens in the WireGuard mesh; otherwise "".
-// A mesh address never changes, so claims do not apply to it.
 func (c *Cluster) meshedAddress(name, machine string) string {
 	if n := c.nodeObject(name, machine); n != nil && mesh.Meshed(n) {
 		return api.AddressOf(n)
@@ -64,7 +65,20 @@ func (c *Cluster) holder(name, machine string) identity.Claim {
 	return identity.Latest(c.published(name, machine), c.identity.State().Claims[machine])
 }
 
-// movedTo returns the address that a node has claimed; it is invalid if the node has never moved.
+// holderAddresses returns the TLS addresses at which the holder of a node's identity may respond.
+// The mesh address, which can lead to any copy, is the last.
+func (c *Cluster) holderAddresses(name, machine string) (addresses []string) {
+	if n := c.nodeObject(name, machine); n != nil {
+		if a, ok := mesh.AnnouncementOf(n); ok && len(a.API) > 0 {
+			addresses = append(addresses, a.API[len(a.API)-1].String())
+		}
+	}
+	addresses = append(addresses, c.holder(name, machine).Address, c.meshedAddress(name, machine))
+	return slices.DeleteFunc(slices.Compact(addresses), func(address string) bool { return address == "" })
+}
+
+// movedTo returns the address that a node has claimed. It is invalid if the node has never moved,
+// or is reached at its mesh address.
 func (c *Cluster) movedTo(name, machine string) (at netip.AddrPort) {
 	if holder := c.holder(name, machine); holder.Generation > 0 && c.meshedAddress(name, machine) == "" {
 		at, _ = netip.ParseAddrPort(holder.Address)
@@ -72,21 +86,32 @@ func (c *Cluster) movedTo(name, machine string) (at netip.AddrPort) {
 	return at
 }
 
-func (c *Cluster) admit(name, machine, address string) error {
-	if holder := c.holder(name, machine); !holder.Admits(address) {
-		if n := c.nodeObject(name, machine); n == nil || !mesh.IsAddress(n, address) {
-			return fmt.Errorf("node %s has moved to %s, so the host at %s is an outdated copy", name, holder.Address, address)
-		}
+// admit rejects a superseded copy of a node by the claim that it has presented. Without one, as
+// before a dial or from an earlier release, only the address can reveal such a copy.
+func (c *Cluster) admit(name, machine, address, claim string) error {
+	holder := c.holder(name, machine)
+	if holder.Generation == 0 {
+		return nil
+	}
+	var admitted bool
+	if presented := identity.ParseClaim(claim); presented.Address != "" {
+		admitted, address = holder.AdmitsClaim(presented), presented.Address
+	} else {
+		n := c.nodeObject(name, machine)
+		admitted = holder.Admits(address) || n != nil && mesh.IsAddress(n, address)
+	}
+	if !admitted {
+		return fmt.Errorf("node %s has moved to %s, so the host at %s is an outdated copy", name, holder.Address, address)
 	}
 	return nil
 }
 
 // admitMember rejects the actor messages, and thus the heartbeats and writes, of a superseded copy.
-func (c *Cluster) admitMember(who pki.Identity, actorAddress string) error {
+func (c *Cluster) admitMember(who pki.Identity, actorAddress, claim string) error {
 	if !c.IsServer() {
 		return nil
 	}
-	return c.admit(who.Node, who.Machine, tlsAddressOf(actorAddress))
+	return c.admit(who.Node, who.Machine, tlsAddressOf(actorAddress), claim)
 }
 
 // tlsAddressOf returns the TLS address that belongs to an address for actor messages; "" if that is invalid.
@@ -103,7 +128,7 @@ func (c *Cluster) admitServer(peer raftlog.Peer) error {
 	for _, n := range c.serverNodes.list(c.Hub()) {
 		if n.Annotations[api.JournalAnnotation] == peer.ID {
 			machine := n.Annotations[pki.MachineAnnotation]
-			err := c.admit(n.Name, machine, peer.Address)
+			err := c.admit(n.Name, machine, peer.Address, peer.Claim)
 			if err != nil {
 				c.hints.Store(machine, peer.Address) // this server may have missed a later move
 			}
@@ -119,6 +144,9 @@ func (c *Cluster) serveIdentity(next http.Handler) http.Handler {
 
 func (c *Cluster) respond(ctx context.Context, who pki.Identity, request identity.Request) (identity.Response, error) {
 	r := identity.Response{Address: c.tlsAddress(), Moving: !c.started.Load()}
+	if r.Moving {
+		r.Address = c.hostAddress()
+	}
 	if !c.IsServer() || who.Machine == c.store.Machine() {
 		return r, nil
 	}
@@ -129,12 +157,12 @@ func (c *Cluster) respond(ctx context.Context, who pki.Identity, request identit
 		c.hints.Store(who.Machine, request.Address)
 	}
 	r.Holder = c.holder(who.Node, who.Machine)
-	r.Original = c.probe(ctx, who.Machine, identity.Claim{Address: cmp.Or(c.meshedAddress(who.Node, who.Machine), r.Holder.Address)}, request)
+	r.Original = c.probe(ctx, who.Machine, request, c.holderAddresses(who.Node, who.Machine))
 	r.Servers, r.Claims = datadir.ListServers(c.removedServers), identity.Claims{}
 	for machine, name := range r.Servers.Nodes {
 		r.Claims[machine] = c.holder(name, machine)
-		if address := r.Claims[machine].Address; address != "" && machine != who.Machine {
-			r.Addresses = append(r.Addresses, address)
+		if machine != who.Machine {
+			r.Addresses = append(r.Addresses, c.holderAddresses(name, machine)...)
 		}
 		if hint, ok := c.hints.Load(machine); ok {
 			r.Addresses = append(r.Addresses, hint.(string))
@@ -156,12 +184,13 @@ func (c *Cluster) respond(ctx context.Context, who pki.Identity, request identit
 	return r, nil
 }
 
-// probe looks for another copy of the request's sender at the holder's address.
-func (c *Cluster) probe(ctx context.Context, machine string, holder identity.Claim, request identity.Request) identity.Sighting {
-	if !request.Probe || holder.Address == "" || holder.Address == request.Address {
+// probe looks for another copy of the request's sender at the holder's addresses.
+func (c *Cluster) probe(ctx context.Context, machine string, request identity.Request, addresses []string) identity.Sighting {
+	if !request.Probe {
 		return identity.Sighting{}
 	}
-	return identity.Client{Store: c.store}.Probe(ctx, machine, holder.Address)
+	others := slices.DeleteFunc(slices.Clone(addresses), func(address string) bool { return address == "" || address == request.Address })
+	return identity.Client{Store: c.store}.ProbeAll(ctx, machine, others)
 }
 
 func (c *Cluster) recordClaims(claims identity.Claims) error {

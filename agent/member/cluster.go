@@ -64,6 +64,7 @@ type Config struct {
 type Cluster struct {
 	settings *settings.Settings
 	system   *actor.ActorSystem
+	start    func(...lifecycle.Service) (stop func())
 	exit     lifecycle.Exit
 	log      *slog.Logger
 
@@ -77,7 +78,7 @@ type Cluster struct {
 	consulProvider *consul.Provider // nil without Consul
 	listener       *listener.Listener
 	mesh           *nodemesh.Mesh
-	stopMesh       func()
+	stopMesh       func() // nil unless the mesh's service is running
 	members        *membership.Membership
 	removedServers *removed.Servers
 	identity       *identity.File
@@ -112,7 +113,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		return nil, nil
 	}
 	c := &Cluster{
-		settings: s, system: config.System, exit: config.Exit, log: config.Log,
+		settings: s, system: config.System, start: config.Start, exit: config.Exit, log: config.Log,
 		conns: map[string]*grpc.ClientConn{}, serving: make(chan struct{}), removal: newRemoval(),
 	}
 	c.clearReplica()
@@ -158,10 +159,13 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 	if err := o.ResumeNetwork(c.store.Cluster().Network, true, false); err != nil {
 		return err
 	}
-	if err := c.startMesh(ctx, d, joinedBefore, config.Start); err != nil {
+	if c.meshAddress, err = c.mesh.Open(); err != nil {
 		return err
 	}
-	if err := c.claimIdentity(ctx, d); err != nil {
+	if err := c.claimIdentity(ctx, d, c.lastAddress(saved), joinedBefore); err != nil {
+		return err
+	}
+	if err := c.connectMesh(ctx); err != nil {
 		return err
 	}
 	if c.IsServer() {
@@ -184,6 +188,7 @@ func (c *Cluster) open(ctx context.Context, config Config) error {
 		Client: c.toMember,
 		Who:    c.authenticate,
 		Admit:  c.admitMember,
+		Claim:  c.identity.State().Own.String(),
 		Lost:   c.lost,
 	})
 	return err

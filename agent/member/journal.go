@@ -31,6 +31,7 @@ func (c *Cluster) OpenJournal(d *datadir.Dir) (_ *raftlog.Journal, _ *seal.Seale
 	o.Cluster, o.Stream, o.Address, o.Known = c.store.Cluster().Name, c.listener.Journal(), c.tlsAddress(), c.knownServers
 	o.Decode, o.Join, o.StableTime = c.sealer.Decoder(api.Decode), !c.isFounder(), voteAfter
 	o.Heartbeat = c.settings.Failure.Election.Duration
+	o.Claim = c.identity.State().Own.String()
 	o.Admit, o.CatchUp = c.admitServer, c.identity.State().CatchUp
 	if c.raft, err = raftlog.Open(o); err != nil {
 		return nil, nil, c.explainJournalError(d, err)

@@ -6,20 +6,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/troupe-sh/troupe/agent"
 	"github.com/troupe-sh/troupe/agent/datadir"
-	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/agent/nodemesh"
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api/mesh"
-	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/cluster/journal/raftlog"
 )
-
-// cloneCheckTimeout bounds the delay of a boot while no server responds.
-const cloneCheckTimeout = 4 * time.Second
 
 // Mesh returns this node's part in the WireGuard mesh, which does nothing while that is off. c can
 // be nil, and so is the result then.
@@ -47,33 +41,27 @@ func (c *Cluster) newMesh(saved nodemesh.Saved) error {
 	return err
 }
 
-// startMesh brings the mesh up from the saved peers. It needs no other node.
-func (c *Cluster) startMesh(ctx context.Context, d *datadir.Dir, joinedBefore bool, start func(...lifecycle.Service) func()) (err error) {
-	if c.meshAddress, err = c.mesh.Open(ctx, func() error {
-		if !joinedBefore {
-			return nil
-		}
-		return c.refuseClone(ctx, d)
-	}); err != nil {
+// connectMesh brings the mesh up from the saved peers, unless that has happened. It needs no other node.
+func (c *Cluster) connectMesh(ctx context.Context) error {
+	if c.stopMesh != nil {
+		return nil
+	}
+	if err := c.mesh.Connect(ctx); err != nil {
 		return err
 	}
-	c.stopMesh = start(c.mesh.Service())
+	c.stopMesh = c.start(c.mesh.Service())
 	return nil
 }
 
-// refuseClone fails if the node is running in the mesh on another host. A copy has the same key and
-// mesh address, so it must find out before its first handshake diverts the original's traffic.
-func (c *Cluster) refuseClone(ctx context.Context, d *datadir.Dir) error {
-	ctx, cancel := context.WithTimeout(ctx, cloneCheckTimeout)
-	defer cancel()
-	own := c.settings.WithPort(c.address).String()
-	for _, r := range (identity.Client{Store: c.store}).AskAll(ctx, c.seeds.Addresses(), identity.Request{Address: own, Probe: true}, nil) {
-		if r.Original.Presence == identity.Running {
-			_ = os.Remove(d.PIDFile()) // or the keeper would retry until the original is down for a moment
-			return lifecycle.RefusedError{Err: d.Duplicate(r.Original.Address, own)}
-		}
+// disconnectMesh keeps this host from competing with another copy for the node's WireGuard sessions.
+func (c *Cluster) disconnectMesh() {
+	if c.stopMesh != nil {
+		c.stopMesh()
+		c.stopMesh = nil
 	}
-	return nil
+	if err := c.mesh.Disconnect(); err != nil {
+		c.log.Warn(`this host can still divert the traffic of another copy of the node: run "troupe down" here`, "error", err)
+	}
 }
 
 // otherAddress returns the second TLS address of a node that has a WireGuard interface.

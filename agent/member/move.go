@@ -2,60 +2,39 @@ package member
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
-	"os"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/troupe-sh/troupe/agent/datadir"
-	"github.com/troupe-sh/troupe/agent/lifecycle"
 	"github.com/troupe-sh/troupe/cluster/consul"
 	"github.com/troupe-sh/troupe/cluster/identity"
+	"github.com/troupe-sh/troupe/cluster/listener"
 )
 
 const (
 	moveRetry    = 500 * time.Millisecond
 	moveReminder = time.Minute // between two warnings with the same cause
+
+	// roundsOutsideMesh is how often a move lacks servers before it looks for them inside the mesh,
+	// which is the only path to a server behind NAT, but can divert the original's traffic.
+	roundsOutsideMesh = 2
+	// meshSettle is how long a diverted node needs to notice its dead links and to renew their sessions.
+	meshSettle = 10 * time.Second
 )
 
-// claimIdentity returns once this host holds the node's identity. At an unchanged address it
-// neither sends nor writes anything. In the WireGuard mesh, refuseClone takes its place.
-func (c *Cluster) claimIdentity(ctx context.Context, d *datadir.Dir) error {
-	if c.meshAddress.IsValid() {
-		return nil
-	}
-	if !c.identity.State().MustMove(c.store.Machine(), c.tlsAddress()) {
-		if err := c.identity.Update(func(s *identity.State) { s.Own.Address, s.Recovered = c.tlsAddress(), false }); err != nil {
-			c.log.Warn("cannot record this node's address, so a clone of its disk would not be detected", "error", err)
-		}
-		return nil
-	}
-	outcome, err := c.move(ctx, d)
-	if err != nil {
-		return err
-	}
-	if !outcome.Granted {
-		_ = os.Remove(d.PIDFile()) // or the keeper would retry until the original is down for a moment
-		if c.identity.State().Own.Address == c.tlsAddress() {
-			return lifecycle.RefusedError{Err: d.Superseded(outcome.Original, c.tlsAddress())}
-		}
-		return lifecycle.RefusedError{Err: d.Duplicate(outcome.Original, c.tlsAddress())}
-	}
-	c.log.Info("this node has moved to a new address", "address", c.tlsAddress())
-	return c.identity.Update(func(s *identity.State) {
-		s.Grant(outcome)
-		s.Recovered = false
-	})
-}
-
 // move runs an [identity.Move] until it is granted or refused.
-func (c *Cluster) move(ctx context.Context, d *datadir.Dir) (outcome identity.Outcome, err error) {
+func (c *Cluster) move(ctx context.Context, d *datadir.Dir, last string) (outcome identity.Outcome, err error) {
 	log, state := c.log, c.identity.State()
-	m := identity.Move{Machine: c.store.Machine(), Address: c.tlsAddress(), Previous: state.Holder(c.store.Machine()), Servers: d.ServerList(), Forced: state.Recovered}
-	log.Info("checking that no other copy of this node is running", "address", m.Address, "previous", m.Previous.Address)
+	m := identity.Move{Machine: c.store.Machine(), Address: c.hostAddress(), Previous: state.Holder(c.store.Machine()), Servers: d.ServerList(), Forced: state.Recovered}
+	addresses := []string{m.Address}
+	if c.meshAddress.IsValid() {
+		m.Settle, addresses = meshSettle, append(addresses, c.tlsAddress())
+	}
+	log.Info("checking that no other copy of this node is running", "address", m.Address, "previous", last)
 	if c.IsServer() {
-		stop, err := c.serveWhileMoving()
+		stop, err := c.serveWhileMoving(addresses)
 		if err != nil {
 			return outcome, err
 		}
@@ -64,11 +43,14 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir) (outcome identity.Ou
 	var rendezvous *consul.Rendezvous
 	if config := c.consul(); config.Address != "" {
 		config.Self = c.self()
+		config.Self.TLS = m.Address
 		if rendezvous, err = consul.NewRendezvous(config); err != nil {
 			return outcome, err
 		}
 		defer rendezvous.Close()
 	}
+	var servers []string // of all rounds: a server that has started reports only its mesh address
+	var lacking int      // rounds with too few servers
 	for warned := map[string]time.Time{}; ; {
 		m.Forced = c.takeReconnect().Force || m.Forced
 		var listed []string
@@ -78,8 +60,9 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir) (outcome identity.Ou
 		}
 		var own identity.Sighting
 		var probing sync.WaitGroup
-		probing.Go(func() { own = c.probe(ctx, m.Machine, m.Previous, m.Request()) })
-		responses := c.askServers(ctx, listed, m.Request(), nil)
+		probing.Go(func() { own = c.probe(ctx, m.Machine, m.Request(), slices.Compact([]string{m.Previous.Address, last})) })
+		servers = slices.Compact(slices.Sorted(slices.Values(append(servers, listed...))))
+		responses := c.askServers(ctx, servers, m.Request(), func(r identity.Response) { servers = append(servers, r.Dialed) })
 		probing.Wait()
 		if ctx.Err() != nil {
 			return outcome, ctx.Err()
@@ -94,24 +77,54 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir) (outcome identity.Ou
 			}
 			log.Warn(fmt.Sprintf("this node's address has changed from %s to %s, and the agent waits because it could be a clone: %s. "+
 				"If the servers have new addresses too, run '%s'. If they are down and no other copy of this node is running, add --force",
-				state.Own.Address, m.Address, outcome.Blocked, d.Command("reconnect", "SERVER-IP")))
+				last, m.Address, outcome.Blocked, d.Command("reconnect", "SERVER-IP")))
+		}
+		if outcome.LacksServers && c.meshAddress.IsValid() {
+			if lacking++; lacking >= roundsOutsideMesh {
+				if err := c.askThroughMesh(ctx, responses); err != nil {
+					return outcome, err
+				}
+			}
 		}
 		time.Sleep(moveRetry)
 	}
 }
 
-// serveWhileMoving lets servers that have all moved confirm each other.
-func (c *Cluster) serveWhileMoving() (stop func(), err error) {
-	l, err := tls.Listen("tcp", c.tlsAddress(), c.store.Listener("http/1.1"))
-	if err != nil {
-		return nil, fmt.Errorf("listen for other nodes: %w: free the port, or choose another with --port", err)
+// askThroughMesh lets the next rounds of a move reach the servers' mesh addresses. The servers that
+// have responded supply the keys of those that joined while this node was down.
+func (c *Cluster) askThroughMesh(ctx context.Context, responses []identity.Response) error {
+	if err := c.connectMesh(ctx); err != nil {
+		return err
 	}
-	s := datadir.UnavailableServer()
-	s.Handler = c.serveIdentity(s.Handler)
+	var servers []string
+	for _, r := range responses {
+		servers = append(servers, r.Dialed)
+	}
+	c.mesh.Refresh(ctx, c.store, servers)
+	return nil
+}
+
+// serveWhileMoving lets servers that have all moved confirm each other.
+func (c *Cluster) serveWhileMoving(addresses []string) (stop func(), err error) {
+	var listeners []*listener.Listener
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = s.Serve(l) }) // until s is closed
-	return func() {
-		s.Close()
+	stop = func() {
+		for _, l := range listeners {
+			l.Close()
+		}
 		serving.Wait()
-	}, nil
+	}
+	for _, address := range addresses {
+		l, err := listener.Listen(listener.Config{Listen: address, Early: address != c.hostAddress(), Store: c.store, Limit: maxConnections, Log: c.log})
+		if err != nil {
+			stop()
+			return nil, err
+		}
+		listeners = append(listeners, l)
+		l.Journal().Close() // refuses Raft's connections
+		s := datadir.UnavailableServer()
+		s.Handler = c.serveIdentity(s.Handler)
+		serving.Go(func() { _ = l.Serve(s) }) // until l is closed
+	}
+	return stop, nil
 }

@@ -27,7 +27,7 @@ const (
 func (c *Cluster) followIdentity(ctx context.Context) {
 	own, machine := c.identity.State().Own, c.store.Machine()
 	check := func(holder identity.Claim) {
-		if holder.Supersedes(own) && !c.meshAddress.IsValid() {
+		if holder.Supersedes(own) {
 			_ = c.recordClaims(identity.Claims{machine: holder}) // otherwise the next agent finds out again
 			c.exit(lifecycle.RestartError(fmt.Sprintf("the host at %s has claimed the identity of node %s", holder.Address, c.settings.Name)))
 		}

@@ -116,7 +116,7 @@ func (s *syncer) sync(ctx context.Context) (done bool, _ error) {
 		s.contact = time.Now()
 		s.trustReplica()
 	} else if active && time.Since(s.contact) >= fetchEvery && time.Since(s.fetched) >= fetchEvery {
-		s.fetchTopology(ctx)
+		s.fetchTopology(ctx, s.Store, s.Servers())
 		s.fetched = time.Now()
 	}
 	if time.Since(s.resolved) >= resolveEvery {

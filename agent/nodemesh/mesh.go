@@ -6,7 +6,6 @@ package nodemesh
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net/netip"
 	"sync"
@@ -66,20 +65,27 @@ func New(c Config, saved Saved) *Mesh {
 	}
 }
 
-// Open brings the interface up if the agent must listen in the mesh, and then returns the mesh
-// address. If the host has no interface yet, as after a boot, admit can prevent that.
-func (m *Mesh) Open(ctx context.Context, admit func() error) (netip.Addr, error) {
-	t, o := m.Topology(), m.config.Settings
+// Open returns the mesh address if the agent must listen there, and then keeps traffic for the
+// mesh from taking other routes. It sends nothing.
+func (m *Mesh) Open() (netip.Addr, error) {
+	t := m.Topology()
 	if m.meshed = t.ListensInMesh(m.node); !m.meshed {
 		return netip.Addr{}, nil
 	}
-	if err := wireguard.Confine(o.Pods); err != nil {
-		return netip.Addr{}, err
+	self, _ := t.Peer(m.node)
+	return mesh.Address(self.Pods), wireguard.Confine(m.config.Settings.Pods)
+}
+
+// NeedsInterface reports whether [Mesh.Connect] would create the interface, as after a boot.
+func (m *Mesh) NeedsInterface() bool { return m.meshed && !wireguard.Exists() }
+
+// Connect brings the interface up if the agent listens in the mesh. All copies of a node have the
+// same key, so its handshakes divert the traffic of any other copy.
+func (m *Mesh) Connect(ctx context.Context) error {
+	if !m.meshed {
+		return nil
 	}
-	if !wireguard.Exists() {
-		if err := admit(); err != nil {
-			return netip.Addr{}, errors.Join(err, wireguard.Remove(o.RunDir))
-		}
+	if o := m.config.Settings; m.NeedsInterface() {
 		// The node tree maintains these rules, but it starts only once other nodes can be reached.
 		if _, err := firewall.New(0).Admit(ctx, netproxy.Passage{Pods: o.Pods, Pods6: o.Network.Pods6, DNS: o.Services.DNS(), Mesh: uint16(o.Port)}); err != nil {
 			m.config.Log.Warn("cannot add allow rules for the WireGuard mesh to the host's firewalls", "error", err)
@@ -87,11 +93,17 @@ func (m *Mesh) Open(ctx context.Context, admit func() error) (netip.Addr, error)
 	}
 	r := &runner{Mesh: m}
 	defer r.close()
-	if _, err := r.step(ctx, time.Now()); err != nil {
-		return netip.Addr{}, err
+	_, err := r.step(ctx, time.Now())
+	return err
+}
+
+// Disconnect removes the interface, which leaves the node's key to another copy. [Mesh.Service]
+// must not be running.
+func (m *Mesh) Disconnect() error {
+	if !m.meshed && !m.Topology().Active() {
+		return nil
 	}
-	self, _ := t.Peer(m.node)
-	return mesh.Address(self.Pods), nil
+	return wireguard.Disconnect(m.config.Settings.RunDir)
 }
 
 // Topology returns the latest known topology. The caller must not modify it.

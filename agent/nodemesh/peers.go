@@ -47,16 +47,22 @@ func (m *Mesh) Serve(next http.Handler, sender func(*http.Request) string) http.
 	})
 }
 
+// Refresh updates the peers and their endpoints before [Mesh.Follow] runs. It saves nothing.
+func (m *Mesh) Refresh(ctx context.Context, store *pki.Store, servers []string) {
+	m.fetchTopology(ctx, store, servers)
+	m.resolve(ctx)
+}
+
 // fetchTopology asks the servers, also outside the mesh. A node that was down can lack the key of the
 // leader, from which alone its replica would learn that key.
-func (s *syncer) fetchTopology(ctx context.Context) {
+func (m *Mesh) fetchTopology(ctx context.Context, store *pki.Store, servers []string) {
 	var asking sync.WaitGroup
-	for _, address := range s.Servers() {
+	for _, address := range servers {
 		asking.Go(func() {
-			body, err := get(ctx, &http.Transport{TLSClientConfig: s.Store.ToServer("http/1.1")}, "https://"+address+topologyRoute, requestTimeout)
+			body, err := get(ctx, &http.Transport{TLSClientConfig: store.ToServer("http/1.1")}, "https://"+address+topologyRoute, requestTimeout)
 			var t mesh.Topology
 			if err == nil && json.Unmarshal(body, &t) == nil {
-				s.adopt(t, false)
+				m.adopt(t, false)
 			}
 		})
 	}

@@ -6,6 +6,9 @@
 // from then on, so a copy there has no quorum. The exchange does not use Raft, because all
 // servers may have moved. The node then publishes its claim in its Node object, which binds
 // every later leader, and [Lease] waits until the previous holder's lease has expired.
+//
+// A claim names the host's own address in every network mode. Copies in a WireGuard mesh share
+// their mesh address, so agents present their claim on each Raft and actor connection.
 package identity
 
 import (
@@ -18,7 +21,7 @@ import (
 // which binds nothing: agents of earlier releases move without a claim.
 type Claim struct {
 	Generation uint64 `json:"generation,omitempty"`
-	Address    string `json:"address,omitempty"` // of the agent's TLS port
+	Address    string `json:"address,omitempty"` // of the agent's TLS port on the host, outside any mesh
 }
 
 // ParseClaim is the inverse of [Claim.String]. Invalid text is the zero Claim.
@@ -41,6 +44,12 @@ func (c Claim) Supersedes(other Claim) bool {
 
 // Admits reports whether the copy at address can act as the node.
 func (c Claim) Admits(address string) bool { return c.Generation == 0 || c.Address == address }
+
+// AdmitsClaim reports whether the copy that presents a claim can act as the node. The generation
+// distinguishes hosts at two sites that have the same private address.
+func (c Claim) AdmitsClaim(presented Claim) bool {
+	return c.Admits(presented.Address) && !c.Supersedes(presented)
+}
 
 // Latest returns b if it supersedes a, and otherwise a.
 func Latest(a, b Claim) Claim {

@@ -28,9 +28,24 @@ type State struct {
 // Holder returns the latest known claim for the identity of this node, whose ID is machine.
 func (s State) Holder(machine string) Claim { return Latest(s.Own, s.Claims[machine]) }
 
+// Superseded reports whether another copy is known to have claimed this node's identity.
+func (s State) Superseded(machine string) bool { return s.Holder(machine) != s.Own }
+
+// Moved reports whether a data directory that last ran at one address, if known, is now at another.
+func Moved(last, address string) bool { return last != "" && last != address }
+
 // MustMove reports whether an agent at address needs a [Move] before it starts.
 func (s State) MustMove(machine, address string) bool {
-	return s.Own.Address != "" && s.Own.Address != address || s.Holder(machine) != s.Own
+	return Moved(s.Own.Address, address) || s.Superseded(machine)
+}
+
+// Resume records a start at address that needed no move. A claim that the servers have recorded
+// stays as it is.
+func (s *State) Resume(address string) {
+	s.Recovered = false
+	if s.Own.Generation == 0 {
+		s.Own.Address = address
+	}
 }
 
 // Grant records a granted move.

@@ -104,6 +104,22 @@ func (c Client) Probe(ctx context.Context, machine, address string) Sighting {
 	return Sighting{address, presence}
 }
 
+// ProbeAll probes the addresses concurrently, and returns the first of the strongest results.
+func (c Client) ProbeAll(ctx context.Context, machine string, addresses []string) (strongest Sighting) {
+	sightings := make([]Sighting, len(addresses))
+	var probing sync.WaitGroup
+	for i, address := range addresses {
+		probing.Go(func() { sightings[i] = c.Probe(ctx, machine, address) })
+	}
+	probing.Wait()
+	for _, s := range sightings {
+		if s.Presence > strongest.Presence {
+			strongest = s
+		}
+	}
+	return strongest
+}
+
 func (c Client) ask(ctx context.Context, address string, config *tls.Config, request Request, timeout time.Duration) (Response, Presence, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -119,7 +135,7 @@ func (c Client) ask(ctx context.Context, address string, config *tls.Config, req
 		}
 		return Response{}, Absent, err
 	}
-	r := Response{Address: address, Machine: pki.MachineID(conn.ConnectionState().PeerCertificates[0].RawSubjectPublicKeyInfo)}
+	r := Response{Address: address, Dialed: address, Machine: pki.MachineID(conn.ConnectionState().PeerCertificates[0].RawSubjectPublicKeyInfo)}
 	if err := exchange(conn, request, &r); err != nil {
 		return Response{}, Unresponsive, err
 	}

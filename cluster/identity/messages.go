@@ -13,6 +13,7 @@ type Request struct {
 // Response describes a server, and what it knows of the sender of the request.
 type Response struct {
 	Machine string `json:"-"` // from the server's certificate
+	Dialed  string `json:"-"` // the address at which the server was reached
 	Legacy  bool   `json:"-"` // the server's release has no claims
 
 	Address string `json:"address"`

@@ -21,6 +21,9 @@ type Move struct {
 	Previous Claim      // the latest known claim; the original may be at its address
 	Servers  ServerList // the latest known list
 	Forced   bool       // an administrator has confirmed that no other copy is running
+	// Settle extends the quiet time on a network where this copy can divert the original's
+	// traffic. It is how long a running original needs to become reachable again.
+	Settle time.Duration
 
 	quietSince time.Time
 	proposal   Claim
@@ -38,6 +41,8 @@ type Outcome struct {
 
 	Original string // the address of a running copy: the move is refused
 	Blocked  string // why the move makes no progress
+	// LacksServers is set if the move is blocked only because too few servers respond.
+	LacksServers bool
 }
 
 // Request returns the request of the next round.
@@ -59,7 +64,7 @@ func (m *Move) Step(now time.Time, own Sighting, responses []Response) Outcome {
 	agreed, missing := m.count(responses)
 	if blocked := m.blocked(own, agreed, missing); blocked != "" && !m.Forced {
 		m.quietSince, m.proposal = time.Time{}, Claim{}
-		return Outcome{Blocked: blocked}
+		return Outcome{Blocked: blocked, LacksServers: own.Presence == Absent}
 	}
 	switch {
 	case m.proposal != Claim{} && m.Previous.Supersedes(m.proposal): // another copy was faster
@@ -72,6 +77,7 @@ func (m *Move) Step(now time.Time, own Sighting, responses []Response) Outcome {
 	case m.quietSince.IsZero():
 		m.quietSince = now
 	case now.Sub(m.quietSince) < quietTime:
+	case now.Sub(m.quietSince) < quietTime+m.Settle && agreed > 0 && !m.Forced:
 	case m.Previous.Generation == 0 && slices.ContainsFunc(responses, func(r Response) bool { return r.Legacy }):
 		return Outcome{Granted: true, Claim: Claim{Address: m.Address}} // an older leader would reject the claim's annotation
 	default:

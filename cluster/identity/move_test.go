@@ -23,9 +23,9 @@ func TestMove(t *testing.T) {
 		{"a worker node", "w", false, []Response{b, c}, granted},
 		{"a server beside a quorum", "a", false, []Response{b, c}, Outcome{Granted: true, Claim: Claim{1, "new"}, AwaitLease: true, CatchUp: true}},
 		{"all servers", "a", false, moving, granted},
-		{"a worker node before the servers", "w", false, moving, Outcome{Blocked: "a, b, c"}},
-		{"one server at two addresses", "a", false, []Response{b, b}, Outcome{Blocked: "respond: c"}},
-		{"an outdated list", "a", false, []Response{b, {Machine: "c", Servers: five}}, Outcome{Blocked: "d, e"}},
+		{"a worker node before the servers", "w", false, moving, Outcome{Blocked: "a, b, c", LacksServers: true}},
+		{"one server at two addresses", "a", false, []Response{b, b}, Outcome{Blocked: "respond: c", LacksServers: true}},
+		{"an outdated list", "a", false, []Response{b, {Machine: "c", Servers: five}}, Outcome{Blocked: "d, e", LacksServers: true}},
 		{"a slow original", "a", false, []Response{b, sees(Unresponsive)}, Outcome{Blocked: "old accepts"}},
 		{"forced", "a", true, nil, granted},
 		{"forced beside the original", "a", true, []Response{sees(Running)}, Outcome{Original: "old"}},
@@ -41,6 +41,35 @@ func TestMove(t *testing.T) {
 		}
 		if got != test.want {
 			t.Errorf("%s: got %+v, want %+v", test.name, got, test.want)
+		}
+	}
+}
+
+func TestAMoveGivesADivertedOriginalTimeToReturn(t *testing.T) {
+	both := []Response{{Machine: "b"}, {Machine: "c"}}
+	for name, test := range map[string]struct {
+		servers      ServerList
+		forced       bool
+		lostAt, want int64 // the second without responses, and that of the grant
+	}{
+		"undisturbed":                   {servers: threeServers, want: 14},
+		"the original takes paths back": {servers: threeServers, lostAt: 6, want: 20},
+		"forced":                        {servers: threeServers, forced: true, want: 4},
+		"the only server":               {servers: ServerList{Nodes: map[string]string{"a": "a"}}, want: 4},
+	} {
+		m := Move{Machine: "a", Address: "new", Servers: test.servers, Forced: test.forced, Settle: 10 * time.Second}
+		second := int64(1)
+		for ; second < 60; second++ {
+			responses := both
+			if second == test.lostAt {
+				responses = nil
+			}
+			if m.Step(time.Unix(second, 0), Sighting{}, responses).Granted {
+				break
+			}
+		}
+		if second != test.want {
+			t.Errorf("%s: granted in second %d, want %d", name, second, test.want)
 		}
 	}
 }

@@ -41,9 +41,11 @@ type Config struct {
 	// Who is the machine at the other end of a connection. It is asked for every
 	// message, because connections outlive certificates, and must be quick.
 	Who func(tls.ConnectionState) (pki.Identity, error)
-	// Admit, if set, rejects a node by the address that it has reported on its connection. It is
-	// called for every message.
-	Admit func(who pki.Identity, address string) error
+	// Admit, if set, rejects a node by the address and the Claim that it has reported on its
+	// connection. It is called for every message.
+	Admit func(who pki.Identity, address, claim string) error
+	// Claim distinguishes copies of this node that share an address. Earlier releases send none.
+	Claim string
 	// Gate is the path of the actor that takes envelopes in, the same everywhere.
 	Gate string
 	// Leader is the node that leads; empty if not known.

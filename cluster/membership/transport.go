@@ -77,7 +77,7 @@ func (m *Membership) transport() []remote.ConfigOption {
 			grpc.WithReadBufferSize(readBuffer), grpc.WithSharedWriteBuffer(true),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: idleAfter, Timeout: goneAfter, PermitWithoutStream: true}),
 			grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: dialWithin}),
-			grpc.WithChainStreamInterceptor(impatiently),
+			grpc.WithChainStreamInterceptor(impatiently, m.sendClaim),
 			grpc.WithNoProxy(),
 		),
 	}
@@ -241,7 +241,7 @@ func (m *Membership) screen(server any, stream grpc.ServerStream, info *grpc.Str
 	if !ok {
 		return status.Error(codes.Unauthenticated, "the connection does not use TLS")
 	}
-	s := &screened{ServerStream: stream, membership: m, state: secured.State, log: m.config.Log.With("peer", from.Addr.String())}
+	s := &screened{ServerStream: stream, membership: m, state: secured.State, claim: receivedClaim(stream.Context()), log: m.config.Log.With("peer", from.Addr.String())}
 	defer m.hungUp(s)
 	defer func() {
 		if p := recover(); p != nil {
@@ -260,6 +260,7 @@ type screened struct {
 	log        *slog.Logger
 	warned     bool
 	address    string // that the sender has reported
+	claim      string // the sender's Config.Claim
 }
 
 // RecvMsg implements [grpc.ServerStream].
@@ -284,7 +285,7 @@ func (s *screened) RecvMsg(m any) error {
 		reported := in.GetConnectRequest().GetServerConnection().GetAddress()
 		s.address = cmp.Or(reported, s.address)
 		if admit := s.membership.config.Admit; admit != nil {
-			if err := admit(who, s.address); err != nil {
+			if err := admit(who, s.address, s.claim); err != nil {
 				return status.Error(codes.PermissionDenied, err.Error())
 			}
 		}

@@ -200,6 +200,15 @@ func Remove(runDir string) error {
 	return nil
 }
 
+// Disconnect removes only the interface. Unlike after [Remove], pod traffic for other nodes is
+// dropped instead of leaving the host in plain text.
+func Disconnect(runDir string) error {
+	if err := removeLink(runDir); err != nil {
+		return fmt.Errorf("remove the WireGuard interface %s: %w", pathset.MeshName, err)
+	}
+	return nil
+}
+
 func removeLink(runDir string) error {
 	link, err := netlink.LinkByName(pathset.MeshName)
 	if err == nil {

@@ -9,7 +9,8 @@ import (
 type Peer struct {
 	ID      string
 	Address string
-	Leads   bool // it opened the connection as the leader of this journal's history
+	Claim   string // its Options.Claim; empty before it has responded, and from earlier releases
+	Leads   bool   // it opened the connection as the leader of this journal's history
 }
 
 // admitted returns conn, whose reads fail once Options.Admit rejects peer.
@@ -38,7 +39,7 @@ func (j *Journal) admit(peer Peer) error {
 	return j.options.Admit(peer)
 }
 
-func (g handshake) peer() Peer { return Peer{g.From, g.Address, g.Leads} }
+func (g handshake) peer() Peer { return Peer{g.From, g.Address, g.Claim, g.Leads} }
 
 // CallerAddress returns the address of the server that has opened conn, a connection of a
 // [Stream] without a journal; "" if the server does not send it.

@@ -41,6 +41,8 @@ type Options struct {
 	CatchUp bool
 	// Admit, if set, rejects a peer. It is called for each connection and each read.
 	Admit func(Peer) error
+	// Claim is passed to the Admit of each peer. It distinguishes copies of a server that share an address.
+	Claim string
 	// Watermark is the file that records the journal's durable progress. Outside Dir it also reveals the
 	// loss or rollback of all of Dir. The default is a file in Dir.
 	Watermark string

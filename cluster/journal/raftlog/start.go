@@ -107,7 +107,7 @@ func (j *Journal) buildTransport() raft.Transport {
 		return inmem
 	}
 	j.layer = (&streamLayer{
-		stream: j.options.Stream, address: j.options.Address, log: j.log,
+		stream: j.options.Stream, address: j.options.Address, claim: j.options.Claim, log: j.log,
 		self: j.localHandshake, check: j.checkHandshake, readIndex: func() (uint64, error) { return j.leaderReads.readIndex(j.ctx, journal.ErrNotLeader) },
 		localStatus: j.localStatus, demote: j.demote, admit: j.admit, slowDisk: j.slowDisk,
 	}).init()

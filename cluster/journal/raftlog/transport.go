@@ -35,6 +35,7 @@ type handshake struct {
 	To      string
 
 	Address    string `json:",omitempty"` // of From
+	Claim      string `json:",omitempty"` // of From
 	Leads      bool   `json:",omitempty"` // From is the leader
 	Voter      bool   `json:",omitempty"` // purposeRaft: From counts To as a voter
 	ChecksumAt uint64 `json:",omitempty"` // purposeStatus: requests the checksum after this entry
@@ -46,6 +47,7 @@ type response struct {
 	Refused string // reason for a rejection; empty on success
 	Seq     uint64
 
+	Claim      string `json:",omitempty"` // of the server that replies to a handshake
 	CatchingUp bool   `json:",omitempty"` // purposeStatus, and the reason for a refusal
 	LastIndex  uint64 `json:",omitempty"` // purposeStatus
 	Checksum   uint64 `json:",omitempty"` // purposeStatus; 0: unknown
@@ -69,6 +71,7 @@ const (
 type streamLayer struct {
 	stream      Stream
 	address     string
+	claim       string
 	self        func() handshake                 // returns this server's identity
 	check       func(handshake) error            // accepts or rejects a peer
 	readIndex   func() (seq uint64, err error)   // serves purposeRead
@@ -171,6 +174,7 @@ func (l *streamLayer) serve(conn net.Conn) {
 		reply = l.localStatus(from.ChecksumAt)
 		reply.SlowDisk = from.ProbeDisk && l.slowDisk()
 	}
+	reply.Claim = l.claim
 	err = send(conn, reply)
 	if err == nil {
 		err = conn.SetDeadline(time.Time{})
@@ -224,7 +228,7 @@ func (l *streamLayer) connect(address string, hello handshake, timeout time.Dura
 	}
 	self := l.self()
 	hello.Version, hello.From, hello.Cluster, hello.History = self.Version, self.From, self.Cluster, self.History
-	hello.Address, hello.Leads = l.address, self.Leads
+	hello.Address, hello.Claim, hello.Leads = l.address, l.claim, self.Leads
 	err = conn.SetDeadline(time.Now().Add(timeout))
 	if err == nil {
 		err = send(conn, hello)
@@ -234,6 +238,10 @@ func (l *streamLayer) connect(address string, hello handshake, timeout time.Dura
 	}
 	if err == nil && reply.Refused != "" {
 		err = fmt.Errorf("%s rejected the connection: %s", address, reply.Refused)
+	}
+	if err == nil {
+		peer.Claim = reply.Claim
+		err = l.admit(peer)
 	}
 	if err == nil {
 		err = conn.SetDeadline(time.Time{})

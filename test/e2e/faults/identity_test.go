@@ -32,6 +32,7 @@ type identities struct {
 	t      *testing.T
 	early  string // the founder's disk before any node joined
 	writes []string
+	meshed bool
 }
 
 func TestIdentityWithTokens(t *testing.T) {
@@ -52,6 +53,26 @@ func TestIdentityWithConsul(t *testing.T) {
 	c.fencesAPartitionedLeader()
 	c.survivesNewAddresses()
 	c.recoversBesideAQuorumOnlyIfForced()
+}
+
+func TestIdentityWithWireGuard(t *testing.T) {
+	t.Parallel()
+	c := startIdentities(t, e2e.NewCluster(t))
+	c.setWireGuard("on")
+	c.refusesClones()
+	c.holdsBackACloneInAMinority()
+	c.fencesAPartitionedWorker()
+	c.fencesAPartitionedLeader()
+	c.survivesNewAddresses()
+	c.movesWithoutAMajorityOnlyIfForced()
+	c.setWireGuard("off")
+	c.setWireGuard("on") // now every node has a claim
+}
+
+func (c *identities) setWireGuard(state string) {
+	c.Hosts[0].Troupe("wireguard", state)
+	c.meshed = state == "on"
+	c.healthy("turning WireGuard " + state)
 }
 
 func startIdentities(t *testing.T, cluster *lab.Cluster) *identities {
@@ -110,7 +131,12 @@ func (c *identities) healthy(after string) {
 	lab.Eventually(c.t, e2e.Timeout, "all nodes are members after "+after, func() error {
 		members := lab.MembersOf(c.t, c.Hosts[0]).Members
 		for i, h := range c.Hosts {
-			if i >= len(members) || !strings.HasPrefix(members[i].Address, h.Addr.String()+":") {
+			if c.meshed {
+				announced, _, _ := c.Hosts[0].TryTroupe("", "get", "node", h.Name, "-o", `jsonpath={.metadata.annotations.troupe\.sh/wireguard}`)
+				if !strings.Contains(announced, h.Addr.String()+":") {
+					return fmt.Errorf("%s is not at %s: %s", h.Name, h.Addr, announced)
+				}
+			} else if i >= len(members) || !strings.HasPrefix(members[i].Address, h.Addr.String()+":") {
 				return fmt.Errorf("%s is not at %s: %+v", h.Name, h.Addr, members)
 			}
 		}
@@ -186,6 +212,29 @@ func (c *identities) isolate(h *lab.Host, others ...*lab.Host) {
 	for _, other := range others {
 		c.Net.Drop(h, other)
 		c.Net.Drop(other, h)
+	}
+}
+
+// The clone's vote would give the isolated server a quorum.
+func (c *identities) holdsBackACloneInAMinority() {
+	isolated, other, original := c.Hosts[0], c.Hosts[1], c.Hosts[2]
+	clone, pid := c.clone(original), original.PID()
+	c.isolate(isolated, c.Hosts[1:]...)
+	c.isolate(clone, c.Hosts[1:]...)
+	clone.TryUp("--wait=1s") // the agent keeps waiting
+	c.waitLog(clone, "these do not respond: "+other.Name)
+	c.write(other)
+	if _, _, code := isolated.TryTroupe("", "create", "configmap", "minority", "--request-timeout=10s"); code == 0 {
+		c.t.Error("both sides of the partition accept writes")
+	}
+	c.Net.Heal()
+	c.waitLog(clone, runningAt(original))
+	if links := clone.Exec("ip", "link"); strings.Contains(links, "troupe.wg") {
+		c.t.Errorf("the refused clone still uses the WireGuard key:\n%s", links)
+	}
+	c.healthy("a clone started in a minority")
+	if original.PID() != pid {
+		c.t.Errorf("the agent of %s has restarted", original.Name)
 	}
 }
 

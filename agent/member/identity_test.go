@@ -1,0 +1,90 @@
+package member
+
+import (
+	"log/slog"
+	"net/netip"
+	"path/filepath"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/agent/nodemesh"
+	"github.com/troupe-sh/troupe/agent/settings"
+	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/cluster/identity"
+	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/cluster/pki"
+)
+
+func clusterWithIdentity(t *testing.T, state identity.State) *Cluster {
+	t.Helper()
+	c := &Cluster{settings: &settings.Settings{}, identity: identity.Open(filepath.Join(t.TempDir(), "identity.json"), slog.New(slog.DiscardHandler))}
+	c.settings.Port = 7420
+	c.clearReplica()
+	if err := c.identity.Update(func(s *identity.State) { *s = state }); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestOnlyTheHolderOfAClaimIsAdmitted(t *testing.T) {
+	const inMesh, holder, other = "10.42.3.1:7420", "192.168.1.2:7420", "192.168.1.3:7420"
+	c := clusterWithIdentity(t, identity.State{Claims: identity.Claims{"id": {Generation: 2, Address: holder}}})
+	n := &corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: "n", Annotations: map[string]string{pki.MachineAnnotation: "id", api.AddressAnnotation: inMesh}},
+		Spec:       corev1.NodeSpec{PodCIDR: "10.42.3.0/24"},
+	}
+	value, err := api.Encode(n)
+	if err != nil {
+		t.Fatal(err)
+	}
+	state := c.Hub().Snapshot()
+	state, err = state.Apply(1, journal.Entry{Epoch: journal.Epoch{Incarnation: state.Incarnation(), Term: 1}, Base: state.Seq(), Changes: []journal.Change{{Key: api.KeyOf(n), Value: value}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Hub().Publish(state)
+	for name, test := range map[string]struct {
+		address, claim string
+		want           bool
+	}{
+		"the holder in the mesh":           {inMesh, "2/" + holder, true},
+		"the holder outside the mesh":      {holder, "2/" + holder, true},
+		"the original in the mesh":         {inMesh, "0/" + other, false},
+		"the original outside the mesh":    {other, "0/" + other, false},
+		"the same address at another site": {inMesh, "1/" + holder, false},
+		"a move that is not recorded yet":  {inMesh, "3/" + other, false},
+		"an earlier release in the mesh":   {inMesh, "", true},
+		"an earlier release as the holder": {holder, "", true},
+		"an earlier release elsewhere":     {other, "", false},
+	} {
+		if err := c.admit("n", "id", test.address, test.claim); (err == nil) != test.want {
+			t.Errorf("%s: got %v, want admitted=%t", name, err, test.want)
+		}
+	}
+}
+
+// An earlier release in the mesh leaves its own claim empty or outdated.
+func TestAnUpgradeInTheMeshIsNoMove(t *testing.T) {
+	const before, now = "192.168.1.2:7420", "192.168.1.3:7420"
+	saved := nodemesh.Saved{Address: netip.MustParseAddrPort(now).Addr()}
+	for own, want := range map[identity.Claim]identity.Claim{
+		{}:                               {Address: now},
+		{Address: before}:                {Address: now},
+		{Generation: 1, Address: before}: {Generation: 1, Address: before}, // which the servers admit
+	} {
+		state := identity.State{Own: own}
+		c := clusterWithIdentity(t, state)
+		if got := c.lastAddress(saved); got != own.Address {
+			t.Errorf("%s: outside the mesh, the last address is %q", own, got)
+		}
+		c.meshAddress = netip.MustParseAddr("10.42.3.1")
+		if got := c.lastAddress(saved); got != now {
+			t.Errorf("%s: in the mesh, the last address is %q", own, got)
+		}
+		if state.Resume(now); state.Own != want {
+			t.Errorf("%s: resumes as %s, want %s", own, state.Own, want)
+		}
+	}
+}
