@@ -66,7 +66,6 @@ func (c *Cluster) holder(name, machine string) identity.Claim {
 }
 
 // holderAddresses returns the TLS addresses at which the holder of a node's identity may respond.
-// The mesh address, which can lead to any copy, is the last.
 func (c *Cluster) holderAddresses(name, machine string) (addresses []string) {
 	if n := c.nodeObject(name, machine); n != nil {
 		if a, ok := mesh.AnnouncementOf(n); ok && len(a.API) > 0 {
@@ -143,9 +142,9 @@ func (c *Cluster) serveIdentity(next http.Handler) http.Handler {
 }
 
 func (c *Cluster) respond(ctx context.Context, who pki.Identity, request identity.Request) (identity.Response, error) {
-	r := identity.Response{Address: c.tlsAddress(), Moving: !c.started.Load()}
+	r := identity.Response{Address: c.tlsAddress(), Host: c.hostAddress(), Moving: !c.started.Load()}
 	if r.Moving {
-		r.Address = c.hostAddress()
+		r.Address = r.Host
 	}
 	if !c.IsServer() || who.Machine == c.store.Machine() {
 		return r, nil

@@ -103,7 +103,11 @@ func (m *Mesh) Disconnect() error {
 	if !m.meshed && !m.Topology().Active() {
 		return nil
 	}
-	return wireguard.Disconnect(m.config.Settings.RunDir)
+	o := m.config.Settings
+	if _, ranHere, err := o.Dirs().Read(); err == nil && !ranHere {
+		return wireguard.Remove(o.RunDir) // no pods need the routes, and a purge would not look for them
+	}
+	return wireguard.Disconnect(o.RunDir)
 }
 
 // Topology returns the latest known topology. The caller must not modify it.

@@ -3,6 +3,7 @@ package identity
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -101,7 +102,7 @@ func (c Client) Probe(ctx context.Context, machine, address string) Sighting {
 	if r.Moving {
 		presence = Absent
 	}
-	return Sighting{address, presence}
+	return Sighting{cmp.Or(r.Host, address), presence}
 }
 
 // ProbeAll probes the addresses concurrently, and returns the first of the strongest results.

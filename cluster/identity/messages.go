@@ -17,6 +17,7 @@ type Response struct {
 	Legacy  bool   `json:"-"` // the server's release has no claims
 
 	Address string `json:"address"`
+	Host    string `json:"host,omitempty"`   // Address, but outside any mesh
 	Moving  bool   `json:"moving,omitempty"` // its own move is not granted yet
 	Voting  bool   `json:"voting,omitempty"`
 	Leads   bool   `json:"leads,omitempty"` // a quorum has just confirmed it

@@ -75,5 +75,11 @@ func unreleasedWarning(err error, on occasion) string {
 	return text.String()
 }
 
-// meshSocket removes the control socket that troupe-wireguard leaves behind.
-func (r *removal) meshSocket(context.Context) error { return wireguard.RemoveSocket(r.Dirs.Run) }
+// meshInterface removes the WireGuard interface, or the control socket that troupe-wireguard leaves
+// behind. The kernel's interface would compete for the node's key with a host that replaces this one.
+func (r *removal) meshInterface(context.Context) error {
+	if !r.Here {
+		return wireguard.RemoveSocket(r.Dirs.Run)
+	}
+	return wireguard.Disconnect(r.Dirs.Run)
+}

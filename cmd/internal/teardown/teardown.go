@@ -25,7 +25,7 @@ var things = []struct {
 	{stop, (*removal).containers},
 	{purge, (*removal).namespace}, // containerd's, with images and layers
 	{stop, (*removal).processes},
-	{stop, (*removal).meshSocket},
+	{stop, (*removal).meshInterface},
 	{stop, (*removal).podProcesses},
 	{stop, (*removal).attachments},
 	{stop, (*removal).hostLogs},

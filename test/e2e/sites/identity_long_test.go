@@ -43,7 +43,7 @@ func TestClonesAndMovesBehindNAT(t *testing.T) {
 	worker.Down()
 	up(t, clone)
 	waitClaim(clone)
-	refused(t, worker, nil, "took over its identity")
+	refused(t, worker, nil, "already running at "+clone.Addr.String(), "took over its identity")
 
 	t.Log("the witness gets a new address")
 	witness.Down()
