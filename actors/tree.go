@@ -93,8 +93,12 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 		d.Family("replicationcontrollers", "maintains the desired number of pods", []string{"pods"}, replicationcontrollers.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, replicationcontrollers.New(hub, key))
 		}),
-		d.Family("services", "maintains Endpoints, EndpointSlices and load balancer status", services.Also(), services.Route(hub), func(key api.Key) actor.Producer {
-			return reconcile.New(shell, services.New(hub, key, services.Config{Domain: d.Domain, Ranges: d.Ranges(), NoLoadBalancer: d.NoLoadBalancer}))
+		d.familyOf(family.Config{
+			Resource: "services", Why: "maintains Endpoints, EndpointSlices and load balancer status", Also: services.Also(), Route: services.Route(hub),
+			Child: func(key api.Key) actor.Producer {
+				return reconcile.New(shell, services.New(hub, key, services.Config{Domain: d.Domain, Ranges: d.Ranges(), NoLoadBalancer: d.NoLoadBalancer}))
+			},
+			Fallback: func(key api.Key) actor.Producer { return reconcile.New(shell, services.NewFallback(hub, key)) },
 		}),
 		d.Family("replicasets.apps", "maintains the desired number of pods", []string{"pods"}, replicasets.Route(hub), func(key api.Key) actor.Producer {
 			return reconcile.New(shell, replicasets.New(hub, key))

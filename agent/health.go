@@ -16,7 +16,7 @@ var (
 	actorsDesc   = actorDesc("s", "Number of actors, by state.", "state")
 	mailboxDesc  = actorDesc("_mailbox_messages", "Messages waiting in the mailboxes of actors of this kind.")
 	oldestDesc   = actorDesc("_oldest_message_seconds", "Age of the oldest message waiting for an actor of this kind.")
-	failuresDesc = actorDesc("_failures_total", "Failures of actors of the kind.")
+	failuresDesc = actorDesc("_failures_total", "Failures of actors of the kind, including escalations.")
 	restartsDesc = actorDesc("_restarts_total", "Restarts of actors of the kind.")
 	waitingDesc  = actorDesc("_waiting_seconds", "How long messages waited in the mailbox.")
 	handlingDesc = actorDesc("_handling_seconds", "How long messages took to handle.")

@@ -192,13 +192,10 @@ func (s *state) groupsOf(f clusternet.Family, svc *corev1.Service, pods []*corev
 			g = &group{ports: ports}
 			same[string(numbers)] = g
 		}
-		serving, stopping := endpointsutil.IsPodReady(p), p.DeletionTimestamp != nil
 		e := discoveryv1.Endpoint{
-			Addresses: []string{ip},
-			Conditions: discoveryv1.EndpointConditions{
-				Ready: ptr.To(svc.Spec.PublishNotReadyAddresses || serving && !stopping), Serving: &serving, Terminating: &stopping,
-			},
-			TargetRef: &corev1.ObjectReference{Kind: "Pod", Namespace: p.Namespace, Name: p.Name, UID: p.UID},
+			Addresses:  []string{ip},
+			Conditions: endpointConditions(svc, p),
+			TargetRef:  &corev1.ObjectReference{Kind: "Pod", Namespace: p.Namespace, Name: p.Name, UID: p.UID},
 		}
 		if p.Spec.NodeName != "" {
 			e.NodeName = ptr.To(p.Spec.NodeName)
@@ -212,6 +209,12 @@ func (s *state) groupsOf(f clusternet.Family, svc *corev1.Service, pods []*corev
 		g.endpoints = append(g.endpoints, e)
 	}
 	return same
+}
+
+func endpointConditions(svc *corev1.Service, p *corev1.Pod) discoveryv1.EndpointConditions {
+	serving, terminating := endpointsutil.IsPodReady(p), p.DeletionTimestamp != nil
+	ready := svc.Spec.PublishNotReadyAddresses || serving && !terminating
+	return discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &terminating}
 }
 
 func add(all map[groupKey]*group, f clusternet.Family, ports []discoveryv1.EndpointPort, endpoints ...discoveryv1.Endpoint) {

@@ -60,7 +60,7 @@ func exposedServices(hub *journal.Hub) (keys []api.Key) {
 // explainIngress explains the backends of the ingress's own Service.
 func (s *state) explainIngress(svc *corev1.Service) *messages.Reason {
 	r := why.Stuck("NoEndpoints", "has no endpoints: no ready node runs the ingress proxy")
-	if slices.ContainsFunc(s.slices(svc.UID, svc.Name), func(slice *discoveryv1.EndpointSlice) bool { return len(slice.Endpoints) > 0 }) {
+	if slices.ContainsFunc(ownedSlices(s.hub, s.key.Namespace, svc.UID, svc.Name), func(slice *discoveryv1.EndpointSlice) bool { return len(slice.Endpoints) > 0 }) {
 		r = why.Done("routes to the nodes' ingress proxies")
 	}
 	if yielded := ingressnet.ClaimOf(svc).Annotation(); yielded != "" {

@@ -216,9 +216,9 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	var all []wrong
 	var again time.Duration
 	endpoints, _ := reconcile.Lookup(s.hub)(api.Key{Resource: "endpoints", Namespace: s.key.Namespace, Name: s.key.Name}).(*corev1.Endpoints)
-	own, mirrored := s.slices(svc.UID, bySlices), []*discoveryv1.EndpointSlice(nil)
+	own, mirrored := ownedSlices(s.hub, s.key.Namespace, svc.UID, bySlices), []*discoveryv1.EndpointSlice(nil)
 	if endpoints != nil {
-		mirrored = s.slices(endpoints.UID, byMirror)
+		mirrored = ownedSlices(s.hub, s.key.Namespace, endpoints.UID, byMirror)
 	}
 	switch {
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
@@ -266,10 +266,10 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	return reconcile.Decision{Changes: append(changes, s.warn(svc, all, now)...), Again: again}
 }
 
-// slices are those that owner has, of one who looks after them.
-func (s *state) slices(owner types.UID, managedBy string) (all []*discoveryv1.EndpointSlice) {
-	for _, slice := range reconcile.Objects[*discoveryv1.EndpointSlice](s.hub.Index(api.OwnedBy(owner), endpointSlices)) {
-		if slice.Namespace == s.key.Namespace && slice.Labels[discoveryv1.LabelManagedBy] == managedBy {
+// ownedSlices returns the EndpointSlices of owner that the controller managedBy maintains.
+func ownedSlices(hub *journal.Hub, namespace string, owner types.UID, managedBy string) (all []*discoveryv1.EndpointSlice) {
+	for _, slice := range reconcile.Objects[*discoveryv1.EndpointSlice](hub.Index(api.OwnedBy(owner), endpointSlices)) {
+		if slice.Namespace == namespace && slice.Labels[discoveryv1.LabelManagedBy] == managedBy {
 			all = append(all, slice)
 		}
 	}

@@ -3,7 +3,7 @@
 // the child has work to do.
 //
 //	Supervisor  control: one-for-one for the families
-//	Accepts     nothing except its own internal messages
+//	Accepts     supervise.Suspended supervise.Retrying
 //	Emits       reconcile.Look to its children
 //	On restart  its children are stopped and re-created from the objects in the hub
 package family
@@ -35,29 +35,33 @@ type Config struct {
 	Also     []string // other resources to watch
 	Route    Route    // required if Also is set
 	Child    func(key api.Key) actor.Producer
+	// Fallback, if set, runs while the child for key is suspended. It corrects state that would do harm if stale.
+	Fallback func(key api.Key) actor.Producer
 	Dormancy
 }
 
 // New returns the producer of a family.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		f := &family{config: c, children: map[api.Key]*child{}, keys: map[string]api.Key{}}
+		f := &family{config: c, children: map[api.Key]*child{}, fallbacks: map[api.Key]*child{}, keys: map[string]api.Key{}}
 		f.changes = follow.Changes[journal.Changed]{What: c.Resource, Begin: f.subscribe, Apply: f.changed}
 		return f
 	}
 }
 
 type family struct {
-	config   Config
-	changes  follow.Changes[journal.Changed]
-	stopping bool
-	children map[api.Key]*child
-	keys     map[string]api.Key // by the child's PID
+	config    Config
+	changes   follow.Changes[journal.Changed]
+	stopping  bool
+	children  map[api.Key]*child
+	fallbacks map[api.Key]*child
+	keys      map[string]api.Key // by the child's PID
 }
 
 type child struct {
-	pid      *actor.PID
-	stopping bool
+	pid       *actor.PID
+	suspended bool
+	stopping  bool
 }
 
 // Receive implements [actor.Actor].
@@ -67,6 +71,10 @@ func (f *family) Receive(ctx actor.Context) {
 		f.changes.Follow(ctx)
 	case follow.Woken:
 		f.changes.Read(ctx, m)
+	case supervise.Suspended:
+		f.setSuspended(ctx, m.Child, true)
+	case supervise.Retrying:
+		f.setSuspended(ctx, m.Child, false)
 	case *actor.Terminated:
 		f.childTerminated(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
@@ -135,15 +143,19 @@ func (f *family) syncChild(ctx actor.Context, key api.Key) {
 		f.spawn(ctx, key)
 	case !c.stopping:
 		ctx.Send(c.pid, reconcile.Look{})
+		f.syncFallback(ctx, key)
 	}
 }
 
-func (f *family) spawn(ctx actor.Context, key api.Key) {
-	name := key.Name
-	if key.Namespace != "" {
-		name = key.Namespace + "." + key.Name
+func childName(key api.Key) string {
+	if key.Namespace == "" {
+		return key.Name
 	}
-	pid, err := supervise.Spawn(ctx, supervise.Leaf(name, f.config.Why, f.config.Child(key)))
+	return key.Namespace + "." + key.Name
+}
+
+func (f *family) spawn(ctx actor.Context, key api.Key) {
+	pid, err := supervise.Spawn(ctx, supervise.Leaf(childName(key), f.config.Why, f.config.Child(key)))
 	if err != nil {
 		panic(fmt.Errorf("start the actor of %s: %w", key, err))
 	}
@@ -164,6 +176,11 @@ func (f *family) childTerminated(ctx actor.Context, pid *actor.PID) {
 		return
 	}
 	delete(f.keys, pid.Id)
+	defer f.syncFallback(ctx, key)
+	if fallback := f.fallbacks[key]; fallback != nil && fallback.pid.Id == pid.Id {
+		delete(f.fallbacks, key)
+		return
+	}
 	delete(f.children, key)
 	if _, ok := f.config.Deps.Hub.Get(key); ok {
 		f.spawn(ctx, key)

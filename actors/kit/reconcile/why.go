@@ -39,7 +39,7 @@ func (r *reconciler) Why(about api.Key) *messages.Reason {
 	case why.Open(explained):
 		return why.For(blocked, explained)
 	}
-	return why.For(explained, why.Of("its actor", blocked))
+	return why.For(explained, why.Of("its controller", blocked))
 }
 
 // writeBlocked returns why the actor's writes are not taking effect, or nil.
@@ -55,7 +55,7 @@ func (r *reconciler) writeBlocked() *messages.Reason {
 	if r.notAdmitted {
 		cause = phrase.Plain(cause)
 	}
-	return why.Since(why.Stuck("UpdateRejected", "cannot make progress because its update was rejected: %v", cause), r.failingSince, r.requeueAt)
+	return why.Since(why.Stuck("UpdateRejected", "is blocked by a rejected write: %v", cause), r.failingSince, r.requeueAt)
 }
 
 // Leaving explains what blocks the deletion of o: its finalizers or, with foreground deletion, its

@@ -28,7 +28,7 @@ func (g group) add(ctx actor.Context, m addChild) {
 	if err := m.node.validate(); err != nil {
 		panic(err)
 	}
-	child := g.cell.tree.newCell(g.cell.path+"/"+m.node.Name, m.node, true)
+	child := g.cell.tree.newCell(g.cell, g.cell.path+"/"+m.node.Name, m.node, true)
 	g.cell.children = append(g.cell.children, child)
 	g.spawn(ctx, child)
 	close(m.added)

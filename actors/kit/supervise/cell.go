@@ -24,28 +24,28 @@ import (
 // and is the supervisor strategy for its children.
 type actorCell struct {
 	tree     *Running
+	parent   *actorCell // nil for the root
 	path     string
 	node     Node
 	kind     *kindStats
 	declared bool         // false for a dynamic child, which Spawn started
 	children []*actorCell // of a group, in order
 
-	mu             sync.Mutex
-	state          State
-	box            *guardedMailbox
-	started        bool
-	restarts       int
-	lastFailure    string
-	lastMessage    string
-	lastStack      string
-	failedAt       time.Time
-	failures       []time.Time // the recent failures that count against the restart limit
-	pendingRestart func()      // set while the actor is suspended
-	retryAt        time.Time   // when pendingRestart runs at the latest
-	slowest        reflect.Type
-	flights        []mailbox.Flights // the current instance's timers and background calls
-	workQueue      *Queue            // nil unless the actor has called Beside
-	spawnTrace     tracing.Context   // the trace that spawned the actor; cleared once it has started
+	mu           sync.Mutex
+	state        State
+	box          *guardedMailbox
+	started      bool
+	restarts     int
+	recent       []Failure // the latest first; replaced, never modified
+	lastStack    string
+	failures     []time.Time // the recent failures that count against the restart limit
+	suspension   *suspension // nil unless the actor is suspended
+	suspensions  int         // how often it has exceeded the restart limit since it last recovered
+	healthySince time.Time   // the start of the period that counts toward recovery
+	slowest      reflect.Type
+	flights      []mailbox.Flights // the current instance's timers and background calls
+	workQueue    *Queue            // nil unless the actor has called Beside
+	spawnTrace   tracing.Context   // the trace that spawned the actor; cleared once it has started
 }
 
 // failOnPurpose is the message with which [Running.Fail] injects a panic.
@@ -53,8 +53,8 @@ type failOnPurpose struct{}
 
 var errInjected = errors.New("failure injected on request")
 
-func (r *Running) newCell(path string, n Node, declared bool) *actorCell {
-	cell := &actorCell{tree: r, path: path, node: n, declared: declared, state: Starting}
+func (r *Running) newCell(parent *actorCell, path string, n Node, declared bool) *actorCell {
+	cell := &actorCell{tree: r, parent: parent, path: path, node: n, declared: declared, state: Starting}
 	r.mu.Lock()
 	cell.kind = r.kindOf(path, declared)
 	if declared && r.missing >= 0 {
@@ -62,7 +62,7 @@ func (r *Running) newCell(path string, n Node, declared bool) *actorCell {
 	}
 	r.mu.Unlock()
 	for _, c := range n.Children {
-		cell.children = append(cell.children, r.newCell(path+"/"+c.Name, c, declared))
+		cell.children = append(cell.children, r.newCell(cell, path+"/"+c.Name, c, declared))
 	}
 	return cell
 }
@@ -280,7 +280,7 @@ func (cell *actorCell) trackLifecycle(message any) {
 	defer cell.mu.Unlock()
 	switch message.(type) {
 	case *actor.Started:
-		cell.pendingRestart = nil
+		cell.suspension = nil
 		if cell.started {
 			cell.restarts++
 			cell.kind.restarts.Add(1)
@@ -309,9 +309,7 @@ func (cell *actorCell) recordPanic(reason, message any) {
 	if cell.state == Active {
 		cell.state = Failed
 	}
-	cell.kind.failures.Add(1)
-	cell.lastFailure, cell.lastMessage, cell.lastStack = fmt.Sprint(reason), fmt.Sprintf("%T", message), stack
-	cell.failedAt = cell.tree.options.Now()
+	cell.recordFailure(reason, message, stack)
 	cell.mu.Unlock()
 	if expected {
 		return
@@ -337,7 +335,7 @@ func trimStack(stack []byte) string {
 // markStopped releases a stopped actor's state. For the root, it also unregisters the tree.
 func (cell *actorCell) markStopped() {
 	cell.mu.Lock()
-	cell.state, cell.box, cell.failures, cell.pendingRestart, cell.flights, cell.workQueue = Stopped, nil, nil, nil, nil, nil
+	cell.state, cell.box, cell.failures, cell.suspension, cell.flights, cell.workQueue = Stopped, nil, nil, nil, nil, nil
 	cell.mu.Unlock()
 	r := cell.tree
 	if !cell.declared {
@@ -373,8 +371,8 @@ func (cell *actorCell) HandleFailure(system *actor.ActorSystem, s actor.Supervis
 		return
 	}
 	if !failed.allowRestart(cell.node.Budget) {
-		if cell.declared && cell.node.family {
-			failed.suspendOverLimit(cell.node.Budget, func() { s.RestartChildren(child) }, reason)
+		if cell.suspendsChildren() {
+			cell.suspendChild(s, failed, child, reason)
 			return
 		}
 		cell.escalate(s, fmt.Errorf("%s exceeded its restart limit of %s: %w", failed.path, cell.node.Budget, asError(reason)), message)
@@ -392,57 +390,28 @@ func (cell *actorCell) HandleFailure(system *actor.ActorSystem, s actor.Supervis
 func (cell *actorCell) escalate(s actor.Supervisor, reason error, message any) {
 	cell.mu.Lock()
 	cell.state = Failed
-	cell.lastFailure, cell.lastMessage, cell.lastStack = reason.Error(), fmt.Sprintf("%T", message), ""
-	cell.failedAt = cell.tree.options.Now()
+	cell.recordFailure(reason, message, "")
 	cell.mu.Unlock()
 	cell.tree.options.Log.Error("escalating failure to the parent supervisor", slog.String("actor", cell.path), slog.Any("error", reason))
 	s.EscalateFailure(reason, message)
 }
 
-// suspendOverLimit leaves a Family's child failed until its restart limit has reset. Each child manages one
-// object. Escalating would let one bad object stop all the others, and the restarted Family would fail on
-// the same object again.
-func (cell *actorCell) suspendOverLimit(b Budget, restart func(), reason any) {
-	cell.suspend(b.Within, restart)
-	cell.tree.options.Log.Error("actor exceeded its restart limit and is suspended until a later retry; troupe actors restart retries it immediately",
-		slog.String("actor", cell.path), slog.Any("error", reason), slog.String("budget", b.String()), slog.Duration("again", b.Within))
-}
-
-func (cell *actorCell) restartIfSuspended() (suspended bool) {
-	cell.mu.Lock()
-	restart := cell.pendingRestart
-	cell.pendingRestart = nil
-	cell.mu.Unlock()
-	if restart != nil {
-		restart()
-	}
-	return restart != nil
-}
-
-// allowRestart counts a restart against b, or returns false if the limit is reached.
-func (cell *actorCell) allowRestart(b Budget) bool {
-	now := cell.tree.options.Now()
-	cell.mu.Lock()
-	defer cell.mu.Unlock()
-	cell.failures = slices.DeleteFunc(cell.failures, func(t time.Time) bool { return now.Sub(t) >= b.Within })
-	if len(cell.failures) >= b.Restarts {
-		return false
-	}
-	cell.failures = append(cell.failures, now)
-	return true
-}
-
 func (cell *actorCell) status() Status {
 	state, waiting, oldest := cell.backlog()
+	supervision := cell.supervision()
 	cell.mu.Lock()
 	defer cell.mu.Unlock()
 	s := Status{
 		Path: cell.path, Kind: cell.kind.path, Why: cell.node.Why, State: state, Mailbox: waiting, Oldest: oldest, Restarts: cell.restarts,
-		LastFailure: cell.lastFailure, LastMessage: cell.lastMessage, LastStack: cell.lastStack, LastFailureAt: cell.failedAt,
+		LastStack: cell.lastStack, RecentFailures: cell.recent, Supervision: supervision,
 		SlowestMessage: typeName(cell.slowest),
 	}
-	if cell.pendingRestart != nil {
-		s.RetryAt = cell.retryAt
+	if len(cell.recent) > 0 {
+		last := cell.recent[0]
+		s.LastFailure, s.LastMessage, s.LastFailureAt = last.Reason, last.Message, last.At
+	}
+	if cell.suspension != nil {
+		s.RetryAt = cell.suspension.until
 	}
 	if cell.box == nil {
 		return s

@@ -57,7 +57,7 @@ type Kind struct {
 	Actors   map[State]int
 	Mailbox  int           // the total number of queued messages
 	Oldest   time.Duration // the age of the oldest queued message
-	Failures int
+	Failures int           // panics and escalations
 	Restarts int
 	Waited   Histogram // time spent in the mailbox
 	Handled  Histogram

@@ -30,7 +30,7 @@ func (s Strategy) String() string {
 
 // Budget is a restart limit for each child, like OTP's restart intensity and period. If a child exceeds it,
 // the supervisor fails and is restarted with all its children, which counts against its own supervisor's
-// Budget. A declared Family instead suspends the child and retries it after Within.
+// Budget. A declared Family instead suspends the child and retries it with a growing delay.
 type Budget struct {
 	Restarts int
 	Within   time.Duration

@@ -12,11 +12,3 @@ type retryError struct {
 // use. The actor is Failed until its supervisor restarts it after delay. This does not count
 // against the restart limit, and is not logged. RetryAfter does not return.
 func RetryAfter(delay time.Duration, cause error) { panic(retryError{cause, delay}) }
-
-// suspend calls restart after delay, unless [Running.Fail] does so earlier.
-func (cell *actorCell) suspend(delay time.Duration, restart func()) {
-	cell.mu.Lock()
-	cell.pendingRestart, cell.retryAt = restart, cell.tree.options.Now().Add(delay)
-	cell.mu.Unlock()
-	cell.tree.options.After(delay, func() { cell.restartIfSuspended() })
-}

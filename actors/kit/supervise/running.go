@@ -82,6 +82,8 @@ type Status struct {
 	LastStack      string
 	LastFailureAt  time.Time
 	RetryAt        time.Time // when a suspended actor restarts; otherwise zero
+	RecentFailures []Failure // the latest first
+	Supervision    Supervision
 }
 
 // Start starts the tree of root, which must be a Group. The actors start asynchronously; see [Running.Ready].
@@ -118,7 +120,7 @@ func Start(system *actor.ActorSystem, root Node, o Options) (*Running, error) {
 	if err := all.add(r); err != nil {
 		return nil, err
 	}
-	props := r.props(r.newCell(root.Name, root, true)).Configure(actor.WithGuardian(all))
+	props := r.props(r.newCell(nil, root.Name, root, true)).Configure(actor.WithGuardian(all))
 	if _, err := system.Root.SpawnNamed(props, root.Name); err != nil {
 		all.remove(r)
 		return nil, fmt.Errorf("supervise: start %s: %w", root.Name, err)
@@ -138,7 +140,10 @@ func Spawn(ctx actor.Context, n Node) (*actor.PID, error) {
 	if r == nil {
 		return nil, fmt.Errorf("supervise: start %s: no tree named %s is running", path, root)
 	}
-	cell := r.newCell(path, n, false)
+	r.mu.Lock()
+	parent := r.cells[ctx.Self().Id]
+	r.mu.Unlock()
+	cell := r.newCell(parent, path, n, false)
 	cell.spawnTrace = tracing.Of(ctx).Context
 	pid, err := ctx.SpawnNamed(r.props(cell), n.Name)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 // lifecycle messages and *actor.DeadLetterResponse, which an actor that retries requests must handle itself.
 func Unknown(ctx actor.Context) {
 	switch ctx.Message().(type) {
-	case actor.SystemMessage, actor.AutoReceiveMessage, *actor.DeadLetterResponse:
+	case actor.SystemMessage, actor.AutoReceiveMessage, *actor.DeadLetterResponse, Suspended, Retrying:
 		return
 	}
 	log := ctx.Logger()

@@ -87,7 +87,7 @@ func (s *state) seen(m listed) []effect {
 			e.phase = asking // the next look is for it
 		case e.phase == asking:
 			todo = append(todo, s.keep(e, f)...)
-		case e.phase == kept:
+		case e.phase == kept && !e.suspended:
 			todo = append(todo, tell{uid, pod.Look{Found: f}})
 		}
 	}

@@ -4,7 +4,7 @@
 // of priority.
 //
 //	Supervisor  node: 5 restarts in 1m
-//	Accepts     *command.Synced *command.Committed writer.Retry container.Event pod.Hello pod.Report pod.Note pod.Ended pod.VolumesOf pod.Unmounted shutdown.Request shutdown.PodStopped
+//	Accepts     *command.Synced *command.Committed writer.Retry container.Event pod.Hello pod.Report pod.Note pod.Ended pod.VolumesOf pod.Unmounted shutdown.Request shutdown.PodStopped supervise.Suspended
 //	Emits       *command.Sync *command.Commit to the registry; pod.Volumes pod.Unmount to volumes; to its children pod.Keep pod.Desired pod.Look pod.Written container.Event shutdown.StopPod; shutdown.Progress to the requester
 //	On restart  its children stop; it waits for its earlier writes to settle, unless there is no leader, and reads the feed and the runtime again; its new children adopt the running containers
 package pods
@@ -110,6 +110,7 @@ func (w *workers) Receive(ctx actor.Context) {
 	case listed:
 		w.reach(m.err)
 		w.look(ctx)
+		w.apply(ctx, w.state.correctReadiness(m, w.work.Now()))
 		w.apply(ctx, w.state.seen(m))
 	case cleared:
 		w.apply(ctx, w.state.cleared(m))
@@ -124,6 +125,8 @@ func (w *workers) Receive(ctx actor.Context) {
 	case pod.Hello:
 		w.look(ctx)
 		w.apply(ctx, w.state.hello(w.sender(ctx)))
+	case supervise.Suspended:
+		w.apply(ctx, w.state.suspended(w.uids[m.Child.Id]))
 	case pod.Report:
 		w.apply(ctx, w.state.reported(m))
 	case pod.Note:

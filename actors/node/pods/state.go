@@ -91,6 +91,10 @@ type entry struct {
 	remove   bool   // its object is to be deleted
 	dirty    bool
 
+	suspended  bool              // its worker has exceeded its restart limit
+	staleList  bool              // the running list began before the suspension, and may miss a new container
+	lastReport *corev1.PodStatus // nil until a worker has reported
+
 	postponed bool // the pod must not start yet, so its worker gets no Keep
 
 	// During a host shutdown:

@@ -36,7 +36,9 @@ func (s *state) bound(all []change) []effect {
 }
 
 // changed applies a watch event for one pod.
-func (s *state) changed(c change) []effect { return s.update(c, false) }
+func (s *state) changed(c change) []effect {
+	return append(s.update(c, false), s.recheckSuspended(c.Pod.UID)...)
+}
 
 // update applies a change to one pod. If listed is true, the pod comes from a full list, and so replaces
 // even a newer version.

@@ -22,7 +22,7 @@ func (s *state) hello(uid types.UID) []effect {
 	if e == nil || e.phase == leaving {
 		return nil
 	}
-	e.ended, e.failing = false, false
+	e.ended, e.failing, e.suspended = false, false, false
 	s.indexPredecessor(e)
 	e.life++
 	e.status, e.number = nil, 0 // it reports anew
@@ -75,8 +75,8 @@ func (s *state) happened(e container.Event) []effect {
 	if s.orphans[uid] != nil {
 		return s.look()
 	}
-	if entry := s.entries[uid]; entry == nil || entry.phase != kept {
-		return nil
+	if entry := s.entries[uid]; entry == nil || entry.phase != kept || entry.suspended {
+		return s.recheckSuspended(uid)
 	}
 	return []effect{tell{uid, e}}
 }

@@ -33,6 +33,7 @@ func (s *state) reported(r pod.Report) []effect {
 		return nil // or it is of a worker that was restarted since
 	}
 	e.status, e.number, e.networks = r.Status, r.Number, r.Networks
+	e.lastReport = r.Status
 	return s.touch(r.UID)
 }
 

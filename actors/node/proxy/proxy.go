@@ -4,7 +4,7 @@
 // from the tables before the pod terminates. If another program forwards Service traffic, it watches no objects.
 //
 //	Supervisor  node: 5 restarts in 1m
-//	Accepts     netproxy.Hello netproxy.Computed pod.Withdraw netproxy.AskConnections
+//	Accepts     netproxy.Hello netproxy.Computed pod.Withdraw netproxy.AskConnections supervise.Suspended
 //	Emits       netproxy.Work to its children; pod.Withdrawn and netproxy.Connections to the requester
 //	On restart  its children stop; it reads the Services and the kernel's table again and applies the difference; the kernel keeps forwarding meanwhile
 package proxy
@@ -113,6 +113,8 @@ func (p *proxy) Receive(ctx actor.Context) {
 		p.apply(ctx, p.state.hello(p.name(ctx)))
 	case netproxy.Computed:
 		p.apply(ctx, p.state.computed(p.name(ctx), m))
+	case supervise.Suspended:
+		p.apply(ctx, p.state.suspended(p.names[m.Child.Id]))
 	case pod.Withdraw:
 		p.apply(ctx, p.state.withdraw(m.UID, ctx.Sender()))
 	case netproxy.AskConnections:

@@ -58,6 +58,9 @@ type service struct {
 	ready  bool // it has said hello
 	number uint64
 	check  ruleset.HealthCheck // as it is answered
+
+	last      netproxy.Computed // the actor's last result
+	suspended bool              // the actor has exceeded its restart limit
 }
 
 // effect is something to do.
@@ -284,6 +287,9 @@ func (s *state) ask(name string) []effect {
 		v.actor = true
 		return []effect{spawn{name}}
 	}
+	if v.suspended {
+		return s.pruneRules(name)
+	}
 	return s.tell(name)
 }
 
@@ -323,7 +329,7 @@ func (s *state) hello(name string) []effect {
 	if v == nil || !v.actor {
 		return nil
 	}
-	v.ready = true
+	v.ready, v.suspended = true, false
 	return s.tell(name)
 }
 
@@ -333,7 +339,7 @@ func (s *state) ended(name string) []effect {
 	if v == nil {
 		return nil
 	}
-	v.actor, v.ready = false, false
+	v.actor, v.ready, v.suspended = false, false, false
 	if v.object != nil {
 		v.actor = true
 		return []effect{spawn{name}}
@@ -357,9 +363,15 @@ func healthCheck(m netproxy.Computed) ruleset.HealthCheck {
 	return ruleset.HealthCheck{Port: max(four.Port, six.Port), Local: max(four.Local, six.Local)}
 }
 
-// take puts a Service's rules into the plans.
-func (s *state) take(name string, m netproxy.Computed) (todo []effect) {
+// take records the up-to-date rules of a Service.
+func (s *state) take(name string, m netproxy.Computed) []effect {
 	delete(s.open, name)
+	s.services[name].last = m
+	return s.setRules(name, m)
+}
+
+// setRules puts a Service's rules into the plans.
+func (s *state) setRules(name string, m netproxy.Computed) (todo []effect) {
 	for _, t := range s.tables {
 		todo = append(todo, t.take(name, clusternet.Select(t.env.Family, m.Rules, m.Rules6))...)
 	}

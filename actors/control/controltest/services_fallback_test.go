@@ -1,0 +1,48 @@
+package controltest_test
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/actors/control/controltest"
+	"github.com/troupe-sh/troupe/api/command"
+)
+
+func TestSlicesOfASuspendedServiceActorFollowReadiness(t *testing.T) {
+	const path = "control/controllers/services/default.a"
+	controltest.Run(t, func(w *controltest.World) {
+		expect := func(want string, fallback bool) {
+			t.Helper()
+			w.Advance(0)
+			if got := sliced(w, "a"); got != want {
+				t.Errorf("slices:\n%s\nwant:\n%s", got, want)
+			}
+			if _, runs := w.Tree.Actor(path + "+fallback"); runs != fallback {
+				t.Errorf("the fallback runs: %t", runs)
+			}
+		}
+		w.Create(service("a"))
+		runBackend(w, "a", "a1", "10.1.0.1")
+		healthy := sliced(w, "a")
+		for range 6 {
+			w.Fail(path)
+		}
+		expect(healthy, true)
+		setReady(w, "a1", corev1.ConditionFalse)
+		expect("10.1.0.1 :80/TCP", true)
+		setReady(w, "a1", corev1.ConditionTrue)
+		expect(healthy, true)
+		w.Must(command.Change{Op: command.Delete, Key: defaultKey("pods", "a1")})
+		expect("", true)
+		runBackend(w, "a", "a2", "10.1.0.1")
+		w.Advance(time.Second)
+		expect(healthy, false)
+
+		w.Fail(path)
+		expect(healthy, true)
+		w.Delete(defaultKey("services", "a"))
+		expect("", false)
+	})
+}
