@@ -25,6 +25,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// ActorLimitAction is the consequence of a failure beyond the restart limit.
+type ActorLimitAction int32
+
+const (
+	ActorLimitAction_ACTOR_LIMIT_ACTION_UNSPECIFIED ActorLimitAction = 0
+	ActorLimitAction_ACTOR_LIMIT_ACTION_ESCALATE    ActorLimitAction = 1 // the supervisor fails
+	ActorLimitAction_ACTOR_LIMIT_ACTION_SUSPEND     ActorLimitAction = 2 // the actor is retried with a growing delay
+	ActorLimitAction_ACTOR_LIMIT_ACTION_EXIT        ActorLimitAction = 3 // the failure reaches the root, and the agent exits
+)
+
+// Enum value maps for ActorLimitAction.
+var (
+	ActorLimitAction_name = map[int32]string{
+		0: "ACTOR_LIMIT_ACTION_UNSPECIFIED",
+		1: "ACTOR_LIMIT_ACTION_ESCALATE",
+		2: "ACTOR_LIMIT_ACTION_SUSPEND",
+		3: "ACTOR_LIMIT_ACTION_EXIT",
+	}
+	ActorLimitAction_value = map[string]int32{
+		"ACTOR_LIMIT_ACTION_UNSPECIFIED": 0,
+		"ACTOR_LIMIT_ACTION_ESCALATE":    1,
+		"ACTOR_LIMIT_ACTION_SUSPEND":     2,
+		"ACTOR_LIMIT_ACTION_EXIT":        3,
+	}
+)
+
+func (x ActorLimitAction) Enum() *ActorLimitAction {
+	p := new(ActorLimitAction)
+	*p = x
+	return p
+}
+
+func (x ActorLimitAction) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ActorLimitAction) Descriptor() protoreflect.EnumDescriptor {
+	return file_agent_proto_enumTypes[0].Descriptor()
+}
+
+func (ActorLimitAction) Type() protoreflect.EnumType {
+	return &file_agent_proto_enumTypes[0]
+}
+
+func (x ActorLimitAction) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ActorLimitAction.Descriptor instead.
+func (ActorLimitAction) EnumDescriptor() ([]byte, []int) {
+	return file_agent_proto_rawDescGZIP(), []int{0}
+}
+
 // GetUsage is answered by MachineUsage.
 type GetUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -534,8 +587,11 @@ type Actor struct {
 	SlowestMessage  string                 `protobuf:"bytes,15,opt,name=slowest_message,json=slowestMessage,proto3" json:"slowest_message,omitempty"` // the type of that one
 	Handling        string                 `protobuf:"bytes,16,opt,name=handling,proto3" json:"handling,omitempty"`                                   // the type of the message that it is busy with; empty: none
 	HandlingFor     *durationpb.Duration   `protobuf:"bytes,17,opt,name=handling_for,json=handlingFor,proto3" json:"handling_for,omitempty"`
-	Pending         []*ActorPending        `protobuf:"bytes,18,rep,name=pending,proto3" json:"pending,omitempty"` // what it waits for, the oldest first
-	Node            string                 `protobuf:"bytes,19,opt,name=node,proto3" json:"node,omitempty"`       // its machine
+	Pending         []*ActorPending        `protobuf:"bytes,18,rep,name=pending,proto3" json:"pending,omitempty"`                                     // what it waits for, the oldest first
+	Node            string                 `protobuf:"bytes,19,opt,name=node,proto3" json:"node,omitempty"`                                           // its machine
+	Supervision     *ActorSupervision      `protobuf:"bytes,20,opt,name=supervision,proto3" json:"supervision,omitempty"`                             // unset for a root
+	RecentFailures  []*ActorFailure        `protobuf:"bytes,21,rep,name=recent_failures,json=recentFailures,proto3" json:"recent_failures,omitempty"` // the latest first
+	RetryTime       *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=retry_time,json=retryTime,proto3" json:"retry_time,omitempty"`                // set while the actor is suspended
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -703,6 +759,173 @@ func (x *Actor) GetNode() string {
 	return ""
 }
 
+func (x *Actor) GetSupervision() *ActorSupervision {
+	if x != nil {
+		return x.Supervision
+	}
+	return nil
+}
+
+func (x *Actor) GetRecentFailures() []*ActorFailure {
+	if x != nil {
+		return x.RecentFailures
+	}
+	return nil
+}
+
+func (x *Actor) GetRetryTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RetryTime
+	}
+	return nil
+}
+
+// ActorSupervision describes how an actor's supervisor handles its failures.
+type ActorSupervision struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Supervisor    string                 `protobuf:"bytes,1,opt,name=supervisor,proto3" json:"supervisor,omitempty"`                          // its path
+	Strategy      string                 `protobuf:"bytes,2,opt,name=strategy,proto3" json:"strategy,omitempty"`                              // "one for one" or "rest for one"
+	RestartLimit  int64                  `protobuf:"varint,3,opt,name=restart_limit,json=restartLimit,proto3" json:"restart_limit,omitempty"` // per period
+	Period        *durationpb.Duration   `protobuf:"bytes,4,opt,name=period,proto3" json:"period,omitempty"`
+	RestartsLeft  int64                  `protobuf:"varint,5,opt,name=restarts_left,json=restartsLeft,proto3" json:"restarts_left,omitempty"`
+	AtLimit       ActorLimitAction       `protobuf:"varint,6,opt,name=at_limit,json=atLimit,proto3,enum=troupe.v1.ActorLimitAction" json:"at_limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActorSupervision) Reset() {
+	*x = ActorSupervision{}
+	mi := &file_agent_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActorSupervision) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActorSupervision) ProtoMessage() {}
+
+func (x *ActorSupervision) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActorSupervision.ProtoReflect.Descriptor instead.
+func (*ActorSupervision) Descriptor() ([]byte, []int) {
+	return file_agent_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ActorSupervision) GetSupervisor() string {
+	if x != nil {
+		return x.Supervisor
+	}
+	return ""
+}
+
+func (x *ActorSupervision) GetStrategy() string {
+	if x != nil {
+		return x.Strategy
+	}
+	return ""
+}
+
+func (x *ActorSupervision) GetRestartLimit() int64 {
+	if x != nil {
+		return x.RestartLimit
+	}
+	return 0
+}
+
+func (x *ActorSupervision) GetPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.Period
+	}
+	return nil
+}
+
+func (x *ActorSupervision) GetRestartsLeft() int64 {
+	if x != nil {
+		return x.RestartsLeft
+	}
+	return 0
+}
+
+func (x *ActorSupervision) GetAtLimit() ActorLimitAction {
+	if x != nil {
+		return x.AtLimit
+	}
+	return ActorLimitAction_ACTOR_LIMIT_ACTION_UNSPECIFIED
+}
+
+// ActorFailure is one panic or escalation.
+type ActorFailure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Time          *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"` // the type of the message that caused it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActorFailure) Reset() {
+	*x = ActorFailure{}
+	mi := &file_agent_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActorFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActorFailure) ProtoMessage() {}
+
+func (x *ActorFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActorFailure.ProtoReflect.Descriptor instead.
+func (*ActorFailure) Descriptor() ([]byte, []int) {
+	return file_agent_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ActorFailure) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *ActorFailure) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ActorFailure) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 // ActorPending is one thing that an actor waits for.
 type ActorPending struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -715,7 +938,7 @@ type ActorPending struct {
 
 func (x *ActorPending) Reset() {
 	*x = ActorPending{}
-	mi := &file_agent_proto_msgTypes[10]
+	mi := &file_agent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -727,7 +950,7 @@ func (x *ActorPending) String() string {
 func (*ActorPending) ProtoMessage() {}
 
 func (x *ActorPending) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[10]
+	mi := &file_agent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -740,7 +963,7 @@ func (x *ActorPending) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActorPending.ProtoReflect.Descriptor instead.
 func (*ActorPending) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{10}
+	return file_agent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ActorPending) GetWhat() string {
@@ -774,7 +997,7 @@ type RestartActor struct {
 
 func (x *RestartActor) Reset() {
 	*x = RestartActor{}
-	mi := &file_agent_proto_msgTypes[11]
+	mi := &file_agent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -786,7 +1009,7 @@ func (x *RestartActor) String() string {
 func (*RestartActor) ProtoMessage() {}
 
 func (x *RestartActor) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[11]
+	mi := &file_agent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -799,7 +1022,7 @@ func (x *RestartActor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartActor.ProtoReflect.Descriptor instead.
 func (*RestartActor) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{11}
+	return file_agent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RestartActor) GetPath() string {
@@ -818,7 +1041,7 @@ type ActorRestarted struct {
 
 func (x *ActorRestarted) Reset() {
 	*x = ActorRestarted{}
-	mi := &file_agent_proto_msgTypes[12]
+	mi := &file_agent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -830,7 +1053,7 @@ func (x *ActorRestarted) String() string {
 func (*ActorRestarted) ProtoMessage() {}
 
 func (x *ActorRestarted) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[12]
+	mi := &file_agent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -843,7 +1066,7 @@ func (x *ActorRestarted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActorRestarted.ProtoReflect.Descriptor instead.
 func (*ActorRestarted) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{12}
+	return file_agent_proto_rawDescGZIP(), []int{14}
 }
 
 // ImagePart is the next bytes of an archive.
@@ -856,7 +1079,7 @@ type ImagePart struct {
 
 func (x *ImagePart) Reset() {
 	*x = ImagePart{}
-	mi := &file_agent_proto_msgTypes[13]
+	mi := &file_agent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -868,7 +1091,7 @@ func (x *ImagePart) String() string {
 func (*ImagePart) ProtoMessage() {}
 
 func (x *ImagePart) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[13]
+	mi := &file_agent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -881,7 +1104,7 @@ func (x *ImagePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImagePart.ProtoReflect.Descriptor instead.
 func (*ImagePart) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{13}
+	return file_agent_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ImagePart) GetData() []byte {
@@ -900,7 +1123,7 @@ type ListImages struct {
 
 func (x *ListImages) Reset() {
 	*x = ListImages{}
-	mi := &file_agent_proto_msgTypes[14]
+	mi := &file_agent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -912,7 +1135,7 @@ func (x *ListImages) String() string {
 func (*ListImages) ProtoMessage() {}
 
 func (x *ListImages) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[14]
+	mi := &file_agent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -925,7 +1148,7 @@ func (x *ListImages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImages.ProtoReflect.Descriptor instead.
 func (*ListImages) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{14}
+	return file_agent_proto_rawDescGZIP(), []int{16}
 }
 
 // ImageList holds images, sorted by their first name.
@@ -938,7 +1161,7 @@ type ImageList struct {
 
 func (x *ImageList) Reset() {
 	*x = ImageList{}
-	mi := &file_agent_proto_msgTypes[15]
+	mi := &file_agent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -950,7 +1173,7 @@ func (x *ImageList) String() string {
 func (*ImageList) ProtoMessage() {}
 
 func (x *ImageList) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[15]
+	mi := &file_agent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -963,7 +1186,7 @@ func (x *ImageList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageList.ProtoReflect.Descriptor instead.
 func (*ImageList) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{15}
+	return file_agent_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ImageList) GetImages() []*Image {
@@ -987,7 +1210,7 @@ type Image struct {
 
 func (x *Image) Reset() {
 	*x = Image{}
-	mi := &file_agent_proto_msgTypes[16]
+	mi := &file_agent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1222,7 @@ func (x *Image) String() string {
 func (*Image) ProtoMessage() {}
 
 func (x *Image) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[16]
+	mi := &file_agent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1235,7 @@ func (x *Image) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Image.ProtoReflect.Descriptor instead.
 func (*Image) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{16}
+	return file_agent_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Image) GetId() string {
@@ -1062,7 +1285,7 @@ type PullImage struct {
 
 func (x *PullImage) Reset() {
 	*x = PullImage{}
-	mi := &file_agent_proto_msgTypes[17]
+	mi := &file_agent_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1074,7 +1297,7 @@ func (x *PullImage) String() string {
 func (*PullImage) ProtoMessage() {}
 
 func (x *PullImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[17]
+	mi := &file_agent_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1087,7 +1310,7 @@ func (x *PullImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullImage.ProtoReflect.Descriptor instead.
 func (*PullImage) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{17}
+	return file_agent_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PullImage) GetName() string {
@@ -1125,7 +1348,7 @@ type PullStep struct {
 
 func (x *PullStep) Reset() {
 	*x = PullStep{}
-	mi := &file_agent_proto_msgTypes[18]
+	mi := &file_agent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1137,7 +1360,7 @@ func (x *PullStep) String() string {
 func (*PullStep) ProtoMessage() {}
 
 func (x *PullStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[18]
+	mi := &file_agent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1150,7 +1373,7 @@ func (x *PullStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullStep.ProtoReflect.Descriptor instead.
 func (*PullStep) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{18}
+	return file_agent_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PullStep) GetLayers() int64 {
@@ -1199,7 +1422,7 @@ type RemoveImage struct {
 
 func (x *RemoveImage) Reset() {
 	*x = RemoveImage{}
-	mi := &file_agent_proto_msgTypes[19]
+	mi := &file_agent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1211,7 +1434,7 @@ func (x *RemoveImage) String() string {
 func (*RemoveImage) ProtoMessage() {}
 
 func (x *RemoveImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[19]
+	mi := &file_agent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1224,7 +1447,7 @@ func (x *RemoveImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImage.ProtoReflect.Descriptor instead.
 func (*RemoveImage) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{19}
+	return file_agent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveImage) GetName() string {
@@ -1251,7 +1474,7 @@ type ImageRemoved struct {
 
 func (x *ImageRemoved) Reset() {
 	*x = ImageRemoved{}
-	mi := &file_agent_proto_msgTypes[20]
+	mi := &file_agent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1486,7 @@ func (x *ImageRemoved) String() string {
 func (*ImageRemoved) ProtoMessage() {}
 
 func (x *ImageRemoved) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[20]
+	mi := &file_agent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1499,7 @@ func (x *ImageRemoved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageRemoved.ProtoReflect.Descriptor instead.
 func (*ImageRemoved) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{20}
+	return file_agent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ImageRemoved) GetWarning() string {
@@ -1296,7 +1519,7 @@ type SetLogLevel struct {
 
 func (x *SetLogLevel) Reset() {
 	*x = SetLogLevel{}
-	mi := &file_agent_proto_msgTypes[21]
+	mi := &file_agent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1308,7 +1531,7 @@ func (x *SetLogLevel) String() string {
 func (*SetLogLevel) ProtoMessage() {}
 
 func (x *SetLogLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[21]
+	mi := &file_agent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1321,7 +1544,7 @@ func (x *SetLogLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevel.ProtoReflect.Descriptor instead.
 func (*SetLogLevel) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{21}
+	return file_agent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetLogLevel) GetLevel() string {
@@ -1342,7 +1565,7 @@ type LogLevelSet struct {
 
 func (x *LogLevelSet) Reset() {
 	*x = LogLevelSet{}
-	mi := &file_agent_proto_msgTypes[22]
+	mi := &file_agent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1354,7 +1577,7 @@ func (x *LogLevelSet) String() string {
 func (*LogLevelSet) ProtoMessage() {}
 
 func (x *LogLevelSet) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[22]
+	mi := &file_agent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1367,7 +1590,7 @@ func (x *LogLevelSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLevelSet.ProtoReflect.Descriptor instead.
 func (*LogLevelSet) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{22}
+	return file_agent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LogLevelSet) GetLevel() string {
@@ -1395,7 +1618,7 @@ type ListSpans struct {
 
 func (x *ListSpans) Reset() {
 	*x = ListSpans{}
-	mi := &file_agent_proto_msgTypes[23]
+	mi := &file_agent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1630,7 @@ func (x *ListSpans) String() string {
 func (*ListSpans) ProtoMessage() {}
 
 func (x *ListSpans) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[23]
+	mi := &file_agent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1643,7 @@ func (x *ListSpans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSpans.ProtoReflect.Descriptor instead.
 func (*ListSpans) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{23}
+	return file_agent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListSpans) GetTrace() []byte {
@@ -1447,7 +1670,7 @@ type SpanList struct {
 
 func (x *SpanList) Reset() {
 	*x = SpanList{}
-	mi := &file_agent_proto_msgTypes[24]
+	mi := &file_agent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1459,7 +1682,7 @@ func (x *SpanList) String() string {
 func (*SpanList) ProtoMessage() {}
 
 func (x *SpanList) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[24]
+	mi := &file_agent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1472,7 +1695,7 @@ func (x *SpanList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpanList.ProtoReflect.Descriptor instead.
 func (*SpanList) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{24}
+	return file_agent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SpanList) GetSpans() []*Span {
@@ -1503,7 +1726,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_agent_proto_msgTypes[25]
+	mi := &file_agent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1738,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_proto_msgTypes[25]
+	mi := &file_agent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1751,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_agent_proto_rawDescGZIP(), []int{25}
+	return file_agent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Span) GetTrace() []byte {
@@ -1654,7 +1877,7 @@ const file_agent_proto_rawDesc = "" +
 	"\x05match\x18\x01 \x01(\tR\x05match\x12\x18\n" +
 	"\ahottest\x18\x02 \x01(\x03R\ahottest\"5\n" +
 	"\tActorList\x12(\n" +
-	"\x06actors\x18\x01 \x03(\v2\x10.troupe.v1.ActorR\x06actors\"\xb5\x05\n" +
+	"\x06actors\x18\x01 \x03(\v2\x10.troupe.v1.ActorR\x06actors\"\xf1\x06\n" +
 	"\x05Actor\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\x12\x14\n" +
@@ -1676,7 +1899,24 @@ const file_agent_proto_rawDesc = "" +
 	"\bhandling\x18\x10 \x01(\tR\bhandling\x12<\n" +
 	"\fhandling_for\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\vhandlingFor\x121\n" +
 	"\apending\x18\x12 \x03(\v2\x17.troupe.v1.ActorPendingR\apending\x12\x12\n" +
-	"\x04node\x18\x13 \x01(\tR\x04node\"\x82\x01\n" +
+	"\x04node\x18\x13 \x01(\tR\x04node\x12=\n" +
+	"\vsupervision\x18\x14 \x01(\v2\x1b.troupe.v1.ActorSupervisionR\vsupervision\x12@\n" +
+	"\x0frecent_failures\x18\x15 \x03(\v2\x17.troupe.v1.ActorFailureR\x0erecentFailures\x129\n" +
+	"\n" +
+	"retry_time\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\tretryTime\"\x83\x02\n" +
+	"\x10ActorSupervision\x12\x1e\n" +
+	"\n" +
+	"supervisor\x18\x01 \x01(\tR\n" +
+	"supervisor\x12\x1a\n" +
+	"\bstrategy\x18\x02 \x01(\tR\bstrategy\x12#\n" +
+	"\rrestart_limit\x18\x03 \x01(\x03R\frestartLimit\x121\n" +
+	"\x06period\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x06period\x12#\n" +
+	"\rrestarts_left\x18\x05 \x01(\x03R\frestartsLeft\x126\n" +
+	"\bat_limit\x18\x06 \x01(\x0e2\x1b.troupe.v1.ActorLimitActionR\aatLimit\"p\n" +
+	"\fActorFailure\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\"\x82\x01\n" +
 	"\fActorPending\x12\x12\n" +
 	"\x04what\x18\x01 \x01(\tR\x04what\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12,\n" +
@@ -1738,7 +1978,12 @@ const file_agent_proto_rawDesc = "" +
 	"\aobjects\x18\n" +
 	" \x03(\tR\aobjects\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x12\n" +
-	"\x04node\x18\f \x01(\tR\x04node2\xe0\x04\n" +
+	"\x04node\x18\f \x01(\tR\x04node*\x94\x01\n" +
+	"\x10ActorLimitAction\x12\"\n" +
+	"\x1eACTOR_LIMIT_ACTION_UNSPECIFIED\x10\x00\x12\x1f\n" +
+	"\x1bACTOR_LIMIT_ACTION_ESCALATE\x10\x01\x12\x1e\n" +
+	"\x1aACTOR_LIMIT_ACTION_SUSPEND\x10\x02\x12\x1b\n" +
+	"\x17ACTOR_LIMIT_ACTION_EXIT\x10\x032\xe0\x04\n" +
 	"\x05Agent\x128\n" +
 	"\bGetUsage\x12\x13.troupe.v1.GetUsage\x1a\x17.troupe.v1.MachineUsage\x127\n" +
 	"\n" +
@@ -1766,86 +2011,96 @@ func file_agent_proto_rawDescGZIP() []byte {
 	return file_agent_proto_rawDescData
 }
 
-var file_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_agent_proto_goTypes = []any{
-	(*GetUsage)(nil),              // 0: troupe.v1.GetUsage
-	(*MachineUsage)(nil),          // 1: troupe.v1.MachineUsage
-	(*PodUsage)(nil),              // 2: troupe.v1.PodUsage
-	(*ContainerUsage)(nil),        // 3: troupe.v1.ContainerUsage
-	(*Rates)(nil),                 // 4: troupe.v1.Rates
-	(*GetVersion)(nil),            // 5: troupe.v1.GetVersion
-	(*Version)(nil),               // 6: troupe.v1.Version
-	(*ListActors)(nil),            // 7: troupe.v1.ListActors
-	(*ActorList)(nil),             // 8: troupe.v1.ActorList
-	(*Actor)(nil),                 // 9: troupe.v1.Actor
-	(*ActorPending)(nil),          // 10: troupe.v1.ActorPending
-	(*RestartActor)(nil),          // 11: troupe.v1.RestartActor
-	(*ActorRestarted)(nil),        // 12: troupe.v1.ActorRestarted
-	(*ImagePart)(nil),             // 13: troupe.v1.ImagePart
-	(*ListImages)(nil),            // 14: troupe.v1.ListImages
-	(*ImageList)(nil),             // 15: troupe.v1.ImageList
-	(*Image)(nil),                 // 16: troupe.v1.Image
-	(*PullImage)(nil),             // 17: troupe.v1.PullImage
-	(*PullStep)(nil),              // 18: troupe.v1.PullStep
-	(*RemoveImage)(nil),           // 19: troupe.v1.RemoveImage
-	(*ImageRemoved)(nil),          // 20: troupe.v1.ImageRemoved
-	(*SetLogLevel)(nil),           // 21: troupe.v1.SetLogLevel
-	(*LogLevelSet)(nil),           // 22: troupe.v1.LogLevelSet
-	(*ListSpans)(nil),             // 23: troupe.v1.ListSpans
-	(*SpanList)(nil),              // 24: troupe.v1.SpanList
-	(*Span)(nil),                  // 25: troupe.v1.Span
-	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 27: google.protobuf.Duration
+	(ActorLimitAction)(0),         // 0: troupe.v1.ActorLimitAction
+	(*GetUsage)(nil),              // 1: troupe.v1.GetUsage
+	(*MachineUsage)(nil),          // 2: troupe.v1.MachineUsage
+	(*PodUsage)(nil),              // 3: troupe.v1.PodUsage
+	(*ContainerUsage)(nil),        // 4: troupe.v1.ContainerUsage
+	(*Rates)(nil),                 // 5: troupe.v1.Rates
+	(*GetVersion)(nil),            // 6: troupe.v1.GetVersion
+	(*Version)(nil),               // 7: troupe.v1.Version
+	(*ListActors)(nil),            // 8: troupe.v1.ListActors
+	(*ActorList)(nil),             // 9: troupe.v1.ActorList
+	(*Actor)(nil),                 // 10: troupe.v1.Actor
+	(*ActorSupervision)(nil),      // 11: troupe.v1.ActorSupervision
+	(*ActorFailure)(nil),          // 12: troupe.v1.ActorFailure
+	(*ActorPending)(nil),          // 13: troupe.v1.ActorPending
+	(*RestartActor)(nil),          // 14: troupe.v1.RestartActor
+	(*ActorRestarted)(nil),        // 15: troupe.v1.ActorRestarted
+	(*ImagePart)(nil),             // 16: troupe.v1.ImagePart
+	(*ListImages)(nil),            // 17: troupe.v1.ListImages
+	(*ImageList)(nil),             // 18: troupe.v1.ImageList
+	(*Image)(nil),                 // 19: troupe.v1.Image
+	(*PullImage)(nil),             // 20: troupe.v1.PullImage
+	(*PullStep)(nil),              // 21: troupe.v1.PullStep
+	(*RemoveImage)(nil),           // 22: troupe.v1.RemoveImage
+	(*ImageRemoved)(nil),          // 23: troupe.v1.ImageRemoved
+	(*SetLogLevel)(nil),           // 24: troupe.v1.SetLogLevel
+	(*LogLevelSet)(nil),           // 25: troupe.v1.LogLevelSet
+	(*ListSpans)(nil),             // 26: troupe.v1.ListSpans
+	(*SpanList)(nil),              // 27: troupe.v1.SpanList
+	(*Span)(nil),                  // 28: troupe.v1.Span
+	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
 }
 var file_agent_proto_depIdxs = []int32{
-	4,  // 0: troupe.v1.MachineUsage.machine:type_name -> troupe.v1.Rates
-	2,  // 1: troupe.v1.MachineUsage.pods:type_name -> troupe.v1.PodUsage
-	26, // 2: troupe.v1.PodUsage.time:type_name -> google.protobuf.Timestamp
-	27, // 3: troupe.v1.PodUsage.window:type_name -> google.protobuf.Duration
-	3,  // 4: troupe.v1.PodUsage.containers:type_name -> troupe.v1.ContainerUsage
-	4,  // 5: troupe.v1.ContainerUsage.rates:type_name -> troupe.v1.Rates
-	26, // 6: troupe.v1.Rates.time:type_name -> google.protobuf.Timestamp
-	27, // 7: troupe.v1.Rates.window:type_name -> google.protobuf.Duration
-	9,  // 8: troupe.v1.ActorList.actors:type_name -> troupe.v1.Actor
-	26, // 9: troupe.v1.Actor.last_failure_time:type_name -> google.protobuf.Timestamp
-	27, // 10: troupe.v1.Actor.oldest:type_name -> google.protobuf.Duration
-	27, // 11: troupe.v1.Actor.busy:type_name -> google.protobuf.Duration
-	27, // 12: troupe.v1.Actor.slowest:type_name -> google.protobuf.Duration
-	27, // 13: troupe.v1.Actor.handling_for:type_name -> google.protobuf.Duration
-	10, // 14: troupe.v1.Actor.pending:type_name -> troupe.v1.ActorPending
-	26, // 15: troupe.v1.ActorPending.since:type_name -> google.protobuf.Timestamp
-	26, // 16: troupe.v1.ActorPending.due:type_name -> google.protobuf.Timestamp
-	16, // 17: troupe.v1.ImageList.images:type_name -> troupe.v1.Image
-	16, // 18: troupe.v1.PullStep.image:type_name -> troupe.v1.Image
-	25, // 19: troupe.v1.SpanList.spans:type_name -> troupe.v1.Span
-	26, // 20: troupe.v1.Span.begin:type_name -> google.protobuf.Timestamp
-	27, // 21: troupe.v1.Span.waited:type_name -> google.protobuf.Duration
-	26, // 22: troupe.v1.Span.end:type_name -> google.protobuf.Timestamp
-	0,  // 23: troupe.v1.Agent.GetUsage:input_type -> troupe.v1.GetUsage
-	5,  // 24: troupe.v1.Agent.GetVersion:input_type -> troupe.v1.GetVersion
-	7,  // 25: troupe.v1.Agent.ListActors:input_type -> troupe.v1.ListActors
-	11, // 26: troupe.v1.Agent.RestartActor:input_type -> troupe.v1.RestartActor
-	23, // 27: troupe.v1.Agent.ListSpans:input_type -> troupe.v1.ListSpans
-	13, // 28: troupe.v1.Agent.LoadImage:input_type -> troupe.v1.ImagePart
-	14, // 29: troupe.v1.Agent.ListImages:input_type -> troupe.v1.ListImages
-	17, // 30: troupe.v1.Agent.PullImage:input_type -> troupe.v1.PullImage
-	19, // 31: troupe.v1.Agent.RemoveImage:input_type -> troupe.v1.RemoveImage
-	21, // 32: troupe.v1.Agent.SetLogLevel:input_type -> troupe.v1.SetLogLevel
-	1,  // 33: troupe.v1.Agent.GetUsage:output_type -> troupe.v1.MachineUsage
-	6,  // 34: troupe.v1.Agent.GetVersion:output_type -> troupe.v1.Version
-	8,  // 35: troupe.v1.Agent.ListActors:output_type -> troupe.v1.ActorList
-	12, // 36: troupe.v1.Agent.RestartActor:output_type -> troupe.v1.ActorRestarted
-	24, // 37: troupe.v1.Agent.ListSpans:output_type -> troupe.v1.SpanList
-	15, // 38: troupe.v1.Agent.LoadImage:output_type -> troupe.v1.ImageList
-	15, // 39: troupe.v1.Agent.ListImages:output_type -> troupe.v1.ImageList
-	18, // 40: troupe.v1.Agent.PullImage:output_type -> troupe.v1.PullStep
-	20, // 41: troupe.v1.Agent.RemoveImage:output_type -> troupe.v1.ImageRemoved
-	22, // 42: troupe.v1.Agent.SetLogLevel:output_type -> troupe.v1.LogLevelSet
-	33, // [33:43] is the sub-list for method output_type
-	23, // [23:33] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	5,  // 0: troupe.v1.MachineUsage.machine:type_name -> troupe.v1.Rates
+	3,  // 1: troupe.v1.MachineUsage.pods:type_name -> troupe.v1.PodUsage
+	29, // 2: troupe.v1.PodUsage.time:type_name -> google.protobuf.Timestamp
+	30, // 3: troupe.v1.PodUsage.window:type_name -> google.protobuf.Duration
+	4,  // 4: troupe.v1.PodUsage.containers:type_name -> troupe.v1.ContainerUsage
+	5,  // 5: troupe.v1.ContainerUsage.rates:type_name -> troupe.v1.Rates
+	29, // 6: troupe.v1.Rates.time:type_name -> google.protobuf.Timestamp
+	30, // 7: troupe.v1.Rates.window:type_name -> google.protobuf.Duration
+	10, // 8: troupe.v1.ActorList.actors:type_name -> troupe.v1.Actor
+	29, // 9: troupe.v1.Actor.last_failure_time:type_name -> google.protobuf.Timestamp
+	30, // 10: troupe.v1.Actor.oldest:type_name -> google.protobuf.Duration
+	30, // 11: troupe.v1.Actor.busy:type_name -> google.protobuf.Duration
+	30, // 12: troupe.v1.Actor.slowest:type_name -> google.protobuf.Duration
+	30, // 13: troupe.v1.Actor.handling_for:type_name -> google.protobuf.Duration
+	13, // 14: troupe.v1.Actor.pending:type_name -> troupe.v1.ActorPending
+	11, // 15: troupe.v1.Actor.supervision:type_name -> troupe.v1.ActorSupervision
+	12, // 16: troupe.v1.Actor.recent_failures:type_name -> troupe.v1.ActorFailure
+	29, // 17: troupe.v1.Actor.retry_time:type_name -> google.protobuf.Timestamp
+	30, // 18: troupe.v1.ActorSupervision.period:type_name -> google.protobuf.Duration
+	0,  // 19: troupe.v1.ActorSupervision.at_limit:type_name -> troupe.v1.ActorLimitAction
+	29, // 20: troupe.v1.ActorFailure.time:type_name -> google.protobuf.Timestamp
+	29, // 21: troupe.v1.ActorPending.since:type_name -> google.protobuf.Timestamp
+	29, // 22: troupe.v1.ActorPending.due:type_name -> google.protobuf.Timestamp
+	19, // 23: troupe.v1.ImageList.images:type_name -> troupe.v1.Image
+	19, // 24: troupe.v1.PullStep.image:type_name -> troupe.v1.Image
+	28, // 25: troupe.v1.SpanList.spans:type_name -> troupe.v1.Span
+	29, // 26: troupe.v1.Span.begin:type_name -> google.protobuf.Timestamp
+	30, // 27: troupe.v1.Span.waited:type_name -> google.protobuf.Duration
+	29, // 28: troupe.v1.Span.end:type_name -> google.protobuf.Timestamp
+	1,  // 29: troupe.v1.Agent.GetUsage:input_type -> troupe.v1.GetUsage
+	6,  // 30: troupe.v1.Agent.GetVersion:input_type -> troupe.v1.GetVersion
+	8,  // 31: troupe.v1.Agent.ListActors:input_type -> troupe.v1.ListActors
+	14, // 32: troupe.v1.Agent.RestartActor:input_type -> troupe.v1.RestartActor
+	26, // 33: troupe.v1.Agent.ListSpans:input_type -> troupe.v1.ListSpans
+	16, // 34: troupe.v1.Agent.LoadImage:input_type -> troupe.v1.ImagePart
+	17, // 35: troupe.v1.Agent.ListImages:input_type -> troupe.v1.ListImages
+	20, // 36: troupe.v1.Agent.PullImage:input_type -> troupe.v1.PullImage
+	22, // 37: troupe.v1.Agent.RemoveImage:input_type -> troupe.v1.RemoveImage
+	24, // 38: troupe.v1.Agent.SetLogLevel:input_type -> troupe.v1.SetLogLevel
+	2,  // 39: troupe.v1.Agent.GetUsage:output_type -> troupe.v1.MachineUsage
+	7,  // 40: troupe.v1.Agent.GetVersion:output_type -> troupe.v1.Version
+	9,  // 41: troupe.v1.Agent.ListActors:output_type -> troupe.v1.ActorList
+	15, // 42: troupe.v1.Agent.RestartActor:output_type -> troupe.v1.ActorRestarted
+	27, // 43: troupe.v1.Agent.ListSpans:output_type -> troupe.v1.SpanList
+	18, // 44: troupe.v1.Agent.LoadImage:output_type -> troupe.v1.ImageList
+	18, // 45: troupe.v1.Agent.ListImages:output_type -> troupe.v1.ImageList
+	21, // 46: troupe.v1.Agent.PullImage:output_type -> troupe.v1.PullStep
+	23, // 47: troupe.v1.Agent.RemoveImage:output_type -> troupe.v1.ImageRemoved
+	25, // 48: troupe.v1.Agent.SetLogLevel:output_type -> troupe.v1.LogLevelSet
+	39, // [39:49] is the sub-list for method output_type
+	29, // [29:39] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_agent_proto_init() }
@@ -1853,19 +2108,20 @@ func file_agent_proto_init() {
 	if File_agent_proto != nil {
 		return
 	}
-	file_agent_proto_msgTypes[16].OneofWrappers = []any{}
+	file_agent_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_proto_rawDesc), len(file_agent_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   26,
+			NumEnums:      1,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_agent_proto_goTypes,
 		DependencyIndexes: file_agent_proto_depIdxs,
+		EnumInfos:         file_agent_proto_enumTypes,
 		MessageInfos:      file_agent_proto_msgTypes,
 	}.Build()
 	File_agent_proto = out.File

@@ -80,6 +80,12 @@ func hottest(all []supervise.Status, n int) []supervise.Status {
 	return slices.Collect(maps.Values(hot))
 }
 
+var limitActions = map[supervise.LimitAction]messages.ActorLimitAction{
+	supervise.Escalate: messages.ActorLimitAction_ACTOR_LIMIT_ACTION_ESCALATE,
+	supervise.Suspend:  messages.ActorLimitAction_ACTOR_LIMIT_ACTION_SUSPEND,
+	supervise.FailTree: messages.ActorLimitAction_ACTOR_LIMIT_ACTION_EXIT,
+}
+
 func toActor(a supervise.Status) *messages.Actor {
 	m := &messages.Actor{
 		Path: a.Path, Kind: a.Kind, Why: a.Why, State: string(a.State),
@@ -87,7 +93,16 @@ func toActor(a supervise.Status) *messages.Actor {
 		Handled: int64(a.Handled), Busy: toDuration(a.Busy), Slowest: toDuration(a.Slowest), SlowestMessage: a.SlowestMessage,
 		Handling: a.Handling, HandlingFor: toDuration(a.HandlingFor),
 		Restarts: int64(a.Restarts), LastFailure: a.LastFailure, LastFailureTime: why.Time(a.LastFailureAt),
-		LastMessage: a.LastMessage, LastStack: a.LastStack,
+		LastMessage: a.LastMessage, LastStack: a.LastStack, RetryTime: why.Time(a.RetryAt),
+	}
+	if s := a.Supervision; s.Supervisor != "" {
+		m.Supervision = &messages.ActorSupervision{
+			Supervisor: s.Supervisor, Strategy: s.Strategy.String(), RestartLimit: int64(s.Budget.Restarts), Period: toDuration(s.Budget.Within),
+			RestartsLeft: int64(s.RestartsLeft), AtLimit: limitActions[s.AtLimit],
+		}
+	}
+	for _, f := range a.RecentFailures {
+		m.RecentFailures = append(m.RecentFailures, &messages.ActorFailure{Time: why.Time(f.At), Reason: f.Reason, Message: f.Message})
 	}
 	for _, p := range a.Pending {
 		m.Pending = append(m.Pending, &messages.ActorPending{What: p.What, Since: why.Time(p.Since), Due: why.Time(p.Due)})

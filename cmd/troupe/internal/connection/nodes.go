@@ -20,7 +20,8 @@ const maxConcurrentNodes = 32
 // FromAllNodes runs query concurrently for every node and concatenates the results. A node that fails
 // causes only a warning, in which what names the requested data.
 func FromAllNodes[M any](ctx context.Context, c *sdk.Client, warn io.Writer, what string, query func(c *sdk.Client, node string) ([]M, error)) (all []M, err error) {
-	nodes, err := sdk.For[*corev1.Node](c).List(ctx, metav1.ListOptions{})
+	// Version 0 reads the server's own replica, which works without a leader.
+	nodes, err := sdk.For[*corev1.Node](c).List(ctx, metav1.ListOptions{ResourceVersion: "0"})
 	if err != nil {
 		return nil, err
 	}

@@ -92,7 +92,8 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 		Use:   "restart ACTOR",
 		Short: "Make an actor fail, so that its supervisor restarts it",
 		Long: templates.LongDesc(`
-			Make an actor fail, so that its supervisor restarts it.
+			Make an actor fail, so that its supervisor restarts it. The failure counts against the
+			restart limit, which "troupe actors describe" shows. A suspended actor is retried immediately.
 
 			ACTOR is a path from "troupe actors", or any suffix of it that is unique. Use NODE:PATH for
 			an actor on another node.`),
@@ -103,11 +104,14 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: completeActors(a),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withActor(cmd.Context(), a, args[0], func(c *sdk.Client, path string) error {
-				if err := c.RestartActor(cmd.Context(), path); err != nil {
+			return withActor(cmd.Context(), a, args[0], func(c *sdk.Client, found *messages.Actor) error {
+				if warning := restartWarning(found); warning != "" {
+					fmt.Fprintln(streams.ErrOut, "Warning:", warning)
+				}
+				if err := c.RestartActor(cmd.Context(), found.Path); err != nil {
 					return err
 				}
-				_, err := fmt.Fprintf(streams.Out, "%s told to fail\n", path)
+				_, err := fmt.Fprintf(streams.Out, "%s told to fail\n", found.Path)
 				return err
 			})
 		},
@@ -115,8 +119,9 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 		Use:   "describe ACTOR",
 		Short: "Show details of an actor",
 		Long: templates.LongDesc(`
-			Show details of an actor: its current work, what it is waiting for, the number and duration
-			of the messages that it has handled, and its last failure with the stack trace.
+			Show details of an actor: its supervisor's strategy and restart limit, its current work, what
+			it is waiting for, its message statistics, and its recent failures with the last stack trace.
+			A container's actor also shows the restarts of the container.
 
 			ACTOR is a path from "troupe actors", or any suffix of it that is unique. Use NODE:PATH for
 			an actor on another node.`),
@@ -126,17 +131,12 @@ func NewActors(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.C
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: completeActors(a),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withActor(cmd.Context(), a, args[0], func(c *sdk.Client, path string) error {
-				found, err := c.FindActors(cmd.Context(), &messages.ListActors{Match: path})
+			return withActor(cmd.Context(), a, args[0], func(c *sdk.Client, found *messages.Actor) error {
+				container, err := containerOfActor(cmd.Context(), c, found)
 				if err != nil {
-					return err
+					fmt.Fprintln(streams.ErrOut, "Warning: cannot read the container's status:", err)
 				}
-				for _, one := range found {
-					if one.Path == path {
-						return describeActor(streams.Out, one, time.Now())
-					}
-				}
-				return fmt.Errorf("actor %q not found; \"troupe actors\" lists the actors", path)
+				return describeActor(streams.Out, found, container, time.Now())
 			})
 		},
 	})
@@ -184,9 +184,9 @@ func showActors(ctx context.Context, a *connection.Agent, streams genericiooptio
 	return printActors(streams.Out, opts, actors)
 }
 
-// withActor resolves name, given as [NODE:]PATH-SUFFIX, and calls f with the actor's full path and a
+// withActor resolves name, given as [NODE:]PATH-SUFFIX, and calls f with the actor and a
 // client for its node.
-func withActor(ctx context.Context, a *connection.Agent, name string, f func(c *sdk.Client, path string) error) error {
+func withActor(ctx context.Context, a *connection.Agent, name string, f func(*sdk.Client, *messages.Actor) error) error {
 	c, err := a.Client()
 	if err != nil {
 		return err
@@ -203,7 +203,11 @@ func withActor(ctx context.Context, a *connection.Agent, name string, f func(c *
 	if err != nil {
 		return err
 	}
-	return f(c, path)
+	i := slices.IndexFunc(actors, func(a *messages.Actor) bool { return a.Path == path })
+	if i < 0 {
+		return fmt.Errorf("actor %q not found; run \"troupe actors\" to list the actors", path)
+	}
+	return f(c, actors[i])
 }
 
 func completeActors(a *connection.Agent) cobra.CompletionFunc {
@@ -228,8 +232,7 @@ func listActors(ctx context.Context, a *connection.Agent) ([]*messages.Actor, er
 	return c.Actors(ctx)
 }
 
-// resolveActor expands a unique path suffix to the full path. It returns an unknown name unchanged, for
-// the agent to reject.
+// resolveActor expands a unique path suffix to the full path. It returns an unknown name unchanged.
 func resolveActor(actors []*messages.Actor, name string) (string, error) {
 	var found []string
 	for _, a := range actors {

@@ -28,7 +28,7 @@ func TestAnActorIsNamedByTheEndOfItsPath(t *testing.T) {
 		"default.web":       "node/pods/default.web",
 		"default.web/web":   "node/pods/default.web/web",
 		"control":           "control",
-		"uler":              "uler", // left for the agent to reject
+		"uler":              "uler", // left for the caller to reject
 	} {
 		if got, err := resolveActor(someActors(), name); got != want || err != nil {
 			t.Errorf("%s: %q, %v; want %q", name, got, err, want)
@@ -108,7 +108,7 @@ func TestAnActorIsDescribed(t *testing.T) {
 		LastFailure: "index out of range", LastFailureTime: timestamppb.New(now.Add(-2 * time.Minute)), LastMessage: "*podworker.started", LastStack: "a.go:1\nb.go:2\n",
 	}
 	var out bytes.Buffer
-	if err := describeActor(&out, a, now); err != nil {
+	if err := describeActor(&out, a, nil, now); err != nil {
 		t.Fatal(err)
 	}
 	want := `Actor:         node/pods/a.b

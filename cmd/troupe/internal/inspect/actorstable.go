@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
-	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
@@ -108,7 +106,7 @@ func lastFailure(format string, a *messages.Actor) string {
 	if a.LastFailureTime == nil {
 		return text
 	}
-	return fmt.Sprintf("%s (%s ago)", text, duration.HumanDuration(time.Since(a.LastFailureTime.AsTime())))
+	return fmt.Sprintf("%s (%s ago)", text, elapsedText(a.LastFailureTime, time.Now()))
 }
 
 // hotLists are the tables of --hot. Each ranks the actors by score.
@@ -161,43 +159,6 @@ func printHot(w io.Writer, format string, actors []*messages.Actor) error {
 		}
 	}
 	return nil
-}
-
-func describeActor(w io.Writer, a *messages.Actor, now time.Time) error {
-	line := func(name, format string, values ...any) {
-		fmt.Fprintf(w, "%-14s %s\n", name+":", fmt.Sprintf(format, values...))
-	}
-	ago := func(t *timestamppb.Timestamp) string { return duration.HumanDuration(now.Sub(t.AsTime())) }
-	line("Actor", "%s", a.Path)
-	line("Node", "%s", a.Node)
-	line("Why", "%s", a.Why)
-	line("State", "%s", a.State)
-	if a.Handling != "" {
-		line("Busy with", "%s for %s", a.Handling, formatProtoDuration(a.HandlingFor))
-	}
-	line("Mailbox", "%d", a.Mailbox)
-	if a.Mailbox > 0 {
-		line("Oldest", "waits for %s", formatProtoDuration(a.Oldest))
-	}
-	line("Handled", "%d in %s", a.Handled, formatProtoDuration(a.Busy))
-	line("Slowest", "%s", slowestMessage(a))
-	line("Restarts", "%d", a.Restarts)
-	label := "Waits for:"
-	for _, p := range a.Pending {
-		what := fmt.Sprintf("%s for %s", p.What, ago(p.Since))
-		if p.Due != nil {
-			what = fmt.Sprintf("%s in %s", p.What, duration.HumanDuration(p.Due.AsTime().Sub(now)))
-		}
-		fmt.Fprintf(w, "%-14s %s\n", label, what)
-		label = ""
-	}
-	if a.LastFailure == "" {
-		line("Last failure", "<none>")
-		return nil
-	}
-	line("Last failure", "%s ago, at a message %s", ago(a.LastFailureTime), a.LastMessage)
-	_, err := fmt.Fprintf(w, "  %s\n%s\n", strings.ReplaceAll(a.LastFailure, "\n", "\n  "), indent(a.LastStack))
-	return err
 }
 
 func indent(text string) string {

@@ -1,0 +1,144 @@
+package inspect
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
+	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/sdk"
+)
+
+// containerLookupTimeout keeps "actors describe" usable on a node that cannot reach the control plane.
+const containerLookupTimeout = 2 * time.Second
+
+var limitActions = map[messages.ActorLimitAction]string{
+	messages.ActorLimitAction_ACTOR_LIMIT_ACTION_ESCALATE: "its supervisor fails",
+	messages.ActorLimitAction_ACTOR_LIMIT_ACTION_SUSPEND:  "it is retried with a growing delay",
+	messages.ActorLimitAction_ACTOR_LIMIT_ACTION_EXIT:     "the agent exits",
+}
+
+// describeActor prints an actor's details. container is nil unless the actor manages one.
+func describeActor(w io.Writer, a *messages.Actor, container *corev1.ContainerStatus, now time.Time) error {
+	line := func(name, format string, values ...any) {
+		fmt.Fprintf(w, "%-14s %s\n", name+":", fmt.Sprintf(format, values...))
+	}
+	line("Actor", "%s", a.Path)
+	line("Node", "%s", a.Node)
+	line("Why", "%s", a.Why)
+	line("State", "%s", a.State)
+	if a.RetryTime != nil {
+		line("Next retry", "%s", dueText(a.RetryTime, now))
+	}
+	if s := a.Supervision; s != nil {
+		line("Supervisor", "%s (%s)", s.Supervisor, s.Strategy)
+		line("Restart limit", "%s, %d left; then %s", restartLimit(s), s.RestartsLeft, limitActions[s.AtLimit])
+	}
+	if a.Handling != "" {
+		line("Busy with", "%s for %s", a.Handling, formatProtoDuration(a.HandlingFor))
+	}
+	line("Mailbox", "%d", a.Mailbox)
+	if a.Mailbox > 0 {
+		line("Oldest", "waits for %s", formatProtoDuration(a.Oldest))
+	}
+	line("Handled", "%d in %s", a.Handled, formatProtoDuration(a.Busy))
+	line("Slowest", "%s", slowestMessage(a))
+	line("Restarts", "%d", a.Restarts)
+	if container != nil {
+		line("Container", "%s", containerRestarts(container))
+	}
+	label := "Waits for:"
+	for _, p := range a.Pending {
+		when := "for " + elapsedText(p.Since, now)
+		if p.Due != nil {
+			when = dueText(p.Due, now)
+		}
+		fmt.Fprintf(w, "%-14s %s %s\n", label, p.What, when)
+		label = ""
+	}
+	if a.LastFailure == "" {
+		line("Last failure", "<none>")
+		return nil
+	}
+	label = "Failures:"
+	for _, f := range a.RecentFailures {
+		fmt.Fprintf(w, "%-14s %s ago, at %s: %s\n", label, elapsedText(f.Time, now), f.Message, truncate(output.Printable(f.Reason), 80))
+		label = ""
+	}
+	line("Last failure", "%s ago, at a message %s", elapsedText(a.LastFailureTime, now), a.LastMessage)
+	_, err := fmt.Fprintf(w, "  %s\n%s\n", strings.ReplaceAll(a.LastFailure, "\n", "\n  "), indent(a.LastStack))
+	return err
+}
+
+// elapsedText formats the time since t, which is from another host's clock and so can be in the future.
+func elapsedText(t *timestamppb.Timestamp, now time.Time) string {
+	return duration.HumanDuration(max(0, now.Sub(t.AsTime())))
+}
+
+// dueText formats a timer's deadline. The timers of a suspended actor become overdue.
+func dueText(t *timestamppb.Timestamp, now time.Time) string {
+	if t.AsTime().Before(now) {
+		return "overdue by " + elapsedText(t, now)
+	}
+	return "in " + duration.HumanDuration(t.AsTime().Sub(now))
+}
+
+func restartLimit(s *messages.ActorSupervision) string {
+	return fmt.Sprintf("%d in %s", s.RestartLimit, duration.HumanDuration(s.Period.AsDuration()))
+}
+
+// restartWarning returns a warning if failing a, or failing it once more, terminates the agent.
+func restartWarning(a *messages.Actor) string {
+	s := a.GetSupervision()
+	onlyRetries := a.GetRetryTime() != nil
+	switch {
+	case s.GetAtLimit() != messages.ActorLimitAction_ACTOR_LIMIT_ACTION_EXIT || onlyRetries || s.RestartsLeft > 1:
+		return ""
+	case s.RestartsLeft == 1:
+		return fmt.Sprintf("%s reaches its restart limit of %s: another failure within that time terminates the agent on node %s", a.Path, restartLimit(s), a.Node)
+	}
+	return fmt.Sprintf("%s exceeds its restart limit of %s, which terminates the agent on node %s", a.Path, restartLimit(s), a.Node)
+}
+
+func containerRestarts(c *corev1.ContainerStatus) string {
+	text := fmt.Sprintf("restart count %d", c.RestartCount)
+	for _, exit := range []*corev1.ContainerStateTerminated{c.State.Terminated, c.LastTerminationState.Terminated} {
+		if exit != nil {
+			return fmt.Sprintf("%s, last exit code %d (%s)", text, exit.ExitCode, exit.Reason)
+		}
+	}
+	return text
+}
+
+// containerOfActor returns the status of the container that a manages, or nil if it manages none. The path
+// of such an actor is node/pods/NAMESPACE.POD.UID-PREFIX/CONTAINER.
+func containerOfActor(ctx context.Context, c *sdk.Client, a *messages.Actor) (*corev1.ContainerStatus, error) {
+	if a.Kind != containerKind {
+		return nil, nil
+	}
+	worker := path.Base(path.Dir(a.Path))
+	uidSuffix := path.Ext(worker)
+	namespace, name, _ := strings.Cut(strings.TrimSuffix(worker, uidSuffix), ".")
+	ctx, cancel := context.WithTimeout(ctx, containerLookupTimeout)
+	defer cancel()
+	p, err := sdk.For[*corev1.Pod](c).Namespace(namespace).Get(ctx, name, metav1.GetOptions{ResourceVersion: "0"})
+	if err != nil || !strings.HasPrefix("."+string(p.UID), uidSuffix) {
+		return nil, err
+	}
+	for _, status := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses, p.Status.EphemeralContainerStatuses) {
+		if status.Name == path.Base(a.Path) {
+			return &status, nil
+		}
+	}
+	return nil, nil
+}
