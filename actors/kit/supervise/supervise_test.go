@@ -298,7 +298,7 @@ func TestAFamilyLeavesAChildAlonePastItsBudget(t *testing.T) {
 		w.lived("x Restarting", "x Started", "x heard a word that waits")
 		w.tell("node/pods/x", crash{"boom"})
 		w.lived()
-		time.Sleep(time.Minute)
+		time.Sleep(2*time.Second + time.Minute) // the retry, and then the time to recover
 		synctest.Wait()
 		w.lived("x Restarting", "x Started")
 		spend() // the restart limit has reset

@@ -26,7 +26,7 @@ func TestASuspendedWorkersPodLeavesItsServiceOnlyWhenItExits(t *testing.T) {
 				labels := map[string]string{"app": "web"}
 				w.Make(nodetest.Pod("web", func(p *corev1.Pod) {
 					p.Labels = labels
-					p.Spec.Containers[0].ReadinessProbe = &corev1.Probe{ProbeHandler: corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(80)}}}
+					p.Spec.Containers[0].ReadinessProbe = &corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromInt32(80)}}}
 				}))
 				w.Create(&corev1.Service{
 					ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"},
