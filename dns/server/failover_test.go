@@ -184,13 +184,17 @@ func TestSloppyUDPResponses(t *testing.T) {
 func TestLoopAffectsOnlyItsOwnZone(t *testing.T) {
 	addr, log := freeAddress(t), &logBuffer{}
 	looping := startResolver(t, func(m, q *dns.Msg) {
-		if strings.HasSuffix(q.Question[0].Name, ".loop.") {
-			m.Rcode = send(t, "udp", addr.String(), q).Rcode
-		} else {
+		if !strings.HasSuffix(q.Question[0].Name, ".loop.") {
 			answerWith(primaryIP)(m, q)
+			return
+		}
+		// The test can end before the server has responded to the last probe.
+		if response, err := exchange(t.Context(), addr.String(), q); err == nil {
+			m.Rcode = response.Rcode
 		}
 	})
 	s, _ := start(t, Config{Addr: addr, Upstreams: upstreams(looping), Log: slog.New(slog.NewTextHandler(log, nil))})
+	send(t, "udp", addr.String(), query("web.default.svc.cluster.local.", dns.TypeA)) // waits until s listens
 	for _, name := range []string{"a", "b"} {
 		expectServerFailure(t, s, name+".loop.")
 		expectAddress(t, s, name+".test.", primaryIP)

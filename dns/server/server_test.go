@@ -56,21 +56,27 @@ func eventually(t testing.TB, what string, ok func() bool) {
 // freeAddress returns a loopback address whose UDP and TCP ports are unused.
 func freeAddress(t testing.TB) netip.AddrPort {
 	t.Helper()
+	packets, connections := listenOnLoopback(t)
+	defer packets.Close()
+	defer connections.Close()
+	return connections.Addr().(*net.TCPAddr).AddrPort()
+}
+
+// listenOnLoopback opens a UDP and a TCP socket on the same port.
+func listenOnLoopback(t testing.TB) (net.PacketConn, net.Listener) {
+	t.Helper()
 	for range 100 {
-		l, err := net.Listen("tcp4", "127.0.0.1:0")
+		connections, err := net.Listen("tcp4", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		addr := l.Addr().(*net.TCPAddr).AddrPort()
-		p, err := net.ListenPacket("udp4", addr.String())
-		l.Close()
-		if err == nil {
-			p.Close()
-			return addr
+		if packets, err := net.ListenPacket("udp4", connections.Addr().String()); err == nil {
+			return packets, connections
 		}
+		connections.Close()
 	}
 	t.Fatal("no free port")
-	return netip.AddrPort{}
+	return nil, nil
 }
 
 // testZone has a ClusterIP Service, a large headless Service and ExternalName Services.
@@ -194,15 +200,15 @@ func startResolver(t testing.TB, answer func(m, q *dns.Msg)) *mockResolver {
 // serveDNS serves handler over UDP and TCP until the test ends, and returns the address.
 func serveDNS(t testing.TB, handler dns.HandlerFunc) string {
 	t.Helper()
-	addr := freeAddress(t).String()
-	for _, network := range []string{"udp", "tcp"} {
+	packets, connections := listenOnLoopback(t)
+	for _, s := range []*dns.Server{{PacketConn: packets}, {Listener: connections}} {
 		up := make(chan struct{})
-		s := &dns.Server{Addr: addr, Net: network, Handler: handler, NotifyStartedFunc: func() { close(up) }}
-		go func() { _ = s.ListenAndServe() }()
+		s.Handler, s.NotifyStartedFunc = handler, func() { close(up) }
+		go func() { _ = s.ActivateAndServe() }()
 		<-up
 		t.Cleanup(func() { _ = s.Shutdown() })
 	}
-	return addr
+	return connections.Addr().String()
 }
 
 func record(t testing.TB, text string) dns.RR {
