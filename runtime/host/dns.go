@@ -108,6 +108,9 @@ func applyResolvConfLine(d *container.DNS, keyword string, values []string) erro
 		if len(values) == 0 {
 			return errNameserver
 		}
+		if values[0] == "localhost" { // works on the host, because the C library defaults to this address
+			values[0] = "127.0.0.1"
+		}
 		if _, err := netip.ParseAddr(values[0]); err != nil {
 			return errNameserver
 		}

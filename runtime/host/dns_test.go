@@ -61,6 +61,7 @@ func TestDefaultResolvConf(t *testing.T) {
 		"the stub's upstreams":     {"nameserver 127.0.0.53", "nameserver 192.0.2.1", "[192.0.2.1]"},
 		"a stub without upstreams": {"nameserver 127.0.0.53", "", "[127.0.0.53]"},
 		"the stub and another":     {"nameserver 127.0.0.53\nnameserver 192.0.2.9", "nameserver 192.0.2.1", "[127.0.0.53 192.0.2.9]"},
+		"localhost":                {"nameserver localhost", "", "[127.0.0.1]"},
 		"invalid lines":            {"lookup file\nnameserver router\nnameserver 192.0.2.9 office", "", "[192.0.2.9]"},
 	} {
 		files := map[string]string{DefaultResolvConf: c.host, systemdResolvConf: c.systemd}
