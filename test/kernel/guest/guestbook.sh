@@ -15,6 +15,7 @@ check_guestbook() {
 run_demo() {
 	"$@" | tee /var/log/demo.log
 	grep -qx "The guestbook is at $url" /var/log/demo.log
+	grep -q '^The supervisor restarted the actor' /var/log/demo.log
 	expect "the system's containerd runs the pods" RUNNING ctr --namespace troupe tasks ls
 }
 
