@@ -35,8 +35,8 @@ type Found struct {
 	Containers []container.Container
 }
 
-// Ending is how far the containers of a pod have come with ending, as it is
-// written down for an agent's next life: neither hooks nor signals come twice.
+// Ending is the saved progress of a pod's termination. After a restart, a container that is in
+// Hooked but not in Signaled runs its preStop hook again.
 type Ending struct {
 	Left     time.Duration // until they are killed
 	Hooked   []string      // whose hook before the end has begun
@@ -109,6 +109,8 @@ type (
 		Old     *corev1.ContainerStatus // as the registry has it
 		Sources api.Sources
 		Done    bool // it is an init container that has done its work in this sandbox
+
+		Checkpoint ContainerCheckpoint // zero if there is none
 	}
 
 	// Revise is a changed pod, or what it refers to has changed.

@@ -1,5 +1,5 @@
 // Package poddir stores per-pod state in files, so that it survives a restart of the
-// agent: the progress of a pod's termination and its remaining grace period. It also
+// agent: the progress of a pod's termination and its containers' checkpoints. It also
 // manages the termination messages and logs that containers leave behind.
 package poddir
 
@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -36,10 +37,12 @@ const (
 	tailMax    = 2048
 )
 
-// Dir is where they are: DATA/pods/UID/grace and DATA/logs/pods.
+// Dir is where they are: DATA/pods/UID/grace, DATA/pods/UID/checkpoints and DATA/logs/pods.
 type Dir struct {
 	pods, logs string
 	log        *slog.Logger
+
+	checkpointMu sync.Mutex
 }
 
 // New returns the files below the data directory.
@@ -122,12 +125,14 @@ func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	for _, uid := range logging {
 		all[types.UID(uid)] = true
 	}
-	records, err := filepath.Glob(filepath.Join(d.pods, "*", "grace*"))
-	if err != nil {
-		return nil, err
-	}
-	for _, file := range records {
-		all[types.UID(filepath.Base(filepath.Dir(file)))] = true
+	for _, pattern := range []string{"grace*", checkpointsDir} {
+		records, err := filepath.Glob(filepath.Join(d.pods, "*", pattern))
+		if err != nil {
+			return nil, err
+		}
+		for _, file := range records {
+			all[types.UID(filepath.Base(filepath.Dir(file)))] = true
+		}
 	}
 	return slices.Sorted(maps.Keys(all)), nil
 }
@@ -138,7 +143,7 @@ func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 		return fmt.Errorf("remove the files of pod %q: invalid UID", uid)
 	}
 	file := d.graceFile(uid)
-	errs := []error{d.unlinkPod(uid), logs.RemovePod(d.logs, string(uid))}
+	errs := []error{d.unlinkPod(uid), logs.RemovePod(d.logs, string(uid)), os.RemoveAll(d.checkpointsOf(uid))}
 	for _, f := range []string{file, file + ".new"} {
 		if err := os.Remove(f); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)

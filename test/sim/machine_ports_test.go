@@ -277,6 +277,17 @@ func (d *disk) Ending(ctx context.Context, uid types.UID) (end pod.Ending, ok bo
 	return end, ok, err
 }
 
+// SaveCheckpoint implements actors.Disk.
+func (d *disk) SaveCheckpoint(ctx context.Context, uid types.UID, name string, c pod.ContainerCheckpoint) error {
+	return d.call(fmt.Sprintf("SaveCheckpoint %s.%s %v", uid, name, c), func() error { return d.Dir.SaveCheckpoint(ctx, uid, name, c) })
+}
+
+// Checkpoint implements actors.Disk.
+func (d *disk) Checkpoint(ctx context.Context, uid types.UID, name string) (c pod.ContainerCheckpoint, err error) {
+	err = d.call("Checkpoint "+string(uid), func() (err error) { c, err = d.Dir.Checkpoint(ctx, uid, name); return err })
+	return c, err
+}
+
 // Pods implements actors.Disk.
 func (d *disk) Pods(ctx context.Context) (uids []types.UID, err error) {
 	err = d.call("list files", func() (err error) { uids, err = d.Dir.Pods(ctx); return err })

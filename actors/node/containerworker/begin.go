@@ -14,7 +14,7 @@ import (
 // run begins with what there is.
 func (s *state) run(m pod.Run, now time.Time) []effect {
 	if s.phase != idle {
-		return nil // it has begun
+		return s.catchUp(m, now)
 	}
 	s.sources = m.Sources
 	if !s.define(m.Pod, m.Name) {
@@ -32,13 +32,27 @@ func (s *state) run(m pod.Run, now time.Time) []effect {
 	if len(found) == 0 || m.Old != nil && int64(found[0].Attempt) < int64(m.Old.RestartCount) {
 		return s.anew(m.Old) // the one that was told of last has been removed
 	}
-	return s.adopt(found, m.Old, now)
+	return s.adopt(found, m.Old, m.Checkpoint, now)
+}
+
+// catchUp handles a second pod.Run. The first was addressed to an instance that failed before reading it.
+// Between the two, the pod worker has ignored reports and forwarded neither changes nor runtime events.
+func (s *state) catchUp(m pod.Run, now time.Time) []effect {
+	todo := s.revise(pod.Revise{Pod: m.Pod, Sources: m.Sources}, now)
+	if s.phase.up() {
+		todo = append(todo, inspect{s.id()})
+	}
+	if s.phase != checking { // otherwise the status is not known yet
+		todo = append(todo, report{})
+	}
+	return todo
 }
 
 // adopt begins with the newest of the containers that the runtime has.
-func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, now time.Time) []effect {
+func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, saved pod.ContainerCheckpoint, now time.Time) []effect {
 	s.fact, s.attempt = found[0], found[0].Attempt
 	s.restarts.streak = int(s.attempt)
+	s.restore(saved, now)
 	if len(found) > 1 && found[1].State == container.Exited && !ofSame(s.status.LastTerminationState.Terminated, found[1].ID) {
 		s.status.LastTerminationState.Terminated = pod.Terminated(found[1], "")
 	}
@@ -52,13 +66,7 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 	}
 	switch s.fact.State {
 	case container.Running:
-		s.turned(running)
-		s.status.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: pod.Time(s.fact.StartedAt)}}
-		s.fit()
-		s.remember(old)
-		// It may have ended since it was seen, and its event gone by.
-		todo = append(todo, report{}, inspect{s.id()})
-		return append(todo, s.changed(now)...)
+		return append(todo, s.adoptRunning(old, now)...)
 	case container.Created:
 		s.turned(waiting)
 		return append(append(todo, report{}), s.ask()...)
@@ -66,6 +74,25 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 		s.turned(checking) // its message has to be read
 		return append(todo, inspect{s.id()})
 	}
+}
+
+// adoptRunning resumes the start or stop of a running container. An interrupted postStart hook waits
+// for pod.Enter, which carries the pod's address and is not sent in a terminating pod.
+func (s *state) adoptRunning(old *corev1.ContainerStatus, now time.Time) []effect {
+	if s.start.hookInterrupted && !s.wasRunning(old) {
+		s.turned(starting)
+		s.explain(pod.ReasonCreating, "")
+	} else {
+		s.turned(running)
+		s.runs()
+		s.remember(old)
+	}
+	// The container may have exited since it was listed.
+	todo := []effect{report{}, inspect{s.id()}}
+	if s.ending.goal != keep {
+		return append(todo, s.signal(now)...)
+	}
+	return append(todo, s.changed(now)...)
 }
 
 func ofSame(t *corev1.ContainerStateTerminated, id string) bool {

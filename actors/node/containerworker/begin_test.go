@@ -1,6 +1,7 @@
 package containerworker
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -74,8 +75,8 @@ func TestWhatItBeginsWith(t *testing.T) {
 			if ended := s.status.State.Terminated; c.after != "" && ended != nil && !ended.FinishedAt.Time.Equal(noon) {
 				t.Errorf("finished at %s", ended.FinishedAt)
 			}
-			if todo := s.run(pod.Run{Pod: object(c.policy), Name: "c"}, noon); len(todo) > 0 {
-				t.Errorf("a second time: %s", line(todo))
+			if todo := s.run(pod.Run{Pod: object(c.policy), Name: "c"}, noon); strings.TrimPrefix(line(todo), "inspect "+s.id()+", ") != "report" {
+				t.Errorf("a second pod.Run must only refresh the status, got %s", line(todo))
 			}
 		})
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -38,4 +39,6 @@ type Disk interface {
 	TerminationMessage(ctx context.Context, c container.Container, policy corev1.TerminationMessagePolicy) string
 	// RemoveLog removes an attempt's log with its rotated parts.
 	RemoveLog(ctx context.Context, path string) error
+	// SaveCheckpoint replaces the checkpoint of a pod's container, unless ctx is cancelled.
+	SaveCheckpoint(ctx context.Context, uid types.UID, name string, c pod.ContainerCheckpoint) error
 }

@@ -4,7 +4,7 @@
 //	Supervisor  its pod's worker: 5 restarts in 10m
 //	Accepts     pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health pod.ImagePulling pod.ImageFound container.Event
 //	Emits       pod.Hello pod.ContainerReport pod.Note to its parent; pod.FindImage to images
-//	On restart  loses its state and requests it from its parent, which sends pod.Run with the runtime's current state
+//	On restart  its parent sends pod.Run with the runtime's current state and the checkpoint; an interrupted hook runs again
 package containerworker
 
 import (
@@ -38,6 +38,8 @@ type worker struct {
 	since  time.Time          // it is there
 	next   try                // the one that is set
 	hook   context.CancelFunc // of the last one
+
+	writeAhead writeAhead
 }
 
 // try is when the worker goes on by itself, in a turn.
@@ -83,6 +85,7 @@ func (w *worker) Receive(ctx actor.Context) {
 	case *actor.Started:
 		ctx.Request(ctx.Parent(), pod.Hello{})
 	case pod.Run:
+		w.checkpointLoaded(m.Checkpoint)
 		w.apply(ctx, w.state.run(m, w.work.Now()))
 	case pod.Revise:
 		w.apply(ctx, w.state.revise(m, w.work.Now()))
@@ -110,6 +113,8 @@ func (w *worker) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.signaled(m))
 	case hooked:
 		w.apply(ctx, w.state.hooked(m, w.work.Now()))
+	case checkpointWritten:
+		w.checkpointSaved(ctx)
 	case retry:
 		w.apply(ctx, w.state.retry(m.turn))
 	case look:
@@ -138,11 +143,13 @@ func (w *worker) Receive(ctx actor.Context) {
 // apply carries out what the state machine decided.
 func (w *worker) apply(ctx actor.Context, todo []effect) {
 	w.trace(ctx)
+	w.saveCheckpoint(ctx)
 	runtime, disk := w.config.Runtime, w.config.Disk
 	for _, e := range todo {
 		switch e := e.(type) {
 		case report:
-			ctx.Request(ctx.Parent(), w.state.view())
+			view := w.state.view()
+			w.afterCheckpoint(ctx, func(ctx actor.Context) { ctx.Request(ctx.Parent(), view) })
 		case note:
 			ctx.Send(ctx.Parent(), pod.Note{
 				Type: e.kind, Reason: e.reason, Message: e.message,
@@ -153,12 +160,16 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 		case find:
 			ctx.Request(w.config.Images(), pod.FindImage{Name: e.image, Policy: e.policy, Pod: w.state.pod})
 		case hook:
-			w.giveUp()
 			port, target, handler := w.config.Hooks, w.state.target(), e.handler
-			w.hook = w.work.Go(ctx, func(c context.Context) any { return hooked{e.turn, port.Hook(c, target, handler)} })
+			w.afterCheckpoint(ctx, func(ctx actor.Context) {
+				w.giveUp()
+				w.hook = w.work.Go(ctx, func(c context.Context) any { return hooked{e.turn, port.Hook(c, target, handler)} })
+			})
 		case launch:
-			w.giveUp() // what the one before had, which has ended
-			w.work.Go(ctx, func(c context.Context) any { return makeContainer(c, runtime, e.spec) })
+			w.afterCheckpoint(ctx, func(ctx actor.Context) {
+				w.giveUp() // what the one before had, which has ended
+				w.work.Go(ctx, func(c context.Context) any { return makeContainer(c, runtime, e.spec) })
+			})
 		case inspect:
 			policy := w.state.spec.TerminationMessagePolicy
 			w.work.Go(ctx, func(c context.Context) any {
@@ -175,9 +186,7 @@ func (w *worker) apply(ctx actor.Context, todo []effect) {
 				return resized{e.id, e.grant, runtime.Update(c, e.id, e.resources, e.grant.String())}
 			})
 		case signal:
-			w.work.Go(ctx, func(c context.Context) any {
-				return signaled{e.id, runtime.Signal(c, e.id, e.sig)}
-			})
+			w.sendSignal(ctx, e)
 		case clean:
 			// What is left behind here is found and removed by the next look.
 			w.work.Go(ctx, func(c context.Context) any {

@@ -65,6 +65,17 @@ func (e *ending) kill(at time.Time) {
 	e.turn++
 }
 
+// resumeBeforeSignal continues a stop that a restart interrupted before the stop signal, and returns the
+// grace period. The preStop hook runs again if time is left. Otherwise it counts as timed out.
+func (e *ending) resumeBeforeSignal(left time.Duration) time.Duration {
+	e.phase = unsignaled
+	if left > 0 {
+		return left
+	}
+	e.hooked = true
+	return lastGrace
+}
+
 // overdue tells whether it should have been killed by now.
 func (e *ending) overdue(now time.Time) bool { return !e.killAt.IsZero() && !now.Before(e.killAt) }
 
@@ -76,10 +87,10 @@ func (s *state) stop(m pod.Stop, now time.Time) []effect {
 	switch {
 	case m.Signaled:
 		s.ending.phase = notified
-	case m.Hooked && s.ending.phase == unasked:
-		s.preStop(nil)
 	case m.SkipHook:
 		s.ending.hooked = true
+	case m.Hooked && s.ending.phase == unasked:
+		m.Grace = s.ending.resumeBeforeSignal(m.Grace)
 	}
 	return s.quit(stop, m.Grace, now, fmt.Sprintf("Stopping container %s", s.spec.Name))
 }

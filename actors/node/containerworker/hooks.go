@@ -23,11 +23,19 @@ func (s *state) hooked(m hooked, now time.Time) []effect {
 
 // postStart begins the hook after the start. Until it is through the container
 // does not count as running.
-func (s *state) postStart(handler *corev1.LifecycleHandler) []effect {
-	s.phase = starting
+func (s *state) postStart() []effect {
+	s.phase, s.start.hookInterrupted = starting, false
 	s.explain(pod.ReasonCreating, "")
 	s.hooks++
-	return []effect{report{}, hook{handler, s.hooks}}
+	return []effect{report{}, hook{s.spec.Lifecycle.PostStart, s.hooks}}
+}
+
+func (s *state) hasPostStart() bool {
+	return s.spec.Lifecycle != nil && s.spec.Lifecycle.PostStart != nil
+}
+
+func postStartError(message string) *corev1.ContainerStateWaiting {
+	return &corev1.ContainerStateWaiting{Reason: "PostStartHookError", Message: message}
 }
 
 // postStarted shows that the container runs, and ends it if its hook failed.
@@ -37,24 +45,19 @@ func (s *state) postStarted(err error, now time.Time) []effect {
 	if err == nil || s.ending.goal != keep { // it ends already, and the hook perhaps with it
 		return append(append([]effect{report{}}, s.changed(now)...), s.resize(now)...)
 	}
-	s.ending.mishap = &corev1.ContainerStateWaiting{Reason: "PostStartHookError", Message: err.Error()}
+	s.ending.mishap = postStartError(err.Error())
 	// What it says may be secret: it does not go into an event.
 	todo := []effect{note{corev1.EventTypeWarning, "FailedPostStartHook", "PostStartHook failed"}, report{}}
 	return append(todo, s.quit(heal, pod.Grace(s.pod), now, "FailedPostStartHook")...)
 }
 
-// preStop begins the hook before the end. One after the start does not matter
-// any more. With no handler it has begun in an agent's earlier life; whether it
-// is through nobody hears any more: it has the time that is left.
+// preStop starts the preStop hook, which cancels a running postStart hook.
 func (s *state) preStop(handler *corev1.LifecycleHandler) []effect {
 	if s.phase == starting {
 		s.phase = running
 	}
 	s.ending.phase, s.ending.hooked = preStopping, true
 	s.hooks++
-	if handler == nil {
-		return nil
-	}
 	return []effect{hook{handler, s.hooks}, report{}}
 }
 

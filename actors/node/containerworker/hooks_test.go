@@ -160,7 +160,7 @@ func TestAHookBeforeTheEnd(t *testing.T) {
 	expect(t, "signalled in an earlier life", s.stop(pod.Stop{Grace: 3 * time.Second, Hooked: true, Signaled: true}, noon), "wait 3s killDue, report")
 
 	s = running()
-	expect(t, "begun in an earlier life", s.stop(pod.Stop{Grace: 3 * time.Second, Hooked: true}, noon), "wait 3s killDue")
+	expect(t, "begun in an earlier life", s.stop(pod.Stop{Grace: 3 * time.Second, Hooked: true}, noon), "wait 3s killDue, hook 2, report")
 	expect(t, "told again", s.stop(pod.Stop{Grace: 3 * time.Second, Hooked: true}, noon), "")
 	todo = s.killDue(s.ending.turn)
 	expect(t, "it has had its time", todo, "wait 2s killDue, signal terminated")

@@ -16,8 +16,7 @@ type replaceOverdue struct{ attempt uint32 }
 // the exit, so that Services stop sending traffic to the pod.
 func (s *state) replace() []effect {
 	s.restarts.streak = 0
-	hasPostStart := s.spec.Lifecycle != nil && s.spec.Lifecycle.PostStart != nil
-	if s.spec.StartupProbe != nil || s.spec.ReadinessProbe != nil || hasPostStart {
+	if s.spec.StartupProbe != nil || s.spec.ReadinessProbe != nil || s.hasPostStart() {
 		return s.restart()
 	}
 	todo := s.nextAttempt()

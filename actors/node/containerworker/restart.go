@@ -21,6 +21,8 @@ type restarts struct {
 	streak int  // restarts in a row
 	all    bool // it waits until all of its pod start again
 	heals  bool // a probe ended it, and it runs again whatever its exit code says
+
+	decided bool // the checkpoint shows that the adopted container's successor was about to start
 }
 
 // exited takes the end of a container, and decides what follows. first is what
@@ -35,7 +37,9 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first 
 		first = was.mishap
 	}
 	s.ending = ending{goal: keep, turn: was.turn + 1, armed: was.armed}
-	s.watch.since, s.start.over, s.restarts.heals = time.Time{}, false, false
+	decided := s.restarts.decided
+	s.watch.since, s.start.over, s.restarts.decided = time.Time{}, false, false
+	s.restarts.heals = s.restarts.heals && decided && was.goal != stop
 	s.status.State = corev1.ContainerState{Terminated: t}
 	s.unfit()
 	again := pod.Restarts(s.pod, s.spec, t.ExitCode)
@@ -58,6 +62,9 @@ func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, first 
 		if again || was.again || s.role == pod.Init && completed(t) {
 			return s.restart()
 		}
+	}
+	if decided {
+		return s.restart()
 	}
 	s.restarts.all = was.goal != leave && pod.RestartsAll(s.spec, t.ExitCode)
 	if !again && !s.restarts.all {

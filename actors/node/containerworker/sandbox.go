@@ -40,6 +40,9 @@ func (s *state) enter(m pod.Enter) []effect {
 	if s.restarts.all { // which it could not ask for before
 		return []effect{report{}}
 	}
+	if s.phase == starting && s.start.hookInterrupted && s.ending.goal == keep {
+		return s.postStart()
+	}
 	return s.try()
 }
 

@@ -18,6 +18,8 @@ type start struct {
 	made     string // the container that people know was made
 	unsure   error  // what starting it answered, when it may run all the same
 	over     bool   // its end was heard of before its start was
+
+	hookInterrupted bool // the adopted container's postStart hook has to run again
 }
 
 // try makes the container once nothing is missing.
@@ -140,8 +142,8 @@ func (s *state) started(c container.Container, now time.Time) []effect {
 	s.identify()
 	s.turned(running)
 	alive := !s.start.over && c.State == container.Running
-	if l := s.spec.Lifecycle; fresh && alive && s.ending.goal == keep && l != nil && l.PostStart != nil {
-		return append(todo, s.postStart(l.PostStart)...)
+	if fresh && alive && s.ending.goal == keep && s.hasPostStart() {
+		return append(todo, s.postStart()...)
 	}
 	s.runs()
 	if alive {

@@ -47,6 +47,7 @@ func (p phase) live() bool { return p == checking || p == making || p.up() }
 //
 //	from         to           when
 //	idle         running      one of the agent's earlier life runs             begin.go
+//	             starting     its postStart hook was interrupted               begin.go
 //	             checking     there is one that has ended                      begin.go
 //	             waiting      there is none, or one that was never started     begin.go
 //	             ended        it has ended for good in an earlier life         begin.go
@@ -69,7 +70,7 @@ func (p phase) live() bool { return p == checking || p == making || p.up() }
 // probe.go (a probe failed), hooks.go (the hook after its start failed),
 // revise.go (its definition changed), resize.go (it gets other resources, and
 // wants to start again for them) and end.go (it has to stop, or to leave its
-// sandbox).
+// sandbox). checkpoint.go defines what survives a restart of the worker.
 type state struct {
 	machine pod.Machine
 	backoff time.Duration // before the second restart

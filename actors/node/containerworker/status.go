@@ -58,11 +58,16 @@ func completed(t *corev1.ContainerStateTerminated) bool { return t != nil && t.E
 // remember shows what was last known of a container that ran on while its
 // worker did not, until its probes say otherwise.
 func (s *state) remember(old *corev1.ContainerStatus) {
-	if s.role == pod.Ephemeral || old == nil || old.ContainerID != s.status.ContainerID || old.State.Running == nil {
+	if s.role == pod.Ephemeral || !s.wasRunning(old) {
 		return
 	}
 	started := *s.status.Started || old.Started != nil && *old.Started
 	s.set(started, s.spec.ReadinessProbe == nil || old.Ready)
+}
+
+// wasRunning reports whether old shows the current container as running.
+func (s *state) wasRunning(old *corev1.ContainerStatus) bool {
+	return old != nil && old.ContainerID == s.status.ContainerID && old.State.Running != nil
 }
 
 // outlive keeps the end that is shown as that of the container before.

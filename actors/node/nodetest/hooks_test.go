@@ -223,7 +223,7 @@ func TestPreStop(t *testing.T) {
 		"a pod's worker that fails":      func(w *nodetest.World, p *corev1.Pod) { w.Crash(nodetest.Path(p)) },
 		"a container's worker that does": func(w *nodetest.World, p *corev1.Pod) { w.Crash(nodetest.Path(p) + "/c") },
 	} {
-		t.Run(what+" meanwhile gives it the time that is left, and does not begin it again", func(t *testing.T) {
+		t.Run(what+" meanwhile runs it again within the original grace period", func(t *testing.T) {
 			nodetest.Run(t, func(w *nodetest.World) {
 				w.Runtime.AddImage("slow:1", fake.Behaviour{TermAfter: time.Second})
 				w.Runtime.AddImage("deaf:1", fake.Behaviour{IgnoreTERM: true})
@@ -247,8 +247,8 @@ func TestPreStop(t *testing.T) {
 				}
 				w.Advance(time.Second)
 				w.Want("web", "gone")
-				if got := w.Probes.Hooks(); len(got) != 1 {
-					t.Errorf("hooks %q", got)
+				if got := w.Probes.Hooks(); len(got) != 3 {
+					t.Errorf("hooks %q, want one more for each restart", got)
 				}
 				if got := w.Events("web"); !strings.Contains(got, "Killing=2") {
 					t.Errorf("events %s", got)

@@ -8,7 +8,7 @@ import (
 )
 
 // checkpoint tracks the termination progress that is saved on disk, so that a restarted agent neither
-// repeats preStop hooks and stop signals nor restarts the grace period.
+// repeats finished preStop hooks and stop signals nor restarts the grace period.
 type checkpoint struct {
 	killAt  time.Time // the saved deadline
 	entries int       // the number of saved hooks and signals

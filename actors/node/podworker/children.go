@@ -16,7 +16,7 @@ type childPhase uint8
 const (
 	notSpawned childPhase = iota // an earlier init container blocks it
 	spawned                      // waiting for its pod.Hello
-	recovering                   // it has restarted, and its containers are being looked up in the runtime
+	recovering                   // its containers or its checkpoint are being read
 	running                      // it was sent pod.Run; the container itself need not be running
 )
 
@@ -84,9 +84,12 @@ func (s *state) childStarted(name string, now time.Time) []effect {
 	}
 	c.entered, c.killAt = 0, time.Time{}
 	if c.phase == spawned {
+		if len(c.found) == 0 {
+			return s.sendRun(lookupResult{name: name}, now)
+		}
 		found := c.found
-		c.found = nil
-		return s.sendRun(name, found, now)
+		c.phase, c.found = recovering, nil
+		return []effect{loadContainerCheckpoint{name, found}}
 	}
 	// The worker has restarted. Container IDs include the attempt, so look around the last reported restart count.
 	count := int32(0)
@@ -101,24 +104,25 @@ func (s *state) childStarted(name string, now time.Time) []effect {
 	return append(s.resetProbes(name), lookupContainers{name, ids})
 }
 
-// containersFound handles the result of the lookup for a restarted worker.
+// containersFound handles the result of the lookup for a worker that has something to adopt.
 func (s *state) containersFound(m lookupResult, now time.Time) []effect {
 	if m.err != nil {
 		return []effect{s.retryRuntime(lookupRetry{lookupContainers{m.name, m.ids}})}
 	}
 	s.runtimeFailures = 0
-	return s.sendRun(m.name, m.found, now)
+	return s.sendRun(m, now)
 }
 
 // sendRun initializes a container worker, and sends it the instruction for the pod's current phase.
-func (s *state) sendRun(name string, found []container.Container, now time.Time) []effect {
+func (s *state) sendRun(m lookupResult, now time.Time) []effect {
+	name := m.name
 	c := s.children[name]
-	if c == nil || c.phase == running {
+	if c == nil || c.phase == running || s.phase >= removing {
 		return nil
 	}
 	c.phase = running
 	effects := []effect{send{name, pod.Run{
-		Pod: s.pod, Name: name, Found: found, Old: s.lastContainerStatus(name), Sources: s.sources,
+		Pod: s.pod, Name: name, Found: m.found, Checkpoint: m.checkpoint, Old: s.lastContainerStatus(name), Sources: s.sources,
 		Done: c.role == pod.Init && c.initialized,
 	}}}
 	switch s.phase {

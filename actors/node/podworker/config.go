@@ -37,6 +37,8 @@ type Disk interface {
 	SaveEnding(ctx context.Context, uid types.UID, end pod.Ending) error
 	// Ending returns the checkpoint with the grace period left now. ok is false if none was saved since boot.
 	Ending(ctx context.Context, uid types.UID) (end pod.Ending, ok bool, err error)
-	// Remove removes the pod's checkpoint and logs.
+	// Checkpoint returns what a container's worker has saved since boot, or zero.
+	Checkpoint(ctx context.Context, uid types.UID, name string) (pod.ContainerCheckpoint, error)
+	// Remove removes the pod's checkpoints and logs.
 	Remove(ctx context.Context, uid types.UID) error
 }

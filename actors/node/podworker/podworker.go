@@ -67,10 +67,11 @@ type (
 		ok  bool
 	}
 	lookupResult struct {
-		name  string
-		ids   []string
-		found []container.Container
-		err   error
+		name       string
+		ids        []string
+		found      []container.Container
+		checkpoint pod.ContainerCheckpoint
+		err        error
 	}
 	checkpointWritten  struct{}
 	sandboxRetry       struct{ epoch uint64 }
@@ -198,7 +199,13 @@ func (w *worker) apply(ctx actor.Context, effects []effect) {
 				ctx.Stop(pid)
 			}
 		case lookupContainers:
-			w.work.Go(ctx, func(c context.Context) any { return findContainers(c, runtime, e) })
+			config, uid := w.config, w.state.pod.UID
+			w.work.Go(ctx, func(c context.Context) any { return withCheckpoint(c, config, uid, findContainers(c, runtime, e)) })
+		case loadContainerCheckpoint:
+			config, uid := w.config, w.state.pod.UID
+			w.work.Go(ctx, func(c context.Context) any {
+				return withCheckpoint(c, config, uid, lookupResult{name: e.name, found: e.found})
+			})
 		case runSandbox:
 			config, p := w.config, w.state.pod
 			w.work.Go(ctx, func(c context.Context) any { return createSandbox(c, config, p, e) })

@@ -24,6 +24,8 @@ type Dir struct {
 	ends    map[types.UID]ending
 	logs    map[types.UID]map[string]bool // by path
 	removed []string
+
+	checkpoints map[types.UID]map[string]checkpoint // by container name
 }
 
 type ending struct {
@@ -33,7 +35,10 @@ type ending struct {
 
 // New returns an empty one. message is what a container has left as its last word.
 func New(now func() time.Time, message func(containerID string) string) *Dir {
-	return &Dir{now: now, message: message, ends: map[types.UID]ending{}, logs: map[types.UID]map[string]bool{}}
+	return &Dir{
+		now: now, message: message, ends: map[types.UID]ending{}, logs: map[types.UID]map[string]bool{},
+		checkpoints: map[types.UID]map[string]checkpoint{},
+	}
 }
 
 // PutLog leaves a log of a pod behind.
@@ -51,6 +56,7 @@ func (d *Dir) Reboot() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.ends = map[types.UID]ending{}
+	clear(d.checkpoints)
 }
 
 // Removed are the logs that were removed one by one.
@@ -85,6 +91,9 @@ func (d *Dir) Pods(context.Context) ([]types.UID, error) {
 	for uid := range d.ends {
 		all[uid] = true
 	}
+	for uid := range d.checkpoints {
+		all[uid] = true
+	}
 	for uid := range d.logs {
 		all[uid] = true
 	}
@@ -96,6 +105,7 @@ func (d *Dir) Remove(_ context.Context, uid types.UID) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.ends, uid)
+	delete(d.checkpoints, uid)
 	delete(d.logs, uid)
 	return nil
 }

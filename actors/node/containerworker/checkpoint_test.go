@@ -1,0 +1,62 @@
+package containerworker
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+func TestOnlyAnUnfinishedPostStartRunsAgain(t *testing.T) {
+	pending := pod.ContainerCheckpoint{Attempt: 1, PostStartPending: true}
+	reported := &corev1.ContainerStatus{
+		Name: "c", RestartCount: 1, ContainerID: "containerd://u1.c.1", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}},
+	}
+	for name, c := range map[string]struct {
+		saved pod.ContainerCheckpoint
+		old   *corev1.ContainerStatus
+		want  string
+	}{
+		"interrupted":                       {saved: pending, want: "report, hook 1"},
+		"finished":                          {saved: pod.ContainerCheckpoint{Attempt: 1}},
+		"finished while the disk was full":  {saved: pending, old: reported},
+		"started by an earlier release":     {},
+		"interrupted in an older container": {saved: pod.ContainerCheckpoint{PostStartPending: true}},
+	} {
+		s := fresh()
+		s.run(pod.Run{Pod: withHooks(), Name: "c", Found: []container.Container{fact(1, container.Running)}, Old: c.old, Checkpoint: c.saved}, noon)
+		if got, want := s.view().Status.Ready, c.want == ""; got != want {
+			t.Errorf("%s: ready is %t, want %t", name, got, want)
+		}
+		expect(t, name, s.enter(pod.Enter{Number: 1}), c.want)
+		expect(t, name+", entered again", s.enter(pod.Enter{Number: 2}), "")
+	}
+}
+
+func TestAnInterruptedStopResumes(t *testing.T) {
+	for want, stop := range map[string]pod.ContainerStop{
+		"wait 7s killDue, hook 1, report":    {Left: 7 * time.Second},
+		"wait 7s killDue":                    {Left: 7 * time.Second, Signaled: true},
+		"wait 2s killDue, signal terminated": {},
+		"signal killed, wait 2s look":        {Signaled: true},
+	} {
+		stop.Cause = pod.ProbeFailed
+		run := pod.Run{Pod: withHooks(), Name: "c", Found: []container.Container{fact(0, container.Running)}, Checkpoint: pod.ContainerCheckpoint{Stop: stop}}
+		expect(t, "adopted", fresh().run(run, noon), "report, inspect u1.c.0, "+want)
+	}
+}
+
+func TestBackOffIgnoresRestartsBeforeTheStreak(t *testing.T) {
+	s, exited := fresh(), fact(9, container.Exited)
+	s.run(pod.Run{Pod: object(""), Name: "c", Found: []container.Container{exited}, Checkpoint: pod.ContainerCheckpoint{Attempt: 9, Streak: 1}}, noon)
+	expect(t, "exited", s.inspected(inspected{id: exited.ID, fact: exited}, noon), "report, wait 10s retry")
+}
+
+func TestAnOrdinaryContainerHasNoCheckpoint(t *testing.T) {
+	if c, _ := started(t, "").checkpoint(); c != (checkpoint{}) {
+		t.Errorf("got %+v, want none", c)
+	}
+}

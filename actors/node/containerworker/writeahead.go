@@ -1,0 +1,83 @@
+package containerworker
+
+import (
+	"context"
+	"log/slog"
+	"syscall"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+// writeAhead saves the checkpoint before the effects that depend on it, so that a restarted worker
+// knows of every operation that was begun. At most one write is in flight.
+type writeAhead struct {
+	saved   checkpoint // on disk, or being written
+	latest  checkpoint
+	writing bool
+	held    []func(actor.Context) // effects that wait for latest, in order
+}
+
+// checkpointWritten ends a write, whether or not it succeeded: a full disk must not keep containers down.
+type checkpointWritten struct{}
+
+// checkpointLoaded notes what is on disk when the worker starts.
+func (w *worker) checkpointLoaded(c pod.ContainerCheckpoint) {
+	if w.state.phase == idle {
+		loaded := checkpoint{ContainerCheckpoint: c}
+		w.writeAhead = writeAhead{saved: loaded, latest: loaded}
+	}
+}
+
+// saveCheckpoint starts a write if the checkpoint has changed.
+func (w *worker) saveCheckpoint(ctx actor.Context) {
+	ahead := &w.writeAhead
+	if c, ok := w.state.checkpoint(); ok {
+		ahead.latest = c
+	}
+	if ahead.writing || ahead.latest == ahead.saved {
+		return
+	}
+	ahead.saved, ahead.writing = ahead.latest, true
+	record := ahead.latest.ContainerCheckpoint
+	record.Stop.Left = max(ahead.latest.killAt.Sub(w.work.Now()), 0)
+	uid, name := w.state.pod.UID, w.state.spec.Name
+	w.work.Go(ctx, func(c context.Context) any {
+		if err := w.config.Disk.SaveCheckpoint(c, uid, name, record); err != nil && c.Err() == nil {
+			w.config.Log.Warn("failed to save a container's checkpoint", slog.String("pod", string(uid)), slog.String("container", name), slog.Any("error", err))
+		}
+		return checkpointWritten{}
+	})
+}
+
+// checkpointSaved releases the held effects, unless the checkpoint has changed again.
+func (w *worker) checkpointSaved(ctx actor.Context) {
+	held := w.writeAhead.held
+	w.writeAhead.writing, w.writeAhead.held = false, nil
+	w.saveCheckpoint(ctx)
+	for _, run := range held {
+		w.afterCheckpoint(ctx, run)
+	}
+}
+
+// afterCheckpoint calls run once the current checkpoint is saved.
+func (w *worker) afterCheckpoint(ctx actor.Context, run func(actor.Context)) {
+	if w.writeAhead.writing {
+		w.writeAhead.held = append(w.writeAhead.held, run)
+		return
+	}
+	run(ctx)
+}
+
+// sendSignal signals the container. SIGKILL does not wait for the disk, which may be stalled.
+func (w *worker) sendSignal(ctx actor.Context, e signal) {
+	send := func(ctx actor.Context) {
+		w.work.Go(ctx, func(c context.Context) any { return signaled{e.id, w.config.Runtime.Signal(c, e.id, e.sig)} })
+	}
+	if e.sig == syscall.SIGKILL {
+		send(ctx)
+		return
+	}
+	w.afterCheckpoint(ctx, send)
+}

@@ -1,0 +1,58 @@
+package poddir_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/troupe-sh/troupe/runtime/pod"
+	"github.com/troupe-sh/troupe/runtime/poddir"
+)
+
+func TestContainerCheckpoint(t *testing.T) {
+	data, ctx := t.TempDir(), t.Context()
+	d := poddir.New(data, slog.Default())
+	var none pod.ContainerCheckpoint
+	if got, err := d.Checkpoint(ctx, "u1", "c"); got != none || err != nil {
+		t.Errorf("without a file: %+v, %v", got, err)
+	}
+
+	want := pod.ContainerCheckpoint{Attempt: 3, Streak: 1, PostStartPending: true, Stop: pod.ContainerStop{Cause: pod.SpecChanged, Signaled: true, Left: time.Hour}}
+	if err := d.SaveCheckpoint(ctx, "u1", "c", want); err != nil {
+		t.Fatal(err)
+	}
+	cancelled, cancel := context.WithCancel(ctx)
+	cancel()
+	if err := d.SaveCheckpoint(cancelled, "u1", "c", none); !errors.Is(err, context.Canceled) {
+		t.Errorf("a cancelled write returned %v", err)
+	}
+	got, err := poddir.New(data, slog.Default()).Checkpoint(ctx, "u1", "c")
+	got.Stop.Left = got.Stop.Left.Round(time.Hour)
+	if got != want || err != nil {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+
+	file := filepath.Join(data, "pods", "u1", "checkpoints", "c")
+	put(t, file, `{"boot":"another","attempt":1}`)
+	if got, err := d.Checkpoint(ctx, "u1", "c"); got != none || err != nil {
+		t.Errorf("after a reboot: %+v, %v", got, err)
+	}
+	put(t, file, `{"attempt":1,`)
+	if got, err := d.Checkpoint(ctx, "u1", "c"); got != none || err == nil {
+		t.Errorf("from a truncated file: %+v, %v", got, err)
+	}
+
+	if uids, err := d.Pods(ctx); len(uids) != 1 || err != nil {
+		t.Errorf("pods with files: %v, %v; want u1", uids, err)
+	}
+	if err := d.Remove(ctx, "u1"); err != nil {
+		t.Fatal(err)
+	}
+	if left, err := os.ReadDir(filepath.Join(data, "pods")); len(left) > 0 || err != nil {
+		t.Errorf("Remove left %v, %v", left, err)
+	}
+}
