@@ -193,7 +193,7 @@ race: ## unit tests with the race detector, for the packages that share memory b
 	@$(RACE) $(call gotest,race) -race -p 3 $(filter-out $(NO_RACE),$(filter $(CONCURRENT),$(PACKAGES)))
 
 sim: ## simulate clusters with faults: SEEDS=n seeds starting at FROM=n, or one SEED=n with its trace
-	@$(call gotest,sim) $(UNCACHED) ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -from=$(or $(FROM),1))
+	@$(call gotest,sim) $(UNCACHED) ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -from=$(or $(FROM),1)) $(if $(POINTS),-points=$(POINTS))
 
 # End-to-end tests mostly wait, so more of them run at a time than there are cores. Package lab
 # limits the number of agents.
@@ -220,9 +220,9 @@ race-all: test-packages build pebble firewalld nginx ## all unit and privileged 
 	@$(RACE) $(call gotest,race-unit) -race -p 3 $(filter-out $(NO_RACE),$(PACKAGES))
 	@$(RACE) $(call roottest,race-integration) -race -p 3 $(call only,$(PRIVILEGED)) $(filter-out $(NO_RACE),$(PRIVILEGED_PACKAGES))
 
-soak: ## 2,000 simulation seeds that are new for each run, and 100 with the race detector
-	@from=$$(date +%s)0000; echo "seeds start at $$from"; $(MAKE) --no-print-directory sim SEEDS=2000 FROM=$$from
-	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100
+soak: ## 2,000 simulation seeds that are new for each run, every failure point, and 100 seeds with the race detector
+	@from=$$(date +%s)0000; echo "seeds start at $$from"; $(MAKE) --no-print-directory sim SEEDS=2000 POINTS=0 FROM=$$from
+	@$(RACE) $(call gotest,sim-race) -race -count=1 ./test/sim -args -seeds=100 -points=10
 
 LONG = $(filter-out ./test/e2e/faults/%,$(call tagged,integration && long))
 stress: test-packages build images node-image kubectl consul pebble oauth2-proxy previous nfpm ## long fault-injection tests; floods of objects, requests, logs and processes

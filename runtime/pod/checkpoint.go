@@ -34,4 +34,5 @@ const (
 	ProbeFailed     StopCause = "ProbeFailed"
 	PostStartFailed StopCause = "PostStartFailed"
 	SpecChanged     StopCause = "SpecChanged"
+	SandboxLost     StopCause = "SandboxLost"
 )

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"reflect"
+	"slices"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -24,7 +26,11 @@ func (h *Host) mailbox() actor.Mailbox { return &box{host: h, life: h.life} }
 
 // PostUserMessage implements [actor.Mailbox].
 func (b *box) PostUserMessage(message any) {
-	b.user = append(b.user, message)
+	if b.host.urgent {
+		b.user = slices.Insert(b.user, 0, message)
+	} else {
+		b.user = append(b.user, message)
+	}
 	b.schedule()
 }
 
@@ -75,13 +81,24 @@ func (b *box) step() {
 	if b.suspended || len(b.user) == 0 {
 		return
 	}
+	if b.host.beforeMessage != nil {
+		b.host.beforeMessage(b)
+	}
 	message := b.user[0]
 	b.user = b.user[1:]
 	b.invoke(message, b.invoker.InvokeUserMessage)
 }
 
+// payload unwraps a message for the trace. Package supervise embeds the envelope in a private type.
+func payload(message any) any {
+	if _, envelope := message.(interface{ GetHeader(string) string }); envelope {
+		message = reflect.ValueOf(message).Elem().FieldByName("Message").Interface()
+	}
+	return mailbox.Peek(message)
+}
+
 func (b *box) invoke(message any, handle func(any)) {
-	b.host.world.Note("%s: %s ← %T", b.host.Name, b.actor.Self().GetId(), mailbox.Peek(actor.UnwrapEnvelopeMessage(message)))
+	b.host.world.Note("%s: %s ← %T", b.host.Name, b.actor.Self().GetId(), payload(message))
 	defer func() {
 		if r := recover(); r != nil {
 			b.invoker.EscalateFailure(r, message)

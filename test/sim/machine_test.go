@@ -54,7 +54,8 @@ const (
 	healing      = 30 * time.Minute // until all is as wanted, at the latest
 )
 
-func wholeMachine(w *World, act func(*user, *devil), prepare ...func(*machine)) {
+// newSingleNode returns a single-node cluster whose agent has not started.
+func newSingleNode(w *World, journalFaults model.Faults) *machine {
 	c := newCluster(w)
 	m := newMachine(c, nodeName, netip.MustParseAddr("192.0.2.1"))
 	c.hub = func() *journal.Hub { return m.journal.Hub() }
@@ -67,16 +68,21 @@ func wholeMachine(w *World, act func(*user, *devil), prepare ...func(*machine)) 
 	m.model = model.New(model.Options{
 		Decode: api.Decode, Seed: w.Seed(),
 		After:  func(d time.Duration, f func()) { w.AfterFunc(d, f) },
-		Faults: model.Faults{Lose: 0.01, NoRoom: 0.01, Away: 2 * time.Second},
+		Faults: journalFaults,
 	})
 	m.journal, m.slay = m.model, m.kill
+	return m
+}
+
+func wholeMachine(w *World, act func(*user, *devil), prepare ...func(*machine)) {
+	m := newSingleNode(w, model.Faults{Lose: 0.01, NoRoom: 0.01, Away: 2 * time.Second})
 	for _, f := range prepare {
 		f(m)
 	}
 	m.start()
 	m.watch()
-	u, d := newUser(c), newDevil(m)
-	c.user = u
+	u, d := newUser(m.cluster), newDevil(m)
+	m.user = u
 	w.Run(w.between(0, 2*time.Second)) // some begin before the machine is ready
 	for range 15 + w.Rand().IntN(25) {
 		act(u, d)
@@ -150,6 +156,8 @@ type machine struct {
 	model   *model.Journal // the same, of a machine that is alone
 	slay    func()         // ends the agent as SIGKILL does
 	faults  faults
+
+	adjustDeps func(*actors.MachineDeps) // nil, or called before each start of the node tree
 
 	diskFault *diskFault // nil: the disk works
 
@@ -252,6 +260,9 @@ func (m *machine) startNode(d actors.MachineDeps) {
 	d.Filter = &netfake.Filter{}
 	m.compareClocks(&d)
 	d.Machine, d.Version, d.Backoff = m.self, "v1.36.3+troupe.test", 500*time.Millisecond
+	if m.adjustDeps != nil {
+		m.adjustDeps(&d)
+	}
 	if err := m.agent.StartMachine(d); err != nil {
 		m.w.Failf("%v", err)
 	}

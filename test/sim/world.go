@@ -44,6 +44,8 @@ type World struct {
 	hosts map[string]*Host
 	cut   map[[2]string]bool
 
+	blocking *blocking // nil unless AllowBlocking was called
+
 	digest hash.Hash64
 	recent []string
 	loud   bool // the trace goes to standard error too

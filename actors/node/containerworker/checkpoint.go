@@ -27,6 +27,8 @@ func (s *state) checkpoint() (c checkpoint, ok bool) {
 	switch {
 	case s.ending.goal == renew:
 		c.Stop.Cause = pod.SpecChanged
+	case s.ending.goal == leave && !s.ending.again && s.phase.up():
+		c.Stop.Cause = pod.SandboxLost
 	case s.ending.goal != heal:
 		return c, true
 	case s.ending.mishap != nil:
@@ -71,6 +73,8 @@ func (s *state) restoreStop(c pod.ContainerStop, now time.Time) {
 	switch c.Cause {
 	case pod.SpecChanged:
 		s.ending.goal = renew
+	case pod.SandboxLost:
+		s.ending.goal = leave
 	case pod.ProbeFailed:
 		s.ending.goal = heal
 	case pod.PostStartFailed:
