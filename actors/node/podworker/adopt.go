@@ -74,12 +74,19 @@ func (s *state) adopt(found []container.Container) []effect {
 		}
 		c := s.addChild(part, own)
 		c.initialized = i < initialized
+		c.adoptedExited = len(own) > 0 && !slices.ContainsFunc(own, func(c container.Container) bool { return c.State != container.Exited })
 		if !blocked || len(own) > 0 || c.role == pod.Ephemeral {
 			effects = append(effects, s.spawn(part.Name))
 		}
 		blocked = blocked || c.blocks()
 	}
 	return effects
+}
+
+// awaitsAdoptedExit reports whether a worker has yet to evaluate an exit from before the adoption. That exit
+// may have completed the pod, whose sidecars must then not start again.
+func (s *state) awaitsAdoptedExit() bool {
+	return slices.ContainsFunc(s.names, func(name string) bool { return s.children[name].adoptedExited && s.children[name].report == nil })
 }
 
 // countInitialized counts the init containers and sidecars that must have completed or started, because a

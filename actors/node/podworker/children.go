@@ -33,6 +33,7 @@ type child struct {
 
 	expectedMounts int  // how many mounts to wait for, if they are set up after the pod's
 	mountsDeferred bool // not requested yet, because init containers may create the subPaths
+	adoptedExited  bool // it had containers at adoption, and all had exited
 	preStopStarted bool // possibly before an agent restart
 	signaled       bool // the stop signal was sent, possibly before an agent restart
 }

@@ -14,6 +14,9 @@ func (s *state) startEligible() []effect {
 	if s.phase != preparing && s.phase != active || s.resize.busy {
 		return nil
 	}
+	if s.awaitsAdoptedExit() || s.completed() {
+		return nil
+	}
 	var effects []effect
 	blocked := false
 	for _, name := range s.names {

@@ -128,8 +128,11 @@ func TestAnAgentThatDiedInAResize(t *testing.T) {
 		t.Fatalf("%s", line(todo))
 	}
 	s.volumesMounted(pod.Mounted{UID: "u1"}, noon)
-	if todo := append(s.childStarted("a", noon), s.childStarted("b", noon)...); strings.Contains(line(todo), "enter") {
-		t.Errorf("too early: %s", line(todo))
+	for _, name := range []string{"a", "b"} {
+		s.childStarted(name, noon)
+		if todo := s.containersFound(lookupResult{name: name}, noon); strings.Contains(line(todo), "enter") {
+			t.Errorf("too early: %s", line(todo))
+		}
 	}
 	if todo := s.podCgroupUpdated(cgroupUpdated{set: pod.Limits(is, s.machine)}, noon); !strings.HasPrefix(line(todo), "enter a, enter b") {
 		t.Errorf("%s", line(todo))
