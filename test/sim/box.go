@@ -26,6 +26,9 @@ func (h *Host) mailbox() actor.Mailbox { return &box{host: h, life: h.life} }
 
 // PostUserMessage implements [actor.Mailbox].
 func (b *box) PostUserMessage(message any) {
+	if b.host.discards != nil && b.host.discards(b.actor.Self().Id) {
+		return
+	}
 	if b.host.urgent {
 		b.user = slices.Insert(b.user, 0, message)
 	} else {

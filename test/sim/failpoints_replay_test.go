@@ -54,6 +54,8 @@ func (r *replay) run(w *World) {
 	r.machine = newSingleNode(w, model.Faults{})
 	r.user = newUser(r.cluster)
 	r.observeContainers()
+	// No script needs the default RBAC roles, whose creation would take half of each run.
+	r.host.discards = func(path string) bool { return path == "control/controllers/initial" && r.unfounded() == nil }
 	r.start()
 	r.watch()
 	r.perform(action{func(*replay) {}, noObjects})

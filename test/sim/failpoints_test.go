@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	sampleSize = flag.Int("points", 80, "failure points to sample from each script of TestFailurePoints; 0 runs all")
+	sampleSize = flag.Int("points", 150, "failure points to sample from each script of TestFailurePoints; 0 runs all")
 	onePoint   = flag.Int("point", -1, "run only this failure point of TestFailurePoints")
 )
 
@@ -87,23 +87,25 @@ func (p failurePoint) String() string {
 // stepLog collects the steps of an undisturbed run.
 type stepLog struct {
 	messages []failurePoint // the receiver of each message
+	calls    []failurePoint // the agent, after each background call; only those have effects that outlive it
 	changes  []failurePoint // every live actor, at each change of an object, a container or the Service rules
 }
 
-// failurePoints fails each actor before and after each of its messages, and the agent after each message.
+// failurePoints fails each actor before and after each of its messages, and the agent after each call.
 // After each change, it fails the agent, every actor that takes part in the script, and their supervisors.
 func (l *stepLog) failurePoints() (points []failurePoint) {
 	involved := map[string]bool{wholeAgent: true}
 	for _, after := range l.messages {
-		before, agent := after, after
-		before.before, agent.victim = true, wholeAgent
-		points = append(points, before, after, agent)
+		before := after
+		before.before = true
+		points = append(points, before, after)
 		for p := after.victim; strings.Contains(p, "/"); p = path.Dir(p) { // a root fails with the agent
 			involved[p] = true
 		}
 	}
-	for _, p := range l.changes {
-		if involved[p.victim] {
+	for _, p := range slices.Concat(l.changes, l.calls) {
+		duplicate := slices.ContainsFunc(points, func(q failurePoint) bool { return q.step == p.step && q.victim == p.victim })
+		if involved[p.victim] && !duplicate {
 			points = append(points, p)
 		}
 	}
@@ -116,6 +118,9 @@ func (r *replay) recordSteps() {
 		if victim := b.actor.Self().Id; canFail(victim) {
 			r.steps.messages = append(r.steps.messages, failurePoint{step: r.w.steps + 1, victim: victim, what: fmt.Sprintf("%s handles %T", victim, payload(b.user[0]))})
 		}
+	}
+	r.host.afterCall = func() {
+		r.steps.calls = append(r.steps.calls, failurePoint{step: r.w.steps + 1, victim: wholeAgent, what: "a call returns"})
 	}
 	seq := r.audit.seq
 	r.w.Check(func() error {

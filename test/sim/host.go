@@ -33,8 +33,10 @@ type Host struct {
 	world *World
 	life  *life
 
-	beforeMessage func(*box) // nil, or called before an actor takes the next message from its mailbox
-	urgent        bool       // messages are posted to the front of their mailboxes
+	beforeMessage func(*box)             // nil, or called before an actor takes the next message from its mailbox
+	discards      func(path string) bool // nil, or selects actors that receive no messages
+	afterCall     func()                 // nil, or called when a background call returns
+	urgent        bool                   // messages are posted to the front of their mailboxes
 }
 
 // Clock is how a host's clock differs from the world's.
@@ -180,7 +182,12 @@ func (d driver) AfterFunc(after time.Duration, f func()) func() {
 func (d driver) Go(f, then func()) {
 	w := d.world
 	w.after(w.delay(100*time.Microsecond, 5*time.Millisecond, time.Second), d.life, func() {
-		w.call(d.life, f, func() { w.after(w.delay(5*time.Millisecond, 300*time.Millisecond, w.Stall), d.life, then) })
+		w.call(d.life, f, func() {
+			if d.host.afterCall != nil {
+				d.host.afterCall()
+			}
+			w.after(w.delay(5*time.Millisecond, 300*time.Millisecond, w.Stall), d.life, then)
+		})
 	})
 }
 
