@@ -97,7 +97,8 @@ func (s *state) stopEligible(now time.Time) []effect {
 		if c.phase == running && c.killAt != killAt && (c.role != pod.Sidecar || !busy || late) {
 			c.killAt = killAt
 			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.preStopStarted, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0}
-			if c.role == pod.Sidecar && late && busy && s.grace() > 0 {
+			missedItsTurn := late && (busy || !c.signaled)
+			if c.role == pod.Sidecar && missedItsTurn && s.grace() > 0 {
 				m.Grace = pod.MinGrace
 			}
 			effects = append(effects, send{name, m})

@@ -21,7 +21,8 @@ func TestWhoseTurnItIsToBegin(t *testing.T) {
 		{"workers, but no containers, before there is a sandbox", preparing, []string{"init a silent", "main c"}, ""},
 		{"the first of all, in its sandbox", active, []string{"init a waits", "init b", "main c", "look e waits"}, "enter a, enter e"},
 		{"nobody after one that runs", active, []string{"init a runs", "init b", "main c"}, "enter a"},
-		{"nobody after one that has failed", active, []string{"init a failed", "init b", "main c"}, "enter a"},
+		{"nobody after one that has failed", active, []string{"init a failed", "init b", "main c"}, ""},
+		{"no sidecar of a completed pod", active, []string{"side s waits", "main c done"}, ""},
 		{"the next after one that is done", active, []string{"init a done", "init b", "main c"}, "spawn b"},
 		{"the main ones after all are done", active, []string{"init a done", "init b done", "main c", "main d"}, "spawn c, spawn d"},
 		{"nobody after a sidecar that has not started", active, []string{"side s runs", "init b", "main c"}, "enter s"},
@@ -101,6 +102,7 @@ func TestWhoseTurnItIsToEnd(t *testing.T) {
 		{"no sidecar waits for an ephemeral one", []string{"side s started", "main c stopped", "look e runs"}, 10 * time.Second, "stop e 10s, stop c 10s, stop s 10s"},
 		{"no sidecar waits for one that never began", []string{"side s runs", "main c"}, 10 * time.Second, "stop s 10s"},
 		{"all when the time is over, and a little is left to those that waited", []string{"side s started", "main c started"}, 0, "stop c 0s, stop s 2s"},
+		{"also if the main container was just killed", []string{"side s started", "main c stopped"}, 0, "stop c 0s, stop s 2s"},
 	} {
 		s := scene(stopping, c.parts...)
 		s.termination = termination{stoppingContainers, noon.Add(c.left)}
