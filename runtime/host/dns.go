@@ -30,6 +30,8 @@ func DNS(file string) (container.DNS, error) {
 		if errors.Is(err, fs.ErrNotExist) {
 			return d, nil // a host without DNS
 		}
+		// Options such as use-vc can break a pod's lookups, so pods get them only from a file that was chosen for them.
+		d.Options = slices.DeleteFunc(d.Options, func(option string) bool { return !strings.HasPrefix(option, "ndots:") })
 		return d, err
 	}
 	text, err := readResolvConf(file)
