@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -63,6 +64,7 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, last string) (outcom
 		probing.Go(func() { own = c.probe(ctx, m.Machine, m.Request(), slices.Compact([]string{m.Previous.Address, last})) })
 		servers = slices.Compact(slices.Sorted(slices.Values(append(servers, listed...))))
 		responses := c.askServers(ctx, servers, m.Request(), func(r identity.Response) { servers = append(servers, r.Dialed) })
+		c.hintEndpoints(listed, responses)
 		probing.Wait()
 		if ctx.Err() != nil {
 			return outcome, ctx.Err()
@@ -87,6 +89,16 @@ func (c *Cluster) move(ctx context.Context, d *datadir.Dir, last string) (outcom
 			}
 		}
 		time.Sleep(moveRetry)
+	}
+}
+
+// hintEndpoints tells the mesh at which of the listed addresses a server has responded. If the
+// servers have moved too, their saved endpoints are outdated.
+func (c *Cluster) hintEndpoints(listed []string, responses []identity.Response) {
+	for _, r := range responses {
+		if at, err := netip.ParseAddrPort(r.Dialed); err == nil && slices.Contains(listed, r.Dialed) {
+			c.mesh.Hint(at.Addr())
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package consul
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/troupe-sh/troupe/cluster/membership"
@@ -18,6 +19,7 @@ func NewRendezvous(c Config) (*Rendezvous, error) {
 }
 
 // Servers returns the TLS addresses of the registered servers, including those that are waiting too.
+// They are outside any WireGuard mesh, which a node that has moved may be unable to use.
 func (r *Rendezvous) Servers(ctx context.Context) ([]string, error) {
 	if self := r.agent.config.Self; self.Is(membership.Server) {
 		if err := r.agent.announce(ctx, map[string]string{metaMoving: self.TLS}); err != nil {
@@ -28,7 +30,7 @@ func (r *Rendezvous) Servers(ctx context.Context) ([]string, error) {
 	servers := all.moving
 	for _, m := range passing(all.records) {
 		if m.Is(membership.Server) {
-			servers = append(servers, m.TLS)
+			servers = append(servers, cmp.Or(m.Outside, m.TLS))
 		}
 	}
 	return servers, err

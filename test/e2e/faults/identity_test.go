@@ -69,6 +69,14 @@ func TestIdentityWithWireGuard(t *testing.T) {
 	c.setWireGuard("on") // now every node has a claim
 }
 
+func TestIdentityWithConsulAndWireGuard(t *testing.T) {
+	t.Parallel()
+	c := startIdentities(t, e2e.NewCluster(t).WithConsul())
+	c.setWireGuard("on")
+	c.refusesClones()
+	c.survivesNewAddresses()
+}
+
 func (c *identities) setWireGuard(state string) {
 	c.Hosts[0].Troupe("wireguard", state)
 	c.meshed = state == "on"
