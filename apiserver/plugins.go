@@ -12,8 +12,8 @@ import (
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 
 	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/rollouts"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 )
 
 // Admission is a feature's part in admission. Each function can be nil.
@@ -65,7 +65,7 @@ func (a admission) checkFeatures(ctx context.Context, req kadmission.Attributes)
 // validateObject checks the fields and annotations that Troupe does not support or adds.
 func (a admission) validateObject(ctx context.Context, req kadmission.Attributes, kind *api.Kind, o api.Object) (warnings []string, err error) {
 	ignored, unsupported := api.UnsupportedWith(a.network, o)
-	found := Findings{ignored, slices.Concat(unsupported, persistent.Check(o), rollouts.Check(o)), a.permissions(ctx, req)}
+	found := Findings{ignored, slices.Concat(unsupported, volumepolicy.Check(o), rollouts.Check(o)), a.permissions(ctx, req)}
 	for _, f := range a.features {
 		if f.Validate != nil {
 			err = cmp.Or(err, f.Validate(req, o, &found))

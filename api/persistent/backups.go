@@ -1,8 +1,10 @@
 package persistent
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,15 +23,19 @@ func (b BackupRecord) Node() string { return NodeOf(b.Location) }
 // Repositories returns the Secret of a repository, or nil.
 type Repositories func(name string) *corev1.Secret
 
+// Repository returns the name of the volume's own backup repository.
+func (s Status) Repository() string {
+	return strings.TrimSpace(cmp.Or(s.Annotations[BackupToAnnotation], s.Parameters[BackupToParameter], DefaultRepository))
+}
+
 // LastBackups returns the last backup in each repository, newest first. Earlier releases recorded
 // only the time, in which case the backup is assumed to be in the PVC's own repository.
 func (s Status) LastBackups(repositories Repositories) []BackupRecord {
 	if len(s.Backups) > 0 || s.BackedUp.IsZero() {
 		return s.Backups
 	}
-	o, _ := OptionsOf(s.Parameters, s.Annotations) // the API has validated them
-	if secret := repositories(o.BackupTo); secret != nil {
-		return []BackupRecord{{Repository: o.BackupTo, Location: LocationOf(secret), Time: s.BackedUp}}
+	if secret := repositories(s.Repository()); secret != nil {
+		return []BackupRecord{{Repository: s.Repository(), Location: LocationOf(secret), Time: s.BackedUp}}
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/troupe-sh/troupe/internal/advice"
 	"github.com/troupe-sh/troupe/messages"
@@ -106,6 +107,14 @@ func StateRepository(all []*corev1.Secret) *corev1.Secret {
 	return slices.MinFunc(all, func(a, b *corev1.Secret) int {
 		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 	})
+}
+
+// CheckRepositoryName returns an error if no repository can have that name.
+func CheckRepositoryName(name string) error {
+	if len(validation.IsDNS1123Label(name)) > 0 {
+		return fmt.Errorf("%q is not a valid repository name: use lowercase letters, digits and dashes; \"troupe volume repository NAME LOCATION\" adds a repository", name)
+	}
+	return nil
 }
 
 // NoRepository says that there is none of a name.

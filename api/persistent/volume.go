@@ -1,5 +1,6 @@
-// Package persistent defines how API objects describe Troupe's built-in volumes: StorageClass
-// and PVC options, the location of the data, requested operations, and backup repositories.
+// Package persistent defines how API objects describe Troupe's built-in volumes: the location of
+// the data, requested operations, and backup repositories. The SDK imports it, so its only
+// libraries are Kubernetes' API types.
 package persistent
 
 import (
@@ -11,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	storagehelpers "k8s.io/component-helpers/storage/volume"
 )
 
 // The names by which Troupe's own volumes are known.
@@ -26,6 +26,15 @@ const (
 	RequestAnnotation = "troupe.sh/request"
 	// RefusedAnnotation names the machines, with commas, that could not make a claim's disk.
 	RefusedAnnotation = "troupe.sh/refused-by"
+
+	provisionedByAnnotation = "pv.kubernetes.io/provisioned-by"
+)
+
+// The StorageClass parameters and PVC annotations that [Status] reads. Package volumepolicy has the rest.
+const (
+	FailoverAfterParameter = "failoverAfter"
+	BackupToParameter      = "backupTo"
+	BackupToAnnotation     = "troupe.sh/backup-to"
 )
 
 // Place is a disk: one instance of a volume's data. An ID is never used again, so
@@ -83,7 +92,7 @@ type Retention struct {
 }
 
 // FailsOver reports whether automatic failover is active. Only at-most-once pods can then use the volume.
-func (s Status) FailsOver() bool { return s.Fenced || s.Parameters[failoverAfter] != "" }
+func (s Status) FailsOver() bool { return s.Fenced || s.Parameters[FailoverAfterParameter] != "" }
 
 // Held tells whether no pod may use the volume now.
 func (s Status) Held() bool { return s.Disk == "" || s.Job != nil && !s.Job.Stopped.IsZero() }
@@ -170,7 +179,7 @@ type Outcome struct {
 
 // Ours tells a volume that Troupe itself has made.
 func Ours(v *corev1.PersistentVolume) bool {
-	return v.Annotations[storagehelpers.AnnDynamicallyProvisioned] == Provisioner
+	return v.Annotations[provisionedByAnnotation] == Provisioner
 }
 
 // StatusOf reads that of one of ours.
@@ -232,7 +241,7 @@ func New(name string, claim *corev1.PersistentVolumeClaim, class *storagev1.Stor
 // Meta is that of a new volume of ours.
 func Meta(name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{
-		Name: name, Annotations: map[string]string{storagehelpers.AnnDynamicallyProvisioned: Provisioner},
+		Name: name, Annotations: map[string]string{provisionedByAnnotation: Provisioner},
 		Finalizers: []string{"kubernetes.io/pv-protection", Finalizer},
 	}
 }
@@ -243,23 +252,6 @@ func ClaimOf(v *corev1.PersistentVolume) string {
 		return ""
 	}
 	return v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name
-}
-
-// KeptUntil is when a volume whose claim is gone is removed at the earliest; zero: never
-// by itself. The time begins when its machine is there.
-func KeptUntil(v *corev1.PersistentVolume, s Status) time.Time {
-	o, err := OptionsOf(s.Parameters, nil)
-	if err != nil || v.Status.Phase != corev1.VolumeReleased || v.Status.LastPhaseTransitionTime == nil ||
-		v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == "" || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
-		return time.Time{}
-	}
-	if r := s.Retention; r.Elapsed > 0 {
-		return r.AsOf.Add(o.KeepDeleted - r.Elapsed)
-	}
-	if s.Trimmed.After(v.Status.LastPhaseTransitionTime.Time) {
-		return s.Trimmed.Add(o.KeepDeleted)
-	}
-	return v.Status.LastPhaseTransitionTime.Add(o.KeepDeleted)
 }
 
 // InUseError is the refusal to import into a volume that a pod uses.

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -42,7 +43,7 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 		summary := &messages.VolumeSummary{
 			Name: pv.Name, Claim: persistent.ClaimOf(pv), Phase: string(pv.Status.Phase), Trouble: status.Trouble,
 			Node: status.Node, Size: pv.Spec.Capacity.Storage().Value(), Warning: status.BackupWarning(s.repository),
-			BackedUp: why.Time(status.BackedUp), CopyNode: status.Copy.Node, Copied: why.Time(status.Copied), KeptUntil: why.Time(persistent.KeptUntil(pv, status)),
+			BackedUp: why.Time(status.BackedUp), CopyNode: status.Copy.Node, Copied: why.Time(status.Copied), KeptUntil: why.Time(volumepolicy.KeptUntil(pv, status)),
 		}
 		if status.Job != nil {
 			summary.Job = string(status.Job.Verb)

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
@@ -78,7 +79,7 @@ func (q *inquiry) nodesNeeded(code string, s persistent.Status) []string {
 	case "NoStandby": // any node could have taken the copy
 		return q.nodeNames()
 	case "BackupFailed", "BackupOverdue":
-		o, _ := persistent.OptionsOf(s.Parameters, s.Annotations) // the API has validated both
+		o, _ := volumepolicy.OptionsOf(s.Parameters, s.Annotations) // the API has validated both
 		if secret, ok := q.object(api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + o.BackupTo}).(*corev1.Secret); ok {
 			return []string{persistent.NodeOf(persistent.LocationOf(secret))}
 		}
@@ -133,7 +134,7 @@ func troubled(hub *journal.State, c *corev1.PersistentVolumeClaim) bool {
 func awaitsConsumer(hub *journal.State, c *corev1.PersistentVolumeClaim) bool {
 	record, _ := hub.Get(api.Key{Resource: api.StorageClasses, Name: ptr.Deref(c.Spec.StorageClassName, "")})
 	class, ok := reconcile.Object(record).(*storagev1.StorageClass)
-	return ok && class.Provisioner == persistent.Provisioner && c.Spec.VolumeName == "" && persistent.Unfit(c) == "" &&
+	return ok && class.Provisioner == persistent.Provisioner && c.Spec.VolumeName == "" && volumepolicy.Unfit(c) == "" &&
 		len(hub.Index(api.Claiming(api.KeyOf(c)), "pods")) == 0
 }
 

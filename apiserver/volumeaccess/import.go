@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/messages/volumedata"
 )
@@ -132,7 +133,7 @@ func (s *Server) submit(ctx context.Context, v volume, target *volumedata.Volume
 func (s *Server) newVolume(claim *corev1.PersistentVolumeClaim, node string) (_ *corev1.PersistentVolume, err error) {
 	className := storagehelpers.GetPersistentVolumeClaimClass(claim)
 	class, _ := reconcile.Lookup(s.c.Hub)(api.Key{Resource: api.StorageClasses, Name: className}).(*storagev1.StorageClass)
-	switch unfit := persistent.Unfit(claim); {
+	switch unfit := volumepolicy.Unfit(claim); {
 	case class == nil:
 		return nil, fmt.Errorf("its StorageClass %q does not exist: create the class first", className)
 	case class.Provisioner != persistent.Provisioner:
@@ -145,7 +146,7 @@ func (s *Server) newVolume(claim *corev1.PersistentVolumeClaim, node string) (_ 
 	if node, err = selectNode(s.c.Hub, claim, class, node); err != nil {
 		return nil, err
 	}
-	initial := persistent.Status{Place: persistent.Place{Node: node}, Parameters: maps.Clone(class.Parameters), Labels: claim.Labels, Annotations: persistent.OptionsIn(claim.Annotations)}
+	initial := persistent.Status{Place: persistent.Place{Node: node}, Parameters: maps.Clone(class.Parameters), Labels: claim.Labels, Annotations: volumepolicy.OptionsIn(claim.Annotations)}
 	return persistent.New(provisionedName(claim), claim, class, initial), nil
 }
 

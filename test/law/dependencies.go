@@ -94,7 +94,7 @@ var dependencyLimits = []struct {
 	except    string
 }{
 	{
-		packages:  []string{"api", "api/command", "api/quantity"},
+		packages:  []string{"api", "api/command", "api/persistent", "api/quantity"},
 		forbidden: slices.Concat(kubernetesLibraries, serverLibraries),
 	},
 	{

@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -65,7 +66,7 @@ func (c *claim) step(o *corev1.PersistentVolumeClaim, class *storagev1.StorageCl
 	made := get[*corev1.PersistentVolume](c.hub, api.Volumes, "", place.Disk) != nil || o.Spec.VolumeName == place.Disk
 	needed := !made && o.Spec.VolumeName == "" && o.DeletionTimestamp == nil && class != nil && class.Provisioner == persistent.Provisioner
 	begun, is := slices.Contains(o.Finalizers, persistent.Finalizer), o.DeepCopy()
-	switch unfit := persistent.Unfit(o); {
+	switch unfit := volumepolicy.Unfit(o); {
 	case begun && (made || place.Node == ""):
 		delete(is.Annotations, persistent.RefusedAnnotation)
 		return []command.Change{release(o, is)}
@@ -93,7 +94,7 @@ func (c *claim) step(o *corev1.PersistentVolumeClaim, class *storagev1.StorageCl
 }
 
 func (c *claim) provision(o *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, place persistent.Place) []command.Change {
-	options, _ := persistent.OptionsOf(class.Parameters, nil) // the API has checked them
+	options, _ := volumepolicy.OptionsOf(class.Parameters, nil) // the API has checked them
 	asked := &messages.Disk{Id: place.Disk, Claim: o.Namespace + "/" + o.Name, Size: o.Spec.Resources.Requests.Storage().Value(), Thin: options.Thin}
 	made, e := want(&c.errands, making, place.Node+place.Disk, func(ctx context.Context) (*messages.Disk, error) {
 		return call(ctx, c.disks, place.Node, messages.DisksClient.MakeDisk, asked)
@@ -109,7 +110,7 @@ func (c *claim) provision(o *corev1.PersistentVolumeClaim, class *storagev1.Stor
 		return nil
 	}
 	place.Path = made.Path
-	s := persistent.Status{Place: place, Parameters: map[string]string{}, Labels: o.Labels, Annotations: persistent.OptionsIn(o.Annotations)}
+	s := persistent.Status{Place: place, Parameters: map[string]string{}, Labels: o.Labels, Annotations: volumepolicy.OptionsIn(o.Annotations)}
 	for node := range strings.SplitSeq(o.Annotations[persistent.RefusedAnnotation], ",") {
 		if node != "" && node != place.Node { // it may have made one, and its answer was lost
 			s.Waste = append(s.Waste, persistent.Place{Node: node, Disk: place.Disk})
@@ -117,7 +118,7 @@ func (c *claim) provision(o *corev1.PersistentVolumeClaim, class *storagev1.Stor
 	}
 	maps.Copy(s.Parameters, class.Parameters)
 	if owner := metav1.GetControllerOf(o); owner != nil && owner.Kind == "Pod" { // an ephemeral volume
-		s.Parameters[persistent.KeepDeleted] = "0"
+		s.Parameters[volumepolicy.KeepDeleted] = "0"
 	}
 	return []command.Change{
 		create(persistent.New(place.Disk, o, class, s)),

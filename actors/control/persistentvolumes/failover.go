@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -83,7 +84,7 @@ func (v *volume) checkCopy(s persistent.Status) error {
 // maxCopyAge is the age of the standby copy in s, when its volume's node is marked as down, up to
 // which the volume fails over automatically. By default, the copy must have kept to its schedule.
 func (v *volume) maxCopyAge(s persistent.Status) time.Duration {
-	o, _ := persistent.OptionsOf(s.Parameters, s.Annotations) // the API has validated both
+	o, _ := volumepolicy.OptionsOf(s.Parameters, s.Annotations) // the API has validated both
 	if o.MaxCopyAge > 0 || o.CopySchedule == nil {
 		return o.MaxCopyAge
 	}

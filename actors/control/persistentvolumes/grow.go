@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -31,7 +31,7 @@ func (v *volume) grow() []command.Change {
 		key += fmt.Sprint(p.UID, p.Status.Phase)
 	}
 	larger := &messages.Disk{Id: at.Disk, Size: asked.Value()}
-	unfit := persistent.Unfit(v.claim)
+	unfit := volumepolicy.Unfit(v.claim)
 	grown, _ := want(&v.errands, growing, key, func(ctx context.Context) (*messages.Disk, error) {
 		if unfit != "" {
 			return nil, errors.New(unfit)

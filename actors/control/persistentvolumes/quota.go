@@ -8,20 +8,20 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
-	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 )
 
 // enforceQuota deletes the oldest volume kept for a deleted PVC of this volume's namespace, if
 // the kept volumes together exceed a ResourceQuota there. Every released volume runs this step,
 // because a release does not wake the actors of the older volumes.
 func (v *volume) enforceQuota() []command.Change {
-	if persistent.KeptUntil(v.object, v.status).IsZero() {
+	if volumepolicy.KeptUntil(v.object, v.status).IsZero() {
 		return nil
 	}
 	for _, record := range v.hub.List("resourcequotas", v.object.Spec.ClaimRef.Namespace) {
 		volumes := reconcile.Objects[*corev1.PersistentVolume](v.hub.List(api.Volumes, ""))
 		quota := reconcile.Object(record).(*corev1.ResourceQuota)
-		if oldest := persistent.OverQuota(quota, volumes); oldest != nil {
+		if oldest := volumepolicy.OverQuota(quota, volumes); oldest != nil {
 			message := fmt.Sprintf("Removing volume %s of deleted PVC %s early: the volumes kept for deleted PVCs exceed this quota", oldest.Name, oldest.Spec.ClaimRef.Name)
 			return []command.Change{
 				command.BeginDelete(oldest, v.now),

@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -111,7 +112,7 @@ const retentionStep = time.Hour
 // expire deletes a released volume at the end of its [persistent.Retention].
 func (v *volume) expire() []command.Change {
 	unseen := v.status.Trimmed.IsZero() && v.status.Disk != "" && v.options.KeepDeleted > 0 && v.node(v.status.Node) != nil
-	if unseen || persistent.KeptUntil(v.object, v.status).IsZero() {
+	if unseen || volumepolicy.KeptUntil(v.object, v.status).IsZero() {
 		v.counting = time.Time{}
 		return nil
 	}

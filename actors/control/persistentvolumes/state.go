@@ -22,6 +22,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
@@ -62,7 +63,7 @@ type volume struct {
 	object  *corev1.PersistentVolume
 	status  persistent.Status
 	claim   *corev1.PersistentVolumeClaim // nil: it has none
-	options persistent.Options
+	options volumepolicy.Options
 	pods    []*corev1.Pod // that name the claim and have not ended
 
 	standbyVerified bool // set by verifyStandby
@@ -85,7 +86,7 @@ func (s *state) read() (*volume, error) {
 			v.claim, v.pods, annotations = c, reconcile.NonTerminalPods(s.hub.Snapshot(), api.Claiming(api.KeyOf(c))), c.Annotations
 		}
 	}
-	v.options, err = persistent.OptionsOf(status.Parameters, annotations)
+	v.options, err = volumepolicy.OptionsOf(status.Parameters, annotations)
 	return v, err
 }
 
@@ -186,7 +187,7 @@ func (v *volume) failed(c chore, err error) command.Change {
 
 // remember copies to the status what an undelete needs of the PVC, and notes a change of the backup schedule.
 func (v *volume) remember() []command.Change {
-	s, options := &v.status, persistent.OptionsIn(v.claim.Annotations)
+	s, options := &v.status, volumepolicy.OptionsIn(v.claim.Annotations)
 	v.counting = time.Time{}
 	if maps.Equal(s.Labels, v.claim.Labels) && maps.Equal(s.Annotations, options) && s.Trimmed.IsZero() && s.Retention.Elapsed == 0 {
 		return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/phrase"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/messages"
@@ -91,7 +92,7 @@ func (v *volume) why(now time.Time) *messages.Reason {
 		}
 	}
 	backup := v.whyBackup(now)
-	switch until := persistent.KeptUntil(v.object, s); {
+	switch until := volumepolicy.KeptUntil(v.object, s); {
 	case s.Job != nil && (s.Job.Verb != persistent.BackUp || backup == nil):
 		return why.Since(v.whyBusy(s.Job), s.Job.Began, time.Time{})
 	case v.object.DeletionTimestamp != nil && len(s.Waste) > 0:

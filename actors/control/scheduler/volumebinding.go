@@ -19,6 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 )
 
 // podVolumes holds the constraints that a pod's PVCs put on its node, following kube-scheduler's
@@ -118,7 +119,7 @@ func (c *podVolumes) addBound(claim *corev1.PersistentVolumeClaim) string {
 	case status.Held():
 		return fmt.Sprintf("persistentvolumeclaim %q is being moved, restored or imported", claim.Name)
 	default:
-		options, _ := persistent.OptionsOf(status.Parameters, claim.Annotations) // the API has validated both
+		options, _ := volumepolicy.OptionsOf(status.Parameters, claim.Annotations) // the API has validated both
 		c.atMostOnce = c.atMostOnce || options.FailOver
 		return ""
 	}
@@ -172,7 +173,7 @@ func (c *podVolumes) match(node *corev1.Node) (volumes []*corev1.PersistentVolum
 		case v != nil:
 			taken[v.Name] = v
 		case provisioning && chosen != node.Name || u.class.Provisioner == storagehelpers.NotSupportedProvisioner || !v1helper.MatchTopologySelectorTerms(u.class.AllowedTopologies, node.Labels),
-			u.class.Provisioner == persistent.Provisioner && persistent.Unfit(u.PersistentVolumeClaim) != "":
+			u.class.Provisioner == persistent.Provisioner && volumepolicy.Unfit(u.PersistentVolumeClaim) != "":
 			return nil, []filterFailure{{kind: volumeBindConflict}}
 		case provisioning: // skip the capacity check: the reported capacity may already exclude this volume
 		case slices.Contains(strings.Split(u.Annotations[persistent.RefusedAnnotation], ","), node.Name),

@@ -12,6 +12,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -38,7 +39,7 @@ func (v *volumes) newBackup() *cobra.Command {
 			return errors.New("--keep must be the number of backups to keep, or 0 to keep all")
 		}
 		o, err := v.volumeOf(ctx, claim)
-		if err := errors.Join(err, checkRepository(cmp.Or(r.Repository, persistent.DefaultRepository))); err != nil {
+		if err := errors.Join(err, persistent.CheckRepositoryName(cmp.Or(r.Repository, persistent.DefaultRepository))); err != nil {
 			return err
 		}
 		s, err := v.execute(ctx, o.PersistentVolume, r)
@@ -87,7 +88,7 @@ func (v *volumes) newBackups() *cobra.Command {
 // repositoryOf returns the name of a PVC's backup repository, or the default if the PVC has no volume.
 func (v *volumes) repositoryOf(ctx context.Context, claim string) string {
 	o, _ := v.volumeOf(ctx, claim)
-	options, _ := persistent.OptionsOf(o.status.Parameters, o.status.Annotations)
+	options, _ := volumepolicy.OptionsOf(o.status.Parameters, o.status.Annotations)
 	return options.BackupTo
 }
 

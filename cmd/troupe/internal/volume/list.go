@@ -16,6 +16,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
@@ -165,7 +166,7 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 		disk := rows[s.Node+"/"+s.Disk]
 		r := volumeRow{
 			Status: cmp.Or(s.Trouble, string(o.Status.Phase)), Volume: o.Name, Node: s.Node, Path: s.Path, Size: o.Spec.Capacity.Storage().Value(), Used: disk.Used, Available: disk.Available,
-			BackedUp: s.BackedUp, CopyOn: s.Copy.Node, Copied: s.Copied, KeptUntil: persistent.KeptUntil(o.PersistentVolume, s),
+			BackedUp: s.BackedUp, CopyOn: s.Copy.Node, Copied: s.Copied, KeptUntil: volumepolicy.KeptUntil(o.PersistentVolume, s),
 		}
 		r.Namespace, r.Claim, _ = strings.Cut(persistent.ClaimOf(o.PersistentVolume), "/")
 		r.Warning = s.BackupWarning(v.knownRepositories(ctx))

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
@@ -119,7 +120,7 @@ func (v *volumes) disksByNode(ctx context.Context, what string) (nodeDisks, erro
 func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r persistent.Request) error {
 	names := []string{r.Repository}
 	if r.Repository == "" {
-		options, _ := persistent.OptionsOf(o.status.Parameters, o.status.Annotations) // the API has validated them
+		options, _ := volumepolicy.OptionsOf(o.status.Parameters, o.status.Annotations) // the API has validated them
 		names = []string{options.BackupTo}
 		for _, b := range o.status.Backups {
 			names = append(names, b.Repository)

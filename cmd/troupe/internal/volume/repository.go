@@ -19,7 +19,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
@@ -80,16 +79,9 @@ func (v *volumes) repositories() sdk.Objects[*corev1.Secret] {
 	return sdk.For[*corev1.Secret](v.client).Namespace(metav1.NamespaceSystem)
 }
 
-func checkRepository(name string) error {
-	if len(validation.IsDNS1123Label(name)) > 0 {
-		return fmt.Errorf("%q is not a valid repository name: use lowercase letters, digits and dashes; \"troupe volume repository NAME LOCATION\" adds a repository", name)
-	}
-	return nil
-}
-
 // repository returns the Secret of the named repository.
 func (v *volumes) repository(ctx context.Context, name string) (*corev1.Secret, error) {
-	if err := checkRepository(name); err != nil {
+	if err := persistent.CheckRepositoryName(name); err != nil {
 		return nil, err
 	}
 	secret, err := v.repositories().Get(ctx, persistent.RepositoryPrefix+name, metav1.GetOptions{})
@@ -137,7 +129,7 @@ func (v *volumes) listRepositories(ctx context.Context) error {
 func (v *volumes) setRepository(ctx context.Context, name, location string, o repositoryOptions) error {
 	here, err := v.client.Version(ctx)
 	key, unread := readKey(o.keyFile)
-	if err := errors.Join(err, unread, checkRepository(name)); err != nil {
+	if err := errors.Join(err, unread, persistent.CheckRepositoryName(name)); err != nil {
 		return err
 	}
 	if strings.HasPrefix(location, "/") {

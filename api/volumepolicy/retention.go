@@ -1,13 +1,33 @@
-package persistent
+package volumepolicy
 
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	quota "k8s.io/apiserver/pkg/quota/v1"
+
+	"github.com/troupe-sh/troupe/api/persistent"
 )
+
+// KeptUntil is when a volume whose claim is gone is removed at the earliest; zero: never
+// by itself. The time begins when its machine is there.
+func KeptUntil(v *corev1.PersistentVolume, s persistent.Status) time.Time {
+	o, err := OptionsOf(s.Parameters, nil)
+	if err != nil || v.Status.Phase != corev1.VolumeReleased || v.Status.LastPhaseTransitionTime == nil ||
+		v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == "" || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
+		return time.Time{}
+	}
+	if r := s.Retention; r.Elapsed > 0 {
+		return r.AsOf.Add(o.KeepDeleted - r.Elapsed)
+	}
+	if s.Trimmed.After(v.Status.LastPhaseTransitionTime.Time) {
+		return s.Trimmed.Add(o.KeepDeleted)
+	}
+	return v.Status.LastPhaseTransitionTime.Add(o.KeepDeleted)
+}
 
 // OverQuota returns the oldest volume to remove so that the volumes kept for deleted PVCs of q's
 // namespace fit into q's limits on storage and PVC count, or nil. Existing PVCs are not counted, so
@@ -25,7 +45,7 @@ func OverQuota(q *corev1.ResourceQuota, volumes []*corev1.PersistentVolume) (old
 		first := len(used) == 0
 		used = quota.Add(used, usage)
 		fits, _ := quota.LessThanOrEqual(quota.Mask(used, quota.ResourceNames(usage)), q.Spec.Hard)
-		if s, _ := StatusOf(v); !fits && !first && !s.Trimmed.IsZero() && s.Job == nil && RequestOf(v) == nil {
+		if s, _ := persistent.StatusOf(v); !fits && !first && !s.Trimmed.IsZero() && s.Job == nil && persistent.RequestOf(v) == nil {
 			oldest = v
 		}
 	}
@@ -35,10 +55,10 @@ func OverQuota(q *corev1.ResourceQuota, volumes []*corev1.PersistentVolume) (old
 // keptVolumes returns the volumes that are kept for deleted PVCs of a namespace, newest first.
 func keptVolumes(namespace string, volumes []*corev1.PersistentVolume) (kept []*corev1.PersistentVolume) {
 	for _, v := range volumes {
-		if !Ours(v) || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || v.Spec.ClaimRef.Namespace != namespace {
+		if !persistent.Ours(v) || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || v.Spec.ClaimRef.Namespace != namespace {
 			continue
 		}
-		if s, err := StatusOf(v); err == nil && !KeptUntil(v, s).IsZero() {
+		if s, err := persistent.StatusOf(v); err == nil && !KeptUntil(v, s).IsZero() {
 			kept = append(kept, v)
 		}
 	}

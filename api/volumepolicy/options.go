@@ -1,4 +1,6 @@
-package persistent
+// Package volumepolicy parses and validates the StorageClass and PVC options of Troupe's built-in
+// volumes, and decides how long the volume of a deleted PVC is kept.
+package volumepolicy
 
 import (
 	"errors"
@@ -13,6 +15,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/kubernetes/pkg/util/parsers"
+
+	"github.com/troupe-sh/troupe/api/persistent"
 )
 
 // Options are what a class, and then a claim, say of a volume.
@@ -33,8 +37,6 @@ type Options struct {
 // KeepDeleted is the parameter for [Options.KeepDeleted].
 const KeepDeleted = "keepDeleted"
 
-const failoverAfter = "failoverAfter"
-
 // option is a StorageClass parameter, a PVC annotation, or both. The annotation takes precedence.
 type option struct {
 	parameter, annotation string
@@ -49,7 +51,7 @@ var options = []option{
 		return nil
 	}},
 	{KeepDeleted, "", func(o *Options, text string) error { return duration(&o.KeepDeleted, text) }},
-	{failoverAfter, "troupe.sh/failover-after", func(o *Options, text string) error { o.FailOver = true; return duration(&o.FailOverAfter, text) }},
+	{persistent.FailoverAfterParameter, "troupe.sh/failover-after", func(o *Options, text string) error { o.FailOver = true; return duration(&o.FailOverAfter, text) }},
 	{"", "troupe.sh/failover-max-age", func(o *Options, text string) error {
 		if duration(&o.MaxCopyAge, text) != nil || o.MaxCopyAge == 0 {
 			return errors.New("must be a positive duration such as 30s, 5m or 7d")
@@ -59,7 +61,7 @@ var options = []option{
 	{"copySchedule", "troupe.sh/copy-schedule", func(o *Options, text string) error { return schedule(&o.CopySchedule, text) }},
 	{"copyTo", "troupe.sh/copy-to", func(o *Options, text string) error { return name(&o.CopyTo, text, "a node") }},
 	{"backupSchedule", "troupe.sh/backup-schedule", func(o *Options, text string) error { return schedule(&o.BackupSchedule, text) }},
-	{"backupTo", "troupe.sh/backup-to", func(o *Options, text string) error {
+	{persistent.BackupToParameter, persistent.BackupToAnnotation, func(o *Options, text string) error {
 		return name(&o.BackupTo, text, `a repository: "troupe volume repository" lists and creates them`)
 	}},
 	{"backupKeep", "troupe.sh/backup-keep", func(o *Options, text string) error {
@@ -80,7 +82,7 @@ func OptionsOf(parameters, annotations map[string]string) (Options, error) {
 }
 
 func readOptions(parameters, annotations map[string]string) (o Options, errs field.ErrorList) {
-	o = Options{KeepDeleted: 7 * 24 * time.Hour, BackupTo: DefaultRepository, BackupKeep: 7, LongestPause: 20 * time.Second}
+	o = Options{KeepDeleted: 7 * 24 * time.Hour, BackupTo: persistent.DefaultRepository, BackupKeep: 7, LongestPause: 20 * time.Second}
 	var known []string
 	for _, each := range options {
 		if each.parameter != "" {

@@ -1,26 +1,28 @@
-package persistent
+package volumepolicy
 
 import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/troupe-sh/troupe/api/persistent"
 )
 
 // Check is what is wrong with what an object says to Troupe's own volumes.
 func Check(object runtime.Object) (errs field.ErrorList) {
 	switch o := object.(type) {
 	case *storagev1.StorageClass:
-		if o.Provisioner != Provisioner {
+		if o.Provisioner != persistent.Provisioner {
 			return nil
 		}
 		if _, errs = readOptions(o.Parameters, nil); len(o.MountOptions) > 0 {
-			errs = append(errs, field.Forbidden(field.NewPath("mountOptions"), "volumes of "+Provisioner+" are directories and support no mount options: remove them"))
+			errs = append(errs, field.Forbidden(field.NewPath("mountOptions"), "volumes of "+persistent.Provisioner+" are directories and support no mount options: remove them"))
 		}
 	case *corev1.PersistentVolumeClaim:
 		_, errs = readOptions(nil, o.Annotations)
 	case *corev1.Pod:
-		_, errs = HookOf(o)
+		_, errs = persistent.HookOf(o)
 	}
 	return errs
 }
