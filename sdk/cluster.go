@@ -1,22 +1,17 @@
 package sdk
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
-	"net/url"
-	"os"
 	"strings"
 	"time"
 
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"sigs.k8s.io/yaml"
 
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -28,119 +23,14 @@ import (
 const ServersExtension = "troupe.sh/servers"
 
 // Credential holds what a client needs to connect to a cluster over TLS. Create it with
-// [ReadCredential].
+// [ReadCredential] or [InClusterCredential].
 type Credential struct {
 	Servers []string    // HOST:PORT addresses, tried in order
 	TLS     *tls.Config // the cluster CA and the client certificate
-}
 
-// ReadCredential reads the current context of a kubeconfig file. The file must embed
-// the CA certificate, a client certificate and its key, as the files written by "troupe
-// credential create" do.
-func ReadCredential(file string) (*Credential, error) {
-	refused := func(err error) (*Credential, error) {
-		return nil, fmt.Errorf("credential %s: %w; run \"troupe credential create\" on a server to create a new one", file, err)
-	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, fmt.Errorf("credential: %w", err)
-	}
-	var all kubeconfig
-	if err := yaml.Unmarshal(text, &all); err != nil {
-		return refused(err)
-	}
-	cluster, user, err := all.current()
-	if err != nil {
-		return refused(err)
-	}
-	at, err := url.Parse(cluster.Server)
-	if err != nil || at.Scheme != "https" {
-		return refused(fmt.Errorf("server %q: want https://HOST:PORT", cluster.Server))
-	}
-	c := &Credential{Servers: []string{at.Host}}
-	for _, x := range cluster.Extensions {
-		if x.Name != ServersExtension {
-			continue
-		}
-		if err := json.Unmarshal(x.Extension, &c.Servers); err != nil || len(c.Servers) == 0 {
-			return refused(fmt.Errorf("extension %s: want a list of HOST:PORT: %v", ServersExtension, err))
-		}
-	}
-	own, err := tls.X509KeyPair(user.Certificate, user.Key)
-	if err != nil {
-		return refused(err)
-	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(cluster.CA) {
-		return refused(errors.New("certificate-authority-data is not a certificate"))
-	}
-	c.TLS = &tls.Config{
-		MinVersion: tls.VersionTLS13, RootCAs: roots, ServerName: cluster.ServerName, Certificates: []tls.Certificate{own},
-	}
-	return c, nil
-}
-
-// kubeconfig is what a Credential needs of one
-// (https://kubernetes.io/docs/reference/config-api/kubeconfig.v1/).
-type kubeconfig struct {
-	Current  string `json:"current-context"`
-	Contexts []struct {
-		Name    string `json:"name"`
-		Context struct {
-			Cluster string `json:"cluster"`
-			User    string `json:"user"`
-		} `json:"context"`
-	} `json:"contexts"`
-	Clusters []struct {
-		Name    string      `json:"name"`
-		Cluster kubeCluster `json:"cluster"`
-	} `json:"clusters"`
-	Users []struct {
-		Name string   `json:"name"`
-		User kubeUser `json:"user"`
-	} `json:"users"`
-}
-
-type kubeCluster struct {
-	Server     string `json:"server"`
-	ServerName string `json:"tls-server-name"`
-	CA         []byte `json:"certificate-authority-data"`
-	Extensions []struct {
-		Name      string          `json:"name"`
-		Extension json.RawMessage `json:"extension"`
-	} `json:"extensions"`
-}
-
-type kubeUser struct {
-	Certificate []byte `json:"client-certificate-data"`
-	Key         []byte `json:"client-key-data"`
-}
-
-// current is what the current context names.
-func (k kubeconfig) current() (cluster kubeCluster, user kubeUser, err error) {
-	for _, in := range k.Contexts {
-		if in.Name != k.Current {
-			continue
-		}
-		found := 0
-		for _, c := range k.Clusters {
-			if c.Name == in.Context.Cluster {
-				cluster = c.Cluster
-				found++
-			}
-		}
-		for _, u := range k.Users {
-			if u.Name == in.Context.User {
-				user = u.User
-				found++
-			}
-		}
-		if found != 2 {
-			return cluster, user, fmt.Errorf("context %s has no cluster or no user", k.Current)
-		}
-		return cluster, user, nil
-	}
-	return cluster, user, errors.New("no current context is set")
+	Token     string // a bearer token, in place of a client certificate
+	TokenFile string // overrides Token; it is read for each call, so the token can rotate
+	Namespace string // of the kubeconfig's context or of the pod; calls do not apply it by themselves
 }
 
 // Dial opens a TCP connection to the first reachable server. It does not perform the
@@ -172,7 +62,8 @@ func (c *Credential) dialers() (dialers []dialFunc) {
 // DialCluster returns a client for a cluster. The client uses one server at a time and
 // fails over to another when that server stops responding or has no leader.
 func DialCluster(c *Credential) (*Client, error) {
-	return dialServers(strings.Join(c.Servers, ", "), c.dialers(), credentials.NewTLS(c.TLS.Clone()))
+	t := Transport{Address: strings.Join(c.Servers, ", "), TLS: cmp.Or(c.TLS, &tls.Config{}), Authorization: c.authorization}
+	return t.client(c.dialers()...)
 }
 
 // Members lists the nodes of the cluster and identifies the leader.

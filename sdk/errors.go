@@ -204,9 +204,13 @@ type classified struct {
 
 func (c classified) Unwrap() []error { return []error{c.error, c.kind} }
 
+func classifiedf(kind error, format string, args ...any) error {
+	return classified{fmt.Errorf(format, args...), kind}
+}
+
 // badRequestf reports invalid arguments that the client detects by itself.
 func badRequestf(format string, args ...any) error {
-	return classified{fmt.Errorf(format, args...), ErrBadRequest}
+	return classifiedf(ErrBadRequest, format, args...)
 }
 
 func statusError(code int32, reason metav1.StatusReason, message string) *Error {

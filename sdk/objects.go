@@ -273,8 +273,8 @@ func (o Objects[T]) Apply(ctx context.Context, config any, options metav1.ApplyO
 }
 
 // Delete requests the deletion of an object. The object may still exist when Delete
-// returns, for example during a pod's grace period. Use [Objects.Watch] or
-// [Objects.Get] to wait until it is gone.
+// returns, for example during a pod's grace period. Use [Objects.WaitDeleted]
+// to wait until it is gone.
 func (o Objects[T]) Delete(ctx context.Context, name string, options metav1.DeleteOptions) error {
 	encoded, err := o.options(&options)
 	if err != nil {

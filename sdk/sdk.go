@@ -5,7 +5,7 @@
 //
 // On a node, [Dial] connects to the agent's unix socket. From another host, read a
 // kubeconfig with [ReadCredential] and pass the result to [DialCluster].
-// [DialTransport] covers other credentials, such as bearer tokens.
+// In a pod, use [InClusterCredential] instead. [DialTransport] covers other credentials.
 //
 // # Working with objects
 //
@@ -43,6 +43,12 @@
 // repository has a complete controller in examples/controller. A custom scheduler
 // assigns pods to nodes with [Client.Bind].
 //
+// # Pods and volumes
+//
+// [Objects.WaitCondition] waits for an object, [Client.Logs] reads a container's log, and
+// [Client.Exec] runs a command. [Client.BackUpVolume], [Client.RestoreVolume] and
+// [Client.MoveVolume] manage the data of a PersistentVolumeClaim.
+//
 // # Managing nodes and the cluster
 //
 // The other methods of [Client] cover what the Kubernetes API does not have: cluster
@@ -77,6 +83,8 @@ const (
 	callWait   = 5 * time.Second // until a call to an agent that does not pick up is given up
 )
 
+var userAgent = filepath.Base(os.Args[0]) + "/troupe-sdk"
+
 // Client is a connection to one agent. Create it with [Dial] or [DialCluster]. It is
 // safe for concurrent use.
 type Client struct {
@@ -88,6 +96,8 @@ type Client struct {
 	usages   messages.UsagesClient
 	objects  messages.ObjectsClient
 	upgrades messages.UpgradesClient
+
+	transport Transport // the credentials for logs and exec
 }
 
 // Dial returns a client for the agent that listens on the given unix socket, usually
@@ -116,7 +126,7 @@ func dialServers(where string, servers []dialFunc, trust credentials.TransportCr
 		grpc.WithTransportCredentials(trust),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: calls, MinConnectTimeout: callWait}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(answerMost)),
-		grpc.WithUserAgent(filepath.Base(os.Args[0]) + "/troupe-sdk"),
+		grpc.WithUserAgent(userAgent),
 	}, options...))
 	if err != nil {
 		return nil, fmt.Errorf("agent at %q: %w", where, err)

@@ -13,7 +13,7 @@ import (
 )
 
 // Transport describes a connection that [Dial] and [DialCluster] do not cover, such as
-// one that authenticates with a bearer token.
+// one that uses a proxy or obtains its tokens from a plugin.
 type Transport struct {
 	// Address names the agent or the servers in error messages.
 	Address string
@@ -35,18 +35,28 @@ func DialTransport(t Transport) (*Client, error) {
 	if t.Dial == nil {
 		return nil, errors.New("the transport has no Dial function")
 	}
+	return t.client(t.Dial)
+}
+
+// client returns a client that uses the credentials of t for all servers.
+func (t Transport) client(servers ...dialFunc) (*Client, error) {
+	t.TLS, t.Impersonate = t.TLS.Clone(), t.Impersonate.Clone()
 	trust := insecure.NewCredentials()
 	if t.TLS != nil {
-		trust = credentials.NewTLS(t.TLS.Clone())
+		trust = credentials.NewTLS(t.TLS)
 	}
 	var options []grpc.DialOption
 	if t.Authorization != nil {
 		options = append(options, grpc.WithPerRPCCredentials(authorization(t.Authorization)))
 	}
-	if as := impersonation(t.Impersonate.Clone()); len(as) > 0 {
+	if as := impersonation(t.Impersonate); len(as) > 0 {
 		options = append(options, grpc.WithChainUnaryInterceptor(as.unary), grpc.WithChainStreamInterceptor(as.stream))
 	}
-	return dial(t.Address, t.Dial, trust, options...)
+	c, err := dialServers(t.Address, servers, trust, options...)
+	if err == nil {
+		c.transport = t
+	}
+	return c, err
 }
 
 // authorization adapts [Transport.Authorization] to gRPC.

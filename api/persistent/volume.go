@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
@@ -236,6 +237,19 @@ func New(name string, claim *corev1.PersistentVolumeClaim, class *storagev1.Stor
 	}
 	v.Spec.Local = &corev1.LocalVolumeSource{Path: "/nonexistent"} // until its disk is made
 	return With(v, s)
+}
+
+// NewClaim returns a PVC for restored or imported data. A nil class selects the default StorageClass.
+func NewClaim(namespace, name string, class *string, size resource.Quantity) *corev1.PersistentVolumeClaim {
+	return &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Spec: corev1.PersistentVolumeClaimSpec{
+		AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, StorageClassName: class,
+		Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: size}},
+	}}
+}
+
+// IsRetained reports whether a new PVC can be bound to the data of pv.
+func IsRetained(pv *corev1.PersistentVolume) bool {
+	return pv.DeletionTimestamp == nil && (pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeAvailable)
 }
 
 // Meta is that of a new volume of ours.

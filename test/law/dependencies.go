@@ -19,7 +19,7 @@ var assemblyUsers = []string{
 	"actors", "actors/control/controltest", "actors/control/guests", "actors/node/nodetest",
 	"agent", "agent/builtin", "agent/credentials", "agent/daemon", "agent/manifestcheck", "agent/member", "agent/nodehost", "agent/replica", "agent/serving", "agent/singlenode",
 	"apiserver", "apiserver/apiservertest", "cluster/join",
-	"cmd/troupe", "cmd/trouped", "examples/controller", "sdk",
+	"cmd/troupe", "cmd/trouped", "examples/controller",
 	"test/bench", "test/e2e/security", "test/hollow", "test/member", "test/sdk", "test/sim",
 }
 
@@ -45,7 +45,7 @@ var publicPackages = []string{Module + "/sdk", Module + "/messages"}
 func publicTests(s Source) (wrong []string) {
 	for _, p := range s.packages {
 		for _, f := range p.files {
-			if !f.test || !within(Module+"/"+p.dir, publicPackages...) || f.path == "sdk/example_test.go" {
+			if !f.test || !within(Module+"/"+p.dir, publicPackages...) {
 				continue
 			}
 			for _, target := range importsOf([]*file{f}) {

@@ -42,7 +42,7 @@ var shownPorts = []string{"runtime/container"} // its host ports are rules of ne
 // clients import nothing of the module but these: they must work from outside.
 var clients = map[string][]string{
 	"sdk":               {"sdk", "messages", "api/persistent"},
-	"api/persistent":    {"messages"},
+	"api/persistent":    {"messages", "internal/advice"},
 	"messages":          {"messages"},
 	"cmd/troupe":        {"cmd/internal", "cmd/troupe/internal", "agent/config", "agent/defaults", "agent/doctor", "deploy", "internal", "sdk", "messages", "api"},
 	"cmd/troupe-keeper": {"internal", "runtime/keeper"},

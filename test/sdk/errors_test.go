@@ -8,6 +8,7 @@ import (
 	"net"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -18,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -34,7 +36,7 @@ func dialMock(t *testing.T, handle func(*grpc.Server, grpc.ServerStream) error) 
 
 // callEveryMethod calls each method of Client and Objects that takes a context, and returns the
 // errors by name.
-func callEveryMethod(ctx context.Context, c *sdk.Client) map[string]error {
+func callEveryMethod(ctx context.Context, c *sdk.Client, except ...string) map[string]error {
 	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
 	errs := map[string]error{
 		"All":   firstError(maps.All(ctx, metav1.ListOptions{})),
@@ -42,6 +44,9 @@ func callEveryMethod(ctx context.Context, c *sdk.Client) map[string]error {
 	}
 	for _, receiver := range []any{c, maps} {
 		for method, function := range reflect.ValueOf(receiver).Methods() {
+			if slices.Contains(except, method.Name) {
+				continue
+			}
 			signature := function.Type()
 			if _, done := errs[method.Name]; done || signature.NumIn() == 0 || signature.In(0) != reflect.TypeFor[context.Context]() {
 				continue
@@ -61,7 +66,8 @@ func callEveryMethod(ctx context.Context, c *sdk.Client) map[string]error {
 }
 
 func sampleArgument(of reflect.Type) reflect.Value {
-	for _, sample := range []any{configMap("a"), "a", bytes.NewBufferString("data")} {
+	adopt := sdk.AdoptOptions{Node: "a", Disk: &messages.Disk{Id: "a"}}
+	for _, sample := range []any{configMap("a"), "a", bytes.NewBufferString("data"), adopt} {
 		if v := reflect.ValueOf(sample); v.CanConvert(of) {
 			return v.Convert(of)
 		}
@@ -73,21 +79,22 @@ func sampleArgument(of reflect.Type) reflect.Value {
 }
 
 func TestEveryMethodReturnsTypedErrors(t *testing.T) {
-	check := func(ctx context.Context, c *sdk.Client, want error) {
+	check := func(ctx context.Context, c *sdk.Client, want error, except ...string) {
 		t.Helper()
-		for method, err := range callEveryMethod(ctx, c) {
+		for method, err := range callEveryMethod(ctx, c, except...) {
 			if !errors.Is(err, want) || errors.Is(err, sdk.ErrOutcomeUnknown) {
 				t.Errorf("%s: got %v, want %v", method, err, want)
 			}
 		}
 	}
+	overREST := []string{"Logs", "Exec"} // the mock serves only gRPC
 	for code, want := range map[codes.Code]error{
 		codes.InvalidArgument: sdk.ErrBadRequest, codes.Unauthenticated: sdk.ErrUnauthorized, codes.PermissionDenied: sdk.ErrForbidden,
 		codes.NotFound: sdk.ErrNotFound, codes.AlreadyExists: sdk.ErrAlreadyExists, codes.Aborted: sdk.ErrConflict,
 		codes.FailedPrecondition: sdk.ErrConflict, codes.OutOfRange: sdk.ErrGone, codes.ResourceExhausted: sdk.ErrTooManyRequests,
 		codes.Unimplemented: errors.ErrUnsupported,
 	} {
-		check(t.Context(), dialMock(t, func(*grpc.Server, grpc.ServerStream) error { return status.Error(code, "rejected") }), want)
+		check(t.Context(), dialMock(t, func(*grpc.Server, grpc.ServerStream) error { return status.Error(code, "rejected") }), want, overREST...)
 	}
 	c := dial(t, filepath.Join(t.TempDir(), "none"))
 	check(t.Context(), c, sdk.ErrNoAgent)

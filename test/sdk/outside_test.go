@@ -115,7 +115,7 @@ func TestTheSDKWorksInAModuleOutside(t *testing.T) {
 	}
 	// What a user of the SDK builds in stays small.
 	deps := run("go", "list", "-deps", ".")
-	for _, heavy := range []string{"k8s.io/client-go/", "k8s.io/apiserver/", "k8s.io/kubernetes/", published.Path + "/api", "github.com/asynkron/"} {
+	for _, heavy := range []string{"k8s.io/client-go/", "k8s.io/apiserver/", "k8s.io/kubernetes/", published.Path + "/api\n", "github.com/asynkron/"} {
 		if strings.Contains(deps, "\n"+heavy) {
 			t.Errorf("the SDK brings %s in", heavy)
 		}
@@ -173,7 +173,7 @@ func publish(t *testing.T, proxy string) {
 		t.Fatal(err)
 	}
 	files := []zip.File{source{"../../go.mod", "go.mod"}}
-	for _, dir := range []string{"sdk", "messages"} {
+	for _, dir := range []string{"sdk", "messages", "api/persistent", "internal/advice"} {
 		err := fs.WalkDir(os.DirFS("../.."), dir, func(name string, d fs.DirEntry, err error) error {
 			if err == nil && d.Type().IsRegular() {
 				files = append(files, source{filepath.Join("../..", name), name})

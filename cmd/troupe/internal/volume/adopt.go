@@ -11,6 +11,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/sdk"
 )
 
 func (v *volumes) newAdopt() *cobra.Command {
@@ -29,13 +30,9 @@ func (v *volumes) newAdopt() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		volume, err := v.ensureVolume(ctx, claim, class, orphan.Node, orphan.Size)
-		if err != nil {
-			return err
-		}
-		s, err := v.execute(ctx, volume, persistent.Request{Verb: persistent.Adopt, Node: orphan.Node, Disk: orphan.disk.Id})
+		r, err := v.client.AdoptVolume(ctx, v.namespace, claim, sdk.AdoptOptions{Node: orphan.Node, Disk: orphan.disk, StorageClass: class})
 		if err == nil {
-			fmt.Fprintf(v.Out, "%s is on %s, with the data of %s\n", claim, s.Node, s.Disk)
+			fmt.Fprintf(v.Out, "%s is on %s, with the data of %s\n", claim, r.Node, orphan.disk.Id)
 		}
 		return err
 	})

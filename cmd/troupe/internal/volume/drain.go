@@ -183,18 +183,16 @@ func (d *volumeDrain) move(ctx context.Context, g *volumeGroup) error {
 		return err
 	}
 	claim := g.volumes[0].Spec.ClaimRef
-	d.namespace = claim.Namespace
 	var failures error
 	for _, target := range targets {
-		moved := 0
-		_, err := d.executeForGroup(ctx, claim.Name, persistent.Request{Verb: persistent.Move, Node: target}, func(name string, s persistent.Status) {
-			moved++
-			fmt.Fprintf(d.Out, "PVC %s/%s moved to %s: %s\n", claim.Namespace, name, s.Node, formatTransfer(s.Outcome.Figures.Sent, s.Outcome.Figures.Took))
-		})
-		if d.count[target] += moved; err == nil {
+		moved, err := d.client.MoveVolume(ctx, claim.Namespace, claim.Name, target)
+		for _, r := range moved {
+			fmt.Fprintf(d.Out, "PVC %s/%s moved to %s: %s\n", claim.Namespace, r.Claim, r.Node, formatTransfer(r.Sent, r.Duration))
+		}
+		if d.count[target] += len(moved); err == nil {
 			return nil
 		}
-		if failures = errors.Join(failures, fmt.Errorf("to node %s: %w", target, err)); moved > 0 || ctx.Err() != nil {
+		if failures = errors.Join(failures, fmt.Errorf("to node %s: %w", target, err)); len(moved) > 0 || ctx.Err() != nil {
 			break
 		}
 	}

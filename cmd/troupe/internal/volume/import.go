@@ -22,6 +22,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 	"k8s.io/kubectl/pkg/util/term"
 
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/localfiles"
 	"github.com/troupe-sh/troupe/internal/volumetar"
 	"github.com/troupe-sh/troupe/sdk"
@@ -117,7 +118,7 @@ func (v *volumes) ensureClaim(ctx context.Context, name, size string, o sdk.Impo
 	case size == "":
 		return fmt.Errorf("PVC %s/%s does not exist: create it first, or add --size", v.namespace, name)
 	}
-	_, err = v.pvcs().Create(ctx, v.newClaim(name, nil, quantity), metav1.CreateOptions{})
+	_, err = v.pvcs().Create(ctx, persistent.NewClaim(v.namespace, name, nil, quantity), metav1.CreateOptions{})
 	return err
 }
 

@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/troupe-sh/troupe/api/persistent"
-	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
@@ -40,7 +39,7 @@ func (v *volumes) restoreMissing(ctx context.Context, from, to string) error {
 		if o.Status.Phase != corev1.VolumeBound || disks.has(o.status.Place) {
 			continue
 		}
-		r := persistent.Request{Verb: persistent.Restore, Of: persistent.ClaimOf(o.PersistentVolume), Repository: from, Node: to}
+		r := sdk.RestoreOptions{Of: persistent.ClaimOf(o.PersistentVolume), Repository: from, Node: to}
 		if _, member := disks[o.status.Node]; !member {
 			r.Node = cmp.Or(to, here.Node)
 		}
@@ -117,11 +116,11 @@ func (v *volumes) disksByNode(ctx context.Context, what string) (nodeDisks, erro
 }
 
 // restoreNewest restores the newest backup of o in r.Repository, or else in the repositories that o is known to use.
-func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r persistent.Request) error {
+func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r sdk.RestoreOptions) error {
+	claim := o.Spec.ClaimRef
 	names := []string{r.Repository}
 	if r.Repository == "" {
-		options, _ := volumepolicy.OptionsOf(o.status.Parameters, o.status.Annotations) // the API has validated them
-		names = []string{options.BackupTo}
+		names = []string{o.status.Repository()}
 		for _, b := range o.status.Backups {
 			names = append(names, b.Repository)
 		}
@@ -130,7 +129,8 @@ func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r persiste
 	var newest *messages.Backup
 	var unlisted error
 	for _, name := range slices.Compact(names) {
-		all, err := v.backups(ctx, name, r.Of)
+		backups, err := v.client.VolumeBackups(ctx, claim.Namespace, claim.Name, name)
+		all := backups.Items
 		unlisted = errors.Join(unlisted, err)
 		if n := len(all); n > 0 && (newest == nil || all[n-1].Moment.AsTime().After(newest.Moment.AsTime())) {
 			newest, r.Repository, r.Backup = all[n-1], name, all[n-1].Id
@@ -143,7 +143,11 @@ func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r persiste
 		fmt.Fprintf(v.ErrOut, "Warning: %s may have a newer backup: %v\n", r.Of, unlisted)
 	}
 	v.awaitStaleRequest(ctx, o.Name)
-	return v.restore(ctx, r.Of, o.PersistentVolume, r, newest)
+	result, err := v.client.RestoreVolume(ctx, claim.Namespace, claim.Name, r)
+	if err == nil {
+		v.printRestored(r.Of, result)
+	}
+	return err
 }
 
 // awaitStaleRequest waits for a backup or move that was running when the restored snapshot was

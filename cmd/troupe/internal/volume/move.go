@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,8 +14,7 @@ import (
 	"k8s.io/kubectl/pkg/util/podutils"
 	"k8s.io/kubectl/pkg/util/templates"
 
-	"github.com/troupe-sh/troupe/api"
-	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/sdk"
 )
 
 func (v *volumes) newMove() *cobra.Command {
@@ -33,14 +31,21 @@ func (v *volumes) newMove() *cobra.Command {
 		if to == "" {
 			return errors.New("specify the destination with --to NODE; \"troupe get nodes\" lists the nodes")
 		}
-		var stopped time.Time
-		pods, err := v.executeForGroup(ctx, claim, persistent.Request{Verb: persistent.Move, Node: to}, func(name string, s persistent.Status) {
-			f := s.Outcome.Figures
-			fmt.Fprintf(v.Out, "%s is on %s: %s; held for %s\n", name, s.Node, formatTransfer(f.Sent, f.Took), f.Paused.Round(time.Millisecond))
-			stopped = time.Now().Add(-f.Paused)
-			v.warnOfClaim(v.namespace, name, s.BackupWarning(v.knownRepositories(ctx)))
+		users, err := v.podsByPVC(ctx)
+		if err != nil {
+			return err
+		}
+		podReturns := slices.ContainsFunc(users[v.namespace+"/"+claim], func(p *corev1.Pod) bool {
+			return metav1.GetControllerOf(p) != nil && p.DeletionTimestamp == nil
 		})
-		if err != nil || timeout == 0 || !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return metav1.GetControllerOf(p) != nil && p.DeletionTimestamp == nil }) {
+		var stopped time.Time
+		moved, err := v.client.MoveVolume(ctx, v.namespace, claim, to)
+		for _, r := range moved {
+			fmt.Fprintf(v.Out, "%s is on %s: %s; held for %s\n", r.Claim, r.Node, formatTransfer(r.Sent, r.Duration), r.Paused.Round(time.Millisecond))
+			stopped = time.Now().Add(-r.Paused)
+			v.warnOfClaim(v.namespace, r.Claim, r.Warning)
+		}
+		if err != nil || timeout == 0 || !podReturns {
 			return err
 		}
 		return v.awaitPod(ctx, claim, stopped, timeout)
@@ -78,53 +83,16 @@ func (v *volumes) newFailover() *cobra.Command {
 
 			The data on the lost node is retained like that of a deleted PVC.`),
 	}, func(ctx context.Context, claim string) error {
-		_, err := v.executeForGroup(ctx, claim, persistent.Request{Verb: persistent.FailOver, Force: force}, func(name string, s persistent.Status) {
-			asOf := s.Outcome.Moment.Local().Format(time.DateTime)
-			if s.Outcome.Moment.Unix() == 0 { // the standby copy was rolled back
+		results, err := v.client.FailOverVolume(ctx, v.namespace, claim, sdk.FailoverOptions{Force: force})
+		for _, r := range results {
+			asOf := r.AsOf.Local().Format(time.DateTime)
+			if r.AsOf.IsZero() {
 				asOf = "an unknown time"
 			}
-			fmt.Fprintf(v.Out, "%s is on %s, as of %s\n", name, s.Node, asOf)
-		})
+			fmt.Fprintf(v.Out, "%s is on %s, as of %s\n", r.Claim, r.Node, asOf)
+		}
 		return err
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "Fail over even if the PVC's node is reachable (for example, after a disk failure) or the pod cannot run on the standby node")
 	return cmd
-}
-
-// executeForGroup runs r concurrently for a PVC and for the PVCs on its node that are connected to it
-// through shared pods. It calls done after each success, and returns the pods of the first PVC.
-func (v *volumes) executeForGroup(ctx context.Context, claim string, r persistent.Request, done func(claim string, s persistent.Status)) ([]*corev1.Pod, error) {
-	first, err := v.volumeOf(ctx, claim)
-	if err != nil {
-		return nil, err
-	}
-	users, err := v.podsByPVC(ctx)
-	if err != nil {
-		return nil, err
-	}
-	all, seen := []managedVolume{first}, map[string]bool{claim: true}
-	for i := 0; i < len(all); i++ {
-		for _, p := range users[persistent.ClaimOf(all[i].PersistentVolume)] {
-			for _, other := range slices.DeleteFunc(api.LastingClaimsOf(p), func(k api.Key) bool { return seen[k.Name] }) {
-				seen[other.Name] = true
-				if o, err := v.volumeOf(ctx, other.Name); err == nil && o.status.Node == first.status.Node {
-					all = append(all, o)
-				}
-			}
-		}
-	}
-	var wg sync.WaitGroup
-	var mu sync.Mutex
-	for _, o := range all {
-		wg.Go(func() {
-			s, failed := v.execute(ctx, o.PersistentVolume, r)
-			mu.Lock()
-			defer mu.Unlock()
-			if err = errors.Join(err, failed); failed == nil {
-				done(o.Spec.ClaimRef.Name, s)
-			}
-		})
-	}
-	wg.Wait()
-	return users[v.namespace+"/"+claim], err
 }

@@ -79,18 +79,6 @@ func (v *volumes) repositories() sdk.Objects[*corev1.Secret] {
 	return sdk.For[*corev1.Secret](v.client).Namespace(metav1.NamespaceSystem)
 }
 
-// repository returns the Secret of the named repository.
-func (v *volumes) repository(ctx context.Context, name string) (*corev1.Secret, error) {
-	if err := persistent.CheckRepositoryName(name); err != nil {
-		return nil, err
-	}
-	secret, err := v.repositories().Get(ctx, persistent.RepositoryPrefix+name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		err = persistent.NoRepository(name)
-	}
-	return secret, err
-}
-
 func (v *volumes) allRepositories(ctx context.Context) (all []*corev1.Secret, err error) {
 	for s, err := range v.repositories().All(ctx, metav1.ListOptions{}) {
 		if err != nil {
@@ -106,7 +94,7 @@ func (v *volumes) allRepositories(ctx context.Context) (all []*corev1.Secret, er
 // knownRepositories is for warnings, so a repository that cannot be read counts as absent.
 func (v *volumes) knownRepositories(ctx context.Context) persistent.Repositories {
 	return func(name string) *corev1.Secret {
-		if secret, err := v.repository(ctx, name); err == nil {
+		if secret, err := v.client.BackupRepository(ctx, name); err == nil {
 			return secret
 		}
 		return nil

@@ -42,7 +42,7 @@ func (v *volumes) newStateBackups() *cobra.Command {
 			}
 			name := persistent.RepositoryName(secret)
 			v.warnOfStateError(secret)
-			all, err := v.backups(ctx, name, persistent.StatePath)
+			all, err := v.client.StateBackups(ctx, name)
 			switch {
 			case err != nil:
 				return err
@@ -74,7 +74,7 @@ func (v *volumes) newStateBackups() *cobra.Command {
 // stateRepository returns the repository that args name, or else the one that state backups go to by default.
 func (v *volumes) stateRepository(ctx context.Context, args []string) (*corev1.Secret, error) {
 	if len(args) > 0 {
-		return v.repository(ctx, args[0])
+		return v.client.BackupRepository(ctx, args[0])
 	}
 	all, err := v.allRepositories(ctx)
 	if secret := persistent.StateRepository(all); secret != nil || err != nil {
@@ -131,7 +131,7 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 	if err := v.agent.RequireExplicitTarget(); err != nil {
 		return err
 	}
-	secret, err := v.repository(ctx, repository)
+	secret, err := v.client.BackupRepository(ctx, repository)
 	if err != nil {
 		return err
 	}

@@ -7,9 +7,7 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
@@ -29,22 +27,7 @@ func (v *volumes) newUndelete() *cobra.Command {
 			return err
 		}
 		as = cmp.Or(as, name)
-		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: as}, Spec: corev1.PersistentVolumeClaimSpec{
-			AccessModes: o.Spec.AccessModes, StorageClassName: &o.Spec.StorageClassName, Resources: corev1.VolumeResourceRequirements{Requests: o.Spec.Capacity},
-		}}
-		if as == name {
-			claim.Labels, claim.Annotations = o.status.Labels, o.status.Annotations
-		}
-		err = v.bind(ctx, claim, o.Name, func() error {
-			_, err := v.pvs().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
-				if !isRetained(pv) {
-					return fmt.Errorf("volume %s was just bound or deleted", pv.Name)
-				}
-				pv.Spec.ClaimRef = &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.namespace, Name: as}
-				return nil
-			})
-			return err
-		})
+		err = v.client.UndeleteVolume(ctx, v.namespace, as, o.Name)
 		if apierrors.IsAlreadyExists(err) {
 			return fmt.Errorf("PVC %s already exists: choose another name with --as, or stop its pods, delete it and run the command again with --volume %s", as, o.Name)
 		}
@@ -58,15 +41,11 @@ func (v *volumes) newUndelete() *cobra.Command {
 	return cmd
 }
 
-func isRetained(pv *corev1.PersistentVolume) bool {
-	return pv.DeletionTimestamp == nil && (pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeAvailable)
-}
-
 // retainedVolume returns the volume of a deleted PVC. volumeName, if set, selects one of several.
 func (v *volumes) retainedVolume(ctx context.Context, claim, volumeName string) (managedVolume, error) {
 	all, err := listManagedVolumes(ctx, v.client)
 	all = slices.DeleteFunc(all, func(o managedVolume) bool {
-		return !isRetained(o.PersistentVolume) || persistent.ClaimOf(o.PersistentVolume) != v.namespace+"/"+claim || volumeName != "" && o.Name != volumeName
+		return !persistent.IsRetained(o.PersistentVolume) || persistent.ClaimOf(o.PersistentVolume) != v.namespace+"/"+claim || volumeName != "" && o.Name != volumeName
 	})
 	switch {
 	case err != nil:

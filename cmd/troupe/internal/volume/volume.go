@@ -4,8 +4,6 @@ package volume
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -13,9 +11,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/kubectl/pkg/util/templates"
 
@@ -91,27 +87,6 @@ type managedVolume struct {
 	status persistent.Status
 }
 
-var errNotManaged = errors.New("no Troupe-managed volume")
-
-// volumeOf returns the managed volume that is bound to a PVC.
-func (v *volumes) volumeOf(ctx context.Context, name string) (o managedVolume, err error) {
-	claim, err := v.pvcs().Get(ctx, name, metav1.GetOptions{})
-	if err != nil {
-		return o, err
-	}
-	if claim.Status.Phase != corev1.ClaimBound {
-		return o, fmt.Errorf("PVC %s has %w yet: \"troupe why pvc %[1]s\" shows the reason", name, errNotManaged)
-	}
-	if o.PersistentVolume, err = v.pvs().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{}); err != nil {
-		return o, err
-	}
-	if !persistent.Ours(o.PersistentVolume) {
-		return o, fmt.Errorf("PVC %s has %w: this command requires a StorageClass with the provisioner %s", name, errNotManaged, persistent.Provisioner)
-	}
-	o.status, err = persistent.StatusOf(o.PersistentVolume)
-	return o, err
-}
-
 func listManagedVolumes(ctx context.Context, c *sdk.Client) (all []managedVolume, err error) {
 	for pv, err := range sdk.For[*corev1.PersistentVolume](c).All(ctx, metav1.ListOptions{}) {
 		if err != nil {
@@ -126,59 +101,13 @@ func listManagedVolumes(ctx context.Context, c *sdk.Client) (all []managedVolume
 
 const pollInterval = 100 * time.Millisecond
 
-// execute stores a request on a PersistentVolume and waits for its outcome.
-func (v *volumes) execute(ctx context.Context, volume *corev1.PersistentVolume, r persistent.Request) (s persistent.Status, err error) {
-	r.ID = rand.Text()
-	if _, err := v.pvs().Modify(ctx, volume.Name, func(pv *corev1.PersistentVolume) error {
-		if busy := persistent.RequestOf(pv); busy != nil && busy.ID != r.ID {
-			return fmt.Errorf("PVC %s has a %s in progress: wait for it, or stop it with \"troupe volume cancel\"", persistent.ClaimOf(pv), busy.Verb)
-		}
-		persistent.Ask(pv, r)
-		return nil
-	}); err != nil {
-		return s, err
-	}
-	seen := time.Now()
-	err = wait.PollUntilContextCancel(ctx, pollInterval, false, func(ctx context.Context) (bool, error) {
-		pv, err := v.pvs().Get(ctx, volume.Name, metav1.GetOptions{})
-		if err != nil && !apierrors.IsNotFound(err) && time.Since(seen) < time.Minute { // tolerate an agent restart or a leader election
-			return false, nil
-		}
-		if seen = time.Now(); err != nil {
-			return false, err
-		}
-		s, err = persistent.StatusOf(pv)
-		pending := persistent.RequestOf(pv)
-		return (pending == nil || pending.ID != r.ID) && (s.Job == nil || s.Job.ID != r.ID), err
-	})
-	switch claim := persistent.ClaimOf(volume); {
-	case err != nil:
-		return s, fmt.Errorf("the %s of PVC %s might still be running (check \"troupe volume ls\"): %w", r.Verb, claim, err)
-	case s.Outcome == nil || s.Outcome.ID != r.ID:
-		return s, fmt.Errorf("another request followed the %s of PVC %s: see the PVC's events for the result", r.Verb, claim)
-	case s.Outcome.Error != "":
-		return s, fmt.Errorf("the %s of PVC %s failed, and the PVC is unchanged: %s", r.Verb, claim, s.Outcome.Error)
-	}
-	return s, nil
-}
-
 func (v *volumes) newCancel() *cobra.Command {
 	return v.pvcCommand(&cobra.Command{Use: "cancel PVC", Short: "Cancel a PVC's running backup, restore, move or import"}, func(ctx context.Context, claim string) error {
-		o, err := v.volumeOf(ctx, claim)
+		operation, err := v.client.CancelVolumeOperation(ctx, v.namespace, claim)
 		if err != nil {
 			return err
 		}
-		var was *persistent.Request
-		if _, err := v.pvs().Modify(ctx, o.Name, func(pv *corev1.PersistentVolume) error {
-			if was = persistent.RequestOf(pv); was == nil {
-				return fmt.Errorf("PVC %s has no operation in progress", claim)
-			}
-			delete(pv.Annotations, persistent.RequestAnnotation)
-			return nil
-		}); err != nil {
-			return err
-		}
-		fmt.Fprintf(v.Out, "%s: the %s is called off\n", claim, was.Verb)
+		fmt.Fprintf(v.Out, "%s: the %s is called off\n", claim, operation)
 		return nil
 	})
 }

@@ -1,0 +1,141 @@
+package sdk
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// BackupOptions are the options of [Client.BackUpVolume].
+type BackupOptions struct {
+	// Repository defaults to the PVC's own repository, or else to the one named "default".
+	Repository string
+	// Keep is the number of the PVC's backups to keep in the repository. Zero keeps all.
+	Keep int32
+}
+
+// BackUpVolume takes a crash-consistent backup of a PersistentVolumeClaim while its pod runs, and
+// verifies it. The user must be able to get the PVC, and to get and update its PersistentVolume.
+func (c *Client) BackUpVolume(ctx context.Context, namespace, claim string, o BackupOptions) (*VolumeResult, error) {
+	if o.Keep < 0 {
+		return nil, badRequestf("cannot keep %d backups of PVC %s: specify a positive number, or 0 to keep all", o.Keep, claim)
+	}
+	if err := persistent.CheckRepositoryName(cmp.Or(o.Repository, persistent.DefaultRepository)); err != nil {
+		return nil, badRequestf("%w", err)
+	}
+	volume, err := c.volumeOf(ctx, namespace, claim)
+	if err != nil {
+		return nil, err
+	}
+	return c.runVolumeRequest(ctx, volume.PersistentVolume, persistent.Request{Verb: persistent.BackUp, Repository: o.Repository, Keep: o.Keep})
+}
+
+// BackupList is the backups of one PersistentVolumeClaim in one repository.
+type BackupList struct {
+	Repository string
+	Items      []*messages.Backup // oldest first
+}
+
+// VolumeBackups lists the backups of an existing or deleted PersistentVolumeClaim. An empty
+// repository has the same default as in [BackupOptions]. The user must be a cluster administrator.
+func (c *Client) VolumeBackups(ctx context.Context, namespace, claim, repository string) (BackupList, error) {
+	if err := checkName("PVC", namespace, claim); err != nil {
+		return BackupList{}, err
+	}
+	if repository == "" {
+		volume, err := c.volumeOf(ctx, namespace, claim)
+		noVolume := errors.Is(err, ErrNotFound) || errors.Is(err, ErrVolumeNotManaged)
+		if err != nil && !noVolume {
+			return BackupList{}, err
+		}
+		repository = volume.status.Repository()
+	}
+	items, err := c.backupsAt(ctx, repository, namespace+"/"+claim)
+	return BackupList{Repository: repository, Items: items}, err
+}
+
+// StateBackups lists the backups of the cluster state in a repository, oldest first.
+func (c *Client) StateBackups(ctx context.Context, repository string) ([]*messages.Backup, error) {
+	return c.backupsAt(ctx, repository, persistent.StatePath)
+}
+
+func (c *Client) backupsAt(ctx context.Context, repository, path string) ([]*messages.Backup, error) {
+	secret, err := c.BackupRepository(ctx, repository)
+	if err != nil {
+		return nil, err
+	}
+	location, node, err := persistent.RepositoryOf(secret, path)
+	if err != nil {
+		return nil, classifiedf(ErrInvalid, "%w", err)
+	}
+	return c.On(node).Backups(ctx, location)
+}
+
+// BackupRepository returns the Secret that holds the location and the key of a backup repository.
+func (c *Client) BackupRepository(ctx context.Context, name string) (*corev1.Secret, error) {
+	if err := persistent.CheckRepositoryName(name); err != nil {
+		return nil, badRequestf("%w", err)
+	}
+	secret, err := For[*corev1.Secret](c).Namespace(metav1.NamespaceSystem).Get(ctx, persistent.RepositoryPrefix+name, metav1.GetOptions{})
+	if errors.Is(err, ErrNotFound) {
+		return nil, classifiedf(ErrNotFound, "%w", persistent.NoRepository(name))
+	}
+	return secret, err
+}
+
+// RestoreOptions are the options of [Client.RestoreVolume].
+type RestoreOptions struct {
+	// Backup is the ID of the backup, or a unique prefix of it. The default is the latest backup.
+	Backup string
+	// Of restores a backup of another PVC, given as NAME or NAMESPACE/NAME.
+	Of string
+	// Repository has the same default as in [BackupOptions].
+	Repository string
+	// Node receives the data. The default is the volume's node, or else the connected server.
+	Node string
+	// StorageClass applies if the PVC has to be created. The default is "local".
+	StorageClass string
+}
+
+// RestoreVolume replaces the data of a PersistentVolumeClaim with a backup, and creates the PVC if
+// it does not exist. The PVC's pods run until the backup is copied, and are then deleted so that
+// their controllers re-create them. The previous data is kept like that of a deleted PVC.
+//
+// The error is [ErrNotFound] if no backup matches. The user must be a cluster administrator.
+func (c *Client) RestoreVolume(ctx context.Context, namespace, claim string, o RestoreOptions) (*VolumeResult, error) {
+	sourceNamespace, sourceName, qualified := strings.Cut(o.Of, "/")
+	if !qualified {
+		sourceNamespace, sourceName = namespace, cmp.Or(o.Of, claim)
+	}
+	source := sourceNamespace + "/" + sourceName
+	backups, err := c.VolumeBackups(ctx, sourceNamespace, sourceName, o.Repository)
+	if err != nil {
+		return nil, err
+	}
+	matches := slices.DeleteFunc(backups.Items, func(b *messages.Backup) bool { return !strings.HasPrefix(b.Id, o.Backup) })
+	switch {
+	case len(matches) == 0:
+		return nil, classifiedf(ErrNotFound, "repository %s has no %s of PVC %s: \"troupe volume backups\" lists the backups", backups.Repository, strings.TrimSpace("backup "+o.Backup), source)
+	case len(matches) > 1 && o.Backup != "":
+		return nil, badRequestf("%d backup IDs of PVC %s start with %s: specify a longer prefix", len(matches), source, o.Backup)
+	}
+	backup := matches[len(matches)-1]
+	volume, err := c.ensureVolume(ctx, newClaim(namespace, claim, o.StorageClass, backup.Size), o.Node)
+	if err != nil {
+		return nil, err
+	}
+	result, err := c.runVolumeRequest(ctx, volume, persistent.Request{Verb: persistent.Restore, Node: o.Node, Repository: backups.Repository, Of: source, Backup: backup.Id})
+	if err != nil {
+		return nil, err
+	}
+	result.Backup, result.AsOf, result.Bytes = backup.Id, backup.Moment.AsTime(), backup.Bytes
+	return result, nil
+}

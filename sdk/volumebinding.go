@@ -1,0 +1,134 @@
+package sdk
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/uuid"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/messages"
+)
+
+// AdoptOptions are the options of [Client.AdoptVolume].
+type AdoptOptions struct {
+	// Node and Disk identify the orphaned data, as [Client.Disks] lists it. Both are required.
+	Node string
+	Disk *messages.Disk
+	// StorageClass applies if the PVC has to be created. The default is "local".
+	StorageClass string
+}
+
+// AdoptVolume binds a PersistentVolumeClaim to data that was orphaned by restoring an older
+// snapshot of the cluster state. It creates the PVC if it does not exist.
+func (c *Client) AdoptVolume(ctx context.Context, namespace, claim string, o AdoptOptions) (*VolumeResult, error) {
+	if o.Node == "" || o.Disk.GetId() == "" {
+		return nil, badRequestf("adopt data for PVC %s: specify a node and a disk", claim)
+	}
+	volume, err := c.ensureVolume(ctx, newClaim(namespace, claim, o.StorageClass, o.Disk.Size), o.Node)
+	if err != nil {
+		return nil, err
+	}
+	return c.runVolumeRequest(ctx, volume, persistent.Request{Verb: persistent.Adopt, Node: o.Node, Disk: o.Disk.Id})
+}
+
+// UndeleteVolume creates a PersistentVolumeClaim for the retained PersistentVolume of a deleted PVC.
+// Under its original name, the PVC also gets back its labels and options.
+func (c *Client) UndeleteVolume(ctx context.Context, namespace, claim, persistentVolume string) error {
+	if err := checkName("PVC", namespace, claim); err != nil {
+		return err
+	}
+	volume, err := c.pvs().Get(ctx, persistentVolume, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	if !persistent.Ours(volume) {
+		return classifiedf(ErrVolumeNotManaged, "volume %s was not provisioned by %s", volume.Name, persistent.Provisioner)
+	}
+	status, err := persistent.StatusOf(volume)
+	if err != nil {
+		return err
+	}
+	pvc := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: claim}, Spec: corev1.PersistentVolumeClaimSpec{
+		AccessModes: volume.Spec.AccessModes, StorageClassName: &volume.Spec.StorageClassName,
+		Resources: corev1.VolumeResourceRequirements{Requests: volume.Spec.Capacity},
+	}}
+	if persistent.ClaimOf(volume) == namespace+"/"+claim {
+		pvc.Labels, pvc.Annotations = status.Labels, status.Annotations
+	}
+	return c.bindClaim(ctx, pvc, volume.Name, func(ctx context.Context) error {
+		_, err := c.pvs().Modify(ctx, volume.Name, func(pv *corev1.PersistentVolume) error {
+			if !persistent.IsRetained(pv) {
+				return classifiedf(ErrConflict, "volume %s is bound or is being deleted", pv.Name)
+			}
+			pv.Spec.ClaimRef = &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: namespace, Name: claim}
+			return nil
+		})
+		return err
+	})
+}
+
+func newClaim(namespace, name, class string, bytes int64) *corev1.PersistentVolumeClaim {
+	class = cmp.Or(class, persistent.DefaultClass)
+	return persistent.NewClaim(namespace, name, &class, *resource.NewQuantity(bytes, resource.BinarySI))
+}
+
+// ensureVolume returns the volume of the PVC that template names, and creates the PVC and the volume
+// if necessary. A new volume has no disk, so that no pod starts before the data is there.
+func (c *Client) ensureVolume(ctx context.Context, template *corev1.PersistentVolumeClaim, node string) (*corev1.PersistentVolume, error) {
+	if err := checkName("PVC", template.Namespace, template.Name); err != nil {
+		return nil, err
+	}
+	claim, err := c.pvcs(template.Namespace).Get(ctx, template.Name, metav1.GetOptions{})
+	switch {
+	case errors.Is(err, ErrNotFound):
+		claim = template
+	case err != nil:
+		return nil, err
+	case claim.Spec.VolumeName != "" || claim.Spec.StorageClassName == nil:
+		existing, err := c.volumeOf(ctx, claim.Namespace, claim.Name)
+		return existing.PersistentVolume, err
+	}
+	class, err := For[*storagev1.StorageClass](c).Get(ctx, *claim.Spec.StorageClassName, metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	if class.Provisioner != persistent.Provisioner {
+		return nil, fmt.Errorf("StorageClass %s provides %w: specify a class with the provisioner %s", class.Name, ErrVolumeNotManaged, persistent.Provisioner)
+	}
+	agent, err := c.On(node).Version(ctx)
+	if err != nil {
+		return nil, err
+	}
+	status := persistent.Status{Place: persistent.Place{Node: agent.Node}, Parameters: class.Parameters}
+	volume := persistent.New("restored-"+string(uuid.NewUUID()), claim, class, status)
+	return volume, c.bindClaim(ctx, claim, volume.Name, func(ctx context.Context) error {
+		_, err := c.pvs().Create(ctx, volume, metav1.CreateOptions{})
+		return err
+	})
+}
+
+// bindClaim calls reserve, which must set the volume's claimRef, and then creates the PVC if it is
+// new. A dry run comes first, so that no volume is reserved for a PVC that the API would reject.
+func (c *Client) bindClaim(ctx context.Context, claim *corev1.PersistentVolumeClaim, volume string, reserve func(context.Context) error) error {
+	ctx = withoutID(ctx)
+	if claim.UID != "" { // the PersistentVolume controller binds an existing PVC
+		return reserve(ctx)
+	}
+	claim.Spec.VolumeName = volume
+	pvcs := c.pvcs(claim.Namespace)
+	if _, err := pvcs.Create(ctx, claim, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
+		return err
+	}
+	if err := reserve(ctx); err != nil {
+		return err
+	}
+	_, err := pvcs.Create(ctx, claim, metav1.CreateOptions{})
+	return err
+}

@@ -1,0 +1,110 @@
+package sdk
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+// MoveVolume moves the data of a PersistentVolumeClaim to another node. The data is copied while
+// the pod runs. Then the pod is deleted, the remaining changes are copied, and the pod's
+// controller re-creates it on the new node. MoveVolume does not wait for that pod.
+//
+// The pod's other PVCs move too. There is one result for each PVC that moved, in order of
+// completion, even if the error reports that another one did not. The user needs the permissions
+// of [Client.BackUpVolume], and must be able to list the namespace's pods.
+func (c *Client) MoveVolume(ctx context.Context, namespace, claim, node string) ([]*VolumeResult, error) {
+	if node == "" {
+		return nil, badRequestf("move PVC %s: specify the destination node", claim)
+	}
+	return c.runForVolumeGroup(ctx, namespace, claim, persistent.Request{Verb: persistent.Move, Node: node})
+}
+
+// FailoverOptions are the options of [Client.FailOverVolume].
+type FailoverOptions struct {
+	// Force fails over even if the PVC's node is reachable, or its pod cannot run on the standby node.
+	Force bool
+}
+
+// FailOverVolume switches a PersistentVolumeClaim whose node is lost to its standby copy. Writes
+// made after the last copy are missing. Results and permissions are as for [Client.MoveVolume].
+func (c *Client) FailOverVolume(ctx context.Context, namespace, claim string, o FailoverOptions) ([]*VolumeResult, error) {
+	return c.runForVolumeGroup(ctx, namespace, claim, persistent.Request{Verb: persistent.FailOver, Force: o.Force})
+}
+
+func (c *Client) runForVolumeGroup(ctx context.Context, namespace, claim string, r persistent.Request) (results []*VolumeResult, err error) {
+	group, err := c.volumeGroup(ctx, namespace, claim)
+	if err != nil {
+		return nil, err
+	}
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	for _, volume := range group {
+		wg.Go(func() {
+			result, failure := c.runVolumeRequest(ctx, volume.PersistentVolume, r)
+			mu.Lock()
+			defer mu.Unlock()
+			if err = errors.Join(err, failure); failure == nil {
+				results = append(results, result)
+			}
+		})
+	}
+	wg.Wait()
+	return results, err
+}
+
+// volumeGroup returns a PVC's volume, and the volumes on its node that shared pods connect to it.
+func (c *Client) volumeGroup(ctx context.Context, namespace, claim string) ([]managedVolume, error) {
+	first, err := c.volumeOf(ctx, namespace, claim)
+	if err != nil {
+		return nil, err
+	}
+	mountedWith, err := c.claimsMountedTogether(ctx, namespace)
+	if err != nil {
+		return nil, err
+	}
+	group, seen := []managedVolume{first}, map[string]bool{claim: true}
+	for i := 0; i < len(group); i++ {
+		for _, name := range mountedWith[group[i].Spec.ClaimRef.Name] {
+			if seen[name] {
+				continue
+			}
+			seen[name] = true
+			switch other, err := c.volumeOf(ctx, namespace, name); {
+			case errors.Is(err, ErrNotFound), errors.Is(err, ErrVolumeNotManaged):
+			case err != nil: // moving only a part would leave the pod unschedulable
+				return nil, err
+			case other.status.Node == first.status.Node:
+				group = append(group, other)
+			}
+		}
+	}
+	return group, nil
+}
+
+// claimsMountedTogether maps each PVC to all PVCs of the active pods that use it. It ignores
+// ephemeral volumes, which are deleted with their pod.
+func (c *Client) claimsMountedTogether(ctx context.Context, namespace string) (map[string][]string, error) {
+	together := map[string][]string{}
+	active := metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed"}
+	for pod, err := range For[*corev1.Pod](c).Namespace(namespace).All(ctx, active) {
+		if err != nil {
+			return nil, err
+		}
+		var claims []string
+		for _, volume := range pod.Spec.Volumes {
+			if volume.PersistentVolumeClaim != nil {
+				claims = append(claims, volume.PersistentVolumeClaim.ClaimName)
+			}
+		}
+		for _, claim := range claims {
+			together[claim] = append(together[claim], claims...)
+		}
+	}
+	return together, nil
+}
