@@ -19,7 +19,11 @@ func (s Service) Pruned(current []*discoveryv1.EndpointSlice) Service {
 		}
 	}
 	only := func(all []Endpoint, wanted map[Addr]bool) []Endpoint {
-		return slices.DeleteFunc(slices.Clone(all), func(e Endpoint) bool { return !wanted[e.Addr] })
+		kept := slices.DeleteFunc(slices.Clone(all), func(e Endpoint) bool { return !wanted[e.Addr] })
+		for i, e := range kept {
+			kept[i].Leaving = e.Leaving || draining[e.Addr] // or the pod's termination would wait for the rule
+		}
+		return kept
 	}
 	prune := func(all []Endpoint) []Endpoint {
 		if left := only(all, ready); len(left) > 0 {

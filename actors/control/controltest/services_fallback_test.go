@@ -46,3 +46,33 @@ func TestSlicesOfASuspendedServiceActorFollowReadiness(t *testing.T) {
 		expect("", false)
 	})
 }
+
+func TestEndpointsOfASuspendedServiceActorFollowThePod(t *testing.T) {
+	controltest.Run(t, func(w *controltest.World) {
+		expect := func(step, want string) {
+			t.Helper()
+			w.Advance(0)
+			if got := endpoints(w, "a"); got != want {
+				t.Errorf("%s: endpoints %q, want %q", step, got, want)
+			}
+		}
+		w.Create(service("a"))
+		runBackend(w, "a", "a1", "10.1.0.1")
+		for range 6 {
+			w.Fail("control/controllers/services/default.a")
+		}
+		setReady(w, "a1", corev1.ConditionFalse)
+		expect("not ready", "(10.1.0.1 :80/TCP)")
+		setReady(w, "a1", corev1.ConditionTrue)
+		expect("ready", "10.1.0.1 :80/TCP")
+		controltest.Update(w, defaultKey("pods", "a1"), func(p *corev1.Pod) {
+			p.Status.PodIP, p.Status.PodIPs = "10.1.0.2", []corev1.PodIP{{IP: "10.1.0.2"}}
+		})
+		expect("new address", "")
+		if got := sliced(w, "a"); got != "" {
+			t.Errorf("the slices keep the old address: %s", got)
+		}
+		w.Advance(time.Second)
+		expect("retried", "10.1.0.2 :80/TCP")
+	})
+}

@@ -101,16 +101,21 @@ func subsets(svc *corev1.Service, pods []*corev1.Pod) (all []corev1.EndpointSubs
 		if len(all) == 0 || !slices.Equal(all[len(all)-1].Ports, ports) {
 			all = append(all, corev1.EndpointSubset{Ports: ports})
 		}
-		if one := &all[len(all)-1]; svc.Spec.PublishNotReadyAddresses || endpointsutil.IsPodReady(p) {
-			one.Addresses = append(one.Addresses, address)
-		} else {
-			one.NotReadyAddresses = append(one.NotReadyAddresses, address)
-		}
+		addAddress(&all[len(all)-1], address, svc, p)
 	}
 	if len(all) == 1 { // as nearly always; to repack takes a millisecond for a hundred
 		return kubeendpoints.SortSubsets(all)
 	}
 	return kubeendpoints.RepackSubsets(all)
+}
+
+// addAddress adds the address of p to a subset, as ready or not ready.
+func addAddress(to *corev1.EndpointSubset, address corev1.EndpointAddress, svc *corev1.Service, p *corev1.Pod) {
+	if svc.Spec.PublishNotReadyAddresses || endpointsutil.IsPodReady(p) {
+		to.Addresses = append(to.Addresses, address)
+	} else {
+		to.NotReadyAddresses = append(to.NotReadyAddresses, address)
+	}
 }
 
 // truncate cuts subsets to the number of addresses that they may have, those

@@ -1,20 +1,25 @@
 package services
 
+//lint:file-ignore SA1019 Endpoints are deprecated, but clients still read them
+
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	endpointsutil "k8s.io/endpointslice/util"
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // NewFallback returns the constructor of the decider that runs while a Service's actor is suspended. It
-// updates the conditions in the existing EndpointSlices, and removes the endpoints whose pods are gone. It
+// updates readiness in the existing EndpointSlices and Endpoints, and removes the pods that are gone. It
 // ignores the selector and the ports, so that it is unlikely to fail for the same cause.
 func NewFallback(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return fallback{hub, key} }
@@ -31,11 +36,12 @@ func (f fallback) Decide(time.Time) (d reconcile.Decision) {
 	if !ok {
 		return d
 	}
+	d.Changes = f.correctEndpoints(svc)
 	for _, old := range ownedSlices(f.hub, svc.Namespace, svc.UID, bySlices) {
 		updated := new(*old)
 		updated.Endpoints = []discoveryv1.Endpoint{}
 		for _, e := range old.Endpoints {
-			if p := f.livePod(e.TargetRef); p != nil {
+			if p := f.livePod(e.TargetRef, e.Addresses...); p != nil {
 				e.Conditions = endpointConditions(svc, p)
 				updated.Endpoints = append(updated.Endpoints, e)
 			}
@@ -48,14 +54,43 @@ func (f fallback) Decide(time.Time) (d reconcile.Decision) {
 	return d
 }
 
-// livePod returns the pod of an endpoint, or nil if the pod has finished, or it or its node was deleted.
-func (f fallback) livePod(ref *corev1.ObjectReference) *corev1.Pod {
+// correctEndpoints updates the Endpoints object, unless the user maintains it.
+func (f fallback) correctEndpoints(svc *corev1.Service) []command.Change {
+	old, ok := reconcile.Lookup(f.hub)(api.Key{Resource: "endpoints", Namespace: svc.Namespace, Name: svc.Name}).(*corev1.Endpoints)
+	if !ok || len(svc.Spec.Selector) == 0 || old.Labels[endpointsManagedBy] != byEndpoints {
+		return nil
+	}
+	updated := new(*old)
+	updated.Subsets = nil
+	for _, subset := range old.Subsets {
+		kept := corev1.EndpointSubset{Ports: subset.Ports}
+		for _, a := range slices.Concat(subset.Addresses, subset.NotReadyAddresses) {
+			if p := f.livePod(a.TargetRef, a.IP); p != nil && endpointsutil.ShouldPodBeInEndpoints(p, svc.Spec.PublishNotReadyAddresses) {
+				addAddress(&kept, a, svc, p)
+			}
+		}
+		if len(kept.Addresses)+len(kept.NotReadyAddresses) > 0 {
+			updated.Subsets = append(updated.Subsets, kept)
+		}
+	}
+	if api.Same(old, updated) {
+		return nil
+	}
+	return []command.Change{command.Replace(old, updated)}
+}
+
+// livePod returns the pod of an endpoint. It returns nil if the pod has finished, no longer has the
+// endpoint's address, or it or its node was deleted.
+func (f fallback) livePod(ref *corev1.ObjectReference, addresses ...string) *corev1.Pod {
 	if ref == nil {
 		return nil
 	}
 	hub := f.hub.Snapshot()
 	p, ok := reconcile.Lookup(f.hub)(api.Key{Resource: "pods", Namespace: f.key.Namespace, Name: ref.Name}).(*corev1.Pod)
 	if !ok || p.UID != ref.UID || api.Ended(p.Status.Phase) || lost(hub, p.Spec.NodeName) {
+		return nil
+	}
+	if !slices.Contains(addresses, podIP(clusternet.IPv4, p)) && !slices.Contains(addresses, podIP(clusternet.IPv6, p)) {
 		return nil
 	}
 	return withNodeReachability(hub, p)
