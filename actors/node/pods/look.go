@@ -83,11 +83,12 @@ func (s *state) seen(m listed) []effect {
 		}
 		switch {
 		case !e.judged: // its worker has to wait
+		case e.suspended: // its next instance would start from this list, which is outdated by then
 		case e.phase == early:
 			e.phase = asking // the next look is for it
 		case e.phase == asking:
 			todo = append(todo, s.keep(e, f)...)
-		case e.phase == kept && !e.suspended:
+		case e.phase == kept:
 			todo = append(todo, tell{uid, pod.Look{Found: f}})
 		}
 	}

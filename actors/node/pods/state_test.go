@@ -218,3 +218,33 @@ func TestWhatFailsIsTriedLessAndLess(t *testing.T) {
 		t.Errorf("after a write: %s", got)
 	}
 }
+
+func TestASuspendedWorkerGetsNoListsOrAcknowledgments(t *testing.T) {
+	expect := func(step string, todo []effect, want int) {
+		t.Helper()
+		var sent []any
+		for _, e := range todo {
+			if e, ok := e.(tell); ok {
+				sent = append(sent, e.message)
+			}
+		}
+		if len(sent) != want {
+			t.Errorf("%s: sent %+v, want %d messages", step, sent, want)
+		}
+	}
+	s := roomy()
+	s.seen(listed{})
+	s.changed(change{Change: feed.Change{Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}}})
+	s.hello("u1")
+	s.reported(pod.Report{UID: "u1", Status: &corev1.PodStatus{Phase: corev1.PodRunning}, Number: 7})
+	s.suspended("u1")
+	expect("status written", s.answered(s.batch(), make([]command.Result, 1), nil), 0)
+	expect("listed", s.seen(listed{}), 0)
+
+	s.hello("u1")
+	s.suspended("u1")
+	expect("suspended before its Keep", s.seen(listed{}), 0)
+	expect("listed again", s.seen(listed{}), 0)
+	s.hello("u1")
+	expect("retried", s.seen(listed{}), 1)
+}

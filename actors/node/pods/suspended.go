@@ -27,6 +27,10 @@ func (s *state) suspended(uid types.UID) []effect {
 	return s.look()
 }
 
+// listening reports whether the worker that got the last Keep still handles messages. Those for a suspended
+// worker would reach its next instance.
+func (e *entry) listening() bool { return e.phase == kept && !e.suspended }
+
 // recheckSuspended lists the containers if the pod's worker is suspended.
 func (s *state) recheckSuspended(uid types.UID) []effect {
 	if e := s.entries[uid]; e == nil || !e.suspended {

@@ -75,7 +75,7 @@ func (s *state) happened(e container.Event) []effect {
 	if s.orphans[uid] != nil {
 		return s.look()
 	}
-	if entry := s.entries[uid]; entry == nil || entry.phase != kept || entry.suspended {
+	if entry := s.entries[uid]; entry == nil || !entry.listening() {
 		return s.recheckSuspended(uid)
 	}
 	return []effect{tell{uid, e}}

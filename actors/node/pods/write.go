@@ -124,7 +124,7 @@ func (s *state) answered(changes []command.Change, results []command.Result, err
 		case o.number > 0:
 			// A pod that is not there any more, or a status that is refused,
 			// cannot be written any better.
-			if e := s.entries[o.uid]; e != nil && e.phase == kept && e.life == o.life {
+			if e := s.entries[o.uid]; e != nil && e.listening() && e.life == o.life {
 				todo = append(todo, tell{o.uid, pod.Written{Number: o.number}})
 			}
 		case err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err):
