@@ -25,12 +25,12 @@ const AtMostOnceAnnotation = "troupe.sh/at-most-once"
 // out.
 func AtMostOnce(p *corev1.Pod) bool { return p.Annotations[AtMostOnceAnnotation] == "true" }
 
-// MayFollow tells why the status of is cannot come after that of was: a pod that
-// has ended has ended, whatever its machine says that had not heard of it.
+// MayFollow returns an error if the status of is cannot replace that of was. A pod's terminal
+// phase is final, even if a node or a restarted pod worker reports from an older status.
 func MayFollow(was, is Object) error {
 	before, ok := was.(*corev1.Pod)
 	after, same := is.(*corev1.Pod)
-	if !ok || !same || !Ended(before.Status.Phase) || Ended(after.Status.Phase) {
+	if !ok || !same || !Ended(before.Status.Phase) || after.Status.Phase == before.Status.Phase {
 		return nil
 	}
 	return fmt.Errorf("the pod is %s (%s) and cannot become %s", before.Status.Phase, before.Status.Reason, after.Status.Phase)
