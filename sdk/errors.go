@@ -35,7 +35,10 @@ var (
 	// ErrInvalid means that the object failed validation. [Error.Causes] lists the fields.
 	ErrInvalid = errors.New("invalid")
 	// ErrBadRequest means that the request is malformed or not supported.
-	ErrBadRequest = errors.New("bad request")
+	ErrBadRequest = invalidArgumentf("bad request")
+	// ErrInvalidArgument includes [ErrBadRequest] and the other arguments that cannot be
+	// used, such as an empty name or an object above the size limit.
+	ErrInvalidArgument = errors.New("invalid argument")
 	// ErrUnauthorized means that the credential is missing, expired or revoked.
 	ErrUnauthorized = errors.New("unauthorized")
 	// ErrForbidden means that authorization or admission denied the request, for example
@@ -50,10 +53,14 @@ var (
 	// objects again.
 	ErrGone = errors.New("gone")
 
-	errSlowClient       = errors.New("slow client")         // a watch goes on by itself
-	errNoName           = badRequestf("the name is empty")  // collections have their own methods
-	errUnknownToThisSDK = badRequestf("unknown to the SDK") // a Go type without a kind
+	errSlowClient       = errors.New("slow client")             // a watch goes on by itself
+	errNoName           = invalidArgumentf("the name is empty") // collections have their own methods
+	errUnknownToThisSDK = badRequestf("unknown to the SDK")     // a Go type without a kind
 )
+
+func invalidArgumentf(format string, args ...any) error {
+	return classified{fmt.Errorf(format, args...), ErrInvalidArgument}
+}
 
 // Parts of a refusal that Kubernetes has no word for.
 const (
@@ -87,6 +94,7 @@ func (e *Error) caused(by metav1.CauseType) bool {
 // Is reports whether e corresponds to kind, which is one of this package's errors, such
 // as [ErrNotFound]. It is called by [errors.Is].
 func (e *Error) Is(kind error) bool {
+	badRequest := kind == ErrBadRequest || kind == ErrInvalidArgument
 	switch e.status.Reason {
 	case metav1.StatusReasonNotFound:
 		return kind == ErrNotFound
@@ -96,8 +104,10 @@ func (e *Error) Is(kind error) bool {
 		return kind == ErrConflict
 	case metav1.StatusReasonInvalid:
 		return kind == ErrInvalid
-	case metav1.StatusReasonBadRequest, metav1.StatusReasonMethodNotAllowed, metav1.StatusReasonNotAcceptable, metav1.StatusReasonRequestEntityTooLarge:
-		return kind == ErrBadRequest
+	case metav1.StatusReasonBadRequest, metav1.StatusReasonMethodNotAllowed:
+		return badRequest
+	case metav1.StatusReasonNotAcceptable, metav1.StatusReasonRequestEntityTooLarge:
+		return kind == ErrInvalidArgument
 	case metav1.StatusReasonUnauthorized:
 		return kind == ErrUnauthorized
 	case metav1.StatusReasonForbidden:
@@ -115,7 +125,7 @@ func (e *Error) Is(kind error) bool {
 	case reasonSlowClient:
 		return kind == errSlowClient
 	}
-	return kind == ErrBadRequest && e.status.Code == http.StatusUnsupportedMediaType
+	return badRequest && e.status.Code == http.StatusUnsupportedMediaType
 }
 
 // unknown is a write of which the last that was heard is err.

@@ -224,7 +224,7 @@ func (o Objects[T]) Patch(ctx context.Context, name string, kind types.PatchType
 		sub = subresource[0]
 	}
 	if sub == "scale" {
-		return patched, badRequestf("patch %s %s: the scale subresource is a separate object: use UpdateScale, or patch the spec", o.kind.Kind, name)
+		return patched, invalidArgumentf("patch %s %s: the scale subresource is a separate object: use UpdateScale, or patch the spec", o.kind.Kind, name)
 	}
 	m, err := write(ctx, o.client, o.named("patch", name), [][]byte{[]byte(kind), patch, encoded},
 		func(ctx context.Context, id string, _ bool, how ...grpc.CallOption) (*messages.Object, error) {

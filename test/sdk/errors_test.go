@@ -134,13 +134,14 @@ func TestErrorsOfBadArguments(t *testing.T) {
 	}
 	for name, err := range map[string]error{
 		"no name":              maps.Delete(ctx, "", metav1.DeleteOptions{}),
+		"no namespace":         errorOf(maps.Namespace("").Get(ctx, "a", metav1.GetOptions{})),
 		"not an object":        errorOf(maps.Apply(ctx, 1, metav1.ApplyOptions{})),
 		"unknown kind":         errorOf(sdk.For[*metav1.PartialObjectMetadata](c).Get(ctx, "a", metav1.GetOptions{})),
 		"above the REST limit": createOfSize(3 << 20),
 		"above the gRPC limit": createOfSize(4 << 20),
 	} {
-		if !errors.Is(err, sdk.ErrBadRequest) {
-			t.Errorf("%s: got %v, want ErrBadRequest", name, err)
+		if !errors.Is(err, sdk.ErrInvalidArgument) {
+			t.Errorf("%s: got %v, want ErrInvalidArgument", name, err)
 		}
 	}
 	if _, err := c.LoadImage(ctx, iotest.ErrReader(io.ErrUnexpectedEOF)); !errors.Is(err, io.ErrUnexpectedEOF) {

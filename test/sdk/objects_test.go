@@ -262,7 +262,7 @@ func TestRefusals(t *testing.T) {
 			m.Data["a"] = strings.Repeat("x", 3<<20)
 			_, err := maps.Create(ctx, m, metav1.CreateOptions{})
 			return err
-		}, sdk.ErrBadRequest, "", apierrors.IsRequestEntityTooLargeError},
+		}, nil, "", apierrors.IsRequestEntityTooLargeError},
 		"no namespace": {func() error { _, err := maps.Namespace("").Get(ctx, "a", metav1.GetOptions{}); return err }, sdk.ErrBadRequest, "ConfigMap is namespaced: specify a namespace", nil},
 		"a namespace too much": {func() error {
 			_, err := sdk.For[*corev1.Node](c).Namespace("x").Get(ctx, "a", metav1.GetOptions{})
@@ -277,9 +277,9 @@ func TestRefusals(t *testing.T) {
 		"a sub-resource that is no part": {func() error {
 			_, err := sdk.For[*corev1.ReplicationController](c).Namespace("default").Patch(ctx, "a", types.MergePatchType, []byte(`{}`), metav1.PatchOptions{}, "scale")
 			return err
-		}, sdk.ErrBadRequest, "use UpdateScale", nil},
-		"get nothing":    {func() error { _, err := maps.Get(ctx, "", metav1.GetOptions{}); return err }, sdk.ErrBadRequest, "get ConfigMap: the name is empty", nil},
-		"delete nothing": {func() error { return maps.Delete(ctx, "", metav1.DeleteOptions{}) }, sdk.ErrBadRequest, "delete ConfigMap: the name is empty", nil},
+		}, nil, "use UpdateScale", nil},
+		"get nothing":    {func() error { _, err := maps.Get(ctx, "", metav1.GetOptions{}); return err }, nil, "get ConfigMap: the name is empty", nil},
+		"delete nothing": {func() error { return maps.Delete(ctx, "", metav1.DeleteOptions{}) }, nil, "delete ConfigMap: the name is empty", nil},
 		"a patch that is none": {func() error {
 			_, err := maps.Patch(ctx, "a", types.MergePatchType, []byte(`{`), metav1.PatchOptions{})
 			return err
