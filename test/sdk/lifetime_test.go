@@ -57,11 +57,12 @@ func TestCloseEndsAWriteInProgress(t *testing.T) {
 }
 
 func TestWatchTimeout(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	s, c := start(t)
 	s.Must(configMap("a"))
-	pull, stop := iter.Pull2(sdk.For[*corev1.ConfigMap](c).Watch(ctx, metav1.ListOptions{TimeoutSeconds: new(int64(3))}))
+	pull, stop := iter.Pull2(sdk.For[*corev1.ConfigMap](c).Watch(ctx, metav1.ListOptions{TimeoutSeconds: new(int64(15))}))
 	defer stop()
 	expect(t, pull, "ADDED a=1", "end")
 
