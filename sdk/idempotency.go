@@ -33,7 +33,7 @@ func idOf(ctx context.Context) string {
 // object, but does not compare the content of requests.
 func requestKey(ctx context.Context, id string, content [][]byte) string {
 	if ctx.Value(modifyKey{}) != nil {
-		content = nil // a repeated Modify reads the result of the first, so its update differs
+		return id // a repeated Modify reads the result of the first, so its update differs
 	}
 	hash := sha256.New()
 	for _, part := range append([][]byte{[]byte(id)}, content...) {
@@ -58,18 +58,20 @@ func (o Objects[T]) checkKeyReuse(ctx context.Context, readVersion string, resul
 	if !changed {
 		return nil
 	}
+	_, cumulative := apply(once)
 	if order == 0 { // defaults or admission may have reverted the change
 		admitted, err := o.Update(WithID(ctx, ""), once, metav1.UpdateOptions{DryRun: []string{metav1.DryRunAll}})
-		if err != nil {
+		if err == nil {
+			admitted.SetManagedFields(result.GetManagedFields())
+			if equality.Semantic.DeepEqual(admitted, result) {
+				return nil
+			}
+		} else if !cumulative { // a cumulative change, such as adding a port, may be valid only once
 			return err
-		}
-		admitted.SetManagedFields(result.GetManagedFields())
-		if equality.Semantic.DeepEqual(admitted, result) {
-			return nil
 		}
 	}
 	message := fmt.Sprintf("%s: an earlier Modify with the key %q was applied, so this call wrote nothing; use a new key for a different change", o.named("modify", result.GetName()), idOf(ctx))
-	if _, cumulative := apply(once); cumulative {
+	if cumulative {
 		warn(ctx, []string{message})
 		return nil
 	}

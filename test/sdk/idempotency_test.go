@@ -55,6 +55,7 @@ func TestModifyWithAKey(t *testing.T) {
 		return func(m *corev1.ConfigMap) error { m.Data["a"] = value; return nil }
 	}
 	extend := func(m *corev1.ConfigMap) error { m.Data["a"] += "+"; return nil }
+	extendAndFreeze := func(m *corev1.ConfigMap) error { m.Immutable = new(true); return extend(m) }
 	for i, step := range []struct {
 		key    string
 		change func(*corev1.ConfigMap) error
@@ -70,6 +71,8 @@ func TestModifyWithAKey(t *testing.T) {
 		{"j", assign("x"), "x+", nil, false},
 		{"j", assign("y"), "x+", sdk.ErrConflict, false},
 		{"reverted by the server", func(m *corev1.ConfigMap) error { m.UID = ""; return nil }, "x+", nil, false},
+		{"valid once", extendAndFreeze, "x++", nil, false},
+		{"valid once", extendAndFreeze, "x++", nil, true},
 	} {
 		warned := false
 		_, err := maps.Modify(sdk.WithWarnings(sdk.WithID(t.Context(), step.key), func(string) { warned = true }), "a", step.change)
@@ -77,6 +80,23 @@ func TestModifyWithAKey(t *testing.T) {
 		if !errors.Is(err, step.err) || stored != step.stored || warned != step.warns {
 			t.Errorf("step %d: stored %q, error %v, warning %t; want %q, %v, %t", i, stored, err, warned, step.stored, step.err, step.warns)
 		}
+	}
+}
+
+// Earlier releases of the SDK send the key unchanged, as a REST client does.
+func TestModifyRecognizesTheKeyOfAnEarlierRelease(t *testing.T) {
+	s, c := start(t)
+	s.Must(configMap("a"))
+	extend := func(m *corev1.ConfigMap) error { m.Data["a"] += "+"; return nil }
+	first := configMap("a")
+	first.Data["a"] = "1+"
+	put := s.Client("").CoreV1().RESTClient().Put().Namespace("default").Resource("configmaps").Name("a")
+	if err := put.SetHeader("Idempotency-Key", "k").Body(first).Do(t.Context()).Error(); err != nil {
+		t.Fatal(err)
+	}
+	maps := sdk.For[*corev1.ConfigMap](c).Namespace("default")
+	if got := must[*corev1.ConfigMap](t)(maps.Modify(sdk.WithID(t.Context(), "k"), "a", extend)).Data["a"]; got != "1+" {
+		t.Errorf("got %q, want the first result", got)
 	}
 }
 
