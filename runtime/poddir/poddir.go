@@ -42,7 +42,7 @@ type Dir struct {
 	pods, logs string
 	log        *slog.Logger
 
-	checkpointMu sync.Mutex
+	checkpointMu sync.Mutex // orders a failed worker's last write before its successor's read
 }
 
 // New returns the files below the data directory.

@@ -34,7 +34,7 @@ spec:
     lifecycle:
       postStart: {exec: {command: [sh, /steps/step, postStart]}}
       preStop: {exec: {command: [sh, /steps/step, preStop]}}
-    livenessProbe: {exec: {command: [sh, -c, "! rm /steps/unhealthy"]}, periodSeconds: 1, timeoutSeconds: 60, failureThreshold: 1}
+    livenessProbe: {exec: {command: [sh, -c, "test ! -e /steps/unhealthy"]}, periodSeconds: 1, timeoutSeconds: 60, failureThreshold: 1}
     volumeMounts: [{name: steps, mountPath: /steps}]
 `
 
@@ -65,8 +65,9 @@ func TestInterruptedOperationsResume(t *testing.T) {
 			e2e.WaitPod(t, h, name, "ready", e2e.IsReady)
 			fail(t, h, worker) // the finished hook must not run again
 
-			steps.write("unhealthy", "") // fails one probe
+			steps.write("unhealthy", "")
 			steps.expect("preStop")
+			steps.remove("unhealthy") // the stop must resume without another failed probe
 			fail(t, h, worker)
 			steps.expect("preStop")
 			steps.write("preStop", "")
@@ -77,9 +78,7 @@ func TestInterruptedOperationsResume(t *testing.T) {
 				return e2e.IsReady(p) && p.Status.ContainerStatuses[0].RestartCount == 1
 			})
 
-			if err := os.Remove(filepath.Join(steps.dir, "preStop")); err != nil {
-				t.Fatal(err)
-			}
+			steps.remove("preStop")
 			h.Troupe("delete", "pod", name, "--wait=false")
 			steps.expect("preStop")
 			fail(t, h, worker)
@@ -101,6 +100,13 @@ type podSteps struct {
 func (s *podSteps) write(name, content string) {
 	s.t.Helper()
 	if err := os.WriteFile(filepath.Join(s.dir, name), []byte(content), 0o644); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *podSteps) remove(name string) {
+	s.t.Helper()
+	if err := os.Remove(filepath.Join(s.dir, name)); err != nil {
 		s.t.Fatal(err)
 	}
 }
