@@ -52,7 +52,8 @@ func (e *ExitError) Error() string {
 //
 // Exec never repeats a command. If the connection is lost or ctx ends after the request was sent,
 // the error matches [ErrOutcomeUnknown]. As in Kubernetes, the command's input is then closed, but
-// the command is not killed.
+// the command is not killed. Without o.Stdin, an agent that does not respond for a minute counts as
+// a lost connection.
 func (c *Client) Exec(ctx context.Context, namespace, pod string, o ExecOptions) error {
 	stream, err := c.newPodStream(ctx, namespace, pod, "exec", &corev1.PodExecOptions{
 		Container: o.Container, Command: o.Command, Stdin: o.Stdin != nil, Stdout: true, Stderr: !o.TTY, TTY: o.TTY,
@@ -61,7 +62,7 @@ func (c *Client) Exec(ctx context.Context, namespace, pod string, o ExecOptions)
 		return err
 	}
 	defer stream.close()
-	s := &execSession{stream: stream}
+	s := &execSession{stream: stream, hasInput: o.Stdin != nil}
 	if err := s.connect(); err != nil {
 		return err
 	}
@@ -78,12 +79,17 @@ func (c *Client) Exec(ctx context.Context, namespace, pod string, o ExecOptions)
 // byte of each message selects a channel. client-go has such a client too, but the SDK does not
 // depend on client-go.
 type execSession struct {
-	stream  *podStream
-	socket  *websocket.Conn
-	sending sync.Mutex
+	stream   *podStream
+	socket   *websocket.Conn
+	sending  sync.Mutex
+	hasInput bool
 }
 
-const execBufferSize = 32 << 10
+const (
+	execBufferSize   = 32 << 10
+	execPingAfter    = 15 * time.Second
+	execSilenceLimit = time.Minute
+)
 
 func (s *execSession) connect() error {
 	dialer := websocket.Dialer{
@@ -155,7 +161,7 @@ func (s *execSession) sendSizes(sizes <-chan TerminalSize) {
 // receive copies the output until the command's status arrives, which is the last message.
 func (s *execSession) receive(outputs map[byte]io.Writer) error {
 	for {
-		_, message, err := s.socket.ReadMessage()
+		message, err := s.nextMessage()
 		if err != nil {
 			return s.outcomeUnknown(err)
 		}
@@ -172,6 +178,28 @@ func (s *execSession) receive(outputs map[byte]io.Writer) error {
 			}
 		}
 	}
+}
+
+// nextMessage waits for a message for as long as the agent responds to pings. It pings only while
+// it waits: a ping after the agent has closed the connection could discard unread output.
+func (s *execSession) nextMessage() ([]byte, error) {
+	if !s.hasInput { // a ping would wait behind input that the command has not read
+		ping := time.AfterFunc(execPingAfter, func() {
+			_ = s.socket.WriteControl(websocket.PingMessage, nil, time.Time{}) // the read reports a failure
+		})
+		defer ping.Stop()
+		giveUp := time.AfterFunc(execSilenceLimit, func() {
+			s.stream.abort(fmt.Errorf("the agent has not responded for %s", execSilenceLimit))
+		})
+		defer giveUp.Stop()
+		s.socket.SetPongHandler(func(string) error {
+			ping.Reset(execPingAfter)
+			giveUp.Reset(execSilenceLimit)
+			return nil
+		})
+	}
+	_, message, err := s.socket.ReadMessage()
+	return message, err
 }
 
 func (s *execSession) result(encodedStatus []byte) error {
