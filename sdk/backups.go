@@ -97,7 +97,7 @@ type RestoreOptions struct {
 	Backup string
 	// Of restores a backup of another PVC, given as NAME or NAMESPACE/NAME.
 	Of string
-	// Repository has the same default as in [BackupOptions].
+	// Repository has the same default as in [BackupOptions]. If Of has a namespace, it defaults to "default".
 	Repository string
 	// Node receives the data. The default is the volume's node, or else the connected server.
 	Node string
@@ -112,7 +112,9 @@ type RestoreOptions struct {
 // The error is [ErrNotFound] if no backup matches. The user must be a cluster administrator.
 func (c *Client) RestoreVolume(ctx context.Context, namespace, claim string, o RestoreOptions) (*VolumeResult, error) {
 	sourceNamespace, sourceName, qualified := strings.Cut(o.Of, "/")
-	if !qualified {
+	if qualified {
+		o.Repository = cmp.Or(o.Repository, persistent.DefaultRepository)
+	} else {
 		sourceNamespace, sourceName = namespace, cmp.Or(o.Of, claim)
 	}
 	source := sourceNamespace + "/" + sourceName

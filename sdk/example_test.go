@@ -355,7 +355,7 @@ func ExampleClient_MoveVolume() {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 
-	if _, err := client.MoveVolume(ctx, "default", "data-db-0", "m2"); err != nil {
+	if _, err := client.MoveVolume(ctx, "default", "data-db-0", sdk.MoveOptions{Node: "m2"}); err != nil {
 		log.Panic(err)
 	}
 	pod, err := sdk.For[*corev1.Pod](client).Namespace("default").WaitCondition(ctx, "db-0", "Ready")

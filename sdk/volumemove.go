@@ -3,6 +3,7 @@ package sdk
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
@@ -11,33 +12,44 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 )
 
+// MoveOptions are the options of [Client.MoveVolume].
+type MoveOptions struct {
+	// Node is the destination. It is required.
+	Node string
+	// OnResult, if not nil, receives each PVC's result as soon as it is known. Calls do not overlap.
+	OnResult func(*VolumeResult)
+}
+
 // MoveVolume moves the data of a PersistentVolumeClaim to another node. The data is copied while
 // the pod runs. Then the pod is deleted, the remaining changes are copied, and the pod's
 // controller re-creates it on the new node. MoveVolume does not wait for that pod.
 //
 // The pod's other PVCs move too. There is one result for each PVC that moved, in order of
 // completion, even if the error reports that another one did not. The user needs the permissions
-// of [Client.BackUpVolume], and must be able to list the namespace's pods.
-func (c *Client) MoveVolume(ctx context.Context, namespace, claim, node string) ([]*VolumeResult, error) {
-	if node == "" {
+// of [Client.BackUpVolume], and must be able to list the namespace's pods. Other PVCs that the
+// user may not read stay where they are.
+func (c *Client) MoveVolume(ctx context.Context, namespace, claim string, o MoveOptions) ([]*VolumeResult, error) {
+	if o.Node == "" {
 		return nil, badRequestf("move PVC %s: specify the destination node", claim)
 	}
-	return c.runForVolumeGroup(ctx, namespace, claim, persistent.Request{Verb: persistent.Move, Node: node})
+	return c.runForVolumeGroup(ctx, namespace, claim, persistent.Request{Verb: persistent.Move, Node: o.Node}, o.OnResult)
 }
 
 // FailoverOptions are the options of [Client.FailOverVolume].
 type FailoverOptions struct {
 	// Force fails over even if the PVC's node is reachable, or its pod cannot run on the standby node.
 	Force bool
+	// OnResult is as in [MoveOptions].
+	OnResult func(*VolumeResult)
 }
 
 // FailOverVolume switches a PersistentVolumeClaim whose node is lost to its standby copy. Writes
 // made after the last copy are missing. Results and permissions are as for [Client.MoveVolume].
 func (c *Client) FailOverVolume(ctx context.Context, namespace, claim string, o FailoverOptions) ([]*VolumeResult, error) {
-	return c.runForVolumeGroup(ctx, namespace, claim, persistent.Request{Verb: persistent.FailOver, Force: o.Force})
+	return c.runForVolumeGroup(ctx, namespace, claim, persistent.Request{Verb: persistent.FailOver, Force: o.Force}, o.OnResult)
 }
 
-func (c *Client) runForVolumeGroup(ctx context.Context, namespace, claim string, r persistent.Request) (results []*VolumeResult, err error) {
+func (c *Client) runForVolumeGroup(ctx context.Context, namespace, claim string, r persistent.Request, onResult func(*VolumeResult)) (results []*VolumeResult, err error) {
 	group, err := c.volumeGroup(ctx, namespace, claim)
 	if err != nil {
 		return nil, err
@@ -51,6 +63,9 @@ func (c *Client) runForVolumeGroup(ctx context.Context, namespace, claim string,
 			defer mu.Unlock()
 			if err = errors.Join(err, failure); failure == nil {
 				results = append(results, result)
+				if onResult != nil {
+					onResult(result)
+				}
 			}
 		})
 	}
@@ -76,7 +91,7 @@ func (c *Client) volumeGroup(ctx context.Context, namespace, claim string) ([]ma
 			}
 			seen[name] = true
 			switch other, err := c.volumeOf(ctx, namespace, name); {
-			case errors.Is(err, ErrNotFound), errors.Is(err, ErrVolumeNotManaged):
+			case errors.Is(err, ErrNotFound), errors.Is(err, ErrVolumeNotManaged), errors.Is(err, ErrForbidden):
 			case err != nil: // moving only a part would leave the pod unschedulable
 				return nil, err
 			case other.status.Node == first.status.Node:
@@ -87,8 +102,8 @@ func (c *Client) volumeGroup(ctx context.Context, namespace, claim string) ([]ma
 	return group, nil
 }
 
-// claimsMountedTogether maps each PVC to all PVCs of the active pods that use it. It ignores
-// ephemeral volumes, which are deleted with their pod.
+// claimsMountedTogether maps each PVC to all PVCs of the active pods that use it. The PVCs of
+// ephemeral volumes appear only as keys, because they are deleted with their pod.
 func (c *Client) claimsMountedTogether(ctx context.Context, namespace string) (map[string][]string, error) {
 	together := map[string][]string{}
 	active := metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed"}
@@ -96,13 +111,15 @@ func (c *Client) claimsMountedTogether(ctx context.Context, namespace string) (m
 		if err != nil {
 			return nil, err
 		}
-		var claims []string
+		var claims, ephemeral []string
 		for _, volume := range pod.Spec.Volumes {
 			if volume.PersistentVolumeClaim != nil {
 				claims = append(claims, volume.PersistentVolumeClaim.ClaimName)
+			} else if volume.Ephemeral != nil {
+				ephemeral = append(ephemeral, pod.Name+"-"+volume.Name)
 			}
 		}
-		for _, claim := range claims {
+		for _, claim := range slices.Concat(claims, ephemeral) {
 			together[claim] = append(together[claim], claims...)
 		}
 	}

@@ -67,7 +67,7 @@ func callEveryMethod(ctx context.Context, c *sdk.Client, except ...string) map[s
 
 func sampleArgument(of reflect.Type) reflect.Value {
 	adopt := sdk.AdoptOptions{Node: "a", Disk: &messages.Disk{Id: "a"}}
-	for _, sample := range []any{configMap("a"), "a", bytes.NewBufferString("data"), adopt} {
+	for _, sample := range []any{configMap("a"), "a", bytes.NewBufferString("data"), adopt, sdk.MoveOptions{Node: "a"}} {
 		if v := reflect.ValueOf(sample); v.CanConvert(of) {
 			return v.Convert(of)
 		}

@@ -3,7 +3,9 @@ package sdk_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -40,10 +42,67 @@ func TestAVolumeOperationOutlivesItsCaller(t *testing.T) {
 	if _, err := c.BackUpVolume(ctx, "default", "data", sdk.BackupOptions{}); !errors.Is(err, sdk.ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
 		t.Fatalf("an interrupted backup: got %v, want ErrOutcomeUnknown and context.Canceled", err)
 	}
-	if _, err := c.MoveVolume(t.Context(), "default", "data", "n2"); !errors.Is(err, sdk.ErrConflict) {
+	if _, err := c.MoveVolume(t.Context(), "default", "data", sdk.MoveOptions{Node: "n2"}); !errors.Is(err, sdk.ErrConflict) {
 		t.Errorf("a second operation: got %v, want ErrConflict", err)
 	}
 	if operation, err := c.CancelVolumeOperation(t.Context(), "default", "data"); operation != "backup" || err != nil {
 		t.Errorf("cancelled %q, %v; want the backup", operation, err)
+	}
+}
+
+// createBoundClaim creates a PVC and a PersistentVolume with the same name, which back up to "offsite".
+func createBoundClaim(t *testing.T, c *sdk.Client, name string) {
+	t.Helper()
+	claim := persistent.NewClaim("default", name, nil, resource.MustParse("1Gi"))
+	claim.Spec.VolumeName = name
+	class := &storagev1.StorageClass{ReclaimPolicy: new(corev1.PersistentVolumeReclaimDelete)}
+	status := persistent.Status{Place: persistent.Place{Node: "n1"}, Parameters: map[string]string{persistent.BackupToParameter: "offsite"}}
+	must[*corev1.PersistentVolume](t)(sdk.For[*corev1.PersistentVolume](c).Create(t.Context(), persistent.New(name, claim, class, status), metav1.CreateOptions{}))
+	claims := sdk.For[*corev1.PersistentVolumeClaim](c)
+	claim = must[*corev1.PersistentVolumeClaim](t)(claims.Create(t.Context(), claim, metav1.CreateOptions{}))
+	claim.Status.Phase = corev1.ClaimBound
+	must[*corev1.PersistentVolumeClaim](t)(claims.UpdateStatus(t.Context(), claim, metav1.UpdateOptions{}))
+}
+
+func TestRestoreVolumeDefaultRepository(t *testing.T) {
+	_, c := start(t)
+	createBoundClaim(t, c, "data")
+	for of, want := range map[string]string{"data": `repository "offsite"`, "default/data": `repository "default"`} {
+		_, err := c.RestoreVolume(t.Context(), "default", "copy", sdk.RestoreOptions{Of: of})
+		if !errors.Is(err, sdk.ErrNotFound) || !strings.Contains(err.Error(), want) {
+			t.Errorf("restore of %s: got %v, want ErrNotFound for %s", of, err, want)
+		}
+	}
+}
+
+func TestMoveVolumeReportsAResultBeforeTheGroupEnds(t *testing.T) {
+	s, c := start(t)
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db"}}
+	pod.Spec.Containers = []corev1.Container{{Name: "db", Image: "db"}}
+	for _, name := range []string{"slow", "fast"} {
+		createBoundClaim(t, c, name)
+		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: source})
+	}
+	s.Must(pod)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	reported := make(chan string, 2)
+	go func() {
+		defer close(reported)
+		_, _ = c.MoveVolume(ctx, "default", "slow", sdk.MoveOptions{Node: "n2", OnResult: func(r *sdk.VolumeResult) { reported <- r.Claim }})
+	}()
+
+	volumes := sdk.For[*corev1.PersistentVolume](c)
+	pv := must[*corev1.PersistentVolume](t)(volumes.Wait(ctx, "fast", func(pv *corev1.PersistentVolume) (bool, error) {
+		return persistent.RequestOf(pv) != nil, nil
+	}))
+	status := must[persistent.Status](t)(persistent.StatusOf(pv))
+	status.Outcome = &persistent.Outcome{}
+	status.Outcome.ID = persistent.RequestOf(pv).ID
+	delete(pv.Annotations, persistent.RequestAnnotation)
+	must[*corev1.PersistentVolume](t)(volumes.Update(ctx, persistent.With(pv, status), metav1.UpdateOptions{}))
+	if claim := <-reported; claim != "fast" || ctx.Err() != nil {
+		t.Errorf("got a result for %q (context: %v), want one for fast while slow is pending", claim, ctx.Err())
 	}
 }

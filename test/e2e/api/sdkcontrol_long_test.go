@@ -168,7 +168,7 @@ func checkSDKVolumes(t *testing.T, h *lab.Host) {
 	requireError(t, errorFrom(c.BackUpVolume(ctx, "team", claim, sdk.BackupOptions{Keep: -1})), sdk.ErrBadRequest)
 	requireError(t, errorFrom(c.VolumeBackups(ctx, "team", claim, "missing")), sdk.ErrNotFound)
 	requireError(t, errorFrom(c.CancelVolumeOperation(ctx, "team", claim)), sdk.ErrConflict)
-	_, err := c.MoveVolume(ctx, "team", claim, "m9")
+	_, err := c.MoveVolume(ctx, "team", claim, sdk.MoveOptions{Node: "m9"})
 	if failure, ok := errors.AsType[*sdk.VolumeError](err); !ok || failure.Operation != "move" {
 		t.Errorf("a move to an unknown node returned %v, want a VolumeError", err)
 	}
@@ -185,7 +185,7 @@ func checkSDKVolumes(t *testing.T, h *lab.Host) {
 	waitForDatabase(t, c, "team")
 	requireOutput(t, c, "cat /data/file", "first\n")
 
-	moved, err := c.MoveVolume(ctx, "team", claim, "m2")
+	moved, err := c.MoveVolume(ctx, "team", claim, sdk.MoveOptions{Node: "m2"})
 	requireError(t, err, nil)
 	if node := waitForDatabase(t, c, "team").Spec.NodeName; len(moved) != 2 || node != "m2" {
 		t.Errorf("%d PVCs moved and the pod is on %s, want 2 and m2", len(moved), node)
@@ -268,7 +268,7 @@ func checkSDKRoles(t *testing.T, h *lab.Host) {
 	requireError(t, sdk.For[*corev1.Pod](editor).Namespace("default").WaitDeleted(ctx, "db-0"), sdk.ErrForbidden)
 	requireError(t, errorFrom(editor.BackUpVolume(ctx, "team", "data-db-0", sdk.BackupOptions{})), sdk.ErrForbidden)
 	requireError(t, errorFrom(editor.RestoreVolume(ctx, "team", "data-db-0", sdk.RestoreOptions{})), sdk.ErrForbidden)
-	requireError(t, errorFrom(editor.MoveVolume(ctx, "team", "data-db-0", "m1")), sdk.ErrForbidden)
+	requireError(t, errorFrom(editor.MoveVolume(ctx, "team", "data-db-0", sdk.MoveOptions{Node: "m1"})), sdk.ErrForbidden)
 
 	h.Troupe("create", "clusterrole", "volumes", "--verb=get,update", "--resource=persistentvolumes")
 	h.Troupe("create", "clusterrolebinding", "volumes", "--clusterrole=volumes", "--serviceaccount=team:editor")

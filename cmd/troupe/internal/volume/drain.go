@@ -24,6 +24,7 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/witness"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
+	"github.com/troupe-sh/troupe/sdk"
 )
 
 const budgetRetry = time.Second
@@ -185,10 +186,9 @@ func (d *volumeDrain) move(ctx context.Context, g *volumeGroup) error {
 	claim := g.volumes[0].Spec.ClaimRef
 	var failures error
 	for _, target := range targets {
-		moved, err := d.client.MoveVolume(ctx, claim.Namespace, claim.Name, target)
-		for _, r := range moved {
+		moved, err := d.client.MoveVolume(ctx, claim.Namespace, claim.Name, sdk.MoveOptions{Node: target, OnResult: func(r *sdk.VolumeResult) {
 			fmt.Fprintf(d.Out, "PVC %s/%s moved to %s: %s\n", claim.Namespace, r.Claim, r.Node, formatTransfer(r.Sent, r.Duration))
-		}
+		}})
 		if d.count[target] += len(moved); err == nil {
 			return nil
 		}

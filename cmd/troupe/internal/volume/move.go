@@ -39,12 +39,11 @@ func (v *volumes) newMove() *cobra.Command {
 			return metav1.GetControllerOf(p) != nil && p.DeletionTimestamp == nil
 		})
 		var stopped time.Time
-		moved, err := v.client.MoveVolume(ctx, v.namespace, claim, to)
-		for _, r := range moved {
+		_, err = v.client.MoveVolume(ctx, v.namespace, claim, sdk.MoveOptions{Node: to, OnResult: func(r *sdk.VolumeResult) {
 			fmt.Fprintf(v.Out, "%s is on %s: %s; held for %s\n", r.Claim, r.Node, formatTransfer(r.Sent, r.Duration), r.Paused.Round(time.Millisecond))
 			stopped = time.Now().Add(-r.Paused)
 			v.warnOfClaim(v.namespace, r.Claim, r.Warning)
-		}
+		}})
 		if err != nil || timeout == 0 || !podReturns {
 			return err
 		}
@@ -83,14 +82,13 @@ func (v *volumes) newFailover() *cobra.Command {
 
 			The data on the lost node is retained like that of a deleted PVC.`),
 	}, func(ctx context.Context, claim string) error {
-		results, err := v.client.FailOverVolume(ctx, v.namespace, claim, sdk.FailoverOptions{Force: force})
-		for _, r := range results {
+		_, err := v.client.FailOverVolume(ctx, v.namespace, claim, sdk.FailoverOptions{Force: force, OnResult: func(r *sdk.VolumeResult) {
 			asOf := r.AsOf.Local().Format(time.DateTime)
 			if r.AsOf.IsZero() {
 				asOf = "an unknown time"
 			}
 			fmt.Fprintf(v.Out, "%s is on %s, as of %s\n", r.Claim, r.Node, asOf)
-		}
+		}})
 		return err
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "Fail over even if the PVC's node is reachable (for example, after a disk failure) or the pod cannot run on the standby node")
