@@ -115,6 +115,8 @@ func (w *worker) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.hooked(m, w.work.Now()))
 	case checkpointWritten:
 		w.checkpointSaved(ctx)
+	case checkpointOverdue:
+		w.checkpointTimedOut(ctx)
 	case retry:
 		w.apply(ctx, w.state.retry(m.turn))
 	case look:

@@ -4,11 +4,16 @@ import (
 	"context"
 	"log/slog"
 	"syscall"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
+
+// checkpointTimeout limits how long a write holds effects back. On a hung disk, it is better to repeat a
+// hook after a restart than to keep a dead container Ready.
+const checkpointTimeout = 2 * time.Second
 
 // writeAhead saves the checkpoint before the effects that depend on it, so that a restarted worker
 // knows of every operation that was begun. At most one write is in flight.
@@ -17,10 +22,16 @@ type writeAhead struct {
 	latest  checkpoint
 	writing bool
 	held    []func(actor.Context) // effects that wait for latest, in order
+
+	overdue       bool // the write in flight has exceeded checkpointTimeout, so nothing waits for it
+	cancelTimeout context.CancelFunc
 }
 
 // checkpointWritten ends a write, whether or not it succeeded: a full disk must not keep containers down.
 type checkpointWritten struct{}
+
+// checkpointOverdue fires after checkpointTimeout.
+type checkpointOverdue struct{}
 
 // checkpointLoaded notes what is on disk when the worker starts.
 func (w *worker) checkpointLoaded(c pod.ContainerCheckpoint) {
@@ -40,6 +51,7 @@ func (w *worker) saveCheckpoint(ctx actor.Context) {
 		return
 	}
 	ahead.saved, ahead.writing = ahead.latest, true
+	ahead.cancelTimeout = w.work.After(ctx, checkpointTimeout, checkpointOverdue{})
 	record := ahead.latest.ContainerCheckpoint
 	record.Stop.Left = max(ahead.latest.killAt.Sub(w.work.Now()), 0)
 	uid, name := w.state.pod.UID, w.state.spec.Name
@@ -53,17 +65,30 @@ func (w *worker) saveCheckpoint(ctx actor.Context) {
 
 // checkpointSaved releases the held effects, unless the checkpoint has changed again.
 func (w *worker) checkpointSaved(ctx actor.Context) {
-	held := w.writeAhead.held
-	w.writeAhead.writing, w.writeAhead.held = false, nil
+	w.writeAhead.cancelTimeout()
+	w.writeAhead.writing, w.writeAhead.overdue = false, false
 	w.saveCheckpoint(ctx)
+	w.releaseHeld(ctx)
+}
+
+// checkpointTimedOut stops waiting for the write in flight.
+func (w *worker) checkpointTimedOut(ctx actor.Context) {
+	w.config.Log.Warn("saving a container's checkpoint is slow; continuing without it", slog.String("pod", string(w.state.pod.UID)), slog.String("container", w.state.spec.Name))
+	w.writeAhead.overdue = true
+	w.releaseHeld(ctx)
+}
+
+func (w *worker) releaseHeld(ctx actor.Context) {
+	held := w.writeAhead.held
+	w.writeAhead.held = nil
 	for _, run := range held {
 		w.afterCheckpoint(ctx, run)
 	}
 }
 
-// afterCheckpoint calls run once the current checkpoint is saved.
+// afterCheckpoint calls run once the current checkpoint is saved, or its write is overdue.
 func (w *worker) afterCheckpoint(ctx actor.Context, run func(actor.Context)) {
-	if w.writeAhead.writing {
+	if w.writeAhead.writing && !w.writeAhead.overdue {
 		w.writeAhead.held = append(w.writeAhead.held, run)
 		return
 	}

@@ -1,0 +1,66 @@
+package containerworker
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/troupe-sh/troupe/actors/kit/actortest"
+	"github.com/troupe-sh/troupe/actors/kit/mailbox"
+	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/pod"
+)
+
+type hungDisk struct{ Disk }
+
+func (hungDisk) SaveCheckpoint(ctx context.Context, _ types.UID, _ string, _ pod.ContainerCheckpoint) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// signalRecorder is a runtime with one container that keeps running.
+type signalRecorder struct {
+	container.Runtime
+	signals chan syscall.Signal
+}
+
+func (signalRecorder) Container(context.Context, string) (container.Container, error) {
+	return fact(0, container.Running), nil
+}
+
+func (r signalRecorder) Signal(_ context.Context, _ string, sig syscall.Signal) error {
+	r.signals <- sig
+	return nil
+}
+
+func TestAHungDiskDelaysEffectsOnlyUntilTheTimeout(t *testing.T) {
+	signals := make(chan syscall.Signal, 10)
+	config := Config{Kernel: mailbox.Real(), Log: slog.New(slog.DiscardHandler), Runtime: signalRecorder{signals: signals}, Disk: hungDisk{}}
+	actortest.Run(t, New(config), func(k *actortest.Kit) {
+		reported := func() bool {
+			return slices.ContainsFunc(k.Messages(""), func(m any) bool {
+				_, ok := m.(pod.ContainerReport)
+				return ok
+			})
+		}
+		k.Tell(pod.Run{
+			Pod: object(""), Name: "c", Found: []container.Container{fact(0, container.Running)},
+			Checkpoint: pod.ContainerCheckpoint{Stop: pod.ContainerStop{Cause: pod.ProbeFailed, Left: time.Minute}},
+		})
+		if reported() || len(signals) > 0 {
+			t.Error("the worker reported or signaled without waiting for its checkpoint")
+		}
+		k.Advance(checkpointTimeout)
+		if !reported() {
+			t.Error("no report after the timeout")
+		}
+		if len(signals) != 1 || <-signals != syscall.SIGTERM {
+			t.Error("want one SIGTERM after the timeout")
+		}
+	})
+}
