@@ -47,10 +47,14 @@ type Ending struct {
 type (
 	// Hello is what a child asks its parent when it starts, also after a
 	// restart. The reply is Keep, or Run to a container's worker.
-	Hello struct{}
+	Hello struct {
+		Instance uint64 // distinguishes a pod worker from its instances before a restart
+	}
 
 	// Keep gives a pod's worker the pod and what is there of it already.
 	Keep struct {
+		Instance uint64 // from the Hello that this replies to
+
 		Pod     *corev1.Pod
 		Gone    bool // the registry has no such pod any more: see Desired
 		Found   Found

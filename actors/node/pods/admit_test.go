@@ -63,7 +63,7 @@ func TestManyPodsAtOnceGetNoMoreThanThereIs(t *testing.T) {
 	}
 	s.bound(all)
 	for _, c := range all {
-		s.hello(c.Pod.UID)
+		s.hello(c.Pod.UID, 1)
 	}
 	found := listed{containers: []container.Container{{ID: "begun.c.0", Pod: container.Pod{UID: "begun"}}}}
 	run, refused := told(s.seen(found))
@@ -88,7 +88,7 @@ func TestManyPodsAtOnceGetNoMoreThanThereIs(t *testing.T) {
 	s.changed(change{Change: feed.Change{Pod: ran, Gone: true}})
 	s.changed(change{Change: feed.Change{Pod: asks("next", "3", 6)}})
 	s.changed(change{Change: feed.Change{Pod: asks("late", "1", 7)}})
-	run, refused = told(append(s.hello("late"), s.hello("next")...))
+	run, refused = told(append(s.hello("late", 1), s.hello("next", 1)...))
 	if !slices.Equal(run, []string{"next"}) || !slices.Equal(refused, []string{"late"}) {
 		t.Errorf("afterwards %v run, %v refused", run, refused)
 	}
@@ -98,7 +98,7 @@ func TestAPodThatGoesBeforeItIsJudged(t *testing.T) {
 	s := newState("n1")
 	s.seen(listed{})
 	s.changed(change{Change: feed.Change{Pod: asks("a", "1", 1)}})
-	if run, _ := told(s.hello("a")); run != nil {
+	if run, _ := told(s.hello("a", 1)); run != nil {
 		t.Errorf("%v run on a machine that nobody knows", run)
 	}
 	if run, _ := told(s.changed(change{Change: feed.Change{Pod: asks("a", "1", 1), Gone: true}})); !slices.Equal(run, []string{"a"}) {

@@ -124,7 +124,7 @@ func (w *workers) Receive(ctx actor.Context) {
 		w.apply(ctx, []effect{flush{}})
 	case pod.Hello:
 		w.look(ctx)
-		w.apply(ctx, w.state.hello(w.sender(ctx)))
+		w.apply(ctx, w.state.hello(w.sender(ctx), m.Instance))
 	case supervise.Suspended:
 		w.apply(ctx, w.state.suspended(w.uids[m.Child.Id]))
 	case pod.Report:

@@ -39,7 +39,7 @@ func TestWhoGetsMoreOfAMachine(t *testing.T) {
 	}
 	for _, name := range []string{"a", "b"} {
 		s.changed(newly(asks(name, "2", 1)))
-		s.hello(types.UID(name))
+		s.hello(types.UID(name), 1)
 	}
 	for _, step := range []struct{ pod, cpus, is, other string }{
 		{"a", "3", "3", ""},
@@ -53,7 +53,7 @@ func TestWhoGetsMoreOfAMachine(t *testing.T) {
 			t.Errorf("%s asks for %s: it has %q, the other %q", step.pod, step.cpus, is, then)
 		}
 	}
-	if _, refused := told(append(s.changed(newly(asks("c", "2", 2))), s.hello("c")...)); len(refused) != 1 {
+	if _, refused := told(append(s.changed(newly(asks("c", "2", 2))), s.hello("c", 1)...)); len(refused) != 1 {
 		t.Error("what was given to one goes to another")
 	}
 }
@@ -68,7 +68,7 @@ func TestAnAgentThatDiedWhileAPodWaitedForRoom(t *testing.T) {
 	s := newState("n1")
 	s.node = machine("6")
 	s.changed(newly(p))
-	s.hello("a")
+	s.hello("a", 1)
 	for _, e := range s.seen(listed{}) {
 		if e, ok := e.(tell); ok {
 			if k := e.message.(pod.Keep); k.Pending == nil || k.Pending.Reason != corev1.PodReasonInfeasible || k.Pod.Spec.Containers[0].Resources.Requests.Cpu().Value() != 2 {

@@ -85,6 +85,8 @@ type entry struct {
 	life   uint64 // of its worker: each has reports and numbers of its own
 	ended  bool   // nothing is left of it here
 
+	instance uint64 // from the worker's latest pod.Hello
+
 	status   *corev1.PodStatus
 	number   uint64 // of status; 0: nothing to write
 	networks string // the network-status annotation that goes with status

@@ -33,11 +33,11 @@ func TestAWorkerIsNotToldOfALookThatBeganBeforeItAsked(t *testing.T) {
 	s.look()
 	s.seen(listed{})
 	s.changed(change{Change: feed.Change{Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}}})
-	if kept(s.hello("u1")) == nil {
+	if kept(s.hello("u1", 1)) == nil {
 		t.Fatal("a new pod's worker is told nothing")
 	}
 	s.look() // and while it is under way, the worker makes a container and is restarted
-	if k := kept(s.hello("u1")); k != nil {
+	if k := kept(s.hello("u1", 2)); k != nil {
 		t.Fatalf("told %+v before a look", k)
 	}
 	todo := s.seen(listed{})
@@ -48,7 +48,7 @@ func TestAWorkerIsNotToldOfALookThatBeganBeforeItAsked(t *testing.T) {
 		t.Fatalf("no look follows: %v", todo)
 	}
 	k := kept(s.seen(listed{containers: []container.Container{{ID: "u1.a.0", Pod: container.Pod{UID: "u1"}}}}))
-	if k == nil || len(k.Found.Containers) != 1 {
+	if k == nil || k.Instance != 2 || len(k.Found.Containers) != 1 {
 		t.Fatalf("after the next look it is told %+v", k)
 	}
 }
@@ -58,7 +58,7 @@ func TestWhatAFullDiskRefusedIsWrittenLater(t *testing.T) {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}
 	s.seen(listed{})
 	s.changed(change{Change: feed.Change{Pod: p}})
-	s.hello("u1")
+	s.hello("u1", 1)
 	s.reported(pod.Report{UID: "u1", Status: &corev1.PodStatus{Phase: corev1.PodRunning}, Number: 1})
 	s.noted(pod.Note{Pod: p, Reason: "Started", At: time.Unix(1, 0)}, "x")
 	first := s.batch()
@@ -78,7 +78,7 @@ func TestAPodThatEndedUndeletedStays(t *testing.T) {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}
 	s.seen(listed{})
 	s.changed(change{Change: feed.Change{Pod: p}})
-	s.hello("u1")
+	s.hello("u1", 1)
 	s.reported(pod.Report{UID: "u1", Status: &corev1.PodStatus{Phase: corev1.PodFailed}, Number: 1})
 	s.ended("u1")
 	first := s.batch()
@@ -101,11 +101,11 @@ func TestAWorkerIsNotToldOfReportsOfItsPredecessor(t *testing.T) {
 	report := func(number uint64) {
 		s.reported(pod.Report{UID: "u1", Status: &corev1.PodStatus{Phase: corev1.PodRunning}, Number: number})
 	}
-	s.hello("u1")
+	s.hello("u1", 1)
 	report(7)
 	flying := s.batch()
 	report(8)
-	s.hello("u1") // it was restarted
+	s.hello("u1", 1) // it was restarted
 	s.seen(listed{})
 	for _, e := range s.answered(flying, make([]command.Result, 1), nil) {
 		if e, ok := e.(tell); ok {
@@ -156,7 +156,7 @@ func TestAPodHearsOfWhatItRefersTo(t *testing.T) {
 	if todo := s.sourced("u1", version("2")); len(todo) != 0 {
 		t.Errorf("a worker that has not asked is told %v", todo)
 	}
-	if k := s.hello("u1")[0].(tell).message.(pod.Keep); !k.Sources.Equal(version("2")) {
+	if k := s.hello("u1", 1)[0].(tell).message.(pod.Keep); !k.Sources.Equal(version("2")) {
 		t.Errorf("it begins with %+v", k.Sources)
 	}
 	if todo := s.sourced("u1", version("2")); len(todo) != 0 {
@@ -186,7 +186,7 @@ func TestAWorkerThatEndsWhileItWaits(t *testing.T) {
 	s := newState("n1")
 	s.changed(change{Change: feed.Change{Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}}})
 	s.look()
-	s.hello("u1")
+	s.hello("u1", 1)
 	s.stopped("u1")
 	for _, e := range s.seen(listed{}) {
 		if told, ok := e.(tell); ok {
@@ -235,16 +235,16 @@ func TestASuspendedWorkerGetsNoListsOrAcknowledgments(t *testing.T) {
 	s := roomy()
 	s.seen(listed{})
 	s.changed(change{Change: feed.Change{Pod: &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u1", ResourceVersion: "1"}}}})
-	s.hello("u1")
+	s.hello("u1", 1)
 	s.reported(pod.Report{UID: "u1", Status: &corev1.PodStatus{Phase: corev1.PodRunning}, Number: 7})
 	s.suspended("u1")
 	expect("status written", s.answered(s.batch(), make([]command.Result, 1), nil), 0)
 	expect("listed", s.seen(listed{}), 0)
 
-	s.hello("u1")
+	s.hello("u1", 1)
 	s.suspended("u1")
 	expect("suspended before its Keep", s.seen(listed{}), 0)
 	expect("listed again", s.seen(listed{}), 0)
-	s.hello("u1")
+	s.hello("u1", 1)
 	expect("retried", s.seen(listed{}), 1)
 }

@@ -17,13 +17,14 @@ func workerName(p *corev1.Pod) string {
 }
 
 // hello is a worker's: it has started, or started again.
-func (s *state) hello(uid types.UID) []effect {
+func (s *state) hello(uid types.UID, instance uint64) []effect {
 	e := s.entries[uid]
 	if e == nil || e.phase == leaving {
 		return nil
 	}
 	e.ended, e.failing, e.suspended = false, false, false
 	s.indexPredecessor(e)
+	e.instance = instance
 	e.life++
 	e.status, e.number = nil, 0 // it reports anew
 	if e.phase = asking; s.survey.done && s.survey.running {
@@ -53,7 +54,7 @@ func (s *state) keep(e *entry, found pod.Found) []effect {
 		return nil
 	}
 	e.phase = kept
-	keep := pod.Keep{Pod: e.granted, Gone: e.gone, Found: found, Sources: e.sources, Pending: e.pending}
+	keep := pod.Keep{Instance: e.instance, Pod: e.granted, Gone: e.gone, Found: found, Sources: e.sources, Pending: e.pending}
 	if e.refused == nil || api.Ended(e.pod.Status.Phase) {
 		return append([]effect{tell{e.pod.UID, keep}}, s.stopForShutdown(e)...)
 	}

@@ -16,6 +16,9 @@ func (s *state) initialize(m pod.Keep, now time.Time) []effect {
 	if s.phase != idle {
 		return nil // already initialized
 	}
+	if m.Instance != s.instance {
+		return nil // meant for a previous instance, so m.Found may be outdated; another pod.Keep follows
+	}
 	s.pod, s.gone, s.sources = m.Pod, m.Gone, m.Sources
 	s.lastStatus, s.children = m.Pod.Status.DeepCopy(), map[string]*child{}
 	nothingFound := m.Found.Sandbox == nil && len(m.Found.Containers) == 0
@@ -84,7 +87,7 @@ func (s *state) adopt(found []container.Container) []effect {
 }
 
 // awaitsAdoptedExit reports whether a worker has yet to evaluate an exit from before the adoption. That exit
-// may have completed the pod, whose sidecars must then not start again.
+// may have completed the pod, whose init containers and sidecars must then not start again.
 func (s *state) awaitsAdoptedExit() bool {
 	return slices.ContainsFunc(s.names, func(name string) bool { return s.children[name].adoptedExited && s.children[name].report == nil })
 }

@@ -34,3 +34,31 @@ func TestWhatHasBegunInASandbox(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUnevaluatedExitDelaysOnlyInitContainersAndSidecars(t *testing.T) {
+	s := scene(active, "side s started", "main c silent", "main d waits", "look e waits")
+	s.children["c"].adoptedExited = true
+	if got, want := line(s.startEligible()), "enter c, enter d, enter e"; got != want {
+		t.Errorf("before the report: got %q, want %q", got, want)
+	}
+	s.children["c"].report = reportOf("waits")
+	if got, want := line(s.startEligible()), "enter s"; got != want {
+		t.Errorf("after the report: got %q, want %q", got, want)
+	}
+	s = scene(active, "init a waits", "main c silent")
+	s.children["c"].adoptedExited = true
+	if got := line(s.startEligible()); got != "" {
+		t.Errorf("with an init container: got %q, want no start", got)
+	}
+}
+
+func TestKeepForAPreviousInstanceIsIgnored(t *testing.T) {
+	s := state{instance: 2}
+	if effects := s.initialize(pod.Keep{Instance: 1, Pod: twoContainers()}, noon); len(effects) > 0 || s.phase != idle {
+		t.Fatalf("after an outdated Keep: phase %s with effects %q, want idle with none", s.phase, line(effects))
+	}
+	s.initialize(pod.Keep{Instance: 2, Pod: twoContainers()}, noon)
+	if s.phase != preparing {
+		t.Errorf("after its own Keep: phase %s, want preparing", s.phase)
+	}
+}

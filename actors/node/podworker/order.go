@@ -14,14 +14,16 @@ func (s *state) startEligible() []effect {
 	if s.phase != preparing && s.phase != active || s.resize.busy {
 		return nil
 	}
-	if s.awaitsAdoptedExit() || s.completed() {
+	if s.completed() {
 		return nil
 	}
 	var effects []effect
 	blocked := false
+	mayBeCompleted := s.awaitsAdoptedExit()
 	for _, name := range s.names {
 		switch c := s.children[name]; {
 		case blocked && c.role != pod.Ephemeral:
+		case mayBeCompleted && (c.role == pod.Init || c.role == pod.Sidecar):
 		case c.phase == notSpawned:
 			effects = append(effects, s.spawn(name))
 		case c.mountsDeferred:

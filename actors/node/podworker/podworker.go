@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -27,8 +28,10 @@ import (
 
 // New returns the producer of pod workers. Spawn each as a supervise.Family.
 func New(c Config) actor.Producer {
+	var instances atomic.Uint64
 	return func() actor.Actor {
-		return &worker{config: c, work: c.Kernel.New(), state: state{machine: c.Machine, hasIngress: c.Ingress != nil}, children: map[string]*actor.PID{}}
+		s := state{machine: c.Machine, hasIngress: c.Ingress != nil, instance: instances.Add(1)}
+		return &worker{config: c, work: c.Kernel.New(), state: s, children: map[string]*actor.PID{}}
 	}
 }
 
@@ -90,7 +93,7 @@ type (
 func (w *worker) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
-		ctx.Request(ctx.Parent(), pod.Hello{})
+		ctx.Request(ctx.Parent(), pod.Hello{Instance: w.state.instance})
 	case pod.Keep:
 		w.apply(ctx, w.state.initialize(m, w.work.Now()))
 	case pod.Desired:

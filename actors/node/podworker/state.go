@@ -65,7 +65,8 @@ func (p phase) String() string {
 // the protocol with the container workers.
 type state struct {
 	machine    pod.Machine
-	hasIngress bool // the node tree has an ingress actor
+	hasIngress bool   // the node tree has an ingress actor
+	instance   uint64 // see pod.Hello
 
 	pod     *corev1.Pod
 	sources api.Sources // the objects that the pod references
