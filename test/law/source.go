@@ -1,4 +1,4 @@
-// Package law holds the rules of docs/ARCHITECTURE.md and docs/internals/decisions.md as code:
+// Package law holds the rules of docs/internals/code.md and docs/internals/decisions.md as code:
 // each reads the module's source and says where it is broken. The tests run all
 // of them on the module, and each of them on small sources that break it.
 package law
