@@ -24,38 +24,38 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Config is what a Gate works with.
+// Config holds the gate's dependencies.
 type Config struct {
 	Kernel mailbox.Kernel
 	Log    *slog.Logger
-	// Registry is this machine's own; it is asked only while this machine leads.
+	// Registry returns this node's registry actor. It is used only while this node is the leader.
 	Registry func() *actor.PID
-	// Liveness hears heartbeats; it is there only while this machine leads.
+	// Liveness returns the actor that receives heartbeats. It exists only on the leader.
 	Liveness func() *actor.PID
-	// Leadership tells whether this machine leads, or who does.
+	// Leadership returns this node's current view of the leader.
 	Leadership func() Leadership
-	// Authorize judges what a machine wants to write, by the certificate of the
-	// connection that its words came over. Its error is the answer.
+	// Authorize checks whether a node may make the changes. who comes from the certificate of the request's
+	// connection. An error is returned to the requester.
 	Authorize func(who pki.Identity, changes ...command.Change) error
-	// ReadIndex is the sequence that a read of the present must have reached, once
-	// it is certain that this machine leads. Many may ask it at once.
+	// ReadIndex confirms that this node is the leader and returns the sequence that a replica must reach for a
+	// linearizable read. It is called concurrently.
 	ReadIndex func(context.Context) (uint64, error)
-	// Sequence is what this machine's replica has applied.
+	// Sequence returns the last sequence that the local replica has applied.
 	Sequence func() uint64
-	// Gate is where a node takes envelopes in; nil if that is not known.
+	// Gate returns a node's gate actor, or nil if its address is unknown.
 	Gate func(node string) *actor.PID
-	// Link is this machine's, which awaits answers.
+	// Link returns this node's link actor, which receives responses.
 	Link func() *actor.PID
 }
 
-// Leadership is who leads, as far as this machine knows.
+// Leadership is a node's view of the current leader.
 type Leadership struct {
-	Leads  bool          // this machine does
-	Leader string        // the node that does; empty if not known
-	Epoch  journal.Epoch // the highest known here
+	Leads  bool          // this node is the leader
+	Leader string        // the leader's node name; empty if unknown
+	Epoch  journal.Epoch // the highest epoch that this node has seen
 }
 
-// New returns what spawns a Gate.
+// New returns the producer of the gate actor.
 func New(c Config) actor.Producer {
 	return func() actor.Actor { return &gate{config: c, work: c.Kernel.New()} }
 }
@@ -64,14 +64,14 @@ type gate struct {
 	config Config
 	work   mailbox.Work
 	state  state
-	cancel map[string]context.CancelFunc // of what is forgotten, by ID
+	cancel map[string]context.CancelFunc // cancels a pending commit's timeout, by commit ID
 }
 
-// What a gate tells itself.
+// Messages that the gate sends to itself.
 type (
 	forgotten struct{ id string }
 	indexRead struct {
-		from     asker
+		from     requester
 		sequence uint64
 		err      error
 	}
@@ -84,17 +84,17 @@ func (g *gate) Receive(ctx actor.Context) {
 		g.state = newState(string(g.work.NewUID()), g.config.Authorize)
 		g.cancel = map[string]context.CancelFunc{}
 	case *messages.Envelope:
-		g.apply(ctx, g.state.arrived(m, g.config.Leadership()))
+		g.apply(ctx, g.state.receive(m, g.config.Leadership()))
 	case *command.Committed:
 		g.apply(ctx, g.state.committed(m, g.config.Sequence()))
 	case liveness.Heard:
 		g.apply(ctx, g.state.heard(m))
 	case forgotten:
-		g.apply(ctx, g.state.forgotten(m.id))
+		g.apply(ctx, g.state.forget(m.id))
 	case indexRead:
 		g.apply(ctx, g.state.indexRead(m))
 	case *actor.DeadLetterResponse:
-		g.apply(ctx, g.state.unheard()) // the registry's: it says not whose, and nobody else is asked
+		g.apply(ctx, g.state.registryStopped()) // a dead letter names no recipient, but only the registry gets requests
 	case *actor.Stopping, *actor.Restarting:
 		g.work.Cancel()
 	default:
@@ -102,13 +102,13 @@ func (g *gate) Receive(ctx actor.Context) {
 	}
 }
 
-// apply carries out what was decided.
+// apply performs the effects that a state method returned.
 func (g *gate) apply(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
-		case pass:
+		case sendToLink:
 			ctx.Send(g.config.Link(), e.answer)
-		case hand:
+		case sendToRegistry:
 			g.cancel[e.commit.ID] = g.work.After(ctx, forgetAfter, forgotten{e.commit.ID})
 			ctx.Request(g.config.Registry(), e.commit)
 		case settled:
@@ -129,7 +129,7 @@ func (g *gate) apply(ctx actor.Context, todo []effect) {
 			if to := g.config.Gate(e.node); to != nil {
 				ctx.Send(to, e.envelope)
 			}
-		case refused:
+		case logDenial:
 			g.config.Log.Warn("denied an unauthorized request from another node", "peer", e.node, "error", e.err)
 		}
 	}

@@ -23,35 +23,33 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Config is what a Link works with.
+// Config holds the link's dependencies.
 type Config struct {
 	Kernel mailbox.Kernel
-	Node   string // this machine
-	// Leader is the node that leads, as far as this machine knows by itself;
-	// empty if it does not.
+	Node   string // this node's name
+	// Leader returns the leader's name if it is known locally, or "".
 	Leader func() string
-	// Servers are the nodes that may know who leads, sorted.
+	// Servers returns the sorted names of the nodes that may know the leader.
 	Servers func() []string
-	// Gate is where a node takes envelopes in; nil if that is not known.
+	// Gate returns a node's gate actor, or nil if its address is unknown.
 	Gate func(node string) *actor.PID
-	// Reached waits until this machine's replica has applied that sequence.
+	// Reached waits until the local replica has applied sequence.
 	Reached func(ctx context.Context, sequence uint64) error
-	// Timeout is how long the leader may take to answer; 0: [DefaultTimeout].
+	// Timeout limits the wait for a response. Zero means [DefaultTimeout].
 	Timeout time.Duration
 	// Heartbeats also learns of responses that are too late to carry a lease. It may be nil.
 	Heartbeats *liveness.Local
 }
 
-// DefaultTimeout is how long an answer is waited for. Whoever asks repeats what
-// has no answer, and the same ID is never carried out twice, so that a leader
-// that is only slow costs a repetition.
+// DefaultTimeout is the default wait for a response. Senders retry after a timeout and commits are
+// deduplicated by ID, so a slow leader costs only a retry.
 const DefaultTimeout = 3 * time.Second
 
-// Lost says that the connection to a node broke, or that it left the cluster:
-// what it was asked is not waited for any longer.
+// Lost reports that the connection to a node broke or that the node left the cluster. The link stops waiting
+// for its responses.
 type Lost struct{ Node string }
 
-// New returns what spawns a Link.
+// New returns the producer of the link actor.
 func New(c Config) actor.Producer {
 	if c.Timeout == 0 {
 		c.Timeout = DefaultTimeout
@@ -65,10 +63,10 @@ type link struct {
 	config Config
 	work   mailbox.Work
 	state  state
-	timers map[uint64]context.CancelFunc // of requests under way
+	timers map[uint64]context.CancelFunc // timeouts of pending requests
 }
 
-// What a link tells itself.
+// Messages that the link sends to itself.
 type (
 	expired  struct{ id uint64 }
 	caughtUp struct {
@@ -85,16 +83,16 @@ func (l *link) Receive(ctx actor.Context) {
 	case *command.Commit:
 		l.commit(ctx, m)
 	case *command.Sync:
-		l.apply(ctx, l.state.ask(request{kind: sync, sender: ctx.Sender()}, l.view()))
+		l.apply(ctx, l.state.submit(request{kind: sync, sender: ctx.Sender()}, l.view()))
 	case command.ReadIndex:
-		l.apply(ctx, l.state.ask(request{kind: readIndex, sender: ctx.Sender()}, l.view()))
+		l.apply(ctx, l.state.submit(request{kind: readIndex, sender: ctx.Sender()}, l.view()))
 	case *messages.Envelope:
 		if l.config.Heartbeats != nil && m.GetServer() && m.GetKind() == messages.EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD {
 			l.config.Heartbeats.Responded()
 		}
-		l.apply(ctx, l.state.answered(m, l.view()))
+		l.apply(ctx, l.state.handleResponse(m, l.view()))
 	case liveness.Heartbeat:
-		l.apply(ctx, l.state.beat(m, ctx.Sender(), l.view()))
+		l.apply(ctx, l.state.sendHeartbeat(m, ctx.Sender(), l.view()))
 	case Lost:
 		l.apply(ctx, l.state.lost(m.Node, l.view()))
 	case expired:
@@ -104,15 +102,15 @@ func (l *link) Receive(ctx actor.Context) {
 			ctx.Send(m.to, &command.Synced{})
 		}
 	case *actor.Stopping, *actor.Restarting:
-		l.apply(ctx, l.state.abandon())
+		l.apply(ctx, l.state.failAll())
 		l.work.Cancel()
 	default:
 		supervise.Unknown(ctx)
 	}
 }
 
-// start numbers requests from a number that no earlier life has come to: an
-// answer to one of those is nobody's.
+// start picks a random base for request IDs, so that a response to a request from before a restart matches no
+// new request.
 func (l *link) start() {
 	life, err := strconv.ParseUint(string(l.work.NewUID())[:8], 16, 32)
 	if err != nil {
@@ -129,12 +127,12 @@ func (l *link) commit(ctx actor.Context, m *command.Commit) {
 		}
 		return
 	}
-	l.apply(ctx, l.state.ask(request{kind: commit, commitID: m.ID, body: body, sender: ctx.Sender()}, l.view()))
+	l.apply(ctx, l.state.submit(request{kind: commit, commitID: m.ID, body: body, sender: ctx.Sender()}, l.view()))
 }
 
 func (l *link) view() view { return view{leader: l.config.Leader(), servers: l.config.Servers()} }
 
-// apply carries out what was decided.
+// apply performs the effects that a state method returned.
 func (l *link) apply(ctx actor.Context, todo []effect) {
 	for _, e := range todo {
 		switch e := e.(type) {
@@ -145,9 +143,9 @@ func (l *link) apply(ctx actor.Context, todo []effect) {
 				continue
 			}
 			ctx.Send(gate, e.envelope)
-		case wait:
+		case startTimer:
 			l.timers[e.id] = l.work.After(ctx, l.config.Timeout, expired(e))
-		case settled:
+		case stopTimer:
 			if cancel := l.timers[e.id]; cancel != nil {
 				cancel()
 				delete(l.timers, e.id)

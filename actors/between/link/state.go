@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	underWayMax = 1024     // requests that wait for an answer
-	bytesMax    = 64 << 20 // of all of them: what one peer that stalls may cost
-	hopsMax     = 4        // servers that one request is sent to before "no leader"
-	retryAfter  = 1        // seconds, told to clients that get 429
+	maxPending = 1024     // requests that await a response
+	bytesMax   = 64 << 20 // total size of pending requests; bounds the memory that a stalled peer costs
+	hopsMax    = 4        // servers to try before a request fails with "no leader"
+	retryAfter = 1        // seconds, for 429 responses
 )
 
-// kind is what is asked.
+// kind is the type of a request.
 type kind uint8
 
 const (
@@ -32,43 +32,43 @@ const (
 	heartbeat
 )
 
-var wire = map[kind]messages.EnvelopeKind{
+var envelopeKinds = map[kind]messages.EnvelopeKind{
 	commit:    messages.EnvelopeKind_ENVELOPE_KIND_COMMIT_CHANGES,
 	sync:      messages.EnvelopeKind_ENVELOPE_KIND_SYNC_REGISTRY,
 	readIndex: messages.EnvelopeKind_ENVELOPE_KIND_GET_READ_INDEX,
 	heartbeat: messages.EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT,
 }
 
-// request is one that waits for its answer.
+// request is a request that awaits its response.
 type request struct {
 	kind     kind
 	commitID string
 	number   uint64 // of a heartbeat
 	body     []byte
 	sender   *actor.PID
-	node     string // that was asked last
-	hops     int    // how many were asked
+	node     string // the most recent destination
+	hops     int    // number of destinations tried
 }
 
-// view is what is known outside.
+// view is the node's current knowledge of the cluster, from [Config].
 type view struct {
-	leader  string   // empty: not known here
+	leader  string   // empty if unknown
 	servers []string // sorted
 }
 
-// state is who waits for what. Its methods decide and return what must happen.
+// state tracks pending requests. Its methods do no I/O; they return effects.
 type state struct {
-	own      string
-	next     uint64
-	underWay map[uint64]*request
-	bytes    int
-	leader   string        // as others have said
-	epoch    journal.Epoch // under which they did
-	turn     int           // whose turn it is to be asked who leads
+	self    string
+	next    uint64
+	pending map[uint64]*request
+	bytes   int
+	leader  string        // the leader according to other nodes' redirects
+	epoch   journal.Epoch // the epoch of that redirect
+	turn    int           // round-robin position in view.servers
 }
 
 func newState(own string, first uint64) state {
-	return state{own: own, next: first, underWay: map[uint64]*request{}}
+	return state{self: own, next: first, pending: map[uint64]*request{}}
 }
 
 type (
@@ -77,41 +77,40 @@ type (
 		node     string
 		envelope *messages.Envelope
 	}
-	wait    struct{ id uint64 }
-	settled struct{ id uint64 }
-	reply   struct {
+	startTimer struct{ id uint64 }
+	stopTimer  struct{ id uint64 }
+	reply      struct {
 		to      *actor.PID
 		message any
 	}
-	catchUp struct { // until then the answer waits
+	catchUp struct { // replies once the local replica has applied sequence
 		to       *actor.PID
 		sequence uint64
 	}
 )
 
-// ask takes a request in.
-func (s *state) ask(r request, v view) []effect {
-	if r.kind == sync && s.awaits(r.sender) {
-		return nil // asked again, and the answer to the first is the same
+// submit registers a request and sends it.
+func (s *state) submit(r request, v view) []effect {
+	if r.kind == sync && s.hasPendingSync(r.sender) {
+		return nil // a retry: the response to the pending sync serves both
 	}
-	if len(s.underWay) >= underWayMax || s.bytes+len(r.body) > bytesMax {
-		return refuse(&r, apierrors.NewTooManyRequests("too many writes are waiting for the leader", retryAfter))
+	if len(s.pending) >= maxPending || s.bytes+len(r.body) > bytesMax {
+		return replyError(&r, apierrors.NewTooManyRequests("too many writes are waiting for the leader", retryAfter))
 	}
 	s.next++
-	s.underWay[s.next] = &r
+	s.pending[s.next] = &r
 	s.bytes += len(r.body)
-	return append([]effect{wait{s.next}}, s.pass(s.next, "", v)...)
+	return append([]effect{startTimer{s.next}}, s.forward(s.next, "", v)...)
 }
 
-// beat sends a heartbeat. One that has no answer when the next comes gets none:
-// what it would bring, the next brings too. And who did not answer for so long
-// may lead no more: a machine that is silent for four seconds is given up, and
-// must have found another leader by then.
-func (s *state) beat(m liveness.Heartbeat, sender *actor.PID, v view) []effect {
+// sendHeartbeat sends a heartbeat and drops the previous one if it is still pending, since the new one
+// supersedes it. The node that did not respond is no longer assumed to be the leader: this node is marked
+// unreachable after four seconds and must find a new leader before then.
+func (s *state) sendHeartbeat(m liveness.Heartbeat, sender *actor.PID, v view) []effect {
 	var todo []effect
 	last := ""
-	for _, id := range slices.Sorted(maps.Keys(s.underWay)) {
-		r := s.underWay[id]
+	for _, id := range slices.Sorted(maps.Keys(s.pending)) {
+		r := s.pending[id]
 		if r.kind != heartbeat {
 			continue
 		}
@@ -121,11 +120,11 @@ func (s *state) beat(m liveness.Heartbeat, sender *actor.PID, v view) []effect {
 		}
 		todo = append(todo, s.remove(id)...)
 	}
-	return append(todo, s.ask(request{kind: heartbeat, number: m.Number, body: envelope.EncodeFault(m.Fault), sender: sender, node: last}, v)...)
+	return append(todo, s.submit(request{kind: heartbeat, number: m.Number, body: envelope.EncodeFault(m.Fault), sender: sender, node: last}, v)...)
 }
 
-func (s *state) awaits(sender *actor.PID) bool {
-	for _, r := range s.underWay {
+func (s *state) hasPendingSync(sender *actor.PID) bool {
+	for _, r := range s.pending {
 		if r.kind == sync && r.sender != nil && r.sender.Equal(sender) {
 			return true
 		}
@@ -133,10 +132,10 @@ func (s *state) awaits(sender *actor.PID) bool {
 	return false
 }
 
-// pass sends a request to node, or to who leads if that is empty, or else to a
-// server that may know.
-func (s *state) pass(id uint64, node string, v view) []effect {
-	r := s.underWay[id]
+// forward sends a request to node. If node is empty, it uses the leader or, failing that, a server that may
+// know the leader.
+func (s *state) forward(id uint64, node string, v view) []effect {
+	r := s.pending[id]
 	if node == "" {
 		node = v.leader
 	}
@@ -144,34 +143,34 @@ func (s *state) pass(id uint64, node string, v view) []effect {
 		node = s.leader
 	}
 	if node == "" {
-		node = s.another(r.node, v)
+		node = s.nextServer(r.node, v)
 	}
-	// This machine itself leads: whoever asks again asks its registry.
-	if node == "" || node == s.own || r.hops >= hopsMax {
-		return s.settle(id, noLeader())
+	// If this node is now the leader, the sender's retry goes to the local registry.
+	if node == "" || node == s.self || r.hops >= hopsMax {
+		return s.fail(id, noLeader())
 	}
 	r.node = node
 	r.hops++
-	return []effect{send{node, envelope.Request(wire[r.kind], id, r.body)}}
+	return []effect{send{node, envelope.Request(envelopeKinds[r.kind], id, r.body)}}
 }
 
-// another is the server whose turn it is, but this machine and the one that was
-// asked last.
-func (s *state) another(last string, v view) string {
+// nextServer returns the next server in round-robin order, skipping this node and last. It returns "" if there
+// is none.
+func (s *state) nextServer(last string, v view) string {
 	for range v.servers {
 		s.turn++
-		if node := v.servers[s.turn%len(v.servers)]; node != s.own && node != last {
+		if node := v.servers[s.turn%len(v.servers)]; node != s.self && node != last {
 			return node
 		}
 	}
 	return ""
 }
 
-// answered takes an answer.
-func (s *state) answered(e *messages.Envelope, v view) []effect {
-	r := s.underWay[e.GetId()]
+// handleResponse handles a response from another node's gate.
+func (s *state) handleResponse(e *messages.Envelope, v view) []effect {
+	r := s.pending[e.GetId()]
 	if r == nil || r.node != e.GetNode() || !e.GetServer() {
-		return nil // too late, or from somebody who was not asked or cannot lead
+		return nil // late, from the wrong node, or not from a server
 	}
 	id := e.GetId()
 	if e.GetVersion() != envelope.Version {
@@ -179,7 +178,7 @@ func (s *state) answered(e *messages.Envelope, v view) []effect {
 	}
 	switch {
 	case e.GetKind() == messages.EnvelopeKind_ENVELOPE_KIND_REQUEST_UNANSWERED:
-		return s.unanswered(id, e, v)
+		return s.handleRejection(id, e, v)
 	case e.GetKind() == messages.EnvelopeKind_ENVELOPE_KIND_CHANGES_COMMITTED && r.kind == commit:
 		done, err := envelope.DecodeCommitted(e.GetBody())
 		if err != nil {
@@ -206,9 +205,9 @@ func (s *state) answered(e *messages.Envelope, v view) []effect {
 	return s.unreadable(id, fmt.Errorf("node %s responded with message kind %d, which this agent does not support", r.node, e.GetKind()))
 }
 
-// unanswered goes on with a request that nothing was done about.
-func (s *state) unanswered(id uint64, e *messages.Envelope, v view) []effect {
-	r := s.underWay[id]
+// handleRejection redirects or fails a request that the peer did not process.
+func (s *state) handleRejection(id uint64, e *messages.Envelope, v view) []effect {
+	r := s.pending[id]
 	m, err := envelope.DecodeUnanswered(e.GetBody())
 	if err != nil {
 		return s.unreadable(id, err)
@@ -220,24 +219,24 @@ func (s *state) unanswered(id uint64, e *messages.Envelope, v view) []effect {
 		}
 		leader := m.GetLeader()
 		if leader == "" || leader == r.node {
-			return s.pass(id, s.another(r.node, v), v)
+			return s.forward(id, s.nextServer(r.node, v), v)
 		}
 		// A leader that has resigned is still named for a moment. No response would correct that entry.
-		if epoch := envelope.Epoch(e); leader != s.own && !older(epoch, s.epoch) {
+		if epoch := envelope.Epoch(e); leader != s.self && !older(epoch, s.epoch) {
 			s.leader, s.epoch = leader, epoch
 		}
-		return s.pass(id, leader, v)
+		return s.forward(id, leader, v)
 	case messages.RequestUnanswered_CAUSE_BUSY:
-		return s.settle(id, apierrors.NewTooManyRequests(r.node+": "+m.GetReason(), retryAfter))
+		return s.fail(id, apierrors.NewTooManyRequests(r.node+": "+m.GetReason(), retryAfter))
 	case messages.RequestUnanswered_CAUSE_UNAVAILABLE:
-		return s.settle(id, apierrors.NewServiceUnavailable(r.node+": "+m.GetReason()))
+		return s.fail(id, apierrors.NewServiceUnavailable(r.node+": "+m.GetReason()))
 	}
-	// What it does not understand it will not understand the next time either.
-	return s.settle(id, apierrors.NewInternalError(fmt.Errorf("%s: %s", r.node, m.GetReason())))
+	// The peer does not understand the request, so a retry would not help.
+	return s.fail(id, apierrors.NewInternalError(fmt.Errorf("%s: %s", r.node, m.GetReason())))
 }
 
-// lost ends the wait for what a node was asked. A commit may have been carried
-// out; the rest is asked of another.
+// lost handles the requests pending at a lost node. Commits fail with an unknown outcome, because they may
+// have been written. Other requests are sent again.
 func (s *state) lost(node string, v view) (todo []effect) {
 	if s.leader == node {
 		s.leader = ""
@@ -245,78 +244,77 @@ func (s *state) lost(node string, v view) (todo []effect) {
 	if v.leader == node {
 		v.leader = ""
 	}
-	for _, id := range slices.Sorted(maps.Keys(s.underWay)) {
-		r := s.underWay[id]
+	for _, id := range slices.Sorted(maps.Keys(s.pending)) {
+		r := s.pending[id]
 		switch {
 		case r.node != node:
 		case r.kind == commit:
-			todo = append(todo, s.settle(id, journal.ErrUnknownOutcome)...)
+			todo = append(todo, s.fail(id, journal.ErrUnknownOutcome)...)
 		default:
-			todo = append(todo, s.pass(id, "", v)...)
+			todo = append(todo, s.forward(id, "", v)...)
 		}
 	}
 	return todo
 }
 
-// expired gives a request up.
+// expired fails a request that timed out.
 func (s *state) expired(id uint64) []effect {
-	r := s.underWay[id]
+	r := s.pending[id]
 	if r == nil {
 		return nil
 	}
 	if s.leader == r.node {
-		s.leader = "" // the next request asks who does lead
+		s.leader = "" // the next request rediscovers the leader
 	}
 	if r.kind == commit {
-		return s.settle(id, journal.ErrUnknownOutcome)
+		return s.fail(id, journal.ErrUnknownOutcome)
 	}
-	return s.settle(id, apierrors.NewServiceUnavailable(r.node+" is the leader but is not responding; try again"))
+	return s.fail(id, apierrors.NewServiceUnavailable(r.node+" is the leader but is not responding; try again"))
 }
 
-// unreachable ends a request that was not sent: the node's address is not known.
+// unreachable fails a request that was not sent because the node's address is unknown.
 func (s *state) unreachable(id uint64) []effect {
-	r := s.underWay[id]
+	r := s.pending[id]
 	if s.leader == r.node {
 		s.leader = ""
 	}
-	return s.settle(id, apierrors.NewServiceUnavailable(r.node+" is the leader, but its address is not known yet; try again"))
+	return s.fail(id, apierrors.NewServiceUnavailable(r.node+" is the leader, but its address is not known yet; try again"))
 }
 
-// unreadable ends a request whose answer nobody here understands.
+// unreadable fails a request whose response cannot be decoded.
 func (s *state) unreadable(id uint64, err error) []effect {
-	if s.underWay[id].kind == commit {
-		return s.settle(id, fmt.Errorf("%w: %w", journal.ErrUnknownOutcome, err))
+	if s.pending[id].kind == commit {
+		return s.fail(id, fmt.Errorf("%w: %w", journal.ErrUnknownOutcome, err))
 	}
-	return s.settle(id, apierrors.NewInternalError(err))
+	return s.fail(id, apierrors.NewInternalError(err))
 }
 
-// abandon ends all that waits.
-func (s *state) abandon() (todo []effect) {
-	for _, id := range slices.Sorted(maps.Keys(s.underWay)) {
-		if s.underWay[id].kind == commit {
-			todo = append(todo, s.settle(id, journal.ErrUnknownOutcome)...)
+// failAll fails all pending requests.
+func (s *state) failAll() (todo []effect) {
+	for _, id := range slices.Sorted(maps.Keys(s.pending)) {
+		if s.pending[id].kind == commit {
+			todo = append(todo, s.fail(id, journal.ErrUnknownOutcome)...)
 		} else {
-			todo = append(todo, s.settle(id, noLeader())...)
+			todo = append(todo, s.fail(id, noLeader())...)
 		}
 	}
 	return todo
 }
 
-// settle ends a request with an error.
-func (s *state) settle(id uint64, err error) []effect {
-	r := s.underWay[id]
-	return append(s.remove(id), refuse(r, err)...)
+// fail removes a request and replies with err.
+func (s *state) fail(id uint64, err error) []effect {
+	r := s.pending[id]
+	return append(s.remove(id), replyError(r, err)...)
 }
 
 func (s *state) remove(id uint64) []effect {
-	s.bytes -= len(s.underWay[id].body)
-	delete(s.underWay, id)
-	return []effect{settled{id}}
+	s.bytes -= len(s.pending[id].body)
+	delete(s.pending, id)
+	return []effect{stopTimer{id}}
 }
 
-// refuse answers with an error. Sync and heartbeats have no such answer: they
-// come again soon.
-func refuse(r *request, err error) []effect {
+// replyError replies to r with err. Syncs and heartbeats have no error reply; their senders soon retry.
+func replyError(r *request, err error) []effect {
 	switch r.kind {
 	case commit:
 		return []effect{reply{r.sender, &command.Committed{ID: r.commitID, Err: err}}}

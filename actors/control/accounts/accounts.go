@@ -22,19 +22,20 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// What programs in pods look for, by Kubernetes' names.
+// The standard Kubernetes names, which programs in pods rely on.
 const (
-	account     = "default"
-	certificate = "kube-root-ca.crt"
-	file        = "ca.crt"
+	defaultAccount = "default"
+	caConfigMap    = "kube-root-ca.crt"
+	caKey          = "ca.crt"
 )
 
-const batch = 500 // changes at once
+const batchSize = 500 // changes per commit
 
-// Resources are those that it follows.
+// Resources lists the resources that the controller watches.
 var Resources = []string{"namespaces", "serviceaccounts", "configmaps"}
 
-// New returns what decides about them. ca is the certificate in PEM; nil: there is none.
+// New returns the controller's Decider factory. ca returns the CA bundle as PEM. If ca is nil, no ConfigMap is
+// created.
 func New(hub *journal.Hub, ca func() []byte) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, ca: ca} }
 }
@@ -42,14 +43,14 @@ func New(hub *journal.Hub, ca func() []byte) func(mailbox.Work) reconcile.Decide
 type state struct {
 	hub   *journal.Hub
 	ca    func() []byte
-	check map[string]struct{} // namespaces that may lack something
+	dirty map[string]struct{} // namespaces to reconcile
 }
 
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
-	s.check = map[string]struct{}{}
+	s.dirty = map[string]struct{}{}
 	for _, record := range s.hub.List("namespaces", "") {
-		s.check[record.Key.Name] = struct{}{}
+		s.dirty[record.Key.Name] = struct{}{}
 	}
 }
 
@@ -61,22 +62,22 @@ func (s *state) Changed(changes []journal.Changed) {
 		case key == pki.StateHolder: // a CA rotation changes every namespace's bundle
 			s.Reset()
 		case key.Resource == "namespaces" && c.Old == nil:
-			s.check[key.Name] = struct{}{}
-		case key.Resource == "serviceaccounts" && key.Name == account, key.Resource == "configmaps" && key.Name == certificate:
-			s.check[key.Namespace] = struct{}{}
+			s.dirty[key.Name] = struct{}{}
+		case key.Resource == "serviceaccounts" && key.Name == defaultAccount, key.Resource == "configmaps" && key.Name == caConfigMap:
+			s.dirty[key.Namespace] = struct{}{}
 		}
 	}
 }
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(time.Time) (d reconcile.Decision) {
-	for _, namespace := range slices.Sorted(maps.Keys(s.check)) {
-		if len(d.Changes) >= batch {
+	for _, namespace := range slices.Sorted(maps.Keys(s.dirty)) {
+		if len(d.Changes) >= batchSize {
 			break
 		}
 		missing := s.missing(namespace)
 		if len(missing) == 0 {
-			delete(s.check, namespace) // the others are looked at again once this is written
+			delete(s.dirty, namespace) // a namespace with changes is checked again after the commit
 		}
 		d.Changes = append(d.Changes, missing...)
 	}
@@ -89,14 +90,14 @@ func (s *state) missing(namespace string) (changes []command.Change) {
 		return nil
 	}
 	meta := func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Namespace: namespace, Name: name} }
-	if own := (&corev1.ServiceAccount{ObjectMeta: meta(account)}); reconcile.Lookup(s.hub)(api.KeyOf(own)) == nil {
+	if own := (&corev1.ServiceAccount{ObjectMeta: meta(defaultAccount)}); reconcile.Lookup(s.hub)(api.KeyOf(own)) == nil {
 		changes = append(changes, create(own))
 	}
 	if s.ca == nil {
 		return changes
 	}
-	data := map[string]string{file: string(s.ca())}
-	known := &corev1.ConfigMap{ObjectMeta: meta(certificate), Data: data}
+	data := map[string]string{caKey: string(s.ca())}
+	known := &corev1.ConfigMap{ObjectMeta: meta(caConfigMap), Data: data}
 	switch now, _ := reconcile.Lookup(s.hub)(api.KeyOf(known)).(*corev1.ConfigMap); {
 	case now == nil:
 		changes = append(changes, create(known))

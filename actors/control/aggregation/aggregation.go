@@ -26,32 +26,32 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// Resources are those that it follows.
+// Resources lists the resources that the controller watches.
 var Resources = []string{api.APIServices, api.Definitions, api.ConfigMaps, "namespaces"}
 
-// trust is where extension servers look, by Kubernetes' name.
-var trust = api.Key{Resource: api.ConfigMaps, Namespace: metav1.NamespaceSystem, Name: "extension-apiserver-authentication"}
+// authConfigMap is the standard ConfigMap from which extension servers read their authentication settings.
+var authConfigMap = api.Key{Resource: api.ConfigMaps, Namespace: metav1.NamespaceSystem, Name: "extension-apiserver-authentication"}
 
-// How APIServices are labelled that nobody made by hand.
+// Values of the label that marks automatically registered APIServices.
 const (
 	builtIn = "onstart"
 	custom  = "true"
 )
 
-// New returns what decides about them. ca is whom users' certificates come from; nil:
-// there is nothing that extension servers could trust.
+// New returns the controller's Decider factory. ca returns the issuer of client certificates. If ca is nil,
+// the ConfigMap is not written.
 func New(hub *journal.Hub, ca func() *pki.Authority) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, ca: ca} }
 }
 
 type state struct {
-	hub  *journal.Hub
-	ca   func() *pki.Authority
-	look bool // something may be missing
+	hub   *journal.Hub
+	ca    func() *pki.Authority
+	dirty bool // a reconcile is needed
 }
 
 // Reset implements [reconcile.Follower].
-func (s *state) Reset() { s.look = true }
+func (s *state) Reset() { s.dirty = true }
 
 // Changed implements [reconcile.Follower].
 func (s *state) Changed(changes []journal.Changed) {
@@ -59,26 +59,26 @@ func (s *state) Changed(changes []journal.Changed) {
 		record := cmp.Or(c.New, c.Old)
 		switch key := record.Key; key.Resource {
 		case api.ConfigMaps:
-			s.look = s.look || key == trust
+			s.dirty = s.dirty || key == authConfigMap
 		case "namespaces":
-			s.look = s.look || key.Name == trust.Namespace
+			s.dirty = s.dirty || key.Name == authConfigMap.Namespace
 		default:
-			s.look = true
+			s.dirty = true
 		}
 	}
 }
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(time.Time) (d reconcile.Decision) {
-	if !s.look {
+	if !s.dirty {
 		return d
 	}
 	now := s.hub.Snapshot()
-	wanted := wanted(now)
+	wanted := desiredAPIServices(now)
 	for _, r := range now.List(api.APIServices, "") {
 		is := reconcile.Object(r).(*apiregistrationv1.APIService)
 		_, serves := wanted[is.Name]
-		delete(wanted, is.Name) // whoever made it: it is there
+		delete(wanted, is.Name) // an existing APIService is not replaced, even if a user created it
 		if by := is.Labels[autoregister.AutoRegisterManagedLabel]; !serves && (by == builtIn || by == custom) && is.Spec.Service == nil {
 			d.Changes = append(d.Changes, command.Change{Op: command.Delete, Key: r.Key, UID: is.UID})
 		}
@@ -86,13 +86,13 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		d.Changes = append(d.Changes, create(wanted[name]))
 	}
-	d.Changes = append(d.Changes, s.trusted()...)
-	s.look = len(d.Changes) > 0 // what was refused is tried again
+	d.Changes = append(d.Changes, s.syncAuthConfigMap()...)
+	s.dirty = len(d.Changes) > 0 // check again, in case a change is rejected
 	return d
 }
 
-// wanted are the versions that the API server has, by the names of their APIServices.
-func wanted(now *journal.State) map[string]*apiregistrationv1.APIService {
+// desiredAPIServices returns an APIService for each served group version, by name.
+func desiredAPIServices(now *journal.State) map[string]*apiregistrationv1.APIService {
 	all := map[string]*apiregistrationv1.APIService{}
 	add := func(gv schema.GroupVersion, by string, group, version int) {
 		name := gv.Version + "." + gv.Group
@@ -104,7 +104,7 @@ func wanted(now *journal.State) map[string]*apiregistrationv1.APIService {
 		}
 	}
 	for _, gv := range api.Versions() {
-		if gv != apiregistrationv1.SchemeGroupVersion { // which says it of the others
+		if gv != apiregistrationv1.SchemeGroupVersion { // the registration API does not register itself
 			add(gv, builtIn, api.GroupPriority(gv.Group), api.VersionPriority)
 		}
 	}
@@ -122,15 +122,15 @@ func wanted(now *journal.State) map[string]*apiregistrationv1.APIService {
 	return all
 }
 
-// trusted brings the ConfigMap to what it should say.
-func (s *state) trusted() []command.Change {
-	if s.ca == nil || reconcile.Closing(s.hub, trust.Namespace) {
+// syncAuthConfigMap returns the change that creates or updates authConfigMap, if one is needed.
+func (s *state) syncAuthConfigMap() []command.Change {
+	if s.ca == nil || reconcile.Closing(s.hub, authConfigMap.Namespace) {
 		return nil
 	}
-	known := known(s.ca())
-	is, _ := reconcile.Lookup(s.hub)(trust).(*corev1.ConfigMap)
+	known := authData(s.ca())
+	is, _ := reconcile.Lookup(s.hub)(authConfigMap).(*corev1.ConfigMap)
 	if is == nil {
-		return []command.Change{create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: trust.Namespace, Name: trust.Name}, Data: known})}
+		return []command.Change{create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: authConfigMap.Namespace, Name: authConfigMap.Name}, Data: known})}
 	}
 	changed := is.DeepCopy()
 	if changed.Data == nil {
@@ -140,11 +140,11 @@ func (s *state) trusted() []command.Change {
 	if maps.Equal(changed.Data, is.Data) {
 		return nil
 	}
-	return []command.Change{{Op: command.Update, Key: trust, Object: changed, UID: is.UID, Version: api.VersionOf(is)}}
+	return []command.Change{{Op: command.Update, Key: authConfigMap, Object: changed, UID: is.UID, Version: api.VersionOf(is)}}
 }
 
-// known is what extension servers go by, under Kubernetes' names.
-func known(ca *pki.Authority) map[string]string {
+// authData returns the data of authConfigMap, with Kubernetes' keys.
+func authData(ca *pki.Authority) map[string]string {
 	front, err := ca.FrontProxyCAs()
 	if err != nil {
 		panic(fmt.Errorf("front proxy CA: %w", err))

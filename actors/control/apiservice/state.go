@@ -27,7 +27,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// Resources are those that the decider follows.
+// Resources lists the resources that the controller watches.
 var Resources = []string{"namespaces", "services", "endpoints", "nodes"}
 
 var (
@@ -39,8 +39,8 @@ const (
 	port     = 443
 	portName = "https"
 
-	// What tells the service and its Endpoints from others': Kubernetes' own labels
-	// of the one, and who looks after the other.
+	// Labels that distinguish the built-in objects from a user's: component and provider on the Service, as in
+	// Kubernetes, and managed-by on the Endpoints.
 	labelComponent = "component"
 	labelProvider  = "provider"
 	managedBy      = "endpoints.kubernetes.io/managed-by"
@@ -48,25 +48,27 @@ const (
 	provider       = "kubernetes"
 )
 
-// New returns what decides; the service has the first address of all, if that is
-// free. alone is where a machine that is in no cluster serves the API to its pods;
-// in a cluster it is not valid, and the Node objects say where the servers are.
-func New(hub *journal.Hub, all api.ServiceRange, alone netip.AddrPort) func(mailbox.Work) reconcile.Decider {
-	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, first: all.API(), alone: alone} }
+// New returns the controller's Decider factory. The Service gets the first address of all, if it is free.
+// standalone is the API address of a node that is not part of a cluster. In a cluster it is the zero value,
+// and the servers' addresses come from their Nodes.
+func New(hub *journal.Hub, all api.ServiceRange, standalone netip.AddrPort) func(mailbox.Work) reconcile.Decider {
+	return func(mailbox.Work) reconcile.Decider {
+		return &state{hub: hub, first: all.API(), standalone: standalone}
+	}
 }
 
 type state struct {
-	hub     *journal.Hub
-	first   netip.Addr
-	alone   netip.AddrPort
-	servers map[string]netip.AddrPort // that are heard of, by node
+	hub        *journal.Hub
+	first      netip.Addr
+	standalone netip.AddrPort
+	servers    map[string]netip.AddrPort // API addresses of healthy servers, by node name
 }
 
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
 	s.servers = map[string]netip.AddrPort{}
 	for _, record := range s.hub.List("nodes", "") {
-		s.look(record.Key.Name, reconcile.Object(record))
+		s.trackServer(record.Key.Name, reconcile.Object(record))
 	}
 }
 
@@ -75,13 +77,13 @@ func (s *state) Changed(all []journal.Changed) {
 	for _, c := range all {
 		key := cmp.Or(c.New, c.Old).Key
 		if key.Resource == "nodes" {
-			s.look(key.Name, reconcile.Object(c.New))
+			s.trackServer(key.Name, reconcile.Object(c.New))
 		}
 	}
 }
 
-// look records the API address of a server that is reachable and has no fault.
-func (s *state) look(name string, o api.Object) {
+// trackServer records the API address of a server that is reachable and has no fault.
+func (s *state) trackServer(name string, o api.Object) {
 	delete(s.servers, name)
 	n, ok := o.(*corev1.Node)
 	if !ok || n.DeletionTimestamp != nil || n.Annotations[api.JournalAnnotation] == "" {
@@ -99,19 +101,19 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 	}
 	svc, _ := s.get(api.APIService).(*corev1.Service)
 	at, _ := s.get(endpoints).(*corev1.Endpoints)
-	if svc != nil && !own(svc, at) {
+	if svc != nil && !isManaged(svc, at) {
 		return d
 	}
-	if is := s.service(svc); svc == nil {
+	if is := s.desiredService(svc); svc == nil {
 		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: api.APIService, Object: is})
 	} else if !equality.Semantic.DeepEqual(svc, is) {
 		d.Changes = append(d.Changes, command.Replace(svc, is))
 	}
-	where := s.where()
+	where := s.apiAddresses()
 	if len(where) == 0 {
-		return d // those that were known last are better than none
+		return d // stale endpoints are better than none
 	}
-	if is := endpointsAt(where, at); at == nil {
+	if is := desiredEndpoints(where, at); at == nil {
 		d.Changes = append(d.Changes, command.Change{Op: command.Create, Key: endpoints, Object: is})
 	} else if !equality.Semantic.DeepEqual(at, is) {
 		d.Changes = append(d.Changes, command.Replace(at, is))
@@ -121,36 +123,36 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 
 func (s *state) get(key api.Key) api.Object { return reconcile.Lookup(s.hub)(key) }
 
-// own tells whether the service is the cluster's, and not one that somebody has
-// made of that name, or whose endpoints somebody has written.
-func own(svc *corev1.Service, at *corev1.Endpoints) bool {
+// isManaged reports whether svc is the built-in Service. It is not if a user created it or wrote its
+// Endpoints.
+func isManaged(svc *corev1.Service, at *corev1.Endpoints) bool {
 	labelled := svc.Labels[labelComponent] == component && svc.Labels[labelProvider] == provider
 	if at == nil {
 		return labelled
 	}
 	by := at.Labels[managedBy]
-	return by == component || by != "" && labelled // a selector that it was given brought others
+	return by == component || by != "" && labelled // if a selector was added, another controller has written the Endpoints
 }
 
-// where the API is, sorted.
-func (s *state) where() []netip.AddrPort {
-	if s.alone.IsValid() {
-		return []netip.AddrPort{s.alone}
+// apiAddresses returns the sorted addresses that serve the API.
+func (s *state) apiAddresses() []netip.AddrPort {
+	if s.standalone.IsValid() {
+		return []netip.AddrPort{s.standalone}
 	}
 	return slices.Compact(slices.SortedFunc(maps.Values(s.servers), netip.AddrPort.Compare))
 }
 
-// service is what the service has to be; was is what it is, or nil.
-func (s *state) service(was *corev1.Service) *corev1.Service {
+// desiredService returns the desired Service. was is the stored one, or nil.
+func (s *state) desiredService(was *corev1.Service) *corev1.Service {
 	is := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: api.APIService.Namespace, Name: api.APIService.Name}}
 	if was != nil {
 		is = was.DeepCopy()
 	}
 	address := is.Spec.ClusterIP
-	if _, err := netip.ParseAddr(address); err != nil { // it has none yet, or somebody took it
+	if _, err := netip.ParseAddr(address); err != nil { // not allocated yet, or cleared by a user
 		address = s.first.String()
 		if len(s.hub.Index(api.AddressTerm(address), api.APIService.Resource)) > 0 {
-			address = api.AnyClusterIP // another service had it before there was this one, and keeps it
+			address = api.AnyClusterIP // an older Service has the address and keeps it
 		}
 	}
 	is.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}
@@ -165,9 +167,9 @@ func (s *state) service(was *corev1.Service) *corev1.Service {
 	return is
 }
 
-// endpointsAt is what the Endpoints have to be; was is what they are, or nil. The
-// slices follow from them.
-func endpointsAt(where []netip.AddrPort, was *corev1.Endpoints) *corev1.Endpoints {
+// desiredEndpoints returns the desired Endpoints. was is the stored object, or nil. The EndpointSlices are
+// mirrored from it.
+func desiredEndpoints(where []netip.AddrPort, was *corev1.Endpoints) *corev1.Endpoints {
 	is := &corev1.Endpoints{ObjectMeta: metav1.ObjectMeta{Namespace: endpoints.Namespace, Name: endpoints.Name}}
 	if was != nil {
 		is = was.DeepCopy()

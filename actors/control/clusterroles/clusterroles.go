@@ -18,17 +18,17 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Resource is the one that it follows.
+// Resource is the resource that the controller watches.
 const Resource = "clusterroles.rbac.authorization.k8s.io"
 
-// New returns what decides about them.
+// New returns the controller's Decider factory.
 func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub} }
 }
 
 type state struct {
 	hub   *journal.Hub
-	stale bool // a role has changed since all of them were looked at
+	stale bool // a role has changed since the last reconcile
 }
 
 // Reset implements [reconcile.Follower].
@@ -42,9 +42,9 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 	if !s.stale {
 		return d
 	}
-	var roles []*rbacv1.ClusterRole // by name
+	var roles []*rbacv1.ClusterRole // sorted by name
 	for _, record := range s.hub.List(Resource, "") {
-		if o, err := record.Peek(); err == nil { // none is needed again soon
+		if o, err := record.Peek(); err == nil { // Peek does not cache the decoded role, which is rarely needed
 			roles = append(roles, o.(*rbacv1.ClusterRole))
 		}
 	}
@@ -52,22 +52,22 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 		if r.AggregationRule == nil || r.DeletionTimestamp != nil {
 			continue
 		}
-		if rules := together(r, roles); !equality.Semantic.DeepEqual(rules, r.Rules) {
+		if rules := aggregateRules(r, roles); !equality.Semantic.DeepEqual(rules, r.Rules) {
 			changed := r.DeepCopy()
 			changed.Rules = rules
 			d.Changes = append(d.Changes, command.Change{Op: command.Update, Key: api.KeyOf(r), Object: changed, UID: r.UID, Version: api.VersionOf(r)})
 		}
 	}
-	s.stale = len(d.Changes) > 0 // one may be a part of another
+	s.stale = len(d.Changes) > 0 // an aggregated role may itself be aggregated into another
 	return d
 }
 
-// together are the rules of all roles that r asks for, each once.
-func together(r *rbacv1.ClusterRole, all []*rbacv1.ClusterRole) (rules []rbacv1.PolicyRule) {
+// aggregateRules returns the rules of all roles that r selects, without duplicates.
+func aggregateRules(r *rbacv1.ClusterRole, all []*rbacv1.ClusterRole) (rules []rbacv1.PolicyRule) {
 	for _, selector := range r.AggregationRule.ClusterRoleSelectors {
 		wanted, err := metav1.LabelSelectorAsSelector(&selector)
 		if err != nil {
-			continue // validation lets none through
+			continue // validation rejects invalid selectors
 		}
 		for _, part := range all {
 			if part.Name == r.Name || !wanted.Matches(labels.Set(part.Labels)) {

@@ -22,32 +22,32 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
-const historyChars = 2000 // of the revisions that a replica set had before, as in Kubernetes
+const historyChars = 2000 // length limit of a ReplicaSet's revision history annotation, as in Kubernetes
 
-// quiet is for functions of Kubernetes that would log what an annotation is not.
+// quiet discards what Kubernetes' helpers log about malformed annotations.
 var quiet klog.Logger
 
-// rollout is one look at a deployment and its replica sets. It changes copies
-// of them; what Kubernetes calls the new replica set is the current one here.
+// rollout is one reconcile pass over a Deployment and its ReplicaSets. It modifies copies of them. The
+// "current" ReplicaSet is what Kubernetes calls the new ReplicaSet.
 type rollout struct {
 	deployment *appsv1.Deployment
-	status     appsv1.DeploymentStatus // what its status is to be
-	were       []*appsv1.ReplicaSet    // the replica sets as they are stored
-	sets       []*appsv1.ReplicaSet    // copies of them, oldest first
-	current    *appsv1.ReplicaSet      // has the deployment's template; nil if none has
+	status     appsv1.DeploymentStatus // the status to write
+	stored     []*appsv1.ReplicaSet    // unmodified
+	sets       []*appsv1.ReplicaSet    // working copies, oldest first
+	current    *appsv1.ReplicaSet      // matches the Deployment's template; nil if none does
 	old        []*appsv1.ReplicaSet    // the others, oldest first
-	made       *appsv1.ReplicaSet      // is to be created
-	surplus    []*appsv1.ReplicaSet    // are to be deleted
+	toCreate   *appsv1.ReplicaSet
+	toDelete   []*appsv1.ReplicaSet
 	now        time.Time
 	anchors    *wallclock.Anchors // for the progress deadline
 
-	failure string                        // why the current one could not be created
-	taken   func(name string) bool        // tells whether another replica set has that name
-	runs    func(*appsv1.ReplicaSet) bool // tells whether one still has pods, on their way out or not
+	failure   string                        // why creating the current ReplicaSet failed
+	nameTaken func(name string) bool        // reports whether a ReplicaSet with the name exists
+	hasPods   func(*appsv1.ReplicaSet) bool // reports whether it has non-terminal pods, terminating ones included
 }
 
 func newRollout(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, now time.Time) *rollout {
-	r := &rollout{deployment: d.DeepCopy(), were: sets, now: now, anchors: &wallclock.Anchors{}}
+	r := &rollout{deployment: d.DeepCopy(), stored: sets, now: now, anchors: &wallclock.Anchors{}}
 	for _, set := range sets {
 		r.sets = append(r.sets, set.DeepCopy())
 	}
@@ -56,9 +56,9 @@ func newRollout(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, now time.Time) 
 	return r
 }
 
-// changed calls with those of the replica sets that are no longer as they were.
-func (r *rollout) changed(call func(was, is *appsv1.ReplicaSet)) {
-	for _, was := range r.were {
+// forEachChanged calls call for each ReplicaSet that this pass modified.
+func (r *rollout) forEachChanged(call func(was, is *appsv1.ReplicaSet)) {
+	for _, was := range r.stored {
 		is := r.sets[slices.IndexFunc(r.sets, func(set *appsv1.ReplicaSet) bool { return set.UID == was.UID })]
 		if api.Same(was, is) {
 			continue
@@ -70,38 +70,38 @@ func (r *rollout) changed(call func(was, is *appsv1.ReplicaSet)) {
 	}
 }
 
-// all are the replica sets, the current one last; nil is none.
+// all returns the old ReplicaSets followed by the current one, which may be nil.
 func (r *rollout) all() []*appsv1.ReplicaSet { return append(slices.Clone(r.old), r.current) }
 
-// advance does what comes next.
+// advance computes the rollout's next step and the Deployment's status.
 func (r *rollout) advance() {
 	d := r.deployment
 	if d.DeletionTimestamp != nil {
-		r.observe()
+		r.computeStatus()
 		return
 	}
-	r.pausedOrNot()
-	r.revise()
+	r.syncPausedCondition()
+	r.syncRevision()
 	switch {
 	case d.Spec.Paused:
 		r.scale()
 		r.cleanup()
-		r.observe()
+		r.computeStatus()
 	case r.rescaled():
 		r.scale()
-		r.observe()
+		r.computeStatus()
 	case d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType:
 		r.recreate()
-		r.estimate()
+		r.computeRolloutStatus()
 	default:
-		r.roll()
-		r.estimate()
+		r.rollingUpdate()
+		r.computeRolloutStatus()
 	}
 }
 
-// pausedOrNot notes when the deployment is paused and when it goes on, so that
-// the time between does not count as lack of progress.
-func (r *rollout) pausedOrNot() {
+// syncPausedCondition records a pause or resume in the Progressing condition, so that paused time does not
+// count toward the progress deadline.
+func (r *rollout) syncPausedCondition() {
 	d := r.deployment
 	condition := util.GetDeploymentCondition(d.Status, appsv1.DeploymentProgressing)
 	if !util.HasProgressDeadline(d) || condition != nil && condition.Reason == util.TimedOutReason {
@@ -116,9 +116,8 @@ func (r *rollout) pausedOrNot() {
 	}
 }
 
-// revise keeps the annotations of the current replica set, and the deployment's
-// revision, as they have to be.
-func (r *rollout) revise() {
+// syncRevision updates the current ReplicaSet's annotations and the Deployment's revision.
+func (r *rollout) syncRevision() {
 	d := r.deployment
 	if r.current == nil {
 		return
@@ -132,7 +131,7 @@ func (r *rollout) revise() {
 	switch c := util.GetDeploymentCondition(d.Status, appsv1.DeploymentProgressing); {
 	case c == nil:
 		r.progressing(&d.Status, corev1.ConditionTrue, util.FoundNewRSReason, fmt.Sprintf("Found new replica set %q", r.current.Name))
-	case c.Reason == util.FailedRSCreateReason: // in the end it could be
+	case c.Reason == util.FailedRSCreateReason: // a retry succeeded
 		r.progressing(&d.Status, corev1.ConditionTrue, util.NewReplicaSetReason, fmt.Sprintf("Created new replica set %q", r.current.Name))
 	}
 }
@@ -141,14 +140,14 @@ func (r *rollout) nextRevision() string {
 	return strconv.FormatInt(util.MaxRevision(quiet, r.old)+1, 10)
 }
 
-// create makes the current replica set. When another has its name, the hash of
-// the template is salted, and the next look tries again.
+// create builds the current ReplicaSet. If its name is taken, create increments the collision count, so that
+// the next pass computes a different hash.
 func (r *rollout) create() {
 	d := r.deployment
 	template := d.Spec.Template.DeepCopy()
 	hash := controller.ComputeHash(template, d.Status.CollisionCount)
 	name := setName(d.Name, hash)
-	if r.taken(name) {
+	if r.nameTaken(name) {
 		if d.Status.CollisionCount == nil {
 			d.Status.CollisionCount = new(int32)
 		}
@@ -166,23 +165,23 @@ func (r *rollout) create() {
 			Selector: labelsutil.CloneSelectorAndAddLabel(d.Spec.Selector, appsv1.DefaultDeploymentUniqueLabelKey, hash),
 		},
 	}
-	size := r.growth(append(slices.Clone(r.old), made), made)
+	size := r.allowedSize(append(slices.Clone(r.old), made), made)
 	made.Spec.Replicas = &size
 	util.SetNewReplicaSetAnnotations(klog.NewContext(context.Background(), quiet), d, made, r.nextRevision(), false, historyChars)
-	r.made = made
+	r.toCreate = made
 	if r.failure == "" && util.HasProgressDeadline(d) {
 		r.progressing(&d.Status, corev1.ConditionTrue, util.NewReplicaSetReason, fmt.Sprintf("Created new replica set %q", name))
 	}
 }
 
-// setName is a deployment's name with a hash, as long as names may be.
+// setName returns a ReplicaSet's name. It truncates the Deployment's name to leave space for the hash.
 func setName(deployment, hash string) string {
 	longest := validation.DNS1123SubdomainMaxLength - len(hash) - 1
 	return deployment[:min(len(deployment), longest)] + "-" + hash
 }
 
-// growth is the size that the current replica set may have, beside all there are.
-func (r *rollout) growth(all []*appsv1.ReplicaSet, current *appsv1.ReplicaSet) int32 {
+// allowedSize returns the number of replicas that the strategy allows current, given all ReplicaSets.
+func (r *rollout) allowedSize(all []*appsv1.ReplicaSet, current *appsv1.ReplicaSet) int32 {
 	size, err := util.NewRSNewReplicas(r.deployment, all, current)
 	if err != nil {
 		panic(fmt.Errorf("invalid strategy in validated deployment %s: %w", r.deployment.Name, err))
@@ -190,26 +189,25 @@ func (r *rollout) growth(all []*appsv1.ReplicaSet, current *appsv1.ReplicaSet) i
 	return size
 }
 
-// resize sets how many pods a replica set is to have, and notes on it what that
-// is a part of. It tells whether the number is another.
+// resize sets a ReplicaSet's replicas and reports whether they changed. If so, it also updates the replica
+// annotations.
 func (r *rollout) resize(set *appsv1.ReplicaSet, size int32) bool {
 	was := *set.Spec.Replicas
 	set.Spec.Replicas = &size
 	if was != size {
-		r.sign(set)
+		r.annotateReplicas(set)
 	}
 	return was != size
 }
 
-// sign notes on a replica set how many pods the deployment wants, and how many
-// it may have meanwhile.
-func (r *rollout) sign(set *appsv1.ReplicaSet) {
+// annotateReplicas sets a ReplicaSet's desired-replicas and max-replicas annotations.
+func (r *rollout) annotateReplicas(set *appsv1.ReplicaSet) {
 	wanted := *r.deployment.Spec.Replicas
 	util.SetReplicasAnnotations(set, wanted, wanted+util.MaxSurge(*r.deployment))
 }
 
-// rescaled tells whether the user has asked for another number of pods since
-// the replica sets were signed.
+// rescaled reports whether the Deployment's replicas differ from the desired-replicas annotation of an active
+// ReplicaSet.
 func (r *rollout) rescaled() bool {
 	return slices.ContainsFunc(controller.FilterActiveReplicaSets(r.all()), func(set *appsv1.ReplicaSet) bool {
 		wanted, ok := util.GetDesiredReplicasAnnotation(quiet, set)
@@ -217,31 +215,30 @@ func (r *rollout) rescaled() bool {
 	})
 }
 
-// scale brings the replica sets to the number that the user asks for: amid a
-// rollout each gets its share, so that a template that fails gets no more than
-// it had.
+// scale scales the ReplicaSets to the Deployment's replicas. During a rollout it scales proportionally, so
+// that a failing template's share does not grow.
 func (r *rollout) scale() {
 	d := r.deployment
 	if only := util.FindActiveOrLatest(r.current, slices.Clone(r.old)); only != nil {
 		r.resize(only, *d.Spec.Replicas)
-		r.sign(only)
+		r.annotateReplicas(only)
 		return
 	}
 	if util.IsSaturated(d, r.current) {
-		r.empty()
+		r.scaleOldToZero()
 		return
 	}
 	sets := controller.FilterActiveReplicaSets(r.all())
 	if len(sets) > 0 && util.IsRollingUpdate(d) {
-		r.share(sets)
+		r.scaleProportionally(sets)
 	}
 	for _, set := range sets {
-		r.sign(set)
+		r.annotateReplicas(set)
 	}
 }
 
-// share scales each of several replica sets in proportion to its size.
-func (r *rollout) share(sets []*appsv1.ReplicaSet) {
+// scaleProportionally scales each ReplicaSet in proportion to its size.
+func (r *rollout) scaleProportionally(sets []*appsv1.ReplicaSet) {
 	d := r.deployment
 	most := int32(0)
 	if *d.Spec.Replicas > 0 {
@@ -255,27 +252,27 @@ func (r *rollout) share(sets []*appsv1.ReplicaSet) {
 	}
 	sizes, added := make([]int32, len(sets)), int32(0)
 	for i, set := range sets {
-		share := util.GetReplicaSetProportion(quiet, set, *d, rest, added) // 0 if rest is
+		share := util.GetReplicaSetProportion(quiet, set, *d, rest, added) // 0 if rest is 0
 		sizes[i] = *set.Spec.Replicas + share
 		added += share
 	}
-	sizes[0] = max(sizes[0]+rest-added, 0) // what rounding leaves is the largest one's
+	sizes[0] = max(sizes[0]+rest-added, 0) // the largest ReplicaSet gets the rounding remainder
 	for i, set := range sets {
 		r.resize(set, sizes[i])
 	}
 }
 
-// empty takes all pods from the old replica sets. It tells whether they had any.
-func (r *rollout) empty() (some bool) {
+// scaleOldToZero scales the old ReplicaSets to zero and reports whether any changed.
+func (r *rollout) scaleOldToZero() (some bool) {
 	for _, set := range r.old {
 		some = r.resize(set, 0) || some
 	}
 	return some
 }
 
-// recreate ends the old pods, and when all are gone makes new ones.
+// recreate implements the Recreate strategy: new pods are created only after all old pods have terminated.
 func (r *rollout) recreate() {
-	if r.empty() || util.GetActualReplicaCountForReplicaSets(r.old) > 0 || slices.ContainsFunc(r.old, r.runs) {
+	if r.scaleOldToZero() || util.GetActualReplicaCountForReplicaSets(r.old) > 0 || slices.ContainsFunc(r.old, r.hasPods) {
 		return
 	}
 	if r.current == nil {
@@ -286,38 +283,36 @@ func (r *rollout) recreate() {
 	r.finish()
 }
 
-// roll makes new pods as far as maxSurge allows, and if it doesn't ends old
-// ones as far as maxUnavailable does. Before each step every replica set must
-// have done the one before: a status that is older counts pods that are to go.
-func (r *rollout) roll() {
+// rollingUpdate scales the current ReplicaSet up within maxSurge or, if it cannot, the old ones down within
+// maxUnavailable. It first waits for all ReplicaSets to apply the previous step, because a stale status counts
+// pods that are about to be deleted.
+func (r *rollout) rollingUpdate() {
 	switch {
-	case slices.ContainsFunc(r.sets, behind):
+	case slices.ContainsFunc(r.sets, isBehind):
 	case r.current == nil:
 		r.create()
-	case r.grow(), r.shrink():
+	case r.scaleCurrent(), r.scaleDownOld():
 	default:
 		r.finish()
 	}
 }
 
-// behind tells whether a replica set has not heard yet what it is asked for, or
-// has pods that it is not to have.
-func behind(set *appsv1.ReplicaSet) bool {
+// isBehind reports whether a ReplicaSet has not observed its latest spec or still has surplus pods.
+func isBehind(set *appsv1.ReplicaSet) bool {
 	return set.Status.ObservedGeneration < set.Generation || set.Status.Replicas > *set.Spec.Replicas
 }
 
-func (r *rollout) grow() bool {
+func (r *rollout) scaleCurrent() bool {
 	wanted := *r.deployment.Spec.Replicas
 	if *r.current.Spec.Replicas >= wanted {
 		return r.resize(r.current, wanted)
 	}
-	return r.resize(r.current, r.growth(r.all(), r.current))
+	return r.resize(r.current, r.allowedSize(r.all(), r.current))
 }
 
-// shrink ends old pods: first those that are not available, which nobody
-// misses, then as many as there are more available ones than needed. New pods
-// that are not available yet count as missing all the while.
-func (r *rollout) shrink() bool {
+// scaleDownOld removes unavailable old pods first, which costs no availability, and then available pods above
+// the required minimum. New pods that are not yet available count against maxUnavailable.
+func (r *rollout) scaleDownOld() bool {
 	d := r.deployment
 	needed := *d.Spec.Replicas - util.MaxUnavailable(*d)
 	missing := *r.current.Spec.Replicas - r.current.Status.AvailableReplicas
@@ -325,17 +320,17 @@ func (r *rollout) shrink() bool {
 	if most <= 0 {
 		return false
 	}
-	unhealthy := r.take(most, func(set *appsv1.ReplicaSet) int32 { return *set.Spec.Replicas - set.Status.AvailableReplicas })
+	unhealthy := r.removeOldReplicas(most, func(set *appsv1.ReplicaSet) int32 { return *set.Spec.Replicas - set.Status.AvailableReplicas })
 	spare := util.GetAvailableReplicaCountForReplicaSets(r.all()) - needed
-	healthy := r.take(spare, func(set *appsv1.ReplicaSet) int32 { return *set.Spec.Replicas })
+	healthy := r.removeOldReplicas(spare, func(set *appsv1.ReplicaSet) int32 { return *set.Spec.Replicas })
 	return unhealthy || healthy
 }
 
-// take ends up to count old pods, from the oldest replica set on, of each as
-// many as of says. It tells whether there were any.
-func (r *rollout) take(count int32, of func(*appsv1.ReplicaSet) int32) (some bool) {
+// removeOldReplicas scales the old ReplicaSets down by up to count in total, oldest first, and each by at most
+// limit(set). It reports whether any changed.
+func (r *rollout) removeOldReplicas(count int32, limit func(*appsv1.ReplicaSet) int32) (some bool) {
 	for _, set := range r.old {
-		if n := min(count, of(set)); n > 0 {
+		if n := min(count, limit(set)); n > 0 {
 			r.resize(set, *set.Spec.Replicas-n)
 			count -= n
 			some = true
@@ -344,15 +339,14 @@ func (r *rollout) take(count int32, of func(*appsv1.ReplicaSet) int32) (some boo
 	return some
 }
 
-// finish cleans up once all is done.
+// finish cleans up if the rollout is complete.
 func (r *rollout) finish() {
 	if util.DeploymentComplete(r.deployment, &r.deployment.Status) {
 		r.cleanup()
 	}
 }
 
-// cleanup deletes the oldest empty replica sets, beyond the number that the user
-// wants to be able to return to.
+// cleanup deletes the oldest empty ReplicaSets beyond revisionHistoryLimit.
 func (r *rollout) cleanup() {
 	if !util.HasRevisionHistoryLimit(r.deployment) {
 		return
@@ -361,13 +355,13 @@ func (r *rollout) cleanup() {
 	sort.Sort(util.ReplicaSetsByRevision(old))
 	for _, set := range old[:max(0, len(old)-int(*r.deployment.Spec.RevisionHistoryLimit))] {
 		if set.Status.Replicas == 0 && *set.Spec.Replicas == 0 && set.Generation <= set.Status.ObservedGeneration {
-			r.surplus = append(r.surplus, set)
+			r.toDelete = append(r.toDelete, set)
 		}
 	}
 }
 
-// observe sums up in the status what there is.
-func (r *rollout) observe() {
+// computeStatus computes the replica counts and the Available condition.
+func (r *rollout) computeStatus() {
 	d, all := r.deployment, r.all()
 	if r.failure != "" && util.HasProgressDeadline(d) {
 		r.progressing(&d.Status, corev1.ConditionFalse, util.FailedRSCreateReason, r.failure)
@@ -399,9 +393,9 @@ func (r *rollout) progressing(s *appsv1.DeploymentStatus, status corev1.Conditio
 	util.SetDeploymentCondition(s, r.condition(appsv1.DeploymentProgressing, status, reason, message))
 }
 
-// estimate observes, and says how the rollout fares.
-func (r *rollout) estimate() {
-	r.observe()
+// computeRolloutStatus is computeStatus plus the Progressing and ReplicaFailure conditions.
+func (r *rollout) computeRolloutStatus() {
+	r.computeStatus()
 	if util.HasProgressDeadline(r.deployment) {
 		r.progress()
 	} else {
@@ -421,16 +415,15 @@ func (r *rollout) estimate() {
 	}
 }
 
-// progress says whether the rollout is done, goes on, or has not gone on for
-// longer than it may.
+// progress sets the Progressing condition to complete, progressing or timed out.
 func (r *rollout) progress() {
 	d := r.deployment
 	if r.failure != "" {
-		return // which has been said, and is why nothing goes on
+		return // computeStatus has already put the failure in the condition
 	}
 	was := util.GetDeploymentCondition(d.Status, appsv1.DeploymentProgressing)
 	if was != nil && was.Reason == util.NewRSAvailableReason && r.status.Replicas == r.status.UpdatedReplicas {
-		return // it was done before
+		return // already complete
 	}
 	what := fmt.Sprintf("Deployment %q", d.Name)
 	if r.current != nil {
@@ -439,7 +432,7 @@ func (r *rollout) progress() {
 	switch {
 	case util.DeploymentComplete(d, &r.status):
 		r.progressing(&r.status, corev1.ConditionTrue, util.NewRSAvailableReason, what+" has successfully progressed.")
-	case util.DeploymentProgressing(d, &r.status): // each time anew: the deadline counts from the last
+	case util.DeploymentProgressing(d, &r.status): // always refreshed: the deadline counts from the last update
 		c := r.condition(appsv1.DeploymentProgressing, corev1.ConditionTrue, util.ReplicaSetUpdatedReason, what+" is progressing.")
 		if was != nil && was.Status == c.Status {
 			c.LastTransitionTime = was.LastTransitionTime
@@ -451,8 +444,8 @@ func (r *rollout) progress() {
 	}
 }
 
-// deadline is how long the rollout may still go on without progress: below 0
-// no longer; 0 when there is nothing to wait for.
+// deadline returns the time left until the progress deadline. It is negative if the deadline has passed, and 0
+// if none applies.
 func (r *rollout) deadline() time.Duration {
 	d := r.deployment
 	c := util.GetDeploymentCondition(r.status, appsv1.DeploymentProgressing)
@@ -464,7 +457,7 @@ func (r *rollout) deadline() time.Duration {
 	}
 	rest := time.Duration(*d.Spec.ProgressDeadlineSeconds)*time.Second - r.anchors.Age(c.LastUpdateTime.Time, r.now)
 	if rest >= 0 {
-		rest += time.Millisecond // only after it
+		rest += time.Millisecond // wake up just after the deadline
 	}
 	return rest
 }

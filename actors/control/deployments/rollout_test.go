@@ -67,8 +67,8 @@ func told(s *appsv1.ReplicaSet, replicas int32) *appsv1.ReplicaSet {
 
 func look(d *appsv1.Deployment, now time.Time, sets ...*appsv1.ReplicaSet) *rollout {
 	r := newRollout(d, sets, now)
-	r.taken = func(string) bool { return false }
-	r.runs = func(*appsv1.ReplicaSet) bool { return false }
+	r.nameTaken = func(string) bool { return false }
+	r.hasPods = func(*appsv1.ReplicaSet) bool { return false }
 	r.advance()
 	return r
 }
@@ -78,8 +78,8 @@ func sizes(r *rollout) (sizes []int32) {
 	for _, set := range r.sets {
 		sizes = append(sizes, *set.Spec.Replicas)
 	}
-	if r.made != nil {
-		sizes = append(sizes, *r.made.Spec.Replicas)
+	if r.toCreate != nil {
+		sizes = append(sizes, *r.toCreate.Spec.Replicas)
 	}
 	return sizes
 }
@@ -129,10 +129,10 @@ func TestRecreatedPodsWaitForTheLastOldOne(t *testing.T) {
 		t.Errorf("while the replica set says that it has a pod: %v", got)
 	}
 	r := newRollout(recreating(2, 3), []*appsv1.ReplicaSet{set(1, 0, 0)}, epoch)
-	r.taken = func(string) bool { return false }
-	r.runs = func(old *appsv1.ReplicaSet) bool { return old.Name == "web-1" }
+	r.nameTaken = func(string) bool { return false }
+	r.hasPods = func(old *appsv1.ReplicaSet) bool { return old.Name == "web-1" }
 	r.advance()
-	if r.made != nil {
+	if r.toCreate != nil {
 		t.Errorf("made while an old pod stops")
 	}
 }
@@ -209,7 +209,7 @@ func TestEmptyReplicaSetsGoBeyondTheHistory(t *testing.T) {
 		d.Spec.RevisionHistoryLimit = &c.limit
 		d.Status = appsv1.DeploymentStatus{Replicas: 1, UpdatedReplicas: 1, AvailableReplicas: 1, ObservedGeneration: 1}
 		var got []string
-		for _, s := range look(d, epoch, append(c.old, set(9, 1, 1))...).surplus {
+		for _, s := range look(d, epoch, append(c.old, set(9, 1, 1))...).toDelete {
 			got = append(got, s.Name)
 		}
 		if !slices.Equal(got, c.want) {
@@ -229,28 +229,28 @@ func TestRevisions(t *testing.T) {
 	if diff := cmp.Diff(want, r.current.Annotations); diff != "" || r.deployment.Annotations[util.RevisionAnnotation] != "3" {
 		t.Errorf("annotations: %s; of the deployment: %v", diff, r.deployment.Annotations)
 	}
-	if r = look(rolling(3, 1, 1, 0), epoch, r.sets...); r.made.Annotations[util.RevisionAnnotation] != "4" {
-		t.Errorf("the next: %v", r.made.Annotations)
+	if r = look(rolling(3, 1, 1, 0), epoch, r.sets...); r.toCreate.Annotations[util.RevisionAnnotation] != "4" {
+		t.Errorf("the next: %v", r.toCreate.Annotations)
 	}
 }
 
 func TestATakenNameIsSalted(t *testing.T) {
 	d := rolling(1, 1, 1, 0)
-	first := look(d, epoch).made.Name
+	first := look(d, epoch).toCreate.Name
 	r := newRollout(d, nil, epoch)
-	r.taken = func(name string) bool { return name == first }
+	r.nameTaken = func(name string) bool { return name == first }
 	r.advance()
-	if r.made != nil || ptr.Deref(r.status.CollisionCount, 0) != 1 {
-		t.Fatalf("made %v, collisions %v", r.made, r.status.CollisionCount)
+	if r.toCreate != nil || ptr.Deref(r.status.CollisionCount, 0) != 1 {
+		t.Fatalf("made %v, collisions %v", r.toCreate, r.status.CollisionCount)
 	}
 	d.Status = r.status
-	if r = look(d, epoch); r.made == nil || r.made.Name == first {
-		t.Errorf("made %v after %s was taken", r.made, first)
+	if r = look(d, epoch); r.toCreate == nil || r.toCreate.Name == first {
+		t.Errorf("made %v after %s was taken", r.toCreate, first)
 	}
-	hash := r.made.Labels[appsv1.DefaultDeploymentUniqueLabelKey]
-	if r.made.Name != "web-"+hash || r.made.Spec.Template.Labels[appsv1.DefaultDeploymentUniqueLabelKey] != hash ||
-		r.made.Spec.Selector.MatchLabels[appsv1.DefaultDeploymentUniqueLabelKey] != hash || hash == "" {
-		t.Errorf("the hash %q is not everywhere: %+v", hash, r.made)
+	hash := r.toCreate.Labels[appsv1.DefaultDeploymentUniqueLabelKey]
+	if r.toCreate.Name != "web-"+hash || r.toCreate.Spec.Template.Labels[appsv1.DefaultDeploymentUniqueLabelKey] != hash ||
+		r.toCreate.Spec.Selector.MatchLabels[appsv1.DefaultDeploymentUniqueLabelKey] != hash || hash == "" {
+		t.Errorf("the hash %q is not everywhere: %+v", hash, r.toCreate)
 	}
 }
 
@@ -316,7 +316,7 @@ func TestARefusalIsNotForgottenAtTheDeadline(t *testing.T) {
 	for _, now := range []time.Time{epoch, epoch.Add(time.Second), epoch.Add(time.Hour), epoch.Add(time.Hour + time.Second)} {
 		r := newRollout(d, []*appsv1.ReplicaSet{set(1, 2, 2)}, now)
 		r.failure = "no more"
-		r.taken = func(string) bool { return false }
+		r.nameTaken = func(string) bool { return false }
 		r.advance()
 		d.Status = r.status
 		if got := reason(r.status); got != "False ReplicaSetCreateError" {
@@ -328,11 +328,11 @@ func TestARefusalIsNotForgottenAtTheDeadline(t *testing.T) {
 func TestAPausedRolloutStaysAsItIsAndIsScaled(t *testing.T) {
 	d := rolling(2, 4, 1, 0)
 	d.Spec.Paused = true
-	if r := look(d, epoch, set(1, 4, 4)); r.made != nil || r.status.Replicas != 4 {
-		t.Errorf("paused: made %v, status %+v", r.made, r.status)
+	if r := look(d, epoch, set(1, 4, 4)); r.toCreate != nil || r.status.Replicas != 4 {
+		t.Errorf("paused: made %v, status %+v", r.toCreate, r.status)
 	}
-	if r := look(d, epoch); r.made != nil {
-		t.Errorf("paused before it began: made %v", r.made)
+	if r := look(d, epoch); r.toCreate != nil {
+		t.Errorf("paused before it began: made %v", r.toCreate)
 	}
 	a, b := set(1, 3, 3), set(2, 2, 2)
 	for _, s := range []*appsv1.ReplicaSet{a, b} {
@@ -418,13 +418,13 @@ func roughly(random *rand.Rand) error {
 	step := func() error {
 		r := look(d, epoch, sets...)
 		d.Status = r.status
-		r.changed(func(_, _ *appsv1.ReplicaSet) {})
+		r.forEachChanged(func(_, _ *appsv1.ReplicaSet) {})
 		sets = r.sets
-		if r.made != nil {
-			r.made.UID, r.made.CreationTimestamp = types.UID(r.made.Name), metav1.NewTime(epoch.Add(time.Duration(version)*time.Minute))
-			sets = append(sets, r.made)
+		if r.toCreate != nil {
+			r.toCreate.UID, r.toCreate.CreationTimestamp = types.UID(r.toCreate.Name), metav1.NewTime(epoch.Add(time.Duration(version)*time.Minute))
+			sets = append(sets, r.toCreate)
 		}
-		for _, s := range r.surplus {
+		for _, s := range r.toDelete {
 			sets = slices.DeleteFunc(sets, func(o *appsv1.ReplicaSet) bool { return o.UID == s.UID })
 		}
 		asked := int32(0)

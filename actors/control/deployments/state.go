@@ -34,16 +34,16 @@ const (
 	retryAfter  = time.Second
 )
 
-// Also are the resources beside deployments that matter to them.
+// Also returns the resources that the controller watches besides Deployments.
 func Also() []string { return []string{replicaSets, "pods"} }
 
-// Route tells which deployments a change of a replica set concerns, or a pod's
-// end: a deployment that recreates its pods waits for that.
+// Route maps a ReplicaSet change or a pod deletion to the affected Deployments. The Recreate strategy waits
+// for pod deletions.
 func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) []api.Key {
 		switch {
 		case c.Old != nil && c.Old.Key.Resource == "pods", c.New != nil && c.New.Key.Resource == "pods":
-			return ofPod(hub, c)
+			return routePod(hub, c)
 		case c.Old != nil && c.Old.Key.Resource == replicaSets, c.New != nil && c.New.Key.Resource == replicaSets:
 			return replicas.Concerned(hub, c, deployments, func(o api.Object) *metav1.LabelSelector { return o.(*appsv1.Deployment).Spec.Selector })
 		}
@@ -51,7 +51,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	}
 }
 
-func ofPod(hub *journal.Hub, c journal.Changed) []api.Key {
+func routePod(hub *journal.Hub, c journal.Changed) []api.Key {
 	if c.New != nil {
 		return nil
 	}
@@ -76,38 +76,38 @@ func ofPod(hub *journal.Hub, c journal.Changed) []api.Key {
 	return []api.Key{key}
 }
 
-// New returns what decides for the deployment named key.
+// New returns the Decider factory for the Deployment with the given key.
 func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, key: key} }
 }
 
-// state is what one deployment's actor knows beside the hub.
+// state is the in-memory state of one Deployment's actor.
 type state struct {
-	hub     *journal.Hub
-	key     api.Key
-	notes   []note           // events to write with the next commit
-	said    map[api.Key]note // what is to be noted once the change of that object is written
-	failure string           // why the last replica set was refused
-	held    bool             // a refusal was answered: wait before trying again
+	hub            *journal.Hub
+	key            api.Key
+	events         []event           // events to write with the next commit
+	eventsOnCommit map[api.Key]event // events to record once the change to that ReplicaSet is committed
+	failure        string            // why the last ReplicaSet creation was rejected
+	backOff        bool              // a creation was rejected: wait before retrying
 
 	progress wallclock.Anchors // keeps a step of the clock from failing a rollout
 }
 
-type note struct{ kind, reason, message string }
+type event struct{ kind, reason, message string }
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
-	hub := s.hub.Snapshot() // one state: counts of several objects must belong together
+	hub := s.hub.Snapshot() // counts across objects must be consistent
 	record, _ := hub.Get(s.key)
 	stored, ok := reconcile.Object(record).(*appsv1.Deployment)
 	if !ok {
 		return reconcile.Decision{}
 	}
 	var d reconcile.Decision
-	for _, n := range s.notes {
+	for _, n := range s.events {
 		d.Changes = append(d.Changes, command.Event(stored, reconcile.Lookup(s.hub), component, "", n.kind, n.reason, n.message, now))
 	}
-	s.notes, s.said = nil, map[api.Key]note{}
+	s.events, s.eventsOnCommit = nil, map[api.Key]event{}
 	sets, claims := replicas.Claim[*appsv1.ReplicaSet](hub, stored, replicas.Selector(stored.Spec.Selector), replicaSets)
 	r := newRollout(stored, sets, now)
 	s.progress.Sweep()
@@ -116,33 +116,32 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		s.failure = ""
 	}
 	r.failure = s.failure
-	r.taken = func(name string) bool {
+	r.nameTaken = func(name string) bool {
 		_, ok := hub.Get(api.Key{Resource: replicaSets, Namespace: s.key.Namespace, Name: name})
 		return ok
 	}
-	r.runs = func(set *appsv1.ReplicaSet) bool { return runs(hub, set) }
+	r.hasPods = func(set *appsv1.ReplicaSet) bool { return hasPods(hub, set) }
 	d.Changes = append(d.Changes, claims...)
 	switch {
-	case len(claims) > 0: // first it must be clear what there is
+	case len(claims) > 0: // commit adoptions and releases first
 		return d
-	case s.held:
-		s.held, d.Again = false, retryAfter
-		r.observe()
+	case s.backOff:
+		s.backOff, d.Again = false, retryAfter
+		r.computeStatus()
 	default:
 		r.advance()
 		d.Changes = append(d.Changes, s.changes(r, now)...)
 	}
-	d.Changes = append(d.Changes, s.own(r, stored, record.Seq)...)
-	if s.held {
+	d.Changes = append(d.Changes, s.deploymentChanges(r, stored, record.Seq)...)
+	if s.backOff {
 		d.Again = retryAfter
 	}
 	d.Again = cmp.Or(d.Again, r.deadline())
 	return d
 }
 
-// runs tells whether a replica set has pods that have not ended, on their way
-// out or not.
-func runs(hub *journal.State, set *appsv1.ReplicaSet) bool {
+// hasPods reports whether a ReplicaSet has non-terminal pods, terminating ones included.
+func hasPods(hub *journal.State, set *appsv1.ReplicaSet) bool {
 	for _, record := range hub.Index(api.OwnedBy(set.UID), "pods") {
 		pod := reconcile.Object(record).(*corev1.Pod)
 		if !api.Ended(pod.Status.Phase) {
@@ -152,23 +151,23 @@ func runs(hub *journal.State, set *appsv1.ReplicaSet) bool {
 	return false
 }
 
-// changes are what a rollout does to replica sets.
+// changes returns the ReplicaSet writes that r computed.
 func (s *state) changes(r *rollout, now time.Time) (changes []command.Change) {
-	if r.made != nil {
-		prepared, err := strategy.Prepare(r.made)
+	if r.toCreate != nil {
+		prepared, err := strategy.Prepare(r.toCreate)
 		if err != nil {
-			s.refused(r.made.Name, err)
+			s.recordCreateFailure(r.toCreate.Name, err)
 			return nil
 		}
 		key := api.KeyOf(prepared)
 		changes = append(changes, command.Change{Op: command.Create, Key: key, Object: prepared})
-		s.scaled(key, 0, *r.made.Spec.Replicas)
+		s.scaled(key, 0, *r.toCreate.Spec.Replicas)
 	}
-	r.changed(func(was, is *appsv1.ReplicaSet) {
+	r.forEachChanged(func(was, is *appsv1.ReplicaSet) {
 		changes = append(changes, command.Replace(was, is))
 		s.scaled(api.KeyOf(is), *was.Spec.Replicas, *is.Spec.Replicas)
 	})
-	for _, set := range r.surplus {
+	for _, set := range r.toDelete {
 		changes = append(changes, command.BeginDelete(set, now))
 	}
 	return changes
@@ -182,11 +181,11 @@ func (s *state) scaled(key api.Key, was, is int32) {
 	if is < was {
 		way = "down"
 	}
-	s.said[key] = note{corev1.EventTypeNormal, "ScalingReplicaSet", fmt.Sprintf("Scaled %s replica set %s from %d to %d", way, key.Name, was, is)}
+	s.eventsOnCommit[key] = event{corev1.EventTypeNormal, "ScalingReplicaSet", fmt.Sprintf("Scaled %s replica set %s from %d to %d", way, key.Name, was, is)}
 }
 
-// own is what must be written of the deployment itself.
-func (s *state) own(r *rollout, stored *appsv1.Deployment, version uint64) []command.Change {
+// deploymentChanges returns the write to the Deployment itself, if one is needed.
+func (s *state) deploymentChanges(r *rollout, stored *appsv1.Deployment, version uint64) []command.Change {
 	is := r.deployment
 	is.Status = r.status
 	if api.Same(stored, is) {
@@ -208,28 +207,28 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 		if err == nil {
 			failed = results[i].Err
 		}
-		switch n, noted := s.said[c.Key]; {
+		switch n, noted := s.eventsOnCommit[c.Key]; {
 		case failed == nil:
 			if noted {
-				s.notes = append(s.notes, n)
+				s.events = append(s.events, n)
 			}
 			if c.Op == command.Create {
 				s.failure = ""
 			}
-		case apierrors.HasStatusCause(failed, corev1.NamespaceTerminatingCause): // the deployment goes next
+		case apierrors.HasStatusCause(failed, corev1.NamespaceTerminatingCause): // the Deployment is about to be deleted too
 		case c.Op == command.Create && !apierrors.IsAlreadyExists(failed):
-			s.refused(c.Key.Name, failed)
+			s.recordCreateFailure(c.Key.Name, failed)
 		}
 	}
 }
 
-// refused notes why a replica set cannot be made.
-func (s *state) refused(name string, err error) {
-	s.held = true
+// recordCreateFailure records why a ReplicaSet could not be created, and delays the retry.
+func (s *state) recordCreateFailure(name string, err error) {
+	s.backOff = true
 	message := fmt.Sprintf("Failed to create new replica set %q: %v", name, err)
 	if s.failure == message {
-		return // known; tried again in vain
+		return // already reported
 	}
 	s.failure = message
-	s.notes = append(s.notes, note{corev1.EventTypeWarning, util.FailedRSCreateReason, message})
+	s.events = append(s.events, event{corev1.EventTypeWarning, util.FailedRSCreateReason, message})
 }

@@ -34,13 +34,13 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	if d.Spec.Paused && r.current == nil {
 		return why.Warn(why.Stuck("RolloutPaused", `is paused with a pending change: run "troupe rollout resume deployment %s" to continue`, d.Name))
 	}
-	return rolledback.Explain(d, s.rollout(hub, d, r))
+	return rolledback.Explain(d, s.explainRollout(hub, d, r))
 }
 
-// rollout says how far the pods have come, and which replica sets hold it up.
-func (s *state) rollout(hub *journal.State, d *appsv1.Deployment, r *rollout) *messages.Reason {
+// explainRollout reports the rollout's progress and the ReplicaSets that it waits for.
+func (s *state) explainRollout(hub *journal.State, d *appsv1.Deployment, r *rollout) *messages.Reason {
 	wanted := int(*d.Spec.Replicas)
-	var pods []*corev1.Pod // of the template that there is now
+	var pods []*corev1.Pod // with the current template
 	if r.current != nil {
 		pods = podsOf(hub, r.current)
 	}
@@ -55,7 +55,7 @@ func (s *state) rollout(hub *journal.State, d *appsv1.Deployment, r *rollout) *m
 	}
 	complete := len(pods) == wanted && ready == wanted && r.current != nil && r.current.Status.AvailableReplicas == int32(wanted)
 	if !complete && r.current != nil && (len(pods) > 0 || wanted > 0) {
-		// The old ones stay because of the new ones.
+		// The old pods remain only because the new ones are not available yet.
 		sets = []*messages.Reason{why.Object(api.KeyOf(r.current))}
 	}
 	switch {
@@ -64,21 +64,22 @@ func (s *state) rollout(hub *journal.State, d *appsv1.Deployment, r *rollout) *m
 	case complete && old == 0:
 		return why.Since(why.Done("is complete: %s", reconcile.OfPods(ready, wanted)), since, time.Time{})
 	case old == 0 && len(pods) == wanted:
-		return s.late(d, why.For(why.Waiting("PodsNotReady", "is not complete: %s", reconcile.OfPods(ready, wanted)), sets...))
+		return s.withProgress(d, why.For(why.Waiting("PodsNotReady", "is not complete: %s", reconcile.OfPods(ready, wanted)), sets...))
 	case old == 0:
-		return s.late(d, why.For(why.Waiting("Scaling", "is scaling to %s: %d %s ready", why.Count(wanted, "pod"), ready, why.Are(ready)), sets...))
+		return s.withProgress(d, why.For(why.Waiting("Scaling", "is scaling to %s: %d %s ready", why.Count(wanted, "pod"), ready, why.Are(ready)), sets...))
 	}
-	return s.late(d, why.For(why.Waiting("RollingOut", "is rolling out: %d of %s with the new template %s ready, and %d with an old template %s still present",
+	return s.withProgress(d, why.For(why.Waiting("RollingOut", "is rolling out: %d of %s with the new template %s ready, and %d with an old template %s still present",
 		ready, why.Count(wanted, "pod"), why.Are(ready), old, why.Are(old)), sets...))
 }
 
-// late notes when the rollout has not got on for as long as it may take.
-func (s *state) late(d *appsv1.Deployment, r *messages.Reason) *messages.Reason {
+// withProgress adds the time of the last progress to r, and marks r stuck if the progress deadline was
+// exceeded.
+func (s *state) withProgress(d *appsv1.Deployment, r *messages.Reason) *messages.Reason {
 	if c := util.GetDeploymentCondition(d.Status, appsv1.DeploymentProgressing); c != nil && c.Reason == util.TimedOutReason {
 		why.SetState(r, messages.ReasonState_REASON_STATE_STUCK, "ProgressDeadlineExceeded")
 	}
 	if c := util.GetDeploymentCondition(d.Status, appsv1.DeploymentProgressing); c != nil {
-		r.Since = why.Time(c.LastUpdateTime.Time) // of its last progress
+		r.Since = why.Time(c.LastUpdateTime.Time)
 	}
 	return r
 }

@@ -27,23 +27,23 @@ import (
 
 const (
 	component    = "garbage-collector-controller"
-	eventsKept   = time.Hour
+	eventTTL     = time.Hour
 	batchObjects = 500
 )
 
-// New returns what decides about garbage.
+// New returns the garbage collector's Decider factory.
 func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 	return func(work mailbox.Work) reconcile.Decider { return &state{hub: hub, now: work.Now} }
 }
 
-// state is what has to be looked at.
+// state holds the garbage collector's work queues.
 type state struct {
-	hub    *journal.Hub
-	now    func() time.Time
-	check  map[api.Key]struct{} // may have lost an owner, or waits for its dependents
-	order  []api.Key            // the next of those: they are not sorted again for each batch
-	strays map[reference]string // where owners stand that were missed in this batch; empty: nowhere
-	events []event              // about in the order of their age
+	hub             *journal.Hub
+	now             func() time.Time
+	dirty           map[api.Key]struct{} // objects that may have lost an owner or are waiting for their dependents
+	queue           []api.Key            // dirty keys, sorted once for several batches
+	ownerNamespaces map[reference]string // per-batch cache of the namespace that a missing owner is in; "" if none
+	events          []event              // roughly oldest first
 }
 
 // event is an Event that has yet to expire.
@@ -60,7 +60,7 @@ type reference struct {
 
 // Reset implements [reconcile.Follower].
 func (s *state) Reset() {
-	*s = state{hub: s.hub, now: s.now, check: map[api.Key]struct{}{}, strays: map[reference]string{}}
+	*s = state{hub: s.hub, now: s.now, dirty: map[api.Key]struct{}{}, ownerNamespaces: map[reference]string{}}
 	now := s.hub.Snapshot()
 	for _, k := range now.Kinds() {
 		resource := k.GroupResource().String()
@@ -70,7 +70,7 @@ func (s *state) Reset() {
 				s.events = append(s.events, event{record.Key, retainedSince(object.(*corev1.Event), s.now())})
 				continue
 			}
-			s.see(record.Key, object)
+			s.observe(record.Key, object)
 		}
 	}
 	slices.SortStableFunc(s.events, func(a, b event) int { return a.since.Compare(b.since) })
@@ -86,34 +86,34 @@ func (s *state) Changed(changes []journal.Changed) {
 			}
 		case c.New != nil:
 			now := reconcile.Object(c.New)
-			s.see(c.New.Key, now)
+			s.observe(c.New.Key, now)
 			if was := reconcile.Object(c.Old); was != nil && !equality.Semantic.DeepEqual(was.GetOwnerReferences(), now.GetOwnerReferences()) {
-				s.owners(was) // they may wait for it no more
+				s.enqueueOwners(was) // former owners may no longer be blocked
 			}
 		default:
 			was := reconcile.Object(c.Old)
-			delete(s.check, c.Old.Key)
-			s.dependents(was.GetUID())
-			s.owners(was)
+			delete(s.dirty, c.Old.Key)
+			s.enqueueDependents(was.GetUID())
+			s.enqueueOwners(was)
 		}
 	}
 }
 
-// see notes what has to be looked at because key now holds object.
-func (s *state) see(key api.Key, object api.Object) {
-	if len(object.GetOwnerReferences()) > 0 || finalizes(object) != "" {
-		s.check[key] = struct{}{}
+// observe queues the objects that a new version of object affects.
+func (s *state) observe(key api.Key, object api.Object) {
+	if len(object.GetOwnerReferences()) > 0 || pendingFinalizer(object) != "" {
+		s.dirty[key] = struct{}{}
 	}
-	if finalizes(object) != "" {
-		s.dependents(object.GetUID())
+	if pendingFinalizer(object) != "" {
+		s.enqueueDependents(object.GetUID())
 	}
 	if object.GetDeletionTimestamp() != nil {
-		s.owners(object)
+		s.enqueueOwners(object)
 	}
 }
 
-// finalizes is the propagation that the deletion of object waits for: Foreground, Orphan or none.
-func finalizes(object api.Object) string {
+// pendingFinalizer returns the foreground or orphan finalizer of a terminating object, or "".
+func pendingFinalizer(object api.Object) string {
 	if object.GetDeletionTimestamp() == nil {
 		return ""
 	}
@@ -133,30 +133,30 @@ func (s *state) dependentsOf(uid types.UID) (records []*journal.Record) {
 	return records
 }
 
-// blocks tells whether object holds up the foreground deletion of its owner.
+// blocks reports whether object blocks the foreground deletion of owner.
 func blocks(object api.Object, owner types.UID) bool {
 	return slices.ContainsFunc(object.GetOwnerReferences(), func(r metav1.OwnerReference) bool {
 		return r.UID == owner && ptr.Deref(r.BlockOwnerDeletion, false)
 	})
 }
 
-func (s *state) dependents(uid types.UID) {
+func (s *state) enqueueDependents(uid types.UID) {
 	for _, record := range s.dependentsOf(uid) {
-		s.check[record.Key] = struct{}{}
+		s.dirty[record.Key] = struct{}{}
 	}
 }
 
-// owners notes the owners of object that wait for their dependents.
-func (s *state) owners(object api.Object) {
+// enqueueOwners queues the owners of object that are waiting for their dependents.
+func (s *state) enqueueOwners(object api.Object) {
 	for _, ref := range object.GetOwnerReferences() {
-		if owner, known := s.owner(object, ref); known && owner != nil && finalizes(owner) != "" {
-			s.check[api.KeyOf(owner)] = struct{}{}
+		if owner, known := s.owner(object, ref); known && owner != nil && pendingFinalizer(owner) != "" {
+			s.dirty[api.KeyOf(owner)] = struct{}{}
 		}
 	}
 }
 
-// owner finds who an ownerReference names. It is nil when that is gone; an
-// owner of a kind that Troupe does not have is not known, and never counts as gone.
+// owner resolves an ownerReference. It returns nil, true if the owner no longer exists. If known is false, as
+// for an unknown kind, the owner must not be treated as deleted.
 func (s *state) owner(object api.Object, ref metav1.OwnerReference) (owner api.Object, known bool) {
 	gv, err := schema.ParseGroupVersion(ref.APIVersion)
 	if err != nil {
@@ -169,7 +169,7 @@ func (s *state) owner(object api.Object, ref metav1.OwnerReference) (owner api.O
 	namespace := ""
 	if k.Namespaced {
 		if namespace = object.GetNamespace(); namespace == "" {
-			return nil, false // nothing in a namespace can own what is in none: it says nothing
+			return nil, false // invalid: a cluster-scoped object cannot have a namespaced owner
 		}
 	}
 	owner = reconcile.Lookup(s.hub)(k.Key(namespace, ref.Name))
@@ -179,23 +179,23 @@ func (s *state) owner(object api.Object, ref metav1.OwnerReference) (owner api.O
 	return owner, true
 }
 
-// strayed finds out whether the owner that is not where object looks for it
-// stands in another namespace, which Kubernetes allows nobody to refer to.
-func (s *state) strayed(object api.Object, ref metav1.OwnerReference) bool {
+// ownerInOtherNamespace reports whether ref names an object in another namespace, which Kubernetes does not
+// allow.
+func (s *state) ownerInOtherNamespace(object api.Object, ref metav1.OwnerReference) bool {
 	gvk := schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind)
 	k := s.hub.Snapshot().KindNamed(gvk.GroupKind())
 	if k == nil || !k.Namespaced || k.GroupVersionKind != gvk {
 		return false
 	}
 	named := reference{k, ref.Name, ref.UID}
-	in, known := s.strays[named]
+	in, known := s.ownerNamespaces[named]
 	if !known {
 		for _, ns := range s.hub.List("namespaces", "") {
 			if owner := reconcile.Lookup(s.hub)(k.Key(ns.Key.Name, ref.Name)); owner != nil && owner.GetUID() == ref.UID {
 				in = ns.Key.Name
 			}
 		}
-		s.strays[named] = in
+		s.ownerNamespaces[named] = in
 	}
 	return in != "" && in != object.GetNamespace()
 }
@@ -203,36 +203,36 @@ func (s *state) strayed(object api.Object, ref metav1.OwnerReference) bool {
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	var d reconcile.Decision
-	if d.Changes = s.next(now); len(d.Changes) == 0 {
-		s.order = slices.SortedFunc(maps.Keys(s.check), api.Key.Compare)
-		d.Changes = s.next(now)
+	if d.Changes = s.nextBatch(now); len(d.Changes) == 0 {
+		s.queue = slices.SortedFunc(maps.Keys(s.dirty), api.Key.Compare)
+		d.Changes = s.nextBatch(now)
 	}
 	s.expire(now, &d)
 	return d
 }
 
-// next looks at those whose turn it is, until there is a batch to write.
-func (s *state) next(now time.Time) (changes []command.Change) {
-	clear(s.strays)
-	for len(s.order) > 0 && len(changes) < batchObjects {
-		key := s.order[0]
-		s.order = s.order[1:]
-		delete(s.check, key)
+// nextBatch processes the queue until it is empty or a batch is full.
+func (s *state) nextBatch(now time.Time) (changes []command.Change) {
+	clear(s.ownerNamespaces)
+	for len(s.queue) > 0 && len(changes) < batchObjects {
+		key := s.queue[0]
+		s.queue = s.queue[1:]
+		delete(s.dirty, key)
 		if record, ok := s.hub.Get(key); ok {
-			changes = append(changes, s.look(record, now)...)
+			changes = append(changes, s.collect(record, now)...)
 		}
 	}
-	if len(s.order) == 0 {
-		s.order = nil
+	if len(s.queue) == 0 {
+		s.queue = nil
 	}
 	return changes
 }
 
-// expire deletes the events that are old enough, and says when the next one is.
+// expire deletes expired Events and sets d.Again to the next expiry.
 func (s *state) expire(now time.Time, d *reconcile.Decision) {
 	for len(s.events) > 0 && len(d.Changes) < batchObjects {
 		first := s.events[0]
-		if rest := eventsKept - now.Sub(first.since); rest > 0 {
+		if rest := eventTTL - now.Sub(first.since); rest > 0 {
 			d.Again = rest
 			return
 		}
@@ -246,7 +246,7 @@ func (s *state) expire(now time.Time, d *reconcile.Decision) {
 		if shifted := last.Add(max(wallclock.Step(first.since, now), 0)); !shifted.After(now) { // it can predate the step
 			last = shifted
 		}
-		if now.Sub(last) < eventsKept && !wallclock.IsFuture(last, now) { // it was repeated
+		if now.Sub(last) < eventTTL && !wallclock.IsFuture(last, now) { // it was repeated
 			s.events = append(s.events, event{first.key, wallclock.Anchor(last, now)})
 			continue
 		}
@@ -262,7 +262,7 @@ func retainedSince(e *corev1.Event, now time.Time) time.Time {
 	}
 	var retention wallclock.Countdown
 	retention.Observe(stored, now)
-	return retention.Start(eventsKept)
+	return retention.Start(eventTTL)
 }
 
 func lastSeen(e *corev1.Event) time.Time {
@@ -277,20 +277,20 @@ func lastSeen(e *corev1.Event) time.Time {
 	return e.CreationTimestamp.Time
 }
 
-// look decides about one object.
-func (s *state) look(record *journal.Record, now time.Time) []command.Change {
+// collect returns the changes that garbage collection requires for one object.
+func (s *state) collect(record *journal.Record, now time.Time) []command.Change {
 	object := reconcile.Object(record)
 	update := func(o api.Object) command.Change {
 		return command.Change{Op: command.Update, Key: record.Key, Object: o, UID: object.GetUID(), Version: record.Seq}
 	}
-	if f := finalizes(object); f != "" {
-		if changes := s.finalize(object, f); len(changes) > 0 {
+	if f := pendingFinalizer(object); f != "" {
+		if changes := s.orphanDependents(object, f); len(changes) > 0 {
 			return changes
 		}
 		if f == metav1.FinalizerDeleteDependents && slices.ContainsFunc(s.dependentsOf(object.GetUID()), func(r *journal.Record) bool {
 			return r.Key != record.Key && blocks(reconcile.Object(r), object.GetUID())
 		}) {
-			return nil // they are looked at themselves; the last one's end brings us back
+			return nil // the dependents are queued, and deleting them queues this object again
 		}
 		freed := object.DeepCopyObject().(api.Object)
 		freed.SetFinalizers(slices.DeleteFunc(freed.GetFinalizers(), func(x string) bool { return x == f }))
@@ -311,14 +311,14 @@ func (s *state) look(record *journal.Record, now time.Time) []command.Change {
 		switch {
 		case known && owner == nil:
 			gone = append(gone, ref.UID)
-		case owner != nil && finalizes(owner) == metav1.FinalizerDeleteDependents:
+		case owner != nil && pendingFinalizer(owner) == metav1.FinalizerDeleteDependents:
 			going = append(going, ref.UID)
 		}
-		if owner == nil && s.strayed(object, ref) {
+		if owner == nil && s.ownerInOtherNamespace(object, ref) {
 			said := command.Event(object, reconcile.Lookup(s.hub), component, "", corev1.EventTypeWarning, "OwnerRefInvalidNamespace",
 				fmt.Sprintf("ownerRef [%s/%s, namespace: %s, name: %s, uid: %s] does not exist in namespace %q",
 					ref.APIVersion, ref.Kind, object.GetNamespace(), ref.Name, ref.UID, object.GetNamespace()), now)
-			if said.Op == command.Create { // not with every change of the object
+			if said.Op == command.Create { // report it only once
 				changes = append(changes, said)
 			}
 		}
@@ -326,7 +326,7 @@ func (s *state) look(record *journal.Record, now time.Time) []command.Change {
 	switch {
 	case len(gone)+len(going) == len(refs):
 		if len(going) > 0 {
-			object = s.foreground(object)
+			object = s.withForegroundDeletion(object)
 		}
 		updated, now := api.BeginDelete(object, nil, now)
 		if now {
@@ -335,7 +335,7 @@ func (s *state) look(record *journal.Record, now time.Time) []command.Change {
 		if updated != object {
 			return append(changes, update(updated))
 		}
-	case len(gone)+len(going) > 0: // others still own it
+	case len(gone)+len(going) > 0: // it has other owners
 		kept := object.DeepCopyObject().(api.Object)
 		kept.SetOwnerReferences(slices.DeleteFunc(kept.GetOwnerReferences(), func(r metav1.OwnerReference) bool {
 			return slices.Contains(gone, r.UID) || slices.Contains(going, r.UID)
@@ -345,10 +345,10 @@ func (s *state) look(record *journal.Record, now time.Time) []command.Change {
 	return changes
 }
 
-// foreground is an object as it is to be deleted because an owner waits for
-// it: if it has dependents, it waits for them in its turn. Where one of these
-// waits already, they may stand in a circle: then no owner waits for it.
-func (s *state) foreground(object api.Object) api.Object {
+// withForegroundDeletion prepares the deletion of an object whose owner is being deleted in the foreground. If
+// the object has dependents, it gets the foreground finalizer too. If a dependent is already in foreground
+// deletion, there may be a cycle, so the object stops blocking its owners.
+func (s *state) withForegroundDeletion(object api.Object) api.Object {
 	dependents := s.dependentsOf(object.GetUID())
 	if len(dependents) == 0 || object.GetDeletionTimestamp() != nil {
 		return object
@@ -358,7 +358,7 @@ func (s *state) foreground(object api.Object) api.Object {
 		return f == metav1.FinalizerOrphanDependents || f == metav1.FinalizerDeleteDependents
 	}), metav1.FinalizerDeleteDependents))
 	if slices.ContainsFunc(dependents, func(r *journal.Record) bool {
-		return finalizes(reconcile.Object(r)) == metav1.FinalizerDeleteDependents
+		return pendingFinalizer(reconcile.Object(r)) == metav1.FinalizerDeleteDependents
 	}) {
 		refs := waits.GetOwnerReferences()
 		for i := range refs {
@@ -369,8 +369,8 @@ func (s *state) foreground(object api.Object) api.Object {
 	return waits
 }
 
-// finishedElsewhere tells whether more than finalizers stands between object
-// and its end: a pod's machine stops it, and a namespace is emptied first.
+// finishedElsewhere reports whether another actor completes the deletion: a pod must first be stopped by its
+// node, and a namespace must be emptied.
 func finishedElsewhere(object api.Object) bool {
 	switch object.(type) {
 	case *corev1.Pod, *corev1.Namespace:
@@ -379,8 +379,8 @@ func finishedElsewhere(object api.Object) bool {
 	return false
 }
 
-// finalize frees the dependents of an object that leaves them behind.
-func (s *state) finalize(object api.Object, finalizer string) (changes []command.Change) {
+// orphanDependents removes the ownerReferences to object if finalizer is the orphan finalizer.
+func (s *state) orphanDependents(object api.Object, finalizer string) (changes []command.Change) {
 	if finalizer != metav1.FinalizerOrphanDependents {
 		return nil
 	}
@@ -392,20 +392,20 @@ func (s *state) finalize(object api.Object, finalizer string) (changes []command
 		dependent.SetOwnerReferences(slices.DeleteFunc(dependent.GetOwnerReferences(), func(r metav1.OwnerReference) bool { return r.UID == object.GetUID() }))
 		changes = append(changes, command.Change{Op: command.Update, Key: record.Key, Object: dependent, UID: dependent.GetUID(), Version: record.Seq})
 	}
-	s.check[api.KeyOf(object)] = struct{}{} // look again once they are free
+	s.dirty[api.KeyOf(object)] = struct{}{} // check again after the commit
 	return changes
 }
 
-// Answered implements [reconcile.Reviewer]: what was refused is looked at again.
+// Answered implements [reconcile.Reviewer]. It requeues the objects of rejected changes.
 func (s *state) Answered(done []command.Change, results []command.Result, err error) {
 	for i, c := range done {
 		if err == nil && results[i].Err == nil {
 			continue
 		}
 		if c.Key.Resource == "events" {
-			s.events = slices.Insert(s.events, 0, event{c.Key, s.now().Add(-eventsKept)})
+			s.events = slices.Insert(s.events, 0, event{c.Key, s.now().Add(-eventTTL)})
 		} else {
-			s.check[c.Key] = struct{}{}
+			s.dirty[c.Key] = struct{}{}
 		}
 	}
 }

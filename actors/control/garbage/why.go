@@ -9,8 +9,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Explain implements [reconcile.Explainer], about objects that have no actor of
-// their own: nothing becomes of them but their end.
+// Explain implements [reconcile.Explainer] for objects without an actor of their own. They can wait only for
+// their deletion.
 func (s *state) Explain(about api.Key, _ time.Time) *messages.Reason {
 	hub := s.hub.Snapshot()
 	object := reconcile.Lookup(hub)(about)

@@ -17,7 +17,7 @@ import (
 
 const requests = "certificatesigningrequests.certificates.k8s.io"
 
-// certificates are for requests of certificates by the cluster's CA.
+// certificates lists the guests that handle CertificateSigningRequests.
 var certificates = []Guest{
 	{
 		Name: "approver", Why: "approves kubelet certificate signing requests that qualify for automatic approval", Kinds: []string{requests},
@@ -38,14 +38,14 @@ var certificates = []Guest{
 			all := h.Informers.Certificates().V1().CertificateSigningRequests()
 			c := cleaner.NewCSRCleanerController(h.Client.CertificatesV1().CertificateSigningRequests(), all)
 			return func(ctx context.Context) {
-				h.Informers.WaitForCacheSync(ctx.Done()) // else it sees nothing, and looks again in an hour
+				h.Informers.WaitForCacheSync(ctx.Done()) // otherwise its first pass finds nothing, and the next is an hour later
 				c.Run(ctx, 1)
 			}, nil
 		},
 	},
 }
 
-// signers are those that Kubernetes' own controller signs for.
+// signers lists the signer names that the embedded signing controller serves.
 var signers = []string{capi.KubeAPIServerClientSignerName, capi.KubeAPIServerClientKubeletSignerName, capi.KubeletServingSignerName}
 
 func newSigner(ctx context.Context, h Host) (func(context.Context), error) {
@@ -71,7 +71,7 @@ func newSigner(ctx context.Context, h Host) (func(context.Context), error) {
 		all = append(all, c)
 	}
 	return func(ctx context.Context) {
-		defer ca.Close() // which they follow
+		defer ca.Close() // the signers reload this file while they run
 		var running sync.WaitGroup
 		running.Go(func() {
 			if err := pki.FollowFile(ctx, h.Hub, ca.Name(), text, current); err != nil {

@@ -12,43 +12,43 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 )
 
-// life is one run of a guest, to be told of its panics. They happen on goroutines of
-// its own: nobody but Kubernetes' own handler, which stands on each, can catch them.
-type life struct {
-	within string // the package of its code
+// instance is one run of a guest, registered to be notified of its panics. These occur on the controller's own
+// goroutines, where only Kubernetes' crash handler can recover them.
+type instance struct {
+	pkg    string // the controller's import path
 	failed func(*mailbox.Panic)
 }
 
-var lives struct {
+var instances struct {
 	sync.Mutex
-	now   []*life
-	known map[string]bool // packages of all that ever ran: goroutines may outlive them for a moment
+	now   []*instance
+	known map[string]bool // packages of all guests that ever ran, because goroutines can briefly outlive a guest
 }
 
-// begin has l told from now on; it returns what ends that.
-func (l *life) begin() (end func()) {
-	lives.Lock()
-	defer lives.Unlock()
-	if lives.known == nil {
-		lives.known = map[string]bool{}
+// register subscribes l to panics in its package until end is called.
+func (l *instance) register() (end func()) {
+	instances.Lock()
+	defer instances.Unlock()
+	if instances.known == nil {
+		instances.known = map[string]bool{}
 	}
-	lives.known[l.within] = true
-	lives.now = append(lives.now, l)
+	instances.known[l.pkg] = true
+	instances.now = append(instances.now, l)
 	return func() {
-		lives.Lock()
-		defer lives.Unlock()
-		lives.now = slices.DeleteFunc(lives.now, func(o *life) bool { return o == l })
+		instances.Lock()
+		defer instances.Unlock()
+		instances.now = slices.DeleteFunc(instances.now, func(o *instance) bool { return o == l })
 	}
 }
 
-var _ = catch()
+var _ = installPanicHandler()
 
-// catch has a guest's panic end the guest, where it would end the process. Any other
-// panic goes on as before.
-func catch() bool {
+// installPanicHandler makes a guest's panic fail only that guest instead of the process. Other panics
+// propagate as before.
+func installPanicHandler() bool {
 	others := utilruntime.PanicHandlers
 	utilruntime.PanicHandlers = []func(context.Context, any){func(ctx context.Context, reason any) {
-		if blamed(&mailbox.Panic{Reason: reason, Stack: debug.Stack()}) {
+		if notifyGuests(&mailbox.Panic{Reason: reason, Stack: debug.Stack()}) {
 			return
 		}
 		for _, f := range others {
@@ -60,20 +60,21 @@ func catch() bool {
 	return true
 }
 
-// blamed tells those whose code stands on the stack of a panic; false: there is none.
-func blamed(p *mailbox.Panic) (any bool) {
+// notifyGuests reports p to the running guests whose package is on its stack. It returns false if the stack
+// has no guest's package.
+func notifyGuests(p *mailbox.Panic) (found bool) {
 	stack := string(p.Stack)
-	lives.Lock()
-	defer lives.Unlock()
-	for within := range lives.known {
+	instances.Lock()
+	defer instances.Unlock()
+	for within := range instances.known {
 		if strings.Contains(stack, "\n"+within+".") {
-			any = true
-			for _, l := range lives.now {
-				if l.within == within {
+			found = true
+			for _, l := range instances.now {
+				if l.pkg == within {
 					l.failed(p)
 				}
 			}
 		}
 	}
-	return any
+	return found
 }

@@ -18,19 +18,19 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
-// guest is the actor of one.
+// guest is the actor that runs one embedded controller.
 type guest struct {
 	*Guest
-	config Config
-	work   mailbox.Work
-	past   *past
-	life   *life
+	config   Config
+	work     mailbox.Work
+	restarts *restartState
+	instance *instance
 }
 
-// past is what one instance leaves to the next.
-type past struct {
+// restartState is the back-off state, which survives restarts of the actor.
+type restartState struct {
 	began time.Time
-	pause time.Duration // before the next one begins
+	pause time.Duration // the delay before the latest start
 }
 
 const (
@@ -38,23 +38,23 @@ const (
 	pauseMax = 5 * time.Minute
 )
 
-// guest returns what spawns it.
+// guest returns the producer of g's actor.
 func (f *family) guest(g *Guest) actor.Producer {
-	p := &past{}
+	p := &restartState{}
 	return func() actor.Actor {
-		return &guest{Guest: g, config: f.config, work: f.config.Kernel.New(), past: p}
+		return &guest{Guest: g, config: f.config, work: f.config.Kernel.New(), restarts: p}
 	}
 }
 
-// What a guest's actor is told by those who run it.
+// Messages from the guest's own timers and goroutines.
 type (
 	begin      struct{}
 	checkClock struct{}
 	caChanged  struct{}
 	ended      struct{ err error }
 	crashed    struct {
-		life  *life
-		panic *mailbox.Panic
+		instance *instance
+		panic    *mailbox.Panic
 	}
 )
 
@@ -62,7 +62,7 @@ type (
 func (g *guest) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
-		if pause := g.rest(); pause > 0 {
+		if pause := g.nextStartDelay(); pause > 0 {
 			g.work.After(ctx, pause, begin{})
 			return
 		}
@@ -74,7 +74,7 @@ func (g *guest) Receive(ctx actor.Context) {
 	case caChanged:
 		ctx.Stop(ctx.Self()) // the family starts the guest again
 	case crashed:
-		if m.life == g.life {
+		if m.instance == g.instance {
 			panic(m.panic)
 		}
 	case ended:
@@ -86,10 +86,10 @@ func (g *guest) Receive(ctx actor.Context) {
 	}
 }
 
-// rest is how long it waits before it begins: not at all, or after a failure twice as
-// long as the last time, unless it has been well for long.
-func (g *guest) rest() time.Duration {
-	p, now := g.past, g.work.Now()
+// nextStartDelay returns the delay before the controller starts. It is zero at first, doubles with each
+// failure, and is reset after a long run without one.
+func (g *guest) nextStartDelay() time.Duration {
+	p, now := g.restarts, g.work.Now()
 	switch {
 	case p.began.IsZero():
 	case now.Sub(p.began) > pauseMax+p.pause:
@@ -103,9 +103,9 @@ func (g *guest) rest() time.Duration {
 
 func (g *guest) begin(ctx actor.Context) {
 	self, root := ctx.Self(), ctx.ActorSystem().Root
-	l := &life{within: g.Package}
+	l := &instance{pkg: g.Package}
 	l.failed = func(p *mailbox.Panic) { root.Send(self, crashed{l, p}) }
-	g.life = l
+	g.instance = l
 	if g.Scheduled {
 		g.watchClock(ctx)
 	}
@@ -118,7 +118,7 @@ func (g *guest) begin(ctx actor.Context) {
 
 // watchClock stops the guest when the clock is stepped. Its family then starts it again.
 func (g *guest) watchClock(ctx actor.Context) {
-	if wallclock.Step(g.past.began, g.work.Now()) != 0 {
+	if wallclock.Step(g.restarts.began, g.work.Now()) != 0 {
 		ctx.Stop(ctx.Self())
 		return
 	}
@@ -140,9 +140,9 @@ func (g *guest) watchCA(ctx actor.Context) {
 
 var errEnded = errors.New("the controller exited unexpectedly")
 
-// run returns when nothing of the guest is left.
-func (g *guest) run(ctx context.Context, l *life, queue queues.Meter) error {
-	defer l.begin()()
+// run runs the controller and returns after it and its informers have stopped.
+func (g *guest) run(ctx context.Context, l *instance, queue queues.Meter) error {
+	defer l.register()()
 	host := Host{Hub: g.config.Hub, Informers: informers.New(g.config.Hub), Config: g.config.Client(ctx, g.Account), CA: g.config.CA, Now: g.work.Now}
 	var err error
 	if host.Client, err = kubernetes.NewForConfig(host.Config); err != nil {

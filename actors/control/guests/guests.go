@@ -30,53 +30,53 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-// Guest is one of Kubernetes' controllers.
+// Guest describes an embedded Kubernetes controller.
 type Guest struct {
 	Name    string
-	Why     string   // what it does, in a line
-	Kinds   []string // it runs while there is an object of one of these
+	Why     string   // a one-line description
+	Kinds   []string // the guest runs while an object of one of these resources exists
 	Account string   // its ServiceAccount in kube-system, or the user system:kube-controller-manager
-	Package string   // where its code stands: what panics there is its own fault
+	Package string   // its import path, for attributing panics
 	// Only, if set, selects the objects of Kinds that count.
 	Only func(api.Object) bool
 	// FollowsCA restarts the guest at each step of a CA rotation.
 	FollowsCA bool
 	// Scheduled restarts the guest when the clock is stepped, because its timers stand for times of day.
 	Scheduled bool
-	// Left tells whether there is something to do for it all the same; nil: never.
+	// Left, if set, reports whether the guest has work even without an object of Kinds.
 	Left func(*journal.State) bool
-	// Looks are the kinds whose new objects may make Left true, beside Kinds.
+	// Looks lists the resources besides Kinds whose new objects may make Left true.
 	Looks []string
-	// New makes what runs until its context is done.
+	// New creates the controller. run blocks until its context is done.
 	New func(context.Context, Host) (run func(context.Context), err error)
 }
 
-// Host is what a guest finds here.
+// Host holds the dependencies that a guest is given.
 type Host struct {
 	Hub       *journal.Hub
-	Informers informers.SharedInformerFactory // over this machine's replica
+	Informers informers.SharedInformerFactory // backed by the local replica
 	Client    kubernetes.Interface
 	Config    *rest.Config          // the client's configuration, for creating other clients
-	CA        func() *pki.Authority // nil: there is none
+	CA        func() *pki.Authority // nil if the node has no CA
 	Now       func() time.Time
 }
 
-// Config is what the guests' family works with.
+// Config holds the dependencies of the guests' supervisor.
 type Config struct {
 	Kernel mailbox.Kernel
 	Hub    *journal.Hub
 	Guests []Guest
-	// Client is for asking the API as a service account of kube-system. Requests are
-	// refused once life is done, or the term of leadership over.
+	// Client returns the API client configuration for a ServiceAccount in kube-system. Its requests are rejected
+	// once life is done or the leadership term ends.
 	Client func(life context.Context, account string) *rest.Config
-	CA     func() *pki.Authority // signs CertificateSigningRequests; nil: there is none
+	CA     func() *pki.Authority // signs CertificateSigningRequests; may be nil
 }
 
-// linger is how long a guest stays after the last object: mostly the next one comes
-// soon, and something of the last may be left to do.
+// linger is how long a guest keeps running after its last object is deleted. Another object often follows, and
+// cleanup may still be pending.
 const linger = time.Minute
 
-// New returns what spawns the family.
+// New returns the producer of the guests' supervisor.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		f := &family{config: c, work: c.Kernel.New(), running: map[string]*actor.PID{}}
@@ -92,16 +92,16 @@ func New(c Config) actor.Producer {
 }
 
 type family struct {
-	config   Config
-	work     mailbox.Work
-	changes  follow.Changes[journal.Changed]
-	running  map[string]*actor.PID       // by the guest's name; also while it ends
-	selected map[string]map[api.Key]bool // by the guest's name: the objects that its Only accepts
-	looks    bool                        // again, soon
-	stopping bool
+	config    Config
+	work      mailbox.Work
+	changes   follow.Changes[journal.Changed]
+	running   map[string]*actor.PID       // by the guest's name; includes guests that are stopping
+	selected  map[string]map[api.Key]bool // by the guest's name: the objects that its Only accepts
+	lingering bool                        // a lingered message is scheduled
+	stopping  bool
 }
 
-// lingered is what the family tells itself some time after an object has gone.
+// lingered triggers a check for idle guests, linger after a deletion.
 type lingered struct{}
 
 // Receive implements [actor.Actor].
@@ -112,10 +112,10 @@ func (f *family) Receive(ctx actor.Context) {
 	case follow.Woken:
 		f.changes.Read(ctx, m)
 	case lingered:
-		f.looks = false
-		f.fit(ctx)
+		f.lingering = false
+		f.syncGuests(ctx)
 	case *actor.Terminated:
-		f.ended(ctx, m.Who)
+		f.guestStopped(ctx, m.Who)
 	case *actor.Stopping, *actor.Restarting:
 		f.stopping = true
 		f.work.Cancel()
@@ -139,7 +139,7 @@ func (f *family) list(ctx actor.Context) {
 			}
 		}
 	}
-	f.fit(ctx)
+	f.syncGuests(ctx)
 }
 
 // track updates selected for one object. r is nil if the object was deleted.
@@ -159,7 +159,7 @@ func (f *family) track(key api.Key, r *journal.Record) {
 	}
 }
 
-// needed tells whether there is something to do for a guest.
+// needed reports whether g has work.
 func (f *family) needed(g *Guest) bool {
 	now := f.config.Hub.Snapshot()
 	if len(f.selected[g.Name]) > 0 || g.Only == nil && slices.ContainsFunc(g.Kinds, now.Any) {
@@ -168,14 +168,14 @@ func (f *family) needed(g *Guest) bool {
 	return g.Left != nil && g.Left(now)
 }
 
-// fit makes the guests that run those that are needed.
-func (f *family) fit(ctx actor.Context) {
+// syncGuests starts the guests that are needed and stops the others.
+func (f *family) syncGuests(ctx actor.Context) {
 	for i := range f.config.Guests {
 		g := &f.config.Guests[i]
 		pid := f.running[g.Name]
 		switch needed := f.needed(g); {
 		case needed && pid == nil:
-			f.begin(ctx, g)
+			f.startGuest(ctx, g)
 		case !needed && pid != nil:
 			ctx.Stop(pid)
 		}
@@ -193,16 +193,16 @@ func (f *family) changed(ctx actor.Context, changes []journal.Changed) {
 	came := func(kind string) bool { return come[kind] }
 	for i := range f.config.Guests {
 		if g := &f.config.Guests[i]; f.running[g.Name] == nil && (slices.ContainsFunc(g.Kinds, came) || slices.ContainsFunc(g.Looks, came)) && f.needed(g) {
-			f.begin(ctx, g)
+			f.startGuest(ctx, g)
 		}
 	}
-	if gone && len(f.running) > 0 && !f.looks {
-		f.looks = true
+	if gone && len(f.running) > 0 && !f.lingering {
+		f.lingering = true
 		f.work.After(ctx, linger, lingered{})
 	}
 }
 
-func (f *family) begin(ctx actor.Context, g *Guest) {
+func (f *family) startGuest(ctx actor.Context, g *Guest) {
 	pid, err := supervise.Spawn(ctx, supervise.Leaf(g.Name, g.Why, f.guest(g)))
 	if err != nil {
 		panic(fmt.Errorf("start embedded controller %s: %w", g.Name, err))
@@ -210,11 +210,11 @@ func (f *family) begin(ctx actor.Context, g *Guest) {
 	f.running[g.Name] = pid
 }
 
-// ended forgets a guest that has stopped; one that is needed again begins anew.
-func (f *family) ended(ctx actor.Context, pid *actor.PID) {
+// guestStopped forgets a stopped guest and restarts it if it is needed.
+func (f *family) guestStopped(ctx actor.Context, pid *actor.PID) {
 	if f.stopping {
 		return
 	}
 	maps.DeleteFunc(f.running, func(_ string, child *actor.PID) bool { return child.Equal(pid) })
-	f.fit(ctx)
+	f.syncGuests(ctx)
 }

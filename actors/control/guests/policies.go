@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/informers"
 )
 
-// policies keep what others are held to.
+// policies lists the guests for disruption budgets, Job TTLs, quotas and admission policies.
 var policies = []Guest{
 	{
 		Name: "disruption", Why: "computes the disruptions that each PodDisruptionBudget allows", Kinds: []string{"poddisruptionbudgets.policy"},
@@ -31,8 +31,8 @@ var policies = []Guest{
 				return nil, err
 			}
 			core, apps := h.Informers.Core().V1(), h.Informers.Apps().V1()
-			return scales.beside(disruption.NewDisruptionController(ctx, informers.ByLabels(h.Hub, core.Pods()), h.Informers.Policy().V1().PodDisruptionBudgets(), core.ReplicationControllers(),
-				apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), h.Client, scales.mapper, scales, scales.found).Run), nil
+			return scales.withRediscovery(disruption.NewDisruptionController(ctx, informers.ByLabels(h.Hub, core.Pods()), h.Informers.Policy().V1().PodDisruptionBudgets(), core.ReplicationControllers(),
+				apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), h.Client, scales.mapper, scales, scales.discovery).Run), nil
 		},
 	},
 	{
@@ -68,8 +68,8 @@ var policies = []Guest{
 }
 
 const (
-	recount    = 5 * time.Minute  // all that quotas are about, whatever was heard
-	rediscover = 30 * time.Second // which resources there are
+	quotaResyncPeriod = 5 * time.Minute  // full recalculation of quota usage
+	discoveryPeriod   = 30 * time.Second // refresh of API discovery
 )
 
 func newQuota(ctx context.Context, h Host) (func(context.Context), error) {
@@ -77,12 +77,12 @@ func newQuota(ctx context.Context, h Host) (func(context.Context), error) {
 	if err != nil {
 		return nil, err
 	}
-	started := make(chan struct{}) // informers start when they are asked for
+	started := make(chan struct{}) // informers start on first use
 	close(started)
 	resources := h.Client.Discovery().ServerPreferredNamespacedResources
 	c, err := resourcequota.NewController(ctx, &resourcequota.ControllerOptions{
 		QuotaClient: h.Client.CoreV1(), ResourceQuotaInformer: h.Informers.Core().V1().ResourceQuotas(),
-		ResyncPeriod: controller.StaticResyncPeriodFunc(recount), ReplenishmentResyncPeriod: controller.StaticResyncPeriodFunc(0),
+		ResyncPeriod: controller.StaticResyncPeriodFunc(quotaResyncPeriod), ReplenishmentResyncPeriod: controller.StaticResyncPeriodFunc(0),
 		Registry: generic.NewRegistry(counts.Evaluators()), DiscoveryFunc: resources, IgnoredResourcesFunc: counts.IgnoredResources,
 		InformersStarted: started, InformerFactory: h.Informers, UpdateFilter: install.DefaultUpdateFilter(),
 	})
@@ -91,7 +91,7 @@ func newQuota(ctx context.Context, h Host) (func(context.Context), error) {
 	}
 	return func(ctx context.Context) {
 		var both sync.WaitGroup
-		both.Go(func() { c.Sync(ctx, resources, rediscover) })
+		both.Go(func() { c.Sync(ctx, resources, discoveryPeriod) })
 		c.Run(ctx, 5)
 		both.Wait()
 	}, nil

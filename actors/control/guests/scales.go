@@ -12,25 +12,26 @@ import (
 	"k8s.io/client-go/scale"
 )
 
-// scales reach how many pods an object of any kind wants.
+// scales is a client for the scale subresource of any kind.
 type scales struct {
 	scale.ScalesGetter
-	found  discovery.CachedDiscoveryInterface
-	mapper *restmapper.DeferredDiscoveryRESTMapper
+	discovery discovery.CachedDiscoveryInterface
+	mapper    *restmapper.DeferredDiscoveryRESTMapper
 }
 
 func newScales(h Host) (s scales, err error) {
-	s.found = memory.NewMemCacheClient(h.Client.Discovery())
-	s.mapper = restmapper.NewDeferredDiscoveryRESTMapper(s.found)
-	s.ScalesGetter, err = scale.NewForConfig(h.Config, s.mapper, dynamic.LegacyAPIPathResolverFunc, scale.NewDiscoveryScaleKindResolver(s.found))
+	s.discovery = memory.NewMemCacheClient(h.Client.Discovery())
+	s.mapper = restmapper.NewDeferredDiscoveryRESTMapper(s.discovery)
+	s.ScalesGetter, err = scale.NewForConfig(h.Config, s.mapper, dynamic.LegacyAPIPathResolverFunc, scale.NewDiscoveryScaleKindResolver(s.discovery))
 	return s, err
 }
 
-// beside runs a guest, and lets it learn of kinds that are defined after its start.
-func (s scales) beside(run func(context.Context)) func(context.Context) {
+// withRediscovery wraps run to refresh discovery periodically, so that the guest sees CRDs created after its
+// start.
+func (s scales) withRediscovery(run func(context.Context)) func(context.Context) {
 	return func(ctx context.Context) {
 		var both sync.WaitGroup
-		both.Go(func() { wait.Until(s.mapper.Reset, rediscover, ctx.Done()) })
+		both.Go(func() { wait.Until(s.mapper.Reset, discoveryPeriod, ctx.Done()) })
 		run(ctx)
 		both.Wait()
 	}

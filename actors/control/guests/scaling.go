@@ -14,20 +14,20 @@ import (
 	"github.com/troupe-sh/troupe/cluster/informers"
 )
 
-// scaling changes how many pods there are by what they use.
+// scaling lists the autoscaling guests.
 var scaling = []Guest{{
 	Name: "autoscaler", Why: "scales workloads for HorizontalPodAutoscalers", Kinds: []string{"horizontalpodautoscalers.autoscaling"},
 	Account: "horizontal-pod-autoscaler", Package: controllers + "podautoscaler", New: newAutoscaler,
 }}
 
-// Kubernetes' own settings, but for the first: usage is at most five seconds old here,
-// and there a quarter of a minute.
+// These are Kubernetes' defaults, except for scaleEvery: metrics are at most 5s old here, against 15s in
+// Kubernetes.
 const (
-	scaleEvery = 5 * time.Second
-	scaleDown  = 5 * time.Minute // how long less has to be enough
-	tolerance  = 0.1
-	cpuStarts  = 5 * time.Minute // what a pod uses meanwhile may be its start
-	readyFirst = 30 * time.Second
+	scaleEvery              = 5 * time.Second
+	downscaleStabilization  = 5 * time.Minute
+	tolerance               = 0.1
+	cpuInitializationPeriod = 5 * time.Minute // CPU usage in this period may be due to the pod's startup
+	initialReadinessDelay   = 30 * time.Second
 )
 
 func newAutoscaler(ctx context.Context, h Host) (func(context.Context), error) {
@@ -44,12 +44,12 @@ func newAutoscaler(ctx context.Context, h Host) (func(context.Context), error) {
 		return nil, err
 	}
 	versions := custom_metrics.NewAvailableAPIsGetter(h.Client.Discovery())
-	pods := informers.ByLabels(h.Hub, informers.Listers(h.Hub).Core().V1().Pods()) // it wants to hear of none
+	pods := informers.ByLabels(h.Hub, informers.Listers(h.Hub).Core().V1().Pods()) // the controller lists pods but needs no pod events
 	c := podautoscaler.NewHorizontalController(ctx, h.Client.CoreV1(), scales, h.Client.AutoscalingV2(), scales.mapper,
 		metrics.NewRESTMetricsClient(usage, custom_metrics.NewForConfig(h.Config, scales.mapper, versions), external),
 		h.Informers.Autoscaling().V2().HorizontalPodAutoscalers(), pods,
-		scaleEvery, scaleDown, tolerance, cpuStarts, readyFirst)
-	return scales.beside(func(ctx context.Context) {
+		scaleEvery, downscaleStabilization, tolerance, cpuInitializationPeriod, initialReadinessDelay)
+	return scales.withRediscovery(func(ctx context.Context) {
 		var both sync.WaitGroup
 		both.Go(func() { custom_metrics.PeriodicallyInvalidate(versions, time.Minute, ctx.Done()) })
 		c.Run(ctx, 5)

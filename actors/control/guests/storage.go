@@ -18,8 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// storage binds, protects and attaches volumes. Kubernetes' expander is not among them:
-// it has no plugin left, since each driver grows its own volumes.
+// storage lists the guests that bind, protect and attach volumes. Kubernetes' expand controller is omitted: it
+// has no plugins left, since each driver expands its own volumes.
 var storage = []Guest{
 	{
 		Name: "binder", Why: "binds PersistentVolumeClaims to PersistentVolumes", Kinds: []string{api.Claims, api.Volumes},
@@ -73,7 +73,7 @@ var storage = []Guest{
 		Account: "attachdetach-controller", Package: controllers + "volume/attachdetach",
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			core, own, timers := h.Informers.Core().V1(), h.Informers.Storage().V1(), attachdetach.DefaultTimerConfig
-			// A machine says that it takes volumes when its first pod has one: that pod is found by looking.
+			// A node announces volume support only when its first pod has a volume, so only polling finds that pod.
 			timers.DesiredStateOfWorldPopulatorLoopSleepPeriod, timers.DesiredStateOfWorldPopulatorListPodsRetryDuration = 15*time.Second, time.Second
 			c, err := attachdetach.NewAttachDetachController(ctx, h.Client, attachablePods{core.Pods(), h.Hub}, core.Nodes(), core.PersistentVolumeClaims(), core.PersistentVolumes(),
 				own.CSINodes(), own.CSIDrivers(), own.VolumeAttachments(), append(csi.ProbeVolumePlugins(), iscsi.ProbeVolumePlugins()...), nil, false, time.Minute, false, timers)

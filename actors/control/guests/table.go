@@ -17,17 +17,17 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// controllers is where the code of Kubernetes' controllers stands.
+// controllers is the import path prefix of Kubernetes' controllers.
 const controllers = "k8s.io/kubernetes/pkg/controller/"
 
-// All are the guests that an agent has. The numbers of workers are Kubernetes' own.
+// All lists the agent's guests. Their worker counts are Kubernetes' defaults.
 var All = slices.Concat(workloads, policies, certificates, tokens, scaling, storage)
 
-// workloads make pods.
+// workloads lists the workload controllers.
 var workloads = []Guest{
 	{
 		Name: "job", Why: "runs the pods of Jobs to completion", Kinds: []string{"jobs.batch"},
-		Account: "job-controller", Package: controllers + "job", Left: tracked,
+		Account: "job-controller", Package: controllers + "job", Left: hasTrackedPods,
 		New: func(ctx context.Context, h Host) (func(context.Context), error) {
 			jobs, err := newTimedJobs(h)
 			if err != nil {
@@ -66,8 +66,9 @@ var workloads = []Guest{
 	},
 }
 
-// tracked tells whether pods of jobs that are gone wait for the guest to let them go.
-func tracked(now *journal.State) bool {
+// hasTrackedPods reports whether a pod has the Job tracking finalizer, which the guest must remove even after
+// the Job is deleted.
+func hasTrackedPods(now *journal.State) bool {
 	return slices.ContainsFunc(now.List("pods", ""), func(r *journal.Record) bool {
 		return r.Mentions(batchv1.JobTrackingFinalizer) && slices.Contains(reconcile.Object(r).GetFinalizers(), batchv1.JobTrackingFinalizer)
 	})

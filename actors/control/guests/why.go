@@ -20,8 +20,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Why implements [why.Teller], about the objects of guests, which do not say so
-// themselves. Of all others it has no opinion.
+// Why implements [why.Teller] for the kinds that guests manage, since Kubernetes' controllers do not explain
+// themselves.
 func (f *family) Why(about api.Key) *messages.Reason {
 	now := f.config.Hub.Snapshot()
 	object := reconcile.Lookup(now)(about)
@@ -33,15 +33,15 @@ func (f *family) Why(about api.Key) *messages.Reason {
 	}
 	switch o := object.(type) {
 	case *batchv1.Job:
-		return ofJob(now, o)
+		return explainJob(now, o)
 	case *batchv1.CronJob:
-		return ofCronJob(o, f.work.Now())
+		return explainCronJob(o, f.work.Now())
 	case *appsv1.StatefulSet:
-		return rolledback.Explain(o, ofPods(now, o, int(*o.Spec.Replicas), int(o.Status.UpdatedReplicas), o.Status.ObservedGeneration < o.Generation))
+		return rolledback.Explain(o, explainWorkload(now, o, int(*o.Spec.Replicas), int(o.Status.UpdatedReplicas), o.Status.ObservedGeneration < o.Generation))
 	case *appsv1.DaemonSet:
-		return rolledback.Explain(o, ofPods(now, o, int(o.Status.DesiredNumberScheduled), int(o.Status.UpdatedNumberScheduled), o.Status.ObservedGeneration < o.Generation))
+		return rolledback.Explain(o, explainWorkload(now, o, int(o.Status.DesiredNumberScheduled), int(o.Status.UpdatedNumberScheduled), o.Status.ObservedGeneration < o.Generation))
 	case *capi.CertificateSigningRequest:
-		return ofRequest(o)
+		return explainCSR(o)
 	case *policyv1.PodDisruptionBudget:
 		if o.Status.DisruptionsAllowed == 0 && o.Status.ExpectedPods > 0 {
 			return why.Waiting("NoDisruptionsAllowed", "allows no evictions: %d of its pods are healthy, and %d are required", o.Status.CurrentHealthy, o.Status.DesiredHealthy)
@@ -51,8 +51,8 @@ func (f *family) Why(about api.Key) *messages.Reason {
 	return nil
 }
 
-// ofRequest says how far a request for a certificate has come.
-func ofRequest(o *capi.CertificateSigningRequest) *messages.Reason {
+// explainCSR reports the status of a CertificateSigningRequest.
+func explainCSR(o *capi.CertificateSigningRequest) *messages.Reason {
 	is := map[capi.RequestConditionType]capi.CertificateSigningRequestCondition{}
 	for _, c := range o.Status.Conditions {
 		is[c.Type] = c
@@ -72,7 +72,7 @@ func ofRequest(o *capi.CertificateSigningRequest) *messages.Reason {
 	return why.Waiting("ApprovalPending", "is waiting for approval: run \"troupe certificate approve %s\"", advice.QuoteUntrusted(o.Name))
 }
 
-func ofJob(now *journal.State, o *batchv1.Job) *messages.Reason {
+func explainJob(now *journal.State, o *batchv1.Job) *messages.Reason {
 	for _, c := range o.Status.Conditions {
 		if c.Status != corev1.ConditionTrue {
 			continue
@@ -94,7 +94,7 @@ func ofJob(now *journal.State, o *batchv1.Job) *messages.Reason {
 	return why.For(why.Since(r, since, time.Time{}), others...)
 }
 
-func ofCronJob(o *batchv1.CronJob, now time.Time) *messages.Reason {
+func explainCronJob(o *batchv1.CronJob, now time.Time) *messages.Reason {
 	if o.Spec.Suspend != nil && *o.Spec.Suspend {
 		return why.Done("is suspended")
 	}
@@ -108,8 +108,8 @@ func ofCronJob(o *batchv1.CronJob, now time.Time) *messages.Reason {
 	return r
 }
 
-// ofPods says how far an object has come that keeps pods.
-func ofPods(now *journal.State, o api.Object, wanted, updated int, unseen bool) *messages.Reason {
+// explainWorkload reports the rollout status of a StatefulSet or DaemonSet.
+func explainWorkload(now *journal.State, o api.Object, wanted, updated int, unseen bool) *messages.Reason {
 	pods := reconcile.NonTerminalPods(now, api.OwnedBy(o.GetUID()))
 	ready, since, others := reconcile.Unready(pods)
 	switch {

@@ -31,7 +31,7 @@ func New(hub *journal.Hub, services ...netip.Prefix) func(mailbox.Work) reconcil
 type founder struct {
 	hub      *journal.Hub
 	services []netip.Prefix
-	settled  bool // the policy is looked at once for each leader, as Kubernetes does at each start
+	settled  bool // the policy is reconciled once per leadership term, as Kubernetes does at each start
 }
 
 // Decide implements [reconcile.Decider].

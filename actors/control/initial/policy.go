@@ -21,10 +21,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// policy is what is missing of Kubernetes' default roles, bindings and priority
-// classes. What users took out of them comes back with the next leader, what they
-// added stays, and a role annotated rbac.authorization.kubernetes.io/autoupdate=false
-// is left alone.
+// policy returns the changes that reconcile Kubernetes' default roles, bindings and PriorityClasses. Each new
+// leader restores what users removed and keeps what they added. A role annotated
+// rbac.authorization.kubernetes.io/autoupdate=false is left alone.
 func policy(hub *journal.Hub, services []netip.Prefix) (changes []command.Change) {
 	w := &writes{hub: hub}
 	roles := append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...)
@@ -78,8 +77,8 @@ func (w *writes) addresses(services []netip.Prefix) {
 	}}
 }
 
-// writes stands where Kubernetes' reconciliation has a client: it reads the replica
-// and notes what is to be written.
+// writes replaces the API client in Kubernetes' RBAC reconciliation. It reads the local replica and collects
+// the changes.
 type writes struct {
 	hub     *journal.Hub
 	changes []command.Change
@@ -107,7 +106,7 @@ func (w *writes) get(like api.Object, namespace, name string) (api.Object, error
 	if !ok {
 		return nil, apierrors.NewNotFound(k.GroupResource(), name)
 	}
-	return record.Peek() // once, and most of them not again soon
+	return record.Peek() // Peek does not cache the decoded object, which is rarely needed again
 }
 
 func (w *writes) create(o api.Object) api.Object {
@@ -169,8 +168,8 @@ func (b bindings) Get(namespace, name string) (reconciliation.RoleBinding, error
 	return reconciliation.RoleBindingAdapter{RoleBinding: o.(*rbacv1.RoleBinding)}, nil
 }
 
-// Delete implements [reconciliation.RoleBindingModifier]: what binds another role
-// makes room for a new one.
+// Delete implements [reconciliation.RoleBindingModifier]. It is called to replace a binding with a different
+// roleRef.
 func (b bindings) Delete(namespace, name string, uid types.UID) error {
 	key := api.KindOf(&rbacv1.ClusterRoleBinding{}).Key("", name)
 	if namespace != "" {

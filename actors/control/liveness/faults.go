@@ -33,7 +33,7 @@ type reportedFault struct {
 
 // report records the fault in a node's heartbeat.
 func (s *state) report(node string, f liveness.Fault, now time.Time) {
-	m := s.machines[node]
+	m := s.nodes[node]
 	if m == nil {
 		return
 	}
@@ -49,7 +49,7 @@ func (s *state) report(node string, f liveness.Fault, now time.Time) {
 // respondedLate restarts the timers of the faults that a slow leader causes.
 func (s *state) respondedLate(now time.Time) {
 	s.postponeTransfer(now)
-	for _, m := range s.machines {
+	for _, m := range s.nodes {
 		if !m.fault.OfDisk() {
 			m.fault.since = now
 		}
@@ -60,24 +60,24 @@ func (s *state) respondedLate(now time.Time) {
 // working disks, a condition would be committed only after the fault has healed.
 func (s *state) attributeFaults(late bool, now time.Time) {
 	servers, broken, faulty := 0, 0, 0
-	for _, m := range s.machines {
-		if !m.silent.IsZero() {
+	for _, m := range s.nodes {
+		if !m.unreachableSince.IsZero() {
 			m.fault = reportedFault{}
 		}
 		if m.fault.Reason != "" {
 			faulty++
 		}
-		if m.server && m.silent.IsZero() {
+		if m.server && m.unreachableSince.IsZero() {
 			servers++
 			if m.fault.OfDisk() {
 				broken++
 			}
 		}
 	}
-	recovering := s.manyFaulty && !isMany(faulty, len(s.machines)) // the others get time to follow
-	s.manyFaulty = isMany(faulty, len(s.machines))
-	if late || recovering || s.alone() || broken > 0 && 2*broken >= servers {
-		for _, m := range s.machines {
+	recovering := s.manyFaulty && !isMany(faulty, len(s.nodes)) // the others get time to follow
+	s.manyFaulty = isMany(faulty, len(s.nodes))
+	if late || recovering || s.singleNode() || broken > 0 && 2*broken >= servers {
+		for _, m := range s.nodes {
 			m.fault.since = now
 		}
 	}
@@ -87,8 +87,8 @@ func (s *state) attributeFaults(late bool, now time.Time) {
 func isMany(n, all int) bool { return n >= 3 && 3*n > all }
 
 // confirmedFault returns a node's fault once it has lasted long enough.
-func (s *state) confirmedFault(m *machine) (f liveness.Fault, ok bool) {
-	f, lasted := m.fault.Fault, m.heard.Sub(m.fault.since)
+func (s *state) confirmedFault(m *nodeState) (f liveness.Fault, ok bool) {
+	f, lasted := m.fault.Fault, m.lastSeen.Sub(m.fault.since)
 	switch {
 	case f.Reason == liveness.DataDirectoryFailed:
 		return f, lasted >= diskErrorGrace
@@ -107,7 +107,7 @@ func (s *state) confirmedFault(m *machine) (f liveness.Fault, ok bool) {
 
 // markFaulty returns the changes that mark a node NotReady for its fault, if that is due. The
 // node replaces the condition when it has recovered.
-func (s *state) markFaulty(n *corev1.Node, m *machine, last func(api.Key) api.Object, now time.Time) []command.Change {
+func (s *state) markFaulty(n *corev1.Node, m *nodeState, last func(api.Key) api.Object, now time.Time) []command.Change {
 	f, ok := s.confirmedFault(m)
 	if !ok || !m.fault.fresh {
 		return nil

@@ -16,7 +16,7 @@ func newFaultyWorld(t *testing.T, servers, workers int, reason string, faulty ..
 	for _, n := range w.nodes[:servers] {
 		n.Annotations = map[string]string{api.JournalAnnotation: n.Name}
 	}
-	w.s.know(w.nodes, w.now)
+	w.s.observeNodes(w.nodes, w.now)
 	w.faults = map[string]liveness.Fault{}
 	for _, name := range faulty {
 		w.faults[name] = liveness.Fault{Reason: reason}
@@ -50,7 +50,7 @@ func TestAFaultyNodeIsFencedUntilItRecovers(t *testing.T) {
 		w.run(time.Second)
 		w.want("recovered", "")
 		w.wantMarked(2, "", false)
-		w.run(calm)
+		w.run(leaseCooldown)
 		w.wantMarked(2, "", true)
 	}
 }

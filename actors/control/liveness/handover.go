@@ -19,7 +19,7 @@ const (
 )
 
 func (s *state) leadsAsWitness() bool {
-	own := s.machines[s.self]
+	own := s.nodes[s.self]
 	return own != nil && own.witness
 }
 
@@ -29,7 +29,7 @@ func (s *state) beginHandOver(responding []string, previous string, now time.Tim
 	if !s.leadsAsWitness() || now.Before(s.nextHandOver) {
 		return nil
 	}
-	for _, m := range s.machines {
+	for _, m := range s.nodes {
 		if m.server && !m.witness && m.isHealthy(now) && slices.Contains(responding, m.journalID) &&
 			(m.journalID != previous || now.Sub(m.firstBeat) >= previousLeaderWait) {
 			successors = append(successors, m.journalID)

@@ -36,17 +36,17 @@ type isolation struct {
 	reported   bool
 }
 
-func (m *machine) exchangesHeartbeats(now time.Time) bool {
+func (m *nodeState) exchangesHeartbeats(now time.Time) bool {
 	return now.Sub(m.lastBeat) < overdueAfter && m.fault.Reason != liveness.UnreachableFromLeader
 }
 
 // detectIsolation runs before each tick. responding are the journal IDs of the other voters that
 // respond to Raft. For up to Patience.Hold, an isolated leader keeps restarting the nodes' timers.
 func (s *state) detectIsolation(responding []string, now time.Time) {
-	var affected []*machine
+	var affected []*nodeState
 	voters, affectedVoters, healthy := 0, 0, 0
-	for name, m := range s.machines {
-		if name == s.self || m.given || m.server && !slices.Contains(responding, m.journalID) {
+	for name, m := range s.nodes {
+		if name == s.self || m.markedDown || m.server && !slices.Contains(responding, m.journalID) {
 			continue // its failure has another cause
 		}
 		if m.server {
@@ -68,7 +68,7 @@ func (s *state) detectIsolation(responding []string, now time.Time) {
 		s.isolation = &isolation{since: now}
 		s.postponeTransfer(now)
 	}
-	if own := s.machines[s.self]; own == nil || now.Sub(own.lastBeat) >= overdueAfter { // this agent is starting or overloaded
+	if own := s.nodes[s.self]; own == nil || now.Sub(own.lastBeat) >= overdueAfter { // this agent is starting or overloaded
 		s.postponeTransfer(now)
 	}
 	s.isolation.widespread = len(affected) > max(healthy, 1)
@@ -76,7 +76,7 @@ func (s *state) detectIsolation(responding []string, now time.Time) {
 		return
 	}
 	for _, m := range affected {
-		m.heard, m.silent, m.fault.since = now, time.Time{}, now
+		m.lastSeen, m.unreachableSince, m.fault.since = now, time.Time{}, now
 	}
 }
 

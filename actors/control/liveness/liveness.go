@@ -32,13 +32,13 @@ import (
 
 const nodes = "nodes"
 
-// Config is what the actor needs.
+// Config holds the actor's dependencies.
 type Config struct {
 	reconcile.Deps
 	Patience liveness.Patience
 	Epoch    journal.Epoch // of this term
-	// Verify returns nil if this machine still leads, now. A lease is worth
-	// something only if no other leader can have counted without it.
+	// Verify returns nil if this node is still the leader. A lease is safe only if no newer leader can have
+	// computed lease expiry without it.
 	Verify func(context.Context) error
 
 	Node       string // the leader's name
@@ -46,12 +46,12 @@ type Config struct {
 	Leadership *Leadership // nil on a single node
 }
 
-// New returns what spawns the actor.
+// New returns the producer of the liveness actor.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
 		work := c.Kernel.New()
 		e := &monitor{config: c, work: work, writer: writer.New(c.Registry, work), state: newState(c.Patience), position: map[string]int{}}
-		e.changes = follow.Aspect(c.Hub, nodes, standingOf, e.changed)
+		e.changes = follow.Aspect(c.Hub, nodes, summarize, e.changed)
 		return e
 	}
 }
@@ -62,23 +62,23 @@ type monitor struct {
 	writer     *writer.Writer
 	changes    *follow.Changes[journal.Changed] // of nodes
 	state      *state
-	waiting    []beat         // for an answer
-	position   map[string]int // in waiting, by node
-	verifying  bool           // or about to
+	waiting    []beat         // heartbeats that await a response
+	position   map[string]int // index into waiting, by node
+	verifying  bool           // a leadership check is running or scheduled
 	retryLater bool           // a write was rejected, and is retried at the next tick
 }
 
-// beat is a heartbeat that waits for its answer.
+// beat is a heartbeat that awaits its response.
 type beat struct {
 	node   string
 	number uint64
 	from   *actor.PID
 }
 
-// What the actor tells itself.
+// Messages that the actor sends to itself.
 type (
-	tick     struct{} // it is time to look who is silent
-	gathered struct{} // those who wait are answered together
+	tick     struct{} // check for unreachable nodes
+	gathered struct{} // the batch window has ended
 	verified struct {
 		beats []beat
 		began time.Time
@@ -86,9 +86,8 @@ type (
 	}
 )
 
-// gather is how long heartbeats wait for others: all of them need this machine
-// to prove once that it leads.
-const gather = 25 * time.Millisecond
+// batchWindow is how long heartbeats are collected so that they share one leadership check.
+const batchWindow = 25 * time.Millisecond
 
 // Receive implements [actor.Actor].
 func (e *monitor) Receive(ctx actor.Context) {
@@ -110,7 +109,7 @@ func (e *monitor) Receive(ctx actor.Context) {
 		e.transferIfIsolated(ctx)
 		e.handOverIfWitness(ctx)
 		e.state.tick(e.work.Now())
-		e.look(ctx)
+		e.syncNodes(ctx)
 		e.work.After(ctx, e.state.next, tick{})
 	case transferred:
 		if m.err != nil {
@@ -147,7 +146,7 @@ func (e *monitor) nodes() []*corev1.Node {
 	return all
 }
 
-// heard notes a heartbeat. Of several from one machine the last is answered.
+// heard records a heartbeat. Only a node's latest heartbeat gets a response.
 func (e *monitor) heard(ctx actor.Context, m liveness.Heartbeat) {
 	e.state.heard(m.Node, e.work.Now())
 	e.state.report(m.Node, m.Fault, e.work.Now())
@@ -168,14 +167,14 @@ func (e *monitor) heard(ctx actor.Context, m liveness.Heartbeat) {
 		return
 	}
 	e.verifying = true
-	if e.state.alone() {
+	if e.state.singleNode() {
 		e.verify(ctx)
 		return
 	}
-	e.work.After(ctx, gather, gathered{})
+	e.work.After(ctx, batchWindow, gathered{})
 }
 
-// verify proves that this machine leads, for all who wait now.
+// verify starts one leadership check for all waiting heartbeats.
 func (e *monitor) verify(ctx actor.Context) {
 	beats, began, verify := e.waiting, e.work.Now(), e.config.Verify
 	e.waiting = nil
@@ -197,13 +196,12 @@ func (e *monitor) answer(ctx actor.Context, v verified) {
 	}
 	e.verifying = len(e.waiting) > 0
 	if e.verifying {
-		e.work.After(ctx, gather, gathered{})
+		e.work.After(ctx, batchWindow, gathered{})
 	}
 }
 
-// look writes what nodes should say and do not. A node takes several steps,
-// each of which brings the next.
-func (e *monitor) look(ctx actor.Context) {
+// syncNodes commits each Node's next change. A Node can need several, and each commit triggers the next.
+func (e *monitor) syncNodes(ctx actor.Context) {
 	if e.writer.Busy() || e.retryLater || !e.state.begun {
 		return
 	}
@@ -221,10 +219,10 @@ func (e *monitor) committed(ctx actor.Context, m *command.Committed) {
 	for _, r := range results {
 		e.retryLater = e.retryLater || r.Err != nil
 	}
-	e.changed(ctx) // what was decided may not have come to be
+	e.changed(ctx) // reread the Nodes, because a change may have been rejected
 }
 
 func (e *monitor) changed(ctx actor.Context) {
-	e.state.know(e.nodes(), e.work.Now())
-	e.look(ctx)
+	e.state.observeNodes(e.nodes(), e.work.Now())
+	e.syncNodes(ctx)
 }

@@ -17,36 +17,34 @@ import (
 
 const (
 	tickEvery = 500 * time.Millisecond
-	// tickAlone is the same of a machine that has no other to listen to.
+	// tickAlone replaces tickEvery in a single-node cluster.
 	tickAlone = 5 * time.Second
-	// lateBy more than that, a tick shows that this machine was not listening
-	// itself: who was silent meanwhile was perhaps not heard.
-	lateBy = time.Second
-	// confirm is how long a machine is silent until its silence is acted upon:
-	// others that fell silent with it, but spoke last a little later, are then
-	// known.
-	confirm = liveness.Every + liveness.Every/4
-	// calm is how long a machine that was given up must be heard again until it
-	// gets a lease: decisions that were made before are carried out by then.
-	calm = 2 * time.Second
-	// batchMax is how many changes are written at once.
+	// maxTickDelay is how late a tick may be. A later tick means that the leader itself stalled and may have
+	// missed heartbeats.
+	maxTickDelay = time.Second
+	// confirmDelay is how long a node is unreachable before it is tainted. By then, nodes that failed with it but
+	// sent their last heartbeat slightly later have been detected too.
+	confirmDelay = liveness.Every + liveness.Every/4
+	// leaseCooldown is how long a recovered node waits for a lease, so that decisions made while it was down are
+	// committed first.
+	leaseCooldown = 2 * time.Second
+	// batchMax limits the changes per commit.
 	batchMax = 500
 	// reconnectsPerSecond is how many nodes a new leader is assumed to accept per second.
 	// Each costs it two TLS handshakes.
 	reconnectsPerSecond = 100
 )
 
-// state is what the leader knows of who is alive. Its methods read no clock and
-// do no I/O.
+// state is the leader's view of node liveness. Its methods do no I/O; callers pass in the time.
 type state struct {
-	patience liveness.Patience
-	begun    bool
-	began    time.Time
-	grace    time.Duration // after began, in which no node counts as unreachable
-	ticked   time.Time
-	next     time.Duration // from then until the next tick
-	machines map[string]*machine
-	held     time.Time // since when nobody's silence is acted upon; zero: it is
+	patience  liveness.Patience
+	begun     bool
+	began     time.Time
+	grace     time.Duration // after began, in which no node counts as unreachable
+	ticked    time.Time
+	next      time.Duration // the interval from ticked to the next tick
+	nodes     map[string]*nodeState
+	heldSince time.Time // when evictions were suspended for a mass failure; zero if they are not
 
 	manyFaulty bool // many nodes report a fault
 
@@ -57,21 +55,21 @@ type state struct {
 	nextHandOver time.Time // the earliest time of a witness's next transfer
 }
 
-// machine is one with a Node object.
-type machine struct {
-	heard   time.Time // last
-	silent  time.Time // since when it counts as silent; zero: it does not
-	expires time.Time // the latest time at which a lease of any leader can end
-	given   bool      // up: its Node says so, or is about to
-	clear   time.Time // since when its Node does not say so any more
-	past    bool      // it was given up before this term and has not been heard since
-	held    bool      // it fell silent with many others
-	unknown bool      // the Ready condition of its Node is Unknown
+// nodeState is the liveness state of one Node.
+type nodeState struct {
+	lastSeen         time.Time // the last sign of life
+	unreachableSince time.Time // zero while the node is reachable
+	expires          time.Time // the latest time at which a lease of any leader can end
+	markedDown       bool      // its Node is, or is about to be, tainted unreachable, fenced or marked LeaseEnded
+	recoveredAt      time.Time // when markedDown last became false
+	downBeforeTerm   bool      // it was tainted before this term and has shown no sign of life since
+	held             bool      // it is part of a mass failure, so its eviction is suspended
+	unknown          bool      // the Ready condition of its Node is Unknown
 
 	server    bool
 	journalID string
 	fault     reportedFault
-	lastBeat  time.Time // unlike heard, only a heartbeat advances it
+	lastBeat  time.Time // unlike lastSeen, only a heartbeat advances it
 	firstBeat time.Time // of this term; zero if there was none
 	witness   bool
 
@@ -82,89 +80,91 @@ type machine struct {
 }
 
 func newState(p liveness.Patience) *state {
-	return &state{patience: p.Filled(), machines: map[string]*machine{}}
+	return &state{patience: p.Filled(), nodes: map[string]*nodeState{}}
 }
 
-// begin is the beginning of a term: nobody counts as silent yet, and everybody
-// may just have been given a lease by the last leader.
+// begin starts a leadership term. No node is unreachable yet, and every node may just have received a lease
+// from the previous leader.
 func (s *state) begin(nodes []*corev1.Node, now time.Time) {
 	s.begun, s.began, s.ticked = true, now, now
 	s.grace = s.patience.Silence + time.Duration(len(nodes)/reconnectsPerSecond)*time.Second
-	s.know(nodes, now)
-	s.plan()
+	s.observeNodes(nodes, now)
+	s.setTickInterval()
 	for _, n := range nodes {
-		s.machines[n.Name].past = taintedAway(n)
+		s.nodes[n.Name].downBeforeTerm = hasUnreachableTaint(n)
 	}
 }
 
-// know takes the nodes that there are.
-func (s *state) know(nodes []*corev1.Node, now time.Time) {
+// observeNodes updates the state from the list of all Nodes.
+func (s *state) observeNodes(nodes []*corev1.Node, now time.Time) {
 	if !s.begun {
 		return
 	}
-	there, sites := map[string]bool{}, sitesOf(nodes, s.self)
+	exists, sites := map[string]bool{}, sitesOf(nodes, s.self)
 	for _, n := range nodes {
-		there[n.Name] = true
-		m := s.machines[n.Name]
+		exists[n.Name] = true
+		m := s.nodes[n.Name]
 		if m == nil {
-			m = &machine{heard: now, lastBeat: now, recorded: liveness.LongestLease(n), clear: s.began.Add(-calm)}
+			m = &nodeState{lastSeen: now, lastBeat: now, recorded: liveness.LongestLease(n), recoveredAt: s.began.Add(-leaseCooldown)}
 			m.expires = now.Add(max(s.patience.Lease, m.recorded))
-			s.machines[n.Name] = m
+			s.nodes[n.Name] = m
 		}
 		m.journalID = n.Annotations[api.JournalAnnotation]
 		m.server, m.witness = m.journalID != "", witness.Is(n)
 		m.patience, m.timeouts, m.remote = s.patience.For(n), s.patience.Describe(n), sites.isRemote(n)
-		given := taintedAway(n) || liveness.Fenced(n) || n.Annotations[liveness.LeaseEnded] != ""
-		if m.given && !given {
-			m.clear = now
+		markedDown := hasUnreachableTaint(n) || liveness.Fenced(n) || n.Annotations[liveness.LeaseEnded] != ""
+		if m.markedDown && !markedDown {
+			m.recoveredAt = now
 		}
-		m.given = given
+		m.markedDown = markedDown
 		unknown := statusOf(n, corev1.NodeReady) == corev1.ConditionUnknown
 		if m.unknown && !unknown {
-			s.heard(n.Name, now) // who but the machine itself says that
+			s.heard(n.Name, now) // only the node itself changes Ready from Unknown
 		}
 		m.unknown = unknown
 	}
-	for name := range s.machines {
-		if !there[name] {
-			delete(s.machines, name)
+	for name := range s.nodes {
+		if !exists[name] {
+			delete(s.nodes, name)
 		}
 	}
 }
 
-// standing is all that matters here of what a Node says.
-type standing struct {
-	away, ended, unknown, fenced, server, witness, meshed bool
-	announcement, timeouts                                string
+// nodeSummary holds the parts of a Node whose changes concern this actor.
+type nodeSummary struct {
+	tainted, leaseEnded, unknown, fenced, server, witness, meshed bool
+	announcement, timeouts                                        string
 }
 
-func standingOf(o api.Object) standing {
+func summarize(o api.Object) nodeSummary {
 	n := o.(*corev1.Node)
-	return standing{
-		away: taintedAway(n), ended: n.Annotations[liveness.LeaseEnded] != "", unknown: statusOf(n, corev1.NodeReady) == corev1.ConditionUnknown,
+	return nodeSummary{
+		tainted: hasUnreachableTaint(n), leaseEnded: n.Annotations[liveness.LeaseEnded] != "", unknown: statusOf(n, corev1.NodeReady) == corev1.ConditionUnknown,
 		fenced: liveness.Fenced(n), server: n.Annotations[api.JournalAnnotation] != "", witness: witness.Is(n),
 		meshed: mesh.Meshed(n), announcement: n.Annotations[mesh.Annotation], timeouts: liveness.Patience{}.Describe(n),
 	}
 }
 
-// taintedAway tells whether pods are being given up.
-func taintedAway(n *corev1.Node) bool { return slices.ContainsFunc(n.Spec.Taints, isAway) }
+// hasUnreachableTaint reports whether n has the unreachable taint that evicts its pods.
+func hasUnreachableTaint(n *corev1.Node) bool {
+	return slices.ContainsFunc(n.Spec.Taints, isUnreachableTaint)
+}
 
-func isAway(t corev1.Taint) bool {
+func isUnreachableTaint(t corev1.Taint) bool {
 	return t.Key == corev1.TaintNodeUnreachable && t.Effect == corev1.TaintEffectNoExecute
 }
 
-// heard notes that a machine lives. One without a Node object is nobody.
+// heard records that a node is alive. It ignores a name that has no Node.
 func (s *state) heard(node string, now time.Time) {
-	if m := s.machines[node]; m != nil {
-		m.heard, m.silent, m.past, m.held = now, time.Time{}, false, false
+	if m := s.nodes[node]; m != nil {
+		m.lastSeen, m.unreachableSince, m.downBeforeTerm, m.held = now, time.Time{}, false, false
 	}
 }
 
-// lease is what a machine gets with the answer to its heartbeat, 0 if nothing.
+// lease grants a node a lease in response to its heartbeat. It returns the duration, or 0 for no lease.
 func (s *state) lease(node string, now time.Time) time.Duration {
-	m := s.machines[node]
-	if m == nil || !m.silent.IsZero() || m.given || now.Sub(m.clear) < calm {
+	m := s.nodes[node]
+	if m == nil || !m.unreachableSince.IsZero() || m.markedDown || now.Sub(m.recoveredAt) < leaseCooldown {
 		return 0
 	}
 	lease := min(m.patience.Lease, max(s.patience.Lease, m.recorded))
@@ -174,74 +174,73 @@ func (s *state) lease(node string, now time.Time) time.Duration {
 	return lease
 }
 
-// alone tells whether there is one machine, which then is the leader's own.
-func (s *state) alone() bool { return len(s.machines) < 2 }
+// singleNode reports whether the leader is the only node.
+func (s *state) singleNode() bool { return len(s.nodes) < 2 }
 
-func (s *state) plan() {
+func (s *state) setTickInterval() {
 	s.next = tickEvery
-	if s.alone() {
+	if s.singleNode() {
 		s.next = tickAlone
 	}
 }
 
-// tick finds who has become silent, and whether too many have.
+// tick detects unreachable nodes and mass failures.
 func (s *state) tick(now time.Time) {
 	if !s.begun {
 		return
 	}
-	late := now.Sub(s.ticked) > s.next+lateBy
+	late := now.Sub(s.ticked) > s.next+maxTickDelay
 	s.ticked = now
-	s.plan()
-	for _, m := range s.machines {
+	s.setTickInterval()
+	for _, m := range s.nodes {
 		switch {
-		case !m.silent.IsZero():
+		case !m.unreachableSince.IsZero():
 		case late:
-			m.heard = now
-		case now.Sub(m.heard) >= m.patience.Silence && now.Sub(s.began) >= s.grace:
-			m.silent = now
+			m.lastSeen = now
+		case now.Sub(m.lastSeen) >= m.patience.Silence && now.Sub(s.began) >= s.grace:
+			m.unreachableSince = now
 		}
 	}
 	s.attributeFaults(late, now)
-	s.hold(now)
+	s.holdEvictions(now)
 }
 
-// hold stops all replacing when many fall silent at once: the fault is more
-// likely the network's, or this machine's, than theirs. It ends when they are
-// back, or after a while.
-func (s *state) hold(now time.Time) {
+// holdEvictions suspends evictions when many nodes become unreachable together, because the network or the
+// leader is then the more likely cause. The hold ends when enough nodes are back, or after Patience.Hold.
+func (s *state) holdEvictions(now time.Time) {
 	all, silent, together := 0, 0, 0
-	for _, m := range s.machines {
-		if m.past {
+	for _, m := range s.nodes {
+		if m.downBeforeTerm {
 			continue
 		}
 		all++
-		if m.silent.IsZero() {
+		if m.unreachableSince.IsZero() {
 			continue
 		}
 		silent++
-		if now.Sub(m.silent) <= s.patience.Silence {
+		if now.Sub(m.unreachableSince) <= s.patience.Silence {
 			together++
 		}
 	}
-	if s.held.IsZero() && isMany(together, all) {
-		s.held = now
+	if s.heldSince.IsZero() && isMany(together, all) {
+		s.heldSince = now
 	}
-	if s.held.IsZero() {
+	if s.heldSince.IsZero() {
 		return
 	}
 	back := !isMany(silent, all)
-	if back || now.Sub(s.held) >= s.patience.Hold {
-		s.held = time.Time{}
-		for _, m := range s.machines {
-			if back && m.held && !m.given { // most are back: it has a whole period to follow them
-				m.heard, m.silent = now, time.Time{}
+	if back || now.Sub(s.heldSince) >= s.patience.Hold {
+		s.heldSince = time.Time{}
+		for _, m := range s.nodes {
+			if back && m.held && !m.markedDown { // most nodes are back: give this one a full timeout to follow
+				m.lastSeen, m.unreachableSince = now, time.Time{}
 			}
 			m.held = false
 		}
 		return
 	}
-	for _, m := range s.machines {
-		if !m.past && !m.silent.IsZero() && m.silent.Sub(s.held) >= -s.patience.Silence {
+	for _, m := range s.nodes {
+		if !m.downBeforeTerm && !m.unreachableSince.IsZero() && m.unreachableSince.Sub(s.heldSince) >= -s.patience.Silence {
 			m.held = true
 		}
 	}
@@ -253,7 +252,7 @@ func (s *state) decide(nodes []*corev1.Node, last func(api.Key) api.Object, now 
 		if len(changes) >= batchMax {
 			break
 		}
-		if m := s.machines[n.Name]; m != nil {
+		if m := s.nodes[n.Name]; m != nil {
 			m.recorded = liveness.LongestLease(n)
 			next := s.step(n, m, last, now)
 			if next == nil {
@@ -265,17 +264,17 @@ func (s *state) decide(nodes []*corev1.Node, last func(api.Key) api.Object, now 
 	return changes
 }
 
-func (s *state) step(n *corev1.Node, m *machine, last func(api.Key) api.Object, now time.Time) []command.Change {
+func (s *state) step(n *corev1.Node, m *nodeState, last func(api.Key) api.Object, now time.Time) []command.Change {
 	if changes := s.markFaulty(n, m, last, now); changes != nil {
 		return changes
 	}
-	if _, ended := n.Annotations[liveness.LeaseEnded]; m.silent.IsZero() && !ended && !taintedAway(n) && !liveness.Fenced(n) {
-		return nil // as nearly always
+	if _, ended := n.Annotations[liveness.LeaseEnded]; m.unreachableSince.IsZero() && !ended && !hasUnreachableTaint(n) && !liveness.Fenced(n) {
+		return nil // the common case
 	}
 	key := api.KeyOf(n)
-	if !m.silent.IsZero() && statusOf(n, corev1.NodeReady) != corev1.ConditionUnknown {
+	if !m.unreachableSince.IsZero() && statusOf(n, corev1.NodeReady) != corev1.ConditionUnknown {
 		silent := n.DeepCopy()
-		unknown(&silent.Status, now)
+		setConditionsUnknown(&silent.Status, now)
 		message := fmt.Sprintf("Node %s status is now: NodeNotReady", n.Name)
 		if m.held {
 			message += "; many nodes became unreachable at the same time, so pod eviction is delayed"
@@ -285,29 +284,29 @@ func (s *state) step(n *corev1.Node, m *machine, last func(api.Key) api.Object, 
 			command.Event(n, last, "node-controller", "", corev1.EventTypeNormal, "NodeNotReady", message, now),
 		}
 	}
-	away := !m.silent.IsZero() && !m.held && now.Sub(m.silent) >= confirm
-	ended := (away || liveness.Fenced(n) && m.given) && now.Sub(m.expires) >= liveness.Margin
-	if m.past && !away { // it stays given up, until it is heard or is known to be silent
+	confirmedDown := !m.unreachableSince.IsZero() && !m.held && now.Sub(m.unreachableSince) >= confirmDelay
+	ended := (confirmedDown || liveness.Fenced(n) && m.markedDown) && now.Sub(m.expires) >= liveness.Margin
+	if m.downBeforeTerm && !confirmedDown { // keep the taint until the node is seen or confirmed unreachable
 		return nil
 	}
 	stamp := metav1.NewTime(now.Truncate(time.Second))
 	is := n.DeepCopy()
 	switch {
-	case away && !taintedAway(n):
+	case confirmedDown && !hasUnreachableTaint(n):
 		is.Spec.Taints = append(is.Spec.Taints, corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute, TimeAdded: &stamp})
-	case !away:
-		is.Spec.Taints = slices.DeleteFunc(is.Spec.Taints, isAway)
+	case !confirmedDown:
+		is.Spec.Taints = slices.DeleteFunc(is.Spec.Taints, isUnreachableTaint)
 	}
 	switch {
 	case ended && n.Annotations[liveness.LeaseEnded] == "":
 		metav1.SetMetaDataAnnotation(&is.ObjectMeta, liveness.LeaseEnded, now.UTC().Format(time.RFC3339))
-	case m.silent.IsZero() && !liveness.Fenced(n):
+	case m.unreachableSince.IsZero() && !liveness.Fenced(n):
 		delete(is.Annotations, liveness.LeaseEnded)
 	}
 	if len(is.Spec.Taints) == len(n.Spec.Taints) && len(is.Annotations) == len(n.Annotations) {
 		return nil
 	}
-	m.given = true // until the hub says otherwise: no lease meanwhile
+	m.markedDown = true // grant no lease until the replica shows otherwise
 	return []command.Change{command.Replace(n, is)}
 }
 
@@ -320,9 +319,9 @@ func statusOf(n *corev1.Node, t corev1.NodeConditionType) corev1.ConditionStatus
 	return ""
 }
 
-// unknown says of all that the machine reports that nobody knows, in the words
-// of Kubernetes' node controller.
-func unknown(st *corev1.NodeStatus, now time.Time) {
+// setConditionsUnknown sets the conditions that a node reports to Unknown, with the reasons and messages of
+// Kubernetes' node controller.
+func setConditionsUnknown(st *corev1.NodeStatus, now time.Time) {
 	stamp := metav1.NewTime(now.Truncate(time.Second))
 	for _, t := range []corev1.NodeConditionType{corev1.NodeReady, corev1.NodeMemoryPressure, corev1.NodeDiskPressure, corev1.NodePIDPressure} {
 		i := slices.IndexFunc(st.Conditions, func(c corev1.NodeCondition) bool { return c.Type == t })

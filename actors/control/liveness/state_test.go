@@ -74,7 +74,7 @@ func (w *world) write() {
 			i := slices.IndexFunc(w.nodes, func(o *corev1.Node) bool { return o.Name == n.Name })
 			w.nodes[i] = n
 		}
-		w.s.know(w.nodes, w.now)
+		w.s.observeNodes(w.nodes, w.now)
 	}
 	w.t.Error("it goes on deciding")
 }
@@ -87,7 +87,7 @@ func (w *world) says() string {
 		if statusOf(n, corev1.NodeReady) != corev1.ConditionTrue {
 			words = append(words, string(statusOf(n, corev1.NodeReady)))
 		}
-		if taintedAway(n) {
+		if hasUnreachableTaint(n) {
 			words = append(words, "away")
 		}
 		if n.Annotations[liveness.LeaseEnded] != "" {
@@ -151,10 +151,10 @@ func TestALeaseIsGivenOnlyToWhoIsNotGivenUp(t *testing.T) {
 	}
 	w.write()
 	w.want("heard again", "n2 Unknown")
-	if got := w.s.lease("n2", w.now.Add(calm/2)); got != 0 {
+	if got := w.s.lease("n2", w.now.Add(leaseCooldown/2)); got != 0 {
 		t.Errorf("just after that it gets %v", got)
 	}
-	if got := w.s.lease("n2", w.now.Add(calm)); got != 15*time.Second {
+	if got := w.s.lease("n2", w.now.Add(leaseCooldown)); got != 15*time.Second {
 		t.Errorf("a while after that it gets %v", got)
 	}
 }
@@ -267,7 +267,7 @@ func TestAMachineThatReportsIsHeard(t *testing.T) {
 	w.want("silent", "n2 Unknown")
 	w.nodes[1] = w.nodes[1].DeepCopy()
 	w.nodes[1].Status.Conditions[0].Status = corev1.ConditionTrue
-	w.s.know(w.nodes, w.now)
+	w.s.observeNodes(w.nodes, w.now)
 	w.write()
 	w.want("its report came, its heartbeats do not", "")
 	w.run(3 * time.Second)
@@ -279,7 +279,7 @@ func TestAMachineThatReportsIsHeard(t *testing.T) {
 func TestAMachineThatNeverSpokeIsUnknown(t *testing.T) {
 	w := newWorld(t, 1)
 	w.nodes = append(w.nodes, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", ResourceVersion: "1"}})
-	w.s.know(w.nodes, w.now)
+	w.s.observeNodes(w.nodes, w.now)
 	w.silence("n2")
 	w.run(5 * time.Second)
 	w.want("a Node that nobody stands behind", "n2 Unknown")

@@ -50,7 +50,7 @@ func (s sites) isRemote(n *corev1.Node) bool {
 // recordTimeouts returns the change that updates the annotations from which other controllers and
 // later leaders learn a node's timeouts. A node that has failed keeps those that it had, whatever
 // the site of the next leader.
-func (s *state) recordTimeouts(n *corev1.Node, m *machine, now time.Time) []command.Change {
+func (s *state) recordTimeouts(n *corev1.Node, m *nodeState, now time.Time) []command.Change {
 	if !m.isHealthy(now) {
 		return nil
 	}
@@ -71,7 +71,7 @@ func (s *state) recordTimeouts(n *corev1.Node, m *machine, now time.Time) []comm
 
 // leaseBound returns the value of [liveness.LongestLeaseAnnotation] for a node that is to get
 // leases of the given length. It is lowered only when the rest of every earlier lease fits.
-func (s *state) leaseBound(n *corev1.Node, m *machine, lease time.Duration, now time.Time) time.Duration {
+func (s *state) leaseBound(n *corev1.Node, m *nodeState, lease time.Duration, now time.Time) time.Duration {
 	if recorded := liveness.LongestLease(n); recorded > lease && m.expires.Sub(now) > max(lease, s.patience.Lease) {
 		return recorded
 	}
@@ -83,6 +83,6 @@ func (s *state) leaseBound(n *corev1.Node, m *machine, lease time.Duration, now 
 
 // isHealthy reports whether the node has sent this leader a recent heartbeat without a fault, and
 // its Node shows no earlier failure.
-func (m *machine) isHealthy(now time.Time) bool {
-	return now.Sub(m.lastBeat) < overdueAfter && !m.firstBeat.IsZero() && m.fault.Reason == "" && !m.given && !m.unknown
+func (m *nodeState) isHealthy(now time.Time) bool {
+	return now.Sub(m.lastBeat) < overdueAfter && !m.firstBeat.IsZero() && m.fault.Reason == "" && !m.markedDown && !m.unknown
 }

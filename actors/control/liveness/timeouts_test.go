@@ -42,7 +42,7 @@ func (w *world) elect(leader string) {
 
 func (w *world) annotate(node int, key, value string) {
 	metav1.SetMetaDataAnnotation(&w.nodes[node-1].ObjectMeta, key, value)
-	w.s.know(w.nodes, w.now)
+	w.s.observeNodes(w.nodes, w.now)
 }
 
 func (w *world) wantLease(node string, want time.Duration) {

@@ -29,13 +29,13 @@ const (
 	pods         = "pods"
 )
 
-// New returns what decides for the namespace named key.
+// New returns the Decider factory for the namespace with the given key.
 func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, key: key} }
 }
 
-// Route tells which namespace a change of its content concerns: of whatever kind, for
-// new ones may be defined.
+// Route maps a change to the terminating namespace that contains the object. It accepts any resource, because
+// CRDs add new ones.
 func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) []api.Key {
 		record := cmp.Or(c.New, c.Old)
@@ -50,19 +50,18 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	}
 }
 
-// state empties one namespace. What is in it is listed once, when its deletion
-// is first seen, and counted on from the changes that follow: a look costs what
-// changed, however much is there.
+// state empties one namespace. It lists the contents once, when it first sees the deletion, and then counts
+// incrementally, so a reconcile costs time only for what changed.
 type state struct {
 	hub *journal.Hub
 	key api.Key
 
-	cursor *journal.Cursor // over what changes in all namespaces; nil: nothing is counted
-	pods   []api.Key       // whose deletion may have to be begun or finished
-	others []api.Key       // the same of all else
-	left   map[string]int  // what has not gone yet, by resource
-	waits  map[string]int  // and by the finalizer that it waits for
-	held   map[string]int  // the same of pods alone
+	cursor        *journal.Cursor // over changes in all namespaces; nil while not counting
+	pods          []api.Key       // queue of pods whose deletion may need to be started or completed
+	others        []api.Key       // the same for all other resources
+	remaining     map[string]int  // object counts by resource
+	finalizers    map[string]int  // object counts by finalizer
+	podFinalizers map[string]int  // pod counts by finalizer
 }
 
 // Decide implements [reconcile.Decider].
@@ -75,37 +74,37 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	if ns.DeletionTimestamp == nil {
 		return s.forget()
 	}
-	s.follow()
-	if changes := s.empty(now); len(changes) > 0 {
+	s.updateCounts()
+	if changes := s.deleteBatch(now); len(changes) > 0 {
 		return reconcile.Decision{Changes: changes}
 	}
 	update := ns.DeepCopy()
-	if len(s.left) == 0 {
+	if len(s.remaining) == 0 {
 		update.Spec.Finalizers = slices.DeleteFunc(update.Spec.Finalizers, func(f corev1.FinalizerName) bool { return f == corev1.FinalizerKubernetes })
 		if len(update.Spec.Finalizers) == 0 && len(update.Finalizers) == 0 {
 			return reconcile.Decision{Changes: []command.Change{{Op: command.Delete, Key: s.key, UID: ns.UID, Version: record.Seq}}}
 		}
 	}
 	update.Status.Phase = corev1.NamespaceTerminating
-	if n := s.left[pods]; n > 0 { // nothing else has been asked to go
-		say(update, now, map[string]int{pods: n}, s.held)
+	if n := s.remaining[pods]; n > 0 { // only pods are being deleted so far
+		setConditions(update, now, map[string]int{pods: n}, s.podFinalizers)
 	} else {
-		say(update, now, s.left, s.waits)
+		setConditions(update, now, s.remaining, s.finalizers)
 	}
 	change := command.Change{Op: command.Update, Key: s.key, Object: update, UID: ns.UID, Version: record.Seq}
 	return reconcile.Decision{Changes: []command.Change{change}}.Unless(ns, update)
 }
 
-// Answered implements [reconcile.Reviewer]; what was refused is decided anew.
+// Answered implements [reconcile.Reviewer]. It requeues the objects of rejected changes.
 func (s *state) Answered(done []command.Change, results []command.Result, err error) {
 	for i, c := range done {
 		if c.Key != s.key && (err != nil || results[i].Err != nil) {
-			s.begin(c.Key)
+			s.enqueue(c.Key)
 		}
 	}
 }
 
-// forget ends the counting: the namespace stays, or is gone.
+// forget closes the cursor and discards the counts.
 func (s *state) forget() reconcile.Decision {
 	if s.cursor != nil {
 		s.cursor.Close()
@@ -116,8 +115,8 @@ func (s *state) forget() reconcile.Decision {
 
 const pullMax = 1000
 
-// follow counts on from what changed, or begins with all that there is.
-func (s *state) follow() {
+// updateCounts applies new changes to the counts. Without a valid cursor, it lists the namespace.
+func (s *state) updateCounts() {
 	for s.cursor != nil {
 		changes, _, err := s.cursor.Next(pullMax)
 		if errors.Is(err, journal.ErrGone) {
@@ -135,10 +134,10 @@ func (s *state) follow() {
 			return
 		}
 	}
-	s.left, s.waits, s.held = map[string]int{}, map[string]int{}, map[string]int{}
+	s.remaining, s.finalizers, s.podFinalizers = map[string]int{}, map[string]int{}, map[string]int{}
 	snapshot := s.hub.Snapshot()
-	// The family wakes this actor. A cursor that is left behind by a restart is
-	// let go by the hub at the next change.
+	// The family wakes this actor, so the callback is empty. The hub releases a cursor that a restart left behind
+	// at the next change.
 	s.cursor = s.hub.Subscribe(snapshot.Seq(), func() {}, journal.Everything)
 	for _, k := range snapshot.Kinds() {
 		if !k.Namespaced {
@@ -150,25 +149,25 @@ func (s *state) follow() {
 	}
 }
 
-// count adds what a record holds, or takes it away.
+// count adds a record to the counts (by = 1) or removes it (by = -1).
 func (s *state) count(record *journal.Record, by int) {
 	if record == nil || record.Key.Namespace != s.key.Name {
 		return
 	}
-	add(s.left, record.Key.Resource, by)
+	add(s.remaining, record.Key.Resource, by)
 	for _, f := range reconcile.Object(record).GetFinalizers() {
-		add(s.waits, f, by)
+		add(s.finalizers, f, by)
 		if record.Key.Resource == pods {
-			add(s.held, f, by)
+			add(s.podFinalizers, f, by)
 		}
 	}
 	if by > 0 {
-		s.begin(record.Key)
+		s.enqueue(record.Key)
 	}
 }
 
-// begin has an object looked at in its turn.
-func (s *state) begin(key api.Key) {
+// enqueue queues an object for deletion.
+func (s *state) enqueue(key api.Key) {
 	if key.Resource == pods {
 		s.pods = append(s.pods, key)
 	} else {
@@ -182,18 +181,17 @@ func add(to map[string]int, what string, by int) {
 	}
 }
 
-// empty deletes what is in the namespace, as much as fits into one batch: its
-// pods, and once none is left all else, which they may need until their end
-// (https://kep.k8s.io/5080).
-func (s *state) empty(now time.Time) (changes []command.Change) {
-	turn := &s.pods
-	if s.left[pods] == 0 {
-		turn = &s.others
+// deleteBatch returns the next batch of deletions. Other objects are deleted only after all pods are gone,
+// because terminating pods may need them (https://kep.k8s.io/5080).
+func (s *state) deleteBatch(now time.Time) (changes []command.Change) {
+	queue := &s.pods
+	if s.remaining[pods] == 0 {
+		queue = &s.others
 	}
 	taken := map[api.Key]struct{}{}
-	for len(*turn) > 0 && len(changes) < batchObjects {
-		key := (*turn)[0]
-		*turn = (*turn)[1:]
+	for len(*queue) > 0 && len(changes) < batchObjects {
+		key := (*queue)[0]
+		*queue = (*queue)[1:]
 		record, ok := s.hub.Get(key)
 		if _, twice := taken[key]; twice || !ok {
 			continue
@@ -205,7 +203,7 @@ func (s *state) empty(now time.Time) (changes []command.Change) {
 		switch {
 		case gone:
 		case updated == object:
-			continue // under way
+			continue // already terminating
 		default:
 			change.Op, change.Object = command.Update, updated
 		}
@@ -214,9 +212,9 @@ func (s *state) empty(now time.Time) (changes []command.Change) {
 	return changes
 }
 
-// say sets the conditions that tell what a namespace waits for, in the words
-// of Kubernetes' own controller.
-func say(ns *corev1.Namespace, now time.Time, left, waits map[string]int) {
+// setConditions sets the namespace's deletion conditions, with the reasons and messages of Kubernetes'
+// controller.
+func setConditions(ns *corev1.Namespace, now time.Time, left, waits map[string]int) {
 	var resources, finalizers []string
 	for _, name := range slices.Sorted(maps.Keys(left)) {
 		gr := schema.ParseGroupResource(name)
@@ -240,12 +238,12 @@ func say(ns *corev1.Namespace, now time.Time, left, waits map[string]int) {
 		if c.what != "" {
 			is.Status, is.Reason, is.Message = corev1.ConditionTrue, c.remains, c.prefix+c.what
 		}
-		set(ns, is)
+		setCondition(ns, is)
 	}
 }
 
-// set keeps the time of a condition whose status stays.
-func set(ns *corev1.Namespace, c corev1.NamespaceCondition) {
+// setCondition sets c, and keeps LastTransitionTime if the status is unchanged.
+func setCondition(ns *corev1.Namespace, c corev1.NamespaceCondition) {
 	for i, was := range ns.Status.Conditions {
 		if was.Type == c.Type {
 			if was.Status == c.Status {

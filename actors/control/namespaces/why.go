@@ -25,11 +25,11 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 		return why.Since(why.Done("is active"), ns.CreationTimestamp.Time, time.Time{})
 	}
 	since := ns.DeletionTimestamp.Time
-	switch held, left, n := s.remains(hub); {
+	switch held, left, n := s.blockers(hub); {
 	case len(left) > 0:
 		return why.For(why.Since(why.Waiting("Deleting", "is being deleted: %s left in it", why.Count(n, "object")), since, time.Time{}), left...)
 	case len(held) > 0:
-		return stays(held, since)
+		return explainFinalizers(held, since)
 	}
 	if r := reconcile.Leaving(hub, ns); r != nil {
 		return r
@@ -46,9 +46,9 @@ func (s *state) Explain(_ api.Key, _ time.Time) *messages.Reason {
 	return why.Since(why.Waiting("Deleting", "is empty and about to be deleted"), since, time.Time{})
 }
 
-// remains are what holds the namespace up: objects with finalizers, or the first of
-// all that are left. Nothing else is asked to go before the pods are gone.
-func (s *state) remains(hub *journal.State) (held []api.Object, left []*messages.Reason, n int) {
+// blockers returns the non-pod objects with finalizers, the first few other objects, and the total count.
+// While pods remain it considers only them, because they are deleted first.
+func (s *state) blockers(hub *journal.State) (held []api.Object, left []*messages.Reason, n int) {
 	resources := []string{pods}
 	for _, k := range hub.Kinds() {
 		if r := k.GroupResource().String(); k.Namespaced && r != pods {
@@ -71,8 +71,8 @@ func (s *state) remains(hub *journal.State) (held []api.Object, left []*messages
 	return held, left, n
 }
 
-// stays names what nobody but who set a finalizer can let go.
-func stays(held []api.Object, since time.Time) *messages.Reason {
+// explainFinalizers names the objects whose finalizers block the deletion.
+func explainFinalizers(held []api.Object, since time.Time) *messages.Reason {
 	first, more := held[0], ""
 	if len(held) > 1 {
 		more = ", and " + why.Count(len(held)-1, "object") + " more"

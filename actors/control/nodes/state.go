@@ -25,7 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// New returns what decides for the node named key.
+// New returns the Decider factory for the Node with the given key.
 func New(hub *journal.Hub, key api.Key, patience liveness.Patience) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub, key: key, patience: patience} }
 }
@@ -50,14 +50,14 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	}
 	ready := status[corev1.NodeReady]
 	update := node.DeepCopy()
-	keep(update, corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule, ready == corev1.ConditionFalse, now)
+	syncTaint(update, corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule, ready == corev1.ConditionFalse, now)
 	// Network add-ons delete their configuration while they upgrade, and running pods do not need it.
-	keep(update, corev1.TaintNodeNotReady, corev1.TaintEffectNoExecute, ready == corev1.ConditionFalse && !clusternet.AwaitsPlugin(node), now)
-	keep(update, corev1.TaintNodeUnreachable, corev1.TaintEffectNoSchedule, ready == corev1.ConditionUnknown, now)
-	keep(update, corev1.TaintNodeMemoryPressure, corev1.TaintEffectNoSchedule, status[corev1.NodeMemoryPressure] == corev1.ConditionTrue, now)
-	keep(update, corev1.TaintNodeDiskPressure, corev1.TaintEffectNoSchedule, status[corev1.NodeDiskPressure] == corev1.ConditionTrue, now)
-	keep(update, corev1.TaintNodePIDPressure, corev1.TaintEffectNoSchedule, status[corev1.NodePIDPressure] == corev1.ConditionTrue, now)
-	keep(update, corev1.TaintNodeUnschedulable, corev1.TaintEffectNoSchedule, node.Spec.Unschedulable, now)
+	syncTaint(update, corev1.TaintNodeNotReady, corev1.TaintEffectNoExecute, ready == corev1.ConditionFalse && !clusternet.AwaitsPlugin(node), now)
+	syncTaint(update, corev1.TaintNodeUnreachable, corev1.TaintEffectNoSchedule, ready == corev1.ConditionUnknown, now)
+	syncTaint(update, corev1.TaintNodeMemoryPressure, corev1.TaintEffectNoSchedule, status[corev1.NodeMemoryPressure] == corev1.ConditionTrue, now)
+	syncTaint(update, corev1.TaintNodeDiskPressure, corev1.TaintEffectNoSchedule, status[corev1.NodeDiskPressure] == corev1.ConditionTrue, now)
+	syncTaint(update, corev1.TaintNodePIDPressure, corev1.TaintEffectNoSchedule, status[corev1.NodePIDPressure] == corev1.ConditionTrue, now)
+	syncTaint(update, corev1.TaintNodeUnschedulable, corev1.TaintEffectNoSchedule, node.Spec.Unschedulable, now)
 	if !witness.Sync(update) && len(update.Spec.Taints) == len(node.Spec.Taints) && slices.EqualFunc(update.Spec.Taints, node.Spec.Taints, func(a, b corev1.Taint) bool { return a.MatchTaint(&b) }) {
 		return s.warnIfOutdated(node, now)
 	}
@@ -79,8 +79,8 @@ func (s *state) warnIfOutdated(node *corev1.Node, now time.Time) (d reconcile.De
 	return d
 }
 
-// keep adds or removes one of the taints that this actor looks after.
-func keep(node *corev1.Node, key string, effect corev1.TaintEffect, wanted bool, now time.Time) {
+// syncTaint adds or removes one of the taints that this actor manages.
+func syncTaint(node *corev1.Node, key string, effect corev1.TaintEffect, wanted bool, now time.Time) {
 	i := slices.IndexFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == key && t.Effect == effect })
 	stamp := metav1.NewTime(now.Truncate(time.Second))
 	switch {

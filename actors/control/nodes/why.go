@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// pressures are conditions that keep pods away.
+// pressures lists the conditions that keep new pods off a node.
 var pressures = map[corev1.NodeConditionType]string{
 	corev1.NodeMemoryPressure: "memory", corev1.NodeDiskPressure: "disk", corev1.NodePIDPressure: "process IDs",
 }

@@ -39,7 +39,7 @@ type ClaimHealth struct {
 // HealthOfClaims derives the health of all PVCs with built-in volumes from the stored state.
 func HealthOfClaims(hub *journal.Hub, now time.Time) (all []ClaimHealth) {
 	for _, key := range keysOf(hub, api.Volumes) {
-		v, err := (&state{hub: hub, key: key, errands: errands{now: now}}).read()
+		v, err := (&state{hub: hub, key: key, tasks: tasks{now: now}}).read()
 		if err != nil || v == nil || v.claim == nil || v.claim.Spec.VolumeName != key.Name {
 			continue
 		}
@@ -50,7 +50,7 @@ func HealthOfClaims(hub *journal.Hub, now time.Time) (all []ClaimHealth) {
 			h.Backup = &Health{LastSuccess: s.BackedUp}
 		}
 		if v.options.CopySchedule != nil {
-			failing := s.Trouble == reasons[copying] || s.CopyNewer || v.away(s.Node, s.Copy.Node) != nil
+			failing := s.Trouble == failureReasons[copying] || s.CopyNewer || v.unavailable(s.Node, s.Copy.Node) != nil
 			h.Standby = &Health{s.Copied, failing, s.Trouble == noRecentCopy || !s.Copied.IsZero() && !now.Before(v.copyDeadline())}
 		}
 		all = append(all, h)

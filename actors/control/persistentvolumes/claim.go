@@ -24,10 +24,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// forgive is how long machines that could not make a disk are not asked again.
-const forgive = time.Minute
+// refusalTTL is how long nodes that failed to create a PVC's disk are excluded.
+const refusalTTL = time.Minute
 
-// NewClaim returns what has a claim's disk made, on the machine that the scheduler chose.
+// NewClaim returns the Decider factory that provisions a PVC's disk on the node that the scheduler selected.
 func NewClaim(hub *journal.Hub, key api.Key, disks Disks) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &claim{hub: hub, key: key, disks: disks} }
 }
@@ -36,9 +36,9 @@ type claim struct {
 	hub   *journal.Hub
 	key   api.Key
 	disks Disks
-	errands
-	refused time.Time // when the last machine did
-	refusal string    // why, or why none is asked
+	tasks
+	refused time.Time // when provisioning last failed on a node
+	refusal string    // that error, or why the PVC is unsupported
 }
 
 func (c *claim) read() (*corev1.PersistentVolumeClaim, *storagev1.StorageClass) {
@@ -60,7 +60,8 @@ func (c *claim) Decide(now time.Time) reconcile.Decision {
 	return c.decision()
 }
 
-// The finalizer is on the claim from before the disk is made until a volume has it.
+// step returns the next provisioning change. The PVC has the finalizer from before its disk is created until a
+// PersistentVolume refers to the disk.
 func (c *claim) step(o *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) []command.Change {
 	place := persistent.Place{Node: o.Annotations[storagehelpers.AnnSelectedNode], Disk: "pvc-" + string(o.UID)}
 	made := get[*corev1.PersistentVolume](c.hub, api.Volumes, "", place.Disk) != nil || o.Spec.VolumeName == place.Disk
@@ -71,7 +72,7 @@ func (c *claim) step(o *corev1.PersistentVolumeClaim, class *storagev1.StorageCl
 		delete(is.Annotations, persistent.RefusedAnnotation)
 		return []command.Change{release(o, is)}
 	case begun && !needed:
-		if done, _ := want(&c.errands, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
+		if done, _ := ensureTask(&c.tasks, removing, place.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
 			return call(ctx, c.disks, place.Node, messages.DisksClient.RemoveDisk, &messages.Disk{Id: place.Disk})
 		}); done != nil || get[*corev1.Node](c.hub, "nodes", "", place.Node) == nil {
 			return []command.Change{release(o, is)}
@@ -79,14 +80,14 @@ func (c *claim) step(o *corev1.PersistentVolumeClaim, class *storagev1.StorageCl
 	case !needed, unfit != "" && unfit == c.refusal:
 	case unfit != "":
 		c.refusal = unfit
-		return []command.Change{event(c.hub, o, corev1.EventTypeWarning, reasons[making], unfit, c.now)}
+		return []command.Change{event(c.hub, o, corev1.EventTypeWarning, failureReasons[making], unfit, c.now)}
 	case begun:
 		return c.provision(o, class, place)
-	case place.Node != "" && !metav1.HasAnnotation(o.ObjectMeta, storagehelpers.AnnStorageProvisioner): // the binder writes first, or it warns
+	case place.Node != "" && !metav1.HasAnnotation(o.ObjectMeta, storagehelpers.AnnStorageProvisioner): // let the binder write first, or it emits a warning
 	case place.Node != "":
 		is.Finalizers = append(is.Finalizers, persistent.Finalizer)
 		return []command.Change{command.Replace(o, is)}
-	case metav1.HasAnnotation(o.ObjectMeta, persistent.RefusedAnnotation) && c.reached(c.refused.Add(forgive)):
+	case metav1.HasAnnotation(o.ObjectMeta, persistent.RefusedAnnotation) && c.reached(c.refused.Add(refusalTTL)):
 		delete(is.Annotations, persistent.RefusedAnnotation)
 		return []command.Change{command.Replace(o, is)}
 	}
@@ -94,17 +95,17 @@ func (c *claim) step(o *corev1.PersistentVolumeClaim, class *storagev1.StorageCl
 }
 
 func (c *claim) provision(o *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, place persistent.Place) []command.Change {
-	options, _ := volumepolicy.OptionsOf(class.Parameters, nil) // the API has checked them
+	options, _ := volumepolicy.OptionsOf(class.Parameters, nil) // validated by the API
 	asked := &messages.Disk{Id: place.Disk, Claim: o.Namespace + "/" + o.Name, Size: o.Spec.Resources.Requests.Storage().Value(), Thin: options.Thin}
-	made, e := want(&c.errands, making, place.Node+place.Disk, func(ctx context.Context) (*messages.Disk, error) {
+	made, e := ensureTask(&c.tasks, making, place.Node+place.Disk, func(ctx context.Context) (*messages.Disk, error) {
 		return call(ctx, c.disks, place.Node, messages.DisksClient.MakeDisk, asked)
 	})
-	if e.hopeless() { // the scheduler chooses again
+	if e.failedPermanently() { // let the scheduler select another node
 		c.refused, c.refusal = c.now, e.err.Error()
 		is := o.DeepCopy()
 		delete(is.Annotations, storagehelpers.AnnSelectedNode)
 		is.Annotations[persistent.RefusedAnnotation] = strings.TrimPrefix(o.Annotations[persistent.RefusedAnnotation]+","+place.Node, ",")
-		return []command.Change{release(o, is), event(c.hub, o, corev1.EventTypeWarning, reasons[making], c.refusal, c.now)}
+		return []command.Change{release(o, is), event(c.hub, o, corev1.EventTypeWarning, failureReasons[making], c.refusal, c.now)}
 	}
 	if made == nil {
 		return nil
@@ -112,7 +113,7 @@ func (c *claim) provision(o *corev1.PersistentVolumeClaim, class *storagev1.Stor
 	place.Path = made.Path
 	s := persistent.Status{Place: place, Parameters: map[string]string{}, Labels: o.Labels, Annotations: volumepolicy.OptionsIn(o.Annotations)}
 	for node := range strings.SplitSeq(o.Annotations[persistent.RefusedAnnotation], ",") {
-		if node != "" && node != place.Node { // it may have made one, and its answer was lost
+		if node != "" && node != place.Node { // the node may have created a disk although its response was lost
 			s.Waste = append(s.Waste, persistent.Place{Node: node, Disk: place.Disk})
 		}
 	}

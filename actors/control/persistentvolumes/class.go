@@ -15,8 +15,8 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// NewClass returns what makes the default class, once for each leader, where there is
-// neither one of its name nor another default.
+// NewClass returns the Decider factory that creates the default StorageClass once per leadership term, unless
+// a class with its name or another default exists.
 func NewClass(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return class{hub} }
 }

@@ -15,97 +15,96 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Disks calls f with those of a machine.
+// Disks calls f with a client for a node's Disks service.
 type Disks func(node string, f func(messages.DisksClient) error) error
 
-// call asks one thing of a machine.
+// call makes one RPC to a node's Disks service.
 func call[Q, A any](ctx context.Context, d Disks, node string, method func(messages.DisksClient, context.Context, Q, ...grpc.CallOption) (A, error), q Q) (a A, err error) {
 	if err := d(node, func(c messages.DisksClient) error { a, err = method(c, ctx, q); return err }); err != nil {
-		return a, refusal{node, status.Convert(err)}
+		return a, nodeError{node, status.Convert(err)}
 	}
 	return a, nil
 }
 
-// refusal is a machine's, without gRPC's words around it.
-type refusal struct {
+// nodeError is a node's RPC error, formatted without gRPC's prefix.
+type nodeError struct {
 	node   string
 	status *status.Status
 }
 
 // Error implements error.
-func (r refusal) Error() string { return fmt.Sprintf("node %s: %s", r.node, r.status.Message()) }
+func (r nodeError) Error() string { return fmt.Sprintf("node %s: %s", r.node, r.status.Message()) }
 
-// GRPCStatus keeps its code.
-func (r refusal) GRPCStatus() *status.Status { return r.status }
+// GRPCStatus returns the original status, so that [status.Code] works.
+func (r nodeError) GRPCStatus() *status.Status { return r.status }
 
-// chore is a kind of errand, named as it is after "is" and "cannot be".
-type chore string
+// taskKind is the type of a task. Its value completes "is ..." and "cannot be ..." in messages.
+type taskKind string
 
 const (
-	making     chore = "provisioned"
-	growing    chore = "expanded"
-	trimming   chore = "trimmed"
-	removing   chore = "removed"
-	copying    chore = "copied"
-	backingUp  chore = "backed up"
-	searching  chore = "found"
-	fencing    chore = "fenced"
-	verifying  chore = "verified"
-	requesting chore = "processed"
+	making     taskKind = "provisioned"
+	growing    taskKind = "expanded"
+	trimming   taskKind = "trimmed"
+	removing   taskKind = "removed"
+	copying    taskKind = "copied"
+	backingUp  taskKind = "backed up"
+	searching  taskKind = "found"
+	fencing    taskKind = "fenced"
+	verifying  taskKind = "verified"
+	requesting taskKind = "processed"
 )
 
-// reasons are those of the events for chores that fail.
-var reasons = map[chore]string{
+// failureReasons holds the Event reason for each kind of failed task.
+var failureReasons = map[taskKind]string{
 	making: "ProvisioningFailed", growing: "VolumeResizeFailed", trimming: "TrimFailed", removing: "VolumeFailedDelete", copying: "CopyFailed", backingUp: backupFailed,
 }
 
-// errand is something that machines are asked, and how that went.
-type errand struct {
+// task is a background operation on nodes, with its outcome.
+type task struct {
 	key      string
 	do       func(context.Context) (any, error)
-	wanted   bool // by this decision
+	wanted   bool // requested in the current reconcile
 	began    time.Time
 	result   any
 	err      error
 	failures int
-	next     time.Time // of the next try; zero: not set since the last one
-	said     bool      // err, in an event
+	next     time.Time // time of the next attempt; zero until it is scheduled
+	reported bool      // err was reported in an Event
 }
 
 const (
 	retryMax = 5 * time.Minute
-	// patience is how often a machine may not answer before a request fails: for half a minute.
-	patience = 6
+	// maxAttempts is the number of transient errors after which a request fails. They take about 30s.
+	maxAttempts = 6
 )
 
-// hopeless tells an error that is not worth waiting out.
-func (e *errand) hopeless() bool {
-	passing := []codes.Code{codes.Unavailable, codes.Canceled, codes.Internal} // an agent that ends is any of them
-	return e.err != nil && (e.failures >= patience || !slices.Contains(passing, status.Code(e.err)))
+// failedPermanently reports whether the task has a non-transient error or has run out of attempts.
+func (e *task) failedPermanently() bool {
+	transient := []codes.Code{codes.Unavailable, codes.Canceled, codes.Internal} // a stopping agent can cause any of these
+	return e.err != nil && (e.failures >= maxAttempts || !slices.Contains(transient, status.Code(e.err)))
 }
 
-// errands are those of one actor, which runs one at a time. They are all that it
-// forgets when it starts anew: each may be repeated.
-type errands struct {
-	all     map[chore]*errand
-	current *errand
-	last    chore
+// tasks holds one actor's tasks, which run one at a time. A restart loses them, so each must be idempotent.
+type tasks struct {
+	all     map[taskKind]*task
+	current *task
+	last    taskKind
 	now     time.Time
 	again   time.Duration
 }
 
-// begin begins a decision.
-func (all *errands) begin(now time.Time) {
+// begin starts a reconcile.
+func (all *tasks) begin(now time.Time) {
 	if all.now, all.again = now, 0; all.all == nil {
-		all.all = map[chore]*errand{}
+		all.all = map[taskKind]*task{}
 	}
 	for _, e := range all.all {
 		e.wanted = false
 	}
 }
 
-// reached tells whether it is that time, and has the actor woken then if not.
-func (all *errands) reached(t time.Time) bool {
+// reached reports whether t has been reached. If not, it schedules a reconcile for t.
+func (all *tasks) reached(t time.Time) bool {
 	rest := t.Sub(all.now)
 	if rest > 0 && (all.again == 0 || rest < all.again) {
 		all.again = rest
@@ -113,11 +112,12 @@ func (all *errands) reached(t time.Time) bool {
 	return rest <= 0
 }
 
-// want is the result of an errand; nil until it has one. With another key it is another.
-func want[T any](all *errands, c chore, key string, do func(context.Context) (*T, error)) (*T, *errand) {
+// ensureTask requests a task and returns its result, which is nil until the task succeeds. A different key
+// replaces the existing task of that kind.
+func ensureTask[T any](all *tasks, c taskKind, key string, do func(context.Context) (*T, error)) (*T, *task) {
 	e := all.all[c]
 	if e == nil || e.key != key {
-		e = &errand{key: key}
+		e = &task{key: key}
 		all.all[c] = e
 	}
 	e.wanted, e.do = true, func(ctx context.Context) (any, error) { return do(ctx) }
@@ -125,20 +125,21 @@ func want[T any](all *errands, c chore, key string, do func(context.Context) (*T
 	return result, e
 }
 
-// chores are those that have an errand, in turn: the one that ran last is last.
-func (all *errands) chores() []chore {
+// taskKinds returns the kinds that have a task in round-robin order, ending with the one that ran last.
+func (all *tasks) taskKinds() []taskKind {
 	names := slices.Sorted(maps.Keys(all.all))
 	i := slices.Index(names, all.last) + 1
 	return slices.Concat(names[i:], names[:i])
 }
 
-// decision ends one that writes nothing: the errand under way goes on, or the next begins.
-func (all *errands) decision() reconcile.Decision {
-	maps.DeleteFunc(all.all, func(_ chore, e *errand) bool { return !e.wanted })
+// decision ends a reconcile that writes nothing. It drops the tasks that were not requested, and continues the
+// running task or starts the next.
+func (all *tasks) decision() reconcile.Decision {
+	maps.DeleteFunc(all.all, func(_ taskKind, e *task) bool { return !e.wanted })
 	if all.all[all.last] != all.current {
 		all.current = nil
 	}
-	for _, c := range all.chores() {
+	for _, c := range all.taskKinds() {
 		e := all.all[c]
 		if e.err != nil && e.next.IsZero() {
 			e.next = all.now.Add(min(time.Second<<min(e.failures-1, 10), retryMax))
@@ -152,7 +153,7 @@ func (all *errands) decision() reconcile.Decision {
 		return reconcile.Decision{Again: all.again}
 	}
 	return reconcile.Decision{Again: all.again, Task: &reconcile.Task{Name: fmt.Sprint(all.last, e.key, e.began), Do: e.do, Done: func(result any, err error) {
-		all.current, e.err, e.next, e.said = nil, err, time.Time{}, false
+		all.current, e.err, e.next, e.reported = nil, err, time.Time{}, false
 		if err == nil {
 			e.result = result
 		} else {

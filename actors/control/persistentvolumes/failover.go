@@ -24,18 +24,18 @@ const copyMargin = time.Minute
 // failOver submits a failover request if the volume fails over automatically.
 func (v *volume) failOver() []command.Change {
 	s := v.status
-	if v.away(s.Node) == nil {
+	if v.unavailable(s.Node) == nil {
 		v.lost = time.Time{}
 		return nil
 	}
 	v.lost = cmp.Or(v.lost, v.now)
 	// A pod must be waiting. One that is still placed tolerates the outage, or is not fenced yet.
 	if !s.FailsOver() || !v.reached(v.lost.Add(v.options.FailOverAfter)) || !v.standbyVerified ||
-		!v.fenced() || len(v.placed()) > 0 || len(v.pods) == 0 || !v.reached(v.asked.Add(forgive/4)) {
+		!v.fenced() || len(v.scheduledPods()) > 0 || len(v.pods) == 0 || !v.reached(v.failoverRequested.Add(refusalTTL/4)) {
 		return nil
 	}
-	if v.asked = v.now; v.manualOnly() != nil || v.stranded() != nil {
-		v.reached(v.now.Add(forgive / 4)) // changes of taints, labels and other volumes do not wake this actor
+	if v.failoverRequested = v.now; v.manualOnly() != nil || v.failoverObstacle() != nil {
+		v.reached(v.now.Add(refusalTTL / 4)) // changes of taints, labels and other volumes do not wake this actor
 		return nil
 	}
 	is := v.object.DeepCopy()
@@ -94,7 +94,7 @@ func (v *volume) maxCopyAge(s persistent.Status) time.Duration {
 // fenced reports whether it is certain that no pod uses the volume on its lost node.
 func (v *volume) fenced() bool {
 	p := presenceOf(v.node(v.status.Node))
-	return p >= off || p == expired && v.status.FailsOver()
+	return p >= nodeOutOfService || p == nodeLeaseExpired && v.status.FailsOver()
 }
 
 // activateFailover sets Status.Fenced for a PVC that has turned on automatic failover. Only the node
@@ -110,10 +110,10 @@ func (v *volume) activateFailover() []command.Change {
 		return nil
 	}
 	at, key := s.Place, s.Disk
-	for _, p := range v.placed() {
+	for _, p := range v.scheduledPods() {
 		key += fmt.Sprint(p.UID, p.Status.Phase)
 	}
-	if confirmed, _ := want(&v.errands, fencing, key, func(ctx context.Context) (*messages.Disk, error) {
+	if confirmed, _ := ensureTask(&v.tasks, fencing, key, func(ctx context.Context) (*messages.Disk, error) {
 		d, err := v.lookUp(ctx, at)
 		if err == nil && !d.GetFenced() {
 			err = fmt.Errorf("node %s does not confirm that its pods are fenced: re-create the pods, and upgrade the node if it runs an earlier release", at.Node)
@@ -127,7 +127,7 @@ func (v *volume) activateFailover() []command.Change {
 }
 
 func (v *volume) unfencedPod() *corev1.Pod {
-	placed := v.placed()
+	placed := v.scheduledPods()
 	if i := slices.IndexFunc(placed, func(p *corev1.Pod) bool { return !api.AtMostOnce(p) }); i >= 0 {
 		return placed[i]
 	}

@@ -15,24 +15,25 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// grow gives a claim what it asks for by now: first the disk, then the volume, then the claim.
+// grow expands the volume to the PVC's request: first the disk, then the PersistentVolume, then the PVC's
+// status.
 func (v *volume) grow() []command.Change {
-	asked, has := *v.claim.Spec.Resources.Requests.Storage(), *v.object.Spec.Capacity.Storage()
+	requested, has := *v.claim.Spec.Resources.Requests.Storage(), *v.object.Spec.Capacity.Storage()
 	switch {
-	case v.claim.Status.Phase != corev1.ClaimBound || !v.usable() || v.claim.Status.Capacity.Storage().Cmp(asked) >= 0:
+	case v.claim.Status.Phase != corev1.ClaimBound || !v.usable() || v.claim.Status.Capacity.Storage().Cmp(requested) >= 0:
 		return nil
-	case has.Cmp(asked) >= 0:
-		told := v.claim.DeepCopy()
-		told.Status.Capacity, told.Status.Conditions = v.object.Spec.Capacity, slices.DeleteFunc(told.Status.Conditions, awaitsRestart)
-		return []command.Change{command.Replace(v.claim, told), v.event(corev1.EventTypeNormal, "VolumeResizeSuccessful", "The volume was resized to %s", &has)}
+	case has.Cmp(requested) >= 0:
+		updated := v.claim.DeepCopy()
+		updated.Status.Capacity, updated.Status.Conditions = v.object.Spec.Capacity, slices.DeleteFunc(updated.Status.Conditions, awaitsRestart)
+		return []command.Change{command.Replace(v.claim, updated), v.event(corev1.EventTypeNormal, "VolumeResizeSuccessful", "The volume was resized to %s", &has)}
 	}
-	at, key := v.status.Place, asked.String()
-	for _, p := range v.placed() { // it may have had to wait for the last one
+	at, key := v.status.Place, requested.String()
+	for _, p := range v.scheduledPods() { // retry when pods change: expansion may have to wait for the last pod to stop
 		key += fmt.Sprint(p.UID, p.Status.Phase)
 	}
-	larger := &messages.Disk{Id: at.Disk, Size: asked.Value()}
+	larger := &messages.Disk{Id: at.Disk, Size: requested.Value()}
 	unfit := volumepolicy.Unfit(v.claim)
-	grown, _ := want(&v.errands, growing, key, func(ctx context.Context) (*messages.Disk, error) {
+	grown, _ := ensureTask(&v.tasks, growing, key, func(ctx context.Context) (*messages.Disk, error) {
 		if unfit != "" {
 			return nil, errors.New(unfit)
 		}
@@ -42,15 +43,15 @@ func (v *volume) grow() []command.Change {
 	case grown == nil:
 	case grown.Size >= larger.Size:
 		is := v.object.DeepCopy()
-		is.Spec.Capacity[corev1.ResourceStorage] = asked
+		is.Spec.Capacity[corev1.ResourceStorage] = requested
 		return []command.Change{command.Replace(v.object, is)}
 	case !slices.ContainsFunc(v.claim.Status.Conditions, awaitsRestart):
-		told := v.claim.DeepCopy()
-		told.Status.Conditions = append(told.Status.Conditions, corev1.PersistentVolumeClaimCondition{
+		updated := v.claim.DeepCopy()
+		updated.Status.Conditions = append(updated.Status.Conditions, corev1.PersistentVolumeClaimCondition{
 			Type: corev1.PersistentVolumeClaimFileSystemResizePending, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(v.now.Truncate(time.Second)),
 			Message: "The node cannot expand a mounted file system: delete the pod, and its replacement gets the new size",
 		})
-		return []command.Change{command.Replace(v.claim, told)}
+		return []command.Change{command.Replace(v.claim, updated)}
 	}
 	return nil
 }

@@ -55,5 +55,5 @@ func (v *volume) awaitUpload() []command.Change {
 	if !persistent.RequestOf(v.object).Upload.Complete {
 		return nil
 	}
-	return v.turn()
+	return v.switchDisk()
 }

@@ -35,7 +35,7 @@ type search struct {
 // findDisk notices a disk that is not on its node, as after the restore of a state snapshot that
 // is older than a move. It asks once for each pod that stays unready, so healthy volumes cost nothing.
 func (v *volume) findDisk() []command.Change {
-	placed, at, last := v.placed(), v.status.Place, v.searched
+	placed, at, last := v.scheduledPods(), v.status.Place, v.searched
 	i := slices.IndexFunc(placed, func(p *corev1.Pod) bool { return !podutil.IsPodReady(p) })
 	if i < 0 || !v.usable() {
 		if last.missing {
@@ -48,7 +48,7 @@ func (v *volume) findDisk() []command.Change {
 		return nil
 	}
 	claim := persistent.ClaimOf(v.object)
-	found, _ := want(&v.errands, searching, fmt.Sprint(at.Disk, pod, last.time), func(ctx context.Context) (*search, error) {
+	found, _ := ensureTask(&v.tasks, searching, fmt.Sprint(at.Disk, pod, last.time), func(ctx context.Context) (*search, error) {
 		d, err := v.lookUp(ctx, at)
 		if err != nil || d != nil {
 			return &search{}, err
@@ -115,12 +115,12 @@ func (s *state) referenced(at persistent.Place) bool {
 // checkDisk records in j whether the disk that it replaces still exists.
 func (v *volume) checkDisk(j *persistent.Job) []command.Change {
 	at := v.status.Place
-	missing, e := want(&v.errands, requesting, j.ID+"check", func(ctx context.Context) (*bool, error) {
+	missing, e := ensureTask(&v.tasks, requesting, j.ID+"check", func(ctx context.Context) (*bool, error) {
 		d, err := v.lookUp(ctx, at)
 		return new(d == nil), err
 	})
 	if missing == nil {
-		return v.unless(e)
+		return v.failIfPermanent(e)
 	}
 	j.Checked, j.Missing = true, *missing
 	return v.save()

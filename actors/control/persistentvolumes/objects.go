@@ -29,7 +29,7 @@ func get[T api.Object](hub *journal.Hub, resource, namespace, name string) T {
 	return o
 }
 
-// volumeOf is the volume that a claim names; nil: none.
+// volumeOf returns the PersistentVolume that a PVC names, or nil.
 func volumeOf(hub *journal.Hub, claim api.Key) *corev1.PersistentVolume {
 	if c := get[*corev1.PersistentVolumeClaim](hub, api.Claims, claim.Namespace, claim.Name); c != nil {
 		return get[*corev1.PersistentVolume](hub, api.Volumes, "", c.Spec.VolumeName)
@@ -43,13 +43,13 @@ func event(hub *journal.Hub, about api.Object, kind, reason, message string, now
 
 func create(o api.Object) command.Change {
 	prepared, err := strategy.Prepare(o)
-	if err != nil { // it is made of objects that the API has taken
+	if err != nil { // o is built from validated objects
 		panic(fmt.Errorf("build %s: %w", api.KeyOf(o), err))
 	}
 	return command.Change{Op: command.Create, Key: api.KeyOf(prepared), Object: prepared}
 }
 
-// release takes our finalizer from an object, and with the last one the object, if it is deleted.
+// release removes Troupe's finalizer. It purges a terminating object that has no finalizer left.
 func release(was, is api.Object) command.Change {
 	is.SetFinalizers(slices.DeleteFunc(is.GetFinalizers(), func(f string) bool { return f == persistent.Finalizer }))
 	c := command.Replace(was, is)
@@ -59,31 +59,31 @@ func release(was, is api.Object) command.Change {
 	return c
 }
 
-// presence is what is known of a machine.
+// presence is a node's availability.
 type presence uint8
 
 const (
-	heard   presence = iota
-	silent           // unreachable, or its disk has failed: anything may run there
-	expired          // its lease has: no pod that needs one runs there
-	off              // says the operator
-	removed          // from the cluster
+	nodeReachable    presence = iota
+	nodeDown                  // unreachable, or its disk has failed; pods may still be running
+	nodeLeaseExpired          // no at-most-once pod is running there
+	nodeOutOfService          // an administrator added the out-of-service taint
+	nodeRemoved               // the Node was deleted
 )
 
 func presenceOf(n *corev1.Node) presence {
 	switch {
 	case n == nil:
-		return removed
+		return nodeRemoved
 	case downSince(n) == nil:
-		return heard
+		return nodeReachable
 	case slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 		return t.Key == corev1.TaintNodeOutOfService && t.Effect == corev1.TaintEffectNoExecute
 	}):
-		return off
+		return nodeOutOfService
 	case n.Annotations[liveness.LeaseEnded] != "":
-		return expired
+		return nodeLeaseExpired
 	}
-	return silent
+	return nodeDown
 }
 
 // diskFailed reports whether n is reachable, but cannot use its data directory.
@@ -99,9 +99,8 @@ func downSince(n *corev1.Node) *time.Time {
 	return nil
 }
 
-// shuns says why a pod could not follow its volume to a node; empty: as far as can be
-// seen here, it could.
-func shuns(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
+// placementObstacle returns why p could not follow its volume to n, or "" if these checks find no reason.
+func placementObstacle(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 	if n.Spec.Unschedulable {
 		return "the node is cordoned"
 	}
@@ -121,8 +120,8 @@ func shuns(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 	return ""
 }
 
-// lacks is a resource of which a node has too little left for a pod.
-func lacks(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
+// resourceShortage describes a resource of which n has too little free for p, or returns "".
+func resourceShortage(hub *journal.Hub, n *corev1.Node, p *corev1.Pod) string {
 	used := fit.New[api.Key]()
 	for _, r := range hub.Index(api.OnNode(n.Name), "pods") {
 		if other := reconcile.Object(r).(*corev1.Pod); !api.Ended(other.Status.Phase) && other.UID != p.UID {
@@ -172,7 +171,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 	}
 }
 
-// RouteClaims tells which claims a change of a class concerns.
+// RouteClaims returns the PVCs that a change of a StorageClass affects.
 func RouteClaims(hub *journal.Hub) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) []api.Key {
 		if cmp.Or(c.New, c.Old).Key.Resource != api.StorageClasses {

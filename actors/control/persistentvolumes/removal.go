@@ -17,8 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// discard notes a disk for removal. Only the one that counts may go after a pod has had
-// it: in a cluster that was put back to a snapshot, a copy may have become the real thing.
+// discard queues a disk for removal. Only the current disk may be removed after a pod has used it: after a
+// cluster restore from a snapshot, a disk recorded as a copy may hold the live data.
 func (v *volume) discard(at persistent.Place) {
 	if at.Live = at == v.status.Place; at.Disk != "" {
 		v.status.Waste = append(v.status.Waste, at)
@@ -55,16 +55,16 @@ func (v *volume) dropCopy() []command.Change {
 	return v.save()
 }
 
-// sweep removes what was discarded, as its machines answer.
+// sweep removes discarded disks from reachable nodes, and forgets those on removed nodes.
 func (v *volume) sweep() []command.Change {
 	for i, at := range v.status.Waste {
-		if p := presenceOf(v.node(at.Node)); p == heard {
-			if done, _ := want(&v.errands, removing, at.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
+		if p := presenceOf(v.node(at.Node)); p == nodeReachable {
+			if done, _ := ensureTask(&v.tasks, removing, at.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
 				return call(ctx, v.disks, at.Node, messages.DisksClient.RemoveDisk, v.disk(at))
 			}); done == nil {
 				return nil
 			}
-		} else if p != removed {
+		} else if p != nodeRemoved {
 			continue
 		}
 		v.status.Waste = slices.Delete(v.status.Waste, i, i+1)
@@ -73,19 +73,18 @@ func (v *volume) sweep() []command.Change {
 	return nil
 }
 
-// shelve makes a released volume of the disk that counted before, as if its claim had
-// been deleted.
+// shelve turns a former disk into a released PersistentVolume, as if its PVC had been deleted.
 func (v *volume) shelve() []command.Change {
 	s := &v.status
 	_, id, _ := strings.Cut(s.Former[0].Disk, "-")
-	// With this volume's UID, since a disk that was undeleted can be shelved again.
+	// The name includes this volume's UID, since an undeleted disk can be shelved again.
 	name := fmt.Sprintf("former-%s-%.8s", id, v.object.UID)
 	if get[*corev1.PersistentVolume](v.hub, api.Volumes, "", name) == nil {
 		former := &corev1.PersistentVolume{ObjectMeta: persistent.Meta(name), Spec: *v.object.Spec.DeepCopy()}
 		if former.Spec.ClaimRef == nil {
 			former.Spec.ClaimRef = &corev1.ObjectReference{Namespace: corev1.NamespaceDefault, Name: v.object.Name}
 		}
-		former.Spec.ClaimRef.UID = v.newID() // of no claim, ever
+		former.Spec.ClaimRef.UID = v.newID() // never matches a PVC
 		return []command.Change{create(persistent.With(former, persistent.Status{Place: s.Former[0], Parameters: s.Parameters, Labels: s.Labels, Annotations: s.Annotations}))}
 	}
 	s.Former = s.Former[1:]
@@ -97,7 +96,7 @@ func (v *volume) trim() []command.Change {
 	if !v.status.Trimmed.IsZero() || !v.usable() {
 		return nil
 	}
-	if done, _ := want(&v.errands, trimming, at.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
+	if done, _ := ensureTask(&v.tasks, trimming, at.Disk, func(ctx context.Context) (*emptypb.Empty, error) {
 		return call(ctx, v.disks, at.Node, messages.DisksClient.TrimDisk, v.disk(at))
 	}); done == nil {
 		return nil
@@ -131,8 +130,8 @@ func (v *volume) expire() []command.Change {
 	return v.save()
 }
 
-// end lets a volume go that was deleted and has no claim. With Retain its disk stays.
-func (v *volume) end() []command.Change {
+// finalize cleans up a deleted volume that has no PVC. The Retain policy keeps its disk.
+func (v *volume) finalize() []command.Change {
 	switch s := &v.status; {
 	case s.Disk != "":
 		if v.discardCopy(); v.object.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {

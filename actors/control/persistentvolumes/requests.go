@@ -21,14 +21,14 @@ import (
 )
 
 const (
-	// stopMargin is how long after its grace period a pod may take to go.
+	// stopMargin is how long a pod may take to terminate beyond its grace period.
 	stopMargin = 2 * time.Minute
-	// siblingsWait is how long the other volumes of a pod may take to be asked the same.
+	// siblingsWait is how long to wait for the same request on the pod's other volumes.
 	siblingsWait = 30 * time.Second
-	siblingsLook = 200 * time.Millisecond
+	siblingsPoll = 200 * time.Millisecond
 )
 
-// accept makes a job of what the volume is asked.
+// accept turns the volume's request annotation into a job.
 func (v *volume) accept() []command.Change {
 	s, j := &v.status, &persistent.Job{Request: *persistent.RequestOf(v.object), Began: v.now}
 	switch s.Job = j; {
@@ -59,8 +59,8 @@ func (v *volume) accept() []command.Change {
 	return v.save()
 }
 
-// work does the next step of the job.
-func (v *volume) work() []command.Change {
+// advanceJob performs the job's next step.
+func (v *volume) advanceJob() []command.Change {
 	j := v.status.Job
 	if r := persistent.RequestOf(v.object); r == nil || r.ID != j.ID {
 		return v.finish(errors.New("the request was canceled"))
@@ -78,10 +78,10 @@ func (v *volume) work() []command.Change {
 	}
 	switch {
 	case j.Verb == persistent.Import && len(v.importHolders()) > 0: // all are terminating
-		return v.stop(j)
+		return v.stopHolders(j)
 	case j.Verb == persistent.BackUp:
 		repository := cmp.Or(j.Repository, v.options.BackupTo)
-		return v.carry(j, "backup", v.backUp(repository, &messages.BackUpDisk{Keep: j.Keep}), func() []command.Change {
+		return v.runTransfer(j, "backup", v.backUp(repository, &messages.BackUpDisk{Keep: j.Keep}), func() []command.Change {
 			warnings := v.recordBackup(repository, j.Began)
 			return append(v.finish(nil), warnings...)
 		})
@@ -90,30 +90,30 @@ func (v *volume) work() []command.Change {
 		if j.Verb == persistent.Adopt {
 			prepare = v.findOrphan
 		}
-		made, e := want(&v.errands, requesting, j.ID+"make", prepare(j.Next))
+		made, e := ensureTask(&v.tasks, requesting, j.ID+"make", prepare(j.Next))
 		if made == nil {
-			return v.unless(e)
+			return v.failIfPermanent(e)
 		}
 		j.Next.Path = made.Path
 		return v.save()
 	case j.Verb == persistent.Import:
 		return v.awaitUpload()
 	case !j.Filled:
-		return v.carry(j, "fill", v.filling(j), func() []command.Change { j.Filled = true; return v.save() })
+		return v.runTransfer(j, "fill", v.filling(j), func() []command.Change { j.Filled = true; return v.save() })
 	case j.Stopped.IsZero():
 		return v.hold(j)
 	case len(v.holders()) > 0:
-		return v.stop(j)
+		return v.stopHolders(j)
 	case j.Verb == persistent.Move:
-		return v.carry(j, "rest", v.copyTo(j.Next, messages.CopyMode_COPY_MODE_FINAL), v.turn)
+		return v.runTransfer(j, "rest", v.copyTo(j.Next, messages.CopyMode_COPY_MODE_FINAL), v.switchDisk)
 	}
-	return v.turn()
+	return v.switchDisk()
 }
 
-// obstacle says why a job cannot go on.
+// obstacle returns why j cannot continue, or nil.
 func (v *volume) obstacle(j *persistent.Job) error {
 	from := v.status.Node
-	switch gone := v.away(from); {
+	switch gone := v.unavailable(from); {
 	case j.Verb == persistent.BackUp, j.Verb == persistent.Move && gone != nil:
 		return gone
 	case witness.Is(v.node(j.Next.Node)):
@@ -131,21 +131,21 @@ func (v *volume) obstacle(j *persistent.Job) error {
 	case gone != nil && j.Next.Node == from:
 		return fmt.Errorf("%w: choose another node with --to", gone)
 	}
-	if err := v.away(j.Next.Node); err != nil || !j.Stopped.IsZero() {
+	if err := v.unavailable(j.Next.Node); err != nil || !j.Stopped.IsZero() {
 		return err
 	}
-	for _, p := range v.placed() {
+	for _, p := range v.scheduledPods() {
 		if metav1.GetControllerOf(p) == nil && p.DeletionTimestamp == nil && !waitsInPlace(j, p) {
 			return fmt.Errorf("pod %s must be stopped and has no controller to re-create it: delete the pod first", p.Name)
 		}
 		if to := v.node(j.Next.Node); j.Verb == persistent.Move {
-			if why := cmp.Or(shuns(v.hub, to, p), lacks(v.hub, to, p)); why != "" {
+			if why := cmp.Or(placementObstacle(v.hub, to, p), resourceShortage(v.hub, to, p)); why != "" {
 				return phrase.Format("pod %s cannot run on node %s: %s", phrase.Name(api.KeyOf(p)), to.Name, why)
 			}
 		}
 	}
 	if j.Verb == persistent.FailOver && !j.Force {
-		if err := v.stranded(); err != nil {
+		if err := v.failoverObstacle(); err != nil {
 			return fmt.Errorf("%w; fix that, or add --force", err)
 		}
 	}
@@ -158,12 +158,12 @@ func waitsInPlace(j *persistent.Job, p *corev1.Pod) bool {
 	return j.Missing && p.Spec.NodeName == j.Next.Node && metav1.GetControllerOf(p) == nil
 }
 
-// stranded says why its pods could not run at the warm copy: a failover would give up
-// the newest data for nothing.
-func (v *volume) stranded() error {
+// failoverObstacle returns why the volume's pods could not run on the standby copy's node. A failover would
+// then lose the newest data for nothing.
+func (v *volume) failoverObstacle() error {
 	to := v.node(v.status.Copy.Node)
 	for _, p := range v.pods {
-		if why := shuns(v.hub, to, p); why != "" {
+		if why := placementObstacle(v.hub, to, p); why != "" {
 			return phrase.Format("pod %s cannot run on node %s: %s", phrase.Name(api.KeyOf(p)), to.Name, why)
 		}
 	}
@@ -181,25 +181,25 @@ func (v *volume) filling(j *persistent.Job) transfer {
 		return v.restore(*j)
 	case j.Verb == persistent.FailOver:
 		return v.findCopy()
-	case j.Next == v.status.Copy: // which stays good for a failover
+	case j.Next == v.status.Copy: // the standby copy must remain valid for a failover
 		return v.copyTo(j.Next, messages.CopyMode_COPY_MODE_PAUSED)
 	}
 	return v.copyTo(j.Next, messages.CopyMode_COPY_MODE_ROUGH)
 }
 
-// carry has a transfer of a job done, and then goes on.
-func (v *volume) carry(j *persistent.Job, which string, do transfer, then step) []command.Change {
-	done, e := want(&v.errands, requesting, j.ID+which, do)
+// runTransfer runs one of j's transfers, and calls then when it has succeeded.
+func (v *volume) runTransfer(j *persistent.Job, which string, do transfer, then step) []command.Change {
+	done, e := ensureTask(&v.tasks, requesting, j.ID+which, do)
 	if done == nil {
-		return v.unless(e)
+		return v.failIfPermanent(e)
 	}
-	count(&j.Figures, done)
+	addFigures(&j.Figures, done)
 	return then()
 }
 
-// unless waits for an errand, or gives the job up.
-func (v *volume) unless(e *errand) []command.Change {
-	if !e.hopeless() {
+// failIfPermanent fails the job if e has failed permanently. Otherwise the job keeps waiting.
+func (v *volume) failIfPermanent(e *task) []command.Change {
+	if !e.failedPermanently() {
 		return nil
 	}
 	if j := v.status.Job; j.Verb == persistent.BackUp {
@@ -208,7 +208,8 @@ func (v *volume) unless(e *errand) []command.Change {
 	return v.finish(e.err)
 }
 
-// hold keeps pods away from now on. Those with several volumes stop once, when all are ready.
+// hold blocks new pods from using the volume. A move first waits for the pod's other volumes, so that the pod
+// stops only once.
 func (v *volume) hold(j *persistent.Job) []command.Change {
 	for _, other := range v.siblings() {
 		follows := other.Job != nil && other.Job.Next.Node == j.Next.Node
@@ -218,27 +219,27 @@ func (v *volume) hold(j *persistent.Job) []command.Change {
 		case !follows && v.reached(j.Began.Add(siblingsWait)):
 			return v.finish(fmt.Errorf("its pod has another volume, which stays on node %s", other.Node))
 		}
-		v.reached(v.now.Add(siblingsLook))
+		v.reached(v.now.Add(siblingsPoll))
 		return nil
 	}
 	j.Stopped, v.ending = v.now, nil
 	return v.save()
 }
 
-// holders are the pods that may have the volume. Those that come while it is held do not
-// get it from their machine: a controller whose pods name their node makes one after another.
+// holders returns the pods that may have the volume mounted. It excludes pods created during the hold: their
+// node does not mount the volume, and a controller that sets nodeName keeps creating them.
 func (v *volume) holders() []*corev1.Pod {
 	if v.ending == nil {
 		v.ending = map[types.UID]bool{}
-		for _, p := range v.placed() {
+		for _, p := range v.scheduledPods() {
 			v.ending[p.UID] = !waitsInPlace(v.status.Job, p)
 		}
 	}
-	return slices.DeleteFunc(v.placed(), func(p *corev1.Pod) bool { return !v.ending[p.UID] })
+	return slices.DeleteFunc(v.scheduledPods(), func(p *corev1.Pod) bool { return !v.ending[p.UID] })
 }
 
-// stop ends them.
-func (v *volume) stop(j *persistent.Job) (changes []command.Change) {
+// stopHolders deletes the holders, and fails the job if one does not terminate in time.
+func (v *volume) stopHolders(j *persistent.Job) (changes []command.Change) {
 	for _, p := range v.holders() {
 		if v.reached(j.Stopped.Add(time.Duration(*p.Spec.TerminationGracePeriodSeconds)*time.Second + stopMargin)) {
 			return v.finish(fmt.Errorf("pod %s did not terminate in time: run \"troupe why pod %[1]s\" for the cause", p.Name))
@@ -250,8 +251,8 @@ func (v *volume) stop(j *persistent.Job) (changes []command.Change) {
 	return changes
 }
 
-// turn makes the job's disk the one that counts.
-func (v *volume) turn() []command.Change {
+// switchDisk makes the job's disk the volume's current disk.
+func (v *volume) switchDisk() []command.Change {
 	s, j := &v.status, v.status.Job
 	if j.Verb == persistent.Move {
 		v.discard(s.Place)
@@ -270,7 +271,7 @@ func (v *volume) turn() []command.Change {
 	v.discardReplacement()
 	s.Place, j.Figures.Paused = j.Next, v.now.Sub(j.Stopped)
 	changes := v.finish(nil)
-	for _, p := range v.placed() { // by a scheduler that had not heard of the hold
+	for _, p := range v.scheduledPods() { // the scheduler may have bound pods before it saw the hold
 		if p.Spec.NodeName != s.Node && p.DeletionTimestamp == nil && metav1.GetControllerOf(p) != nil {
 			changes = append(changes, command.BeginDelete(p, v.now))
 		}
@@ -278,34 +279,34 @@ func (v *volume) turn() []command.Change {
 	return changes
 }
 
-// finish ends the job, and says how.
+// finish ends the job and records its outcome in the status and an Event.
 func (v *volume) finish(failed error) []command.Change {
 	s, j := &v.status, v.status.Job
 	s.Job, s.Outcome = nil, &persistent.Outcome{ID: j.ID, Figures: j.Figures}
 	v.compared = false
-	var said command.Change
+	var outcomeEvent command.Change
 	switch at := stamp(j.Figures.Moment); {
 	case failed != nil:
 		if s.Outcome.Error = failed.Error(); j.Next != s.Copy && j.Verb != persistent.Adopt {
 			v.discard(j.Next)
 		}
-		said = v.event(corev1.EventTypeWarning, "RequestFailed", "The %s failed, and the volume is unchanged: %v", cmp.Or(j.Verb, "request"), failed)
+		outcomeEvent = v.event(corev1.EventTypeWarning, "RequestFailed", "The %s failed, and the volume is unchanged: %v", cmp.Or(j.Verb, "request"), failed)
 	case j.Verb == persistent.BackUp:
-		said = v.event(corev1.EventTypeNormal, "BackedUp", "Backup %s was written and verified", j.Figures.Backup)
+		outcomeEvent = v.event(corev1.EventTypeNormal, "BackedUp", "Backup %s was written and verified", j.Figures.Backup)
 	case j.Verb == persistent.Move:
-		said = v.event(corev1.EventTypeNormal, "Moved", "The volume was moved to node %s", s.Node)
+		outcomeEvent = v.event(corev1.EventTypeNormal, "Moved", "The volume was moved to node %s", s.Node)
 	case j.Verb == persistent.Adopt:
-		said = v.event(corev1.EventTypeNormal, "Adopted", "The volume now uses disk %s on node %s", s.Disk, s.Node)
+		outcomeEvent = v.event(corev1.EventTypeNormal, "Adopted", "The volume now uses disk %s on node %s", s.Disk, s.Node)
 	case j.Verb == persistent.Import:
-		said = v.event(corev1.EventTypeNormal, "Imported", "User %q imported the volume's data on node %s", j.Upload.User, s.Node)
+		outcomeEvent = v.event(corev1.EventTypeNormal, "Imported", "User %q imported the volume's data on node %s", j.Upload.User, s.Node)
 	case j.Verb == persistent.Restore:
-		said = v.event(corev1.EventTypeNormal, "Restored", "The volume was restored to its state at %s from backup %s", at, j.Figures.Backup)
+		outcomeEvent = v.event(corev1.EventTypeNormal, "Restored", "The volume was restored to its state at %s from backup %s", at, j.Figures.Backup)
 	default:
-		said = v.event(corev1.EventTypeWarning, "FailedOver", "Failed over to the standby copy on node %s: data written after %s may be missing", s.Node, at)
+		outcomeEvent = v.event(corev1.EventTypeWarning, "FailedOver", "Failed over to the standby copy on node %s: data written after %s may be missing", s.Node, at)
 	}
 	is := persistent.With(v.object, *s)
 	if r := persistent.RequestOf(is); r != nil && r.ID == j.ID {
 		delete(is.Annotations, persistent.RequestAnnotation)
 	}
-	return []command.Change{command.Replace(v.object, is), said}
+	return []command.Change{command.Replace(v.object, is), outcomeEvent}
 }

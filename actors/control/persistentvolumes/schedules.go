@@ -13,11 +13,11 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// usable tells whether there is a disk, on a machine that answers.
-func (v *volume) usable() bool { return v.status.Disk != "" && v.away(v.status.Node) == nil }
+// usable reports whether the volume has a disk on a reachable node.
+func (v *volume) usable() bool { return v.status.Disk != "" && v.unavailable(v.status.Node) == nil }
 
-// The times of copies and backups are when they began, by the leader's clock: the data
-// is no older, whatever the machine's own says. Schedules go by UTC unless they say otherwise.
+// Copies and backups are dated by their start on the leader's clock, so the data is at least that recent
+// regardless of the node's clock. Schedules use UTC unless they specify a time zone.
 func (v *volume) backUpOnTime() []command.Change {
 	s, o := &v.status, v.options
 	last := cmp.Or(s.Scheduled, v.object.CreationTimestamp.Time)
@@ -26,7 +26,7 @@ func (v *volume) backUpOnTime() []command.Change {
 	}
 	keep := backupsToKeep(o.BackupKeep, o.BackupSchedule.Next(last.UTC()), v.now)
 	key := fmt.Sprint(s.Scheduled, o.BackupTo, o.LongestPause, v.checkRepository(o.BackupTo)) // adding the repository ends the backoff
-	done, e := want(&v.errands, backingUp, key, v.backUp(o.BackupTo, &messages.BackUpDisk{Scheduled: true, Keep: keep}))
+	done, e := ensureTask(&v.tasks, backingUp, key, v.backUp(o.BackupTo, &messages.BackUpDisk{Scheduled: true, Keep: keep}))
 	if done == nil {
 		return nil
 	}

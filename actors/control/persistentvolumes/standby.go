@@ -32,7 +32,7 @@ const (
 func (v *volume) maintainStandby() []command.Change {
 	s, o := &v.status, v.options
 	standby := presenceOf(v.node(s.Copy.Node))
-	if standby == heard || s.Copy.Disk == "" {
+	if standby == nodeReachable || s.Copy.Disk == "" {
 		v.standbyLost = time.Time{}
 	}
 	switch {
@@ -45,15 +45,15 @@ func (v *volume) maintainStandby() []command.Change {
 		return v.dropCopy()
 	case s.Copy.Disk == "":
 		return v.placeCopy(&s.Copy)
-	case s.CopyNewer && standby != removed:
+	case s.CopyNewer && standby != nodeRemoved:
 		return nil
-	case standby >= off, o.CopyTo != "" && o.CopyTo != s.Copy.Node && o.CopyTo != s.Node && v.away(o.CopyTo) == nil && !witness.Is(v.node(o.CopyTo)):
+	case standby >= nodeOutOfService, o.CopyTo != "" && o.CopyTo != s.Copy.Node && o.CopyTo != s.Node && v.unavailable(o.CopyTo) == nil && !witness.Is(v.node(o.CopyTo)):
 		return v.dropCopy()
-	case s.Replacement.Disk != "" && (standby == heard && !v.siblingCopyOn(s.Replacement.Node) || v.away(s.Replacement.Node) != nil):
+	case s.Replacement.Disk != "" && (standby == nodeReachable && !v.siblingCopyOn(s.Replacement.Node) || v.unavailable(s.Replacement.Node) != nil):
 		return v.abandon(&s.Replacement)
 	case s.Replacement.Disk != "":
 		return v.updateCopy(&s.Replacement)
-	case standby != heard:
+	case standby != nodeReachable:
 		if v.standbyLost = cmp.Or(v.standbyLost, v.now); v.reached(v.standbyLost.Add(replaceAfter)) {
 			return v.placeCopy(&s.Replacement)
 		}
@@ -86,14 +86,14 @@ func (v *volume) placeCopy(to *persistent.Place) []command.Change {
 	}
 	for _, name := range names {
 		n := v.node(name)
-		if name != v.status.Node && presenceOf(n) == heard && !witness.Is(n) && v.reached(v.full[name].Add(forgive)) &&
+		if name != v.status.Node && presenceOf(n) == nodeReachable && !witness.Is(n) && v.reached(v.full[name].Add(refusalTTL)) &&
 			(len(v.pods) > 0 || !n.Spec.Unschedulable) && // just after a failover there is no pod to check
-			!slices.ContainsFunc(v.pods, func(p *corev1.Pod) bool { return shuns(v.hub, n, p) != "" }) {
+			!slices.ContainsFunc(v.pods, func(p *corev1.Pod) bool { return placementObstacle(v.hub, n, p) != "" }) {
 			*to = v.newPlace(name)
 			return v.save()
 		}
 	}
-	v.reached(v.now.Add(forgive / 4)) // changes of taints and labels do not wake this actor
+	v.reached(v.now.Add(refusalTTL / 4)) // changes of taints and labels do not wake this actor
 	return nil
 }
 
@@ -103,7 +103,7 @@ func (v *volume) updateCopy(to *persistent.Place) []command.Change {
 		return v.makeCopy(to)
 	}
 	s := &v.status
-	done, e := want(&v.errands, copying, fmt.Sprint(to.Disk, s.Copied, v.options.LongestPause), v.copyTo(*to, messages.CopyMode_COPY_MODE_PAUSED))
+	done, e := ensureTask(&v.tasks, copying, fmt.Sprint(to.Disk, s.Copied, v.options.LongestPause), v.copyTo(*to, messages.CopyMode_COPY_MODE_PAUSED))
 	switch {
 	case errors.Is(e.err, errTargetGone):
 		return v.abandon(to)
@@ -129,8 +129,8 @@ func (v *volume) updateCopy(to *persistent.Place) []command.Change {
 }
 
 func (v *volume) makeCopy(to *persistent.Place) []command.Change {
-	made, e := want(&v.errands, copying, to.Disk, v.makeDisk(*to))
-	if e.hopeless() {
+	made, e := ensureTask(&v.tasks, copying, to.Disk, v.makeDisk(*to))
+	if e.failedPermanently() {
 		v.full[to.Node] = v.now
 		return append(v.abandon(to), v.failed(copying, e.err))
 	}
@@ -157,8 +157,8 @@ func (v *volume) compareGenerations() []command.Change {
 		generation uint64 // of the copy
 		newer      bool
 	}
-	s, was, reachable := &v.status, v.status, v.away(v.status.Copy.Node) == nil
-	found, _ := want(&v.errands, copying, fmt.Sprint("compare", s.Disk, s.Copy.Disk, reachable), func(ctx context.Context) (*result, error) {
+	s, was, reachable := &v.status, v.status, v.unavailable(v.status.Copy.Node) == nil
+	found, _ := ensureTask(&v.tasks, copying, fmt.Sprint("compare", s.Disk, s.Copy.Disk, reachable), func(ctx context.Context) (*result, error) {
 		generation := was.Generation
 		if reachable {
 			standby, err := v.lookUp(ctx, was.Copy)
@@ -200,7 +200,7 @@ func (v *volume) standbyOverdue() bool {
 	switch {
 	case v.claim == nil || schedule == nil || s.Job != nil:
 		return false
-	case v.away(s.Copy.Node) != nil:
+	case v.unavailable(s.Copy.Node) != nil:
 		return true
 	case s.Copied.IsZero():
 		e := v.all[copying]

@@ -28,7 +28,7 @@ func isBehind(standby *messages.Disk, s persistent.Status) bool {
 // verifyStandby compares the standby copy's disk with the status when its node returns and when the
 // volume's node fails. It includes the pod's other volumes, which must not fail over separately.
 func (v *volume) verifyStandby() []command.Change {
-	if !v.status.Copied.After(unknownTime) || v.away(v.status.Copy.Node) != nil {
+	if !v.status.Copied.After(unknownTime) || v.unavailable(v.status.Copy.Node) != nil {
 		return nil
 	}
 	all, key := []persistent.Status{v.status}, v.status.Copy.Disk
@@ -38,7 +38,7 @@ func (v *volume) verifyStandby() []command.Change {
 			key += fmt.Sprint(s.Copy.Disk, s.Generation)
 		}
 	}
-	behind, _ := want(&v.errands, verifying, key, func(ctx context.Context) (*[]bool, error) {
+	behind, _ := ensureTask(&v.tasks, verifying, key, func(ctx context.Context) (*[]bool, error) {
 		var behind []bool
 		for _, s := range all {
 			standby, err := v.lookUp(ctx, s.Copy)

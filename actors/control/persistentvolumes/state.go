@@ -27,25 +27,25 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// New returns what decides for the volume named key. detection is how long the leader takes to
-// mark a failed node as unreachable.
+// New returns the Decider factory for the PersistentVolume with the given key. detection is how long the
+// leader takes to mark a failed node as unreachable.
 func New(hub *journal.Hub, key api.Key, disks Disks, detection time.Duration) func(mailbox.Work) reconcile.Decider {
 	return func(w mailbox.Work) reconcile.Decider {
 		return &state{hub: hub, key: key, disks: disks, detection: detection, newID: w.NewUID, full: map[string]time.Time{}}
 	}
 }
 
-// state is what a volume's actor knows beside the hub.
+// state is the in-memory state of a volume's actor.
 type state struct {
 	hub   *journal.Hub
 	key   api.Key
 	disks Disks
 	newID func() types.UID
-	errands
-	lost   time.Time            // since when its machine is silent, by this one's clock
-	asked  time.Time            // for a failover, the last time
-	ending map[types.UID]bool   // the pods that may have had the volume when it was held; nil: not known yet
-	full   map[string]time.Time // machines that had no room for a copy, and when
+	tasks
+	lost              time.Time            // since when the volume's node is down, by the leader's clock
+	failoverRequested time.Time            // the last automatic failover request
+	ending            map[types.UID]bool   // the pods that may have had the volume when it was held; nil: not known yet
+	full              map[string]time.Time // when each node last lacked space for a copy
 
 	renewal  renewal // of the running import
 	searched search  // the last result of findDisk
@@ -56,20 +56,20 @@ type state struct {
 	counting    time.Time // the start of the retention time that the status does not include yet
 }
 
-// volume is one of ours as a decision finds it. A step changes its status and saves it.
-// Errands read nothing of that: they run beside the actor.
+// volume is a built-in volume as one reconcile sees it. A step modifies status and saves it. Tasks run
+// concurrently with the actor, so they must not read what steps modify.
 type volume struct {
 	*state
 	object  *corev1.PersistentVolume
 	status  persistent.Status
-	claim   *corev1.PersistentVolumeClaim // nil: it has none
+	claim   *corev1.PersistentVolumeClaim // nil if the volume has no PVC
 	options volumepolicy.Options
-	pods    []*corev1.Pod // that name the claim and have not ended
+	pods    []*corev1.Pod // the non-terminal pods that use the PVC
 
 	standbyVerified bool // set by verifyStandby
 }
 
-// read is nil for a volume that is gone, or not ours.
+// read returns nil for a volume that is deleted or not built-in.
 func (s *state) read() (*volume, error) {
 	o := get[*corev1.PersistentVolume](s.hub, api.Volumes, "", s.key.Name)
 	if o == nil || !persistent.Ours(o) {
@@ -94,7 +94,7 @@ func (s *state) read() (*volume, error) {
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	s.begin(now)
 	if v, err := s.read(); v != nil && err == nil {
-		for _, step := range append(v.steps(), v.complain) {
+		for _, step := range append(v.steps(), v.reportFailures) {
 			if changes := step(); changes != nil {
 				return reconcile.Decision{Changes: changes}
 			}
@@ -103,7 +103,7 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	return s.decision()
 }
 
-// step is what it has to write now; else it may want an errand.
+// step returns the changes to write now. A step without changes may request a task instead.
 type step func() []command.Change
 
 func (v *volume) steps() []step {
@@ -111,13 +111,13 @@ func (v *volume) steps() []step {
 	case len(v.status.Former) > 0:
 		return []step{v.shelve}
 	case v.status.Job != nil:
-		return []step{v.work}
+		return []step{v.advanceJob}
 	case persistent.RequestOf(v.object) != nil:
 		return []step{v.accept}
 	case v.claim != nil:
 		return []step{v.remember, v.findDisk, v.activateFailover, v.verifyStandby, v.failOver, v.grow, v.maintainStandby, v.backUpOnTime, v.sweep}
 	case v.object.DeletionTimestamp != nil:
-		return []step{v.end, v.sweep}
+		return []step{v.finalize, v.sweep}
 	case v.object.Status.Phase == corev1.VolumeReleased:
 		return []step{v.expire, v.maintainStandby, v.trim, v.enforceQuota, v.sweep}
 	}
@@ -128,7 +128,7 @@ func (v *volume) save(more ...command.Change) []command.Change {
 	return append([]command.Change{command.Replace(v.object, persistent.With(v.object, v.status))}, more...)
 }
 
-// event is about the claim, where people look, while there is one.
+// event records an Event on the PVC, where users look, or on the volume if it has no PVC.
 func (v *volume) event(kind, reason, format string, args ...any) command.Change {
 	about := api.Object(v.object)
 	if v.claim != nil {
@@ -137,19 +137,20 @@ func (v *volume) event(kind, reason, format string, args ...any) command.Change 
 	return event(v.hub, about, kind, reason, fmt.Sprintf(format, args...), v.now)
 }
 
-// complain records the most severe current failure in the status, and reports each new error in an event.
-func (v *volume) complain() (events []command.Change) {
+// reportFailures records the most severe current failure in the status, and reports each new error in an
+// event.
+func (v *volume) reportFailures() (events []command.Change) {
 	trouble, backupError := "", v.status.BackupError
-	for _, c := range v.chores() {
+	for _, c := range v.taskKinds() {
 		e := v.all[c]
-		if !e.wanted || e.err == nil || reasons[c] == "" {
+		if !e.wanted || e.err == nil || failureReasons[c] == "" {
 			continue
 		}
 		if c == backingUp {
 			v.recordBackupError(v.options.BackupTo, e.err)
 		}
-		if trouble = max(trouble, reasons[c]); !e.said {
-			e.said = true
+		if trouble = max(trouble, failureReasons[c]); !e.reported {
+			e.reported = true
 			events = append(events, v.failed(c, e.err))
 		}
 	}
@@ -181,8 +182,8 @@ func (v *volume) complain() (events []command.Change) {
 	return events
 }
 
-func (v *volume) failed(c chore, err error) command.Change {
-	return v.event(corev1.EventTypeWarning, reasons[c], "The volume cannot be %s: %v", c, err)
+func (v *volume) failed(c taskKind, err error) command.Change {
+	return v.event(corev1.EventTypeWarning, failureReasons[c], "The volume cannot be %s: %v", c, err)
 }
 
 // remember copies to the status what an undelete needs of the PVC, and notes a change of the backup schedule.
@@ -203,8 +204,8 @@ func (v *volume) remember() []command.Change {
 
 func (v *volume) node(name string) *corev1.Node { return get[*corev1.Node](v.hub, "nodes", "", name) }
 
-// away says which of these machines cannot be asked.
-func (v *volume) away(nodes ...string) error { return unreachable(v.hub, nodes...) }
+// unavailable returns an error if one of the nodes cannot be used.
+func (v *volume) unavailable(nodes ...string) error { return unreachable(v.hub, nodes...) }
 
 func unreachable(hub *journal.Hub, nodes ...string) error {
 	for _, name := range nodes {
@@ -213,24 +214,24 @@ func unreachable(hub *journal.Hub, nodes ...string) error {
 			return fmt.Errorf("node %q does not exist: run \"troupe get nodes\" to list the nodes", name)
 		case diskFailed(n):
 			return fmt.Errorf("the disk of node %s has failed", name)
-		case presenceOf(n) != heard:
+		case presenceOf(n) != nodeReachable:
 			return fmt.Errorf("node %s is unreachable", name)
 		}
 	}
 	return nil
 }
 
-// placed are the pods that have a machine.
-func (v *volume) placed() []*corev1.Pod {
+// scheduledPods returns the volume's pods that are bound to a node.
+func (v *volume) scheduledPods() []*corev1.Pod {
 	return slices.DeleteFunc(slices.Clone(v.pods), func(p *corev1.Pod) bool { return p.Spec.NodeName == "" })
 }
 
-// siblings are the other volumes of ours that its pods have.
+// siblings returns the statuses of the other built-in volumes that the volume's pods use.
 func (v *volume) siblings() (all []persistent.Status) {
 	for _, p := range v.pods {
 		for _, claim := range api.LastingClaimsOf(p) {
 			if other := volumeOf(v.hub, claim); other != nil && other.Name != v.object.Name && persistent.Ours(other) {
-				s, _ := persistent.StatusOf(other) // its own actor says so
+				s, _ := persistent.StatusOf(other) // that volume's actor reports the error
 				all = append(all, s)
 			}
 		}

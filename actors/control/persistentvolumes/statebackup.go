@@ -39,7 +39,7 @@ type stateBackup struct {
 	node   string
 	config StateBackups
 	disks  Disks
-	errands
+	tasks
 }
 
 // Decide implements [reconcile.Decider].
@@ -84,7 +84,7 @@ func (b *stateBackup) step(secret *corev1.Secret, cluster string) []command.Chan
 	if !last.IsZero() {
 		keep = backupsToKeep(keep, last.Add(b.config.Interval), b.now)
 	}
-	done, e := want(&b.errands, backingUp, fmt.Sprint(secret.UID, settings, last), func(ctx context.Context) (*messages.Transfer, error) {
+	done, e := ensureTask(&b.tasks, backingUp, fmt.Sprint(secret.UID, settings, last), func(ctx context.Context) (*messages.Transfer, error) {
 		to, err := openRepository(ctx, b.hub, b.disks, name, persistent.StatePath, b.node)
 		if err != nil {
 			return nil, err
@@ -103,8 +103,8 @@ func (b *stateBackup) step(secret *corev1.Secret, cluster string) []command.Chan
 		if s.ImagesError = fmt.Sprintf("%.800s", done.ImagesError); s.ImagesError != "" {
 			report = event(b.hub, secret, corev1.EventTypeWarning, "ImageBackupFailed", "The cluster state was written to repository "+name+", but not all cluster images: "+s.ImagesError, b.now)
 		}
-	case e.err != nil && !e.said:
-		e.said, s.StateError = true, e.err.Error()
+	case e.err != nil && !e.reported:
+		e.reported, s.StateError = true, e.err.Error()
 		report = event(b.hub, secret, corev1.EventTypeWarning, "StateBackupFailed", fmt.Sprintf("The cluster state cannot be backed up to repository %s: %v", name, e.err), b.now)
 	default:
 		return nil

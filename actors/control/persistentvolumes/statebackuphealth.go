@@ -58,7 +58,7 @@ func (b *stateBackup) Explain(_ api.Key, now time.Time) *messages.Reason {
 	default:
 		return why.Done("uses repository %s, and %s", name, last)
 	}
-	if n := get[*corev1.Node](b.hub, "nodes", "", persistent.NodeOf(s.Location)); n != nil && presenceOf(n) != heard {
+	if n := get[*corev1.Node](b.hub, "nodes", "", persistent.NodeOf(s.Location)); n != nil && presenceOf(n) != nodeReachable {
 		why.For(r, why.Object(api.KeyOf(n)))
 	}
 	return why.Warn(r)

@@ -18,10 +18,10 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// transfer is an errand that carries data.
+// transfer is a task that copies data.
 type transfer func(context.Context) (*messages.Transfer, error)
 
-// disk is what the one at a place is to be.
+// disk returns the desired state of the volume's disk at the given place.
 func (v *volume) disk(at persistent.Place) *messages.Disk {
 	return &messages.Disk{
 		Id: at.Disk, Claim: persistent.ClaimOf(v.object), Size: v.object.Spec.Capacity.Storage().Value(), Thin: v.options.Thin,
@@ -71,11 +71,11 @@ func (v *volume) findCopy() transfer {
 	}
 }
 
-// backUp fills in the rest of m.
+// backUp completes m and returns the transfer that writes the backup.
 func (v *volume) backUp(repository string, m *messages.BackUpDisk) transfer {
 	node := v.status.Node
 	m.Disk, m.Volume, m.LongestPause = v.status.Disk, v.object.Name, durationpb.New(v.options.LongestPause)
-	for _, p := range v.placed() {
+	for _, p := range v.scheduledPods() {
 		if hook, _ := persistent.HookOf(p); hook != nil {
 			m.Hooks = append(m.Hooks, hook)
 		}
@@ -117,8 +117,8 @@ func (v *volume) restore(j persistent.Job) transfer {
 	}
 }
 
-// count adds a transfer to the figures of a request.
-func count(f *persistent.Figures, t *messages.Transfer) {
+// addFigures adds a transfer to a request's statistics.
+func addFigures(f *persistent.Figures, t *messages.Transfer) {
 	f.Backup, f.Moment, f.Bytes = t.Backup, t.Moment.AsTime(), t.Bytes
 	f.Sent, f.Took, f.Paused = f.Sent+t.Sent, f.Took+t.Took.AsDuration(), t.Paused.AsDuration()
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Explain implements [reconcile.Explainer], of claims of any class.
+// Explain implements [reconcile.Explainer] for PVCs of any StorageClass.
 func (c *claim) Explain(api.Key, time.Time) *messages.Reason {
 	o, class := c.read()
 	if o == nil {
@@ -60,7 +60,7 @@ func (c *claim) pending(o *corev1.PersistentVolumeClaim, class *storagev1.Storag
 	return why.Done("will be provisioned when its first pod is scheduled")
 }
 
-// Explain implements [reconcile.Explainer], about a volume or its claim.
+// Explain implements [reconcile.Explainer] for a volume or its PVC.
 func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	v, err := s.read()
 	if err != nil {
@@ -86,8 +86,8 @@ func (v *volume) why(now time.Time) *messages.Reason {
 	if v.claim != nil && s.Job == nil && v.missing() {
 		return why.Stuck("DataMissing", "%s", v.missingAdvice())
 	}
-	for _, c := range v.chores() {
-		if e := v.all[c]; e.err != nil && reasons[c] != "" && c != backingUp && c != copying {
+	for _, c := range v.taskKinds() {
+		if e := v.all[c]; e.err != nil && failureReasons[c] != "" && c != backingUp && c != copying {
 			return whyFailed(c, e)
 		}
 	}
@@ -122,19 +122,19 @@ func (v *volume) why(now time.Time) *messages.Reason {
 	case slices.ContainsFunc(v.claim.Status.Conditions, awaitsRestart):
 		return why.Warn(why.Stuck("ResizePending", "will be expanded when its pod is re-created: its node cannot expand a mounted file system"))
 	}
-	r := v.whyWarm()
+	r := v.whyStandby()
 	if warning := s.BackupWarning(repositoriesIn(v.hub)); warning != "" {
 		why.Append(r, "; %s", warning)
 	}
 	return r
 }
 
-func whyFailed(c chore, e *errand) *messages.Reason {
-	return why.Since(why.Stuck(why.Code(reasons[c]), "cannot be %s: %v", c, phrase.Plain(e.err)), time.Time{}, e.next)
+func whyFailed(c taskKind, e *task) *messages.Reason {
+	return why.Since(why.Stuck(why.Code(failureReasons[c]), "cannot be %s: %v", c, phrase.Plain(e.err)), time.Time{}, e.next)
 }
 
 func (v *volume) whyBusy(j *persistent.Job) *messages.Reason {
-	switch pods := v.placed(); {
+	switch pods := v.scheduledPods(); {
 	case j.Verb == persistent.BackUp:
 		return why.Waiting("BackingUp", "is being backed up")
 	case j.Verb == persistent.Import && (j.Next.Path != "" || len(pods) == 0):
@@ -150,7 +150,7 @@ func (v *volume) whyBusy(j *persistent.Job) *messages.Reason {
 	}
 }
 
-func (v *volume) whyWarm() *messages.Reason {
+func (v *volume) whyStandby() *messages.Reason {
 	switch s := v.status; {
 	case v.options.CopySchedule == nil:
 		return why.Done("is on node %s", s.Node)
@@ -160,10 +160,10 @@ func (v *volume) whyWarm() *messages.Reason {
 		return why.Warn(why.Stuck("NoStandby", "has no standby copy: no other node has enough free space and can run its pod"))
 	case s.Replacement.Disk != "":
 		return why.Warn(why.Waiting("ReplacingStandby", "is getting a new standby copy on node %s, because node %s is down", s.Replacement.Node, s.Copy.Node))
-	case v.away(s.Copy.Node) != nil && v.options.CopyTo != s.Copy.Node:
-		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy that is not being updated: %v; it is replaced after %s if another node has enough free space and can run its pod", phrase.Plain(v.away(s.Copy.Node)), replaceAfter))
-	case v.away(s.Copy.Node) != nil:
-		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy that is not being updated: %v; set the annotation troupe.sh/copy-to to use another node", phrase.Plain(v.away(s.Copy.Node))))
+	case v.unavailable(s.Copy.Node) != nil && v.options.CopyTo != s.Copy.Node:
+		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy that is not being updated: %v; it is replaced after %s if another node has enough free space and can run its pod", phrase.Plain(v.unavailable(s.Copy.Node)), replaceAfter))
+	case v.unavailable(s.Copy.Node) != nil:
+		return why.Warn(why.Stuck("StandbyOutdated", "has a standby copy that is not being updated: %v; set the annotation troupe.sh/copy-to to use another node", phrase.Plain(v.unavailable(s.Copy.Node))))
 	case s.Trouble == noRecentCopy && s.Copied.IsZero():
 		return why.Warn(why.Stuck("StandbyOutdated", "still has no complete standby copy on node %s: check that node's disk and its connection to node %s", s.Copy.Node, s.Node))
 	case s.Trouble == noRecentCopy:
@@ -200,12 +200,12 @@ func (v *volume) whyLost() *messages.Reason {
 	backups := s.LastBackups(repositoriesIn(v.hub))
 	reachable := slices.IndexFunc(backups, v.restorable)
 	switch {
-	case !s.Copied.IsZero() && v.away(s.Copy.Node) == nil && v.stranded() != nil:
-		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s, and cannot take over: %v", text, s.Copy.Node, lacks(s.Copied), phrase.Plain(v.stranded()))
+	case !s.Copied.IsZero() && v.unavailable(s.Copy.Node) == nil && v.failoverObstacle() != nil:
+		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s, and cannot take over: %v", text, s.Copy.Node, lacks(s.Copied), phrase.Plain(v.failoverObstacle()))
 	case !s.Copied.IsZero() && v.options.FailOver && v.manualOnly() != nil:
 		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s. The volume does not fail over automatically, because %v. Wait for the node, or %srun %s",
 			text, s.Copy.Node, lacks(s.Copied), phrase.Plain(v.manualOnly()), first, failover)
-	case !s.Copied.IsZero() && v.options.FailOver && v.away(s.Copy.Node) == nil:
+	case !s.Copied.IsZero() && v.options.FailOver && v.unavailable(s.Copy.Node) == nil:
 		r = why.Warn(why.Waiting("FailoverPending", "%s; the copy on node %s %s, and takes over after %s, once no pod can still be running on the failed node", text, s.Copy.Node, lacks(s.Copied), v.options.FailOverAfter))
 	case !s.Copied.IsZero():
 		r = why.Stuck("VolumeNodeLost", "%s; the copy on node %s %s. Wait for the node, or %srun %s", text, s.Copy.Node, lacks(s.Copied), first, failover)
@@ -227,7 +227,7 @@ func (v *volume) restorable(b persistent.BackupRecord) bool {
 		return false
 	}
 	node := persistent.NodeOf(persistent.LocationOf(secret))
-	return node == "" || v.away(node) == nil
+	return node == "" || v.unavailable(node) == nil
 }
 
 func stamp(t time.Time) string {

@@ -26,7 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// quarantine is how long a node may be missing before its pods are given up, as in Kubernetes.
+// quarantine is how long a Node may be missing before its pods are cleaned up, as in Kubernetes.
 const quarantine = 40 * time.Second
 
 // Forecast predicts whether a pod's replacement could be scheduled. Package scheduler implements it.

@@ -13,9 +13,9 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Claim sorts out which objects of a resource are the owner's, and what must be
-// written so that their ownerReferences say so. It takes one state of the
-// journal: an object must not be in neither list, nor in both.
+// Claim returns the objects of resource that owner controls, and the changes that adopt or release objects
+// according to selector. It takes a snapshot so that a concurrent change cannot make an object both owned and
+// orphaned, or neither.
 func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.Selector, resource string) (mine []T, changes []command.Change) {
 	records := slices.Concat(hub.Index(api.OwnedBy(owner.GetUID()), resource), orphans(hub, owner.GetNamespace(), selector, resource))
 	slices.SortFunc(records, func(a, b *journal.Record) int { return a.Key.Compare(b.Key) })
@@ -30,7 +30,7 @@ func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.S
 		switch {
 		case owned && selected:
 			mine = append(mine, object)
-		case owned && object.GetDeletionTimestamp() == nil && owner.GetDeletionTimestamp() == nil: // else they go together
+		case owned && object.GetDeletionTimestamp() == nil && owner.GetDeletionTimestamp() == nil: // a terminating owner keeps its dependents, so they are deleted with it
 			freed := object.DeepCopyObject().(T)
 			freed.SetOwnerReferences(slices.DeleteFunc(freed.GetOwnerReferences(), func(o metav1.OwnerReference) bool { return o.UID == owner.GetUID() }))
 			changes = append(changes, command.Replace(object, freed))
@@ -43,7 +43,8 @@ func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.S
 	return mine, changes
 }
 
-// orphans have no controller; among them are all that the selector matches.
+// orphans returns objects without a controller. The result includes all that match selector, and possibly
+// others.
 func orphans(hub *journal.State, namespace string, selector labels.Selector, resource string) []*journal.Record {
 	term, exact := api.Orphans(namespace), api.Exact(selector)
 	if resource != "pods" || len(exact) == 0 {
@@ -56,8 +57,8 @@ func controllerRef(owner api.Object) *metav1.OwnerReference {
 	return metav1.NewControllerRef(owner, api.KindOf(owner).GroupVersionKind)
 }
 
-// Concerned are the owners of a resource that a change of what they may own
-// concerns: who has or had it, and whoever selects an orphan that is new or has other labels.
+// Concerned returns the owners of type resource that a dependent's change affects: its old and new controller
+// and, for a new or relabeled orphan, every owner that selects it.
 func Concerned(hub *journal.Hub, c journal.Changed, resource string, selector func(owner api.Object) *metav1.LabelSelector) (keys []api.Key) {
 	was, is := reconcile.Object(c.Old), reconcile.Object(c.New)
 	for _, object := range []api.Object{was, is} {
@@ -82,17 +83,17 @@ func Concerned(hub *journal.Hub, c journal.Changed, resource string, selector fu
 func orphaned(o api.Object) bool { return o != nil && metav1.GetControllerOfNoCopy(o) == nil }
 
 func matches(s *metav1.LabelSelector, has labels.Set) bool {
-	// Most fail the first test, and the second takes microseconds.
+	// The cheap matchLabels check rejects most objects; building the full selector takes microseconds.
 	return s != nil && labels.ValidatedSetSelector(s.MatchLabels).Matches(has) && Selector(s).Matches(has)
 }
 
-// OwnerKey is the key of an owner in namespace, if it is of that resource.
+// OwnerKey returns the key of owner in namespace. ok reports whether owner is of that resource.
 func OwnerKey(resource, namespace string, owner *metav1.OwnerReference) (key api.Key, ok bool) {
 	kind := api.KindFor(resource)
 	return kind.Key(namespace, owner.Name), owner.Kind == kind.Kind && owner.APIVersion == kind.GroupVersion().String()
 }
 
-// Selector is a selector that the API has checked.
+// Selector converts a validated label selector. An invalid one matches nothing.
 func Selector(s *metav1.LabelSelector) labels.Selector {
 	selector, err := metav1.LabelSelectorAsSelector(s)
 	if err != nil {

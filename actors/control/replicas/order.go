@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/wallclock"
 )
 
-// active leaves out what has ended or is on its way out.
+// active returns the pods that are neither terminal nor terminating.
 func active(pods []*corev1.Pod) (out []*corev1.Pod) {
 	for _, pod := range pods {
 		if !api.Ended(pod.Status.Phase) && pod.DeletionTimestamp == nil {
@@ -25,8 +25,9 @@ func active(pods []*corev1.Pod) (out []*corev1.Pod) {
 	return out
 }
 
-// lasting counts those that have to be gone before others may take their place.
-func lasting(pods []*corev1.Pod) (n int) {
+// terminatingAtMostOnce counts the terminating at-most-once pods, which cannot be replaced until they have
+// stopped.
+func terminatingAtMostOnce(pods []*corev1.Pod) (n int) {
 	for _, pod := range pods {
 		if !api.Ended(pod.Status.Phase) && pod.DeletionTimestamp != nil && api.AtMostOnce(pod) {
 			n++
@@ -36,18 +37,18 @@ func lasting(pods []*corev1.Pod) (n int) {
 }
 
 const (
-	refusedMin = time.Second // until a pod follows one that its machine refused; doubles
-	refusedMax = 5 * time.Minute
-	forgotten  = time.Hour // what was refused so long ago does not count
+	rejectionBackoffMin = time.Second // delay before replacing a pod that its node rejected; doubles
+	rejectionBackoffMax = 5 * time.Minute
+	rejectionWindow     = time.Hour // older rejections do not count
 )
 
-// rest is how long no pod should follow those that their machines refused: the
-// next one may be sent to the same.
-func rest(pods []*corev1.Pod, now time.Time) time.Duration {
+// rejectionBackoff returns how long to wait before replacing pods that their nodes rejected, since a
+// replacement may land on the same node.
+func rejectionBackoff(pods []*corev1.Pod, now time.Time) time.Duration {
 	var last time.Time
 	refused := 0
 	for _, pod := range pods {
-		if at := pod.CreationTimestamp.Time; fit.Refused(pod) && now.Sub(at) < forgotten && !wallclock.IsFuture(at, now) {
+		if at := pod.CreationTimestamp.Time; fit.Refused(pod) && now.Sub(at) < rejectionWindow && !wallclock.IsFuture(at, now) {
 			refused++
 			if at.After(last) {
 				last = at
@@ -57,7 +58,7 @@ func rest(pods []*corev1.Pod, now time.Time) time.Duration {
 	if refused == 0 {
 		return 0
 	}
-	return max(0, mailbox.Pause(refused, refusedMin, refusedMax)-now.Sub(last))
+	return max(0, mailbox.Pause(refused, rejectionBackoffMin, rejectionBackoffMax)-now.Sub(last))
 }
 
 // victims orders pods from the least to the most useful, by Kubernetes' criteria: unscheduled, not
@@ -110,7 +111,7 @@ func flag(b bool) int {
 	return 0
 }
 
-// ready is the pod's Ready condition if it is true.
+// ready returns the pod's Ready condition if it is true, or nil.
 func ready(pod *corev1.Pod) *corev1.PodCondition {
 	for i, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue {
@@ -130,7 +131,7 @@ func readySince(pod *corev1.Pod) time.Time {
 func cost(pod *corev1.Pod) int32 {
 	n, err := strconv.ParseInt(pod.Annotations[corev1.PodDeletionCost], 10, 32)
 	if err != nil {
-		return 0 // the API refuses a wrong one
+		return 0 // absent; the API rejects invalid values
 	}
 	return int32(n)
 }

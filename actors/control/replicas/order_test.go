@@ -36,7 +36,7 @@ func TestRestAfterRefusals(t *testing.T) {
 		"evicted before they began":  {failed(50, "Evicted", 0), 0},
 		"of somebody without reason": {failed(50, "", 0), 0},
 	} {
-		if got := rest(c.pods, now); got != c.want {
+		if got := rejectionBackoff(c.pods, now); got != c.want {
 			t.Errorf("%s: %s, not %s", name, got, c.want)
 		}
 	}

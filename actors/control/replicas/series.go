@@ -10,35 +10,35 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// As in Kubernetes, so many pods get an event of their own. The next ones are counted on
-// one, until none has come for a while.
+// As in Kubernetes, the first maxIndividual pods each get an Event. Later ones are combined into one, until
+// there has been none for seriesTimeout.
 const (
-	singly     = 9
-	seriesEnds = 10 * time.Minute
+	maxIndividual = 9
+	seriesTimeout = 10 * time.Minute
 )
 
-// series are the events of pods that were made, or of those that were deleted.
+// series aggregates the Events of either pod creations or pod deletions.
 type series struct {
-	untold []string
-	singly int // so many have had their own
-	last   time.Time
+	pending    []string
+	individual int // number of uncombined Events so far
+	last       time.Time
 }
 
-// events tells what is untold.
+// events returns the Events for the pending messages, and clears them.
 func (e *series) events(s *state, about api.Object, reason string, now time.Time) (changes []command.Change) {
-	if len(e.untold) == 0 {
+	if len(e.pending) == 0 {
 		return nil
 	}
-	if now.Sub(e.last) > seriesEnds {
-		e.singly = 0
+	if now.Sub(e.last) > seriesTimeout {
+		e.individual = 0
 	}
-	own := min(len(e.untold), singly-e.singly)
-	for _, message := range e.untold[:own] {
+	own := min(len(e.pending), maxIndividual-e.individual)
+	for _, message := range e.pending[:own] {
 		changes = append(changes, command.Event(about, reconcile.Lookup(s.hub), s.kind.Component, "", corev1.EventTypeNormal, reason, message, now))
 	}
-	if rest := e.untold[own:]; len(rest) > 0 {
+	if rest := e.pending[own:]; len(rest) > 0 {
 		changes = append(changes, command.Combined(about, reconcile.Lookup(s.hub), s.kind.Component, corev1.EventTypeNormal, reason, rest[len(rest)-1], int32(len(rest)), now))
 	}
-	*e = series{singly: e.singly + own, last: now}
+	*e = series{individual: e.individual + own, last: now}
 	return changes
 }

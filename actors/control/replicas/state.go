@@ -26,50 +26,49 @@ import (
 )
 
 const (
-	batchPods  = 500     // pods made or deleted by one commit
-	batchBytes = 4 << 20 // of them: the registry refuses what no entry of the journal holds
+	batchPods  = 500     // pods created or deleted per commit
+	batchBytes = 4 << 20 // their total size: the registry rejects a commit that exceeds one journal entry
 	retryAfter = time.Second
 )
 
-// Kind is a kind of object that keeps pods, in the terms of a ReplicaSet.
+// Kind adapts a resource that maintains replicas to the ReplicaSet type.
 type Kind struct {
-	Resource  string // of its objects' keys
-	Component string // that its events are from
-	// View shows an object as a ReplicaSet, nil one of another kind. What it
-	// returns is only read.
+	Resource  string // as in [api.Key]
+	Component string // the source of its Events
+	// View returns an object as a read-only ReplicaSet, or nil if it is of another kind.
 	View func(api.Object) *appsv1.ReplicaSet
-	// Tell returns the object with what the status says.
+	// Tell returns a copy of the object with the given status.
 	Tell func(api.Object, appsv1.ReplicaSetStatus) api.Object
 }
 
-// New returns what decides for the object named key.
+// New returns the Decider factory for the object with the given key.
 func New(kind Kind, hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &state{kind: kind, hub: hub, key: key} }
 }
 
-// Route tells which objects of a kind a change of a pod concerns.
+// Route maps a pod change to the affected objects of kind.
 func Route(kind Kind, hub *journal.Hub) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) []api.Key {
 		return Concerned(hub, c, kind.Resource, func(o api.Object) *metav1.LabelSelector { return kind.View(o).Spec.Selector })
 	}
 }
 
-// state is what one object's actor knows beside the hub.
+// state is the in-memory state of one object's actor.
 type state struct {
-	kind    Kind
-	hub     *journal.Hub
-	key     api.Key
-	failure *appsv1.ReplicaSetCondition // the last create or delete that was refused
-	notes   []note                      // events to write with the next commit
-	said    time.Time                   // when the last were
-	made    series
-	deleted series
-	held    bool // a refusal was answered: wait before trying again
+	kind       Kind
+	hub        *journal.Hub
+	key        api.Key
+	failure    *appsv1.ReplicaSetCondition // the last rejected create or delete
+	events     []event                     // events to write with the next commit
+	reportedAt time.Time                   // when events was last flushed
+	created    series
+	deleted    series
+	backOff    bool // a change was rejected: wait before retrying
 
 	readySince wallclock.Anchors // for minReadySeconds
 }
 
-type note struct{ kind, reason, message string }
+type event struct{ kind, reason, message string }
 
 // Decide implements [reconcile.Decider].
 func (s *state) Decide(now time.Time) reconcile.Decision {
@@ -82,15 +81,15 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		return reconcile.Decision{}
 	}
 	var d reconcile.Decision
-	if s.failure != nil && len(s.notes) == 0 && now.Sub(s.said) >= reconcile.Reminder {
-		s.notes = []note{{corev1.EventTypeWarning, s.failure.Reason, s.failure.Message}}
+	if s.failure != nil && len(s.events) == 0 && now.Sub(s.reportedAt) >= reconcile.Reminder {
+		s.events = []event{{corev1.EventTypeWarning, s.failure.Reason, s.failure.Message}}
 	}
-	for _, n := range s.notes {
-		s.said = now
+	for _, n := range s.events {
+		s.reportedAt = now
 		d.Changes = append(d.Changes, command.Event(object, reconcile.Lookup(s.hub), s.kind.Component, "", n.kind, n.reason, n.message, now))
 	}
-	s.notes = nil
-	d.Changes = append(d.Changes, s.made.events(s, object, "SuccessfulCreate", now)...)
+	s.events = nil
+	d.Changes = append(d.Changes, s.created.events(s, object, "SuccessfulCreate", now)...)
 	d.Changes = append(d.Changes, s.deleted.events(s, object, "SuccessfulDelete", now)...)
 	if sleep.Frozen(object) {
 		return d
@@ -98,18 +97,18 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	mine, claims := Claim[*corev1.Pod](hub, object, Selector(rs.Spec.Selector), "pods")
 	mine = WithoutSurge(mine)
 	d.Changes = append(d.Changes, claims...)
-	if len(claims) == 0 && rs.DeletionTimestamp == nil && !s.held {
+	if len(claims) == 0 && rs.DeletionTimestamp == nil && !s.backOff {
 		d.Changes = append(d.Changes, s.scale(object, rs, mine, now)...)
 	}
-	if s.held {
-		s.held, d.Again = false, retryAfter
+	if s.backOff {
+		s.backOff, d.Again = false, retryAfter
 	}
 	status, soon := s.status(rs, mine, now)
-	if told := s.kind.Tell(object, status); !api.Same(told, object) {
-		d.Changes = append(d.Changes, command.Change{Op: command.Status, Key: s.key, Object: told, UID: rs.UID})
+	if updated := s.kind.Tell(object, status); !api.Same(updated, object) {
+		d.Changes = append(d.Changes, command.Change{Op: command.Status, Key: s.key, Object: updated, UID: rs.UID})
 	}
 	d.Again = cmp.Or(d.Again, soon)
-	if left := rest(mine, now); left > 0 && (d.Again == 0 || left < d.Again) {
+	if left := rejectionBackoff(mine, now); left > 0 && (d.Again == 0 || left < d.Again) {
 		d.Again = left
 	}
 	return d
@@ -132,14 +131,14 @@ func (s *state) Answered(done []command.Change, results []command.Result, err er
 		switch {
 		case c.Op == command.Create && failed == nil:
 			s.failure = nil
-			s.made.untold = append(s.made.untold, "Created pod: "+name)
+			s.created.pending = append(s.created.pending, "Created pod: "+name)
 		case c.Op == command.Create:
-			s.refused("FailedCreate", "Error creating: "+failed.Error())
+			s.recordFailure("FailedCreate", "Error creating: "+failed.Error())
 		case deletes(c) && failed == nil:
 			s.failure = nil
-			s.deleted.untold = append(s.deleted.untold, "Deleted pod: "+name)
+			s.deleted.pending = append(s.deleted.pending, "Deleted pod: "+name)
 		case deletes(c) && !apierrors.IsConflict(failed) && !apierrors.IsNotFound(failed):
-			s.refused("FailedDelete", "Error deleting: "+failed.Error())
+			s.recordFailure("FailedDelete", "Error deleting: "+failed.Error())
 		}
 	}
 }
@@ -148,27 +147,27 @@ func deletes(c command.Change) bool {
 	return c.Op == command.Delete || c.Op == command.Update && c.Object.GetDeletionTimestamp() != nil
 }
 
-func (s *state) refused(reason, message string) {
-	s.held = true
+func (s *state) recordFailure(reason, message string) {
+	s.backOff = true
 	if s.failure != nil && s.failure.Message == message {
-		return // known; tried again in vain
+		return // already reported
 	}
-	s.notes = append(s.notes, note{corev1.EventTypeWarning, reason, message})
+	s.events = append(s.events, event{corev1.EventTypeWarning, reason, message})
 	s.failure = &appsv1.ReplicaSetCondition{
 		Type: appsv1.ReplicaSetReplicaFailure, Status: corev1.ConditionTrue, Reason: reason, Message: message,
 	}
 }
 
-// scale makes what is missing or deletes what is too much.
+// scale creates missing pods or deletes surplus pods.
 func (s *state) scale(object api.Object, rs *appsv1.ReplicaSet, mine []*corev1.Pod, now time.Time) (changes []command.Change) {
 	active := active(mine)
 	wanted := int(*rs.Spec.Replicas)
 	if len(active) == wanted {
-		s.failure = nil // what was refused is no longer wanted
+		s.failure = nil // the rejected change is no longer needed
 	}
-	missing := wanted - len(active) - lasting(mine)
-	if missing > 0 && (rest(mine, now) > 0 || reconcile.Closing(s.hub, rs.Namespace)) {
-		return nil // or nothing can be made there any more
+	missing := wanted - len(active) - terminatingAtMostOnce(mine)
+	if missing > 0 && (rejectionBackoff(mine, now) > 0 || reconcile.Closing(s.hub, rs.Namespace)) {
+		return nil // backing off, or the namespace is terminating
 	}
 	if missing > 0 {
 		changes = s.create(object, rs, min(missing, batchPods))
@@ -193,8 +192,8 @@ func (s *state) create(object api.Object, rs *appsv1.ReplicaSet, n int) []comman
 	return slices.Repeat([]command.Change{{Op: command.Create, Key: api.KeyOf(pod), Object: pod}}, n)
 }
 
-// related are the pods with which an object's own must not crowd a machine: of
-// all the replica sets of its deployment, or its own.
+// related returns the pods that a scale-down keeps spread across nodes: those of all ReplicaSets with the same
+// controller, or own if rs has no controller.
 func (s *state) related(rs *appsv1.ReplicaSet, own []*corev1.Pod) (pods []*corev1.Pod) {
 	owner := metav1.GetControllerOfNoCopy(rs)
 	if owner == nil {
@@ -209,7 +208,7 @@ func (s *state) related(rs *appsv1.ReplicaSet, own []*corev1.Pod) (pods []*corev
 	return active(pods)
 }
 
-// status is what the object's status should say, and when it will change by itself.
+// status returns the desired status and the time until the next pod becomes available, or 0.
 func (s *state) status(rs *appsv1.ReplicaSet, mine []*corev1.Pod, now time.Time) (appsv1.ReplicaSetStatus, time.Duration) {
 	var soon time.Duration
 	s.readySince.Sweep()

@@ -26,7 +26,7 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	mine, _ := Claim[*corev1.Pod](hub, object, Selector(rs.Spec.Selector), "pods")
 	have, wanted := active(WithoutSurge(slices.Clone(mine))), int(*rs.Spec.Replicas)
 	ready, since, others := reconcile.Unready(have)
-	switch wait := rest(mine, now); {
+	switch wait := rejectionBackoff(mine, now); {
 	case s.failure != nil && len(have) != wanted:
 		r := why.Stuck("ReplicaFailure", "has %d of %s: %s", len(have), why.Count(wanted, "pod"), s.failure.Message)
 		return why.Since(r, s.failure.LastTransitionTime.Time, time.Time{})
@@ -34,11 +34,11 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 		r := why.Stuck("PodsRejected", "has %d of %s: nodes rejected the latest pods, and it is backing off before it creates more", len(have), why.Count(wanted, "pod"))
 		return why.Since(r, time.Time{}, now.Add(wait))
 	case len(have) != wanted:
-		return why.For(why.Waiting("Scaling", "has %d pods, desired %d", len(have), wanted), leaving(mine)...)
+		return why.For(why.Waiting("Scaling", "has %d pods, desired %d", len(have), wanted), terminatingPods(mine)...)
 	case ready < wanted:
 		return why.For(why.Since(why.Waiting("PodsNotReady", "has %s: %s", why.Count(wanted, "pod"), reconcile.OfPods(ready, wanted)), since, time.Time{}), others...)
 	}
-	if ends := leaving(mine); len(ends) > 0 {
+	if ends := terminatingPods(mine); len(ends) > 0 {
 		return why.For(why.Waiting("PodsTerminating", "has terminating pods"), ends...)
 	}
 	if settle := time.Duration(rs.Spec.MinReadySeconds) * time.Second; wanted > 0 && now.Sub(since) < settle {
@@ -50,8 +50,8 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	return why.Since(why.Done("is complete: %s", reconcile.OfPods(ready, wanted)), since, time.Time{})
 }
 
-// leaving are the pods that have not ended yet and are to.
-func leaving(mine []*corev1.Pod) (some []*messages.Reason) {
+// terminatingPods returns references to the first few terminating pods.
+func terminatingPods(mine []*corev1.Pod) (some []*messages.Reason) {
 	for _, pod := range mine {
 		if pod.DeletionTimestamp != nil && !api.Ended(pod.Status.Phase) && len(some) < reconcile.Named {
 			some = append(some, why.Object(api.KeyOf(pod)))

@@ -15,12 +15,12 @@ import (
 
 var kind = replicas.Kind{Resource: "replicasets.apps", Component: "replicaset-controller", View: view, Tell: tell}
 
-// New returns what decides for the replica set named key.
+// New returns the Decider factory for the ReplicaSet with the given key.
 func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 	return replicas.New(kind, hub, key)
 }
 
-// Route tells which replica sets a change of a pod concerns.
+// Route maps a pod change to the affected ReplicaSets.
 func Route(hub *journal.Hub) func(journal.Changed) []api.Key { return replicas.Route(kind, hub) }
 
 func view(o api.Object) *appsv1.ReplicaSet {
@@ -29,7 +29,7 @@ func view(o api.Object) *appsv1.ReplicaSet {
 }
 
 func tell(o api.Object, status appsv1.ReplicaSetStatus) api.Object {
-	rs := *o.(*appsv1.ReplicaSet) // what lies deeper is shared, and stays as it is
+	rs := *o.(*appsv1.ReplicaSet) // shallow copy: nested data is not modified
 	rs.Status = status
 	return &rs
 }

@@ -15,17 +15,17 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-var kind = replicas.Kind{Resource: "replicationcontrollers", Component: "replication-controller", View: view, Tell: tell}
+var kind = replicas.Kind{Resource: "replicationcontrollers", Component: "replication-controller", View: view, Tell: withStatus}
 
-// New returns what decides for the controller named key.
+// New returns the Decider factory for the ReplicationController with the given key.
 func New(hub *journal.Hub, key api.Key) func(mailbox.Work) reconcile.Decider {
 	return replicas.New(kind, hub, key)
 }
 
-// Route tells which controllers a change of a pod concerns.
+// Route maps a pod change to the affected ReplicationControllers.
 func Route(hub *journal.Hub) func(journal.Changed) []api.Key { return replicas.Route(kind, hub) }
 
-// view is a replication controller in the terms of a replica set.
+// view converts a ReplicationController to a ReplicaSet.
 func view(o api.Object) *appsv1.ReplicaSet {
 	rc, ok := o.(*corev1.ReplicationController)
 	if !ok {
@@ -43,8 +43,8 @@ func view(o api.Object) *appsv1.ReplicaSet {
 	return rs
 }
 
-// tell leaves out what a replication controller's status has no field for.
-func tell(o api.Object, status appsv1.ReplicaSetStatus) api.Object {
+// withStatus returns a copy of o with status, minus the fields that a ReplicationController lacks.
+func withStatus(o api.Object, status appsv1.ReplicaSetStatus) api.Object {
 	rc := o.(*corev1.ReplicationController).DeepCopy()
 	rc.Status = corev1.ReplicationControllerStatus{
 		Replicas: status.Replicas, FullyLabeledReplicas: status.FullyLabeledReplicas, ReadyReplicas: status.ReadyReplicas,

@@ -25,20 +25,20 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// Port is the journal's set of servers, of the leader.
+// Port manages Raft membership on the leader.
 type Port interface {
-	// Self is this server, which leads.
+	// Self returns the ID of this server, the leader.
 	Self() string
-	// Servers are all of them, by id.
+	// Servers returns the addresses of all members, by ID.
 	Servers() map[string]string
-	// Add adds a server, or gives it another address; when it is there it does nothing.
+	// Add adds a server or updates its address. It is idempotent.
 	Add(ctx context.Context, id, address string) error
-	// Remove removes one; when it is gone it does nothing. This server, which
-	// leads, hands on instead: the next to lead removes it.
+	// Remove removes a server. It is idempotent. Given the leader's own ID, it transfers leadership instead, and
+	// the next leader removes the server.
 	Remove(ctx context.Context, id string) error
 }
 
-// Config is what the actor works with.
+// Config holds the actor's dependencies.
 type Config struct {
 	Hub    *journal.Hub
 	Port   Port
@@ -46,26 +46,26 @@ type Config struct {
 	Log    *slog.Logger
 }
 
-// New returns what spawns the actor.
+// New returns the actor's producer.
 func New(c Config) actor.Producer {
 	return func() actor.Actor {
-		s := &servers{config: c, work: c.Kernel.New(), said: map[step]string{}, state: state{self: c.Port.Self(), failed: map[step]bool{}}}
-		s.nodes = follow.Aspect(c.Hub, "nodes", func(o api.Object) step { return addition(o.(*corev1.Node)) }, s.look)
+		s := &servers{config: c, work: c.Kernel.New(), loggedErrors: map[step]string{}, state: state{self: c.Port.Self(), failed: map[step]bool{}}}
+		s.nodes = follow.Aspect(c.Hub, "nodes", func(o api.Object) step { return addition(o.(*corev1.Node)) }, s.reconcile)
 		return s
 	}
 }
 
 type servers struct {
-	config Config
-	work   mailbox.Work
-	state  state
-	said   map[step]string // of those that fail, why
-	nodes  *follow.Changes[journal.Changed]
-	busy   bool
-	again  context.CancelFunc
+	config       Config
+	work         mailbox.Work
+	state        state
+	loggedErrors map[step]string // the last logged error of each failing step
+	nodes        *follow.Changes[journal.Changed]
+	busy         bool
+	again        context.CancelFunc
 }
 
-// What the actor tells itself.
+// Messages that the actor sends to itself.
 type (
 	timed struct{}
 	done  struct {
@@ -75,8 +75,8 @@ type (
 )
 
 const (
-	addAgain  = time.Second // after all that was left failed
-	lookEvery = 10 * time.Second
+	retryDelay   = time.Second // after all remaining steps have failed
+	resyncPeriod = 10 * time.Second
 )
 
 // Receive implements [actor.Actor].
@@ -87,7 +87,7 @@ func (s *servers) Receive(ctx actor.Context) {
 	case follow.Woken:
 		s.nodes.Read(ctx, m)
 	case timed:
-		s.look(ctx)
+		s.reconcile(ctx)
 	case done:
 		s.done(ctx, m)
 	case *actor.Stopping, *actor.Restarting:
@@ -98,9 +98,9 @@ func (s *servers) Receive(ctx actor.Context) {
 	}
 }
 
-func (s *servers) look(ctx actor.Context) {
+func (s *servers) reconcile(ctx actor.Context) {
 	if s.busy {
-		return // its end brings us back
+		return // done reconciles again
 	}
 	var nodes []*corev1.Node
 	for _, r := range s.config.Hub.List("nodes", "") {
@@ -112,7 +112,7 @@ func (s *servers) look(ctx actor.Context) {
 	}
 	next, again := s.state.next(nodes, s.config.Port.Servers(), s.work.Now())
 	if next == nil {
-		s.later(ctx, again)
+		s.requeueAfter(ctx, again)
 		return
 	}
 	s.busy = true
@@ -128,25 +128,25 @@ func (s *servers) look(ctx actor.Context) {
 func (s *servers) done(ctx actor.Context, m done) {
 	s.busy = false
 	if m.err != nil {
-		if why := m.err.Error(); s.said[m.what] != why {
-			s.said[m.what] = why
+		if why := m.err.Error(); s.loggedErrors[m.what] != why {
+			s.loggedErrors[m.what] = why
 			s.config.Log.Warn("failed to update Raft membership", "server", m.what.id, "address", m.what.address, "remove", m.what.remove, "error", m.err)
 		}
 		s.state.failed[m.what] = true
-		s.look(ctx)
+		s.reconcile(ctx)
 		return
 	}
-	delete(s.said, m.what)
+	delete(s.loggedErrors, m.what)
 	if m.what.id == s.state.self {
 		s.config.Log.Info("transferred leadership because this server's Node was deleted")
-		s.later(ctx, lookEvery) // if this term goes on in spite of that
+		s.requeueAfter(ctx, resyncPeriod) // in case this term continues anyway
 		return
 	}
 	s.config.Log.Info("Raft membership changed", "server", m.what.id, "address", m.what.address, "removed", m.what.remove)
-	s.look(ctx)
+	s.reconcile(ctx)
 }
 
-func (s *servers) later(ctx actor.Context, d time.Duration) {
+func (s *servers) requeueAfter(ctx actor.Context, d time.Duration) {
 	if s.again != nil {
 		s.again()
 	}

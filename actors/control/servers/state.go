@@ -10,32 +10,31 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// nameless is how long a server may stand in the journal without a node that
-// names it: that of a machine which has just become a cluster's first is not
-// written at once.
-const nameless = 10 * time.Second
+// orphanGrace is how long a Raft member may have no Node. The Node of a cluster's first server is not written
+// immediately.
+const orphanGrace = 10 * time.Second
 
-// step is one change of the set of servers.
+// step is one membership change.
 type step struct {
 	id, address string
 	remove      bool
 }
 
-// addition is the step that a node asks for, if it is a server's.
+// addition returns the step that adds n. Its id is empty if n is not a server.
 func addition(n *corev1.Node) step {
 	return step{id: n.Annotations[api.JournalAnnotation], address: api.AddressOf(n)}
 }
 
-// state remembers since when servers have had no node.
+// state tracks failed steps and the members that have no Node.
 type state struct {
-	self     string
-	named    bool // this server has had a node
-	nameless map[string]time.Time
-	failed   map[step]bool // until all that is to be done has failed
+	self          string
+	hadNode       bool // this server's Node has been seen
+	orphanedSince map[string]time.Time
+	failed        map[step]bool // cleared once all remaining steps have failed
 }
 
-// next is what to do first, or nil and when to look again. What failed does not
-// keep the rest waiting: a server that is dead, say, one that joins.
+// next returns the next step, or nil and the delay until the next check. It skips failed steps, so that a dead
+// server, for example, does not block a join.
 func (s *state) next(nodes []*corev1.Node, servers map[string]string, now time.Time) (*step, time.Duration) {
 	steps, again := s.steps(nodes, servers, now)
 	for _, next := range steps {
@@ -45,12 +44,12 @@ func (s *state) next(nodes []*corev1.Node, servers map[string]string, now time.T
 	}
 	clear(s.failed)
 	if len(steps) > 0 {
-		again = addAgain
+		again = retryDelay
 	}
 	return nil, again
 }
 
-// steps are all that is to be done, in order, and when there may be more.
+// steps returns all needed steps in order, and the delay until the next check.
 func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.Time) (steps []step, again time.Duration) {
 	wanted := map[string]string{}
 	for _, n := range nodes {
@@ -59,8 +58,8 @@ func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.
 		}
 	}
 	if _, ok := wanted[s.self]; ok {
-		s.named = true
-	} else if s.named && len(wanted) > 0 && servers[s.self] != "" { // it was deleted, and the others do not listen to it any more
+		s.hadNode = true
+	} else if s.hadNode && len(wanted) > 0 && servers[s.self] != "" { // its Node was deleted, so the other servers no longer accept it
 		steps = append(steps, step{id: s.self, remove: true})
 	}
 	for _, id := range slices.Sorted(maps.Keys(wanted)) {
@@ -68,22 +67,22 @@ func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.
 			steps = append(steps, step{id: id, address: wanted[id]})
 		}
 	}
-	again = lookEvery
+	again = resyncPeriod
 	since := map[string]time.Time{}
 	for _, id := range slices.Sorted(maps.Keys(servers)) {
-		if _, ok := wanted[id]; ok || id == s.self && (s.named || len(wanted) == 0) {
-			continue // this one's turn is above, or nobody could take its place
+		if _, ok := wanted[id]; ok || id == s.self && (s.hadNode || len(wanted) == 0) {
+			continue // the leader's own removal is handled above, and needs a successor
 		}
 		since[id] = now
-		if began, ok := s.nameless[id]; ok {
+		if began, ok := s.orphanedSince[id]; ok {
 			since[id] = began
 		}
-		if rest := nameless - now.Sub(since[id]); rest > 0 {
+		if rest := orphanGrace - now.Sub(since[id]); rest > 0 {
 			again = min(again, rest)
 		} else {
 			steps = append(steps, step{id: id, remove: true})
 		}
 	}
-	s.nameless = since
+	s.orphanedSince = since
 	return steps, again
 }

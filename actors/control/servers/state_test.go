@@ -25,18 +25,18 @@ func TestWhatIsDoneNext(t *testing.T) {
 		want    *step
 		again   time.Duration
 	}{
-		"all is well":                         {three, map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, 0, nil, lookEvery},
+		"all is well":                         {three, map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, 0, nil, resyncPeriod},
 		"one joined":                          {three, map[string]string{"1": "a:1", "2": "b:1"}, 0, &step{id: "3", address: "c:1"}, 0},
 		"two joined":                          {three, map[string]string{"1": "a:1"}, 0, &step{id: "2", address: "b:1"}, 0},
 		"one moved":                           {three, map[string]string{"1": "a:1", "2": "b:9", "3": "c:1"}, 0, &step{id: "2", address: "b:1"}, 0},
-		"this one moves by itself":            {three, map[string]string{"1": "x:1", "2": "b:1", "3": "c:1"}, 0, nil, lookEvery},
-		"a node without an address":           {[]*corev1.Node{node("a", "1", "a:1"), node("b", "2", "")}, map[string]string{"1": "a:1"}, 0, nil, lookEvery},
+		"this one moves by itself":            {three, map[string]string{"1": "x:1", "2": "b:1", "3": "c:1"}, 0, nil, resyncPeriod},
+		"a node without an address":           {[]*corev1.Node{node("a", "1", "a:1"), node("b", "2", "")}, map[string]string{"1": "a:1"}, 0, nil, resyncPeriod},
 		"one has no node, for a moment":       {three[:2], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, 4 * time.Second, nil, 6 * time.Second},
-		"one's node was deleted":              {three[:2], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, nameless, &step{id: "3", remove: true}, 0},
-		"this one's node is not written":      {nil, map[string]string{"1": "a:1"}, nameless, nil, lookEvery},
-		"this one's node was deleted":         {three[1:], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, nameless, &step{id: "1", remove: true}, 0},
+		"one's node was deleted":              {three[:2], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, orphanGrace, &step{id: "3", remove: true}, 0},
+		"this one's node is not written":      {nil, map[string]string{"1": "a:1"}, orphanGrace, nil, resyncPeriod},
+		"this one's node was deleted":         {three[1:], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, orphanGrace, &step{id: "1", remove: true}, 0},
 		"adding comes before taking away":     {three[1:], map[string]string{"1": "a:1", "2": "b:1", "4": "d:1"}, 0, &step{id: "3", address: "c:1"}, 0},
-		"the first of two without, by its id": {three[:1], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, nameless, &step{id: "2", remove: true}, 0},
+		"the first of two without, by its id": {three[:1], map[string]string{"1": "a:1", "2": "b:1", "3": "c:1"}, orphanGrace, &step{id: "2", remove: true}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := state{self: "1"}
@@ -85,7 +85,7 @@ func TestAServerThatGetsItsNodeBackIsNotCounted(t *testing.T) {
 	both := []*corev1.Node{node("a", "1", "a:1"), node("b", "2", "b:1")}
 	now := time.Unix(1000, 0)
 	for i, nodes := range [][]*corev1.Node{both[:1], both, both[:1]} {
-		if got, _ := s.next(nodes, servers, now.Add(time.Duration(i)*(nameless-time.Second))); got != nil {
+		if got, _ := s.next(nodes, servers, now.Add(time.Duration(i)*(orphanGrace-time.Second))); got != nil {
 			t.Errorf("look %d: %+v", i, got)
 		}
 	}
@@ -97,7 +97,7 @@ func TestWhatFailsKeepsNothingWaiting(t *testing.T) {
 	servers := map[string]string{"1": "a:1", "4": "d:1", "5": "e:1"}
 	now := time.Unix(1000, 0)
 	s.next(all, servers, now)
-	now = now.Add(nameless)
+	now = now.Add(orphanGrace)
 	for range 2 { // from the beginning when all have failed
 		for _, want := range []step{{id: "2", address: "b:1"}, {id: "3", address: "c:1"}, {id: "4", remove: true}, {id: "5", remove: true}} {
 			got, _ := s.next(all, servers, now)
@@ -106,7 +106,7 @@ func TestWhatFailsKeepsNothingWaiting(t *testing.T) {
 			}
 			s.failed[*got] = true
 		}
-		if got, again := s.next(all, servers, now); got != nil || again != addAgain {
+		if got, again := s.next(all, servers, now); got != nil || again != retryDelay {
 			t.Errorf("%+v, again in %s", got, again)
 		}
 	}

@@ -42,7 +42,7 @@ const (
 	batchChanges = 200 // a commit takes no further workload once it has this many changes
 )
 
-// Resources are what the actor follows.
+// Resources lists the resources that the actor watches.
 var Resources = []string{deployments, statefulSets, replicaSets, services, endpointSlices, nodes}
 
 // New returns the constructor of the actor's decider.
@@ -50,7 +50,7 @@ func New(hub *journal.Hub) func(mailbox.Work) reconcile.Decider {
 	return func(mailbox.Work) reconcile.Decider { return &state{hub: hub} }
 }
 
-// state is what the actor knows beside the hub. A new leader restarts each idle period.
+// state is the actor's in-memory state. A new leader restarts each idle period.
 type state struct {
 	hub       *journal.Hub
 	workloads map[api.Key]*memory
