@@ -26,10 +26,10 @@ import (
 )
 
 const (
-	registry = "control/registry"
-	peer     = "gate-of-n2"
-	link     = "cluster/link"
-	ear      = "control/controllers/liveness"
+	registry     = "control/registry"
+	peer         = "gate-of-n2"
+	link         = "cluster/link"
+	livenessPath = "control/controllers/liveness"
 )
 
 const (
@@ -39,18 +39,17 @@ const (
 	beatKind   = messages.EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT
 )
 
-// world is what the gate under test stands in.
+// world is the environment of the gate under test.
 type world struct {
 	t          *testing.T
 	kit        *actortest.Kit
 	leadership gate.Leadership
-	// judged are those whose writes were, one after another.
-	judged []pki.Identity
-	read   func(context.Context) (uint64, error)
+	// authorized lists the identities passed to Authorize, in order.
+	authorized []pki.Identity
+	read       func(context.Context) (uint64, error)
 }
 
-// run hands body a gate of n1, a leader, beside a registry that does what
-// receive says.
+// run starts the gate of the leader n1, with receive as its registry, and calls body.
 func run(t *testing.T, receive func(actor.Context), body func(*world)) {
 	w := &world{t: t, leadership: gate.Leadership{Leads: true, Leader: "n1", Epoch: journal.Epoch{Incarnation: 1, Term: 4}}}
 	w.read = func(context.Context) (uint64, error) { return 41, nil }
@@ -58,10 +57,10 @@ func run(t *testing.T, receive func(actor.Context), body func(*world)) {
 	actortest.Run(t, func() actor.Actor {
 		at := func(path string) func() *actor.PID { return func() *actor.PID { return w.kit.PID(path) } }
 		return gate.New(gate.Config{
-			Kernel: kernel, Log: w.kit.Log(), Registry: at(registry), Liveness: at(ear), Link: at(link),
+			Kernel: kernel, Log: w.kit.Log(), Registry: at(registry), Liveness: at(livenessPath), Link: at(link),
 			Leadership: func() gate.Leadership { return w.leadership },
 			Authorize: func(who pki.Identity, changes ...command.Change) error {
-				w.judged = append(w.judged, who)
+				w.authorized = append(w.authorized, who)
 				for _, c := range changes {
 					if c.Key.Resource != "pods" {
 						return errors.New(who.Node + " writes pods alone")
@@ -83,12 +82,12 @@ func run(t *testing.T, receive func(actor.Context), body func(*world)) {
 		k.Play(peer, nil)
 		k.Play(link, nil)
 		k.Play(registry, receive)
-		k.Play(ear, nil)
+		k.Play(livenessPath, nil)
 		body(w)
 	})
 }
 
-// n2 is a machine that is no server.
+// n2 is a worker node.
 var n2 = pki.Identity{Cluster: "c", Node: "n2", Machine: "machine2"}
 
 func (w *world) tell(kind messages.EnvelopeKind, id uint64, body []byte) {
@@ -101,16 +100,16 @@ func (w *world) tellAs(who pki.Identity, kind messages.EnvelopeKind, id uint64, 
 	w.kit.Tell(e)
 }
 
-// answer is the one that n2 was given.
+// answer returns the single response that n2 received.
 func (w *world) answer() *messages.Envelope {
 	w.t.Helper()
 	heard := w.kit.Messages(peer)
 	if len(heard) != 1 {
-		w.t.Fatalf("n2 heard %v", heard)
+		w.t.Fatalf("n2 unexpectedly received %v", heard)
 	}
 	e := heard[0].(*messages.Envelope)
 	if !e.Answer || e.Version != envelope.Version || envelope.Epoch(e) != w.leadership.Epoch {
-		w.t.Errorf("n2 heard %v", e)
+		w.t.Errorf("n2 unexpectedly received %v", e)
 	}
 	return e
 }
@@ -120,7 +119,7 @@ func (w *world) committed() *command.Committed {
 	e := w.answer()
 	m, err := envelope.DecodeCommitted(e.Body)
 	if err != nil || e.Kind != messages.EnvelopeKind_ENVELOPE_KIND_CHANGES_COMMITTED {
-		w.t.Fatalf("n2 heard %v: %v", e, err)
+		w.t.Fatalf("n2 unexpectedly received %v: %v", e, err)
 	}
 	return m
 }
@@ -130,7 +129,7 @@ func (w *world) unanswered(cause messages.RequestUnanswered_Cause, says string) 
 	e := w.answer()
 	m, err := envelope.DecodeUnanswered(e.Body)
 	if err != nil || e.Kind != messages.EnvelopeKind_ENVELOPE_KIND_REQUEST_UNANSWERED || m.Cause != cause || !strings.Contains(m.Reason, says) {
-		w.t.Errorf("n2 heard %v %v: %v", e, m, err)
+		w.t.Errorf("n2 unexpectedly received %v %v: %v", e, m, err)
 	}
 	return m
 }
@@ -146,29 +145,29 @@ func remove(t *testing.T, id, resource string) []byte {
 	return data
 }
 
-// obliging is a registry that does what it is told.
-func obliging(ctx actor.Context) {
+// acceptAll is a registry that accepts every commit.
+func acceptAll(ctx actor.Context) {
 	m := ctx.Message().(*command.Commit)
 	ctx.Respond(&command.Committed{ID: m.ID, Results: make([]command.Result, len(m.Changes))})
 }
 
-func TestTheLeaderCarriesOut(t *testing.T) {
-	run(t, obliging, func(w *world) {
+func TestLeaderServesCommitsSyncsAndReads(t *testing.T) {
+	run(t, acceptAll, func(w *world) {
 		w.tell(commitKind, 5, remove(t, "c1", "pods"))
 		if m := w.committed(); m.ID != "c1" || m.Err != nil || len(m.Results) != 1 {
-			t.Errorf("%+v", m)
+			t.Errorf("got result %+v, want one success for c1", m)
 		}
 		w.tell(syncKind, 6, nil)
 		if e := w.answer(); e.Id != 6 || sequence(t, e) != 17 {
-			t.Errorf("%v", e)
+			t.Errorf("got sync response %v, want ID 6 and sequence 17", e)
 		}
 		w.tell(readKind, 7, nil)
 		if e := w.answer(); e.Id != 7 || sequence(t, e) != 41 {
-			t.Errorf("%v", e)
+			t.Errorf("got read index response %v, want ID 7 and sequence 41", e)
 		}
 		w.kit.Advance(time.Minute)
 		if late := w.kit.Messages(peer); late != nil {
-			t.Errorf("heard later: %v", late)
+			t.Errorf("unexpectedly received later: %v", late)
 		}
 	})
 }
@@ -177,60 +176,60 @@ func sequence(t *testing.T, e *messages.Envelope) uint64 {
 	t.Helper()
 	n, err := envelope.DecodeReached(e.Body)
 	if err != nil || e.Kind != messages.EnvelopeKind_ENVELOPE_KIND_SEQUENCE_REACHED {
-		t.Fatal(e, err)
+		t.Fatal("want a SequenceReached response, got", e, err)
 	}
 	return n
 }
 
-func TestWhoDoesNotLeadSaysWhoDoes(t *testing.T) {
-	run(t, obliging, func(w *world) {
+func TestFollowerRedirectsToLeader(t *testing.T) {
+	run(t, acceptAll, func(w *world) {
 		w.leadership = gate.Leadership{Leader: "n3", Epoch: journal.Epoch{Incarnation: 1, Term: 5}}
 		for _, kind := range []messages.EnvelopeKind{commitKind, syncKind, readKind} {
 			w.tell(kind, 5, nil)
 			if m := w.unanswered(messages.RequestUnanswered_CAUSE_NOT_LEADER, "the leader is n3"); m.Leader != "n3" {
-				t.Error(m)
+				t.Error("want a redirect to n3, got", m)
 			}
 		}
 		w.leadership.Leader = ""
 		w.tell(syncKind, 5, nil)
 		w.unanswered(messages.RequestUnanswered_CAUSE_NOT_LEADER, "no leader is known")
 		if heard := w.kit.Messages(registry); heard != nil {
-			t.Errorf("the registry heard %v", heard)
+			t.Errorf("the registry unexpectedly received %v", heard)
 		}
 	})
 }
 
-func TestWhatIsNotUnderstoodIsAnswered(t *testing.T) {
-	run(t, obliging, func(w *world) {
+func TestUnsupportedRequestsGetAnError(t *testing.T) {
+	run(t, acceptAll, func(w *world) {
 		w.tell(99, 5, []byte("of tomorrow"))
 		w.unanswered(messages.RequestUnanswered_CAUSE_UNKNOWN_KIND, "kind 99")
 		w.kit.Tell(&messages.Envelope{Version: 7, Kind: commitKind, Id: 6, Node: "n2"})
 		w.unanswered(messages.RequestUnanswered_CAUSE_UNKNOWN_VERSION, "version 7")
 		w.tell(commitKind, 7, []byte("nonsense"))
 		w.unanswered(messages.RequestUnanswered_CAUSE_MALFORMED, "decode")
-		// An answer, of whatever kind and version, is the link's and never answered.
+		// A response of any kind or version goes to the link and gets no reply.
 		w.kit.Tell(&messages.Envelope{Version: 7, Kind: 99, Id: 8, Node: "n2", Answer: true})
 		if heard := w.kit.Messages(link); len(heard) != 1 || w.kit.Messages(peer) != nil {
-			t.Errorf("link heard %v", heard)
+			t.Errorf("link unexpectedly received %v", heard)
 		}
-		// A machine that nobody knows has nobody to be answered.
+		// The response to an unknown node is dropped.
 		w.kit.Tell(&messages.Envelope{Version: 1, Kind: 99, Id: 9, Node: "stranger"})
 	})
 }
 
-func TestWhatAMachineMayNotIsForbidden(t *testing.T) {
-	run(t, obliging, func(w *world) {
+func TestUnauthorizedCommitIsForbidden(t *testing.T) {
+	run(t, acceptAll, func(w *world) {
 		w.tell(commitKind, 5, remove(t, "c1", "services"))
 		if m := w.committed(); !apierrors.IsForbidden(m.Err) || !strings.Contains(m.Err.Error(), "n2 writes pods alone") {
-			t.Error(m.Err)
+			t.Error("want Forbidden, got", m.Err)
 		}
 		if heard := w.kit.Messages(registry); heard != nil {
-			t.Errorf("the registry heard %v", heard)
+			t.Errorf("the registry unexpectedly received %v", heard)
 		}
 	})
 }
 
-func TestTheSameCommandTwiceIsHandedInOnce(t *testing.T) {
+func TestDuplicateCommitIsSubmittedOnce(t *testing.T) {
 	var asked []*actor.PID
 	run(t, func(ctx actor.Context) { asked = append(asked, ctx.Sender()) }, func(w *world) {
 		w.tell(commitKind, 5, remove(t, "c1", "pods"))
@@ -242,28 +241,28 @@ func TestTheSameCommandTwiceIsHandedInOnce(t *testing.T) {
 		w.kit.Advance(0)
 		heard := w.kit.Messages(peer)
 		if len(heard) != 2 || heard[0].(*messages.Envelope).Id != 5 || heard[1].(*messages.Envelope).Id != 6 {
-			t.Errorf("n2 heard %v", heard)
+			t.Errorf("n2 unexpectedly received %v", heard)
 		}
-		w.tell(commitKind, 7, remove(t, "c1", "pods")) // after the answer it is another question
+		w.tell(commitKind, 7, remove(t, "c1", "pods")) // after the response, a retry is a new request
 		if len(asked) != 2 {
 			t.Errorf("asked %d times", len(asked))
 		}
 	})
 }
 
-func TestACommandIsJudgedByTheWholeCertificate(t *testing.T) {
-	run(t, obliging, func(w *world) {
+func TestCommitIsAuthorizedWithFullIdentity(t *testing.T) {
+	run(t, acceptAll, func(w *world) {
 		w.tell(commitKind, 5, remove(t, "c1", "pods"))
 		w.tellAs(pki.Identity{Cluster: "c", Node: "n2", Machine: "another"}, commitKind, 6, remove(t, "c2", "pods"))
 		w.tellAs(pki.Identity{Cluster: "c", Node: "n3", Machine: "machine3", Server: true}, commitKind, 7, remove(t, "c3", "pods"))
 		want := []pki.Identity{n2, {Cluster: "c", Node: "n2", Machine: "another"}, {Cluster: "c", Node: "n3", Machine: "machine3", Server: true}}
-		if !reflect.DeepEqual(w.judged, want) {
-			t.Errorf("judged %+v", w.judged)
+		if !reflect.DeepEqual(w.authorized, want) {
+			t.Errorf("Authorize was called for %+v", w.authorized)
 		}
 	})
 }
 
-func TestAnotherMachinesCommandIsAnother(t *testing.T) {
+func TestCommitIDsAreScopedPerWorker(t *testing.T) {
 	var ids []string
 	var asked []*actor.PID
 	run(t, func(ctx actor.Context) {
@@ -273,37 +272,37 @@ func TestAnotherMachinesCommandIsAnother(t *testing.T) {
 		body := remove(t, "c1", "pods")
 		w.tell(commitKind, 5, body)
 		w.tellAs(pki.Identity{Node: "n2", Machine: "another"}, commitKind, 6, body)
-		w.tellAs(server("n3"), commitKind, 7, body) // a client's, who came by n3
-		w.tellAs(server("n4"), commitKind, 8, body) // and then by n4
+		w.tellAs(server("n3"), commitKind, 7, body) // a client's commit through n3
+		w.tellAs(server("n4"), commitKind, 8, body) // and its retry through n4
 		if want := []string{"machine2 c1", "another c1", "c1"}; !slices.Equal(ids, want) {
-			t.Fatalf("the registry heard %q, want %q", ids, want)
+			t.Fatalf("the registry unexpectedly received %q, want %q", ids, want)
 		}
 		w.kit.Root().Send(asked[0], &command.Committed{ID: ids[0], Results: make([]command.Result, 1)})
 		w.kit.Advance(0)
-		if m := w.committed(); m.ID != "c1" { // as it asked, and nobody else was answered
+		if m := w.committed(); m.ID != "c1" { // the original ID, and only this requester gets a response
 			t.Errorf("answered %+v", m)
 		}
 	})
 }
 
-func TestAMachineSpeaksInItsOwnNameAlone(t *testing.T) {
+func TestWorkerCannotActForAUser(t *testing.T) {
 	var authors []command.Author
 	run(t, func(ctx actor.Context) { authors = append(authors, ctx.Message().(*command.Commit).Author) }, func(w *world) {
 		w.tell(commitKind, 5, remove(t, "c1", "pods"))
 		w.tellAs(pki.Identity{Node: "n3", Machine: "machine3", Server: true}, commitKind, 6, remove(t, "c2", "pods"))
-		want := []command.Author{{Actor: "node/pods", Node: "n2"}, {User: "somebody", Actor: "node/pods", Node: "n3"}} // a server speaks for users, too
+		want := []command.Author{{Actor: "node/pods", Node: "n2"}, {User: "somebody", Actor: "node/pods", Node: "n3"}} // a server may act for a user
 		if !slices.Equal(authors, want) {
-			t.Errorf("the registry heard of %+v, want %+v", authors, want)
+			t.Errorf("the registry unexpectedly received of %+v, want %+v", authors, want)
 		}
 	})
 }
 
-func TestARegistryThatIsGone(t *testing.T) {
+func TestStoppedRegistryFailsPendingRequests(t *testing.T) {
 	run(t, func(actor.Context) {}, func(w *world) {
 		w.tell(commitKind, 5, remove(t, "c1", "pods"))
 		w.kit.Tell(&actor.DeadLetterResponse{})
 		if m := w.committed(); !errors.Is(m.Err, journal.ErrUnknownOutcome) {
-			t.Error(m.Err)
+			t.Error("want ErrUnknownOutcome, got", m.Err)
 		}
 		w.tell(syncKind, 6, nil)
 		w.kit.Tell(&actor.DeadLetterResponse{})
@@ -311,13 +310,13 @@ func TestARegistryThatIsGone(t *testing.T) {
 	})
 }
 
-func TestAHeartbeatIsAnsweredToWhoSentIt(t *testing.T) {
+func TestHeartbeatResponseReachesSender(t *testing.T) {
 	run(t, func(actor.Context) {}, func(w *world) {
 		beats := func() (numbers []uint64) {
-			for _, m := range w.kit.Messages(ear) {
+			for _, m := range w.kit.Messages(livenessPath) {
 				b := m.(liveness.Heartbeat)
 				if b.Node != "n2" || !b.Answer.Equal(w.kit.PID(actortest.Path)) {
-					t.Errorf("handed on for %s, to be answered to %v", b.Node, b.Answer)
+					t.Errorf("heartbeat forwarded for node %s with reply address %v", b.Node, b.Answer)
 				}
 				numbers = append(numbers, b.Number)
 			}
@@ -327,7 +326,7 @@ func TestAHeartbeatIsAnsweredToWhoSentIt(t *testing.T) {
 		w.tell(beatKind, 6, nil)
 		numbers := beats()
 		if len(numbers) != 2 {
-			t.Fatalf("handed on: %v", numbers)
+			t.Fatalf("forwarded heartbeats %v, want two", numbers)
 		}
 		w.kit.Tell(liveness.Heard{Number: numbers[0], Lease: time.Second}) // an older one
 		if got := w.kit.Messages(peer); len(got) > 0 {
@@ -348,9 +347,9 @@ func TestAHeartbeatIsAnsweredToWhoSentIt(t *testing.T) {
 	})
 }
 
-func TestAMachineHasSoManyRequestsAndNoMore(t *testing.T) {
+func TestPendingRequestsAreLimitedPerNode(t *testing.T) {
 	for most, who := range map[uint64]pki.Identity{
-		100:  n2, // the registry has room for 1024, and others write too
+		100:  n2, // the registry queues 1024, shared with other writers
 		1024: {Cluster: "c", Node: "n3", Machine: "machine3", Server: true},
 	} {
 		run(t, func(actor.Context) {}, func(w *world) {
@@ -360,30 +359,30 @@ func TestAMachineHasSoManyRequestsAndNoMore(t *testing.T) {
 			}
 			w.tellAs(who, commitKind, 5000, body)
 			w.unanswered(messages.RequestUnanswered_CAUSE_BUSY, fmt.Sprint(most, " requests"))
-			w.kit.Advance(11 * time.Second) // the registry never answered, and nobody waits any more
+			w.kit.Advance(11 * time.Second) // the pending requests time out
 			w.tellAs(who, commitKind, 5001, body)
 			if heard := w.kit.Messages(peer); heard != nil {
-				t.Errorf("%s heard %v", who, heard)
+				t.Errorf("%s unexpectedly received %v", who, heard)
 			}
 		})
 	}
 }
 
-func TestALeaderThatIsNotSureSaysSo(t *testing.T) {
-	run(t, obliging, func(w *world) {
+func TestReadIndexFailsWithoutLeadership(t *testing.T) {
+	run(t, acceptAll, func(w *world) {
 		w.read = func(context.Context) (uint64, error) { return 0, journal.ErrNotLeader }
 		w.tell(readKind, 5, nil)
 		w.unanswered(messages.RequestUnanswered_CAUSE_UNAVAILABLE, "not the leader")
 	})
 }
 
-func TestARestartForgetsWhoAsked(t *testing.T) {
+func TestRestartDropsPendingRequests(t *testing.T) {
 	run(t, func(actor.Context) {}, func(w *world) {
 		w.tell(commitKind, 5, remove(t, "c1", "pods"))
 		w.kit.Crash()
 		w.kit.Tell(&command.Committed{ID: "c1"})
 		if heard := w.kit.Messages(peer); heard != nil {
-			t.Errorf("n2 heard %v", heard)
+			t.Errorf("n2 unexpectedly received %v", heard)
 		}
 	})
 }

@@ -24,13 +24,13 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-const asker = "node/pods"
+const requester = "node/pods"
 
-// world is what the link of n9 stands in: the servers n1 to n3.
+// world is the environment of node n9's link, with the servers n1 to n3.
 type world struct {
 	t       *testing.T
 	kit     *actortest.Kit
-	leader  string // as n9 knows by itself
+	leader  string // as known locally on n9
 	servers []string
 	reached func(ctx context.Context, sequence uint64) error
 }
@@ -57,18 +57,18 @@ func run(t *testing.T, body func(*world)) {
 		for _, node := range []string{"n1", "n2", "n3"} {
 			k.Play("gate-of-"+node, nil)
 		}
-		k.Play(asker, nil)
+		k.Play(requester, nil)
 		body(w)
 	})
 }
 
 func commit(id string) *command.Commit {
-	return &command.Commit{ID: id, Author: command.Author{Actor: asker}, Changes: []command.Change{
+	return &command.Commit{ID: id, Author: command.Author{Actor: requester}, Changes: []command.Change{
 		{Op: command.Delete, Key: api.Key{Resource: "pods", Namespace: "default", Name: "a"}},
 	}}
 }
 
-// asked returns the one request that some gate has heard since, and whose.
+// asked returns the single new request and the node that received it.
 func (w *world) asked() (node string, e *messages.Envelope) {
 	w.t.Helper()
 	for _, n := range []string{"n1", "n2", "n3"} {
@@ -91,7 +91,7 @@ func (w *world) mustAsk(want string) *messages.Envelope {
 	return e
 }
 
-// answer lets a node answer.
+// answer delivers a response from node.
 func (w *world) answer(node string, e *messages.Envelope) {
 	envelope.Sign(e, pki.Identity{Node: node, Server: true})
 	w.kit.Tell(e)
@@ -109,19 +109,19 @@ func done(id uint64, m *command.Committed) *messages.Envelope {
 
 func reached(id, sequence uint64) *messages.Envelope { return envelope.Reached(id, sequence) }
 
-// heard is the one answer that the asker was given since.
-func (w *world) heard() any {
+// reply returns the single new reply that the requester received.
+func (w *world) reply() any {
 	w.t.Helper()
-	all := w.kit.Messages(asker)
+	all := w.kit.Messages(requester)
 	if len(all) != 1 {
-		w.t.Fatalf("heard %v", all)
+		w.t.Fatalf("unexpectedly received %v", all)
 	}
 	return all[0]
 }
 
 func (w *world) failed(is func(error) bool) {
 	w.t.Helper()
-	m := w.heard().(*command.Committed)
+	m := w.reply().(*command.Committed)
 	if m.Err == nil || !is(m.Err) {
 		w.t.Errorf("commit %s: %v", m.ID, m.Err)
 	}
@@ -132,32 +132,32 @@ func unknown(err error) bool { return errors.Is(err, journal.ErrUnknownOutcome) 
 func TestAHeartbeatGoesToTheLeaderAndBack(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n2"
-		w.kit.TellFrom(asker, liveness.Heartbeat{Node: "n9", Number: 7})
+		w.kit.TellFrom(requester, liveness.Heartbeat{Node: "n9", Number: 7})
 		e := w.mustAsk("n2")
 		if e.Kind != messages.EnvelopeKind_ENVELOPE_KIND_SEND_HEARTBEAT || len(e.Body) > 0 {
 			t.Errorf("asked %v", e)
 		}
 		want := liveness.Heard{Number: 7, Epoch: journal.Epoch{Incarnation: 1, Term: 3}, Lease: time.Second}
 		w.answer("n2", envelope.Answer(messages.EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD, e.Id, envelope.EncodeHeard(want)))
-		if got := w.heard(); got != want {
-			t.Errorf("heard %v, want %v", got, want)
+		if got := w.reply(); got != want {
+			t.Errorf("unexpectedly received %v, want %v", got, want)
 		}
-		w.kit.TellFrom(asker, liveness.Heartbeat{Node: "n9", Number: 8})
+		w.kit.TellFrom(requester, liveness.Heartbeat{Node: "n9", Number: 8})
 		e = w.mustAsk("n2")
 		w.notLeader("n2", e.Id, "n3", 5)
 		e = w.mustAsk("n3")
 		w.answer("n3", envelope.Answer(messages.EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD, e.Id, []byte{0xff}))
-		w.kit.TellFrom(asker, liveness.Heartbeat{Node: "n9", Number: 9})
-		w.kit.Advance(time.Minute) // nobody answers
-		if got := w.kit.Messages(asker); len(got) > 0 {
-			t.Errorf("heard %v of what makes no sense, or never came", got)
+		w.kit.TellFrom(requester, liveness.Heartbeat{Node: "n9", Number: 9})
+		w.kit.Advance(time.Minute) // no response arrives
+		if got := w.kit.Messages(requester); len(got) > 0 {
+			t.Errorf("got replies %v for a malformed or missing response", got)
 		}
 	})
 }
 
 func TestAHeartbeatFindsTheNextLeader(t *testing.T) {
 	run(t, func(w *world) {
-		beat := func(n uint64) { w.kit.TellFrom(asker, liveness.Heartbeat{Node: "n9", Number: n}) }
+		beat := func(n uint64) { w.kit.TellFrom(requester, liveness.Heartbeat{Node: "n9", Number: n}) }
 		heard := func(id uint64) *messages.Envelope {
 			return envelope.Answer(messages.EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD, id, envelope.EncodeHeard(liveness.Heard{Lease: time.Second}))
 		}
@@ -167,21 +167,21 @@ func TestAHeartbeatFindsTheNextLeader(t *testing.T) {
 		w.notLeader(node, e.Id, leader, 4)
 		e = w.mustAsk(leader)
 		w.answer(leader, heard(e.Id))
-		w.heard()
+		w.reply()
 		beat(2)
 		late := w.mustAsk(leader)
-		beat(3) // it has not answered for a second: it is frozen, say
+		beat(3) // the leader has not responded for a second
 		node, e = w.asked()
 		if node == leader || e == nil {
 			t.Fatalf("asked %q %v", node, e)
 		}
 		w.answer(leader, heard(late.Id))
-		if got := w.kit.Messages(asker); len(got) > 0 {
-			t.Errorf("the answer to a heartbeat that is past: %v", got)
+		if got := w.kit.Messages(requester); len(got) > 0 {
+			t.Errorf("got a reply for a superseded heartbeat: %v", got)
 		}
 		w.answer(node, heard(e.Id))
-		if got := w.heard().(liveness.Heard); got.Number != 3 {
-			t.Errorf("heard %+v", got)
+		if got := w.reply().(liveness.Heard); got.Number != 3 {
+			t.Errorf("unexpectedly received %+v", got)
 		}
 	})
 }
@@ -189,29 +189,29 @@ func TestAHeartbeatFindsTheNextLeader(t *testing.T) {
 func TestACommitGoesToTheLeaderAndBack(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n2"
-		w.kit.TellFrom(asker, commit("c1"))
+		w.kit.TellFrom(requester, commit("c1"))
 		e := w.mustAsk("n2")
 		got, err := envelope.DecodeCommit(e.Body)
 		if err != nil || got.ID != "c1" {
-			t.Fatal(got, err)
+			t.Fatal("want commit c1, got", got, err)
 		}
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a", ResourceVersion: "8"}}
 		w.answer("n2", done(e.Id, &command.Committed{ID: "c1", Results: []command.Result{{Object: pod}}}))
-		m := w.heard().(*command.Committed)
+		m := w.reply().(*command.Committed)
 		if m.ID != "c1" || m.Err != nil || m.Results[0].Object.GetResourceVersion() != "8" {
-			t.Errorf("%+v", m)
+			t.Errorf("got result %+v, want c1 with resourceVersion 8", m)
 		}
 		w.answer("n2", done(e.Id, &command.Committed{ID: "c1"})) // twice
 		w.kit.Advance(time.Minute)
-		if late := w.kit.Messages(asker); late != nil {
-			t.Errorf("heard %v", late)
+		if late := w.kit.Messages(requester); late != nil {
+			t.Errorf("unexpectedly received %v", late)
 		}
 	})
 }
 
-func TestWhoeverKnowsSaysWhoLeads(t *testing.T) {
+func TestRedirectsAreFollowedAndCached(t *testing.T) {
 	run(t, func(w *world) {
-		w.kit.TellFrom(asker, commit("c1"))
+		w.kit.TellFrom(requester, commit("c1"))
 		node, e := w.asked()
 		if node == "" {
 			t.Fatal("nobody was asked")
@@ -220,22 +220,22 @@ func TestWhoeverKnowsSaysWhoLeads(t *testing.T) {
 		w.notLeader(node, e.Id, leader, 5)
 		e = w.mustAsk(leader)
 		w.answer(leader, done(e.Id, &command.Committed{ID: "c1"}))
-		w.heard()
-		w.kit.TellFrom(asker, commit("c2")) // from now on it is known
+		w.reply()
+		w.kit.TellFrom(requester, commit("c2")) // the leader is now cached
 		e = w.mustAsk(leader)
 		w.notLeader(leader, e.Id, node, 6)
 		e = w.mustAsk(node)
 		w.answer(node, done(e.Id, &command.Committed{ID: "c2"}))
-		w.heard()
+		w.reply()
 
-		// What is said under an older epoch is followed once, and not believed.
-		w.kit.TellFrom(asker, commit("c3"))
+		// A redirect from an older epoch is followed but not cached.
+		w.kit.TellFrom(requester, commit("c3"))
 		e = w.mustAsk(node)
 		w.notLeader(node, e.Id, leader, 2)
 		e = w.mustAsk(leader)
 		w.answer(leader, done(e.Id, &command.Committed{ID: "c3"}))
-		w.heard()
-		w.kit.TellFrom(asker, commit("c4"))
+		w.reply()
+		w.kit.TellFrom(requester, commit("c4"))
 		if second, _ := w.asked(); second == "" {
 			t.Error("nobody was asked")
 		}
@@ -244,19 +244,19 @@ func TestWhoeverKnowsSaysWhoLeads(t *testing.T) {
 
 func TestNoLeader(t *testing.T) {
 	run(t, func(w *world) {
-		// They send one to another in a circle, and an end is made of it.
-		w.kit.TellFrom(asker, commit("c1"))
+		// A redirect loop must end.
+		w.kit.TellFrom(requester, commit("c1"))
 		hops := 0
 		for node, e := w.asked(); e != nil; node, e = w.asked() {
 			if hops++; hops > 20 {
-				t.Fatal("no end")
+				t.Fatal("the redirect loop did not end")
 			}
 			w.notLeader(node, e.Id, map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[node], 5)
 		}
 		w.failed(apierrors.IsServiceUnavailable)
 	})
-	run(t, func(w *world) { // None of them knows of any.
-		w.kit.TellFrom(asker, commit("c1"))
+	run(t, func(w *world) { // No server knows the leader.
+		w.kit.TellFrom(requester, commit("c1"))
 		asked := map[string]bool{}
 		for node, e := w.asked(); e != nil; node, e = w.asked() {
 			asked[node] = true
@@ -276,42 +276,42 @@ func TestNoLeader(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(w *world) {
 				change(w)
-				w.kit.TellFrom(asker, commit("c1"))
+				w.kit.TellFrom(requester, commit("c1"))
 				w.failed(apierrors.IsServiceUnavailable)
-				w.kit.TellFrom(asker, command.ReadIndex{})
-				if m := w.heard().(command.IndexRead); !apierrors.IsServiceUnavailable(m.Err) {
-					t.Error(m.Err)
+				w.kit.TellFrom(requester, command.ReadIndex{})
+				if m := w.reply().(command.IndexRead); !apierrors.IsServiceUnavailable(m.Err) {
+					t.Error("want ServiceUnavailable, got", m.Err)
 				}
-				w.kit.TellFrom(asker, &command.Sync{})
+				w.kit.TellFrom(requester, &command.Sync{})
 				w.kit.Advance(time.Minute)
-				if heard := w.kit.Messages(asker); heard != nil {
-					t.Errorf("heard %v", heard)
+				if heard := w.kit.Messages(requester); heard != nil {
+					t.Errorf("unexpectedly received %v", heard)
 				}
 			})
 		})
 	}
 }
 
-func TestAnAnswerThatNeverComes(t *testing.T) {
+func TestRequestsTimeOut(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n1"
-		w.kit.TellFrom(asker, commit("c1"))
+		w.kit.TellFrom(requester, commit("c1"))
 		e := w.mustAsk("n1")
 		w.kit.Advance(link.DefaultTimeout - time.Millisecond)
-		if heard := w.kit.Messages(asker); heard != nil {
-			t.Errorf("heard %v", heard)
+		if heard := w.kit.Messages(requester); heard != nil {
+			t.Errorf("unexpectedly received %v", heard)
 		}
 		w.kit.Advance(time.Millisecond)
 		w.failed(unknown)
 		w.answer("n1", done(e.Id, &command.Committed{ID: "c1"}))
-		if heard := w.kit.Messages(asker); heard != nil {
-			t.Errorf("heard %v", heard)
+		if heard := w.kit.Messages(requester); heard != nil {
+			t.Errorf("unexpectedly received %v", heard)
 		}
-		w.kit.TellFrom(asker, command.ReadIndex{})
+		w.kit.TellFrom(requester, command.ReadIndex{})
 		w.mustAsk("n1")
 		w.kit.Advance(link.DefaultTimeout)
-		if m := w.heard().(command.IndexRead); !apierrors.IsServiceUnavailable(m.Err) {
-			t.Error(m.Err)
+		if m := w.reply().(command.IndexRead); !apierrors.IsServiceUnavailable(m.Err) {
+			t.Error("want ServiceUnavailable, got", m.Err)
 		}
 	})
 }
@@ -319,15 +319,15 @@ func TestAnAnswerThatNeverComes(t *testing.T) {
 func TestALostLeader(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n1"
-		w.kit.TellFrom(asker, commit("c1"))
+		w.kit.TellFrom(requester, commit("c1"))
 		w.mustAsk("n1")
 		w.kit.Tell(link.Lost{Node: "n3"})
-		if heard := w.kit.Messages(asker); heard != nil {
-			t.Errorf("heard %v", heard)
+		if heard := w.kit.Messages(requester); heard != nil {
+			t.Errorf("unexpectedly received %v", heard)
 		}
 		w.kit.Tell(link.Lost{Node: "n1"})
 		w.failed(unknown)
-		w.kit.TellFrom(asker, command.ReadIndex{}) // what changes nothing is asked of another
+		w.kit.TellFrom(requester, command.ReadIndex{}) // a read is retried on another server
 		w.mustAsk("n1")
 		w.kit.Tell(link.Lost{Node: "n1"})
 		node, e := w.asked()
@@ -335,13 +335,13 @@ func TestALostLeader(t *testing.T) {
 			t.Fatalf("asked %q", node)
 		}
 		w.answer(node, reached(e.Id, 5))
-		if m := w.heard().(command.IndexRead); m.Err != nil || m.Sequence != 5 {
-			t.Errorf("%+v", m)
+		if m := w.reply().(command.IndexRead); m.Err != nil || m.Sequence != 5 {
+			t.Errorf("got %+v, want sequence 5", m)
 		}
 	})
 }
 
-func TestSyncedIsAnsweredWhenTheReplicaIsThere(t *testing.T) {
+func TestSyncWaitsForLocalReplica(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n1"
 		w.reached = func(ctx context.Context, sequence uint64) error {
@@ -355,43 +355,43 @@ func TestSyncedIsAnsweredWhenTheReplicaIsThere(t *testing.T) {
 				return nil
 			}
 		}
-		w.kit.TellFrom(asker, &command.Sync{})
+		w.kit.TellFrom(requester, &command.Sync{})
 		e := w.mustAsk("n1")
-		w.kit.TellFrom(asker, &command.Sync{}) // again, and the first is still under way
+		w.kit.TellFrom(requester, &command.Sync{}) // a retry while the first is pending
 		if node, _ := w.asked(); node != "" {
 			t.Errorf("%s was asked twice", node)
 		}
 		w.answer("n1", reached(e.Id, 12))
 		w.kit.Advance(59 * time.Second)
-		if heard := w.kit.Messages(asker); heard != nil {
-			t.Errorf("heard %v", heard)
+		if heard := w.kit.Messages(requester); heard != nil {
+			t.Errorf("unexpectedly received %v", heard)
 		}
 		w.kit.Advance(time.Second)
-		if _, ok := w.heard().(*command.Synced); !ok {
+		if _, ok := w.reply().(*command.Synced); !ok {
 			t.Error("not synced")
 		}
 	})
 }
 
-func TestOnlyWhoWasAskedAnswers(t *testing.T) {
+func TestUnexpectedResponsesAreIgnored(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n1"
-		w.kit.TellFrom(asker, commit("c1"))
+		w.kit.TellFrom(requester, commit("c1"))
 		e := w.mustAsk("n1")
 		w.answer("n2", done(e.Id, &command.Committed{ID: "c1"}))
 		w.answer("n1", done(e.Id+1, &command.Committed{ID: "c1"}))
-		worker := done(e.Id, &command.Committed{ID: "c1"}) // who is found where the leader should be
+		worker := done(e.Id, &command.Committed{ID: "c1"}) // from a worker node with the leader's name
 		envelope.Sign(worker, pki.Identity{Node: "n1"})
 		w.kit.Tell(worker)
-		if heard := w.kit.Messages(asker); heard != nil {
-			t.Errorf("heard %v", heard)
+		if heard := w.kit.Messages(requester); heard != nil {
+			t.Errorf("unexpectedly received %v", heard)
 		}
 		w.answer("n1", done(e.Id, &command.Committed{ID: "c1"}))
-		w.heard()
+		w.reply()
 	})
 }
 
-func TestWhatIsNotUnderstood(t *testing.T) {
+func TestBadResponsesFailTheCommit(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer *messages.Envelope
 		is     func(error) bool
@@ -407,7 +407,7 @@ func TestWhatIsNotUnderstood(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(w *world) {
 				w.leader = "n1"
-				w.kit.TellFrom(asker, commit("c1"))
+				w.kit.TellFrom(requester, commit("c1"))
 				c.answer.Id = w.mustAsk("n1").Id
 				w.answer("n1", c.answer)
 				w.failed(c.is)
@@ -416,46 +416,46 @@ func TestWhatIsNotUnderstood(t *testing.T) {
 	}
 }
 
-func TestThereIsAnEndToWhatWaits(t *testing.T) {
+func TestPendingRequestsAreLimited(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n1"
 		for i := range 1024 {
-			w.kit.TellFrom(asker, commit(fmt.Sprint(i)))
+			w.kit.TellFrom(requester, commit(fmt.Sprint(i)))
 		}
-		w.kit.TellFrom(asker, commit("one too many"))
+		w.kit.TellFrom(requester, commit("one too many"))
 		w.failed(apierrors.IsTooManyRequests)
 		w.kit.Messages("gate-of-n1")
 		w.kit.Advance(link.DefaultTimeout)
-		if heard := w.kit.Messages(asker); len(heard) != 1024 {
+		if heard := w.kit.Messages(requester); len(heard) != 1024 {
 			t.Errorf("%d answers", len(heard))
 		}
-		w.kit.TellFrom(asker, commit("again"))
+		w.kit.TellFrom(requester, commit("again"))
 		w.mustAsk("n1")
 	})
 }
 
-func TestAnEndedLinkSaysThatItDoesNotKnow(t *testing.T) {
+func TestRestartFailsCommitsWithUnknownOutcome(t *testing.T) {
 	run(t, func(w *world) {
 		w.leader = "n1"
-		w.kit.TellFrom(asker, commit("c1"))
+		w.kit.TellFrom(requester, commit("c1"))
 		before := w.mustAsk("n1")
 		w.kit.Crash()
 		w.failed(unknown)
-		w.kit.TellFrom(asker, commit("c2"))
+		w.kit.TellFrom(requester, commit("c2"))
 		w.mustAsk("n1")
-		w.answer("n1", done(before.Id, &command.Committed{ID: "c1"})) // of a life that is over
-		if heard := w.kit.Messages(asker); heard != nil {
-			t.Errorf("heard %v", heard)
+		w.answer("n1", done(before.Id, &command.Committed{ID: "c1"})) // for a request from before the restart
+		if heard := w.kit.Messages(requester); heard != nil {
+			t.Errorf("unexpectedly received %v", heard)
 		}
 	})
 }
 
 func TestALeaderThatHasResignedFindsItsSuccessor(t *testing.T) {
 	run(t, func(w *world) {
-		w.kit.TellFrom(asker, liveness.Heartbeat{Node: "n9", Number: 1})
+		w.kit.TellFrom(requester, liveness.Heartbeat{Node: "n9", Number: 1})
 		follower, e := w.asked()
 		w.notLeader(follower, e.Id, "n9", 5)
-		w.kit.TellFrom(asker, liveness.Heartbeat{Node: "n9", Number: 2})
+		w.kit.TellFrom(requester, liveness.Heartbeat{Node: "n9", Number: 2})
 		if _, e := w.asked(); e == nil {
 			t.Error("no server receives the next heartbeat")
 		}

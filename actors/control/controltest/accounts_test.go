@@ -17,7 +17,7 @@ import (
 
 func TestEachNamespaceHasItsAccountAndTheCertificate(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
-		w.Advance(time.Second) // the namespaces that every cluster has
+		w.Advance(time.Second) // creates the system namespaces
 		ca := "first"
 		start := func() reconcile.Follower {
 			d := accounts.New(w.Journal.Hub(), func() []byte { return []byte(ca) })(nil).(reconcile.Follower)

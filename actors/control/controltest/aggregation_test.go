@@ -16,14 +16,14 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-func TestItWritesWhatIsMissingAndNothingElse(t *testing.T) {
+func TestAggregationWritesOnlyNeededChanges(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
-		w.Advance(time.Second) // the namespaces that every cluster has
+		w.Advance(time.Second) // creates the system namespaces
 		ca, err := pki.NewCA("test", time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
-		// A leader of its own each time, as after another machine had the CA.
+		// Each call acts as a new leader that has loaded its own copy of the CA.
 		does := func(want int) {
 			t.Helper()
 			text, err := ca.PEM()
@@ -44,7 +44,7 @@ func TestItWritesWhatIsMissingAndNothingElse(t *testing.T) {
 		key := func(name string) api.Key { return api.Key{Resource: api.APIServices, Name: name} }
 		trust := api.Key{Resource: "configmaps", Namespace: "kube-system", Name: "extension-apiserver-authentication"}
 
-		// Of a release before, and somebody's own.
+		// One APIService from an earlier release, and one created by a user.
 		w.Create(&apiregistrationv1.APIService{
 			ObjectMeta: metav1.ObjectMeta{Name: "v1beta1.old.k8s.io", Labels: map[string]string{"kube-aggregator.kubernetes.io/automanaged": "onstart"}},
 			Spec:       apiregistrationv1.APIServiceSpec{Group: "old.k8s.io", Version: "v1beta1", GroupPriorityMinimum: 1, VersionPriority: 1},
@@ -54,10 +54,10 @@ func TestItWritesWhatIsMissingAndNothingElse(t *testing.T) {
 			Spec:       apiregistrationv1.APIServiceSpec{Group: "example.com", Version: "v1", GroupPriorityMinimum: 1, VersionPriority: 1},
 		}
 		w.Create(own)
-		does(len(api.Versions()) - 1 + 1 + 1) // all but its own, the old one's end, the ConfigMap
+		does(len(api.Versions()) - 1 + 1 + 1) // all versions except apiregistration, one deletion, and the ConfigMap
 		does(0)
 		if w.Get(key(own.Name)) == nil || w.Get(key("v1beta1.old.k8s.io")) != nil || w.Get(key("v1.apps")) == nil {
-			t.Error("the wrong ones are there")
+			t.Error("want the user's and the built-in APIServices, without the obsolete one")
 		}
 		known := w.Get(trust).(*corev1.ConfigMap).Data
 		if !strings.Contains(known["requestheader-client-ca-file"], "BEGIN CERTIFICATE") || known["requestheader-client-ca-file"] == known["client-ca-file"] {

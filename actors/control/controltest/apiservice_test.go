@@ -24,14 +24,14 @@ var (
 	anySlice        = api.Key{Resource: "endpointslices.discovery.k8s.io", Namespace: "default"}
 )
 
-// serverNode is the Node of a server of the cluster, as its machine writes it.
+// serverNode returns a server's Node as its agent writes it.
 func serverNode(name, address string) *corev1.Node {
 	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{
 		api.AddressAnnotation: address, api.JournalAnnotation: "id-of-" + name,
 	}}}
 }
 
-// apiAddresses is where the service leads by its Endpoints, and by its slices.
+// apiAddresses returns the kubernetes Service's backends from its Endpoints and from its EndpointSlices.
 func apiAddresses(w *controltest.World) (one, other []string) {
 	if e, ok := w.Get(apiEndpointsKey).(*corev1.Endpoints); ok {
 		for _, s := range e.Subsets {
@@ -59,7 +59,7 @@ func expectAPIAddresses(w *controltest.World, what string, want ...string) {
 	}
 }
 
-func TestTheServiceLeadsToTheServersThatThereAre(t *testing.T) {
+func TestKubernetesServiceListsReachableServers(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		svc := w.Get(api.APIService).(*corev1.Service)
 		if p := svc.Spec.Ports; svc.Spec.ClusterIP != "10.96.0.1" || len(p) != 1 || p[0].Port != 443 || p[0].Name != "https" {
@@ -84,7 +84,7 @@ func TestTheServiceLeadsToTheServersThatThereAre(t *testing.T) {
 	})
 }
 
-func TestItCannotBeLost(t *testing.T) {
+func TestKubernetesServiceIsRestored(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(serverNode("s1", "192.0.2.1:7420"))
 		for _, key := range []api.Key{api.APIService, apiEndpointsKey} {
@@ -106,9 +106,8 @@ func TestItCannotBeLost(t *testing.T) {
 	})
 }
 
-// A journal that is older than the service may hold another one with its name or
-// its address.
-func TestWhatSomebodyHasMadeStays(t *testing.T) {
+// A cluster that predates the built-in Service may have a user's Service with its name or address.
+func TestKubernetesServiceYieldsToAUsersService(t *testing.T) {
 	other := func(name string) *corev1.Service {
 		return &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
@@ -139,8 +138,8 @@ func TestWhatSomebodyHasMadeStays(t *testing.T) {
 	})
 }
 
-// replaceAPIService puts a service in the place of the cluster's in one commit, so that
-// nobody comes between.
+// replaceAPIService replaces the built-in Service with s in one commit, so that the controller cannot
+// intervene.
 func replaceAPIService(w *controltest.World, s *corev1.Service) api.Object {
 	w.T.Helper()
 	prepared, err := strategy.Prepare(s)

@@ -13,20 +13,20 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-func TestARoleIsPutTogetherOutOfOthers(t *testing.T) {
+func TestClusterRolesAreAggregated(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Advance(time.Second) // the default roles
 		d := clusterroles.New(w.Journal.Hub())(nil).(reconcile.Follower)
 		settle := func() {
 			t.Helper()
-			for range 5 { // edit is a part of admin, and view of edit
+			for range 5 { // view aggregates into edit, and edit into admin
 				changes := d.Decide(time.Time{}).Changes
 				if len(changes) == 0 {
 					return
 				}
 				w.Commit(changes...)
 			}
-			t.Error("it never ends")
+			t.Error("aggregation does not converge")
 		}
 		grants := func(role, resource string) bool {
 			for _, rule := range w.Get(clusterRoleKey(role)).(*rbacv1.ClusterRole).Rules {
@@ -41,7 +41,7 @@ func TestARoleIsPutTogetherOutOfOthers(t *testing.T) {
 		d.Reset()
 		settle()
 		if !grants("admin", "pods") || !grants("view", "pods") || grants("view", "secrets") {
-			t.Error("the default roles are not put together")
+			t.Error("the default roles are not aggregated")
 		}
 		w.Create(&rbacv1.ClusterRole{
 			ObjectMeta: metav1.ObjectMeta{Name: "things", Labels: map[string]string{"rbac.authorization.k8s.io/aggregate-to-view": "true"}},
@@ -58,7 +58,7 @@ func TestARoleIsPutTogetherOutOfOthers(t *testing.T) {
 		d.Changed(nil)
 		settle()
 		if grants("admin", "things") {
-			t.Error("admin keeps what is gone")
+			t.Error("admin keeps the rules of a deleted role")
 		}
 	})
 }

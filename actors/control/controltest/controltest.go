@@ -36,12 +36,11 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// settleTime is more than all the moments that the registry takes to gather
-// what follows from one commit, and than the rests after two conflicts: when
-// another writer came first, an actor decides again (see reconcile).
+// settleTime is long enough for the writes that follow from one commit, including the registry's batching and
+// the backoff after two conflicts (see package reconcile).
 const settleTime = 200 * time.Millisecond
 
-// World is a control tree at work.
+// World is a running control tree.
 type World struct {
 	T       *testing.T
 	Journal *model.Journal
@@ -52,10 +51,10 @@ type World struct {
 	ids     int
 
 	mu     sync.Mutex
-	silent map[string]bool // machines
+	silent map[string]bool // nodes that send no heartbeats
 }
 
-// Run starts the tree inside a time bubble and hands it to body.
+// Run starts the tree in a synctest bubble and calls body.
 func Run(t *testing.T, body func(w *World)) {
 	t.Helper()
 	RunWith(t, actors.ControlDeps{}, body)
@@ -84,20 +83,20 @@ func RunWith(t *testing.T, d actors.ControlDeps, body func(w *World), features .
 		w.Tree = w.Agent.Control()
 		synctest.Wait()
 		done := make(chan struct{})
-		go w.beat(done)
+		go w.sendHeartbeats(done)
 		silent := sync.OnceFunc(func() { close(done) })
 		defer silent()
 		body(w)
-		w.sources()
+		w.checkEventSources()
 		silent()
 		w.Agent.Stop()
 		w.System.Shutdown()
-		time.Sleep(2 * time.Second) // the library counts dead letters for a second
+		time.Sleep(2 * time.Second) // protoactor counts dead letters for a second
 	})
 }
 
-// beat is the heartbeats of all machines that have a Node object.
-func (w *World) beat(done <-chan struct{}) {
+// sendHeartbeats sends heartbeats for every Node that is not silenced.
+func (w *World) sendHeartbeats(done <-chan struct{}) {
 	for {
 		for _, r := range w.Journal.Hub().List("nodes", "") {
 			if !w.Silent(r.Key.Name) {
@@ -112,7 +111,7 @@ func (w *World) beat(done <-chan struct{}) {
 	}
 }
 
-// Silence lets nothing be heard of machines from now on.
+// Silence stops the nodes' heartbeats.
 func (w *World) Silence(nodes ...string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -121,7 +120,7 @@ func (w *World) Silence(nodes ...string) {
 	}
 }
 
-// Speak ends their silence.
+// Speak resumes the nodes' heartbeats.
 func (w *World) Speak(nodes ...string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -130,7 +129,7 @@ func (w *World) Speak(nodes ...string) {
 	}
 }
 
-// Silent tells whether nothing is heard of a machine.
+// Silent reports whether a node's heartbeats are stopped.
 func (w *World) Silent(node string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -143,14 +142,14 @@ func (w *World) Advance(d time.Duration) {
 	synctest.Wait()
 }
 
-// Commit sends changes under a new ID and waits for the answer.
+// Commit sends changes under a new ID and waits for the result.
 func (w *World) Commit(changes ...command.Change) *command.Committed {
 	w.T.Helper()
 	w.ids++
 	return w.CommitAs("test#"+strconv.Itoa(w.ids), changes...)
 }
 
-// CommitAs sends changes under the given ID and waits for the answer.
+// CommitAs sends changes under the given ID and waits for the result.
 func (w *World) CommitAs(id string, changes ...command.Change) *command.Committed {
 	w.T.Helper()
 	future := w.System.Root.RequestFuture(w.System.NewLocalPID(actors.RegistryPath), &command.Commit{ID: id, Author: command.Author{Actor: "test"}, Changes: changes}, time.Minute)
@@ -175,7 +174,7 @@ func (w *World) Must(change command.Change) api.Object {
 	return answer.Results[0].Object
 }
 
-// Create fills in, checks and stores an object, as the API server does for a client.
+// Create defaults, validates and stores an object, as the API server does.
 func (w *World) Create(object api.Object) api.Object {
 	w.T.Helper()
 	prepared, err := strategy.Prepare(object)
@@ -185,14 +184,14 @@ func (w *World) Create(object api.Object) api.Object {
 	return w.Must(command.Change{Op: command.Create, Key: api.KeyOf(prepared), Object: prepared})
 }
 
-// Put fills in and stores an object as it is, with its status.
+// Put defaults and stores an object with its status, without validation.
 func (w *World) Put(object api.Object) api.Object {
 	w.T.Helper()
 	kubescheme.Scheme.Default(object)
 	return w.Must(command.Change{Op: command.Create, Key: api.KeyOf(object), Object: object})
 }
 
-// Update replaces the object under key by what change makes of a copy.
+// Update applies change to a copy of the object at key, and stores the result.
 func Update[T api.Object](w *World, key api.Key, change func(T)) T {
 	w.T.Helper()
 	object := w.Get(key)
@@ -219,7 +218,7 @@ func (w *World) Delete(key api.Key) {
 	}
 }
 
-// Get reads an object, nil if it is not there.
+// Get returns an object, or nil if it does not exist.
 func (w *World) Get(key api.Key) api.Object {
 	w.T.Helper()
 	record, ok := w.Journal.Hub().Get(key)
@@ -255,7 +254,7 @@ func (w *World) Names(resource, namespace string) (names []string) {
 	return names
 }
 
-// Fail makes the actor at path panic, and waits until it is back.
+// Fail makes the actor at path panic, and waits for its restart.
 func (w *World) Fail(path string) {
 	w.T.Helper()
 	if err := w.Tree.Fail(path); err != nil {
@@ -275,7 +274,7 @@ func (w *World) Restarts(path string) int {
 	return 0
 }
 
-// Reasons are the reasons of the events about an object, with their counts.
+// Reasons returns the sorted reasons of an object's Events, with their counts.
 func (w *World) Reasons(namespace, name string) (reasons []string) {
 	for _, e := range List[*corev1.Event](w, "events", namespace) {
 		if e.InvolvedObject.Name == name {
@@ -286,8 +285,8 @@ func (w *World) Reasons(namespace, name string) (reasons []string) {
 	return reasons
 }
 
-// Why is what an object waits for, as the actors of the control tree say, and those of
-// the agents besides: a line for each, below it what it waits for in turn.
+// Why returns an object's explanation from the control tree and the agents in besides. Each reason is one
+// line, with its causes indented below it.
 func (w *World) Why(key api.Key, besides ...*agent.Agent) string {
 	var lines []string
 	var write func(r *messages.Reason, indent string)
@@ -302,9 +301,9 @@ func (w *World) Why(key api.Key, besides ...*agent.Agent) string {
 	return strings.Join(lines, "\n")
 }
 
-// sources fails the test if an event comes from somebody whom no tool for
-// Kubernetes knows. What tests write themselves has no source.
-func (w *World) sources() {
+// checkEventSources fails the test if an Event has an unexpected source component. Events that tests create
+// have no source.
+func (w *World) checkEventSources() {
 	known := []string{
 		"", corev1.DefaultSchedulerName, "kubelet", "certificate-controller", "ingress-controller", "replication-controller", "replicaset-controller", "deployment-controller", "node-controller", "taint-eviction-controller",
 		"garbage-collector-controller", "pod-garbage-collector-controller", "endpoint-slice-controller", "service-controller", "namespace-controller", "scale-to-zero", "rollout-controller", "rebalancer", persistent.Provisioner,
@@ -316,8 +315,8 @@ func (w *World) sources() {
 	}
 }
 
-// oneTerm is a journal whose leader does not hear that it leads no more: its tree
-// stays, and has to find out.
+// oneTerm is a journal that never reports a loss of leadership, so the control tree keeps running and must
+// detect the loss itself.
 type oneTerm struct{ *model.Journal }
 
 // Leadership implements [journal.Journal].

@@ -94,7 +94,7 @@ func wantCounts(t *testing.T, what string, got, want map[string]int) {
 	}
 }
 
-func TestItRollsAndRollsBack(t *testing.T) {
+func TestDeploymentRollsOutAndBack(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(deployment(3, "a"))
 		wantCounts(t, "made", podsByImage(w), map[string]int{"a": 3})
@@ -164,7 +164,7 @@ func TestRecreatedPodsComeAfterTheOld(t *testing.T) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
 		d := deployment(2, "a")
 		d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
-		d.Spec.Template.Spec.NodeName = "n" // so that the machine has to end them
+		d.Spec.Template.Spec.NodeName = "n" // so that the pods stay Terminating
 		w.Create(d)
 		makeImageReady(w, "a")
 		old := controltest.List[*corev1.Pod](w, "pods", "default")
@@ -256,7 +256,7 @@ func TestAnOrphanIsAdopted(t *testing.T) {
 	})
 }
 
-func TestATakenNameDoesNotStopIt(t *testing.T) {
+func TestDeploymentSurvivesANameCollision(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(deployment(1, "a"))
 		name := w.Names("replicasets.apps", "default")[0]
@@ -284,7 +284,7 @@ func TestARefusedReplicaSetIsACondition(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(deployment(1, "a"))
 		makeImageReady(w, "a")
-		setImage(w, "") // past the API server, which would refuse it
+		setImage(w, "") // bypasses the API server's validation
 		w.Advance(5 * time.Second)
 		if c := deploymentConditions(w); c["Progressing"] != "False ReplicaSetCreateError" {
 			t.Errorf("refused: %v", c)

@@ -22,7 +22,7 @@ func owned(name string, owners ...api.Object) *corev1.ConfigMap {
 	return c
 }
 
-// blocking makes object hold up the foreground deletion of its owners.
+// blocking sets blockOwnerDeletion on all of object's ownerReferences.
 func blocking(object *corev1.ConfigMap) *corev1.ConfigMap {
 	for i := range object.OwnerReferences {
 		object.OwnerReferences[i].BlockOwnerDeletion = ptr.To(true)
@@ -30,7 +30,7 @@ func blocking(object *corev1.ConfigMap) *corev1.ConfigMap {
 	return object
 }
 
-// deleteInForeground deletes an object as a client does that waits for its dependents.
+// deleteInForeground deletes an object with foreground propagation.
 func deleteInForeground(w *controltest.World, key api.Key) {
 	controltest.Update(w, key, func(c *corev1.ConfigMap) { c.Finalizers = append(c.Finalizers, metav1.FinalizerDeleteDependents) })
 	w.Delete(key)
@@ -38,7 +38,7 @@ func deleteInForeground(w *controltest.World, key api.Key) {
 
 func remainingConfigMaps(w *controltest.World) []string { return w.Names("configmaps", "default") }
 
-func TestWhatNobodyOwnsAnyMoreGoes(t *testing.T) {
+func TestDependentsAreDeletedWithTheirLastOwner(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		a, b := w.Create(owned("a")), w.Create(owned("b"))
 		w.Create(owned("grandchild", w.Create(owned("child", a))))
@@ -57,7 +57,7 @@ func TestWhatNobodyOwnsAnyMoreGoes(t *testing.T) {
 	})
 }
 
-func TestAnOwnerThatNeverWasIsGone(t *testing.T) {
+func TestNonexistentOwnerCountsAsDeleted(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		ghost := owned("ghost")
 		ghost.UID = "never"
@@ -92,7 +92,7 @@ func TestForegroundWaitsForTheDependents(t *testing.T) {
 	})
 }
 
-func TestForegroundWaitsOnlyForThoseThatBlock(t *testing.T) {
+func TestForegroundWaitsOnlyForBlockingDependents(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		child := owned("child", w.Create(owned("root")))
 		child.Finalizers = []string{"example.com/hold"}
@@ -127,7 +127,7 @@ func TestForegroundGoesDownTheChain(t *testing.T) {
 	})
 }
 
-func TestForegroundWaitsNoLongerForWhoIsReleased(t *testing.T) {
+func TestForegroundIgnoresReleasedDependents(t *testing.T) {
 	for name, release := range map[string]func(*corev1.ConfigMap){
 		"it names no owner any more":  func(c *corev1.ConfigMap) { c.OwnerReferences = nil },
 		"it blocks the owner no more": func(c *corev1.ConfigMap) { c.OwnerReferences[0].BlockOwnerDeletion = nil },
@@ -146,7 +146,7 @@ func TestForegroundWaitsNoLongerForWhoIsReleased(t *testing.T) {
 	}
 }
 
-func TestOwnersInACircle(t *testing.T) {
+func TestOwnershipCycles(t *testing.T) {
 	circle := func(w *controltest.World) {
 		a := w.Create(owned("a"))
 		c := w.Create(blocking(owned("c", w.Create(blocking(owned("b", a))))))
@@ -178,12 +178,12 @@ func TestOwnersInACircle(t *testing.T) {
 		deleteInForeground(w, configMapKey("self"))
 		w.Advance(time.Minute)
 		if got := remainingConfigMaps(w); len(got) != 0 {
-			t.Errorf("who owns itself stays: %v", got)
+			t.Errorf("an object that owns itself remains: %v", got)
 		}
 	})
 }
 
-func TestAnOwnerInAnotherNamespaceIsNone(t *testing.T) {
+func TestCrossNamespaceOwnerIsInvalid(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "other"}})
 		owner := owned("owner")
@@ -195,16 +195,16 @@ func TestAnOwnerInAnotherNamespaceIsNone(t *testing.T) {
 			t.Errorf("left: %v", got)
 		}
 		if got := w.Reasons("default", "child"); !slices.Equal(got, []string{"OwnerRefInvalidNamespace×1"}) {
-			t.Errorf("told: %v", got)
+			t.Errorf("unexpected events: %v", got)
 		}
 		want := fmt.Sprintf(`ownerRef [v1/ConfigMap, namespace: default, name: owner, uid: %s] does not exist in namespace "default"`, made.GetUID())
 		for _, e := range controltest.List[*corev1.Event](w, "events", "default") {
 			if e.InvolvedObject.UID == child.GetUID() && (e.Message != want || e.Type != corev1.EventTypeWarning || e.Source.Component != "garbage-collector-controller") {
-				t.Errorf("told %s by %s: %s", e.Type, e.Source.Component, e.Message)
+				t.Errorf("unexpected %s event from %s: %s", e.Type, e.Source.Component, e.Message)
 			}
 		}
 		if refs := w.Get(configMapKey("kept")).GetOwnerReferences(); len(refs) != 1 || refs[0].Name != "near" {
-			t.Errorf("what has another owner names %v", refs)
+			t.Errorf("got ownerReferences %v, want only near", refs)
 		}
 	})
 }
@@ -239,7 +239,7 @@ func TestEventsAreKeptForAnHour(t *testing.T) {
 		w.Advance(50 * time.Minute)
 		controltest.Update(w, api.Key{Resource: "events", Namespace: "default", Name: "repeated"}, func(e *corev1.Event) { e.Count, e.LastTimestamp = 2, metav1.NewTime(time.Now()) })
 		w.Create(event("young"))
-		w.Fail("control/controllers/garbage") // what it finds then counts no less
+		w.Fail("control/controllers/garbage") // existing Events must still expire after a restart
 		w.Advance(11 * time.Minute)
 		if got := w.Names("events", "default"); !slices.Equal(got, []string{"repeated", "young"}) {
 			t.Errorf("after an hour: %v", got)
@@ -264,7 +264,7 @@ func TestARestartedCollectorFindsWhatItMissed(t *testing.T) {
 	})
 }
 
-func TestNothingInANamespaceOwnsWhatIsInNone(t *testing.T) {
+func TestClusterScopedObjectIgnoresNamespacedOwner(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", OwnerReferences: []metav1.OwnerReference{
 			{APIVersion: "v1", Kind: "ConfigMap", Name: "a", UID: w.Create(owned("a")).GetUID()},
@@ -278,7 +278,7 @@ func TestNothingInANamespaceOwnsWhatIsInNone(t *testing.T) {
 			t.Error("the node was deleted")
 		}
 		if got := w.Reasons("default", "n"); !slices.Contains(got, "OwnerRefInvalidNamespace×1") {
-			t.Errorf("told: %v", got)
+			t.Errorf("unexpected events: %v", got)
 		}
 	})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-func TestTheNextLeaderMendsDefaultRoles(t *testing.T) {
+func TestNextLeaderRestoresDefaultRoles(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		role := func(name string) api.Key { return api.KindFor("clusterroles.rbac.authorization.k8s.io").Key("", name) }
 		binding := api.KindFor("clusterrolebindings.rbac.authorization.k8s.io").Key("", "system:basic-user")

@@ -29,7 +29,7 @@ func TestEveryClusterHasItsNamespaces(t *testing.T) {
 	})
 }
 
-func TestADeletedNamespaceTakesAllAlong(t *testing.T) {
+func TestNamespaceDeletionDeletesItsContents(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "x"}})
 		n := int32(3)
@@ -57,7 +57,7 @@ func TestADeletedNamespaceTakesAllAlong(t *testing.T) {
 			"NamespaceContentRemaining":                   "True SomeResourcesRemain: Some resources are remaining: configmaps. has 1 resource instances",
 			"NamespaceFinalizersRemaining":                "True SomeFinalizersRemain: Some content in the namespace has finalizers remaining: example.com/hold in 1 resource instances",
 		}, said); d != "" {
-			t.Errorf("what it says it waits for: %s", d)
+			t.Errorf("conditions differ: %s", d)
 		}
 		if pods := w.Names("pods", "x"); len(pods) != 0 {
 			t.Errorf("pods left: %v", pods)
@@ -74,12 +74,12 @@ func TestADeletedNamespaceTakesAllAlong(t *testing.T) {
 		w.Create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "x"}})
 		w.Advance(time.Minute)
 		if ns := w.Get(namespaceKey("x")); ns == nil || ns.GetDeletionTimestamp() != nil {
-			t.Error("a namespace of the same name did not live")
+			t.Error("the re-created namespace was deleted")
 		}
 	})
 }
 
-func TestTheLastPodsKeepWhatTheyNeed(t *testing.T) {
+func TestNamespaceDeletionDeletesPodsFirst(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
 		w.Create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "x"}})
@@ -100,7 +100,7 @@ func TestTheLastPodsKeepWhatTheyNeed(t *testing.T) {
 		}
 		pod := api.Key{Resource: "pods", Namespace: "x", Name: names[0]}
 		if w.Get(pod).GetDeletionTimestamp() == nil {
-			t.Error("the pod was not told to end")
+			t.Error("the pod is not terminating")
 		}
 		for _, k := range []api.Key{{Resource: "configmaps", Name: "settings"}, {Resource: "services", Name: "web"}, {Resource: "replicationcontrollers", Name: "web"}} {
 			k.Namespace = "x"
@@ -128,7 +128,7 @@ func TestTheLastPodsKeepWhatTheyNeed(t *testing.T) {
 		}
 		waits("pods", "example.com/last")
 		controltest.Update(w, pod, func(p *corev1.Pod) { p.Finalizers = nil })
-		w.Must(command.Change{Op: command.Delete, Key: pod}) // as its machine does
+		w.Must(command.Change{Op: command.Delete, Key: pod}) // as its node would
 		w.Advance(time.Second)
 		waits("configmaps", "example.com/hold")
 		controltest.Update(w, api.Key{Resource: "configmaps", Namespace: "x", Name: "settings"}, func(c *corev1.ConfigMap) { c.Finalizers = nil })
@@ -139,7 +139,7 @@ func TestTheLastPodsKeepWhatTheyNeed(t *testing.T) {
 	})
 }
 
-func TestWritersMeanwhileAreRefusedAndNothingIsLeft(t *testing.T) {
+func TestNamespaceDeletionWithConcurrentWrites(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "x"}})
 		made := 0
@@ -155,10 +155,10 @@ func TestWritersMeanwhileAreRefusedAndNothingIsLeft(t *testing.T) {
 			}
 			return futures
 		}
-		futures := write(800) // more than are deleted at once
+		futures := write(800) // more than one deletion batch
 		w.Advance(time.Second)
 		updated, _ := api.BeginDelete(w.Get(namespaceKey("x")), nil, time.Now())
-		futures = append(futures, write(100)...) // under way while it is deleted
+		futures = append(futures, write(100)...) // in flight during the deletion
 		deleted := w.System.Root.RequestFuture(w.System.NewLocalPID(actors.RegistryPath),
 			&command.Commit{ID: "delete", Author: command.Author{Actor: "test"}, Changes: []command.Change{{Op: command.Update, Key: namespaceKey("x"), Object: updated}}}, time.Minute)
 		for range 20 {
@@ -220,8 +220,8 @@ func TestWritersMeanwhileAreRefusedAndNothingIsLeft(t *testing.T) {
 	})
 }
 
-// What a look allocates stands for what it does: it may not grow with what is there.
-func TestALookCostsWhatChanged(t *testing.T) {
+// Allocations measure a reconcile's work, which must not grow with the namespace's size.
+func TestNamespaceReconcileCostIsIndependentOfSize(t *testing.T) {
 	cost := map[int]uint64{}
 	for _, n := range []int{50, 5000} {
 		controltest.Run(t, func(w *controltest.World) {
@@ -238,7 +238,7 @@ func TestALookCostsWhatChanged(t *testing.T) {
 			w.Advance(time.Minute)
 			decider := namespaces.New(w.Journal.Hub(), namespaceKey("x"))(nil)
 			if d := decider.Decide(time.Now()); len(d.Changes) > 0 {
-				t.Fatalf("it is not at rest: %+v", d.Changes)
+				t.Fatalf("want no changes, got %+v", d.Changes)
 			}
 			controltest.Update(w, api.Key{Resource: "configmaps", Namespace: "x", Name: "m-0"}, func(c *corev1.ConfigMap) { c.Finalizers = nil })
 			w.Advance(time.Minute)
@@ -256,7 +256,7 @@ func TestALookCostsWhatChanged(t *testing.T) {
 		})
 	}
 	if cost[5000] > 2*cost[50] {
-		t.Errorf("bytes allocated by a look, by what is in the namespace: %v", cost)
+		t.Errorf("bytes allocated per reconcile grow with the object count: %v", cost)
 	}
 }
 

@@ -16,13 +16,13 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// diskNodes are a model of their disks, whose data is a number.
+// diskNodes fakes the nodes' disks. A disk's data is a number.
 type diskNodes struct {
 	mu      sync.Mutex
 	data    map[string]int // by NODE/ID
-	full    string         // a node
+	full    string         // a node without free space
 	backups []int
-	faults  *rand.Rand // nil: there are none
+	faults  *rand.Rand // nil disables fault injection
 
 	generations map[string]uint64 // by NODE/ID
 	unfenced    bool              // a pod that is not fenced uses a disk
@@ -47,7 +47,7 @@ func (m *diskNodes) disks(node string, f func(messages.DisksClient) error) error
 	return err
 }
 
-// with calls f while no machine does anything.
+// with calls f while holding the fake's lock.
 func (m *diskNodes) with(f func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

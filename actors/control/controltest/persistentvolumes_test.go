@@ -23,8 +23,8 @@ import (
 
 var claimKey = api.Key{Resource: api.Claims, Namespace: "default", Name: "data"}
 
-// volumeWorld has the machines a, b and c, and a controller whose one pod has a claim. The
-// test does what Kubernetes' binder and the machines' workers would.
+// volumeWorld has the nodes a, b and c, and a ReplicationController whose single pod uses a PVC. The test
+// plays the PersistentVolume binder and the nodes' pod workers.
 type volumeWorld struct {
 	*controltest.World
 	*diskNodes
@@ -37,7 +37,7 @@ func runWithDisks(t *testing.T, parameters map[string]string, body func(*volumeW
 	m := &diskNodes{data: map[string]int{}, generations: map[string]uint64{}, full: "a"}
 	controltest.RunWith(t, actors.ControlDeps{Disks: m.disks}, func(c *controltest.World) {
 		w := &volumeWorld{World: c, diskNodes: m}
-		for i, name := range []string{"a", "b", "c"} { // in this order they are chosen
+		for i, name := range []string{"a", "b", "c"} { // the scheduler prefers them in this order
 			w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}}, Status: corev1.NodeStatus{
 				Allocatable: corev1.ResourceList{corev1.ResourcePods: *resource.NewQuantity(int64(8>>i), resource.DecimalSI)},
 				Conditions:  []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
@@ -77,8 +77,8 @@ func (w *volumeWorld) status() persistent.Status {
 	return s
 }
 
-// work has each pod find what was written and write more, also one that then ends. It
-// says where that was.
+// work makes each scheduled pod verify the data and write more, and then removes terminating pods. It returns
+// the last pod's node.
 func (w *volumeWorld) work() (node string) {
 	w.T.Helper()
 	var ends []command.Change
@@ -105,7 +105,7 @@ func (w *volumeWorld) work() (node string) {
 	return node
 }
 
-// change is as a client's: it may come too late.
+// change updates the volume as a client would, so it may lose a conflict.
 func (w *volumeWorld) change(f func(*corev1.PersistentVolume)) {
 	was := w.Get(w.volume).(*corev1.PersistentVolume)
 	is := was.DeepCopy()
@@ -164,16 +164,16 @@ func TestMovesLoseNothingAndLeaveNothing(t *testing.T) {
 	}
 }
 
-func TestAClassFailsOverAfterItsTime(t *testing.T) {
+func TestVolumeFailsOverAfterItsClassDelay(t *testing.T) {
 	runWithDisks(t, map[string]string{"copySchedule": "@every 10s", "failoverAfter": "10m"}, func(w *volumeWorld) {
 		w.Advance(15 * time.Second)
 		if w.ask(persistent.FailOver, ""); !strings.Contains(w.status().Outcome.Error, "node b is reachable") {
-			t.Errorf("while its machine is there: %+v", w.status().Outcome)
+			t.Errorf("failover while the node is reachable: %+v", w.status().Outcome)
 		}
 		w.Silence("b")
 		w.Advance(9 * time.Minute)
 		if said := w.Why(claimKey); w.status().Node != "b" || !strings.Contains(said, "the copy on node c lacks data written after") {
-			t.Errorf("before its time: %s", said)
+			t.Errorf("before failoverAfter: %s", said)
 		}
 		w.Advance(2 * time.Minute)
 		if on := w.work(); on != "c" || !api.AtMostOnce(controltest.List[*corev1.Pod](w.World, "pods", "")[0]) {
@@ -183,7 +183,7 @@ func TestAClassFailsOverAfterItsTime(t *testing.T) {
 	})
 }
 
-func TestNoFailoverLeavesItsPodWithoutAPlace(t *testing.T) {
+func TestNoFailoverIfThePodCannotFollow(t *testing.T) {
 	other := func(w *volumeWorld, edit func(*corev1.PersistentVolume) *corev1.PersistentVolume) {
 		v := w.Get(w.volume).(*corev1.PersistentVolume)
 		second := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "log"}, Spec: *v.Spec.DeepCopy()}
@@ -231,13 +231,13 @@ func TestNoFailoverLeavesItsPodWithoutAPlace(t *testing.T) {
 	}
 }
 
-func TestARestoreKeepsWhatALostMachineHasLeft(t *testing.T) {
+func TestRestoreRetainsTheDiskOfALostNode(t *testing.T) {
 	runWithDisks(t, map[string]string{"copySchedule": "@hourly", "keepDeleted": "5m"}, func(w *volumeWorld) {
 		w.addRepository()
 		w.Silence("b")
 		w.Advance(2 * time.Minute)
 		if w.ask(persistent.Restore, "a"); !strings.Contains(w.status().Outcome.Error, "its pods may still be running") {
-			t.Errorf("without the operator's word: %+v", w.status().Outcome)
+			t.Errorf("restore without the out-of-service taint: %+v", w.status().Outcome)
 		}
 		if w.ask(persistent.Restore, ""); !strings.Contains(w.status().Outcome.Error, "(needs an administrator), and choose another node with --to") {
 			t.Errorf("the error must name both steps: %+v", w.status().Outcome)
@@ -258,13 +258,13 @@ func TestARestoreKeepsWhatALostMachineHasLeft(t *testing.T) {
 		w.Advance(2 * time.Second)
 		controltest.Update(w.World, api.Key{Resource: "nodes", Name: "b"}, func(n *corev1.Node) { n.Status.Conditions[0].Status = corev1.ConditionTrue })
 		w.Advance(4 * time.Minute)
-		w.hasDisks(3) // the time of b's begins when it is back
+		w.hasDisks(3) // the retention of b's disk starts when b returns
 		w.Advance(2 * time.Minute)
 		w.hasDisks(2)
 	})
 }
 
-func TestADeletedClaimIsKeptForItsTime(t *testing.T) {
+func TestDeletedPVCsDataIsRetained(t *testing.T) {
 	for policy, left := range map[corev1.PersistentVolumeReclaimPolicy]int{corev1.PersistentVolumeReclaimDelete: 0, corev1.PersistentVolumeReclaimRetain: 1} {
 		runWithDisks(t, map[string]string{"keepDeleted": "10m", "copySchedule": "@hourly"}, func(w *volumeWorld) {
 			w.Delete(api.Key{Resource: "replicationcontrollers", Namespace: "default", Name: "db"})

@@ -18,8 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-// machines makes Nodes that are ready.
-func machines(w *controltest.World, names ...string) {
+// addReadyNodes creates Ready Nodes.
+func addReadyNodes(w *controltest.World, names ...string) {
 	for _, name := range names {
 		all := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("8"), corev1.ResourceMemory: resource.MustParse("8Gi"), corev1.ResourcePods: resource.MustParse("110")}
 		w.Create(&corev1.Node{
@@ -29,8 +29,8 @@ func machines(w *controltest.World, names ...string) {
 	}
 }
 
-// says is what a machine says of itself.
-func says(w *controltest.World, node string, ready corev1.ConditionStatus) {
+// reportReady sets a node's Ready condition, as its agent would.
+func reportReady(w *controltest.World, node string, ready corev1.ConditionStatus) {
 	w.T.Helper()
 	key := api.Key{Resource: "nodes", Name: node}
 	n := w.Get(key).DeepCopyObject().(*corev1.Node)
@@ -38,8 +38,8 @@ func says(w *controltest.World, node string, ready corev1.ConditionStatus) {
 	w.Must(command.Change{Op: command.Status, Key: key, Object: n})
 }
 
-// running is what a machine says of a pod that it runs.
-func running(w *controltest.World, p *corev1.Pod) {
+// reportRunning marks a pod as running and ready, as its node would.
+func reportRunning(w *controltest.World, p *corev1.Pod) {
 	w.T.Helper()
 	p = w.Get(api.KeyOf(p)).DeepCopyObject().(*corev1.Pod)
 	p.Status.Phase = corev1.PodRunning
@@ -64,8 +64,8 @@ func replicaSet(name string, n int32, edit func(*corev1.PodTemplateSpec)) *appsv
 	return rs
 }
 
-// where is on which machine each pod of a ReplicaSet is, sorted.
-func where(w *controltest.World, app string) string {
+// podNodes returns the sorted node names of a ReplicaSet's pods.
+func podNodes(w *controltest.World, app string) string {
 	var at []string
 	for _, p := range controltest.List[*corev1.Pod](w, "pods", "default") {
 		if p.Labels["app"] == app {
@@ -76,30 +76,30 @@ func where(w *controltest.World, app string) string {
 	return strings.Join(at, " ")
 }
 
-func TestPodsOfASilentMachineAreReplaced(t *testing.T) {
+func TestPodsOnUnreachableNodeAreReplaced(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1")
+		addReadyNodes(w, "n1")
 		w.Create(replicaSet("web", 2, nil))
 		bare := w.Create(optIn(bound("bare", "n1"))).(*corev1.Pod)
 		for _, p := range controltest.List[*corev1.Pod](w, "pods", "default") {
-			running(w, p)
+			reportRunning(w, p)
 		}
-		machines(w, "n2")
+		addReadyNodes(w, "n2")
 		w.Advance(time.Minute)
-		if got := where(w, "web"); got != "n1 n1" {
+		if got := podNodes(w, "web"); got != "n1 n1" {
 			t.Fatalf("at first: %q", got)
 		}
 		w.Silence("n1")
 		w.Advance(3 * time.Second)
-		if got := where(w, "web"); got != "n1 n1" {
-			t.Errorf("silent for a moment: %q", got)
+		if got := podNodes(w, "web"); got != "n1 n1" {
+			t.Errorf("before the failure timeout: %q", got)
 		}
 		w.Advance(2 * time.Second)
 		if c := condition(w, bare, corev1.PodReady); c.Status != corev1.ConditionFalse || c.Reason != "NodeNotReady" {
-			t.Errorf("services are to lead nobody to a silent machine: %+v", c)
+			t.Errorf("a pod on an unreachable node must not be ready: %+v", c)
 		}
 		w.Advance(3 * time.Second)
-		if got := where(w, "web"); got != "n2 n2" {
+		if got := podNodes(w, "web"); got != "n2 n2" {
 			t.Errorf("eight seconds later: %q", got)
 		}
 		failed := w.Get(api.KeyOf(bare)).(*corev1.Pod)
@@ -107,17 +107,17 @@ func TestPodsOfASilentMachineAreReplaced(t *testing.T) {
 			t.Errorf("a bare pod: on %s, %s %s", failed.Spec.NodeName, failed.Status.Phase, failed.Status.Reason)
 		}
 		if got := w.Commit(command.Change{Op: command.Status, Key: api.KeyOf(bare), Object: bare}); got.Results[0].Err == nil {
-			t.Error("a machine that has not heard of it may say that it runs")
+			t.Error("a stale status update of the failed pod was accepted")
 		}
 
 		w.Speak("n1")
-		says(w, "n1", corev1.ConditionTrue)
+		reportReady(w, "n1", corev1.ConditionTrue)
 		w.Advance(2 * time.Second)
 		w.Advance(2 * time.Second)
 		if n := w.Get(api.Key{Resource: "nodes", Name: "n1"}).(*corev1.Node); len(n.Spec.Taints) > 0 || len(n.Annotations) > 0 {
 			t.Errorf("a machine that is back: taints %v, annotations %v", n.Spec.Taints, n.Annotations)
 		}
-		if got := where(w, "web"); got != "n2 n2" {
+		if got := podNodes(w, "web"); got != "n2 n2" {
 			t.Errorf("what was replaced stays: %q", got)
 		}
 	})
@@ -152,14 +152,14 @@ func atMostOnce(p *corev1.PodTemplateSpec) {
 	p.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
 }
 
-func TestTolerationsSayHowLongAPodStays(t *testing.T) {
+func TestTolerationsDelayEviction(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1")
+		addReadyNodes(w, "n1")
 		w.Create(replicaSet("plain", 1, nil))
 		w.Create(replicaSet("minute", 1, tolerate(corev1.TaintNodeUnreachable, 60)))
 		w.Create(replicaSet("ever", 1, tolerate(corev1.TaintNodeUnreachable, -1)))
 		w.Create(replicaSet("once", 1, atMostOnce))
-		machines(w, "n2")
+		addReadyNodes(w, "n2")
 		w.Advance(time.Second)
 		w.Silence("n1")
 		for _, step := range []struct {
@@ -168,13 +168,13 @@ func TestTolerationsSayHowLongAPodStays(t *testing.T) {
 		}{
 			{8 * time.Second, "n2 n1 n1 n1"},
 			{7 * time.Second, "n2 n1 n1 n1"}, // a lease lasts 15 s
-			{6 * time.Second, "n2 n1 n1 n2"}, // and then it is waited a little
+			{6 * time.Second, "n2 n1 n1 n2"}, // plus a safety margin
 			{40 * time.Second, "n2 n1 n1 n2"},
 			{10 * time.Second, "n2 n2 n1 n2"},
 			{time.Hour, "n2 n2 n1 n2"},
 		} {
 			w.Advance(step.after)
-			if got := fmt.Sprint(where(w, "plain"), " ", where(w, "minute"), " ", where(w, "ever"), " ", where(w, "once")); got != step.want {
+			if got := fmt.Sprint(podNodes(w, "plain"), " ", podNodes(w, "minute"), " ", podNodes(w, "ever"), " ", podNodes(w, "once")); got != step.want {
 				t.Errorf("%v later: %q, want %q", step.after, got, step.want)
 			}
 		}
@@ -213,11 +213,11 @@ func notEvicted(w *controltest.World) string {
 func TestJobPodsWaitFiveMinutesForTheirNode(t *testing.T) {
 	for taint, fail := range map[string]func(*controltest.World){
 		corev1.TaintNodeUnreachable: func(w *controltest.World) { w.Silence("n1") },
-		corev1.TaintNodeNotReady:    func(w *controltest.World) { says(w, "n1", corev1.ConditionFalse) },
+		corev1.TaintNodeNotReady:    func(w *controltest.World) { reportReady(w, "n1", corev1.ConditionFalse) },
 	} {
 		t.Run(taint, func(t *testing.T) {
 			awakeAndDormant(t, func(w *controltest.World) {
-				machines(w, "n1", "n2")
+				addReadyNodes(w, "n1", "n2")
 				jobPod(w, "plain", nil)
 				jobPod(w, "impatient", tolerate(taint, 10))
 				jobPod(w, "once", atMostOnce)
@@ -236,52 +236,52 @@ func TestJobPodsWaitFiveMinutesForTheirNode(t *testing.T) {
 	}
 }
 
-func TestWhatRunsOnceIsReplacedWhenItHasEnded(t *testing.T) {
+func TestAtMostOncePodIsReplacedAfterTermination(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1")
+		addReadyNodes(w, "n1")
 		w.Create(replicaSet("web", 1, nil))
 		w.Create(replicaSet("once", 1, atMostOnce))
 		w.Create(replicaSet("brief", 1, func(p *corev1.PodTemplateSpec) {
 			atMostOnce(p)
 			p.Spec.TerminationGracePeriodSeconds = new(int64)
 		}))
-		machines(w, "n2")
+		addReadyNodes(w, "n2")
 		controltest.Update(w, api.Key{Resource: "nodes", Name: "n1"}, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 		old := controltest.List[*corev1.Pod](w, "pods", "default")
-		for _, p := range old { // as a machine that leaves has it done
+		for _, p := range old { // as a drain does
 			w.Delete(api.KeyOf(p))
 		}
 		w.Advance(5 * time.Second)
-		if got := where(w, "web") + ", " + where(w, "once") + ", " + where(w, "brief"); got != "n1 n2, n1, n1" {
-			t.Errorf("while they end: %q", got)
+		if got := podNodes(w, "web") + ", " + podNodes(w, "once") + ", " + podNodes(w, "brief"); got != "n1 n2, n1, n1" {
+			t.Errorf("while the pods terminate: %q", got)
 		}
 		for _, p := range old {
 			w.Must(command.Change{Op: command.Delete, Key: api.KeyOf(p)})
 		}
-		if got := where(w, "web") + ", " + where(w, "once") + ", " + where(w, "brief"); got != "n2, n2, n2" {
-			t.Errorf("once their machine says that they have: %q", got)
+		if got := podNodes(w, "web") + ", " + podNodes(w, "once") + ", " + podNodes(w, "brief"); got != "n2, n2, n2" {
+			t.Errorf("after the pods have terminated: %q", got)
 		}
 	})
 }
 
-func TestTheOperatorSaysThatAMachineIsOff(t *testing.T) {
+func TestOutOfServiceTaintEvictsAllPods(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1")
+		addReadyNodes(w, "n1")
 		w.Create(replicaSet("ever", 1, tolerate(corev1.TaintNodeUnreachable, -1)))
 		w.Create(replicaSet("once", 1, atMostOnce))
 		jobPod(w, "job", nil)
-		machines(w, "n2")
+		addReadyNodes(w, "n2")
 		off := func(n *corev1.Node) {
 			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: corev1.TaintNodeOutOfService, Value: "nodeshutdown", Effect: corev1.TaintEffectNoExecute})
 		}
 		w.Silence("n1")
 		w.Advance(7 * time.Second)
-		if got := where(w, "ever") + " " + where(w, "once"); got != "n1 n1" {
-			t.Fatalf("before the operator's word: %q", got)
+		if got := podNodes(w, "ever") + " " + podNodes(w, "once"); got != "n1 n1" {
+			t.Fatalf("before the out-of-service taint: %q", got)
 		}
 		controltest.Update(w, api.Key{Resource: "nodes", Name: "n1"}, off)
 		w.Advance(time.Second)
-		if got := where(w, "ever") + " " + where(w, "once"); got != "n2 n2" {
+		if got := podNodes(w, "ever") + " " + podNodes(w, "once"); got != "n2 n2" {
 			t.Errorf("after it: %q", got)
 		}
 		if w.Get(podKey("job")) != nil {
@@ -290,58 +290,58 @@ func TestTheOperatorSaysThatAMachineIsOff(t *testing.T) {
 	})
 }
 
-func TestPodsLeaveAMachineThatIsNotReadyInOrder(t *testing.T) {
+func TestPodsOnNotReadyNodeAreEvictedGracefully(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1")
+		addReadyNodes(w, "n1")
 		w.Create(replicaSet("web", 1, nil))
 		bare := w.Create(bound("bare", "n1")).(*corev1.Pod)
-		machines(w, "n2")
-		says(w, "n1", corev1.ConditionFalse)
+		addReadyNodes(w, "n2")
+		reportReady(w, "n1", corev1.ConditionFalse)
 		w.Advance(25 * time.Second)
-		if got := where(w, "web"); got != "n1" {
+		if got := podNodes(w, "web"); got != "n1" {
 			t.Errorf("for less than half a minute: %q", got)
 		}
 		w.Advance(6 * time.Second)
-		if got := where(w, "web"); got != "n1 n2" {
+		if got := podNodes(w, "web"); got != "n1 n2" {
 			t.Errorf("afterwards: %q", got)
 		}
 		for _, p := range controltest.List[*corev1.Pod](w, "pods", "default") {
 			if p.Spec.NodeName == "n1" && p.Name != "bare" && (p.DeletionTimestamp == nil || *p.DeletionGracePeriodSeconds != 30) {
-				t.Errorf("the machine lives, and its pod is to end in order: deleted %v within %v", p.DeletionTimestamp, p.DeletionGracePeriodSeconds)
+				t.Errorf("want graceful termination on a reachable node, got deletion at %v with grace period %v", p.DeletionTimestamp, p.DeletionGracePeriodSeconds)
 			}
 			if c := condition(w, p, corev1.DisruptionTarget); (c.Reason == "DeletionByTaintManager") != (p.DeletionTimestamp != nil) {
 				t.Errorf("%s, deleted %v, has the condition %+v", p.Name, p.DeletionTimestamp, c)
 			}
 		}
 		if p := w.Get(api.KeyOf(bare)).(*corev1.Pod); p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed {
-			t.Errorf("a bare pod is nowhere else: deleted %v, %s", p.DeletionTimestamp, p.Status.Phase)
+			t.Errorf("a bare pod must not be evicted: deleted %v, phase %s", p.DeletionTimestamp, p.Status.Phase)
 		}
 	})
 }
 
-func TestATaintDrivesAwayWhoDoesNotTolerateIt(t *testing.T) {
+func TestNoExecuteTaintEvictsPods(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1")
+		addReadyNodes(w, "n1")
 		w.Create(replicaSet("web", 1, nil))
 		w.Create(replicaSet("short", 1, tolerate("maintenance", 20)))
-		machines(w, "n2")
+		addReadyNodes(w, "n2")
 		controltest.Update(w, api.Key{Resource: "nodes", Name: "n1"}, func(n *corev1.Node) {
 			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: "maintenance", Effect: corev1.TaintEffectNoExecute})
 		})
 		w.Advance(time.Second)
-		if got := where(w, "web") + ", " + where(w, "short"); got != "n1 n2, n1" {
+		if got := podNodes(w, "web") + ", " + podNodes(w, "short"); got != "n1 n2, n1" {
 			t.Errorf("at once: %q", got)
 		}
 		w.Advance(20 * time.Second)
-		if got := where(w, "short"); !strings.Contains(got, "n1 n") {
+		if got := podNodes(w, "short"); !strings.Contains(got, "n1 n") {
 			t.Errorf("after its toleration: %q", got)
 		}
 	})
 }
 
-func TestATaintDrivesAwayWhoTakesNoTimeToEnd(t *testing.T) {
+func TestNoExecuteTaintEvictsPodWithoutGracePeriod(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1")
+		addReadyNodes(w, "n1")
 		at := bound("a", "n1")
 		at.Spec.TerminationGracePeriodSeconds = new(int64)
 		w.Create(at)
@@ -357,15 +357,15 @@ func TestATaintDrivesAwayWhoTakesNoTimeToEnd(t *testing.T) {
 	})
 }
 
-func TestManySilentMachinesKeepTheirPods(t *testing.T) {
+func TestMassFailureDelaysEviction(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1", "n2", "n3")
+		addReadyNodes(w, "n1", "n2", "n3")
 		w.Create(replicaSet("web", 3, nil))
-		machines(w, "n4", "n5")
+		addReadyNodes(w, "n4", "n5")
 		w.Advance(time.Second)
 		w.Silence("n1", "n2", "n3")
 		w.Advance(4 * time.Minute)
-		if got := where(w, "web"); got != "n1 n2 n3" {
+		if got := podNodes(w, "web"); got != "n1 n2 n3" {
 			t.Errorf("for less than five minutes: %q", got)
 		}
 		for _, n := range []string{"n1", "n2", "n3"} {
@@ -374,26 +374,26 @@ func TestManySilentMachinesKeepTheirPods(t *testing.T) {
 			}
 		}
 		w.Advance(70 * time.Second)
-		if got := where(w, "web"); strings.ContainsAny(got, "123") {
+		if got := podNodes(w, "web"); strings.ContainsAny(got, "123") {
 			t.Errorf("afterwards: %q", got)
 		}
 	})
 }
 
-func TestALeaderThatHasJustBegunCountsNoSilence(t *testing.T) {
+func TestLivenessRestartResetsFailureTimeout(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1")
+		addReadyNodes(w, "n1")
 		w.Create(replicaSet("web", 1, nil))
-		machines(w, "n2")
+		addReadyNodes(w, "n2")
 		w.Silence("n1")
 		w.Advance(3 * time.Second)
 		w.Fail("control/controllers/liveness")
 		w.Advance(3 * time.Second)
-		if got := where(w, "web"); got != "n1" {
+		if got := podNodes(w, "web"); got != "n1" {
 			t.Errorf("three seconds after the restart: %q", got)
 		}
 		w.Advance(5 * time.Second)
-		if got := where(w, "web"); got != "n2" {
+		if got := podNodes(w, "web"); got != "n2" {
 			t.Errorf("eight seconds after it: %q", got)
 		}
 	})

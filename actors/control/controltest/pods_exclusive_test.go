@@ -13,7 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-func TestWhatMayNotRunTwiceWaitsForTheOperatorsWord(t *testing.T) {
+func TestExclusivePodsWaitForOutOfServiceTaint(t *testing.T) {
 	volume := func(v corev1.VolumeSource) func(*corev1.Pod) {
 		return func(p *corev1.Pod) { p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: v}} }
 	}
@@ -34,7 +34,7 @@ func TestWhatMayNotRunTwiceWaitsForTheOperatorsWord(t *testing.T) {
 		"one with a lease":        {func(p *corev1.Pod) { member(p); p.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"} }, ""},
 	} {
 		awakeAndDormant(t, func(w *controltest.World) {
-			machines(w, "n1", "n2")
+			addReadyNodes(w, "n1", "n2")
 			size := corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
 			for claim, modes := range map[string][]corev1.PersistentVolumeAccessMode{"one": {corev1.ReadWriteOnce}, "many": {corev1.ReadWriteMany}} {
 				w.Create(&corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: claim}, Spec: corev1.PersistentVolumeSpec{
@@ -47,7 +47,7 @@ func TestWhatMayNotRunTwiceWaitsForTheOperatorsWord(t *testing.T) {
 			p := optIn(bound("db-0", "n1"))
 			c.edit(p)
 			w.Create(p)
-			running(w, p)
+			reportRunning(w, p)
 			stays := func() bool {
 				now, ok := w.Get(api.KeyOf(p)).(*corev1.Pod)
 				return ok && now.DeletionTimestamp == nil && now.Status.Phase == corev1.PodRunning

@@ -29,7 +29,7 @@ func runWithLocalVolume(w *controltest.World, volume metav1.ObjectMeta, volumeNo
 		p.OwnerReferences = []metav1.OwnerReference{{APIVersion: "other.example/v1", Kind: ownerKind, Name: "db", UID: "db", Controller: new(true)}}
 	}
 	w.Create(p)
-	running(w, p)
+	reportRunning(w, p)
 	w.Advance(time.Second)
 	return p
 }
@@ -45,7 +45,7 @@ func TestAPodStaysWithItsLocalVolume(t *testing.T) {
 			for _, owner := range []string{"", "StatefulSet", "Database"} {
 				t.Run(fault+"/"+volume.Name+"/"+owner, func(t *testing.T) {
 					awakeAndDormant(t, func(w *controltest.World) {
-						machines(w, "n1", "n2")
+						addReadyNodes(w, "n1", "n2")
 						p := runWithLocalVolume(w, volume, "n1", owner)
 						fail(w)
 						if w.Advance(6 * time.Minute); !stillRunning(w, p) {
@@ -66,7 +66,7 @@ func TestAPodStaysWithItsLocalVolume(t *testing.T) {
 
 func TestAPodWhoseVolumeIsElsewhereLeavesAnUnreachableNode(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1", "n2")
+		addReadyNodes(w, "n1", "n2")
 		p := runWithLocalVolume(w, persistent.Meta("built-in"), "n2", "StatefulSet")
 		w.Silence("n1")
 		if w.Advance(10 * time.Second); stillRunning(w, p) {

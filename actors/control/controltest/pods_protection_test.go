@@ -17,7 +17,7 @@ import (
 // failuresOfN1 are the ways in which the node n1 can fail.
 var failuresOfN1 = map[string]func(*controltest.World){
 	"unreachable": func(w *controltest.World) { w.Silence("n1") },
-	"not ready":   func(w *controltest.World) { says(w, "n1", corev1.ConditionFalse) },
+	"not ready":   func(w *controltest.World) { reportReady(w, "n1", corev1.ConditionFalse) },
 }
 
 func requestCPU(cores string) func(*corev1.PodTemplateSpec) {
@@ -39,7 +39,7 @@ func markOutOfService(w *controltest.World, node string) {
 
 func addLabelledNodes(w *controltest.World, names ...string) {
 	for _, name := range names {
-		machines(w, name)
+		addReadyNodes(w, name)
 		controltest.Update(w, api.Key{Resource: "nodes", Name: name}, func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelHostname: name} })
 	}
 }
@@ -77,8 +77,8 @@ func TestAReplicaStaysUntilItsReplacementCanRun(t *testing.T) {
 						t.Errorf("no %q in: %s", c.obstacle, why)
 					}
 					addLabelledNodes(w, "n3")
-					if w.Advance(6 * time.Second); strings.Contains(where(w, "web"), "n3") != c.movable {
-						t.Errorf("with a new node, the pods are on %q", where(w, "web"))
+					if w.Advance(6 * time.Second); strings.Contains(podNodes(w, "web"), "n3") != c.movable {
+						t.Errorf("with a new node, the pods are on %q", podNodes(w, "web"))
 					}
 				})
 			})
@@ -88,27 +88,27 @@ func TestAReplicaStaysUntilItsReplacementCanRun(t *testing.T) {
 
 func TestOnlyAsManyReplicasAreEvictedAsFitElsewhere(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1")
+		addReadyNodes(w, "n1")
 		w.Create(replicaSet("web", 4, requestCPU("2")))
-		machines(w, "n2")
+		addReadyNodes(w, "n2")
 		w.Create(replicaSet("other", 1, requestCPU("4")))
 		w.Advance(time.Second)
 		w.Silence("n1")
-		if w.Advance(time.Minute); where(w, "web") != "n1 n1 n2 n2" {
-			t.Errorf("the pods are on %q", where(w, "web"))
+		if w.Advance(time.Minute); podNodes(w, "web") != "n1 n1 n2 n2" {
+			t.Errorf("the pods are on %q", podNodes(w, "web"))
 		}
 	})
 }
 
 func TestTheOnlyNodeKeepsItsPods(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1")
+		addReadyNodes(w, "n1")
 		w.Create(replicaSet("web", 1, nil))
 		w.Create(replicaSet("once", 1, atMostOnce))
 		w.Create(replicaSet("impatient", 1, tolerate(corev1.TaintNodeNotReady, 10)))
 		jobPod(w, "job", nil)
 		before := notEvicted(w)
-		says(w, "n1", corev1.ConditionFalse)
+		reportReady(w, "n1", corev1.ConditionFalse)
 		if w.Advance(6 * time.Minute); notEvicted(w) != before {
 			t.Errorf("pods %q, want %q", notEvicted(w), before)
 		}
@@ -118,7 +118,7 @@ func TestTheOnlyNodeKeepsItsPods(t *testing.T) {
 func TestAnOperatorsPodHasKubernetesProtection(t *testing.T) {
 	for failure, fail := range failuresOfN1 {
 		awakeAndDormant(t, func(w *controltest.World) {
-			machines(w, "n1", "n2")
+			addReadyNodes(w, "n1", "n2")
 			runBackend(w, "db", "db-1", "10.1.0.1", ownByOperator)
 			w.Advance(time.Second)
 			fail(w)
@@ -137,7 +137,7 @@ func TestAnOperatorsPodHasKubernetesProtection(t *testing.T) {
 
 func TestAnOperatorsPodLeavesItsServiceBeforeItIsMarkedNotReady(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1", "n2")
+		addReadyNodes(w, "n1", "n2")
 		w.Create(service("db"))
 		runBackend(w, "db", "db-1", "10.1.0.1", ownByOperator)
 		ready := func() bool { return condition(w, bound("db-1", "n1"), corev1.PodReady).Status == corev1.ConditionTrue }
@@ -147,7 +147,7 @@ func TestAnOperatorsPodLeavesItsServiceBeforeItIsMarkedNotReady(t *testing.T) {
 		expectEndpoints(w, "db", "(10.1.0.1 :80/TCP)", "10.1.0.1 :80/TCP")
 		w.Speak("n1")
 		w.Advance(2 * time.Second)
-		says(w, "n1", corev1.ConditionTrue)
+		reportReady(w, "n1", corev1.ConditionTrue)
 		expectEndpoints(w, "db", "10.1.0.1 :80/TCP", "10.1.0.1 :80/TCP ready serving")
 		w.Advance(10 * time.Second)
 		w.Silence("n1")
@@ -162,9 +162,9 @@ func TestAnOperatorsPodLeavesItsServiceBeforeItIsMarkedNotReady(t *testing.T) {
 
 func TestABarePodKeepsItsNameOnAnUnreachableNode(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1", "n2")
+		addReadyNodes(w, "n1", "n2")
 		p := w.Create(bound("bare", "n1")).(*corev1.Pod)
-		running(w, p)
+		reportRunning(w, p)
 		w.Advance(time.Second)
 		w.Silence("n1")
 		if w.Advance(6 * time.Minute); !stillRunning(w, p) {
@@ -179,7 +179,7 @@ func TestABarePodKeepsItsNameOnAnUnreachableNode(t *testing.T) {
 
 func TestAPodWithAFinalizerFailsOnANodeThatIsOutOfService(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1", "n2")
+		addReadyNodes(w, "n1", "n2")
 		runBackend(w, "db", "db-1", "10.1.0.1", ownByOperator, func(p *corev1.Pod) { p.Finalizers = []string{"other.example/tracking"} })
 		w.Silence("n1")
 		w.Advance(10 * time.Second)
@@ -209,18 +209,18 @@ func TestRecreatePodsHaveKubernetesProtection(t *testing.T) {
 		{"unreachable", atMostOnce, "n2", "n2"}, // as are the pods of volumes with automatic failover
 	} {
 		awakeAndDormant(t, func(w *controltest.World) {
-			machines(w, "n1")
+			addReadyNodes(w, "n1")
 			d, set := deployment(1, "a"), replicaSet("db", 1, c.optIn)
 			d.Spec.Selector, d.Spec.Template = set.Spec.Selector, set.Spec.Template
 			d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
 			w.Create(d)
 			w.Advance(time.Second)
-			machines(w, "n2")
+			addReadyNodes(w, "n2")
 			failuresOfN1[c.failure](w)
 			w.Advance(295 * time.Second)
-			early := where(w, "db")
+			early := podNodes(w, "db")
 			w.Advance(time.Minute)
-			if late := where(w, "db"); early != c.early || late != c.late {
+			if late := podNodes(w, "db"); early != c.early || late != c.late {
 				t.Errorf("%s: pods on %q and then %q, want %q and %q", c.failure, early, late, c.early, c.late)
 			}
 		})

@@ -15,7 +15,7 @@ import (
 func TestPodsStoppedForAShutdownAreReplacedOnOtherNodes(t *testing.T) {
 	for _, others := range [][]string{nil, {"n2"}} {
 		awakeAndDormant(t, func(w *controltest.World) {
-			machines(w, "n1")
+			addReadyNodes(w, "n1")
 			w.Create(replicaSet("stopped", 1, nil))
 			w.Create(replicaSet("later", 1, nil))
 			w.Create(replicaSet("tolerant", 1, func(p *corev1.PodTemplateSpec) {
@@ -23,8 +23,8 @@ func TestPodsStoppedForAShutdownAreReplacedOnOtherNodes(t *testing.T) {
 			}))
 			w.Create(bound("bare", "n1"))
 			pods := controltest.List[*corev1.Pod](w, "pods", "default")
-			machines(w, others...)
-			says(w, "n1", corev1.ConditionFalse)
+			addReadyNodes(w, others...)
+			reportReady(w, "n1", corev1.ConditionFalse)
 			for _, p := range pods {
 				if p.Labels["app"] != "later" {
 					p = p.DeepCopy()

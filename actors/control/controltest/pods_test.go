@@ -26,7 +26,7 @@ func awakeAndDormant(t *testing.T, body func(*controltest.World)) {
 	controltest.RunWith(t, actors.ControlDeps{Awake: -1}, body)
 }
 
-func TestOfManyPodsThoseHaveAnActorThatNeedOne(t *testing.T) {
+func TestIdlePodsBeyondTheLimitHaveNoActor(t *testing.T) {
 	controltest.RunWith(t, actors.ControlDeps{Awake: 2}, func(w *controltest.World) {
 		awake := func() (names string) {
 			for _, a := range w.Tree.Actors() {
@@ -80,14 +80,14 @@ func TestPodsOfANodeThatIsGone(t *testing.T) {
 	})
 }
 
-func TestAMachineThatIsDeletedMayHaveALeaseStill(t *testing.T) {
+func TestPodWaitsForTheLeaseOfADeletedNode(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
 		once := bound("once", "n")
 		once.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"}
 		w.Create(once)
 		d := pods.New(w.Journal.Hub(), podKey("once"), liveness.Patience{Lease: time.Hour}, nil)(nil).Decide(time.Now())
 		if d.Again <= time.Hour || len(d.Changes) > 0 {
-			t.Errorf("it is looked at again after %v, with %d changes", d.Again, len(d.Changes))
+			t.Errorf("requeued after %v with %d changes, want a wait for the lease", d.Again, len(d.Changes))
 		}
 	})
 }
@@ -101,12 +101,12 @@ func TestANodeThatComesBackKeepsItsPods(t *testing.T) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
 		w.Advance(time.Minute)
 		if got := w.Get(podKey("bare")).(*corev1.Pod).Status.Phase; got == corev1.PodFailed {
-			t.Error("the pod was given up")
+			t.Error("the pod was marked Failed")
 		}
 	})
 }
 
-func TestAFailedPodActorTakesNobodyAlong(t *testing.T) {
+func TestPodActorFailureIsIsolated(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
 		w.Create(bound("a", "n"))

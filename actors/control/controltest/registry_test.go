@@ -26,7 +26,7 @@ func configMap(name string) *corev1.ConfigMap {
 	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, Data: map[string]string{"a": "1"}}
 }
 
-func TestWritesAreNumberedCheckedAndSeen(t *testing.T) {
+func TestWritesCheckPreconditionsAndSetVersions(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		made := w.Create(configMap("a"))
 		if made.GetUID() == "" || made.GetResourceVersion() == "" || made.GetCreationTimestamp().Time.IsZero() {
@@ -73,8 +73,8 @@ func TestWritesAreNumberedCheckedAndSeen(t *testing.T) {
 	})
 }
 
-// Another leader may have changed what this one still takes for the present.
-func TestWhoLeadsNoLongerSaysNothingOfThePresent(t *testing.T) {
+// A deposed leader's state may be stale, so it must not report even no-ops and rejections.
+func TestDeposedLeaderReturnsNoStaleResults(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(configMap("a"))
 		same := w.Get(configMapKey("a"))
@@ -134,17 +134,17 @@ func TestTheSameCommandTwiceIsDoneOnce(t *testing.T) {
 		if !apierrors.IsAlreadyExists(again.Results[0].Err) || again.Results[1].Err != nil {
 			t.Errorf("a half refused command asked again: %v, %v", again.Results[0].Err, again.Results[1].Err)
 		}
-		ask := command.Change{Op: command.Update, Key: configMapKey("new")} // only what it did
+		ask := command.Change{Op: command.Update, Key: configMapKey("new")} // only queries the stored result
 		if again = w.CommitAs("refused", ask); !apierrors.IsAlreadyExists(again.Results[0].Err) {
-			t.Errorf("what it did: %+v", again.Results)
+			t.Errorf("stored result: %+v", again.Results)
 		}
 		if again = w.CommitAs("never heard of", ask); !apierrors.IsConflict(again.Results[0].Err) {
-			t.Errorf("what another did: %+v", again.Results)
+			t.Errorf("result for an unknown commit ID: %+v", again.Results)
 		}
 	})
 }
 
-func TestAnUnknownOutcomeIsSaidAndFoundOut(t *testing.T) {
+func TestUnknownOutcomeIsReported(t *testing.T) {
 	for _, fate := range []model.Fate{model.Gone, model.Committed, model.Late} {
 		controltest.Run(t, func(w *controltest.World) {
 			w.Journal.Lose(fate)
@@ -156,8 +156,8 @@ func TestAnUnknownOutcomeIsSaidAndFoundOut(t *testing.T) {
 	}
 }
 
-// What is there can end and say how it fares, and people hear of the disk.
-func TestAFullDiskTakesWhatIsVital(t *testing.T) {
+// Existing objects can still terminate and report status, and Events can report the full disk.
+func TestFullDiskAcceptsEssentialWrites(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		node := w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}}).(*corev1.Node)
 		pod := w.Create(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "p"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "i"}}}}).(*corev1.Pod)
@@ -193,7 +193,7 @@ func TestAFullDiskTakesWhatIsVital(t *testing.T) {
 	})
 }
 
-func TestAFullDiskTakesDeletes(t *testing.T) {
+func TestFullDiskAcceptsDeletes(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(configMap("a"))
 		graceful := w.Create(configMap("graceful"))
@@ -215,7 +215,7 @@ func TestAFullDiskTakesDeletes(t *testing.T) {
 	})
 }
 
-func TestOnAFullDiskAMixedCommitDeletesAllTheSame(t *testing.T) {
+func TestFullDiskAppliesTheDeletesOfAMixedCommit(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(configMap("a"))
 		held := configMap("held")
@@ -242,12 +242,12 @@ func TestOnAFullDiskAMixedCommitDeletesAllTheSame(t *testing.T) {
 			}
 		}
 		if w.Get(configMapKey("a")) != nil || w.Get(configMapKey("b")) != nil || w.Get(configMapKey("held")).GetDeletionTimestamp() == nil {
-			t.Error("what was answered is not what is there")
+			t.Error("the stored objects do not match the results")
 		}
 	})
 }
 
-func TestAFullDiskTakesNoAnswerBack(t *testing.T) {
+func TestFullDiskStillReplaysEarlierResults(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		create := command.Change{Op: command.Create, Key: configMapKey("a"), Object: configMap("a")}
 		w.CommitAs("once", create)
@@ -256,7 +256,7 @@ func TestAFullDiskTakesNoAnswerBack(t *testing.T) {
 		var futures []interface{ Result() (any, error) }
 		for _, c := range []*command.Commit{
 			{ID: "under way", Changes: []command.Change{{Op: command.Create, Key: configMapKey("b"), Object: configMap("b")}}},
-			{ID: "once", Changes: []command.Change{create}}, // in one batch with what is refused
+			{ID: "once", Changes: []command.Change{create}}, // batched with a rejected commit
 			{ID: "refused", Changes: []command.Change{{Op: command.Create, Key: configMapKey("c"), Object: configMap("c")}}},
 		} {
 			futures = append(futures, w.System.Root.RequestFuture(registry, c, time.Minute))
@@ -307,7 +307,7 @@ func TestARegistryThatPanicsLosesAndDoublesNothing(t *testing.T) {
 	})
 }
 
-func TestNodesGetPartsOfThePodRange(t *testing.T) {
+func TestNodesGetPodCIDRs(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		for i, want := range []string{"10.244.0.0/24", "10.244.1.0/24", "10.244.2.0/24"} {
 			node := w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("n", i)}}).(*corev1.Node)
@@ -328,9 +328,9 @@ func TestNodesGetPartsOfThePodRange(t *testing.T) {
 	})
 }
 
-// What a service has no other gets, also not within the batch that takes it,
-// and at once what one gives back.
-func TestServicesHaveTheirAddressesAndPortsAlone(t *testing.T) {
+// Cluster IPs and node ports are exclusive even within one batch, and are reusable as soon as they are
+// released.
+func TestClusterIPsAndNodePortsAreExclusive(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		service := func(name, address string, port int32) *corev1.Service {
 			return &corev1.Service{
@@ -369,10 +369,10 @@ func TestServicesHaveTheirAddressesAndPortsAlone(t *testing.T) {
 		}
 		outcomes("+-+-", create("a", "10.96.1.1", 30001), create("b", "10.96.1.1", 30002), create("b", "10.96.1.2", 30002), create("c", "10.96.1.3", 30001))
 		outcomes("-+", update("a", "10.96.1.2", 30001), update("a", "10.96.1.1", 30001))
-		// a takes another port, b the one that it leaves, and its own is free then.
+		// a changes its port, b takes a's old port, and c takes b's.
 		outcomes("-+++", update("b", "10.96.1.2", 30001), update("a", "10.96.1.1", 30003), update("b", "10.96.1.2", 30001), create("c", "10.96.1.3", 30002))
 		outcomes("-++-", create("d", "10.96.1.3", 30004), command.Change{Op: command.Delete, Key: at("c")}, create("d", "10.96.1.3", 30002), create("e", "10.96.1.3", 30005))
-		w.Fail(actors.RegistryPath) // it remembers nothing, and knows all the same
+		w.Fail(actors.RegistryPath) // allocations survive a restart
 		outcomes("----", create("x", "10.96.1.1", 30009), create("x", "10.96.1.2", 30009), create("x", "10.96.1.9", 30003), create("x", "10.96.1.9", 30002))
 		outcomes("+", create("x", "10.96.1.9", 30009))
 	})
@@ -395,7 +395,7 @@ func TestFinalizersHoldADelete(t *testing.T) {
 	})
 }
 
-func TestAPurgeHeedsVersionsAndNoFinalizers(t *testing.T) {
+func TestPurgeChecksVersionAndIgnoresFinalizers(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		held := configMap("a")
 		held.Finalizers = []string{"example.com/hold"}
@@ -407,10 +407,10 @@ func TestAPurgeHeedsVersionsAndNoFinalizers(t *testing.T) {
 		now := controltest.Update(w, configMapKey("a"), func(c *corev1.ConfigMap) { c.Data["a"] = "2" })
 		purge := command.Change{Op: command.Purge, Key: configMapKey("a"), UID: now.UID, Version: version}
 		if answer := w.Commit(purge); !apierrors.IsConflict(answer.Results[0].Err) {
-			t.Errorf("of what has changed since: %v", answer.Results[0].Err)
+			t.Errorf("purge of a stale version: %v", answer.Results[0].Err)
 		}
 		if w.Get(configMapKey("a")) == nil {
-			t.Fatal("and it went")
+			t.Fatal("a rejected purge deleted the object")
 		}
 		purge.Version++
 		w.Must(purge)
@@ -420,15 +420,15 @@ func TestAPurgeHeedsVersionsAndNoFinalizers(t *testing.T) {
 	})
 }
 
-func TestWhatWasRefusedIsNotCarriedOutAfterAll(t *testing.T) {
+func TestRejectedCommitIsNotAppliedByAQueuedRetry(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Journal.SetFaults(model.Faults{NoRoom: 0.5})
 		registry := w.System.NewLocalPID(actors.RegistryPath)
 		for i := range 50 {
 			name := fmt.Sprint("c", i)
-			release := w.Journal.Hold() // so that the second comes while the first is under way
+			release := w.Journal.Hold() // so that the retry arrives while the first attempt is in flight
 			var futures []interface{ Result() (any, error) }
-			for range 2 { // the second is who lost patience with the first
+			for range 2 { // the second is a retry after a timeout
 				futures = append(futures, w.System.Root.RequestFuture(registry, &command.Commit{
 					ID: name, Changes: []command.Change{{Op: command.Create, Key: configMapKey(name), Object: configMap(name)}},
 				}, time.Minute))
@@ -451,7 +451,7 @@ func TestWhatWasRefusedIsNotCarriedOutAfterAll(t *testing.T) {
 	})
 }
 
-func TestWhatTheJournalCannotHoldHoldsUpNobody(t *testing.T) {
+func TestUnstorableObjectDoesNotBlockWrites(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		strange := configMap("strange")
 		strange.OwnerReferences = []metav1.OwnerReference{{APIVersion: "example.com/v1", Kind: "Thing", Name: "x", UID: "a\x00b"}}
@@ -543,9 +543,9 @@ func TestASyncAskedAgainIsAnsweredOnce(t *testing.T) {
 	})
 }
 
-// A command comes from another machine as long as that likes. What does not fit
-// into the journal must not end the registry, and with it the leader.
-func TestACommandThatIsTooLongToBeRemembered(t *testing.T) {
+// Another node can send a commit of any size. One that does not fit in the journal must not crash the
+// registry, and with it the leader.
+func TestOversizedCommitIsRejected(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		long := strings.Repeat("x", journal.EntryLimit)
 		if done := w.CommitAs(long, command.Change{Op: command.Create, Key: configMapKey("a"), Object: configMap("a")}); done.Err == nil {
@@ -567,7 +567,7 @@ func TestACommandThatIsTooLongToBeRemembered(t *testing.T) {
 	})
 }
 
-func TestWhatIsHandedInOrStoredIsNotChanged(t *testing.T) {
+func TestRegistryDoesNotMutateObjects(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		given := &corev1.Node{ObjectMeta: metav1.ObjectMeta{GenerateName: "n-"}}
 		kept := given.DeepCopy()

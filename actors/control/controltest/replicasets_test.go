@@ -25,7 +25,7 @@ func replicaSetSelecting(name string, n int32, selector metav1.LabelSelector) *a
 	}
 }
 
-// among selects as a map of labels cannot.
+// among returns a set-based selector.
 func among(names ...string) metav1.LabelSelector {
 	return metav1.LabelSelector{
 		MatchLabels:      map[string]string{"app": "web"},
@@ -35,7 +35,7 @@ func among(names ...string) metav1.LabelSelector {
 
 func replicaSetKey(name string) api.Key { return api.KeyOf(replicaSetSelecting(name, 0, among())) }
 
-func TestItKeepsTheNumberByAnySelector(t *testing.T) {
+func TestReplicaSetMaintainsReplicasWithSetBasedSelector(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(replicaSetSelecting("web", 3, among("web", "adopted")))
 		names := w.Names("pods", "default")
@@ -53,7 +53,7 @@ func TestItKeepsTheNumberByAnySelector(t *testing.T) {
 	})
 }
 
-func TestItAdoptsBySelectorAndNotByTemplate(t *testing.T) {
+func TestReplicaSetAdoptsBySelector(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		rs := replicaSetSelecting("web", 3, among("web", "adopted"))
 		w.Create(&corev1.Pod{
@@ -70,8 +70,8 @@ func TestItAdoptsBySelectorAndNotByTemplate(t *testing.T) {
 	})
 }
 
-// As in Kubernetes: its pods go with it, whatever their labels have become.
-func TestADeletedReplicaSetLetsNoPodGo(t *testing.T) {
+// As in Kubernetes, the pods are deleted with the ReplicaSet even if their labels change.
+func TestTerminatingReplicaSetReleasesNoPods(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		rs := replicaSetSelecting("web", 1, among("web"))
 		rs.Finalizers = []string{"example.com/hold"}
@@ -80,7 +80,7 @@ func TestADeletedReplicaSetLetsNoPodGo(t *testing.T) {
 		name := w.Names("pods", "default")[0]
 		controltest.Update(w, podKey(name), func(p *corev1.Pod) { p.Labels["set"] = "another" })
 		if owner := metav1.GetControllerOf(w.Get(podKey(name))); owner == nil {
-			t.Error("the pod was let go")
+			t.Error("the pod was released")
 		}
 		controltest.Update(w, replicaSetKey("web"), func(rs *appsv1.ReplicaSet) { rs.Finalizers = nil })
 		w.Must(command.Change{Op: command.Delete, Key: replicaSetKey("web")})
@@ -91,7 +91,7 @@ func TestADeletedReplicaSetLetsNoPodGo(t *testing.T) {
 	})
 }
 
-func TestAReplicaSetAndAControllerOfOneNameAreTwo(t *testing.T) {
+func TestReplicaSetAndRCMayShareAName(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		rs := replicaSetSelecting("web", 2, among("web"))
 		w.Create(rs)
@@ -111,11 +111,11 @@ func TestAReplicaSetAndAControllerOfOneNameAreTwo(t *testing.T) {
 	})
 }
 
-func TestPodsOnTheirWayOutAreCounted(t *testing.T) {
+func TestTerminatingReplicasAreCounted(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}})
 		bound := replicaSetSelecting("web", 1, among("web"))
-		bound.Spec.Template.Spec.NodeName = "n" // so that its machine has to end it
+		bound.Spec.Template.Spec.NodeName = "n" // so that the pod stays Terminating
 		w.Create(bound)
 		w.Delete(podKey(w.Names("pods", "default")[0]))
 		if s := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status; s.Replicas != 1 || *s.TerminatingReplicas != 1 {
@@ -124,9 +124,8 @@ func TestPodsOnTheirWayOutAreCounted(t *testing.T) {
 	})
 }
 
-// TestTheFullerMachineLosesOneFirst has two replica sets of one deployment on
-// two machines: what the other has there counts.
-func TestTheFullerMachineLosesOneFirst(t *testing.T) {
+// The pods of another ReplicaSet with the same owner count toward a node's load.
+func TestScaleDownPrefersTheFullerNode(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		for _, n := range []string{"m", "n"} {
 			w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n}})
@@ -156,12 +155,12 @@ func TestTheFullerMachineLosesOneFirst(t *testing.T) {
 	})
 }
 
-func TestARefusalIsACondition(t *testing.T) {
+func TestRejectedPodSetsReplicaFailure(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(replicaSetSelecting("web", 1, among("web")))
 		rs := controltest.Update(w, replicaSetKey("web"), func(rs *appsv1.ReplicaSet) {
 			rs.Spec.Replicas = new(int32(2))
-			rs.Spec.Template.Spec.Containers[0].Image = "" // past the API server, which would refuse it
+			rs.Spec.Template.Spec.Containers[0].Image = "" // bypasses the API server's validation
 		})
 		c := w.Get(replicaSetKey("web")).(*appsv1.ReplicaSet).Status.Conditions
 		if len(c) != 1 || c[0].Type != appsv1.ReplicaSetReplicaFailure || c[0].Reason != "FailedCreate" {
@@ -225,7 +224,7 @@ func TestEventsOfManyPodsAreCombined(t *testing.T) {
 	})
 }
 
-func TestAPodIsAdoptedWhenItComesOrGetsTheLabels(t *testing.T) {
+func TestNewOrRelabeledPodIsAdopted(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		rs := replicaSetSelecting("web", 1, among("web"))
 		w.Create(rs)
@@ -243,7 +242,7 @@ func TestAPodIsAdoptedWhenItComesOrGetsTheLabels(t *testing.T) {
 		}
 		controltest.Update(w, podKey("late"), func(p *corev1.Pod) { p.Labels["set"] = "web" })
 		if free("late") {
-			t.Error("it has the labels, and is nobody's")
+			t.Error("the relabeled pod was not adopted")
 		}
 	})
 }

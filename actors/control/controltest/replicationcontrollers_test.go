@@ -35,7 +35,7 @@ func scaleRC(w *controltest.World, n int32) {
 	controltest.Update(w, rcKey, func(rc *corev1.ReplicationController) { rc.Spec.Replicas = &n })
 }
 
-func TestItKeepsTheNumber(t *testing.T) {
+func TestRCMaintainsReplicas(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(replicationController(3))
 		names := w.Names("pods", "default")
@@ -79,13 +79,13 @@ func TestLargePodsAreMadeAndDeletedInSmallerBatches(t *testing.T) {
 		}
 		for _, reason := range w.Reasons("default", "web") {
 			if strings.HasPrefix(reason, "Failed") {
-				t.Error(reason)
+				t.Error("unexpected event:", reason)
 			}
 		}
 	})
 }
 
-func TestItAdoptsAndReleasesByLabel(t *testing.T) {
+func TestRCAdoptsAndReleasesByLabel(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(rcPod("orphan"))
 		w.Create(replicationController(2))
@@ -109,7 +109,7 @@ func TestItAdoptsAndReleasesByLabel(t *testing.T) {
 	})
 }
 
-func TestItTakesAPodThatNamesItWithoutBeingControlled(t *testing.T) {
+func TestRCAdoptsPodWithNonControllerReference(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		rc := w.Create(replicationController(0))
 		half := rcPod("half")
@@ -118,7 +118,7 @@ func TestItTakesAPodThatNamesItWithoutBeingControlled(t *testing.T) {
 		abroad := rcPod("abroad")
 		abroad.Namespace = "kube-system"
 		w.Create(abroad)
-		w.Advance(time.Second) // another writer may come first: then it is decided again
+		w.Advance(time.Second) // allows for a retry after a conflict
 		if names := w.Names("pods", "default"); len(names) != 0 {
 			t.Errorf("a surplus pod was not deleted: %v", names)
 		}
@@ -128,7 +128,7 @@ func TestItTakesAPodThatNamesItWithoutBeingControlled(t *testing.T) {
 	})
 }
 
-func TestAnEndedPodIsReplacedAndLeft(t *testing.T) {
+func TestFailedPodIsReplacedButNotDeleted(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(replicationController(1))
 		name := w.Names("pods", "default")[0]
@@ -141,7 +141,7 @@ func TestAnEndedPodIsReplacedAndLeft(t *testing.T) {
 	})
 }
 
-func TestTheLeastUsefulGoFirst(t *testing.T) {
+func TestScaleDownOrder(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		ready := func(name, node string, since time.Duration, restarts int32) {
 			p := rcPod(name)
@@ -179,7 +179,7 @@ func TestTheLeastUsefulGoFirst(t *testing.T) {
 	})
 }
 
-func TestARestartMakesNothingTwice(t *testing.T) {
+func TestRestartCreatesNoDuplicatePods(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(replicationController(4))
 		for _, path := range []string{"control/controllers/replicationcontrollers/default.web", "control/controllers/replicationcontrollers", "control/registry"} {
@@ -212,7 +212,7 @@ func TestReadyForLongEnoughIsAvailable(t *testing.T) {
 	})
 }
 
-func TestADeletedControllerTakesItsPodsAlong(t *testing.T) {
+func TestDeletingAnRCDeletesItsPods(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(replicationController(3))
 		w.Delete(rcKey)

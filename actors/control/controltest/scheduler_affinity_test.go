@@ -12,7 +12,7 @@ import (
 
 var ofDB = []corev1.PodAffinityTerm{{TopologyKey: corev1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "db"}}}}
 
-// dbPod is a pod that wants no other of its like on its machine.
+// dbPod returns a pod with anti-affinity to other such pods on its node.
 func dbPod(name string, priority int32) *corev1.Pod {
 	p := podWithCPU(name, "100m", func(s *corev1.PodSpec) {
 		s.Priority = &priority
@@ -22,7 +22,7 @@ func dbPod(name string, priority int32) *corev1.Pod {
 	return p
 }
 
-func TestPodsSeekAndShunEachOther(t *testing.T) {
+func TestPodAffinityAndAntiAffinity(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "small", "1", nil)
 		addNode(w, "big", "8", nil)

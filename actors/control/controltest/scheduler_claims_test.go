@@ -45,8 +45,9 @@ func claiming(name, cpu string, claims ...string) *corev1.Pod {
 	})
 }
 
-// Without its claims a pod would go to big. The pods are there first: what comes wakes them.
-func TestClaimsHaveASayInPlacement(t *testing.T) {
+// Without its PVCs, a pod would go to the node big. The pods are created first, so the storage objects must
+// requeue them.
+func TestPVCsConstrainScheduling(t *testing.T) {
 	byHand, counting := storageClass("kubernetes.io/no-provisioner", ""), stored{api.CSIDrivers, "{metadata: {name: d}, spec: {storageCapacity: true}}"}
 	one := []*corev1.Pod{claiming("p", "1", "a")}
 	for name, test := range map[string]struct {

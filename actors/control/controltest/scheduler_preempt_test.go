@@ -20,7 +20,7 @@ func withPriority(name, cpu string, priority int32) *corev1.Pod {
 	return podWithCPU(name, cpu, func(s *corev1.PodSpec) { s.Priority = &priority })
 }
 
-// leaving are the pods that were asked to end.
+// leaving returns the named pods that are terminating or deleted.
 func leaving(w *controltest.World, names ...string) (all []string) {
 	for _, name := range names {
 		if p, _ := w.Get(podKey(name)).(*corev1.Pod); p == nil || p.DeletionTimestamp != nil {
@@ -30,7 +30,7 @@ func leaving(w *controltest.World, names ...string) (all []string) {
 	return all
 }
 
-func TestAPodTakesThePlaceOfOthersWithLowerPriority(t *testing.T) {
+func TestPodPreemptsLowerPriorityPods(t *testing.T) {
 	names := []string{"low", "middle", "high", "equal"}
 	for name, test := range map[string]struct {
 		pod   *corev1.Pod
@@ -62,14 +62,14 @@ func TestAPodTakesThePlaceOfOthersWithLowerPriority(t *testing.T) {
 				}
 				p := w.Get(podKey("p")).(*corev1.Pod)
 				if (p.Status.NominatedNodeName == "n") != (test.leave != nil) {
-					t.Errorf("it waits for a place on %q", p.Status.NominatedNodeName)
+					t.Errorf("unexpected nominated node %q", p.Status.NominatedNodeName)
 				}
 				for _, victim := range test.leave {
 					v := w.Get(podKey(victim)).(*corev1.Pod)
 					if !slices.ContainsFunc(v.Status.Conditions, func(c corev1.PodCondition) bool {
 						return c.Type == corev1.DisruptionTarget && c.Reason == corev1.PodReasonPreemptionByScheduler
 					}) {
-						t.Errorf("%s is not told why: %+v", victim, v.Status.Conditions)
+						t.Errorf("%s lacks the DisruptionTarget condition: %+v", victim, v.Status.Conditions)
 					}
 				}
 			})
@@ -77,8 +77,8 @@ func TestAPodTakesThePlaceOfOthersWithLowerPriority(t *testing.T) {
 	}
 }
 
-// While the others end, their place is kept: what comes meanwhile does not get it.
-func TestAPlaceThatIsMadeIsKept(t *testing.T) {
+// While the victims terminate, new pods cannot take the reserved capacity.
+func TestNominationReservesCapacity(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "n", "2", nil)
 		w.Create(withPriority("a", "1", 0))
@@ -88,7 +88,7 @@ func TestAPlaceThatIsMadeIsKept(t *testing.T) {
 		if got := leaving(w, "a", "b"); len(got) != 2 {
 			t.Fatalf("only %v leave", got)
 		}
-		w.Must(command.Change{Op: command.Delete, Key: podKey("a")}) // it has ended
+		w.Must(command.Change{Op: command.Delete, Key: podKey("a")}) // a has terminated
 		w.Create(withPriority("thief", "1", 0))
 		w.Advance(time.Second)
 		if on := nodeOf(w, "thief"); on != "" {
@@ -97,12 +97,12 @@ func TestAPlaceThatIsMadeIsKept(t *testing.T) {
 		if says := w.Why(podKey("thief")); !strings.Contains(says, "lacks CPU") {
 			t.Errorf("it is told: %s", says)
 		}
-		w.Must(command.Change{Op: command.Delete, Key: podKey("b")}) // it has ended
+		w.Must(command.Change{Op: command.Delete, Key: podKey("b")}) // b has terminated
 		w.Advance(time.Second)
 		if on := nodeOf(w, "p"); on != "n" {
 			t.Errorf("it is on %q: %s", on, schedulingStatus(w, "p"))
 		}
-		w.Must(command.Change{Op: command.Delete, Key: podKey("p")}) // and its place is free again, all of it
+		w.Must(command.Change{Op: command.Delete, Key: podKey("p")}) // frees all of its capacity
 		w.Create(withPriority("next", "1", 0))
 		w.Advance(time.Second)
 		if a, b := nodeOf(w, "thief"), nodeOf(w, "next"); a != "n" || b != "n" {
@@ -111,15 +111,15 @@ func TestAPlaceThatIsMadeIsKept(t *testing.T) {
 	})
 }
 
-// Who waits for a place that was kept gets it when nobody wants it any more.
-func TestAPlaceIsKeptForNobodyWhoIsGone(t *testing.T) {
+// Deleting a nominated pod releases its reservation to pending pods.
+func TestDeletedPodReleasesItsNomination(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "n", "2", nil)
 		w.Create(withPriority("a", "1", 0))
 		w.Create(withPriority("b", "1", 0))
 		w.Create(withPriority("p", "2", 100))
 		w.Advance(time.Second)
-		w.Must(command.Change{Op: command.Delete, Key: podKey("a")}) // it has ended, and b has not
+		w.Must(command.Change{Op: command.Delete, Key: podKey("a")}) // a has terminated, b has not
 		w.Create(withPriority("next", "1", 0))
 		w.Advance(time.Second)
 		w.Must(command.Change{Op: command.Delete, Key: podKey("p")})
@@ -130,8 +130,8 @@ func TestAPlaceIsKeptForNobodyWhoIsGone(t *testing.T) {
 	})
 }
 
-// A machine that takes no pods any more may never let go of those that it has.
-func TestAPodWaitsForNoMachineThatDoesNotTakeIt(t *testing.T) {
+// Victims on a node that no longer accepts pods may never terminate.
+func TestNominationLeavesACordonedNode(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "n", "1", nil)
 		w.Create(withPriority("low", "1", 0))
@@ -146,7 +146,7 @@ func TestAPodWaitsForNoMachineThatDoesNotTakeIt(t *testing.T) {
 		controltest.Update(w, api.Key{Resource: "nodes", Name: "n"}, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 		w.Advance(time.Second)
 		if on := w.Get(podKey("p")).(*corev1.Pod).Status.NominatedNodeName; on != "other" || len(leaving(w, "middle")) != 1 {
-			t.Errorf("it waits for a place on %q", on)
+			t.Errorf("nominated node is %q, want other", on)
 		}
 	})
 }

@@ -61,7 +61,7 @@ func schedulingStatus(w *controltest.World, name string) string {
 func TestPlacement(t *testing.T) {
 	tests := map[string]struct {
 		pod  *corev1.Pod
-		want string // a node, or part of why there is none
+		want string // a node name, or part of the failure message
 	}{
 		"where most room is left":      {podWithCPU("p", "500m", nil), "big"},
 		"too much for any":             {podWithCPU("p", "64", nil), "0/3 nodes are available: 1 node(s) had untolerated taint {only: gpu}, 2 Insufficient cpu."},
@@ -98,7 +98,7 @@ func TestPlacement(t *testing.T) {
 	}
 }
 
-func TestAMachineThatWouldRatherNotHaveAPod(t *testing.T) {
+func TestPreferNoScheduleTaints(t *testing.T) {
 	rather := func(keys ...string) func(*corev1.Node) {
 		return func(n *corev1.Node) {
 			for _, key := range keys {
@@ -121,7 +121,7 @@ func TestAMachineThatWouldRatherNotHaveAPod(t *testing.T) {
 	})
 }
 
-func TestAMachineShortOfMemoryTakesOnlyWhoAsksForSome(t *testing.T) {
+func TestMemoryPressureExcludesBestEffortPods(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "n", "8", func(n *corev1.Node) {
 			n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: corev1.NodeMemoryPressure, Status: corev1.ConditionTrue})
@@ -134,7 +134,7 @@ func TestAMachineShortOfMemoryTakesOnlyWhoAsksForSome(t *testing.T) {
 	})
 }
 
-func TestAPodThatFitsNowhereIsPlacedWhenRoomAppears(t *testing.T) {
+func TestPendingPodIsScheduledWhenCapacityAppears(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(podWithCPU("first", "", nil))
 		if got := schedulingStatus(w, "first"); got != "no nodes available to schedule pods" {
@@ -167,7 +167,7 @@ func TestAPodThatFitsNowhereIsPlacedWhenRoomAppears(t *testing.T) {
 	})
 }
 
-func TestWhyAPodFitsNowhereIsSaidAgain(t *testing.T) {
+func TestFailedSchedulingEventIsRepeated(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(podWithCPU("a", "", nil))
 		w.Advance(time.Hour + 10*time.Minute)
@@ -177,7 +177,7 @@ func TestWhyAPodFitsNowhereIsSaidAgain(t *testing.T) {
 	})
 }
 
-func TestAPodThatWaitsMayAskForSomethingElse(t *testing.T) {
+func TestUpdatedPendingPodIsRetried(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "n", "8", func(n *corev1.Node) {
 			n.Spec.Taints = []corev1.Taint{{Key: "only", Value: "gpu", Effect: corev1.TaintEffectNoSchedule}}
@@ -193,7 +193,7 @@ func TestAPodThatWaitsMayAskForSomethingElse(t *testing.T) {
 	})
 }
 
-func TestWhoIsPlacedFirst(t *testing.T) {
+func TestSchedulingOrder(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(podWithCPU("c-older", "600m", nil))
 		w.Advance(2 * time.Second)
@@ -209,7 +209,7 @@ func TestWhoIsPlacedFirst(t *testing.T) {
 	})
 }
 
-func TestMachinesAreFilledToTheirPodCountAndNoFurther(t *testing.T) {
+func TestNodePodLimitIsRespected(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "a", "8", nil)
 		addNode(w, "b", "8", nil)
@@ -243,7 +243,7 @@ func TestAHostPortIsTakenOnce(t *testing.T) {
 	})
 }
 
-func TestACordonedOrUnreadyMachineGetsNothing(t *testing.T) {
+func TestCordonedOrNotReadyNodeGetsNoPods(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNode(w, "n", "8", nil)
 		node := api.Key{Resource: "nodes", Name: "n"}
@@ -274,12 +274,12 @@ func TestARestartedSchedulerKnowsWhatIsTaken(t *testing.T) {
 		w.Advance(time.Second)
 		w.Create(podWithCPU("b", "800m", nil))
 		if nodeOf(w, "b") != "" {
-			t.Error("the room of a was given twice")
+			t.Error("the capacity that pod a uses was allocated twice")
 		}
 	})
 }
 
-func TestAReasonThatCouldNotBeToldIsToldAgain(t *testing.T) {
+func TestRejectedSchedulingStatusIsRetried(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(podWithCPU("a", "", nil))
 		s := scheduler.New(w.Journal.Hub(), "leader")(nil).(interface {
@@ -295,7 +295,7 @@ func TestAReasonThatCouldNotBeToldIsToldAgain(t *testing.T) {
 	})
 }
 
-// In a large cluster not every node is looked at for each pod, but all get some.
+// In a large cluster each pod considers only some nodes, but all nodes get pods.
 func TestManyNodes(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		const nodes = 150
@@ -313,7 +313,7 @@ func TestManyNodes(t *testing.T) {
 		}
 		w.Create(podWithCPU("more", "400m", nil))
 		if got := schedulingStatus(w, "more"); got != "0/150 nodes are available: 150 Insufficient cpu." {
-			t.Errorf("%q", got)
+			t.Errorf("unexpected scheduling message %q", got)
 		}
 	})
 }

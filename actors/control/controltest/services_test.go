@@ -64,7 +64,7 @@ func setReady(w *controltest.World, name string, is corev1.ConditionStatus) {
 	})
 }
 
-// endpoints are a service's as text: ready ones, then those that are not.
+// endpoints formats a Service's Endpoints, with unready addresses in parentheses.
 func endpoints(w *controltest.World, name string) string {
 	w.T.Helper()
 	e, ok := w.Get(defaultKey("endpoints", name)).(*corev1.Endpoints)
@@ -88,7 +88,7 @@ func endpoints(w *controltest.World, name string) string {
 	return strings.Join(all, "\n")
 }
 
-// sliced are the endpoints in a service's slices as text, with their conditions.
+// sliced formats the endpoints in a Service's EndpointSlices, with their conditions.
 func sliced(w *controltest.World, name string) string {
 	w.T.Helper()
 	var all []string
@@ -150,7 +150,7 @@ func TestEndpointsFollowThePods(t *testing.T) {
 		expectEndpoints(w, "a", "(10.1.0.1 :80/TCP)\n10.1.0.2 :80/TCP", "10.1.0.1 :80/TCP\n10.1.0.2 :80/TCP ready serving")
 		setReady(w, "a1", corev1.ConditionTrue)
 
-		w.Delete(defaultKey("pods", "a2")) // it stops, for half a minute
+		w.Delete(defaultKey("pods", "a2")) // terminating for 30s
 		expectEndpoints(w, "a", "10.1.0.1 :80/TCP", "10.1.0.1 :80/TCP ready serving\n10.1.0.2 :80/TCP serving terminating")
 		w.Must(command.Change{Op: command.Delete, Key: defaultKey("pods", "a2")})
 		expectEndpoints(w, "a", "10.1.0.1 :80/TCP", "10.1.0.1 :80/TCP ready serving")
@@ -169,7 +169,7 @@ func TestEndpointsFollowThePods(t *testing.T) {
 	})
 }
 
-func TestWhatAnEndpointShows(t *testing.T) {
+func TestEndpointFields(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: map[string]string{corev1.LabelTopologyZone: "z"}}})
 		w.Create(service("a", func(s *corev1.ServiceSpec) { s.ClusterIP, s.ClusterIPs, s.Ports = "None", []string{"None"}, nil }))
@@ -258,7 +258,7 @@ func TestATargetPortThatNoContainerHas(t *testing.T) {
 	})
 }
 
-func TestPodsOfAMachineThatIsDeletedServeNoMore(t *testing.T) {
+func TestPodsOfADeletedNodeLeaveEndpoints(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		for _, name := range []string{"n1", "n2"} {
 			w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}})
@@ -273,7 +273,7 @@ func TestPodsOfAMachineThatIsDeletedServeNoMore(t *testing.T) {
 		w.Create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
 		expectEndpoints(w, "a", "10.1.0.1 :80/TCP\n10.2.0.1 :80/TCP", both)
 		w.Delete(api.Key{Resource: "nodes", Name: "n1"})
-		w.Delete(api.Key{Resource: "nodes", Name: "n2"}) // the last machine comes back by itself
+		w.Delete(api.Key{Resource: "nodes", Name: "n2"}) // the last node re-registers by itself
 		expectEndpoints(w, "a", "10.1.0.1 :80/TCP\n10.2.0.1 :80/TCP", both)
 	})
 }
@@ -337,9 +337,9 @@ func TestPublishNotReadyAddresses(t *testing.T) {
 	})
 }
 
-// What a change of readiness costs: the endpoints and the one slice, at once;
-// and a change that no endpoint shows costs nothing.
-func TestAReadinessIsOneCommit(t *testing.T) {
+// A readiness change writes the Endpoints and one EndpointSlice in a single commit. A change that affects no
+// endpoint writes nothing.
+func TestReadinessChangeIsOneCommit(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(service("a"))
 		w.Create(service("b"))
@@ -370,7 +370,7 @@ func TestAReadinessIsOneCommit(t *testing.T) {
 	})
 }
 
-func TestAChangeGoesToThoseWhomItConcerns(t *testing.T) {
+func TestChangesAreRoutedToAffectedServices(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		route := services.Route(w.Journal.Hub())
 		w.Create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "apart"}})
@@ -429,7 +429,7 @@ func nodeReady(w *controltest.World, name string, is corev1.ConditionStatus) {
 	})
 }
 
-func TestALoadBalancerHasTheAddressesOfReadyMachines(t *testing.T) {
+func TestLoadBalancerHasTheAddressesOfReadyNodes(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		for name, addresses := range map[string][]corev1.NodeAddress{
 			"n1": {{Type: corev1.NodeHostName, Address: "n1"}, {Type: corev1.NodeInternalIP, Address: "192.0.2.1"}},
@@ -481,7 +481,7 @@ func addNodeAt(w *controltest.World, name, address string) {
 
 func balanced(s *corev1.ServiceSpec) { s.Type = corev1.ServiceTypeLoadBalancer }
 
-// balancerIngress is where a load balancer is found, and its events.
+// balancerIngress returns a LoadBalancer's addresses and Event reasons.
 func balancerIngress(w *controltest.World, name string) string {
 	w.T.Helper()
 	var all []string
@@ -500,7 +500,7 @@ func expectBalancerIngress(w *controltest.World, when string, want map[string]st
 	}
 }
 
-func TestWhoHasAPortOutsideKeepsIt(t *testing.T) {
+func TestLoadBalancerKeepsItsPort(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNodeAt(w, "n1", "192.0.2.1")
 		for _, name := range []string{"oldest", "old", "new", "newest"} {
@@ -526,7 +526,7 @@ func TestWhoHasAPortOutsideKeepsIt(t *testing.T) {
 	})
 }
 
-func TestAPortOfTheAgentsIsNoServices(t *testing.T) {
+func TestServicesCannotUseAgentPorts(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNodeAt(w, "n1", "192.0.2.1")
 		for name, port := range map[string]corev1.ServicePort{
@@ -555,7 +555,7 @@ func TestALocalLoadBalancerIsWhereItsEndpointsAre(t *testing.T) {
 		runBackend(w, "a", "a2", "10.1.1.1", func(p *corev1.Pod) { p.Spec.NodeName = "n2" })
 		expectBalancerIngress(w, "with two", map[string]string{"a": "192.0.2.1 192.0.2.2"})
 		setReady(w, "a1", corev1.ConditionFalse)
-		w.Delete(defaultKey("pods", "a2")) // it ends, and serves meanwhile
+		w.Delete(defaultKey("pods", "a2")) // terminating, but still serving
 		expectBalancerIngress(w, "with one that ends", map[string]string{"a": "192.0.2.2"})
 		setReady(w, "a2", corev1.ConditionFalse)
 		w.Create(service("b", balanced))
@@ -568,7 +568,7 @@ func TestALocalLoadBalancerIsWhereItsEndpointsAre(t *testing.T) {
 	})
 }
 
-func TestAPortThatIsTakenCostsNoOther(t *testing.T) {
+func TestPortConflictDoesNotAffectOtherPorts(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNodeAt(w, "n1", "192.0.2.1")
 		more := func(port int32) func(*corev1.ServiceSpec) {
@@ -589,7 +589,7 @@ func TestAPortThatIsTakenCostsNoOther(t *testing.T) {
 	})
 }
 
-func TestOneServiceAloneHasAPortOutside(t *testing.T) {
+func TestExternalPortsAreExclusive(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		addNodeAt(w, "n1", "192.0.2.1")
 		expect := func(name string, addresses int, events ...string) {
@@ -650,7 +650,7 @@ func TestEndpointsByHandAreMirrored(t *testing.T) {
 		controltest.Update(w, defaultKey("endpoints", "a"), func(e *corev1.Endpoints) { e.Subsets[0].NotReadyAddresses = nil })
 		expectEndpoints(w, "a", "192.0.2.1 web:80/TCP", "192.0.2.1 web:80/TCP ready")
 
-		// With a selector they are the service's own.
+		// With a selector, the controller takes over the Endpoints.
 		runBackend(w, "a", "a1", "10.1.0.1")
 		controltest.Update(w, defaultKey("services", "a"), func(s *corev1.Service) { s.Spec.Selector = map[string]string{"app": "a"} })
 		expectEndpoints(w, "a", "10.1.0.1 :80/TCP", "10.1.0.1 :80/TCP ready serving")
@@ -683,7 +683,7 @@ func TestEndpointsGoWithTheirService(t *testing.T) {
 	})
 }
 
-func TestAServiceThatWaitsForItsEndpointsToGoMakesNone(t *testing.T) {
+func TestTerminatingServiceDoesNotRecreateEndpoints(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(service("a"))
 		runBackend(w, "a", "a1", "10.1.0.1")
@@ -704,7 +704,7 @@ func TestAServiceThatWaitsForItsEndpointsToGoMakesNone(t *testing.T) {
 	})
 }
 
-func TestWhatOthersChangeIsRepaired(t *testing.T) {
+func TestModifiedEndpointsAreRepaired(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		w.Create(service("a"))
 		runBackend(w, "a", "a1", "10.1.0.1")
@@ -772,7 +772,7 @@ func TestManyEndpoints(t *testing.T) {
 	})
 }
 
-func TestNamesThatLeadToThemselves(t *testing.T) {
+func TestExternalNameLoopsAreReported(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		name := func(to string) func(*corev1.ServiceSpec) {
 			return func(s *corev1.ServiceSpec) {
@@ -808,7 +808,7 @@ func TestNamesThatLeadToThemselves(t *testing.T) {
 	})
 }
 
-func TestANamespaceThatGoesIsLeftAlone(t *testing.T) {
+func TestTerminatingNamespaceGetsNoEndpoints(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
 		kept := service("a")
 		kept.Finalizers = []string{"x/y"}

@@ -50,21 +50,21 @@ func wantTimeoutsNote(w *controltest.World, node, want string) {
 
 // runAppsOn starts the ReplicaSets web and once on a new node, and then adds the node spare.
 func runAppsOn(w *controltest.World, node string) (pods []*corev1.Pod) {
-	machines(w, node)
+	addReadyNodes(w, node)
 	w.Create(replicaSet("web", 1, nil))
 	w.Create(replicaSet("once", 1, func(p *corev1.PodTemplateSpec) { p.Annotations = map[string]string{api.AtMostOnceAnnotation: "true"} }))
 	pods = controltest.List[*corev1.Pod](w, "pods", "default")
 	for _, p := range pods {
-		running(w, p)
+		reportRunning(w, p)
 	}
-	machines(w, "spare")
+	addReadyNodes(w, "spare")
 	return pods
 }
 
 func wantAppsOn(w *controltest.World, when, web, once string) {
 	w.T.Helper()
-	if where(w, "web") != web || where(w, "once") != once {
-		w.T.Errorf("%s: web is on %q and once on %q, want %q and %q", when, where(w, "web"), where(w, "once"), web, once)
+	if podNodes(w, "web") != web || podNodes(w, "once") != once {
+		w.T.Errorf("%s: web is on %q and once on %q, want %q and %q", when, podNodes(w, "web"), podNodes(w, "once"), web, once)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestAShortOutageOfASiteEvictsNothing(t *testing.T) {
 		wantTimeoutsNote(w, "home", "lease 1m30s (the default at another site)")
 		w.Advance(55 * time.Second)
 		w.Speak("home")
-		says(w, "home", corev1.ConditionTrue)
+		reportReady(w, "home", corev1.ConditionTrue)
 		w.Advance(5 * time.Minute)
 		if got := w.Names("pods", "default"); !slices.Equal(got, names) {
 			t.Errorf("the pods are %v, want %v", got, names)

@@ -18,7 +18,7 @@ var tolerateAll = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
 
 func TestAWitnessGetsNoPods(t *testing.T) {
 	awakeAndDormant(t, func(w *controltest.World) {
-		machines(w, "n1", "n2", "w")
+		addReadyNodes(w, "n1", "n2", "w")
 		for _, name := range []string{"n1", "n2", "w"} {
 			controltest.Update(w, nodeKey(name), func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelHostname: name} })
 		}
@@ -29,7 +29,7 @@ func TestAWitnessGetsNoPods(t *testing.T) {
 				MaxSkew: 1, TopologyKey: corev1.LabelHostname, WhenUnsatisfiable: corev1.DoNotSchedule, LabelSelector: &metav1.LabelSelector{MatchLabels: p.Labels},
 			}}
 		}))
-		if got := where(w, "web"); got != "n1 n1 n2 n2" {
+		if got := podNodes(w, "web"); got != "n1 n1 n2 n2" {
 			t.Errorf("the pods are on %q", got)
 		}
 
@@ -47,7 +47,7 @@ func TestAWitnessGetsNoPods(t *testing.T) {
 
 func TestAWitnessKeepsItsTaintAndLabels(t *testing.T) {
 	controltest.Run(t, func(w *controltest.World) {
-		machines(w, "w")
+		addReadyNodes(w, "w")
 		annotateNode(w, "w", witness.Annotation, "true")
 		controltest.Update(w, nodeKey("w"), func(n *corev1.Node) { n.Labels, n.Spec.Taints = nil, nil })
 		if n := w.Get(nodeKey("w")).(*corev1.Node); len(n.Spec.Taints) != 1 || !metav1.HasLabel(n.ObjectMeta, witness.RoleLabel) {

@@ -24,7 +24,7 @@ func template(v int) corev1.PodTemplateSpec {
 	return corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "web"}, Annotations: map[string]string{"v": fmt.Sprint(v)}}}
 }
 
-// rolling is a deployment whose template is the v-th.
+// rolling returns a RollingUpdate Deployment with template version v.
 func rolling(v int, replicas, surge, unavailable int32) *appsv1.Deployment {
 	return &appsv1.Deployment{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "d", Generation: 1},
@@ -44,7 +44,7 @@ func recreating(v int, replicas int32) *appsv1.Deployment {
 	return d
 }
 
-// set is the replica set of the v-th template.
+// set returns the ReplicaSet of template version v.
 func set(v int, replicas, available int32) *appsv1.ReplicaSet {
 	return &appsv1.ReplicaSet{
 		ObjectMeta: metav1.ObjectMeta{
@@ -59,13 +59,13 @@ func set(v int, replicas, available int32) *appsv1.ReplicaSet {
 	}
 }
 
-// told has not done yet what it is asked for.
-func told(s *appsv1.ReplicaSet, replicas int32) *appsv1.ReplicaSet {
+// scaledTo changes a ReplicaSet's replicas and leaves its status stale.
+func scaledTo(s *appsv1.ReplicaSet, replicas int32) *appsv1.ReplicaSet {
 	s.Spec.Replicas = &replicas
 	return s
 }
 
-func look(d *appsv1.Deployment, now time.Time, sets ...*appsv1.ReplicaSet) *rollout {
+func reconcileOnce(d *appsv1.Deployment, now time.Time, sets ...*appsv1.ReplicaSet) *rollout {
 	r := newRollout(d, sets, now)
 	r.nameTaken = func(string) bool { return false }
 	r.hasPods = func(*appsv1.ReplicaSet) bool { return false }
@@ -73,7 +73,7 @@ func look(d *appsv1.Deployment, now time.Time, sets ...*appsv1.ReplicaSet) *roll
 	return r
 }
 
-// sizes are those of the replica sets, oldest first, and then of the one to be made.
+// sizes returns the ReplicaSets' replicas, oldest first, followed by those of the one to create.
 func sizes(r *rollout) (sizes []int32) {
 	for _, set := range r.sets {
 		sizes = append(sizes, *set.Spec.Replicas)
@@ -84,7 +84,7 @@ func sizes(r *rollout) (sizes []int32) {
 	return sizes
 }
 
-func TestTheSteps(t *testing.T) {
+func TestRolloutSteps(t *testing.T) {
 	type sets []*appsv1.ReplicaSet
 	for name, c := range map[string]struct {
 		d    *appsv1.Deployment
@@ -106,8 +106,8 @@ func TestTheSteps(t *testing.T) {
 		"a template that fails stops at its budget":        {rolling(2, 10, 3, 2), sets{set(1, 8, 8), set(2, 5, 0)}, []int32{8, 5}},
 		"of several old ones the oldest go first":          {rolling(3, 4, 1, 1), sets{set(1, 2, 2), set(2, 2, 2), set(3, 1, 1)}, []int32{0, 2, 1}},
 		"rolled over, what never became available goes":    {rolling(3, 4, 1, 0), sets{set(1, 4, 4), set(2, 1, 0), set(3, 0, 0)}, []int32{4, 0, 0}},
-		"nothing while pods that are to go are there":      {rolling(2, 4, 1, 1), sets{told(set(1, 5, 4), 3), set(2, 1, 0)}, []int32{3, 1}},
-		"not even the first step":                          {rolling(2, 4, 1, 1), sets{told(set(1, 5, 4), 3)}, []int32{3}},
+		"nothing while pods that are to go are there":      {rolling(2, 4, 1, 1), sets{scaledTo(set(1, 5, 4), 3), set(2, 1, 0)}, []int32{3, 1}},
+		"not even the first step":                          {rolling(2, 4, 1, 1), sets{scaledTo(set(1, 5, 4), 3)}, []int32{3}},
 		"rolled back, the old template's set grows again":  {rolling(1, 4, 1, 0), sets{set(1, 2, 2), set(2, 2, 0)}, []int32{3, 2}},
 		"done":                                   {rolling(2, 4, 1, 0), sets{set(1, 0, 0), set(2, 4, 4)}, []int32{0, 4}},
 		"recreated: first the old ones go":       {recreating(2, 3), sets{set(1, 3, 3)}, []int32{0}},
@@ -116,7 +116,7 @@ func TestTheSteps(t *testing.T) {
 		"recreated: rolled back":                 {recreating(1, 3), sets{set(1, 0, 0), set(2, 3, 3)}, []int32{0, 0}},
 		"recreated: the old template's set once they are gone": {recreating(1, 3), sets{set(1, 0, 0), set(2, 0, 0)}, []int32{3, 0}},
 	} {
-		if got := sizes(look(c.d, epoch, c.sets...)); !slices.Equal(got, c.want) {
+		if got := sizes(reconcileOnce(c.d, epoch, c.sets...)); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}
@@ -124,8 +124,8 @@ func TestTheSteps(t *testing.T) {
 
 func TestRecreatedPodsWaitForTheLastOldOne(t *testing.T) {
 	going := set(1, 0, 0)
-	going.Status.Replicas = 1 // not heard yet
-	if got := sizes(look(recreating(2, 3), epoch, going)); !slices.Equal(got, []int32{0}) {
+	going.Status.Replicas = 1 // a stale status
+	if got := sizes(reconcileOnce(recreating(2, 3), epoch, going)); !slices.Equal(got, []int32{0}) {
 		t.Errorf("while the replica set says that it has a pod: %v", got)
 	}
 	r := newRollout(recreating(2, 3), []*appsv1.ReplicaSet{set(1, 0, 0)}, epoch)
@@ -164,31 +164,31 @@ func TestAScaledRolloutKeepsItsProportions(t *testing.T) {
 			util.SetReplicasAnnotations(s, *c.was.Spec.Replicas, *c.was.Spec.Replicas+util.MaxSurge(*c.was))
 			sets = append(sets, s)
 		}
-		r := look(c.is, epoch, sets...)
+		r := reconcileOnce(c.is, epoch, sets...)
 		if got := sizes(r); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 		if r.rescaled() {
-			t.Errorf("%s: the next look scales again", name)
+			t.Errorf("%s: the next reconcile scales again", name)
 		}
 	}
 }
 
-func TestARolloutThatIsScaledAndRecreatedGoesOn(t *testing.T) {
+func TestScaledRecreateRolloutContinues(t *testing.T) {
 	a, b := set(1, 2, 2), set(2, 1, 1)
 	for _, s := range []*appsv1.ReplicaSet{a, b} {
 		util.SetReplicasAnnotations(s, 3, 3)
 	}
-	r := look(recreating(2, 5), epoch, a, b)
+	r := reconcileOnce(recreating(2, 5), epoch, a, b)
 	for range 3 {
-		r = look(recreating(2, 5), epoch, r.sets...)
+		r = reconcileOnce(recreating(2, 5), epoch, r.sets...)
 	}
 	if got := sizes(r); got[0] != 0 {
 		t.Errorf("the old pods stay: %v", got)
 	}
 }
 
-func TestEmptyReplicaSetsGoBeyondTheHistory(t *testing.T) {
+func TestReplicaSetsBeyondHistoryLimitAreDeleted(t *testing.T) {
 	empty := func(v int) *appsv1.ReplicaSet { return set(v, 0, 0) }
 	gone := empty(1)
 	gone.DeletionTimestamp = &metav1.Time{Time: epoch}
@@ -209,7 +209,7 @@ func TestEmptyReplicaSetsGoBeyondTheHistory(t *testing.T) {
 		d.Spec.RevisionHistoryLimit = &c.limit
 		d.Status = appsv1.DeploymentStatus{Replicas: 1, UpdatedReplicas: 1, AvailableReplicas: 1, ObservedGeneration: 1}
 		var got []string
-		for _, s := range look(d, epoch, append(c.old, set(9, 1, 1))...).toDelete {
+		for _, s := range reconcileOnce(d, epoch, append(c.old, set(9, 1, 1))...).toDelete {
 			got = append(got, s.Name)
 		}
 		if !slices.Equal(got, c.want) {
@@ -221,7 +221,7 @@ func TestEmptyReplicaSetsGoBeyondTheHistory(t *testing.T) {
 func TestRevisions(t *testing.T) {
 	d := rolling(1, 1, 1, 0)
 	d.Annotations = map[string]string{"kubernetes.io/change-cause": "because", corev1.LastAppliedConfigAnnotation: "{}"}
-	r := look(d, epoch, set(1, 0, 0), set(2, 1, 1)) // rolled back from 2 to 1
+	r := reconcileOnce(d, epoch, set(1, 0, 0), set(2, 1, 1)) // rolled back from 2 to 1
 	want := map[string]string{
 		util.RevisionAnnotation: "3", util.RevisionHistoryAnnotation: "1", "kubernetes.io/change-cause": "because",
 		util.DesiredReplicasAnnotation: "1", util.MaxReplicasAnnotation: "2",
@@ -229,14 +229,14 @@ func TestRevisions(t *testing.T) {
 	if diff := cmp.Diff(want, r.current.Annotations); diff != "" || r.deployment.Annotations[util.RevisionAnnotation] != "3" {
 		t.Errorf("annotations: %s; of the deployment: %v", diff, r.deployment.Annotations)
 	}
-	if r = look(rolling(3, 1, 1, 0), epoch, r.sets...); r.toCreate.Annotations[util.RevisionAnnotation] != "4" {
+	if r = reconcileOnce(rolling(3, 1, 1, 0), epoch, r.sets...); r.toCreate.Annotations[util.RevisionAnnotation] != "4" {
 		t.Errorf("the next: %v", r.toCreate.Annotations)
 	}
 }
 
-func TestATakenNameIsSalted(t *testing.T) {
+func TestNameCollisionChangesTheHash(t *testing.T) {
 	d := rolling(1, 1, 1, 0)
-	first := look(d, epoch).toCreate.Name
+	first := reconcileOnce(d, epoch).toCreate.Name
 	r := newRollout(d, nil, epoch)
 	r.nameTaken = func(name string) bool { return name == first }
 	r.advance()
@@ -244,7 +244,7 @@ func TestATakenNameIsSalted(t *testing.T) {
 		t.Fatalf("made %v, collisions %v", r.toCreate, r.status.CollisionCount)
 	}
 	d.Status = r.status
-	if r = look(d, epoch); r.toCreate == nil || r.toCreate.Name == first {
+	if r = reconcileOnce(d, epoch); r.toCreate == nil || r.toCreate.Name == first {
 		t.Errorf("made %v after %s was taken", r.toCreate, first)
 	}
 	hash := r.toCreate.Labels[appsv1.DefaultDeploymentUniqueLabelKey]
@@ -254,7 +254,7 @@ func TestATakenNameIsSalted(t *testing.T) {
 	}
 }
 
-// reason is what a deployment says of its progress.
+// reason returns the status and reason of the Progressing condition.
 func reason(s appsv1.DeploymentStatus) string {
 	c := util.GetDeploymentCondition(s, appsv1.DeploymentProgressing)
 	if c == nil {
@@ -269,7 +269,7 @@ func TestProgress(t *testing.T) {
 	now := epoch
 	step := func(what, want string, sets ...*appsv1.ReplicaSet) {
 		t.Helper()
-		r := look(d, now, sets...)
+		r := reconcileOnce(d, now, sets...)
 		d.Status = r.status
 		if got := reason(r.status); got != want {
 			t.Errorf("%s: %q, want %q", what, got, want)
@@ -281,13 +281,13 @@ func TestProgress(t *testing.T) {
 	step("one is available", "True ReplicaSetUpdated", set(1, 2, 1))
 	now = now.Add(10 * time.Second)
 	step("10 s later", "True ReplicaSetUpdated", set(1, 2, 1))
-	if rest := look(d, now, set(1, 2, 1)).deadline(); rest != time.Millisecond {
-		t.Errorf("looks again in %s", rest)
+	if rest := reconcileOnce(d, now, set(1, 2, 1)).deadline(); rest != time.Millisecond {
+		t.Errorf("requeued after %s, want 1ms", rest)
 	}
 	now = now.Add(time.Millisecond)
 	step("past the deadline", "False ProgressDeadlineExceeded", set(1, 2, 1))
-	if rest := look(d, now, set(1, 2, 1)).deadline(); rest != 0 {
-		t.Errorf("timed out, and looks again in %s", rest)
+	if rest := reconcileOnce(d, now, set(1, 2, 1)).deadline(); rest != 0 {
+		t.Errorf("timed out, but requeued after %s", rest)
 	}
 	d.Spec.Paused = true
 	step("paused, but timed out", "False ProgressDeadlineExceeded", set(1, 2, 1))
@@ -309,9 +309,8 @@ func TestProgress(t *testing.T) {
 	step("again", "True FoundNewReplicaSet", set(1, 2, 2), set(2, 1, 0))
 }
 
-// As long as its replica set is refused that is what a deployment says, also
-// past the deadline.
-func TestARefusalIsNotForgottenAtTheDeadline(t *testing.T) {
+// A Deployment keeps reporting a failed ReplicaSet creation after its progress deadline.
+func TestCreateFailureOutlastsTheDeadline(t *testing.T) {
 	d := rolling(2, 2, 1, 0)
 	for _, now := range []time.Time{epoch, epoch.Add(time.Second), epoch.Add(time.Hour), epoch.Add(time.Hour + time.Second)} {
 		r := newRollout(d, []*appsv1.ReplicaSet{set(1, 2, 2)}, now)
@@ -328,21 +327,21 @@ func TestARefusalIsNotForgottenAtTheDeadline(t *testing.T) {
 func TestAPausedRolloutStaysAsItIsAndIsScaled(t *testing.T) {
 	d := rolling(2, 4, 1, 0)
 	d.Spec.Paused = true
-	if r := look(d, epoch, set(1, 4, 4)); r.toCreate != nil || r.status.Replicas != 4 {
+	if r := reconcileOnce(d, epoch, set(1, 4, 4)); r.toCreate != nil || r.status.Replicas != 4 {
 		t.Errorf("paused: made %v, status %+v", r.toCreate, r.status)
 	}
-	if r := look(d, epoch); r.toCreate != nil {
+	if r := reconcileOnce(d, epoch); r.toCreate != nil {
 		t.Errorf("paused before it began: made %v", r.toCreate)
 	}
 	a, b := set(1, 3, 3), set(2, 2, 2)
 	for _, s := range []*appsv1.ReplicaSet{a, b} {
 		util.SetReplicasAnnotations(s, 4, 5)
 	}
-	if got := sizes(look(d, epoch, a, b)); !slices.Equal(got, []int32{3, 2}) {
+	if got := sizes(reconcileOnce(d, epoch, a, b)); !slices.Equal(got, []int32{3, 2}) {
 		t.Errorf("paused amid: %v", got)
 	}
 	d.Spec.Replicas = ptr.To[int32](9)
-	if got := sizes(look(d, epoch, a, b)); !slices.Equal(got, []int32{6, 4}) {
+	if got := sizes(reconcileOnce(d, epoch, a, b)); !slices.Equal(got, []int32{6, 4}) {
 		t.Errorf("paused and scaled: %v", got)
 	}
 }
@@ -353,7 +352,7 @@ func TestStatus(t *testing.T) {
 	b.Status.Conditions = []appsv1.ReplicaSetCondition{{Type: appsv1.ReplicaSetReplicaFailure, Status: corev1.ConditionTrue, Reason: "FailedCreate", Message: "no"}}
 	d := rolling(2, 4, 0, 1)
 	d.Generation = 7
-	s := look(d, epoch, a, b).status
+	s := reconcileOnce(d, epoch, a, b).status
 	if s.ObservedGeneration != 7 || s.Replicas != 5 || s.UpdatedReplicas != 2 || s.ReadyReplicas != 3 || s.AvailableReplicas != 3 || s.UnavailableReplicas != 1 || *s.TerminatingReplicas != 1 {
 		t.Errorf("status: %+v", s)
 	}
@@ -363,23 +362,22 @@ func TestStatus(t *testing.T) {
 		}
 	}
 	a.Status.AvailableReplicas = 1
-	if c := util.GetDeploymentCondition(look(d, epoch, a, b).status, appsv1.DeploymentAvailable); c.Status != corev1.ConditionFalse || c.Reason != "MinimumReplicasUnavailable" {
+	if c := util.GetDeploymentCondition(reconcileOnce(d, epoch, a, b).status, appsv1.DeploymentAvailable); c.Status != corev1.ConditionFalse || c.Reason != "MinimumReplicasUnavailable" {
 		t.Errorf("too few: %+v", c)
 	}
 }
 
-// TestNoStepBreaksTheBudget rolls through templates that come up, fail, and are
-// taken back, with replica sets that lag behind what they are told, and looks at
-// the pods that there really are.
+// TestNoStepBreaksTheBudget runs random rollouts that succeed, fail and are rolled back, with lagging
+// ReplicaSets. It checks maxSurge and maxUnavailable against the actual pods.
 func TestNoStepBreaksTheBudget(t *testing.T) {
 	for seed := range uint64(50) {
-		if err := roughly(rand.New(rand.NewPCG(seed, 0))); err != nil {
+		if err := simulateRollouts(rand.New(rand.NewPCG(seed, 0))); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
 }
 
-func roughly(random *rand.Rand) error {
+func simulateRollouts(random *rand.Rand) error {
 	n, surge := 1+random.Int32N(8), random.Int32N(4)
 	d := rolling(1, n, surge, random.Int32N(4)+flag(surge == 0))
 	least := n - util.MaxUnavailable(*d)
@@ -416,7 +414,7 @@ func roughly(random *rand.Rand) error {
 		s.Status.ReadyReplicas, s.Status.AvailableReplicas = good[s.Name], good[s.Name]
 	}
 	step := func() error {
-		r := look(d, epoch, sets...)
+		r := reconcileOnce(d, epoch, sets...)
 		d.Status = r.status
 		r.forEachChanged(func(_, _ *appsv1.ReplicaSet) {})
 		sets = r.sets
@@ -465,7 +463,7 @@ func roughly(random *rand.Rand) error {
 				if v := s.Spec.Template.Annotations["v"]; bad[s.Name] > 0 && !broken[v] {
 					bad[s.Name]--
 					good[s.Name]++
-					tell(s) // before that nobody would miss it
+					tell(s) // a pod counts as available only once it is reported
 				}
 			}
 		case 7:
@@ -479,7 +477,7 @@ func roughly(random *rand.Rand) error {
 		}
 		settled = settled || serving() >= n
 	}
-	for range 60 { // in the end all is as it should be
+	for range 60 { // the rollout must converge
 		if err := step(); err != nil {
 			return err
 		}

@@ -35,12 +35,12 @@ import (
 	"github.com/troupe-sh/troupe/cluster/pki"
 )
 
-const patience = time.Minute
+const timeout = time.Minute
 
-// until waits for what happens on other goroutines.
+// until polls until is returns true.
 func until(t *testing.T, what string, is func() bool) {
 	t.Helper()
-	if err := wait.PollUntilContextTimeout(t.Context(), 5*time.Millisecond, patience, true, func(context.Context) (bool, error) { return is(), nil }); err != nil {
+	if err := wait.PollUntilContextTimeout(t.Context(), 5*time.Millisecond, timeout, true, func(context.Context) (bool, error) { return is(), nil }); err != nil {
 		t.Fatalf("%s: %v", what, err)
 	}
 }
@@ -81,8 +81,8 @@ func TestAGuestBeginsWithItsFirstObject(t *testing.T) {
 	}
 }
 
-// needs is a guest for config maps of a test's own.
-func needs(name string, run func(context.Context, guests.Host)) guests.Guest {
+// testGuest returns a guest that may write ConfigMaps and starts with the first Lease.
+func testGuest(name string, run func(context.Context, guests.Host)) guests.Guest {
 	return guests.Guest{
 		Name: name, Why: "a test's", Kinds: []string{"leases.coordination.k8s.io"}, Account: "root-ca-cert-publisher", Package: "github.com/troupe-sh/troupe/actors/control/guests_test",
 		New: func(_ context.Context, h guests.Host) (func(context.Context), error) {
@@ -99,13 +99,13 @@ func wake(t *testing.T, client kubernetes.Interface) {
 	}
 }
 
-func TestAPanicEndsNothingButTheGuest(t *testing.T) {
+func TestPanicRestartsOnlyTheGuest(t *testing.T) {
 	var lives atomic.Int32
-	s := apiservertest.StartGuests(t, nil, needs("clumsy", func(ctx context.Context, _ guests.Host) {
+	s := apiservertest.StartGuests(t, nil, testGuest("clumsy", func(ctx context.Context, _ guests.Host) {
 		if lives.Add(1) == 1 {
 			var group wait.Group
 			defer group.Wait()
-			group.Start(func() { // as all of Kubernetes' controllers do their work
+			group.Start(func() { // the way Kubernetes' controllers run their workers
 				wait.UntilWithContext(ctx, func(context.Context) { panic(errors.New("it fell")) }, time.Hour)
 			})
 		}
@@ -114,14 +114,14 @@ func TestAPanicEndsNothingButTheGuest(t *testing.T) {
 	wake(t, s.Client(""))
 	until(t, "it begins anew", func() bool { return lives.Load() == 2 })
 	a := actor(s, "clumsy")
-	if a.Restarts != 1 || !strings.Contains(a.LastFailure, "it fell") || !strings.Contains(a.LastStack, "TestAPanicEndsNothingButTheGuest") {
-		t.Errorf("%+v", a)
+	if a.Restarts != 1 || !strings.Contains(a.LastFailure, "it fell") || !strings.Contains(a.LastStack, "TestPanicRestartsOnlyTheGuest") {
+		t.Errorf("want one restart with the panic and its stack, got %+v", a)
 	}
 }
 
 func TestAGuestEndsWithTheTerm(t *testing.T) {
 	hosts := make(chan guests.Host, 2)
-	s := apiservertest.StartGuests(t, nil, append(guests.All, needs("late", func(ctx context.Context, h guests.Host) {
+	s := apiservertest.StartGuests(t, nil, append(guests.All, testGuest("late", func(ctx context.Context, h guests.Host) {
 		select {
 		case hosts <- h:
 		case <-ctx.Done():
@@ -275,7 +275,7 @@ func TestAnApprovedRequestIsSigned(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.Status.Conditions = []capi.CertificateSigningRequestCondition{{Type: capi.CertificateApproved, Status: corev1.ConditionTrue, Reason: "Test"}}
-		// A kubelet's the controller approves by itself, and it may come first.
+		// The controller approves a kubelet's request automatically, and may win the race.
 		if _, err := requests.UpdateApproval(t.Context(), name, r, metav1.UpdateOptions{}); err != nil && !apierrors.IsConflict(err) {
 			t.Fatal(err)
 		}

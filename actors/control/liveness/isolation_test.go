@@ -33,10 +33,10 @@ func TestAnIsolatedLeaderMarksNoNode(t *testing.T) {
 			w.run(6 * time.Second)
 			early := w.transferred
 			w.run(4 * time.Minute)
-			if early != c.transfers || w.transferred != c.transfers || (w.says() != "") != c.marks {
-				t.Errorf("%s, inbound=%t: transferred=%t (in time: %t), marked %q", name, inbound, w.transferred, early, w.says())
+			if early != c.transfers || w.transferred != c.transfers || (w.unhealthyNodes() != "") != c.marks {
+				t.Errorf("%s, inbound=%t: transferred=%t (in time: %t), marked %q", name, inbound, w.transferred, early, w.unhealthyNodes())
 			}
-			if w.run(7 * time.Minute); w.says() == "" {
+			if w.run(7 * time.Minute); w.unhealthyNodes() == "" {
 				t.Errorf("%s, inbound=%t: the leader waits forever", name, inbound)
 			}
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// world is a state with machines whose Nodes obey at once.
+// world drives a state whose Node changes are applied immediately.
 type world struct {
 	t      *testing.T
 	s      *state
@@ -40,7 +40,7 @@ func newWorld(t *testing.T, machines int) *world {
 	return w
 }
 
-// run lets d pass, with a heartbeat of each machine that speaks every second.
+// run advances time by d. Each node that is not muted sends a heartbeat every second.
 func (w *world) run(d time.Duration) {
 	w.t.Helper()
 	for end := w.now.Add(d); w.now.Before(end); {
@@ -59,7 +59,7 @@ func (w *world) run(d time.Duration) {
 	}
 }
 
-// write does what is decided until nothing is.
+// write applies decisions until there are no more changes.
 func (w *world) write() {
 	for range 5 {
 		changes := w.s.decide(w.nodes, func(api.Key) api.Object { return nil }, w.now)
@@ -76,11 +76,11 @@ func (w *world) write() {
 		}
 		w.s.observeNodes(w.nodes, w.now)
 	}
-	w.t.Error("it goes on deciding")
+	w.t.Error("the decisions do not converge")
 }
 
-// says is what the Nodes say of machines that are not well.
-func (w *world) says() string {
+// unhealthyNodes describes the unhealthy Nodes. "away" is the unreachable taint, and "ended" an expired lease.
+func (w *world) unhealthyNodes() string {
 	var all []string
 	for _, n := range w.nodes {
 		words := []string{}
@@ -102,7 +102,7 @@ func (w *world) says() string {
 
 func (w *world) want(when, says string) {
 	w.t.Helper()
-	if got := w.says(); got != says {
+	if got := w.unhealthyNodes(); got != says {
 		w.t.Errorf("%s: %q, want %q", when, got, says)
 	}
 }
@@ -113,7 +113,7 @@ func (w *world) silence(names ...string) {
 	}
 }
 
-func TestASilentMachineIsGivenUp(t *testing.T) {
+func TestUnreachableNodeIsTainted(t *testing.T) {
 	w := newWorld(t, 2)
 	w.run(20 * time.Second)
 	w.want("all speak", "")
@@ -133,42 +133,42 @@ func TestASilentMachineIsGivenUp(t *testing.T) {
 	w.want("heard again; ready it says itself", "n2 Unknown")
 }
 
-func TestALeaseIsGivenOnlyToWhoIsNotGivenUp(t *testing.T) {
+func TestOnlyHealthyNodesGetALease(t *testing.T) {
 	w := newWorld(t, 2)
 	w.run(2 * time.Second)
 	if got := w.s.lease("n2", w.now); got != 15*time.Second {
-		t.Errorf("a machine that speaks gets %v", got)
+		t.Errorf("a healthy node gets a lease of %v", got)
 	}
 	if got := w.s.lease("n9", w.now); got != 0 {
-		t.Errorf("a machine without a Node gets %v", got)
+		t.Errorf("an unknown node gets a lease of %v", got)
 	}
 	w.silence("n2")
 	w.run(8 * time.Second)
 	w.want("silent", "n2 Unknown away")
 	w.s.heard("n2", w.now)
 	if got := w.s.lease("n2", w.now); got != 0 {
-		t.Errorf("while its Node says that it is given up it gets %v", got)
+		t.Errorf("a tainted node gets a lease of %v", got)
 	}
 	w.write()
 	w.want("heard again", "n2 Unknown")
 	if got := w.s.lease("n2", w.now.Add(leaseCooldown/2)); got != 0 {
-		t.Errorf("just after that it gets %v", got)
+		t.Errorf("lease during the cooldown: %v", got)
 	}
 	if got := w.s.lease("n2", w.now.Add(leaseCooldown)); got != 15*time.Second {
-		t.Errorf("a while after that it gets %v", got)
+		t.Errorf("lease after the cooldown: %v", got)
 	}
 }
 
 func TestTheLeaseOfTheLastTermIsWaitedFor(t *testing.T) {
 	w := newWorld(t, 2)
 	w.silence("n2")
-	w.run(17 * time.Second) // since the term began, which has given no lease
+	w.run(17 * time.Second) // since the start of the term, in which n2 got no lease
 	w.want("while a lease of the last leader may stand", "n2 Unknown away")
 	w.run(1500 * time.Millisecond)
 	w.want("afterwards", "n2 Unknown away ended")
 }
 
-func TestManyThatFallSilentAtOnceStay(t *testing.T) {
+func TestMassFailureDelaysTaints(t *testing.T) {
 	few := "n1 Unknown away, n2 Unknown away"
 	held := "n1 Unknown, n2 Unknown, n3 Unknown, n4 Unknown"
 	w := newWorld(t, 9)
@@ -227,7 +227,7 @@ func TestManyThatFallSilentAtOnceStay(t *testing.T) {
 	w.want("not at once", "n1 Unknown away ended, n2 Unknown away ended, n3 Unknown away, n4 Unknown away")
 }
 
-func TestWhoWasGivenUpBeforeIsNoPartOfACrowd(t *testing.T) {
+func TestEarlierFailuresDoNotCountAsMassFailure(t *testing.T) {
 	w := newWorld(t, 5)
 	for i := range 2 {
 		w.nodes[i].Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
@@ -242,10 +242,10 @@ func TestWhoWasGivenUpBeforeIsNoPartOfACrowd(t *testing.T) {
 	w.want("another falls silent", "n1 Unknown away, n2 Unknown away, n3 Unknown away")
 }
 
-func TestASlowLeaderCountsNoSilence(t *testing.T) {
+func TestStalledLeaderRestartsTimeouts(t *testing.T) {
 	w := newWorld(t, 2)
 	w.run(2 * time.Second)
-	w.now = w.now.Add(30 * time.Second) // it was frozen, and nothing was heard
+	w.now = w.now.Add(30 * time.Second) // the leader was frozen and received no heartbeats
 	w.s.tick(w.now)
 	w.write()
 	w.want("just awake", "")
@@ -260,7 +260,7 @@ func TestASlowLeaderCountsNoSilence(t *testing.T) {
 	w.want("what was so before it was frozen again", "n2 Unknown away ended")
 }
 
-func TestAMachineThatReportsIsHeard(t *testing.T) {
+func TestStatusUpdateCountsAsHeartbeat(t *testing.T) {
 	w := newWorld(t, 2)
 	w.silence("n2")
 	w.run(5 * time.Second)
@@ -276,7 +276,7 @@ func TestAMachineThatReportsIsHeard(t *testing.T) {
 	w.want("for a period", "n2 Unknown")
 }
 
-func TestAMachineThatNeverSpokeIsUnknown(t *testing.T) {
+func TestNodeWithoutHeartbeatsIsUnknown(t *testing.T) {
 	w := newWorld(t, 1)
 	w.nodes = append(w.nodes, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", ResourceVersion: "1"}})
 	w.s.observeNodes(w.nodes, w.now)
@@ -293,11 +293,11 @@ func TestANewLeaderOfManyNodesWaitsForThemToReconnect(t *testing.T) {
 	w := newWorld(t, 3*reconnectsPerSecond)
 	w.mute["n1"] = true
 	w.run(6500 * time.Millisecond)
-	if got := w.says(); got != "" {
+	if got := w.unhealthyNodes(); got != "" {
 		t.Fatalf("before the grace period of 4 s + 3 s has passed: %s", got)
 	}
 	w.run(500 * time.Millisecond)
-	if got := w.says(); got != "n1 Unknown" {
+	if got := w.unhealthyNodes(); got != "n1 Unknown" {
 		t.Fatalf("after the grace period: %q", got)
 	}
 	w.mute["n1"], w.mute["n2"] = false, true

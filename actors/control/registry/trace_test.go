@@ -12,13 +12,13 @@ import (
 	"github.com/troupe-sh/troupe/api/command"
 )
 
-func TestWhatATraceSaysOfACommand(t *testing.T) {
+func TestCommitSpan(t *testing.T) {
 	pods := api.Key{Resource: "pods", Namespace: "a"}
 	made := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "web-x1"}}
 	both := &command.Commit{Changes: []command.Change{{Op: command.Create, Key: pods}, {Op: command.Status, Key: api.Key{Resource: "pods", Namespace: "a", Name: "gone"}}}}
 	s := spanOf(both, &command.Committed{Results: []command.Result{{Object: made}, {Err: errors.New("not found")}}})
 	if s.What != writeSpanName || !slices.Equal(s.Objects, []string{"pods/a/web-x1"}) || s.Error != "not found" {
-		t.Errorf("%+v", s)
+		t.Errorf("unexpected span for a partly failed commit: %+v", s)
 	}
 	// On a full disk the whole command is refused.
 	if s = spanOf(both, &command.Committed{Err: insufficientStorage()}); len(s.Objects) != 0 || s.Error == "" {

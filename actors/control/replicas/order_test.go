@@ -11,9 +11,9 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-// Only what a machine has just refused holds up the next pod: what was lost with
-// its machine is replaced at once, however much that is.
-func TestRestAfterRefusals(t *testing.T) {
+// Only recent rejections by a node delay the next pod. Pods lost with their node are replaced immediately,
+// however many there are.
+func TestRejectionBackoff(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	failed := func(n int, reason string, ago time.Duration) (pods []*corev1.Pod) {
 		for range n {

@@ -10,7 +10,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-func TestABatchHasTheFirstOfAll(t *testing.T) {
+func TestBatchIsTheHeadOfTheQueue(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 0))
 	for _, n := range []int{0, 3, batchPods, 2 * batchPods, 7*batchPods + 1} {
 		s := &state{activeQueue: map[api.Key]queueOrder{}}

@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 )
 
-func TestNoBudgetIsBrokenWhileAnyMachineCanDoWithout(t *testing.T) {
+func TestPreemptionPrefersAnyNodeWithoutPDBViolations(t *testing.T) {
 	c, guarded := newCluster(t), map[string]string{"app": "guarded"}
 	add := func(o api.Object) { c.set(api.KeyOf(o), o) }
 	add(&policyv1.PodDisruptionBudget{

@@ -63,7 +63,7 @@ func (r dice) selector() *metav1.LabelSelector {
 	return oneOf(r, like, like, like, either, nil, &metav1.LabelSelector{})
 }
 
-// amounts has one of each list; "" is none.
+// amounts picks one value from each list; "" omits the resource.
 func (r dice) amounts(of map[corev1.ResourceName][]string) corev1.ResourceList {
 	all := corev1.ResourceList{}
 	for _, name := range []corev1.ResourceName{"cpu", "memory", "pods", "storage", "example.com/gpu"} {
@@ -269,7 +269,7 @@ func (r dice) claim(size corev1.ResourceList, class string) *corev1.PersistentVo
 func (r dice) persistent(size corev1.ResourceList, class string) *corev1.PersistentVolume {
 	v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: r.name("v", 6)}}
 	v.Labels = oneOf(r, nil, nil, map[string]string{oneOf(r, zone, corev1.LabelFailureDomainBetaZone): oneOf(r, "1", "2__3")})
-	bytes := size.Storage().Value() + r.Int64N(1<<20) // among equals Kubernetes takes any
+	bytes := size.Storage().Value() + r.Int64N(1<<20) // unique sizes, because Kubernetes breaks ties arbitrarily
 	size = corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(bytes, resource.BinarySI)}
 	v.Spec.StorageClassName, v.Spec.Capacity, v.Status.Phase = class, size, corev1.VolumeAvailable
 	v.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}

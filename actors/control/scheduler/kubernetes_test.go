@@ -41,8 +41,8 @@ type kubernetes struct {
 	active   []fwk.FilterPlugin // for the pod that was prepared last
 }
 
-// foreign are plugins for what Troupe does not have: dynamic resource allocation, and
-// machines that declare features.
+// foreign lists the plugins for features that Troupe lacks: dynamic resource allocation and node-declared
+// features.
 var foreign = []string{names.DynamicResources, names.NodeDeclaredFeatures}
 
 func withoutDynamicResources(t testing.TB) {

@@ -19,7 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
-// raft is a journal's set of servers whose leader has the id 1.
+// raft is a fake Raft membership whose leader has ID 1.
 type raft struct {
 	servers map[string]string
 	refuse  error
@@ -106,7 +106,7 @@ func TestServersFollowTheNodes(t *testing.T) {
 	})
 }
 
-func TestWhatIsRefusedIsTriedAgain(t *testing.T) {
+func TestFailedMembershipChangeIsRetried(t *testing.T) {
 	port := &raft{servers: map[string]string{"1": "a:1"}, refuse: errors.New("no quorum")}
 	run(t, port, func(k *actortest.Kit, r replica) {
 		r.set("a", "1")

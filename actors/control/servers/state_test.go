@@ -15,13 +15,13 @@ func node(name, id, address string) *corev1.Node {
 	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{api.JournalAnnotation: id, api.AddressAnnotation: address}}}
 }
 
-func TestWhatIsDoneNext(t *testing.T) {
+func TestNextMembershipStep(t *testing.T) {
 	plain := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w"}}
 	three := []*corev1.Node{node("a", "1", "a:1"), node("b", "2", "b:1"), node("c", "3", "c:1"), plain}
 	for name, c := range map[string]struct {
 		nodes   []*corev1.Node
 		servers map[string]string
-		after   time.Duration // looked at once, and again then
+		after   time.Duration // the time between the first and second call
 		want    *step
 		again   time.Duration
 	}{
@@ -58,7 +58,7 @@ func TestWhatIsDoneNext(t *testing.T) {
 	}
 }
 
-func TestALeaderWhoseNodeIsDeletedGivesWay(t *testing.T) {
+func TestLeaderWithDeletedNodeStepsDown(t *testing.T) {
 	servers := map[string]string{"1": "a:1", "2": "b:1"}
 	both := []*corev1.Node{node("a", "1", "a:1"), node("b", "2", "b:1")}
 	now := time.Unix(1000, 0)
@@ -67,38 +67,38 @@ func TestALeaderWhoseNodeIsDeletedGivesWay(t *testing.T) {
 		nodes []*corev1.Node
 		want  *step
 	}{
-		{both[1:], nil}, // it may only not have been written yet
+		{both[1:], nil}, // its Node may not have been written yet
 		{both, nil},
 		{both[1:], &step{id: "1", remove: true}},
-		{nil, nil}, // there is nobody else
+		{nil, nil}, // there is no successor
 	} {
 		got, _ := s.next(c.nodes, servers, now)
 		if d := cmp.Diff(c.want, got, cmp.AllowUnexported(step{})); d != "" {
-			t.Errorf("look %d: %s", i, d)
+			t.Errorf("call %d: %s", i, d)
 		}
 	}
 }
 
-func TestAServerThatGetsItsNodeBackIsNotCounted(t *testing.T) {
+func TestRecreatedNodeResetsTheGracePeriod(t *testing.T) {
 	s := state{self: "1"}
 	servers := map[string]string{"1": "a:1", "2": "b:1"}
 	both := []*corev1.Node{node("a", "1", "a:1"), node("b", "2", "b:1")}
 	now := time.Unix(1000, 0)
 	for i, nodes := range [][]*corev1.Node{both[:1], both, both[:1]} {
 		if got, _ := s.next(nodes, servers, now.Add(time.Duration(i)*(orphanGrace-time.Second))); got != nil {
-			t.Errorf("look %d: %+v", i, got)
+			t.Errorf("call %d: unexpected step %+v", i, got)
 		}
 	}
 }
 
-func TestWhatFailsKeepsNothingWaiting(t *testing.T) {
+func TestFailedStepDoesNotBlockOthers(t *testing.T) {
 	s := state{self: "1", failed: map[step]bool{}}
 	all := []*corev1.Node{node("a", "1", "a:1"), node("b", "2", "b:1"), node("c", "3", "c:1")}
 	servers := map[string]string{"1": "a:1", "4": "d:1", "5": "e:1"}
 	now := time.Unix(1000, 0)
 	s.next(all, servers, now)
 	now = now.Add(orphanGrace)
-	for range 2 { // from the beginning when all have failed
+	for range 2 { // starts over once all steps have failed
 		for _, want := range []step{{id: "2", address: "b:1"}, {id: "3", address: "c:1"}, {id: "4", remove: true}, {id: "5", remove: true}} {
 			got, _ := s.next(all, servers, now)
 			if got == nil || *got != want {
@@ -110,8 +110,8 @@ func TestWhatFailsKeepsNothingWaiting(t *testing.T) {
 			t.Errorf("%+v, again in %s", got, again)
 		}
 	}
-	// A leader whose own node is gone gives way before all else.
+	// A leader whose own Node is deleted steps down first.
 	if got, _ := s.next(all[1:], servers, now); got == nil || *got != (step{id: "1", remove: true}) {
-		t.Errorf("%+v", got)
+		t.Errorf("got step %+v, want the leader's removal", got)
 	}
 }
