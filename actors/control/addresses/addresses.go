@@ -188,7 +188,8 @@ func (c *controller) reconcile(now time.Time) []command.Change {
 	if c.next = next; len(want.InUse) > 0 || slices.ContainsFunc(want.Allocations, lacksSubnet) {
 		c.replanAt = now.Add(vacancyTTL)
 	}
-	if (object != nil || want.Active()) && (!isStored || !maps.Equal(stored.Data(), want.Data())) {
+	needsTable := object != nil || want.Active()
+	if needsTable && (!isStored || !maps.Equal(stored.Data(), want.Data())) {
 		return []command.Change{store(object, want)}
 	}
 	if changes := c.annotate(nodes, grants(want, in.nodes, c.config.Silence)); len(changes) > 0 {

@@ -147,7 +147,11 @@ func concerns(hub *journal.Hub, c journal.Changed, configured bool) bool {
 		a, _ := was.(*corev1.Service)
 		b, _ := is.(*corev1.Service)
 		before, after := floating.RequestsOf(a), floating.RequestsOf(b)
-		return !reflect.DeepEqual(before, after) || len(after) > 0 && isLocal(a) != isLocal(b) || !slices.Equal(externalIPs(a), externalIPs(b))
+		if !reflect.DeepEqual(before, after) {
+			return true
+		}
+		policyChanged := len(after) > 0 && isLocal(a) != isLocal(b)
+		return policyChanged || !slices.Equal(externalIPs(a), externalIPs(b))
 	}
 	return slices.ContainsFunc([]api.Object{was, is}, func(slice api.Object) bool {
 		if slice == nil {

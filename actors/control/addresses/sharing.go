@@ -31,7 +31,16 @@ func share(t *floating.Table, r floating.Request, owners map[netip.Addr][]floati
 // keeps reports whether r keeps its address a, given the stored owners of each address.
 func keeps(r floating.Request, a netip.Addr, pool floating.Pool, owners map[netip.Addr][]floating.Request) bool {
 	requested, _ := netip.ParseAddr(r.Address) // no pool contains the zero Addr
-	return pool.Contains(a) && (r.Accepts(a) || r.Tolerates(a) && (!pool.Contains(requested) || !r.CanJoin(owners[requested])))
+	switch {
+	case !pool.Contains(a):
+		return false
+	case r.Accepts(a):
+		return true
+	case !r.Tolerates(a):
+		return false
+	}
+	requestedIsAvailable := pool.Contains(requested) && r.CanJoin(owners[requested])
+	return !requestedIsAvailable
 }
 
 // distinct returns the first of the sorted allocations of each address.

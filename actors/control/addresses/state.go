@@ -137,7 +137,9 @@ func (s *state) probed(r round, results map[netip.Addr]floating.ProbeResult, con
 	for _, a := range r.nodes {
 		// If no node in a subnet answers, the leader's own link may be at fault. The subnet of its
 		// internal address needs no witness: a leader that is cut off there loses its quorum.
-		if result := results[a]; result.Silent() && (working[result.Subnet] || result.Subnet.Contains(r.leader) || s.silent[a]) {
+		result := results[a]
+		linkWorks := working[result.Subnet] || result.Subnet.Contains(r.leader)
+		if result.Silent() && (linkWorks || s.silent[a]) {
 			silent[a] = true
 		}
 	}
@@ -348,7 +350,9 @@ func (s *state) rank(n node, a floating.Allocation, r request, others []*floatin
 	if n.cordoned {
 		k |= cordoned
 	}
-	if r.endpoints != nil && !ready || a.Owner == floating.Ingress && n.ingress == 1 {
+	noReadyEndpoint := r.endpoints != nil && !ready
+	partialIngress := a.Owner == floating.Ingress && n.ingress == 1
+	if noReadyEndpoint || partialIngress {
 		k |= degraded
 	}
 	for _, other := range others { // a missing second family must not take the first out of service

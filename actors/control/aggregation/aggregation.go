@@ -79,7 +79,9 @@ func (s *state) Decide(time.Time) (d reconcile.Decision) {
 		is := reconcile.Object(r).(*apiregistrationv1.APIService)
 		_, serves := wanted[is.Name]
 		delete(wanted, is.Name) // an existing APIService is not replaced, even if a user created it
-		if by := is.Labels[autoregister.AutoRegisterManagedLabel]; !serves && (by == builtIn || by == custom) && is.Spec.Service == nil {
+		by := is.Labels[autoregister.AutoRegisterManagedLabel]
+		autoRegistered := by == builtIn || by == custom
+		if !serves && autoRegistered && is.Spec.Service == nil {
 			d.Changes = append(d.Changes, command.Change{Op: command.Delete, Key: r.Key, UID: is.UID})
 		}
 	}

@@ -214,7 +214,8 @@ func (p *pass) cleanUp() {
 // the CA is about to revoke the certificate.
 func (p *pass) followRenewalInfo() {
 	issued := p.record.Issued
-	if issued.Issuer == certificate.LocalIssuer || issued.Issuer != p.record.Issuer || len(p.record.Cleanup) > 0 || !p.reached(issued.CheckAt) {
+	fromCurrentACME := issued.Issuer != certificate.LocalIssuer && issued.Issuer == p.record.Issuer
+	if !fromCurrentACME || len(p.record.Cleanup) > 0 || !p.reached(issued.CheckAt) {
 		return
 	}
 	issuer, settings, chain := p.issuer, p.settings.ACME, issued.Chain

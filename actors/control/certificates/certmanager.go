@@ -95,8 +95,9 @@ func lacksKey(o api.Object) bool {
 // cert-manager might fail to replace it.
 func (p *pass) handOver() {
 	p.blockingSince = cmp.Or(p.blockingSince, p.now)
+	ownsSecret := p.tls != nil && certificate.Managed(p.tls) && p.tls.DeletionTimestamp == nil
 	switch i := p.record.Issued; {
-	case i == nil || p.tls == nil || !certificate.Managed(p.tls) || p.tls.DeletionTimestamp != nil || !p.reached(p.blockingSince.Add(handOverDelay)):
+	case i == nil || !ownsSecret || !p.reached(p.blockingSince.Add(handOverDelay)):
 		p.release()
 	case i.Issuer == certificate.LocalIssuer || p.reached(i.Expires):
 		p.write(command.BeginDelete(p.tls, p.now))

@@ -23,7 +23,8 @@ func (p *pass) signLocally() {
 // the order and its backoff as they are, and returns true while the order has to pause.
 func (p *pass) renewInterim() bool {
 	r, old := p.record, p.record.Issued
-	if r.Issuer == certificate.LocalIssuer || old == nil || old.Issuer != certificate.LocalIssuer || len(r.Hosts) > maxHosts || !p.reached(old.RenewAt) {
+	isInterim := r.Issuer != certificate.LocalIssuer && old != nil && old.Issuer == certificate.LocalIssuer
+	if !isInterim || len(r.Hosts) > maxHosts || !p.reached(old.RenewAt) {
 		return false
 	}
 	pair, ca, done, err := p.sign()

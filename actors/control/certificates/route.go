@@ -28,7 +28,9 @@ func (v view) affectsAll(c journal.Changed) bool {
 		return v.hasConsumers() && nodeAspect(c.Old) != nodeAspect(c.New)
 	case namespaces:
 		was, is := reconcile.Object(c.Old), reconcile.Object(c.New)
-		return was != nil && was.GetDeletionTimestamp() == nil && (is == nil || is.GetDeletionTimestamp() != nil)
+		wasActive := was != nil && was.GetDeletionTimestamp() == nil
+		isActive := is != nil && is.GetDeletionTimestamp() == nil
+		return wasActive && !isActive
 	}
 	return key == settingsKey || key == accountKey || key == localCAKey || key == ingressapi.DefaultCertificate
 }
@@ -52,7 +54,8 @@ func (v view) hasConsumers() bool {
 func (v view) affected(changes []journal.Changed) (keys []api.Key) {
 	hosts := map[string]bool{}
 	for _, c := range changes {
-		if cmp.Or(c.New, c.Old).Key.Resource == ingressapi.Ingresses && c.Old != nil && c.New != nil && ingressapi.SameRoutes(ingressIn(c.Old), ingressIn(c.New)) {
+		ingressUpdated := cmp.Or(c.New, c.Old).Key.Resource == ingressapi.Ingresses && c.Old != nil && c.New != nil
+		if ingressUpdated && ingressapi.SameRoutes(ingressIn(c.Old), ingressIn(c.New)) {
 			continue
 		}
 		for _, stored := range []*journal.Record{c.Old, c.New} {

@@ -193,8 +193,12 @@ func (p *pass) maintain(invalidSettings error) {
 	default:
 		p.setTarget(certificate.LocalIssuer, p.request.hosts)
 	}
-	if f := r.Failure; f != nil && (f.Target != p.target() || f.Config != p.config && !f.MustWait(p.now)) {
-		r.Failure = nil
+	if f := r.Failure; f != nil {
+		targetChanged := f.Target != p.target()
+		retryWithNewConfig := f.Config != p.config && !f.MustWait(p.now)
+		if targetChanged || retryWithNewConfig {
+			r.Failure = nil
+		}
 	}
 	if p.request.certManager.abandoned {
 		p.inherit()
@@ -226,8 +230,11 @@ func (p *pass) deliver() bool {
 	} else if p.missingSince.IsZero() {
 		p.missingSince = p.now
 	}
-	if i := r.Issued; i != nil && p.tls == nil && (i.Delivered || !slices.Equal(i.Hosts, r.Hosts) || !i.Expires.After(p.now)) {
-		r.Issued = nil
+	if i := r.Issued; i != nil && p.tls == nil {
+		outdated := !slices.Equal(i.Hosts, r.Hosts) || !i.Expires.After(p.now)
+		if i.Delivered || outdated {
+			r.Issued = nil
+		}
 	}
 	switch {
 	case p.tls == nil && p.request.named && !p.reached(p.missingSince.Add(secretGrace)):
@@ -330,7 +337,9 @@ func (p *pass) accept(pair certificate.KeyPair, localCA string) {
 func (p *pass) block(format string, args ...any) {
 	r, problem := p.record, certificate.Problemf(certificate.Misconfigured, format, args...)
 	p.endOrder()
-	if r.Failure.MustWait(p.now) && !p.reached(r.Failure.RetryAt) || r.Failure != nil && r.Failure.Problem == problem {
+	mustWait := r.Failure.MustWait(p.now) && !p.reached(r.Failure.RetryAt)
+	alreadyRecorded := r.Failure != nil && r.Failure.Problem == problem
+	if mustWait || alreadyRecorded {
 		return
 	}
 	r.Failure = &certificate.Failure{Problem: problem, Since: p.now, Target: p.target(), Config: p.config}

@@ -53,8 +53,10 @@ func (s *state) explainRollout(hub *journal.State, d *appsv1.Deployment, r *roll
 			sets = append(sets, why.Object(api.KeyOf(set)))
 		}
 	}
-	complete := len(pods) == wanted && ready == wanted && r.current != nil && r.current.Status.AvailableReplicas == int32(wanted)
-	if !complete && r.current != nil && (len(pods) > 0 || wanted > 0) {
+	allAvailable := r.current != nil && r.current.Status.AvailableReplicas == int32(wanted)
+	complete := len(pods) == wanted && ready == wanted && allAvailable
+	scaledToZero := len(pods) == 0 && wanted <= 0
+	if !complete && r.current != nil && !scaledToZero {
 		// The old pods remain only because the new ones are not available yet.
 		sets = []*messages.Reason{why.Object(api.KeyOf(r.current))}
 	}

@@ -183,16 +183,21 @@ func (f *family) syncGuests(ctx actor.Context) {
 }
 
 func (f *family) changed(ctx actor.Context, changes []journal.Changed) {
-	come, gone := map[string]bool{}, false
+	created, gone := map[string]bool{}, false
 	for _, c := range changes {
 		f.track(cmp.Or(c.New, c.Old).Key, c.New)
 		if gone = gone || c.New == nil; c.Old == nil && c.New != nil {
-			come[c.New.Key.Resource] = true
+			created[c.New.Key.Resource] = true
 		}
 	}
-	came := func(kind string) bool { return come[kind] }
+	wasCreated := func(kind string) bool { return created[kind] }
 	for i := range f.config.Guests {
-		if g := &f.config.Guests[i]; f.running[g.Name] == nil && (slices.ContainsFunc(g.Kinds, came) || slices.ContainsFunc(g.Looks, came)) && f.needed(g) {
+		g := &f.config.Guests[i]
+		if f.running[g.Name] != nil {
+			continue
+		}
+		hasNewObject := slices.ContainsFunc(g.Kinds, wasCreated) || slices.ContainsFunc(g.Looks, wasCreated)
+		if hasNewObject && f.needed(g) {
 			f.startGuest(ctx, g)
 		}
 	}

@@ -76,7 +76,8 @@ func (s *state) attributeFaults(late bool, now time.Time) {
 	}
 	recovering := s.manyFaulty && !isMany(faulty, len(s.nodes)) // the others get time to follow
 	s.manyFaulty = isMany(faulty, len(s.nodes))
-	if late || recovering || s.singleNode() || broken > 0 && 2*broken >= servers {
+	noDiskQuorum := broken > 0 && 2*broken >= servers
+	if late || recovering || s.singleNode() || noDiskQuorum {
 		for _, m := range s.nodes {
 			m.fault.since = now
 		}

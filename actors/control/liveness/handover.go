@@ -30,8 +30,9 @@ func (s *state) beginHandOver(responding []string, previous string, now time.Tim
 		return nil
 	}
 	for _, m := range s.nodes {
-		if m.server && !m.witness && m.isHealthy(now) && slices.Contains(responding, m.journalID) &&
-			(m.journalID != previous || now.Sub(m.firstBeat) >= previousLeaderWait) {
+		eligible := m.server && !m.witness && m.isHealthy(now)
+		recentLeader := m.journalID == previous && now.Sub(m.firstBeat) < previousLeaderWait
+		if eligible && slices.Contains(responding, m.journalID) && !recentLeader {
 			successors = append(successors, m.journalID)
 		}
 	}

@@ -46,7 +46,8 @@ func (s *state) detectIsolation(responding []string, now time.Time) {
 	var affected []*nodeState
 	voters, affectedVoters, healthy := 0, 0, 0
 	for name, m := range s.nodes {
-		if name == s.self || m.markedDown || m.server && !slices.Contains(responding, m.journalID) {
+		raftDown := m.server && !slices.Contains(responding, m.journalID)
+		if name == s.self || m.markedDown || raftDown {
 			continue // its failure has another cause
 		}
 		if m.server {

@@ -268,7 +268,9 @@ func (s *state) step(n *corev1.Node, m *nodeState, last func(api.Key) api.Object
 	if changes := s.markFaulty(n, m, last, now); changes != nil {
 		return changes
 	}
-	if _, ended := n.Annotations[liveness.LeaseEnded]; m.unreachableSince.IsZero() && !ended && !hasUnreachableTaint(n) && !liveness.Fenced(n) {
+	_, leaseEnded := n.Annotations[liveness.LeaseEnded]
+	showsFailure := leaseEnded || hasUnreachableTaint(n) || liveness.Fenced(n)
+	if m.unreachableSince.IsZero() && !showsFailure {
 		return nil // the common case
 	}
 	key := api.KeyOf(n)
@@ -285,7 +287,8 @@ func (s *state) step(n *corev1.Node, m *nodeState, last func(api.Key) api.Object
 		}
 	}
 	confirmedDown := !m.unreachableSince.IsZero() && !m.held && now.Sub(m.unreachableSince) >= confirmDelay
-	ended := (confirmedDown || liveness.Fenced(n) && m.markedDown) && now.Sub(m.expires) >= liveness.Margin
+	fenced := liveness.Fenced(n) && m.markedDown
+	ended := (confirmedDown || fenced) && now.Sub(m.expires) >= liveness.Margin
 	if m.downBeforeTerm && !confirmedDown { // keep the taint until the node is seen or confirmed unreachable
 		return nil
 	}

@@ -84,5 +84,7 @@ func (s *state) leaseBound(n *corev1.Node, m *nodeState, lease time.Duration, no
 // isHealthy reports whether the node has sent this leader a recent heartbeat without a fault, and
 // its Node shows no earlier failure.
 func (m *nodeState) isHealthy(now time.Time) bool {
-	return now.Sub(m.lastBeat) < overdueAfter && !m.firstBeat.IsZero() && m.fault.Reason == "" && !m.markedDown && !m.unknown
+	recentHeartbeat := now.Sub(m.lastBeat) < overdueAfter && !m.firstBeat.IsZero()
+	showsFailure := m.markedDown || m.unknown
+	return recentHeartbeat && m.fault.Reason == "" && !showsFailure
 }

@@ -65,7 +65,9 @@ func (c *claim) Decide(now time.Time) reconcile.Decision {
 func (c *claim) step(o *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) []command.Change {
 	place := persistent.Place{Node: o.Annotations[storagehelpers.AnnSelectedNode], Disk: "pvc-" + string(o.UID)}
 	made := get[*corev1.PersistentVolume](c.hub, api.Volumes, "", place.Disk) != nil || o.Spec.VolumeName == place.Disk
-	needed := !made && o.Spec.VolumeName == "" && o.DeletionTimestamp == nil && class != nil && class.Provisioner == persistent.Provisioner
+	pending := o.Spec.VolumeName == "" && o.DeletionTimestamp == nil
+	builtInClass := class != nil && class.Provisioner == persistent.Provisioner
+	needed := !made && pending && builtInClass
 	begun, is := slices.Contains(o.Finalizers, persistent.Finalizer), o.DeepCopy()
 	switch unfit := volumepolicy.Unfit(o); {
 	case begun && (made || place.Node == ""):

@@ -29,9 +29,13 @@ func (v *volume) failOver() []command.Change {
 		return nil
 	}
 	v.lost = cmp.Or(v.lost, v.now)
-	// A pod must be waiting. One that is still placed tolerates the outage, or is not fenced yet.
-	if !s.FailsOver() || !v.reached(v.lost.Add(v.options.FailOverAfter)) || !v.standbyVerified ||
-		!v.fenced() || len(v.scheduledPods()) > 0 || len(v.pods) == 0 || !v.reached(v.failoverRequested.Add(refusalTTL/4)) {
+	due := s.FailsOver() && v.reached(v.lost.Add(v.options.FailOverAfter))
+	if !due || !v.standbyVerified || !v.fenced() {
+		return nil
+	}
+	// A pod must be waiting. One that is still scheduled tolerates the outage, or is not fenced yet.
+	podWaiting := len(v.scheduledPods()) == 0 && len(v.pods) > 0
+	if !podWaiting || !v.reached(v.failoverRequested.Add(refusalTTL/4)) {
 		return nil
 	}
 	if v.failoverRequested = v.now; v.manualOnly() != nil || v.failoverObstacle() != nil {

@@ -44,7 +44,11 @@ func (v *volume) findDisk() []command.Change {
 		return nil
 	}
 	pod := string(placed[i].UID)
-	if !v.reached(placed[i].CreationTimestamp.Add(searchAfter)) || last.disk == at.Disk && last.pod == pod && (!last.missing || !v.reached(last.time.Add(searchAgain))) {
+	if !v.reached(placed[i].CreationTimestamp.Add(searchAfter)) {
+		return nil
+	}
+	alreadySearched := last.disk == at.Disk && last.pod == pod
+	if alreadySearched && (!last.missing || !v.reached(last.time.Add(searchAgain))) {
 		return nil
 	}
 	claim := persistent.ClaimOf(v.object)

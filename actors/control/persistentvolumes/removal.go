@@ -110,8 +110,8 @@ const retentionStep = time.Hour
 
 // expire deletes a released volume at the end of its [persistent.Retention].
 func (v *volume) expire() []command.Change {
-	unseen := v.status.Trimmed.IsZero() && v.status.Disk != "" && v.options.KeepDeleted > 0 && v.node(v.status.Node) != nil
-	if unseen || volumepolicy.KeptUntil(v.object, v.status).IsZero() {
+	awaitsTrim := v.status.Trimmed.IsZero() && v.status.Disk != "" && v.options.KeepDeleted > 0 && v.node(v.status.Node) != nil
+	if awaitsTrim || volumepolicy.KeptUntil(v.object, v.status).IsZero() {
 		v.counting = time.Time{}
 		return nil
 	}

@@ -47,7 +47,7 @@ func (v *volume) maintainStandby() []command.Change {
 		return v.placeCopy(&s.Copy)
 	case s.CopyNewer && standby != nodeRemoved:
 		return nil
-	case standby >= nodeOutOfService, o.CopyTo != "" && o.CopyTo != s.Copy.Node && o.CopyTo != s.Node && v.unavailable(o.CopyTo) == nil && !witness.Is(v.node(o.CopyTo)):
+	case standby >= nodeOutOfService, v.copyRequestedElsewhere():
 		return v.dropCopy()
 	case s.Replacement.Disk != "" && (standby == nodeReachable && !v.siblingCopyOn(s.Replacement.Node) || v.unavailable(s.Replacement.Node) != nil):
 		return v.abandon(&s.Replacement)
@@ -61,6 +61,13 @@ func (v *volume) maintainStandby() []command.Change {
 		return v.updateCopy(&s.Copy)
 	}
 	return nil
+}
+
+// copyRequestedElsewhere reports whether the options name a different, usable node for the standby copy.
+func (v *volume) copyRequestedElsewhere() bool {
+	to := v.options.CopyTo
+	differs := to != "" && to != v.status.Copy.Node && to != v.status.Node
+	return differs && v.unavailable(to) == nil && !witness.Is(v.node(to))
 }
 
 // siblingCopyOn reports whether another volume of the pod has its standby copy on node. A pod can
@@ -86,7 +93,8 @@ func (v *volume) placeCopy(to *persistent.Place) []command.Change {
 	}
 	for _, name := range names {
 		n := v.node(name)
-		if name != v.status.Node && presenceOf(n) == nodeReachable && !witness.Is(n) && v.reached(v.full[name].Add(refusalTTL)) &&
+		eligible := name != v.status.Node && presenceOf(n) == nodeReachable && !witness.Is(n)
+		if eligible && v.reached(v.full[name].Add(refusalTTL)) &&
 			(len(v.pods) > 0 || !n.Spec.Unschedulable) && // just after a failover there is no pod to check
 			!slices.ContainsFunc(v.pods, func(p *corev1.Pod) bool { return placementObstacle(v.hub, n, p) != "" }) {
 			*to = v.newPlace(name)
@@ -206,7 +214,8 @@ func (v *volume) standbyOverdue() bool {
 		e := v.all[copying]
 		return e != nil && v.reached(cmp.Or(e.began, v.now).Add(longestTransfer))
 	}
-	return v.options.FailOver && v.usable() && v.reached(s.Copied.Add(v.maxCopyAge(s))) || v.reached(v.copyDeadline())
+	tooOldForFailover := v.options.FailOver && v.usable() && v.reached(s.Copied.Add(v.maxCopyAge(s)))
+	return tooOldForFailover || v.reached(v.copyDeadline())
 }
 
 // copyDeadline returns when the next update of an existing standby copy becomes overdue.

@@ -52,7 +52,11 @@ func (s *state) needsNoConfirmation(pod *corev1.Pod, node *corev1.Node) bool {
 	if s.isStopped(pod, node) {
 		return true
 	}
-	return !api.AtMostOnce(pod) && s.exclusiveUse(pod) == "" && (s.isReplica(pod) || isBare(pod) && pod.DeletionTimestamp == nil)
+	if api.AtMostOnce(pod) || s.exclusiveUse(pod) != "" {
+		return false
+	}
+	keepsItsName := isBare(pod) && pod.DeletionTimestamp == nil
+	return s.isReplica(pod) || keepsItsName
 }
 
 // abandon finishes a pod without its node. A pod that has a controller or is terminating is

@@ -66,7 +66,11 @@ func (s *state) Blank() bool {
 func Route(hub *journal.Hub, forecast Forecast) func(journal.Changed) []api.Key {
 	return func(c journal.Changed) (keys []api.Key) {
 		record := cmp.Or(c.New, c.Old)
-		if record.Key.Resource != "nodes" || c.Old != nil && c.New != nil && evictionInputs(c.Old) == evictionInputs(c.New) {
+		if record.Key.Resource != "nodes" {
+			return nil
+		}
+		isUpdate := c.Old != nil && c.New != nil
+		if isUpdate && evictionInputs(c.Old) == evictionInputs(c.New) {
 			return nil
 		}
 		if c.New == nil || liveness.IsReady(reconcile.Object(c.New).(*corev1.Node)) {

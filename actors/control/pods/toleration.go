@@ -105,7 +105,10 @@ func explicitToleration(pod *corev1.Pod, t corev1.Taint) (shortest time.Duration
 
 // isStopped reports whether the pod is known to do no more work, without confirmation by its node.
 func (s *state) isStopped(pod *corev1.Pod, node *corev1.Node) bool {
-	return api.Ended(pod.Status.Phase) || isFenced(pod, node) || !api.AtMostOnce(pod) && s.lostVolume(pod) && s.exclusiveUse(pod) == ""
+	if api.Ended(pod.Status.Phase) || isFenced(pod, node) {
+		return true
+	}
+	return !api.AtMostOnce(pod) && s.lostVolume(pod) && s.exclusiveUse(pod) == ""
 }
 
 func canRunPods(node *journal.Record) bool {

@@ -71,8 +71,12 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 		return reconcile.Decision{}
 	}
 	request, automatic := rebalance.RequestOf(config), config != nil && config.Data[rebalance.AutomaticKey] == "true"
-	if s.run != nil && (s.run.ID == "" && (!automatic || request != nil) || s.run.ID != "" && (request == nil || request.ID != s.run.ID)) {
-		s.run = nil // it has finished, or was cancelled or superseded; moves in progress still complete
+	if s.run != nil {
+		automaticEnded := s.run.ID == "" && (!automatic || request != nil)
+		requestEnded := s.run.ID != "" && (request == nil || request.ID != s.run.ID)
+		if automaticEnded || requestEnded {
+			s.run = nil // it has finished, or was cancelled or superseded; moves in progress still complete
+		}
 	}
 	if s.run == nil && request != nil {
 		s.begin(request, rebalance.ReportOf(config), now)

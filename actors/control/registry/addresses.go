@@ -39,7 +39,8 @@ func (b *batch) clusterIPAllocator(key api.Key) api.FreeAddress {
 	a := &b.allocations
 	return func(f clusternet.Family, seed uint64) (netip.Addr, bool) {
 		last := b.hub.Snapshot().Last(key.Resource)
-		if a.full[f] || last != 0 && last == a.exhaustedAt[f] && !a.released {
+		stillExhausted := last != 0 && last == a.exhaustedAt[f] && !a.released
+		if a.full[f] || stillExhausted {
 			return netip.Addr{}, false
 		}
 		address, ok := b.config.Services.Of(f).Free(seed, b.allocatedToOthers(key))

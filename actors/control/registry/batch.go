@@ -66,7 +66,8 @@ func (r *Registry) buildBatch() *batch {
 	}
 	for len(r.queue) > 0 {
 		q := r.queue[0]
-		if q.commit != nil && len(b.requests) > 0 && (len(b.entry.Changes)+len(q.commit.Changes) > maxBatchChanges || b.size > maxBatchBytes) {
+		overflows := q.commit != nil && (len(b.entry.Changes)+len(q.commit.Changes) > maxBatchChanges || b.size > maxBatchBytes)
+		if overflows && len(b.requests) > 0 {
 			break
 		}
 		if q.commit != nil && len(b.ids) > 0 && q.diskFull != b.diskFull {

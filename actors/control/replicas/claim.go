@@ -27,14 +27,15 @@ func Claim[T api.Object](hub *journal.State, owner api.Object, selector labels.S
 		selected := selector.Matches(labels.Set(object.GetLabels()))
 		controller := metav1.GetControllerOfNoCopy(object)
 		owned := controller != nil && controller.UID == owner.GetUID()
+		terminating := object.GetDeletionTimestamp() != nil || owner.GetDeletionTimestamp() != nil
 		switch {
 		case owned && selected:
 			mine = append(mine, object)
-		case owned && object.GetDeletionTimestamp() == nil && owner.GetDeletionTimestamp() == nil: // a terminating owner keeps its dependents, so they are deleted with it
+		case owned && !terminating: // a terminating owner keeps its dependents, so they are deleted with it
 			freed := object.DeepCopyObject().(T)
 			freed.SetOwnerReferences(slices.DeleteFunc(freed.GetOwnerReferences(), func(o metav1.OwnerReference) bool { return o.UID == owner.GetUID() }))
 			changes = append(changes, command.Replace(object, freed))
-		case controller == nil && selected && object.GetDeletionTimestamp() == nil && owner.GetDeletionTimestamp() == nil:
+		case controller == nil && selected && !terminating:
 			adopted := object.DeepCopyObject().(T)
 			adopted.SetOwnerReferences(append(adopted.GetOwnerReferences(), *controllerRef(owner)))
 			changes = append(changes, command.Replace(object, adopted))

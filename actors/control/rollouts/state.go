@@ -66,15 +66,17 @@ func (s *state) Decide(now time.Time) reconcile.Decision {
 	stored, _ := hub.Get(s.key)
 	secret, _ := hub.Get(recordKey(s.key))
 	o, r := reconcile.Object(stored), recordIn(secret)
-	if o != nil && (r == nil || r.Last == nil) && o.GetAnnotations()[rollouts.RolledBackAnnotation] != "" {
+	hasRollback := r != nil && r.Last != nil
+	if o != nil && !hasRollback && o.GetAnnotations()[rollouts.RolledBackAnnotation] != "" {
 		cleared := o.DeepCopyObject().(api.Object)
 		delete(cleared.GetAnnotations(), rollouts.RolledBackAnnotation)
 		return reconcile.Decision{Changes: []command.Change{command.Replace(o, cleared)}}
 	}
+	workloadGone := r != nil && (o == nil || o.GetUID() != r.UID)
 	switch {
 	case r == nil && !optedIn(stored):
 		return reconcile.Decision{}
-	case r != nil && (o == nil || o.GetUID() != r.UID || !optedIn(stored) && r.Last == nil):
+	case workloadGone, r != nil && !optedIn(stored) && !hasRollback:
 		*s = state{hub: s.hub, logs: s.logs, key: s.key}
 		return reconcile.Decision{Changes: []command.Change{{Op: command.Delete, Key: secret.Key, Version: secret.Seq}}}
 	case o.GetDeletionTimestamp() != nil:

@@ -58,8 +58,8 @@ func (s *state) termMatcher(namespace string, terms ...affinityTerm) func(podMet
 		named = []string{namespace}
 	}
 	return func(p podMeta) bool {
-		return (slices.Contains(named, p.namespace) || t.NamespaceSelector != nil && selected.Matches(s.namespaces[p.namespace])) &&
-			pods.Matches(p.labels) && others(p)
+		inNamespace := slices.Contains(named, p.namespace) || t.NamespaceSelector != nil && selected.Matches(s.namespaces[p.namespace])
+		return inNamespace && pods.Matches(p.labels) && others(p)
 	}
 }
 

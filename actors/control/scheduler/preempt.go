@@ -29,7 +29,7 @@ type nomination struct {
 
 // updateNomination records or clears a pod's nomination. pod is nil after a deletion.
 func (s *state) updateNomination(key api.Key, pod *corev1.Pod) {
-	if pod == nil || pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil || api.Ended(pod.Status.Phase) || pod.Status.NominatedNodeName == "" {
+	if !awaitsNode(pod) || pod.Status.NominatedNodeName == "" {
 		s.clearNomination(key)
 		return
 	}

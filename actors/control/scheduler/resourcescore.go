@@ -40,7 +40,8 @@ func (ni *nodeInfo) leastAllocatedScore(need nonZeroRequests) int {
 // balancedAllocationScore scores how much a pod evens out the node's CPU and memory utilization. A node that
 // has run out of one resource wastes the other. As in kube-scheduler, 75% of the maximum means no change.
 func (ni *nodeInfo) balancedAllocationScore(need coreResources) int {
-	if need[0] == 0 && need[1] == 0 || ni.allocatable[0] == 0 || ni.allocatable[1] == 0 {
+	noRequests := need[0] == 0 && need[1] == 0
+	if noRequests || ni.allocatable[0] == 0 || ni.allocatable[1] == 0 {
 		return 3 * maxNodeScore / 4
 	}
 	evenness := func(more coreResources) int {

@@ -163,9 +163,14 @@ func (s *state) updateObject(key api.Key, object api.Object) {
 	}
 }
 
+// awaitsNode reports whether pod exists, is unbound, and is neither terminating nor terminal.
+func awaitsNode(pod *corev1.Pod) bool {
+	return pod != nil && pod.Spec.NodeName == "" && pod.DeletionTimestamp == nil && !api.Ended(pod.Status.Phase)
+}
+
 func (s *state) updatePod(key api.Key, pod *corev1.Pod) {
 	s.updateNomination(key, pod)
-	if pod == nil || pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil || api.Ended(pod.Status.Phase) {
+	if !awaitsNode(pod) {
 		delete(s.activeQueue, key)
 		delete(s.unschedulable, key)
 	}
@@ -318,7 +323,8 @@ func (s *state) requeueAffected() {
 		return
 	}
 	for key, u := range s.unschedulable {
-		if pods && len(affinityTermsOf(u.pod))+len(u.pod.Spec.TopologySpreadConstraints) > 0 || volumes && len(api.ClaimsOf(u.pod)) > 0 {
+		affectedByPods := pods && len(affinityTermsOf(u.pod))+len(u.pod.Spec.TopologySpreadConstraints) > 0
+		if affectedByPods || volumes && len(api.ClaimsOf(u.pod)) > 0 {
 			s.activeQueue[key] = u.order
 		}
 	}

@@ -172,7 +172,9 @@ func (c *podVolumes) match(node *corev1.Node) (volumes []*corev1.PersistentVolum
 		switch volumes = append(volumes, v); {
 		case v != nil:
 			taken[v.Name] = v
-		case provisioning && chosen != node.Name || u.class.Provisioner == storagehelpers.NotSupportedProvisioner || !v1helper.MatchTopologySelectorTerms(u.class.AllowedTopologies, node.Labels),
+		case provisioning && chosen != node.Name,
+			u.class.Provisioner == storagehelpers.NotSupportedProvisioner,
+			!v1helper.MatchTopologySelectorTerms(u.class.AllowedTopologies, node.Labels),
 			u.class.Provisioner == persistent.Provisioner && volumepolicy.Unfit(u.PersistentVolumeClaim) != "":
 			return nil, []filterFailure{{kind: volumeBindConflict}}
 		case provisioning: // skip the capacity check: the reported capacity may already exclude this volume

@@ -70,7 +70,9 @@ func (s *state) steps(nodes []*corev1.Node, servers map[string]string, now time.
 	again = resyncPeriod
 	since := map[string]time.Time{}
 	for _, id := range slices.Sorted(maps.Keys(servers)) {
-		if _, ok := wanted[id]; ok || id == s.self && (s.hadNode || len(wanted) == 0) {
+		_, hasNode := wanted[id]
+		skipSelf := id == s.self && (s.hadNode || len(wanted) == 0)
+		if hasNode || skipSelf {
 			continue // the leader's own removal is handled above, and needs a successor
 		}
 		since[id] = now

@@ -145,7 +145,8 @@ func (w *workload) serviceObstacle(svc *corev1.Service, multiNode bool) phrase.T
 // awaitingEndpoints returns the marked Services that have no running pod to serve a connection.
 func (w *workload) awaitingEndpoints() (waiting []*corev1.Service) {
 	for _, svc := range w.services {
-		if sleep.MarkerOf(svc).Phase != "" && sleep.CanWake(svc) && (!w.hasReadyEndpoint(svc) || w.listsStoppedPod(svc)) {
+		marked := sleep.MarkerOf(svc).Phase != "" && sleep.CanWake(svc)
+		if marked && (!w.hasReadyEndpoint(svc) || w.listsStoppedPod(svc)) {
 			waiting = append(waiting, svc)
 		}
 	}
