@@ -17,34 +17,34 @@ import (
 	"github.com/troupe-sh/troupe/api/clusternet"
 )
 
-// Shim is the program of package shim, which stands beside the agent.
+// Shim is the name of Troupe's shim binary, which is installed next to the agent.
 const Shim = "containerd-shim-troupe-v2"
 
-// What can go wrong. Anything else is the runtime's own failure.
+// Errors that callers can act on. Any other error is an internal failure of the runtime.
 var (
 	ErrNotFound = errors.New("not found")
 	ErrBusy     = errors.New("busy")
 	ErrInvalid  = errors.New("invalid")                       // the spec can never work: a command that does not exist, a user unknown to the image
 	ErrGone     = errors.New("container runtime unavailable") // no connection; try again
-	ErrNotReady = errors.New("not ready")                     // RunSandbox, or Start, comes first (again)
+	ErrNotReady = errors.New("not ready")                     // RunSandbox or Start must be called first, or again
 	ErrNoTarget = errors.New("not running")                   // the target container, whose PID namespace is to be shared, is not running
 	ErrInUse    = errors.New("memory in use")
 
 	// ErrNoPodNetwork is the ErrNotReady of a node whose CNI configuration is missing or invalid.
 	ErrNoPodNetwork = fmt.Errorf("no pod network: %w", ErrNotReady)
 
-	ErrDenied      = errors.New("denied")      // the registry gives it to others, or to nobody
-	ErrUnreachable = errors.New("unreachable") // the registry does not answer as one
+	ErrDenied      = errors.New("denied")      // the registry refused access
+	ErrUnreachable = errors.New("unreachable") // no usable response from the registry
 )
 
-// Pod says whose a sandbox or container is. It is kept with it and read back.
+// Pod identifies the owner of a sandbox or container, and is stored with it.
 type Pod struct{ Namespace, Name, UID string }
 
 // SandboxSpec is what a pod's containers share.
 type SandboxSpec struct {
 	ID           string // the pod's UID
 	Pod          Pod
-	Hostname     string // with Domain, if it is to be the whole name
+	Hostname     string // includes Domain with setHostnameAsFQDN
 	Domain       string // of the host name: <subdomain>.<namespace>.svc.<cluster domain>, if it has one
 	HostNetwork  bool
 	HostIPC      bool
@@ -55,8 +55,8 @@ type SandboxSpec struct {
 	Sysctls      map[string]string
 	HostPorts    []HostPort
 	Resources    Resources // of the pod as a whole: limits its cgroup
-	QOS          string    // Guaranteed, Burstable, BestEffort: where its cgroup stands
-	RuntimeClass string    // its handler
+	QOS          string    // Guaranteed, Burstable or BestEffort; selects the parent cgroup
+	RuntimeClass string    // the RuntimeClass's handler
 
 	// UserNamespace maps its users to unprivileged ones of the host. It excludes HostNetwork, HostIPC and HostPID.
 	UserNamespace bool `json:",omitempty"`
@@ -83,7 +83,7 @@ type Attached struct {
 	IPs                     []netip.Addr
 }
 
-// DNS is a resolver configuration. Zero means the machine's own.
+// DNS is a resolver configuration. The zero value selects the host's.
 type DNS struct {
 	Servers, Searches, Options []string
 }
@@ -106,7 +106,8 @@ type Resources struct {
 	HugePages      map[string]int64
 }
 
-// Wider is what both fit into: of each limit the higher one, or none.
+// Wider returns r with the larger CPU and memory settings of r and other. A limit of 0 is unlimited, and so
+// the largest.
 func (r Resources) Wider(other Resources) Resources {
 	limit := func(a, b int64) int64 {
 		if a == 0 || b == 0 {
@@ -119,13 +120,13 @@ func (r Resources) Wider(other Resources) Resources {
 	return r
 }
 
-// Network is this machine's part of the pod network.
+// Network is this node's part of the pod network.
 type Network struct {
-	PodCIDR     netip.Prefix // addresses of this machine's pods; the first is the machine's own
-	ClusterCIDR netip.Prefix // all pods of all machines
+	PodCIDR     netip.Prefix // this node's pod IPs; the first belongs to the node
+	ClusterCIDR netip.Prefix // the pod IPs of all nodes
 	ServiceCIDR netip.Prefix // may be invalid: no services yet
-	DNS         netip.Addr   // of the cluster's DNS: it stands on every machine; may be invalid
-	MTU         int          // 0: of the machine's default route
+	DNS         netip.Addr   // the cluster DNS address, served on every node; may be invalid
+	MTU         int          // 0 selects the MTU of the host's default route
 
 	// The same ranges in IPv6, which are invalid until the node has an IPv6 pod CIDR.
 	PodCIDR6, ClusterCIDR6, ServiceCIDR6 netip.Prefix
@@ -140,24 +141,24 @@ func (n Network) IPv6Of(a netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// Sandbox is one as it stands.
+// Sandbox is the observed state of a sandbox.
 type Sandbox struct {
 	ID    string
 	Pod   Pod
 	Addr  netip.Addr // invalid with HostNetwork
 	Addr6 netip.Addr // invalid unless the pod has an IPv6 address too
-	Ready bool       // false after a reboot or when somebody removed a part of it: RunSandbox mends it
+	Ready bool       // false after a reboot or if a part was removed; RunSandbox repairs it
 
 	// LacksIPv6 means that it predates the node's IPv6 pod CIDR; see [Runtime.AddIPv6].
 	LacksIPv6 bool
 	// Warning describes a limit of the interface that a CNI plugin has created.
 	Warning string
 
-	Resources Resources  // that its cgroup was last given
+	Resources Resources  // as last applied to its cgroup
 	Attached  []Attached // in the order of [SandboxSpec.Attachments]
 }
 
-// Mount puts a path of the machine, or the files of an image, into a container.
+// Mount mounts a host path or an image into a container.
 type Mount struct {
 	HostPath, ContainerPath string
 	ReadOnly                bool
@@ -165,8 +166,8 @@ type Mount struct {
 	Relabel                 bool   // its files get the container's SELinux label, if it has one
 	Device                  bool   // a block volume, which becomes one of [Spec.Devices]
 
-	// Image is mounted instead of a path, by its ID or a name, and cannot be
-	// written to. SubPath is the part of it; empty: all.
+	// Image is the ID or name of an image to mount read-only instead of HostPath. SubPath optionally selects a
+	// path in it.
 	Image, SubPath string
 }
 
@@ -187,21 +188,21 @@ type Spec struct {
 	Stdin                  bool
 	TTY                    bool
 	LogPath                string // CRI-format log, written by the keeper
-	Hash                   string // of the container's spec in the pod, to tell a changed one
-	Grant                  string // what Resources are in the pod's words; kept with it, as Update leaves it
+	Hash                   string // of the container's spec in the pod, to detect changes
+	Grant                  string // Resources as the pod spec states them; stored, and replaced by Update
 	Security               Security
-	TerminationMessagePath string         // a file made for it is mounted there; Status.Message reads it
-	StopSignal             syscall.Signal // 0: what the image says
+	TerminationMessagePath string         // where the termination message file is mounted
+	StopSignal             syscall.Signal // 0 selects the image's
 	Grace                  time.Duration  // its pod's termination grace period; see [Container.Grace]
-	Lease                  bool           // it runs only under the machine's lease: Start fails without, and it is killed when that has run out
+	Lease                  bool           // needs the node's lease: Start fails without it, and expiry kills the container
 
-	// Target names the container of the sandbox whose processes it sees as its
-	// own; with it, it ends. Empty, or with SharePID or HostPID: as all others.
+	// Target names the container whose PID namespace this one joins, and with which it therefore exits. It is
+	// ignored with SharePID or HostPID.
 	Target string
 
-	// Wants is how much it asks for of extended resources; [Devices] add what follows.
+	// Wants holds the requested extended resources, for which [Devices] adds the devices below.
 	Wants       map[string]int64
-	Init        bool // it has ended before those after it begin, which may have its devices
+	Init        bool // it exits before later containers start, so they may reuse its devices
 	Devices     []Device
 	CDI         []string // devices by their names in the Container Device Interface
 	Annotations map[string]string
@@ -237,7 +238,7 @@ const (
 	Exited  State = "Exited"
 )
 
-// Container is one as it stands.
+// Container is the observed state of a container.
 type Container struct {
 	ID                     string
 	Sandbox                string
@@ -246,21 +247,21 @@ type Container struct {
 	Attempt                uint32
 	Hash                   string
 	Grant                  string
-	Image                  string   // as asked for
+	Image                  string   // as given in Spec
 	ImageID                string   // digest that it resolved to
-	ImageRef               string   // the same as a status shows it: see Image.Ref
+	ImageRef               string   // for the pod's status; see [Image.Ref]
 	Mounted                []string // IDs of the images that it mounts
 	State                  State
 	PID                    uint32
 	ExitCode               uint32
-	ExitKnown              bool // false: the machine rebooted or the runtime lost it
+	ExitKnown              bool // false if the host rebooted or the runtime lost the container
 	OOMKilled              bool
 	CreatedAt              time.Time
 	StartedAt              time.Time
 	FinishedAt             time.Time
 	LogPath                string
-	TerminationMessagePath string         // on the machine
-	StopSignal             syscall.Signal // what it, or its image, asks to be stopped with; SIGTERM if nothing
+	TerminationMessagePath string         // on the host
+	StopSignal             syscall.Signal // from the spec or the image; SIGTERM by default
 
 	// Grace is its time to exit if its pod's object no longer exists. It is 0 under a lease.
 	Grace time.Duration
@@ -280,9 +281,9 @@ type EventKind uint8
 // The kinds of Event.
 const (
 	_               EventKind = iota
-	ContainerExited           // its first process ended
-	Gap                       // events may have been missed (connection lost and found): list again
-	Removed                   // a container or sandbox was removed, by whomever
+	ContainerExited           // its main process exited
+	Gap                       // events may have been missed, as after a reconnect: list again
+	Removed                   // a container or sandbox was removed, possibly by another client
 )
 
 // ExecSpec is a further process in a running container.
@@ -297,28 +298,26 @@ type ExecSpec struct {
 // Size of a terminal, in characters.
 type Size struct{ Width, Height uint16 }
 
-// Image is one that is present.
+// Image is an image that is stored on the node.
 type Image struct {
 	ID      string   // sha256:… of its configuration
 	Names   []string // normalised: docker.io/library/nginx:latest
 	Digests []string // name@sha256:…
 	Size    int64    // bytes
 	User    string
-	At      time.Time // its newest name came
+	At      time.Time // when one of its names was last updated
 
-	// Pulled are the names and digests that a registry gave, each with the
-	// fingerprints of the credentials that it gave them for. What is not in it
-	// was imported, and is anybody's.
+	// Pulled maps each pulled name and digest to the fingerprints of the credentials that pulled it. Other names
+	// were imported, and any pod may use them.
 	Pulled map[string][]string
 }
 
 // Disk is the file system that holds the images.
 type Disk struct{ Size, Free int64 } // bytes
 
-// Use is what processes had used at one moment: those of a container, or all of a
-// machine.
+// Use is a sample of the resource usage of a container or of the host.
 type Use struct {
-	CPU    time.Duration // since they began
+	CPU    time.Duration // cumulative
 	Memory int64         // working set, bytes
 	At     time.Time
 }
@@ -333,24 +332,23 @@ type Usage struct {
 	Limits Limits
 }
 
-// Runtime is the port.
+// Runtime manages a node's sandboxes, containers and images.
 type Runtime interface {
-	// Version names the runtime that answers, as a Node reports it:
-	// containerd://1.6.20. ErrGone: none answers.
+	// Version returns the version as a Node reports it, such as containerd://1.6.20. ErrGone: the runtime is
+	// unavailable.
 	Version(ctx context.Context) (string, error)
 
-	// Configure tells where pods of this machine get their addresses. It is
-	// called before the first RunSandbox, and again whenever it changes. When it adds
-	// IPv6, subscribers get a Gap. ErrNoPodNetwork: only host-network pods can start.
+	// Configure sets the node's pod network. It is called before the first RunSandbox and after every change. When
+	// it adds IPv6, subscribers get a Gap. ErrNoPodNetwork: only host-network pods can start.
 	Configure(ctx context.Context, n Network) error
 
-	// RunSandbox makes or mends the sandbox and returns it as it stands.
+	// RunSandbox creates or repairs a sandbox and returns its state.
 	RunSandbox(ctx context.Context, s SandboxSpec) (Sandbox, error)
 	// AddIPv6 gives a sandbox that LacksIPv6 its address while containers run in it, and
 	// returns the sandbox. Its NetworkPolicies must already be in force for that address.
 	AddIPv6(ctx context.Context, id string) (Sandbox, error)
-	// LimitSandbox gives its cgroup other limits of CPU and memory, while
-	// containers run in it. ErrInUse: more memory is in use than is to be allowed.
+	// LimitSandbox changes the CPU and memory limits of a running sandbox. ErrInUse: memory usage is above the new
+	// limit.
 	LimitSandbox(ctx context.Context, id string, r Resources) error
 	// RemoveSandbox removes it with all its containers. Unknown IDs are no error.
 	RemoveSandbox(ctx context.Context, id string) error
@@ -359,19 +357,18 @@ type Runtime interface {
 	// processes do. ErrNotFound: there is no such sandbox.
 	Dial(ctx context.Context, sandbox string, port uint16) (net.Conn, error)
 
-	// Create makes the container, not yet running. ErrNotFound: no such image, be
-	// it its own or one that it mounts.
-	// ErrNotReady: its sandbox is not. ErrNoTarget: its Target does not run.
+	// Create creates a container without starting it. ErrNotFound: its image or an image volume is missing.
+	// ErrNotReady: its sandbox is not ready. ErrNoTarget: its Target is not running.
 	Create(ctx context.Context, s Spec) error
 	// Start runs it. Starting a running container is no error; one that has
 	// exited never runs again (ErrNotReady): the next attempt is a new container.
 	// ErrInvalid: its command cannot be run.
 	Start(ctx context.Context, id string) error
-	// Update gives a running container other CPU and memory, and notes grant with it.
-	// ErrNotReady: it does not run. ErrInUse: as with LimitSandbox.
+	// Update resizes a running container and stores grant as its Grant. ErrNotReady: it is not running. ErrInUse:
+	// as for LimitSandbox.
 	Update(ctx context.Context, id string, r Resources, grant string) error
-	// Signal sends sig to its first process, or to all of its processes for
-	// SIGKILL. What does not run hears nothing, and that is no error.
+	// Signal sends sig to the container's main process, or to all its processes for SIGKILL. It does nothing if
+	// the container is not running.
 	Signal(ctx context.Context, id string, sig syscall.Signal) error
 	// Remove kills what still runs and removes the container. Unknown IDs are no error.
 	Remove(ctx context.Context, id string) error
@@ -385,44 +382,40 @@ type Runtime interface {
 	// Exec runs a process and returns its exit code when it ended. It is killed
 	// when ctx ends. ErrNotReady: the container does not run.
 	Exec(ctx context.Context, id string, e ExecSpec) (int, error)
-	// Stdin opens the standard input of a container made with Stdin; closing it
-	// does not end it. ErrNotReady: the container does not run. ErrInvalid: it
-	// has none.
+	// Stdin opens a container's standard input. Closing the writer does not send EOF. ErrNotReady: the container
+	// is not running. ErrInvalid: Spec.Stdin was not set.
 	Stdin(ctx context.Context, id string) (io.WriteCloser, error)
-	// CloseStdin ends the standard input of a container made with Stdin: it
-	// stays open across those who write to it until then.
+	// CloseStdin sends EOF to a container's standard input, which until then stays open across writers.
 	CloseStdin(ctx context.Context, id string) error
 	// Resize sets the size of the terminal of a container made with TTY.
 	Resize(ctx context.Context, id string, size Size) error
-	// Usage of what runs, by container ID.
+	// Usage returns the usage of the running containers, sorted by ID.
 	Usage(ctx context.Context) ([]Usage, error)
-	// Stats are all that is counted: of the machine, which comes first, of each pod
-	// that has a container running, and after it of these containers.
+	// Stats returns the counters of the host first, and then those of the running containers, each after those of
+	// its pod.
 	Stats(ctx context.Context) ([]Stats, error)
-	// Written is how many bytes a container has written into its root: all of it is
-	// looked through. ErrNotFound: there is no such container.
+	// Written returns the size of a container's writable layer, which it must walk. ErrNotFound: there is no such
+	// container.
 	Written(ctx context.Context, id string) (int64, error)
 
 	// Image finds a present image by name, digest or ID.
 	Image(ctx context.Context, name string) (Image, error)
-	// Images lists them by ID.
+	// Images lists the stored images, sorted by ID.
 	Images(ctx context.Context) ([]Image, error)
 	// Import reads an image archive (docker save or OCI layout, tar, also packed
 	// with gzip, bzip2, xz or zstd) and returns what it held. It restores damaged files
 	// of an image that was unpacked before. After Import or Pull has returned, the image
 	// survives a power failure.
 	Import(ctx context.Context, archive io.Reader) ([]Image, error)
-	// Pull asks the registry of a name what it now stands for and brings what is
-	// not here yet. What an earlier call brought is used, also one that failed or
-	// whose agent died. p, which may be nil, tells how far it is. ErrInvalid: no
-	// name of an image. ErrNotFound, ErrDenied, ErrUnreachable: the registry's answer.
+	// Pull resolves name at its registry and downloads the missing blobs. It reuses the blobs of earlier pulls,
+	// even failed or interrupted ones. p, if not nil, receives the progress. ErrInvalid: name is malformed.
+	// ErrNotFound, ErrDenied and ErrUnreachable describe the registry's response.
 	Pull(ctx context.Context, name string, auth Auth, p *Progress) (Image, error)
 	// PullAndRepair is Pull, and restores damaged files of an image that was unpacked
 	// before. It reads the whole image, so it is too slow for each start of a container.
 	PullAndRepair(ctx context.Context, name string, auth Auth, p *Progress) (Image, error)
-	// ImageDisk is the room that images have.
+	// ImageDisk returns the size and free space of the image file system.
 	ImageDisk(ctx context.Context) (Disk, error)
-	// RemoveImage removes a name, or with an ID all names of that image.
-	// ErrNotFound: nothing has it.
+	// RemoveImage removes a name or, given an ID, all names of that image. ErrNotFound: there is no such image.
 	RemoveImage(ctx context.Context, name string) error
 }

@@ -2,21 +2,21 @@ package container
 
 import "context"
 
-// Devices is the port to what hands out this machine's devices.
+// Devices allocates the node's devices to containers.
 type Devices interface {
-	// Equip adds to a container's spec what it needs for the devices that it wants.
-	// It gets the same ones each time, until its sandbox is released.
+	// Equip allocates the devices in s.Wants and adds them to the spec. A container gets the same devices until
+	// its sandbox is released.
 	Equip(ctx context.Context, s Spec) (Spec, error)
 	// Release frees the devices of a sandbox whose containers are gone.
 	Release(sandbox string) error
 }
 
-// Device is a device file of the machine, in a container.
+// Device is a host device file that is exposed to a container.
 type Device struct {
 	HostPath      string
-	ContainerPath string // empty: the same
-	Access        string // of the letters rwm; empty: all
+	ContainerPath string // defaults to HostPath
+	Access        string // a subset of "rwm"; empty means all
 }
 
-// Offer is how many devices of one resource a machine has.
+// Offer counts a node's devices of one resource.
 type Offer struct{ All, Healthy int64 }

@@ -18,7 +18,7 @@ func ImageName(name string) (string, error) {
 	return r.String(), nil
 }
 
-// nameError is ErrInvalid in Kubernetes' words.
+// nameError is an ErrInvalid with Kubernetes' message.
 type nameError struct {
 	name string
 	err  error
@@ -29,8 +29,8 @@ func (e nameError) Error() string {
 }
 func (e nameError) Unwrap() []error { return []error{ErrInvalid, e.err} }
 
-// Ref is what a status shows of an image that was asked for by name:
-// repository@digest of a pulled one, by which its registry has it, else its ID.
+// Ref returns the imageID for the status of a container that uses the image under name: repository@digest if
+// it was pulled, and otherwise its ID.
 func (i Image) Ref(name string) string {
 	r, err := reference.ParseDockerRef(name)
 	if err != nil || i.Pulled[r.String()] == nil {

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Auth is who asks a registry. The zero Auth is nobody in particular.
+// Auth holds registry credentials. The zero value is anonymous.
 type Auth struct {
 	Username, Password string
 	// Provider names the credential provider plugin that issued them, if any. All its credentials
@@ -17,7 +17,7 @@ type Auth struct {
 // Anyone is the fingerprint of the zero Auth.
 const Anyone = "*"
 
-// Fingerprint tells credentials apart without giving them away.
+// Fingerprint identifies credentials without revealing them.
 func (a Auth) Fingerprint() string {
 	if a == (Auth{}) {
 		return Anyone
@@ -28,8 +28,7 @@ func (a Auth) Fingerprint() string {
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q:%q", a.Username, a.Password)))
 }
 
-// Progress is how far a pull is: whoever pulls writes it while others read. A
-// nil one takes no notice.
+// Progress tracks a pull. It is safe for concurrent use. A nil Progress ignores updates.
 type Progress struct {
 	mu    sync.Mutex
 	blobs map[string]*blob
@@ -37,14 +36,13 @@ type Progress struct {
 
 type blob struct{ size, here int64 }
 
-// Step is a moment of a pull. It only grows: what there is to bring is found
-// out on the way.
+// Step is a snapshot of a pull's progress. The totals grow as the pull discovers layers.
 type Step struct {
 	Layers, LayersHere int
 	Bytes, BytesHere   int64
 }
 
-// Expect says that a blob is to come, or is here already.
+// Expect registers a blob, which may already be stored.
 func (p *Progress) Expect(digest string, size int64, here bool) {
 	if p == nil {
 		return
@@ -58,7 +56,7 @@ func (p *Progress) Expect(digest string, size int64, here bool) {
 	}
 }
 
-// Here says how much of a blob has come.
+// Here records how many bytes of a blob have arrived.
 func (p *Progress) Here(digest string, bytes int64) {
 	if p == nil {
 		return
@@ -80,7 +78,7 @@ func (p *Progress) at(digest string) *blob {
 	return b
 }
 
-// Step is the moment.
+// Step returns the current progress.
 func (p *Progress) Step() Step {
 	var s Step
 	if p == nil {
@@ -90,7 +88,7 @@ func (p *Progress) Step() Step {
 	defer p.mu.Unlock()
 	for _, b := range p.blobs {
 		if b.size == 0 {
-			continue // a manifest: nobody waits for it
+			continue // metadata, not a layer
 		}
 		s.Layers++
 		s.Bytes += b.size

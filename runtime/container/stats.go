@@ -2,26 +2,25 @@ package container
 
 import "time"
 
-// Stats are what the kernel counts of a container, of a pod as a whole, or of the
-// machine.
+// Stats are the kernel's counters for a container, a pod or the host.
 type Stats struct {
-	Pod         Pod       // zero: the machine
+	Pod         Pod       // zero for the host
 	Name        string    // the container's; empty: the pod as a whole
 	ContainerID string    // empty likewise
-	Image       string    // as asked for
+	Image       string    // as given in Spec
 	Group       string    // its cgroup
-	StartedAt   time.Time // the container, or the machine
+	StartedAt   time.Time // of the container or the host
 	Counts
-	Links []Link // of a pod with a network of its own, and of the machine
+	Links []Link // set for the host and for pods with their own network namespace
 }
 
-// Counts are those of a cgroup. What its kernel does not count is 0.
+// Counts are a cgroup's counters. Those that the kernel lacks are 0.
 type Counts struct {
 	At                        time.Time
 	CPU, UserCPU, SystemCPU   time.Duration
-	Periods, ThrottledPeriods uint64 // of those in which its CPU is limited
+	Periods, ThrottledPeriods uint64 // CFS quota periods
 	Throttled                 time.Duration
-	Memory, WorkingSet        uint64 // bytes, as those that follow
+	Memory, WorkingSet        uint64 // memory sizes are in bytes
 	RSS, Cache, Mapped, Swap  uint64
 	PeakMemory                uint64
 	PageFaults, MajorFaults   uint64
@@ -45,5 +44,5 @@ type Link struct {
 	Received, Sent Traffic
 }
 
-// Traffic is what went through it one way.
+// Traffic counts one direction of a Link.
 type Traffic struct{ Bytes, Packets, Errors, Dropped uint64 }

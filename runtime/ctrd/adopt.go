@@ -9,16 +9,16 @@ import (
 	"github.com/containerd/errdefs"
 )
 
-// adopt takes over what is there.
+// adopt takes over the existing containers after an agent restart.
 func (r *Runtime) adopt(ctx context.Context) error {
 	all, err := r.containers.List(ctx)
 	if err != nil {
-		return fmt.Errorf("list containers: %w", kind(err))
+		return fmt.Errorf("list containers: %w", translateError(err))
 	}
 	for _, c := range all {
 		k := r.remember(c)
 		state := r.stateOf(c.ID, k)
-		k.torn.Store(state.startedAt.IsZero() && !k.internal)
+		k.maybePartial.Store(state.startedAt.IsZero() && !k.internal)
 		if k.log.Path == "" || state.exit != nil {
 			continue
 		}
@@ -26,25 +26,25 @@ func (r *Runtime) adopt(ctx context.Context) error {
 			r.c.Log.Warn("cannot collect the output of a container", "container", c.ID, "error", err)
 		}
 	}
-	return r.sweep(ctx)
+	return r.removeOrphanedSnapshots(ctx)
 }
 
-// sweep removes snapshots of ours whose container was never recorded: an agent
-// died between the two.
-func (r *Runtime) sweep(ctx context.Context) error {
+// removeOrphanedSnapshots removes our snapshots that have no container record, as when an agent crashed
+// between creating the two.
+func (r *Runtime) removeOrphanedSnapshots(ctx context.Context) error {
 	var orphans []string
 	err := r.snapshots.Walk(ctx, func(_ context.Context, info snapshots.Info) error {
-		if r.known.get(cmp.Or(info.Labels[labelOwner], info.Name)) == nil {
+		if r.cache.get(cmp.Or(info.Labels[labelOwner], info.Name)) == nil {
 			orphans = append(orphans, info.Name)
 		}
 		return nil
 	}, fmt.Sprintf("labels.%q==true", labelRoot))
 	if err != nil {
-		return fmt.Errorf("list snapshots: %w", kind(err))
+		return fmt.Errorf("list snapshots: %w", translateError(err))
 	}
 	for _, key := range orphans {
 		if err := r.snapshots.Remove(ctx, key); err != nil && !errdefs.IsNotFound(err) {
-			return fmt.Errorf("remove snapshot %s: %w", key, kind(err))
+			return fmt.Errorf("remove snapshot %s: %w", key, translateError(err))
 		}
 	}
 	return nil

@@ -14,28 +14,28 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Bounds of ours on what others wrote: containerd's client keeps the names in an
-// archive, and reads whole whatever it takes for a manifest or a configuration.
+// Limits on untrusted archives. containerd's client keeps all file names in memory, and reads each manifest
+// and configuration whole.
 const (
 	entriesMax  = 20_000    // files in an archive
 	namesMax    = 4 << 20   // bytes of all their names and links together
-	metadataMax = 4 << 20   // bytes of a manifest, index or configuration, as registries have it
-	roomSpared  = 256 << 20 // bytes that an archive leaves on the disk, which others need
+	metadataMax = 4 << 20   // bytes of a manifest, index or configuration, as in registries
+	diskReserve = 256 << 20 // bytes that an import must leave free
 )
 
-// checked is a plain tar with what an image may be made of: all of an archive up
-// to the first thing that is beyond bounds. room is how much the disk takes.
-// archive is closed in the end, or soon after the reader is.
-func checked(archive io.ReadCloser, room func() (int64, error)) io.ReadCloser {
+// limitArchive streams the regular files and symlinks of a tar archive, and fails at the first entry that
+// exceeds a limit. freeSpace returns the disk's free bytes. archive is closed at its end, or soon after the
+// result is closed.
+func limitArchive(archive io.ReadCloser, freeSpace func() (int64, error)) io.ReadCloser {
 	r, w := io.Pipe()
 	go func() {
 		defer archive.Close()
-		w.CloseWithError(passOn(w, archive, room))
+		w.CloseWithError(copyWithinLimits(w, archive, freeSpace))
 	}()
 	return r
 }
 
-func passOn(to io.Writer, archive io.Reader, room func() (int64, error)) error {
+func copyWithinLimits(to io.Writer, archive io.Reader, freeSpace func() (int64, error)) error {
 	from, out, names := tar.NewReader(archive), tar.NewWriter(to), 0
 	for n := 1; ; n++ {
 		h, err := from.Next()
@@ -60,13 +60,13 @@ func passOn(to io.Writer, archive io.Reader, room func() (int64, error)) error {
 				return tooLarge(name, h.Size)
 			}
 		}
-		free, err := room()
+		free, err := freeSpace()
 		if err != nil {
 			return err
 		}
-		if h.Size > free-roomSpared {
+		if h.Size > free-diskReserve {
 			return fmt.Errorf("%.60q has %d bytes, but only %d are available on the disk: free disk space, for example with \"troupe image rm\": %w",
-				h.Name, h.Size, max(0, free-roomSpared), container.ErrInvalid)
+				h.Name, h.Size, max(0, free-diskReserve), container.ErrInvalid)
 		}
 		if err := out.WriteHeader(&tar.Header{Typeflag: h.Typeflag, Name: h.Name, Linkname: h.Linkname, Size: h.Size, Mode: 0o644}); err != nil {
 			return fmt.Errorf("%.60q: %w: %w", h.Name, container.ErrInvalid, err)
@@ -81,24 +81,23 @@ func tooLarge(what string, size int64) error {
 	return fmt.Errorf("%s has %d bytes, which exceeds the limit of %d: %w", what, size, metadataMax, container.ErrInvalid)
 }
 
-// bounded is the content store as this process reads it, where an image may
-// come from anywhere: nothing is read whole that is too large for it.
-type bounded struct{ content.Store }
+// boundedStore keeps this process from reading more than metadataMax of a blob, because images are untrusted.
+type boundedStore struct{ content.Store }
 
 // ReaderAt implements [content.Provider].
-func (b bounded) ReaderAt(ctx context.Context, d ocispec.Descriptor) (content.ReaderAt, error) {
+func (b boundedStore) ReaderAt(ctx context.Context, d ocispec.Descriptor) (content.ReaderAt, error) {
 	r, err := b.Store.ReaderAt(ctx, d)
 	if err != nil || r.Size() <= metadataMax {
 		return r, err
 	}
 	if d.MediaType == "" { // a layer of docker save: its first bytes say how it is compressed
-		return start{r}, nil
+		return blobPrefix{r}, nil
 	}
 	return nil, errors.Join(tooLarge("a "+d.MediaType, r.Size()), r.Close())
 }
 
-// start is as much of a blob as is ever read here.
-type start struct{ content.ReaderAt }
+// blobPrefix truncates a blob to metadataMax.
+type blobPrefix struct{ content.ReaderAt }
 
 // Size implements [content.ReaderAt].
-func (start) Size() int64 { return metadataMax }
+func (blobPrefix) Size() int64 { return metadataMax }

@@ -23,7 +23,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// file is one of an archive: its bytes, or as many zeros as it says.
+// file is an archive entry. Without text, it contains header.Size zeros.
 type file struct {
 	header tar.Header
 	text   string
@@ -84,16 +84,15 @@ func layout(t testing.TB) []byte {
 		config, manifest)
 }
 
-// taken is what this process does of an import: it reads the archive into a
-// store, then all that its manifests lead to.
-func taken(t testing.TB, store content.Store, data []byte) error {
+// importArchive does the client side of an import: it reads the archive into store and walks its manifests.
+func importArchive(t testing.TB, store content.Store, data []byte) error {
 	t.Helper()
 	ctx := quiet(t.Context())
-	plain, err := unpacked(bytes.NewReader(data))
+	plain, err := decompress(bytes.NewReader(data))
 	if err != nil {
 		return err
 	}
-	within := checked(plain, plenty)
+	within := limitArchive(plain, plenty)
 	defer within.Close()
 	index, err := archive.ImportIndex(ctx, store, within)
 	if err != nil {
@@ -108,18 +107,18 @@ func localStore(t testing.TB) content.Store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return bounded{s}
+	return boundedStore{s}
 }
 
 func TestArchivesPassTheCheck(t *testing.T) {
 	for name, data := range map[string][]byte{"docker save": saved(t), "an OCI layout": layout(t)} {
-		if err := taken(t, localStore(t), data); err != nil {
-			t.Errorf("%s: %v", name, err)
+		if err := importArchive(t, localStore(t), data); err != nil {
+			t.Errorf("import %s: %v", name, err)
 		}
 	}
 }
 
-func TestAnArchiveThatMeansHarm(t *testing.T) {
+func TestArchivesOverTheLimitsAreRejected(t *testing.T) {
 	many := func(n int, f file) (files []file) {
 		for range n {
 			files = append(files, f)
@@ -139,28 +138,27 @@ func TestAnArchiveThatMeansHarm(t *testing.T) {
 		"a large index":          {[]file{{header: tar.Header{Name: "index.json", Size: metadataMax + 1}}}, math.MaxInt64, "index.json has"},
 		"more than there is room": {
 			[]file{{header: tar.Header{Name: "l/layer.tar", Size: 1 << 20}}},
-			roomSpared + 1000,
+			diskReserve + 1000,
 			`"l/layer.tar" has 1048576 bytes, but only 1000 are available on the disk: free disk space, for example with "troupe image rm"`,
 		},
 		"a disk that is full": {[]file{{header: tar.Header{Name: "l", Size: 1}}}, 0, "only 0 are available"},
 	} {
-		within := checked(io.NopCloser(bytes.NewReader(tarOf(t, c.files...))), func() (int64, error) { return c.room, nil })
+		within := limitArchive(io.NopCloser(bytes.NewReader(tarOf(t, c.files...))), func() (int64, error) { return c.room, nil })
 		_, err := io.Copy(io.Discard, within)
 		if !errors.Is(err, container.ErrInvalid) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrInvalid that names the limit", name, err)
 		}
 	}
 	broken := errors.New("broken")
-	within := checked(io.NopCloser(bytes.NewReader(saved(t))), func() (int64, error) { return 0, broken })
+	within := limitArchive(io.NopCloser(bytes.NewReader(saved(t))), func() (int64, error) { return 0, broken })
 	if _, err := io.Copy(io.Discard, within); !errors.Is(err, broken) {
 		t.Errorf("a disk that cannot be asked: %v", err)
 	}
 }
 
-// The reader that is given up ends what feeds it.
-func TestACheckThatIsGivenUpEnds(t *testing.T) {
+func TestClosingALimitedArchiveClosesItsSource(t *testing.T) {
 	closed := make(chan struct{})
-	within := checked(closing{io.MultiReader(bytes.NewReader(saved(t)[:2000]), zeros{}), closed}, plenty)
+	within := limitArchive(closing{io.MultiReader(bytes.NewReader(saved(t)[:2000]), zeros{}), closed}, plenty)
 	if _, err := io.ReadFull(within, make([]byte, 100)); err != nil {
 		t.Fatal(err)
 	}
@@ -180,8 +178,8 @@ func (c closing) Close() error {
 	return nil
 }
 
-// Only what says that it is a layer may be large, and of that no more is read than its beginning.
-func TestWhatIsNoLayerIsNotReadWhenItIsLarge(t *testing.T) {
+// Only a blob without a media type (a docker save layer) may be large, and only its prefix is read.
+func TestLargeMetadataBlobsAreRejected(t *testing.T) {
 	store := localStore(t)
 	large := bytes.Repeat([]byte("x"), metadataMax+1)
 	d := ocispec.Descriptor{Digest: digest.FromBytes(large), Size: int64(len(large))}
@@ -195,12 +193,12 @@ func TestWhatIsNoLayerIsNotReadWhenItIsLarge(t *testing.T) {
 		d.MediaType = kind
 		_, err := content.ReadBlob(t.Context(), store, d)
 		if !errors.Is(err, container.ErrInvalid) || !strings.Contains(err.Error(), "a "+kind+" has 4194305 bytes") {
-			t.Errorf("%s: %v", kind, err)
+			t.Errorf("%s: got %v, want ErrInvalid with the size", kind, err)
 		}
 	}
 }
 
-// Whatever an archive holds, it is taken or refused, within bounds of memory and disk.
+// Any archive must be imported or rejected with bounded memory.
 func FuzzArchives(f *testing.F) {
 	var zipped bytes.Buffer
 	z := gzip.NewWriter(&zipped)
@@ -217,7 +215,7 @@ func FuzzArchives(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var before, after goruntime.MemStats
 		goruntime.ReadMemStats(&before)
-		_ = taken(t, localStore(t), data)
+		_ = importArchive(t, localStore(t), data)
 		goruntime.ReadMemStats(&after)
 		if spent := after.TotalAlloc - before.TotalAlloc; spent > 512<<20 {
 			t.Errorf("an archive of %d bytes took %d MB of memory", len(data), spent>>20)

@@ -21,14 +21,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// raw is containerd's own client in its plainest use.
+// raw is the baseline: containerd's client without Troupe.
 type raw struct {
 	client *client.Client
 	image  client.Image
 	ctx    context.Context
 }
 
-func newRaw(b *testing.B, m *machine) *raw {
+func newRaw(b *testing.B, m *testNode) *raw {
 	c, err := client.New(m.config.Address)
 	if err != nil {
 		b.Fatal(err)
@@ -78,7 +78,7 @@ func (r *raw) remove(id string) error {
 	return c.Delete(r.ctx, client.WithSnapshotCleanup)
 }
 
-func (m *machine) startPod(ctx context.Context, id string) error {
+func (m *testNode) startPod(ctx context.Context, id string) error {
 	if _, err := m.RunSandbox(ctx, box(id)); err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (m *machine) startPod(ctx context.Context, id string) error {
 
 // BenchmarkPod starts one pod, and one plain container beside it, in turn.
 func BenchmarkPod(b *testing.B) {
-	m := fresh(b)
+	m := newTestNode(b)
 	r := newRaw(b, m)
 	var pods, raws, podEnds, rawEnds []time.Duration
 	timed := func(to *[]time.Duration, f func() error) {
@@ -129,8 +129,8 @@ func report(b *testing.B, what string, ours, raw []time.Duration) {
 
 // BenchmarkPodsAtOnce starts 30 pods together, and 30 plain containers before them.
 func BenchmarkPodsAtOnce(b *testing.B) {
-	m := fresh(b)
-	wide := container.Network{PodCIDR: netip.MustParsePrefix("10.88.0.0/16")} // addresses rest for a minute
+	m := newTestNode(b)
+	wide := container.Network{PodCIDR: netip.MustParsePrefix("10.88.0.0/16")} // released addresses are avoided for a minute
 	if err := m.Configure(b.Context(), wide); err != nil {
 		b.Fatal(err)
 	}

@@ -35,7 +35,7 @@ func verifyBlob(ctx context.Context, store content.Provider, d digest.Digest) er
 	verifier := d.Verifier()
 	// Each read is a call to containerd, so reads are large.
 	_, err = io.CopyBuffer(verifier, io.NewSectionReader(blob, 0, blob.Size()), make([]byte, min(blob.Size()+1, 1<<20)))
-	switch err = native(err); {
+	switch err = fromGRPC(err); {
 	case errdefs.IsNotFound(err), errdefs.IsOutOfRange(err), err == nil && !verifier.Verified():
 		return fmt.Errorf("blob %s: %w", d, errDamaged)
 	default:
@@ -71,7 +71,7 @@ type durableBlobs struct {
 func contentRoot(ctx context.Context, c *client.Client) (string, error) {
 	plugins, err := c.IntrospectionService().Plugins(ctx, "type==io.containerd.content.v1")
 	if err != nil {
-		return "", fmt.Errorf("find the content store: %w", kind(err))
+		return "", fmt.Errorf("find the content store: %w", translateError(err))
 	}
 	if len(plugins.Plugins) == 0 {
 		return "", nil

@@ -11,40 +11,40 @@ import (
 	"github.com/troupe-sh/troupe/runtime/sandbox"
 )
 
-// cpuLimits are the pods' limits of CPU. A pod has none while one of its containers
-// is killed: thousands of processes with a limit take minutes to end.
+// cpuLimits lifts a pod's CPU limit while one of its containers is being killed. Thousands of throttled
+// processes would take minutes to exit.
 type cpuLimits struct {
-	boxes     *sandbox.Store
-	known     *memory
+	sandboxes *sandbox.Store
+	cache     *containerCache
 	log       *slog.Logger
-	restoring sync.Mutex // who sees a container's end finds the limit
+	restoring sync.Mutex // ensures that the limit is back before any caller sees the exit
 }
 
-// lift is for a container that is about to be killed.
-func (l *cpuLimits) lift(id string, k *known) {
+// lift removes the CPU limits of a container that is about to be killed, and of its pod.
+func (l *cpuLimits) lift(id string, k *cachedContainer) {
 	k.lifted.Store(true)
 	if err := errors.Join(cgroup.LimitCPU(k.cgroup, 0), cgroup.LimitCPU(path.Dir(k.cgroup), 0)); err != nil {
 		l.log.Warn("cannot lift the CPU limit of a terminating container", "container", id, "error", err)
 	}
 }
 
-// restore gives a pod its limit again when a container has ended.
-func (l *cpuLimits) restore(k *known) {
+// restore restores a pod's CPU limit after a container has exited.
+func (l *cpuLimits) restore(k *cachedContainer) {
 	l.restoring.Lock()
 	defer l.restoring.Unlock()
 	if !k.lifted.Swap(false) {
 		return
 	}
-	for _, other := range l.known.inSandbox(k.sandbox) {
+	for _, other := range l.cache.inSandbox(k.sandbox) {
 		if other.lifted.Load() {
-			return // its end brings it
+			return // that container's exit restores the limit
 		}
 	}
-	box, _, err := l.boxes.Spec(k.sandbox)
+	box, _, err := l.sandboxes.Spec(k.sandbox)
 	if err == nil {
-		err = cgroup.LimitCPU(l.boxes.Paths(box).Cgroup, box.Resources.CPUQuota)
+		err = cgroup.LimitCPU(l.sandboxes.Paths(box).Cgroup, box.Resources.CPUQuota)
 	}
-	if err != nil && !errors.Is(err, container.ErrNotFound) { // not there: removed just now
+	if err != nil && !errors.Is(err, container.ErrNotFound) { // the sandbox may just have been removed
 		l.log.Warn("cannot restore the CPU limit of a pod; it keeps running without one", "pod", k.sandbox, "error", err)
 	}
 }

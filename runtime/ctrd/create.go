@@ -17,19 +17,19 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// plan is a container that is to be made.
+// plan holds the inputs for creating a container.
 type plan struct {
 	specInput
 	dir     stateDir
 	from    *image
 	mounted []string // IDs of the images that it mounts
 	runtime containers.RuntimeInfo
-	root    []mount.Mount // once it is made
+	root    []mount.Mount // set by createRootfs
 }
 
 // Create implements [container.Runtime].
 func (r *Runtime) Create(ctx context.Context, s container.Spec) error {
-	if err := r.create(r.in(ctx), s); err != nil {
+	if err := r.create(r.withNamespace(ctx), s); err != nil {
 		return fmt.Errorf("create container %s: %w", s.ID, err)
 	}
 	return nil
@@ -62,8 +62,8 @@ func (r *Runtime) create(ctx context.Context, s container.Spec) error {
 	if oci.Linux.MountLabel != "" {
 		record.Labels[labelMountLabel] = oci.Linux.MountLabel
 	}
-	defer r.turns.take(ctx, forContainer)()
-	if err := r.record(ctx, p, record); err != nil {
+	defer r.starts.acquire(ctx, forContainer)()
+	if err := r.createRecordAndRootfs(ctx, p, record); err != nil {
 		return err
 	}
 	if k := r.remember(record); p.root != nil {
@@ -80,7 +80,7 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	if !validID.MatchString(s.ID) || len(s.ID) > 76 {
 		return nil, fmt.Errorf("ID %q: %w: at most 76 letters, digits, and single '.', '_', '-' between them", s.ID, container.ErrInvalid)
 	}
-	box, ready, err := r.boxes.Spec(s.Sandbox)
+	box, ready, err := r.sandboxes.Spec(s.Sandbox)
 	if errors.Is(err, container.ErrNotFound) || err == nil && !ready {
 		return nil, fmt.Errorf("sandbox %s: %w", s.Sandbox, container.ErrNotReady)
 	}
@@ -109,8 +109,8 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 		return nil, err
 	}
 	p := &plan{dir: dir, from: img, runtime: runtime, specInput: specInput{
-		Spec: s, box: box, paths: r.boxes.Paths(box), image: img.config, user: who, oomFloor: r.oomFloor, cdiDirs: r.c.CDIDirs,
-		group: r.groups.of(s.Sandbox, s.ID), blank: r.blankLink(), profiles: filepath.Join(r.c.DataDir, "seccomp"), volumes: dir.volumes(),
+		Spec: s, box: box, paths: r.sandboxes.Paths(box), image: img.config, user: who, oomFloor: r.oomFloor, cdiDirs: r.c.CDIDirs,
+		group: r.groups.join(s.Sandbox, s.ID), blank: r.blankLink(), profiles: filepath.Join(r.c.DataDir, "seccomp"), volumes: dir.volumes(),
 		appArmor: r.appArmor, seLinux: hostLabels, hostRoot: hostRoot, rlimits: r.rlimits(),
 	}}
 	if p.mounted, err = r.mountImages(ctx, &p.specInput, dir.images()); err != nil {
@@ -137,14 +137,14 @@ func (r *Runtime) plan(ctx context.Context, s container.Spec) (*plan, error) {
 	return p, nil
 }
 
-// record writes the record and makes the root, at the same time: the root's label
-// keeps it until there is a record.
-func (r *Runtime) record(ctx context.Context, p *plan, record containers.Container) error {
+// createRecordAndRootfs creates the container record and its snapshot concurrently. labelKeep protects the
+// snapshot from garbage collection until the record exists.
+func (r *Runtime) createRecordAndRootfs(ctx context.Context, p *plan, record containers.Container) error {
 	root := make(chan error, 1)
-	old := false // the root was there already
+	old := false // the snapshot already existed
 	go func() {
 		var err error
-		old, err = r.makeRoot(ctx, p)
+		old, err = r.createRootfs(ctx, p)
 		root <- err
 	}()
 	_, err := r.containers.Create(ctx, record)
@@ -155,23 +155,24 @@ func (r *Runtime) record(ctx context.Context, p *plan, record containers.Contain
 		err = nil
 	}
 	rootErr := <-root
-	if rootErr == nil && made && old { // of one whose record was never written, or removed behind our back
+	if rootErr == nil && made && old { // left by a container whose record was never written or was removed externally
 		if rootErr = r.snapshots.Remove(ctx, p.ID); rootErr == nil {
-			_, rootErr = r.makeRoot(ctx, p)
+			_, rootErr = r.createRootfs(ctx, p)
 		}
 	}
 	if rootErr != nil {
-		return fmt.Errorf("root file system of image %s: %w", p.Image, kind(rootErr))
+		return fmt.Errorf("root file system of image %s: %w", p.Image, translateError(rootErr))
 	}
 	if err != nil {
-		return kind(err)
+		return translateError(err)
 	}
 	return nil
 }
 
-// makeRoot unpacks the image if that was not done. The root may be there already.
-func (r *Runtime) makeRoot(ctx context.Context, p *plan) (old bool, err error) {
-	p.root, err = r.images.onLayers(ctx, p.from, func() ([]mount.Mount, error) {
+// createRootfs creates the container's snapshot, unpacking the image if needed. It reports whether the
+// snapshot already existed.
+func (r *Runtime) createRootfs(ctx context.Context, p *plan) (old bool, err error) {
+	p.root, err = r.images.withUnpacked(ctx, p.from, func() ([]mount.Mount, error) {
 		return r.snapshots.Prepare(ctx, p.ID, p.from.chain, snapshots.WithLabels(map[string]string{
 			labelRoot: "true", labelKeep: "true",
 		}))

@@ -47,11 +47,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/shim/view"
 )
 
-// Logs reads what containers print. [keeper.Client] does.
+// Logs collects container output. [keeper.Client] implements it.
 type Logs interface {
 	Follow(ctx context.Context, l keeper.Log) error
 	Forget(ctx context.Context, id string) error
-	// May tells why a container that needs the machine's lease may not be started.
+	// May returns an error if a container that needs the node's lease must not start.
 	May(ctx context.Context, id string) error
 }
 
@@ -66,18 +66,18 @@ type Config struct {
 	ExclusiveCores bool
 	Logs           Logs
 	KeeperPath     string // troupe-keeper: process 1 of pods that share process IDs
-	ShimPath       string // of [container.Shim]; empty: containerd's own runs all containers
-	// Runtimes are, by the handlers of runtime classes, containerd's names of shims, such
-	// as io.containerd.kata.v2, or paths of programs that are called as runc is.
+	ShimPath       string // path of [container.Shim]; if empty, containerd's own shim is used
+	// Runtimes maps RuntimeClass handlers to shim names, such as io.containerd.kata.v2, or to paths of
+	// runc-compatible binaries.
 	Runtimes  map[string]string
 	Devices   container.Devices // nil: there are none
-	CDIDirs   []string          // where devices are described; a later one counts
+	CDIDirs   []string          // directories of CDI specs; later ones take precedence
 	HostPorts container.HostPorts
 	CNI       sandbox.CNI
 	CertsDir  string // how to reach registries: HOST/hosts.toml, as containerd reads it
-	// Peers are the machines that a pull asks for layers, by name; nil: there are none.
+	// Peers, if not nil, returns the nodes from which a pull can fetch layers, by name.
 	Peers func() map[string]http.RoundTripper
-	Node  string // what they call this one
+	Node  string // this node's name
 	Log   *slog.Logger
 }
 
@@ -85,30 +85,30 @@ type Config struct {
 type Runtime struct {
 	c           Config
 	client      *client.Client
-	blobs       content.Store // without what the client has around it
+	blobs       content.Store // the raw store, without the client's wrappers
 	containers  containers.Store
 	tasks       tasks.TasksClient
 	snapshots   snapshots.Snapshotter
 	snapshotter string
-	boxes       *sandbox.Store
+	sandboxes   *sandbox.Store
 	images      *images
 	events      *events
-	groups      groups
-	turns       turns
-	known       memory
+	groups      shimGroups
+	starts      startLimiter
+	cache       containerCache
 	strays      sync.Map // IDs of tasks without a container record, which containerd lists but does not manage
 	limits      cpuLimits
 	appArmor    appArmorHost
 	rateLimits  rateLimits
 	shimFailed  atomic.Bool // Troupe's shim cannot start on this host
 	oomFloor    int         // oom_score_adj cannot go below
-	blank       *os.File    // the mount namespace of which our shim makes views; nil: there is none
+	blank       *os.File    // the mount namespace from [view.Blank]; may be nil
 }
 
 var _ container.Runtime = (*Runtime)(nil)
 
-// Connect joins the containerd at an address. It fails when none answers until
-// ctx ends. It must be called in the machine's network namespace.
+// Connect connects to containerd, waiting for it until ctx is done. It must be called in the host's network
+// namespace.
 func Connect(ctx context.Context, c Config) (*Runtime, error) {
 	c.Namespace = cmp.Or(c.Namespace, "troupe")
 	r, err := connect(ctx, c)
@@ -124,7 +124,7 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 			return nil, err
 		}
 	}
-	store, differ, records := &bounded{}, &layers.Differ{}, &provenImages{}
+	store, differ, records := &boundedStore{}, &layers.Differ{}, &provenImages{}
 	cl, err := client.New(c.Address, client.WithDefaultNamespace(c.Namespace), client.WithTimeout(time.Second),
 		client.WithServices(client.WithContentStore(store), client.WithDiffService(differ), client.WithImageStore(records)))
 	if err != nil {
@@ -135,15 +135,15 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	store.Store = layers.Store{Store: blobs}
 	differ.DiffService = client.NewDiffServiceFromClient(diff.NewDiffClient(cl.Conn().(grpc.ClientConnInterface)))
 	records.Store = client.NewImageStoreFromClient(imagesapi.NewImagesClient(cl.Conn().(grpc.ClientConnInterface)))
-	r.known.groups = &r.groups
+	r.cache.groups = &r.groups
 	defer func() {
 		if err != nil {
 			r.Close()
 		}
 	}()
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	if _, err := cl.IsServing(ctx); err != nil {
-		return nil, kind(err)
+		return nil, translateError(err)
 	}
 	if r.snapshotter, err = chooseSnapshotter(ctx, cl); err != nil {
 		return nil, err
@@ -158,7 +158,7 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 		return nil, err
 	}
 	r.containers, r.tasks, r.snapshots = cl.ContainerService(), cl.TaskService(), cl.SnapshotService(r.snapshotter)
-	r.boxes, err = sandbox.Open(sandbox.Config{
+	r.sandboxes, err = sandbox.Open(sandbox.Config{
 		RunDir: c.RunDir, DataDir: c.DataDir, CgroupParent: c.CgroupParent, ExclusiveCores: c.ExclusiveCores, HostPorts: c.HostPorts, CNI: c.CNI, Log: c.Log,
 	})
 	if err != nil {
@@ -169,9 +169,9 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 			c.Log.Warn("cannot create a blank mount namespace; pod startup will slow down as the number of pods grows", "error", err)
 		}
 	}
-	r.limits = cpuLimits{boxes: r.boxes, known: &r.known, log: c.Log}
+	r.limits = cpuLimits{sandboxes: r.sandboxes, cache: &r.cache, log: c.Log}
 	r.images = newImages(cl, r.snapshotter, r.snapshots)
-	// Events first: what happens while the rest is read is not missed.
+	// Subscribe first, so that no change during adoption is missed.
 	if r.events, err = r.listen(ctx); err != nil {
 		return nil, err
 	}
@@ -181,13 +181,13 @@ func connect(ctx context.Context, c Config) (_ *Runtime, err error) {
 	return r, nil
 }
 
-// Close ends the connection. Everything goes on running.
+// Close closes the connection. Containers keep running.
 func (r *Runtime) Close() error {
 	if r.events != nil {
 		r.events.close()
 	}
-	if r.boxes != nil {
-		r.boxes.Close()
+	if r.sandboxes != nil {
+		r.sandboxes.Close()
 	}
 	r.blank.Close()
 	return r.client.Close()
@@ -195,15 +195,15 @@ func (r *Runtime) Close() error {
 
 func (r *Runtime) blankLink() string { return filepath.Join(r.c.RunDir, "blank-mounts") }
 
-func (r *Runtime) in(ctx context.Context) context.Context {
+func (r *Runtime) withNamespace(ctx context.Context) context.Context {
 	return namespaces.WithNamespace(ctx, r.c.Namespace)
 }
 
 // Version implements [container.Runtime].
 func (r *Runtime) Version(ctx context.Context) (string, error) {
-	v, err := r.client.Version(r.in(ctx))
+	v, err := r.client.Version(r.withNamespace(ctx))
 	if err != nil {
-		return "", fmt.Errorf("get the containerd version: %w", kind(err))
+		return "", fmt.Errorf("get the containerd version: %w", translateError(err))
 	}
 	return "containerd://" + v.Version, nil
 }

@@ -35,7 +35,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// A short path: sockets stand under it.
+	// Keep the path short enough for sockets.
 	dir, err := os.MkdirTemp("", "ctrd")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -52,8 +52,7 @@ func TestMain(m *testing.M) {
 
 var base string
 
-// daemon is one containerd for all tests of this process; each has a namespace
-// of it. It ends with the process.
+// daemon is the containerd that the tests share, each with its own namespace. It exits with this process.
 var daemon = sync.OnceValues(func() (*ctrd.Daemon, error) {
 	return ctrd.Private(context.Background(), ctrd.PrivateConfig{
 		RunDir: filepath.Join(base, "run"), DataDir: filepath.Join(base, "data"), Log: slog.New(slog.DiscardHandler),
@@ -86,15 +85,15 @@ func ourShim(t testing.TB) string {
 	return path
 }
 
-// reader is a keeper for tests: it keeps what containers print in memory.
-type reader struct {
+// fakeKeeper collects container output in memory.
+type fakeKeeper struct {
 	mu   sync.Mutex
 	text map[string]*bytes.Buffer
 	open map[string][]*os.File
 }
 
-func newReader(t testing.TB) *reader {
-	r := &reader{text: map[string]*bytes.Buffer{}, open: map[string][]*os.File{}}
+func newFakeKeeper(t testing.TB) *fakeKeeper {
+	r := &fakeKeeper{text: map[string]*bytes.Buffer{}, open: map[string][]*os.File{}}
 	t.Cleanup(func() {
 		for id := range r.open {
 			_ = r.Forget(context.Background(), id)
@@ -103,7 +102,7 @@ func newReader(t testing.TB) *reader {
 	return r
 }
 
-func (r *reader) Follow(_ context.Context, l keeper.Log) error {
+func (r *fakeKeeper) Follow(_ context.Context, l keeper.Log) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, ok := r.open[l.ContainerID]; ok {
@@ -133,9 +132,9 @@ func (r *reader) Follow(_ context.Context, l keeper.Log) error {
 	return nil
 }
 
-func (r *reader) May(context.Context, string) error { return nil }
+func (r *fakeKeeper) May(context.Context, string) error { return nil }
 
-func (r *reader) Forget(_ context.Context, id string) error {
+func (r *fakeKeeper) Forget(_ context.Context, id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, f := range r.open[id] {
@@ -145,7 +144,7 @@ func (r *reader) Forget(_ context.Context, id string) error {
 	return nil
 }
 
-func (r *reader) of(id string) string {
+func (r *fakeKeeper) of(id string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if b := r.text[id]; b != nil {
@@ -154,11 +153,11 @@ func (r *reader) of(id string) string {
 	return ""
 }
 
-// machine is a runtime under test with its directories.
-type machine struct {
+// testNode is a runtime under test with its directories.
+type testNode struct {
 	*ctrd.Runtime
 	config ctrd.Config
-	logs   *reader
+	logs   *fakeKeeper
 }
 
 var count struct {
@@ -168,8 +167,8 @@ var count struct {
 
 const image = "busybox"
 
-// fresh is a runtime with nothing but an image.
-func fresh(t testing.TB) *machine {
+// newTestNode returns a runtime that contains only the busybox image.
+func newTestNode(t testing.TB) *testNode {
 	t.Helper()
 	d, err := daemon()
 	if err != nil {
@@ -180,7 +179,7 @@ func fresh(t testing.TB) *machine {
 	name := fmt.Sprint("t", count.n)
 	count.Unlock()
 	dir := filepath.Join(base, name)
-	m := &machine{logs: newReader(t)}
+	m := &testNode{logs: newFakeKeeper(t)}
 	m.config = ctrd.Config{
 		Address: d.Address, Namespace: name, RunDir: filepath.Join(dir, "run"), DataDir: filepath.Join(dir, "data"),
 		CgroupParent: suite.CgroupParent(), ShimPath: ourShim(t), Logs: m.logs, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
@@ -207,10 +206,10 @@ var busybox = sync.OnceValues(func() ([]byte, error) {
 	})
 })
 
-// connect is another agent on the same machine.
-func (m *machine) connect(t testing.TB) *ctrd.Runtime {
+// connect returns a new Runtime on the same state, as a new agent would get.
+func (m *testNode) connect(t testing.TB) *ctrd.Runtime {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), bound)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	m.config.HostPorts = nft.NewHostPorts(0)
 	r, err := ctrd.Connect(ctx, m.config)
@@ -220,8 +219,8 @@ func (m *machine) connect(t testing.TB) *ctrd.Runtime {
 	return r
 }
 
-// restart has another agent go on, with these settings.
-func (m *machine) restart(t testing.TB, change func(*ctrd.Config)) {
+// restart simulates an agent restart with a changed configuration.
+func (m *testNode) restart(t testing.TB, change func(*ctrd.Config)) {
 	t.Helper()
 	if err := m.Close(); err != nil {
 		t.Fatal(err)
@@ -234,11 +233,11 @@ func (m *machine) restart(t testing.TB, change func(*ctrd.Config)) {
 }
 
 // wipe removes everything and checks that nothing is left.
-func (m *machine) wipe(t testing.TB) {
+func (m *testNode) wipe(t testing.TB) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	_ = m.Close()
-	r := m.connect(t) // what nobody remembers is removed all the same
+	r := m.connect(t) // removal must not depend on in-memory state
 	defer r.Close()
 	boxes, err := r.Sandboxes(ctx)
 	for _, b := range boxes {
@@ -254,7 +253,7 @@ func (m *machine) wipe(t testing.TB) {
 	for _, i := range images {
 		err = errors.Join(err, r.RemoveImage(ctx, i.ID))
 	}
-	// runc's place for the namespace, if nothing is in it.
+	// Remove runc's directory for the namespace if it is empty.
 	_ = os.Remove(filepath.Join("/run/containerd/runc", m.config.Namespace))
 	if err := errors.Join(err, sandbox.Teardown(), cgroup.Remove(m.config.CgroupParent)); err != nil {
 		t.Error(err)
@@ -282,7 +281,7 @@ func TestSuiteWithContainerdsShim(t *testing.T) { runSuite(t, "") }
 func runSuite(t *testing.T, shim string) {
 	t.Helper()
 	suite.Run(t, func(t *testing.T) suite.Subject {
-		m := fresh(t)
+		m := newTestNode(t)
 		m.restart(t, func(c *ctrd.Config) { c.ShimPath = shim })
 		return suite.Subject{
 			Runtime: m.Runtime, Image: image,
@@ -309,7 +308,7 @@ func runSuite(t *testing.T, shim string) {
 	})
 }
 
-// offering is a registry over plain HTTP, and what puts images into it.
+// offering starts a plain HTTP registry and returns a function that publishes images in it.
 func offering(t *testing.T) func(*testing.T, string, string, container.Auth) string {
 	r := suite.NewRegistry()
 	server := httptest.NewServer(r)

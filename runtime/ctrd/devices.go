@@ -16,7 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// devices allows those asked for; all with privileges. The runtime adds /dev/null and its like.
+// devices adds the requested devices, and all host devices for a privileged container. runc adds the standard
+// ones, such as /dev/null.
 func (in *specInput) devices(s *specs.Spec) error {
 	s.Linux.Resources.Devices = []specs.LinuxDeviceCgroup{{Allow: in.Security.Privileged, Access: "rwm"}}
 	if in.Security.Privileged {
@@ -42,7 +43,7 @@ func (in *specInput) devices(s *specs.Spec) error {
 			Allow: true, Type: d.Type, Major: &d.Major, Minor: &d.Minor, Access: cmp.Or(asked.Access, "rwm"),
 		})
 	}
-	return in.described(s)
+	return in.injectCDIDevices(s)
 }
 
 // deviceAt follows links, such as those that udev makes.
@@ -54,9 +55,9 @@ func deviceAt(path string) (*specs.LinuxDevice, error) {
 	return oci.DeviceFromPath(target)
 }
 
-// described adds the devices that files of the Container Device Interface describe.
-// They are read each time: plugins write them just before.
-func (in *specInput) described(s *specs.Spec) error {
+// injectCDIDevices adds Container Device Interface devices. Their specs are not cached, because plugins write
+// them just before a container is created.
+func (in *specInput) injectCDIDevices(s *specs.Spec) error {
 	_, names, err := cdi.ParseAnnotations(in.Annotations)
 	if err != nil {
 		return fmt.Errorf("CDI devices: %w", err)

@@ -12,8 +12,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// native is containerd's error for one of gRPC. Others stay what they are.
-func native(err error) error {
+// fromGRPC converts a gRPC error to containerd's errdefs, and returns other errors unchanged.
+func fromGRPC(err error) error {
 	s, ok := status.FromError(err)
 	switch {
 	case !ok:
@@ -24,13 +24,13 @@ func native(err error) error {
 	return errgrpc.ToNative(err)
 }
 
-// shimTimeout is all that containerd passes on of a time-out at the shim, which
-// may come before the caller's own.
+// shimTimeout is the message with which containerd reports a timeout in the shim. It can arrive before the
+// caller's context expires.
 const shimTimeout = "context deadline exceeded: unknown"
 
-// kind says in the port's words what containerd's error is.
-func kind(err error) error {
-	err = native(err)
+// translateError wraps a containerd error in the matching error of package container.
+func translateError(err error) error {
+	err = fromGRPC(err)
 	for from, to := range map[error]error{
 		errdefs.ErrNotFound:        container.ErrNotFound,
 		errdefs.ErrUnavailable:     container.ErrGone,

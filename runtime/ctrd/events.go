@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// topicHello is an event of our own: when it comes back, the stream stands.
+	// topicHello is the topic of the probe events with which open confirms a subscription.
 	topicHello = "/troupe/hello"
 
 	helloEvery   = 20 * time.Millisecond
@@ -26,7 +26,7 @@ const (
 	reconnectMax = time.Second
 )
 
-// events hears containerd's stream and passes on what the port tells.
+// events translates containerd's events and delivers them to subscribers.
 type events struct {
 	r      *Runtime
 	cancel context.CancelFunc
@@ -39,9 +39,9 @@ type events struct {
 	wake        chan struct{}
 }
 
-// listen begins to hear, and returns when the stream stands.
+// listen subscribes to containerd's events and returns once the subscription is active.
 func (r *Runtime) listen(ctx context.Context) (*events, error) {
-	life, cancel := context.WithCancel(r.in(context.Background()))
+	life, cancel := context.WithCancel(r.withNamespace(context.Background()))
 	e := &events{r: r, cancel: cancel, subscribers: map[int]func(container.Event){}, wake: make(chan struct{}, 1)}
 	first, err := e.open(ctx, life)
 	if err != nil {
@@ -58,15 +58,15 @@ func (e *events) close() {
 	e.done.Wait()
 }
 
-// stream is a subscription that is known to stand.
+// stream is an active subscription.
 type stream struct {
 	events <-chan *coreevents.Envelope
 	errs   <-chan error
 	cancel context.CancelFunc
 }
 
-// open subscribes: containerd does not say when a subscription stands, so an
-// event of our own is sent until it comes back.
+// open subscribes. containerd does not acknowledge subscriptions, so open publishes a probe event until it
+// receives it.
 func (e *events) open(ctx, life context.Context) (stream, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -82,9 +82,9 @@ func (e *events) open(ctx, life context.Context) (stream, error) {
 	tick := time.NewTicker(helloEvery)
 	defer tick.Stop()
 	for {
-		if err := service.Publish(e.r.in(ctx), topicHello, &apievents.ContainerUpdate{ID: nonce}); err != nil {
+		if err := service.Publish(e.r.withNamespace(ctx), topicHello, &apievents.ContainerUpdate{ID: nonce}); err != nil {
 			cancel()
-			return stream{}, fmt.Errorf("publish an event: %w", kind(err))
+			return stream{}, fmt.Errorf("publish an event: %w", translateError(err))
 		}
 		for waiting := true; waiting; {
 			select {
@@ -97,7 +97,7 @@ func (e *events) open(ctx, life context.Context) (stream, error) {
 				e.handle(got)
 			case err := <-s.errs:
 				cancel()
-				return stream{}, fmt.Errorf("subscribe to events: %w", kind(errors.Join(err, container.ErrGone)))
+				return stream{}, fmt.Errorf("subscribe to events: %w", translateError(errors.Join(err, container.ErrGone)))
 			case <-tick.C:
 				waiting = false
 			case <-ctx.Done():
@@ -108,10 +108,10 @@ func (e *events) open(ctx, life context.Context) (stream, error) {
 	}
 }
 
-// run hears one stream after the other until life ends.
+// run receives events, and resubscribes after failures, until life is done.
 func (e *events) run(life context.Context, s stream) {
 	for {
-		e.hear(life, s)
+		e.receive(life, s)
 		s.cancel()
 		for wait := reconnectMin; ; wait = min(2*wait, reconnectMax) {
 			if life.Err() != nil {
@@ -137,7 +137,7 @@ func (e *events) run(life context.Context, s stream) {
 	}
 }
 
-func (e *events) hear(life context.Context, s stream) {
+func (e *events) receive(life context.Context, s stream) {
 	for {
 		select {
 		case got := <-s.events:
@@ -157,21 +157,21 @@ func (e *events) hear(life context.Context, s stream) {
 func (e *events) handle(got *coreevents.Envelope) {
 	event, err := typeurl.UnmarshalAny(got.Event)
 	if err != nil {
-		return // of a type that we asked for in another form: none is known
+		return // not expected for the subscribed topics
 	}
 	switch v := event.(type) {
 	case *apievents.TaskExit:
 		if v.ID != v.ContainerID {
-			return // a process that was executed in it
+			return // an exec process
 		}
 		at := v.ExitedAt.AsTime()
-		if k := e.r.known.get(v.ContainerID); k != nil {
+		if k := e.r.cache.get(v.ContainerID); k != nil {
 			if k.sandbox != "" && !k.internal && e.r.stateOf(v.ContainerID, k).startedAt.IsZero() {
-				return // it ended before its start: the next makes it anew
+				return // it exited before it was started; the next Start re-creates the task
 			}
-			e.r.exited(v.ContainerID, k, v.ExitStatus, at)
+			e.r.recordExit(v.ContainerID, k, v.ExitStatus, at)
 			if k.internal {
-				e.emit(container.Event{Kind: container.Removed, ContainerID: k.sandbox, At: at}) // a part of it is gone
+				e.emit(container.Event{Kind: container.Removed, ContainerID: k.sandbox, At: at}) // the sandbox has lost its init process
 				return
 			}
 			if k.exitReported.Swap(true) {
@@ -180,8 +180,8 @@ func (e *events) handle(got *coreevents.Envelope) {
 		}
 		e.emit(container.Event{Kind: container.ContainerExited, ContainerID: v.ContainerID, ExitCode: v.ExitStatus, At: at})
 	case *apievents.ContainerDelete:
-		k := e.r.known.get(v.ID)
-		e.r.known.forget(v.ID)
+		k := e.r.cache.get(v.ID)
+		e.r.cache.forget(v.ID)
 		if k != nil && k.internal {
 			return
 		}

@@ -21,7 +21,7 @@ import (
 
 // Exec implements [container.Runtime].
 func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
-	code, err := r.exec(r.in(ctx), id, e)
+	code, err := r.exec(r.withNamespace(ctx), id, e)
 	if err != nil {
 		return 0, r.taskError(ctx, "exec in", id, err)
 	}
@@ -46,13 +46,13 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	}
 
 	execID := "exec-" + rand.Text()
-	// What must happen also when ctx has ended.
+	// For calls that must happen even after ctx is canceled.
 	after := context.WithoutCancel(ctx)
 	runs, ended := make(chan struct{}), make(chan struct{})
 	defer close(ended)
 	stdin := e.Stdin
 	if stdin != nil {
-		stdin = &input{Reader: e.Stdin, runs: runs, ended: ended, end: func() {
+		stdin = &execStdin{Reader: e.Stdin, runs: runs, ended: ended, end: func() {
 			_, _ = r.tasks.CloseIO(after, &tasks.CloseIORequest{ContainerID: id, ExecID: execID, Stdin: true})
 		}}
 	}
@@ -81,7 +81,7 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 		_, err := r.tasks.DeleteProcess(ctx, &tasks.DeleteProcessRequest{ContainerID: id, ExecID: execID})
 		return err
 	}
-	// fail leaves no process behind. What it cannot remove goes with the container.
+	// fail kills and deletes the process. If that fails, the process is removed with the container.
 	fail := func(err error) (int, error) {
 		stdio.Cancel()
 		clean, cancel := context.WithTimeout(after, cleanTimeout)
@@ -93,9 +93,9 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 			_, _ = wait(clean)
 		}
 		_ = remove(clean)
-		return 0, commandError(kind(err))
+		return 0, commandError(translateError(err))
 	}
-	starting, started := lasting(ctx)
+	starting, started := withGracePeriod(ctx)
 	defer started()
 	if _, err := r.tasks.Exec(starting, &tasks.ExecProcessRequest{
 		ContainerID: id, ExecID: execID, Spec: spec,
@@ -123,18 +123,18 @@ func (r *Runtime) exec(ctx context.Context, id string, e container.ExecSpec) (in
 	// Deleting the process closes its end of the FIFOs. The timeout covers a shim that hangs.
 	bounded, cancel := context.WithTimeout(ctx, maxShimDrain+cleanTimeout)
 	defer cancel()
-	if err := remove(bounded); err != nil && !errors.Is(kind(err), container.ErrNotFound) {
-		return fail(fmt.Errorf("the process exited with code %d but could not be deleted: %w", code, native(err)))
+	if err := remove(bounded); err != nil && !errors.Is(translateError(err), container.ErrNotFound) {
+		return fail(fmt.Errorf("the process exited with code %d but could not be deleted: %w", code, fromGRPC(err)))
 	}
 	<-copied
 	return int(code), nil
 }
 
-// processOf is the first process of a container as its record says.
+// processOf returns the process in a container's OCI spec.
 func (r *Runtime) processOf(ctx context.Context, id string) (*specs.Process, error) {
 	c, err := r.containers.Get(ctx, id)
 	if err != nil {
-		return nil, kind(err)
+		return nil, translateError(err)
 	}
 	var spec specs.Spec
 	if err := json.Unmarshal(c.Spec.GetValue(), &spec); err != nil {
@@ -146,26 +146,26 @@ func (r *Runtime) processOf(ctx context.Context, id string) (*specs.Process, err
 // maxShimDrain is how long the shim of containerd 2.x waits for output that a background process holds open.
 const maxShimDrain = 10 * time.Second
 
-// cleanTimeout is how long a process whose time is over may take to go.
+// cleanTimeout limits the cleanup after a failure or cancellation.
 const cleanTimeout = 10 * time.Second
 
-// lasting is ctx with cleanTimeout more. A start must not be cut short: runc that
-// is killed on the way leaves a process behind that nobody knows.
-func lasting(ctx context.Context) (context.Context, context.CancelFunc) {
+// withGracePeriod returns a context that is canceled cleanTimeout after ctx. A start must not be interrupted,
+// because killing runc midway leaks a process.
+func withGracePeriod(ctx context.Context) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(cleanTimeout, cancel) })
 	return longer, func() { stop(); cancel() }
 }
 
-// input ends a process's standard input when it is read to its end: the shim
-// keeps it open until it is told so, once the process runs.
-type input struct {
+// execStdin calls end when its reader is exhausted. The shim keeps stdin open until CloseIO, which must wait
+// until the process runs.
+type execStdin struct {
 	io.Reader
 	runs, ended <-chan struct{}
 	end         func()
 }
 
-func (i *input) Read(p []byte) (int, error) {
+func (i *execStdin) Read(p []byte) (int, error) {
 	n, err := i.Reader.Read(p)
 	if err != nil {
 		select {

@@ -20,14 +20,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// anyContainer is there under every name.
+// anyContainer is a store that returns a container for every ID.
 type anyContainer struct{ containers.Store }
 
 func (anyContainer) Get(context.Context, string) (containers.Container, error) {
 	return containers.Container{Spec: &anypb.Any{Value: []byte(`{"process": {}}`)}}, nil
 }
 
-// hungTasks are those of a shim that hangs, with a process that it starts or after it.
+// hungTasks simulates a shim that hangs in Kill and DeleteProcess, and with early also in Start.
 type hungTasks struct {
 	tasks.TasksClient
 	early bool
@@ -59,11 +59,11 @@ func (hungTasks) DeleteProcess(ctx context.Context, _ *tasks.DeleteProcessReques
 	return nil, errgrpc.ToGRPC(ctx.Err())
 }
 
-func TestExecEndsThoughItsShimHangs(t *testing.T) {
+func TestExecTimesOutIfTheShimHangs(t *testing.T) {
 	for name, c := range map[string]struct {
-		early          bool
-		patience, most time.Duration // 0: without a deadline
-		said           string
+		early         bool
+		timeout, most time.Duration // a timeout of 0 means no deadline
+		said          string
 	}{
 		"nobody in a hurry": {false, 0, maxShimDrain + 2*cleanTimeout, "exec in container c: the process exited with code 3 but could not be deleted: context deadline exceeded"},
 		"a probe":           {false, time.Second, time.Second + cleanTimeout, "exec in container c: context deadline exceeded"},
@@ -73,9 +73,9 @@ func TestExecEndsThoughItsShimHangs(t *testing.T) {
 			r := &Runtime{c: Config{Namespace: "t", RunDir: t.TempDir()}, containers: anyContainer{}, tasks: hungTasks{early: c.early}}
 			synctest.Test(t, func(t *testing.T) {
 				ctx, since := t.Context(), time.Now()
-				if c.patience > 0 {
+				if c.timeout > 0 {
 					var cancel context.CancelFunc
-					ctx, cancel = context.WithTimeout(ctx, c.patience)
+					ctx, cancel = context.WithTimeout(ctx, c.timeout)
 					defer cancel()
 				}
 				_, err := r.Exec(ctx, "c", container.ExecSpec{Command: []string{"true"}})
@@ -91,11 +91,11 @@ func TestExecEndsThoughItsShimHangs(t *testing.T) {
 }
 
 func TestTimeoutsOfTheShim(t *testing.T) {
-	if err := native(status.Error(codes.Unknown, "context deadline exceeded: unknown")); !errors.Is(err, context.DeadlineExceeded) {
+	if err := fromGRPC(status.Error(codes.Unknown, "context deadline exceeded: unknown")); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("a time-out is %v", err)
 	}
 	const long = "OCI runtime create failed: context deadline exceeded: unknown"
-	if err := native(status.Error(codes.Unknown, long)); !strings.Contains(err.Error(), long) {
+	if err := fromGRPC(status.Error(codes.Unknown, long)); !strings.Contains(err.Error(), long) {
 		t.Errorf("what failed is lost: %v", err)
 	}
 }

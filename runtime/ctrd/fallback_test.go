@@ -18,7 +18,7 @@ func TestContainerdsShimReplacesOneThatCannotStart(t *testing.T) {
 			if err := os.WriteFile(broken, []byte("#!/bin/sh\necho unknown protocol >&2\nexit 1\n"), mode); err != nil {
 				t.Fatal(err)
 			}
-			m := fresh(t)
+			m := newTestNode(t)
 			m.restart(t, func(c *ctrd.Config) { c.ShimPath = broken })
 			m.sandbox(t, box("p1"))
 			for _, id := range []string{"first", "second"} {

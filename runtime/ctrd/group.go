@@ -2,21 +2,21 @@ package ctrd
 
 import "sync"
 
-// groups lets the containers of a sandbox share one shim. A group is named
-// after the container that began it, and lasts as long as one of its containers
-// does. A shim ends when its last task is removed: nobody may join it then.
-type groups struct {
+// shimGroups lets the containers of a sandbox share one shim. A group is named after its first container and
+// lasts while it has members. A shim exits when its last task is deleted, so no task may be created at the
+// same time.
+type shimGroups struct {
 	mu  sync.Mutex
 	all map[string]*group // by sandbox
 }
 
 type group struct {
-	gate    sync.RWMutex // held alone where the shim starts or may end
+	gate    sync.RWMutex // held exclusively while the shim starts or may exit
 	name    string
-	members map[string]bool // containers; true with a task
+	members map[string]bool // by container ID; true if it has a task
 }
 
-func (g *groups) get(sandbox string) *group {
+func (g *shimGroups) get(sandbox string) *group {
 	if g.all == nil {
 		g.all = map[string]*group{}
 	}
@@ -26,8 +26,8 @@ func (g *groups) get(sandbox string) *group {
 	return g.all[sandbox]
 }
 
-// of is the group that a new container joins.
-func (g *groups) of(sandbox, id string) string {
+// join adds a new container to its sandbox's group and returns the group's name.
+func (g *shimGroups) join(sandbox, id string) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	s := g.get(sandbox)
@@ -40,8 +40,8 @@ func (g *groups) of(sandbox, id string) string {
 	return s.name
 }
 
-// add tells of a container whose group is known.
-func (g *groups) add(sandbox, name, id string) {
+// add registers an existing container with its recorded group.
+func (g *shimGroups) add(sandbox, name, id string) {
 	if sandbox == "" {
 		return
 	}
@@ -49,11 +49,11 @@ func (g *groups) add(sandbox, name, id string) {
 	defer g.mu.Unlock()
 	s := g.get(sandbox)
 	if _, ok := s.members[id]; !ok {
-		s.name, s.members[id] = name, true // a task too many only costs a wait
+		s.name, s.members[id] = name, true // wrongly assuming a task only costs a wait
 	}
 }
 
-func (g *groups) remove(sandbox, id string) {
+func (g *shimGroups) remove(sandbox, id string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if s := g.all[sandbox]; s != nil {
@@ -61,14 +61,14 @@ func (g *groups) remove(sandbox, id string) {
 	}
 }
 
-func (g *groups) forget(sandbox string) {
+func (g *shimGroups) forget(sandbox string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.all, sandbox)
 }
 
-// enter waits until a task may be made, and returns what to call after it.
-func (g *groups) enter(sandbox string) (done func()) {
+// lockForCreate waits until a task may be created, and returns the unlock function.
+func (g *shimGroups) lockForCreate(sandbox string) (done func()) {
 	g.mu.Lock()
 	s := g.get(sandbox)
 	first := true
@@ -84,15 +84,15 @@ func (g *groups) enter(sandbox string) (done func()) {
 	return s.gate.RUnlock
 }
 
-// run tells that a container has a task.
-func (g *groups) run(sandbox, id string) {
+// markHasTask records that a container has a task.
+func (g *shimGroups) markHasTask(sandbox, id string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.get(sandbox).members[id] = true
 }
 
-// leave waits until a task may be removed, and returns what to call after it.
-func (g *groups) leave(sandbox, id string) (done func()) {
+// lockForDelete waits until a task may be deleted, and returns the unlock function.
+func (g *shimGroups) lockForDelete(sandbox, id string) (done func()) {
 	g.mu.Lock()
 	s := g.get(sandbox)
 	g.mu.Unlock()

@@ -15,9 +15,9 @@ import (
 // defaultRuntime is containerd's own shim for runc.
 const defaultRuntime = "io.containerd.runc.v2"
 
-// runtimeOf is what runs the containers of a RuntimeClass with that handler; "": of none.
-// One that needs the machine's lease has to stand in its control group before it is started,
-// where the keeper ends it if the lease does: our shim makes no such process.
+// runtimeOf returns the runtime for a RuntimeClass handler, which defaults to runc. A leased container's
+// process must be in its cgroup before it starts, so that the keeper can kill it if the lease expires.
+// Troupe's shim creates no process that early, so it is not used for those.
 func (r *Runtime) runtimeOf(handler string, leased bool) (containers.RuntimeInfo, error) {
 	handler = cmp.Or(handler, "runc")
 	switch name, ok := r.c.Runtimes[handler]; {
@@ -39,14 +39,14 @@ func (r *Runtime) runtimeFor(box container.SandboxSpec, leased bool) (runtime co
 	if runtime, err = r.runtimeOf(box.RuntimeClass, leased); err != nil || !box.UserNamespace {
 		return runtime, 0, err
 	}
-	if hostRoot, err = r.boxes.HostRoot(box.ID); err != nil {
+	if hostRoot, err = r.sandboxes.HostRoot(box.ID); err != nil {
 		return runtime, 0, err
 	}
 	runtime, err = r.userRuntime(cmp.Or(box.RuntimeClass, "runc"), hostRoot)
 	return runtime, hostRoot, err
 }
 
-// plain tells whether runc itself is what runs a container.
-func plain(runtime containers.RuntimeInfo) bool {
+// isRunc reports whether runtime uses the standard runc binary.
+func isRunc(runtime containers.RuntimeInfo) bool {
 	return filepath.Base(runtime.Name) == container.Shim || runtime.Name == defaultRuntime && (runtime.Options == nil || runtime.Options.GetTypeUrl() == "")
 }

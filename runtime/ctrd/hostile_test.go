@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-func TestFilesOfAnImageThatMeansHarm(t *testing.T) {
+func TestReadImageFileHandlesHostileImages(t *testing.T) {
 	outside := filepath.Join(t.TempDir(), "outside")
 	if err := os.WriteFile(outside, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
@@ -39,16 +39,16 @@ func TestFilesOfAnImageThatMeansHarm(t *testing.T) {
 	} {
 		root := t.TempDir()
 		if err := c.make(root); err != nil {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("set up %s: %v", name, err)
 		}
-		got, err := readIfThere(root, "passwd")
+		got, err := readImageFile(root, "passwd")
 		if string(got) != c.want || !errors.Is(err, c.err) || (err == nil) != (c.err == nil) {
-			t.Errorf("%s: %q, %v", name, got, err)
+			t.Errorf("%s: unexpected result %q, %v", name, got, err)
 		}
 	}
 }
 
-// Who runs is found in files of the image; whatever stands there gives a user or an error.
+// Any passwd and group files must yield a non-root user or ErrInvalid.
 func FuzzUsers(f *testing.F) {
 	f.Add("", "root:x:0:0::/:/bin/sh\nu:x:1000:1000::/:\n", "g:x:5:u\n")
 	f.Add("u:g", "u:x:4294967295:-1\n:::\n\n", "g:x:99999999999:u,u,\n")
@@ -59,7 +59,7 @@ func FuzzUsers(f *testing.F) {
 			t.Errorf("%q runs as root", name)
 		}
 		if err != nil && !errors.Is(err, container.ErrInvalid) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want ErrInvalid", err)
 		}
 	})
 }

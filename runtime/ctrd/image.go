@@ -35,8 +35,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// images knows the images that are present, so that starting a container asks
-// for none of it. An event about images, or a gap, makes it read them again.
+// images caches the stored images, so that starting a container need not query them. Image events and
+// reconnects invalidate it.
 type images struct {
 	client      *client.Client
 	snapshotter string
@@ -47,14 +47,14 @@ type images struct {
 	byID  map[string]*image
 }
 
-// image is one configuration with all names that lead to it.
+// image is an image configuration with all names that refer to it.
 type image struct {
 	container.Image
 	names      []string // as containerd has them
 	targets    []digest.Digest
 	imported   map[string]bool // names and digests that were not pulled
 	config     ocispec.ImageConfig
-	chain      string // of its layers: the snapshot that roots stand on
+	chain      string // chain ID of the layers: the parent snapshot of each rootfs
 	layers     []digest.Digest
 	diffIDs    []digest.Digest
 	stopSignal string
@@ -72,7 +72,7 @@ func newImages(c *client.Client, snapshotter string, s snapshots.Snapshotter) *i
 func chooseSnapshotter(ctx context.Context, c *client.Client) (string, error) {
 	plugins, err := c.IntrospectionService().Plugins(ctx, "type==io.containerd.snapshotter.v1")
 	if err != nil {
-		return "", fmt.Errorf("list snapshotters: %w", kind(err))
+		return "", fmt.Errorf("list snapshotters: %w", translateError(err))
 	}
 	ok := map[string]bool{}
 	for _, p := range plugins.Plugins {
@@ -90,7 +90,7 @@ func chooseSnapshotter(ctx context.Context, c *client.Client) (string, error) {
 func (i *images) root(ctx context.Context) (string, error) {
 	plugins, err := i.client.IntrospectionService().Plugins(ctx, "type==io.containerd.snapshotter.v1,id=="+i.snapshotter)
 	if err != nil {
-		return "", kind(err)
+		return "", translateError(err)
 	}
 	for _, p := range plugins.Plugins {
 		if root := p.Exports["root"]; p.ID == i.snapshotter && root != "" {
@@ -106,7 +106,7 @@ func (i *images) invalidate() {
 	i.stale = true
 }
 
-// all are the images, read again if something changed.
+// all returns the images by ID, and reloads them if the cache is stale.
 func (i *images) all(ctx context.Context) (map[string]*image, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -115,7 +115,7 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 	}
 	list, err := i.client.ImageService().List(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("list images: %w", kind(err))
+		return nil, fmt.Errorf("list images: %w", translateError(err))
 	}
 	old := map[digest.Digest]*image{}
 	for _, img := range i.byID {
@@ -134,7 +134,7 @@ func (i *images) all(ctx context.Context) (map[string]*image, error) {
 				if errdefs.IsNotFound(err) || errors.Is(err, errDamaged) {
 					continue // of another platform, half pulled or damaged: not present
 				}
-				return nil, fmt.Errorf("image %s: %w", record.Name, kind(err))
+				return nil, fmt.Errorf("image %s: %w", record.Name, translateError(err))
 			}
 		}
 		at := fresh[img.ID]
@@ -185,14 +185,14 @@ func (img *image) addName(record coreimages.Image) {
 	}
 }
 
-// union is a with what b has more.
+// union returns the sorted union of a and b.
 func union(a, b []string) []string {
 	a = slices.Concat(a, b)
 	slices.Sort(a)
 	return slices.Compact(a)
 }
 
-// read reads what an image is from the content store.
+// read loads an image's metadata from the content store.
 func (i *images) read(ctx context.Context, record coreimages.Image) (*image, error) {
 	store := verifiedReads{i.client.ContentStore()}
 	manifest, err := coreimages.Manifest(ctx, store, record.Target, platforms.Default())
@@ -221,7 +221,7 @@ func (i *images) read(ctx context.Context, record coreimages.Image) (*image, err
 	return img, nil
 }
 
-// find is an image by ID, name or digest.
+// find looks up an image by ID, name or digest.
 func (i *images) find(ctx context.Context, name string) (*image, error) {
 	all, err := i.all(ctx)
 	if err != nil {
@@ -251,8 +251,8 @@ func (i *images) unpack(ctx context.Context, img *image) error {
 	return client.NewImage(i.client, record).Unpack(ctx, i.snapshotter)
 }
 
-// onLayers makes a snapshot on the layers of an image, which is unpacked if it was not.
-func (i *images) onLayers(ctx context.Context, img *image, snapshot func() ([]mount.Mount, error)) ([]mount.Mount, error) {
+// withUnpacked calls snapshot. If the image's layers are missing, it unpacks them and retries.
+func (i *images) withUnpacked(ctx context.Context, img *image, snapshot func() ([]mount.Mount, error)) ([]mount.Mount, error) {
 	mounts, err := snapshot()
 	if !errdefs.IsNotFound(err) {
 		return mounts, err
@@ -268,35 +268,34 @@ const (
 	removeWait = 10 * time.Second
 )
 
-// user finds who a container of the image runs as. The image's own files are
-// read once.
+// user resolves a container's user. The image's passwd and group files are read only once.
 func (i *images) user(ctx context.Context, img *image, sec container.Security) (specs.User, error) {
 	img.once.Do(func() { img.filesErr = i.readUsers(ctx, img) })
 	if img.filesErr != nil {
-		i.invalidate() // and read again
-		return specs.User{}, fmt.Errorf("read the users of image %s: %w", img.ID, kind(img.filesErr))
+		i.invalidate() // so that the next call retries
+		return specs.User{}, fmt.Errorf("read the users of image %s: %w", img.ID, translateError(img.filesErr))
 	}
 	return resolveUser(sec, img.config.User, img.passwd, img.group)
 }
 
-// readUsers goes on when its caller gives up: others wait for the same, and
-// what it made is to be removed.
+// readUsers reads an image's passwd and group files. It ignores the cancellation of ctx, because other callers
+// share the result and its snapshot must be removed.
 func (i *images) readUsers(ctx context.Context, img *image) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), usersWait)
 	defer cancel()
 	key := "troupe-users-" + rand.Text()
-	mounts, err := i.onLayers(ctx, img, func() ([]mount.Mount, error) {
+	mounts, err := i.withUnpacked(ctx, img, func() ([]mount.Mount, error) {
 		return i.snapshots.View(ctx, key, img.chain, snapshots.WithLabels(map[string]string{labelRoot: "true", labelKeep: "true"}))
 	})
 	if err != nil {
 		return err
 	}
 	err = mount.WithReadonlyTempMount(ctx, mounts, func(dir string) error {
-		img.passwd, err = readIfThere(dir, "etc/passwd")
+		img.passwd, err = readImageFile(dir, "etc/passwd")
 		if err != nil {
 			return err
 		}
-		img.group, err = readIfThere(dir, "etc/group")
+		img.group, err = readImageFile(dir, "etc/group")
 		return err
 	})
 	clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
@@ -307,10 +306,9 @@ func (i *images) readUsers(ctx context.Context, img *image) error {
 // accountsMax is far more than any image's accounts need.
 const accountsMax = 8 << 20
 
-// readIfThere reads a file of an image, whose maker is nobody's friend: links
-// lead nowhere but into the image, a pipe or a device in its place is no file,
-// and one that is too large is not read.
-func readIfThere(root, name string) ([]byte, error) {
+// readImageFile reads a file of an untrusted image. It resolves symlinks within root, returns nil for a
+// missing or non-regular file, and rejects oversized files.
+func readImageFile(root, name string) ([]byte, error) {
 	path, err := continuity.RootPath(root, name)
 	if err != nil {
 		return nil, fmt.Errorf("%s of the image: %w: %w", name, err, container.ErrInvalid)
@@ -336,7 +334,7 @@ func (img *image) view() container.Image {
 
 // Image implements [container.Runtime].
 func (r *Runtime) Image(ctx context.Context, name string) (container.Image, error) {
-	img, err := r.images.find(r.in(ctx), name)
+	img, err := r.images.find(r.withNamespace(ctx), name)
 	if err != nil {
 		return container.Image{}, err
 	}
@@ -345,7 +343,7 @@ func (r *Runtime) Image(ctx context.Context, name string) (container.Image, erro
 
 // Images implements [container.Runtime].
 func (r *Runtime) Images(ctx context.Context) ([]container.Image, error) {
-	all, err := r.images.all(r.in(ctx))
+	all, err := r.images.all(r.withNamespace(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -358,7 +356,7 @@ func (r *Runtime) Images(ctx context.Context) ([]container.Image, error) {
 
 // Import implements [container.Runtime].
 func (r *Runtime) Import(ctx context.Context, archive io.Reader) ([]container.Image, error) {
-	held, _, err := r.importImages(r.in(ctx), archive, func(string) {})
+	held, _, err := r.importImages(r.withNamespace(ctx), archive, func(string) {})
 	if err != nil {
 		return nil, fmt.Errorf("import images: %w", err)
 	}
@@ -367,7 +365,7 @@ func (r *Runtime) Import(ctx context.Context, archive io.Reader) ([]container.Im
 
 func (r *Runtime) importImages(ctx context.Context, archive io.Reader, beforeNaming func(name string)) ([]container.Image, []coreimages.Image, error) {
 	began := time.Now()
-	plain, err := unpacked(archive)
+	plain, err := decompress(archive)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -375,18 +373,18 @@ func (r *Runtime) importImages(ctx context.Context, archive io.Reader, beforeNam
 	if err != nil {
 		return nil, nil, errors.Join(err, plain.Close())
 	}
-	within := checked(plain, func() (int64, error) {
+	within := limitArchive(plain, func() (int64, error) {
 		disk, err := diskOf(root)
 		return disk.Free, err
 	})
 	defer within.Close()
 	before, err := r.client.ImageService().List(ctx)
 	if err != nil {
-		return nil, nil, kind(err)
+		return nil, nil, translateError(err)
 	}
 	ctx, done, err := r.client.WithLease(ctx)
 	if err != nil {
-		return nil, nil, kind(err)
+		return nil, nil, translateError(err)
 	}
 	defer func() {
 		clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
@@ -400,40 +398,40 @@ func (r *Runtime) importImages(ctx context.Context, archive io.Reader, beforeNam
 		had[record.Name] = record
 	}
 	records, err := r.client.Import(ctx, within, client.WithImageRefTranslator(archiveName),
-		client.WithImageLabels(map[string]string{}), // what is known of a name's former image, as who pulled it, goes with that
-		client.WithSkipDigestRef(func(name string) bool { // is called with each name before the first one is given away
+		client.WithImageLabels(map[string]string{}), // drops the replaced image's labels, such as labelPulled
+		client.WithSkipDigestRef(func(name string) bool { // called for each name before any is reassigned
 			beforeNaming(name)
 			if was, ok := had[name]; ok {
-				r.keep(ctx, was)
+				r.protectFromGC(ctx, was)
 			}
 			return true
 		}))
 	if err != nil {
 		switch {
 		case errors.Is(err, container.ErrInvalid):
-			return nil, nil, err // of what reads it for containerd
+			return nil, nil, err // from decompression or limitArchive
 		case errors.Is(err, coreimages.ErrEmptyWalk):
 			return nil, nil, fmt.Errorf("no image for %s in the archive: %w: %w", platforms.DefaultString(), container.ErrInvalid, err)
 		case errdefs.IsNotFound(err), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, tar.ErrHeader),
 			strings.Contains(err.Error(), "unrecognized image format"):
 			return nil, nil, fmt.Errorf("the archive is neither in docker save format nor an OCI layout: %w: %w", container.ErrInvalid, err)
 		}
-		return nil, nil, kind(err)
+		return nil, nil, translateError(err)
 	}
 	r.images.invalidate()
 	if len(records) == 0 {
 		return nil, nil, fmt.Errorf("the archive contains no image name: %w: save the image with a name", container.ErrInvalid)
 	}
-	held, err := r.hold(ctx, records, began)
+	held, err := r.prepareImported(ctx, records, began)
 	if err != nil {
-		return nil, nil, errors.Join(err, r.takeBack(ctx, records, had))
+		return nil, nil, errors.Join(err, r.rollBackNames(ctx, records, had))
 	}
 	return held, records, nil
 }
 
-// keep has the lease of ctx hold an image that loses its name, and may get it
-// back: containerd throws away what has none.
-func (r *Runtime) keep(ctx context.Context, record coreimages.Image) {
+// protectFromGC adds an image that is about to lose its name to the lease of ctx, so that a rollback is
+// possible. containerd deletes unnamed images.
+func (r *Runtime) protectFromGC(ctx context.Context, record coreimages.Image) {
 	id, _ := leases.FromContext(ctx)
 	held := leases.Resource{ID: record.Target.Digest.String(), Type: "content"}
 	if err := r.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, held); err != nil {
@@ -441,10 +439,9 @@ func (r *Runtime) keep(ctx context.Context, record coreimages.Image) {
 	}
 }
 
-// hold makes images ready for containers: unpacked and their users read, so
-// that the first container need not wait. Images that were unpacked before the
-// import began are repaired.
-func (r *Runtime) hold(ctx context.Context, records []coreimages.Image, began time.Time) ([]container.Image, error) {
+// prepareImported unpacks images and reads their users, so that the first container need not wait. It repairs
+// images that were unpacked before the import began.
+func (r *Runtime) prepareImported(ctx context.Context, records []coreimages.Image, began time.Time) ([]container.Image, error) {
 	held := map[string]container.Image{}
 	for _, record := range records {
 		img, err := r.images.find(ctx, record.Name)
@@ -455,7 +452,7 @@ func (r *Runtime) hold(ctx context.Context, records []coreimages.Image, began ti
 			continue
 		}
 		if err := r.repair(ctx, record, began, nil); err != nil {
-			return nil, kind(err)
+			return nil, translateError(err)
 		}
 		if _, err := r.images.user(ctx, img, container.Security{User: "0"}); err != nil {
 			return nil, err
@@ -465,9 +462,8 @@ func (r *Runtime) hold(ctx context.Context, records []coreimages.Image, began ti
 	return slices.SortedFunc(maps.Values(held), func(a, b container.Image) int { return cmp.Compare(a.ID, b.ID) }), nil
 }
 
-// takeBack gives names back to the images that had them before an archive
-// named others that cannot be used.
-func (r *Runtime) takeBack(ctx context.Context, records []coreimages.Image, had map[string]coreimages.Image) error {
+// rollBackNames restores the previous image names after an import of unusable images.
+func (r *Runtime) rollBackNames(ctx context.Context, records []coreimages.Image, had map[string]coreimages.Image) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
 	defer cancel()
 	defer r.images.invalidate()
@@ -480,7 +476,7 @@ func (r *Runtime) takeBack(ctx context.Context, records []coreimages.Image, had 
 			err = r.client.ImageService().Delete(ctx, record.Name)
 		}
 		if err != nil && !errdefs.IsNotFound(err) {
-			errs = append(errs, fmt.Errorf("roll back image name %s: %w", record.Name, kind(err)))
+			errs = append(errs, fmt.Errorf("roll back image name %s: %w", record.Name, translateError(err)))
 		}
 	}
 	return errors.Join(errs...)
@@ -500,7 +496,7 @@ func archiveName(ref string) string {
 
 // RemoveImage implements [container.Runtime]. Containers keep their roots.
 func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	img, err := r.images.find(ctx, name)
 	if err != nil {
 		return fmt.Errorf("remove: %w", err)
@@ -515,7 +511,7 @@ func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
 	defer r.images.invalidate()
 	for _, n := range doomed {
 		if err := r.client.ImageService().Delete(ctx, n); err != nil && !errdefs.IsNotFound(err) {
-			return fmt.Errorf("remove image %s: %w", n, kind(err))
+			return fmt.Errorf("remove image %s: %w", n, translateError(err))
 		}
 	}
 	return nil

@@ -50,7 +50,7 @@ func recordName(e imagecatalog.Entry) string {
 // Load is Import, and also describes each name that the archive contained. It calls
 // beforeNaming with each name, after it has read the archive and before it changes any name.
 func (r *Runtime) Load(ctx context.Context, archive io.Reader, beforeNaming func(name string)) ([]container.Image, []imagecatalog.Entry, error) {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	held, records, err := r.importImages(ctx, archive, beforeNaming)
 	if err != nil {
 		return nil, nil, fmt.Errorf("import images: %w", err)
@@ -62,7 +62,7 @@ func (r *Runtime) Load(ctx context.Context, archive io.Reader, beforeNaming func
 			continue // no pod can refer to that name
 		}
 		if err != nil {
-			return nil, nil, fmt.Errorf("read image %s: %w", record.Name, kind(err))
+			return nil, nil, fmt.Errorf("read image %s: %w", record.Name, translateError(err))
 		}
 		entries = append(entries, e)
 	}
@@ -124,10 +124,10 @@ func entryOf(d ocispec.Descriptor, m ocispec.Manifest) imagecatalog.Entry {
 // Copies lists the images that did not come from a registry, one for each name. If entries are
 // given, it reads only the images with their names and architectures.
 func (r *Runtime) Copies(ctx context.Context, only ...imagecatalog.Entry) ([]imagecatalog.Copy, error) {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	records, err := r.recordsOf(ctx, only)
 	if err != nil {
-		return nil, fmt.Errorf("list images: %w", kind(err))
+		return nil, fmt.Errorf("list images: %w", translateError(err))
 	}
 	var copies []imagecatalog.Copy
 	for _, record := range records {
@@ -138,7 +138,7 @@ func (r *Runtime) Copies(ctx context.Context, only ...imagecatalog.Entry) ([]ima
 		case err == nil:
 			copies = append(copies, imagecatalog.Copy{Entry: e, Mark: record.Labels[labelMark]})
 		case !errdefs.IsNotFound(err) && !errors.Is(err, errDamaged) && !errors.Is(err, container.ErrInvalid):
-			return nil, fmt.Errorf("read image %s: %w", record.Name, kind(err))
+			return nil, fmt.Errorf("read image %s: %w", record.Name, translateError(err))
 		}
 	}
 	return copies, nil
@@ -161,39 +161,39 @@ func (r *Runtime) recordsOf(ctx context.Context, entries []imagecatalog.Entry) (
 
 // MarkCopy sets the Mark of a copy, if it still exists.
 func (r *Runtime) MarkCopy(ctx context.Context, c imagecatalog.Copy) error {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	record, err := r.client.ImageService().Get(ctx, recordName(c.Entry))
 	if err == nil && record.Labels[labelPulled] == "" {
 		record.Labels = map[string]string{labelMark: c.Mark}
 		_, err = r.client.ImageService().Update(ctx, record, "labels."+labelMark)
 	}
 	if err != nil && !errdefs.IsNotFound(err) {
-		return fmt.Errorf("label image %s: %w", c.Name, kind(err))
+		return fmt.Errorf("label image %s: %w", c.Name, translateError(err))
 	}
 	return nil
 }
 
 // RemoveCopy removes a copy, if it still exists and still has its Mark.
 func (r *Runtime) RemoveCopy(ctx context.Context, c imagecatalog.Copy) error {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	defer r.images.invalidate()
 	record, err := r.client.ImageService().Get(ctx, recordName(c.Entry))
 	if err == nil && record.Labels[labelPulled] == "" && record.Labels[labelMark] == c.Mark {
 		err = r.client.ImageService().Delete(ctx, record.Name)
 	}
 	if err != nil && !errdefs.IsNotFound(err) {
-		return fmt.Errorf("remove image %s: %w", c.Name, kind(err))
+		return fmt.Errorf("remove image %s: %w", c.Name, translateError(err))
 	}
 	return nil
 }
 
 // NameCopy points a name to an image whose blobs are stored.
 func (r *Runtime) NameCopy(ctx context.Context, c imagecatalog.Copy) error {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	defer r.images.invalidate()
 	target, _, err := r.readManifest(ctx, c.Manifest)
 	if err != nil {
-		return fmt.Errorf("read the manifest of %s: %w", c.Name, kind(err))
+		return fmt.Errorf("read the manifest of %s: %w", c.Name, translateError(err))
 	}
 	record := coreimages.Image{Name: recordName(c.Entry), Target: target, Labels: map[string]string{labelMark: c.Mark}}
 	if c.Index != "" {
@@ -206,14 +206,14 @@ func (r *Runtime) NameCopy(ctx context.Context, c imagecatalog.Copy) error {
 		_, err = r.client.ImageService().Create(ctx, record)
 	}
 	if err != nil {
-		return fmt.Errorf("name image %s: %w", c.Name, kind(err))
+		return fmt.Errorf("name image %s: %w", c.Name, translateError(err))
 	}
 	return nil
 }
 
 // Unpack prepares an image for its first container.
 func (r *Runtime) Unpack(ctx context.Context, name string) (container.Image, error) {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	img, err := r.images.find(ctx, name)
 	if err != nil {
 		return container.Image{}, err
@@ -240,10 +240,10 @@ func (r *Runtime) readManifest(ctx context.Context, d digest.Digest) (ocispec.De
 // ClusterBlob opens the manifest, the configuration or a layer of an image. The caller must have
 // checked that manifest is in the catalog: any node may read these blobs.
 func (r *Runtime) ClusterBlob(ctx context.Context, manifest digest.Digest, wanted func(digest.Digest) bool) (content.ReaderAt, error) {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	target, m, err := r.readManifest(ctx, manifest)
 	if err != nil {
-		return nil, kind(err)
+		return nil, translateError(err)
 	}
 	for _, d := range slices.Concat([]ocispec.Descriptor{target, m.Config}, m.Layers) {
 		if wanted(d.Digest) {
@@ -256,11 +256,11 @@ func (r *Runtime) ClusterBlob(ctx context.Context, manifest digest.Digest, wante
 // withTransferLease runs transfer under a lease. After a failure the lease stays for a while, so
 // that another attempt finds the blobs that are complete.
 func (r *Runtime) withTransferLease(ctx context.Context, transfer func(context.Context) error) error {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	service := r.client.LeasesService()
 	lease, err := service.Create(ctx, leases.WithRandomID(), leases.WithExpiration(leaseFor))
 	if err != nil {
-		return kind(err)
+		return translateError(err)
 	}
 	err = transfer(leases.WithLease(ctx, lease.ID))
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
@@ -302,16 +302,16 @@ func (r *Runtime) retain(ctx context.Context, d digest.Digest) (bool, error) {
 	if err == nil {
 		_, err = r.blobs.Info(ctx, d) // containerd may have collected it in between
 	}
-	if errdefs.IsNotFound(native(err)) {
+	if errdefs.IsNotFound(fromGRPC(err)) {
 		return false, nil
 	}
-	return err == nil, kind(err)
+	return err == nil, translateError(err)
 }
 
 // available returns how many bytes of images the disk still takes.
 func (r *Runtime) available(ctx context.Context) (int64, error) {
 	disk, err := r.ImageDisk(ctx)
-	return max(0, disk.Free-roomSpared), err
+	return max(0, disk.Free-diskReserve), err
 }
 
 // FetchCopy downloads the missing blobs of an image from other nodes, and then calls name, which
@@ -347,7 +347,7 @@ func (r *Runtime) ImportCopy(ctx context.Context, e imagecatalog.Entry, blobs fs
 			return err
 		}
 		defer f.Close()
-		return kind(content.WriteBlob(ctx, r.client.ContentStore(), "restore-"+d.Digest.String(), f, d))
+		return translateError(content.WriteBlob(ctx, r.client.ContentStore(), "restore-"+d.Digest.String(), f, d))
 	})
 }
 
@@ -361,7 +361,7 @@ func (r *Runtime) storeCopy(ctx context.Context, e imagecatalog.Entry, p *contai
 		}
 		target, m, err := r.readManifest(ctx, e.Manifest)
 		if err != nil {
-			return kind(err)
+			return translateError(err)
 		}
 		for _, layer := range m.Layers {
 			p.Expect(layer.Digest.String(), layer.Size, false)
@@ -372,7 +372,7 @@ func (r *Runtime) storeCopy(ctx context.Context, e imagecatalog.Entry, p *contai
 			}
 		}
 		if err := r.linkBlobs(ctx, target, m); err != nil {
-			return kind(err)
+			return translateError(err)
 		}
 		return name()
 	})

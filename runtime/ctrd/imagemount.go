@@ -20,10 +20,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// An image that a container mounts stands beside its other files, on a snapshot
-// that keeps the layers for as long, whatever becomes of the image.
+// An image volume is mounted in the container's state directory. Its snapshot keeps the layers even if the
+// image is removed.
 
-// labelOwner is the container that a snapshot is for, where it is not its root.
+// labelOwner holds the ID of the container that owns an image volume's snapshot.
 const labelOwner = "troupe.sh/owner"
 
 // mountImages mounts the images that a container asks for below dir, puts their
@@ -42,7 +42,7 @@ func (r *Runtime) mountImages(ctx context.Context, in *specInput, dir string) ([
 		at := filepath.Join(dir, digest.Digest(img.ID).Encoded())
 		if !slices.Contains(mounted, img.ID) {
 			if err := r.mountImage(ctx, in.ID, img, at); err != nil {
-				return nil, fmt.Errorf("mount image %s: %w", m.Image, kind(err))
+				return nil, fmt.Errorf("mount image %s: %w", m.Image, translateError(err))
 			}
 			mounted = append(mounted, img.ID)
 		}
@@ -61,7 +61,7 @@ func (r *Runtime) mountImages(ctx context.Context, in *specInput, dir string) ([
 // mountImage mounts an image where it is not mounted yet.
 func (r *Runtime) mountImage(ctx context.Context, id string, img *image, at string) error {
 	key := imageKey(id, at)
-	mounts, err := r.images.onLayers(ctx, img, func() ([]mount.Mount, error) {
+	mounts, err := r.images.withUnpacked(ctx, img, func() ([]mount.Mount, error) {
 		return r.snapshots.View(ctx, key, img.chain, snapshots.WithLabels(map[string]string{
 			labelRoot: "true", labelKeep: "true", labelOwner: id,
 		}))
@@ -73,10 +73,10 @@ func (r *Runtime) mountImage(ctx context.Context, id string, img *image, at stri
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(at, 0o700); err != nil { // nobody on the machine passes here to an image's programs
+	if err := os.MkdirAll(at, 0o700); err != nil { // keeps the host's users from reaching the image's binaries
 		return err
 	}
-	if made { // what is mounted there stands on a snapshot that is gone
+	if made { // any existing mount belongs to a deleted snapshot
 		err = mount.UnmountAll(at, unix.MNT_DETACH)
 	} else if there, check := mountinfo.Mounted(at); there || check != nil {
 		return check
@@ -89,8 +89,7 @@ func (r *Runtime) mountImage(ctx context.Context, id string, img *image, at stri
 
 func imageKey(id, at string) string { return id + "-image-" + filepath.Base(at) }
 
-// removeState removes what stands in files of a container, with the images that
-// it has mounted.
+// removeState removes a container's state directory and image volumes.
 func (r *Runtime) removeState(ctx context.Context, sandbox, id string) error {
 	dir := r.stateDir(sandbox, id)
 	images := dir.images()
@@ -105,7 +104,7 @@ func (r *Runtime) removeState(ctx context.Context, sandbox, id string) error {
 	}
 	for _, e := range entries {
 		if err := r.snapshots.Remove(ctx, imageKey(id, e.Name())); err != nil && !errdefs.IsNotFound(err) {
-			return fmt.Errorf("remove image volumes: %w", kind(err))
+			return fmt.Errorf("remove image volumes: %w", translateError(err))
 		}
 	}
 	return os.RemoveAll(string(dir))

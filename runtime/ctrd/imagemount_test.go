@@ -14,10 +14,10 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-func TestImagesThatAContainerMounts(t *testing.T) {
-	m := fresh(t)
+func TestImageVolumeMounts(t *testing.T) {
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
-	m.with(t, "tools")
+	m.importImage(t, "tools")
 	mounting := func(id, script string, mounts ...container.Mount) container.Spec {
 		s := m.spec("p1", id, script)
 		s.Mounts = mounts
@@ -38,9 +38,8 @@ func TestImagesThatAContainerMounts(t *testing.T) {
 		}
 	}
 
-	// It lasts as long as the container, whatever becomes of the image, the
-	// agent and, before the container starts, of the machine.
-	// The script also waits for touch to exit, because the container's exit would kill it.
+	// The mount survives image removal, an agent restart and a reboot before the container starts. The script also
+	// waits for touch to exit, because the container's exit would kill it.
 	s := mounting("lasts", "while ! test -e /tmp/go || /tools/bin/busybox pidof touch >/dev/null; do sleep 0.01; done; /tools/bin/busybox echo still", whole)
 	if err := m.Create(t.Context(), s); err != nil {
 		t.Fatal(err)
@@ -64,7 +63,7 @@ func TestImagesThatAContainerMounts(t *testing.T) {
 	if code, err := next.Exec(t.Context(), "lasts", container.ExecSpec{Command: []string{"touch", "/tmp/go"}}); err != nil || code != 0 {
 		t.Fatal(code, err)
 	}
-	if c := m.ended(t, "lasts"); c.ExitCode != 0 {
+	if c := m.waitExit(t, "lasts"); c.ExitCode != 0 {
 		t.Errorf("ended with %d: %s", c.ExitCode, m.logs.of("lasts"))
 	}
 	if err := next.Remove(t.Context(), "lasts"); err != nil {

@@ -41,7 +41,7 @@ func (r *Runtime) Receive(ctx context.Context, u layers.Upload, name func(imagec
 			if reusable[id] {
 				var err error
 				if d, err = r.findLayer(ctx, id); err != nil {
-					return kind(err)
+					return translateError(err)
 				}
 			}
 			if stored[id] = d; d.Digest == "" {
@@ -54,7 +54,7 @@ func (r *Runtime) Receive(ctx context.Context, u layers.Upload, name func(imagec
 		for _, i := range missing {
 			d, err := r.writeLayer(ctx, u.Next(), u.DiffIDs[i])
 			if err != nil {
-				return fmt.Errorf("layer %d of %d: %w", i+1, len(u.DiffIDs), kind(err))
+				return fmt.Errorf("layer %d of %d: %w", i+1, len(u.DiffIDs), translateError(err))
 			}
 			stored[u.DiffIDs[i]] = d
 		}
@@ -64,7 +64,7 @@ func (r *Runtime) Receive(ctx context.Context, u layers.Upload, name func(imagec
 		}
 		target, err := r.writeManifest(ctx, &m, u.Config)
 		if err != nil {
-			return kind(err)
+			return translateError(err)
 		}
 		return name(entryOf(target, m))
 	})
@@ -180,7 +180,7 @@ func (r *Runtime) writeLayer(ctx context.Context, layer io.Reader, diffID digest
 	}
 	d.Digest, d.Size = copied.digester.Digest(), copied.size
 	err = w.Commit(ctx, d.Size, d.Digest, content.WithLabels(map[string]string{labels.LabelUncompressed: diffID.String()}))
-	if errdefs.IsAlreadyExists(native(err)) {
+	if errdefs.IsAlreadyExists(fromGRPC(err)) {
 		_, err = r.retain(ctx, d.Digest)
 	}
 	return d, err

@@ -20,14 +20,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 )
 
-// What is imported is anybody's, also under a name that a registry gave to one.
+// Any pod may use an imported image, even if it replaces one that was pulled with credentials.
 func TestAnImportOverAPulledName(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	auth := container.Auth{Username: "me", Password: "secret"}
 	app := offering(t)(t, "team/app:1", "1", auth)
 	pulled, err := m.Pull(t.Context(), app, auth, nil)
 	if err != nil || len(pulled.Pulled[app]) != 1 {
-		t.Fatalf("%+v, %v", pulled, err)
+		t.Fatalf("pulled %+v, %v; want one fingerprint", pulled, err)
 	}
 	archive, err := suite.Busybox(app, v1.Config{Env: []string{"MINE=1"}})
 	if err != nil {
@@ -38,25 +38,25 @@ func TestAnImportOverAPulledName(t *testing.T) {
 	}
 	mine, err := m.Image(t.Context(), app)
 	if err != nil || mine.ID == pulled.ID || len(mine.Pulled) > 0 {
-		t.Errorf("%+v, %v", mine, err)
+		t.Errorf("got %+v, %v; want the imported image without fingerprints", mine, err)
 	}
 
-	// One that cannot be used gives the name back, and whom it was given to.
+	// A failed import restores the name and its credential fingerprints.
 	if pulled, err = m.Pull(t.Context(), app, auth, nil); err != nil {
 		t.Fatal(err)
 	}
-	done := collecting(t, m)
+	done := runGC(t, m)
 	if _, err := m.Import(t.Context(), bytes.NewReader(unusable(t, app))); err == nil {
 		t.Error("an image whose accounts cannot be read")
 	}
 	done()
 	if again, err := m.Image(t.Context(), app); err != nil || again.ID != pulled.ID || len(again.Pulled[app]) != 1 {
-		t.Errorf("%+v, %v", again, err)
+		t.Errorf("got %+v, %v; want the pulled image restored", again, err)
 	}
 }
 
-// collecting has containerd throw away what nobody needs, again and again until done.
-func collecting(t *testing.T, m *machine) (done func()) {
+// runGC runs containerd's garbage collector continuously until done is called.
+func runGC(t *testing.T, m *testNode) (done func()) {
 	t.Helper()
 	c, err := client.New(m.config.Address, client.WithDefaultNamespace(m.config.Namespace))
 	if err != nil {
@@ -84,7 +84,7 @@ func collecting(t *testing.T, m *machine) (done func()) {
 	}
 }
 
-// unusable is an image whose accounts are a link to themselves.
+// unusable returns an image archive whose /etc/passwd is a symlink loop.
 func unusable(t *testing.T, tag string) []byte {
 	t.Helper()
 	var layer, archive bytes.Buffer

@@ -30,13 +30,13 @@ func (r *Runtime) initPin(sandbox string) string {
 	return filepath.Join(r.c.RunDir, "netns", sandbox, "pid")
 }
 
-// initRuns tells whether a sandbox's process 1 does, as far as was heard.
+// initRuns reports whether a sandbox's init process is running, without querying containerd.
 func (r *Runtime) initRuns(sandbox string) bool {
-	k := r.known.get(initID(sandbox))
+	k := r.cache.get(initID(sandbox))
 	return k != nil && r.stateOf(initID(sandbox), k).exit == nil
 }
 
-// initNS is the namespace of a sandbox's process 1, as a path.
+// initNS returns the path of the PID namespace of a sandbox's init process.
 func (r *Runtime) initNS(ctx context.Context, sandbox string) (string, error) {
 	p, err := r.task(ctx, initID(sandbox))
 	if err != nil || !running(p) {
@@ -45,7 +45,7 @@ func (r *Runtime) initNS(ctx context.Context, sandbox string) (string, error) {
 	return r.initPin(sandbox), nil
 }
 
-// runInit starts a sandbox's process 1, where it does not run.
+// runInit starts a sandbox's init process unless it is running.
 func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 	if r.c.KeeperPath == "" {
 		return fmt.Errorf("the path of troupe-keeper is not configured: %w", container.ErrInvalid)
@@ -58,7 +58,7 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 	if err == nil && running(p) {
 		return pinPID(p.Pid, r.initPin(s.ID))
 	}
-	// Its end took all that shared its IDs along: begin anew.
+	// The exit of an earlier init killed its whole PID namespace, so start from scratch.
 	if err := r.remove(ctx, id); err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 			Mounts:   []container.Mount{{HostPath: r.c.KeeperPath, ContainerPath: initBinary, ReadOnly: true}},
 			Security: container.Security{ReadOnlyRoot: true, NoNewPrivs: true, MaskedPaths: true},
 		},
-		box: s, paths: r.boxes.Paths(s), oomFloor: r.oomFloor, group: r.groups.of(s.ID, id), blank: r.blankLink(),
+		box: s, paths: r.sandboxes.Paths(s), oomFloor: r.oomFloor, group: r.groups.join(s.ID, id), blank: r.blankLink(),
 		user: specs.User{AdditionalGids: []uint32{0}}, hostRoot: hostRoot, rlimits: r.rlimits(),
 	}
 	oci, err := in.oci()
@@ -98,20 +98,20 @@ func (r *Runtime) runInit(ctx context.Context, s container.SandboxSpec) error {
 		},
 	}
 	if _, err := r.containers.Create(ctx, record); err != nil && !errdefs.IsAlreadyExists(err) {
-		return kind(err)
+		return translateError(err)
 	}
 	k := r.remember(record)
 	if err := r.createTask(ctx, id, k); err != nil {
-		return kind(err)
+		return translateError(err)
 	}
 	started, err := r.tasks.Start(ctx, &tasks.StartRequest{ContainerID: id})
 	if err != nil {
-		return kind(err)
+		return translateError(err)
 	}
 	return pinPID(started.Pid, r.initPin(s.ID))
 }
 
-// pinPID pins the process namespace of a process, instead of what was pinned there.
+// pinPID bind-mounts the PID namespace of pid at pin, replacing any earlier mount.
 func pinPID(pid uint32, pin string) error {
 	from := fmt.Sprintf("/proc/%d/ns/pid", pid)
 	if a, err := os.Stat(from); err == nil {

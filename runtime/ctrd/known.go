@@ -15,72 +15,72 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
-// known is what is remembered of a container, to ask containerd less often.
-type known struct {
+// cachedContainer is the in-memory state of a container, which saves calls to containerd.
+type cachedContainer struct {
 	pod     container.Pod
 	name    string
 	sandbox string
 	group   string
 	cgroup  string
 	image   string
-	log     keeper.Log // Path empty: none
+	log     keeper.Log // Path is empty if output is not collected
 	stdin   bool
 	tty     bool
 	// mountLabel: the SELinux label of its root; empty: none.
 	mountLabel string
 	// hostRoot: the host ID of its root, if it needs ID-mapped mounts.
 	hostRoot uint32
-	// internal: part of the sandbox, no container of the pod.
+	// internal marks the sandbox's init, which is not a container of the pod.
 	internal bool
-	// plain: runc runs it, so its process is one of this machine's.
-	plain bool
+	// usesRunc means that its PID is that of a host process.
+	usesRunc bool
 	// ownShim: its record names Troupe's shim.
 	ownShim bool
-	// pid: of its first process, if this agent has started it and not seen it end.
+	// pid is its main process, if this agent started it and has not seen it exit.
 	pid atomic.Uint32
-	// root: as it was made, for the first try to start it.
+	// root holds the rootfs mounts from Create, for the first start attempt.
 	root atomic.Pointer[[]mount.Mount]
-	// starting: between its mark and its task it is not lost, but begun.
+	// starting is set during Start, when a start marker without a task does not mean that the task was lost.
 	starting atomic.Bool
-	// torn: nobody knows how far the making of its task came. Something may be left of it.
-	torn atomic.Bool
-	// lifted: its pod has no limit of CPU until it has ended.
+	// maybePartial means that task creation may have been interrupted and left state behind.
+	maybePartial atomic.Bool
+	// lifted means that its pod's CPU limit is lifted until it exits.
 	lifted atomic.Bool
 	// exitReported: subscribers know that its current task has exited.
 	exitReported atomic.Bool
 }
 
-// memory is all that is known, by the containers' IDs.
-type memory struct {
-	groups *groups // told of who comes and goes
+// containerCache holds the cached containers by ID.
+type containerCache struct {
+	groups *shimGroups // updated on add and forget
 
 	mu  sync.Mutex
-	all map[string]*known
+	all map[string]*cachedContainer
 }
 
-// add keeps k, unless something is known already: then that is what counts.
-func (m *memory) add(id string, k *known) *known {
+// add stores k unless id has an entry, and returns the stored entry.
+func (m *containerCache) add(id string, k *cachedContainer) *cachedContainer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if old := m.all[id]; old != nil {
 		return old
 	}
 	if m.all == nil {
-		m.all = map[string]*known{}
+		m.all = map[string]*cachedContainer{}
 	}
 	m.all[id] = k
 	m.groups.add(k.sandbox, k.group, id)
 	return k
 }
 
-// get is nil where nothing is known.
-func (m *memory) get(id string) *known {
+// get returns nil for an unknown container.
+func (m *containerCache) get(id string) *cachedContainer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.all[id]
 }
 
-func (m *memory) forget(id string) {
+func (m *containerCache) forget(id string) {
 	m.mu.Lock()
 	k := m.all[id]
 	delete(m.all, id)
@@ -90,32 +90,32 @@ func (m *memory) forget(id string) {
 	}
 }
 
-func (m *memory) list() map[string]*known {
+func (m *containerCache) list() map[string]*cachedContainer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return maps.Clone(m.all)
 }
 
-func (m *memory) inSandbox(id string) map[string]*known {
+func (m *containerCache) inSandbox(id string) map[string]*cachedContainer {
 	in := m.list()
-	maps.DeleteFunc(in, func(_ string, k *known) bool { return k.sandbox != id })
+	maps.DeleteFunc(in, func(_ string, k *cachedContainer) bool { return k.sandbox != id })
 	return in
 }
 
-// remember keeps what a record says.
-func (r *Runtime) remember(c containers.Container) *known {
-	k := &known{
+// remember returns the cache entry for a container record, and creates it if needed.
+func (r *Runtime) remember(c containers.Container) *cachedContainer {
+	k := &cachedContainer{
 		pod:  container.Pod{Namespace: c.Labels[labelNamespace], Name: c.Labels[labelPod], UID: c.Labels[labelUID]},
 		name: c.Labels[labelName], sandbox: c.Labels[labelSandbox], group: c.Labels[labelGroup], cgroup: c.Labels[labelCgroup], image: c.Labels[labelImage],
 		stdin: c.Labels[labelStdin] != "", tty: c.Labels[labelTTY] != "", internal: c.Labels[labelInternal] != "",
-		plain: plain(c.Runtime), ownShim: filepath.Base(c.Runtime.Name) == container.Shim, mountLabel: c.Labels[labelMountLabel],
+		usesRunc: isRunc(c.Runtime), ownShim: filepath.Base(c.Runtime.Name) == container.Shim, mountLabel: c.Labels[labelMountLabel],
 	}
 	if id, err := strconv.ParseUint(c.Labels[labelHostRoot], 10, 32); err == nil {
 		k.hostRoot = uint32(id)
 	}
 	if path := c.Labels[labelLog]; path != "" && r.c.Logs != nil {
 		k.log = keeper.Log{ContainerID: c.ID, Stdout: filepath.Join(r.ioDir(c.ID), "stdout"), Path: path, TTY: k.tty}
-		k.log.Rate, _ = strconv.ParseInt(c.Labels[labelLogRate], 10, 64) // an older agent's has none
+		k.log.Rate, _ = strconv.ParseInt(c.Labels[labelLogRate], 10, 64) // older agents did not write this label
 		if !k.tty {
 			k.log.Stderr = filepath.Join(r.ioDir(c.ID), "stderr")
 		}
@@ -123,17 +123,17 @@ func (r *Runtime) remember(c containers.Container) *known {
 			k.log.Lease = k.cgroup
 		}
 	}
-	return r.known.add(c.ID, k)
+	return r.cache.add(c.ID, k)
 }
 
-// recall asks containerd where nothing is known.
-func (r *Runtime) recall(ctx context.Context, id string) (*known, error) {
-	if k := r.known.get(id); k != nil {
+// lookup returns a container's cache entry, and queries containerd on a miss.
+func (r *Runtime) lookup(ctx context.Context, id string) (*cachedContainer, error) {
+	if k := r.cache.get(id); k != nil {
 		return k, nil
 	}
 	c, err := r.containers.Get(ctx, id)
 	if err != nil {
-		return nil, kind(err)
+		return nil, translateError(err)
 	}
 	return r.remember(c), nil
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/layers"
 )
 
-// beforeFetch sees each layer of a pull before the registry is asked for it.
+// beforeFetch returns a handler that records each layer in p and tries to fetch it from other nodes before the
+// registry.
 func (r *Runtime) beforeFetch(proof *pullProof, p *container.Progress) coreimages.HandlerFunc {
 	var machines map[string]http.RoundTripper
 	if r.c.Peers != nil {
@@ -42,10 +43,10 @@ func (r *Runtime) beforeFetch(proof *pullProof, p *container.Progress) coreimage
 	}
 }
 
-// Layer implements [layers.Open]. The repository has to be the same, or a manifest in
-// anybody's registry would bring the layers of a private image.
+// Layer implements [layers.Open]. The repository must match, or a manifest in any registry could obtain the
+// layers of a private image.
 func (r *Runtime) Layer(ctx context.Context, repository string, wanted func(digest.Digest) bool) (content.ReaderAt, error) {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	all, err := r.images.all(ctx)
 	if err != nil {
 		return nil, err

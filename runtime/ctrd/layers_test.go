@@ -25,7 +25,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 )
 
-// layered offers busybox with further layers, and returns its name.
+// layered publishes busybox with additional layers, and returns its name and the image.
 func layered(t *testing.T, layers ...[]tar.Header) (string, v1.Image) {
 	t.Helper()
 	img, err := suite.BusyboxImage(v1.Config{})
@@ -52,8 +52,8 @@ func layered(t *testing.T, layers ...[]tar.Header) (string, v1.Image) {
 	return strings.TrimPrefix(server.URL, "http://") + "/app:1", img
 }
 
-func TestLayersAreUnpackedSideBySide(t *testing.T) {
-	m := fresh(t)
+func TestLayersAreUnpackedInParallel(t *testing.T) {
+	m := newTestNode(t)
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ func TestLayersAreUnpackedSideBySide(t *testing.T) {
 			{Name: "x/emptied/new", Mode: 0o4755, Uid: 8},
 			{Name: "x/link", Typeflag: tar.TypeLink, Linkname: "x/emptied/new", Mode: 0o4755, Uid: 8},
 		},
-		[]tar.Header{{Name: "x/own/file", Mode: 0o600}}, // its folders stay as they are
+		[]tar.Header{{Name: "x/own/file", Mode: 0o600}}, // its parent directories must keep their modes and owners
 		twice,
 	)
 	if _, err := m.Pull(t.Context(), name, container.Auth{}, nil); err != nil {
@@ -97,11 +97,11 @@ func TestLayersAreUnpackedSideBySide(t *testing.T) {
 	}
 	left, err := exec.CommandContext(t.Context(), "ctr", "-a", m.config.Address, "-n", m.config.Namespace, "snapshots", "ls").CombinedOutput()
 	if err != nil || bytes.Contains(left, []byte("troupe-layer")) {
-		t.Errorf("%v: %s", err, left)
+		t.Errorf("want no temporary snapshots: %v: %s", err, left)
 	}
 }
 
-// liar has every layer, and sends something else.
+// liar is a peer that claims to have every layer and sends wrong content.
 type liar struct{ sent chan struct{} }
 
 func (l liar) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -111,8 +111,8 @@ func (l liar) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(make([]byte, 1<<20)))}, nil
 }
 
-func TestLayersBetweenMachines(t *testing.T) {
-	m, other := fresh(t), liar{make(chan struct{}, 10)}
+func TestLayerSharingBetweenNodes(t *testing.T) {
+	m, other := newTestNode(t), liar{make(chan struct{}, 10)}
 	m.Close()
 	m.config.Peers = func() map[string]http.RoundTripper { return map[string]http.RoundTripper{"other": other} }
 	m.Runtime = m.connect(t)

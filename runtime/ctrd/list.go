@@ -17,16 +17,16 @@ import (
 
 // Container implements [container.Runtime].
 func (r *Runtime) Container(ctx context.Context, id string) (container.Container, error) {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	var p *task.Process
-	var asked errgroup.Group // at the same time: whoever has started it waits for this
+	var asked errgroup.Group // query concurrently, because this call is part of a pod's startup time
 	asked.Go(func() (err error) {
 		p, err = r.task(ctx, id)
 		return err
 	})
 	c, err := r.containers.Get(ctx, id)
 	if err != nil {
-		return container.Container{}, fmt.Errorf("container %s: %w", id, kind(err))
+		return container.Container{}, fmt.Errorf("container %s: %w", id, translateError(err))
 	}
 	if err = asked.Wait(); errors.Is(err, container.ErrNotFound) { // it may have been started since
 		p, err = r.task(ctx, id)
@@ -37,14 +37,14 @@ func (r *Runtime) Container(ctx context.Context, id string) (container.Container
 	return r.view(c, p), nil
 }
 
-// Containers implements [container.Runtime]: everything in the namespace, also
-// what others made there.
+// Containers implements [container.Runtime]. It includes containers that other clients created in the
+// namespace.
 func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error) {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	// Tasks first: one that is made in between shows as created, not as lost.
 	procs, err := r.tasks.List(ctx, &tasks.ListTasksRequest{})
 	if err != nil {
-		return nil, fmt.Errorf("list containers: %w", kind(err))
+		return nil, fmt.Errorf("list containers: %w", translateError(err))
 	}
 	byID := map[string]*task.Process{}
 	for _, p := range procs.Tasks {
@@ -52,7 +52,7 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 	}
 	records, err := r.containers.List(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("list containers: %w", kind(err))
+		return nil, fmt.Errorf("list containers: %w", translateError(err))
 	}
 	slices.SortFunc(records, func(a, b containers.Container) int { return strings.Compare(a.ID, b.ID) })
 	all := make([]container.Container, 0, len(records))
@@ -78,35 +78,35 @@ func (r *Runtime) Containers(ctx context.Context) ([]container.Container, error)
 	return append(all, strays...), nil
 }
 
-// view joins a record, its task (nil: none) and the files beside it.
+// view computes a container's state from its record, its task (which may be nil) and its state directory.
 func (r *Runtime) view(c containers.Container, p *task.Process) container.Container {
-	v, k := recorded(c), r.remember(c)
+	v, k := fromRecord(c), r.remember(c)
 	dir := r.stateDir(k.sandbox, c.ID)
 	if c.Labels[labelMessage] != "" {
 		v.TerminationMessagePath = dir.message()
 	}
 	state := r.stateOf(c.ID, k)
 	if p != nil && running(p) && state.startedAt.IsZero() && k.sandbox != "" && !k.starting.Load() {
-		// An answer to its start was lost.
-		if err := dir.mark(); err != nil {
+		// The response to its start was lost.
+		if err := dir.markStarted(); err != nil {
 			r.c.Log.Warn("cannot record the start of a container", "container", c.ID, "error", err)
 		}
 		state = r.stateOf(c.ID, k)
 	}
 	v.StartedAt = state.startedAt
 	if p != nil && p.Status == task.Status_STOPPED && state.exit == nil && (k.sandbox == "" || !state.startedAt.IsZero()) {
-		state.exit = r.exited(c.ID, k, p.ExitStatus, p.ExitedAt.AsTime())
+		state.exit = r.recordExit(c.ID, k, p.ExitStatus, p.ExitedAt.AsTime())
 	}
 	begun := !state.startedAt.IsZero() && !k.starting.Load()
 	switch {
 	case state.exit != nil:
 		v.State, v.ExitKnown = container.Exited, true
 		v.ExitCode, v.OOMKilled, v.FinishedAt = state.exit.Code, state.exit.OOM, state.exit.At
-	// Of one whose shim does not answer in two seconds containerd knows nothing: it is there.
+	// containerd reports UNKNOWN if the shim does not respond within two seconds. Assume that the container runs.
 	case p != nil && (running(p) || p.Status == task.Status_UNKNOWN && begun):
 		v.State, v.PID = container.Running, p.Pid
 	case p == nil && begun:
-		v.State = container.Exited // the machine rebooted, or somebody removed the task
+		v.State = container.Exited // the host rebooted, or the task was deleted externally
 	}
 	return v
 }

@@ -18,26 +18,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PrivateConfig says where a containerd of our own stands.
+// PrivateConfig holds the directories of Troupe's private containerd.
 type PrivateConfig struct {
 	RunDir  string // socket, state, process ID, under containerd/
 	DataDir string // images and roots, under containerd/
 	Log     *slog.Logger
 }
 
-// Daemon is a containerd of our own. It outlives us: the next agent takes it over.
+// Daemon is a private containerd. It outlives the agent, and the next agent adopts it.
 type Daemon struct {
 	Address string
 	PID     int
 	pidfd   int
 }
 
-// socketLimit is what the kernel takes as a unix socket's path.
+// socketLimit is the maximum length of a unix socket's path.
 const socketLimit = 107
 
-// No plugin that we don't use: the daemon starts faster without, and leaves the
-// machine's own NRI socket alone. Each containerd takes the names that it knows,
-// from 1.6 on; version 2 is read by all.
+// privateConfig disables unused plugins, so that containerd starts faster and leaves the host's NRI socket
+// alone. Every containerd since 1.6 reads config version 2 and ignores unknown plugin names.
 const privateConfig = `# Written by Troupe at every start.
 version = 2
 root = %q
@@ -70,8 +69,7 @@ disabled_plugins = [
   address = %q
 `
 
-// Private takes over the containerd that runs under our directories, or starts
-// one, and returns when it answers.
+// Private adopts or starts the private containerd and waits until it serves.
 func Private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
 	d, err := private(ctx, c)
 	if err != nil {
@@ -93,12 +91,12 @@ func private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
 	}
 	config := filepath.Join(run, "config.toml")
 	if d := adopt(run, config, address); d != nil {
-		if err := d.answers(ctx); err == nil {
+		if err := d.waitServing(ctx); err == nil {
 			c.Log.Info("adopted the running private containerd", "pid", d.PID)
 			return d, nil
 		}
 		c.Log.Warn("private containerd is not responding; restarting it", "pid", d.PID)
-		if err := d.end(syscall.SIGKILL); err != nil {
+		if err := d.signalAndWait(syscall.SIGKILL); err != nil {
 			return nil, err
 		}
 	}
@@ -122,13 +120,13 @@ func private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
 	defer output.Close()
 	cmd := exec.Command(binary, "--config", config)
 	cmd.Stdout, cmd.Stderr = output, output
-	// A session of its own: neither our end nor our terminal's ends it.
+	// In its own session, it survives the agent and its terminal.
 	d := &Daemon{Address: address}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, PidFD: &d.pidfd}
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	go func() { _ = cmd.Wait() }() // reaped; Wait below hears of it too
+	go func() { _ = cmd.Wait() }() // only reaps it; Daemon.Wait uses the pidfd
 	if err := os.WriteFile(pidFile(run), []byte(strconv.Itoa(cmd.Process.Pid)), 0o600); err != nil {
 		return nil, errors.Join(err, cmd.Process.Kill())
 	}
@@ -136,8 +134,8 @@ func private(ctx context.Context, c PrivateConfig) (*Daemon, error) {
 	if err := unix.SetNonblock(d.pidfd, true); err != nil {
 		return nil, errors.Join(err, cmd.Process.Kill())
 	}
-	if err := d.answers(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("%w: see %s", err, output.Name()), d.end(syscall.SIGKILL))
+	if err := d.waitServing(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("%w: see %s", err, output.Name()), d.signalAndWait(syscall.SIGKILL))
 	}
 	c.Log.Info("private containerd started", "pid", d.PID)
 	return d, nil
@@ -150,8 +148,7 @@ func isOverlay(dir string) bool {
 
 func pidFile(run string) string { return filepath.Join(run, "containerd.pid") }
 
-// adopt finds the daemon that a process ID file names, if it still is one with
-// our configuration.
+// adopt returns the daemon in the PID file, or nil unless that process runs with our configuration.
 func adopt(run, config, address string) *Daemon {
 	raw, err := os.ReadFile(pidFile(run))
 	if err != nil {
@@ -165,7 +162,7 @@ func adopt(run, config, address string) *Daemon {
 	if err != nil {
 		return nil
 	}
-	// Looked at after the descriptor holds it, so that it is not another by then.
+	// Check after opening the pidfd, to rule out PID reuse.
 	cmdline, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if err != nil || !strings.Contains(string(cmdline), "\x00"+config+"\x00") {
 		_ = unix.Close(fd)
@@ -174,8 +171,8 @@ func adopt(run, config, address string) *Daemon {
 	return &Daemon{Address: address, PID: pid, pidfd: fd}
 }
 
-// answers waits until the daemon serves, has ended, or ctx has.
-func (d *Daemon) answers(ctx context.Context) error {
+// waitServing waits until the daemon serves. It fails if the daemon exits or the wait times out.
+func (d *Daemon) waitServing(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	go func() {
@@ -204,8 +201,7 @@ func (d *Daemon) answers(ctx context.Context) error {
 	return err
 }
 
-// Wait returns nil when the daemon has ended: start it again with Private. Its
-// containers go on without it.
+// Wait returns nil when the daemon has exited. Its containers keep running, and Private restarts it.
 func (d *Daemon) Wait(ctx context.Context) error {
 	fd, err := unix.FcntlInt(uintptr(d.pidfd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
@@ -228,15 +224,15 @@ func (d *Daemon) Wait(ctx context.Context) error {
 	return err
 }
 
-// Stop ends the daemon. What it runs goes on.
+// Stop stops the daemon. Its containers keep running.
 func (d *Daemon) Stop(ctx context.Context) error {
-	if err := d.end(syscall.SIGTERM); err == nil || ctx.Err() != nil {
+	if err := d.signalAndWait(syscall.SIGTERM); err == nil || ctx.Err() != nil {
 		return err
 	}
-	return d.end(syscall.SIGKILL)
+	return d.signalAndWait(syscall.SIGKILL)
 }
 
-func (d *Daemon) end(sig syscall.Signal) error {
+func (d *Daemon) signalAndWait(sig syscall.Signal) error {
 	if err := unix.PidfdSendSignal(d.pidfd, sig, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("stop containerd, process %d: %w", d.PID, err)
 	}

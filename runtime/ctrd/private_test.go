@@ -8,8 +8,8 @@ import (
 	"github.com/containerd/containerd/v2/plugins"
 )
 
-// containerd 2 has its CRI in several parts, of which each has to be named.
-func TestAPrivateContainerdHasNoPartOfCRI(t *testing.T) {
+// containerd 2 splits CRI into several plugins, each of which must be disabled.
+func TestPrivateContainerdDisablesCRI(t *testing.T) {
 	for _, id := range []string{
 		string(plugins.GRPCPlugin) + ".cri",
 		string(plugins.CRIServicePlugin) + ".images",

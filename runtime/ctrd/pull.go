@@ -34,18 +34,16 @@ import (
 )
 
 const (
-	// labelPulled is at names that a registry gave: the fingerprints of the
-	// credentials that it gave them for. An import takes it away.
+	// labelPulled holds the fingerprints of the credentials that pulled an image name. An import removes it.
 	labelPulled = "troupe.sh/pulled"
 
 	layersAtOnce = 3
-	stallMax     = 5 * time.Minute // without a byte, as containerd's CRI has it
-	leaseFor     = 24 * time.Hour  // what a pull left behind whose agent died
+	stallMax     = 5 * time.Minute // longest time without progress, as in containerd's CRI plugin
+	leaseFor     = 24 * time.Hour  // how long the blobs of a crashed agent's pull are kept
 )
 
-// Pull implements [container.Runtime]. What a pull brings is held by a lease
-// that is named after the image: one that an agent's death leaves behind is the
-// next pull's, with everything that is in it.
+// Pull implements [container.Runtime]. The containerd lease that holds the blobs is named after the image, so
+// the next pull inherits them if the agent crashes.
 func (r *Runtime) Pull(ctx context.Context, name string, auth container.Auth, p *container.Progress) (container.Image, error) {
 	return r.pullImage(ctx, name, auth, p, false)
 }
@@ -60,7 +58,7 @@ func (r *Runtime) pullImage(ctx context.Context, name string, auth container.Aut
 	if err != nil {
 		return container.Image{}, err
 	}
-	ctx = quiet(r.in(ctx))
+	ctx = quiet(r.withNamespace(ctx))
 	if err := r.pull(ctx, full, auth, p, repair); err != nil {
 		return container.Image{}, fmt.Errorf("pull %s: %w", full, err)
 	}
@@ -72,7 +70,7 @@ func (r *Runtime) pullImage(ctx context.Context, name string, auth container.Aut
 	return img, nil
 }
 
-// quiet throws away what containerd's client would print: it is in the error too.
+// quiet discards the log of containerd's client, which repeats the returned errors.
 func quiet(ctx context.Context) context.Context {
 	l := logrus.New()
 	l.SetOutput(io.Discard)
@@ -83,26 +81,26 @@ func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p 
 	began := time.Now()
 	lease := fmt.Sprintf("troupe-pull-%x", sha256.Sum256([]byte(full)))
 	_, err := r.client.LeasesService().Create(ctx, leases.WithID(lease), leases.WithExpiration(leaseFor))
-	if err != nil && !errdefs.IsAlreadyExists(native(err)) {
-		return kind(err)
+	if err != nil && !errdefs.IsAlreadyExists(fromGRPC(err)) {
+		return translateError(err)
 	}
 	defer func() {
 		clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
 		defer cancel()
-		if err := r.client.LeasesService().Delete(clean, leases.Lease{ID: lease}); err != nil && !errdefs.IsNotFound(native(err)) {
+		if err := r.client.LeasesService().Delete(clean, leases.Lease{ID: lease}); err != nil && !errdefs.IsNotFound(fromGRPC(err)) {
 			r.c.Log.Warn("cannot remove the containerd lease of an image pull", "image", full, "error", err)
 		}
 	}()
 	before, err := r.client.ImageService().Get(ctx, full)
 	if err != nil && !errdefs.IsNotFound(err) {
-		return kind(err)
+		return translateError(err)
 	}
 
 	ctx, cancel := context.WithCancelCause(leases.WithLease(ctx, lease))
 	defer cancel(nil)
 	m := &meter{progress: p, last: time.Now()}
 	limited := func(next http.RoundTripper) http.RoundTripper { return r.rateLimits.transport(auth, next) }
-	stop := m.guard(stallMax, func(after time.Duration) {
+	stop := m.watchStall(stallMax, func(after time.Duration) {
 		cancel(fmt.Errorf("the registry has sent nothing for %s: %w", after, container.ErrUnreachable))
 	})
 	defer stop()
@@ -145,13 +143,13 @@ func (r *Runtime) pull(ctx context.Context, full string, auth container.Auth, p 
 		return pullError(err)
 	}
 	if was := before.Labels[labelPulled]; was != "" && before.Target.Digest == pulled.Target().Digest {
-		return r.alsoFor(ctx, pulled.Metadata(), was)
+		return r.mergeFingerprints(ctx, pulled.Metadata(), was)
 	}
 	return nil
 }
 
-// alsoFor remembers that an image was given for other credentials too.
-func (r *Runtime) alsoFor(ctx context.Context, record coreimages.Image, was string) error {
+// mergeFingerprints adds the fingerprints of earlier pulls to a record's labelPulled.
+func (r *Runtime) mergeFingerprints(ctx context.Context, record coreimages.Image, was string) error {
 	const most = 32 // a label has 4,096 bytes
 	all := strings.Split(was, ",")
 	for _, f := range strings.Split(record.Labels[labelPulled], ",") {
@@ -162,10 +160,10 @@ func (r *Runtime) alsoFor(ctx context.Context, record coreimages.Image, was stri
 	all = all[max(0, len(all)-most):]
 	record.Labels[labelPulled] = strings.Join(all, ",")
 	_, err := r.client.ImageService().Update(ctx, record, "labels."+labelPulled)
-	return kind(err)
+	return translateError(err)
 }
 
-// pullError says in the port's words what a registry, or containerd, answered.
+// pullError wraps a registry's or containerd's error in the matching error of package container.
 func pullError(err error) error {
 	as := func(kind error) error { return fmt.Errorf("%w: %w", kind, err) }
 	var status remoteerrors.ErrUnexpectedStatus
@@ -182,20 +180,20 @@ func pullError(err error) error {
 	case errdefs.IsNotFound(err):
 		return as(container.ErrNotFound)
 	}
-	return kind(err)
+	return translateError(err)
 }
 
-// meter counts what comes from registries.
+// meter tracks downloads for progress and stall detection.
 type meter struct {
 	progress *container.Progress
 
 	mu     sync.Mutex
-	active int // requests whose answer is not read yet
+	active int // requests whose response is not closed yet
 	last   time.Time
 }
 
-// guard calls fall when a request is open and nothing has come for as long as limit.
-func (m *meter) guard(limit time.Duration, fall func(time.Duration)) (stop func()) {
+// watchStall calls onStall if a request is open and no data has arrived for limit.
+func (m *meter) watchStall(limit time.Duration, onStall func(time.Duration)) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		tick := time.NewTicker(limit / 10)
@@ -209,7 +207,7 @@ func (m *meter) guard(limit time.Duration, fall func(time.Duration)) (stop func(
 				stalled := m.active > 0 && now.Sub(m.last) > limit
 				m.mu.Unlock()
 				if stalled {
-					fall(limit)
+					onStall(limit)
 					return
 				}
 			}
@@ -302,7 +300,7 @@ func (b *measuredBody) Close() error {
 
 // ImageDisk implements [container.Runtime].
 func (r *Runtime) ImageDisk(ctx context.Context) (container.Disk, error) {
-	root, err := r.images.root(r.in(ctx))
+	root, err := r.images.root(r.withNamespace(ctx))
 	if err != nil {
 		return container.Disk{}, fmt.Errorf("find containerd's image directory: %w", err)
 	}

@@ -129,7 +129,7 @@ type privateImage struct {
 	layers  []ocispec.Descriptor
 }
 
-func pullPrivateImage(t *testing.T, m *machine) privateImage {
+func pullPrivateImage(t *testing.T, m *testNode) privateImage {
 	p := privateImage{rawRegistry: newRawRegistry(t), plain: [][]byte{tarOf(t, t.Name()+"-1"), tarOf(t, t.Name()+"-2")}}
 	p.auth = container.Auth{Username: "owner", Password: "secret"}
 	for _, plain := range p.plain {
@@ -148,7 +148,7 @@ func pullPrivateImage(t *testing.T, m *machine) privateImage {
 func (p privateImage) chainText() []byte { return []byte(p.diffIDs[0] + " " + p.diffIDs[1]) }
 
 func TestARegistryCannotClaimAPrivateImage(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	p := pullPrivateImage(t, m)
 	for what, claim := range map[string]func(*rawRegistry){
 		"its manifest digest": func(r *rawRegistry) { r.manifest = p.manifest },
@@ -185,7 +185,7 @@ func TestARegistryCannotClaimAPrivateImage(t *testing.T) {
 }
 
 func TestSharedLayersAreDownloadedOnlyAsProof(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	p := pullPrivateImage(t, m)
 	for _, step := range []struct {
 		what       string
@@ -224,7 +224,7 @@ func TestSharedLayersAreDownloadedOnlyAsProof(t *testing.T) {
 }
 
 func TestARestrictedPushMustSendForeignLayers(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	p := pullPrivateImage(t, m)
 	for what, c := range map[string]struct {
 		upload  layers.Upload

@@ -27,8 +27,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 )
 
-// bound is how long anything may take before it counts as never.
-const bound = 3 * time.Minute
+// waitTimeout limits every wait in these tests.
+const waitTimeout = 3 * time.Minute
 
 func box(id string) container.SandboxSpec {
 	return container.SandboxSpec{
@@ -36,7 +36,7 @@ func box(id string) container.SandboxSpec {
 	}
 }
 
-func (m *machine) sandbox(t testing.TB, spec container.SandboxSpec) container.Sandbox {
+func (m *testNode) sandbox(t testing.TB, spec container.SandboxSpec) container.Sandbox {
 	t.Helper()
 	sb, err := m.RunSandbox(t.Context(), spec)
 	if err != nil {
@@ -45,7 +45,7 @@ func (m *machine) sandbox(t testing.TB, spec container.SandboxSpec) container.Sa
 	return sb
 }
 
-func (m *machine) spec(sandbox, id string, script string) container.Spec {
+func (m *testNode) spec(sandbox, id string, script string) container.Spec {
 	return container.Spec{
 		ID: id, Sandbox: sandbox, Pod: box(sandbox).Pod, Name: "main", Image: image,
 		Command: []string{"/bin/sh", "-c", script},
@@ -53,7 +53,7 @@ func (m *machine) spec(sandbox, id string, script string) container.Spec {
 	}
 }
 
-func (m *machine) start(t testing.TB, s container.Spec) {
+func (m *testNode) start(t testing.TB, s container.Spec) {
 	t.Helper()
 	if err := m.Create(t.Context(), s); err != nil {
 		t.Fatal(err)
@@ -63,8 +63,8 @@ func (m *machine) start(t testing.TB, s container.Spec) {
 	}
 }
 
-// ended waits for a container's end.
-func (m *machine) ended(t testing.TB, id string) container.Container {
+// waitExit waits until a container has exited.
+func (m *testNode) waitExit(t testing.TB, id string) container.Container {
 	t.Helper()
 	var c container.Container
 	eventually(t, "end of "+id, func() bool {
@@ -81,7 +81,7 @@ func eventually(t testing.TB, what string, true_ func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	for late := time.After(bound); !true_(); {
+	for late := time.After(waitTimeout); !true_(); {
 		select {
 		case <-tick.C:
 		case <-late:
@@ -91,10 +91,10 @@ func eventually(t testing.TB, what string, true_ func() bool) {
 }
 
 // output runs a container to its end and returns what it printed.
-func (m *machine) output(t testing.TB, s container.Spec) string {
+func (m *testNode) output(t testing.TB, s container.Spec) string {
 	t.Helper()
 	m.start(t, s)
-	if c := m.ended(t, s.ID); c.ExitCode != 0 {
+	if c := m.waitExit(t, s.ID); c.ExitCode != 0 {
 		t.Errorf("%s ended with %d: %s", s.ID, c.ExitCode, m.logs.of(s.ID))
 	}
 	// The shim copies to the end before the task counts as ended; our reader may lag.
@@ -104,8 +104,8 @@ func (m *machine) output(t testing.TB, s container.Spec) string {
 	return m.logs.of(s.ID)
 }
 
-func TestWhatAContainerSees(t *testing.T) {
-	m := fresh(t)
+func TestSpecFieldsTakeEffectInTheContainer(t *testing.T) {
+	m := newTestNode(t)
 	sb := m.sandbox(t, box("p1"))
 	host := t.TempDir()
 	if err := os.WriteFile(host+"/file", []byte("from the machine\n"), 0o644); err != nil {
@@ -203,13 +203,13 @@ func TestWhatAContainerSees(t *testing.T) {
 		s := m.spec("p1", c.name, "true")
 		c.change(&s)
 		if err := m.Create(t.Context(), s); !errors.Is(err, container.ErrInvalid) || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: got %v, want ErrInvalid that names the cause", c.name, err)
 		}
 	}
 }
 
 func TestContainersOfAPodShareEverything(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	first := m.spec("p1", "c1", "echo shared >/dev/shm/x; nc -l -p 80 -e echo hello; sleep 1000")
 	m.start(t, first)
@@ -258,18 +258,18 @@ func TestContainersOfAPodShareEverything(t *testing.T) {
 }
 
 func TestMemoryLimit(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	s := m.spec("p1", "c1", "x=a; while :; do x=$x$x; done")
 	s.Resources.Memory = 20 << 20
 	m.start(t, s)
-	if c := m.ended(t, "c1"); !c.OOMKilled || c.ExitCode != 137 {
-		t.Errorf("%+v", c)
+	if c := m.waitExit(t, "c1"); !c.OOMKilled || c.ExitCode != 137 {
+		t.Errorf("got %+v, want an OOM kill with code 137", c)
 	}
 }
 
 func TestProcessLimitOfThePod(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	spec := box("p1")
 	spec.Resources.PIDs = 20
 	m.sandbox(t, spec)
@@ -277,9 +277,9 @@ func TestProcessLimitOfThePod(t *testing.T) {
 	eventually(t, "the limit is hit", func() bool { return strings.Contains(m.logs.of("c1"), "can't fork") })
 }
 
-// What is killed ends without its limit of CPU; then its pod has its own again.
-func TestCPULimitOfWhatIsKilled(t *testing.T) {
-	m := fresh(t)
+// A killed container exits without a CPU limit. Its pod's limit is restored afterwards.
+func TestCPULimitIsLiftedDuringAKill(t *testing.T) {
+	m := newTestNode(t)
 	spec := box("p1")
 	spec.Resources.CPUQuota = 50_000
 	m.sandbox(t, spec)
@@ -304,11 +304,11 @@ func TestCPULimitOfWhatIsKilled(t *testing.T) {
 	if err := m.Signal(t.Context(), "c1", syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	m.ended(t, "c1")
+	m.waitExit(t, "c1")
 	if own, pod := limit("/*"), limit(""); own != "-1" && own != "max" || pod != "50000" {
 		t.Errorf("of one that was killed: %s of %s", own, pod)
 	}
-	if err := m.Signal(t.Context(), "c1", syscall.SIGKILL); err != nil { // there is nothing left to end
+	if err := m.Signal(t.Context(), "c1", syscall.SIGKILL); err != nil { // it has already exited
 		t.Fatal(err)
 	}
 	if pod := limit(""); pod != "50000" {
@@ -316,9 +316,9 @@ func TestCPULimitOfWhatIsKilled(t *testing.T) {
 	}
 }
 
-// containerd knows nothing of a container whose shim does not answer.
-func TestAShimThatStalls(t *testing.T) {
-	m := fresh(t)
+// containerd reports no status for a container whose shim does not respond.
+func TestStatusAndSignalsWorkWithAStalledShim(t *testing.T) {
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "c1", "sleep 1000"))
 	c, err := m.Container(t.Context(), "c1")
@@ -331,7 +331,7 @@ func TestAShimThatStalls(t *testing.T) {
 	}
 	defer func() { _ = syscall.Kill(shim, syscall.SIGCONT) }()
 	if c, err := m.Container(t.Context(), "c1"); err != nil || c.State != container.Running {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("got %+v, %v; want a running container", c, err)
 	}
 	// A signal needs no shim. Process 1 cannot ignore this one.
 	if err := m.Signal(t.Context(), "c1", syscall.SIGSTOP); err != nil {
@@ -344,13 +344,13 @@ func TestAShimThatStalls(t *testing.T) {
 }
 
 func TestTerminationMessage(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	s := m.spec("p1", "c1", "echo goodbye >/dev/termination-log; exit 1")
 	s.TerminationMessagePath = "/dev/termination-log"
 	s.Security.User = "app"
 	m.start(t, s)
-	c := m.ended(t, "c1")
+	c := m.waitExit(t, "c1")
 	raw, err := os.ReadFile(c.TerminationMessagePath)
 	if err != nil || string(raw) != "goodbye\n" {
 		t.Errorf("message %q, %v", raw, err)
@@ -361,7 +361,7 @@ func TestTerminationMessage(t *testing.T) {
 }
 
 func TestStdin(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	s := m.spec("p1", "c1", "cat; echo end")
 	s.Stdin = true
@@ -380,12 +380,12 @@ func TestStdin(t *testing.T) {
 	if err := m.CloseStdin(t.Context(), "c1"); err != nil {
 		t.Fatal(err)
 	}
-	m.ended(t, "c1")
+	m.waitExit(t, "c1")
 	eventually(t, "its last line", func() bool { return m.logs.of("c1") == "one\ntwo\nend\n" })
 }
 
 func TestDial(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "c1", "exec httpd -f -p 127.0.0.1:80 -h /etc"))
 	var conn net.Conn
@@ -399,12 +399,12 @@ func TestDial(t *testing.T) {
 		t.Fatal(err)
 	}
 	if page, err := io.ReadAll(conn); err != nil || !strings.Contains(string(page), "extra:x:2002:app") {
-		t.Errorf("%q, %v", page, err)
+		t.Errorf("response %q, %v; want the container's /etc/group", page, err)
 	}
 }
 
 func TestTerminalIsResized(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	s := m.spec("p1", "c1", "while :; do stty size; sleep 0.05; done")
 	s.TTY = true
@@ -426,8 +426,8 @@ func TestTerminalIsResized(t *testing.T) {
 	}
 }
 
-// processes are those of a container, as ps there lists them.
-func (m *machine) processes(t testing.TB, id string) string {
+// processes returns the output of ps in a container.
+func (m *testNode) processes(t testing.TB, id string) string {
 	t.Helper()
 	var out bytes.Buffer
 	if _, err := m.Exec(t.Context(), id, container.ExecSpec{Command: []string{"ps"}, Stdout: &out}); err != nil {
@@ -437,7 +437,7 @@ func (m *machine) processes(t testing.TB, id string) string {
 }
 
 func TestExecIsKilledWithItsContext(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "c1", "sleep 1000"))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -458,9 +458,9 @@ func TestExecIsKilledWithItsContext(t *testing.T) {
 	}
 }
 
-// TestExecOutOfTimeLeavesNothing: time runs out at every step of a start.
-func TestExecOutOfTimeLeavesNothing(t *testing.T) {
-	m := fresh(t)
+// The increasing timeouts expire at each step of an exec's start.
+func TestExecTimeoutLeaksNoProcess(t *testing.T) {
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "c1", "sleep 1000"))
 	for i := range 60 {
@@ -476,14 +476,14 @@ func TestExecOutOfTimeLeavesNothing(t *testing.T) {
 }
 
 func TestRebootShowsAsExitedUnknown(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "ran", "sleep 1000"))
 	m.start(t, m.spec("p1", "done", "exit 4"))
 	if err := m.Create(t.Context(), m.spec("p1", "fresh", "true")); err != nil {
 		t.Fatal(err)
 	}
-	m.ended(t, "done")
+	m.waitExit(t, "done")
 	// What a reboot does: no process, no task, nothing under the run directory.
 	for _, id := range []string{"ran", "done"} {
 		for _, args := range [][]string{{"tasks", "kill", "-s", "SIGKILL", id}, {"tasks", "delete", "-f", id}} {
@@ -497,7 +497,7 @@ func TestRebootShowsAsExitedUnknown(t *testing.T) {
 	if err := m.Runtime.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// The exit that ctr caused was written down; a reboot would not have told.
+	// The exit that ctr caused was recorded, which would not happen in a reboot.
 	if err := os.Remove(filepath.Join(m.config.DataDir, "pods/p1/containers/ran/exit.json")); err != nil && !os.IsNotExist(err) {
 		t.Fatal(err)
 	}
@@ -515,7 +515,7 @@ func TestRebootShowsAsExitedUnknown(t *testing.T) {
 	}
 	all, err := m.Containers(t.Context())
 	if err != nil || len(all) != 3 {
-		t.Fatalf("%+v, %v", all, err)
+		t.Fatalf("got %+v, %v; want 3 containers", all, err)
 	}
 	for i, want := range []container.Container{
 		{ID: "done", State: container.Exited, ExitKnown: true, ExitCode: 4},
@@ -537,9 +537,9 @@ func TestRebootShowsAsExitedUnknown(t *testing.T) {
 }
 
 func TestContainerdKilledAndStarted(t *testing.T) {
-	// A containerd of its own: the others go on with theirs.
+	// Use a separate containerd, so that other tests are unaffected.
 	dir := filepath.Join(base, "own")
-	private := ctrd.PrivateConfig{RunDir: filepath.Join(dir, "run"), DataDir: filepath.Join(dir, "data"), Log: fresh(t).config.Log}
+	private := ctrd.PrivateConfig{RunDir: filepath.Join(dir, "run"), DataDir: filepath.Join(dir, "data"), Log: newTestNode(t).config.Log}
 	d, err := ctrd.Private(t.Context(), private)
 	if err != nil {
 		t.Fatal(err)
@@ -547,7 +547,7 @@ func TestContainerdKilledAndStarted(t *testing.T) {
 	if again, err := ctrd.Private(t.Context(), private); err != nil || again.PID != d.PID {
 		t.Fatalf("not taken over: %+v, %v", again, err)
 	}
-	m := &machine{logs: newReader(t)}
+	m := &testNode{logs: newFakeKeeper(t)}
 	m.config = ctrd.Config{
 		Address: d.Address, RunDir: private.RunDir, DataDir: private.DataDir, CgroupParent: suite.CgroupParent(), Logs: m.logs, Log: private.Log,
 		ShimPath: ourShim(t),
@@ -573,7 +573,7 @@ func TestContainerdKilledAndStarted(t *testing.T) {
 	defer m.Subscribe(func(e container.Event) { heard <- e })()
 	await := func(kind container.EventKind, id string) {
 		t.Helper()
-		for late := time.After(bound); ; {
+		for late := time.After(waitTimeout); ; {
 			select {
 			case e := <-heard:
 				if e.Kind == kind && e.ContainerID == id {
@@ -602,7 +602,7 @@ func TestContainerdKilledAndStarted(t *testing.T) {
 		_, err := m.Containers(t.Context())
 		return errors.Is(err, container.ErrGone)
 	})
-	if err := syscall.Kill(int(before[1].PID), syscall.SIGKILL); err != nil { // unseen
+	if err := syscall.Kill(int(before[1].PID), syscall.SIGKILL); err != nil { // while containerd is down
 		t.Fatal(err)
 	}
 	lines := len(m.logs.of("c1"))
@@ -618,7 +618,7 @@ func TestContainerdKilledAndStarted(t *testing.T) {
 	if after[0].PID != before[0].PID || after[0].State != container.Running || !after[0].StartedAt.Equal(before[0].StartedAt) {
 		t.Errorf("c1 was %+v, is %+v", before[0], after[0])
 	}
-	if c := m.ended(t, "c2"); c.ExitCode != 137 {
+	if c := m.waitExit(t, "c2"); c.ExitCode != 137 {
 		t.Errorf("c2, killed meanwhile: %+v", c)
 	}
 	if err := m.Signal(t.Context(), "c1", syscall.SIGKILL); err != nil {
@@ -629,8 +629,8 @@ func TestContainerdKilledAndStarted(t *testing.T) {
 	await(container.ContainerExited, "c3")
 }
 
-func TestRemovedBehindItsBack(t *testing.T) {
-	m := fresh(t)
+func TestExternalRemovalIsDetected(t *testing.T) {
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "c1", "sleep 1000"))
 	removed := make(chan string, 10)
@@ -656,7 +656,7 @@ func TestRemovedBehindItsBack(t *testing.T) {
 		if id != "c1" {
 			t.Errorf("removed: %s", id)
 		}
-	case <-time.After(bound):
+	case <-time.After(waitTimeout):
 		t.Fatal("not told")
 	}
 	if _, err := m.Container(t.Context(), "c1"); !errors.Is(err, container.ErrNotFound) {
@@ -668,22 +668,22 @@ func TestRemovedBehindItsBack(t *testing.T) {
 	if err := m.Start(t.Context(), "c1"); err != nil {
 		t.Fatal(err)
 	}
-	if c := m.ended(t, "c1"); c.ExitCode != 9 {
+	if c := m.waitExit(t, "c1"); c.ExitCode != 9 {
 		t.Errorf("made again: %+v", c)
 	}
-	// And what others made in the namespace is seen, so that it can be removed.
+	// Foreign containers in the namespace are listed, so that they can be removed.
 	ctr("run", "-d", "docker.io/library/busybox:latest", "stranger", "sleep", "1000")
 	all, err := m.Containers(t.Context())
 	if err != nil || len(all) != 2 || all[1].ID != "stranger" {
-		t.Fatalf("%+v, %v", all, err)
+		t.Fatalf("got %+v, %v; want c1 and the foreign container", all, err)
 	}
 	if err := m.Remove(t.Context(), "stranger"); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestTheProcessesOfAnother(t *testing.T) {
-	m := fresh(t)
+func TestContainerJoinsItsTargetsPIDNamespace(t *testing.T) {
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "c1", "exec sleep 777"))
 	look := m.spec("p1", "look", "tr '\\0' ' ' </proc/1/cmdline")
@@ -701,7 +701,7 @@ func TestTheProcessesOfAnother(t *testing.T) {
 	if _, err := os.Stat(pin); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("its pin is left: %v", err)
 	}
-	// A pod that shares its processes, or the machine's, shares them with all.
+	// With a shared or host PID namespace, Target is ignored.
 	host := box("p2")
 	host.HostPID = true
 	m.sandbox(t, host)
@@ -712,9 +712,9 @@ func TestTheProcessesOfAnother(t *testing.T) {
 	}
 }
 
-func TestShimsComeAndGo(t *testing.T) {
+func TestStartRacesWithShimExit(t *testing.T) {
 	// The last container of a pod is removed while the next one starts, again and again.
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "c0", "sleep 1000"))
 	for i := range 20 {
@@ -743,7 +743,7 @@ func TestSharedProcessIDs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := fresh(t)
+	m := newTestNode(t)
 	m.restart(t, func(c *ctrd.Config) { c.KeeperPath = keeper })
 	spec := box("p1")
 	spec.SharePID = true
@@ -762,9 +762,9 @@ func TestSharedProcessIDs(t *testing.T) {
 	removed := make(chan container.Event, 10)
 	defer m.Subscribe(func(e container.Event) { removed <- e })()
 	if out, err := exec.Command("ctr", "-a", m.config.Address, "-n", m.config.Namespace, "tasks", "kill", "-s", "SIGKILL", "p1-init").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("kill the init process: %v: %s", err, out)
 	}
-	m.ended(t, "c1")
+	m.waitExit(t, "c1")
 	eventually(t, "the sandbox is not ready", func() bool {
 		boxes, err := m.Sandboxes(t.Context())
 		return err == nil && len(boxes) == 1 && !boxes[0].Ready

@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Labels of a container record: what it is, for whoever comes after us.
+// Labels of a container record, from which a restarted agent recovers the container.
 const (
 	labelSandbox   = "troupe.sh/sandbox"
 	labelNamespace = "troupe.sh/pod-namespace"
@@ -24,7 +24,7 @@ const (
 	labelName      = "troupe.sh/container"
 	labelAttempt   = "troupe.sh/attempt"
 	labelHash      = "troupe.sh/hash"
-	labelGrant     = "troupe.sh/grant" // its CPU and memory in the pod's words
+	labelGrant     = "troupe.sh/grant" // see container.Spec.Grant
 	labelImage     = "troupe.sh/image"
 	labelImageID   = "troupe.sh/image-id"
 	labelImageRef  = "troupe.sh/image-ref"
@@ -35,11 +35,11 @@ const (
 	labelGrace     = "troupe.sh/grace-period"
 	labelGroup     = "troupe.sh/shim-group"
 	labelCgroup    = "troupe.sh/cgroup"
-	labelLease     = "troupe.sh/lease" // it runs only under the machine's lease
+	labelLease     = "troupe.sh/lease" // it runs only under the node's lease
 	labelStdin     = "troupe.sh/stdin"
 	labelTTY       = "troupe.sh/tty"
 	labelInternal  = "troupe.sh/internal"
-	labelMounted   = "troupe.sh/mounted-image-" // and a number
+	labelMounted   = "troupe.sh/mounted-image-" // followed by an index
 
 	labelHostRoot   = "troupe.sh/host-root" // the host ID of its root, in a user namespace
 	labelMountLabel = "troupe.sh/selinux-mount-label"
@@ -53,10 +53,10 @@ const (
 	groupAnnotation = "io.containerd.runc.v2.group"
 )
 
-// What containerd takes as an identifier.
+// validID matches the identifiers that containerd accepts.
 var validID = regexp.MustCompile(`^[A-Za-z0-9]+(?:[._-][A-Za-z0-9]+)*$`)
 
-// labels say what a container is.
+// labels returns the labels of the container's record.
 func (p *plan) labels() map[string]string {
 	l := map[string]string{
 		labelSandbox: p.Sandbox, labelNamespace: p.Pod.Namespace, labelPod: p.Pod.Name, labelUID: p.Pod.UID,
@@ -78,7 +78,7 @@ func (p *plan) labels() map[string]string {
 	return l
 }
 
-// stopSignal is what a container is to be stopped with, as its label says.
+// stopSignal returns the value of labelStop.
 func (p *plan) stopSignal() string {
 	if p.StopSignal != 0 {
 		return strconv.Itoa(int(p.StopSignal))
@@ -86,9 +86,9 @@ func (p *plan) stopSignal() string {
 	return p.from.stopSignal
 }
 
-// recorded is what a record says of its container, which may be another's.
-func recorded(c containers.Container) container.Container {
-	attempt, _ := strconv.ParseUint(c.Labels[labelAttempt], 10, 32) // of others' containers: 0
+// fromRecord decodes a container record, which another client may have created.
+func fromRecord(c containers.Container) container.Container {
+	attempt, _ := strconv.ParseUint(c.Labels[labelAttempt], 10, 32) // 0 for foreign containers
 	v := container.Container{
 		ID: c.ID, Sandbox: c.Labels[labelSandbox], Name: c.Labels[labelName], Attempt: uint32(attempt), Hash: c.Labels[labelHash],
 		Grant: c.Labels[labelGrant],

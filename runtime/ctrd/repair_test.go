@@ -58,7 +58,7 @@ func TestImagesSurviveAPowerCut(t *testing.T) {
 	command(t, "mkfs.ext4", "-q", disk, "512M")
 	command(t, "mount", "-o", "loop", disk, data)
 	defer func() { _, _, _ = unix.Unmount(data, unix.MNT_DETACH), os.Remove(link), os.Remove(data) }()
-	m, d, private := own(t, "power") // loads busybox
+	m, d, private := nodeWithOwnContainerd(t, "power") // loads busybox
 	defer func() {
 		m.wipe(t)
 		if err := d.Stop(context.Background()); err != nil {
@@ -110,7 +110,7 @@ func TestImagesSurviveAPowerCut(t *testing.T) {
 }
 
 func TestLoadingOrPullingAgainRepairsAnImage(t *testing.T) {
-	m, d, private := own(t, "repair")
+	m, d, private := nodeWithOwnContainerd(t, "repair")
 	defer func() {
 		m.wipe(t)
 		if err := d.Stop(context.Background()); err != nil {

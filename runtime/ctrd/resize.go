@@ -15,22 +15,22 @@ import (
 
 // LimitSandbox implements [container.Runtime].
 func (r *Runtime) LimitSandbox(ctx context.Context, id string, res container.Resources) error {
-	return r.boxes.Limit(ctx, id, res)
+	return r.sandboxes.Limit(ctx, id, res)
 }
 
 // Update implements [container.Runtime].
 func (r *Runtime) Update(ctx context.Context, id string, res container.Resources, grant string) error {
-	if err := r.update(r.in(ctx), id, res, grant); err != nil {
+	if err := r.update(r.withNamespace(ctx), id, res, grant); err != nil {
 		return fmt.Errorf("update container %s: %w", id, err)
 	}
 	return nil
 }
 
-// update notes the grant once the kernel has it: who dies in between does it again.
+// update stores grant only after the limits are applied, so that a crash in between leads to a retry.
 func (r *Runtime) update(ctx context.Context, id string, res container.Resources, grant string) error {
 	c, err := r.containers.Get(ctx, id)
 	if err != nil {
-		return kind(err)
+		return translateError(err)
 	}
 	p, err := r.task(ctx, id)
 	if errors.Is(err, container.ErrNotFound) || err == nil && !running(p) {
@@ -44,7 +44,7 @@ func (r *Runtime) update(ctx context.Context, id string, res container.Resources
 		return err
 	}
 	oci := cgroup.OCI(path.Dir(group), res)
-	if res.CPUQuota == 0 { // none from now on
+	if res.CPUQuota == 0 { // remove any existing quota
 		oci.CPU.Quota, oci.CPU.Period = new(int64(-1)), new(uint64(100_000))
 	}
 	settings, err := typeurl.MarshalAnyToProto(oci)
@@ -52,11 +52,11 @@ func (r *Runtime) update(ctx context.Context, id string, res container.Resources
 		return err
 	}
 	if _, err := r.tasks.Update(ctx, &tasks.UpdateTaskRequest{ContainerID: id, Resources: settings}); err != nil {
-		return kind(err)
+		return translateError(err)
 	}
 	c.Labels[labelGrant] = grant
 	if _, err := r.containers.Update(ctx, c, "labels."+labelGrant); err != nil {
-		return kind(err)
+		return translateError(err)
 	}
 	return nil
 }

@@ -15,9 +15,9 @@ import (
 
 // Configure implements [container.Runtime].
 func (r *Runtime) Configure(ctx context.Context, n container.Network) error {
-	before := r.boxes.IPv6()
-	err := r.boxes.Configure(ctx, n)
-	if !before && r.boxes.IPv6() { // existing sandboxes may lack IPv6 now
+	before := r.sandboxes.IPv6()
+	err := r.sandboxes.Configure(ctx, n)
+	if !before && r.sandboxes.IPv6() { // existing sandboxes may lack IPv6 now
 		r.events.emit(container.Event{Kind: container.Gap, At: time.Now()})
 	}
 	return err
@@ -25,7 +25,7 @@ func (r *Runtime) Configure(ctx context.Context, n container.Network) error {
 
 // AddIPv6 implements [container.Runtime].
 func (r *Runtime) AddIPv6(ctx context.Context, id string) (container.Sandbox, error) {
-	return r.boxes.AddIPv6(ctx, id)
+	return r.sandboxes.AddIPv6(ctx, id)
 }
 
 // RunSandbox implements [container.Runtime].
@@ -33,24 +33,24 @@ func (r *Runtime) RunSandbox(ctx context.Context, s container.SandboxSpec) (cont
 	if _, err := r.runtimeOf(s.RuntimeClass, false); err != nil {
 		return container.Sandbox{}, fmt.Errorf("sandbox %s: %w", s.ID, err)
 	}
-	done := r.turns.take(ctx, forSandbox)
-	sb, err := r.boxes.Run(ctx, s, func() uint32 { return r.alive(ctx, s.ID) })
+	done := r.starts.acquire(ctx, forSandbox)
+	sb, err := r.sandboxes.Run(ctx, s, func() uint32 { return r.runningPID(ctx, s.ID) })
 	done()
 	if err != nil {
 		return container.Sandbox{}, err
 	}
 	if s.SharePID {
-		if err := r.runInit(r.in(ctx), s); err != nil {
+		if err := r.runInit(r.withNamespace(ctx), s); err != nil {
 			return container.Sandbox{}, fmt.Errorf("sandbox %s: init process: %w", s.ID, err)
 		}
 	}
 	return sb, nil
 }
 
-// alive is a process that runs in a sandbox, or 0.
-func (r *Runtime) alive(ctx context.Context, id string) uint32 {
-	for cid := range r.known.inSandbox(id) {
-		if p, err := r.task(r.in(ctx), cid); err == nil && running(p) {
+// runningPID returns the PID of any running container in a sandbox, or 0.
+func (r *Runtime) runningPID(ctx context.Context, id string) uint32 {
+	for cid := range r.cache.inSandbox(id) {
+		if p, err := r.task(r.withNamespace(ctx), cid); err == nil && running(p) {
 			return p.Pid
 		}
 	}
@@ -62,15 +62,15 @@ func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 	if !validID.MatchString(id) {
 		return fmt.Errorf("remove sandbox %q: %w", id, container.ErrInvalid)
 	}
-	all, err := r.containers.List(r.in(ctx), fmt.Sprintf("labels.%q==%q", labelSandbox, id))
+	all, err := r.containers.List(r.withNamespace(ctx), fmt.Sprintf("labels.%q==%q", labelSandbox, id))
 	if err != nil {
-		return fmt.Errorf("remove sandbox %s: list its containers: %w", id, kind(err))
+		return fmt.Errorf("remove sandbox %s: list its containers: %w", id, translateError(err))
 	}
 	ids := map[string]bool{}
 	for _, c := range all {
 		ids[c.ID] = true
 	}
-	// Of one that was removed behind our back, files are left.
+	// A container that was removed externally still has its state directory.
 	dir := filepath.Join(r.c.DataDir, "pods", id, "containers")
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -91,7 +91,7 @@ func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 		return fmt.Errorf("remove sandbox %s: %w", id, err)
 	}
 	for cid := range ids {
-		if err := r.removeState(r.in(ctx), id, cid); err != nil {
+		if err := r.removeState(r.withNamespace(ctx), id, cid); err != nil {
 			return fmt.Errorf("remove sandbox %s: %w", id, err)
 		}
 	}
@@ -103,7 +103,7 @@ func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 			return fmt.Errorf("remove sandbox %s: %w", id, err)
 		}
 	}
-	if err := r.boxes.Remove(ctx, id); err != nil {
+	if err := r.sandboxes.Remove(ctx, id); err != nil {
 		return err
 	}
 	r.groups.forget(id)
@@ -113,15 +113,15 @@ func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 
 // Dial implements [container.Runtime].
 func (r *Runtime) Dial(ctx context.Context, sandbox string, port uint16) (net.Conn, error) {
-	return r.boxes.Dial(ctx, sandbox, port)
+	return r.sandboxes.Dial(ctx, sandbox, port)
 }
 
 // Sandboxes implements [container.Runtime].
 func (r *Runtime) Sandboxes(context.Context) ([]container.Sandbox, error) {
-	all, err := r.boxes.List()
+	all, err := r.sandboxes.List()
 	for i, b := range all {
 		if b.Ready {
-			spec, _, err := r.boxes.Spec(b.ID)
+			spec, _, err := r.sandboxes.Spec(b.ID)
 			all[i].Ready = err == nil && (!spec.SharePID || r.initRuns(b.ID))
 		}
 	}

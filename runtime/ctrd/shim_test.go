@@ -21,14 +21,14 @@ import (
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 )
 
-// shimOf is the parent of a container that runs.
-func (m *machine) shimOf(t *testing.T, id string) (pid int, name string) {
+// shimOf returns the parent process of a running container.
+func (m *testNode) shimOf(t *testing.T, id string) (pid int, name string) {
 	t.Helper()
 	c, err := m.Container(t.Context(), id)
 	if err != nil {
 		t.Fatal(err)
 	}
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.PID)) // then it has no parent
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.PID)) // a failure is reported below
 	for line := range strings.Lines(string(status)) {
 		_, _ = fmt.Sscanf(line, "PPid: %d", &pid)
 	}
@@ -40,25 +40,25 @@ func (m *machine) shimOf(t *testing.T, id string) (pid int, name string) {
 }
 
 // run executes a script in a container.
-func (m *machine) run(t *testing.T, id, script string, e container.ExecSpec) (said string, code int) {
+func (m *testNode) run(t *testing.T, id, script string, e container.ExecSpec) (said string, code int) {
 	t.Helper()
 	var out bytes.Buffer
 	e.Command, e.Stdout = []string{"sh", "-c", script}, &out
 	code, err := m.Exec(t.Context(), id, e)
 	if err != nil {
-		t.Errorf("%s: %v", script, err)
+		t.Errorf("exec %s: %v", script, err)
 	}
 	return out.String(), code
 }
 
-func TestAPodOfContainerdsShimGoesOnWithOurs(t *testing.T) {
-	m := fresh(t)
+func TestAPodCanSwitchFromContainerdsShim(t *testing.T) {
+	m := newTestNode(t)
 	m.restart(t, func(c *ctrd.Config) { c.ShimPath = "" })
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "old", "sleep 1000"))
 	m.restart(t, func(c *ctrd.Config) { c.ShimPath = ourShim(t) })
 	var all sync.WaitGroup
-	for _, id := range []string{"a", "b", "c"} { // each would begin the shim
+	for _, id := range []string{"a", "b", "c"} { // they race to start the shim
 		all.Go(func() { m.start(t, m.spec("p1", id, "sleep 1000")) })
 	}
 	all.Wait()
@@ -78,7 +78,7 @@ func TestAPodOfContainerdsShimGoesOnWithOurs(t *testing.T) {
 }
 
 func TestAShimThatIsKilledLeavesNothing(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	sockets := func() int {
 		all, _ := filepath.Glob("/run/containerd/s/*") // the pattern is right
@@ -105,9 +105,9 @@ func TestAShimThatIsKilledLeavesNothing(t *testing.T) {
 	}
 }
 
-// They end before runc does, at the same time, and their shim is the parent of all.
+// The processes run concurrently under one shim, and exit before runc does.
 func TestShortProcessesKeepTheirCodeAndOutput(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "long", "sleep 1000"))
 	var all sync.WaitGroup
@@ -122,7 +122,7 @@ func TestShortProcessesKeepTheirCodeAndOutput(t *testing.T) {
 		all.Go(func() {
 			id := fmt.Sprint("c", n)
 			m.start(t, m.spec("p1", id, script))
-			if c := m.ended(t, id); int(c.ExitCode) != n {
+			if c := m.waitExit(t, id); int(c.ExitCode) != n {
 				t.Errorf("%s has ended with %d", id, c.ExitCode)
 			}
 			eventually(t, "the output of "+id, func() bool { return m.logs.of(id) == want })
@@ -131,8 +131,8 @@ func TestShortProcessesKeepTheirCodeAndOutput(t *testing.T) {
 	all.Wait()
 }
 
-func TestWhatAShimGivesAProcess(t *testing.T) {
-	m := fresh(t)
+func TestShimSetsUpStdioAndEnvironment(t *testing.T) {
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	s := m.spec("p1", "c1", "sleep 1000")
 	s.Security.User = "app"
@@ -170,13 +170,13 @@ func TestWhatAShimGivesAProcess(t *testing.T) {
 	eventually(t, "the shim has closed their files", func() bool { return files() <= before+1 }) // its connection for events may be new
 }
 
-func TestProcessesAmongTheMachinesEndWithTheFirst(t *testing.T) {
-	m := fresh(t)
+func TestHostPIDChildrenAreKilledOnExit(t *testing.T) {
+	m := newTestNode(t)
 	spec := box("p1")
 	spec.HostPID = true
 	m.sandbox(t, spec)
 	m.start(t, m.spec("p1", "c1", "sleep 1000 & echo $!"))
-	m.ended(t, "c1")
+	m.waitExit(t, "c1")
 	eventually(t, "the child has ended", func() bool {
 		var pid int
 		_, err := fmt.Sscan(m.logs.of("c1"), &pid)
@@ -184,28 +184,28 @@ func TestProcessesAmongTheMachinesEndWithTheFirst(t *testing.T) {
 	})
 }
 
-// late takes nothing until it is told to.
-type late struct {
+// blockedWriter blocks writes until from is closed.
+type blockedWriter struct {
 	bytes.Buffer
 	from <-chan struct{}
 }
 
-func (l *late) Write(p []byte) (int, error) {
+func (l *blockedWriter) Write(p []byte) (int, error) {
 	<-l.from
 	return l.Buffer.Write(p)
 }
 
-func TestASlowReaderGetsAllOfAProcessThatHasEnded(t *testing.T) {
+func TestASlowReaderGetsAllExecOutput(t *testing.T) {
 	for name, shim := range map[string]string{"Troupe's shim": ourShim(t), "containerd's shim": ""} {
 		t.Run(name, func(t *testing.T) {
-			m := fresh(t)
+			m := newTestNode(t)
 			m.restart(t, func(c *ctrd.Config) { c.ShimPath = shim })
 			m.sandbox(t, box("p1"))
 			m.start(t, m.spec("p1", "c1", "sleep 1000"))
 			const size = 120_000 // more than its FIFO holds, less than that and its pipe
 			takes := make(chan struct{})
-			out := &late{from: takes}
-			defer time.AfterFunc(4*time.Second, func() { close(takes) }).Stop() // the shim waits two
+			out := &blockedWriter{from: takes}
+			defer time.AfterFunc(4*time.Second, func() { close(takes) }).Stop() // longer than the shim's drain timeout of 2 s
 			_, err := m.Exec(t.Context(), "c1", container.ExecSpec{
 				Command: []string{"sh", "-c", fmt.Sprint("sleep 1000 & head /dev/zero -c ", size)}, Stdout: struct{ io.Writer }{out},
 			})
@@ -216,11 +216,11 @@ func TestASlowReaderGetsAllOfAProcessThatHasEnded(t *testing.T) {
 	}
 }
 
-// runcs are those that run for a container: their directories in /proc.
-func runcs(m *machine, id string) (all []string) {
+// runcs returns the /proc directories of a container's runc processes.
+func runcs(m *testNode, id string) (all []string) {
 	files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is right
 	for _, file := range files {
-		line, _ := os.ReadFile(file) // or it has ended
+		line, _ := os.ReadFile(file) // the process may have exited
 		if bytes.Contains(line, []byte("/runc/"+m.config.Namespace+"\x00")) && bytes.HasSuffix(line, []byte("\x00"+id+"\x00")) {
 			all = append(all, filepath.Dir(file))
 		}
@@ -228,9 +228,9 @@ func runcs(m *machine, id string) (all []string) {
 	return all
 }
 
-// runc reads the container's users, here from a FIFO. So it can be looked at.
-func TestAStartThatHangs(t *testing.T) {
-	m := fresh(t)
+// /etc/passwd is a FIFO, so runc blocks on it and can be inspected.
+func TestAHungStartCanBeKilled(t *testing.T) {
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	fifo := filepath.Join(t.TempDir(), "passwd")
 	if err := syscall.Mkfifo(fifo, 0o644); err != nil {
@@ -262,8 +262,8 @@ func TestAStartThatHangs(t *testing.T) {
 		}
 		if propagation == "" {
 			err := m.Signal(t.Context(), id, syscall.SIGKILL)
-			if c := m.ended(t, id); err != nil || c.ExitCode != 137 { // and so it is not started again
-				t.Errorf("%+v, %v", c, err)
+			if c := m.waitExit(t, id); err != nil || c.ExitCode != 137 { // and so it is not started again
+				t.Errorf("got %+v, %v; want exit code 137", c, err)
 			}
 		}
 		if err := m.Remove(t.Context(), id); err != nil {
@@ -279,8 +279,8 @@ func TestAStartThatHangs(t *testing.T) {
 	}
 }
 
-// One of conda has its libraries elsewhere. This one calls the real one, which lies elsewhere.
-func TestARuncThatNeedsMoreThanAView(t *testing.T) {
+// conda's runc has libraries outside the view. A wrapper that calls a runc outside the view simulates that.
+func TestRuncFallsBackToTheHostsMounts(t *testing.T) {
 	runc, err := exec.LookPath("runc")
 	if err != nil {
 		t.Fatal(err)
@@ -292,16 +292,16 @@ int main(int n, char **args) { execv(%q, args); perror("runc"); return 127; }`, 
 	compile := exec.Command("sh", "-ec", `cp "$0" runc; gcc -o front -x c -`, runc)
 	compile.Dir, compile.Stdin = dir, strings.NewReader(source)
 	if out, err := compile.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("compile the runc wrapper: %v: %s", err, out)
 	}
-	if err := syscall.Mount(dir+"/front", runc, "", syscall.MS_BIND, ""); err != nil { // for these tests alone
+	if err := syscall.Mount(dir+"/front", runc, "", syscall.MS_BIND, ""); err != nil { // only in the tests' mount namespace
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(runc, syscall.MNT_DETACH) })
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "c1", "echo runs; echo well >&2"))
-	m.ended(t, "c1")
+	m.waitExit(t, "c1")
 	eventually(t, "it has said both", func() bool {
 		return strings.Contains(m.logs.of("c1"), "runs") && strings.Contains(m.logs.of("c1"), "well")
 	})
@@ -310,8 +310,8 @@ int main(int n, char **args) { execv(%q, args); perror("runc"); return 127; }`, 
 	}
 }
 
-func TestWhatTheShimDoesNotDoItSays(t *testing.T) {
-	m := fresh(t)
+func TestUnsupportedShimOperationIsExplained(t *testing.T) {
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
 	m.start(t, m.spec("p1", "c1", "sleep 1000"))
 	said, err := exec.CommandContext(t.Context(), "ctr", "-a", m.config.Address, "-n", m.config.Namespace, "tasks", "pause", "c1").CombinedOutput()

@@ -8,11 +8,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 )
 
-// signalDirectly sends what runc would, without the cost of running it, which grows with the
-// machine's mounts. It is false where that is not sure to be the same: then containerd is asked.
-func (k *known) signalDirectly(sig syscall.Signal) bool {
+// signalDirectly signals the main process without runc, whose cost grows with the host's mounts. It returns
+// false if the result might differ from runc's; the caller then uses containerd.
+func (k *cachedContainer) signalDirectly(sig syscall.Signal) bool {
 	pid := int(k.pid.Load())
-	if pid == 0 || !k.plain {
+	if pid == 0 || !k.usesRunc {
 		return false
 	}
 	fd, err := unix.PidfdOpen(pid, 0)
@@ -20,6 +20,6 @@ func (k *known) signalDirectly(sig syscall.Signal) bool {
 		return false
 	}
 	defer unix.Close(fd)
-	// Looked at after the descriptor holds it: the number may be another's by now.
+	// Check after opening the pidfd, because the PID may have been reused.
 	return cgroup.Holds(k.cgroup, pid) && unix.PidfdSendSignal(fd, sig, nil, 0) == nil
 }

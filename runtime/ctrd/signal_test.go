@@ -28,7 +28,7 @@ func TestOnlyAContainersOwnProcessIsSignaledDirectly(t *testing.T) {
 	must(cgroup.Make(group, container.Resources{}))
 	sleep := exec.CommandContext(t.Context(), "sleep", "60")
 	must(sleep.Start())
-	k := &known{cgroup: group, plain: true}
+	k := &cachedContainer{cgroup: group, usesRunc: true}
 	k.pid.Store(uint32(sleep.Process.Pid))
 	if k.signalDirectly(syscall.SIGUSR1) {
 		t.Error("another process with its number got a signal")
@@ -38,10 +38,10 @@ func TestOnlyAContainersOwnProcessIsSignaledDirectly(t *testing.T) {
 		controller = ""
 	}
 	must(os.WriteFile(filepath.Join("/sys/fs/cgroup", controller, group, "cgroup.procs"), []byte(strconv.Itoa(sleep.Process.Pid)), 0))
-	if k.plain = false; k.signalDirectly(syscall.SIGUSR1) {
+	if k.usesRunc = false; k.signalDirectly(syscall.SIGUSR1) {
 		t.Error("the process of another runtime got a signal")
 	}
-	if k.plain = true; !k.signalDirectly(syscall.SIGTERM) {
+	if k.usesRunc = true; !k.signalDirectly(syscall.SIGTERM) {
 		t.Fatal("it got no signal")
 	}
 	if err := sleep.Wait(); sleep.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {

@@ -34,7 +34,7 @@ type specInput struct {
 	paths    sandbox.Paths
 	image    ocispec.ImageConfig
 	user     specs.User
-	message  string // file on the machine for TerminationMessagePath
+	message  string // the host file for TerminationMessagePath
 	pidNS    string // of the pod's process 1, or of the container's target; empty: its own
 	group    string
 	blank    string // see [view.Annotation]
@@ -64,13 +64,13 @@ var (
 
 const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// cgroup is the container's control group, below its pod's. That one alone has the pod's UID
-// in its name: programs made for Kubernetes search by it.
+// cgroup returns the container's cgroup, below its pod's. Only the pod's cgroup has the UID in its name,
+// because Kubernetes tools search by it.
 func (in *specInput) cgroup() string {
 	return path.Join(in.paths.Cgroup, "container"+strings.TrimPrefix(in.ID, in.Sandbox))
 }
 
-// oci is the specification.
+// oci builds the OCI runtime spec.
 func (in *specInput) oci() (*specs.Spec, error) {
 	args := in.args()
 	if len(args) == 0 {
@@ -112,7 +112,7 @@ func (in *specInput) oci() (*specs.Spec, error) {
 		return nil, err
 	}
 	if cgroup.Unified() {
-		// One process killed for memory takes the container with it, as kubelet has it.
+		// As with kubelet, an OOM kill of one process kills the whole container.
 		s.Linux.Resources.Unified = map[string]string{"memory.oom.group": "1"}
 	}
 	if in.Security.MaskedPaths && !in.Security.Privileged {
@@ -133,7 +133,7 @@ func (in *specInput) args() []string {
 	return slices.Concat(in.image.Entrypoint, in.image.Cmd)
 }
 
-// env is Troupe's, the image's and the container's; a later value replaces an earlier one.
+// env merges the default, image and container environments. Later values take precedence.
 func (in *specInput) env() []string {
 	all := []string{defaultPath}
 	if in.TTY {
@@ -156,7 +156,8 @@ func (in *specInput) env() []string {
 	return out
 }
 
-// namespaces are the container's own, the pod's by path, or the machine's by leaving them out.
+// namespaces lists new namespaces without a path and the pod's with one. Those shared with the host are
+// omitted.
 func (in *specInput) namespaces() []specs.LinuxNamespace {
 	ns := []specs.LinuxNamespace{{Type: specs.MountNamespace}}
 	if cgroup.Unified() && !in.Security.Privileged {
@@ -176,7 +177,7 @@ func (in *specInput) namespaces() []specs.LinuxNamespace {
 	return ns
 }
 
-// mounts sets the usual ones, the pod's files, and what the container asked for.
+// mounts adds the standard mounts, the pod's files and the container's volumes.
 func (in *specInput) mounts(s *specs.Spec) error {
 	sys := "ro"
 	if in.Security.Privileged {
@@ -199,7 +200,7 @@ func (in *specInput) mounts(s *specs.Spec) error {
 	if in.message != "" {
 		own = append(own, container.Mount{HostPath: in.message, ContainerPath: in.TerminationMessagePath})
 	}
-	// What the container asks for replaces ours at the same place.
+	// The container's mounts replace default mounts at the same path.
 	asked := map[string]bool{}
 	for _, m := range in.Mounts {
 		asked[path.Clean(m.ContainerPath)] = true
@@ -213,7 +214,7 @@ func (in *specInput) mounts(s *specs.Spec) error {
 	for _, m := range slices.Concat(own, in.Mounts) {
 		taken[path.Clean(m.ContainerPath)] = true
 	}
-	binds := slices.Concat(in.declared(taken), own, in.Mounts)
+	binds := slices.Concat(in.declaredVolumes(taken), own, in.Mounts)
 	// A mount inside another comes after it.
 	slices.SortStableFunc(binds, func(a, b container.Mount) int {
 		return cmp.Compare(strings.Count(path.Clean(a.ContainerPath), "/"), strings.Count(path.Clean(b.ContainerPath), "/"))
@@ -252,8 +253,8 @@ func (in *specInput) seccomp(s *specs.Spec) error {
 	case in.Security.Privileged, profile == "Unconfined":
 	case profile == "RuntimeDefault":
 		s.Linux.Seccomp = seccomp.DefaultProfile(s)
-		// Kernels are built without x32 programs; to filter their calls too
-		// takes half of the time that it takes to build the filter: 9 ms a start.
+		// Kernels are usually built without the x32 ABI. Omitting it halves the time to build the filter, which saves
+		// 9 ms per start.
 		s.Linux.Seccomp.Architectures = slices.DeleteFunc(s.Linux.Seccomp.Architectures, func(a specs.Arch) bool { return a == specs.ArchX32 })
 	case local:
 		if !filepath.IsLocal(file) {
@@ -274,7 +275,7 @@ func (in *specInput) seccomp(s *specs.Spec) error {
 	return nil
 }
 
-// capabilities are the default ones, more and fewer.
+// capabilities applies AddCaps and DropCaps to the default set.
 func capabilities(sec container.Security) ([]string, error) {
 	mine, err := cap.Current()
 	if err != nil {
@@ -292,7 +293,7 @@ func capabilities(sec container.Security) ([]string, error) {
 		names []string
 		on    bool
 	}{{sec.AddCaps, true}, {sec.DropCaps, false}}
-	// ALL first, so that one can be taken from it, or left.
+	// Apply ALL first, so that individual capabilities override it.
 	for _, list := range changes {
 		for _, name := range list.names {
 			if strings.EqualFold(name, "ALL") {
@@ -314,7 +315,7 @@ func capabilities(sec container.Security) ([]string, error) {
 			set[c] = list.on
 		}
 	}
-	// What this machine's agent does not have it cannot give.
+	// The agent can grant only the capabilities that it has.
 	var out []string
 	for _, c := range mine {
 		if set[c] {
@@ -342,7 +343,7 @@ func oomFloor() (int, error) {
 	return strconv.Atoi(strings.TrimSpace(string(raw)))
 }
 
-// resolveUser finds who runs, in the image's own /etc/passwd and /etc/group.
+// resolveUser resolves the user and groups against the image's /etc/passwd and /etc/group.
 func resolveUser(sec container.Security, imageUser string, passwd, group []byte) (specs.User, error) {
 	name := cmp.Or(sec.User, imageUser)
 	got, err := user.GetExecUser(name, nil, bytes.NewReader(passwd), bytes.NewReader(group))

@@ -19,14 +19,14 @@ import (
 
 // Start implements [container.Runtime].
 func (r *Runtime) Start(ctx context.Context, id string) error {
-	if err := r.start(r.in(ctx), id); err != nil {
+	if err := r.start(r.withNamespace(ctx), id); err != nil {
 		return fmt.Errorf("start container %s: %w", id, err)
 	}
 	return nil
 }
 
 func (r *Runtime) start(ctx context.Context, id string) error {
-	k, err := r.recall(ctx, id)
+	k, err := r.lookup(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func (r *Runtime) start(ctx context.Context, id string) error {
 	if _, err := os.Stat(string(r.stateDir(k.sandbox, id))); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("its state directory is missing: %w", container.ErrNotReady)
 	}
-	defer r.turns.take(ctx, forContainer)()
+	defer r.starts.acquire(ctx, forContainer)()
 	cgroup.ExpectMove()
 	release, err := r.makeIO(id, k)
 	if err != nil {
@@ -45,25 +45,24 @@ func (r *Runtime) start(ctx context.Context, id string) error {
 	}
 	defer release()
 	followed := make(chan error, 1)
-	follow := func() { followed <- r.follow(ctx, k) } // also where it runs: a keeper may have lost it
+	follow := func() { followed <- r.follow(ctx, k) } // even if it is running, because the keeper may have lost it
 	if k.log.Lease == "" {
 		go follow()
 	} else {
-		follow() // before it can be started: the keeper ends it when the lease does
+		follow() // the keeper must know it before it starts, to kill it when the lease expires
 	}
 	err = r.run(ctx, id, k)
 	return cmp.Or(err, <-followed)
 }
 
-// run makes and starts the task, or finds that somebody has. The mark is written
-// between the two: of one that has it there must be a task, and one that does not
-// has never run.
-func (r *Runtime) run(ctx context.Context, id string, k *known) error {
+// run creates and starts the task, unless an earlier call did. The start marker is written between the two
+// steps: a container with the marker has had a task, and one without it has never run.
+func (r *Runtime) run(ctx context.Context, id string, k *cachedContainer) error {
 	dir := r.stateDir(k.sandbox, id)
 	_, err := os.Stat(dir.started())
-	made := err == nil // by somebody before
+	made := err == nil // by an earlier call
 	if !made {
-		if made, err = r.makeTask(ctx, id, k); err != nil {
+		if made, err = r.ensureTask(ctx, id, k); err != nil {
 			return err
 		}
 	}
@@ -74,26 +73,26 @@ func (r *Runtime) run(ctx context.Context, id string, k *known) error {
 		case err != nil:
 			return err
 		case running(p):
-			return dir.mark()
+			return dir.markStarted()
 		case p.Status == task.Status_UNKNOWN:
 			return fmt.Errorf("its shim is not responding: %w", container.ErrBusy)
 		case p.Status != task.Status_CREATED:
 			return fmt.Errorf("it has exited: %w", container.ErrNotReady)
 		}
 	}
-	if err := r.may(ctx, id, k); err != nil {
+	if err := r.checkLease(ctx, id, k); err != nil {
 		return errors.Join(err, r.deleteTask(ctx, id))
 	}
-	if err := errors.Join(removeIfThere(dir.started()), dir.mark()); err != nil { // its time is that of the start
+	if err := errors.Join(removeIfExists(dir.started()), dir.markStarted()); err != nil { // the marker's mtime is the start time
 		return err
 	}
 	return r.startTask(ctx, id, k)
 }
 
-// makeTask makes the task, or finds it made: an answer was lost.
-func (r *Runtime) makeTask(ctx context.Context, id string, k *known) (made bool, err error) {
-	// Before there is a task: without a lease the keeper ends all that stands in its control group.
-	if err := r.may(ctx, id, k); err != nil {
+// ensureTask creates the task. It reports whether the task already existed, as after a lost response.
+func (r *Runtime) ensureTask(ctx context.Context, id string, k *cachedContainer) (made bool, err error) {
+	// Check first: without a lease, the keeper kills every process in the cgroup.
+	if err := r.checkLease(ctx, id, k); err != nil {
 		return false, err
 	}
 	err = r.createTask(ctx, id, k)
@@ -101,39 +100,39 @@ func (r *Runtime) makeTask(ctx context.Context, id string, k *known) (made bool,
 		return true, nil
 	}
 	if err != nil {
-		return false, cmp.Or(r.may(ctx, id, k), commandError(kind(err)))
+		return false, cmp.Or(r.checkLease(ctx, id, k), commandError(translateError(err)))
 	}
 	return false, nil
 }
 
-// startTask takes the task and its mark away again if it certainly does not run.
-func (r *Runtime) startTask(ctx context.Context, id string, k *known) error {
+// startTask starts the task. After a definite failure, it deletes the task and the start marker.
+func (r *Runtime) startTask(ctx context.Context, id string, k *cachedContainer) error {
 	started, err := r.tasks.Start(ctx, &tasks.StartRequest{ContainerID: id})
 	if err == nil {
 		k.pid.Store(started.Pid)
 		return nil
 	}
-	err = kind(err)
+	err = translateError(err)
 	if errdefs.IsFailedPrecondition(err) {
 		return fmt.Errorf("%w: %w", container.ErrNotReady, err) // it was killed, and perhaps it ran
 	}
 	if errors.Is(err, container.ErrGone) || ctx.Err() != nil {
-		return err // perhaps it runs: the next Start or Remove sees what there is
+		return err // it may be running; the next Start or Remove finds out
 	}
 	clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
 	defer cancel()
-	left := r.groups.leave(k.sandbox, id)
+	left := r.groups.lockForDelete(k.sandbox, id)
 	failed := r.deleteTask(clean, id)
 	if left(); failed != nil {
 		if p, gone := r.task(clean, id); gone == nil && running(p) {
-			return err // the shim was too slow to say so: its end must count
+			return err // only the response was late; keep the marker so that the exit is reported
 		}
 	}
-	return errors.Join(commandError(err), removeIfThere(r.stateDir(k.sandbox, id).started()))
+	return errors.Join(commandError(err), removeIfExists(r.stateDir(k.sandbox, id).started()))
 }
 
-// may tells why a container that needs the machine's lease has to wait for it.
-func (r *Runtime) may(ctx context.Context, id string, k *known) error {
+// checkLease returns ErrBusy if the container must wait for the node's lease.
+func (r *Runtime) checkLease(ctx context.Context, id string, k *cachedContainer) error {
 	if k.log.Lease == "" {
 		return nil
 	}
@@ -143,12 +142,12 @@ func (r *Runtime) may(ctx context.Context, id string, k *known) error {
 	return nil
 }
 
-// What the runtime says of a command, user or directory that is not there.
-var impossible = regexp.MustCompile(`exec: "|exec /|chdir to cwd|unable to find user|not a directory`)
+// invalidCommand matches runc's errors for a missing command, user or directory.
+var invalidCommand = regexp.MustCompile(`exec: "|exec /|chdir to cwd|unable to find user|not a directory`)
 
-// commandError marks what will never work.
+// commandError wraps errors that no retry can fix in ErrInvalid.
 func commandError(err error) error {
-	if impossible.MatchString(err.Error()) && !errors.Is(err, container.ErrInvalid) {
+	if invalidCommand.MatchString(err.Error()) && !errors.Is(err, container.ErrInvalid) {
 		return fmt.Errorf("%w: %w", container.ErrInvalid, err)
 	}
 	return err

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// slowTasks start a container, and answer too late.
+// slowTasks starts a container but reports a timeout.
 type slowTasks struct {
 	tasks.TasksClient
 	now task.Status
@@ -35,14 +35,14 @@ func (s *slowTasks) Delete(context.Context, *tasks.DeleteTaskRequest, ...grpc.Ca
 	return nil, status.Error(codes.Unknown, "cannot delete a running process")
 }
 
-// TestARunningContainerKeepsItsMark, by which its end counts: else it would run twice.
-func TestARunningContainerKeepsItsMark(t *testing.T) {
+// Without the start marker, the container's exit would be ignored and it would run twice.
+func TestStartTimeoutKeepsTheStartMarker(t *testing.T) {
 	r := &Runtime{c: Config{DataDir: t.TempDir()}, tasks: &slowTasks{now: task.Status_CREATED}}
 	mark := r.stateDir("p", "c").started()
 	if err := errors.Join(os.MkdirAll(filepath.Dir(mark), 0o755), touch(mark, 0o644)); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.run(t.Context(), "c", &known{sandbox: "p"}); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, container.ErrInvalid) {
+	if err := r.run(t.Context(), "c", &cachedContainer{sandbox: "p"}); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, container.ErrInvalid) {
 		t.Errorf("start: %v", err)
 	}
 	if _, err := os.Stat(mark); err != nil {

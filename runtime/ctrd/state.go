@@ -12,7 +12,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 )
 
-// stateDir is the directory of what containerd does not keep of a container.
+// stateDir is the directory for the state of a container that containerd does not store.
 type stateDir string
 
 func (r *Runtime) stateDir(sandbox, id string) stateDir {
@@ -28,17 +28,17 @@ func (d stateDir) volumes() string { return d.file("volumes") }
 func (d stateDir) images() string  { return d.file("images") }
 func (d stateDir) binds() string   { return d.file("binds.json") }
 
-// mark says that a container has been started, since now if nobody has said so before.
-func (d stateDir) mark() error {
-	if err := touch(d.started(), 0o644); err != nil && !errors.Is(err, fs.ErrNotExist) { // not there: removed just now
+// markStarted creates the start marker. An existing marker keeps its time.
+func (d stateDir) markStarted() error {
+	if err := touch(d.started(), 0o644); err != nil && !errors.Is(err, fs.ErrNotExist) { // the container may just have been removed
 		return err
 	}
 	return nil
 }
 
-// clear makes way for a container whose namesake was removed behind our back.
+// clear removes the state of an externally removed container that had the same ID.
 func (d stateDir) clear() error {
-	return errors.Join(removeIfThere(d.started()), removeIfThere(d.exit()), os.RemoveAll(d.volumes()))
+	return errors.Join(removeIfExists(d.started()), removeIfExists(d.exit()), os.RemoveAll(d.volumes()))
 }
 
 func touch(path string, mode fs.FileMode) error {
@@ -50,17 +50,17 @@ func touch(path string, mode fs.FileMode) error {
 	return f.Chmod(mode) // whatever the umask is
 }
 
-func removeIfThere(path string) error {
+func removeIfExists(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
-// state is how far a container came, as its files say.
+// state is a container's progress according to its stateDir.
 type state struct {
 	startedAt time.Time // zero: it has not been started
-	exit      *exit     // nil: it has not ended, or nobody saw it
+	exit      *exit     // nil if no exit was observed
 }
 
 type exit struct {
@@ -69,7 +69,7 @@ type exit struct {
 	OOM  bool
 }
 
-func (r *Runtime) stateOf(id string, k *known) state {
+func (r *Runtime) stateOf(id string, k *cachedContainer) state {
 	var s state
 	if k.sandbox == "" {
 		return s
@@ -87,9 +87,9 @@ func (r *Runtime) stateOf(id string, k *known) state {
 	return s
 }
 
-// exited writes down how a container ended, so that it is known after a reboot
-// too. The control group still counts whom the kernel killed.
-func (r *Runtime) exited(id string, k *known, code uint32, at time.Time) *exit {
+// recordExit persists a container's exit status, so that it survives a reboot. It detects an OOM kill from the
+// cgroup, which still exists.
+func (r *Runtime) recordExit(id string, k *cachedContainer, code uint32, at time.Time) *exit {
 	e := &exit{Code: code, At: at}
 	k.pid.Store(0)
 	if k.sandbox == "" {
@@ -103,7 +103,7 @@ func (r *Runtime) exited(id string, k *known, code uint32, at time.Time) *exit {
 	if err == nil {
 		err = atomicfile.Write(r.stateDir(k.sandbox, id).exit(), raw, 0o644)
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // not there: removed just now
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the container may just have been removed
 		r.c.Log.Warn("cannot record the exit of a container", "container", id, "error", err)
 	}
 	return e

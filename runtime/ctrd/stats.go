@@ -15,7 +15,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Stats implements [container.Runtime]. It reads the control groups and asks nobody.
+// Stats implements [container.Runtime]. It reads the cgroups and does not call containerd.
 func (r *Runtime) Stats(context.Context) ([]container.Stats, error) {
 	machine, err := cgroup.Stats("/")
 	if err != nil {
@@ -30,7 +30,7 @@ func (r *Runtime) Stats(context.Context) ([]container.Stats, error) {
 		return nil, err
 	}
 	out := []container.Stats{{Group: "/", StartedAt: machine.At.Add(-time.Duration(info.Uptime) * time.Second), Counts: machine, Links: links}}
-	all := r.known.list()
+	all := r.cache.list()
 	pods := map[string]bool{}
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		k := all[id]
@@ -63,8 +63,9 @@ func (r *Runtime) Stats(context.Context) ([]container.Stats, error) {
 	return out, nil
 }
 
-// podStats are those of the pod that a container is of: its network is seen from any.
-func (r *Runtime) podStats(k *known) ([]container.Stats, error) {
+// podStats returns the stats of k's pod. It reads the network counters through k, as all containers share
+// them.
+func (r *Runtime) podStats(k *cachedContainer) ([]container.Stats, error) {
 	group := path.Dir(k.cgroup)
 	counts, err := cgroup.Stats(group)
 	if gone(err) {

@@ -17,23 +17,24 @@ import (
 
 func (r *Runtime) ioDir(id string) string { return filepath.Join(r.c.RunDir, "io", id) }
 
-func (r *Runtime) stdin(id string, k *known) string {
+func (r *Runtime) stdin(id string, k *cachedContainer) string {
 	if !k.stdin {
 		return ""
 	}
 	return filepath.Join(r.ioDir(id), "stdin")
 }
 
-// logRate is how many bytes a second are read of a stream that floods. To copy 50 MiB a second
-// takes about a core, outside the container's share: it gets as much again as it requested.
+// logRate returns the sustained rate, in bytes per second, at which a container's stream is read. Copying 50
+// MiB/s costs about one core outside the container's cgroup, so this limits that cost to about its CPU
+// request.
 func logRate(r container.Resources) uint64 {
 	const least, perCore, sharesPerCore = 2 << 20, 50 << 20, 1024
 	return least + r.CPUShares*perCore/sharesPerCore
 }
 
-// makeIO makes the FIFOs and holds those that are written to open: the shim
-// waits for a reader when it opens them, and must not wait for the keeper.
-func (r *Runtime) makeIO(id string, k *known) (release func(), err error) {
+// makeIO creates the FIFOs and holds the output FIFOs open until release. The shim waits for a reader when it
+// opens them, and must not have to wait for the keeper.
+func (r *Runtime) makeIO(id string, k *cachedContainer) (release func(), err error) {
 	if err := os.MkdirAll(r.ioDir(id), 0o700); err != nil {
 		return nil, err
 	}
@@ -52,7 +53,7 @@ func (r *Runtime) makeIO(id string, k *known) (release func(), err error) {
 			return nil, fmt.Errorf("create FIFO %s: %w", fifo, err)
 		}
 		if fifo == r.stdin(id, k) {
-			continue // opened by the shim without waiting; a writer of ours would only end it
+			continue // the shim does not wait for a writer, and closing ours could send EOF
 		}
 		f, err := os.OpenFile(fifo, os.O_RDWR|unix.O_NONBLOCK, 0)
 		if err != nil {
@@ -77,7 +78,7 @@ func (r *Runtime) removeIO(ctx context.Context, id string) error {
 	return os.RemoveAll(r.ioDir(id))
 }
 
-func (r *Runtime) follow(ctx context.Context, k *known) error {
+func (r *Runtime) follow(ctx context.Context, k *cachedContainer) error {
 	if k.log.Path == "" {
 		return nil
 	}
@@ -89,7 +90,7 @@ func (r *Runtime) follow(ctx context.Context, k *known) error {
 
 // Stdin implements [container.Runtime].
 func (r *Runtime) Stdin(ctx context.Context, id string) (io.WriteCloser, error) {
-	k, err := r.recall(r.in(ctx), id)
+	k, err := r.lookup(r.withNamespace(ctx), id)
 	if err == nil && !k.stdin {
 		err = fmt.Errorf("stdin is not enabled: %w", container.ErrInvalid)
 	}
@@ -109,24 +110,24 @@ func (r *Runtime) Stdin(ctx context.Context, id string) (io.WriteCloser, error) 
 
 // CloseStdin implements [container.Runtime].
 func (r *Runtime) CloseStdin(ctx context.Context, id string) error {
-	_, err := r.tasks.CloseIO(r.in(ctx), &tasks.CloseIORequest{ContainerID: id, Stdin: true})
+	_, err := r.tasks.CloseIO(r.withNamespace(ctx), &tasks.CloseIORequest{ContainerID: id, Stdin: true})
 	return r.taskError(ctx, "close standard input of", id, err)
 }
 
 // Resize implements [container.Runtime].
 func (r *Runtime) Resize(ctx context.Context, id string, size container.Size) error {
-	_, err := r.tasks.ResizePty(r.in(ctx), &tasks.ResizePtyRequest{ContainerID: id, Width: uint32(size.Width), Height: uint32(size.Height)})
+	_, err := r.tasks.ResizePty(r.withNamespace(ctx), &tasks.ResizePtyRequest{ContainerID: id, Width: uint32(size.Width), Height: uint32(size.Height)})
 	return r.taskError(ctx, "resize terminal of", id, err)
 }
 
-// taskError tells a container without a running task from none at all.
+// taskError wraps the error of a task call. It turns ErrNotFound into ErrNotReady if the container exists.
 func (r *Runtime) taskError(ctx context.Context, what, id string, err error) error {
 	if err == nil {
 		return nil
 	}
-	err = kind(err)
+	err = translateError(err)
 	if errors.Is(err, container.ErrNotFound) {
-		if _, getErr := r.containers.Get(r.in(ctx), id); getErr == nil {
+		if _, getErr := r.containers.Get(r.withNamespace(ctx), id); getErr == nil {
 			err = container.ErrNotReady
 		}
 	}

@@ -16,55 +16,55 @@ import (
 
 // Signal implements [container.Runtime].
 func (r *Runtime) Signal(ctx context.Context, id string, sig syscall.Signal) error {
-	ctx = r.in(ctx)
+	ctx = r.withNamespace(ctx)
 	err := r.kill(ctx, id, sig)
 	if err == nil {
 		return nil
 	}
 	if errdefs.IsNotFound(err) || strings.Contains(err.Error(), "process already finished") {
-		// No task, or none that runs: is there such a container at all?
+		// A missing or exited task is an error only if the container does not exist.
 		if _, err := r.containers.Get(ctx, id); err != nil {
-			return fmt.Errorf("signal container %s: %w", id, kind(err))
+			return fmt.Errorf("signal container %s: %w", id, translateError(err))
 		}
 		return nil
 	}
-	return fmt.Errorf("signal container %s: %w", id, kind(err))
+	return fmt.Errorf("signal container %s: %w", id, translateError(err))
 }
 
 // kill sends a signal to a container's first process, SIGKILL to all of them.
 func (r *Runtime) kill(ctx context.Context, id string, sig syscall.Signal) error {
 	if sig != syscall.SIGKILL {
-		if k := r.known.get(id); k != nil && k.signalDirectly(sig) {
+		if k := r.cache.get(id); k != nil && k.signalDirectly(sig) {
 			return nil
 		}
 		_, err := r.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(sig)})
-		return native(err)
+		return fromGRPC(err)
 	}
-	k, err := r.recall(ctx, id)
+	k, err := r.lookup(ctx, id)
 	limited := err == nil && k.cgroup != ""
 	if limited {
 		r.limits.lift(id, k)
 	}
 	_, err = r.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(sig), All: true})
-	if limited && !cgroup.Busy(k.cgroup) { // it had ended: nobody else says so
+	if limited && !cgroup.Busy(k.cgroup) { // it has already exited, so there may be no exit event to restore the limit
 		k.lifted.Store(true)
 		r.limits.restore(k)
 	}
-	return native(err)
+	return fromGRPC(err)
 }
 
 // Remove implements [container.Runtime].
 func (r *Runtime) Remove(ctx context.Context, id string) error {
-	if err := r.remove(r.in(ctx), id); err != nil {
+	if err := r.remove(r.withNamespace(ctx), id); err != nil {
 		return fmt.Errorf("remove container %s: %w", id, err)
 	}
 	return nil
 }
 
 func (r *Runtime) remove(ctx context.Context, id string) error {
-	k, err := r.recall(ctx, id)
+	k, err := r.lookup(ctx, id)
 	if errors.Is(err, container.ErrNotFound) {
-		k = &known{} // perhaps only half of it is left
+		k = &cachedContainer{} // its task, snapshot or files may remain
 		err = r.recordStray(ctx, id)
 	}
 	if err != nil {
@@ -73,14 +73,14 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 	if err := r.removeTask(ctx, id, k); err != nil {
 		return err
 	}
-	if k.torn.Load() {
-		r.endShim(ctx, k)
+	if k.maybePartial.Load() {
+		r.killOrphanedShim(ctx, k)
 	}
 	if err := r.containers.Delete(ctx, id); err != nil && !errdefs.IsNotFound(err) {
-		return kind(err)
+		return translateError(err)
 	}
 	if err := r.snapshots.Remove(ctx, id); err != nil && !errdefs.IsNotFound(err) {
-		return fmt.Errorf("remove the root file system: %w", kind(err))
+		return fmt.Errorf("remove the root file system: %w", translateError(err))
 	}
 	if err := errors.Join(r.removeIO(ctx, id), r.unstage(id)); err != nil {
 		return err
@@ -93,6 +93,6 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 			return err
 		}
 	}
-	r.known.forget(id)
+	r.cache.forget(id)
 	return nil
 }

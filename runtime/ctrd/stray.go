@@ -13,8 +13,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// listStrays finds the tasks of a list that have no record. seen are the IDs of all
-// records, read after that list.
+// listStrays returns the listed tasks that have no container record. seen holds the IDs of all records, read
+// after the tasks.
 func (r *Runtime) listStrays(ctx context.Context, listed []*task.Process, seen map[string]bool) ([]container.Container, error) {
 	suspect := map[string]bool{}
 	for _, p := range listed {
@@ -25,9 +25,9 @@ func (r *Runtime) listStrays(ctx context.Context, listed []*task.Process, seen m
 	if len(suspect) == 0 {
 		return nil, nil
 	}
-	now, err := r.tasks.List(ctx, &tasks.ListTasksRequest{}) // or it was removed between the two lists
+	now, err := r.tasks.List(ctx, &tasks.ListTasksRequest{}) // excludes containers that were removed between the two lists
 	if err != nil {
-		return nil, kind(err)
+		return nil, translateError(err)
 	}
 	var all []container.Container
 	for _, p := range now.Tasks {
@@ -44,8 +44,7 @@ func (r *Runtime) listStrays(ctx context.Context, listed []*task.Process, seen m
 	return all, nil
 }
 
-// recordStray makes a record for a task that has lost its own, so that containerd lets
-// it be removed.
+// recordStray creates a placeholder record for a stray task, which containerd needs to delete it.
 func (r *Runtime) recordStray(ctx context.Context, id string) error {
 	if _, listed := r.strays.LoadAndDelete(id); !listed {
 		return nil
@@ -56,7 +55,7 @@ func (r *Runtime) recordStray(ctx context.Context, id string) error {
 	}
 	_, err = r.containers.Create(ctx, containers.Container{ID: id, Spec: spec, Runtime: containers.RuntimeInfo{Name: defaultRuntime}})
 	if err != nil && !errdefs.IsAlreadyExists(err) {
-		return kind(err)
+		return translateError(err)
 	}
 	return nil
 }

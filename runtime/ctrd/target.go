@@ -9,19 +9,18 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// A container may see the processes of another of its pod. Its specification
-// names a pin of that one's process namespace and no process: until it starts,
-// also by a later agent, the number may have become another process's.
+// A container can join the PID namespace of another container in its pod. Its OCI spec refers to a bind mount
+// of that namespace, because a PID could be reused before the container starts, possibly under a later agent.
 
 func (r *Runtime) targetPin(sandbox, id string) string {
 	return filepath.Join(r.c.RunDir, "netns", sandbox, "pid-"+id)
 }
 
-// targetNS is the process namespace of a container's target, as a path.
+// targetNS pins the PID namespace of a container's target and returns its path.
 func (r *Runtime) targetNS(ctx context.Context, s container.Spec) (string, error) {
 	all, err := r.containers.List(ctx, fmt.Sprintf("labels.%q==%q,labels.%q==%q", labelSandbox, s.Sandbox, labelName, s.Target))
 	if err != nil {
-		return "", kind(err)
+		return "", translateError(err)
 	}
 	pin := r.targetPin(s.Sandbox, s.ID)
 	for _, c := range all {
@@ -35,7 +34,7 @@ func (r *Runtime) targetNS(ctx context.Context, s container.Spec) (string, error
 		if err := pinPID(p.Pid, pin); err != nil {
 			return "", err
 		}
-		// If it runs still, the number was its own when it was pinned.
+		// If the target is still running, its PID was not reused before the pin.
 		if again, err := r.task(ctx, c.ID); err == nil && running(again) && again.Pid == p.Pid {
 			return pin, nil
 		}
@@ -52,5 +51,5 @@ func (r *Runtime) forgetTarget(sandbox, id string) error {
 	if err := unpin(pin); err != nil {
 		return err
 	}
-	return removeIfThere(pin)
+	return removeIfExists(pin)
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// task asks for a task. ErrNotFound: there is none.
+// task returns a container's task, or ErrNotFound.
 func (r *Runtime) task(ctx context.Context, id string) (*task.Process, error) {
 	got, err := r.tasks.Get(ctx, &tasks.GetRequest{ContainerID: id})
-	if errors.Is(native(err), context.DeadlineExceeded) && ctx.Err() == nil {
+	if errors.Is(fromGRPC(err), context.DeadlineExceeded) && ctx.Err() == nil {
 		// The shim is not responding. containerd 1.x reports this status itself.
 		return &task.Process{ID: id, Status: task.Status_UNKNOWN}, nil
 	}
 	if err != nil {
-		return nil, kind(err)
+		return nil, translateError(err)
 	}
 	return got.Process, nil
 }
@@ -34,15 +34,15 @@ func running(p *task.Process) bool {
 	return p.Status == task.Status_RUNNING || p.Status == task.Status_PAUSED || p.Status == task.Status_PAUSING
 }
 
-// createTask makes the task. The first of its group starts the shim.
-func (r *Runtime) createTask(ctx context.Context, id string, k *known) error {
+// createTask creates a container's task. The first task of a group starts the shim.
+func (r *Runtime) createTask(ctx context.Context, id string, k *cachedContainer) error {
 	var mounts []mount.Mount
 	if made := k.root.Swap(nil); made != nil {
 		mounts = *made
 	} else if !k.internal {
 		var err error
 		if mounts, err = r.snapshots.Mounts(ctx, id); err != nil {
-			return fmt.Errorf("get the root file system: %w", kind(err))
+			return fmt.Errorf("get the root file system: %w", translateError(err))
 		}
 	}
 	if k.hostRoot != 0 {
@@ -61,14 +61,14 @@ func (r *Runtime) createTask(ctx context.Context, id string, k *known) error {
 		Stdin: r.stdin(id, k), Stdout: k.log.Stdout, Stderr: k.log.Stderr,
 	}
 	if k.stdin && request.Stdout == "" {
-		request.Stdout = os.DevNull // the shim takes all or none
+		request.Stdout = os.DevNull // the shim needs output streams if there is stdin
 		if !k.tty {
 			request.Stderr = os.DevNull
 		}
 	}
-	defer r.groups.enter(k.sandbox)()
+	defer r.groups.lockForCreate(k.sandbox)()
 	err := r.requestTask(ctx, k, request)
-	if err == nil || !k.ownShim || conclusive(ctx, err) || errors.Is(kind(err), container.ErrGone) {
+	if err == nil || !k.ownShim || conclusive(ctx, err) || errors.Is(translateError(err), container.ErrGone) {
 		return err
 	}
 	return r.fallBack(ctx, k, request, err)
@@ -76,7 +76,7 @@ func (r *Runtime) createTask(ctx context.Context, id string, k *known) error {
 
 // fallBack creates a task with containerd's shim after Troupe's shim failed with cause. If that
 // shim starts, it runs all new containers until the agent restarts.
-func (r *Runtime) fallBack(ctx context.Context, k *known, request *tasks.CreateTaskRequest, cause error) error {
+func (r *Runtime) fallBack(ctx context.Context, k *cachedContainer, request *tasks.CreateTaskRequest, cause error) error {
 	request.RuntimePath = defaultRuntime
 	err := r.requestTask(ctx, k, request)
 	if err != nil && !strings.Contains(err.Error(), runcFailed) {
@@ -97,33 +97,33 @@ func conclusive(ctx context.Context, err error) bool {
 }
 
 // requestTask sends request to containerd, and retries while the group's shim is exiting.
-func (r *Runtime) requestTask(ctx context.Context, k *known, request *tasks.CreateTaskRequest) error {
+func (r *Runtime) requestTask(ctx context.Context, k *cachedContainer, request *tasks.CreateTaskRequest) error {
 	id := request.ContainerID
 	for try := 0; ; try++ {
-		if err := r.boxes.Expect(k.cgroup); err != nil {
+		if err := r.sandboxes.Expect(k.cgroup); err != nil {
 			return err
 		}
 		_, err := r.tasks.Create(ctx, request)
-		err = native(err)
+		err = fromGRPC(err)
 		if err == nil {
-			k.torn.Store(false)
+			k.maybePartial.Store(false)
 			k.exitReported.Store(false)
-			r.groups.run(k.sandbox, id)
+			r.groups.markHasTask(k.sandbox, id)
 			return nil
 		}
-		cleared, clearErr := r.clear(ctx, id, k, err)
+		cleared, clearErr := r.clearLeftovers(ctx, id, k, err)
 		switch {
 		case clearErr != nil:
 			return clearErr
 		case cleared && try < shimTries:
 			continue
 		case conclusive(ctx, err) || try == shimTries:
-			if errors.Is(kind(err), container.ErrGone) || ctx.Err() != nil {
-				k.torn.Store(true)
+			if errors.Is(translateError(err), container.ErrGone) || ctx.Err() != nil {
+				k.maybePartial.Store(true)
 			}
 			return err
 		}
-		// The shim of the group was ending: the next try finds none and starts it.
+		// The group's shim was exiting. The next attempt starts a new one.
 		select {
 		case <-ctx.Done():
 		case <-time.After(shimWait):
@@ -136,26 +136,26 @@ const (
 	shimWait  = 20 * time.Millisecond
 )
 
-// removeTask ends a task and removes it.
-func (r *Runtime) removeTask(ctx context.Context, id string, k *known) error {
+// removeTask kills and deletes a task.
+func (r *Runtime) removeTask(ctx context.Context, id string, k *cachedContainer) error {
 	p, err := r.task(ctx, id)
-	if err != nil && !errors.Is(err, container.ErrNotFound) { // of none there may be a shim
+	if err != nil && !errors.Is(err, container.ErrNotFound) { // even without a task, a shim may remain
 		return err
 	}
 	if err == nil && p.Status != task.Status_STOPPED {
 		if err := r.kill(ctx, id, syscall.SIGKILL); err != nil && !errdefs.IsNotFound(err) && !strings.Contains(err.Error(), "process already finished") {
-			return fmt.Errorf("kill: %w", kind(err))
+			return fmt.Errorf("kill: %w", translateError(err))
 		}
 		exit, err := r.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: id})
-		if err != nil && !errdefs.IsNotFound(native(err)) {
-			return fmt.Errorf("wait for exit: %w", kind(err))
+		if err != nil && !errdefs.IsNotFound(fromGRPC(err)) {
+			return fmt.Errorf("wait for exit: %w", translateError(err))
 		}
 		// containerd's event can arrive after the container's state is deleted, or be lost with the shim.
 		if err == nil && running(p) && !k.internal && !k.exitReported.Swap(true) {
 			r.events.emit(container.Event{Kind: container.ContainerExited, ContainerID: id, ExitCode: exit.ExitStatus, At: exit.ExitedAt.AsTime()})
 		}
 	}
-	r.turns.yield(ctx)
-	defer r.groups.leave(k.sandbox, id)()
+	r.starts.yield(ctx)
+	defer r.groups.lockForDelete(k.sandbox, id)()
 	return r.deleteTask(ctx, id)
 }

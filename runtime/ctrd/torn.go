@@ -22,22 +22,21 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// When containerd dies amid a start, it finds again what there was of it, and
-// neither goes on with it nor takes it away: a shim without a task, a bundle
-// without a shim, a shim that it knows nothing of. Each would be in the way of
-// that task for ever.
+// If containerd crashes during a start, it neither resumes nor cleans up afterwards. It can leave a shim
+// without a task, a bundle without a shim, or a shim that it does not track. Each would block the task's
+// creation forever.
 
 var (
-	// bundleLeft is containerd's complaint about the directory of a task.
+	// bundleLeft matches containerd's error for a leftover bundle directory.
 	bundleLeft = regexp.MustCompile(`mkdir (/\S+): file exists`)
-	// runcLeft is runc's about a container of its own. containerd has had it
-	// removed when we hear of it.
+	// runcLeft matches runc's error for a leftover container, which containerd has removed by the time that it
+	// returns the error.
 	runcLeft = regexp.MustCompile(`container with (?:given ID already|id) exists`)
 )
 
-// clear takes away what keeps a task from being made, if cause speaks of any. A
-// task that has not been started and has ended is no better than none.
-func (r *Runtime) clear(ctx context.Context, id string, k *known, cause error) (cleared bool, err error) {
+// clearLeftovers removes the remains of an interrupted start if cause, the error from creating the task,
+// indicates any. That includes a task that exited before it was started.
+func (r *Runtime) clearLeftovers(ctx context.Context, id string, k *cachedContainer, cause error) (cleared bool, err error) {
 	if errdefs.IsAlreadyExists(cause) {
 		p, err := r.task(ctx, id)
 		if err != nil && !errors.Is(err, container.ErrNotFound) || err == nil && p.Status != task.Status_STOPPED {
@@ -48,7 +47,7 @@ func (r *Runtime) clear(ctx context.Context, id string, k *known, cause error) (
 	}
 	if left := bundleLeft.FindStringSubmatch(cause.Error()); left != nil && strings.HasSuffix(left[1], "/"+r.c.Namespace+"/"+id) {
 		r.c.Log.Info("cleaning up after an interrupted container start", "container", id, "left", left[1])
-		r.endShim(ctx, k)
+		r.killOrphanedShim(ctx, k)
 		if err := mount.UnmountRecursive(filepath.Join(left[1], "rootfs"), 0); err != nil {
 			return false, fmt.Errorf("clean up after an interrupted start: %w", err)
 		}
@@ -57,20 +56,19 @@ func (r *Runtime) clear(ctx context.Context, id string, k *known, cause error) (
 	return runcLeft.MatchString(cause.Error()), nil
 }
 
-// deleteTask removes a task that does not run, with its shim if that serves no
-// other. Also one that has a shim alone.
+// deleteTask deletes a task that is not running, and its shim unless that has other tasks. It also works if
+// only the shim exists.
 func (r *Runtime) deleteTask(ctx context.Context, id string) error {
-	if _, err := r.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: id}); err != nil && !errdefs.IsNotFound(native(err)) {
-		return kind(err)
+	if _, err := r.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: id}); err != nil && !errdefs.IsNotFound(fromGRPC(err)) {
+		return translateError(err)
 	}
 	return nil
 }
 
-// endShim ends the shim of a container's group if nothing of the group has a
-// task: containerd may not know of it any more, and it may wait for a containerd
-// that is no more.
-func (r *Runtime) endShim(ctx context.Context, k *known) {
-	for id, other := range r.known.inSandbox(k.sandbox) {
+// killOrphanedShim kills the shim of k's group if no member has a task. containerd may have lost track of that
+// shim, which may be waiting for a containerd that has exited.
+func (r *Runtime) killOrphanedShim(ctx context.Context, k *cachedContainer) {
+	for id, other := range r.cache.inSandbox(k.sandbox) {
 		if other.group != k.group {
 			continue
 		}
@@ -91,10 +89,10 @@ func (r *Runtime) endShim(ctx context.Context, k *known) {
 		if err != nil {
 			continue
 		}
-		if r.isShim(pid, k.group) { // looked at after the descriptor holds it, so that it is not another by then
+		if r.isShim(pid, k.group) { // check again after opening the pidfd, to rule out PID reuse
 			r.c.Log.Info("stopping an orphaned shim", "pid", pid, "group", k.group)
 			if unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) == nil {
-				// Until then the next shim would take its socket for that of one that answers.
+				// Wait for the exit, or the next shim would find the socket in use.
 				_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(time.Second/time.Millisecond))
 			}
 		}
@@ -102,7 +100,7 @@ func (r *Runtime) endShim(ctx context.Context, k *known) {
 	}
 }
 
-// isShim tells whether a process is the shim that our containerd has begun for a group.
+// isShim reports whether pid is the shim that our containerd started for group.
 func (r *Runtime) isShim(pid int, group string) bool {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if err != nil || !bytes.Contains(raw, []byte("containerd-shim")) {

@@ -24,16 +24,16 @@ import (
 	"github.com/troupe-sh/troupe/runtime/ctrd"
 )
 
-// own is a machine with a containerd of its own, which a test may end.
-func own(t *testing.T, name string) (*machine, *ctrd.Daemon, ctrd.PrivateConfig) {
+// nodeWithOwnContainerd returns a node whose containerd the test may kill.
+func nodeWithOwnContainerd(t *testing.T, name string) (*testNode, *ctrd.Daemon, ctrd.PrivateConfig) {
 	t.Helper()
 	dir := filepath.Join(base, name)
-	private := ctrd.PrivateConfig{RunDir: filepath.Join(dir, "run"), DataDir: filepath.Join(dir, "data"), Log: fresh(t).config.Log}
+	private := ctrd.PrivateConfig{RunDir: filepath.Join(dir, "run"), DataDir: filepath.Join(dir, "data"), Log: newTestNode(t).config.Log}
 	d, err := ctrd.Private(t.Context(), private)
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &machine{logs: newReader(t)}
+	m := &testNode{logs: newFakeKeeper(t)}
 	m.config = ctrd.Config{
 		Address: d.Address, Namespace: name, RunDir: private.RunDir, DataDir: private.DataDir, CgroupParent: suite.CgroupParent(), Logs: m.logs, Log: private.Log,
 		ShimPath: ourShim(t),
@@ -52,8 +52,8 @@ func own(t *testing.T, name string) (*machine, *ctrd.Daemon, ctrd.PrivateConfig)
 	return m, d, private
 }
 
-// shims are the processes of the machine's shims.
-func (m *machine) shims(t *testing.T) string {
+// shims lists the node's shim processes, one per line.
+func (m *testNode) shims(t *testing.T) string {
 	t.Helper()
 	files, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
@@ -61,7 +61,7 @@ func (m *machine) shims(t *testing.T) string {
 	}
 	var found []string
 	for _, f := range files {
-		raw, _ := os.ReadFile(f) // or it has ended
+		raw, _ := os.ReadFile(f) // the process may have exited
 		if line := strings.ReplaceAll(string(raw), "\x00", " "); strings.Contains(line, "-shim-") && strings.Contains(line, " "+m.config.Address+" ") {
 			found = append(found, f+" "+line)
 		}
@@ -69,10 +69,10 @@ func (m *machine) shims(t *testing.T) string {
 	return strings.Join(found, "\n")
 }
 
-// TestStartsThatWereCutShort: whatever containerd has left of a start amid which
-// it was killed, the next try runs the container, and its removal leaves nothing.
-func TestStartsThatWereCutShort(t *testing.T) {
-	m, d, private := own(t, "torn")
+// Whatever containerd leaves when it is killed during a start, a retry runs the container and removal cleans
+// up.
+func TestInterruptedStartsAreRecovered(t *testing.T) {
+	m, d, private := nodeWithOwnContainerd(t, "torn")
 	defer func() {
 		m.wipe(t)
 		if err := d.Stop(context.Background()); err != nil {
@@ -82,7 +82,7 @@ func TestStartsThatWereCutShort(t *testing.T) {
 	bundle := func(id string) string {
 		return filepath.Join(private.RunDir, "containerd/state/io.containerd.runtime.v2.task", m.config.Namespace, id)
 	}
-	// What stands on disk and runs at the moment of containerd's death.
+	// The states that containerd can leave behind.
 	directory := func(id string) error {
 		config := fmt.Sprintf(`{"ociVersion": "1.0.2", "annotations": {"io.containerd.runc.v2.group": %q}}`, id)
 		return errors.Join(os.MkdirAll(filepath.Join(bundle(id), "rootfs"), 0o711), os.WriteFile(filepath.Join(bundle(id), "config.json"), []byte(config), 0o600))
@@ -152,7 +152,7 @@ func TestStartsThatWereCutShort(t *testing.T) {
 			continue
 		}
 		if c, err := m.Container(t.Context(), id); err != nil || c.State != container.Running {
-			t.Errorf("%s: %+v, %v", what, c, err)
+			t.Errorf("%s: got %+v, %v; want a running container", what, c, err)
 		}
 	}
 	eventually(t, "each pod has one shim", func() bool { return strings.Count(m.shims(t), "\n") == len(left)-1 })
@@ -164,10 +164,9 @@ func TestStartsThatWereCutShort(t *testing.T) {
 	eventually(t, "no shim is left", func() bool { return m.shims(t) == "" })
 }
 
-// TestHalvesOfContainers: a root without its record is not taken for a new one, and
-// a task without its record is seen and can be removed.
-func TestHalvesOfContainers(t *testing.T) {
-	m := fresh(t)
+// A snapshot without a record is not reused. A task without a record is listed and can be removed.
+func TestSnapshotsAndTasksWithoutARecord(t *testing.T) {
+	m := newTestNode(t)
 	c, err := client.New(m.config.Address)
 	if err != nil {
 		t.Fatal(err)
@@ -185,13 +184,13 @@ func TestHalvesOfContainers(t *testing.T) {
 	}
 	all, err := m.Containers(t.Context())
 	if err != nil || len(all) != 1 || all[0].ID != "c1" || all[0].State != container.Running {
-		t.Fatalf("%+v, %v", all, err)
+		t.Fatalf("got %+v, %v; want only c1, running", all, err)
 	}
 	if err := m.Remove(t.Context(), "c1"); err != nil {
 		t.Fatal(err)
 	}
 	if all, err := m.Containers(t.Context()); err != nil || len(all) > 0 {
-		t.Errorf("%+v, %v", all, err)
+		t.Errorf("got %+v, %v; want no containers", all, err)
 	}
 	if err := syscall.Kill(int(all[0].PID), 0); !errors.Is(err, syscall.ESRCH) {
 		t.Errorf("its process: %v", err)
@@ -200,7 +199,7 @@ func TestHalvesOfContainers(t *testing.T) {
 
 // refusing is a keeper without a lease.
 type refusing struct {
-	*reader
+	*fakeKeeper
 	refuses bool
 }
 
@@ -211,11 +210,11 @@ func (r *refusing) May(context.Context, string) error {
 	return nil
 }
 
-// TestWithoutALeaseNothingIsBegun: what stands in the container's control group
-// would be ended by the keeper, and count as a start that failed.
-func TestWithoutALeaseNothingIsBegun(t *testing.T) {
-	m := fresh(t)
-	logs := &refusing{reader: m.logs, refuses: true}
+// Without a lease, the keeper would kill a process in the container's cgroup, which would count as a failed
+// start.
+func TestNoTaskIsCreatedWithoutALease(t *testing.T) {
+	m := newTestNode(t)
+	logs := &refusing{fakeKeeper: m.logs, refuses: true}
 	m.restart(t, func(c *ctrd.Config) { c.Logs = logs })
 	m.sandbox(t, box("p1"))
 	s := m.spec("p1", "c1", "sleep 1000")
@@ -228,7 +227,7 @@ func TestWithoutALeaseNothingIsBegun(t *testing.T) {
 			t.Errorf("start: %v", err)
 		}
 		if c, err := m.Container(t.Context(), "c1"); err != nil || c.State != container.Created {
-			t.Errorf("%+v, %v", c, err)
+			t.Errorf("got %+v, %v; want state Created", c, err)
 		}
 	}
 	out, err := exec.Command("ctr", "-a", m.config.Address, "-n", m.config.Namespace, "tasks", "ls", "-q").CombinedOutput()

@@ -8,66 +8,66 @@ import (
 	"time"
 )
 
-// turnMost is after how long a turn no longer counts: what hangs holds nobody up.
-const turnMost = time.Second
+// slotTimeout is when a slot is released regardless, so that a hung start blocks no others.
+const slotTimeout = time.Second
 
 const (
-	yieldMost = 250 * time.Millisecond // how long a removal lets starts go first
-	lull      = 10 * time.Millisecond  // between two turns of one pod
+	maxYield  = 250 * time.Millisecond // the longest that a removal waits for starts
+	idleAfter = 10 * time.Millisecond  // covers the gap between two slots of one pod
 )
 
-// What waits for a turn, the more urgent first.
+// Priorities of the waiters, highest first.
 const (
 	forContainer = iota
 	forSandbox
 )
 
-// turns lets one start more run than there are cores. So the first of many pods are ready early,
-// and all cost less: runc reads the machine's mounts several times, and sandboxes add to them.
-type turns struct {
-	mu      sync.Mutex
-	taken   int
-	waiting [2][]chan struct{}
-	given   time.Time // when one was last asked for or given back
+// startLimiter limits concurrent starts to the number of CPUs plus one. The first of many pods are then ready
+// sooner, and all cost less: runc reads the host's mounts several times, and each sandbox adds mounts.
+type startLimiter struct {
+	mu         sync.Mutex
+	taken      int
+	waiting    [2][]chan struct{}
+	lastActive time.Time // when a slot was last requested or released
 }
 
-// yield waits a moment for the starts under way: nobody waits for what is removed as much as
-// for its replacement, and both need containerd's database and the kernel's locks.
-func (t *turns) yield(ctx context.Context) {
-	for end := time.Now().Add(yieldMost); t.busy() && ctx.Err() == nil && time.Now().Before(end); {
-		time.Sleep(lull)
+// yield briefly delays a removal while starts are in progress. Both contend for containerd's database and
+// kernel locks, and starts are more urgent.
+func (t *startLimiter) yield(ctx context.Context) {
+	for end := time.Now().Add(maxYield); t.busy() && ctx.Err() == nil && time.Now().Before(end); {
+		time.Sleep(idleAfter)
 	}
 }
 
-func (t *turns) busy() bool {
+func (t *startLimiter) busy() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.taken > 0 || time.Since(t.given) < lull
+	return t.taken > 0 || time.Since(t.lastActive) < idleAfter
 }
 
-// take waits for a turn, or until ctx ends.
-func (t *turns) take(ctx context.Context, what int) (done func()) {
+// acquire waits until a slot is free or ctx is done, and returns the release function.
+func (t *startLimiter) acquire(ctx context.Context, what int) (done func()) {
 	mine := make(chan struct{})
 	t.mu.Lock()
 	t.waiting[what] = append(t.waiting[what], mine)
 	t.mu.Unlock()
-	t.give(0)
+	t.releaseAndGrant(0)
 	select {
 	case <-mine:
 	case <-ctx.Done():
-		if t.leave(what, mine) {
+		if t.dequeue(what, mine) {
 			return func() {}
 		}
 	}
-	late := time.AfterFunc(turnMost, func() { t.give(1) })
+	late := time.AfterFunc(slotTimeout, func() { t.releaseAndGrant(1) })
 	return func() {
 		if late.Stop() {
-			t.give(1)
+			t.releaseAndGrant(1)
 		}
 	}
 }
 
-func (t *turns) leave(what int, mine chan struct{}) (waited bool) {
+func (t *startLimiter) dequeue(what int, mine chan struct{}) (waited bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i := slices.Index(t.waiting[what], mine)
@@ -77,10 +77,10 @@ func (t *turns) leave(what int, mine chan struct{}) (waited bool) {
 	return i >= 0
 }
 
-func (t *turns) give(back int) {
+func (t *startLimiter) releaseAndGrant(back int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.taken, t.given = t.taken-back, time.Now()
+	t.taken, t.lastActive = t.taken-back, time.Now()
 	for what := range t.waiting {
 		for ; t.taken <= runtime.NumCPU() && len(t.waiting[what]) > 0; t.taken++ {
 			close(t.waiting[what][0])

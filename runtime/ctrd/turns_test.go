@@ -8,20 +8,20 @@ import (
 	"time"
 )
 
-func TestTurns(t *testing.T) {
+func TestStartLimiterPriorityAndTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var all turns
-		begun, first := time.Now(), all.take(t.Context(), forSandbox)
+		var all startLimiter
+		begun, first := time.Now(), all.acquire(t.Context(), forSandbox)
 		for range runtime.NumCPU() {
-			all.take(t.Context(), forSandbox) // and hangs
+			all.acquire(t.Context(), forSandbox) // never released
 		}
 		ended, end := context.WithCancel(t.Context())
 		end()
-		all.take(ended, forContainer)() // it neither waits nor frees a turn
+		all.acquire(ended, forContainer)() // neither waits nor frees a slot
 		came := make(chan int)
 		for _, what := range []int{forSandbox, forContainer} {
 			go func() {
-				all.take(t.Context(), what)
+				all.acquire(t.Context(), what)
 				came <- what
 			}()
 			synctest.Wait()
@@ -30,7 +30,7 @@ func TestTurns(t *testing.T) {
 		if what := <-came; what != forContainer || time.Since(begun) != 0 {
 			t.Errorf("%d came first, after %s", what, time.Since(begun))
 		}
-		if <-came; time.Since(begun) != turnMost {
+		if <-came; time.Since(begun) != slotTimeout {
 			t.Errorf("beside those that hang the next came after %s", time.Since(begun))
 		}
 	})
@@ -38,16 +38,16 @@ func TestTurns(t *testing.T) {
 
 func TestRemovalsLetStartsGoFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var all turns
-		for start, want := range map[time.Duration]time.Duration{0: 0, lull + lull/2: 3 * lull, 2 * yieldMost: yieldMost} {
+		var all startLimiter
+		for start, want := range map[time.Duration]time.Duration{0: 0, idleAfter + idleAfter/2: 3 * idleAfter, 2 * maxYield: maxYield} {
 			begun := time.Now()
 			if start > 0 {
-				time.AfterFunc(start, all.take(t.Context(), forContainer))
+				time.AfterFunc(start, all.acquire(t.Context(), forContainer))
 			}
 			if all.yield(t.Context()); time.Since(begun) != want {
 				t.Errorf("beside a start of %s it waited for %s", start, time.Since(begun))
 			}
-			time.Sleep(turnMost)
+			time.Sleep(slotTimeout)
 		}
 	})
 }

@@ -15,13 +15,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// windowMax is how far back what is packed may refer, which has to be in
-// memory: as much as the programs xz and zstd themselves grant by default.
+// windowMax limits the decompression window, which is held in memory. It matches what the xz and zstd programs
+// allow by default.
 const windowMax = 128 << 20
 
-// packings are the ways to pack a file that are told apart by its first bytes.
-// Of those without a reader only the name is known.
-var packings = []struct {
+// compressionFormats are detected by their magic bytes. Those without open are unsupported, and listed only
+// for the error message.
+var compressionFormats = []struct {
 	name, begins string
 	open         func(io.Reader) (io.ReadCloser, error)
 }{
@@ -29,7 +29,7 @@ var packings = []struct {
 	{"bzip2", "BZh", func(r io.Reader) (io.ReadCloser, error) { return io.NopCloser(bzip2.NewReader(r)), nil }},
 	{"xz", "\xfd7zXZ\x00", openXZ},
 	{"zstd", "\x28\xb5\x2f\xfd", openZstd},
-	{"zstd", "\x50\x2a\x4d\x18", openZstd}, // as pzstd begins
+	{"zstd", "\x50\x2a\x4d\x18", openZstd}, // as written by pzstd
 	{"lz4", "\x04\x22\x4d\x18", nil},
 	{"lzip", "LZIP", nil},
 	{"lzma", "\x5d\x00\x00", nil},
@@ -53,14 +53,14 @@ func openZstd(r io.Reader) (io.ReadCloser, error) {
 	return z.IOReadCloser(), nil
 }
 
-// unpacked reads an archive that may be packed.
-func unpacked(archive io.Reader) (io.ReadCloser, error) {
+// decompress returns the uncompressed content of an archive, which may already be uncompressed.
+func decompress(archive io.Reader) (io.ReadCloser, error) {
 	from := bufio.NewReader(archive)
 	first, err := from.Peek(8)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	for _, p := range packings {
+	for _, p := range compressionFormats {
 		if !strings.HasPrefix(string(first), p.begins) {
 			continue
 		}
@@ -71,19 +71,19 @@ func unpacked(archive io.Reader) (io.ReadCloser, error) {
 		if err != nil {
 			return nil, fmt.Errorf("decompress %s: %w: %w", p.name, container.ErrInvalid, err)
 		}
-		return unpacking{r, p.name}, nil
+		return decompressor{r, p.name}, nil
 	}
 	return io.NopCloser(from), nil
 }
 
-// unpacking says in its errors what was being unpacked.
-type unpacking struct {
+// decompressor adds the format's name and ErrInvalid to read errors.
+type decompressor struct {
 	io.ReadCloser
 	name string
 }
 
 // Read implements [io.Reader].
-func (u unpacking) Read(b []byte) (int, error) {
+func (u decompressor) Read(b []byte) (int, error) {
 	n, err := u.ReadCloser.Read(b)
 	if err != nil && !errors.Is(err, io.EOF) {
 		err = fmt.Errorf("decompress %s: %w: %w", u.name, container.ErrInvalid, err)

@@ -17,7 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// packedWith is data packed by one of our libraries.
+// packedWith compresses data with the given writer.
 func packedWith(t testing.TB, data []byte, by func(io.Writer) (io.WriteCloser, error)) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -38,7 +38,7 @@ func intoXZ(w io.Writer) (io.WriteCloser, error)   { return xz.NewWriter(w) }
 func intoZstd(w io.Writer) (io.WriteCloser, error) { return zstd.NewWriter(w) }
 func intoGzip(w io.Writer) (io.WriteCloser, error) { return gzip.NewWriter(w), nil }
 
-func TestArchivesThatArePacked(t *testing.T) {
+func TestCompressedArchivesAreRead(t *testing.T) {
 	text := []byte(strings.Repeat("what was packed\n", 1000))
 	// Go has no writer for it: python3 -c 'import bz2; bz2.compress(b"what was packed\n"*1000)'
 	bzipped, err := base64.StdEncoding.DecodeString("QlpoOTFBWSZTWcNCEIwAHz/RgAAQQAAuSEyAIACQIGgaAmqoAbU5qQfVINVINVIMqQaqQe1INVIMqQc1IMqQZUg6qkG1SDKkH4u5IpwoSGGhCEYA")
@@ -53,7 +53,7 @@ func TestArchivesThatArePacked(t *testing.T) {
 		"with zstd":    packedWith(t, text, intoZstd),
 		"as pzstd has": append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00size"), packedWith(t, text, intoZstd)...),
 	} {
-		r, err := unpacked(bytes.NewReader(data))
+		r, err := decompress(bytes.NewReader(data))
 		if err != nil {
 			t.Errorf("packed %s: %v", name, err)
 			continue
@@ -65,15 +65,15 @@ func TestArchivesThatArePacked(t *testing.T) {
 			t.Errorf("packed %s: %v", name, err)
 		}
 	}
-	if err := taken(t, localStore(t), packedWith(t, saved(t), intoXZ)); err != nil {
+	if err := importArchive(t, localStore(t), packedWith(t, saved(t), intoXZ)); err != nil {
 		t.Errorf("what docker save wrote, packed with xz: %v", err)
 	}
 }
 
-// What cannot be unpacked is the archive's fault, and says how it is packed.
-func TestArchivesThatCannotBeUnpacked(t *testing.T) {
+// Decompression errors are ErrInvalid and name the format.
+func TestDecompressionErrorsNameTheFormat(t *testing.T) {
 	short := packedWith(t, saved(t), intoXZ)
-	// The header of the first block says that what follows refers 256 MB back.
+	// Make the first block's header ask for a 256 MB dictionary.
 	far := bytes.Clone(short)
 	header := far[12:]
 	header[4] = 32
@@ -89,12 +89,12 @@ func TestArchivesThatCannotBeUnpacked(t *testing.T) {
 		"decompress zstd":      []byte("\x28\xb5\x2f\xfdnothing of it"),
 		"dictionary":           far,
 	} {
-		r, err := unpacked(bytes.NewReader(data))
+		r, err := decompress(bytes.NewReader(data))
 		if err == nil {
 			_, err = io.Copy(io.Discard, r)
 		}
 		if !errors.Is(err, container.ErrInvalid) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", want, err)
+			t.Errorf("want ErrInvalid that mentions %s, got %v", want, err)
 		}
 	}
 }

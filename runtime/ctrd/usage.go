@@ -14,9 +14,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Usage implements [container.Runtime]. It reads the control groups and asks nobody.
+// Usage implements [container.Runtime]. It reads the cgroups and does not call containerd.
 func (r *Runtime) Usage(context.Context) ([]container.Usage, error) {
-	all := r.known.list()
+	all := r.cache.list()
 	var out []container.Usage
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		k := all[id]
@@ -39,10 +39,10 @@ func (r *Runtime) Usage(context.Context) ([]container.Usage, error) {
 	return out, nil
 }
 
-func (r *Runtime) limitsOf(k *known) container.Limits {
+func (r *Runtime) limitsOf(k *cachedContainer) container.Limits {
 	limits := cgroup.Limits(k.cgroup)
 	var shm unix.Statfs_t
-	if unix.Statfs(r.boxes.Paths(container.SandboxSpec{ID: k.sandbox}).Shm, &shm) == nil { // a pod with hostIPC has none
+	if unix.Statfs(r.sandboxes.Paths(container.SandboxSpec{ID: k.sandbox}).Shm, &shm) == nil { // a pod with hostIPC has none
 		limits.SharedMemory, limits.SharedMemoryFree = int64(shm.Blocks)*int64(shm.Bsize), int64(shm.Bavail)*int64(shm.Bsize)
 	}
 	return limits
@@ -50,9 +50,9 @@ func (r *Runtime) limitsOf(k *known) container.Limits {
 
 // Written implements [container.Runtime].
 func (r *Runtime) Written(ctx context.Context, id string) (int64, error) {
-	use, err := r.snapshots.Usage(r.in(ctx), id)
+	use, err := r.snapshots.Usage(r.withNamespace(ctx), id)
 	if err != nil {
-		return 0, fmt.Errorf("measure the writable layer of container %s: %w", id, kind(err))
+		return 0, fmt.Errorf("measure the writable layer of container %s: %w", id, translateError(err))
 	}
 	return use.Size, nil
 }

@@ -73,8 +73,8 @@ func (r *Runtime) redirectBinds(p *plan, mounts []specs.Mount) ([]specs.Mount, e
 
 // stage creates the ID-mapped mounts of a container and returns its root's mounts on them.
 // The caller calls unstage, also after an error.
-func (r *Runtime) stage(id string, k *known, root []mount.Mount) ([]mount.Mount, error) {
-	box, _, err := r.boxes.Spec(k.sandbox)
+func (r *Runtime) stage(id string, k *cachedContainer, root []mount.Mount) ([]mount.Mount, error) {
+	box, _, err := r.sandboxes.Spec(k.sandbox)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (r *Runtime) stage(id string, k *known, root []mount.Mount) ([]mount.Mount,
 	if err := errors.Join(err, r.unstage(id), os.MkdirAll(filepath.Dir(dir), 0o711), os.Mkdir(dir, 0o710), os.Chown(dir, 0, owner)); err != nil {
 		return nil, err
 	}
-	users, err := os.Open(r.boxes.Paths(box).User)
+	users, err := os.Open(r.sandboxes.Paths(box).User)
 	if err != nil {
 		return nil, err
 	}

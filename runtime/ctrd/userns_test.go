@@ -30,7 +30,7 @@ func TestUserNamespaces(t *testing.T) {
 	if err := os.Chmod(base, 0o711); err != nil { // as /run and /var/lib are, for the pods' users
 		t.Fatal(err)
 	}
-	m := fresh(t)
+	m := newTestNode(t)
 	keeper, err := build("troupe-keeper")
 	if err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestUserNamespaces(t *testing.T) {
 		m.start(t, s)
 		eventually(t, "the container has written its files", func() bool { return m.logs.of(s.ID) != "" })
 		if got := m.logs.of(s.ID); got != "started\n" {
-			t.Fatalf("%s: %s", id, got)
+			t.Fatalf("%s: unexpected output: %s", id, got)
 		}
 		c, err := m.Container(t.Context(), s.ID)
 		if err != nil {

@@ -20,16 +20,15 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// What an image declares with VOLUME is a directory of the machine for each
-// container, beside its other files and removed with them: it can be written to
-// where the root cannot, and holds at first what the image has there.
+// Each VOLUME of an image becomes a directory in the container's stateDir, and is removed with it. It starts
+// with the image's files at that path, and is writable even if the rootfs is not.
 
-// declared are the mounts of the image's volumes. taken are the places where
-// something else is mounted, which wins.
-func (in *specInput) declared(taken map[string]bool) []container.Mount {
+// declaredVolumes returns the mounts for the image's VOLUMEs, except at the paths in taken, where another
+// mount takes precedence.
+func (in *specInput) declaredVolumes(taken map[string]bool) []container.Mount {
 	places := map[string]bool{}
 	for name := range in.image.Volumes {
-		// Builders take relative ones too. The root itself is there already.
+		// Image builders also accept relative paths. "/" needs no mount.
 		if at := path.Join("/", name); at != "/" && !taken[at] {
 			places[at] = true
 		}
@@ -41,10 +40,10 @@ func (in *specInput) declared(taken map[string]bool) []container.Mount {
 	return all
 }
 
-// fillVolumes makes the directories of the declared volumes that are among a
-// container's mounts, once. Its root must be there.
+// fillVolumes creates and populates the VOLUME directories among mounts, unless they exist. The rootfs
+// snapshot must exist.
 func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs.Mount) error {
-	at := map[string]string{} // place in the root → directory
+	at := map[string]string{} // container path → host directory
 	for _, m := range mounts {
 		if strings.HasPrefix(m.Source, in.volumes+"/") {
 			at[m.Destination] = filepath.Join(in.volumes+".new", filepath.Base(m.Source))
@@ -54,18 +53,18 @@ func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs
 		return nil
 	}
 	if _, err := os.Lstat(in.volumes); !errors.Is(err, fs.ErrNotExist) {
-		return err // perhaps written to since
+		return err // keep existing volumes, which may have been written to
 	}
 	if err := os.RemoveAll(in.volumes + ".new"); err != nil {
 		return err
 	}
-	// Nobody on the machine passes here to an image's programs.
+	// The mode keeps the host's users from reaching the image's binaries.
 	if err := os.Mkdir(in.volumes+".new", 0o700); err != nil {
 		return err
 	}
 	root, err := r.snapshots.Mounts(ctx, in.ID)
 	if err != nil {
-		return kind(err)
+		return translateError(err)
 	}
 	err = mount.WithReadonlyTempMount(ctx, root, func(root string) error {
 		for _, place := range slices.Sorted(maps.Keys(at)) {
@@ -81,8 +80,8 @@ func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs
 	return os.Rename(in.volumes+".new", in.volumes)
 }
 
-// fill copies what an image has at a place. Where it has nothing, the directory
-// belongs to who runs.
+// fill copies a directory of the image. If the image lacks it, fill creates an empty one for the container's
+// user.
 func (in *specInput) fill(root, place, to string) error {
 	from, err := continuity.RootPath(root, place)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 )
 
-// with is another image of this machine, that declares volumes.
-func (m *machine) with(t *testing.T, name string, volumes ...string) {
+// importImage imports a busybox image that declares volumes.
+func (m *testNode) importImage(t *testing.T, name string, volumes ...string) {
 	t.Helper()
 	config := v1.Config{Env: []string{"PATH=/bin"}, Volumes: map[string]struct{}{}}
 	for _, v := range volumes {
@@ -33,9 +33,9 @@ func (m *machine) with(t *testing.T, name string, volumes ...string) {
 }
 
 func TestVolumesThatAnImageDeclares(t *testing.T) {
-	m := fresh(t)
+	m := newTestNode(t)
 	m.sandbox(t, box("p1"))
-	m.with(t, "declares", "/new/folder", "relative", "/home/", "/etc", "/asked", "/", "/sys/fs/cgroup")
+	m.importImage(t, "declares", "/new/folder", "relative", "/home/", "/etc", "/asked", "/", "/sys/fs/cgroup")
 	host := t.TempDir()
 	if err := os.WriteFile(host+"/mine", nil, 0o644); err != nil {
 		t.Fatal(err)
@@ -66,8 +66,8 @@ func TestVolumesThatAnImageDeclares(t *testing.T) {
 		}
 	}
 
-	// Made again, as after a crash, it keeps what was written; and it is gone
-	// with its container, while others of the machine never get at it.
+	// A volume keeps its data when Create is repeated, as after a crash. It is closed to the host's users and
+	// removed with its container.
 	s := m.spec("p1", "again", "echo x >/new/folder/x; sleep 1000")
 	s.Image = "declares"
 	m.start(t, s)
@@ -90,7 +90,7 @@ func TestVolumesThatAnImageDeclares(t *testing.T) {
 		t.Errorf("removed: %v, what was written is there: %v", err, written())
 	}
 
-	m.with(t, "wrong", "/etc/passwd")
+	m.importImage(t, "wrong", "/etc/passwd")
 	s = m.spec("p1", "wrong", "true")
 	s.Image = "wrong"
 	if err := m.Create(t.Context(), s); !errors.Is(err, container.ErrInvalid) || !strings.Contains(err.Error(), "/etc/passwd") {

@@ -24,48 +24,48 @@ import (
 // holdAddr is how long a freed address stays unused, as in production.
 const holdAddr = time.Minute
 
-// Options are what a Runtime needs of the world. Zero fields are the time package.
+// Options inject the clock. Nil fields default to package time.
 type Options struct {
 	Now       func() time.Time
 	AfterFunc func(d time.Duration, f func()) (cancel func())
 }
 
-// Behaviour is what the process of a container does. Zero runs for ever, ends
-// with 0 on SIGTERM, and every process executed in it succeeds.
+// Behaviour scripts a container's process. With the zero value it runs forever and exits with 0 on SIGTERM,
+// and every exec succeeds.
 type Behaviour struct {
-	FailCreate error // answered by Create
-	FailStart  error // answered by Start: wrap container.ErrInvalid for a command that does not exist
+	FailCreate error // returned by Create
+	FailStart  error // returned by Start; wrap container.ErrInvalid for a missing command
 
-	Exits     bool          // it ends by itself
-	ExitAfter time.Duration // so long after its start
+	Exits     bool          // it exits by itself
+	ExitAfter time.Duration // measured from its start
 	ExitCode  uint32
-	OOM       bool   // what ends it is the kernel, for memory: exit code 137
-	Message   string // what Message answers once it ended
+	OOM       bool   // that exit is an OOM kill, with code 137
+	Message   string // its termination message
 
 	IgnoreTERM bool
-	TermAfter  time.Duration // from the stop signal to its end
+	TermAfter  time.Duration // from the stop signal to its exit
 	TermCode   uint32
 	StopSignal syscall.Signal // of the image; 0 is SIGTERM
 
 	CPU     float64 // cores in use while it runs
 	Memory  int64
-	Written int64 // bytes, into its root
+	Written int64 // bytes in its writable layer
 
-	// Exec answers a process executed in it. It may be nil.
+	// Exec, if not nil, handles execs in the container.
 	Exec func(ctx context.Context, e container.ExecSpec) (int, error)
 
-	// Dial answers a connection to its sandbox. It may be nil.
+	// Dial, if not nil, handles connections to its sandbox.
 	Dial func(port uint16) (net.Conn, error)
 }
 
-// Fault is a failure of one call to come.
+// Fault makes one future call fail.
 type Fault struct {
 	Method string // Create, RunSandbox, …
 	Err    error
-	// Done: the call does its work all the same and only its answer is lost.
+	// Done means that the call takes effect and only its response is lost.
 	Done bool
-	// Half: it is cut short in the midst. What it was to make is there and of no
-	// use yet, what it was to remove has ended and is there.
+	// Half interrupts the call midway: an object being created exists but is not usable yet, and one being removed
+	// is stopped but still exists.
 	Half bool
 }
 
@@ -83,10 +83,10 @@ type Runtime struct {
 	offers      map[string]Offer     // by full name
 	disk        container.Disk
 	registries  map[string]bool // hosts
-	unreachable bool            // all of them
+	unreachable bool            // applies to all registries
 	script      func(container.Spec) (Behaviour, bool)
 	faults      []Fault
-	half        bool // the call under way is cut short
+	half        bool // the current call has a Half fault
 	gone        bool
 	freed       map[netip.Addr]time.Time
 	nextPID     uint32
@@ -109,15 +109,15 @@ type process struct {
 	container.Container
 	spec      container.Spec
 	behaviour Behaviour
-	target    string // the container with which it ends
+	target    string // ID of the container whose PID namespace it shares
 	signals   []syscall.Signal
-	cancel    []func() // timers of its end
+	cancel    []func() // cancels its exit timers
 	cpu       time.Duration
 }
 
 var _ container.Runtime = (*Runtime)(nil)
 
-// New is an empty runtime.
+// New returns an empty runtime.
 func New(o Options) *Runtime {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -145,8 +145,8 @@ func New(o Options) *Runtime {
 	}
 }
 
-// begin enters a call: it locks, and says whether the call fails before its
-// work (err) and what to answer after it (late).
+// begin locks r and takes the method's next fault. The method returns err instead of doing its work, or late
+// after doing it.
 func (r *Runtime) begin(method string) (late, err error) {
 	r.mu.Lock()
 	r.half = false
@@ -160,20 +160,20 @@ func (r *Runtime) begin(method string) (late, err error) {
 	}
 	f := r.faults[i]
 	r.faults = slices.Delete(r.faults, i, i+1)
-	if r.half = f.Half; f.Done || f.Half && halves[method] {
+	if r.half = f.Half; f.Done || f.Half && interruptible[method] {
 		return f.Err, nil
 	}
 	return nil, f.Err
 }
 
-// halves are the methods whose work can be seen when it is half done.
-var halves = map[string]bool{"RunSandbox": true, "RemoveSandbox": true, "Create": true, "Remove": true}
+// interruptible are the methods whose partial effects are observable.
+var interruptible = map[string]bool{"RunSandbox": true, "RemoveSandbox": true, "Create": true, "Remove": true}
 
-// end leaves a call and delivers the events that it caused.
+// end delivers the queued events and unlocks r.
 func (r *Runtime) end() {
 	if r.delivering {
 		r.mu.Unlock()
-		return // whoever delivers takes these too: one call at a time, in order
+		return // the call that is delivering also takes these events, in order
 	}
 	r.delivering = true
 	for len(r.queue) > 0 {
@@ -222,7 +222,7 @@ func (r *Runtime) Configure(_ context.Context, n container.Network) error {
 	return late
 }
 
-// Network is what it was configured with last.
+// Network returns the network that was last configured.
 func (r *Runtime) Network() container.Network {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -448,7 +448,7 @@ func (r *Runtime) Create(_ context.Context, s container.Spec) error {
 	return late
 }
 
-// target finds the container whose processes another is to see; empty: none.
+// target returns the ID of the container whose PID namespace s joins, if any.
 func (r *Runtime) target(s container.Spec) (string, error) {
 	if box := r.sandboxes[s.Sandbox]; s.Target == "" || box.spec.SharePID || box.spec.HostPID {
 		return "", nil
@@ -528,7 +528,7 @@ func (r *Runtime) exit(c *process, code uint32, oom bool) {
 	}
 }
 
-// halt forgets what would end a process, and counts what it used.
+// halt cancels a process's exit timers and records its CPU time.
 func (r *Runtime) halt(c *process) {
 	for _, cancel := range c.cancel {
 		cancel()
@@ -663,7 +663,8 @@ func (r *Runtime) Exec(ctx context.Context, id string, e container.ExecSpec) (in
 	return code, cmp.Or(err, late)
 }
 
-// Dial implements [container.Runtime]: where no container answers, nobody listens.
+// Dial implements [container.Runtime]. It refuses the connection unless a running container has
+// Behaviour.Dial.
 func (r *Runtime) Dial(_ context.Context, sandbox string, port uint16) (net.Conn, error) {
 	late, err := r.begin("Dial")
 	_, ok := r.sandboxes[sandbox]
@@ -687,12 +688,12 @@ func (r *Runtime) Dial(_ context.Context, sandbox string, port uint16) (net.Conn
 	return dial(port)
 }
 
-// Stdin implements [container.Runtime]: what is written leads nowhere.
+// Stdin implements [container.Runtime]. It discards the input.
 func (r *Runtime) Stdin(_ context.Context, id string) (io.WriteCloser, error) {
 	if spec, ok := r.Spec(id); ok && !spec.Stdin {
 		return nil, fmt.Errorf("standard input of container %s: stdin is not enabled: %w", id, container.ErrInvalid)
 	}
-	if err := r.touch("Stdin", id); err != nil {
+	if err := r.requireRunning("Stdin", id); err != nil {
 		return nil, err
 	}
 	return nowhere{io.Discard}, nil
@@ -705,16 +706,16 @@ func (nowhere) Close() error { return nil }
 
 // CloseStdin implements [container.Runtime].
 func (r *Runtime) CloseStdin(_ context.Context, id string) error {
-	return r.touch("CloseStdin", id)
+	return r.requireRunning("CloseStdin", id)
 }
 
 // Resize implements [container.Runtime].
 func (r *Runtime) Resize(_ context.Context, id string, _ container.Size) error {
-	return r.touch("Resize", id)
+	return r.requireRunning("Resize", id)
 }
 
-// touch is a call that only needs a running container.
-func (r *Runtime) touch(method, id string) error {
+// requireRunning implements a method that only checks that the container is running.
+func (r *Runtime) requireRunning(method, id string) error {
 	late, err := r.begin(method)
 	defer r.end()
 	if err != nil {
@@ -750,14 +751,14 @@ func (r *Runtime) Usage(context.Context) ([]container.Usage, error) {
 	return all, nil
 }
 
-// Stats implements [container.Runtime]: of CPU, memory and processes alone.
+// Stats implements [container.Runtime] for CPU, memory and processes only.
 func (r *Runtime) Stats(ctx context.Context) ([]container.Stats, error) {
 	all, err := r.Usage(ctx)
 	if err != nil {
 		return nil, err
 	}
 	out := []container.Stats{{Group: "/"}}
-	pods := map[string]int{} // where each stands
+	pods := map[string]int{} // index in out, by pod UID
 	add := func(to *container.Stats, u container.Usage) {
 		to.At, to.CPU, to.Processes = u.At, to.CPU+u.CPU, to.Processes+1
 		to.Memory += uint64(u.Memory)

@@ -41,7 +41,7 @@ func start(t *testing.T, r *fake.Runtime, b fake.Behaviour) {
 	}
 }
 
-func TestProcessesEndOnTheClock(t *testing.T) {
+func TestProcessExitsAtTheScriptedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := fake.New(fake.Options{})
 		var heard []container.EventKind
@@ -58,8 +58,8 @@ func TestProcessesEndOnTheClock(t *testing.T) {
 	})
 }
 
-// TestFaultsLeaveHalves that the next call makes whole, or takes away.
-func TestFaultsLeaveHalves(t *testing.T) {
+// A Half fault leaves partial state, which the next call completes or removes.
+func TestHalfFaultsLeavePartialState(t *testing.T) {
 	r := fake.New(fake.Options{})
 	start(t, r, fake.Behaviour{})
 	for _, method := range []string{"Remove", "RemoveSandbox", "RunSandbox"} {
@@ -126,7 +126,7 @@ func TestRebootAndDisconnect(t *testing.T) {
 	}
 }
 
-func TestAddressesRestAndRunOut(t *testing.T) {
+func TestAddressReuseDelayAndExhaustion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := fake.New(fake.Options{})
 		start(t, r, fake.Behaviour{})

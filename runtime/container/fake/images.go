@@ -40,7 +40,7 @@ func (r *Runtime) Image(_ context.Context, name string) (container.Image, error)
 	return i, nil
 }
 
-// find is an image by ID, name or digest.
+// find looks up an image by ID, name or digest.
 func (r *Runtime) find(name string) (container.Image, bool) {
 	full, _ := container.ImageName(name)
 	for _, i := range r.present() {
@@ -51,7 +51,7 @@ func (r *Runtime) find(name string) (container.Image, bool) {
 	return container.Image{}, false
 }
 
-// present are the images with all their names, by ID.
+// present returns the stored images, sorted by ID.
 func (r *Runtime) present() []container.Image {
 	byID := map[string]*container.Image{}
 	for _, full := range slices.Sorted(maps.Keys(r.records)) {
@@ -146,7 +146,7 @@ func (r *Runtime) Import(_ context.Context, archive io.Reader) ([]container.Imag
 	return held, late
 }
 
-// add gives an image a name, which no other image keeps.
+// add points a name to an image.
 func (r *Runtime) add(full, id string, size int64, pulled []string) {
 	if old := r.records[full]; old.id == id && old.pulled != nil && pulled != nil {
 		pulled = append(slices.Clone(old.pulled), pulled...)

@@ -13,15 +13,14 @@ import (
 
 // Offer is an image that the registry has.
 type Offer struct {
-	Version   string // another one is another image of the same name
+	Version   string // changing it gives the same name a different image
 	Behaviour Behaviour
 	Size      int64          // 0: 1 MiB
-	Auth      container.Auth // who alone gets it; zero: everybody
-	Takes     time.Duration  // to bring it
+	Auth      container.Auth // required credentials; zero for a public image
+	Takes     time.Duration  // duration of the download
 }
 
-// Offer puts an image into its registry, which is there from then on, and
-// returns the image's ID.
+// Offer publishes an image, creating its registry if needed, and returns the image's ID.
 func (r *Runtime) Offer(name string, o Offer) string {
 	full, err := container.ImageName(name)
 	if err != nil {
@@ -52,14 +51,14 @@ func (r *Runtime) Withdraw(name string) {
 	delete(r.offers, full)
 }
 
-// SetRegistry says whether registries can be reached.
+// SetRegistry sets whether registries are reachable.
 func (r *Runtime) SetRegistry(reachable bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.unreachable = !reachable
 }
 
-// SetDisk says what room there is for images.
+// SetDisk sets the result of ImageDisk.
 func (r *Runtime) SetDisk(d container.Disk) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -25,7 +25,7 @@ func (r *Runtime) AddImage(name string, b Behaviour) container.Image {
 	return i
 }
 
-// Script asks f first for the behaviour of each container made from now on.
+// Script lets f override the behaviour of containers that are created from now on.
 func (r *Runtime) Script(f func(container.Spec) (Behaviour, bool)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -39,7 +39,7 @@ func (r *Runtime) Inject(f Fault) {
 	r.faults = append(r.faults, f)
 }
 
-// Exit ends the process of a container, as kill(1) on the machine does.
+// Exit makes a container exit, as if it were killed from the host.
 func (r *Runtime) Exit(id string, code uint32) {
 	r.mu.Lock()
 	defer r.end()
@@ -48,7 +48,7 @@ func (r *Runtime) Exit(id string, code uint32) {
 	}
 }
 
-// OOM lets the kernel end the process of a container for memory.
+// OOM simulates an OOM kill of a container.
 func (r *Runtime) OOM(id string) {
 	r.mu.Lock()
 	defer r.end()
@@ -57,7 +57,7 @@ func (r *Runtime) OOM(id string) {
 	}
 }
 
-// RemoveBehind removes a container behind everybody's back.
+// RemoveBehind removes a container as another client of the runtime would.
 func (r *Runtime) RemoveBehind(id string) {
 	r.mu.Lock()
 	defer r.end()
@@ -66,8 +66,7 @@ func (r *Runtime) RemoveBehind(id string) {
 	}
 }
 
-// BreakSandbox makes a sandbox not ready, as someone who unmounts its
-// namespaces does. Its containers go on.
+// BreakSandbox makes a sandbox not ready, as if its namespaces were unmounted. Its containers keep running.
 func (r *Runtime) BreakSandbox(id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -76,15 +75,14 @@ func (r *Runtime) BreakSandbox(id string) {
 	}
 }
 
-// Disconnect takes the runtime away: every method answers ErrGone and events
-// are lost. What runs goes on.
+// Disconnect makes every method return ErrGone and drops events. Containers keep running.
 func (r *Runtime) Disconnect() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.gone = true
 }
 
-// Reconnect brings it back, with a Gap.
+// Reconnect undoes Disconnect and emits a Gap.
 func (r *Runtime) Reconnect() {
 	r.mu.Lock()
 	defer r.end()
@@ -94,8 +92,8 @@ func (r *Runtime) Reconnect() {
 	}
 }
 
-// Reboot is the machine's: nothing runs any more, how it ended is unknown, and
-// every sandbox must be mended. Records, addresses and images stay.
+// Reboot simulates a host reboot: containers exit with unknown status, and sandboxes need repair. Records,
+// addresses and images remain.
 func (r *Runtime) Reboot() {
 	r.mu.Lock()
 	defer r.end()
@@ -123,7 +121,7 @@ func (r *Runtime) Signals(id string) []syscall.Signal {
 	return nil
 }
 
-// Spec is what a container was made of.
+// Spec returns a container's spec.
 func (r *Runtime) Spec(id string) (container.Spec, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -150,7 +148,7 @@ func (r *Runtime) Calls(method string) int {
 	return r.calls[method]
 }
 
-// All is every container, whether or not the runtime answers.
+// All returns every container, even while disconnected.
 func (r *Runtime) All() []container.Container {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,7 +159,7 @@ func (r *Runtime) All() []container.Container {
 	return all
 }
 
-// AllSandboxes is every sandbox, whether or not the runtime answers.
+// AllSandboxes returns every sandbox, even while disconnected.
 func (r *Runtime) AllSandboxes() []container.Sandbox {
 	r.mu.Lock()
 	defer r.mu.Unlock()

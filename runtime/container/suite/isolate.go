@@ -14,12 +14,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 )
 
-// isolated tells the second process what it is: its value is the control group
-// under which it may make its own.
-const isolated = "TROUPE_TEST_CGROUP"
+// cgroupEnv marks the re-executed test process. Its value is the parent cgroup for the tests.
+const cgroupEnv = "TROUPE_TEST_CGROUP"
 
 // CgroupParent is a control group of this test process's own, removed when it ends.
-func CgroupParent() string { return os.Getenv(isolated) }
+func CgroupParent() string { return os.Getenv(cgroupEnv) }
 
 // Isolate runs the tests of a package in network, mount and process namespaces
 // of their own, so that nothing of theirs outlives them, however they end:
@@ -27,7 +26,7 @@ func CgroupParent() string { return os.Getenv(isolated) }
 //	func TestMain(m *testing.M) { os.Exit(suite.Isolate(m)) }
 func Isolate(m *testing.M) int {
 	if CgroupParent() != "" {
-		if err := settle(); err != nil {
+		if err := setUpNamespaces(); err != nil {
 			fmt.Fprintln(os.Stderr, "set up the namespaces of the tests:", err)
 			return 1
 		}
@@ -40,7 +39,7 @@ func Isolate(m *testing.M) int {
 	parent := "/" + envtest.UniqueName()
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	cmd.Env = append(os.Environ(), isolated+"="+parent)
+	cmd.Env = append(os.Environ(), cgroupEnv+"="+parent)
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID,
 		Pdeathsig:  syscall.SIGKILL,
@@ -60,16 +59,15 @@ func Isolate(m *testing.M) int {
 	return code
 }
 
-// settle makes the namespaces usable: mounts stay inside, /proc shows the
-// processes that are here, loopback is up.
-func settle() error {
+// setUpNamespaces makes mounts private, mounts a new /proc and brings up loopback.
+func setUpNamespaces() error {
 	if err := syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("make mounts private: %w", err)
 	}
 	if err := syscall.Mount("proc", "/proc", "proc", 0, ""); err != nil {
 		return fmt.Errorf("mount /proc: %w", err)
 	}
-	// runc and shims keep their state at this place, whoever runs them.
+	// runc and shims always keep their state here.
 	if err := os.MkdirAll("/run/containerd", 0o711); err != nil {
 		return err
 	}

@@ -21,12 +21,12 @@ type Registry struct {
 	inner http.Handler
 
 	mu    sync.Mutex
-	auth  map[string]container.Auth // by repository: who alone gets it
+	auth  map[string]container.Auth // required credentials, by repository
 	asked []string                  // METHOD PATH
-	hold  chan struct{}             // while it is there, blobs wait
+	hold  chan struct{}             // if not nil, blob requests wait until it is closed
 }
 
-// NewRegistry is an empty one.
+// NewRegistry returns an empty registry.
 func NewRegistry() *Registry {
 	return &Registry{
 		inner: registry.New(registry.Logger(log.New(io.Discard, "", 0))),
@@ -43,7 +43,7 @@ func (r *Registry) Push(repoTag string, image v1.Image) error {
 	return remote.Write(ref, image, remote.WithTransport(direct{r.inner}))
 }
 
-// direct asks a handler without a network.
+// direct is a transport that calls a handler in process.
 type direct struct{ h http.Handler }
 
 // RoundTrip implements [http.RoundTripper].
@@ -58,7 +58,7 @@ func (d direct) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer, nil
 }
 
-// Require gives a repository to one alone.
+// Require restricts a repository to the given credentials.
 func (r *Registry) Require(repo string, a container.Auth) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -27,19 +27,18 @@ import (
 // Subject is a runtime to be tested, with one image.
 type Subject struct {
 	Runtime container.Runtime
-	// Again is the same runtime as an agent finds it that was killed and started again.
+	// Again returns the runtime as a restarted agent would see it.
 	Again func(t *testing.T) container.Runtime
 	// Image is the name of a present image with /bin/sh.
 	Image string
 	// Archive is an image archive with Archived in it, another image than Image.
 	Archive func(t *testing.T) io.Reader
-	// Offer puts an image with /bin/sh into a registry as REPOSITORY:TAG, for auth
-	// alone if it is not zero, and returns its name. Another version is another image.
+	// Offer publishes an image with /bin/sh as REPOSITORY:TAG and returns its full name. Pulling it requires auth,
+	// unless that is zero. Each version is a different image.
 	Offer func(t *testing.T, repoTag, version string, auth container.Auth) string
-	// Break takes a part of a sandbox away behind the runtime's back.
+	// Break removes a part of a sandbox without the runtime's knowledge.
 	Break func(t *testing.T, sandbox string)
-	// Tear leaves of a container that was only made what a runtime does that dies
-	// amid its start.
+	// Tear leaves a created container as if the runtime had crashed while starting it.
 	Tear func(t *testing.T, container string)
 }
 
@@ -55,7 +54,7 @@ var (
 	Exit3    = []string{"/bin/sh", "-c", "exit 3"}
 	OnTERM7  = []string{"/bin/sh", "-c", "trap 'exit 7' TERM; while :; do sleep 0.01; done"}
 	Missing  = []string{"/does/not/exist"}
-	Complain = []string{"/bin/sh", "-c", "cat; echo bad >&2; exit 5"} // its input to its output
+	Complain = []string{"/bin/sh", "-c", "cat; echo bad >&2; exit 5"} // copies stdin to stdout
 )
 
 // Network is what the suite configures.
@@ -63,10 +62,10 @@ var Network = container.Network{
 	PodCIDR: netip.MustParsePrefix("10.88.3.0/24"), ClusterCIDR: netip.MustParsePrefix("10.88.0.0/16"),
 }
 
-// bound is how long anything may take before it counts as never.
-const bound = 3 * time.Minute
+// waitTimeout limits every wait in the suite.
+const waitTimeout = 3 * time.Minute
 
-type scene struct {
+type fixture struct {
 	*testing.T
 	Subject
 	ctx  context.Context
@@ -75,13 +74,13 @@ type scene struct {
 	news chan struct{}
 }
 
-// Run tests the runtimes that fresh makes, each empty but for its image.
+// Run runs the suite. fresh must return a runtime that contains only Subject.Image.
 func Run(t *testing.T, fresh func(t *testing.T) Subject) {
 	for _, c := range []struct {
 		name string
-		test func(*scene)
+		test func(*fixture)
 	}{
-		{"every method called twice does once", twice},
+		{"every method called twice does once", idempotence},
 		{"a container runs and ends with its code", endsWithCode},
 		{"signals reach the first process", signals},
 		{"a container says what it is stopped with", stopSignals},
@@ -91,9 +90,9 @@ func Run(t *testing.T, fresh func(t *testing.T) Subject) {
 		{"what is unknown", unknown},
 		{"order of calls", order},
 		{"another agent finds everything", adoption},
-		{"a broken sandbox is mended", mending},
+		{"a broken sandbox is mended", sandboxRepair},
 		{"a running sandbox gets IPv6", gainsIPv6},
-		{"a start that was cut short is no hindrance", torn},
+		{"a start that was cut short is no hindrance", interruptedStart},
 		{"a sandbox goes with its containers", removeSandbox},
 		{"processes executed in a container", execute},
 		{"standard input and ports that are not there", refused},
@@ -104,32 +103,32 @@ func Run(t *testing.T, fresh func(t *testing.T) Subject) {
 		{"CPU and memory change while it runs", resources},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 4*bound)
+			ctx, cancel := context.WithTimeout(t.Context(), 4*waitTimeout)
 			defer cancel()
-			s := &scene{T: t, Subject: fresh(t), ctx: ctx, news: make(chan struct{}, 1)}
+			s := &fixture{T: t, Subject: fresh(t), ctx: ctx, news: make(chan struct{}, 1)}
 			s.must(s.Runtime.Configure(ctx, Network))
-			defer s.Runtime.Subscribe(s.hear)()
+			defer s.Runtime.Subscribe(s.recordEvent)()
 			c.test(s)
 		})
 	}
 }
 
-func (s *scene) must(err error) {
+func (s *fixture) must(err error) {
 	s.Helper()
 	if err != nil {
 		s.Fatal(err)
 	}
 }
 
-// is wants an error of a kind.
-func (s *scene) is(what string, err, want error) {
+// wantError checks that err wraps want.
+func (s *fixture) wantError(what string, err, want error) {
 	s.Helper()
 	if !errors.Is(err, want) {
 		s.Errorf("%s: %v, not %q", what, err, want)
 	}
 }
 
-func (s *scene) hear(e container.Event) {
+func (s *fixture) recordEvent(e container.Event) {
 	s.mu.Lock()
 	s.seen = append(s.seen, e)
 	s.mu.Unlock()
@@ -139,10 +138,10 @@ func (s *scene) hear(e container.Event) {
 	}
 }
 
-// heard waits for an event.
-func (s *scene) heard(kind container.EventKind, id string) container.Event {
+// awaitEvent waits for an event and returns it.
+func (s *fixture) awaitEvent(kind container.EventKind, id string) container.Event {
 	s.Helper()
-	late := time.After(bound)
+	late := time.After(waitTimeout)
 	for {
 		s.mu.Lock()
 		i := slices.IndexFunc(s.seen, func(e container.Event) bool { return e.Kind == kind && e.ContainerID == id })
@@ -163,7 +162,7 @@ func (s *scene) heard(kind container.EventKind, id string) container.Event {
 	}
 }
 
-func (s *scene) times(kind container.EventKind, id string) (n int) {
+func (s *fixture) countEvents(kind container.EventKind, id string) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range s.seen {
@@ -178,33 +177,33 @@ func pod(id string) container.SandboxSpec {
 	return container.SandboxSpec{ID: id, Pod: container.Pod{Namespace: "default", Name: "pod-" + id, UID: id}, Hostname: "pod-" + id, QOS: "Burstable"}
 }
 
-func (s *scene) sandbox(id string) container.Sandbox {
+func (s *fixture) sandbox(id string) container.Sandbox {
 	s.Helper()
 	sb, err := s.Runtime.RunSandbox(s.ctx, pod(id))
 	s.must(err)
 	return sb
 }
 
-func (s *scene) spec(sandbox, id string, command []string) container.Spec {
+func (s *fixture) spec(sandbox, id string, command []string) container.Spec {
 	return container.Spec{
 		ID: id, Sandbox: sandbox, Pod: pod(sandbox).Pod, Name: "main", Attempt: 2, Hash: "abc", Image: s.Image, Command: command,
 	}
 }
 
-func (s *scene) start(sandbox, id string, command []string) {
+func (s *fixture) start(sandbox, id string, command []string) {
 	s.Helper()
 	s.must(s.Runtime.Create(s.ctx, s.spec(sandbox, id, command)))
 	s.must(s.Runtime.Start(s.ctx, id))
 }
 
-func (s *scene) container(id string) container.Container {
+func (s *fixture) container(id string) container.Container {
 	s.Helper()
 	c, err := s.Runtime.Container(s.ctx, id)
 	s.must(err)
 	return c
 }
 
-func twice(s *scene) {
+func idempotence(s *fixture) {
 	first := s.sandbox("p1")
 	if again := s.sandbox("p1"); !reflect.DeepEqual(again, first) {
 		s.Errorf("sandbox %+v, then %+v", first, again)
@@ -227,17 +226,17 @@ func twice(s *scene) {
 	}
 	for range 2 {
 		s.must(s.Runtime.Signal(s.ctx, "c1", syscall.SIGKILL))
-		s.heard(container.ContainerExited, "c1")
+		s.awaitEvent(container.ContainerExited, "c1")
 	}
 	for range 2 {
 		s.must(s.Runtime.Remove(s.ctx, "c1"))
 	}
-	s.heard(container.Removed, "c1")
+	s.awaitEvent(container.Removed, "c1")
 	for range 2 {
 		s.must(s.Runtime.RemoveSandbox(s.ctx, "p1"))
 	}
-	s.heard(container.Removed, "p1")
-	if n := s.times(container.ContainerExited, "c1"); n != 1 {
+	s.awaitEvent(container.Removed, "p1")
+	if n := s.countEvents(container.ContainerExited, "c1"); n != 1 {
 		s.Errorf("exit told %d times", n)
 	}
 	boxes, err := s.Runtime.Sandboxes(s.ctx)
@@ -249,10 +248,10 @@ func twice(s *scene) {
 	}
 }
 
-func endsWithCode(s *scene) {
+func endsWithCode(s *fixture) {
 	s.sandbox("p1")
 	s.start("p1", "c1", Exit3)
-	e := s.heard(container.ContainerExited, "c1")
+	e := s.awaitEvent(container.ContainerExited, "c1")
 	if e.ExitCode != 3 || e.At.IsZero() {
 		s.Errorf("event %+v", e)
 	}
@@ -263,7 +262,7 @@ func endsWithCode(s *scene) {
 	if c.Sandbox != "p1" || c.Pod != pod("p1").Pod || c.Name != "main" || c.Attempt != 2 || c.Hash != "abc" || c.Image != s.Image || !strings.HasPrefix(c.ImageID, "sha256:") {
 		s.Errorf("what it is: %+v", c)
 	}
-	s.is("start of what has exited", s.Runtime.Start(s.ctx, "c1"), container.ErrNotReady)
+	s.wantError("start of what has exited", s.Runtime.Start(s.ctx, "c1"), container.ErrNotReady)
 	s.must(s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
 	all, err := s.Runtime.Containers(s.ctx)
 	s.must(err)
@@ -272,17 +271,17 @@ func endsWithCode(s *scene) {
 	}
 }
 
-func signals(s *scene) {
+func signals(s *fixture) {
 	s.sandbox("p1")
 	s.start("p1", "c1", OnTERM7)
 	s.start("p1", "c2", Forever)
 	s.ready("c1")
 	s.must(s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
-	if e := s.heard(container.ContainerExited, "c1"); e.ExitCode != 7 {
+	if e := s.awaitEvent(container.ContainerExited, "c1"); e.ExitCode != 7 {
 		s.Errorf("on SIGTERM: %+v", e)
 	}
 	s.must(s.Runtime.Signal(s.ctx, "c2", syscall.SIGKILL))
-	if e := s.heard(container.ContainerExited, "c2"); e.ExitCode != 137 {
+	if e := s.awaitEvent(container.ContainerExited, "c2"); e.ExitCode != 137 {
 		s.Errorf("on SIGKILL: %+v", e)
 	}
 	if c := s.container("c2"); c.ExitCode != 137 || c.OOMKilled {
@@ -290,7 +289,7 @@ func signals(s *scene) {
 	}
 }
 
-func stopSignals(s *scene) {
+func stopSignals(s *fixture) {
 	s.sandbox("p1")
 	for id, want := range map[string]syscall.Signal{"c1": syscall.SIGUSR1, "c2": syscall.Signal(37)} {
 		made := s.spec("p1", id, Forever)
@@ -305,18 +304,18 @@ func stopSignals(s *scene) {
 	}
 }
 
-func targets(s *scene) {
+func targets(s *fixture) {
 	s.sandbox("p1")
 	look := s.spec("p1", "look", Forever)
 	look.Name, look.Target = "look", "main"
-	s.is("create beside nobody", s.Runtime.Create(s.ctx, look), container.ErrNoTarget)
+	s.wantError("create beside nobody", s.Runtime.Create(s.ctx, look), container.ErrNoTarget)
 	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)))
-	s.is("create before its start", s.Runtime.Create(s.ctx, look), container.ErrNoTarget)
+	s.wantError("create before its start", s.Runtime.Create(s.ctx, look), container.ErrNoTarget)
 	s.must(s.Runtime.Start(s.ctx, "c1"))
 	s.must(s.Runtime.Create(s.ctx, look))
-	// What it is to see ends before it starts, and is there again.
+	// The target is replaced before this container starts.
 	s.must(s.Runtime.Remove(s.ctx, "c1"))
-	s.is("create again", s.Runtime.Create(s.ctx, look), container.ErrNoTarget)
+	s.wantError("create again", s.Runtime.Create(s.ctx, look), container.ErrNoTarget)
 	s.start("p1", "c2", Forever)
 	s.must(s.Runtime.Create(s.ctx, look))
 	s.must(s.Runtime.Start(s.ctx, "look"))
@@ -324,16 +323,16 @@ func targets(s *scene) {
 		s.Errorf("started: %+v", c)
 	}
 	s.must(s.Runtime.Signal(s.ctx, "c2", syscall.SIGKILL))
-	s.heard(container.ContainerExited, "c2")
-	if e := s.heard(container.ContainerExited, "look"); e.ExitCode != 137 {
+	s.awaitEvent(container.ContainerExited, "c2")
+	if e := s.awaitEvent(container.ContainerExited, "look"); e.ExitCode != 137 {
 		s.Errorf("its target has ended: %+v", e)
 	}
 }
 
 // ready waits until OnTERM7 has set its trap: it runs its loop then.
-func (s *scene) ready(id string) {
+func (s *fixture) ready(id string) {
 	s.Helper()
-	for late := time.Now().Add(bound); ; {
+	for late := time.Now().Add(waitTimeout); ; {
 		code, err := s.Runtime.Exec(s.ctx, id, container.ExecSpec{Command: []string{"/bin/sh", "-c", "grep -q '^SigCgt:.*[4567cdef]...$' /proc/1/status"}})
 		s.must(err)
 		if code == 0 {
@@ -345,25 +344,25 @@ func (s *scene) ready(id string) {
 	}
 }
 
-func removeRunning(s *scene) {
+func removeRunning(s *fixture) {
 	s.sandbox("p1")
 	s.start("p1", "c1", Forever)
 	s.must(s.Runtime.Remove(s.ctx, "c1"))
-	if e := s.heard(container.ContainerExited, "c1"); e.ExitCode != 137 {
+	if e := s.awaitEvent(container.ContainerExited, "c1"); e.ExitCode != 137 {
 		s.Errorf("event %+v", e)
 	}
-	s.heard(container.Removed, "c1")
+	s.awaitEvent(container.Removed, "c1")
 	_, err := s.Runtime.Container(s.ctx, "c1")
-	s.is("what was removed", err, container.ErrNotFound)
+	s.wantError("what was removed", err, container.ErrNotFound)
 	s.start("p1", "c1", Exit3) // the same ID again
-	s.heard(container.ContainerExited, "c1")
+	s.awaitEvent(container.ContainerExited, "c1")
 }
 
-func missingCommand(s *scene) {
+func missingCommand(s *fixture) {
 	s.sandbox("p1")
 	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c1", Missing)))
 	err := s.Runtime.Start(s.ctx, "c1")
-	s.is("start", err, container.ErrInvalid)
+	s.wantError("start", err, container.ErrInvalid)
 	if err != nil && !strings.Contains(err.Error(), Missing[0]) {
 		s.Errorf("the error does not name the command: %v", err)
 	}
@@ -373,24 +372,24 @@ func missingCommand(s *scene) {
 	s.must(s.Runtime.Remove(s.ctx, "c1"))
 }
 
-func unknown(s *scene) {
+func unknown(s *fixture) {
 	s.must(s.Runtime.Remove(s.ctx, "nothing"))
 	s.must(s.Runtime.RemoveSandbox(s.ctx, "nothing"))
-	s.is("start", s.Runtime.Start(s.ctx, "nothing"), container.ErrNotFound)
-	s.is("signal", s.Runtime.Signal(s.ctx, "nothing", syscall.SIGTERM), container.ErrNotFound)
+	s.wantError("start", s.Runtime.Start(s.ctx, "nothing"), container.ErrNotFound)
+	s.wantError("signal", s.Runtime.Signal(s.ctx, "nothing", syscall.SIGTERM), container.ErrNotFound)
 	_, err := s.Runtime.Stdin(s.ctx, "nothing")
-	s.is("standard input", err, container.ErrNotFound)
+	s.wantError("standard input", err, container.ErrNotFound)
 	_, err = s.Runtime.Dial(s.ctx, "nothing", 80)
-	s.is("connection", err, container.ErrNotFound)
-	s.is("end of input", s.Runtime.CloseStdin(s.ctx, "nothing"), container.ErrNotFound)
-	s.is("resize", s.Runtime.Resize(s.ctx, "nothing", container.Size{Width: 80, Height: 25}), container.ErrNotFound)
+	s.wantError("connection", err, container.ErrNotFound)
+	s.wantError("end of input", s.Runtime.CloseStdin(s.ctx, "nothing"), container.ErrNotFound)
+	s.wantError("resize", s.Runtime.Resize(s.ctx, "nothing", container.Size{Width: 80, Height: 25}), container.ErrNotFound)
 	_, err = s.Runtime.Container(s.ctx, "nothing")
-	s.is("container", err, container.ErrNotFound)
+	s.wantError("container", err, container.ErrNotFound)
 	_, err = s.Runtime.Exec(s.ctx, "nothing", container.ExecSpec{Command: Exit3})
-	s.is("exec", err, container.ErrNotFound)
+	s.wantError("exec", err, container.ErrNotFound)
 	_, err = s.Runtime.Image(s.ctx, "nothing")
-	s.is("image", err, container.ErrNotFound)
-	s.is("remove image", s.Runtime.RemoveImage(s.ctx, "nothing"), container.ErrNotFound)
+	s.wantError("image", err, container.ErrNotFound)
+	s.wantError("remove image", s.Runtime.RemoveImage(s.ctx, "nothing"), container.ErrNotFound)
 	_, err = s.Runtime.Image(s.ctx, "Not A Name")
 	if !errors.Is(err, container.ErrInvalid) && !errors.Is(err, container.ErrNotFound) {
 		s.Errorf("what is no name: %v", err)
@@ -402,33 +401,33 @@ func unknown(s *scene) {
 	}
 }
 
-func order(s *scene) {
-	s.is("create without a sandbox", s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)), container.ErrNotReady)
+func order(s *fixture) {
+	s.wantError("create without a sandbox", s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)), container.ErrNotReady)
 	s.sandbox("p1")
 	spec := s.spec("p1", "c1", Forever)
 	spec.Image = "absent"
-	s.is("create without an image", s.Runtime.Create(s.ctx, spec), container.ErrNotFound)
+	s.wantError("create without an image", s.Runtime.Create(s.ctx, spec), container.ErrNotFound)
 	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)))
 	_, err := s.Runtime.Exec(s.ctx, "c1", container.ExecSpec{Command: Exit3})
-	s.is("exec before the start", err, container.ErrNotReady)
+	s.wantError("exec before the start", err, container.ErrNotReady)
 	s.must(s.Runtime.Signal(s.ctx, "c1", syscall.SIGTERM))
 	if c := s.container("c1"); c.State != container.Created {
 		s.Errorf("signalled before its start: %+v", c)
 	}
 }
 
-func adoption(s *scene) {
+func adoption(s *fixture) {
 	before := s.sandbox("p1")
 	s.start("p1", "c1", Forever)
 	s.start("p1", "c2", Exit3)
 	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c3", Exit3)))
-	s.heard(container.ContainerExited, "c2")
+	s.awaitEvent(container.ContainerExited, "c2")
 	was, err := s.Runtime.Containers(s.ctx)
 	s.must(err)
 
 	again := s.Again(s.T)
 	s.must(again.Configure(s.ctx, Network))
-	defer again.Subscribe(s.hear)()
+	defer again.Subscribe(s.recordEvent)()
 	is, err := again.Containers(s.ctx)
 	s.must(err)
 	if !cmp.Equal(is, was) || len(is) != 3 {
@@ -447,13 +446,13 @@ func adoption(s *scene) {
 	s.must(again.Start(s.ctx, "c1"))
 	s.must(again.Create(s.ctx, s.spec("p1", "c3", Exit3)))
 	s.must(again.Start(s.ctx, "c3"))
-	s.heard(container.ContainerExited, "c3")
+	s.awaitEvent(container.ContainerExited, "c3")
 	s.must(again.Signal(s.ctx, "c1", syscall.SIGKILL))
-	s.heard(container.ContainerExited, "c1")
+	s.awaitEvent(container.ContainerExited, "c1")
 	s.must(again.RemoveSandbox(s.ctx, "p1"))
 }
 
-func mending(s *scene) {
+func sandboxRepair(s *fixture) {
 	before := s.sandbox("p1")
 	s.Break(s.T, "p1")
 	boxes, err := s.Runtime.Sandboxes(s.ctx)
@@ -461,21 +460,21 @@ func mending(s *scene) {
 	if len(boxes) != 1 || boxes[0].Ready {
 		s.Errorf("broken: %+v", boxes)
 	}
-	s.is("create in it", s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)), container.ErrNotReady)
+	s.wantError("create in it", s.Runtime.Create(s.ctx, s.spec("p1", "c1", Forever)), container.ErrNotReady)
 	if after := s.sandbox("p1"); !reflect.DeepEqual(after, before) {
 		s.Errorf("mended: %+v, was %+v", after, before)
 	}
 	s.start("p1", "c1", Exit3)
-	s.heard(container.ContainerExited, "c1")
+	s.awaitEvent(container.ContainerExited, "c1")
 }
 
-func gainsIPv6(s *scene) {
+func gainsIPv6(s *fixture) {
 	before := s.sandbox("p1")
 	s.start("p1", "c1", Forever)
 	dual := Network
 	dual.PodCIDR6, dual.ClusterCIDR6 = netip.MustParsePrefix("fd88:0:0:3::/64"), netip.MustParsePrefix("fd88::/56")
 	s.must(s.Runtime.Configure(s.ctx, dual))
-	s.heard(container.Gap, "")
+	s.awaitEvent(container.Gap, "")
 	boxes, err := s.Runtime.Sandboxes(s.ctx)
 	s.must(err)
 	if len(boxes) != 1 || !boxes[0].Ready || !boxes[0].LacksIPv6 || boxes[0].Addr6.IsValid() {
@@ -489,10 +488,10 @@ func gainsIPv6(s *scene) {
 		s.Errorf("a new sandbox: %+v", next)
 	}
 	_, err = s.Runtime.AddIPv6(s.ctx, "unknown")
-	s.is("IPv6 for an unknown sandbox", err, container.ErrNotReady)
+	s.wantError("IPv6 for an unknown sandbox", err, container.ErrNotReady)
 }
 
-func torn(s *scene) {
+func interruptedStart(s *fixture) {
 	s.sandbox("p1")
 	for _, id := range []string{"c1", "c2"} {
 		s.must(s.Runtime.Create(s.ctx, s.spec("p1", id, Forever)))
@@ -507,11 +506,11 @@ func torn(s *scene) {
 	}
 	s.must(s.Runtime.Remove(s.ctx, "c2"))
 	s.start("p1", "c2", Exit3)
-	s.heard(container.ContainerExited, "c2")
+	s.awaitEvent(container.ContainerExited, "c2")
 	s.must(s.Runtime.RemoveSandbox(s.ctx, "p1"))
 }
 
-func removeSandbox(s *scene) {
+func removeSandbox(s *fixture) {
 	s.sandbox("p1")
 	s.sandbox("p2")
 	s.start("p1", "c1", Forever)
@@ -519,7 +518,7 @@ func removeSandbox(s *scene) {
 	s.start("p2", "c3", Forever)
 	s.must(s.Runtime.RemoveSandbox(s.ctx, "p1"))
 	for _, id := range []string{"c1", "c2", "p1"} {
-		s.heard(container.Removed, id)
+		s.awaitEvent(container.Removed, id)
 	}
 	all, err := s.Runtime.Containers(s.ctx)
 	s.must(err)
@@ -528,7 +527,7 @@ func removeSandbox(s *scene) {
 	}
 }
 
-func execute(s *scene) {
+func execute(s *fixture) {
 	s.sandbox("p1")
 	s.start("p1", "c1", Forever)
 	var out, bad bytes.Buffer
@@ -539,28 +538,28 @@ func execute(s *scene) {
 		s.Errorf("code %d, out %q, err %q, %v", code, &out, &bad, err)
 	}
 	_, err = s.Runtime.Exec(s.ctx, "c1", container.ExecSpec{Command: Missing})
-	s.is("exec of a missing command", err, container.ErrInvalid)
+	s.wantError("exec of a missing command", err, container.ErrInvalid)
 	ctx, cancel := context.WithTimeout(s.ctx, 100*time.Millisecond)
 	defer cancel()
 	_, err = s.Runtime.Exec(ctx, "c1", container.ExecSpec{Command: Forever})
-	s.is("exec that outlasts its time", err, context.DeadlineExceeded)
-	if n := s.times(container.ContainerExited, "c1"); n > 0 || s.container("c1").State != container.Running {
+	s.wantError("exec that outlasts its time", err, context.DeadlineExceeded)
+	if n := s.countEvents(container.ContainerExited, "c1"); n > 0 || s.container("c1").State != container.Running {
 		s.Errorf("the container itself ended, told %d times", n)
 	}
 }
 
-func refused(s *scene) {
+func refused(s *fixture) {
 	s.sandbox("p1")
 	s.start("p1", "c1", Forever)
 	_, err := s.Runtime.Stdin(s.ctx, "c1")
-	s.is("standard input of a container made without", err, container.ErrInvalid)
+	s.wantError("standard input of a container made without", err, container.ErrInvalid)
 	_, err = s.Runtime.Dial(s.ctx, "p1", 80)
-	s.is("connection where nobody listens", err, syscall.ECONNREFUSED)
+	s.wantError("connection where nobody listens", err, syscall.ECONNREFUSED)
 	made := s.spec("p1", "c2", Forever)
 	made.Stdin = true
 	s.must(s.Runtime.Create(s.ctx, made))
 	_, err = s.Runtime.Stdin(s.ctx, "c2")
-	s.is("standard input before the start", err, container.ErrNotReady)
+	s.wantError("standard input before the start", err, container.ErrNotReady)
 	s.must(s.Runtime.Start(s.ctx, "c2"))
 	in, err := s.Runtime.Stdin(s.ctx, "c2")
 	s.must(err)
@@ -569,7 +568,7 @@ func refused(s *scene) {
 	s.must(in.Close())
 }
 
-func images(s *scene) {
+func images(s *fixture) {
 	before, err := s.Runtime.Images(s.ctx)
 	s.must(err)
 	for range 2 {
@@ -597,16 +596,16 @@ func images(s *scene) {
 	s.sandbox("p1")
 	spec := s.spec("p1", "c1", Exit3)
 	spec.Image, spec.Mounts = Archived, []container.Mount{{Image: "absent", ContainerPath: "/files"}}
-	s.is("create without an image that it mounts", s.Runtime.Create(s.ctx, spec), container.ErrNotFound)
+	s.wantError("create without an image that it mounts", s.Runtime.Create(s.ctx, spec), container.ErrNotFound)
 	spec.Mounts[0].Image = Archived
 	s.must(s.Runtime.Create(s.ctx, spec))
 	if c := s.container("c1"); !slices.Equal(c.Mounted, []string{img.ID}) {
 		s.Errorf("it mounts %v", c.Mounted)
 	}
 	s.must(s.Runtime.RemoveImage(s.ctx, Archived))
-	s.is("removed twice", s.Runtime.RemoveImage(s.ctx, Archived), container.ErrNotFound)
+	s.wantError("removed twice", s.Runtime.RemoveImage(s.ctx, Archived), container.ErrNotFound)
 	s.must(s.Runtime.Start(s.ctx, "c1"))
-	if e := s.heard(container.ContainerExited, "c1"); e.ExitCode != 3 {
+	if e := s.awaitEvent(container.ContainerExited, "c1"); e.ExitCode != 3 {
 		s.Errorf("a container whose image was removed: %+v", e)
 	}
 	_, err = s.Runtime.Import(s.ctx, s.Archive(s.T))
@@ -618,20 +617,20 @@ func images(s *scene) {
 		s.Errorf("images: %s", cmp.Diff(before, after))
 	}
 	_, err = s.Runtime.Import(s.ctx, strings.NewReader("this is no archive"))
-	s.is("import of something else", err, container.ErrInvalid)
+	s.wantError("import of something else", err, container.ErrInvalid)
 }
 
-func (s *scene) pull(name string, auth container.Auth) container.Image {
+func (s *fixture) pull(name string, auth container.Auth) container.Image {
 	s.Helper()
 	img, err := s.Runtime.Pull(s.ctx, name, auth, nil)
 	s.must(err)
 	return img
 }
 
-func pulls(s *scene) {
+func pulls(s *fixture) {
 	name := s.Offer(s.T, "suite/app:1", "first", container.Auth{})
 	_, err := s.Runtime.Image(s.ctx, name)
-	s.is("before it is pulled", err, container.ErrNotFound)
+	s.wantError("before it is pulled", err, container.ErrNotFound)
 	var p container.Progress
 	first, err := s.Runtime.Pull(s.ctx, name, container.Auth{}, &p)
 	s.must(err)
@@ -650,7 +649,7 @@ func pulls(s *scene) {
 	spec.Image = name
 	s.must(s.Runtime.Create(s.ctx, spec))
 	s.must(s.Runtime.Start(s.ctx, "c1"))
-	s.heard(container.ContainerExited, "c1")
+	s.awaitEvent(container.ContainerExited, "c1")
 	if c := s.container("c1"); c.ImageID != first.ID || c.ImageRef != first.Digests[0] {
 		s.Errorf("a container of a pulled image: %+v", c)
 	}
@@ -676,7 +675,7 @@ func pulls(s *scene) {
 	}
 }
 
-func refusals(s *scene) {
+func refusals(s *fixture) {
 	alice, bob := container.Auth{Username: "alice", Password: "a:1"}, container.Auth{Username: "bob", Password: "b"}
 	name := s.Offer(s.T, "suite/secret:1", "first", alice)
 	for what, c := range map[string]struct {
@@ -691,12 +690,12 @@ func refusals(s *scene) {
 		"nobody at a port": {"127.0.0.1:1/suite/app:1", alice, container.ErrUnreachable},
 	} {
 		_, err := s.Runtime.Pull(s.ctx, c.name, c.auth, nil)
-		s.is(what, err, c.want)
+		s.wantError(what, err, c.want)
 	}
 	ended, cancel := context.WithCancel(s.ctx)
 	cancel()
 	_, err := s.Runtime.Pull(ended, name, alice, nil)
-	s.is("nobody wants it any more", err, context.Canceled)
+	s.wantError("nobody wants it any more", err, context.Canceled)
 	img := s.pull(name, alice)
 	if !slices.Equal(img.Pulled[name], []string{alice.Fingerprint()}) {
 		s.Errorf("for whom: %v", img.Pulled)
@@ -708,8 +707,8 @@ func refusals(s *scene) {
 	}
 }
 
-// stats wants the machine, the pod and its one container that runs.
-func (s *scene) stats(c container.Container) {
+// stats checks the stats of the host, the pod and its only running container.
+func (s *fixture) stats(c container.Container) {
 	all, err := s.Runtime.Stats(s.ctx)
 	s.must(err)
 	if len(all) != 3 {
@@ -732,7 +731,7 @@ func (s *scene) stats(c container.Container) {
 	}
 }
 
-func usage(s *scene) {
+func usage(s *fixture) {
 	if _, err := s.Runtime.Written(s.ctx, "none"); !errors.Is(err, container.ErrNotFound) {
 		s.Errorf("what a container that is not there has written: %v", err)
 	}
@@ -740,8 +739,8 @@ func usage(s *scene) {
 	s.start("p1", "c1", OnTERM7)
 	s.start("p1", "c2", Exit3)
 	s.must(s.Runtime.Create(s.ctx, s.spec("p1", "c3", Exit3)))
-	s.heard(container.ContainerExited, "c2")
-	for late := time.Now().Add(bound); ; {
+	s.awaitEvent(container.ContainerExited, "c2")
+	for late := time.Now().Add(waitTimeout); ; {
 		all, err := s.Runtime.Usage(s.ctx)
 		s.must(err)
 		if len(all) != 1 || all[0].ContainerID != "c1" {
@@ -765,15 +764,15 @@ func usage(s *scene) {
 	}
 }
 
-// resources change without a restart, and are found again.
-func resources(s *scene) {
+// resources checks that a resize needs no container restart and survives an agent restart.
+func resources(s *fixture) {
 	spec := s.spec("p1", "c1", Forever)
-	s.is("no sandbox", s.Runtime.LimitSandbox(s.ctx, "p1", container.Resources{}), container.ErrNotReady)
-	s.is("no container", s.Runtime.Update(s.ctx, "c1", container.Resources{}, ""), container.ErrNotFound)
+	s.wantError("no sandbox", s.Runtime.LimitSandbox(s.ctx, "p1", container.Resources{}), container.ErrNotReady)
+	s.wantError("no container", s.Runtime.Update(s.ctx, "c1", container.Resources{}, ""), container.ErrNotFound)
 	s.sandbox("p1")
 	spec.Resources, spec.Grant = container.Resources{CPUShares: 100, CPUQuota: 50_000, Memory: 64 << 20}, "first"
 	s.must(s.Runtime.Create(s.ctx, spec))
-	s.is("not started", s.Runtime.Update(s.ctx, "c1", spec.Resources, ""), container.ErrNotReady)
+	s.wantError("not started", s.Runtime.Update(s.ctx, "c1", spec.Resources, ""), container.ErrNotReady)
 	s.must(s.Runtime.Start(s.ctx, "c1"))
 	before := s.container("c1")
 	if before.Grant != "first" {
