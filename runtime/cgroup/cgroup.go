@@ -32,11 +32,11 @@ const (
 	mountpoint = "/sys/fs/cgroup"
 	podPrefix  = "pod"
 	bestEffort = "besteffort"
-	// removal waits that long for killed processes to leave.
+	// emptyTimeout is how long Remove waits for killed processes to exit.
 	emptyTimeout = 2 * time.Second
 )
 
-// Unified tells whether the machine has version 2 alone.
+// Unified reports whether the host uses only cgroup v2.
 func Unified() bool { return cgroups.Mode() == cgroups.Unified }
 
 // dirOf returns the directory that holds a controller's files for a cgroup.
@@ -47,28 +47,28 @@ func dirOf(controller, group string) string {
 	return filepath.Join(mountpoint, controller, group)
 }
 
-// Path is the group of a pod.
+// Path returns the cgroup of a pod.
 func Path(parent, qos, uid string) string {
 	return path.Join("/", parent, strings.ToLower(qos), podPrefix+uid)
 }
 
-// hierarchy is version 1's, found once.
+// hierarchy returns the mounted cgroup v1 controllers.
 var hierarchy = sync.OnceValues(func() ([]cgroup1.Subsystem, error) {
 	all, err := cgroup1.Default()
 	return slices.DeleteFunc(all, unmounted), err
 })
 
-// unmounted tells of a controller that its directory is an empty one, which systemd
-// leaves in containers.
+// unmounted reports whether a controller's directory is not a cgroup mount. systemd leaves such empty
+// directories in containers.
 func unmounted(s cgroup1.Subsystem) bool {
 	at, ok := s.(interface{ Path(path string) string })
 	var is unix.Statfs_t
 	return ok && unix.Statfs(at.Path("/"), &is) == nil && is.Type != unix.CGROUP_SUPER_MAGIC
 }
 
-// Make makes the group, or sets its limits anew.
+// Make creates a pod's cgroup or updates its limits.
 func Make(group string, r container.Resources) error {
-	// What asks for nothing gets what the others leave, also as a whole.
+	// The BestEffort class as a whole gets only the CPU that the others leave.
 	if parent := path.Dir(group); path.Base(parent) == bestEffort {
 		if err := apply(parent, container.Resources{CPUShares: 2}); err != nil {
 			return err
@@ -82,7 +82,7 @@ func apply(group string, r container.Resources) error {
 	if Unified() {
 		_, err := cgroup2.NewManager(mountpoint, group, cgroup2.ToResources(res))
 		if err == nil && r.Memory > 0 {
-			err = write(swapLimit(group), "0") // there was no such file before
+			err = write(swapLimit(group), "0") // the file did not exist when OCI looked for it
 		}
 		if err != nil {
 			return fmt.Errorf("create cgroup %s: %w", group, err)
@@ -90,7 +90,7 @@ func apply(group string, r container.Resources) error {
 		return nil
 	}
 	if r.Memory > 0 {
-		// A limit of memory may not be above the one of both together that stands.
+		// The memory limit must not exceed the current memory+swap limit, so lift that first.
 		if err := write(swapLimit(group), "-1"); err != nil {
 			return fmt.Errorf("create cgroup %s: %w", group, err)
 		}
@@ -101,8 +101,8 @@ func apply(group string, r container.Resources) error {
 	return nil
 }
 
-// swapLimit is the file that limits a group's swap: in version 1, memory and
-// swap together. A kernel that does not count swap has none.
+// swapLimit returns the file that limits a cgroup's swap (in v1, memory+swap). It does not exist without swap
+// accounting.
 func swapLimit(group string) string {
 	if Unified() {
 		return filepath.Join(mountpoint, group, "memory.swap.max")
@@ -110,18 +110,17 @@ func swapLimit(group string) string {
 	return filepath.Join(mountpoint, "memory", group, "memory.memsw.limit_in_bytes")
 }
 
-// countsSwap tells whether the kernel does, for a group and those below it.
+// countsSwap reports whether swap accounting is enabled for a cgroup and its children.
 func countsSwap(group string) bool {
 	if !Unified() {
-		group = "/" // in version 1 all have the file, or none
+		group = "/" // in v1, either all cgroups have the file or none does
 	}
 	_, err := os.Stat(swapLimit(group))
 	return err == nil
 }
 
-// OCI is r in the words of the OCI runtime specification, for a pod's group and
-// for what is below it. Who has a limit of memory has no swap beyond it, as
-// with kubelet.
+// OCI converts r to OCI resources for a pod's cgroup or one below it. As with kubelet, a memory limit allows
+// no additional swap.
 func OCI(pod string, r container.Resources) *specs.LinuxResources {
 	out := &specs.LinuxResources{CPU: &specs.LinuxCPU{}, Memory: &specs.LinuxMemory{}}
 	if r.CPUShares > 0 {
@@ -134,7 +133,7 @@ func OCI(pod string, r container.Resources) *specs.LinuxResources {
 	if r.Memory > 0 {
 		out.Memory.Limit = &r.Memory
 		if countsSwap(pod) {
-			out.Memory.Swap = &r.Memory // of both together, in every version
+			out.Memory.Swap = &r.Memory // OCI's Swap is memory+swap in both cgroup versions
 		}
 	}
 	if r.MemoryReserved > 0 {
@@ -153,8 +152,7 @@ func OCI(pod string, r container.Resources) *specs.LinuxResources {
 	return out
 }
 
-// LimitCPU sets the quota of CPU that a group has in each period; 0: no limit, for
-// its end. One that is not there needs none.
+// LimitCPU sets a cgroup's CPU quota per period; 0 removes the limit. A missing cgroup is not an error.
 func LimitCPU(group string, quota int64) error {
 	file, text := filepath.Join(mountpoint, "cpu", group, "cpu.cfs_quota_us"), "-1"
 	if Unified() {
@@ -166,7 +164,8 @@ func LimitCPU(group string, quota int64) error {
 	return write(file, text)
 }
 
-// LiftAllCPU takes the limits from all groups below one, whose own is not the pods'.
+// LiftAllCPU removes the CPU limits of all cgroups below group. The limit of group itself belongs to no pod
+// and stays.
 func LiftAllCPU(group string) error {
 	if path.Clean("/"+group) == "/" {
 		return fmt.Errorf("cgroup %q is the root cgroup of the host", group)
@@ -183,7 +182,7 @@ func LiftAllCPU(group string) error {
 	})
 }
 
-// write sets what a group has. One that has gone needs nothing.
+// write writes a cgroup file. A missing cgroup is not an error.
 func write(file, value string) error {
 	f, err := os.OpenFile(file, os.O_WRONLY, 0)
 	if err == nil {
@@ -196,16 +195,16 @@ func write(file, value string) error {
 	return err
 }
 
-// Exists tells whether the group is there, with its limit of memory.
+// Exists reports whether the cgroup exists (in v1, for the memory controller).
 func Exists(group string) bool {
 	_, err := os.Stat(dirOf("memory", group))
 	return err == nil
 }
 
-// Busy tells whether a process is in the group or below it.
+// Busy reports whether the cgroup or a descendant has a process.
 func Busy(group string) bool {
 	busy := false
-	// What goes while it is looked at has no process.
+	// A cgroup that is removed during the walk has no process.
 	_ = filepath.WalkDir(dirOf("memory", group), func(path string, e fs.DirEntry, err error) error {
 		if err == nil && e.Name() == "cgroup.procs" {
 			b, _ := os.ReadFile(path)
@@ -216,13 +215,13 @@ func Busy(group string) bool {
 	return busy
 }
 
-// Holds tells whether a process is in that very group.
+// Holds reports whether a process is directly in the cgroup.
 func Holds(group string, pid int) bool {
-	all, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // one that has gone is in none
+	all, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // an exited process is in no cgroup
 	return group != "" && bytes.Contains(all, []byte(":"+group+"\n"))
 }
 
-// roots are the directories that a group may stand in.
+// roots returns the mount points of all cgroup hierarchies.
 func roots() ([]string, error) {
 	if Unified() {
 		return []string{mountpoint}, nil
@@ -240,8 +239,7 @@ func roots() ([]string, error) {
 	return dirs, nil
 }
 
-// Remove removes the group with all below it, and kills what still runs there.
-// One that is not there is no error.
+// Remove removes a cgroup and its descendants, and kills their processes. A missing cgroup is not an error.
 func Remove(group string) error {
 	dirs, err := roots()
 	if err != nil {
@@ -289,7 +287,7 @@ func removeTree(dir string) error {
 	}
 	for _, f := range bytes.Fields(procs) {
 		if pid, err := strconv.Atoi(string(f)); err == nil && pid > 0 {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // gone already: just as well
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited already
 		}
 	}
 	return &fs.PathError{Op: "rmdir", Path: dir, Err: err}
@@ -308,7 +306,7 @@ func Pods(parent string) (map[string]string, error) {
 			return nil, fmt.Errorf("list cgroups under %s: %w", parent, err)
 		}
 		for _, m := range matches {
-			if slices.Contains(Classes, filepath.Base(filepath.Dir(m))) { // else it is somebody else's
+			if slices.Contains(Classes, filepath.Base(filepath.Dir(m))) { // any other cgroup is not Troupe's
 				found[strings.TrimPrefix(filepath.Base(m), podPrefix)] = strings.TrimPrefix(m, root)
 			}
 		}
@@ -316,9 +314,8 @@ func Pods(parent string) (map[string]string, error) {
 	return found, nil
 }
 
-// Usage reads what a group has used, without the memory that the kernel would give
-// back at once; that of / is the whole machine's. fs.ErrNotExist: there is no such
-// group.
+// Usage returns a cgroup's CPU time and working set; "/" means the whole host. The error is fs.ErrNotExist for
+// a missing cgroup.
 func Usage(group string) (container.Use, error) {
 	use, err := usage(mountpoint, Unified(), group)
 	use.At = time.Now()
@@ -327,7 +324,7 @@ func Usage(group string) (container.Use, error) {
 
 func usage(root string, unified bool, group string) (container.Use, error) {
 	if !unified {
-		cpu, err := number(filepath.Join(root, "cpuacct", group, "cpuacct.usage"))
+		cpu, err := readInt(filepath.Join(root, "cpuacct", group, "cpuacct.usage"))
 		if err != nil {
 			return container.Use{}, err
 		}
@@ -335,24 +332,24 @@ func usage(root string, unified bool, group string) (container.Use, error) {
 		return container.Use{CPU: time.Duration(cpu), Memory: memory}, err
 	}
 	dir := filepath.Join(root, group)
-	cpu, err := keyed(filepath.Join(dir, "cpu.stat"), "usage_usec")
+	cpu, err := readKey(filepath.Join(dir, "cpu.stat"), "usage_usec")
 	if err != nil {
 		return container.Use{}, err
 	}
 	memory, err := workingSet(dir, "memory.current", "inactive_file")
 	if errors.Is(err, fs.ErrNotExist) && path.Clean("/"+group) == "/" { // the root has no such file
-		memory, err = workingSetOfAll(meminfo)
+		memory, err = hostWorkingSet(meminfo)
 	}
 	return container.Use{CPU: time.Duration(cpu) * time.Microsecond, Memory: memory}, err
 }
 
 const meminfo = "/proc/meminfo"
 
-// workingSetOfAll is the machine's.
-func workingSetOfAll(file string) (int64, error) {
+// hostWorkingSet computes the host's working set from a meminfo file.
+func hostWorkingSet(file string) (int64, error) {
 	var kib [3]int64
 	for i, key := range []string{"MemTotal:", "MemFree:", "Inactive(file):"} {
-		n, err := keyed(file, key)
+		n, err := readKey(file, key)
 		if err != nil {
 			return 0, err
 		}
@@ -362,26 +359,26 @@ func workingSetOfAll(file string) (int64, error) {
 }
 
 func workingSet(dir, used, inactive string) (int64, error) {
-	all, err := number(filepath.Join(dir, used))
+	all, err := readInt(filepath.Join(dir, used))
 	if err != nil {
 		return 0, err
 	}
-	idle, err := keyed(filepath.Join(dir, "memory.stat"), inactive)
+	idle, err := readKey(filepath.Join(dir, "memory.stat"), inactive)
 	if err != nil {
 		return 0, err
 	}
 	return max(0, all-idle), nil
 }
 
-// OOMKills counts the processes of a group that the kernel killed for memory.
+// OOMKills returns the number of OOM-killed processes in a cgroup.
 func OOMKills(group string) (int64, error) {
 	if Unified() {
-		return keyed(filepath.Join(mountpoint, group, "memory.events"), "oom_kill")
+		return readKey(filepath.Join(mountpoint, group, "memory.events"), "oom_kill")
 	}
-	return keyed(filepath.Join(mountpoint, "memory", group, "memory.oom_control"), "oom_kill")
+	return readKey(filepath.Join(mountpoint, "memory", group, "memory.oom_control"), "oom_kill")
 }
 
-// read reads a file of a group. One whose group goes meanwhile is not there.
+// read reads a cgroup file. It returns fs.ErrNotExist if the cgroup is removed meanwhile.
 func read(file string) ([]byte, error) {
 	raw, err := os.ReadFile(file)
 	if errors.Is(err, syscall.ENODEV) {
@@ -390,7 +387,7 @@ func read(file string) ([]byte, error) {
 	return raw, err
 }
 
-func number(file string) (int64, error) {
+func readInt(file string) (int64, error) {
 	raw, err := read(file)
 	if err != nil {
 		return 0, err
@@ -402,8 +399,8 @@ func number(file string) (int64, error) {
 	return n, nil
 }
 
-// keyed is the number after a key, a line each.
-func keyed(file, key string) (int64, error) {
+// readKey returns the number for key in a file of "key value" lines.
+func readKey(file, key string) (int64, error) {
 	raw, err := read(file)
 	if err != nil {
 		return 0, err

@@ -18,7 +18,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// parent is a tree of this test's own.
+// parent returns a unique parent cgroup, which is removed after the test.
 func parent(t *testing.T) string {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -45,9 +45,9 @@ func read(t *testing.T, controller, group, file string) string {
 	return strings.TrimSpace(string(raw))
 }
 
-// swapless checks that a group with a limit of memory has no swap beyond it. The
-// files say so; that nothing is swapped out is seen only where there is swap.
-func swapless(t *testing.T, group string, limit int64) {
+// checkNoSwap checks that a memory limit allows no additional swap. It checks only the settings, because the
+// host may have no swap.
+func checkNoSwap(t *testing.T, group string, limit int64) {
 	t.Helper()
 	dir, file, want := "/sys/fs/cgroup/memory", "memory.memsw.limit_in_bytes", strconv.FormatInt(limit, 10)
 	if cgroup.Unified() {
@@ -55,7 +55,7 @@ func swapless(t *testing.T, group string, limit int64) {
 	}
 	res := cgroup.OCI(group, container.Resources{Memory: limit})
 	if _, err := os.Stat(filepath.Join(dir, group, file)); errors.Is(err, fs.ErrNotExist) {
-		if res.Memory.Swap != nil { // this kernel does not count it, and who sets it nevertheless fails
+		if res.Memory.Swap != nil { // without swap accounting, setting a swap limit fails
 			t.Errorf("limit of swap %d", *res.Memory.Swap)
 		}
 		return
@@ -68,7 +68,7 @@ func swapless(t *testing.T, group string, limit int64) {
 	}
 }
 
-func TestLimitsAreSetAndSetAnew(t *testing.T) {
+func TestLimitsAreSetAndUpdated(t *testing.T) {
 	p := parent(t)
 	g := cgroup.Path(p, "Burstable", "u1")
 	for _, limit := range []int64{64 << 20, 32 << 20, 96 << 20} {
@@ -82,7 +82,7 @@ func TestLimitsAreSetAndSetAnew(t *testing.T) {
 		if got := read(t, "memory", g, file); got != strconv.FormatInt(limit, 10) {
 			t.Errorf("memory limit %s, not %d", got, limit)
 		}
-		swapless(t, g, limit)
+		checkNoSwap(t, g, limit)
 		if got := read(t, "pids", g, "pids.max"); got != "100" {
 			t.Errorf("pids limit %s", got)
 		}
@@ -123,7 +123,7 @@ func TestUsageAndRemovalWithAProcessInside(t *testing.T) {
 	if err := cgroup.Make(g, container.Resources{}); err != nil {
 		t.Fatal(err)
 	}
-	// A shell puts itself into the group, in every hierarchy, and burns.
+	// A shell joins the cgroup in every hierarchy and spins.
 	cmd := exec.Command("sh", "-c", `for f in $(find /sys/fs/cgroup -path "*$1/cgroup.procs"); do echo $$ >"$f"; done; echo in; while :; do :; done`, "sh", g)
 	out, err := cmd.StdoutPipe()
 	if err != nil {

@@ -10,20 +10,20 @@ import (
 	"sync"
 )
 
-// Classes are those of quality, as their groups are named.
+// Classes are the cgroup names of the QoS classes.
 var Classes = []string{"guaranteed", "burstable", bestEffort}
 
-// weighing lets the one write last who has read last.
-var weighing sync.Mutex
+// weightsMu guards weights and serializes updates, so that a stale sum never overwrites a newer one.
+var weightsMu sync.Mutex
 
-// weights are those of pods, by the directory of their class and their own name, so that a start
-// does not read those of all others.
+// weights caches CPU weights by class directory and pod cgroup name, so that starting a pod does not read the
+// weights of all others.
 var weights = map[string]map[string]int64{}
 
-// Weigh gives the quality class of a pod's group the weight of all of its pods together,
-// after that group has come, changed or gone. The kernel shares CPU among the classes
-// first: only so does a pod get what it asked for, whichever class its neighbours are of. Against
-// the rest of the machine, the parent is raised to the weight of its classes.
+// Weigh sets the CPU weight of a pod's QoS class to the sum of its pods' weights. Call it after the pod's
+// cgroup is created, changed or removed. The kernel divides CPU among the classes first, so without this a
+// pod's share would depend on the classes of the other pods. The parent, which competes with the rest of the
+// host, is raised to the sum of its classes.
 func Weigh(group string) error { return weigh(mountpoint, Unified(), group) }
 
 func weigh(root string, unified bool, pod string) error {
@@ -35,9 +35,9 @@ func weigh(root string, unified bool, pod string) error {
 	if unified {
 		dir, file, least, most = filepath.Join(root, class), "cpu.weight", 1, 10_000
 	}
-	weighing.Lock()
-	defer weighing.Unlock()
-	// An operator may have made either idle, which takes no weight, or the parent heavier.
+	weightsMu.Lock()
+	defer weightsMu.Unlock()
+	// An operator may have set cpu.idle, which excludes a weight, or given the parent a higher weight.
 	for _, group := range []string{dir, filepath.Dir(dir)} {
 		var below map[string]int64
 		if group == dir {
@@ -50,8 +50,8 @@ func weigh(root string, unified bool, pod string) error {
 			want += weight
 		}
 		want = min(max(want, least), most)
-		idle, _ := number(filepath.Join(group, "cpu.idle"))
-		has, _ := number(filepath.Join(group, file))
+		idle, _ := readInt(filepath.Join(group, "cpu.idle"))
+		has, _ := readInt(filepath.Join(group, file))
 		if idle == 1 || group != dir && (has >= want || path.Dir(class) == "/") {
 			continue
 		}
@@ -62,13 +62,13 @@ func weigh(root string, unified bool, pod string) error {
 	return nil
 }
 
-// reweigh returns the weights in a class, of which one pod's has changed.
+// reweigh refreshes one pod's cached weight and returns all weights in its class.
 func reweigh(class, pod, file string) map[string]int64 {
 	if weights[class] == nil {
 		weights[class] = weightsBelow(class, file)
 	}
 	all := weights[class]
-	if all[pod], _ = number(filepath.Join(class, pod, file)); all[pod] == 0 { // what has gone weighs nothing
+	if all[pod], _ = readInt(filepath.Join(class, pod, file)); all[pod] == 0 { // the cgroup was removed
 		delete(all, pod)
 	}
 	if len(all) == 0 {
@@ -79,10 +79,10 @@ func reweigh(class, pod, file string) map[string]int64 {
 
 func weightsBelow(dir, file string) map[string]int64 {
 	all := map[string]int64{}
-	groups, _ := os.ReadDir(dir) // what has gone weighs nothing
+	groups, _ := os.ReadDir(dir) // a missing cgroup has no weight
 	for _, group := range groups {
 		if group.IsDir() {
-			all[group.Name()], _ = number(filepath.Join(dir, group.Name(), file))
+			all[group.Name()], _ = readInt(filepath.Join(dir, group.Name(), file))
 		}
 	}
 	return all

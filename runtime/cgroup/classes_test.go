@@ -8,7 +8,7 @@ import (
 	"testing/fstest"
 )
 
-func TestAClassWeighsAsMuchAsItsPods(t *testing.T) {
+func TestQoSClassWeightIsTheSumOfItsPods(t *testing.T) {
 	for file, unified := range map[string]bool{"cpu/p/burstable/cpu.shares": false, "p/burstable/cpu.weight": true} {
 		root := t.TempDir()
 		dir, name := filepath.Split(file)
@@ -16,15 +16,15 @@ func TestAClassWeighsAsMuchAsItsPods(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := weigh(root, unified, "/p/burstable/pod1")
-		if n, _ := number(filepath.Join(root, file)); err != nil || n != 320 {
-			t.Errorf("%s: %d, %v", file, n, err)
+		if n, _ := readInt(filepath.Join(root, file)); err != nil || n != 320 {
+			t.Errorf("%s: weight %d, %v; want 320", file, n, err)
 		}
 		err = errors.Join(os.RemoveAll(filepath.Join(root, dir, "pod1")), os.Truncate(filepath.Join(root, file), 0), weigh(root, unified, "/p/burstable/pod1"))
-		if n, _ := number(filepath.Join(root, file)); err != nil || n != 20 {
+		if n, _ := readInt(filepath.Join(root, file)); err != nil || n != 20 {
 			t.Errorf("%s after a pod has gone: %d, %v", file, n, err)
 		}
 		err = errors.Join(os.WriteFile(filepath.Join(root, dir, "cpu.idle"), []byte("1\n"), 0o644), os.RemoveAll(filepath.Join(root, dir, "pod2")), weigh(root, unified, "/p/burstable/pod2"))
-		if n, _ := number(filepath.Join(root, file)); err != nil || n != 20 {
+		if n, _ := readInt(filepath.Join(root, file)); err != nil || n != 20 {
 			t.Errorf("%s of an idle class, which the kernel refuses, is written: %d, %v", file, n, err)
 		}
 	}
@@ -40,7 +40,7 @@ func TestTheParentWeighsNoLessThanItsPods(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := weigh(root, false, "/p/guaranteed/pod1")
-		if n, _ := number(filepath.Join(root, "cpu/p/cpu.shares")); err != nil || n != want {
+		if n, _ := readInt(filepath.Join(root, "cpu/p/cpu.shares")); err != nil || n != want {
 			t.Errorf("from %s: %d, %v; want %d", has, n, err, want)
 		}
 	}

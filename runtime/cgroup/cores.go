@@ -12,28 +12,29 @@ import (
 	"k8s.io/utils/cpuset"
 )
 
-// Cores gives pods cores that no other pod runs on; all others share the rest, of which there
-// is always one. Who has which is kept in the groups alone. A nil Cores leaves all cores to all.
+// Cores assigns exclusive CPUs to pods, like kubelet's static CPU manager policy. Other pods share the
+// remaining CPUs, of which there is at least one. Assignments are persisted only in the cpusets. A nil Cores
+// restricts no pod.
 type Cores struct {
 	parent string
 	log    *slog.Logger
 
 	mu     sync.Mutex
-	wants  map[string]int // by the pods' groups; 0: it shares
+	wants  map[string]int // exclusive CPUs requested, by pod cgroup; 0 means shared
 	own    map[string]cpuset.CPUSet
-	shared cpuset.CPUSet // empty: the groups may not be as they should
+	shared cpuset.CPUSet // empty if the cgroups need reconciling
 }
 
-// OpenCores goes on with the pods below parent, which want so many cores each.
+// OpenCores adopts the pods below parent. wants maps each pod's cgroup to its number of exclusive CPUs.
 func OpenCores(parent string, wants map[string]int, log *slog.Logger) (*Cores, error) {
 	c := &Cores{parent: parent, wants: wants, log: log}
 	if err := enableCPUSets(parent); err != nil {
 		return nil, err
 	}
-	return c, c.arrange("")
+	return c, c.reconcile("")
 }
 
-// ShareCores lets all pods below parent run on all of its cores again, where it has a list of them.
+// ShareCores undoes all exclusive assignments below parent. It does nothing if parent has no cpuset.
 func ShareCores(parent string) error {
 	all, err := cpusOf(parent)
 	if err != nil {
@@ -49,8 +50,8 @@ func ShareCores(parent string) error {
 	return err
 }
 
-// Give has a group that is there run on n cores of its own; 0: on the shared ones. While
-// there are too few it shares, until another pod has gone.
+// Give assigns n exclusive CPUs to an existing cgroup, or the shared CPUs if n is 0. If too few are free, the
+// cgroup shares until another pod releases some.
 func (c *Cores) Give(group string, n int) error {
 	if c == nil {
 		return nil
@@ -62,11 +63,11 @@ func (c *Cores) Give(group string, n int) error {
 	if n == 0 && had == 0 && !c.shared.IsEmpty() {
 		return confine(group, c.shared)
 	}
-	return c.arrange(group)
+	return c.reconcile(group)
 }
 
-// Expect makes the group of a container ahead of its runtime, which in version 1 would copy the
-// list of its pod while that changes.
+// Expect creates a container's v1 cpuset before the runtime does. The runtime could copy the pod's cpuset
+// while it is changing.
 func (c *Cores) Expect(group string) error {
 	if c == nil || Unified() || group == "" {
 		return nil
@@ -76,7 +77,7 @@ func (c *Cores) Expect(group string) error {
 	return inherit(group)
 }
 
-// Release is for a group that has gone.
+// Release frees the CPUs of a removed cgroup.
 func (c *Cores) Release(group string) error {
 	if c == nil {
 		return nil
@@ -88,11 +89,12 @@ func (c *Cores) Release(group string) error {
 	if had == 0 && !c.shared.IsEmpty() {
 		return nil
 	}
-	return c.arrange("")
+	return c.reconcile("")
 }
 
-// arrange confines all groups. It fails for the one that is named alone: one pod holds up no other.
-func (c *Cores) arrange(named string) error {
+// reconcile updates the cpusets of all pods. Failures of cgroups other than the named one are only logged, so
+// that one pod does not block another.
+func (c *Cores) reconcile(named string) error {
 	c.shared = cpuset.New()
 	all, err := cpusOf(c.parent)
 	if err == nil && all.IsEmpty() {
@@ -104,10 +106,10 @@ func (c *Cores) arrange(named string) error {
 	if err != nil {
 		return fmt.Errorf("read the CPUs of cgroup %s: %w", c.parent, err)
 	}
-	if c.own == nil { // as the last agent left them
+	if c.own == nil { // recover the previous agent's assignments
 		c.own = map[string]cpuset.CPUSet{}
 		for group := range c.wants {
-			c.own[group], _ = cpusOf(group) // one that has gone has none
+			c.own[group], _ = cpusOf(group) // empty for a missing cgroup
 		}
 	}
 	var shared cpuset.CPUSet
@@ -131,8 +133,8 @@ func (c *Cores) arrange(named string) error {
 	return err
 }
 
-// divide lets pods keep the CPUs that they have, and gives others free ones. all are by their
-// cores. The first CPU is always shared: it tends to serve the machine's interrupts.
+// divide keeps valid assignments and gives free CPUs to the other pods that want them. all is grouped by
+// physical core. The first CPU is always shared, because it tends to serve the host's interrupts.
 func divide(all []cpuset.CPUSet, wants map[string]int, had map[string]cpuset.CPUSet) (own map[string]cpuset.CPUSet, shared cpuset.CPUSet) {
 	own, shared = map[string]cpuset.CPUSet{}, cpuset.New().Union(all...)
 	first := cpuset.New(all[0].List()[0])

@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// enableCPUSets makes the classes below parent, such that their pods can be confined.
+// enableCPUSets creates the QoS cgroups below parent and enables the cpuset controller for their pods.
 func enableCPUSets(parent string) error {
 	for _, class := range Classes {
 		group := path.Join("/", parent, class)
@@ -25,7 +25,7 @@ func enableCPUSets(parent string) error {
 			continue
 		}
 		dir := mountpoint
-		for name := range strings.SplitSeq(group, "/") { // the first is the root's
+		for name := range strings.SplitSeq(group, "/") { // the first name is empty: the root
 			dir = filepath.Join(dir, name)
 			if err := write(filepath.Join(dir, "cgroup.subtree_control"), "+cpuset"); err != nil {
 				return err
@@ -41,7 +41,7 @@ func enableCPUSets(parent string) error {
 
 func cpusetDir(group string) string { return dirOf("cpuset", group) }
 
-// cpusOf are those that a group runs on.
+// cpusOf returns a cgroup's effective CPUs.
 func cpusOf(group string) (cpuset.CPUSet, error) {
 	if Unified() {
 		return readCPUs(filepath.Join(cpusetDir(group), "cpuset.cpus.effective"))
@@ -61,14 +61,15 @@ func readCPUs(file string) (cpuset.CPUSet, error) {
 func bySiblings(cpus cpuset.CPUSet) (cores []cpuset.CPUSet) {
 	for !cpus.IsEmpty() {
 		cpu := cpus.List()[0]
-		siblings, _ := readCPUs(fmt.Sprintf("/sys/devices/system/cpu/cpu%d/topology/thread_siblings_list", cpu)) // unknown: it is alone
+		siblings, _ := readCPUs(fmt.Sprintf("/sys/devices/system/cpu/cpu%d/topology/thread_siblings_list", cpu)) // if unknown, assume no siblings
 		core := siblings.Union(cpuset.New(cpu)).Intersection(cpus)
 		cores, cpus = append(cores, core), cpus.Difference(core)
 	}
 	return cores
 }
 
-// widenClasses is for version 1, where they do not follow a parent that was given more CPUs.
+// widenClasses gives all CPUs to the QoS cgroups. In v1 they do not inherit CPUs that are added to their
+// parent.
 func widenClasses(parent string, all cpuset.CPUSet) (err error) {
 	if Unified() {
 		return nil
@@ -79,7 +80,8 @@ func widenClasses(parent string, all cpuset.CPUSet) (err error) {
 	return err
 }
 
-// inherit makes a group of version 1 with the lists of its parent. Where that has gone, the runtime says so.
+// inherit creates a v1 cpuset with its parent's CPUs and memory nodes. A missing parent is left for the
+// runtime to report.
 func inherit(group string) error {
 	dir := cpusetDir(group)
 	err := os.Mkdir(dir, 0o755)
@@ -101,7 +103,7 @@ func inherit(group string) error {
 	return nil
 }
 
-// confine has all of a group run on these CPUs. One that has gone needs nothing.
+// confine restricts a cgroup and its descendants to cpus. A missing cgroup is not an error.
 func confine(group string, cpus cpuset.CPUSet) (err error) {
 	if dir := cpusetDir(group); Unified() {
 		err = write(filepath.Join(dir, "cpuset.cpus"), cpus.String())
@@ -114,8 +116,8 @@ func confine(group string, cpus cpuset.CPUSet) (err error) {
 	return nil
 }
 
-// confineTree is for version 1, where each group has a list of its own, which has to be
-// within that of its parent at every moment.
+// confineTree is confine for v1, where each cgroup has its own cpuset, which must be a subset of its parent's
+// at all times.
 func confineTree(dir string, cpus cpuset.CPUSet) error {
 	file := filepath.Join(dir, "cpuset.cpus")
 	had, err := readCPUs(file)

@@ -11,21 +11,21 @@ import (
 	"time"
 )
 
-// Freeze returns when no process of a group runs, until it is thawed: also after an
-// error it has to be. One that is not there has none.
+// Freeze freezes a cgroup and waits until all its processes have stopped. The caller must call Thaw, even
+// after an error. A missing cgroup is not an error.
 func Freeze(ctx context.Context, group string) error {
 	set := filepath.Join(mountpoint, "freezer", group, "freezer.state")
-	ask, tells, frozen := "FROZEN", set, "FROZEN"
+	request, stateFile, frozen := "FROZEN", set, "FROZEN"
 	if Unified() {
-		set, tells = filepath.Join(mountpoint, group, "cgroup.freeze"), filepath.Join(mountpoint, group, "cgroup.events")
-		ask, frozen = "1", "frozen 1"
+		set, stateFile = filepath.Join(mountpoint, group, "cgroup.freeze"), filepath.Join(mountpoint, group, "cgroup.events")
+		request, frozen = "1", "frozen 1"
 	}
 	for round := 1; ; round++ {
-		if err := write(set, ask); err != nil {
+		if err := write(set, request); err != nil {
 			return fmt.Errorf("freeze cgroup %s: %w", group, err)
 		}
-		is, err := os.ReadFile(tells)
-		if bytes.Contains(is, []byte(frozen)) || errors.Is(err, fs.ErrNotExist) && !Busy(group) {
+		state, err := os.ReadFile(stateFile)
+		if bytes.Contains(state, []byte(frozen)) || errors.Is(err, fs.ErrNotExist) && !Busy(group) {
 			return nil
 		}
 		if err == nil && round%500 == 0 && !Unified() { // version 1 can get stuck among processes that fork
@@ -38,7 +38,7 @@ func Freeze(ctx context.Context, group string) error {
 	}
 }
 
-// Thaw lets the processes of a group go on.
+// Thaw resumes the processes of a frozen cgroup.
 func Thaw(group string) error {
 	if Unified() {
 		return write(filepath.Join(mountpoint, group, "cgroup.freeze"), "0")
@@ -46,7 +46,7 @@ func Thaw(group string) error {
 	return write(filepath.Join(mountpoint, "freezer", group, "freezer.state"), "THAWED")
 }
 
-// ThawPods thaws all pods under parent: in version 1 what is frozen cannot be killed.
+// ThawPods thaws all pods under parent. In cgroup v1, frozen processes cannot be killed.
 func ThawPods(parent string) error {
 	groups, err := Pods(parent)
 	for _, group := range groups {

@@ -26,28 +26,28 @@ func limits(root string, unified bool, group string) (l container.Limits) {
 		memoryMax, memoryEvents = "memory.max", "memory.events"
 		raw, _ := read(file("cpu", group, "cpu.max"))
 		_, _ = fmt.Sscan(string(raw), &quota, &period) // fails for "max"
-	} else if quota, _ = number(file("cpu", group, "cpu.cfs_quota_us")); quota > 0 {
-		period, _ = number(file("cpu", group, "cpu.cfs_period_us"))
+	} else if quota, _ = readInt(file("cpu", group, "cpu.cfs_quota_us")); quota > 0 {
+		period, _ = readInt(file("cpu", group, "cpu.cfs_period_us"))
 	}
 	if period > 0 {
 		l.CPU = quota * 1000 / period
-		l.ThrottledPeriods, _ = keyed(file("cpu", group, "cpu.stat"), "nr_throttled")
+		l.ThrottledPeriods, _ = readKey(file("cpu", group, "cpu.stat"), "nr_throttled")
 	}
 
-	l.OOMKills, _ = keyed(file("memory", group, memoryEvents), "oom_kill")
-	if bytes, _ := number(file("memory", group, memoryMax)); limit(uint64(bytes)) > 0 {
-		pages, _ := keyed(file("memory", group, "memory.stat"), "workingset_refault_file")
+	l.OOMKills, _ = readKey(file("memory", group, memoryEvents), "oom_kill")
+	if bytes, _ := readInt(file("memory", group, memoryMax)); limit(uint64(bytes)) > 0 {
+		pages, _ := readKey(file("memory", group, "memory.stat"), "workingset_refault_file")
 		l.Memory, l.Refaulted = bytes, pages*int64(os.Getpagesize())
 	}
 
 	pod := path.Dir(group)
-	l.FailedForks, _ = keyed(file("pids", group, "pids.events"), "max")
+	l.FailedForks, _ = readKey(file("pids", group, "pids.events"), "max")
 	if unified && l.FailedForks == 0 { // newer kernels count in the cgroup that has the limit
-		l.FailedForks, _ = keyed(file("pids", pod, "pids.events"), "max")
+		l.FailedForks, _ = readKey(file("pids", pod, "pids.events"), "max")
 	}
 	if l.FailedForks > 0 {
-		l.MaxProcesses, _ = number(file("pids", pod, "pids.max"))
-		l.Processes, _ = number(file("pids", pod, "pids.current"))
+		l.MaxProcesses, _ = readInt(file("pids", pod, "pids.max"))
+		l.Processes, _ = readInt(file("pids", pod, "pids.current"))
 	}
 	return l
 }

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// The first move of a process into a group waits for a grace period of the kernel's RCU, 10
-// to 20 ms of a container's start; moves that follow it closely do not. The mount option
-// favordynmods ends that for good, but is not ours to set.
+// Moving a process into a cgroup waits for an RCU grace period, which adds 10 to 20 ms to a container's start,
+// unless another move has just happened. The mount option favordynmods removes the wait, but the host's mounts
+// are not ours to change.
 const (
 	moveEvery = 4 * time.Millisecond
 	moveFor   = 100 * time.Millisecond
@@ -18,22 +18,22 @@ const (
 
 var moves struct {
 	sync.Mutex
-	until time.Time // zero: nobody moves
+	until time.Time // zero unless keepMoving is running
 }
 
-// ExpectMove has that wait behind it when a runtime moves a process, shortly: meanwhile
-// this process is moved to where it is.
+// ExpectMove spares the runtime's upcoming move that wait, by repeatedly moving this process into its own
+// cgroup for a short time.
 func ExpectMove() {
 	moves.Lock()
 	defer moves.Unlock()
 	if moves.until.IsZero() {
-		go stay()
+		go keepMoving()
 	}
 	moves.until = time.Now().Add(moveFor)
 }
 
-func stay() {
-	own := ownProcesses()
+func keepMoving() {
+	own := ownProcsFile()
 	for more := true; more; time.Sleep(moveEvery) {
 		err := write(own, "0")
 		moves.Lock()
@@ -44,8 +44,8 @@ func stay() {
 	}
 }
 
-// ownProcesses is the file that lists this process with the others of its group.
-func ownProcesses() string {
+// ownProcsFile returns the cgroup.procs file of this process's cgroup.
+func ownProcsFile() string {
 	controller := "pids"
 	if Unified() {
 		controller = ""

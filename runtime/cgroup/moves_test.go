@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-func TestThisProcessIsMovedToWhereItIs(t *testing.T) {
-	listed, err := os.ReadFile(ownProcesses())
+func TestOwnProcsFileListsThisProcess(t *testing.T) {
+	listed, err := os.ReadFile(ownProcsFile())
 	if err != nil || !slices.Contains(strings.Fields(string(listed)), strconv.Itoa(os.Getpid())) {
-		t.Errorf("%q has %q: %v", ownProcesses(), listed, err)
+		t.Errorf("%q has %q: %v", ownProcsFile(), listed, err)
 	}
 }

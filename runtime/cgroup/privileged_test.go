@@ -59,7 +59,7 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	greedy := run("Guaranteed", "z", all.Size()-1)
 	late := run("Guaranteed", "a", all.Size()-1)
 	after := run("BestEffort", "after", 0)
-	cores, err = OpenCores(parent, cores.wants, log) // the next agent
+	cores, err = OpenCores(parent, cores.wants, log) // as after an agent restart
 	must(err)
 	runsOn(greedy, all.Difference(first))
 	for _, pod := range []string{before, late, after} {
@@ -73,7 +73,7 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 		runsOn(pod, all)
 	}
 
-	if !Unified() { // as when the parent has got more since
+	if !Unified() { // as if the parent had gained CPUs since
 		must(confine(path.Dir(late), first))
 	}
 	must(cores.Give(late, all.Size()-1))
@@ -84,8 +84,7 @@ func TestContainersFollowTheCoresOfTheirPods(t *testing.T) {
 	}
 }
 
-// TestAGroupThatGoesWhileItIsRead is one that is not there.
-func TestAGroupThatGoesWhileItIsRead(t *testing.T) {
+func TestReadingARemovedCgroupReturnsNotExist(t *testing.T) {
 	group := "/" + envtest.UniqueName()
 	if err := Make(group, container.Resources{}); err != nil {
 		t.Fatal(err)
@@ -103,10 +102,10 @@ func TestAGroupThatGoesWhileItIsRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := fmt.Sprintf("/proc/self/fd/%d", f.Fd())
-	if _, err := keyed(file, "inactive_file"); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := readKey(file, "inactive_file"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("by key: %v", err)
 	}
-	if _, err := number(file); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := readInt(file); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("alone: %v", err)
 	}
 }

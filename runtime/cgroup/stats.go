@@ -18,8 +18,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Stats is all that the kernel counts of a group; that of / is the whole machine's.
-// fs.ErrNotExist: there is no such group.
+// Stats returns a cgroup's counters; "/" means the whole host. The error is fs.ErrNotExist for a missing
+// cgroup.
 func Stats(group string) (c container.Counts, err error) {
 	if !Exists(group) {
 		return c, fmt.Errorf("cgroup %s: %w", group, fs.ErrNotExist)
@@ -32,16 +32,16 @@ func Stats(group string) (c container.Counts, err error) {
 	if err != nil {
 		return c, fmt.Errorf("read the statistics of cgroup %s: %w", group, err)
 	}
-	if path.Clean("/"+group) == "/" { // whose files leave out what a machine has beside groups
+	if path.Clean("/"+group) == "/" { // the root's files omit usage that is charged to no cgroup
 		use, err := usage(mountpoint, Unified(), "/")
 		if err != nil {
 			return c, err
 		}
-		total, err := keyed(meminfo, "MemTotal:")
+		total, err := readKey(meminfo, "MemTotal:")
 		if err != nil {
 			return c, err
 		}
-		free, err := keyed(meminfo, "MemFree:")
+		free, err := readKey(meminfo, "MemFree:")
 		c.CPU, c.WorkingSet, c.Memory, c.MemoryLimit = use.CPU, uint64(use.Memory), uint64(total-free)<<10, uint64(total)<<10
 		if err != nil {
 			return c, err
@@ -64,7 +64,7 @@ func stats2(group string) (c container.Counts, err error) {
 	c = container.Counts{
 		CPU: microseconds(cpu.GetUsageUsec()), UserCPU: microseconds(cpu.GetUserUsec()), SystemCPU: microseconds(cpu.GetSystemUsec()),
 		Periods: cpu.GetNrPeriods(), ThrottledPeriods: cpu.GetNrThrottled(), Throttled: microseconds(cpu.GetThrottledUsec()),
-		Memory: memory.GetUsage(), WorkingSet: less(memory.GetUsage(), memory.GetInactiveFile()),
+		Memory: memory.GetUsage(), WorkingSet: saturatingSub(memory.GetUsage(), memory.GetInactiveFile()),
 		RSS: memory.GetAnon(), Cache: memory.GetFile(), Mapped: memory.GetFileMapped(), Swap: memory.GetSwapUsage(), PeakMemory: memory.GetMaxUsage(),
 		PageFaults: memory.GetPgfault(), MajorFaults: memory.GetPgmajfault(),
 		LimitHits: s.GetMemoryEvents().GetMax(), OOMKills: s.GetMemoryEvents().GetOomKill(),
@@ -97,16 +97,16 @@ func stats1(group string) (c container.Counts, err error) {
 	c = container.Counts{
 		CPU: time.Duration(cpu.GetTotal()), UserCPU: time.Duration(cpu.GetUser()), SystemCPU: time.Duration(cpu.GetKernel()),
 		Periods: throttled.GetPeriods(), ThrottledPeriods: throttled.GetThrottledPeriods(), Throttled: time.Duration(throttled.GetThrottledTime()),
-		Memory: memory.GetUsage().GetUsage(), WorkingSet: less(memory.GetUsage().GetUsage(), memory.GetTotalInactiveFile()),
+		Memory: memory.GetUsage().GetUsage(), WorkingSet: saturatingSub(memory.GetUsage().GetUsage(), memory.GetTotalInactiveFile()),
 		RSS: memory.GetTotalRSS(), Cache: memory.GetTotalCache(), Mapped: memory.GetTotalMappedFile(),
-		Swap: less(memory.GetSwap().GetUsage(), memory.GetUsage().GetUsage()), PeakMemory: memory.GetUsage().GetMax(),
+		Swap: saturatingSub(memory.GetSwap().GetUsage(), memory.GetUsage().GetUsage()), PeakMemory: memory.GetUsage().GetMax(),
 		PageFaults: memory.GetTotalPgFault(), MajorFaults: memory.GetTotalPgMajFault(),
 		LimitHits: memory.GetUsage().GetFailcnt(), OOMKills: s.GetMemoryOomControl().GetOomKill(),
 		Processes: s.GetPids().GetCurrent(), MemoryLimit: limit(memory.GetUsage().GetLimit()),
 	}
 	cpuDir := filepath.Join(mountpoint, "cpu", group)
-	if quota, err := number(filepath.Join(cpuDir, "cpu.cfs_quota_us")); err == nil && quota > 0 {
-		period, _ := number(filepath.Join(cpuDir, "cpu.cfs_period_us"))
+	if quota, err := readInt(filepath.Join(cpuDir, "cpu.cfs_quota_us")); err == nil && quota > 0 {
+		period, _ := readInt(filepath.Join(cpuDir, "cpu.cfs_period_us"))
 		c.CPUQuota, c.CPUPeriod = uint64(quota), uint64(period)
 	}
 	disks := map[string]*container.DiskCounts{}
@@ -141,11 +141,10 @@ func stats1(group string) (c container.Counts, err error) {
 
 func microseconds(n uint64) time.Duration { return time.Duration(n) * time.Microsecond }
 
-// less is a without b, which were not read at the same moment.
-func less(a, b uint64) uint64 { return a - min(a, b) }
+// saturatingSub returns a-b, or 0 if b is larger, as it can be when they were read at different times.
+func saturatingSub(a, b uint64) uint64 { return a - min(a, b) }
 
-// limit is 0 where a group has none: version 1 says a number near the largest, version
-// 2 the largest.
+// limit maps "unlimited" to 0. v1 reports it as nearly MaxInt64, and v2 as MaxUint64.
 func limit(n uint64) uint64 {
 	if n > math.MaxInt64-1<<20 {
 		return 0
@@ -163,8 +162,8 @@ func device(major, minor uint64) string {
 	return "/dev/" + filepath.Base(to)
 }
 
-// Links are the interfaces of the network that a group's processes have; none if that
-// is the machine's own. fs.ErrNotExist: there is no process, or no such group.
+// Links returns the interfaces in the network namespace of a cgroup's processes, or none for the host network.
+// The error is fs.ErrNotExist if the cgroup is missing or empty.
 func Links(group string) ([]container.Link, error) {
 	pid, err := someProcess(group)
 	if err != nil {
@@ -180,7 +179,7 @@ func Links(group string) ([]container.Link, error) {
 	return LinksOf(strconv.Itoa(pid))
 }
 
-// someProcess is one of a group itself.
+// someProcess returns the PID of any process that is directly in the cgroup.
 func someProcess(group string) (int, error) {
 	procs, err := read(filepath.Join(dirOf("memory", group), "cgroup.procs"))
 	if err != nil {
@@ -194,7 +193,7 @@ func someProcess(group string) (int, error) {
 	return pid, nil
 }
 
-// LinksOf are the interfaces that a process of /proc sees, but for loopback.
+// LinksOf returns the interfaces in /proc/<process>/net/dev, except loopback.
 func LinksOf(process string) (links []container.Link, err error) {
 	file := "/proc/" + process + "/net/dev"
 	raw, err := os.ReadFile(file)

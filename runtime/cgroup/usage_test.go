@@ -9,7 +9,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// The machine has one version of the hierarchies; both are read from files here.
+// A host has only one cgroup version, so this test uses fake files for both.
 func TestUsageInBothVersions(t *testing.T) {
 	root := t.TempDir()
 	for file, text := range map[string]string{
@@ -30,7 +30,7 @@ func TestUsageInBothVersions(t *testing.T) {
 	}
 	for unified, want := range map[bool]container.Use{
 		false: {CPU: 1500 * time.Millisecond, Memory: 6000},
-		true:  {CPU: 2500 * time.Millisecond, Memory: 0}, // more of it idle than there is: never less than nothing
+		true:  {CPU: 2500 * time.Millisecond, Memory: 0}, // inactive_file exceeds the usage, so the result is clamped
 	} {
 		if got, err := usage(root, unified, "/p"); err != nil || got != want {
 			t.Errorf("unified %v: %+v, %v, want %+v", unified, got, err, want)
@@ -38,7 +38,7 @@ func TestUsageInBothVersions(t *testing.T) {
 	}
 }
 
-func TestUsageOfTheMachine(t *testing.T) {
+func TestHostUsage(t *testing.T) {
 	use, err := Usage("/")
 	if err != nil {
 		t.Fatal(err)
@@ -50,10 +50,10 @@ func TestUsageOfTheMachine(t *testing.T) {
 	if err := os.WriteFile(file, []byte("MemTotal:       1000 kB\nMemFree:         300 kB\nInactive(file):  100 kB\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := workingSetOfAll(file); err != nil || got != 600<<10 {
-		t.Errorf("%d, %v", got, err)
+	if got, err := hostWorkingSet(file); err != nil || got != 600<<10 {
+		t.Errorf("working set %d, %v; want 600 KiB", got, err)
 	}
-	if got, err := workingSetOfAll(meminfo); err != nil || got <= 0 {
-		t.Errorf("%d, %v", got, err)
+	if got, err := hostWorkingSet(meminfo); err != nil || got <= 0 {
+		t.Errorf("host working set %d, %v; want more than 0", got, err)
 	}
 }

@@ -15,11 +15,11 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// rest is how long an address that was given back is not given out again while
-// there are others: connections and caches may still know its last owner.
-const rest = time.Minute
+// reuseDelay is how long a released address is avoided, because connections and caches may still refer to its
+// last owner.
+const reuseDelay = time.Minute
 
-// released is what the link of a resting address points to. No ID looks so.
+// released is the symlink target of a released address. It is not a valid sandbox ID.
 const released = "-"
 
 // addresses is the node's pod IP allocator. Each allocation is a symbolic link in dir,
@@ -51,7 +51,7 @@ func openAddresses(dir string) (*addresses, error) {
 	for _, e := range entries {
 		addr, err := netip.ParseAddr(e.Name())
 		if err != nil {
-			// A link that was about to replace another.
+			// A temporary link from an interrupted update.
 			if err := os.Remove(filepath.Join(dir, e.Name())); err != nil {
 				return nil, err
 			}
@@ -62,7 +62,7 @@ func openAddresses(dir string) (*addresses, error) {
 			return nil, err
 		}
 		if id == released {
-			info, err := e.Info() // the link was made when the address was given back
+			info, err := e.Info() // its mtime is the release time
 			if err != nil {
 				return nil, err
 			}
@@ -91,18 +91,18 @@ func (a *addresses) allocatePodIP(id string, cidr netip.Prefix) (netip.Addr, err
 	if !usable(cidr, addr) || addr.Less(first) {
 		addr = first
 	}
-	var rested netip.Addr // for longest, of those that still rest
+	var oldest netip.Addr // the earliest released of those within reuseDelay
 	for start := addr; ; {
 		if !usable(cidr, addr) {
 			addr = first
 		} else {
 			if _, owned := a.owner[addr]; !owned {
-				at, rests := a.freed[addr]
-				if !rests || a.now().Sub(at) >= rest {
+				at, wasFreed := a.freed[addr]
+				if !wasFreed || a.now().Sub(at) >= reuseDelay {
 					return addr, a.take(addr, id)
 				}
-				if !rested.IsValid() || at.Before(a.freed[rested]) {
-					rested = addr
+				if !oldest.IsValid() || at.Before(a.freed[oldest]) {
+					oldest = addr
 				}
 			}
 			addr = addr.Next()
@@ -111,21 +111,21 @@ func (a *addresses) allocatePodIP(id string, cidr netip.Prefix) (netip.Addr, err
 			break
 		}
 	}
-	if !rested.IsValid() {
+	if !oldest.IsValid() {
 		return netip.Addr{}, fmt.Errorf("no free pod IP in %v: delete pods, or give the node a larger pod CIDR: %w", cidr, container.ErrBusy)
 	}
-	return rested, a.take(rested, id)
+	return oldest, a.take(oldest, id)
 }
 
-// usable: the last address stays unused, as the broadcast address of networks that have one.
+// usable reports whether addr is in cidr and is not its last (broadcast) address.
 func usable(cidr netip.Prefix, addr netip.Addr) bool {
 	return addr.IsValid() && cidr.Contains(addr) && cidr.Contains(addr.Next())
 }
 
-// gateway is the machine's own address in its pod network, the first.
+// gateway returns the node's own address in its pod CIDR, which is the first.
 func gateway(cidr netip.Prefix) netip.Addr { return cidr.Masked().Addr().Next() }
 
-// take gives an address that nobody has to id.
+// take assigns a free address to id.
 func (a *addresses) take(addr netip.Addr, id string) error {
 	if err := a.link(addr, id); err != nil {
 		return err
@@ -137,7 +137,7 @@ func (a *addresses) take(addr netip.Addr, id string) error {
 
 func (a *addresses) path(addr netip.Addr) string { return filepath.Join(a.dir, addr.String()) }
 
-// link replaces the link of addr in one step.
+// link atomically replaces the symlink of addr.
 func (a *addresses) link(addr netip.Addr, to string) error {
 	tmp := a.path(addr) + ".new"
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -149,7 +149,7 @@ func (a *addresses) link(addr netip.Addr, to string) error {
 	return os.Rename(tmp, a.path(addr))
 }
 
-// release gives back what id has.
+// release frees the address of id, if it has one.
 func (a *addresses) release(id string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

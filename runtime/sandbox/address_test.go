@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// Which address a pod gets depends on when it was given back, also when the
-// agent was started again since.
-func TestAddressesRestAcrossRestarts(t *testing.T) {
+// Allocation depends on the release times, which must survive an agent restart.
+func TestAddressReuseDelaySurvivesRestarts(t *testing.T) {
 	dir, cidr := t.TempDir(), netip.MustParsePrefix("10.1.0.0/29") // five for pods
 	open := func(after time.Duration) *addresses {
 		t.Helper()
@@ -24,7 +23,7 @@ func TestAddressesRestAcrossRestarts(t *testing.T) {
 		t.Helper()
 		addr, err := a.allocatePodIP(id, cidr)
 		if err != nil {
-			t.Fatalf("%s: %v", id, err)
+			t.Fatalf("allocate an IP for %s: %v", id, err)
 		}
 		return addr.String()
 	}
@@ -44,7 +43,7 @@ func TestAddressesRestAcrossRestarts(t *testing.T) {
 	if got := get(a, "next"); got != "10.1.0.3" {
 		t.Errorf("while all others rest a pod has %s, not the one that rests for longest", got)
 	}
-	a = open(rest)
+	a = open(reuseDelay)
 	if got := get(a, "later"); got != "10.1.0.2" {
 		t.Errorf("when none rests any more a pod has %s", got)
 	}

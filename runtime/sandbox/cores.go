@@ -8,8 +8,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// wholeCores is how many a pod gets for itself: all that a Guaranteed one asks for, unless
-// that has a fraction.
+// wholeCores returns a pod's number of exclusive CPUs: its CPU limit if that is an integer and the pod is
+// Guaranteed, and otherwise 0.
 func wholeCores(s container.SandboxSpec) int {
 	quota, period := s.Resources.CPUQuota, int64(s.Resources.CPUPeriod)
 	if s.QOS != "Guaranteed" || period == 0 || quota%period != 0 {
@@ -20,7 +20,7 @@ func wholeCores(s container.SandboxSpec) int {
 
 func (s *Store) openCores() (*cgroup.Cores, error) {
 	if !s.c.ExclusiveCores {
-		if err := cgroup.ShareCores(s.c.CgroupParent); err != nil { // the last agent may have had it on
+		if err := cgroup.ShareCores(s.c.CgroupParent); err != nil { // the previous agent may have assigned exclusive CPUs
 			s.c.Log.Warn("cannot reset the cpusets of running pods; they stay restricted to some cores until they stop", "error", err)
 		}
 		return nil, nil
@@ -31,7 +31,7 @@ func (s *Store) openCores() (*cgroup.Cores, error) {
 	}
 	wants := map[string]int{}
 	for _, e := range entries {
-		if rec, _, err := s.read(e.Name()); err == nil { // else it is made again
+		if rec, _, err := s.read(e.Name()); err == nil { // a sandbox with an unreadable record is re-created
 			wants[s.Paths(rec.Spec).Cgroup] = wholeCores(rec.Spec)
 		}
 	}
@@ -46,5 +46,5 @@ func (s *Store) giveCores(spec container.SandboxSpec) error {
 	return s.cores.Give(s.Paths(spec).Cgroup, wholeCores(spec))
 }
 
-// Expect is called before a runtime makes the control group of a container.
+// Expect must be called before the runtime creates a container's cgroup; see [cgroup.Cores.Expect].
 func (s *Store) Expect(group string) error { return s.cores.Expect(group) }

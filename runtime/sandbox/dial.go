@@ -11,8 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/thread"
 )
 
-// Dial connects to a port on the loopback of a sandbox: IPv4's, or where
-// nobody listens there IPv6's.
+// Dial connects to a port on a sandbox's loopback interface. It tries IPv4, then IPv6.
 func (s *Store) Dial(ctx context.Context, id string, port uint16) (conn net.Conn, err error) {
 	spec, _, err := s.Spec(id)
 	if err != nil {
@@ -20,7 +19,7 @@ func (s *Store) Dial(ctx context.Context, id string, port uint16) (conn net.Conn
 	}
 	dial := func() (err error) {
 		for _, address := range []string{"127.0.0.1", "::1"} {
-			// A literal address: no resolver, whose goroutines are elsewhere.
+			// A literal address avoids the resolver, whose goroutines run outside this namespace.
 			c, failed := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(address, strconv.Itoa(int(port))))
 			if failed == nil {
 				conn = c

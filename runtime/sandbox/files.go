@@ -104,7 +104,7 @@ func (s *Store) appendHostsEntry(r record, addr netip.Addr) error {
 	return errors.Join(err, f.Close())
 }
 
-// resolvConf is /etc/resolv.conf; of nothing, the machine's own.
+// resolvConf returns a pod's /etc/resolv.conf, which is the host's if d is empty.
 func resolvConf(d container.DNS) ([]byte, error) {
 	if len(d.Servers)+len(d.Searches)+len(d.Options) == 0 {
 		own, err := os.ReadFile("/etc/resolv.conf")

@@ -53,8 +53,8 @@ func fromLoopback(p container.HostPort) bool {
 	return !p.HostIP.IsValid() || p.HostIP.IsUnspecified() || p.HostIP.IsLoopback()
 }
 
-// mendPorts restores a sandbox's rules, unless it is being changed or removed.
-func (s *Store) mendPorts(id string) {
+// restoreHostPorts restores a sandbox's rules, unless it is being changed or removed.
+func (s *Store) restoreHostPorts(id string) {
 	unlock, _ := s.busy.tryLock(id)
 	if unlock == nil {
 		return

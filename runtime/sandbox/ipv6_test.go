@@ -57,7 +57,7 @@ func TestRunningPodsGetIPv6(t *testing.T) {
 	want := netip.MustParseAddr("fd77:1::2")
 	for range 2 {
 		if sb, err := n.AddIPv6(t.Context(), "a"); err != nil || sb.Addr != before.Addr || sb.Addr6 != want || sb.LacksIPv6 {
-			t.Fatalf("%+v, %v", sb, err)
+			t.Fatalf("got %+v, %v; want IPv6 added and IPv4 unchanged", sb, err)
 		}
 	}
 	n.expect("", want, 80, "a to fd77:1::1")
@@ -115,7 +115,7 @@ func TestANewMTUAppliesToBothFamilies(t *testing.T) {
 	must(t, n.Configure(t.Context(), n.network))
 	for _, family := range []string{"-4", "-6"} {
 		if route := n.exec("a", "ip", family, "route", "show", "default"); !strings.Contains(route, "mtu 1400") {
-			t.Errorf("%s: %s", family, route)
+			t.Errorf("%s: the default route lacks MTU 1400: %s", family, route)
 		}
 	}
 }

@@ -8,23 +8,23 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 )
 
-// liberal lets a packet pass that comes too late for its connection's window. Before
-// Linux 6.1 it would not be translated back, and whoever gets it resets the
-// connection (kube-proxy's conntrack.tcpBeLiberal).
+// liberal is the sysctl that makes conntrack accept out-of-window TCP packets, like kube-proxy's
+// conntrack.tcpBeLiberal. Before Linux 6.1 they would otherwise skip reverse NAT, and their receiver would
+// reset the connection.
 const liberal = "net/netfilter/nf_conntrack_tcp_be_liberal"
 
-// patientKernel lets it pass by itself.
-var patientKernel = version.MustParseGeneric("6.1")
+// fixedKernel is the first version that does not need the sysctl.
+var fixedKernel = version.MustParseGeneric("6.1")
 
-// wantsLiberal tells whether the setting is Troupe's to make on this machine, of
-// which root is the root directory: what an operator has in a file of sysctl's stands.
+// wantsLiberal reports whether the host, whose file system is root, needs the sysctl and has no operator's
+// setting for it in a sysctl file.
 func wantsLiberal(root fs.FS) bool {
 	release, err := fs.ReadFile(root, "proc/sys/kernel/osrelease")
 	if err != nil {
 		return false
 	}
 	v, err := version.ParseGeneric(strings.TrimSpace(string(release)))
-	if err != nil || !v.LessThan(patientKernel) {
+	if err != nil || !v.LessThan(fixedKernel) {
 		return false
 	}
 	for _, pattern := range []string{"etc/sysctl.conf", "etc/sysctl.d/*.conf", "run/sysctl.d/*.conf", "usr/local/lib/sysctl.d/*.conf", "usr/lib/sysctl.d/*.conf"} {
@@ -45,8 +45,8 @@ func wantsLiberal(root fs.FS) bool {
 	return true
 }
 
-// beLiberal makes the setting. There is none while the kernel tracks no connections:
-// then it is made at a later look.
+// beLiberal sets the sysctl if needed. It does not exist until conntrack is loaded, in which case a later call
+// sets it.
 func beLiberal() error {
 	if _, err := os.Stat("/proc/sys/" + liberal); err != nil || !wantsLiberal(os.DirFS("/")) {
 		return nil

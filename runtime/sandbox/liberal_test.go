@@ -5,7 +5,7 @@ import (
 	"testing/fstest"
 )
 
-func TestLatePacketsAreLetPassWhereTheKernelWouldNot(t *testing.T) {
+func TestLiberalConntrackOnlyOnOldUnconfiguredKernels(t *testing.T) {
 	for name, test := range map[string]struct {
 		release, file, text string
 		want                bool
@@ -20,7 +20,7 @@ func TestLatePacketsAreLetPassWhereTheKernelWouldNot(t *testing.T) {
 			"proc/sys/kernel/osrelease": {Data: []byte(test.release)}, test.file: {Data: []byte(test.text)},
 		}
 		if got := wantsLiberal(root); got != test.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: wantsLiberal wrongly returned %v", name, got)
 		}
 	}
 }

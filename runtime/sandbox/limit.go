@@ -10,8 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Limit gives a sandbox's control group other limits. What is recorded was set: who
-// dies in between does it again.
+// Limit changes the limits of a sandbox's cgroup. It records them only after applying them, so that a crash in
+// between leads to a retry.
 func (s *Store) Limit(_ context.Context, id string, r container.Resources) error {
 	if !validID(id) {
 		return fmt.Errorf("limit sandbox %q: %w", id, container.ErrInvalid)

@@ -31,7 +31,7 @@ var pins = []struct {
 	{"user", unix.CLONE_NEWUSER, func(p Paths) string { return p.User }},
 }
 
-// pin makes the namespaces that are missing, sets them up and pins them.
+// pin creates and configures the missing namespaces, and pins them with bind mounts.
 func (s *Store) pin(r record, n network, alive func() uint32) error {
 	p := s.Paths(r.Spec)
 	dir := s.pinDir(r.Spec.ID)
@@ -80,18 +80,18 @@ func (s *Store) repin(p Paths, alive func() uint32) error {
 			}
 		}
 		from := fmt.Sprintf("/proc/%d/ns/%s", pid, ns.name)
-		if same(from, "/proc/self/ns/"+ns.name) {
+		if sameFile(from, "/proc/self/ns/"+ns.name) {
 			continue
 		}
-		if err := bind(from, path); err != nil && !errors.Is(err, fs.ErrNotExist) { // it may have ended just now
+		if err := bind(from, path); err != nil && !errors.Is(err, fs.ErrNotExist) { // the process may just have exited
 			return fmt.Errorf("pin %s of process %d: %w", ns.name, pid, err)
 		}
 	}
 	return nil
 }
 
-// enter runs on a thread of its own that never serves anything else again: it
-// makes or joins the sandbox's namespaces and sets them up from inside.
+// enter creates or joins the sandbox's namespaces and configures them from inside. It must run on a thread
+// that is discarded afterwards.
 func (s *Store) enter(r record, p Paths, n network) error {
 	var missing int
 	for _, ns := range pins {
@@ -169,8 +169,8 @@ func mountedShm(path string) bool {
 	return unix.Stat(path, &at) == nil && unix.Stat(filepath.Dir(path), &above) == nil && at.Dev != above.Dev
 }
 
-// same tells whether two paths are one file.
-func same(a, b string) bool {
+// sameFile reports whether two paths refer to the same file.
+func sameFile(a, b string) bool {
 	x, err := os.Stat(a)
 	if err != nil {
 		return false
@@ -232,7 +232,7 @@ func pingGroupRange(groups []user.IDMap) string {
 	return fmt.Sprint("0 ", last)
 }
 
-// setSysctls writes those of the namespaces that the thread is in.
+// setSysctls applies a pod's sysctls in the calling thread's namespaces.
 func setSysctls(spec container.SandboxSpec) error {
 	all := map[string]string{}
 	if !spec.HostNetwork {
@@ -240,7 +240,7 @@ func setSysctls(spec container.SandboxSpec) error {
 	}
 	maps.Copy(all, spec.Sysctls)
 	for _, key := range slices.Sorted(maps.Keys(all)) {
-		if err := namespaced(key, spec); err != nil {
+		if err := checkNamespaced(key, spec); err != nil {
 			return err
 		}
 		if spec.UserNamespace && IPCSysctl(key) {
@@ -260,8 +260,8 @@ func IPCSysctl(key string) bool {
 	return k == "kernel.sem" || strings.HasPrefix(k, "kernel.shm") || strings.HasPrefix(k, "kernel.msg") || strings.HasPrefix(k, "fs.mqueue.")
 }
 
-// namespaced refuses what would change the machine and not the pod.
-func namespaced(key string, spec container.SandboxSpec) error {
+// checkNamespaced rejects a sysctl that would affect the host.
+func checkNamespaced(key string, spec container.SandboxSpec) error {
 	k := strings.ReplaceAll(key, "/", ".")
 	switch {
 	case strings.Contains(key, ".."):

@@ -109,7 +109,7 @@ func TestPluginsGetTheArgumentsOfContainerd(t *testing.T) {
 			"io.kubernetes.cri.pod-annotations": {"kubernetes.io/egress-bandwidth": "10M"},
 			"portMappings": [{"hostPort": 53, "containerPort": 5353, "protocol": "udp", "hostIP": "192.0.2.1"}]}}`, n.Paths(sp).Cgroup), &wanted))
 		if !reflect.DeepEqual(got, wanted) || !strings.Contains(n.read("input-a"), `"prevResult"`) {
-			t.Errorf("%s: %s", verb, n.read("input-a"))
+			t.Errorf("%s: unexpected plugin input: %s", verb, n.read("input-a"))
 		}
 	}
 	check("ADD")
@@ -212,7 +212,7 @@ func TestAHangingPluginAffectsOnlyItsPod(t *testing.T) {
 		}
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
-			t.Errorf("%s: %v", file, err)
+			t.Errorf("%s: got %v, want context.Canceled", file, err)
 		}
 		n.childExits()
 		n.remove(file)
@@ -271,7 +271,7 @@ func TestAWrongConfigurationBlocksNeitherItsCorrectionNorDeletion(t *testing.T) 
 	}
 	sp.Attachments = []container.Attachment{lan}
 	if sb := n.run(sp); len(sb.Attached) != 1 {
-		t.Errorf("%+v", sb)
+		t.Errorf("got %+v, want one attachment", sb)
 	}
 	must(t, n.Remove(t.Context(), "a"))
 	n.eventually("the retries end", func() bool {
@@ -287,7 +287,7 @@ func TestAFirstInterfaceThatBypassesTheHostHasAWarning(t *testing.T) {
 	}
 	n.write("net.d/05-lan.conflist", n.lan(`{"type": "host-local", "dataDir": "$DIR/ipam", "subnet": "192.0.2.0/24"}`).Config)
 	if sb := n.run(spec("b")); sb.Addr != netip.MustParseAddr("192.0.2.2") || !strings.Contains(sb.Warning, "eth0 has the type macvlan") {
-		t.Errorf("%+v", sb)
+		t.Errorf("got %+v, want 192.0.2.2 and a macvlan warning", sb)
 	}
 	must(t, n.Remove(t.Context(), "b"))
 }
@@ -361,7 +361,7 @@ func TestADaemonSeesLaterNamespaces(t *testing.T) {
 	resume.Close()
 	text, _ := io.ReadAll(output)
 	if err := daemon.Wait(); err != nil || !strings.Contains(string(text), sb.Addr.String()) {
-		t.Errorf("%v: %s", err, text)
+		t.Errorf("the daemon does not see the pod's address: %v: %s", err, text)
 	}
 }
 

@@ -11,7 +11,7 @@ func TestListsResolver(t *testing.T) {
 		"0100007F:14E9":                         false,
 	} {
 		if got := listsResolver("  sl  local_address rem_address\n  7: " + local + " 0100007F:0035 07\n"); got != want {
-			t.Errorf("%s: %t", local, got)
+			t.Errorf("%s: listsResolver wrongly returned %t", local, got)
 		}
 	}
 }

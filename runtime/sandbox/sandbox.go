@@ -40,7 +40,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Config says where things stand.
+// Config configures a Store.
 type Config struct {
 	RunDir, DataDir string
 	CgroupParent    string // /troupe if empty
@@ -50,17 +50,17 @@ type Config struct {
 	Log             *slog.Logger
 }
 
-// Store is all sandboxes of a machine. Its methods may be called at the same time.
+// Store manages a node's sandboxes. It is safe for concurrent use.
 type Store struct {
 	c         Config
-	host      *netlink.Handle // in the machine's network namespace
-	hostNS    int             // the same, as a file
+	host      *netlink.Handle // in the host's network namespace
+	hostNS    int             // a descriptor of that namespace
 	busy      locks
 	pods      podNetwork
 	plugins   *cni.Plugins
 	addresses *addresses
-	cores     *cgroup.Cores // nil: all pods share all
-	strays    sync.Map      // names that were warned of
+	cores     *cgroup.Cores // nil without ExclusiveCores
+	strays    sync.Map      // unexpected directory entries that were already logged
 
 	allocating sync.Mutex // held from choosing a range of user IDs until it is recorded
 
@@ -68,12 +68,12 @@ type Store struct {
 	net network
 }
 
-// Paths is where a container of a sandbox finds what it joins. Empty: the machine's own.
+// Paths locates what a sandbox's containers share. An empty namespace path means the host's namespace.
 type Paths struct {
 	Net, IPC, UTS, User         string
 	Shm                         string
 	Hosts, ResolvConf, Hostname string
-	Cgroup                      string // the pod's, as a control group's name
+	Cgroup                      string // the pod's cgroup
 }
 
 // record is DATA/pods/<id>/sandbox.json.
@@ -91,13 +91,12 @@ func (r record) addrs() []netip.Addr {
 	return slices.DeleteFunc([]netip.Addr{r.Addr, r.Addr6}, func(a netip.Addr) bool { return !a.IsValid() })
 }
 
-// An ID becomes the name of directories, links and control groups, and what
-// containerd takes.
+// validName matches IDs that are safe in file, link and cgroup names, and that containerd accepts.
 var validName = regexp.MustCompile(`^[A-Za-z0-9]+(?:[._-][A-Za-z0-9]+)*$`)
 
 func validID(id string) bool { return len(id) <= 128 && validName.MatchString(id) }
 
-// Open reads what there is. It must be called in the machine's network namespace.
+// Open loads the existing sandboxes. It must be called in the host's network namespace.
 func Open(c Config) (*Store, error) {
 	c.CgroupParent = cmp.Or(c.CgroupParent, "/troupe")
 	s := &Store{c: c}
@@ -134,7 +133,7 @@ func Open(c Config) (*Store, error) {
 	return s, nil
 }
 
-// Close lets go of the machine's network namespace. Sandboxes stay.
+// Close releases the Store's handles. The sandboxes remain.
 func (s *Store) Close() {
 	s.plugins.Close()
 	s.host.Close()
@@ -149,7 +148,7 @@ func pinDir(runDir, id string) string { return filepath.Join(runDir, "netns", id
 // NetworkNamespace returns the path at which the network namespace of a sandbox is pinned.
 func NetworkNamespace(runDir, id string) string { return filepath.Join(pinDir(runDir, id), "net") }
 
-// Paths of a sandbox made by Run.
+// Paths returns the paths that Run uses for a sandbox.
 func (s *Store) Paths(spec container.SandboxSpec) Paths {
 	p := Paths{
 		Hosts:      filepath.Join(s.podDir(spec.ID), "etc-hosts"),
@@ -176,9 +175,8 @@ func qos(spec container.SandboxSpec) string {
 	return cmp.Or(spec.QOS, "BestEffort")
 }
 
-// Run makes the sandbox, or mends what is missing of it. alive names a process
-// that runs in it, or 0: a pin that was lost is made again from it, so that
-// its containers need not restart.
+// Run creates or repairs a sandbox. alive returns the PID of a process in it, or 0. Lost pins are restored
+// from that process, so that containers need not restart.
 func (s *Store) Run(ctx context.Context, spec container.SandboxSpec, alive func() uint32) (container.Sandbox, error) {
 	if !validID(spec.ID) {
 		return container.Sandbox{}, fmt.Errorf("sandbox ID %q: %w", spec.ID, container.ErrInvalid)
@@ -329,8 +327,7 @@ func (s *Store) read(id string) (record, []byte, error) {
 	return r, raw, nil
 }
 
-// Spec is what a sandbox was made of, and whether it is whole. ErrNotFound:
-// there is none.
+// Spec returns a sandbox's spec and whether it is ready. The error is ErrNotFound for an unknown ID.
 func (s *Store) Spec(id string) (container.SandboxSpec, bool, error) {
 	rec, _, err := s.read(id)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -342,7 +339,7 @@ func (s *Store) Spec(id string) (container.SandboxSpec, bool, error) {
 	return rec.Spec, s.ready(rec), nil
 }
 
-// ready tells whether everything of the sandbox stands that containers join.
+// ready reports whether everything that the sandbox's containers need exists.
 func (s *Store) ready(r record) bool {
 	if r.Plugins != nil && !r.Plugins.Done {
 		return false
@@ -364,8 +361,8 @@ func (s *Store) ready(r record) bool {
 	return cgroup.Exists(p.Cgroup) && (r.Spec.HostNetwork || s.pods.connected(r))
 }
 
-// List tells of everything found, also of what was only begun or half removed.
-// What somebody has taken of the machine's own part of the network is put back.
+// List returns all sandboxes, including partly created or removed ones. It also repairs the host's part of the
+// pod network.
 func (s *Store) List() ([]container.Sandbox, error) {
 	if err := s.restore(); err != nil {
 		return nil, fmt.Errorf("inspect the pod network: %w", err)
@@ -408,11 +405,11 @@ func (s *Store) List() ([]container.Sandbox, error) {
 			rec.Spec.ID = id
 			whole := s.ready(rec)
 			if whole && len(rec.Spec.HostPorts) > 0 {
-				s.mendPorts(id)
+				s.restoreHostPorts(id)
 			}
 			all = append(all, s.view(rec, whole))
 		case groups[id] == "" && !s.addresses.has(id) && !s.plugins.Has(id) && !exists(s.pinDir(id)):
-			// a directory with volumes alone is not ours
+			// A directory with only volumes is not a sandbox.
 		default:
 			all = append(all, container.Sandbox{ID: id, Pod: container.Pod{UID: id}})
 		}
@@ -425,8 +422,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// Remove removes everything of a sandbox; what is not there is no error. Its
-// containers are gone before.
+// Remove removes whatever exists of a sandbox. Its containers must already be removed.
 func (s *Store) Remove(ctx context.Context, id string) error {
 	if !validID(id) {
 		return fmt.Errorf("remove sandbox %q: %w", id, container.ErrInvalid)
@@ -439,9 +435,9 @@ func (s *Store) Remove(ctx context.Context, id string) error {
 }
 
 func (s *Store) remove(ctx context.Context, id string) error {
-	// The record goes last: until then a Remove that was cut short is repeated.
+	// Delete the record last, so that an interrupted Remove is retried.
 	rec, _, err := s.read(id)
-	if err != nil || len(rec.Spec.HostPorts) > 0 { // unknown: look
+	if err != nil || len(rec.Spec.HostPorts) > 0 { // without a record, assume that it has host ports
 		if err := s.hostPorts(record{Spec: container.SandboxSpec{ID: id}}); err != nil {
 			return err
 		}
@@ -476,7 +472,7 @@ func (s *Store) remove(ctx context.Context, id string) error {
 			return err
 		}
 	}
-	// Volumes may still stand there; whoever made them removes the directory then.
+	// If volumes remain, their owner removes the directory.
 	if err := os.Remove(s.podDir(id)); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) {
 		return err
 	}

@@ -83,7 +83,7 @@ func open(t testing.TB, c sandbox.Config) *sandbox.Store {
 	return s
 }
 
-// purge undoes what Configure did, and the parent of all groups.
+// purge undoes Configure and removes the parent cgroup.
 func purge(c sandbox.Config) error {
 	return errors.Join(sandbox.Teardown(), cgroup.Remove(c.CgroupParent))
 }
@@ -125,7 +125,7 @@ func inside(t testing.TB, p sandbox.Paths, f func() error) error {
 	return <-done
 }
 
-// listen serves its name on every connection, inside a sandbox.
+// listen starts serve inside a sandbox.
 func listen(t testing.TB, p sandbox.Paths, addr, answer string) {
 	t.Helper()
 	var l net.Listener
@@ -163,7 +163,7 @@ func dial(addr string) (string, error) {
 	return string(raw), err
 }
 
-func TestPodsReachEachOtherAndTheMachine(t *testing.T) {
+func TestPodsReachEachOtherAndTheHost(t *testing.T) {
 	s := open(t, config(t))
 	a, b := run(t, s, spec("a")), run(t, s, spec("b"))
 	pa, pb := s.Paths(spec("a")), s.Paths(spec("b"))
@@ -197,10 +197,10 @@ func TestPodsReachEachOtherAndTheMachine(t *testing.T) {
 		var got string
 		err := inside(t, pa, func() (err error) { got, err = dial(c.to); return err })
 		if err != nil || got != c.want {
-			t.Errorf("%s: %q, %v", c.who, got, err)
+			t.Errorf("%s: unexpected response %q, %v", c.who, got, err)
 		}
 	}
-	// The kernel answers a pod's first few dead packets only, then one a second.
+	// The kernel rate-limits ICMP errors to a pod: a small burst, then one per second.
 	if _, err := dial("10.77.9.9:80"); !errors.Is(err, unix.EHOSTUNREACH) {
 		t.Errorf("machine → another machine's pod that nobody routes: %v, not unreachable", err)
 	}
@@ -212,7 +212,7 @@ func TestPodsReachEachOtherAndTheMachine(t *testing.T) {
 	if _, err := dial("10.77.0.200:80"); !errors.Is(err, unix.EHOSTUNREACH) {
 		t.Errorf("machine → a pod that is not there: %v, not unreachable", err)
 	}
-	// To a service the machine has a route of its own, for who translates it.
+	// The host needs a route to cluster IPs, so that the Service rules can translate them.
 	service := net.ParseIP("10.96.0.11")
 	if routes, err := netlink.RouteGetWithOptions(service, nil); err != nil || len(routes) != 1 || !routes[0].Src.Equal(net.ParseIP("10.77.0.1")) {
 		t.Errorf("machine → a service: routes %v, %v", routes, err)
@@ -307,8 +307,8 @@ func TestAnAddressOutsideThePodNetworkIsReplaced(t *testing.T) {
 	}
 }
 
-// The DNS of the cluster answers pods and the machine itself at one address.
-func TestTheAddressOfTheDNS(t *testing.T) {
+// Pods and the host reach the cluster DNS at the same address.
+func TestClusterDNSAddressIsReachable(t *testing.T) {
 	c := config(t)
 	s := open(t, c)
 	p, err := net.ListenPacket("udp4", "10.96.0.10:5353")
@@ -327,7 +327,7 @@ func TestTheAddressOfTheDNS(t *testing.T) {
 		}
 	}()
 	ask := func() error {
-		c, err := net.Dial("udp4", "10.96.0.10:5353") // hears of no other address
+		c, err := net.Dial("udp4", "10.96.0.10:5353") // connected, so it accepts replies only from that address
 		if err != nil {
 			return err
 		}
@@ -342,7 +342,7 @@ func TestTheAddressOfTheDNS(t *testing.T) {
 			}
 			n, err := c.Read(b)
 			if errors.Is(err, os.ErrDeadlineExceeded) && time.Now().Before(end) {
-				continue // a link that is new may lose what is sent at once
+				continue // a new link may drop the first packets
 			}
 			if err == nil && !strings.HasPrefix(string(b[:n]), "hello from 10.") {
 				err = fmt.Errorf("answered %q", b[:n])
@@ -393,7 +393,7 @@ func TestTheAddressOfTheDNS(t *testing.T) {
 	}
 }
 
-// links are the machine's ends of pairs.
+// links returns the names of the host's veth links.
 func links(t *testing.T) []string {
 	t.Helper()
 	all, err := netlink.LinkList()
@@ -409,7 +409,7 @@ func links(t *testing.T) []string {
 	return names
 }
 
-func TestMending(t *testing.T) {
+func TestRunRepairsABrokenSandbox(t *testing.T) {
 	for _, c := range []struct {
 		what string
 		harm func(sandbox.Paths) error
@@ -462,8 +462,8 @@ func TestMending(t *testing.T) {
 	}
 }
 
-// Programs that manage the machine's network remove what they did not make.
-func TestWhatIsTakenOfTheMachinesNetworkComesBack(t *testing.T) {
+// Network managers remove routes and addresses that they did not create.
+func TestFlushedHostRoutesAreRestored(t *testing.T) {
 	s := open(t, config(t))
 	before := run(t, s, spec("a"))
 	listen(t, s.Paths(spec("a")), ":80", "a")
@@ -486,7 +486,7 @@ func TestWhatIsTakenOfTheMachinesNetworkComesBack(t *testing.T) {
 	}
 }
 
-func TestALostPinComesBackFromALivingProcess(t *testing.T) {
+func TestALostPinIsRestoredFromARunningProcess(t *testing.T) {
 	s := open(t, config(t))
 	run(t, s, spec("a"))
 	p := s.Paths(spec("a"))
@@ -561,7 +561,7 @@ func TestRemovalLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestHalfMadeIsListedAndRemoved(t *testing.T) {
+func TestPartialSandboxesAreListedAndRemoved(t *testing.T) {
 	c := config(t)
 	open(t, c)
 	if err := os.MkdirAll(c.RunDir+"/netns/x1", 0o755); err != nil {
@@ -579,18 +579,18 @@ func TestHalfMadeIsListedAndRemoved(t *testing.T) {
 	s := open(t, c)
 	all, err := s.List()
 	if err != nil || len(all) != 3 {
-		t.Fatalf("%+v, %v", all, err)
+		t.Fatalf("got %+v, %v; want 3 sandboxes", all, err)
 	}
 	for i, sb := range all {
 		if sb.ID != fmt.Sprintf("x%d", i+1) || sb.Ready {
-			t.Errorf("%+v", sb)
+			t.Errorf("got %+v, want x1 to x3 in order and not ready", sb)
 		}
 		if err := s.Remove(t.Context(), sb.ID); err != nil {
 			t.Error(err)
 		}
 	}
 	if all, err := s.List(); err != nil || len(all) > 0 {
-		t.Errorf("%+v, %v", all, err)
+		t.Errorf("got %+v, %v; want no sandboxes", all, err)
 	}
 }
 
@@ -606,7 +606,7 @@ func TestHostPorts(t *testing.T) {
 		t.Helper()
 		for to, want := range want {
 			if got, err := dial(to); got != want {
-				t.Errorf("%s: %s: %q, %v", when, to, got, err)
+				t.Errorf("%s: %s: unexpected response %q, %v", when, to, got, err)
 			}
 		}
 	}
@@ -621,7 +621,7 @@ func TestHostPorts(t *testing.T) {
 	if err := inside(t, s.Paths(spec("a")), func() (err error) { got, err = dial("10.77.0.1:8081"); return err }); err != nil || got != "b to 10.77.0.2" {
 		t.Errorf("pod → other's host port: %q, %v", got, err)
 	}
-	dns, err := net.Listen("tcp4", "10.96.0.10:8080") // no pod takes a port of the cluster's DNS
+	dns, err := net.Listen("tcp4", "10.96.0.10:8080") // host ports do not apply to the cluster DNS address
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -633,10 +633,10 @@ func TestHostPorts(t *testing.T) {
 	}
 	for _, broken := range []string{
 		"flush chain ip troupe-hostports ports",
-		"flush chain ip troupe-hostports output; add rule ip troupe-hostports output fib daddr type local jump ports", // as it once was
+		"flush chain ip troupe-hostports output; add rule ip troupe-hostports output fib daddr type local jump ports", // the rule of an earlier version
 	} {
 		if out, err := exec.Command("nft", broken).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+			t.Fatalf("run nft: %v: %s", err, out)
 		}
 		for i, id := range []string{"a", "b"} {
 			sp := spec(id)
@@ -654,7 +654,7 @@ func TestHostPorts(t *testing.T) {
 	check("one left", map[string]string{"10.77.0.1:8081": "b to 10.77.0.1"})
 }
 
-func TestAddressesRunOutClearly(t *testing.T) {
+func TestAddressExhaustionIsReported(t *testing.T) {
 	c := config(t)
 	s, err := sandbox.Open(c)
 	if err != nil {
@@ -710,7 +710,7 @@ func TestSysctlsOfThePodOnly(t *testing.T) {
 		sp := spec("b")
 		sp.Sysctls = map[string]string{key: "1"}
 		if _, err := s.Run(t.Context(), sp, nobody); !errors.Is(err, container.ErrInvalid) {
-			t.Errorf("%s: %v", key, err)
+			t.Errorf("%s: got %v, want ErrInvalid", key, err)
 		}
 	}
 }
@@ -720,14 +720,14 @@ func TestHostNetwork(t *testing.T) {
 	sp := spec("h")
 	sp.HostNetwork = true
 	if sb := run(t, s, sp); sb.Addr.IsValid() || !sb.Ready {
-		t.Errorf("%+v", sb)
+		t.Errorf("got %+v, want a ready sandbox without an IP", sb)
 	}
 	if left := links(t); len(left) > 0 {
 		t.Errorf("links %v", left)
 	}
 }
 
-func TestManyAtOnce(t *testing.T) {
+func TestConcurrentSandboxesGetDistinctAddresses(t *testing.T) {
 	s := open(t, config(t))
 	var wg sync.WaitGroup
 	addrs := make([]netip.Addr, 50)
@@ -784,7 +784,7 @@ func benchmarkSandbox(b *testing.B, n container.Network) {
 	b.ReportMetric(float64(remove.Microseconds())/1000/float64(i), "ms/remove")
 }
 
-func TestAStrayIsToldOfOnce(t *testing.T) {
+func TestAnUnexpectedEntryIsLoggedOnce(t *testing.T) {
 	c := config(t)
 	var log bytes.Buffer
 	c.Log = slog.New(slog.NewTextHandler(&log, nil))

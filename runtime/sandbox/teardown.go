@@ -59,7 +59,7 @@ func removeRoutes(family int) error {
 			return fmt.Errorf("remove rule for %v: %w", r.Dst, err)
 		}
 	}
-	// Of all tables: those of services have one of their own.
+	// List all tables, because Service routes have their own.
 	routes, err := netlink.RouteListFiltered(family, &netlink.Route{Protocol: protocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return err

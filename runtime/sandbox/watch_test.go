@@ -10,9 +10,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// Each thing that the machine's network has of ours is taken alone, and must be
-// there again after the next look at the sandboxes.
-func TestNothingOfTheMachinesNetworkIsWrittenOnceAndForgotten(t *testing.T) {
+// Each setting, rule, route and address is removed in turn, and List must restore it.
+func TestListRestoresEachPartOfTheHostNetwork(t *testing.T) {
 	s := open(t, config(t))
 	published := spec("published")
 	published.HostPorts = []container.HostPort{{HostPort: 8099, ContainerPort: 80, Protocol: "TCP"}}
@@ -22,7 +21,7 @@ func TestNothingOfTheMachinesNetworkIsWrittenOnceAndForgotten(t *testing.T) {
 		out, err := exec.Command("sh", "-ec", `cat /proc/sys/net/ipv4/ip_forward; ip -4 rule; ip -4 addr show dev lo | grep -v valid_lft
 			ip -4 route show table 116; ip -4 route | sort; nft -s list table ip troupe-hostports`).CombinedOutput()
 		if err != nil {
-			t.Fatalf("%v: %s", err, out)
+			t.Fatalf("show the host's network: %v: %s", err, out)
 		}
 		return string(out)
 	}

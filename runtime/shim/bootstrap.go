@@ -33,7 +33,7 @@ func (c *call) readBootstrap(in io.Reader) error {
 func (c call) announce(out io.Writer, address string) error {
 	if c.bootstrap {
 		const taskAPI = 2
-		return answer(out, &bootstrap.BootstrapResult{Version: taskAPI, Address: address, Protocol: "ttrpc"})
+		return writeResponse(out, &bootstrap.BootstrapResult{Version: taskAPI, Address: address, Protocol: "ttrpc"})
 	}
 	_, err := io.WriteString(out, address)
 	return err

@@ -30,7 +30,7 @@ func TestBothStartProtocols(t *testing.T) {
 			got, want := test.flags, flags
 			want.bootstrap = test.bootstrap
 			if err := got.readBootstrap(bytes.NewReader(stdin)); err != nil || got != want {
-				t.Fatalf("%+v, %v", got, err)
+				t.Fatalf("unexpected start parameters %+v, %v", got, err)
 			}
 			var out bytes.Buffer
 			if err := got.announce(&out, "unix:///s"); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/containerd/containerd/v2/core/mount"
 )
 
-// bundle is the directory that containerd makes for a container, and removes.
+// bundle is a container's OCI bundle directory, which containerd creates and removes.
 type bundle string
 
 func (b bundle) file(name string) string { return filepath.Join(string(b), name) }
@@ -46,7 +46,8 @@ func (b bundle) config() (c config, err error) {
 	return c, nil
 }
 
-// ownPIDs tells whether all processes of the container end with its first.
+// ownPIDs reports whether the container has its own PID namespace, so that all its processes exit with the
+// main one.
 func (c config) ownPIDs() bool { return slices.Contains(c.Linux.Namespaces, namespace{Type: "pid"}) }
 
 func (b bundle) mountRoot(mounts []*types.Mount) error {
@@ -59,12 +60,12 @@ func (b bundle) mountRoot(mounts []*types.Mount) error {
 	return nil
 }
 
-// remove ends what runs of the container, and leaves nothing of it but the bundle.
+// remove kills and deletes the container and unmounts its rootfs. The bundle directory remains.
 func (b bundle) remove(r runc, ended bool) error {
 	if err := errors.Join(r.delete(ended), mount.UnmountAll(b.file("rootfs"), 0)); err != nil {
 		return err
 	}
-	_ = os.WriteFile(b.file("removed"), nil, 0o600) // or it is done once more
+	_ = os.WriteFile(b.file("removed"), nil, 0o600) // without the marker, the removal is only repeated
 	return nil
 }
 

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// exit is how a process ended.
+// exit is the exit status of a process.
 type exit struct {
 	code uint32
 	at   time.Time
@@ -24,19 +24,19 @@ type exit struct {
 
 func bySignal(s unix.Signal) uint32 { return 128 + uint32(s) }
 
-// codeUnknown is containerd's for an end that nobody saw.
+// codeUnknown is containerd's code for an exit that was not observed.
 const codeUnknown = 255
 
-// children are those of this process: runc, and what runc leaves behind when it ends.
-// Nothing else in the process may wait for one.
+// children reaps the shim's child processes: runc, and the container processes that are reparented when runc
+// exits. No other code may wait for a child.
 type children struct {
-	mu       sync.Mutex // held while one is collected: until then its number is not another's
+	mu       sync.Mutex // held while reaping, so an awaited PID cannot be reused under this lock
 	awaited  map[int]chan exit
-	adopting int          // so many runs of runc may leave one
-	early    map[int]exit // those that ended meanwhile, and that nobody awaited yet
+	adopting int          // number of adopt calls in progress
+	early    map[int]exit // exits of unknown children during those calls
 }
 
-// reap makes this process the parent of orphans, and collects all that end.
+// reap makes this process a child subreaper and starts reaping.
 func reap() (*children, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return nil, fmt.Errorf("become a child subreaper: %w", err)
@@ -74,13 +74,13 @@ func (c *children) collect() {
 	}
 }
 
-// child is one whose end is awaited.
+// child is a process whose exit is awaited.
 type child struct {
 	pid   int
 	ended chan exit
 }
 
-// run returns when a program has ended. When ctx does, it is killed with its children.
+// run runs a program until it exits. If ctx is done first, it kills the program and its children.
 func (c *children) run(ctx context.Context, path string, args []string, attr *syscall.ProcAttr) (_ exit, err error) {
 	if ctx.Err() != nil {
 		return exit{}, context.Cause(ctx)
@@ -94,20 +94,20 @@ func (c *children) run(ctx context.Context, path string, args []string, attr *sy
 	if err != nil {
 		return exit{}, fmt.Errorf("run %s: %w", path, err)
 	}
-	defer context.AfterFunc(ctx, func() { c.killFamily(program) })()
+	defer context.AfterFunc(ctx, func() { c.killWithChildren(program) })()
 	return <-program.ended, nil
 }
 
-func (c *children) killFamily(parent *child) {
+func (c *children) killWithChildren(parent *child) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.awaited[parent.pid] != parent.ended {
 		return
 	}
-	_ = unix.Kill(parent.pid, unix.SIGSTOP) // it gets no more, and leaves none to another
+	_ = unix.Kill(parent.pid, unix.SIGSTOP) // so that it neither forks nor orphans children during the scan
 	all, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, file := range all {
-		status, _ := os.ReadFile(file) // or it has ended
+		status, _ := os.ReadFile(file) // the process may have exited
 		if pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file))); bytes.Contains(status, fmt.Appendf(nil, "\nPPid:\t%d\n", parent.pid)) {
 			_ = unix.Kill(pid, unix.SIGKILL)
 		}
@@ -115,12 +115,12 @@ func (c *children) killFamily(parent *child) {
 	_ = unix.Kill(parent.pid, unix.SIGKILL)
 }
 
-// adopt awaits the process that leave names. It may have ended before leave returns.
-func (c *children) adopt(leave func() (pid int, err error)) (*child, error) {
+// adopt calls spawn and tracks the process whose PID it returns, even if that has already exited.
+func (c *children) adopt(spawn func() (pid int, err error)) (*child, error) {
 	c.mu.Lock()
 	c.adopting++
 	c.mu.Unlock()
-	pid, err := leave()
+	pid, err := spawn()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, seen := c.early[pid]
@@ -130,16 +130,16 @@ func (c *children) adopt(leave func() (pid int, err error)) (*child, error) {
 	if err != nil {
 		return nil, err
 	}
-	left := &child{pid, make(chan exit, 1)}
+	adopted := &child{pid, make(chan exit, 1)}
 	switch err := unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil); {
 	case !errors.Is(err, unix.ECHILD):
-		c.awaited[pid] = left.ended
+		c.awaited[pid] = adopted.ended
 	case seen:
-		left.ended <- e
+		adopted.ended <- e
 	default:
-		left.ended <- exit{codeUnknown, time.Now()}
+		adopted.ended <- exit{codeUnknown, time.Now()}
 	}
-	return left, nil
+	return adopted, nil
 }
 
 // signal fails with ESRCH when the child has ended.

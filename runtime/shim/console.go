@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// consoleSocket is where runc leaves the master side of a terminal.
+// consoleSocket receives the master side of a terminal from runc.
 type consoleSocket struct {
 	dir      *os.File
 	listener int
@@ -37,7 +37,7 @@ func (s *consoleSocket) close() {
 	s.dir.Close()
 }
 
-// receive is called when runc has ended: what it sent is there.
+// receive returns the terminal. Call it after runc has exited, when the message is already queued.
 func (s *consoleSocket) receive() (*os.File, error) {
 	conn, _, err := unix.Accept4(s.listener, unix.SOCK_CLOEXEC)
 	if err != nil {

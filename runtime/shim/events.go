@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	// After so many tries, a second apart, an event is dropped: containerd is away, and
-	// who connects to the next one looks at all containers.
-	sendTries = 5
-	sendFor   = 10 * time.Second
-	flushFor  = time.Second
+	// sendTries is the number of attempts before an event is dropped. containerd is then down, and clients list
+	// all containers when they reconnect.
+	sendTries    = 5
+	sendTimeout  = 10 * time.Second
+	flushTimeout = time.Second
 )
 
-// publisher tells containerd what happens, in that order, and holds nobody up.
+// publisher sends events to containerd in order, without blocking the caller.
 type publisher struct {
 	address   string
 	namespace string
 
 	mu   sync.Mutex
-	last chan struct{} // closed when the last event is over
+	last chan struct{} // closed when the newest event is sent or dropped
 
-	client *ttrpc.Client // of the event whose turn it is
+	client *ttrpc.Client // used by one event's goroutine at a time
 }
 
 func publish(address, namespace string) *publisher {
@@ -59,7 +59,7 @@ func (p *publisher) send(topic string, event proto.Message) {
 		<-before
 		err := p.forward(e)
 		for try := 1; err != nil && try < sendTries; try++ {
-			time.Sleep(min(time.Duration(try-1), 1) * time.Second) // at once where the connection was an earlier containerd's
+			time.Sleep(min(time.Duration(try-1), 1) * time.Second) // the first retry is immediate, as the connection may be stale
 			err = p.forward(e)
 		}
 		if err != nil {
@@ -69,7 +69,7 @@ func (p *publisher) send(topic string, event proto.Message) {
 }
 
 func (p *publisher) forward(e *types.Envelope) error {
-	ctx, cancel := context.WithTimeout(context.Background(), sendFor)
+	ctx, cancel := context.WithTimeout(context.Background(), sendTimeout)
 	defer cancel()
 	if p.client == nil {
 		conn, err := new(net.Dialer).DialContext(ctx, "unix", p.address)
@@ -86,13 +86,13 @@ func (p *publisher) forward(e *types.Envelope) error {
 	return err
 }
 
-// flush waits a moment for what is not sent yet.
+// flush waits up to flushTimeout for unsent events.
 func (p *publisher) flush() {
 	p.mu.Lock()
 	last := p.last
 	p.mu.Unlock()
 	select {
 	case <-last:
-	case <-time.After(flushFor):
+	case <-time.After(flushTimeout):
 	}
 }

@@ -24,12 +24,12 @@ import (
 )
 
 const (
-	socketDir = "/run/containerd/s" // where all shims have theirs
-	// groupAnnotation has containers share a shim.
+	socketDir = "/run/containerd/s" // shared with containerd's own shims
+	// groupAnnotation makes containers with the same value share a shim.
 	groupAnnotation = "io.containerd.runc.v2.group"
 )
 
-// start finds the shim of the container's group or begins it, and says where it listens.
+// start finds or spawns the shim of the container's group, and writes its address to out.
 func (c call) start(out io.Writer) error {
 	b := bundle(c.bundle)
 	socket, err := c.socket()
@@ -43,7 +43,7 @@ func (c call) start(out io.Writer) error {
 	}); err != nil {
 		return fmt.Errorf("socket %s: %w", socket, err)
 	}
-	// By this file a containerd that starts finds the shim.
+	// A restarted containerd finds the shim through this file.
 	if err := atomicfile.Write(b.file("address"), []byte("unix://"+socket), 0o600); err != nil {
 		return err
 	}
@@ -55,15 +55,16 @@ func (c call) start(out io.Writer) error {
 	return c.announce(out, "unix://"+socket)
 }
 
-// socket is that of the container's group. It is not the one that containerd's own shim
-// would choose: a pod that was begun with that goes on with this.
+// socket returns the socket path of the container's group. It differs from that of containerd's own shim, so
+// that a pod started with that shim can continue with this one.
 func (c call) socket() (string, error) {
 	config, err := bundle(c.bundle).config()
 	name := filepath.Join("troupe", c.address, c.namespace, cmp.Or(config.Annotations[groupAnnotation], c.id))
 	return fmt.Sprintf("%s/%x", socketDir, sha256.Sum256([]byte(name))), err
 }
 
-// ifDead removes a socket at which nobody listens, and then calls f. Nobody else does so meanwhile.
+// ifDead removes socket and calls f, unless a process listens there. A lock excludes concurrent calls by other
+// shims.
 func ifDead(socket string, f func() error) error {
 	if err := os.MkdirAll(socketDir, 0o700); err != nil {
 		return err
@@ -80,7 +81,7 @@ func ifDead(socket string, f func() error) error {
 	case err == nil:
 		return conn.Close()
 	case errors.Is(err, unix.ECONNREFUSED):
-		_ = os.Remove(socket) // if it stays, who listens next says so
+		_ = os.Remove(socket) // a failure shows in the next listen
 	case !errors.Is(err, unix.ENOENT):
 		return err
 	}
@@ -95,7 +96,7 @@ func listen(socket string) (int, error) {
 	return fd, errors.Join(unix.Bind(fd, &unix.SockaddrUnix{Name: socket}), unix.Listen(fd, unix.SOMAXCONN))
 }
 
-// spawn runs this program again, to serve. What it has to say containerd writes into its log.
+// spawn re-executes this program as the shim's server. Its stderr goes to containerd's log.
 func (c call) spawn(listener int) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -118,7 +119,7 @@ func (c call) spawn(listener int) error {
 	return err
 }
 
-// serve answers containerd until that has no more use for the shim.
+// serve serves the Task API until containerd shuts the shim down.
 func (c call) serve() error {
 	limitMemory()
 	inherited := os.NewFile(3, "listener")
@@ -134,7 +135,7 @@ func (c call) serve() error {
 	if err != nil {
 		return err
 	}
-	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) // of the log, which goes with its container
+	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) // the log FIFO closes when its container is deleted
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
 	s := newService(c.namespace, children, publish(cmp.Or(c.ttrpcAddress, c.address+".ttrpc"), c.namespace), listener.Addr().String())
@@ -152,8 +153,8 @@ func (c call) serve() error {
 	return err
 }
 
-// delete removes what a shim has left of a container. containerd asks for that whenever
-// it is done with one, so mostly there is nothing.
+// delete cleans up a container after its shim has died. containerd calls it for every container, so usually
+// nothing is left.
 func (c call) delete(out io.Writer) error {
 	if b := bundle(c.bundle); !b.removed() {
 		children, err := reap()
@@ -161,11 +162,11 @@ func (c call) delete(out io.Writer) error {
 			return err
 		}
 		if err := b.remove(runc{children: children, namespace: c.namespace, bundle: b, id: c.id}, false); err != nil {
-			fmt.Fprintln(os.Stderr, err) // containerd goes on all the same
+			fmt.Fprintln(os.Stderr, err) // containerd proceeds regardless
 		}
 		if socket, err := c.socket(); err == nil {
-			_ = ifDead(socket, func() error { return nil }) // or the next one of the group does
+			_ = ifDead(socket, func() error { return nil }) // otherwise the group's next shim removes the socket
 		}
 	}
-	return answer(out, &task.DeleteResponse{ExitStatus: bySignal(unix.SIGKILL), ExitedAt: timestamppb.Now()})
+	return writeResponse(out, &task.DeleteResponse{ExitStatus: bySignal(unix.SIGKILL), ExitedAt: timestamppb.Now()})
 }

@@ -17,41 +17,41 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// process is the first of a container, or one that is executed in it.
+// process is a container's main process or an exec process.
 type process struct {
 	runc    runc
 	events  *publisher
-	execID  string // empty: the first
-	spec    []byte // of one that is executed
+	execID  string // empty for the main process
+	spec    []byte // OCI process spec of an exec process
 	streams streams
 	ownPIDs bool // the container's other processes end with this one
 
-	turn      sync.Mutex      // of what must not overtake its start; who only looks does not wait
-	starting  context.Context //nolint:containedctx // a start outlives who asks for it: cut short, it may have run or not
-	giveUp    context.CancelFunc
-	abandoned bool // it is being deleted, and will not be started
-	running   atomic.Pointer[running]
-	ending    sync.Once
-	ended     chan struct{}
-	exit      exit // once it has ended
+	lifecycle   sync.Mutex      // orders kill and delete after start; status reads do not take it
+	starting    context.Context //nolint:containedctx // a start outlives its request, because interrupting it leaves the outcome unknown
+	cancelStart context.CancelFunc
+	abandoned   bool // it is being deleted, and will not be started
+	running     atomic.Pointer[running]
+	ending      sync.Once
+	ended       chan struct{}
+	exit        exit // valid once ended is closed
 }
 
-// startFor so long who wants a process gone waits for its start, which may hang.
-const startFor = 5 * time.Second
+// startGrace is how long a signal or deletion waits for a start, which may hang.
+const startGrace = 5 * time.Second
 
 func newProcess(r runc, e *publisher, execID string, s streams) *process {
 	p := &process{runc: r, events: e, execID: execID, streams: s, ended: make(chan struct{})}
-	p.starting, p.giveUp = context.WithCancel(context.Background())
+	p.starting, p.cancelStart = context.WithCancel(context.Background())
 	return p
 }
 
-// overtake takes the turn; a start that keeps it for longer is given up.
-func (p *process) overtake(after time.Duration) {
-	defer time.AfterFunc(after, p.giveUp).Stop()
-	p.turn.Lock()
+// lockOrCancelStart locks p.lifecycle. It cancels a start that still holds the lock after the given time.
+func (p *process) lockOrCancelStart(after time.Duration) {
+	defer time.AfterFunc(after, p.cancelStart).Stop()
+	p.lifecycle.Lock()
 }
 
-// running is what a process has from its start on.
+// running is the state of a started process.
 type running struct {
 	*child
 	*stdio
@@ -78,11 +78,11 @@ func (p *process) status() states.Status {
 	return states.Status_CREATED
 }
 
-// start may be asked for again by who has not heard the answer. After a failure the process
-// is as it was before, unless it was given up.
+// start starts the process. It is idempotent, for callers that missed the response. A failure leaves the
+// process unchanged, unless the start was canceled.
 func (p *process) start() error {
-	p.turn.Lock()
-	defer p.turn.Unlock()
+	p.lifecycle.Lock()
+	defer p.lifecycle.Unlock()
 	if p.running.Load() != nil {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (p *process) start() error {
 	if err != nil {
 		files.close()
 		if p.starting.Err() != nil { // it may have begun to run
-			p.tell(exit{bySignal(unix.SIGKILL), time.Now()})
+			p.reportExit(exit{bySignal(unix.SIGKILL), time.Now()})
 			return status.Error(codes.FailedPrecondition, "the process was killed while starting")
 		}
 		if p.execID != "" {
@@ -121,40 +121,42 @@ func (p *process) await(started *child) {
 			log.Printf("container %s: kill the remaining processes: %v", p.runc.id, err)
 		}
 	}
-	p.tell(e)
+	p.reportExit(e)
 }
 
-// end counts once.
-func (p *process) end(e exit) {
+// setExit records the exit status. Only the first call has an effect.
+func (p *process) setExit(e exit) {
 	p.ending.Do(func() {
 		p.exit = e
 		close(p.ended)
 	})
 }
 
-// tell is end with an event. Of a process that was executed only who waits for it hears: probes make many.
-func (p *process) tell(e exit) {
+// reportExit is setExit plus an event for a main process. Exec processes get no event, because probes create
+// many.
+func (p *process) reportExit(e exit) {
 	if p.execID == "" {
 		p.events.send("/tasks/exit", &events.TaskExit{
 			ContainerID: p.runc.id, ID: p.runc.id, Pid: p.pid(), ExitStatus: e.code, ExitedAt: timestamppb.New(e.at),
 		})
 	}
-	p.end(e)
+	p.setExit(e)
 }
 
-// kill signals the process, or all of its container. One that was not started ends by any signal.
+// kill signals the process, or all processes of its container. Any signal terminates a process that was not
+// started.
 func (p *process) kill(s unix.Signal, all bool) error {
 	if s == unix.SIGKILL {
-		p.overtake(0)
+		p.lockOrCancelStart(0)
 	} else {
-		p.overtake(startFor)
+		p.lockOrCancelStart(startGrace)
 	}
-	defer p.turn.Unlock()
+	defer p.lifecycle.Unlock()
 	switch p.status() {
 	case states.Status_STOPPED:
 		return errFinished
 	case states.Status_CREATED:
-		p.tell(exit{bySignal(s), time.Now()})
+		p.reportExit(exit{bySignal(s), time.Now()})
 		return nil
 	}
 	if all && p.execID == "" && (s != unix.SIGKILL || !p.ownPIDs) {
@@ -171,11 +173,11 @@ func (p *process) kill(s unix.Signal, all bool) error {
 	return err
 }
 
-// release lets go of a process that does not run, once its output has been passed on. One that was
-// not started has not ended by that: whoever looks meanwhile would take it to have run.
+// release drains and closes the I/O of a process that is not running. It does not mark an unstarted process as
+// exited, because a concurrent State call would conclude that it had run.
 func (p *process) release() error {
-	p.overtake(startFor)
-	defer p.turn.Unlock()
+	p.lockOrCancelStart(startGrace)
+	defer p.lifecycle.Unlock()
 	if p.status() == states.Status_RUNNING {
 		return status.Error(codes.FailedPrecondition, "cannot delete a running process")
 	}
@@ -186,9 +188,9 @@ func (p *process) release() error {
 	return nil
 }
 
-// discard ends a process that nobody will ask for again.
+// discard kills and releases an exec process of a deleted container.
 func (p *process) discard() {
-	_ = p.kill(unix.SIGKILL, false) // mostly it has ended
+	_ = p.kill(unix.SIGKILL, false) // usually it has already exited
 	<-p.ended
-	_ = p.release() // it does not run
+	_ = p.release() // cannot fail after the exit
 }

@@ -21,24 +21,24 @@ import (
 // runcRoot is where runc keeps containers, as with containerd's own shim.
 const runcRoot = "/run/containerd/runc"
 
-// runc is the program, for one container.
+// runc invokes the runc binary for one container.
 type runc struct {
 	children  *children
 	namespace string
 	bundle    bundle
 	id        string
-	sight     sight
+	view      viewSpec
 }
 
-// environment is that of the shim and of runc. Neither has work for a second core, to
-// look for which costs. With systemd's socket runc would wait for a word of the container.
+// environment returns the environment of the shim and of runc. Neither benefits from a second CPU, which only
+// adds scheduling overhead. With NOTIFY_SOCKET, runc would wait for the container to report readiness.
 func environment() []string {
 	return append(slices.DeleteFunc(os.Environ(), func(e string) bool {
 		return strings.HasPrefix(e, "GOMAXPROCS=") || strings.HasPrefix(e, "NOTIFY_SOCKET=")
 	}), "GOMAXPROCS=1")
 }
 
-// withFiles gives f a directory for what one run of runc reads and writes.
+// withFiles calls f with a temporary directory for one runc invocation.
 func (r runc) withFiles(f func(dir string) error) error {
 	dir, err := os.MkdirTemp(string(r.bundle), "runc")
 	if err != nil {
@@ -48,7 +48,7 @@ func (r runc) withFiles(f func(dir string) error) error {
 	return f(dir)
 }
 
-// call runs runc. Of its standard files those that are missing lead nowhere.
+// call runs runc. Missing standard streams are connected to /dev/null.
 func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string) error {
 	path, err := exec.LookPath("runc")
 	if err != nil {
@@ -71,13 +71,13 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	run := func() {
 		end, err = r.children.run(ctx, path, append([]string{"--root", root, "--log", log, "--log-format", "json"}, args...), attr)
 	}
-	needs := append([]string{root}, r.sight.own...)
+	needs := append([]string{root}, r.view.own...)
 	if args[0] == "run" {
-		needs = append(needs, r.sight.paths...)
+		needs = append(needs, r.view.paths...)
 	}
-	// A view saves time and no more. Where there can be none runc sees everything, and so it
-	// does where it has not come as far as to open its log: its libraries may lie anywhere.
-	viewed := r.sight.blank != "" && view.Runs(path) && view.In(ctx, r.sight.blank, needs, run) == nil
+	// A view is only an optimization. Use the host's mounts if there can be no view, or if runc failed there
+	// before opening its log, as when its libraries are outside the view.
+	viewed := r.view.blank != "" && view.Runs(path) && view.In(ctx, r.view.blank, needs, run) == nil
 	if _, unopened := os.Stat(log); !viewed || unopened != nil && (err != nil || end.code != 0) {
 		files.dropOutput()
 		run()
@@ -88,7 +88,7 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	return lastError(log, fmt.Errorf("runc %s exited with code %d", args[0], end.code))
 }
 
-// lastError is the one in a log of runc's, if it has any.
+// lastError returns the last error in a runc log, or otherwise if there is none.
 func lastError(log string, otherwise error) error {
 	text, _ := os.ReadFile(log) // runc may have ended before it wrote one
 	for line := range bytes.Lines(text) {
@@ -100,10 +100,10 @@ func lastError(log string, otherwise error) error {
 	return otherwise
 }
 
-// start runs the container, or with a specification one more process in it.
+// start runs the container or, given a process spec, an exec process in it.
 func (r runc) start(ctx context.Context, process []byte, files *stdio) (started *child, err error) {
 	if _, err := os.Stat(filepath.Join(runcRoot, r.namespace, r.id)); err == nil && process == nil {
-		if err := r.delete(false); err != nil { // what a shim has left that was killed
+		if err := r.delete(false); err != nil { // left by a shim that was killed
 			return nil, err
 		}
 	}
@@ -152,7 +152,8 @@ func (r runc) do(args ...string) error {
 	return r.withFiles(func(dir string) error { return r.call(context.Background(), dir, &stdio{}, args...) })
 }
 
-// delete is no error where runc knows of no such container. By force it takes a tenth of a second.
+// delete deletes the container, if runc knows it. It avoids --force for an exited container, because that
+// takes 100 ms.
 func (r runc) delete(ended bool) error {
 	if ended && r.do("delete", r.id) == nil {
 		return nil
@@ -164,7 +165,7 @@ func (r runc) killAll(s syscall.Signal) error {
 	return r.do("kill", "--all", r.id, strconv.Itoa(int(s)))
 }
 
-// update takes the resources of an OCI specification.
+// update applies OCI resources, given as JSON.
 func (r runc) update(ctx context.Context, resources []byte) error {
 	return r.withFiles(func(dir string) error {
 		file := filepath.Join(dir, "resources")

@@ -27,24 +27,24 @@ type service struct {
 	done      chan struct{} // closed when the shim takes no more containers
 
 	mu        sync.Mutex
-	processes map[name]*process
+	processes map[processKey]*process
 
 	discards sync.WaitGroup // of exec processes whose container was deleted
 }
 
 var _ task.TTRPCTaskService = (*service)(nil)
 
-// name is that of a process; the first of a container has no exec ID.
-type name struct{ id, execID string }
+// processKey identifies a process. execID is empty for a container's main process.
+type processKey struct{ id, execID string }
 
 func newService(namespace string, c *children, e *publisher, socket string) *service {
-	return &service{namespace: namespace, children: c, events: e, socket: socket, done: make(chan struct{}), processes: map[name]*process{}}
+	return &service{namespace: namespace, children: c, events: e, socket: socket, done: make(chan struct{}), processes: map[processKey]*process{}}
 }
 
 func (s *service) find(id, execID string) (*process, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p := s.processes[name{id, execID}]; p != nil {
+	if p := s.processes[processKey{id, execID}]; p != nil {
 		return p, nil
 	}
 	return nil, status.Errorf(codes.NotFound, "container %s has no process %q", id, execID)
@@ -53,7 +53,7 @@ func (s *service) find(id, execID string) (*process, error) {
 func (s *service) add(p *process) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch n := (name{p.runc.id, p.execID}); {
+	switch n := (processKey{p.runc.id, p.execID}); {
 	case s.closed():
 		return status.Error(codes.Aborted, "the shim is shutting down")
 	case s.processes[n] != nil:
@@ -64,7 +64,7 @@ func (s *service) add(p *process) error {
 	}
 }
 
-// forget takes a process away, and with the first of a container those that were executed in it.
+// forget removes a process. For a main process, it also discards the container's exec processes.
 func (s *service) forget(id, execID string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,9 +78,9 @@ func (s *service) forget(id, execID string) {
 	}
 }
 
-// awaitDiscards waits until the exec processes of deleted containers are gone, for at most
-// startFor. A shim that exited earlier would orphan a "runc exec" that is still starting.
-func (s *service) awaitDiscards() { waitAtMost(&s.discards, startFor) }
+// awaitDiscards waits until the exec processes of deleted containers are gone, for at most startGrace. A shim
+// that exited earlier would orphan a "runc exec" that is still starting.
+func (s *service) awaitDiscards() { waitAtMost(&s.discards, startGrace) }
 
 func waitAtMost(group *sync.WaitGroup, timeout time.Duration) {
 	done := make(chan struct{})
@@ -101,16 +101,16 @@ func (s *service) Create(_ context.Context, r *task.CreateTaskRequest) (*task.Cr
 	if err != nil {
 		return nil, err
 	}
-	p := newProcess(runc{s.children, s.namespace, b, r.ID, config.sight(b)}, s.events, "", streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal})
+	p := newProcess(runc{s.children, s.namespace, b, r.ID, config.viewSpec(b)}, s.events, "", streams{r.Stdin, r.Stdout, r.Stderr, r.Terminal})
 	p.ownPIDs = config.ownPIDs()
-	p.turn.Lock()
-	defer p.turn.Unlock()
+	p.lifecycle.Lock()
+	defer p.lifecycle.Unlock()
 	if err := s.add(p); err != nil {
 		return nil, err
 	}
 	if err := b.mountRoot(r.Rootfs); err != nil {
 		s.forget(r.ID, "")
-		p.end(exit{codeUnknown, time.Now()}) // for who has found it meanwhile
+		p.setExit(exit{codeUnknown, time.Now()}) // unblocks concurrent waiters
 		return nil, err
 	}
 	s.events.send("/tasks/create", &events.TaskCreate{ContainerID: r.ID, Bundle: r.Bundle, Rootfs: r.Rootfs})
@@ -131,7 +131,7 @@ func (s *service) Exec(_ context.Context, r *task.ExecProcessRequest) (*emptypb.
 	return &emptypb.Empty{}, s.add(p)
 }
 
-// running is the first process of a container that runs.
+// running returns a container's main process, which must be running.
 func (s *service) running(id string) (*process, error) {
 	p, err := s.find(id, "")
 	if err == nil && p.status() != states.Status_RUNNING {
@@ -204,7 +204,7 @@ func (s *service) Delete(_ context.Context, r *task.DeleteRequest) (*task.Delete
 		return nil, err
 	}
 	s.forget(r.ID, r.ExecID)
-	p.end(exit{bySignal(unix.SIGKILL), time.Now()}) // if it was never started
+	p.setExit(exit{bySignal(unix.SIGKILL), time.Now()}) // if it was never started
 	gone := &task.DeleteResponse{Pid: p.pid(), ExitStatus: p.exit.code, ExitedAt: timestamppb.New(p.exit.at)}
 	if r.ExecID == "" {
 		s.events.send("/tasks/delete", &events.TaskDelete{ContainerID: r.ID, Pid: gone.Pid, ExitStatus: gone.ExitStatus, ExitedAt: gone.ExitedAt})
@@ -239,8 +239,8 @@ func (s *service) Update(ctx context.Context, r *task.UpdateTaskRequest) (*empty
 	return &emptypb.Empty{}, p.runc.update(ctx, r.Resources.GetValue())
 }
 
-// Pids implements [task.TTRPCTaskService], with the first process alone, in whatever state. A containerd
-// that starts waits for this answer, and deletes a task that has none.
+// Pids implements [task.TTRPCTaskService]. It returns only the main process, in any state. A restarting
+// containerd waits for this response, and deletes a task that has no process.
 func (s *service) Pids(_ context.Context, r *task.PidsRequest) (*task.PidsResponse, error) {
 	p, err := s.find(r.ID, "")
 	if err != nil {
@@ -268,7 +268,7 @@ func (s *service) Shutdown(context.Context, *task.ShutdownRequest) (*emptypb.Emp
 	return &emptypb.Empty{}, nil
 }
 
-// close takes the socket away at once: the group's next container gets another shim.
+// close removes the socket immediately, so that the group's next container gets a new shim.
 func (s *service) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -277,7 +277,7 @@ func (s *service) close() {
 
 func (s *service) closeLocked() {
 	if !s.closed() {
-		_ = os.Remove(s.socket) // or the next one finds it dead
+		_ = os.Remove(s.socket) // otherwise the next shim removes it
 		close(s.done)
 	}
 }
@@ -291,24 +291,24 @@ func (s *service) closed() bool {
 	}
 }
 
-var errNotHere = status.Error(codes.Unimplemented, `Troupe's shim does not support this operation; to use containerd's shim, start the agent with "--runtimes runc=io.containerd.runc.v2"`)
+var errUnsupported = status.Error(codes.Unimplemented, `Troupe's shim does not support this operation; to use containerd's shim, start the agent with "--runtimes runc=io.containerd.runc.v2"`)
 
 // Pause implements [task.TTRPCTaskService].
 func (*service) Pause(context.Context, *task.PauseRequest) (*emptypb.Empty, error) {
-	return nil, errNotHere
+	return nil, errUnsupported
 }
 
 // Resume implements [task.TTRPCTaskService].
 func (*service) Resume(context.Context, *task.ResumeRequest) (*emptypb.Empty, error) {
-	return nil, errNotHere
+	return nil, errUnsupported
 }
 
 // Checkpoint implements [task.TTRPCTaskService].
 func (*service) Checkpoint(context.Context, *task.CheckpointTaskRequest) (*emptypb.Empty, error) {
-	return nil, errNotHere
+	return nil, errUnsupported
 }
 
 // Stats implements [task.TTRPCTaskService].
 func (*service) Stats(context.Context, *task.StatsRequest) (*task.StatsResponse, error) {
-	return nil, errNotHere
+	return nil, errUnsupported
 }

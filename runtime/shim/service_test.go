@@ -12,9 +12,9 @@ func TestTheShimOutlivesTheExecStartsOfADeletedContainer(t *testing.T) {
 		t.Fatal(err)
 	}
 	var killed atomic.Bool
-	p.turn.Lock() // as a start does while runc runs
+	p.lifecycle.Lock() // as a start does while runc runs
 	go func() {
-		defer p.turn.Unlock()
+		defer p.lifecycle.Unlock()
 		<-p.starting.Done()
 		killed.Store(true)
 	}()

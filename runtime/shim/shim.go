@@ -53,7 +53,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	info := flags.Bool("info", false, "")
 	err := flags.Parse(args)
 	if *info {
-		return answer(out, &types.RuntimeInfo{Name: "io.containerd.troupe.v2"})
+		return writeResponse(out, &types.RuntimeInfo{Name: "io.containerd.troupe.v2"})
 	}
 	if err == nil && flags.Arg(0) == "start" {
 		err = c.readBootstrap(in)
@@ -76,7 +76,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	}
 }
 
-func answer(out io.Writer, m proto.Message) error {
+func writeResponse(out io.Writer, m proto.Message) error {
 	text, err := proto.Marshal(m)
 	if err == nil {
 		_, err = out.Write(text)

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-func TestItSaysWhatItIs(t *testing.T) {
+func TestInfoFlagAndManualInvocation(t *testing.T) {
 	var out bytes.Buffer
 	var info types.RuntimeInfo
 	if err := Run([]string{"-info"}, &out); err != nil || proto.Unmarshal(out.Bytes(), &info) != nil || info.GetName() != "io.containerd.troupe.v2" {

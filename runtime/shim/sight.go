@@ -8,23 +8,24 @@ import (
 	"github.com/troupe-sh/troupe/runtime/shim/view"
 )
 
-// sight is what runc has to see of the machine for a container.
-type sight struct {
-	blank string   // see [view.In]; empty: everything
+// viewSpec lists the host paths that runc needs for a container.
+type viewSpec struct {
+	blank string   // see [view.In]; if empty, runc sees all host mounts
 	own   []string // its bundle and root
-	paths []string // what it joins and mounts, at its start
+	paths []string // namespaces and mount sources, needed only at the start
 }
 
-// sight is everything where runc has to do with others (hooks, an agent of seccomp), and where mounts propagate.
-func (c config) sight(b bundle) sight {
-	s := sight{blank: c.Annotations[view.Annotation], own: []string{string(b)}}
+// viewSpec returns the container's view. It is the zero value, which means no view, with hooks, a seccomp
+// agent or mount propagation.
+func (c config) viewSpec(b bundle) viewSpec {
+	s := viewSpec{blank: c.Annotations[view.Annotation], own: []string{string(b)}}
 	for _, hooks := range c.Hooks {
 		if len(hooks) > 0 {
-			return sight{}
+			return viewSpec{}
 		}
 	}
 	if c.Linux.RootfsPropagation != "" || c.Linux.Seccomp.ListenerPath != "" {
-		return sight{}
+		return viewSpec{}
 	}
 	if filepath.IsAbs(c.Root.Path) {
 		s.own = append(s.own, c.Root.Path)
@@ -32,11 +33,11 @@ func (c config) sight(b bundle) sight {
 	for _, m := range c.Mounts {
 		switch {
 		case slices.ContainsFunc(m.Options, func(o string) bool { return strings.HasSuffix(o, "shared") || strings.HasSuffix(o, "slave") }):
-			return sight{}
+			return viewSpec{}
 		case m.Type == "bind" || slices.Contains(m.Options, "bind") || slices.Contains(m.Options, "rbind"):
 			s.paths = append(s.paths, m.Source)
 		case !slices.Contains([]string{"cgroup", "devpts", "mqueue", "proc", "sysfs", "tmpfs"}, m.Type): // it may name paths anywhere
-			return sight{}
+			return viewSpec{}
 		}
 	}
 	for _, ns := range c.Linux.Namespaces {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestWhatRuncHasToSee(t *testing.T) {
+func TestViewSpecListsThePathsThatRuncNeeds(t *testing.T) {
 	for rest, want := range map[string][]string{
 		`"mounts": [{"type": "proc", "source": "proc"}, {"type": "bind", "source": "/a"}, {"source": "/b", "options": ["rbind"]}],
 		 "linux": {"namespaces": [{"type": "pid"}, {"type": "network", "path": "/net"}]}, "hooks": {"prestart": []}`: {"/a", "/b", "/net"},
@@ -21,8 +21,8 @@ func TestWhatRuncHasToSee(t *testing.T) {
 			t.Fatal(err)
 		}
 		c, err := b.config()
-		if s := c.sight(b); err != nil || !slices.Equal(s.paths, want) || (s.blank == "") != (want == nil) {
-			t.Errorf("%s: %+v, %v", rest, s, err)
+		if s := c.viewSpec(b); err != nil || !slices.Equal(s.paths, want) || (s.blank == "") != (want == nil) {
+			t.Errorf("%s: unexpected view %+v, %v", rest, s, err)
 		}
 	}
 }

@@ -13,11 +13,10 @@ import (
 )
 
 const (
-	// drainFor so long the output of a process that has ended is waited for: one that it
-	// left behind may hold it open.
-	drainFor    = 2 * time.Second
-	readerWait  = time.Minute            // for somebody to open a FIFO
-	reopenEvery = 100 * time.Millisecond // a terminal that nobody has open is looked at
+	// drainTimeout limits the wait for the output of an exited process, which a background process may hold open.
+	drainTimeout = 2 * time.Second
+	readerWait   = time.Minute            // for a reader to open a FIFO
+	reopenEvery  = 100 * time.Millisecond // poll interval for a terminal that no process has open
 )
 
 // streams are the FIFOs that containerd names for a process; empty: none.
@@ -26,14 +25,14 @@ type streams struct {
 	terminal     bool
 }
 
-// stdio copies between those and the process, which has pipes or a terminal: a FIFO that
-// it opened again, as /dev/stdin, would wait for somebody at the other end.
+// stdio copies between the FIFOs and the process's pipes or terminal. The process does not get the FIFOs
+// themselves, because reopening one, as through /dev/stdin, would block without a peer.
 type stdio struct {
 	terminal bool
 	fifos    [3]*os.File
-	writer   *os.File    // keeps the input from ending when a client leaves
-	readers  []*os.File  // keep output waiting while nobody reads it
-	theirs   [3]*os.File // ends of the pipes
+	writer   *os.File    // prevents EOF on stdin when a client disconnects
+	readers  []*os.File  // keep output buffered while there is no other reader
+	theirs   [3]*os.File // the process's ends of the pipes
 	ours     [3]*os.File // the other ends, or the terminal
 	copying  sync.WaitGroup
 }
@@ -74,7 +73,7 @@ func (s *stdio) openFIFO(ctx context.Context, i int, path string) (err error) {
 		}
 		return err
 	}
-	// Its reader comes first: one that came after the end of a short process would wait for ever.
+	// Wait for the reader. If it opened the FIFO after a short process had exited, it would block forever.
 	for late := time.Now().Add(readerWait); ; time.Sleep(time.Millisecond) {
 		s.fifos[i], err = os.OpenFile(path, os.O_WRONLY|unix.O_NONBLOCK, 0)
 		if !errors.Is(err, unix.ENXIO) || ctx.Err() != nil || time.Now().After(late) {
@@ -89,22 +88,22 @@ func (s *stdio) openFIFO(ctx context.Context, i int, path string) (err error) {
 	return err
 }
 
-// pollable is a file that takes no thread to wait for, and whose Close ends the wait.
+// pollable wraps fd for Go's poller, so that waiting uses no thread and Close interrupts it.
 func pollable(fd int, name string) *os.File {
-	_ = unix.SetNonblock(fd, true) // fails for no file that is open
+	_ = unix.SetNonblock(fd, true) // cannot fail for an open descriptor
 	return os.NewFile(uintptr(fd), name)
 }
 
 func (s *stdio) attach(console *os.File) { s.ours[unix.Stdin], s.ours[unix.Stdout] = console, console }
 
-// dropOutput is for that of a process that did not start.
+// dropOutput discards the output of a failed start attempt.
 func (s *stdio) dropOutput() {
 	for _, f := range s.ours[unix.Stdout:] {
-		_, _ = io.CopyN(io.Discard, f, unread(f)) // or it comes before the next one's
+		_, _ = io.CopyN(io.Discard, f, unread(f)) // at worst it precedes the next attempt's output
 	}
 }
 
-// copy begins once the process runs. The end of its input hangs a terminal up.
+// copy starts copying for a running process. EOF on stdin hangs up a terminal.
 func (s *stdio) copy(ended <-chan struct{}) {
 	closeAll(s.theirs[:]...)
 	if from, to := s.fifos[unix.Stdin], s.ours[unix.Stdin]; from != nil {
@@ -133,7 +132,7 @@ func forward(fifo, from *os.File, ended <-chan struct{}) {
 		if errors.Is(err, os.ErrDeadlineExceeded) && from.SetReadDeadline(time.Time{}) == nil {
 			_, _ = io.CopyN(to, from, unread(from)) // fails when its reader has left
 		}
-		// A terminal fails so while nobody has it open, which somebody may again.
+		// A terminal returns EIO while no process has it open, but one may reopen it.
 		if last || !errors.Is(err, unix.EIO) {
 			return
 		}
@@ -161,13 +160,13 @@ func (s *stdio) resize(width, height uint32) error {
 	return resize(s.ours[unix.Stdout], width, height)
 }
 
-// endInput lets it end once its clients have left.
+// endInput lets stdin reach EOF once all clients have closed it.
 func (s *stdio) endInput() { closeAll(s.writer) }
 
-// finish waits a moment for the end of the output of a process that has ended. What it has
-// written by then still goes to a reader who is slow.
+// finish waits up to drainTimeout for EOF on the output of an exited process. A slow reader still gets what
+// was written until then.
 func (s *stdio) finish() {
-	waitAtMost(&s.copying, drainFor)
+	waitAtMost(&s.copying, drainTimeout)
 	for _, f := range s.ours[unix.Stdout:] {
 		_ = f.SetReadDeadline(time.Now()) // unless it is closed, or there is none
 	}
@@ -177,14 +176,14 @@ func (s *stdio) finish() {
 	}
 }
 
-// close is for a process that did not start.
+// close closes all files after a failed start.
 func (s *stdio) close() {
 	for _, files := range [][]*os.File{s.theirs[:], s.ours[:], s.fifos[:], s.readers, {s.writer}} {
 		closeAll(files...)
 	}
 }
 
-// closeAll takes those that are nil or closed too.
+// closeAll closes files, which may be nil or already closed.
 func closeAll(files ...*os.File) {
 	for _, f := range files {
 		_ = f.Close()

@@ -22,20 +22,20 @@ import (
 	"github.com/troupe-sh/troupe/internal/thread"
 )
 
-// Annotation tells the shim of a container where the link to a blank namespace is.
+// Annotation is the OCI annotation that gives the shim the link from [Blank].
 const Annotation = "troupe.sh/blank-mounts"
 
 // stage is where a view's root is put together, the one directory of a blank namespace.
 const stage = "/stage"
 
-// system is what every view has, as far as the machine does.
+// system lists the directories that every view has, if they exist on the host.
 var system = []string{"/bin", "/dev", "/etc", "/lib", "/lib64", "/proc", "/sbin", "/sys", "/usr"}
 
-// Runs tells whether a program will find what it needs in a view: it is the system's, and
-// no script, which may call another.
+// Runs reports whether a program can run in a view: it must be an ELF binary in a system directory. A script
+// might call programs elsewhere.
 func Runs(program string) bool {
 	target, err := filepath.EvalSymlinks(program)
-	if err != nil || !ofSystem(program) || !ofSystem(target) {
+	if err != nil || !inSystemDir(program) || !inSystemDir(target) {
 		return false
 	}
 	f, err := os.Open(program)
@@ -48,12 +48,11 @@ func Runs(program string) bool {
 	return err == nil && string(magic[:]) == "\x7fELF"
 }
 
-func ofSystem(path string) bool {
+func inSystemDir(path string) bool {
 	return slices.ContainsFunc(system, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })
 }
 
-// Blank makes a namespace with nothing in it, and a link by which others find it for as long
-// as the file is open.
+// Blank creates an empty mount namespace and a symlink to it, which is valid while the returned file is open.
 func Blank(link string) (blank *os.File, err error) {
 	err = thread.Apart(func() (err error) {
 		if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
@@ -62,7 +61,7 @@ func Blank(link string) (blank *os.File, err error) {
 		if blank, err = os.Open("/proc/thread-self/ns/mnt"); err != nil {
 			return err
 		}
-		return inTurn(
+		return runSteps(
 			func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
 			func() error { return unix.Mount("blank", "/proc", "tmpfs", 0, "mode=755") }, // any directory would do
 			func() error { return unix.Chdir("/proc") },
@@ -72,7 +71,7 @@ func Blank(link string) (blank *os.File, err error) {
 		)
 	})
 	if err == nil {
-		_ = os.Remove(link) // if it stays, the next call says so
+		_ = os.Remove(link) // a failure shows in Symlink
 		err = os.Symlink(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), blank.Fd()), link)
 	}
 	if err != nil {
@@ -82,11 +81,11 @@ func Blank(link string) (blank *os.File, err error) {
 	return blank, nil
 }
 
-// In calls f on a thread that sees the system's directories and paths, with all that is mounted
-// below them. Nothing that it mounts reaches the machine. After an error f was not called.
+// In calls f on a thread that sees only the system directories and paths, including their submounts. Its
+// mounts do not propagate to the host. If In returns an error, f was not called.
 func In(ctx context.Context, link string, paths []string, f func()) error {
 	var kind unix.Statfs_t
-	if err := unix.Statfs(link, &kind); err != nil || kind.Type != unix.NSFS_MAGIC { // its maker has ended
+	if err := unix.Statfs(link, &kind); err != nil || kind.Type != unix.NSFS_MAGIC { // the process that called Blank has exited
 		return fmt.Errorf("%s does not refer to a namespace", link)
 	}
 	blank, err := os.Open(link)
@@ -99,7 +98,7 @@ func In(ctx context.Context, link string, paths []string, f func()) error {
 	defer close(over)
 	go func() { // a file system may hang
 		var err error
-		parts, err = take(paths)
+		parts, err = cloneParts(paths)
 		taken <- err
 		<-over
 		for _, p := range parts {
@@ -131,9 +130,9 @@ type part struct {
 	dir  bool
 }
 
-func take(paths []string) (parts []part, err error) {
+func cloneParts(paths []string) (parts []part, err error) {
 	for _, path := range paths {
-		// Where a link leads, a view has nothing, or an empty directory.
+		// A symlink's target would be missing or empty in the view.
 		if real, err := filepath.EvalSymlinks(path); err != nil || real != path || !filepath.IsAbs(path) || path == "/" {
 			return nil, fmt.Errorf("cannot bind %s into the mount namespace: it must be an absolute path other than / without symbolic links", path)
 		}
@@ -173,7 +172,7 @@ func cloneTree(path string) (*os.File, error) {
 
 func enter(blank *os.File, parts []part) error {
 	steps := []func() error{
-		func() error { return unix.Unshare(unix.CLONE_FS) }, // or other threads would have to come along
+		func() error { return unix.Unshare(unix.CLONE_FS) }, // setns fails while other threads share this state
 		func() error { return unix.Setns(int(blank.Fd()), unix.CLONE_NEWNS) },
 		func() error { return unix.Unshare(unix.CLONE_NEWNS) },
 		func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
@@ -182,8 +181,8 @@ func enter(blank *os.File, parts []part) error {
 	for _, p := range parts {
 		steps = append(steps, p.place)
 	}
-	// On top of the root, not by pivot_root, which looks at every thread of the machine.
-	return inTurn(append(steps,
+	// Move the mount over the root, because pivot_root scans every thread on the host.
+	return runSteps(append(steps,
 		func() error { return unix.Mount("", stage, "", unix.MS_REC|unix.MS_SLAVE, "") },
 		func() error { return unix.Chdir(stage) },
 		func() error { return unix.Mount(".", "/", "", unix.MS_MOVE, "") },
@@ -208,8 +207,8 @@ func (p part) place() error {
 	return unix.MoveMount(int(p.tree.Fd()), "", unix.AT_FDCWD, at, unix.MOVE_MOUNT_F_EMPTY_PATH)
 }
 
-// inTurn stops at the first step that fails: the next might be done to the machine.
-func inTurn(steps ...func() error) error {
+// runSteps stops at the first error, after which a further step might affect the host.
+func runSteps(steps ...func() error) error {
 	for i, step := range steps {
 		if err := step(); err != nil {
 			return fmt.Errorf("step %d: %w", i+1, err)

@@ -24,8 +24,8 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-// machine is a directory whose mounts propagate, and a link to a blank namespace.
-func machine(t *testing.T) (dir, link string, blank *os.File) {
+// setUp returns a directory with shared mount propagation, and a blank namespace with its link.
+func setUp(t *testing.T) (dir, link string, blank *os.File) {
 	t.Helper()
 	dir = t.TempDir()
 	must(t, unix.Mount("machine", dir, "tmpfs", 0, ""))
@@ -39,12 +39,12 @@ func machine(t *testing.T) (dir, link string, blank *os.File) {
 }
 
 func mounts() string {
-	text, _ := os.ReadFile("/proc/thread-self/mountinfo") // then nothing is found in it
+	text, _ := os.ReadFile("/proc/thread-self/mountinfo") // a failure shows as missing mounts
 	return string(text)
 }
 
-func TestAViewHasWhatIsAskedForAndChangesNothing(t *testing.T) {
-	dir, link, _ := machine(t)
+func TestAViewIsIsolatedFromTheHost(t *testing.T) {
+	dir, link, _ := setUp(t)
 	for _, name := range []string{"own", "own/below", "own-not", "another"} {
 		must(t, os.Mkdir(dir+"/"+name, 0o755))
 		must(t, unix.Mount("of-"+name+".", dir+"/"+name, "tmpfs", 0, ""))
@@ -68,8 +68,8 @@ func TestAViewHasWhatIsAskedForAndChangesNothing(t *testing.T) {
 	}
 }
 
-func TestWhereThereCanBeNoView(t *testing.T) {
-	dir, link, blank := machine(t)
+func TestInRejectsInvalidPathsAndNamespaces(t *testing.T) {
+	dir, link, blank := setUp(t)
 	must(t, os.Mkdir(dir+"/real", 0o755), os.Symlink("real", dir+"/link"), unix.Mkfifo(dir+"/fifo", 0o600))
 	refused := func(link, path string) {
 		t.Helper()
@@ -86,7 +86,7 @@ func TestWhereThereCanBeNoView(t *testing.T) {
 	refused(link, dir)
 }
 
-func TestWhichProgramsRun(t *testing.T) {
+func TestRunsAcceptsOnlySystemBinaries(t *testing.T) {
 	self, err := os.Executable()
 	must(t, err)
 	for program, want := range map[string]bool{"/bin/sh": true, "/usr/bin/ldd": false, self: false, "/usr/bin/no-such": false} {
