@@ -11,7 +11,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
-// rss is what the keeper occupies, in MB.
+// rss returns the keeper's resident memory in MB.
 func rss(b *testing.B, dir string) float64 {
 	pid, err := keeperPID(dir)
 	if err != nil {
@@ -61,7 +61,7 @@ func BenchmarkFlood(b *testing.B) {
 	b.ReportMetric(rss(b, dir), "RSS-MB")
 }
 
-// BenchmarkLine is one short line after the other, each waited for.
+// BenchmarkLine writes one short line at a time.
 func BenchmarkLine(b *testing.B) {
 	dir := runDir(b)
 	c := start(b, config(dir, quiet()))

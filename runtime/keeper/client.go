@@ -22,19 +22,18 @@ import (
 
 // Config of a Client.
 type Config struct {
-	Path    string // of the program troupe-keeper
-	RunDir  string // its socket and state; emptied by a reboot or not, either works
-	DataDir string // keeper.log stands there
+	Path    string // of the troupe-keeper binary
+	RunDir  string // for its socket and state; need not survive a reboot
+	DataDir string // for keeper.log
 	Log     *slog.Logger
 
-	// RestartMax bounds the growing wait before a keeper that does not stay is started again. 0: 5 s.
+	// RestartMax caps the backoff for restarting a keeper that keeps exiting. The default is 5 s.
 	RestartMax time.Duration
 }
 
-// Client is the agent's end: it starts the keeper, starts it again when it
-// dies, and holds open what the keeper reads, so that no byte is lost while
-// there is none. Its methods may be called at any time by anyone; what comes
-// while the keeper is being restarted waits.
+// Client is the agent's connection to the keeper. It starts and restarts the keeper, and holds the FIFOs open
+// so that no output is lost in between. It is safe for concurrent use. Requests wait while the keeper
+// restarts.
 type Client struct {
 	cfg    Config
 	cancel context.CancelFunc
@@ -42,23 +41,23 @@ type Client struct {
 
 	mu    sync.Mutex
 	held  map[string][]int // container ID → descriptors of its FIFOs, never read
-	agent *Agent           // that every keeper has to guard; nil: none
-	// sockets are those that every keeper has to hold, by name: descriptors of our own.
+	agent *Agent           // registered with each new keeper; may be nil
+	// sockets holds duplicates of the listening sockets by name, to be sent to each new keeper.
 	sockets map[string]int
-	lost    time.Time           // when a keeper was gone that should not; zero: never
-	leased  map[string]struct{} // containers that need the machine's lease
-	until   int64               // how far that reaches, by BootClock
+	lost    time.Time           // when a keeper last exited unexpectedly
+	leased  map[string]struct{} // containers that need the node's lease
+	until   int64               // the lease's expiry, in BootClock time
 }
 
 const (
-	startTimeout  = 30 * time.Second // also on a machine that is busy with everything else
-	retryFirst    = 10 * time.Millisecond
-	answerTimeout = 20 * time.Second // longer than the keeper drains
-	keeperLogMax  = 1 << 20
-	attachAgain   = 50 * time.Millisecond // when the keeper is being replaced
+	startTimeout    = 30 * time.Second // allows for an overloaded host
+	retryFirst      = 10 * time.Millisecond
+	responseTimeout = 20 * time.Second // longer than the keeper's drain timeout
+	keeperLogMax    = 1 << 20
+	attachAgain     = 50 * time.Millisecond // when the keeper is being replaced
 )
 
-// errGone is a keeper that does not answer; it may be back soon.
+// errGone means that the keeper is unreachable, perhaps only briefly.
 var errGone = errors.New("the keeper is not responding")
 
 // Start finds the running keeper or starts one. One that was started from
@@ -88,7 +87,7 @@ func Start(ctx context.Context, cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Close leaves the keeper running and ends the client.
+// Close closes the client and leaves the keeper running.
 func (c *Client) Close() error {
 	c.cancel()
 	<-c.done
@@ -96,51 +95,50 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Stop ends the keeper too. What containers print stays in their FIFOs and the
-// containers block when those are full: for the end of a machine's service.
+// Stop closes the client and stops the keeper, for shutting down a node. Containers that keep running block
+// once their FIFOs are full.
 func (c *Client) Stop(ctx context.Context) error {
 	c.cancel()
 	<-c.done
 	defer c.release()
 	conn, err := dial(ctx, c.cfg.RunDir)
 	if err != nil {
-		return nil // there is none
+		return nil // no keeper is running
 	}
 	defer conn.Close()
 	return stop(ctx, conn)
 }
 
-// Follow writes the container's output to l.Path from now on. Saying it again
-// changes nothing. It comes before the container's start: the shim waits until
-// its FIFOs have a reader.
+// Follow starts copying a container's output to l.Path. It is idempotent. Call it before starting the
+// container, because the shim waits until its FIFOs have a reader.
 func (c *Client) Follow(ctx context.Context, l Log) error {
 	if err := l.Check(); err != nil {
 		return err
 	}
-	if l.Lease != "" && c.needsLease(l.ContainerID) {
-		if err := c.tellLease(ctx); err != nil {
+	if l.Lease != "" && c.addLeased(l.ContainerID) {
+		if err := c.sendLease(ctx); err != nil {
 			return err
 		}
 	}
-	if _, err := c.ask(ctx, Request{Op: OpFollow, Log: &l}); err != nil {
+	if _, err := c.request(ctx, Request{Op: OpFollow, Log: &l}); err != nil {
 		return fmt.Errorf("collect the output of container %s: %w", l.ContainerID, err)
 	}
-	return c.hold(l)
+	return c.holdFIFOs(l)
 }
 
-// Drain returns when all that a container printed until its end is in the
-// file. With a container that still runs it returns after some seconds.
+// Drain waits until all output of an exited container is in its log. For a running container it gives up after
+// a few seconds.
 func (c *Client) Drain(ctx context.Context, id string) error {
-	if _, err := c.ask(ctx, Request{Op: OpDrain, ContainerID: id}); err != nil {
+	if _, err := c.request(ctx, Request{Op: OpDrain, ContainerID: id}); err != nil {
 		return fmt.Errorf("drain output of container %s: %w", id, err)
 	}
 	return nil
 }
 
-// Forget drains and then follows the container no longer. Its log stays; its
-// FIFOs may be removed. Unknown IDs are no error.
+// Forget drains a container's output and stops collecting it. The log remains, and the caller may remove the
+// FIFOs. An unknown ID is not an error.
 func (c *Client) Forget(ctx context.Context, id string) error {
-	if _, err := c.ask(ctx, Request{Op: OpForget, ContainerID: id}); err != nil {
+	if _, err := c.request(ctx, Request{Op: OpForget, ContainerID: id}); err != nil {
 		return fmt.Errorf("stop collecting the output of container %s: %w", id, err)
 	}
 	c.mu.Lock()
@@ -160,7 +158,7 @@ func (c *Client) Attach(ctx context.Context, id string, attached func()) error {
 		if err == nil {
 			if _, err = exchange(ctx, conn, Request{Op: OpAttach, ContainerID: id}); err == nil {
 				attached()
-				err = errors.Join(errGone, awaitEnd(ctx, conn))
+				err = errors.Join(errGone, awaitClose(ctx, conn))
 			}
 			conn.Close()
 		}
@@ -178,14 +176,13 @@ func (c *Client) Attach(ctx context.Context, id string, attached func()) error {
 	}
 }
 
-// List is what the keeper follows, sorted by container ID.
+// List returns the logs that the keeper collects, sorted by container ID.
 func (c *Client) List(ctx context.Context) ([]Log, error) {
-	a, err := c.ask(ctx, Request{Op: OpList})
+	a, err := c.request(ctx, Request{Op: OpList})
 	return a.Logs, err
 }
 
-// Guard has the keeper, and each one after it, start agent a again when it ends
-// without having been told to.
+// Guard makes this keeper and its successors restart the agent unless it is stopped deliberately.
 func (c *Client) Guard(ctx context.Context, a Agent) error {
 	if err := a.Check(); err != nil {
 		return err
@@ -193,32 +190,32 @@ func (c *Client) Guard(ctx context.Context, a Agent) error {
 	c.mu.Lock()
 	c.agent = &a
 	c.mu.Unlock()
-	if _, err := c.ask(ctx, Request{Op: OpGuard, Agent: &a}); err != nil {
+	if _, err := c.request(ctx, Request{Op: OpGuard, Agent: &a}); err != nil {
 		return fmt.Errorf("register the agent with the keeper: %w", err)
 	}
 	conn, err := dial(ctx, c.cfg.RunDir)
 	if err != nil {
-		return nil // the next keeper is told
+		return nil // the next keeper gets the sockets when it starts
 	}
 	defer conn.Close()
-	if err := c.holds(ctx, conn); !errors.Is(err, errGone) {
+	if err := c.sendSockets(ctx, conn); !errors.Is(err, errGone) {
 		return err
 	}
 	return nil
 }
 
-// Extend lets the containers that need the machine's lease run until d after
-// sent, which this process read from its clock. It never shortens. A keeper that
-// has no such container is not told: it writes each lease down.
+// Extend renews the node's lease until d after sent, which must come from this process's clock. It never
+// shortens the lease. The keeper writes each renewal to disk, so it is notified only if a container needs the
+// lease.
 func (c *Client) Extend(ctx context.Context, sent time.Time, d time.Duration) error {
-	// In this order: a process that is frozen in between makes the lease shorter.
+	// Read BootClock first, so that a pause between the two clock reads can only shorten the lease.
 	now, err := BootClock()
 	if err != nil {
 		return err
 	}
 	left := d - time.Since(sent)
 	if left <= 0 {
-		return nil // it is over already
+		return nil // already expired
 	}
 	c.mu.Lock()
 	c.until = max(c.until, now+left.Nanoseconds())
@@ -227,7 +224,7 @@ func (c *Client) Extend(ctx context.Context, sent time.Time, d time.Duration) er
 	if !needed {
 		return nil
 	}
-	return c.tellLease(ctx)
+	return c.sendLease(ctx)
 }
 
 // LeaseLeft returns the time until the node's lease expires, which is negative afterwards.
@@ -241,8 +238,8 @@ func (c *Client) LeaseLeft() time.Duration {
 	return time.Duration(c.until - now)
 }
 
-// needsLease notes that a container does, and tells whether that is new.
-func (c *Client) needsLease(id string) (fresh bool) {
+// addLeased records that a container needs the lease, and reports whether that is new.
+func (c *Client) addLeased(id string) (fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, known := c.leased[id]
@@ -250,33 +247,32 @@ func (c *Client) needsLease(id string) (fresh bool) {
 	return !known
 }
 
-// tellLease has the keeper know the machine's lease as it is.
-func (c *Client) tellLease(ctx context.Context) error {
+// sendLease sends the lease's current expiry to the keeper.
+func (c *Client) sendLease(ctx context.Context) error {
 	c.mu.Lock()
 	until := c.until
 	c.mu.Unlock()
 	if until == 0 {
-		return nil // there was none yet
+		return nil // the node has had no lease yet
 	}
-	if _, err := c.ask(ctx, Request{Op: OpLease, Until: until}); err != nil {
+	if _, err := c.request(ctx, Request{Op: OpLease, Until: until}); err != nil {
 		return fmt.Errorf("renew the node's lease: %w", err)
 	}
 	return nil
 }
 
-// May returns nil if the container, which is followed and needs the machine's
-// lease, may be started now.
+// May returns nil if a container that was passed to Follow with a Lease may start now.
 func (c *Client) May(ctx context.Context, id string) error {
-	_, err := c.ask(ctx, Request{Op: OpMay, ContainerID: id})
+	_, err := c.request(ctx, Request{Op: OpMay, ContainerID: id})
 	return err
 }
 
-// ask sends q until a keeper has answered it.
-func (c *Client) ask(ctx context.Context, q Request) (Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+// request sends q, and retries until a keeper responds or responseTimeout expires.
+func (c *Client) request(ctx context.Context, q Request) (Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	for wait := retryFirst; ; wait = min(2*wait, time.Second) {
-		a, err := once(ctx, c.cfg.RunDir, q)
+		a, err := requestOnce(ctx, c.cfg.RunDir, q)
 		if !errors.Is(err, errGone) {
 			return a, err
 		}
@@ -288,7 +284,7 @@ func (c *Client) ask(ctx context.Context, q Request) (Response, error) {
 	}
 }
 
-func once(ctx context.Context, runDir string, q Request) (Response, error) {
+func requestOnce(ctx context.Context, runDir string, q Request) (Response, error) {
 	conn, err := dial(ctx, runDir)
 	if err != nil {
 		return Response{}, err
@@ -314,11 +310,11 @@ func exchange(ctx context.Context, conn net.Conn, q Request) (Response, error) {
 	if _, err := conn.Write(append(b, '\n')); err != nil {
 		return Response{}, fmt.Errorf("%w: %w", errGone, err)
 	}
-	return answer(conn)
+	return readResponse(conn)
 }
 
-// answer reads what the keeper says to a request.
-func answer(conn net.Conn) (Response, error) {
+// readResponse reads one response and returns its Error as an error.
+func readResponse(conn net.Conn) (Response, error) {
 	line, err := bufio.NewReader(conn).ReadBytes('\n')
 	if err != nil {
 		return Response{}, fmt.Errorf("%w: %w", errGone, err)
@@ -333,17 +329,16 @@ func answer(conn net.Conn) (Response, error) {
 	return a, nil
 }
 
-// stop ends the keeper on the other end and returns when it is gone.
+// stop stops the keeper and waits until it closes conn.
 func stop(ctx context.Context, conn net.Conn) error {
 	if _, err := exchange(ctx, conn, Request{Op: OpStop}); err != nil {
 		return err
 	}
-	return awaitEnd(ctx, conn)
+	return awaitClose(ctx, conn)
 }
 
-// awaitEnd returns when the keeper on the other end is gone, which never says
-// anything unasked.
-func awaitEnd(ctx context.Context, conn net.Conn) error {
+// awaitClose waits until the keeper closes conn. The keeper never sends unsolicited data.
+func awaitClose(ctx context.Context, conn net.Conn) error {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	_, err := conn.Read(make([]byte, 1))
 	if ctx.Err() != nil {
@@ -355,15 +350,14 @@ func awaitEnd(ctx context.Context, conn net.Conn) error {
 	return nil
 }
 
-// ensure makes sure that the right keeper runs, and returns a connection to
-// it, whose end is the keeper's end.
+// ensure starts or replaces the keeper as needed, and returns a connection that closes when it exits.
 func (c *Client) ensure(ctx context.Context) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	if conn, err := dial(ctx, c.cfg.RunDir); err == nil {
-		same, err := c.same(ctx, conn)
+		same, err := c.isCurrent(ctx, conn)
 		if err == nil && same {
-			err = c.guarded(ctx, conn) // by one that came up after it was given up, too
+			err = c.registerAgent(ctx, conn) // it may have come up after an earlier spawn timed out
 		}
 		if err == nil && same {
 			return conn, nil
@@ -373,7 +367,7 @@ func (c *Client) ensure(ctx context.Context) (net.Conn, error) {
 			err = stop(ctx, conn)
 		}
 		conn.Close()
-		// One that ends meanwhile is none.
+		// If the keeper has exited meanwhile, start a new one.
 		if err != nil && (ctx.Err() != nil || !errors.Is(err, errGone)) {
 			return nil, fmt.Errorf("contact the running keeper: %w", err)
 		}
@@ -385,9 +379,9 @@ func (c *Client) ensure(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = c.same(ctx, conn)
+	_, err = c.isCurrent(ctx, conn)
 	if err == nil {
-		err = c.guarded(ctx, conn)
+		err = c.registerAgent(ctx, conn)
 	}
 	if err != nil {
 		conn.Close()
@@ -396,8 +390,8 @@ func (c *Client) ensure(ctx context.Context) (net.Conn, error) {
 	return conn, nil
 }
 
-// guarded tells a keeper which agent to guard, and what to hold for it.
-func (c *Client) guarded(ctx context.Context, conn net.Conn) error {
+// registerAgent sends the agent to supervise, and its sockets, to a keeper.
+func (c *Client) registerAgent(ctx context.Context, conn net.Conn) error {
 	c.mu.Lock()
 	a := c.agent
 	c.mu.Unlock()
@@ -407,21 +401,21 @@ func (c *Client) guarded(ctx context.Context, conn net.Conn) error {
 	if _, err := exchange(ctx, conn, Request{Op: OpGuard, Agent: a}); err != nil {
 		return err
 	}
-	return c.holds(ctx, conn)
+	return c.sendSockets(ctx, conn)
 }
 
-// same says whether the keeper at the other end of conn is the one that would
-// be started now. What it follows is held from here on.
-func (c *Client) same(ctx context.Context, conn net.Conn) (bool, error) {
+// isCurrent reports whether the keeper on conn has the expected binary and protocol version. It also opens the
+// FIFOs of that keeper's containers and records which need the lease.
+func (c *Client) isCurrent(ctx context.Context, conn net.Conn) (bool, error) {
 	a, err := exchange(ctx, conn, Request{Op: OpList})
 	if err != nil {
 		return false, err
 	}
 	for _, l := range a.Logs {
 		if l.Lease != "" {
-			c.needsLease(l.ContainerID)
+			c.addLeased(l.ContainerID)
 		}
-		if err := c.hold(l); err != nil {
+		if err := c.holdFIFOs(l); err != nil {
 			c.cfg.Log.Warn("cannot hold a container's FIFOs open; output may be lost if the keeper exits", "container", l.ContainerID, "error", err)
 		}
 	}
@@ -486,7 +480,7 @@ func (c *Client) spawn(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("start the keeper: %w", err)
 	}
-	go func() { _ = cmd.Wait() }() // its end is seen on the socket; here it is only reaped
+	go func() { _ = cmd.Wait() }() // only reaps it; watch detects the exit on the socket
 	defer context.AfterFunc(ctx, func() { _ = r.SetReadDeadline(time.Unix(1, 0)) })()
 	said, err := io.ReadAll(r)
 	if err == nil && string(said) == "ok" {
@@ -503,14 +497,13 @@ func (c *Client) spawn(ctx context.Context) error {
 
 func (c *Client) logPath() string { return filepath.Join(c.cfg.DataDir, "keeper.log") }
 
-// watch starts the keeper again when it is gone: at once, and later and later
-// when it does not stay.
+// watch restarts the keeper when it exits: immediately at first, and with backoff if it keeps exiting.
 func (c *Client) watch(ctx context.Context, conn net.Conn) {
 	defer close(c.done)
 	wait := time.Duration(0)
 	for {
 		since := time.Now()
-		err := awaitEnd(ctx, conn)
+		err := awaitClose(ctx, conn)
 		conn.Close()
 		if ctx.Err() != nil {
 			return
@@ -535,10 +528,9 @@ func (c *Client) watch(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// hold opens the container's FIFOs and keeps them: the kernel drops what is in
-// a FIFO when the last descriptor goes, and a container may end while there is
-// no keeper.
-func (c *Client) hold(l Log) error {
+// holdFIFOs keeps a container's FIFOs open. The kernel discards a FIFO's data when its last descriptor closes,
+// and a container can exit while the keeper is down.
+func (c *Client) holdFIFOs(l Log) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, ok := c.held[l.ContainerID]; ok {

@@ -18,9 +18,9 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
-// guardedRole is an agent that wants to be started again, also after SIGTERM. Who
-// connects to "api" is told its process id. With a file "broken" in its directory it
-// ends as soon as it comes up, with "old" it is one that knows of no sockets but its own.
+// guardedRole is a supervised agent that is restarted even after SIGTERM. It sends its PID to clients of the
+// socket "api". If dir contains a file "broken", it exits at startup. With a file "old", it acts as a version
+// without socket handover.
 func guardedRole(dir string) error {
 	if err := appendTo(filepath.Join(dir, "starts"), "."); err != nil {
 		return err
@@ -104,7 +104,7 @@ func appendTo(path, text string) error {
 	return err
 }
 
-// guarded is such an agent, and what becomes of it.
+// guarded observes a guardedRole agent across restarts.
 type guarded struct {
 	t   *testing.T
 	dir string
@@ -149,7 +149,7 @@ func (g guarded) read(name string) string {
 	return string(b)
 }
 
-// await is the agent's process id once there is one that is not the last.
+// await waits for an agent whose PID is not last, and returns that PID.
 func (g guarded) await(last int) (pid int) {
 	g.t.Helper()
 	g.until("an agent runs", func() bool {
@@ -159,9 +159,9 @@ func (g guarded) await(last int) (pid int) {
 	return pid
 }
 
-func (g guarded) until(what string, so func() bool) {
+func (g guarded) until(what string, cond func() bool) {
 	g.t.Helper()
-	until(g.t, so, func() string { return what + "\n" + g.read("output") })
+	until(g.t, cond, func() string { return what + "\n" + g.read("output") })
 }
 
 func (g guarded) kill(pid int) {
@@ -177,7 +177,7 @@ func TestAnAgentThatIsKilledIsStartedAgain(t *testing.T) {
 	g.kill(first)
 	second := g.await(first)
 
-	// A keeper that was started in place of another guards it too.
+	// A restarted keeper supervises the agent too.
 	old, err := keeperPID(g.dir)
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +190,7 @@ func TestAnAgentThatIsKilledIsStartedAgain(t *testing.T) {
 	g.kill(second)
 	third := g.await(second)
 
-	// Whoever stops it removes its file first.
+	// A deliberate stop removes the PID file first.
 	if err := os.Remove(filepath.Join(g.dir, "pid")); err != nil {
 		t.Fatal(err)
 	}
@@ -201,9 +201,8 @@ func TestAnAgentThatIsKilledIsStartedAgain(t *testing.T) {
 	}
 }
 
-// TestAKeeperThatWasThereGuardsToo: one that took too long to come up was given
-// up, and is found at the next try.
-func TestAKeeperThatWasThereGuardsToo(t *testing.T) {
+// A keeper can come up after the client's spawn has timed out. The next attempt finds it running.
+func TestAgentRegistersWithAnAlreadyRunningKeeper(t *testing.T) {
 	dir := runDir(t)
 	cfg := config(dir, quiet())
 	theirs := cfg
@@ -244,7 +243,7 @@ func TestAKeeperThatWasThereGuardsToo(t *testing.T) {
 	})
 }
 
-func TestAnAgentThatDoesNotComeUpIsTriedAgain(t *testing.T) {
+func TestFailedAgentStartIsRetried(t *testing.T) {
 	g := startGuarded(t)
 	first := g.await(0)
 	broken := filepath.Join(g.dir, "broken")
@@ -262,7 +261,7 @@ func TestAnAgentThatDoesNotComeUpIsTriedAgain(t *testing.T) {
 	}
 }
 
-func TestAnAgentThatCannotBeGuarded(t *testing.T) {
+func TestGuardRejectsAnInvalidAgent(t *testing.T) {
 	dir := runDir(t)
 	c := start(t, config(dir, quiet()))
 	whole := keeper.Agent{PID: os.Getpid(), Args: []string{"/bin/true"}, Output: "/dev/null", PIDFile: dir + "/pid"}
@@ -270,7 +269,7 @@ func TestAnAgentThatCannotBeGuarded(t *testing.T) {
 		"process id 0":                   func(a *keeper.Agent) { a.PID = 0 },
 		"absolute path":                  func(a *keeper.Agent) { a.Args = []string{"true"} },
 		"must be absolute paths":         func(a *keeper.Agent) { a.PIDFile = "pid" },
-		"agent 4194304: no such process": func(a *keeper.Agent) { a.PID = 1 << 22 }, // above any
+		"agent 4194304: no such process": func(a *keeper.Agent) { a.PID = 1 << 22 }, // above the highest possible PID
 	} {
 		a := whole
 		spoil(&a)
@@ -280,8 +279,7 @@ func TestAnAgentThatCannotBeGuarded(t *testing.T) {
 	}
 }
 
-// TestAnAgentWithAVeryLargeEnvironment: the kernel lets a program have two
-// megabytes of it.
+// The kernel allows an environment of 2 MiB.
 func TestAnAgentWithAVeryLargeEnvironment(t *testing.T) {
 	dir := runDir(t)
 	c := start(t, config(dir, quiet()))

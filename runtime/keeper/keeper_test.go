@@ -105,7 +105,7 @@ func logOf(dir, id string) keeper.Log {
 	}
 }
 
-// runDir is short: a socket's path must be.
+// runDir returns a temporary directory whose path is short enough for a socket.
 func runDir(t testing.TB) string {
 	dir, err := os.MkdirTemp("", "keeper")
 	if err != nil {
@@ -135,11 +135,10 @@ func start(t testing.TB, cfg keeper.Config) *keeper.Client {
 	return c
 }
 
-// until waits for what comes in any order and on any machine. What failed is
-// asked for only then.
-func until(t *testing.T, so func() bool, failed func() string) {
+// until polls cond for up to a minute, and then fails with the message from failed.
+func until(t *testing.T, cond func() bool, failed func() string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !so(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("not in a minute: %s", failed())
 		}
@@ -148,7 +147,7 @@ func until(t *testing.T, so func() bool, failed func() string) {
 
 func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
-// keeperPID asks the socket who listens there.
+// keeperPID returns the PID of the process that listens on the keeper's socket.
 func keeperPID(dir string) (int, error) {
 	conn, err := net.Dial("unix", keeper.Socket(dir))
 	if err != nil {
@@ -243,7 +242,7 @@ func logged(t testing.TB, path, stream string) []byte {
 				t.Fatalf("%s: bad entry %.100q", file, line)
 			}
 			if _, err := time.Parse(time.RFC3339Nano, string(parts[0])); err != nil {
-				t.Fatalf("%s: %v", file, err)
+				t.Fatalf("%s: invalid timestamp: %v", file, err)
 			}
 			if string(parts[1]) != stream {
 				continue
@@ -347,7 +346,7 @@ func TestAgentKilledUnderLoad(t *testing.T) {
 		ids = append(ids, "c"+strconv.Itoa(i))
 	}
 	kill := startAgent(t, dir, ids)
-	// The load waits at some points until the agent was killed there, and goes on while it is away.
+	// The writers signal when to kill the agent, and keep writing while it is down.
 	turn := make(chan struct{})
 	var once sync.Mutex
 	at := 0
@@ -375,7 +374,7 @@ func TestAgentKilledUnderLoad(t *testing.T) {
 	}
 }
 
-// startAgent runs an agent in a process of its own and returns what kills it.
+// startAgent runs an agent process and returns a function that kills it.
 func startAgent(t *testing.T, dir string, ids []string) func() {
 	t.Helper()
 	cmd := exec.Command("/proc/self/exe", append([]string{"agent", dir}, ids...)...)
@@ -418,7 +417,7 @@ func TestKeeperKilledUnderLoad(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Each kill lets every stream write 60 kB more, so that there is work to die at until the last.
+	// Each round lets every stream write 60 kB more, so that every kill hits a busy keeper.
 	var mu sync.Mutex
 	allowed, next := 60_000, sync.NewCond(&mu)
 	l := startLoad(t, dir, containers, 150*kills, func(written int) {
@@ -452,7 +451,7 @@ func TestKeeperKilledUnderLoad(t *testing.T) {
 	l.check(t, c, dir)
 }
 
-// grow waits until path was written to n times, or not at all any more.
+// grow waits for n writes in the directory of path, or until writes stop.
 func grow(t *testing.T, path string, n int) {
 	t.Helper()
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
@@ -581,7 +580,7 @@ func TestRotation(t *testing.T) {
 		}
 		stamp := strings.TrimPrefix(f, l.Path+".")
 		if _, err := time.Parse("20060102-150405", stamp[:15]); err != nil {
-			t.Errorf("%s: %v", f, err)
+			t.Errorf("%s: invalid timestamp in the name: %v", f, err)
 		}
 	}
 	got := logged(t, l.Path, "stdout")
@@ -620,7 +619,7 @@ func TestRequests(t *testing.T) {
 		{ContainerID: "x", Stdout: "/a", Path: "/b", MaxSize: -1},
 	} {
 		if err := c.Follow(t.Context(), bad); !errors.Is(err, keeper.ErrInvalid) {
-			t.Errorf("%+v: %v", bad, err)
+			t.Errorf("%+v: got %v, want ErrInvalid", bad, err)
 		}
 	}
 	file := filepath.Join(dir, "file")
@@ -706,7 +705,7 @@ func TestAttached(t *testing.T) {
 	says("s\r\n")
 	shows("F one|P $ |P l|F s\r")
 
-	// The next keeper is told too.
+	// The client reattaches to a restarted keeper.
 	pid, err := keeperPID(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -725,7 +724,7 @@ func TestAttached(t *testing.T) {
 	}
 }
 
-func TestStartSaysWhy(t *testing.T) {
+func TestStartErrorsNameTheCause(t *testing.T) {
 	dir := runDir(t)
 	cfg := config(dir, quiet())
 	cfg.RunDir = filepath.Join(dir, strings.Repeat("long", 30))

@@ -19,7 +19,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
-// group makes a control group that ends with the test.
+// group creates a cgroup that is removed after the test.
 func group(t *testing.T) string {
 	name := "/" + envtest.UniqueName()
 	if err := cgroup.Make(name, container.Resources{}); err != nil {
@@ -33,11 +33,11 @@ func group(t *testing.T) string {
 	return name
 }
 
-// process is one that runs in a control group.
+// process is a test process in a cgroup.
 type process struct {
 	cmd  *exec.Cmd
 	gone chan struct{}
-	at   int64 // when its end was seen, by keeper.BootClock
+	at   int64 // when its exit was observed, in keeper.BootClock time
 }
 
 func run(t *testing.T, group string) *process {
@@ -62,8 +62,8 @@ func run(t *testing.T, group string) *process {
 	return p
 }
 
-// ends waits until the process is gone and returns when that was.
-func (p *process) ends(t *testing.T) int64 {
+// waitExit waits for the process to exit and returns the time.
+func (p *process) waitExit(t *testing.T) int64 {
 	t.Helper()
 	select {
 	case <-p.gone:
@@ -91,7 +91,7 @@ func clock(t *testing.T) int64 {
 	return now
 }
 
-// leased follows a container that needs the lease.
+// leased registers a container that needs the lease, and returns its cgroup.
 func leased(t *testing.T, c *keeper.Client, dir, id string) string {
 	t.Helper()
 	l := logOf(dir, id)
@@ -104,14 +104,14 @@ func leased(t *testing.T, c *keeper.Client, dir, id string) string {
 
 func extend(t *testing.T, c *keeper.Client, d time.Duration) (until int64) {
 	t.Helper()
-	until = clock(t) + d.Nanoseconds() // at the latest
+	until = clock(t) + d.Nanoseconds() // the approximate expiry
 	if err := c.Extend(t.Context(), time.Now(), d); err != nil {
 		t.Fatal(err)
 	}
 	return until
 }
 
-func TestContainersEndWithTheLease(t *testing.T) {
+func TestLeaseExpiryKillsContainers(t *testing.T) {
 	dir := runDir(t)
 	c := start(t, config(dir, quiet()))
 	first := extend(t, c, 10*time.Second)
@@ -119,10 +119,10 @@ func TestContainersEndWithTheLease(t *testing.T) {
 	if err := c.May(t.Context(), "a"); err != nil {
 		t.Errorf("with a lease: %v", err)
 	}
-	free := run(t, group(t)) // which nobody keeps
+	free := run(t, group(t)) // not registered with the keeper
 	p := run(t, cg)
 	last := extend(t, c, 12*time.Second)
-	if at := p.ends(t); at < last-(100*time.Millisecond).Nanoseconds() {
+	if at := p.waitExit(t); at < last-(100*time.Millisecond).Nanoseconds() {
 		t.Errorf("it ended %v before the lease, %v after the one that was extended", time.Duration(last-at), time.Duration(at-first))
 	}
 	if !free.runs() {
@@ -131,7 +131,7 @@ func TestContainersEndWithTheLease(t *testing.T) {
 	if err := c.May(t.Context(), "a"); err == nil {
 		t.Error("without a lease it may start")
 	}
-	run(t, cg).ends(t) // an agent that was frozen until now starts it all the same
+	run(t, cg).waitExit(t) // as if a paused agent had started it late
 
 	extend(t, c, time.Hour)
 	if err := c.May(t.Context(), "a"); err != nil {
@@ -149,7 +149,7 @@ func TestContainersEndWithTheLease(t *testing.T) {
 	}
 }
 
-func TestContainersEndWithTheLeaseWithoutAnAgent(t *testing.T) {
+func TestLeaseExpiryKillsContainersWithoutAnAgent(t *testing.T) {
 	dir := runDir(t)
 	c, err := keeper.Start(t.Context(), config(dir, quiet()))
 	if err != nil {
@@ -158,7 +158,7 @@ func TestContainersEndWithTheLeaseWithoutAnAgent(t *testing.T) {
 	until := extend(t, c, 2*time.Second)
 	p := run(t, leased(t, c, dir, "a"))
 	c.Close() // the agent is dead
-	if at := p.ends(t); at < until-(100*time.Millisecond).Nanoseconds() {
+	if at := p.waitExit(t); at < until-(100*time.Millisecond).Nanoseconds() {
 		t.Errorf("it ended %v before the lease", time.Duration(until-at))
 	}
 	if err := start(t, config(dir, quiet())).May(context.Background(), "a"); err == nil {
@@ -181,7 +181,7 @@ func TestAKeeperThatIsStartedAgainKeepsTheLease(t *testing.T) {
 	if err := c.May(t.Context(), "a"); err != nil && clock(t) < until {
 		t.Errorf("the next keeper does not know the lease: %v", err)
 	}
-	if at := p.ends(t); at < until-(100*time.Millisecond).Nanoseconds() {
+	if at := p.waitExit(t); at < until-(100*time.Millisecond).Nanoseconds() {
 		t.Errorf("it ended %v before the lease", time.Duration(until-at))
 	}
 }

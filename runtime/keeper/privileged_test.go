@@ -47,7 +47,7 @@ func TestDiskFull(t *testing.T) {
 		t.Fatalf("wrote %d, %v", n, err)
 	}
 	f.Close()
-	// The container goes on.
+	// The container must not block.
 	if _, err := out.w.Write(bytes.Repeat([]byte("lost in a full disk\n"), 20_000)); err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +84,7 @@ func TestInitReaps(t *testing.T) {
 	}
 	defer func() { _ = cmd.Process.Kill() }()
 	pid := strconv.Itoa(cmd.Process.Pid)
-	// orphan ends in that namespace: nsenter's shell leaves it behind.
+	// orphan leaves a short-lived orphan process in init's PID namespace.
 	orphan := func() {
 		t.Helper()
 		if b, err := exec.Command("nsenter", "--target", pid, "--pid", "sh", "-c", "true &").CombinedOutput(); err != nil {

@@ -21,28 +21,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Version of the protocol. A keeper of another one is replaced. An operation that is
-// new needs no other version: who does not know it says so, and goes on.
+// Version is the protocol version. A keeper with another version is replaced. A new operation needs no new
+// version, because an older keeper just responds with an error.
 const Version = 3
 
-// What kubelet keeps of a container's log, for the fields of [Log] left zero.
+// Defaults for [Log], which match kubelet's.
 const (
 	DefaultMaxSize  = 10 << 20
 	DefaultMaxFiles = 5
 )
 
-// Log is a container whose output becomes a log file.
+// Log describes how to collect a container's output.
 type Log struct {
 	ContainerID string `json:"containerID"`
-	Stdout      string `json:"stdout"`           // FIFO; made when it is not there
+	Stdout      string `json:"stdout"`           // FIFO; created if missing
 	Stderr      string `json:"stderr,omitempty"` // FIFO; none with a terminal
 	Path        string `json:"path"`             // of the log, in the format of the Container Runtime Interface
 	TTY         bool   `json:"tty,omitempty"`
 	MaxSize     int64  `json:"maxSize,omitempty"`  // bytes before it is rotated
 	MaxFiles    int    `json:"maxFiles,omitempty"` // the current one included
-	Rate        int64  `json:"rate,omitempty"`     // bytes a second that are read of a stream that floods; 0: all
-	// Lease is the container's control group if it may run only under the
-	// machine's lease; its processes are killed when that has run out.
+	Rate        int64  `json:"rate,omitempty"`     // sustained bytes per second for each stream; 0 is unlimited
+	// Lease is the container's cgroup if it needs the node's lease. Its processes are killed when the lease
+	// expires.
 	Lease string `json:"lease,omitempty"`
 }
 
@@ -52,10 +52,10 @@ var idPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]*$`)
 // maxIDLength is not part of idPattern, because a counted repetition makes a compiled pattern large.
 const maxIDLength = 200
 
-// ErrInvalid is a Log that cannot be followed as it stands.
+// ErrInvalid marks an invalid Log or Agent.
 var ErrInvalid = errors.New("invalid")
 
-// Check tells what is wrong with l.
+// Check validates l.
 func (l Log) Check() error {
 	switch {
 	case len(l.ContainerID) > maxIDLength || !idPattern.MatchString(l.ContainerID):
@@ -74,7 +74,7 @@ func (l Log) Check() error {
 	return nil
 }
 
-// FIFOs that l is read from.
+// FIFOs returns the distinct FIFOs to read, stdout first.
 func (l Log) FIFOs() []string {
 	if l.TTY || l.Stderr == "" || l.Stderr == l.Stdout {
 		return []string{l.Stdout}
@@ -82,18 +82,17 @@ func (l Log) FIFOs() []string {
 	return []string{l.Stdout, l.Stderr}
 }
 
-// Agent is the process that the keeper starts again. It has ended in order when
-// its PIDFile is gone: whoever stops it removes that first.
+// Agent describes the process that the keeper restarts. To stop it without a restart, remove PIDFile first.
 type Agent struct {
 	PID     int      `json:"pid"`
 	Args    []string `json:"args"` // the program's path first
-	Dir     string   `json:"dir"`  // in which it runs
+	Dir     string   `json:"dir"`  // working directory
 	Env     []string `json:"env,omitempty"`
 	Output  string   `json:"output"` // file to which standard output and error go
 	PIDFile string   `json:"pidFile"`
 }
 
-// Check tells what is wrong with a.
+// Check validates a.
 func (a Agent) Check() error {
 	switch {
 	case a.PID <= 0:
@@ -106,24 +105,24 @@ func (a Agent) Check() error {
 	return nil
 }
 
-// Op is what a request asks for.
+// Op is the operation of a request.
 type Op string
 
-// The operations.
+// The operations. A name before a colon is the Request field that the operation uses.
 const (
 	OpPing   Op = "ping"
-	OpFollow Op = "follow" // Log
-	OpDrain  Op = "drain"  // ContainerID: answer when what it printed until its end is in the file
-	OpForget Op = "forget" // ContainerID: drain, then follow it no longer
+	OpFollow Op = "follow" // Log: start collecting output
+	OpDrain  Op = "drain"  // ContainerID: respond once all its output is in the log
+	OpForget Op = "forget" // ContainerID: drain, then stop collecting
 	OpList   Op = "list"
-	OpGuard  Op = "guard"  // Agent: start it again when it ends without having been told to; the last one said is the one
-	OpStop   Op = "stop"   // end, leaving everything for the next keeper
-	OpLease  Op = "lease"  // Until: containers that need the machine's lease may run until then; it never shortens
-	OpMay    Op = "may"    // ContainerID: it needs the lease and may be started now, or why not
-	OpHold   Op = "hold"   // Sockets, which come with the request: hold these alone, for the agent that is guarded; its next guard, or its end for good, lets them go
-	OpTake   Op = "take"   // give back what is held: answered with Sockets
-	OpReturn Op = "return" // the agent that is guarded ends in order: start it again at once
-	OpAttach Op = "attach" // ContainerID: until the connection ends, what it prints is in the file at once
+	OpGuard  Op = "guard"  // Agent: supervise it in place of any earlier agent
+	OpStop   Op = "stop"   // exit, and keep the state for the next keeper
+	OpLease  Op = "lease"  // Until: extend the node's lease, never shorten it
+	OpMay    Op = "may"    // ContainerID: fail unless the lease allows it to start
+	OpHold   Op = "hold"   // Sockets: replace the held sockets; OpGuard or the agent's final exit closes them
+	OpTake   Op = "take"   // hand over the held sockets
+	OpReturn Op = "return" // the agent's next exit is planned, so restart it immediately
+	OpAttach Op = "attach" // ContainerID: no line buffering until the connection closes
 )
 
 // Request is one line from the client.
@@ -132,8 +131,8 @@ type Request struct {
 	ContainerID string   `json:"containerID,omitempty"`
 	Log         *Log     `json:"log,omitempty"`
 	Agent       *Agent   `json:"agent,omitempty"`
-	Until       int64    `json:"until,omitempty"`   // of the clock BootClock
-	Sockets     []string `json:"sockets,omitempty"` // the names of those that come with it, in order
+	Until       int64    `json:"until,omitempty"`   // in BootClock time
+	Sockets     []string `json:"sockets,omitempty"` // names of the attached descriptors, in order
 }
 
 // Response is one line to the client.
@@ -144,9 +143,8 @@ type Response struct {
 	Sockets []string `json:"sockets,omitempty"` // as in a request
 }
 
-// BootClock is how long ago the machine booted, in nanoseconds: a clock that
-// all processes of a machine share, that nobody sets, and that goes on while the
-// machine sleeps (clock_gettime(2), CLOCK_BOOTTIME).
+// BootClock returns CLOCK_BOOTTIME in nanoseconds. All processes on the host share this clock, it cannot be
+// set, and it advances during suspend.
 func BootClock() (int64, error) {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &t); err != nil {

@@ -15,16 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SocketsMax are held at once, at most.
+// SocketsMax is the maximum number of held sockets.
 const SocketsMax = 16
 
-// returnTimeout is how long a keeper has to give sockets back, and to hear that the
-// agent ends: one that hangs must not hold up either.
+// returnTimeout limits Take and Return, so that a hung keeper does not block the agent's startup or exit.
 const returnTimeout = 2 * time.Second
 
-// Take gets back the sockets that the keeper of a run directory holds, by the names
-// that they were held under; it holds them no longer. Where there is no keeper, or
-// one that cannot do that, there are none.
+// Take takes over the sockets that the keeper holds, by name. It returns none if there is no keeper or it does
+// not support OpTake.
 func Take(ctx context.Context, runDir string) map[string]*os.File {
 	ctx, cancel := context.WithTimeout(ctx, returnTimeout)
 	defer cancel()
@@ -41,7 +39,7 @@ func Take(ctx context.Context, runDir string) map[string]*os.File {
 	if _, err := conn.Write(append(q, '\n')); err != nil {
 		return nil
 	}
-	// The sockets come with the first byte of an answer that is short.
+	// The descriptors arrive with the first byte, and the response fits in one read.
 	line, control := make([]byte, 4096), make([]byte, unix.CmsgSpace(4*SocketsMax))
 	n, controls, _, _, err := conn.(*net.UnixConn).ReadMsgUnix(line, control)
 	fds := Received(control[:controls])
@@ -57,7 +55,7 @@ func Take(ctx context.Context, runDir string) map[string]*os.File {
 	return all
 }
 
-// Received are the descriptors in a message's control part.
+// Received returns the descriptors in a socket control message.
 func Received(control []byte) (fds []int) {
 	messages, err := unix.ParseSocketControlMessage(control)
 	if err != nil {
@@ -78,10 +76,9 @@ func CloseAll(fds []int) {
 	}
 }
 
-// Hold has the keeper hold a socket that this process listens on while the agent that
-// it guards is away: who connects meanwhile waits for the next one, which takes it.
-// nil: no longer. With a keeper that cannot do that, and without a guard, clients are
-// refused while there is no agent.
+// Hold makes the keeper hold a listening socket, so that clients wait during an agent restart until the next
+// agent calls Take. A nil socket releases the name. Without Guard, or with an older keeper, clients are
+// refused while the agent is down.
 func (c *Client) Hold(ctx context.Context, name string, socket syscall.Conn) error {
 	fd := -1
 	if socket != nil {
@@ -105,18 +102,18 @@ func (c *Client) Hold(ctx context.Context, name string, socket syscall.Conn) err
 	c.mu.Unlock()
 	conn, err := dial(ctx, c.cfg.RunDir)
 	if err != nil {
-		return nil // the next keeper is told
+		return nil // the next keeper gets the sockets when it starts
 	}
 	defer conn.Close()
-	return c.holds(ctx, conn)
+	return c.sendSockets(ctx, conn)
 }
 
-// holds tells a keeper that guards the agent which sockets to hold.
-func (c *Client) holds(ctx context.Context, conn net.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+// sendSockets sends the sockets to the keeper, if an agent is registered.
+func (c *Client) sendSockets(ctx context.Context, conn net.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	c.mu.Lock()
-	defer c.mu.Unlock() // they stay open until they are sent
+	defer c.mu.Unlock() // keeps the descriptors open until they are sent
 	if c.agent == nil {
 		return nil
 	}
@@ -137,30 +134,29 @@ func (c *Client) holds(ctx context.Context, conn net.Conn) error {
 	if _, _, err := conn.(*net.UnixConn).WriteMsgUnix(append(q, '\n'), rights, nil); err != nil {
 		return fmt.Errorf("%w: %w", errGone, err)
 	}
-	if _, err = answer(conn); err != nil && !errors.Is(err, errGone) {
-		c.cfg.Log.Debug("the keeper holds no sockets", "error", err) // it is older
+	if _, err = readResponse(conn); err != nil && !errors.Is(err, errGone) {
+		c.cfg.Log.Debug("the keeper holds no sockets", "error", err) // an older keeper
 		return nil
 	}
 	return err
 }
 
-// Return has the agent, this process, which ends in order and was not told to stay
-// away, started again at once. False: nobody starts it. That is so when the keeper
-// was ended too, as everybody is who runs on a machine that is switched off.
+// Return announces a planned exit of this agent, so that the keeper restarts it immediately. It returns false
+// if no restart will happen because the keeper was stopped too, as during a host shutdown.
 func (c *Client) Return(ctx context.Context) bool {
-	c.cancel() // no further keeper, which would not know of that
+	c.cancel() // start no new keeper, which would miss the request
 	<-c.done
 	c.mu.Lock()
 	lost := c.lost
 	c.mu.Unlock()
-	if !lost.IsZero() && time.Since(lost) < together {
+	if !lost.IsZero() && time.Since(lost) < shutdownWindow {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, returnTimeout)
 	defer cancel()
-	_, err := once(ctx, c.cfg.RunDir, Request{Op: OpReturn})
-	return !errors.Is(err, errGone) // one that does not know the word starts it as one that failed
+	_, err := requestOnce(ctx, c.cfg.RunDir, Request{Op: OpReturn})
+	return !errors.Is(err, errGone) // a keeper without OpReturn restarts the agent as after a crash
 }
 
-// together is how long after the keeper an agent ends that is ended together with it.
-const together = 5 * time.Second
+// shutdownWindow is how soon after the keeper's exit the agent's exit counts as part of the same shutdown.
+const shutdownWindow = 5 * time.Second

@@ -16,8 +16,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
-// whoAnswers connects once, and waits for as long as it takes.
-func (g guarded) whoAnswers() int {
+// servingPID connects once, waits for the response and returns the PID of the agent that sent it.
+func (g guarded) servingPID() int {
 	g.t.Helper()
 	c, err := net.Dial("unix", filepath.Join(g.dir, "api"))
 	if err != nil {
@@ -35,8 +35,8 @@ func (g guarded) whoAnswers() int {
 	return pid
 }
 
-// gone returns when a process has ended.
-func (g guarded) gone(pid int) {
+// waitExit waits until a process has exited.
+func (g guarded) waitExit(pid int) {
 	g.t.Helper()
 	g.until("it has ended", func() bool {
 		b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
@@ -44,7 +44,7 @@ func (g guarded) gone(pid int) {
 	})
 }
 
-func TestWhoConnectsWhileTheAgentIsAwayWaits(t *testing.T) {
+func TestClientsWaitDuringAnAgentRestart(t *testing.T) {
 	g := startGuarded(t)
 	pid := g.await(0)
 	for _, by := range []unix.Signal{unix.SIGKILL, unix.SIGTERM, unix.SIGTERM, unix.SIGTERM} {
@@ -52,8 +52,8 @@ func TestWhoConnectsWhileTheAgentIsAwayWaits(t *testing.T) {
 		if err := unix.Kill(pid, by); err != nil {
 			t.Fatal(err)
 		}
-		g.gone(pid)
-		next := g.whoAnswers()
+		g.waitExit(pid)
+		next := g.servingPID()
 		if next == pid {
 			t.Fatalf("%v: process %d answers, which has ended", by, pid)
 		}
@@ -66,7 +66,7 @@ func TestWhoConnectsWhileTheAgentIsAwayWaits(t *testing.T) {
 		}
 	}
 
-	// Another keeper holds them too.
+	// A restarted keeper holds the sockets too.
 	old, err := keeperPID(g.dir)
 	if err != nil {
 		t.Fatal(err)
@@ -76,15 +76,15 @@ func TestWhoConnectsWhileTheAgentIsAwayWaits(t *testing.T) {
 	g.until("another keeper holds them", func() bool {
 		return strings.Contains(g.read("keeper.log")[said:], "holding the agent's listening sockets")
 	})
-	g.whoAnswers()
+	g.servingPID()
 	g.kill(pid)
-	g.gone(pid)
-	if next := g.whoAnswers(); next == pid {
+	g.waitExit(pid)
+	if next := g.servingPID(); next == pid {
 		t.Errorf("process %d answers, which has ended", pid)
 	}
 	pid = g.await(pid)
 
-	// One that does not come up is not waited for.
+	// Clients are refused if the agent fails to start.
 	broken := filepath.Join(g.dir, "broken")
 	if err := os.WriteFile(broken, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestWhoConnectsWhileTheAgentIsAwayWaits(t *testing.T) {
 		return err != nil
 	})
 
-	// An agent that knows of no sockets but its own comes up nevertheless.
+	// An agent without socket handover still starts.
 	if err := os.WriteFile(filepath.Join(g.dir, "old"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -106,12 +106,12 @@ func TestWhoConnectsWhileTheAgentIsAwayWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	pid = g.await(pid)
-	if now := g.whoAnswers(); now != pid {
+	if now := g.servingPID(); now != pid {
 		t.Errorf("process %d answers, not %d", now, pid)
 	}
 }
 
-// TestAnOlderAgentFindsItsAddressesFree: it does not take what is held for it.
+// An older agent does not take over the held sockets, and must be able to bind their addresses.
 func TestAnOlderAgentFindsItsAddressesFree(t *testing.T) {
 	g := startGuarded(t)
 	pid := g.await(0)
@@ -120,12 +120,12 @@ func TestAnOlderAgentFindsItsAddressesFree(t *testing.T) {
 	}
 	g.kill(pid)
 	pid = g.await(pid)
-	if now := g.whoAnswers(); now != pid {
+	if now := g.servingPID(); now != pid {
 		t.Errorf("process %d answers, not %d", now, pid)
 	}
 }
 
-// TestAnOlderKeeperHoldsNothing, and does its work.
+// The client must work with a keeper that does not support socket handover.
 func TestAnOlderKeeperHoldsNothing(t *testing.T) {
 	dir := runDir(t)
 	l, err := net.Listen("unix", keeper.Socket(dir))
@@ -173,8 +173,8 @@ func TestAnOlderKeeperHoldsNothing(t *testing.T) {
 	}
 }
 
-// TestAMachineThatIsSwitchedOff ends the keeper and the agent together: neither comes back.
-func TestAMachineThatIsSwitchedOff(t *testing.T) {
+// A host shutdown stops the keeper and the agent together.
+func TestHostShutdownDoesNotRestartTheAgent(t *testing.T) {
 	g := startGuarded(t)
 	agent := g.await(0)
 	old, err := keeperPID(g.dir)
@@ -186,12 +186,12 @@ func TestAMachineThatIsSwitchedOff(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	g.gone(agent)
-	g.gone(old)
+	g.waitExit(agent)
+	g.waitExit(old)
 	g.until("nobody is left who would start it again", func() bool {
 		_, err := keeperPID(g.dir)
 		log := g.read("keeper.log")
-		// One that the agent was starting while it ended was never told of it.
+		// The agent may have spawned a keeper just before it exited, without registering there.
 		untold := strings.LastIndex(log, "keeper started") > strings.LastIndex(log, "supervising the agent")
 		return err != nil || untold || strings.Contains(log, "the agent shut down cleanly")
 	})

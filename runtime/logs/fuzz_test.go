@@ -22,7 +22,7 @@ func FuzzRead(f *testing.F) {
 		read := func(o Options) []byte {
 			var out bytes.Buffer
 			if err := Read(t.Context(), path, o, &out); err != nil {
-				t.Fatalf("%+v: %v", o, err)
+				t.Fatalf("read with %+v: %v", o, err)
 			}
 			return out.Bytes()
 		}

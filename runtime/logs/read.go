@@ -24,8 +24,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// Options say which part of a log is wanted, with the meanings that
-// [corev1.PodLogOptions] give them.
+// Options select a part of a log, as [corev1.PodLogOptions] do.
 type Options struct {
 	Tail       int64 // last lines only; negative: all
 	Since      time.Time
@@ -33,13 +32,13 @@ type Options struct {
 	Limit      int64  // bytes; 0: none
 	Stream     string // stdout, stderr or, empty, both
 
-	// Follow goes on until Ended is closed and everything was read.
+	// Follow keeps reading until Ended is closed and the end of the log is reached.
 	Follow bool
 	Ended  <-chan struct{}
-	Begun  chan<- struct{} // closed once it is settled where to begin; may be nil
+	Begun  chan<- struct{} // if not nil, closed once the start position is fixed
 }
 
-// OptionsOf translates what a client asks for; now is when it asked.
+// OptionsOf converts the options of a request that arrived at now.
 func OptionsOf(o *corev1.PodLogOptions, now time.Time) Options {
 	r := Options{Tail: ptr.Deref(o.TailLines, -1), Limit: ptr.Deref(o.LimitBytes, 0), Timestamps: o.Timestamps, Follow: o.Follow}
 	if o.SinceTime != nil {
@@ -54,14 +53,13 @@ func OptionsOf(o *corev1.PodLogOptions, now time.Time) Options {
 	return r
 }
 
-// errLimit ends a reading that has reached Options.Limit.
+// errLimit stops a read at Options.Limit.
 var errLimit = errors.New("limit reached")
 
-// Read writes the log at path to w. A w that has a method Flush is flushed
-// whenever everything there is was written. The error is fs.ErrNotExist if
-// there is no such log, ctx's own if it ended first.
+// Read writes the log at path to w. If w has a Flush method, Read calls it whenever it has caught up. The
+// error is fs.ErrNotExist for a missing log, or ctx.Err() after cancellation.
 func Read(ctx context.Context, path string, o Options, w io.Writer) error {
-	r := &reader{path: path, options: o, w: bufio.NewWriterSize(w, 32<<10), left: math.MaxInt64, fresh: true}
+	r := &reader{path: path, options: o, w: bufio.NewWriterSize(w, 32<<10), left: math.MaxInt64, atLineStart: true}
 	if o.Limit > 0 {
 		r.left = o.Limit
 	}
@@ -98,14 +96,14 @@ type reader struct {
 	in   *bufio.Reader
 	part []byte // an entry whose end is not written yet
 
-	w       *bufio.Writer
-	flusher interface{ Flush() }
-	left    int64 // bytes that may still be written
-	fresh   bool  // the next entry begins a line
+	w           *bufio.Writer
+	flusher     interface{ Flush() }
+	left        int64 // bytes that may still be written
+	atLineStart bool  // the next entry begins a line
 }
 
 func (r *reader) run(ctx context.Context) error {
-	if err := r.begin(); err != nil {
+	if err := r.seekStart(); err != nil {
 		return err
 	}
 	if r.options.Begun != nil {
@@ -116,9 +114,8 @@ func (r *reader) run(ctx context.Context) error {
 		if err := r.drain(ctx); err != nil {
 			return err
 		}
-		// At the end of this file. If there is a later one, nobody writes to
-		// this any more: look at its end once more, then go on there.
-		later, err := r.later()
+		// If a newer file exists, this one is complete. Read its last entries, then switch.
+		later, err := r.openNext()
 		if err != nil {
 			return err
 		}
@@ -144,7 +141,7 @@ func (r *reader) run(ctx context.Context) error {
 		case <-r.options.Ended:
 			ended = true
 		case err := <-r.watcher.Errors:
-			if !errors.Is(err, fsnotify.ErrEventOverflow) { // which says: look
+			if !errors.Is(err, fsnotify.ErrEventOverflow) { // after an overflow, just read again
 				return fmt.Errorf("follow %s: %w", r.path, err)
 			}
 		case <-r.watcher.Events:
@@ -152,9 +149,8 @@ func (r *reader) run(ctx context.Context) error {
 	}
 }
 
-// begin opens the first file of which something is wanted, and goes to where
-// that begins.
-func (r *reader) begin() error {
+// seekStart opens the file in which the selected entries start, and seeks there.
+func (r *reader) seekStart() error {
 	files, err := r.open()
 	if err != nil {
 		return err
@@ -162,7 +158,7 @@ func (r *reader) begin() error {
 	if len(files) == 0 {
 		return fmt.Errorf("log %s: %w", r.path, fs.ErrNotExist)
 	}
-	// The newest that begins early enough is where to begin.
+	// For Tail, go back from the newest file until there are enough lines.
 	at, offset := 0, int64(0)
 	if want := r.options.Tail; want >= 0 {
 		for at = len(files) - 1; ; at-- {
@@ -216,7 +212,7 @@ func (r *reader) use(f *os.File) error {
 	return nil
 }
 
-// open opens all files of the log, oldest first, as they were at one moment.
+// open opens a consistent set of the log's files, oldest first.
 func (r *reader) open() ([]*os.File, error) {
 	for {
 		before, err := stat(r.path)
@@ -265,7 +261,7 @@ func sameFile(a, b fs.FileInfo) bool {
 	return os.SameFile(a, b)
 }
 
-// Files of the log at path that there are, oldest first.
+// Files returns the existing files of the log at path, oldest first.
 func Files(path string) ([]string, error) {
 	entries, err := os.ReadDir(filepath.Dir(path))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -287,21 +283,20 @@ func Files(path string) ([]string, error) {
 	return files, nil
 }
 
-// later opens the file that comes after the one being read; nil if that is
-// the last.
-func (r *reader) later() (*os.File, error) {
+// openNext opens the file after the current one. It returns nil if there is none.
+func (r *reader) openNext() (*os.File, error) {
 	st, err := stat(r.path)
 	if err != nil {
 		return nil, err
 	}
 	if st == nil || os.SameFile(st, r.st) {
-		return nil, nil // or between the two steps of a rotation, or removed
+		return nil, nil // st is nil during a rotation or after removal
 	}
 	files, err := r.open()
 	if err != nil {
 		return nil, err
 	}
-	// Its successor; if it was removed for its age, the oldest.
+	// If rotation has deleted the current file, continue with the oldest.
 	next := 0
 	for i, f := range files {
 		if st, e := f.Stat(); e == nil && os.SameFile(st, r.st) {
@@ -374,8 +369,7 @@ func (r *reader) drain(ctx context.Context) error {
 	}
 }
 
-// entry writes one if it is wanted: TIME STREAM TAG TEXT. Others than the
-// keeper's are passed over.
+// entry writes a line "TIME STREAM TAG TEXT" if the options select it. It skips malformed lines.
 func (r *reader) entry(line []byte) error {
 	stamp, rest, _ := bytes.Cut(line, []byte{' '})
 	stream, rest, _ := bytes.Cut(rest, []byte{' '})
@@ -387,15 +381,15 @@ func (r *reader) entry(line []byte) error {
 	if at.Before(r.options.Since) || r.options.Stream != "" && r.options.Stream != string(stream) {
 		return nil
 	}
-	if r.fresh && r.options.Timestamps {
+	if r.atLineStart && r.options.Timestamps {
 		if err := r.write(append(at.AppendFormat(nil, "2006-01-02T15:04:05.000000000Z07:00"), ' ')); err != nil {
 			return err
 		}
 	}
-	r.fresh = true
+	r.atLineStart = true
 	if len(tag) > 0 && tag[0] == 'P' {
 		text = bytes.TrimSuffix(text, []byte{'\n'})
-		r.fresh = false
+		r.atLineStart = false
 	}
 	return r.write(text)
 }
@@ -440,8 +434,7 @@ func Remove(path string) error {
 	return errors.Join(errs...)
 }
 
-// RemovePod removes all logs of a pod. dir is where the pods' directories are,
-// NAMESPACE_NAME_UID.
+// RemovePod removes all logs of a pod. dir contains the pods' directories, named NAMESPACE_NAME_UID.
 func RemovePod(dir, uid string) error {
 	all, err := Of(dir, uid)
 	errs := []error{err}
@@ -451,7 +444,7 @@ func RemovePod(dir, uid string) error {
 	return errors.Join(errs...)
 }
 
-// Of are the directories in dir that hold logs of a pod.
+// Of returns the log directories of a pod in dir.
 func Of(dir, uid string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -481,8 +474,7 @@ func Pods(dir string) ([]string, error) {
 	return uids, nil
 }
 
-// UID of the pod whose logs are in a directory of that name; empty if it is
-// not one.
+// UID returns the pod UID in the name of a log directory, or "" for any other name.
 func UID(name string) string {
 	parts := strings.Split(name, "_")
 	if len(parts) != 3 {

@@ -31,12 +31,12 @@ func put(t testing.TB, path, text string) {
 
 const day = "2026-07-26T10:00:0"
 
-func TestWhatIsRead(t *testing.T) {
+func TestOptionsSelectEntries(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "0.log")
 	put(t, path+".20260726-100000", day+"0.000000000Z stdout F one\n"+day+"1.000000000Z stderr F two\n")
 	put(t, path+".20260726-100000.0001", day+"2.5Z stdout P thr\n"+day+"2.600000000Z stdout F ee\n")
 	put(t, path, "no entry\n"+day+"3.000000000Z stdout F four\n"+day+"4.000000000Z stdout P five")
-	// What is not ended by a newline is being written just now.
+	// The last entry has no newline, so it is still being written.
 	old := time.Date(2026, 7, 26, 10, 0, 1, 0, time.UTC)
 	if err := os.Chtimes(path+".20260726-100000", old, old); err != nil {
 		t.Fatal(err)
@@ -165,7 +165,7 @@ func TestFollowWhenTheFileBeingReadIsRemoved(t *testing.T) {
 	out.await(t, "one\n")
 	put(t, path+".20260726-100002", day+"0Z stdout F two\n")
 	put(t, path+".new", day+"0Z stdout F three\n")
-	// The file being read goes, and there are two later ones.
+	// The current file is deleted while two newer ones exist.
 	if err := os.Rename(path+".new", path); err != nil {
 		t.Fatal(err)
 	}
@@ -176,7 +176,7 @@ func TestFollowWhenTheFileBeingReadIsRemoved(t *testing.T) {
 	}
 }
 
-func TestFollowEndsWithItsReader(t *testing.T) {
+func TestFollowStopsOnCancellation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "0.log")
 	put(t, path, day+"0Z stdout F one\n")
 	ctx, cancel := context.WithCancel(t.Context())

@@ -17,43 +17,42 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// ServeAttach connects a client to a container's first process: what it prints
-// from now on until it ends, its standard input and terminal if it has them. With
-// an input that stays open for others (stdinOnce: false) it ends when this client's does.
+// ServeAttach attaches a client to a container's main process: its output from now on, and its stdin and
+// terminal if it has them. If stdin stays open for other clients (stdinOnce: false), the session ends with
+// this client's input.
 //
-// What it prints is read from its log, so that a client that reads slowly never
-// holds the container up.
+// Output is read from the log, so a slow client never blocks the container.
 func (s *Streams) ServeAttach(w http.ResponseWriter, r *http.Request, p *corev1.Pod, o *corev1.PodAttachOptions) {
 	name, err := containerName(p, o.Container)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
-	id, err := runningOf(p, name)
+	id, err := runningContainerID(p, name)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	path, err := s.path(p, name, id)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	c := pod.PartOf(p, name).Container
-	// What a container has not is not taken from the client either; it may be sent all the same.
+	// A client may send input to a container without stdin. It is ignored.
 	var stdin io.WriteCloser
 	if o.Stdin && c.Stdin {
 		if stdin, err = s.c.Runtime.Stdin(r.Context(), id); err != nil {
-			refuse(w, apierrors.NewInternalError(fmt.Errorf("attach to container %q in pod %q: %w", name, p.Name, err)))
+			writeError(w, apierrors.NewInternalError(fmt.Errorf("attach to container %q in pod %q: %w", name, p.Name, err)))
 			return
 		}
 		defer stdin.Close()
 	}
 	serve(w, r, &remotecommand.Options{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr && !o.TTY, TTY: o.TTY},
 		func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error {
-			ready, said := make(chan struct{}), make(chan struct{})
+			ready, detached := make(chan struct{}), make(chan struct{})
 			if stdin != nil {
-				go s.feed(ctx, ready, said, id, c, in, stdin)
+				go s.copyInput(ctx, ready, detached, id, c, in, stdin)
 			}
 			if c.TTY && o.TTY {
 				go s.resize(ctx, id, resize)
@@ -65,14 +64,14 @@ func (s *Streams) ServeAttach(w http.ResponseWriter, r *http.Request, p *corev1.
 			if o.Stderr && !o.TTY {
 				outputs["stderr"] = errs
 			}
-			return s.print(ctx, id, path, outputs, ready, said)
+			return s.copyOutput(ctx, id, path, outputs, ready, detached)
 		})
 }
 
-// print writes what a container prints from the closing of ready on until its end,
-// or that of said.
-func (s *Streams) print(ctx context.Context, id, path string, outputs map[string]io.Writer, ready chan<- struct{}, said <-chan struct{}) error {
-	ended := first(ctx, s.ended(ctx, id), said)
+// copyOutput streams a container's new output until it exits or detached is closed. It closes ready once no
+// output can be missed.
+func (s *Streams) copyOutput(ctx context.Context, id, path string, outputs map[string]io.Writer, ready chan<- struct{}, detached <-chan struct{}) error {
+	ended := either(ctx, s.watchExit(ctx, id), detached)
 	if len(outputs) == 0 {
 		close(ready)
 		select {
@@ -93,7 +92,7 @@ func (s *Streams) print(ctx context.Context, id, path string, outputs map[string
 		})
 	}
 	go func() {
-		for _, settled := range begun { // or the beginning of a line is in the log before anybody reads it
+		for _, settled := range begun { // otherwise a flushed partial line could precede the readers' start position
 			select {
 			case <-settled:
 			case <-ctx.Done():
@@ -110,8 +109,8 @@ func (s *Streams) print(ctx context.Context, id, path string, outputs map[string
 	return all.Wait()
 }
 
-// first is closed with the first of a and b, unless ctx ends before.
-func first(ctx context.Context, a, b <-chan struct{}) <-chan struct{} {
+// either returns a channel that is closed when a or b is, unless ctx is done first.
+func either(ctx context.Context, a, b <-chan struct{}) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		select {
@@ -125,9 +124,9 @@ func first(ctx context.Context, a, b <-chan struct{}) <-chan struct{} {
 	return done
 }
 
-// feed passes on what the client types, once somebody reads the answers. The end of it is that of the
-// container's standard input if the container is to have just one client; else it closes said.
-func (s *Streams) feed(ctx context.Context, ready <-chan struct{}, said chan<- struct{}, id string, c *corev1.Container, in io.Reader, stdin io.WriteCloser) {
+// copyInput copies the client's input once ready is closed. At EOF it closes the container's stdin if that has
+// stdinOnce and no TTY, and otherwise closes detached.
+func (s *Streams) copyInput(ctx context.Context, ready <-chan struct{}, detached chan<- struct{}, id string, c *corev1.Container, in io.Reader, stdin io.WriteCloser) {
 	select {
 	case <-ready:
 	case <-ctx.Done():
@@ -135,10 +134,10 @@ func (s *Streams) feed(ctx context.Context, ready <-chan struct{}, said chan<- s
 	_, _ = io.Copy(stdin, in)
 	stdin.Close()
 	if !c.StdinOnce || c.TTY {
-		close(said)
+		close(detached)
 		return
 	}
-	// Also, and above all, when the client has gone.
+	// This must also happen after the client has disconnected.
 	if err := s.c.Runtime.CloseStdin(context.WithoutCancel(ctx), id); err != nil {
 		s.c.Log.Debug("cannot close standard input", "container", id, "error", err)
 	}

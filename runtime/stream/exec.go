@@ -18,14 +18,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// As kubelet does.
+// The timeouts match kubelet's.
 const (
 	idleTimeout     = 4 * time.Hour
 	creationTimeout = remotecommand.DefaultStreamCreationTimeout
 )
 
-// action is what a client's streams are connected to. An error that is a
-// [utilexec.ExitError] is an exit code.
+// action handles a client's streams. It reports an exit code as a [utilexec.ExitError].
 type action func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error
 
 // ServeExec runs a process in a container. As in Kubernetes, a client that disconnects closes the
@@ -33,21 +32,21 @@ type action func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, re
 func (s *Streams) ServeExec(w http.ResponseWriter, r *http.Request, p *corev1.Pod, o *corev1.PodExecOptions) {
 	name, err := containerName(p, o.Container)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
-	id, err := runningOf(p, name)
+	id, err := runningContainerID(p, name)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	if len(o.Command) == 0 {
-		refuse(w, apierrors.NewBadRequest("exec requires a command"))
+		writeError(w, apierrors.NewBadRequest("exec requires a command"))
 		return
 	}
 	serve(w, r, &remotecommand.Options{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr && !o.TTY, TTY: o.TTY},
 		func(ctx context.Context, in io.Reader, out, errs io.WriteCloser, resize <-chan remotecommand.TerminalSize) error {
-			// What was not asked for may be there all the same, and lead nowhere.
+			// A stream that the client did not request may be non-nil but unconnected.
 			spec := container.ExecSpec{Command: o.Command, TTY: o.TTY, Stdout: io.Discard, Stderr: io.Discard}
 			if o.Stdin {
 				spec.Stdin = in
@@ -83,7 +82,7 @@ func (s *Streams) exec(ctx context.Context, id string, spec container.ExecSpec) 
 	}
 }
 
-// sizes translates.
+// sizes converts terminal resize events for the runtime.
 func sizes(ctx context.Context, in <-chan remotecommand.TerminalSize) <-chan container.Size {
 	out := make(chan container.Size)
 	go func() {
@@ -102,7 +101,7 @@ func sizes(ctx context.Context, in <-chan remotecommand.TerminalSize) <-chan con
 // serve opens the client's streams and connects do to them.
 func serve(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do action) {
 	if !o.Stdin && !o.Stdout && !o.Stderr {
-		refuse(w, apierrors.NewBadRequest("you must specify at least 1 of stdin, stdout, stderr"))
+		writeError(w, apierrors.NewBadRequest("you must specify at least 1 of stdin, stdout, stderr"))
 		return
 	}
 	ctx, cancel := context.WithCancel(r.Context())

@@ -19,8 +19,8 @@ import (
 	"github.com/troupe-sh/troupe/runtime/container"
 )
 
-// ServePortForward connects a client to ports of a pod, as often as it likes
-// until it goes: over SPDY, SPDY in a WebSocket, or WebSocket channels.
+// ServePortForward forwards a client's connections to a pod's ports until it disconnects. It supports SPDY,
+// SPDY tunneled in a WebSocket, and WebSocket channels.
 func (s *Streams) ServePortForward(w http.ResponseWriter, r *http.Request, p *corev1.Pod, o *corev1.PodPortForwardOptions) {
 	w = linger.ResponseWriter(w)
 	if wsstream.IsWebSocketRequestWithTunnelingProtocol(r) {
@@ -34,12 +34,12 @@ func (s *Streams) ServePortForward(w http.ResponseWriter, r *http.Request, p *co
 func (s *Streams) forward(w http.ResponseWriter, r *http.Request, p *corev1.Pod, o *corev1.PodPortForwardOptions) {
 	for _, port := range o.Ports {
 		if port < 1 || port > 65535 {
-			refuse(w, apierrors.NewBadRequest(fmt.Sprintf("port %d of pod %s: must be between 1 and 65535", port, p.Name)))
+			writeError(w, apierrors.NewBadRequest(fmt.Sprintf("port %d of pod %s: must be between 1 and 65535", port, p.Name)))
 			return
 		}
 	}
 	if wsstream.IsWebSocketRequest(r) && len(o.Ports) == 0 {
-		refuse(w, apierrors.NewBadRequest("port forwarding over a WebSocket without SPDY must specify its ports, for example ?ports=80"))
+		writeError(w, apierrors.NewBadRequest("port forwarding over a WebSocket without SPDY must specify its ports, for example ?ports=80"))
 		return
 	}
 	ctx, cancel := context.WithCancel(r.Context())
@@ -48,10 +48,10 @@ func (s *Streams) forward(w http.ResponseWriter, r *http.Request, p *corev1.Pod,
 		&portforward.V4Options{Ports: o.Ports}, idleTimeout, creationTimeout, portforward.SupportedProtocols)
 }
 
-// forwarder makes the connections of one client.
+// forwarder dials the pod for one client.
 type forwarder struct {
 	runtime container.Runtime
-	client  context.Context // ends when the client goes
+	client  context.Context // canceled when the client disconnects
 }
 
 // PortForward implements [portforward.PortForwarder].
@@ -63,7 +63,7 @@ func (f forwarder) PortForward(_ context.Context, _, uid string, port int32, cli
 	defer conn.Close()
 	defer context.AfterFunc(f.client, func() { conn.Close() })()
 	go func() {
-		// The client may say that it sends no more, and still listen.
+		// Pass on a half-close: the client may still be reading.
 		_, _ = io.Copy(conn, client)
 		if half, ok := conn.(interface{ CloseWrite() error }); ok {
 			_ = half.CloseWrite()
@@ -71,13 +71,13 @@ func (f forwarder) PortForward(_ context.Context, _, uid string, port int32, cli
 	}()
 	_, err = io.Copy(client, conn)
 	if f.client.Err() != nil {
-		return nil // nobody is there to be told
+		return nil // the client has disconnected
 	}
 	return err
 }
 
-// tunnel is the answer to a SPDY request that came in a WebSocket: the tunnel
-// around it wants the answer's header on the connection, as a proxy would see it.
+// tunnel is the ResponseWriter for SPDY in a WebSocket. The tunneling handler expects the upgrade response on
+// the hijacked connection, as from a proxied server.
 type tunnel struct{ http.ResponseWriter }
 
 // WriteHeader implements [http.ResponseWriter].

@@ -25,7 +25,7 @@ import (
 )
 
 // Dial connects to a server of the test, in place of port 80.
-func (m *machine) Dial(ctx context.Context, sandbox string, port uint16) (net.Conn, error) {
+func (m *stubRuntime) Dial(ctx context.Context, sandbox string, port uint16) (net.Conn, error) {
 	switch {
 	case sandbox != "u1":
 		return nil, fmt.Errorf("sandbox %s: %w", sandbox, container.ErrNotFound)
@@ -35,7 +35,7 @@ func (m *machine) Dial(ctx context.Context, sandbox string, port uint16) (net.Co
 	return new(net.Dialer).DialContext(ctx, "tcp", m.listens)
 }
 
-// serveTCP answers each connection with f, and tells what became of it.
+// serveTCP handles each connection with f, and sends f's result on the returned channel.
 func (l *lab) serveTCP(t *testing.T, f func(net.Conn) error) (ended chan error) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -60,7 +60,7 @@ func (l *lab) serveTCP(t *testing.T, f func(net.Conn) error) (ended chan error) 
 	return ended
 }
 
-// forwarders are the ways in which clients come.
+// forwarders has a client for each protocol.
 var forwarders = map[string]func(*testing.T, *lab) httpstream.Dialer{
 	"SPDY": func(t *testing.T, l *lab) httpstream.Dialer {
 		transport, upgrader, err := spdy.RoundTripperFor(&rest.Config{Host: l.server.URL})
@@ -78,7 +78,7 @@ var forwarders = map[string]func(*testing.T, *lab) httpstream.Dialer{
 	},
 }
 
-// forward listens on a port of the test that leads to one of the pod.
+// forward forwards a local port to a port of the pod.
 func (l *lab) forward(t *testing.T, d httpstream.Dialer, port int) (address string, halt chan<- struct{}, done <-chan error) {
 	t.Helper()
 	halted, ready, ended := make(chan struct{}), make(chan struct{}), make(chan error, 1)
@@ -159,7 +159,7 @@ func TestPortForwardEndsWithItsClient(t *testing.T) {
 					return err
 				}
 				began <- struct{}{}
-				for { // also half an end is none for this server
+				for { // this server ignores a half-close
 					if _, err := c.Write(one); err != nil {
 						return nil
 					}
@@ -187,13 +187,13 @@ func TestPortForwardEndsWithItsClient(t *testing.T) {
 	}
 }
 
-func TestPortForwardWhereNobodyListens(t *testing.T) {
+func TestPortForwardToAClosedPort(t *testing.T) {
 	for name, dialer := range forwarders {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t)
 			address, _, done := l.forward(t, dialer(t, l), 81)
-			// The session of a client that hears why ends. One whose stream is
-			// reset before it was confirmed goes on, and hears of the next one.
+			// The client ends its session when it receives the error. It can miss that if the stream is reset before it is
+			// confirmed, so connect again.
 			late := time.After(time.Minute)
 			for {
 				if c, err := net.Dial("tcp", address); err == nil {

@@ -17,14 +17,13 @@ import (
 	"github.com/troupe-sh/troupe/runtime/logs"
 )
 
-// serveLogSocket sends a log to a browser or whoever else asks for it by WebSocket:
-// messages that are bytes of it, after an empty one.
+// serveLogSocket sends a log over a WebSocket: an empty message, and then chunks of the log.
 func (s *Streams) serveLogSocket(w http.ResponseWriter, r *http.Request, path string, o logs.Options) {
 	protocols := wsstream.NewDefaultReaderProtocols()
 	asked := websocket.Subprotocols(r)
 	if len(asked) > 0 && !slices.ContainsFunc(asked, func(p string) bool { _, ok := protocols[p]; return ok }) { // wsstream would wait for ever
 		known := slices.DeleteFunc(slices.Sorted(maps.Keys(protocols)), func(p string) bool { return p == "" })
-		refuse(w, apierrors.NewBadRequest(fmt.Sprintf("WebSocket subprotocol %s is not supported for logs: request %s, or no subprotocol", strings.Join(asked, ", "), strings.Join(known, " or "))))
+		writeError(w, apierrors.NewBadRequest(fmt.Sprintf("WebSocket subprotocol %s is not supported for logs: request %s, or no subprotocol", strings.Join(asked, ", "), strings.Join(known, " or "))))
 		return
 	}
 	ctx, cancel := context.WithCancel(r.Context())

@@ -31,7 +31,7 @@ import (
 type Config struct {
 	Runtime container.Runtime
 	LogDir  string // DATA/logs/pods
-	// Drain returns when all that a container printed until its end is in its log.
+	// Drain waits until all output of an exited container is in its log.
 	Drain func(ctx context.Context, containerID string) error
 	// Attach turns off line buffering for a container's log until ctx ends. It calls attached,
 	// possibly more than once, when the change has taken effect.
@@ -39,68 +39,68 @@ type Config struct {
 	Log    *slog.Logger
 }
 
-// Streams of the containers of one machine.
+// Streams serves the streaming requests for a node's containers.
 type Streams struct {
 	c           Config
 	unsubscribe func()
 
-	mu   sync.Mutex
-	ears map[string]map[chan struct{}]bool // container ID → who wants to know that something happened to it
+	mu       sync.Mutex
+	watchers map[string]map[chan struct{}]bool // notified of runtime events, by container ID
 }
 
-// New serves until Close.
+// New returns a Streams that is subscribed to the runtime's events until Close.
 func New(c Config) *Streams {
-	s := &Streams{c: c, ears: map[string]map[chan struct{}]bool{}}
-	s.unsubscribe = c.Runtime.Subscribe(s.happened)
+	s := &Streams{c: c, watchers: map[string]map[chan struct{}]bool{}}
+	s.unsubscribe = c.Runtime.Subscribe(s.onEvent)
 	return s
 }
 
-// Close ends what New began; streams that are open go on until they end.
+// Close unsubscribes from the runtime. It does not close open streams.
 func (s *Streams) Close() { s.unsubscribe() }
 
-func (s *Streams) happened(e container.Event) {
+func (s *Streams) onEvent(e container.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, ears := range s.ears {
+	for id, watchers := range s.watchers {
 		if id != e.ContainerID && e.Kind != container.Gap {
 			continue
 		}
-		for ear := range ears {
+		for notify := range watchers {
 			select {
-			case ear <- struct{}{}:
-			default: // it has not yet looked at the last
+			case notify <- struct{}{}:
+			default: // a notification is already pending
 			}
 		}
 	}
 }
 
-// ended returns what is closed when the container has ended and all its output
-// is in its log. It watches until then or until ctx ends.
-func (s *Streams) ended(ctx context.Context, id string) <-chan struct{} {
-	ear := make(chan struct{}, 1)
+// watchExit returns a channel that is closed when the container has exited and its log is complete. It stops
+// watching when ctx is done.
+func (s *Streams) watchExit(ctx context.Context, id string) <-chan struct{} {
+	notify := make(chan struct{}, 1)
 	s.mu.Lock()
-	if s.ears[id] == nil {
-		s.ears[id] = map[chan struct{}]bool{}
+	if s.watchers[id] == nil {
+		s.watchers[id] = map[chan struct{}]bool{}
 	}
-	s.ears[id][ear] = true
+	s.watchers[id][notify] = true
 	s.mu.Unlock()
 	done := make(chan struct{})
 	go func() {
 		defer func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if delete(s.ears[id], ear); len(s.ears[id]) == 0 {
-				delete(s.ears, id)
+			if delete(s.watchers[id], notify); len(s.watchers[id]) == 0 {
+				delete(s.watchers, id)
 			}
 		}()
 		for {
-			// While the runtime does not answer, the container counts as running; Gap says when it is back.
+			// While the runtime is unavailable, assume that the container runs. A Gap event follows the reconnect.
 			c, err := s.c.Runtime.Container(ctx, id)
 			if errors.Is(err, container.ErrNotFound) || err == nil && c.State == container.Exited {
 				break
 			}
 			select {
-			case <-ear:
+			case <-notify:
 			case <-ctx.Done():
 				return
 			}
@@ -111,8 +111,7 @@ func (s *Streams) ended(ctx context.Context, id string) <-chan struct{} {
 	return done
 }
 
-// drain makes the log of a container that has ended complete. If the keeper
-// cannot be reached the log is what it is.
+// drain waits until the log of an exited container is complete. A failure is only logged.
 func (s *Streams) drain(ctx context.Context, id string) {
 	if err := s.c.Drain(ctx, id); err != nil && ctx.Err() == nil {
 		s.c.Log.Warn("end of log may be missing", "container", id, "error", err)
@@ -123,22 +122,22 @@ func (s *Streams) drain(ctx context.Context, id string) {
 func (s *Streams) ServeLog(w http.ResponseWriter, r *http.Request, p *corev1.Pod, o *corev1.PodLogOptions) {
 	name, err := containerName(p, o.Container)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
-	id, err := logOf(p, name, o.Previous)
+	id, err := logContainerID(p, name, o.Previous)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	path, err := s.path(p, name, id)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	options := logs.OptionsOf(o, time.Now())
 	if options.Follow {
-		options.Ended = s.ended(r.Context(), id)
+		options.Ended = s.watchExit(r.Context(), id)
 	} else if state := status(p, name).State; state.Running == nil || o.Previous {
 		s.drain(r.Context(), id)
 	}
@@ -152,17 +151,17 @@ func (s *Streams) ServeLog(w http.ResponseWriter, r *http.Request, p *corev1.Pod
 	case err == nil:
 		out.begin()
 	case errors.Is(err, fs.ErrNotExist) && !out.begun:
-		refuse(w, apierrors.NewBadRequest(fmt.Sprintf("the log of container %q in pod %q was removed", name, p.Name)))
+		writeError(w, apierrors.NewBadRequest(fmt.Sprintf("the log of container %q in pod %q was removed", name, p.Name)))
 	case r.Context().Err() != nil: // the client has gone
 	case !out.begun:
-		refuse(w, apierrors.NewInternalError(err))
+		writeError(w, apierrors.NewInternalError(err))
 	default:
 		s.c.Log.Warn("cannot read a container log to its end", "pod", p.Namespace+"/"+p.Name, "container", name, "error", err)
-		panic(http.ErrAbortHandler) // or the client takes what it has for everything
+		panic(http.ErrAbortHandler) // so that the client sees that the log is truncated
 	}
 }
 
-// body is an answer whose status is sent with its first byte or flush.
+// body is a response whose status is sent with its first byte or flush.
 type body struct {
 	http.ResponseWriter
 	begun bool
@@ -185,11 +184,11 @@ func (b *body) Write(p []byte) (int, error) {
 // Flush sends what was written.
 func (b *body) Flush() {
 	b.begin()
-	// The one who cannot be flushed sends when full.
+	// A writer that cannot flush sends when its buffer is full.
 	_ = http.NewResponseController(b.ResponseWriter).Flush()
 }
 
-// path of the log of one container of p.
+// path returns the log path of a container of p.
 func (s *Streams) path(p *corev1.Pod, name, id string) (string, error) {
 	attempt := strings.TrimPrefix(path.Ext(id), ".")
 	n, err := strconv.ParseUint(attempt, 10, 32)
@@ -199,11 +198,10 @@ func (s *Streams) path(p *corev1.Pod, name, id string) (string, error) {
 	return pod.LogPath(p, name, pod.Machine{LogDir: s.c.LogDir}, uint32(n)), nil
 }
 
-// defaultContainer is the annotation by which a pod says which of its
-// containers is meant when none is named.
+// defaultContainer is the annotation that selects the container if a request names none.
 const defaultContainer = "kubectl.kubernetes.io/default-container"
 
-// containerName is the container that a client means.
+// containerName defaults and validates the container name of a request.
 func containerName(p *corev1.Pod, name string) (string, error) {
 	names := make([]string, 0, len(p.Spec.Containers))
 	for _, c := range p.Spec.Containers {
@@ -223,7 +221,7 @@ func containerName(p *corev1.Pod, name string) (string, error) {
 	return name, nil
 }
 
-// status of a container; without one it is just being made.
+// status returns a container's status, which defaults to ContainerCreating.
 func status(p *corev1.Pod, name string) corev1.ContainerStatus {
 	for _, of := range [][]corev1.ContainerStatus{p.Status.ContainerStatuses, p.Status.InitContainerStatuses, p.Status.EphemeralContainerStatuses} {
 		for _, c := range of {
@@ -238,9 +236,9 @@ func status(p *corev1.Pod, name string) corev1.ContainerStatus {
 	}
 }
 
-// logOf finds the container, as the runtime calls it, whose log is wanted: the
-// running one, else the last that ran. The texts are kubelet's.
-func logOf(p *corev1.Pod, name string, previous bool) (string, error) {
+// logContainerID returns the runtime ID of the container whose log is requested: the running one, or else the
+// last that ran. The messages match kubelet's.
+func logContainerID(p *corev1.Pod, name string, previous bool) (string, error) {
 	c := status(p, name)
 	last := ""
 	if t := c.LastTerminationState.Terminated; t != nil {
@@ -263,9 +261,9 @@ func logOf(p *corev1.Pod, name string, previous bool) (string, error) {
 	return "", waiting(p, c)
 }
 
-// runningOf finds the container, as the runtime calls it, that must be running.
-// One whose postStart hook is not through is called waiting, and runs.
-func runningOf(p *corev1.Pod, name string) (string, error) {
+// runningContainerID returns the runtime ID of a running container. That includes one that is reported as
+// waiting during its postStart hook.
+func runningContainerID(p *corev1.Pod, name string) (string, error) {
 	c := status(p, name)
 	last := c.LastTerminationState.Terminated
 	switch {
@@ -295,8 +293,8 @@ func waiting(p *corev1.Pod, c corev1.ContainerStatus) error {
 	return apierrors.NewBadRequest(text)
 }
 
-// refuse answers with an error as Kubernetes' API does.
-func refuse(w http.ResponseWriter, err error) {
+// writeError writes err as a Kubernetes Status.
+func writeError(w http.ResponseWriter, err error) {
 	var known apierrors.APIStatus
 	if !errors.As(err, &known) {
 		known = apierrors.NewInternalError(err)
@@ -309,5 +307,5 @@ func refuse(w http.ResponseWriter, err error) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(int(st.Code))
-	_, _ = w.Write(b) // a client that has gone needs no answer
+	_, _ = w.Write(b) // fails only if the client has disconnected
 }

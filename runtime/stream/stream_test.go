@@ -31,25 +31,24 @@ import (
 	"github.com/troupe-sh/troupe/runtime/pod"
 )
 
-// machine runs what is executed as its own processes. What else a runtime does
-// is not asked of it here.
-type machine struct {
+// stubRuntime runs execs as local processes. It implements only the methods that these tests need.
+type stubRuntime struct {
 	container.Runtime
 
 	mu     sync.Mutex
 	states map[string]container.State
-	tell   func(container.Event)
+	emit   func(container.Event)
 	sizes  []container.Size
 	began  chan int // process IDs
 	ended  chan error
 
-	listens     string // where what is forwarded leads
+	listens     string // the target address of port forwarding
 	stdin       io.WriteCloser
 	stdinClosed chan struct{}
 	resized     chan container.Size
 }
 
-func (m *machine) Container(_ context.Context, id string) (container.Container, error) {
+func (m *stubRuntime) Container(_ context.Context, id string) (container.Container, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	state, ok := m.states[id]
@@ -59,19 +58,19 @@ func (m *machine) Container(_ context.Context, id string) (container.Container, 
 	return container.Container{ID: id, State: state}, nil
 }
 
-func (m *machine) Subscribe(f func(container.Event)) func() {
-	m.tell = f
+func (m *stubRuntime) Subscribe(f func(container.Event)) func() {
+	m.emit = f
 	return func() {}
 }
 
-func (m *machine) set(id string, s container.State, e container.Event) {
+func (m *stubRuntime) set(id string, s container.State, e container.Event) {
 	m.mu.Lock()
 	m.states[id] = s
 	m.mu.Unlock()
-	m.tell(e)
+	m.emit(e)
 }
 
-func (m *machine) Exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
+func (m *stubRuntime) Exec(ctx context.Context, id string, e container.ExecSpec) (int, error) {
 	if e.Command[0] == "fail" {
 		return 0, errors.New("no such program")
 	}
@@ -82,7 +81,7 @@ func (m *machine) Exec(ctx context.Context, id string, e container.ExecSpec) (in
 		if err != nil {
 			return 0, err
 		}
-		// The end of the process is not that of its standard input.
+		// Copy separately, because the process may exit before stdin reaches EOF.
 		go func() {
 			defer in.Close()
 			_, _ = io.Copy(in, e.Stdin)
@@ -130,26 +129,26 @@ func thePod() *corev1.Pod {
 	}
 }
 
-// lab is a machine with one pod, whose streams are served as the API does.
+// lab is a node with one pod, whose streams are served as by the API server.
 type lab struct {
-	*machine
+	*stubRuntime
 	pod     *corev1.Pod
 	streams *Streams
 	server  *httptest.Server
 	dir     string
 	drained chan string
-	// attached hears of containers whose output is to be in the log at once.
+	// attached receives the container ID of each Config.Attach call.
 	attached chan string
 }
 
 func newLab(t *testing.T) *lab {
 	t.Helper()
 	l := &lab{
-		machine: &machine{states: map[string]container.State{running: container.Running}},
-		pod:     thePod(), dir: t.TempDir(), drained: make(chan string, 10), attached: make(chan string, 10),
+		stubRuntime: &stubRuntime{states: map[string]container.State{running: container.Running}},
+		pod:         thePod(), dir: t.TempDir(), drained: make(chan string, 10), attached: make(chan string, 10),
 	}
 	l.streams = New(Config{
-		Runtime: l.machine, LogDir: l.dir, Log: slog.New(slog.DiscardHandler),
+		Runtime: l.stubRuntime, LogDir: l.dir, Log: slog.New(slog.DiscardHandler),
 		Drain: func(_ context.Context, id string) error { l.drained <- id; return nil },
 		Attach: func(ctx context.Context, id string, attached func()) error {
 			l.attached <- id
@@ -176,7 +175,7 @@ func newLab(t *testing.T) *lab {
 	return l
 }
 
-// options as the API hands them over; how it reads them from a request is its own.
+// options decodes request options from JSON, in place of the API server's query parsing.
 func options[T any](t *testing.T, b []byte) *T {
 	o := new(T)
 	if err := json.Unmarshal(b, o); err != nil {
@@ -198,7 +197,7 @@ func (l *lab) url(t *testing.T, what string, o any) *url.URL {
 	return u
 }
 
-// executors are the ways in which clients come.
+// executors has a client for each protocol.
 var executors = map[string]func(*rest.Config, *url.URL) (remotecommand.Executor, error){
 	"WebSocket v5": func(c *rest.Config, u *url.URL) (remotecommand.Executor, error) {
 		return remotecommand.NewWebSocketExecutor(c, "GET", u.String())
@@ -211,8 +210,8 @@ var executors = map[string]func(*rest.Config, *url.URL) (remotecommand.Executor,
 	},
 }
 
-// each runs f once for each way.
-func each(t *testing.T, f func(t *testing.T, l *lab, open func(what string, o any) remotecommand.Executor)) {
+// eachProtocol runs f once for each of executors.
+func eachProtocol(t *testing.T, f func(t *testing.T, l *lab, open func(what string, o any) remotecommand.Executor)) {
 	for name, executor := range executors {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t)
@@ -229,12 +228,12 @@ func each(t *testing.T, f func(t *testing.T, l *lab, open func(what string, o an
 }
 
 func TestExec(t *testing.T) {
-	each(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
+	eachProtocol(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
 		var out, errs bytes.Buffer
 		e := open("exec", &corev1.PodExecOptions{Command: []string{"sh", "-c", "echo out; echo err >&2"}, Stdout: true, Stderr: true})
 		err := e.StreamWithContext(t.Context(), remotecommand.StreamOptions{Stdout: &out, Stderr: &errs})
 		if err != nil || out.String() != "out\n" || errs.String() != "err\n" {
-			t.Errorf("%q, %q, %v", out.String(), errs.String(), err)
+			t.Errorf("stdout %q, stderr %q, %v; want out and err", out.String(), errs.String(), err)
 		}
 
 		e = open("exec", &corev1.PodExecOptions{Command: []string{"sh", "-c", "exit 42"}, Stdout: true})
@@ -252,10 +251,10 @@ func TestExec(t *testing.T) {
 	})
 }
 
-func TestExecMuchThroughStdin(t *testing.T) {
-	each(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
+func TestExecWithLargeInput(t *testing.T) {
+	eachProtocol(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
 		if strings.HasSuffix(t.Name(), "v4") {
-			return // has no end of standard input
+			return // v4 cannot signal EOF on stdin
 		}
 		in := bytes.Repeat([]byte("0123456789"), 500_000)
 		var out bytes.Buffer
@@ -279,7 +278,7 @@ func (q queue) Next() *remotecommand.TerminalSize {
 }
 
 func TestExecWithTerminal(t *testing.T) {
-	each(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
+	eachProtocol(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
 		q := make(queue, 2)
 		q <- remotecommand.TerminalSize{Width: 80, Height: 24}
 		q <- remotecommand.TerminalSize{Width: 132, Height: 43}
@@ -289,19 +288,19 @@ func TestExecWithTerminal(t *testing.T) {
 		err := e.StreamWithContext(t.Context(), remotecommand.StreamOptions{Stdin: strings.NewReader(""), Stdout: &out, Tty: true, TerminalSizeQueue: q})
 		close(q)
 		if err != nil || out.String() != "out\n" {
-			t.Errorf("%q, %v", out.String(), err)
+			t.Errorf("stdout %q, %v; want out", out.String(), err)
 		}
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if fmt.Sprint(l.machine.sizes) != "[{80 24} {132 43}]" {
-			t.Errorf("sizes %v", l.machine.sizes)
+		if fmt.Sprint(l.stubRuntime.sizes) != "[{80 24} {132 43}]" {
+			t.Errorf("sizes %v", l.stubRuntime.sizes)
 		}
 	})
 }
 
 func TestExecOutlivesItsClient(t *testing.T) {
-	each(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
-		l.began, l.machine.ended = make(chan int, 1), make(chan error, 1)
+	eachProtocol(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
+		l.began, l.stubRuntime.ended = make(chan int, 1), make(chan error, 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { <-l.began; cancel() }()
 		stdin, keepOpen := io.Pipe()
@@ -312,7 +311,7 @@ func TestExecOutlivesItsClient(t *testing.T) {
 			t.Errorf("client: %v", err)
 		}
 		select {
-		case killed := <-l.machine.ended:
+		case killed := <-l.stubRuntime.ended:
 			if _, err := os.Stat(done); err != nil || killed != nil {
 				t.Errorf("the process did not finish: %v, %v", killed, err)
 			}
@@ -381,7 +380,7 @@ func TestLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code, got, _ := l.get(t, &corev1.PodLogOptions{}); code != 400 || !strings.Contains(got, `the log of container \"c\" in pod \"p\" was removed`) {
-		t.Errorf("%d %s", code, got)
+		t.Errorf("got %d %s, want 400 for a removed log", code, got)
 	}
 }
 
@@ -397,24 +396,24 @@ func TestFollowLog(t *testing.T) {
 	for i := range 3 {
 		l.put(t, 1, fmt.Sprintf("%sstdout F line %d\n", at, i))
 		if line, err := in.ReadString('\n'); err != nil || line != fmt.Sprintf("line %d\n", i) {
-			t.Fatalf("%q, %v", line, err)
+			t.Fatalf("got %q, %v; want the line just written", line, err)
 		}
 	}
 	l.set("u1.other.0", container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: "u1.other.0"})
-	l.machine.tell(container.Event{Kind: container.Gap})
+	l.stubRuntime.emit(container.Event{Kind: container.Gap})
 	l.put(t, 1, at+"stdout P the end")
 	l.put(t, 1, "\n")
 	l.set(running, container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: running})
 	if rest, err := io.ReadAll(in); err != nil || string(rest) != "the end" {
-		t.Errorf("%q, %v", rest, err)
+		t.Errorf("got %q, %v; want the last partial line", rest, err)
 	}
 	if id := <-l.drained; id != running {
 		t.Errorf("drained %s", id)
 	}
 	l.streams.mu.Lock()
 	defer l.streams.mu.Unlock()
-	if len(l.streams.ears) > 0 {
-		t.Errorf("still listening for %v", l.streams.ears)
+	if len(l.streams.watchers) > 0 {
+		t.Errorf("still listening for %v", l.streams.watchers)
 	}
 }
 
@@ -429,7 +428,7 @@ func TestFollowEndsWithItsClient(t *testing.T) {
 	listening := func() int {
 		l.streams.mu.Lock()
 		defer l.streams.mu.Unlock()
-		return len(l.streams.ears)
+		return len(l.streams.watchers)
 	}
 	for deadline := time.Now().Add(time.Minute); listening() > 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -439,7 +438,7 @@ func TestFollowEndsWithItsClient(t *testing.T) {
 }
 
 func TestAttach(t *testing.T) {
-	each(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
+	eachProtocol(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
 		l.put(t, 1, at+"stdout F old\n")
 		outR, outW := io.Pipe()
 		errR, errW := io.Pipe()
@@ -466,23 +465,23 @@ func TestAttach(t *testing.T) {
 	})
 }
 
-// Stdin is that of the container of the test.
-func (m *machine) Stdin(context.Context, string) (io.WriteCloser, error) { return m.stdin, nil }
+// Stdin returns the test's pipe.
+func (m *stubRuntime) Stdin(context.Context, string) (io.WriteCloser, error) { return m.stdin, nil }
 
-func (m *machine) CloseStdin(context.Context, string) error {
+func (m *stubRuntime) CloseStdin(context.Context, string) error {
 	close(m.stdinClosed)
 	return nil
 }
 
-func (m *machine) Resize(_ context.Context, _ string, size container.Size) error {
+func (m *stubRuntime) Resize(_ context.Context, _ string, size container.Size) error {
 	m.resized <- size
 	return nil
 }
 
 func TestAttachWithStdin(t *testing.T) {
-	each(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
+	eachProtocol(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
 		if strings.HasSuffix(t.Name(), "v4") {
-			return // has no end of standard input
+			return // v4 cannot signal EOF on stdin
 		}
 		l.put(t, 1, "")
 		l.pod.Spec.Containers[0].Stdin, l.pod.Spec.Containers[0].StdinOnce = true, true
@@ -495,14 +494,14 @@ func TestAttachWithStdin(t *testing.T) {
 			done <- e.StreamWithContext(t.Context(), remotecommand.StreamOptions{Stdin: strings.NewReader("typed"), Stdout: &out})
 		}()
 		if typed, err := io.ReadAll(in); err != nil || string(typed) != "typed" {
-			t.Errorf("%q, %v", typed, err)
+			t.Errorf("stdin %q, %v; want the client's input", typed, err)
 		}
-		l.put(t, 1, at+"stdout F answer\n") // at once
+		l.put(t, 1, at+"stdout F answer\n") // an immediate reply must not be missed
 		<-l.stdinClosed
 		<-l.attached
 		l.set(running, container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: running})
 		if err := <-done; err != nil || out.String() != "answer\n" {
-			t.Errorf("%q, %v", &out, err)
+			t.Errorf("stdout %q, %v; want the container's reply", &out, err)
 		}
 	})
 }
@@ -532,18 +531,18 @@ func TestAttachHoldsInputUntilOutputIsUnbuffered(t *testing.T) {
 				return refusal
 			}
 			// The session ends as soon as input is accepted.
-			if err := l.streams.print(t.Context(), running, path, map[string]io.Writer{"stdout": io.Discard}, ready, ready); err != nil {
+			if err := l.streams.copyOutput(t.Context(), running, path, map[string]io.Writer{"stdout": io.Discard}, ready, ready); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 }
 
-// TestAttachEndsWithItsInput where that stays open for others.
+// Without stdinOnce, the client's EOF ends the session and leaves the container's stdin open.
 func TestAttachEndsWithItsInput(t *testing.T) {
-	each(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
+	eachProtocol(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
 		if strings.HasSuffix(t.Name(), "v4") {
-			return // has no end of standard input
+			return // v4 cannot signal EOF on stdin
 		}
 		l.put(t, 1, "")
 		l.pod.Spec.Containers[0].Stdin = true
@@ -566,7 +565,7 @@ func TestAttachEndsWithItsInput(t *testing.T) {
 		l.put(t, 1, at+"stdout F answer\n")
 		typing.Close()
 		if err := <-done; err != nil || out.String() != "answer\n" {
-			t.Errorf("%q, %v", &out, err)
+			t.Errorf("stdout %q, %v; want the container's reply", &out, err)
 		}
 		select {
 		case <-l.stdinClosed:
@@ -577,7 +576,7 @@ func TestAttachEndsWithItsInput(t *testing.T) {
 }
 
 func TestAttachWithTerminal(t *testing.T) {
-	each(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
+	eachProtocol(t, func(t *testing.T, l *lab, open func(string, any) remotecommand.Executor) {
 		l.put(t, 1, "")
 		l.pod.Spec.Containers[0].Stdin, l.pod.Spec.Containers[0].TTY = true, true
 		in, stdin := io.Pipe()
@@ -597,16 +596,16 @@ func TestAttachWithTerminal(t *testing.T) {
 		}
 		<-l.attached
 		screen := make([]byte, 2)
-		l.put(t, 1, at+"stdout P $ \n") // no line yet
+		l.put(t, 1, at+"stdout P $ \n") // a partial line
 		if _, err := io.ReadFull(outR, screen); err != nil || string(screen) != "$ " {
-			t.Fatalf("%q, %v", screen, err)
+			t.Fatalf("got %q, %v; want the prompt", screen, err)
 		}
 		if _, err := typing.Write([]byte("\x04")); err != nil {
 			t.Fatal(err)
 		}
 		key := make([]byte, 1)
 		if _, err := in.Read(key); err != nil || key[0] != 4 {
-			t.Errorf("%q, %v", key, err)
+			t.Errorf("stdin %q, %v; want Ctrl-D", key, err)
 		}
 		l.set(running, container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: running})
 		if err := <-done; err != nil {
@@ -615,7 +614,7 @@ func TestAttachWithTerminal(t *testing.T) {
 	})
 }
 
-func TestRefused(t *testing.T) {
+func TestInvalidRequestsGetAStatus(t *testing.T) {
 	waiting := func(reason string) func(*corev1.Pod) {
 		return func(p *corev1.Pod) {
 			p.Status.ContainerStatuses[0] = corev1.ContainerStatus{Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason}}}
@@ -666,10 +665,10 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-func TestWhoWaitsForItsHookRuns(t *testing.T) {
+func TestContainerInPostStartCountsAsRunning(t *testing.T) {
 	for id, want := range map[string]string{
 		"containerd://u.c.2": "u.c.2",
-		"containerd://u.c.1": `container "c" in pod "p" is waiting to start: ContainerCreating`, // ended
+		"containerd://u.c.1": `container "c" in pod "p" is waiting to start: ContainerCreating`, // the terminated container
 		"":                   `container "c" in pod "p" is waiting to start: ContainerCreating`,
 	} {
 		p := thePod()
@@ -678,7 +677,7 @@ func TestWhoWaitsForItsHookRuns(t *testing.T) {
 			State:                corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ContainerCreating"}},
 			LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ContainerID: "containerd://u.c.1"}},
 		}}
-		got, err := runningOf(p, "c")
+		got, err := runningContainerID(p, "c")
 		if err != nil {
 			got = err.Error()
 		}
@@ -688,7 +687,7 @@ func TestWhoWaitsForItsHookRuns(t *testing.T) {
 	}
 }
 
-func TestWhichLog(t *testing.T) {
+func TestLogContainerIDSelectsTheLastAttempt(t *testing.T) {
 	end := func(id string) corev1.ContainerState {
 		return corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ContainerID: id}}
 	}
@@ -706,7 +705,7 @@ func TestWhichLog(t *testing.T) {
 		c.status.Name = "c"
 		p.Status.ContainerStatuses = nil
 		p.Status.InitContainerStatuses = []corev1.ContainerStatus{c.status}
-		got, err := logOf(p, "c", false)
+		got, err := logContainerID(p, "c", false)
 		if err != nil {
 			got = err.Error()
 		}

@@ -18,9 +18,8 @@ import (
 	utilexec "k8s.io/utils/exec"
 )
 
-// serveWebSocket speaks the fifth version of the protocol, which kubectl asks
-// for first: cri-streaming knows up to the fourth. It is the first in which
-// the end of standard input can be said.
+// serveWebSocket serves v5.channel.k8s.io, which kubectl prefers and which can signal EOF on stdin.
+// cri-streaming supports only up to v4.
 func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Options, do action) {
 	channels := make([]wsstream.ChannelType, 5) // all ignored unless asked for
 	for i, want := range map[int]bool{
@@ -41,7 +40,7 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Opt
 	conn.SetIdleTimeout(idleTimeout)
 	_, streams, err := conn.Open(w, r)
 	if err != nil {
-		return // Open has answered
+		return // Open has sent the error response
 	}
 	defer conn.Close()
 
@@ -66,7 +65,7 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request, o *remotecommand.Opt
 	if err != nil {
 		panic(err) // plain strings and numbers
 	}
-	_, _ = streams[remotecommand.StreamErr].Write(b) // a client that has gone needs none
+	_, _ = streams[remotecommand.StreamErr].Write(b) // fails only if the client has disconnected
 }
 
 func resizes(ctx context.Context, from io.Reader) <-chan remotecommand.TerminalSize {
@@ -89,7 +88,7 @@ func resizes(ctx context.Context, from io.Reader) <-chan remotecommand.TerminalS
 	return to
 }
 
-// outcome is what a client is told at the end.
+// outcome converts an action's result to the Status for the error stream.
 func outcome(err error) metav1.Status {
 	var exit utilexec.ExitError
 	switch {
@@ -113,9 +112,8 @@ func outcome(err error) metav1.Status {
 	}
 }
 
-// hijackable tells when the client has gone: WebSocket and SPDY read from the
-// connection all the time and see its end there; SPDY also closes it when the
-// client says goodbye.
+// hijackable calls gone when the client disconnects. WebSocket and SPDY read continuously, so a disconnect
+// shows as a read error. SPDY also closes the connection after a GOAWAY.
 type hijackable struct {
 	http.ResponseWriter
 	gone func()

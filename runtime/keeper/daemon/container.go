@@ -18,18 +18,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// container is one whose output is followed.
+// container collects the output of one container.
 type container struct {
-	want  keeper.Log
-	state string // its state files are named so, without their endings
-	log   *slog.Logger
-	turns turns
+	want    keeper.Log
+	state   string // path of its state files, without the extension
+	log     *slog.Logger
+	buffers bufferPool
 
-	mu      sync.Mutex // guards what follows, and the position in each stream's journal
-	file    *logFile
-	lost    int64 // bytes dropped since the last that could be written
-	lostWhy error
-	lookers int // who see what is printed as it comes
+	mu       sync.Mutex // guards what follows, and the position in each stream's journal
+	file     *logFile
+	lost     int64 // bytes dropped since the last successful write
+	lostWhy  error
+	attached int // number of attached clients
 
 	streams []*stream
 }
@@ -43,34 +43,33 @@ type stream struct {
 	journal *journal
 	done    chan struct{} // closed when run has returned
 
-	mu    sync.Mutex
-	stop  bool
-	looks []chan<- struct{} // told when the FIFO's end is seen from now on
+	mu         sync.Mutex
+	stop       bool
+	eofWaiters []chan<- struct{} // closed at the next EOF on the FIFO
 }
 
-// turns bounds how many streams are worked on at once, and so the memory and
-// threads that a flood can take; waiting streams are served in turn.
-type turns chan *buffers
+// bufferPool limits how many streams are processed concurrently, and thus the memory and threads that heavy
+// output can use. Waiting streams are served in order.
+type bufferPool chan *buffers
 
 type buffers struct {
 	raw  [fillSize + 2*maxLine]byte
 	text []byte
 }
 
-func newTurns(n int) turns {
-	t := make(turns, n)
+func newBufferPool(n int) bufferPool {
+	t := make(bufferPool, n)
 	for range n {
 		t <- &buffers{}
 	}
 	return t
 }
 
-// follow opens everything that want names and starts reading. What an earlier
-// keeper left is gone on with.
-func follow(want keeper.Log, state string, t turns, log *slog.Logger) (*container, error) {
+// follow opens a container's FIFOs and log and starts copying. It resumes from an earlier keeper's state.
+func follow(want keeper.Log, state string, t bufferPool, log *slog.Logger) (*container, error) {
 	want.MaxSize = cmp.Or(want.MaxSize, keeper.DefaultMaxSize)
 	want.MaxFiles = cmp.Or(want.MaxFiles, keeper.DefaultMaxFiles)
-	c := &container{want: want, state: state, turns: t, log: log.With("container", want.ContainerID)}
+	c := &container{want: want, state: state, buffers: t, log: log.With("container", want.ContainerID)}
 	if err := c.open(); err != nil {
 		c.close()
 		return nil, fmt.Errorf("collect the output of container %s: %w", want.ContainerID, err)
@@ -148,15 +147,13 @@ func (c *container) halt() {
 	c.close()
 }
 
-// drain returns when what the container wrote until its end is in the log: at
-// once if nobody holds its FIFOs open for writing, else when they were closed
-// or ctx ended.
+// drain waits until the FIFOs have no writers and all their data is in the log, or until ctx is done.
 func (c *container) drain(ctx context.Context) {
 	var seen []<-chan struct{}
 	for _, s := range c.streams {
 		ch := make(chan struct{})
 		s.mu.Lock()
-		s.looks = append(s.looks, ch)
+		s.eofWaiters = append(s.eofWaiters, ch)
 		s.mu.Unlock()
 		s.wake()
 		seen = append(seen, ch)
@@ -170,18 +167,18 @@ func (c *container) drain(ctx context.Context) {
 	}
 }
 
-// attach writes everything at once from now on, until detach.
+// attach turns off line buffering until detach is called.
 func (c *container) attach() (detach func()) {
 	c.mu.Lock()
-	c.lookers++
+	c.attached++
 	c.mu.Unlock()
 	for _, s := range c.streams {
-		s.wake() // for the beginning of a line that is there already
+		s.wake() // flush a partial line that is already buffered
 	}
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.lookers--
+		c.attached--
 	}
 }
 
@@ -195,7 +192,7 @@ func (c *container) forget() error {
 	}
 	for _, s := range c.streams {
 		<-s.done
-		s.work(atEnd)
+		s.flush(atEnd)
 	}
 	c.close()
 	return removeState(c.state)
@@ -211,7 +208,7 @@ func removeState(state string) error {
 	return errors.Join(errs...)
 }
 
-// save writes down what is followed, for the next keeper.
+// save persists c.want for the next keeper.
 func (c *container) save() error {
 	b, err := json.Marshal(c.want)
 	if err != nil {
@@ -220,36 +217,35 @@ func (c *container) save() error {
 	return atomicfile.Write(c.state+".json", b, 0o600)
 }
 
-// wake makes run look at s again.
+// wake interrupts run's wait for data.
 func (s *stream) wake() {
-	// The one error is that the file is closed: then run has ended already.
+	// This fails only if the file is closed, and then run has already returned.
 	_ = s.fifo.SetReadDeadline(time.Unix(1, 0))
 }
 
-// run moves what comes until told to stop. Between two arrivals it sleeps in
-// the poller.
+// run copies the FIFO to the log until s.stop is set.
 func (s *stream) run() {
 	defer close(s.done)
-	s.work(inLines) // what the last keeper left
+	s.flush(inLines) // data that the previous keeper left in the journal
 	flood := pace{rate: s.c.want.Rate}
 	for {
-		var looks []chan<- struct{}
+		var eofWaiters []chan<- struct{}
 		s.mu.Lock()
 		stop := s.stop
-		s.looks, looks = nil, s.looks
+		s.eofWaiters, eofWaiters = nil, s.eofWaiters
 		s.mu.Unlock()
 		if stop {
 			return
 		}
-		n := s.await(looks)
-		s.work(inLines)
+		n := s.await(eofWaiters)
+		s.flush(inLines)
 		time.Sleep(flood.after(n, time.Now()))
 	}
 }
 
-// await waits for data and moves it into the journal, or until it is woken.
-// looks are closed when the FIFO's end is seen, else put back.
-func (s *stream) await(looks []chan<- struct{}) (moved int) {
+// await waits for data and moves it into the journal, or returns 0 after wake. It closes eofWaiters if it sees
+// EOF, and otherwise requeues them.
+func (s *stream) await(eofWaiters []chan<- struct{}) (moved int) {
 	err := s.raw.Read(func(fd uintptr) bool {
 		for {
 			n, err := s.journal.fill(int(fd))
@@ -258,7 +254,7 @@ func (s *stream) await(looks []chan<- struct{}) (moved int) {
 				moved = int(n)
 				return true
 			case err == unix.EAGAIN:
-				s.idle()
+				s.compactIdle()
 				return false
 			case err != nil:
 				if s.discard(int(fd), err) {
@@ -266,48 +262,48 @@ func (s *stream) await(looks []chan<- struct{}) (moved int) {
 				}
 				return false
 			}
-			// Nothing in it and nobody writes: not yet, or no more.
-			s.idle()
-			s.work(atEnd)
-			for _, ch := range looks {
+			// EOF: the FIFO is empty, and its writer has exited or not yet started.
+			s.compactIdle()
+			s.flush(atEnd)
+			for _, ch := range eofWaiters {
 				close(ch)
 			}
-			looks = nil
+			eofWaiters = nil
 			return false
 		}
 	})
-	if len(looks) > 0 {
+	if len(eofWaiters) > 0 {
 		s.mu.Lock()
-		s.looks = append(s.looks, looks...)
+		s.eofWaiters = append(s.eofWaiters, eofWaiters...)
 		s.mu.Unlock()
 	}
 	if err == nil {
 		return moved
 	}
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
-		// The poller refuses what it took before: the keeper cannot do its work.
+		// The poller has rejected a file that it accepted before, so the keeper cannot continue.
 		panic(fmt.Errorf("wait for %s of container %s: %w", s.name, s.c.want.ContainerID, err))
 	}
-	_ = s.fifo.SetReadDeadline(time.Time{}) // cannot fail: run alone closes nothing
+	_ = s.fifo.SetReadDeadline(time.Time{}) // cannot fail: the FIFO stays open until run returns
 	return 0
 }
 
-// work writes what is in the journal to the log.
-func (s *stream) work(m manner) {
+// flush writes the journal's pending data to the log.
+func (s *stream) flush(m flushMode) {
 	if s.journal.pending() == 0 {
 		return
 	}
-	b := <-s.c.turns
-	defer func() { s.c.turns <- b }()
+	b := <-s.c.buffers
+	defer func() { s.c.buffers <- b }()
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	if s.c.lookers > 0 {
+	if s.c.attached > 0 {
 		m = live
 	}
 	for {
 		data, err := s.journal.read(b.raw[:])
 		if err != nil {
-			s.c.lose(s.journal.pending(), err)
+			s.c.recordLoss(s.journal.pending(), err)
 			s.journal.head.pos = s.journal.end
 			return
 		}
@@ -324,8 +320,8 @@ func (s *stream) work(m manner) {
 	}
 }
 
-// idle keeps an idle stream small.
-func (s *stream) idle() {
+// compactIdle shrinks the journal of an idle stream.
+func (s *stream) compactIdle() {
 	if s.journal.end < compactNow {
 		return
 	}
@@ -336,9 +332,8 @@ func (s *stream) idle() {
 	}
 }
 
-// write puts text, which holds the next used bytes of s, into the log. What
-// cannot be written is dropped, counted and said in the log later: a container
-// must not stand still because a disk is full. c.mu is held.
+// write appends text, the entries for the next used bytes of s, to the log. On failure it drops them and
+// reports the loss in a later entry, because a full disk must not block a container. The caller holds c.mu.
 func (c *container) write(s *stream, now time.Time, text []byte, used int64) {
 	if c.lost > 0 {
 		notice, _ := appendEntries(nil, now, "stderr",
@@ -348,7 +343,7 @@ func (c *container) write(s *stream, now time.Time, text []byte, used int64) {
 	err := func() error {
 		if c.file.full(len(text)) {
 			for _, s := range c.streams {
-				if err := s.journal.settle(); err != nil {
+				if err := s.journal.checkpoint(); err != nil {
 					return err
 				}
 			}
@@ -356,24 +351,24 @@ func (c *container) write(s *stream, now time.Time, text []byte, used int64) {
 				c.log.Warn("cannot rotate the log", "error", err)
 			}
 		}
-		if err := s.journal.intend(c.file.size, int64(len(text)), used); err != nil {
+		if err := s.journal.beginWrite(c.file.size, int64(len(text)), used); err != nil {
 			return err
 		}
 		return c.file.write(text)
 	}()
 	if err == nil {
-		s.journal.wrote()
+		s.journal.finishWrite()
 		c.lost = 0
 		return
 	}
-	c.lose(used, err)
+	c.recordLoss(used, err)
 	if err := s.journal.commit(s.journal.head.pos + used); err != nil {
 		c.log.Warn("cannot update the log's write journal", "error", err)
 	}
 }
 
-// lose counts output that could be kept nowhere. c.mu is held.
-func (c *container) lose(n int64, why error) {
+// recordLoss counts dropped output. The caller holds c.mu.
+func (c *container) recordLoss(n int64, why error) {
 	if c.lost == 0 {
 		c.log.Warn("output lost", "error", why)
 	}
@@ -381,8 +376,7 @@ func (c *container) lose(n int64, why error) {
 	c.lostWhy = why
 }
 
-// discard empties a FIFO that the journal has no room for, and says whether
-// there was something.
+// discard drops a chunk from the FIFO when the journal cannot take it. It reports whether to read again.
 func (s *stream) discard(fifo int, why error) bool {
 	var buf [4096]byte
 	n, err := unix.Read(fifo, buf[:])
@@ -391,6 +385,6 @@ func (s *stream) discard(fifo int, why error) bool {
 	}
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	s.c.lose(int64(n), why)
+	s.c.recordLoss(int64(n), why)
 	return true
 }

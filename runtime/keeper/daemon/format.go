@@ -9,26 +9,24 @@ import (
 // the last marked as partial.
 const maxLine = 16 << 10
 
-// textSize bounds what is written at once. Many empty lines make much text of
-// few bytes.
+// textSize limits one write to the log. Each line gets a prefix, so short lines expand greatly.
 const textSize = 256 << 10
 
 // stampFormat has a fixed width: a write that is done again has the same length.
 const stampFormat = "2006-01-02T15:04:05.000000000Z"
 
-// manner of writing a stream.
-type manner uint8
+// flushMode determines how an incomplete last line is handled.
+type flushMode uint8
 
 const (
-	inLines manner = iota // whole lines; what has no newline yet stays
-	atEnd                 // what is left is the last that comes
-	live                  // somebody looks on: everything, as it comes
+	inLines flushMode = iota // keep it until its newline arrives
+	atEnd                    // write it, because the stream has ended
+	live                     // write it and keep carriage returns, because a client is attached
 )
 
-// appendEntries appends data's lines to dst as log entries of stream and
-// returns how much of data they hold. What would make dst longer than textSize
-// stays.
-func appendEntries(dst []byte, now time.Time, stream string, data []byte, m manner) ([]byte, int) {
+// appendEntries appends the lines of data to dst as CRI log entries, and returns the number of bytes consumed.
+// It stops once dst reaches textSize.
+func appendEntries(dst []byte, now time.Time, stream string, data []byte, m flushMode) ([]byte, int) {
 	stamp := now.UTC().AppendFormat(make([]byte, 0, len(stampFormat)), stampFormat)
 	entry := func(tag byte, line []byte) {
 		dst = append(dst, stamp...)
@@ -45,7 +43,7 @@ func appendEntries(dst []byte, now time.Time, stream string, data []byte, m mann
 		switch {
 		case i >= 0:
 			line := rest[:i]
-			if m != live && i > 0 && line[i-1] == '\r' { // as containerd does; terminals end lines so
+			if m != live && i > 0 && line[i-1] == '\r' { // strip a terminal's CR, as containerd does
 				line = line[:i-1]
 			}
 			entry('F', line)

@@ -16,7 +16,7 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
-// Whatever a client says is answered line by line, or its connection ends.
+// Any input must get valid responses or a closed connection.
 func FuzzRequests(f *testing.F) {
 	f.Add([]byte(`{"op":"ping"}` + "\n" + `{"op":"drain","containerID":"x"}` + "\n{\n\n"))
 	f.Add([]byte(`{"op":"follow","log":{"containerID":"../x","path":"relative","stdout":"/x"}}` + "\n"))
@@ -25,11 +25,11 @@ func FuzzRequests(f *testing.F) {
 		for line := range bytes.Lines(said) {
 			var q keeper.Request
 			if json.Unmarshal(line, &q) == nil && q.Log != nil && q.Log.Check() == nil {
-				return // it would write wherever it is told to
+				return // a valid request would write to an arbitrary path
 			}
 		}
 		s := &server{
-			dir: t.TempDir(), log: slog.New(slog.DiscardHandler), turns: newTurns(1), stop: func() {}, containers: map[string]*container{},
+			dir: t.TempDir(), log: slog.New(slog.DiscardHandler), buffers: newBufferPool(1), stop: func() {}, containers: map[string]*container{},
 			sockets: &sockets{}, guard: newGuard(slog.New(slog.DiscardHandler), func() {}),
 		}
 		client, served := pair(t)
@@ -41,7 +41,7 @@ func FuzzRequests(f *testing.F) {
 		}()
 		go func() {
 			_, _ = client.Write(said)
-			_, _ = io.WriteString(client, "\n"+`{"op":"stop"}`+"\n") // unless it has gone
+			_, _ = io.WriteString(client, "\n"+`{"op":"stop"}`+"\n") // fails if the server has closed the connection
 		}()
 		for answers := bufio.NewScanner(client); answers.Scan(); {
 			var a keeper.Response
@@ -54,7 +54,7 @@ func FuzzRequests(f *testing.F) {
 	})
 }
 
-// pair are the two ends of a connection.
+// pair returns the two ends of a socket pair.
 func pair(t *testing.T) (a, b *net.UnixConn) {
 	t.Helper()
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)

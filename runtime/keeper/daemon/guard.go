@@ -14,38 +14,39 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The waits before an agent that does not stay is started again.
+// The backoff for restarting an agent that keeps exiting.
 const (
-	againFirst = time.Second
-	againMax   = time.Minute
-	stayed     = time.Minute // an agent that ran so long begins anew, without a wait
+	backoffMin  = time.Second
+	backoffMax  = time.Minute
+	stableAfter = time.Minute // running this long resets the backoff
 
-	// patience is how long clients may wait for the next agent, which has not begun yet.
-	patience = 5 * time.Second
+	// maxHoldDelay is the longest restart delay for which the agent's sockets are held, which keeps clients
+	// waiting.
+	maxHoldDelay = 5 * time.Second
 )
 
-// guard starts the agent again when it ends without having been told to stay away.
+// guard restarts the agent unless it was stopped deliberately.
 type guard struct {
 	log  *slog.Logger
-	drop func() // what is held for the agent: nobody comes for it
+	drop func() // closes the sockets that are held for the agent
 
-	mu      sync.Mutex
-	release context.CancelFunc // of the agent that is guarded
-	started time.Time          // the last time that one was started here
-	wait    time.Duration      // before the next time
-	returns bool               // its end is none that counts
+	mu          sync.Mutex
+	release     context.CancelFunc // stops supervising the current agent
+	started     time.Time          // time of the last restart
+	wait        time.Duration      // delay before the next restart
+	plannedExit bool               // the next exit is planned and causes no backoff
 }
 
 func newGuard(log *slog.Logger, drop func()) *guard {
 	return &guard{log: log, drop: drop, release: func() {}}
 }
 
-// watch guards a from now on, and no other, until ctx ends.
+// watch supervises a, in place of any earlier agent, until ctx is done.
 func (g *guard) watch(ctx context.Context, a keeper.Agent) error {
 	if err := a.Check(); err != nil {
 		return err
 	}
-	// Whatever has this process id later, the descriptor is of the one that has it now.
+	// A pidfd is not affected by PID reuse.
 	fd, err := unix.PidfdOpen(a.PID, unix.PIDFD_NONBLOCK)
 	if err != nil {
 		return fmt.Errorf("agent %d: %w", a.PID, err)
@@ -53,8 +54,8 @@ func (g *guard) watch(ctx context.Context, a keeper.Agent) error {
 	ctx, cancel := context.WithCancel(ctx)
 	g.mu.Lock()
 	g.release()
-	g.release, g.returns = cancel, false
-	g.drop() // what it knows of, it has taken
+	g.release, g.plannedExit = cancel, false
+	g.drop() // the new agent has already taken the sockets that it needs
 	g.mu.Unlock()
 	g.log.Info("supervising the agent", "pid", a.PID)
 	go func() {
@@ -67,20 +68,20 @@ func (g *guard) watch(ctx context.Context, a keeper.Agent) error {
 			}
 			return
 		}
-		g.again(ctx, a)
+		g.restart(ctx, a)
 	}()
 	return nil
 }
 
-// expect has the agent's end count as none: it comes back at once.
-func (g *guard) expect() {
+// expectExit makes the next restart immediate and exempt from backoff.
+func (g *guard) expectExit() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.returns = true
+	g.plannedExit = true
 }
 
-// abandon lets go of what is held for an agent, unless another one is guarded by now.
-func (g *guard) abandon(ctx context.Context) {
+// dropSockets closes the held sockets, unless a newer agent has registered, which cancels ctx.
+func (g *guard) dropSockets(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if ctx.Err() == nil {
@@ -88,7 +89,7 @@ func (g *guard) abandon(ctx context.Context) {
 	}
 }
 
-// awaitExit returns when the process has ended, or with an error when ctx has.
+// awaitExit waits until the process exits. It returns an error if ctx is done first.
 func awaitExit(ctx context.Context, process *os.File) error {
 	defer context.AfterFunc(ctx, func() { _ = process.SetReadDeadline(time.Unix(1, 0)) })()
 	raw, err := process.SyscallConn()
@@ -101,13 +102,12 @@ func awaitExit(ctx context.Context, process *os.File) error {
 	})
 }
 
-// again starts the agent until one stays long enough to ask for its own guard,
-// which ends ctx, or until one ends in order.
-func (g *guard) again(ctx context.Context, a keeper.Agent) {
+// restart restarts the agent until one registers itself, which cancels ctx, or shuts down cleanly.
+func (g *guard) restart(ctx context.Context, a keeper.Agent) {
 	for ctx.Err() == nil {
-		wait := g.pause(time.Now())
-		if wait > patience {
-			g.abandon(ctx)
+		wait := g.nextDelay(time.Now())
+		if wait > maxHoldDelay {
+			g.dropSockets(ctx)
 		}
 		select {
 		case <-ctx.Done():
@@ -116,13 +116,13 @@ func (g *guard) again(ctx context.Context, a keeper.Agent) {
 		}
 		if _, err := os.Stat(a.PIDFile); err != nil {
 			g.log.Info("the agent shut down cleanly", "pid", a.PID)
-			g.abandon(ctx)
+			g.dropSockets(ctx)
 			return
 		}
 		agent, err := start(a)
 		if err != nil {
 			g.log.Error("cannot start the agent", "program", a.Args[0], "error", err)
-			g.abandon(ctx)
+			g.dropSockets(ctx)
 			continue
 		}
 		g.log.Warn("restarted the agent after an unexpected exit", "pid", agent.Process.Pid, "after", wait)
@@ -132,25 +132,24 @@ func (g *guard) again(ctx context.Context, a keeper.Agent) {
 		case <-ctx.Done():
 		case err := <-ended:
 			g.log.Error("the agent exited during startup", "error", err)
-			g.abandon(ctx) // clients hear that there is none, instead of waiting for one that may never come
+			g.dropSockets(ctx) // refuse clients rather than let them wait indefinitely
 		}
 	}
 }
 
-// pause is how long to wait before the next start, which counts from then on, but
-// after an end in order.
-func (g *guard) pause(now time.Time) time.Duration {
+// nextDelay returns the delay before the next restart and advances the backoff, unless the exit was planned.
+func (g *guard) nextDelay(now time.Time) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.returns {
-		g.returns = false
+	if g.plannedExit {
+		g.plannedExit = false
 		return 0
 	}
 	wait := g.wait
-	if now.Sub(g.started) > stayed {
+	if now.Sub(g.started) > stableAfter {
 		wait = 0
 	}
-	g.started, g.wait = now.Add(wait), min(max(2*wait, againFirst), againMax)
+	g.started, g.wait = now.Add(wait), min(max(2*wait, backoffMin), backoffMax)
 	return wait
 }
 

@@ -8,9 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Init is process 1 of pods whose containers share a process namespace: it
-// reaps what was orphaned there and ends on SIGTERM or SIGINT, and the kernel
-// ends the namespace's other processes with it.
+// Init is PID 1 of pods with shareProcessNamespace. It reaps orphans and returns on SIGTERM or SIGINT. When it
+// exits, the kernel kills the namespace's other processes.
 func Init() error {
 	if os.Getpid() != 1 {
 		return errors.New("init can run only as PID 1 of a pod")
@@ -18,7 +17,7 @@ func Init() error {
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, unix.SIGCHLD, unix.SIGTERM, unix.SIGINT)
 	for {
-		// At once, too: whoever ended before the line above was signalled to nobody.
+		// Reap before waiting, because a child may have exited before signal.Notify.
 		for {
 			if pid, err := unix.Wait4(-1, nil, unix.WNOHANG, nil); err != unix.EINTR && pid <= 0 {
 				break

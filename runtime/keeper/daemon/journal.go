@@ -8,37 +8,36 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// journal is where a stream's bytes stand between the FIFO and the log file.
-// The kernel moves them there (splice), so the bytes taken out of the FIFO are
-// exactly those in this file, at whatever moment the keeper is killed. What
-// of them already stands in the log file is told by the header, which is
-// written before the log file is: if the file has grown to what the header
-// announced, the write happened, else it is cut back and done again.
+// journal is a write-ahead file between a stream's FIFO and the log. It is unrelated to the cluster's journal.
+//
+// splice(2) moves the data, so every byte taken from the FIFO is in this file whenever the keeper is killed.
+// The header records each write to the log in advance. On recovery, a log of the recorded size proves that the
+// write completed. Otherwise the log is truncated and the write repeated.
 type journal struct {
 	f    *os.File
 	head header
 	end  int64 // bytes of data in the file
 }
 
-// header is the first page's beginning.
+// header is stored at the start of the journal file.
 type header struct {
 	pos int64 // data up to here is in the log
-	// One write that may be under way: from logAt, logLen bytes, which bring pos to next.
+	// The pending write: logLen bytes at log offset logAt, which advance pos to next.
 	logAt, logLen, next int64
-	// cut is 1 + the size of the data that a compaction leaves; 0: none under way.
+	// cut is 1 + the size of the data after a compaction in progress, or 0.
 	cut int64
 }
 
 const (
-	dataAt = 4096 // the header has a page of its own: rewriting it never needs room
+	dataAt = 4096 // the header has its own page, so rewriting it needs no free space
 
 	fillSize   = 64 << 10  // as much as a FIFO holds
-	compactAt  = 256 << 10 // data in the journal that is worth a compaction
-	compactNow = 16 << 10  // the same while nothing comes
+	compactAt  = 256 << 10 // consumed bytes that trigger a compaction
+	compactNow = 16 << 10  // the same for an idle stream
 )
 
-// openJournal opens or makes a journal. logSize is the size of the log file;
-// if the log must be cut back, cutLog is called.
+// openJournal opens or creates a journal. It calls cutLog to truncate a partial write to the log, whose size
+// is logSize.
 func openJournal(path string, logSize int64, cutLog func(int64) error) (*journal, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -79,7 +78,7 @@ func (j *journal) recover(logSize int64, cutLog func(int64) error) error {
 		}
 	}
 	if h.logLen > 0 {
-		// A log shorter than before the write was cut by somebody else: nothing to mend there.
+		// A log shorter than logAt was truncated externally and needs no repair.
 		if h.logAt <= logSize && logSize < h.logAt+h.logLen {
 			if err := cutLog(h.logAt); err != nil {
 				return err
@@ -89,7 +88,7 @@ func (j *journal) recover(logSize int64, cutLog func(int64) error) error {
 		}
 	}
 	if h.pos < 0 || h.pos > j.end {
-		h.pos = j.end // only a machine that lost power leaves this
+		h.pos = j.end // possible only after a power failure
 	}
 	return j.commit(h.pos)
 }
@@ -110,7 +109,7 @@ func (j *journal) fill(fifo int) (int64, error) {
 	}
 }
 
-// pending is how much is not yet in the log.
+// pending returns the number of bytes that are not yet in the log.
 func (j *journal) pending() int64 { return j.end - j.head.pos }
 
 // read returns what is not yet in the log, as far as buf holds it.
@@ -123,16 +122,14 @@ func (j *journal) read(buf []byte) ([]byte, error) {
 	return buf[:m], err
 }
 
-// intend notes the write to the log that comes next: size bytes at offset at,
-// which hold the next used bytes of data.
-func (j *journal) intend(at, size, used int64) error {
+// beginWrite records the next write to the log: size bytes at offset at, which consume used bytes of data.
+func (j *journal) beginWrite(at, size, used int64) error {
 	j.head = header{pos: j.head.pos, logAt: at, logLen: size, next: j.head.pos + used}
 	return j.put(j.head)
 }
 
-// wrote says that the intended write happened. The header on disk may say
-// "intended" until the next one: it proves itself by the log's size.
-func (j *journal) wrote() { j.head.pos = j.head.next }
+// finishWrite marks the pending write as complete, in memory only. On recovery, the log's size proves it.
+func (j *journal) finishWrite() { j.head.pos = j.head.next }
 
 // commit makes pos final without regard to the log's size.
 func (j *journal) commit(pos int64) error {
@@ -140,14 +137,13 @@ func (j *journal) commit(pos int64) error {
 	return j.put(j.head)
 }
 
-// settle makes the last write final on disk, before the log file that proves
-// it is put aside.
-func (j *journal) settle() error { return j.put(header{pos: j.head.pos}) }
+// checkpoint stores pos before rotation, after which the log's size no longer proves the last write.
+func (j *journal) checkpoint() error { return j.put(header{pos: j.head.pos}) }
 
-// compact drops what is in the log when there is enough of it.
-func (j *journal) compact(worth int64) error {
+// compact drops the consumed data once there are threshold bytes of it.
+func (j *journal) compact(threshold int64) error {
 	rest := j.pending()
-	if j.head.pos < worth || rest > j.head.pos {
+	if j.head.pos < threshold || rest > j.head.pos {
 		return nil
 	}
 	buf := make([]byte, rest)

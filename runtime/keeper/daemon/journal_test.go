@@ -12,12 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// machine is what outlives a keeper: its files.
-type machine struct{ journal, log []byte }
+// diskState is the content of the files that survive a keeper's crash.
+type diskState struct{ journal, log []byte }
 
-// scene is a stream at work, stopped after each step to look whether a keeper
-// that finds the files like this loses or doubles anything.
-type scene struct {
+// crashTest simulates a crash after each step of a stream, and checks that recovery neither loses nor
+// duplicates output.
+type crashTest struct {
 	t    *testing.T
 	dir  string
 	j    *journal
@@ -26,7 +26,7 @@ type scene struct {
 	n    int
 }
 
-func (s *scene) files() machine {
+func (s *crashTest) files() diskState {
 	s.t.Helper()
 	j, err := os.ReadFile(s.j.f.Name())
 	if err != nil {
@@ -36,11 +36,11 @@ func (s *scene) files() machine {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return machine{j, l}
+	return diskState{j, l}
 }
 
-// crash looks at m as the next keeper would, lets it finish and compares.
-func (s *scene) crash(where string, m machine) {
+// crash recovers from m as the next keeper would, and compares the resulting log with s.sent.
+func (s *crashTest) crash(where string, m diskState) {
 	s.t.Helper()
 	s.n++
 	dir := filepath.Join(s.dir, fmt.Sprint(s.n))
@@ -65,13 +65,13 @@ func (s *scene) crash(where string, m machine) {
 	defer j.close()
 	for j.pending() > 0 {
 		text, used := next(s.t, j, true)
-		if err := j.intend(log.size, int64(len(text)), used); err != nil {
+		if err := j.beginWrite(log.size, int64(len(text)), used); err != nil {
 			s.t.Fatal(err)
 		}
 		if err := log.write(text); err != nil {
 			s.t.Fatal(err)
 		}
-		j.wrote()
+		j.finishWrite()
 	}
 	b, err := os.ReadFile(lpath)
 	if err != nil {
@@ -123,7 +123,7 @@ func TestCrashBetweenAnyTwoSteps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &scene{t: t, dir: dir, j: j, log: log}
+	s := &crashTest{t: t, dir: dir, j: j, log: log}
 	for round := range 12 {
 		var send []byte
 		for i := range 500 {
@@ -140,22 +140,22 @@ func TestCrashBetweenAnyTwoSteps(t *testing.T) {
 		s.crash("after the splice", s.files())
 
 		text, used := next(t, j, false)
-		if err := j.intend(log.size, int64(len(text)), used); err != nil {
+		if err := j.beginWrite(log.size, int64(len(text)), used); err != nil {
 			t.Fatal(err)
 		}
 		before := s.files()
 		s.crash("before the write", before)
 		for _, n := range []int{1, 10, len(text) / 2, len(text) - 1} {
-			torn := machine{before.journal, append(bytes.Clone(before.log), text[:n]...)}
+			torn := diskState{before.journal, append(bytes.Clone(before.log), text[:n]...)}
 			s.crash(fmt.Sprintf("after %d bytes of the write", n), torn)
 		}
 		if err := log.write(text); err != nil {
 			t.Fatal(err)
 		}
 		s.crash("after the write", s.files())
-		j.wrote()
+		j.finishWrite()
 		if round%3 == 0 {
-			if err := j.settle(); err != nil {
+			if err := j.checkpoint(); err != nil {
 				t.Fatal(err)
 			}
 			s.crash("settled", s.files())
@@ -166,8 +166,8 @@ func TestCrashBetweenAnyTwoSteps(t *testing.T) {
 	}
 }
 
-// compact stops inside a compaction too, by doing its steps on a copy.
-func (s *scene) compact() {
+// compact also simulates crashes within a compaction, by doing its steps on a copy.
+func (s *crashTest) compact() {
 	s.t.Helper()
 	m := s.files()
 	rest := m.journal[dataAt+s.j.head.pos:]
@@ -191,8 +191,8 @@ func (s *scene) compact() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.crash("cut announced", machine{b, m.log})
-	s.crash("cut", machine{b[:dataAt+len(rest)], m.log})
+	s.crash("cut announced", diskState{b, m.log})
+	s.crash("cut", diskState{b[:dataAt+len(rest)], m.log})
 
 	if err := s.j.compact(1); err != nil {
 		s.t.Fatal(err)
@@ -203,7 +203,7 @@ func (s *scene) compact() {
 	s.crash("compacted", s.files())
 }
 
-func TestLogCutByOthersStaysCut(t *testing.T) {
+func TestExternallyTruncatedLogIsNotRepaired(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "j")
 	j, err := openJournal(path, 0, nil)
@@ -214,7 +214,7 @@ func TestLogCutByOthersStaysCut(t *testing.T) {
 		t.Fatal(err)
 	}
 	j.end = 8
-	if err := j.intend(1000, 100, 4); err != nil {
+	if err := j.beginWrite(1000, 100, 4); err != nil {
 		t.Fatal(err)
 	}
 	j.close()
@@ -233,7 +233,7 @@ func TestEntries(t *testing.T) {
 	long := strings.Repeat("l", maxLine)
 	for name, c := range map[string]struct {
 		data   string
-		manner manner
+		manner flushMode
 		want   string
 		left   string
 	}{
@@ -258,7 +258,7 @@ func TestEntries(t *testing.T) {
 func FuzzEntries(f *testing.F) {
 	f.Add([]byte("a\nb\r\n"), uint16(3))
 	f.Fuzz(func(t *testing.T, data []byte, piece uint16) {
-		// However it is cut in pieces, what the log holds is what came, but for \r before \n.
+		// However the input is split, the log must reproduce it, except for \r before \n.
 		var log, rest []byte
 		for off := 0; off < len(data); {
 			n := min(len(data)-off, int(piece)+1)

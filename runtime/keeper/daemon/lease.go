@@ -20,18 +20,17 @@ import (
 )
 
 const (
-	// leaseFile stands among the state files: "<boot id> <end of the lease>".
+	// leaseFile is in the state directory and contains "<boot ID> <expiry>".
 	leaseFile = "lease"
-	// killEvery is how often containers are looked for while there is no lease: an
-	// agent that was frozen may start what it was about to.
+	// killEvery is how often containers are killed while there is no lease. An agent that was paused may still
+	// start one.
 	killEvery = 50 * time.Millisecond
-	// lookEvery bounds how late the end of a lease is seen on a machine that slept
-	// meanwhile: timers stand still then, the lease does not.
-	lookEvery = time.Second
+	// checkEvery bounds how late expiry is noticed after the host was suspended, which stops timers but not the
+	// lease's clock.
+	checkEvery = time.Second
 )
 
-// lease is until when containers that need it may run on this machine, and who
-// they are.
+// lease tracks the node's lease and the containers that may run only while it is valid.
 type lease struct {
 	file string
 	boot string
@@ -43,11 +42,10 @@ type lease struct {
 	mu    sync.Mutex
 	until int64
 	held  map[string]string // control groups, by container ID
-	over  bool              // its end was logged
+	over  bool              // the expiry was logged
 }
 
-// openLease reads the lease that an earlier keeper was given, if the machine has
-// not booted since.
+// openLease loads an earlier keeper's lease, unless the host has rebooted since.
 func openLease(file string, log *slog.Logger) (*lease, error) {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
@@ -66,8 +64,7 @@ func openLease(file string, log *slog.Logger) (*lease, error) {
 	return l, nil
 }
 
-// extend is on disk before it counts: the next keeper must not end earlier what
-// this one let start.
+// extend persists the new expiry before applying it, so that the next keeper does not kill containers early.
 func (l *lease) extend(until int64) error {
 	l.saving.Lock()
 	defer l.saving.Unlock()
@@ -83,19 +80,19 @@ func (l *lease) extend(until int64) error {
 		l.log.Info("the node has a lease again")
 	}
 	l.until, l.over = until, false
-	l.look()
+	l.notify()
 	return nil
 }
 
-// look has enforce look again.
-func (l *lease) look() {
+// notify wakes enforce.
+func (l *lease) notify() {
 	select {
 	case l.wake <- struct{}{}:
 	default:
 	}
 }
 
-// hold notes a container that needs the lease.
+// hold registers a container if it needs the lease.
 func (l *lease) hold(want keeper.Log) {
 	if want.Lease == "" {
 		return
@@ -103,7 +100,7 @@ func (l *lease) hold(want keeper.Log) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.held[want.ContainerID] = want.Lease
-	l.look()
+	l.notify()
 }
 
 func (l *lease) drop(id string) {
@@ -112,8 +109,8 @@ func (l *lease) drop(id string) {
 	delete(l.held, id)
 }
 
-// may tells why a container may not be started now.
-func (l *lease) may(id string) error {
+// checkStart returns an error if a container must not start now.
+func (l *lease) checkStart(id string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, ok := l.held[id]; !ok {
@@ -126,13 +123,13 @@ func (l *lease) may(id string) error {
 	return err
 }
 
-// left is what is left of the lease. Call with the lock held.
+// left returns the time until expiry. The caller holds l.mu.
 func (l *lease) left() (time.Duration, error) {
 	now, err := keeper.BootClock()
 	return time.Duration(l.until - now), err
 }
 
-// enforce ends what needs the lease whenever there is none.
+// enforce kills the registered containers whenever the lease is expired.
 func (l *lease) enforce(ctx context.Context) {
 	for {
 		wait := l.step()
@@ -145,20 +142,20 @@ func (l *lease) enforce(ctx context.Context) {
 	}
 }
 
-// step looks once, and returns when to look again.
+// step kills the containers if the lease has expired, and returns the time until the next check.
 func (l *lease) step() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.held) == 0 {
-		return time.Hour // hold wakes
+		return time.Hour // hold wakes enforce earlier
 	}
 	left, err := l.left()
 	if err != nil {
 		l.log.Error("cannot read the lease clock; killing the containers that require the node's lease", "error", err)
-		left = 0 // without a clock there is none
+		left = 0 // treat the lease as expired
 	}
 	if left > 0 {
-		return min(left, lookEvery)
+		return min(left, checkEvery)
 	}
 	if !l.over {
 		l.over = true
@@ -174,10 +171,9 @@ func (l *lease) step() time.Duration {
 
 const cgroups = "/sys/fs/cgroup"
 
-// kill kills what runs in a control group, in whichever hierarchy it stands. One
-// that is not there has nothing to kill.
+// kill kills all processes in and below a cgroup, in every hierarchy. A missing cgroup is not an error.
 func kill(group string) error {
-	roots := []string{cgroups} // version 2 alone
+	roots := []string{cgroups} // cgroup v2
 	if _, err := os.Stat(filepath.Join(cgroups, "cgroup.controllers")); err != nil {
 		if roots, err = filepath.Glob(filepath.Join(cgroups, "*")); err != nil {
 			return err
@@ -185,7 +181,7 @@ func kill(group string) error {
 	}
 	var failed error
 	for _, root := range roots {
-		// What goes while it is looked at has no process.
+		// A cgroup that is removed during the walk has no process.
 		_ = filepath.WalkDir(filepath.Join(root, group), func(path string, e fs.DirEntry, err error) error {
 			if err != nil || e.Name() != "cgroup.procs" {
 				return nil

@@ -49,7 +49,7 @@ func (l *logFile) open() error {
 	return nil
 }
 
-// full says whether n more bytes belong into a new file.
+// full reports whether the log must be rotated before n more bytes are written.
 func (l *logFile) full(n int) bool {
 	return l.size > 0 && l.size+int64(n) > l.maxSize
 }
@@ -74,7 +74,7 @@ func (l *logFile) cut(size int64) error {
 	return nil
 }
 
-// rotate puts the file aside, starts a new one and removes what is too old.
+// rotate renames the log, opens a new one and deletes the oldest files beyond maxFiles.
 func (l *logFile) rotate(now time.Time) error {
 	old, err := l.rotated()
 	if err != nil {
@@ -82,7 +82,7 @@ func (l *logFile) rotate(now time.Time) error {
 	}
 	name := l.path + "." + now.Format(rotatedFormat)
 	if len(old) > 0 && name <= old[len(old)-1] {
-		name = following(l.path, old[len(old)-1])
+		name = nextRotatedName(l.path, old[len(old)-1])
 	}
 	if err := os.Rename(l.path, name); err != nil {
 		return err
@@ -114,9 +114,9 @@ func (l *logFile) rotated() ([]string, error) {
 	return paths, nil
 }
 
-// following names the file that comes after last within its second, also when
-// the clock went back.
-func following(path, last string) string {
+// nextRotatedName returns last with its counter incremented, so that names stay sorted even if the clock went
+// back.
+func nextRotatedName(path, last string) string {
 	second, n := strings.TrimPrefix(last, path+"."), 0
 	if len(second) > len(rotatedFormat) {
 		fmt.Sscanf(second[len(rotatedFormat):], ".%d", &n)

@@ -2,21 +2,20 @@ package daemon
 
 import "time"
 
-// What a container prints is copied by its shim and by the keeper, whom its limits do
-// not bind. So a stream that floods is read no faster than its rate: its writer waits,
-// and nothing is lost.
+// The shim and the keeper copy a container's output outside its resource limits. Reading is therefore
+// rate-limited, which blocks the writer and loses nothing.
 const (
 	paceBurst = 60 << 20              // bytes: more than a log keeps
 	paceStep  = 20 * time.Millisecond // the shortest pause: it costs less to read much at once
 )
 
-// pace is until when a stream has used up its rate.
+// pace is a stream's rate limiter. The bytes read so far use up its budget up to the time until.
 type pace struct {
 	rate  int64 // bytes a second
 	until time.Time
 }
 
-// after is how long to pause once n more bytes were read.
+// after returns how long to pause after reading n more bytes.
 func (p *pace) after(n int, now time.Time) time.Duration {
 	if p.rate <= 0 {
 		return 0

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestOnlyAFloodWaits(t *testing.T) {
+func TestRateLimitAppliesOnlyAfterTheBurst(t *testing.T) {
 	var p pace
 	now := time.Unix(1000, 0)
 	for _, c := range []struct {

@@ -28,12 +28,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// drainTimeout is how long the end of a container's output is waited for. Its
-// shim closes the FIFO when the last process that holds it has ended.
+// drainTimeout limits the wait for EOF on a container's output. The shim closes the FIFO when the last process
+// that holds the output has exited.
 const drainTimeout = 5 * time.Second
 
-// requestMax is the longest request, in bytes: an agent's environment of the two
-// megabytes that the kernel allows, as JSON writes it at its worst.
+// requestMax is the largest request in bytes. It fits the kernel's 2 MiB of environment with worst-case JSON
+// escaping.
 const requestMax = 16 << 20
 
 // lockTimeout is how long a keeper waits for its predecessor to go.
@@ -43,13 +43,13 @@ const lockTimeout = 5 * time.Second
 type Config struct {
 	RunDir string
 	Log    *slog.Logger
-	Ready  func() // called when requests are taken
+	Ready  func() // called once the socket is listening
 }
 
 type server struct {
 	dir     string // state files
 	log     *slog.Logger
-	turns   turns
+	buffers bufferPool
 	guard   *guard
 	sockets *sockets
 	lease   *lease
@@ -59,8 +59,8 @@ type server struct {
 	containers map[string]*container
 }
 
-// Run keeps logs until ctx ends or a client says stop. What it followed is
-// written down in RunDir and gone on with by the next keeper.
+// Run runs the keeper until ctx is done or a client sends OpStop. The next keeper resumes from the state in
+// RunDir.
 func Run(ctx context.Context, c Config) error {
 	dir := filepath.Join(c.RunDir, "keeper")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -76,7 +76,7 @@ func Run(ctx context.Context, c Config) error {
 	defer stop()
 	held := &sockets{}
 	s := &server{
-		dir: dir, log: c.Log, turns: newTurns(2 * runtime.GOMAXPROCS(0)), guard: newGuard(c.Log, held.drop), sockets: held, stop: stop,
+		dir: dir, log: c.Log, buffers: newBufferPool(2 * runtime.GOMAXPROCS(0)), guard: newGuard(c.Log, held.drop), sockets: held, stop: stop,
 		containers: map[string]*container{},
 	}
 	if s.lease, err = openLease(filepath.Join(dir, leaseFile), c.Log); err != nil {
@@ -101,7 +101,7 @@ func Run(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	defer l.Close() // and with it the socket's name, before the lock goes
+	defer l.Close() // removes the socket file before the lock is released
 	context.AfterFunc(ctx, func() { l.Close() })
 	c.Log.Info("keeper started", "version", keeper.Version, "containers", len(s.containers))
 	c.Ready()
@@ -117,7 +117,7 @@ func Run(ctx context.Context, c Config) error {
 	}
 }
 
-// lockDir makes sure that one keeper alone reads the FIFOs.
+// lockDir ensures that only one keeper reads the FIFOs.
 func lockDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -142,7 +142,7 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// resume goes on with what an earlier keeper followed.
+// resume resumes collecting the containers of an earlier keeper.
 func (s *server) resume() error {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
@@ -160,7 +160,7 @@ func (s *server) resume() error {
 			continue
 		}
 		id := strings.TrimSuffix(name, filepath.Ext(name))
-		if name != "lock" && name != leaseFile && !has(id+".json") { // forgotten halfway
+		if name != "lock" && name != leaseFile && !has(id+".json") { // left by an interrupted forget
 			if err := os.Remove(filepath.Join(s.dir, name)); err != nil {
 				return err
 			}
@@ -185,7 +185,7 @@ func (s *server) resumeOne(id string) error {
 	if _, err := os.Stat(want.Stdout); os.IsNotExist(err) {
 		return errors.Join(fmt.Errorf("its FIFO %s was removed", want.Stdout), removeState(state))
 	}
-	c, err := follow(want, state, s.turns, s.log)
+	c, err := follow(want, state, s.buffers, s.log)
 	if err != nil {
 		return err
 	}
@@ -213,8 +213,8 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 	for in.Scan() {
 		var q keeper.Request
 		a := keeper.Response{Version: keeper.Version}
-		var given []int
-		came := conn.taken()
+		var toSend []int
+		received := conn.takeFDs()
 		err := json.Unmarshal(in.Bytes(), &q)
 		switch {
 		case err != nil:
@@ -222,14 +222,14 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 			detach()
 			detach, err = s.attach(q.ContainerID)
 		case q.Op == keeper.OpHold:
-			err, came = s.sockets.hold(q.Sockets, came), nil
+			err, received = s.sockets.hold(q.Sockets, received), nil
 			if err == nil {
 				s.guard.log.Info("holding the agent's listening sockets", "names", q.Sockets)
 			}
 		case q.Op == keeper.OpTake:
-			a.Sockets, given = s.sockets.take()
+			a.Sockets, toSend = s.sockets.take()
 		default:
-			a.Logs, err = s.answer(ctx, q)
+			a.Logs, err = s.handle(ctx, q)
 		}
 		if err != nil {
 			a.Error = err.Error()
@@ -239,11 +239,11 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 			panic(err) // plain strings and numbers
 		}
 		var rights []byte
-		if len(given) > 0 {
-			rights = unix.UnixRights(given...)
+		if len(toSend) > 0 {
+			rights = unix.UnixRights(toSend...)
 		}
 		_, _, err = conn.WriteMsgUnix(append(b, '\n'), rights, nil)
-		keeper.CloseAll(append(given, came...))
+		keeper.CloseAll(append(toSend, received...))
 		if err != nil {
 			return
 		}
@@ -254,7 +254,7 @@ func (s *server) serve(ctx context.Context, conn *receiver) {
 	}
 }
 
-func (s *server) answer(ctx context.Context, q keeper.Request) ([]keeper.Log, error) {
+func (s *server) handle(ctx context.Context, q keeper.Request) ([]keeper.Log, error) {
 	switch q.Op {
 	case keeper.OpPing, keeper.OpStop:
 		return nil, nil
@@ -283,12 +283,12 @@ func (s *server) answer(ctx context.Context, q keeper.Request) ([]keeper.Log, er
 		}
 		return nil, s.guard.watch(ctx, *q.Agent)
 	case keeper.OpReturn:
-		s.guard.expect()
+		s.guard.expectExit()
 		return nil, nil
 	case keeper.OpLease:
 		return nil, s.lease.extend(q.Until)
 	case keeper.OpMay:
-		return nil, s.lease.may(q.ContainerID)
+		return nil, s.lease.checkStart(q.ContainerID)
 	case keeper.OpList:
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -322,7 +322,7 @@ func (s *server) follow(want keeper.Log) error {
 		}
 		return fmt.Errorf("the output of container %s is already being collected, from %v to %s", want.ContainerID, c.want.FIFOs(), c.want.Path)
 	}
-	c, err := follow(want, filepath.Join(s.dir, want.ContainerID), s.turns, s.log)
+	c, err := follow(want, filepath.Join(s.dir, want.ContainerID), s.buffers, s.log)
 	if err != nil {
 		return err
 	}
@@ -335,7 +335,7 @@ func (s *server) follow(want keeper.Log) error {
 	return nil
 }
 
-// forget ends following c, whose output was drained.
+// forget stops collecting c, which has been drained.
 func (s *server) forget(c *container) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,15 +11,15 @@ import (
 	"github.com/troupe-sh/troupe/runtime/keeper"
 )
 
-// sockets are those that an agent listens on, held so that who connects while it is
-// away waits for the next one. Nobody here reads them.
+// sockets holds the agent's listening sockets, so that clients queue while the agent restarts. The keeper
+// never reads from them.
 type sockets struct {
 	mu    sync.Mutex
 	names []string
 	fds   []int
 }
 
-// hold holds these and no others.
+// hold replaces the held sockets and takes ownership of fds.
 func (s *sockets) hold(names []string, fds []int) error {
 	if len(names) != len(fds) {
 		keeper.CloseAll(fds)
@@ -32,7 +32,7 @@ func (s *sockets) hold(names []string, fds []int) error {
 	return nil
 }
 
-// take gives them away.
+// take transfers the held sockets to the caller.
 func (s *sockets) take() (names []string, fds []int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -41,11 +41,11 @@ func (s *sockets) take() (names []string, fds []int) {
 	return names, fds
 }
 
-// drop lets them go: who connects is refused again, and an agent that knows nothing
-// of them finds its addresses free.
+// drop closes the sockets, so that clients are refused and an agent that does not take them over can bind
+// their addresses.
 func (s *sockets) drop() { _ = s.hold(nil, nil) }
 
-// receiver is a connection over which sockets come with the bytes.
+// receiver is a connection that collects the file descriptors sent with the data.
 type receiver struct {
 	*net.UnixConn
 	control []byte
@@ -65,8 +65,8 @@ func (r *receiver) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// taken are those that came since the last time.
-func (r *receiver) taken() []int {
+// takeFDs returns the descriptors received since its last call.
+func (r *receiver) takeFDs() []int {
 	got := r.got
 	r.got = nil
 	return slices.Clip(got)
