@@ -61,7 +61,7 @@ func TestImageVolumeMounts(t *testing.T) {
 		t.Errorf("adopted: %+v, %v", c, err)
 	}
 	if code, err := next.Exec(t.Context(), "lasts", container.ExecSpec{Command: []string{"touch", "/tmp/go"}}); err != nil || code != 0 {
-		t.Fatal(code, err)
+		t.Fatalf("exec: exit code %d, %v; want 0", code, err)
 	}
 	if c := m.waitExit(t, "lasts"); c.ExitCode != 0 {
 		t.Errorf("ended with %d: %s", c.ExitCode, m.logs.of("lasts"))

@@ -390,7 +390,7 @@ func TestFollowLog(t *testing.T) {
 	// Nothing printed yet: the answer begins all the same.
 	code, _, r := l.get(t, &corev1.PodLogOptions{Follow: true})
 	if code != 200 {
-		t.Fatal(code)
+		t.Fatalf("status %d, want 200", code)
 	}
 	in := bufio.NewReader(r.Body)
 	for i := range 3 {
@@ -422,7 +422,7 @@ func TestFollowEndsWithItsClient(t *testing.T) {
 	l.put(t, 1, at+"stdout F one\n")
 	_, _, r := l.get(t, &corev1.PodLogOptions{Follow: true})
 	if line, err := bufio.NewReader(r.Body).ReadString('\n'); line != "one\n" {
-		t.Fatal(line, err)
+		t.Fatalf("got %q, %v; want the line just written", line, err)
 	}
 	r.Body.Close()
 	listening := func() int {
@@ -453,10 +453,10 @@ func TestAttach(t *testing.T) {
 		l.put(t, 1, at+"stdout F out\n"+at+"stderr F err\n")
 		out, errs := bufio.NewReader(outR), bufio.NewReader(errR)
 		if line, err := out.ReadString('\n'); line != "out\n" {
-			t.Fatal(line, err)
+			t.Fatalf("got %q, %v; want the line just written", line, err)
 		}
 		if line, err := errs.ReadString('\n'); line != "err\n" {
-			t.Fatal(line, err)
+			t.Fatalf("got %q, %v; want the line just written", line, err)
 		}
 		l.set(running, container.Exited, container.Event{Kind: container.ContainerExited, ContainerID: running})
 		if err := <-done; err != nil {

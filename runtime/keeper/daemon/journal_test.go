@@ -131,10 +131,10 @@ func TestCrashBetweenAnyTwoSteps(t *testing.T) {
 		}
 		send = append(send, "some words of the next"...)
 		if n, err := unix.Write(fifo[1], send); err != nil || n != len(send) {
-			t.Fatal(n, err)
+			t.Fatalf("moved %d bytes, %v; want %d", n, err, len(send))
 		}
 		if n, err := j.fill(fifo[0]); err != nil || int(n) != len(send) {
-			t.Fatal(n, err)
+			t.Fatalf("moved %d bytes, %v; want %d", n, err, len(send))
 		}
 		s.sent = append(s.sent, send...)
 		s.crash("after the splice", s.files())
