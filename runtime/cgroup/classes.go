@@ -52,7 +52,8 @@ func weigh(root string, unified bool, pod string) error {
 		want = min(max(want, least), most)
 		idle, _ := readInt(filepath.Join(group, "cpu.idle"))
 		has, _ := readInt(filepath.Join(group, file))
-		if idle == 1 || group != dir && (has >= want || path.Dir(class) == "/") {
+		keepParentWeight := group != dir && (has >= want || path.Dir(class) == "/")
+		if idle == 1 || keepParentWeight {
 			continue
 		}
 		if err := write(filepath.Join(group, file), strconv.FormatInt(want, 10)); err != nil {

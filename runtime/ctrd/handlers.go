@@ -20,13 +20,14 @@ const defaultRuntime = "io.containerd.runc.v2"
 // Troupe's shim creates no process that early, so it is not used for those.
 func (r *Runtime) runtimeOf(handler string, leased bool) (containers.RuntimeInfo, error) {
 	handler = cmp.Or(handler, "runc")
+	useOwnShim := r.c.ShimPath != "" && !leased && !r.shimFailed.Load()
 	switch name, ok := r.c.Runtimes[handler]; {
 	case filepath.IsAbs(name):
 		program, err := typeurl.MarshalAny(&options.Options{BinaryName: name})
 		return containers.RuntimeInfo{Name: defaultRuntime, Options: program}, err
 	case ok:
 		return containers.RuntimeInfo{Name: name}, nil
-	case handler == "runc" && r.c.ShimPath != "" && !leased && !r.shimFailed.Load():
+	case handler == "runc" && useOwnShim:
 		return containers.RuntimeInfo{Name: r.c.ShimPath}, nil
 	case handler == "runc":
 		return containers.RuntimeInfo{Name: defaultRuntime}, nil
@@ -48,5 +49,6 @@ func (r *Runtime) runtimeFor(box container.SandboxSpec, leased bool) (runtime co
 
 // isRunc reports whether runtime uses the standard runc binary.
 func isRunc(runtime containers.RuntimeInfo) bool {
-	return filepath.Base(runtime.Name) == container.Shim || runtime.Name == defaultRuntime && (runtime.Options == nil || runtime.Options.GetTypeUrl() == "")
+	noOptions := runtime.Options == nil || runtime.Options.GetTypeUrl() == ""
+	return filepath.Base(runtime.Name) == container.Shim || runtime.Name == defaultRuntime && noOptions
 }

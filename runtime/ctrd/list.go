@@ -86,7 +86,9 @@ func (r *Runtime) view(c containers.Container, p *task.Process) container.Contai
 		v.TerminationMessagePath = dir.message()
 	}
 	state := r.stateOf(c.ID, k)
-	if p != nil && running(p) && state.startedAt.IsZero() && k.sandbox != "" && !k.starting.Load() {
+	isRunning := p != nil && running(p)
+	lacksMarker := state.startedAt.IsZero() && k.sandbox != ""
+	if isRunning && lacksMarker && !k.starting.Load() {
 		// The response to its start was lost.
 		if err := dir.markStarted(); err != nil {
 			r.c.Log.Warn("cannot record the start of a container", "container", c.ID, "error", err)
@@ -94,16 +96,19 @@ func (r *Runtime) view(c containers.Container, p *task.Process) container.Contai
 		state = r.stateOf(c.ID, k)
 	}
 	v.StartedAt = state.startedAt
-	if p != nil && p.Status == task.Status_STOPPED && state.exit == nil && (k.sandbox == "" || !state.startedAt.IsZero()) {
+	isStopped := p != nil && p.Status == task.Status_STOPPED
+	foreignOrStarted := k.sandbox == "" || !state.startedAt.IsZero()
+	if isStopped && state.exit == nil && foreignOrStarted {
 		state.exit = r.recordExit(c.ID, k, p.ExitStatus, p.ExitedAt.AsTime())
 	}
 	begun := !state.startedAt.IsZero() && !k.starting.Load()
+	unresponsive := p != nil && p.Status == task.Status_UNKNOWN
 	switch {
 	case state.exit != nil:
 		v.State, v.ExitKnown = container.Exited, true
 		v.ExitCode, v.OOMKilled, v.FinishedAt = state.exit.Code, state.exit.OOM, state.exit.At
 	// containerd reports UNKNOWN if the shim does not respond within two seconds. Assume that the container runs.
-	case p != nil && (running(p) || p.Status == task.Status_UNKNOWN && begun):
+	case isRunning, unresponsive && begun:
 		v.State, v.PID = container.Running, p.Pid
 	case p == nil && begun:
 		v.State = container.Exited // the host rebooted, or the task was deleted externally

@@ -68,7 +68,10 @@ func (r *Runtime) createTask(ctx context.Context, id string, k *cachedContainer)
 	}
 	defer r.groups.lockForCreate(k.sandbox)()
 	err := r.requestTask(ctx, k, request)
-	if err == nil || !k.ownShim || conclusive(ctx, err) || errors.Is(translateError(err), container.ErrGone) {
+	if err == nil || !k.ownShim {
+		return err
+	}
+	if conclusive(ctx, err) || errors.Is(translateError(err), container.ErrGone) {
 		return err
 	}
 	return r.fallBack(ctx, k, request, err)
@@ -151,7 +154,8 @@ func (r *Runtime) removeTask(ctx context.Context, id string, k *cachedContainer)
 			return fmt.Errorf("wait for exit: %w", translateError(err))
 		}
 		// containerd's event can arrive after the container's state is deleted, or be lost with the shim.
-		if err == nil && running(p) && !k.internal && !k.exitReported.Swap(true) {
+		killed := err == nil && running(p)
+		if killed && !k.internal && !k.exitReported.Swap(true) {
 			r.events.emit(container.Event{Kind: container.ContainerExited, ContainerID: id, ExitCode: exit.ExitStatus, At: exit.ExitedAt.AsTime()})
 		}
 	}

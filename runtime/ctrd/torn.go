@@ -39,7 +39,9 @@ var (
 func (r *Runtime) clearLeftovers(ctx context.Context, id string, k *cachedContainer, cause error) (cleared bool, err error) {
 	if errdefs.IsAlreadyExists(cause) {
 		p, err := r.task(ctx, id)
-		if err != nil && !errors.Is(err, container.ErrNotFound) || err == nil && p.Status != task.Status_STOPPED {
+		lookupFailed := err != nil && !errors.Is(err, container.ErrNotFound)
+		taskAlive := err == nil && p.Status != task.Status_STOPPED
+		if lookupFailed || taskAlive {
 			return false, err
 		}
 		r.c.Log.Info("cleaning up after an interrupted container start", "container", id, "left", "a shim without a task")

@@ -57,6 +57,7 @@ var ErrInvalid = errors.New("invalid")
 
 // Check validates l.
 func (l Log) Check() error {
+	badCgroup := !filepath.IsAbs(l.Lease) || filepath.Clean(l.Lease) != l.Lease || l.Lease == "/"
 	switch {
 	case len(l.ContainerID) > maxIDLength || !idPattern.MatchString(l.ContainerID):
 		return fmt.Errorf("container ID %q: %w: letters, digits, '_', '.' and '-' only", l.ContainerID, ErrInvalid)
@@ -66,7 +67,7 @@ func (l Log) Check() error {
 		return fmt.Errorf("container %s: stdout %q: %w: must be the absolute path of a FIFO", l.ContainerID, l.Stdout, ErrInvalid)
 	case l.Stderr != "" && !filepath.IsAbs(l.Stderr):
 		return fmt.Errorf("container %s: stderr %q: %w: must be the absolute path of a FIFO", l.ContainerID, l.Stderr, ErrInvalid)
-	case l.Lease != "" && (!filepath.IsAbs(l.Lease) || filepath.Clean(l.Lease) != l.Lease || l.Lease == "/"):
+	case l.Lease != "" && badCgroup:
 		return fmt.Errorf("container %s: lease %q: %w: must be an absolute cgroup path", l.ContainerID, l.Lease, ErrInvalid)
 	case l.MaxSize < 0 || l.MaxFiles < 0:
 		return fmt.Errorf("container %s: %w: maxSize and maxFiles must not be negative", l.ContainerID, ErrInvalid)

@@ -66,7 +66,8 @@ func (b builtinNetwork) assign(r *record, n network, alive func() uint32) (err e
 	if r.Addr, err = b.addresses.allocatePodIP(id, cidr); err != nil {
 		return err
 	}
-	if n.configured() && !usable(cidr, r.Addr) && alive() == 0 && !cgroup.Busy(b.Paths(r.Spec).Cgroup) {
+	outsideCIDR := n.configured() && !usable(cidr, r.Addr)
+	if outsideCIDR && alive() == 0 && !cgroup.Busy(b.Paths(r.Spec).Cgroup) {
 		b.c.Log.Info("a sandbox's IP is outside the pod CIDR; allocating a new one", "sandbox", id, "address", r.Addr, "network", cidr)
 		for _, undo := range []func(id string) error{b.unwire, b.unpin, b.addresses.release} {
 			if err := undo(id); err != nil {

@@ -58,7 +58,8 @@ func (p hostPlan) linkName() string { return clusternet.Select(p.family, "lo", i
 
 // isServiceRule reports whether r is the rule that routeServices adds.
 func (p hostPlan) isServiceRule(r netlink.Rule) bool {
-	return r.Table == serviceTable && r.IifName == "lo" && p.services.IsValid() && r.Dst != nil && r.Dst.String() == p.services.String()
+	toServices := p.services.IsValid() && r.Dst != nil && r.Dst.String() == p.services.String()
+	return r.Table == serviceTable && r.IifName == "lo" && toServices
 }
 
 // applied reports whether the host has everything in the plan.

@@ -33,11 +33,16 @@ func (s *Store) limitMTU(mtu, before int) {
 	pinned, _ := os.ReadDir(pinDir(s.c.RunDir, "")) // it is missing until the first pod
 	for _, entry := range pinned {
 		link, err := s.host.LinkByName(hostLink(entry.Name()))
-		if err != nil || link.Attrs().MTU <= mtu && (before == 0 || link.Attrs().MTU <= before) {
+		if err != nil {
+			continue
+		}
+		needsLimit := link.Attrs().MTU > mtu
+		hadLimit := before != 0 && link.Attrs().MTU > before
+		if !needsLimit && !hadLimit {
 			continue
 		}
 		limit := mtu
-		if link.Attrs().MTU <= mtu {
+		if !needsLimit {
 			limit = 0
 		}
 		err = s.inPod(entry.Name(), func(pod *netlink.Handle) error { return setRouteMTU(pod, n, limit) })
@@ -57,7 +62,8 @@ func setRouteMTU(pod *netlink.Handle, n network, mtu int) error {
 				return err
 			}
 			i := slices.IndexFunc(routes, func(r netlink.Route) bool { return r.Gw.Equal(podGateway(f).AsSlice()) })
-			if i < 0 || routes[i].MTU == mtu || i > 0 && routes[i-1].Priority == routes[i].Priority { // the kernel would replace the earlier one
+			shadowed := i > 0 && routes[i-1].Priority == routes[i].Priority // the kernel would replace the earlier route
+			if i < 0 || routes[i].MTU == mtu || shadowed {
 				continue
 			}
 			routes[i].MTU = mtu

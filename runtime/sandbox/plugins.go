@@ -53,7 +53,8 @@ func (s *Store) keepsInterfaces(old record, alive func() uint32) bool {
 		return false
 	}
 	p := s.Paths(old.Spec)
-	return s.repin(p, alive) == nil && pinned(p.Net) && !lostUserNamespace(p) && s.pods.connected(old)
+	namespacesIntact := s.repin(p, alive) == nil && pinned(p.Net) && !lostUserNamespace(p)
+	return namespacesIntact && s.pods.connected(old)
 }
 
 // pluginPlan lists the networks for which a sandbox needs an ADD.

@@ -255,7 +255,8 @@ func (s *Store) run(ctx context.Context, spec container.SandboxSpec, alive func(
 // reset means that what plugins did earlier must be undone first. An intact sandbox needs neither.
 func (s *Store) planNetwork(r *record, old record, n network, alive func() uint32) (plan pluginPlan, reset bool, err error) {
 	r.Addr, r.Addr6 = old.Addr, old.Addr6
-	if old.Plugins != nil || s.pods.usesPlugins() || len(r.Spec.Attachments) > 0 || s.plugins.Has(r.Spec.ID) {
+	involvesPlugins := old.Plugins != nil || s.pods.usesPlugins() || len(r.Spec.Attachments) > 0 || s.plugins.Has(r.Spec.ID)
+	if involvesPlugins {
 		if reset = !s.keepsInterfaces(old, alive); !reset {
 			r.Plugins = old.Plugins
 		}

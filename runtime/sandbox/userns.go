@@ -73,7 +73,10 @@ func enterUserOwned(hostRoot uint32, pin string) error {
 		_ = child.Kill()
 		for { // Wait also returns for the stop of a traced child
 			var status unix.WaitStatus
-			if _, err := unix.Wait4(child.Pid, &status, 0, nil); err != nil && !errors.Is(err, unix.EINTR) || err == nil && !status.Stopped() {
+			_, err := unix.Wait4(child.Pid, &status, 0, nil)
+			failed := err != nil && !errors.Is(err, unix.EINTR)
+			exited := err == nil && !status.Stopped()
+			if failed || exited {
 				break
 			}
 		}

@@ -159,7 +159,8 @@ func (p *process) kill(s unix.Signal, all bool) error {
 		p.reportExit(exit{bySignal(s), time.Now()})
 		return nil
 	}
-	if all && p.execID == "" && (s != unix.SIGKILL || !p.ownPIDs) {
+	kernelKillsAll := s == unix.SIGKILL && p.ownPIDs
+	if all && p.execID == "" && !kernelKillsAll {
 		err := p.runc.killAll(s)
 		if err == nil || !errors.Is(p.runc.children.signal(p.running.Load().child, 0), unix.ESRCH) {
 			return err

@@ -78,7 +78,9 @@ func (r runc) call(ctx context.Context, dir string, files *stdio, args ...string
 	// A view is only an optimization. Use the host's mounts if there can be no view, or if runc failed there
 	// before opening its log, as when its libraries are outside the view.
 	viewed := r.view.blank != "" && view.Runs(path) && view.In(ctx, r.view.blank, needs, run) == nil
-	if _, unopened := os.Stat(log); !viewed || unopened != nil && (err != nil || end.code != 0) {
+	_, statErr := os.Stat(log)
+	failedWithoutLog := statErr != nil && (err != nil || end.code != 0)
+	if !viewed || failedWithoutLog {
 		files.dropOutput()
 		run()
 	}

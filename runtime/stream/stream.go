@@ -266,8 +266,9 @@ func logContainerID(p *corev1.Pod, name string, previous bool) (string, error) {
 func runningContainerID(p *corev1.Pod, name string) (string, error) {
 	c := status(p, name)
 	last := c.LastTerminationState.Terminated
+	hasLiveContainer := c.ContainerID != "" && (last == nil || last.ContainerID != c.ContainerID)
 	switch {
-	case c.State.Running != nil, c.State.Waiting != nil && c.ContainerID != "" && (last == nil || last.ContainerID != c.ContainerID):
+	case c.State.Running != nil, c.State.Waiting != nil && hasLiveContainer:
 		return pod.RuntimeID(p.UID, name, c.ContainerID), nil
 	case c.State.Terminated != nil:
 		return "", &apierrors.StatusError{ErrStatus: metav1.Status{
